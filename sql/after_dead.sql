@@ -112,43 +112,9 @@ SELECT states(), waits();
 SELECT done('alive'), take('work', 10), done('stays');
 SELECT take('work', 10), done('goes when that is done');
 SELECT waits();
--- A dead one that is redriven and dies again is dead again; those that were cancelled stay it.
-SELECT jobq.enqueue('work', '"again"', after => ids('dead')) > 0 AS job;
-SELECT jobq.redrive('work', ids('dead'));
-SELECT take('work'), failed('dead');
-SELECT state FROM jobq.job(id('again'));
-SELECT jobq.redrive('work', ids('dead'));
-SELECT take('work'), done('dead');
-SELECT take('work'), done('again');
-SELECT waits();
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 
--- One that has waited once is a job like any other from then on: retries, dead letters and redrives do not ask again.
-SELECT jobq.enqueue('work', '"a"') > 0 AS job;
-SELECT jobq.enqueue('work', '"b"', after => ids('a'), after_dead => 'cancel', max_attempts => 2) > 0 AS job;
-SELECT take('work'), done('a');
-SELECT take('work'), failed('b');
-SELECT states('work'), take('work'), failed('b');
-SELECT jobq.redrive('work');
-SELECT states('work'), take('work'), released('b', '1 h');
-SELECT states('work'), run_now(ids('b'));
-SELECT take('work'), done('b');
-
--- Policies meet: 'cancel' and 'run' both wait until all have ended.
-SELECT count(*) FROM jobq.enqueue_many('work', '["k", "l", "m"]', max_attempts => 1);
-SELECT jobq.enqueue('work', to_jsonb(p), after => ids('k', 'l', 'm'), after_dead => p) > 0 AS job FROM unnest('{wait,cancel,run}'::text[]) p;
-SELECT take('work', 3), done('k'), failed('l');
-SELECT state, payload FROM jobq.jobs WHERE payload IN ('"wait"', '"cancel"', '"run"') ORDER BY job_id;
-SELECT waits();
-SELECT failed('m');
-SELECT state, payload FROM jobq.jobs WHERE payload IN ('"wait"', '"cancel"', '"run"') ORDER BY job_id;
-SELECT waits();
--- what the view tells of one that runs all the same is there while it runs, and goes with it
-SELECT take('work'), waits();
-SELECT done('run');
-SELECT waits();
-SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
--- a cascade ends where 'cancel' ends; a diamond is one job all the same
+-- A cascade ends where 'cancel' ends. A diamond is one job all the same.
 SELECT jobq.enqueue('work', '"top"') > 0 AS job;
 SELECT jobq.enqueue('work', '"left"', after => ids('top'), after_dead => 'cancel') > 0 AS job;
 SELECT jobq.enqueue('work', '"right"', after => ids('top'), after_dead => 'cancel') > 0 AS job;

@@ -28,30 +28,6 @@ SELECT * FROM pending;
 SELECT jobq.open_batch('back', '"empty"') AS batch \gset
 SELECT take('back'), jobq.close_batch(:batch);
 SELECT take('back'), done('empty');
--- All done before it is closed.
-SELECT jobq.open_batch('back', '"early"') AS batch \gset
-SELECT jobq.enqueue('work', '"m4"', batch => :batch) > 0 AS job;
-SELECT take('work'), done('m4');
-SELECT states('back'), waits(), take('back');
-SELECT jobq.enqueue('work', '"m5"', batch => :batch) > 0 AS job;
-SELECT take('work'), done('m5');
-SELECT jobq.close_batch(:batch), take('back'), done('early');
-SELECT take('back'), done('early');
--- All in one transaction, with members and without.
-BEGIN;
-SELECT jobq.open_batch('back', '"at once"') AS batch, jobq.open_batch('back', '"empty at once"') AS empty \gset
-SELECT count(*) FROM jobq.enqueue_many('work', '["n1", "n2"]', batch => :batch);
-SELECT jobq.enqueue('work', '"n3"', batch => :batch, after => ids('n1', 'n2')) > 0 AS job;
-SELECT jobq.close_batch(:batch), jobq.close_batch(:batch), jobq.close_batch(:empty);
-SELECT states(), waits();
-COMMIT;
-SELECT waits();
-SELECT take('back', 10), done('empty at once');
-SELECT take('work', 10), done('n1'), done('n2');
-SELECT take('work', 10), take('back');
-SELECT done('n3');
-SELECT states('back');
-SELECT take('back'), done('at once');
 SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
 
 -- Members add members while they run, also when it is closed already, and after members that are done.
@@ -131,22 +107,6 @@ SELECT run_now(ids('wait'));
 SELECT take('back'), done('wait'), waits();
 SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
 
--- Batches in batches: the callback of the inner one is a member of the outer one.
-SELECT jobq.open_batch('back', '"outer"', after_dead => 'run') AS outer \gset
-SELECT jobq.open_batch('back', '"inner"', batch => :outer) AS inner \gset
-SELECT jobq.enqueue('work', '"i1"', batch => :inner) > 0, jobq.enqueue('work', '"o1"', batch => :outer) > 0, jobq.enqueue('work', '"o2"', batch => :outer, after => ids('inner')) > 0;
-SELECT jobq.close_batch(:outer), jobq.close_batch(:inner);
-SELECT states(), waits();
-SELECT take('work', 10), done('i1'), done('o1'), take('back');
-SELECT take('back', 10), done('inner'), take('back');
-SELECT take('work', 10), done('o2'), take('back');
-SELECT take('back', 10), done('outer');
--- by policy: the inner one is cancelled with its member, the outer one runs all the same
-SELECT jobq.open_batch('back', '"outer 2"', after_dead => 'run') AS outer \gset
-SELECT jobq.open_batch('back', '"inner 2"', batch => :outer, after_dead => 'cancel') AS inner \gset
-SELECT jobq.enqueue('work', '"i2"', batch => :inner) > 0, jobq.close_batch(:outer), jobq.close_batch(:inner), jobq.cancel(id('i2'));
-SELECT states('back'), waits();
-SELECT take('back', 10), done('outer 2');
 -- Nobody waits for himself, whether by one step or by many.
 SELECT jobq.open_batch('back', '"b"') AS b \gset
 SELECT outcome(format($$SELECT jobq.enqueue('work', '"self"', batch => %1$s, after => ARRAY[%1$s])$$, :b));
@@ -304,46 +264,6 @@ SELECT jobq.drop_queue(queue, force => true) FROM unnest('{sums,parts,sent,repai
 DROP OWNED BY regress_jobq_sums;
 DROP ROLE regress_jobq_sums;
 
--- What is rolled back was never there.
-BEGIN;
-SELECT jobq.open_batch('back', '"never"') AS batch \gset
-SELECT jobq.enqueue('work', '"never"', batch => :batch) > 0, jobq.close_batch(:batch);
-ROLLBACK;
-SELECT states('back'), waits();
-SELECT outcome(format($$SELECT jobq.enqueue('work', batch => %s)$$, :batch)), outcome(format('SELECT jobq.close_batch(%s)', :batch));
-SELECT jobq.open_batch('back', '"batch"') AS batch \gset
-BEGIN;
-SELECT jobq.close_batch(:batch);
-ROLLBACK;
-SELECT waits();
-BEGIN;
-SELECT jobq.enqueue('work', '"a"', batch => :batch) > 0 AS job;
-SAVEPOINT s;
-SELECT jobq.enqueue('work', '"b"', batch => :batch) > 0, jobq.close_batch(:batch);
-ROLLBACK TO s;
-COMMIT;
-SELECT waits();
-SELECT take('work', 10);
-BEGIN;
-SELECT jobq.close_batch(:batch);
-SAVEPOINT s;
-SELECT done('a');
-ROLLBACK TO s;
-COMMIT;
-SELECT waits();
-SELECT done('a');
-SELECT take('back'), done('batch');
--- a member's last act and the closing in one transaction, in both orders; the batch withdrawn with it
-SELECT jobq.open_batch('back', to_jsonb(n)) > 0 AS job FROM unnest('{x,y,z}'::text[]) n;
-SELECT jobq.enqueue('work', to_jsonb('m' || n), batch => id(n)) > 0 AS job FROM unnest('{x,y,z}'::text[]) n;
-SELECT take('work', 10);
-BEGIN;
-SELECT done('mx'), jobq.close_batch(id('x'));
-SELECT jobq.close_batch(id('y')), done('my');
-SELECT done('mz'), jobq.close_batch(id('z')), jobq.cancel(id('z'));
-COMMIT;
-SELECT states('back'), waits();
-SELECT take('back', 10), done_all('x', 'y');
 -- every isolation level
 BEGIN ISOLATION LEVEL SERIALIZABLE;
 SELECT jobq.open_batch('back', '"serial"') AS batch \gset

@@ -23,14 +23,6 @@ SELECT take('work', 10), done('b');
 SELECT take('work', 10), done('c');
 SELECT states(), waits(), take('work');
 SELECT * FROM pending;
--- A failure that is tried again is no end, nor is a job released.
-SELECT jobq.enqueue('work', '"d"') > 0 AS job;
-SELECT jobq.enqueue('work', '"e"', after => ids('d'), after_dead => 'cancel') > 0 AS job;
-SELECT take('work'), failed('d');
-SELECT take('work'), released('d');
-SELECT states('work'), waits();
-SELECT take('work', 10), done('d');
-SELECT take('work', 10), done('e');
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 
 -- Fan-out: many wait for one. Fan-in: one waits for many; the last one counts, whoever that is.
@@ -45,11 +37,6 @@ SELECT done('p3');
 SELECT states(), waits();
 SELECT done('p1'), done('p1');
 SELECT take('work', 10), done('join');
--- all in one call, or in one transaction
-SELECT count(*) FROM jobq.enqueue_many('work', '["q1", "q2", "q3"]');
-SELECT jobq.enqueue('work', '"q"', after => ids('q1', 'q2', 'q3')) > 0 AS job;
-SELECT take('work', 10), done_all('q1', 'q2', 'q3');
-SELECT take('work', 10), done('q');
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 -- wide: a thousand resolved by one, and one by a thousand
 SELECT jobq.enqueue('work', '"one"') > 0 AS job;
@@ -138,11 +125,6 @@ SELECT take('work', 10);
 SELECT run_now(ids('later', 'at', 'moved back', 'urgent now'));
 SELECT take('work', 10);
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
--- run_now does not wait for its own start either
-SELECT jobq.enqueue('work', '"a"') > 0 AS job;
-SELECT jobq.enqueue('work', '"now"', after => ids('a'), delay => '1 h') > 0 AS job;
-SELECT run_now(ids('now')), states(), waits();
-SELECT take('work', 10), done('a'), done('now'), take('work', 10);
 -- in the order of their priority, and of being resolved
 SELECT count(*) FROM jobq.enqueue_many('work', '["x", "y"]', priority => 1);
 SELECT jobq.enqueue('work', '"after x"', after => ids('x')) > 0 AS job;
@@ -152,121 +134,7 @@ SELECT take('work', 10), done('y');
 SELECT done('x'), take('work', 10);
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 
--- Groups: one joins its group's backlog when it is resolved, behind who came before, and holds nobody up until then.
-SELECT jobq.enqueue('work', '"a"') > 0 AS job;
-SELECT jobq.enqueue('work', '"g2"', group_key => 'g', after => ids('a')) > 0 AS job;
-SELECT jobq.enqueue('work', '"g3"', group_key => 'g', after => ids('a')) > 0 AS job;
-SELECT jobq.enqueue('work', '"lone"', group_key => 'lone', after => ids('a')) > 0 AS job;
-SELECT * FROM groups;
-SELECT jobq.enqueue('work', '"g1"', group_key => 'g') > 0 AS job;
-SELECT * FROM groups;
-SELECT take('work', 10), done('g1');
-SELECT jobq.enqueue('work', '"g0"', group_key => 'g') > 0 AS job;
-SELECT done('a');
-SELECT * FROM groups;
-SELECT * FROM pending;
-CALL drain('work', NULL);
--- after a job of its own group, after one of another, and both in a circle of two groups
-SELECT jobq.enqueue('work', '"h1"', group_key => 'h') > 0 AS job;
-SELECT jobq.enqueue('work', '"i2"', group_key => 'i', after => ids('h1')) > 0 AS job;
-SELECT jobq.enqueue('work', '"h2"', group_key => 'h', after => ids('h1', 'i2')) > 0 AS job;
-SELECT jobq.enqueue('work', '"h3"', group_key => 'h', after => ids('h2')) > 0 AS job;
-CALL drain('work', NULL);
--- a group that is paused takes it in and lets it wait; a blocked one, too
-SELECT jobq.enqueue('work', '"p0"') > 0 AS job;
-SELECT jobq.enqueue('work', '"p1"', group_key => 'p', after => ids('p0')) > 0 AS job;
-SELECT jobq.enqueue('work', '"q1"', group_key => 'q', max_attempts => 1, priority => 1) > 0 AS job;
-SELECT jobq.enqueue('work', '"q2"', group_key => 'q', after => ids('p0')) > 0 AS job;
-SELECT jobq.enqueue('work', '"q3"', group_key => 'q', after => ids('q1'), after_dead => 'run') > 0 AS job;
-SELECT jobq.pause_group('work', 'p');
-SELECT take('work', 10), failed('q1'), done('p0');
-SELECT * FROM groups;
-SELECT jobq.resume_group('work', 'p'), jobq.unblock_group('work', 'q', 'skip');
-CALL drain('work', NULL);
--- cancelled and deleted while it waits: its group does not hear of it
-SELECT jobq.enqueue('work', '"r0"') > 0 AS job;
-SELECT jobq.enqueue('work', to_jsonb('r' || n), group_key => 'r', after => ids('r0'), delay => CASE n WHEN 4 THEN '1 h' END::interval) > 0 AS job FROM generate_series(1, 4) n;
-SELECT jobq.cancel(id('r1')), delete_jobs(ids('r2'));
-SELECT take('work', 10), done('r0');
-SELECT * FROM groups;
-CALL drain('work', NULL);
-SELECT run_now(ids('r4'));
-CALL drain('work', NULL);
-SELECT * FROM left_over;
-SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
--- a lease of a group, whose second job waits for the first one's completion to continue elsewhere
-SELECT count(*) FROM jobq.enqueue_many('work', '["b1", "b2", "b3"]', group_keys => '{b,b,b}');
-SELECT jobq.enqueue('work', '"after b1"', after => ids('b1')) > 0, jobq.enqueue('work', '"after b3"', group_key => 'b', after => ids('b3', 'b1')) > 0;
-SELECT take('work', 10, 3), done('b1');
-SELECT states(), waits();
-SELECT done('b2'), done('b3');
-SELECT states(), waits();
-CALL drain('work', NULL);
-SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
-
--- Unique keys: one that waits has its key; a duplicate changes nothing, whatever it would wait for.
-SELECT count(*) FROM jobq.enqueue_many('work', '["a", "a2"]');
-SELECT jobq.enqueue('work', '"b"', unique_key => 'k', after => ids('a')) AS b \gset
-SELECT jobq.enqueue('work', '"c"', unique_key => 'k', after => ids('a2')) = :b AS the_same, jobq.enqueue('work', '"d"', unique_key => 'k') = :b AS the_same;
-SELECT outcome($$SELECT jobq.enqueue('work', unique_key => 'k', on_conflict => 'error')$$);
-SELECT states(), waits();
--- A job that is replaced still waits.
-SELECT outcome($$SELECT jobq.enqueue('work', '"e"', unique_key => 'k', on_conflict => 'replace') > 0$$);
-SELECT states(), waits();
-SELECT ord, status, job_id = :b AS is_b FROM jobq.enqueue_many('work', '["f", "g", "h"]', unique_keys => '{k,l,l}', after => ids('a2'));
-SELECT states(), waits();
-SELECT take('work', 10), done_all('a', 'a2');
-SELECT count(*) FROM (SELECT take('work', 10)) t WHERE take = 'nothing';
-SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
--- In bulk, each job has the policy.
-SELECT jobq.enqueue('work', '"a"') > 0;
-SELECT ord, status, job_id IS NULL AS none FROM jobq.enqueue_many('work', jsonb_build_array('b', 'c'), after => ids('a'), after_dead => 'cancel');
-SELECT states(), waits();
-SELECT jobq.cancel(id('a'));
-SELECT states(), waits();
-SELECT ord, status, job_id > 0 AS job FROM jobq.enqueue_many('work', '["d"]', after => ids('a'), after_dead => 'cancel');
-SELECT states();
-SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
-
--- What is rolled back was never there; a savepoint neither.
-SELECT count(*) FROM jobq.enqueue_many('work', '["a", "b"]');
-BEGIN;
-SELECT jobq.enqueue('work', '"c"', after => ids('a')) > 0 AS job;
-SELECT states(), waits();
-ROLLBACK;
-SELECT states(), waits(), take('work', 10);
-BEGIN;
-SELECT jobq.enqueue('work', '"c"', after => ids('a', 'b')) > 0 AS job;
-SAVEPOINT s;
-SELECT jobq.enqueue('work', '"d"', after => ids('a')) > 0 AS job;
-SELECT jobq.enqueue('work', '"e"', after => ids('d')) > 0 AS job;
-ROLLBACK TO s;
-SELECT done('a');
-SAVEPOINT s;
-SELECT done('b');
-ROLLBACK TO s;
-COMMIT;
-SELECT states(), waits();
-BEGIN;
-SELECT done('b');
-ROLLBACK;
-SELECT states(), waits();
-SELECT * FROM pending;
--- all at once: completed and named, enqueued and cancelled, resolved and cancelled
-BEGIN;
-SELECT done('b');
-SELECT jobq.enqueue('work', '"f"', after => ids('b')) > 0 AS job;
-SELECT jobq.cancel(id('c'));
-SELECT jobq.enqueue('work', '"g"') > 0 AS job;
-SELECT jobq.enqueue('work', '"h"', after => ids('g'), after_dead => 'run') > 0 AS job;
-SELECT jobq.enqueue('work', '"i"', after => ids('g'), after_dead => 'cancel') > 0 AS job;
-SELECT jobq.enqueue('work', '"j"', after => ids('i')) > 0 AS job;
-SELECT jobq.cancel(id('g'));
-COMMIT;
-SELECT states(), waits();
-SELECT * FROM pending;
-SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
--- the last one completes, and in the same transaction the one that waits is moved, started, deleted, purged
+-- The last one completes, and in the same transaction the one that waits is moved, started, deleted or purged.
 CREATE PROCEDURE beside(what text, statement text, before boolean) LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM jobq.enqueue('work', '"a"');

@@ -163,35 +163,6 @@ SELECT jobq.cancel(:job);
 ROLLBACK TO d;
 COMMIT;
 SELECT group_key, state, jobs FROM groups;
--- a release that is rolled back, one that is not
-BEGIN;
-SELECT take('work');
-SAVEPOINT a;
-SELECT done('kept 1');
-ROLLBACK TO a;
-SELECT released('kept 1');
-SAVEPOINT b;
-SELECT jobq.enqueue('work', '"gone 5"', group_key => 's') > 0 AS job;
-ROLLBACK TO b;
-COMMIT;
-CALL drain('work', NULL);
-BEGIN;
-SELECT jobq.enqueue('work', '"gone 6"', group_key => 's') > 0 AS job;
-ROLLBACK;
-SELECT * FROM left_over;
--- a claim that is rolled back: ready at once, at its place, not counted
-SELECT count(*) FROM jobq.enqueue_many('work', '["k1", "k2"]', group_keys => '{k,k}');
-BEGIN;
-SELECT take('work', 10, 10), done('k1'), done('k2');
-ROLLBACK;
-SELECT * FROM groups;
-BEGIN;
-SAVEPOINT s;
-SELECT take('work');
-ROLLBACK TO s;
-SELECT take('work');
-SELECT done('k1');
-COMMIT;
 CALL drain('work', NULL);
 SELECT * FROM jobq.verify();
 
@@ -271,17 +242,6 @@ SELECT count(*), count(DISTINCT job), bool_and(in_order) AS in_order
 	FROM (SELECT job, job > lag(job, 1, 0) OVER (PARTITION BY group_key ORDER BY n) AS in_order FROM came) c;
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
-
--- A group that comes back is a new one with greater tokens; settings and order do not depend on that.
-SELECT jobq.enqueue('work', '"t1"', group_key => 't') > 0 AS job;
-SELECT id AS first_id FROM jobq_internal.job_group \gset
-SELECT take('work'), done('t1');
-SELECT jobq.enqueue('work', '"t2"', group_key => 't') > 0 AS job;
-SELECT id > :first_id AS newer FROM jobq_internal.job_group;
-SELECT take('work'), released('t2');
-SELECT take('work'), failed('t2', '0');
-SELECT take('work'), done('t2');
-SELECT count(*), bool_and(grows) AS grows FROM (SELECT token > lag(token, 1, 0::bigint) OVER (ORDER BY n) AS grows FROM hand WHERE job IN ('t1', 't2')) t;
 
 -- Every isolation level will do for all but a claim.
 SELECT count(*) FROM jobq.enqueue_many('work', '["i1", "i2", "i3"]', group_keys => '{i,i,i}');

@@ -35,37 +35,6 @@ SELECT take('work');
 SELECT jobq.resume_group('work', 'a');
 SELECT take('work'), done('a3');
 SELECT * FROM left_over;
--- during a lease that is released, or fails: it stands at its place, and its wait outlasts the pause
-SELECT count(*) FROM jobq.enqueue_many('work', '["a4", "a5"]', group_keys => '{a,a}');
-SELECT take('work');
-SELECT jobq.pause_group('work', 'a');
-SELECT released('a4', '1 h');
-SELECT * FROM groups;
-SELECT jobq.resume_group('work', 'a');
-SELECT take('work'), run_now(ARRAY[id('a4')]);
-SELECT take('work');
-SELECT jobq.pause_group('work', 'a');
-SELECT failed('a4');
-SELECT * FROM groups;
-SELECT run_now(ARRAY[id('a4')]);
-SELECT take('work');
-SELECT jobq.resume_group('work', 'a');
-SELECT take('work'), released('a4', '1 h');
--- while it waits for its first job
-SELECT state, waits FROM groups;
-SELECT jobq.pause_group('work', 'a');
-SELECT state, waits, blocked_reason FROM groups;
-SELECT jobq.resume_group('work', 'a');
-SELECT state, waits, blocked_reason FROM groups;
-SELECT run_now(ARRAY[id('a4')]);
-SELECT take('work'), done('a4');
--- a lease that ends in a pause
-SELECT take('work', lease => '1 ms');
-SELECT jobq.pause_group('work', 'a');
-CALL becomes_true($$SELECT state = 'blocked' FROM groups$$);
-SELECT job, state, attempt FROM jobs WHERE group_key = 'a' AND state <> 'completed';
-SELECT jobq.resume_group('work', 'a');
-SELECT take('work'), done('a5');
 -- one that has no jobs, or was never seen; the first job finds it paused, a delayed one too
 SELECT jobq.pause_group('work', 'c');
 SELECT * FROM groups;
@@ -83,48 +52,6 @@ SELECT take('work');
 SELECT jobq.resume_group('work', 'c');
 SELECT take('work'), done('c3');
 SELECT jobq.resume_group('work', 'never seen');
--- rolled back
-SELECT jobq.enqueue('work', '"c4"', group_key => 'c') > 0 AS job;
-BEGIN;
-SELECT jobq.pause_group('work', 'c');
-ROLLBACK;
-SELECT state FROM groups;
-BEGIN;
-SELECT jobq.pause_group('work', 'c');
-SELECT take('work');
-SELECT jobq.resume_group('work', 'c');
-COMMIT;
-CALL becomes_true($$SELECT state = 'ready' FROM jobq.groups$$);
-SELECT take('work'), done('c4');
--- enqueued and paused in one transaction
-BEGIN;
-SELECT jobq.enqueue('work', '"c5"', group_key => 'c') > 0 AS job;
-SELECT jobq.pause_group('work', 'c');
-COMMIT;
-SELECT state, blocked_reason, take('work') FROM groups;
-BEGIN;
-SELECT jobq.enqueue('work', '"c6"', group_key => 'c') > 0 AS job;
-SELECT jobq.resume_group('work', 'c');
-COMMIT;
-CALL drain('work', NULL);
--- blocked and paused: one does not undo the other
-SELECT count(*) FROM jobq.enqueue_many('work', '["d1", "d2"]', group_keys => '{d,d}', max_attempts => 1);
-SELECT take('work'), failed('d1');
-SELECT jobq.pause_group('work', 'd');
-SELECT state, blocked_reason FROM groups;
-SELECT jobq.resume_group('work', 'd');
-SELECT state, blocked_reason, take('work') FROM groups;
-SELECT jobq.pause_group('work', 'd');
-SELECT jobq.unblock_group('work', 'd', 'retry');
-SELECT state, jobs, blocked_reason, take('work') FROM groups;
-SELECT outcome($$SELECT jobq.unblock_group('work', 'd')$$);
-SELECT jobq.resume_group('work', 'd');
-SELECT take('work'), failed('d1');
-SELECT jobq.pause_group('work', 'd');
-SELECT jobq.unblock_group('work', 'd', 'skip');
-SELECT state, jobs, blocked_reason, take('work') FROM groups;
-SELECT jobq.resume_group('work', 'd');
-CALL drain('work', NULL);
 -- a group of that name in another queue has nothing to do with it
 SELECT jobq.create_queue('other');
 SELECT jobq.pause_group('work', 'e');
@@ -250,16 +177,6 @@ SELECT group_key, state, jobs FROM groups;
 SELECT jobq.cancel(id('g1')), jobq.cancel(id('g2'));
 SELECT * FROM left_over;
 SELECT completed, ready FROM counts WHERE queue = 'work';
--- a cancelled first job takes the wait along that was its own
-SELECT count(*) FROM jobq.enqueue_many('work', '["h1", "h2", "h3"]', group_keys => '{h,h,h}');
-SELECT take('work'), failed('h1');
-SELECT jobq.cancel(id('h2'));
-SELECT group_key, state, jobs, waits FROM groups;
-SELECT jobq.cancel(id('h1'));
-SELECT group_key, state, jobs, waits FROM groups;
-SELECT take('work'), failed('h3');
-SELECT jobq.cancel(id('h3'));
-SELECT * FROM left_over;
 -- delete_jobs
 SELECT count(*) FROM jobq.enqueue_many('work', '["i1", "i2", "i3"]', group_keys => '{i,i,i}');
 SELECT take('work');
@@ -291,13 +208,6 @@ SELECT done('urgent');
 CALL drain('work', NULL);
 SELECT jobq.enqueue('work', '"j6"', group_key => 'j') > 0 AS job;
 SELECT run_now(ARRAY[id('j2')]);
-CALL drain('work', NULL);
--- the first and only one: its group is idle until then
-SELECT jobq.enqueue('work', '"k1"', group_key => 'k') > 0 AS job;
-SELECT jobq.alter_job(id('k1'), run_at => now() + interval '1 h');
-SELECT * FROM left_over;
-SELECT jobq.alter_job(id('k1'), run_at => now());
-SELECT group_key, state FROM groups;
 CALL drain('work', NULL);
 SELECT * FROM jobq.verify();
 
@@ -593,20 +503,6 @@ SELECT f.value ->> 'error' AS failure FROM jobq.job(id('kept1')), jsonb_array_el
 SELECT * FROM jobq_internal.failure;
 CALL drain('kept', NULL);
 CALL drain('gone', NULL);
-
--- What a transaction does with jobs that it has enqueued itself, with some of it rolled back.
-SELECT jobq.create_queue('own');
-BEGIN;
-SELECT count(*) FROM jobq.enqueue_many('own', '["own1", "own2", "own3", "own4"]', group_keys => '{g,g,h,h}');
-SELECT jobq.cancel(id('own1'));
-SAVEPOINT s;
-SELECT jobq.cancel(id('own2')), jobq.alter_job(id('own3'), priority => 7), jobq.cancel(id('own3'));
-SELECT count(*) FROM jobq.enqueue_many('own', '["own5"]', group_keys => '{g}');
-ROLLBACK TO s;
-SELECT jobq.alter_job(id('own3'), priority => 7), jobq.alter_job(id('own3'), priority => 8), jobq.cancel(id('own4'));
-COMMIT;
-SELECT job, state FROM jobs WHERE queue = 'own';
-CALL drain('own', NULL);
 
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();

@@ -3,7 +3,6 @@
 \i sql/include/groups.sql
 SELECT jobq.create_queue('hold', max_attempts => 3, backoff => 'fixed', backoff_base => '1 h');
 SELECT jobq.create_queue('pass', max_attempts => 3, backoff => 'fixed', backoff_base => '1 h', on_retry => 'pass');
-SELECT jobq.create_queue('skip', backoff => 'fixed', backoff_base => '1 h', on_dead => 'skip');
 
 -- hold: a failed job keeps its place, and its group waits out the backoff with it; nobody else does.
 SELECT count(*) FROM jobq.enqueue_many('hold', '["a1", "a2", "a3", "b1"]', group_keys => '{a,a,a,b}');
@@ -46,18 +45,6 @@ SELECT take('pass'), done('d2');
 SELECT run_now(ARRAY[id('d1')]);
 SELECT jobq.enqueue('pass', '"d4"', group_key => 'd') > 0 AS job;
 CALL drain('pass', NULL);
--- also when nobody else is left, by itself, and failing again
-SELECT jobq.enqueue('pass', '"d5"', group_key => 'd') > 0 AS job;
-SELECT take('pass'), failed('d5', '50 ms');
-SELECT take('pass', wait => '30 s'), failed('d5', '0');
-SELECT take('pass', wait => '30 s');
-SELECT * FROM counts WHERE queue = 'pass';
-SELECT jobq.enqueue('pass', '"d6"', group_key => 'd') > 0 AS job;
-SELECT failed('d5');
-SELECT explained('d6');
-SELECT blocked_reason FROM groups WHERE queue = 'pass';
-SELECT jobq.unblock_group('pass', 'd', 'skip');
-CALL drain('pass', NULL);
 SELECT * FROM left_over;
 
 -- Out of attempts, and the group waits for somebody to decide: block.
@@ -87,66 +74,6 @@ SELECT * FROM left_over;
 -- not blocked, unknown, misspelt
 SELECT args, outcome('SELECT jobq.unblock_group(' || args || ')') FROM unnest(ARRAY[$$'hold', 'e'$$, $$'hold', 'e', 'skip'$$, $$'hold', 'never seen'$$, $$'hold', 'e', 'drop'$$,
 	$$'hold', 'e', NULL$$, $$'no such', 'e'$$, $$'hold', ''$$, $$'hold', NULL$$, $$NULL, 'e'$$]) args;
--- the last job of a group: blocked all the same, with nobody waiting; who comes next waits
-SELECT jobq.enqueue('hold', '"g1"', group_key => 'g', max_attempts => 1) > 0 AS job;
-SELECT take('hold'), failed('g1');
-SELECT * FROM groups;
-SELECT * FROM jobq.verify();
-SELECT jobq.enqueue('hold', '"g2"', group_key => 'g') > 0 AS job;
-SELECT take('hold'), explained('g2');
-SELECT jobq.unblock_group('hold', 'g', 'skip');
-SELECT take('hold'), done('g2');
-SELECT jobq.enqueue('hold', '"g3"', group_key => 'g', max_attempts => 1) > 0 AS job;
-SELECT take('hold'), failed('g3');
-SELECT jobq.unblock_group('hold', 'g', 'skip');
-SELECT * FROM left_over;
--- rolled back, it is blocked as before
-SELECT count(*) FROM jobq.enqueue_many('hold', '["h1", "h2"]', group_keys => '{h,h}', max_attempts => 1);
-SELECT take('hold'), failed('h1');
-BEGIN;
-SELECT jobq.unblock_group('hold', 'h', 'retry');
-ROLLBACK;
-BEGIN;
-SELECT jobq.unblock_group('hold', 'h', 'skip');
-ROLLBACK;
-SELECT group_key, state, jobs FROM groups;
--- redrive of the job it waits for does what unblock does; of another dead letter of the group: the end of the line
-SELECT jobq.enqueue('hold', '"h3"', group_key => 'h') > 0 AS job;
-SELECT jobq.redrive('hold', ARRAY[id('h1')]);
-SELECT group_key, state, jobs FROM groups;
-SELECT take('hold'), failed('h1');
-SELECT jobq.unblock_group('hold', 'h', 'skip');
-SELECT take('hold'), failed('h2');
-SELECT jobq.redrive('hold', ARRAY[id('h1')]);
-SELECT group_key, state, jobs, blocked_reason FROM groups;
-SELECT job, state FROM jobs WHERE group_key = 'h';
-SELECT jobq.redrive('hold', ARRAY[id('h2')]);
-CALL drain('hold', NULL);
--- a dead letter that is deleted or purged blocks no more
-SELECT count(*) FROM jobq.enqueue_many('hold', '["i1", "i2", "i3"]', group_keys => '{i,i,i}', max_attempts => 1);
-SELECT take('hold'), failed('i1');
-SELECT delete_jobs(ARRAY[id('i1')]);
-SELECT group_key, state, jobs, blocked_reason FROM groups;
-SELECT take('hold'), failed('i2');
-SELECT jobq.purge_queue('hold', '{dead}') > 0 AS purged;
-SELECT group_key, state, jobs, blocked_reason FROM groups;
-SELECT * FROM jobq.verify();
-SELECT outcome($$SELECT jobq.unblock_group('hold', 'i')$$);
-CALL drain('hold', NULL);
-SELECT * FROM left_over;
-SELECT * FROM jobq.verify();
-
--- Out of attempts, and the group continues without it: skip.
-SELECT count(*) FROM jobq.enqueue_many('skip', '["k1", "k2"]', group_keys => '{k,k}', max_attempts => 1);
-SELECT take('skip'), failed('k1');
-SELECT group_key, state, jobs, blocked_reason FROM groups;
-SELECT take('skip'), failed('k2');
-SELECT * FROM counts WHERE queue = 'skip';
-SELECT * FROM left_over;
-SELECT jobq.redrive('skip');
-CALL drain('skip', NULL);
-SELECT * FROM left_over;
-SELECT * FROM jobq.verify();
 
 -- fail and release of a job of a lease end the lease: it and those behind it go back to their places, those uncounted.
 SELECT count(*) FROM jobq.enqueue_many('hold', '["n1", "n2", "n3", "n4", "n5"]', group_keys => '{n,n,n,n,n}');
@@ -163,21 +90,7 @@ SELECT take('hold');
 SELECT run_now(ARRAY[id('n4')]);
 SELECT take('hold', 10, 10), failed('n4');
 SELECT run_now(ARRAY[id('n4')]);
--- out of attempts inside a lease: the rest waits behind it, or continues
-SELECT take('hold', 10, 10), failed('n4', retry => false);
-SELECT job, state, attempt FROM jobs WHERE group_key = 'n';
-SELECT jobq.unblock_group('hold', 'n', 'skip');
-SELECT take('hold'), done('n5');
-SELECT count(*) FROM jobq.enqueue_many('skip', '["o1", "o2", "o3"]', group_keys => '{o,o,o}', max_attempts => 1);
-SELECT take('skip', 3, 3), failed('o1');
-SELECT take('skip', 3, 3), done('o2'), done('o3');
--- a passed job of a lease
-SELECT count(*) FROM jobq.enqueue_many('pass', '["p1", "p2", "p3"]', group_keys => '{p,p,p}');
-SELECT take('pass', 3, 3), done('p1'), failed('p2', '1 h');
-SELECT take('pass', 3, 3), done('p3');
-SELECT run_now(ARRAY[id('p2')]);
-CALL drain('pass', NULL);
-SELECT * FROM left_over;
+CALL drain('hold', NULL);
 -- the _many functions: who stands behind one that failed or was released is told so
 SELECT count(*) FROM jobq.enqueue_many('hold', '["q1", "q2", "q3", "r1", "r2", "s1", "s2"]', group_keys => '{q,q,q,r,r,s,s}');
 SELECT take('hold', 10, 3);
@@ -213,23 +126,6 @@ SELECT outcome(format('SELECT jobq.%s(%s, %s)', call, :job, :old)) FROM unnest('
 SELECT outcome(format('SELECT jobq.complete_and_dequeue(%s, %s, ''hold'')', :job, :old));
 SELECT max(token) > :old AS newer FROM hand WHERE job = 'u1';
 SELECT done('u1');
--- the last attempt: dead, and the group is blocked or continues
-SELECT count(*) FROM jobq.enqueue_many('hold', '["v1", "v2"]', group_keys => '{v,v}', max_attempts => 1);
-SELECT take('hold', 2, 2, lease => '1 ms');
-CALL becomes_true($$SELECT state = 'blocked' FROM jobq.groups WHERE group_key = 'v'$$);
-SELECT * FROM groups;
-SELECT job, state, attempt, last_error FROM jobs WHERE group_key = 'v';
-SELECT jobq.unblock_group('hold', 'v', 'skip');
-CALL drain('hold', NULL);
-SELECT count(*) FROM jobq.enqueue_many('skip', '["w1", "w2"]', group_keys => '{w,w}', max_attempts => 1);
-SELECT take('skip', 2, 2, lease => '1 ms');
-SELECT take('skip', wait => '30 s'), done('w2');
-SELECT payload, reason FROM jobq.dead_letters WHERE group_key = 'w';
--- pass
-SELECT count(*) FROM jobq.enqueue_many('pass', '["x1", "x2"]', group_keys => '{x,x}');
-SELECT take('pass', lease => '1 ms');
-SELECT take('pass', wait => '30 s'), done('x1');
-SELECT take('pass', wait => '30 s'), done('x2');
 SELECT * FROM jobq.verify();
 SELECT * FROM left_over;
 

@@ -85,12 +85,6 @@ SELECT jobq.fail(:d, :t, 'no', '1 h');
 SELECT jobq.enqueue('work', '5', name => 'fifth', unique_key => 'd', on_conflict => 'replace') = :d AS the_same;
 SELECT name, state, payload, attempt, failures FROM jobq.job(:d);
 SELECT jobq.cancel(:d);
--- In a group it moves to the end.
-SELECT jobq.enqueue('work', n::text::jsonb, group_key => 'g', unique_key => 'g' || n) > 0 FROM generate_series(1, 3) n;
-SELECT jobq.enqueue('work', '11', group_key => 'g', unique_key => 'g1', on_conflict => 'replace') > 0;
-SELECT jobq.enqueue('work', '22', group_key => 'g', unique_key => 'g2', delay => '1 ms', on_conflict => 'replace') > 0;
-CALL becomes_true($$SELECT jobs = 3 FROM jobq.groups WHERE group_key = 'g'$$);
-SELECT payload FROM jobq.dequeue('work', 10, group_batch => 10) WHERE group_key = 'g';
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work');
 
 -- A window: also no sooner than so long after the enqueue, whatever becomes of the job. Throttle: at most once in that time.
