@@ -224,7 +224,7 @@ def enqueue_statement(
     It returns the id, 0 if the job is left out, or NULL if the queue has to be created first.
     """
     members = describe(options)
-    values = [queue, payload, members.pop("name", None)]
+    values: list[str | None] = [queue, payload, members.pop("name", None)]
     if not members:
         return "SELECT jobq._enqueue({}, {}, {}, NULL)", values
     # A key is written without escapes, which a database in SQL_ASCII cannot read.
