@@ -87,7 +87,7 @@ my %arguments = (
 	create_queue => [q{'n'}], alter_group => [q{'q', 'MARK-group', 2}], drop_handler => [q{'q', 'MARK-name'}],
 	alter_job => [ map { ("$_, '1'", "$_, run_at => '2000-01-01'") } @jobs ], redrive => [ q{'q'}, q{'q', error_kind => 'MARK-error'} ],
 	await => ["$active, $token, '{$done}'"], end_leases => [ q{'w', 'q'}, q{'w'} ], events => [ '', q{queue => 'q'} ],
-	_job_stats => [ '', q{'q'}, q{per => 'group'} ], problems => [q{'0'}], schedule_next => [q{'@daily', after => '2000-01-01'}],
+	_job_stats => [ '', q{'q'}, q{per => 'group'} ], problems => [q{'0'}], schedule_next => [q{'@daily', start_after => '2000-01-01'}],
 	once => [ q{'key'}, q{'other'} ], wait => [ q{'{q}', '0'}, q{'{q*}', '0'} ],
 	wait_job => [ map { "$_, '0'" } @jobs ], wait_idle => [ q{'{q}', '0'}, q{'{}', '0', stop_at => '2000-01-01'} ],
 	map { $_ => [q{'MARK-schedule'}] } qw(unschedule run_schedule pause_schedule resume_schedule));
