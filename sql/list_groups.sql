@@ -76,7 +76,7 @@ SELECT jobq.grant_queue('work', 'regress_jobq_reader', '{manage}');
 SET ROLE regress_jobq_reader;
 SELECT count(*) FROM jobq._list_groups('work', 'blocked');
 SELECT count(*) FROM jobq._list_groups('other');
-SELECT count(*) FROM jobq_internal.group_rows(1, '{a}');
+SELECT count(*) FROM jobq_internal.group_page(1, NULL, NULL, NULL, 1);
 RESET ROLE;
 
 SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('other', force => true), jobq.drop_queue('third', force => true);

@@ -17,10 +17,25 @@ SELECT count(*) FROM jobq._search('Order');
 SELECT jobq.cancel(:b);
 SELECT kind, queue FROM jobq._search('order-18') UNION ALL SELECT kind, queue FROM jobq._search(:'b');
 
+-- The session plans the lists now, while the tables are almost empty.
+ANALYZE jobq_internal.job, jobq_internal.job_group, jobq_internal.group_backlog, jobq_internal.ready, jobq_internal.lease;
+CREATE VIEW listed AS SELECT (SELECT count(*) FROM jobq.list_jobs('orders', 'ready')) AS jobs, (SELECT count(*) FROM jobq._list_groups('orders')) AS groups,
+	(SELECT count(*) FROM jobq._list_groups('orders', 'ready')) AS ready_groups, (SELECT count(*) FROM jobq._search('many')) AS found;
+TABLE listed;
+
 -- Ten of each kind, however many there are.
 SELECT count(*) FROM jobq.enqueue_many('orders', (SELECT jsonb_agg(n) FROM generate_series(1, 30000) n), group_keys => (SELECT array_agg('many ' || n) FROM generate_series(1, 30000) n));
 SELECT kind, count(*) FROM jobq._search('many') GROUP BY 1;
 SELECT key FROM jobq._search('many 2999') ORDER BY 1;
+-- Those plans still read only a few rows.
+CREATE VIEW rows_read AS SELECT sum(pg_stat_get_xact_tuples_returned(oid)) AS n FROM pg_class WHERE relnamespace = 'jobq_internal'::regnamespace;
+BEGIN;
+SELECT n AS before FROM rows_read \gset
+TABLE listed;
+SELECT n - :before BETWEEN 160 AND 5000 AS few FROM rows_read;
+COMMIT;
+DROP VIEW listed, rows_read;
+
 \set VERBOSITY terse
 SELECT * FROM jobq._search('');
 SELECT * FROM jobq._search(repeat('x', 257));

@@ -11,8 +11,8 @@
  * The statements read few rows, but the planner does not know this. To compile one can take a
  * hundred times as long as to run it, so the server does not.
  *
- * Every statement sees everything that was committed before it began, whatever the isolation level.
- * Callers rely on locks, not on an old snapshot.
+ * A statement sees everything that was committed before it began, whatever the isolation level.
+ * Callers rely on locks, not on an old snapshot. Only spi_read() keeps the snapshot of its caller.
  *
  *-------------------------------------------------------------------------
  */
@@ -48,8 +48,8 @@ spi_owner(void)
 }
 
 /* Sets an option until the end of the scope. */
-static void
-set_option(const char *name, const char *value)
+void
+spi_set_option(const char *name, const char *value)
 {
 	(void) set_config_option(name, value, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0,
 							 false);
@@ -70,10 +70,10 @@ spi_begin(SpiScope *scope)
 	GetUserIdAndSecContext(&scope->userid, &scope->sec_context);
 	SetUserIdAndSecContext(spi_owner(), scope->sec_context | SECURITY_LOCAL_USERID_CHANGE);
 	scope->nestlevel = NewGUCNestLevel();
-	set_option("search_path", "pg_catalog, pg_temp");
-	set_option("jit", "off");
+	spi_set_option("search_path", "pg_catalog, pg_temp");
+	spi_set_option("jit", "off");
 	if (quote_all_identifiers)
-		set_option("quote_all_identifiers", "off"); /* for the signatures of functions */
+		spi_set_option("quote_all_identifiers", "off"); /* for the signatures of functions */
 	if (SPI_connect() != SPI_OK_CONNECT)
 		elog(ERROR, "SPI_connect failed");
 }
@@ -106,14 +106,9 @@ run_plan(SPIPlanPtr plan, const char *sql, int result, Datum *values, const char
 	return SPI_processed;
 }
 
-/*
- * Runs a statement inside a scope. Returns the number of processed rows. Until the next statement,
- * spi_value() reads the rows that it has returned.
- *
- * nulls is NULL, or has a character for each value: 'n' if it is null, otherwise a space.
- */
-uint64
-spi_run(SpiStatement *statement, Datum *values, const char *nulls)
+/* Returns the plan of a statement, which the session keeps. */
+static SPIPlanPtr
+kept_plan(SpiStatement *statement)
 {
 	if (statement->plan == NULL)
 	{
@@ -125,7 +120,28 @@ spi_run(SpiStatement *statement, Datum *values, const char *nulls)
 				 statement->sql);
 		statement->plan = plan;
 	}
-	return run_plan(statement->plan, statement->sql, statement->result, values, nulls);
+	return statement->plan;
+}
+
+/*
+ * Runs a statement inside a scope. Returns the number of processed rows. Until the next statement,
+ * spi_value() reads the rows that it has returned.
+ *
+ * nulls is NULL, or has a character for each value: 'n' if it is null, otherwise a space.
+ */
+uint64
+spi_run(SpiStatement *statement, Datum *values, const char *nulls)
+{
+	return run_plan(kept_plan(statement), statement->sql, statement->result, values, nulls);
+}
+
+/* Does the same for a SELECT, but with the active snapshot, as a stable function must. */
+uint64
+spi_read(SpiStatement *statement, Datum *values, const char *nulls)
+{
+	if (SPI_execute_plan(kept_plan(statement), values, nulls, true, 0) != SPI_OK_SELECT)
+		elog(ERROR, "statement is no SELECT: %s", statement->sql);
+	return SPI_processed;
 }
 
 /*

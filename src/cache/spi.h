@@ -30,8 +30,10 @@ typedef struct SpiScope
 
 extern Oid spi_owner(void);
 extern void spi_begin(SpiScope *scope);
+extern void spi_set_option(const char *name, const char *value);
 extern void spi_end(SpiScope *scope);
 extern uint64 spi_run(SpiStatement *statement, Datum *values, const char *nulls);
+extern uint64 spi_read(SpiStatement *statement, Datum *values, const char *nulls);
 extern uint64 spi_run_alone(SpiStatement *statement, Datum *values, const char *nulls);
 extern uint64 spi_run_once(const char *sql, int result, int nargs, Oid *argtypes, Datum *values,
 						   const char *nulls);

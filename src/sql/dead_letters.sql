@@ -1,5 +1,11 @@
 -- The functions and views that show and redrive dead letters.
 
+CREATE VIEW jobq_internal.dead_letter_kind AS
+SELECT d.*, jobq._error_kind(coalesce(d.last_error, d.reason)) COLLATE "C" AS kind
+FROM jobq_internal.dead_letter d;
+COMMENT ON VIEW jobq_internal.dead_letter_kind IS
+'Internal: the dead letters with the kinds of their errors, as an index has them.';
+
 CREATE VIEW jobq.dead_letters WITH (security_barrier) AS
 SELECT d.id AS job_id,
 	q.name AS queue,
@@ -15,11 +21,11 @@ SELECT d.id AS job_id,
 	d.died AS finished_at,
 	d.failures,
 	d.group_key,
-	jobq._error_kind(coalesce(d.last_error, d.reason)) COLLATE "C" AS error_kind,
+	d.kind AS error_kind,
 	d.started AS started_at,
 	d.worker,
 	d.outdated
-FROM jobq_internal.dead_letter d
+FROM jobq_internal.dead_letter_kind d
 	LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
 WHERE jobq_internal.may_read(d.queue_id);
 COMMENT ON VIEW jobq.dead_letters IS 'Dead letters: the whole job, and why it died.';

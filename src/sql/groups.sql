@@ -45,114 +45,121 @@ Errors: 55000 if the group is not blocked, or, with retry, if the dead letter no
 another job has its unique key, 42704 if the queue does not exist, 22023 if group_key or head is not
 valid, 22004 if queue or group_key is NULL.';
 
-CREATE VIEW jobq_internal.parallel_leases AS
-SELECT l.group_id, count(*)::int AS leases,
-	sum((SELECT count(*) FROM jobq_internal.job j WHERE j.id = ANY (l.job_ids)))::bigint AS jobs
-FROM jobq_internal.lease l
-	JOIN jobq_internal.queue q ON q.id = l.queue_id
-WHERE l.group_id IS NOT NULL AND q.group_concurrency IS NOT NULL
-GROUP BY l.group_id;
-COMMENT ON VIEW jobq_internal.parallel_leases IS
-'Internal: the leases of each parallel group, and their unfinished jobs.';
-
--- The table that contains the ticket of a group determines its state. A query by key uses indexes,
--- except for the leases, which are few. Idle groups have no row in job_group, so those with
--- settings come from group_setting. security_barrier has no effect on a view that is a UNION, so
--- the UNION is in a subquery.
+-- The table that contains the ticket of a group determines its state. Idle groups have no row in
+-- job_group, so those with settings come from group_setting.
 --
 -- OFFSET 0 makes the planner look for each group in the indexes. These tables are often empty when
--- they are analyzed. The planner would then compare all groups with all tickets.
+-- they are analyzed. The planner would then compare all groups with all tickets. The leases have no
+-- index on the group. So when a query first meets a group that can have one, it reads all of them
+-- into a JSON object, which has the tokens of each group.
+CREATE VIEW jobq_internal.group_full AS
+SELECT q.id AS queue_id,
+	q.name AS queue,
+	g.id AS group_id,
+	g.group_key,
+	CASE
+		WHEN l.draining THEN 'migrating'
+		WHEN l.token IS NOT NULL THEN 'leased'
+		WHEN h.group_id IS NOT NULL THEN 'blocked'
+		WHEN cardinality(t.tokens) >= coalesce(s.concurrency, q.group_concurrency) THEN 'full'
+		WHEN t.tokens IS NOT NULL AND r.seq IS NULL AND d.group_id IS NULL THEN 'leased'
+		WHEN d.group_id IS NOT NULL THEN 'wait'
+		ELSE 'ready'
+	END AS state,
+	(SELECT coalesce(sum((SELECT count(*) FROM jobq_internal.job j
+		WHERE j.id = ANY (x.job_ids))), 0)
+		FROM jobq_internal.lease x WHERE x.token = ANY (t.tokens))::bigint AS leased_jobs,
+	l.worker,
+	l.token,
+	jobq_internal.lease_end(l.token, l.lease_until) AS lease_expires_at,
+	nullif(d.visible_at, '9999-01-01Z') AS wake_at,
+	nullif(concat_ws('; ',
+		CASE WHEN h.reason = 'blocked' THEN format('dead job %s: %s', h.dead_job,
+			coalesce((SELECT x.reason FROM jobq_internal.dead_letter x WHERE x.id = h.dead_job),
+				'no dead letter any more')) END,
+		CASE WHEN s.paused OR h.reason = 'paused' THEN 'paused' END), '') AS blocked_reason,
+	coalesce(h.dead_job,
+		CASE WHEN l.token IS NOT NULL THEN (SELECT j.id FROM jobq_internal.job j
+			WHERE j.id = ANY (l.job_ids) ORDER BY array_position(l.job_ids, j.id) LIMIT 1) END,
+		(SELECT n.job_id FROM jobq_internal.group_backlog n WHERE n.group_id = g.id
+			ORDER BY n.group_seq, n.version DESC LIMIT 1)) AS head_job_id,
+	coalesce(h.since, l.started,
+		CASE WHEN d.group_id IS NOT NULL THEN (SELECT coalesce(n.since, j.created)
+			FROM jobq_internal.group_backlog n
+				JOIN jobq_internal.job j ON j.id = n.job_id
+			WHERE n.group_id = g.id
+			ORDER BY n.group_seq, n.version DESC LIMIT 1) END) AS wait_began_at,
+	r.priority::int AS priority,
+	r.seq AS turn,
+	coalesce(s.weight, 1) AS weight,
+	coalesce(s.lease,
+		(SELECT j.group_lease FROM jobq_internal.group_backlog n JOIN jobq_internal.job j
+			ON j.id = n.job_id
+			WHERE n.group_id = g.id ORDER BY n.group_seq, n.version DESC LIMIT 1),
+		q.group_lease, q.lease) AS lease,
+	coalesce(s.rate_limit, q.group_rate_limit) AS rate_limit,
+	coalesce(s.rate_interval, q.group_rate_interval) AS rate_interval,
+	CASE WHEN q.group_concurrency IS NOT NULL
+		THEN coalesce(s.concurrency, q.group_concurrency) END AS concurrency,
+	coalesce(cardinality(t.tokens), 0) AS active
+FROM jobq_internal.queue q
+	JOIN jobq_internal.job_group g ON g.queue_id = q.id
+	LEFT JOIN LATERAL (SELECT r.priority, r.seq
+		FROM jobq_internal.ready r
+		WHERE r.job_id = g.id AND r.lane > 1
+		OFFSET 0) r ON true
+	LEFT JOIN LATERAL (SELECT h.group_id, h.reason, h.dead_job, h.since
+		FROM jobq_internal.blocked_group h
+		WHERE h.group_id = g.id
+		OFFSET 0) h ON true
+	LEFT JOIN LATERAL (SELECT d.group_id, d.visible_at
+		FROM jobq_internal.delayed d
+		WHERE d.job_id = g.id AND d.group_id = g.id
+		OFFSET 0) d ON true
+	LEFT JOIN LATERAL (SELECT s.*
+		FROM jobq_internal.group_setting s
+		WHERE s.queue_id = g.queue_id AND s.group_key = g.group_key
+		OFFSET 0) s ON true
+	LEFT JOIN LATERAL (SELECT ((SELECT jsonb_object_agg(x.group_id, x.tokens::text)
+			FROM (SELECT x.group_id, array_agg(x.token) AS tokens
+				FROM jobq_internal.lease x
+				WHERE x.group_id IS NOT NULL
+				GROUP BY x.group_id) x) ->> g.id::text)::bigint[] AS tokens
+		WHERE q.group_concurrency IS NOT NULL OR num_nonnulls(r.seq, h.group_id, d.group_id) = 0
+		OFFSET 0) t ON true
+	LEFT JOIN LATERAL (SELECT l.*
+		FROM jobq_internal.lease l
+		WHERE l.token = t.tokens[1] AND q.group_concurrency IS NULL
+		OFFSET 0) l ON true
+UNION ALL
+SELECT q.id, q.name, NULL::bigint, s.group_key, 'idle', 0::bigint, NULL, NULL::bigint,
+	NULL::timestamptz, NULL::timestamptz, CASE WHEN s.paused THEN 'paused' END, NULL::bigint,
+	NULL::timestamptz, NULL::int, NULL::bigint, coalesce(s.weight, 1),
+	coalesce(s.lease, q.group_lease, q.lease), coalesce(s.rate_limit, q.group_rate_limit),
+	coalesce(s.rate_interval, q.group_rate_interval),
+	CASE WHEN q.group_concurrency IS NOT NULL
+		THEN coalesce(s.concurrency, q.group_concurrency) END,
+	0
+FROM jobq_internal.queue q
+	JOIN jobq_internal.group_setting s ON s.queue_id = q.id
+WHERE NOT EXISTS (SELECT FROM jobq_internal.job_group g
+	WHERE g.queue_id = s.queue_id AND g.group_key = s.group_key);
+COMMENT ON VIEW jobq_internal.group_full IS
+'Internal: every group, for the view groups and _list_groups(). These count its backlog.';
+
 CREATE VIEW jobq.groups WITH (security_barrier) AS
-SELECT u.queue, u.group_key, u.state, u.jobs, u.worker, u.token, u.lease_expires_at, u.wake_at,
-	u.blocked_reason, u.head_job_id, u.wait_began_at, u.priority, u.turn, u.weight, u.lease,
-	u.rate_limit, CASE WHEN u.rate_limit IS NOT NULL THEN u.rate_interval END AS rate_interval,
-	u.concurrency, u.active
-FROM (
-	SELECT q.id AS queue_id,
-		q.name AS queue,
-		g.group_key,
-		CASE
-			WHEN l.draining THEN 'migrating'
-			WHEN l.token IS NOT NULL THEN 'leased'
-			WHEN h.group_id IS NOT NULL THEN 'blocked'
-			WHEN p.leases >= coalesce(s.concurrency, q.group_concurrency) THEN 'full'
-			WHEN p.leases > 0 AND r.seq IS NULL AND d.group_id IS NULL THEN 'leased'
-			WHEN d.group_id IS NOT NULL THEN 'wait'
-			ELSE 'ready'
-		END AS state,
-		(SELECT count(*) FROM jobq_internal.group_backlog n WHERE n.group_id = g.id)
-			+ CASE WHEN l.token IS NULL THEN coalesce(p.jobs, 0)
-				ELSE (SELECT count(*) FROM jobq_internal.job j
-					WHERE j.id = ANY (l.job_ids)) END AS jobs,
-		l.worker,
-		l.token,
-		jobq_internal.lease_end(l.token, l.lease_until) AS lease_expires_at,
-		nullif(d.visible_at, '9999-01-01Z') AS wake_at,
-		nullif(concat_ws('; ',
-			CASE WHEN h.reason = 'blocked' THEN format('dead job %s: %s', h.dead_job,
-				coalesce((SELECT x.reason FROM jobq_internal.dead_letter x WHERE x.id = h.dead_job),
-					'no dead letter any more')) END,
-			CASE WHEN s.paused OR h.reason = 'paused' THEN 'paused' END), '') AS blocked_reason,
-		coalesce(h.dead_job,
-			CASE WHEN l.token IS NOT NULL THEN (SELECT j.id FROM jobq_internal.job j
-				WHERE j.id = ANY (l.job_ids) ORDER BY array_position(l.job_ids, j.id) LIMIT 1) END,
-			(SELECT n.job_id FROM jobq_internal.group_backlog n WHERE n.group_id = g.id
-				ORDER BY n.group_seq, n.version DESC LIMIT 1)) AS head_job_id,
-		coalesce(h.since, l.started,
-			CASE WHEN d.group_id IS NOT NULL THEN (SELECT coalesce(n.since, j.created)
-				FROM jobq_internal.group_backlog n
-					JOIN jobq_internal.job j ON j.id = n.job_id
-				WHERE n.group_id = g.id
-				ORDER BY n.group_seq, n.version DESC LIMIT 1) END) AS wait_began_at,
-		r.priority::int AS priority,
-		r.seq AS turn,
-		coalesce(s.weight, 1) AS weight,
-		coalesce(s.lease,
-			(SELECT j.group_lease FROM jobq_internal.group_backlog n JOIN jobq_internal.job j
-				ON j.id = n.job_id
-				WHERE n.group_id = g.id ORDER BY n.group_seq, n.version DESC LIMIT 1),
-			q.group_lease, q.lease) AS lease,
-		coalesce(s.rate_limit, q.group_rate_limit) AS rate_limit,
-		coalesce(s.rate_interval, q.group_rate_interval) AS rate_interval,
-		CASE WHEN q.group_concurrency IS NOT NULL
-			THEN coalesce(s.concurrency, q.group_concurrency) END AS concurrency,
-		coalesce(p.leases, CASE WHEN l.token IS NULL THEN 0 ELSE 1 END) AS active
-	FROM jobq_internal.queue q
-		JOIN jobq_internal.job_group g ON g.queue_id = q.id
-		LEFT JOIN LATERAL (SELECT r.priority, r.seq
-			FROM jobq_internal.ready r
-			WHERE r.job_id = g.id AND r.lane > 1
-			OFFSET 0) r ON true
-		LEFT JOIN jobq_internal.lease l ON l.group_id = g.id AND q.group_concurrency IS NULL
-		LEFT JOIN jobq_internal.parallel_leases p ON p.group_id = g.id
-		LEFT JOIN LATERAL (SELECT h.group_id, h.reason, h.dead_job, h.since
-			FROM jobq_internal.blocked_group h
-			WHERE h.group_id = g.id
-			OFFSET 0) h ON true
-		LEFT JOIN LATERAL (SELECT d.group_id, d.visible_at
-			FROM jobq_internal.delayed d
-			WHERE d.job_id = g.id AND d.group_id = g.id
-			OFFSET 0) d ON true
-		LEFT JOIN jobq_internal.group_setting s ON s.queue_id = g.queue_id
-			AND s.group_key = g.group_key
-	UNION ALL
-	SELECT q.id, q.name, s.group_key, 'idle', 0::bigint, NULL, NULL::bigint, NULL::timestamptz,
-		NULL::timestamptz, CASE WHEN s.paused THEN 'paused' END, NULL::bigint, NULL::timestamptz,
-		NULL::int, NULL::bigint, coalesce(s.weight, 1), coalesce(s.lease, q.group_lease, q.lease),
-		coalesce(s.rate_limit, q.group_rate_limit),
-		coalesce(s.rate_interval, q.group_rate_interval),
-		CASE WHEN q.group_concurrency IS NOT NULL
-			THEN coalesce(s.concurrency, q.group_concurrency) END,
-		0
-	FROM jobq_internal.queue q
-		JOIN jobq_internal.group_setting s ON s.queue_id = q.id
-	WHERE NOT EXISTS (SELECT FROM jobq_internal.job_group g
-		WHERE g.queue_id = s.queue_id AND g.group_key = s.group_key)
-) u
+SELECT u.queue, u.group_key, u.state,
+	(SELECT count(*) FROM jobq_internal.group_backlog n WHERE n.group_id = u.group_id)
+		+ u.leased_jobs AS jobs,
+	u.worker, u.token, u.lease_expires_at, u.wake_at, u.blocked_reason, u.head_job_id,
+	u.wait_began_at, u.priority, u.turn, u.weight, u.lease, u.rate_limit,
+	CASE WHEN u.rate_limit IS NOT NULL THEN u.rate_interval END AS rate_interval, u.concurrency,
+	u.active
+FROM jobq_internal.group_full u
 WHERE jobq_internal.may_read(u.queue_id);
 COMMENT ON VIEW jobq.groups IS
 'Groups that have waiting or active jobs, are blocked, or have settings. A query by queue and
-group_key reads a few index pages and the leases.';
+group_key reads a few index pages, and the leases if the group can have one.';
 COMMENT ON COLUMN jobq.groups.state IS
 '- idle: it has no jobs
 - ready: it can be taken
@@ -204,7 +211,7 @@ Errors: 55000 if the extension has changed.';
 -- The longest backlogs, without counting all of them. long_backlogs() finds each group that fills
 -- two pages of the index, which are less than 500 jobs. Among shorter backlogs, the view compares
 -- only some. The subqueries with OFFSET 0 make the planner use the indexes. The view groups is read
--- once for all keys, because it reads all leases each time.
+-- once for all keys, because it can read all leases each time.
 CREATE VIEW jobq.biggest_groups WITH (security_barrier) AS
 SELECT q.name AS queue, d.*
 FROM jobq_internal.queue q
@@ -246,111 +253,6 @@ COMMENT ON VIEW jobq.biggest_groups IS
 'Up to 100 groups of each queue with the longest backlogs, with the columns of the view groups. Add
 a condition on queue. Takes milliseconds, however many groups there are. Contains all groups with
 more than 500 jobs. If the longest backlogs are shorter, it may miss some of them.';
-
--- Reads the groups of a queue that have these keys, in this order, for _list_groups(). The columns
--- are those of the view groups, but a backlog counts as 1,000 jobs at most. The leases have no
--- index on the group. They are read once, and only if the queue is parallel or one of the groups
--- has no ticket.
-CREATE FUNCTION jobq_internal.group_rows(queue_id int, keys text[])
-	RETURNS TABLE (group_key text, state text, jobs bigint, worker text, token bigint,
-		lease_expires_at timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint,
-		wait_began_at timestamptz, priority int, turn bigint, weight int, lease interval,
-		rate_limit int, rate_interval interval, concurrency int, active int)
-	LANGUAGE sql STABLE ROWS 50
-BEGIN ATOMIC
-WITH k AS MATERIALIZED (
-	SELECT k.n, k.group_key, g.id, r.priority, r.seq, h.reason, h.dead_job, h.since, d.visible_at
-	FROM unnest($2) WITH ORDINALITY k (group_key, n)
-		LEFT JOIN LATERAL (SELECT g.id
-			FROM jobq_internal.job_group g
-			WHERE g.queue_id = $1 AND g.group_key = k.group_key COLLATE "C"
-			ORDER BY g.id DESC
-			LIMIT 1) g ON true
-		LEFT JOIN LATERAL (SELECT r.priority, r.seq
-			FROM jobq_internal.ready r
-			WHERE r.job_id = g.id AND r.lane > 1
-			OFFSET 0) r ON true
-		LEFT JOIN LATERAL (SELECT h.reason, h.dead_job, h.since
-			FROM jobq_internal.blocked_group h
-			WHERE h.group_id = g.id
-			OFFSET 0) h ON true
-		LEFT JOIN LATERAL (SELECT d.visible_at
-			FROM jobq_internal.delayed d
-			WHERE d.job_id = g.id AND d.group_id = g.id
-			OFFSET 0) d ON true
-), l AS MATERIALIZED (
-	SELECT l.* FROM jobq_internal.lease l
-	WHERE l.group_id IN (SELECT k.id FROM k)
-		AND EXISTS (SELECT FROM k WHERE num_nonnulls(k.seq, k.reason, k.visible_at) = 0)
-), p AS MATERIALIZED (
-	SELECT p.* FROM jobq_internal.parallel_leases p
-	WHERE p.group_id IN (SELECT k.id FROM k)
-		AND EXISTS (SELECT FROM jobq_internal.queue q
-			WHERE q.id = $1 AND q.group_concurrency IS NOT NULL)
-)
-SELECT k.group_key,
-	CASE
-		WHEN k.id IS NULL THEN 'idle'
-		WHEN l.draining THEN 'migrating'
-		WHEN l.token IS NOT NULL THEN 'leased'
-		WHEN k.reason IS NOT NULL THEN 'blocked'
-		WHEN p.leases >= coalesce(s.concurrency, q.group_concurrency) THEN 'full'
-		WHEN p.leases > 0 AND k.seq IS NULL AND k.visible_at IS NULL THEN 'leased'
-		WHEN k.visible_at IS NOT NULL THEN 'wait'
-		ELSE 'ready'
-	END,
-	(SELECT count(*) FROM (SELECT FROM jobq_internal.group_backlog n WHERE n.group_id = k.id
-		LIMIT 1000) n)
-		+ coalesce(p.jobs, (SELECT count(*) FROM jobq_internal.job j WHERE j.id = ANY (l.job_ids))),
-	l.worker,
-	l.token,
-	jobq_internal.lease_end(l.token, l.lease_until),
-	nullif(k.visible_at, '9999-01-01Z'),
-	nullif(concat_ws('; ',
-		CASE WHEN k.reason = 'blocked' THEN format('dead job %s: %s', k.dead_job,
-			coalesce((SELECT x.reason FROM jobq_internal.dead_letter x WHERE x.id = k.dead_job),
-				'no dead letter any more')) END,
-		CASE WHEN s.paused OR k.reason = 'paused' THEN 'paused' END), ''),
-	coalesce(k.dead_job, a.id, f.job_id),
-	coalesce(k.since, l.started,
-		CASE WHEN k.visible_at IS NOT NULL THEN coalesce(f.since, j.created) END),
-	k.priority::int,
-	k.seq,
-	coalesce(s.weight, 1),
-	coalesce(s.lease, j.group_lease, q.group_lease, q.lease),
-	coalesce(s.rate_limit, q.group_rate_limit),
-	CASE WHEN coalesce(s.rate_limit, q.group_rate_limit) IS NOT NULL
-		THEN coalesce(s.rate_interval, q.group_rate_interval) END,
-	CASE WHEN q.group_concurrency IS NOT NULL THEN coalesce(s.concurrency, q.group_concurrency) END,
-	coalesce(p.leases, CASE WHEN l.token IS NULL THEN 0 ELSE 1 END)
-FROM jobq_internal.queue q
-	CROSS JOIN k
-	LEFT JOIN l ON l.group_id = k.id AND q.group_concurrency IS NULL
-	LEFT JOIN p ON p.group_id = k.id
-	LEFT JOIN LATERAL (SELECT s.*
-		FROM jobq_internal.group_setting s
-		WHERE s.queue_id = $1 AND s.group_key = k.group_key COLLATE "C"
-		OFFSET 0) s ON true
-	-- the first job of the lease that has not ended, and the first one in the backlog
-	LEFT JOIN LATERAL (SELECT j.id
-		FROM jobq_internal.job j
-		WHERE j.id = ANY (l.job_ids)
-		ORDER BY array_position(l.job_ids, j.id)
-		LIMIT 1) a ON true
-	LEFT JOIN LATERAL (SELECT n.job_id, n.since
-		FROM jobq_internal.group_backlog n
-		WHERE n.group_id = k.id
-		ORDER BY n.group_seq, n.version DESC
-		LIMIT 1) f ON true
-	LEFT JOIN LATERAL (SELECT j.created, j.group_lease
-		FROM jobq_internal.job j
-		WHERE j.id = f.job_id
-		OFFSET 0) j ON true
-WHERE q.id = $1
-ORDER BY k.n;
-END;
-COMMENT ON FUNCTION jobq_internal.group_rows IS
-'Internal: reads groups by their keys, for _list_groups().';
 
 CREATE FUNCTION jobq._list_groups(queue text, state text DEFAULT NULL, start_after text
 	DEFAULT NULL,

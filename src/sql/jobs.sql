@@ -333,7 +333,8 @@ COMMENT ON FUNCTION jobq.list_jobs IS
 - error_kind: only dead letters with this kind of error, as the view dead_letters shows it
 - max_jobs: size of a page, at most 1,000
 next is not NULL in the last row if there may be more jobs. A call looks at 20,000 jobs. If these
-have too few that match, the last row has no job, and enqueued_at says how far the call has come.';
+have too few that match, the last row can have no job, and enqueued_at says how far the call has
+come.';
 
 CREATE FUNCTION jobq._search(word text)
 	RETURNS TABLE (kind text, queue text, key text, job_id bigint)

@@ -586,7 +586,7 @@ CREATE TABLE jobq_internal.dead_letter (
 CREATE UNIQUE INDEX dead_letter_pkey ON jobq_internal.dead_letter (id);
 ALTER TABLE jobq_internal.dead_letter ADD PRIMARY KEY USING INDEX dead_letter_pkey;
 CREATE INDEX dead_letter_queue_id ON jobq_internal.dead_letter (queue_id, id);
-CREATE INDEX dead_letter_died ON jobq_internal.dead_letter (queue_id, died);
+CREATE INDEX dead_letter_died ON jobq_internal.dead_letter (queue_id, died, id);
 CREATE INDEX dead_letter_error ON jobq_internal.dead_letter
 	(queue_id, (jobq._error_kind(coalesce(last_error, reason)) COLLATE "C"), died, id);
 CREATE INDEX dead_letter_key ON jobq_internal.dead_letter (queue_id, unique_key)

@@ -23,7 +23,8 @@ my %value = (
 	'uuid' => "'00000000-0000-0000-0000-000000000000'");
 
 # List of [ name, statement ], sorted by name, with the arguments that have no default. Trigger functions are left out,
-# and so are their parts, which take a row of the outbox, and the input and output functions of types.
+# and so are their parts, which take a row of the outbox, the input and output functions of types, and the
+# parts of the lists.
 sub jobq_calls
 {
 	my ($node, $db) = @_;
@@ -33,6 +34,7 @@ sub jobq_calls
 		FROM pg_proc p
 		WHERE p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND p.prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype)
 			AND NOT p.proargtypes::oid[] && ARRAY['jobq.outbox'::regtype, 'cstring'::regtype]::oid[] AND p.prorettype <> 'cstring'::regtype
+			AND p.proname <> ALL ('{error_page,group_page,job_page,parts_left,place,search_rows}')
 		ORDER BY p.proname});
 	my @calls;
 	for (split /\n/, $rows)

@@ -57,7 +57,7 @@ BEGIN
 END
 $fn$;
 SELECT is(pg_temp.scanned('SELECT * FROM jobq.jobs WHERE job_id = 42'), 'lease', 'a lookup by job_id scans lease only');
-SELECT is(pg_temp.scanned('SELECT * FROM jobq.groups WHERE queue = ''q'' AND group_key = ''k'''), 'lease lease', 'so does one of a group by its key');
+SELECT is(pg_temp.scanned('SELECT * FROM jobq.groups WHERE queue = ''q'' AND group_key = ''k'''), 'lease', 'so does one of a group by its key');
 
 -- One queue per state; nothing here waits, so nothing moves by itself.
 SELECT jobq.create_queue(q, max_attempts => 3, backoff => 'fixed', backoff_base => '1 hour', timeout => '2 hours', lease => '1 hour')

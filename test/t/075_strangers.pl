@@ -24,8 +24,9 @@ my @for_public = qw(_complete_many _dequeue_any _enqueue _enqueue_json _enqueue_
   schedules _search set_cost set_handler signal signals spawn step steps suspend test_clock test_settle _timeline
   unblock_group unschedule wait wait_idle wait_job workers);
 my @for_monitor = qw(metrics);
-my @closed = qw(check_received_order enqueue_received group_rows handlers_changed may_become
-  outboxes parallel_leases queue_announced receive_job register_database
+my @closed = qw(check_received_order enqueue_received handlers_changed may_become
+  outboxes queue_announced receive_job register_database
+  dead_letter_kind error_page group_full group_page job_page parts_left place search_rows
   role_in role_out settings_changed timeline_rows unconfirm unconfirmed_code used_function
   adopt create_queue discard_outbox drain_worker history job_full member_full receive_outbox retry_outbox
   schedule_problem set_shard start_handlers stop_handlers test_reset undrain_worker verify);

@@ -1,0 +1,375 @@
+/*-------------------------------------------------------------------------
+ *
+ * lists.c
+ *		list_jobs(), _list_groups(), _list_errors(), _search() and _timeline().
+ *
+ * Their statements are SQL functions, in src/sql/lists.sql and steps.sql. These read tables that
+ * the user may not read. So each function here checks its arguments and the privilege, and
+ * run_list() runs the statement as the owner of jobq.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/heaptoast.h"
+#include "catalog/pg_type.h"
+#include "funcapi.h"
+#include "utils/builtins.h"
+#include "utils/snapmgr.h"
+#include "utils/timestamp.h"
+#include "utils/tuplestore.h"
+
+#include "base/args.h"
+#include "base/subtransaction.h"
+#include "cache/installation.h"
+#include "cache/privileges.h"
+#include "cache/spi.h"
+#include "monitoring/job_info.h"
+
+#define PAGE_DEFAULT 50
+#define PAGE_MAX 1000
+
+/* The arguments of list_jobs() that this file reads. _list_groups() has its state there, too. */
+#define ARG_STATE 1
+#define ARG_ERROR_KIND 6
+
+/* The columns of job_page(). */
+enum
+{
+	PAGE_JOB_ID = 1,
+	PAGE_TOKEN,
+	PAGE_ENQUEUED_AT,
+	PAGE_NEXT
+};
+
+/* A call of one of the SQL functions of this file. */
+typedef struct ListCall
+{
+	ReturnSetInfo *result;
+	SpiStatement *statement;
+	Datum values[SPI_MAX_ARGS]; /* the arguments of the statement */
+	char nulls[SPI_MAX_ARGS];
+	void (*add_row)(ReturnSetInfo *result, uint64 row); /* adds a row of the statement */
+} ListCall;
+
+/* Adds a row as it is. Its long values must not stay in a table that is unlocked afterwards. */
+static void
+copy_row(ReturnSetInfo *result, uint64 row)
+{
+	tuplestore_puttuple(result->setResult,
+						toast_flatten_tuple(SPI_tuptable->vals[row], SPI_tuptable->tupdesc));
+}
+
+/* Begins a call whose statement gets the arguments of the function. */
+static ListCall
+begin_list(FunctionCallInfo fcinfo, const char *function_name, SpiStatement *statement)
+{
+	ListCall call = {(ReturnSetInfo *) fcinfo->resultinfo, statement, .add_row = copy_row};
+
+	(void) call_check(function_name, CALL_READS);
+	InitMaterializedSRF(fcinfo, 0);
+	for (int i = 0; i < PG_NARGS(); i++)
+	{
+		call.values[i] = PG_GETARG_DATUM(i);
+		call.nulls[i] = PG_ARGISNULL(i) ? 'n' : ' ';
+	}
+	return call;
+}
+
+/*
+ * Does the same for a function that has a queue as its first argument, and the size of a page as
+ * its last one. Raises an error if the current user may not read the queue. The statement gets the
+ * id of the queue.
+ */
+static ListCall
+begin_page(FunctionCallInfo fcinfo, const char *function_name, SpiStatement *statement,
+		   const char *size_name)
+{
+	ListCall call = begin_list(fcinfo, function_name, statement);
+	int last = PG_NARGS() - 1;
+
+	call.values[0] = Int32GetDatum(privileges_queue_arg(fcinfo, 0, PRIVILEGES_READ)->id);
+	call.values[last] =
+		Int32GetDatum(arg_int32_range(fcinfo, last, size_name, PAGE_DEFAULT, 1, PAGE_MAX));
+	call.nulls[last] = ' ';
+	return call;
+}
+
+static bool
+read_rows(void *arg)
+{
+	static const char *const other_plans[] = {"enable_seqscan", "enable_bitmapscan", "enable_sort",
+											  "enable_incremental_sort", "enable_mergejoin"};
+	ListCall *call = arg;
+	SpiScope scope;
+	uint64 n;
+
+	spi_begin(&scope);
+	for (int i = 0; i < lengthof(other_plans); i++)
+		spi_set_option(other_plans[i], "off");
+	call->statement->generic = true;
+	n = spi_read(call->statement, call->values, call->nulls);
+	for (uint64 row = 0; row < n; row++)
+		call->add_row(call->result, row);
+	spi_end(&scope);
+	return false;
+}
+
+/*
+ * Runs the statement of a call as the owner of jobq, and adds its rows to the result.
+ *
+ * The session keeps one plan, which follows the indexes whatever the statistics say. It runs in a
+ * subtransaction that is rolled back, because that releases the locks. Otherwise a transaction that
+ * has listed jobs would keep the scheduler from emptying the tables of the history.
+ */
+static Datum
+run_list(ListCall *call)
+{
+	ErrorData *error;
+
+	(void) subtransaction_run(read_rows, call, &error);
+	if (error)
+		ReThrowError(error);
+	return (Datum) 0;
+}
+
+/* Returns the argument state. Raises 22023 unless it is a word in choices, such as "a, b or c". */
+static const char *
+arg_state(FunctionCallInfo fcinfo, const char *choices)
+{
+	const char *state = text_to_cstring(PG_GETARG_TEXT_PP(ARG_STATE));
+
+	for (char *word = strtok(pstrdup(choices), ", "); word; word = strtok(NULL, ", "))
+		if (strcmp(word, state) == 0 && strcmp(word, "or") != 0)
+			return state;
+	ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("invalid state \"%s\"", state),
+					errhint("Use %s.", choices)));
+}
+
+/*
+ * Adds the job that a row of job_page() names, if any, with the columns of job(). The statement
+ * does not call job() itself, which knows no token and would read all leases for each active job.
+ */
+static void
+add_job(ReturnSetInfo *result, uint64 row)
+{
+	Datum values[NUM_JOB_COLUMNS + 1];
+	bool nulls[NUM_JOB_COLUMNS + 1];
+	bool no_job;
+	bool no_token;
+	Datum id = spi_value(row, PAGE_JOB_ID, &no_job);
+	Datum token = spi_value(row, PAGE_TOKEN, &no_token);
+	JobInfo *job = NULL;
+
+	memset(nulls, true, sizeof(nulls));
+	values[JOB_CREATED] = spi_value(row, PAGE_ENQUEUED_AT, &nulls[JOB_CREATED]);
+	values[NUM_JOB_COLUMNS] = spi_value(row, PAGE_NEXT, &nulls[NUM_JOB_COLUMNS]);
+	if (!no_job)
+		job = job_info_find_any(DatumGetInt64(id), no_token ? 0 : DatumGetInt64(token),
+								GetActiveSnapshot());
+	if (job)
+	{
+		memcpy(values, job->values, sizeof(job->values));
+		memcpy(nulls, job->nulls, sizeof(job->nulls));
+	}
+	tuplestore_putvalues(result->setResult, result->setDesc, values, nulls);
+	if (job)
+		job_info_end(job);
+}
+
+/*
+ * list_jobs(queue, state, start_after, name, group_key, has, error_kind, max_jobs): returns a page
+ * of the jobs of a queue in one state. Errors: 42501, 42704 queue; 22004; 22023 bad argument.
+ */
+PG_FUNCTION_INFO_V1(jobq_list_jobs);
+Datum
+jobq_list_jobs(PG_FUNCTION_ARGS)
+{
+	static SpiStatement page = {
+		.sql = "SELECT * FROM jobq_internal.job_page($1, $2, $3, $4, $5, $6, $7, $8)",
+		.nargs = 8,
+		.argtypes = {INT4OID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, JSONBOID, TEXTOID, INT4OID}};
+	ListCall call = begin_page(fcinfo, "list_jobs", &page, "max_jobs");
+	const char *state;
+
+	if (call.result->setDesc->natts != NUM_JOB_COLUMNS + 1)
+		elog(ERROR, "list_jobs() must return %d columns", NUM_JOB_COLUMNS + 1);
+	arg_not_null(fcinfo, ARG_STATE, "state");
+	state = arg_state(fcinfo, "ready, delayed, suspended, pending, active, dead, completed, "
+							  "cancelled, expired or finished");
+	if (!PG_ARGISNULL(ARG_ERROR_KIND) && strcmp(state, "dead") != 0)
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("error_kind needs the state \"dead\"")));
+	call.add_row = add_job;
+	return run_list(&call);
+}
+
+/*
+ * _list_groups(queue, state, start_after, begins, max_groups): returns a page of the groups of a
+ * queue. Errors: as for list_jobs().
+ */
+PG_FUNCTION_INFO_V1(jobq_list_groups);
+Datum
+jobq_list_groups(PG_FUNCTION_ARGS)
+{
+	static SpiStatement page = {.sql = "SELECT * FROM jobq_internal.group_page($1, $2, $3, $4, $5)",
+								.nargs = 5,
+								.argtypes = {INT4OID, TEXTOID, TEXTOID, TEXTOID, INT4OID}};
+	ListCall call = begin_page(fcinfo, "_list_groups", &page, "max_groups");
+
+	if (!PG_ARGISNULL(ARG_STATE))
+		(void) arg_state(fcinfo, "ready, wait, leased, migrating, full, blocked or idle");
+	return run_list(&call);
+}
+
+/*
+ * _list_errors(queue, start_after, max_errors): returns a page of the kinds of errors of the dead
+ * letters of a queue. Errors: as for list_jobs().
+ */
+PG_FUNCTION_INFO_V1(jobq_list_errors);
+Datum
+jobq_list_errors(PG_FUNCTION_ARGS)
+{
+	static SpiStatement page = {.sql = "SELECT * FROM jobq_internal.error_page($1, $2, $3)",
+								.nargs = 3,
+								.argtypes = {INT4OID, TEXTOID, INT4OID}};
+	ListCall call = begin_page(fcinfo, "_list_errors", &page, "max_errors");
+
+	return run_list(&call);
+}
+
+/* _timeline(job_id): returns no row if there is no such job that the current user may read. */
+PG_FUNCTION_INFO_V1(jobq_timeline);
+Datum
+jobq_timeline(PG_FUNCTION_ARGS)
+{
+	static SpiStatement rows = {
+		.sql = "SELECT * FROM jobq_internal.timeline_rows($1)", .nargs = 1, .argtypes = {INT8OID}};
+	ListCall call = begin_list(fcinfo, "_timeline", &rows);
+	JobInfo *job = PG_ARGISNULL(0) ? NULL : job_info_find(PG_GETARG_INT64(0), GetActiveSnapshot());
+
+	if (job == NULL)
+		return (Datum) 0;
+	job_info_end(job);
+	return run_list(&call);
+}
+
+/* Returns an array of the ids of the queues on which the current user has one of the privileges. */
+static Datum
+queues_with(uint32 privileges)
+{
+	ArrayBuildState *found = initArrayResult(INT4OID, CurrentMemoryContext, false);
+	int32 *ids;
+	int n = queue_ids(CurrentMemoryContext, &ids);
+
+	for (int i = 0; i < n; i++)
+		if (privileges_has_id(ids[i], privileges))
+			accumArrayResult(found, Int32GetDatum(ids[i]), false, INT4OID, CurrentMemoryContext);
+	return makeArrayResult(found, CurrentMemoryContext);
+}
+
+/*
+ * _search(word): returns what a word can mean. Leaves out what the current user may not read. A job
+ * is looked up here, because it matters who has enqueued it. Errors: 22004; 22023 too long.
+ */
+PG_FUNCTION_INFO_V1(jobq_search);
+Datum
+jobq_search(PG_FUNCTION_ARGS)
+{
+	static SpiStatement rows = {.sql = "SELECT * FROM jobq_internal.search_rows($1, $2, $3)",
+								.nargs = 3,
+								.argtypes = {TEXTOID, INT4ARRAYOID, INT4ARRAYOID}};
+	ListCall call = begin_list(fcinfo, "_search", &rows);
+	JobInfo *job;
+	char *word;
+	char *end;
+	int64 id;
+
+	arg_not_null(fcinfo, 0, "word");
+	word = text_to_cstring(arg_text(fcinfo, 0, "word", JOBQ_MAX_NAME));
+	id = strtoll(word, &end, 10);
+	job = *end ? NULL : job_info_find(id, GetActiveSnapshot());
+	if (job)
+	{
+		Datum values[] = {CStringGetTextDatum("job"), job->values[JOB_QUEUE], call.values[0],
+						  Int64GetDatum(id)};
+		bool nulls[] = {false, job->nulls[JOB_QUEUE], false, false};
+
+		tuplestore_putvalues(call.result->setResult, call.result->setDesc, values, nulls);
+		job_info_end(job);
+	}
+	call.values[1] = queues_with(PRIVILEGES_SEE);
+	call.values[2] = queues_with(PRIVILEGES_READ);
+	return run_list(&call);
+}
+
+/* place(part, key, at, a, b): returns "part,a,b,key". A time takes the place of a. */
+PG_FUNCTION_INFO_V1(jobq_place);
+Datum
+jobq_place(PG_FUNCTION_ARGS)
+{
+	int a = PG_ARGISNULL(2) ? 3 : 2;
+
+	PG_RETURN_TEXT_P(cstring_to_text(
+		psprintf("%d," INT64_FORMAT "," INT64_FORMAT ",%s", PG_GETARG_INT32(0),
+				 PG_ARGISNULL(a) ? 0 : PG_GETARG_INT64(a), PG_ARGISNULL(4) ? 0 : PG_GETARG_INT64(4),
+				 PG_ARGISNULL(1) ? "" : text_to_cstring(PG_GETARG_TEXT_PP(1)))));
+}
+
+/* Reads the three numbers of a place, and returns its key. Raises 22023 if it is no such text. */
+static char *
+read_place(char *place, int64 *numbers)
+{
+	char *end = place;
+
+	for (int i = 0; i < 3; i++)
+	{
+		const char *start = end;
+
+		numbers[i] = strtoll(start, &end, 10);
+		if (end == start || *end++ != ',')
+			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+							errmsg("invalid value for start_after: \"%s\"", place),
+							errhint("Use the column next of the last row, or null.")));
+	}
+	return end;
+}
+
+/* parts_left(parts, start_after): returns (part, key, at, a, b) for each part that is left. */
+PG_FUNCTION_INFO_V1(jobq_parts_left);
+Datum
+jobq_parts_left(PG_FUNCTION_ARGS)
+{
+	ReturnSetInfo *result = (ReturnSetInfo *) fcinfo->resultinfo;
+	int64 place[3] = {-1};
+	char *key = PG_ARGISNULL(1) ? "" : read_place(text_to_cstring(PG_GETARG_TEXT_PP(1)), place);
+	int n;
+	int64 *parts = arg_bigints(fcinfo, 0, "parts", -1, &n);
+
+	InitMaterializedSRF(fcinfo, 0);
+	for (int i = 0; i < n; i++)
+	{
+		bool whole = parts[i] > place[0];
+		Datum values[] = {Int32GetDatum(parts[i]), CStringGetTextDatum(key),
+						  TimestampTzGetDatum(place[1]), Int64GetDatum(place[1]),
+						  Int64GetDatum(place[2])};
+		bool nulls[] = {false, whole, whole, whole, whole};
+
+		if (parts[i] >= place[0])
+			tuplestore_putvalues(result->setResult, result->setDesc, values, nulls);
+	}
+	return (Datum) 0;
+}
+
+/*
+ * _error_kind(error): returns what the errors of many jobs have in common: the first line, without
+ * words that probably differ from job to job.
+ */
+PG_FUNCTION_INFO_V1(jobq_error_kind);
+Datum
+jobq_error_kind(PG_FUNCTION_ARGS)
+{
+	if (PG_ARGISNULL(0))
+		PG_RETURN_NULL();
+	PG_RETURN_TEXT_P(store_error_kind(PG_GETARG_TEXT_PP(0)));
+}

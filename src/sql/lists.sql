@@ -1,0 +1,349 @@
+-- The statements of list_jobs(), _list_groups(), _list_errors() and _search(). They check no
+-- privileges: src/monitoring/lists.c does that, and runs them as the owner of jobq.
+--
+-- A list consists of numbered parts, and each part follows an index. A call looks at 20,000 rows at
+-- most, and its last row says where the next call resumes. So the last page costs as much as the
+-- first one, and no filter makes a call read a whole table. But index entries of deleted rows do
+-- not count, so a call passes all those that an old snapshot keeps.
+--
+-- These tables are often empty when they are analyzed. So the planner gets no choice: lists.c
+-- turns off sequential scans and sorts, and ORDER BY, LIMIT or OFFSET keeps each subquery apart.
+-- The parts of a UNION ALL return their rows one after the other, and only as many as are needed.
+
+CREATE FUNCTION jobq_internal.place(part int, key text, at timestamptz, a bigint, b bigint)
+	RETURNS text LANGUAGE C IMMUTABLE AS 'MODULE_PATHNAME', 'jobq_place';
+COMMENT ON FUNCTION jobq_internal.place IS
+'Internal: returns the place of a row in a list as text, for the column next. The other arguments
+are the values by which this part of the list is ordered, or NULL. A place has at or a, not both.';
+
+CREATE FUNCTION jobq_internal.parts_left(parts bigint[], start_after text)
+	RETURNS TABLE (part int, key text, at timestamptz, a bigint, b bigint)
+	LANGUAGE C IMMUTABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_parts_left';
+COMMENT ON FUNCTION jobq_internal.parts_left IS
+'Internal: returns those of the ascending parts of a list that do not end before start_after, which
+is a result of place() or NULL. The part that contains this place has its values, the others NULL.
+Errors: 22023 if start_after is not valid.';
+
+CREATE FUNCTION jobq_internal.job_page(of_queue int, in_state text, start_after text,
+	with_name text, in_group text, has jsonb, of_kind text, max_jobs int)
+	RETURNS TABLE (job_id bigint, token bigint, enqueued_at timestamptz, next text)
+	LANGUAGE sql STABLE
+BEGIN ATOMIC
+WITH walk AS (
+	SELECT p.part, w.key, w.at, w.a, w.b, w.id, w.token, w.created,
+		w.id IS NOT NULL
+			AND (with_name IS NULL OR w.name = with_name)
+			AND (in_group IS NULL OR w.group_key = in_group)
+			AND (has IS NULL OR w.payload @> has) AS listed
+	FROM jobq_internal.parts_left(CASE in_state
+			-- The parts of the ready jobs have the numbers of their lanes.
+			WHEN 'ready' THEN CASE WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4] ELSE ARRAY[2] END
+			WHEN 'delayed' THEN ARRAY[5]
+			WHEN 'suspended' THEN ARRAY[6]
+			WHEN 'pending' THEN ARRAY[7]
+			WHEN 'active' THEN ARRAY[8]
+			WHEN 'dead' THEN ARRAY[9]
+			ELSE ARRAY[10] END, start_after) p,
+		-- Each row has its place. Its id is NULL unless it stands for a job in this state.
+		LATERAL (
+			SELECT t.key, t.at, t.a, t.b, t.token, j.*
+			FROM (
+				-- ready, and in no group
+				(SELECT NULL AS key, NULL::timestamptz AS at, r.priority::bigint AS a, r.seq AS b,
+					NULL::bigint AS token, r.job_id, r.job_tid
+				FROM jobq_internal.ready r
+				WHERE p.part IN (0, 1, 4) AND r.queue_id = of_queue AND r.lane = p.part
+					AND (r.priority, r.seq) > (coalesce(p.a, -32769), coalesce(p.b, 0))
+				ORDER BY r.priority, r.seq)
+				UNION ALL
+				-- ready in the backlog of a group
+				SELECT g.group_key, NULL, g.id, coalesce(n.group_seq, 9223372036854775807), NULL,
+					CASE WHEN n.not_before IS NULL THEN n.job_id END, n.job_tid
+				FROM (SELECT g.group_key, g.id
+						FROM jobq_internal.job_group g
+						WHERE p.part = 2 AND g.queue_id = of_queue
+							AND g.group_key >= coalesce(in_group, p.key, '')
+						ORDER BY g.group_key
+						LIMIT CASE WHEN in_group IS NOT NULL THEN 1 END) g
+					LEFT JOIN LATERAL (SELECT n.group_seq, n.not_before, n.job_id, n.job_tid
+						FROM jobq_internal.group_backlog n
+						WHERE n.group_id = g.id AND n.group_seq >
+							CASE WHEN g.id = p.a THEN p.b ELSE -9223372036854775808 END
+						ORDER BY n.group_seq) n ON true
+				WHERE in_group IS NULL OR g.group_key = in_group
+				UNION ALL
+				-- delayed, suspended or pending; a group waits for the first job of its backlog
+				(SELECT NULL, d.visible_at, NULL, d.job_id, NULL,
+					CASE WHEN d.group_id > 0 THEN (
+						SELECT CASE WHEN n.not_before IS NOT NULL
+							AND (n.suspended IS TRUE) = (p.part = 6) THEN n.job_id END
+						FROM jobq_internal.group_backlog n
+						WHERE n.group_id = d.group_id AND n.group_seq >=
+							CASE d.job_id WHEN d.group_id THEN d.from_group_seq ELSE d.job_id END
+						ORDER BY n.group_seq, n.version DESC
+						LIMIT 1)
+					WHEN (d.suspended IS TRUE) = (p.part = 6) THEN d.job_id END, d.job_tid
+				FROM jobq_internal.delayed d
+				WHERE p.part IN (5, 6, 7) AND d.queue_id = of_queue
+					AND (d.visible_at, d.job_id) > (
+						CASE p.part WHEN 7 THEN 'infinity' ELSE coalesce(p.at, '-infinity') END,
+						coalesce(p.b, 0))
+					AND d.visible_at <=
+						CASE p.part WHEN 5 THEN timestamptz '9999-01-01Z' ELSE 'infinity' END
+				ORDER BY d.visible_at, d.job_id)
+				UNION ALL
+				-- active; the leases of other queues are few, and do not count
+				SELECT NULL, NULL, l.token, i.n, l.token, i.job_id, NULL
+				FROM (SELECT l.token, l.job_ids
+						FROM jobq_internal.lease l
+						WHERE p.part = 8 AND l.token >= coalesce(p.a, 0) AND l.queue_id = of_queue
+						ORDER BY l.token) l,
+					unnest(l.job_ids) WITH ORDINALITY i (job_id, n)
+				WHERE (l.token = p.a AND i.n <= p.b) IS NOT TRUE
+			) t
+				-- The job is probably still at job_tid, which is cheaper to read than the index.
+				LEFT JOIN LATERAL (SELECT j.id, j.created, j.name, j.group_key, j.payload
+					FROM jobq_internal.job j
+					WHERE j.ctid = t.job_tid AND (j.id = t.job_id) IS TRUE
+					UNION ALL
+					SELECT j.id, j.created, j.name, j.group_key, j.payload
+					FROM jobq_internal.job j
+					WHERE j.id = t.job_id AND (j.left_token >= t.token) IS NOT TRUE
+					LIMIT 1) j ON true
+			UNION ALL
+			-- dead
+			(SELECT NULL, d.died, NULL, d.id, NULL, d.id, d.created, d.name, d.group_key, d.payload
+			FROM jobq_internal.dead_letter d
+			WHERE p.part = 9 AND of_kind IS NULL AND d.queue_id = of_queue
+				AND (d.died, d.id) < (coalesce(p.at, 'infinity'), coalesce(p.b, 0))
+			ORDER BY d.died DESC, d.id DESC)
+			UNION ALL
+			-- dead of one kind of error, which has an index of its own
+			(SELECT NULL, d.died, NULL, d.id, NULL, d.id, d.created, d.name, d.group_key, d.payload
+			FROM jobq_internal.dead_letter_kind d
+			WHERE p.part = 9 AND d.queue_id = of_queue AND d.kind = of_kind
+				AND (d.died, d.id) < (coalesce(p.at, 'infinity'), coalesce(p.b, 0))
+			ORDER BY d.died DESC, d.id DESC)
+			UNION ALL
+			-- Finished. The history has the jobs of all queues, and a place must not tell the id or
+			-- the time of a job in another queue. So such an id is rounded up, but not beyond a job
+			-- that the call has already looked at.
+			SELECT NULL, NULL,
+				min(CASE h.queue_id WHEN of_queue THEN h.id ELSE (h.id | 1023) + 1 END) OVER seen,
+				NULL, NULL,
+				CASE WHEN h.queue_id = of_queue AND h.state = CASE in_state
+						WHEN 'completed' THEN 'c' WHEN 'cancelled' THEN 'x' WHEN 'expired' THEN 'e'
+						ELSE h.state END
+					THEN h.id END,
+				min(h.created) FILTER (WHERE h.queue_id = of_queue) OVER seen,
+				h.name, h.group_key, h.payload
+			FROM jobq_internal.history h
+			WHERE p.part = 10 AND h.id < coalesce(p.a, 9223372036854775807)
+			WINDOW seen AS (ORDER BY h.id DESC ROWS UNBOUNDED PRECEDING)
+		) w
+	LIMIT 20000
+)
+SELECT CASE WHEN w.listed THEN w.id END, w.token, w.created,
+	CASE WHEN w.looked = 20000 OR row_number() OVER () = max_jobs
+		THEN jobq_internal.place(w.part, w.key, w.at, w.a, w.b) END
+FROM (SELECT *, row_number() OVER () AS looked FROM walk) w
+WHERE w.listed OR w.looked = 20000
+LIMIT max_jobs;
+END;
+COMMENT ON FUNCTION jobq_internal.job_page IS
+'Internal: finds the jobs of one page of list_jobs(). token is that of an active job.';
+
+CREATE FUNCTION jobq_internal.group_page(of_queue int, in_state text, start_after text,
+	begins text, max_groups int)
+	RETURNS TABLE (group_key text, state text, jobs bigint, worker text, token bigint,
+		lease_expires_at timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint,
+		wait_began_at timestamptz, priority int, turn bigint, weight int, lease interval,
+		rate_limit int, rate_interval interval, concurrency int, active int, next text)
+	LANGUAGE sql STABLE
+BEGIN ATOMIC
+WITH q AS (
+	SELECT q.group_concurrency FROM jobq_internal.queue q WHERE q.id = of_queue
+), walk AS (
+	SELECT p.part, w.key, w.at, w.a, w.b, coalesce(w.listed_key, g.group_key) AS group_key,
+		row_number() OVER () AS looked
+	FROM jobq_internal.parts_left(CASE
+			-- The parts of the ready groups have the numbers of their lanes.
+			WHEN in_state = 'ready' THEN ARRAY[2, 3, 5]
+			WHEN in_state = 'wait' THEN ARRAY[6]
+			WHEN in_state = 'blocked' THEN ARRAY[7]
+			WHEN in_state = 'idle' THEN ARRAY[9]
+			WHEN in_state IS NULL OR in_state <> 'migrating'
+				AND (SELECT q.group_concurrency FROM q) IS NOT NULL THEN ARRAY[0]
+			WHEN in_state <> 'full' THEN ARRAY[8] END, start_after) p
+		-- Each row has its place. If it stands for a group in this state, it has its key or its id.
+		CROSS JOIN LATERAL (
+			-- all groups that have jobs, or the parallel groups whose tickets are parked
+			SELECT g.group_key AS key, NULL::timestamptz AS at, NULL::bigint AS a,
+				NULL::bigint AS b, NULL::bigint AS group_id,
+				CASE WHEN in_state IS NULL OR in_state = (
+					SELECT CASE WHEN NOT u.parked THEN NULL
+						WHEN u.started - u.ended < coalesce(
+							(SELECT s.concurrency FROM jobq_internal.group_setting s
+								WHERE s.queue_id = of_queue AND s.group_key = g.group_key),
+							(SELECT q.group_concurrency FROM q)) THEN 'leased'
+						ELSE 'full' END
+					FROM jobq_internal.group_use u
+					WHERE u.group_id = g.id
+					ORDER BY u.version DESC
+					LIMIT 1) THEN g.group_key END AS listed_key
+			FROM (SELECT g.group_key, g.id
+				FROM jobq_internal.job_group g
+				WHERE p.part = 0 AND g.queue_id = of_queue
+					AND g.group_key > coalesce(p.key, '') AND g.group_key >= coalesce(begins, '')
+				ORDER BY g.group_key
+				LIMIT CASE WHEN in_state IS NULL THEN max_groups ELSE 20000 END) g
+			WHERE starts_with(g.group_key, coalesce(begins, ''))
+			UNION ALL
+			-- ready, in the order in which workers take them
+			(SELECT NULL, NULL, r.priority, r.seq, r.group_id, NULL
+			FROM jobq_internal.ready r
+			WHERE p.part IN (2, 3, 5) AND r.queue_id = of_queue AND r.lane = p.part
+				AND (r.priority, r.seq) > (coalesce(p.a, -32769), coalesce(p.b, 0))
+			ORDER BY r.priority, r.seq)
+			UNION ALL
+			-- waiting, by the time when they continue
+			(SELECT NULL, d.visible_at, NULL, d.job_id,
+				CASE d.job_id WHEN d.group_id THEN d.group_id END, NULL
+			FROM jobq_internal.delayed d
+			WHERE p.part = 6 AND d.queue_id = of_queue
+				AND (d.visible_at, d.job_id) > (coalesce(p.at, '-infinity'), coalesce(p.b, 0))
+			ORDER BY d.visible_at, d.job_id)
+			UNION ALL
+			-- blocked, those first that have waited longest
+			(SELECT NULL, h.since, NULL, h.group_id, h.group_id, NULL
+			FROM jobq_internal.blocked_group h
+			WHERE p.part = 7 AND h.queue_id = of_queue
+				AND (h.since, h.group_id) > (coalesce(p.at, '-infinity'), coalesce(p.b, 0))
+			ORDER BY h.since, h.group_id)
+			UNION ALL
+			-- leased or migrating; the leases of other queues are few, and do not count
+			(SELECT NULL, NULL, l.token, NULL,
+				CASE WHEN l.draining = (in_state = 'migrating') THEN l.group_id END, NULL
+			FROM jobq_internal.lease l
+			WHERE p.part = 8 AND l.token > coalesce(p.a, 0) AND l.queue_id = of_queue
+			ORDER BY l.token)
+			UNION ALL
+			-- idle, and with settings
+			(SELECT s.group_key, NULL, NULL, NULL, NULL,
+				CASE WHEN NOT EXISTS (SELECT FROM jobq_internal.job_group g
+					WHERE g.queue_id = of_queue AND g.group_key = s.group_key
+					OFFSET 0) THEN s.group_key END
+			FROM jobq_internal.group_setting s
+			WHERE p.part = 9 AND s.queue_id = of_queue
+				AND s.group_key > coalesce(p.key, '') AND s.group_key >= coalesce(begins, '')
+			ORDER BY s.group_key)
+		) w
+		LEFT JOIN LATERAL (SELECT g.group_key
+			FROM jobq_internal.job_group g
+			WHERE g.id = w.group_id
+			OFFSET 0) g ON true
+	LIMIT 20000
+), page AS (
+	SELECT CASE WHEN l.listed THEN w.group_key END AS group_key,
+		CASE WHEN w.looked = 20000 OR row_number() OVER () = max_groups
+			THEN jobq_internal.place(w.part, w.key, w.at, w.a, w.b) END AS next
+	FROM walk w, starts_with(w.group_key, coalesce(begins, '')) l (listed)
+	WHERE l.listed OR w.looked = 20000
+	LIMIT max_groups
+)
+SELECT g.*, p.next
+FROM page p
+	LEFT JOIN LATERAL (SELECT g.group_key, g.state,
+			g.leased_jobs + (SELECT count(*) FROM (SELECT FROM jobq_internal.group_backlog n
+				WHERE n.group_id = g.group_id LIMIT 1000) n),
+			g.worker, g.token, g.lease_expires_at, g.wake_at, g.blocked_reason, g.head_job_id,
+			g.wait_began_at, g.priority, g.turn, g.weight, g.lease, g.rate_limit,
+			CASE WHEN g.rate_limit IS NOT NULL THEN g.rate_interval END, g.concurrency, g.active
+		FROM jobq_internal.group_full g
+		WHERE g.queue_id = of_queue AND g.group_key = p.group_key
+		OFFSET 0) g ON true;
+END;
+COMMENT ON FUNCTION jobq_internal.group_page IS 'Internal: reads one page of _list_groups().';
+
+-- The recursion jumps from one kind to the next. Its first row stands for the page before.
+CREATE FUNCTION jobq_internal.error_page(of_queue int, start_after text, max_errors int)
+	RETURNS TABLE (error_kind text, jobs bigint, first_finished_at timestamptz,
+		last_finished_at timestamptz, last_job_id bigint, last_error text, outdated bigint,
+		next text)
+	LANGUAGE sql STABLE
+BEGIN ATOMIC
+WITH RECURSIVE k (kind, jobs, first_died, outdated, n, looked) AS (
+	SELECT p.key COLLATE "C", 0::bigint, NULL::timestamptz, 0::bigint, 0, 0::bigint
+	FROM jobq_internal.parts_left(ARRAY[0], start_after) p
+	UNION ALL
+	SELECT e.kind, c.*, k.n + 1, k.looked + c.jobs
+	FROM k,
+		-- No text lies between a text and this extension of it. The first kind can be empty.
+		LATERAL (SELECT d.kind
+			FROM jobq_internal.dead_letter_kind d
+			WHERE d.queue_id = of_queue AND d.kind >= coalesce(k.kind || E'\x01', '')
+			ORDER BY d.kind
+			LIMIT 1) e,
+		LATERAL (SELECT count(*) AS jobs, min(d.died), count(*) FILTER (WHERE d.outdated)
+			FROM (SELECT d.died, d.outdated
+				FROM jobq_internal.dead_letter_kind d
+				WHERE d.queue_id = of_queue AND d.kind = e.kind
+				ORDER BY d.died
+				LIMIT 1000) d) c
+	WHERE k.n < max_errors AND k.looked < 20000
+)
+SELECT k.kind, k.jobs, k.first_died, l.*, k.outdated,
+	CASE WHEN k.n = max_errors OR k.looked >= 20000
+		THEN jobq_internal.place(0, k.kind, NULL, NULL, NULL) END
+FROM k,
+	LATERAL (SELECT d.died, d.id, d.last_error
+		FROM jobq_internal.dead_letter_kind d
+		WHERE d.queue_id = of_queue AND d.kind = k.kind
+		ORDER BY d.died DESC, d.id DESC
+		LIMIT 1) l
+WHERE k.n > 0;
+END;
+COMMENT ON FUNCTION jobq_internal.error_page IS 'Internal: reads one page of _list_errors().';
+
+-- The indexes find a text only at the beginning of a key.
+CREATE FUNCTION jobq_internal.search_rows(word text, seen int[], readable int[])
+	RETURNS TABLE (kind text, queue text, key text, job_id bigint)
+	LANGUAGE sql STABLE
+BEGIN ATOMIC
+WITH q AS (
+	SELECT q.id, q.name FROM jobq_internal.queue q WHERE q.id = ANY (readable) ORDER BY q.id
+)
+(SELECT 'queue', q.name, q.name, NULL::bigint
+FROM jobq_internal.queue q
+WHERE q.id = ANY (seen) AND strpos(q.name, word) > 0
+ORDER BY q.id
+LIMIT 10)
+UNION ALL
+(SELECT 'unique_key', q.name, j.unique_key, j.id
+FROM q, LATERAL (SELECT j.unique_key, j.id
+	FROM jobq_internal.job j
+	WHERE j.queue_id = q.id AND j.unique_key >= word AND j.outdated IS NOT TRUE
+	ORDER BY j.unique_key
+	LIMIT 10) j
+WHERE starts_with(j.unique_key, word)
+LIMIT 10)
+UNION ALL
+(SELECT 'group', q.name, g.group_key, NULL
+FROM q, LATERAL (SELECT g.group_key
+	FROM jobq_internal.job_group g
+	WHERE g.queue_id = q.id AND g.group_key >= word
+	ORDER BY g.group_key
+	LIMIT 10) g
+WHERE starts_with(g.group_key, word)
+LIMIT 10)
+UNION ALL
+(SELECT 'worker', min((SELECT q.name FROM jobq_internal.queue q WHERE q.id = l.queue_id)), l.worker,
+	NULL
+FROM (SELECT l.worker, l.queue_id FROM jobq_internal.lease l ORDER BY l.token LIMIT 20000) l
+WHERE starts_with(l.worker, word) AND l.queue_id = ANY (readable)
+GROUP BY l.worker
+LIMIT 10);
+END;
+COMMENT ON FUNCTION jobq_internal.search_rows IS
+'Internal: finds the queues, unique keys, groups and workers for _search(). seen and readable are
+the ids of the queues that its caller may see, and of those whose jobs it may read.';
