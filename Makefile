@@ -6,6 +6,7 @@
 #	make WERROR=1        makes warnings errors
 #	make PRECOMPILE=1    reads the server's headers only once, which makes a full build quicker
 #	make format          formats the source
+#	make generate        writes doc/api.md, test/catalog.txt and src/router/generated.sql
 #	make docs            builds the manual as a site, in doc/site/_site
 #	make dist            the archive of a release, from the last commit
 
@@ -97,6 +98,10 @@ jobq_router--$(EXTVERSION).sql: $(ROUTER_PARTS)
 format:
 	bash test/lint/lint.sh --format
 
+generate:
+	bash doc/api.sh
+	bash src/router/generate.sh
+
 docs:
 	bash doc/site/build.sh
 	@echo 'The manual is at file://$(CURDIR)/doc/site/_site/index.html'
@@ -107,4 +112,4 @@ dist:
 		{ echo 'CHANGELOG.md has no section "$(EXTVERSION) - DATE"' >&2; exit 1; }
 	git archive --prefix=$(EXTENSION)-$(EXTVERSION)/ -o $(EXTENSION)-$(EXTVERSION).zip HEAD
 
-.PHONY: dist docs format .force
+.PHONY: dist docs format generate .force

@@ -4,7 +4,7 @@
  *		Metrics for monitoring systems, as text and as rows.
  *
  * Two lists below define all metrics. jobq.metrics() writes them in the text format of Prometheus.
- * metric_values() returns the same values as rows, for queries.
+ * metric_values() returns the same values as rows, for queries. doc/api.md shows their help texts.
  *
  * The values come from shared memory, from the first ticket of each queue and priority, from the
  * oldest leases, and from the server's list of transactions. So the cost does not depend on the
@@ -96,25 +96,33 @@ static const Metric of_database[NUM_DB_METRICS] = {
 	[DB_QUEUES] = {"queues", METRIC_GAUGE, "Queues of this database."},
 	[DB_HORIZON_SECONDS] =
 		{"horizon_age_seconds", METRIC_GAUGE,
-		 "Age of the oldest transaction that prevents the removal of dead rows."},
+		 "Age of the oldest transaction that keeps VACUUM from removing dead rows, including "
+		 "prepared transactions."},
 	[DB_HORIZON_TRANSACTIONS] =
 		{"horizon_age_transactions", METRIC_GAUGE,
-		 "Transactions since the oldest transaction or slot that keeps dead rows."},
-	[DB_MULTIXACTS] = {"multixacts_total", METRIC_COUNTER,
-					   "MultiXacts used by transactions that locked a row at the same time."},
+		 "Transactions since the oldest one that keeps dead rows, including replication slots "
+		 "and standbys."},
+	[DB_MULTIXACTS] =
+		{"multixacts_total", METRIC_COUNTER,
+		 "MultiXacts that jobq has used: one for each lock on a job or a lease that another open "
+		 "transaction shares, such as progress() beside the transaction of a handler."},
 	[DB_MULTIXACT_AGE] =
 		{"multixact_age", METRIC_GAUGE,
-		 "MultiXacts of the server since the oldest one that this database keeps."},
+		 "MultiXacts of the server since the oldest one that this database keeps. At "
+		 "autovacuum_multixact_freeze_max_age, the server vacuums all tables."},
 	[DB_TOTALS_START] = {"totals_start_time_seconds", METRIC_GAUGE,
 						 "Unix time at which all totals began at 0."},
 	[DB_SCHEDULES_BEHIND] =
 		{"schedules_behind", METRIC_GAUGE,
-		 "Schedules that are broken or overdue, or have failed, missed or skipped a run."},
+		 "Schedules that are broken or overdue, or have failed, missed or skipped a run. "
+		 "problems() names them."},
 	[DB_OUTBOXES] = {"outboxes", METRIC_GAUGE, "Other databases whose jobs this one receives."},
-	[DB_OUTBOXES_CONNECTED] = {"outboxes_connected", METRIC_GAUGE,
-							   "Those of them that are connected now."},
-	[DB_OUTBOX_REFUSED] = {"outbox_refused", METRIC_GAUGE,
-						   "Jobs of other databases that wait for retry_outbox()."},
+	[DB_OUTBOXES_CONNECTED] =
+		{"outboxes_connected", METRIC_GAUGE,
+		 "Other databases that send jobs to this one, and are connected now."},
+	[DB_OUTBOX_REFUSED] =
+		{"outbox_refused", METRIC_GAUGE,
+		 "Jobs of other databases that wait for retry_outbox() or discard_outbox()."},
 };
 
 /* The metrics of each queue, histograms last. */
@@ -165,19 +173,22 @@ static const Metric of_queue[NUM_QUEUE_METRICS] = {
 						 "How much longer cool_down() lets no job of the queue start."},
 	[QUEUE_EXACT] =
 		{"exact", METRIC_GAUGE,
-		 "1 if the counters are exact; 0 soon after a restart, while queries count the jobs."},
-	[QUEUE_READY] = {"ready", METRIC_GAUGE,
-					 "Jobs that are ready, including the backlogs of groups."},
+		 "1 if the counts are in shared memory; 0 if this call had to count the rows, as it does "
+		 "soon after a restart."},
+	[QUEUE_READY] =
+		{"ready", METRIC_GAUGE,
+		 "Jobs that are ready, including the backlogs of groups, except a first job that is "
+		 "delayed or suspended."},
 	[QUEUE_DELAYED] = {"delayed", METRIC_GAUGE,
 					   "Jobs that wait for their start time or for a retry."},
 	[QUEUE_SUSPENDED] = {"suspended", METRIC_GAUGE,
-						 "Jobs that have started and wait for a signal or for their children."},
+						 "Jobs that have started and wait for a signal, a time or other jobs."},
 	[QUEUE_PENDING] = {"pending", METRIC_GAUGE, "Jobs that wait for other jobs, and open batches."},
 	[QUEUE_ACTIVE] = {"active", METRIC_GAUGE, "Jobs that a worker has taken."},
 	[QUEUE_DEAD] = {"dead", METRIC_GAUGE, "Dead letters."},
 	[QUEUE_SUSPECTS] =
 		{"suspects", METRIC_GAUGE,
-		 "Ready jobs that have crashed repeatedly, and wait for a worker with room for them."},
+		 "Ready suspects: they have crashed repeatedly, and wait for a worker with room for them."},
 	[QUEUE_OLDEST_READY] =
 		{"oldest_ready_age_seconds", METRIC_GAUGE,
 		 "How long the oldest ready job has waited for a worker; 0 if none is ready."},
@@ -189,8 +200,9 @@ static const Metric of_queue[NUM_QUEUE_METRICS] = {
 	[QUEUE_GROUPS_WAITING] = {"groups_waiting", METRIC_GAUGE,
 							  "Groups that wait for a retry, a delay or their rate limit."},
 	[QUEUE_GROUPS_LEASED] = {"groups_leased", METRIC_GAUGE, "Groups that are leased to a worker."},
-	[QUEUE_GROUPS_MIGRATING] = {"groups_migrating", METRIC_GAUGE,
-								"Groups that their worker must give up."},
+	[QUEUE_GROUPS_MIGRATING] =
+		{"groups_migrating", METRIC_GAUGE,
+		 "Leased groups that drain_worker() has asked their worker to release."},
 	[QUEUE_GROUPS_BLOCKED] = {"groups_blocked", METRIC_GAUGE,
 							  "Groups that are paused or blocked by a dead job."},
 	[QUEUE_WAITERS] = {"waiters", METRIC_GAUGE, "Sessions that wait for a job."},
@@ -199,9 +211,9 @@ static const Metric of_queue[NUM_QUEUE_METRICS] = {
 						  "1 if the queue has too many dead letters, according to alert_dead."},
 	[QUEUE_CURSOR_DISTANCE] =
 		{"cursor_distance", METRIC_GAUGE,
-		 "Sequence numbers between the start of a claim's scan and its first ticket."},
+		 "Sequence numbers between the place where a claim starts to scan and the first ticket."},
 	[QUEUE_CURSOR_INTERVALS] = {"cursor_intervals", METRIC_GAUGE,
-								"Open intervals that claims scan before that."},
+								"Intervals that a claim scans before that place."},
 	[QUEUE_ENQUEUED] = {"enqueued_total", METRIC_COUNTER, "Jobs enqueued."},
 	[QUEUE_COMPLETED] = {"completed_total", METRIC_COUNTER, "Jobs completed."},
 	[QUEUE_FAILED] = {"failed_total", METRIC_COUNTER, "Failed attempts, including expired leases."},

@@ -28,19 +28,27 @@ SELECT d.id AS job_id,
 FROM jobq_internal.dead_letter_kind d
 	LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
 WHERE jobq_internal.may_read(d.queue_id);
-COMMENT ON VIEW jobq.dead_letters IS 'Dead letters: the whole job, and why it died.';
+COMMENT ON VIEW jobq.dead_letters IS
+'Shows the dead letters: the whole job, and why it died. `attempt`, started_at, `worker` and
+last_error are those of the last attempt. The other columns without a description are as enqueued.';
 COMMENT ON COLUMN jobq.dead_letters.reason IS
-'max_attempts, expired (it would have expired before its next attempt),
-rejected (fail with retry false), crashed (five crashes in a row), lease_expired (the
-last attempt timed out, or crashed where this uses up an attempt) or claim_rolled_back (the same
-for a crash in which the transactions that took the job were rolled back three times in a row).';
+'- max_attempts: It has used all its attempts.
+- expired: It would have expired before its next attempt.
+- rejected: Its worker has called fail() with `retry => false`.
+- crashed: It has crashed five times in a row.
+- lease_expired: The last attempt timed out, or crashed where this uses up an attempt.
+- claim_rolled_back: The same, for a crash in which the transactions that took the job were rolled
+  back three times in a row.';
 COMMENT ON COLUMN jobq.dead_letters.outdated IS
-'The job runs again only if you redrive it by its id. See the view jobs.';
+'True if the job is outdated, so that redrive() runs it only by its id.';
 COMMENT ON COLUMN jobq.dead_letters.failures IS
-'All failed attempts, as a JSON array of attempt, started_at, finished_at, worker and error.';
+'All failed attempts as a JSON array, as job() returns them.';
 COMMENT ON COLUMN jobq.dead_letters.error_kind IS
 'What last_error has in common with the errors of other jobs: the first line, with a question mark
-in place of each word that has a digit or an @.';
+in place of each word that has a digit or an `@`. So `no stock for order 17` becomes `no stock for
+order ?`. The code of an error stays, as in `HTTP 503`, `exit status 2` and `429 Too Many
+Requests`.';
+COMMENT ON COLUMN jobq.dead_letters.finished_at IS 'When the job became a dead letter.';
 
 CREATE FUNCTION jobq._list_errors(queue text, start_after text DEFAULT NULL, max_errors int
 	DEFAULT 50)
@@ -63,18 +71,22 @@ CREATE FUNCTION jobq.redrive(queue text, job_ids bigint[] DEFAULT '[0:0]={0}',
 COMMENT ON FUNCTION jobq.redrive IS
 'Turns dead letters of a queue into ready jobs again, and returns how many. Repeat the call until it
 returns 0.
+
 Arguments:
-- job_ids: the dead letters to redrive; the default stands for the oldest ones that are not
-  outdated; NULL = none
-- error_kind: only the dead letters with this kind of error, as the view dead_letters has it;
-  without job_ids, those that died first come first; the default stands for all kinds; NULL = none
-- max_jobs: at most this many, 1 .. 1000000; NULL = all of job_ids, or else 1000
-- keep_steps: with false, the jobs begin again at their first step
-The jobs keep their ids and earlier failures, have all their attempts again and no crashes, and do
-not expire any more. Their header jobq_origin says where they died. A job of a group joins the end
-of the backlog, but one that blocks its group returns to its old place, and the group continues. The
-call skips dead letters that another transaction has locked, and, with a warning, those whose
-unique key another job has. It also skips those that another transaction has outdated after the
-snapshot of the statement.
-Errors: 42704 if the queue does not exist, 22004 if queue is NULL, 22023 if max_jobs is out of
-range.';
+- job_ids: the dead letters to redrive. The default is a marker for the oldest ones that are not
+  outdated. NULL or empty: none
+- error_kind: only the dead letters with this kind of error, as the view dead_letters has it. With
+  job_ids, a job must match both. Without, those that died first come first. The default is a marker
+  for all kinds. NULL: none
+- max_jobs: at most this many, 1 .. 1,000,000. NULL: all of job_ids, or else 1,000
+- keep_steps: false: the jobs begin again at their first step. They lose their steps, their waits,
+  and the signals that these have taken
+
+- The jobs keep their ids and their earlier failures, and have all their attempts again and no
+  crashes. Their header jobq_origin says where they died.
+- They do not expire any more, even if they were enqueued with expires_in.
+- A job of an ordered group joins the end of the backlog. If the dead letter blocks its group, the
+  job returns to its old place, and the group continues.
+- The call skips dead letters that another transaction has locked, and with a warning those whose
+  unique key is busy. It also skips those that another transaction has outdated after the snapshot
+  of the statement.';

@@ -57,17 +57,18 @@ FROM (
 	LEFT JOIN jobq_internal.queue q ON q.id = u.queue_id
 WHERE jobq_internal.may_read(u.queue_id);
 COMMENT ON VIEW jobq.dependencies IS
-'For which jobs each live job waits or has waited, one row per pair, with their results. A query by
-job_id or on_job reads a few index pages. Dependencies that run_now() has dropped are left out.';
-COMMENT ON COLUMN jobq.dependencies.queue IS 'Queue of the job that waits.';
+'Shows for which jobs each live job waits or has waited, one row per pair. It leaves out the
+dependencies that run_now() has dropped. A query by job_id or on_job reads only a few index pages. A
+user sees the rows of those waiting jobs that the user can read.';
+COMMENT ON COLUMN jobq.dependencies.queue IS 'The queue of the job that waits, which is job_id.';
 COMMENT ON COLUMN jobq.dependencies.on_job IS
 'The job that it waits for, in any queue. While a batch is open, its callback waits for itself.';
 COMMENT ON COLUMN jobq.dependencies.state IS
-'waiting; open for a batch that close_batch() has not closed; or how on_job ended: completed, dead,
-cancelled, expired or deleted.';
+'`waiting`; `open` for a batch that close_batch() has not closed; or how on_job ended: `completed`,
+`dead`, `cancelled`, `expired` or `deleted` (also if its queue was dropped).';
 COMMENT ON COLUMN jobq.dependencies.waits IS
-'False if the job does not wait for on_job any more, for example because it has completed, or
-because it has ended and after_dead is not wait.';
+'False if the job does not wait for on_job any more, because it has completed, or because it has
+ended and after_dead is `run` or `cancel`.';
 COMMENT ON COLUMN jobq.dependencies.result IS
 'Result of on_job if it has completed, whatever keep_completed says. NULL if the user may not read
 on_job.';
@@ -77,18 +78,22 @@ CREATE FUNCTION jobq.batch(batch bigint)
 		cancelled bigint)
 	LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_batch';
 COMMENT ON FUNCTION jobq.batch IS
-'Returns whether a batch is open, and how many members it has: in total, those that have not ended,
-and by their ends. cancelled includes expired and deleted members. The call reads all members.
-Errors: 42704 if the callback of the batch is no job that the user may read, 22004 for NULL.';
+'Returns whether a batch is open, and counts its members. `waiting` are those that have not ended,
+and `cancelled` includes expired and deleted ones. The call reads all members. It works as long as
+the callback is live, a dead letter or in the history.
+
+Errors: 42704 if the batch does not exist, or if you may not read its callback.';
 
 CREATE FUNCTION jobq.members(batch bigint, start_after bigint DEFAULT 0, max_jobs int DEFAULT NULL)
 	RETURNS TABLE (job_id bigint, name text, state text, result jsonb, error text,
 		finished_at timestamptz)
 	LANGUAGE C STABLE ROWS 100 AS 'MODULE_PATHNAME', 'jobq_members';
 COMMENT ON FUNCTION jobq.members IS
-'Returns the members of a batch in the order of their ids. They are kept as long as the callback.
-- start_after: job_id of the last row of the page before
-- max_jobs: size of a page, at least 1; NULL = all members
-state is waiting, completed, dead, cancelled, expired or deleted. error is that of a dead member.
-name, result, error and finished_at are NULL if the user may not read the member.
-Errors: as in batch, and 22023 if max_jobs is out of range.';
+'Returns the members of a batch in the order of their ids, by default all. For pages, give max_jobs
+(1 or more), and pass the last id as start_after. The members are kept as long as the callback.
+
+`state` is `waiting`, `completed`, `dead`, `cancelled`, `expired` or `deleted`, and `error` is that
+of a dead member. finished_at is when it ended. All but job_id and `state` are NULL if you may not
+read the member.
+
+Errors: those of batch().';

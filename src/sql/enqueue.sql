@@ -12,37 +12,51 @@ CREATE FUNCTION jobq.enqueue(queue text, payload jsonb DEFAULT '{}', name text D
 COMMENT ON FUNCTION jobq.enqueue IS
 'Adds a job to a queue and returns its id. If another job has the same unique key, on_conflict says
 what happens. Workers can take the job after the transaction has committed.
+
 Arguments:
-- payload: any JSON value up to the queue''s max_payload_bytes
-- name: the kind of job, for views and handlers, 1 .. 256 bytes
-- priority: -32768 .. 32767, jobs with a smaller number start first; NULL = 1000
-- delay (0 .. 100 years) or run_at: the earliest start; a past time means now
-- expires_in: the job expires if it still waits after this time, 1 ms .. 100 years. It must be
-  longer than delay
-- max_attempts, timeout (the longest run of one attempt): NULL = those of the queue
-- cost: what each attempt counts against the rate limits, 0 or more; NULL = 1
+- payload: any JSON value up to the queue''s max_payload_bytes, with at most 1,000 levels; not NULL
+- name: the kind of job, for views and handlers; 1 .. 256 bytes
+- priority: -32768 .. 32767; jobs with a smaller number start first; NULL: 1000
+- delay, run_at: the earliest start, as an interval from now (0 .. 100 years) or as a time; give
+  only one of them; a past time means now
+- expires_in: the job expires if it still waits after this time; longer than `delay`,
+  1 ms .. 100 years
+- max_attempts, timeout: override the settings of the queue for this job; NULL: the queue''s
+- cost: what each attempt counts against the rate limits; 0 or more, NULL: 1
 - headers: a JSON object that the worker gets beside the payload
-- group_key: jobs with the same key run one at a time, in the order of their commits, 1 .. 256 bytes
-- group_lease: how long a lease on the group lasts that begins with this job, 1 ms .. 30 days
-- unique_key: only one job of the queue can have this key at a time, 1 .. 256 bytes
-- unique_for: the unique key is reserved for this long, 1 ms .. 100 years
-- on_conflict: if another job has the unique key, keep returns its id, skip returns NULL, and error
-  raises 42710. replace gives that job the new content and start if it waits and has begun no
-  workflow. Otherwise it adds a new job, and the old one does not start again
-- max_delay: with replace, the job starts at most so long after it was first enqueued
-- after: ids of up to 1000000 jobs; the new job is pending until all of them have completed. An
-  id that jobq does not know raises 42704, unless after_dead is run
-- after_dead: if one of these jobs ends without completing, wait keeps the new job pending, cancel
-  cancels it, run counts that dependency as completed
-- batch: the id of a batch that the job becomes a member of, see open_batch
+- group_key: the group of the job, 1 .. 256 bytes; jobs of a group run one at a time, in the order
+  of their commits; NULL: no group
+- group_lease: how long a lease on the job''s group lasts if it begins with this job,
+  1 ms .. 30 days; NULL: as the group or the queue sets it
+- unique_key: a unique key, which only one job of the queue can have at a time; 1 .. 256 bytes
+- unique_for: the unique key is reserved for this long after the enqueue; 1 ms .. 100 years
+- on_conflict: what to do if another job has the unique key: `keep` returns its id; `skip` returns
+  NULL; `error` raises 42710; `replace` puts the new content and start in place of the old, if that
+  job waits and has begun no workflow. Otherwise `replace` adds a new job, and the old one does not
+  start again
+- max_delay: with `replace`: the job starts at most so long after it was first enqueued, however
+  often it is delayed again, unless it waits for a reservation; 0 .. 100 years
+- after: ids of up to 1,000,000 jobs; the new job is pending until all of them have completed
+- after_dead: what happens if one of these jobs ends without completing: with `wait` the new job
+  stays pending, with `cancel` it is cancelled, with `run` that dependency counts as completed
+- batch: the id of a batch that the job becomes a member of
+
 If another transaction has locked the unique key, the call waits for it.
-Errors: 42704 if the queue or batch does not exist, 22004 if queue or payload is NULL, JQ004 if
-payload or headers are too large, 42710 if the unique key is taken and on_conflict is error or the
-job that has it is no member of the batch, 42501 also if after names a job of a queue on which the
-current user has no privilege, 55000 if the batch does not accept members any more, 22023 if a value
-is out of range, if both delay and run_at are given, if after contains an id that was never
-allocated, if a member would wait for its own batch, or if replace is combined with after or batch.
-PREPARE TRANSACTION can raise 0A000 after a call with group_key, after or batch.';
+
+Errors:
+- JQ004 if the payload or the headers are too large.
+- 42710 if the unique key is taken and on_conflict is `error`. With `batch` also for `keep`, if the
+  job that has the key is no member.
+- 42704 if the batch does not exist, or if `after` names a job that is no longer kept and after_dead
+  is not `run`.
+- 42501 if `after` names a job of a queue on which the caller has no privilege.
+- 22023 if `after` contains an id that was never allocated, if a member would wait for its own
+  batch, if `replace` is combined with `after` or `batch`, or if the job would expire before it
+  starts.
+- 22023 if `replace`, `skip` or unique_for is given without a unique key.
+- 22004 if `after` contains NULL.
+- 55000 if the batch does not accept members any more. This can also happen at COMMIT.
+- PREPARE TRANSACTION can raise 0A000 after a call with group_key, `after` or `batch`.';
 
 CREATE FUNCTION jobq._enqueue_json(queue text, payload jsonb, options jsonb)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue_json';
@@ -61,19 +75,23 @@ CREATE FUNCTION jobq.enqueue_many(queue text, payloads jsonb, name text DEFAULT 
 	RETURNS TABLE (ord int, job_id bigint, status text)
 	LANGUAGE C ROWS 1000 AS 'MODULE_PATHNAME', 'jobq_enqueue_many';
 COMMENT ON FUNCTION jobq.enqueue_many IS
-'Adds one job for each element of payloads, a JSON array of up to 1000000 elements, in the order of
-the array.
-Arguments:
-- costs: NULL, or one cost or NULL per job
-- headers: NULL, or a JSON array with one object or null per job
-- group_keys, unique_keys: NULL, or one key or NULL per job
-- all others: as in enqueue; they apply to every job
-Returns one row per element: ord (from 1), job_id and status. The status is
-- inserted
-- duplicate or replaced: another job or element has the unique key; job_id is the id of that job, or
-  NULL with skip
-Errors: as in enqueue; then no job is added. 22023 also if payloads is not an array or the arrays
-differ in length.';
+'Adds one job for each element of `payloads`, and returns one row for each element. `payloads` is a
+JSON array of up to 1,000,000 elements. The jobs are enqueued in the order of the array.
+
+`headers`, group_keys, unique_keys and `costs` are NULL or have one element per job; one that is
+null leaves that job without. All other arguments apply to every job and work as in enqueue(). The
+number of jobs times the number of ids in `after` can be at most 1,000,000.
+
+`ord` is the position in `payloads`, starting at 1. `status` says what happened to the element.
+
+Status:
+- inserted: The job was added; job_id is its id
+- duplicate: Another job or element has the unique key; job_id is the id of that job, or NULL with
+  `skip`
+- replaced: Another job has the key, and now has the new content
+
+Errors: as in enqueue(). One bad element fails the whole call, and the message names its position.
+22023 also if `payloads` is not an array, or if the arrays differ in length.';
 
 CREATE FUNCTION jobq.open_batch(queue text, payload jsonb DEFAULT '{}', name text DEFAULT NULL,
 	priority int DEFAULT NULL, delay interval DEFAULT NULL, run_at timestamptz DEFAULT NULL,
@@ -85,19 +103,30 @@ CREATE FUNCTION jobq.open_batch(queue text, payload jsonb DEFAULT '{}', name tex
 	batch bigint DEFAULT NULL)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_open_batch';
 COMMENT ON FUNCTION jobq.open_batch IS
-'Opens a batch: adds its callback and returns the id of this job, which is also the id of the batch.
-The callback is pending until the batch is closed and all members have completed. Members are jobs
-that are enqueued with this id as batch, in any queue. A member can add more members.
-Arguments: as in enqueue. on_conflict is error, keep or skip. after_dead says what happens if a
-member does not complete.
-Errors: as in enqueue.';
+'Opens a batch: adds its callback, and returns the id of this job, which is also the id of the
+batch. The callback is a job that stays pending until the batch is closed and all members have
+completed. Jobs become members by enqueue() with `batch`, in any queue. A member can add more
+members.
+
+The arguments are those of enqueue(), with these differences:
+- on_conflict is `error`, `skip` or `keep`. With the last two, a call that finds the unique key
+  taken opens no batch.
+- `after` names further jobs that the callback waits for.
+- after_dead applies to the members and to the jobs in `after`.
+- `batch` makes the callback itself a member of another batch.
+
+Errors: as in enqueue().';
 
 CREATE FUNCTION jobq.close_batch(batch bigint)
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_close_batch';
 COMMENT ON FUNCTION jobq.close_batch IS
-'Closes a batch. After that, only its members can add jobs to it, and its callback becomes ready
-when all of them have completed. If no member is unfinished, this happens at once.
-Returns true if this call closed the batch, false if it was closed before or its callback does not
-wait any more. Waits for another transaction that is closing the batch.
-Errors: 42704 if the batch does not exist, or if the current user has no enqueue privilege on the
-callback''s queue, 22004 if batch is NULL.';
+'Closes a batch. You can still add members while the callback is pending. The callback becomes ready
+when all members have completed; if no member is unfinished, this happens at once. The call requires
+the `enqueue` privilege on the queue of the callback.
+
+The result is true if this call closed the batch. It is false if the batch was already closed, or if
+its callback does not wait any more. If another transaction is just closing the batch, the call
+waits for it.
+
+Errors: 42704 if the batch does not exist, or if the caller lacks the `enqueue` privilege on the
+callback''s queue.';

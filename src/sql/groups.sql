@@ -5,45 +5,51 @@ CREATE FUNCTION jobq.alter_group(queue text, group_key text, weight int DEFAULT 
 	concurrency int DEFAULT NULL, reset text[] DEFAULT '{}')
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_alter_group';
 COMMENT ON FUNCTION jobq.alter_group IS
-'Changes settings of one group, even if it has no jobs. NULL leaves a setting as it is. reset names
-the settings for which the group uses those of the queue again.
-Arguments:
-- weight: how many turns the group gets while every other group gets one, 1 .. 64
+'Changes settings of one group. NULL leaves a setting as it is. `reset` names the settings for which
+the group uses those of the queue again. The settings stay when the group has no jobs.
+
+Settings:
+- weight: how many turns the group gets while every other group gets one, 1 .. 64; a turn is up to
+  group_batch jobs
 - lease: overrides the queue''s group_lease, 1 ms .. 30 days
-- rate_limit (1 or more), rate_interval (1 ms .. 100 years): how many jobs may start per interval,
-  evenly spaced. A job with a cost counts as so many jobs. With a rate limit, a worker takes one job
-  at a time
-- concurrency: overrides the queue''s group_concurrency, 1 .. 1000000; a lower one stops no job
-Errors: 42704 if the queue does not exist, 22023 if a value is out of range, a setting is both given
-and reset, or concurrency is given for an ordered group, 22004 if queue or group_key is NULL.';
+- rate_limit, rate_interval: override the queue''s group_rate_limit (1 or more) and
+  group_rate_interval (1 ms .. 100 years). With a rate limit, a worker takes one job at a time
+- concurrency: overrides the queue''s group_concurrency, 1 .. 1,000,000; a lower one stops no job
+
+Errors: 22023 if a setting is unknown, or both given and reset, or if an ordered group is given a
+`concurrency`.';
 
 CREATE FUNCTION jobq.pause_group(queue text, group_key text)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_pause_group';
 COMMENT ON FUNCTION jobq.pause_group IS
-'Stops workers from taking jobs of a group until resume_group. This applies to every dequeue that
-begins after the pause has committed. An active job continues. The group need not have jobs, and
-pausing it twice is not an error.
-Errors: 42704 if the queue does not exist, 22023 if group_key is empty or too long, 22004 if an
-argument is NULL.';
+'Stops workers from taking jobs of a group until resume_group(). It applies to every dequeue() that
+begins after the pause has committed. An active job continues, and no job changes.
+
+The group need not have jobs, and pausing it twice is not an error. problems() and explain_job() say
+who has paused a group.';
 
 CREATE FUNCTION jobq.resume_group(queue text, group_key text)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_resume_group';
 COMMENT ON FUNCTION jobq.resume_group IS
-'Lets workers take jobs of a paused group again. The group still waits for a delayed or suspended
-first job, and keeps to its rate limit. If a dead letter blocks it, it stays blocked. Resuming
-a group that is not paused is not an error. Also ends a cool-down of the group, and clears the debt
-that a job with a cost above 1 has left in its rate.
-Errors: as in pause_group.';
+'Lets workers take jobs of a paused group again. Resuming a group that is not paused is not an
+error. The call also ends a cool-down of the group, and clears the debt that a job with a cost above
+1 has left in its rate.
+
+The group still waits for a delayed or suspended first job, and keeps to its rate limit. If a dead
+letter blocks it, it stays blocked.';
 
 CREATE FUNCTION jobq.unblock_group(queue text, group_key text, head text DEFAULT 'retry')
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_unblock_group';
 COMMENT ON FUNCTION jobq.unblock_group IS
 'Lets a group continue that is blocked by a dead letter.
-head: with retry, the dead letter returns to its old place as a job with all its attempts; with
-skip, the group continues without it, and it stays a dead letter. A paused group stays paused.
-Errors: 55000 if the group is not blocked, or, with retry, if the dead letter no longer exists or
-another job has its unique key, 42704 if the queue does not exist, 22023 if group_key or head is not
-valid, 22004 if queue or group_key is NULL.';
+
+With `head => ''retry''`, the dead letter returns to its old place as a job with all its attempts.
+With `head => ''skip''`, the group continues without it, and it stays a dead letter.
+
+Errors: 55000 if the group is not blocked. With `retry`, also 55000 if the dead letter no longer
+exists, if another job has its unique key, or if another transaction is changing it.
+
+If the group is paused as well, it stays paused.';
 
 -- The table that contains the ticket of a group determines its state. Idle groups have no row in
 -- job_group, so those with settings come from group_setting.
@@ -158,27 +164,32 @@ SELECT u.queue, u.group_key, u.state,
 FROM jobq_internal.group_full u
 WHERE jobq_internal.may_read(u.queue_id);
 COMMENT ON VIEW jobq.groups IS
-'Groups that have waiting or active jobs, are blocked, or have settings. A query by queue and
-group_key reads a few index pages, and the leases if the group can have one.';
+'Shows one row per group that has waiting or active jobs, has settings, or is blocked or paused. A
+query by `queue` and group_key reads a few index pages and the leases. A query without them reads
+all groups.
+
+`weight`, `lease`, rate_limit, rate_interval and `concurrency` show what applies to the group,
+whether alter_group() or the queue sets it.';
 COMMENT ON COLUMN jobq.groups.state IS
-'- idle: it has no jobs
-- ready: it can be taken
-- wait: it waits for its first job to be ready, for a cool-down or for its rate limit
-- leased: a worker has it, or it is a parallel group that could run more, but has no waiting job
-- migrating: a worker has it, and is asked to release it
-- blocked: a dead letter blocks it, or it is paused
-- full: a parallel group runs as many jobs as it may';
+'- idle: It has no jobs.
+- ready: A worker can take its next job.
+- wait: It waits until wake_at: for its first job, which is delayed or suspended, or for its rate or
+  a cool-down.
+- leased: A worker has it. A parallel group runs jobs and has room for more, but none waits.
+- migrating: A worker has it, and is asked to release it.
+- full: A parallel group runs as many jobs as it may.
+- blocked: A dead letter blocks it, or it is paused.';
 COMMENT ON COLUMN jobq.groups.concurrency IS
-'How many leases a parallel group can have, whether it or its queue sets this. NULL if the group is
-ordered.';
+'How many leases a parallel group can have. NULL if the group is ordered.';
 COMMENT ON COLUMN jobq.groups.active IS
 'How many leases the group has. The jobs of one lease run one after the other.';
 COMMENT ON COLUMN jobq.groups.jobs IS
-'Jobs in the backlog, plus unfinished jobs of the lease. Computed only if the query uses this
-column.';
+'The jobs in the backlog, plus the unfinished jobs of the lease. Jobs without a place do not count.
+The view computes this only if the query uses the column.';
 COMMENT ON COLUMN jobq.groups.worker IS
-'The worker that has the lease of an ordered group, as named in dequeue.';
-COMMENT ON COLUMN jobq.groups.wake_at IS 'When a group in the state wait can continue.';
+'The worker that has the lease of an ordered group. `token` and lease_expires_at belong to this
+lease.';
+COMMENT ON COLUMN jobq.groups.wake_at IS 'When a group in the state `wait` can continue.';
 COMMENT ON COLUMN jobq.groups.head_job_id IS
 'The job that the others of the group wait for: the dead job that blocks the group, the job that
 runs, or the first one in the backlog.';
@@ -186,17 +197,16 @@ COMMENT ON COLUMN jobq.groups.wait_began_at IS
 'Since when they wait for it: when the group was blocked or paused, when the lease began, or when
 the job began to wait for its next attempt. NULL if a worker can take the job.';
 COMMENT ON COLUMN jobq.groups.turn IS
-'The position of a group in the state ready. Workers take the groups of a queue in the order of
-priority and turn.';
+'The position of a group in the state `ready`. Workers take the groups of a queue in the order of
+`priority` and `turn`.';
 COMMENT ON COLUMN jobq.groups.weight IS
-'How many turns the group gets while every other group gets one. This column, lease, rate_limit and
-rate_interval show what applies to the group, whether the group or its queue sets it.';
+'How many turns the group gets while every other group gets one.';
 COMMENT ON COLUMN jobq.groups.lease IS
 'How long a lease on the group lasts if the worker does not say it.';
 COMMENT ON COLUMN jobq.groups.blocked_reason IS
-'"dead job N: reason" if the group waits for unblock_group(), "paused" if it waits for
-resume_group(), or both. A group that was paused while a worker has it is leased and already shows
-"paused".';
+'`dead job N: reason` if the group waits for unblock_group(), `paused` if it waits for
+resume_group(), or both. A group that was paused while a worker has it stays `leased`, and already
+shows `paused`.';
 
 -- For the view biggest_groups: the groups that fill two pages of the index, which are less than 500
 -- jobs.
@@ -250,9 +260,10 @@ FROM jobq_internal.queue q
 	) d
 WHERE jobq_internal.may_read(q.id);
 COMMENT ON VIEW jobq.biggest_groups IS
-'Up to 100 groups of each queue with the longest backlogs, with the columns of the view groups. Add
-a condition on queue. Takes milliseconds, however many groups there are. Contains all groups with
-more than 500 jobs. If the longest backlogs are shorter, it may miss some of them.';
+'Shows up to 100 groups of each queue with the longest backlogs, with the columns of the view
+groups. A query with a condition on `queue` takes milliseconds, even if there are 400,000 groups. It
+finds every group with more than 500 jobs. If the longest backlogs are shorter than that, it may
+miss some of them.';
 
 CREATE FUNCTION jobq._list_groups(queue text, state text DEFAULT NULL, start_after text
 	DEFAULT NULL,

@@ -3,46 +3,52 @@
 CREATE FUNCTION jobq.set_handler(queue text, handler text, name text DEFAULT '*',
 	concurrency int DEFAULT 1, timeout interval DEFAULT '30 s')
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_set_handler';
-COMMENT ON FUNCTION jobq.set_handler(text, text, text, int, interval) IS
-'Runs the jobs of a queue with a function in this database, as the current role and with the current
-search_path.
+COMMENT ON FUNCTION jobq.set_handler IS
+'Runs the jobs of a queue with a function in this database. The function runs as the current role,
+with the current search_path.
+
 Arguments:
-- handler: a function, by name or signature; its one argument is jsonb (the payload) or
+- handler: a function, by name or signature; its one argument is `jsonb` (the payload) or
   jobq.delivery (the job)
-- name: the handler runs the jobs of this name; * = all jobs without a handler of their own
-- concurrency: how many jobs it may run at the same time, 1 .. 1024
-- timeout: the longest run of a job that has no timeout of its own, 1 ms .. 30 days
-An existing handler for the same name is replaced. A notice says if concurrency is greater than
-jobq.max_executors.
-Errors: 42704 if the queue does not exist, 42883 if the function does not exist or has other
-arguments, 42725 if there are two functions of that name, 42809 if it is not a plain function, 42P13
-if it does not return void or a single value, 42501 also if the role may not execute it or
-if its owner does not have the privileges of the role, 22004 if queue, handler, name or timeout is
-NULL,
-22023 if a value is out of range.';
+- name: the handler runs the jobs of this name; `*`: all jobs without a handler of their own
+- concurrency: how many jobs it may run at the same time, 1 .. 1,024
+- timeout: the longest run of a job that has no `timeout` of its own, 1 ms .. 30 days; not NULL
+
+If there is already a handler for this `name`, the new one replaces it. If `concurrency` is greater
+than jobq.max_executors, a notice says so.
+
+Errors:
+- 42883 if the function does not exist or has other arguments.
+- 42725 if there are two functions of that name.
+- 42809 if it is a procedure, an aggregate or a window function.
+- 42P13 if it does not return void or a single value.
+- 42501 if the role may not execute it, or if the owner of the function does not have the privileges
+  of the role.
+- 22004 if `name` or `timeout` is NULL.';
 
 CREATE FUNCTION jobq.drop_handler(queue text, name text DEFAULT '*')
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_drop_handler';
-COMMENT ON FUNCTION jobq.drop_handler(text, text) IS
-'Removes a handler. name is as in set_handler. Returns false if there was none.
+COMMENT ON FUNCTION jobq.drop_handler IS
+'Removes a handler. It returns false if there was none.
+
 A job that the handler is running continues. The other jobs wait, or fail if the queue still has
-handlers for other names.
-Errors: 42704 if the queue does not exist, 22004 if an argument is NULL, 22023 if name is empty or
-too long.';
+handlers for other names.';
 
 CREATE FUNCTION jobq.stop_handlers(timeout interval DEFAULT '30 s')
 	RETURNS int LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_stop_handlers';
-COMMENT ON FUNCTION jobq.stop_handlers(interval) IS
-'Stops all handlers in this database until start_handlers(), even if the server restarts. Does not
-affect workers outside the database. Returns the number of processes that are still running.
-Running jobs have timeout (0 .. 30 days) to finish. After that they are interrupted and returned to
-their queues, and no attempt is counted. The call takes effect immediately, not at COMMIT.
-Errors: 22023 if timeout is out of range, 0A000 if a handler calls it.';
+COMMENT ON FUNCTION jobq.stop_handlers IS
+'Stops all handlers in this database until start_handlers(), even if the server restarts. It does
+not affect workers outside the database. It returns the number of processes that are still running.
+
+Running jobs have `timeout` (0 .. 30 days) to finish. After that they are interrupted and returned
+to their queues, and no attempt is counted. The call takes effect immediately, not at COMMIT.
+
+Errors: 0A000 if a handler calls it.';
 
 CREATE FUNCTION jobq.start_handlers()
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_start_handlers';
-COMMENT ON FUNCTION jobq.start_handlers() IS
-'Lets the handlers of this database run again after COMMIT. Returns true if they were stopped.';
+COMMENT ON FUNCTION jobq.start_handlers IS
+'Lets the handlers of this database run again after COMMIT. It returns true if they were stopped.';
 
 CREATE VIEW jobq.handlers WITH (security_barrier) AS
 	SELECT q.name AS queue, h.name, h.handler, h.role::text, h.concurrency, h.timeout,
@@ -57,8 +63,11 @@ CREATE VIEW jobq.handlers WITH (security_barrier) AS
 	FROM jobq_internal.handler h JOIN jobq_internal.queue q ON q.id = h.queue_id
 	WHERE jobq_internal.may_read(q.id);
 COMMENT ON VIEW jobq.handlers IS
-'Functions that run jobs, by queue and name of the jobs (* stands for all others). They run as role,
-with search_path. usable: the function and the role exist, and the handler need not be confirmed
+'Shows the functions that set_handler() has assigned to queues, with the arguments of that call. A
+function runs as `role`, with search_path.';
+COMMENT ON COLUMN jobq.handlers.name IS 'The name of the jobs. `*` stands for all other jobs.';
+COMMENT ON COLUMN jobq.handlers.usable IS
+'False if the function or the role does not exist any more, or if the handler must be confirmed
 after a restore or a change of owner.';
 
 -- to_regprocedure() would fail for a restored signature that is malformed. The pattern takes the

@@ -5,70 +5,96 @@ CREATE FUNCTION jobq.cancel(job_id bigint)
 COMMENT ON FUNCTION jobq.cancel IS
 'Cancels a waiting job, or asks the worker of an active job to stop. The commit also cancels its
 children, or the members of its batch, and theirs.
-Returns
-- cancelled: the job was waiting, and will never start
-- active: its worker learns of the request at its next extend; unless the worker completes the job,
-  it is cancelled when the attempt ends; a handler is interrupted at COMMIT
-- finished: the job has already ended; a dead letter becomes outdated, and blocks no group any more
-- not_found: there is no such job, or job_id is NULL
-A role with enqueue can cancel the jobs that it has enqueued, a role with manage all jobs of the
-queue. If another transaction has locked the job, the call waits for it.';
+
+Result:
+- cancelled: The job was waiting, and will never start
+- active: Its worker learns of the request at its next extend(). The job is cancelled when the
+  attempt ends, unless the worker completes it. A handler is interrupted at COMMIT
+- finished: The job has already ended. A dead letter becomes outdated, and blocks no group any more
+- not_found: There is no such job, or job_id is NULL
+
+If another transaction has locked the job, the call waits for it. To cancel a job by its unique key,
+use find_job(). A role with `enqueue` can cancel the jobs that it has enqueued, a role with `manage`
+all jobs of the queue.';
 
 CREATE FUNCTION jobq.alter_job(job_id bigint, payload jsonb DEFAULT NULL, priority int DEFAULT NULL,
 	run_at timestamptz DEFAULT NULL, max_attempts int DEFAULT NULL)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_alter_job';
 COMMENT ON FUNCTION jobq.alter_job IS
-'Changes a job that waits, or a dead letter. NULL leaves a value as it is. The job keeps its
-dependencies and its count of attempts, and without run_at its place. A dead letter stays one, and
-redrive and unblock_group run it with the new values. If another transaction has locked the job, the
-call waits for it.
-- priority: the job has the place that it would have if it had always had this priority
-- run_at: the new start time; a past one means now. It wakes a suspended job, and a pending job
-  stays pending. The job gets a new place when it is due. But a job of a group keeps its place,
-  unless the new start is in the future: then it joins the end of the backlog when it is due.
-- max_attempts: as in enqueue; if the job has used that many, its next attempt is the last one
-Errors: 42704 if the job does not exist or job_id is NULL, 55000 if it is active or finished, or if
-it is dead and run_at is given, 42501 if the user can read the job but has no manage on its queue,
-JQ004 if payload is too large, 22023 if a value is out of range or all are NULL.';
+'Changes a job that waits, or a dead letter. NULL leaves a value as it is.
+
+Errors: 42704 if the job does not exist; 55000 if it is active or finished, or if you give run_at
+for a dead letter; 42501 if you can read the job but have no `manage` on its queue; JQ004 if the
+payload is too large; 22023 if a value is out of range or all are NULL, or if the job would expire
+before run_at.
+
+- max_attempts of a waiting job means the same as in enqueue(). If the job has used that many, its
+  next attempt is the last one.
+- The job keeps its dependencies and its count of attempts, and without run_at its place. With a new
+  priority, it has the place that it would have if it had always had this priority.
+- A dead letter stays one, and continues to block its group. redrive() and unblock_group() then run
+  it with the new values.
+- If another transaction has locked the job, the call waits for it. Do not change rows of jobq''s
+  tables with UPDATE instead.
+
+run_at gives a waiting job another start time. A time in the past means now.
+- The job gives up its place among the ready jobs, and gets a new one when it is due.
+- A suspended job is woken. It is delayed until run_at, and keeps the signals that come.
+- A pending job stays pending. It does not start before run_at, even if its dependencies complete
+  earlier.
+- A job of an ordered group keeps its place in the backlog, unless the new start is in the future.
+  Then it leaves the backlog, and joins it at the end when it is due.';
 
 CREATE FUNCTION jobq.run_now(job_ids bigint[])
 	RETURNS TABLE (job_id bigint, status text)
 	LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_run_now';
 COMMENT ON FUNCTION jobq.run_now IS
-'Makes the delayed, suspended and pending jobs among job_ids (up to 1000000) ready, and redrives
-the dead letters among them.
-A pending job no longer waits for its dependencies. A job keeps its place in its group, if it has
-one. For a dead letter, the call does what redrive does with its id, even if it is outdated.
-Returns one row per id, in the order given. The status is ok, or says why the job was skipped:
-- ready, active, finished: it is in this state
-- locked: another transaction has locked or just changed it, so repeat the call
-- key_taken: it stays dead, because another job has its unique key
-- not_found: there is no such job that the user can see, or the id is NULL
-Errors: 42501 if the user can read a job but has no manage on its queue, 22023 if there are too many
-ids.';
+'Makes the delayed, suspended and pending jobs among job_ids (up to 1,000,000) ready, and redrives
+the dead letters among them. A job stays pending while an outdated job with its key is active.
+
+It returns one row for each id, in the order given. An id that is given twice has the same status in
+both rows.
+
+Status:
+- ok: The call has woken or redriven the job
+- ready, active, finished: The job is in this state, and stays as it is
+- locked: Another transaction has locked or just changed the job. Repeat the call
+- key_taken: The job stays dead, because its unique key is busy
+- not_found: There is no such job that you can see, or the id is NULL
+
+A pending job no longer waits for its dependencies. A job keeps its place in its group, which still
+keeps to its rate limit.
+
+For a dead letter, the call does what redrive() does with its id. So it also runs one that is
+outdated. The jobs can belong to any queues that you manage.
+
+Errors: 42501 if you can read a job but have no `manage` on its queue.';
 
 CREATE FUNCTION jobq.rerun(job_id bigint, payload jsonb DEFAULT NULL)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_rerun';
 COMMENT ON FUNCTION jobq.rerun IS
 'Enqueues a copy of a job that was completed, was cancelled or has expired, and returns the id of
-the copy. It has the same queue, name, group, unique key and headers, and the priority,
-max_attempts, timeout, group_lease and cost that the job was given. It starts at once, begins at its
-first step, and belongs to no batch.
-- payload: NULL = that of the finished job
-Errors: 42704 if the job does not exist or is no longer kept, 55000 if it is live or a dead letter,
-if it had dependencies or a batch of its own, or if its payload was not kept, 42710 if another job
-has its unique key, and those of enqueue.';
+the copy. The copy has the same queue, name, group, unique key and headers, and the same payload
+unless you pass one. It has the priority, max_attempts, `timeout`, group_lease and cost that the job
+was given. It starts at once, begins at its first step, and belongs to no batch. For a dead letter,
+use redrive().
+
+Errors: 42704 if the job does not exist or is no longer kept; 55000 if it is live or a dead letter,
+if it had dependencies or a batch of its own, or if its payload was not kept; 42710 if another job
+has its unique key; those of enqueue().';
 
 CREATE FUNCTION jobq.delete_jobs(job_ids bigint[])
 	RETURNS TABLE (job_id bigint, status text)
 	LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_delete_jobs';
 COMMENT ON FUNCTION jobq.delete_jobs IS
-'Deletes the waiting and finished jobs and dead letters among job_ids (up to 1000000). Nothing of
-them stays in the history. The call waits for transactions that have locked one of them. If it
-deletes a dead letter that blocks a group, the group continues.
-Returns one row per id, in the order given. The status is ok, active (the job is not deleted) or
-not_found.
-Errors: 42501 as in run_now, 22023 if there are too many ids.';
+'Deletes the jobs among job_ids (up to 1,000,000) that are waiting, finished or dead letters. It
+leaves nothing of them in the history. It returns one row for each id, as run_now() does. The status
+is `ok`, not_found, or `active` for a job that it has not deleted for this reason.
+
+If another transaction has locked a job, the call waits. If it deletes a dead letter that blocks a
+group, the group continues.
+
+Errors: those of run_now().';
 
 -- A job joins the backlog of its group at commit. Until then it has no ticket, and this function
 -- returns its id, in the transaction that has enqueued it.
@@ -236,18 +262,21 @@ SELECT j.job_id, j.queue, j.state, j.name, j.priority, j.group_key, j.attempt, j
 FROM jobq_internal.job_full j
 WHERE jobq_internal.may_read(j.queue_id, j.enqueued_by);
 COMMENT ON VIEW jobq.jobs IS
-'Every job: waiting, active, finished or dead. A role that may only enqueue sees the jobs that it
-has enqueued. A query by job_id reads a few index pages. To count jobs, use queues.';
+'Shows every job: waiting, active, finished or dead. A role that may only enqueue sees the jobs that
+it has enqueued. A query by job_id reads only a few index pages. To count jobs, use the view queues.
+
+The columns without a description are as enqueued.';
 COMMENT ON COLUMN jobq.jobs.queue IS 'NULL if the queue was dropped.';
 COMMENT ON COLUMN jobq.jobs.state IS
-'ready, delayed, suspended (has started, and waits for a signal or for its children), pending
-(waits for other jobs before it starts, see dependencies), active, completed, cancelled, expired or
-dead.';
+'`ready`, `delayed`, `suspended` (has started, and waits for a signal or for its children),
+`pending` (waits for other jobs before it starts), `active`, `completed`, `cancelled`, `expired` or
+`dead`.';
 COMMENT ON COLUMN jobq.jobs.attempt IS
 'Number of attempts so far, including the running one. Released attempts do not count.';
 COMMENT ON COLUMN jobq.jobs.max_attempts IS
-'The number of the attempt in which a failure makes the job dead: its max_attempts, or that of its
-queue, plus the attempts that have crashed or came before its latest new step.';
+'The number of the attempt in which a failure makes the job dead. By rule 5, this is its
+max_attempts, or that of its queue, plus the attempts that have crashed or came before its latest
+new step.';
 COMMENT ON COLUMN jobq.jobs.crashes IS
 'How often in a row a worker has lost the job without a result. With 2 the job is a suspect, and
 with 5 it is dead.';
@@ -265,12 +294,16 @@ COMMENT ON COLUMN jobq.jobs.last_error IS 'Error of the latest failed attempt.';
 COMMENT ON COLUMN jobq.jobs.started_at IS
 'Start of the running or last attempt. NULL while the job waits.';
 COMMENT ON COLUMN jobq.jobs.unique_key IS
-'As enqueued. A finished job still shows its key, but another job can have it now.';
+'As enqueued. A finished or replaced job still shows its key, but another job can have it now.';
 COMMENT ON COLUMN jobq.jobs.group_seq IS
 'The place of the job in its group: the jobs of a group run in the order of this number. NULL for
 jobs without a group, and for those that are not in the backlog yet or have ended.';
 COMMENT ON COLUMN jobq.jobs.expires_at IS
 'When the job expires if it still waits then. NULL if it never expires, or has ended.';
+COMMENT ON COLUMN jobq.jobs.worker IS 'The worker of an active or finished job.';
+COMMENT ON COLUMN jobq.jobs.progress IS 'What this worker has passed to progress().';
+COMMENT ON COLUMN jobq.jobs.finished_at IS 'When the job ended or became a dead letter.';
+COMMENT ON COLUMN jobq.jobs.result IS 'The result of a completed job.';
 
 -- job() does not use the view job_full: to plan a query on this view takes far longer than to read
 -- the tables.
@@ -283,35 +316,39 @@ CREATE FUNCTION jobq.job(job_id bigint)
 		group_seq bigint, crashes int, cost int, outdated boolean)
 	LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_job';
 COMMENT ON FUNCTION jobq.job IS
-'Returns one job, whatever its state, with the columns of the view jobs and two more. No row means
-that the job never existed or is no longer kept. While a job lives that has waited for it, a
-completed job is kept at least with queue, state, finished_at and result.
-failures is a JSON array of the failed attempts, each with attempt, started_at, finished_at, worker
-and error; attempts from before a redrive have the numbers 0, -1 and so on. deadline_at is when the
-running attempt reaches its timeout.';
+'Returns one job, whatever its state. It returns no row if the job never existed or is no longer
+kept, or if job_id is NULL. While a job lives that has waited for it, a completed job is kept at
+least with `queue`, `state`, finished_at and `result`.
+
+The columns are those of the view jobs, and two more. `failures` is a JSON array of the failed
+attempts, each with `attempt`, started_at, finished_at, `worker` and `error`. Attempts from before a
+redrive() have the numbers 0, -1 and so on. deadline_at is the time at which the running attempt
+reaches its `timeout`.';
 
 CREATE FUNCTION jobq.job_log(job_id bigint, start_after bigint DEFAULT 0, max_lines int
 	DEFAULT 1000)
 	RETURNS TABLE (line_no bigint, attempt int, at timestamptz, line jsonb, run int)
 	LANGUAGE C STABLE ROWS 100 AS 'MODULE_PATHNAME', 'jobq_job_log';
 COMMENT ON FUNCTION jobq.job_log IS
-'Returns the lines that workers have written for a job with log(), in their order. The log is kept
-as long as the job. No row also means that job() does not return the job.
-- start_after: only lines with a higher line_no. The first line of a job has 1, and the numbers
-  continue
-  in later attempts. A gap shows that old lines were deleted
-- max_lines: 1 .. 100000
-run rises whenever the job begins again, also without a new attempt, as after a release.
-Errors: 22023 if max_lines is out of range.';
+'Returns up to max_lines (at most 100,000) lines of a job''s log whose numbers are above
+start_after, in their order. The first line of a job has 1, and the numbers continue in later
+attempts. A gap shows that old lines were deleted.
+
+The log is kept as long as the job. The call returns no row if job() returns none. `run` rises
+whenever the job begins again, also without a new attempt: after a release, a redrive or a wait.';
 
 CREATE FUNCTION jobq.find_job(queue text, unique_key text)
 	RETURNS bigint LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_find_job';
 COMMENT ON FUNCTION jobq.find_job IS
-'Returns the id of the job that holds this unique key, which can be dead. If there is none, returns
-the active job that has held it last, or else NULL.
-You can pass the result to cancel, job, alter_job, run_now and delete_jobs.
-Errors: 42704 if the queue does not exist, 22023 if unique_key is empty or too long, 22004 if queue
-is NULL.';
+'Returns the id of the job that holds this unique key, which can be dead. If there is none, it
+returns the outdated job that is still active, or else NULL. The call takes the same time with any
+number of jobs. Any privilege on the queue is enough.
+
+Like the functions that change jobs, it sees each commit until now under any isolation level, and
+the earlier calls of its own statement. A view in the same statement may not show that job yet.
+
+You can pass the result to the other functions. For NULL, cancel() returns not_found, job() returns
+no row, run_now() and delete_jobs() change nothing, and alter_job() raises 42704.';
 
 CREATE FUNCTION jobq.list_jobs(queue text, state text, start_after text DEFAULT NULL,
 	name text DEFAULT NULL, group_key text DEFAULT NULL, has jsonb DEFAULT NULL,
@@ -324,17 +361,29 @@ CREATE FUNCTION jobq.list_jobs(queue text, state text, start_after text DEFAULT 
 		group_seq bigint, crashes int, cost int, outdated boolean, next text)
 	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_jobs';
 COMMENT ON FUNCTION jobq.list_jobs IS
-'Returns the jobs of a queue in one state, page by page, with the columns of job() and next.
-- state: ready, delayed, suspended, pending, active, dead, completed, cancelled, expired, or
-  finished for the last three
-- start_after: next of the last row of the page before; NULL: the first page
-- name, group_key: only jobs with this name, or in this group
-- has: only jobs whose payload contains this value
-- error_kind: only dead letters with this kind of error, as the view dead_letters shows it
-- max_jobs: size of a page, at most 1,000
-next is not NULL in the last row if there may be more jobs. A call looks at 20,000 jobs. If these
-have too few that match, the last row can have no job, and enqueued_at says how far the call has
-come.';
+'Returns the jobs of a queue in one state, page by page, with the columns of job() and one more. It
+costs the same for ten jobs as for ten million, and for the last page as for the first. But it must
+pass the jobs that have left the state while an old snapshot exists.
+
+The order of the jobs depends on `state`:
+- ready: by priority: jobs that wait again, then new ones; then those in groups, by key
+- delayed: by start time
+- suspended: by the end of their wait; then those for which their groups wait
+- pending: by id
+- active: lease by lease, the oldest first
+- dead: the last one that died first
+- completed, cancelled, expired, finished: the highest id first. `finished` stands for all three
+
+- `name` and group_key return only jobs with this name or in this group, and `has` only jobs whose
+  payload contains this value, as the operator `@>` does.
+- error_kind returns only dead letters with this kind of error. It needs the state `dead`.
+- max_jobs is the size of a page, from 1 to 1,000.
+- `next` is not null in the last row if there may be more jobs. Pass it to the next call as
+  start_after.
+- A call looks at 20,000 jobs. If these contain fewer than max_jobs that match, the last row can
+  have no job. It then only has `next`, and in enqueued_at when the last of them was enqueued.
+
+Errors: 42501 without the privilege to read the queue, 22023 for an invalid argument.';
 
 CREATE FUNCTION jobq._search(word text)
 	RETURNS TABLE (kind text, queue text, key text, job_id bigint)
@@ -349,10 +398,15 @@ CREATE PROCEDURE jobq.wait_job(job_id bigint, timeout interval DEFAULT '30 s',
 	INOUT state text DEFAULT NULL, INOUT result jsonb DEFAULT NULL)
 	LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_wait_job';
 COMMENT ON PROCEDURE jobq.wait_job IS
-'Waits until a job has ended, for at most timeout (0 .. 24 hours).
-state is completed, cancelled, expired or dead; ready, delayed, suspended, pending or active if the
-job has not ended in time; NULL if the job never existed or is no longer kept, or if job_id is NULL.
-result is that of a completed job.
-While the call waits, it holds no snapshot, no transaction id and no lock.
-Errors: 25001 in a transaction block or a function, 22023 if timeout is out of range, 0A000 and
-55000 as in dequeue.';
+'Waits until a job has ended, for at most `timeout` (0 .. 24 hours).
+
+State:
+- completed: The job has completed; `result` is its result
+- cancelled, expired, dead: The job has ended in this state
+- ready, delayed, suspended, pending, active: The job has not ended within `timeout`
+- NULL: The job never existed or was deleted, it had ended before the call and is no longer kept,
+  you may not read it, or job_id is NULL
+
+Errors: 25001 in a transaction block or a function, 0A000 and 55000 as in dequeue().
+
+While it waits, the call holds no snapshot, no transaction id and no lock.';

@@ -4,19 +4,19 @@
 CREATE FUNCTION jobq.metrics()
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_metrics';
 COMMENT ON FUNCTION jobq.metrics IS
-'Returns all metrics of this database in the text format of Prometheus. Reads no jobs, except for
-the first one of each queue.';
+'Returns all metrics of this database in the text format of Prometheus. It reads no jobs, except for
+the first one of each queue. Members of pg_monitor can call it.';
 
 CREATE FUNCTION jobq.metric_values()
 	RETURNS TABLE (name text, queue text, le float8, value float8)
 	LANGUAGE C ROWS 1000 AS 'MODULE_PATHNAME', 'jobq_metric_values';
 COMMENT ON FUNCTION jobq.metric_values IS
-'Returns a row for each value of metrics(), with the same names.
-- queue: NULL for a metric of the database
-- le: the upper bound of a bucket of a histogram in seconds, Infinity for the last one. NULL for all
-  other values
-Shows only the queues that you may see. Shows the metrics of the database only if you may call
-metrics().';
+'Returns a row for each value of metrics(), with the same names. `queue` is NULL for a metric of the
+database. `le` is the upper bound of a bucket of a histogram, in seconds. It is `Infinity` for the
+last bucket, and NULL for all other values.
+
+Any role can call it, and gets the rows of the queues on which it has a privilege. Only a role that
+may call metrics() gets the rows of the database.';
 
 CREATE FUNCTION jobq._queue_flow(hours boolean DEFAULT false)
 	RETURNS TABLE (queue text, began_at timestamptz, enqueued bigint[], completed bigint[],
@@ -63,13 +63,13 @@ CREATE FUNCTION jobq.events(start_after bigint DEFAULT NULL, queue text DEFAULT 
 		count bigint, duration interval, result jsonb)
 	LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_events';
 COMMENT ON FUNCTION jobq.events IS
-'Returns the events after a position, in their order. Pass the position of the last row as
-start_after in the next call. Arguments:
-- start_after: NULL = begin with the oldest event that is kept
-- queue: NULL = all queues that publish events
-- max_events: 1 .. 100000
-Result: position grows with each event. at is the time of the commit, delay the time until the job
-can be taken. name, group_key and error are cut to 120, 127 and 192 bytes. An event lost says that
-up to count events before the next row are gone (NULL = unknown number), because the caller read too
-late or the server was restarted.
-Errors: 42704 if the queue does not exist, 22023 if start_after or max_events is out of range.';
+'Returns the events after a `position`, in their order. Pass the `position` of the last row as
+start_after in the next call. With NULL, the call begins with the oldest event that is kept.
+
+`queue` restricts the result to one queue; NULL returns the events of all queues that publish some.
+max_events is 1 .. 100,000.
+
+`at` is the time of the commit, and `delay` the time until the job can be taken. `name`, group_key
+and `error` are cut to 120, 127 and 192 bytes. An event `lost` says that up to `count` events before
+the next row are gone, because the caller read too late or the server was restarted. `count` is NULL
+if the number is not known.';

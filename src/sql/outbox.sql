@@ -38,12 +38,14 @@ CREATE INDEX outbox_window ON jobq.outbox (hashtext(options ->> 'unique_key'), e
 	WHERE error IS NULL AND options IS NOT NULL;
 SELECT pg_catalog.pg_extension_config_dump('jobq.outbox', '');
 COMMENT ON TABLE jobq.outbox IS
-'The jobs that have come from other databases: source is the database, id the number that it has
-given to the job, and job_id the job here. A database that is restored from a backup gives the same
-numbers again, so enqueued_at belongs to the key. If a job was refused, error says why, and its
-payload is kept for retry_outbox(). Rows without an error are deleted after 30 days. sender is the
-subscription by which the job has come. A job that has reserved its key by unique_for keeps these
-two options.';
+'Has the jobs that have come from other databases. `source` is the database, `id` the number that it
+has given to the job, and job_id the job here. A database that is restored from a backup gives the
+same numbers again, so enqueued_at belongs to the key. `sender` is the subscription by which the job
+has come.
+
+If a job was refused, `error` says why, and its payload is kept for retry_outbox(). Rows without an
+error are deleted after 30 days. A job that has reserved its key by unique_for keeps these two
+options.';
 
 -- Raises 23000 if a job would overtake a refused one with the same group or unique key.
 CREATE FUNCTION jobq_internal.check_received_order(o jobq.outbox, sender_role text) RETURNS void
@@ -252,8 +254,9 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION jobq.retry_outbox IS
-'Enqueues the jobs of other databases that were refused when they came, and returns how many. Those
-that are refused again stay where they are, each with a warning.';
+'Enqueues the jobs of other databases that were refused when they arrived, and returns how many.
+Those that are refused again stay in the table outbox, each with a warning. The call needs a
+superuser.';
 
 CREATE FUNCTION jobq.discard_outbox(source uuid, ids bigint[]) RETURNS bigint
 	LANGUAGE sql SET search_path = pg_catalog, pg_temp
@@ -265,9 +268,8 @@ WITH discarded AS (
 SELECT count(*) FROM discarded
 $$;
 COMMENT ON FUNCTION jobq.discard_outbox IS
-'Discards jobs of another database that were refused when they came, and returns how many.
-- source, ids: as in the table outbox
-It leaves out jobs that were not refused.';
+'Discards the refused jobs with these values of `source` and `id` in the table outbox, and returns
+how many. It leaves out jobs that were not refused. The call needs a superuser.';
 
 CREATE FUNCTION jobq.receive_outbox(connection text, role text, name text DEFAULT 'jobq_outbox')
 	RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
@@ -308,15 +310,19 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION jobq.receive_outbox IS
-'Begins to enqueue the jobs that the application in another database writes to its outbox.
+'Begins to enqueue the jobs that an application on a managed database writes to its outbox. The call
+needs a superuser.
+
+Arguments:
 - connection: how to reach that database, as in CREATE SUBSCRIPTION
-- role: enqueues the jobs here, so they reach only the queues on which it has the privilege enqueue
-- name: of the subscription here and of the replication slot there
+- role: enqueues the jobs here, so they reach only the queues on which it has the privilege
+  `enqueue`
+- name: that of the subscription here and of the replication slot there. It begins with jobq_outbox
+
 Then call publish_outbox() there. Call both again, in this order, if the slot was lost, or if the
-other database has moved or was restored. No job is lost or enqueued twice by that. Needs a
-superuser.
-Errors: 42501 if the publication there has other tables, 42704 if the role does not exist, 22023 if
-name is not valid, 22004 for NULL.';
+other database has moved or was restored. No job is lost or enqueued twice by that.
+
+Errors: 42501 if the publication there has other tables, 42704 if the role does not exist.';
 
 CREATE FUNCTION jobq_internal.outboxes()
 	RETURNS TABLE (name text, role text, enabled boolean, connected boolean, errors bigint,

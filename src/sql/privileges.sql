@@ -3,24 +3,26 @@
 CREATE FUNCTION jobq.grant_queue(queue text, role text, privileges text[])
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_grant_queue';
 COMMENT ON FUNCTION jobq.grant_queue IS
-'Grants a role privileges on a queue, and USAGE on the schema jobq. Only the owner of the queue,
-members of that role and superusers can call it.
+'Gives a role privileges on a queue, and USAGE on the schema jobq. Only the owner of the queue,
+members of that role and superusers can call it. Granting a privilege twice is not an error.
+
 Arguments:
-- role: a name, public, current_user or session_user
-- privileges: one or more of enqueue (add jobs), consume (take and finish jobs), manage (change
-  the queue and its jobs, groups, schedules and handlers) and read (see all of these). consume and
-  manage also allow what read does
-Errors: 42704 if the queue or role does not exist, 22023 if a privilege is unknown or the array is
-empty, 22004 if an argument or a privilege is NULL.';
+- role: the name of a role, `public`, current_user or session_user
+- privileges: one or more of `enqueue` (add jobs), `consume` (take and finish jobs), `manage`
+  (change the queue and its jobs, groups, schedules and handlers) and `read` (see all of these).
+  `consume` and `manage` also allow what `read` does
+
+Errors: 42704 if the role does not exist, 22023 if a privilege is unknown or the array is empty,
+22004 if it contains a NULL.';
 
 CREATE FUNCTION jobq.revoke_queue(queue text, role text, privileges text[])
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_revoke_queue';
 COMMENT ON FUNCTION jobq.revoke_queue IS
-'Takes privileges on a queue away from a role. Revoking a privilege that was never granted is not an
-error.
+'Takes privileges on a queue away from a role. The arguments and the errors are those of
+grant_queue(). Revoking a privilege that was never granted is not an error.
+
 The change applies to the next call, in open sessions too. When the role has no privilege on any
-queue left, it also loses USAGE on the schema.
-Arguments and errors: as in grant_queue.';
+queue left, it also loses USAGE on the schema.';
 
 -- The views read with the privileges of their owner. These functions limit them to what the current
 -- user has privileges on. With enqueued_by, may_read() is also true for the jobs that this user
@@ -53,5 +55,7 @@ CREATE VIEW jobq.grants WITH (security_barrier) AS
 	WHERE jobq_internal.may_read(q.id) OR jobq_internal.may_see(q.id)
 		AND a.role::text IN ('public', current_user);
 COMMENT ON VIEW jobq.grants IS
-'The privileges that grant_queue() has given on queues. usable: the role exists. A user who may not
-read a queue sees only their own privileges and those of public.';
+'Shows which role has which privileges on which queue, as grant_queue() has given them. A user who
+may not read a queue sees only their own privileges and those of `public`.';
+COMMENT ON COLUMN jobq.grants.grantor IS 'The role that gave the privileges.';
+COMMENT ON COLUMN jobq.grants.usable IS 'False if the role does not exist any more.';

@@ -4,21 +4,30 @@ CREATE FUNCTION jobq.explain_job(job_id bigint)
 	RETURNS TABLE (kind text, message text, fix_function text, fix_arguments jsonb)
 	LANGUAGE C STABLE ROWS 5 AS 'MODULE_PATHNAME', 'jobq_explain_job';
 COMMENT ON FUNCTION jobq.explain_job IS
-'Explains why a job is not running, or which worker runs it, with a row for each sentence. For a job
-of a group it says what the group waits for; for a pending job, which dependencies will not complete
-and what to do about them. Returns no row for NULL.
-- kind: a word for programs
-- message: the sentence
-- fix_function, fix_arguments: a function of schema jobq that helps and its arguments by name, or
-  NULL';
+'Explains why a job is not running, or which worker runs it. The result has a row for each sentence.
+`kind` is a word for programs, and `message` is the sentence. If a function can help, fix_function
+is its name and fix_arguments has its arguments by name. So a program can show a button for it. NULL
+for job_id returns no row.
+
+The reasons it can give are:
+- The job is delayed, waits for its next attempt, or waits for other jobs. It says which of these
+  will not complete.
+- A worker has released the job, and said why.
+- The queue or the group is paused. It also says who has paused it, when and why.
+- Other jobs of the group are before it, or the group waits for its rate limit or is blocked by a
+  dead letter.
+- The queue has reached a limit.
+- The handler does not exist or is stopped, or no process is free to run it or can start.
+- Transactions that took the job were rolled back, or another transaction has locked it.
+- The database is a copy that was not adopted, or jobq.enabled is off.';
 
 CREATE FUNCTION jobq.explain_queue(queue text)
 	RETURNS TABLE (kind text, message text, fix_function text, fix_arguments jsonb)
 	LANGUAGE C ROWS 3 AS 'MODULE_PATHNAME', 'jobq_explain_queue';
 COMMENT ON FUNCTION jobq.explain_queue IS
-'Returns what keeps the ready jobs of a queue from starting, as explain_job() does for a job. The
-last rows tell when a worker has last asked for jobs, and how many jobs there are.
-Errors: 42704 if the queue does not exist, 22004 if queue is NULL.';
+'Explains what keeps the ready jobs of a queue from starting, in rows like those of explain_job().
+If the jobs all wait for the limits of their groups and you have `read`, it names the group of the
+oldest one. The last rows show when a worker last asked for jobs, and how many jobs there are.';
 
 CREATE FUNCTION jobq.problems(min_wait interval DEFAULT '1 min')
 	RETURNS TABLE (kind text, queue text, key text, jobs bigint, began_at timestamptz, message text,
@@ -26,22 +35,26 @@ CREATE FUNCTION jobq.problems(min_wait interval DEFAULT '1 min')
 		error text)
 	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_problems';
 COMMENT ON FUNCTION jobq.problems IS
-'Returns what keeps jobs from running and needs attention: a row per cause, the worst first.
-- min_wait: how long the oldest job of a queue must have waited before a limit or missing workers
-  count as a problem (0 .. 100 years)
-Returns for each problem:
-- kind: a word for programs; doc/monitoring.md lists them
+'Returns what keeps jobs from running, with a row for each cause and the worst first: paused queues
+with jobs, queues without workers, blocked groups, dead jobs, silent workers, and more. The page
+about monitoring has the list.
+
+Columns:
+- kind: a word for programs
 - queue: NULL for a problem of the whole database
-- key: the group, worker, schedule, outbox or job that it is about
-- jobs: how many jobs wait or have died because of it
+- key: the group, worker, schedule, outbox or job that the problem is about
+- jobs: how many jobs wait or have died because of it. The counts end at 100 dead jobs of a queue,
+  and at 1,000 jobs of a group
 - began_at: when it began, as far as this is known
-- message: a sentence that describes the problem
-- fix_function, fix_arguments: the function of schema jobq that fixes it, and its arguments by name.
-  NULL if no function can
-- severity: critical, warning or notice
+- message: a sentence for people
+- fix_function, fix_arguments: the function of schema `jobq` that fixes it, and its arguments by
+  name. NULL if no function can
+- severity: `critical`, `warning` or `notice`
 - waiting: how many jobs wait because of it, also in other queues
 - job_id, error: the dead, failing or hung job that it is about, or the last one, and the first line
-  of its error, up to 1000 bytes. error is NULL if the jobs died of various errors
-Shows only queues whose jobs you may read. A member of pg_monitor gets the problems of all queues,
-but without keys, errors and fixes that name jobs. The cost does not depend on the number of jobs.
-Errors: 22004 if min_wait is NULL, 22023 if it is out of range.';
+  of its error, up to 1,000 bytes. `error` is NULL if the jobs died of various errors
+
+A limit or missing workers count as a problem when the oldest ready job of the queue has waited for
+min_wait (0 .. 100 years). You see only the queues whose jobs you can read. A member of pg_monitor
+gets the problems of all queues, but without keys, errors and fixes that name jobs. The time of a
+call does not depend on the number of jobs.';

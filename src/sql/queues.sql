@@ -16,52 +16,76 @@ CREATE FUNCTION jobq.create_queue(queue text, max_attempts int DEFAULT NULL,
 	on_conflict text DEFAULT NULL)
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_create_queue';
 COMMENT ON FUNCTION jobq.create_queue IS
-'Creates a queue. Returns true, or false if the queue already exists. That queue then gets the
-settings that the call gives, as by alter_queue, and keeps all others. NULL is a setting that is not
-given. For these, a new queue has the defaults in brackets, or else none.
+'Creates a queue. Returns true, or false if the queue already exists.
+
+NULL means that a setting is not given. A new queue then has the default in brackets.
+
 Arguments:
-- queue: 1 .. 128 bytes, without * at the end
-- max_attempts: how often a job can fail, counted since its latest new step [25]
-- lease: how long a worker has to finish a job or extend its lease [30 s]
-- timeout: the longest run of one attempt
-- on_crash: if a lease ends without a result, the job runs again without using up an attempt, until
-  it has crashed 5 times in a row (retry), or the attempt has failed (fail) [retry]
-- backoff: fixed, linear, exponential, exponential_jitter or function [exponential_jitter]
-- backoff_base, backoff_cap: the first and the longest wait between attempts [1 s; 10 min, or
-  backoff_base if that is longer]
-- backoff_function: f(attempt int, error text) returns interval
-- concurrency: how many jobs may run at the same time
-- rate_limit, rate_interval: how many jobs may start per interval [1 s]. A job with a cost counts as
-  so many jobs
-- rate_burst: how many may start at once after a pause [20 ms of the rate, at least 1]
-- limit_name: queues with the same name share concurrency and rate_limit
+- queue: the name of the queue, 1 .. 128 bytes. It is case-sensitive, has no control characters, and
+  does not end with `*`
+- max_attempts: how often a job can fail since its latest new step, as rule 5 says, 1 .. 1,000,000
+  [25]
+- lease: how long a worker has to finish a job or extend its lease, 1 ms .. 30 days [30 s]
+- timeout: the longest run of one attempt, however often the worker extends the lease,
+  1 ms .. 100 years [no limit]
+- on_crash: what a lease that ends without a result means. With `retry` it uses up no attempt, until
+  the job has crashed 5 times in a row. With `fail` it is a failed attempt [`retry`]
+- backoff: how long a failed job waits before the next attempt: `fixed`, `linear`, `exponential`,
+  exponential_jitter or `function` [exponential_jitter]
+- backoff_base, backoff_cap: the first and the longest of these waits, 0 .. 100 years [1 s; 10 min,
+  or backoff_base if that is longer]
+- backoff_function: a backoff function, `f(attempt int, error text) returns interval` [none]
+- concurrency: how many jobs may run at the same time, 1 .. 1,000,000 [no limit]
+- rate_limit, rate_interval: how many jobs (1 or more) may start per interval (1 ms .. 100 years),
+  evenly spaced. A job with a cost counts as so many jobs [no limit; 1 s]
+- rate_burst: how many jobs may start at once after a pause, 1 or more [what the rate allows in
+  20 ms, at least 1]
+- limit_name: queues with the same name share these limits, 1 .. 128 bytes. It requires
+  `concurrency` or rate_limit [the queue has its limits for itself]
 - aging: whether one claim in eight takes a job from the priority whose next job is the oldest
-- group_concurrency: how many jobs of each group may run at the same time, by their priority;
-  on_retry is then pass, and on_dead is skip. Without it, they run one by one, in their order
-- group_rate_limit, group_rate_interval: how many jobs of each group may start per interval [1 s]
-- group_lease: the lease for jobs of groups [lease]
-- on_retry: while a failed job waits, its group waits too (hold) or continues (pass) [hold]
-- on_dead: after a job has become a dead letter, its group waits for unblock_group() (block) or
-  continues (skip) [block]
-- isolate_above: groups with a larger backlog get a lane of their own
-- max_payload_bytes: the largest payload, headers, result, progress and signal, as jsonb and as text
-  [262144]
-- keep_completed, keep_dead: how long finished jobs and dead letters are kept [1 day, 30 days]. To
-  keep them for ever, pass the longest time, 100 years
-- keep_payload: whether finished jobs are kept with their payloads [true]; dead letters always are
-- dead_letter_queue: the queue that gets a new job for each job that dies
-- notify: whether to send a NOTIFY when the queue has work [false]
-- events: the events to publish, of waiting, active, suspended, completed, failed, retrying, dead,
-  cancelled, expired, deleted, group_blocked, group_unblocked, or all
-- alert_dead: raises an alert when the queue has this many dead letters or, with
-  alert_dead_interval, when this many jobs died within the interval
-- on_conflict: keep leaves an existing queue as it is, and error raises 42710
-Errors: 22023 if a value is out of range, settings do not fit together, or dead letter queues form a
-loop, 42704 if dead_letter_queue does not exist, 42883 if backoff_function does not exist, 22004 if
-queue is NULL, 55000 if group_concurrency changes from or to NULL while a group
-has jobs. 42501 if the queue exists and you lack the privileges of the role that owns it, unless
-that is a superuser or the owner of the database, or on_conflict is keep. 42501 also if a setting
-would change, and you may not call alter_queue.';
+  [false]
+- group_concurrency: how many jobs of each group may run at the same time, by their priority,
+  1 .. 1,000,000. With such parallel groups, on_retry is `pass` and on_dead is `skip` [the groups
+  are ordered]
+- group_rate_limit, group_rate_interval: how many jobs of each group (1 or more) may start per
+  interval (1 ms .. 100 years), evenly spaced [no limit; 1 s]
+- group_lease: the lease for jobs of groups, 1 ms .. 30 days [the same as `lease`]
+- on_retry: what a group does while its failed job waits for the next attempt: `hold` waits too,
+  `pass` continues with the next job [`hold`]
+- on_dead: what a group does when its job becomes a dead letter: `block` waits for unblock_group(),
+  `skip` continues with the next job [`block`]
+- isolate_above: groups with a larger backlog than this get a lane of their own, so that they do not
+  delay the others, 1 .. 100,000 [no group does]
+- max_payload_bytes: the largest payload, headers, result, progress and signal, each measured as
+  `jsonb` and as text, 1 .. 268,435,455 [262,144]
+- keep_completed: how long completed, cancelled and expired jobs are kept, 0 .. 100 years. The
+  longest time keeps them for good, and 0 not at all [1 day]
+- keep_payload: whether these jobs are kept with their payloads. If not, `payload` is NULL once a
+  job has finished. Dead letters always keep theirs [true]
+- keep_dead: how long dead letters are kept, except those that block a group, 0 .. 100 years. The
+  longest time keeps them for good [30 days]
+- dead_letter_queue: the queue that gets a new job for each job that dies. Such queues must not form
+  a loop [none]
+- notify: whether jobq sends a NOTIFY when the queue has work. The channel is `jobq_` + name, cut to
+  63 bytes. Many jobs can share one notification [false]
+- events: the names of the events that the queue publishes, or `all` [none]
+- alert_dead, alert_dead_interval: raises an alert when the queue has this many dead letters (1 or
+  more) or, with an interval (1 ms .. 100 years), when this many jobs died within it [no alert]
+- on_conflict: what happens to an existing queue. With NULL, it gets the settings that the call
+  gives, and keeps all others. With `keep`, it keeps its settings, and `error` raises 42710
+
+A change of an existing queue needs the privileges of alter_queue(). A call that changes nothing
+takes no lock.
+
+Errors:
+- 42501 if the queue belongs to another role, unless on_conflict is `keep`. The call accepts a role
+  whose privileges you have, a superuser, and the owner of the database.
+- 42704 if the dead letter queue does not exist.
+- 42883 if the backoff function does not exist, and 42501 if its owner does not have the privileges
+  of the queue''s owner.
+- 22023 if settings do not fit together.
+- 55000 if group_concurrency changes from or to NULL while a group is not idle. Delayed and pending
+  jobs join their groups later, under the new setting.';
 
 CREATE FUNCTION jobq._can_create_queue(queue text)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_can_create_queue';
@@ -87,57 +111,63 @@ CREATE FUNCTION jobq.alter_queue(queue text, max_attempts int DEFAULT NULL,
 	reset text[] DEFAULT '{}')
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_alter_queue';
 COMMENT ON FUNCTION jobq.alter_queue IS
-'Changes settings of a queue. NULL leaves a setting as it is. reset names the settings to put back
-to their defaults.
-Arguments and errors: as in create_queue. 42704 also if the queue does not exist.';
+'Changes settings of a queue. The settings and the errors are those of create_queue(). NULL leaves a
+setting as it is, and `reset` names the settings to put back to their defaults. By rule 6, a change
+also applies to the jobs that are in the queue.';
 
 CREATE FUNCTION jobq.rename_queue(queue text, new_name text)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_rename_queue';
 COMMENT ON FUNCTION jobq.rename_queue IS
-'Renames a queue. The queue keeps its jobs and settings. Also needs EXECUTE on create_queue.
-Errors: 42704 if the queue does not exist, 42710 if new_name is taken, 22023 if new_name is not
-valid, 22004 if an argument is NULL.';
+'Renames a queue. The queue keeps its jobs and settings, and other queues still send their dead
+letters to it. You must own the queue, and be allowed to create queues.
+
+Errors: 42710 if new_name is taken, 22023 if it is not a valid name.';
 
 CREATE FUNCTION jobq.drop_queue(queue text, force boolean DEFAULT false)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_drop_queue';
 COMMENT ON FUNCTION jobq.drop_queue IS
 'Removes a queue and its history.
-Without force, the call fails if the queue has jobs or dead letters, or if a schedule enqueues to
-it. With force, it deletes these as well, and workers that still run a job of the queue get JQ001.
-Handlers are interrupted. The call waits for other transactions that have locked jobs of the queue.
-It also removes the grants on the queue.
-Errors: 42704 if the queue does not exist, 55006 if it has jobs, 2BP01 if a schedule enqueues to it,
-or, even with force, if another queue sends its dead letters here, 22004 if an argument is NULL.';
+
+Without `force`, the call fails if the queue has waiting jobs, active jobs or dead letters, or if a
+schedule enqueues to it. With `force`, it deletes these as well. Workers that still run a job of the
+queue get JQ001, and handlers are interrupted. The call waits for other transactions that have
+locked jobs of the queue. It also removes the grants on the queue.
+
+Errors: 55006 if the queue has jobs, 2BP01 if a schedule enqueues to it. Even with `force`, 2BP01 if
+another queue sends its dead letters here. 22004 if `force` is NULL.';
 
 CREATE FUNCTION jobq.pause_queue(queue text, reason text DEFAULT NULL)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_pause_queue';
 COMMENT ON FUNCTION jobq.pause_queue IS
-'Stops workers and handlers from taking jobs of a queue until resume_queue. Active jobs continue,
-and enqueue works.
-- reason: a note (1 .. 1000 bytes). The view queues shows it, with the role and the time
-Errors: 42704 if the queue does not exist, 22004 if queue is NULL, 22023 if reason is empty or too
-long.';
+'Stops workers and handlers from taking jobs of a queue until resume_queue(). Active jobs continue,
+enqueue() still works, and delays still run.
+
+The view queues shows who has paused the queue, when, and the `reason` (1 .. 1,000 bytes). If the
+queue is paused already, a call with a new reason replaces all three.';
 
 CREATE FUNCTION jobq.resume_queue(queue text)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_resume_queue';
 COMMENT ON FUNCTION jobq.resume_queue IS
-'Lets workers and handlers take jobs of a paused queue again. Also ends a cool-down of the queue and
-of all queues with its limit_name, and clears the debt that costs have left in its own rate and in
-the shared one.
-Errors: 42704 if the queue does not exist, 22004 if queue is NULL.';
+'Lets workers and handlers take jobs of a paused queue again. It also ends a cool-down of the queue
+and of all queues with its limit_name, and clears the debt that costs have left in its own rate and
+in the shared one.';
 
 CREATE FUNCTION jobq.purge_queue(queue text, states text[] DEFAULT '{ready,delayed}',
 	max_jobs int DEFAULT 2147483647)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_purge_queue';
 COMMENT ON FUNCTION jobq.purge_queue IS
-'Deletes the jobs of a queue that are in one of the states, and returns how many it has deleted.
-- states: ready, delayed, suspended, pending, dead; completed, which stands for the whole history;
-  and lost, for the records of jobs that problems() reports as lost
-- max_jobs: the most jobs to delete, in the order of these states
-The call skips jobs that another transaction has locked. If it deletes a dead letter that blocks a
-group, the group continues.
-Errors: 42704 if the queue does not exist, 22023 if a state is unknown or active or max_jobs is less
-than 1, 22004 if queue, max_jobs or a state is NULL.';
+'Deletes the jobs of a queue that are in one of the `states`, and returns how many it has deleted.
+
+The states are `ready`, `delayed`, `suspended`, `pending`, `dead`, `completed` and `lost`.
+`completed` stands for the whole history, so it includes cancelled and expired jobs. `lost` stands
+for the records of lost jobs. NULL deletes nothing. The call skips jobs that another transaction has
+locked. If it deletes a dead letter that blocks a group, the group continues.
+
+With max_jobs, the call deletes at most so many jobs, in the order of the states. So a large queue
+can be emptied in steps.
+
+Errors: 22023 if a state is unknown or `active`, or if max_jobs is less than 1. 22004 if max_jobs or
+a state is NULL.';
 
 -- Returns the counts of all queues from shared memory. Counts the rows of the tables only if these
 -- are not known, as after a start of the server.
@@ -227,22 +257,26 @@ FROM jobq_internal.queue q
 	LEFT JOIN jobq_internal.pause p ON p.queue_id = q.id AND p.group_key = '' AND q.paused
 WHERE jobq_internal.may_see(q.id);
 COMMENT ON VIEW jobq.queues IS
-'One row per queue, with counts and settings. Does not read the jobs: the counts are kept in shared
-memory.';
+'Shows one row per queue, with counts and settings. It does not read the jobs, because the counts
+are kept in shared memory.
+
+The columns that end in `_total` count since totals_reset_at, and count jobs unless their
+description says otherwise. The settings have the names of the arguments of create_queue(). `owner`
+is the role that owns the queue.';
 COMMENT ON COLUMN jobq.queues.ready IS
-'Jobs that can be taken now, and all jobs in the backlogs of groups.';
+'Jobs that can be taken now, and the jobs in the backlogs of groups, except a first one that is
+delayed or suspended.';
 COMMENT ON COLUMN jobq.queues.delayed IS
 'Jobs that wait for their start time or for the next attempt.';
 COMMENT ON COLUMN jobq.queues.suspended IS
-'Jobs that have started and wait for a signal or for their children. Those for which their groups
-wait count as ready.';
+'Jobs that have started and wait for a signal, a time or other jobs.';
 COMMENT ON COLUMN jobq.queues.pending IS
 'Jobs that wait for other jobs, and batches that are open.';
 COMMENT ON COLUMN jobq.queues.active IS 'Jobs that a worker or handler has a lease on.';
 COMMENT ON COLUMN jobq.queues.dead IS 'Dead letters.';
 COMMENT ON COLUMN jobq.queues.suspects IS
-'Ready jobs that have crashed repeatedly, and wait for a worker with room for them. Of a group, only
-the first job counts.';
+'Ready jobs that are suspects: they have crashed repeatedly, and wait for a worker with room for
+them. Of a group, only the first job counts.';
 COMMENT ON COLUMN jobq.queues.failed_total IS 'Failed attempts, including expired leases.';
 COMMENT ON COLUMN jobq.queues.retried_total IS 'Failed attempts after which the job runs again.';
 COMMENT ON COLUMN jobq.queues.dead_total IS
@@ -255,13 +289,14 @@ COMMENT ON COLUMN jobq.queues.oldest_ready_age IS
 'How long the oldest ready job has waited for a worker. Jobs of groups count, unless the group is
 paused or blocked, or waits for a retry or a signal.';
 COMMENT ON COLUMN jobq.queues.next_due_at IS
-'When the next delay, backoff or timeout of a wait ends.';
+'When the next delayed job or waiting group is due, or the next wait times out.';
 COMMENT ON COLUMN jobq.queues.exact IS
 'False for a moment after the server has started: then the view counts the jobs in the tables.';
 COMMENT ON COLUMN jobq.queues.totals_reset_at IS
 'When the totals began at 0: at the last start of the server, or when the extension was changed.';
 COMMENT ON COLUMN jobq.queues.privileges IS
-'What the current user may do on the queue: some of enqueue, consume, manage and own.';
+'What the current user may do on the queue: some of `enqueue`, `consume`, `manage`, `read` and
+`own`.';
 COMMENT ON COLUMN jobq.queues.paused_at IS
 'When the queue was paused. NULL if it is not paused, or if this is not known.';
 COMMENT ON COLUMN jobq.queues.paused_by IS 'The role that has paused it.';
@@ -273,8 +308,11 @@ CREATE FUNCTION jobq.adopt()
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_adopt';
 COMMENT ON FUNCTION jobq.adopt IS
 'Lets a restored or cloned database run the jobs in it. Until this call, jobs do not run in a copy.
-Leases that came with the copy are ended, and no attempt is counted. The copy never allocates an id
-or a token that the original has allocated before. The jobs are counted again, also in a database
-that is not a copy.
-Errors: 42501 if the current user is neither a superuser nor the owner of the database, 55000 if the
+If the database does not need it, the call only has the jobs counted again.
+
+Leases that came with the copy are ended, and no attempt is counted. The copy accepts no token of
+the original, not even from a late worker. It never allocates an id or a token that the original has
+allocated before.
+
+Errors: 42501 if the caller is neither a superuser nor the owner of the database. 55000 if the
 queues of the dump were not restored.';

@@ -8,63 +8,85 @@ CREATE FUNCTION jobq.schedule(name text, cron text, queue text, payload jsonb DE
 	headers jsonb DEFAULT NULL, group_key text DEFAULT NULL)
 	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_schedule';
 COMMENT ON FUNCTION jobq.schedule IS
-'Creates a schedule, which enqueues a job at the times given by cron. Returns the first of these
-times, or NULL if there is none: the schedule is not enabled, or its only time has passed.
+'Creates a schedule, which enqueues a job at the times given by `cron`. It returns the first of
+these times, or NULL if there is none: the schedule is not `enabled`, or its only time has passed.
+
 Arguments:
-- name: 1 .. 256 bytes. If an existing schedule gets new settings, but the same cron and timezone,
-  it keeps its next time
-- cron: five fields, or for example @hourly, every 30 seconds, at 2027-01-01 10:00
-- queue, payload: the job, as for enqueue
-- timezone: a name that PostgreSQL knows, or an offset such as +03:00
-- missed: what to do about times at which the server was down or jobq was off: skip them, enqueue
-  one job for the last, or one for each of all (at most the latest 100)
-- overlap: allow a new job while an earlier one is not finished, or skip it
-- jitter: each job is delayed by a random time of up to this length, 0 .. 30 days
-- enabled: false = keep the schedule, but enqueue nothing. It never ends a pause
-- on_conflict: what to do if a schedule of that name exists: replace gives it the new settings; keep
-  leaves it as it is, and the call returns NULL; error raises 42710
+- name: the name of the schedule, 1 .. 256 bytes
+- cron: a cron expression: five fields, or for example `@hourly`, `every 30 seconds` or `at
+  2027-01-01 10:00`
+- timezone: the zone in which it is read: a name that PostgreSQL knows, or an offset such as
+  `+03:00`
+- queue, payload: the job, as for enqueue(); `payload` cannot be NULL
+- missed: what to do about times at which the server was down or jobq was off: `skip` them, enqueue
+  one job for the `last`, or one for each of `all` (at most the latest 100)
+- overlap: whether to `allow` a new job while an earlier one is not finished, or to `skip` it.
+  `skip` cannot be combined with `missed => ''all''`
+- jitter: each job is delayed by a random time of up to this length, 0 .. 30 days; expires_in counts
+  from then
+- enabled: false: keep the schedule, but enqueue nothing. It counts only when its value changes, and
+  never ends a pause
+- on_conflict: what to do if a schedule of that name exists: `replace` gives it the new settings;
+  `keep` leaves it as it is, and the call returns NULL; `error` raises 42710
 - job_name, priority, expires_in, max_attempts, timeout, cost, headers, group_key: the options of
-  the job, as for enqueue. Its headers also get schedule and scheduled_at
-Errors: 22023 if a value is not valid, or if the only time is in the past, 42704 if the queue does
-not exist, JQ004 if payload is too large, 22004 if name, cron, queue or payload is NULL, 42501 also
-if the name belongs to a schedule that the current user may not change.';
+  the job, as for enqueue()
+
+The headers of each job also get `schedule` and scheduled_at. If an existing schedule gets new
+settings, but `cron` and `timezone` have not changed, it keeps its next time.
+
+Errors: 22023 if the expression, the time zone or a policy is not valid, or if the only time is in
+the past. JQ004 if the payload is too large. 42501 if the name belongs to a schedule that the role
+may not change.';
 
 CREATE FUNCTION jobq.unschedule(name text)
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_unschedule';
 COMMENT ON FUNCTION jobq.unschedule IS
-'Removes a schedule and its history. Jobs that it has enqueued stay.
-Returns false if there is no schedule of that name, or none that the current user can read.
-Errors: 22004 if name is NULL, 42501 also if the current user can read the schedule but does not
-manage its queue.';
+'Removes a schedule and its history. Jobs that it has enqueued stay. It returns false if there is no
+schedule of that name, or none that the role can read.
+
+Errors: 42501 if the role can read the schedule but has no `manage` privilege on its queue.';
 
 -- STABLE and not IMMUTABLE, because the rules of time zones can change.
 CREATE FUNCTION jobq.schedule_next(cron text, timezone text DEFAULT 'UTC',
 	start_after timestamptz DEFAULT now(), n int DEFAULT 5)
 	RETURNS SETOF timestamptz LANGUAGE C STABLE ROWS 5 AS 'MODULE_PATHNAME', 'jobq_schedule_next';
 COMMENT ON FUNCTION jobq.schedule_next IS
-'Returns the next n (1 .. 100000) times of a cron expression later than start_after, or fewer if
-there are not so many. cron and timezone are as in schedule. Changes nothing.
-Errors: 22023 if a value is not valid, 22004 if cron is NULL.';
+'Returns the next `n` (1 .. 100,000) times of a `cron` expression later than start_after. If there
+are fewer, it returns fewer rows. It changes nothing, and also works on a standby.';
 
 -- Unlike schedule(), the next three functions do not change the owner of the schedule.
 CREATE FUNCTION jobq.run_schedule(name text)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_run_schedule';
 COMMENT ON FUNCTION jobq.run_schedule IS
-'Enqueues the job of a schedule now, and returns its id. Also works for a paused schedule. The next
-time of the schedule stays the same.
-Errors: 55006 if the jobs of the schedule must not overlap, and one has not finished.';
+'Enqueues the job of a schedule now, and returns its id. This also works while the schedule is
+paused. The next time of the schedule stays the same. The view schedule_runs shows who has called
+it.
+
+Errors: 42704 if there is no schedule of that name that the caller can read, 42501 without `manage`
+on its queue, 55006 if `overlap` is `skip` and one of its jobs has not finished.';
 
 CREATE FUNCTION jobq.pause_schedule(name text)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_pause_schedule';
 COMMENT ON FUNCTION jobq.pause_schedule IS
-'A schedule enqueues no jobs until resume_schedule() is called. It keeps its owner.';
+'Pauses a schedule until resume_schedule(). It enqueues no jobs, and has the state `disabled`. The
+view schedule_runs shows who has paused and resumed it.
+
+The schedule keeps its owner. With schedule(), the caller would become the owner, and the schedule
+would need the caller''s privileges at each of its times.
+
+Errors: 42704 and 42501 as in run_schedule().';
 
 CREATE FUNCTION jobq.resume_schedule(name text)
 	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_resume_schedule';
 COMMENT ON FUNCTION jobq.resume_schedule IS
-'Ends the pause of a schedule, and returns its next time. This is NULL if the schedule had a single
-time, which has passed. Times during the pause do not count as missed. Also works for a broken
-schedule if its time zone is known again.';
+'Ends the pause of a schedule, and returns its next time, or NULL if there is none. Times during the
+pause do not count as missed. But a single time that has passed in the pause still gets its job. The
+schedule keeps its owner.
+
+The call also fixes a schedule with the state `broken`, if its time zone is known again. Otherwise
+it fails with 22023, and only schedule() with another time zone helps.
+
+Errors: 42704 and 42501 as in run_schedule().';
 
 CREATE VIEW jobq.schedules WITH (security_barrier) AS
 SELECT s.name,
@@ -101,22 +123,25 @@ FROM jobq_internal.schedule s
 	LEFT JOIN jobq_internal.queue q ON q.id = s.queue_id
 WHERE jobq_internal.may_read(s.queue_id);
 COMMENT ON VIEW jobq.schedules IS
-'Schedules with their settings, their next time and the outcome of the last one.';
+'Shows the schedules, with their next time and the outcome of the last one. `owner` is the role that
+made the schedule, and created_at and changed_at say when it was created and changed. The other
+columns without a description are as given to schedule().';
 COMMENT ON COLUMN jobq.schedules.state IS
-'active; disabled; finished: its only time has passed; broken: its time zone or expression is no
-longer valid, see last_error.';
+'- active: It enqueues jobs.
+- disabled: It is paused, or not enabled.
+- finished: Its only time has passed.
+- broken: Its time zone or expression is no longer valid, and last_error says why.';
 COMMENT ON COLUMN jobq.schedules.paused IS 'Whether pause_schedule() has disabled the schedule.';
-COMMENT ON COLUMN jobq.schedules.payload IS
-'The payload of its jobs. NULL for a user without SELECT on the view jobs.';
 COMMENT ON COLUMN jobq.schedules.last_run_at IS
 'The latest time that the scheduler has processed, whatever the outcome.';
 COMMENT ON COLUMN jobq.schedules.last_job_id IS 'The last job that was enqueued.';
 COMMENT ON COLUMN jobq.schedules.last_job_state IS
 'The state of that job, as in the view jobs. NULL if it is no longer kept.';
 COMMENT ON COLUMN jobq.schedules.last_outcome IS
-'enqueued, skipped, missed or failed, as in schedule_runs.';
+'`enqueued`, `skipped`, `missed` or `failed`, as in the view schedule_runs.';
 COMMENT ON COLUMN jobq.schedules.last_error IS
 'Why the schedule could not enqueue its job. NULL after it has succeeded again.';
+COMMENT ON COLUMN jobq.schedules.next_run_at IS 'When the schedule enqueues its next job.';
 
 CREATE VIEW jobq.schedule_runs WITH (security_barrier) AS
 SELECT r.schedule, r.instant AS scheduled_at, r.outcome, r.job_id, r.at, r.detail,
@@ -125,13 +150,15 @@ FROM jobq_internal.schedule_run r
 	JOIN jobq_internal.schedule s ON s.name = r.schedule
 WHERE jobq_internal.may_read(s.queue_id);
 COMMENT ON VIEW jobq.schedule_runs IS
-'The latest 100 times of each schedule, and what happened at each of them.';
+'Shows the latest 100 times of each schedule, and what happened at each of them.';
 COMMENT ON COLUMN jobq.schedule_runs.scheduled_at IS 'When the time was due.';
 COMMENT ON COLUMN jobq.schedule_runs.at IS 'When the scheduler processed it.';
 COMMENT ON COLUMN jobq.schedule_runs.outcome IS
-'enqueued; skipped: an earlier job was not finished; missed: jobq was not running, and the
-schedule''s setting missed does not ask for this job; failed: the job could not be enqueued; paused,
-resumed: pause_schedule() or resume_schedule() was called.';
+'- enqueued: The schedule has enqueued the job job_id.
+- skipped: An earlier job was not finished.
+- missed: jobq was not running, and the setting `missed` does not ask for this job.
+- failed: The job could not be enqueued.
+- paused, resumed: A role has called pause_schedule() or resume_schedule().';
 COMMENT ON COLUMN jobq.schedule_runs.job_state IS
 'The state of the job, as in the view jobs. NULL if there is no job, or if it is no longer kept.';
 COMMENT ON COLUMN jobq.schedule_runs.detail IS

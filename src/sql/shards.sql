@@ -35,9 +35,11 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION jobq.set_shard IS
-'Makes this database the shard with a number, 0 .. 255. The ids of its jobs say so from then on.
-Call it once, before the first job or group. Needs a superuser.
-Errors: 55000 if the database has had jobs as another shard, 22023 if number is out of range.';
+'Makes this database the shard with the given `number`, 0 .. 255. The ids of its jobs say so from
+then on. Call it once, before the first job or group. Only a superuser can do this.
+
+Errors: 55000 if the database has had jobs as another shard, 22023 if `number` is out of range or
+NULL.';
 
 CREATE FUNCTION jobq._enqueue_relayed(key text, queue text, payload jsonb, options jsonb)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue_relayed';

@@ -4,73 +4,125 @@ CREATE FUNCTION jobq.step(job_id bigint, token bigint, name text, result jsonb D
 	on_conflict text DEFAULT 'keep')
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_step';
 COMMENT ON FUNCTION jobq.step IS
-'Stores that a step of a running job is done, with its result. Later attempts of the job get the
-results of all its steps in the column steps of dequeue. What the transaction writes besides is done
-once, together with the step. A step with a new name gives the job its used attempts back.
-on_conflict says what happens if the job has a step of this name: keep = it stays as it is;
-replace = it gets the new result; error = error 42710.
-Returns true if this call has stored the result.
-Errors: JQ001 as in complete, JQ003 above 1000 steps, JQ004 if result is too large, or all results
-of the job together are 16 times as large, 22004 if job_id or name is NULL, 22023 if name is too
-long.';
+'Stores that a step of a running job is done, with its result. If the job runs again, dequeue()
+returns the results of all its steps in the column `steps`, so that the job resumes after them.
+
+If you call step() in the transaction that writes the effects of the step, they happen exactly once.
+
+Arguments:
+- name: 1 .. 256 bytes; a job can have 1,000 steps
+- result: what later steps need; all results of a job may be 16 times as large as max_payload_bytes,
+  and have at most 128 MB
+- on_conflict: if the job has a step of this name: `keep` leaves it as it is, `replace` gives it the
+  new result, `error` raises 42710
+
+It returns true if this call has stored the result.
+
+- A step with a new name gives the job its used attempts back, and its backoff starts again.
+- Steps stay when an attempt fails, when the lease expires, and when the job is released or dead.
+- When the job ends, its history keeps the names and times of the steps, but not the results.
+
+Errors: JQ001 if the lease is lost, JQ003 if the job has 1,000 steps, JQ004 if the results are too
+large, 42710 as above.';
 
 CREATE FUNCTION jobq.suspend(job_id bigint, token bigint, name text, timeout interval DEFAULT NULL,
 	run_at timestamptz DEFAULT NULL, any_of text[] DEFAULT NULL)
 	RETURNS TABLE (status text, payload jsonb)
 	LANGUAGE C ROWS 1 AS 'MODULE_PATHNAME', 'jobq_suspend';
 COMMENT ON FUNCTION jobq.suspend IS
-'Ends the lease of a running job until signal() is called for it with this name, or until the time
-is over. Then the job runs again, with its steps. The attempt is not counted, and meanwhile the job
-needs no worker.
-- timeout, run_at: how long the job waits, or until when (both NULL = without end). The first call
-for a name decides; later calls do not change it.
-- any_of: 1 .. 16 names. The job waits for the first of these signals, and name is only that of the
-wait. The payload is then {"name": .., "payload": ..}. To read several signals of one name, give
-each wait a name of its own.
-Returns the status suspended if the worker must stop now; signal with the payload of the oldest
-unread signal that came in time; timeout if there is none and the time is over; cancelled if
-cancel() was called for the job, which has ended now. After signal and timeout the worker keeps the
-lease, and each later call with this name gets the same answer.
-Errors: JQ001 and JQ002 as in complete, JQ003 above 2000 waits, 22004 if job_id or name is NULL,
-22023 if an argument is not valid, 40001 above READ COMMITTED.';
+'Lets a running job wait for a message, without a worker. It ends the lease until a client calls
+signal() for the job with the same `name`, or until the time is over. Then the job runs again, with
+its steps. The attempt is not counted.
+
+Arguments:
+- name: the name of the wait, and without any_of also that of its signal, 1 .. 256 bytes
+- timeout, run_at: how long it waits, or until when; both NULL: without end. The first call for a
+  name decides
+- any_of: 1 .. 16 names: the job waits for the first of these signals, and `name` is only that of
+  the wait. `payload` is then `{"name": .., "payload": ..}`
+
+Status:
+- suspended: the lease has ended: stop working on the job
+- signal: the wait has taken the oldest unread signal, with this `payload`: continue with this lease
+- timeout: the time is over: continue with this lease. A later signal is kept for another wait
+- cancelled: the job was outdated by cancel() or `replace`, and has ended now: stop
+
+- Each later call with the same name gets the same answer, so give each wait of a loop a name of its
+  own.
+- If the job belongs to an ordered group, the group waits, too. With `on_retry => ''pass''`, its
+  next jobs run meanwhile.
+- run_now() runs the job before its time. It then asks again, and is suspended until the same time.
+- expires_in also ends a job that is suspended.
+- If another transaction is just sending a signal to the job, the call waits for it. But if its own
+  transaction has written something, such as a step, that could deadlock. Then the signal counts as
+  not yet sent, and `suspended` means that the job is delayed for 100 ms, and then asks again.
+
+Errors: those of release(); JQ003 above 2,000 waits; 22023 if an argument is not valid. Above READ
+COMMITTED, 40001 if another transaction sends a signal at the same time.';
 
 CREATE FUNCTION jobq.signal(job_id bigint, name text, payload jsonb DEFAULT NULL,
 	unique_key text DEFAULT NULL)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_signal';
 COMMENT ON FUNCTION jobq.signal IS
-'Appends a message to the signals of a job. Each signal answers one wait of suspend().
-- unique_key: makes it safe to repeat the call, as for a webhook or after a lost connection
-Returns woken if the job was suspended until a signal of this name, and now runs again; kept if it
-was not; duplicate if it has a signal with this name and key, read or not; not_found if there is no
-live job or dead letter with this id, or if it is not one that the user may cancel.
-Errors: JQ003 above 1000 signals, JQ004 if payload is too large, 22004 if name is NULL, 22023 if
-name or unique_key is empty or too long, 40001 above READ COMMITTED.';
+'Appends a message to the signals of a job. Each signal answers one wait of suspend(), as rule 21
+says. Give a unique_key of 1 .. 256 bytes if the call may be repeated, as by a webhook or after a
+lost connection.
+
+Result:
+- woken: the job was suspended until a signal of this name, and runs again
+- kept: the job does not wait for it now, and keeps it until it does
+- duplicate: the job has a signal with this name and unique_key, read or not
+- not_found: there is no such live job or dead letter, or you may not cancel it
+
+A sender that does not know the id of the job uses its unique key, with find_job(). The roles that
+may cancel a job may also send it signals: a role with `manage`, and the role that has enqueued the
+job.
+
+A signal is part of your transaction. Until it ends, other signals and new waits of the job wait.
+
+Errors: JQ003 above 1,000 signals; JQ004 if `payload` is too large. Above READ COMMITTED, 40001 if
+another transaction signals or suspends the job at the same time.';
 
 CREATE FUNCTION jobq.spawn(job_id bigint, token bigint, step text, jobs jsonb)
 	RETURNS bigint[] LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_spawn';
 COMMENT ON FUNCTION jobq.spawn IS
 'Enqueues children of a running job, stores their ids as a step, and returns the ids. If the job has
-this step already, it only returns the ids. So no retry or crash enqueues a child twice. The
-children are the members of a batch with the id of the job, and are cancelled with it.
-- jobs: a JSON array of up to 10000 objects. Their keys are arguments of enqueue, except for after,
-  after_dead and batch. Without queue, the child is in that of the job. on_conflict is keep or
-  error. With keep, a duplicate has the id of the job that has its unique key, which is no child
-Errors: those of step and of enqueue, 22023 if an element is no object or has another key, 42710 if
-the job has a step of this name with another result than ids.';
+this step already, it only returns the ids. So no retry or crash enqueues a child twice.
+
+`jobs` is a JSON array of up to 10,000 objects. Their keys are arguments of enqueue(), such as
+`queue`, `payload`, `name`, group_key and `delay`. Without `queue`, the child is in the queue of the
+job. A child cannot have `after`, after_dead or `batch`.
+
+If another job has the unique_key of an element, spawn() returns and stores the id of that job. It
+does not become a child: await() can wait for it, but cancel() of the parent leaves it alone.
+on_conflict can be `keep` or `error`. As in enqueue(), the call waits for another transaction that
+has locked the key.
+
+The children are the members of a batch that has the id of the job. So batch() counts them,
+members() lists them, and cancel() of the job reaches them.
+
+Errors: those of step() and of enqueue(); 22023 if an element is no object or has another key; 42710
+if the job has a step of this name that is no list of ids.';
 
 CREATE FUNCTION jobq.await(job_id bigint, token bigint, job_ids bigint[])
 	RETURNS TABLE (status text, job_id bigint, state text, result jsonb, error text)
 	LANGUAGE C ROWS 10 AS 'MODULE_PATHNAME', 'jobq_await';
 COMMENT ON FUNCTION jobq.await IS
-'Ends the lease of a running job until other jobs have ended in any way, usually its children. Then
-the job runs again, with its steps. The attempt is not counted.
-Returns one row with the status suspended or cancelled, as suspend does. If all jobs have ended, the
-worker keeps the lease, and gets a row with the status ended for each element of job_ids, in their
-order. state is completed, dead, cancelled, expired, deleted, or unknown if the job is no longer
-kept. error is that of a dead job. Results are kept as long as the job that has waited.
-Errors: JQ001 and JQ002 as in complete, 22004 if an id is NULL, 22023 if there was never such a job
-or if it waits for this one, 42501 if the user may not read it, 0A000 if the group of the job would
-have to wait, too.';
+'Lets a running job wait for other jobs, usually for its children. It ends the lease until all of
+them have ended in any way. Then the job runs again, with its steps. The attempt is not counted.
+
+Status:
+- suspended: the only row. The lease has ended: stop working on the job
+- ended: one row for each element of job_ids, in their order: continue with this lease
+- cancelled: the only row. The job was outdated by cancel() or `replace`, and has ended now: stop
+
+`state` is `completed` with the `result`, `dead` with the `error`, `cancelled`, `expired` or
+`deleted`. It is `unknown` for a job that is no child and was no longer kept at the first call. The
+results are kept as long as the job that has waited.
+
+Errors: those of release(); 22004 if an id is NULL; 22023 if there was never such a job, or if it
+waits for this one; 42501 if you may not read it; 0A000 if the job belongs to an ordered group and
+on_retry is `hold`.';
 
 CREATE VIEW jobq.steps WITH (security_barrier) AS
 SELECT s.job_id, q.name AS queue, s.name, s.at, s.value AS result
@@ -79,7 +131,8 @@ FROM jobq_internal.step s
 	LEFT JOIN jobq_internal.queue q ON q.id = j.queue_id
 WHERE s.kind = 's' AND jobq_internal.may_read(j.queue_id, j.enqueued_by);
 COMMENT ON VIEW jobq.steps IS
-'The finished steps of live jobs, as stored by step().';
+'Shows the finished steps of live jobs, with the `name` and the `result` that were passed to
+step().';
 COMMENT ON COLUMN jobq.steps.at IS 'When the result was stored.';
 
 CREATE VIEW jobq.signals WITH (security_barrier) AS
@@ -108,11 +161,13 @@ FROM (
 	LEFT JOIN jobq_internal.queue q ON q.id = j.queue_id
 WHERE jobq_internal.may_read(j.queue_id, j.enqueued_by);
 COMMENT ON VIEW jobq.signals IS
-'One row per signal that a live job or a dead letter has got, and per name of each of its waits for
-which no signal has come.';
+'Shows one row for each signal that a live job or a dead letter has received, and one for each name
+of a wait for which no signal has come. `name` is as passed to suspend() or signal(). `payload` and
+unique_key are what signal() has sent.';
 COMMENT ON COLUMN jobq.signals.status IS
-'waiting: the job has asked for the signal; signal: it has come; timeout: the wait is over
-without it.';
+'- waiting: The job has asked for the signal.
+- signal: The signal has come.
+- timeout: The wait is over without it.';
 COMMENT ON COLUMN jobq.signals.at IS 'When the status last changed.';
 COMMENT ON COLUMN jobq.signals.timeout_at IS
 'When the wait ends without a signal. NULL if it has no timeout, and for a signal that has come.';

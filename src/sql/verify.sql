@@ -809,8 +809,9 @@ BEGIN ATOMIC
 		AND age(c.next_xid) = 0;
 END;
 COMMENT ON FUNCTION jobq.verify IS
-'Checks all stored data for damage, and returns one row per problem: rule is the rule that is
-broken, detail says where. No rows means that all is well.
-The call reads all tables of jobq in one snapshot, so it can run while jobs run. If your transaction
-has changed a group, commit it first. The counters are compared only if the call is the first
-statement of its transaction and no other transaction writes in the meantime.';
+'Checks all stored data for damage, and returns one row per problem. `rule` is the rule that is
+broken, and `detail` says where. No rows means that all is well.
+
+The call reads all tables of jobq in one snapshot, so it can run while jobs run. It compares the
+counters only if it is the first statement of its transaction and no other transaction writes in the
+meantime. If your transaction has changed a group, commit it first.';

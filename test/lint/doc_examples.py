@@ -4,7 +4,6 @@ The first line of a fenced block says how it is checked:
     sql               runs in psql, and must raise no error
     sql error=JQ001   must raise an error, and only errors with this SQLSTATE
     text              directly below an sql block: its output, except blank lines and "(n rows)"
-    signature         must match the catalog in names, types, defaults and results
     bash              lines "bash FILE": the file must exist
     bash FILE         an excerpt: FILE must contain these lines
     LANGUAGE FILE     must equal FILE, which other tests run, or be a block of it if it is a page
@@ -13,9 +12,8 @@ The first line of a fenced block says how it is checked:
     conf              lines "name = value": the setting must exist and accept the value
 Other blocks are not checked.
 
-The script also checks the links of the pages, the files and functions of src/ that they name, and
-the table of settings. doc/api.md must name every limit of src/jobq.h, every column of the views,
-and every function with its arguments. Functions that begin with an underscore are internal.
+The script also checks the links of the pages, and the files and functions of src/ that they name.
+doc/api.md must be what doc/api.py makes, and must name every limit of src/jobq.h.
 """
 
 import functools
@@ -28,19 +26,6 @@ import sys
 import psycopg
 
 TIME_LIMIT = 120
-VIEWS = [
-    "queues",
-    "jobs",
-    "dependencies",
-    "groups",
-    "workers",
-    "dead_letters",
-    "grants",
-    "schedules",
-    "schedule_runs",
-    "signals",
-    "steps",
-]
 
 passed = failed = 0
 
@@ -176,9 +161,7 @@ def run_page(page):
         bad = rows(database, "SELECT * FROM jobq.verify()")
         result(not bad, page + ": jobq.verify() at the end", str(bad))
     for block in blocks:
-        if block.kind == "signature":
-            check_signature(database, block)
-        elif block.kind == "bash":
+        if block.kind == "bash":
             check_bash(block)
         elif block.kind == "sh":
             p = subprocess.run(
@@ -241,156 +224,14 @@ def check_conf(block):
         result(ok, block.name, line + "\n" + p.stderr)
 
 
-def split_arguments(text):
-    """At commas outside brackets and quotes."""
-    parts, depth, quoted, part = [], 0, False, ""
-    for c in text:
-        if c == "'":
-            quoted = not quoted
-        elif not quoted and c in "([":
-            depth += 1
-        elif not quoted and c in ")]":
-            depth -= 1
-        if c == "," and depth == 0 and not quoted:
-            parts.append(part.strip())
-            part = ""
-        else:
-            part += c
-    return [p for p in parts + [part.strip()] if p]
-
-
-def check_signature(database, block):
-    text = " ".join(line.strip() for line in block.lines)
-    for m in re.finditer(r"(?:CALL )?(\w+)\((.*?)\) -> (setof )?(table\(.*?\)|\S+)(?= |$)", text):
-        name, result_type = m.group(1), m.group(4)
-        wanted = rows(
-            database,
-            """
-			SELECT a.name, format_type(a.type, NULL), a.mode, CASE WHEN a.mode IN ('i', 'b') THEN pg_get_function_arg_default(p.oid, a.n::int) END
-			FROM pg_proc p LEFT JOIN LATERAL unnest(p.proargnames, coalesce(p.proallargtypes, p.proargtypes::oid[]), p.proargmodes::text[])
-				WITH ORDINALITY u(name, type, mode, n) ON true
-				CROSS JOIN LATERAL (SELECT u.name, u.type, coalesce(u.mode, 'i') AS mode, u.n) a
-			WHERE p.pronamespace = 'jobq'::regnamespace AND p.proname = '%s' ORDER BY a.n"""
-            % name,
-        )
-        problems = []
-        ins = [w for w in wanted if w[0] and w[2] in "ib"]
-        outs = [w for w in wanted if w[0] and w[2] == "t"]
-        given = split_arguments(m.group(2))
-        if not wanted:
-            problems.append("no such function")
-        if len(given) != len(ins):
-            problems.append("it has %d arguments: %s" % (len(ins), [w[0] for w in ins]))
-        for g, w in zip(given, ins, strict=False):
-            argument, _, default = g.partition(" = ")
-            argument = re.sub(r"^INOUT ", "", argument)
-            said_name, said_type = argument.split(" ", 1)
-            real = rows(database, "SELECT '%s'::regtype = '%s'::regtype" % (said_type, w[1]))
-            if said_name != w[0] or real != [(True,)]:
-                problems.append("%s is %s %s" % (g, w[0], w[1]))
-            elif bool(default) != bool(w[3]):
-                problems.append("%s: default %s" % (g, w[3]))
-            elif default:
-                same = rows(
-                    database,
-                    "SELECT (%s)::%s IS NOT DISTINCT FROM (%s)::%s" % (default, w[1], w[3], w[1]),
-                )
-                if same != [(True,)]:
-                    problems.append("%s: default %s" % (g, w[3]))
-        if result_type.startswith("table("):
-            said = [p.split(" ", 1) for p in split_arguments(result_type[6:-1])]
-            if [s[0] for s in said] != [w[0] for w in outs]:
-                problems.append("it returns %s" % [w[0] for w in outs])
-        elif not text.startswith("CALL"):
-            real = rows(
-                database,
-                """SELECT p.prorettype = '%s'::regtype OR p.proretset AND '%s' = 'rows' FROM pg_proc p
-				WHERE p.pronamespace = 'jobq'::regnamespace AND p.proname = '%s'"""
-                % (result_type if result_type != "rows" else "record", result_type, name),
-            )
-            if real != [(True,)]:
-                problems.append("it does not return %s" % result_type)
-        result(not problems, "%s: %s" % (block.name, name), "\n".join(problems))
-        documented.add(name)
-
-
-documented = set()
-
-
-def sections(page):
-    """Text below each heading, by heading."""
-    found, heading = {}, ""
-    with open(page, encoding="utf-8") as f:
-        for line in f:
-            if line.startswith("#"):
-                heading = line.strip("# \n")
-            found[heading] = found.get(heading, "") + line
-    return found
-
-
-def check_api(page, database):
-    found = sections(page)
-    functions = rows(
-        database,
-        """SELECT p.proname, coalesce(string_agg(u.name, ',' ORDER BY u.n), '') FROM pg_proc p
-		LEFT JOIN LATERAL unnest(p.proargnames, p.proargmodes::text[]) WITH ORDINALITY u(name, mode, n) ON coalesce(u.mode, 'i') <> 't'
-		WHERE p.pronamespace = 'jobq'::regnamespace GROUP BY p.oid, p.proname""",
-    )
-    for name, arguments in functions:
-        if name.startswith("_"):
-            continue
-        text = "".join(
-            body for heading, body in found.items() if re.search(r"\b%s\b" % name, heading)
-        )
-        if not text:
-            result(False, page + ": " + name, "no heading names it")
-            continue
-        missing = [a for a in arguments.split(",") if a and not re.search(r"\b%s\b" % a, text)]
-        result(
-            not missing and name in documented,
-            "%s: %s" % (page, name),
-            "arguments not named: %s; signature %s"
-            % (missing, "given" if name in documented else "missing"),
-        )
-    for view in VIEWS:
-        text = "".join(
-            body for heading, body in found.items() if re.search(r"\b%s\b" % view, heading)
-        )
-        columns = [
-            r[0]
-            for r in rows(
-                database,
-                "SELECT attname FROM pg_attribute WHERE attrelid = 'jobq.%s'::regclass AND attnum > 0"
-                % view,
-            )
-        ]
-        missing = [c for c in columns if "`%s`" % c not in text]
-        result(not missing, "%s: view %s" % (page, view), "columns not named: %s" % missing)
-
-
-def check_settings(page, database):
-    with open(page, encoding="utf-8") as f:
-        table = {
-            m.group(1): m.group(2).strip()
-            for m in re.finditer(r"^\| `(jobq\.\w+)` \| ([^|]*) \|", f.read(), flags=re.M)
-        }
-    real = {
-        r[0]: r[1]
-        for r in rows(
-            database,
-            """SELECT name, boot_val || coalesce(' ' || unit, '') FROM pg_settings
-		WHERE name LIKE 'jobq.%' AND name !~ '^jobq.debug_'""",
-        )
-    }
-    result(
-        table == real,
-        page + ": settings and their defaults",
-        "the page: %s\nthe server: %s" % (table, real),
-    )
+def check_generated():
+    command = [sys.executable, "doc/api.py", "--check"]
+    p = subprocess.run(command, capture_output=True, text=True, timeout=TIME_LIMIT, check=False)
+    result(p.returncode == 0, "doc/api.md and test/catalog.txt are current", p.stdout + p.stderr)
 
 
 def check_limits(page):
-    header, text = read("src/jobq.h"), sections(page)["Limits"]
+    header, text = read("src/jobq.h"), read(page).partition("\n## Limits\n")[2].partition("\n#")[0]
     limits = re.findall(r"^#define (JOBQ_(?:MAX|DEFAULT)_\w+) (\d+)\b", header, flags=re.M)
     result(len(limits) > 5, "src/jobq.h: limits found")
     for name, value in limits:
@@ -442,13 +283,9 @@ def main():
         except subprocess.TimeoutExpired as e:
             result(False, page, "took longer than %d s: %s" % (TIME_LIMIT, e.cmd))
         check_links(page)
-    database = "doc_checks"
-    create_database(database)
     if "doc/api.md" in pages:
-        check_api("doc/api.md", database)
+        check_generated()
         check_limits("doc/api.md")
-    if "doc/operations.md" in pages:
-        check_settings("doc/operations.md", database)
     if "doc/internals.md" in pages:
         about_source = sorted(glob.glob("src/*/*.md"))
         for page in about_source:

@@ -1,46 +1,14 @@
--- The views, job() and explain_job(): columns, and what they show of a job in each state.
+-- The views, job() and explain_job(): what they show of a job in each state.
 \set QUIET on
 SET client_min_messages = warning;
 CREATE EXTENSION IF NOT EXISTS pgtap;
 SET search_path = public, pg_catalog;
 SELECT * FROM no_plan();
 
-CREATE FUNCTION pg_temp.columns(rel regclass) RETURNS text LANGUAGE sql AS $$
-	SELECT string_agg(attname || ' ' || format_type(atttypid, NULL), ', ' ORDER BY attnum) FROM pg_attribute WHERE attrelid = rel AND attnum > 0
-$$;
 -- The rows of explain_job() as the lines of a text. A function that helps follows its sentence in brackets.
 CREATE FUNCTION pg_temp.explanation(job_id bigint) RETURNS text LANGUAGE sql STABLE AS $$
 	SELECT string_agg(message || coalesce(' [' || fix_function || ']', ''), E'\n' ORDER BY ordinality) FROM jobq.explain_job(job_id) WITH ORDINALITY
 $$;
-SELECT is(pg_temp.columns('jobq.queues'), 'queue text, paused boolean, ready bigint, delayed bigint, suspended bigint, pending bigint, active bigint, dead bigint, suspects bigint, '
-	'enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, '
-	'expired_leases_total bigint, expired_total bigint, crashes_total bigint, oldest_ready_age interval, next_due_at timestamp with time zone, dead_letter_queue text, max_attempts integer, '
-	'lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, '
-	'keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_concurrency integer, group_rate_limit integer, group_rate_interval interval, '
-	'group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, on_crash text, keep_payload boolean, owner text, created_at timestamp with time zone, '
-	'exact boolean, totals_reset_at timestamp with time zone, privileges text[], paused_at timestamp with time zone, paused_by text, pause_reason text, cool_down_ends_at timestamp with time zone', 'columns of queues');
-SELECT is(pg_temp.columns('jobq.jobs'), 'job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, '
-	'max_attempts integer, run_at timestamp with time zone, lease_expires_at timestamp with time zone, worker text, progress jsonb, last_error text, '
-	'enqueued_at timestamp with time zone, started_at timestamp with time zone, finished_at timestamp with time zone, payload jsonb, headers jsonb, '
-	'result jsonb, unique_key text, expires_at timestamp with time zone, group_seq bigint, crashes integer, cost integer, outdated boolean', 'columns of jobs');
-SELECT is(pg_temp.columns('jobq.dependencies'), 'job_id bigint, queue text, on_job bigint, state text, waits boolean, result jsonb', 'columns of dependencies');
-SELECT is(pg_temp.columns('jobq.workers'), 'worker text, queue text, leases bigint, jobs bigint, oldest_started_at timestamp with time zone, '
-	'lease_expires_at timestamp with time zone, expired bigint, draining bigint, last_heartbeat_at timestamp with time zone, '
-	'state text, slots integer, total_slots integer, library text, version text, started_at timestamp with time zone', 'columns of workers');
-SELECT is(pg_temp.columns('jobq.groups'), 'queue text, group_key text, state text, jobs bigint, worker text, token bigint, '
-	'lease_expires_at timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, '
-	'wait_began_at timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, active integer', 'columns of groups');
-SELECT is(pg_temp.columns('jobq.dead_letters'), 'job_id bigint, queue text, name text, reason text, last_error text, attempt integer, '
-	'max_attempts integer, priority integer, payload jsonb, headers jsonb, enqueued_at timestamp with time zone, finished_at timestamp with time zone, '
-	'failures jsonb, group_key text, error_kind text, started_at timestamp with time zone, worker text, outdated boolean', 'columns of dead_letters');
-SELECT is(pg_temp.columns('jobq.schedules'), 'name text, queue text, cron text, timezone text, state text, next_run_at timestamp with time zone, '
-	'last_run_at timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, '
-	'max_attempts integer, payload jsonb, owner text, created_at timestamp with time zone, changed_at timestamp with time zone, '
-	'paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer, last_job_state text', 'columns of schedules');
-SELECT is(pg_temp.columns('jobq.schedule_runs'), 'schedule text, scheduled_at timestamp with time zone, outcome text, job_id bigint, '
-	'at timestamp with time zone, detail text, job_state text', 'columns of schedule_runs');
-SELECT is(pg_temp.columns('jobq.signals'), 'job_id bigint, queue text, name text, status text, at timestamp with time zone, timeout_at timestamp with time zone, payload jsonb, unique_key text, wait text', 'columns of signals');
-SELECT is(pg_temp.columns('jobq.steps'), 'job_id bigint, queue text, name text, at timestamp with time zone, result jsonb', 'columns of steps');
 SELECT throws_ok(format('DELETE FROM jobq.%I', v), '55000', NULL, v || ' is read-only') FROM unnest('{queues,jobs,dependencies,groups,workers,dead_letters,schedules,schedule_runs,signals,steps}'::text[]) v;
 
 -- whichever plan the statistics suggest, a lookup by id can use an index everywhere but in lease
