@@ -70,7 +70,7 @@ after_commit(void)
 {
 	group_joins_withdraw();
 	installation_end_xact(true);
-	async_commit_restore();
+	async_commit_restore(true);
 	rate_committed();
 	xact_committed(); /* the jobs first, then the events about them */
 	event_end(true);
@@ -84,7 +84,7 @@ after_abort(void)
 	group_joins_withdraw();
 	installation_end_xact(false);
 	backoff_call_end();
-	async_commit_restore();
+	async_commit_restore(false);
 	rate_aborted(InvalidSubTransactionId);
 	xact_aborted();
 	event_end(false);

@@ -8,12 +8,18 @@
  * the disk. If the position in the WAL has moved since the last call, the user's own statements
  * have written something.
  *
+ * A library that was loaded before jobq gets its turn in a commit after this decision, and can
+ * still write. Citus then records that its distributed transaction commits, which a crash must not
+ * undo. In such a case, the commit waits afterwards.
+ *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
 #include "access/xact.h"
 #include "access/xlog.h"
+#include "executor/instrument.h"
+#include "replication/syncrep.h"
 
 #include "base/guc.h"
 #include "transaction/async_commit.h"
@@ -22,6 +28,7 @@ static XLogRecPtr last_end = InvalidXLogRecPtr; /* position in the WAL after the
 static bool only_ours = false;                  /* only calls have written WAL so far */
 static bool must_flush = false;                 /* a crash must not undo one of the calls */
 static int saved_synchronous_commit = -1;       /* the setting of the user; -1: not changed */
+static int64 records_at_choice; /* WAL records of this process when the setting was changed */
 
 /* Begins a call. first is true for the first call of a transaction. */
 void
@@ -60,14 +67,24 @@ async_commit_choose(void)
 	{
 		saved_synchronous_commit = synchronous_commit;
 		synchronous_commit = SYNCHRONOUS_COMMIT_OFF;
+		records_at_choice = pgWalUsage.wal_records;
 	}
 }
 
-/* After a commit or an abort: restores the setting. */
+/*
+ * After a commit or an abort: restores the setting. If more than the commit record was written
+ * since the choice, waits as a synchronous commit does. That raises no error.
+ */
 void
-async_commit_restore(void)
+async_commit_restore(bool committed)
 {
-	if (saved_synchronous_commit >= 0)
-		synchronous_commit = saved_synchronous_commit;
+	if (saved_synchronous_commit < 0)
+		return;
+	synchronous_commit = saved_synchronous_commit;
 	saved_synchronous_commit = -1;
+	if (committed && pgWalUsage.wal_records > records_at_choice + 1)
+	{
+		XLogFlush(XactLastCommitEnd);
+		SyncRepWaitForLSN(XactLastCommitEnd, true);
+	}
 }

@@ -8,6 +8,6 @@ extern void async_commit_call_begin(bool first);
 extern void async_commit_call_end(bool may_be_lost);
 extern bool async_commit_would_wait(void);
 extern void async_commit_choose(void);
-extern void async_commit_restore(void);
+extern void async_commit_restore(bool committed);
 
 #endif

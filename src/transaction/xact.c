@@ -164,8 +164,8 @@ xact_check_open(void)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("jobs cannot be changed any more: the transaction is being committed"),
-				 errhint("Put jobq before other libraries in shared_preload_libraries, so that "
-						 "it comes last in a commit.")));
+				 errhint("If another library calls jobq during the commit, list it after jobq in "
+						 "shared_preload_libraries.")));
 }
 
 /*

@@ -110,10 +110,10 @@ bad=$(as_postgres psql -XAtc 'SELECT * FROM jobq.verify()')
 step 'other libraries'
 as_postgres psql -qc 'ALTER SYSTEM SET shared_preload_libraries = auto_explain, pg_stat_statements'
 quiet pg_ctlcluster "$version" main restart
-quiet bash -e <(sed -n '/ALTER SYSTEM/,/)"$/p' install.sh)
+quiet bash -e <(sed -n '/ALTER SYSTEM/,/)jobq"$/p' install.sh)
 quiet pg_ctlcluster "$version" main restart
 libraries=$(as_postgres psql -XAtc 'SHOW shared_preload_libraries')
-[ "$libraries" = 'jobq, auto_explain, pg_stat_statements' ] || die "the server loads $libraries"
+[ "$libraries" = 'auto_explain, pg_stat_statements, jobq' ] || die "the server loads $libraries"
 
 step 'the tools'
 quiet apt-get install -y ./jobq-tools_*.deb ./jobq-web_*.deb

@@ -388,7 +388,7 @@ subtest 'standby and promotion' => sub {
 subtest 'idle' => sub {
 	$node = jobq_node('idle', conf => $fast . "pg_stat_statements.track = all\n");
 	need_extension('pg_stat_statements');
-	$node->append_conf('postgresql.conf', "shared_preload_libraries = 'jobq,pg_stat_statements'");
+	$node->append_conf('postgresql.conf', "shared_preload_libraries = 'pg_stat_statements,jobq'");
 	$node->restart;
 	sql(q{CREATE EXTENSION pg_stat_statements; SELECT jobq.create_queue('q')});
 	promotes_ok('postgres', 'work first');

@@ -1,8 +1,9 @@
 # If the library is not preloaded, or has another version, each function says what to do, and
-# nothing crashes.
+# nothing crashes. The extension can be removed, and needs the memory that the manual says.
 use strict;
 use warnings;
 
+use FindBin;
 use Jobq;
 use JobqCalls;
 use JobqSession;
@@ -102,5 +103,33 @@ poll_until('and the scheduler', q{SELECT ready = 1 FROM jobq.queues});
 poll_until('counters are exact again', 'SELECT bool_and(exact) FROM jobq.queues');
 verify_ok($node, 'verify at the end');
 server_alive_ok($node);
+
+# The steps of "Remove jobq" in doc/operations.md leave nothing behind.
+sql(q{CREATE ROLE web; SELECT jobq.grant_queue('q', 'web', '{enqueue}'); CREATE VIEW mine AS TABLE jobq.queues;
+	CREATE FUNCTION handle(job jobq.delivery) RETURNS void LANGUAGE sql AS 'SELECT';
+	SELECT jobq.set_handler('q', 'handle'), jobq.schedule('s', '@hourly', 'q'), jobq.enqueue('q')});
+sql('ALTER SYSTEM SET jobq.max_executors = 2');
+sql('SELECT jobq.stop_handlers()');
+like((sqlstate_of($node, 'DROP EXTENSION jobq'))[1], qr/^(?=.*view mine)(?=.*function handle)/s, 'DROP EXTENSION lists the dependents');
+sql($_) for 'DROP VIEW mine', 'DROP FUNCTION handle', 'DROP EXTENSION jobq', 'ALTER SYSTEM RESET jobq.max_executors';
+$node->append_conf('postgresql.conf', "shared_preload_libraries = ''\n");
+$node->restart;
+is(sql(q{SELECT nspname::text FROM pg_namespace WHERE nspname LIKE 'jobq%' UNION ALL SELECT evtname FROM pg_event_trigger
+	UNION ALL SELECT name FROM pg_file_settings WHERE name LIKE 'jobq.%'}), '', 'removed: nothing is left');
+is((sqlstate_of($node, 'DROP ROLE web'))[0], '00000', 'and no privilege keeps a role');
 $node->stop;
+
+# The manual has the size of the shared memory with the default settings.
+sub megabytes
+{
+	my ($libraries) = @_;
+	my ($size) = run_command([ 'postgres', '-D', $node->data_dir, '-C', 'shared_memory_size', '-c', "shared_preload_libraries=$libraries" ]);
+	return $size;
+}
+my $needed = megabytes('jobq') - megabytes('');
+for my $page (qw(administrators operations))
+{
+	my ($said) = slurp_file("$FindBin::RealBin/../../doc/$page.md") =~ /(?:needs about|default settings this is) (\d+) MB/;
+	cmp_ok(abs($said - $needed), '<=', 2, "$page.md says $said MB of shared memory, and it is $needed MB");
+}
 done_testing();
