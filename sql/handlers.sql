@@ -67,6 +67,30 @@ SELECT (job).name IS NULL AS name, (job).payload, (job).headers IS NULL AS heade
 	(job).deadline_at - at BETWEEN '15 min' AND '20 min' AS deadline
 	FROM seen WHERE (job).job_id = :job;
 
+-- The limit is that of the job, of set_handler, of the queue, or 30 s. The lease outlasts it.
+CREATE FUNCTION limit_of(job jobq.delivery) RETURNS text LANGUAGE sql AS $$
+	SELECT CASE WHEN (job).lease_expires_at > (job).deadline_at THEN min(t)::text END
+	FROM unnest('{30 s,10 min,1 h,2 h}'::interval[]) t WHERE (job).deadline_at <= clock_timestamp() + t
+$$;
+-- The relay of the router ignores the timeout of a job, which is meant for its shard.
+CREATE SCHEMA jobq_router;
+CREATE FUNCTION jobq_router.forward(job jobq.delivery) RETURNS text LANGUAGE sql AS 'SELECT limit_of(job)';
+SELECT FROM (SELECT jobq.create_queue(queue, timeout => of_queue), jobq.set_handler(queue, handler, timeout => of_handler),
+	jobq.enqueue(queue, timeout => of_job) FROM (VALUES
+	('limit 1', 'limit_of', NULL::interval, NULL::interval, NULL::interval), ('limit 2', 'limit_of', NULL, NULL, '1 h'),
+	('limit 3', 'limit_of', NULL, '2 h', '1 h'), ('limit 4', 'limit_of', NULL, '10 min', '1 h'),
+	('limit 5', 'limit_of', '2 h', '10 min', '1 h'), ('limit 6', 'jobq_router.forward', '1 ms', '10 min', NULL)) v (queue, handler, of_job, of_handler, of_queue)) calls;
+CALL becomes_true($$SELECT count(*) = 6 FROM jobq.jobs WHERE queue LIKE 'limit%' AND state = 'completed'$$);
+SELECT queue, result FROM jobq.jobs WHERE queue LIKE 'limit%' ORDER BY queue;
+SELECT count(jobq.drop_queue(queue)) FROM jobq.queues WHERE queue LIKE 'limit%';
+
+-- A function without an argument. Its handler follows it to a new name, as the others do.
+CREATE FUNCTION plain() RETURNS text LANGUAGE sql AS $$SELECT 'plain'$$;
+SELECT jobq.set_handler('mail', 'plain');
+ALTER FUNCTION plain RENAME TO bare;
+SELECT handler, usable FROM jobq.handlers WHERE queue = 'mail';
+CALL run('mail', '{"ignored": true}');
+
 -- Results: void and null are none, jsonb is itself, any other value is turned into jsonb.
 CREATE TYPE pair AS (a int, b text);
 CREATE DOMAIN small AS int CHECK (VALUE < 10);
@@ -237,7 +261,8 @@ CREATE FUNCTION either(payload jsonb) RETURNS void LANGUAGE sql AS 'SELECT';
 CREATE FUNCTION either(job jobq.delivery) RETURNS void LANGUAGE sql AS 'SELECT';
 CREATE FUNCTION wrong(payload json) RETURNS void LANGUAGE sql AS 'SELECT';
 CREATE FUNCTION wrong(payload jsonb, more int DEFAULT 1) RETURNS void LANGUAGE sql AS 'SELECT';
-CREATE FUNCTION wrong() RETURNS void LANGUAGE sql AS 'SELECT';
+CREATE FUNCTION bare(payload jsonb) RETURNS void LANGUAGE sql AS 'SELECT';
+CREATE FUNCTION on_row() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN END';
 CREATE FUNCTION variadic_one(VARIADIC payload jsonb[]) RETURNS void LANGUAGE sql AS 'SELECT';
 CREATE PROCEDURE proc(payload jsonb) LANGUAGE sql AS 'SELECT';
 CREATE AGGREGATE agg(jsonb) (SFUNC = jsonb_concat, STYPE = jsonb);
@@ -249,7 +274,7 @@ CREATE FUNCTION "Odd name"(payload jsonb) RETURNS text LANGUAGE sql AS $$SELECT 
 CREATE SCHEMA "My Schema";
 CREATE FUNCTION "My Schema"."f(x)"(payload jsonb) RETURNS text LANGUAGE sql AS $$SELECT 'odder'$$;
 SELECT given, outcome(format('SELECT jobq.set_handler(%L, %L)', 'mail', given))
-	FROM unnest('{ok,public.ok,ok(jsonb),"public.ok ( pg_catalog.jsonb )",either,either(jobq.delivery),none,none(jsonb),no_schema.ok,wrong,wrong(json),"wrong(jsonb, int)",wrong(),variadic_one,proc,proc(jsonb),agg,many,tab,poly,poly(anyelement),out_args,rank(),"\"Odd name\"","Odd name","\"My Schema\".\"f(x)\"","\"My Schema\".\"f(x)\"(jsonb)","ok(",")","","a.b.c.d","42",jsonb_typeof,pg_catalog.jsonb_typeof}'::text[]) given;
+	FROM unnest('{ok,public.ok,ok(jsonb),"public.ok ( pg_catalog.jsonb )",either,either(jobq.delivery),none,none(jsonb),no_schema.ok,wrong,wrong(json),"wrong(jsonb, int)",bare,bare(),on_row,plpgsql_call_handler,variadic_one,proc,proc(jsonb),agg,many,tab,poly,poly(anyelement),out_args,rank(),"\"Odd name\"","Odd name","\"My Schema\".\"f(x)\"","\"My Schema\".\"f(x)\"(jsonb)","ok(",")","","a.b.c.d","42",jsonb_typeof,pg_catalog.jsonb_typeof}'::text[]) given;
 SELECT queue, handler FROM jobq.handlers WHERE queue = 'mail';
 SELECT outcome('SELECT jobq.set_handler(NULL, ''ok'')');
 SELECT outcome('SELECT jobq.set_handler(''mail'', NULL)');

@@ -44,29 +44,35 @@ PG_FUNCTION_INFO_V1(jobq_start_handlers);
 
 /*
  * Returns the function that a user names, with or without its arguments. Raises error 42883 if
- * there is none, 42725 if there are two, and 42602 if the text is not a name.
+ * there is none, 42725 if there are several, and 42602 if the text is not a name.
  */
 static Oid
 find_named(const char *name)
 {
-	Oid by_payload;
-	Oid by_delivery;
+	static const char *const arguments[] = {"", "pg_catalog.jsonb", "jobq.delivery"};
+	Oid found = InvalidOid;
 
 	if (*function_arguments(name) == '(')
 		return function_by_signature(name, false);
-	by_payload = function_by_signature(psprintf("%s(pg_catalog.jsonb)", name), true);
-	by_delivery = function_by_signature(psprintf("%s(jobq.delivery)", name), true);
-	if (OidIsValid(by_payload) && OidIsValid(by_delivery))
-		ereport(ERROR, (errcode(ERRCODE_AMBIGUOUS_FUNCTION),
-						errmsg("function name \"%s\" is not unique", name),
-						errhint("Add its argument: %s(jsonb) or %s(jobq.delivery).", name, name)));
-	if (!OidIsValid(by_payload) && !OidIsValid(by_delivery))
-		ereport(ERROR,
-				(errcode(ERRCODE_UNDEFINED_FUNCTION),
-				 errmsg("function %s(jsonb) or %s(jobq.delivery) does not exist", name, name),
-				 errhint("A handler takes one argument: "
-						 "the payload as jsonb, or the job as jobq.delivery.")));
-	return OidIsValid(by_payload) ? by_payload : by_delivery;
+	for (int i = 0; i < (int) lengthof(arguments); i++)
+	{
+		Oid function = function_by_signature(psprintf("%s(%s)", name, arguments[i]), true);
+
+		if (!OidIsValid(function))
+			continue;
+		if (OidIsValid(found))
+			ereport(ERROR, (errcode(ERRCODE_AMBIGUOUS_FUNCTION),
+							errmsg("function name \"%s\" is not unique", name),
+							errhint("Write its signature, such as %s or %s.",
+									function_signature(found), function_signature(function))));
+		found = function;
+	}
+	if (!OidIsValid(found))
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_FUNCTION),
+						errmsg("function %s(), %s(jsonb) or %s(jobq.delivery) does not exist", name,
+							   name, name),
+						errhint(HANDLER_ARGUMENTS_HINT)));
+	return found;
 }
 
 /* Returns the name of the jobs that a handler is for. '*' stands for all other names. */
@@ -108,7 +114,6 @@ jobq_set_handler(PG_FUNCTION_ARGS)
 	Oid function;
 
 	arg_not_null(fcinfo, 1, "handler");
-	arg_not_null(fcinfo, 4, "timeout");
 	(void) arg_interval(fcinfo, 4, "timeout", 0, 1000, JOBQ_MAX_LEASE_USECS);
 	given = text_to_cstring(check_text(PG_GETARG_TEXT_PP(1), "handler", 1024));
 	function = find_named(given);
@@ -126,7 +131,7 @@ jobq_set_handler(PG_FUNCTION_ARGS)
 	values[4] = CStringGetTextDatum(GetConfigOption("search_path", false, false));
 	values[5] = Int32GetDatum(concurrency);
 	values[6] = PG_GETARG_DATUM(4);
-	(void) spi_run_alone(&set, values, NULL);
+	(void) spi_run_alone(&set, values, PG_ARGISNULL(4) ? "      n" : NULL);
 	xact_call_end(false);
 	if (concurrency > jobq_max_executors)
 		ereport(

@@ -141,7 +141,7 @@ function_may_be_used(Oid function)
 	if (!SearchSysCacheExists1(PROCOID, ObjectIdGetDatum(function)))
 		return false;
 	(void) get_func_signature(function, &types, &n);
-	return backoff_function_fits(function) ||
+	return backoff_function_fits(function) || n == 0 ||
 		   (n == 1 && (types[0] == JSONBOID || extension_has_member(TypeRelationId, types[0])));
 }
 

@@ -75,13 +75,13 @@ typedef struct Delivery
 	char *name; /* NULL: none */
 	Datum values[NUM_DELIVERY];
 	bool nulls[NUM_DELIVERY];
-	int64 timeout;    /* the job's own, in microseconds; 0: none */
-	uint32 handler;   /* number of the handler; 0 if the queue has only one */
-	int concurrency;  /* of the handler */
-	int64 time_limit; /* how long the run may take, in microseconds; the lease lasts longer */
-	bool recheck;     /* some time has passed since the claim, so check the lease before the run */
-	bool skipped;     /* the job must not run here and now, for example because it is cancelled */
-	bool done;        /* nothing is left to do for this job */
+	int64 timeout;   /* the job's own, in microseconds; 0: none */
+	uint32 handler;  /* number of the handler; 0 if the queue has only one */
+	int concurrency; /* of the handler */
+	TimeLimit limit; /* how long the run may take; the lease lasts longer */
+	bool recheck;    /* some time has passed since the claim, so check the lease before the run */
+	bool skipped;    /* the job must not run here and now, for example because it is cancelled */
+	bool done;       /* nothing is left to do for this job */
 } Delivery;
 
 static int my_slot;
@@ -165,18 +165,6 @@ sleep_for(long ms)
 }
 
 /*
- * Returns how long a job may run: its own timeout, or else the shorter one of its handler's and its
- * queue's.
- */
-static int64
-time_limit(const Delivery *d, const Handler *handler, const QueueInfo *queue)
-{
-	if (d->timeout > 0)
-		return d->timeout;
-	return queue->timeout > 0 ? Min(queue->timeout, handler->timeout) : handler->timeout;
-}
-
-/*
  * Reads the n jobs of a claim into batch_context. lease is the length of their lease in
  * microseconds.
  */
@@ -216,7 +204,7 @@ read_deliveries(Tuplestorestate *store, QueueInfo *queue, int64 lease, int n)
 		handler = handler_find(queue, d->name);
 		if (handler == NULL)
 			continue; /* the attempt will fail */
-		d->time_limit = time_limit(d, handler, queue);
+		d->limit = handler_time_limit(handler, queue, d->timeout);
 		if (several)
 		{
 			d->handler = handler->number;
@@ -367,12 +355,12 @@ extend_lease(Delivery *d)
 	TimestampTz until = DatumGetTimestampTz(d->values[DELIVERY_LEASE_UNTIL]);
 	TimestampTz now = clock_now();
 
-	if (until - now >= d->time_limit + LEASE_SPARE / 3)
+	if (until - now >= d->limit.usecs + LEASE_SPARE / 3)
 		return;
 	if (begin("extend a lease") != INSTALLATION_LOCKED)
 		return;
 	xact_call_begin(call_check("executor", CALL_WRITES));
-	until = extend_one(d->job_id, d->token, d->time_limit + LEASE_SPARE);
+	until = extend_one(d->job_id, d->token, d->limit.usecs + LEASE_SPARE);
 	xact_call_end(true);
 	commit();
 	if (TIMESTAMP_IS_NOBEGIN(until))
@@ -444,7 +432,7 @@ run_and_end(Delivery *d, QueueSlot *slot)
 	TimestampTz began;
 	Jsonb *result;
 	bool refused;
-	int64 limit;
+	TimeLimit limit;
 
 	if (lock != INSTALLATION_LOCKED)
 		return lock;
@@ -481,17 +469,20 @@ run_and_end(Delivery *d, QueueSlot *slot)
 		commit();
 		return lock;
 	}
-	limit = role_session_time_limit(time_limit(d, handler, queue));
-	/* The lease is long enough only for the timeout that the handler had at the claim. */
-	d->time_limit = d->time_limit > 0 ? Min(d->time_limit, limit) : limit;
+	limit = handler_time_limit(handler, queue, d->timeout);
+	/* The lease is long enough only for the limit that the job had at the claim. */
+	if (d->limit.usecs == 0 || limit.usecs < d->limit.usecs)
+		d->limit = limit;
+	if (role_session_time_limit(d->limit.usecs) < d->limit.usecs)
+		d->limit = (TimeLimit){role_session_time_limit(d->limit.usecs), "statement_timeout"};
 	pgstat_report_activity(STATE_RUNNING, psprintf("job " INT64_FORMAT " of queue \"%s\": %s",
 												   d->job_id, queue->name, handler->signature));
 	began = clock_now();
-	d->values[DELIVERY_DEADLINE] = TimestampTzGetDatum(timestamp_add(began, d->time_limit));
+	d->values[DELIVERY_DEADLINE] = TimestampTzGetDatum(timestamp_add(began, d->limit.usecs));
 	d->nulls[DELIVERY_DEADLINE] = false;
 	result = handler_run(handler, d->values[DELIVERY_PAYLOAD],
 						 heap_form_tuple(delivery_desc, d->values, d->nulls), delivery_desc,
-						 d->time_limit, &refused);
+						 d->limit.usecs, &refused);
 	if (!xact_ended_here(d->job_id, d->token))
 	{
 		if (refused && !xact_cancelled_here(d->job_id))
@@ -533,7 +524,7 @@ run_job(Delivery *d, QueueSlot *slot)
 		AbortOutOfAnyTransaction();
 		MemoryContextSwitchTo(batch_context);
 		why = handler_run_end();
-		error = handler_run_error(edata, why, d->time_limit);
+		error = handler_run_error(edata, why, d->limit);
 		ereport(DEBUG1, (errmsg("job " INT64_FORMAT " failed: %s", d->job_id, edata->message)));
 		FreeErrorData(edata);
 		RESUME_INTERRUPTS();

@@ -269,8 +269,8 @@ handler_run_start_session(const Handler *handler)
 
 /*
  * Calls a handler in the current transaction, with the privileges of its role. The handler gets
- * either the payload or the delivery, depending on the type of its argument. Returns the result of
- * the job, or NULL. timeout is in microseconds.
+ * the payload, the delivery or nothing, depending on its argument. Returns the result of the job,
+ * or NULL. timeout is in microseconds.
  *
  * Sets *refused if the function returns boolean, and has not returned true. Then the job is not
  * done.
@@ -299,9 +299,10 @@ handler_run(const Handler *handler, Datum payload, HeapTuple delivery, TupleDesc
 	(void) set_config_option("search_path", handler->search_path, PGC_USERSET, PGC_S_SESSION,
 							 GUC_ACTION_LOCAL, true, 0, false);
 	fmgr_info(function.oid, &flinfo);
-	InitFunctionCallInfoData(*fcinfo, &flinfo, 1, InvalidOid, NULL, NULL);
-	fcinfo->args[0].value =
-		function.takes_delivery ? heap_copy_tuple_as_datum(delivery, desc) : payload;
+	InitFunctionCallInfoData(*fcinfo, &flinfo, flinfo.fn_nargs, InvalidOid, NULL, NULL);
+	fcinfo->args[0].value = function.argument_type == desc->tdtypeid
+								? heap_copy_tuple_as_datum(delivery, desc)
+								: payload;
 	fcinfo->args[0].isnull = false;
 
 	QueryCancelPending = false;
@@ -362,21 +363,16 @@ add_text(StringInfo buf, const char *label, const char *text)
 	utf8_append_escaped(buf, text + valid, len - valid);
 }
 
-/*
- * Returns the text that the failed attempt stores for an error. timeout is that of the run, in
- * microseconds. Needs no transaction.
- */
+/* Returns the text that the failed attempt stores for an error. Needs no transaction. */
 text *
-handler_run_error(const ErrorData *error, HandlerInterrupt why, int64 timeout)
+handler_run_error(const ErrorData *error, HandlerInterrupt why, TimeLimit limit)
 {
 	StringInfoData buf;
 
 	initStringInfo(&buf);
 	if (why == HANDLER_TIMED_OUT)
-		appendStringInfo(&buf, "the handler ran longer than %s of %s",
-						 timeout == role_session_time_limit(PG_INT64_MAX) ? "the statement_timeout"
-																		  : "its timeout",
-						 interval_text(timeout));
+		appendStringInfo(&buf, "the handler ran longer than %s (%s)", interval_text(limit.usecs),
+						 limit.setting);
 	else if (why == HANDLER_KILLED_US)
 		appendStringInfoString(&buf, "the handler terminated its own process");
 	else

@@ -31,6 +31,11 @@
 #include "cache/handler_cache.h"
 #include "cache/spi.h"
 
+/* Executors are few, so a run always has a limit. */
+#define DEFAULT_TIMEOUT (30 * USECS_PER_SEC)
+/* The relay of the router only brings a job to its shard. The timeout of the job applies there. */
+#define RELAY "jobq_router.forward(jobq.delivery)"
+
 /* The handlers of a queue. */
 typedef struct HandlerSet
 {
@@ -89,6 +94,7 @@ read_handlers(HandlerSet *set)
 	{
 		Handler *h = &set->handlers[i];
 		MemoryContext caller;
+		Datum timeout;
 
 		h->name = text_column(i, 1, set->context);
 		h->number = Max(string_hash(h->name, strlen(h->name) + 1), 1);
@@ -98,8 +104,10 @@ read_handlers(HandlerSet *set)
 		MemoryContextSwitchTo(caller);
 		h->search_path = text_column(i, 4, set->context);
 		h->concurrency = DatumGetInt32(spi_value(i, 5, &isnull));
-		h->timeout = interval_usecs(DatumGetIntervalP(spi_value(i, 6, &isnull)), "timeout",
-									PG_INT64_MIN, PG_INT64_MAX);
+		timeout = spi_value(i, 6, &isnull);
+		if (!isnull)
+			h->timeout =
+				interval_usecs(DatumGetIntervalP(timeout), "timeout", PG_INT64_MIN, PG_INT64_MAX);
 		h->confirmed = DatumGetBool(spi_value(i, 7, &isnull));
 	}
 	spi_end(&scope);
@@ -185,7 +193,23 @@ handler_is_unconfirmed(const Handler *handler)
 	return !handler->confirmed;
 }
 
-/* Returns the longest timeout of the handlers in microseconds, or 0 if the queue has no handler. */
+/*
+ * Returns how long a handler may run a job. of_job is the job's own timeout in microseconds, or 0.
+ * The most specific setting counts, whether it is shorter or longer than the others.
+ */
+TimeLimit
+handler_time_limit(const Handler *handler, const QueueInfo *queue, int64 of_job)
+{
+	if (of_job > 0 && strcmp(handler->signature, RELAY) != 0)
+		return (TimeLimit){of_job, "timeout of the job"};
+	if (handler->timeout > 0)
+		return (TimeLimit){handler->timeout, "timeout of set_handler"};
+	if (queue->timeout > 0)
+		return (TimeLimit){queue->timeout, "timeout of the queue"};
+	return (TimeLimit){DEFAULT_TIMEOUT, "the default; set a timeout with alter_queue"};
+}
+
+/* Returns the longest time limit for jobs without a timeout, or 0 if the queue has no handler. */
 int64
 handler_longest_timeout(QueueInfo *queue)
 {
@@ -193,7 +217,7 @@ handler_longest_timeout(QueueInfo *queue)
 	int64 longest = 0;
 
 	for (int i = 0; i < set->n; i++)
-		longest = Max(longest, set->handlers[i].timeout);
+		longest = Max(longest, handler_time_limit(&set->handlers[i], queue, 0).usecs);
 	return longest;
 }
 
@@ -240,15 +264,15 @@ handler_check(Oid oid, Oid role, const char *signature)
 		ereport(ERROR, (errcode(ERRCODE_WRONG_OBJECT_TYPE),
 						errmsg("%s is an aggregate or window function", signature),
 						errhint("A handler is a plain function.")));
-	if (form->pronargs != 1 ||
-		(form->proargtypes.values[0] != JSONBOID && form->proargtypes.values[0] != delivery))
+	function.argument_type = form->pronargs > 0 ? form->proargtypes.values[0] : InvalidOid;
+	if (form->pronargs > 1 || (form->pronargs == 1 && function.argument_type != JSONBOID &&
+							   function.argument_type != delivery))
 		ereport(ERROR,
 				(errcode(ERRCODE_UNDEFINED_FUNCTION), errmsg("%s cannot be a handler", signature),
-				 errhint("A handler takes one argument: the payload as jsonb,"
-						 " or the job as jobq.delivery.")));
-	if (form->proretset || form->prorettype == TRIGGEROID || form->prorettype == EVENT_TRIGGEROID ||
-		form->prorettype == INTERNALOID || form->prorettype == CSTRINGOID ||
-		IsPolymorphicType(form->prorettype))
+				 errhint(HANDLER_ARGUMENTS_HINT)));
+	/* The function of a trigger or of a language expects another caller. */
+	if (form->proretset || (get_typtype(form->prorettype) == TYPTYPE_PSEUDO &&
+							form->prorettype != VOIDOID && form->prorettype != RECORDOID))
 		ereport(
 			ERROR,
 			(errcode(ERRCODE_INVALID_FUNCTION_DEFINITION),
@@ -257,7 +281,6 @@ handler_check(Oid oid, Oid role, const char *signature)
 				 "A handler returns void, or one value, which becomes the result of the job.")));
 	function.oid = oid;
 	function.result_type = form->prorettype;
-	function.takes_delivery = form->proargtypes.values[0] == delivery;
 	ReleaseSysCache(tuple);
 	check_may_execute(oid, role, signature);
 	function_check_owner(oid, role);

@@ -6,6 +6,9 @@
 
 #include "cache/queue_cache.h"
 
+#define HANDLER_ARGUMENTS_HINT \
+	"A handler takes no argument, or the payload as jsonb, or the job as jobq.delivery."
+
 /* A cached row of the table handler. It is valid until the settings of the queue are read again. */
 typedef struct Handler
 {
@@ -15,7 +18,7 @@ typedef struct Handler
 	RoleRef *role;
 	char *search_path;
 	int concurrency;
-	int64 timeout;  /* microseconds */
+	int64 timeout;  /* microseconds; 0: none was given */
 	bool confirmed; /* false: set_handler() has yet to confirm its role */
 } Handler;
 
@@ -24,10 +27,18 @@ typedef struct HandlerFunction
 {
 	Oid oid;
 	Oid result_type;
-	bool takes_delivery; /* the argument is a jobq.delivery; otherwise it is the payload */
+	Oid argument_type; /* jsonb, jobq.delivery, or InvalidOid if it has no argument */
 } HandlerFunction;
 
+/* How long a run may take. */
+typedef struct TimeLimit
+{
+	int64 usecs;
+	const char *setting; /* where the limit comes from, for the error of the attempt */
+} TimeLimit;
+
 extern const Handler *handler_find(QueueInfo *queue, const char *name);
+extern TimeLimit handler_time_limit(const Handler *handler, const QueueInfo *queue, int64 of_job);
 extern int64 handler_longest_timeout(QueueInfo *queue);
 extern int handler_count(QueueInfo *queue);
 extern bool handler_any(QueueInfo *queue, bool (*condition)(const Handler *handler));

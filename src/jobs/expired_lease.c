@@ -202,15 +202,16 @@ is_crash(const Lease *row, bool had_all_time)
  * ended, the handler may have caused this, so the error says so.
  */
 static text *
-failure_text(const Lease *row)
+failure_text(const Lease *row, TupleTableSlot *job)
 {
 	if (row->session < 0)
 		return cstring_to_text(
 			"the process that ran the handler ended; see the server log for the reason");
 	if (!reached_deadline(row))
 		return cstring_to_text("lease expired");
-	return cstring_to_text(psprintf("timed out after %s%s",
+	return cstring_to_text(psprintf("timed out after %s (timeout of the %s)%s",
 									interval_text(row->deadline - row->started),
+									slot_attisnull(job, Anum_job_timeout) ? "queue" : "job",
 									row->extended_late ? "" : ", without a recent heartbeat"));
 }
 
@@ -222,7 +223,7 @@ static Failure
 expired_attempt(JobTables *tables, QueueInfo *queue, const Lease *row, TupleTableSlot *job,
 				const Attempt *attempt, bool crashed)
 {
-	Failure failure = {.error = failure_text(row),
+	Failure failure = {.error = failure_text(row, job),
 					   .reason = "lease_expired",
 					   .retry_in = RETRY_IN_DEFAULT,
 					   .retry = true};
@@ -256,7 +257,7 @@ end_jobs(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot snapshot, Tup
 			continue;
 		if (leaving_check(tables->job, row, i, job))
 			(void) transition_leave(tables, queue, job, &attempt,
-									crashed ? NULL : failure_text(row));
+									crashed ? NULL : failure_text(row, job));
 		else if (row->session < 0 && unfinished > 0)
 		{
 			transition_requeue(tables, queue, job, attempt.attempt - 1, tables->now);
@@ -311,7 +312,7 @@ end_group_lease(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot snapsh
 		{
 			group_lease_read_key(&e, job);
 			(void) transition_leave(tables, queue, job, &attempt,
-									crashed ? NULL : failure_text(row));
+									crashed ? NULL : failure_text(row, job));
 		}
 		else
 		{

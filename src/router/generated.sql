@@ -1210,7 +1210,7 @@ CREATE FUNCTION @extschema@.set_cost(job_id bigint, token bigint, cost integer)
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.set_cost;
 $$;
-CREATE FUNCTION @extschema@.set_handler(queue text, handler text, name text DEFAULT '*'::text, concurrency integer DEFAULT 1, timeout interval DEFAULT '00:00:30'::interval)
+CREATE FUNCTION @extschema@.set_handler(queue text, handler text, name text DEFAULT '*'::text, concurrency integer DEFAULT 1, timeout interval DEFAULT NULL::interval)
 	RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$

@@ -1,30 +1,31 @@
 -- Handlers: functions in this database that run the jobs of a queue.
 
 CREATE FUNCTION jobq.set_handler(queue text, handler text, name text DEFAULT '*',
-	concurrency int DEFAULT 1, timeout interval DEFAULT '30 s')
+	concurrency int DEFAULT 1, timeout interval DEFAULT NULL)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_set_handler';
 COMMENT ON FUNCTION jobq.set_handler IS
 'Runs the jobs of a queue with a function in this database. The function runs as the current role,
 with the current search_path.
 
 Arguments:
-- handler: a function, by name or signature; its one argument is `jsonb` (the payload) or
+- handler: a function, by name or signature; it takes no argument, or `jsonb` (the payload), or
   jobq.delivery (the job)
 - name: the handler runs the jobs of this name; `*`: all jobs without a handler of their own
 - concurrency: how many jobs it may run at the same time, 1 .. 1,024
-- timeout: the longest run of a job that has no `timeout` of its own, 1 ms .. 30 days; not NULL
+- timeout: the longest run of a job that has no `timeout` of its own, 1 ms .. 30 days; NULL: that
+  of the queue, or 30 s if it has none
 
 If there is already a handler for this `name`, the new one replaces it. If `concurrency` is greater
 than jobq.max_executors, a notice says so.
 
 Errors:
 - 42883 if the function does not exist or has other arguments.
-- 42725 if there are two functions of that name.
+- 42725 if several functions of that name fit.
 - 42809 if it is a procedure, an aggregate or a window function.
 - 42P13 if it does not return void or a single value.
 - 42501 if the role may not execute it, or if the owner of the function does not have the privileges
   of the role.
-- 22004 if `name` or `timeout` is NULL.';
+- 22004 if `name` is NULL.';
 
 CREATE FUNCTION jobq.drop_handler(queue text, name text DEFAULT '*')
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_drop_handler';
@@ -66,6 +67,7 @@ COMMENT ON VIEW jobq.handlers IS
 'Shows the functions that set_handler() has assigned to queues, with the arguments of that call. A
 function runs as `role`, with search_path.';
 COMMENT ON COLUMN jobq.handlers.name IS 'The name of the jobs. `*` stands for all other jobs.';
+COMMENT ON COLUMN jobq.handlers.timeout IS 'NULL: that of the queue, or 30 s if it has none.';
 COMMENT ON COLUMN jobq.handlers.usable IS
 'False if the function or the role does not exist any more, or if the handler must be confirmed
 after a restore or a change of owner.';

@@ -758,7 +758,7 @@ CREATE TABLE jobq_internal.handler (
 	role        jobq_internal.role NOT NULL,
 	search_path text NOT NULL,
 	concurrency int NOT NULL,
-	timeout     interval NOT NULL,
+	timeout     interval,
 	confirmed   boolean NOT NULL DEFAULT true,
 	PRIMARY KEY (queue_id, name)
 );

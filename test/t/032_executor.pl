@@ -309,7 +309,7 @@ subtest 'time' => sub {
 			q{DO $$BEGIN FOR i IN 1..3 LOOP BEGIN PERFORM pg_sleep(60); EXCEPTION WHEN query_canceled THEN NULL; END; END LOOP; END$$}),
 		enqueue('job', q{SET lock_timeout = 1; SELECT * FROM locked}, 'SET statement_timeout = 1; SELECT pg_sleep(0.05)', 'SELECT 1'));
 	my @late = splice @got, 0, 7;
-	is(join("\n", map { ($_->{error} =~ /^(.*)/)[0] } @late), join("\n", ('the handler ran longer than its timeout of 300 ms') x 7),
+	is(join("\n", map { ($_->{error} =~ /^(.*)/)[0] } @late), join("\n", ('the handler ran longer than 300 ms (timeout of set_handler)') x 7),
 		'each that ran too long failed, and the message names the limit');
 	like($got[0]{error}, qr/SQLSTATE 55P03/, 'its own lock_timeout is the handler\'s affair');
 	is($got[2]{state}, 'completed', 'the process continues');
@@ -330,10 +330,10 @@ subtest 'time' => sub {
 	# the job's own limit, and its queue's
 	my $sleep = quoted('{"sql": "SELECT pg_sleep(60)"}');
 	@got = outcomes(sql("SELECT jobq.enqueue('job', $sleep, timeout => '200 ms')"));
-	like($got[0]{error}, qr/^the handler ran longer than its timeout of 200 ms\n/, 'the job\'s timeout is less than the handler\'s');
-	sql(q{SELECT jobq.alter_queue('job', timeout => '250 ms')});
+	like($got[0]{error}, qr/^the handler ran longer than 200 ms \(timeout of the job\)\n/, 'the job\'s timeout is less than the handler\'s');
+	sql(q{SELECT jobq.alter_queue('job', timeout => '250 ms'), jobq.set_handler('job', 'run')});
 	@got = outcomes(enqueue('job', 'SELECT pg_sleep(60)'));
-	like($got[0]{error}, qr/^the handler ran longer than its timeout of 250 ms\n/, 'the queue\'s timeout');
+	like($got[0]{error}, qr/^the handler ran longer than 250 ms \(timeout of the queue\)\n/, 'the queue\'s timeout');
 	# what counts a failure has its limit too: the queue's own function for the backoff
 	sql(q{CREATE FUNCTION forever(attempt int, error text) RETURNS interval LANGUAGE plpgsql AS $$BEGIN LOOP END LOOP; END$$;
 		SELECT jobq.create_queue('backoff', max_attempts => 2, backoff => 'function', backoff_function => 'forever', backoff_base => '10 ms'), jobq.set_handler('backoff', 'run')});

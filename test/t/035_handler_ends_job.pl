@@ -133,7 +133,7 @@ subtest 'cancel' => sub {
 subtest 'timeouts' => sub {
 	sql(q{SELECT jobq.create_queue('brief', max_attempts => 1); SELECT jobq.set_handler('brief', 'run', timeout => '100 ms')});
 	is(outcome(enqueue('brief', 'SELECT pg_sleep(0.5) IS NOT NULL', q{, timeout => '1 min'})), 'completed 1 true', 'the timeout of a job comes before that of its handler');
-	is(outcome(enqueue('brief', 'SELECT pg_sleep(60)')), 'dead 1 the handler ran longer than its timeout of 100 ms', 'a job without one has that of its handler');
+	is(outcome(enqueue('brief', 'SELECT pg_sleep(60)')), 'dead 1 the handler ran longer than 100 ms (timeout of set_handler)', 'a job without one has that of its handler');
 };
 
 subtest 'a handler that ends its own process' => sub {

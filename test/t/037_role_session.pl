@@ -74,7 +74,8 @@ subtest 'settings' => sub {
 	is(in_handler('limited', $look), '7MB 2MB -1', 'the next job has them again');
 
 	role('hasty', q{SET statement_timeout = '200 ms'});
-	both_like('hasty', 'SELECT pg_sleep(3600)', qr/longer than (the statement_timeout of )?200 ms/, 'statement_timeout');
+	both_like('hasty', 'SELECT pg_sleep(3600)', qr/longer than 200 ms/, 'statement_timeout');
+	like(in_handler('hasty', 'SELECT pg_sleep(3600)'), qr/200 ms \(statement_timeout\)/, 'the error names it');
 	role('careful', q{SET default_transaction_isolation = serializable});
 	is(in_handler('careful', 'SHOW transaction_isolation'), 'serializable', 'the isolation level');
 	role('reader', q{SET default_transaction_read_only = on});
