@@ -63,7 +63,7 @@ SELECT count(*) FROM jobq.enqueue_many('lean', (SELECT jsonb_agg(0) FROM generat
 SELECT jobq.purge_queue('lean');
 ANALYZE jobq_internal.job;
 SELECT kind, regexp_replace(message, '\d+ MB', 'N MB') AS message FROM jobq.problems() WHERE queue IS NULL;
-REINDEX INDEX CONCURRENTLY jobq_internal.job_unique_key;
+SELECT fix FROM jobq.problems() WHERE queue IS NULL \gexec
 VACUUM jobq_internal.job;
 SELECT kind FROM jobq.problems() WHERE queue IS NULL;
 

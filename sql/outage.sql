@@ -42,7 +42,7 @@ TABLE shown;
 SELECT pass('10 min');
 TABLE shown;
 SELECT queue, floor(value / 300) * 5 AS minutes FROM jobq.metric_values() WHERE name = 'jobq_queue_oldest_active_age_seconds' ORDER BY 1;
-SELECT jobq.end_leases(fix_arguments ->> 'worker', fix_arguments ->> 'queue') FROM jobq.problems();
+SELECT fix FROM jobq.problems() \gexec
 SELECT starts('mail');
 
 -- A job of a new name has an hour, unless others wait for it. They do not count as a backlog.
@@ -71,7 +71,7 @@ SELECT jobq.complete(:job_id, :token);
 TABLE shown;
 SELECT pass('5 min');
 TABLE shown;
-SELECT jobq.close_batch((fix_arguments -> 'batch')::bigint) FROM jobq.problems();
+SELECT outcome(ltrim(fix, '- ')) FROM jobq.problems();
 TABLE shown;
 
 -- A job that would expire before its retry is reported, but no fix redrives it.

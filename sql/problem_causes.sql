@@ -25,7 +25,7 @@ SELECT count(jobq.enqueue('docs', after => (:'pages'::bigint[])[:2])) FROM gener
 SELECT count(jobq.fail(job_id, token, payload #>> '{}')) FROM jobq.dequeue('llm', 10);
 CALL becomes_true($$SELECT count(*) = 4 FROM jobq.dependencies WHERE state = 'dead'$$);
 SELECT * FROM shown;
-SELECT jobq.redrive(queue, translate(fix_arguments ->> 'job_ids', '[]', '{}')::bigint[]) FROM jobq.problems() WHERE error LIKE 'overloaded%';
+SELECT outcome(fix) FROM jobq.problems() WHERE error LIKE 'overloaded%';
 SELECT kind, jobs, waiting FROM shown WHERE queue IN ('llm', 'docs');
 
 -- The error of a problem has the kind of its dead letters, however it begins and however long it is.

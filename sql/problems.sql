@@ -1,4 +1,4 @@
--- problems() tells what keeps jobs from running, and the function that fixes it. Each call that it names is made here, and fixes it.
+-- problems() tells what keeps jobs from running, and the statement that fixes it. Each such statement is run here, and fixes it.
 \i sql/include/setup.sql
 
 \set VERBOSITY terse
@@ -8,18 +8,15 @@ SET client_min_messages = warning;
 -- The problems without what differs from run to run.
 CREATE FUNCTION trouble(min_wait interval DEFAULT '1 min', OUT kind text, OUT queue text, OUT key text, OUT jobs bigint, OUT since boolean, OUT message text, OUT call text)
 	RETURNS SETOF record LANGUAGE sql AS $$
-	SELECT p.kind, p.queue, masked(p.key), p.jobs, p.began_at <= jobq.clock(), masked(p.message), masked(concat(p.fix_function, p.fix_arguments::text)) FROM jobq.problems(min_wait) p
+	SELECT p.kind, p.queue, masked(p.key), p.jobs, p.began_at <= jobq.clock(), masked(p.message), masked(p.fix) FROM jobq.problems(min_wait) p
 $$;
--- Calls what the only problem of a kind names, with the arguments changed as a user would change them.
-CREATE FUNCTION fix(kind text, change jsonb DEFAULT '{}') RETURNS text LANGUAGE plpgsql AS $$
+-- Runs the fix of the only problem of a kind, also if it is a comment.
+CREATE FUNCTION fix(kind text) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
 	statement text;
 BEGIN
-	SELECT format('SELECT jobq.%I(%s)', p.fix_function, (
-			SELECT string_agg(format('%I => %L', a.key, CASE jsonb_typeof(a.value) WHEN 'array' THEN translate(a.value::text, '[]', '{}') ELSE a.value #>> '{}' END), ', ')
-			FROM jsonb_each(p.fix_arguments || change) a))
-		INTO STRICT statement FROM jobq.problems('0') p WHERE p.kind = fix.kind;
-	RETURN regexp_replace(outcome(statement), '^\(\d+,', '(N,');
+	SELECT ltrim(p.fix, '- ') INTO STRICT statement FROM jobq.problems('0') p WHERE p.kind = $1;
+	RETURN regexp_replace(outcome(statement), '^\(\d+', '(N');
 END
 $$;
 SET timezone = 'UTC';
@@ -54,7 +51,7 @@ SELECT count(*) FROM jobq.enqueue_many('video', (SELECT jsonb_agg(i) FROM genera
 SELECT count(*) FROM jobq.dequeue('video', 5, lease => '2 hours', worker => 'w3');
 SELECT * FROM trouble();
 SELECT * FROM trouble('0') WHERE queue = 'video';
-SELECT fix('concurrency', '{"concurrency": 20}');
+SELECT outcome(replace(ltrim(fix, '- '), '=> 2', '=> 20')) FROM jobq.problems('0') WHERE kind = 'concurrency';
 SELECT * FROM trouble('0') WHERE queue = 'video';
 
 -- a worker that was killed under a lease of 2 hours

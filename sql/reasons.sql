@@ -6,7 +6,7 @@ SET client_min_messages = warning;
 \pset null '(null)'
 
 CREATE FUNCTION why(job_id bigint, OUT kind text, OUT message text, OUT call text) RETURNS SETOF record LANGUAGE sql AS
-	$$SELECT r.kind, masked(r.message), masked(concat(r.fix_function, r.fix_arguments::text)) FROM jobq.explain_job(job_id) r$$;
+	$$SELECT r.kind, masked(r.message), regexp_replace(r.fix, '\m\d{3,}', 'N', 'g') FROM jobq.explain_job(job_id) r$$;
 CREATE FUNCTION why(queue text, OUT kind text, OUT message text, OUT call text) RETURNS SETOF record LANGUAGE sql AS
 	$$SELECT r.kind, masked(r.message), concat(r.fix_function, r.fix_arguments::text) FROM jobq.explain_queue(queue) r$$;
 SET timezone = 'UTC';

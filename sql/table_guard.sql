@@ -71,7 +71,7 @@ CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.delayed)');
 SET client_min_messages = error;
 SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('q', 10);
 RESET client_min_messages;
-SELECT kind, queue, jobs, message, fix_function, fix_arguments FROM jobq.problems();
+SELECT kind, queue, jobs, message, fix FROM jobq.problems();
 SELECT rule, count(*) FROM jobq.verify() GROUP BY 1;
 -- A job that waits for a lost one does not run as if that had completed.
 SELECT jobq.enqueue('q', '"charge"') AS charge \gset

@@ -45,6 +45,33 @@ utf8_can_hold(const char *data, int bytes)
 	return true;
 }
 
+/*
+ * Returns the code point of the first character of a C string, and sets *bytes to its length.
+ * Returns 0 if Unicode has no such character. Needs a transaction.
+ */
+pg_wchar
+utf8_decode(const char *string, int *bytes)
+{
+	int encoding = GetDatabaseEncoding() == PG_SQL_ASCII ? PG_UTF8 : GetDatabaseEncoding();
+	unsigned char converted[MAX_MULTIBYTE_CHAR_LEN * MAX_CONVERSION_GROWTH + 1] = {0};
+	Oid conversion;
+
+	*bytes = pg_encoding_verifymbchar(encoding, string, strnlen(string, MAX_MULTIBYTE_CHAR_LEN));
+	if (*bytes <= 0)
+	{
+		*bytes = 1;
+		return 0;
+	}
+	if (encoding == PG_UTF8 || !IS_HIGHBIT_SET(*string))
+		return utf8_to_unicode((const unsigned char *) string);
+	conversion = FindDefaultConversionProc(encoding, PG_UTF8);
+	if (OidIsValid(conversion))
+		(void) pg_do_encoding_conversion_buf(conversion, encoding, PG_UTF8,
+											 (unsigned char *) string, *bytes, converted,
+											 sizeof(converted), true);
+	return utf8_to_unicode(converted);
+}
+
 /* Appends a text, and writes each byte that is not ASCII as \x and two hex digits. */
 void
 utf8_append_escaped(StringInfo out, const char *data, int bytes)

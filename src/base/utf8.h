@@ -19,6 +19,7 @@ utf8_is_certain(void)
 }
 
 extern bool utf8_can_hold(const char *data, int bytes);
+extern pg_wchar utf8_decode(const char *string, int *bytes);
 extern void utf8_append_escaped(StringInfo out, const char *data, int bytes);
 extern int utf8_clip(const char *data, int bytes, int max_bytes);
 extern int utf8_clip_chars(const char *string, int max_chars);

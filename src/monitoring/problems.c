@@ -3,7 +3,7 @@
  * problems.c
  *		jobq.problems(): what keeps jobs from running, and needs attention.
  *
- * Each problem is a row with the function that fixes it. Those of whole queues come from shared
+ * Each problem is a row with the statement that fixes it. Those of whole queues come from shared
  * memory and from the first ticket of each queue. The others come from a few statements, each of
  * which reads a limited number of rows. So the cost does not depend on the number of jobs.
  *
@@ -43,7 +43,7 @@
 
 PG_FUNCTION_INFO_V1(jobq_problems);
 
-#define PROBLEM_COLUMNS 12
+#define PROBLEM_COLUMNS 13
 
 /* How long ago jobs died that still are a problem. */
 #define DEATHS_OF USECS_PER_HOUR
@@ -457,8 +457,10 @@ search_groups(Search *search)
 		if (blocked)
 		{
 			reason_add(&search->list, "group_blocked",
-					   "Group \"%s\" is blocked by dead job " INT64_FORMAT "%s%s.", key,
-					   number_column(i, 6), error ? ": " : "", error ? quoted_error(error) : "");
+					   "Group \"%s\" is blocked by dead job " INT64_FORMAT "%s%s."
+					   " The fix retries it, and head => 'skip' would skip it.",
+					   key, number_column(i, 6), error ? ": " : "",
+					   error ? quoted_error(error) : "");
 			reason_fix(&search->list, "unblock_group",
 					   reason_arguments("{\"queue\": %s, \"group_key\": %s}", reason_quote(queue),
 										reason_quote(key)));
@@ -1032,21 +1034,20 @@ put_problem(ReturnSetInfo *rsinfo, const Reason *problem)
 	values[0] = CStringGetTextDatum(problem->kind);
 	nulls[1] = problem->queue == NULL;
 	values[1] = nulls[1] ? (Datum) 0 : CStringGetTextDatum(problem->queue);
-	nulls[2] = problem->key == NULL;
-	values[2] = nulls[2] ? (Datum) 0 : CStringGetTextDatum(problem->key);
-	nulls[3] = problem->jobs == 0;
-	values[3] = Int64GetDatum(problem->jobs);
-	nulls[4] = problem->since == 0;
-	values[4] = TimestampTzGetDatum(problem->since);
-	values[5] = CStringGetTextDatum(problem->message);
-	reason_put_fix(problem, &values[6], &nulls[6]);
-	values[8] = CStringGetTextDatum(severities[kind->severity]);
-	nulls[9] = waiting == 0;
-	values[9] = Int64GetDatum(waiting);
-	nulls[10] = problem->job_id == 0;
-	values[10] = Int64GetDatum(problem->job_id);
-	nulls[11] = problem->error == NULL;
-	values[11] = nulls[11] ? (Datum) 0 : CStringGetTextDatum(problem->error);
+	values[2] = CStringGetTextDatum(severities[kind->severity]);
+	reason_put(problem, PROBLEM_COLUMNS, values, nulls, 3);
+	nulls[5] = problem->key == NULL;
+	values[5] = nulls[5] ? (Datum) 0 : CStringGetTextDatum(problem->key);
+	nulls[6] = problem->jobs == 0;
+	values[6] = Int64GetDatum(problem->jobs);
+	nulls[7] = waiting == 0;
+	values[7] = Int64GetDatum(waiting);
+	nulls[8] = problem->since == 0;
+	values[8] = TimestampTzGetDatum(problem->since);
+	nulls[9] = problem->job_id == 0;
+	values[9] = Int64GetDatum(problem->job_id);
+	nulls[10] = problem->error == NULL;
+	values[10] = nulls[10] ? (Datum) 0 : CStringGetTextDatum(problem->error);
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 }
 

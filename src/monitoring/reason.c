@@ -1,10 +1,13 @@
 /*-------------------------------------------------------------------------
  *
  * reason.c
- *		Sentences that explain why jobs wait, each with the function that changes it.
+ *		Sentences that explain why jobs wait, each with the statement that changes it.
  *
- * The SQL functions return the sentences as rows, from which a program can make buttons. The
- * columns fix_function and fix_arguments are a call that the user can make.
+ * The SQL functions return the sentences as rows. The column fix is a statement for a person, and
+ * from fix_function and fix_arguments a program can make a button for the same call.
+ *
+ * An administrator reads and runs these texts, but producers have chosen the names and errors in
+ * them. So the other files pass such strings as they are, and only reason_put() escapes them.
  *
  * All strings live in the memory context of the caller.
  *
@@ -17,13 +20,42 @@
 #include "utils/builtins.h"
 #include "utils/fmgrprotos.h"
 #include "utils/json.h"
+#include "utils/jsonb.h"
+#include "utils/numeric.h"
 #include "utils/timestamp.h"
 #include "utils/tuplestore.h"
 
 #include "base/compat.h"
+#include "base/utf8.h"
 #include "monitoring/reason.h"
 
-#define REASON_COLUMNS 4
+#define REASON_COLUMNS 5
+
+/*
+ * The fixes that only let jobs run which were meant to run. Any other one needs a decision, so it
+ * is written as a comment, which \gexec passes over.
+ */
+static const char *const harmless[] = {"end_leases",     "redrive",         "resume_group",
+									   "resume_queue",   "resume_schedule", "run_schedule",
+									   "start_handlers", "unblock_group"};
+
+/* The characters with which a message could fake a line or a column, or hide or reverse text. */
+static const struct
+{
+	pg_wchar first;
+	pg_wchar last;
+} deceptive[] = {
+	{0x0000, 0x001f}, /* controls */
+	{'|', '|'},       /* the border of psql's columns */
+	{0x007f, 0x00a0}, /* controls, and a space */
+	{0x061c, 0x061c}, /* a mark of direction */
+	{0x2000, 0x200b}, /* spaces */
+	{0x200e, 0x200f}, /* marks of direction */
+	{0x2028, 0x202f}, /* ends of lines, and changes of direction */
+	{0x205f, 0x206f}, /* invisible characters, and changes of direction */
+	{0x2500, 0x257f}, /* the borders of psql's line style unicode */
+	{0x3000, 0x3000}, /* a space */
+};
 
 static char *format_text(const char *format, va_list args) pg_attribute_printf(1, 0);
 
@@ -91,6 +123,16 @@ reason_fix(ReasonList *list, const char *fix_function, const char *arguments)
 	reason->arguments = arguments;
 }
 
+/*
+ * Does the same with a statement that is no call of jobq. It must do no harm, and must not contain
+ * a name that a user has chosen.
+ */
+void
+reason_fix_by_command(ReasonList *list, const char *command)
+{
+	list->reasons[list->n - 1].command = command;
+}
+
 /* Returns the arguments of a call that fixes a problem. The format is a JSON object. */
 const char *
 reason_arguments(const char *format, ...)
@@ -115,26 +157,155 @@ reason_quote(const char *value)
 	return finish(&buf);
 }
 
-/* Returns a time as the settings of the session show it. */
+/* Returns a time in whole seconds, as the settings of the session show it. */
 const char *
 reason_time(TimestampTz t)
 {
+	if (!TIMESTAMP_NOT_FINITE(t))
+		t -= t % USECS_PER_SEC;
 	return DatumGetCString(DirectFunctionCall1(timestamptz_out, TimestampTzGetDatum(t)));
 }
 
-/* Sets the columns fix_function and fix_arguments of a row. */
-void
-reason_put_fix(const Reason *reason, Datum *values, bool *nulls)
+/*
+ * Appends a text, and writes some of its characters as in an E'' string. Only in UTF-8 is a code
+ * point sure to give the same bytes again.
+ */
+static void
+append_escaped(StringInfo out, const char *string, bool (*needs_escape)(pg_wchar c))
 {
-	nulls[0] = nulls[1] = reason->fix_function == NULL;
-	if (reason->fix_function == NULL)
-		return;
-	values[0] = CStringGetTextDatum(reason->fix_function);
-	values[1] = DirectFunctionCall1(jsonb_in, CStringGetDatum(reason->arguments));
+	for (int bytes; *string != '\0'; string += bytes)
+	{
+		pg_wchar c = utf8_decode(string, &bytes);
+
+		if (!needs_escape(c))
+			appendBinaryStringInfo(out, string, bytes);
+		else if (c == '\n')
+			appendStringInfoString(out, "\\n");
+		else if (c > 0x7f && GetDatabaseEncoding() == PG_UTF8)
+			appendStringInfo(out, c > 0xffff ? "\\U%08x" : "\\u%04x", c);
+		else
+			for (int i = 0; i < bytes; i++)
+				appendStringInfo(out, "\\x%02x", (unsigned char) string[i]);
+	}
+}
+
+static bool
+is_deceptive(pg_wchar c)
+{
+	for (int i = 0; i < lengthof(deceptive); i++)
+		if (c >= deceptive[i].first && c <= deceptive[i].last)
+			return true;
+	return false;
+}
+
+/* Returns a message as one line. A run of spaces could push a text to the next one. */
+static char *
+printable_message(const char *message)
+{
+	StringInfoData buf;
+	int n = 0;
+
+	initStringInfo(&buf);
+	append_escaped(&buf, message, is_deceptive);
+	for (int i = 0; i < buf.len; i++)
+		if (buf.data[i] != ' ' || buf.data[i + 1] != ' ')
+			buf.data[n++] = buf.data[i];
+	buf.len = n;
+	return finish(&buf);
 }
 
 /*
- * Returns the list as the rows of a set-returning function: kind, message, fix_function,
+ * A literal has only printable ASCII, so that no terminal or client encoding changes it. It has
+ * nothing that ends it or a statement, or that a shell expands in psql -c "..".
+ */
+static bool
+is_unsafe_in_literal(pg_wchar c)
+{
+	return c < ' ' || c > '~' || strchr("'\\;|\"$`!", (int) c) != NULL;
+}
+
+/* Appends a literal that means the same with either value of standard_conforming_strings. */
+static void
+append_literal(StringInfo out, const char *string)
+{
+	StringInfoData escaped;
+
+	initStringInfo(&escaped);
+	append_escaped(&escaped, string, is_unsafe_in_literal);
+	appendStringInfo(out, "%s'%s'", strchr(escaped.data, '\\') ? "E" : "", escaped.data);
+	pfree(escaped.data);
+}
+
+static bool
+is_harmless(const char *function)
+{
+	for (int i = 0; i < lengthof(harmless); i++)
+		if (strcmp(harmless[i], function) == 0)
+			return true;
+	return false;
+}
+
+/*
+ * Returns a call as a statement. The arguments are strings, integers, and arrays of these. The
+ * statement names no type or operator, so search_path does not matter.
+ */
+static char *
+call_statement(const char *function, Jsonb *arguments)
+{
+	JsonbIterator *iterator = JsonbIteratorInit(&arguments->root);
+	const char *separator = "";
+	JsonbIteratorToken token;
+	StringInfoData buf;
+	JsonbValue v;
+
+	initStringInfo(&buf);
+	appendStringInfo(&buf, "%sSELECT jobq.%s(", is_harmless(function) ? "" : "-- ", function);
+	while ((token = JsonbIteratorNext(&iterator, &v, false)) != WJB_DONE)
+	{
+		if (token == WJB_KEY)
+		{
+			appendStringInfo(&buf, "%s%.*s => ", separator, v.val.string.len, v.val.string.val);
+			separator = "";
+		}
+		else if (token == WJB_BEGIN_ARRAY || token == WJB_END_ARRAY)
+			appendStringInfoString(&buf, token == WJB_BEGIN_ARRAY ? "ARRAY[" : "]");
+		else if (token == WJB_VALUE || token == WJB_ELEM)
+		{
+			appendStringInfoString(&buf, separator);
+			separator = ", ";
+			if (v.type == jbvString)
+				append_literal(&buf, pnstrdup(v.val.string.val, v.val.string.len));
+			else
+				appendStringInfoString(&buf, numeric_normalize(v.val.numeric));
+		}
+	}
+	appendStringInfoString(&buf, ");");
+	return finish(&buf);
+}
+
+/*
+ * Sets four of the natts columns of a row: message and fix from the given position on, and
+ * fix_function and fix_arguments, which are the last ones.
+ */
+void
+reason_put(const Reason *reason, int natts, Datum *values, bool *nulls, int message)
+{
+	const char *fix = reason->command;
+
+	values[message] = CStringGetTextDatum(printable_message(reason->message));
+	nulls[natts - 2] = nulls[natts - 1] = reason->fix_function == NULL;
+	if (reason->fix_function)
+	{
+		values[natts - 2] = CStringGetTextDatum(reason->fix_function);
+		values[natts - 1] = DirectFunctionCall1(jsonb_in, CStringGetDatum(reason->arguments));
+		fix = call_statement(reason->fix_function, DatumGetJsonbP(values[natts - 1]));
+	}
+	nulls[message + 1] = fix == NULL;
+	values[message + 1] = fix ? CStringGetTextDatum(fix) : (Datum) 0;
+}
+
+/*
+ * Returns the list as the rows of a set-returning function: kind, message, fix, fix_function,
  * fix_arguments.
  */
 void
@@ -151,8 +322,7 @@ reason_return(FunctionCallInfo fcinfo, const ReasonList *list)
 		bool nulls[REASON_COLUMNS] = {false};
 
 		values[0] = CStringGetTextDatum(list->reasons[i].kind);
-		values[1] = CStringGetTextDatum(list->reasons[i].message);
-		reason_put_fix(&list->reasons[i], &values[2], &nulls[2]);
+		reason_put(&list->reasons[i], REASON_COLUMNS, values, nulls, 1);
 		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	}
 }

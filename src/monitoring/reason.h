@@ -1,4 +1,4 @@
-/* reason.h: sentences that explain why jobs wait, each with the function that changes it */
+/* reason.h: sentences that explain why jobs wait, each with the statement that changes it */
 #ifndef JOBQ_REASON_H
 #define JOBQ_REASON_H
 
@@ -13,6 +13,7 @@ typedef struct Reason
 	char *message;
 	const char *fix_function; /* the function of schema jobq that helps; NULL: there is none */
 	const char *arguments;    /* of that function, by name, as a JSON object */
+	const char *command;      /* a statement that helps, if no function does; NULL: there is none */
 	/* Only problems() sets these. */
 	const char *queue; /* NULL: the whole database */
 	const char *key;   /* the group, job, worker or schedule; NULL: none */
@@ -34,10 +35,11 @@ typedef struct ReasonList
 extern void reason_add(ReasonList *list, const char *kind, const char *format, ...)
 	pg_attribute_printf(3, 4);
 extern void reason_fix(ReasonList *list, const char *fix_function, const char *arguments);
+extern void reason_fix_by_command(ReasonList *list, const char *command);
 extern const char *reason_arguments(const char *format, ...) pg_attribute_printf(1, 2);
 extern const char *reason_quote(const char *value);
 extern const char *reason_time(TimestampTz t);
 extern void reason_return(FunctionCallInfo fcinfo, const ReasonList *list);
-extern void reason_put_fix(const Reason *reason, Datum *values, bool *nulls);
+extern void reason_put(const Reason *reason, int natts, Datum *values, bool *nulls, int message);
 
 #endif

@@ -77,8 +77,11 @@ INSERT INTO body VALUES ('clock', 'sql', 'SELECT pg_catalog.clock_timestamp()');
 -- A shard would commit the new queue by itself, and the question would cost each enqueue a call.
 INSERT INTO body VALUES ('_can_create_queue', 'sql', 'SELECT false');
 
-INSERT INTO body VALUES ('explain_queue', 'plproxy', $body$
-CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(queue); TARGET jobq.explain_queue;
+-- Only the shards of a queue know it. For *, these are all shards.
+INSERT INTO body VALUES ('end_leases', 'plpgsql', $body$
+BEGIN
+	RETURN sum(jobq_router.end_leases(i, $1, $2)) FROM jobq_router.of_whole_queue($2) i;
+END
 $body$);
 
 -- Jobs without keys go to one shard, in one transaction. Those with keys go where their keys

@@ -18,6 +18,7 @@ BEGIN;
 -- sets: like id, for many jobs in arrays; the answers are in the order of the arguments
 -- every: on every shard at the same time; the rows of all
 -- reachable: on each shard that answers; a warning names the others
+-- reasons: on the shards of the job or the queue, or like reachable; the fixes name the router
 -- page: on the shard of the queue that is the first argument; refused for spread queues, whose
 --   pages would not fit together
 -- schedule: on the shard that has the schedule of this name
@@ -26,21 +27,22 @@ BEGIN;
 -- absent: it is internal, or only useful on a shard
 CREATE TEMP TABLE route (route text, names text[]);
 INSERT INTO route VALUES
-	('id', '{ack,alter_job,await,batch,cancel,close_batch,complete,explain_job,extend,fail,job,
+	('id', '{ack,alter_job,await,batch,cancel,close_batch,complete,extend,fail,job,
 		job_log,log,members,nack,progress,release,rerun,set_cost,
 		signal,step,suspend,_timeline}'),
 	('group', '{alter_group,pause_group,resume_group,unblock_group}'),
 	('one', '{_error_kind,schedule_next}'),
 	('every', '{verify}'),
-	('reachable', '{problems,_queue_flow,_search}'),
+	('reachable', '{_queue_flow,_search}'),
+	('reasons', '{explain_job,explain_queue,problems}'),
 	('page', '{_list_errors,_list_groups,list_jobs}'),
 	('schedule', '{pause_schedule,resume_schedule,run_schedule}'),
 	('queue', '{alter_queue,create_queue,drop_handler,drop_queue,grant_queue,pause_queue,
 		purge_queue,resume_queue,revoke_queue,set_handler}'),
-	('all', '{drain_worker,end_leases,start_handlers,undrain_worker,unschedule}'),
+	('all', '{drain_worker,start_handlers,undrain_worker,unschedule}'),
 	('sets', '{complete_many,delete_jobs,extend_many,fail_many,release_many,run_now}'),
 	('own', '{_can_create_queue,clock,complete_and_dequeue,cool_down,dequeue,dequeue_any,enqueue,
-		enqueue_many,events,find_job,_job_stats,open_batch,explain_queue,redrive,rename_queue,
+		enqueue_many,events,find_job,_job_stats,open_batch,end_leases,redrive,rename_queue,
 		report_worker,schedule,spawn,wait_job,_complete_many,_dequeue_any,_enqueue,
 		_enqueue_json}'),
 	('refused', '{adopt,assert_lease,fence,once,once_done,test_clock,test_reset,test_settle,wait,
@@ -99,7 +101,8 @@ SELECT format(E'CREATE FUNCTION jobq_router.%I(at int%s) RETURNS %s\n\tLANGUAGE 
 			n + 2) ELSE '$' || i + 1 END, ', ' ORDER BY i)
 		FROM generate_series(1, n) i))
 FROM f, LATERAL (SELECT name IN ('complete_many', 'fail_many', 'release_many') AS limited) l
-WHERE kind = 'f' AND route IN ('queue', 'all', 'sets', 'own', 'one', 'schedule', 'reachable')
+WHERE kind = 'f' AND route IN ('queue', 'all', 'sets', 'own', 'one', 'schedule', 'reachable',
+	'reasons')
 ORDER BY name;
 
 -- The bodies of the functions that applications call.
@@ -143,6 +146,19 @@ END$body$, name, concat_ws(', ', 'i', passed));
 
 INSERT INTO body
 SELECT name, 'plpgsql', pg_temp.of_reachable(name, passed) FROM f WHERE route = 'reachable';
+
+INSERT INTO body
+SELECT name, 'plpgsql', CASE name
+	WHEN 'problems' THEN pg_temp.of_reachable(name, passed,
+		'RETURN QUERY SELECT ' || columns || ' FROM jobq_router.%I(%s) x;')
+	ELSE format(E'BEGIN\n\tRETURN QUERY SELECT %s FROM %s i, jobq_router.%I(i, $1) x;\nEND',
+		columns, CASE name WHEN 'explain_job' THEN 'jobq_router.of_id($1)'
+			ELSE 'jobq_router.of_whole_queue($1)' END, name) END
+FROM f,
+	LATERAL (SELECT string_agg(CASE a WHEN 'fix' THEN 'jobq_router.fix(i, x.fix)'
+			ELSE 'x.' || quote_ident(a) END, ', ' ORDER BY i) AS columns
+		FROM unnest(argument_names[n + 1:]) WITH ORDINALITY u(a, i)) c
+WHERE route = 'reasons';
 
 INSERT INTO body
 SELECT name, 'plpgsql', pg_temp.of_reachable(name, passed,

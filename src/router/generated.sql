@@ -75,9 +75,12 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.ord, x.job_id, x.status FROM jobq.enqu
 CREATE FUNCTION jobq_router.events(at int, start_after bigint, queue text, max_events integer) RETURNS TABLE("position" bigint, at timestamp with time zone, queue text, event text, job_id bigint, name text, attempt integer, max_attempts integer, delay interval, group_key text, error text, count bigint, duration interval, result jsonb)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x."position", x.at, x.queue, x.event, x.job_id, x.name, x.attempt, x.max_attempts, x.delay, x.group_key, x.error, x.count, x.duration, x.result FROM jobq.events($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_router.explain_queue(at int, queue text) RETURNS TABLE(kind text, message text, fix_function text, fix_arguments jsonb)
+CREATE FUNCTION jobq_router.explain_job(at int, job_id bigint) RETURNS TABLE(kind text, message text, fix text, fix_function text, fix_arguments jsonb)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.message, x.fix_function, x.fix_arguments FROM jobq.explain_queue($2) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.message, x.fix, x.fix_function, x.fix_arguments FROM jobq.explain_job($2) x; $$;
+CREATE FUNCTION jobq_router.explain_queue(at int, queue text) RETURNS TABLE(kind text, message text, fix text, fix_function text, fix_arguments jsonb)
+	LANGUAGE plproxy
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.message, x.fix, x.fix_function, x.fix_arguments FROM jobq.explain_queue($2) x; $$;
 CREATE FUNCTION jobq_router.extend_many(at int, job_ids bigint[], tokens bigint[], lease interval) RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.extend_many($2, $3, $4) x; $$;
@@ -99,9 +102,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.pause_queue($2, $3) x; $$;
 CREATE FUNCTION jobq_router.pause_schedule(at int, name text) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.pause_schedule($2) x; $$;
-CREATE FUNCTION jobq_router.problems(at int, min_wait interval) RETURNS TABLE(kind text, queue text, key text, jobs bigint, began_at timestamp with time zone, message text, fix_function text, fix_arguments jsonb, severity text, waiting bigint, job_id bigint, error text)
+CREATE FUNCTION jobq_router.problems(at int, min_wait interval) RETURNS TABLE(kind text, queue text, severity text, message text, fix text, key text, jobs bigint, waiting bigint, began_at timestamp with time zone, job_id bigint, error text, fix_function text, fix_arguments jsonb)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.queue, x.key, x.jobs, x.began_at, x.message, x.fix_function, x.fix_arguments, x.severity, x.waiting, x.job_id, x.error FROM jobq.problems($2) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.queue, x.severity, x.message, x.fix, x.key, x.jobs, x.waiting, x.began_at, x.job_id, x.error, x.fix_function, x.fix_arguments FROM jobq.problems($2) x; $$;
 CREATE FUNCTION jobq_router.purge_queue(at int, queue text, states text[], max_jobs integer) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.purge_queue($2, $3, $4) x; $$;
@@ -676,9 +679,11 @@ END
 $$;
 CREATE FUNCTION @extschema@.end_leases(worker text, queue text DEFAULT '*'::text)
 	RETURNS bigint
-	LANGUAGE sql SET search_path = pg_catalog, pg_temp
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
-SELECT sum(jobq_router.end_leases(i, $1, $2)) FROM generate_series(0, jobq_router.shards() - 1) i
+BEGIN
+	RETURN sum(jobq_router.end_leases(i, $1, $2)) FROM jobq_router.of_whole_queue($2) i;
+END
 $$;
 CREATE FUNCTION @extschema@.enqueue(queue text, payload jsonb DEFAULT '{}'::jsonb, name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, expires_in interval DEFAULT NULL::interval, max_attempts integer DEFAULT NULL::integer, timeout interval DEFAULT NULL::interval, cost integer DEFAULT NULL::integer, headers jsonb DEFAULT NULL::jsonb, group_key text DEFAULT NULL::text, group_lease interval DEFAULT NULL::interval, unique_key text DEFAULT NULL::text, unique_for interval DEFAULT NULL::interval, on_conflict text DEFAULT 'keep'::text, max_delay interval DEFAULT NULL::interval, after bigint[] DEFAULT NULL::bigint[], after_dead text DEFAULT 'wait'::text, batch bigint DEFAULT NULL::bigint)
 	RETURNS bigint
@@ -724,16 +729,20 @@ AS $$
 SELECT * FROM jobq_router.events(jobq_router.of_events($2), $1, $2, $3)
 $$;
 CREATE FUNCTION @extschema@.explain_job(job_id bigint)
-	RETURNS TABLE(kind text, message text, fix_function text, fix_arguments jsonb)
-	LANGUAGE plproxy
+	RETURNS TABLE(kind text, message text, fix text, fix_function text, fix_arguments jsonb)
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.explain_job;
+BEGIN
+	RETURN QUERY SELECT x.kind, x.message, jobq_router.fix(i, x.fix), x.fix_function, x.fix_arguments FROM jobq_router.of_id($1) i, jobq_router.explain_job(i, $1) x;
+END
 $$;
 CREATE FUNCTION @extschema@.explain_queue(queue text)
-	RETURNS TABLE(kind text, message text, fix_function text, fix_arguments jsonb)
-	LANGUAGE plproxy
+	RETURNS TABLE(kind text, message text, fix text, fix_function text, fix_arguments jsonb)
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(queue); TARGET jobq.explain_queue;
+BEGIN
+	RETURN QUERY SELECT x.kind, x.message, jobq_router.fix(i, x.fix), x.fix_function, x.fix_arguments FROM jobq_router.of_whole_queue($1) i, jobq_router.explain_queue(i, $1) x;
+END
 $$;
 CREATE FUNCTION @extschema@.extend(job_id bigint, token bigint, lease interval DEFAULT NULL::interval)
 	RETURNS text
@@ -932,7 +941,7 @@ AS $$
 SELECT jobq_router.pause_schedule(jobq_router.of_schedule($1), $1)
 $$;
 CREATE FUNCTION @extschema@.problems(min_wait interval DEFAULT '00:01:00'::interval)
-	RETURNS TABLE(kind text, queue text, key text, jobs bigint, began_at timestamp with time zone, message text, fix_function text, fix_arguments jsonb, severity text, waiting bigint, job_id bigint, error text)
+	RETURNS TABLE(kind text, queue text, severity text, message text, fix text, key text, jobs bigint, waiting bigint, began_at timestamp with time zone, job_id bigint, error text, fix_function text, fix_arguments jsonb)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -941,7 +950,7 @@ DECLARE
 BEGIN
 	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
 		BEGIN
-			RETURN QUERY SELECT * FROM jobq_router.problems(i, $1);
+			RETURN QUERY SELECT x.kind, x.queue, x.severity, x.message, jobq_router.fix(i, x.fix), x.key, x.jobs, x.waiting, x.began_at, x.job_id, x.error, x.fix_function, x.fix_arguments FROM jobq_router.problems(i, $1) x;
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
 			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)

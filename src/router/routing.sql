@@ -265,6 +265,14 @@ BEGIN
 END
 $$;
 
+-- Returns a fix that a shard has named as a statement for the router, whose schema can have another
+-- name than jobq. What only the shard can do becomes a comment.
+CREATE FUNCTION jobq_router.fix(at int, fix text) RETURNS text
+	LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE
+	RETURN CASE WHEN fix ~ '^(-- )?SELECT jobq[.](?!adopt[(])'
+		THEN regexp_replace(fix, 'jobq', '@extschema@')
+		ELSE '-- On shard ' || at::text || ': ' || ltrim(fix, '- ') END;
+
 CREATE FUNCTION jobq_router.refuse(name text) RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$

@@ -1,13 +1,12 @@
--- What keeps jobs from running, and the function that fixes it.
+-- What keeps jobs from running, and the statement that fixes it.
 
 CREATE FUNCTION jobq.explain_job(job_id bigint)
-	RETURNS TABLE (kind text, message text, fix_function text, fix_arguments jsonb)
+	RETURNS TABLE (kind text, message text, fix text, fix_function text, fix_arguments jsonb)
 	LANGUAGE C STABLE ROWS 5 AS 'MODULE_PATHNAME', 'jobq_explain_job';
 COMMENT ON FUNCTION jobq.explain_job IS
 'Explains why a job is not running, or which worker runs it. The result has a row for each sentence.
-`kind` is a word for programs, and `message` is the sentence. If a function can help, fix_function
-is its name and fix_arguments has its arguments by name. So a program can show a button for it. NULL
-for job_id returns no row.
+`kind` is a word for programs, and `message` is the sentence. If a statement can help, it is in
+`fix`, as in problems(). NULL for job_id returns no row.
 
 The reasons it can give are:
 - The job is delayed, waits for its next attempt, or waits for other jobs. It says which of these
@@ -22,7 +21,7 @@ The reasons it can give are:
 - The database is a copy that was not adopted, or jobq.enabled is off.';
 
 CREATE FUNCTION jobq.explain_queue(queue text)
-	RETURNS TABLE (kind text, message text, fix_function text, fix_arguments jsonb)
+	RETURNS TABLE (kind text, message text, fix text, fix_function text, fix_arguments jsonb)
 	LANGUAGE C ROWS 3 AS 'MODULE_PATHNAME', 'jobq_explain_queue';
 COMMENT ON FUNCTION jobq.explain_queue IS
 'Explains what keeps the ready jobs of a queue from starting, in rows like those of explain_job().
@@ -30,9 +29,9 @@ If the jobs all wait for the limits of their groups and you have `read`, it name
 oldest one. The last rows show when a worker last asked for jobs, and how many jobs there are.';
 
 CREATE FUNCTION jobq.problems(min_wait interval DEFAULT '1 min')
-	RETURNS TABLE (kind text, queue text, key text, jobs bigint, began_at timestamptz, message text,
-		fix_function text, fix_arguments jsonb, severity text, waiting bigint, job_id bigint,
-		error text)
+	RETURNS TABLE (kind text, queue text, severity text, message text, fix text, key text,
+		jobs bigint, waiting bigint, began_at timestamptz, job_id bigint, error text,
+		fix_function text, fix_arguments jsonb)
 	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_problems';
 COMMENT ON FUNCTION jobq.problems IS
 'Returns what keeps jobs from running, with a row for each cause and the worst first: paused queues
@@ -42,17 +41,19 @@ about monitoring has the list.
 Columns:
 - kind: a word for programs
 - queue: NULL for a problem of the whole database
+- severity: `critical`, `warning` or `notice`
+- message: what the problem is, in one line. Control characters of names and errors are escaped
+- fix: the statement that fixes it, or NULL. It is safe to run, whatever the names in it are. If a
+  person must decide, it is a comment, which does nothing until you remove the two dashes
 - key: the group, worker, schedule, outbox or job that the problem is about
 - jobs: how many jobs wait or have died because of it. The counts end at 100 dead jobs of a queue,
   and at 1,000 jobs of a group
-- began_at: when it began, as far as this is known
-- message: a sentence for people
-- fix_function, fix_arguments: the function of schema `jobq` that fixes it, and its arguments by
-  name. NULL if no function can
-- severity: `critical`, `warning` or `notice`
 - waiting: how many jobs wait because of it, also in other queues
+- began_at: when it began, as far as this is known
 - job_id, error: the dead, failing or hung job that it is about, or the last one, and the first line
   of its error, up to 1,000 bytes. `error` is NULL if the jobs died of various errors
+- fix_function, fix_arguments: for a program that shows a button, the function that `fix` calls, and
+  its arguments by name. NULL if it calls no function of jobq
 
 A limit or missing workers count as a problem when the oldest ready job of the queue has waited for
 min_wait (0 .. 100 years). You see only the queues whose jobs you can read. A member of pg_monitor

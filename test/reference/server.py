@@ -17,6 +17,13 @@ INTERVALS = (
 JSON = "payload payloads result value lines jobs".split()
 NAME = re.compile(r":[jt]\d+")
 
+# The names that the model's queues, groups, workers and schedule have on the server. Only that of
+# a queue cannot have a line feed.
+HOSTILE = "'); \" \\q :x \u202e\u00e4\\"
+LONG_NAMES = {name: f"{name}{HOSTILE}" for name in ("q", "other")}
+LONG_NAMES |= {name: f"{name}\n{HOSTILE}" for name in "ghvws"}
+SHORT_NAMES = {long: short for short, long in LONG_NAMES.items()}
+
 # The SQLSTATEs with which a function can refuse a call. Any other error is a difference.
 REFUSALS = "JQ001 JQ002 0A000 22023 42704 42710 55000 55006".split()
 
@@ -50,9 +57,23 @@ FIND_VIOLATIONS = """
     FROM pg_constraint WHERE contype = 'c' AND connamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])"""
 
 
+def replaced(value, names):
+    """Replaces the names in a value, at any depth."""
+    if isinstance(value, list | tuple):
+        return type(value)(replaced(item, names) for item in value)
+    if isinstance(value, dict):
+        return {key: replaced(item, names) for key, item in value.items()}
+    return names.get(value, value)
+
+
+def quoted(text):
+    escaped = text.encode("unicode_escape").decode().replace("\\x", "\\u00").replace("'", "''")
+    return f"E'{escaped}'" if "\\" in escaped else f"'{escaped}'"
+
+
 def literal(name, value, now):
     if name in JSON:
-        return f"'{json.dumps(value)}'"
+        return quoted(json.dumps(replaced(value, LONG_NAMES)))
     if name in INTERVALS:
         return f"'{value} min'"
     if name == "run_at":
@@ -60,7 +81,7 @@ def literal(name, value, now):
     if isinstance(value, list):
         return f"ARRAY[{', '.join(literal('', v, now) for v in value)}]" if value else "'{}'"
     if isinstance(value, str) and not NAME.match(value):
-        return f"'{value}'"
+        return quoted(LONG_NAMES.get(value, value))
     return "NULL" if value is None else str(value).lower()
 
 
@@ -114,16 +135,17 @@ class Server:
             self.eventually(self.connect, psycopg2.OperationalError, seconds=60)
         self.first.execute("SELECT jobq.test_reset()")
         for (queue,) in self.query("SELECT queue FROM jobq.queues ORDER BY 1 DESC"):
-            self.first.execute("SELECT jobq.drop_queue(%s, true)", queue)
+            self.first.execute("SELECT jobq.drop_queue(%s, true)", LONG_NAMES[queue])
         self.walks += 1
         if self.walks % 20 == 0:
             self.first.execute("VACUUM")
-        self.values, self.names, self.script = {}, {}, []
+        self.values, self.names, self.script = {}, dict(SHORT_NAMES), []
         self.clock_changed = "-infinity"
         self.minutes = 0
 
     def query(self, statement, *values):
-        return self.session.query(statement, *values)
+        rows = self.session.query(statement, *replaced(values, LONG_NAMES))
+        return [tuple(SHORT_NAMES.get(v, v) if type(v) is str else v for v in row) for row in rows]
 
     def eventually(self, check, failure=AssertionError, seconds=None):
         """Repeats a function until it does not raise the failure, and returns its result."""
@@ -172,12 +194,8 @@ class Server:
         self.values[name], self.names[value] = value, name
 
     def named(self, value):
-        """Replaces the ids and tokens in an answer by their names."""
-        if isinstance(value, list | tuple):
-            return type(value)(map(self.named, value))
-        if isinstance(value, dict):
-            return {key: self.named(item) for key, item in value.items()}
-        return self.names.get(value, value)
+        """Replaces the ids, tokens and long names in an answer by their names in the model."""
+        return replaced(value, self.names)
 
     def call(self, function, arguments, now, expected=None):
         """Returns the answer in the terms of the model, and gives new ids the expected names."""
@@ -207,6 +225,11 @@ class Server:
         else:
             self.keep([function], [expected], [answer], source)
         return None if answer == "" else self.named(answer)
+
+    def run_fix(self, fix, function, expected):
+        """Runs a statement of problems(), and gives a new id the expected name."""
+        answer = self.run(fix.removesuffix(";"))[0][0]
+        self.keep([function], [expected], [answer], fix.removeprefix("SELECT ").removesuffix(";"))
 
     def keep(self, expressions, names, values, source):
         """Binds the new ones among the names, and lets the last line of the script do the same."""

@@ -32,6 +32,9 @@ REASONS = {
     "group concurrency": {"group_full"},
 }
 
+# The fixes about which a person must decide.
+DECISIONS = "purge_queue", "alter_queue", "adopt", "run_now", "close_batch", "signal"
+
 
 def read_jobs(server, job_ids=None):
     """Returns the whole view jobs by id, or only some jobs, which is much faster."""
@@ -129,10 +132,10 @@ def check_functions(server, model):
 def check_groups(server, model):
     """Each group is listed under its state."""
     query = """SELECT group_key, s, state FROM unnest('{ready,wait,leased,full,blocked}'::text[]) s,
-        jobq._list_groups('q', state => s)"""
+        jobq._list_groups($1, state => s)"""
     in_groups = [job for job in model.having("ready", "active") if job.group and job.queue == "q"]
     if in_groups:
-        listed = {key for key, asked, state in server.query(query) if asked == state}
+        listed = {key for key, asked, state in server.query(query, "q") if asked == state}
         missing = {job.content.group_key for job in in_groups} - listed
         same("the set of groups that _list_groups() leaves out", missing, set())
 
@@ -167,13 +170,13 @@ def check_reasons(server, model):
 
 
 def read_problems(server):
-    query = "SELECT kind, queue, key, fix_function, fix_arguments FROM jobq.problems()"
+    query = "SELECT kind, queue, key, fix, fix_function, fix_arguments FROM jobq.problems()"
     return server.named(server.query(query))
 
 
 def check_problems(server, model):
     problems = read_problems(server)
-    shown = {(kind, queue, key) for kind, queue, key, _, _ in problems}
+    shown = {(kind, queue, key) for kind, queue, key, *_ in problems}
     expected = set()
     for job in model.having("ready", "dead"):
         if model.blocks(job):
@@ -184,7 +187,9 @@ def check_problems(server, model):
         if time + 15 > model.now:
             expected.add(("retrying_jobs", queue, None))
     same("the set of missing problems", expected - shown, set(), rule=23)
-    for kind, _, _, function, arguments in problems:
+    for kind, _, _, fix, function, arguments in problems:
+        if function:
+            same(f"whether {fix} is a comment", fix.startswith("-- "), function in DECISIONS, 23)
         if function == "redrive":
             outdated = [i for i in arguments["job_ids"] if model.jobs[i].outdated]
             require(not outdated, 23, f"the fix of {kind} redrives the outdated jobs {outdated}")

@@ -157,7 +157,7 @@ class Walk:
             self.server.bind(name, value)
             origin = self.model.jobs[name].origin
             self.server.write(
-                f"SELECT max(job_id) AS {name[1:]} FROM jobq.jobs WHERE queue = 'other'"
+                f"SELECT max(job_id) AS {name[1:]} FROM jobq.jobs WHERE queue LIKE 'other%'"
                 f" AND (headers #> '{{jobq_origin,job_id}}')::bigint = {origin} \\gset"
             )
         self.finished = {
@@ -291,12 +291,21 @@ class Walk:
         return jobs
 
     def apply_fix(self):
-        """Rule 23. The fix of a limit is left out, because a person has to choose the number."""
+        """Rule 23. Runs the statement of a fix, and decides for it if it is a comment.
+
+        The fix of a limit is left out, because a person has to choose the number.
+        """
         for problem in views.read_problems(self.server):
-            kind, _, _, function, arguments = problem
+            kind, _, _, fix, function, arguments = problem
             if function not in (None, "alter_queue"):
-                answer = self.alone(function, **arguments)
+                self.count(function, arguments)
+                self.model.now += MOMENT
+                answer = self.model.call(function, arguments)
                 require(not isinstance(answer, Refused), 23, f"the fix of {kind} fails")
+                self.server.session.execute("BEGIN")
+                self.server.run_fix(fix.removeprefix("-- "), function, answer)
+                self.server.commit()
+                self.settle()
                 remains = problem in views.read_problems(self.server)
                 require(not remains, 23, f"the fix of {kind} does not remove it")
                 return True

@@ -31,7 +31,7 @@ step complete { SELECT jobq.complete(job_id, token) FROM taken WHERE job = 'chil
 step lock     { SELECT jobq.alter_job(min(job_id), priority => 1) FROM jobq.jobs WHERE queue = 'kids'; }
 step lock_row { SELECT FROM jobq_internal.job WHERE id = (SELECT min(job_id) FROM jobq.jobs WHERE queue = 'kids') FOR KEY SHARE; }
 step ring2    { SELECT status FROM taken h, jobq.await(h.job_id, h.token, ARRAY(SELECT job_id FROM taken WHERE job = 'parent')) WHERE job = 'child'; }
-step fix      { SELECT kind, run_now(ARRAY[(fix_arguments -> 'job_ids' -> 0)::bigint]) FROM jobq.problems('1 h') WHERE fix_function = 'run_now'; }
+step fix      { SELECT kind, masked(outcome(ltrim(fix, '- '))) AS answer FROM jobq.problems('1 h') WHERE fix_function = 'run_now'; }
 step ccommit  { COMMIT; }
 
 session other

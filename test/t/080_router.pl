@@ -103,6 +103,15 @@ $_->safe_psql('postgres', 'CREATE ROLE clerk LOGIN') for @server;
 sql(q{SELECT jobq.grant_queue('mail', 'clerk', '{consume}')});
 is(sql(q{SET SESSION AUTHORIZATION clerk; SELECT queue FROM jobq.queues}), 'mail', 'a role sees its queues in the views');
 
+# A fix runs on the router, though only one shard has its queue.
+sql(q{SELECT jobq.create_queue('it''s', lease => '1 day'), jobq.enqueue('it''s')});
+$id = sql(q{SELECT job_id FROM jobq.dequeue('it''s', worker => 'gone')});
+sql("UPDATE jobq_internal.lease SET started = started - interval '20 h', lease_until = lease_until - interval '20 h'
+	WHERE worker = 'gone'", reverse @{ $db[ $id >> 45 ] });
+is(sql(sql(q{SELECT fix FROM jobq.problems() WHERE kind = 'silent_worker'})), 1, 'the fix of a silent worker');
+is(sql(q{SELECT jobq_router.fix(2, '-- SELECT jobq.adopt();')}), '-- On shard 2: SELECT jobq.adopt();', 'a fix for a shard');
+sql(q{SELECT jobq.drop_queue('it''s', force => true)});
+
 # Schedules are found wherever they are stored.
 for my $queue ('mail', $other)
 {

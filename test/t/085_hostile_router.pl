@@ -145,6 +145,12 @@ subtest 'to read jobs without a queue' => sub {
 	like($answers->(), qr/MARK/, 'with the privilege, the same calls do');
 };
 
+subtest 'to lead a fix to another schema' => sub {
+	my $id = sql(q{SELECT jobq.create_queue('jobq'); SELECT jobq.pause_queue('jobq'); SELECT jobq.enqueue('jobq')}, 'shard') =~ s/.*\n//sr;
+	is(sql("SELECT fix FROM far.$_ WHERE kind = 'queue_paused'"), "SELECT far.resume_queue(queue => 'jobq');", "$_ names the router")
+	  for 'problems()', "explain_queue('jobq')", "explain_job($id)";
+};
+
 subtest 'to set the search_path of a shard' => sub {
 	my $check = 'SELECT problem FROM jobq_router.check()';
 	my $trap = q{LANGUAGE plpgsql AS 'BEGIN RAISE ''hijacked''; END'};

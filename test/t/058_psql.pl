@@ -1,0 +1,73 @@
+# What an administrator sees and runs in psql.
+use strict;
+use warnings;
+
+use Jobq;
+use Test::More;
+
+$node = jobq_node('main', test => 1, conf => "jobq.max_databases = 8\njobq.max_queues = 100\n");
+
+# Returns what psql prints for a script. The options are those of PGOPTIONS.
+sub psql
+{
+	my ($db, $script, $options) = @_;
+	local $ENV{PGOPTIONS} = $options // '';
+	IPC::Run::run([ $node->installed_command('psql'), '-Xq', '-v', 'ON_ERROR_STOP=1', '-d', $node->connstr($db) ],
+		'<', \$script, '>', \my $out, '2>', \my $err);
+	is($err, '', 'psql reports no error');
+	return $out;
+}
+
+# Names that attack SQL, psql, a shell and a terminal. That of a queue has no control characters.
+my $names = <<'SQL';
+	E'\'); SELECT 1 / 0; --', E'\\', E'\\\'', E'a\n\\quit\n', ':DBNAME :''DBNAME''', E'"$(exit)` `!x', E'\r\x1b[2J\t\b\x7f',
+	'x' || repeat(' ', 100) || '| SELECT 1;', '/* %s', '{a,b}', 'NULL', E'\xc2\x9b\xc3\xa4'
+SQL
+my $unicode = q{E'\u202eright to left', E'\u2066\u2028', E'\u8868\u005c', E'\U0001f600'};
+
+for (
+	[ 'UTF8', "$names, $unicode", '-c standard_conforming_strings=off -c client_encoding=SJIS' ],
+	[ 'LATIN1', $names, '-c client_encoding=UTF8 -c search_path=' ],
+	[ 'SQL_ASCII', $names, '-c backslash_quote=off' ])
+{
+	my ($encoding, $list, $options) = @$_;
+	my $db = lc $encoding;
+
+	# PostgreSQL 19 has only standard strings.
+	$options =~ s/=off/=on/ if sql('SHOW server_version_num') >= 190000;
+	sql("CREATE DATABASE $db TEMPLATE template0 ENCODING '$encoding' LOCALE 'C'");
+	sql("CREATE EXTENSION jobq; CREATE TABLE names AS
+			SELECT n, regexp_replace(n, '[^ -~\\x80-\\U0010ffff]', '.', 'g') AS q FROM unnest(ARRAY[$list]) n;
+		SELECT jobq.create_queue(q), jobq.enqueue(q, group_key => n), jobq.enqueue(q, group_key => n) FROM names", $db);
+	for my $how ('pasted', 'gexec')
+	{
+		my $from = q{FROM jobq.problems() WHERE kind IN ('group_blocked', 'queue_paused')};
+		sql(q{SELECT jobq.fail(job_id, token, n, retry => false) FROM names, jobq.dequeue(q, group_batch => 1);
+			SELECT jobq.pause_queue(q, reason => n) FROM names}, $db);
+		is(sql("SELECT count(*) = 2 * (SELECT count(*) FROM names) $from", $db), 't', "$encoding: each name has two problems");
+
+		my $messages = psql($db, "SET client_encoding = UTF8; SELECT string_agg(message, '') $from \\g (format=unaligned tuples_only)");
+		utf8::decode($messages);
+		unlike($messages =~ s/\n\z//r, qr/[\p{Cc}\p{Bidi_Control}\p{Zl}|]|  /, "$encoding: no message can fake a line or a column");
+
+		my $fixes = psql($db, "SELECT fix $from \\g (format=unaligned tuples_only)", $options);
+		like($fixes, qr/\A(?:SELECT [ #%-:<-_a-~]+;\n)+\z/, "$encoding: each fix is one line of ASCII");
+		psql($db, $how eq 'pasted' ? $fixes : "SELECT fix $from \\gexec", $options);
+		is(sql("SELECT count(*) $from", $db), 0, "$encoding, $how: they remove the problems");
+	}
+}
+
+# A job that waits for a cancelled one starts only if a person decides so.
+my $first = sql(q{SELECT jobq.enqueue('steps', delay => '1 day') FROM jobq.create_queue('steps')});
+my $second = sql("SELECT jobq.enqueue('steps', after => '{$first}')");
+sql("SELECT jobq.cancel($first)");
+becomes(q{SELECT count(*) = 1 FROM jobq.problems() WHERE kind = 'stuck_jobs'}, 'a job is stuck');
+psql('postgres', 'SELECT fix FROM jobq.problems() \gexec');
+is(sql("SELECT state FROM jobq.job($second)"), 'pending', 'gexec passes over its fix');
+psql('postgres', sql('SELECT fix FROM jobq.problems()') =~ s/^--//r);
+is(sql("SELECT state FROM jobq.job($second)"), 'ready', 'which works without the dashes');
+sql(q{SELECT jobq.drop_queue('steps', force => true)});
+
+verify_ok($node);
+server_alive_ok($node);
+done_testing();
