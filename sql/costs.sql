@@ -119,7 +119,7 @@ SELECT starts('tested');
 
 -- A debt lasts at most a day, or one rate_interval if that is longer.
 CREATE FUNCTION hours(queue text) RETURNS numeric LANGUAGE sql AS
-	$$SELECT coalesce(round(extract(epoch FROM jobq._next_start(queue) - jobq.clock()) / 3600), 0)$$;
+	$$SELECT coalesce(round(extract(epoch FROM jobq._next_start(ARRAY[queue], jobq.clock(), 'infinity') - jobq.clock()) / 3600), 0)$$;
 SELECT jobq.create_queue(name, rate_limit => 1, rate_interval => '1 h', rate_burst => 100, limit_name => 'bound', lease => '30 days')
 	FROM unnest('{huge,beside}'::text[]) name;
 SELECT jobq.create_queue('weekly', rate_limit => 7, rate_interval => '7 days');

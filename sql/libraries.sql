@@ -82,6 +82,29 @@ SELECT options, outcome(format($$SELECT jobq._enqueue('b', '1', 'n', %L)$$, opti
 	FROM unnest(ARRAY['[]', '{"queue": "a"}', '{"payload": 2}', '{"name": "other"}', '{"priorty": 1}', '{"priority": true}',
 		'{"priority": 1.5}', '{"group_key": [1]}', '{"after": [[1]]}', '{"after": [null]}', '{"headers": 1}']) options;
 
+-- _held_back has the queues with ready jobs and a rate. A pattern matches as it does in a claim.
+SELECT count(jobq.create_queue(name, rate_limit => 1, rate_interval => '1 day'))
+	FROM unnest('{rate.busy,rate.empty,rate.paused,rate.dead}'::text[]) name;
+SELECT jobq.create_queue('rate.groups', group_rate_limit => 1), jobq.create_queue('rate.none', dead_letter_queue => 'rate.dead');
+SELECT count(jobq.enqueue('rate.' || name)) FROM unnest('{busy,busy,paused,dead,groups,none}'::text[]) name;
+SELECT jobq.pause_queue('rate.paused');
+SELECT * FROM jobq._held_back('{rate.*,rate.busy,missing}');
+SELECT * FROM jobq._held_back('{rate.dead}');
+
+-- _next_start goes from one time to the next, also of jobs that are not committed.
+BEGIN;
+SELECT count(*) FROM jobq.dequeue('rate.busy');
+SELECT jobq.cool_down('rate.none', '5 hours');
+COMMIT;
+BEGIN;
+SELECT count(jobq.enqueue(queue, delay => hours * interval '1 hour'))
+	FROM (VALUES ('rate.none', 2), ('rate.empty', 30), ('rate.empty', 50), ('a', 1)) x (queue, hours);
+WITH RECURSIVE stop (at) AS (
+	SELECT jobq.clock() UNION ALL
+	SELECT jobq._next_start('{rate.*}', at + '1 min', jobq.clock() + '40 hours') FROM stop WHERE at IS NOT NULL)
+SELECT round(extract(epoch FROM at - jobq.clock()) / 3600) AS hours FROM stop;
+ROLLBACK;
+
 -- A missing queue is no error for a role that may create it.
 BEGIN;
 SELECT jobq._enqueue('missing', '1', NULL, NULL) IS NULL AS create_it;

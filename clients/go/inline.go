@@ -8,14 +8,8 @@ import (
 	"time"
 )
 
-// The counts of the view jobq.queues do not have what a transaction has not committed.
-const nextDue = `SELECT least(min(at), $1::text::timestamptz)::text
-	FROM (SELECT run_at FROM jobq.jobs WHERE state IN ('delayed', 'suspended')
-		UNION ALL SELECT wake_at FROM jobq.groups
-		UNION ALL SELECT cool_down_ends_at FROM jobq.queues
-		UNION ALL SELECT jobq._next_start(queue) FROM jobq.jobs WHERE state = 'ready'
-			GROUP BY queue) due (at)
-	WHERE at > $2::text::timestamptz`
+const nextDue = `SELECT coalesce(jobq._next_start(ARRAY(SELECT jsonb_array_elements_text($1::text::jsonb)),
+	$2::text::timestamptz, $3::text::timestamptz), $3::text::timestamptz)::text`
 
 // RunAllIn is RunAll inside the transaction of a test, which can then only be rolled back. The jobs
 // run one after the other, and schedules do not fire. A handler of HandleTx or HandleSQL gets this
@@ -38,10 +32,10 @@ func (w *Worker) RunAllIn(ctx context.Context, tx DB, ahead time.Duration) error
 	before := in.ask("SELECT jobq.clock()::text") // the claims see all that was due by then
 	in.runReady(string(queues), end)
 	for due := ""; due != end && in.err == nil; in.runReady(string(queues), end) {
-		due = in.ask(nextDue, end, before)
+		due = in.ask(nextDue, string(queues), before, end)
 		// A rate that has allowed a start since the last claim has no time to tell.
 		for in.runReady(string(queues), end) {
-			due = in.ask(nextDue, end, before)
+			due = in.ask(nextDue, string(queues), before, end)
 		}
 		before = in.ask(`SELECT jobq.test_clock(
 			greatest(greatest($1::text::timestamptz, jobq.clock()) - clock_timestamp(), '0'), local => true)::text`, due)

@@ -63,9 +63,7 @@ func residentBytes() int64 {
 func (w *Worker) endIfEmpty() {
 	heldBack := false
 	names := texts(len(w.queues), func(i int) []byte { return []byte(w.queues[i].name) })
-	err := w.claims.rows(5*time.Second, `SELECT 1 FROM jobq.queues, unnest($1::text[]) name
-		WHERE (queue = name OR right(name, 1) = '*' AND starts_with(queue, left(name, -1)))
-			AND ready > 0 AND NOT paused AND coalesce(rate_limit, group_rate_limit) IS NOT NULL`,
+	err := w.claims.rows(5*time.Second, "SELECT 1 FROM jobq._held_back($1::text[])",
 		[]arg{names}, func([][]byte) { heldBack = true })
 	if err != nil || heldBack {
 		w.sleep(100 * time.Millisecond)

@@ -13,6 +13,7 @@
 
 #include "common/pg_prng.h"
 #include "miscadmin.h"
+#include "utils/builtins.h"
 #include "utils/memutils.h"
 
 #include "api/queue_set.h"
@@ -172,4 +173,35 @@ queue_set_resolve(QueueSet *set)
 		else
 			add_queue(set, privileges_queue(name, PRIVILEGE_CONSUME), i);
 	}
+}
+
+/*
+ * Returns the QueueInfo of each queue from which the user may take jobs, and that an element of an
+ * array argument names or matches. The array can have any length. Raises 22004 for nulls.
+ */
+List *
+queue_set_consumable(FunctionCallInfo fcinfo, int argno)
+{
+	List *queues = NIL;
+	char **names;
+	int n;
+
+	arg_not_null(fcinfo, argno, "queues");
+	names = array_words(PG_GETARG_ARRAYTYPE_P(argno), "queues", &n);
+	for (int i = 0; i < n; i++)
+	{
+		text *name = cstring_to_text(names[i]);
+		QueueSet set;
+		QueueInfo *queue;
+
+		CHECK_FOR_INTERRUPTS();
+		queue_set_of_name(&set, name);
+		if (queue_is_pattern(name))
+			add_matches(&set, 0);
+		else if ((queue = queue_find(name)) && privileges_has(queue, PRIVILEGE_CONSUME))
+			add_queue(&set, queue, 0);
+		for (int j = 0; j < set.n; j++)
+			queues = list_append_unique_ptr(queues, set.queues[j]);
+	}
+	return queues;
 }

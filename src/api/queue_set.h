@@ -4,6 +4,8 @@
 
 #include "jobq.h"
 
+#include "nodes/pg_list.h"
+
 #include "cache/queue_cache.h"
 
 typedef struct QueueSet
@@ -25,5 +27,6 @@ typedef struct QueueSet
 extern void queue_set_of_name(QueueSet *set, text *name);
 extern void queue_set_of_arg(QueueSet *set, FunctionCallInfo fcinfo, int argno);
 extern void queue_set_resolve(QueueSet *set);
+extern List *queue_set_consumable(FunctionCallInfo fcinfo, int argno);
 
 #endif

@@ -17,6 +17,7 @@
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 
+#include "api/queue_set.h"
 #include "api/wait.h"
 #include "base/args.h"
 #include "base/clock.h"
@@ -40,6 +41,12 @@ PG_FUNCTION_INFO_V1(jobq_clock_time);
 
 /* If it does not move the clock, wait_idle() waits so long for a rate limit. */
 #define RATE_PATIENCE USECS_PER_SEC
+
+/*
+ * The rows of the table delayed that are worth waiting for. The receipt of group_recheck.c repeats
+ * as long as an older transaction is open.
+ */
+#define IS_WORK "(attempt = 0 OR coalesce(group_id, 0) = 0 OR group_id = job_id)"
 
 /* Does the same as call_check() for a call that changes the state of a test. Also raises 42501. */
 static DbSlot *
@@ -94,24 +101,57 @@ jobq_test_settle(PG_FUNCTION_ARGS)
 	PG_RETURN_VOID();
 }
 
+/* Returns when the first ticket of a queue is due that is due after a time, or DT_NOEND. */
+static TimestampTz
+next_due(const QueueInfo *queue, TimestampTz after)
+{
+	static SpiStatement find = {.sql = "SELECT coalesce(min(visible_at), 'infinity')"
+									   " FROM jobq_internal.delayed"
+									   " WHERE queue_id = $1 AND visible_at > $2 AND " IS_WORK,
+								.result = SPI_OK_SELECT,
+								.nargs = 2,
+								.argtypes = {INT4OID, TIMESTAMPTZOID}};
+	Datum values[] = {Int32GetDatum(queue->id), TimestampTzGetDatum(after)};
+	SpiScope scope;
+	TimestampTz due;
+	bool isnull;
+
+	spi_begin(&scope);
+	(void) spi_run(&find, values, NULL);
+	due = DatumGetTimestampTz(spi_value(0, 1, &isnull));
+	spi_end(&scope);
+	return due;
+}
+
 /*
- * _next_start(queue): returns when the rate limits and the cool-down of a queue allow the next
- * start, or NULL if they allow one now. The libraries move the clock there when they run the jobs
- * of a test.
+ * _next_start(queues, start_after, stop_at): returns the first time after start_after at which a
+ * job or group of the queues is due, or their rate limits and cool-downs allow a start again.
+ * Returns NULL if there is none up to stop_at. Sees what the transaction has not committed.
  *
- * Errors: 42501, 42704 queue; 22004.
+ * Errors: 22004.
  */
 Datum
 jobq_next_start(PG_FUNCTION_ARGS)
 {
-	QueueInfo *queue;
-	TimestampTz next;
+	TimestampTz next = DT_NOEND;
+	TimestampTz after;
+	List *queues;
+	ListCell *cell;
 
 	(void) call_check("_next_start", CALL_READS);
-	arg_not_null(fcinfo, 0, "queue");
-	queue = privileges_queue(PG_GETARG_TEXT_PP(0), PRIVILEGES_SEE);
-	next = limit_is_free(queue) ? DT_NOBEGIN : limit_free_at(queue);
-	if (TIMESTAMP_IS_NOBEGIN(next))
+	arg_not_null(fcinfo, 1, "start_after");
+	arg_not_null(fcinfo, 2, "stop_at");
+	after = PG_GETARG_TIMESTAMPTZ(1);
+	queues = queue_set_consumable(fcinfo, 0);
+	foreach (cell, queues)
+	{
+		QueueInfo *queue = lfirst(cell);
+		TimestampTz free = limit_is_free(queue) ? DT_NOBEGIN : limit_free_at(queue);
+		TimestampTz due = next_due(queue, after);
+
+		next = Min(next, free > after ? Min(free, due) : due);
+	}
+	if (TIMESTAMP_IS_NOEND(next) || next > PG_GETARG_TIMESTAMPTZ(2))
 		PG_RETURN_NULL();
 	PG_RETURN_TIMESTAMPTZ(next);
 }
@@ -134,9 +174,8 @@ next_work(char **names, int n, bool clock_moves)
 			   " JOIN jobq_internal.job j ON j.id = ANY (l.job_ids)"
 			   " AND (j.left_token >= l.token) IS NOT TRUE WHERE l.queue_id = q.id LIMIT 1),"
 			   " (SELECT timestamptz '-infinity' FROM jobq_internal.unresolved LIMIT 1),"
-			   /* The receipt of group_recheck.c repeats as long as an older transaction is open. */
 			   " (SELECT min(visible_at) FROM jobq_internal.delayed WHERE queue_id = q.id"
-			   " AND (attempt = 0 OR coalesce(group_id, 0) = 0 OR group_id = job_id)),"
+			   " AND " IS_WORK "),"
 			   " (SELECT min(next_run) FROM jobq_internal.schedule WHERE queue_id = q.id)))"
 			   " FROM unnest($1, $2) q (id, free)",
 		.result = SPI_OK_SELECT,

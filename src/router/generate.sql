@@ -33,7 +33,7 @@ INSERT INTO route VALUES
 	('group', '{alter_group,pause_group,resume_group,unblock_group}'),
 	('one', '{_error_kind,schedule_next}'),
 	('every', '{verify}'),
-	('reachable', '{_queue_flow,_search}'),
+	('reachable', '{_held_back,_queue_flow,_search}'),
 	('reasons', '{explain_job,explain_queue,problems}'),
 	('page', '{_list_errors,_list_groups,list_jobs}'),
 	('schedule', '{pause_schedule,resume_schedule,run_schedule}'),

@@ -1,9 +1,9 @@
--- The functions that the libraries call for each job.
+-- The functions that the libraries call, most of them for each job.
 --
 -- The libraries prepare no statements behind a pooler, or on a connection of the application. The
 -- server then needs much longer to parse and plan a query with default arguments, casts and many
--- columns than to run it. So these functions have no defaults, and return one text. Each runs the
--- code of the function whose name it has, and needs the same privilege.
+-- columns than to run it. So the functions for each job have no defaults, and return one text. Each
+-- runs the code of the function whose name it has, and needs the same privilege.
 
 CREATE FUNCTION jobq._enqueue(queue text, payload text, name text, options text)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue_text';
@@ -36,3 +36,10 @@ COMMENT ON FUNCTION jobq._complete_many IS
 array with [position, status] for each other job. The first position is 1. Raises 55P03 if the call
 or the commit waits longer than lock_timeout milliseconds for a lock. NULL leaves that to the
 setting.';
+
+CREATE FUNCTION jobq._held_back(queues text[])
+	RETURNS TABLE (queue text) LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_held_back';
+COMMENT ON FUNCTION jobq._held_back IS
+'Internal: the queues in which a rate limit can be holding back ready jobs. A worker that is to end
+when its queues are empty goes on while there is one. queues has any number of names and patterns,
+as in dequeue_any. A queue does not count if it is missing, or the user may not take its jobs.';

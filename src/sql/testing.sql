@@ -23,11 +23,12 @@ the transaction itself, and the transaction can only be rolled back: COMMIT rais
 
 Errors: those of test_clock().';
 
-CREATE FUNCTION jobq._next_start(queue text)
+CREATE FUNCTION jobq._next_start(queues text[], start_after timestamptz, stop_at timestamptz)
 	RETURNS timestamptz LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_next_start';
 COMMENT ON FUNCTION jobq._next_start IS
-'Internal: when the rate limits and the cool-down of a queue allow the next start, or NULL if they
-allow one now. The libraries move the clock there when they run the jobs of a test.';
+'Internal: the first time after start_after at which a job or group of the queues is due, or their
+rate limits and cool-downs allow a start again. NULL if there is none up to stop_at. The libraries
+move the clock there when they run the jobs of a test. queues is as in _held_back.';
 
 CREATE FUNCTION jobq.test_reset() RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_test_reset';
 COMMENT ON FUNCTION jobq.test_reset IS

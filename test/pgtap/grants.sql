@@ -23,7 +23,7 @@ DECLARE
 	word text := queue || ' ';
 	r record;
 BEGIN
-	PERFORM jobq.alter_queue(queue, events => '{waiting,active,completed,failed,dead}', on_dead => 'block');
+	PERFORM jobq.alter_queue(queue, events => '{waiting,active,completed,failed,dead}', on_dead => 'block', group_rate_limit => 1000);
 	INSERT INTO thing SELECT queue, 'id', id FROM jobq_internal.queue q WHERE q.name = fill.queue;
 	INSERT INTO thing VALUES (queue, 'dead', jobq.enqueue(queue, to_jsonb(word || 'payload'), name => word || 'job', max_attempts => 1, group_key => word || 'group'));
 	COMMIT;
@@ -162,7 +162,8 @@ INSERT INTO expected VALUES
 	('joining', 'x', $$SELECT count(*) FROM jobq_internal.joining()$$),
 	('long_backlogs', 'x', $$SELECT count(*) FROM jobq_internal.long_backlogs()$$),
 	('may_read', 'cmr', $$SELECT jobq_internal.may_read({id}) OR NULL$$),
-	('_next_start', 'ecmr', $$SELECT jobq._next_start('{q}') IS NULL$$),
+	('_next_start', 'c', $$SELECT jobq._next_start('{{q}}', now(), 'infinity') > now()$$),
+	('_held_back', 'c', $$SELECT queue FROM jobq._held_back('{{q}}')$$),
 	('find_job', 'ecmr', $$SELECT jobq.find_job('{q}', '{q} key') > 0 OR NULL$$),
 	('may_see', 'ecmr', $$SELECT jobq_internal.may_see({id}) OR NULL$$),
 	('_queue_flow', 'ecmr', $$SELECT queue, enqueued[60] FROM jobq._queue_flow() WHERE queue = '{q}'$$),

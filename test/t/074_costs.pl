@@ -100,7 +100,7 @@ sql(q{
 });
 $node->stop('immediate');
 $node->start;
-is(sql(q{SELECT jobq._next_start('beside') - now() BETWEEN '23 hours' AND '1 day'}), 't', 'a saved debt lasts at most a day');
+is(sql(q{SELECT jobq._next_start('{beside}', now(), 'infinity') - now() BETWEEN '23 hours' AND '1 day'}), 't', 'a saved debt lasts at most a day');
 sql(q{SELECT jobq.resume_queue('beside')});
 poll_until('the scheduler saves the rate', q{SELECT count(*) = 0 FROM jobq_internal.queue_rate WHERE shared AND used_until > now()});
 $node->stop('immediate');

@@ -11,7 +11,7 @@ use Test::More;
 $node = jobq_node('main', test => 1, conf => "autovacuum = off\nlog_statement = none\n");
 
 # A function or view that is in none of these lists fails the test.
-my @for_public = qw(_complete_many _dequeue_any _enqueue _enqueue_json _enqueue_relayed handler_progress joining lease_counts
+my @for_public = qw(_complete_many _dequeue_any _enqueue _enqueue_json _enqueue_relayed _held_back handler_progress joining lease_counts
   lease_end long_backlogs may_read may_see _next_start oldest_ready_age queue_counts queue_privileges
   reported_workers ack alter_group alter_job alter_queue assert_lease await batch biggest_groups
   _can_create_queue cancel clock close_batch complete complete_and_dequeue complete_many cool_down
@@ -89,6 +89,7 @@ my %arguments = (
 	alter_job => [ map { ("$_, '1'", "$_, run_at => '2000-01-01'") } @jobs ], redrive => [ q{'q'}, q{'q', error_kind => 'MARK-error'} ],
 	await => ["$active, $token, '{$done}'"], end_leases => [ q{'w', 'q'}, q{'w'} ], events => [ '', q{queue => 'q'} ],
 	_job_stats => [ '', q{'q'}, q{per => 'group'} ], problems => [q{'0'}], schedule_next => [q{'@daily', start_after => '2000-01-01'}],
+	_next_start => [ map { qq{'$_', '-infinity', 'infinity'} } '{q}', '{q*}' ],
 	once => [ q{'key'}, q{'other'} ], wait => [ q{'{q}', '0'}, q{'{q*}', '0'} ],
 	wait_job => [ map { "$_, '0'" } @jobs ], wait_idle => [ q{'{q}', '0'}, q{'{}', '0', stop_at => '2000-01-01'} ],
 	map { $_ => [q{'MARK-schedule'}] } qw(unschedule run_schedule pause_schedule resume_schedule));

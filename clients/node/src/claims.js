@@ -30,9 +30,7 @@ const RENEW = `SELECT e.ord::text, e.status
 	WHERE e.status <> 'ok'`;
 
 // Ready jobs that a claim does not get yet because of a rate limit.
-const HELD_BACK = `SELECT 1 FROM jobq.queues, unnest($1::text::text[]) name
-	WHERE (queue = name OR right(name, 1) = '*' AND starts_with(queue, left(name, -1)))
-		AND ready > 0 AND NOT paused AND coalesce(rate_limit, group_rate_limit) IS NOT NULL`;
+const HELD_BACK = 'SELECT 1 FROM jobq._held_back($1::text::text[])';
 
 class Claims {
 	claimed = new Set(); // all claimed jobs whose end the server does not know yet

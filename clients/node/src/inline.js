@@ -23,14 +23,8 @@ const FAIL = `SELECT jobq.fail(${JOB}, $3::text, $4::text::interval,
 const RELEASE = `SELECT jobq.release(${JOB}, $3::text::interval)::text`;
 const PUT_OFF = `SELECT jobq.release(${JOB},
 	greatest($3::text::timestamptz - jobq.clock(), '0'))::text`;
-// The counts of the view jobq.queues do not have what a transaction has not committed.
-const NEXT_DUE = `SELECT min(at)::text AS value
-	FROM (SELECT run_at FROM jobq.jobs WHERE state IN ('delayed', 'suspended')
-		UNION ALL SELECT wake_at FROM jobq.groups
-		UNION ALL SELECT cool_down_ends_at FROM jobq.queues
-		UNION ALL SELECT jobq._next_start(queue) FROM jobq.jobs WHERE state = 'ready'
-			GROUP BY queue) due (at)
-	WHERE at > $1::text::timestamptz AND at <= $2::text::timestamptz`;
+const NEXT_DUE = `SELECT jobq._next_start($1::text::text[], $2::text::timestamptz,
+	$3::text::timestamptz)::text AS value`;
 const LATER = 'SELECT (jobq.clock() + $1::text::interval)::text AS value';
 const SET_CLOCK = `SELECT jobq.test_clock(
 	greatest(greatest($1::text::timestamptz, jobq.clock()) - clock_timestamp(), '0'),
@@ -125,7 +119,7 @@ async function runInline(db, definitions, queues, ahead = 0) {
 	await inline.runReady(queues, end);
 	for (let due = true; due; ) {
 		// A rate that has allowed a start since the last claim has no time to tell.
-		do due = await inline.ask(NEXT_DUE, before, end);
+		do due = await inline.ask(NEXT_DUE, arrayText(queues), before, end);
 		while (await inline.runReady(queues, end));
 		before = await inline.ask(SET_CLOCK, due ?? end);
 		await inline.runReady(queues, end);

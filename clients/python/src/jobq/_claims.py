@@ -39,11 +39,7 @@ _EXTEND = (
     "SELECT string_agg(status, ',') FROM jobq.extend_many($1::text::bigint[], $2::text::bigint[])"
 )
 # Ready jobs that a claim does not get yet because of a rate limit.
-_HELD_BACK = (
-    "SELECT FROM jobq.queues, unnest($1::text::text[]) name"
-    " WHERE (queue = name OR right(name, 1) = '*' AND starts_with(queue, left(name, -1)))"
-    " AND ready > 0 AND NOT paused AND coalesce(rate_limit, group_rate_limit) IS NOT NULL"
-)
+_HELD_BACK = "SELECT FROM jobq._held_back($1::text::text[])"
 
 
 class Unusable(Exception):

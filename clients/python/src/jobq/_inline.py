@@ -25,18 +25,8 @@ _CLAIM = (
     "SELECT to_json(j)::text FROM jobq.dequeue_any($1::text[], lease => '1 hour',"
     " worker => 'run_all') j"
 )
-# The counts of the view jobq.queues do not have what a transaction has not committed.
-_TIMES = (
-    "SELECT run_at FROM jobq.jobs WHERE state IN ('delayed', 'suspended')"
-    " UNION ALL SELECT wake_at FROM jobq.groups"
-)
-_OVERDUE = f"SELECT min(at)::text FROM ({_TIMES}) due (at) WHERE at <= jobq.clock()"
-_NEXT_DUE = (
-    f"SELECT min(at)::text FROM ({_TIMES} UNION ALL SELECT cool_down_ends_at FROM jobq.queues"
-    " UNION ALL SELECT jobq._next_start(queue)"
-    " FROM jobq.jobs WHERE state = 'ready' GROUP BY queue) due (at)"
-    " WHERE at > $1::timestamptz AND at <= $2::timestamptz"
-)
+_NEXT_DUE = "SELECT jobq._next_start($1::text[], $2::timestamptz, $3::timestamptz)::text"
+_OVERDUE = "SELECT jobq._next_start($1::text[], '-infinity', jobq.clock())::text"
 _PUT_OFF = f"SELECT jobq.release({_JOB}, greatest($3::timestamptz - jobq.clock(), '0'))::text"
 _SET_CLOCK = (
     "SELECT jobq.test_clock(greatest(greatest($1::timestamptz, jobq.clock()) - clock_timestamp(),"
@@ -118,15 +108,18 @@ class _Inline:
         before = self._ask("SELECT jobq.clock()::text")  # the claims see all that was due by then
         self._run_ready(queues, end)
         due = end if ahead else None
+        names = _text.array(queues)
         while due:
-            due = self._ask(_NEXT_DUE, before, end)
+            due = self._ask(_NEXT_DUE, names, before, end)
             # A rate that has allowed a start since the last claim has no time to tell.
             while self._run_ready(queues, end):
-                due = self._ask(_NEXT_DUE, before, end)
+                due = self._ask(_NEXT_DUE, names, before, end)
             before = self._ask(_SET_CLOCK, due or end, str(self._in_transaction))
             # Outside of a transaction, the scheduler can have locked what has become due.
             limit = time.monotonic() + 5
-            while not self._in_transaction and time.monotonic() < limit and self._ask(_OVERDUE):
+            while not self._in_transaction and self._ask(_OVERDUE, names):
+                if time.monotonic() > limit:
+                    break
                 time.sleep(0.002)
             self._run_ready(queues, end)
 

@@ -1,0 +1,63 @@
+/*-------------------------------------------------------------------------
+ *
+ * held_back.c
+ *		_held_back(), for a worker that is to end when its queues are empty.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "catalog/pg_type.h"
+#include "funcapi.h"
+#include "utils/array.h"
+#include "utils/builtins.h"
+
+#include "api/queue_set.h"
+#include "base/compat.h"
+#include "cache/installation.h"
+#include "cache/spi.h"
+
+PG_FUNCTION_INFO_V1(jobq_held_back);
+
+/*
+ * _held_back(queues): returns the queues in which a claim can have found nothing only because of a
+ * rate limit. They have ready jobs and a rate, and are not paused.
+ *
+ * Errors: 22004.
+ */
+Datum
+jobq_held_back(PG_FUNCTION_ARGS)
+{
+	static SpiStatement find = {
+		.sql = "SELECT queue FROM jobq.queues WHERE queue = ANY ($1) AND ready > 0 AND NOT paused"
+			   " AND coalesce(rate_limit, group_rate_limit) IS NOT NULL ORDER BY queue",
+		.result = SPI_OK_SELECT,
+		.nargs = 1,
+		.argtypes = {TEXTARRAYOID}};
+	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
+	ArrayBuildState *names = initArrayResult(TEXTOID, CurrentMemoryContext, false);
+	List *queues;
+	ListCell *cell;
+	SpiScope scope;
+	Datum value;
+	uint64 n;
+
+	(void) call_check("_held_back", CALL_READS);
+	queues = queue_set_consumable(fcinfo, 0);
+	foreach (cell, queues)
+		accumArrayResult(names, CStringGetTextDatum(((QueueInfo *) lfirst(cell))->name), false,
+						 TEXTOID, CurrentMemoryContext);
+	value = makeArrayResult(names, CurrentMemoryContext);
+	InitMaterializedSRF(fcinfo, MAT_SRF_USE_EXPECTED_DESC);
+	spi_begin(&scope);
+	n = spi_run(&find, &value, NULL);
+	for (uint64 i = 0; i < n; i++)
+	{
+		bool isnull;
+
+		value = spi_value(i, 1, &isnull);
+		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, &value, &isnull);
+	}
+	spi_end(&scope);
+	return (Datum) 0;
+}
