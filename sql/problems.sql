@@ -106,11 +106,19 @@ SELECT pending FROM jobq.queues WHERE queue = 'orders';
 SELECT jobq.create_queue('typos');
 SELECT count(jobq.enqueue('typos', name => n, group_key => g))
 	FROM (VALUES ('sned', NULL), ('sned', 'g'), ('sned', 'g'), (NULL, NULL), ('busy', NULL)) x (n, g);
-SELECT count(jobq.release(job_id, token, '1 hour', CASE name WHEN 'busy' THEN 'snoozed' ELSE format('no handler for jobs named "%s"', name) END))
+SELECT count(jobq.release(job_id, token, '1 hour', CASE name WHEN 'busy' THEN 'no handler for jobs named so' END, name IS DISTINCT FROM 'busy'))
 	FROM jobq.dequeue('typos', 9);
 SELECT * FROM trouble() WHERE queue = 'typos';
 UPDATE jobq_internal.job SET created = created - interval '10 min' WHERE returned IS NOT NULL;
 SELECT * FROM trouble() WHERE queue = 'typos' ORDER BY key;
+-- Such a job waits for one to two hundredths of its age, within bounds.
+SELECT count(jobq.enqueue('typos', name => age)) FROM unnest('{0 s,500 s,1 day}'::text[]) age;
+UPDATE jobq_internal.job SET created = created - name::interval WHERE name ~ '^\d';
+SELECT jobq.clock() AS before \gset
+SELECT count(jobq.release(job_id, token, '1 hour', no_handler => true)) FROM jobq.dequeue('typos', 9);
+SELECT name, run_at - interval '1 hour' BETWEEN :'before'::timestamptz + shortest AND jobq.clock() + longest AS waits
+	FROM jobq.jobs JOIN (VALUES ('0 s', interval '0.25 s', interval '1 s'), ('500 s', '5 s', '11 s'), ('1 day', '10 s', '20 s')) x (name, shortest, longest) USING (name)
+	ORDER BY name;
 SELECT jobq.drop_queue('typos', force => true);
 
 -- nobody asks for jobs

@@ -101,21 +101,15 @@ func (w *Worker) tellAll(out []*op, wait time.Duration) {
 	}
 }
 
-// tellUnknown releases jobs without a handler, with one call for each name. They come back one
-// millisecond apart, lest they occupy the worker.
+// tellUnknown releases jobs without a handler. They get a millisecond each to come back, lest they
+// occupy the worker.
 func (w *Worker) tellUnknown(ops []*op, wait time.Duration) {
-	byName := map[string][]*op{}
+	delay := max(time.Until(w.unknownDue), 0) + time.Duration(len(ops))*time.Millisecond
+	w.unknownDue = time.Now().Add(delay)
 	for _, o := range ops {
-		byName[o.job.Name] = append(byName[o.job.Name], o)
+		o.delay = interval(delay)
 	}
-	for _, some := range byName {
-		delay := max(time.Until(w.unknownDue), 0) + time.Duration(len(some))*time.Millisecond
-		w.unknownDue = time.Now().Add(delay)
-		for _, o := range some {
-			o.delay = interval(delay)
-		}
-		w.tell(some, wait)
-	}
+	w.tell(ops, wait)
 }
 
 // giveUpRunning returns the jobs whose handlers have not stopped when the worker ends. What these
@@ -181,14 +175,10 @@ var calls = [...]struct{ sql, args string }{
 			WITH ORDINALITY x(j, t, why, d, n),
 		LATERAL jobq.release_many(ARRAY[j], ARRAY[t], coalesce(d, '0')::interval, why)
 		WHERE status <> 'ok'`, "td"},
-	// These jobs come back soon, for a newer worker may be waiting for them. Their delay grows with
-	// the age of the youngest, so that those with a misspelt name come to rest.
 	releaseUnknown: {`SELECT n, status, NULL
-		FROM jobq.release_many($1, $2, ($4::text[])[1]::interval + (1 + random()) * least(greatest(
-			(SELECT jobq.clock() - enqueued_at
-				FROM jobq.job((SELECT max(j) FROM unnest($1::bigint[]) j)))
-				/ 100, '0.25 s'), '10 s'), ($3::text[])[1]) WITH ORDINALITY r(j, status, n)
-		WHERE status <> 'ok'`, "td"},
+		FROM jobq.release_many($1, $2, ($3::text[])[1]::interval, no_handler => true)
+			WITH ORDINALITY r(j, status, n)
+		WHERE status <> 'ok'`, "d"},
 	step: {`SELECT n, jobq.step(j, t, name, v::jsonb)::text, NULL
 		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[])
 			WITH ORDINALITY x(j, t, name, v, n)`, "tv"},

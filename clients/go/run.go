@@ -189,11 +189,10 @@ func (w *Worker) end(job *Job, result []byte, err error) *Job {
 	case job.reason != "":
 		last.action = release
 	case err == errNotBegun:
-		// problems() looks for these words.
-		last.action, last.text = releaseUnknown, `no handler for jobs named "`+job.Name+`"`
+		last.action = releaseUnknown
 		if !w.unknown[job.Name] && len(w.unknown) < maxUnknown {
 			w.unknown[job.Name] = true
-			job.log(w.log.Warn, "is left to other workers: "+last.text)
+			job.log(w.log.Warn, `is left to other workers: no handler for jobs named "`+job.Name+`"`)
 		}
 	default:
 		last.text = errorText(err)

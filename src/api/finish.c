@@ -211,9 +211,18 @@ jobq_nack(PG_FUNCTION_ARGS)
 	return fail_one(fcinfo, "nack", &failure);
 }
 
+/* Reads the arguments that release() and release_many() have after the jobs and their tokens. */
+static void
+read_release(FunctionCallInfo fcinfo, FinishCall *call)
+{
+	call->delay = arg_interval(fcinfo, 2, "delay", 0, 0, JOBQ_MAX_DELAY_USECS);
+	call->reason = PG_ARGISNULL(3) ? NULL : PG_GETARG_TEXT_PP(3);
+	call->no_handler = !PG_ARGISNULL(4) && PG_GETARG_BOOL(4);
+}
+
 /*
- * release(job_id, token, delay, reason): returns a job to its queue without counting the attempt.
- * explain_job() shows the reason while the job waits.
+ * release(job_id, token, delay, reason, no_handler): returns a job to its queue without counting
+ * the attempt. explain_job() shows the reason while the job waits.
  *
  * Returns 'ok', or 'cancelled' if the job has ended instead. Errors: 22004; 22023; JQ001; JQ002;
  * 25006.
@@ -225,8 +234,7 @@ jobq_release(PG_FUNCTION_ARGS)
 	DbSlot *db = call_check("release", CALL_USES_TOKEN);
 	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = token_arg(fcinfo, 1)};
 
-	call.delay = arg_interval(fcinfo, 2, "delay", 0, 0, JOBQ_MAX_DELAY_USECS);
-	call.reason = PG_ARGISNULL(3) ? NULL : PG_GETARG_TEXT_PP(3);
+	read_release(fcinfo, &call);
 	xact_call_begin(db);
 	(void) finish_one(&call, &item);
 	xact_call_end(false);
@@ -392,8 +400,8 @@ jobq_fail_many(PG_FUNCTION_ARGS)
 }
 
 /*
- * release_many(job_ids, tokens, delay, reason): does the same as release() for many jobs. The
- * status is ok, cancelled, lost or out_of_order.
+ * release_many(job_ids, tokens, delay, reason, no_handler): does the same as release() for many
+ * jobs. The status is ok, cancelled, lost or out_of_order.
  */
 Datum
 jobq_release_many(PG_FUNCTION_ARGS)
@@ -403,8 +411,7 @@ jobq_release_many(PG_FUNCTION_ARGS)
 	int n;
 	LeaseItem *items = lease_items_args(fcinfo, &n);
 
-	call.delay = arg_interval(fcinfo, 2, "delay", 0, 0, JOBQ_MAX_DELAY_USECS);
-	call.reason = PG_ARGISNULL(3) ? NULL : PG_GETARG_TEXT_PP(3);
+	read_release(fcinfo, &call);
 	finish_many(db, &call, items, n);
 	return status_rows(fcinfo, items, n);
 }

@@ -22,8 +22,10 @@
 #include "postgres.h"
 
 #include "access/xact.h"
+#include "common/pg_prng.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
+#include "utils/builtins.h"
 
 #include "api/finish_list.h"
 #include "base/clock.h"
@@ -46,8 +48,33 @@
 static void
 forget_crashes(const FinishCall *call, JobTables *r, TupleTableSlot *job)
 {
-	if (call->until != 0 || call->delay != 0)
+	if (call->until != 0 || call->delay != 0 || call->no_handler)
 		store_job_set_crashes(r->job, job, 0, 0);
+}
+
+/*
+ * Returns how much longer a job waits if its worker has no handler for it. It comes back soon,
+ * because a newer worker may be waiting for it. The time grows with its age, so that a job with a
+ * misspelt name comes to rest. Chance keeps it from always meeting the same worker.
+ */
+static int64
+no_handler_delay(TupleTableSlot *job, TimestampTz now)
+{
+	int64 age = now - DatumGetTimestampTz(slot_value(job, Anum_job_created));
+	int64 least = Min(Max(age / 100, USECS_PER_SEC / 4), 10 * USECS_PER_SEC);
+
+	return (int64) pg_prng_uint64_range(&pg_global_prng_state, least, 2 * least);
+}
+
+/* Returns the reason for a release with no_handler, if the worker gives none. */
+static text *
+no_handler_reason(TupleTableSlot *job)
+{
+	text *name = slot_text(job, Anum_job_name);
+
+	return cstring_to_text(name
+							   ? psprintf("no handler for jobs named \"%s\"", text_to_cstring(name))
+							   : "no handler for jobs without a name");
 }
 
 /*
@@ -60,8 +87,12 @@ release_job(const FinishCall *call, JobTables *r, QueueInfo *queue, TupleTableSl
 {
 	TimestampTz at = timestamp_add(r->now, call->delay);
 
-	if (call->reason)
-		transition_write_reason(r, job, attempt, call->reason, at);
+	if (call->no_handler)
+		at = timestamp_add(at, no_handler_delay(job, r->now));
+	if (call->reason || call->no_handler)
+		transition_write_reason(r, job, attempt,
+								call->reason ? call->reason : no_handler_reason(job),
+								call->no_handler, at);
 	if (e)
 		group_lease_put_back(e, position, job, attempt->attempt - 1, at, false);
 	else

@@ -21,6 +21,7 @@ typedef struct FinishCall
 	FinishFunction function;
 	int64 delay;        /* for release, in microseconds */
 	const text *reason; /* for release: why the worker returns the jobs; NULL: it does not say */
+	bool no_handler;    /* for release: the worker has no handler for the jobs */
 	TimestampTz until;  /* for suspend, which releases the job until then; otherwise 0 */
 	/* For complete, if a handler has run the job: when it began. The lease began earlier. */
 	TimestampTz began;

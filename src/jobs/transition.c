@@ -509,14 +509,14 @@ transition_cut_error(const text *error)
  */
 void
 transition_write_reason(JobTables *r, TupleTableSlot *job, const Attempt *attempt,
-						const text *reason, TimestampTz since)
+						const text *reason, bool no_handler, TimestampTz since)
 {
 	char *why = text_to_cstring(transition_cut_error(reason));
 	char *returned = attempt->worker
 						 ? psprintf("worker \"%s\": %s", text_to_cstring(attempt->worker), why)
 						 : psprintf("a worker without a name: %s", why);
 
-	store_job_set_returned(r->job, job, cstring_to_text(returned), since);
+	store_job_set_returned(r->job, job, cstring_to_text(returned), no_handler, since);
 }
 
 /*

@@ -105,7 +105,7 @@ extern FailResult transition_fail(JobTables *r, QueueInfo *queue, TupleTableSlot
 								  const Attempt *attempt, const Failure *failure,
 								  TimestampTz *retry_at);
 extern void transition_write_reason(JobTables *r, TupleTableSlot *job, const Attempt *attempt,
-									const text *reason, TimestampTz since);
+									const text *reason, bool no_handler, TimestampTz since);
 extern void transition_wait(JobTables *r, QueueInfo *queue, TupleTableSlot *job, int32 attempt,
 							TimestampTz visible_at, bool suspended);
 

@@ -861,12 +861,11 @@ search_open_batches(Search *search)
 }
 
 /*
- * Finds old jobs that a worker has just released because it has no handler for their name. The
- * libraries give this reason. Such jobs are due within seconds, so this looks at the next 200
- * delayed tickets of each queue, but not at those that are due in hours. For the ticket of a group,
- * it looks at its first job.
+ * Finds old jobs that a worker has just released because it has no handler for their name. Such
+ * jobs are due within seconds, so this looks at the next 200 delayed tickets of each queue, but not
+ * at those that are due in hours. For the ticket of a group, it looks at its first job.
  *
- * The reason is out of date if the ticket has another time than run_at, as in explain_job().
+ * no_handler is out of date if the ticket has another time than run_at, as in explain_job().
  */
 static void
 search_no_handler(Search *search)
@@ -879,10 +878,10 @@ search_no_handler(Search *search)
 			   " LEFT JOIN LATERAL (SELECT b.job_id, greatest(b.since, b.not_before) AS since"
 			   " FROM jobq_internal.group_backlog b"
 			   " WHERE b.group_id = d.group_id ORDER BY b.group_seq LIMIT 1) b ON true"
-			   " CROSS JOIN LATERAL (SELECT j.name, j.created, j.run_at, j.returned"
+			   " CROSS JOIN LATERAL (SELECT j.name, j.created, j.run_at, j.no_handler"
 			   " FROM jobq_internal.job j WHERE j.id = coalesce(b.job_id, d.job_id) OFFSET 0) j"
 			   " WHERE j.created <= $2 AND j.run_at = coalesce(b.since, d.visible_at)"
-			   " AND j.returned LIKE '%: no handler for jobs named %'"
+			   " AND j.no_handler"
 			   " GROUP BY j.name ORDER BY j.name LIMIT 10) n"
 			   " WHERE q.id = ANY ($1)",
 		.result = SPI_OK_SELECT,

@@ -141,7 +141,7 @@ COMMENT ON FUNCTION jobq.nack IS
 take the job again at once. It returns and raises the same.';
 
 CREATE FUNCTION jobq.release(job_id bigint, token bigint, delay interval DEFAULT '0',
-	reason text DEFAULT NULL)
+	reason text DEFAULT NULL, no_handler boolean DEFAULT false)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_release';
 COMMENT ON FUNCTION jobq.release IS
 'Returns a job to its queue without counting the attempt. Workers can take it again after `delay`
@@ -150,6 +150,9 @@ instead, and the answer is `cancelled`, as from fail().
 
 `reason` says why the worker returns the job. explain_job() shows it while the job waits. jobq keeps
 it nowhere else, and it costs an update of the job''s row.
+
+no_handler says that the worker has no code for the job. The job then waits longer, by one to two
+hundredths of its age, at least 0.25 s and at most 20 s. problems() shows such jobs if they get old.
 
 Errors: JQ001 if the lease is lost, JQ002 if an earlier job of the same group lease is not finished.
 
@@ -215,7 +218,7 @@ the same group lease failed, so this one returned to the backlog, and no attempt
 job was cancelled, the status is `cancelled` instead.';
 
 CREATE FUNCTION jobq.release_many(job_ids bigint[], tokens bigint[], delay interval DEFAULT '0',
-	reason text DEFAULT NULL)
+	reason text DEFAULT NULL, no_handler boolean DEFAULT false)
 	RETURNS TABLE (job_id bigint, status text)
 	LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_release_many';
 COMMENT ON FUNCTION jobq.release_many IS

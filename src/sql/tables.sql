@@ -148,7 +148,8 @@ CREATE TABLE jobq_internal.job (
 	cost             int,
 	dependent        boolean,
 	awaited          boolean,
-	left_token       bigint
+	left_token       bigint,
+	no_handler       boolean
 );
 CREATE UNIQUE INDEX job_pkey ON jobq_internal.job (id);
 ALTER TABLE jobq_internal.job ADD PRIMARY KEY USING INDEX job_pkey;
@@ -172,7 +173,7 @@ run_at. crashes: how often the job has crashed in a row. free_attempts: how many
 crashed, or came before its latest new step. In both, NULL means 0. replaces: it was enqueued with
 on_conflict replace, which a relay passes on. cost: what each attempt pays to the rates; NULL means
 1. max_attempts, timeout: NULL means that of the queue. dependent: true if it was enqueued with
-after or by open_batch, else NULL.';
+after or by open_batch, else NULL. no_handler: the worker in returned had no handler for the job.';
 
 CREATE TABLE jobq_internal.ready (
 	seq            bigint NOT NULL,

@@ -53,7 +53,8 @@ enum
 	Anum_job_dependent,
 	Anum_job_awaited,
 	Anum_job_left_token,
-	Natts_job = Anum_job_left_token
+	Anum_job_no_handler,
+	Natts_job = Anum_job_no_handler
 };
 enum
 {
@@ -502,7 +503,7 @@ extern bool store_job_fetch(StoreTable *job, Snapshot snapshot, int64 id, ItemPo
 
 /* store_job.c */
 extern void store_job_set_returned(StoreTable *t, TupleTableSlot *job, const text *returned,
-								   TimestampTz since);
+								   bool no_handler, TimestampTz since);
 extern void store_job_set_crashes(StoreTable *t, TupleTableSlot *job, int crashes, int more_free);
 extern void store_job_set_flag(StoreTable *t, TupleTableSlot *job, int column);
 extern void store_job_set_run_at(StoreTable *t, TupleTableSlot *job, TimestampTz run_at);

@@ -89,10 +89,12 @@ store_job_set_run_at(StoreTable *t, TupleTableSlot *job, TimestampTz run_at)
 
 /* Stores which worker has returned the job and why, and the time that its ticket will have. */
 void
-store_job_set_returned(StoreTable *t, TupleTableSlot *job, const text *returned, TimestampTz since)
+store_job_set_returned(StoreTable *t, TupleTableSlot *job, const text *returned, bool no_handler,
+					   TimestampTz since)
 {
 	NewValue values[] = {{Anum_job_run_at, TimestampTzGetDatum(since)},
-						 {Anum_job_returned, PointerGetDatum(returned)}};
+						 {Anum_job_returned, PointerGetDatum(returned)},
+						 {Anum_job_no_handler, BoolGetDatum(no_handler)}};
 
 	update_columns(t, job, values, lengthof(values));
 }

@@ -108,8 +108,8 @@ def fails(error=None, retry_in=None, retry=True):
     return Ends("SELECT jobq.fail_many(%s, %s, %s, %s, retries => %s)", error, retry_in, [retry])
 
 
-def released(delay="0", reason=None):
-    return Ends("SELECT jobq.release_many(%s, %s, %s, %s)", delay, reason)
+def released(delay="0", reason=None, no_handler=False):
+    return Ends("SELECT jobq.release_many(%s, %s, %s, %s, %s)", delay, reason, no_handler)
 
 
 class Job:
@@ -381,14 +381,12 @@ class Worker:
         return next((queue for name, queue in declared if name == job.name), None)
 
     def release_unknown(self, job):
-        sql = "SELECT extract(epoch FROM jobq.clock() - enqueued_at)::float8 FROM jobq.job(%s)"
-        age = 0 if FAULT == "unknown-circles" else self.results.ask(sql, job.id)[0][0]
-        delay = 300 if FAULT == "unknown-waits" else min(max(age / 100, 0.25), 10)
-        if FAULT != "unknown-circles":
-            # This worker is so slow that it needs a wider gap than a library.
-            self.due = min(max(self.due, time.monotonic()) + 0.02, time.monotonic() + 1)
-            delay += self.due - time.monotonic()
-        return released("%f s" % delay, 'no handler for jobs named "%s"' % job.name)
+        if FAULT == "unknown-circles":
+            return released("0.25 s")
+        # This worker is so slow that it needs a wider gap than a library.
+        self.due = min(max(self.due, time.monotonic()) + 0.02, time.monotonic() + 1)
+        delay = 300 if FAULT == "unknown-waits" else max(self.due - time.monotonic(), 0)
+        return released("%f s" % delay, no_handler=True)
 
     def handle(self, job):
         try:

@@ -60,7 +60,7 @@ my ($dead) = work('dead', "batch => $batch", q{jobq.fail(JOB, 'MARK-error', retr
 work('blocks', q{group_key => 'MARK-group'}, q{jobq.fail(JOB, 'MARK-error', retry => false)});
 my ($delayed) = work('delayed', '', q{jobq.fail(JOB, 'MARK-error', '1 day')});
 my ($suspended) = work('suspended', '', q{jobq.suspend(JOB, 'MARK-wait')});
-work('released', '', q{jobq.release(JOB, '1 hour', 'no handler for jobs named MARK-name')});
+work('released', '', q{jobq.release(JOB, '1 hour', 'MARK-reason', no_handler => true)});
 work('busy', q{group_key => 'MARK-busy'}, 'jobq.extend(JOB)');
 my ($active, $token) = work('active', '', q{jobq.report_worker('w', '{q}')});
 sql(qq{SELECT jobq.signal($active, 'MARK-signal', '"MARK-news"'), jobq.pause_group('q', 'MARK-paused'),

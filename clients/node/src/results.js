@@ -26,16 +26,8 @@ const FAIL = `${STATUSES}
 	FROM jobq.fail_many($1, $2, NULL, NULL, $3, $4, $5) ${ANSWERS}
 	WHERE e.status IN ('lost', 'out_of_order', 'dead', 'blocked')`;
 const RELEASE = `${STATUSES}
-	FROM jobq.release_many($1, $2, $3::text::interval, $4) ${ANSWERS}
+	FROM jobq.release_many($1, $2, $3::text::interval, $4, $5::text::boolean) ${ANSWERS}
 	WHERE e.status IN ('lost', 'out_of_order')`;
-// Jobs without a handler here come back soon, for a newer worker may be waiting for them. Their
-// delay grows with the age of the youngest, so that those with a misspelt name come to rest.
-const RELEASE_UNKNOWN = RELEASE.replace(
-	'$3::text::interval',
-	`$& + (1 + random()) * least(greatest(
-		(SELECT jobq.clock() - enqueued_at FROM jobq.job($5::text::bigint)) / 100,
-			'0.25 s'), '10 s')`,
-);
 const RELEASE_RUNNING = `SELECT set_config('lock_timeout', $5::text, true), (SELECT count(*)::text
 	FROM unnest($1::text::bigint[], $2::text::bigint[], $3::text::interval[]) x (job, token, delay),
 		jobq.release_many(ARRAY[job], ARRAY[token], delay, $4::text))`;
@@ -120,8 +112,8 @@ class Results {
 	}
 
 	// Releases a job for which the worker has no handler.
-	releaseUnknown(run, reason) {
-		this.#add({ action: 'release', run, unknown: true, reason });
+	releaseUnknown(run) {
+		this.#add({ action: 'release', run, unknown: true });
 	}
 
 	#add(item) {
@@ -213,26 +205,25 @@ class Results {
 			if (!alike.has(key)) alike.set(key, []);
 			alike.get(key).push(item);
 		}
-		const values = ([item]) => [item.delay, item.reason];
+		const values = ([item]) => [item.delay, item.reason, 'false'];
 		const repairRelease = (item, error) => {
 			if (!/^22/.test(error.code)) return false;
 			if (item.reason !== null) item.reason = null;
 			else item.instead = () => this.fail(item.run, fit([reasonOf(error)]));
 			return !item.instead;
 		};
-		const paced = (some) => this.#pace(some);
+		const paced = (some) => [this.#pace(some), null, 'true'];
 		for (const some of alike.values()) {
-			if (some[0].unknown) await this.#report(some, wait, RELEASE_UNKNOWN, paced);
+			if (some[0].unknown) await this.#report(some, wait, RELEASE, paced);
 			else await this.#report(some, wait, RELEASE, values, repairRelease);
 		}
 	}
 
-	// The arguments of RELEASE_UNKNOWN for these jobs.
+	// The delay of these jobs without a handler. The server adds its own.
 	#pace(items) {
 		const now = performance.now();
 		this.#unknownDue = Math.max(this.#unknownDue, now) + items.length * UNKNOWN_GAP;
-		const youngest = items.map((item) => BigInt(item.run.id)).reduce((a, b) => (a > b ? a : b));
-		return [`${Math.round(this.#unknownDue - now)} ms`, items[0].reason, youngest];
+		return `${Math.round(this.#unknownDue - now)} ms`;
 	}
 
 	// Releases jobs whose handlers do not stop, so that the end of the worker is no crash. Each

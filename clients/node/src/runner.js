@@ -310,12 +310,12 @@ class Runner {
 	// version.
 	#releaseUnknown(run) {
 		const name = run.name ?? '';
-		const reason = `no handler for jobs named "${name}"`; // problems() looks for these words
 		if (!this.unknown.has(name) && this.unknown.size < MAX_UNKNOWN) {
 			this.unknown.add(name);
+			const reason = `no handler for jobs named "${name}"`;
 			this.#log.job('warn', run, `is left to other workers: ${reason}`);
 		}
-		this.results.releaseUnknown(run, reason);
+		this.results.releaseUnknown(run);
 	}
 
 	// Releases a job that has not started. The later jobs of its group lease go back with it. If

@@ -18,7 +18,7 @@ from ._dequeue import CLAIM_WAIT, IDLE_WAIT, MAX_BYTES, PROBE, Claimed
 from ._handlers import Definitions, Handlers
 from ._limits import Limits
 from ._lookout import Lookout
-from ._outcome import Release, without_handler
+from ._outcome import WITHOUT_HANDLER, Release
 from ._report import Report
 from ._results import Results
 from ._run import Run
@@ -421,11 +421,12 @@ class Claims(threading.Thread):
 
     def _release_unknown(self, run: Run) -> Release:
         """Returns the outcome of a job without a handler, and logs each name once."""
-        name, outcome = run.name or "", without_handler(run)
+        name = run.name or ""
         if name not in self.unknown and len(self.unknown) < MAX_UNKNOWN:
             self.unknown.add(name)
-            run.log(logging.WARNING, "is left to other workers: %s", outcome.reason)
-        return outcome
+            reason = f'no handler for jobs named "{name}"'
+            run.log(logging.WARNING, "is left to other workers: %s", reason)
+        return WITHOUT_HANDLER
 
     # Leases
 

@@ -42,13 +42,8 @@ class NoHandler(Exception):
     """Raised by the adapter of a framework that finds no code for a job."""
 
 
-def without_handler(run: Run) -> Release:
-    """The outcome of a job without a handler. A newer version of the worker may have one."""
-    # problems() looks for these words.
-    return Release(reason=f'no handler for jobs named "{run.name or ""}"', unknown=True)
-
-
 Outcome = Complete | Fail | Release
+WITHOUT_HANDLER = Release(unknown=True)  # a newer version of the worker may have one
 DONE = Complete(None)
 COMMITTED = Complete(None)  # by the transaction of the handler, so the server knows it
 
@@ -82,7 +77,7 @@ def of_error(run: Run, error: BaseException) -> Outcome | None:
     elif isinstance(error, Snooze):
         return snoozed(run, error)
     elif isinstance(error, NoHandler):
-        return without_handler(run)
+        return WITHOUT_HANDLER
     else:
         text = run.definition.describe(error) or error_text(error)
     run.log(

@@ -35,11 +35,7 @@ _NOT_OK = (
 )
 _FAIL = _NOT_OK.format("fail_many($1, $2, errors => $3, retry_ins => $4, retries => $5)")
 _RELEASE = _NOT_OK.format("release_many($1, $2, $3, $4)")
-# Jobs without a handler here come back soon, for a newer worker may be waiting for them. Their
-# delay grows with the age of the youngest, so that those with a misspelt name come to rest.
-_RELEASE_UNKNOWN = _NOT_OK.format("""release_many($1, $2, $3::interval + (1 + random())
-  * least(greatest((SELECT jobq.clock() - created FROM jobq.job($5::bigint)) / 100,
-    '0.25 s'), '10 s'), $4)""")
+_RELEASE_UNKNOWN = _NOT_OK.format("release_many($1, $2, $3, no_handler => true)")
 UNKNOWN_GAP = 0.001  # seconds between the returns of such jobs, or they would keep the worker busy
 # A transaction of the handler may have ended the job. Then progress is not worth waiting for.
 _PROGRESS = (
@@ -348,8 +344,7 @@ class Results(threading.Thread):
         now = time.monotonic()
         self._unknown_due = max(self._unknown_due, now) + len(runs) * UNKNOWN_GAP
         delay = f"{self._unknown_due - now:.3f} s"
-        youngest = str(max(run.id for run in runs))
-        return self._query(limited(_RELEASE_UNKNOWN, wait), runs, delay, outcome.reason, youngest)
+        return self._query(limited(_RELEASE_UNKNOWN, wait), runs, delay)
 
     def _release_running(self, runs: list[Run], lock_timeout: str) -> None:
         """Releases jobs whose handlers do not stop, so that the end of the worker is no crash.

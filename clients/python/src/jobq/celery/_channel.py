@@ -21,7 +21,7 @@ from .._client import QueueOptions, add_queue
 from .._connection import Connection, Lost
 from .._dequeue import PROBE
 from .._handlers import reports_death
-from .._outcome import Fail, without_handler
+from .._outcome import WITHOUT_HANDLER, Fail
 from .._producer import enqueue_statement
 from ..errors import ServerError
 from . import _bindings, _messages
@@ -304,7 +304,7 @@ class Channel(virtual.Channel):
         A job that reports a death has the message of the dead task, which must not run for it.
         """
         if reports_death(delivery):
-            self._started_receiver().settle(tag, without_handler)
+            self._started_receiver().settle(tag, lambda run: WITHOUT_HANDLER)
             return None
         try:
             raw = _messages.from_payload(delivery.payload)
