@@ -74,6 +74,7 @@ sub next_version
 	my %text = map { $_ => slurp_file("$tree/$_") } qw(jobq.control src/sql/end.sql);
 	$text{'jobq.control'} =~ s/'\Q$old\E'/'next'/;
 	$text{'src/sql/end.sql'} = slurp_file('test/update/next.sql') . $text{'src/sql/end.sql'} . "GRANT EXECUTE ON FUNCTION jobq.is_old TO PUBLIC;\n";
+	$text{$_} = "#define tuplestore_putvalues put_with_added\n" . slurp_file("$tree/$_") for qw(src/api/delivery.c src/api/once.c);
 	$text{'src/next.c'} = slurp_file('test/update/next.c');
 	$text{"src/sql/updates/jobq--$old--next.sql"} = slurp_file('test/update/update.sql');
 	mkdir "$tree/src/sql/updates";
@@ -217,19 +218,58 @@ sub next_version_works
 	is(sql('SET ROLE reader; SELECT jobq.is_old()', 'granted'), 'f', 'a role with a queue can call the new function');
 }
 
+# What doc/compatibility.md says. The made-up version adds to once(), jobq.delivery and schedule_runs.
+sub objects_of_users_work
+{
+	sql(q{
+		SELECT jobq.create_queue('q');
+		SELECT jobq.enqueue('q') FROM generate_series(1, 20);
+		REVOKE EXECUTE ON FUNCTION jobq.once FROM PUBLIC;
+		GRANT EXECUTE ON FUNCTION jobq.once TO reader;
+		CREATE VIEW first_time AS SELECT * FROM jobq.once(gen_random_uuid()::text);
+		CREATE VIEW taken AS SELECT * FROM jobq.dequeue('q');
+		CREATE VIEW runs AS SELECT * FROM jobq.schedule_runs;
+		CREATE FUNCTION is_first() RETURNS TABLE (first boolean, result jsonb)
+			BEGIN ATOMIC SELECT * FROM jobq.once(ttl => '1 day', key => gen_random_uuid()::text); END;
+		CREATE FUNCTION take_row() RETURNS SETOF jobq.delivery BEGIN ATOMIC SELECT d FROM jobq.dequeue('q') d; END;
+		CREATE FUNCTION take_columns() RETURNS SETOF jobq.delivery BEGIN ATOMIC SELECT * FROM jobq.dequeue('q'); END}, 'used');
+	my $session = JobqSession->new($node, db => 'used');
+	$session->query(q{PREPARE star AS SELECT * FROM jobq.once('star'); PREPARE named AS SELECT first FROM jobq.once('named')});
+	is($session->state('EXECUTE star; EXECUTE named'), '00000', 'prepared statements work before the update');
+	sql('ALTER EXTENSION jobq UPDATE', 'used');
+	is($session->state('EXECUTE named'), '00000', 'one that names its columns works afterwards');
+	is($session->state('EXECUTE star'), '0A000', 'one with a star must be prepared again');
+	$session->close;
+	is((sqlstate_of($node, 'SELECT take_columns()', 'used'))[0], '42P13', 'a list of columns is no longer a delivery');
+	sql('DROP FUNCTION take_columns', 'used');
+
+	sql(output_of($node->installed_command('pg_dump'), $node->connstr('used')), 'used_restored');
+	sql('SELECT jobq.adopt()', 'used_restored');
+	for my $db (qw(used used_restored))
+	{
+		is(sql('TABLE first_time; TABLE runs; SELECT attempt FROM taken', $db), "t|\n1", "$db: views keep their columns");
+		is(sql('SELECT * FROM is_first(); SELECT added FROM take_row()', $db), "t|\n42", "$db: functions work");
+		is(sql(q{SELECT added FROM jobq.once('a') UNION ALL SELECT added FROM jobq.once('b', hint => 'new')}, $db),
+			"42\n42", "$db: calls work without and with the new argument");
+		is(sql(q{SELECT has_function_privilege(r, 'jobq.once'::regproc, 'EXECUTE') FROM unnest('{reader,producer}'::text[]) r}, $db),
+			"t\nf", "$db: what was granted and revoked stays");
+	}
+}
+
 sub test_update
 {
 	my ($name, $from, $to) = @_;
 	my $root = start_server($name, $from);
 	sql("CREATE ROLE $_") for qw(owner producer reader);
-	sql("CREATE DATABASE $_") for qw(old updated granted fresh restored);
-	sql('CREATE EXTENSION jobq', $_) for qw(old updated granted);
+	sql("CREATE DATABASE $_") for qw(old updated granted fresh restored used used_restored);
+	sql('CREATE EXTENSION jobq', $_) for qw(old updated granted used);
 	sql($grants, 'granted');
 	subtest "$name: the update under load" => \&update_under_load, $to, $root;
 	subtest "$name: the old SQL objects with the new library" => \&old_objects_work;
 	subtest "$name: an updated installation is like a fresh one" => \&catalog_is_fresh;
 	subtest "$name: roles keep their privileges, and get the new functions" => \&privileges_are_kept;
 	subtest "$name: the new function" => \&next_version_works if version_of($to) eq 'next';
+	subtest "$name: the views and functions of users" => \&objects_of_users_work if version_of($to) eq 'next';
 	server_alive_ok($node);
 	$node->stop;
 }

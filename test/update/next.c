@@ -1,13 +1,14 @@
 /*-------------------------------------------------------------------------
  *
  * next.c
- *		The new C function of a made-up next version, for test/t/071_extension_update.pl.
+ *		The new C code of a made-up next version, for test/t/071_extension_update.pl.
  *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
 #include "fmgr.h"
+#include "utils/tuplestore.h"
 
 #include "cache/installation.h"
 
@@ -18,4 +19,25 @@ jobq_is_old(PG_FUNCTION_ARGS)
 {
 	(void) call_check("is_old", CALL_READS);
 	PG_RETURN_BOOL(installation_is_old());
+}
+
+/*
+ * Takes the place of tuplestore_putvalues() in the files whose results get the column "added". Sets
+ * that column to 42, if the SQL objects have it already.
+ */
+extern void put_with_added(Tuplestorestate *rows, TupleDesc desc, Datum *values, bool *nulls);
+void
+put_with_added(Tuplestorestate *rows, TupleDesc desc, Datum *values, bool *nulls)
+{
+	Datum *all_values = palloc(desc->natts * sizeof(Datum));
+	bool *all_nulls = palloc(desc->natts * sizeof(bool));
+
+	for (int i = 0; i < desc->natts; i++)
+	{
+		bool added = strcmp(NameStr(TupleDescAttr(desc, i)->attname), "added") == 0;
+
+		all_values[i] = added ? Int32GetDatum(42) : values[i];
+		all_nulls[i] = !added && nulls[i];
+	}
+	tuplestore_putvalues(rows, desc, all_values, all_nulls);
 }

@@ -11,3 +11,11 @@ FROM jobq_internal.schedule_run r
 WHERE jobq_internal.may_read(s.queue_id);
 
 CREATE INDEX dead_letter_name ON jobq_internal.dead_letter (name);
+
+DROP FUNCTION jobq.once;
+CREATE FUNCTION jobq.once(key text, ttl interval DEFAULT '30 days', hint text DEFAULT NULL)
+	RETURNS TABLE (first boolean, result jsonb, added int)
+	LANGUAGE C ROWS 1 AS 'MODULE_PATHNAME', 'jobq_once';
+COMMENT ON FUNCTION jobq.once IS 'It has one more argument, and one more column.';
+
+ALTER TYPE jobq.delivery ADD ATTRIBUTE added int;

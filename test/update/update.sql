@@ -18,3 +18,20 @@ FROM jobq_internal.schedule_run r
 WHERE jobq_internal.may_read(s.queue_id);
 
 CREATE INDEX dead_letter_name ON jobq_internal.dead_letter (name);
+
+-- once() gets an argument and a column, and keeps its oid.
+CREATE FUNCTION jobq_internal.new_form(key text, ttl interval DEFAULT '30 days',
+	hint text DEFAULT NULL)
+	RETURNS TABLE (first boolean, result jsonb, added int)
+	LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_once';
+UPDATE pg_proc f
+SET pronargs = n.pronargs, pronargdefaults = n.pronargdefaults, proargdefaults = n.proargdefaults,
+	proargtypes = n.proargtypes, proallargtypes = n.proallargtypes, proargmodes = n.proargmodes,
+	proargnames = n.proargnames
+FROM pg_proc n
+WHERE f.oid = 'jobq.once(text, interval)'::regprocedure
+	AND n.oid = 'jobq_internal.new_form'::regproc;
+DROP FUNCTION jobq_internal.new_form;
+COMMENT ON FUNCTION jobq.once IS 'It has one more argument, and one more column.';
+
+ALTER TYPE jobq.delivery ADD ATTRIBUTE added int;
