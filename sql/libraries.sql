@@ -105,6 +105,11 @@ WITH RECURSIVE stop (at) AS (
 SELECT round(extract(epoch FROM at - jobq.clock()) / 3600) AS hours FROM stop;
 ROLLBACK;
 
+-- _result_fits has the limit of complete.
+SELECT jobq.create_queue('small', max_payload_bytes => 2000);
+SELECT n, jobq._result_fits('small', to_jsonb(repeat('x', n))), jobq._result_fits('missing', '1') AS missing
+	FROM unnest('{1900,2000}'::int[]) n;
+
 -- A missing queue is no error for a role that may create it.
 BEGIN;
 SELECT jobq._enqueue('missing', '1', NULL, NULL) IS NULL AS create_it;

@@ -19,12 +19,15 @@
 #include "api/finish_list.h"
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/json_size.h"
+#include "cache/privileges.h"
 #include "cache/queue_cache.h"
 #include "jobs/transition.h"
 #include "transaction/commit_wait.h"
 #include "transaction/xact.h"
 
 PG_FUNCTION_INFO_V1(jobq_complete);
+PG_FUNCTION_INFO_V1(jobq_result_fits);
 PG_FUNCTION_INFO_V1(jobq_fail);
 PG_FUNCTION_INFO_V1(jobq_nack);
 PG_FUNCTION_INFO_V1(jobq_release);
@@ -165,6 +168,24 @@ jobq_complete(PG_FUNCTION_ARGS)
 							  PG_NARGS() > 2 && !PG_ARGISNULL(2) ? PG_GETARG_JSONB_P(2) : NULL);
 	xact_call_end(false);
 	PG_RETURN_BOOL(now);
+}
+
+/*
+ * _result_fits(queue, result): returns whether complete() would accept this result for a job of the
+ * queue. Returns NULL if the queue is missing, or the user may not take its jobs. Errors: 22004.
+ */
+Datum
+jobq_result_fits(PG_FUNCTION_ARGS)
+{
+	QueueInfo *queue;
+
+	(void) call_check("_result_fits", CALL_READS);
+	arg_not_null(fcinfo, 0, "queue");
+	arg_not_null(fcinfo, 1, "result");
+	queue = queue_find(PG_GETARG_TEXT_PP(0));
+	if (queue == NULL || !privileges_has(queue, PRIVILEGE_CONSUME))
+		PG_RETURN_NULL();
+	PG_RETURN_BOOL(json_fit(PG_GETARG_JSONB_P(1), queue->max_payload_bytes) == JSON_FITS);
 }
 
 /* Does the work of fail() and nack(). */

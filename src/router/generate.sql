@@ -38,7 +38,7 @@ INSERT INTO route VALUES
 	('page', '{_list_errors,_list_groups,list_jobs}'),
 	('schedule', '{pause_schedule,resume_schedule,run_schedule}'),
 	('queue', '{alter_queue,create_queue,drop_handler,drop_queue,grant_queue,pause_queue,
-		purge_queue,resume_queue,revoke_queue,set_handler}'),
+		purge_queue,_result_fits,resume_queue,revoke_queue,set_handler}'),
 	('all', '{drain_worker,start_handlers,undrain_worker,unschedule}'),
 	('sets', '{complete_many,delete_jobs,extend_many,fail_many,release_many,run_now}'),
 	('own', '{_can_create_queue,clock,complete_and_dequeue,cool_down,dequeue,dequeue_any,enqueue,

@@ -43,3 +43,9 @@ COMMENT ON FUNCTION jobq._held_back IS
 'Internal: the queues in which a rate limit can be holding back ready jobs. A worker that is to end
 when its queues are empty goes on while there is one. queues has any number of names and patterns,
 as in dequeue_any. A queue does not count if it is missing, or the user may not take its jobs.';
+
+CREATE FUNCTION jobq._result_fits(queue text, result jsonb)
+	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_result_fits';
+COMMENT ON FUNCTION jobq._result_fits IS
+'Internal: whether complete would accept this result for a job of the queue. NULL if the queue is
+missing, or the user may not take its jobs. Django must know this before a task counts as done.';

@@ -163,6 +163,7 @@ INSERT INTO expected VALUES
 	('long_backlogs', 'x', $$SELECT count(*) FROM jobq_internal.long_backlogs()$$),
 	('may_read', 'cmr', $$SELECT jobq_internal.may_read({id}) OR NULL$$),
 	('_next_start', 'c', $$SELECT jobq._next_start('{{q}}', now(), 'infinity') > now()$$),
+	('_result_fits', 'c', $$SELECT jobq._result_fits('{q}', '1')$$),
 	('_held_back', 'c', $$SELECT queue FROM jobq._held_back('{{q}}')$$),
 	('find_job', 'ecmr', $$SELECT jobq.find_job('{q}', '{q} key') > 0 OR NULL$$),
 	('may_see', 'ecmr', $$SELECT jobq_internal.may_see({id}) OR NULL$$),

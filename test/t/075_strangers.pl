@@ -11,7 +11,7 @@ use Test::More;
 $node = jobq_node('main', test => 1, conf => "autovacuum = off\nlog_statement = none\n");
 
 # A function or view that is in none of these lists fails the test.
-my @for_public = qw(_complete_many _dequeue_any _enqueue _enqueue_json _enqueue_relayed _held_back handler_progress joining lease_counts
+my @for_public = qw(_complete_many _dequeue_any _enqueue _enqueue_json _enqueue_relayed _held_back _result_fits handler_progress joining lease_counts
   lease_end long_backlogs may_read may_see _next_start oldest_ready_age queue_counts queue_privileges
   reported_workers ack alter_group alter_job alter_queue assert_lease await batch biggest_groups
   _can_create_queue cancel clock close_batch complete complete_and_dequeue complete_many cool_down

@@ -26,10 +26,7 @@ from . import _stored
 from ._backend import Backend, import_task
 from ._interface import TaskContext, TaskResult, normalize_json, signals
 
-_FITS = (
-    "SELECT (greatest(pg_column_size(value), octet_length(value::text)) <= max_payload_bytes)::text"
-    " FROM jobq.queues, CAST($2::text AS jsonb) value WHERE queue = $1"
-)
+_FITS = "SELECT jobq._result_fits($1, $2::text::jsonb)::text"
 SURELY_FITS = 1000  # bytes of a result
 
 
