@@ -104,11 +104,19 @@ class Admin(Client):
 
 
 class Redriver(Client):
-    """Puts dead letters back to work, a few at a time; several of these share the rows."""
+    """Puts dead letters back to work, by run_now and redrive in turn; several of these share the rows."""
 
     role = "redriver"
 
     def step(self):
+        self.call(
+            "run_dead",
+            dict(q=KEEP),
+            """SELECT job_id FROM jobq.run_now(ARRAY(SELECT job_id FROM jobq.dead_letters
+			WHERE queue = %s AND NOT outdated ORDER BY job_id LIMIT 3)) WHERE status = 'ok'""",
+            (KEEP,),
+            lambda rows: [r[0] for r in rows],
+        )
         n = self.call("redrive", dict(q=KEEP), "SELECT jobq.redrive(%s, max_jobs => 3)", (KEEP,))
         if n == 0:
             raise Stop()

@@ -406,7 +406,7 @@ class Client:
         return self.call("cancel", dict(j=job), "SELECT jobq.cancel(%s)", (job,))
 
     def run_now(self, jobs):
-        """Rolls back if it has redriven a job that has just died, since no oracle would know."""
+        """Rolls back if it has redriven a job that has just died. The oracles follow only Redriver."""
         self.begin()
         self.call(
             "run_now",

@@ -1070,11 +1070,15 @@ class Oracle:
                 "answer",
                 "purge_queue says %d, only %d to %d jobs are gone" % (told, gone, gone + perhaps),
             )
-        told = sum(c.result or 0 for c in self.j.calls if c.function == "redrive")
+        named = [j for c in self.j.calls if c.function == "run_dead" for j in c.result or ()]
+        self.counts["redriven by run_now"] = len(named)
+        if len(set(named) & set(self.state.redriven)) != len(named):
+            self.bad("answer", "run_now has redriven a job twice, or one that was no dead letter")
+        told = len(named) + sum(c.result or 0 for c in self.j.calls if c.function == "redrive")
         if told != len(self.state.redriven):
             self.bad(
                 "answer",
-                "redrive says %d in all, there were %d dead letters"
+                "redrive and run_now say %d in all, there were %d dead letters"
                 % (told, len(self.state.redriven)),
             )
 

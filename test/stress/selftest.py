@@ -390,10 +390,10 @@ def good(f):
     f.call("admin", "redrive", dict(q="keep"), 1)
     f.state.redriven[n] = f.tick()
     f.complete(n, f.take(n), failures="again")
-    # the same, and three claims of its new life are rolled back
+    # the same by run_now, and three claims of its new life are rolled back
     n = f.enqueue("redriven, rolled back")
     f.act("fail", n, f.take(n), "dead", err="never")
-    f.call("admin", "redrive", dict(q="keep"), 1)
+    f.call("admin", "run_dead", dict(q="keep"), [n])
     f.state.redriven[n] = f.tick()
     for a in (1, 1, 1):
         x = f.begin("w")
@@ -1288,6 +1288,15 @@ def purge_says_more_than_it_took(f):
 @case("answer")
 def redriven_twice(f):
     f.call("admin", "redrive", dict(q="keep"), 1)
+
+
+@case("answer")
+def run_now_names_another_job(f):
+    z = f.enqueue("z")
+    f.act("fail", z, f.take(z), "dead", err="x")
+    f.call("admin", "run_dead", dict(q="keep"), [z + 1])
+    f.state.redriven[z] = f.tick()
+    f.complete(z, f.take(z), failures="x")
 
 
 @case("answer")
