@@ -18,12 +18,18 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._enqueue_json($2, $3, $4) x;
 CREATE FUNCTION jobq_router._error_kind(at int, error text) RETURNS text
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._error_kind($2) x; $$;
+CREATE FUNCTION jobq_router._held_back(at int, queues text[]) RETURNS TABLE(queue text)
+	LANGUAGE plproxy
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue FROM jobq._held_back($2) x; $$;
 CREATE FUNCTION jobq_router._job_stats(at int, queue text, per text, period interval) RETURNS TABLE(queue text, key text, completed bigint, failed bigint, dead bigint, cost double precision, run_seconds double precision, run_p50 double precision, run_p95 double precision, run_trend double precision[], sampled bigint, exact boolean)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.key, x.completed, x.failed, x.dead, x.cost, x.run_seconds, x.run_p50, x.run_p95, x.run_trend, x.sampled, x.exact FROM jobq._job_stats($2, $3, $4) x; $$;
 CREATE FUNCTION jobq_router._queue_flow(at int, hours boolean) RETURNS TABLE(queue text, began_at timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.began_at, x.enqueued, x.completed, x.failed, x.dead, x.expired_leases, x.ready, x.wait_p50, x.wait_p95, x.run_p50, x.run_p95 FROM jobq._queue_flow($2) x; $$;
+CREATE FUNCTION jobq_router._result_fits(at int, queue text, result jsonb) RETURNS boolean
+	LANGUAGE plproxy
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._result_fits($2, $3) x; $$;
 CREATE FUNCTION jobq_router._search(at int, word text) RETURNS TABLE(kind text, queue text, key text, job_id bigint)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.queue, x.key, x.job_id FROM jobq._search($2) x; $$;
@@ -111,9 +117,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.purge_queue($2, $3, $4) x; $
 CREATE FUNCTION jobq_router.redrive(at int, queue text, job_ids bigint[], error_kind text, max_jobs integer, keep_steps boolean) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.redrive($2, $3, $4, $5, $6) x; $$;
-CREATE FUNCTION jobq_router.release_many(at int, job_ids bigint[], tokens bigint[], delay interval, reason text, lock_timeout text DEFAULT current_setting('lock_timeout')) RETURNS TABLE(job_id bigint, status text)
+CREATE FUNCTION jobq_router.release_many(at int, job_ids bigint[], tokens bigint[], delay interval, reason text, no_handler boolean, lock_timeout text DEFAULT current_setting('lock_timeout')) RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.release_many(CASE WHEN $6 = '0' OR set_config('lock_timeout', $6, true) <> '' THEN $2 END, $3, $4, $5) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.release_many(CASE WHEN $7 = '0' OR set_config('lock_timeout', $7, true) <> '' THEN $2 END, $3, $4, $5, $6) x; $$;
 CREATE FUNCTION jobq_router.rename_queue(at int, queue text, new_name text) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.rename_queue($2, $3) x; $$;
@@ -283,6 +289,27 @@ BEGIN
 	END LOOP;
 END
 $$;
+CREATE FUNCTION @extschema@._held_back(queues text[])
+	RETURNS TABLE(queue text)
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+#variable_conflict use_column
+DECLARE
+	answered boolean := false;
+BEGIN
+	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
+		BEGIN
+			RETURN QUERY SELECT * FROM jobq_router._held_back(i, $1);
+			answered := true;
+		EXCEPTION WHEN OTHERS THEN
+			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
+				OR NOT answered AND i = jobq_router.shards() - 1 THEN
+				RAISE;
+			END IF;
+		END;
+	END LOOP;
+END
+$$;
 CREATE FUNCTION @extschema@._job_stats(queue text DEFAULT NULL::text, per text DEFAULT 'name'::text, period interval DEFAULT '01:00:00'::interval)
 	RETURNS TABLE(queue text, key text, completed bigint, failed bigint, dead bigint, cost double precision, run_seconds double precision, run_p50 double precision, run_p95 double precision, run_trend double precision[], sampled bigint, exact boolean)
 	LANGUAGE plproxy
@@ -320,6 +347,21 @@ BEGIN
 			END IF;
 		END;
 	END LOOP;
+END
+$$;
+CREATE FUNCTION @extschema@._result_fits(queue text, result jsonb)
+	RETURNS boolean
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	place int[] := jobq_router.place($1);
+	n int := cardinality(place);
+	done boolean;
+BEGIN
+	FOR i IN 1 .. n LOOP
+		done := jobq_router._result_fits(place[i], $1, $2) OR coalesce(done, false);
+	END LOOP;
+	RETURN done;
 END
 $$;
 CREATE FUNCTION @extschema@._search(word text)
@@ -1001,13 +1043,13 @@ BEGIN
 	RETURN done;
 END
 $$;
-CREATE FUNCTION @extschema@.release(job_id bigint, token bigint, delay interval DEFAULT '00:00:00'::interval, reason text DEFAULT NULL::text)
+CREATE FUNCTION @extschema@.release(job_id bigint, token bigint, delay interval DEFAULT '00:00:00'::interval, reason text DEFAULT NULL::text, no_handler boolean DEFAULT false)
 	RETURNS text
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.release;
 $$;
-CREATE FUNCTION @extschema@.release_many(job_ids bigint[], tokens bigint[], delay interval DEFAULT '00:00:00'::interval, reason text DEFAULT NULL::text)
+CREATE FUNCTION @extschema@.release_many(job_ids bigint[], tokens bigint[], delay interval DEFAULT '00:00:00'::interval, reason text DEFAULT NULL::text, no_handler boolean DEFAULT false)
 	RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -1019,12 +1061,12 @@ DECLARE
 	answers text[];
 BEGIN
 	IF jobq_router.of_one(job_ids) THEN
-		RETURN QUERY SELECT * FROM jobq_router.release_many(jobq_router.of_first(job_ids), $1, $2, $3, $4);
+		RETURN QUERY SELECT * FROM jobq_router.release_many(jobq_router.of_first(job_ids), $1, $2, $3, $4, $5);
 		RETURN;
 	END IF;
 	FOR s IN SELECT * FROM jobq_router.split(job_ids) LOOP
 		BEGIN
-			FOR r IN SELECT * FROM jobq_router.release_many(s.at, jobq_router.pick('job_ids', $1, cardinality(job_ids), s.positions), jobq_router.pick('tokens', $2, cardinality(job_ids), s.positions), $3, $4) WITH ORDINALITY a(job_id, status, i) LOOP
+			FOR r IN SELECT * FROM jobq_router.release_many(s.at, jobq_router.pick('job_ids', $1, cardinality(job_ids), s.positions), jobq_router.pick('tokens', $2, cardinality(job_ids), s.positions), $3, $4, $5) WITH ORDINALITY a(job_id, status, i) LOOP
 				answers[s.positions[r.i]] := r.status;
 			END LOOP;
 		EXCEPTION WHEN OTHERS THEN

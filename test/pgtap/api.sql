@@ -39,8 +39,8 @@ SELECT is_empty($$SELECT object, name FROM (
 		WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind IN ('r', 'v', 'c')
 		UNION ALL
 		SELECT p.proname, a.* FROM pg_proc p, unnest(p.proargnames, coalesce(p.proallargtypes, p.proargtypes::oid[])) a
-		WHERE p.pronamespace = 'jobq'::regnamespace AND p.proname <> 'schedule_next') t (object, name, type)
-	WHERE type = 'timestamptz'::regtype AND name !~ '(^|_)at$'$$, 'the name of each time ends in at, except for the position in the list of schedule_next');
+		WHERE p.pronamespace = 'jobq'::regnamespace) t (object, name, type)
+	WHERE type = 'timestamptz'::regtype AND name !~ '(^|_)at$|^start_after$'$$, 'the name of each time ends in at, except for a position in a list');
 SELECT is_empty($$SELECT name FROM routine WHERE proparallel <> 'u'$$, 'all are parallel unsafe');
 SELECT is_empty($$SELECT name FROM routine WHERE proisstrict AND name NOT IN ('role_in', 'role_out')$$,
 	'only those of a type are strict: a NULL is answered by the function');
