@@ -3,8 +3,9 @@
 --
 --	psql -XAtq -v ON_ERROR_STOP=1 -f src/router/generate.sql
 --
--- The table "route" says for each function of jobq where it runs. A function without a route is an
--- error: for each new function of jobq, its author decides what it does on a router.
+-- The table "route" says for each function of jobq where it runs. The route of most functions
+-- follows from their signature, unless they are named below. A function without a route is an
+-- error.
 SET client_min_messages = warning;
 SET search_path = pg_catalog, pg_temp;
 BEGIN;
@@ -27,20 +28,15 @@ BEGIN;
 -- absent: it is internal, or only useful on a shard
 CREATE TEMP TABLE route (route text, names text[]);
 INSERT INTO route VALUES
-	('id', '{ack,alter_job,await,batch,cancel,close_batch,complete,extend,fail,job,
-		job_log,log,members,nack,progress,release,rerun,set_cost,
-		signal,step,suspend,_timeline}'),
-	('group', '{alter_group,pause_group,resume_group,unblock_group}'),
+	('id', '{batch,close_batch,members,_timeline}'),
 	('one', '{_error_kind,schedule_next}'),
 	('every', '{verify}'),
 	('reachable', '{_held_back,_queue_flow,_search}'),
 	('reasons', '{explain_job,explain_queue,problems}'),
 	('page', '{_list_errors,_list_groups,list_jobs}'),
 	('schedule', '{pause_schedule,resume_schedule,run_schedule}'),
-	('queue', '{alter_queue,create_queue,drop_handler,drop_queue,grant_queue,pause_queue,
-		purge_queue,_result_fits,resume_queue,revoke_queue,set_handler}'),
+	('queue', '{create_queue,drop_handler,purge_queue,_result_fits}'),
 	('all', '{drain_worker,start_handlers,undrain_worker,unschedule}'),
-	('sets', '{complete_many,delete_jobs,extend_many,fail_many,release_many,run_now}'),
 	('own', '{_can_create_queue,clock,complete_and_dequeue,cool_down,dequeue,dequeue_any,enqueue,
 		enqueue_many,events,find_job,_job_stats,open_batch,end_leases,redrive,rename_queue,
 		report_worker,schedule,spawn,wait_job,_complete_many,_dequeue_any,_enqueue,
@@ -50,8 +46,16 @@ INSERT INTO route VALUES
 	('absent', '{discard_outbox,metric_values,metrics,receive_outbox,retry_outbox,set_shard,
 		stop_handlers}');
 INSERT INTO route
-SELECT 'absent', array_agg(proname) FROM pg_proc
-WHERE pronamespace = 'jobq'::regnamespace AND starts_with(proname, '_')
+SELECT CASE
+		WHEN starts_with(proname, '_') THEN 'absent'
+		WHEN prokind = 'p' THEN NULL
+		WHEN proargnames[1] = 'job_id' THEN 'id'
+		WHEN proargnames[1] = 'job_ids' THEN 'sets'
+		WHEN proargnames[1:2] = '{queue,group_key}' THEN 'group'
+		WHEN proargnames[1] = 'queue' AND prorettype = 'void'::regtype THEN 'queue'
+	END, ARRAY[proname]
+FROM pg_proc
+WHERE pronamespace = 'jobq'::regnamespace
 	AND NOT EXISTS (SELECT FROM route WHERE proname = ANY (names));
 
 -- The functions of jobq. call: the arguments as $2, $3, ..; the first one is the shard.

@@ -118,9 +118,9 @@ run_steps()
 {
 	local log=$out/$db.log rc=0 wanted
 	program "$1" steps || return 0
-	(client "$2" timeout --foreground --kill-after=5 300 "${cmd[@]}" "$here/steps.txt") >"$log" 2>&1 || rc=$?
+	(client "$2" timeout --foreground --kill-after=5 300 "${cmd[@]}" "$out/steps.txt") >"$log" 2>&1 || rc=$?
 	cat "$log"
-	wanted=$(sed -nE 's/^(call|do( direct)?) //p' "$here/steps.txt")
+	wanted=$(sed -nE 's/^(call|do( direct)?) //p' "$out/steps.txt")
 	[ "$(sed -nE 's/^(not )?ok [0-9]+ - //; T; s/ # SKIP.*//; p' "$log")" = "$wanted" ] || rc=1
 	[ "$rc" = 0 ] || result 1 "$1, $2: all steps, and exit status 0 (it was $rc)"
 }
@@ -248,16 +248,13 @@ run_driver()
 	check "$1, $2: verify()" diff /dev/null <(sql 'SELECT * FROM jobq.verify()' 2>&1)
 }
 
-# Prints the functions for users that steps.txt does not call.
-functions_without_a_step()
+# Prints steps.txt, and a step for each function for users that it does not call. Such a step binds
+# all arguments, so the server must find the function by the driver's types, but does not run it.
+all_steps()
 {
-	local name
-	sql "SELECT DISTINCT proname FROM pg_proc WHERE pronamespace = 'jobq'::regnamespace
-		AND prorettype <> 'trigger'::regtype AND proname !~ '^_' AND proname NOT IN ('verify',
-		'set_shard', 'receive_outbox', 'retry_outbox', 'discard_outbox')" 2>&1 |
-		while read -r name; do
-			grep -q "^	sql .*jobq\.$name(" "$here/steps.txt" || echo "$name"
-		done
+	cat "$here/steps.txt"
+	client direct psql -X -A -t -v ON_ERROR_STOP=1 -f "$here/other_steps.sql" \
+		-v called="$(grep '^	sql ' "$here/steps.txt" | grep -o 'jobq\.[a-z_]*(' | tr -d '\n')"
 }
 
 pooler_answers()
@@ -293,7 +290,7 @@ db=postgres
 eventually pooler_answers || { cat "$out/pooler.log"; jobq_die 'PgBouncer did not start'; }
 
 sql 'CREATE EXTENSION jobq'
-check 'every function has a step' diff /dev/null <(functions_without_a_step)
+(all_steps) >"$out/steps.txt" || jobq_die 'the steps could not be made'
 
 # The tests mostly wait, so they run side by side.
 for lang in "${langs[@]}"; do

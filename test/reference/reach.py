@@ -3,12 +3,11 @@
 from fnmatch import fnmatch
 
 # Each public function and each of its arguments is used by a walk, or is listed here with the
-# reason. "f" stands for a whole function, and "f(a)" for an argument. * is any text.
+# reason. "f" stands for a whole function, and "f(a)" for an argument. * is any text. A function
+# that is not volatile only reads, and need not be listed.
 LEFT_OUT = {
     "It only reads, or waits. views.py has those that report a state.": """
-        metric* batch clock events explain_* job job_log
-        list_* members problems schedule_next
-        verify wait* *(wait)""",
+        metric* clock events explain_queue problems wait* *(wait)""",
     "The machine calls it between its steps.": "adopt drop_queue test_clock test_reset",
     "It changes no job.": """
         fence once once_done grant_queue revoke_queue rename_queue report_worker set_shard
@@ -34,7 +33,7 @@ LEFT_OUT = {
 ARGUMENTS = """
     SELECT proname, name FROM pg_proc
         LEFT JOIN unnest(proargnames[:pronargs]) name ON true
-    WHERE pronamespace = 'jobq'::regnamespace AND proname !~ '^_'"""
+    WHERE pronamespace = 'jobq'::regnamespace AND proname !~ '^_' AND provolatile = 'v'"""
 
 # These functions share the code that reads their arguments, so one use counts for all of them.
 FAMILIES = (

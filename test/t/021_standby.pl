@@ -55,7 +55,10 @@ for my $view (qw(queues jobs dependencies groups workers dead_letters))
 	}
 	is($second->safe_psql('postgres', $query), $first->safe_psql('postgres', $query), "view $view shows what the primary has");
 }
-my %reads = map { $_ => 1 } qw(batch members _can_create_queue job job_log explain_queue problems _queue_flow queue_privileges _error_kind _list_errors list_jobs _list_groups _timeline timeline_rows _job_stats reported_workers _search find_job explain_job verify queue_counts oldest_ready_age joining events may_become may_read may_see _next_start _held_back _result_fits clock lease_counts lease_end long_backlogs handler_progress metrics metric_values outboxes schedule_next);
+# Each function that is not volatile only reads, and so do these.
+my %reads = map { $_ => 1 } qw(clock events explain_queue metric_values metrics problems queue_counts _queue_flow),
+  split /\n/, $first->safe_psql('postgres', q{SELECT proname FROM pg_proc
+	WHERE pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND provolatile <> 'v'});
 # set_shard() first says that the database has had jobs.
 my @calls = grep { $_->[0] ne 'set_shard' } jobq_calls($first);
 my $batch = $first->safe_psql('postgres', 'SELECT job_id FROM jobq_internal.member WHERE in_after');

@@ -10,26 +10,14 @@ use Test::More;
 
 $node = jobq_node('main', test => 1, conf => "autovacuum = off\nlog_statement = none\n");
 
-# A function or view that is in none of these lists fails the test.
-my @for_public = qw(_complete_many _dequeue_any _enqueue _enqueue_json _enqueue_relayed _held_back _result_fits handler_progress joining lease_counts
-  lease_end long_backlogs may_read may_see _next_start oldest_ready_age queue_counts queue_privileges
-  reported_workers ack alter_group alter_job alter_queue assert_lease await batch biggest_groups
-  _can_create_queue cancel clock close_batch complete complete_and_dequeue complete_many cool_down
-  dead_letters delete_jobs dependencies dequeue dequeue_any drop_handler drop_queue end_leases enqueue enqueue_many
-  _error_kind events explain_job explain_queue extend extend_many fail fail_many fence find_job grant_queue grants groups handlers job
-  job_log _job_stats jobs _list_errors _list_groups list_jobs log members nack once once_done
-  open_batch pause_group pause_queue pause_schedule problems progress purge_queue _queue_flow metric_values
-  queues redrive release release_many rename_queue report_worker rerun
-  resume_group resume_queue resume_schedule revoke_queue run_now run_schedule schedule schedule_next schedule_runs
-  schedules _search set_cost set_handler signal signals spawn step steps suspend test_clock test_settle _timeline
-  unblock_group unschedule wait wait_idle wait_job workers);
-my @for_monitor = qw(metrics);
-my @closed = qw(check_received_order enqueue_received handlers_changed may_become
-  outboxes queue_announced receive_job register_database
-  dead_letter_kind error_page group_full group_page job_page parts_left place search_rows
-  role_in role_out settings_changed timeline_rows unconfirm unconfirmed_code used_function
-  adopt create_queue discard_outbox drain_worker history job_full member_full receive_outbox retry_outbox
-  schedule_problem set_shard start_handlers stop_handlers test_reset undrain_worker verify);
+# PUBLIC must have each function and view of the schema jobq, except these, and nothing of
+# jobq_internal, except these. So a new object is tried below without being named here, and a grant
+# on an object that is meant to be closed fails the test.
+my %is_exception = map { $_ => 1 } (
+	map({ "jobq.$_" } qw(adopt create_queue discard_outbox drain_worker metrics receive_outbox retry_outbox
+		  set_shard start_handlers stop_handlers test_reset undrain_worker verify)),
+	map({ "jobq_internal.$_" } qw(handler_progress joining lease_counts lease_end long_backlogs may_read may_see
+		  oldest_ready_age queue_counts queue_privileges reported_workers)));
 
 sql(q{CREATE ROLE nobody; CREATE ROLE stranger; CREATE ROLE monitor IN ROLE pg_monitor; CREATE ROLE reader;
 	GRANT USAGE ON SCHEMA jobq TO stranger;
@@ -110,7 +98,7 @@ sub statements_of
 	  @{ $arguments{ $name =~ s/.*\.//r } // [ map { join ', ', @$_ } @lists ] };
 }
 
-my %statements;
+my (%statements, @for_public, @closed);
 for (split /\n/, sql(q{
 	WITH member AS (
 		SELECT d.objid FROM pg_depend d JOIN pg_extension e ON e.oid = d.refobjid AND e.extname = 'jobq' WHERE d.deptype = 'e')
@@ -122,9 +110,11 @@ for (split /\n/, sql(q{
 	SELECT c.oid::regclass::text, 'view', NULL FROM pg_class c WHERE c.relkind = 'v' AND c.oid IN (TABLE member)}))
 {
 	my @object = split /\|/;
-	push @{ $statements{ $object[0] =~ s/.*\.//r } }, statements_of(@object);
+	my ($schema, $name) = split /\./, $object[0];
+	push @{ $statements{$name} }, statements_of(@object);
+	push @{ ($schema eq 'jobq' xor $is_exception{ $object[0] }) ? \@for_public : \@closed }, $name;
 }
-is_deeply([ sort keys %statements ], [ sort @for_public, @for_monitor, @closed ], 'the test knows all functions and views');
+is_deeply([ grep { !$statements{s/.*\.//r} } sort keys %is_exception ], [], 'the test finds the functions and views that it names');
 # The server does not call a strict function with NULL.
 $statements{role_in} = [q{SELECT jobq_internal.role_in('r')}];
 $statements{role_out} = [q{SELECT jobq_internal.role_out('r')}];
@@ -161,7 +151,7 @@ is(sql($state), $before, 'nothing has changed');
 for my $role (sort keys %answers)
 {
 	my $of = $answers{$role};
-	my @refused = (@closed, qw(fence once once_done test_clock test_settle), $role eq 'monitor' ? () : @for_monitor);
+	my @refused = grep { $role ne 'monitor' || $_ ne 'metrics' } @closed, qw(fence once once_done test_clock test_settle);
 
 	is_deeply([ grep { $of->{$_} =~ /\A\s*ERROR:  42501: permission denied for (?:function|procedure|view)/ } sort keys %$of ],
 		[ sort @refused ], "$role: these are refused");
