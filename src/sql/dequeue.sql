@@ -271,7 +271,7 @@ CREATE FUNCTION jobq.log(job_id bigint, token bigint, lines jsonb, seq int DEFAU
 COMMENT ON FUNCTION jobq.log IS
 'Adds lines to the log of a running job, for job_log(). `lines` is a JSON array with one value for
 each line. Other sessions see them when the transaction commits. A job keeps its newest lines, up to
-four times the max_payload_bytes of its queue.
+four times the max_payload_bytes of its queue and at most 32 MB.
 
 `seq` (0 or more) numbers the calls of an attempt. A call does nothing if an earlier one with this
 token had the same or a higher number. So a worker can repeat a call after it has lost its
