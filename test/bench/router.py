@@ -164,6 +164,13 @@ def create_bare(server, p):
     """A database on the router whose functions are PL/Proxy and nothing else."""
     run(PORTS[0], "CREATE DATABASE bare")
     run(PORTS[0], "CREATE EXTENSION plproxy; CREATE SCHEMA jobq", "bare")
+    ((columns,),) = run(
+        PORTS[0],
+        "SELECT string_agg(format('%I %s', attname, atttypid::regtype), ', ' ORDER BY attnum)"
+        " FROM pg_attribute WHERE attrelid = 'jobq.delivery'::regclass",
+        "one",
+    )
+    run(PORTS[0], "CREATE TYPE jobq.delivery AS (%s)" % columns, "bare")
     for signature in run(
         PORTS[0],
         """SELECT proname, pg_get_function_arguments(oid), pg_get_function_result(oid) FROM pg_proc
