@@ -53,6 +53,13 @@ ARRAYS = {  # and arrays, and others with blanks in them
         "{dead_letter_queue}",
     ),
 }
+OPTIONS = (  # of the functions that take the arguments of enqueue in an object
+    "{}",
+    '{"priority": 3, "max_attempts": "2"}',
+    '{"group_key": "g1", "headers": {"h": 1}}',
+    '{"unique_key": "u1", "on_conflict": "replace"}',
+    '{"expires_in": "1 s", "timeout": null}',
+)
 PREFIXES = {
     "group_key": "g",
     "unique_key": "u",
@@ -185,7 +192,9 @@ class Values:
         rng = self.rng
         if kind == "bigint":
             return marked(job[name == "token"])
-        if kind == "jsonb":
+        if name == "options":
+            return rng.choice(OPTIONS)
+        if kind == "jsonb" or name == "payload":
             return '{"c": "%s"}' % (self.canary or rng.randrange(100))
         if kind == "integer":
             return "10000" if name == "max_payload_bytes" else rng.choice("1 1 2 3 5 10 50".split())
