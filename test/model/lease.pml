@@ -11,7 +11,7 @@
  *	ONCE	a run ends once
  *	KEPT	a job stays in its lease until a transaction that has checked its token is over
  *	LASTS	no job expires after an extension that has answered "ok" for it
- *	STOPS	a job whose cancel has answered "running" does not wait again
+ *	STOPS	a job whose cancel has answered "active" does not wait again
  *
  * src/jobs/README.md has the rules, and variants.txt the option that drops each one.
  */
