@@ -60,7 +60,7 @@ jobq:
         description: "Unix time at which all totals began at 0."
     - schedules_behind:
         usage: "GAUGE"
-        description: "Schedules that are broken or overdue, or have failed, missed or skipped a run."
+        description: "Schedules that are broken or overdue, or whose run has failed or not happened."
     - outboxes:
         usage: "GAUGE"
         description: "Other databases whose jobs this one receives."

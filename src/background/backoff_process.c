@@ -19,7 +19,6 @@
 #include "storage/dsm.h"
 #include "storage/ipc.h"
 #include "tcop/tcopprot.h"
-#include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/snapmgr.h"
 #include "utils/timeout.h"
@@ -61,39 +60,19 @@ interrupt_call(void)
 	SetLatch(MyLatch);
 }
 
-/* Returns the role that owns the queue. Raises 42704 if it was dropped. */
-static Oid
-owner_of(const BackoffCall *call)
-{
-	Oid role = get_role_oid(call->owner, true);
-
-	if (!OidIsValid(role))
-		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
-						errmsg("the owner of the queue does not exist any more")));
-	return role;
-}
-
 /* Calls the function with the privileges of the owner. Returns microseconds. Raises any error. */
 static int64
 call_function(BackoffCall *call)
 {
 	LOCAL_FCINFO(fcinfo, 2);
 	FmgrInfo flinfo;
-	Oid role = owner_of(call);
+	Oid role = backoff_owner(call->owner);
 	Oid function;
 	Datum value;
 
 	role_session_check_access(role);
 	background_worker_become(role, SECURITY_RESTRICTED_OPERATION);
-	function = function_by_signature(call->function, false);
-	if (!backoff_function_fits(function))
-		ereport(ERROR, (errcode(ERRCODE_WRONG_OBJECT_TYPE),
-						errmsg("%s is no longer a function f(int, text) returns interval",
-							   call->function)));
-	if (function_aclcheck_compat(function, role) != ACLCHECK_OK)
-		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-						errmsg("role \"%s\" may not execute %s", call->owner, call->function)));
-	function_check_owner(function, role);
+	function = backoff_function(call->function, role);
 	fmgr_info(function, &flinfo);
 	if (flinfo.fn_strict && call->error_length < 0)
 		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
@@ -124,7 +103,7 @@ start_session(BackoffCall *call)
 	if (started)
 		return;
 	background_worker_begin();
-	role_session_start(owner_of(call));
+	role_session_start(backoff_owner(call->owner));
 	CommitTransactionCommand();
 	background_worker_become_self();
 	started = true;

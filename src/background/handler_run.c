@@ -220,25 +220,6 @@ as_result(Datum value, bool isnull, Oid type)
 	return fcinfo->isnull ? NULL : DatumGetJsonbP(result);
 }
 
-/*
- * Returns the role of a handler. Raises error 42704 if the role was dropped, and 42501 if the
- * handler must not run as this role.
- */
-static Oid
-role_of(const Handler *handler)
-{
-	Oid role = role_ref_oid(handler->role);
-
-	if (!OidIsValid(role))
-		ereport(ERROR,
-				(errcode(ERRCODE_UNDEFINED_OBJECT),
-				 errmsg("the role of handler %s does not exist any more", handler->signature),
-				 errhint("Have another role call jobq.set_handler().")));
-	Assert(handler->confirmed);
-	role_session_check_access(role);
-	return role;
-}
-
 /* Returns false if the process has run code of another role, so it must not run this handler. */
 bool
 handler_run_fits(const Handler *handler)
@@ -261,7 +242,7 @@ handler_run_start_session(const Handler *handler)
 
 	if (started)
 		return false;
-	my_slot->role = role_of(handler);
+	my_slot->role = handler_role(handler);
 	role_session_start(my_slot->role);
 	started = true;
 	return true;
@@ -289,7 +270,7 @@ handler_run(const Handler *handler, Datum payload, HeapTuple delivery, TupleDesc
 	LOCAL_FCINFO(fcinfo, 1);
 	FmgrInfo flinfo;
 	HandlerFunction function;
-	Oid role = role_of(handler);
+	Oid role = handler_role(handler);
 	bool read_only = DefaultXactReadOnly;
 	Jsonb *result;
 	Datum value;

@@ -40,6 +40,7 @@ static const SchedulerTask *const tasks[NUM_TASKS] = {
 	[TASK_RESOLVE_DEPENDENTS] = &resolve_dependents,
 	[TASK_RECHECK_DEPENDENCIES] = &recheck_dependencies,
 	[TASK_RAISE_DEAD_ALERTS] = &raise_dead_alerts,
+	[TASK_LOG_DEATHS] = &log_deaths,
 	[TASK_SEND_EVENTS] = &send_events,
 	[TASK_SAVE_RATES] = &save_rates,
 	[TASK_RECOUNT_JOBS] = &recount_jobs,

@@ -49,3 +49,31 @@ subtransaction_run(bool (*function)(void *arg), void *arg, ErrorData **error)
 	CurrentResourceOwner = owner;
 	return done;
 }
+
+/* Returns true if the cause of an error is the server or its state, and not the function. */
+static bool
+is_general(int sqlstate)
+{
+	int class = ERRCODE_TO_CATEGORY(sqlstate);
+
+	return class == ERRCODE_TO_CATEGORY(ERRCODE_INSUFFICIENT_RESOURCES) ||
+		   class == ERRCODE_TO_CATEGORY(ERRCODE_OPERATOR_INTERVENTION) ||
+		   class == ERRCODE_TO_CATEGORY(ERRCODE_TRANSACTION_ROLLBACK) ||
+		   class == ERRCODE_TO_CATEGORY(ERRCODE_SYSTEM_ERROR) ||
+		   sqlstate == ERRCODE_LOCK_NOT_AVAILABLE;
+}
+
+/*
+ * Like subtransaction_run(), but returns the error or NULL. Raises an error again if it comes from
+ * the state of the server, as a cancellation does.
+ */
+ErrorData *
+subtransaction_try(bool (*function)(void *arg), void *arg)
+{
+	ErrorData *error;
+
+	(void) subtransaction_run(function, arg, &error);
+	if (error && is_general(error->sqlerrcode))
+		ReThrowError(error);
+	return error;
+}

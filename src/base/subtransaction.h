@@ -5,5 +5,6 @@
 #include "jobq.h"
 
 extern bool subtransaction_run(bool (*function)(void *arg), void *arg, ErrorData **error);
+extern ErrorData *subtransaction_try(bool (*function)(void *arg), void *arg);
 
 #endif

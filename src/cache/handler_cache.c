@@ -28,6 +28,7 @@
 #include "base/args.h"
 #include "base/clock.h"
 #include "base/compat.h"
+#include "base/role_session.h"
 #include "cache/handler_cache.h"
 #include "cache/spi.h"
 
@@ -167,6 +168,13 @@ handler_find(QueueInfo *queue, const char *name)
 	return standard;
 }
 
+/* Returns one of the handler_count() handlers of a queue. */
+const Handler *
+handler_at(QueueInfo *queue, int position)
+{
+	return &handlers_of(queue)->handlers[position];
+}
+
 /* Returns how many handlers the queue has. */
 int
 handler_count(QueueInfo *queue)
@@ -222,8 +230,8 @@ handler_longest_timeout(QueueInfo *queue)
 }
 
 /* Raises error 42501 if the role may not execute the function. */
-static void
-check_may_execute(Oid function, Oid role, const char *signature)
+void
+handler_check_execute(Oid function, Oid role, const char *signature)
 {
 	Oid schema = get_func_namespace(function);
 
@@ -282,9 +290,28 @@ handler_check(Oid oid, Oid role, const char *signature)
 	function.oid = oid;
 	function.result_type = form->prorettype;
 	ReleaseSysCache(tuple);
-	check_may_execute(oid, role, signature);
+	handler_check_execute(oid, role, signature);
 	function_check_owner(oid, role);
 	return function;
+}
+
+/*
+ * Returns the role of a handler. Raises error 42704 if the role was dropped, and 42501 if the
+ * handler must not run as this role.
+ */
+Oid
+handler_role(const Handler *handler)
+{
+	Oid role = role_ref_oid(handler->role);
+
+	if (!OidIsValid(role))
+		ereport(ERROR,
+				(errcode(ERRCODE_UNDEFINED_OBJECT),
+				 errmsg("the role of handler %s does not exist any more", handler->signature),
+				 errhint("Have another role call jobq.set_handler().")));
+	Assert(handler->confirmed);
+	role_session_check_access(role);
+	return role;
 }
 
 /* Returns the function of a stored handler. Raises the errors of handler_check(). */

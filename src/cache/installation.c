@@ -63,7 +63,7 @@ static const TableName table_names[TABLE_HISTORY] = {
 	[TABLE_STEP] = {"step", {"step_pkey"}},
 	[TABLE_DEAD_LETTER] = {"dead_letter",
 						   {"dead_letter_pkey", "dead_letter_queue_id", "dead_letter_died",
-							"dead_letter_error", "dead_letter_key"}},
+							"dead_letter_error", "dead_letter_key", "dead_letter_open"}},
 	[TABLE_IDENTITY] = {"identity", {NULL}},
 	[TABLE_ORIGIN] = {"origin", {NULL}},
 	[TABLE_JOB_GROUP] = {"job_group", {"job_group_pkey", "job_group_key"}},

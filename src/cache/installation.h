@@ -15,7 +15,7 @@
 #define HISTORY_RING 32
 
 /* The most indexes that jobq has on a table. */
-#define MAX_INDEXES 5
+#define MAX_INDEXES 6
 
 typedef enum JobqTable
 {

@@ -186,3 +186,23 @@ spi_value(uint64 row, int column, bool *isnull)
 		elog(ERROR, "statement returned no row " UINT64_FORMAT, row);
 	return SPI_getbinval(SPI_tuptable->vals[row], SPI_tuptable->tupdesc, column, isnull);
 }
+
+/* Returns a copy of a text column in the current memory context, or NULL. */
+char *
+spi_text(uint64 row, int column)
+{
+	bool isnull;
+	Datum datum = spi_value(row, column, &isnull);
+
+	return isnull ? NULL : TextDatumGetCString(datum);
+}
+
+/* Returns a bigint or timestamptz column, or 0 if it is null. */
+int64
+spi_number(uint64 row, int column)
+{
+	bool isnull;
+	Datum datum = spi_value(row, column, &isnull);
+
+	return isnull ? 0 : DatumGetInt64(datum);
+}

@@ -38,5 +38,7 @@ extern uint64 spi_run_alone(SpiStatement *statement, Datum *values, const char *
 extern uint64 spi_run_once(const char *sql, int result, int nargs, Oid *argtypes, Datum *values,
 						   const char *nulls);
 extern Datum spi_value(uint64 row, int column, bool *isnull);
+extern char *spi_text(uint64 row, int column);
+extern int64 spi_number(uint64 row, int column);
 
 #endif

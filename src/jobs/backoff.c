@@ -22,10 +22,13 @@
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "common/pg_prng.h"
+#include "utils/acl.h"
 #include "utils/syscache.h"
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
+#include "base/args.h"
+#include "cache/handler_cache.h"
 #include "jobs/backoff.h"
 #include "jobs/backoff_call.h"
 
@@ -48,6 +51,33 @@ backoff_function_fits(Oid oid)
 			 form->proargtypes.values[0] == INT4OID && form->proargtypes.values[1] == TEXTOID;
 	ReleaseSysCache(tuple);
 	return result;
+}
+
+/* Returns the owner of a queue, who runs its backoff function. Raises 42704 if it was dropped. */
+Oid
+backoff_owner(const char *owner)
+{
+	Oid role = get_role_oid(owner, true);
+
+	if (!OidIsValid(role))
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
+						errmsg("the owner of the queue does not exist any more")));
+	return role;
+}
+
+/* Returns a backoff function. Raises an error if it is gone, or if the role cannot call it. */
+Oid
+backoff_function(const char *signature, Oid role)
+{
+	Oid function = function_by_signature(signature, false);
+
+	if (!backoff_function_fits(function))
+		ereport(ERROR,
+				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
+				 errmsg("%s is no longer a function f(int, text) returns interval", signature)));
+	handler_check_execute(function, role, signature);
+	function_check_owner(function, role);
+	return function;
 }
 
 /*

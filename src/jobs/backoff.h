@@ -8,5 +8,7 @@
 
 extern int64 backoff_delay(QueueInfo *queue, int attempt, const text *error);
 extern bool backoff_function_fits(Oid oid);
+extern Oid backoff_owner(const char *owner);
+extern Oid backoff_function(const char *signature, Oid role);
 
 #endif

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * outcome.c
- *		Keeps how jobs have ended, for the jobs that wait for them.
+ *		Keeps how jobs have ended, for the jobs that wait for them and for schedules.
  *
  * The history and the dead letters forget a job after a time that knows nothing of its dependents.
  * So the outcome of a dependency is also written to jobq_internal.outcome:
@@ -15,6 +15,10 @@
  *
  * Rows are only inserted, so none of these waits for another one. The scheduler deletes them when
  * jobq_internal.member does not name the job any more (delete_expired_rows.c).
+ *
+ * The call that ends the job of a schedule also writes a row, which is kept while schedule_run
+ * names the job. So the call needs no lock on the schedule. It knows such a job by its header
+ * scheduled_at. A producer can set that, too, but no run has the id of its job.
  *
  *-------------------------------------------------------------------------
  */
@@ -102,7 +106,7 @@ outcome_note(QueueInfo *queue, TupleTableSlot *job, Outcome outcome, const Jsonb
 
 	(void) slot_datum(job, Anum_job_batch, &no_batch);
 	note->no_history = queue->keep_completed == 0 && outcome <= OUTCOME_EXPIRED;
-	if (!no_batch)
+	if (!no_batch || outcome_has_header(job, "scheduled_at"))
 		keep_now(note, job, result, error);
 	else if (result || note->no_history)
 		note_result(note, job, result);

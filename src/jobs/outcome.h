@@ -4,6 +4,8 @@
 
 #include "jobq.h"
 
+#include "utils/jsonb.h"
+
 #include "cache/queue_cache.h"
 #include "jobs/dependency.h"
 #include "store/store.h"
@@ -26,6 +28,19 @@ typedef struct OutcomeSearch
 	StoreTable *kept;
 	EndedSearch ended;
 } OutcomeSearch;
+
+/* Returns true if a job has a header of this name. */
+static inline bool
+outcome_has_header(TupleTableSlot *job, const char *name)
+{
+	bool isnull;
+	Datum datum = slot_datum(job, Anum_job_headers, &isnull);
+	Jsonb *headers = isnull ? NULL : DatumGetJsonbP(datum);
+	JsonbValue buffer;
+
+	return headers && JB_ROOT_IS_OBJECT(headers) &&
+		   getKeyJsonValueFromContainer(&headers->root, name, strlen(name), &buffer) != NULL;
+}
 
 extern TimestampTz outcome_check_at(TaskId task);
 extern void outcome_note(QueueInfo *queue, TupleTableSlot *job, Outcome outcome,

@@ -141,19 +141,6 @@ delete_row(JobTables *r, TupleTableSlot *job, int64 token)
 	return true;
 }
 
-/* Returns true if a job may have died before, and was redriven. */
-static inline bool
-has_origin(TupleTableSlot *job)
-{
-	bool isnull;
-	Datum headers = slot_datum(job, Anum_job_headers, &isnull);
-	JsonbValue buffer;
-
-	return !isnull && JB_ROOT_IS_OBJECT(DatumGetJsonbP(headers)) &&
-		   getKeyJsonValueFromContainer(&DatumGetJsonbP(headers)->root, ORIGIN_KEY,
-										strlen(ORIGIN_KEY), &buffer) != NULL;
-}
-
 /*
  * Returns true if jobq_internal.failure can have failed attempts of a job that ends, since its last
  * redrive.
@@ -310,7 +297,8 @@ transition_finish(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome o
 
 	if (!delete_row(r, job, attempt->expired ? 0 : attempt->token))
 		return false;
-	failed = has_origin(job) || may_have_failed(outcome, attempt);
+	/* A job with an origin may have died before, and was redriven. */
+	failed = outcome_has_header(job, ORIGIN_KEY) || may_have_failed(outcome, attempt);
 	if (queue->keep_completed != 0)
 	{
 		TupleTableSlot *history = begin_history(r, queue, job, outcome, attempt);
@@ -709,7 +697,7 @@ transition_fail(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const Attem
 	CommandCounterIncrement();
 	steps = steps_take(queue, job_id, 0, STEPS_KEEP_ALL);
 	add_dead_letter(r, queue, job, attempt->attempt, reason, error, &steps, lease, outdated);
-	xact_count(queue, TOTAL_DEAD, 1);
+	xact_died(queue, job_id);
 	event_job_end(queue, EVENT_DEAD, job, attempt->attempt, run_time(r, attempt), error, NULL);
 	wake_note_job(job_id);
 	if (queue->dead_letter_queue != 0)

@@ -96,8 +96,10 @@ static Kind members = {
 static Kind outcomes = {
 	.remove = {.sql = DELETE_OR_RENEW(
 				   "jobq_internal.outcome",
-				   "(SELECT greatest(m.check_at, $1) + interval '2 min' FROM jobq_internal.member m"
-				   " WHERE m.job_id = r.job_id LIMIT 1)"),
+				   "coalesce((SELECT greatest(m.check_at, $1) + interval '2 min'"
+				   " FROM jobq_internal.member m WHERE m.job_id = r.job_id LIMIT 1),"
+				   " (SELECT $1 + interval '24 h' FROM jobq_internal.schedule_run s"
+				   " WHERE s.job_id = r.job_id LIMIT 1))"),
 			   .result = SPI_OK_SELECT,
 			   .nargs = 2,
 			   .argtypes = {TIMESTAMPTZOID, INT4OID}},

@@ -18,7 +18,6 @@
 
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
-#include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"
@@ -30,7 +29,7 @@
 #include "base/subtransaction.h"
 #include "base/utf8.h"
 #include "cache/installation.h"
-#include "cache/privileges.h"
+#include "cache/schedule_owner.h"
 #include "cache/spi.h"
 #include "maintenance/task.h"
 
@@ -101,16 +100,6 @@ due(TaskRun *task)
 	return all_replanned ? DT_NOEND : DT_NOBEGIN;
 }
 
-/* Returns a copy of a text column of the last statement, or NULL. */
-static char *
-copy_text(uint64 row, int column)
-{
-	bool isnull;
-	Datum value = spi_value(row, column, &isnull);
-
-	return isnull ? NULL : TextDatumGetCString(value);
-}
-
 /*
  * Returns the n rows of the last statement, which selects COLUMNS, in memory of the given context.
  */
@@ -129,13 +118,13 @@ read_rows(int n, MemoryContext context)
 		Due *d = &rows[i];
 
 		d->name = DatumGetTextPCopy(spi_value(i, 1, &isnull));
-		d->cron = copy_text(i, 2);
-		d->timezone = copy_text(i, 3);
-		d->owner = copy_text(i, 4);
-		d->last_error = copy_text(i, 5);
-		d->skip_missed = strcmp(copy_text(i, 6), "skip") == 0;
-		d->all_missed = strcmp(copy_text(i, 6), "all") == 0;
-		d->skip_overlap = strcmp(copy_text(i, 7), "skip") == 0;
+		d->cron = spi_text(i, 2);
+		d->timezone = spi_text(i, 3);
+		d->owner = spi_text(i, 4);
+		d->last_error = spi_text(i, 5);
+		d->skip_missed = strcmp(spi_text(i, 6), "skip") == 0;
+		d->all_missed = strcmp(spi_text(i, 6), "all") == 0;
+		d->skip_overlap = strcmp(spi_text(i, 7), "skip") == 0;
 		d->next_run = DatumGetTimestampTz(spi_value(i, 8, &isnull));
 		d->has_next = !isnull;
 		d->last_run = DatumGetTimestampTz(spi_value(i, 9, &isnull));
@@ -147,35 +136,6 @@ read_rows(int n, MemoryContext context)
 	}
 	MemoryContextSwitchTo(old);
 	return rows;
-}
-
-/* Returns true if the cause of an error is the server or its state, and not one schedule. */
-static bool
-is_general(int sqlstate)
-{
-	int class = ERRCODE_TO_CATEGORY(sqlstate);
-
-	return class == ERRCODE_TO_CATEGORY(ERRCODE_INSUFFICIENT_RESOURCES) ||
-		   class == ERRCODE_TO_CATEGORY(ERRCODE_OPERATOR_INTERVENTION) ||
-		   class == ERRCODE_TO_CATEGORY(ERRCODE_TRANSACTION_ROLLBACK) ||
-		   class == ERRCODE_TO_CATEGORY(ERRCODE_SYSTEM_ERROR) ||
-		   sqlstate == ERRCODE_LOCK_NOT_AVAILABLE;
-}
-
-/*
- * Calls a function in a subtransaction. If it fails, rolls the subtransaction back and returns the
- * error, else returns NULL. Errors that do not concern this schedule alone (is_general) are thrown
- * again.
- */
-static ErrorData *
-run_protected(bool (*what)(void *), Due *d)
-{
-	ErrorData *error;
-
-	(void) subtransaction_run(what, d, &error);
-	if (error && is_general(error->sqlerrcode))
-		ReThrowError(error);
-	return error;
 }
 
 /*
@@ -279,26 +239,6 @@ fire_instant(Due *d, TimestampTz instant)
 	note_run(d, instant, "enqueued", d->last_job, NULL);
 }
 
-/* Raises an error if the role that created the schedule can no longer enqueue jobs to its queue. */
-static void
-check_owner(Due *d)
-{
-	Oid role = get_role_oid(d->owner, true);
-	QueueInfo *queue = queue_by_id(d->queue_id);
-
-	if (!OidIsValid(role))
-		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
-						errmsg("the role that created the schedule does not exist")));
-	if (queue == NULL)
-		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
-						errmsg("the queue of the schedule does not exist")));
-	if ((privileges_of(queue, role) & PRIVILEGES_FIRE) == 0)
-		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-						errmsg("role \"%s\", which created the schedule, may not"
-							   " enqueue to queue \"%s\"",
-							   d->owner, queue->name)));
-}
-
 /*
  * Records that the schedule has missed all times from next_run to latest. The caller has called
  * spi_begin().
@@ -356,7 +296,7 @@ fire(void *arg)
 	d->has_following = schedule_plan(&expr, tz, now, d->instant, &d->following);
 	d->planned = true;
 
-	check_owner(d);
+	schedule_check_owner(d->owner, d->queue_id);
 	first = first_to_fire(d, &expr, instants, n);
 	begin_statements(&scope);
 	if (first > 0)
@@ -456,7 +396,7 @@ replan_all(void)
 						  TimestampTzGetDatum(limit)};
 
 		CHECK_FOR_INTERRUPTS();
-		if (run_protected(replan, d) != NULL || !d->has_following ||
+		if (subtransaction_try(replan, d) != NULL || !d->has_following ||
 			(d->has_next && d->next_run <= d->following))
 			continue;
 		values[2] = TimestampTzGetDatum(d->following);
@@ -511,7 +451,7 @@ fire_due(TimestampTz from, bool *fired, TimestampTz *first)
 		ErrorData *error;
 
 		CHECK_FOR_INTERRUPTS();
-		error = run_protected(fire, &rows[i]);
+		error = subtransaction_try(fire, &rows[i]);
 		if (error)
 			note_failure(&rows[i], error);
 		njobs += rows[i].njobs;

@@ -99,6 +99,7 @@ extern const SchedulerTask end_leases_of_ended_sessions;
 extern const SchedulerTask expire_jobs;
 extern const SchedulerTask find_lost_tickets;
 extern const SchedulerTask fire_schedules;
+extern const SchedulerTask log_deaths;
 extern const SchedulerTask make_due_jobs_ready;
 extern const SchedulerTask notify_listeners;
 extern const SchedulerTask send_events;

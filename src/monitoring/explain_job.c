@@ -28,12 +28,13 @@
 #include "cache/handler_cache.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
-#include "cache/spi.h"
 #include "jobs/attempts.h"
 #include "jobs/group_settings.h"
 #include "jobs/leaving.h"
 #include "jobs/signal.h"
+#include "monitoring/explain_code.h"
 #include "monitoring/explain_dependencies.h"
+#include "monitoring/explain_holders.h"
 #include "monitoring/explain_queue.h"
 #include "monitoring/job_info.h"
 #include "monitoring/reason.h"
@@ -667,21 +668,6 @@ say_claims(Explain *e)
 		say(e, "locked", "Another transaction has locked this job and has not ended yet.");
 }
 
-/*
- * Looks for a function as the owner of jobq, since the user may not be allowed to use its schema.
- */
-static bool
-function_exists(const char *signature)
-{
-	SpiScope scope;
-	bool exists;
-
-	spi_begin(&scope);
-	exists = OidIsValid(function_by_signature(signature, true));
-	spi_end(&scope);
-	return exists;
-}
-
 /* If the queue has handlers, explains why they cannot run the job. */
 static void
 say_handler(Explain *e)
@@ -696,21 +682,18 @@ say_handler(Explain *e)
 		say(e, "no_handler",
 			"Queue \"%s\" has no handler for jobs with this name, so each attempt will fail.",
 			queue->name);
-	else if (!function_exists(handler->signature))
-		say(e, "no_handler", "The handler %s does not exist any more, so each attempt will fail.",
-			handler->signature);
-	else if (!OidIsValid(role_ref_oid(handler->role)))
-		say(e, "no_handler",
-			"Role \"%s\" of the handler does not exist any more, so each attempt will fail.",
-			role_ref_name(handler->role));
+	else
+		explain_handler(&e->list, queue, handler);
 	explain_executors(&e->list, e->db, queue);
 }
 
-/* Explains what, apart from its group, can keep a waiting job from starting. */
+/* Explains what else can keep a waiting job from starting. g is as for say_state(). */
 static void
-say_obstacles(Explain *e)
+say_obstacles(Explain *e, const GroupInfo *g)
 {
 	QueueInfo *queue = e->job->queue;
+	bool group_is_held = g && (g->leased || g->running > 0);
+	int first = e->list.n;
 
 	explain_pause(&e->list, queue);
 	explain_server(&e->list);
@@ -721,6 +704,8 @@ say_obstacles(Explain *e)
 	explain_limits(&e->list, queue);
 	say_handler(e);
 	explain_workers(&e->list, e->db, queue, NO_WORKER_AFTER);
+	if (g == NULL || g->ready || group_is_held)
+		explain_holder(&e->list, first, e->db, queue, group_is_held ? e->group_key : NULL);
 	explain_counts(&e->list, e->db, queue);
 }
 
@@ -756,7 +741,7 @@ explain(int64 job_id, ReasonList *list)
 	if (grouped)
 		say_group(&e, g);
 	if (is_waiting(&e) && e.job->queue)
-		say_obstacles(&e);
+		say_obstacles(&e, grouped ? g : NULL);
 	job_info_end(e.job);
 	*list = e.list;
 }

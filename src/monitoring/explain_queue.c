@@ -26,6 +26,8 @@
 #include "cache/spi.h"
 #include "jobs/limit.h"
 #include "jobs/rate.h"
+#include "monitoring/explain_code.h"
+#include "monitoring/explain_holders.h"
 #include "monitoring/explain_queue.h"
 #include "monitoring/oldest_job.h"
 #include "shmem/executor_share.h"
@@ -282,16 +284,28 @@ explain_backlog(ReasonList *list, const QueueStats *stats)
 	list->reasons[list->n - 1].key = stats->oldest_group;
 }
 
-/* If no ready job waits for a worker, names the group of the oldest one. */
+/*
+ * Names the group of the oldest ready job, if that waits for its group and there is no other
+ * obstacle. Then names the silent worker or hung job that causes the wait.
+ */
 static void
-explain_oldest_group(ReasonList *list, DbSlot *db, QueueInfo *queue)
+explain_oldest_job(ReasonList *list, DbSlot *db, QueueInfo *queue)
 {
+	const char *group_key = NULL;
 	QueueStats stats;
 
 	queue_stats_counts(db, queue, &stats);
 	oldest_job_find(&stats, 1, clock_now());
-	if (stats.oldest_group)
-		explain_backlog(list, &stats);
+	if (list->n == 0 && stats.oldest_group)
+	{
+		if (privileges_has(queue, PRIVILEGES_READ))
+			explain_backlog(list, &stats);
+		if (stats.oldest_by_rate)
+			return;
+		group_key = stats.oldest_group;
+	}
+	if (list->n > 0 || stats.counts[COUNT_READY] > 0)
+		explain_holder(list, 0, db, queue, group_key);
 }
 
 void
@@ -340,8 +354,8 @@ jobq_explain_queue(PG_FUNCTION_ARGS)
 	explain_limits(&list, queue);
 	explain_executors(&list, db, queue);
 	explain_workers(&list, db, queue, NO_WORKER_AFTER);
-	if (list.n == 0 && privileges_has(queue, PRIVILEGES_READ))
-		explain_oldest_group(&list, db, queue);
+	explain_oldest_job(&list, db, queue);
+	explain_handlers(&list, queue);
 	explain_last_dequeue(&list, queue);
 	explain_counts(&list, db, queue);
 	reason_return(fcinfo, &list);

@@ -2,7 +2,7 @@
  *
  * explain_storage.c
  *		What is wrong with the tables of jobq, rather than with a queue: damage, history that was
- *		not deleted in time, and bloated indexes.
+ *		not deleted in time, dead rows that vacuum does not remove, and bloated indexes.
  *
  *-------------------------------------------------------------------------
  */
@@ -11,8 +11,10 @@
 #include "access/htup_details.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_type.h"
+#include "postmaster/autovacuum.h"
 #include "storage/block.h"
 #include "utils/builtins.h"
+#include "utils/fmgrprotos.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 #include "utils/timestamp.h"
@@ -26,6 +28,9 @@
  * How long after its time history is overdue. Short transactions can delay the scheduler a little.
  */
 #define OVERDUE_AFTER (10 * USECS_PER_MINUTE)
+
+/* Ten times the number of dead rows at which autovacuum starts on a small table of live jobs. */
+#define MANY_DEAD_ROWS 50000
 
 /* Reports calls that have failed in the last day because of damaged rows. */
 static void
@@ -95,6 +100,50 @@ explain_history(ReasonList *list)
 }
 
 /*
+ * Reports a table with many dead rows, if something keeps autovacuum from removing them. Otherwise
+ * they are no problem, because a busy queue makes as many between two runs of it. A transaction
+ * counts after ten times min_wait, and a slot if it is not in use or far behind.
+ */
+static void
+explain_dead_rows(ReasonList *list, Oid table, int64 min_wait)
+{
+	static SpiStatement find = {
+		.sql = "SELECT $1::regclass::text, cause FROM ("
+			   "SELECT 'autovacuum is off. Turn it on in postgresql.conf, or run VACUUM regularly.'"
+			   " WHERE NOT $2"
+			   " UNION ALL SELECT format('autovacuum is off for it. ALTER TABLE %s"
+			   " RESET (autovacuum_enabled) turns it on.', $1::regclass)"
+			   " FROM pg_class c, pg_options_to_table(c.reloptions) o WHERE c.oid = $1"
+			   " AND CASE o.option_name WHEN 'autovacuum_enabled' THEN NOT o.option_value::bool END"
+			   " UNION ALL (SELECT format('%s keeps vacuum from removing them. %s', holder, remedy)"
+			   " FROM jobq_internal.horizon WHERE holder IS NOT NULL"
+			   " AND coalesce(clock_timestamp() - since > 10 * $3, unused OR age > 1000000)"
+			   " ORDER BY age DESC, since) LIMIT 1) c (cause)",
+		.result = SPI_OK_SELECT,
+		.nargs = 3,
+		.argtypes = {OIDOID, BOOLOID, INTERVALOID}};
+	Interval wait = {.time = min_wait};
+	Datum values[] = {ObjectIdGetDatum(table), BoolGetDatum(AutoVacuumingActive()),
+					  IntervalPGetDatum(&wait)};
+	int64 dead = DatumGetInt64(DirectFunctionCall1(pg_stat_get_dead_tuples, values[0]));
+	SpiScope scope;
+
+	/* With its default settings, autovacuum waits until the dead rows are a fifth of the others. */
+	if (dead < MANY_DEAD_ROWS ||
+		dead < DatumGetInt64(DirectFunctionCall1(pg_stat_get_live_tuples, values[0])) / 5)
+		return;
+	spi_begin(&scope);
+	if (spi_run(&find, values, NULL) > 0)
+	{
+		MemoryContextSwitchTo(scope.caller);
+		reason_add(list, "dead_rows", "The table %s has " INT64_FORMAT " dead rows, and %s",
+				   spi_text(0, 1), dead, spi_text(0, 2));
+		list->reasons[list->n - 1].key = spi_text(0, 1);
+	}
+	spi_end(&scope);
+}
+
+/*
  * Reports an index that is far larger than its entries, as after a long backlog. Vacuum does not
  * shrink it, and must read it whole each time. The numbers are those of its last run. No entry
  * takes 400 bytes, and most take 30.
@@ -135,9 +184,11 @@ explain_indexes(ReasonList *list)
 
 /* Adds all problems of the tables to the list. Must not be called inside spi_begin(). */
 void
-explain_storage(ReasonList *list, DbSlot *db)
+explain_storage(ReasonList *list, DbSlot *db, int64 min_wait)
 {
 	explain_damage(list, db);
 	explain_history(list);
+	for (JobqTable table = 0; table < TABLE_HISTORY; table++)
+		explain_dead_rows(list, installation_table_oid(table), min_wait);
 	explain_indexes(list);
 }

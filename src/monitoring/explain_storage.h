@@ -7,6 +7,6 @@
 #include "monitoring/reason.h"
 #include "shmem/shmem.h"
 
-extern void explain_storage(ReasonList *list, DbSlot *db);
+extern void explain_storage(ReasonList *list, DbSlot *db, int64 min_wait);
 
 #endif

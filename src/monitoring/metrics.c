@@ -114,7 +114,7 @@ static const Metric of_database[NUM_DB_METRICS] = {
 						 "Unix time at which all totals began at 0."},
 	[DB_SCHEDULES_BEHIND] =
 		{"schedules_behind", METRIC_GAUGE,
-		 "Schedules that are broken or overdue, or have failed, missed or skipped a run. "
+		 "Schedules that are broken or overdue, or whose run has failed or not happened. "
 		 "problems() names them."},
 	[DB_OUTBOXES] = {"outboxes", METRIC_GAUGE, "Other databases whose jobs this one receives."},
 	[DB_OUTBOXES_CONNECTED] =
@@ -264,8 +264,6 @@ bucket_bound(int bucket)
  * Finds the age of the oldest transaction that keeps vacuum from removing dead rows of this
  * database, and that of its oldest MultiXact. Also finds out whether stop_handlers() has stopped
  * the handlers, and counts the schedules that are behind.
- *
- * A replication slot can keep dead rows, too. It has a transaction id, but no time.
  */
 static void
 read_horizon(double *values)
@@ -275,17 +273,8 @@ read_horizon(double *values)
 			   " max(h.age)::float8,"
 			   " EXISTS (SELECT FROM jobq_internal.handlers_stopped),"
 			   " (SELECT mxid_age(datminmxid) FROM pg_database WHERE oid = $1),"
-			   " (SELECT count(*) FROM jobq_internal.schedule_problem) FROM ("
-			   " SELECT a.xact_start AS since,"
-			   " greatest(age(a.backend_xmin), age(a.backend_xid)) AS age"
-			   " FROM pg_stat_get_activity(NULL) a"
-			   " WHERE a.pid <> pg_backend_pid()"
-			   " AND (a.datid = $1 OR a.datid IS NULL)"
-			   " AND (a.backend_xmin IS NOT NULL OR a.backend_xid IS NOT NULL)"
-			   " UNION ALL SELECT p.prepared, age(p.transaction)"
-			   " FROM pg_prepared_xact() p WHERE p.dbid = $1"
-			   " UNION ALL SELECT NULL, age(s.xmin)"
-			   " FROM pg_get_replication_slots() s WHERE s.xmin IS NOT NULL) h",
+			   " (SELECT count(*) FROM jobq_internal.schedule_problem WHERE kind <> 'paused')"
+			   " FROM jobq_internal.horizon h",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {OIDOID}};

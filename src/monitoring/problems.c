@@ -8,7 +8,8 @@
  * which reads a limited number of rows. So the cost does not depend on the number of jobs.
  *
  * A problem that only follows from another one gets no row. Its jobs count as waiting for the
- * cause.
+ * cause. A failure that needs a person does not go away with time. Only retrying_jobs and
+ * lost_leases have a window of time, because their jobs either succeed later or die.
  *
  *-------------------------------------------------------------------------
  */
@@ -25,13 +26,15 @@
 
 #include "base/args.h"
 #include "base/clock.h"
-#include "base/utf8.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
+#include "monitoring/explain_code.h"
 #include "monitoring/explain_dependencies.h"
+#include "monitoring/explain_holders.h"
 #include "monitoring/explain_outboxes.h"
 #include "monitoring/explain_queue.h"
+#include "monitoring/explain_schedules.h"
 #include "monitoring/explain_storage.h"
 #include "monitoring/oldest_job.h"
 #include "monitoring/oldest_lease.h"
@@ -45,9 +48,6 @@ PG_FUNCTION_INFO_V1(jobq_problems);
 
 #define PROBLEM_COLUMNS 13
 
-/* How long ago jobs died that still are a problem. */
-#define DEATHS_OF USECS_PER_HOUR
-
 /* How long ago a job has used its third or a later attempt that still is a problem. */
 #define RETRIES_OF (15 * USECS_PER_MINUTE)
 
@@ -56,9 +56,6 @@ PG_FUNCTION_INFO_V1(jobq_problems);
 
 /* A worker that has nothing to do takes a ready job in much less time. */
 #define NO_DEQUEUE_FOR (10 * USECS_PER_SEC)
-
-/* A message quotes so many characters of an error. */
-#define QUOTED_ERROR 200
 
 /* Fewer leases than this can expire in an hour because a worker was restarted. */
 #define LOST_LEASES 10
@@ -97,6 +94,7 @@ static const Kind kinds[] = {
 	{"handlers_stopped", SEVERITY_CRITICAL, true, NULL},
 	{"no_executor", SEVERITY_CRITICAL, true, NULL},
 	{"unconfirmed_handler", SEVERITY_CRITICAL, true, NULL},
+	{"unusable_handler", SEVERITY_CRITICAL, false, NULL},
 	{"outbox_stalled", SEVERITY_CRITICAL, true, NULL},
 	{"outbox_refused", SEVERITY_CRITICAL, true, NULL},
 	{"silent_worker", SEVERITY_CRITICAL, false, NULL},
@@ -104,8 +102,10 @@ static const Kind kinds[] = {
 	{"no_handler", SEVERITY_CRITICAL, true, "Workers have no handler for some jobs."},
 	{"group_blocked", SEVERITY_CRITICAL, true, "A group is blocked by a dead job."},
 	{"broken_schedule", SEVERITY_CRITICAL, false, "A schedule has no next time."},
+	{"unusable_schedule", SEVERITY_CRITICAL, false, "A schedule cannot enqueue its jobs."},
 	{"hung_job", SEVERITY_WARNING, false, "A job seems to hang."},
-	{"dead_jobs", SEVERITY_WARNING, false, "Jobs died in the last hour."},
+	{"dead_schedule", SEVERITY_WARNING, false, "The job of a schedule has died or expired."},
+	{"dead_jobs", SEVERITY_WARNING, false, "Jobs have died."},
 	{"retrying_jobs", SEVERITY_WARNING, false, NULL},
 	{"failed_schedule", SEVERITY_WARNING, false, "The last run of a schedule failed."},
 	{"late_schedule", SEVERITY_WARNING, false, "A schedule is overdue."},
@@ -116,9 +116,12 @@ static const Kind kinds[] = {
 	{"backlog", SEVERITY_WARNING, true, "Jobs wait for long."},
 	{"lost_leases", SEVERITY_WARNING, false, NULL},
 	{"unconfirmed_backoff", SEVERITY_WARNING, false, NULL},
+	{"unusable_backoff", SEVERITY_WARNING, false, NULL},
+	{"dead_rows", SEVERITY_WARNING, false, NULL},
 	{"standby", SEVERITY_NOTICE, false, NULL},
 	{"queue_paused", SEVERITY_NOTICE, true, NULL},
 	{"group_paused", SEVERITY_NOTICE, true, "A group is paused."},
+	{"paused_schedule", SEVERITY_NOTICE, false, "A schedule is paused."},
 	{"cool_down", SEVERITY_NOTICE, true, NULL},
 	{"group_cool_down", SEVERITY_NOTICE, true, "A group cools down."},
 	{"rate_limit", SEVERITY_NOTICE, true, NULL},
@@ -149,6 +152,7 @@ typedef struct Search
 	bool pending;    /* one of them may have jobs that wait for other jobs */
 	WorkerReport *workers;
 	int nworkers;
+	Holders holders;
 	SpiScope scope;
 	ReasonList list;
 	List *dead; /* the dead jobs that the problems are about, as Involved */
@@ -187,30 +191,6 @@ find_involved(const List *jobs, int64 job_id, int problem)
 	return -1;
 }
 
-/*
- * Returns the silent worker with most jobs of a queue, if silent workers have at least half of its
- * active jobs. Otherwise returns NULL.
- */
-static Reason *
-silent_cause(Search *search, const QueueStats *stats)
-{
-	Reason *cause = NULL;
-	int64 jobs = 0;
-
-	for (int i = 0; i < search->list.n; i++)
-	{
-		Reason *problem = &search->list.reasons[i];
-
-		if (strcmp(problem->kind, "silent_worker") != 0 ||
-			strcmp(problem->queue, stats->queue->name) != 0)
-			continue;
-		jobs += problem->jobs;
-		if (cause == NULL || problem->jobs > cause->jobs)
-			cause = problem;
-	}
-	return 2 * jobs >= stats->counts[COUNT_ACTIVE] ? cause : NULL;
-}
-
 /* Returns the problem of this kind that the search has found in a queue, or NULL. */
 static Reason *
 find_problem(Search *search, const QueueStats *stats, const char *kind)
@@ -224,17 +204,6 @@ find_problem(Search *search, const QueueStats *stats, const char *kind)
 			return problem;
 	}
 	return NULL;
-}
-
-/* Returns an earlier problem because of which the jobs of a queue wait in this way, or NULL. */
-static Reason *
-known_cause(Search *search, const QueueStats *stats, const char *kind)
-{
-	Reason *hung = find_problem(search, stats, "hung_job");
-
-	if (strcmp(kind, "concurrency") != 0 && strcmp(kind, "backlog") != 0)
-		return find_problem(search, stats, kind);
-	return hung && hung->waiting > 0 ? hung : silent_cause(search, stats);
 }
 
 /* Says in the message of a problem how many jobs wait. */
@@ -287,11 +256,14 @@ search_queue(Search *search, const QueueStats *stats)
 	if (list->n == before)
 		return;
 	problem = last_problem(search);
-	cause = known_cause(search, stats, problem->kind);
+	cause = find_problem(search, stats, problem->kind);
+	if (cause)
+		say_waiting(cause, stats->counts[COUNT_READY]);
+	else if (problem->key == NULL || !stats->oldest_by_rate)
+		cause = holders_cause(&search->holders, queue, problem->kind, problem->key);
 	if (cause)
 	{
-		cause->waiting = stats->counts[COUNT_READY];
-		say_waiting(cause, cause->waiting);
+		cause->waiting += stats->counts[COUNT_READY];
 		list->n--;
 		return;
 	}
@@ -301,6 +273,18 @@ search_queue(Search *search, const QueueStats *stats)
 	/* For a pause, explain_pause() has set it. */
 	if (!TIMESTAMP_IS_NOEND(stats->oldest_ready) && !queue->paused)
 		problem->since = stats->oldest_ready;
+}
+
+/* Adds the silent workers and hung jobs, when it is known how many jobs wait because of them. */
+static void
+add_holders(Search *search)
+{
+	for (int i = 0; i < search->holders.list.n; i++)
+	{
+		reason_append(&search->list, &search->holders.list.reasons[i]);
+		if (last_problem(search)->waiting > 0)
+			say_waiting(last_problem(search), last_problem(search)->waiting);
+	}
 }
 
 /* Counts the leases of a queue that have expired in the last hour. */
@@ -332,25 +316,6 @@ search_lost_leases(Search *search, QueueInfo *queue)
 		(search->now / USECS_PER_MINUTE - (FLOW_MINUTES - 1 - first)) * USECS_PER_MINUTE;
 }
 
-/* Returns a text column of a row, or NULL. The result lives as long as the answer. */
-static char *
-text_column(uint64 row, int column)
-{
-	bool isnull;
-	Datum datum = spi_value(row, column, &isnull);
-
-	return isnull ? NULL : TextDatumGetCString(datum);
-}
-
-static int64
-number_column(uint64 row, int column)
-{
-	bool isnull;
-	Datum datum = spi_value(row, column, &isnull);
-
-	return isnull ? 0 : DatumGetInt64(datum);
-}
-
 /* Returns the elements of a column that is an array of bigints without nulls. */
 static const int64 *
 ids_column(uint64 row, int column, int *n)
@@ -360,13 +325,6 @@ ids_column(uint64 row, int column, int *n)
 
 	*n = ArrayGetNItems(ARR_NDIM(array), ARR_DIMS(array));
 	return (const int64 *) ARR_DATA_PTR(array);
-}
-
-/* Returns the beginning of the first line of an error, for a message. */
-static const char *
-quoted_error(const char *line)
-{
-	return pnstrdup(line, utf8_clip_chars(line, QUOTED_ERROR));
 }
 
 /* Notes that the last problem is about a dead job. The first such job is its example. */
@@ -405,11 +363,11 @@ set_details(Search *search, uint64 row)
 {
 	Reason *problem = last_problem(search);
 
-	problem->queue = text_column(row, 1);
-	problem->key = text_column(row, 2);
-	problem->jobs = number_column(row, 3);
+	problem->queue = spi_text(row, 1);
+	problem->key = spi_text(row, 2);
+	problem->jobs = spi_number(row, 3);
 	if (problem->since == 0)
-		problem->since = number_column(row, 4);
+		problem->since = spi_number(row, 4);
 }
 
 /*
@@ -447,9 +405,9 @@ search_groups(Search *search)
 
 	for (uint64 i = 0; i < n; i++)
 	{
-		const char *queue = text_column(i, 1);
-		const char *key = text_column(i, 2);
-		bool blocked = strcmp(text_column(i, 5), "blocked") == 0;
+		const char *queue = spi_text(i, 1);
+		const char *key = spi_text(i, 2);
+		bool blocked = strcmp(spi_text(i, 5), "blocked") == 0;
 		bool isnull;
 		Datum whole = spi_value(i, 7, &isnull);
 		const char *error = isnull ? NULL : store_error_line(DatumGetTextPP(whole));
@@ -459,12 +417,11 @@ search_groups(Search *search)
 			reason_add(&search->list, "group_blocked",
 					   "Group \"%s\" is blocked by dead job " INT64_FORMAT "%s%s."
 					   " The fix retries it, and head => 'skip' would skip it.",
-					   key, number_column(i, 6), error ? ": " : "",
-					   error ? quoted_error(error) : "");
+					   key, spi_number(i, 6), error ? ": " : "", error ? reason_error(error) : "");
 			reason_fix(&search->list, "unblock_group",
 					   reason_arguments("{\"queue\": %s, \"group_key\": %s}", reason_quote(queue),
 										reason_quote(key)));
-			note_dead(search, number_column(i, 6), error);
+			note_dead(search, spi_number(i, 6), error);
 		}
 		else
 			explain_group_pause_row(&search->list, queue, key, i, 8);
@@ -496,8 +453,7 @@ search_cool_downs(Search *search)
 
 	for (uint64 i = 0; i < n; i++)
 	{
-		explain_group_cool_down(&search->list, text_column(i, 1), text_column(i, 2),
-								number_column(i, 5));
+		explain_group_cool_down(&search->list, spi_text(i, 1), spi_text(i, 2), spi_number(i, 5));
 		set_details(search, i);
 	}
 }
@@ -525,7 +481,7 @@ note_failing(Search *search, int64 job_id)
 		return;
 	problem->error = store_error_line(DatumGetTextPP(error));
 	problem->message =
-		psprintf("%s Last error: %s", problem->message, quoted_error(problem->error));
+		psprintf("%s Last error: %s", problem->message, reason_error(problem->error));
 }
 
 /* Reports that jobs of a queue fail again and again. Their attempts can last for hours. */
@@ -562,10 +518,12 @@ explain_deaths(Search *search, const char *queue, const DeathCause *cause, bool 
 	StringInfoData ids;
 	Reason *problem;
 
-	reason_add(&search->list, "dead_jobs",
-			   "%s%d job%s of queue \"%s\" died in the last hour%s. Last error: %s",
+	reason_add(&search->list, "dead_jobs", "%s%d job%s of queue \"%s\" died%s%s. Last error: %s",
 			   more ? "At least " : "", cause->jobs, cause->jobs == 1 ? "" : "s", queue,
-			   cause->various ? ", of various errors" : "", quoted_error(cause->error));
+			   cause->various ? " of various errors" : "",
+			   cause->nids == 0 ? " and expired. Delete such jobs, or redrive them by their ids"
+								: "",
+			   reason_error(cause->error));
 	initStringInfo(&ids);
 	for (int i = 0; i < cause->nids; i++)
 	{
@@ -587,20 +545,46 @@ explain_deaths(Search *search, const char *queue, const DeathCause *cause, bool 
 }
 
 /*
- * Finds the jobs that have died in the last hour, except for those that block a group. Reads the
- * last 100 of each queue, as the suggested call names no more, and 10,000 blocked groups at most.
- * If jobs have died in more than 10 queues, it reads fewer of each.
+ * Finds the schedules that need attention. Returns the ids of the dead jobs that they are about, as
+ * an array.
+ */
+static Datum
+search_schedules(Search *search)
+{
+	int first = search->list.n;
+	Datum *ids;
+	int n = 0;
+
+	explain_schedules(&search->list, search->queue_ids, search->scope.caller);
+	ids = palloc((search->list.n - first + 1) * sizeof(Datum));
+	for (int i = first; i < search->list.n; i++)
+	{
+		int64 job_id = search->list.reasons[i].job_id;
+
+		if (job_id == 0)
+			continue;
+		search->dead = involve(search->dead, job_id, i);
+		ids[n++] = Int64GetDatum(job_id);
+	}
+	return PointerGetDatum(
+		construct_array(ids, n, INT8OID, sizeof(int64), FLOAT8PASSBYVAL, TYPALIGN_DOUBLE));
+}
+
+/*
+ * Finds the dead letters, except for those that block a group or are in the array `named`. Reads
+ * the last 100 of each queue, as the suggested call names no more, and 10,000 blocked groups at
+ * most. If more than 10 queues have dead letters, it reads fewer of each.
  */
 static void
-search_dead(Search *search)
+search_dead(Search *search, Datum named)
 {
-	static SpiStatement blocking = {
+	static SpiStatement skipped = {
 		.sql = "SELECT ARRAY(SELECT dead_job FROM (SELECT dead_job FROM jobq_internal.blocked_group"
-			   " LIMIT 10000) b WHERE dead_job IS NOT NULL ORDER BY 1)",
-		.result = SPI_OK_SELECT};
-	DeathSearch deaths = {.dead = store_open_read(TABLE_DEAD_LETTER),
-						  .snapshot = store_snapshot(),
-						  .after = search->now - DEATHS_OF};
+			   " LIMIT 10000) b WHERE dead_job IS NOT NULL UNION ALL SELECT unnest($1) ORDER BY 1)",
+		.result = SPI_OK_SELECT,
+		.nargs = 1,
+		.argtypes = {INT8ARRAYOID}};
+	DeathSearch deaths = {.dead = store_open_read(TABLE_DEAD_LETTER), .snapshot = store_snapshot()};
 	int queues = 0;
 
 	MemoryContextSwitchTo(search->scope.caller);
@@ -608,7 +592,8 @@ search_dead(Search *search)
 		queues += recent_deaths_exist(&deaths, search->stats[i].queue->id);
 	if (queues > 0)
 	{
-		(void) search_tables(search, &blocking, search->now);
+		(void) spi_run(&skipped, &named, NULL);
+		MemoryContextSwitchTo(search->scope.caller);
 		deaths.skipped = ids_column(0, 1, &deaths.nskipped);
 		deaths.max = Max(10, Min(100, 1000 / queues));
 	}
@@ -625,93 +610,6 @@ search_dead(Search *search)
 	store_close(deaths.dead);
 }
 
-/* Finds workers that have jobs, and have sent no heartbeat for long. */
-static void
-search_silent(Search *search)
-{
-	static SpiStatement find = {
-		.sql = "SELECT q.name, l.worker, sum(l.jobs)::bigint, min(l.last_heartbeat)"
-			   " FROM jobq_internal.lease_counts(true) l JOIN jobq_internal.queue q"
-			   " ON q.id = l.queue_id"
-			   " WHERE l.queue_id = ANY ($1) AND l.started <= $2 AND l.jobs > 0 GROUP BY 1, 2",
-		.result = SPI_OK_SELECT,
-		.nargs = 2,
-		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
-	uint64 n = search_tables(search, &find, search->now);
-
-	for (uint64 i = 0; i < n; i++)
-	{
-		const char *worker = text_column(i, 2);
-		int64 jobs = number_column(i, 3);
-
-		reason_add(&search->list, "silent_worker",
-				   "%s has " INT64_FORMAT
-				   " job%s of queue \"%s\" and sent its last heartbeat at %s.",
-				   worker ? psprintf("Worker \"%s\"", worker) : "A worker without a name", jobs,
-				   jobs == 1 ? "" : "s", text_column(i, 1), reason_time(number_column(i, 4)));
-		reason_fix(&search->list, "end_leases",
-				   reason_arguments("{\"worker\": %s, \"queue\": %s}",
-									reason_quote(worker ? worker : ""),
-									reason_quote(text_column(i, 1))));
-		set_details(search, i);
-	}
-}
-
-/* Finds schedules of which a run has not happened. */
-static void
-search_schedules(Search *search)
-{
-	static SpiStatement find = {
-		.sql = "SELECT q.name, s.name, NULL::bigint, s.since, s.kind || '_schedule',"
-			   " coalesce(': ' || left(split_part(s.detail, E'\\n', 1), 200), '')"
-			   " FROM jobq_internal.schedule_problem s JOIN jobq_internal.queue q"
-			   " ON q.id = s.queue_id"
-			   " WHERE s.queue_id = ANY ($1) ORDER BY s.kind, s.since LIMIT 100",
-		.result = SPI_OK_SELECT,
-		.nargs = 2,
-		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
-	uint64 n = search_tables(search, &find, search->now);
-
-	for (uint64 i = 0; i < n; i++)
-	{
-		ReasonList *list = &search->list;
-		const char *name = text_column(i, 2);
-		const char *kind = text_column(i, 5);
-		const char *detail = text_column(i, 6);
-		const char *fix = NULL;
-
-		if (strcmp(kind, "broken_schedule") == 0)
-		{
-			reason_add(list, kind,
-					   "Schedule \"%s\" is broken and has no next time%s. If this stays so, call"
-					   " schedule() with another time zone.",
-					   name, detail);
-			fix = "resume_schedule";
-		}
-		else if (strcmp(kind, "failed_schedule") == 0)
-		{
-			reason_add(list, kind, "The last run of schedule \"%s\" failed%s.", name, detail);
-			fix = "run_schedule";
-		}
-		else if (strcmp(kind, "missed_schedule") == 0)
-		{
-			reason_add(list, kind, "Schedule \"%s\" has missed its run at %s%s.", name,
-					   reason_time(number_column(i, 4)), detail);
-			fix = "run_schedule";
-		}
-		else if (strcmp(kind, "late_schedule") == 0)
-			reason_add(list, kind,
-					   "Schedule \"%s\" is overdue since %s. An open transaction has changed it,"
-					   " or the scheduler is busy or cannot run.",
-					   name, reason_time(number_column(i, 4)));
-		else
-			reason_add(list, kind, "Schedule \"%s\" has skipped its last run%s.", name, detail);
-		if (fix)
-			reason_fix(list, fix, reason_arguments("{\"name\": %s}", reason_quote(name)));
-		set_details(search, i);
-	}
-}
-
 /*
  * Counts the pending jobs of a row of search_stuck() as waiting for another problem, if that is
  * about the dead job for which they wait. Returns false if there is no such problem.
@@ -719,7 +617,7 @@ search_schedules(Search *search)
 static bool
 count_for_cause(Search *search, uint64 row)
 {
-	int cause = find_involved(search->dead, number_column(row, 7), -1);
+	int cause = find_involved(search->dead, spi_number(row, 7), -1);
 	int n;
 	const int64 *ids = ids_column(row, 8, &n);
 
@@ -768,25 +666,25 @@ search_stuck(Search *search)
 
 	for (uint64 i = 0; i < n; i++)
 	{
-		const char *dead = text_column(i, 5);
-		int64 jobs = number_column(i, 3);
+		const char *dead = spi_text(i, 5);
+		int64 jobs = spi_number(i, 3);
 
 		/* The rows of a queue follow each other, and no other queue has the same pending jobs. */
-		if (i > 0 && strcmp(text_column(i, 1), text_column(i - 1, 1)) != 0)
+		if (i > 0 && strcmp(spi_text(i, 1), spi_text(i - 1, 1)) != 0)
 			search->held = NIL;
 		if (count_for_cause(search, i))
 			continue;
 		reason_add(&search->list, "stuck_jobs",
 				   INT64_FORMAT " job%s of queue \"%s\" wait%s for job %s, which %s.", jobs,
-				   jobs == 1 ? "" : "s", text_column(i, 1), jobs == 1 ? "s" : "", text_column(i, 2),
+				   jobs == 1 ? "" : "s", spi_text(i, 1), jobs == 1 ? "s" : "", spi_text(i, 2),
 				   dead ? "is dead" : "will not complete");
 		if (dead)
 			reason_fix(&search->list, "redrive",
 					   reason_arguments("{\"queue\": %s, \"job_ids\": [%s]}", reason_quote(dead),
-										text_column(i, 2)));
+										spi_text(i, 2)));
 		else
 			reason_fix(&search->list, "run_now",
-					   reason_arguments("{\"job_ids\": %s}", text_column(i, 6)));
+					   reason_arguments("{\"job_ids\": %s}", spi_text(i, 6)));
 		set_details(search, i);
 	}
 }
@@ -814,13 +712,13 @@ search_cycles(Search *search)
 
 	for (uint64 i = 0; i < n; i++)
 	{
-		if (!dependency_is_in_cycle(number_column(i, 5), number_column(i, 6)))
+		if (!dependency_is_in_cycle(spi_number(i, 5), spi_number(i, 6)))
 			continue;
 		reason_add(&search->list, "dependency_cycle",
 				   "Job %s of queue \"%s\" waits for a job that itself waits for this one.",
-				   text_column(i, 2), text_column(i, 1));
+				   spi_text(i, 2), spi_text(i, 1));
 		reason_fix(&search->list, "run_now",
-				   reason_arguments("{\"job_ids\": [%s]}", text_column(i, 2)));
+				   reason_arguments("{\"job_ids\": [%s]}", spi_text(i, 2)));
 		set_details(search, i);
 	}
 }
@@ -853,9 +751,9 @@ search_open_batches(Search *search)
 		reason_add(&search->list, "open_batch",
 				   "Batch %s of queue \"%s\" is open, but has got no member since %s. Close it if"
 				   " it has all of them.",
-				   text_column(i, 2), text_column(i, 1), reason_time(number_column(i, 4)));
+				   spi_text(i, 2), spi_text(i, 1), reason_time(spi_number(i, 4)));
 		reason_fix(&search->list, "close_batch",
-				   reason_arguments("{\"batch\": %s}", text_column(i, 2)));
+				   reason_arguments("{\"batch\": %s}", spi_text(i, 2)));
 		set_details(search, i);
 	}
 }
@@ -891,12 +789,12 @@ search_no_handler(Search *search)
 
 	for (uint64 i = 0; i < n; i++)
 	{
-		const char *name = text_column(i, 2);
+		const char *name = spi_text(i, 2);
 
 		reason_add(&search->list, "no_handler",
 				   "Workers of queue \"%s\" have no handler for jobs %s. Start a worker that has"
 				   " one, or cancel these jobs.",
-				   text_column(i, 1), name ? psprintf("named \"%s\"", name) : "without a name");
+				   spi_text(i, 1), name ? psprintf("named \"%s\"", name) : "without a name");
 		set_details(search, i);
 	}
 }
@@ -918,38 +816,16 @@ search_lost(Search *search)
 
 	for (uint64 i = 0; i < n; i++)
 	{
-		int64 jobs = number_column(i, 3);
+		int64 jobs = spi_number(i, 3);
 
 		reason_add(&search->list, "lost_jobs",
 				   "Queue \"%s\" has lost " INT64_FORMAT " job%s, because a user or a tool has"
 				   " deleted rows of jobq_internal.job. The table jobq_internal.lost_job has their"
 				   " ids. Enqueue them again, then purge these records.",
-				   text_column(i, 1), jobs, jobs == 1 ? "" : "s");
+				   spi_text(i, 1), jobs, jobs == 1 ? "" : "s");
 		reason_fix(&search->list, "purge_queue",
 				   reason_arguments("{\"queue\": %s, \"states\": [\"lost\"]}",
-									reason_quote(text_column(i, 1))));
-		set_details(search, i);
-	}
-}
-
-/*
- * Finds the handlers and backoff functions that wait for a confirmation. They get no fix, because
- * the code would run as whoever applies it.
- */
-static void
-search_unconfirmed(Search *search)
-{
-	static SpiStatement find = {
-		.sql = "SELECT queue, function, NULL::bigint, NULL::timestamptz, kind, message"
-			   " FROM jobq_internal.unconfirmed_code WHERE queue_id = ANY ($1)",
-		.result = SPI_OK_SELECT,
-		.nargs = 2,
-		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
-	uint64 n = search_tables(search, &find, search->now);
-
-	for (uint64 i = 0; i < n; i++)
-	{
-		reason_add(&search->list, text_column(i, 5), "%s", text_column(i, 6));
+									reason_quote(spi_text(i, 1))));
 		set_details(search, i);
 	}
 }
@@ -1082,9 +958,7 @@ jobq_problems(PG_FUNCTION_ARGS)
 	search_groups(&search);
 	if (search.cool_downs)
 		search_cool_downs(&search);
-	search_dead(&search);
-	search_silent(&search);
-	search_schedules(&search);
+	search_dead(&search, search_schedules(&search));
 	if (search.pending)
 	{
 		search_stuck(&search);
@@ -1093,17 +967,17 @@ jobq_problems(PG_FUNCTION_ARGS)
 	}
 	search_no_handler(&search);
 	search_lost(&search);
-	search_unconfirmed(&search);
 	spi_end(&search.scope);
+	explain_code(&search.list, search.queue_ids);
+	holders_find(&search.holders, search.stats, search.n, search.now);
 	for (int i = 0; i < search.n; i++)
 	{
-		if (!find_problem(&search, &search.stats[i], "silent_worker"))
-			explain_hung_job(&search.list, &search.stats[i], search.now);
 		search_queue(&search, &search.stats[i]);
 		search_retries(&search, &search.stats[i]);
 		search_lost_leases(&search, search.stats[i].queue);
 	}
-	explain_storage(&search.list, search.db);
+	add_holders(&search);
+	explain_storage(&search.list, search.db, search.min_wait);
 	for (int i = 0; i < search.list.n; i++)
 	{
 		search.list.reasons[i].rank = rank_of(&search.list.reasons[i]);

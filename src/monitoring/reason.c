@@ -29,6 +29,9 @@
 #include "base/utf8.h"
 #include "monitoring/reason.h"
 
+/* A message quotes so many characters of an error. */
+#define QUOTED_ERROR 200
+
 #define REASON_COLUMNS 5
 
 /*
@@ -113,6 +116,14 @@ reason_add(ReasonList *list, const char *kind, const char *format, ...)
 	va_end(args);
 }
 
+/* Adds a copy of a sentence of another list. */
+void
+reason_append(ReasonList *list, const Reason *reason)
+{
+	reason_add(list, reason->kind, "%s", reason->message);
+	list->reasons[list->n - 1] = *reason;
+}
+
 /* Names the function that changes what the last sentence reports. */
 void
 reason_fix(ReasonList *list, const char *fix_function, const char *arguments)
@@ -155,6 +166,13 @@ reason_quote(const char *value)
 	initStringInfo(&buf);
 	escape_json(&buf, value);
 	return finish(&buf);
+}
+
+/* Returns the beginning of the first line of an error, for a message. */
+const char *
+reason_error(const char *line)
+{
+	return pnstrdup(line, utf8_clip_chars(line, QUOTED_ERROR));
 }
 
 /* Returns a time in whole seconds, as the settings of the session show it. */

@@ -34,10 +34,12 @@ typedef struct ReasonList
 
 extern void reason_add(ReasonList *list, const char *kind, const char *format, ...)
 	pg_attribute_printf(3, 4);
+extern void reason_append(ReasonList *list, const Reason *reason);
 extern void reason_fix(ReasonList *list, const char *fix_function, const char *arguments);
 extern void reason_fix_by_command(ReasonList *list, const char *command);
 extern const char *reason_arguments(const char *format, ...) pg_attribute_printf(1, 2);
 extern const char *reason_quote(const char *value);
+extern const char *reason_error(const char *line);
 extern const char *reason_time(TimestampTz t);
 extern void reason_return(FunctionCallInfo fcinfo, const ReasonList *list);
 extern void reason_put(const Reason *reason, int natts, Datum *values, bool *nulls, int message);

@@ -1,8 +1,9 @@
 /*-------------------------------------------------------------------------
  *
  * recent_deaths.c
- *		Finds the jobs of a queue that have died lately, and sorts them by their errors, for
- *		problems().
+ *		Finds the latest dead letters of a queue, and sorts them by their errors, for problems().
+ *
+ * Jobs that were cancelled or replaced after their death need no person, and are not in the index.
  *
  *-------------------------------------------------------------------------
  */
@@ -15,12 +16,6 @@
 #include "utils/timestamp.h"
 
 #include "monitoring/recent_deaths.h"
-
-/*
- * Jobs that were cancelled or replaced are no problem. A search passes so many of them for each job
- * that it may find.
- */
-#define OUTDATED_FACTOR 20
 
 typedef struct ErrorKind
 {
@@ -41,15 +36,13 @@ typedef struct Death
 static void
 begin_scan(StoreScan *scan, const DeathSearch *search, int32 queue_id)
 {
-	ScanKeyData keys[2];
+	ScanKeyData key;
 
-	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
-	ScanKeyInit(&keys[1], 2, BTGreaterStrategyNumber, F_TIMESTAMPTZ_GT,
-				TimestampTzGetDatum(search->after));
-	store_scan_begin(scan, search->dead, INDEX_DEAD_LETTER_DIED, search->snapshot, keys, 2);
+	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
+	store_scan_begin(scan, search->dead, INDEX_DEAD_LETTER_OPEN, search->snapshot, &key, 1);
 }
 
-/* Returns true if a job of the queue has died lately, even if it is a skipped one. */
+/* Returns true if the queue has a dead letter that needs a person, even if it is a skipped one. */
 bool
 recent_deaths_exist(const DeathSearch *search, int32 queue_id)
 {
@@ -102,24 +95,17 @@ recent_deaths_find(const DeathSearch *search, int32 queue_id, DeathCause causes[
 	Death *deaths = palloc(search->max * sizeof(Death));
 	ErrorKind *kinds = palloc(search->max * sizeof(ErrorKind));
 	int nkinds = 0;
-	int outdated = 0;
 	int n = 0;
 	StoreScan scan;
 
 	begin_scan(&scan, search, queue_id);
-	while (n < search->max && outdated < search->max * OUTDATED_FACTOR && store_scan_back(&scan))
+	while (n < search->max && store_scan_back(&scan))
 	{
 		int64 id = DatumGetInt64(slot_value(scan.slot, Anum_dead_letter_id));
 		bool is_outdated = slot_flag(scan.slot, Anum_dead_letter_outdated);
 		text *error;
 
 		CHECK_FOR_INTERRUPTS();
-		if (is_outdated &&
-			strcmp(text_to_cstring(slot_text(scan.slot, Anum_dead_letter_reason)), "expired") != 0)
-		{
-			outdated++;
-			continue;
-		}
 		if (bsearch(&id, search->skipped, search->nskipped, sizeof(int64), compare_ids))
 			continue;
 		error = store_dead_error(scan.slot);

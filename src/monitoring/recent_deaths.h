@@ -1,4 +1,4 @@
-/* recent_deaths.h: the jobs of a queue that have died lately, by their errors */
+/* recent_deaths.h: the latest dead letters of a queue, by their errors */
 #ifndef JOBQ_RECENT_DEATHS_H
 #define JOBQ_RECENT_DEATHS_H
 
@@ -16,7 +16,6 @@ typedef struct DeathSearch
 {
 	StoreTable *dead;
 	Snapshot snapshot;
-	TimestampTz after;    /* only those that died later */
 	int max;              /* only so many of a queue, the latest ones */
 	const int64 *skipped; /* not those with these ids, which are sorted */
 	int nskipped;

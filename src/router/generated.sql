@@ -1490,10 +1490,10 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_router.schedule_runs(at int) RETURNS TABLE (schedule text, scheduled_at timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text, job_state text)
+CREATE FUNCTION jobq_router.schedule_runs(at int) RETURNS TABLE (schedule text, scheduled_at timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text, job_state text, job_error text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.schedule, v.scheduled_at, v.outcome, v.job_id, v.at, v.detail, v.job_state FROM jobq.schedule_runs v; $$;
-CREATE FUNCTION jobq_router.schedule_runs() RETURNS TABLE (schedule text, scheduled_at timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text, job_state text)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.schedule, v.scheduled_at, v.outcome, v.job_id, v.at, v.detail, v.job_state, v.job_error FROM jobq.schedule_runs v; $$;
+CREATE FUNCTION jobq_router.schedule_runs() RETURNS TABLE (schedule text, scheduled_at timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text, job_state text, job_error text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -1513,10 +1513,10 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_router.schedules(at int) RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run_at timestamp with time zone, last_run_at timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created_at timestamp with time zone, changed_at timestamp with time zone, paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer, last_job_state text)
+CREATE FUNCTION jobq_router.schedules(at int) RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run_at timestamp with time zone, last_run_at timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created_at timestamp with time zone, changed_at timestamp with time zone, paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer, last_job_state text, last_job_error text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.name, v.queue, v.cron, v.timezone, v.state, v.next_run_at, v.last_run_at, v.last_job_id, v.last_outcome, v.last_error, v.missed, v.overlap, v.job_name, v.priority, v.max_attempts, v.payload, v.owner, v.created_at, v.changed_at, v.paused, v.group_key, v.timeout, v.expires_in, v.headers, v.jitter, v.cost, v.last_job_state FROM jobq.schedules v; $$;
-CREATE FUNCTION jobq_router.schedules() RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run_at timestamp with time zone, last_run_at timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created_at timestamp with time zone, changed_at timestamp with time zone, paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer, last_job_state text)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.name, v.queue, v.cron, v.timezone, v.state, v.next_run_at, v.last_run_at, v.last_job_id, v.last_outcome, v.last_error, v.missed, v.overlap, v.job_name, v.priority, v.max_attempts, v.payload, v.owner, v.created_at, v.changed_at, v.paused, v.group_key, v.timeout, v.expires_in, v.headers, v.jitter, v.cost, v.last_job_state, v.last_job_error FROM jobq.schedules v; $$;
+CREATE FUNCTION jobq_router.schedules() RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run_at timestamp with time zone, last_run_at timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created_at timestamp with time zone, changed_at timestamp with time zone, paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer, last_job_state text, last_job_error text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column

@@ -283,6 +283,7 @@ queue_slot_reset(QueueSlot *slot, Oid db_oid, Oid ext_oid, int32 queue_id)
 	slot->delayed_low = DT_NOEND;
 	slot->last_claim = slot->last_repeated_failure = slot->preempted_at = 0;
 	slot->notify_wanted = slot->alerted = slot->alert_wanted = false;
+	slot->unlogged_deaths = 0;
 	slot->reserved = 0;
 	memset(slot->rates, 0, sizeof(slot->rates));
 	slot->rates_known = false;

@@ -222,6 +222,10 @@ typedef struct QueueSlot
 	int64 retrying_job;                /* the job that has failed then */
 	bool notify_wanted;                /* the scheduler must send a NOTIFY */
 
+	/* Under mutex; see log_deaths.c. */
+	int64 unlogged_deaths;
+	int64 dead_job; /* the last of them */
+
 	/* The alert for too many dead letters, under mutex; see dead_alert.c. */
 	bool alerted;       /* an alert is active: the queue has reached the threshold */
 	bool alert_wanted;  /* the scheduler must raise the alert */
@@ -272,6 +276,7 @@ typedef enum TaskId
 	TASK_RESOLVE_DEPENDENTS,
 	TASK_RECHECK_DEPENDENCIES,
 	TASK_RAISE_DEAD_ALERTS,
+	TASK_LOG_DEATHS,
 	TASK_SEND_EVENTS,
 	TASK_SAVE_RATES,
 	TASK_RECOUNT_JOBS,

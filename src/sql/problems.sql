@@ -1,5 +1,25 @@
 -- What keeps jobs from running, and the statement that fixes it.
 
+CREATE VIEW jobq_internal.horizon (since, age, unused, holder, remedy) AS
+SELECT a.xact_start, greatest(age(a.backend_xmin), age(a.backend_xid)), false,
+	CASE WHEN a.backend_type <> 'autovacuum worker'
+		THEN format('an old snapshot of process %s', a.pid) END,
+	format('End its transaction, or call pg_terminate_backend(%s).', a.pid)
+FROM pg_stat_get_activity(NULL) a LEFT JOIN pg_database d ON d.oid = a.datid
+WHERE a.pid <> pg_backend_pid() AND (d.datname = current_database() OR a.datid IS NULL)
+	AND (a.backend_xmin IS NOT NULL OR a.backend_xid IS NOT NULL)
+UNION ALL
+SELECT p.prepared, age(p.transaction), false, format('the prepared transaction %L', p.gid),
+	'End it with COMMIT PREPARED or ROLLBACK PREPARED.'
+FROM pg_prepared_xacts p WHERE p.database = current_database()
+UNION ALL
+SELECT NULL, age(s.xmin), NOT s.active, format('the replication slot %L', s.slot_name),
+	'Let its standby catch up, or drop the slot.'
+FROM pg_get_replication_slots() s WHERE s.xmin IS NOT NULL;
+COMMENT ON VIEW jobq_internal.horizon IS
+'Internal: what keeps vacuum from removing the dead rows of this database, for problems() and the
+metrics. age is in transactions. A slot or a standby has no time. holder is NULL for autovacuum.';
+
 CREATE FUNCTION jobq.explain_job(job_id bigint)
 	RETURNS TABLE (kind text, message text, fix text, fix_function text, fix_arguments jsonb)
 	LANGUAGE C STABLE ROWS 5 AS 'MODULE_PATHNAME', 'jobq_explain_job';
@@ -16,6 +36,7 @@ The reasons it can give are:
 - Other jobs of the group are before it, or the group waits for its rate limit or is blocked by a
   dead letter.
 - The queue has reached a limit.
+- A silent worker or a hung job holds the slots of the queue, or the group.
 - The handler does not exist or is stopped, or no process is free to run it or can start.
 - Transactions that took the job were rolled back, or another transaction has locked it.
 - The database is a copy that was not adopted, or jobq.enabled is off.';
@@ -36,7 +57,8 @@ CREATE FUNCTION jobq.problems(min_wait interval DEFAULT '1 min')
 COMMENT ON FUNCTION jobq.problems IS
 'Returns what keeps jobs from running, with a row for each cause and the worst first: paused queues
 with jobs, queues without workers, blocked groups, dead jobs, silent workers, and more. The page
-about monitoring has the list.
+about monitoring has the list. A failure stays until a person has dealt with it, or a later run has
+succeeded.
 
 Columns:
 - kind: a word for programs

@@ -88,6 +88,18 @@ it fails with 22023, and only schedule() with another time zone helps.
 
 Errors: 42704 and 42501 as in run_schedule().';
 
+CREATE VIEW jobq_internal.last_outcome AS
+SELECT DISTINCT ON (o.job_id) o.job_id, o.queue_id, o.ended,
+	CASE WHEN j.id IS NULL THEN CASE o.state WHEN 'c' THEN 'completed' WHEN 'x' THEN 'cancelled'
+		WHEN 'e' THEN 'expired' WHEN 'd' THEN 'dead' ELSE 'deleted' END END AS state,
+	CASE WHEN j.id IS NULL THEN o.error END AS error
+FROM jobq_internal.outcome o LEFT JOIN jobq_internal.job j ON j.id = o.job_id
+WHERE jobq_internal.may_read(o.queue_id)
+ORDER BY o.job_id, o.state = 'c' DESC, o.ended DESC, o.state = 'd';
+COMMENT ON VIEW jobq_internal.last_outcome IS
+'Internal: how the job of a run has ended, also after it has left the history. state is NULL while a
+job that has died is live again.';
+
 CREATE VIEW jobq.schedules WITH (security_barrier) AS
 SELECT s.name,
 	q.name AS queue,
@@ -118,7 +130,10 @@ SELECT s.name,
 	nullif(s.options -> 'headers', 'null') AS headers,
 	s.jitter,
 	(s.options ->> 'cost')::int AS cost,
-	(SELECT j.state FROM jobq.job(s.last_job) j) AS last_job_state
+	coalesce((SELECT o.state FROM jobq_internal.last_outcome o WHERE o.job_id = s.last_job),
+		(SELECT j.state FROM jobq.job(s.last_job) j)) AS last_job_state,
+	(SELECT o.error FROM jobq_internal.last_outcome o WHERE o.job_id = s.last_job)
+		AS last_job_error
 FROM jobq_internal.schedule s
 	LEFT JOIN jobq_internal.queue q ON q.id = s.queue_id
 WHERE jobq_internal.may_read(s.queue_id);
@@ -136,7 +151,8 @@ COMMENT ON COLUMN jobq.schedules.last_run_at IS
 'The latest time that the scheduler has processed, whatever the outcome.';
 COMMENT ON COLUMN jobq.schedules.last_job_id IS 'The last job that was enqueued.';
 COMMENT ON COLUMN jobq.schedules.last_job_state IS
-'The state of that job, as in the view jobs. NULL if it is no longer kept.';
+'The state of that job, as in schedule_runs.';
+COMMENT ON COLUMN jobq.schedules.last_job_error IS 'The error of which that job has died.';
 COMMENT ON COLUMN jobq.schedules.last_outcome IS
 '`enqueued`, `skipped`, `missed` or `failed`, as in the view schedule_runs.';
 COMMENT ON COLUMN jobq.schedules.last_error IS
@@ -145,7 +161,9 @@ COMMENT ON COLUMN jobq.schedules.next_run_at IS 'When the schedule enqueues its 
 
 CREATE VIEW jobq.schedule_runs WITH (security_barrier) AS
 SELECT r.schedule, r.instant AS scheduled_at, r.outcome, r.job_id, r.at, r.detail,
-	(SELECT j.state FROM jobq.job(r.job_id) j) AS job_state
+	coalesce((SELECT o.state FROM jobq_internal.last_outcome o WHERE o.job_id = r.job_id),
+		(SELECT j.state FROM jobq.job(r.job_id) j)) AS job_state,
+	(SELECT o.error FROM jobq_internal.last_outcome o WHERE o.job_id = r.job_id) AS job_error
 FROM jobq_internal.schedule_run r
 	JOIN jobq_internal.schedule s ON s.name = r.schedule
 WHERE jobq_internal.may_read(s.queue_id);
@@ -160,33 +178,46 @@ COMMENT ON COLUMN jobq.schedule_runs.outcome IS
 - failed: The job could not be enqueued.
 - paused, resumed: A role has called pause_schedule() or resume_schedule().';
 COMMENT ON COLUMN jobq.schedule_runs.job_state IS
-'The state of the job, as in the view jobs. NULL if there is no job, or if it is no longer kept.';
+'The state of the job, as in the view jobs, or deleted if it was deleted before its end. It stays
+when the job has left the history or the dead letters. NULL if there is no job.';
+COMMENT ON COLUMN jobq.schedule_runs.job_error IS 'The error of which the job has died.';
 COMMENT ON COLUMN jobq.schedule_runs.detail IS
 'If failed, the error. If skipped, the job that was not finished. If missed, since when all times
 were missed. If a user has paused, resumed or run the schedule, the role of that user.';
 
--- A run by hand after a missed time makes up for it.
+-- A run that was missed, or whose job has died or expired, counts until a later job has completed.
+-- A run by hand or a redrive makes up for it at once. A job that was cancelled or deleted does not.
 CREATE VIEW jobq_internal.schedule_problem AS
-SELECT s.name, s.queue_id, p.kind, p.since, p.detail
+SELECT s.name, s.queue_id, p.kind, p.since, p.detail, p.job_id, s.last_job
 FROM jobq_internal.schedule s
 	CROSS JOIN LATERAL (
-		SELECT 'broken' AS kind, s.last_run AS since, s.last_error AS detail
-		WHERE s.next_run IS NULL AND NOT s.finished
+		SELECT 'paused' AS kind, s.changed AS since, NULL AS detail, NULL::bigint AS job_id
+		WHERE s.paused
 		UNION ALL
-		SELECT 'failed', s.last_run, s.last_error WHERE s.last_outcome = 'failed'
+		SELECT 'broken', s.last_run, s.last_error, NULL WHERE s.next_run IS NULL AND NOT s.finished
 		UNION ALL
-		SELECT 'late', s.next_run, NULL WHERE s.next_run < jobq.clock() - interval '1 min'
+		SELECT 'failed', s.last_run, s.last_error, NULL WHERE s.last_outcome = 'failed'
 		UNION ALL
-		SELECT 'missed', r.instant, r.detail
-		FROM (
-			SELECT * FROM jobq_internal.schedule_run r
-			WHERE r.schedule = s.name AND (r.outcome = 'missed' OR r.detail LIKE 'run by %')
+		SELECT 'late', s.next_run, NULL, NULL WHERE s.next_run < jobq.clock() - interval '1 min'
+		UNION ALL
+		SELECT * FROM (
+			SELECT coalesce(o.state, r.outcome) AS kind, coalesce(o.ended, r.instant),
+				CASE r.outcome WHEN 'missed' THEN r.detail ELSE o.error END, r.job_id
+			FROM (
+					SELECT * FROM jobq_internal.schedule_run r WHERE r.schedule = s.name
+					ORDER BY r.instant DESC OFFSET 0) r
+				LEFT JOIN LATERAL (
+					SELECT * FROM jobq_internal.last_outcome o WHERE o.job_id = r.job_id OFFSET 0) o
+					ON o.queue_id = s.queue_id
+			WHERE (r.outcome = 'missed' OR r.detail LIKE 'run by %' OR o.job_id IS NOT NULL)
+				AND (o.state IN ('cancelled', 'deleted')) IS NOT TRUE
 			ORDER BY r.instant DESC LIMIT 1) r
-		WHERE r.outcome = 'missed' AND r.at > jobq.clock() - interval '1 day'
+		WHERE r.kind IN ('missed', 'dead', 'expired')
 		UNION ALL
-		SELECT 'skipped', r.instant, r.detail FROM jobq_internal.schedule_run r
+		SELECT 'skipped', r.instant, r.detail, NULL FROM jobq_internal.schedule_run r
 		WHERE s.last_outcome = 'skipped' AND r.schedule = s.name AND r.instant = s.last_run
 		LIMIT 1) p
-WHERE s.enabled;
+WHERE s.enabled OR s.paused AND s.declared_enabled;
 COMMENT ON VIEW jobq_internal.schedule_problem IS
-'One row per schedule of which a run has not happened, for problems() and the metrics.';
+'One row per schedule that is paused, or of which a run has not happened or not succeeded, for
+problems() and the metrics.';

@@ -355,12 +355,12 @@ CREATE INDEX outcome_job ON jobq_internal.outcome (job_id);
 CREATE INDEX outcome_check_at ON jobq_internal.outcome (check_at);
 ALTER TABLE jobq_internal.outcome REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.outcome IS
-'How a job has ended, while jobq_internal.member names it. state: c completed, x cancelled, e
-expired, d dead, r deleted. A job can have several rows, for example after a redrive. Then its
-completion counts, or else the latest end. revived is a number from the ids of jobs. It says when a
-dead job was redriven or completed, if some dependents did not know of its death yet, or a
-cancellation was unfinished. The death counts for the older rows of jobq_internal.dependency and
-jobq_internal.unresolved.';
+'How a job has ended, while jobq_internal.member or jobq_internal.schedule_run names it. state: c
+completed, x cancelled, e expired, d dead, r deleted. A job can have several rows, for example after
+a redrive. Then its completion counts, or else the latest end. revived is a number from the ids of
+jobs. It says when a dead job was redriven or completed, if some dependents did not know of its
+death yet, or a cancellation was unfinished. The death counts for the older rows of
+jobq_internal.dependency and jobq_internal.unresolved.';
 
 -- Groups. A group has a row in job_group while it has a ticket, which is in ready, delayed,
 -- blocked_group or lease. An idle group has neither. Its jobs wait in group_backlog in the order of
@@ -592,6 +592,9 @@ CREATE INDEX dead_letter_error ON jobq_internal.dead_letter
 	(queue_id, (jobq._error_kind(coalesce(last_error, reason)) COLLATE "C"), died, id);
 CREATE INDEX dead_letter_key ON jobq_internal.dead_letter (queue_id, unique_key)
 	WHERE unique_key IS NOT NULL AND NOT outdated;
+-- Those that need a person, for problems().
+CREATE INDEX dead_letter_open ON jobq_internal.dead_letter (queue_id, died)
+	WHERE NOT outdated OR reason = 'expired';
 COMMENT ON TABLE jobq_internal.dead_letter IS
 'One row per dead letter: the whole job, and why it died. Kept until it is redriven or deleted, or
 until keep_dead has passed. started and worker are those of the last attempt. token is set if its
@@ -823,6 +826,7 @@ CREATE TABLE jobq_internal.schedule_run (
 	detail   text,
 	PRIMARY KEY (schedule, instant)
 );
+CREATE INDEX schedule_run_job ON jobq_internal.schedule_run (job_id);
 COMMENT ON TABLE jobq_internal.schedule_run IS
 'The latest 100 times of each schedule, and what happened at each of them. The scheduler never runs
 a time again that has a row here.';

@@ -18,6 +18,7 @@
 #include "executor/executor.h"
 #include "nodes/makefuncs.h"
 #include "storage/lmgr.h"
+#include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
@@ -224,6 +225,9 @@ index_wants(StoreTable *t, int n, TupleTableSlot *slot)
 	if (t->which == TABLE_DEAD_LETTER && n == INDEX_DEAD_LETTER_KEY)
 		return !slot->tts_isnull[Anum_dead_letter_unique_key - 1] &&
 			   !slot_flag(slot, Anum_dead_letter_outdated);
+	if (t->which == TABLE_DEAD_LETTER && n == INDEX_DEAD_LETTER_OPEN)
+		return !slot_flag(slot, Anum_dead_letter_outdated) ||
+			   strcmp(text_to_cstring(slot_text(slot, Anum_dead_letter_reason)), "expired") == 0;
 	if (t->which == TABLE_JOB && n == INDEX_JOB_EXPIRES)
 		return !slot->tts_isnull[Anum_job_expires - 1];
 	if (t->which == TABLE_LEASE && n == INDEX_LEASE_HOLDER)

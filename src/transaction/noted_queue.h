@@ -30,6 +30,7 @@ typedef struct NotedQueue
 	int reserved;       /* share of this transaction in slot->reserved */
 	TimestampTz due;    /* when the earliest new ticket in delayed is due */
 	int64 retrying_job; /* the last one that has used its third or a later attempt; 0: none */
+	int64 dead_job;     /* the last one that has died; 0: none */
 	int64 counts[NUM_COUNTERS];
 	NotedTimes *times[NUM_TIMES]; /* in the memory of the transaction; NULL: none */
 } NotedQueue;

@@ -238,6 +238,14 @@ xact_repeated_failure(QueueInfo *queue, int64 job_id)
 	xact_note_queue(queue)->retrying_job = job_id;
 }
 
+/* Counts the death of a job, and notes it for the log of the server. */
+void
+xact_died(QueueInfo *queue, int64 job_id)
+{
+	xact_count(queue, TOTAL_DEAD, 1);
+	xact_note_queue(queue)->dead_job = job_id;
+}
+
 /* Adds n to slot->reserved, until the transaction ends. The queue must have a slot. */
 void
 xact_reserve_jobs(QueueInfo *queue, int n)
@@ -467,6 +475,13 @@ apply_queue(NotedQueue *p, bool seen)
 		{
 			slot->last_repeated_failure = now;
 			slot->retrying_job = p->retrying_job;
+		}
+		if (p->dead_job != 0)
+		{
+			if (slot->unlogged_deaths == 0)
+				tell_scheduler(TASK_LOG_DEATHS, DT_NOBEGIN);
+			slot->unlogged_deaths += p->counts[TOTAL_DEAD];
+			slot->dead_job = p->dead_job;
 		}
 		for (int i = counted ? NUM_GAUGES : 0; i < NUM_COUNTERS; i++)
 			slot->counts[i] += p->counts[i];

@@ -43,6 +43,7 @@ extern void xact_call_begin(DbSlot *db);
 extern void xact_call_end(bool may_be_lost);
 
 extern void xact_count(QueueInfo *queue, JobqCounter counter, int64 delta);
+extern void xact_died(QueueInfo *queue, int64 job_id);
 extern void xact_repeated_failure(QueueInfo *queue, int64 job_id);
 extern void xact_time(QueueInfo *queue, JobqTime what, int64 usecs);
 extern void xact_made_ready(QueueInfo *queue, int lane, int priority, int64 lo, int64 hi, int n);

@@ -33,7 +33,7 @@ REASONS = {
 }
 
 # The fixes about which a person must decide.
-DECISIONS = "purge_queue", "alter_queue", "adopt", "run_now", "close_batch", "signal"
+DECISIONS = "cancel", "purge_queue", "alter_queue", "adopt", "run_now", "close_batch", "signal"
 
 
 def read_jobs(server, job_ids=None):
@@ -187,6 +187,10 @@ def check_problems(server, model):
         if time + 15 > model.now:
             expected.add(("retrying_jobs", queue, None))
     same("the set of missing problems", expected - shown, set(), rule=23)
+    about_deaths = "dead_jobs", "dead_schedule", "group_blocked"
+    reported = {queue for kind, queue, _ in shown if kind in about_deaths}
+    unseen = {job.queue for job in model.having("dead") if not job.outdated} - reported
+    same("the set of queues whose dead letters are not reported", unseen, set(), rule=23)
     for kind, _, _, fix, function, arguments in problems:
         if function:
             same(f"whether {fix} is a comment", fix.startswith("-- "), function in DECISIONS, 23)

@@ -52,6 +52,15 @@ export function fixButton(p, style) {
 					'its work on them is lost.',
 			});
 		}
+		case 'cancel': {
+			const [id] = values.match(/\d+/);
+			return make('Cancel job', 'The handler is interrupted.', {
+				values: { job_ids: [id] },
+				style: 'danger',
+				ask: `Cancel job ${id}?`,
+				no: 'Keep it',
+			});
+		}
 		case 'alter_queue': {
 			const limit = Object.entries(JSON.parse(values));
 			const [argument, value] = limit.find(([name]) => name !== 'queue');

@@ -29,6 +29,8 @@ const KINDS = {
 	no_executor: ['No executor', p => `No executor runs the handlers of ${p.queue}`],
 	unconfirmed_handler: ['Not confirmed', p => `A handler of ${p.queue} is not confirmed`],
 	unconfirmed_backoff: ['Not confirmed', p => `The backoff of ${p.queue} is not confirmed`],
+	unusable_handler: ['Handler broken', p => `A handler of ${p.queue} cannot run`],
+	unusable_backoff: ['Backoff broken', p => `The backoff function of ${p.queue} cannot run`],
 	outbox_stalled: ['Outbox stalled', p => `Outbox ${p.key} is stalled`],
 	outbox_refused: ['Jobs refused', p => `Jobs of outbox ${p.key} were refused`],
 	silent_worker: [
@@ -47,6 +49,9 @@ const KINDS = {
 	open_batch: ['Batch open', p => `Batch ${p.key} in ${p.queue} was left open`],
 	dead_jobs: ['Dead letters', p => `${count(p.jobs, 'job')} in ${p.queue} died${deaths(p)}`],
 	broken_schedule: ['Schedule broken', p => `Schedule ${p.key} is broken`],
+	unusable_schedule: ['Schedule broken', p => `Schedule ${p.key} may not enqueue its jobs`],
+	dead_schedule: ['Run failed', p => `The job of schedule ${p.key} did not complete`],
+	paused_schedule: ['Schedule paused', p => `Schedule ${p.key} is paused`],
 	failed_schedule: ['Schedule failed', p => `Schedule ${p.key} could not enqueue its job`],
 	late_schedule: ['Schedule late', p => `Schedule ${p.key} is overdue`],
 	missed_schedule: ['Run missed', p => `Schedule ${p.key} has missed a run`],
@@ -62,6 +67,7 @@ const KINDS = {
 	concurrency: ['At limit', p => `All slots of ${p.queue} are in use`],
 	handler_concurrency: ['At limit', p => `The handlers of ${p.queue} are at their limit`],
 	overdue_history: ['History overdue', () => 'Old history cannot be deleted'],
+	dead_rows: ['Vacuum behind', p => `Vacuum does not clean ${p.key}`],
 	bloated_index: ['Index bloated', p => `Index ${p.key} is bloated`],
 };
 

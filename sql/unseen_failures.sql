@@ -1,0 +1,109 @@
+-- A failure stays in problems() until it is dealt with, and all functions name the same cause.
+\i sql/include/setup.sql
+\pset format unaligned
+\pset tuples_only on
+SET client_min_messages = warning;
+SET timezone = 'UTC';
+SET datestyle = 'ISO';
+SELECT to_char(now() + '1 year', '"at" YYYY-MM-DD HH24:MI') AS next_year \gset
+CREATE VIEW shown AS SELECT kind, queue, fix_function, masked(message) FROM jobq.problems();
+CREATE VIEW runs AS SELECT job_state, job_error FROM jobq.schedule_runs WHERE job_id IS NOT NULL ORDER BY scheduled_at;
+
+-- The nightly job dies. Two days later it is still a problem, and so is a dead letter.
+SELECT jobq.create_queue('night', max_attempts => 1, keep_completed => '0');
+SELECT jobq.schedule('nightly', :'next_year', 'night', expires_in => '1 h') IS NOT NULL;
+SELECT jobq.run_schedule('nightly') AS job \gset
+SELECT jobq.enqueue('night', headers => '{"schedule": "nightly", "scheduled_at": "2999-01-01"}') AS other \gset
+SELECT jobq.fail(job_id, token, 'disk full') FROM jobq.dequeue('night', 2);
+SELECT jobq.test_clock('2 days') > now();
+CALL becomes_true('SELECT count(*) = 1 FROM jobq_internal.outcome');
+TABLE shown;
+-- A job that only has the headers of a schedule changes nothing of it.
+SELECT jobq.redrive('night', ARRAY[:other]);
+SELECT jobq.complete(job_id, token) FROM jobq.dequeue('night');
+TABLE shown;
+-- A redrive ends the problem. The run keeps its outcome when its dead letter is gone.
+SELECT jobq.redrive('night', ARRAY[:job]);
+TABLE shown;
+TABLE runs;
+SELECT jobq.fail(job_id, token, 'still full') FROM jobq.dequeue('night');
+SELECT status FROM jobq.delete_jobs(ARRAY[:job]);
+TABLE shown;
+SELECT last_job_state, last_job_error FROM jobq.schedules;
+-- A run that was cancelled does not make up for it, and one that has expired has failed.
+SELECT jobq.cancel(jobq.run_schedule('nightly'));
+TABLE shown;
+SELECT jobq.run_schedule('nightly') > 0;
+SELECT jobq.test_clock('2 days 2 h') > now();
+CALL becomes_true($$SELECT last_job_state = 'expired' FROM jobq.schedules$$);
+TABLE shown;
+SELECT jobq.run_schedule('nightly') > 0;
+SELECT jobq.complete(job_id, token) FROM jobq.dequeue('night');
+TABLE shown;
+TABLE runs;
+SELECT jobq.pause_schedule('nightly');
+TABLE shown;
+SELECT jobq.unschedule('nightly');
+
+-- Cancelled dead letters hide no others. A job that waits for one that is not listed has its own row.
+SELECT jobq.enqueue('night') AS job \gset
+SELECT jobq.enqueue('night', after => ARRAY[:job]) > 0;
+SELECT jobq.fail(job_id, token, 'first') FROM jobq.dequeue('night');
+SELECT count(*) FROM jobq.enqueue_many('night', (SELECT jsonb_agg(0) FROM generate_series(1, 100)));
+SELECT count(jobq.fail(job_id, token, 'later')) FROM jobq.dequeue('night', 100);
+TABLE shown;
+SELECT count(jobq.cancel(job_id)) FROM jobq.dead_letters WHERE job_id <> :job;
+TABLE shown;
+SELECT jobq.drop_queue('night', force => true);
+
+-- Code that cannot run is a problem before a job fails.
+CREATE ROLE regress_jobq_app;
+CREATE FUNCTION work(jsonb) RETURNS void LANGUAGE sql AS '';
+CREATE FUNCTION later(int, text) RETURNS interval RETURN interval '1 s';
+SELECT jobq.create_queue('code', backoff => 'function', backoff_function => 'later');
+SELECT jobq.grant_queue('code', 'regress_jobq_app', '{manage}');
+SET ROLE regress_jobq_app;
+SELECT jobq.set_handler('code', 'work'), jobq.schedule('yearly', :'next_year', 'code') IS NOT NULL;
+RESET ROLE;
+TABLE shown;
+REVOKE EXECUTE ON FUNCTION work FROM PUBLIC;
+SELECT jobq.revoke_queue('code', 'regress_jobq_app', '{manage}');
+DROP FUNCTION later;
+TABLE shown;
+DROP FUNCTION work;
+SELECT * FROM shown WHERE kind = 'unusable_handler';
+SELECT kind FROM jobq.explain_queue('code') WHERE kind LIKE 'unusable%';
+SELECT jobq.drop_queue('code', force => true);
+
+-- The fixes of a job, of its queue and of all problems.
+CREATE FUNCTION fixes(job bigint) RETURNS TABLE (source text, kind text, fix text) LANGUAGE sql AS $$
+	SELECT 'job', kind, fix_function || fix_arguments FROM jobq.explain_job(job) WHERE fix_function IS NOT NULL
+	UNION ALL
+	SELECT 'queue', e.kind, fix_function || fix_arguments FROM jobq.job(job) j, jobq.explain_queue(j.queue) e WHERE fix_function IS NOT NULL
+	UNION ALL
+	SELECT 'problems', kind, concat(fix_function, fix_arguments) FROM jobq.problems() WHERE waiting > 0
+$$;
+
+-- A silent worker in another queue holds all slots of a shared limit.
+SELECT jobq.create_queue(q, concurrency => 2, limit_name => 'api', lease => '20 min') FROM unnest('{a,b}'::text[]) q;
+CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
+SELECT count(*) FROM jobq.enqueue_many('a', '[1, 2]');
+SELECT count(*) FROM jobq.dequeue('a', 2, worker => 'gone');
+SELECT jobq.enqueue('b') AS job \gset
+SELECT jobq.test_clock('2 days 2 h 2 min') > now();
+SELECT source, kind FROM fixes(:job);
+SELECT jobq.test_clock('2 days 2 h 9 min') > now();
+SELECT * FROM fixes(:job);
+SELECT jobq.end_leases('gone', 'a');
+SELECT job_id = :job FROM jobq.dequeue('b');
+SELECT jobq.drop_queue(q, force => true) FROM unnest('{a,b}'::text[]) q;
+
+-- A hung job holds a group.
+SELECT jobq.create_queue('orders', group_lease => '30 days');
+CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
+SELECT max(jobq.enqueue('orders', group_key => 'ann')) AS job FROM generate_series(1, 2) \gset
+SELECT count(*) FROM jobq.dequeue('orders', group_batch => 1, worker => 'w');
+SELECT jobq.test_clock('2 days 4 h') > now();
+SELECT * FROM fixes(:job);
+SELECT jobq.drop_queue('orders', force => true);
+SELECT * FROM jobq.verify();

@@ -1,0 +1,36 @@
+/*-------------------------------------------------------------------------
+ *
+ * schedule_owner.c
+ *		Whether the role of a schedule may enqueue its jobs, for the scheduler and for problems().
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "utils/acl.h"
+
+#include "cache/privileges.h"
+#include "cache/schedule_owner.h"
+
+/* Raises an error if the role that created a schedule can no longer enqueue jobs to its queue. */
+void
+schedule_check_owner(const char *owner, int32 queue_id)
+{
+	Oid role = get_role_oid(owner, true);
+	QueueInfo *queue = queue_by_id(queue_id);
+
+	if (!OidIsValid(role))
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
+						errmsg("the role that created the schedule does not exist"),
+						errhint("Have another role call jobq.schedule().")));
+	if (queue == NULL)
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
+						errmsg("the queue of the schedule does not exist")));
+	if ((privileges_of(queue, role) & PRIVILEGES_FIRE) == 0)
+		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+						errmsg("role \"%s\", which created the schedule, may not"
+							   " enqueue to queue \"%s\"",
+							   owner, queue->name),
+						errhint("Grant it the privilege enqueue with jobq.grant_queue(), or have"
+								" another role call jobq.schedule().")));
+}

@@ -1,0 +1,25 @@
+/* explain_holders.h: silent workers and hung jobs, and the jobs that wait because of them */
+#ifndef JOBQ_EXPLAIN_HOLDERS_H
+#define JOBQ_EXPLAIN_HOLDERS_H
+
+#include "jobq.h"
+
+#include "monitoring/queue_stats.h"
+#include "monitoring/reason.h"
+
+/* The silent workers and hung jobs of some queues. */
+typedef struct Holders
+{
+	const QueueStats *stats; /* of these queues */
+	int n;
+	TimestampTz now;
+	ReasonList list;
+} Holders;
+
+extern void holders_find(Holders *holders, const QueueStats *stats, int n, TimestampTz now);
+extern Reason *holders_cause(Holders *holders, const QueueInfo *queue, const char *obstacle,
+							 const char *group_key);
+extern void explain_holder(ReasonList *list, int first, DbSlot *db, QueueInfo *queue,
+						   const char *group_key);
+
+#endif

@@ -1,0 +1,216 @@
+/*-------------------------------------------------------------------------
+ *
+ * explain_schedules.c
+ *		The part of problems() about schedules: runs that have not happened, have not succeeded, or
+ *		will fail.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "catalog/pg_type.h"
+#include "miscadmin.h"
+#include "utils/builtins.h"
+
+#include "base/subtransaction.h"
+#include "cache/queue_cache.h"
+#include "cache/schedule_owner.h"
+#include "cache/spi.h"
+#include "monitoring/explain_schedules.h"
+#include "store/store.h"
+
+#define MAX_UNUSABLE 100
+
+/* The columns of the statement in explain_schedules(). */
+enum
+{
+	COLUMN_QUEUE = 1,
+	COLUMN_NAME,
+	COLUMN_KIND,
+	COLUMN_SINCE,
+	COLUMN_DETAIL,
+	COLUMN_JOB,
+	COLUMN_DEAD_LETTER, /* the same job, if it is a dead letter that is not outdated */
+	COLUMN_LIVE_JOB     /* the last job of the schedule, if it has not ended */
+};
+
+/* A role whose schedules enqueue jobs to a queue. */
+typedef struct Owner
+{
+	char *role;
+	int32 queue_id;
+} Owner;
+
+static bool
+check_owner(void *arg)
+{
+	const Owner *owner = arg;
+
+	schedule_check_owner(owner->role, owner->queue_id);
+	return true;
+}
+
+/* Finds the schedules whose next run will fail, because their roles are gone or may not enqueue. */
+static void
+explain_owners(ReasonList *list, Datum queue_ids, MemoryContext context)
+{
+	static SpiStatement find = {
+		.sql = "SELECT s.owner::text, s.queue_id::bigint, s.name FROM jobq_internal.schedule s"
+			   " WHERE s.queue_id = ANY ($1) AND s.next_run IS NOT NULL ORDER BY 1, 2, 3",
+		.result = SPI_OK_SELECT,
+		.nargs = 1,
+		.argtypes = {INT4ARRAYOID}};
+	uint64 n = spi_run(&find, &queue_ids, NULL);
+	int limit = list->n + MAX_UNUSABLE;
+	ErrorData *error = NULL;
+	Owner *owners;
+	char **names;
+
+	/* The check can run statements of its own, so all rows are read before. */
+	MemoryContextSwitchTo(context);
+	owners = palloc((n + 1) * sizeof(Owner));
+	names = palloc((n + 1) * sizeof(char *));
+	for (uint64 i = 0; i < n; i++)
+	{
+		owners[i] = (Owner){spi_text(i, 1), (int32) spi_number(i, 2)};
+		names[i] = spi_text(i, 3);
+	}
+	for (uint64 i = 0; i < n && list->n < limit; i++)
+	{
+		QueueInfo *queue = queue_by_id(owners[i].queue_id);
+
+		CHECK_FOR_INTERRUPTS();
+		if (i == 0 || owners[i].queue_id != owners[i - 1].queue_id ||
+			strcmp(owners[i].role, owners[i - 1].role) != 0)
+			error = subtransaction_try(check_owner, &owners[i]);
+		if (error == NULL || queue == NULL)
+			continue;
+		reason_add(list, "unusable_schedule", "Schedule \"%s\" cannot enqueue its jobs: %s. %s",
+				   names[i], error->message, error->hint);
+		list->reasons[list->n - 1].queue = queue->name;
+		list->reasons[list->n - 1].key = names[i];
+	}
+}
+
+/* Returns true if one of the sentences from `first` on is about this schedule. */
+static bool
+is_explained(const ReasonList *list, int first, const char *name)
+{
+	for (int i = first; i < list->n; i++)
+		if (strcmp(list->reasons[i].key, name) == 0)
+			return true;
+	return false;
+}
+
+/* Reports the job of a schedule that has died or expired. error can be NULL. */
+static void
+explain_dead_run(ReasonList *list, uint64 row, const char *schedule, const char *error)
+{
+	int64 job_id = spi_number(row, COLUMN_JOB);
+	Reason *problem;
+
+	reason_add(list, "dead_schedule", "Job " INT64_FORMAT " of schedule \"%s\" %s at %s.%s%s",
+			   job_id, schedule,
+			   strcmp(spi_text(row, COLUMN_KIND), "dead") == 0 ? "died" : "expired",
+			   reason_time(spi_number(row, COLUMN_SINCE)), error ? " Last error: " : "",
+			   error ? reason_error(error) : "");
+	if (spi_number(row, COLUMN_DEAD_LETTER) != 0)
+		reason_fix(list, "redrive",
+				   reason_arguments("{\"queue\": %s, \"job_ids\": [" INT64_FORMAT "]}",
+									reason_quote(spi_text(row, COLUMN_QUEUE)), job_id));
+	else if (spi_number(row, COLUMN_LIVE_JOB) == 0)
+		reason_fix(list, "run_schedule",
+				   reason_arguments("{\"name\": %s}", reason_quote(schedule)));
+	problem = &list->reasons[list->n - 1];
+	problem->jobs = 1;
+	problem->job_id = job_id;
+	problem->error = error;
+}
+
+/* Adds the sentence for a row of the view schedule_problem. */
+static void
+explain_run(ReasonList *list, uint64 row, const char *name)
+{
+	const char *kind = spi_text(row, COLUMN_KIND);
+	const char *since = reason_time(spi_number(row, COLUMN_SINCE));
+	const char *whole = spi_text(row, COLUMN_DETAIL);
+	const char *line = whole ? store_error_line(cstring_to_text(whole)) : NULL;
+	const char *detail = line ? psprintf(": %s", reason_error(line)) : "";
+	const char *fix = NULL;
+
+	if (spi_number(row, COLUMN_JOB) != 0)
+		explain_dead_run(list, row, name, line);
+	else if (strcmp(kind, "paused") == 0)
+	{
+		reason_add(list, "paused_schedule", "Schedule \"%s\" is paused, and enqueues no jobs.",
+				   name);
+		fix = "resume_schedule";
+	}
+	else if (strcmp(kind, "broken") == 0)
+	{
+		reason_add(list, "broken_schedule",
+				   "Schedule \"%s\" is broken and has no next time%s. If this stays so, call"
+				   " schedule() with another time zone.",
+				   name, detail);
+		fix = "resume_schedule";
+	}
+	else if (strcmp(kind, "failed") == 0)
+	{
+		reason_add(list, "failed_schedule", "The last run of schedule \"%s\" failed%s.", name,
+				   detail);
+		fix = "run_schedule";
+	}
+	else if (strcmp(kind, "missed") == 0)
+	{
+		reason_add(list, "missed_schedule", "Schedule \"%s\" has missed its run at %s%s.", name,
+				   since, detail);
+		fix = "run_schedule";
+	}
+	else if (strcmp(kind, "late") == 0)
+		reason_add(list, "late_schedule",
+				   "Schedule \"%s\" is overdue since %s. An open transaction has changed it,"
+				   " or the scheduler is busy or cannot run.",
+				   name, since);
+	else
+		reason_add(list, "skipped_schedule", "Schedule \"%s\" has skipped its last run%s.", name,
+				   detail);
+	if (fix)
+		reason_fix(list, fix, reason_arguments("{\"name\": %s}", reason_quote(name)));
+}
+
+/*
+ * Adds at most one problem for each schedule of the queues in an array of ids. The caller has
+ * called spi_begin(). The sentences live in the given context, which is the current one afterwards.
+ */
+void
+explain_schedules(ReasonList *list, Datum queue_ids, MemoryContext context)
+{
+	static SpiStatement find = {
+		.sql = "SELECT q.name, s.name, s.kind, s.since, left(s.detail, 1000), s.job_id,"
+			   " (SELECT d.id FROM jobq_internal.dead_letter d WHERE d.id = s.job_id"
+			   " AND NOT d.outdated),"
+			   " (SELECT j.id FROM jobq_internal.job j WHERE j.id = s.last_job)"
+			   " FROM jobq_internal.schedule_problem s JOIN jobq_internal.queue q"
+			   " ON q.id = s.queue_id WHERE s.queue_id = ANY ($1)"
+			   " ORDER BY s.kind, s.since LIMIT 100",
+		.result = SPI_OK_SELECT,
+		.nargs = 1,
+		.argtypes = {INT4ARRAYOID}};
+	int first = list->n;
+	uint64 n;
+
+	explain_owners(list, queue_ids, context);
+	n = spi_run(&find, &queue_ids, NULL);
+	MemoryContextSwitchTo(context);
+	for (uint64 row = 0; row < n; row++)
+	{
+		const char *name = spi_text(row, COLUMN_NAME);
+
+		if (is_explained(list, first, name))
+			continue;
+		explain_run(list, row, name);
+		list->reasons[list->n - 1].queue = spi_text(row, COLUMN_QUEUE);
+		list->reasons[list->n - 1].key = name;
+		list->reasons[list->n - 1].since = spi_number(row, COLUMN_SINCE);
+	}
+}
