@@ -35,7 +35,7 @@ SELECT jobq.enqueue('q', '"c"', unique_key => 'k', after => ARRAY[:first]) > 0;
 SELECT take('q'), done('first');
 TABLE unfinished;
 SELECT jobq.cancel(id('c')), jobq.open_batch('q', '"d"', unique_key => 'k') > 0;
-SELECT run_now(ARRAY[id('d')]);
+SELECT status FROM jobq.run_now(ARRAY[id('d')]);
 TABLE unfinished;
 SELECT * FROM jobq.verify();
 SELECT jobq.end_leases(coalesce(worker, '')) FROM jobq.job(id('b'));

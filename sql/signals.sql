@@ -24,7 +24,10 @@ SELECT take('work');
 SELECT suspended('a', 'paid'), suspended('a', 'paid'), suspended('a', 'shipped');
 SELECT suspended('a', 'never');
 SELECT explained('a');
-SELECT run_now(ARRAY[id('a')]);
+-- Neither run_now() nor alter_job() ends the wait, and both say so.
+SELECT status FROM jobq.run_now(ARRAY[id('a')]);
+SELECT take('work'), suspended('a', 'never');
+SELECT jobq.alter_job(id('a'), run_at => now());
 SELECT take('work');
 SELECT suspended('a', 'paid'), suspended('a', 'never');
 SELECT jobq.signal(id('a'), 'never');

@@ -54,6 +54,6 @@ CREATE FUNCTION explanation(job_id bigint) RETURNS text LANGUAGE sql STABLE AS $
 $$;
 -- Call the functions of jobq with these names, and return how many jobs they have changed.
 CREATE FUNCTION run_now(bigint[]) RETURNS bigint LANGUAGE sql SET search_path = pg_catalog AS
-	$$SELECT count(DISTINCT job_id) FROM jobq.run_now($1) WHERE status = 'ok'$$;
+	$$SELECT count(DISTINCT job_id) FROM jobq.run_now($1) WHERE status IN ('ok', 'replayed', 'pending')$$;
 CREATE FUNCTION delete_jobs(bigint[]) RETURNS bigint LANGUAGE sql SET search_path = pg_catalog AS
 	$$SELECT count(DISTINCT job_id) FROM jobq.delete_jobs($1) WHERE status = 'ok'$$;

@@ -414,6 +414,9 @@ change_waiting(Work *w, const Change *change)
 	if (change->run_at && waited->suspended)
 	{
 		/* A new time wakes the job, also from await(). */
+		ereport(NOTICE, (errmsg("run_at does not end the wait of a suspended job"),
+						 errdetail("The job runs at that time, and repeats its wait."),
+						 errhint("To end a wait for a signal, call jobq.signal().")));
 		dependency_left(w->job);
 		waited->suspended = false;
 		waited->visible_at = *change->run_at;
@@ -479,10 +482,14 @@ jobq_alter_job(PG_FUNCTION_ARGS)
 	PG_RETURN_VOID();
 }
 
-/* Ends the wait of the delayed, suspended or pending job that was taken with this snapshot. */
-static void
+/*
+ * Wakes the delayed, suspended or pending job that was taken with this snapshot. Returns its status
+ * for run_now().
+ */
+static const char *
 wake(Work *w, Snapshot snapshot, int64 id)
 {
+	const char *status = w->waited.suspended ? "replayed" : "ok";
 	bool behind = is_pending(w) && leaving_ahead_of(w->tables.job, snapshot, w->queue, w->job) != 0;
 
 	if (is_pending(w) && !w->waited.suspended)
@@ -493,13 +500,14 @@ wake(Work *w, Snapshot snapshot, int64 id)
 		dependency_delete_rows(id);
 		store_job_set_run_at(w->tables.job, w->job, w->tables.now);
 		transition_requeue(&w->tables, w->queue, w->job, w->waited.attempt, DT_NOEND);
-		return;
+		return "pending";
 	}
 	if (is_pending(w))
 		dependency_left(w->job);
 	late_completion_forget(w->job);
 	take_waiting_wake(&w->tables, w->queue, w->job, &w->waited);
 	event_job(w->queue, EVENT_WAITING, w->job, w->waited.attempt, EVENT_NO_DELAY, NULL);
+	return status;
 }
 
 /*
@@ -517,8 +525,7 @@ run_live(Work *w, int64 id)
 		switch (take_waiting_delayed(&w->tables, w->queue, w->job, snapshot, false, &w->waited))
 		{
 			case WAITING_TAKEN:
-				wake(w, snapshot, id);
-				status = "ok";
+				status = wake(w, snapshot, id);
 				break;
 			case WAITING_BUSY:
 				status = "locked";
@@ -659,8 +666,8 @@ status_rows(FunctionCallInfo fcinfo, const int64 *ids, const char **statuses, in
 
 /*
  * run_now(job_ids): makes delayed, suspended and pending jobs ready, and redrives dead letters.
- * Returns a row for each id. Its status is ok, or says why the job was skipped: ready, active,
- * finished, locked, key_taken or not_found.
+ * Returns a row for each id. Its status is ok; replayed or pending if the job has more to wait for;
+ * or it says why the job was skipped: ready, active, finished, locked, key_taken or not_found.
  */
 PG_FUNCTION_INFO_V1(jobq_run_now);
 Datum

@@ -39,7 +39,8 @@ before run_at.
 
 run_at gives a waiting job another start time. A time in the past means now.
 - The job gives up its place among the ready jobs, and gets a new one when it is due.
-- A suspended job is woken. It is delayed until run_at, and keeps the signals that come.
+- A suspended job is woken. It is delayed until run_at, and keeps the signals that come. Its wait
+  is not over, and it repeats it then. A notice says so.
 - A pending job stays pending. It does not start before run_at, even if its dependencies complete
   earlier.
 - A job of an ordered group keeps its place in the backlog, unless the new start is in the future.
@@ -50,13 +51,16 @@ CREATE FUNCTION jobq.run_now(job_ids bigint[])
 	LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_run_now';
 COMMENT ON FUNCTION jobq.run_now IS
 'Makes the delayed, suspended and pending jobs among job_ids (up to 1,000,000) ready, and redrives
-the dead letters among them. A job stays pending while an outdated job with its key is active.
+the dead letters among them.
 
 It returns one row for each id, in the order given. An id that is given twice has the same status in
 both rows.
 
 Status:
 - ok: The call has woken or redriven the job
+- replayed: The job was suspended. It runs, but its wait is not over, so the same code suspends it
+  again. To end a wait for a signal, call signal()
+- pending: The job has lost its dependencies, but waits until an outdated job with its key has ended
 - ready, active, finished: The job is in this state, and stays as it is
 - locked: Another transaction has locked or just changed the job. Repeat the call
 - key_taken: The job stays dead, because its unique key is busy

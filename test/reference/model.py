@@ -948,9 +948,10 @@ class Model:
         statuses = {i: self.state_for_status(self.jobs[i]) for i in job_ids}
         jobs = [job for job in self.having("pending", "suspended", "delayed") if job.id in job_ids]
         for job in jobs:
-            statuses[job.id] = "ok"
+            status = "replayed" if job.suspended else "ok"
             job.open, job.batch_open, job.doomed = set(), False, False
             self.let_wait(job, self.now)
+            statuses[job.id] = "pending" if job.pending else status
             self.ask_for_place(job)
         for i in sorted(i for i in statuses if statuses[i] == "dead"):
             statuses[i] = "ok" if self.redrive(self.jobs[i].queue, [i]) else "key_taken"

@@ -411,7 +411,8 @@ class Client:
         self.call(
             "run_now",
             dict(js=jobs),
-            "SELECT count(DISTINCT job_id) FROM jobq.run_now(%s::bigint[]) WHERE status = 'ok'",
+            "SELECT count(DISTINCT job_id) FROM jobq.run_now(%s::bigint[])"
+            " WHERE status IN ('ok', 'replayed', 'pending')",
             (jobs,),
         )
         if self.execute(

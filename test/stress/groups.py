@@ -134,7 +134,8 @@ class GroupRun(Run):
             self.call(
                 "run_now",
                 (
-                    "SELECT count(DISTINCT job_id) FROM jobq.run_now(%s::bigint[]) WHERE status = 'ok'",
+                    "SELECT count(DISTINCT job_id) FROM jobq.run_now(%s::bigint[])"
+                    " WHERE status IN ('ok', 'replayed', 'pending')",
                     (far,),
                 ),
                 dict(js=far),
