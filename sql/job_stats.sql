@@ -28,6 +28,20 @@ SELECT queue, key, completed, dead FROM jobq._job_stats(per => 'worker') ORDER B
 SELECT queue, key, completed, cost FROM jobq._job_stats('b', 'group');
 SELECT key, completed, dead FROM jobq._job_stats('a', period => '10 min');
 
+-- A failure counts for the time at which it happened, whatever becomes of its job.
+CREATE VIEW failures AS SELECT completed, failed, dead FROM jobq._job_stats('c');
+SELECT jobq.create_queue('c'), jobq.enqueue('c', name => 'retried') AS job \gset
+SELECT jobq.fail(job_id, token, 'no', retry => false) FROM jobq.dequeue('c');
+TABLE failures;
+SELECT jobq.redrive('c');
+TABLE failures;
+SELECT jobq.complete(job_id, token) FROM jobq.dequeue('c');
+TABLE failures;
+SELECT jobq.enqueue('c', name => 'retried') AS job \gset
+SELECT jobq.fail(job_id, token, 'no'), jobq.cancel(job_id) FROM jobq.dequeue('c');
+TABLE failures;
+SELECT failed FROM jobq._job_stats('b', period => '10 min');
+
 -- Each percentile is within a quarter of the true time, for minutes that have ended and for the running hour.
 CREATE FUNCTION near(seconds real, minutes int) RETURNS boolean LANGUAGE sql AS 'SELECT seconds / 60 BETWEEN minutes * 0.75 AND minutes * 1.25';
 SELECT near(wait_p50[20], 10) AS wait, near(run_p50[25], 5) AS quick, near(run_p95[60], 40) AS slow, run_p50[24] AS before, wait_p95[25] AS no_start

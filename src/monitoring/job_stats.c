@@ -5,8 +5,9 @@
  *		worker.
  *
  * Counters for each name would cost every completion time, and there is no limit to the number of
- * names. So the numbers come from the history and the dead letters, when a user asks for them. A
- * call reads a limited number of rows. If there are more, the result is an estimate, and says so.
+ * names. So the numbers come from the history, the dead letters and the failures of live jobs, when
+ * a user asks for them. A job takes its failures along from one of these to the next. A call reads
+ * a limited number of rows. If there are more, the result is an estimate, and says so.
  *
  *-------------------------------------------------------------------------
  */
@@ -16,10 +17,12 @@
 
 #include "access/stratnum.h"
 #include "catalog/pg_type.h"
+#include "executor/executor.h"
 #include "funcapi.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
+#include "utils/jsonb.h"
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 #include "utils/tuplestore.h"
@@ -34,6 +37,7 @@ PG_FUNCTION_INFO_V1(jobq_job_stats);
 
 #define HISTORY_PAGES 150
 #define DEAD_LETTERS 2500 /* of all queues together */
+#define FAILURES 5000     /* of live jobs */
 #define STEPS 30          /* into which the period is divided */
 
 /* The columns of _job_stats(). */
@@ -54,31 +58,33 @@ enum
 	NUM_STATS_COLUMNS
 };
 
-/* What jobs can be counted by, and its columns in the history and in the dead letters. */
+/* What jobs can be counted by, and its columns in the tables. */
 typedef struct Dimension
 {
 	const char *name;
 	int history;
 	int dead;
+	int live; /* 0: the row of the failure has it */
 } Dimension;
 
 static const Dimension dimensions[] = {
-	{"name", Anum_history_name, Anum_dead_letter_name},
-	{"group", Anum_history_group_key, Anum_dead_letter_group_key},
-	{"worker", Anum_history_worker, Anum_dead_letter_worker},
+	{"name", Anum_history_name, Anum_dead_letter_name, Anum_job_name},
+	{"group", Anum_history_group_key, Anum_dead_letter_group_key, Anum_job_group_key},
+	{"worker", Anum_history_worker, Anum_dead_letter_worker, 0},
 };
 
-/* A job that has completed or died. */
+/* A job that has completed, died or failed. */
 typedef struct Ended
 {
 	int32 queue_id;
 	char *key; /* NULL: it has none */
+	bool completed;
 	bool dead;
 	bool exact; /* no job like it was left out */
 	int32 failures;
-	int32 cost; /* 0 for a dead job */
+	int32 cost; /* 0 unless it has completed */
 	int step;
-	double run; /* seconds; 0 for a dead job */
+	double run; /* seconds; 0 unless it has completed */
 	double weight;
 } Ended;
 
@@ -106,7 +112,37 @@ add_job(Collection *c, int32 queue_id, const text *key)
 	return &c->jobs[c->n++];
 }
 
-/* Adds a row of the history, if it is a completed job of a queue that the caller asks for. */
+/* Returns how many elements of the column failures of a row lie in the period. */
+static int32
+count_failures(const Collection *c, TupleTableSlot *row, int column)
+{
+	bool none;
+	Datum datum = slot_datum(row, column, &none);
+	Jsonb *failures = none ? NULL : DatumGetJsonbP(datum);
+	int32 all = failures && JB_ROOT_IS_ARRAY(failures) ? JB_ROOT_COUNT(failures) : 0;
+	int32 n = 0;
+
+	/* The latest one is last. */
+	for (; n < all; n++)
+	{
+		JsonbValue *failure = getIthJsonbValueFromContainer(&failures->root, all - 1 - n);
+		JsonbValue *at = NULL;
+
+		if (failure->type == jbvBinary && JsonContainerIsObject(failure->val.binary.data))
+			at = getKeyJsonValueFromContainer(failure->val.binary.data, "finished_at",
+											  strlen("finished_at"), NULL);
+		if (at == NULL || at->type != jbvString ||
+			DatumGetTimestampTz(DirectFunctionCall3(
+				timestamptz_in, CStringGetDatum(pnstrdup(at->val.string.val, at->val.string.len)),
+				ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1))) < c->since)
+			break;
+	}
+	if (failures && PointerGetDatum(failures) != datum)
+		pfree(failures);
+	return n;
+}
+
+/* Adds a row of the history, if the caller asks for its queue, and it has completed or failed. */
 static void
 add_finished(TupleTableSlot *row, double weight, void *arg)
 {
@@ -115,21 +151,29 @@ add_finished(TupleTableSlot *row, double weight, void *arg)
 	double finished = (double) DatumGetTimestampTz(slot_value(row, Anum_history_finished));
 	bool never_started;
 	Datum started = slot_datum(row, Anum_history_started, &never_started);
+	bool completed = !never_started &&
+					 store_outcome_read(slot_value(row, Anum_history_state)) == OUTCOME_COMPLETED;
+	int32 failures;
 	bool no_cost;
 	Datum cost;
 	Ended *job;
 
-	if ((c->queue_id != 0 && queue_id != c->queue_id) || never_started ||
-		store_outcome_read(slot_value(row, Anum_history_state)) != OUTCOME_COMPLETED)
+	if (c->queue_id != 0 && queue_id != c->queue_id)
+		return;
+	failures = count_failures(c, row, Anum_history_failures);
+	if (!completed && failures == 0)
 		return;
 	job = add_job(c, queue_id, slot_text(row, c->per->history));
-	job->failures = Max(DatumGetInt32(slot_value(row, Anum_history_attempt)), 1) - 1;
+	job->completed = completed;
+	job->failures = failures;
+	job->weight = weight;
+	job->exact = weight == 1;
+	if (!completed)
+		return;
 	cost = slot_datum(row, Anum_history_cost, &no_cost);
 	job->cost = no_cost ? 1 : DatumGetInt32(cost);
 	job->step = (int) Min(Max(finished - c->since, 0) * STEPS / c->period, STEPS - 1);
 	job->run = Max(finished - DatumGetTimestampTz(started), 0) / USECS_PER_SEC;
-	job->weight = weight;
-	job->exact = weight == 1;
 }
 
 /* Adds the dead letters of a queue, but looks at no more than the latest `limit`. */
@@ -153,12 +197,48 @@ add_dead(Collection *c, StoreTable *dead, int32 queue_id, int limit)
 			Ended *job = add_job(c, queue_id, slot_text(walk.slot, c->per->dead));
 
 			job->dead = true;
-			job->failures = DatumGetInt32(slot_value(walk.slot, Anum_dead_letter_attempt));
+			job->failures = count_failures(c, walk.slot, Anum_dead_letter_failures);
 		}
 	}
 	for (int i = first; i < c->n; i++)
 		c->jobs[i].exact = walk.walked < limit;
 	store_walk_end(&walk);
+}
+
+/* Adds the failures of live jobs, but looks only at those of the newest jobs. */
+static void
+add_live(Collection *c)
+{
+	StoreTable *jobs = store_open_read(TABLE_JOB);
+	StoreTable *failures = store_open_read(TABLE_FAILURE);
+	TupleTableSlot *job = store_read_slot(jobs);
+	int first = c->n;
+	StoreWalk walk;
+	bool visible;
+
+	store_walk_begin(&walk, failures, INDEX_FAILURE_JOB, GetActiveSnapshot(), NULL, 0);
+	while (walk.walked < FAILURES && store_walk_back(&walk, &visible))
+	{
+		int32 queue_id;
+		text *key;
+
+		CHECK_FOR_INTERRUPTS();
+		if (!visible || DatumGetTimestampTz(slot_value(walk.slot, Anum_failure_at)) < c->since ||
+			!store_job_fetch(jobs, GetActiveSnapshot(),
+							 DatumGetInt64(slot_value(walk.slot, Anum_failure_job_id)), NULL, job))
+			continue;
+		queue_id = DatumGetInt32(slot_value(job, Anum_job_queue_id));
+		key =
+			c->per->live ? slot_text(job, c->per->live) : slot_text(walk.slot, Anum_failure_worker);
+		if (c->queue_id == 0 || queue_id == c->queue_id)
+			add_job(c, queue_id, key)->failures = 1;
+	}
+	for (int i = first; i < c->n; i++)
+		c->jobs[i].exact = walk.walked < FAILURES;
+	store_walk_end(&walk);
+	ExecDropSingleTupleTableSlot(job);
+	store_close(failures);
+	store_close(jobs);
 }
 
 static void
@@ -173,6 +253,7 @@ collect(Collection *c)
 	for (int i = 0; i < n; i++)
 		add_dead(c, dead, ids[i], Max(DEAD_LETTERS / n, 20));
 	store_close(dead);
+	add_live(c);
 	store_recent_visit(GetActiveSnapshot(), c->since, HISTORY_PAGES, add_finished, c);
 }
 
@@ -194,7 +275,7 @@ compare_jobs(const void *x, const void *y)
 	int result = compare_keys(a, b);
 
 	if (result == 0)
-		result = a->dead - b->dead;
+		result = b->completed - a->completed;
 	return result != 0 ? result : (a->run > b->run) - (a->run < b->run);
 }
 
@@ -240,13 +321,15 @@ put_row(ReturnSetInfo *rsinfo, const Ended *jobs, int n)
 	double run = 0;
 	bool exact = true;
 	int dead = 0;
+	int runs = 0; /* the first jobs, which have completed */
 
 	if (queue == NULL || !privileges_has(queue, PRIVILEGES_READ))
 		return;
 	for (int i = 0; i < n; i++)
 	{
 		dead += jobs[i].dead;
-		completed += jobs[i].dead ? 0 : jobs[i].weight;
+		runs += jobs[i].completed;
+		completed += jobs[i].completed ? jobs[i].weight : 0;
 		failed += jobs[i].failures * jobs[i].weight;
 		cost += jobs[i].cost * jobs[i].weight;
 		run += jobs[i].run * jobs[i].weight;
@@ -260,10 +343,10 @@ put_row(ReturnSetInfo *rsinfo, const Ended *jobs, int n)
 	values[STATS_DEAD] = Int64GetDatum(dead);
 	values[STATS_COST] = Float8GetDatum(rint(cost));
 	values[STATS_RUN_SECONDS] = Float8GetDatum(run);
-	values[STATS_RUN_P50] = percentile(jobs, n - dead, 0.5);
-	values[STATS_RUN_P95] = percentile(jobs, n - dead, 0.95);
-	nulls[STATS_RUN_P50] = nulls[STATS_RUN_P95] = n == dead;
-	values[STATS_RUN_TREND] = trend(jobs, n - dead);
+	values[STATS_RUN_P50] = percentile(jobs, runs, 0.5);
+	values[STATS_RUN_P95] = percentile(jobs, runs, 0.95);
+	nulls[STATS_RUN_P50] = nulls[STATS_RUN_P95] = runs == 0;
+	values[STATS_RUN_TREND] = trend(jobs, runs);
 	values[STATS_SAMPLED] = Int64GetDatum(n);
 	values[STATS_EXACT] = BoolGetDatum(exact);
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
@@ -287,7 +370,7 @@ dimension_arg(FunctionCallInfo fcinfo, int argno)
 
 /*
  * _job_stats(queue, per, period): returns a row for each name, group or worker of the jobs that
- * have completed or died in the last period. queue null: of all queues that the user may read.
+ * have completed, died or failed in the last period. queue null: of all that the user may read.
  *
  * Errors: 42501, 42704 queue; 22004, 22023 bad argument.
  */

@@ -43,14 +43,15 @@ CREATE FUNCTION jobq._job_stats(queue text DEFAULT NULL, per text DEFAULT 'name'
 		sampled bigint, exact boolean)
 	LANGUAGE C STABLE ROWS 20 AS 'MODULE_PATHNAME', 'jobq_job_stats';
 COMMENT ON FUNCTION jobq._job_stats IS
-'Internal: returns statistics of the jobs that have completed or died lately, from the history and
-the dead letters. There is a row for each queue and key.
+'Internal: returns statistics of the jobs that have completed, died or failed lately. There is a
+row for each queue and key.
 - queue: NULL: all queues whose jobs you may read
 - per: what the key is: name, group or worker
 - period: how far back to look, 1 s .. 100 years
-Result: completed and dead count jobs, and failed their failed attempts. cost is the sum of the
-costs of the completed jobs. run_seconds is the sum,
-run_p50 the median and run_p95 the 95th percentile of the seconds that the completed jobs have run.
+Result: completed and dead count jobs. failed counts the attempts that have failed in the period,
+whatever state their jobs have now. cost is the sum of the costs of the completed jobs. Of the
+seconds that these have run, run_seconds is the sum, run_p50 the median and run_p95 the 95th
+percentile.
 run_trend has the median of each thirtieth of the period, the oldest first. sampled is how many jobs
 were read. If exact is false, these were a sample, and the numbers are estimates.
 Errors: 42704 if the queue does not exist, 22023 if per or period is not valid, 22004 if one of them
