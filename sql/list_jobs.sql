@@ -4,7 +4,7 @@
 \pset null -
 
 -- Reads a whole list in pages of this size: the payloads in their order, a bar between two pages. An empty page is one that found no job.
-CREATE FUNCTION pages(queue text, state text, size int, name text DEFAULT NULL, group_key text DEFAULT NULL, has jsonb DEFAULT NULL) RETURNS text LANGUAGE plpgsql AS $$
+CREATE FUNCTION pages(queue text, state text, size int, name text DEFAULT NULL, group_key text DEFAULT NULL, has jsonb DEFAULT NULL, has_text text DEFAULT NULL) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
 	place text;
 	page text;
@@ -12,7 +12,7 @@ DECLARE
 BEGIN
 	LOOP
 		SELECT string_agg(l.payload ->> 'n', ' ' ORDER BY l.i) FILTER (WHERE l.job_id IS NOT NULL), (array_agg(l.next ORDER BY l.i DESC))[1] INTO page, place
-			FROM jobq.list_jobs($1, $2, place, $4, $5, $6, max_jobs => $3) WITH ORDINALITY
+			FROM jobq.list_jobs($1, $2, place, $4, $5, $6, $7, max_jobs => $3) WITH ORDINALITY
 				l (job_id, queue, state, name, priority, group_key, attempt, max_attempts, run_at, lease_expires_at, worker, progress, last_error, enqueued_at, started_at,
 					finished_at, payload, headers, result, failures, deadline_at, unique_key, expires_at, group_seq, crashes, cost, outdated, next, i);
 		list := list || coalesce(page, '');
@@ -67,6 +67,19 @@ SELECT count(*) FROM jobq.list_jobs('work', 'active') j JOIN jobq_internal.lease
 SELECT pages('work', 'finished', 1), pages('work', 'completed', 1), pages('work', 'cancelled', 5), pages('work', 'expired', 5);
 SELECT state, result FROM jobq.list_jobs('work', 'finished');
 SELECT pages('other', 'finished', 5), pages('other', 'dead', 5), pages('other', 'active', 5);
+
+-- All states together: each job is listed once, whatever the size of a page is.
+SELECT array_agg(job_id ORDER BY job_id) = ARRAY(SELECT job_id FROM jobq.jobs WHERE queue = 'work' ORDER BY 1) AS each_once FROM jobq.list_jobs('work');
+SELECT replace(pages('work', 'all', 1), ' | ', ' ') = pages('work', 'all', 100) || ' ' AS same, pages('work', 'all', 100, group_key => 'a');
+
+-- A text is found within strings and numbers at any depth, but not in keys, and it is no pattern.
+SELECT jobq.create_queue('mail');
+SELECT count(*) FROM jobq.enqueue_many('mail', '[{"n": "deep", "to": [{"cc": ["Ann <Ann@Example.org>"]}]}, {"n": "key", "ann@example.org": true},
+	{"n": "number", "order": 471142}, {"n": "quote", "say": "50% \"off\""}]');
+SELECT t, pages('mail', 'all', 10, has_text => t) FROM unnest(ARRAY['ann@EXAMPLE.org', '7114', '% "off"', 'a_n', 'true']) t;
+-- A large payload counts as many jobs, and is still listed once.
+SELECT count(jobq.enqueue('mail', jsonb_build_object('n', n, 'body', repeat('x', 250000) || n))) FROM generate_series(1, 45) n;
+SELECT pages('mail', 'all', 50, has_text => 'x4'), outcome($$SELECT jobq.list_jobs('mail', has_text => '')$$);
 
 -- A call looks at 20,000 jobs. If it has found fewer than asked for, it says how far it has come.
 SELECT count(*) FROM jobq.enqueue_many('other', (SELECT jsonb_agg(jsonb_build_object('n', n)) FROM generate_series(1, 45000) n));

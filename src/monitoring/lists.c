@@ -28,10 +28,12 @@
 
 #define PAGE_DEFAULT 50
 #define PAGE_MAX 1000
+#define HAS_TEXT_MAX 1000 /* bytes */
 
 /* The arguments of list_jobs() that this file reads. _list_groups() has its state there, too. */
 #define ARG_STATE 1
-#define ARG_ERROR_KIND 6
+#define ARG_HAS_TEXT 6
+#define ARG_ERROR_KIND 7
 
 /* The columns of job_page(). */
 enum
@@ -178,17 +180,18 @@ add_job(ReturnSetInfo *result, uint64 row)
 }
 
 /*
- * list_jobs(queue, state, start_after, name, group_key, has, error_kind, max_jobs): returns a page
- * of the jobs of a queue in one state. Errors: 42501, 42704 queue; 22004; 22023 bad argument.
+ * list_jobs(queue, state, start_after, name, group_key, has, has_text, error_kind, max_jobs):
+ * returns a page of the jobs of a queue. Errors: 42501, 42704 queue; 22004; 22023 bad argument.
  */
 PG_FUNCTION_INFO_V1(jobq_list_jobs);
 Datum
 jobq_list_jobs(PG_FUNCTION_ARGS)
 {
 	static SpiStatement page = {
-		.sql = "SELECT * FROM jobq_internal.job_page($1, $2, $3, $4, $5, $6, $7, $8)",
-		.nargs = 8,
-		.argtypes = {INT4OID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, JSONBOID, TEXTOID, INT4OID}};
+		.sql = "SELECT * FROM jobq_internal.job_page($1, $2, $3, $4, $5, $6, $7, $8, $9)",
+		.nargs = 9,
+		.argtypes = {INT4OID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, JSONBOID, TEXTOID, TEXTOID,
+					 INT4OID}};
 	ListCall call = begin_page(fcinfo, "list_jobs", &page, "max_jobs");
 	const char *state;
 
@@ -196,7 +199,8 @@ jobq_list_jobs(PG_FUNCTION_ARGS)
 		elog(ERROR, "list_jobs() must return %d columns", NUM_JOB_COLUMNS + 1);
 	arg_not_null(fcinfo, ARG_STATE, "state");
 	state = arg_state(fcinfo, "ready, delayed, suspended, pending, active, dead, completed, "
-							  "cancelled, expired or finished");
+							  "cancelled, expired, finished or all");
+	(void) arg_text(fcinfo, ARG_HAS_TEXT, "has_text", HAS_TEXT_MAX);
 	if (!PG_ARGISNULL(ARG_ERROR_KIND) && strcmp(state, "dead") != 0)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("error_kind needs the state \"dead\"")));

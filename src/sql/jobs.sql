@@ -354,9 +354,9 @@ the earlier calls of its own statement. A view in the same statement may not sho
 You can pass the result to the other functions. For NULL, cancel() returns not_found, job() returns
 no row, run_now() and delete_jobs() change nothing, and alter_job() raises 42704.';
 
-CREATE FUNCTION jobq.list_jobs(queue text, state text, start_after text DEFAULT NULL,
+CREATE FUNCTION jobq.list_jobs(queue text, state text DEFAULT 'all', start_after text DEFAULT NULL,
 	name text DEFAULT NULL, group_key text DEFAULT NULL, has jsonb DEFAULT NULL,
-	error_kind text DEFAULT NULL, max_jobs int DEFAULT 50)
+	has_text text DEFAULT NULL, error_kind text DEFAULT NULL, max_jobs int DEFAULT 50)
 	RETURNS TABLE (job_id bigint, queue text, state text, name text, priority int, group_key text,
 		attempt int, max_attempts int, run_at timestamptz, lease_expires_at timestamptz,
 		worker text, progress jsonb, last_error text, enqueued_at timestamptz,
@@ -365,9 +365,9 @@ CREATE FUNCTION jobq.list_jobs(queue text, state text, start_after text DEFAULT 
 		group_seq bigint, crashes int, cost int, outdated boolean, next text)
 	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_jobs';
 COMMENT ON FUNCTION jobq.list_jobs IS
-'Returns the jobs of a queue in one state, page by page, with the columns of job() and one more. It
-costs the same for ten jobs as for ten million, and for the last page as for the first. But it must
-pass the jobs that have left the state while an old snapshot exists.
+'Returns the jobs of a queue, page by page, with the columns of job() and one more. It costs the
+same for ten jobs as for ten million, and for the last page as for the first. But it must pass
+the jobs that have left the state while an old snapshot exists.
 
 The order of the jobs depends on `state`:
 - ready: by priority: jobs that wait again, then new ones; then those in groups, by key
@@ -377,15 +377,19 @@ The order of the jobs depends on `state`:
 - active: lease by lease, the oldest first
 - dead: the last one that died first
 - completed, cancelled, expired, finished: the highest id first. `finished` stands for all three
+- all: one state after the other, in this order
 
 - `name` and group_key return only jobs with this name or in this group, and `has` only jobs whose
   payload contains this value, as the operator `@>` does.
+- has_text returns only jobs whose payload has this text (up to 1,000 bytes) within a string or a
+  number, at any depth, in upper or lower case. Keys do not count.
 - error_kind returns only dead letters with this kind of error. It needs the state `dead`.
 - max_jobs is the size of a page, from 1 to 1,000.
 - `next` is not null in the last row if there may be more jobs. Pass it to the next call as
   start_after.
-- A call looks at 20,000 jobs. If these contain fewer than max_jobs that match, the last row can
-  have no job. It then only has `next`, and in enqueued_at when the last of them was enqueued.
+- A call looks at 20,000 jobs, and with has_text at about 10 MB of payloads. If these contain fewer
+  than max_jobs that match, the last row can have no job. It then only has `next`, and in
+  enqueued_at when the last of them was enqueued.
 
 Errors: 42501 without the privilege to read the queue, 22023 for an invalid argument.';
 

@@ -25,19 +25,25 @@ is a result of place() or NULL. The part that contains this place has its values
 Errors: 22023 if start_after is not valid.';
 
 CREATE FUNCTION jobq_internal.job_page(of_queue int, in_state text, start_after text,
-	with_name text, in_group text, has jsonb, of_kind text, max_jobs int)
+	with_name text, in_group text, has jsonb, has_text text, of_kind text, max_jobs int)
 	RETURNS TABLE (job_id bigint, token bigint, enqueued_at timestamptz, next text)
 	LANGUAGE sql STABLE
 BEGIN ATOMIC
 WITH walk AS (
 	SELECT p.part, w.key, w.at, w.a, w.b, w.id, w.token, w.created,
-		w.id IS NOT NULL
+		w.id IS NOT NULL AND coalesce(extra.n, 0) = 0
 			AND (with_name IS NULL OR w.name = with_name)
 			AND (in_group IS NULL OR w.group_key = in_group)
-			AND (has IS NULL OR w.payload @> has) AS listed
+			AND (has IS NULL OR w.payload @> has)
+			AND (has_text IS NULL OR EXISTS (
+				SELECT FROM jsonb_path_query(w.payload,
+					'strict $.** ? (@.type() == "string" || @.type() == "number")') v
+				WHERE strpos(lower(v #>> '{}'), lower(has_text)) > 0)) AS listed
 	FROM jobq_internal.parts_left(CASE in_state
 			-- The parts of the ready jobs have the numbers of their lanes.
 			WHEN 'ready' THEN CASE WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4] ELSE ARRAY[2] END
+			WHEN 'all' THEN CASE WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4] ELSE ARRAY[2] END
+				|| ARRAY[5, 6, 7, 8, 9, 10]
 			WHEN 'delayed' THEN ARRAY[5]
 			WHEN 'suspended' THEN ARRAY[6]
 			WHEN 'pending' THEN ARRAY[7]
@@ -141,6 +147,9 @@ WITH walk AS (
 			WHERE p.part = 10 AND h.id < coalesce(p.a, 9223372036854775807)
 			WINDOW seen AS (ORDER BY h.id DESC ROWS UNBOUNDED PRECEDING)
 		) w
+		-- In a search for text, each 500 bytes of a payload count as one more row.
+		LEFT JOIN LATERAL (SELECT generate_series(0, octet_length(w.payload::text) / 500)
+			WHERE has_text IS NOT NULL) extra (n) ON true
 	LIMIT 20000
 )
 SELECT CASE WHEN w.listed THEN w.id END, w.token, w.created,

@@ -43,7 +43,6 @@ sub jobq_calls
 		my @types = split /,/, $types // '';
 		my @args = map { $value{$_} // die "no value of type $_, for $name" } @types[ 0 .. $required - 1 ];
 		$args[0] = "'\@daily'" if $name eq 'schedule_next'; # which needs nothing else
-		$args[1] = "'ready'" if $name eq 'list_jobs';
 		push @calls, [ $name, ($kind eq 'p' ? 'CALL' : 'SELECT') . " $schema.$name(" . join(', ', @args) . ')' ];
 	}
 	return @calls;
