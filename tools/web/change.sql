@@ -87,11 +87,14 @@ SELECT jobq.rerun(($1::jsonb ->> 'job_id')::bigint,
 SELECT jobq.close_batch(($1::jsonb ->> 'batch')::bigint) AS result
 
 --- run_now manage
--- A job can have died since the page has shown it as waiting. This button must not redrive it.
+-- A job can have changed since the page has shown it. This button must not redrive a dead one, and
+-- cannot end the wait for a signal.
 SELECT count(*) AS result FROM jobq.run_now(ARRAY(
 	SELECT i::bigint FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i
-	WHERE NOT EXISTS (SELECT FROM jobq.job(i::bigint) j WHERE j.state = 'dead')))
-WHERE status = 'ok'
+	WHERE NOT EXISTS (SELECT FROM jobq.job(i::bigint) j WHERE j.state = 'dead')
+		AND NOT EXISTS (SELECT FROM jobq.job(i::bigint) j, jobq.signals s
+			WHERE j.state = 'suspended' AND s.job_id = i::bigint AND s.status = 'waiting')))
+WHERE status IN ('ok', 'replayed')
 
 --- cancel own
 SELECT count(*) AS result

@@ -73,8 +73,8 @@ FROM jobq.problems() p, (SELECT current_setting('jobq_web.payloads') = 'shown') 
 WHERE $1::jsonb IS NOT NULL
 
 --- list_jobs read
-SELECT j.job_id::text AS id, j.name, j.group_key, j.attempt, j.max_attempts, j.run_at, j.worker,
-	j.lease_expires_at, j.state, j.enqueued_at, j.started_at, j.finished_at, j.outdated,
+SELECT j.job_id::text AS id, j.queue, j.name, j.group_key, j.attempt, j.max_attempts, j.run_at,
+	j.worker, j.lease_expires_at, j.state, j.enqueued_at, j.started_at, j.finished_at, j.outdated,
 	CASE current_setting('jobq_web.payloads')
 		WHEN 'shown' THEN left(split_part(j.last_error, E'\n', 1), 300) END AS error,
 	CASE current_setting('jobq_web.payloads')
@@ -84,6 +84,7 @@ FROM jobq.list_jobs($1::jsonb ->> 'queue', $1::jsonb ->> 'state', $1::jsonb ->> 
 	$1::jsonb ->> 'name', $1::jsonb ->> 'group_key',
 	CASE current_setting('jobq_web.payloads')
 		WHEN 'shown' THEN ($1::jsonb ->> 'has')::jsonb END,
+	CASE current_setting('jobq_web.payloads') WHEN 'shown' THEN $1::jsonb ->> 'has_text' END,
 	CASE WHEN current_setting('jobq_web.payloads') = 'shown'
 			AND $1::jsonb ->> 'error_kind' !~ '^error \d+$' OR $1::jsonb ->> 'error_kind' IS NULL
 		THEN $1::jsonb ->> 'error_kind'
@@ -220,8 +221,19 @@ FROM (
 	LEFT JOIN LATERAL jobq.job(d.id) j ON true
 
 --- search any
+-- No index has the names of jobs. A part of a name finds those that have run lately.
 SELECT s.kind, s.queue, s.key, s.job_id::text AS id
 FROM jobq._search($1::jsonb ->> 'word') s
+UNION ALL
+(SELECT 'schedule', s.queue, s.name, NULL FROM jobq.schedules s
+WHERE strpos(lower(s.name COLLATE "default"), lower($1::jsonb ->> 'word')) > 0
+ORDER BY s.name
+LIMIT 10)
+UNION ALL
+(SELECT 'name', s.queue, s.key, NULL FROM jobq._job_stats(period => '48 hours') s
+WHERE strpos(lower(s.key), lower($1::jsonb ->> 'word')) > 0
+ORDER BY s.key, s.queue
+LIMIT 10)
 
 --- schedules read
 -- Each run looks up its job. So the more schedules there are, the fewer runs of each are read.

@@ -2,13 +2,28 @@
 
 import { change, hasPrivilege, needs, offers, who } from './api.js';
 import { h, plain } from './dom.js';
-import { listed, number } from './format.js';
+import { count, listed, number } from './format.js';
 import { code, icon, reason } from './parts.js';
 
 const byId = id => document.getElementById(id);
 const READ = 15000; // milliseconds for which the outcome of a click is shown
 const AT_A_TIME = 1000; // jobs that one call changes
 let hiding = 0;
+
+// Why a function has had no effect, if its result is 0, false or not_found.
+const CHANGED = 'The jobs have changed meanwhile, or are locked.';
+const NO_EFFECT = {
+	cancel: 'The jobs have ended meanwhile.',
+	close_batch: 'The batch was already closed.',
+	delete_jobs: 'The jobs are active, or are gone.',
+	end_leases: 'The worker no longer has the jobs, or a transaction has locked them.',
+	purge_queue: CHANGED,
+	redrive: 'Other jobs have the unique keys, or the jobs have changed meanwhile or are locked.',
+	run_now: `${CHANGED} A job also has to wait for a rate limit, or for one with its unique key.`,
+	signal: 'The job has ended.',
+	start_handlers: 'The handlers were not stopped.',
+	undrain_worker: 'The worker was not drained.',
+};
 
 // Returns true if the role has the privilege that the function needs on the queue.
 function allowed({ call, queue }) {
@@ -20,7 +35,8 @@ function allowed({ call, queue }) {
 //	queue		the queue that it changes
 //	done		what is shown after it: a text, or a function of the result
 //	style, icon	primary, danger or plain, and an icon. With "bare", only the icon is seen
-//	ask, about	a question that is asked first, and a sentence below it
+//	ask, about	a question that is asked first, and what will happen. Each action that cannot be
+//			undone has both
 //	yes, no		the words of the buttons that answer it
 //	inputs		values that are asked for: the label, a hint, the name of the argument, and the
 //			other attributes of each field. The function gets those that the user has changed
@@ -118,7 +134,7 @@ function input({ label, hint, value, ...attributes }) {
 function openDialog(action) {
 	const dialog = byId('question');
 	byId('question-title').textContent = plain(action.ask ?? action.label);
-	byId('question-text').textContent = plain(action.about ?? '');
+	byId('question-text').textContent = plain(action.about || '');
 	byId('inputs').replaceChildren(...(action.inputs ?? []).map(input));
 	byId('refusal').textContent = '';
 	byId('no').textContent = action.no ?? 'Cancel';
@@ -188,11 +204,21 @@ async function run(action, { changed, also }) {
 		);
 	else if (!also) return;
 	if (also) result = await change(action.also.call, action.also.values);
-	const { done } = also ? action.also : action;
-	if (typeof done === 'function') say(done(result));
-	// A count of 0 means that the call has left the job alone, so a fixed text would not be true.
-	else if (result === 0) say('', `${action.label}: The job has changed or is locked. Try again.`);
-	else say(done);
+	report(also ? action.also : action, result);
+}
+
+// Says what a call has done. It is a failure if that is nothing, or less than the user has chosen.
+function report({ label, call, values, done }, result) {
+	const why = NO_EFFECT[call];
+	if (why && [0, false, 'not_found'].includes(result)) {
+		say('', `${label}: Nothing was changed. ${why}`);
+		return;
+	}
+	const skipped = values?.job_ids?.length - result;
+	say(
+		typeof done === 'function' ? done(result) : done,
+		skipped > 0 ? `${label}: Skipped ${count(skipped, 'job')}. ${why}` : '',
+	);
 }
 
 function explain(error, action) {

@@ -138,6 +138,8 @@ export function hasPrivilege(queue, privilege) {
 	return queues.get(queue)?.privileges.includes(privilege) ?? false;
 }
 
+export const isPaused = queue => queues.get(queue)?.paused;
+
 // Returns true if the role sees the queue, but lacks this right: it "reads" the jobs, or it
 // "watches" the workers and problems.
 export const lacks = (queue, right) => queues.get(queue)?.[right] === false;

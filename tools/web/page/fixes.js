@@ -2,6 +2,7 @@
 // text, in which the ids of jobs are not rounded.
 
 import { button } from './actions.js';
+import { isPaused } from './api.js';
 import { count } from './format.js';
 
 export const retried = n => `${count(n, 'job')} can run again.`;
@@ -11,13 +12,42 @@ export const enqueued = id => `Job ${id} is enqueued.`;
 // The ids of the jobs that the arguments of a call name.
 export const idsOf = values => values.match(/"job_ids": \[([\d, ]*)\]/)?.[1].split(', ') ?? [];
 
+// What the questions say about the calls for jobs.
+export const ABOUT = {
+	cancel:
+		'A waiting job will never run, and the worker of an active one is asked to stop. ' +
+		'Children are cancelled, too.',
+	delete:
+		'Nothing of a deleted job is left. A group that it blocks continues without it, and jobs ' +
+		'that depend on it do not get its result.',
+	run_now:
+		'A job then no longer waits for its start time or for other jobs, and its batch is ' +
+		'closed. This cannot be undone.',
+};
+
+export const runsNow = n => `${count(n, 'job')} can run now.`;
+
+// The parts of an action that runs or resumes a schedule.
+export const scheduleRun = name => ({
+	ask: `Run ${name} now?`,
+	about: 'This enqueues one more job, which can start at once. The next run keeps its time.',
+	done: enqueued,
+});
+export const scheduleResumed = name => next =>
+	next ? `${name} is scheduled again.` : `${name} is no longer paused, but its time has passed.`;
+
 export function skipButton(queue, group_key, style) {
 	return button('Skip job', {
 		call: 'unblock_group',
 		queue,
 		values: { queue, group_key, head: 'skip' },
 		style,
-		done: `Group ${group_key} can continue. The job stays a dead letter.`,
+		ask: `Skip the dead job of group ${group_key}?`,
+		about:
+			'The later jobs of the group then run without it, and this cannot be undone. It stays ' +
+			'a dead letter. If you retry it later, it runs after them.',
+		no: 'Keep the order',
+		done: `Group ${group_key} is no longer blocked. The job stays a dead letter.`,
 	});
 }
 
@@ -26,17 +56,30 @@ export function fixButton(p, style) {
 	const { fix_function: call, queue, key, job_id, fix_arguments: values } = p;
 	const make = (label, done, more) =>
 		button(label, { call, values, queue, style, done, ...more });
+	// Only a person may choose the code that runs. Until then, a pause saves the jobs' attempts.
+	if (p.kind === 'unusable_handler' && !isPaused(queue))
+		return make(`Pause ${queue}`, `${queue} is paused. Resume it when the handler works.`, {
+			call: 'pause_queue',
+			values: { queue, reason: 'a handler cannot run' },
+			ask: `Pause ${queue}?`,
+			about:
+				'Its jobs then wait, and use up no attempts. The dashboard cannot repair the ' +
+				'handler. Do that in SQL, and then resume the queue.',
+		});
 	switch (call) {
 		case 'resume_queue':
 			return make(`Resume ${queue}`, `Jobs of ${queue} can start again.`);
 		case 'resume_group':
 			return make(`Resume ${key}`, `Jobs of group ${key} can start again.`);
 		case 'run_now':
-			return make('Run now', 'The jobs no longer wait.');
+			return make('Run now', runsNow, {
+				ask: `Run ${count(idsOf(values).length, 'job')} now?`,
+				about: ABOUT.run_now,
+			});
 		case 'run_schedule':
-			return make(`Run ${key} now`, enqueued);
+			return make(`Run ${key} now`, enqueued, scheduleRun(key));
 		case 'resume_schedule':
-			return make(`Resume ${key}`, `${key} is scheduled again.`);
+			return make(`Resume ${key}`, scheduleResumed(key));
 		case 'start_handlers':
 			return make('Start handlers', 'The handlers run again.');
 		case 'redrive':
@@ -78,13 +121,13 @@ export function fixButton(p, style) {
 		case 'signal': {
 			const { name } = JSON.parse(values);
 			const done = answer =>
-				({
-					woken: 'The job has the signal.',
-					kept: 'The job does not wait for it now, and keeps it for its next wait.',
-				})[answer] ?? 'The job has ended.';
+				answer === 'woken'
+					? 'The job has the signal.'
+					: 'The job does not wait for it now, and keeps it for its next wait.';
 			return make(`Send ${name}`, done, {
 				values: { job_id, name },
 				ask: `Send the signal ${name} to job ${job_id}`,
+				about: 'The job then continues with it. A signal cannot be taken back.',
 				yes: 'Send',
 				inputs: [{ label: 'Payload', hint: 'JSON, optional', name: 'payload', rows: 4 }],
 			});

@@ -71,15 +71,18 @@ function slowdown(trend, end, period) {
 	return null;
 }
 
-// Jobs per minute in each step. The last step has not ended, so it counts with the one before.
+// Jobs per minute in each step. The last step has not ended, and has only what has happened so far.
 export function rates(f, name) {
-	const counts = f[name];
-	const last =
-		(counts.at(-1) + counts.at(-2)) / Math.max(1, (counts.at(-2) === null ? 0 : 1) + f.elapsed);
-	return [...counts.slice(0, -1), last].map(n => (n === null ? null : (n * 60) / f.step));
+	const minutes = i => Math.max(1, (f.step / 60) * (i === f[name].length - 1 ? f.elapsed : 1));
+	return f[name].map((n, i) => (n === null ? null : n / minutes(i)));
 }
 
-export const perMinute = (f, name) => (f ? rates(f, name).at(-1) : null);
+// The average since the start of the previous minute, from a flow in minutes.
+export function perMinute(f, name) {
+	if (!f) return null;
+	const [before, running] = f[name].slice(-2);
+	return (before + running) / (before === null ? 1 : 1 + f.elapsed);
+}
 
 // By how many jobs the backlog has lately grown in a minute. Null if this is not known.
 export function growth(f) {
@@ -113,7 +116,7 @@ function chart(heading, about, f, options) {
 
 export function throughputChart(flows, mark) {
 	const values = name => total(flows, f => rates(f, name));
-	return chart('Throughput', 'jobs per minute', flows[0], {
+	return chart('Throughput', 'jobs per minute, the newest so far', flows[0], {
 		format: rounded,
 		tick: short,
 		mark,

@@ -171,7 +171,9 @@ function buttons(g) {
 			button('Resume', {
 				...action,
 				call: 'resume_group',
-				done: `Jobs of group ${group_key} can start again.`,
+				done: isBlocked(g)
+					? `Group ${group_key} is no longer paused, but its dead job still blocks it.`
+					: `Jobs of group ${group_key} can start again.`,
 			}),
 		!isPaused(g) &&
 			!isBlocked(g) &&

@@ -5,7 +5,7 @@ import { queueAddress } from './addresses.js';
 import { call, callIfAllowed, who } from './api.js';
 import { childPanel, childrenReason, liveChildren } from './children.js';
 import { h } from './dom.js';
-import { enqueued, fixButton, idsOf, skipButton } from './fixes.js';
+import { ABOUT, enqueued, fixButton, idsOf, skipButton } from './fixes.js';
 import {
 	clock,
 	count,
@@ -17,7 +17,7 @@ import {
 	timeOfDay,
 	when,
 } from './format.js';
-import { FINISHED, WAITING } from './jobs.js';
+import { FINISHED, STARTABLE, WAITING } from './jobs.js';
 import {
 	actions,
 	badge,
@@ -98,10 +98,7 @@ function buttons(job, { at, reasons, children }) {
 			values: { ...action.values, outdated: job.outdated },
 			ask: job.outdated ? `Job ${id} is outdated. Retry it anyway?` : null,
 			about: 'It was cancelled or would have expired, or a newer job has taken its key.',
-			done: n =>
-				n > 0
-					? 'The job can run again.'
-					: 'The job was not retried. Another job has its key, or it has changed.',
+			done: 'The job can run again.',
 		};
 	const live = liveChildren(children);
 	const andChildren = live > 0 ? ` and ${number(live)} ${live === 1 ? 'child' : 'children'}` : '';
@@ -121,11 +118,13 @@ function buttons(job, { at, reasons, children }) {
 						? [{ ...payloadInput(job), hint: 'JSON. It was not kept' }]
 						: null,
 			}),
-		WAITING.slice(1).includes(now) &&
+		STARTABLE.includes(now) &&
 			button('Run now', {
 				...action,
 				call: 'run_now',
 				icon: 'play',
+				ask: `Run job ${id} now?`,
+				about: ABOUT.run_now,
 				done: 'The job can run now.',
 			}),
 		waits &&
@@ -134,10 +133,18 @@ function buttons(job, { at, reasons, children }) {
 				values: { job_id: id },
 				queue,
 				ask: `Reschedule job ${id}`,
+				about:
+					now === 'suspended'
+						? 'The job continues when its wait ends, so only its priority can change.'
+						: job.group_key && 'With a later start, it loses its place in its group.',
 				yes: 'Save',
 				done: 'The job is rescheduled.',
 				inputs: [
-					{ label: 'Not before', name: 'run_at', value: inFull(job.run_at ?? at) },
+					now !== 'suspended' && {
+						label: 'Not before',
+						name: 'run_at',
+						value: inFull(job.run_at ?? at),
+					},
 					{
 						label: 'Priority',
 						hint: 'smaller numbers start first',
@@ -145,7 +152,7 @@ function buttons(job, { at, reasons, children }) {
 						value: job.priority,
 						type: 'number',
 					},
-				],
+				].filter(Boolean),
 			}),
 		who.payloads &&
 			(waits || now === 'dead') &&
@@ -154,6 +161,7 @@ function buttons(job, { at, reasons, children }) {
 				values: { job_id: id },
 				queue,
 				ask: `Payload of job ${id}`,
+				about: 'The old payload is not kept.',
 				yes: 'Save',
 				done: 'The payload is saved.',
 				inputs: [payloadInput(job)],
@@ -166,6 +174,7 @@ function buttons(job, { at, reasons, children }) {
 					style: 'danger',
 					icon: 'cancelled',
 					ask: `Cancel job ${id}${andChildren}?`,
+					about: ABOUT.cancel,
 					no: 'Keep it',
 					done:
 						now === 'active' ? 'The worker is asked to stop.' : 'The job is cancelled.',
@@ -176,7 +185,7 @@ function buttons(job, { at, reasons, children }) {
 					style: 'danger',
 					icon: 'trash',
 					ask: `Delete job ${id}?`,
-					about: 'Nothing of it is left then.',
+					about: ABOUT.delete,
 					no: 'Keep it',
 					done: 'The job is deleted.',
 				}),
@@ -233,7 +242,7 @@ function details(job, { at, timeline }) {
 				'a',
 				{
 					class: 'link',
-					href: queueAddress(job.queue, 'ready', { group_key: job.group_key }),
+					href: queueAddress(job.queue, 'all', { group_key: job.group_key }),
 				},
 				job.group_key,
 			),

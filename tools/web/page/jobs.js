@@ -4,7 +4,7 @@ import { button } from './actions.js';
 import { only, queueAddress } from './addresses.js';
 import { call, offers, who } from './api.js';
 import { h } from './dom.js';
-import { retried } from './fixes.js';
+import { ABOUT, retried, runsNow } from './fixes.js';
 import { capital, count, duration, moment, number, secondsOf, when } from './format.js';
 import { noHistory } from './names.js';
 import {
@@ -16,6 +16,7 @@ import {
 	name,
 	onPhone,
 	orDash,
+	state as stateName,
 	stateIcon,
 	table,
 	toned,
@@ -23,12 +24,14 @@ import {
 
 export const WAITING = ['ready', 'delayed', 'pending', 'suspended'];
 export const FINISHED = ['completed', 'cancelled', 'expired'];
+export const STARTABLE = ['delayed', 'pending']; // a suspended job would only repeat its wait
 const HELD = ['pending', 'suspended']; // the states in which a job waits for more than a time
 const MANY = 100; // the statement waits counts no further
 const selected = new Set();
 
 // The last column for each state: its head, and the time that it shows.
 const TIMES = {
+	all: ['Enqueued', (job, at) => when(job.enqueued_at, at)],
 	ready: ['Enqueued', (job, at) => when(job.enqueued_at, at)],
 	delayed: ['Starts', (job, at) => when(job.run_at, at)],
 	pending: ['Enqueued', (job, at) => when(job.enqueued_at, at)],
@@ -40,9 +43,22 @@ const TIMES = {
 	dead: ['Died', job => moment(job.finished_at)],
 };
 
+// The argument of list_jobs for what a user looks for in payloads. A JSON object or array must be
+// contained in the payload. Anything else is text, with or without quotes.
+export function payloadFilter(typed) {
+	let value;
+	try {
+		value = JSON.parse(typed);
+	} catch {
+		value = null;
+	}
+	if (value instanceof Object) return { has: typed };
+	return { has_text: (typeof value === 'string' ? value : typed.trim()) || null };
+}
+
 // Asks for a page of jobs, and for what those wait that are pending or suspended.
-export async function loadJobs(queue, state, values) {
-	const { rows } = await call('list_jobs', { queue, state, ...values });
+export async function loadJobs(queue, state, { has = '', ...values }) {
+	const { rows } = await call('list_jobs', { queue, state, ...values, ...payloadFilter(has) });
 	if (!HELD.includes(state)) return rows;
 	const waits = await call('waits', { job_ids: rows.map(job => job.id).filter(Boolean) });
 	return rows.map(job => ({ ...job, waits: waits.rows.find(w => w.id === job.id) }));
@@ -68,61 +84,50 @@ function checkbox(label, ids) {
 	});
 }
 
-// The buttons that make sense for the selected jobs in this state.
-function selectedButtons(queue, state, found) {
-	const job_ids = [...selected];
-	const current = found.filter(job => selected.has(job.id) && !job.outdated).length;
-	const jobs = count(job_ids.length, 'job');
-	const action = (method, done, more) => ({
-		call: method,
-		values: { queue, job_ids },
-		queue,
-		...more,
-		done: n => {
-			selected.clear();
-			return done(n);
-		},
-	});
+// The buttons for the selected jobs. Each one acts on those for which it makes sense.
+function selectedButtons(queue, found) {
+	const make = (method, states, verb, done, more) => {
+		const job_ids = found
+			.filter(job => selected.has(job.id) && states.includes(job.state))
+			.filter(job => method !== 'redrive' || !job.outdated)
+			.map(job => job.id);
+		const label = `${verb} ${count(job_ids.length, 'job')}${method === 'run_now' ? ' now' : ''}`;
+		return (
+			job_ids.length > 0 &&
+			button(label, {
+				call: method,
+				values: { queue, job_ids },
+				queue,
+				ask: more.about && `${label}?`,
+				...more,
+				done: n => {
+					selected.clear();
+					return done(n);
+				},
+			})
+		);
+	};
+	const danger = { style: 'danger', no: 'Keep them' };
+	const active = found.some(job => selected.has(job.id) && job.state === 'active');
+	const cancelled = n =>
+		`Cancelled ${count(n, 'job')}.${active ? ' Active ones run until their workers stop.' : ''}`;
+	const deleted = n => `Deleted ${count(n, 'job')}.`;
 	return h(
 		'div',
 		{ class: 'actions push' },
-		h('b', null, `${number(job_ids.length)} selected`),
-		state === 'dead' &&
-			current > 0 &&
-			button(
-				`Retry ${count(current, 'job')}`,
-				action('redrive', retried, { style: 'primary', icon: 'retry' }),
-			),
-		WAITING.slice(1).includes(state) &&
-			button(
-				`Run ${jobs} now`,
-				action('run_now', n => `${count(n, 'job')} can run now.`, {
-					style: 'primary',
-					icon: 'play',
-				}),
-			),
-		[...WAITING, 'active'].includes(state) &&
-			button(
-				`Cancel ${jobs}`,
-				action('cancel', n => `Cancelled ${count(n, 'job')}.`, {
-					style: 'danger',
-					icon: 'cancelled',
-					ask: `Cancel ${jobs} of ${queue}?`,
-					no: 'Keep them',
-					about: 'They will not run, and neither will their children.',
-				}),
-			),
-		state !== 'active' &&
-			button(
-				`Delete ${jobs}`,
-				action('delete_jobs', n => `Deleted ${count(n, 'job')}.`, {
-					style: 'danger',
-					icon: 'trash',
-					ask: `Delete ${jobs} of ${queue}?`,
-					about: 'Nothing of them is left then.',
-					no: 'Keep them',
-				}),
-			),
+		h('b', null, `${number(selected.size)} selected`),
+		make('redrive', ['dead'], 'Retry', retried, { style: 'primary', icon: 'retry' }),
+		make('run_now', STARTABLE, 'Run', runsNow, { icon: 'play', about: ABOUT.run_now }),
+		make('cancel', [...WAITING, 'active'], 'Cancel', cancelled, {
+			...danger,
+			icon: 'cancelled',
+			about: ABOUT.cancel,
+		}),
+		make('delete_jobs', [...WAITING, ...FINISHED, 'dead'], 'Delete', deleted, {
+			...danger,
+			icon: 'trash',
+			about: ABOUT.delete,
+		}),
 	);
 }
 
@@ -138,13 +143,15 @@ function filters(queue, state, values) {
 		},
 		input('Name', 'name'),
 		input('Group', 'group_key'),
-		who.payloads && input('Payload contains', 'has', { title: 'JSON, such as {"to": "ann"}' }),
+		who.payloads &&
+			input('Payload contains', 'has', { title: 'Text, or JSON such as {"to": "ann"}' }),
 		values.error_kind && input('Error', 'error_kind'),
 		h('button', { class: 'button' }, 'Find'),
 	);
 }
 
-function jobTable(queue, jobs, state, at) {
+// The table of some jobs of a queue. Without a queue, they are of any, and cannot be selected.
+export function jobTable(jobs, state, at, queue) {
 	const some = key => jobs.some(job => job[key]);
 	const [head, time] = TIMES[state];
 	const held = HELD.includes(state);
@@ -153,7 +160,7 @@ function jobTable(queue, jobs, state, at) {
 	return table(
 		`${capital(state)} jobs`,
 		[
-			offers('cancel', queue) && {
+			queue && offers('cancel', queue) && {
 				head: checkbox(
 					'Select all on this page',
 					jobs.map(job => job.id),
@@ -170,6 +177,12 @@ function jobTable(queue, jobs, state, at) {
 				head: 'Name',
 				cell: job => [orDash(name(job.name)), held && onPhone(waitsFor(job.waits))],
 			},
+			!queue && {
+				head: 'Queue',
+				class: 'wide',
+				cell: job => name(job.queue, queueAddress(job.queue), 'link'),
+			},
+			state === 'all' && { head: 'State', cell: job => stateName(job.state) },
 			held && { head: 'Waits for', class: 'wide', cell: job => waitsFor(job.waits) },
 			suspended && { head: 'Since', class: 'num', cell: job => orDash(since(job)) },
 			some('group_key') && {
@@ -204,7 +217,11 @@ function jobTable(queue, jobs, state, at) {
 				class: 'apart clip optional',
 				cell: job => job.payload && faint(code(job.payload)),
 			},
-			{ head, class: suspended ? 'num wide' : 'num', cell: job => time(job, at) },
+			{
+				head,
+				class: suspended || state === 'all' ? 'num wide' : 'num',
+				cell: job => time(job, at),
+			},
 		],
 		jobs,
 		job => job.id,
@@ -232,7 +249,7 @@ function footer(q, state, values, { at, jobs }) {
 				null,
 				q[state] > found && !filtered
 					? `${number(found)} of ${count(q[state], `${state} job`)}`
-					: count(found, `${state} job`),
+					: count(found, state === 'all' ? 'job' : `${state} job`),
 				kept ? `, newest first. They are kept for ${duration(kept)}. ` : '. ',
 				last?.next &&
 					!last.id &&
@@ -260,10 +277,17 @@ export function jobList(q, state, values, data) {
 	for (const id of selected) {
 		if (!found.some(job => job.id === id)) selected.delete(id);
 	}
+	// Another tab keeps the filters that all states have.
+	const kept = { ...values, start_after: '', error_kind: '' };
+	const filtered = Object.keys(values).length > 0;
 	const nothing =
 		data.jobs.length > 0
 			? 'None of the jobs searched so far matches.'
-			: `No ${state} jobs${Object.keys(values).length > 0 ? ' match' : ''}.`;
+			: `No ${state === 'all' ? '' : `${state} `}jobs${filtered ? ' match' : ''}.`;
+	const elsewhere =
+		filtered &&
+		state !== 'all' &&
+		h('a', { class: 'link', href: queueAddress(q.queue, 'all', kept) }, 'Search all states');
 	return h(
 		'section',
 		{ class: 'panel', 'data-key': 'jobs' },
@@ -274,10 +298,10 @@ export function jobList(q, state, values, data) {
 				h(
 					'a',
 					{
-						href: queueAddress(q.queue, key),
+						href: queueAddress(q.queue, key, kept),
 						'aria-current': key === state ? 'true' : null,
 					},
-					stateIcon(key),
+					key !== 'all' && stateIcon(key),
 					capital(key),
 					' ',
 					key in q && h('span', { class: 'count' }, number(q[key])),
@@ -288,11 +312,11 @@ export function jobList(q, state, values, data) {
 			'div',
 			{ class: 'toolbar' },
 			filters(q.queue, state, values),
-			selected.size > 0 && selectedButtons(q.queue, state, found),
+			selected.size > 0 && selectedButtons(q.queue, found),
 		),
 		found.length > 0
-			? jobTable(q.queue, found, state in TIMES ? state : 'completed', data.at)
-			: empty('ready', (FINISHED.includes(state) && noHistory([q])) || nothing),
+			? jobTable(found, state in TIMES ? state : 'completed', data.at, q.queue)
+			: empty('ready', (FINISHED.includes(state) && noHistory([q])) || nothing, elsewhere),
 		footer(q, state, values, data),
 	);
 }

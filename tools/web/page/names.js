@@ -28,7 +28,7 @@ function nameTable(names, seconds, withQueue) {
 				main: true,
 				cell: n => [
 					n.key
-						? name(n.key, queueAddress(n.queue, 'completed', { name: n.key }))
+						? name(n.key, queueAddress(n.queue, 'all', { name: n.key }))
 						: faint('no name'),
 					' ',
 					n.slower && badge('warning', `slower since ${minute(n.slower.since)}`),
@@ -92,6 +92,6 @@ export function namePanel(names, queues) {
 				]
 			: missing
 				? empty('notice', missing, lack)
-				: empty('ready', 'The history has no jobs of this time.'),
+				: empty('ready', 'No job has ended or failed in this time.'),
 	);
 }

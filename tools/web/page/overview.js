@@ -210,7 +210,7 @@ function queueTable(data) {
 			},
 			counted('dead', ''),
 			{
-				head: 'Completed/min',
+				head: h('span', { title: 'Average of the last minute or two' }, 'Completed/min'),
 				class: 'num wide',
 				cell: q => {
 					const rate = perMinute(minutes.get(q.queue), 'completed');
@@ -224,7 +224,8 @@ function queueTable(data) {
 				cell: curve(
 					'Completed per minute',
 					'completed',
-					f => rates(f, 'completed'),
+					// The running step would look like a drop.
+					f => [...rates(f, 'completed').slice(0, -1), null],
 					rounded,
 				),
 			},

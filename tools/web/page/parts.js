@@ -96,7 +96,7 @@ export const empty = (symbol, text, ...hint) =>
 		{ class: 'empty' },
 		icon(symbol),
 		h('b', null, text),
-		hint.length > 0 && h('p', null, hint),
+		hint.some(Boolean) && h('p', null, hint),
 	);
 
 // A sentence about why something waits, with the buttons that change it.

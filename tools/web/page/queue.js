@@ -4,7 +4,7 @@ import { button, withheld } from './actions.js';
 import { valuesOf } from './addresses.js';
 import { call, callSeldom, lacks } from './api.js';
 import { h } from './dom.js';
-import { enqueued, fixButton } from './fixes.js';
+import { ABOUT, enqueued, fixButton } from './fixes.js';
 import {
 	emptyIn,
 	growth,
@@ -151,7 +151,7 @@ function purgeButton(q, state) {
 			style: 'danger',
 			icon: 'trash',
 			ask: `Delete ${jobs} of ${q.queue}?`,
-			about: 'Nothing of them is left then, whatever the filters show.',
+			about: `The filters do not count. ${ABOUT.delete}`,
 			yes: `Delete ${jobs}`,
 			done: n => `Deleted ${count(n, 'job')}.`,
 		})
@@ -278,7 +278,7 @@ export default {
 	async load(queue, state, query) {
 		const reads = !lacks(queue, 'reads');
 		const [jobs, reasons, workers, flows, names, groups] = await Promise.all([
-			reads && loadJobs(queue, state || 'ready', valuesOf(query)),
+			reads && loadJobs(queue, state || 'all', valuesOf(query)),
 			lacks(queue, 'watches') ? {} : call('explain_queue', { queue }),
 			callSeldom('workers', { queue }),
 			loadFlows(queue),
@@ -303,7 +303,7 @@ export default {
 		if (!q)
 			return [
 				title(at, heading),
-				jobList({ queue }, state || 'ready', valuesOf(query), data),
+				jobList({ queue }, state || 'all', valuesOf(query), data),
 			];
 		return [
 			title(
@@ -319,7 +319,7 @@ export default {
 					enqueueButton(q),
 					limitsButton(q),
 					pauseButton(q),
-					purgeButton(q, state || 'ready'),
+					purgeButton(q, state || 'all'),
 				),
 			),
 			h(
@@ -353,7 +353,7 @@ export default {
 					busiestGroups(q, data),
 				),
 			q.reads
-				? jobList(q, state || 'ready', valuesOf(query), data)
+				? jobList(q, state || 'all', valuesOf(query), data)
 				: withheld(q.watches ? 'jobs' : 'jobs, workers and problems', [q]),
 		];
 	},

@@ -5,7 +5,7 @@ import { button } from './actions.js';
 import { queueAddress } from './addresses.js';
 import { call } from './api.js';
 import { h } from './dom.js';
-import { enqueued } from './fixes.js';
+import { scheduleResumed, scheduleRun } from './fixes.js';
 import { capital, count, duration, moment, secondsOf, when } from './format.js';
 import {
 	actionColumn,
@@ -64,12 +64,12 @@ function lastRuns({ runs }) {
 function buttons(s) {
 	const action = { values: { name: s.name }, queue: s.queue, style: 'plain' };
 	return [
-		button('Run now', { ...action, call: 'run_schedule', done: enqueued }),
+		button('Run now', { ...action, call: 'run_schedule', ...scheduleRun(s.name) }),
 		s.state === 'disabled'
 			? button('Resume', {
 					...action,
 					call: 'resume_schedule',
-					done: `${s.name} is scheduled again.`,
+					done: scheduleResumed(s.name),
 				})
 			: button('Pause', { ...action, call: 'pause_schedule', done: `${s.name} is paused.` }),
 	];

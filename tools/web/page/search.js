@@ -1,11 +1,12 @@
-// What a word in the search box can mean.
+// What a word in the search box can mean, and the jobs that have it as name or in their payload.
 
-import { withheld } from './actions.js';
+import { viewButton, withheld } from './actions.js';
 import { only, queueAddress } from './addresses.js';
-import { call } from './api.js';
+import { call, who } from './api.js';
 import { h } from './dom.js';
-import { count } from './format.js';
-import { empty, name, table, title } from './parts.js';
+import { count, listed } from './format.js';
+import { jobTable, payloadFilter } from './jobs.js';
+import { empty, name, panel, table, title } from './parts.js';
 
 const KINDS = {
 	job: 'Job',
@@ -13,7 +14,14 @@ const KINDS = {
 	unique_key: 'Unique key',
 	group: 'Group',
 	worker: 'Worker',
+	schedule: 'Schedule',
+	name: 'Job name',
 };
+
+// One round of the search ends after so many jobs or milliseconds.
+const ROUND_JOBS = 50;
+const ROUND_TIME = 3000;
+let resumed = null; // the search that the next load() continues
 
 function link(found) {
 	switch (found.kind) {
@@ -27,40 +35,105 @@ function link(found) {
 			);
 		case 'worker':
 			return name(found.key, '#workers', 'link');
+		case 'schedule':
+			return name(found.key, `#schedules/${encodeURIComponent(found.key)}`, 'link');
+		case 'name':
+			return name(found.key, queueAddress(found.queue, 'all', { name: found.key }), 'link');
 		default:
 			return name(found.key ?? found.id, `#job/${found.id}`, 'link');
 	}
 }
 
+// A search has the arguments of the calls of list_jobs that are left, the jobs that it has found,
+// and the queues for which a call has failed.
+async function beginSearch(word) {
+	const queues = (await call('queues')).rows.filter(q => q.reads);
+	const filters = [who.payloads && payloadFilter(word), { name: word }].filter(Boolean);
+	const left = filters.flatMap(filter => queues.map(({ queue }) => ({ queue, ...filter })));
+	return { left, jobs: new Map(), failed: new Map() };
+}
+
+// The queues take turns, so that a large one does not hide the jobs of the others.
+async function searchRound(search) {
+	const [end, enough] = [Date.now() + ROUND_TIME, search.jobs.size + ROUND_JOBS];
+	while (search.left.length > 0 && search.jobs.size < enough && Date.now() < end) {
+		const values = search.left.shift();
+		try {
+			const { rows } = await call('list_jobs', { ...values, state: 'all' });
+			const start_after = rows.at(-1)?.next;
+			for (const job of rows.filter(row => row.id)) search.jobs.set(job.id, job);
+			if (start_after) search.left.push({ ...values, start_after });
+		} catch (error) {
+			if (!error.status || error.status === 401) throw error;
+			search.failed.set(values.queue, error.message);
+		}
+	}
+	return { ...search, busy: false };
+}
+
+function jobPanel(search, at) {
+	const { left, jobs, failed } = search;
+	const queues = listed([...new Set(left.map(values => values.queue))]);
+	const further = refresh => {
+		resumed = search;
+		search.busy = true;
+		refresh();
+	};
+	return panel(
+		{
+			heading: 'Jobs',
+			about: `with this name${who.payloads ? ', or with this text in their payload' : ''}`,
+		},
+		jobs.size > 0
+			? jobTable([...jobs.values()], 'all', at)
+			: empty(
+					'search',
+					left.length + failed.size > 0
+						? 'None of the jobs searched so far matches.'
+						: 'No job matches.',
+					'Finished jobs are found for as long as their queue keeps them.',
+				),
+		[...failed].map(([queue, why]) => h('footer', null, `Could not search ${queue}: ${why}`)),
+		left.length > 0 &&
+			h(
+				'footer',
+				null,
+				h('p', null, `There are more jobs to search in ${queues}.`),
+				search.busy ? ' Searching…' : viewButton('Search further', further, 'push'),
+			),
+	);
+}
+
 export default {
 	title: 'Search',
 	once: true,
-	load: word => call('search', { word }),
-	draw: ({ rows, queues }, word) => [
-		title(null, `Search: ${word}`, count(rows.length, 'result')),
+	async load(word) {
+		const earlier = resumed;
+		resumed = null;
+		const { rows } = await call('search', { word });
+		const search = earlier ? structuredClone(earlier) : await beginSearch(word);
+		return { rows, search: await searchRound(search) };
+	},
+	draw: ({ at, rows, search, queues }, word) => [
+		title(null, `Search: ${word}`, count(rows.length + search.jobs.size, 'result')),
 		withheld(
 			'jobs and groups',
 			queues.filter(q => !q.reads),
 		),
-		h(
-			'section',
-			{ class: 'panel' },
-			rows.length === 0
-				? empty(
-						'search',
-						'Nothing has this id, or a name or key that begins like this.',
-						'To search in payloads, or among finished jobs, open the queue.',
-					)
-				: table(
-						'Found',
-						[
-							{ head: 'Name', main: true, cell: link },
-							{ head: 'Kind', cell: found => KINDS[found.kind] ?? found.kind },
-							{ head: 'Queue', cell: found => name(found.queue) },
-						],
-						rows,
-						found => JSON.stringify(found),
-					),
-		),
+		rows.length > 0 &&
+			panel(
+				{ heading: 'Names and keys' },
+				table(
+					'Found',
+					[
+						{ head: 'Name', main: true, cell: link },
+						{ head: 'Kind', cell: found => KINDS[found.kind] ?? found.kind },
+						{ head: 'Queue', cell: found => name(found.queue) },
+					],
+					rows,
+					found => JSON.stringify(found),
+				),
+			),
+		jobPanel(search, at),
 	],
 };

@@ -139,6 +139,11 @@ class Browser:
 
         until(clicked, f"there is nothing to press with the words {words!r}")
 
+    def confirm(self, words, within=None):
+        """Presses a button, and says yes to its question."""
+        self.press(words, within)
+        self.press(words, self.get("dialog"))
+
     def keys(self, *keys):
         """Presses keys, wherever the focus is."""
         ActionChains(self.driver).send_keys(*keys).perform()

@@ -202,7 +202,7 @@ def test_the_server_stops_amid_a_change(web):
     page = open_page(web, screen="schedules")
     page.get("row", "nightly")
     with commits_wait(web):
-        page.press("Run now")
+        page.confirm("Run now")
         until(lambda: waits_for_a_standby(web, "jobq-web%"), "the change does not wait")
         web.connection.close()
         restart_server()
@@ -257,8 +257,7 @@ def test_a_silent_worker_is_fixed_from_the_first_screen(web):
     web.sql("""UPDATE jobq_internal.lease SET started = started - interval '4 hours',
                    lease_until = lease_until - interval '4 hours'""")
     page = open_page(web)
-    page.press("Requeue 12 jobs", page.get("row", "Worker w3 is silent and holds 12 jobs"))
-    page.press("Requeue 12 jobs", page.get("dialog"))
+    page.confirm("Requeue 12 jobs", page.get("row", "Worker w3 is silent and holds 12 jobs"))
     page.sees("12 jobs can run again.")
     until(lambda: web.sql("SELECT ready FROM jobq.queues") == [(12,)], "the jobs are not ready")
 
@@ -306,7 +305,7 @@ def test_run_a_failed_schedule(web):
         "UPDATE jobq_internal.schedule SET last_outcome = 'failed', last_error = 'no such role'"
     )
     page = open_page(web)
-    page.press("Run nightly now", page.get("row", "no such role"))
+    page.confirm("Run nightly now", page.get("row", "no such role"))
     page.sees("is enqueued.")
     assert web.sql("SELECT ready FROM jobq.queues") == [(1,)]
 
@@ -327,8 +326,7 @@ def test_close_a_batch(web):
     batch = web.sql("SELECT jobq.open_batch('mail')")[0][0]
     web.sql("RESET ROLE")
     page = open_page(web, "app", f"job/{batch}")
-    page.press("Close batch")
-    page.press("Close batch", page.get("dialog"))
+    page.confirm("Close batch")
     page.sees("The batch is closed.")
     assert web.sql("SELECT state FROM jobq.jobs") == [("ready",)]
 
@@ -415,8 +413,7 @@ def test_act_on_selected_jobs(web):
         page.get("checkbox", f"Select job {job}").click()
     page.press("Delete 2 jobs")
     page.press("Keep them")
-    page.press("Delete 2 jobs")
-    page.press("Delete 2 jobs", page.get("dialog"))
+    page.confirm("Delete 2 jobs")
     page.sees("Deleted 2 jobs.")
     page.look_away()
     page.gone("link", str(jobs[0]))
@@ -437,18 +434,16 @@ def test_run_and_cancel_selected_jobs(web):
     page.sees("2 jobs can run again.")
     page.show(web.url, "queue/mail/delayed")
     page.get("checkbox", f"Select job {later}").click()
-    page.press("Run 1 job now")
+    page.confirm("Run 1 job now")
     page.sees("1 job can run now.")
     assert web.sql("SELECT ready FROM jobq.queues") == [(3,)]
     page.show(web.url, "queue/mail/ready")
     page.get("checkbox", f"Select job {later}").click()
-    page.press("Cancel 1 job")
-    page.press("Cancel 1 job", page.get("dialog"))
+    page.confirm("Cancel 1 job")
     page.sees("Cancelled 1 job.")
     assert web.sql("SELECT state FROM jobq.job(%s)", later) == [("cancelled",)]
     page.show(web.url, f"job/{later}")
-    page.press("Delete")
-    page.press("Delete", page.get("dialog"))
+    page.confirm("Delete")
     page.sees("The job is deleted.")
     assert web.sql("SELECT state FROM jobq.job(%s)", later) == []
 
@@ -463,8 +458,7 @@ def test_cancel_needs_no_more_than_before(web):
     page = open_page(web, "app", f"job/{others}")
     page.sees("There is no such job.")
     page.show(web.url, f"job/{own}")
-    page.press("Cancel job")
-    page.press("Cancel job", page.get("dialog"))
+    page.confirm("Cancel job")
     page.sees("The job is cancelled.")
     states = dict(web.sql("SELECT job_id, state FROM jobq.jobs"))
     assert states == {others: "ready", own: "cancelled"}, states
@@ -477,6 +471,76 @@ def test_search(web):
     page.fill("Search", "order 1\n")
     page.press("order 17", page.get("row", "Unique key"))
     page.get("heading", f"Job {job}")
+
+
+def test_find_a_job_by_a_mail_address(web):
+    """In any queue and state, and also behind more jobs than one call looks at."""
+    web.queue("mail")
+    web.queue("orders")
+    web.queue("private", manage=None)
+    web.sql("SELECT jobq.schedule('weekly-receipts', '30 2 29 2 *', 'mail')")
+    payload = json.dumps({"to": [{"address": "Ann <Ann@example.org>"}], "api_key": "hunter"})
+    enqueue = "SELECT jobq.enqueue(%s, %s::jsonb, 'send_receipt')"
+    sent, waiting, _ = (web.sql(enqueue, q, payload)[0][0] for q in ("mail", "orders", "private"))
+    web.sql("SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mail')")
+    web.sql(
+        "SELECT jobq.enqueue('mail', to_jsonb(repeat('x', 250000))) FROM generate_series(1, 45)"
+    )
+    page = open_page(web)
+    page.fill("Search", "ann@example.org\n")
+    page.get("heading", "Search: ann")
+
+    def searched_all():
+        for further in page.all("button", "Search further"):
+            further.click()
+        return "more jobs to search" not in page.text()
+
+    until(searched_all, "the search does not end")
+    assert "Completed" in page.get("row", str(sent)).text
+    assert "orders" in page.get("row", str(waiting)).text
+    assert len(page.all("row")) == 2 and "hunter" not in page.driver.page_source
+    web.sql("SELECT jobq.enqueue('orders', name => 'ship') FROM generate_series(1, 60)")
+    page.show(web.url, "search/ship")
+    page.get("button", "Search further")
+    until(searched_all, "the search does not end")
+    page.sees("60 results")
+    page.show(web.url, "search/Receipt")
+    page.get("row", "weekly-receipts")
+    page.press("send_receipt", page.get("row", "Job name"))
+    page.get("heading", "Queues / mail")
+    for typed in "ann@example.org", '"ann@example.org"', '{"api_key": "hunter"}':
+        page.show(web.url, "queue/orders/dead")
+        page.fill("Payload contains", typed + "\n")
+        page.press("Search all states")
+        page.get("row", str(waiting))
+        assert not page.all("row", "ship")
+
+
+def test_a_call_without_effect_is_no_success(web):
+    """The jobs change while the question is open."""
+    web.queue("mail")
+    web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 3)")
+    page = open_page(web, screen="queue/mail")
+    page.get("checkbox", "Select all").click()
+    page.press("Delete 3 jobs")
+    web.sql("SELECT FROM jobq.dequeue('mail', worker => 'w1', lease => '1 hour')")
+    page.press("Delete 3 jobs", page.get("dialog"))
+    page.get("alert", "Skipped 1 job.")
+    page.sees("Deleted 2 jobs.")
+    page.show(web.url, "workers")
+    page.press("Requeue 1 job")
+    web.sql("SELECT jobq.end_leases('w1')")
+    page.press("Requeue 1 job", page.get("dialog"))
+    page.get("alert", "Nothing was changed.")
+
+
+def test_a_bar_has_only_the_jobs_of_its_own_minute(web):
+    web.queue("mail")
+    script = """return import('./flow.js').then(flow => [60, 3600].map(
+        step => flow.rates({step, elapsed: 0.5, n: [null, 60, arguments[0]]}, 'n')))"""
+    run = open_page(web).driver.execute_script
+    assert run(script, 0) == [[None, 60, 0], [None, 1, 0]]
+    assert run(script, 90) == [[None, 60, 90], [None, 1, 3]]
 
 
 HOSTILE = "<img/src=x/onerror=alert(1)></script><svg onload=alert(2)>&lt;'\"\u202e" + "W" * 30
@@ -649,7 +713,7 @@ def test_no_payloads(web):
         status, answer = web.call(name, values, session)
         assert status == 200 and len(answer["rows"]) == 1 and "ann" not in str(answer), answer
     # Nor can one guess them.
-    _, answer = web.call("list_jobs", {**ready, "has": '{"to": "x"}'}, session)
+    _, answer = web.call("list_jobs", {**ready, "has": '{"to": "x"}', "has_text": "x"}, session)
     assert len(answer["rows"]) == 1, answer
 
 
@@ -730,8 +794,7 @@ def test_run_thousands_again(web):
     web.sql("""SELECT count(jobq.fail(job_id, token, 'no stock for ' || job_id))
                FROM jobq.dequeue('orders', 2500)""")
     page = open_page(web, screen="dead")
-    page.press("Retry all jobs")
-    page.press("Retry all jobs", page.get("dialog"))
+    page.confirm("Retry all jobs")
     page.sees("2,500 jobs can run again.")
     assert web.sql("SELECT ready, dead FROM jobq.queues") == [(2500, 0)]
 
@@ -760,7 +823,10 @@ def test_groups_of_many_queues(web):
     page.gone("link", "Next")
     group = page.get("cell", "e1").text
     page.press("Skip job", page.get("row", group))
-    page.sees(f"Group {group} can continue.")
+    page.press("Keep the order", page.get("dialog", "this cannot be undone"))
+    assert "function=unblock_group" not in web.log()
+    page.confirm("Skip job", page.get("row", group))
+    page.sees(f"Group {group} is no longer blocked.")
     assert web.sql("SELECT count(*) FROM jobq.groups WHERE group_key = %s", group) == [(0,)]
 
 
@@ -783,7 +849,7 @@ def test_schedules(web):
     web.queue("mail")
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
     page = open_page(web, screen="schedules")
-    page.press("Run now", page.get("row", "nightly"))
+    page.confirm("Run now", page.get("row", "nightly"))
     page.sees("is enqueued.")
     assert web.sql("SELECT ready FROM jobq.queues") == [(1,)]
     page.press("Pause")
@@ -839,8 +905,7 @@ def test_release_the_jobs_of_a_silent_worker(web):
     page = open_page(web, screen="workers")
     page.look(390, "light")
     assert page.in_view(page.get("button", "Drain"))
-    page.press("Requeue 12 jobs", page.get("row", "w3"))
-    page.press("Requeue 12 jobs", page.get("dialog"))
+    page.confirm("Requeue 12 jobs", page.get("row", "w3"))
     page.sees("12 jobs can run again.")
     until(lambda: web.sql("SELECT ready FROM jobq.queues") == [(12,)], "the jobs are not ready")
 
@@ -879,13 +944,11 @@ def test_drain_a_silent_worker(web):
     )
     page.get("row", "3 h")
     assert re.search(r"just now|\b(\d+ s|\d min) ago", page.get("row", "w1").text), page.text()
-    page.press("Drain", page.get("row", "Silent"))
-    page.press("Drain", page.get("dialog"))
+    page.confirm("Drain", page.get("row", "Silent"))
     grant = 'GRANT EXECUTE ON FUNCTION jobq.drain_worker TO "ops"'
     page.get("alert", grant)
     web.sql(grant)
-    page.press("Drain", page.get("row", "Silent"))
-    page.press("Drain", page.get("dialog"))
+    page.confirm("Drain", page.get("row", "Silent"))
     page.sees("w2 gets no more jobs.")
     assert web.sql("SELECT count(*) FROM jobq.dequeue('video', worker => 'w2')") == [(0,)]
     web.sql("GRANT EXECUTE ON FUNCTION jobq.undrain_worker TO ops")
@@ -922,7 +985,11 @@ def test_send_a_signal_and_reschedule(web):
     row = page.get("row", "paid").text
     assert re.search(r"signal\s+paid\s+(just now|\d+ \w+ ago)", row), page.text()
     page.show(web.url, f"job/{job}")
+    # Nothing but the signal ends the wait.
+    assert not page.all("button", "Run now")
+    assert web.call("run_now", {"job_ids": [job]}, web.sign_in("ops"))[1] == {"result": 0}
     page.press("Reschedule")
+    assert not page.all("textbox", "Not before")
     page.fill("Priority", "7")
     page.press("Save")
     page.sees("The job is rescheduled.")
@@ -933,6 +1000,7 @@ def test_send_a_signal_and_reschedule(web):
     assert web.sql("SELECT name, payload::text FROM jobq.signals") == [
         ("paid", '{"euro": 12345678901234567890}')
     ]
+    page.gone("button", "Send paid")
     page.press("Reschedule")
     page.fill("Not before", "2100-01-02 03:04 Europe/Berlin")
     page.press("Save")
@@ -1111,7 +1179,7 @@ def test_delete_thousands(web):
     """By thousands, and no more than the button has said."""
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 2500)")
-    page = open_page(web, screen="queue/mail")
+    page = open_page(web, screen="queue/mail/ready")
     page.press("Purge")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 10)")
     page.press("Delete 2,500 ready jobs", page.get("dialog"))
@@ -1232,7 +1300,7 @@ def test_the_browser_sends_a_change_again(web):
         page = open_browser()
         page.sign_in(web.url, "ops")
         page.show(web.url, "schedules")
-        page.press("Run now")
+        page.confirm("Run now")
         page.sees("It is not known whether this was done.")
         assert BreakingProxy.changes == 2
         assert web.sql("SELECT ready FROM jobq.queues") == [(1,)]
@@ -1276,12 +1344,11 @@ def test_enqueue_a_job_and_run_it_again(web):
     page.fill("Delay", "1 hour")
     page.press("Enqueue", page.get("dialog"))
     page.get("heading", "mail / welcome")
-    page.press("Run now")
+    page.confirm("Run now")
     page.sees("The job can run now.")
     web.sql("SELECT jobq.complete(job_id, token, '\"sent\"') FROM jobq.dequeue('mail')")
     page.sees('"sent"')
-    page.press("Run again")
-    page.press("Run again", page.get("dialog"))
+    page.confirm("Run again")
     page.sees("This job has not started yet.")
     jobs = web.sql("SELECT state, name, payload ->> 'id' FROM jobq.jobs ORDER BY job_id")
     assert jobs == [(state, "welcome", "12345678901234567890") for state in ("completed", "ready")]
@@ -1345,8 +1412,7 @@ def test_the_questions_of_somebody_on_call(web):
     page.sees("4 jobs can run again.")
     assert web.sql("SELECT dead FROM jobq.batch(%s)", workflow) == [(0,)]
     # It keeps its timeline after its end.
-    page.press("Cancel job and")
-    page.press("Cancel job and", page.get("dialog"))
+    page.confirm("Cancel job and")
     page.get("button", "Run again")
     page.get("row", "signal received at")
     page.get("row", "extract_text")
@@ -1356,6 +1422,53 @@ def test_the_questions_of_somebody_on_call(web):
     for screen in "overview", f"job/{workflow}", "queue/billing/dead", "dead", "schedules":
         page.show(web.url, screen)
         assert not re.search("Timeout|Error:|text layer|handbook|bytes", page.text()), page.text()
+
+
+def plant_six_faults(web):
+    web.set_for_database("jobq.test", "on")
+    for queue in "billing", "orders", "mail", "cleanup":
+        web.queue(queue, ", max_attempts => 1")
+    web.queue("video", ", concurrency => 4, lease => '20 min'")
+    web.queue("reports", ", lease => '30 days'")
+    for statement in (
+        "SELECT jobq.schedule('nightly', '30 2 29 2 *', 'billing'), jobq.run_schedule('nightly')",
+        "SELECT jobq.fail(job_id, token, 'disk full') FROM jobq.dequeue('billing')",
+        "SELECT jobq.enqueue('reports'), jobq.enqueue('mail'), jobq.pause_queue('mail')",
+        "SELECT FROM jobq.dequeue('reports', worker => 'reports-1')",
+        "SELECT jobq.test_clock('6 h')",
+        "SELECT jobq.enqueue('orders', group_key => 'ann') FROM generate_series(1, 3)",
+        "SELECT jobq.fail(job_id, token, 'no stock') FROM jobq.dequeue('orders')",
+        "CREATE FUNCTION clean(jsonb) RETURNS void LANGUAGE sql AS ''",
+        "SELECT jobq.set_handler('cleanup', 'clean')",
+        "DROP FUNCTION clean",
+        "SELECT jobq.enqueue('video') FROM generate_series(1, 9)",
+        "SELECT FROM jobq.dequeue('video', 4, worker => 'video-1')",
+        "SELECT jobq.test_clock('6 h 9 min')",
+    ):
+        web.sql(statement)
+
+
+def test_six_faults_are_repaired_from_the_first_screen(web):
+    """Only a person with SQL can repair the handler. The dashboard says how, and holds its jobs."""
+    plant_six_faults(web)
+    page = open_page(web)
+
+    def repair(problem, words, press):
+        press(words, page.get("row", problem))
+        page.look_away()
+        page.gone("row", problem)
+
+    repair("video-1 is silent and holds 4 jobs", "Requeue 4 jobs", page.confirm)
+    repair("ann in orders is blocked", "Retry 1 job", page.press)
+    repair("schedule nightly did not complete", "Retry 1 job", page.press)
+    repair("reports seems to hang", "Requeue", page.confirm)
+    repair("Queue mail is paused", "Resume mail", page.press)
+    row = page.get("row", "A handler of cleanup cannot run")
+    assert "set_handler" in row.text, row.text
+    page.confirm("Pause cleanup", row)
+    page.sees("cleanup is paused.")
+    counts = "SELECT sum(ready), sum(active + dead), array_agg(queue) FILTER (WHERE paused)"
+    until(lambda: web.sql(f"{counts} FROM jobq.queues") == [(15, 0, ["cleanup"])], "jobs are held")
 
 
 def each_screen(web, page, minutes):
@@ -1376,6 +1489,7 @@ def each_screen(web, page, minutes):
         "job": f"job/{workflow}",
         "schedule": "schedules/nightly-invoices",
         "search": "search/doc",
+        "payloads": "search/7912",
     }
     for name, screen in screens.items():
         page.show(web.url, screen)
