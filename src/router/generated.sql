@@ -914,7 +914,7 @@ CREATE FUNCTION @extschema@.job_log(job_id bigint, start_after bigint DEFAULT 0,
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.job_log;
 $$;
-CREATE FUNCTION @extschema@.list_jobs(queue text, state text, start_after text DEFAULT NULL::text, name text DEFAULT NULL::text, group_key text DEFAULT NULL::text, has jsonb DEFAULT NULL::jsonb, error_kind text DEFAULT NULL::text, max_jobs integer DEFAULT 50)
+CREATE FUNCTION @extschema@.list_jobs(queue text, state text DEFAULT 'all'::text, start_after text DEFAULT NULL::text, name text DEFAULT NULL::text, group_key text DEFAULT NULL::text, has jsonb DEFAULT NULL::jsonb, has_text text DEFAULT NULL::text, error_kind text DEFAULT NULL::text, max_jobs integer DEFAULT 50)
 	RETURNS TABLE(job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, max_attempts integer, run_at timestamp with time zone, lease_expires_at timestamp with time zone, worker text, progress jsonb, last_error text, enqueued_at timestamp with time zone, started_at timestamp with time zone, finished_at timestamp with time zone, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline_at timestamp with time zone, unique_key text, expires_at timestamp with time zone, group_seq bigint, crashes integer, cost integer, outdated boolean, next text)
 	LANGUAGE plproxy
 AS $$
