@@ -101,6 +101,7 @@ export function fixButton(p, style) {
 				values: { job_ids: [id] },
 				style: 'danger',
 				ask: `Cancel job ${id}?`,
+				about: ABOUT.cancel,
 				no: 'Keep it',
 			});
 		}
