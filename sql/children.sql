@@ -111,22 +111,25 @@ SELECT outcome(s) FROM unnest(ARRAY[$$SELECT spawned('waiter', 'plain', '[{}]')$
 SELECT live();
 SELECT jobq.cancel(id('later')), done('waiter');
 
--- A duplicate has the id of the job with its key. The parent can wait for that job, but does not cancel it.
+-- Children with the same key are one job. The key of any other job is refused.
 CALL start('asker');
 SELECT jobq.enqueue('kids', '"holder"', unique_key => 'taken') AS holder \gset
-SELECT spawned('asker', 's', '[{"queue": "kids", "unique_key": "taken"}, {"queue": "kids", "payload": "own key", "unique_key": "free"},
-	{"queue": "kids", "unique_key": "free"}]') AS asked \gset
-SELECT :'asked' = ARRAY[:holder, id('own key'), id('own key')] AS ids, (SELECT total FROM jobq.batch(id('asker'))) AS children;
-SELECT awaited('asker', :'asked');
-SELECT take('kids', 2), done('holder', '1'), done('own key', '2');
-SELECT take('q');
-SELECT spawned('asker', 's', '[{"queue": "kids", "unique_key": "taken"}]') = :'asked' AS same, awaited('asker', :'asked');
-SELECT jobq.enqueue('kids', '"spared"', unique_key => 'taken') > 0 AS enqueued;
-SELECT awaited('asker', spawned('asker', 'again', '[{"queue": "kids", "unique_key": "taken"}, {"queue": "kids", "unique_key": "free"}]'));
-SELECT jobq.cancel(id('asker'));
-CALL settled();
-SELECT live();
-SELECT jobq.cancel(id('spared'));
+SELECT regexp_replace(outcome($$SELECT spawned('asker', 's', '[{"queue": "kids"}, {"queue": "kids", "unique_key": "taken"}]')$$), 'job \d+', 'job N');
+SELECT spawned('asker', 's', '[{"queue": "kids", "payload": "keyed", "unique_key": "1.0"}, {"queue": "kids", "unique_key": 1.0}]') AS asked \gset
+SELECT :'asked' = ARRAY[id('keyed'), id('keyed')] AS ids, (SELECT total FROM jobq.batch(id('asker'))) AS children, jobq.cancel(:holder);
+
+-- A worker reads the results of its children in any queue, but not if another role has replaced their content.
+CREATE ROLE regress_jobq_parent;
+SELECT jobq.grant_queue('q', 'regress_jobq_parent', '{consume}'), jobq.grant_queue('kids', 'regress_jobq_parent', '{enqueue}');
+SELECT kids('asker', 'plain') AS plain, jobq.enqueue('kids', '"secret"', unique_key => '1.0', on_conflict => 'replace') AS replaced \gset
+SELECT take('kids', 2), done('plain', '1'), done('secret', '2');
+SELECT job_id AS asker, token FROM held WHERE job = 'asker' \gset
+SET ROLE regress_jobq_parent;
+SELECT result FROM jobq.await(:asker, :token, :'plain');
+SELECT left(outcome(format('SELECT result FROM jobq.await(%s, %s, ARRAY[%s])', :asker, :token, :replaced)), 38);
+RESET ROLE;
+SELECT done('asker', '3'), jobq.revoke_queue('q', 'regress_jobq_parent', '{consume}'), jobq.revoke_queue('kids', 'regress_jobq_parent', '{enqueue}');
+DROP ROLE regress_jobq_parent;
 
 -- An ordered group cannot wait for a parent, but it can pass it.
 SELECT jobq.enqueue('q', '"grouped"', group_key => 'g') > 0 AS enqueued;

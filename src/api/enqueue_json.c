@@ -117,8 +117,12 @@ convert(JsonbValue *value, Oid type, const char *name)
 	}
 	if (value->type == jbvBool && type == BOOLOID)
 		return BoolGetDatum(value->val.boolean);
+	/* A number as a key keeps its form, because a router chooses the shard by that. */
 	if (value->type == jbvString)
 		string = pnstrdup(value->val.string.val, value->val.string.len);
+	else if (value->type == jbvNumeric && type == TEXTOID)
+		string =
+			DatumGetCString(DirectFunctionCall1(numeric_out, NumericGetDatum(value->val.numeric)));
 	else if (value->type == jbvNumeric)
 		string = numeric_normalize(value->val.numeric);
 	else

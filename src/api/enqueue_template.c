@@ -316,26 +316,33 @@ is_member(const UniqueWork *u, int64 batch, int64 holder)
 
 /*
  * Raises 42710 if a job must not be left out because the job holder has its unique key: with
- * on_conflict 'error', or if its batch would not wait for the work. u has looked up the key. It is
- * NULL if the same call has asked for the key before. A parent does wait, because it passes the id
- * of the holder to await().
+ * on_conflict 'error', or if its batch or its parent would not get the work. u has looked up the
+ * key. It is NULL if the same call has asked for the key before.
  */
 void
 enqueue_check_duplicate(const JobTemplate *t, const UniqueWork *u, const text *key, int64 holder)
 {
-	bool escapes = t->on_conflict == CONFLICT_KEEP && t->after.batch != 0 && !t->after.children &&
-				   u && !is_member(u, t->after.batch, holder);
+	bool escapes = t->on_conflict == CONFLICT_KEEP && t->after.batch != 0 && u &&
+				   !is_member(u, t->after.batch, holder);
+	const char *hint;
 
-	if (t->on_conflict == CONFLICT_ERROR || escapes)
-		ereport(ERROR,
-				(errcode(ERRCODE_DUPLICATE_OBJECT),
-				 errmsg("unique key \"%s\" of queue \"%s\" is taken by job " INT64_FORMAT,
-						text_to_cstring(key), t->queue->name, holder),
-				 escapes ? errdetail("The batch would not wait for that job.") : 0,
-				 escapes ? errhint("Use another key, or on_conflict => 'skip' to leave "
-								   "the job out of the batch.")
-						 : errhint("Use on_conflict => 'keep' to get that job's id, 'skip' "
-								   "to get NULL, or 'replace' to give it the new content.")));
+	if (t->on_conflict != CONFLICT_ERROR && !escapes)
+		return;
+	if (t->after.children)
+		hint = "A child belongs to one parent. For work that several jobs share, call"
+			   " jobq.enqueue(), and pass the id to jobq.await().";
+	else if (escapes)
+		hint = "Use another key, or on_conflict => 'skip' to leave the job out of the batch.";
+	else
+		hint = "Use on_conflict => 'keep' to get that job's id, 'skip' to get NULL, or 'replace'"
+			   " to give it the new content.";
+	ereport(
+		ERROR,
+		(errcode(ERRCODE_DUPLICATE_OBJECT),
+		 errmsg("unique key \"%s\" of queue \"%s\" is taken by job " INT64_FORMAT,
+				text_to_cstring(key), t->queue->name, holder),
+		 escapes && !t->after.children ? errdetail("The batch would not wait for that job.") : 0,
+		 errhint("%s", hint)));
 }
 
 /* Writes the ticket and the dependencies of one job, whose row the caller has just inserted. */

@@ -103,6 +103,23 @@ keeps_turn(const Keyed *k, const Waited *w, TimestampTz created)
 		   (queue_is_parallel(t->queue) || timestamp_add(created, t->max_delay) <= t->now);
 }
 
+/*
+ * The worker of a parent may read the results of its children, whatever its privileges. That must
+ * end when a child gets new content, which can be that of another role.
+ */
+static void
+hide_from_parent(TupleTableSlot *job, int64 id)
+{
+	StoreTable *member;
+
+	if (slot_attisnull(job, Anum_job_batch))
+		return;
+	member = store_open(TABLE_MEMBER);
+	store_member_set(member, DatumGetInt64(slot_value(job, Anum_job_batch)), id, Anum_member_child,
+					 false);
+	store_close(member);
+}
+
 /* Gives the holder the new content. This transaction has taken it from where it waited. */
 static void
 replace_content(Keyed *k, Waited *waited)
@@ -127,6 +144,7 @@ replace_content(Keyed *k, Waited *waited)
 	slot_copy(row, Anum_job_dependent, k->old, Anum_job_dependent);
 	store_insert(k->tables.job, &row, 1);
 	store_failures_delete(k->input->id);
+	hide_from_parent(k->old, k->input->id);
 
 	waited->attempt = waited->ticket.attempt = 0;
 	if (t.visible_at <= k->tables.now && keeps_turn(k, waited, created))

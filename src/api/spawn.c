@@ -42,7 +42,7 @@ typedef struct Spawn
 
 /*
  * Enqueues the child that an element of the argument jobs describes, and returns its id. If another
- * job has its unique key, returns the id of that job, which does not become a child.
+ * child of the parent has its unique key, returns the id of that one.
  */
 static int64
 enqueue_child(const Spawn *s, JsonbValue *element)
@@ -61,7 +61,7 @@ enqueue_child(const Spawn *s, JsonbValue *element)
 	if (on_conflict == CONFLICT_SKIP || on_conflict == CONFLICT_REPLACE)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("a child cannot have on_conflict 'skip' or 'replace'"),
-						errhint("Use keep to get the id of the job that has the key, or error.")));
+						errhint("Use keep to get the id of the child with that key, or error.")));
 	if (call->args[ARG_QUEUE].isnull)
 		call->args[ARG_QUEUE] = (NullableDatum){.value = s->queue};
 	if (call->args[ARG_PAYLOAD].isnull)
@@ -138,7 +138,7 @@ ids_of_step(Jsonb *ids, int64 job_id, const text *step)
  * like step().
  *
  * Errors: those of step() and of enqueue(); 22023 for a bad element; 42710 for another kind of
- * step.
+ * step, or for a unique key that a job has which is no child.
  */
 Datum
 jobq_spawn(PG_FUNCTION_ARGS)

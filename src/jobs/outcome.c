@@ -242,7 +242,7 @@ outcome_drop_open(int64 dependent)
 		store_dependency_read(scan.slot, &row);
 		if (row.keeps_pending && outcome_find(&search, snapshot, row.on_job) &&
 			(search.outcome == OUTCOME_NONE || search.outcome == OUTCOME_DEAD))
-			store_member_drop(member, dependent, row.on_job);
+			store_member_set(member, dependent, row.on_job, Anum_member_dropped, true);
 	}
 	store_scan_end(&scan);
 	outcome_close(&search);

@@ -93,10 +93,10 @@ this step already, it only returns the ids. So no retry or crash enqueues a chil
 `queue`, `payload`, `name`, group_key and `delay`. Without `queue`, the child is in the queue of the
 job. A child cannot have `after`, after_dead or `batch`.
 
-If another job has the unique_key of an element, spawn() returns and stores the id of that job. It
-does not become a child: await() can wait for it, but cancel() of the parent leaves it alone.
-on_conflict can be `keep` or `error`. As in enqueue(), the call waits for another transaction that
-has locked the key.
+If another child of the job has the unique_key of an element, spawn() returns the id of that child,
+unless on_conflict is `error`. It cannot be `skip` or `replace`. If any other job has the key, the
+call raises 42710, as enqueue() does for a member of a batch. It waits for other transactions that
+have locked its keys, in the order of the elements.
 
 The children are the members of a batch that has the id of the job. So batch() counts them,
 members() lists them, and cancel() of the job reaches them.

@@ -335,9 +335,9 @@ CREATE INDEX member_job ON jobq_internal.member (job_id);
 CREATE INDEX member_check_at ON jobq_internal.member (check_at);
 COMMENT ON TABLE jobq_internal.member IS
 'One row per member of a batch. With in_after, the job is no member, but the job batch was enqueued
-after it. child is true if spawn() has enqueued the job, and dropped if run_now() has ended the
-wait for it. A row is kept while the job batch is live, a dead letter or in the history. That of a
-member is also kept while the job batch is a member itself, so that a cancellation reaches it.';
+after it. child is true if the job has its content from spawn(), and dropped if run_now() has ended
+the wait for it. A row is kept while the job batch is live, a dead letter or in the history. That of
+a member is also kept while the job batch is a member itself, so that a cancellation reaches it.';
 
 CREATE TABLE jobq_internal.outcome (
 	job_id      bigint NOT NULL,

@@ -1007,7 +1007,7 @@ extern void store_member_fill(TupleTableSlot *slot, int64 batch, int64 job_id, b
 extern void store_members_scan(StoreScan *scan, StoreTable *member, Snapshot snapshot, int64 batch,
 							   int64 from_job);
 extern bool store_is_member(Snapshot snapshot, int64 batch, int64 job_id);
-extern void store_member_drop(StoreTable *member, int64 batch, int64 job_id);
+extern void store_member_set(StoreTable *member, int64 batch, int64 job_id, int attnum, bool value);
 extern bool store_is_child(Snapshot snapshot, int64 parent, int64 job_id);
 extern int64 store_member_next(Snapshot snapshot, int64 batch, int64 from_job);
 extern void store_outcome_insert(StoreTable *outcome, const OutcomeRow *row);

@@ -79,9 +79,9 @@ store_is_member(Snapshot snapshot, int64 batch, int64 job_id)
 	return member_has(snapshot, batch, job_id, Anum_member_in_after, false);
 }
 
-/* Sets the flag dropped of a row, if it exists. Waits if the scheduler is renewing the row. */
+/* Sets a boolean column of a row, if it exists. Waits if the scheduler is renewing the row. */
 void
-store_member_drop(StoreTable *member, int64 batch, int64 job_id)
+store_member_set(StoreTable *member, int64 batch, int64 job_id, int attnum, bool value)
 {
 	TM_Result result;
 
@@ -97,7 +97,7 @@ store_member_drop(StoreTable *member, int64 batch, int64 job_id)
 		{
 			TupleTableSlot *row = store_slot_copy(member, scan.slot, Natts_member);
 
-			slot_set(row, Anum_member_dropped, BoolGetDatum(true));
+			slot_set(row, attnum, BoolGetDatum(value));
 			result = store_update(member, &scan.slot->tts_tid, row);
 		}
 		store_scan_end(&scan);
@@ -105,7 +105,7 @@ store_member_drop(StoreTable *member, int64 batch, int64 job_id)
 	} while (result == TM_Updated);
 }
 
-/* Returns true if spawn() of the parent has enqueued the job. */
+/* Returns true if spawn() of the parent has enqueued the job with its present content. */
 bool
 store_is_child(Snapshot snapshot, int64 parent, int64 job_id)
 {

@@ -593,12 +593,11 @@ class Model:
         content, callback = Content(**content), self.jobs.get(batch)
         holder, reservation = self.holder(queue, unique_key), self.reservation(queue, unique_key)
         overdue, holder = (holder, None) if self.is_overdue(holder) else (None, holder)
-        busy = self.is_busy(queue, unique_key) and not overdue
+        other = self.original(queue, unique_key)
         refuse_if(on_conflict == "replace" and (after or batch or batch_open))
         refuse_if(callback and (self.state(callback) != "pending" or self.waits_for(after, batch)))
         refuse_if(callback and (not callback.is_callback or self.is_overdue(callback)))
-        if on_conflict != "replace" and (busy or reservation):
-            other = holder.id if busy else reservation.job
+        if on_conflict != "replace" and other:
             refuse_if(on_conflict == "error", "42710")
             refuse_if(on_conflict == "keep" and callback and other not in callback.members)
             return other if on_conflict == "keep" else None
@@ -632,6 +631,13 @@ class Model:
             job.place = None
         self.ask_for_place(job)
         return job.id
+
+    def original(self, queue, key):
+        """Rule 8. Returns the id of the job of which a new one with this key is a duplicate."""
+        holder, reservation = self.holder(queue, key), self.reservation(queue, key)
+        if self.is_busy(queue, key) and not self.is_overdue(holder):
+            return holder.id
+        return reservation and reservation.job
 
     def take_key(self, holder, content, max_delay):
         """Rule 10. Returns the holder if it gets the new content, and otherwise ends its hold."""
@@ -874,7 +880,10 @@ class Model:
         """Rule 8."""
         job, _ = self.held(job_id, token)
         if step not in job.steps:
-            refuse_if(any(child.get("on_conflict") in ("skip", "replace") for child in jobs))
+            for child in jobs:
+                refuse_if(child.get("on_conflict") in ("skip", "replace"))
+                other = self.original(child.get("queue", job.queue), child.get("unique_key"))
+                refuse_if(other and other not in job.members)
             older = set(self.jobs)
             job_ids = [self.enqueue(**{"queue": job.queue} | child) for child in jobs]
             job.members += [i for i in dict.fromkeys(job_ids) if i not in older]
