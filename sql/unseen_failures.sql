@@ -29,6 +29,9 @@ TABLE runs;
 SELECT jobq.fail(job_id, token, 'still full') FROM jobq.dequeue('night');
 SELECT status FROM jobq.delete_jobs(ARRAY[:job]);
 TABLE shown;
+-- Only a person who deletes it ends the problem, and not keep_dead.
+SELECT jobq.alter_queue('night', keep_dead => '0');
+TABLE shown;
 SELECT last_job_state, last_job_error FROM jobq.schedules;
 -- A run that was cancelled does not make up for it, and one that has expired has failed.
 SELECT jobq.cancel(jobq.run_schedule('nightly'));

@@ -186,7 +186,9 @@ COMMENT ON COLUMN jobq.schedule_runs.detail IS
 were missed. If a user has paused, resumed or run the schedule, the role of that user.';
 
 -- A run that was missed, or whose job has died or expired, counts until a later job has completed.
--- A run by hand or a redrive makes up for it at once. A job that was cancelled or deleted does not.
+-- A run by hand or a redrive makes up for it at once. A later job that was cancelled or deleted
+-- does not. Nor does a dead letter count that a person has cancelled, or has deleted before
+-- keep_dead.
 CREATE VIEW jobq_internal.schedule_problem AS
 SELECT s.name, s.queue_id, p.kind, p.since, p.detail, p.job_id, s.last_job
 FROM jobq_internal.schedule s
@@ -201,7 +203,7 @@ FROM jobq_internal.schedule s
 		SELECT 'late', s.next_run, NULL, NULL WHERE s.next_run < jobq.clock() - interval '1 min'
 		UNION ALL
 		SELECT * FROM (
-			SELECT coalesce(o.state, r.outcome) AS kind, coalesce(o.ended, r.instant),
+			SELECT coalesce(o.state, r.outcome) AS kind, coalesce(o.ended, r.instant) AS since,
 				CASE r.outcome WHEN 'missed' THEN r.detail ELSE o.error END, r.job_id
 			FROM (
 					SELECT * FROM jobq_internal.schedule_run r WHERE r.schedule = s.name
@@ -212,7 +214,11 @@ FROM jobq_internal.schedule s
 			WHERE (r.outcome = 'missed' OR r.detail LIKE 'run by %' OR o.job_id IS NOT NULL)
 				AND (o.state IN ('cancelled', 'deleted')) IS NOT TRUE
 			ORDER BY r.instant DESC LIMIT 1) r
-		WHERE r.kind IN ('missed', 'dead', 'expired')
+		WHERE r.kind IN ('missed', 'expired') OR r.kind = 'dead' AND coalesce(
+			(SELECT NOT d.outdated OR d.reason = 'expired' OR d.id <> s.last_job
+				FROM jobq_internal.dead_letter d WHERE d.id = r.job_id),
+			(SELECT r.since + q.keep_dead <= jobq.clock()
+				FROM jobq_internal.queue q WHERE q.id = s.queue_id))
 		UNION ALL
 		SELECT 'skipped', r.instant, r.detail, NULL FROM jobq_internal.schedule_run r
 		WHERE s.last_outcome = 'skipped' AND r.schedule = s.name AND r.instant = s.last_run

@@ -241,11 +241,10 @@ SELECT s.name, s.queue, s.cron, s.timezone, s.state, s.next_run_at, r.runs,
 	CASE WHEN s.last_error IS NOT NULL THEN left(s.last_error, 300)
 		WHEN r.runs -> -1 ->> 'job_state' = 'dead'
 			AND current_setting('jobq_web.payloads') = 'shown'
-		THEN (SELECT left(split_part(j.last_error, E'\n', 1), 300)
-			FROM jobq.job((r.runs -> -1 ->> 'id')::bigint) j) END AS error
+		THEN left(split_part(s.last_job_error, E'\n', 1), 300) END AS error
 FROM (
 		SELECT s.name, s.queue, s.cron, s.timezone, s.state, s.next_run_at, s.last_error,
-			greatest(1, least(10, 200 / count(*) OVER ())) AS share
+			s.last_job_error, greatest(1, least(10, 200 / count(*) OVER ())) AS share
 		FROM jobq.schedules s
 		WHERE s.name = coalesce($1::jsonb ->> 'name', s.name)
 		ORDER BY s.name
@@ -255,7 +254,8 @@ FROM (
 		SELECT json_agg(r ORDER BY r.scheduled_at) AS runs
 		FROM (
 			SELECT r.scheduled_at, r.outcome, r.job_id::text AS id,
-				(SELECT j.state FROM jobq.job(r.job_id) j) AS job_state
+				(SELECT j.job_state FROM jobq.schedule_runs j
+					WHERE j.schedule = s.name AND j.scheduled_at = r.scheduled_at) AS job_state
 			FROM (
 				SELECT r.scheduled_at, r.outcome, r.job_id FROM jobq.schedule_runs r
 				WHERE r.schedule = s.name AND r.outcome NOT IN ('paused', 'resumed')
@@ -268,7 +268,7 @@ ORDER BY s.name
 SELECT r.scheduled_at, r.outcome, r.job_id::text AS id, r.job_state, left(r.detail, 300) AS detail,
 	j.started_at, j.finished_at,
 	CASE WHEN r.job_state <> 'completed' AND current_setting('jobq_web.payloads') = 'shown'
-		THEN left(split_part(j.last_error, E'\n', 1), 300) END AS error
+		THEN left(split_part(coalesce(r.job_error, j.last_error), E'\n', 1), 300) END AS error
 FROM jobq.schedule_runs r
 	LEFT JOIN LATERAL jobq.job(r.job_id) j ON true
 WHERE r.schedule = $1::jsonb ->> 'name'

@@ -14,7 +14,6 @@ import {
 	crumb,
 	empty,
 	faint,
-	icon,
 	jobLink,
 	joined,
 	name,
@@ -22,6 +21,7 @@ import {
 	orDash,
 	panel,
 	state,
+	stateIcon,
 	table,
 	title,
 } from './parts.js';
@@ -35,7 +35,7 @@ const OUTCOMES = {
 	resumed: ['notice', 'Resumed'],
 };
 
-// What has become of a run. A job that is no longer kept is only known to have been enqueued.
+// What has become of a run.
 const resultOf = ({ outcome, job_state }) =>
 	OUTCOMES[outcome] ?? (job_state ? [job_state, capital(job_state)] : ['ready', 'Enqueued']);
 
@@ -43,9 +43,7 @@ const isBad = run => ['critical', 'warning', 'dead', 'expired'].includes(resultO
 
 function result(run) {
 	const shown = (isBad(run) ? badge : state)(...resultOf(run));
-	return run.job_state
-		? h('a', { href: `#job/${run.id}` }, shown)
-		: [shown, run.outcome === 'enqueued' && faint(' no longer kept')];
+	return run.job_state ? h('a', { href: `#job/${run.id}` }, shown) : shown;
 }
 
 function lastRuns({ runs }) {
@@ -56,7 +54,7 @@ function lastRuns({ runs }) {
 		h(
 			'span',
 			{ class: 'runs', role: 'img', 'aria-label': label, title: label },
-			results.map(([tone]) => icon(tone)),
+			results.map(([tone]) => stateIcon(tone)),
 		)
 	);
 }
