@@ -264,7 +264,7 @@ SELECT c.relname AS name, a.attname AS column, format_type(a.atttypid, a.atttypm
 FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0
 WHERE c.relnamespace = 'jobq'::regnamespace
 	AND c.relname IN ('biggest_groups', 'grants', 'handlers', 'queues', 'schedules',
-		'schedule_runs', 'workers');
+		'schedule_runs', 'status', 'workers');
 
 SELECT format(E'CREATE FUNCTION jobq_router.%1$I(at int) RETURNS TABLE (%2$s)\n\tLANGUAGE plproxy\n'
 	'AS $$ CLUSTER ''jobq''; RUN ON $1; SELECT %3$s FROM jobq.%1$I v; $$;\n'
@@ -279,17 +279,20 @@ FROM v GROUP BY name ORDER BY name;
 -- A shard shows each role what it may see there.
 SELECT format(E'CREATE VIEW @extschema@.%1$I AS\nSELECT %2$s FROM jobq_router.%1$I() v%3$s;\n'
 	'GRANT SELECT ON @extschema@.%1$I TO PUBLIC;', name,
-	CASE name WHEN 'queues' THEN string_agg(CASE
+	CASE WHEN name IN ('queues', 'status') THEN string_agg(CASE
 			WHEN v.column = 'queue' THEN 'v.queue'
+			WHEN v.column IN ('condition', 'severity') THEN format('(array_agg(v.%1$I ORDER BY '
+				'array_position(%2$L, v.severity), v.condition))[1] AS %1$I', v.column,
+				'{critical,warning,notice}')
+			WHEN v.column IN ('cool_down_ends_at', 'oldest_ready_age', 'workers')
+				THEN format('max(v.%1$I) AS %1$I', v.column)
 			WHEN type = 'bigint' OR v.column IN ('concurrency', 'rate_limit', 'rate_burst')
 				THEN format('sum(v.%1$I)::%2$s AS %1$I', v.column, type)
 			WHEN type = 'boolean' THEN format('bool_and(v.%1$I) AS %1$I', v.column)
-			WHEN v.column = 'cool_down_ends_at' THEN 'max(v.cool_down_ends_at) AS cool_down_ends_at'
 			WHEN type = 'timestamp with time zone' THEN format('min(v.%1$I) AS %1$I', v.column)
-			WHEN v.column = 'oldest_ready_age' THEN 'max(v.oldest_ready_age) AS oldest_ready_age'
 			WHEN type LIKE '%[]' THEN format('min(v.%1$I) AS %1$I', v.column)
 			ELSE format('(array_agg(v.%1$I))[1] AS %1$I', v.column) END, ', ' ORDER BY n)
-		WHEN 'workers' THEN string_agg(format(CASE
+		WHEN name = 'workers' THEN string_agg(format(CASE
 			WHEN v.column IN ('worker', 'queue') THEN 'v.%1$I'
 			WHEN type = 'bigint' THEN 'sum(v.%1$I)::bigint AS %1$I'
 			WHEN v.column = 'last_heartbeat_at' THEN 'max(v.%1$I) AS %1$I'
@@ -297,5 +300,6 @@ SELECT format(E'CREATE VIEW @extschema@.%1$I AS\nSELECT %2$s FROM jobq_router.%1
 			ELSE 'min(v.%1$I) AS %1$I' END, v.column), ', ' ORDER BY n)
 		ELSE 'DISTINCT v.*' END,
 	CASE name WHEN 'queues' THEN ' GROUP BY v.queue'
+		WHEN 'status' THEN ' GROUP BY v.queue ORDER BY v.queue'
 		WHEN 'workers' THEN ' GROUP BY v.worker, v.queue' ELSE '' END)
 FROM v GROUP BY name ORDER BY name;

@@ -157,8 +157,8 @@ CREATE VIEW jobq.groups WITH (security_barrier) AS
 SELECT u.queue, u.group_key, u.state,
 	(SELECT count(*) FROM jobq_internal.group_backlog n WHERE n.group_id = u.group_id)
 		+ u.leased_jobs AS jobs,
-	u.worker, u.token, u.lease_expires_at, u.wake_at, u.blocked_reason, u.head_job_id,
-	u.wait_began_at, u.priority, u.turn, u.weight, u.lease, u.rate_limit,
+	u.blocked_reason, u.head_job_id, u.wait_began_at, u.worker, u.wake_at, u.token,
+	u.lease_expires_at, u.priority, u.turn, u.weight, u.lease, u.rate_limit,
 	CASE WHEN u.rate_limit IS NOT NULL THEN u.rate_interval END AS rate_interval, u.concurrency,
 	u.active
 FROM jobq_internal.group_full u
@@ -251,8 +251,8 @@ FROM jobq_internal.queue q
 		) c
 	) k
 	CROSS JOIN LATERAL (
-		SELECT v.group_key, v.state, v.jobs, v.worker, v.token, v.lease_expires_at, v.wake_at,
-			v.blocked_reason, v.head_job_id, v.wait_began_at, v.priority, v.turn, v.weight, v.lease,
+		SELECT v.group_key, v.state, v.jobs, v.blocked_reason, v.head_job_id, v.wait_began_at,
+			v.worker, v.wake_at, v.token, v.lease_expires_at, v.priority, v.turn, v.weight, v.lease,
 			v.rate_limit, v.rate_interval, v.concurrency, v.active
 		FROM jobq.groups v
 		WHERE v.queue = q.name AND v.group_key = ANY (k.keys)

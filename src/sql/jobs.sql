@@ -258,11 +258,11 @@ COMMENT ON VIEW jobq_internal.job_full IS
 job.';
 
 CREATE VIEW jobq.jobs WITH (security_barrier) AS
-SELECT j.job_id, j.queue, j.state, j.name, j.priority, j.group_key, j.attempt, j.max_attempts,
-	j.run_at, j.lease_until AS lease_expires_at, j.worker, j.progress, j.last_error,
-	j.created AS enqueued_at, j.started AS started_at, j.finished AS finished_at, j.payload,
-	j.headers, j.result, j.unique_key, j.expires AS expires_at, j.group_seq, j.crashes, j.cost,
-	j.outdated
+SELECT j.job_id, j.queue, j.state, j.name, j.group_key, j.attempt, j.max_attempts,
+	j.created AS enqueued_at, j.last_error, j.payload, j.worker, j.run_at, j.started AS started_at,
+	j.finished AS finished_at, j.result, j.progress, j.priority, j.headers,
+	j.lease_until AS lease_expires_at, j.unique_key, j.expires AS expires_at, j.group_seq,
+	j.crashes, j.cost, j.outdated
 FROM jobq_internal.job_full j
 WHERE jobq_internal.may_read(j.queue_id, j.enqueued_by);
 COMMENT ON VIEW jobq.jobs IS
@@ -312,10 +312,10 @@ COMMENT ON COLUMN jobq.jobs.result IS 'The result of a completed job.';
 -- job() does not use the view job_full: to plan a query on this view takes far longer than to read
 -- the tables.
 CREATE FUNCTION jobq.job(job_id bigint)
-	RETURNS TABLE (job_id bigint, queue text, state text, name text, priority int, group_key text,
-		attempt int, max_attempts int, run_at timestamptz, lease_expires_at timestamptz,
-		worker text, progress jsonb, last_error text, enqueued_at timestamptz,
-		started_at timestamptz, finished_at timestamptz, payload jsonb, headers jsonb, result jsonb,
+	RETURNS TABLE (job_id bigint, queue text, state text, name text, group_key text, attempt int,
+		max_attempts int, enqueued_at timestamptz, last_error text, payload jsonb, worker text,
+		run_at timestamptz, started_at timestamptz, finished_at timestamptz, result jsonb,
+		progress jsonb, priority int, headers jsonb, lease_expires_at timestamptz,
 		failures jsonb, deadline_at timestamptz, unique_key text, expires_at timestamptz,
 		group_seq bigint, crashes int, cost int, outdated boolean)
 	LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_job';
@@ -357,10 +357,10 @@ no row, run_now() and delete_jobs() change nothing, and alter_job() raises 42704
 CREATE FUNCTION jobq.list_jobs(queue text, state text DEFAULT 'all', start_after text DEFAULT NULL,
 	name text DEFAULT NULL, group_key text DEFAULT NULL, has jsonb DEFAULT NULL,
 	has_text text DEFAULT NULL, error_kind text DEFAULT NULL, max_jobs int DEFAULT 50)
-	RETURNS TABLE (job_id bigint, queue text, state text, name text, priority int, group_key text,
-		attempt int, max_attempts int, run_at timestamptz, lease_expires_at timestamptz,
-		worker text, progress jsonb, last_error text, enqueued_at timestamptz,
-		started_at timestamptz, finished_at timestamptz, payload jsonb, headers jsonb, result jsonb,
+	RETURNS TABLE (job_id bigint, queue text, state text, name text, group_key text, attempt int,
+		max_attempts int, enqueued_at timestamptz, last_error text, payload jsonb, worker text,
+		run_at timestamptz, started_at timestamptz, finished_at timestamptz, result jsonb,
+		progress jsonb, priority int, headers jsonb, lease_expires_at timestamptz,
 		failures jsonb, deadline_at timestamptz, unique_key text, expires_at timestamptz,
 		group_seq bigint, crashes int, cost int, outdated boolean, next text)
 	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_jobs';

@@ -111,6 +111,10 @@ SELECT s.name,
 		ELSE 'broken' END AS state,
 	s.next_run AS next_run_at,
 	s.last_run AS last_run_at,
+	coalesce((SELECT o.state FROM jobq_internal.last_outcome o WHERE o.job_id = s.last_job),
+		(SELECT j.state FROM jobq.job(s.last_job) j)) AS last_job_state,
+	(SELECT o.error FROM jobq_internal.last_outcome o WHERE o.job_id = s.last_job)
+		AS last_job_error,
 	s.last_job AS last_job_id,
 	s.last_outcome,
 	s.last_error,
@@ -129,11 +133,7 @@ SELECT s.name,
 	(s.options ->> 'expires_in')::interval AS expires_in,
 	nullif(s.options -> 'headers', 'null') AS headers,
 	s.jitter,
-	(s.options ->> 'cost')::int AS cost,
-	coalesce((SELECT o.state FROM jobq_internal.last_outcome o WHERE o.job_id = s.last_job),
-		(SELECT j.state FROM jobq.job(s.last_job) j)) AS last_job_state,
-	(SELECT o.error FROM jobq_internal.last_outcome o WHERE o.job_id = s.last_job)
-		AS last_job_error
+	(s.options ->> 'cost')::int AS cost
 FROM jobq_internal.schedule s
 	LEFT JOIN jobq_internal.queue q ON q.id = s.queue_id
 WHERE jobq_internal.may_read(s.queue_id);

@@ -89,13 +89,6 @@ user can read. For the view workers.';
 CREATE VIEW jobq.workers WITH (security_barrier) AS
 SELECT worker,
 	q.name AS queue,
-	coalesce(l.leases, 0) AS leases,
-	coalesce(l.jobs, 0) AS jobs,
-	l.oldest_started AS oldest_started_at,
-	l.lease_until AS lease_expires_at,
-	coalesce(l.expired, 0) AS expired,
-	coalesce(l.draining, 0) AS draining,
-	greatest(l.last_heartbeat, r.last_heartbeat) AS last_heartbeat_at,
 	CASE
 		WHEN greatest(l.last_heartbeat, r.last_heartbeat) < jobq.clock() - r.silent_after
 			THEN 'silent'
@@ -103,7 +96,14 @@ SELECT worker,
 		WHEN l.jobs > 0 THEN 'busy'
 		ELSE 'idle'
 	END AS state,
+	coalesce(l.jobs, 0) AS jobs,
 	r.slots,
+	greatest(l.last_heartbeat, r.last_heartbeat) AS last_heartbeat_at,
+	l.oldest_started AS oldest_started_at,
+	coalesce(l.leases, 0) AS leases,
+	l.lease_until AS lease_expires_at,
+	coalesce(l.expired, 0) AS expired,
+	coalesce(l.draining, 0) AS draining,
 	r.total_slots,
 	r.library,
 	r.version,

@@ -176,7 +176,7 @@ INSERT INTO expected VALUES
 	('grant_queue', 'o', $$SELECT jobq.grant_queue('{q}', 'jobq_grants_n', '{enqueue}')$$),
 	('revoke_queue', 'o', $$SELECT jobq.revoke_queue('{q}', 'jobq_grants_e', '{enqueue}')$$);
 -- The same for the views.
-CREATE TEMP TABLE expected_view AS SELECT relname::text AS name, CASE WHEN relname IN ('queues', 'grants') THEN 'ecmr' ELSE 'cmr' END AS may
+CREATE TEMP TABLE expected_view AS SELECT relname::text AS name, CASE WHEN relname IN ('queues', 'status', 'grants') THEN 'ecmr' ELSE 'cmr' END AS may
 	FROM pg_class WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind = 'v' AND has_table_privilege('public', oid, 'SELECT');
 
 SELECT is_empty($$SELECT c.relname, w.letter FROM pg_class c, who w WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND c.relkind IN ('r', 'S', 'm', 'p')

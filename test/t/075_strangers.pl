@@ -165,7 +165,7 @@ like($answers{reader}{$_}, qr/MARK-/, "a reader gets content from $_")
   for qw(job jobs job_log _timeline explain_job members list_jobs _list_groups _list_errors _search
   _job_stats events problems wait_job steps signals dependencies dead_letters groups handlers schedules);
 like($answers{monitor}{$_}, qr/\bq\b/, "pg_monitor sees the queue in $_")
-  for qw(queues workers metrics metric_values _queue_flow explain_queue);
+  for qw(status queues workers metrics metric_values _queue_flow explain_queue);
 like($answers{monitor}{problems}, qr/^\($_,q,/m, "pg_monitor sees the problem $_")
   for qw(no_handler group_blocked dead_jobs group_paused group_cool_down);
 

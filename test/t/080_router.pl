@@ -55,6 +55,7 @@ is(sql(q{SELECT count(*), count(DISTINCT job_id >> 45) FROM jobq.enqueue_many('b
 is(join(' ', map { $_->[0]->safe_psql($_->[1], q{SELECT concurrency FROM jobq.queues WHERE queue = 'big/4'}) } @db), '3 3 2 2',
 	'they share its limit');
 is(sql(q{SELECT concurrency, ready FROM jobq.queues WHERE queue = 'big/4'}), '10|400', 'the view sums it up');
+is(sql(q{SELECT ready FROM jobq.status WHERE queue = 'big/4'}), '400', 'and so does the view status');
 is(state_of(q{SELECT jobq.create_queue('few/4', concurrency => 3)}), '0A000', 'too small a limit is refused');
 is(state_of(q{SELECT jobq.create_queue('huge/8')}), '22023', 'more shards than there are');
 is(state_of(q{SELECT jobq.create_queue('mail.x', dead_letter_queue => 'other')}), '0A000', 'dead letters elsewhere');
@@ -108,6 +109,7 @@ sql(q{SELECT jobq.create_queue('it''s', lease => '1 day'), jobq.enqueue('it''s')
 $id = sql(q{SELECT job_id FROM jobq.dequeue('it''s', worker => 'gone')});
 sql("UPDATE jobq_internal.lease SET started = started - interval '20 h', lease_until = lease_until - interval '20 h'
 	WHERE worker = 'gone'", reverse @{ $db[ $id >> 45 ] });
+is(sql(q{SELECT condition, severity, active FROM jobq.status WHERE queue = 'it''s'}), 'silent_worker|critical|1', 'the view status');
 is(sql(sql(q{SELECT fix FROM jobq.problems() WHERE kind = 'silent_worker'})), 1, 'the fix of a silent worker');
 is(sql(q{SELECT jobq_router.fix(2, '-- SELECT jobq.adopt();')}), '-- On shard 2: SELECT jobq.adopt();', 'a fix for a shard');
 sql(q{SELECT jobq.drop_queue('it''s', force => true)});
