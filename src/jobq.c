@@ -12,6 +12,7 @@
 #include "commit.h"
 #include "jobq.h"
 #include "utility.h"
+#include "admin/view_guard.h"
 #include "admin/write_guard.h"
 #include "background/launcher.h"
 #include "base/guc.h"
@@ -40,6 +41,7 @@ _PG_init(void)
 	shmem_init();
 	installation_init();
 	commit_init();
+	view_guard_init();
 	write_guard_init();
 	utility_init();
 	if (!IsBinaryUpgrade)

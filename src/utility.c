@@ -25,6 +25,7 @@
 #include "admin/shard_guard.h"
 #include "admin/subscription_guard.h"
 #include "admin/table_guard.h"
+#include "admin/view_guard.h"
 #include "admin/write_guard.h"
 #include "background/database_commands.h"
 #include "shmem/shmem.h"
@@ -60,6 +61,7 @@ copy_target(PlannedStmt **planned)
 	if (!IsA(copy, CopyStmt) || !copy->is_from || RecoveryInProgress())
 		return InvalidOid;
 	relid = RangeVarGetRelid(copy->relation, RowExclusiveLock, false);
+	view_guard_check(relid, CMD_INSERT);
 	*planned = copyObjectImpl(*planned);
 	castNode(CopyStmt, (*planned)->utilityStmt)->relation->schemaname =
 		get_namespace_name_or_temp(get_rel_namespace(relid));

@@ -74,6 +74,13 @@ index_beginscan_compat(Relation heap, Relation index, Snapshot snapshot, int nke
 #endif
 }
 
+/* The last argument of post_parse_analyze_hook. */
+#if PG_VERSION_NUM >= 190000
+#define JumbleStateCompat const JumbleState
+#else
+#define JumbleStateCompat JumbleState
+#endif
+
 /* Begins a scan of all rows of a table. */
 static inline TableScanDesc
 table_beginscan_compat(Relation table, Snapshot snapshot)

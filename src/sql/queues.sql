@@ -286,8 +286,8 @@ COMMENT ON COLUMN jobq.queues.expired_leases_total IS
 COMMENT ON COLUMN jobq.queues.expired_total IS 'Jobs that expired while they waited.';
 COMMENT ON COLUMN jobq.queues.crashes_total IS 'Jobs that a worker has lost without a result.';
 COMMENT ON COLUMN jobq.queues.oldest_ready_age IS
-'How long the oldest ready job has waited for a worker. Jobs of groups count, unless the group is
-paused or blocked, or waits for a retry or a signal.';
+'How long the oldest ready job has waited for a worker, in whole seconds. Jobs of groups count,
+unless the group is paused or blocked, or waits for a retry or a signal.';
 COMMENT ON COLUMN jobq.queues.next_due_at IS
 'When the next delayed job or waiting group is due, or the next wait times out.';
 COMMENT ON COLUMN jobq.queues.exact IS

@@ -9,7 +9,6 @@ SELECT * FROM no_plan();
 CREATE FUNCTION pg_temp.explanation(job_id bigint) RETURNS text LANGUAGE sql STABLE AS $$
 	SELECT string_agg(message || coalesce(' [' || fix_function || ']', ''), E'\n' ORDER BY ordinality) FROM jobq.explain_job(job_id) WITH ORDINALITY
 $$;
-SELECT throws_ok(format('DELETE FROM jobq.%I', v), '55000', NULL, v || ' is read-only') FROM unnest('{queues,jobs,dependencies,groups,workers,dead_letters,schedules,schedule_runs,signals,steps}'::text[]) v;
 
 -- whichever plan the statistics suggest, a lookup by id can use an index everywhere but in lease
 CREATE FUNCTION pg_temp.scanned(query text) RETURNS text LANGUAGE plpgsql AS $fn$

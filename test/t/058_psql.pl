@@ -68,6 +68,18 @@ psql('postgres', sql('SELECT fix FROM jobq.problems()') =~ s/^--//r);
 is(sql("SELECT state FROM jobq.job($second)"), 'ready', 'which works without the dashes');
 sql(q{SELECT jobq.drop_queue('steps', force => true)});
 
+# The view status shows pg_monitor what it shows a superuser. A producer cannot read problems.
+sql(q{CREATE ROLE watcher IN ROLE pg_monitor; CREATE ROLE producer; SELECT jobq.create_queue('shown');
+	SELECT jobq.grant_queue('shown', 'producer', '{enqueue}'), jobq.pause_queue('shown'), jobq.report_worker('w', '{shown}')});
+my $status = 'SELECT queue, condition, severity, ready, workers FROM jobq.status';
+is(sql($status), 'shown|paused||0|1', 'a paused queue without jobs');
+sql(q{SELECT jobq.enqueue('shown')});
+is(sql("SET ROLE $_; $status"), 'shown|queue_paused|notice|1|1', "the status for $_") for 'NONE', 'watcher';
+is(sql("SET ROLE producer; $status"), 'shown|||1|', 'and for a producer');
+like(sql("BEGIN; UPDATE jobq_internal.identity SET db_oid = 0; $status; ROLLBACK"), qr/^shown\|not_adopted\|critical/,
+	'what stops all queues is the condition of each');
+sql(q{SELECT jobq.drop_queue('shown', force => true)});
+
 verify_ok($node);
 server_alive_ok($node);
 done_testing();

@@ -104,6 +104,9 @@ $_->safe_psql('postgres', 'CREATE ROLE clerk LOGIN') for @server;
 sql(q{SELECT jobq.grant_queue('mail', 'clerk', '{consume}')});
 is(sql(q{SET SESSION AUTHORIZATION clerk; SELECT queue FROM jobq.queues}), 'mail', 'a role sees its queues in the views');
 
+like((sqlstate_of($router, "SET SESSION AUTHORIZATION $_; DELETE FROM jobq.queues WHERE queue = 'mail'"))[1],
+	qr/55000.*HINT:  Call jobq\.drop_queue\(\)/s, "a write to a view names the function, for $_") for 'clerk', 'DEFAULT';
+
 # A fix runs on the router, though only one shard has its queue.
 sql(q{SELECT jobq.create_queue('it''s', lease => '1 day'), jobq.enqueue('it''s')});
 $id = sql(q{SELECT job_id FROM jobq.dequeue('it''s', worker => 'gone')});
