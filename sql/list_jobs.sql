@@ -11,10 +11,8 @@ DECLARE
 	list text := '';
 BEGIN
 	LOOP
-		SELECT string_agg(l.payload ->> 'n', ' ' ORDER BY l.i) FILTER (WHERE l.job_id IS NOT NULL), (array_agg(l.next ORDER BY l.i DESC))[1] INTO page, place
-			FROM jobq.list_jobs($1, $2, place, $4, $5, $6, $7, max_jobs => $3) WITH ORDINALITY
-				l (job_id, queue, state, name, priority, group_key, attempt, max_attempts, run_at, lease_expires_at, worker, progress, last_error, enqueued_at, started_at,
-					finished_at, payload, headers, result, failures, deadline_at, unique_key, expires_at, group_seq, crashes, cost, outdated, next, i);
+		SELECT string_agg(l.payload ->> 'n', ' ' ORDER BY l.ordinality) FILTER (WHERE l.job_id IS NOT NULL), (array_agg(l.next ORDER BY l.ordinality DESC))[1] INTO page, place
+			FROM jobq.list_jobs($1, $2, place, $4, $5, $6, $7, max_jobs => $3) WITH ORDINALITY l;
 		list := list || coalesce(page, '');
 		EXIT WHEN place IS NULL;
 		list := list || ' | ';

@@ -903,7 +903,7 @@ BEGIN
 END
 $$;
 CREATE FUNCTION @extschema@.job(job_id bigint)
-	RETURNS TABLE(job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, max_attempts integer, run_at timestamp with time zone, lease_expires_at timestamp with time zone, worker text, progress jsonb, last_error text, enqueued_at timestamp with time zone, started_at timestamp with time zone, finished_at timestamp with time zone, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline_at timestamp with time zone, unique_key text, expires_at timestamp with time zone, group_seq bigint, crashes integer, cost integer, outdated boolean)
+	RETURNS TABLE(job_id bigint, queue text, state text, name text, group_key text, attempt integer, max_attempts integer, enqueued_at timestamp with time zone, last_error text, payload jsonb, worker text, run_at timestamp with time zone, started_at timestamp with time zone, finished_at timestamp with time zone, result jsonb, progress jsonb, priority integer, headers jsonb, lease_expires_at timestamp with time zone, failures jsonb, deadline_at timestamp with time zone, unique_key text, expires_at timestamp with time zone, group_seq bigint, crashes integer, cost integer, outdated boolean)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.job;
@@ -915,7 +915,7 @@ AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.job_log;
 $$;
 CREATE FUNCTION @extschema@.list_jobs(queue text, state text DEFAULT 'all'::text, start_after text DEFAULT NULL::text, name text DEFAULT NULL::text, group_key text DEFAULT NULL::text, has jsonb DEFAULT NULL::jsonb, has_text text DEFAULT NULL::text, error_kind text DEFAULT NULL::text, max_jobs integer DEFAULT 50)
-	RETURNS TABLE(job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, max_attempts integer, run_at timestamp with time zone, lease_expires_at timestamp with time zone, worker text, progress jsonb, last_error text, enqueued_at timestamp with time zone, started_at timestamp with time zone, finished_at timestamp with time zone, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline_at timestamp with time zone, unique_key text, expires_at timestamp with time zone, group_seq bigint, crashes integer, cost integer, outdated boolean, next text)
+	RETURNS TABLE(job_id bigint, queue text, state text, name text, group_key text, attempt integer, max_attempts integer, enqueued_at timestamp with time zone, last_error text, payload jsonb, worker text, run_at timestamp with time zone, started_at timestamp with time zone, finished_at timestamp with time zone, result jsonb, progress jsonb, priority integer, headers jsonb, lease_expires_at timestamp with time zone, failures jsonb, deadline_at timestamp with time zone, unique_key text, expires_at timestamp with time zone, group_seq bigint, crashes integer, cost integer, outdated boolean, next text)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq.list_jobs;
@@ -1398,10 +1398,10 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_router.biggest_groups(at int) RETURNS TABLE (queue text, group_key text, state text, jobs bigint, worker text, token bigint, lease_expires_at timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, wait_began_at timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, active integer)
+CREATE FUNCTION jobq_router.biggest_groups(at int) RETURNS TABLE (queue text, group_key text, state text, jobs bigint, blocked_reason text, head_job_id bigint, wait_began_at timestamp with time zone, worker text, wake_at timestamp with time zone, token bigint, lease_expires_at timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, active integer)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.group_key, v.state, v.jobs, v.worker, v.token, v.lease_expires_at, v.wake_at, v.blocked_reason, v.head_job_id, v.wait_began_at, v.priority, v.turn, v.weight, v.lease, v.rate_limit, v.rate_interval, v.concurrency, v.active FROM jobq.biggest_groups v; $$;
-CREATE FUNCTION jobq_router.biggest_groups() RETURNS TABLE (queue text, group_key text, state text, jobs bigint, worker text, token bigint, lease_expires_at timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, wait_began_at timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, active integer)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.group_key, v.state, v.jobs, v.blocked_reason, v.head_job_id, v.wait_began_at, v.worker, v.wake_at, v.token, v.lease_expires_at, v.priority, v.turn, v.weight, v.lease, v.rate_limit, v.rate_interval, v.concurrency, v.active FROM jobq.biggest_groups v; $$;
+CREATE FUNCTION jobq_router.biggest_groups() RETURNS TABLE (queue text, group_key text, state text, jobs bigint, blocked_reason text, head_job_id bigint, wait_began_at timestamp with time zone, worker text, wake_at timestamp with time zone, token bigint, lease_expires_at timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, active integer)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -1467,10 +1467,10 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_router.queues(at int) RETURNS TABLE (queue text, paused boolean, ready bigint, delayed bigint, suspended bigint, pending bigint, active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, crashes_total bigint, oldest_ready_age interval, next_due_at timestamp with time zone, dead_letter_queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_concurrency integer, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, on_crash text, keep_payload boolean, owner text, created_at timestamp with time zone, exact boolean, totals_reset_at timestamp with time zone, privileges text[], paused_at timestamp with time zone, paused_by text, pause_reason text, cool_down_ends_at timestamp with time zone)
+CREATE FUNCTION jobq_router.queues(at int) RETURNS TABLE (queue text, paused boolean, ready bigint, delayed bigint, suspended bigint, pending bigint, active bigint, dead bigint, oldest_ready_age interval, next_due_at timestamp with time zone, suspects bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, crashes_total bigint, dead_letter_queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_concurrency integer, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, on_crash text, keep_payload boolean, owner text, created_at timestamp with time zone, exact boolean, totals_reset_at timestamp with time zone, privileges text[], paused_at timestamp with time zone, paused_by text, pause_reason text, cool_down_ends_at timestamp with time zone)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.paused, v.ready, v.delayed, v.suspended, v.pending, v.active, v.dead, v.suspects, v.enqueued_total, v.completed_total, v.failed_total, v.retried_total, v.dead_total, v.cancelled_total, v.expired_leases_total, v.expired_total, v.crashes_total, v.oldest_ready_age, v.next_due_at, v.dead_letter_queue, v.max_attempts, v.lease, v.timeout, v.backoff, v.backoff_base, v.backoff_cap, v.backoff_function, v.keep_completed, v.keep_dead, v.max_payload_bytes, v.notify, v.on_retry, v.on_dead, v.group_concurrency, v.group_rate_limit, v.group_rate_interval, v.group_lease, v.isolate_above, v.events, v.alert_dead, v.alert_dead_interval, v.concurrency, v.rate_limit, v.rate_interval, v.rate_burst, v.limit_name, v.aging, v.on_crash, v.keep_payload, v.owner, v.created_at, v.exact, v.totals_reset_at, v.privileges, v.paused_at, v.paused_by, v.pause_reason, v.cool_down_ends_at FROM jobq.queues v; $$;
-CREATE FUNCTION jobq_router.queues() RETURNS TABLE (queue text, paused boolean, ready bigint, delayed bigint, suspended bigint, pending bigint, active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, crashes_total bigint, oldest_ready_age interval, next_due_at timestamp with time zone, dead_letter_queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_concurrency integer, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, on_crash text, keep_payload boolean, owner text, created_at timestamp with time zone, exact boolean, totals_reset_at timestamp with time zone, privileges text[], paused_at timestamp with time zone, paused_by text, pause_reason text, cool_down_ends_at timestamp with time zone)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.paused, v.ready, v.delayed, v.suspended, v.pending, v.active, v.dead, v.oldest_ready_age, v.next_due_at, v.suspects, v.enqueued_total, v.completed_total, v.failed_total, v.retried_total, v.dead_total, v.cancelled_total, v.expired_leases_total, v.expired_total, v.crashes_total, v.dead_letter_queue, v.max_attempts, v.lease, v.timeout, v.backoff, v.backoff_base, v.backoff_cap, v.backoff_function, v.keep_completed, v.keep_dead, v.max_payload_bytes, v.notify, v.on_retry, v.on_dead, v.group_concurrency, v.group_rate_limit, v.group_rate_interval, v.group_lease, v.isolate_above, v.events, v.alert_dead, v.alert_dead_interval, v.concurrency, v.rate_limit, v.rate_interval, v.rate_burst, v.limit_name, v.aging, v.on_crash, v.keep_payload, v.owner, v.created_at, v.exact, v.totals_reset_at, v.privileges, v.paused_at, v.paused_by, v.pause_reason, v.cool_down_ends_at FROM jobq.queues v; $$;
+CREATE FUNCTION jobq_router.queues() RETURNS TABLE (queue text, paused boolean, ready bigint, delayed bigint, suspended bigint, pending bigint, active bigint, dead bigint, oldest_ready_age interval, next_due_at timestamp with time zone, suspects bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, crashes_total bigint, dead_letter_queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_concurrency integer, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, on_crash text, keep_payload boolean, owner text, created_at timestamp with time zone, exact boolean, totals_reset_at timestamp with time zone, privileges text[], paused_at timestamp with time zone, paused_by text, pause_reason text, cool_down_ends_at timestamp with time zone)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -1513,10 +1513,10 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_router.schedules(at int) RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run_at timestamp with time zone, last_run_at timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created_at timestamp with time zone, changed_at timestamp with time zone, paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer, last_job_state text, last_job_error text)
+CREATE FUNCTION jobq_router.schedules(at int) RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run_at timestamp with time zone, last_run_at timestamp with time zone, last_job_state text, last_job_error text, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created_at timestamp with time zone, changed_at timestamp with time zone, paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.name, v.queue, v.cron, v.timezone, v.state, v.next_run_at, v.last_run_at, v.last_job_id, v.last_outcome, v.last_error, v.missed, v.overlap, v.job_name, v.priority, v.max_attempts, v.payload, v.owner, v.created_at, v.changed_at, v.paused, v.group_key, v.timeout, v.expires_in, v.headers, v.jitter, v.cost, v.last_job_state, v.last_job_error FROM jobq.schedules v; $$;
-CREATE FUNCTION jobq_router.schedules() RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run_at timestamp with time zone, last_run_at timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created_at timestamp with time zone, changed_at timestamp with time zone, paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer, last_job_state text, last_job_error text)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.name, v.queue, v.cron, v.timezone, v.state, v.next_run_at, v.last_run_at, v.last_job_state, v.last_job_error, v.last_job_id, v.last_outcome, v.last_error, v.missed, v.overlap, v.job_name, v.priority, v.max_attempts, v.payload, v.owner, v.created_at, v.changed_at, v.paused, v.group_key, v.timeout, v.expires_in, v.headers, v.jitter, v.cost FROM jobq.schedules v; $$;
+CREATE FUNCTION jobq_router.schedules() RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run_at timestamp with time zone, last_run_at timestamp with time zone, last_job_state text, last_job_error text, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created_at timestamp with time zone, changed_at timestamp with time zone, paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -1536,10 +1536,33 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_router.workers(at int) RETURNS TABLE (worker text, queue text, leases bigint, jobs bigint, oldest_started_at timestamp with time zone, lease_expires_at timestamp with time zone, expired bigint, draining bigint, last_heartbeat_at timestamp with time zone, state text, slots integer, total_slots integer, library text, version text, started_at timestamp with time zone)
+CREATE FUNCTION jobq_router.status(at int) RETURNS TABLE (queue text, condition text, severity text, ready bigint, delayed bigint, active bigint, dead bigint, oldest_ready_age interval, workers bigint)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.worker, v.queue, v.leases, v.jobs, v.oldest_started_at, v.lease_expires_at, v.expired, v.draining, v.last_heartbeat_at, v.state, v.slots, v.total_slots, v.library, v.version, v.started_at FROM jobq.workers v; $$;
-CREATE FUNCTION jobq_router.workers() RETURNS TABLE (worker text, queue text, leases bigint, jobs bigint, oldest_started_at timestamp with time zone, lease_expires_at timestamp with time zone, expired bigint, draining bigint, last_heartbeat_at timestamp with time zone, state text, slots integer, total_slots integer, library text, version text, started_at timestamp with time zone)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.condition, v.severity, v.ready, v.delayed, v.active, v.dead, v.oldest_ready_age, v.workers FROM jobq.status v; $$;
+CREATE FUNCTION jobq_router.status() RETURNS TABLE (queue text, condition text, severity text, ready bigint, delayed bigint, active bigint, dead bigint, oldest_ready_age interval, workers bigint)
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+#variable_conflict use_column
+DECLARE
+	answered boolean := false;
+BEGIN
+	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
+		BEGIN
+			RETURN QUERY SELECT * FROM jobq_router.status(i);
+			answered := true;
+		EXCEPTION WHEN OTHERS THEN
+			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
+				OR NOT answered AND i = jobq_router.shards() - 1 THEN
+				RAISE;
+			END IF;
+		END;
+	END LOOP;
+END
+$$;
+CREATE FUNCTION jobq_router.workers(at int) RETURNS TABLE (worker text, queue text, state text, jobs bigint, slots integer, last_heartbeat_at timestamp with time zone, oldest_started_at timestamp with time zone, leases bigint, lease_expires_at timestamp with time zone, expired bigint, draining bigint, total_slots integer, library text, version text, started_at timestamp with time zone)
+	LANGUAGE plproxy
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.worker, v.queue, v.state, v.jobs, v.slots, v.last_heartbeat_at, v.oldest_started_at, v.leases, v.lease_expires_at, v.expired, v.draining, v.total_slots, v.library, v.version, v.started_at FROM jobq.workers v; $$;
+CREATE FUNCTION jobq_router.workers() RETURNS TABLE (worker text, queue text, state text, jobs bigint, slots integer, last_heartbeat_at timestamp with time zone, oldest_started_at timestamp with time zone, leases bigint, lease_expires_at timestamp with time zone, expired bigint, draining bigint, total_slots integer, library text, version text, started_at timestamp with time zone)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -1569,7 +1592,7 @@ CREATE VIEW @extschema@.handlers AS
 SELECT DISTINCT v.* FROM jobq_router.handlers() v;
 GRANT SELECT ON @extschema@.handlers TO PUBLIC;
 CREATE VIEW @extschema@.queues AS
-SELECT v.queue, bool_and(v.paused) AS paused, sum(v.ready)::bigint AS ready, sum(v.delayed)::bigint AS delayed, sum(v.suspended)::bigint AS suspended, sum(v.pending)::bigint AS pending, sum(v.active)::bigint AS active, sum(v.dead)::bigint AS dead, sum(v.suspects)::bigint AS suspects, sum(v.enqueued_total)::bigint AS enqueued_total, sum(v.completed_total)::bigint AS completed_total, sum(v.failed_total)::bigint AS failed_total, sum(v.retried_total)::bigint AS retried_total, sum(v.dead_total)::bigint AS dead_total, sum(v.cancelled_total)::bigint AS cancelled_total, sum(v.expired_leases_total)::bigint AS expired_leases_total, sum(v.expired_total)::bigint AS expired_total, sum(v.crashes_total)::bigint AS crashes_total, max(v.oldest_ready_age) AS oldest_ready_age, min(v.next_due_at) AS next_due_at, (array_agg(v.dead_letter_queue))[1] AS dead_letter_queue, (array_agg(v.max_attempts))[1] AS max_attempts, (array_agg(v.lease))[1] AS lease, (array_agg(v.timeout))[1] AS timeout, (array_agg(v.backoff))[1] AS backoff, (array_agg(v.backoff_base))[1] AS backoff_base, (array_agg(v.backoff_cap))[1] AS backoff_cap, (array_agg(v.backoff_function))[1] AS backoff_function, (array_agg(v.keep_completed))[1] AS keep_completed, (array_agg(v.keep_dead))[1] AS keep_dead, (array_agg(v.max_payload_bytes))[1] AS max_payload_bytes, bool_and(v.notify) AS notify, (array_agg(v.on_retry))[1] AS on_retry, (array_agg(v.on_dead))[1] AS on_dead, (array_agg(v.group_concurrency))[1] AS group_concurrency, (array_agg(v.group_rate_limit))[1] AS group_rate_limit, (array_agg(v.group_rate_interval))[1] AS group_rate_interval, (array_agg(v.group_lease))[1] AS group_lease, (array_agg(v.isolate_above))[1] AS isolate_above, min(v.events) AS events, (array_agg(v.alert_dead))[1] AS alert_dead, (array_agg(v.alert_dead_interval))[1] AS alert_dead_interval, sum(v.concurrency)::integer AS concurrency, sum(v.rate_limit)::integer AS rate_limit, (array_agg(v.rate_interval))[1] AS rate_interval, sum(v.rate_burst)::integer AS rate_burst, (array_agg(v.limit_name))[1] AS limit_name, bool_and(v.aging) AS aging, (array_agg(v.on_crash))[1] AS on_crash, bool_and(v.keep_payload) AS keep_payload, (array_agg(v.owner))[1] AS owner, min(v.created_at) AS created_at, bool_and(v.exact) AS exact, min(v.totals_reset_at) AS totals_reset_at, min(v.privileges) AS privileges, min(v.paused_at) AS paused_at, (array_agg(v.paused_by))[1] AS paused_by, (array_agg(v.pause_reason))[1] AS pause_reason, max(v.cool_down_ends_at) AS cool_down_ends_at FROM jobq_router.queues() v GROUP BY v.queue;
+SELECT v.queue, bool_and(v.paused) AS paused, sum(v.ready)::bigint AS ready, sum(v.delayed)::bigint AS delayed, sum(v.suspended)::bigint AS suspended, sum(v.pending)::bigint AS pending, sum(v.active)::bigint AS active, sum(v.dead)::bigint AS dead, max(v.oldest_ready_age) AS oldest_ready_age, min(v.next_due_at) AS next_due_at, sum(v.suspects)::bigint AS suspects, sum(v.enqueued_total)::bigint AS enqueued_total, sum(v.completed_total)::bigint AS completed_total, sum(v.failed_total)::bigint AS failed_total, sum(v.retried_total)::bigint AS retried_total, sum(v.dead_total)::bigint AS dead_total, sum(v.cancelled_total)::bigint AS cancelled_total, sum(v.expired_leases_total)::bigint AS expired_leases_total, sum(v.expired_total)::bigint AS expired_total, sum(v.crashes_total)::bigint AS crashes_total, (array_agg(v.dead_letter_queue))[1] AS dead_letter_queue, (array_agg(v.max_attempts))[1] AS max_attempts, (array_agg(v.lease))[1] AS lease, (array_agg(v.timeout))[1] AS timeout, (array_agg(v.backoff))[1] AS backoff, (array_agg(v.backoff_base))[1] AS backoff_base, (array_agg(v.backoff_cap))[1] AS backoff_cap, (array_agg(v.backoff_function))[1] AS backoff_function, (array_agg(v.keep_completed))[1] AS keep_completed, (array_agg(v.keep_dead))[1] AS keep_dead, (array_agg(v.max_payload_bytes))[1] AS max_payload_bytes, bool_and(v.notify) AS notify, (array_agg(v.on_retry))[1] AS on_retry, (array_agg(v.on_dead))[1] AS on_dead, (array_agg(v.group_concurrency))[1] AS group_concurrency, (array_agg(v.group_rate_limit))[1] AS group_rate_limit, (array_agg(v.group_rate_interval))[1] AS group_rate_interval, (array_agg(v.group_lease))[1] AS group_lease, (array_agg(v.isolate_above))[1] AS isolate_above, min(v.events) AS events, (array_agg(v.alert_dead))[1] AS alert_dead, (array_agg(v.alert_dead_interval))[1] AS alert_dead_interval, sum(v.concurrency)::integer AS concurrency, sum(v.rate_limit)::integer AS rate_limit, (array_agg(v.rate_interval))[1] AS rate_interval, sum(v.rate_burst)::integer AS rate_burst, (array_agg(v.limit_name))[1] AS limit_name, bool_and(v.aging) AS aging, (array_agg(v.on_crash))[1] AS on_crash, bool_and(v.keep_payload) AS keep_payload, (array_agg(v.owner))[1] AS owner, min(v.created_at) AS created_at, bool_and(v.exact) AS exact, min(v.totals_reset_at) AS totals_reset_at, min(v.privileges) AS privileges, min(v.paused_at) AS paused_at, (array_agg(v.paused_by))[1] AS paused_by, (array_agg(v.pause_reason))[1] AS pause_reason, max(v.cool_down_ends_at) AS cool_down_ends_at FROM jobq_router.queues() v GROUP BY v.queue;
 GRANT SELECT ON @extschema@.queues TO PUBLIC;
 CREATE VIEW @extschema@.schedule_runs AS
 SELECT DISTINCT v.* FROM jobq_router.schedule_runs() v;
@@ -1577,6 +1600,57 @@ GRANT SELECT ON @extschema@.schedule_runs TO PUBLIC;
 CREATE VIEW @extschema@.schedules AS
 SELECT DISTINCT v.* FROM jobq_router.schedules() v;
 GRANT SELECT ON @extschema@.schedules TO PUBLIC;
+CREATE VIEW @extschema@.status AS
+SELECT v.queue, (array_agg(v.condition ORDER BY array_position('{critical,warning,notice}', v.severity), v.condition))[1] AS condition, (array_agg(v.severity ORDER BY array_position('{critical,warning,notice}', v.severity), v.condition))[1] AS severity, sum(v.ready)::bigint AS ready, sum(v.delayed)::bigint AS delayed, sum(v.active)::bigint AS active, sum(v.dead)::bigint AS dead, max(v.oldest_ready_age) AS oldest_ready_age, max(v.workers) AS workers FROM jobq_router.status() v GROUP BY v.queue ORDER BY v.queue;
+GRANT SELECT ON @extschema@.status TO PUBLIC;
 CREATE VIEW @extschema@.workers AS
-SELECT v.worker, v.queue, sum(v.leases)::bigint AS leases, sum(v.jobs)::bigint AS jobs, min(v.oldest_started_at) AS oldest_started_at, min(v.lease_expires_at) AS lease_expires_at, sum(v.expired)::bigint AS expired, sum(v.draining)::bigint AS draining, max(v.last_heartbeat_at) AS last_heartbeat_at, min(v.state) AS state, min(v.slots) AS slots, min(v.total_slots) AS total_slots, min(v.library) AS library, min(v.version) AS version, min(v.started_at) AS started_at FROM jobq_router.workers() v GROUP BY v.worker, v.queue;
+SELECT v.worker, v.queue, min(v.state) AS state, sum(v.jobs)::bigint AS jobs, min(v.slots) AS slots, max(v.last_heartbeat_at) AS last_heartbeat_at, min(v.oldest_started_at) AS oldest_started_at, sum(v.leases)::bigint AS leases, min(v.lease_expires_at) AS lease_expires_at, sum(v.expired)::bigint AS expired, sum(v.draining)::bigint AS draining, min(v.total_slots) AS total_slots, min(v.library) AS library, min(v.version) AS version, min(v.started_at) AS started_at FROM jobq_router.workers() v GROUP BY v.worker, v.queue;
 GRANT SELECT ON @extschema@.workers TO PUBLIC;
+CREATE RULE no_delete AS ON DELETE TO @extschema@.biggest_groups DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.biggest_groups is read-only', 'Call @extschema@.delete_jobs() for the jobs of the group.');
+CREATE RULE no_insert AS ON INSERT TO @extschema@.biggest_groups DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.biggest_groups is read-only', 'Call @extschema@.enqueue() with a group_key.');
+CREATE RULE no_update AS ON UPDATE TO @extschema@.biggest_groups DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.biggest_groups is read-only', 'Call @extschema@.alter_group(), @extschema@.pause_group(), @extschema@.resume_group() or @extschema@.unblock_group().');
+CREATE RULE no_delete AS ON DELETE TO @extschema@.grants DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.grants is read-only', 'Call @extschema@.revoke_queue().');
+CREATE RULE no_insert AS ON INSERT TO @extschema@.grants DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.grants is read-only', 'Call @extschema@.grant_queue().');
+CREATE RULE no_update AS ON UPDATE TO @extschema@.grants DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.grants is read-only', 'Call @extschema@.grant_queue() or @extschema@.revoke_queue().');
+CREATE RULE no_delete AS ON DELETE TO @extschema@.handlers DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.handlers is read-only', 'Call @extschema@.drop_handler().');
+CREATE RULE no_insert AS ON INSERT TO @extschema@.handlers DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.handlers is read-only', 'Call @extschema@.set_handler().');
+CREATE RULE no_update AS ON UPDATE TO @extschema@.handlers DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.handlers is read-only', 'Call @extschema@.set_handler().');
+CREATE RULE no_delete AS ON DELETE TO @extschema@.queues DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.queues is read-only', 'Call @extschema@.drop_queue().');
+CREATE RULE no_insert AS ON INSERT TO @extschema@.queues DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.queues is read-only', 'Call @extschema@.create_queue().');
+CREATE RULE no_update AS ON UPDATE TO @extschema@.queues DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.queues is read-only', 'Call @extschema@.alter_queue(), @extschema@.pause_queue(), @extschema@.resume_queue() or @extschema@.rename_queue().');
+CREATE RULE no_delete AS ON DELETE TO @extschema@.schedule_runs DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.schedule_runs is read-only', 'Call @extschema@.unschedule() to remove the schedule with its runs.');
+CREATE RULE no_insert AS ON INSERT TO @extschema@.schedule_runs DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.schedule_runs is read-only', 'Call @extschema@.run_schedule().');
+CREATE RULE no_update AS ON UPDATE TO @extschema@.schedule_runs DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.schedule_runs is read-only', 'Call @extschema@.run_schedule() for a new run.');
+CREATE RULE no_delete AS ON DELETE TO @extschema@.schedules DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.schedules is read-only', 'Call @extschema@.unschedule().');
+CREATE RULE no_insert AS ON INSERT TO @extschema@.schedules DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.schedules is read-only', 'Call @extschema@.schedule().');
+CREATE RULE no_update AS ON UPDATE TO @extschema@.schedules DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.schedules is read-only', 'Call @extschema@.schedule(), @extschema@.pause_schedule() or @extschema@.resume_schedule().');
+CREATE RULE no_delete AS ON DELETE TO @extschema@.status DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.status is read-only', 'Call @extschema@.drop_queue().');
+CREATE RULE no_insert AS ON INSERT TO @extschema@.status DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.status is read-only', 'Call @extschema@.create_queue().');
+CREATE RULE no_update AS ON UPDATE TO @extschema@.status DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.status is read-only', 'Call @extschema@.alter_queue(), @extschema@.pause_queue(), @extschema@.resume_queue() or @extschema@.rename_queue().');
+CREATE RULE no_delete AS ON DELETE TO @extschema@.workers DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.workers is read-only', 'Call @extschema@.end_leases().');
+CREATE RULE no_insert AS ON INSERT TO @extschema@.workers DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.workers is read-only', 'Call @extschema@.report_worker().');
+CREATE RULE no_update AS ON UPDATE TO @extschema@.workers DO INSTEAD
+	SELECT FROM jobq_router.refuse_write('view @extschema@.workers is read-only', 'Call @extschema@.drain_worker() or @extschema@.undrain_worker().');

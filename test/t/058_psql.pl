@@ -3,6 +3,7 @@ use strict;
 use warnings;
 
 use Jobq;
+use PostgreSQL::Test::Utils;
 use Test::More;
 
 $node = jobq_node('main', test => 1, conf => "jobq.max_databases = 8\njobq.max_queues = 100\n");
@@ -76,9 +77,35 @@ is(sql($status), 'shown|paused||0|1', 'a paused queue without jobs');
 sql(q{SELECT jobq.enqueue('shown')});
 is(sql("SET ROLE $_; $status"), 'shown|queue_paused|notice|1|1', "the status for $_") for 'NONE', 'watcher';
 is(sql("SET ROLE producer; $status"), 'shown|||1|', 'and for a producer');
-like(sql("BEGIN; UPDATE jobq_internal.identity SET db_oid = 0; $status; ROLLBACK"), qr/^shown\|not_adopted\|critical/,
-	'what stops all queues is the condition of each');
+configure('jobq.enabled = off');
+is(sql($status), 'shown|disabled|critical|1|1', 'what stops all queues is the condition of each');
+configure('jobq.enabled = on');
 sql(q{SELECT jobq.drop_queue('shown', force => true)});
+
+# The queues and troubles of examples/demo/application.py.
+sql(q{SELECT jobq.create_queue(q) FROM unnest('{documents,documents.model,mail,billing,reports}'::text[]) q;
+	SELECT jobq.create_queue('webhooks', concurrency => 4, lease => '1 day');
+	SELECT count(*) FROM jobq.enqueue_many('webhooks', (SELECT jsonb_agg(n) FROM generate_series(1, 137) n));
+	SELECT count(jobq.enqueue('mail')) FROM generate_series(1, 20);
+	SELECT count(jobq.enqueue('billing', group_key => 'globex')) FROM generate_series(1, 6);
+	SELECT jobq.enqueue('documents.model'), jobq.cool_down('documents.model', '1 day');
+	SELECT jobq.fail(job_id, token, 'ConnectionRefusedError: mail.example.org:587 refused the connection', retry => false)
+		FROM jobq.dequeue('mail', 20);
+	SELECT jobq.fail(job_id, token, 'TimeoutError: the bank gave no answer', retry => false)
+		FROM jobq.dequeue('billing', group_batch => 1);
+	SELECT jobq.report_worker('hooks-2', '{webhooks}'), jobq.dequeue('webhooks', 4, worker => 'hooks-2')});
+advance_clock('133 s');
+
+my ($page) = slurp_file('doc/administrators.md') =~ /^## What to look at$(.*?)^## Routine/ms;
+my $job = sql(q{SELECT max(job_id) FROM jobq.jobs WHERE queue = 'webhooks'});
+my @queries = grep { defined } $page =~ /^```sql\n(.*?)^```|`(SELECT [^`]*)`/msg;
+my $screens = psql('postgres', join '', map { s/4711/$job/r . (/\n\z/ ? '' : ";\n") } @queries);
+is(join('', grep { length > 121 } split /^/, $screens), '', 'the queries of the page for administrators fit into 120 columns');
+like($screens, qr/^ $$_[0] +\| $$_[1] /m, "$$_[0] is $$_[1], as on the page")
+  for map { [ split / +\| / ] } $page =~ /^ (\w+ +\| \w+) /mg;
+like($screens, qr/^ webhooks .* \d\d:\d\d:\d\d /m, 'an age has whole seconds');
+like($screens, qr/^fix +\| SELECT jobq\.end_leases\(queue => 'webhooks', worker => 'hooks-2'\);/m, 'a usual fix has one line');
+is(sql(q{SELECT dead FROM jobq.status WHERE queue = 'billing'}), 0, 'the page has repaired the group');
 
 verify_ok($node);
 server_alive_ok($node);
