@@ -88,7 +88,7 @@ CREATE FUNCTION pg_temp.columns(rel regclass) RETURNS text LANGUAGE sql AS $$
 	SELECT string_agg(attname, ' ' ORDER BY attnum) FROM pg_attribute WHERE attrelid = rel AND attnum > 0
 $$;
 SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': columns') FROM (VALUES
-	('job', 'id created queue_id max_attempts priority timeout expires name group_key unique_key payload headers outdated cancel_requested after_dead run_at enqueued_by group_lease batch returned crashes free_attempts replaces cost dependent awaited left_token'),
+	('job', 'id created queue_id max_attempts priority timeout expires name group_key unique_key payload headers outdated cancel_requested after_dead run_at enqueued_by group_lease batch returned crashes free_attempts replaces cost dependent awaited left_token no_handler'),
 	('dependency', 'job_id on_job ended since'),
 	('unresolved', 'seq job_id from_job cancels since'),
 	('member', 'batch job_id check_at in_after child dropped'),
@@ -108,7 +108,7 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 	('queue', 'id name owner paused max_attempts lease timeout backoff backoff_base backoff_cap backoff_function concurrency rate_limit rate_interval rate_burst keep_completed keep_dead dead_letter_queue max_payload_bytes notify on_retry on_dead group_rate_limit group_rate_interval group_lease isolate_above created events alert_dead alert_dead_interval limit_name aging on_crash keep_payload group_concurrency confirmed'),
 	('failure', 'job_id at attempt error token started worker is_free'),
 	('step', 'job_id kind name token at until outcome value bytes wait started signal unique_key names'),
-	('dead_letter', 'id created died queue_id attempt max_attempts priority timeout expires reason last_error name group_key unique_key payload headers failures outdated enqueued_by token started worker group_lease batch steps crashes free_attempts cost log dependent awaited left_token'),
+	('dead_letter', 'id created died queue_id attempt max_attempts priority timeout expires reason last_error name group_key unique_key payload headers failures outdated enqueued_by token started worker group_lease batch steps crashes free_attempts cost log dependent awaited left_token no_handler'),
 	('history_far', 'id token created started finished expiry queue_id attempt max_attempts priority state name group_key unique_key worker payload headers result progress failures enqueued_by batch steps crashes cost log given_attempts given_cost timeout group_lease dependent')) t (name, columns);
 SELECT is(count(*)::text || ' ' || count(DISTINCT pg_temp.columns(oid))::text, '33 1', 'the history tables are alike')
 	FROM pg_class WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind = 'r' AND relname ~ '^history_(\d|far)';
