@@ -36,7 +36,7 @@ SELECT pass('10 min');
 \o
 
 -- In the morning, the first statement shows each fault.
-SELECT queue, condition, severity, ready, active, dead FROM jobq.status;
+SELECT queue, condition, ready, active, dead FROM jobq.status;
 
 -- The second one explains them.
 SELECT queue, kind, masked(message) AS message, masked(fix) AS fix FROM jobq.problems() \gx (format=unaligned)

@@ -97,6 +97,7 @@ SELECT jobq.test_clock('2 days 2 h 2 min') > now();
 SELECT source, kind FROM fixes(:job);
 SELECT jobq.test_clock('2 days 2 h 9 min') > now();
 SELECT * FROM fixes(:job);
+SELECT queue, condition FROM jobq.status;
 SELECT jobq.end_leases('gone', 'a');
 SELECT job_id = :job FROM jobq.dequeue('b');
 SELECT jobq.drop_queue(q, force => true) FROM unnest('{a,b}'::text[]) q;
@@ -109,4 +110,42 @@ SELECT count(*) FROM jobq.dequeue('orders', group_batch => 1, worker => 'w');
 SELECT jobq.test_clock('2 days 4 h') > now();
 SELECT * FROM fixes(:job);
 SELECT jobq.drop_queue('orders', force => true);
+
+-- A timeout hides neither a job that takes far longer than usual, nor a younger job without one.
+SELECT jobq.create_queue('slow', lease => '30 days');
+SELECT jobq.enqueue('slow', name => 'quick') > 0;
+SELECT jobq.complete(job_id, token) FROM jobq.dequeue('slow');
+SELECT count(jobq.enqueue('slow', name => n, timeout => t))
+	FROM (VALUES ('new', interval '12 h'), ('quick', '12 h'), ('other', NULL)) v (n, t);
+SELECT d.name FROM unnest('{first,second,third}'::text[]) w, jobq.dequeue('slow', worker => w) d;
+-- A dead worker stays silent as long as it has a lease.
+SELECT jobq.create_queue('long', lease => '30 days'), jobq.enqueue('long') > 0;
+SELECT jobq.report_worker('dead', '{long}'), count(*) FROM jobq.dequeue('long', worker => 'dead');
+SELECT jobq.test_clock('2 days 6 h') > now();
+SELECT kind, key FROM jobq.problems() ORDER BY 1, 2;
+SELECT state FROM jobq.workers WHERE worker = 'dead';
+SELECT jobq.end_leases('dead');
+SELECT count(*) FROM jobq.workers WHERE worker = 'dead';
+SELECT jobq.drop_queue(q, force => true) FROM unnest('{slow,long}'::text[]) q;
+
+-- The fixes repair more groups and dead letters than are listed. These jobs have no error text.
+SELECT jobq.create_queue('many', max_attempts => 1);
+SELECT count(jobq.enqueue('many', group_key => CASE WHEN i <= 120 THEN i::text END)) FROM generate_series(1, 240) i;
+SELECT count(jobq.fail(job_id, token)) FROM generate_series(1, 240) i, jobq.dequeue('many', worker => 'w' || i);
+SELECT kind, message FROM jobq.problems() WHERE fix_function = 'redrive';
+SELECT outcome(fix) FROM (SELECT fix FROM jobq.problems() WHERE kind = 'group_blocked' AND key IS NULL) p;
+SELECT fix FROM jobq.problems() WHERE kind = 'dead_jobs' \gexec
+SELECT ready, dead FROM jobq.status;
+SELECT jobq.drop_queue('many', force => true);
+
+-- An executor is a worker only of the queue whose job it runs. Its hung job can be cancelled.
+CREATE FUNCTION hang() RETURNS void LANGUAGE sql AS 'SELECT pg_sleep(600)';
+SELECT count(jobq.create_queue(q)), count(jobq.set_handler(q, 'hang', timeout => '1 day')) FROM unnest('{hangs,idle}'::text[]) q;
+SELECT jobq.enqueue('hangs') AS job \gset
+CALL becomes_true($$SELECT workers = 1 AND active = 1 FROM jobq.status WHERE queue = 'hangs'$$);
+SELECT jobq.test_clock('2 days 12 h') > now();
+SELECT queue, condition, workers FROM jobq.status;
+SELECT message LIKE format('Job %s %% cancel the job.', :job) FROM jobq.problems();
+SELECT jobq.cancel(:job);
+CALL becomes_true($$SELECT bool_and(condition = 'ok' AND active = 0) FROM jobq.status$$);
 SELECT * FROM jobq.verify();

@@ -34,7 +34,7 @@ SELECT count(jobq.report_worker('many ' || i, '{secret}', stopped => true)) FROM
 RESET ROLE;
 SELECT worker, queue, slots FROM shown;
 
--- draining, silent, stopped, and forgotten after an hour
+-- draining, silent, stopped, and forgotten after an hour, unless it has a lease
 SELECT jobq.drain_worker('w2');
 SELECT worker, state FROM shown WHERE queue = 'mail';
 SELECT jobq.undrain_worker('w2');

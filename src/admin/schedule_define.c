@@ -261,7 +261,8 @@ plan(const Definition *d, const OldSchedule *old)
 	ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 					errmsg("\"%s\" is in the past,"
 						   " or more than 100 years"
-						   " ahead", TextDatumGetCString(d->values[ARG_CRON])),
+						   " ahead",
+						   TextDatumGetCString(d->values[ARG_CRON])),
 					errdetail("The time zone is %s.", TextDatumGetCString(d->values[ARG_TIMEZONE])),
 					errhint("For a job that runs at once use jobq.enqueue().")));
 }

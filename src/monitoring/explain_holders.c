@@ -6,8 +6,8 @@
  * Both hold on to the slots of a limit, or to a group. A higher limit would only hide this. So
  * problems(), explain_queue() and explain_job() all ask holders_cause() before they blame a limit.
  *
- * A worker extends the lease of a handler that hangs. So without a timeout, nothing ends that job.
- * It is enough to look at the oldest job of each queue, because such a job becomes the oldest.
+ * A worker extends the lease of a handler that hangs. So only a timeout ends that job, and that
+ * can be hours away.
  *
  *-------------------------------------------------------------------------
  */
@@ -74,14 +74,15 @@ find_silent(Holders *holders)
 		problem->queue = queue;
 		problem->key = worker;
 		problem->jobs = jobs;
+		holders->jobs = lappend_int(holders->jobs, (int) jobs);
 		problem->since = spi_number(i, 4);
 	}
 	spi_end(&scope);
 }
 
-/* Returns true if a worker of a queue is silent. An empty name stands for none. */
-static bool
-is_silent(const Holders *holders, const QueueInfo *queue, const char *worker)
+/* Returns the position of a worker of a queue among the holders, or -1. "" stands for no name. */
+static int
+find_holder(const Holders *holders, const QueueInfo *queue, const char *worker)
 {
 	for (int i = 0; i < holders->list.n; i++)
 	{
@@ -89,35 +90,9 @@ is_silent(const Holders *holders, const QueueInfo *queue, const char *worker)
 
 		if (strcmp(found->queue, queue->name) == 0 &&
 			strcmp(found->key ? found->key : "", worker) == 0)
-			return true;
+			return i;
 	}
-	return false;
-}
-
-/*
- * Returns the seconds in which 95 per cent of the jobs with the same name have completed in the
- * last day, or -1 if the history has none of them.
- */
-static double
-usual_seconds(const QueueInfo *queue, int64 job_id)
-{
-	static SpiStatement find = {
-		.sql = "SELECT coalesce(max(s.run_p95), -1) FROM jobq._job_stats($1, 'name', '1 day') s"
-			   " WHERE s.key IS NOT DISTINCT FROM (SELECT name FROM jobq_internal.job"
-			   " WHERE id = $2)",
-		.result = SPI_OK_SELECT,
-		.nargs = 2,
-		.argtypes = {TEXTOID, INT8OID}};
-	Datum values[] = {CStringGetTextDatum(queue->name), Int64GetDatum(job_id)};
-	SpiScope scope;
-	double seconds;
-	bool isnull;
-
-	spi_begin(&scope);
-	(void) spi_run(&find, values, NULL);
-	seconds = DatumGetFloat8(spi_value(0, 1, &isnull));
-	spi_end(&scope);
-	return seconds;
+	return -1;
 }
 
 /* Returns true if no attempt has ended in a queue for long. */
@@ -135,58 +110,115 @@ is_quiet(const QueueInfo *queue, TimestampTz now)
 	return true;
 }
 
+/* The columns of the statement in find_hung(). */
+enum
+{
+	COLUMN_WORKER = 1,
+	COLUMN_STARTED,
+	COLUMN_JOB,        /* the first active job of the lease */
+	COLUMN_JOBS,       /* how many are active */
+	COLUMN_USUAL,      /* microseconds; -1: not known */
+	COLUMN_BY_HANDLER, /* 1 or 0 */
+	COLUMN_HAS_TIMEOUT /* 1 or 0 */
+};
+
+/* Reports the lease in a row of find_hung(). Of the leases of a worker, only the first is named. */
+static void
+add_hung(Holders *holders, const QueueInfo *queue, uint64 row, bool stalled)
+{
+	const char *worker = spi_text(row, COLUMN_WORKER);
+	int64 job_id = spi_number(row, COLUMN_JOB);
+	int64 usual = spi_number(row, COLUMN_USUAL);
+	bool by_handler = spi_number(row, COLUMN_BY_HANDLER) != 0;
+	int known = find_holder(holders, queue, worker ? worker : "");
+	ReasonList *list = &holders->list;
+	Reason *problem;
+
+	if (known >= 0)
+	{
+		if (list->reasons[known].job_id != 0)
+			lfirst_int(list_nth_cell(holders->jobs, known)) += (int) spi_number(row, COLUMN_JOBS);
+		return;
+	}
+	reason_add(list, "hung_job",
+			   "Job " INT64_FORMAT " of queue \"%s\" has been running since %s%s, and may hang.%s%s"
+			   " A %stimeout would end such a job.%s",
+			   job_id, queue->name, reason_time(spi_number(row, COLUMN_STARTED)),
+			   worker ? psprintf(" in worker \"%s\"", worker) : "",
+			   usual < 0 ? ""
+						 : psprintf(" Most jobs of its name take less than " INT64_FORMAT " s.",
+									usual / USECS_PER_SEC + 1),
+			   stalled ? psprintf(" No job of the queue has ended for %d minutes.", HUNG_MINUTES)
+					   : "",
+			   by_handler || spi_number(row, COLUMN_HAS_TIMEOUT) != 0 ? "shorter " : "",
+			   by_handler ? " To stop its handler now, cancel the job." : "");
+	/* end_leases() leaves out the leases of executors, and only cancel() interrupts a handler. */
+	if (by_handler)
+		reason_fix(list, "cancel", reason_arguments("{\"job_id\": " INT64_FORMAT "}", job_id));
+	else
+		reason_fix(list, "end_leases",
+				   reason_arguments("{\"worker\": %s, \"queue\": %s}",
+									reason_quote(worker ? worker : ""), reason_quote(queue->name)));
+	problem = &list->reasons[list->n - 1];
+	problem->queue = queue->name;
+	problem->key = worker;
+	problem->job_id = job_id;
+	problem->since = spi_number(row, COLUMN_STARTED);
+	holders->jobs = lappend_int(holders->jobs, (int) spi_number(row, COLUMN_JOBS));
+}
+
 /*
- * Finds out whether the oldest job of a queue seems to hang: it has no timeout, and has run ten
- * times as long as is usual for its name, or for an hour if that is not known. If jobs wait and the
- * queue is quiet, twice as long is enough, or HUNG_MINUTES.
+ * Finds the jobs that seem to hang among the 1,000 oldest leases of a queue. Such a job has run ten
+ * times as long as 95 per cent of the jobs with its name have needed in the last day. If that is
+ * not known, it has until its timeout, or else an hour. If jobs wait and the queue is quiet, twice
+ * as long as usual is enough, or HUNG_MINUTES.
  */
 static void
 find_hung(Holders *holders, const QueueStats *stats)
 {
+	static SpiStatement find = {
+		.sql = "WITH usual AS MATERIALIZED (SELECT s.key, max(s.run_p95) AS seconds"
+			   " FROM jobq._job_stats($1, 'name', '1 day') s GROUP BY 1)"
+			   " SELECT l.worker, l.started, j.id, j.jobs, coalesce(u.seconds * 1e6, -1)::bigint,"
+			   " (l.session < 0 IS TRUE)::int::bigint, (isfinite(l.deadline) IS TRUE)::int::bigint"
+			   " FROM (SELECT * FROM jobq_internal.lease WHERE queue_id = $2 AND started <= $3"
+			   " ORDER BY started, token LIMIT 1000) l"
+			   " CROSS JOIN LATERAL (SELECT j.id, j.name, count(*) OVER () AS jobs"
+			   " FROM unnest(l.job_ids) WITH ORDINALITY i (id, n)"
+			   " CROSS JOIN LATERAL (SELECT j.id, j.name FROM jobq_internal.job j WHERE j.id = i.id"
+			   " AND (j.left_token >= l.token) IS NOT TRUE OFFSET 0) j ORDER BY i.n LIMIT 1) j"
+			   " LEFT JOIN usual u ON u.key IS NOT DISTINCT FROM j.name"
+			   " ORDER BY l.started, l.token",
+		.result = SPI_OK_SELECT,
+		.nargs = 3,
+		.argtypes = {TEXTOID, INT4OID, TIMESTAMPTZOID}};
 	const QueueInfo *queue = stats->queue;
-	const Lease *lease = stats->oldest_lease;
-	ReasonList *list = &holders->list;
 	TimestampTz now = holders->now;
-	const char *worker;
-	Reason *problem;
-	double seconds;
-	double usual;
+	TimestampTz before = now - HUNG_MINUTES * USECS_PER_MINUTE;
+	Datum values[] = {CStringGetTextDatum(queue->name), Int32GetDatum(queue->id),
+					  TimestampTzGetDatum(before)};
+	SpiScope scope;
 	bool stalled;
+	uint64 n;
 
-	if (lease == NULL || !TIMESTAMP_IS_NOEND(lease->deadline) ||
-		lease->started > now - HUNG_MINUTES * USECS_PER_MINUTE)
+	if (stats->oldest_lease == NULL || stats->oldest_lease->started > before)
 		return;
-	worker = lease->worker ? text_to_cstring(lease->worker) : "";
-	if (is_silent(holders, queue, worker))
-		return;
-	seconds = (double) (now - lease->started) / USECS_PER_SEC;
-	usual = usual_seconds(queue, lease->job_ids[0]);
 	stalled =
 		!queue->paused && stats->oldest_ready <= now - USECS_PER_MINUTE && is_quiet(queue, now);
-	if (seconds < (stalled ? 2 * usual : usual < 0 ? SECS_PER_HOUR : 10 * usual))
-		return;
-	reason_add(
-		list, "hung_job",
-		"Job " INT64_FORMAT " of queue \"%s\" has been running since %s%s, and may hang.%s%s"
-		" A %stimeout would end such a job.",
-		lease->job_ids[0], queue->name, reason_time(lease->started),
-		lease->worker ? psprintf(" in worker \"%s\"", worker) : "",
-		usual < 0 ? "" : psprintf(" Most jobs of its name take less than %.0f s.", usual + 1),
-		stalled ? psprintf(" No job of the queue has ended for %d minutes.", HUNG_MINUTES) : "",
-		lease->session < 0 ? "shorter " : "");
-	/* end_leases() leaves out the leases of executors, and only cancel() interrupts a handler. */
-	if (lease->session < 0)
-		reason_fix(list, "cancel",
-				   reason_arguments("{\"job_id\": " INT64_FORMAT "}", lease->job_ids[0]));
-	else
-		reason_fix(list, "end_leases",
-				   reason_arguments("{\"worker\": %s, \"queue\": %s}", reason_quote(worker),
-									reason_quote(queue->name)));
-	problem = &list->reasons[list->n - 1];
-	problem->queue = queue->name;
-	problem->key = lease->worker ? worker : NULL;
-	problem->job_id = lease->job_ids[0];
-	problem->since = lease->started;
+	spi_begin(&scope);
+	n = spi_run(&find, values, NULL);
+	MemoryContextSwitchTo(scope.caller);
+	for (uint64 i = 0; i < n; i++)
+	{
+		int64 usual = spi_number(i, COLUMN_USUAL);
+		int64 allowed = usual * (stalled ? 2 : 10);
+
+		if (usual < 0 && !stalled)
+			allowed = spi_number(i, COLUMN_HAS_TIMEOUT) != 0 ? PG_INT64_MAX : USECS_PER_HOUR;
+		if (now - spi_number(i, COLUMN_STARTED) >= allowed)
+			add_hung(holders, queue, i, stalled);
+	}
+	spi_end(&scope);
 }
 
 /*
@@ -223,12 +255,11 @@ holds_group(const Reason *holder, const QueueInfo *queue, const char *group_key)
 
 /* Returns how many active jobs a holder stands for. In a quiet queue, all of them seem to hang. */
 static int64
-jobs_held(const Holders *holders, const Reason *holder, const QueueStats *stats)
+jobs_held(const Holders *holders, int i, const QueueStats *stats)
 {
-	if (holder->job_id == 0)
-		return holder->jobs;
-	return is_quiet(stats->queue, holders->now) ? stats->counts[COUNT_ACTIVE]
-												: stats->oldest_lease->njobs;
+	if (holders->list.reasons[i].job_id != 0 && is_quiet(stats->queue, holders->now))
+		return stats->counts[COUNT_ACTIVE];
+	return list_nth_int(holders->jobs, i);
 }
 
 /*
@@ -252,9 +283,8 @@ cause_in_queue(Holders *holders, const QueueInfo *queue, bool shared)
 		for (int i = 0; i < holders->list.n; i++)
 		{
 			Reason *holder = &holders->list.reasons[i];
-			int64 jobs = strcmp(holder->queue, stats->queue->name) == 0
-							 ? jobs_held(holders, holder, stats)
-							 : 0;
+			int64 jobs =
+				strcmp(holder->queue, stats->queue->name) == 0 ? jobs_held(holders, i, stats) : 0;
 
 			held += jobs;
 			if (jobs > most)

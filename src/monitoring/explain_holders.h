@@ -14,6 +14,7 @@ typedef struct Holders
 	int n;
 	TimestampTz now;
 	ReasonList list;
+	List *jobs; /* for each of the list, how many jobs it holds */
 } Holders;
 
 extern void holders_find(Holders *holders, const QueueStats *stats, int n, TimestampTz now);

@@ -92,9 +92,9 @@ compare_reports(const void *x, const void *y)
 }
 
 static void
-read_reports(Reports *reports, DbSlot *db, TimestampTz now)
+read_reports(Reports *reports, DbSlot *db)
 {
-	WorkerReport *all = worker_reports_read(db, now, &reports->n);
+	WorkerReport *all = worker_reports_read(db, &reports->n);
 
 	reports->sorted = palloc(Max(reports->n, 1) * sizeof(WorkerReport *));
 	for (int i = 0; i < reports->n; i++)
@@ -135,7 +135,8 @@ has_stopped_reporting(const Reports *reports, const Lease *lease, TimestampTz no
 	const WorkerReport *report = lease->worker ? find_report(reports, lease) : NULL;
 	TimestampTz last = TIMESTAMP_IS_NOEND(*heartbeat) ? lease->started : *heartbeat;
 
-	if (report == NULL || now - Max(last, report->heartbeat) <= report->silent_after)
+	if (report == NULL || lease->started - report->heartbeat >= KEEP_REPORTS ||
+		now - Max(last, report->heartbeat) <= report->silent_after)
 		return false;
 	*heartbeat = Max(last, report->heartbeat);
 	return true;
@@ -165,7 +166,7 @@ jobq_lease_counts(PG_FUNCTION_ARGS)
 	if (rsinfo->setDesc->natts != LEASE_COLUMNS)
 		elog(ERROR, "lease_counts() must return %d columns", LEASE_COLUMNS);
 	if (silent)
-		read_reports(&reports, db, now);
+		read_reports(&reports, db);
 	lease = store_open_read(TABLE_LEASE);
 	job = store_open_read(TABLE_JOB);
 	lease_slot = store_read_slot(lease);

@@ -65,6 +65,13 @@ PG_FUNCTION_INFO_V1(jobq_problems);
 	"(SELECT d.job_id FROM jobq_internal.delayed d WHERE d.queue_id = q.id" \
 	" AND d.visible_at = 'infinity' ORDER BY d.job_id LIMIT 200)"
 
+/* The blocked or paused groups of the queues $1 at the time $2, among the first 10,000. */
+#define HELD_GROUPS                                                      \
+	"SELECT * FROM (SELECT group_id, queue_id, since, reason, dead_job"  \
+	" FROM jobq_internal.blocked_group LIMIT 10000) a"                   \
+	" WHERE a.queue_id IN (SELECT unnest($1)) IS TRUE AND a.since <= $2" \
+	" ORDER BY a.since, a.group_id"
+
 typedef enum Severity
 {
 	SEVERITY_CRITICAL, /* jobs are lost, or do not run until a user acts */
@@ -385,10 +392,7 @@ search_groups(Search *search)
 			   " (SELECT left(coalesce(d.last_error, d.reason), 1000)"
 			   " FROM jobq_internal.dead_letter d"
 			   " WHERE d.id = b.dead_job), p.since, p.paused_by, p.reason"
-			   " FROM (SELECT * FROM (SELECT group_id, queue_id, since, reason, dead_job"
-			   " FROM jobq_internal.blocked_group LIMIT 10000) a"
-			   " WHERE a.queue_id IN (SELECT unnest($1)) IS TRUE AND a.since <= $2"
-			   " ORDER BY a.since LIMIT 100) b"
+			   " FROM (" HELD_GROUPS " LIMIT 100) b"
 			   " JOIN jobq_internal.queue q ON q.id = b.queue_id"
 			   " CROSS JOIN LATERAL (SELECT g.group_key FROM jobq_internal.job_group g"
 			   " WHERE g.id = b.group_id OFFSET 0) g"
@@ -425,6 +429,36 @@ search_groups(Search *search)
 		}
 		else
 			explain_group_pause_row(&search->list, queue, key, i, 8);
+		set_details(search, i);
+	}
+}
+
+/* Sums up the groups that search_groups() has left out, in a problem for each queue and kind. */
+static void
+search_more_groups(Search *search)
+{
+	static SpiStatement find = {
+		.sql = "SELECT q.name, NULL::text, 0::bigint, min(b.since), b.reason, count(*),"
+			   " json_agg(b.dead_job)::text FROM (" HELD_GROUPS " OFFSET 100) b"
+			   " JOIN jobq_internal.queue q ON q.id = b.queue_id GROUP BY q.name, b.reason",
+		.result = SPI_OK_SELECT,
+		.nargs = 2,
+		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
+	uint64 n = search_tables(search, &find, search->now);
+
+	for (uint64 i = 0; i < n; i++)
+	{
+		bool blocked = strcmp(spi_text(i, 5), "blocked") == 0;
+
+		reason_add(&search->list, blocked ? "group_blocked" : "group_paused",
+				   "More groups of queue \"%s\" are %s than are listed here: at least " INT64_FORMAT
+				   " more. The view groups shows them.%s",
+				   spi_text(i, 1), spi_text(i, 5), spi_number(i, 6),
+				   blocked ? " The fix retries their dead jobs." : "");
+		if (blocked)
+			reason_fix(&search->list, "redrive",
+					   reason_arguments("{\"queue\": %s, \"job_ids\": %s}",
+										reason_quote(spi_text(i, 1)), spi_text(i, 7)));
 		set_details(search, i);
 	}
 }
@@ -511,10 +545,14 @@ search_retries(Search *search, const QueueStats *stats)
 	}
 }
 
-/* Adds the problem that jobs of a queue have died. more: there may be others than these. */
+/*
+ * Adds the problem that jobs of a queue have died. more: there may be others than these, so the fix
+ * names their kind of error instead of their ids. For various errors, it could only name all jobs.
+ */
 static void
-explain_deaths(Search *search, const char *queue, const DeathCause *cause, bool more)
+explain_deaths(Search *search, const QueueStats *stats, const DeathCause *cause, bool more)
 {
+	const char *queue = stats->queue->name;
 	StringInfoData ids;
 	Reason *problem;
 
@@ -530,7 +568,13 @@ explain_deaths(Search *search, const char *queue, const DeathCause *cause, bool 
 		note_dead(search, cause->ids[i], cause->various ? NULL : cause->error);
 		appendStringInfo(&ids, "%s" INT64_FORMAT, i > 0 ? "," : "", cause->ids[i]);
 	}
-	if (cause->nids > 0)
+	if (cause->nids > 0 && more && !cause->various)
+		reason_fix(&search->list, "redrive",
+				   reason_arguments(
+					   "{\"queue\": %s, \"error_kind\": %s, \"max_jobs\": %d}", reason_quote(queue),
+					   reason_quote(cause->kind),
+					   (int) Min(Max(stats->counts[COUNT_DEAD], cause->jobs), JOBQ_MAX_MANY)));
+	else if (cause->nids > 0)
 		reason_fix(
 			&search->list, "redrive",
 			reason_arguments("{\"queue\": %s, \"job_ids\": [%s]}", reason_quote(queue), ids.data));
@@ -572,8 +616,8 @@ search_schedules(Search *search)
 
 /*
  * Finds the dead letters, except for those that block a group or are in the array `named`. Reads
- * the last 100 of each queue, as the suggested call names no more, and 10,000 blocked groups at
- * most. If more than 10 queues have dead letters, it reads fewer of each.
+ * the last 100 of each queue, and 10,000 blocked groups at most. If more than 10 queues have dead
+ * letters, it reads fewer of each.
  */
 static void
 search_dead(Search *search, Datum named)
@@ -604,7 +648,7 @@ search_dead(Search *search, Datum named)
 		int found = recent_deaths_find(&deaths, queue->id, causes);
 
 		for (int c = 0; c < DEATH_CAUSES && causes[c].jobs > 0; c++)
-			explain_deaths(search, queue->name, &causes[c], found == deaths.max);
+			explain_deaths(search, &search->stats[i], &causes[c], found == deaths.max);
 	}
 	store_snapshot_done(deaths.snapshot);
 	store_close(deaths.dead);
@@ -951,11 +995,12 @@ jobq_problems(PG_FUNCTION_ARGS)
 		return (Datum) 0;
 	oldest_job_find(search.stats, search.n, search.now - search.min_wait);
 	oldest_lease_find(search.stats, search.n);
-	search.workers = worker_reports_read(search.db, search.now, &search.nworkers);
+	search.workers = worker_reports_read(search.db, &search.nworkers);
 	explain_server(&search.list);
 	explain_outboxes(&search.list, search.stats, search.n, search.min_wait);
 	spi_begin(&search.scope);
 	search_groups(&search);
+	search_more_groups(&search);
 	if (search.cool_downs)
 		search_cool_downs(&search);
 	search_dead(&search, search_schedules(&search));

@@ -168,10 +168,15 @@ reason_quote(const char *value)
 	return finish(&buf);
 }
 
-/* Returns the beginning of the first line of an error, for a message. */
+/*
+ * Returns the beginning of the first line of an error, for a message. A dead letter without an
+ * error has its reason instead, and max_attempts would read like the name of an error.
+ */
 const char *
 reason_error(const char *line)
 {
+	if (strcmp(line, "max_attempts") == 0)
+		return "(no error text)";
 	return pnstrdup(line, utf8_clip_chars(line, QUOTED_ERROR));
 }
 

@@ -125,6 +125,7 @@ recent_deaths_find(const DeathSearch *search, int32 queue_id, DeathCause causes[
 		{
 			cause->ids = palloc(n * sizeof(int64));
 			cause->error = deaths[i].error;
+			cause->kind = deaths[i].kind->kind;
 			cause->latest = deaths[i].id;
 		}
 		cause->jobs++;

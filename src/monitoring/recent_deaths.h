@@ -29,6 +29,7 @@ typedef struct DeathCause
 	int64 *ids;        /* of those that are not outdated, the latest first */
 	TimestampTz since; /* when the first of them died */
 	char *error;       /* the first line of the latest error */
+	char *kind;        /* the kind of that error */
 	bool various;      /* the errors are not all of one kind */
 } DeathCause;
 

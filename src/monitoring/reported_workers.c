@@ -82,7 +82,7 @@ jobq_reported_workers(PG_FUNCTION_ARGS)
 	DbSlot *db = call_check("reported_workers", CALL_READS);
 	TimestampTz now = clock_now();
 	int n;
-	WorkerReport *reports = worker_reports_read(db, now, &n);
+	WorkerReport *reports = worker_reports_read(db, &n);
 
 	InitMaterializedSRF(fcinfo, 0);
 	if (rsinfo->setDesc->natts != REPORTED_COLUMNS)

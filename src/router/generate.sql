@@ -281,9 +281,10 @@ SELECT format(E'CREATE VIEW @extschema@.%1$I AS\nSELECT %2$s FROM jobq_router.%1
 	'GRANT SELECT ON @extschema@.%1$I TO PUBLIC;', name,
 	CASE WHEN name IN ('queues', 'status') THEN string_agg(CASE
 			WHEN v.column = 'queue' THEN 'v.queue'
-			WHEN v.column IN ('condition', 'severity') THEN format('(array_agg(v.%1$I ORDER BY '
-				'array_position(%2$L, v.severity), v.condition))[1] AS %1$I', v.column,
-				'{critical,warning,notice}')
+			WHEN v.column = 'condition' THEN format('(array_agg(v.condition ORDER BY '
+				'array_position(ARRAY(SELECT p.kind FROM @extschema@.problems() p ORDER BY '
+				'array_position(%L, p.severity), p.kind), v.condition), v.condition = %L))[1] '
+				'AS condition', '{critical,warning,notice}', 'ok')
 			WHEN v.column IN ('cool_down_ends_at', 'oldest_ready_age', 'workers')
 				THEN format('max(v.%1$I) AS %1$I', v.column)
 			WHEN type = 'bigint' OR v.column IN ('concurrency', 'rate_limit', 'rate_burst')

@@ -1536,10 +1536,10 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_router.status(at int) RETURNS TABLE (queue text, condition text, severity text, ready bigint, delayed bigint, active bigint, dead bigint, oldest_ready_age interval, workers bigint)
+CREATE FUNCTION jobq_router.status(at int) RETURNS TABLE (queue text, condition text, ready bigint, active bigint, dead bigint, oldest_ready_age interval, workers bigint)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.condition, v.severity, v.ready, v.delayed, v.active, v.dead, v.oldest_ready_age, v.workers FROM jobq.status v; $$;
-CREATE FUNCTION jobq_router.status() RETURNS TABLE (queue text, condition text, severity text, ready bigint, delayed bigint, active bigint, dead bigint, oldest_ready_age interval, workers bigint)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.condition, v.ready, v.active, v.dead, v.oldest_ready_age, v.workers FROM jobq.status v; $$;
+CREATE FUNCTION jobq_router.status() RETURNS TABLE (queue text, condition text, ready bigint, active bigint, dead bigint, oldest_ready_age interval, workers bigint)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -1601,7 +1601,7 @@ CREATE VIEW @extschema@.schedules AS
 SELECT DISTINCT v.* FROM jobq_router.schedules() v;
 GRANT SELECT ON @extschema@.schedules TO PUBLIC;
 CREATE VIEW @extschema@.status AS
-SELECT v.queue, (array_agg(v.condition ORDER BY array_position('{critical,warning,notice}', v.severity), v.condition))[1] AS condition, (array_agg(v.severity ORDER BY array_position('{critical,warning,notice}', v.severity), v.condition))[1] AS severity, sum(v.ready)::bigint AS ready, sum(v.delayed)::bigint AS delayed, sum(v.active)::bigint AS active, sum(v.dead)::bigint AS dead, max(v.oldest_ready_age) AS oldest_ready_age, max(v.workers) AS workers FROM jobq_router.status() v GROUP BY v.queue ORDER BY v.queue;
+SELECT v.queue, (array_agg(v.condition ORDER BY array_position(ARRAY(SELECT p.kind FROM @extschema@.problems() p ORDER BY array_position('{critical,warning,notice}', p.severity), p.kind), v.condition), v.condition = 'ok'))[1] AS condition, sum(v.ready)::bigint AS ready, sum(v.active)::bigint AS active, sum(v.dead)::bigint AS dead, max(v.oldest_ready_age) AS oldest_ready_age, max(v.workers) AS workers FROM jobq_router.status() v GROUP BY v.queue ORDER BY v.queue;
 GRANT SELECT ON @extschema@.status TO PUBLIC;
 CREATE VIEW @extschema@.workers AS
 SELECT v.worker, v.queue, min(v.state) AS state, sum(v.jobs)::bigint AS jobs, min(v.slots) AS slots, max(v.last_heartbeat_at) AS last_heartbeat_at, min(v.oldest_started_at) AS oldest_started_at, sum(v.leases)::bigint AS leases, min(v.lease_expires_at) AS lease_expires_at, sum(v.expired)::bigint AS expired, sum(v.draining)::bigint AS draining, min(v.total_slots) AS total_slots, min(v.library) AS library, min(v.version) AS version, min(v.started_at) AS started_at FROM jobq_router.workers() v GROUP BY v.worker, v.queue;

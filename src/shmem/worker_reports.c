@@ -19,9 +19,6 @@
 #include "base/guc.h"
 #include "shmem/worker_reports.h"
 
-/* A worker that has not reported for so long is forgotten. */
-#define KEEP_REPORTS USECS_PER_HOUR
-
 /*
  * When a worker without a heartbeat is silent. It reports every 10 seconds, but can begin to wait
  * for 30 seconds just before a report is due. One that has let a lease expire is not just waiting.
@@ -34,6 +31,7 @@
  *
  * A role leaves at least as many slots free as it has in its database. Beyond that, it replaces its
  * own oldest report. So a role that invents names cannot hide the workers of other roles.
+ * The worker of an old report may still have leases, so the oldest free slot is used first.
  */
 static WorkerReport *
 find_slot(const WorkerReport *report, TimestampTz real_now)
@@ -46,13 +44,17 @@ find_slot(const WorkerReport *report, TimestampTz real_now)
 	for (int i = 0; i < jobq_max_workers; i++)
 	{
 		WorkerReport *slot = &jobq_workers[i];
+		bool is_own = slot->db_oid == report->db_oid && slot->role == report->role;
 
 		if (slot->free_from <= real_now)
 		{
-			unused = slot;
+			if (is_own && strcmp(slot->name, report->name) == 0)
+				slot->free_from = 0;
+			if (unused == NULL || slot->free_from <= unused->free_from)
+				unused = slot;
 			nunused++;
 		}
-		else if (slot->db_oid == report->db_oid && slot->role == report->role)
+		else if (is_own)
 		{
 			if (strcmp(slot->name, report->name) == 0)
 				return slot;
@@ -111,26 +113,25 @@ worker_report_crash(const char *name, int32 queue_id)
 }
 
 static bool
-is_current(const WorkerReport *slot, const DbSlot *db, TimestampTz now)
+is_current(const WorkerReport *slot, const DbSlot *db)
 {
-	return slot->free_from != 0 && slot->db_oid == MyDatabaseId && slot->ext_oid == db->ext_oid &&
-		   now - slot->heartbeat < KEEP_REPORTS;
+	return slot->free_from != 0 && slot->db_oid == MyDatabaseId && slot->ext_oid == db->ext_oid;
 }
 
-/* Returns copies of the reports of this database, in the current memory context. */
+/* Returns copies of the reports of this database, also old ones, in the current memory context. */
 WorkerReport *
-worker_reports_read(DbSlot *db, TimestampTz now, int *n)
+worker_reports_read(DbSlot *db, int *n)
 {
 	WorkerReport *copies;
 	int capacity = 16; /* for workers that begin before the lock is taken */
 
 	for (int i = 0; i < jobq_max_workers; i++)
-		capacity += is_current(&jobq_workers[i], db, now);
+		capacity += is_current(&jobq_workers[i], db);
 	copies = palloc(capacity * sizeof(WorkerReport));
 	*n = 0;
 	LWLockAcquire(&jobq_shared->worker_lock, LW_SHARED);
 	for (int i = 0; i < jobq_max_workers && *n < capacity; i++)
-		if (is_current(&jobq_workers[i], db, now))
+		if (is_current(&jobq_workers[i], db))
 			copies[(*n)++] = jobq_workers[i];
 	LWLockRelease(&jobq_shared->worker_lock);
 	return copies;

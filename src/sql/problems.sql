@@ -82,17 +82,18 @@ min_wait (0 .. 100 years). You see only the queues whose jobs you can read. A me
 gets the problems of all queues, but without keys, errors and fixes that name jobs. The time of a
 call does not depend on the number of jobs.';
 
--- The view only reads what problems() has found, so the two cannot disagree.
+-- The view reads what problems() has found, so the two cannot disagree. It has few columns, so that
+-- it fits into 120 characters with a name of 40.
 CREATE VIEW jobq.status WITH (security_barrier) AS
 WITH problem AS MATERIALIZED (
-	SELECT p.kind, p.queue, p.severity, p.ordinality FROM jobq.problems() WITH ORDINALITY p
+	SELECT p.kind, p.queue, p.ordinality FROM jobq.problems() WITH ORDINALITY p
 )
 SELECT q.queue,
-	CASE WHEN u.watches THEN coalesce(p.kind, CASE WHEN q.paused THEN 'paused' ELSE 'ok' END) END
-		AS condition,
-	p.severity,
+	CASE WHEN u.watches THEN coalesce(p.kind, CASE
+		WHEN q.paused THEN 'paused'
+		WHEN q.oldest_ready_age >= interval '1 min' THEN 'waiting'
+		ELSE 'ok' END) END AS condition,
 	q.ready,
-	q.delayed,
 	q.active,
 	q.dead,
 	q.oldest_ready_age,
@@ -100,23 +101,24 @@ SELECT q.queue,
 FROM jobq.queues q
 	CROSS JOIN LATERAL (SELECT q.privileges && '{read,consume,manage}'
 		OR pg_has_role('pg_monitor', 'USAGE')) u (watches)
-	LEFT JOIN LATERAL (SELECT p.kind, p.severity
+	LEFT JOIN LATERAL (SELECT p.kind
 		FROM problem p
 		WHERE u.watches AND (p.queue = q.queue OR p.kind IN ('disabled', 'not_adopted', 'standby'))
 		ORDER BY p.ordinality
 		LIMIT 1) p ON true
 	LEFT JOIN (SELECT w.queue, count(*) AS workers
 		FROM jobq.workers w
-		WHERE w.state <> 'silent'
+		WHERE w.state <> 'silent' AND (w.jobs > 0 OR w.library IS DISTINCT FROM 'executor')
 		GROUP BY w.queue) w ON w.queue = q.queue
 ORDER BY q.queue;
 COMMENT ON VIEW jobq.status IS
-'Shows how each queue is doing, in a row that fits on a screen. `ready`, `delayed`, `active`, `dead`
-and oldest_ready_age are those of the view queues. For a role that can only enqueue, `condition`,
-`severity` and `workers` are NULL.';
+'Shows how each queue is doing, in a row that fits on a screen. `ready`, `active`, `dead` and
+oldest_ready_age are those of the view queues. For a role that can only enqueue, `condition` and
+`workers` are NULL.';
 COMMENT ON COLUMN jobq.status.condition IS
 'The `kind` of the worst row of problems() that is about this queue, or that stops all queues. If
-there is none, it is `ok`, or `paused` for a paused queue in which no job is ready.';
-COMMENT ON COLUMN jobq.status.severity IS 'The `severity` of that problem, or NULL.';
+there is none, it is `ok`, or `paused` for a paused queue in which no job is ready. It is `waiting`
+if a job has been ready for a minute, and problems() has the cause under another queue.';
 COMMENT ON COLUMN jobq.status.workers IS
-'How many workers of the queue the view workers shows, without the silent ones.';
+'How many workers of the queue the view workers shows, without the silent ones. An executor counts
+only while it has a job of this queue.';

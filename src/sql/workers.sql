@@ -18,8 +18,9 @@ Arguments:
 - uptime: how long it has been running
 - stopped: true in its last call, which removes the worker from the view
 
-The report is kept in shared memory for an hour, and a rollback does not undo it. Only the same role
-can change it. The setting jobq.max_workers limits the number of reports.
+The report is kept in shared memory for an hour, or longer if the worker still has leases and there
+is room. A rollback does not undo it. Only the same role can change it. The setting jobq.max_workers
+limits the number of reports.
 
 Errors: 22023 if the arrays differ in length, 22004 if `stopped` is NULL.';
 
@@ -87,6 +88,15 @@ user can read. For the view workers.';
 -- Two roles can report the same name for a queue. The later report counts. A worker that does not
 -- report itself may extend a long lease seldom, so only problems() can tell whether it is silent.
 CREATE VIEW jobq.workers WITH (security_barrier) AS
+WITH l AS (
+	SELECT queue_id, worker, count(*) AS leases, sum(jobs) AS jobs,
+		min(started) AS oldest_started, min(lease_until) AS lease_until,
+		count(*) FILTER (WHERE lease_until < jobq.clock()) AS expired,
+		count(*) FILTER (WHERE draining) AS draining, max(last_heartbeat) AS last_heartbeat
+	FROM jobq_internal.lease_counts(false)
+	WHERE jobs > 0
+	GROUP BY queue_id, worker
+)
 SELECT worker,
 	q.name AS queue,
 	CASE
@@ -108,19 +118,12 @@ SELECT worker,
 	r.library,
 	r.version,
 	r.started AS started_at
-FROM (
-		SELECT queue_id, worker, count(*) AS leases, sum(jobs) AS jobs,
-			min(started) AS oldest_started, min(lease_until) AS lease_until,
-			count(*) FILTER (WHERE lease_until < jobq.clock()) AS expired,
-			count(*) FILTER (WHERE draining) AS draining, max(last_heartbeat) AS last_heartbeat
-		FROM jobq_internal.lease_counts(false)
-		WHERE jobs > 0
-		GROUP BY queue_id, worker
-	) l
+FROM l
 	FULL JOIN (
-		SELECT DISTINCT ON (queue_id, worker) *
-		FROM jobq_internal.reported_workers()
-		ORDER BY queue_id, worker, last_heartbeat DESC
+		SELECT DISTINCT ON (queue_id, worker) r.*
+		FROM jobq_internal.reported_workers() r LEFT JOIN l USING (queue_id, worker)
+		WHERE r.last_heartbeat > least(jobq.clock(), l.oldest_started) - interval '1 hour'
+		ORDER BY queue_id, worker, r.last_heartbeat DESC
 	) r USING (queue_id, worker)
 	LEFT JOIN jobq_internal.queue q ON q.id = queue_id
 	LEFT JOIN (SELECT worker AS name, requested FROM jobq_internal.draining_worker) d

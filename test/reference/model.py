@@ -981,13 +981,13 @@ class Model:
         states = [*states, *FINAL] if "completed" in states else states
         return len(self.delete_jobs([job.id for job in self.having(*states) if job.queue == queue]))
 
-    def redrive(self, queue, job_ids=None, keep_steps=True, error_kind=None):
+    def redrive(self, queue, job_ids=None, keep_steps=True, error_kind=None, max_jobs=inf):
         """Rules 7 and 20."""
         count = 0
         for job in self.having("dead"):
             if job.queue != queue or (job.outdated if job_ids is None else job.id not in job_ids):
                 continue
-            if error_kind not in (None, job.error):
+            if error_kind not in (None, job.error) or count >= max_jobs:
                 continue
             if job.outdated and self.is_busy(queue, job.key):
                 continue

@@ -195,5 +195,5 @@ def check_problems(server, model):
         if function:
             same(f"whether {fix} is a comment", fix.startswith("-- "), function in DECISIONS, 23)
         if function == "redrive":
-            outdated = [i for i in arguments["job_ids"] if model.jobs[i].outdated]
+            outdated = [i for i in arguments.get("job_ids", ()) if model.jobs[i].outdated]
             require(not outdated, 23, f"the fix of {kind} redrives the outdated jobs {outdated}")

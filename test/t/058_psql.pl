@@ -72,13 +72,13 @@ sql(q{SELECT jobq.drop_queue('steps', force => true)});
 # The view status shows pg_monitor what it shows a superuser. A producer cannot read problems.
 sql(q{CREATE ROLE watcher IN ROLE pg_monitor; CREATE ROLE producer; SELECT jobq.create_queue('shown');
 	SELECT jobq.grant_queue('shown', 'producer', '{enqueue}'), jobq.pause_queue('shown'), jobq.report_worker('w', '{shown}')});
-my $status = 'SELECT queue, condition, severity, ready, workers FROM jobq.status';
-is(sql($status), 'shown|paused||0|1', 'a paused queue without jobs');
+my $status = 'SELECT queue, condition, ready, workers FROM jobq.status';
+is(sql($status), 'shown|paused|0|1', 'a paused queue without jobs');
 sql(q{SELECT jobq.enqueue('shown')});
-is(sql("SET ROLE $_; $status"), 'shown|queue_paused|notice|1|1', "the status for $_") for 'NONE', 'watcher';
-is(sql("SET ROLE producer; $status"), 'shown|||1|', 'and for a producer');
+is(sql("SET ROLE $_; $status"), 'shown|queue_paused|1|1', "the status for $_") for 'NONE', 'watcher';
+is(sql("SET ROLE producer; $status"), 'shown||1|', 'and for a producer');
 configure('jobq.enabled = off');
-is(sql($status), 'shown|disabled|critical|1|1', 'what stops all queues is the condition of each');
+is(sql($status), 'shown|disabled|1|1', 'what stops all queues is the condition of each');
 configure('jobq.enabled = on');
 sql(q{SELECT jobq.drop_queue('shown', force => true)});
 
@@ -104,8 +104,15 @@ is(join('', grep { length > 121 } split /^/, $screens), '', 'the queries of the 
 like($screens, qr/^ $$_[0] +\| $$_[1] /m, "$$_[0] is $$_[1], as on the page")
   for map { [ split / +\| / ] } $page =~ /^ (\w+ +\| \w+) /mg;
 like($screens, qr/^ webhooks .* \d\d:\d\d:\d\d /m, 'an age has whole seconds');
-like($screens, qr/^fix +\| SELECT jobq\.end_leases\(queue => 'webhooks', worker => 'hooks-2'\);/m, 'a usual fix has one line');
+like($screens, qr/^SELECT jobq\.end_leases\(queue => 'webhooks', worker => 'hooks-2'\);$/m, 'a fix is printed as it is');
+is(join('', grep { /\bfix\b.*wrapped/ } @queries), '', 'and never wrapped');
 is(sql(q{SELECT dead FROM jobq.status WHERE queue = 'billing'}), 0, 'the page has repaired the group');
+
+# The longest condition, a long name, large counts and a long wait.
+my $wide = psql('postgres', q{SELECT * FROM jobq.status UNION ALL SELECT (jsonb_populate_record(NULL::jobq.status,
+	jsonb_build_object('queue', repeat('q', 40), 'condition', 'unconfirmed_handler', 'ready', 999999, 'active', 999999,
+		'dead', 999999, 'oldest_ready_age', '10 days 10:10:10'))).*});
+is(join('', grep { length > 121 } split /^/, $wide), '', 'the status has room for a name of 40 characters');
 
 verify_ok($node);
 server_alive_ok($node);

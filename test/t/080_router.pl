@@ -112,7 +112,7 @@ sql(q{SELECT jobq.create_queue('it''s', lease => '1 day'), jobq.enqueue('it''s')
 $id = sql(q{SELECT job_id FROM jobq.dequeue('it''s', worker => 'gone')});
 sql("UPDATE jobq_internal.lease SET started = started - interval '20 h', lease_until = lease_until - interval '20 h'
 	WHERE worker = 'gone'", reverse @{ $db[ $id >> 45 ] });
-is(sql(q{SELECT condition, severity, active FROM jobq.status WHERE queue = 'it''s'}), 'silent_worker|critical|1', 'the view status');
+is(sql(q{SELECT condition, active FROM jobq.status WHERE queue = 'it''s'}), 'silent_worker|1', 'the view status');
 is(sql(sql(q{SELECT fix FROM jobq.problems() WHERE kind = 'silent_worker'})), 1, 'the fix of a silent worker');
 is(sql(q{SELECT jobq_router.fix(2, '-- SELECT jobq.adopt();')}), '-- On shard 2: SELECT jobq.adopt();', 'a fix for a shard');
 sql(q{SELECT jobq.drop_queue('it''s', force => true)});

@@ -60,7 +60,10 @@ LIMIT 500
 
 --- problems read
 SELECT p.kind, p.severity, p.queue, p.key, p.jobs, p.waiting, p.began_at, p.job_id::text,
-	p.fix_function, p.fix_arguments::text,
+	p.fix_function,
+	CASE WHEN s.shown THEN p.fix_arguments ELSE p.fix_arguments || jsonb_strip_nulls(
+		jsonb_build_object('error_kind',
+			'error ' || hashtext(p.fix_arguments ->> 'error_kind')::oid)) END::text AS fix_arguments,
 	CASE WHEN s.shown THEN left(p.error, 200) END AS error,
 	CASE WHEN s.shown THEN p.message
 		ELSE regexp_replace(p.message, '(?:( dead job \d+):|\. Last error:) .*', '\1.')

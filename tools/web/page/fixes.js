@@ -82,8 +82,17 @@ export function fixButton(p, style) {
 			return make(`Resume ${key}`, scheduleResumed(key));
 		case 'start_handlers':
 			return make('Start handlers', 'The handlers run again.');
-		case 'redrive':
-			return make(`Retry ${count(idsOf(values).length, 'job')}`, retried);
+		case 'redrive': {
+			const jobs = idsOf(values).length;
+			if (jobs > 0) return make(`Retry ${count(jobs, 'job')}`, retried);
+			const { error_kind, max_jobs } = JSON.parse(values);
+			return make('Retry all with this error', retried, {
+				values: { queue, error_kind },
+				total: max_jobs,
+				ask: `Retry all dead jobs of ${queue} with this error?`,
+				about: 'There can be many more than are counted here.',
+			});
+		}
 		case 'unblock_group':
 			return make('Retry 1 job', `The job can run again, and then the rest of group ${key}.`);
 		case 'end_leases': {

@@ -18,6 +18,10 @@ const worker = p => (p.key ? `Worker ${p.key}` : 'A worker without a name');
 const deaths = p =>
 	p.jobs === 1 ? '' : p.error_kind ? ' of the same error' : ' of various errors';
 
+// A problem without a key sums up the groups that have no row of their own.
+const groupsAre = p =>
+	p.key ? `Group ${p.key} in ${p.queue} is` : `More groups in ${p.queue} are`;
+
 // For each kind: the status of a queue that has such a problem, and the title of the problem.
 const KINDS = {
 	lost_jobs: ['Jobs lost', p => `${p.queue} has lost ${count(p.jobs, 'job')}`],
@@ -42,7 +46,7 @@ const KINDS = {
 		'No handler',
 		p => `No worker of ${p.queue} can run ${p.key ?? 'jobs without a name'}`,
 	],
-	group_blocked: ['Group blocked', p => `Group ${p.key} in ${p.queue} is blocked by a dead job`],
+	group_blocked: ['Group blocked', p => `${groupsAre(p)} blocked by a dead job`],
 	hung_job: ['Job hangs', p => `A job of ${p.queue} seems to hang`],
 	retrying_jobs: ['Retrying', p => `Jobs of ${p.queue} fail repeatedly`],
 	dependency_cycle: ['Jobs stuck', p => `Jobs in ${p.queue} wait for each other`],
@@ -60,7 +64,7 @@ const KINDS = {
 	backlog: ['Behind', p => `${p.queue} is falling behind`],
 	lost_leases: ['Leases expire', p => `Leases of ${p.queue} keep expiring`],
 	queue_paused: ['Paused', p => `Queue ${p.queue} is paused`],
-	group_paused: ['Group paused', p => `Group ${p.key} in ${p.queue} is paused`],
+	group_paused: ['Group paused', p => `${groupsAre(p)} paused`],
 	cool_down: ['Cooling down', p => `${p.queue} is cooling down`],
 	group_cool_down: ['Group cooling down', p => `Group ${p.key} in ${p.queue} is cooling down`],
 	rate_limit: ['At rate limit', p => `${p.queue} is at its rate limit`],
@@ -101,6 +105,7 @@ export function detailOf(p, workers = []) {
 			];
 		}
 		case 'group_blocked':
+			if (!p.key) return sentence(p.message);
 			return [job, p.error ? [' died of ', code(p.error)] : ' is dead.'];
 		case 'dead_jobs':
 			if (p.jobs === 1) return [job, p.error ? [' died of ', code(p.error)] : ' is dead.'];

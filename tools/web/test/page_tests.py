@@ -799,6 +799,15 @@ def test_run_thousands_again(web):
     assert web.sql("SELECT ready, dead FROM jobq.queues") == [(2500, 0)]
 
 
+def test_more_dead_letters_than_problems_counts(web):
+    web.queue("mail", ", max_attempts => 1")
+    web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 150)")
+    web.sql("SELECT count(jobq.fail(job_id, token, 'no')) FROM jobq.dequeue('mail', 150)")
+    page = open_page(web)
+    page.confirm("Retry all with this error", page.get("row", "jobs in mail died"))
+    page.sees("150 jobs can run again.")
+
+
 def test_groups_of_many_queues(web):
     """Those that have waited longest come first, and one finds all the others."""
     for queue in "def":
