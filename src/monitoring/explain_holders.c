@@ -222,6 +222,53 @@ find_hung(Holders *holders, const QueueStats *stats)
 }
 
 /*
+ * Notes where end_leases() would also hit jobs that are not the cause: those of the same worker in
+ * leases that are not silent or hung. Without a name, it hits every such worker, also one that
+ * takes a job before the fix runs.
+ */
+static void
+note_harm(Holders *holders)
+{
+	static SpiStatement find = {
+		.sql = "SELECT q.name, l.worker, l.jobs::bigint"
+			   " FROM jobq_internal.lease_counts(false) l JOIN jobq_internal.queue q"
+			   " ON q.id = l.queue_id WHERE l.worker IS NOT NULL AND l.jobs > 0",
+		.result = SPI_OK_SELECT};
+	ReasonList *list = &holders->list;
+	int64 *jobs = palloc0(list->n * sizeof(int64));
+	SpiScope scope;
+	uint64 n;
+
+	spi_begin(&scope);
+	n = spi_run(&find, NULL, NULL);
+	for (uint64 row = 0; row < n; row++)
+	{
+		const char *queue = spi_text(row, 1);
+		const char *worker = spi_text(row, 2);
+
+		CHECK_FOR_INTERRUPTS();
+		for (Reason *r = list->reasons; r < list->reasons + list->n; r++)
+			if (r->key && strcmp(r->key, worker) == 0 && strcmp(r->queue, queue) == 0)
+				jobs[r - list->reasons] += spi_number(row, 3);
+	}
+	spi_end(&scope);
+	for (int i = 0; i < list->n; i++)
+	{
+		Reason *holder = &list->reasons[i];
+		int64 others = jobs[i] - list_nth_int(holders->jobs, i);
+
+		if (holder->fix_function == NULL || strcmp(holder->fix_function, "end_leases") != 0)
+			continue;
+		if (holder->key == NULL)
+			holder->harm = "The fix ends the leases of all workers without a name in this queue.";
+		else if (others > 0)
+			holder->harm =
+				psprintf("The fix also takes " INT64_FORMAT " other job%s from this worker.",
+						 others, others == 1 ? "" : "s");
+	}
+}
+
+/*
  * Finds the silent workers and hung jobs of n queues, for which oldest_job_find() and
  * oldest_lease_find() have been called. The caller is not in a scope of spi_begin().
  */
@@ -232,6 +279,8 @@ holders_find(Holders *holders, const QueueStats *stats, int n, TimestampTz now)
 	find_silent(holders);
 	for (int i = 0; i < n; i++)
 		find_hung(holders, &stats[i]);
+	if (holders->list.n > 0)
+		note_harm(holders);
 }
 
 /* Returns true if a silent worker has a job of a group, or if a hung job belongs to it. */

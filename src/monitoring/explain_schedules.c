@@ -19,6 +19,7 @@
 #include "monitoring/explain_schedules.h"
 #include "store/store.h"
 
+/* After so many unusable schedules, only the first one of each queue is reported. */
 #define MAX_UNUSABLE 100
 
 /* The columns of the statement in explain_schedules(). */
@@ -56,12 +57,13 @@ explain_owners(ReasonList *list, Datum queue_ids, MemoryContext context)
 {
 	static SpiStatement find = {
 		.sql = "SELECT s.owner::text, s.queue_id::bigint, s.name FROM jobq_internal.schedule s"
-			   " WHERE s.queue_id = ANY ($1) AND s.next_run IS NOT NULL ORDER BY 1, 2, 3",
+			   " WHERE s.queue_id = ANY ($1) AND s.next_run IS NOT NULL ORDER BY 2, 1, 3",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4ARRAYOID}};
 	uint64 n = spi_run(&find, &queue_ids, NULL);
 	int limit = list->n + MAX_UNUSABLE;
+	int32 reported = 0;
 	ErrorData *error = NULL;
 	Owner *owners;
 	char **names;
@@ -75,11 +77,13 @@ explain_owners(ReasonList *list, Datum queue_ids, MemoryContext context)
 		owners[i] = (Owner){spi_text(i, 1), (int32) spi_number(i, 2)};
 		names[i] = spi_text(i, 3);
 	}
-	for (uint64 i = 0; i < n && list->n < limit; i++)
+	for (uint64 i = 0; i < n; i++)
 	{
 		QueueInfo *queue = queue_by_id(owners[i].queue_id);
 
 		CHECK_FOR_INTERRUPTS();
+		if (list->n >= limit && owners[i].queue_id == reported)
+			continue;
 		if (i == 0 || owners[i].queue_id != owners[i - 1].queue_id ||
 			strcmp(owners[i].role, owners[i - 1].role) != 0)
 			error = subtransaction_try(check_owner, &owners[i]);
@@ -89,6 +93,7 @@ explain_owners(ReasonList *list, Datum queue_ids, MemoryContext context)
 				   names[i], error->message, error->hint);
 		list->reasons[list->n - 1].queue = queue->name;
 		list->reasons[list->n - 1].key = names[i];
+		reported = queue->id;
 	}
 }
 
@@ -192,7 +197,8 @@ explain_schedules(ReasonList *list, Datum queue_ids, MemoryContext context)
 			   " (SELECT j.id FROM jobq_internal.job j WHERE j.id = s.last_job)"
 			   " FROM jobq_internal.schedule_problem s JOIN jobq_internal.queue q"
 			   " ON q.id = s.queue_id WHERE s.queue_id = ANY ($1)"
-			   " ORDER BY s.kind, s.since LIMIT 100",
+		/* In the order of the alphabet, the worst kinds come first. */
+		EACH_QUEUE_FIRST("s.queue_id", "s.kind, s.since") " LIMIT " LISTED,
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4ARRAYOID}};

@@ -38,6 +38,7 @@
 #include "monitoring/explain_storage.h"
 #include "monitoring/oldest_job.h"
 #include "monitoring/oldest_lease.h"
+#include "monitoring/problems.h"
 #include "monitoring/queue_stats.h"
 #include "monitoring/reason.h"
 #include "monitoring/recent_deaths.h"
@@ -65,12 +66,16 @@ PG_FUNCTION_INFO_V1(jobq_problems);
 	"(SELECT d.job_id FROM jobq_internal.delayed d WHERE d.queue_id = q.id" \
 	" AND d.visible_at = 'infinity' ORDER BY d.job_id LIMIT 200)"
 
-/* The blocked or paused groups of the queues $1 at the time $2, among the first 10,000. */
-#define HELD_GROUPS                                                      \
-	"SELECT * FROM (SELECT group_id, queue_id, since, reason, dead_job"  \
-	" FROM jobq_internal.blocked_group LIMIT 10000) a"                   \
-	" WHERE a.queue_id IN (SELECT unnest($1)) IS TRUE AND a.since <= $2" \
-	" ORDER BY a.since, a.group_id"
+/*
+ * The blocked or paused groups of the queues $1 at the time $2. Reads 10,000 groups of a queue more
+ * than it has pauses, so that these hide no blocked one.
+ */
+#define HELD_GROUPS                                                              \
+	"SELECT a.* FROM unnest($1) i CROSS JOIN LATERAL (SELECT *"                  \
+	" FROM jobq_internal.blocked_group a WHERE a.queue_id = i AND a.since <= $2" \
+	" ORDER BY a.since, a.group_id LIMIT 10000 + (SELECT count(*)"               \
+	" FROM jobq_internal.pause p WHERE p.queue_id = i)) a" EACH_QUEUE_FIRST(     \
+		"i", "a.reason, a.since, a.group_id")
 
 typedef enum Severity
 {
@@ -378,11 +383,10 @@ set_details(Search *search, uint64 row)
 }
 
 /*
- * Finds the groups that are blocked or paused, those that have waited longest first. Reads 10,000
- * blocked groups at most, and counts 1,000 jobs of each of the 100 groups that it returns.
+ * Finds the groups that are blocked, then those that are paused, and of both those that have waited
+ * longest. Counts 1,000 jobs of each group that it returns.
  *
- * OFFSET 0 makes the planner look for each group in the indexes, as in the view groups. IS TRUE
- * makes it hash the ids of the queues.
+ * OFFSET 0 makes the planner look for each group in the indexes, as in the view groups.
  */
 static void
 search_groups(Search *search)
@@ -392,7 +396,7 @@ search_groups(Search *search)
 			   " (SELECT left(coalesce(d.last_error, d.reason), 1000)"
 			   " FROM jobq_internal.dead_letter d"
 			   " WHERE d.id = b.dead_job), p.since, p.paused_by, p.reason"
-			   " FROM (" HELD_GROUPS " LIMIT 100) b"
+			   " FROM (" HELD_GROUPS " LIMIT " LISTED ") b"
 			   " JOIN jobq_internal.queue q ON q.id = b.queue_id"
 			   " CROSS JOIN LATERAL (SELECT g.group_key FROM jobq_internal.job_group g"
 			   " WHERE g.id = b.group_id OFFSET 0) g"
@@ -439,7 +443,7 @@ search_more_groups(Search *search)
 {
 	static SpiStatement find = {
 		.sql = "SELECT q.name, NULL::text, 0::bigint, min(b.since), b.reason, count(*),"
-			   " json_agg(b.dead_job)::text FROM (" HELD_GROUPS " OFFSET 100) b"
+			   " json_agg(b.dead_job)::text FROM (" HELD_GROUPS " OFFSET " LISTED ") b"
 			   " JOIN jobq_internal.queue q ON q.id = b.queue_id GROUP BY q.name, b.reason",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
@@ -463,7 +467,7 @@ search_more_groups(Search *search)
 	}
 }
 
-/* Finds up to 100 groups that cool down, and whose first job has waited for long. */
+/* Finds groups that cool down, and whose first job has waited for long. */
 static void
 search_cool_downs(Search *search)
 {
@@ -479,7 +483,7 @@ search_cool_downs(Search *search)
 			   " CROSS JOIN LATERAL (SELECT coalesce(l.since, j.created) AS since"
 			   " FROM jobq_internal.group_backlog l JOIN jobq_internal.job j ON j.id = l.job_id"
 			   " WHERE l.group_id = g.id ORDER BY l.group_seq LIMIT 1) h"
-			   " WHERE h.since <= $2 LIMIT 100",
+			   " WHERE h.since <= $2" EACH_QUEUE_FIRST("c.queue_id", "h.since") " LIMIT " LISTED,
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
@@ -941,6 +945,39 @@ compare_problems(const void *a, const void *b)
 	return result != 0 || x->key == NULL || y->key == NULL ? result : strcmp(x->key, y->key);
 }
 
+/* Sorts the problems, and hides what the current user may not read. */
+static void
+sort_problems(ReasonList *list)
+{
+	for (int i = 0; i < list->n; i++)
+	{
+		list->reasons[i].rank = rank_of(&list->reasons[i]);
+		hide_content(&list->reasons[i]);
+	}
+	if (list->n > 1)
+		qsort(list->reasons, list->n, sizeof(Reason), compare_problems);
+}
+
+/*
+ * For explain_queue(): names the worst of the groups of a queue that are blocked or paused, or that
+ * cool down, if there is one.
+ */
+void
+problems_explain_group(ReasonList *list, QueueStats *stats)
+{
+	Search search = {.now = clock_now(), .stats = stats, .n = 1};
+
+	keep_watched(&search);
+	spi_begin(&search.scope);
+	search_groups(&search);
+	if (search.cool_downs)
+		search_cool_downs(&search);
+	spi_end(&search.scope);
+	sort_problems(&search.list);
+	if (search.list.n > 0)
+		reason_append(list, &search.list.reasons[0]);
+}
+
 static void
 put_problem(ReturnSetInfo *rsinfo, const Reason *problem)
 {
@@ -1023,13 +1060,7 @@ jobq_problems(PG_FUNCTION_ARGS)
 	}
 	add_holders(&search);
 	explain_storage(&search.list, search.db, search.min_wait);
-	for (int i = 0; i < search.list.n; i++)
-	{
-		search.list.reasons[i].rank = rank_of(&search.list.reasons[i]);
-		hide_content(&search.list.reasons[i]);
-	}
-	if (search.list.n > 1)
-		qsort(search.list.reasons, search.list.n, sizeof(Reason), compare_problems);
+	sort_problems(&search.list);
 	for (int i = 0; i < search.list.n; i++)
 		put_problem(rsinfo, &search.list.reasons[i]);
 	return (Datum) 0;

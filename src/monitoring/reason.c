@@ -15,6 +15,7 @@
  */
 #include "postgres.h"
 
+#include "catalog/pg_type.h"
 #include "funcapi.h"
 #include "lib/stringinfo.h"
 #include "utils/builtins.h"
@@ -27,6 +28,8 @@
 
 #include "base/compat.h"
 #include "base/utf8.h"
+#include "cache/queue_cache.h"
+#include "cache/spi.h"
 #include "monitoring/reason.h"
 
 /* A message quotes so many characters of an error. */
@@ -36,7 +39,7 @@
 
 /*
  * The fixes that only let jobs run which were meant to run. Any other one needs a decision, so it
- * is written as a comment, which \gexec passes over.
+ * is written as a comment, which \gexec passes over. So is one of these where it can do harm.
  */
 static const char *const harmless[] = {"end_leases",     "redrive",         "resume_group",
 									   "resume_queue",   "resume_schedule", "run_schedule",
@@ -269,11 +272,61 @@ is_harmless(const char *function)
 }
 
 /*
+ * Returns a sentence on the harm of a call that runs dead jobs again, or NULL if it does none or is
+ * another call. Only a job that still blocks its ordered group returns to its old place. Of a kind
+ * of error, this looks at the first 1,000 dead letters.
+ */
+static const char *
+harm_of_retry(const char *function, Datum arguments)
+{
+	static SpiStatement passed = {
+		.sql = "SELECT FROM (SELECT d.* FROM jsonb_array_elements_text($1 -> 'job_ids') i"
+			   " CROSS JOIN LATERAL (SELECT d.id, d.group_key FROM jobq_internal.dead_letter d"
+			   " WHERE d.id = i::bigint OFFSET 0) d"
+			   " UNION ALL (SELECT d.id, d.group_key FROM jobq_internal.dead_letter d"
+			   " WHERE $1 ? 'error_kind' AND d.queue_id = $2"
+			   " AND jobq._error_kind(coalesce(d.last_error, d.reason)) COLLATE \"C\""
+			   " = $1 ->> 'error_kind' ORDER BY d.died, d.id LIMIT 1000)) d"
+			   " WHERE d.group_key IS NOT NULL AND d.id IS DISTINCT FROM"
+			   " (SELECT b.dead_job FROM jobq_internal.blocked_group b WHERE b.group_id ="
+			   " (SELECT max(g.id) FROM jobq_internal.job_group g"
+			   " WHERE g.queue_id = $2 AND g.group_key = d.group_key)) LIMIT 1",
+		.result = SPI_OK_SELECT,
+		.nargs = 2,
+		.argtypes = {JSONBOID, INT4OID}};
+	bool redrives = strcmp(function, "redrive") == 0;
+	const QueueInfo *queue;
+
+	if (!redrives && strcmp(function, "unblock_group") != 0)
+		return NULL;
+	queue = queue_find(DatumGetTextPP(
+		DirectFunctionCall2(jsonb_object_field_text, arguments, CStringGetTextDatum("queue"))));
+	if (queue == NULL)
+		return NULL;
+	if (queue->dead_letter_queue != 0)
+		return "The fix can repeat work that the dead letter queue has taken over.";
+	if (redrives && !queue_is_parallel(queue) &&
+		spi_run_alone(&passed, (Datum[]){arguments, Int32GetDatum(queue->id)}, NULL) > 0)
+		return "The fix can run a job after later ones of its ordered group.";
+	return NULL;
+}
+
+/* Returns a message with one more sentence. A quoted error stays at the end. */
+static char *
+with_sentence(const char *message, const char *sentence)
+{
+	const char *error = strstr(message, " Last error: ");
+	int length = (int) (error ? error - message : strlen(message));
+
+	return psprintf("%s %s%s", pnstrdup(message, length), sentence, message + length);
+}
+
+/*
  * Returns a call as a statement. The arguments are strings, integers, and arrays of these. The
  * statement names no type or operator, so search_path does not matter.
  */
 static char *
-call_statement(const char *function, Jsonb *arguments)
+call_statement(const char *function, Jsonb *arguments, bool as_comment)
 {
 	JsonbIterator *iterator = JsonbIteratorInit(&arguments->root);
 	const char *separator = "";
@@ -282,7 +335,7 @@ call_statement(const char *function, Jsonb *arguments)
 	JsonbValue v;
 
 	initStringInfo(&buf);
-	appendStringInfo(&buf, "%sSELECT jobq.%s(", is_harmless(function) ? "" : "-- ", function);
+	appendStringInfo(&buf, "%sSELECT jobq.%s(", as_comment ? "-- " : "", function);
 	while ((token = JsonbIteratorNext(&iterator, &v, false)) != WJB_DONE)
 	{
 		if (token == WJB_KEY)
@@ -314,15 +367,20 @@ void
 reason_put(const Reason *reason, int natts, Datum *values, bool *nulls, int message)
 {
 	const char *fix = reason->command;
+	const char *harm = reason->harm;
 
-	values[message] = CStringGetTextDatum(printable_message(reason->message));
 	nulls[natts - 2] = nulls[natts - 1] = reason->fix_function == NULL;
 	if (reason->fix_function)
 	{
 		values[natts - 2] = CStringGetTextDatum(reason->fix_function);
 		values[natts - 1] = DirectFunctionCall1(jsonb_in, CStringGetDatum(reason->arguments));
-		fix = call_statement(reason->fix_function, DatumGetJsonbP(values[natts - 1]));
+		if (harm == NULL)
+			harm = harm_of_retry(reason->fix_function, values[natts - 1]);
+		fix = call_statement(reason->fix_function, DatumGetJsonbP(values[natts - 1]),
+							 harm != NULL || !is_harmless(reason->fix_function));
 	}
+	values[message] = CStringGetTextDatum(
+		printable_message(harm ? with_sentence(reason->message, harm) : reason->message));
 	nulls[message + 1] = fix == NULL;
 	values[message + 1] = fix ? CStringGetTextDatum(fix) : (Datum) 0;
 }

@@ -7,6 +7,14 @@
 #include "datatype/timestamp.h"
 #include "fmgr.h"
 
+/*
+ * For a statement that finds problems in the queues of the array $1: an order that begins with the
+ * first row of each queue, and a number of rows that has room for all of these.
+ */
+#define EACH_QUEUE_FIRST(queue, order) \
+	" ORDER BY row_number() OVER (PARTITION BY " queue " ORDER BY " order ") > 1, " order
+#define LISTED "greatest(100, cardinality($1))"
+
 typedef struct Reason
 {
 	const char *kind; /* a word for programs */
@@ -14,6 +22,7 @@ typedef struct Reason
 	const char *fix_function; /* the function of schema jobq that helps; NULL: there is none */
 	const char *arguments;    /* of that function, by name, as a JSON object */
 	const char *command;      /* a statement that helps, if no function does; NULL: there is none */
+	const char *harm;         /* a sentence on what else the fix would hit; NULL: none is known */
 	/* Only problems() sets these. */
 	const char *queue; /* NULL: the whole database */
 	const char *key;   /* the group, job, worker or schedule; NULL: none */

@@ -268,7 +268,7 @@ SELECT is(pg_temp.groups('a'), format('blocked 1 dead job %s: rejected; paused',
 SELECT matches(pg_temp.explanation(:c), '\nGroup "a" is blocked, [^\n]+\nGroup "a" was paused by ', 'explained');
 SELECT jobq.unblock_group('v_group', 'a', 'skip') \g /dev/null
 SELECT is(pg_temp.groups('a'), 'blocked 1 paused', 'and still when it is unblocked');
-SELECT matches(pg_temp.explanation(:b), '\nCall redrive\(\) to run the job again. \[redrive\]$', 'the dead job blocks nobody any more');
+SELECT matches(pg_temp.explanation(:b), '\nCall redrive\(\) to run the job again. The fix can run a job after later ones of its ordered group. \[redrive\]$', 'the dead job blocks nobody any more');
 SELECT jobq.cancel(:c) \g /dev/null
 SELECT is(pg_temp.groups('a'), 'idle 0 paused', 'an idle group that is paused');
 SELECT jobq.resume_group('v_group', 'a') \g /dev/null

@@ -174,6 +174,15 @@ def read_problems(server):
     return server.named(server.query(query))
 
 
+def needs_decision(model, function, arguments):
+    """Rule 23. Returns whether a fix must be a comment."""
+    if function in ("redrive", "unblock_group"):
+        jobs = [model.jobs[i] for i in arguments.get("job_ids", [])]
+        passed = any(model.is_ordered(job) and not model.blocks(job) for job in jobs)
+        return passed or bool(model.queues[arguments["queue"]].dead_letter_queue)
+    return function in DECISIONS or arguments.get("worker") == ""
+
+
 def check_problems(server, model):
     problems = read_problems(server)
     shown = {(kind, queue, key) for kind, queue, key, *_ in problems}
@@ -192,8 +201,10 @@ def check_problems(server, model):
     unseen = {job.queue for job in model.having("dead") if not job.outdated} - reported
     same("the set of queues whose dead letters are not reported", unseen, set(), rule=23)
     for kind, _, _, fix, function, arguments in problems:
-        if function:
-            same(f"whether {fix} is a comment", fix.startswith("-- "), function in DECISIONS, 23)
+        # The model has no heartbeats or usual run times, so it cannot tell which leases are well.
+        if function and (function != "end_leases" or not arguments["worker"]):
+            comment = needs_decision(model, function, arguments)
+            same(f"whether {fix} is a comment", fix.startswith("-- "), comment, 23)
         if function == "redrive":
             outdated = [i for i in arguments.get("job_ids", ()) if model.jobs[i].outdated]
             require(not outdated, 23, f"the fix of {kind} redrives the outdated jobs {outdated}")

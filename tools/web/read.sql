@@ -60,7 +60,7 @@ LIMIT 500
 
 --- problems read
 SELECT p.kind, p.severity, p.queue, p.key, p.jobs, p.waiting, p.began_at, p.job_id::text,
-	p.fix_function,
+	p.fix_function, starts_with(p.fix, '--') AS needs_decision,
 	CASE WHEN s.shown THEN p.fix_arguments ELSE p.fix_arguments || jsonb_strip_nulls(
 		jsonb_build_object('error_kind',
 			'error ' || hashtext(p.fix_arguments ->> 'error_kind')::oid)) END::text AS fix_arguments,
@@ -133,12 +133,13 @@ FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) j
 
 --- explain_job any
 SELECT r.kind, r.message, r.fix_function, r.fix_arguments::text,
-	r.fix_arguments ->> 'queue' AS queue
+	starts_with(r.fix, '--') AS needs_decision, r.fix_arguments ->> 'queue' AS queue
 FROM jobq.explain_job(($1::jsonb ->> 'job_id')::bigint) r
 WHERE current_setting('jobq_web.payloads') = 'shown' OR r.kind NOT IN ('last_error', 'returned')
 
 --- explain_queue read
-SELECT r.kind, r.message, r.fix_function, r.fix_arguments::text
+SELECT r.kind, r.message, r.fix_function, r.fix_arguments::text,
+	starts_with(r.fix, '--') AS needs_decision, r.fix_arguments ->> 'group_key' AS key
 FROM jobq.explain_queue($1::jsonb ->> 'queue') r
 WHERE r.kind NOT IN ('counts', 'last_dequeue')
 

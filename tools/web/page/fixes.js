@@ -3,7 +3,7 @@
 
 import { button } from './actions.js';
 import { isPaused } from './api.js';
-import { count } from './format.js';
+import { count, sentence } from './format.js';
 
 export const retried = n => `${count(n, 'job')} can run again.`;
 
@@ -56,6 +56,8 @@ export function fixButton(p, style) {
 	const { fix_function: call, queue, key, job_id, fix_arguments: values } = p;
 	const make = (label, done, more) =>
 		button(label, { call, values, queue, style, done, ...more });
+	const retry = (label, done) =>
+		make(label, done, p.needs_decision && { ask: `${label}?`, about: sentence(p.message) });
 	// Only a person may choose the code that runs. Until then, a pause saves the jobs' attempts.
 	if (p.kind === 'unusable_handler' && !isPaused(queue))
 		return make(`Pause ${queue}`, `${queue} is paused. Resume it when the handler works.`, {
@@ -84,17 +86,22 @@ export function fixButton(p, style) {
 			return make('Start handlers', 'The handlers run again.');
 		case 'redrive': {
 			const jobs = idsOf(values).length;
-			if (jobs > 0) return make(`Retry ${count(jobs, 'job')}`, retried);
+			if (jobs > 0) return retry(`Retry ${count(jobs, 'job')}`, retried);
 			const { error_kind, max_jobs } = JSON.parse(values);
 			return make('Retry all with this error', retried, {
 				values: { queue, error_kind },
 				total: max_jobs,
 				ask: `Retry all dead jobs of ${queue} with this error?`,
-				about: 'There can be many more than are counted here.',
+				about: p.needs_decision
+					? sentence(p.message)
+					: 'There can be many more than are counted here.',
 			});
 		}
 		case 'unblock_group':
-			return make('Retry 1 job', `The job can run again, and then the rest of group ${key}.`);
+			return retry(
+				'Retry 1 job',
+				`The job can run again, and then the rest of group ${key}.`,
+			);
 		case 'end_leases': {
 			const held = p.jobs ? count(p.jobs, 'job') : 'all jobs';
 			return make(`Requeue ${held}`, retried, {

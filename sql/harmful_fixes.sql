@@ -1,0 +1,55 @@
+-- A fix that can do harm is a comment, and no queue hides the worst problem of another one.
+\i sql/include/setup.sql
+\set ECHO none
+\i sql/include/rates.sql
+\set ECHO all
+CREATE VIEW shown AS SELECT queue, kind, masked(message) AS message, masked(fix) AS fix FROM jobq.problems();
+CREATE FUNCTION kill(queue text) RETURNS text LANGUAGE sql AS
+	$$SELECT jobq.fail(job_id, token, 'boom', retry => false) FROM jobq.dequeue(queue, group_batch => 1)$$;
+
+-- The fix for a worker without a name would hit all such workers. A named one has taken a new job.
+SELECT jobq.create_queue('silent', lease => '5 h'), jobq.create_queue('hung', lease => '30 days');
+SELECT fill('silent', '{1,1,1}'), fill('hung', '{1,1}');
+SELECT count(*) FROM jobq.dequeue('silent') a, jobq.dequeue('silent', worker => 'w') b, jobq.dequeue('hung', worker => 'w') c;
+SELECT pass('130 min');
+SELECT count(*) FROM jobq.dequeue('silent', worker => 'w') a, jobq.dequeue('hung', worker => 'w') b;
+SELECT * FROM shown ORDER BY queue, message COLLATE "C";
+SELECT jobq.drop_queue(q, force => true) FROM unnest('{silent,hung}'::text[]) q;
+
+-- A job has lost its place in an ordered group, or has gone to a dead letter queue.
+SELECT jobq.create_queue('skips', on_dead => 'skip'), jobq.create_queue('parallel', group_concurrency => 2);
+SELECT jobq.create_queue('morgue'), jobq.create_queue('copies', dead_letter_queue => 'morgue');
+SELECT fill('skips', '{1,1}', 'g'), fill('parallel', '{1}', 'g'), fill('copies', '{1}'), fill('copies', '{1}', 'g');
+SELECT kill(q) FROM unnest('{skips,parallel,copies,copies}'::text[]) q;
+SELECT * FROM shown WHERE kind <> 'no_worker' ORDER BY queue, kind;
+SELECT fill('skips', array_fill(1, '{100}'));
+SELECT count(jobq.fail(job_id, token, 'boom', retry => false)) FROM generate_series(1, 2) n, jobq.dequeue('skips', 100, worker => 'w' || n);
+SELECT fix FROM shown WHERE queue = 'skips';
+
+-- explain_queue() names a group that holds all ready jobs. A job that blocks it keeps its place.
+SELECT jobq.create_queue('billing'), jobq.create_queue('many');
+SELECT count(fill('many', '{1}', 'g' || n)), count(jobq.pause_group('many', 'g' || n)) FROM generate_series(1, 101) n;
+SELECT starts('many'), fill('billing', '{1,1}', 'g');
+SELECT kill('billing');
+SELECT q, kind, fix_function FROM unnest('{billing,many}'::text[]) q, jobq.explain_queue(q) WHERE fix IS NOT NULL;
+SELECT masked(fix) FROM jobq.dead_letters d, jobq.explain_job(d.job_id) WHERE d.queue = 'billing' AND kind = 'dead';
+
+-- Older paused groups hide no blocked one, in their own queue or in another one.
+SELECT fill('many', '{1,1}', 'blocked');
+SELECT kill('many');
+SELECT queue, kind FROM shown WHERE kind = 'group_blocked' ORDER BY 1;
+
+-- The same holds for cool-downs, and for schedules that are paused or unusable.
+SELECT jobq.create_queue('first'), jobq.create_queue('second');
+CREATE VIEW crowd AS SELECT CASE WHEN n <= 100 THEN 'first' ELSE 'second' END AS q, 'n' || n AS name FROM generate_series(1, 101) n;
+SELECT count(fill(q, '{1}', name)), count(jobq.cool_down(q, '1 day', group_key => name)) FROM crowd;
+SELECT count(jobq.schedule(name, '0 0 29 2 *', q)), count(jobq.pause_schedule(name)) FROM crowd;
+SELECT DISTINCT queue, kind FROM jobq.problems('0') WHERE kind IN ('group_cool_down', 'paused_schedule') ORDER BY 1, 2;
+SELECT kind FROM jobq.explain_queue('second') WHERE fix IS NOT NULL;
+CREATE ROLE regress_jobq_planner;
+SELECT jobq.grant_queue(q, 'regress_jobq_planner', '{enqueue,manage}') FROM unnest('{first,second}'::text[]) q;
+SET ROLE regress_jobq_planner;
+SELECT count(jobq.schedule('own' || n, '0 0 29 2 *', CASE WHEN n <= 100 THEN 'first' ELSE 'second' END)) FROM generate_series(1, 101) n;
+RESET ROLE;
+SELECT jobq.revoke_queue(q, 'regress_jobq_planner', '{enqueue,manage}') FROM unnest('{first,second}'::text[]) q;
+SELECT queue, count(*) FROM shown WHERE kind = 'unusable_schedule' GROUP BY 1 ORDER BY 1;

@@ -1,0 +1,12 @@
+/* problems.h: what keeps jobs from running, and needs attention */
+#ifndef JOBQ_PROBLEMS_H
+#define JOBQ_PROBLEMS_H
+
+#include "jobq.h"
+
+#include "monitoring/queue_stats.h"
+#include "monitoring/reason.h"
+
+extern void problems_explain_group(ReasonList *list, QueueStats *stats);
+
+#endif

@@ -1,0 +1,91 @@
+/*-------------------------------------------------------------------------
+ *
+ * queue_reasons.c
+ *		jobq.explain_queue(): what keeps the ready jobs of one queue from starting.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "utils/timestamp.h"
+
+#include "base/clock.h"
+#include "cache/installation.h"
+#include "cache/privileges.h"
+#include "monitoring/explain_code.h"
+#include "monitoring/explain_holders.h"
+#include "monitoring/explain_queue.h"
+#include "monitoring/oldest_job.h"
+#include "monitoring/problems.h"
+
+PG_FUNCTION_INFO_V1(jobq_explain_queue);
+
+/*
+ * Names the group of the oldest ready job, if that waits for its group and there is no other
+ * obstacle. Then names the silent worker or hung job that causes the wait. If the groups of all
+ * ready jobs are blocked, paused or cooling down, names one of these.
+ */
+static void
+explain_oldest_job(ReasonList *list, DbSlot *db, QueueInfo *queue)
+{
+	const char *group_key = NULL;
+	QueueStats stats;
+
+	queue_stats_counts(db, queue, &stats);
+	oldest_job_find(&stats, 1, clock_now());
+	if (stats.counts[COUNT_READY] > 0 && TIMESTAMP_IS_NOEND(stats.oldest_ready))
+		problems_explain_group(list, &stats);
+	if (list->n == 0 && stats.oldest_group)
+	{
+		if (privileges_has(queue, PRIVILEGES_READ))
+			explain_backlog(list, &stats);
+		if (stats.oldest_by_rate)
+			return;
+		group_key = stats.oldest_group;
+	}
+	if (list->n > 0 || stats.counts[COUNT_READY] > 0)
+		explain_holder(list, 0, db, queue, group_key);
+}
+
+/* Reports when a worker has last asked for jobs. */
+static void
+explain_last_dequeue(ReasonList *list, const QueueInfo *queue)
+{
+	TimestampTz last = 0;
+
+	if (queue->slot)
+	{
+		SpinLockAcquire(&queue->slot->mutex);
+		last = queue->slot->last_claim;
+		SpinLockRelease(&queue->slot->mutex);
+	}
+	if (last == 0)
+		return;
+	reason_add(list, "last_dequeue", "The last dequeue was at %s.", reason_time(last));
+}
+
+/*
+ * explain_queue(queue): returns what keeps the ready jobs of a queue from starting, and some facts
+ * about the queue.
+ *
+ * Errors: 42501, 42704 queue; 22004.
+ */
+Datum
+jobq_explain_queue(PG_FUNCTION_ARGS)
+{
+	DbSlot *db = call_check("explain_queue", CALL_READS);
+	QueueInfo *queue = privileges_queue_arg(fcinfo, 0, PRIVILEGES_WATCH);
+	ReasonList list = {0};
+
+	explain_pause(&list, queue);
+	explain_server(&list);
+	explain_limits(&list, queue);
+	explain_executors(&list, db, queue);
+	explain_workers(&list, db, queue, NO_WORKER_AFTER);
+	explain_oldest_job(&list, db, queue);
+	explain_handlers(&list, queue);
+	explain_last_dequeue(&list, queue);
+	explain_counts(&list, db, queue);
+	reason_return(fcinfo, &list);
+	return (Datum) 0;
+}
