@@ -29,8 +29,14 @@ TABLE runs;
 SELECT jobq.fail(job_id, token, 'still full') FROM jobq.dequeue('night');
 SELECT status FROM jobq.delete_jobs(ARRAY[:job]);
 TABLE shown;
--- Only a person who deletes it ends the problem, and not keep_dead.
+-- It does not come back when keep_dead has passed, and only the run knows the job.
 SELECT jobq.alter_queue('night', keep_dead => '0');
+TABLE shown;
+SELECT left(outcome(format($$SELECT jobq.enqueue('night', after => ARRAY[%s])$$, :job)), 5);
+-- A dead letter that has only expired stays a problem.
+SELECT jobq.run_schedule('nightly') > 0;
+SELECT jobq.fail(job_id, token, 'full again') FROM jobq.dequeue('night');
+CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.dead_letters)');
 TABLE shown;
 SELECT last_job_state, last_job_error FROM jobq.schedules;
 -- A run that was cancelled does not make up for it, and one that has expired has failed.

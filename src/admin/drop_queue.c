@@ -822,6 +822,7 @@ purge_dead(QueueInfo *queue, int64 max)
 		if (!store_take(table, &tid, snapshot))
 			continue;
 		deleted++;
+		outcome_dismiss(scan.slot);
 		key_datum = slot_datum(scan.slot, Anum_dead_letter_group_key, &isnull);
 		/* If the dead letter blocks its group, the group continues. */
 		if (!isnull)

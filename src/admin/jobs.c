@@ -158,6 +158,7 @@ delete_ended(Work *w, int64 id)
 	else if (queue)
 	{
 		xact_count(queue, COUNT_DEAD, -1);
+		outcome_dismiss(job->row);
 		key = slot_datum(job->row, Anum_dead_letter_group_key, &isnull);
 		if (!isnull)
 			(void) group_lease_unblock(queue, DatumGetTextPP(key), id, &blocked);
@@ -169,9 +170,13 @@ delete_ended(Work *w, int64 id)
 static bool
 cancel_ended(Work *w, int64 id)
 {
-	return w->ended.outcome != OUTCOME_DEAD ||
-		   cancel_dead(store_open_once(&w->tables.dead, TABLE_DEAD_LETTER),
-					   queue_by_id(w->ended.queue_id), w->ended.row);
+	if (w->ended.outcome != OUTCOME_DEAD)
+		return true;
+	if (!cancel_dead(store_open_once(&w->tables.dead, TABLE_DEAD_LETTER),
+					 queue_by_id(w->ended.queue_id), w->ended.row))
+		return false;
+	outcome_dismiss(w->ended.row);
+	return true;
 }
 
 /*

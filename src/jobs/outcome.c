@@ -18,7 +18,8 @@
  *
  * The call that ends the job of a schedule also writes a row, which is kept while schedule_run
  * names the job. So the call needs no lock on the schedule. It knows such a job by its header
- * scheduled_at. A producer can set that, too, but no run has the id of its job.
+ * scheduled_at. A producer can set that, too, but no run has the id of its job. The row has no
+ * result, and the id with a minus sign, so that no dependent finds a job that was to be forgotten.
  *
  *-------------------------------------------------------------------------
  */
@@ -95,6 +96,33 @@ note_result(DependencyNote *note, TupleTableSlot *job, const Jsonb *result)
 	MemoryContextSwitchTo(caller);
 }
 
+/* Keeps an outcome for the run of a schedule, if the headers of the job are those of one. */
+static void
+keep_for_run(TupleTableSlot *job, int headers_column, OutcomeRow row)
+{
+	StoreTable *kept = NULL;
+
+	if (!outcome_has_header(job, headers_column, "scheduled_at"))
+		return;
+	row.job_id = -row.job_id;
+	row.ended = clock_now();
+	insert_row(&kept, row);
+	store_close(kept);
+}
+
+/* Notes for the run of a schedule that a user has cancelled or deleted its dead letter. */
+void
+outcome_dismiss(TupleTableSlot *dead)
+{
+	keep_for_run(
+		dead, Anum_dead_letter_headers,
+		(OutcomeRow){.job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id)),
+					 .queue_id = DatumGetInt32(slot_value(dead, Anum_dead_letter_queue_id)),
+					 .outcome = OUTCOME_DEAD,
+					 .error = slot_text(dead, Anum_dead_letter_last_error),
+					 .revived = 1});
+}
+
 /* Notes for its dependents that a job has ended. result and error can be NULL. */
 void
 outcome_note(QueueInfo *queue, TupleTableSlot *job, Outcome outcome, const Jsonb *result,
@@ -106,7 +134,11 @@ outcome_note(QueueInfo *queue, TupleTableSlot *job, Outcome outcome, const Jsonb
 
 	(void) slot_datum(job, Anum_job_batch, &no_batch);
 	note->no_history = queue->keep_completed == 0 && outcome <= OUTCOME_EXPIRED;
-	if (!no_batch || outcome_has_header(job, "scheduled_at"))
+	keep_for_run(
+		job, Anum_job_headers,
+		(OutcomeRow){
+			.job_id = note->job, .queue_id = queue->id, .outcome = outcome, .error = error});
+	if (!no_batch)
 		keep_now(note, job, result, error);
 	else if (result || note->no_history)
 		note_result(note, job, result);

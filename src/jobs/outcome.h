@@ -29,12 +29,12 @@ typedef struct OutcomeSearch
 	EndedSearch ended;
 } OutcomeSearch;
 
-/* Returns true if a job has a header of this name. */
+/* Returns true if a job or dead letter has a header of this name. */
 static inline bool
-outcome_has_header(TupleTableSlot *job, const char *name)
+outcome_has_header(TupleTableSlot *job, int headers_column, const char *name)
 {
 	bool isnull;
-	Datum datum = slot_datum(job, Anum_job_headers, &isnull);
+	Datum datum = slot_datum(job, headers_column, &isnull);
 	Jsonb *headers = isnull ? NULL : DatumGetJsonbP(datum);
 	JsonbValue buffer;
 
@@ -43,6 +43,7 @@ outcome_has_header(TupleTableSlot *job, const char *name)
 }
 
 extern TimestampTz outcome_check_at(TaskId task);
+extern void outcome_dismiss(TupleTableSlot *dead);
 extern void outcome_note(QueueInfo *queue, TupleTableSlot *job, Outcome outcome,
 						 const Jsonb *result, const text *error);
 extern void outcome_keep(StoreTable **kept, const DependencyNote *note);

@@ -298,7 +298,8 @@ transition_finish(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome o
 	if (!delete_row(r, job, attempt->expired ? 0 : attempt->token))
 		return false;
 	/* A job with an origin may have died before, and was redriven. */
-	failed = outcome_has_header(job, ORIGIN_KEY) || may_have_failed(outcome, attempt);
+	failed =
+		outcome_has_header(job, Anum_job_headers, ORIGIN_KEY) || may_have_failed(outcome, attempt);
 	if (queue->keep_completed != 0)
 	{
 		TupleTableSlot *history = begin_history(r, queue, job, outcome, attempt);

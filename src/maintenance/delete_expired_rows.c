@@ -99,7 +99,7 @@ static Kind outcomes = {
 				   "coalesce((SELECT greatest(m.check_at, $1) + interval '2 min'"
 				   " FROM jobq_internal.member m WHERE m.job_id = r.job_id LIMIT 1),"
 				   " (SELECT $1 + interval '24 h' FROM jobq_internal.schedule_run s"
-				   " WHERE s.job_id = r.job_id LIMIT 1))"),
+				   " WHERE s.job_id = -r.job_id LIMIT 1))"),
 			   .result = SPI_OK_SELECT,
 			   .nargs = 2,
 			   .argtypes = {TIMESTAMPTZOID, INT4OID}},

@@ -12,6 +12,9 @@ $body$);
 -- It does not return NULL for a missing queue, because _can_create_queue() is false here.
 INSERT INTO body VALUES ('_enqueue', 'plpgsql', $body$
 BEGIN
+	IF $3 IS NOT NULL AND $4::jsonb ? 'name' THEN
+		RAISE EXCEPTION 'options cannot have "name"' USING ERRCODE = 'invalid_parameter_value';
+	END IF;
 	RETURN coalesce(@extschema@._enqueue_json($1, $2::jsonb,
 		jsonb_build_object('name', $3) || coalesce($4::jsonb, '{}')), 0);
 END

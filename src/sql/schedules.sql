@@ -89,16 +89,17 @@ it fails with 22023, and only schedule() with another time zone helps.
 Errors: 42704 and 42501 as in run_schedule().';
 
 CREATE VIEW jobq_internal.last_outcome AS
-SELECT DISTINCT ON (o.job_id) o.job_id, o.queue_id, o.ended,
+SELECT DISTINCT ON (o.job_id) o.job_id AS negated_id, o.queue_id, o.ended,
+	o.revived IS NOT NULL AS dismissed,
 	CASE WHEN j.id IS NULL THEN CASE o.state WHEN 'c' THEN 'completed' WHEN 'x' THEN 'cancelled'
 		WHEN 'e' THEN 'expired' WHEN 'd' THEN 'dead' ELSE 'deleted' END END AS state,
 	CASE WHEN j.id IS NULL THEN o.error END AS error
-FROM jobq_internal.outcome o LEFT JOIN jobq_internal.job j ON j.id = o.job_id
+FROM jobq_internal.outcome o LEFT JOIN jobq_internal.job j ON j.id = -o.job_id
 WHERE jobq_internal.may_read(o.queue_id)
 ORDER BY o.job_id, o.state = 'c' DESC, o.ended DESC, o.state = 'd';
 COMMENT ON VIEW jobq_internal.last_outcome IS
 'Internal: how the job of a run has ended, also after it has left the history. state is NULL while a
-job that has died is live again.';
+job that has died is live again. dismissed: a user has cancelled or deleted the dead letter.';
 
 CREATE VIEW jobq.schedules WITH (security_barrier) AS
 SELECT s.name,
@@ -111,9 +112,9 @@ SELECT s.name,
 		ELSE 'broken' END AS state,
 	s.next_run AS next_run_at,
 	s.last_run AS last_run_at,
-	coalesce((SELECT o.state FROM jobq_internal.last_outcome o WHERE o.job_id = s.last_job),
+	coalesce((SELECT o.state FROM jobq_internal.last_outcome o WHERE o.negated_id = -s.last_job),
 		(SELECT j.state FROM jobq.job(s.last_job) j)) AS last_job_state,
-	(SELECT o.error FROM jobq_internal.last_outcome o WHERE o.job_id = s.last_job)
+	(SELECT o.error FROM jobq_internal.last_outcome o WHERE o.negated_id = -s.last_job)
 		AS last_job_error,
 	s.last_job AS last_job_id,
 	s.last_outcome,
@@ -161,9 +162,9 @@ COMMENT ON COLUMN jobq.schedules.next_run_at IS 'When the schedule enqueues its 
 
 CREATE VIEW jobq.schedule_runs WITH (security_barrier) AS
 SELECT r.schedule, r.instant AS scheduled_at, r.outcome, r.job_id, r.at, r.detail,
-	coalesce((SELECT o.state FROM jobq_internal.last_outcome o WHERE o.job_id = r.job_id),
+	coalesce((SELECT o.state FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id),
 		(SELECT j.state FROM jobq.job(r.job_id) j)) AS job_state,
-	(SELECT o.error FROM jobq_internal.last_outcome o WHERE o.job_id = r.job_id) AS job_error
+	(SELECT o.error FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id) AS job_error
 FROM jobq_internal.schedule_run r
 	JOIN jobq_internal.schedule s ON s.name = r.schedule
 WHERE jobq_internal.may_read(s.queue_id);
@@ -187,8 +188,7 @@ were missed. If a user has paused, resumed or run the schedule, the role of that
 
 -- A run that was missed, or whose job has died or expired, counts until a later job has completed.
 -- A run by hand or a redrive makes up for it at once. A later job that was cancelled or deleted
--- does not. Nor does a dead letter count that a person has cancelled, or has deleted before
--- keep_dead.
+-- does not. Nor does a dead letter count that a user has cancelled or deleted.
 CREATE VIEW jobq_internal.schedule_problem AS
 SELECT s.name, s.queue_id, p.kind, p.since, p.detail, p.job_id, s.last_job
 FROM jobq_internal.schedule s
@@ -202,23 +202,21 @@ FROM jobq_internal.schedule s
 		UNION ALL
 		SELECT 'late', s.next_run, NULL, NULL WHERE s.next_run < jobq.clock() - interval '1 min'
 		UNION ALL
-		SELECT * FROM (
+		SELECT r.kind, r.since, r.detail, r.job_id FROM (
 			SELECT coalesce(o.state, r.outcome) AS kind, coalesce(o.ended, r.instant) AS since,
-				CASE r.outcome WHEN 'missed' THEN r.detail ELSE o.error END, r.job_id
+				CASE r.outcome WHEN 'missed' THEN r.detail ELSE o.error END AS detail, r.job_id,
+				o.dismissed
 			FROM (
 					SELECT * FROM jobq_internal.schedule_run r WHERE r.schedule = s.name
 					ORDER BY r.instant DESC OFFSET 0) r
 				LEFT JOIN LATERAL (
-					SELECT * FROM jobq_internal.last_outcome o WHERE o.job_id = r.job_id OFFSET 0) o
+					SELECT * FROM jobq_internal.last_outcome o
+					WHERE o.negated_id = -r.job_id OFFSET 0) o
 					ON o.queue_id = s.queue_id
-			WHERE (r.outcome = 'missed' OR r.detail LIKE 'run by %' OR o.job_id IS NOT NULL)
+			WHERE (r.outcome = 'missed' OR r.detail LIKE 'run by %' OR o.ended IS NOT NULL)
 				AND (o.state IN ('cancelled', 'deleted')) IS NOT TRUE
 			ORDER BY r.instant DESC LIMIT 1) r
-		WHERE r.kind IN ('missed', 'expired') OR r.kind = 'dead' AND coalesce(
-			(SELECT NOT d.outdated OR d.reason = 'expired' OR d.id <> s.last_job
-				FROM jobq_internal.dead_letter d WHERE d.id = r.job_id),
-			(SELECT r.since + q.keep_dead <= jobq.clock()
-				FROM jobq_internal.queue q WHERE q.id = s.queue_id))
+		WHERE r.kind IN ('missed', 'dead', 'expired') AND r.dismissed IS NOT TRUE
 		UNION ALL
 		SELECT 'skipped', r.instant, r.detail, NULL FROM jobq_internal.schedule_run r
 		WHERE s.last_outcome = 'skipped' AND r.schedule = s.name AND r.instant = s.last_run

@@ -360,7 +360,9 @@ completed, x cancelled, e expired, d dead, r deleted. A job can have several row
 a redrive. Then its completion counts, or else the latest end. revived is a number from the ids of
 jobs. It says when a dead job was redriven or completed, if some dependents did not know of its
 death yet, or a cancellation was unfinished. The death counts for the older rows of
-jobq_internal.dependency and jobq_internal.unresolved.';
+jobq_internal.dependency and jobq_internal.unresolved.
+The row for a run has the id with a minus sign, and revived 1 if a user has cancelled or deleted the
+dead letter.';
 
 -- Groups. A group has a row in job_group while it has a ticket, which is in ready, delayed,
 -- blocked_group or lease. An idle group has neither. Its jobs wait in group_backlog in the order of

@@ -78,7 +78,7 @@ subtest 'administer' => sub {
 	as_owner('shop', 'GRANT ALL ON SCHEMA public, jobq TO team');
 	is(sql(q{SELECT nspname, privilege_type, grantor = nspowner FROM pg_namespace, aclexplode(nspacl)
 		WHERE grantee = 'team'::regrole ORDER BY 1, 2}, 'shop'),
-		"jobq|USAGE|t\npublic|CREATE|t\npublic|USAGE|t", 'a GRANT with other objects records no grantor that a restore cannot become');
+		"jobq|USAGE|t\njobq_internal|USAGE|t\npublic|CREATE|t\npublic|USAGE|t", 'a GRANT with other objects records no grantor that a restore cannot become');
 	sql('CREATE ROLE leaver ROLE owner');
 	as_owner('shop', q{SELECT jobq.grant_queue('mail', 'leaver', '{read}'); DROP OWNED BY leaver});
 	is(state_as($super, 'shop', 'DROP ROLE leaver'), '00000', 'its DROP OWNED leaves nothing');
