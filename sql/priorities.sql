@@ -36,7 +36,7 @@ SELECT count(*) FROM jobq.enqueue_many('line', '["c"]', priority => 9);
 CALL take('line', 3);
 
 -- Ten priorities at once, jobs coming and going: always the least number there is, and the oldest of it.
-SELECT jobq.create_queue('ten');
+SELECT jobq.create_queue('ten', lease => '1 day');
 DO $$
 DECLARE
 	expected bigint;

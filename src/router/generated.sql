@@ -253,6 +253,9 @@ CREATE FUNCTION @extschema@._enqueue(queue text, payload text, name text, option
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
+	IF $3 IS NOT NULL AND $4::jsonb ? 'name' THEN
+		RAISE EXCEPTION 'options cannot have "name"' USING ERRCODE = 'invalid_parameter_value';
+	END IF;
 	RETURN coalesce(@extschema@._enqueue_json($1, $2::jsonb,
 		jsonb_build_object('name', $3) || coalesce($4::jsonb, '{}')), 0);
 END
