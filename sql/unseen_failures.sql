@@ -36,6 +36,7 @@ SELECT left(outcome(format($$SELECT jobq.enqueue('night', after => ARRAY[%s])$$,
 -- A dead letter that has only expired stays a problem.
 SELECT jobq.run_schedule('nightly') > 0;
 SELECT jobq.fail(job_id, token, 'full again') FROM jobq.dequeue('night');
+SELECT jobq.test_clock('2 days 10 min') > now();
 CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.dead_letters)');
 TABLE shown;
 SELECT last_job_state, last_job_error FROM jobq.schedules;

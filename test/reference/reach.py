@@ -27,6 +27,7 @@ LEFT_OUT = {
         *_many(results) *_many(errors) *_many(retry_ins) *_many(retries) *_queue(group_lease)
         alter_group(lease)
         alter_group(reset) suspend(run_at) schedule(job_name)""",
+    "It adds some seconds to a delay, by chance. sql/problems.sql checks them.": "*(no_handler)",
     "It only divides the work into several calls.": "purge_queue(max_jobs) redrive(max_jobs)",
 }
 
