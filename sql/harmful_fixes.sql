@@ -25,6 +25,10 @@ SELECT * FROM shown WHERE kind <> 'no_worker' ORDER BY queue, kind;
 SELECT fill('skips', array_fill(1, '{100}'));
 SELECT count(jobq.fail(job_id, token, 'boom', retry => false)) FROM generate_series(1, 2) n, jobq.dequeue('skips', 100, worker => 'w' || n);
 SELECT fix FROM shown WHERE queue = 'skips';
+SELECT jobq.create_queue('flood');
+SELECT count(*) FROM jobq.enqueue_many('flood', to_jsonb(array_fill(1, '{1001}')));
+SELECT count(jobq.fail(job_id, token, 'boom', retry => false)) FROM jobq.dequeue('flood', 1001);
+SELECT fix FROM shown WHERE queue = 'flood';
 
 -- explain_queue() names a group that holds all ready jobs. A job that blocks it keeps its place.
 SELECT jobq.create_queue('billing'), jobq.create_queue('many');

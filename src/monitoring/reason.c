@@ -273,8 +273,8 @@ is_harmless(const char *function)
 
 /*
  * Returns a sentence on the harm of a call that runs dead jobs again, or NULL if it does none or is
- * another call. Only a job that still blocks its ordered group returns to its old place. Of a kind
- * of error, this looks at the first 1,000 dead letters.
+ * another call. Only a job that still blocks its ordered group returns to its old place. This looks
+ * at 1,000 dead letters, so a call for more of them counts as harmful.
  */
 static const char *
 harm_of_retry(const char *function, Datum arguments)
@@ -296,6 +296,7 @@ harm_of_retry(const char *function, Datum arguments)
 		.argtypes = {JSONBOID, INT4OID}};
 	bool redrives = strcmp(function, "redrive") == 0;
 	const QueueInfo *queue;
+	JsonbValue most;
 
 	if (!redrives && strcmp(function, "unblock_group") != 0)
 		return NULL;
@@ -305,9 +306,14 @@ harm_of_retry(const char *function, Datum arguments)
 		return NULL;
 	if (queue->dead_letter_queue != 0)
 		return "The fix can repeat work that the dead letter queue has taken over.";
-	if (redrives && !queue_is_parallel(queue) &&
-		spi_run_alone(&passed, (Datum[]){arguments, Int32GetDatum(queue->id)}, NULL) > 0)
+	if (!redrives || queue_is_parallel(queue))
+		return NULL;
+	if (spi_run_alone(&passed, (Datum[]){arguments, Int32GetDatum(queue->id)}, NULL) > 0)
 		return "The fix can run a job after later ones of its ordered group.";
+	if (getKeyJsonValueFromContainer(&DatumGetJsonbP(arguments)->root, "max_jobs",
+									 strlen("max_jobs"), &most) &&
+		DatumGetInt32(DirectFunctionCall1(numeric_int4, NumericGetDatum(most.val.numeric))) > 1000)
+		return "There are too many jobs to check that none would break the order of a group.";
 	return NULL;
 }
 
