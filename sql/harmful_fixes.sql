@@ -16,6 +16,28 @@ SELECT count(*) FROM jobq.dequeue('silent', worker => 'w') a, jobq.dequeue('hung
 SELECT * FROM shown ORDER BY queue, message COLLATE "C";
 SELECT jobq.drop_queue(q, force => true) FROM unnest('{silent,hung}'::text[]) q;
 
+-- One lease has a job that is as long as usual, and one that hangs.
+SELECT jobq.create_queue('mixed', lease => '30 days');
+SELECT count(jobq.enqueue('mixed', name => name)) FROM unnest('{export,mail}'::text[]) name, generate_series(1, 30);
+CREATE TABLE usual AS SELECT * FROM jobq.dequeue('mixed', 60);
+SELECT count(jobq.complete(job_id, token)) FROM usual WHERE name = 'mail';
+SELECT pass('2 h');
+SELECT count(jobq.complete(job_id, token)) FROM usual WHERE name = 'export';
+SELECT jobq.enqueue('mixed', name => 'export') > 0, jobq.enqueue('mixed', name => 'mail') > 0;
+SELECT count(*) FROM jobq.dequeue('mixed', 2, worker => 'w');
+SELECT pass('15 min');
+SELECT j.name, p.fix FROM jobq.problems() p, jobq.job(p.job_id) j WHERE p.kind = 'hung_job';
+SELECT jobq.drop_queue('mixed', force => true);
+
+-- The dead letter of a schedule is gone, but a dead letter queue has taken the job over.
+SELECT jobq.create_queue('rest'), jobq.create_queue('brief', dead_letter_queue => 'rest', keep_dead => '0');
+SELECT jobq.schedule('brief', '0 0 29 2 *', 'brief') IS NOT NULL, jobq.run_schedule('brief') > 0;
+SELECT kill('brief');
+SELECT pass('10 min');
+CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.dead_letters)');
+SELECT fix FROM shown WHERE kind = 'dead_schedule';
+SELECT jobq.drop_queue(q, force => true) FROM unnest('{brief,rest}'::text[]) q;
+
 -- A job has lost its place in an ordered group, or has gone to a dead letter queue.
 SELECT jobq.create_queue('skips', on_dead => 'skip'), jobq.create_queue('parallel', group_concurrency => 2);
 SELECT jobq.create_queue('morgue'), jobq.create_queue('copies', dead_letter_queue => 'morgue');

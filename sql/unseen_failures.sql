@@ -32,7 +32,7 @@ TABLE shown;
 -- It does not come back when keep_dead has passed, and only the run knows the job.
 SELECT jobq.alter_queue('night', keep_dead => '0');
 TABLE shown;
-SELECT left(outcome(format($$SELECT jobq.enqueue('night', after => ARRAY[%s])$$, :job)), 5);
+SELECT left(outcome(format($$SELECT jobq.enqueue('night', after => ARRAY[%s])$$, id)), 5) FROM unnest(ARRAY[:job, -:job]) id;
 -- A dead letter that has only expired stays a problem.
 SELECT jobq.run_schedule('nightly') > 0;
 SELECT jobq.fail(job_id, token, 'full again') FROM jobq.dequeue('night');

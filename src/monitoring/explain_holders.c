@@ -110,19 +110,22 @@ is_quiet(const QueueInfo *queue, TimestampTz now)
 	return true;
 }
 
-/* The columns of the statement in find_hung(). */
+/*
+ * The columns of the statement in find_hung(). A lease has a row for each name of its active jobs.
+ * That of a group has only one, because its jobs run one after the other.
+ */
 enum
 {
 	COLUMN_WORKER = 1,
 	COLUMN_STARTED,
-	COLUMN_JOB,        /* the first active job of the lease */
-	COLUMN_JOBS,       /* how many are active */
+	COLUMN_JOB,        /* the first of these jobs */
+	COLUMN_JOBS,       /* how many they are */
 	COLUMN_USUAL,      /* microseconds; -1: not known */
 	COLUMN_BY_HANDLER, /* 1 or 0 */
 	COLUMN_HAS_TIMEOUT /* 1 or 0 */
 };
 
-/* Reports the lease in a row of find_hung(). Of the leases of a worker, only the first is named. */
+/* Reports the jobs in a row of find_hung(). Of the jobs of a worker, only the first is named. */
 static void
 add_hung(Holders *holders, const QueueInfo *queue, uint64 row, bool stalled)
 {
@@ -183,12 +186,15 @@ find_hung(Holders *holders, const QueueStats *stats)
 			   " (l.session < 0 IS TRUE)::int::bigint, (isfinite(l.deadline) IS TRUE)::int::bigint"
 			   " FROM (SELECT * FROM jobq_internal.lease WHERE queue_id = $2 AND started <= $3"
 			   " ORDER BY started, token LIMIT 1000) l"
-			   " CROSS JOIN LATERAL (SELECT j.id, j.name, count(*) OVER () AS jobs"
+			   " CROSS JOIN LATERAL (SELECT DISTINCT ON (j.part) j.id, j.name,"
+			   " count(*) OVER (PARTITION BY j.part) AS jobs"
 			   " FROM unnest(l.job_ids) WITH ORDINALITY i (id, n)"
-			   " CROSS JOIN LATERAL (SELECT j.id, j.name FROM jobq_internal.job j WHERE j.id = i.id"
-			   " AND (j.left_token >= l.token) IS NOT TRUE OFFSET 0) j ORDER BY i.n LIMIT 1) j"
+			   " CROSS JOIN LATERAL (SELECT j.id, j.name,"
+			   " CASE WHEN j.group_key IS NULL THEN j.name END AS part"
+			   " FROM jobq_internal.job j WHERE j.id = i.id"
+			   " AND (j.left_token >= l.token) IS NOT TRUE OFFSET 0) j ORDER BY j.part, i.n) j"
 			   " LEFT JOIN usual u ON u.key IS NOT DISTINCT FROM j.name"
-			   " ORDER BY l.started, l.token",
+			   " ORDER BY l.started, l.token, j.id",
 		.result = SPI_OK_SELECT,
 		.nargs = 3,
 		.argtypes = {TEXTOID, INT4OID, TIMESTAMPTZOID}};

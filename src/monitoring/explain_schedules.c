@@ -112,11 +112,11 @@ static void
 explain_dead_run(ReasonList *list, uint64 row, const char *schedule, const char *error)
 {
 	int64 job_id = spi_number(row, COLUMN_JOB);
+	bool died = strcmp(spi_text(row, COLUMN_KIND), "dead") == 0;
 	Reason *problem;
 
 	reason_add(list, "dead_schedule", "Job " INT64_FORMAT " of schedule \"%s\" %s at %s.%s%s",
-			   job_id, schedule,
-			   strcmp(spi_text(row, COLUMN_KIND), "dead") == 0 ? "died" : "expired",
+			   job_id, schedule, died ? "died" : "expired",
 			   reason_time(spi_number(row, COLUMN_SINCE)), error ? " Last error: " : "",
 			   error ? reason_error(error) : "");
 	if (spi_number(row, COLUMN_DEAD_LETTER) != 0)
@@ -124,8 +124,14 @@ explain_dead_run(ReasonList *list, uint64 row, const char *schedule, const char 
 				   reason_arguments("{\"queue\": %s, \"job_ids\": [" INT64_FORMAT "]}",
 									reason_quote(spi_text(row, COLUMN_QUEUE)), job_id));
 	else if (spi_number(row, COLUMN_LIVE_JOB) == 0)
+	{
+		const QueueInfo *queue = queue_find(cstring_to_text(spi_text(row, COLUMN_QUEUE)));
+
 		reason_fix(list, "run_schedule",
 				   reason_arguments("{\"name\": %s}", reason_quote(schedule)));
+		if (died && queue && queue->dead_letter_queue != 0)
+			list->reasons[list->n - 1].harm = REASON_REPEATS_WORK;
+	}
 	problem = &list->reasons[list->n - 1];
 	problem->jobs = 1;
 	problem->job_id = job_id;

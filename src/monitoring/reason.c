@@ -305,7 +305,7 @@ harm_of_retry(const char *function, Datum arguments)
 	if (queue == NULL)
 		return NULL;
 	if (queue->dead_letter_queue != 0)
-		return "The fix can repeat work that the dead letter queue has taken over.";
+		return REASON_REPEATS_WORK;
 	if (!redrives || queue_is_parallel(queue))
 		return NULL;
 	if (spi_run_alone(&passed, (Datum[]){arguments, Int32GetDatum(queue->id)}, NULL) > 0)

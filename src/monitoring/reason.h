@@ -7,6 +7,9 @@
 #include "datatype/timestamp.h"
 #include "fmgr.h"
 
+/* The harm of a fix that runs a job again which has gone to a dead letter queue. */
+#define REASON_REPEATS_WORK "The fix can repeat work that the dead letter queue has taken over."
+
 /*
  * For a statement that finds problems in the queues of the array $1: an order that begins with the
  * first row of each queue, and a number of rows that has room for all of these.

@@ -186,7 +186,7 @@ counts_before(const OutcomeRow *a, const OutcomeRow *b)
 
 /*
  * Finds the row of a job that counts, and copies it to the current memory context. Returns false if
- * the job has none.
+ * the job has none. The rows with negative ids are those of the runs of schedules, and of no job.
  */
 bool
 store_outcome_find(Snapshot snapshot, int64 job_id, OutcomeRow *row)
@@ -196,7 +196,7 @@ store_outcome_find(Snapshot snapshot, int64 job_id, OutcomeRow *row)
 	bool found = false;
 
 	store_scan_id(&scan, outcome, INDEX_OUTCOME_JOB, snapshot, job_id);
-	while (store_scan_next(&scan))
+	while (job_id > 0 && store_scan_next(&scan))
 	{
 		OutcomeRow next = {
 			.job_id = job_id,
