@@ -1406,7 +1406,7 @@ def test_the_questions_of_somebody_on_call(web):
     page.get("img", "Completed, Completed, Completed, Dead", row)
     # Where is this workflow stuck, and how do I get it going?
     page.show(web.url, "queue/documents/suspended")
-    row = page.get("row", "process_document")
+    row = page.get("row", "handbook-2026")
     assert re.search(r"\d\+? jobs\s+\d+ min ago", row.text), row.text
     page.fill("Search", "document-7912\n")
     page.press("document-7912")
