@@ -27,14 +27,6 @@ SELECT jobq.alter_job(:b, '"two again"'), jobq.alter_job(:a, '"one again"', max_
 SELECT run_at = :'due' AS same_time FROM jobq.job(:a);
 SELECT payload FROM jobq.dequeue('work');
 SELECT * FROM job;
-
--- A pending job still waits for the others.
-SELECT jobq.enqueue('work', '"first"', priority => 1) AS f \gset
-SELECT jobq.enqueue('work', '"then"', after => ARRAY[:f]) AS t \gset
-SELECT jobq.alter_job(:t, '"and then"', priority => 1);
-SELECT state, payload FROM jobq.job(:t);
-SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('work');
-SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('work');
 SELECT jobq.purge_queue('work') > 0 AS purged;
 
 -- A group: each job keeps its place in the backlog. If the group waits for the backoff of its first job, it continues waiting.

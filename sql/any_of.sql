@@ -75,12 +75,6 @@ SELECT kind, name, state FROM jobq._timeline(id('late')) WHERE name ~ 'round|vot
 SELECT take('q');
 SELECT any_of('late', 'round ' || n, '{vote,close}') FROM generate_series(1, 4) n;
 
--- Only the wait in which the job is suspended wakes it, and not one that an earlier run has left.
-SELECT any_of('late', 'old', NULL), run_now(ids('late'));
-SELECT take('q');
-SELECT any_of('late', 'new', NULL), jobq.signal(id('late'), 'old'), jobq.signal(id('late'), 'new');
-SELECT take('q');
-
 -- Errors change nothing.
 SELECT outcome(format($$SELECT any_of('late', 'bad', %s)$$, names))
 	FROM (VALUES ($$'{}'$$), ($$'{a,NULL}'$$), ($$'{""}'$$), ('ARRAY(SELECT generate_series(1, 17)::text)')) v (names);

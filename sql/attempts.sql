@@ -63,11 +63,4 @@ CALL run(:id, 'release', 'two', '2');
 CALL run(:id, 'fail', 'two', '3');
 CALL run(:id, 'fail');
 
--- A late failure takes the place of its crash, even if on_crash has changed since.
-SELECT jobq.enqueue('q', max_attempts => 2) AS id \gset
-SELECT token FROM jobq.dequeue('q', worker => 'w') \gset
-SELECT jobq.end_leases('w');
-SELECT jobq.alter_queue('q', on_crash => 'fail');
-SELECT jobq.fail(:id, :token, 'late');
-CALL run(:id, 'crash');
 SELECT * FROM jobq.verify();

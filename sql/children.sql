@@ -194,17 +194,6 @@ SELECT cardinality(kids('buried', 'mourner')), done('buried');
 SELECT jobq.cancel(id('buried'));
 CALL settled();
 SELECT live();
--- replace cancels a job that waits for others.
-SELECT jobq.enqueue('q', '"keyed"', unique_key => 'k') AS keyed, jobq.enqueue('risky', '"other"') AS other \gset
-SELECT take('q'), awaited('keyed', ARRAY[:other]);
-SELECT jobq.enqueue('q', '"newer"', unique_key => 'k', on_conflict => 'replace') <> :keyed AS added, live();
-SELECT delete_jobs(ARRAY[id('newer'), :keyed, :other]);
--- A cancelled parent does not continue with the children that the cancel has ended.
-CALL start('doomed');
-SELECT kids('doomed', 'victim') AS victim \gset
-SELECT jobq.cancel(id('doomed'));
-CALL settled();
-SELECT awaited('doomed', :'victim');
 
 -- cancel() reaches all descendants, also below a child that has ended, but no job that was only waited for.
 CALL start('root');

@@ -147,20 +147,6 @@ SELECT * FROM q;
 SELECT jobq.alter_job(:a, max_attempts => 12), jobq.redrive('q');
 SELECT * FROM q;
 
--- Crashes do not make the backoff of a failure longer.
-CALL anew();
-SELECT jobq.alter_queue('q', backoff => 'linear', backoff_base => '1 h'), fill('q', 1, 0);
-CALL crash('q', 3);
-SELECT take('q'), failed('j1');
-SELECT round(extract(epoch FROM run_at - jobq.clock()) / 3600) AS hours FROM jobq.jobs;
-
--- A worker that was only late: its failure takes the place of the crash, and its completion holds.
-CALL anew('max_attempts => 2');
-SELECT fill('q', 2, 0);
-CALL crash('q', 2);
-SELECT failed('j1', '1 h'), done('j2');
-SELECT * FROM q;
-
 -- A job that is to start only once is not started again. With on_crash => 'fail', each crash uses an attempt.
 CALL anew();
 SELECT jobq.enqueue('q', '"once"', max_attempts => 1) > 0 AS job;

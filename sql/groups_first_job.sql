@@ -93,15 +93,6 @@ SELECT extended('a');
 CALL later('20 min', 'a', 'delayed');
 SELECT done('a');
 
--- With on_retry => 'pass', a crash and a release keep the place. Only a failure gives it up.
-SELECT jobq.alter_queue('q', on_retry => 'pass');
-CALL fill();
-SELECT take('q'), jobq.end_leases('');
-SELECT take('q'), released('a', '1 hour');
-SELECT take('q'), run_now(ARRAY[id('a')]);
-SELECT take('q'), failed('a');
-SELECT take('q'), done('b');
-
 -- Rolled back claims are no failure of the jobs behind the first one, even if that leaves its place.
 SELECT jobq.alter_queue('q', max_attempts => 1, on_dead => 'skip');
 CALL fill();

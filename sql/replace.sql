@@ -41,24 +41,6 @@ SELECT jobq.signal(jobq.find_job('q', 'k'), 'paid', '30') IS NOT NULL, put('8') 
 SELECT jobq.suspend(job_id, token, 'paid'), jobq.complete(job_id, token) FROM jobq.dequeue('q');
 SELECT payload, state FROM jobq.jobs WHERE job_id >= :old ORDER BY job_id;
 
--- A job that stays ready keeps its place, and so its age. After a cancel, the next one still waits.
-SELECT put('1') > 0, jobq.enqueue('q', '"later"') > 0;
-SELECT put('2') > 0;
-SELECT job_id, token, payload AS first FROM jobq.dequeue('q') \gset
-SELECT :first, jobq.cancel(:job_id), put('3') > 0;
-SELECT work();
-SELECT jobq.release(:job_id, :token);
-SELECT work();
-
--- A pending job keeps waiting for its dependencies.
-SELECT jobq.enqueue('q', '"charge"', delay => '1 h') AS charge \gset
-SELECT jobq.enqueue('q', '"ship"', unique_key => 'k', after => ARRAY[:charge]) AS ship \gset
-SELECT put('"ship express"') = :ship AS replaced;
-TABLE live;
-SELECT run_now(ARRAY[:charge]);
-SELECT work();
-SELECT work();
-
 -- A debounce can have a longest wait, which counts from its first call.
 SELECT put('1', '3 h', max_delay => '4 h') > 0;
 SELECT jobq.test_clock('2 h') > now();

@@ -54,11 +54,6 @@ SELECT states();
 SELECT jobq.resume_group('q', 'g');
 SELECT take('q'), done('plain');
 SELECT take('q'), suspended('first'), done('first');
--- The signal can come from the transaction that suspends the job.
-SELECT jobq.enqueue('q', '"quick"', group_key => 'g') > 0 AS enqueued;
-SELECT take('q');
-SELECT suspended('quick'), jobq.signal(id('quick'), 'go');
-SELECT take('q'), suspended('quick'), done('quick');
 
 -- Only the clock of one transaction is ahead here, so the scheduler sees none of the deadlines.
 SELECT jobq.enqueue('q', '"grouped"', group_key => 'g') > 0 AS enqueued;

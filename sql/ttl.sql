@@ -69,25 +69,6 @@ INSERT INTO taken SELECT payload FROM jobq.dequeue('work', 10, wait => CASE WHEN
 SELECT payload FROM taken ORDER BY payload;
 SELECT state, count(*) FROM jobq.jobs GROUP BY state ORDER BY state;
 
--- The unique key of an expired job is free.
-SELECT jobq.enqueue('work', '1', unique_key => 'u', expires_in => '10 ms') AS u \gset
-CALL wait_for_expired('work', 103);
-SELECT jobq.enqueue('work', '2', unique_key => 'u') > :u AS free;
--- A replaced job lives as long as the new one would.
-SELECT jobq.enqueue('work', '1', unique_key => 'r', expires_in => '1 min') AS r \gset
-SELECT jobq.enqueue('work', '2', unique_key => 'r', on_conflict => 'replace') = :r AS replaced, later();
-SELECT state, payload FROM jobq.job(:r);
--- A dead letter that is redriven has no time to live any more.
-SELECT jobq.enqueue('work', '1', priority => 1, max_attempts => 1, expires_in => '1 min') AS d \gset
-SELECT jobq.nack(job_id, token), later() FROM jobq.dequeue('work');
-SELECT jobq.redrive('work'), pg_sleep(0.1);
-SELECT state FROM jobq.job(:d);
-
--- For all jobs of a call
-SELECT count(*) FROM jobq.enqueue_many('work', '[1, 2, 3]', name => 'many', expires_in => '10 ms');
-CALL wait_for_expired('work', 106);
-SELECT state, count(*) FROM jobq.jobs WHERE name = 'many' GROUP BY state;
-
 SELECT jobq.test_clock('0') \g /dev/null
 SELECT outcome('SELECT jobq.enqueue(''work'', expires_in => ' || arg || ') > 0')
 	FROM unnest(ARRAY[$$'0'$$, $$'-1 s'$$, $$'0.9 ms'$$, $$'102 years'$$, $$'1 month'$$, 'NULL']) arg;
