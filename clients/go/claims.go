@@ -36,6 +36,7 @@ type queue struct {
 	chunkSize int             // how many jobs one slot can take, or 0 if it takes no chunks
 	gathering map[*chunk]bool // chunks that have a slot, and wait for more jobs
 	cooling   int             // cool-downs of the queue that the server does not have yet
+	stale     bool            // one has begun since the last claim was sent, so its jobs must not start
 }
 
 // room returns how many more jobs the slots can take than wait for them.
@@ -128,7 +129,7 @@ func (w *Worker) nextRequest(now time.Time) *request {
 		groupBatch = min(64, max(min(groupBatch, w.prefetch+1), q.chunkSize))
 		batches = append(batches, fmt.Sprint(groupBatch))
 		r.total = min(r.total+capacity, most)
-		r.queues = append(r.queues, q)
+		r.queues, q.stale = append(r.queues, q), false
 		each = append(each, fmt.Sprint(capacity))
 	}
 	if len(w.queues) <= maxQueues {
@@ -331,6 +332,9 @@ func (w *Worker) accept(jobs []*Job) {
 			continue
 		}
 		q := job.q
+		if q.stale {
+			w.abort(job, "stop")
+		}
 		q.fed = job.claimed
 		q.ready = append(q.ready, job)
 		if w.stops == 0 && q.running < q.slots {

@@ -178,6 +178,7 @@ func (w *Worker) end(job *Job, result []byte, err error) *Job {
 		} else if o := wish.coolDownOf(job); o != nil {
 			if w.send(o); o.text == "" {
 				job.q.cooling++
+				job.q.stale = true
 				w.releaseWaiting(job.q)
 			}
 		}

@@ -201,6 +201,7 @@ class Claims {
 	}
 
 	async #ask(some, wait) {
+		for (const slots of some) slots.stale = slots.cooling > 0;
 		const capacities = some.map((slots) => Math.min(slots.capacity, MAX_JOBS));
 		const most = Math.min(
 			capacities.reduce((sum, capacity) => sum + capacity, 0),

@@ -107,7 +107,10 @@ class Results {
 
 	// coolDown has the arguments of a cool-down that comes before the release.
 	release(run, delay, reason, coolDown = null) {
-		if (coolDown?.[2] === '') run.queue.cooling++;
+		if (coolDown?.[2] === '') {
+			run.queue.cooling++;
+			run.queue.stale = true;
+		}
 		this.#add({ action: 'release', run, delay, reason, coolDown });
 	}
 

@@ -55,6 +55,7 @@ class Runner {
 			run.queue.add(run, size, now);
 			queues.add(run.queue);
 		}
+		this.releaseWaiting([...queues].filter((slots) => slots.stale));
 		const start = () => {
 			for (const slots of queues) {
 				if (this.stopping || slots.cooling > 0) this.releaseWaiting([slots]);

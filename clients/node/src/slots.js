@@ -11,6 +11,7 @@ class Slots {
 	chunkSize = 1; // how many jobs one slot can take
 	gathering = new Set(); // chunks that have a slot, and wait for more jobs
 	cooling = 0; // cool-downs of the queue that the server does not have yet
+	stale = false; // one has begun since the last claim was sent, so its jobs must not start
 	#limit;
 	#maxPrefetch;
 	#ready = []; // claimed jobs that have no slot yet; of a group lease, only the first

@@ -265,6 +265,8 @@ class Claims(threading.Thread):
 
     def _claim(self, queues: list[Queue], wait_timeout: float, now: float) -> None:
         window = self._next_window(queues)
+        for q in window:
+            q.stale = bool(q.cooling)
         capacities = [min(max(1, q.capacity()), MAX_JOBS) for q in window]
         most = min(MAX_JOBS, self._limits.max_jobs - self._limits.taken, self._slots.room())
         call = (

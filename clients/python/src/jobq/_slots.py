@@ -55,6 +55,7 @@ class Queue:
         self.problem: str | None = None  # why the server refuses to give jobs of this queue
         self.retry_at = 0.0  # when to ask it again
         self.cooling: list[Run] = []  # jobs whose cool-down the server does not know yet
+        self.stale = False  # one has begun since the last claim was sent
         self.gathering: list[Chunk] = []
         self.chunk_size = 1  # jobs that the next free slot will probably take
 
@@ -131,7 +132,7 @@ class Slots:
         with self._lock:
             for run in runs:
                 slots = run.worker_queue
-                if run.outcome is not None or slots.cooling:  # it is known how it ends
+                if run.outcome is not None or slots.cooling or slots.stale:  # it must not start
                     self._drop(run, release=True)
                 elif slots.gathering and self._join_chunk(run):
                     pass
@@ -343,6 +344,7 @@ class Slots:
             self.claimed.discard(run)
         elif type(outcome) is Release and outcome.cool_down is not None:
             run.worker_queue.cooling.append(run)
+            run.worker_queue.stale = True
             self.results.put(run)
             self._release_queue(run.worker_queue)
         else:
