@@ -187,13 +187,15 @@ def answer(conn, statement):
 
 def dropped_meanwhile(fault):
     """
-    PostgreSQL itself answers so if another session drops the tables in a function in SQL or PL/pgSQL, or the type of a value.
+    PostgreSQL itself answers so if another session drops the tables in a function in SQL or PL/pgSQL, or the type of a value,
+    such as jobq.delivery, which dequeue returns. That happens while it parses the statement, so EXPLAIN shows it, too.
     Nor does it lock the functions and types of a statement. Of jobq's own code, only function_check_owner() has the same message.
     """
     if re.match("cache lookup failed for (function|type) ", str(fault)):
         return fault.diag.source_function != "function_check_owner"
     return "could not open relation with OID" in str(fault) and (
-        "SQL function" in (fault.diag.context or "") or b"::jobq." in fault.cursor.query
+        "SQL function" in (fault.diag.context or "")
+        or re.search(rb"::jobq\.|jobq\.(complete_and_)?dequeue(_any)?\(", fault.cursor.query)
     )
 
 
