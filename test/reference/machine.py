@@ -196,6 +196,7 @@ def main():
     print(", ".join(f"{n} {what}" for what, n in Walk.totals.items() if isinstance(what, str)))
     print("cells of the table of states that no walk reached:", reach.unreached_cells(Walk.totals))
     if Walk.totals["calls"] >= CALLS and not options.without:
+        server.reset()
         unused = reach.unused(server, Walk.used)
         print(
             f"not ok - no walk uses {unused}" if unused else "ok - each argument is accounted for"

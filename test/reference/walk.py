@@ -381,6 +381,7 @@ def footprint(before, after, arguments):
             jobs |= set(lease.jobs)
             tokens.add(token)
     keys = {arguments.get("unique_key"), *arguments.get("unique_keys", [])}
+    keys |= {child.get("unique_key") for child in arguments.get("jobs", [])}
     # The end of a lease locks it, also against a call for a job that has left it before.
     pairs = zip(named_jobs(arguments), arguments.get("tokens", [arguments.get("token")]))
     tokens |= {t for i, t in pairs if t in before.leases and i not in before.leases[t].jobs}

@@ -9,6 +9,7 @@ step begin    { BEGIN; }
 step replace  { SELECT status FROM jobq.enqueue_many('q', '[1, 2, 3]', unique_keys => ARRAY['k', 'l', 'm'], on_conflict => 'replace'); }
 step keep     { SELECT status FROM jobq.enqueue_many('q', '[1, 2, 3]', unique_keys => ARRAY['k', 'l', 'm']); }
 step with_a   { SELECT status FROM jobq.enqueue_many('q', '[1, 2, 3, 4]', unique_keys => ARRAY['a', 'a', 'k', 'l'], on_conflict => 'replace'); }
+step spawn    { SELECT cardinality(jobq.spawn(job_id, token, 's', (SELECT jsonb_agg(jsonb_build_object('unique_key', k)) FROM unnest(ARRAY['m', 'l', 'k']) k))) FROM jobq.dequeue('q'); }
 step commit   { COMMIT; }
 
 session worker
@@ -22,11 +23,14 @@ step complete { SELECT status FROM hand, jobq.complete_many(ids, tokens); }
 step release  { SELECT status FROM hand, jobq.release_many(ids, tokens); }
 step fail     { SELECT jobq.fail(ids[1], tokens[1]) FROM hand; }
 step delete   { SELECT delete_jobs(ids) FROM hand; }
+step parent   { SELECT jobq.enqueue('q') > 0 AS put; }
+step put_k    { SELECT jobq.enqueue('q', unique_key => 'k') > 0 AS put; }
 step put_a    { SELECT jobq.enqueue('q', unique_key => 'a') > 0 AS put; }
 
 session gate
 step close    { BEGIN; SELECT jobq.enqueue('q', unique_key => 'l') > 0 AS put; }
 step open     { COMMIT; }
+step undo     { ROLLBACK; }
 step drop     { SELECT jobq.drop_queue('q', force => true); }
 
 session check
@@ -41,6 +45,7 @@ permutation plain close replace delete(replace) open verify
 permutation plain take die close keep delete(keep) open verify
 # The producer has taken a free key before it locks a later one.
 permutation plain close with_a put_a(with_a) open verify
+permutation parent close spawn put_k(spawn) undo verify
 # A drop waits for a producer that has locked jobs.
 permutation plain take begin replace drop commit verify
 permutation plain take die begin keep drop commit verify
