@@ -106,16 +106,16 @@ explain_outbox(ReasonList *list, uint64 row, int64 min_wait)
 
 /*
  * Adds the problems of the outboxes that concern the current user, who may watch these n queues.
- * Counts 10,000 refused jobs at most. The caller is not in a scope of spi_begin().
+ * Counts 10,000 refused jobs of each at most. The caller is not in a scope of spi_begin().
  */
 void
 explain_outboxes(ReasonList *list, const QueueStats *watched, int n, int64 min_wait)
 {
 	static SpiStatement find = {
-		.sql = "SELECT o.*, r.jobs, r.since FROM jobq_internal.outboxes() o"
-			   " LEFT JOIN (SELECT r.sender, count(*) AS jobs, min(r.received_at) AS since"
-			   " FROM (SELECT r.sender, r.received_at FROM jobq.outbox r WHERE r.error IS NOT NULL"
-			   " ORDER BY r.received_at LIMIT 10000) r GROUP BY 1) r ON r.sender = o.name",
+		.sql = "SELECT o.*, r.* FROM jobq_internal.outboxes() o,"
+			   " LATERAL (SELECT count(*), min(r.received_at) FROM (SELECT r.received_at"
+			   " FROM jobq.outbox r WHERE r.sender = o.name AND r.error IS NOT NULL"
+			   " ORDER BY r.received_at LIMIT 10000) r) r",
 		.result = SPI_OK_SELECT};
 	static SpiStatement any = {.sql = "SELECT FROM jobq_internal.outbox_sender LIMIT 1",
 							   .result = SPI_OK_SELECT};

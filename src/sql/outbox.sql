@@ -28,7 +28,7 @@ CREATE TABLE jobq.outbox (
 	sender      text NOT NULL,
 	PRIMARY KEY (source, id, enqueued_at, sender)
 );
-CREATE INDEX outbox_error ON jobq.outbox (received_at) WHERE error IS NOT NULL;
+CREATE INDEX outbox_error ON jobq.outbox (sender, received_at) WHERE error IS NOT NULL;
 -- A sender chooses how long its keys are, so these indexes have their hashes.
 CREATE INDEX outbox_refused_group ON jobq.outbox (hashtext(options ->> 'group_key'), received_at)
 	WHERE error IS NOT NULL;

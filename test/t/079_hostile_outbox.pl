@@ -92,6 +92,11 @@ subtest 'to enqueue to the queue of another application' => sub {
 	is(sql('SELECT jobq.retry_outbox(), current_user = session_user'), '0|t', 'also when a superuser retries it');
 	is(sql(q{SELECT payload FROM jobq.jobs WHERE unique_key = 'k'}), '"mine"', 'and replaces nothing');
 	is(sql(q{SELECT key, jobs FROM jobq.problems() WHERE kind = 'outbox_refused'}), 'jobq_outbox_evil|1', 'problems() shows it');
+	is( sql(q{BEGIN; ALTER TABLE jobq.outbox DISABLE TRIGGER receive_job;
+			INSERT INTO jobq.outbox (source, id, enqueued_at, received_at, error, sender)
+			SELECT gen_random_uuid(), n, now(), now() - interval '1 hour', 'refused', 'jobq_outbox_shop' FROM generate_series(1, 10001) n;
+			SELECT key, jobs FROM jobq.problems() WHERE kind = 'outbox_refused' ORDER BY key; ROLLBACK}),
+		"jobq_outbox_evil|1\njobq_outbox_shop|10000", 'also behind many refused jobs of another outbox');
 	sql('SELECT jobq.discard_outbox(source, ARRAY[id]) FROM jobq.outbox WHERE error IS NOT NULL');
 };
 
