@@ -175,16 +175,14 @@ raise_numbers(void)
 static void
 write_identity(void)
 {
-	static SpiStatement forget = {.sql = "DELETE FROM"
-										 " jobq_internal.identity",
+	static SpiStatement forget = {.sql = "DELETE FROM jobq_internal.identity",
 								  .result = SPI_OK_DELETE};
 	static SpiStatement make = {.sql = "INSERT INTO jobq_internal.identity"
 									   " SELECT gen_random_uuid(), $1",
 								.result = SPI_OK_INSERT,
 								.nargs = 1,
 								.argtypes = {OIDOID}};
-	static SpiStatement clear = {.sql = "DELETE FROM"
-										" jobq_internal.origin",
+	static SpiStatement clear = {.sql = "DELETE FROM jobq_internal.origin",
 								 .result = SPI_OK_DELETE};
 	static SpiStatement note = {
 		.sql = "WITH q AS (UPDATE jobq_internal.announced_queue SET origin = id"

@@ -259,9 +259,7 @@ plan(const Definition *d, const OldSchedule *old)
 	if (schedule_plan(&d->expr, d->tz, clock_now(), old->last_run, &next))
 		return old->next_run <= clock_now() ? old->next_run : next;
 	ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-					errmsg("\"%s\" is in the past,"
-						   " or more than 100 years"
-						   " ahead",
+					errmsg("\"%s\" is in the past, or more than 100 years ahead",
 						   TextDatumGetCString(d->values[ARG_CRON])),
 					errdetail("The time zone is %s.", TextDatumGetCString(d->values[ARG_TIMEZONE])),
 					errhint("For a job that runs at once use jobq.enqueue().")));

@@ -463,8 +463,8 @@ jobq_schedule_next(PG_FUNCTION_ARGS)
 	(void) call_check("schedule_next", CALL_READS);
 	schedule_cron_args(fcinfo, 0, 1, &expr, &tz);
 	if (TIMESTAMP_NOT_FINITE(after))
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("start_after must be"
-																		 " finite")));
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("start_after must be finite")));
 	InitMaterializedSRF(fcinfo, MAT_SRF_USE_EXPECTED_DESC);
 	cron_walk_begin(&walk, &expr, tz, after);
 	while (n-- > 0 && cron_walk_next(&walk, &instant))
