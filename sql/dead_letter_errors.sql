@@ -25,8 +25,8 @@ SELECT * FROM kinds;
 SELECT error_kind, count(*) FROM jobq.dead_letters WHERE queue = 'work' GROUP BY 1 ORDER BY 1;
 
 -- Page by page, and the jobs of one kind.
-SELECT error_kind, next FROM jobq._list_errors('work', max_errors => 2);
-SELECT error_kind, next FROM jobq._list_errors('work', '0,0,0,no such customer', 2);
+SELECT error_kind, next IS NOT NULL AS more FROM jobq._list_errors('work', max_errors => 2);
+SELECT error_kind, next FROM jobq._list_errors('work', (SELECT max(next) FROM jobq._list_errors('work', max_errors => 2)), 2);
 SELECT payload FROM jobq.list_jobs('work', 'dead', error_kind => 'no stock for order ?');
 SELECT next AS place FROM jobq.list_jobs('work', 'dead', error_kind => 'no stock for order ?', max_jobs => 2) OFFSET 1 \gset
 SELECT payload, next FROM jobq.list_jobs('work', 'dead', :'place', error_kind => 'no stock for order ?', max_jobs => 2);

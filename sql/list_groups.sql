@@ -69,7 +69,7 @@ SELECT outcome($$SELECT jobq._list_groups('work', 'READY')$$);
 SELECT outcome($$SELECT jobq._list_groups('work', start_after => 'page 2')$$), outcome($$SELECT jobq._list_groups(NULL)$$), outcome($$SELECT jobq._list_groups('work', max_groups => 0)$$);
 SELECT count(*) >= 0 AS harmless FROM unnest('{ready,wait,leased,migrating,blocked,idle,NULL}'::text[]) s,
 	unnest('{"9223372036854775807,9223372036854775807,9223372036854775807,","-9223372036854775808,-9223372036854775808,-9223372036854775808,x","2,0,0,"}'::text[]) a,
-	jobq._list_groups('work', s, a);
+	jobq_internal.queue q, jobq._list_groups(q.name, s, format('groups/%s/%s/', q.id, s) || a) WHERE q.name = 'work';
 CREATE ROLE regress_jobq_reader;
 GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- the objects must be safe without this obstacle
 SELECT jobq.grant_queue('work', 'regress_jobq_reader', '{manage}');

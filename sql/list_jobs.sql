@@ -89,10 +89,15 @@ SELECT outcome($$SELECT jobq.list_jobs('work', 'done')$$);
 SELECT outcome($$SELECT jobq.list_jobs('work', NULL)$$), outcome($$SELECT jobq.list_jobs(NULL, 'ready')$$);
 SELECT outcome($$SELECT jobq.list_jobs('work', 'ready', 'page 2')$$);
 SELECT outcome($$SELECT jobq.list_jobs('work', 'ready', max_jobs => 1001)$$), outcome($$SELECT jobq.list_jobs('work', 'ready', max_jobs => 0)$$);
+-- a place in the list of another state or queue, or in another kind of list
+SELECT next FROM jobq.list_jobs('work', 'dead', max_jobs => 1) \gset
+SELECT c AS call, left(outcome(format('SELECT count(*) > 0 FROM jobq.' || c, :'next')), 36) AS outcome
+FROM unnest(ARRAY[$$list_jobs('work', 'dead', %L)$$, $$list_jobs('work', 'ready', %L)$$, $$list_jobs('other', 'dead', %L)$$,
+	$$_list_groups('work', 'idle', %L)$$, $$_list_errors('work', %L)$$]) c;
 -- a place that no call has returned does no harm
 SELECT count(*) >= 0 AS harmless FROM unnest('{ready,delayed,pending,active,dead,finished}'::text[]) s,
 	unnest('{"9223372036854775807,9223372036854775807,9223372036854775807,","-9223372036854775808,-9223372036854775808,-9223372036854775808,x","2,0,0,"}'::text[]) a,
-	jobq.list_jobs('work', s, a);
+	jobq_internal.queue q, jobq.list_jobs(q.name, s, format('jobs/%s/%s/', q.id, s) || a) WHERE q.name = 'work';
 
 -- A page that ends among the jobs of another queue tells no id or time of them.
 SELECT jobq.create_queue('small'), jobq.create_queue('large'), jobq.enqueue('small') AS own \gset

@@ -320,33 +320,40 @@ jobq_place(PG_FUNCTION_ARGS)
 				 PG_ARGISNULL(1) ? "" : text_to_cstring(PG_GETARG_TEXT_PP(1)))));
 }
 
-/* Reads the three numbers of a place, and returns its key. Raises 22023 if it is no such text. */
+/*
+ * Reads the three numbers of a place, and returns its key. Raises 22023 unless start_after is the
+ * name of this list and a place. A place in another list would skip rows, or all of them.
+ */
 static char *
-read_place(char *place, int64 *numbers)
+read_place(char *start_after, const char *list, int64 *numbers)
 {
-	char *end = place;
+	bool valid = strncmp(start_after, list, strlen(list)) == 0;
+	char *end = valid ? start_after + strlen(list) : NULL;
 
-	for (int i = 0; i < 3; i++)
+	for (int i = 0; i < 3 && valid; i++)
 	{
 		const char *start = end;
 
 		numbers[i] = strtoll(start, &end, 10);
-		if (end == start || *end++ != ',')
-			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-							errmsg("invalid value for start_after: \"%s\"", place),
-							errhint("Use the column next of the last row, or null.")));
+		valid = end != start && *end++ == ',';
 	}
+	if (!valid)
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("invalid value for start_after: \"%s\"", start_after),
+						errhint("Use the column next of a call for the same queue and state.")));
 	return end;
 }
 
-/* parts_left(parts, start_after): returns (part, key, at, a, b) for each part that is left. */
+/* parts_left(parts, list, start_after): returns (part, key, at, a, b) for each part left. */
 PG_FUNCTION_INFO_V1(jobq_parts_left);
 Datum
 jobq_parts_left(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *result = (ReturnSetInfo *) fcinfo->resultinfo;
 	int64 place[3] = {-1};
-	char *key = PG_ARGISNULL(1) ? "" : read_place(text_to_cstring(PG_GETARG_TEXT_PP(1)), place);
+	char *list = PG_ARGISNULL(1) ? "" : text_to_cstring(PG_GETARG_TEXT_PP(1));
+	char *key =
+		PG_ARGISNULL(2) ? "" : read_place(text_to_cstring(PG_GETARG_TEXT_PP(2)), list, place);
 	int n;
 	int64 *parts = arg_bigints(fcinfo, 0, "parts", -1, &n);
 

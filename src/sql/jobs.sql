@@ -386,7 +386,7 @@ The order of the jobs depends on `state`:
 - error_kind returns only dead letters with this kind of error. It needs the state `dead`.
 - max_jobs is the size of a page, from 1 to 1,000.
 - `next` is not null in the last row if there may be more jobs. Pass it to the next call as
-  start_after.
+  start_after. It is an error to pass it to a call for another queue or state.
 - A call looks at 20,000 jobs, and with has_text at about 10 MB of payloads. If these contain fewer
   than max_jobs that match, the last row can have no job. It then only has `next`, and in
   enqueued_at when the last of them was enqueued.

@@ -13,16 +13,16 @@
 CREATE FUNCTION jobq_internal.place(part int, key text, at timestamptz, a bigint, b bigint)
 	RETURNS text LANGUAGE C IMMUTABLE AS 'MODULE_PATHNAME', 'jobq_place';
 COMMENT ON FUNCTION jobq_internal.place IS
-'Internal: returns the place of a row in a list as text, for the column next. The other arguments
-are the values by which this part of the list is ordered, or NULL. A place has at or a, not both.';
+'Internal: returns the place of a row in a list as text. The other arguments are the values by which
+this part of the list is ordered, or NULL. A place has at or a, not both.';
 
-CREATE FUNCTION jobq_internal.parts_left(parts bigint[], start_after text)
+CREATE FUNCTION jobq_internal.parts_left(parts bigint[], list text, start_after text)
 	RETURNS TABLE (part int, key text, at timestamptz, a bigint, b bigint)
 	LANGUAGE C IMMUTABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_parts_left';
 COMMENT ON FUNCTION jobq_internal.parts_left IS
 'Internal: returns those of the ascending parts of a list that do not end before start_after, which
-is a result of place() or NULL. The part that contains this place has its values, the others NULL.
-Errors: 22023 if start_after is not valid.';
+is NULL, or the name of the list and a result of place(). The part that contains this place has its
+values, the others NULL. Errors: 22023 if start_after is not valid, or belongs to another list.';
 
 CREATE FUNCTION jobq_internal.job_page(of_queue int, in_state text, start_after text,
 	with_name text, in_group text, has jsonb, has_text text, of_kind text, max_jobs int)
@@ -49,7 +49,7 @@ WITH walk AS (
 			WHEN 'pending' THEN ARRAY[7]
 			WHEN 'active' THEN ARRAY[8]
 			WHEN 'dead' THEN ARRAY[9]
-			ELSE ARRAY[10] END, start_after) p,
+			ELSE ARRAY[10] END, format('jobs/%s/%s/', of_queue, in_state), start_after) p,
 		-- Each row has its place. Its id is NULL unless it stands for a job in this state.
 		LATERAL (
 			SELECT t.key, t.at, t.a, t.b, t.token, j.*
@@ -154,7 +154,8 @@ WITH walk AS (
 )
 SELECT CASE WHEN w.listed THEN w.id END, w.token, w.created,
 	CASE WHEN w.looked = 20000 OR row_number() OVER () = max_jobs
-		THEN jobq_internal.place(w.part, w.key, w.at, w.a, w.b) END
+		THEN format('jobs/%s/%s/', of_queue, in_state)
+			|| jobq_internal.place(w.part, w.key, w.at, w.a, w.b) END
 FROM (SELECT *, row_number() OVER () AS looked FROM walk) w
 WHERE w.listed OR w.looked = 20000
 LIMIT max_jobs;
@@ -183,7 +184,8 @@ WITH q AS (
 			WHEN in_state = 'idle' THEN ARRAY[9]
 			WHEN in_state IS NULL OR in_state <> 'migrating'
 				AND (SELECT q.group_concurrency FROM q) IS NOT NULL THEN ARRAY[0]
-			WHEN in_state <> 'full' THEN ARRAY[8] END, start_after) p
+			WHEN in_state <> 'full' THEN ARRAY[8] END,
+			format('groups/%s/%s/', of_queue, in_state), start_after) p
 		-- Each row has its place. If it stands for a group in this state, it has its key or its id.
 		CROSS JOIN LATERAL (
 			-- all groups that have jobs, or the parallel groups whose tickets are parked
@@ -255,7 +257,8 @@ WITH q AS (
 ), page AS (
 	SELECT CASE WHEN l.listed THEN w.group_key END AS group_key,
 		CASE WHEN w.looked = 20000 OR row_number() OVER () = max_groups
-			THEN jobq_internal.place(w.part, w.key, w.at, w.a, w.b) END AS next
+			THEN format('groups/%s/%s/', of_queue, in_state)
+				|| jobq_internal.place(w.part, w.key, w.at, w.a, w.b) END AS next
 	FROM walk w, starts_with(w.group_key, coalesce(begins, '')) l (listed)
 	WHERE l.listed OR w.looked = 20000
 	LIMIT max_groups
@@ -283,7 +286,7 @@ CREATE FUNCTION jobq_internal.error_page(of_queue int, start_after text, max_err
 BEGIN ATOMIC
 WITH RECURSIVE k (kind, jobs, first_died, outdated, n, looked) AS (
 	SELECT p.key COLLATE "C", 0::bigint, NULL::timestamptz, 0::bigint, 0, 0::bigint
-	FROM jobq_internal.parts_left(ARRAY[0], start_after) p
+	FROM jobq_internal.parts_left(ARRAY[0], format('errors/%s/', of_queue), start_after) p
 	UNION ALL
 	SELECT e.kind, c.*, k.n + 1, k.looked + c.jobs
 	FROM k,
@@ -303,7 +306,7 @@ WITH RECURSIVE k (kind, jobs, first_died, outdated, n, looked) AS (
 )
 SELECT k.kind, k.jobs, k.first_died, l.*, k.outdated,
 	CASE WHEN k.n = max_errors OR k.looked >= 20000
-		THEN jobq_internal.place(0, k.kind, NULL, NULL, NULL) END
+		THEN format('errors/%s/', of_queue) || jobq_internal.place(0, k.kind, NULL, NULL, NULL) END
 FROM k,
 	LATERAL (SELECT d.died, d.id, d.last_error
 		FROM jobq_internal.dead_letter_kind d
