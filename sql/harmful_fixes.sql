@@ -27,6 +27,9 @@ SELECT jobq.enqueue('mixed', name => 'export') > 0, jobq.enqueue('mixed', name =
 SELECT count(*) FROM jobq.dequeue('mixed', 2, worker => 'w');
 SELECT pass('15 min');
 SELECT j.name, p.fix FROM jobq.problems() p, jobq.job(p.job_id) j WHERE p.kind = 'hung_job';
+-- The second job may only have waited for the first one.
+SELECT jobq.complete(j.job_id, l.token) FROM jobq.jobs j, jobq_internal.lease l WHERE j.name = 'export' AND j.state = 'active';
+SELECT fix FROM shown WHERE kind = 'hung_job';
 SELECT jobq.drop_queue('mixed', force => true);
 
 -- The dead letter of a schedule is gone, but a dead letter queue has taken the job over.

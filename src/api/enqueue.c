@@ -29,15 +29,14 @@
 PG_FUNCTION_INFO_V1(jobq_enqueue);
 PG_FUNCTION_INFO_V1(jobq_open_batch);
 
-/* Adds a job without a unique key. Sets input->id if it is 0. */
+/* Adds a job without a unique key, and sets input->id. */
 static void
 add_job(const JobTemplate *t, JobInput *input)
 {
 	StoreTable *job = store_open(TABLE_JOB);
 	TupleTableSlot *row = store_slot(job, 0);
 
-	if (input->id == 0)
-		input->id = id_allocate(t->db);
+	input->id = id_allocate(t->db);
 	enqueue_fill(row, t, input);
 	store_insert(job, &row, 1);
 	enqueue_complete_job(t, input, row);
@@ -53,19 +52,19 @@ enqueue_init_call(FunctionCallInfo call)
 		call->args[i] = (NullableDatum){.isnull = true};
 }
 
-/* Does the work of enqueue() and, with opens, of open_batch(). Only spawn() gives child. */
+/*
+ * Does the work of enqueue() and, with opens, of open_batch(). The job is a child of the job
+ * parent, unless this is 0.
+ */
 Datum
-enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens, const Child *child)
+enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens, int64 parent)
 {
 	JobTemplate t;
 	JobInput input = {0};
 
 	enqueue_read(fcinfo, function_name, opens, &t);
-	if (child)
-	{
-		input.id = child->id;
-		t.after = (After){.given = true, .children = true, .batch = child->parent};
-	}
+	if (parent != 0)
+		t.after = (After){.given = true, .children = true, .batch = parent};
 	input.group_key = arg_text(fcinfo, ARG_GROUP_KEY, "group_key", JOBQ_MAX_NAME);
 	input.unique_key = arg_text(fcinfo, ARG_UNIQUE_KEY, "unique_key", JOBQ_MAX_NAME);
 	input.cost = fcinfo->args[ARG_COST];
@@ -99,7 +98,7 @@ enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens, cons
 Datum
 jobq_enqueue(PG_FUNCTION_ARGS)
 {
-	return enqueue_one(fcinfo, "enqueue", false, NULL);
+	return enqueue_one(fcinfo, "enqueue", false, 0);
 }
 
 /*
@@ -110,5 +109,5 @@ jobq_enqueue(PG_FUNCTION_ARGS)
 Datum
 jobq_open_batch(PG_FUNCTION_ARGS)
 {
-	return enqueue_one(fcinfo, "open_batch", true, NULL);
+	return enqueue_one(fcinfo, "open_batch", true, 0);
 }

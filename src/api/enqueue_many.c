@@ -587,9 +587,13 @@ restore_order(Many *m)
 {
 	for (int i = 0; i < m->n; i++)
 	{
+		BacklogRow row;
+
 		CHECK_FOR_INTERRUPTS();
-		if (m->status[i] != duplicate && m->group_keys[i])
-			backlog_join_again(m->t.queue, m->group_keys[i], m->ids[i]);
+		if (m->status[i] == duplicate || !m->group_keys[i] || !backlog_forget(m->ids[i], &row))
+			continue;
+		row.group_seq = 0;
+		backlog_join(m->t.queue, m->group_keys[i], &row);
 	}
 }
 

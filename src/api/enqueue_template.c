@@ -256,9 +256,9 @@ enqueue_write_tickets(const JobTemplate *t, StoreTable *table, const JobInput *i
 		xact_made_ready(t->queue, LANE_FRESH, t->priority, lo, hi, ntickets);
 }
 
-/* Ends a job whose time to live is over. Returns false if it is active, and so keeps running. */
-static bool
-expire_job(QueueInfo *queue, int64 id, TimestampTz now)
+/* Ends a job whose time to live is over. An active one keeps running, and gives WAITING_NOT. */
+static WaitingResult
+expire_job(QueueInfo *queue, int64 id, TimestampTz now, bool wait)
 {
 	Snapshot snapshot = store_snapshot();
 	WaitingResult taken = WAITING_BUSY;
@@ -270,7 +270,7 @@ expire_job(QueueInfo *queue, int64 id, TimestampTz now)
 	job = store_read_slot(tables.job);
 	if (store_job_fetch(tables.job, snapshot, id, NULL, job) && transition_job_expired(job, &now) &&
 		DatumGetInt32(slot_value(job, Anum_job_queue_id)) == queue->id)
-		taken = take_waiting(&tables, queue, job, snapshot, true, &waited);
+		taken = take_waiting(&tables, queue, job, snapshot, wait, &waited);
 	store_snapshot_done(snapshot);
 	if (taken == WAITING_TAKEN)
 	{
@@ -280,7 +280,7 @@ expire_job(QueueInfo *queue, int64 id, TimestampTz now)
 	}
 	ExecDropSingleTupleTableSlot(job);
 	transition_end(&tables);
-	return taken != WAITING_NOT;
+	return taken;
 }
 
 /*
@@ -292,11 +292,16 @@ enqueue_key_is_free(const JobTemplate *t, UniqueWork *u, const text *key, int64 
 {
 	while (!unique_is_free(u, key, holder))
 	{
-		if (*holder == 0 || u->found.job_id != *holder || u->found.expires > t->now || !u->wait)
+		WaitingResult expired;
+
+		if (*holder == 0 || u->found.job_id != *holder || u->found.expires > t->now)
 			return false;
 		CHECK_FOR_INTERRUPTS();
 		store_unique_end(&u->lookup);
-		if (!expire_job(t->queue, *holder, t->now))
+		expired = expire_job(t->queue, *holder, t->now, u->wait);
+		if (expired == WAITING_BUSY && !u->wait)
+			*holder = 0;
+		if (expired == WAITING_NOT || *holder == 0)
 			return false;
 	}
 	return true;

@@ -15,6 +15,7 @@
 #include "access/xact.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
+#include "utils/builtins.h"
 #include "utils/timestamp.h"
 
 #include "api/enqueue_unique.h"
@@ -214,6 +215,8 @@ try_add(Keyed *k)
 
 	if (enqueue_key_is_free(k->asked, &k->unique, k->input->unique_key, &holder))
 		return add_job(k);
+	if (holder == 0)
+		return ENQUEUED_NOT_YET;
 	enqueue_check_duplicate(k->asked, &k->unique, k->input->unique_key, holder);
 	k->input->id = holder;
 	return ENQUEUED_DUPLICATE;
@@ -222,10 +225,10 @@ try_add(Keyed *k)
 /*
  * Enqueues a job that has a unique key. input->id is the id for a new job, or 0. It is set to the
  * job that has got the content, or of which the content is a duplicate. Waits for other
- * transactions that have locked the key or one of its jobs.
+ * transactions that have locked the key or one of its jobs, unless the job is a child.
  *
- * Errors: 22023 if the job would expire while it waits for the reservation of another one; those of
- * enqueue_check_duplicate().
+ * Errors: 22023 if the job would expire while it waits for the reservation of another one; 55P03 if
+ * a child would have to wait; those of enqueue_check_duplicate().
  */
 Enqueued
 enqueue_unique(const JobTemplate *t, JobInput *input)
@@ -234,11 +237,21 @@ enqueue_unique(const JobTemplate *t, JobInput *input)
 	Enqueued result = ENQUEUED_NOT_YET;
 
 	transition_begin(&k.tables);
-	unique_begin(&k.unique, t->queue, k.tables.job, true);
+	/*
+	 * spawn() has locked the parent, and takes keys in the order of the children, so a wait could
+	 * deadlock. It would seldom help, because no child can have a key that another job gets.
+	 */
+	unique_begin(&k.unique, t->queue, k.tables.job, !t->after.children);
 	while (result == ENQUEUED_NOT_YET)
 	{
 		CHECK_FOR_INTERRUPTS();
 		result = t->on_conflict == CONFLICT_REPLACE ? try_replace(&k) : try_add(&k);
+		if (result == ENQUEUED_NOT_YET && !k.unique.wait)
+			ereport(ERROR,
+					(errcode(ERRCODE_LOCK_NOT_AVAILABLE),
+					 errmsg("unique key \"%s\" of queue \"%s\" is locked by another transaction",
+							text_to_cstring(input->unique_key), t->queue->name),
+					 errhint("Try again when that transaction has ended.")));
 	}
 	if (t->unique_for > 0 && result != ENQUEUED_DUPLICATE)
 		unique_reserve(&k.unique, input->unique_key, input->id, t->now, t->unique_for);

@@ -6,9 +6,6 @@
  * A child is a member of a batch whose id is that of its parent. The ids of the children are a step
  * of the parent, which the same call stores. So a later run finds either both or neither.
  *
- * The children are inserted in the order of their unique keys, so that two calls do not deadlock.
- * They start in the order of the elements, because they get their ids and join their groups in it.
- *
  * The row of the parent stays locked until the transaction ends. A second call with the same token
  * waits for the first one, and a transaction that cancels the parent sees all of its children.
  *
@@ -27,11 +24,7 @@
 #include "api/extend.h"
 #include "base/args.h"
 #include "base/jsonb_push.h"
-#include "cache/privileges.h"
-#include "jobs/group_backlog.h"
 #include "jobs/step.h"
-#include "jobs/unique_key.h"
-#include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
 PG_FUNCTION_INFO_V1(jobq_spawn);
@@ -42,19 +35,19 @@ PG_FUNCTION_INFO_V1(jobq_spawn);
 /* What the call works with. */
 typedef struct Spawn
 {
-	DbSlot *db;
 	int64 parent;
-	Datum queue;             /* the name of the parent's queue */
-	int n;                   /* the number of elements in the argument jobs */
-	FunctionCallInfo *calls; /* each element as the arguments of enqueue() */
-	int element;             /* the position of the one that the call is working on */
+	Datum queue; /* the name of the parent's queue */
+	int element; /* the number of the element that is being read, from 1 */
 } Spawn;
 
-/* Returns the arguments of enqueue() for the child that an element describes. */
-static FunctionCallInfo
-read_child(const Spawn *s, JsonbValue *element)
+/*
+ * Enqueues the child that an element of the argument jobs describes, and returns its id. If another
+ * child of the parent has its unique key, returns the id of that one.
+ */
+static int64
+enqueue_child(const Spawn *s, JsonbValue *element)
 {
-	FunctionCallInfo call = palloc(SizeForFunctionCallInfo(NUM_ENQUEUE_ARGS));
+	LOCAL_FCINFO(call, NUM_ENQUEUE_ARGS);
 	OnConflict on_conflict;
 
 	if (element->type != jbvBinary || !JsonContainerIsObject(element->val.binary.data))
@@ -74,88 +67,38 @@ read_child(const Spawn *s, JsonbValue *element)
 	if (call->args[ARG_PAYLOAD].isnull)
 		call->args[ARG_PAYLOAD] =
 			(NullableDatum){.value = DirectFunctionCall1(jsonb_in, CStringGetDatum("{}"))};
-	return call;
+	return DatumGetInt64(enqueue_one(call, "spawn", false, s->parent));
 }
 
 static void
 name_element(void *arg)
 {
-	errcontext("element %d of jobs", ((Spawn *) arg)->element + 1);
+	errcontext("element %d of jobs", ((Spawn *) arg)->element);
 }
 
-static QueueInfo *
-queue_of_child(FunctionCallInfo call)
-{
-	return privileges_queue_arg(call, ARG_QUEUE, PRIVILEGE_ENQUEUE);
-}
-
-/*
- * Reads the elements, and gives them the ids from first_id on. Returns the children in the order in
- * which every call waits for unique keys.
- */
-static JobToLock *
-read_children(Spawn *s, Jsonb *jobs, int64 first_id)
-{
-	JobToLock *order = palloc(Max(s->n, 1) * sizeof(JobToLock));
-
-	s->calls = palloc(Max(s->n, 1) * sizeof(FunctionCallInfo));
-	for (int i = 0; i < s->n; i++)
-	{
-		CHECK_FOR_INTERRUPTS();
-		s->element = i;
-		s->calls[i] = read_child(s, getIthJsonbValueFromContainer(&jobs->root, i));
-		order[i] =
-			(JobToLock){.id = first_id + i,
-						.queue_id = queue_of_child(s->calls[i])->id,
-						.key = arg_text(s->calls[i], ARG_UNIQUE_KEY, "unique_key", JOBQ_MAX_NAME)};
-	}
-	unique_sort_for_locks(order, s->n);
-	return order;
-}
-
-/*
- * Enqueues the children, and returns their ids as a JSON array. If another child of the parent has
- * the unique key of an element, the array has the id of that child.
- */
+/* Enqueues the children, and returns their ids as a JSON array. */
 static Jsonb *
 enqueue_children(Spawn *s, Jsonb *jobs)
 {
 	MemoryContext context =
 		AllocSetContextCreate(CurrentMemoryContext, "jobq child", ALLOCSET_DEFAULT_SIZES);
 	ErrorContextCallback callback = {error_context_stack, name_element, s};
-	int64 first_id = id_allocate_range(s->db, s->n);
-	int64 *ids = palloc(Max(s->n, 1) * sizeof(int64));
-	bool any_key = false;
 	JsonbInState state = {0};
-	JobToLock *order;
 
 	error_context_stack = &callback;
-	order = read_children(s, jobs, first_id);
-	for (JobToLock *child = order; child < order + s->n; child++)
+	jsonb_push(&state, WJB_BEGIN_ARRAY);
+	for (s->element = 1; s->element <= JB_ROOT_COUNT(jobs); s->element++)
 	{
 		MemoryContext caller = MemoryContextSwitchTo(context);
+		int64 id = enqueue_child(s, getIthJsonbValueFromContainer(&jobs->root, s->element - 1));
 
-		CHECK_FOR_INTERRUPTS();
-		s->element = (int) (child->id - first_id);
-		ids[s->element] = DatumGetInt64(
-			enqueue_one(s->calls[s->element], "spawn", false, &(Child){child->id, s->parent}));
-		any_key |= child->key != NULL;
 		MemoryContextSwitchTo(caller);
 		MemoryContextReset(context);
+		jsonb_push_element(&state, id);
+		CHECK_FOR_INTERRUPTS();
 	}
 	error_context_stack = callback.previous;
 	MemoryContextDelete(context);
-
-	xact_call_begin(s->db); /* Each child was a call of its own. */
-	jsonb_push(&state, WJB_BEGIN_ARRAY);
-	for (int i = 0; i < s->n; i++)
-	{
-		text *group = arg_text(s->calls[i], ARG_GROUP_KEY, "group_key", JOBQ_MAX_NAME);
-
-		if (any_key && group && ids[i] == first_id + i)
-			backlog_join_again(queue_of_child(s->calls[i]), group, ids[i]);
-		jsonb_push_element(&state, ids[i]);
-	}
 	return jsonb_push_last(&state, WJB_END_ARRAY);
 }
 
@@ -195,7 +138,7 @@ ids_of_step(Jsonb *ids, int64 job_id, const text *step)
  * like step().
  *
  * Errors: those of step() and of enqueue(); 22023 for a bad element; 42710 for another kind of
- * step, or for a unique key that a job has which is no child.
+ * step, or for a unique key that a job has which is no child; 55P03 for one that is locked.
  */
 Datum
 jobq_spawn(PG_FUNCTION_ARGS)
@@ -203,7 +146,7 @@ jobq_spawn(PG_FUNCTION_ARGS)
 	DbSlot *db = call_check("spawn", CALL_USES_TOKEN);
 	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = token_arg(fcinfo, 1)};
 	text *step = arg_text(fcinfo, 2, "step", JOBQ_MAX_NAME);
-	Spawn s = {.db = db, .parent = item.job_id};
+	Spawn s = {.parent = item.job_id};
 	LeaseList list;
 	QueueInfo *queue;
 	Lease *lease;
@@ -226,8 +169,8 @@ jobq_spawn(PG_FUNCTION_ARGS)
 	if (!store_step_find(item.job_id, step, &ids))
 	{
 		s.queue = CStringGetTextDatum(queue->name);
-		s.n = JB_ROOT_COUNT(jobs);
 		ids = enqueue_children(&s, jobs);
+		xact_call_begin(db); /* Each child was a call of its own. */
 		extend_check_step(step_write(queue, lease, item.position, step, ids, false), item.job_id,
 						  queue);
 	}

@@ -148,18 +148,6 @@ backlog_forget(int64 job_id, BacklogRow *row)
 	return true;
 }
 
-/* If this transaction has noted that a job joins its group, moves it behind all others that do. */
-void
-backlog_join_again(QueueInfo *queue, const text *key, int64 job_id)
-{
-	BacklogRow row;
-
-	if (!backlog_forget(job_id, &row))
-		return;
-	row.group_seq = 0;
-	backlog_join(queue, key, &row);
-}
-
 /*
  * Returns true if a note has the ticket of a group that this transaction may continue: the worker
  * takes groups of this size, and the group has another job. Sets *ticket as if it were in

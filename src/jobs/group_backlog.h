@@ -20,7 +20,6 @@ extern void backlog_end_leases(QueueInfo *queue, const text *key, int64 group_id
 extern void backlog_changed(QueueInfo *queue, const text *key, bool was_ready);
 extern void backlog_recheck(QueueInfo *queue, const text *key);
 extern bool backlog_forget(int64 job_id, BacklogRow *row);
-extern void backlog_join_again(QueueInfo *queue, const text *key, int64 job_id);
 extern bool backlog_joins(int64 job_id);
 extern int backlog_joining(int64 **job_ids);
 

@@ -120,6 +120,7 @@ enum
 	COLUMN_STARTED,
 	COLUMN_JOB,        /* the first of these jobs */
 	COLUMN_JOBS,       /* how many they are */
+	COLUMN_LEASED,     /* how many jobs the lease has had */
 	COLUMN_USUAL,      /* microseconds; -1: not known */
 	COLUMN_BY_HANDLER, /* 1 or 0 */
 	COLUMN_HAS_TIMEOUT /* 1 or 0 */
@@ -167,6 +168,8 @@ add_hung(Holders *holders, const QueueInfo *queue, uint64 row, bool stalled)
 	problem->key = worker;
 	problem->job_id = job_id;
 	problem->since = spi_number(row, COLUMN_STARTED);
+	if (!by_handler && spi_number(row, COLUMN_JOBS) < spi_number(row, COLUMN_LEASED))
+		problem->harm = "It may have begun later, after other jobs that were claimed with it.";
 	holders->jobs = lappend_int(holders->jobs, (int) spi_number(row, COLUMN_JOBS));
 }
 
@@ -182,7 +185,8 @@ find_hung(Holders *holders, const QueueStats *stats)
 	static SpiStatement find = {
 		.sql = "WITH usual AS MATERIALIZED (SELECT s.key, max(s.run_p95) AS seconds"
 			   " FROM jobq._job_stats($1, 'name', '1 day') s GROUP BY 1)"
-			   " SELECT l.worker, l.started, j.id, j.jobs, coalesce(u.seconds * 1e6, -1)::bigint,"
+			   " SELECT l.worker, l.started, j.id, j.jobs, cardinality(l.job_ids)::bigint,"
+			   " coalesce(u.seconds * 1e6, -1)::bigint,"
 			   " (l.session < 0 IS TRUE)::int::bigint, (isfinite(l.deadline) IS TRUE)::int::bigint"
 			   " FROM (SELECT * FROM jobq_internal.lease WHERE queue_id = $2 AND started <= $3"
 			   " ORDER BY started, token LIMIT 1000) l"

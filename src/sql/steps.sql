@@ -95,8 +95,8 @@ job. A child cannot have `after`, after_dead or `batch`.
 
 If another child of the job has the unique_key of an element, spawn() returns the id of that child,
 unless on_conflict is `error`. It cannot be `skip` or `replace`. If any other job has the key, the
-call raises 42710, as enqueue() does for a member of a batch. It waits for other transactions that
-have locked its keys, as enqueue_many() does.
+call raises 42710, as enqueue() does for a member of a batch. It does not wait for keys: if
+another transaction has locked one, it raises 55P03, and you can try again.
 
 The children are the members of a batch that has the id of the job. So batch() counts them,
 members() lists them, and cancel() of the job reaches them.

@@ -24,7 +24,6 @@ step release  { SELECT status FROM hand, jobq.release_many(ids, tokens); }
 step fail     { SELECT jobq.fail(ids[1], tokens[1]) FROM hand; }
 step delete   { SELECT delete_jobs(ids) FROM hand; }
 step parent   { SELECT jobq.enqueue('q') > 0 AS put; }
-step put_k    { SELECT jobq.enqueue('q', unique_key => 'k') > 0 AS put; }
 step put_a    { SELECT jobq.enqueue('q', unique_key => 'a') > 0 AS put; }
 
 session gate
@@ -45,7 +44,8 @@ permutation plain close replace delete(replace) open verify
 permutation plain take die close keep delete(keep) open verify
 # The producer has taken a free key before it locks a later one.
 permutation plain close with_a put_a(with_a) open verify
-permutation parent close spawn put_k(spawn) undo verify
+# spawn() has another order, so it waits for no key.
+permutation parent close spawn undo spawn verify
 # A drop waits for a producer that has locked jobs.
 permutation plain take begin replace drop commit verify
 permutation plain take die begin keep drop commit verify
