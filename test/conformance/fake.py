@@ -151,6 +151,7 @@ class Worker:
         self.chunk_size, self.chunk_wait = options.get("chunk", (1, 0))
         self.gathered, self.gathered_at = [], 0
         self.stops = self.taken = self.due = 0
+        self.stale = False  # a job has cooled its queue down since the last claim was sent
         self.only_slot = threading.Lock() if FAULT == "hoards" else contextlib.nullcontext()
         self.thread = threading.Thread(target=self.run, daemon=True)
         self.thread.start()
@@ -279,11 +280,15 @@ class Worker:
         if FAULT == "no-jobs-after-first" and self.taken > 0:
             self.claims.ask("SELECT pg_sleep(0.1)")
             return
+        self.stale = False
         rows = self.claims.ask(CLAIM, queues, sum(free), NAME, "100 ms", free, batch)
         if FAULT == "forgets-queue" and all(Job(row).queue != "q" for row in rows):
             self.queues.pop("q", None)
         for row in rows:
             job = Job(row)
+            if self.stale and FAULT != "starts-stale":
+                self.results.ask("SELECT jobq.release(%s, %s)", job.id, job.token)
+                continue
             self.taken += 1
             self.jobs[job.id, job.token] = job
             if job.name == "many":
@@ -543,6 +548,7 @@ class Handler:
         delay, scope = wish
         group = self.job.group if scope == "group" else ""
         if FAULT != "no-cool-down":
+            self.worker.stale |= scope == "queue"
             self.worker.results.ask(
                 "SELECT jobq.cool_down(%s, %s, %s)", self.job.queue, delay, group
             )

@@ -184,7 +184,7 @@ class Play:
 
     def boot(self, name):
         port = self.port
-        if self.scenario.uses("cut", "lose", "stall", "hold", "cancels"):
+        if self.scenario.uses("cut", "lose", "stall", "hold", "withhold", "cancels"):
             if name not in self.proxies:
                 self.proxies[name] = Proxy(int(self.port))
             port = self.proxies[name].port
@@ -416,6 +416,15 @@ class Play:
     def do_hold(self, rest):
         """hold A: its new connections get no answer"""
         self.proxies[rest].holding = True
+
+    def do_withhold(self, rest):
+        """withhold A TEXT: an answer with this text does not reach it yet"""
+        name, text = rest.split(" ", 1)
+        self.proxies[name].withheld = text.encode()
+
+    def do_deliver(self, rest):
+        """deliver A: now it does"""
+        self.proxies[rest].delivering.set()
 
     def do_lose(self, rest):
         """lose A TEXT: the next statement with this text is committed, but its answer does not

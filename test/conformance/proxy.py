@@ -90,6 +90,8 @@ class Link:
             if self.plain:
                 self.client.sendall(data[:1])
                 self.plain, data = self.plain - 1, data[1:]
+            if self.proxy.withheld and self.proxy.withheld in data:
+                self.proxy.delivering.wait()
             if not self.losing:
                 self.client.sendall(data)
             # After ReadyForQuery, the transaction has ended.
@@ -114,6 +116,8 @@ class Proxy:
         self.changed = threading.Condition()
         self.text = None  # of the statement whose answer is to get lost
         self.lost = False
+        self.withheld = None  # an answer with this text waits for the event
+        self.delivering = threading.Event()
         self.cancels = 0  # cancel requests that have passed
         self.holding = self.closed = False
         self.held = []
@@ -188,6 +192,7 @@ class Proxy:
 
     def close(self):
         self.closed = True
+        self.delivering.set()
         self.listener.close()
         with self.changed:
             links = list(self.links)
