@@ -13,6 +13,7 @@ const { traced } = require('./tracing');
 const { errorText, fit } = require('./error-text');
 const { Snooze, Discard, RetryIn, checkedOutcome } = require('./outcomes');
 
+const TIMED_OUT = 'timed out (timeout of the job or its queue)';
 const FEW = 16; // so few jobs start before the next claim is sent
 const MAX_WAIT = 200; // claimed jobs are released if no slot has become free within this time
 const MAX_UNKNOWN = 100; // names of jobs without a handler that are logged
@@ -191,7 +192,7 @@ class Runner {
 			run.abort('timeout');
 			run.over = true;
 			this.#logFailure(run, 'timed out', { err: new Error(`${run} has timed out`) });
-			const fail = () => this.results.fail(run, 'timed out');
+			const fail = () => this.results.fail(run, TIMED_OUT);
 			if (run.locked) run.onUnlocked = fail;
 			else fail();
 		}, left);

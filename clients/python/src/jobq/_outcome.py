@@ -72,8 +72,9 @@ def of_error(run: Run, error: BaseException) -> Outcome | None:
         mistake = ValueError('cool_down="group" needs a job with a group_key')
         error = mistake.with_traceback(error.__traceback__)
     if run.reason == "timeout":
-        error = TimeoutError("timed out").with_traceback(error.__traceback__)
-        text = fit(["timed out", stack(error)])
+        text = "timed out (timeout of the job or its queue)"
+        error = TimeoutError(text).with_traceback(error.__traceback__)
+        text = fit([text, stack(error)])
     elif isinstance(error, Snooze):
         return snoozed(run, error)
     elif isinstance(error, NoHandler):
