@@ -173,7 +173,7 @@ var calls = [...]struct{ sql, args string }{
 	release: {`SELECT n, status, NULL
 		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[])
 			WITH ORDINALITY x(j, t, why, d, n),
-		LATERAL jobq.release_many(ARRAY[j], ARRAY[t], coalesce(d, '0')::interval, why)
+		LATERAL jobq.release_many(ARRAY[j], ARRAY[t], coalesce(d, '0')::interval, why, false)
 		WHERE status <> 'ok'`, "td"},
 	releaseUnknown: {`SELECT n, status, NULL
 		FROM jobq.release_many($1, $2, ($3::text[])[1]::interval, no_handler => true)

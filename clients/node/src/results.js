@@ -26,7 +26,7 @@ const FAIL = `${STATUSES}
 	FROM jobq.fail_many($1, $2, NULL, NULL, $3, $4, $5) ${ANSWERS}
 	WHERE e.status IN ('lost', 'out_of_order', 'dead', 'blocked')`;
 const RELEASE = `${STATUSES}
-	FROM jobq.release_many($1, $2, $3::text::interval, $4, $5::text::boolean) ${ANSWERS}
+	FROM jobq.release_many($1, $2, $3::text::interval, $4, $5) ${ANSWERS}
 	WHERE e.status IN ('lost', 'out_of_order')`;
 const RELEASE_RUNNING = `SELECT set_config('lock_timeout', $5::text, true), (SELECT count(*)::text
 	FROM unnest($1::text::bigint[], $2::text::bigint[], $3::text::interval[]) x (job, token, delay),

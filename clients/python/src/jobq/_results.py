@@ -34,7 +34,7 @@ _NOT_OK = (
     " FROM jobq.{} WITH ORDINALITY r (job_id, status, n) WHERE status <> 'ok'"
 )
 _FAIL = _NOT_OK.format("fail_many($1, $2, errors => $3, retry_ins => $4, retries => $5)")
-_RELEASE = _NOT_OK.format("release_many($1, $2, $3, $4)")
+_RELEASE = _NOT_OK.format("release_many($1, $2, $3, $4, false)")
 _RELEASE_UNKNOWN = _NOT_OK.format("release_many($1, $2, $3, no_handler => true)")
 UNKNOWN_GAP = 0.001  # seconds between the returns of such jobs, or they would keep the worker busy
 # A transaction of the handler may have ended the job. Then progress is not worth waiting for.
