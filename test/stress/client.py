@@ -357,7 +357,6 @@ class Client:
             dict(j=job, t=token, d=delay, **forged(kw)),
             "SELECT jobq.release(%s, %s, %s)",
             (job, token, sec(delay)),
-            lambda rows: None,
             **flags(kw),
         )
 

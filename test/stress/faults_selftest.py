@@ -198,7 +198,7 @@ def good(f):
     f.done(b, f.take(b))
     # nobody knows whether the standby has a dequeue and its failure, until the next attempt shows it
     a = f.add()
-    f.act("release", a, f.take(a), d=0)
+    f.act("release", a, f.take(a), "ok", d=0)
     f.fail_over(lambda: None, lambda: f.act("fail", a, f.take(a), "retry", err="x"))
     f.done(a, f.take(a, attempt=2), 2, failures=["x"])
     # three claims are rolled back, which is a crash; of one, the client never hears how it has ended
@@ -288,7 +288,7 @@ def good(f):
     # releasing a job of a group releases the others of its lease
     a, b = f.put(2, queue="limited")
     t = f.take([a, b])
-    f.act("release", a, t)
+    f.act("release", a, t, "ok")
     c, d = f.add("limited"), f.add("limited")
     f.done([c, d], f.take([c, d]))
     f.done([a, b], f.take([a, b]))

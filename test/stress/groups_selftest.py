@@ -164,7 +164,7 @@ def good(f):
     f.now += 0.1
     t = f.take([a, b], attempt=[2, 1])
     f.done(a, t, 2, failures=["oops"])
-    f.act("release", b, t, d=0.3)
+    f.act("release", b, t, "ok", d=0.3)
     f.now += 0.3
     f.done([b, c], f.take([b, c]))
     # the first and the third are named: the second, too, is released
@@ -213,7 +213,7 @@ def good(f):
     f.done(a, f.take(a, attempt=2), 2)
     # the same after it has returned from a lease
     a, b = f.put(2, queue="pass")
-    f.act("release", a, f.take(a), d=0)
+    f.act("release", a, f.take(a), "ok", d=0)
     f.call("w8", "dequeue", dict(q="pass", n=1, l=1, w=0, live=1), answer=False)
     f.done(b, f.take(b))
     f.done(a, f.take(a, attempt=2), 2)
@@ -267,7 +267,7 @@ def good(f):
     f.journal("w7").write("gone", x=x)
     # a job dies in its last lease, which a crash may have taken back, and not in the one before
     a, b = f.put(2, queue="block")
-    f.act("release", a, f.take([a, b]), d=0)
+    f.act("release", a, f.take([a, b]), "ok", d=0)
     f.done(a, f.take(a))
     f.take(b)
     f.crash()
@@ -290,7 +290,7 @@ def good(f):
 def unseen_death(f):
     """Returns the key of the group, which the dead job blocks."""
     a, b = f.put(2, queue="block")
-    f.act("release", a, f.take([a, b]), d=0)
+    f.act("release", a, f.take([a, b]), "ok", d=0)
     f.done(a, f.take(a))
     f.call("w2", "dequeue", dict(q="block", n=1, l=2.0, w=0), error="lost")
     f.now += 2.1
@@ -391,7 +391,7 @@ def failed_head_loses_its_place(f):
 @case("place")
 def released_job_loses_its_place(f):
     a, b = f.put(2)
-    f.act("release", a, f.take(a), d=0)
+    f.act("release", a, f.take(a), "ok", d=0)
     f.done(b, f.take(b))
     f.done(a, f.take(a))
 
@@ -410,7 +410,7 @@ def rest_of_a_lease_loses_its_place(f):
     a, b, c = f.put(3)
     t = f.take([a, b])
     f.done(a, t)
-    f.act("release", b, t, d=0)
+    f.act("release", b, t, "ok", d=0)
     f.done(c, f.take(c))
     f.done(b, f.take(b))
 
@@ -419,7 +419,7 @@ def rest_of_a_lease_loses_its_place(f):
 def delayed_job_loses_its_place_once_it_has_started(f):
     (a,) = f.put(1, d=0.1)
     f.now += 0.2
-    f.act("release", a, f.take(a), d=0)
+    f.act("release", a, f.take(a), "ok", d=0)
     (b,) = f.put(1, f.group[a])
     f.done(b, f.take(b))
     f.done(a, f.take(a))
@@ -709,7 +709,7 @@ def first_job_of_an_expired_lease_is_not_counted(f):
 @case("attempts")
 def released_job_is_counted(f):
     (a,) = f.put(1)
-    f.act("release", a, f.take(a), d=0)
+    f.act("release", a, f.take(a), "ok", d=0)
     f.done(a, f.take(a, attempt=2), 2)
 
 
@@ -734,7 +734,7 @@ def group_does_not_wait_for_the_backoff_of_its_queue(f):
 @case("early")
 def group_does_not_wait_as_long_as_it_was_released_for(f):
     (a,) = f.put(1)
-    f.act("release", a, f.take(a), d=0.5)
+    f.act("release", a, f.take(a), "ok", d=0.5)
     f.done(a, f.take(a))
 
 

@@ -325,7 +325,7 @@ class Oracle:
                 elif function == "complete_and_dequeue":
                     outcome = "yes?"
                 elif function in self.ACCEPTED:
-                    outcome = "yes" if function == "release" else self.ACCEPTED[function].get(value)
+                    outcome = self.ACCEPTED[function].get(value)
                     if outcome is None:
                         self.bad("answer", "%r answered %r" % (c, value))
                         continue

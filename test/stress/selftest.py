@@ -282,7 +282,7 @@ def good(f):
     f.died(e, failures="bad")
     # released: not counted
     g = f.enqueue("g")
-    f.act("release", g, f.take(g), d=0.2)
+    f.act("release", g, f.take(g), "ok", d=0.2)
     f.now += 0.3
     f.complete(g, f.take(g))
     # lease ran out; the late completion is refused; so is a late extend; the new holder's is accepted
@@ -754,7 +754,7 @@ def late_release_accepted_after_takeover(f):
     t1 = f.take(z)
     f.now += 2.1
     t2 = f.take(z, client="w2", attempt=2)
-    f.act("release", z, t1, d=0)
+    f.act("release", z, t1, "ok", d=0)
     f.complete(z, t2, attempt=2, client="w2")
 
 
@@ -928,7 +928,7 @@ def taken_after_a_rolled_back_release(f):
     z = f.enqueue("z")
     t = f.take(z)
     x = f.begin("w")
-    f.act("release", z, t, d=0, x=x)
+    f.act("release", z, t, "ok", d=0, x=x)
     f.end("w", x, "r", "rollback")
     f.complete(z, f.take(z, client="w2", attempt=2), attempt=2, client="w2")
 
@@ -994,7 +994,7 @@ def expired_lease_not_counted(f):
 @case("attempts")
 def release_counted(f):
     z = f.enqueue("z")
-    f.act("release", z, f.take(z), d=0)
+    f.act("release", z, f.take(z), "ok", d=0)
     f.complete(z, f.take(z, attempt=2), attempt=2)
 
 

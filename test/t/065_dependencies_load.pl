@@ -342,7 +342,8 @@ sql(q{
 					ROLLBACK;
 				END IF;
 			ELSIF dice < 0.8 AND state = 'dead' AND NOT was_redriven(job) THEN
-				IF jobq.redrive((SELECT j.queue FROM jobq.job(job) j), ARRAY[job]) = 1 THEN
+				IF (CASE WHEN dice < 0.75 THEN jobq.redrive((SELECT j.queue FROM jobq.job(job) j), ARRAY[job]) = 1
+					ELSE (SELECT r.status = 'ok' FROM jobq.run_now(ARRAY[job]) r) END) THEN
 					INSERT INTO redriven VALUES (job);
 				END IF;
 			END IF;
