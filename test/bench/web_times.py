@@ -30,7 +30,7 @@ def screens(parent):
             [("flow", {}), ("job_stats", {"per": "name", "period": 3600}), ("workers", {})],
         ),
         "a queue": (
-            [("list_jobs", {"queue": BIG, "state": "ready"}), ("explain_queue", {"queue": BIG})],
+            [("list_jobs", {"queue": BIG, "state": "all"}), ("explain_queue", {"queue": BIG})],
             [
                 ("flow", {"queue": BIG}),
                 ("job_stats", {"queue": BIG, "per": "name", "period": 3600}),
@@ -68,7 +68,7 @@ def answers(web, screens):
     yield "problems", {}
     for requests, seldom in screens.values():
         yield from requests + seldom
-    for state in "delayed", "active", "dead", "finished":
+    for state in "ready", "delayed", "active", "dead", "finished":
         yield "list_jobs", {"queue": BIG, "state": state}
     yield "list_jobs", {"queue": BIG, "state": "ready", "name": "nobody"}
     yield "list_jobs", {"queue": BIG, "state": "ready", "has": '{"order": 0}'}
