@@ -79,7 +79,7 @@ store_is_member(Snapshot snapshot, int64 batch, int64 job_id)
 	return member_has(snapshot, batch, job_id, Anum_member_in_after, false);
 }
 
-/* Sets a boolean column of a row, if it exists. Waits if the scheduler is renewing the row. */
+/* Sets a flag of a row, if that changes it. Waits for other transactions that update the row. */
 void
 store_member_set(StoreTable *member, int64 batch, int64 job_id, int attnum, bool value)
 {
@@ -93,7 +93,8 @@ store_member_set(StoreTable *member, int64 batch, int64 job_id, int attnum, bool
 		result = TM_Ok;
 		store_members_scan(&scan, member, snapshot, batch, job_id);
 		if (store_scan_next(&scan) &&
-			DatumGetInt64(slot_value(scan.slot, Anum_member_job_id)) == job_id)
+			DatumGetInt64(slot_value(scan.slot, Anum_member_job_id)) == job_id &&
+			slot_flag(scan.slot, attnum) != value)
 		{
 			TupleTableSlot *row = store_slot_copy(member, scan.slot, Natts_member);
 
