@@ -90,17 +90,17 @@ SELECT q.id AS queue_id,
 		(SELECT n.job_id FROM jobq_internal.group_backlog n WHERE n.group_id = g.id
 			ORDER BY n.group_seq, n.version DESC LIMIT 1)) AS head_job_id,
 	coalesce(h.since, l.started,
-		CASE WHEN d.group_id IS NOT NULL THEN (SELECT coalesce(n.since, j.created)
+		CASE WHEN d.group_id IS NOT NULL THEN (SELECT coalesce(n.since,
+				(SELECT j.created FROM jobq_internal.job j WHERE j.id = n.job_id))
 			FROM jobq_internal.group_backlog n
-				JOIN jobq_internal.job j ON j.id = n.job_id
 			WHERE n.group_id = g.id
 			ORDER BY n.group_seq, n.version DESC LIMIT 1) END) AS wait_began_at,
 	r.priority::int AS priority,
 	r.seq AS turn,
 	coalesce(s.weight, 1) AS weight,
 	coalesce(s.lease,
-		(SELECT j.group_lease FROM jobq_internal.group_backlog n JOIN jobq_internal.job j
-			ON j.id = n.job_id
+		(SELECT (SELECT j.group_lease FROM jobq_internal.job j WHERE j.id = n.job_id)
+			FROM jobq_internal.group_backlog n
 			WHERE n.group_id = g.id ORDER BY n.group_seq, n.version DESC LIMIT 1),
 		q.group_lease, q.lease) AS lease,
 	coalesce(s.rate_limit, q.group_rate_limit) AS rate_limit,
