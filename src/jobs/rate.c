@@ -140,6 +140,13 @@ debt_of_rows(const Rate *rate, uint64 nrows, TimestampTz now)
 	return debt;
 }
 
+/* Returns the cost by which a saved time can be ahead of the true one. */
+static double
+save_margin(const Rate *rate)
+{
+	return fmax(SAVE_MARGIN / rate->gap, (rate->burst - 1) * SAVE_MARGIN_OF_BURST);
+}
+
 static void
 insert_row(const QueueInfo *queue, RateKind kind, const RateTime *time)
 {
@@ -351,8 +358,7 @@ save_ahead(QueueInfo *queue, int64 more)
 		LWLockRelease(&jobq_shared->limit_lock);
 		if (covered)
 			continue;
-		debt += fmax(SAVE_MARGIN / rate->gap, (rate->burst - 1) * SAVE_MARGIN_OF_BURST);
-		time = time_of_debt(rate, debt, now);
+		time = time_of_debt(rate, debt + save_margin(rate), now);
 		/* Starts count even if this transaction is rolled back. Then the scheduler saves them. */
 		shmem_tell_scheduler(installation_db(), TASK_SAVE_RATES, now + SAVE_MARGIN);
 		insert_row(queue, r, &time);
@@ -436,7 +442,15 @@ rate_correct(QueueInfo *queue, int64 paid, int64 cost)
 static bool
 is_overdrawn(const QueueInfo *queue, RateKind kind)
 {
-	return read_debt(queue, kind, clock_now(), false) > queue->rates[kind].burst;
+	const Rate *rate = &queue->rates[kind];
+	/* Until a start is saved, the time is that of the rows. Their margin is no debt. */
+	double margin = rate->gap > 0 ? save_margin(rate) : 0;
+	QueueSlot *slot;
+
+	for (int i = 0; (slot = next_copy(queue, kind, &i)) != NULL;)
+		if (slot->rates[kind].saved.until != 0)
+			margin = 0;
+	return read_debt(queue, kind, clock_now(), false) > rate->burst + margin;
 }
 
 /* Gives each overdrawn rate of a queue room for one job, and has it saved. Cannot fail. */

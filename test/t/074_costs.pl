@@ -97,9 +97,14 @@ sql(q{
 	SELECT jobq.create_queue(name, rate_limit => 100, limit_name => 'api', lease => '1 hour'), jobq.enqueue(name, cost => 2147483647)
 		FROM unnest('{huge,beside}'::text[]) name;
 	SELECT count(*) FROM jobq.dequeue('huge');
+	SELECT jobq.create_queue('used', rate_limit => 33, rate_interval => '1 day', rate_burst => 33, lease => '1 hour');
+	SELECT count(jobq.enqueue('used')) FROM generate_series(1, 34);
+	SELECT count(*) FROM jobq.dequeue('used', 34);
 });
 $node->stop('immediate');
 $node->start;
+sql(q{SELECT jobq.resume_queue('used')});
+is(sql(q{SELECT count(*) FROM jobq.dequeue('used')}), 0, 'what was saved in advance is no debt to clear');
 is(sql(q{SELECT jobq._next_start('{beside}', now(), 'infinity') - now() BETWEEN '23 hours' AND '1 day'}), 't', 'a saved debt lasts at most a day');
 sql(q{SELECT jobq.resume_queue('beside')});
 poll_until('the scheduler saves the rate', q{SELECT count(*) = 0 FROM jobq_internal.queue_rate WHERE shared AND used_until > now()});
