@@ -142,4 +142,17 @@ typedef enum JobqTime
 #define ERRCODE_JOBQ_TOO_MANY_STEPS MAKE_SQLSTATE('J', 'Q', '0', '0', '3')
 #define ERRCODE_JOBQ_PAYLOAD_TOO_LARGE MAKE_SQLSTATE('J', 'Q', '0', '0', '4')
 
+/* Min() and Max() evaluate an argument twice. So the result of a call goes through these. */
+static inline int64
+min_int64(int64 a, int64 b)
+{
+	return Min(a, b);
+}
+
+static inline int64
+max_int64(int64 a, int64 b)
+{
+	return Max(a, b);
+}
+
 #endif /* JOBQ_H */

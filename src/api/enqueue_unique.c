@@ -52,7 +52,7 @@ plan_start(const Keyed *k, TimestampTz created, bool pending)
 	if (t.on_conflict == CONFLICT_REPLACE)
 		t.run_at = Min(t.run_at, timestamp_add(created, t.max_delay));
 	if (t.unique_for > 0)
-		t.run_at = Max(t.run_at, unique_reserved_until(&k->unique, k->input->id));
+		t.run_at = max_int64(t.run_at, unique_reserved_until(&k->unique, k->input->id));
 	t.visible_at =
 		pending || unique_must_wait(&k->unique, k->input->group_key) ? DT_NOEND : t.run_at;
 	if (t.run_at >= t.expires)

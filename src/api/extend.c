@@ -108,7 +108,7 @@ new_end(const Lease *row, int64 lease)
 		lease = 30 * USECS_PER_SEC;
 	else if (lease == 0)
 		lease = lease_length(queue, 0, row->group_id, row->length);
-	return Min(timestamp_add(clock_now(), lease), row->deadline);
+	return min_int64(timestamp_add(clock_now(), lease), row->deadline);
 }
 
 /* Finds a lease. Returns false if there is none, or if the user has no privilege on its queue. */
@@ -126,7 +126,7 @@ static LeaseExtensionResult
 note_extension(const Lease *row, TimestampTz until)
 {
 	return lease_extension_note(row->token, row->queue_id,
-								Max(row->lease_until, liveness_grace(row)), until,
+								max_int64(row->lease_until, liveness_grace(row)), until,
 								row->extended_late);
 }
 

@@ -132,7 +132,7 @@ longest_sleep(const WaitPoint *point)
 	long ms = point->longest_sleep;
 
 	for (int i = 0; i < point->nqueues; i++)
-		ms = Min(ms, queue_sleep(point->queues[i]));
+		ms = min_int64(ms, queue_sleep(point->queues[i]));
 	return ms;
 }
 
@@ -194,7 +194,7 @@ wait_at(WaitPoint *point, int64 usecs, WaitCheck check, void *arg)
 		{
 			CHECK_FOR_INTERRUPTS();
 			MemoryContextReset(context);
-			sleep_at(point, Min(left, longest_sleep(point)));
+			sleep_at(point, min_int64(left, longest_sleep(point)));
 		}
 		point->slept = false;
 	}

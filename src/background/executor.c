@@ -232,7 +232,7 @@ claim_jobs(QueueSlot *slot, Delivery **deliveries)
 	{
 		/* The launcher counts on this process, so it must not sleep while the jobs wait. */
 		if (lock == INSTALLATION_BLOCKED)
-			try_again = Min(try_again, clock_now() + PAUSE_MS * 1000);
+			try_again = min_int64(try_again, clock_now() + PAUSE_MS * 1000);
 		else
 			others_wait = true;
 		return 0;

@@ -353,9 +353,9 @@ start_probes(void)
 			pfree(probe);
 		}
 		else if (state == DATABASE_LOCKED)
-			next = Min(next, clock_now() + DATABASE_LOCKED_PAUSE);
+			next = min_int64(next, clock_now() + DATABASE_LOCKED_PAUSE);
 		else if (state == DATABASE_CLOSED)
-			next = Min(next, clock_now() + DATABASE_CLOSED_PAUSE);
+			next = min_int64(next, clock_now() + DATABASE_CLOSED_PAUSE);
 		else if (probe->not_before > clock_now())
 			next = Min(next, probe->not_before);
 		else if (!start_child(probe->db_oid, index))

@@ -50,7 +50,7 @@ pace_batch_size(QueueSlot *slot)
 	Pace *pace = pace_of(slot->queue_id);
 	int n = (int) Min(BATCH_USECS / Max(pace->usecs, 1.0), LARGEST_BATCH);
 	int64 share = slot->counts[COUNT_READY] /
-				  Max(2 * executor_slot_executing(MyDatabaseId, slot->queue_id), 1);
+				  max_int64(2 * executor_slot_executing(MyDatabaseId, slot->queue_id), 1);
 
 	return (int) Max(Min(n, share), 1);
 }

@@ -225,7 +225,7 @@ handler_longest_timeout(QueueInfo *queue)
 	int64 longest = 0;
 
 	for (int i = 0; i < set->n; i++)
-		longest = Max(longest, handler_time_limit(&set->handlers[i], queue, 0).usecs);
+		longest = max_int64(longest, handler_time_limit(&set->handlers[i], queue, 0).usecs);
 	return longest;
 }
 

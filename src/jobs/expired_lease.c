@@ -336,7 +336,7 @@ end_lease(JobTables *tables, StoreTable *lease, Lease *row, Snapshot snapshot, T
 	/* Each extension counts for the question whether this is a timeout or a crash. */
 	if (row->stays)
 		store_lease_add_uncommitted(lease, row);
-	row->lease_until = Max(row->lease_until, lease_extension_until(row->token, NULL));
+	row->lease_until = max_int64(row->lease_until, lease_extension_until(row->token, NULL));
 	row->extended_late |= lease_extension_was_late(row->token);
 	if (queue && row->group_id > 0)
 		unfinished = end_group_lease(tables, queue, row, snapshot, job);
@@ -457,7 +457,7 @@ expired_lease_end_some(DbSlot *db, QueueInfo *queue, int max, bool groups, int64
 	else if (next > now || (now < not_before && not_before - now <= FAILURE_PAUSE))
 		return 0;
 	not_before = now + LOOK_PAUSE;
-	*first_seq = Min(*first_seq, id_allocate(db));
+	*first_seq = min_int64(*first_seq, id_allocate(db));
 	if (!subtransaction_run(end_some, &some, &error))
 	{
 		if (error->sqlerrcode == ERRCODE_QUERY_CANCELED)

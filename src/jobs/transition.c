@@ -630,7 +630,7 @@ failures_so_far(TupleTableSlot *job, const Attempt *attempt, const Failure *fail
 {
 	if (failure->is_free)
 		return slot_count(job, Anum_job_crashes);
-	return Max(attempts_used(job, attempt->attempt), 1);
+	return max_int64(attempts_used(job, attempt->attempt), 1);
 }
 
 /* Returns after how many microseconds a failed job is to run again. */

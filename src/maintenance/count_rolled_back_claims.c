@@ -166,7 +166,7 @@ run(TaskRun *task)
 		if (result == WAITING_NOT)
 			shmem_rollback_clear(MyDatabaseId, job_id, count);
 		else if (result == WAITING_BUSY)
-			task->next = Min(task->next, clock_now() + BUSY_PAUSE);
+			task->next = min_int64(task->next, clock_now() + BUSY_PAUSE);
 	}
 }
 

@@ -58,7 +58,7 @@ run(TaskRun *task)
 		requests[i].worker = DatumGetTextPCopy(spi_value(i, 1, &isnull));
 		requests[i].step = DatumGetInt32(spi_value(i, 2, &isnull));
 		requests[i].requested = DatumGetTimestampTz(spi_value(i, 4, &isnull));
-		task->next = Min(task->next, timestamp_add(clock_now(), pause));
+		task->next = min_int64(task->next, timestamp_add(clock_now(), pause));
 	}
 	for (int i = 0; i < n; i++)
 		(void) worker_drain_some(requests[i].worker, requests[i].step, requests[i].requested);

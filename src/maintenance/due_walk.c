@@ -160,7 +160,7 @@ end_pass(DuePass *pass)
 	else
 	{
 		pass->pause = pass->pause == 0 ? BUSY_FIRST : Min(pass->pause * 2, BUSY_LONGEST);
-		retry = Min(retry, clock_now() + pass->pause);
+		retry = min_int64(retry, clock_now() + pass->pause);
 	}
 	pass->busy = false;
 	pass->kept = pass->retry = DT_NOEND;

@@ -133,7 +133,7 @@ expired_run(TaskRun *task)
 static void
 leave_orphan(TimestampTz ends)
 {
-	retry = Min(retry, clock_now() + BUSY_PAUSE);
+	retry = min_int64(retry, clock_now() + BUSY_PAUSE);
 }
 
 /*

@@ -481,7 +481,7 @@ run(TaskRun *task)
 	store_close(delayed);
 	store_close(ready);
 	task_end(task);
-	time_used += Max(clock_now() - began, 0);
+	time_used += max_int64(clock_now() - began, 0);
 	if (stage == STAGE_SECOND_LOOK && nsuspects == 0)
 		finish(task);
 	if (stage == STAGE_SECOND_LOOK)

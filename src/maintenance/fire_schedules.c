@@ -260,7 +260,8 @@ note_missed(Due *d, TimestampTz latest)
 static int
 first_to_fire(const Due *d, const CronExpr *expr, const TimestampTz *instants, int n)
 {
-	TimestampTz running_since = Max(jobq_shared->enabled_since, installation_db()->adopted_at);
+	TimestampTz running_since =
+		max_int64(jobq_shared->enabled_since, installation_db()->adopted_at);
 	int first = Max(n - SCHEDULE_MAX_MISSED, 0);
 
 	while (first < n && instants[first] < running_since && !d->all_missed)

@@ -258,7 +258,7 @@ make_slotless_ready(TaskRun *task, StoreTable *delayed, StoreTable *ready, int *
 		if (queue == NULL || queue->slot != NULL)
 			continue;
 		task->db->queues_overflowed = true;
-		next = Min(next, clock_now() + SLOTLESS_PAUSE);
+		next = min_int64(next, clock_now() + SLOTLESS_PAUSE);
 		if (*capacity <= 0 || ndue == MAX_QUEUES)
 			return DT_NOBEGIN;
 		memset(d, 0, sizeof(*d));

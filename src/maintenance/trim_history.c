@@ -168,7 +168,7 @@ delete_batch(SpiStatement *statement, int32 queue_id, TimestampTz before)
 	values[2] = Int32GetDatum(queue_id);
 	n = spi_run(statement, values, NULL);
 	for (uint64 i = 0; i < n; i++)
-		deleted_to = Max(deleted_to, DatumGetTimestampTz(spi_value(i, 1, &isnull)));
+		deleted_to = max_int64(deleted_to, DatumGetTimestampTz(spi_value(i, 1, &isnull)));
 	return n;
 }
 

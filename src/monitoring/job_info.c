@@ -205,7 +205,7 @@ find_lease(JobInfo *info, Snapshot snapshot)
 	if (!found)
 		return false;
 	set_value(info, JOB_ATTEMPT, Int32GetDatum(l->attempts[info->position]));
-	l->lease_until = Max(l->lease_until, lease_extension_until(l->token, NULL));
+	l->lease_until = max_int64(l->lease_until, lease_extension_until(l->token, NULL));
 	set_time(info, JOB_LEASE_UNTIL, l->lease_until);
 	set_time(info, JOB_STARTED, l->started);
 	set_value(info, JOB_OUTDATED,

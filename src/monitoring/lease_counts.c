@@ -183,7 +183,7 @@ jobq_lease_counts(PG_FUNCTION_ARGS)
 		store_lease_read(lease_slot, row);
 		if (!privileges_has_id(row->queue_id, PRIVILEGES_WATCH))
 			continue;
-		until = Max(row->lease_until, lease_extension_until(row->token, NULL));
+		until = max_int64(row->lease_until, lease_extension_until(row->token, NULL));
 		heartbeat = last_heartbeat(row, until, now);
 		/* A worker that has extended a lease which its own transaction has locked is not silent. */
 		if (silent && !has_stopped_reporting(&reports, row, now, &heartbeat) &&

@@ -92,6 +92,6 @@ jobq_oldest_ready_age(PG_FUNCTION_ARGS)
 	if (TIMESTAMP_IS_NOEND(stats.oldest_ready))
 		PG_RETURN_NULL();
 	return DirectFunctionCall2(timestamp_mi,
-							   TimestampTzGetDatum(Max(clock_now(), stats.oldest_ready)),
+							   TimestampTzGetDatum(max_int64(clock_now(), stats.oldest_ready)),
 							   TimestampTzGetDatum(stats.oldest_ready));
 }

@@ -84,7 +84,7 @@ capacity_for(QueueSlot *queue, int slot)
 	}
 	capacity = Max(capacity - working, 0);
 	if (capacity >= free && another_queue_has_none(queue))
-		capacity = Min(capacity, Max(free - 1, working == 0 && !was_preempted(queue)));
+		capacity = min_int64(capacity, max_int64(free - 1, working == 0 && !was_preempted(queue)));
 	return capacity;
 }
 

@@ -376,7 +376,7 @@ void
 executor_slot_wake_for(DbSlot *db, QueueSlot *queue, int n)
 {
 	Oid db_oid = db->db_oid;
-	int allowed = (int) Min(pg_atomic_read_u32(&queue->handlers), (uint32) jobq_max_executors);
+	int allowed = (int) min_int64(pg_atomic_read_u32(&queue->handlers), jobq_max_executors);
 
 	LWLockAcquire(&jobq_shared->executor_lock, LW_SHARED);
 	for (int i = 0; i < jobq_max_executors; i++)

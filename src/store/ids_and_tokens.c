@@ -94,7 +94,7 @@ allocate_block(JobqSequence sequence, int64 at_least, int64 skip)
 	GetUserIdAndSecContext(&user, &context);
 	SetUserIdAndSecContext(spi_owner(), context | SECURITY_LOCAL_USERID_CHANGE);
 	LockDatabaseObject(RelationRelationId, oid, LOCK_BLOCKS, ExclusiveLock);
-	block = Max(sequence_value(sequence), at_least) + skip + 1;
+	block = max_int64(sequence_value(sequence), at_least) + skip + 1;
 	sequence_set(sequence, block);
 	UnlockDatabaseObject(RelationRelationId, oid, LOCK_BLOCKS, ExclusiveLock);
 	SetUserIdAndSecContext(user, context);
@@ -244,11 +244,11 @@ original_block(void)
 
 	if (installation_is_adopted())
 		return -1;
-	highest = Max(store_highest_id(TABLE_JOB, INDEX_JOB_PKEY),
-				  store_highest_id(TABLE_DEAD_LETTER, INDEX_DEAD_LETTER_PKEY));
-	highest = Max(highest, store_highest_id(TABLE_JOB_GROUP, INDEX_JOB_GROUP_PKEY));
+	highest = max_int64(store_highest_id(TABLE_JOB, INDEX_JOB_PKEY),
+						store_highest_id(TABLE_DEAD_LETTER, INDEX_DEAD_LETTER_PKEY));
+	highest = max_int64(highest, store_highest_id(TABLE_JOB_GROUP, INDEX_JOB_GROUP_PKEY));
 	for (int which = TABLE_HISTORY; which < NUM_TABLES; which++)
-		highest = Max(highest, store_highest_id(which, INDEX_HISTORY_ID));
+		highest = max_int64(highest, store_highest_id(which, INDEX_HISTORY_ID));
 	highest /= ID_BLOCK;
 	return highest < read_sequence(SEQ_JOB_BLOCK) ? -1 : highest;
 }

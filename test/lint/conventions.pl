@@ -7,6 +7,7 @@ use warnings;
 my $bad = 0;
 my %checks = (
 	'version-ifs' => \&version_ifs,
+	'double-calls' => \&double_calls,
 	'sizes' => \&sizes,
 	'words' => \&words,
 	'whitespace' => \&whitespace,
@@ -88,6 +89,21 @@ sub version_ifs
 		{
 			$n++;
 			breach("$file:$n: PG_VERSION_NUM belongs in src/base/compat.h") if /PG_VERSION_NUM/;
+		}
+	}
+}
+
+# Min() and Max() evaluate an argument twice, and a clock or shared memory can change in between.
+sub double_calls
+{
+	my $pure = qr/(?:sizeof|lengthof|list_length|str\w+|hash_\w+|timestamp_add|rate_usecs|to_unix)\(/;
+	for my $file (c_files())
+	{
+		my $code = slurp($file);
+		while ($code =~ /\bM(?:in|ax)(\((?:[^()]++|(?1))*\))/g)
+		{
+			my $arguments = $1;
+			breach("$file: use min_int64() or max_int64() for $arguments") if $arguments =~ /\b(?!$pure)[a-z]\w*\(/;
 		}
 	}
 }
