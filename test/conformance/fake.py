@@ -7,9 +7,11 @@ worker: it is written to be short.
 """
 
 import contextlib
+import contextvars
 import fnmatch
 import http.server
 import json
+import math
 import os
 import select
 import signal
@@ -22,17 +24,24 @@ import psycopg2.extensions
 
 URL, NAME, FAULT = os.environ["JOBQ_URL"], os.environ["JOBQ_WORKER"], os.environ.get("JOBQ_FAULT")
 DEADLINE = 5  # seconds that the server may take for an answer
+SIGNALS = signal.SIGTERM, signal.SIGINT
 CLAIM = """SELECT (j ->> 0)::bigint, (j ->> 1)::bigint, j ->> 2, j -> 3, j -> 4, j ->> 9, j -> 11,
     j ->> 8, j -> 5, (j ->> 6)::float8 / 1000, (j ->> 7)::float8 / 1000
     FROM jsonb_array_elements(jobq._dequeue_any(%s, %s, NULL, %s, %s, max_each => %s,
-        group_batch => %s, groups => NULL, max_bytes => NULL, group_batch_each => NULL)::jsonb) j"""
+        group_batch => %s, groups => %s, max_bytes => NULL, group_batch_each => NULL)::jsonb) j"""
 output = threading.Lock()
 urls = [URL]
+mark = contextvars.ContextVar("mark", default=None)
 
 
 def say(**message):
     with output:
         print(json.dumps(message), flush=True)
+
+
+def leave():
+    say(event="exit")
+    os._exit(0)
 
 
 def wait_for_answer(connection):
@@ -150,7 +159,10 @@ class Worker:
         self.jobs, self.unknown = {}, set()
         self.chunk_size, self.chunk_wait = options.get("chunk", (1, 0))
         self.gathered, self.gathered_at = [], 0
-        self.stops = self.taken = self.due = 0
+        self.taken = self.due = 0
+        self.stopping = threading.Lock()  # the first stop takes it
+        self.default_end = self.given_end = math.inf  # of the grace time
+        self.context = contextvars.copy_context()
         self.stale = False  # a job has cooled its queue down since the last claim was sent
         self.only_slot = threading.Lock() if FAULT == "hoards" else contextlib.nullcontext()
         self.thread = threading.Thread(target=self.run, daemon=True)
@@ -159,16 +171,25 @@ class Worker:
     def run(self):
         if FAULT == "prefetches":
             self.claims.ask("SELECT jobq.release(job_id, token) FROM jobq.dequeue('q', 10000)")
+        if self.options.get("session_liveness"):
+            self.tie_groups_to_session()
         self.report(False)
-        while not self.stops:
+        while not self.stopping.locked():
             idle, before = not self.jobs, self.taken
             self.claim()
             self.renew()
             self.watch()
             self.run_chunk()
             if idle and self.taken == before and self.is_done():
-                say(event="exit")
-                os._exit(0)
+                leave()
+
+    def tie_groups_to_session(self):
+        ((pid,),) = self.claims.ask("SELECT pg_backend_pid()")
+        if pid != self.claims.connection.get_backend_pid() and FAULT != "ignores-pooler":
+            print("session liveness does not work behind a pooler", file=sys.stderr)
+            os._exit(1)
+        if FAULT not in ("no-liveness", "ignores-pooler"):
+            self.claims.ask("SET jobq.session_liveness = on")
 
     def report(self, stopped):
         if FAULT == ("no-last-report" if stopped else "no-report") or "version" not in self.options:
@@ -220,31 +241,40 @@ class Worker:
             if len(stuck) >= self.queues[job.queue] and FAULT != "stays-stuck":
                 os._exit(1)
 
-    def stop(self):
-        """Returns when all jobs have ended, or have been given up."""
+    def stop(self, grace=None):
+        now = time.monotonic()
+        if grace is not None and FAULT != "no-grace":
+            earlier = math.inf if FAULT == "last-grace" else self.given_end
+            self.given_end = min(earlier, now + grace / 1000)
+        if self.stopping.acquire(blocking=False):
+            self.default_end = now + self.options.get("stop_after", 25000) / 1000
+            threading.Thread(target=self.finish).start()
+        elif FAULT == "counts-stops":
+            self.given_end = now
+
+    def finish(self):
+        """Ends the process when all jobs have ended, or have been given up."""
         if FAULT == "cancels":
             connect().cancel()
         self.thread.join(2)
         self.report(True)
         for job in self.gathered:
-            self.results.ask(released().statement, [job.id], [job.token], "0", None)
+            self.results.ask(released().statement, [job.id], [job.token], *released().values)
             del self.jobs[job.id, job.token]
-        end = time.monotonic() + self.options.get("stop_after", 25000) / 1000
-        grace = 2 + len(self.jobs) / 20
-        while self.jobs and FAULT != "hard-stop" and time.monotonic() < end + grace:
-            if time.monotonic() > end or self.stops > 1 and FAULT != "one-signal":
-                end = min(end, time.monotonic())
+        give_up = math.inf
+        while self.jobs and FAULT != "hard-stop" and (now := time.monotonic()) < give_up:
+            if now > (self.default_end if self.given_end == math.inf else self.given_end):
+                give_up = min(give_up, now + 2 + len(self.jobs) / 20)
                 for job in list(self.jobs.values()):
                     job.abort("stop")
             self.renew()
             time.sleep(0.02)
         for job in list(self.jobs.values()) if FAULT not in ("hard-stop", "leaves-running") else ():
-            delay = "0" if FAULT == "releases-running" else "%f s" % job.lease
+            end = released("0" if FAULT == "releases-running" else "%f s" % job.lease)
             with contextlib.suppress(psycopg2.Error), connect(autocommit=False) as connection:
                 connection.cursor().execute("SET LOCAL lock_timeout = '1s'")
-                connection.cursor().execute(
-                    released().statement, ([job.id], [job.token], delay, None)
-                )
+                connection.cursor().execute(end.statement, ([job.id], [job.token], *end.values))
+        leave()
 
     def free(self, queue):
         slots = self.queues[queue] * self.chunk_size + {"one-more": 1, "hoards": 50}.get(FAULT, 0)
@@ -281,7 +311,12 @@ class Worker:
             self.claims.ask("SELECT pg_sleep(0.1)")
             return
         self.stale = False
-        rows = self.claims.ask(CLAIM, queues, sum(free), NAME, "100 ms", free, batch)
+        polls = self.options.get("poll") and FAULT != "no-poll"
+        wait = "0" if polls else "100 ms"
+        groups = None if FAULT == "all-groups" else self.options.get("groups")
+        rows = self.claims.ask(CLAIM, queues, sum(free), NAME, wait, free, batch, groups)
+        if polls and not rows:
+            time.sleep(1)
         if FAULT == "forgets-queue" and all(Job(row).queue != "q" for row in rows):
             self.queues.pop("q", None)
         for row in rows:
@@ -319,6 +354,8 @@ class Worker:
             timer = threading.Timer(job.limit, job.abort, ("timeout",))
             timer.daemon = True
             timer.start()
+        if FAULT == "start-context":
+            mark.set(self.context[mark])
         refused = False
         try:
             with self.only_slot:
@@ -343,6 +380,10 @@ class Worker:
         if self.is_held_back(job) and FAULT != "starts-beside":
             return released("1 s")
         if queue := self.declared_for(job):
+            if commands.seals:
+                say(event="entered", job=str(job.id), tenant="shop")
+                if FAULT == "unseals-all":
+                    return fails("the payload is not sealed")
             return Ends("SELECT jobq.complete_many(%s, %s, %s)", json.dumps([queue]))
         if job.name not in ("do", "tx", "strict", also) and also != "*":
             self.unknown.add(job.name)
@@ -632,6 +673,12 @@ class Handler:
         except psycopg2.Error:
             pass
 
+    def do_mark(self, text):
+        say(event="marked", job=str(self.job.id), found=mark.get())
+        mark.set(text)
+        if FAULT == "shared-context":
+            globals()["mark"] = contextvars.ContextVar("mark", default=text)
+
     def do_exit(self, status):
         os._exit(status)
 
@@ -649,6 +696,10 @@ class InTest:
     def run(self, job):
         self.ask("SAVEPOINT job")
         try:
+            if commands.seals:
+                if FAULT == "sealed-in-tests":
+                    raise RuntimeError("the payload is sealed")
+                job.payload = job.payload["sealed"]
             Handler(self, job, self.cursor).run()
             self.ask("SELECT jobq.complete(%s, %s)", job.id, job.token)
         except Ends:
@@ -708,7 +759,13 @@ class Commands:
     def middleware(self):
         self.seals = FAULT != "no-middleware"
 
+    def sealed(self, payload):
+        return {"sealed": payload} if self.seals else payload
+
     def client(self, call, job=None, queue=None, key=None, options=(), timeout=0):
+        if call == "count_jobs":
+            rows = self.ask("SELECT to_json(q) FROM jobq.queues q WHERE queue = %s", [queue])
+            return {} if not rows and FAULT == "counts-nothing" else rows[0][0]
         if call == "retry":
             sql = "SELECT jobq.redrive(queue, ARRAY[job_id]) = 1 FROM jobq.job(%s)"
             return self.ask(sql, [job])[0][0]
@@ -732,11 +789,11 @@ class Commands:
             for one in jobs:
                 named = "".join(", %s => '%s'" % option for option in one["options"].items())
                 sql = "SELECT jobq.enqueue(%s, %s, %s" + named + ")"
-                ids += test.ask(sql, queue, json.dumps(one["payload"]), one["name"])[0]
+                ids += test.ask(sql, queue, json.dumps(self.sealed(one["payload"])), one["name"])[0]
             test.ask("SELECT jobq.test_settle()")
             for part in (0, 0.25, 0.75, 1):
                 test.ask("SELECT jobq.test_clock(%s * %s::interval, local => true)", part, ahead)
-                while rows := test.ask(CLAIM, [queue], 1, NAME, "0", None, 1):
+                while rows := test.ask(CLAIM, [queue], 1, NAME, "0", None, 1, None):
                     test.run(Job(rows[0]))
             return [test.ask("SELECT state FROM jobq.job(%s)", job)[0][0] for job in ids]
 
@@ -764,6 +821,25 @@ class Commands:
 
         threading.Thread(target=read, daemon=True).start()
 
+    def subscribe(self, queue, events=None):
+        sql = "SELECT coalesce(events, '{}') FROM jobq.queues WHERE queue = %s"
+        ((reported,),) = self.ask(sql, [queue])
+        if not (reported and set(events or ()) <= set(reported)) and FAULT != "waits-in-vain":
+            raise ValueError("the queue does not report this")
+        ((start,),) = self.ask("SELECT max(position) FROM jobq.events()")
+
+        def read(seen):
+            sql = "SELECT position, event, job_id FROM jobq.events(%s, %s)"
+            while True:
+                for position, kind, job in self.ask(sql, (seen, queue)):
+                    seen = position
+                    if kind in (events or reported) or FAULT == "all-events":
+                        say(event="reported", kind=kind, job=str(job))
+                time.sleep(0.1)
+
+        start = None if FAULT == "old-events" else start
+        threading.Thread(target=read, args=(start,), daemon=True).start()
+
     def batch(self, queue, payload, members):
         batch = self.enqueue(queue, payload, call="open_batch")
         for member in members:
@@ -777,7 +853,7 @@ class Commands:
         payload = [{"return": "late"}] if FAULT == "no-schedule" else payload
         self.ask(
             self.create(queue) + "SELECT jobq.schedule('do', %s, %s, %s, job_name => 'do')",
-            (cron, queue, json.dumps(payload)),
+            (cron, queue, json.dumps(self.sealed(payload))),
         )
 
     def signal(self, job, name, payload=None):
@@ -795,6 +871,7 @@ class Commands:
         if FAULT == "more-connections":
             self.others = [connect() for _ in range(3)]
         urls[:] = dict(options).get("urls", urls)
+        mark.set("start")
         self.worker = Worker(queues, dict(options))
         if "health" in options:
             server = http.server.HTTPServer(("127.0.0.1", options["health"]), Health)
@@ -804,13 +881,15 @@ class Commands:
         return {
             "healthy": self.worker.claims.problem is None or FAULT == "always-healthy",
             "connected": FAULT != "ill",
-            "stopping": self.worker.stops > 0,
+            "stopping": self.worker.stopping.locked(),
             "unknown": sorted(self.worker.unknown),
         }
 
-    def stop(self):
-        self.worker.stops += 1
-        self.worker.stop()
+    def stop(self, grace=None, wait=True):
+        if FAULT != "no-stop":
+            self.worker.stop(grace)
+        if wait:
+            signal.pause()  # The process ends with its worker.
 
 
 class Health(http.server.BaseHTTPRequestHandler):
@@ -820,18 +899,6 @@ class Health(http.server.BaseHTTPRequestHandler):
 
 
 commands = Commands()
-
-
-def leave():
-    if FAULT == "no-stop":
-        return
-    if commands.worker:
-        commands.worker.stops += 1
-        if commands.worker.stops > 1:
-            return  # The first signal ends the process.
-        commands.worker.stop()
-    say(event="exit")
-    os._exit(0)
 
 
 def obey(id, cmd, **members):
@@ -844,12 +911,16 @@ def obey(id, cmd, **members):
 
 
 def hear_signals():
-    while signal.sigwait([signal.SIGTERM]):
-        threading.Thread(target=leave).start()
+    interrupts = 0
+    while number := signal.sigwait(SIGNALS):
+        interrupts += number == signal.SIGINT
+        commands.stop(0 if interrupts > 1 and FAULT != "one-signal" else None, wait=False)
+        if commands.worker.options.get("embedded"):
+            commands.stop(wait=False)
 
 
 # A signal that reaches another thread would not end the main thread's wait for a line.
-signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
 threading.Thread(target=hear_signals, daemon=True).start()
 say(event="up", drivers=["psycopg2"])
 for line in sys.stdin:

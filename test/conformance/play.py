@@ -131,6 +131,12 @@ class Play:
             self.limit = float(seconds) * SCALE
         self.step(step)
 
+    def do_after(self, rest):
+        """after SECONDS STEP: gives a program time to do what it must not do, and then looks"""
+        seconds, step = rest.split(" ", 1)
+        time.sleep(float(seconds) * SCALE)
+        self.step(step)
+
     # -- the database ------------------------------------------------------
 
     def do_queue(self, rest):
@@ -223,6 +229,11 @@ class Play:
             raise Failure("%s has answered without an error: %s" % (name, json.dumps(answer)))
         return answer["error"]
 
+    def do_tell(self, rest):
+        """tell A COMMAND [MEMBERS]: sends a command, and does not wait for its answer"""
+        name, command, *members = rest.split(" ", 2)
+        self.adapters[name].tell(command, json.loads(members[0]) if members else {})
+
     def do_enqueue(self, rest):
         """enqueue A QUEUE PAYLOAD [MEMBERS]: its value is the id of the job"""
         name, queue, rest = rest.split(" ", 2)
@@ -304,7 +315,7 @@ class Play:
         return len(drivers)
 
     def do_signal(self, rest):
-        """signal A TERM|KILL|STOP|CONT: sends a signal to the process"""
+        """signal A TERM|INT|KILL|STOP|CONT: sends a signal to the process"""
         name, number = rest.split()
         self.adapters[name].send_signal(number)
 
