@@ -246,6 +246,60 @@ export function follow(
 	options?: { startAfter?: number | string; signal?: AbortSignal },
 ): AsyncGenerator<LogLine, void>;
 
+export type EventName =
+	| 'waiting'
+	| 'active'
+	| 'suspended'
+	| 'completed'
+	| 'failed'
+	| 'retrying'
+	| 'dead'
+	| 'cancelled'
+	| 'expired'
+	| 'deleted'
+	| 'group_blocked'
+	| 'group_unblocked'
+	| 'dead_alert'
+	| 'lost';
+
+/** What has happened in a queue. The members are the columns of jobq.events(). */
+export interface Event {
+	position: number;
+	at: Date;
+	queue: string | null;
+	event: EventName;
+	jobId: string | null;
+	name: string | null;
+	attempt: number | null;
+	maxAttempts: number | null;
+	/** In milliseconds, as is duration. */
+	delay: number | null;
+	groupKey: string | null;
+	error: string | null;
+	count: number | null;
+	duration: number | null;
+	result: any;
+}
+
+/**
+ * Returns the events of a queue that commit from now on, until the signal is aborted. The default
+ * is all that the queue reports. It is an error if the queue does not report a wanted event. The
+ * event 'lost', which says that some are missing, always comes. It asks as follow() does.
+ */
+export function subscribe(
+	db: Connection,
+	queue: string,
+	options?: { events?: readonly EventName[]; signal?: AbortSignal },
+): Promise<AsyncGenerator<Event, void>>;
+
+export type JobCounts = Record<
+	'ready' | 'delayed' | 'suspended' | 'pending' | 'active' | 'dead',
+	number
+>;
+
+/** Returns how many jobs of the queue are in each state. It is an error if there is no queue. */
+export function countJobs(db: Connection, queue: string): Promise<JobCounts>;
+
 /** Arguments of jobq.create_queue(). */
 export interface QueueOptions {
 	maxAttempts?: number;
@@ -417,10 +471,17 @@ export interface WorkerOptions {
 	/** False leaves SIGTERM and SIGINT to the program, which then calls stop(). */
 	signals?: boolean;
 	/**
-	 * False asks for jobs once a second instead of waiting. For more workers than a pooler has
-	 * server connections.
+	 * Asks for jobs once a second instead of waiting. For more workers than a pooler has server
+	 * connections.
 	 */
-	wait?: boolean;
+	poll?: boolean;
+	/** Takes only the jobs of groups above the isolateAbove of their queue, or only the others. */
+	groups?: 'big' | 'small';
+	/**
+	 * Other workers get the groups of this one as soon as its connection ends. Behind a pooler or
+	 * a router, run() throws an error.
+	 */
+	sessionLiveness?: boolean;
 	/** Gets what the worker has to say; the default writes to standard error. */
 	logger?: Logger;
 }
@@ -504,7 +565,7 @@ export function inProcess(module: string | { href: string }): (payload: any, job
 
 /**
  * Thrown by a handler: the job goes back to its queue for this time, and the attempt does not
- * count.
+ * count. jobq.explain_job() shows the reason meanwhile.
  */
 export class Snooze extends Error {
 	constructor(delay: Interval, reason?: string);

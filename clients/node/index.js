@@ -2,8 +2,9 @@
 
 const { defineJob, closeBatch, signal } = require('./src/define');
 const { getJob, findJob, cancel, retry, waitJob } = require('./src/client');
-const { createQueue, pauseQueue, resumeQueue } = require('./src/client');
+const { createQueue, pauseQueue, resumeQueue, countJobs } = require('./src/client');
 const { follow } = require('./src/follow');
+const { subscribe } = require('./src/subscribe');
 const { aroundJob, aroundEnqueue } = require('./src/middleware');
 const { Worker } = require('./src/worker');
 const { ChildFailed, Snooze, Discard, RetryIn, Stuck } = require('./src/outcomes');
@@ -20,6 +21,8 @@ module.exports = {
 	retry,
 	waitJob,
 	follow,
+	subscribe,
+	countJobs,
 	createQueue,
 	pauseQueue,
 	resumeQueue,

@@ -18,6 +18,9 @@ method handle(). The server is the one of DATABASE_URL, or of the PG variables o
   --health PORT            answer health checks here
   --stop-after SECONDS     what jobs have after SIGTERM (25)
   --prefetch N             claim at most so many jobs ahead (1000)
+  --groups big|small       take only the jobs of big groups, or only the others
+  --session-liveness       free the groups of this worker as soon as its connection ends
+  --poll                   ask for jobs once a second instead of waiting for them
   --until-empty            exit when no job is ready
   --max-jobs N             exit after so many jobs
   --max-memory SIZE        exit above this memory, such as 500MB`;
@@ -52,6 +55,9 @@ function readArguments() {
 		health: string,
 		'stop-after': string,
 		prefetch: string,
+		groups: string,
+		'session-liveness': { type: 'boolean' },
+		poll: { type: 'boolean' },
 		'until-empty': { type: 'boolean' },
 		'max-jobs': string,
 		'max-memory': string,
@@ -108,6 +114,9 @@ async function main() {
 		health: number(values.health),
 		stopAfter: stopAfter && stopAfter * 1000,
 		prefetch: number(values.prefetch, /^\d+$/),
+		groups: values.groups,
+		sessionLiveness: values['session-liveness'],
+		poll: values.poll,
 		untilEmpty: values['until-empty'],
 		maxJobs: number(values['max-jobs']),
 		maxMemory: values['max-memory'] && bytes(values['max-memory']),

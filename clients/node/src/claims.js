@@ -22,7 +22,7 @@ const GATHER = 1; // the pause after a small claim
 const RETRY_QUEUE = 1000; // a queue that the server has refused is left alone for so long
 
 // All jobs arrive as one JSON text, or NULL. The constructor of Run names the elements of a job.
-const CLAIM = `SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, NULL, $5, ${MAX_BYTES}, $6)`;
+const CLAIM = `SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5, ${MAX_BYTES}, $6)`;
 
 const RENEW = `SELECT e.ord::text, e.status
 	FROM jobq.extend_many($1::text::bigint[], $2::text::bigint[])
@@ -42,7 +42,8 @@ class Claims {
 	#report;
 	#queues;
 	#byName;
-	#mayWait;
+	#longestWait;
+	#groups;
 	#mayClaim;
 	#log;
 	#received;
@@ -58,16 +59,15 @@ class Claims {
 	#changed = false; // since the loop has last looked
 
 	// finish(error) stops the worker, which then throws the error if there is one.
-	constructor(
-		connection,
-		{ name, report, queues, mayWait, mayClaim, log, received, lost, limits, handles, finish },
-	) {
+	constructor(connection, { name, report, queues, longestWait, groups, log, limits, ...calls }) {
+		const { mayClaim, received, lost, handles, finish } = calls;
 		this.#connection = connection;
 		this.#name = name;
 		this.#report = report;
 		this.#queues = queues;
 		this.#byName = new Map(queues.map((slots) => [slots.name, slots]));
-		this.#mayWait = mayWait;
+		this.#longestWait = longestWait;
+		this.#groups = groups;
 		this.#mayClaim = mayClaim;
 		this.#log = log;
 		this.#received = received;
@@ -149,8 +149,7 @@ class Claims {
 		// After trouble, the answer shall soon show whether it is over.
 		if (this.#connection.problem || some.some((slots) => slots.problem)) wait = 1;
 		if (this.#limits.untilEmpty) wait = Math.min(wait, WAIT / 20);
-		// runAll() passes a number of milliseconds, so that its worker stops sooner.
-		if (this.#mayWait !== true) wait = Math.min(wait, Number(this.#mayWait));
+		wait = Math.min(wait, this.#longestWait);
 		if (this.claimed.size > 0) wait = Math.min(wait, Math.max(this.#nextHeartbeat - now, 0));
 		else if (wait === WAIT && this.#isIdle && !(await this.#longWait(some))) return true;
 		const asked = some.reduce((sum, slots) => sum + slots.capacity, 0);
@@ -186,8 +185,8 @@ class Claims {
 		this.#waitsLong = true;
 		try {
 			const [[queue]] = await this.#connection.query(
-				'CALL jobq.wait($1, $2, NULL, NULL)',
-				[arrayText(some.map((slots) => slots.name)), `${wait} ms`],
+				'CALL jobq.wait($1, $2, $3, NULL)',
+				[arrayText(some.map((slots) => slots.name)), `${wait} ms`, this.#groups],
 				wait + GRACE,
 			);
 			return queue !== null && this.claiming;
@@ -218,6 +217,7 @@ class Claims {
 					`${Math.round(wait)} ms`,
 					`{${capacities.join()}}`,
 					`{${some.map((slots) => slots.groupBatch).join()}}`,
+					this.#groups,
 				],
 				wait + GRACE,
 				(rows) => this.#answered(rows[0][0], some),

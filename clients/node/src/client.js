@@ -10,6 +10,9 @@ const { refuseUnknown, jobId, text: asText } = require('./values');
 const ENDED = ['completed', 'dead', 'cancelled', 'expired'];
 const RETRY = `SELECT (SELECT status FROM jobq.run_now(ARRAY[j.job_id])) AS value
 	FROM jobq.job($1::text::bigint) j WHERE state IN ('dead', 'delayed')`;
+const COUNTS = `SELECT to_json(c)::text AS value
+	FROM (SELECT ready, delayed, suspended, pending, active, dead
+		FROM jobq.queues WHERE queue = $1::text) c`;
 
 // Returns the column "value" of the first row, or null.
 async function valueOf(db, text, values) {
@@ -86,6 +89,13 @@ async function waitJob(db, id, { timeout = 30000, ...unknown } = {}) {
 	}
 }
 
+async function countJobs(db, queue) {
+	const text = await valueOf(db, COUNTS, [asText(queue, 'queue')]);
+	if (text !== null) return JSON.parse(text);
+	const message = `queue "${queue}" does not exist, or this role has no privilege on it`;
+	throw Object.assign(new Error(message), { code: '42704' });
+}
+
 async function createQueue(db, name, options = {}) {
 	const values = [name];
 	const args = callWith('$1::text', values, options, QUEUE);
@@ -101,4 +111,14 @@ async function resumeQueue(db, name) {
 	await valueOf(db, 'SELECT jobq.resume_queue($1::text)::text AS value', [name]);
 }
 
-module.exports = { getJob, findJob, cancel, retry, waitJob, createQueue, pauseQueue, resumeQueue };
+module.exports = {
+	getJob,
+	findJob,
+	cancel,
+	retry,
+	waitJob,
+	countJobs,
+	createQueue,
+	pauseQueue,
+	resumeQueue,
+};

@@ -22,6 +22,7 @@ const SESSION_FAULTS = /^(08|0A000|25006|3F000|42883|55000|57P)/;
 const OTHER_SESSION = /^(26000|42P05)$/;
 
 const SESSION = "SELECT current_setting('transaction_read_only'), pg_backend_pid()";
+const SESSION_LIVENESS = 'SET jobq.session_liveness = on';
 
 // The statements for each job. The server needs longer to parse and plan them than to run them.
 const FREQUENT = /^(SELECT jobq\._|CALL )/;
@@ -41,6 +42,7 @@ function brokeConnection(error) {
 class Connection {
 	problem = null; // why calls fail, until one succeeds
 	pooled = false; // each transaction may get another session
+	sessionLiveness = false; // the groups of each new session are free as soon as it ends
 	#sessionChanges = false; // an error has revealed a pooler that looks like a server
 	#prepared = new Map(); // the statements that the session keeps, by their text
 	#database;
@@ -180,7 +182,14 @@ class Connection {
 		const begin = async () => {
 			await client.connect();
 			const [readOnly, pid] = await ask(client, { text: SESSION }, [], (rows) => rows[0]);
-			return { readOnly: readOnly === 'on' && !mayBeReadOnly, pid: Number(pid) };
+			// Most poolers tell their clients a process id of their own making.
+			const pooled = this.#sessionChanges || Number(pid) !== client.processID;
+			if (this.sessionLiveness) {
+				// The session of a pooler would keep the setting for its other clients.
+				if (pooled) this.#log.write('warn', 'session liveness is off behind a pooler');
+				else await ask(client, { text: SESSION_LIVENESS }, [], () => {});
+			}
+			return { readOnly: readOnly === 'on' && !mayBeReadOnly, pooled };
 		};
 		try {
 			const limit = config.connectionTimeoutMillis || CONNECT_TIMEOUT;
@@ -189,8 +198,7 @@ class Connection {
 				const why = session?.readOnly ? 'is read-only' : 'has not answered in time';
 				throw new Error(`the server at ${client.host}, port ${client.port} ${why}`);
 			}
-			// Most poolers tell their clients a process id of their own making.
-			this.pooled = this.#sessionChanges || session.pid !== client.processID;
+			this.pooled = session.pooled;
 		} catch (error) {
 			client.connection.stream.destroy();
 			throw error;

@@ -7,7 +7,7 @@ const { DETAILS } = require('./error-text');
 const { Snooze, Discard, RetryIn, LeaseEnded } = require('./outcomes');
 
 const CLASSES = [Snooze, Discard, RetryIn, LeaseEnded];
-const MEMBERS = ['name', 'message', 'stack', 'delay', 'coolDown', ...DETAILS];
+const MEMBERS = ['name', 'message', 'stack', 'delay', 'reason', 'coolDown', ...DETAILS];
 const MAX_DEPTH = 10; // causes can form a circle
 
 function pack(error, depth = 0) {

@@ -2,7 +2,7 @@
 'use strict';
 
 const { rowsOf, arrayText } = require('./database');
-const { errorText } = require('./error-text');
+const { errorText, fit } = require('./error-text');
 const { finished } = require('./finished');
 const { Handlers } = require('./handlers');
 const { Job, Run } = require('./job');
@@ -20,7 +20,7 @@ const CLAIM = `SELECT jobq._dequeue_any($1::text::text[], 1, '1 hour', 'runAll',
 const COMPLETE = `SELECT jobq.complete(${JOB}, $3::text::jsonb)::text`;
 const FAIL = `SELECT jobq.fail(${JOB}, $3::text, $4::text::interval,
 	retry => $5::text::boolean)::text`;
-const RELEASE = `SELECT jobq.release(${JOB}, $3::text::interval)::text`;
+const RELEASE = `SELECT jobq.release(${JOB}, $3::text::interval, $4::text)::text`;
 const PUT_OFF = `SELECT jobq.release(${JOB},
 	greatest($3::text::timestamptz - jobq.clock(), '0'))::text`;
 const NEXT_DUE = `SELECT jobq._next_start($1::text::text[], $2::text::timestamptz,
@@ -97,7 +97,7 @@ class Inline {
 		if (error instanceof Snooze) {
 			const coolDown = coolDownOf(run, error);
 			if (coolDown) await this.ask(COOL_DOWN, ...coolDown);
-			await this.call(run, RELEASE, [error.delay]);
+			await this.call(run, RELEASE, [error.delay, error.reason ? fit([error.reason]) : null]);
 		} else if (!(error instanceof LeaseEnded)) {
 			if (!(error instanceof RetryIn || error instanceof Discard)) this.errors.push(error);
 			const delay = error instanceof RetryIn ? error.delay : null;

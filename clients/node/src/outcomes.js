@@ -15,14 +15,15 @@ class Snooze extends Error {
 	constructor(delay, options = {}, ...more) {
 		const isReason = typeof options === 'string' || options instanceof Error;
 		const given = isReason ? { reason: options.message ?? options } : options;
-		const { reason = 'snoozed', coolDown = null, ...unknown } = given;
-		super(reason);
+		const { reason = null, coolDown = null, ...unknown } = given;
+		super(reason ?? 'snoozed');
 		refuseUnknown(unknown, 'reason, coolDown');
 		if (more.length > 0) throw new TypeError('write new Snooze(delay, { reason, coolDown })');
 		if (![null, 'queue', 'group'].includes(coolDown)) {
 			refuse(coolDown, 'coolDown', "'queue' or 'group'");
 		}
 		this.name = 'Snooze';
+		this.reason = reason === null ? null : this.message;
 		this.coolDown = coolDown;
 		this.delay = interval(delay, 'the delay of Snooze');
 	}

@@ -250,7 +250,8 @@ class Runner {
 
 	#report(run, error) {
 		if (error instanceof Snooze) {
-			this.results.release(run, error.delay, fit([error.message]), coolDownOf(run, error));
+			const reason = error.reason ? fit([error.reason]) : null;
+			this.results.release(run, error.delay, reason, coolDownOf(run, error));
 			if (run.queue.cooling > 0) this.releaseWaiting([run.queue]);
 		} else if (run.reason === 'cancelled') {
 			this.results.fail(run, 'cancelled');

@@ -9,7 +9,7 @@ const { Connection } = require('./connection');
 const { Log } = require('./log');
 const { handlerOf } = require('./perform');
 const { refuseUnknown, interval } = require('./values');
-const { Worker } = require('./worker');
+const { Worker, LONGEST_WAIT } = require('./worker');
 
 const LONGEST = 60000;
 
@@ -59,7 +59,7 @@ async function runInWorker(database, definitions, queues, ahead) {
 	const worker = new Worker(database, {
 		queues: Object.fromEntries(queues.map((queue) => [queue, 10])),
 		name: 'runAll',
-		wait: 20,
+		[LONGEST_WAIT]: 20,
 		signals: false,
 		logger,
 	});

@@ -18,11 +18,13 @@ const { Limits } = require('./limits');
 const { Log } = require('./log');
 const { Stuck } = require('./outcomes');
 const { takeSignals } = require('./signals');
-const { refuseUnknown } = require('./values');
+const { refuse, refuseUnknown } = require('./values');
 
 const OPTIONS =
-	'queues, name, health, stopAfter, stuckAfter, prefetch, wait, signals, logger, untilEmpty, ' +
-	'maxJobs, maxMemory, version';
+	'queues, name, health, stopAfter, stuckAfter, prefetch, poll, signals, logger, untilEmpty, ' +
+	'maxJobs, maxMemory, version, groups, sessionLiveness';
+// An option for runAll(): the longest wait of a claim, so that its worker stops sooner.
+const LONGEST_WAIT = Symbol('longestWait');
 const STOP_AFTER = 25000;
 const STUCK_AFTER = 10000;
 const STOP_GRACE = 3000; // what handlers have after the abort signal
@@ -38,6 +40,7 @@ const EXTENSION = `SELECT extname FROM pg_extension
 class Worker {
 	#database;
 	#options;
+	#claiming; // the options for claims
 	#definitions = new Handlers();
 	#queues;
 	#log;
@@ -64,7 +67,10 @@ class Worker {
 			stopAfter = STOP_AFTER,
 			stuckAfter = STUCK_AFTER,
 			prefetch = 1000,
-			wait = true,
+			poll = false,
+			[LONGEST_WAIT]: longestWait = poll ? 0 : Infinity,
+			groups = null,
+			sessionLiveness = false,
 			signals = true,
 			logger,
 			untilEmpty,
@@ -89,8 +95,10 @@ class Worker {
 		if (![stopAfter, stuckAfter].every((ms) => typeof ms === 'number' && ms >= 0)) {
 			throw new RangeError('stopAfter and stuckAfter are numbers of milliseconds, 0 or more');
 		}
+		if (![null, 'big', 'small'].includes(groups)) refuse(groups, 'groups', "'big' or 'small'");
+		this.#claiming = { longestWait, groups, sessionLiveness };
 		this.#database = database;
-		this.#options = { name, version, health, stopAfter, stuckAfter, wait, signals };
+		this.#options = { name, version, health, stopAfter, stuckAfter, signals };
 		this.#queues = Object.entries(queues).map((entry) => new Slots(...entry, prefetch));
 		for (const slots of this.#queues) {
 			const other = this.#queues.find((one) => one !== slots && slots.matches(one.name));
@@ -176,11 +184,14 @@ class Worker {
 		const results = new Results(connections[1], this.#log, (run) => runner.settled(run));
 		const { name, version } = this.#options;
 		const report = new Report(connections[0], name, this.#queues, version);
+		const { longestWait, groups, sessionLiveness } = this.#claiming;
+		connections[0].sessionLiveness = sessionLiveness;
 		const claims = new Claims(connections[0], {
 			name,
 			report,
 			queues: this.#queues,
-			mayWait: this.#options.wait,
+			longestWait,
+			groups,
 			mayClaim: () => results.unsent < MAX_UNSENT,
 			log: this.#log,
 			received: (runs, size, now) => runner.receive(runs, size, now),
@@ -226,6 +237,13 @@ class Worker {
 				throw new Error('this database has no jobq: run CREATE EXTENSION jobq in it');
 			}
 			this.#claims.atRouter = rows[0][0] === 'jobq_router';
+			const { sessionLiveness, pooled } = this.#connections[0];
+			if (sessionLiveness && (pooled || this.#claims.atRouter)) {
+				throw new Error(
+					`session liveness does not work behind a ${pooled ? 'pooler' : 'router'}, ` +
+						'whose sessions do not end with the worker: connect directly, or turn it off',
+				);
+			}
 			this.#checked = true;
 			return;
 		}
@@ -313,4 +331,4 @@ class Worker {
 	}
 }
 
-module.exports = { Worker };
+module.exports = { Worker, LONGEST_WAIT };

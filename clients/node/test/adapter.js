@@ -73,7 +73,7 @@ const actions = {
 		throw new jobq.Discard(odd(reason));
 	},
 	snooze: (delay) => {
-		throw new jobq.Snooze(delay);
+		throw new jobq.Snooze(...[delay].flat());
 	},
 	cool_down: ([delay, coolDown]) => {
 		throw new jobq.Snooze(delay, { coolDown });
@@ -162,6 +162,15 @@ async function follow({ job, after }) {
 	tell(followed);
 }
 
+async function subscribe({ queue, events }) {
+	const subscription = await jobq.subscribe(pool, queue, { events });
+	(async () => {
+		for await (const { event, jobId } of subscription) {
+			tell({ event: 'reported', kind: event, job: jobId });
+		}
+	})().catch(console.error);
+}
+
 function strict(payload) {
 	if (!Array.isArray(payload)) throw new TypeError('the payload is not an array');
 	return payload;
@@ -248,6 +257,7 @@ const commands = {
 	client: (c) => within(c, (tx) => useClient(tx, c)),
 	run_all: (c) => within({ end: 'rollback' }, (tx) => runInTransaction(tx, c)),
 	follow: (c) => void follow(c),
+	subscribe,
 	middleware: addMiddleware,
 	health: () => worker.health(),
 	start: ({ queues, options: { urls, also, declare = [], chunk, processes, ...options } }) => {

@@ -181,6 +181,8 @@ test('the README', async (t) => {
 	await play(next('Follow the log of a job'), scope);
 	assert.deepEqual([written.length, written[2]], [3, 'id: 3\ndata: light\n\n']);
 	assert.deepEqual(await sql('SELECT cost FROM jobq.job($1)', [scope.jobId]), [{ cost: 230 }]);
+	await play(next('Subscribe to the events of a queue'), scope);
+	assert.equal(written.at(-1), `job ${scope.id} is dead: no such address`);
 	await play(next('Handle many jobs at once'), scope);
 	const [text, blank] = await scope.index.enqueueMany(pool, ['tea', '']);
 	await untilJobs([text], 'completed');

@@ -144,7 +144,7 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
     elif kind == "discard":
         raise jobq.Discard(odd(value))
     elif kind == "snooze":
-        raise jobq.Snooze(value)
+        raise jobq.Snooze(*value) if isinstance(value, list) else jobq.Snooze(value)
     elif kind == "progress":
         job.progress(value)
     elif kind == "log":
@@ -350,6 +350,21 @@ def follow(job_id: int, after: int) -> None:
     tell(event="followed", lines=len(lines), last=lines[-1].line)
 
 
+def report(subscription: Any) -> None:
+    def told(event: jobq.Event) -> None:
+        tell(event="reported", kind=event.event, job=event.job_id and str(event.job_id))
+
+    async def read() -> None:
+        async for event in subscription:
+            told(event)
+
+    if THREADS:
+        for event in subscription:
+            told(event)
+    else:
+        asyncio.run(read())
+
+
 def perform(command: dict[str, Any]) -> Any:
     cmd = command["cmd"]
     name = command.get("queue")
@@ -387,6 +402,10 @@ def perform(command: dict[str, Any]) -> Any:
         return transact(driver, URL, lambda db: run_in_transaction(db, command), True)
     if cmd == "follow":
         threading.Thread(target=follow, args=(int(command["job"]), command["after"])).start()
+        return None
+    if cmd == "subscribe":
+        subscription = jobq.subscribe(URL, name, events=command.get("events"))
+        threading.Thread(target=report, args=(subscription,), daemon=True).start()
         return None
     if cmd == "middleware":
         jobq.around_enqueue(seal)

@@ -79,6 +79,7 @@ def test_the_examples(db, tmp_path, monkeypatch, capsys):
     with working(names["newsletter"], names["send_sms"]):
         until(lambda: mail.column("state", "name = 'send_sms'") == ["delayed", "delayed", "dead"])
         until(lambda: mail.column("progress", "name = 'newsletter'") == [{"sent": 1}])
+    assert next(names["alerts"]()) == "send_sms is dead: no number"
     answer = names["complete"].enqueue(db, "Why?")
     names["index"].enqueue_many(db, ["one", ""])
     with working(names["complete"], names["index"]):

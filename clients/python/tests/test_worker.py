@@ -779,7 +779,7 @@ def test_without_waiting_in_the_server(db, queue, jobs):
     @jobq.job(queue=queue)
     def nothing(payload): ...
 
-    with working(nothing, wait=False) as worker:
+    with working(nothing, poll=True) as worker:
         until(lambda: worker.health()["last_claim_seconds"] is not None)
         nothing.enqueue_many(db, [0] * 50)
         assert set(jobs.states()) == {"completed"}

@@ -1,8 +1,10 @@
 """Workers and producers for jobq, the job queue inside PostgreSQL."""
 
 from ._client import (
+    JobCounts,
     JobInfo,
     cancel,
+    count_jobs,
     create_queue,
     find_job,
     get_job,
@@ -16,6 +18,7 @@ from ._follow import LogLine, follow
 from ._job import Job
 from ._middleware import NewJob, around_enqueue, around_job, remove_middleware
 from ._producer import close_batch, signal
+from ._subscribe import Event, subscribe
 from ._worker import Worker
 from .errors import Child, ChildFailed, Discard, RetryIn, ServerError, Snooze, Stuck
 
@@ -24,7 +27,9 @@ __all__ = [
     "ChildFailed",
     "Definition",
     "Discard",
+    "Event",
     "Job",
+    "JobCounts",
     "JobInfo",
     "LogLine",
     "NewJob",
@@ -37,6 +42,7 @@ __all__ = [
     "around_job",
     "cancel",
     "close_batch",
+    "count_jobs",
     "create_queue",
     "find_job",
     "follow",
@@ -48,5 +54,6 @@ __all__ = [
     "resume_queue",
     "retry",
     "signal",
+    "subscribe",
     "wait_job",
 ]

@@ -57,6 +57,9 @@ def add_worker_arguments(parser: argparse.ArgumentParser) -> None:
     add("--stop-after", type=float, metavar="SECONDS", help="what jobs have after SIGTERM (25)")
     add("--processes", type=_positive, metavar="N", help="run handlers in so many child processes")
     add("--prefetch", type=int, metavar="N", help="claim at most so many jobs ahead (1000)")
+    add("--groups", choices=["big", "small"], help="take only jobs of big groups, or the others")
+    add("--session-liveness", action="store_true", help="free its groups when its connection ends")
+    add("--poll", action="store_true", help="ask for jobs once a second instead of waiting")
     add("--until-empty", action="store_true", help="exit when no job is ready")
     add("--max-jobs", type=_positive, metavar="N", help="exit after so many jobs")
     add("--max-memory", type=_bytes, metavar="SIZE", help="exit above this memory, such as 500MB")
@@ -65,7 +68,7 @@ def add_worker_arguments(parser: argparse.ArgumentParser) -> None:
 def worker_options(parsed: Mapping[str, Any]) -> dict[str, Any]:
     """The arguments of `Worker` that the command line has given."""
     names = ["name", "health", "stop_after", "processes", "prefetch"]
-    names += ["until_empty", "max_jobs", "max_memory"]
+    names += ["until_empty", "max_jobs", "max_memory", "groups", "session_liveness", "poll"]
     options = {name: parsed[name] for name in names if parsed[name] is not None}
     return {**options, "queues": dict(parsed["queue"] or ()) or None}
 

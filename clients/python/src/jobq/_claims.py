@@ -11,6 +11,7 @@ import random
 import threading
 import time
 from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 from . import _dequeue, _text
 from ._connection import Connection, Url
@@ -46,6 +47,14 @@ class Unusable(Exception):
     """The database cannot be used by a worker, now or later."""
 
 
+class ClaimOptions(NamedTuple):
+    """The options of `Worker` that say how it claims jobs."""
+
+    poll: bool
+    groups: str | None
+    session_liveness: bool
+
+
 def extend_leases(
     connection: Connection, runs: Sequence[Run], now: float, timeout: float
 ) -> list[tuple[Run, str]]:
@@ -69,13 +78,14 @@ class Claims(threading.Thread):
         definitions: Definitions,
         slots: Slots,
         results: Results,
-        wait: bool,
+        options: ClaimOptions,
         stuck_after: float,
         limits: Limits,
         finish: Callable[[Exception | None], None],
     ) -> None:
         super().__init__(name="jobq claims", daemon=True)
         self.connection = Connection(url, "claims")
+        self.connection.session_liveness = options.session_liveness
         self.last_claim: float | None = None
         self.unknown: set[str] = set()  # names of jobs for which this worker has no handler
         self.checked = False  # the server has answered that it has jobq
@@ -88,7 +98,8 @@ class Claims(threading.Thread):
         self._all_async = all(definition.is_async for definition in definitions.values())
         self._slots = slots
         self._results = results
-        self._may_wait = wait
+        self._poll = options.poll
+        self._groups = options.groups
         self._limits = limits
         self._finish = finish  # stops the worker, which then raises the error if there is one
         self.claiming = False  # a claim is under way, or a wait for jobs
@@ -142,6 +153,12 @@ class Claims(threading.Thread):
         if extension is None:
             raise Unusable("this database has no jobq: run CREATE EXTENSION jobq in it")
         self._at_router = extension == "jobq_router"
+        if self.connection.session_liveness and (self.connection.pooled or self._at_router):
+            between = "pooler" if self.connection.pooled else "router"
+            raise Unusable(
+                f"session liveness does not work behind a {between}, whose sessions do not end with"
+                " the worker: connect directly, or turn it off"
+            )
 
     def _watch(self, now: float) -> None:
         """Ends the worker if a queue has no slot left that works."""
@@ -235,7 +252,7 @@ class Claims(threading.Thread):
 
     def _wait_timeout(self, queues: list[Queue], now: float) -> float:
         """How long a claim may wait for a job, in seconds."""
-        if not self._may_wait or self._in_trouble(queues):
+        if self._poll or self._in_trouble(queues):
             return 0
         if len(queues) > WINDOW:  # the other queues are not seen meanwhile
             return 0.1 if self._empty_windows * WINDOW >= len(queues) else 0
@@ -276,6 +293,7 @@ class Claims(threading.Thread):
             f"{wait_timeout:.3f} s",
             _text.array(capacities),
             _text.array(q.group_batch() for q in window),
+            self._groups,
         )
         self._idle = False
         timeout = self._time_for_answer(wait_timeout)
@@ -292,7 +310,7 @@ class Claims(threading.Thread):
         if not count:
             self._empty_windows += 1
             self._idle = wait_timeout == CLAIM_WAIT and not self._slots.claimed
-            if not self._may_wait:
+            if self._poll:
                 self._slots.wants_jobs.wait(max(0.0, min(1, self._next_heartbeat - now)))
             return
         self._empty_windows = 0
@@ -326,8 +344,9 @@ class Claims(threading.Thread):
         """Waits as an idle worker, and claims the job at once if one comes."""
         seconds = RETRY_QUEUE if len(queues) < len(self._slots.queues) else IDLE_WAIT
         self._idle = False  # after an error, a claim comes first
+        names = [q.name for q in queues]
         try:
-            self._idle = not _dequeue.wait(self.connection, (q.name for q in queues), seconds)
+            self._idle = not _dequeue.wait(self.connection, names, seconds, self._groups)
         except ServerError as error:
             self._find_refused(queues, error, time.monotonic())
             return

@@ -16,6 +16,7 @@ from . import _drivers
 from ._drivers import Steps
 from ._producer import AsyncConnection, Key, arguments, as_text, check_names
 from ._text import Interval
+from .errors import ServerError
 
 A = ParamSpec("A")
 T = TypeVar("T")
@@ -66,6 +67,17 @@ class JobInfo:
     @property
     def ended(self) -> bool:
         return self.state in ("completed", "dead", "cancelled", "expired")
+
+
+class JobCounts(TypedDict):
+    """How many jobs of a queue are in each state."""
+
+    ready: int
+    delayed: int
+    suspended: int
+    pending: int
+    active: int
+    dead: int
 
 
 class QueueOptions(TypedDict, total=False):
@@ -174,6 +186,19 @@ def wait_job(job_id: int, timeout: float = 30) -> Steps[JobInfo | None]:
         yield min(pause, left)
         pause = min(pause * 2, 0.5)
     return job
+
+
+@_OnConnection
+def count_jobs(queue: str) -> Steps[JobCounts]:
+    """Returns how many jobs are in each state. Raises `ServerError` if there is no such queue."""
+    states = ", ".join(JobCounts.__annotations__)
+    sql = f"SELECT to_json(c)::text FROM (SELECT {states} FROM jobq.queues WHERE queue = {{}}) c"
+    rows = yield sql, [queue]
+    if not rows:
+        message = f'queue "{queue}" does not exist, or this role has no privilege on it'
+        raise ServerError("42704", message)
+    counts: JobCounts = json.loads(rows[0][0])
+    return counts
 
 
 def _create_queue(name: str, **options: Unpack[QueueOptions]) -> Steps[bool]:

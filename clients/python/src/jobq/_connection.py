@@ -99,6 +99,7 @@ class Connection:
         self._pause = 0.0
         self.problem: str | None = None  # why calls fail, until one succeeds
         self.pooled = False  # each transaction may get another session
+        self.session_liveness = False  # the groups of each new session are free as soon as it ends
         self._session_changes = False  # an error has revealed a pooler that looks like a server
         self._prepared: dict[str, bytes] = {}  # the names of the statements that the session keeps
 
@@ -124,10 +125,15 @@ class Connection:
         try:
             self._begin(5, connection.pgconn.send_query, b"SELECT pg_backend_pid()")
             pid = self._await(self._read)[0][0]
+            # Most poolers tell their clients a process id of their own making.
+            self.pooled = self._session_changes or pid != str(connection.pgconn.backend_pid)
+            if self.session_liveness and self.pooled:  # its other clients would get the setting
+                log.warning("session liveness is off behind a pooler")
+            elif self.session_liveness:
+                self._begin(5, connection.pgconn.send_query, b"SET jobq.session_liveness = on")
+                self._await(self._read)
         except ServerError as error:
             raise self._lost(error) from None
-        # Most poolers tell their clients a process id of their own making.
-        self.pooled = self._session_changes or pid != str(connection.pgconn.backend_pid)
         return connection
 
     def close(self) -> None:

@@ -14,12 +14,12 @@ MAX_BYTES = 4_000_000  # of one claim, and of the jobs of a queue that wait for 
 CLAIM_WAIT = 1.0  # seconds that a claim waits for a job at most. After that, the worker is idle
 IDLE_WAIT = 30.0  # seconds that an idle worker waits with one call
 
-# Gets the queues, max_jobs, worker, wait, max_each and group_batch_each of jobq._dequeue_any.
+# Gets the queues, max_jobs, worker, wait, max_each, group_batch_each and groups of _dequeue_any.
 # Behind a pooler, the server parses and plans each call, so it is as short as possible.
-CLAIM = f"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, NULL, $5, {MAX_BYTES}, $6)"
+CLAIM = f"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5, {MAX_BYTES}, $6)"
 # Claims no job, but raises the error with which the server would refuse a claim.
 PROBE = "SELECT jobq._dequeue_any($1, 1, NULL, NULL, NULL, NULL, NULL, '{0}', NULL, NULL)"
-_WAIT = "CALL jobq.wait($1, $2, NULL, NULL)"
+_WAIT = "CALL jobq.wait($1, $2, $3, NULL)"
 _EXTENSION = (
     "SELECT extname FROM pg_extension"
     " WHERE extname = 'jobq' OR extname = 'jobq_router' AND extnamespace = to_regnamespace('jobq')"
@@ -51,11 +51,13 @@ def _value(text: str) -> Any:
         return Unreadable(f"Python cannot read the JSON: {error}")
 
 
-def wait(connection: Connection, queues: Iterable[str], seconds: float) -> bool:
+def wait(
+    connection: Connection, queues: Iterable[str], seconds: float, groups: str | None = None
+) -> bool:
     """Returns whether a queue probably has a job. Unlike a claim, it waits without a snapshot."""
     if connection.pooled:  # other clients may be waiting for the session
         seconds = min(seconds, CLAIM_WAIT)
-    call = _text.array(queues), f"{seconds:.3f} s"
+    call = _text.array(queues), f"{seconds:.3f} s", groups
     rows = connection.query(_WAIT, *call, timeout=seconds + 5)
     return rows[0][0] is not None
 

@@ -187,4 +187,5 @@ class _Inline:
         else:
             if outcome.cool_down is not None:
                 self._ask(COOL_DOWN, *outcome.cool_down, outcome.delay)
-            self._ask(f"SELECT jobq.release({_JOB}, $3::interval)::text", *job, outcome.delay)
+            sql = f"SELECT jobq.release({_JOB}, $3::interval, $4)::text"
+            self._ask(sql, *job, outcome.delay, outcome.reason)

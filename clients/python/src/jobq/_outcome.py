@@ -32,10 +32,11 @@ COOL_DOWN = "SELECT jobq.cool_down($1, least($3::text::interval, '1 day'), $2)::
 
 
 def snoozed(run: Run, snooze: Snooze) -> Release:
+    reason = fit([snooze.reason]) if snooze.reason else None
     if snooze.cool_down is None:
-        return Release(snooze.delay)
+        return Release(snooze.delay, reason)
     group = run.group_key if snooze.cool_down == "group" else ""
-    return Release(snooze.delay, cool_down=(run.queue, group))
+    return Release(snooze.delay, reason, cool_down=(run.queue, group))
 
 
 class NoHandler(Exception):

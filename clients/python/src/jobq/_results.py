@@ -285,6 +285,8 @@ class Results(threading.Thread):
             run.outcome = outcome._replace(error=fit([text]))
         elif bad_data and type(outcome) is Fail and outcome.retry_in is not None:
             run.outcome = Fail(fit([str(error), outcome.error]))
+        elif bad_data and type(outcome) is Release and outcome.reason is not None:
+            run.outcome = outcome._replace(reason=None)
         elif bad_data and type(outcome) is Release:
             run.outcome = Fail(fit([str(error)]))
         else:

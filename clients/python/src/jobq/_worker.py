@@ -12,10 +12,10 @@ import time
 import types
 import uuid
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any
+from typing import Any, Literal
 
 from . import _runner, _signals
-from ._claims import Claims
+from ._claims import ClaimOptions, Claims
 from ._connection import Url
 from ._definition import Definition
 from ._handlers import Definitions
@@ -87,7 +87,12 @@ class Worker:
     The view `jobq.workers` shows `version`, that of the application. The default is the value of
     the environment variable JOBQ_APP_VERSION.
 
-    If jobs are quick, up to `prefetch` of each queue are claimed before a slot is free.
+    If jobs are quick, up to `prefetch` of each queue are claimed before a slot is free. With
+    `poll`, the worker asks for jobs once a second instead of waiting for them.
+
+    With `groups`, it takes only the jobs of groups above the `isolate_above` of their queue, or
+    only the others. With `session_liveness`, other workers get its groups as soon as its connection
+    ends. Behind a pooler or a router, that is an error.
 
     With `processes`, handlers run in so many child processes, one job at a time in each. A process
     is killed if its handler ignores an abort for 2 seconds, and replaced above `max_memory`.
@@ -106,7 +111,9 @@ class Worker:
         stuck_after: float = 10,
         prefetch: int = 1000,
         processes: int | None = None,
-        wait: bool = True,
+        poll: bool = False,
+        groups: Literal["big", "small"] | None = None,
+        session_liveness: bool = False,
         until_empty: bool = False,
         max_jobs: int | None = None,
         max_memory: int | None = None,
@@ -114,6 +121,8 @@ class Worker:
         found = find_jobs(jobs)
         if prefetch < 0 or (processes is not None and processes < 1):
             raise ValueError("prefetch must be 0 or more, and processes 1 or more")
+        if groups not in (None, "big", "small"):
+            raise ValueError(f'groups is "big" or "small", not {groups!r}')
         queues = queues or {
             definition.queue: processes or CONCURRENCY for definition in found.values()
         }
@@ -143,7 +152,7 @@ class Worker:
             found,
             self._slots,
             self._results,
-            wait,
+            ClaimOptions(poll, groups, session_liveness),
             stuck_after,
             limits,
             self._finish,

@@ -15,6 +15,8 @@ class Snooze(Exception):
 
     `raise jobq.Snooze("5 min")` or `raise jobq.Snooze(minutes=5)`
 
+    While the job waits, the SQL function `explain_job` shows the `reason`.
+
     With `cool_down`, no other job of the "queue", or of the job's "group", starts in this time
     either, for at most a day. That is for a service that says "too many requests".
     """
@@ -22,6 +24,7 @@ class Snooze(Exception):
     def __init__(
         self,
         delay: Interval | None = None,
+        reason: str | None = None,
         *,
         cool_down: Literal["queue", "group"] | None = None,
         **parts: float,
@@ -29,9 +32,12 @@ class Snooze(Exception):
         if cool_down not in (None, "queue", "group"):
             raise ValueError(f'cool_down is "queue" or "group", not {cool_down!r}')
         for option in parts.keys() - _UNITS:
-            raise TypeError(f"Snooze has no option {option}; it has cool_down, minutes and so on")
+            raise TypeError(
+                f"Snooze has no option {option}; it has reason, cool_down, minutes, ..."
+            )
         if (delay is None) == (not parts):
             raise TypeError("Snooze needs one delay, such as '5 min' or minutes=5, and not None")
+        self.reason = None if reason is None else str(reason)
         self.cool_down = cool_down
         self.delay = interval(datetime.timedelta(**parts) if delay is None else delay)
         super().__init__(f"again in {self.delay}")
@@ -104,7 +110,7 @@ TRANSIENT = ("53", "57", "40001", "40P01", "55P03")
 
 
 class ServerError(Exception):
-    """PostgreSQL has refused a statement of the worker."""
+    """PostgreSQL has refused a request of the library."""
 
     def __init__(self, sqlstate: str, message: str) -> None:
         self.sqlstate = sqlstate

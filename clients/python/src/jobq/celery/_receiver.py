@@ -279,7 +279,7 @@ class Receiver(threading.Thread):
     def _claim(
         self, connection: Connection, queues: list[str], most: int, wait: float
     ) -> list[Claimed]:
-        call = (_text.array(queues), str(most), self._worker, f"{wait:.3f} s", None, None)
+        call = (_text.array(queues), str(most), self._worker, f"{wait:.3f} s", None, None, None)
         return _dequeue.read(connection.query(_dequeue.CLAIM, *call, timeout=wait + 5)[0][0])
 
     def _hold(self, claimed: list[Claimed]) -> list[Delivery]:

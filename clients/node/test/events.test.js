@@ -1,0 +1,47 @@
+// Subscriptions to the events of a queue.
+'use strict';
+
+const test = require('node:test');
+const assert = require('node:assert/strict');
+const { defineJob, subscribe } = require('..');
+const { sql, queue } = require('./support');
+
+const db = { query: sql };
+
+test('an event has the columns of events(), and earlier ones are left out', async (t) => {
+	const name = await queue(t, "events => '{all}'");
+	const job = defineJob('mail', { queue: name });
+	await job.enqueue(db, {}, { delay: '1 day' });
+	const events = await subscribe(db, name, { events: ['waiting', 'retrying'] });
+	const id = await job.enqueue(db, {}, { maxAttempts: 2 });
+	await sql("SELECT jobq.fail(job_id, token, 'full', '90 s') FROM jobq.dequeue($1)", [name]);
+	assert.equal((await events.next()).value.jobId, id);
+	const { position, at, delay, ...rest } = (await events.next()).value;
+	assert.ok(position > 0 && at instanceof Date && delay > 80000 && delay <= 90000);
+	assert.deepEqual(rest, {
+		...{ queue: name, event: 'retrying', jobId: id, name: 'mail', attempt: 1, maxAttempts: 2 },
+		...{ groupKey: null, error: 'full', count: null, duration: null, result: null },
+	});
+});
+
+test('a subscriber learns of a loss before its first event', async (t) => {
+	const name = await queue(t, "events => '{waiting,dead}'");
+	const events = await subscribe(db, name, { events: ['dead'] });
+	await defineJob('mail', { queue: name }).enqueueMany(db, new Array(5000).fill(0));
+	assert.equal((await events.next()).value.event, 'lost');
+});
+
+test('a subscription that is refused says why, and fails no other', async (t) => {
+	const name = await queue(t, "events => '{dead}'");
+	const [, missing, unreported, misspelt, right] = await Promise.allSettled([
+		subscribe(db, name), // the others share the next query
+		subscribe(db, 'missing'),
+		subscribe(db, name, { events: ['completed'] }),
+		subscribe(db, name, { events: ['death'] }),
+		subscribe(db, name, { signal: globalThis.AbortSignal.abort() }),
+	]);
+	assert.equal(missing.reason.code, '42704');
+	assert.match(unreported.reason.message, /alter_queue\('queue .*', events => '{dead,completed}'/);
+	assert.match(misspelt.reason.message, /some of waiting, active/);
+	assert.equal((await right.value.next()).done, true);
+});

@@ -1,0 +1,62 @@
+"""Subscriptions to the events of a queue, and the connection that they share with `follow`."""
+
+from __future__ import annotations
+
+import concurrent.futures
+import datetime
+import subprocess
+import sys
+
+import pytest
+
+import jobq
+
+# Forks while the parent has a thread that reads. As under uWSGI, no hook of the library is called.
+FORK = """
+import os, signal, sys
+import psycopg
+
+os.register_at_fork = lambda **hooks: None
+import jobq
+
+events = jobq.subscribe("", sys.argv[1])
+with psycopg.connect() as db:
+    db.execute("SELECT jobq.enqueue(%s)", [sys.argv[1]])
+child = os.fork()
+signal.alarm(60)
+os.write(1, f"{next(iter(events)).event} ".encode())
+if child:
+    os.wait()
+os._exit(0)
+"""
+
+
+def test_an_event_has_the_columns_of_events_and_earlier_ones_are_left_out(db, queue):
+    jobq.create_queue(db, queue, events=["all"])
+    db.execute("SELECT jobq.enqueue(%s, delay => '1 day')", [queue])
+    events = iter(jobq.subscribe("", queue, events=["waiting", "retrying"]))
+    job_id = db.execute("SELECT jobq.enqueue(%s, name => 'mail')", [queue]).fetchone()[0]
+    db.execute("SELECT jobq.fail(job_id, token, 'full', '90 s') FROM jobq.dequeue(%s)", [queue])
+    assert next(events).job_id == job_id
+    event = next(events)
+    assert (event.event, event.name, event.attempt, event.error) == ("retrying", "mail", 1, "full")
+    assert datetime.timedelta(seconds=80) < event.delay <= datetime.timedelta(seconds=90)
+    assert event.at.tzinfo and event.duration is None
+
+
+def test_a_subscription_that_is_refused_says_why_and_fails_no_other(db, queue):
+    jobq.create_queue(db, queue, events=["dead"])
+    with pytest.raises(ValueError, match="some of waiting, active"):
+        jobq.subscribe("", queue, events="dead")
+    with pytest.raises(ValueError, match=r"alter_queue\('q.*', events => '{dead,completed}'"):
+        jobq.subscribe("", queue, events=["completed"])
+    with concurrent.futures.ThreadPoolExecutor() as threads:
+        missing, right = [threads.submit(jobq.subscribe, "", name) for name in ("missing", queue)]
+    assert missing.exception().sqlstate == "42704"
+    assert right.exception() is None
+
+
+def test_a_subscription_works_in_both_processes_after_a_fork(db, queue):
+    jobq.create_queue(db, queue, events=["waiting"])
+    said = subprocess.check_output([sys.executable, "-c", FORK, queue], text=True, timeout=100)
+    assert said.split() == ["waiting", "waiting"]
