@@ -27,4 +27,4 @@ def hash_file(payload, job):
         ).stdout.split()[0]
 
 
-jobq.Worker(jobs=[hash_file], queues={"demo": 4}, name=sys.argv[1]).run()
+jobq.Worker(jobs=[hash_file], queues={"demo": 4}, name=sys.argv[1]).run_until_signal()

@@ -86,7 +86,7 @@ def main():
         threading.Thread(
             target=measure, args=(service, options.seconds, worker), daemon=True
         ).start()
-    worker.run()
+    worker.run_until_signal()
 
 
 if __name__ == "__main__":

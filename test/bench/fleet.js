@@ -44,7 +44,7 @@ async function produce(pool, duration) {
 async function main() {
 	const pool = new pg.Pool({ max: 4 });
 	for (let n = 0; n < workers; n++) {
-		new Worker({}, { queues: { q: 10 }, name: `worker ${n}`, signals: false }).handle(job, () => sleep(50)).run();
+		new Worker({}, { queues: { q: 10 }, name: `worker ${n}` }).handle(job, () => sleep(50)).run();
 	}
 	await produce(pool, WARM_UP);
 	calls.clear();
