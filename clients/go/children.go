@@ -56,7 +56,7 @@ func Run[R, T any](ctx context.Context, job *Job, step string, child Kind[T], pa
 // *ChildFailed unless all have completed. The results of the others are returned all the same.
 func RunMany[R, T any](ctx context.Context, job *Job, step string, child Kind[T], payloads []T,
 	options ...Option) ([]R, error) {
-	children, err := onceByName(job, step, func(step string) ([]Child, error) {
+	children, err := onceByName(ctx, job, step, func(step string) ([]Child, error) {
 		return child.runChildren(ctx, job, step, payloads, options)
 	})
 	if err != nil {
@@ -102,7 +102,7 @@ func (k Kind[T]) asChildren(ctx context.Context, payloads []T, options []Option,
 	send func(context.Context, []byte) error) error {
 	each, jobs := make([]*arguments, len(payloads)), make([]*NewJob, len(payloads))
 	for i, payload := range payloads {
-		a, err := k.arguments(ctx, "enqueue", []T{payload}, options)
+		a, err := k.arguments("enqueue", []T{payload}, options)
 		if err != nil {
 			return err
 		}
@@ -111,7 +111,7 @@ func (k Kind[T]) asChildren(ctx context.Context, payloads []T, options []Option,
 			return err
 		}
 	}
-	return ofEnqueues.run(ctx, append([]*NewJob{}, jobs...), func(ctx context.Context) error {
+	return runInside(ctx, k.aroundEnqueue, append([]*NewJob{}, jobs...), func(ctx context.Context) error {
 		elements := make([]map[string]any, len(jobs))
 		for i, job := range jobs {
 			elements[i] = each[i].describe(job.Headers)

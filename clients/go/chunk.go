@@ -174,7 +174,7 @@ func (w *Worker) runChunk(first *Job, m *many) {
 	c, q := w.gather(first, m), first.q
 	var members []*member
 	for _, lease := range c.leases {
-		if w.stops > 0 || q.cooling > 0 {
+		if w.stopping || q.cooling > 0 {
 			w.abort(lease[0], "stop")
 		}
 		for i := 0; i < len(lease) && lease[i].reason == ""; i++ {
@@ -230,15 +230,15 @@ func (c *chunk) run(w *Worker, members []*member) {
 		}
 	}
 	if len(joined) > 0 {
-		go c.callFunction(w.base, joined) // runtime.Goexit must not end the slot
+		go c.callFunction(joined) // runtime.Goexit must not end the slot
 	} else {
 		close(c.answered)
 	}
 	ended.Wait()
 }
 
-func (c *chunk) callFunction(base context.Context, joined []*member) {
-	ctx, cancel := context.WithCancel(inherited{base})
+func (c *chunk) callFunction(joined []*member) {
+	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
 		for _, one := range joined {
 			<-one.job.ctx.Done()

@@ -104,7 +104,7 @@ func (r *request) queueOf(name string) (pattern *queue) {
 // nextRequest returns what to ask for now, or nil if there is capacity for nothing. The queues take
 // turns to be the first. The caller has locked the worker.
 func (w *Worker) nextRequest(now time.Time) *request {
-	if w.stops > 0 || w.limits.reached || len(w.out)+w.sending > maxUnsent {
+	if w.stopping || w.limits.reached || len(w.out)+w.sending > maxUnsent {
 		return nil
 	}
 	most := w.prefetch
@@ -177,7 +177,7 @@ func (w *Worker) claimJobs() {
 		if jobless {
 			w.nextHeartbeat = time.Time{}
 		}
-		if jobless && !allowed && w.stops == 0 {
+		if jobless && !allowed && !w.stopping {
 			w.stop()
 		}
 		mayEnd := jobless && w.limits.untilEmpty
@@ -337,7 +337,7 @@ func (w *Worker) accept(jobs []*Job) {
 		}
 		q.fed = job.claimed
 		q.ready = append(q.ready, job)
-		if w.stops == 0 && q.running < q.slots {
+		if !w.stopping && q.running < q.slots {
 			q.running++
 			w.slots.Add(1)
 			select {

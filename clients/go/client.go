@@ -101,7 +101,7 @@ func Retry(ctx context.Context, db DB, id int64) (retried bool, err error) {
 func WaitJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 	for pause := 10 * time.Millisecond; ; pause = min(2*pause, 500*time.Millisecond) {
 		// A driver closes its connection if the context ends during a statement.
-		job, err := GetJob(inherited{ctx}, db, id)
+		job, err := GetJob(endless{ctx}, db, id)
 		if err != nil || job.Ended() {
 			return job, err
 		}
@@ -109,6 +109,40 @@ func WaitJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 			return nil, fmt.Errorf("jobq: job %d is still %s: %w", id, job.State, ctx.Err())
 		}
 	}
+}
+
+// endless is a context with the values of another one, but without its end.
+type endless struct{ context.Context }
+
+func (endless) Deadline() (end time.Time, ok bool) { return end, false }
+func (endless) Done() <-chan struct{}              { return nil }
+func (endless) Err() error                         { return nil }
+
+// JobCounts has the number of jobs of a queue in each state, as the view jobq.queues counts them.
+type JobCounts struct {
+	Ready     int64 `json:"ready"`
+	Delayed   int64 `json:"delayed"`
+	Suspended int64 `json:"suspended"`
+	Pending   int64 `json:"pending"`
+	Active    int64 `json:"active"`
+	Dead      int64 `json:"dead"`
+}
+
+// CountJobs counts the jobs of a queue without reading them. It is an error if there is no such
+// queue.
+func CountJobs(ctx context.Context, db DB, queue string) (c JobCounts, err error) {
+	err = db.QueryRow(ctx, `SELECT ready, delayed, suspended, pending, active, dead
+		FROM jobq.queues WHERE queue = $1`,
+		queue).Scan(&c.Ready, &c.Delayed, &c.Suspended, &c.Pending, &c.Active, &c.Dead)
+	return c, ofQueueRow(queue, err)
+}
+
+// ofQueueRow explains the error of a query for one row of the view jobq.queues.
+func ofQueueRow(queue string, err error) error {
+	if noRows(err) {
+		return fmt.Errorf("jobq: queue %q does not exist, or this role has no privilege on it", queue)
+	}
+	return withHint(err)
 }
 
 // CreateQueue creates a queue. It returns false if the queue exists. Without OnConflict, that queue

@@ -7,19 +7,16 @@ import (
 	"errors"
 	"fmt"
 	"math/rand"
-	"net"
-	"os"
 	"regexp"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // connection is one of the two connections of a worker. It connects again whenever that is
-// necessary. It works behind PgBouncer in transaction mode, because it sets nothing, and prepares
+// necessary. It works behind PgBouncer in transaction mode, because it sets nothing and prepares
 // no statements there.
 type connection struct {
 	w       *Worker
@@ -40,7 +37,11 @@ const (
 	connectTimeout = 5 * time.Second // for each host
 )
 
-var errStopped = errors.New("the worker has stopped")
+var (
+	errStopped       = errors.New("the worker has stopped")
+	errSharedSession = errors.New("SessionLiveness does not work behind a pooler or a router, " +
+		"whose sessions outlast the worker: connect directly to the server, or leave the option out")
+)
 
 // These errors are about the session or its server, not about the statement: it is read-only, has
 // another isolation level, or has no jobq that works. A new connection may reach a better one.
@@ -48,56 +49,6 @@ var sessionFault = regexp.MustCompile("^(08|0A000|25006|3F000|42883|55000|57P)")
 
 // A prepared statement is missing, or exists already. So there is a pooler after all.
 var otherSession = regexp.MustCompile("^(26000|42P05)$")
-
-// parseConfig reads a URL as a pool of pgx does, so that one URL serves the pool and the worker.
-// The server would refuse the parameters that are meant for pgx.
-func parseConfig(url string) (*pgx.ConnConfig, error) {
-	config, err := pgx.ParseConfig(url)
-	if err != nil && strings.Contains(err.Error(), "failed to parse as URL") {
-		// That error can quote the password, or a part of it.
-		err = errors.New("the URL is malformed: check its port, and percent-encode its password")
-	}
-	if err != nil {
-		return nil, err
-	}
-	for name := range config.RuntimeParams {
-		if strings.HasPrefix(name, "pool_") {
-			delete(config.RuntimeParams, name)
-		}
-	}
-	return config, nil
-}
-
-// parseURL reads a URL, and adds what a worker needs unless the URL or the PG variables choose
-// otherwise.
-func parseURL(url, worker string) (*pgconn.Config, error) {
-	config, err := parseConfig(url)
-	if err != nil {
-		return nil, err
-	}
-	if config.RuntimeParams["application_name"] == "" {
-		config.RuntimeParams["application_name"] = worker
-	}
-	// By default the server sends text in the encoding of the database, and pgx does not convert it.
-	config.RuntimeParams["client_encoding"] = "UTF8"
-	if config.ConnectTimeout == 0 {
-		config.ConnectTimeout = connectTimeout
-	}
-	// After a failover that moves the address, the next keepalive tells that the connection is dead.
-	config.DialFunc = (&net.Dialer{KeepAlive: time.Second}).DialContext
-	if !strings.Contains(url, "target_session_attrs") && os.Getenv("PGTARGETSESSIONATTRS") == "" {
-		config.ValidateConnect = isWritable
-	}
-	return &config.Config, nil
-}
-
-func isWritable(ctx context.Context, pg *pgconn.PgConn) error {
-	r := pg.ExecParams(ctx, "SHOW transaction_read_only", nil, nil, nil, nil).Read()
-	if r.Err == nil && string(r.Rows[0][0]) != "off" {
-		return errors.New("the server is read-only")
-	}
-	return r.Err
-}
 
 // rows runs a statement and calls row for each row of its result, whose values are in PostgreSQL's
 // binary format. If the answer does not come within the limit, it closes the connection.
@@ -167,11 +118,27 @@ func (c *connection) isPooled(pg *pgconn.PgConn) (bool, error) {
 	return r.Err == nil && number(r.Rows[0][0]) != int64(pg.PID()), r.Err
 }
 
+// beginLiveness ties the group leases of the next claims to this session. Those of an earlier session
+// have ended with it, so a heartbeat is due, which aborts their handlers.
+func (c *connection) beginLiveness(pg *pgconn.PgConn, pooled bool) error {
+	if pooled {
+		return errSharedSession
+	}
+	c.w.mu.Lock()
+	c.w.nextHeartbeat = time.Now()
+	c.w.mu.Unlock()
+	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
+	defer cancel()
+	return pg.Exec(ctx, "SET jobq.session_liveness = on").Close()
+}
+
 // failed notes why a call has failed, and logs a new reason. It returns the error without its
 // SQLSTATE, which says nothing about a statement.
 func (c *connection) failed(err error) error {
 	c.pause = min(max(2*c.pause, firstPause), longestPause)
-	err = errors.New(reasonOf(err))
+	if err != errSharedSession {
+		err = errors.New(reasonOf(err))
+	}
 	problem := fmt.Sprintf("the connection for %s does not work: %v", c.role, err)
 	if c.setProblem(problem) {
 		c.w.log.Warn(problem)
@@ -207,27 +174,26 @@ func (c *connection) rest() bool {
 	return !within(c.w.over, c.pause/2+time.Duration(rand.Int63n(int64(c.pause/2)+1)), nil)
 }
 
-// connect tries each host once, after a rest. It reads the URL each time, and with it the password
-// file. It returns an error if that fails or if the worker ends.
+// connect tries each host once, after a rest. It gets the configuration each time, and so reads the
+// password file again. It returns an error if that fails or if the worker ends.
 func (c *connection) connect() error {
 	if !c.rest() {
 		return errStopped
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	url, err := c.w.url(ctx)
+	config, err := c.w.config(ctx)
 	if err != nil {
 		return c.failed(err)
 	}
-	config, err := parseURL(url, c.w.name)
-	if err != nil {
-		return c.failed(err)
-	}
-	pg, err := pgconn.ConnectConfig(ctx, config)
+	pg, err := pgconn.ConnectConfig(ctx, &config.Config)
 	if err != nil {
 		return c.failed(err)
 	}
 	pooled, err := c.isPooled(pg)
+	if err == nil && c.w.liveness && c == &c.w.claims {
+		err = c.beginLiveness(pg, pooled)
+	}
 	if err != nil {
 		_ = pg.Close(ctx)
 		return c.failed(err)

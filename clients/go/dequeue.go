@@ -14,8 +14,8 @@ func (w *Worker) waitForJob(r *request, wait time.Duration) (found bool, err err
 	if w.claims.pooled { // other clients may be waiting for the session
 		wait = min(wait, claimWait)
 	}
-	err = w.claims.rows(wait+5*time.Second, "CALL jobq.wait($1, $2, NULL, NULL)",
-		[]arg{r.names, text(interval(wait))}, func(row [][]byte) { found = row[0] != nil })
+	err = w.claims.rows(wait+5*time.Second, "CALL jobq.wait($1, $2, $3, NULL)",
+		[]arg{r.names, text(interval(wait)), w.groups}, func(row [][]byte) { found = row[0] != nil })
 	return found, err
 }
 
@@ -23,9 +23,9 @@ func (w *Worker) waitForJob(r *request, wait time.Duration) (found bool, err err
 func (w *Worker) claim(r *request, wait time.Duration) (jobs []*Job, err error) {
 	// Behind a pooler, the server parses and plans each call, so it is as short as possible.
 	err = w.claims.rows(wait+5*time.Second,
-		"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, NULL, $5, $6, $7)",
+		"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $5, $6, $7, $8)",
 		[]arg{
-			r.names, text(strconv.Itoa(r.total)), text(w.name), text(interval(wait)),
+			r.names, text(strconv.Itoa(r.total)), text(w.name), text(interval(wait)), w.groups,
 			text(r.each), text(strconv.Itoa(maxBytes)), text(r.groupBatch),
 		},
 		func(row [][]byte) {
@@ -73,7 +73,7 @@ func (w *Worker) readJobs(r *request, answer []byte) []*Job {
 		if job.w, job.q = w, before.q; job.Queue != before.Queue {
 			job.q = r.queueOf(job.Queue)
 		}
-		job.ctx, job.cancel = context.WithCancel(w.base)
+		job.ctx, job.cancel = context.WithCancel(context.Background())
 		job.claimed, job.until = now, now.Add(job.lease)
 		jobs[i], before, fresh = job, job, fresh[1:]
 	}

@@ -45,7 +45,7 @@ func ExamplePerform() {
 	ship := jobq.Define[int]("ship", "orders")
 	worker := jobq.NewWorker("", jobq.Queues{"orders": 1})
 	jobq.Handle(worker, ship, func(ctx context.Context, order int, job *jobq.Job) (any, error) {
-		shelf, err := jobq.Step(ctx, job, "reserve", func() (int, error) { return 12, nil })
+		shelf, err := jobq.Step(ctx, job, "reserve", func(context.Context) (int, error) { return 12, nil })
 		if err != nil {
 			return nil, err
 		}

@@ -13,7 +13,7 @@ import (
 const (
 	followPause    = 100 * time.Millisecond // between two queries
 	followPatience = 30 * time.Second       // how long the server may be away
-	logPageSize    = 1000                   // lines of a job in one answer
+	pageSize       = 1000                   // lines of a job, or events, in one answer
 )
 
 // LogLine is a line of the log of a job.
@@ -67,7 +67,7 @@ func Follow(ctx context.Context, db DB, id, startAfter int64, fn func(LogLine) e
 			}
 			startAfter = line.LineNo
 		}
-		if page.err != nil || page.Ended && len(page.Lines) < logPageSize {
+		if page.err != nil || page.Ended && len(page.Lines) < pageSize {
 			return page.err
 		}
 	}
@@ -97,7 +97,7 @@ func serveLogs(db DB) {
 		pages, err := readLogs(db, requests)
 		for i, request := range requests {
 			if err != nil {
-				request.reply <- logPage{err: withHint(err)}
+				request.reply <- logPage{err: err}
 			} else {
 				request.reply <- pages[i]
 			}
@@ -108,28 +108,34 @@ func serveLogs(db DB) {
 // readLogs reads the state of each job before its log. If the job had ended then, the log has its
 // last lines.
 func readLogs(db DB, requests []logRequest) (pages []logPage, err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), followPatience)
-	defer cancel()
 	list, _ := json.Marshal(requests)
+	err = readPatiently(context.Background(), db, &pages, `SELECT json_agg(json_build_object(
+			'ended', coalesce(j.state IN ('completed', 'dead', 'cancelled', 'expired'), true),
+			'lines', CASE WHEN j.state IS NOT NULL THEN (SELECT json_agg(l ORDER BY l.line_no)
+				FROM jobq.job_log(f.job, f.start_after, $2::text::int) l) END)
+			ORDER BY f.n)::text
+		FROM ROWS FROM (json_to_recordset($1::text::json) AS (job bigint, start_after bigint))
+				WITH ORDINALITY f (job, start_after, n)
+			LEFT JOIN LATERAL jobq.job(f.job) j ON true`,
+		string(list), fmt.Sprint(pageSize))
+	return pages, err
+}
+
+// readPatiently reads the JSON that a query returns into value. It tries again while the server is
+// away, for at most followPatience.
+func readPatiently(ctx context.Context, db DB, value any, query string, args ...any) error {
+	ctx, cancel := context.WithTimeout(ctx, followPatience)
+	defer cancel()
 	for {
 		var text string
-		err = db.QueryRow(ctx, `SELECT json_agg(json_build_object(
-				'ended', coalesce(j.state IN ('completed', 'dead', 'cancelled', 'expired'), true),
-				'lines', CASE WHEN j.state IS NOT NULL THEN (SELECT json_agg(l ORDER BY l.line_no)
-					FROM jobq.job_log(f.job, f.start_after, $2::text::int) l) END)
-				ORDER BY f.n)::text
-			FROM ROWS FROM (json_to_recordset($1::text::json) AS (job bigint, start_after bigint))
-					WITH ORDINALITY f (job, start_after, n)
-				LEFT JOIN LATERAL jobq.job(f.job) j ON true`,
-			string(list), fmt.Sprint(logPageSize)).Scan(&text)
+		err := db.QueryRow(ctx, query, args...).Scan(&text)
 		if err == nil {
-			err = json.Unmarshal([]byte(text), &pages)
-			return pages, err
+			return json.Unmarshal([]byte(text), value)
 		}
 		state := sqlState(err)
 		final := state != "" && strings.Contains("0A 22 25 3F 42 JQ", state[:2])
 		if final || within(ctx.Done(), 5*followPause, nil) {
-			return nil, err
+			return withHint(err)
 		}
 	}
 }

@@ -41,11 +41,7 @@ func hasEnded(ctx context.Context, db DB) bool {
 // job. If it returns an error, the attempt has failed. Handle panics if the worker already has a
 // handler for jobs of this name in this queue.
 func Handle[T any](w *Worker, kind Kind[T], fn func(ctx context.Context, payload T, job *Job) (any, error)) {
-	served := false
-	for _, q := range w.queues {
-		served = served || q.matches(kind.queue)
-	}
-	if !served {
+	if !w.serves(kind.queue) {
 		w.log.Warn(fmt.Sprintf("%q has a handler, but its queue %q is not among the queues of this worker",
 			kind.name, kind.queue))
 	}
@@ -60,16 +56,27 @@ func Handle[T any](w *Worker, kind Kind[T], fn func(ctx context.Context, payload
 		}
 		return w.encode(job, value), nil
 	}
-	w.handlers.add(kind.queue, kind.name, &handler{run})
+	w.handlers.add(kind.queue, kind.name, &handler{run, joined(w.around, kind.aroundJob)})
+}
+
+// serves tells whether the worker takes jobs of this queue.
+func (w *Worker) serves(queue string) bool {
+	for _, q := range w.queues {
+		if q.matches(queue) {
+			return true
+		}
+	}
+	return false
 }
 
 // HandleTx lets the worker run the jobs of this kind with fn, each in a transaction of its own.
 // What fn writes there is committed together with the completion of the job, or not at all. The
-// pool is a *pgxpool.Pool, or anything else that begins transactions of pgx.
+// pool is a *pgxpool.Pool, or anything else that begins transactions of pgx. Run warns if a
+// *pgxpool.Pool has fewer connections than the queues that use it have slots.
 func HandleTx[T any](w *Worker, kind Kind[T], pool interface {
 	Begin(context.Context) (pgx.Tx, error)
 }, fn func(ctx context.Context, payload T, job *Job, tx pgx.Tx) (any, error)) {
-	HandleIn(w, kind, func(ctx context.Context, run func(pgx.Tx, DB) error) error {
+	handleIn(w, kind, pool, func(ctx context.Context, run func(pgx.Tx, DB) error) error {
 		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return run(guarded{tx}, tx) })
 	}, fn)
 }
@@ -77,7 +84,7 @@ func HandleTx[T any](w *Worker, kind Kind[T], pool interface {
 // HandleSQL is HandleTx for database/sql.
 func HandleSQL[T any](w *Worker, kind Kind[T], db *sql.DB,
 	fn func(ctx context.Context, payload T, job *Job, tx *sql.Tx) (any, error)) {
-	HandleIn(w, kind, func(ctx context.Context, run func(*sql.Tx, DB) error) error {
+	handleIn(w, kind, db, func(ctx context.Context, run func(*sql.Tx, DB) error) error {
 		tx, err := db.BeginTx(ctx, nil)
 		if err != nil {
 			return err
@@ -94,6 +101,14 @@ func HandleSQL[T any](w *Worker, kind Kind[T], db *sql.DB,
 // and commits if run returns nil, else rolls back.
 func HandleIn[T, Tx any](w *Worker, kind Kind[T], begin func(ctx context.Context, run func(Tx, DB) error) error,
 	fn func(ctx context.Context, payload T, job *Job, tx Tx) (any, error)) {
+	handleIn(w, kind, nil, begin, fn)
+}
+
+// handleIn is HandleIn that also knows from which pool begin takes its connection, unless that is nil.
+func handleIn[T, Tx any](w *Worker, kind Kind[T], from any,
+	begin func(ctx context.Context, run func(Tx, DB) error) error,
+	fn func(ctx context.Context, payload T, job *Job, tx Tx) (any, error)) {
+	pool := w.usePool(from, kind.queue)
 	once := func(ctx context.Context, payload T, job *Job) (value any, err error) {
 		defer func() {
 			if job.db = nil; err != nil {
@@ -106,7 +121,10 @@ func HandleIn[T, Tx any](w *Worker, kind Kind[T], begin func(ctx context.Context
 			begin = func(_ context.Context, run func(Tx, DB) error) error { return run(tx, db) }
 		}
 		job.hasTx = true
+		pool.note(job, false)
+		defer pool.forget(job)
 		err = begin(ctx, func(tx Tx, db DB) (err error) {
+			pool.note(job, true)
 			job.db = db
 			job.names.Store(nil) // the steps and waits of an earlier try were rolled back
 			job.setEnding(false)

@@ -9,7 +9,8 @@ import (
 
 // handler runs the jobs of one kind.
 type handler struct {
-	run func(ctx context.Context, job *Job) ([]byte, error) // returns the result as JSON, or nil
+	run    func(ctx context.Context, job *Job) ([]byte, error) // returns the result as JSON, or nil
+	around []JobMiddleware                                     // that of the worker, then that of the kind
 }
 
 // handlers chooses the handler of a job, as doc/concepts.md says under "Dead letters".

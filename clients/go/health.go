@@ -44,13 +44,18 @@ func (w *Worker) Health() Health {
 		problems = append(problems, "the worker has not connected yet")
 	}
 	h, usable := w.health, len(problems) == 0
-	h.Connected, h.Stopping, h.Unknown = connected, w.stops > 0, []string{}
+	h.Connected, h.Stopping, h.Unknown = connected, w.stopping, []string{}
 	for _, q := range w.queues {
 		h.Running += q.running
-		if q.problem == "" {
-			h.Healthy = usable
-		} else {
+		if q.problem != "" {
 			problems = append(problems, q.problem)
+		} else if !w.isStarved(q) {
+			h.Healthy = usable
+		}
+	}
+	for _, p := range w.pools {
+		if p.problem != "" {
+			problems = append(problems, p.problem)
 		}
 	}
 	for job := w.claimed.next; job != &w.claimed; job = job.next {
@@ -100,15 +105,16 @@ func (w *Worker) watchSlots() {
 			if !hasSlot {
 				continue
 			}
-			if stuck[job.q]++; stuck[job.q] == job.q.slots && w.stops == 0 {
+			if stuck[job.q]++; stuck[job.q] == job.q.slots && !w.stopping {
 				w.err = fmt.Errorf("all slots of queue %q are %w", job.Queue, ErrStuck)
 				w.log.Error("the worker stops: "+w.err.Error(), "worker", w.name)
 				w.stop()
 			}
 		}
-		if w.stops == 1 && len(stuck) > 0 && others == 0 {
-			w.stop()
+		if w.stopping && len(stuck) > 0 && others == 0 {
+			w.stop(0)
 		}
 		w.mu.Unlock()
+		w.watchPools()
 	}
 }

@@ -46,6 +46,11 @@ func (w *Worker) RunAllIn(ctx context.Context, tx DB, ahead time.Duration) error
 	return in.failed
 }
 
+// valueless is a context with the end of another one, but without its values.
+type valueless struct{ context.Context }
+
+func (valueless) Value(any) any { return nil }
+
 // inline takes the place of a worker's connections. After an error, it runs no more statements.
 type inline struct {
 	ctx    context.Context
@@ -104,7 +109,7 @@ func (in *inline) claim(queues string) *Job {
 	return &Job{
 		ID: row.ID, Token: row.Token, Queue: row.Queue, Name: row.Name, GroupKey: row.GroupKey,
 		Attempt: row.Attempt, MaxAttempts: row.MaxAttempts,
-		payload: row.Payload, headers: row.Headers, steps: row.Steps, w: in.w, ctx: in.ctx, db: in.db,
+		payload: row.Payload, headers: row.Headers, steps: row.Steps, w: in.w, ctx: valueless{in.ctx}, db: in.db,
 	}
 }
 
@@ -140,7 +145,8 @@ func (in *inline) run(job *Job) {
 			in.ask("SELECT jobq.cool_down($1, least($2::text::interval, '1 day'), $3)::text",
 				o.queue, o.delay, o.text)
 		}
-		in.ask("SELECT jobq.release($1, $2, $3::text::interval)::text", job.ID, job.Token, wish.delay)
+		in.ask("SELECT jobq.release($1, $2, $3::text::interval, $4)::text",
+			job.ID, job.Token, wish.delay, errorText(err))
 	default:
 		if !deliberate && in.failed == nil {
 			in.failed = &HandlerError{fmt.Sprintf("%v has failed: %v", job, err), err}

@@ -104,12 +104,13 @@ func (j *Job) sendProgress() {
 // Step returns the result of do, which runs once for each job: later attempts get the stored
 // result. Each step of a job has a name of its own. Within HandleTx, the result is committed
 // together with what the handler writes. If the worker dies before the result is stored, do runs
-// again.
-func Step[T any](ctx context.Context, job *Job, name string, do func() (T, error)) (T, error) {
-	return onceByName(job, name, func(name string) (T, error) { return runStep(ctx, job, name, do) })
+// again. Steps, waits and children inside of do must get its context, which names the step.
+func Step[T any](ctx context.Context, job *Job, name string, do func(context.Context) (T, error)) (T, error) {
+	return onceByName(ctx, job, name, func(name string) (T, error) { return runStep(ctx, job, name, do) })
 }
 
-func runStep[T any](ctx context.Context, job *Job, name string, do func() (T, error)) (result T, err error) {
+func runStep[T any](ctx context.Context, job *Job, name string,
+	do func(context.Context) (T, error)) (result T, err error) {
 	if stored, ok := job.stored(name); ok {
 		if err = json.Unmarshal(stored, &result); err != nil {
 			err = fmt.Errorf("the stored result of step %q: %w", name, err)
@@ -117,8 +118,9 @@ func runStep[T any](ctx context.Context, job *Job, name string, do func() (T, er
 		return result, err
 	}
 	db := job.db // if do outlives a transaction, its step must not be stored in another one
-	defer job.used().enter(name)()
-	if result, err = do(); err != nil {
+	inside, leave := job.used().enter(ctx, name)
+	defer leave()
+	if result, err = do(inside); err != nil {
 		return result, err
 	}
 	value, err := json.Marshal(result)
@@ -175,7 +177,7 @@ const suspendJob = `LATERAL jobq.suspend(j, t, name, d::interval,
 
 func (j *Job) suspend(ctx context.Context, name string, anyOf []byte, timeout time.Duration) (answer, error) {
 	used := j.used()
-	name = used.nextWait(name)
+	name = used.nextWait(ctx, name)
 	request := &op{action: suspend, text: name, value: anyOf}
 	if timeout != 0 {
 		request.delay = interval(timeout)
@@ -252,7 +254,7 @@ func (j *Job) ask(ctx context.Context, db DB, request *op, query string,
 		if j.member != nil {
 			return a, errChunkWaits
 		}
-		if err = j.used().checkGoroutine(); err != nil {
+		if err = j.used().checkWait(ctx); err != nil {
 			return a, err
 		}
 		if !j.waits.CompareAndSwap(false, true) {

@@ -18,6 +18,9 @@ type Kind[T any] struct {
 	options     []Option
 	keys        map[string]func(T) string // by the names of their SQL arguments
 	cost        func(T) int
+
+	aroundEnqueue []EnqueueMiddleware
+	aroundJob     []JobMiddleware
 }
 
 // Define returns the kind of job that has this name. The payload is T as encoding/json writes it.
@@ -107,7 +110,8 @@ func (k Kind[T]) Schedule(ctx context.Context, db DB, cron string, payload T, op
 }
 
 // Enqueued returns the payloads of the jobs of this kind that have not ended, in the order in which
-// they were enqueued. It is for tests, and sees what the transaction of db has enqueued.
+// they were enqueued. It is for tests, and sees what the transaction of db has enqueued. No
+// middleware runs, so it reads the payloads as they are stored.
 func (k Kind[T]) Enqueued(ctx context.Context, db DB) (payloads []T, err error) {
 	var answer string
 	err = db.QueryRow(ctx, `SELECT coalesce(json_agg(payload ORDER BY job_id), '[]')::text FROM jobq.jobs
@@ -173,7 +177,7 @@ func (k Kind[T]) defaults(payloads []T, many bool) []Option {
 }
 
 // arguments returns those of an SQL function that adds jobs, except for the queue and the payloads.
-func (k Kind[T]) arguments(ctx context.Context, function string, payloads []T, options []Option) (*arguments, error) {
+func (k Kind[T]) arguments(function string, payloads []T, options []Option) (*arguments, error) {
 	many := 0
 	if function == "enqueue_many" {
 		many = len(payloads)
@@ -193,31 +197,24 @@ func (k Kind[T]) arguments(ctx context.Context, function string, payloads []T, o
 			delete(a.named, name)
 		}
 	}
-	if t := tracer.Load(); t != nil && function != "schedule" {
-		carrier := map[string]string{}
-		(*t).Inject(ctx, carrier)
-		for name, value := range carrier {
-			a.headers[name] = value
-		}
-	}
 	return a, nil
 }
 
 // call calls an SQL function that adds jobs, inside the middleware, and scans its answer.
 func (k Kind[T]) call(ctx context.Context, db DB, answer any, function string, payloads []T, options []Option) error {
-	a, err := k.arguments(ctx, function, payloads, options)
+	a, err := k.arguments(function, payloads, options)
 	if err != nil {
 		return err
 	}
 	jobs := make([]NewJob, len(payloads))
 	for i, payload := range payloads {
-		jobs[i] = NewJob{Name: k.name, Queue: k.queue, Headers: a.headers}
+		jobs[i] = NewJob{Name: k.name, Queue: k.queue, Headers: a.headers, Scheduled: function == "schedule"}
 		if jobs[i].Payload, err = writePayload(payload); err != nil {
 			return err
 		}
 	}
 	send := func(ctx context.Context) error { return a.send(ctx, db, answer, k.queue, jobs) }
-	if !ofEnqueues.used() {
+	if len(k.aroundEnqueue) == 0 {
 		return send(ctx)
 	}
 	shown := make([]*NewJob, len(jobs))
@@ -227,7 +224,7 @@ func (k Kind[T]) call(ctx context.Context, db DB, answer any, function string, p
 			jobs[i].Headers[name] = value
 		}
 	}
-	return ofEnqueues.run(ctx, shown, send, func(error) bool { return true })
+	return runInside(ctx, k.aroundEnqueue, shown, send, func(error) bool { return true })
 }
 
 // enqueue adds one job by the call that costs the server least. That returns null if the queue has to

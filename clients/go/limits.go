@@ -76,7 +76,7 @@ func (w *Worker) endIfEmpty() {
 // queues, because that one would never become empty. The caller has locked the worker.
 func (w *Worker) endIfRefused() {
 	for _, q := range w.queues {
-		if q.problem != "" && w.stops == 0 {
+		if q.problem != "" && !w.stopping {
 			w.err = errors.New("jobq: " + q.problem)
 			w.stop()
 		}

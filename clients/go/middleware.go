@@ -4,8 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"sync"
-	"sync/atomic"
 )
 
 // NewJob is a job that is about to be enqueued. A middleware can change Payload and Headers.
@@ -13,72 +11,54 @@ type NewJob struct {
 	Name, Queue string
 	Payload     json.RawMessage
 	Headers     map[string]any
+	Scheduled   bool // it stands for all future jobs of a schedule
 }
 
 // Next runs what a middleware is around, with the context that it gets.
 type Next func(context.Context) error
 
-// AroundJob runs the middleware around each handler in this process, until remove is called. The
-// one that was added first is the outermost.
+// JobMiddleware runs around a handler, and gives it its context.
 //
-// The middleware calls next once, which returns the error or panic of the handler if the attempt
-// has failed. It can call Job.SetPayload before that, and can return an error of its own. It cannot
-// turn a failure into a success.
-func AroundJob(middleware func(ctx context.Context, job *Job, next Next) error) (remove func()) {
-	return ofJobs.add(middleware)
+// It calls next once, which returns the error or panic of the handler if the attempt has failed. It
+// can call Job.SetPayload before that, and can return an error of its own. It cannot turn a failure
+// into a success.
+type JobMiddleware = func(ctx context.Context, job *Job, next Next) error
+
+// EnqueueMiddleware runs around a call that enqueues or schedules. There is a job for each payload,
+// and next runs the statement.
+type EnqueueMiddleware = func(ctx context.Context, jobs []*NewJob, next Next) error
+
+// AroundJob runs the middleware around each handler of the worker, and outside of the middleware of
+// its kind. The first is the outermost.
+func AroundJob(middleware ...JobMiddleware) WorkerOption {
+	return func(w *Worker) { w.around = joined(w.around, middleware) }
 }
 
-// AroundEnqueue runs the middleware around each call in this process that enqueues or schedules,
-// until remove is called. There is a job for each payload, and next runs the statement.
-func AroundEnqueue(middleware func(ctx context.Context, jobs []*NewJob, next Next) error) (remove func()) {
-	return ofEnqueues.add(middleware)
+// WithAroundJob returns the kind with more middleware around its handler. The first is the outermost.
+func (k Kind[T]) WithAroundJob(middleware ...JobMiddleware) Kind[T] {
+	k.aroundJob = joined(k.aroundJob, middleware)
+	return k
 }
+
+// WithAroundEnqueue returns the kind with more middleware around each call that adds its jobs, also
+// as children, batches or schedules. The first is the outermost.
+func (k Kind[T]) WithAroundEnqueue(middleware ...EnqueueMiddleware) Kind[T] {
+	k.aroundEnqueue = joined(k.aroundEnqueue, middleware)
+	return k
+}
+
+// joined never changes the memory of outer, which the copies of a kind share.
+func joined[M any](outer, inner []M) []M { return append(outer[:len(outer):len(outer)], inner...) }
 
 var (
-	ofJobs     chain[*Job]
-	ofEnqueues chain[[]*NewJob]
-
 	errNoNext    = errors.New("a middleware has returned without calling next")
 	errNextTwice = errors.New("a middleware has called next twice")
 )
 
-// chain is a list of middleware. It is replaced as a whole, so its readers take no lock.
-type chain[T any] struct {
-	mu   sync.Mutex
-	list atomic.Pointer[[]*func(context.Context, T, Next) error] // nil if there is none
-}
-
-func (c *chain[T]) add(middleware func(context.Context, T, Next) error) (remove func()) {
-	c.change(&middleware, true)
-	return func() { c.change(&middleware, false) }
-}
-
-func (c *chain[T]) change(middleware *func(context.Context, T, Next) error, add bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	var list []*func(context.Context, T, Next) error
-	if old := c.list.Load(); old != nil {
-		for _, other := range *old {
-			if other != middleware {
-				list = append(list, other)
-			}
-		}
-	}
-	if add {
-		list = append(list, middleware)
-	}
-	if list == nil {
-		c.list.Store(nil)
-	} else {
-		c.list.Store(&list)
-	}
-}
-
-func (c *chain[T]) used() bool { return c.list.Load() != nil }
-
-// run runs work inside the middleware, and returns its error unless a middleware returns another
-// one. The middleware sees only the errors for which fails is true.
-func (c *chain[T]) run(ctx context.Context, argument T, work Next, fails func(error) bool) error {
+// runInside runs work inside the middleware, and returns its error unless a middleware returns
+// another one. The middleware sees only the errors for which fails is true.
+func runInside[T any](ctx context.Context, list []func(context.Context, T, Next) error, argument T,
+	work Next, fails func(error) bool) error {
 	outcome, called := errNoNext, false
 	next := func(ctx context.Context) error {
 		if called {
@@ -90,11 +70,9 @@ func (c *chain[T]) run(ctx context.Context, argument T, work Next, fails func(er
 		}
 		return nil
 	}
-	if list := c.list.Load(); list != nil {
-		for i := len(*list) - 1; i >= 0; i-- {
-			middleware, inner := *(*list)[i], next
-			next = func(ctx context.Context) error { return middleware(ctx, argument, inner) }
-		}
+	for i := len(list) - 1; i >= 0; i-- {
+		middleware, inner := list[i], next
+		next = func(ctx context.Context) error { return middleware(ctx, argument, inner) }
 	}
 	if err := next(ctx); err != nil {
 		return err

@@ -75,15 +75,14 @@ func TestASecondWaitAtTheSameTimeIsRefused(t *testing.T) {
 	equal(t, "the error", strings.Contains(fmt.Sprint(<-first), "SuspendAny"), true)
 }
 
-func TestAWaitBesideTheGoroutineOfAStepIsRefused(t *testing.T) {
+func TestAWaitWithoutTheContextOfItsStepIsRefused(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("wait", name)
 	w := worker(t, jobq.Queues{name: 1})
 	jobq.Handle(w, kind, func(ctx context.Context, _ int, job *jobq.Job) (any, error) {
-		return jobq.Step(ctx, job, "round", func() (bool, error) {
-			end := make(chan error)
-			go func() { _, err := job.Suspend(ctx, "vote", 0, nil); end <- err }()
-			return strings.Contains(fmt.Sprint(<-end), "another goroutine"), nil
+		return jobq.Step(ctx, job, "round", func(context.Context) (bool, error) {
+			_, err := job.Suspend(ctx, "vote", 0, nil)
+			return strings.Contains(fmt.Sprint(err), "pass the context"), nil
 		})
 	})
 	_, _ = kind.Enqueue(ctx, pool, 1)
@@ -97,7 +96,11 @@ func TestATransactionThatIsTriedAgainComesToTheSameNames(t *testing.T) {
 	w := worker(t, jobq.Queues{name: 1})
 	tries := 0
 	jobq.HandleTx(w, kind, pool, func(ctx context.Context, _ int, job *jobq.Job, _ pgx.Tx) (any, error) {
-		_, err := jobq.Step(ctx, job, "round", func() (bool, error) { return job.Suspend(ctx, "vote", 0, nil) })
+		_, err := jobq.Step(ctx, job, "round", func(ctx context.Context) (bool, error) {
+			end := make(chan error) // the context names the step, in any goroutine
+			go func() { _, err := job.Suspend(ctx, "vote", 0, nil); end <- err }()
+			return true, <-end
+		})
 		if tries++; tries == 1 {
 			err = &pgconn.PgError{Code: "40001"}
 		}

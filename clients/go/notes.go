@@ -10,9 +10,10 @@ import (
 )
 
 const (
-	notePause = 100 * time.Millisecond // between two calls with lines and costs, unless a job ends
-	maxNote   = 100000                 // bytes of lines in one op
-	maxLines  = 100000                 // of a job, that wait to be sent; like the server, it keeps the newest
+	notePause    = 100 * time.Millisecond // between two calls with lines and costs, unless a job ends
+	maxNote      = 100000                 // bytes of lines in one op
+	maxLines     = 100000                 // of a job, that wait to be sent
+	maxLineBytes = 8000000                // of these lines together
 )
 
 // storeNotes stores the lines and the cost of the job j with the token t.
@@ -21,27 +22,40 @@ const storeNotes = `CASE WHEN lines IS NOT NULL THEN jobq.log(j, t, lines::jsonb
 
 // notes are the lines and the cost that a job has for the server.
 type notes struct {
-	lines [][]byte
-	cost  string
-	taken int  // the number of lines before these
-	due   bool // a timer and collectNotes will send them
+	lines   [][]byte
+	size    int  // their bytes
+	dropped bool // the worker has logged that it drops lines
+	cost    string
+	taken   int  // the number of lines before these
+	due     bool // a timer and collectNotes will send them
 }
 
 // Log appends a line to the log of the job, where Follow finds it. It returns at once. An error
-// becomes its text.
+// becomes its text. If more than 100,000 lines or 8 MB wait for the server, the worker drops the
+// oldest, and logs that.
 func (j *Job) Log(value any) error {
 	if err, ok := value.(error); ok {
 		value = errorText(err)
 	}
 	text, err := json.Marshal(value)
 	if err == nil {
-		j.note(func() {
-			if j.notes.lines = append(j.notes.lines, text); len(j.notes.lines) > maxLines {
-				j.notes.lines[0], j.notes.lines = nil, j.notes.lines[1:]
-			}
-		})
+		j.note(func() { j.addLine(text) })
 	}
 	return err
+}
+
+// addLine keeps the newest lines, as the server does. The caller has locked the worker.
+func (j *Job) addLine(text []byte) {
+	n := j.notes
+	n.lines, n.size = append(n.lines, text), n.size+len(text)
+	for len(n.lines) > maxLines || n.size > maxLineBytes && len(n.lines) > 1 {
+		n.size -= len(n.lines[0])
+		n.lines[0], n.lines = nil, n.lines[1:]
+		if !n.dropped {
+			n.dropped = true
+			j.log(j.w.log.Warn, "logs faster than the server takes its lines, so the oldest are dropped")
+		}
+	}
 }
 
 // SetCost tells the rate limits the true cost of this attempt. It returns at once.
@@ -81,7 +95,7 @@ func (j *Job) note(change func()) {
 
 // collectNotes sends the notes that are due, unless the server has not taken earlier ones of their
 // job. Only sendResults calls it, between its rounds. So while the server does not answer, lines
-// stay with their jobs, where their number has a limit. The caller has locked the worker.
+// stay with their jobs, where their size has a limit. The caller has locked the worker.
 func (w *Worker) collectNotes() {
 	due := w.noting
 	w.noting = nil
@@ -98,17 +112,17 @@ func (w *Worker) collectNotes() {
 // takeNotes removes the first lines and the cost from a job. It returns nil if there is nothing.
 // The caller has locked the worker.
 func (j *Job) takeNotes(maxBytes int) *op {
-	n, count := j.notes, 0
+	n, count, size := j.notes, 0, 0
 	if n == nil {
 		return nil
 	}
-	for size := 0; count < len(n.lines) && size < maxBytes; count++ {
+	for ; count < len(n.lines) && size < maxBytes; count++ {
 		size += len(n.lines[count])
 	}
 	if count == 0 && n.cost == "" {
 		return nil
 	}
-	n.taken += count
+	n.taken, n.size = n.taken+count, n.size-size
 	o := &op{job: j, action: note, lines: n.lines[:count:count], seq: n.taken, text: n.cost}
 	n.lines, n.cost = n.lines[count:], ""
 	return o
@@ -183,6 +197,9 @@ func (w *Worker) handOver(j *Job) {
 	for i, n := len(t.ops)-1, j.notes; i >= 0; i-- {
 		if o := t.ops[i]; o.job == j && o.action == note {
 			n.lines = append(o.lines[:len(o.lines):len(o.lines)], n.lines...)
+			for _, line := range o.lines {
+				n.size += len(line)
+			}
 			if n.cost == "" {
 				n.cost = o.text
 			}

@@ -1,14 +1,24 @@
 package jobq
 
 import (
+	"math"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 )
 
+type warnings struct {
+	Logger
+	count int
+}
+
+func (w *warnings) Warn(string, ...any) { w.count++ }
+
 // The worker does not run, so nothing is sent, as if the server did not answer.
 func TestUnsentLinesHaveALimit(t *testing.T) {
-	w := NewWorker("", nil)
+	log := &warnings{}
+	w := NewWorker("", nil, Log(log))
 	job := &Job{w: w, q: &queue{}}
 	isDue := func() bool {
 		w.mu.Lock()
@@ -23,9 +33,20 @@ func TestUnsentLinesHaveALimit(t *testing.T) {
 		_ = job.Log(n)
 	}
 	w.mu.Lock()
-	defer w.mu.Unlock()
 	lines := job.notes.lines
 	if len(w.out) > 0 || len(lines) != maxLines || string(lines[maxLines-1]) != strconv.Itoa(maxLines) {
 		t.Errorf("%d calls and %d lines wait", len(w.out), len(lines))
+	}
+	w.mu.Unlock()
+	for n := 0; n < 10; n++ {
+		_ = job.Log(strings.Repeat("x", maxLineBytes/4-len(`""`)))
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(job.notes.lines) != 4 || log.count != 1 {
+		t.Errorf("%d long lines wait, after %d warnings", len(job.notes.lines), log.count)
+	}
+	if job.takeNotes(math.MaxInt); job.notes.size != 0 {
+		t.Errorf("%d bytes are counted without a line", job.notes.size)
 	}
 }

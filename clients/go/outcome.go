@@ -2,6 +2,7 @@ package jobq
 
 import (
 	"errors"
+	"strings"
 	"time"
 )
 
@@ -17,22 +18,24 @@ type outcome struct {
 func (o outcome) Unwrap() error { return o.error }
 
 // Snooze is an error for a handler to return: the job runs again after d, and this attempt is not
-// counted.
-func Snooze(d time.Duration) error {
-	err := errors.New("snoozed for " + d.String())
-	return outcome{error: err, action: release, delay: interval(d)}
-}
+// counted. Meanwhile, jobq.explain_job shows the reason.
+func Snooze(d time.Duration, reason ...string) error { return snooze(d, "", reason) }
 
 // CoolDownQueue is Snooze, and no other job of the queue starts for d either.
-func CoolDownQueue(d time.Duration) error { return cooling("queue", d) }
+func CoolDownQueue(d time.Duration, reason ...string) error { return snooze(d, "queue", reason) }
 
 // CoolDownGroup is Snooze, and no other job of the job's group starts for d either. For a job
 // without a group key, it fails the attempt.
-func CoolDownGroup(d time.Duration) error { return cooling("group", d) }
+func CoolDownGroup(d time.Duration, reason ...string) error { return snooze(d, "group", reason) }
 
-func cooling(scope string, d time.Duration) error {
-	err := errors.New("the " + scope + " cools down for " + d.String())
-	return outcome{error: err, action: release, delay: interval(d), cools: scope}
+func snooze(d time.Duration, cools string, reason []string) error {
+	why := strings.Join(reason, " ")
+	if why == "" && cools == "" {
+		why = "snoozed for " + d.String()
+	} else if why == "" {
+		why = "the " + cools + " cools down for " + d.String()
+	}
+	return outcome{error: errors.New(why), action: release, delay: interval(d), cools: cools}
 }
 
 // checkedOutcome returns the error of a handler, or another one if that asks for something impossible.

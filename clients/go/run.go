@@ -35,7 +35,7 @@ func (w *Worker) runJobs(q *queue) {
 	defer w.slots.Done()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for len(q.ready) > 0 && w.stops == 0 {
+	for len(q.ready) > 0 && !w.stopping {
 		job := q.ready[0]
 		q.ready[0], q.ready = nil, q.ready[1:]
 		w.capacityFreed(q)
@@ -93,18 +93,6 @@ func (q *queue) measure(took time.Duration) {
 // call calls the handler, and makes an error of a panic. It also sets the error if it does not
 // return, because the handler has called runtime.Goexit.
 func (w *Worker) call(job *Job, result *[]byte, err *error) {
-	ctx := job.ctx
-	if t := tracer.Load(); t != nil {
-		var end func(error)
-		ctx, end = (*t).Start(ctx, job)
-		defer func() {
-			if *err == errCommitted || errors.Is(*err, ErrSuspended) {
-				end(nil)
-			} else {
-				end(*err)
-			}
-		}()
-	}
 	returned := false
 	defer func() {
 		if p := recover(); p != nil {
@@ -115,10 +103,10 @@ func (w *Worker) call(job *Job, result *[]byte, err *error) {
 			*err = checkedOutcome(job, *err)
 		}
 	}()
-	if ofJobs.used() && job.w != nil {
-		*result, *err = w.callInMiddleware(ctx, job)
+	if h := w.handlers.of(job); len(h.around) > 0 && job.w != nil {
+		*result, *err = h.runInMiddleware(job)
 	} else {
-		*result, *err = w.handlers.of(job).run(ctx, job)
+		*result, *err = h.run(job.ctx, job)
 	}
 	if *err != nil {
 		*err = unwrappable(*err)
@@ -139,15 +127,15 @@ func unwrappable(err error) (safe error) {
 	return err
 }
 
-// callInMiddleware gives the middleware a panic of the handler as an error.
-func (w *Worker) callInMiddleware(ctx context.Context, job *Job) (result []byte, err error) {
-	err = ofJobs.run(ctx, job, func(ctx context.Context) (err error) {
+// runInMiddleware gives the middleware a panic of the handler as an error.
+func (h *handler) runInMiddleware(job *Job) (result []byte, err error) {
+	err = runInside(job.ctx, h.around, job, func(ctx context.Context) (err error) {
 		defer func() {
 			if p := recover(); p != nil {
 				err = panicked(p)
 			}
 		}()
-		result, err = w.handlers.of(job).run(ctx, job)
+		result, err = h.run(ctx, job)
 		return err
 	}, job.fails)
 	return result, err
@@ -205,7 +193,7 @@ func (w *Worker) end(job *Job, result []byte, err error) *Job {
 		w.send(last)
 	}
 	if next != nil && !job.lost && (err == nil || err == errCommitted) {
-		if w.stops == 0 && !job.drain && next.mayFollow() || next.begun { // in a chunk, it has run
+		if !w.stopping && !job.drain && next.mayFollow() || next.begun { // in a chunk, it has run
 			return next
 		}
 		if !job.drain {

@@ -19,7 +19,7 @@ type Signals map[string]any
 // Perform runs the handler of this kind with a payload and returns its result as JSON. It is for
 // tests, and needs no database, unless the handler uses one. Each call is a first attempt, and all
 // steps run. Job.Suspend returns ErrSuspended if the signals do not have its name. Children are
-// performed, too.
+// performed, too. No middleware runs, and the handler gets ctx itself.
 func Perform[T any](ctx context.Context, w *Worker, kind Kind[T], payload T, signals ...Signals) (json.RawMessage, error) {
 	value, err := writePayload(payload)
 	if err != nil {
@@ -101,11 +101,7 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 		queues[q.name] = q.slots
 		names = append(names, q.name)
 	}
-	url, err := w.url(ctx)
-	if err != nil {
-		return err
-	}
-	config, err := parseConfig(url)
+	config, err := w.config(ctx)
 	if err != nil {
 		return err
 	}
@@ -118,7 +114,7 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 
 	// A worker runs only once, so another one with the same handlers does it.
 	log := firstError{w.log, make(chan error, 1)}
-	runner := NewWorker(url, queues, Name(w.name), Log(log))
+	runner := NewWorker(w.source, queues, Name(w.name), Log(log))
 	runner.handlers = w.handlers
 	ended := make(chan error, 1)
 	go func() { ended <- runner.Run(ctx) }()

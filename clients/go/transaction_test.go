@@ -32,7 +32,7 @@ func TestHandleTxWritesOnce(t *testing.T) {
 	kind := jobq.Define[string]("book", name)
 	w := worker(t, jobq.Queues{name: 1})
 	handler := func(ctx context.Context, what string, job *jobq.Job, tx pgx.Tx) (any, error) {
-		_, err := jobq.Step(ctx, job, "book", func() (any, error) { return tx.Exec(ctx, book) })
+		_, err := jobq.Step(ctx, job, "book", func(ctx context.Context) (any, error) { return tx.Exec(ctx, book) })
 		switch {
 		case what == "commit":
 			err = tx.Commit(ctx)
@@ -96,7 +96,7 @@ func TestStepThatOutlivesItsTransaction(t *testing.T) {
 			return tx.Exec(ctx, book)
 		}
 		go func() {
-			_, err := jobq.Step(ctx, job, "late", func() (bool, error) {
+			_, err := jobq.Step(ctx, job, "late", func(context.Context) (bool, error) {
 				turn <- true
 				return <-turn, nil
 			})

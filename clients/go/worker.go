@@ -2,13 +2,12 @@ package jobq
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"math"
 	"os"
-	"os/signal"
 	"sync"
-	"syscall"
 	"time"
 )
 
@@ -19,25 +18,27 @@ type Queues map[string]int
 // Worker takes jobs and runs them with its handlers. It holds two connections, whatever the number
 // of its queues and jobs. It is also an http.Handler that tells its health.
 type Worker struct {
-	url        func(context.Context) (string, error)
-	badURL     error // what is wrong with the argument of NewWorker
+	source     configFunc
+	badSource  error // what is wrong with the first argument of NewWorker
 	name       string
 	version    string
 	stopAfter  time.Duration
 	stuckAfter time.Duration
 	prefetch   int
 	poll       bool
+	groups     arg  // NULL: all jobs
+	liveness   bool // the session of the claims has jobq.session_liveness
+	around     []JobMiddleware
+	pools      []*txPool
 	router     bool // the server is a router, whose shards commit each call by themselves
 	log        Logger
 	limits     limits
 	handlers   handlers
 	many       map[*handler]*many // of the handlers that get chunks
 	noting     []*Job             // jobs whose notes are due
-	base       context.Context    // what the contexts of handlers inherit
 	claims     connection         // takes jobs, waits for them and extends leases
 	results    connection         // tells the server how jobs have ended
-	soft       chan struct{}      // closed by the first Stop: no new jobs
-	hard       chan struct{}      // closed by the second Stop: handlers have no time any more
+	soft       chan struct{}      // closed when the stop begins: no new jobs
 	over       chan struct{}      // closed when the connections shall end
 	slots      sync.WaitGroup     // the goroutines that run handlers
 
@@ -55,7 +56,9 @@ type Worker struct {
 	sending       int        // the length of what is being sent, or is postponed
 	news          *sync.Cond // out or due has changed, or last was set
 	last          bool       // no handler runs any more, so nothing comes after what is in out
-	stops         int        // how often Stop was called
+	ran           bool       // Run was called
+	stopping      bool       // soft is closed
+	grace         grace      // the time that handlers have after that
 	asleep        bool       // the goroutine of claims waits for wake
 	claiming      bool       // it has asked for jobs, and has no answer yet
 	wake          chan struct{}
@@ -73,11 +76,12 @@ type Worker struct {
 // WorkerOption is an optional argument of NewWorker.
 type WorkerOption func(*Worker)
 
-// Name is the name of the worker in the views of jobq. The default is the host and the process id.
+// Name is the name of the worker in the views of jobq. The default has the host, the process id
+// and a random part.
 func Name(name string) WorkerOption { return func(w *Worker) { w.name = name } }
 
 // StopAfter is the time that running handlers have after a stop, before their context ends.
-// The default is 25 s.
+// The default is 25 s. Stop can give another time.
 func StopAfter(d time.Duration) WorkerOption { return func(w *Worker) { w.stopAfter = d } }
 
 // Poll asks for jobs once a second instead of waiting for them. It is for a pooler that has fewer
@@ -86,39 +90,42 @@ func Poll() WorkerOption { return func(w *Worker) { w.poll = true } }
 
 // StuckAfter is the time after which a handler that ignores the end of its context is stuck. The
 // default is 10 s. If all slots of a queue are stuck, the worker stops, and Run returns ErrStuck.
+// After the same time, Health and the log tell that jobs wait for a connection of their pool.
 func StuckAfter(d time.Duration) WorkerOption { return func(w *Worker) { w.stuckAfter = d } }
 
 // Prefetch is how many jobs of each queue are claimed at most before a slot is free, if jobs are
 // quick. The default is 1000.
 func Prefetch(jobs int) WorkerOption { return func(w *Worker) { w.prefetch = jobs } }
 
-// URLFrom replaces the url of NewWorker by a function, which is called before each attempt to
-// connect. It is for credentials that change.
-func URLFrom(url func(context.Context) (string, error)) WorkerOption {
-	return func(w *Worker) { w.url, w.badURL = url, nil }
-}
+// Groups lets the worker take only the jobs of "big" groups, which have more waiting jobs than the
+// setting isolate_above of their queue, or only the other jobs: "small".
+func Groups(which string) WorkerOption { return func(w *Worker) { w.groups = text(which) } }
 
-// NewWorker makes a worker. The url is a connection URL, or a list such as "host=db user=app".
-// Environment variables such as PGHOST apply as usual.
-func NewWorker(url string, queues Queues, options ...WorkerOption) *Worker {
-	host, _ := os.Hostname()
+// SessionLiveness lets other workers take over the groups of this one as soon as its connection
+// closes, instead of when their leases end. Behind a pooler or a router, Run returns an error.
+func SessionLiveness() WorkerOption { return func(w *Worker) { w.liveness = true } }
+
+// NewWorker makes a worker for the jobs of these queues. It connects when it runs.
+func NewWorker[D Database](database D, queues Queues, options ...WorkerOption) *Worker {
 	w := &Worker{
-		url:  func(context.Context) (string, error) { return url, nil },
-		name: fmt.Sprintf("%s-%d", host, os.Getpid()), log: defaultLogger(),
+		log:       defaultLogger(),
 		stopAfter: 25 * time.Second, stuckAfter: 10 * time.Second, prefetch: maxPrefetch,
 		many: map[*handler]*many{}, postponed: map[leaseKey]*tries{},
 		handlers: newHandlers(), unknown: map[string]bool{}, wake: make(chan struct{}, 1),
-		soft: make(chan struct{}), hard: make(chan struct{}), over: make(chan struct{}),
+		soft: make(chan struct{}), over: make(chan struct{}), grace: grace{changed: make(chan struct{}, 1)},
 		spare: make(chan *queue), limits: limits{maxJobs: math.MaxInt},
 		version: os.Getenv("JOBQ_APP_VERSION"),
 	}
 	w.news = sync.NewCond(&w.mu)
 	w.claims.w, w.results.w = w, w
 	w.claims.role, w.results.role = "claims", "results"
-	_, w.badURL = parseConfig(url)
+	w.source, w.badSource = sourceOf(database)
 	w.claimed.next, w.claimed.previous = &w.claimed, &w.claimed
 	for _, option := range options {
 		option(w)
+	}
+	if w.name == "" {
+		w.name = defaultName()
 	}
 	for name, slots := range queues {
 		w.queues = append(w.queues, &queue{name: name, slots: slots, prefetch: w.prefetch})
@@ -126,10 +133,16 @@ func NewWorker(url string, queues Queues, options ...WorkerOption) *Worker {
 	return w
 }
 
-// Run runs jobs until ctx ends or Stop is called. Then it takes no more jobs, releases those that
-// no handler has begun, and waits for the handlers. It continues when the server is away. It
-// returns an error only if it cannot begin at all, or if it is stuck (ErrStuck).
-func (w *Worker) Run(ctx context.Context) error {
+// defaultName has a random part, because containers can have the same host name and process id.
+func defaultName() string {
+	host, _ := os.Hostname()
+	random := make([]byte, 2)
+	_, _ = rand.Read(random)
+	return fmt.Sprintf("%s-%d-%x", host, os.Getpid(), random)
+}
+
+// checkOptions returns an error if the worker cannot run with the arguments of NewWorker.
+func (w *Worker) checkOptions() error {
 	for _, q := range w.queues {
 		if q.slots < 1 {
 			return fmt.Errorf("jobq: queue %q has %d jobs at a time: give it at least 1", q.name, q.slots)
@@ -146,13 +159,36 @@ func (w *Worker) Run(ctx context.Context) error {
 	if w.prefetch < 0 {
 		return fmt.Errorf("jobq: prefetch must be 0 or more, not %d", w.prefetch)
 	}
-	if w.badURL != nil {
-		return fmt.Errorf("jobq: %w", w.badURL)
+	if which := string(w.groups.value); w.groups.value != nil && which != "big" && which != "small" {
+		return fmt.Errorf(`jobq: Groups must be "big" or "small", not %q`, which)
 	}
-	if w.base != nil {
+	if w.badSource != nil {
+		return fmt.Errorf("jobq: %w", w.badSource)
+	}
+	return nil
+}
+
+// Run runs jobs until ctx ends or Stop is called, and returns nil when that stop is complete. It
+// takes no signals, and no handler sees the values of ctx. It continues when the server is away. It
+// returns an error only if it cannot begin at all, or if it is stuck (ErrStuck).
+func (w *Worker) Run(ctx context.Context) error {
+	if err := w.checkOptions(); err != nil {
+		return err
+	}
+	if ctx.Err() != nil {
+		w.Stop()
+	}
+	w.mu.Lock()
+	again, stopped := w.ran, w.stopping
+	w.ran = true
+	w.mu.Unlock()
+	if again {
 		return errors.New("jobq: a worker runs only once: make a new one")
 	}
-	w.base = inherited{ctx}
+	if stopped {
+		return nil
+	}
+	w.checkPoolSizes()
 	ended := make(chan struct{})
 	defer close(ended)
 	go func() {
@@ -167,86 +203,18 @@ func (w *Worker) Run(ctx context.Context) error {
 	select {
 	case err := <-began:
 		if err != nil {
+			w.claims.close()
 			return err
 		}
 	case <-w.soft:
 		close(w.over)
+		go func() { <-began; w.claims.close() }()
 		return nil
 	}
-	var claims, results sync.WaitGroup
-	claims.Add(1)
-	results.Add(1)
-	go func() { defer claims.Done(); w.claimJobs() }()
-	go func() { defer results.Done(); w.sendResults() }()
+	claims, results := spawn(w.claimJobs), spawn(w.sendResults)
 	go w.watchSlots()
-
 	<-w.soft
-	stopped := time.Now()
-	w.endClaim()
-	w.mu.Lock()
-	for _, q := range w.queues {
-		w.releaseWaiting(q)
-	}
-	w.mu.Unlock()
-	idle := after(&w.slots)
-	if !within(idle, w.stopAfter, w.hard) {
-		w.mu.Lock()
-		for job := w.claimed.next; job != &w.claimed; job = job.next {
-			w.abort(job, "stop")
-		}
-		w.mu.Unlock()
-		within(idle, 3*time.Second, nil)
-	}
-	w.mu.Lock()
-	w.last = true
-	w.news.Signal()
-	w.mu.Unlock()
-	// Results are worth waiting for: without them, the jobs run again.
-	if sent := after(&results); !within(sent, 5*time.Second, nil) {
-		within(sent, w.stopAfter-time.Since(stopped), w.hard)
-	}
-	close(w.over)
-	within(after(&claims), time.Second, nil)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for job := w.claimed.next; job != &w.claimed; job = job.next {
-		if job.begun && job.ended {
-			job.log(w.log.Error, "has ended, but the worker stops before the server has stored that")
-		}
-	}
-	return w.err
-}
-
-// RunUntilSignal runs jobs until the process gets SIGTERM or SIGINT. A second signal ends the
-// contexts of the handlers at once.
-func (w *Worker) RunUntilSignal() error {
-	signals := make(chan os.Signal, 2)
-	signal.Notify(signals, syscall.SIGTERM, os.Interrupt)
-	defer func() { signal.Stop(signals); close(signals) }()
-	go func() {
-		for range signals {
-			w.Stop()
-		}
-	}()
-	return w.Run(context.Background())
-}
-
-// Stop lets Run end. A second call ends the contexts of the handlers at once.
-func (w *Worker) Stop() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.stop()
-}
-
-// stop is Stop for a caller that has locked the worker.
-func (w *Worker) stop() {
-	w.stops++
-	switch w.stops {
-	case 1:
-		close(w.soft)
-	case 2:
-		close(w.hard)
-	}
+	return w.finish(claims, results)
 }
 
 // begin connects and looks whether the server has jobq. It waits for a server that is away.
@@ -260,8 +228,9 @@ func (w *Worker) begin() error {
 		w.router = extension == "jobq_router"
 		switch {
 		case err == nil && extension == "":
-			w.claims.close()
 			return errors.New("jobq: this database has no jobq: run CREATE EXTENSION jobq in it")
+		case err == errSharedSession || w.router && w.liveness:
+			return fmt.Errorf("jobq: %w", errSharedSession)
 		case err == nil || err == errStopped:
 			w.mu.Lock()
 			defer w.mu.Unlock()
@@ -274,17 +243,10 @@ func (w *Worker) begin() error {
 	}
 }
 
-// inherited is a context with the values of another one, but without its end.
-type inherited struct{ context.Context }
-
-func (inherited) Deadline() (end time.Time, ok bool) { return end, false }
-func (inherited) Done() <-chan struct{}              { return nil }
-func (inherited) Err() error                         { return nil }
-
-// after returns a channel that is closed when the group is done.
-func after(group *sync.WaitGroup) <-chan struct{} {
+// spawn calls fn in a goroutine, and returns a channel that is closed when it has returned.
+func spawn(fn func()) <-chan struct{} {
 	done := make(chan struct{})
-	go func() { group.Wait(); close(done) }()
+	go func() { defer close(done); fn() }()
 	return done
 }
 

@@ -36,7 +36,7 @@ func TestOutcomes(t *testing.T) {
 		case "discard":
 			return nil, jobq.Discard("no such address")
 		case "snooze":
-			return nil, jobq.Snooze(time.Hour)
+			return nil, jobq.Snooze(time.Hour, "the shop is closed")
 		case "panic":
 			panic("oh")
 		case "poison":
@@ -65,6 +65,8 @@ func TestOutcomes(t *testing.T) {
 		}
 		untilValue(t, c.want, state, name)
 	}
+	equal(t, "the reason of Snooze", value(t, `SELECT bool_or(e::text ~ 'the shop is closed')
+		FROM jobq.jobs, jobq.explain_job(job_id) e WHERE queue = $1 AND state = 'delayed'`, name), true)
 	equal(t, "the log has the failed attempt", log.has("has failed in attempt 1 of 2: no luck"), true)
 	equal(t, "and its fields", log.has("job_name do queue TestOutcomes attempt 1 err no luck"), true)
 	if _, err := kind.Enqueue(ctx, pool, "panic"); err != nil {
@@ -244,25 +246,6 @@ func TestStopWaitsForHandlers(t *testing.T) {
 	equal(t, "jobs", value(t, "SELECT string_agg(state || ' ' || attempt, '; ' ORDER BY job_id) FROM jobq.jobs WHERE queue = $1", name), "completed 1; ready 0")
 }
 
-func TestStopTwice(t *testing.T) {
-	name := queue(t, "")
-	kind := jobq.Define[int]("sleep", name)
-	said := make(events, 10)
-	w := worker(t, jobq.Queues{name: 1})
-	jobq.Handle(w, kind, said.handler)
-	stop := start(t, w)
-	_, _ = kind.Enqueue(ctx, pool, 60000)
-	said.expect(t, "started")
-	w.Stop()
-	begin := time.Now()
-	stop()
-	said.expect(t, "stop")
-	if took := time.Since(begin); took > 15*time.Second {
-		t.Errorf("the second stop took %v", took)
-	}
-	untilValue(t, "ready 0", state, name)
-}
-
 func TestTransaction(t *testing.T) {
 	name := queue(t, ", max_attempts => 2, backoff => 'fixed', backoff_base => '0'")
 	kind := jobq.Define[string]("book", name)
@@ -308,7 +291,7 @@ func TestStepsAndSignals(t *testing.T) {
 		w := worker(t, jobq.Queues{name: 2})
 		charged := 0
 		handler := func(ctx context.Context, order string, job *jobq.Job) (any, error) {
-			receipt, err := jobq.Step(ctx, job, "charge", func() (int, error) { charged++; return 17, nil })
+			receipt, err := jobq.Step(ctx, job, "charge", func(context.Context) (int, error) { charged++; return 17, nil })
 			if err != nil {
 				return nil, err
 			}
@@ -375,7 +358,7 @@ func TestProgressOfALockedJob(t *testing.T) {
 	jobq.HandleTx(w, locks, pool, func(ctx context.Context, how string, job *jobq.Job, tx pgx.Tx) (any, error) {
 		var err error
 		if how == "step" {
-			_, err = jobq.Step(ctx, job, "one", func() (int, error) { return 1, nil })
+			_, err = jobq.Step(ctx, job, "one", func(context.Context) (int, error) { return 1, nil })
 		} else {
 			_, err = tx.Exec(ctx, "SELECT jobq.step($1, $2, 'one')", job.ID, job.Token)
 		}

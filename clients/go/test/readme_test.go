@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
+	"os/signal"
 	"strings"
 	"syscall"
 	"testing"
@@ -22,6 +23,7 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
+	"golang.org/x/sync/errgroup"
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 
@@ -157,7 +159,7 @@ func TestReadmeRunJobs(t *testing.T) {
 	jobq.Handle(worker, SendMail, func(ctx context.Context, m Mail, job *jobq.Job) (any, error) {
 		switch err := send(ctx, m); {
 		case errors.Is(err, errBusy):
-			return nil, jobq.Snooze(5 * time.Minute) // later, without counting this attempt
+			return nil, jobq.Snooze(5*time.Minute, "busy") // later, without counting this attempt
 		case errors.Is(err, errNoSuchAddress):
 			return nil, jobq.Discard("no such address") // never again: it is a dead letter
 		case err != nil:
@@ -181,6 +183,64 @@ func TestReadmeRunJobs(t *testing.T) {
 	}
 	_, _ = Report.Enqueue(ctx, pool, "")
 	untilValue(t, `{"of": 2, "page": 2}`, "SELECT progress::text FROM jobq.jobs WHERE queue = 'reports' AND state = 'completed'")
+}
+
+func serve(server *http.Server, worker *jobq.Worker) error {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
+	defer stop()
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return worker.Run(ctx) })
+	group.Go(func() error {
+		if err := server.ListenAndServe(); !errors.Is(err, http.ErrServerClosed) {
+			return err
+		}
+		return nil
+	})
+	group.Go(func() error {
+		<-ctx.Done()
+		limit, cancel := context.WithTimeout(context.Background(), 25*time.Second)
+		defer cancel()
+		return server.Shutdown(limit)
+	})
+	return group.Wait()
+}
+
+func TestReadmeServer(t *testing.T) {
+	queues(t, "mail")
+	worker := worker(t, jobq.Queues{"mail": 1})
+	jobq.Handle(worker, SendMail, func(ctx context.Context, _ Mail, _ *jobq.Job) (any, error) {
+		_ = syscall.Kill(os.Getpid(), syscall.SIGTERM)
+		for !worker.Health().Stopping {
+			time.Sleep(time.Millisecond)
+		}
+		worker.Stop()
+		_, err := pool.Exec(ctx, "SELECT pg_sleep(0.1)")
+		return nil, err
+	})
+	_, _ = SendMail.Enqueue(ctx, pool, Mail{"ada"})
+	equal(t, "error", serve(&http.Server{Addr: "127.0.0.1:0"}, worker), nil)
+	equal(t, "job", value(t, state, "mail"), "completed 1")
+}
+
+func TestReadmeSubscribe(t *testing.T) {
+	queues(t, "mail")
+	run(t, "SELECT jobq.alter_queue('mail', events => '{all}')")
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	sub, err := jobq.Subscribe(ctx, pool, "mail", "completed", "dead")
+	id, _ := SendMail.Enqueue(ctx, pool, Mail{"ada"}, jobq.MaxAttempts(1))
+	run(t, "SELECT jobq.fail(job_id, token, 'no paper') FROM jobq.dequeue('mail')")
+	show := func(values ...any) {
+		equal(t, "event", values, []any{id, "dead", "no paper"})
+		cancel()
+	}
+	for err == nil {
+		var event jobq.Event
+		if event, err = sub.Next(ctx); err == nil {
+			show(event.JobID, event.Event, event.Error)
+		}
+	}
+	equal(t, "error", err, context.Canceled)
 }
 
 func TestReadmeTransactions(t *testing.T) {
@@ -226,10 +286,12 @@ func TestReadmeTransactions(t *testing.T) {
 
 func TestReadmeLongJobs(t *testing.T) {
 	queues(t, "orders")
-	reserve := func(order int) (string, error) { return fmt.Sprint("order ", order), nil }
+	reserve := func(_ context.Context, order int) (string, error) { return fmt.Sprint("order ", order), nil }
 	worker := worker(t, jobq.Queues{"orders": 1})
 	jobq.Handle(worker, Ship, func(ctx context.Context, order int, job *jobq.Job) (any, error) {
-		receipt, err := jobq.Step(ctx, job, "reserve", func() (string, error) { return reserve(order) })
+		receipt, err := jobq.Step(ctx, job, "reserve", func(ctx context.Context) (string, error) {
+			return reserve(ctx, order)
+		})
 		if err != nil {
 			return nil, err
 		}
@@ -325,10 +387,11 @@ func TestReadmeClient(t *testing.T) {
 	err = jobq.ResumeQueue(ctx, db, "reports")
 	id, err := jobq.FindJob(ctx, db, "mail", "welcome bob") // by its unique key, or ErrNotFound
 	job, err := jobq.GetJob(ctx, db, id)
-	retried, err := jobq.Retry(ctx, db, id) // a dead letter or a delayed job becomes ready
+	counts, err := jobq.CountJobs(ctx, db, "mail") // Ready, Active, Dead and so on
+	retried, err := jobq.Retry(ctx, db, id)        // a dead letter or a delayed job becomes ready
 	status, err := jobq.Cancel(ctx, db, id)
 	job, err = jobq.WaitJob(ctx, db, id) // when it has ended, or when ctx ends
-	equal(t, "answers", []any{retried, status, job.State, job.GroupKey, err}, "[true cancelled cancelled bob <nil>]")
+	equal(t, "answers", []any{counts.Delayed, retried, status, job.State, job.GroupKey, err}, "[1 true cancelled cancelled bob <nil>]")
 	t.Log("another test may have created the queue:", !created)
 }
 
@@ -353,8 +416,7 @@ func TestReadmeMiddleware(t *testing.T) {
 	queues(t, "mail")
 	sent := recorder{make(chan *sentry.Event, 10)}
 	equal(t, "error", sentry.Init(sentry.ClientOptions{Dsn: "http://key@127.0.0.1/1", Transport: sent}), nil)
-	defer jobq.AroundJob(reportToSentry)()
-	worker := jobq.NewWorker("", jobq.Queues{"mail": 1}, jobq.UntilEmpty())
+	worker := jobq.NewWorker("", jobq.Queues{"mail": 1}, jobq.UntilEmpty(), jobq.AroundJob(reportToSentry))
 	jobq.Handle(worker, SendMail, func(_ context.Context, m Mail, _ *jobq.Job) (any, error) {
 		if m.To == "busy" {
 			return nil, jobq.Snooze(time.Hour)
@@ -370,39 +432,46 @@ func TestReadmeMiddleware(t *testing.T) {
 	equal(t, "event", []any{event.Tags["job"], event.Exception[0].Value[:15]}, "[send_mail panic: no paper]")
 }
 
-type tracer struct{}
-
-func (tracer) Inject(ctx context.Context, headers map[string]string) {
-	propagation.TraceContext{}.Inject(ctx, propagation.MapCarrier(headers))
-}
-
-func (tracer) Start(ctx context.Context, job *jobq.Job) (context.Context, func(error)) {
-	parent := propagation.MapCarrier{}
-	var traceparent string
-	if job.Header("traceparent", &traceparent) {
-		parent["traceparent"] = traceparent
-	}
-	ctx = propagation.TraceContext{}.Extract(ctx, parent)
-	ctx, span := otel.Tracer("jobq").Start(ctx, job.Name)
-	return ctx, func(err error) {
-		if err != nil {
-			span.SetStatus(codes.Error, err.Error())
+func injectSpan(ctx context.Context, jobs []*jobq.NewJob, next jobq.Next) error {
+	carrier := propagation.MapCarrier{}
+	propagation.TraceContext{}.Inject(ctx, carrier)
+	for _, job := range jobs {
+		if parent := carrier["traceparent"]; parent != "" && !job.Scheduled {
+			job.Headers["traceparent"] = parent
 		}
-		span.End()
 	}
+	return next(ctx)
 }
+
+func startSpan(ctx context.Context, job *jobq.Job, next jobq.Next) error {
+	var parent string
+	job.Header("traceparent", &parent)
+	ctx = propagation.TraceContext{}.Extract(ctx, propagation.MapCarrier{"traceparent": parent})
+	ctx, span := otel.Tracer("jobq").Start(ctx, job.Name)
+	defer span.End()
+	err := next(ctx)
+	if err != nil {
+		span.SetStatus(codes.Error, err.Error())
+	}
+	return err
+}
+
+var TracedMail = jobq.Define[Mail]("traced_mail", "mail").
+	WithAroundEnqueue(injectSpan).WithAroundJob(startSpan)
 
 func TestReadmeTracingAndHealth(t *testing.T) {
 	queues(t, "mail")
 	spans := tracetest.NewInMemoryExporter()
 	otel.SetTracerProvider(trace.NewTracerProvider(trace.WithSyncer(spans)))
-	jobq.Trace(tracer{})
 	worker := worker(t, jobq.Queues{"mail": 1})
-	jobq.Handle(worker, SendMail, func(context.Context, Mail, *jobq.Job) (any, error) { return nil, errBusy })
+	jobq.Handle(worker, TracedMail, func(context.Context, Mail, *jobq.Job) (any, error) { return nil, errBusy })
 	start(t, worker)
 	outer, span := otel.Tracer("test").Start(ctx, "request")
-	_, err := SendMail.EnqueueMany(outer, pool, []Mail{{"ada"}, {"bob"}})
+	_, err := TracedMail.EnqueueMany(outer, pool, []Mail{{"ada"}, {"bob"}})
 	equal(t, "error", err, nil)
+	equal(t, "error", TracedMail.Schedule(outer, pool, "0 0 29 2 *", Mail{"cy"}), nil)
+	equal(t, "a schedule has no span", value(t, "SELECT s::text ~ 'traceparent' FROM jobq.schedules s"), false)
+	run(t, "SELECT jobq.unschedule('traced_mail')")
 	span.End()
 	until(t, "three spans", func() bool { return len(spans.GetSpans()) == 3 })
 	for _, s := range spans.GetSpans() {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"jobq"
@@ -23,30 +24,61 @@ func keyed(queue string) jobq.Kind[json.RawMessage] {
 		WithGroupKey(key("g")).WithUniqueKey(key("u"))
 }
 
-func addMiddleware() {
-	jobq.AroundEnqueue(func(ctx context.Context, jobs []*jobq.NewJob, next jobq.Next) error {
-		for _, job := range jobs {
-			job.Payload, _ = json.Marshal(object{"sealed": job.Payload})
-			job.Headers["tenant"] = "shop"
+// sealing is set by the command "middleware".
+var sealing atomic.Bool
+
+// define makes a definition, which has middleware after that command.
+func define[T any](name, queue string) jobq.Kind[T] {
+	kind := jobq.Define[T](name, queue)
+	if sealing.Load() {
+		return kind.WithAroundEnqueue(seal).WithAroundJob(unseal)
+	}
+	return kind
+}
+
+func seal(ctx context.Context, jobs []*jobq.NewJob, next jobq.Next) error {
+	for _, job := range jobs {
+		job.Payload, _ = json.Marshal(object{"sealed": job.Payload})
+		job.Headers["tenant"] = "shop"
+	}
+	return next(ctx)
+}
+
+func unseal(ctx context.Context, job *jobq.Job, next jobq.Next) error {
+	var outer struct{ Sealed json.RawMessage }
+	must(json.Unmarshal(job.Payload(), &outer))
+	job.SetPayload(outer.Sealed)
+	return next(ctx)
+}
+
+func observe(ctx context.Context, job *jobq.Job, next jobq.Next) error {
+	var tenant, message any
+	job.Header("tenant", &tenant)
+	tell(object{"event": "entered", "job": fmt.Sprint(job.ID), "tenant": tenant})
+	if err := next(ctx); err != nil {
+		message = err.Error()
+	}
+	tell(object{"event": "left", "job": fmt.Sprint(job.ID), "error": message})
+	return nil
+}
+
+func subscribe(c command) error {
+	sub, err := jobq.Subscribe(ctx, pool, c.Queue, c.Events...)
+	if err != nil {
+		return err
+	}
+	go func() {
+		for {
+			event, err := sub.Next(ctx)
+			must(err)
+			var job any
+			if event.JobID != 0 {
+				job = fmt.Sprint(event.JobID)
+			}
+			tell(object{"event": "reported", "kind": event.Event, "job": job})
 		}
-		return next(ctx)
-	})
-	jobq.AroundJob(func(ctx context.Context, job *jobq.Job, next jobq.Next) error {
-		var tenant, message any
-		job.Header("tenant", &tenant)
-		tell(object{"event": "entered", "job": fmt.Sprint(job.ID), "tenant": tenant})
-		if err := next(ctx); err != nil {
-			message = err.Error()
-		}
-		tell(object{"event": "left", "job": fmt.Sprint(job.ID), "error": message})
-		return nil
-	})
-	jobq.AroundJob(func(ctx context.Context, job *jobq.Job, next jobq.Next) error {
-		var outer struct{ Sealed json.RawMessage }
-		must(json.Unmarshal(job.Payload(), &outer))
-		job.SetPayload(outer.Sealed)
-		return next(ctx)
-	})
+	}()
+	return nil
 }
 
 func useClient(db jobq.DB, c command) (any, error) {
@@ -60,6 +92,8 @@ func useClient(db jobq.DB, c command) (any, error) {
 		return jobq.Retry(ctx, db, id)
 	case "create_queue":
 		return jobq.CreateQueue(ctx, db, c.Queue, options(c.Options)...)
+	case "count_jobs":
+		return jobq.CountJobs(ctx, db, c.Queue)
 	case "pause_queue":
 		return nil, jobq.PauseQueue(ctx, db, c.Queue, "")
 	case "resume_queue":
@@ -88,13 +122,13 @@ func useClient(db jobq.DB, c command) (any, error) {
 
 func runInTransaction(db jobq.DB, c command) (states []string, err error) {
 	w := jobq.NewWorker(url, jobq.Queues{c.Queue: 1})
-	jobq.HandleTx(w, jobq.Define[payload]("tx", c.Queue), pool, play)
-	jobq.Handle(w, jobq.Define[payload]("do", c.Queue), func(ctx context.Context, p payload, job *jobq.Job) (any, error) {
+	jobq.HandleTx(w, define[payload]("tx", c.Queue), pool, play)
+	jobq.Handle(w, define[payload]("do", c.Queue), func(ctx context.Context, p payload, job *jobq.Job) (any, error) {
 		return play(ctx, p, job, nil)
 	})
 	ids := make([]int64, len(c.Jobs))
 	for i, one := range c.Jobs {
-		kind := jobq.Define[json.RawMessage](*one.Name, c.Queue)
+		kind := define[json.RawMessage](*one.Name, c.Queue)
 		if ids[i], err = kind.Enqueue(ctx, db, one.Payload, options(one.Options)...); err != nil {
 			return nil, err
 		}

@@ -76,6 +76,9 @@ func must(err error) {
 
 // What the handlers do
 
+// mark is the key of a value in the context in which the worker starts.
+type mark struct{}
+
 // wrapper is an error whose text leaves out its cause.
 type wrapper struct{ cause error }
 
@@ -154,7 +157,7 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 		return job.Progress(value)
 	case "step":
 		must(json.Unmarshal(list[0], &text))
-		stored, err := jobq.Step(ctx, job, text, func() (json.RawMessage, error) {
+		stored, err := jobq.Step(ctx, job, text, func(context.Context) (json.RawMessage, error) {
 			tell(object{"event": "step", "job": fmt.Sprint(job.ID), "name": text})
 			return list[1], nil
 		})
@@ -165,7 +168,7 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 	case "in_step":
 		must(json.Unmarshal(list[0], &text))
 		must(json.Unmarshal(list[1], &name))
-		_, err := jobq.Step(ctx, job, text, func() (any, error) { return nil, act(ctx, job, tx, name, list[2], result) })
+		_, err := jobq.Step(ctx, job, text, func(ctx context.Context) (any, error) { return nil, act(ctx, job, tx, name, list[2], result) })
 		return err
 	case "suspend":
 		var limit *string
@@ -206,6 +209,8 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 		if name == "sql" {
 			return err
 		}
+	case "mark":
+		tell(object{"event": "marked", "job": fmt.Sprint(job.ID), "found": ctx.Value(mark{})})
 	case "exit":
 		os.Exit(number)
 	default:
@@ -221,7 +226,7 @@ func runChildren(ctx context.Context, job *jobq.Job, many bool, list []json.RawM
 	must(json.Unmarshal(list[0], &step))
 	must(json.Unmarshal(list[1], &queue))
 	must(json.Unmarshal(list[3], &given))
-	child := jobq.Define[json.RawMessage]("do", queue)
+	child := define[json.RawMessage]("do", queue)
 	if many {
 		var payloads []json.RawMessage
 		must(json.Unmarshal(list[2], &payloads))
@@ -325,6 +330,9 @@ type command struct {
 	Timeout          int
 	After            int64
 	Jobs             []command
+	Events           []string
+	Grace            *int
+	Wait             *bool
 }
 
 func options(given map[string]any) (list []jobq.Option) {
@@ -401,7 +409,7 @@ func execute(c command) (result any, err error) {
 	if c.Name != nil {
 		name = *c.Name
 	}
-	kind := jobq.Define[json.RawMessage](name, c.Queue)
+	kind := define[json.RawMessage](name, c.Queue)
 	if name == "keyed" {
 		kind = keyed(c.Queue)
 	}
@@ -451,16 +459,24 @@ func execute(c command) (result any, err error) {
 	case "follow":
 		go follow(c)
 		return nil, nil
+	case "subscribe":
+		return nil, subscribe(c)
 	case "middleware":
-		addMiddleware()
+		sealing.Store(true)
 		return nil, nil
 	case "start":
 		return nil, startWorker(c)
 	case "health":
 		return worker.Health(), nil
 	case "stop":
-		worker.Stop()
-		<-ended
+		if c.Grace != nil {
+			worker.Stop(time.Duration(*c.Grace) * time.Millisecond)
+		} else {
+			worker.Stop()
+		}
+		if c.Wait == nil || *c.Wait {
+			<-ended
+		}
 		return nil, nil
 	default:
 		return nil, errors.New("unknown command " + c.Cmd)
@@ -494,14 +510,17 @@ func startWorker(c command) error {
 	if jobs, ok := c.Options["prefetch"].(float64); ok {
 		list = append(list, jobq.Prefetch(int(jobs)))
 	}
-	if urls, ok := c.Options["urls"].([]any); ok {
-		var calls atomic.Int32
-		list = append(list, jobq.URLFrom(func(context.Context) (string, error) {
-			if n := int(calls.Add(1)); n < len(urls) {
-				return urls[n-1].(string), nil
-			}
-			return urls[len(urls)-1].(string), nil
-		}))
+	if which, ok := c.Options["groups"].(string); ok {
+		list = append(list, jobq.Groups(which))
+	}
+	if c.Options["session_liveness"] == true {
+		list = append(list, jobq.SessionLiveness())
+	}
+	if c.Options["poll"] == true {
+		list = append(list, jobq.Poll())
+	}
+	if sealing.Load() {
+		list = append(list, jobq.AroundJob(observe))
 	}
 	if c.Options["until_empty"] == true {
 		list = append(list, jobq.UntilEmpty())
@@ -512,9 +531,19 @@ func startWorker(c command) error {
 	if bytes, ok := c.Options["max_memory"].(float64); ok {
 		list = append(list, jobq.MaxMemory(int64(bytes)))
 	}
-	worker = jobq.NewWorker(url, c.Queues, list...)
+	if urls, ok := c.Options["urls"].([]any); ok {
+		var calls atomic.Int32
+		worker = jobq.NewWorker(func(context.Context) (*pgx.ConnConfig, error) {
+			if n := int(calls.Add(1)); n < len(urls) {
+				return pgx.ParseConfig(urls[n-1].(string))
+			}
+			return pgx.ParseConfig(urls[len(urls)-1].(string))
+		}, c.Queues, list...)
+	} else {
+		worker = jobq.NewWorker(url, c.Queues, list...)
+	}
 	plain := func(ctx context.Context, p payload, job *jobq.Job) (any, error) { return play(ctx, p, job, nil) }
-	jobq.Handle(worker, jobq.Define[payload]("do", ""), plain)
+	jobq.Handle(worker, define[payload]("do", ""), plain)
 	jobq.Handle(worker, jobq.Define[payload]("strict", ""), plain)
 	declared, _ := c.Options["declare"].([]any)
 	for _, pair := range declared {
@@ -527,22 +556,27 @@ func startWorker(c command) error {
 	}
 	if chunk, ok := c.Options["chunk"].([]any); ok {
 		size, wait := int(chunk[0].(float64)), time.Duration(chunk[1].(float64))*time.Millisecond
-		jobq.HandleMany(worker, jobq.Define[payload]("many", "q"), size, wait, playChunk)
+		jobq.HandleMany(worker, define[payload]("many", "q"), size, wait, playChunk)
 	}
-	jobq.HandleTx(worker, jobq.Define[payload]("tx", ""), pool, play)
+	jobq.HandleTx(worker, define[payload]("tx", ""), pool, play)
 	if port, ok := c.Options["health"].(float64); ok {
 		go func() { must(http.ListenAndServe(fmt.Sprintf("127.0.0.1:%d", int(port)), worker)) }()
 	}
-	// RunUntilSignal does the same, but a signal may come before this goroutine has begun.
-	signals := make(chan os.Signal, 2)
+	outer, cancel := context.WithCancel(context.WithValue(ctx, mark{}, "start"))
+	run := worker.RunUntilSignal
+	if c.Options["embedded"] == true {
+		run = func() error { return worker.Run(outer) }
+	}
+	// RunUntilSignal needs this, too, because SIGTERM may come before its goroutine has begun.
+	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGTERM)
 	go func() {
-		for range signals {
-			worker.Stop()
-		}
+		<-signals
+		cancel()
+		worker.Stop()
 	}()
 	go func() {
-		must(worker.Run(context.Background()))
+		must(run())
 		tell(object{"event": "exit"})
 		close(ended)
 		time.Sleep(50 * time.Millisecond) // the answer to "stop"

@@ -1,0 +1,108 @@
+package jobq
+
+import (
+	"context"
+	"errors"
+	"net"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// Database says where a worker connects to. It is one of these:
+//
+//   - A connection URL, or a list such as "host=db user=app". Variables such as PGHOST apply as usual.
+//   - A configuration from pgx.ParseConfig, which can have a tls.Config, a dialer and the hooks of
+//     pgconn. That of a pool is pool.Config().ConnConfig. The worker does not change it, and does not
+//     call its Tracer.
+//   - A function that returns a configuration before each attempt to connect, for credentials that
+//     change. Two goroutines can call it at the same time.
+type Database interface {
+	string | *pgx.ConnConfig | func(context.Context) (*pgx.ConnConfig, error)
+}
+
+type configFunc = func(context.Context) (*pgx.ConnConfig, error)
+
+// sourceOf makes a function of a Database. It returns an error if no later attempt could work.
+func sourceOf(database any) (source configFunc, err error) {
+	switch given := database.(type) {
+	case string:
+		source = func(context.Context) (*pgx.ConnConfig, error) { return pgx.ParseConfig(given) }
+	case *pgx.ConnConfig:
+		source = func(context.Context) (*pgx.ConnConfig, error) { return given, nil }
+	case configFunc:
+		if given != nil {
+			return given, nil
+		}
+		return sourceOf((*pgx.ConnConfig)(nil))
+	}
+	_, err = copyFrom(context.Background(), source)
+	return source, err
+}
+
+// copyFrom returns a configuration that the caller may change.
+func copyFrom(ctx context.Context, source configFunc) (*pgx.ConnConfig, error) {
+	config, err := source(ctx)
+	switch {
+	case err != nil && strings.Contains(err.Error(), "failed to parse as URL"):
+		// That error can quote the password, or a part of it.
+		return nil, errors.New("the URL is malformed: check its port, and percent-encode its password")
+	case err != nil:
+		return nil, err
+	case config == nil || config.BuildFrontend == nil: // pgx would panic
+		return nil, errors.New("the configuration of a worker must come from pgx.ParseConfig")
+	}
+	return config.Copy(), nil
+}
+
+// config returns the configuration for one attempt to connect. It adds what a worker needs, unless
+// the application has chosen otherwise.
+func (w *Worker) config(ctx context.Context) (*pgx.ConnConfig, error) {
+	config, err := copyFrom(ctx, w.source)
+	if err != nil {
+		return nil, err
+	}
+	params := map[string]string{"application_name": w.name}
+	for name, value := range config.RuntimeParams {
+		// One URL serves a pool and the worker, but the server would refuse the pool's parameters.
+		if !strings.HasPrefix(name, "pool_") && (value != "" || name != "application_name") {
+			params[name] = value
+		}
+	}
+	// By default the server sends text in the encoding of the database, and pgx does not convert it.
+	params["client_encoding"] = "UTF8"
+	config.RuntimeParams = params
+	if config.ConnectTimeout == 0 {
+		config.ConnectTimeout = connectTimeout
+	}
+	config.DialFunc = withKeepalive(config.DialFunc)
+	if config.ValidateConnect == nil && os.Getenv("PGTARGETSESSIONATTRS") == "" &&
+		!strings.Contains(config.ConnString(), "target_session_attrs") {
+		config.ValidateConnect = isWritable
+	}
+	return config, nil
+}
+
+// withKeepalive lets idle connections send a keepalive after a second. After a failover that moves
+// the address, that tells the worker that the connection is dead.
+func withKeepalive(dial pgconn.DialFunc) pgconn.DialFunc {
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := dial(ctx, network, address)
+		if tcp, ok := conn.(*net.TCPConn); ok && err == nil {
+			_ = tcp.SetKeepAlive(true)
+			_ = tcp.SetKeepAlivePeriod(time.Second)
+		}
+		return conn, err
+	}
+}
+
+func isWritable(ctx context.Context, pg *pgconn.PgConn) error {
+	r := pg.ExecParams(ctx, "SHOW transaction_read_only", nil, nil, nil, nil).Read()
+	if r.Err == nil && string(r.Rows[0][0]) != "off" {
+		return errors.New("the server is read-only")
+	}
+	return r.Err
+}

@@ -1,0 +1,164 @@
+// A worker inside another program: its signals, contexts, configuration and pools.
+
+package jobq_test
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"net"
+	"os"
+	"os/signal"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"jobq"
+)
+
+func TestOnlyASecondInterruptAborts(t *testing.T) {
+	late := make(chan os.Signal, 1) // a signal after the end of the worker must not end the test
+	signal.Notify(late, os.Interrupt)
+	t.Cleanup(func() { signal.Stop(late) })
+	name := queue(t, "")
+	kind := jobq.Define[int]("sleep", name)
+	said := make(events, 10)
+	w := worker(t, jobq.Queues{name: 2}, jobq.StopAfter(time.Hour))
+	jobq.Handle(w, kind, said.handler)
+	_, _ = kind.EnqueueMany(ctx, pool, []int{3600000, 300})
+	ended := make(chan error)
+	go func() { ended <- w.RunUntilSignal() }()
+	said.expect(t, "started", "started")
+	for _, s := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGTERM} {
+		_ = syscall.Kill(os.Getpid(), s)
+		w.Stop()
+	}
+	untilValue(t, `completed 1 "slept"`, state, name)
+	equal(t, "aborts", len(said), 0)
+	until(t, "an interrupt that is late enough to be the second", func() bool {
+		_ = syscall.Kill(os.Getpid(), syscall.SIGINT)
+		return len(said) > 0
+	})
+	said.expect(t, "stop")
+	equal(t, "RunUntilSignal", <-ended, nil)
+	w.Stop(0)
+}
+
+func TestAStoppedWorkerDoesNotConnect(t *testing.T) {
+	config := func(context.Context) (*pgx.ConnConfig, error) {
+		t.Error("the worker connects")
+		return nil, errRollback
+	}
+	w := jobq.NewWorker(config, jobq.Queues{"mail": 1})
+	w.Stop()
+	equal(t, "after Stop", w.Run(ctx), nil)
+	over, cancel := context.WithCancel(ctx)
+	cancel()
+	equal(t, "after the end of the context", jobq.NewWorker(config, jobq.Queues{"mail": 1}).Run(over), nil)
+}
+
+type path struct{}
+
+func TestOnlyMiddlewareGivesAJobItsContext(t *testing.T) {
+	name := queue(t, "")
+	through := func(place string) jobq.JobMiddleware {
+		return func(ctx context.Context, _ *jobq.Job, next jobq.Next) error {
+			before, _ := ctx.Value(path{}).(string)
+			return next(context.WithValue(ctx, path{}, before+place))
+		}
+	}
+	shared := jobq.Define[int]("do", name).WithAroundJob(through("c")).WithAroundJob(through("d"), through("e"))
+	kind := shared.WithAroundJob(through("f"))
+	shared.WithAroundJob(through("another kind"))
+	w := worker(t, jobq.Queues{name: 1}, jobq.UntilEmpty(), jobq.AroundJob(through("a"), through("b")))
+	var seen []any
+	jobq.Handle(w, kind, func(ctx context.Context, _ int, _ *jobq.Job) (any, error) {
+		seen = append(seen, ctx.Value(path{}))
+		return nil, nil
+	})
+	outer := context.WithValue(ctx, path{}, "start")
+	_, _ = jobq.Perform(outer, w, kind, 0)
+	_, _ = kind.Enqueue(ctx, pool, 0)
+	equal(t, "RunAllIn", pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+		equal(t, "error", w.RunAllIn(outer, tx, 0), nil)
+		return errRollback
+	}), errRollback)
+	equal(t, "Run", w.Run(outer), nil)
+	equal(t, "contexts", seen, "[start abcdef abcdef]")
+}
+
+func TestAWorkerTakesAConfiguration(t *testing.T) {
+	name := queue(t, "")
+	config := pool.Config().ConnConfig
+	var dialed, connected atomic.Int32
+	config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+		dialed.Add(1)
+		return (&net.Dialer{}).DialContext(ctx, network, address)
+	}
+	config.AfterConnect = func(context.Context, *pgconn.PgConn) error { connected.Add(1); return nil }
+	before := fmt.Sprint(config.RuntimeParams)
+	equal(t, "Run", jobq.NewWorker(config, jobq.Queues{name: 1}, jobq.UntilEmpty(), jobq.Log(logged(t))).Run(ctx), nil)
+	equal(t, "the dialer and the hook have run", dialed.Load() > 0 && connected.Load() > 0, true)
+	equal(t, "the parameters of the caller", config.RuntimeParams, before)
+
+	for _, bad := range []*pgx.ConnConfig{nil, {}} {
+		equal(t, "Run", jobq.NewWorker(bad, jobq.Queues{name: 1}).Run(ctx),
+			"jobq: the configuration of a worker must come from pgx.ParseConfig")
+	}
+	equal(t, "Run", worker(t, jobq.Queues{name: 1}, jobq.Groups("")).Run(ctx),
+		`jobq: Groups must be "big" or "small", not ""`)
+}
+
+func TestSlotsOfAllQueuesCountAgainstAPool(t *testing.T) {
+	queues(t, "mail", "sms", "other")
+	db := stdlib.OpenDBFromPool(pool)
+	defer db.Close()
+	for limit, warns := range map[int]bool{0: false, 4: true, 5: false} {
+		log := logged(t)
+		w := jobq.NewWorker("", jobq.Queues{"mail": 2, "sms": 3, "other": 9}, jobq.UntilEmpty(), jobq.Log(log))
+		for i, name := range []string{"mail", "mail", "sms"} {
+			jobq.HandleSQL(w, jobq.Define[int](fmt.Sprint(i), name), db,
+				func(context.Context, int, *jobq.Job, *sql.Tx) (any, error) { return nil, nil })
+		}
+		db.SetMaxOpenConns(limit)
+		equal(t, "Run", w.Run(ctx), nil)
+		equal(t, fmt.Sprint("a warning with ", limit), log.has(fmt.Sprint(limit, " connections have 5 slots")), warns)
+	}
+}
+
+func TestHandlersThatWaitForEachOtherAreReported(t *testing.T) {
+	name := queue(t, "")
+	kind := jobq.Define[int]("do", name)
+	for slots, want := range map[int]string{1: "all 1 connections of a pool", 3: "2 jobs have waited"} {
+		small, err := pgxpool.New(ctx, "pool_max_conns=1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		log := logged(t)
+		w := worker(t, jobq.Queues{name: slots}, jobq.StuckAfter(time.Millisecond), jobq.Log(log))
+		patience, giveUp := context.WithCancel(ctx)
+		jobq.HandleTx(w, kind, small, func(context.Context, int, *jobq.Job, pgx.Tx) (any, error) {
+			_, _ = small.Exec(patience, "SELECT")
+			return nil, nil
+		})
+		_, _ = kind.EnqueueMany(ctx, pool, make([]int, slots))
+		stop := start(t, w)
+		until(t, want, func() bool {
+			h := w.Health()
+			return strings.Contains(fmt.Sprint(h.Problems), want) && h.Healthy == (slots == 1) &&
+				log.has("have slots, and let handlers")
+		})
+		equal(t, "a warning at the start", log.has("1 connections have 3 slots"), slots == 3)
+		giveUp()
+		until(t, "the end", func() bool { return len(w.Health().Problems) == 0 && log.has("their pool again") })
+		stop()
+		small.Close()
+	}
+}

@@ -1,0 +1,162 @@
+package jobq
+
+import (
+	"database/sql"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+const poolRemedy = "give the pool more connections than its queues have slots, " +
+	"and let handlers use their transaction instead of a second connection"
+
+// txPool is a pool of the application, from which handlers get their transactions.
+type txPool struct {
+	from   any // a *pgxpool.Pool or a *sql.DB; nil for any other, whose size is not known
+	queues map[*queue]bool
+
+	mu   sync.Mutex
+	uses map[*Job]poolUse
+
+	fullSince time.Time // since when all connections are in use; only watchPools uses it
+
+	// The mutex of the worker protects these two.
+	problem string
+	starved bool // jobs wait, and none gets a connection
+}
+
+// poolUse says since when a job waits for a connection, or has one.
+type poolUse struct {
+	since time.Time
+	has   bool
+}
+
+// usePool notes that a handler for the jobs of this queue uses the pool. If that is none of the
+// worker's queues, the handler gets its jobs by their name, from any queue.
+func (w *Worker) usePool(from any, queueName string) (p *txPool) {
+	switch from.(type) {
+	case *pgxpool.Pool, *sql.DB:
+	default:
+		from = nil
+	}
+	for _, known := range w.pools {
+		if from != nil && known.from == from {
+			p = known
+		}
+	}
+	if p == nil {
+		p = &txPool{from: from, queues: map[*queue]bool{}, uses: map[*Job]poolUse{}}
+		w.pools = append(w.pools, p)
+	}
+	for _, q := range w.queues {
+		if q.matches(queueName) || !w.serves(queueName) {
+			p.queues[q] = true
+		}
+	}
+	return p
+}
+
+// connections returns how many are in use, and the limit. That is 0 if there is none, or it is not
+// known.
+func (p *txPool) connections() (inUse, limit int) {
+	switch pool := p.from.(type) {
+	case *pgxpool.Pool:
+		stat := pool.Stat()
+		return int(stat.AcquiredConns()), int(stat.MaxConns())
+	case *sql.DB:
+		stats := pool.Stats()
+		return stats.InUse, stats.MaxOpenConnections
+	}
+	return 0, 0
+}
+
+func (p *txPool) note(job *Job, hasConnection bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.uses[job] = poolUse{time.Now(), hasConnection}
+}
+
+func (p *txPool) forget(job *Job) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.uses, job)
+}
+
+// checkPoolSizes warns of each pool that has fewer connections than its queues have slots.
+func (w *Worker) checkPoolSizes() {
+	for _, p := range w.pools {
+		slots := 0
+		for q := range p.queues {
+			slots += q.slots
+		}
+		if _, limit := p.connections(); limit > 0 && slots > limit {
+			w.log.Warn(fmt.Sprintf("the handlers of a pool with %d connections have %d slots, "+
+				"so jobs will wait for a connection: %s", limit, slots, poolRemedy))
+		}
+	}
+}
+
+// examine returns what has been wrong with the pool for this time, or "".
+//
+// The worker sees a job wait for its transaction. It cannot see a handler wait for a second
+// connection, because pools do not tell who waits. So it also reports a pool that stays full while
+// jobs keep their connections.
+func (p *txPool) examine(patience time.Duration) (problem string, starved bool) {
+	now := time.Now()
+	inUse, limit := p.connections()
+	if limit == 0 || inUse < limit || p.fullSince.IsZero() {
+		p.fullSince = now
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	waiting, keeping, moves := 0, 0, false
+	for _, use := range p.uses {
+		switch {
+		case now.Sub(use.since) <= patience:
+			moves = moves || use.has
+		case use.has:
+			keeping++
+		default:
+			waiting++
+		}
+	}
+	switch {
+	case waiting > 0:
+		problem = fmt.Sprintf("%d jobs have waited for a connection of their pool for %v", waiting, patience)
+	case keeping > 0 && now.Sub(p.fullSince) > patience:
+		problem = fmt.Sprintf("all %d connections of a pool have been in use for %v, %d of them by jobs, "+
+			"which may be waiting for each other", limit, patience, keeping)
+	default:
+		return "", false
+	}
+	return problem + ": " + poolRemedy, waiting > 0 && !moves
+}
+
+// watchPools keeps the problems of the pools for Health, and logs when one begins and ends.
+func (w *Worker) watchPools() {
+	for _, p := range w.pools {
+		problem, starved := p.examine(w.stuckAfter)
+		w.mu.Lock()
+		before := p.problem
+		p.problem, p.starved = problem, starved
+		w.mu.Unlock()
+		if before == "" && problem != "" {
+			w.log.Warn(problem)
+		} else if before != "" && problem == "" {
+			w.log.Info("jobs get connections of their pool again")
+		}
+	}
+}
+
+// isStarved tells whether jobs of the queue wait for a pool that gives none of them a connection.
+// The caller has locked the worker.
+func (w *Worker) isStarved(q *queue) bool {
+	for _, p := range w.pools {
+		if p.starved && p.queues[q] {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,59 @@
+package jobq_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"jobq"
+)
+
+func TestAnEventHasItsColumns(t *testing.T) {
+	name := queue(t, ", events => '{all}'")
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	sub, err := jobq.Subscribe(ctx, pool, name, "retrying")
+	if err != nil {
+		t.Fatal(err)
+	}
+	id, _ := jobq.Define[int]("do", name).Enqueue(ctx, pool, 0, jobq.GroupKey("g"), jobq.MaxAttempts(2))
+	value(t, "SELECT jobq.fail(job_id, token, 'no luck', retry_in => '1 day') FROM jobq.dequeue($1)", name)
+	e, err := sub.Next(ctx)
+	equal(t, "event",
+		[]any{err, e.Event, e.Queue, e.JobID, e.Name, e.GroupKey, e.Attempt, e.MaxAttempts, e.Delay, e.Error, e.Result == nil, e.At.IsZero()},
+		[]any{nil, "retrying", name, id, "do", "g", 1, 2, 24 * time.Hour, "no luck", true, false})
+	cancel()
+	_, err = sub.Next(ctx)
+	equal(t, "the end", err, context.Canceled)
+}
+
+// The queue has had no event, so the subscription cannot begin after one.
+func TestASlowSubscriberLearnsOfItsLoss(t *testing.T) {
+	name := queue(t, ", events => '{waiting,dead}'")
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	sub, err := jobq.Subscribe(ctx, pool, name, "dead")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := 0; i < 3; i++ { // no transaction loses events, but the buffer does
+		value(t, `SELECT count(jobq.enqueue($1))
+			FROM generate_series(1, current_setting('jobq.event_buffer')::int * 2 / 5)`, name)
+	}
+	e, err := sub.Next(ctx)
+	equal(t, "event", []any{e.Event, e.Count > 0, err}, "[lost true <nil>]")
+}
+
+func TestNoSubscriberWaitsInVain(t *testing.T) {
+	name := queue(t, ", events => '{dead}'")
+	for event, want := range map[string]string{
+		"completed":  "jobq.alter_queue('" + name + "', events => '{dead,completed}')",
+		"dead_alert": "alert_dead => 1",
+		"complete":   `there is no event "complete"`,
+	} {
+		if _, err := jobq.Subscribe(ctx, pool, name, event); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v", event, err)
+		}
+	}
+}
