@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import ctypes
 import functools
 import inspect
@@ -19,6 +20,7 @@ import signal
 import sys
 import threading
 import time
+from collections.abc import Callable
 from typing import Any
 
 import psycopg
@@ -32,10 +34,7 @@ URL = os.environ["JOBQ_URL"]
 NAME = os.environ["JOBQ_WORKER"]
 THREADS = "JOBQ_THREADS" in os.environ
 output = threading.Lock()
-# With the option processes, the worker forks while another thread may be writing.
-os.register_at_fork(
-    before=output.acquire, after_in_parent=output.release, after_in_child=output.release
-)
+mark: contextvars.ContextVar[str | None] = contextvars.ContextVar("mark", default=None)
 workers: list[jobq.Worker] = []
 stops: list[Any] = []  # ids of the stop commands
 
@@ -169,13 +168,17 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
         tell(event="signal", job=str(job.id), **(first or {"name": None, "payload": None}))
     elif kind in ("run", "run_many"):
         step, queue, payloads, options = value
-        result = await answer_of(getattr(job, kind)(step, do, payloads, queue=queue, **options))
+        child = JOBS["do"]
+        result = await answer_of(getattr(job, kind)(step, child, payloads, queue=queue, **options))
         tell(event="stepped", job=str(job.id), name=step, value=result)
     elif kind == "sql":
         await statement(named(value), db)
     elif kind == "swallow":
         with contextlib.suppress(psycopg.Error):
             await statement(named(value), db)
+    elif kind == "mark":
+        tell(event="marked", job=str(job.id), found=mark.get())
+        mark.set(value)
     elif kind == "bad_result":
         return "\0"
     elif kind == "exit":
@@ -286,6 +289,16 @@ def unseal(job: jobq.Job) -> Any:
     yield
 
 
+SEALING: dict[str, Any] = {"around_enqueue": [seal], "around_job": [unseal]}
+# Child processes find a job by its name in the module.
+sealed_do = jobq.job(queue="unused", name="do", **SEALING)(do.function)
+sealed_tx = jobq.job(queue="unused", tx=tx.tx, **SEALING)(tx.function)
+
+
+def is_sealed(job: Any) -> bool:
+    return job in (sealed_do, sealed_tx)
+
+
 # The commands
 
 
@@ -306,6 +319,8 @@ def new_worker(command: dict[str, Any]) -> jobq.Worker:
     if "chunk" in options:
         size, wait = options.pop("chunk")
         jobs.append(jobq.job_many(queue="q", size=size, wait=wait / 1000)(many))
+    if is_sealed(JOBS["do"]):
+        options["around_job"] = [watch]
     urls = options.pop("urls", None)
     url = (lambda: urls.pop(0) if len(urls) > 1 else urls[0]) if urls else URL
     worker = jobq.Worker(url, jobs=jobs, queues=command["queues"], name=NAME, **options)
@@ -327,7 +342,9 @@ def use_client(db: Any, call: str, job: str | None = None, **members: Any) -> An
 
 def run_in_transaction(db: Any, command: dict[str, Any]) -> list[str]:
     jobs = {
-        name: jobq.job(queue=command["queue"], name=name, tx=job.tx)(job.function)
+        name: jobq.job(
+            queue=command["queue"], name=name, tx=job.tx, **(SEALING if is_sealed(job) else {})
+        )(job.function)
         for name, job in JOBS.items()
     }
     ids = [
@@ -408,9 +425,7 @@ def perform(command: dict[str, Any]) -> Any:
         threading.Thread(target=report, args=(subscription,), daemon=True).start()
         return None
     if cmd == "middleware":
-        jobq.around_enqueue(seal)
-        jobq.around_job(watch)
-        jobq.around_job(unseal)
+        JOBS.update(do=sealed_do, tx=sealed_tx)
         return None
     if cmd == "health":
         return workers[-1].health()
@@ -424,15 +439,36 @@ def answer(command: dict[str, Any]) -> None:
         tell(id=command["id"], error={"sqlstate": sqlstate(error), "message": str(error)})
 
 
-def listen(starts: queue.Queue[jobq.Worker]) -> None:
+def embed(worker: jobq.Worker) -> None:
+    """Runs the worker as a framework does, which takes SIGTERM itself."""
+
+    async def application() -> None:
+        def shut_down() -> None:
+            serving.cancel()
+            worker.stop()
+
+        serving = asyncio.create_task(worker.serve())
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, shut_down)
+        with contextlib.suppress(asyncio.CancelledError):
+            await serving
+
+    asyncio.new_event_loop().run_until_complete(application())
+
+
+def listen(starts: queue.Queue[Callable[[], None]]) -> None:
     for line in sys.stdin:
         command = json.loads(line)
         if command["cmd"] == "start":
-            starts.put(new_worker(command))
+            embedded = (command.get("options") or {}).pop("embedded", False)
+            worker = new_worker(command)
+            starts.put(functools.partial(embed, worker) if embedded else worker.run_until_signal)
             tell(id=command["id"], result=None)
         elif command["cmd"] == "stop":
-            stops.append(command["id"])
-            os.kill(os.getpid(), signal.SIGTERM)
+            if waits := command.get("wait", True):
+                stops.append(command["id"])
+            workers[-1].stop(command["grace"] / 1000 if "grace" in command else None)
+            if not waits:
+                tell(id=command["id"], result=None)
         else:
             threading.Thread(target=answer, args=(command,)).start()
     os._exit(0)
@@ -447,10 +483,11 @@ def main() -> None:
     tell(event="up", drivers=list(TRANSACTIONS))
     # The runner may send SIGTERM before the worker has its own handler.
     signal.signal(signal.SIGTERM, lambda *_: [worker.stop() for worker in workers])
-    starts: queue.Queue[jobq.Worker] = queue.Queue()
+    starts: queue.Queue[Callable[[], None]] = queue.Queue()
     threading.Thread(target=listen, args=(starts,), daemon=True).start()
+    mark.set("start")
     try:
-        starts.get().run()
+        starts.get()()
     except jobq.Stuck:
         os._exit(1)
     for command in stops:

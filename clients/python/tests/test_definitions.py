@@ -164,19 +164,25 @@ def test_one_middleware_serves_all_kinds_of_jobs(db, queue, jobs):
 
     fails.enqueue(db, 1)
     writes.enqueue(db, 1)
-    jobq.around_job(note)
-    try:
-        with working(fails, writes):
-            assert jobs.states() == ["dead", "completed"]
-    finally:
-        jobq.remove_middleware(note)
+    with working(fails, writes, around_job=[note]):
+        assert jobs.states() == ["dead", "completed"]
     assert sorted(seen) == [("fails", "no"), ("writes", None)]
     with pytest.raises(TypeError, match="a def with one yield"):
-        jobq.around_job(fails.function)
+        jobq.Worker(jobs=[fails], around_job=[fails.function])
+    with pytest.raises(TypeError, match="lists of middleware"):
+        jobq.job(queue=queue, around_enqueue=note)(writes.function)
+
+
+def test_perform_runs_no_middleware():
+    def never(argument):
+        raise AssertionError
+
+    child = jobq.job(queue="q", around_enqueue=[never], around_job=[never])(lambda n: n + 1)
+    parent = jobq.job(queue="q", around_job=[never])(lambda n, job: job.run("one", child, n))
+    assert parent.perform(1) == 2
 
 
 def test_the_client_and_middleware_with_an_asynchronous_connection(queue):
-    send = jobq.job(queue=queue, unique_key=str)(lambda payload: None)
     errors = []
 
     def note(jobs):
@@ -196,11 +202,8 @@ def test_the_client_and_middleware_with_an_asynchronous_connection(queue):
             with pytest.raises(psycopg.DataError):
                 await send.enqueue(db, 7, max_attempts=-1)
 
-    jobq.around_enqueue(note)
-    try:
-        asyncio.run(use())
-    finally:
-        jobq.remove_middleware(note)
+    send = jobq.job(queue=queue, unique_key=str, around_enqueue=[note])(lambda payload: None)
+    asyncio.run(use())
     assert errors == ["22023"]
 
 

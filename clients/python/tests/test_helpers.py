@@ -115,12 +115,8 @@ def test_a_middleware_sees_a_timeout_as_such(db, queue):
         await asyncio.Event().wait()
 
     hang.enqueue(db, 1)
-    jobq.around_job(note)
-    try:
-        with working(hang):
-            until(lambda: errors)
-    finally:
-        jobq.remove_middleware(note)
+    with working(hang, around_job=[note]):
+        until(lambda: errors)
     assert repr(errors) == "[TimeoutError('hang has timed out')]"
 
 
@@ -177,22 +173,29 @@ def test_tracing(db, queue, jobs):
     from opentelemetry.sdk.trace.export import SimpleSpanProcessor
     from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
+    from jobq import tracing
+
     spans = InMemorySpanExporter()
     provider = TracerProvider()
     provider.add_span_processor(SimpleSpanProcessor(spans))
     trace.set_tracer_provider(provider)
 
-    @jobq.job(queue=queue)
+    @jobq.job(queue=queue, around_enqueue=[tracing.around_enqueue])
     async def send(payload): ...
 
     with trace.get_tracer("test").start_as_current_span("request") as request:
         send.enqueue(db, 1, headers={"own": "header"})
         send.enqueue_many(db, [2])
+        send.schedule(db, "0 0 30 1 *", 3, name=queue)
+    assert db.execute(
+        "SELECT headers FROM jobq.schedules WHERE queue = %s", [queue]
+    ).fetchone() == (None,)
+    db.execute("SELECT jobq.unschedule(%s)", (queue,))
     trace_id = f"{request.get_span_context().trace_id:032x}"
     headers = jobs.column("headers")
     assert [header["traceparent"][3:35] for header in headers] == [trace_id] * 2
     assert headers[0]["own"] == "header"
-    with working(send):
+    with working(send, around_job=[tracing.around_job]):
         assert jobs.states() == ["completed"] * 2
     handled = [span for span in spans.get_finished_spans() if span.name == "send process"]
     linked = [span.links[0].context.span_id for span in handled]
@@ -233,15 +236,15 @@ def test_the_command_ends_by_itself(db, queue, jobs, tmp_path):
         assert jobs.column("state").count("completed") == done
 
 
-def test_the_process_of_a_stuck_worker_ends(db, queue):
+def test_the_command_of_a_stuck_worker_ends(db, queue):
     program = f"""
-import concurrent.futures, jobq, time
+import concurrent.futures, jobq.__main__, time
 
 @jobq.job(queue="{queue}")
 def hang(payload):
     concurrent.futures.ThreadPoolExecutor().submit(time.sleep, 600).result()
 
-jobq.Worker(jobs=[hang], queues={{"{queue}": 1}}, stuck_after=0).run()
+jobq.__main__.run_command(jobq.Worker(jobs=[hang], queues={{"{queue}": 1}}, stuck_after=0), print)
 """
     db.execute("SELECT jobq.enqueue(%s, name => 'hang', timeout => '1 s')", (queue,))
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, timeout=60)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import pathlib
 import re
@@ -9,6 +10,7 @@ import signal
 import subprocess
 import sys
 
+import pytest
 import sentry_sdk
 from conftest import Jobs, free_port, until, working
 from drivers import with_driver
@@ -16,21 +18,21 @@ from sqlalchemy import create_engine, text
 from test_drivers import URL
 
 import jobq
-from jobq import _middleware
 
 README = (pathlib.Path(__file__).parent.parent / "README.md").read_text()
 FILES = dict(re.findall(r"^```python (\S+)\n(.*?)^```", README, re.S | re.M))
 EXAMPLES = re.findall(r"^```python\n(.*?)^```", README, re.S | re.M)
 
 
-def test_the_first_job(db, tmp_path):
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_the_first_job(db, tmp_path, number):
     (tmp_path / "first.py").write_text(FILES["first.py"])
     program = subprocess.Popen(
         [sys.executable, "-u", "first.py"], cwd=tmp_path, stdout=subprocess.PIPE, text=True
     )
     assert program.stdout
     assert program.stdout.readline() == "a mail to ada@example.org\n"
-    program.send_signal(signal.SIGINT)
+    program.send_signal(number)
     assert program.wait(20) == 0
     assert len(FILES["first.py"].strip().split("\n")) == 10
 
@@ -45,8 +47,6 @@ class Recorder(sentry_sdk.Transport):
 
 
 def test_the_examples(db, tmp_path, monkeypatch, capsys):
-    monkeypatch.setattr(_middleware, "of_jobs", [])
-    monkeypatch.setattr(_middleware, "of_enqueues", [])
     sentry = Recorder()
     sentry_sdk.init("http://key@127.0.0.1/1", transport=sentry, default_integrations=False)
     (tmp_path / "mails.py").write_text(FILES["mails.py"])
@@ -76,21 +76,46 @@ def test_the_examples(db, tmp_path, monkeypatch, capsys):
     names["newsletter"].enqueue(db, ["ada", "bob"])
     for number in ("busy", "asleep", ""):
         names["send_sms"].enqueue(db, number)
-    with working(names["newsletter"], names["send_sms"]):
+    names["send_invoice"].enqueue(db, 17)
+    reporting = {"around_job": [names["report_to_sentry"]]}
+    with working(names["newsletter"], names["send_sms"], **reporting):
         until(lambda: mail.column("state", "name = 'send_sms'") == ["delayed", "delayed", "dead"])
         until(lambda: mail.column("progress", "name = 'newsletter'") == [{"sent": 1}])
     assert next(names["alerts"]()) == "send_sms is dead: no number"
     answer = names["complete"].enqueue(db, "Why?")
     names["index"].enqueue_many(db, ["one", ""])
-    with working(names["complete"], names["index"]):
+    with working(names["complete"], names["index"], **reporting):
         assert list(names["events"](answer, 2)) == ["id: 3\ndata: light\n\n"]
         until(lambda: mail.column("state", "name = 'index'") == ["completed", "dead"])
     assert mail.column("cost", "name = 'complete'") == [230]
     reported = {(e["tags"]["job"], e["exception"]["values"][-1]["type"]) for e in sentry.events}
     assert reported == {("send_sms", "RetryIn"), ("send_sms", "Discard"), ("index", "Discard")}
-    assert mail.column("headers ->> 'tenant'", "name = 'newsletter'") == ["shop"]
+    assert mail.column("headers ->> 'tenant'", "name = 'send_invoice'") == ["shop"]
     db.execute("SELECT jobq.unschedule('send_mail')")
     engine.dispose()
+
+
+def test_the_worker_in_fastapi(db, tmp_path, monkeypatch):
+    (tmp_path / "mails.py").write_text(FILES["mails.py"])
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setenv("DATABASE_URL", URL)
+    names = {}
+    exec(compile(FILES["app.py"], "README.md", "exec"), names)
+    job_id = names["mails"].send_mail.enqueue(db, names["mails"].Mail("ada@example.org"))
+
+    async def server():
+        """Speaks the protocol of ASGI."""
+        events, answers = asyncio.Queue(), asyncio.Queue()
+        app = asyncio.create_task(names["app"]({"type": "lifespan"}, events.get, answers.put))
+        events.put_nowait({"type": "lifespan.startup"})
+        assert await answers.get() == {"type": "lifespan.startup.complete"}
+        assert (await asyncio.to_thread(jobq.wait_job, db, job_id, 60)).state == "completed"
+        events.put_nowait({"type": "lifespan.shutdown"})
+        assert await answers.get() == {"type": "lifespan.shutdown.complete"}
+        await app
+        assert len(asyncio.all_tasks()) == 1
+
+    asyncio.run(server())
 
 
 def test_the_command_names_real_options():

@@ -11,7 +11,6 @@ import functools
 import json
 import multiprocessing
 import signal
-import socket
 import threading
 import time
 import urllib.request
@@ -333,8 +332,11 @@ def test_an_error_is_stored_with_its_members_and_its_place(db, queue, jobs):
 def test_a_forked_child_has_the_signals_of_the_program(db, queue, jobs):
     @jobq.job(queue=queue)
     def fork(payload):
-        child = multiprocessing.get_context("fork").Process(target=time.sleep, args=(30,))
+        forks = multiprocessing.get_context("fork")
+        is_up = forks.Event()
+        child = forks.Process(target=lambda: (is_up.set(), [time.sleep(0.01) for _ in range(3000)]))
         child.start()
+        is_up.wait(60)
         child.terminate()
         child.join()
         worker.stop()
@@ -342,12 +344,7 @@ def test_a_forked_child_has_the_signals_of_the_program(db, queue, jobs):
 
     fork.enqueue(db, 1)
     worker = jobq.Worker(jobs=[fork])
-    reader, writer = socket.socketpair()
-    with reader, writer:
-        writer.setblocking(False)
-        signal.set_wakeup_fd(writer.fileno())
-        worker.run()
-        assert signal.set_wakeup_fd(-1) == writer.fileno()
+    worker.run_until_signal()
     assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
     assert jobs.column("result") == [-signal.SIGTERM]
 
@@ -542,7 +539,7 @@ def test_stop(db, queue, jobs):
     assert jobs.column("attempt") == [1, 0, 0, 0]
 
 
-def test_a_second_stop_does_not_wait_for_results(db, queue, jobs):
+def test_a_stop_without_grace_does_not_wait_for_results(db, queue, jobs):
     locked = threading.Event()
 
     @jobq.job(queue=queue)
@@ -553,11 +550,11 @@ def test_a_second_stop_does_not_wait_for_results(db, queue, jobs):
     lock.enqueue(db, 1)
     with psycopg.connect() as other, working(lock, stop_after=300) as worker:
         until(locked.is_set)
-        worker.stop()
+        worker.stop(0)
     assert jobs.states() == ["completed"]
 
 
-def test_a_second_stop_does_not_wait_for_a_silent_server(db, queue):
+def test_a_stop_without_grace_does_not_wait_for_a_silent_server(db, queue):
     @jobq.job(queue=queue)
     def nothing(payload): ...
 
@@ -569,7 +566,7 @@ def test_a_second_stop_does_not_wait_for_a_silent_server(db, queue):
             # The server sends the signals, because it can be another machine or another user.
             at_end.callback(db.execute, f"COPY (SELECT LIMIT 0) TO PROGRAM 'kill -CONT {backend}'")
             db.execute(f"COPY (SELECT LIMIT 0) TO PROGRAM 'kill -STOP {backend}'")
-            worker.stop()
+            worker.stop(0)
         assert worker.health()["connected"]  # so the answer is not yet overdue
 
 
@@ -583,7 +580,7 @@ def test_a_signal_stops_the_worker_whichever_thread_gets_it(db, queue, jobs):
     worker = jobq.Worker(jobs=[terminate])
     too_late = threading.Timer(20, worker.stop)
     too_late.start()
-    worker.run()
+    worker.run_until_signal()
     assert too_late.is_alive()
     too_late.cancel()
     assert jobs.states() == ["completed"]
@@ -682,23 +679,40 @@ def test_a_role_that_may_not_claim_is_told_so_for_each_queue(db, queue, caplog):
 def test_context_variables_belong_to_one_job(db, queue, jobs):
     user = contextvars.ContextVar("user", default="nobody")
 
-    @jobq.job(queue=queue)
-    async def in_loop(payload):
+    def look():
         before = user.get()
         user.set("ada")
         return before
+
+    def for_one_job(job):
+        user.set(f"the user of job {job.id}")
+        yield
+
+    @jobq.job(queue=queue)
+    async def in_loop(payload):
+        return look()
 
     @jobq.job(queue=queue)
     def in_thread(payload):
-        before = user.get()
-        user.set("ada")
-        return before
+        return look()
 
-    in_loop.enqueue_many(db, [0] * 5)
-    in_thread.enqueue_many(db, [0] * 5)
-    with working(in_loop, in_thread, queues={queue: 1}):
-        assert set(jobs.states()) == {"completed"}
-    assert jobs.column("result") == ["nobody"] * 10
+    @jobq.job(queue=queue, tx=psycopg.connect)
+    def in_transaction(payload):
+        return look()
+
+    @jobq.job_many(queue=queue, size=2, wait=0, around_job=[for_one_job])
+    def in_chunk(payloads):
+        return [look()] * len(payloads)
+
+    async def application():
+        user.set("the user of the start")
+        await jobq.Worker(jobs=kinds, queues={queue: 1}, until_empty=True).serve()
+
+    kinds = [in_loop, in_thread, in_transaction, in_chunk]
+    for kind in kinds:
+        kind.enqueue_many(db, [0] * 4)
+    asyncio.run(application())
+    assert jobs.column("result") == ["nobody"] * 16
 
 
 def test_a_job_that_comes_back_to_a_worker_that_still_runs_it(db, queue, jobs):
@@ -768,7 +782,8 @@ def test_in_an_event_loop_of_the_application(db, queue, jobs):
         worker = asyncio.create_task(jobq.Worker(jobs=[nothing]).serve())
         await asyncio.to_thread(jobs.states)
         worker.cancel()
-        await worker
+        with pytest.raises(asyncio.CancelledError):
+            await worker
 
     nothing.enqueue(db, 1)
     asyncio.run(application())

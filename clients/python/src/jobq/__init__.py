@@ -16,7 +16,7 @@ from ._client import (
 from ._definition import Definition, job, job_many
 from ._follow import LogLine, follow
 from ._job import Job
-from ._middleware import NewJob, around_enqueue, around_job, remove_middleware
+from ._middleware import NewJob
 from ._producer import close_batch, signal
 from ._subscribe import Event, subscribe
 from ._worker import Worker
@@ -38,8 +38,6 @@ __all__ = [
     "Snooze",
     "Stuck",
     "Worker",
-    "around_enqueue",
-    "around_job",
     "cancel",
     "close_batch",
     "count_jobs",
@@ -50,7 +48,6 @@ __all__ = [
     "job",
     "job_many",
     "pause_queue",
-    "remove_middleware",
     "resume_queue",
     "retry",
     "signal",

@@ -6,15 +6,19 @@ The server is the one of DATABASE_URL, or of the PG variables of the environment
 from __future__ import annotations
 
 import argparse
+import functools
 import importlib
 import logging
 import os
 import re
+import signal
 import sys
-from collections.abc import Mapping
+import threading
+from collections.abc import Callable, Mapping
 from typing import Any
 
-from ._worker import CONCURRENCY, Worker
+from ._worker import STOP_GRACE, Worker
+from .errors import Stuck
 
 
 def _positive(text: str) -> int:
@@ -23,9 +27,9 @@ def _positive(text: str) -> int:
     return int(text)
 
 
-def _queue(text: str) -> tuple[str, int]:
+def _queue(text: str) -> tuple[str, int | None]:
     name, equals, jobs = text.rpartition("=")
-    return (name, _positive(jobs)) if equals else (text, CONCURRENCY)
+    return (name, _positive(jobs)) if equals else (text, None)
 
 
 def _bytes(text: str) -> int:
@@ -73,16 +77,39 @@ def worker_options(parsed: Mapping[str, Any]) -> dict[str, Any]:
     return {**options, "queues": dict(parsed["queue"] or ()) or None}
 
 
+def run_command(worker: Worker, prepare_child: Callable[[], None]) -> None:
+    """Runs the worker of a command, which owns its process.
+
+    Each child process calls `prepare_child` first, so that function must be one for pickle.
+    """
+    if worker._processes is not None:
+        worker._processes.imports.prepare = prepare_child
+    if threading.current_thread() is not threading.main_thread():  # as with Django's reloader
+        return worker.run()
+    try:
+        worker.run_until_signal()
+    except Stuck:
+        # At its exit, Python waits for the threads of executors, in which a handler may hang.
+        end = threading.Timer(STOP_GRACE, os._exit, [1])
+        end.daemon = True
+        end.start()
+        raise
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m jobq", description=__doc__)
     parser.add_argument("modules", nargs="+", metavar="MODULE")
     add_worker_arguments(parser)
     parsed = parser.parse_args()
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
+    line = "%(asctime)s %(levelname)s %(message)s"
+    show_logs = functools.partial(logging.basicConfig, level=logging.INFO, format=line)
+    show_logs()
     sys.path.insert(0, "")
     modules = [importlib.import_module(name) for name in parsed.modules]
     url = os.environ.get("DATABASE_URL", "")
-    Worker(url, jobs=modules, **worker_options(vars(parsed))).run()
+    worker = Worker(url, jobs=modules, **worker_options(vars(parsed)))
+    signal.signal(signal.SIGTERM, lambda *_: worker.stop())  # one can still come after its end
+    run_command(worker, show_logs)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
-"""What runs in the processes of _processes.py: the template, and the children that it forks.
+"""What runs in a child process of _processes.py.
 
-Each of them has a process group of its own, and ignores SIGTERM and SIGINT. Only the worker decides
-when a handler ends. If the worker dies, the template kills the children.
+It has a process group of its own, and ignores SIGTERM and SIGINT. Only the worker decides when a
+handler ends. If the worker dies, the whole group is killed.
 """
 
 from __future__ import annotations
@@ -10,30 +10,26 @@ import asyncio
 import concurrent.futures
 import contextlib
 import contextvars
-import functools
-import gc
+import fcntl
 import itertools
 import math
 import os
 import queue
 import signal
-import socket
-import struct
 import sys
 import threading
 import traceback
-from collections.abc import Callable
 from multiprocessing.connection import Connection
 from typing import Any
 
-from . import _django_orm, _notes, _runner, _signals
+from . import _notes, _runner, _signals
+from ._error_text import headline
 from ._handlers import Definitions
 from ._limits import resident_bytes
 from ._outcome import COMMITTED, Outcome
 from ._run import Rows, Run
 from .errors import ServerError
 
-NUMBER = struct.Struct("q")
 # What a child needs to know of a run. The first seven are the arguments of Run.
 FIELDS = (
     *("id", "token", "name", "queue", "payload", "attempt", "max_attempts"),
@@ -47,75 +43,33 @@ def _flush() -> None:
             stream.flush()
 
 
-def fork(serve: Callable[[], None]) -> int:
-    """Calls the function in a new process, which ends with it. Returns the id of the process."""
-    _flush()
-    if pid := os.fork():
-        return pid
-    try:
-        os.setpgid(0, 0)
-        signal.set_wakeup_fd(-1)
-        _signals.take(lambda: None)  # SIG_IGN would pass on to the programs that handlers start
-        serve()
-    except BaseException:
-        traceback.print_exc()
-        os._exit(1)
-    os._exit(0)
+def main(socket: int, lifeline: int) -> None:
+    """Imports the application, tells the worker whether that has worked, and runs its jobs."""
+    for number in (socket, lifeline):
+        os.set_inheritable(number, False)
+    _end_with_worker(lifeline)
+    pipe = Connection(socket)
+    with _signals.taken(lambda number: None):  # SIG_IGN would pass on to the programs of handlers
+        try:
+            imports, max_memory = pipe.recv()
+            definitions = imports.load()
+        except BaseException as error:
+            traceback.print_exc()
+            pipe.send(headline(error))
+        else:
+            pipe.send(None)
+            _Child(pipe, definitions, max_memory).serve()
 
 
-def template(worker: socket.socket, definitions: Definitions, max_memory: int | None) -> None:
-    """Answers the worker: a socket with the id of a new child, and an id with its exit status."""
-    _drop_connections(keep=worker.fileno())
-    children = set()
+def _end_with_worker(lifeline: int) -> None:
+    """Has Linux kill the group when the worker's end of this pipe closes.
 
-    def serve(pipe: int) -> None:
-        worker.close()
-        os.set_inheritable(pipe, False)
-        _Child(Connection(pipe), definitions, max_memory).serve()
-
-    try:
-        while (request := socket.recv_fds(worker, NUMBER.size, 1))[0]:
-            if pipes := request[1]:
-                children.add(answer := fork(functools.partial(serve, pipes[0])))
-                os.close(pipes[0])
-            else:
-                children.remove(pid := NUMBER.unpack(request[0])[0])
-                answer = _kill(pid)
-            worker.sendall(NUMBER.pack(answer))
-    finally:
-        for pid in children:
-            _kill(pid)
-
-
-def _kill(pid: int) -> int:
-    """Kills a child and its process group, and returns its exit status."""
-    for kill in (os.kill, os.killpg):  # it may not have its group yet
-        with contextlib.suppress(OSError):
-            kill(pid, signal.SIGKILL)
-    return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
-
-
-def _drop_connections(keep: int) -> None:
-    """Makes the connections that the application has opened look broken in this process.
-
-    If several processes shared one, each would get answers that are meant for the others. Django
-    and SQLAlchemy also forget theirs, so that no job fails for it.
+    That also works while a handler keeps the GIL. On other systems, `_listen` has to notice it.
     """
-    with socket.socketpair()[0] as broken:
-        for number in map(int, os.listdir("/dev/fd")):
-            if number > 2 and number not in (keep, broken.fileno()):
-                with contextlib.suppress(OSError):
-                    found = socket.socket(fileno=number)
-                    kind = found.type
-                    found.detach()
-                    if kind == socket.SOCK_STREAM:
-                        os.dup2(broken.fileno(), number, inheritable=False)
-    if _django_orm.in_use():
-        _django_orm.forget()
-    if engines := sys.modules.get("sqlalchemy.engine"):
-        for one in gc.get_objects():
-            if issubclass(type(one), engines.Engine):
-                one.dispose(close=False)
+    if sys.platform == "linux":
+        fcntl.fcntl(lifeline, fcntl.F_SETOWN, -os.getpid())
+        fcntl.fcntl(lifeline, fcntl.F_SETSIG, signal.SIGKILL)
+        fcntl.fcntl(lifeline, fcntl.F_SETFL, os.O_ASYNC)
 
 
 class _Child:
@@ -130,20 +84,17 @@ class _Child:
         self._max_memory = max_memory
         self._sending = threading.Lock()
         self._noting = threading.Lock()
-        self._runs: queue.SimpleQueue[Run] = queue.SimpleQueue()
+        self._runs: queue.SimpleQueue[Run | None] = queue.SimpleQueue()
         self._calls: dict[int, concurrent.futures.Future[Rows]] = {}
         self._numbers = itertools.count()
         self._current: Run | None = None
         self._loop = asyncio.new_event_loop()
 
     def serve(self) -> None:
-        # Otherwise a child of a handler would hide the end of this process from the worker.
-        os.register_at_fork(after_in_child=self._pipe.close)
         threading.Thread(target=_runner.run_forever, args=[self._loop], daemon=True).start()
         threading.Thread(target=self._listen, daemon=True).start()
-        while True:
-            run = self._runs.get()
-            outcome = contextvars.copy_context().run(self._perform, run)
+        while (run := self._runs.get()) is not None:
+            outcome = contextvars.Context().run(self._perform, run)
             _flush()
             too_large = self._max_memory is not None and resident_bytes() > self._max_memory
             self._current = None
@@ -160,10 +111,11 @@ class _Child:
 
     def _listen(self) -> None:
         try:
-            while True:
-                self._hear(self._pipe.recv())
-        finally:
+            while (message := self._pipe.recv()) != ("exit",):
+                self._hear(message)
+        except BaseException:
             os.killpg(0, signal.SIGKILL)  # the worker is gone
+        self._runs.put(None)
 
     def _hear(self, message: tuple[Any, ...]) -> None:
         match message:

@@ -111,7 +111,8 @@ class Chunk:
         if run in self._awaited:
             self._awaited.remove(run)
             if not self._awaited:
-                asyncio.get_running_loop().call_soon(self._begin_call)
+                context = contextvars.Context()  # that of one job is not for the others
+                asyncio.get_running_loop().call_soon(self._begin_call, context=context)
 
     def _begin_call(self) -> None:
         for run in self.runs:  # a job does not run before an earlier one of its group

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 import inspect
 import json
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Any, Concatenate, Generic, Protocol, TypeVar, Unpack, overload
 
 from . import _drivers, _middleware, _text
@@ -13,8 +14,9 @@ from ._chunk import Many
 from ._client import QueueOptions, add_queue
 from ._drivers import Rows, Steps
 from ._job import Job
-from ._middleware import NewJob
+from ._middleware import AroundEnqueue, AroundJob, NewJob
 from ._payload import Codec
+from ._pools import Pool
 from ._producer import (
     AsyncConnection,
     ChildOptions,
@@ -29,7 +31,6 @@ from ._producer import (
     enqueue_statement,
     many_ids,
     one_id,
-    with_trace,
 )
 from ._run import Run, Signals, Unreadable, WithoutServer
 
@@ -84,6 +85,9 @@ class Definition(Generic[P]):
         name: str | None = None,
         tx: Callable[[], Any] | None = None,
         parse: Callable[[Any], P] | None = None,
+        *,
+        around_enqueue: Sequence[AroundEnqueue] = (),
+        around_job: Sequence[AroundJob] = (),
         **options: Unpack[DefaultOptions],
     ) -> None:
         check_names("job", DefaultOptions, options)
@@ -93,6 +97,8 @@ class Definition(Generic[P]):
         self.queue = queue
         self.name: str = name or function.__name__
         self.tx = tx
+        self.around_enqueue = _middleware.managers(around_enqueue)
+        self.around_job = _middleware.managers(around_job)
         self.codec = Codec(function, parse)
         self.is_async = inspect.iscoroutinefunction(function)
         self.places = _count_places(self.name, function, tx is not None)
@@ -104,6 +110,9 @@ class Definition(Generic[P]):
         self.after: Callable[[Run], None] | None = None
         # The text to store for an error, if the framework has a format of its own, or else None.
         self.describe: Callable[[BaseException], str | None] = lambda error: None
+        self.pool: Pool | None = None  # that each job uses, if `tx` does not tell it
+        # What makes this definition in a child process, if no module has it. It is pickled.
+        self.origin: Callable[[], Definition[Any]] | None = None
         self._defaults: dict[str, Any] = dict(options)
         self._keys = {key: self._defaults.pop(key) for key in _OF_PAYLOAD if key in options}
         for key, of_payload in self._keys.items():
@@ -118,6 +127,12 @@ class Definition(Generic[P]):
 
     def __repr__(self) -> str:
         return f"<job {self.name} of queue {self.queue}>"
+
+    def inside(self, around_job: Sequence[AroundJob]) -> Definition[P]:
+        """A copy for a worker, whose middleware is outside of that of the definition."""
+        wrapped = copy.copy(self)
+        wrapped.around_job = _middleware.managers(around_job) + self.around_job
+        return wrapped
 
     def _add(
         self,
@@ -140,31 +155,45 @@ class Definition(Generic[P]):
         headers = (headers if function == "enqueue_many" else [headers]) or [None] * len(texts)
         if len(headers) != len(texts):
             raise ValueError("headers must have one element for each payload")
-        if function != "schedule" and (trace := with_trace(None)):
-            headers = [{**trace, **(own or {})} for own in headers]
-        if not _middleware.of_enqueues:
+        if not self.around_enqueue:
             return send(function, queue, self.queue_options, texts, headers, given, read)
         jobs = [
-            NewJob(self.name, queue, json.loads(text), dict(own or {}))
+            NewJob(self.name, queue, json.loads(text), dict(own or {}), function == "schedule")
             for text, own in zip(texts, headers, strict=True)
         ]
-        return _send_in_middleware(function, queue, self.queue_options, jobs, given, read)
+
+        def in_middleware() -> Steps[T]:
+            with _middleware.around_statement(self.around_enqueue, jobs):
+                texts = [_text.to_json(job.payload) for job in jobs]
+                headers = [job.headers for job in jobs]
+                steps = send(function, queue, self.queue_options, texts, headers, given, read)
+                return (yield from steps)
+
+        return in_middleware()
 
     @contextlib.contextmanager
-    def as_children(self, payloads: list[P], options: dict[str, Any]) -> Iterator[str]:
-        """Gives the argument `jobs` of `jobq.spawn`, inside the middleware. For `job.run_many`."""
+    def as_children(
+        self, payloads: list[P], options: dict[str, Any], in_middleware: bool = True
+    ) -> Iterator[str]:
+        """Gives the argument `jobs` of `jobq.spawn`. For `job.run_many`."""
         check_names("run_many", ChildOptions, options)
         queue = options.get("queue", self.queue)
-        headers = with_trace(options.get("headers")) or {}
+        headers = options.get("headers") or {}
         jobs = [
             NewJob(self.name, queue, json.loads(self.codec.write(payload)), dict(headers))
             for payload in payloads
         ]
         given = [self._with_defaults("enqueue", [payload], options) for payload in payloads]
-        with _middleware.around_statement(list(jobs)):
+        with _middleware.around_statement(self.around_enqueue if in_middleware else (), jobs):
             yield _text.to_json(
                 [
-                    {**describe(own), **vars(job), "headers": job.headers or None}
+                    {
+                        **describe(own),
+                        "name": job.name,
+                        "queue": job.queue,
+                        "payload": job.payload,
+                        "headers": job.headers or None,
+                    }
                     for job, own in zip(jobs, given, strict=True)
                 ]
             )
@@ -325,20 +354,6 @@ def send(
     return read(rows)
 
 
-def _send_in_middleware(
-    function: str,
-    queue: str,
-    queue_options: QueueOptions,
-    jobs: list[NewJob],
-    options: dict[str, Any],
-    read: Callable[[Rows], T],
-) -> Steps[T]:
-    with _middleware.around_statement(list(jobs)):
-        texts = [_text.to_json(job.payload) for job in jobs]
-        headers = [job.headers for job in jobs]
-        return (yield from send(function, queue, queue_options, texts, headers, options, read))
-
-
 class Decorator(Protocol):
     """What `job` returns. The first parameter of the function is the type of the payload."""
 
@@ -351,6 +366,8 @@ def job(
     name: str | None = None,
     tx: Callable[[], Any] | None = None,
     parse: Callable[[Any], Any] | None = None,
+    around_enqueue: Sequence[AroundEnqueue] = (),
+    around_job: Sequence[AroundJob] = (),
     **options: Unpack[DefaultOptions],
 ) -> Decorator:
     """Makes a function a job.
@@ -363,6 +380,10 @@ def job(
 
     `parse` makes the first argument from the JSON value, in place of the annotation.
 
+    `around_enqueue` and `around_job` are lists of middleware, whose first is the outermost. One of
+    the former gets a `NewJob` for each payload, and the statement runs at its `yield`. One of the
+    latter gets the `Job`, and its `yield` runs the function and raises the error of a failure.
+
     With the `name` "*", the function handles the jobs of all names that have no other function.
 
     The other options apply to each enqueue that does not give its own. `group_key`, `unique_key`
@@ -370,7 +391,16 @@ def job(
     """
 
     def define(function: Callable[Concatenate[P, ...], Any]) -> Definition[P]:
-        return Definition(function, queue, name, tx, parse, **options)
+        return Definition(
+            function,
+            queue,
+            name,
+            tx,
+            parse,
+            around_enqueue=around_enqueue,
+            around_job=around_job,
+            **options,
+        )
 
     return define
 
@@ -388,6 +418,8 @@ def job_many(
     wait: float,
     name: str | None = None,
     parse: Callable[[Any], Any] | None = None,
+    around_enqueue: Sequence[AroundEnqueue] = (),
+    around_job: Sequence[AroundJob] = (),
     **options: Unpack[DefaultOptions],
 ) -> ManyDecorator:
     """Makes a function a job that workers handle in chunks. Otherwise the same as `job`.
@@ -405,7 +437,14 @@ def job_many(
             raise TypeError(f"{function.__name__}() must take the payloads, and can take the jobs")
         many = Many(function, size, wait)
         one: Definition[P] = Definition(
-            many.handle, queue, name or function.__name__, None, parse, **options
+            many.handle,
+            queue,
+            name or function.__name__,
+            None,
+            parse,
+            around_enqueue=around_enqueue,
+            around_job=around_job,
+            **options,
         )
         one.many, one.codec = many, Codec(function, parse, of_list=True)
         one.is_async = inspect.iscoroutinefunction(function)

@@ -29,13 +29,6 @@ def close() -> None:
         sys.modules["django.db"].connections.close_all()
 
 
-def forget() -> None:
-    """After a fork: closes the connections, and drops the pools, whose threads are gone."""
-    close()
-    if backend := sys.modules.get("django.db.backends.postgresql.base"):
-        getattr(backend.DatabaseWrapper, "_connection_pools", {}).clear()
-
-
 @contextlib.asynccontextmanager
 async def own_thread() -> AsyncIterator[None]:
     """Gives the queries of an `async def` a thread and connections of their own, as under ASGI.

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextlib
+import contextvars
 import copy
 import json
 import math
-import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -138,7 +138,8 @@ class _Inline:
                 unknown.append(run)
                 continue
             run.definition, ran = definition, True
-            self._tell(run, self._run_isolated(run) if self._in_transaction else self._run(run))
+            perform = self._run_isolated if self._in_transaction else self._run
+            self._tell(run, contextvars.Context().run(perform, run))
             if run.definition.after is not None:
                 run.definition.after(run)
         for run in unknown:
@@ -149,8 +150,9 @@ class _Inline:
         if not run.definition.is_async:
             return _runner.call_in_thread(run, self._loop)
         if self._is_django:  # then the queries of the ORM come back to the thread of the test
-            sync: Any = sys.modules["asgiref.sync"]
-            return sync.async_to_sync(_runner.call_in_loop)(run)  # type: ignore[no-any-return]
+            from asgiref.sync import async_to_sync
+
+            return async_to_sync(_runner.call_in_loop)(run)
         return asyncio.run_coroutine_threadsafe(_runner.call_in_loop(run), self._loop).result()
 
     def _run_isolated(self, run: Run) -> Outcome | None:

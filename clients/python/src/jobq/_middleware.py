@@ -1,7 +1,7 @@
 """Middleware: the application's code around each job and around each enqueue.
 
 A middleware is a generator function that yields once, or a function that returns a context manager.
-So the same one serves `def` and `async def`. The one that was added first is the outermost.
+So the same one serves `def` and `async def`. The first of a list is the outermost.
 """
 
 from __future__ import annotations
@@ -9,8 +9,8 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import inspect
-from collections.abc import Callable, Iterator
-from typing import Any, TypeVar
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any
 
 from ._job import Job
 from ._run import Run
@@ -28,44 +28,30 @@ class NewJob:
     queue: str
     payload: Any  # as JSON values
     headers: dict[str, Any]
+    is_schedule: bool = False  # then each job of the schedule gets this payload and these headers
 
 
-J = TypeVar("J", bound=Callable[[Job], Around])
-E = TypeVar("E", bound=Callable[[list[NewJob]], Around])
-
-of_jobs: list[Callable[[Any], Manager]] = []
-of_enqueues: list[Callable[[Any], Manager]] = []
+AroundJob = Callable[[Job], Around]
+AroundEnqueue = Callable[[list[NewJob]], Around]
+Managers = tuple[Callable[[Any], Manager], ...]
 
 
-def around_job(middleware: J) -> J:
-    """Runs `middleware(job)` around each handler in this process. Use it as a decorator.
-
-    The handler runs at the `yield`, which raises its error if the attempt has failed. The
-    middleware can replace `job.payload` before that, and can raise an error of its own. It cannot
-    turn a failure into a success.
-    """
-    of_jobs.append(_manager(middleware))
-    return middleware
+def check(middleware: object) -> None:
+    """Raises TypeError if this cannot be a middleware."""
+    is_async = inspect.iscoroutinefunction(middleware) or inspect.isasyncgenfunction(middleware)
+    if is_async or not callable(middleware):
+        raise TypeError("a middleware is a def with one yield, also for jobs that are async")
 
 
-def around_enqueue(middleware: E) -> E:
-    """Runs `middleware(jobs)` around each call that enqueues or schedules. Use it as a decorator.
-
-    `jobs` has a `NewJob` for each payload. The statement runs at the `yield`.
-    """
-    of_enqueues.append(_manager(middleware))
-    return middleware
-
-
-def remove_middleware(middleware: Callable[..., Around]) -> None:
-    """Undoes `around_job` and `around_enqueue`, for example at the end of a test."""
-    for added in (of_jobs, of_enqueues):
-        added[:] = [one for one in added if inspect.unwrap(one) != inspect.unwrap(middleware)]
+def managers(middleware: Sequence[Callable[[Any], Any]]) -> Managers:
+    """The value of an option as functions that return context managers."""
+    if not isinstance(middleware, Sequence):
+        raise TypeError("around_job and around_enqueue are lists of middleware")
+    return tuple(map(_manager, middleware))
 
 
 def _manager(middleware: Callable[[Any], Any]) -> Callable[[Any], Manager]:
-    if inspect.iscoroutinefunction(middleware) or inspect.isasyncgenfunction(middleware):
-        raise TypeError("a middleware is a def with one yield, also for jobs that are async")
+    check(middleware)
     if inspect.isgeneratorfunction(middleware):
         return contextlib.contextmanager(middleware)
     return middleware
@@ -73,7 +59,7 @@ def _manager(middleware: Callable[[Any], Any]) -> Callable[[Any], Manager]:
 
 @contextlib.contextmanager
 def _inside(
-    added: list[Callable[[Any], Manager]], argument: object, fails: Callable[[BaseException], bool]
+    added: Managers, argument: object, fails: Callable[[BaseException], bool]
 ) -> Iterator[None]:
     """An error of the block is raised whatever the middleware does, unless it raises another."""
     raised = None
@@ -90,21 +76,15 @@ def _inside(
         raise raised
 
 
-_NOTHING = contextlib.nullcontext()
-
-
-def around_run(run: Run) -> Manager:
-    """To snooze, to suspend, to be cancelled and to be stopped are no failures."""
-    return _around_run(run) if of_jobs else _NOTHING
-
-
 @contextlib.contextmanager
-def _around_run(run: Run) -> Iterator[None]:
+def around_run(run: Run) -> Iterator[None]:
+    """To snooze, to suspend, to be cancelled and to be stopped are no failures."""
+
     def fails(error: BaseException) -> bool:
         interrupted = run.gone or run.reason in ("stop", "cancelled")
         return run.reason == "timeout" or not (interrupted or isinstance(ungrouped(error), Snooze))
 
-    with _inside(of_jobs, Job(run), fails):
+    with _inside(run.definition.around_job, Job(run), fails):
         try:
             yield
         except BaseException as error:
@@ -115,5 +95,5 @@ def _around_run(run: Run) -> Iterator[None]:
             raise timeout.with_traceback(error.__traceback__) from None
 
 
-def around_statement(jobs: list[NewJob]) -> Manager:
-    return _inside(of_enqueues, jobs, lambda error: True)
+def around_statement(added: Managers, jobs: list[NewJob]) -> Manager:
+    return _inside(added, list(jobs), lambda error: True)

@@ -3,8 +3,8 @@
 The worker keeps the connections and the leases. So a handler can keep the GIL or crash without
 harm to other jobs, and the worker can kill one that ignores its abort.
 
-A process with threads cannot fork safely. So the worker forks a template before it starts its
-threads, and the template forks the children.
+A child is a new interpreter that imports the application, so it shares nothing with the worker.
+That takes time, which must not count against a job. So a slot exists only while a child is ready.
 """
 
 from __future__ import annotations
@@ -15,46 +15,84 @@ import contextlib
 import copy
 import functools
 import logging
+import multiprocessing
 import os
+import queue
 import signal
-import socket
+import subprocess
+import sys
 import threading
 import time
 from collections.abc import Callable
-from multiprocessing.connection import Connection
 from typing import Any
 
 from . import _child
 from ._handlers import Definitions
+from ._imports import Imports
 from ._outcome import COMMITTED, Outcome, Release, of_error
 from ._run import Rows, Run
 
 KILL_AFTER = 2.0  # seconds that a handler has after its abort; less than a stopping worker waits
+EXIT_WITHIN = 3.0  # seconds that an idle child has for the functions of atexit
 LOOK_AGAIN = 0.05  # seconds
 
-
-def _socket_pair() -> tuple[socket.socket, socket.socket]:
-    """Two sockets that block, whatever default timeout the application has set."""
-    pair = socket.socketpair()
-    for end in pair:
-        end.setblocking(True)
-    return pair
+_PROGRAM = (
+    "import sys; sys.path[:] = sys.argv[3:];"
+    " from jobq._child import main; main(*map(int, sys.argv[1:3]))"
+)
 
 
 class _Process:
-    def __init__(self, pid: int, pipe: Connection) -> None:
-        self.pid = pid
-        self.pipe = pipe
+    """It is no process of multiprocessing: a daemon, as some web servers have, can start none of
+    those, and a program that exits would wait for them.
+    """
+
+    def __init__(self) -> None:
+        self.pipe, theirs = multiprocessing.Pipe()
+        lifeline, self._lifeline = multiprocessing.Pipe(duplex=False)
+        with theirs, lifeline:
+            files = theirs.fileno(), lifeline.fileno()
+            flags = ["-O"] * sys.flags.optimize + ["-B"] * sys.flags.dont_write_bytecode
+            self._process = subprocess.Popen(
+                [sys.executable, *flags, "-c", _PROGRAM, *map(str, [*files, *sys.path])],
+                stdin=subprocess.DEVNULL,
+                pass_fds=files,
+                process_group=0,
+            )
+        self.is_idle = False
         self.retires = False  # it has grown too large
+        self.dismissed = threading.Event()  # it gets no more jobs
         self._sending = threading.Lock()
 
     def send(self, *message: Any) -> None:
         with self._sending, contextlib.suppress(OSError):  # the next read shows that it has ended
             self.pipe.send(message)
 
-    def close(self) -> None:
-        with self._sending:
-            self.pipe.close()
+    def receive(self) -> Any:
+        """The next message, or () after a moment. Raises `EOFError` if the process has ended."""
+        if self.pipe.poll(LOOK_AGAIN):
+            return self.pipe.recv()
+        if self._process.poll() is not None and not self.pipe.poll():  # a fork of it has the pipe
+            raise EOFError
+        return ()
+
+    def kill(self) -> str:
+        """Kills the process with all that it has started. Returns words for how it has ended."""
+        with contextlib.suppress(OSError):
+            os.killpg(self._process.pid, signal.SIGKILL)
+        self._process.kill()  # a handler can have changed its group
+        if (status := self._process.wait()) >= 0:
+            return f"with status {status}"
+        return f"by signal {-status} ({signal.strsignal(-status)})"
+
+    def end(self) -> None:
+        """An idle process ends as a program does. A busy one is killed."""
+        if self.is_idle:
+            self.send("exit")
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                self._process.wait(EXIT_WITHIN)
+        self.kill()
+        self._lifeline.close()
 
     def answer(self, number: int, call: concurrent.futures.Future[Rows]) -> None:
         error = call.exception()
@@ -77,7 +115,7 @@ class _Process:
             if kill_at is not None and time.monotonic() > kill_at:
                 run.log(logging.ERROR, "is killed: its handler ignores the abort (%s)", run.reason)
                 raise EOFError
-            match self.pipe.recv() if self.pipe.poll(LOOK_AGAIN) else None:
+            match self.receive():
                 case ("call", number, sql, values):
                     call = run.server.call(sql, *values)
                     call.add_done_callback(functools.partial(self.answer, number))
@@ -101,93 +139,121 @@ class _Process:
 
 
 class Processes:
-    """The worker gives it no more jobs at a time than it may have processes."""
+    """Keeps `count` children, each with a thread that starts, ends and replaces it.
+
+    `change_limit` gets each change of the number of children that take jobs. `fail` gets the error
+    if a child cannot start.
+    """
 
     def __init__(
         self,
+        count: int,
         definitions: Definitions,
+        imports: Imports,
         max_memory: int | None,
-        finish: Callable[[Exception], None],
+        change_limit: Callable[[int], None],
+        fail: Callable[[Exception], None],
     ) -> None:
         for one in definitions.values():
             if one.many is not None:
                 raise ValueError(f"{one.name}() handles chunks, which cannot run in processes")
-            if type(getattr(one.tx, "__self__", None)).__module__.startswith("psycopg_pool"):
-                raise ValueError(
-                    f"{one.name}() takes its tx from a pool of psycopg, which does not work in"
-                    " child processes: pass tx=lambda: psycopg.connect(url), or engine.begin"
-                )
-        self._definitions = definitions
+        self.imports = imports
+        self._count = count
         self._max_memory = max_memory
-        self._finish = finish  # stops the worker with an error
-        self._idle: list[_Process] = []
-        self._asking = threading.Lock()
+        self._change_limit = change_limit
+        self._fail = fail
+        self._idle: queue.SimpleQueue[_Process] = queue.SimpleQueue()
+        self._all: set[_Process] = set()
+        self._keepers: list[threading.Thread] = []
+        self._closed = False
         # For the worker, each job is a function that blocks a thread.
         self.stand_ins = {key: copy.copy(one) for key, one in definitions.items()}
         for stand_in in self.stand_ins.values():
             stand_in.is_async = False
 
     def start(self) -> None:
-        self._template, theirs = _socket_pair()
-        with theirs:
-            serve = functools.partial(_child.template, theirs, self._definitions, self._max_memory)
-            self._template_pid = _child.fork(serve)
+        """The others start when the first is ready, so that a mistake is made only once."""
+        self._add_keeper(others=self._count - 1)
 
     def close(self) -> None:
-        """Ends the template, which kills all children."""
-        with self._asking, self._template, contextlib.suppress(OSError):
-            self._template.shutdown(socket.SHUT_RDWR)
-        with contextlib.suppress(ChildProcessError):
-            os.waitpid(self._template_pid, 0)
-        for process in self._idle:
-            process.close()
+        """Begins to end all children. `have_ended` tells when that is done."""
+        self._closed = True
+        for process in list(self._all):
+            process.dismissed.set()
+
+    def have_ended(self) -> bool:
+        return not any(keeper.is_alive() for keeper in self._keepers)
+
+    def _add_keeper(self, others: int = 0) -> None:
+        keeper = threading.Thread(target=self._keep, args=[others], name="jobq child", daemon=True)
+        keeper.start()
+        self._keepers.append(keeper)
+
+    def _keep(self, others: int) -> None:
+        try:
+            while not self._closed:
+                self._all.add(process := _Process())
+                try:
+                    if self._becomes_ready(process):
+                        self._idle.put(process)
+                        self._change_limit(1)
+                        for _ in range(others):
+                            self._add_keeper()
+                        others = 0
+                        process.dismissed.wait()
+                finally:
+                    process.end()
+                    self._all.remove(process)
+        except Exception as error:
+            self._fail(ChildProcessError(f"cannot start a process for handlers: {error}"))
+
+    def _becomes_ready(self, process: _Process) -> bool:
+        """Returns False if the worker ends before that."""
+        process.send(self.imports, self._max_memory)
+        while not self._closed:
+            try:
+                problem = process.receive()
+            except (EOFError, OSError):
+                problem = f"it has ended {process.kill()}"
+            if problem:
+                raise ChildProcessError(problem)
+            if problem is None:
+                process.is_idle = True
+                return True
+        return False
 
     def run(self, run: Run, loop: asyncio.AbstractEventLoop) -> Outcome | None:
         """Takes the place of `_runner.in_thread`."""
-        try:
-            process = self._take()
-        except OSError as error:
-            self._finish(OSError(f"cannot start a process for a handler: {error}"))
+        process = self._take()
+        if process is None:
             return Release()
         try:
             outcome = process.supervise(run)
+            process.is_idle = True
         except (EOFError, OSError):
-            how = self._kill(process)
-            return of_error(run, ChildProcessError(f"the process of the handler has ended{how}"))
+            how = process.kill()
+            outcome = of_error(
+                run, ChildProcessError(f"the process of the handler has ended {how}")
+            )
         except Exception as error:  # such as a payload that nests too deep for pickle
-            self._kill(process)
-            return of_error(run, error)
-        if process.retires:
-            self._kill(process)
+            outcome = of_error(run, error)
+        if process.is_idle and not process.retires:
+            self._idle.put(process)
         else:
-            self._idle.append(process)
+            self._replace(process)
         return outcome
 
-    def _take(self) -> _Process:
-        with contextlib.suppress(IndexError):
-            while (process := self._idle.pop()).pipe.poll():  # it has ended, or talks out of turn
-                self._kill(process)
-            return process
-        ours, theirs = _socket_pair()
-        with ours, theirs:
-            return _Process(self._ask(0, [theirs.fileno()]), Connection(ours.detach()))
+    def _take(self) -> _Process | None:
+        """Returns None if the child for which the job was claimed has ended meanwhile."""
+        with contextlib.suppress(queue.Empty):
+            while True:
+                process = self._idle.get_nowait()
+                process.is_idle = False
+                if not process.pipe.poll():  # else it has ended, or talks out of turn
+                    return process
+                self._replace(process)
+        return None
 
-    def _kill(self, process: _Process) -> str:
-        """Kills a process with all that it has started. Returns the words for how it has ended."""
-        try:
-            status = self._ask(process.pid, [])
-        except OSError:
-            return ""
-        finally:
-            process.close()
-        if status >= 0:
-            return f" with status {status}"
-        return f" by signal {-status} ({signal.strsignal(-status)})"
-
-    def _ask(self, pid: int, sockets: list[int]) -> int:
-        with self._asking:
-            socket.send_fds(self._template, [_child.NUMBER.pack(pid)], sockets)
-            answer = self._template.recv(_child.NUMBER.size)
-        if not answer:
-            raise OSError("the template of the processes has ended")
-        return int(_child.NUMBER.unpack(answer)[0])
+    def _replace(self, process: _Process) -> None:
+        self._change_limit(-1)
+        process.dismissed.set()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import datetime
 import json
-import sys
 import uuid
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, Protocol, TypedDict, overload
@@ -231,17 +230,6 @@ def enqueue_statement(
     parts = [f'"headers":{_text.to_json(members.pop("headers"))}'] if "headers" in members else []
     parts += [f'"{name}":{json.dumps(text, ensure_ascii=False)}' for name, text in members.items()]
     return "SELECT jobq._enqueue({}, {}, {}, {})", [*values, "{" + ",".join(parts) + "}"]
-
-
-def with_trace(headers: Mapping[str, Any] | None) -> Mapping[str, Any] | None:
-    """Adds the current trace to the headers, if the application uses OpenTelemetry."""
-    if "opentelemetry.trace" not in sys.modules:
-        return headers
-    from opentelemetry import propagate
-
-    carrier: dict[str, Any] = {}
-    propagate.inject(carrier)
-    return {**carrier, **(headers or {})} or None
 
 
 def one_id(rows: _drivers.Rows) -> int:

@@ -6,13 +6,11 @@ import asyncio
 import concurrent.futures
 import contextlib
 import inspect
-import sys
-import traceback
 import types
 from collections.abc import Awaitable, Iterator
 from typing import Any
 
-from . import _django_orm, _drivers, _middleware, _trace
+from . import _django_orm, _drivers, _middleware
 from ._outcome import COMMITTED, DONE, Complete, Outcome, of_error, result_text
 from ._run import Run
 from ._transaction import AlreadyDone, Transaction
@@ -27,15 +25,12 @@ def run_forever(loop: asyncio.AbstractEventLoop) -> None:
     """Runs the event loop of handlers until it is stopped.
 
     asyncio ends a loop if a task calls `sys.exit`. The handler that awaits this task would never
-    get the error, and its job would never end. The exit of a signal handler still ends the loop.
+    get the error, and its job would never end. The loop must not be in the main thread, where
+    signals raise the same errors.
     """
     while True:
-        try:
+        with contextlib.suppress(SystemExit, KeyboardInterrupt):
             return loop.run_forever()
-        except (SystemExit, KeyboardInterrupt) as error:
-            frames = traceback.walk_tb(error.__traceback__)
-            if not any(frame.f_code.co_flags & inspect.CO_COROUTINE for frame, _ in frames):
-                raise
 
 
 def in_loop(run: Run) -> Awaitable[Outcome | None]:
@@ -54,7 +49,7 @@ async def call_in_loop(run: Run) -> Outcome | None:
     """`in_loop` without the care for Django's connections."""
     definition = run.definition
     try:
-        with _around(run):
+        with _middleware.around_run(run) if definition.around_job else _NOTHING:
             if definition.tx is not None:
                 return await _in_transaction_async(run)
             value = await definition.function(*definition.arguments(run))
@@ -80,7 +75,7 @@ def call_in_thread(run: Run, loop: asyncio.AbstractEventLoop) -> Outcome | None:
     """`in_thread` without the care for Django's connections."""
     definition = run.definition
     try:
-        with _around(run):
+        with _middleware.around_run(run) if definition.around_job else _NOTHING:
             if definition.choose is not None:
                 definition = run.definition = definition.choose(run)
             if definition.tx is not None:
@@ -91,19 +86,6 @@ def call_in_thread(run: Run, loop: asyncio.AbstractEventLoop) -> Outcome | None:
         return DONE if value is None else Complete(result_text(run, value))
     except BaseException as error:
         return of_error(run, error)
-
-
-def _around(run: Run) -> contextlib.AbstractContextManager[Any]:
-    """The span and the middleware of a handler. Most jobs have neither."""
-    if _middleware.of_jobs or _trace.MODULE in sys.modules:
-        return _span_and_middleware(run)
-    return _NOTHING
-
-
-@contextlib.contextmanager
-def _span_and_middleware(run: Run) -> Iterator[None]:
-    with _trace.span(run), _middleware.around_run(run):
-        yield
 
 
 # A job completes only if its work has ended. But an async def under an ordinary decorator returns
@@ -188,8 +170,9 @@ def _connection(transaction: Any, entered: Any) -> Any:
     """What the context manager returned. Django's returns nothing: its connection is global."""
     db = entered
     if entered is None and type(transaction).__module__.startswith("django."):
-        django_db: Any = sys.modules["django.db"]
-        db = django_db.connections[transaction.using or "default"]
+        from django.db import connections
+
+        db = connections[transaction.using or "default"]
     if not _drivers.in_transaction(db):
         raise RuntimeError(
             f"tx has returned a {type(db).__name__} without a transaction, so the job could not be"

@@ -3,6 +3,7 @@
 A slot is what the application calls concurrency: one running handler of a queue. Jobs with an
 `async def` run in the event loop, the others in threads. Both kinds end here, in any thread, and
 whoever ends a job takes the next one of its queue. So a job without `await` needs no event loop.
+Each job begins in an empty context.
 
 The first job of a chunk takes a slot, and later jobs join it there until the chunk is full.
 """
@@ -11,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import collections
-import contextvars
 import logging
 import math
 import queue
@@ -20,6 +20,7 @@ import threading
 import time
 import weakref
 from collections.abc import Iterable, Sequence
+from contextvars import Context
 from typing import TYPE_CHECKING
 
 from . import _runner
@@ -86,13 +87,14 @@ class Queue:
 
 
 class Slots:
-    def __init__(self, queues: dict[str, int], results: Results, max_prefetch: int) -> None:
+    results: Results  # from `open` on
+
+    def __init__(self, queues: dict[str, int], max_prefetch: int) -> None:
         for pattern in (name for name in queues if name.endswith("*")):
             for other in queues:
                 if other != pattern and other.startswith(pattern[:-1]):
                     raise ValueError(f"the queues {pattern} and {other} overlap: give only one")
         self.queues = {name: Queue(name, limit, max_prefetch) for name, limit in queues.items()}
-        self.results = results
         self.limit: int | None = None  # of the running jobs of all queues together
         self.in_thread = _runner.in_thread
         self.claimed: set[Run] = set()  # claimed, and not yet ended at the server
@@ -100,7 +102,6 @@ class Slots:
         self.stopping = False  # then no job begins
         self.stuck: list[Run] = []  # handlers that still run long after their abort
         self.loop: asyncio.AbstractEventLoop | None = None
-        self._context = contextvars.copy_context()
         self._alarm = float("inf")  # when to look at the deadlines and leases
         self._timer: asyncio.TimerHandle | None = None
         self._lock = threading.Lock()
@@ -109,9 +110,15 @@ class Slots:
         self._threads = 0
         self._idle_threads = 0
 
-    def open(self, loop: asyncio.AbstractEventLoop) -> None:
-        self.loop = loop
-        self._context = contextvars.copy_context()  # each job gets a copy, none that of another
+    def open(self, loop: asyncio.AbstractEventLoop, results: Results) -> None:
+        self.loop, self.results = loop, results
+        results.on_end, results.on_cool_down = self.forget, self.cooled
+
+    def change_limit(self, by: int) -> None:
+        """Notes that a child process has become ready, or is no longer there."""
+        with self._lock:
+            self.limit = (self.limit or 0) + by
+        self.wants_jobs.set()
 
     def matching(self, name: str) -> Queue:
         """The slots of the pattern that matches the name of a queue."""
@@ -184,7 +191,7 @@ class Slots:
                 run.task = task
                 await self._run_task(run)
 
-        task = self.loop.create_task(wait_and_run(), context=self._context.copy())
+        task = self.loop.create_task(wait_and_run(), context=Context())
         return spare
 
     async def _run_task(self, run: Run) -> None:
@@ -199,7 +206,7 @@ class Slots:
             return
         if run.definition.is_async:
             assert self.loop is not None
-            run.task = self.loop.create_task(self._run_task(run), context=self._context.copy())
+            run.task = self.loop.create_task(self._run_task(run), context=Context())
         else:
             self._start_in_thread(run)
 
@@ -225,7 +232,7 @@ class Slots:
                 if run.reason is None:
                     if (limit := run.limit()) < self._alarm:
                         self._in_loop(self._set_alarm, limit)
-                    run.outcome = self._context.copy().run(self.in_thread, run, self.loop)
+                    run.outcome = Context().run(self.in_thread, run, self.loop)
                 follower = self._end(run)
                 if follower is not None and follower.definition.is_async:
                     self._in_loop(self._start_from_loop, follower)
@@ -299,7 +306,7 @@ class Slots:
 
     def _start_chunk(self, chunk: Chunk) -> None:
         assert self.loop is not None
-        task = self.loop.create_task(self._run_chunk(chunk), context=self._context.copy())
+        task = self.loop.create_task(self._run_chunk(chunk), context=Context())
         self._chunk_tasks.add(task)
         task.add_done_callback(self._chunk_tasks.discard)
 

@@ -86,7 +86,7 @@ def for_children(
 ) -> Wait[list[Any]]:
     queue = options.get("queue", child.queue)
     if isinstance(run.server, WithoutServer):
-        with child.as_children(payloads, options):  # this checks the options
+        with child.as_children(payloads, options, in_middleware=False):  # this checks the options
             return _results(child, [_perform(child, payload, run.server) for payload in payloads])
     if step in (run.steps or {}):
         status, text = yield from _await(run, step, "[]", child, queue)

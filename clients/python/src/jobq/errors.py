@@ -101,7 +101,8 @@ def ungrouped(error: BaseException) -> BaseException:
 class Stuck(RuntimeError):
     """The worker has ended, because handlers that ignore their abort had all slots of a queue.
 
-    They still run. Let the process end, so that it is restarted.
+    They still run. End the process, so that it is restarted. If handlers use the threads of an
+    executor, that needs `os._exit`, because Python waits for these threads at its exit.
     """
 
 

@@ -18,7 +18,7 @@ from ._definition import Definition
 from ._handlers import Definitions
 from ._inline import run_inline
 from ._job import Job
-from ._middleware import around_job, remove_middleware
+from ._middleware import managers
 from ._producer import AsyncConnection
 from ._text import Interval
 from ._worker import Worker, find_jobs
@@ -85,18 +85,18 @@ def run_all(
     """
     found = find_jobs(jobs)
     queues = sorted({one.queue for one in found.values()})
-    raising = contextlib.nullcontext() if ignore_errors else _raising_errors()
+    raising = _raising_errors(found, ignore_errors)
 
     async def later() -> None:
-        with raising:
-            await run_inline(db, found, queues, ahead)
+        with raising as watched:
+            await run_inline(db, watched, queues, ahead)
 
     if _drivers.is_async(db):
         return later()
-    with raising:
+    with raising as watched:
         if isinstance(db, str) or callable(db):
-            return _run_in_worker(db, found, queues, ahead)
-        return run_inline(db, found, queues, ahead)
+            return _run_in_worker(db, watched, queues, ahead)
+        return run_inline(db, watched, queues, ahead)
 
 
 async def run_all_async(
@@ -108,11 +108,11 @@ async def run_all_async(
     """
     found = find_jobs(jobs)
     queues = sorted({one.queue for one in found.values()})
-    worker = Worker(url, jobs=found.values())
     with (
-        contextlib.nullcontext() if ignore_errors else _raising_errors(),
+        _raising_errors(found, ignore_errors) as watched,
         psycopg.connect(conninfo(url), autocommit=True) as db,
     ):
+        worker = Worker(url, jobs=watched.values())
         serving = asyncio.create_task(worker.serve())
         try:
             await asyncio.to_thread(_wait_idle, db, worker, queues, ahead)
@@ -130,7 +130,8 @@ def _in_event_loop() -> bool:
 
 
 @contextlib.contextmanager
-def _raising_errors() -> Iterator[None]:
+def _raising_errors(found: Definitions, ignore_errors: bool) -> Iterator[Definitions]:
+    """Gives the definitions to run, and raises the first error of their jobs afterwards."""
     errors: list[BaseException] = []
 
     def note_errors(job: Job) -> Iterator[None]:
@@ -141,12 +142,12 @@ def _raising_errors() -> Iterator[None]:
                 errors.append(error)
             raise
 
-    around_job(note_errors)
-    try:
-        yield
-    finally:
-        remove_middleware(note_errors)
-    if errors:
+    # Outermost, it sees the errors of other middleware. Innermost, it sees those that they hide.
+    watched = {key: one.inside([note_errors]) for key, one in found.items()}
+    for one in watched.values():
+        one.around_job += managers([note_errors])
+    yield watched
+    if errors and not ignore_errors:
         raise errors[0]
 
 

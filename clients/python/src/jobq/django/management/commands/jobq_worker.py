@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import argparse
+import functools
 import logging
+import sys
 from typing import Any
 
+import django
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
 from django.db import connections
 from django.utils import autoreload
 
-from jobq.__main__ import add_worker_arguments, worker_options
-from jobq._worker import CONCURRENCY, Worker
+from jobq.__main__ import add_worker_arguments, run_command, worker_options
+from jobq._definition import Definition
+from jobq._worker import Worker
 from jobq.django._backend import Backend
 from jobq.django._handler import handler_of, url_of
 from jobq.django._interface import signals, task_backends
@@ -29,9 +33,11 @@ def _backend(alias: str) -> str:
     return alias
 
 
-def _queues(backend: Backend, given: dict[str, int], without: list[str]) -> dict[str, int]:
+def _queues(
+    backend: Backend, given: dict[str, int | None], without: list[str]
+) -> dict[str, int | None]:
     """The names for the worker. If QUEUES has names, a pattern stands for those that it matches."""
-    queues: dict[str, int] = {}
+    queues: dict[str, int | None] = {}
     for name, jobs in given.items():
         if name.endswith("*") and backend.queues:
             matches = (one for one in sorted(backend.queues) if one.startswith(name[:-1]))
@@ -46,6 +52,30 @@ def _queues(backend: Backend, given: dict[str, int], without: list[str]) -> dict
     if not queues:
         raise CommandError("no queue is left to work on")
     return queues
+
+
+def _show_logs(verbosity: int, stream: Any) -> None:
+    """Django's own configuration shows nothing of these loggers in production."""
+    if settings.LOGGING:
+        return
+    level = (logging.CRITICAL, logging.INFO, logging.DEBUG)[min(verbosity, 2)]
+    for logger in (logging.getLogger("jobq"), signals.logger):
+        logger.setLevel(level)
+        logger.handlers = [logging.StreamHandler(stream)]
+        logger.propagate = logger.name != "jobq" and not settings.DEBUG  # to mail_admins
+
+
+def _prepare_child(names: dict[str, str], verbosity: int) -> None:
+    """`names` are those of the worker's databases, which a test has changed."""
+    for alias, name in names.items():
+        settings.DATABASES[alias]["NAME"] = name
+    django.setup()
+    _show_logs(verbosity, sys.stdout)
+
+
+def _handler(alias: str, release_unknown: bool) -> Definition[Any]:
+    """The worker calls this, and so does each of its child processes."""
+    return handler_of(task_backends[alias], release_unknown)
 
 
 class Command(BaseCommand):
@@ -63,13 +93,18 @@ class Command(BaseCommand):
         if not isinstance(backend, Backend):
             raise CommandError(f"the backend {backend.alias!r} is not jobq.django.Backend")
         options = worker_options(parsed)
-        given = options["queues"] or {"*": options.get("processes", CONCURRENCY)}
+        given = options["queues"] or {"*": None}
         options["queues"] = _queues(backend, given, parsed["exclude"] or [])
-        self._show_logs(parsed["verbosity"])
+        _show_logs(parsed["verbosity"], self.stdout)
+        names = {alias: connections[alias].settings_dict["NAME"] for alias in connections}
+        prepare_child = functools.partial(_prepare_child, names, parsed["verbosity"])
 
         def work() -> None:
-            handler = handler_of(backend, release_unknown=not options.get("until_empty"))
-            Worker(lambda: url_of(backend.database), jobs=[handler], **options).run()
+            origin = functools.partial(_handler, backend.alias, not options.get("until_empty"))
+            handler = origin()
+            handler.origin = origin
+            worker = Worker(lambda: url_of(backend.database), jobs=[handler], **options)
+            run_command(worker, prepare_child)
 
         for connection in connections.all(initialized_only=True):
             if not connection.in_atomic_block:
@@ -78,13 +113,3 @@ class Command(BaseCommand):
             autoreload.run_with_reloader(work)
         else:
             work()
-
-    def _show_logs(self, verbosity: int) -> None:
-        """Django's own configuration shows nothing of these loggers in production."""
-        if settings.LOGGING:
-            return
-        level = (logging.CRITICAL, logging.INFO, logging.DEBUG)[min(verbosity, 2)]
-        for logger in (logging.getLogger("jobq"), signals.logger):
-            logger.setLevel(level)
-            logger.handlers = [logging.StreamHandler(self.stdout)]
-            logger.propagate = logger.name != "jobq" and not settings.DEBUG  # to mail_admins

@@ -1,0 +1,71 @@
+"""The jobs of test_processes.py. Each child imports this module, so it needs little."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import ctypes
+import os
+import pathlib
+import signal
+import subprocess
+import sys
+import time
+
+import psycopg
+
+import jobq
+
+path = contextvars.ContextVar("path", default="")
+path.set("import ")
+
+
+def outer(job):
+    path.set(path.get() + "worker ")
+    yield
+
+
+def inner(job):
+    path.set(path.get() + "definition ")
+    yield
+
+
+@jobq.job(queue="unused", around_job=[inner])
+def plain(payload, job):
+    job.progress(payload)
+    new = os.urandom(8).hex()
+    stored = job.step("first", lambda: new)
+    return [job.suspend("paid"), stored != new, job.headers["h"], path.get()]
+
+
+@jobq.job(queue="unused")
+async def asynchronous(payload, job):
+    if job.attempt == 1:
+        raise jobq.RetryIn("0")
+    return [await job.step("parent", os.getppid), path.get()]
+
+
+@jobq.job(queue="unused", tx=psycopg.connect)
+def in_transaction(payload, job, tx):
+    return tx.execute("SELECT 7").fetchone()[0]
+
+
+async def _leave():
+    sys.exit(2)
+
+
+@jobq.job(queue="unused")
+async def work(what, job):
+    if what == "crash":
+        if os.fork() == 0:  # this one keeps the pipe to the worker open
+            time.sleep(600)  # noqa: ASYNC251
+        os.kill(os.getpid(), signal.SIGKILL)
+    if what == "exit":
+        await asyncio.gather(_leave())
+    if what == "polite":
+        await asyncio.sleep(600)
+    if what == "deaf":
+        program = subprocess.Popen(["sleep", "600"])  # noqa: ASYNC220
+        pathlib.Path(job.headers["pids"]).write_text(f"{os.getpid()} {program.pid}")  # noqa: ASYNC240
+        ctypes.PyDLL(None).sleep(600)
+    return os.getpid()

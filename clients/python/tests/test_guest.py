@@ -1,0 +1,136 @@
+"""A worker in a program that has its own signals, event loop, forks and pools."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import os
+import signal
+import subprocess
+import sys
+import threading
+
+import psycopg_pool
+import pytest
+import sqlalchemy
+from conftest import until, working
+from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
+from sqlalchemy.orm import sessionmaker
+
+import jobq
+from jobq import _signals
+
+
+def test_a_worker_that_is_stopped_before_its_start_does_not_connect():
+    urls = []
+    worker = jobq.Worker(lambda: urls.append(1), jobs=[jobq.job(queue="q")(lambda payload: None)])
+    with pytest.raises(ValueError, match="number of seconds"):
+        worker.stop("1 s")
+    assert not worker.health()["stopping"]
+    worker.stop()
+    worker.run()
+    worker.stop(0)
+    assert not urls
+
+
+def test_a_cancellation_that_comes_again_and_again_aborts_nothing(db, queue, jobs):
+    started, resume = asyncio.Event(), asyncio.Event()
+
+    @jobq.job(queue=queue)
+    async def slow(payload):
+        started.set()
+        await resume.wait()
+
+    async def application():
+        worker = jobq.Worker(jobs=[slow], stop_after=600)
+        serving = asyncio.create_task(worker.serve())
+        await started.wait()
+        worker.stop()
+        for turn in range(10**9):  # as anyio does
+            if not serving.cancel():
+                break
+            if turn == 1000:
+                resume.set()
+            await asyncio.sleep(0)
+        assert serving.cancelled()
+
+    slow.enqueue(db, 1)
+    asyncio.run(application())
+    assert jobs.column("state") == ["completed"]
+
+
+def test_run_takes_no_signal_and_ends_in_order_after_ctrl_c(db, queue, jobs):
+    @jobq.job(queue=queue)
+    async def interrupt(payload):
+        assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
+        os.kill(os.getpid(), signal.SIGINT)
+        until(lambda: worker.health()["stopping"])
+        await asyncio.sleep(0.05)
+
+    interrupt.enqueue(db, 1)
+    worker = jobq.Worker(jobs=[interrupt])
+    with contextlib.ExitStack() as at_end, pytest.raises(KeyboardInterrupt):
+        before = signal.signal(signal.SIGINT, signal.default_int_handler)
+        at_end.callback(signal.signal, signal.SIGINT, before)
+        worker.run()
+    assert jobs.column("state") == ["completed"]
+
+
+def test_only_a_second_ctrl_c_aborts(monkeypatch):
+    graces = []
+    interrupts = _signals.Interrupts(graces.append)
+    for now, name in [(1, "TERM"), (2, "TERM"), (3, "INT"), (3.05, "INT"), (4, "TERM"), (5, "INT")]:
+        with monkeypatch.context() as patch:
+            patch.setattr(_signals.time, "monotonic", lambda now=now: now)
+            interrupts.handle(signal.Signals["SIG" + name])
+    assert graces == [None] * 5 + [0]
+
+
+def test_a_worker_that_was_made_before_a_fork_has_the_name_of_the_fork(db, queue, jobs):
+    program = f"""
+import jobq, os
+worker = jobq.Worker(jobs=[jobq.job(queue="{queue}", name="*")(lambda n: os.getpid())], max_jobs=1)
+if os.fork():
+    os.wait()
+worker.run()
+"""
+    db.execute("SELECT jobq.enqueue_many(%s, '[1, 2]')", (queue,))
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
+    sql = "SELECT worker ~ ('-' || result::text || '-') FROM jobq.job(%s)"
+    assert [db.execute(sql, (id,)).fetchone() for id in jobs.column("job_id")] == [(True,)] * 2
+
+
+def transactions_of_four_connections():
+    pool = psycopg_pool.ConnectionPool(min_size=1, max_size=4, open=False)
+    engine = sqlalchemy.create_engine("postgresql+psycopg://", pool_size=4)
+    async_engine = create_async_engine("postgresql+asyncpg://", pool_size=4)
+    yield from (pool.connection, functools.partial(pool.connection, timeout=1))
+    yield psycopg_pool.AsyncConnectionPool(min_size=4, open=False).connection
+    yield from (engine.begin, sessionmaker(engine).begin)
+    yield from (async_engine.begin, async_sessionmaker(async_engine).begin)
+
+
+@pytest.mark.parametrize("tx", list(transactions_of_four_connections()))
+def test_queues_share_the_connections_of_their_pool(tx):
+    def slots(**options):
+        worker = jobq.Worker(jobs=jobs, **options)
+        return [queue.limit for queue in worker._slots.queues.values()]
+
+    jobs = [jobq.job(queue=name, tx=tx)(lambda payload: None) for name in ("a1", "a2")]
+    jobs.append(jobq.job(queue="b")(lambda payload: None))
+    assert slots() == [2, 2, 10]
+    assert slots(queues={"a1": 3, "a2": None}) == [3, 1]
+    assert slots(queues={"a*": None}) == [4]
+
+
+def test_a_worker_warns_of_more_slots_than_connections(db, queue, jobs, caplog):
+    together = threading.Barrier(2, timeout=60)
+    with psycopg_pool.ConnectionPool(min_size=2) as pool:
+        job = jobq.job(queue=queue, tx=pool.connection)(lambda payload: together.wait())
+        for queues, warnings in ((None, 0), ({queue: 3}, 1)):
+            job.enqueue_many(db, [1, 2])
+            with working(job, queues=queues):
+                assert set(jobs.states()) == {"completed"}
+            assert caplog.text.count("max_size") == warnings
+    assert f"3 slots for {queue}, but the pool of their handlers has 2 connections" in caplog.text
