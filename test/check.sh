@@ -51,6 +51,7 @@ workflows       more   10     test       test/stress/run.sh --workflows --jobs 3
 lint            more   10     lint       test/lint/lint.sh
 django          more   30     venv       test/django/run.sh
 celery          more   10     venv       test/celery/run.sh
+bundlers        more   15     libraries  test/bundlers/run.sh
 pipeline        more   10     venv       examples/pipeline/test.sh
 recipes         more   10     recipes    test/recipes/run.sh
 cron            more   10     test       test/cron/run.sh

@@ -143,6 +143,10 @@ export interface DefineOptions<Payload> extends Pick<
 	 * schema.
 	 */
 	parse?: (payload: any) => Payload;
+	/** Runs around each enqueue, batch, schedule and child. The first is the outermost. */
+	aroundEnqueue?: readonly EnqueueMiddleware[];
+	/** Runs around each job, inside the middleware of the worker. perform() runs none. */
+	aroundJob?: readonly JobMiddleware[];
 }
 
 /** A handler for the name '*' gets the jobs that have no other one. */
@@ -356,16 +360,13 @@ export interface NewJob {
 }
 
 /**
- * Runs the middleware around each handler in this process, until the returned function is called.
- * The one that was added first is the outermost. next() throws if the attempt has failed. A
- * middleware can throw an error of its own, but cannot turn a failure into a success.
+ * Runs around a handler. next() throws if the attempt has failed. A middleware can throw an error
+ * of its own, but cannot turn a failure into a success.
  */
-export function aroundJob(middleware: (job: Job, next: () => Promise<void>) => unknown): () => void;
+export type JobMiddleware = (job: Job, next: () => Promise<void>) => unknown;
 
-/** The same around each call that enqueues or schedules. There is a job for each payload. */
-export function aroundEnqueue(
-	middleware: (jobs: NewJob[], next: () => Promise<void>) => unknown,
-): () => void;
+/** The same around a call that enqueues or schedules. There is a job for each payload. */
+export type EnqueueMiddleware = (jobs: NewJob[], next: () => Promise<void>) => unknown;
 
 /** Why a handler is asked to stop; the reason of its signal. */
 export type StopReason = 'cancelled' | 'lost' | 'timeout' | 'stop';
@@ -448,9 +449,7 @@ export interface WorkerOptions {
 	maxJobs?: number;
 	/** run() returns when the process uses more bytes than this, and the jobs have ended. */
 	maxMemory?: number;
-	/**
-	 * What jobq.workers shows; the default is the name of the host and the number of the process.
-	 */
+	/** What jobq.workers shows; the default has the host, the process id and a random part. */
 	name?: string;
 	/** The version of the application, for the view workers; the default is JOBQ_APP_VERSION. */
 	version?: string;
@@ -468,8 +467,8 @@ export interface WorkerOptions {
 	 * is 1000.
 	 */
 	prefetch?: number;
-	/** False leaves SIGTERM and SIGINT to the program, which then calls stop(). */
-	signals?: boolean;
+	/** Runs around each job, outside of the middleware of its definition. */
+	aroundJob?: readonly JobMiddleware[];
 	/**
 	 * Asks for jobs once a second instead of waiting. For more workers than a pooler has server
 	 * connections.
@@ -549,19 +548,33 @@ export class Worker {
 		options: { size: number; wait: number },
 		handler: (payloads: Payload[], jobs: Job[]) => void | unknown[] | Promise<void | unknown[]>,
 	): this;
-	/** Works until SIGTERM, SIGINT or stop(). */
+	/** Works until stop() or a limit. It takes no signal. */
 	run(): Promise<void>;
-	/** Takes no more jobs, and lets the running ones end. A second call asks them to stop now. */
-	stop(): void;
+	/** The same, but SIGTERM and SIGINT call stop(), and a second SIGINT calls stop(0). */
+	runUntilSignal(): Promise<void>;
+	/**
+	 * Takes no more jobs, and aborts the running ones after `grace` milliseconds, or else after
+	 * stopAfter. A call without `grace` never changes a stop that is under way. Of several grace
+	 * times, the earliest end holds. The promise resolves when the worker has ended.
+	 */
+	stop(grace?: number): Promise<void>;
 	health(): Health;
 }
 
 /**
- * Returns a handler that runs the default export of a module in a child process. module is a path
- * or a file URL. The process is killed if the handler ignores an abort for 2 seconds. The payload
- * arrives as a structured clone. The option tx does not work with it.
+ * Returns a handler that starts a file as a child process, where it has to call serveHandler().
+ * file is a path or a file URL. The process is killed if the handler ignores an abort for 2
+ * seconds. The payload arrives as a structured clone. The option tx does not work with it.
  */
-export function inProcess(module: string | { href: string }): (payload: any, job: Job) => unknown;
+export function inProcess(file: string | { href: string }): (payload: any, job: Job) => unknown;
+
+/**
+ * In a process that inProcess() has started, runs the jobs with this handler, and returns true. In
+ * any other process it does nothing, and returns false.
+ */
+export function serveHandler<Payload = any>(
+	handler: (payload: Payload, job: Job) => unknown,
+): boolean;
 
 /**
  * Thrown by a handler: the job goes back to its queue for this time, and the attempt does not

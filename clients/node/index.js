@@ -5,10 +5,10 @@ const { getJob, findJob, cancel, retry, waitJob } = require('./src/client');
 const { createQueue, pauseQueue, resumeQueue, countJobs } = require('./src/client');
 const { follow } = require('./src/follow');
 const { subscribe } = require('./src/subscribe');
-const { aroundJob, aroundEnqueue } = require('./src/middleware');
 const { Worker } = require('./src/worker');
 const { ChildFailed, Snooze, Discard, RetryIn, Stuck } = require('./src/outcomes');
 const { inProcess } = require('./src/processes');
+const { serveHandler } = require('./src/child');
 const { enqueued, runAll } = require('./src/testing');
 
 module.exports = {
@@ -26,10 +26,9 @@ module.exports = {
 	createQueue,
 	pauseQueue,
 	resumeQueue,
-	aroundJob,
-	aroundEnqueue,
 	Worker,
 	inProcess,
+	serveHandler,
 	ChildFailed,
 	Snooze,
 	Discard,

@@ -238,6 +238,7 @@ sub versions
 		'debian/changelog' => qr/\Ajobq \(([^-)]+)/,
 		'clients/node/package.json' => qr/"version"\s*:\s*"([^"]+)"/,
 		'clients/node/package-lock.json' => qr/"name": "jobq-client",\s*"version": "([^"]+)"/,
+		'clients/node/src/report.js' => qr/^const LIBRARY_VERSION = '([^']+)'/m,
 		'clients/python/pyproject.toml' => qr/^version = "([^"]+)"/m,
 		'clients/python/src/jobq/_report.py' => qr/^LIBRARY_VERSION = "([^"]+)"/m,
 		'clients/go/report.go' => qr/libraryVersion = "([^"]+)"/,

@@ -6,13 +6,17 @@ const { resolve } = require('path');
 const { pathToFileURL } = require('url');
 const { parseArgs } = require('util');
 const { Worker } = require('..');
+const { poolsOf } = require('../src/pools');
+const { covers } = require('../src/slots');
 
 const USAGE = `usage: jobq [OPTION ..] MODULE ..
 
 Runs a worker. The default export of each module is a function that gets the worker, and calls its
-method handle(). The server is the one of DATABASE_URL, or of the PG variables of the environment.
+method handle(). A module can also export aroundJob, an array of middleware for all jobs. The server
+is the one of DATABASE_URL, or of the PG variables of the environment.
 
-  -q, --queue NAME[=JOBS]  work on this queue, on so many jobs at a time (10); NAME can end with *;
+  -q, --queue NAME[=JOBS]  work on this queue, on so many jobs at a time (10, or its share of the
+                           pool in the option tx); NAME can end with *;
                            the default is the queues of the handlers
   --name NAME              the name of the worker in the views of jobq
   --health PORT            answer health checks here
@@ -44,7 +48,7 @@ function bytes(text) {
 
 function queue(text) {
 	const [, name = text, jobs] = /^(.*)=(.*)$/.exec(text) ?? [];
-	return [name, jobs === undefined ? CONCURRENCY : number(jobs)];
+	return [name, number(jobs)];
 }
 
 function readArguments() {
@@ -70,26 +74,46 @@ function readArguments() {
 	}
 }
 
-// Returns the arguments of the calls of handle(). The worker is made later, when its queues are
-// known.
-async function handlersOf(modules) {
+// Returns the middleware of the modules, and their calls as [method, definition, ...arguments]. The
+// worker is made later, when its queues are known.
+async function load(modules) {
+	const aroundJob = [];
 	const calls = [];
-	const recorder = {
-		handle(...args) {
-			calls.push(args);
+	const recorder = {};
+	for (const method of ['handle', 'handleMany']) {
+		recorder[method] = (...args) => {
+			calls.push([method, ...args]);
 			return recorder;
-		},
-	};
+		};
+	}
 	for (const name of modules) {
-		const loaded = (await import(pathToFileURL(resolve(name)))).default;
+		const exported = await import(pathToFileURL(resolve(name)));
+		const loaded = exported.default;
 		const register = loaded?.default ?? loaded; // TypeScript's output for CommonJS
 		if (typeof register !== 'function') {
 			refuse(`${name} must export a function such as (worker) => worker.handle(job, run)`);
 		}
+		aroundJob.push(exported.aroundJob ?? loaded.aroundJob ?? []);
 		await register(recorder);
 	}
 	if (calls.length === 0) refuse('there is no job to run: no module has called handle()');
-	return calls;
+	return { aroundJob: aroundJob.flat(), calls };
+}
+
+// Takes pairs of a queue and its slots, and fills in the slots that are undefined. Queues whose
+// handlers have the same pool share its connections.
+function withDefaultSlots(queues, calls) {
+	const slots = new Map(queues);
+	const uses = calls.flatMap(([, job, { tx } = {}]) =>
+		[...slots.keys()].filter((name) => covers(name, job.queue)).map((name) => [tx, name]),
+	);
+	const pools = poolsOf(uses);
+	const share = (name) => {
+		const own = pools.filter(([, names]) => names.includes(name));
+		const shares = own.map(([size, names]) => Math.floor(size / names.length));
+		return own.length === 0 ? CONCURRENCY : Math.max(Math.min(...shares), 1);
+	};
+	return Object.fromEntries([...slots].map(([name, jobs]) => [name, jobs ?? share(name)]));
 }
 
 // npx and npm start the command in a shell, which SIGTERM ends without passing it on. The worker
@@ -99,8 +123,7 @@ function stopWithShell(worker) {
 	const timer = setInterval(() => {
 		if (process.ppid === PARENT) return;
 		clearInterval(timer);
-		// The same signal can be on its way to the worker, and a second stop would abort the jobs.
-		setTimeout(() => worker.health().stopping || worker.stop(), 200);
+		worker.stop();
 	}, 200).unref();
 }
 
@@ -122,12 +145,12 @@ async function main() {
 		maxMemory: values['max-memory'] && bytes(values['max-memory']),
 	};
 	const given = values.queue?.map(queue);
-	const calls = await handlersOf(positionals);
-	const queues = Object.fromEntries(given ?? calls.map(([job]) => [job.queue, CONCURRENCY]));
-	const worker = new Worker(process.env.DATABASE_URL, { queues, ...options });
-	for (const args of calls) worker.handle(...args);
+	const { aroundJob, calls } = await load(positionals);
+	const queues = withDefaultSlots(given ?? calls.map(([, job]) => [job.queue]), calls);
+	const worker = new Worker(process.env.DATABASE_URL, { queues, aroundJob, ...options });
+	for (const [method, ...args] of calls) worker[method](...args);
 	stopWithShell(worker);
-	return worker.run();
+	return worker.runUntilSignal();
 }
 
 // The pools and timers of the application would keep the process alive.

@@ -1,28 +1,26 @@
-// The program of the processes of processes.js. Its arguments are the module with the handler, and
-// the id of the worker's process.
+// The side of a process that processes.js has started: it runs the jobs that the worker sends.
 'use strict';
 
 const json = require('./json');
-const { AsyncResource } = require('async_hooks');
-const { pathToFileURL } = require('url');
+const { randomUUID } = require('crypto');
 const { Worker: Thread } = require('worker_threads');
 const { HAS_STEP, AWAIT, runMany } = require('./children');
+const { apart } = require('./context');
 const { pack, unpack } = require('./error-copy');
 const { finished } = require('./finished');
 const { lineText, checkCost } = require('./notes');
 const { runStep, onceByName } = require('./step-names');
 const { suspend } = require('./waits');
 
-const [file, worker] = process.argv.slice(2);
+// The first argument of such a process. The second is the id of the worker's process.
+const AS_CHILD = 'jobq-handler';
+
+const isChild = () => process.argv[2] === AS_CHILD && process.send !== undefined;
 
 // Ends this process after the worker. It is a thread, because the handler may block the event loop.
-const WATCHDOG = `setInterval(() => {
+const watchdog = (worker) => `setInterval(() => {
 	if (process.ppid !== ${Number(worker)}) process.kill(0, 'SIGKILL');
 }, 500)`;
-
-const calls = new Map(); // that wait for their answer, by number
-let lastNumber = 0;
-let controller; // of the job that runs
 
 // The value as the worker would store it. If it has no JSON form, the worker says so.
 function plain(value) {
@@ -33,15 +31,11 @@ function plain(value) {
 	}
 }
 
-function jobOf(fields) {
-	const call = (name, ...args) =>
-		new Promise((resolve, reject) => {
-			process.send({ job: fields.id, call: name, args, number: ++lastNumber });
-			calls.set(lastNumber, { resolve, reject });
-		});
+// call(name, ...args) has the worker do something with the job.
+function jobOf(fields, signal, call) {
 	const job = {
 		...fields,
-		signal: controller.signal,
+		signal,
 		progress(value) {
 			call('progress', plain(value)).catch(() => {});
 		},
@@ -68,42 +62,78 @@ function jobOf(fields) {
 	return job;
 }
 
-async function perform(fields, payload) {
-	controller = new AbortController();
-	const job = jobOf(fields);
-	let handler;
-	let result;
-	try {
-		const { default: exported } = await import(pathToFileURL(file));
-		handler = exported?.default ?? exported; // as TypeScript writes it for CommonJS
-		if (typeof handler !== 'function') {
-			throw new TypeError(`the default export of ${file} is not a function`);
-		}
-		result = await finished(handler(payload, job));
-	} catch (error) {
-		// Node.js remembers an import that has failed, so only another process can try it again.
-		process.send({ job: job.id, error: pack(error), unusable: typeof handler !== 'function' });
-		return;
+// Other code can use the channel, too, as node --watch does. So each message in either direction
+// has the member jobq, with the id of the Server.
+class Server {
+	#id = randomUUID();
+	#handler;
+	#calls = new Map(); // that wait for their answer, by number
+	#lastNumber = 0;
+	#controller = null; // of the job that runs
+
+	constructor(handler) {
+		this.#handler = handler;
 	}
-	try {
-		process.send({ job: job.id, result: plain(result) });
-	} catch {
-		process.send({ job: job.id, result: undefined }); // the work is done all the same
+
+	start() {
+		process.on('message', (message) => this.#hear(message));
+		this.#send({ ready: true });
+	}
+
+	#send(message) {
+		process.send({ jobq: this.#id, ...message });
+	}
+
+	#hear(message) {
+		if (message?.jobq !== this.#id) return;
+		if (message.run) apart(() => this.#perform(message.run, message.payload));
+		else if (message.abort) apart(() => this.#controller.abort(message.abort));
+		else {
+			const { resolve, reject } = this.#calls.get(message.number);
+			this.#calls.delete(message.number);
+			if ('error' in message) reject(unpack(message.error));
+			else resolve(message.value);
+		}
+	}
+
+	#call(job, call, args) {
+		return new Promise((resolve, reject) => {
+			this.#send({ job, call, args, number: ++this.#lastNumber });
+			this.#calls.set(this.#lastNumber, { resolve, reject });
+		});
+	}
+
+	async #perform(fields, payload) {
+		this.#controller = new AbortController();
+		const call = (name, ...args) => this.#call(fields.id, name, args);
+		const job = jobOf(fields, this.#controller.signal, call);
+		const handler = this.#handler;
+		let result;
+		try {
+			result = await finished(handler(payload, job));
+		} catch (error) {
+			this.#send({ job: job.id, error: pack(error) });
+			return;
+		}
+		try {
+			this.#send({ job: job.id, result: plain(result) });
+		} catch {
+			this.#send({ job: job.id, result: undefined }); // the work is done all the same
+		}
 	}
 }
 
-process.on('message', (message) => {
-	if (message.run) {
-		new AsyncResource('jobq').runInAsyncScope(perform, null, message.run, message.payload);
-	} else if (message.abort) controller.abort(message.abort);
-	else {
-		const { resolve, reject } = calls.get(message.number);
-		calls.delete(message.number);
-		if ('error' in message) reject(unpack(message.error));
-		else resolve(message.value);
-	}
-});
-// A service manager may send these to all processes. Only the worker decides when a handler ends.
-process.on('SIGTERM', () => {}).on('SIGINT', () => {});
-process.on('disconnect', () => process.exit());
-new Thread(WATCHDOG, { eval: true, execArgv: [] }).unref();
+// In a process that inProcess() has started, runs the jobs with the handler, and returns true. In
+// any other process it does nothing, and returns false.
+function serveHandler(handler) {
+	if (typeof handler !== 'function') throw new TypeError('serveHandler needs a function');
+	if (!isChild()) return false;
+	// A service manager may send these to all processes. The worker decides when a handler ends.
+	process.on('SIGTERM', () => {}).on('SIGINT', () => {});
+	process.on('disconnect', () => process.exit());
+	new Thread(watchdog(process.argv[3]), { eval: true, execArgv: [] }).unref();
+	new Server(handler).start();
+	return true;
+}
+
+module.exports = { AS_CHILD, isChild, serveHandler };

@@ -1,16 +1,18 @@
 // job.run() and job.runMany(), for the job of a worker, of another process and of perform().
 'use strict';
 
-const { ChildFailed } = require('./outcomes');
+const { ChildFailed, LeaseEnded } = require('./outcomes');
 const { onceByName } = require('./step-names');
 const { onlyWait } = require('./waits');
 
+// These symbols are global, because a job and a definition can come from two copies of the library.
+//
 // The method of a definition that calls send(jobs) with the argument of jobq.spawn(), inside the
 // middleware.
-const AS_CHILDREN = Symbol('asChildren');
+const AS_CHILDREN = Symbol.for('jobq.asChildren');
 // The methods of a job that say whether it has a step, and that spawn children and wait for them.
-const HAS_STEP = Symbol('hasStep');
-const AWAIT = Symbol('await');
+const HAS_STEP = Symbol.for('jobq.hasStep');
+const AWAIT = Symbol.for('jobq.await');
 
 // Returns the results of children that have ended, or throws ChildFailed.
 function resultsOf(definition, children) {
@@ -41,7 +43,7 @@ async function runChildren(job, step, definition, payloads, options) {
 		const sent = send(jobs);
 		return sent.then(
 			() => ({ sent }),
-			(error) => (error.name === 'LeaseEnded' ? { sent } : sent),
+			(error) => (error instanceof LeaseEnded ? { sent } : sent),
 		);
 	});
 	return answer.sent;

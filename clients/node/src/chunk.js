@@ -2,11 +2,13 @@
 //
 // Each job of a chunk goes through the middleware and the parsing of its payload by itself. Then it
 // waits in join(). When all jobs have come so far or have ended, the function is called, and each
-// job ends with its part of the answer.
+// job ends with its part of the answer. The function sees the context of none of its jobs.
 'use strict';
 
+const { AsyncResource } = require('async_hooks');
 const { finished } = require('./finished');
 const { LeaseEnded } = require('./outcomes');
+const { isError } = require('./values');
 
 // A bad payload fails its whole chunk, and must not delay the others for long, or kill them.
 const runsAlone = (run) => run.attempt === 3 || (run.attempt > 1 && run.attempt >= run.maxAttempts);
@@ -18,7 +20,7 @@ function partOf(answer, position, count) {
 		throw new TypeError(`the handler of a chunk must return nothing, or ${count} outcomes`);
 	}
 	const part = answer[position];
-	if (part instanceof Error || typeof part?.stack === 'string') throw part;
+	if (isError(part) || typeof part?.stack === 'string') throw part;
 	return part;
 }
 
@@ -36,6 +38,7 @@ class Chunk {
 	#definition;
 	#awaited = new Set(); // neither joined nor ended
 	#joined = new Map();
+	#context = new AsyncResource('jobq'); // that of the worker
 
 	constructor(definition, first, definitionOf) {
 		this.#definition = definition;
@@ -98,7 +101,8 @@ class Chunk {
 		if (joined.length === 0) return;
 		const column = (name) => joined.map((one) => one[name]);
 		const { many } = this.#definition.handler;
-		const answer = (async () => finished(many.run(column('payload'), column('job'))))();
+		const call = async () => finished(many.run(column('payload'), column('job')));
+		const answer = this.#context.runInAsyncScope(call);
 		for (const [n, one] of joined.entries()) {
 			one.resolve(answer.then((all) => partOf(all, n, joined.length)));
 		}

@@ -3,11 +3,11 @@
 'use strict';
 
 const { createHash } = require('crypto');
+const { Socket } = require('net');
 const { setTimeout, clearTimeout } = require('timers');
 const { Client } = require('pg');
 const { reasonOf } = require('./error-text');
 const { hostsOf } = require('./hosts');
-const { ask } = require('./statement');
 
 const FIRST_PAUSE = 50;
 const LONGEST_PAUSE = 500;
@@ -39,12 +39,44 @@ function brokeConnection(error) {
 	);
 }
 
+const AS_TEXT = { getTypeParser: () => (text) => text };
+
+// A client of pg that has its socket. end() would wait for a server that may never answer.
+function newClient({ stream = () => new Socket(), ...config }) {
+	let socket;
+	const client = new Client({
+		// After a failover that moves the address, the next keepalive tells that the connection is
+		// dead.
+		keepAlive: true,
+		keepAliveInitialDelayMillis: 1000,
+		...config,
+		binary: false,
+		stream: (...args) => (socket = typeof stream === 'function' ? stream(...args) : stream),
+	});
+	return Object.assign(client, { destroySocket: () => socket.destroy() });
+}
+
+// Runs a statement, and returns what read(rows) returns. With a name, the session keeps it.
+function ask(client, text, name, values, read) {
+	return new Promise((resolve, reject) => {
+		const statement = { text, name, values, rowMode: 'array', types: AS_TEXT };
+		client.query(statement, (refusal, result) => {
+			try {
+				if (refusal) reject(refusal);
+				else resolve(read(result.rows));
+			} catch (error) {
+				reject(error);
+			}
+		});
+	});
+}
+
 class Connection {
 	problem = null; // why calls fail, until one succeeds
 	pooled = false; // each transaction may get another session
 	sessionLiveness = false; // the groups of each new session are free as soon as it ends
 	#sessionChanges = false; // an error has revealed a pooler that looks like a server
-	#prepared = new Map(); // the statements that the session keeps, by their text
+	#names = new Map(); // of the statements that sessions keep, by their text
 	#database;
 	#role;
 	#log;
@@ -81,12 +113,10 @@ class Connection {
 		let late = false;
 		const timer = setTimeout(() => {
 			late = true;
-			client.connection.stream.destroy();
+			client.destroySocket();
 		}, deadline);
 		try {
-			const statement = this.#statement(text);
-			const result = await ask(client, statement, values, read);
-			statement.isPrepared = true;
+			const result = await ask(client, text, this.#nameOf(text), values, read);
 			this.#answered();
 			return result;
 		} catch (error) {
@@ -105,14 +135,14 @@ class Connection {
 		}
 	}
 
-	#statement(text) {
-		if (this.pooled || !FREQUENT.test(text)) return { text };
-		if (!this.#prepared.has(text)) {
+	#nameOf(text) {
+		if (this.pooled || !FREQUENT.test(text)) return undefined;
+		if (!this.#names.has(text)) {
 			// The name depends on the text, so that it means the same in each session.
 			const hash = createHash('sha256').update(text).digest('hex');
-			this.#prepared.set(text, { text, name: `jobq_${hash.slice(0, 16)}` });
+			this.#names.set(text, `jobq_${hash.slice(0, 16)}`);
 		}
-		return this.#prepared.get(text);
+		return this.#names.get(text);
 	}
 
 	#answered() {
@@ -170,24 +200,19 @@ class Connection {
 
 	async #open(config, mayBeReadOnly) {
 		if (this.#closed) throw new Error('the worker has stopped');
-		const client = new Client({
-			// After a failover that moves the address, the next keepalive tells that the
-			// connection is dead.
-			keepAlive: true,
-			keepAliveInitialDelayMillis: 1000,
-			...config,
-			pipeline: false, // in that mode, pg refuses a Statement
-		});
+		const client = newClient(config);
 		client.on('error', () => this.#drop(client)).on('end', () => this.#drop(client));
 		const begin = async () => {
 			await client.connect();
-			const [readOnly, pid] = await ask(client, { text: SESSION }, [], (rows) => rows[0]);
-			// Most poolers tell their clients a process id of their own making.
+			const [readOnly, pid] = await ask(client, SESSION, undefined, [], (rows) => rows[0]);
+			// Most poolers tell their clients a process id of their own making. pg has it only
+			// under this undocumented name. The test "a direct connection prepares the frequent
+			// statements" notices a change.
 			const pooled = this.#sessionChanges || Number(pid) !== client.processID;
 			if (this.sessionLiveness) {
 				// The session of a pooler would keep the setting for its other clients.
 				if (pooled) this.#log.write('warn', 'session liveness is off behind a pooler');
-				else await ask(client, { text: SESSION_LIVENESS }, [], () => {});
+				else await ask(client, SESSION_LIVENESS, undefined, [], () => {});
 			}
 			return { readOnly: readOnly === 'on' && !mayBeReadOnly, pooled };
 		};
@@ -200,18 +225,17 @@ class Connection {
 			}
 			this.pooled = session.pooled;
 		} catch (error) {
-			client.connection.stream.destroy();
+			client.destroySocket();
 			throw error;
 		}
 		this.#client = client;
-		this.#prepared.clear();
 		return client;
 	}
 
 	#drop(client) {
 		if (this.#client !== client) return;
 		this.#client = null;
-		client.connection.stream.destroy();
+		client.destroySocket();
 	}
 
 	// Ends the running statement by closing the connection. A cancel request would be kinder, but
@@ -228,7 +252,7 @@ class Connection {
 		const client = this.#client;
 		this.#client = null;
 		if (!client) return;
-		const timer = setTimeout(() => client.connection.stream.destroy(), CLOSE_GRACE);
+		const timer = setTimeout(() => client.destroySocket(), CLOSE_GRACE);
 		await client.end().catch(() => {});
 		clearTimeout(timer);
 	}

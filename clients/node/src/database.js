@@ -11,7 +11,8 @@ function withQuestionMarks(text, values) {
 	return [sql, ordered];
 }
 
-// Drizzle takes every object that can turn itself into a statement.
+// Drizzle takes every object that can turn itself into a statement. It does not document that, but
+// its template sql would have to be imported. test/drivers.test.js notices a change.
 function drizzleStatement(text, values) {
 	const statement = { getSQL: () => statement, toQuery: () => ({ sql: text, params: values }) };
 	return statement;
@@ -46,7 +47,8 @@ function isConnection(db) {
 	return methods.some((method) => typeof db?.[method] === 'function');
 }
 
-// True for postgres.js, also beneath Drizzle.
+// True for postgres.js, also beneath Drizzle. A transaction of Drizzle has no public name for its
+// driver. "A handler that outlives its connection" in test/transaction.test.js notices a change.
 function isPostgresJs(db) {
 	return typeof (db.session?.client ?? db).unsafe === 'function';
 }
@@ -64,7 +66,8 @@ function arrayText(values) {
 	return `{${values.map((value) => (value == null ? 'NULL' : quoted(value))).join()}}`;
 }
 
-// The SQLSTATE of an error, wherever the driver or ORM keeps it.
+// The SQLSTATE of an error, wherever the driver or ORM keeps it. Prisma has it only in members that
+// it does not document. The conflicts in test/transaction.test.js notice a change.
 function sqlstate(error) {
 	for (const inner of [
 		error?.meta,

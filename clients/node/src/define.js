@@ -5,7 +5,7 @@ const { AS_CHILDREN } = require('./children');
 const { createQueue } = require('./client');
 const { rowsOf } = require('./database');
 const json = require('./json');
-const { ofEnqueues, inside } = require('./middleware');
+const { middlewareOf, inside } = require('./middleware');
 const { ENQUEUE, SCHEDULE, argumentsOf, describeJob, callWith } = require('./options');
 const { perform } = require('./perform');
 const tracing = require('./tracing');
@@ -17,6 +17,7 @@ const OF_PAYLOAD = ['groupKey', 'uniqueKey', 'cost'];
 const FOR_SCHEDULES = ['priority', 'maxAttempts', 'timeout', 'expiresIn', 'groupKey', 'cost'];
 const FOR_UNIQUE_KEYS = ['onConflict', 'uniqueFor', 'maxDelay'];
 const DEFAULTS = [...FOR_SCHEDULES, 'delay', 'uniqueKey', ...FOR_UNIQUE_KEYS];
+const OPTIONS = ['queue', 'parse', 'aroundEnqueue', 'aroundJob', ...DEFAULTS].join(', ');
 
 const FIRST_ARGUMENTS = '$1::text, $2::text::jsonb, $3::text';
 
@@ -45,12 +46,11 @@ async function enqueueOne(db, values, options) {
 
 class JobDefinition {
 	#defaults = {};
+	#aroundEnqueue;
 
-	constructor(name, { queue, parse, ...options }) {
+	constructor(name, { queue, parse, aroundEnqueue, aroundJob, ...options }) {
 		for (const [option, value] of Object.entries(options)) {
-			if (!DEFAULTS.includes(option)) {
-				refuseUnknown({ [option]: value }, ['queue', 'parse', ...DEFAULTS].join(', '));
-			}
+			if (!DEFAULTS.includes(option)) refuseUnknown({ [option]: value }, OPTIONS);
 			if (value == null) continue;
 			if (OF_PAYLOAD.includes(option) && typeof value !== 'function') {
 				throw new TypeError(`${option} of "${name}" must be a function of the payload`);
@@ -69,6 +69,8 @@ class JobDefinition {
 		this.name = name;
 		this.queue = queue;
 		this.parse = parse;
+		this.aroundJob = middlewareOf(aroundJob, 'aroundJob');
+		this.#aroundEnqueue = middlewareOf(aroundEnqueue, 'aroundEnqueue');
 	}
 
 	// Calls the function of an option. Undefined is what a misspelt member of the payload gives.
@@ -107,14 +109,14 @@ class JobDefinition {
 	// Calls send(texts, headers) with an element for each payload, inside the middleware.
 	#send(payloads, headers, send) {
 		const texts = payloads.map((payload) => json.payloadText(this, payload));
-		if (ofEnqueues.length === 0) return send(texts, headers);
+		if (this.#aroundEnqueue.length === 0) return send(texts, headers);
 		const jobs = texts.map((text, i) => ({
 			name: this.name,
 			queue: this.queue,
 			payload: json.parse(text),
 			headers: { ...headers?.[i] },
 		}));
-		return inside(ofEnqueues, [...jobs], () =>
+		return inside(this.#aroundEnqueue, [...jobs], () =>
 			send(
 				jobs.map((job) => json.payloadText(this, job.payload)),
 				jobs.map((job) => (Object.keys(job.headers).length > 0 ? job.headers : null)),

@@ -18,6 +18,10 @@ class Handlers {
 		if (!this.#firstQueue.has(name)) this.#firstQueue.set(name, queue);
 	}
 
+	get all() {
+		return [...this.#byQueue.values()].flatMap((byName) => [...byName.values()]);
+	}
+
 	// Without a queue, returns the first definition of this name.
 	get(name, queue = this.#firstQueue.get(name)) {
 		return this.#byQueue.get(queue)?.get(name);

@@ -1,6 +1,7 @@
 // Runs jobs one after the other on the connection of a test, inside its transaction.
 'use strict';
 
+const { emptyContext } = require('./context');
 const { rowsOf, arrayText } = require('./database');
 const { errorText, fit } = require('./error-text');
 const { finished } = require('./finished');
@@ -34,10 +35,12 @@ const SET_CLOCK = `SELECT jobq.test_clock(
 class Inline {
 	errors = [];
 	#db;
+	#inEmptyContext;
 	#definitions = new Handlers();
 
-	constructor(db, definitions) {
+	constructor(db, definitions, inEmptyContext) {
 		this.#db = db;
+		this.#inEmptyContext = inEmptyContext;
 		for (const definition of definitions) this.#definitions.add(definition);
 	}
 
@@ -74,7 +77,7 @@ class Inline {
 
 	// A savepoint stands for the transaction of a handler with tx, and outlasts a failed query.
 	async #run(run, definition) {
-		const { parse = (payload) => payload } = definition;
+		const { parse = (payload) => payload, aroundJob } = definition;
 		const handler = handlerOf(definition);
 		const job = new Job(run, this);
 		const work = () => finished(handler.run(parse(run.payload), job, handler.tx && this.#db));
@@ -83,7 +86,9 @@ class Inline {
 		await this.ask('SAVEPOINT jobq_job');
 		let result;
 		try {
-			result = await insideJobMiddleware(run, job, work);
+			result = await this.#inEmptyContext(() =>
+				insideJobMiddleware(aroundJob, run, job, work),
+			);
 		} catch (error) {
 			await (handler.tx && !(error instanceof LeaseEnded) ? undo() : release().catch(undo));
 			await this.#report(run, checkedOutcome(run, error));
@@ -108,7 +113,7 @@ class Inline {
 
 // Returns the errors of the handlers.
 async function runInline(db, definitions, queues, ahead = 0) {
-	const inline = new Inline(db, definitions);
+	const inline = new Inline(db, definitions, await emptyContext());
 	await inline.ask('SAVEPOINT jobq_job').catch((cause) => {
 		throw new TypeError('runAll needs a URL, or a connection in a transaction', { cause });
 	});

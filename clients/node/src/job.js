@@ -3,6 +3,7 @@
 'use strict';
 
 const { HAS_STEP, AWAIT, runMany } = require('./children');
+const { apart } = require('./context');
 const json = require('./json');
 const { lineText, addLine, checkCost } = require('./notes');
 const { LeaseEnded } = require('./outcomes');
@@ -94,7 +95,7 @@ class Run {
 		if (this.reason !== null) return;
 		this.reason = reason;
 		this.abortedAt = performance.now();
-		if (this.controller) this.controller.abort(reason);
+		if (this.controller) apart(() => this.controller.abort(reason));
 	}
 }
 

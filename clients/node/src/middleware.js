@@ -1,29 +1,23 @@
-// Middleware: the application's code around each job and around each enqueue of this process. The
-// one that was added first is the outermost.
+// Middleware: the application's code around a job or an enqueue. The first of a list is the
+// outermost.
 'use strict';
 
 const { Snooze, LeaseEnded } = require('./outcomes');
+const { refuse } = require('./values');
 
-const ofJobs = [];
-const ofEnqueues = [];
-
-function add(list, middleware) {
-	if (typeof middleware !== 'function') throw new TypeError('a middleware must be a function');
-	list.push(middleware);
-	return () => {
-		if (list.includes(middleware)) list.splice(list.indexOf(middleware), 1);
-	};
+// Returns a copy of the list that an option has.
+function middlewareOf(list = [], option) {
+	if (Array.isArray(list) && list.every((one) => typeof one === 'function')) return [...list];
+	return refuse(list, option, 'an array of functions');
 }
-
-const aroundJob = (middleware) => add(ofJobs, middleware);
-const aroundEnqueue = (middleware) => add(ofEnqueues, middleware);
 
 // Runs the work inside the middleware, and ends as the work did unless a middleware throws. So none
 // can turn a failure into a success, also not by leaving out an await. next() throws only the
 // errors for which fails() is true.
-async function inside([...list], argument, work, fails = () => true) {
+async function inside(list, argument, work, fails = () => true) {
 	const levels = [];
 	let outcome;
+	let thrown; // by the innermost level that has failed, even if an outer one has caught it
 	const enter = async (depth) => {
 		if (depth < list.length) {
 			await list[depth](argument, () => next(depth + 1));
@@ -37,7 +31,9 @@ async function inside([...list], argument, work, fails = () => true) {
 	function next(depth) {
 		if (depth in levels) throw new Error('a middleware has called next() twice');
 		const level = enter(depth);
-		levels[depth] = level.catch(() => {});
+		levels[depth] = level.catch((error) => {
+			thrown ??= error;
+		});
 		return level;
 	}
 	try {
@@ -45,13 +41,13 @@ async function inside([...list], argument, work, fails = () => true) {
 	} finally {
 		for (const level of levels) await level;
 	}
-	if (outcome === undefined) throw new Error('a middleware has returned without calling next()');
-	return outcome;
+	if (outcome !== undefined) return outcome;
+	throw thrown ?? new Error('a middleware has returned without calling next()');
 }
 
 // To snooze, to suspend, to be cancelled and to be stopped are no failures.
-function insideJobMiddleware(run, job, work, hasTx) {
-	if (ofJobs.length === 0) return work();
+function insideJobMiddleware(list, run, job, work, hasTx) {
+	if (list.length === 0) return work();
 	const fails = (error) =>
 		run.reason === 'timeout' ||
 		!(run.reason !== null || error instanceof Snooze || error instanceof LeaseEnded);
@@ -70,7 +66,7 @@ function insideJobMiddleware(run, job, work, hasTx) {
 		if (!hasTx) throwIfTimedOut(); // a transaction that has committed has completed the job
 		return value;
 	};
-	return inside(ofJobs, job, limited, fails);
+	return inside(list, job, limited, fails);
 }
 
-module.exports = { aroundJob, aroundEnqueue, ofEnqueues, inside, insideJobMiddleware };
+module.exports = { middlewareOf, inside, insideJobMiddleware };

@@ -9,6 +9,7 @@ const json = require('./json');
 const { arrayText } = require('./database');
 const { errorText, reasonOf } = require('./error-text');
 const { LOCKED, FIRST_TRY, NO_WAIT } = require('./postponed');
+const { isError } = require('./values');
 
 const PAUSE = 100; // between two calls, unless a job ends
 const MAX_TEXT = 100000; // characters of a job's lines in one call
@@ -30,7 +31,7 @@ const numbered = (run, lines, cost) => ({ run, lines, cost, seq: ++run.seq });
 // JSON would make {} of these.
 function readable(value) {
 	if (typeof value !== 'object') return value;
-	if (value instanceof Error || types.isNativeError(value)) return errorText(value);
+	if (isError(value)) return errorText(value);
 	return types.isMap(value) || types.isSet(value) ? inspect(value) : value;
 }
 

@@ -9,11 +9,17 @@ const { accessSync } = require('fs');
 const path = require('path');
 const { fileURLToPath } = require('url');
 const { serialize, deserialize } = require('v8');
+const { AS_CHILD } = require('./child');
 const { HAS_STEP, AWAIT } = require('./children');
 const { pack, unpack } = require('./error-copy');
 
 const KILL_AFTER = 2000; // what a handler has after its abort; less than a stopping worker waits
 const LONGEST_IDLE = 60000;
+const LONGEST_START = 30000; // until the file calls serveHandler()
+
+// With these options of Node.js, a child would run something else than its file, or ask for the
+// port of the worker's debugger. It gets all others, such as a loader for TypeScript.
+const NOT_FOR_CHILDREN = /^(-e|-pe?|--(eval|print|input-type|test|(inspect|watch)[\w-]*))(=|$)/;
 
 // What a child can ask of its job.
 const CALLS = {
@@ -26,23 +32,41 @@ const CALLS = {
 	await: (job, ...args) => job[AWAIT](...args),
 };
 
+function optionsOfChild() {
+	let keep = true;
+	return process.execArgv.filter((word) => {
+		// Any other word is the value of the option before it.
+		if (word.startsWith('-')) keep = !NOT_FOR_CHILDREN.test(word);
+		return keep;
+	});
+}
+
 class Child {
 	alive = true;
 	idleTimer = null;
+	#file;
 	#process;
+	#server = null; // the id in its messages, once it has called serveHandler()
+	#unsent = []; // the messages that wait for that
+	#startTimer;
 	#job = null;
 	#settle = null; // of the promise of run()
 
 	constructor(file) {
+		this.#file = file;
 		// In a process group of its own, so that kill() also ends what the handler has started.
-		const options = { serialization: 'advanced', detached: process.platform !== 'win32' };
-		this.#process = fork(path.join(__dirname, 'child.js'), [file, process.pid], options)
+		const detached = process.platform !== 'win32';
+		const options = { serialization: 'advanced', detached, execArgv: optionsOfChild() };
+		this.#process = fork(file, [AS_CHILD, String(process.pid)], options)
 			.on('message', (message) => this.#hear(message))
 			.on('error', (error) => this.#ended(error))
 			.on('exit', (status, signal) => {
 				const how = signal ? `by signal ${signal}` : `with status ${status}`;
-				this.#ended(new Error(`the process of the handler has ended ${how}`));
+				if (this.#server === null) this.#neverServed(`has ended ${how}`);
+				else this.#ended(new Error(`the process of the handler has ended ${how}`));
 			});
+		const late = () => this.#neverServed(`has run for ${LONGEST_START / 1000} s`);
+		this.#startTimer = setTimeout(late, LONGEST_START).unref();
 	}
 
 	async run(payload, job) {
@@ -73,6 +97,7 @@ class Child {
 	kill() {
 		if (!this.alive) return;
 		this.alive = false;
+		clearTimeout(this.#startTimer);
 		try {
 			process.kill(-this.#process.pid, 'SIGKILL');
 		} catch {
@@ -88,7 +113,27 @@ class Child {
 	}
 
 	#send(message) {
-		this.#process.send(message, () => {}); // if it fails, the event exit tells why
+		if (this.#server === null) this.#unsent.push(message);
+		// If it fails, the event exit tells why.
+		else this.#process.send({ jobq: this.#server, ...message }, () => {});
+	}
+
+	#ready(server) {
+		if (this.#server !== null) {
+			throw new Error(`${this.#file} and its imports call serveHandler() more than once`);
+		}
+		clearTimeout(this.#startTimer);
+		this.#server = server;
+		for (const message of this.#unsent.splice(0)) this.#send(message);
+	}
+
+	#neverServed(what) {
+		this.#ended(
+			new Error(
+				`the process of ${this.#file} ${what} without calling serveHandler(handler). ` +
+					'If it has failed, the standard error of the worker says why',
+			),
+		);
 	}
 
 	#ended(error) {
@@ -96,10 +141,15 @@ class Child {
 		this.#settle?.reject(error);
 	}
 
-	// A handler can still call after the end of its job, and its libraries can send messages, too.
-	async #hear(message) {
-		if (this.#job === null || message?.job !== this.#job.id) return;
-		if (message.unusable) this.kill();
+	// The libraries of a handler can send messages, too.
+	#hear(message) {
+		if (typeof message?.jobq === 'string') this.#obey(message).catch((e) => this.#ended(e));
+	}
+
+	async #obey(message) {
+		if (message.ready) this.#ready(message.jobq);
+		// A handler can still call after the end of its job.
+		if (this.#job === null || message.job !== this.#job.id) return;
 		if ('result' in message) this.#settle.resolve(message.result);
 		else if ('error' in message) this.#settle.reject(unpack(message.error));
 		else {
@@ -128,8 +178,8 @@ function checkClasses(value, copy, seen = new Set()) {
 	for (const key of Object.keys(value)) checkClasses(value[key], copy[key], seen);
 }
 
-// Returns a handler that runs the default export of a module in a child process. There is one
-// process for each running job, and it serves later jobs, too.
+// Returns a handler that starts the file as a child process, where it calls serveHandler(). There
+// is one process for each running job, and it serves later jobs, too.
 function inProcess(module) {
 	const file = /^file:/.test(module) ? fileURLToPath(module) : path.resolve(module);
 	accessSync(file);

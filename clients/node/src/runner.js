@@ -165,14 +165,15 @@ class Runner {
 		} else this.#end(run, false, result);
 	}
 
-	#call(run, { parse, handler }) {
+	#call(run, { parse, handler, aroundJob }) {
 		const job = new Job(run, this.results);
 		const work = () => {
 			const value = parse ? parse(run.payload) : run.payload;
 			if (handler.tx) return this.#callInTransaction(run, handler, value);
 			return run.chunk ? run.chunk.join(run, value, job) : finished(handler.run(value, job));
 		};
-		return traced(job, () => insideJobMiddleware(run, job, work, Boolean(handler.tx)));
+		const hasTx = Boolean(handler.tx);
+		return traced(job, () => insideJobMiddleware(aroundJob, run, job, work, hasTx));
 	}
 
 	async #callInTransaction(run, handler, value) {

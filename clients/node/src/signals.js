@@ -1,37 +1,23 @@
-// Takes SIGTERM and SIGINT while a worker runs.
+// Turns SIGTERM and SIGINT into calls of stop(), for runUntilSignal().
 'use strict';
 
-const SIGNALS = ['SIGTERM', 'SIGINT'];
-const CLEAN_UP = 3000; // what the program has for the code after run()
+// npm and the like pass on the SIGINT that the terminal has also sent to this process.
+const SAME_SIGINT = 100;
 
-// All workers share one listener, because Node.js warns of more than ten.
-const stops = new Set();
-let unheard = null; // a signal for which the program had no listener
-
-function listener(signal) {
-	if (process.listenerCount(signal) === 1) unheard = signal;
-	for (const stop of stops) stop();
-}
-
-// Calls stop() at each signal. Returns the function that gives the signals back.
-//
-// A listener keeps the signal from ending the process. So if the program has no listener of its
-// own, and something like a web server keeps it alive, it gets the signal again after the last
-// worker has ended.
-function takeSignals(stop) {
-	// A listener that was added by once() is gone when it has been called, so this one is first.
-	if (stops.size === 0) for (const signal of SIGNALS) process.prependListener(signal, listener);
-	stops.add(stop);
+// Returns the function that gives the signals back.
+function takeSignals(worker) {
+	let firstSigint = null;
+	const onSigterm = () => worker.stop();
+	const onSigint = () => {
+		const now = performance.now();
+		firstSigint ??= now;
+		worker.stop(now - firstSigint > SAME_SIGINT ? 0 : undefined);
+	};
+	process.on('SIGTERM', onSigterm);
+	process.on('SIGINT', onSigint);
 	return () => {
-		stops.delete(stop);
-		if (stops.size > 0) return;
-		for (const signal of SIGNALS) process.off(signal, listener);
-		const again = unheard;
-		unheard = null;
-		if (again === null) return;
-		setTimeout(() => {
-			if (process.listenerCount(again) === 0) process.kill(process.pid, again);
-		}, CLEAN_UP).unref();
+		process.off('SIGTERM', onSigterm);
+		process.off('SIGINT', onSigint);
 	};
 }
 

@@ -6,6 +6,10 @@ const MAX_BYTES = 4e6; // of one claim, and of the jobs of a queue that wait for
 const SAMPLE_MS = 5;
 const SHORTEST_WAIT = 20;
 
+// Whether the name is that of the queue, or a pattern that stands for it.
+const covers = (name, queue) =>
+	name === queue || (name.endsWith('*') && queue.startsWith(name.slice(0, -1)));
+
 class Slots {
 	busy = 0;
 	chunkSize = 1; // how many jobs one slot can take
@@ -43,9 +47,8 @@ class Slots {
 		return this.#limit;
 	}
 
-	// Whether the name of these slots is a pattern that stands for the queue.
 	matches(queue) {
-		return this.name.endsWith('*') && queue.startsWith(this.name.slice(0, -1));
+		return covers(this.name, queue);
 	}
 
 	get waiting() {
@@ -130,4 +133,4 @@ class Slots {
 	}
 }
 
-module.exports = { Slots, MAX_BYTES };
+module.exports = { Slots, MAX_BYTES, covers };

@@ -60,7 +60,6 @@ async function runInWorker(database, definitions, queues, ahead) {
 		queues: Object.fromEntries(queues.map((queue) => [queue, 10])),
 		name: 'runAll',
 		[LONGEST_WAIT]: 20,
-		signals: false,
 		logger,
 	});
 	for (const definition of definitions) {

@@ -1,7 +1,10 @@
-// Connects the trace of the producer with the one of the handler, where @opentelemetry/api is
-// installed.
+// Connects the trace of the producer with the one of the handler, if the application uses
+// OpenTelemetry.
 'use strict';
 
+const { isError } = require('./values');
+
+// npm installs this optional dependency, so a bundler finds it and has nothing to warn of.
 let api;
 try {
 	api = require('@opentelemetry/api');
@@ -31,7 +34,7 @@ function injectMany(options, count) {
 	};
 }
 
-// Other packages often bring the API along, although the application has set up no tracing.
+// The API is there even if the application has set up no tracing.
 function tracingIsOn() {
 	if (!api) return false;
 	const provider = api.trace.getTracerProvider();
@@ -56,11 +59,11 @@ function traced(job, run) {
 	};
 	return api.trace
 		.getTracer('jobq')
-		.startActiveSpan(`${job.queue} ${job.name}`, options, async (span) => {
+		.startActiveSpan(`${job.queue} ${job.name}`, options, api.ROOT_CONTEXT, async (span) => {
 			try {
 				return await run();
 			} catch (error) {
-				span.recordException(error instanceof Error ? error : String(error));
+				span.recordException(isError(error) ? error : String(error));
 				span.setStatus({ code: api.SpanStatusCode.ERROR, message: String(error) });
 				throw error;
 			} finally {

@@ -3,8 +3,11 @@
 // would abort the transaction of the application, and String() makes a text of anything.
 'use strict';
 
-const { inspect } = require('util');
+const { inspect, types } = require('util');
 const { arrayText } = require('./database');
+
+// A test runner can have its own class Error, which the errors of Node.js are no instances of.
+const isError = (value) => value instanceof Error || types.isNativeError(value);
 
 function refuse(value, option, wanted) {
 	throw new TypeError(`${option} must be ${wanted}, not ${inspect(value, { depth: 0 })}`);
@@ -60,4 +63,15 @@ const arrayOf = (element) => (values, option) => {
 	return arrayText(values.map((value) => (value === null ? null : element(value, each))));
 };
 
-module.exports = { refuse, refuseUnknown, text, integer, jobId, boolean, interval, time, arrayOf };
+module.exports = {
+	isError,
+	refuse,
+	refuseUnknown,
+	text,
+	integer,
+	jobId,
+	boolean,
+	interval,
+	time,
+	arrayOf,
+};

@@ -1,13 +1,16 @@
 // What a program sees of a worker: its options, its handlers, and how it stops.
 'use strict';
 
+const { randomBytes } = require('crypto');
 const os = require('os');
 // No part of a worker depends on the global timers, which the test of an application can fake.
 const { setTimeout, clearTimeout, setInterval, clearInterval } = require('timers');
 const { isConnection } = require('./database');
 const { Connection } = require('./connection');
+const { isChild } = require('./child');
 const { alone } = require('./chunk');
 const { Claims } = require('./claims');
+const { emptyContext } = require('./context');
 const { Handlers } = require('./handlers');
 const { Report } = require('./report');
 const { Results } = require('./results');
@@ -16,12 +19,14 @@ const { Slots } = require('./slots');
 const { serveHealth } = require('./health');
 const { Limits } = require('./limits');
 const { Log } = require('./log');
+const { middlewareOf } = require('./middleware');
 const { Stuck } = require('./outcomes');
+const { warnOfSmallPools } = require('./pools');
 const { takeSignals } = require('./signals');
 const { refuse, refuseUnknown } = require('./values');
 
 const OPTIONS =
-	'queues, name, health, stopAfter, stuckAfter, prefetch, poll, signals, logger, untilEmpty, ' +
+	'queues, name, health, stopAfter, stuckAfter, prefetch, poll, aroundJob, logger, untilEmpty, ' +
 	'maxJobs, maxMemory, version, groups, sessionLiveness';
 // An option for runAll(): the longest wait of a claim, so that its worker stops sooner.
 const LONGEST_WAIT = Symbol('longestWait');
@@ -37,6 +42,8 @@ const MAX_UNSENT = 10000;
 const EXTENSION = `SELECT extname FROM pg_extension
 	WHERE extname = 'jobq' OR extname = 'jobq_router' AND extnamespace = to_regnamespace('jobq')`;
 
+const newName = () => `${os.hostname()}-${process.pid}-${randomBytes(2).toString('hex')}`;
+
 class Worker {
 	#database;
 	#options;
@@ -48,7 +55,12 @@ class Worker {
 	#connections = [];
 	#claims = null;
 	#runner;
-	#stops = 0;
+	#aroundJob;
+	#ended = null; // while run() is under way, a promise of its end
+	#inOwnContext = null; // calls a function in the context of the worker, while it works
+	#stopping = false;
+	#givenEnd = null; // the earliest end of a grace time that stop() was given
+	#aborted = false;
 	#checked = false; // the server has answered that it has jobq
 	#error = null; // why the worker has stopped by itself
 	#hurry = null;
@@ -61,7 +73,7 @@ class Worker {
 		database,
 		{
 			queues,
-			name = `${os.hostname()}:${process.pid}`,
+			name,
 			version = process.env.JOBQ_APP_VERSION,
 			health,
 			stopAfter = STOP_AFTER,
@@ -71,7 +83,7 @@ class Worker {
 			[LONGEST_WAIT]: longestWait = poll ? 0 : Infinity,
 			groups = null,
 			sessionLiveness = false,
-			signals = true,
+			aroundJob,
 			logger,
 			untilEmpty,
 			maxJobs,
@@ -98,7 +110,8 @@ class Worker {
 		if (![null, 'big', 'small'].includes(groups)) refuse(groups, 'groups', "'big' or 'small'");
 		this.#claiming = { longestWait, groups, sessionLiveness };
 		this.#database = database;
-		this.#options = { name, version, health, stopAfter, stuckAfter, signals };
+		this.#options = { name, version, health, stopAfter, stuckAfter };
+		this.#aroundJob = middlewareOf(aroundJob, 'aroundJob');
 		this.#queues = Object.entries(queues).map((entry) => new Slots(...entry, prefetch));
 		for (const slots of this.#queues) {
 			const other = this.#queues.find((one) => one !== slots && slots.matches(one.name));
@@ -134,7 +147,7 @@ class Worker {
 		}
 		this.#add(definition, { run: alone(run), many: { run, size, wait } });
 		for (const slots of this.#queues) {
-			if (slots.name !== definition.queue && !slots.matches(definition.queue)) continue;
+			if (!slots.matches(definition.queue)) continue;
 			slots.chunkSize = Math.max(slots.chunkSize, size);
 		}
 		return this;
@@ -142,7 +155,7 @@ class Worker {
 
 	#add(definition, handler) {
 		const { name, queue, parse } = definition;
-		if (!this.#queues.some((slots) => slots.name === queue || slots.matches(queue))) {
+		if (!this.#queues.some((slots) => slots.matches(queue))) {
 			this.#log.write(
 				'warn',
 				`"${definition.name}" has a handler, but its queue "${definition.queue}" is not ` +
@@ -156,26 +169,59 @@ class Worker {
 					`"${queue}": rename one of them`,
 			);
 		}
-		this.#definitions.add({ name, queue, parse, handler });
+		const aroundJob = [...this.#aroundJob, ...definition.aroundJob];
+		this.#definitions.add({ name, queue, parse, handler, aroundJob });
 		definition.handler = handler; // for tests; another worker can have another one
 		return this;
 	}
 
-	// Works until SIGTERM, SIGINT or stop(). Throws Stuck if the worker has stopped by itself.
+	// Works until stop() or a limit. Throws Stuck if the worker has stopped by itself.
 	async run() {
-		const giveSignalsBack = this.#options.signals ? takeSignals(() => this.stop()) : null;
-		let endHealth;
+		if (this.#ended !== null) throw new Error('this worker runs already');
+		if (isChild()) {
+			// Its jobs would start further processes, without end.
+			throw new Error(
+				'a process of inProcess() cannot run a worker: write ' +
+					'if (!serveHandler(handler)) worker.runUntilSignal()',
+			);
+		}
+		const running = emptyContext().then((inside) => inside(() => this.#run(inside)));
+		this.#ended = running.catch(() => {});
 		try {
-			endHealth = await serveHealth(this.#options.health, () => this.health());
-			await this.#work();
+			await running;
 		} finally {
-			giveSignalsBack?.();
-			endHealth?.();
+			this.#ended = null;
 		}
 		if (this.#error !== null) throw this.#error;
 	}
 
-	async #work() {
+	// The same, but SIGTERM and SIGINT call stop(), and a second SIGINT calls stop(0).
+	async runUntilSignal() {
+		const giveSignalsBack = takeSignals(this);
+		try {
+			await this.run();
+		} finally {
+			giveSignalsBack();
+		}
+	}
+
+	async #run(inOwnContext) {
+		if (this.#stopping) return;
+		this.#options.name ??= newName();
+		const slotsOf = (queue) => this.#queues.find((slots) => slots.matches(queue));
+		const uses = this.#definitions.all
+			.filter(({ queue }) => slotsOf(queue))
+			.map(({ handler, queue }) => [handler.tx, slotsOf(queue)]);
+		warnOfSmallPools(uses, this.#log);
+		const endHealth = await serveHealth(this.#options.health, () => this.health());
+		try {
+			if (!this.#stopping) await this.#work(inOwnContext);
+		} finally {
+			endHealth();
+		}
+	}
+
+	async #work(inOwnContext) {
 		const runner = this.#runner;
 		const connections = [
 			new Connection(this.#database, 'claims', this.#log),
@@ -200,7 +246,7 @@ class Worker {
 			handles: (job) => runner.definitionOf(job) !== undefined,
 			finish: (error) => {
 				this.#error ??= error;
-				if (this.#stops === 0) this.stop();
+				this.stop();
 			},
 		});
 		this.#connections = connections;
@@ -211,10 +257,11 @@ class Worker {
 		});
 		this.#lastTick = performance.now();
 		this.#ticker = setInterval(() => this.#tick(), TICK);
-		if (this.#stops > 0) this.#endClaims();
+		this.#inOwnContext = inOwnContext;
 		try {
 			await Promise.race([left, this.#checkServer().then(() => claims.run())]);
 		} finally {
+			this.#inOwnContext = null;
 			clearInterval(this.#ticker);
 			clearTimeout(this.#hurry);
 			claims.close();
@@ -241,7 +288,8 @@ class Worker {
 			if (sessionLiveness && (pooled || this.#claims.atRouter)) {
 				throw new Error(
 					`session liveness does not work behind a ${pooled ? 'pooler' : 'router'}, ` +
-						'whose sessions do not end with the worker: connect directly, or turn it off',
+						'whose sessions do not end with the worker: connect directly, or turn ' +
+						'it off',
 				);
 			}
 			this.#checked = true;
@@ -249,26 +297,36 @@ class Worker {
 		}
 	}
 
-	// Claims no more jobs. Those that run have stopAfter milliseconds before they are asked to
-	// stop. A second call asks now.
-	stop() {
-		this.#stops++;
-		if (this.#claims === null || this.#stops > 2) return;
-		if (this.#stops === 1) this.#endClaims();
-		else this.#abort();
+	// Claims no more jobs. Those that run have grace milliseconds before they are asked to stop, or
+	// else stopAfter. Returns a promise that resolves when the worker has ended.
+	stop(grace) {
+		if (grace === undefined) {
+			if (!this.#stopping) this.#stopWithin(this.#options.stopAfter);
+		} else if (typeof grace !== 'number' || !(grace >= 0)) {
+			refuse(grace, 'the grace time of stop()', 'a number of milliseconds, 0 or more');
+		} else if (this.#givenEnd === null || performance.now() + grace < this.#givenEnd) {
+			this.#givenEnd = performance.now() + grace;
+			this.#stopWithin(grace);
+		}
+		return this.#ended ?? Promise.resolve();
 	}
 
-	#endClaims() {
-		this.#runner.stopping = true;
-		this.#claims.claiming = false;
-		this.#runner.releaseWaiting(this.#queues);
-		this.#claims.changed();
-		const { stopAfter } = this.#options;
-		if (stopAfter <= LONGEST_TIMER) this.#hurry = setTimeout(() => this.#abort(), stopAfter);
+	#stopWithin(grace) {
+		this.#stopping = true;
+		if (this.#aborted) return;
+		this.#inOwnContext?.(() => {
+			this.#runner.stopping = true;
+			this.#claims.claiming = false;
+			this.#runner.releaseWaiting(this.#queues);
+			this.#claims.changed();
+			clearTimeout(this.#hurry);
+			if (grace === 0) this.#abort();
+			else if (grace <= LONGEST_TIMER) this.#hurry = setTimeout(() => this.#abort(), grace);
+		});
 	}
 
 	#abort() {
-		clearTimeout(this.#hurry);
+		this.#aborted = true;
 		this.#runner.abort('stop');
 		this.#hurry = setTimeout(() => {
 			this.#hurry = setTimeout(this.#leave, STOP_GRACE);
@@ -302,13 +360,13 @@ class Worker {
 	#watchSlots(now) {
 		const { running, stuck } = this.#runner;
 		const queue = this.#runner.findStuck(now - this.#options.stuckAfter);
-		if (queue !== undefined && this.#stops === 0) {
+		if (queue !== undefined && !this.#stopping) {
 			this.#error = new Stuck(queue.name);
 			const fields = { worker: this.#options.name };
 			this.#log.write('error', `the worker stops: ${this.#error.message}`, fields);
 			this.stop();
 		}
-		if (this.#stops === 1 && stuck.size > 0 && stuck.size === running.size) this.stop();
+		if (this.#stopping && stuck.size > 0 && stuck.size === running.size) this.stop(0);
 	}
 
 	health() {
@@ -322,7 +380,7 @@ class Worker {
 			healthy: fatal.length === 0 && refused.length < this.#queues.length,
 			problems: [...fatal, ...refused, ...[...stuck].map((run) => `${run} is stuck`)],
 			connected: this.#connections.length > 0 && this.#connections[0].connected,
-			stopping: this.#stops > 0,
+			stopping: this.#stopping,
 			running: running.size,
 			lastClaim: lastClaim === null ? null : Math.round(performance.now() - lastClaim),
 			lost,

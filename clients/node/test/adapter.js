@@ -1,6 +1,7 @@
 // The adapter of the conformance tests: test/conformance/README.md says what it does.
 'use strict';
 
+const { AsyncLocalStorage } = require('async_hooks');
 const readline = require('readline');
 const { setTimeout: sleep } = require('timers/promises');
 const { Pool } = require('pg');
@@ -12,6 +13,8 @@ const me = process.env.JOBQ_WORKER;
 const pool = new Pool({ connectionString: url, max: 4 });
 pool.on('error', () => {});
 const opened = {};
+const mark = new AsyncLocalStorage();
+const middleware = { worker: {}, definition: {} }; // their options
 let worker;
 
 const tell = (line) => process.stdout.write(`${JSON.stringify(line)}\n`);
@@ -22,6 +25,8 @@ const camel = (options = {}) =>
 			value,
 		]),
 	);
+
+const define = (name, options) => jobq.defineJob(name, { ...options, ...middleware.definition });
 
 class Undone extends Error {}
 
@@ -46,7 +51,7 @@ const signed = (text) => text.replaceAll('{worker}', me);
 const odd = (text) => text.replace('{nul}', '\0').replace('{long}', 'é'.repeat(20000));
 
 async function runChildren(job, method, [name, queue, payloads, options]) {
-	const child = jobq.defineJob('do', { queue });
+	const child = define('do', { queue });
 	const value = await job[method](name, child, payloads, camel(options));
 	tell({ event: 'stepped', job: job.id, name, value });
 }
@@ -111,6 +116,10 @@ const actions = {
 	},
 	bad_result: (_, context) => {
 		context.result = 'a\0b';
+	},
+	mark: (text, { job }) => {
+		tell({ event: 'marked', job: job.id, found: mark.getStore() ?? null });
+		mark.enterWith(text);
 	},
 	exit: (status) => process.exit(status),
 };
@@ -191,25 +200,30 @@ const keyed = {
 	uniqueKey: (payload) => `u${payload.length}`,
 };
 const jobOf = ({ name, queue }) =>
-	jobq.defineJob(name ?? 'do', { queue, ...(name === 'keyed' && keyed) });
+	define(name ?? 'do', { queue, ...(name === 'keyed' && keyed) });
+
+function seal(jobs, next) {
+	for (const job of jobs) {
+		job.payload = { sealed: job.payload };
+		job.headers.tenant = 'shop';
+	}
+	return next();
+}
+
+function unseal(job, next) {
+	job.payload = job.payload.sealed;
+	return next();
+}
+
+async function observe(job, next) {
+	tell({ event: 'entered', job: job.id, tenant: job.headers.tenant });
+	const error = await next().catch((thrown) => thrown.message);
+	tell({ event: 'left', job: job.id, error: error ?? null });
+}
 
 function addMiddleware() {
-	jobq.aroundEnqueue((jobs, next) => {
-		for (const job of jobs) {
-			job.payload = { sealed: job.payload };
-			job.headers.tenant = 'shop';
-		}
-		return next();
-	});
-	jobq.aroundJob(async (job, next) => {
-		tell({ event: 'entered', job: job.id, tenant: job.headers.tenant });
-		const error = await next().catch((thrown) => thrown.message);
-		tell({ event: 'left', job: job.id, error: error ?? null });
-	});
-	jobq.aroundJob((job, next) => {
-		job.payload = job.payload.sealed;
-		return next();
-	});
+	middleware.worker = { aroundJob: [observe] };
+	middleware.definition = { aroundEnqueue: [seal], aroundJob: [unseal] };
 }
 
 async function useClient(db, { call, job, queue, key, options, timeout }) {
@@ -220,7 +234,7 @@ async function useClient(db, { call, job, queue, key, options, timeout }) {
 }
 
 async function runInTransaction(tx, { queue, jobs, ahead }) {
-	const kinds = { do: jobq.defineJob('do', { queue }), tx: jobq.defineJob('tx', { queue }) };
+	const kinds = { do: define('do', { queue }), tx: define('tx', { queue }) };
 	new jobq.Worker(url, { queues: { [queue]: 1 } })
 		.handle(kinds.do, handler)
 		.handle(kinds.tx, { tx: pool }, handler);
@@ -261,21 +275,30 @@ const commands = {
 	middleware: addMiddleware,
 	health: () => worker.health(),
 	start: ({ queues, options: { urls, also, declare = [], chunk, processes, ...options } }) => {
+		const { embedded, ...given } = camel(options);
 		const database = urls ? async () => (urls.length > 1 ? urls.shift() : urls[0]) : url;
-		worker = new jobq.Worker(database, { queues, name: me, logger, ...camel(options) });
-		if (also) worker.handle(jobq.defineJob(also, { queue: 'any' }), handler);
+		worker = new jobq.Worker(database, {
+			queues,
+			name: me,
+			logger,
+			...middleware.worker,
+			...given,
+		});
+		if (also) worker.handle(define(also, { queue: 'any' }), handler);
 		for (const [name, queue] of declare) {
 			worker.handle(jobq.defineJob(name, { queue }), () => queue);
 		}
 		if (chunk) {
 			const [size, wait] = chunk;
-			worker.handleMany(jobq.defineJob('many', { queue: 'q' }), { size, wait }, handleChunk);
+			worker.handleMany(define('many', { queue: 'q' }), { size, wait }, handleChunk);
 		}
 		const apart = processes && jobq.inProcess(module.filename);
-		worker.handle(jobq.defineJob('do', { queue: 'any' }), apart || handler);
-		worker.handle(jobq.defineJob('tx', { queue: 'any' }), { tx: pool }, handler);
-		worker.handle(jobq.defineJob('strict', { queue: 'any', parse: strict }), handler);
-		worker.done = worker.run().then(() => tell({ event: 'exit' }));
+		worker.handle(define('do', { queue: 'any' }), apart || handler);
+		worker.handle(define('tx', { queue: 'any' }), { tx: pool }, handler);
+		worker.handle(define('strict', { queue: 'any', parse: strict }), handler);
+		if (embedded) process.on('SIGTERM', () => worker.stop());
+		const running = mark.run('start', () => worker[embedded ? 'run' : 'runUntilSignal']());
+		worker.done = running.then(() => tell({ event: 'exit' }));
 		worker.done.then(
 			() => process.exit(0),
 			(error) => {
@@ -284,9 +307,9 @@ const commands = {
 			},
 		);
 	},
-	stop: () => {
-		worker.stop();
-		return worker.done;
+	stop: ({ grace, wait = true }) => {
+		worker.stop(grace);
+		return wait ? worker.done : null;
 	},
 };
 
@@ -299,9 +322,8 @@ async function obey(line) {
 	}
 }
 
-// With the option processes, this file is also the module of the handler.
-module.exports = handler;
-if (require.main === module) {
+// With the option processes, this file is also the program of the handler.
+if (!jobq.serveHandler(handler)) {
 	readline
 		.createInterface({ input: process.stdin })
 		.on('line', obey)

@@ -41,7 +41,8 @@ test('a subscription that is refused says why, and fails no other', async (t) =>
 		subscribe(db, name, { signal: globalThis.AbortSignal.abort() }),
 	]);
 	assert.equal(missing.reason.code, '42704');
-	assert.match(unreported.reason.message, /alter_queue\('queue .*', events => '{dead,completed}'/);
+	const hint = /alter_queue\('queue .*', events => '{dead,completed}'/;
+	assert.match(unreported.reason.message, hint);
 	assert.match(misspelt.reason.message, /some of waiting, active/);
 	assert.equal((await right.value.next()).done, true);
 });

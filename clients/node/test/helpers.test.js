@@ -9,7 +9,7 @@ const fs = require('fs');
 const os = require('os');
 const path = require('path');
 const { Pool } = require('pg');
-const { defineJob, Worker, enqueued, getJob, runAll, aroundJob, Snooze } = require('..');
+const { defineJob, Worker, enqueued, getJob, runAll, Snooze } = require('..');
 const { url, sql, queue, until, untilJobs, verify, quiet } = require('./support');
 
 const db = { query: sql };
@@ -17,8 +17,8 @@ const db = { query: sql };
 test('a middleware sees a timeout as such, also if the handler returns', async (t) => {
 	const name = await queue(t);
 	const errors = [];
-	t.after(aroundJob((job, next) => next().catch((error) => errors.push(error.message))));
-	const job = defineJob('hang', { queue: name, timeout: '1 s', maxAttempts: 1 });
+	const aroundJob = [(_, next) => next().catch((error) => errors.push(error.message))];
+	const job = defineJob('hang', { queue: name, timeout: '1 s', maxAttempts: 1, aroundJob });
 	const worker = new Worker(url, { queues: { [name]: 2 }, maxJobs: 2, logger: quiet });
 	worker.handle(job, async (throws, { signal }) => {
 		await once(signal, 'abort');
@@ -28,6 +28,15 @@ test('a middleware sees a timeout as such, also if the handler returns', async (
 	await worker.run();
 	assert.deepEqual(errors, ['hang has timed out', 'hang has timed out']);
 	await verify();
+});
+
+test('the error of a middleware fails the job, even if an outer one catches it', async (t) => {
+	const aroundJob = [(_, next) => next().catch(() => {}), () => assert.fail('no key')];
+	const job = defineJob('sealed', { queue: await queue(t), maxAttempts: 1, aroundJob });
+	new Worker(url, { queues: { [job.queue]: 1 } }).handle(job, () => {});
+	await job.enqueue(db);
+	await assert.rejects(runAll(url, [job]), /no key/);
+	assert.throws(() => defineJob('a', { queue: 'q', aroundJob: String }), /array of functions/);
 });
 
 test('perform() runs a handler without a database', async () => {
@@ -151,7 +160,7 @@ test('the span of a handler is linked to the one that has enqueued its job', asy
 	worker.handle(job, (n) => {
 		if (n === 2) throw new Error('no');
 	});
-	const running = worker.run();
+	const running = api.trace.getTracer('test').startActiveSpan('start', () => worker.run());
 	const ids = await api.trace.getTracer('test').startActiveSpan('request', async (span) => {
 		const sent = [
 			await job.enqueue(db, 1, { headers: { mine: 1 } }),
@@ -171,6 +180,7 @@ test('the span of a handler is linked to the one that has enqueued its job', asy
 		handled.map((span) => span.links[0].context.spanId),
 		[request.spanId, request.spanId],
 	);
+	assert.ok(handled.every((span) => span.parentSpanId === undefined));
 	assert.deepEqual(
 		handled.map((span) => span.status.code),
 		[api.SpanStatusCode.UNSET, api.SpanStatusCode.ERROR],

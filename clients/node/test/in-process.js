@@ -1,10 +1,15 @@
-// A handler for the tests of inProcess(). Its payload says what it does.
+// A program for the tests of inProcess(). Its payload says what it does.
 'use strict';
 
 const { setTimeout: sleep } = require('timers/promises');
-const { Discard } = require('..');
+const { Discard, serveHandler } = require('..');
 
-module.exports = async (what, job) => {
+// As node --watch and other users of the channel do.
+for (const message of [null, 'text', { 'watch:require': [] }]) process.send(message);
+
+serveHandler(async (what, job) => {
+	process.send({ job: job.id, result: 'foreign' });
+	process.emit('message', { number: 1 });
 	job.progress(process.pid);
 	if (what === 'crash') process.kill(process.pid, 'SIGKILL');
 	if (what === 'discard') throw new Discard(new Error('no stock', { cause: 'sold out' }));
@@ -16,4 +21,4 @@ module.exports = async (what, job) => {
 	if (what !== 'steps') return what;
 	const first = await job.step('first', () => job.token);
 	return [first !== job.token, await job.suspend('paid')];
-};
+});

@@ -69,6 +69,63 @@ test('the packed library has a command, and works in a bundle of ES modules', as
 	await verify();
 });
 
+test('the command takes middleware and chunks, and its slots from a pool', async (t) => {
+	const dir = await install(t);
+	const name = await queue(t);
+	await sql("SELECT jobq.enqueue($1, '1', name => 'slots')", [name]);
+	fs.writeFileSync(
+		path.join(dir, 'jobs.js'),
+		`const define = (name) => require('jobq').defineJob(name, { queue: '${name}' });
+		const tx = new (require('pg').Pool)({ connectionString: '${url}', max: 3 });
+		const SLOTS = "SELECT slots FROM jobq.workers WHERE worker = 'pooled'";
+		module.exports = (worker) => worker
+			.handleMany(define('many'), { size: 1, wait: 0 }, () => {})
+			.handle(define('slots'), { tx }, async (_, job, db) => {
+				console.log(String((await db.query(SLOTS)).rows[0].slots));
+			});
+		module.exports.aroundJob = [(job, next) => (console.log(job.name), next())];`,
+	);
+	const args = ['node_modules/jobq/bin/jobq.js', 'jobs.js', '--until-empty', '--name', 'pooled'];
+	const options = { cwd: dir, env: { ...process.env, DATABASE_URL: url }, timeout: 60000 };
+	assert.equal((await execFile(process.execPath, args, options)).stdout, 'slots\n3\n');
+});
+
+test('two copies of the library work together, also if one is minified', async (t) => {
+	const dir = await install(t);
+	const outfile = path.join(dir, 'copy.js');
+	const options = { bundle: true, minify: true, platform: 'node', external: ['pg'] };
+	await esbuild.build({ entryPoints: [path.join(root, 'index.js')], outfile, ...options });
+	const copy = require(outfile);
+	class Later extends copy.Snooze {}
+	assert.deepEqual(
+		[jobq.Snooze, jobq.Discard, Later].map((kind) =>
+			[new copy.Snooze(1), new Later(1), null].map((error) => error instanceof kind),
+		),
+		[[true, true, false], [false, false, false], [false, true, false]],
+	);
+
+	const db = { query: sql };
+	const seal = (jobs, next) => (jobs.forEach((job) => (job.payload = [job.payload])), next());
+	const unseal = (job, next) => (([job.payload] = job.payload), next());
+	const sealed = { queue: await queue(t), aroundEnqueue: [seal], aroundJob: [unseal] };
+	const [parent, child] = ['parent', 'child'].map((name) => copy.defineJob(name, sealed));
+	new jobq.Worker(url, { queues: { [sealed.queue]: 1 } })
+		.handle(parent, (n, job) => job.run('one', child, n))
+		.handle(child, (n) => {
+			if (n === 1) throw new copy.Snooze('1 h');
+			if (n === 2) throw new copy.Discard('no');
+			return n;
+		});
+	const ids = [...(await child.enqueueMany(db, [1, 2])), await parent.enqueue(db, 3)];
+	await jobq.runAll(url, [parent, child]);
+	const jobs = await Promise.all(ids.map((id) => jobq.getJob(db, id)));
+	assert.deepEqual(
+		jobs.map((job) => `${job.state} ${job.attempt} ${job.result}`),
+		['delayed 0 null', 'dead 1 null', 'completed 1 3'],
+	);
+	await assert.rejects(parent.perform(2), jobq.ChildFailed);
+});
+
 test('the declarations name what the code has', async () => {
 	const file = path.join(root, 'index.d.ts');
 	const program = ts.createProgram([file], { types: [], lib: ['lib.es5.d.ts'] });
@@ -82,7 +139,7 @@ test('the declarations name what the code has', async () => {
 	};
 	const members = (object) =>
 		[...Object.keys(object), ...Object.getOwnPropertyNames(Object.getPrototypeOf(object))]
-			.filter((name) => name !== 'constructor' && name !== 'parse')
+			.filter((name) => !['constructor', 'parse', 'aroundJob'].includes(name))
 			.sort();
 	// The error for an unknown option lists the known ones.
 	const known = async (call) => {

@@ -6,12 +6,23 @@ const assert = require('node:assert/strict');
 const fs = require('fs');
 const os = require('os');
 const path = require('path');
+const execFile = require('util').promisify(require('child_process').execFile);
 const { defineJob, Worker, inProcess, signal } = require('..');
 const { url, sql, queue, until, untilJobs, verify, quiet } = require('./support');
 
 const db = { query: sql };
 const column = async (name, id) =>
 	(await sql(`SELECT ${name} AS value FROM jobq.job($1)`, [id]))[0].value;
+
+// Writes a file that has the library as jobq, and returns its path.
+function program(t, code) {
+	const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'jobq-child-'));
+	t.after(() => fs.rmSync(dir, { recursive: true }));
+	const file = path.join(dir, 'program.js');
+	const library = JSON.stringify(require.resolve('..'));
+	fs.writeFileSync(file, `const jobq = require(${library}); ${code}`);
+	return file;
+}
 
 function isAlive(pid) {
 	try {
@@ -43,8 +54,7 @@ test('a handler in a process has all of its job, and harms no other', async (t) 
 	const pids = () => Promise.all(endless.map((id) => column('progress', id)));
 	await until('both run', async () => (await pids()).every(Boolean));
 	const processes = await pids();
-	worker.stop();
-	worker.stop();
+	worker.stop(0);
 	await running;
 	await untilJobs(endless, 'ready');
 	assert.deepEqual(processes.map(isAlive), [false, true]);
@@ -59,20 +69,51 @@ test('a payload that would lose its class on the way to the process is refused',
 	await assert.rejects(job.perform('ada'), /an instance of Address cannot go/);
 });
 
-test('an import that fails once fails only one job', async (t) => {
-	const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'jobq-import-'));
-	t.after(() => fs.rmSync(dir, { recursive: true }));
-	const file = path.join(dir, 'handler.js');
-	fs.writeFileSync(
-		file,
-		`require('fs').writeFileSync(__filename, 'module.exports = () => {};');
-		throw new Error('out of memory');`,
+test('a start that fails once fails only one job', async (t) => {
+	const file = program(
+		t,
+		`const fs = require('fs');
+		if (fs.existsSync(__filename + '.tried')) jobq.serveHandler(() => {});
+		else fs.writeFileSync(__filename + '.tried', ''), process.exit(3);`,
 	);
 	const job = defineJob('apart', { queue: await queue(t, 'max_attempts => 1') });
 	const [first, second] = await job.enqueueMany(db, [1, 2]);
 	const worker = new Worker(url, { queues: { [job.queue]: 1 }, untilEmpty: true, logger: quiet });
 	await worker.handle(job, inProcess(file)).run();
-	assert.match(await column('last_error', first), /out of memory/);
+	assert.match(await column('last_error', first), /status 3 without calling serveHandler/);
 	assert.equal(await column('state', second), 'completed');
 	await verify();
+});
+
+function performIn(file) {
+	const job = defineJob('apart', { queue: 'any' });
+	new Worker(url, { queues: { any: 1 } }).handle(job, inProcess(file));
+	return job.perform({});
+}
+
+test('a file has to call serveHandler once, and must not run a worker', async (t) => {
+	const twice = 'for (const n of [1, 2]) jobq.serveHandler(() => n);';
+	await assert.rejects(performIn(program(t, twice)), /more than once/);
+	const worker = 'new jobq.Worker("", { queues: { any: 1 } }).run().catch(({ message }) => {';
+	const told = program(t, `${worker} jobq.serveHandler(() => message); });`);
+	assert.match(await performIn(told), /cannot run a worker/);
+
+	const timers = t.mock.method(globalThis, 'setTimeout').mock;
+	const endless = performIn(program(t, 'setInterval(() => {}, 1000);'));
+	timers.calls.find((call) => call.arguments[1] === 30000).arguments[0]();
+	await assert.rejects(endless, /has run for 30 s without calling serveHandler/);
+});
+
+test('one file can be worker and child, which gets loaders, but no debugger', async (t) => {
+	const file = program(
+		t,
+		`if (!jobq.serveHandler(() => process.execArgv.join(' '))) {
+			const job = jobq.defineJob('apart', { queue: 'any' });
+			new jobq.Worker('', { queues: { any: 1 } }).handle(job, jobq.inProcess(__filename));
+			job.perform({}).then(console.log);
+		}`,
+	);
+	const options = ['--inspect-port', '0', '--require', 'os', '--inspect=0', '--no-warnings'];
+	const { stdout } = await execFile(process.execPath, [...options, file], { timeout: 60000 });
+	assert.equal(stdout, '--require os --no-warnings\n');
 });

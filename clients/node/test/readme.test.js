@@ -1,4 +1,5 @@
 // Runs every example of the README in its order. What one example defines, the later ones can use.
+// Those with a framework are run by test/bundlers of the repository.
 'use strict';
 
 const test = require('node:test');
@@ -39,17 +40,21 @@ async function play(code, scope) {
 	Object.assign(scope, await run(load, ...Object.values(scope)));
 }
 
-// The first example is a program, and is run as one.
-async function firstProgram(t, code) {
+// Writes a program into a folder that has jobq and pg, and returns its path.
+function install(t, code) {
 	const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'jobq-readme-'));
 	t.after(() => fs.rmSync(dir, { recursive: true }));
 	fs.mkdirSync(path.join(dir, 'node_modules'));
 	fs.symlinkSync(path.join(__dirname, '..'), path.join(dir, 'node_modules', 'jobq'));
 	const pg = path.dirname(require.resolve('pg/package.json'));
 	fs.symlinkSync(pg, path.join(dir, 'node_modules', 'pg'));
-	fs.writeFileSync(path.join(dir, 'first.js'), code);
-	const program = spawn(process.execPath, ['first.js'], {
-		cwd: dir,
+	fs.writeFileSync(path.join(dir, 'program.js'), code);
+	return path.join(dir, 'program.js');
+}
+
+// The first example is a program, and is run as one.
+async function firstProgram(file, signal) {
+	const program = spawn(process.execPath, [file], {
 		env: { ...process.env, DATABASE_URL: url },
 		stdio: ['ignore', 'pipe', 'inherit'],
 	});
@@ -61,7 +66,7 @@ async function firstProgram(t, code) {
 		said += text;
 	});
 	await until('the job has run', () => said === 'a mail to ada@example.org\n');
-	program.kill('SIGINT');
+	program.kill(signal);
 	assert.equal(await ended, 0);
 }
 
@@ -88,7 +93,8 @@ test('the README', async (t) => {
 	const empty = () =>
 		sql("SELECT jobq.purge_queue(queue, '{ready,delayed,pending,dead}') FROM jobq.queues");
 
-	await firstProgram(t, next('The first job'));
+	const first = install(t, next('The first job'));
+	for (const signal of ['SIGINT', 'SIGTERM']) await firstProgram(first, signal);
 	const sendMail = jobq.defineJob('send_mail', { queue: 'mail' });
 	const { defineJob, Worker } = jobq;
 	const scope = {
@@ -222,13 +228,21 @@ test('the README', async (t) => {
 		transport: () => ({ send, flush: async () => true }),
 	});
 	await play(next('Middleware'), scope);
-	const failed = await sendMail.enqueue(pool, { to: 'nobody' });
-	await sendMail.enqueue(pool, { to: 'later' });
-	await jobq.runAll(url, [sendMail]);
+	scope.reporting.handle(scope.invoice, (snoozes) => {
+		throw snoozes ? new jobq.Snooze('1 h') : new jobq.Discard(`no ${scope.tenant.getStore()}`);
+	});
+	const [failed, snoozed] = await scope.tenant.run('shop', () =>
+		scope.invoice.enqueueMany(pool, [false, true]),
+	);
+	const reporting = scope.reporting.run();
+	await untilJobs([failed], 'dead');
+	await untilJobs([snoozed], 'delayed');
+	await scope.reporting.stop();
+	await reporting;
 	await Sentry.flush();
 	assert.deepEqual(
 		events.map((event) => [event.tags, event.exception.values[0].value]),
-		[[{ job: 'send_mail', queue: 'mail' }, 'no such address']],
+		[[{ job: 'invoice', queue: 'mail' }, 'no shop']],
 	);
 	const { state, headers } = await jobq.getJob(pool, failed);
 	assert.deepEqual([state, headers.tenant], ['dead', 'shop']);
@@ -249,12 +263,15 @@ test('the README', async (t) => {
 			),
 		);
 		await until('the job runs', () => delivered.length === 1);
-		process.once('SIGTERM', () => {}); // otherwise the signal would also end this test
 		process.kill(process.pid, 'SIGTERM');
 	}, 0);
 	await play(next('Run a worker').replace('8081', port), scope);
 	await play(next('Run a worker'), scope);
 	assert.deepEqual(scope.resize.parse({ width: '7' }), { width: 7 });
+
+	const child = jobq.inProcess(install(t, next('Handlers in child processes')));
+	new Worker(url, { queues: { images: 1 } }).handle(scope.resize, child);
+	assert.deepEqual(await scope.resize.perform({ width: '8' }), { height: 4 });
 
 	scope.client = await pool.connect();
 	scope.register = (client, to) => sendMail.enqueue(client, { to });

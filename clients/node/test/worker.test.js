@@ -5,8 +5,6 @@ const test = require('node:test');
 const assert = require('node:assert/strict');
 const { setTimeout: sleep, setImmediate } = require('timers/promises');
 const { AsyncLocalStorage } = require('async_hooks');
-const { spawn } = require('child_process');
-const { once } = require('events');
 const { Client, Pool } = require('pg');
 const { defineJob, Worker, signal, Discard, runAll } = require('..');
 const { Connection } = require('../src/connection');
@@ -47,19 +45,31 @@ test('no more jobs run at a time than the queue has slots', async (t) => {
 	assert.equal(most, 3);
 });
 
-test('no job sees what another one has put into an AsyncLocalStorage', async (t) => {
+test('no job sees the AsyncLocalStorage of another one, or of the start', async (t) => {
 	const job = defineJob('store', { queue: await queue(t) });
 	const storage = new AsyncLocalStorage();
+	const aroundJob = [(_, next) => storage.run('middleware', next)];
+	const many = defineJob('many', { queue: job.queue, aroundJob });
 	const seen = [];
 	const handler = async () => {
 		seen.push(storage.getStore());
 		storage.enterWith('job');
 	};
-	storage.run('application', () => work(t, { [job.queue]: 2 }, [[job, handler]]));
-	for (let claims = 0; claims < 2; claims++) {
-		await untilJobs(await job.enqueueMany({ query: sql }, [{}, {}, {}]), 'completed');
+	const { worker } = storage.run('start', () => work(t, { [job.queue]: 2 }, [[job, handler]]));
+	worker.handleMany(many, { size: 2, wait: 60000 }, handler);
+	for (const kind of [job, many, job]) {
+		await untilJobs(await kind.enqueueMany({ query: sql }, [{}, {}]), 'completed');
 	}
-	assert.deepEqual(seen, Array(6).fill('application'));
+	const client = new Client(url);
+	await client.connect();
+	try {
+		await client.query('BEGIN');
+		await job.enqueueMany(client, [{}, {}]);
+		await storage.run('test', () => runAll(client, [job]));
+	} finally {
+		await client.end();
+	}
+	assert.deepEqual(seen, Array(7).fill(undefined));
 });
 
 test('whatever a handler throws or returns, only its own job fails', async (t) => {
@@ -390,18 +400,65 @@ test('an interval without a unit is refused', async () => {
 	await assert.rejects(job.enqueue({ query: sql }, {}, { delay: '1200' }), /has no unit/);
 });
 
-test('all workers of a process share one listener for SIGTERM', async (t) => {
+test('only runUntilSignal takes signals, and it gives them back', async (t) => {
 	const queues = { [await queue(t)]: 1 };
-	const before = process.listenerCount('SIGTERM');
-	const workers = [1, 2].map(() => new Worker(url, { queues, logger: loggerInto([]) }));
-	const runs = workers.map((worker) => worker.run());
+	const listeners = () => process.listenerCount('SIGTERM') + process.listenerCount('SIGINT');
+	const before = listeners();
 	const counts = [];
-	for (const [i, worker] of workers.entries()) {
-		counts.push(process.listenerCount('SIGTERM') - before);
+	for (const method of ['run', 'runUntilSignal']) {
+		const worker = new Worker(url, { queues });
+		const running = worker[method]();
+		await until('it works', () => worker.health().healthy);
+		counts.push(listeners() - before);
 		worker.stop();
-		await runs[i];
+		await running;
 	}
-	assert.deepEqual([...counts, process.listenerCount('SIGTERM') - before], [1, 1, 0]);
+	assert.deepEqual([...counts, listeners() - before], [0, 2, 0]);
+});
+
+test('stop works at any time, waits for the end, and never rejects', async (t) => {
+	const early = new Worker(assert.fail, { queues: { q: 1 } });
+	await early.stop();
+	await early.run();
+	assert.throws(() => early.stop('SIGTERM'), /a number of milliseconds/);
+
+	const job = defineJob('last', { queue: await queue(t) });
+	let stopped;
+	const { worker } = work(t, { [job.queue]: 1 }, []);
+	worker.handle(job, () => void (stopped = worker.stop()));
+	await assert.rejects(worker.run(), /runs already/);
+	const id = await job.enqueue({ query: sql });
+	await until('the job runs', () => stopped !== undefined);
+	await stopped;
+	assert.deepEqual(await sql('SELECT state FROM jobq.job($1)', [id]), [{ state: 'completed' }]);
+	const timers = () => process.getActiveResourcesInfo().filter((one) => one === 'Timeout').length;
+	const before = timers();
+	worker.stop(60000);
+	assert.equal(timers(), before);
+
+	// This worker warns of its pool as it starts, and then fails at its port.
+	let ended;
+	const logger = loggerInto([]);
+	const failing = new Worker(url, { queues: { [job.queue]: 2 }, health: -1, logger });
+	logger.warn = () => (ended = failing.stop());
+	failing.handle(job, { tx: new Pool({ max: 1 }) }, String);
+	await assert.rejects(failing.run(), { code: 'ERR_SOCKET_BAD_PORT' });
+	assert.equal(await ended.then(() => 'resolved'), 'resolved');
+});
+
+test('a worker warns once if its slots exceed the pool of their transactions', async (t) => {
+	const [a, b, c] = [await queue(t), await queue(t), await queue(t)];
+	const [small, enough] = [4, 2].map((max) => ({ tx: new Pool({ max }) }));
+	const handlers = [
+		[defineJob('one', { queue: a }), small, String],
+		[defineJob('two', { queue: a }), small, String],
+		[defineJob('one', { queue: b }), small, String],
+		[defineJob('one', { queue: c }), enough, String],
+	];
+	const { worker, log } = work(t, { [a]: 3, [b]: 2, [c]: 2 }, handlers);
+	await until('it works', () => worker.health().healthy);
+	assert.equal(log.length, 1);
+	assert.match(log[0], /have 5 slots, but .* has 4 connections.*raise max/);
 });
 
 test('a worker refuses a pool', () => {
@@ -470,30 +527,6 @@ test('each way to list hosts', () => {
 	]);
 	assert.deepEqual(places('postgres://u@/db?host=a,/tmp&port=7'), ['u a 7', 'u /tmp 7']);
 	assert.deepEqual(places({ user: 'u', host: 'a,b', port: '1,2' }), ['u a 1', 'u b 2']);
-});
-
-test('SIGTERM still ends a program that has a worker beside a web server', async (t) => {
-	const name = await queue(t);
-	const run = async (options, own = '') => {
-		const program = `require('http').createServer().listen(0, '127.0.0.1'); ${own}
-			const options = { queues: { '${name}': 1 }, ${options} };
-			new (require('..').Worker)('${url}', options).run().then(() => console.log('stopped'));
-			console.log('up');`;
-		const child = spawn(process.execPath, ['-e', program], { cwd: __dirname });
-		t.after(() => child.kill('SIGKILL'));
-		await once(child.stdout, 'data');
-		child.kill('SIGTERM');
-		let output = '';
-		child.stdout.on('data', (data) => (output += data));
-		await until('it ends', () => child.signalCode ?? child.exitCode);
-		return [output, child.signalCode ?? child.exitCode];
-	};
-	const slow = "process.once('SIGTERM', () => setTimeout(() => process.exit(7), 5000));";
-	assert.deepEqual(await Promise.all([run(''), run('signals: false'), run('', slow)]), [
-		['stopped\n', 'SIGTERM'],
-		['', 'SIGTERM'],
-		['stopped\n', 7],
-	]);
 });
 
 test('a direct connection prepares the frequent statements, also after a break', async (t) => {

@@ -1,0 +1,103 @@
+// Each test builds an application without a warning, and sends it SIGTERM while a job runs. run.sh
+// runs this file in a folder that has the packages, and the server is that of the PG variables.
+'use strict';
+
+const test = require('node:test');
+const assert = require('node:assert/strict');
+const { spawn, spawnSync } = require('child_process');
+const { once } = require('events');
+const fs = require('fs');
+const net = require('net');
+const path = require('path');
+const { setTimeout: sleep } = require('timers/promises');
+const esbuild = require('esbuild');
+const { Pool } = require('pg');
+const { getJob } = require('jobq');
+const { sendMail } = require('./mail');
+
+const pool = new Pool({ allowExitOnIdle: true });
+const env = { ...process.env, NEXT_TELEMETRY_DISABLED: '1', NEXT_MANUAL_SIG_HANDLE: 'true' };
+
+// An example that begins with the name of a file becomes that file.
+const readme = fs.readFileSync('node_modules/jobq/README.md', 'utf8');
+for (const [, code, file] of readme.matchAll(/^```\w+\n(\/\/ (\S+)\n.*?)^```$/gms)) {
+	fs.mkdirSync(path.dirname(file), { recursive: true });
+	fs.writeFileSync(file, code);
+}
+
+async function until(what, check) {
+	for (const end = Date.now() + 120000; !(await check()); await sleep(20)) {
+		assert.ok(Date.now() < end, what());
+	}
+}
+
+// Starts a program, and enqueues two jobs when it has written the text ready. The first one
+// snoozes. The second one must complete in its first attempt, in spite of SIGTERM.
+async function deploy(t, args, enqueue = (mail) => sendMail.enqueue(pool, mail), ready = '') {
+	const program = spawn(process.execPath, args, { env });
+	t.after(() => program.kill('SIGKILL'));
+	let output = '';
+	for (const pipe of [program.stdout, program.stderr]) pipe.on('data', (s) => (output += s));
+	const wait = (check) => until(() => `the program has written: ${output}`, check);
+	await wait(() => output.includes(ready));
+	const ids = [await enqueue({ to: 'later' }), await enqueue({ to: 'ada' })];
+	const handler = () => Number(/delivering in process (\d+)\./.exec(output)?.[1]);
+	await wait(handler);
+	assert.deepEqual((await getJob(pool, ids[1])).payload, { sealed: { to: 'ada' } });
+	// As a service manager does, this also signals a child process.
+	for (const pid of new Set([program.pid, handler()])) process.kill(pid, 'SIGTERM');
+	await wait(() => program.exitCode !== null || program.signalCode !== null);
+	const jobs = await Promise.all(ids.map((id) => getJob(pool, id)));
+	assert.deepEqual(
+		jobs.map((job) => `${job.state} ${job.attempt} ${job.result}`),
+		['delayed 0 null', 'completed 1 ada'],
+		output,
+	);
+}
+
+async function bundle(entry, outfile, options) {
+	const all = { entryPoints: [entry], outfile, bundle: true, platform: 'node', ...options };
+	assert.deepEqual((await esbuild.build(all)).warnings, []);
+	return outfile;
+}
+
+async function freePort() {
+	const server = net.createServer().listen(0, '127.0.0.1');
+	await once(server, 'listening');
+	const { port } = server.address();
+	await once(server.close(), 'close');
+	return port;
+}
+
+// These bundles are in a folder that has no packages.
+test('esbuild, as CommonJS', async (t) => {
+	await deploy(t, [await bundle('single.js', '../single.cjs', { minify: true })]);
+});
+
+test('esbuild, as an ES module', async (t) => {
+	const banner = { js: /--banner:js="(.*)"/.exec(readme)[1] };
+	await deploy(t, [await bundle('single.js', '../single.mjs', { format: 'esm', banner })]);
+});
+
+test('NestJS', async (t) => {
+	const tsconfigRaw = { compilerOptions: { experimentalDecorators: true } };
+	await deploy(t, [await bundle('nest.ts', 'nest.cjs', { packages: 'external', tsconfigRaw })]);
+});
+
+test('Next.js, with the worker in its process', async (t) => {
+	const next = require.resolve('next/dist/bin/next');
+	const config = { outputFileTracingRoot: __dirname, experimental: { cpus: 1 } };
+	fs.writeFileSync('package.json', '{}');
+	fs.writeFileSync('next.config.js', `module.exports = ${JSON.stringify(config)};`);
+	const build = spawnSync(process.execPath, [next, 'build'], { env, encoding: 'utf8' });
+	const output = build.stdout + build.stderr;
+	assert.equal(build.status, 0, output);
+	assert.doesNotMatch(output, /warn|error/i);
+
+	const port = await freePort();
+	const post = async (mail) => {
+		const request = { method: 'POST', body: JSON.stringify(mail) };
+		return (await (await fetch(`http://127.0.0.1:${port}/mail`, request)).json()).id;
+	};
+	await deploy(t, [next, 'start', '-H', '127.0.0.1', '-p', port], post, 'Ready');
+});

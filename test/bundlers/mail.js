@@ -1,0 +1,30 @@
+// The job of all applications. Its payload is stored sealed, and it ends only after a SIGTERM.
+const { once } = require('events');
+const { setTimeout: sleep } = require('timers/promises');
+const { defineJob, Snooze } = require('jobq');
+
+function seal(jobs, next) {
+	for (const job of jobs) job.payload = { sealed: job.payload };
+	return next();
+}
+
+function unseal(job, next) {
+	job.payload = job.payload.sealed;
+	return next();
+}
+
+exports.sendMail = defineJob('send_mail', {
+	queue: 'mail',
+	aroundEnqueue: [seal],
+	aroundJob: [unseal],
+});
+
+exports.deliver = async (mail, job) => {
+	if (mail.to === 'later') throw new Snooze('1 hour');
+	const stopped = once(process, 'SIGTERM');
+	console.log(`delivering in process ${process.pid}.`);
+	await stopped;
+	// A program that does not wait for its jobs ends meanwhile, or aborts them.
+	await sleep(500, null, { signal: job.signal });
+	return mail.to;
+};

@@ -1,0 +1,37 @@
+#!/bin/bash
+# Builds applications with the packed library for Node.js, by Next.js and esbuild, and runs them.
+# They are the examples in the section "In a framework" of the library's README.
+set -u
+cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+exec </dev/null
+export LC_ALL=C.UTF-8
+
+bash test/lib/install-deps.sh libraries || exit 1
+if ! printf '%s\n' v20.9 "$(node --version)" | sort -C -V; then
+	echo "Next.js needs Node.js 20.9, and this is $(node --version)"
+	exit 77
+fi
+. test/lib/server.sh
+. test/drivers/paths.sh
+cache=$CLIENTS_DIR/bundlers
+
+install_packages()
+{
+	cp test/bundlers/{package*.json,.npmrc} "$cache/" && cd "$cache" && npm ci --no-audit --no-fund
+}
+
+install_once "$cache" "$(cat test/bundlers/package*.json)" install_packages || exit 1
+jobq_start fsync=off
+jobq_sql 'CREATE EXTENSION jobq' || exit 1
+
+# Turbopack follows no link that leaves the application, so the packages are copied.
+app=$JOBQ_TMP/app
+mkdir -p "$app/node_modules/jobq" &&
+	cp -a "$cache/node_modules" test/bundlers/{builds.test.js,mail.js,nest.ts,single.js} "$app/" &&
+	tar -xf "$app/$(npm pack --silent --pack-destination "$app" ./clients/node)" \
+		--strip-components=1 -C "$app/node_modules/jobq" &&
+	cd "$app" || exit 1
+node --test --test-reporter=tap builds.test.js | tee "$JOBQ_TMP/tap"
+status=${PIPESTATUS[0]}
+echo "$(grep -c '^ok ' "$JOBQ_TMP/tap") passed, $(grep -c '^not ok ' "$JOBQ_TMP/tap") failed"
+exit "$status"
