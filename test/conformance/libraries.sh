@@ -44,6 +44,7 @@ part_python()
 	check 'ruff format' "$python" -m ruff format --no-cache --check src tests
 	check 'ruff check' "$python" -m ruff check --no-cache src tests
 	check 'mypy --strict' "$python" -m mypy src tests/typed.py
+	check 'import-linter' "$python" "$CLIENTS_DIR/python-library/bin/lint-imports" --no-cache
 }
 
 # The library is tested with its own version of pgx and, if Go is new enough, with the newest one.

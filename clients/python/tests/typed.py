@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from typing import assert_type
+from typing import Any, assert_type
 
 import psycopg
 from sqlalchemy.ext.asyncio import AsyncSession
@@ -32,3 +32,9 @@ def produce(db: psycopg.Connection, session: Session) -> None:
 async def produce_async(db: psycopg.AsyncConnection, session: AsyncSession) -> None:
     assert_type(await send_mail.enqueue(db, Mail("ada"), delay="1 hour"), int)
     assert_type(await send_mail.enqueue_many(session, [Mail("ada")]), list[int])
+
+
+def work() -> None:
+    assert_type(jobq.Worker(jobs=[send_mail], groups="big").health()["healthy"], Any)
+    jobq.Worker(jobs=[send_mail], groups="large")  # type: ignore[arg-type]
+    jobq.Wroker()  # type: ignore[attr-defined]

@@ -1,5 +1,7 @@
 """Workers and producers for jobq, the job queue inside PostgreSQL."""
 
+import typing
+
 from ._client import (
     JobCounts,
     JobInfo,
@@ -19,8 +21,23 @@ from ._job import Job
 from ._middleware import NewJob
 from ._producer import close_batch, signal
 from ._subscribe import Event, subscribe
-from ._worker import Worker
 from .errors import Child, ChildFailed, Discard, RetryIn, ServerError, Snooze, Stuck
+
+if typing.TYPE_CHECKING:
+    from ._worker import Worker
+else:
+
+    def __getattr__(name):
+        """Loads the worker at its first use, because most programs only enqueue."""
+        if name != "Worker":
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        from ._worker import Worker
+
+        return Worker
+
+    def __dir__():
+        return [*globals(), "Worker"]
+
 
 __all__ = [
     "Child",

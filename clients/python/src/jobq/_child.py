@@ -23,11 +23,12 @@ from multiprocessing.connection import Connection
 from typing import Any
 
 from . import _notes, _runner, _signals
+from ._connection import Rows
 from ._error_text import headline
 from ._handlers import Definitions
 from ._limits import resident_bytes
 from ._outcome import COMMITTED, Outcome
-from ._run import Rows, Run
+from ._run import Run
 from .errors import ServerError
 
 # What a child needs to know of a run. The first seven are the arguments of Run.

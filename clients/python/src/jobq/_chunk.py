@@ -15,45 +15,11 @@ import functools
 import inspect
 import threading
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any
 
-from . import _django_orm
+from . import _django_orm, _many
 from ._job import Job
 from ._run import Run
-
-
-class Many(NamedTuple):
-    """How the jobs of a definition are handled in chunks."""
-
-    function: Callable[..., Any]
-    size: int
-    wait: float  # seconds
-
-    def call(self, payloads: list[Any], jobs: list[Job]) -> Any:
-        wants_jobs = len(inspect.signature(self.function).parameters) > 1
-        return self.function(payloads, jobs) if wants_jobs else self.function(payloads)
-
-    def handle(self, payload: Any, job: Job) -> Any:
-        """The handler of one job. In the helpers for tests, the job is a chunk by itself."""
-        if (chunk := job._run.chunk) is not None:
-            return chunk.join(payload, job)
-        answer = self.call([payload], [job])
-        return _own_part(answer) if inspect.isawaitable(answer) else _part(answer, 0, 1)
-
-
-def _part(answer: Any, position: int, count: int) -> Any:
-    """Returns the result of one job, or raises its error."""
-    if answer is None:
-        return None
-    if not isinstance(answer, list | tuple) or len(answer) != count:
-        raise TypeError(f"the handler of a chunk must return None or a list of {count} outcomes")
-    if isinstance(answer[position], BaseException):
-        raise answer[position]
-    return answer[position]
-
-
-async def _own_part(answer: Any) -> Any:
-    return _part(await answer, 0, 1)
 
 
 def runs_alone(run: Run) -> bool:
@@ -131,9 +97,9 @@ class Chunk:
             if inspect.iscoroutinefunction(self.many.function):
                 in_use = _django_orm.in_use()
                 async with _django_orm.own_thread() if in_use else contextlib.nullcontext():
-                    answer = await self.many.call(payloads, jobs)
+                    answer = await _many.call(self.many, payloads, jobs)
             else:
-                answer = await _in_thread(lambda: self.many.call(payloads, jobs))
+                answer = await _in_thread(lambda: _many.call(self.many, payloads, jobs))
                 answer = await answer if inspect.isawaitable(answer) else answer
         except BaseException as error:
             answer = [error] * len(joined)
@@ -145,7 +111,7 @@ class Chunk:
             if position < len(outcomes) and id(outcomes[position]) in errors:
                 error, original = errors[id(outcomes[position])]
                 error.__traceback__ = original
-            return _part(answer, position, len(joined))
+            return _many.part(answer, position, len(joined))
 
         for position, (_, _, future) in enumerate(joined):
             future.set_result(functools.partial(part, position))

@@ -394,7 +394,7 @@ class Claims(threading.Thread):
             if run.lease < shortest:
                 shortest = run.lease
             run.server = self._results
-            run.worker_queue = self._slots.queues.get(queue) or self._slots.matching(queue)
+            run.worker_queue = queue if queue in self._slots.queues else self._slots.matching(queue)
             if deadline is not None:
                 run.deadline = now + deadline / 1000
                 # The jobs of a lease share the deadline. Later, this one would lack too much time.

@@ -22,13 +22,13 @@ from psycopg.pq import ConnStatus, DiagnosticField, ExecStatus
 from psycopg.pq.abc import PGresult
 
 from . import _text
-from ._run import Rows
 from .errors import ServerError
 
 T = TypeVar("T")
 log = logging.getLogger("jobq")
 
 Url = str | Callable[[], str]
+Rows = list[tuple[str | None, ...]]
 
 _BROKEN = int(ConnStatus.BAD)
 _REFUSED = int(ExecStatus.FATAL_ERROR)

@@ -7,10 +7,9 @@ import copy
 import inspect
 import json
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from typing import Any, Concatenate, Generic, Protocol, TypeVar, Unpack, overload
+from typing import Any, Concatenate, Protocol, TypeVar, Unpack, overload
 
-from . import _drivers, _middleware, _text
-from ._chunk import Many
+from . import _drivers, _many, _middleware, _text
 from ._client import QueueOptions, add_queue
 from ._drivers import Rows, Steps
 from ._job import Job
@@ -32,7 +31,8 @@ from ._producer import (
     many_ids,
     one_id,
 )
-from ._run import Run, Signals, Unreadable, WithoutServer
+from ._run import BaseDefinition, Many, Run, Signals, WithoutServer
+from ._text import Unreadable
 
 P = TypeVar("P")
 T = TypeVar("T")
@@ -75,7 +75,7 @@ class _NoConnection:
         raise TypeError("this job needs a connection: call perform(payload, db=db)")
 
 
-class Definition(Generic[P]):
+class Definition(BaseDefinition[P]):
     """A job: what to enqueue, and how to run it."""
 
     def __init__(
@@ -95,21 +95,16 @@ class Definition(Generic[P]):
             raise TypeError("a job must not contain yield: a call of it would not run its code")
         self.function = function
         self.queue = queue
-        self.name: str = name or function.__name__
+        self.name = name or function.__name__
         self.tx = tx
         self.around_enqueue = _middleware.managers(around_enqueue)
         self.around_job = _middleware.managers(around_job)
         self.codec = Codec(function, parse)
         self.is_async = inspect.iscoroutinefunction(function)
         self.places = _count_places(self.name, function, tx is not None)
-        self.many: Many | None = None  # if its jobs are handled in chunks
-        self.queue_options: QueueOptions = {}  # for a queue that an enqueue creates
-        # For the adapters of frameworks, in the thread of a handler that is no async def: what runs
-        # the job in place of this definition, and what is called when its outcome is on its way.
-        self.choose: Callable[[Run], Definition[Any]] | None = None
-        self.after: Callable[[Run], None] | None = None
-        # The text to store for an error, if the framework has a format of its own, or else None.
-        self.describe: Callable[[BaseException], str | None] = lambda error: None
+        self.many = self.choose = self.after = None
+        self.queue_options = {}
+        self.describe = lambda error: None
         self.pool: Pool | None = None  # that each job uses, if `tx` does not tell it
         # What makes this definition in a child process, if no module has it. It is pickled.
         self.origin: Callable[[], Definition[Any]] | None = None
@@ -437,7 +432,7 @@ def job_many(
             raise TypeError(f"{function.__name__}() must take the payloads, and can take the jobs")
         many = Many(function, size, wait)
         one: Definition[P] = Definition(
-            many.handle,
+            _many.handler(many),
             queue,
             name or function.__name__,
             None,

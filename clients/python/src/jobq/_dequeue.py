@@ -8,7 +8,7 @@ from typing import Any
 
 from . import _text
 from ._connection import Connection
-from ._run import Unreadable
+from ._text import Unreadable
 
 MAX_BYTES = 4_000_000  # of one claim, and of the jobs of a queue that wait for a slot
 CLAIM_WAIT = 1.0  # seconds that a claim waits for a job at most. After that, the worker is idle

@@ -15,9 +15,10 @@ from collections.abc import Iterator
 from typing import Any
 
 from . import _drivers, _notes, _runner, _text
+from ._connection import Rows
 from ._handlers import Definitions, Handlers
 from ._outcome import COMMITTED, COOL_DOWN, Complete, Fail, Outcome
-from ._run import Rows, Run
+from ._run import Run
 from ._text import Interval
 
 _JOB = "$1::bigint, $2::bigint"

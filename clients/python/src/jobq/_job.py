@@ -10,19 +10,17 @@ import operator
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, Unpack
+from typing import Any, NoReturn, TypeVar, Unpack
 
 from . import _text, _waits
+from ._connection import Rows
 from ._error_text import error_text
 from ._names import Names
 from ._producer import ChildOptions
-from ._run import Answer, Reason, Rows, Run
+from ._run import Answer, BaseDefinition, Reason, Run
 from ._text import Interval
 from ._waits import Wait
 from .errors import ChildFailed, ServerError
-
-if TYPE_CHECKING:
-    from ._definition import Definition
 
 P = TypeVar("P")
 
@@ -196,7 +194,7 @@ class Job:
         return self._wait("suspend", _waits.for_signal(self._run, self._used, name, timeout, names))
 
     def run(
-        self, step: str, child: Definition[P], payload: P, **options: Unpack[ChildOptions]
+        self, step: str, child: BaseDefinition[P], payload: P, **options: Unpack[ChildOptions]
     ) -> Any:
         """Runs another job as a child of this one, and returns its result. See `run_many`."""
         step = self._used.full(step)
@@ -206,7 +204,7 @@ class Job:
     def run_many(
         self,
         step: str,
-        child: Definition[P],
+        child: BaseDefinition[P],
         payloads: Iterable[P],
         **options: Unpack[ChildOptions],
     ) -> Any:

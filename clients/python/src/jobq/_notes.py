@@ -13,10 +13,10 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from . import _text
-from ._connection import Lost
+from ._connection import Lost, Rows
 from ._drivers import Steps
 from ._postponed import FIRST_TRY, LOCKED, NO_WAIT
-from ._run import Rows, Run
+from ._run import Run
 from .errors import ServerError, sqlstate
 
 PAUSE = 0.1  # seconds between two calls, unless a job ends

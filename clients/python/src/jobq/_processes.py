@@ -27,10 +27,12 @@ from collections.abc import Callable
 from typing import Any
 
 from . import _child
+from ._connection import Rows
 from ._handlers import Definitions
 from ._imports import Imports
-from ._outcome import COMMITTED, Outcome, Release, of_error
-from ._run import Rows, Run
+from ._outcome import COMMITTED, Outcome, Release
+from ._run import Run
+from ._runner import of_error
 
 KILL_AFTER = 2.0  # seconds that a handler has after its abort; less than a stopping worker waits
 EXIT_WITHIN = 3.0  # seconds that an idle child has for the functions of atexit

@@ -16,12 +16,12 @@ from collections.abc import Callable, Sequence
 from typing import Literal
 
 from . import _text
-from ._connection import Connection, Lost, Url
+from ._connection import Connection, Lost, Rows, Url
 from ._error_text import fit
 from ._notes import Note, Notes, take_all
 from ._outcome import COOL_DOWN, Complete, Fail, Release
 from ._postponed import FIRST_TRY, LOCKED, NO_WAIT, Postponed, lease_of, limited
-from ._run import Rows, Run
+from ._run import Run
 from .errors import ServerError
 
 log = logging.getLogger("jobq")

@@ -1,27 +1,29 @@
-"""The worker's record of a job that it has claimed. Handlers see only the `Job` of _job.py."""
+"""The record of a job that runs. Handlers see only the `Job` of _job.py.
+
+It lies below the worker, because `Job` and `perform` need it, too.
+"""
 
 from __future__ import annotations
 
+import abc
 import asyncio
 import collections
 import concurrent.futures
+import contextlib
 import logging
 import threading
 import types
-from collections.abc import Awaitable, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Literal, Protocol
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from typing import Any, Generic, Literal, NamedTuple, Protocol, TypeVar
 
 from . import _text
+from ._client import QueueOptions
+from ._connection import Rows
+from ._outcome import Outcome
+from ._text import Unreadable
 
-if TYPE_CHECKING:
-    from ._chunk import Chunk
-    from ._definition import Definition
-    from ._outcome import Outcome
-    from ._slots import Queue
-    from ._transaction import Transaction
-
+P = TypeVar("P")
 Reason = Literal["cancelled", "lost", "timeout", "stop"]
-Rows = list[tuple[str | None, ...]]
 Answer = concurrent.futures.Future[Rows] | Awaitable[Rows]  # the latter only for an async def
 Signals = Mapping[str, Any] | Iterable[tuple[str, Any]]
 
@@ -31,8 +33,54 @@ _MAX_LINES = 100_000  # of a job, that wait to be sent; like the server, it keep
 _NO_HEADERS: Mapping[str, Any] = types.MappingProxyType({})
 
 
-class Unreadable(Exception):
-    """Stands in the place of a payload that Python cannot read."""
+class Many(NamedTuple):
+    """How the jobs of a definition are handled in chunks."""
+
+    function: Callable[..., Any]
+    size: int
+    wait: float  # seconds
+
+
+class BaseDefinition(abc.ABC, Generic[P]):
+    """What a running job needs of its own `Definition`, and of those of its children."""
+
+    name: str
+    queue: str
+    function: Callable[..., Any]
+    is_async: bool
+    tx: Callable[[], Any] | None
+    around_job: tuple[Callable[[Any], contextlib.AbstractContextManager[Any]], ...]
+    many: Many | None  # if its jobs are handled in chunks
+    queue_options: QueueOptions  # for a queue that an enqueue creates
+    # For the adapters of frameworks, in the thread of a handler that is no async def: what runs
+    # the job in place of this definition, and what is called when its outcome is on its way.
+    choose: Callable[[Run], BaseDefinition[Any]] | None
+    after: Callable[[Run], None] | None
+    # The text to store for an error, if the framework has a format of its own, or else None.
+    describe: Callable[[BaseException], str | None]
+
+    @abc.abstractmethod
+    def arguments(self, run: Run, db: object = None) -> tuple[Any, ...]: ...
+
+    @abc.abstractmethod
+    def as_children(
+        self, payloads: list[P], options: dict[str, Any], in_middleware: bool = True
+    ) -> contextlib.AbstractContextManager[str]: ...
+
+    @abc.abstractmethod
+    def perform(self, payload: P, db: object = None, signals: Signals | None = None) -> Any: ...
+
+
+class SharedCall(Protocol):
+    """What a running job needs of its chunk."""
+
+    runs: list[Run]
+
+    def is_aborted(self) -> bool: ...
+
+    def stop_if_aborted(self) -> None: ...
+
+    async def join(self, payload: Any, job: Any) -> Any: ...
 
 
 class Server(Protocol):
@@ -128,15 +176,17 @@ class Run:
         "started",
         "steps",
         "successor",
+        "suspended",
         "task",
         "token",
         "transaction",
         "worker_queue",
     )
 
-    definition: Definition[Any]
-    worker_queue: Queue
+    definition: BaseDefinition[Any]
+    worker_queue: str  # the name or the pattern by which the worker has its queue
     server: Server
+    suspended: bool  # with tx: a wait has ended the lease, if the transaction commits
     # These exist once `lines` is not None. Few jobs need them.
     costs: collections.deque[int]
     seq: int  # the number of the last call with its lines
@@ -177,8 +227,8 @@ class Run:
         self.successor: Run | None = None  # the next job of the same group lease
         self.latest_progress: str | None = None
         self.lines: collections.deque[str] | None = None  # for its log, as JSON, not yet sent
-        self.chunk: Chunk | None = None
-        self.transaction: Transaction | None = None  # of a job with tx
+        self.chunk: SharedCall | None = None
+        self.transaction: Callable[..., Answer] | None = None  # with tx: sends a statement in it
         self.handed_over = False  # that transaction locks the job, and stores its notes
         self.ending = False  # it ends the job, so progress would wait for its commit
         self.holds_back: int | None = None  # after its timeout, the id of the group's next job
@@ -206,7 +256,7 @@ class Run:
 
     def call(self, sql: str, *values: str | None) -> Answer:
         """Sends a statement of the handler, in its transaction if it has one."""
-        return (self.transaction or self.server).call(sql, *values)
+        return (self.transaction or self.server.call)(sql, *values)
 
     def note(self, lines: Iterable[str], cost: int | None) -> None:
         """Has the worker send lines for the log of the job, or its cost."""

@@ -6,15 +6,17 @@ import asyncio
 import concurrent.futures
 import contextlib
 import inspect
+import logging
 import types
 from collections.abc import Awaitable, Iterator
 from typing import Any
 
-from . import _django_orm, _drivers, _middleware
-from ._outcome import COMMITTED, DONE, Complete, Outcome, of_error, result_text
+from . import _django_orm, _drivers, _middleware, _text
+from ._error_text import error_text, fit, stack
+from ._outcome import COMMITTED, DONE, WITHOUT_HANDLER, Complete, Fail, NoHandler, Outcome, Release
 from ._run import Run
 from ._transaction import AlreadyDone, Transaction
-from .errors import Discard, sqlstate
+from .errors import Discard, RetryIn, Snooze, sqlstate, ungrouped
 
 # The transaction can succeed if it is tried again: serialization, deadlock, lock not available.
 TRY_AGAIN = {"40001", "40P01", "55P03"}
@@ -160,7 +162,7 @@ def _result(run: Run, value: object) -> str | None:
 
 
 def _committed(run: Run, own: Transaction) -> Outcome:
-    if own.suspended:
+    if run.suspended:
         run.gone = True
         raise asyncio.CancelledError("suspended")
     return COMMITTED
@@ -249,3 +251,59 @@ async def _in_transaction_async(run: Run) -> Outcome:
             if tries == 3 or sqlstate(error) not in TRY_AGAIN:
                 raise
     return _committed(run, own)
+
+
+# What follows from the end of a handler
+
+
+def _snoozed(run: Run, snooze: Snooze) -> Release:
+    reason = fit([snooze.reason]) if snooze.reason else None
+    if snooze.cool_down is None:
+        return Release(snooze.delay, reason)
+    group = run.group_key if snooze.cool_down == "group" else ""
+    return Release(snooze.delay, reason, cool_down=(run.queue, group))
+
+
+def result_text(run: Run, value: object) -> str | None:
+    """The result as JSON. A value without a JSON form is no reason to do the work again."""
+    if value is None:
+        return None
+    try:
+        return _text.to_json(value)
+    except (TypeError, ValueError, RecursionError) as error:
+        run.log(logging.ERROR, "is completed without its result: %s", error)
+        return None
+
+
+def of_error(run: Run, error: BaseException) -> Outcome | None:
+    """What follows from the error that a handler has raised. None: nothing is to be told."""
+    if run.gone:
+        return None
+    if run.reason == "stop":
+        return Release()
+    if run.reason == "cancelled":
+        return Fail("cancelled")
+    error = ungrouped(error)
+    if isinstance(error, Snooze) and error.cool_down == "group" and run.group_key is None:
+        mistake = ValueError('cool_down="group" needs a job with a group_key')
+        error = mistake.with_traceback(error.__traceback__)
+    if run.reason == "timeout":
+        text = "timed out (timeout of the job or its queue)"
+        error = TimeoutError(text).with_traceback(error.__traceback__)
+        text = fit([text, stack(error)])
+    elif isinstance(error, Snooze):
+        return _snoozed(run, error)
+    elif isinstance(error, NoHandler):
+        return WITHOUT_HANDLER
+    else:
+        text = run.definition.describe(error) or error_text(error)
+    run.log(
+        logging.WARNING,
+        "has failed in attempt %d of %d: %s",
+        run.attempt,
+        run.max_attempts,
+        text.partition("\n")[0],
+        exc_info=None if isinstance(error, RetryIn | Discard) else error,
+    )
+    retry_in = error.delay if isinstance(error, RetryIn) else None
+    return Fail(text, retry_in, retry=not isinstance(error, Discard))

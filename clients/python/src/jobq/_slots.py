@@ -21,15 +21,12 @@ import time
 import weakref
 from collections.abc import Iterable, Sequence
 from contextvars import Context
-from typing import TYPE_CHECKING
 
 from . import _runner
 from ._chunk import Chunk
 from ._outcome import COMMITTED, Complete, Fail, Outcome, Release
+from ._results import Results
 from ._run import Reason, Run
-
-if TYPE_CHECKING:
-    from ._results import Results
 
 log = logging.getLogger("jobq")
 
@@ -120,10 +117,10 @@ class Slots:
             self.limit = (self.limit or 0) + by
         self.wants_jobs.set()
 
-    def matching(self, name: str) -> Queue:
-        """The slots of the pattern that matches the name of a queue."""
+    def matching(self, name: str) -> str:
+        """The pattern that matches the name of a queue."""
         patterns = (q for q in self.queues.values() if q.name.endswith("*"))
-        return next(q for q in patterns if name.startswith(q.name[:-1]))
+        return next(q.name for q in patterns if name.startswith(q.name[:-1]))
 
     def room(self) -> int:
         """How many more jobs the limit for all queues allows."""
@@ -138,7 +135,7 @@ class Slots:
         begin = []
         with self._lock:
             for run in runs:
-                slots = run.worker_queue
+                slots = self.queues[run.worker_queue]
                 if run.outcome is not None or slots.cooling or slots.stale:  # it must not start
                     self._drop(run, release=True)
                 elif slots.gathering and self._join_chunk(run):
@@ -265,7 +262,7 @@ class Slots:
 
     def _open_chunk(self, first: Run) -> None:
         """Begins a chunk in the slot of its first job, with the jobs that wait."""
-        slots, chunk = first.worker_queue, Chunk(first)
+        slots, chunk = self.queues[first.worker_queue], Chunk(first)
         slots.chunk_size = chunk.many.size
         for _ in range(len(slots.waiting)):
             run = slots.waiting.popleft()
@@ -278,7 +275,7 @@ class Slots:
             self.wants_jobs.set()
 
     def _join_chunk(self, run: Run) -> bool:
-        for chunk in run.worker_queue.gathering:
+        for chunk in self.queues[run.worker_queue].gathering:
             if chunk.takes(run):
                 chunk.add(run)
                 if chunk.room == 0:
@@ -287,7 +284,7 @@ class Slots:
         return False
 
     def _close_chunk(self, chunk: Chunk) -> None:
-        gathering = chunk.runs[0].worker_queue.gathering
+        gathering = self.queues[chunk.runs[0].worker_queue].gathering
         if chunk in gathering:
             gathering.remove(chunk)
             self._in_loop(self._start_chunk, chunk)
@@ -350,10 +347,11 @@ class Slots:
         if outcome is None or outcome is COMMITTED or run.gone:
             self.claimed.discard(run)
         elif type(outcome) is Release and outcome.cool_down is not None:
-            run.worker_queue.cooling.append(run)
-            run.worker_queue.stale = True
+            slots = self.queues[run.worker_queue]
+            slots.cooling.append(run)
+            slots.stale = True
             self.results.put(run)
-            self._release_queue(run.worker_queue)
+            self._release_queue(slots)
         else:
             self.results.put(run)
         if run.definition.after is not None:
@@ -363,7 +361,7 @@ class Slots:
 
     def _leave_slot(self, run: Run, follower: Run | None) -> Run | None:
         """Gives the slot to the follower or a job that waits. Returns it if it is to be started."""
-        now, slots = time.monotonic(), run.worker_queue
+        now, slots = time.monotonic(), self.queues[run.worker_queue]
         with self._lock:
             slots.count(now - run.started)
             if follower is None and slots.waiting and not self.stopping:
@@ -385,8 +383,8 @@ class Slots:
     def cooled(self, runs: Sequence[Run]) -> None:
         """The cool-downs of these jobs no longer keep the worker from claiming."""
         for run in runs:
-            if run.worker_queue.cooling and run in run.worker_queue.cooling:
-                run.worker_queue.cooling.remove(run)
+            if run in (cooling := self.queues[run.worker_queue].cooling):
+                cooling.remove(run)
                 self.wants_jobs.set()
 
     def _drop(self, run: Run | None, release: bool) -> None:
@@ -413,7 +411,7 @@ class Slots:
         if run.task is not None:
             self._in_loop(self._cancel, run)
         elif run.chunk is not None:
-            self._in_loop(Chunk.stop_if_aborted, run.chunk)
+            self._in_loop(lambda chunk: chunk.stop_if_aborted(), run.chunk)
 
     def _cancel(self, run: Run) -> None:
         # A task that has not begun would end without a word; it looks at the reason when it begins.
@@ -459,7 +457,7 @@ class Slots:
         for run in set(stuck).difference(self.stuck):
             run.log(logging.ERROR, "is stuck: its handler ignores the abort (%s)", run.reason)
         self.stuck = stuck
-        counts = collections.Counter(run.worker_queue for run in stuck)
+        counts = collections.Counter(self.queues[run.worker_queue] for run in stuck)
         return next((slots for slots, count in counts.items() if count >= slots.limit), None)
 
     def running(self) -> list[Run]:

@@ -16,6 +16,10 @@ from typing import Any
 Interval = str | datetime.timedelta
 
 
+class Unreadable(Exception):
+    """Stands in the place of a payload that Python cannot read."""
+
+
 def interval(value: Interval) -> str:
     """An interval in PostgreSQL's spelling: '5 min' stays as it is."""
     if isinstance(value, datetime.timedelta):

@@ -13,8 +13,9 @@ from collections.abc import Iterator
 from typing import Any
 
 from . import _drivers, _notes
+from ._connection import Rows
 from ._drivers import Steps
-from ._run import Answer, Rows, Run
+from ._run import Answer, Run
 
 # A router has no tables. It would commit each call at once.
 _HAS_TABLES = "to_regnamespace('jobq_internal') IS NOT NULL"
@@ -37,7 +38,7 @@ class Transaction:
     """One try of a handler. For an `async def`, the results of `call` and `end` are awaited."""
 
     def __init__(self, run: Run) -> None:
-        self.suspended = False  # a wait has ended the lease, if the transaction commits
+        run.suspended = False
         self._run = run
         self._db: Any = None
         self._handler_runs = False
@@ -49,13 +50,13 @@ class Transaction:
     def around_handler(self, db: Any) -> Iterator[None]:
         """If a wait ends the handler, the block ends without an error, so that it is committed."""
         run, steps = self._run, self._run.steps
-        run.transaction, run.steps = self, dict(steps or {})
+        run.transaction, run.steps = self.call, dict(steps or {})
         run.ending = False
         self._db, self._handler_runs = db, True
         try:
             yield
         except asyncio.CancelledError:
-            if not self.suspended:
+            if not self._run.suspended:
                 raise
         finally:
             self._handler_runs = False
@@ -70,7 +71,7 @@ class Transaction:
     def end(self, result: str | None) -> Any:
         """Completes the job, unless it is suspended."""
         self._run.ending = True
-        has_notes = self._run.lines is not None and not self.suspended
+        has_notes = self._run.lines is not None and not self._run.suspended
         return self._send(self._end(result), hand_over=has_notes)
 
     def restore_notes(self) -> list[concurrent.futures.Future[Rows]]:
@@ -85,7 +86,7 @@ class Transaction:
         return [tuple(row) for row in rows]
 
     def _end(self, result: str | None) -> Steps[Rows]:
-        if not self.suspended:
+        if not self._run.suspended:
             rows = yield _COMPLETE, [str(self._run.id), self._run.token, result]
             if rows[0][0] is None:
                 raise RuntimeError(_AT_ROUTER)

@@ -11,17 +11,15 @@ import concurrent.futures
 import inspect
 import json
 from collections.abc import Generator
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from . import _drivers, _text
 from ._client import add_queue
+from ._connection import Rows
 from ._names import Names
-from ._run import Answer, Rows, Run, WithoutServer
+from ._run import Answer, BaseDefinition, Run, WithoutServer
 from ._text import Interval
 from .errors import Child, ChildFailed
-
-if TYPE_CHECKING:
-    from ._definition import Definition
 
 T = TypeVar("T")
 Wait = Generator[Answer, Rows, T]
@@ -52,7 +50,7 @@ def _end_if_suspended(run: Run, status: str | None) -> None:
         if run.transaction is None:
             run.gone = True
         else:
-            run.transaction.suspended = True
+            run.suspended = True
         raise asyncio.CancelledError(status)
 
 
@@ -76,13 +74,13 @@ def for_signal(
 
 
 def for_child(
-    run: Run, step: str, child: Definition[Any], payload: Any, options: dict[str, Any]
+    run: Run, step: str, child: BaseDefinition[Any], payload: Any, options: dict[str, Any]
 ) -> Wait[Any]:
     return (yield from for_children(run, step, child, [payload], options))[0]
 
 
 def for_children(
-    run: Run, step: str, child: Definition[Any], payloads: list[Any], options: dict[str, Any]
+    run: Run, step: str, child: BaseDefinition[Any], payloads: list[Any], options: dict[str, Any]
 ) -> Wait[list[Any]]:
     queue = options.get("queue", child.queue)
     if isinstance(run.server, WithoutServer):
@@ -100,7 +98,7 @@ def for_children(
 
 
 def _await(
-    run: Run, step: str, jobs: str, child: Definition[Any], queue: str
+    run: Run, step: str, jobs: str, child: BaseDefinition[Any], queue: str
 ) -> Wait[tuple[str | None, ...]]:
     (row,) = yield from _call(run, _AWAIT, step, jobs, queue)
     if row[0] is None:
@@ -111,13 +109,13 @@ def _await(
     return row
 
 
-def _results(child: Definition[Any], children: list[Child]) -> list[Any]:
+def _results(child: BaseDefinition[Any], children: list[Child]) -> list[Any]:
     if any(one.state != "completed" for one in children):
         raise ChildFailed(child.name, children)
     return [one.result for one in children]
 
 
-def _perform(child: Definition[Any], payload: Any, server: WithoutServer) -> Child:
+def _perform(child: BaseDefinition[Any], payload: Any, server: WithoutServer) -> Child:
     """Runs a child for `perform`, with one attempt. The parent may be in an event loop."""
 
     async def finish(call: Any) -> Any:

@@ -5,8 +5,7 @@ from __future__ import annotations
 import os
 import threading
 
-from .._connection import Connection, Lost
-from .._run import Rows
+from .._connection import Connection, Lost, Rows
 from ..errors import ServerError
 
 
