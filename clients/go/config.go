@@ -14,7 +14,7 @@ import (
 
 // Database says where a worker connects to. It is one of these:
 //
-//   - A connection URL, or a list such as "host=db user=app". Variables such as PGHOST apply as usual.
+//   - A connection URL, or a list such as "host=db user=app". Variables such as PGHOST apply.
 //   - A configuration from pgx.ParseConfig, which can have a tls.Config, a dialer and the hooks of
 //     pgconn. That of a pool is pool.Config().ConnConfig. The worker does not change it, and does not
 //     call its Tracer.

@@ -104,7 +104,7 @@ func HandleIn[T, Tx any](w *Worker, kind Kind[T], begin func(ctx context.Context
 	handleIn(w, kind, nil, begin, fn)
 }
 
-// handleIn is HandleIn that also knows from which pool begin takes its connection, unless that is nil.
+// handleIn is HandleIn that also gets the pool from which begin takes its connection, or nil.
 func handleIn[T, Tx any](w *Worker, kind Kind[T], from any,
 	begin func(ctx context.Context, run func(Tx, DB) error) error,
 	fn func(ctx context.Context, payload T, job *Job, tx Tx) (any, error)) {

@@ -10,7 +10,7 @@ import (
 // handler runs the jobs of one kind.
 type handler struct {
 	run    func(ctx context.Context, job *Job) ([]byte, error) // returns the result as JSON, or nil
-	around []JobMiddleware                                     // that of the worker, then that of the kind
+	around []JobMiddleware                                     // the worker's, then the kind's
 }
 
 // handlers chooses the handler of a job, as doc/concepts.md says under "Dead letters".

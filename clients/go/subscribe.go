@@ -9,8 +9,8 @@ import (
 )
 
 // allEvents is what a queue with the setting {all} reports.
-const allEvents = "waiting active suspended completed failed retrying dead cancelled expired deleted " +
-	"group_blocked group_unblocked"
+const allEvents = "waiting active suspended completed failed retrying dead cancelled expired " +
+	"deleted group_blocked group_unblocked"
 
 // Event is something that has happened in a queue. The fields are the columns of the SQL function
 // jobq.events, and have their zero value for NULL.
