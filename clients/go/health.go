@@ -47,10 +47,10 @@ func (w *Worker) Health() Health {
 	h.Connected, h.Stopping, h.Unknown = connected, w.stopping, []string{}
 	for _, q := range w.queues {
 		h.Running += q.running
-		if q.problem != "" {
-			problems = append(problems, q.problem)
-		} else if !w.isStarved(q) {
+		if q.problem == "" {
 			h.Healthy = usable
+		} else {
+			problems = append(problems, q.problem)
 		}
 	}
 	for _, p := range w.pools {

@@ -151,8 +151,7 @@ func TestHandlersThatWaitForEachOtherAreReported(t *testing.T) {
 		_, _ = kind.EnqueueMany(ctx, pool, make([]int, slots))
 		stop := start(t, w)
 		until(t, want, func() bool {
-			h := w.Health()
-			return strings.Contains(fmt.Sprint(h.Problems), want) && h.Healthy == (slots == 1) &&
+			return strings.Contains(fmt.Sprint(w.Health().Problems), want) &&
 				log.has("have slots, and let handlers")
 		})
 		equal(t, "a warning at the start", log.has("1 connections have 3 slots"), slots == 3)

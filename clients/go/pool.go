@@ -21,10 +21,7 @@ type txPool struct {
 	uses map[*Job]poolUse
 
 	fullSince time.Time // since when all connections are in use; only watchPools uses it
-
-	// The mutex of the worker protects these two.
-	problem string
-	starved bool // jobs wait, and none gets a connection
+	problem   string    // the mutex of the worker protects it
 }
 
 // poolUse says since when a job waits for a connection, or has one.
@@ -103,7 +100,7 @@ func (w *Worker) checkPoolSizes() {
 // The worker sees a job wait for its transaction. It cannot see a handler wait for a second
 // connection, because pools do not tell who waits. So it also reports a pool that stays full while
 // jobs keep their connections.
-func (p *txPool) examine(patience time.Duration) (problem string, starved bool) {
+func (p *txPool) examine(patience time.Duration) (problem string) {
 	now := time.Now()
 	inUse, limit := p.connections()
 	if limit == 0 || inUse < limit || p.fullSince.IsZero() {
@@ -111,11 +108,10 @@ func (p *txPool) examine(patience time.Duration) (problem string, starved bool) 
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	waiting, keeping, moves := 0, 0, false
+	waiting, keeping := 0, 0
 	for _, use := range p.uses {
 		switch {
 		case now.Sub(use.since) <= patience:
-			moves = moves || use.has
 		case use.has:
 			keeping++
 		default:
@@ -129,18 +125,18 @@ func (p *txPool) examine(patience time.Duration) (problem string, starved bool) 
 		problem = fmt.Sprintf("all %d connections of a pool have been in use for %v, %d of them by jobs, "+
 			"which may be waiting for each other", limit, patience, keeping)
 	default:
-		return "", false
+		return ""
 	}
-	return problem + ": " + poolRemedy, waiting > 0 && !moves
+	return problem + ": " + poolRemedy
 }
 
 // watchPools keeps the problems of the pools for Health, and logs when one begins and ends.
 func (w *Worker) watchPools() {
 	for _, p := range w.pools {
-		problem, starved := p.examine(w.stuckAfter)
+		problem := p.examine(w.stuckAfter)
 		w.mu.Lock()
 		before := p.problem
-		p.problem, p.starved = problem, starved
+		p.problem = problem
 		w.mu.Unlock()
 		if before == "" && problem != "" {
 			w.log.Warn(problem)
@@ -148,15 +144,4 @@ func (w *Worker) watchPools() {
 			w.log.Info("jobs get connections of their pool again")
 		}
 	}
-}
-
-// isStarved tells whether jobs of the queue wait for a pool that gives none of them a connection.
-// The caller has locked the worker.
-func (w *Worker) isStarved(q *queue) bool {
-	for _, p := range w.pools {
-		if p.starved && p.queues[q] {
-			return true
-		}
-	}
-	return false
 }
