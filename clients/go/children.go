@@ -40,7 +40,7 @@ func (e *ChildFailed) Error() string {
 }
 
 // Run runs another job as a child of this one, and returns its result. See RunMany.
-func Run[R, T any](ctx context.Context, job *Job, step string, child Kind[T], payload T,
+func Run[R, T any](ctx context.Context, job *Job, step string, child Definition[T], payload T,
 	options ...Option) (result R, err error) {
 	results, err := RunMany[R](ctx, job, step, child, []T{payload}, options...)
 	if err == nil {
@@ -54,7 +54,7 @@ func Run[R, T any](ctx context.Context, job *Job, step string, child Kind[T], pa
 //
 // While they run, it returns ErrSuspended, as Job.Suspend does. When all have ended, the error is a
 // *ChildFailed unless all have completed. The results of the others are returned all the same.
-func RunMany[R, T any](ctx context.Context, job *Job, step string, child Kind[T], payloads []T,
+func RunMany[R, T any](ctx context.Context, job *Job, step string, child Definition[T], payloads []T,
 	options ...Option) ([]R, error) {
 	children, err := onceByName(ctx, job, step, func(step string) ([]Child, error) {
 		return child.runChildren(ctx, job, step, payloads, options)
@@ -74,7 +74,7 @@ func RunMany[R, T any](ctx context.Context, job *Job, step string, child Kind[T]
 }
 
 // runChildren spawns the children unless the job has this step, and returns how they have ended.
-func (k Kind[T]) runChildren(ctx context.Context, job *Job, step string, payloads []T,
+func (k Definition[T]) runChildren(ctx context.Context, job *Job, step string, payloads []T,
 	options []Option) (children []Child, err error) {
 	if job.w == nil {
 		return k.perform(ctx, job, payloads)
@@ -98,7 +98,7 @@ func (k Kind[T]) runChildren(ctx context.Context, job *Job, step string, payload
 }
 
 // asChildren calls send with the argument jobs of jobq.spawn, inside the middleware.
-func (k Kind[T]) asChildren(ctx context.Context, payloads []T, options []Option,
+func (k Definition[T]) asChildren(ctx context.Context, payloads []T, options []Option,
 	send func(context.Context, []byte) error) error {
 	each, jobs := make([]*arguments, len(payloads)), make([]*NewJob, len(payloads))
 	for i, payload := range payloads {
@@ -158,7 +158,7 @@ func (j *Job) await(ctx context.Context, step string, jobs []byte, queue string)
 }
 
 // perform runs the children of a job in Perform, one after the other, with one attempt.
-func (k Kind[T]) perform(ctx context.Context, parent *Job, payloads []T) (children []Child, err error) {
+func (k Definition[T]) perform(ctx context.Context, parent *Job, payloads []T) (children []Child, err error) {
 	if parent.performer.handlers.byName[k.name] == nil {
 		return nil, errNoHandler(k.name)
 	}

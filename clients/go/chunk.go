@@ -17,11 +17,11 @@ var (
 	errLeftOut    = fmt.Errorf("an earlier job of the group has failed: %w", ErrLost)
 )
 
-// HandleMany lets the worker run the jobs of this kind in chunks of up to size jobs, which it
+// HandleMany lets the worker run the jobs of this definition in chunks of up to size jobs, which it
 // gathers for at most wait. A chunk takes one slot. fn returns nil if all jobs have completed, or
 // the result or the error of each job. If it returns an error, all have failed. Its context ends
 // when those of all its jobs have.
-func HandleMany[T any](w *Worker, kind Kind[T], size int, wait time.Duration,
+func HandleMany[T any](w *Worker, definition Definition[T], size int, wait time.Duration,
 	fn func(ctx context.Context, payloads []T, jobs []*Job) ([]any, error)) {
 	if size < 1 {
 		panic("jobq: the size of a chunk must be 1 or more")
@@ -43,7 +43,7 @@ func HandleMany[T any](w *Worker, kind Kind[T], size int, wait time.Duration,
 			}
 		}
 	}}
-	Handle(w, kind, func(ctx context.Context, payload T, job *Job) (any, error) {
+	Handle(w, definition, func(ctx context.Context, payload T, job *Job) (any, error) {
 		one := job.member
 		if one == nil { // in the helpers for tests, the job is a chunk by itself
 			one = &member{job: job, payload: &payload}
@@ -56,15 +56,15 @@ func HandleMany[T any](w *Worker, kind Kind[T], size int, wait time.Duration,
 		}
 		return one.outcome, nil
 	})
-	w.many[w.handlers.byQueue[kind.queue][kind.name]] = m
+	w.many[w.handlers.byQueue[definition.queue][definition.name]] = m
 	for _, q := range w.queues {
-		if q.matches(kind.queue) {
+		if q.matches(definition.queue) {
 			q.chunkSize = max(q.chunkSize, size)
 		}
 	}
 }
 
-// many says how the jobs of a kind are handled in chunks.
+// many says how the jobs of a definition are handled in chunks.
 type many struct {
 	size int
 	wait time.Duration

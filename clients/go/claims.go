@@ -215,6 +215,7 @@ func (w *Worker) claimJobs() {
 
 		var jobs []*Job
 		var err error
+		answered := false
 		woken = false
 		switch {
 		case wait <= 0:
@@ -238,10 +239,14 @@ func (w *Worker) claimJobs() {
 				wait = 0
 			}
 			jobs, err = w.claim(r, wait)
+			answered = err == nil
 			looked, idle = false, wait == claimWait && len(jobs) == 0 && err == nil
 		}
 		w.mu.Lock()
 		w.claiming = false
+		if answered {
+			w.lastClaim = time.Now()
+		}
 		w.accept(jobs)
 		if err == nil {
 			for _, q := range r.queues {
@@ -314,9 +319,7 @@ func (w *Worker) wakeClaims() {
 // accept gives claimed jobs to the slots of their queues. The caller has locked the worker.
 func (w *Worker) accept(jobs []*Job) {
 	if len(jobs) > 0 {
-		now := time.Now()
-		w.health.LastClaim = &now
-		w.holdBack(jobs, now)
+		w.holdBack(jobs, time.Now())
 	}
 	for i, job := range jobs {
 		job.previous, job.next = w.claimed.previous, &w.claimed

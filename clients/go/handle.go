@@ -37,13 +37,13 @@ func hasEnded(ctx context.Context, db DB) bool {
 	return closed(ctx, err) || sqlState(err) == "25P01"
 }
 
-// Handle lets the worker run the jobs of this kind with fn. What fn returns is the result of the
-// job. If it returns an error, the attempt has failed. Handle panics if the worker already has a
-// handler for jobs of this name in this queue.
-func Handle[T any](w *Worker, kind Kind[T], fn func(ctx context.Context, payload T, job *Job) (any, error)) {
-	if !w.serves(kind.queue) {
+// Handle lets the worker run the jobs of this definition with fn. What fn returns is the result of
+// the job. If it returns an error, the attempt has failed. Handle panics if the worker already has
+// a handler for jobs of this name in this queue.
+func Handle[T any](w *Worker, definition Definition[T], fn func(ctx context.Context, payload T, job *Job) (any, error)) {
+	if !w.serves(definition.queue) {
 		w.log.Warn(fmt.Sprintf("%q has a handler, but its queue %q is not among the queues of this worker",
-			kind.name, kind.queue))
+			definition.name, definition.queue))
 	}
 	run := func(ctx context.Context, job *Job) ([]byte, error) {
 		payload, err := readPayload[T](job.payload)
@@ -56,7 +56,7 @@ func Handle[T any](w *Worker, kind Kind[T], fn func(ctx context.Context, payload
 		}
 		return w.encode(job, value), nil
 	}
-	w.handlers.add(kind.queue, kind.name, &handler{run, joined(w.around, kind.aroundJob)})
+	w.handlers.add(definition.queue, definition.name, &handler{run, joined(w.around, definition.aroundJob)})
 }
 
 // serves tells whether the worker takes jobs of this queue.
@@ -69,22 +69,22 @@ func (w *Worker) serves(queue string) bool {
 	return false
 }
 
-// HandleTx lets the worker run the jobs of this kind with fn, each in a transaction of its own.
-// What fn writes there is committed together with the completion of the job, or not at all. The
-// pool is a *pgxpool.Pool, or anything else that begins transactions of pgx. Run warns if a
+// HandleTx lets the worker run the jobs of this definition with fn, each in a transaction of its
+// own. What fn writes there is committed together with the completion of the job, or not at all.
+// The pool is a *pgxpool.Pool, or anything else that begins transactions of pgx. Run warns if a
 // *pgxpool.Pool has fewer connections than the queues that use it have slots.
-func HandleTx[T any](w *Worker, kind Kind[T], pool interface {
+func HandleTx[T any](w *Worker, definition Definition[T], pool interface {
 	Begin(context.Context) (pgx.Tx, error)
 }, fn func(ctx context.Context, payload T, job *Job, tx pgx.Tx) (any, error)) {
-	handleIn(w, kind, pool, func(ctx context.Context, run func(pgx.Tx, DB) error) error {
+	handleIn(w, definition, pool, func(ctx context.Context, run func(pgx.Tx, DB) error) error {
 		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return run(guarded{tx}, tx) })
 	}, fn)
 }
 
 // HandleSQL is HandleTx for database/sql.
-func HandleSQL[T any](w *Worker, kind Kind[T], db *sql.DB,
+func HandleSQL[T any](w *Worker, definition Definition[T], db *sql.DB,
 	fn func(ctx context.Context, payload T, job *Job, tx *sql.Tx) (any, error)) {
-	handleIn(w, kind, db, func(ctx context.Context, run func(*sql.Tx, DB) error) error {
+	handleIn(w, definition, db, func(ctx context.Context, run func(*sql.Tx, DB) error) error {
 		tx, err := db.BeginTx(ctx, nil)
 		if err != nil {
 			return err
@@ -99,16 +99,16 @@ func HandleSQL[T any](w *Worker, kind Kind[T], db *sql.DB,
 
 // HandleIn is HandleTx for any library. The function begin opens a transaction, calls run with it,
 // and commits if run returns nil, else rolls back.
-func HandleIn[T, Tx any](w *Worker, kind Kind[T], begin func(ctx context.Context, run func(Tx, DB) error) error,
+func HandleIn[T, Tx any](w *Worker, definition Definition[T], begin func(ctx context.Context, run func(Tx, DB) error) error,
 	fn func(ctx context.Context, payload T, job *Job, tx Tx) (any, error)) {
-	handleIn(w, kind, nil, begin, fn)
+	handleIn(w, definition, nil, begin, fn)
 }
 
 // handleIn is HandleIn that also gets the pool from which begin takes its connection, or nil.
-func handleIn[T, Tx any](w *Worker, kind Kind[T], from any,
+func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
 	begin func(ctx context.Context, run func(Tx, DB) error) error,
 	fn func(ctx context.Context, payload T, job *Job, tx Tx) (any, error)) {
-	pool := w.usePool(from, kind.queue)
+	pool := w.usePool(from, definition.queue)
 	once := func(ctx context.Context, payload T, job *Job) (value any, err error) {
 		defer func() {
 			if job.db = nil; err != nil {
@@ -163,7 +163,7 @@ func handleIn[T, Tx any](w *Worker, kind Kind[T], from any,
 		}
 		return value, err
 	}
-	Handle(w, kind, func(ctx context.Context, payload T, job *Job) (any, error) {
+	Handle(w, definition, func(ctx context.Context, payload T, job *Job) (any, error) {
 		if job.follows {
 			// The completion of the job before it has to come first.
 			if _, err := job.ask(ctx, nil, &op{action: flush}, ""); err != nil {

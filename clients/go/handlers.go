@@ -7,10 +7,10 @@ import (
 	"fmt"
 )
 
-// handler runs the jobs of one kind.
+// handler runs the jobs of one definition.
 type handler struct {
 	run    func(ctx context.Context, job *Job) ([]byte, error) // returns the result as JSON, or nil
-	around []JobMiddleware                                     // the worker's, then the kind's
+	around []JobMiddleware                                     // the worker's, then the definition's
 }
 
 // handlers chooses the handler of a job, as doc/concepts.md says under "Dead letters".

@@ -12,14 +12,17 @@ import (
 
 // Health is what a worker tells about itself.
 type Health struct {
-	Healthy   bool       `json:"healthy"`  // false while the worker cannot work
-	Problems  []string   `json:"problems"` // what keeps it from working, wholly or in part
-	Connected bool       `json:"connected"`
-	Running   int        `json:"running"`              // jobs whose handlers run
-	Stopping  bool       `json:"stopping"`             // it takes no more jobs
-	LastClaim *time.Time `json:"last_claim,omitempty"` // when the latest jobs came
-	Lost      int        `json:"lost"`                 // leases that ended before their jobs
-	Unknown   []string   `json:"unknown"`              // names of jobs that have no handler
+	Healthy   bool     `json:"healthy"`  // false while the worker cannot work
+	Problems  []string `json:"problems"` // what keeps it from working, wholly or in part
+	Worker    string   `json:"worker"`   // its name
+	Connected bool     `json:"connected"`
+	Running   int      `json:"running"`  // jobs whose handlers run
+	Stopping  bool     `json:"stopping"` // it takes no more jobs
+	Lost      int      `json:"lost"`     // leases that ended before their jobs
+	Unknown   []string `json:"unknown"`  // names of jobs that have no handler
+
+	// How long ago the server has answered a claim, or nil.
+	LastClaimSeconds *float64 `json:"last_claim_seconds"`
 }
 
 // ErrStuck is in the error of Run if the worker has stopped by itself, because handlers that ignore
@@ -44,7 +47,11 @@ func (w *Worker) Health() Health {
 		problems = append(problems, "the worker has not connected yet")
 	}
 	h, usable := w.health, len(problems) == 0
-	h.Connected, h.Stopping, h.Unknown = connected, w.stopping, []string{}
+	h.Worker, h.Connected, h.Stopping, h.Unknown = w.name, connected, w.stopping, []string{}
+	if !w.lastClaim.IsZero() {
+		seconds := float64(time.Since(w.lastClaim).Milliseconds()) / 1000
+		h.LastClaimSeconds = &seconds
+	}
 	for _, q := range w.queues {
 		h.Running += q.running
 		if q.problem == "" {

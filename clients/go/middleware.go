@@ -29,25 +29,26 @@ type JobMiddleware = func(ctx context.Context, job *Job, next Next) error
 type EnqueueMiddleware = func(ctx context.Context, jobs []*NewJob, next Next) error
 
 // AroundJob runs the middleware around each handler of the worker, and outside of the middleware of
-// its kind. The first is the outermost.
+// its definition. The first is the outermost.
 func AroundJob(middleware ...JobMiddleware) WorkerOption {
 	return func(w *Worker) { w.around = joined(w.around, middleware) }
 }
 
-// WithAroundJob returns the kind with more middleware around its handler. The first is the outermost.
-func (k Kind[T]) WithAroundJob(middleware ...JobMiddleware) Kind[T] {
-	k.aroundJob = joined(k.aroundJob, middleware)
-	return k
+// WithAroundJob returns the definition with more middleware around its handler. The first is the
+// outermost.
+func (d Definition[T]) WithAroundJob(middleware ...JobMiddleware) Definition[T] {
+	d.aroundJob = joined(d.aroundJob, middleware)
+	return d
 }
 
-// WithAroundEnqueue returns the kind with more middleware around each call that adds its jobs, also
-// as children, batches or schedules. The first is the outermost.
-func (k Kind[T]) WithAroundEnqueue(middleware ...EnqueueMiddleware) Kind[T] {
-	k.aroundEnqueue = joined(k.aroundEnqueue, middleware)
-	return k
+// WithAroundEnqueue returns the definition with more middleware around each call that adds its
+// jobs, also as children, batches or schedules. The first is the outermost.
+func (d Definition[T]) WithAroundEnqueue(middleware ...EnqueueMiddleware) Definition[T] {
+	d.aroundEnqueue = joined(d.aroundEnqueue, middleware)
+	return d
 }
 
-// joined never changes the memory of outer, which the copies of a kind share.
+// joined never changes the memory of outer, which the copies of a definition share.
 func joined[M any](outer, inner []M) []M { return append(outer[:len(outer):len(outer)], inner...) }
 
 var (

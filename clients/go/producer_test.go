@@ -62,7 +62,10 @@ func TestBatchScheduleSignal(t *testing.T) {
 	if _, err = kind.EnqueueMany(ctx, pool, []mail{{"1"}, {"2"}}, jobq.Batch(batch)); err != nil {
 		t.Fatal(err)
 	}
-	equal(t, "CloseBatch", jobq.CloseBatch(ctx, pool, batch), nil)
+	for _, first := range []bool{true, false} {
+		closed, err := jobq.CloseBatch(ctx, pool, batch)
+		equal(t, "CloseBatch", closed == first && err == nil, true)
+	}
 	equal(t, "members", value(t, "SELECT count(*) FROM jobq.dependencies WHERE job_id = $1", batch), 2)
 
 	equal(t, "Schedule", kind.Schedule(ctx, pool, "30 2 * * *", mail{"night"}, jobq.Timezone("Europe/Berlin"), jobq.Missed("last"), jobq.Overlap("skip")), nil)

@@ -16,19 +16,19 @@ import (
 // the other, so a name can repeat.
 type Signals map[string]any
 
-// Perform runs the handler of this kind with a payload and returns its result as JSON. It is for
-// tests, and needs no database, unless the handler uses one. Each call is a first attempt, and all
-// steps run. Job.Suspend returns ErrSuspended if the signals do not have its name. Children are
+// Perform runs the handler of this definition with a payload and returns its result as JSON. It is
+// for tests, and needs no database, unless the handler uses one. Each call is a first attempt, and
+// all steps run. Job.Suspend returns ErrSuspended if the signals do not have its name. Children are
 // performed, too. No middleware runs, and the handler gets ctx itself.
-func Perform[T any](ctx context.Context, w *Worker, kind Kind[T], payload T, signals ...Signals) (json.RawMessage, error) {
+func Perform[T any](ctx context.Context, w *Worker, definition Definition[T], payload T, signals ...Signals) (json.RawMessage, error) {
 	value, err := writePayload(payload)
 	if err != nil {
 		return nil, err
 	}
-	if w.handlers.byName[kind.name] == nil {
-		return nil, errNoHandler(kind.name)
+	if w.handlers.byName[definition.name] == nil {
+		return nil, errNoHandler(definition.name)
 	}
-	job := &Job{Queue: kind.queue, Name: kind.name, Attempt: 1, MaxAttempts: 1, payload: value, ctx: ctx, signals: signals, performer: w}
+	job := &Job{Queue: definition.queue, Name: definition.name, Attempt: 1, MaxAttempts: 1, payload: value, ctx: ctx, signals: signals, performer: w}
 	var result []byte
 	w.call(job, &result, &err)
 	return result, err

@@ -18,7 +18,7 @@ const (
 )
 
 // ends runs a job, and compares its state, its attempts and the number of its writes.
-func ends(t *testing.T, kind jobq.Kind[string], what, want string) {
+func ends(t *testing.T, kind jobq.Definition[string], what, want string) {
 	t.Helper()
 	run(t, "CREATE TABLE IF NOT EXISTS entry (n int)", "DELETE FROM entry")
 	id, _ := kind.Enqueue(ctx, pool, what)

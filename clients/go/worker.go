@@ -70,6 +70,7 @@ type Worker struct {
 	unknownDue    time.Time       // when the last of these jobs comes back; only sendResults uses it
 	checked       bool            // the server has answered that it has jobq
 	err           error           // why the worker has stopped by itself
+	lastClaim     time.Time       // when the server has last answered a claim
 	health        Health
 }
 

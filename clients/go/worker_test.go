@@ -524,7 +524,7 @@ func TestIdleWorker(t *testing.T) {
 		stop := start(t, w)
 		_, _ = kind.Enqueue(ctx, pool, 1)
 		untilValue(t, "completed", "SELECT state FROM jobq.jobs WHERE queue = $1 ORDER BY job_id DESC LIMIT 1", name)
-		if health := w.Health(); health.LastClaim == nil || !health.Connected {
+		if health := w.Health(); health.LastClaimSeconds == nil || health.Worker == "" || !health.Connected {
 			t.Errorf("health: %+v", health)
 		}
 		begin := time.Now()

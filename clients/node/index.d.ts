@@ -92,7 +92,7 @@ export interface PerformOptions<Tx = any> {
 }
 
 /** A kind of job: its name, its queue, and the type of its payload. */
-export interface JobDefinition<Payload = any> {
+export interface Definition<Payload = any> {
 	readonly name: string;
 	readonly queue: string;
 	/** Adds a job in the transaction of the connection, and returns its id. */
@@ -153,7 +153,7 @@ export interface DefineOptions<Payload> extends Pick<
 export function defineJob<Payload = any>(
 	name: string,
 	options: DefineOptions<Payload>,
-): JobDefinition<Payload>;
+): Definition<Payload>;
 
 /**
  * Closes a batch: its job starts when all members have completed. Returns false if it was closed
@@ -172,6 +172,15 @@ export function signal(
 	payload?: unknown,
 	options?: { uniqueKey?: string },
 ): Promise<'woken' | 'kept' | 'duplicate' | 'not_found'>;
+
+/** An attempt that has failed. */
+export interface Failure {
+	attempt: number;
+	error: string;
+	worker: string;
+	startedAt: Date | null;
+	finishedAt: Date;
+}
 
 /** A job as the server has it. The members are columns of jobq.job(). */
 export interface JobInfo {
@@ -192,13 +201,7 @@ export interface JobInfo {
 	progress: any;
 	result: any;
 	lastError: string | null;
-	failures: {
-		attempt: number;
-		error: string;
-		worker: string;
-		startedAt: Date | null;
-		finishedAt: Date;
-	}[];
+	failures: Failure[];
 	enqueuedAt: Date;
 	runAt: Date | null;
 	startedAt: Date | null;
@@ -357,6 +360,8 @@ export interface NewJob {
 	readonly queue: string;
 	payload: any;
 	headers: Record<string, unknown>;
+	/** Whether it stands for all future jobs of a schedule. */
+	readonly scheduled: boolean;
 }
 
 /**
@@ -408,7 +413,7 @@ export interface Job {
 	/** Runs another job as a child of this one, and returns its result. See runMany(). */
 	run<Payload>(
 		step: string,
-		child: JobDefinition<Payload>,
+		child: Definition<Payload>,
 		payload: Payload,
 		options?: ChildOptions,
 	): Promise<any>;
@@ -419,7 +424,7 @@ export interface Job {
 	 */
 	runMany<Payload>(
 		step: string,
-		child: JobDefinition<Payload>,
+		child: Definition<Payload>,
 		payloads: Payload[],
 		options?: ChildOptions,
 	): Promise<any[]>;
@@ -505,12 +510,14 @@ export interface Health {
 	healthy: boolean;
 	/** What keeps it from working, wholly or in part. */
 	problems: string[];
+	/** Its name. A default name exists from its start on. */
+	worker: string | null;
 	connected: boolean;
 	stopping: boolean;
 	/** The number of running handlers. */
 	running: number;
-	/** How many milliseconds ago the server has answered a claim. */
-	lastClaim: number | null;
+	/** How long ago the server has answered a claim. */
+	lastClaimSeconds: number | null;
 	/** The number of leases that were lost. */
 	lost: number;
 	/** Names of jobs that this worker has no handler for. */
@@ -521,7 +528,7 @@ export class Worker {
 	/** It connects when run() is called. */
 	constructor(database: Database, options: WorkerOptions);
 	handle<Payload>(
-		job: JobDefinition<Payload>,
+		job: Definition<Payload>,
 		handler: (payload: Payload, job: Job) => unknown,
 	): this;
 	/**
@@ -529,13 +536,13 @@ export class Worker {
 	 * all.
 	 */
 	handle<Payload, Tx = any>(
-		job: JobDefinition<Payload>,
+		job: Definition<Payload>,
 		options: { tx: Begin },
 		handler: (payload: Payload, job: Job, tx: Tx) => unknown,
 	): this;
 	/** The same with a pool of pg. */
 	handle<Payload, Tx>(
-		job: JobDefinition<Payload>,
+		job: Definition<Payload>,
 		options: { tx: Pool<Tx> },
 		handler: (payload: Payload, job: Job, tx: Tx) => unknown,
 	): this;
@@ -544,7 +551,7 @@ export class Worker {
 	 * The handler returns nothing, or the result or the error of each job.
 	 */
 	handleMany<Payload>(
-		job: JobDefinition<Payload>,
+		job: Definition<Payload>,
 		options: { size: number; wait: number },
 		handler: (payloads: Payload[], jobs: Job[]) => void | unknown[] | Promise<void | unknown[]>,
 	): this;
@@ -602,19 +609,21 @@ export class RetryIn extends Error {
  */
 export class Stuck extends Error {}
 
+export interface Child {
+	id: string;
+	state: 'completed' | 'dead' | 'cancelled' | 'expired' | 'deleted';
+	result: any;
+	error: string | null;
+}
+
 /** Thrown by job.run() and job.runMany() if a child has ended without completing. */
 export class ChildFailed extends Error {
 	/** How each child has ended, in the order of the payloads. */
-	children: {
-		id: string;
-		state: 'completed' | 'dead' | 'cancelled' | 'expired' | 'deleted';
-		result: any;
-		error: string | null;
-	}[];
+	children: Child[];
 }
 
 /** The payloads of the waiting jobs of this definition; in a transaction, its own jobs too. */
-export function enqueued<Payload>(db: Connection, job: JobDefinition<Payload>): Promise<Payload[]>;
+export function enqueued<Payload>(db: Connection, job: Definition<Payload>): Promise<Payload[]>;
 
 /**
  * Runs all jobs of these definitions that are ready, and those that become due within the time
@@ -626,6 +635,6 @@ export function enqueued<Payload>(db: Connection, job: JobDefinition<Payload>): 
  */
 export function runAll(
 	database: Connection | Database,
-	jobs: JobDefinition[],
+	jobs: Definition[],
 	options?: { ahead?: Interval; ignoreErrors?: boolean },
 ): Promise<void>;

@@ -132,7 +132,7 @@ func TestReadmeAddJobs(t *testing.T) {
 			_, err = SendMail.EnqueueMany(ctx, db, mails, jobq.Batch(batch))
 		}
 		if err == nil {
-			err = jobq.CloseBatch(ctx, db, batch)
+			_, err = jobq.CloseBatch(ctx, db, batch)
 		}
 		equal(t, "error", err, nil)
 	}()

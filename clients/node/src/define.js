@@ -44,7 +44,7 @@ async function enqueueOne(db, values, options) {
 	}
 }
 
-class JobDefinition {
+class Definition {
 	#defaults = {};
 	#aroundEnqueue;
 
@@ -107,7 +107,7 @@ class JobDefinition {
 	}
 
 	// Calls send(texts, headers) with an element for each payload, inside the middleware.
-	#send(payloads, headers, send) {
+	#send(payloads, headers, send, scheduled = false) {
 		const texts = payloads.map((payload) => json.payloadText(this, payload));
 		if (this.#aroundEnqueue.length === 0) return send(texts, headers);
 		const jobs = texts.map((text, i) => ({
@@ -115,6 +115,7 @@ class JobDefinition {
 			queue: this.queue,
 			payload: json.parse(text),
 			headers: { ...headers?.[i] },
+			scheduled,
 		}));
 		return inside(this.#aroundEnqueue, [...jobs], () =>
 			send(
@@ -191,7 +192,7 @@ class JobDefinition {
 			);
 		}
 		const options = { ...this.#withDefaults(given, [payload]), name: given.name ?? this.name };
-		await this.#send([payload], [options.headers], ([text], [headers]) => {
+		const send = ([text], [headers]) => {
 			const values = [this.queue, text, this.name, cron];
 			const args = callWith(
 				'queue => $1::text, payload => $2::text::jsonb, job_name => $3::text, ' +
@@ -201,7 +202,8 @@ class JobDefinition {
 				SCHEDULE,
 			);
 			return inQueue(db, `SELECT jobq.schedule(${args})::text AS next`, values);
-		});
+		};
+		await this.#send([payload], [options.headers], send, true);
 	}
 
 	// Runs the handler without a database, for a test.
@@ -211,7 +213,7 @@ class JobDefinition {
 }
 
 function defineJob(name, options = {}) {
-	return new JobDefinition(name, options);
+	return new Definition(name, options);
 }
 
 // After this, only members can add jobs to the batch. Its job starts when all members have

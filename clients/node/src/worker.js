@@ -379,10 +379,11 @@ class Worker {
 		return {
 			healthy: fatal.length === 0 && refused.length < this.#queues.length,
 			problems: [...fatal, ...refused, ...[...stuck].map((run) => `${run} is stuck`)],
+			worker: this.#options.name ?? null,
 			connected: this.#connections.length > 0 && this.#connections[0].connected,
 			stopping: this.#stopping,
 			running: running.size,
-			lastClaim: lastClaim === null ? null : Math.round(performance.now() - lastClaim),
+			lastClaimSeconds: lastClaim && Math.round(performance.now() - lastClaim) / 1000,
 			lost,
 			unknown: [...unknown].sort(),
 		};

@@ -151,7 +151,7 @@ test('the declarations name what the code has', async () => {
 	assert.deepEqual(names(values), Object.keys(jobq).sort());
 	const job = jobq.defineJob('any', { queue: 'any' });
 	const worker = new jobq.Worker(url, { queues: { any: 1 } });
-	assert.deepEqual(declared('JobDefinition'), members(job));
+	assert.deepEqual(declared('Definition'), members(job));
 	assert.deepEqual(declared('Worker'), members(worker));
 	assert.deepEqual(declared('Health'), Object.keys(worker.health()).sort());
 	const run = new Run(['1', '1', 'any', {}, 1, 1, 1, null, { queue: 'any' }], 0);

@@ -19,12 +19,12 @@ process.stdout.write(`${[...imports].join('')}
 import { strict as assert } from 'assert';
 import { PoolClient } from 'pg';
 import { PrismaClient } from '@prisma/client';
-import { JobDefinition } from '..';
+import { Definition } from '..';
 declare const prisma: PrismaClient;
 declare const client: PoolClient;
 declare const jobId: string;
 declare const response: { write(text: string): void };
-declare const report: JobDefinition<{ month: number } | { kind: string }>;
+declare const report: Definition<{ month: number } | { kind: string }>;
 declare function deliver(mail: { to: string }): Promise<void>;
 declare function askModel(prompt: string): Promise<Response>;
 declare function register(db: PoolClient, name: string): Promise<void>;

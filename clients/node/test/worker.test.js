@@ -288,11 +288,16 @@ test('a definition debounces jobs that have a key, and skip tells of a duplicate
 });
 
 test('a schedule gets the options of the definition', async (t) => {
-	const job = defineJob('each', { queue: await queue(t), groupKey: String, timeout: '1 min' });
+	const mark = ([one], next) => {
+		one.headers.scheduled = one.scheduled;
+		return next();
+	};
+	const options = { groupKey: String, timeout: '1 min', aroundEnqueue: [mark] };
+	const job = defineJob('each', { queue: await queue(t), ...options });
 	await job.schedule({ query: sql }, '@yearly', 7, { headers: { a: 1 }, jitter: '1 min' });
 	const text = 'SELECT group_key, timeout::text, headers FROM jobq.schedules WHERE queue = $1';
 	assert.deepEqual(await sql(text, [job.queue]), [
-		{ group_key: '7', timeout: '00:01:00', headers: { a: 1 } },
+		{ group_key: '7', timeout: '00:01:00', headers: { a: 1, scheduled: true } },
 	]);
 	await sql("SELECT jobq.unschedule('each')");
 });
@@ -334,15 +339,17 @@ test('the health endpoint', async (t) => {
 	const response = await fetch(`http://127.0.0.1:${port}/`);
 	assert.equal(response.status, 200);
 	const health = await response.json();
+	const seconds = health.lastClaimSeconds;
 	assert.deepEqual(
-		{ ...health, lastClaim: health.lastClaim >= 0 },
+		{ ...health, worker: typeof health.worker, lastClaimSeconds: typeof seconds },
 		{
 			healthy: true,
 			problems: [],
+			worker: 'string',
 			connected: true,
 			stopping: false,
 			running: 1,
-			lastClaim: true,
+			lastClaimSeconds: 'number',
 			lost: 0,
 			unknown: [],
 		},

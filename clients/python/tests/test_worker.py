@@ -156,11 +156,10 @@ def test_how_a_handler_ends(db, queue, jobs):
     assert jobs.column("result") == [2, None, None, None]
     assert jobs.column("attempt") == [2, 1, 1, 0]
     assert jobs.column("last_error", "payload = '\"later\"'") == ["busy"]
-    (failures,) = db.execute(
-        "SELECT failures FROM jobq.job(%s)", jobs.column("job_id")[:1]
-    ).fetchone()
-    assert failures[0]["error"].startswith("ValueError: no such address\n")
-    assert "in end" in failures[0]["error"]
+    failures = jobq.get_job(db, jobs.column("job_id")[0]).failures
+    assert failures[0].started_at <= failures[0].finished_at.astimezone()
+    assert failures[0].error.startswith("ValueError: no such address\n")
+    assert "in end" in failures[0].error
 
 
 def test_a_task_group_keeps_the_meaning_of_errors(db, queue, jobs):
@@ -381,6 +380,7 @@ def test_steps_and_signals(db, queue, jobs):
     @jobq.job(queue=queue)
     def order_in_thread(payload, job):
         receipt = job.step("charge", lambda: ran.append("charge") or {"receipt": 17})
+        assert job.suspend("past", run_at="2000-01-01") is None
         return [receipt, job.suspend("paid"), job.suspend("never", timeout="0")]
 
     ids = [order.enqueue(db, 1), order_in_thread.enqueue(db, 1)]

@@ -12,7 +12,7 @@ import (
 	"jobq"
 )
 
-func keyed(queue string) jobq.Kind[json.RawMessage] {
+func keyed(queue string) jobq.Definition[json.RawMessage] {
 	key := func(prefix string) func(json.RawMessage) string {
 		return func(text json.RawMessage) string {
 			var list []any
@@ -28,7 +28,7 @@ func keyed(queue string) jobq.Kind[json.RawMessage] {
 var sealing atomic.Bool
 
 // define makes a definition, which has middleware after that command.
-func define[T any](name, queue string) jobq.Kind[T] {
+func define[T any](name, queue string) jobq.Definition[T] {
 	kind := jobq.Define[T](name, queue)
 	if sealing.Load() {
 		return kind.WithAroundEnqueue(seal).WithAroundJob(unseal)

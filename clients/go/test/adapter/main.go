@@ -434,7 +434,7 @@ func execute(c command) (result any, err error) {
 				_, err = kind.EnqueueMany(ctx, db, c.Members, jobq.Batch(batch))
 			}
 			if err == nil {
-				err = jobq.CloseBatch(ctx, db, batch)
+				_, err = jobq.CloseBatch(ctx, db, batch)
 			}
 			result = fmt.Sprint(batch)
 			return err

@@ -3,6 +3,7 @@
 import typing
 
 from ._client import (
+    Failure,
     JobCounts,
     JobInfo,
     cancel,
@@ -18,9 +19,9 @@ from ._client import (
 from ._definition import Definition, job, job_many
 from ._follow import LogLine, follow
 from ._job import Job
-from ._middleware import NewJob
+from ._middleware import EnqueueMiddleware, JobMiddleware, NewJob
 from ._producer import close_batch, signal
-from ._subscribe import Event, subscribe
+from ._subscribe import Event, Subscription, subscribe
 from .errors import Child, ChildFailed, Discard, RetryIn, ServerError, Snooze, Stuck
 
 if typing.TYPE_CHECKING:
@@ -44,16 +45,20 @@ __all__ = [
     "ChildFailed",
     "Definition",
     "Discard",
+    "EnqueueMiddleware",
     "Event",
+    "Failure",
     "Job",
     "JobCounts",
     "JobInfo",
+    "JobMiddleware",
     "LogLine",
     "NewJob",
     "RetryIn",
     "ServerError",
     "Snooze",
     "Stuck",
+    "Subscription",
     "Worker",
     "cancel",
     "close_batch",

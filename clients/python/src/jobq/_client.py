@@ -40,6 +40,17 @@ class _OnConnection(Generic[A, T]):
 
 
 @dataclasses.dataclass(frozen=True)
+class Failure:
+    """An attempt that has failed."""
+
+    attempt: int
+    error: str | None
+    worker: str | None
+    started_at: datetime.datetime | None
+    finished_at: datetime.datetime
+
+
+@dataclasses.dataclass(frozen=True)
 class JobInfo:
     """A job as the server has it. The fields are columns of the SQL function `jobq.job`."""
 
@@ -58,7 +69,7 @@ class JobInfo:
     progress: Any
     result: Any
     last_error: str | None
-    failures: list[dict[str, Any]]
+    failures: list[Failure]
     enqueued_at: datetime.datetime
     run_at: datetime.datetime | None
     started_at: datetime.datetime | None
@@ -128,10 +139,16 @@ def read_job(rows: _drivers.Rows) -> JobInfo | None:
     if not rows:
         return None
     row = json.loads(rows[0][0])
-    row.update(id=row["job_id"], failures=row["failures"] or [])
-    for name in ("enqueued_at", "run_at", "started_at", "finished_at"):
-        row[name] = row[name] and datetime.datetime.fromisoformat(row[name])
-    return JobInfo(**{field.name: row[field.name] for field in dataclasses.fields(JobInfo)})
+    failures = [Failure(**_fields(Failure, one)) for one in row["failures"] or ()]
+    return JobInfo(**_fields(JobInfo, {**row, "id": row["job_id"], "failures": failures}))
+
+
+def _fields(kind: type[JobInfo | Failure], row: dict[str, Any]) -> dict[str, Any]:
+    values: dict[str, Any] = {field.name: row.get(field.name) for field in dataclasses.fields(kind)}
+    for name, value in values.items():
+        if name.endswith("_at") and value is not None:
+            values[name] = datetime.datetime.fromisoformat(value)
+    return values
 
 
 @_OnConnection

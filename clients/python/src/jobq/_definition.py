@@ -13,7 +13,7 @@ from . import _drivers, _many, _middleware, _text
 from ._client import QueueOptions, add_queue
 from ._drivers import Rows, Steps
 from ._job import Job
-from ._middleware import AroundEnqueue, AroundJob, NewJob
+from ._middleware import EnqueueMiddleware, JobMiddleware, NewJob
 from ._payload import Codec
 from ._pools import Pool
 from ._producer import (
@@ -72,7 +72,7 @@ class _NoConnection:
     """What a job with tx gets from `perform` if the test has passed no connection."""
 
     def __getattr__(self, name: str) -> Any:
-        raise TypeError("this job needs a connection: call perform(payload, db=db)")
+        raise TypeError("this job needs a connection: call perform(payload, tx=db)")
 
 
 class Definition(BaseDefinition[P]):
@@ -86,8 +86,8 @@ class Definition(BaseDefinition[P]):
         tx: Callable[[], Any] | None = None,
         parse: Callable[[Any], P] | None = None,
         *,
-        around_enqueue: Sequence[AroundEnqueue] = (),
-        around_job: Sequence[AroundJob] = (),
+        around_enqueue: Sequence[EnqueueMiddleware] = (),
+        around_job: Sequence[JobMiddleware] = (),
         **options: Unpack[DefaultOptions],
     ) -> None:
         check_names("job", DefaultOptions, options)
@@ -123,7 +123,7 @@ class Definition(BaseDefinition[P]):
     def __repr__(self) -> str:
         return f"<job {self.name} of queue {self.queue}>"
 
-    def inside(self, around_job: Sequence[AroundJob]) -> Definition[P]:
+    def inside(self, around_job: Sequence[JobMiddleware]) -> Definition[P]:
         """A copy for a worker, whose middleware is outside of that of the definition."""
         wrapped = copy.copy(self)
         wrapped.around_job = _middleware.managers(around_job) + self.around_job
@@ -293,18 +293,18 @@ class Definition(BaseDefinition[P]):
         steps = self._add("schedule", [payload], options, lambda rows: None, **fixed)
         return _drivers.run_steps(db, steps)
 
-    def perform(self, payload: P, db: object = None, signals: Signals | None = None) -> Any:
+    def perform(self, payload: P, tx: object = None, signals: Signals | None = None) -> Any:
         """Runs the function without a database, for tests. Await it if the function is async.
 
-        The payload goes through JSON, as it does in real life. `db` is the connection for a job
-        with `tx`, and `signals` has the payloads that `job.suspend` returns, each one once: a
-        dict, or pairs of a name and a payload, in which a name can repeat.
+        The payload goes through JSON, as it does in real life. `tx` is the connection for a job
+        with a transaction, and `signals` has the payloads that `job.suspend` returns, each one
+        once: a dict, or pairs of a name and a payload, in which a name can repeat.
         Children are performed, too, one after the other.
         """
         run = Run(0, "0", self.name, self.queue, json.loads(self.codec.write(payload)))
         run.definition = self
-        run.server = WithoutServer(signals or {}, db)
-        value = self.function(*self.arguments(run, _NoConnection() if db is None else db))
+        run.server = WithoutServer(signals or {}, tx)
+        value = self.function(*self.arguments(run, _NoConnection() if tx is None else tx))
         run.awaits = inspect.isawaitable(value)
         return value
 
@@ -361,8 +361,8 @@ def job(
     name: str | None = None,
     tx: Callable[[], Any] | None = None,
     parse: Callable[[Any], Any] | None = None,
-    around_enqueue: Sequence[AroundEnqueue] = (),
-    around_job: Sequence[AroundJob] = (),
+    around_enqueue: Sequence[EnqueueMiddleware] = (),
+    around_job: Sequence[JobMiddleware] = (),
     **options: Unpack[DefaultOptions],
 ) -> Decorator:
     """Makes a function a job.
@@ -413,8 +413,8 @@ def job_many(
     wait: float,
     name: str | None = None,
     parse: Callable[[Any], Any] | None = None,
-    around_enqueue: Sequence[AroundEnqueue] = (),
-    around_job: Sequence[AroundJob] = (),
+    around_enqueue: Sequence[EnqueueMiddleware] = (),
+    around_job: Sequence[JobMiddleware] = (),
     **options: Unpack[DefaultOptions],
 ) -> ManyDecorator:
     """Makes a function a job that workers handle in chunks. Otherwise the same as `job`.

@@ -14,7 +14,7 @@ from typing import Any
 
 from ._definition import Definition
 from ._handlers import Definitions
-from ._middleware import AroundJob
+from ._middleware import JobMiddleware
 
 IMPORTING = "JOBQ_CHILD_IMPORTS"  # is in the environment while a child imports the application
 MAIN = "__mp_main__"  # the name of the main module in a child, as with multiprocessing
@@ -27,7 +27,7 @@ class Imports:
         self,
         modules: Sequence[types.ModuleType],
         definitions: Definitions,
-        around_job: Iterable[AroundJob],
+        around_job: Iterable[JobMiddleware],
     ) -> None:
         # For the commands: a function that a child calls before it imports the jobs.
         self.prepare: Callable[[], None] | None = None
@@ -100,7 +100,7 @@ def _find(module: str, name: str) -> Any:
     return found
 
 
-def _pickled(middleware: AroundJob) -> bytes:
+def _pickled(middleware: JobMiddleware) -> bytes:
     try:
         return pickle.dumps(middleware)
     except (pickle.PicklingError, AttributeError, TypeError) as error:

@@ -16,7 +16,7 @@ from . import _text, _waits
 from ._connection import Rows
 from ._error_text import error_text
 from ._names import Names
-from ._producer import ChildOptions
+from ._producer import ChildOptions, Time
 from ._run import Answer, BaseDefinition, Reason, Run
 from ._text import Interval
 from ._waits import Wait
@@ -175,13 +175,20 @@ class Job:
         return self._run.call(sql, str(self.id), self._run.token, name, text)
 
     def suspend(
-        self, name: str, timeout: Interval | None = None, *, any_of: Iterable[str] | None = None
+        self,
+        name: str,
+        timeout: Interval | None = None,
+        *,
+        run_at: Time | None = None,
+        any_of: Iterable[str] | None = None,
     ) -> Any:
         """Waits for the next signal of this name that `jobq.signal` sends, and returns its payload.
 
         Returns None if the timeout is over before that. While the job waits, it takes no slot and
         no connection: the handler ends here, and runs again from its start when the signal has
         come. So do what comes before in `step`. Await `suspend` in an `async def`.
+
+        With `run_at` in place of `timeout`, it waits until that time.
 
         With `any_of`, it waits for the first of these signals, and `name` is only that of the wait.
         It then returns `{"name": .., "payload": ..}`.
@@ -191,7 +198,8 @@ class Job:
         if isinstance(any_of, str):
             raise TypeError("any_of is a list of names")
         names = None if any_of is None else list(any_of)
-        return self._wait("suspend", _waits.for_signal(self._run, self._used, name, timeout, names))
+        wait = _waits.for_signal(self._run, self._used, name, timeout, run_at, names)
+        return self._wait("suspend", wait)
 
     def run(
         self, step: str, child: BaseDefinition[P], payload: P, **options: Unpack[ChildOptions]

@@ -28,11 +28,11 @@ class NewJob:
     queue: str
     payload: Any  # as JSON values
     headers: dict[str, Any]
-    is_schedule: bool = False  # then each job of the schedule gets this payload and these headers
+    scheduled: bool = False  # then each job of the schedule gets this payload and these headers
 
 
-AroundJob = Callable[[Job], Around]
-AroundEnqueue = Callable[[list[NewJob]], Around]
+JobMiddleware = Callable[[Job], Around]
+EnqueueMiddleware = Callable[[list[NewJob]], Around]
 Managers = tuple[Callable[[Any], Manager], ...]
 
 

@@ -17,6 +17,7 @@ from . import _drivers, _text
 from ._client import add_queue
 from ._connection import Rows
 from ._names import Names
+from ._producer import Time
 from ._run import Answer, BaseDefinition, Run, WithoutServer
 from ._text import Interval
 from .errors import Child, ChildFailed
@@ -27,7 +28,7 @@ Wait = Generator[Answer, Rows, T]
 _JOB = "$1::text::bigint, $2::text::bigint"
 _SUSPEND = (
     f"SELECT status, payload::text FROM jobq.suspend({_JOB}, $3, timeout => $4::text::interval,"
-    " any_of => $5::text::text[])"
+    " run_at => $5::text::timestamptz, any_of => $6::text::text[])"
 )
 # The status is null if the queue of the children has to be created first.
 _AWAIT = (
@@ -55,14 +56,20 @@ def _end_if_suspended(run: Run, status: str | None) -> None:
 
 
 def for_signal(
-    run: Run, used: Names, name: str, timeout: Interval | None, any_of: list[str] | None
+    run: Run,
+    used: Names,
+    name: str,
+    timeout: Interval | None,
+    run_at: Time | None,
+    any_of: list[str] | None,
 ) -> Wait[Any]:
     if isinstance(run.server, WithoutServer):
         return run.server.signal(name, any_of)
     wait = used.next_wait(name)
     limit = None if timeout is None else _text.interval(timeout)
+    end = None if run_at is None else _text.timestamp(run_at)
     names = _text.array([name] if any_of is None else any_of)
-    ((status, text),) = yield from _call(run, _SUSPEND, wait, limit, names)
+    ((status, text),) = yield from _call(run, _SUSPEND, wait, limit, end, names)
     _end_if_suspended(run, status)
     used.answered.add(wait)
     if text is None:  # the time is over

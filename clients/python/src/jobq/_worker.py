@@ -26,7 +26,7 @@ from ._handlers import Definitions
 from ._health import serve_health
 from ._imports import Imports, refuse_during_import
 from ._limits import Limits
-from ._middleware import AroundJob, managers
+from ._middleware import JobMiddleware, managers
 from ._pools import Pools, pool_of
 from ._processes import EXIT_WITHIN, Processes
 from ._report import LAST_WITHIN, Report
@@ -96,7 +96,7 @@ class Worker:
         *,
         jobs: Iterable[types.ModuleType | Definition[Any]],
         queues: Mapping[str, int | None] | None = None,
-        around_job: Sequence[AroundJob] = (),
+        around_job: Sequence[JobMiddleware] = (),
         name: str | None = None,
         version: str | None = None,
         health: int | None = None,

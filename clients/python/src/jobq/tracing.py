@@ -15,7 +15,7 @@ def around_enqueue(jobs: list[NewJob]) -> Iterator[None]:
     carrier: dict[str, str] = {}
     propagate.inject(carrier)
     for job in jobs:
-        if not job.is_schedule:
+        if not job.scheduled:
             job.headers = {**carrier, **job.headers}
     yield
 

@@ -139,10 +139,10 @@ class Backend(_interface.BaseTaskBackend):
         call = call if isinstance(call, dict) else {}
         times = (job.headers or {}).get("django", {})
         priority = USUAL_PRIORITY - (USUAL_PRIORITY if job.priority is None else job.priority)
-        attempts = [(failure.get("worker"), failure.get("started_at")) for failure in job.failures]
+        attempts = [(failure.worker, failure.started_at) for failure in job.failures]
         if job.state in ("active", "completed"):
             attempts.append((job.worker, job.started_at))
-        errors = [failure["error"] or "" for failure in job.failures]
+        errors = [failure.error or "" for failure in job.failures]
         if job.state in ("cancelled", "expired"):
             errors.append(f"the job is {job.state}")
         result = TaskResult(

@@ -118,7 +118,7 @@ class JobAdmin(admin.ModelAdmin):
         if job.state == "completed":
             texts["Return value"] = _readable(job.result)
         for failure in job.failures:
-            texts[f"Error of attempt {failure['attempt']}"] = failure["error"]
+            texts[f"Error of attempt {failure.attempt}"] = failure.error
         return self._page(
             request,
             "job",

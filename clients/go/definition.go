@@ -1,7 +1,7 @@
 // Package jobq enqueues jobs into jobq, the job queue inside PostgreSQL, and runs them.
 //
-// A producer needs a Kind and its own connection or transaction. A Worker takes the jobs of its
-// queues and calls the handlers that Handle and HandleTx have given it.
+// A producer needs a Definition and its own connection or transaction. A Worker takes the jobs of
+// its queues and calls the handlers that Handle and HandleTx have given it.
 package jobq
 
 import (
@@ -12,8 +12,8 @@ import (
 	"strconv"
 )
 
-// Kind is a kind of job: its name, the queue of its jobs, and the type of their payload.
-type Kind[T any] struct {
+// Definition is a kind of job: its name, the queue of its jobs, and the type of their payload.
+type Definition[T any] struct {
 	name, queue string
 	options     []Option
 	keys        map[string]func(T) string // by the names of their SQL arguments
@@ -26,46 +26,52 @@ type Kind[T any] struct {
 // Define returns the kind of job that has this name. The payload is T as encoding/json writes it.
 // Jobs that were enqueued without a name have the name "". A handler for the name "*" gets the jobs
 // that have no other one. The options apply to each enqueue that does not give its own.
-func Define[T any](name, queue string, options ...Option) Kind[T] {
-	return Kind[T]{name: name, queue: queue, options: options}
+func Define[T any](name, queue string, options ...Option) Definition[T] {
+	return Definition[T]{name: name, queue: queue, options: options}
 }
 
-// WithGroupKey returns the kind with a function that gives each job its group key, or none by "".
-func (k Kind[T]) WithGroupKey(key func(T) string) Kind[T] { return k.withKey("group_key", key) }
-
-// WithUniqueKey returns the kind with a function that gives each job its unique key, or none by "".
-func (k Kind[T]) WithUniqueKey(key func(T) string) Kind[T] { return k.withKey("unique_key", key) }
-
-// WithCost returns the kind with a function that gives each job its cost.
-func (k Kind[T]) WithCost(cost func(T) int) Kind[T] {
-	k.cost = cost
-	return k
+// WithGroupKey returns the definition with a function that gives each job its group key, or none by
+// "".
+func (d Definition[T]) WithGroupKey(key func(T) string) Definition[T] {
+	return d.withKey("group_key", key)
 }
 
-func (k Kind[T]) withKey(name string, key func(T) string) Kind[T] {
+// WithUniqueKey returns the definition with a function that gives each job its unique key, or none
+// by "".
+func (d Definition[T]) WithUniqueKey(key func(T) string) Definition[T] {
+	return d.withKey("unique_key", key)
+}
+
+// WithCost returns the definition with a function that gives each job its cost.
+func (d Definition[T]) WithCost(cost func(T) int) Definition[T] {
+	d.cost = cost
+	return d
+}
+
+func (d Definition[T]) withKey(name string, key func(T) string) Definition[T] {
 	keys := map[string]func(T) string{}
-	for other, function := range k.keys {
+	for other, function := range d.keys {
 		keys[other] = function
 	}
-	keys[name], k.keys = key, keys
-	return k
+	keys[name], d.keys = key, keys
+	return d
 }
 
 // Enqueue adds a job in the transaction of db and returns its id. If another job has the same
 // unique key, it returns the id of that job.
-func (k Kind[T]) Enqueue(ctx context.Context, db DB, payload T, options ...Option) (id int64, err error) {
-	err = k.call(ctx, db, &id, "enqueue", []T{payload}, options)
+func (d Definition[T]) Enqueue(ctx context.Context, db DB, payload T, options ...Option) (id int64, err error) {
+	err = d.call(ctx, db, &id, "enqueue", []T{payload}, options)
 	return id, err
 }
 
 // EnqueueMany adds one job for each payload and returns their ids in the same order. It adds all
 // jobs or none.
-func (k Kind[T]) EnqueueMany(ctx context.Context, db DB, payloads []T, options ...Option) ([]int64, error) {
+func (d Definition[T]) EnqueueMany(ctx context.Context, db DB, payloads []T, options ...Option) ([]int64, error) {
 	if len(payloads) == 0 {
 		return nil, nil
 	}
 	var answer string
-	err := k.call(ctx, db, &answer, "enqueue_many", payloads, options)
+	err := d.call(ctx, db, &answer, "enqueue_many", payloads, options)
 	if err != nil {
 		return nil, err
 	}
@@ -76,16 +82,16 @@ func (k Kind[T]) EnqueueMany(ctx context.Context, db DB, payloads []T, options .
 
 // OpenBatch adds the job that runs when all members of a batch have completed. Its id is also the
 // id of the batch, for the option Batch and for CloseBatch.
-func (k Kind[T]) OpenBatch(ctx context.Context, db DB, payload T, options ...Option) (batch int64, err error) {
-	err = k.call(ctx, db, &batch, "open_batch", []T{payload}, options)
+func (d Definition[T]) OpenBatch(ctx context.Context, db DB, payload T, options ...Option) (batch int64, err error) {
+	err = d.call(ctx, db, &batch, "open_batch", []T{payload}, options)
 	return batch, err
 }
 
 // CloseBatch says that the batch has all its members. Its own job runs as soon as they have
-// completed.
-func CloseBatch(ctx context.Context, db DB, batch int64) error {
-	var closed bool
-	return db.QueryRow(ctx, "SELECT jobq.close_batch($1)", batch).Scan(&closed)
+// completed. It returns false if the batch was closed before.
+func CloseBatch(ctx context.Context, db DB, batch int64) (closed bool, err error) {
+	err = db.QueryRow(ctx, "SELECT jobq.close_batch($1)", batch).Scan(&closed)
+	return closed, withHint(err)
 }
 
 var forSchedules = map[string]bool{
@@ -93,31 +99,31 @@ var forSchedules = map[string]bool{
 	"cost": true,
 }
 
-// Schedule enqueues a job with this payload at the times of a cron expression, such as
-// "30 2 * * mon-fri". The schedule has the name of the kind, unless the option ScheduleName gives
+// Schedule enqueues a job with this payload at the times of a cron expression, such as "30 2 * *
+// mon-fri". The schedule has the name of the definition, unless the option ScheduleName gives
 // another one, and replaces an earlier schedule of that name.
-func (k Kind[T]) Schedule(ctx context.Context, db DB, cron string, payload T, options ...Option) error {
-	own, _ := collect("enqueue", 0, k.defaults([]T{payload}, false))
+func (d Definition[T]) Schedule(ctx context.Context, db DB, cron string, payload T, options ...Option) error {
+	own, _ := collect("enqueue", 0, d.defaults([]T{payload}, false))
 	for name := range own.named {
 		if !forSchedules[name] {
 			return fmt.Errorf("jobq: %q has the option %s, which a schedule cannot give to its jobs: "+
-				"schedule another job that enqueues this one", k.name, name)
+				"schedule another job that enqueues this one", d.name, name)
 		}
 	}
 	var next *string
-	options = append([]Option{set("cron", "text", cron), ScheduleName(k.name)}, options...)
-	return k.call(ctx, db, &next, "schedule", []T{payload}, options)
+	options = append([]Option{set("cron", "text", cron), ScheduleName(d.name)}, options...)
+	return d.call(ctx, db, &next, "schedule", []T{payload}, options)
 }
 
-// Enqueued returns the payloads of the jobs of this kind that have not ended, in the order in which
-// they were enqueued. It is for tests, and sees what the transaction of db has enqueued. No
+// Enqueued returns the payloads of the jobs of this definition that have not ended, in the order in
+// which they were enqueued. It is for tests, and sees what the transaction of db has enqueued. No
 // middleware runs, so it reads the payloads as they are stored.
-func (k Kind[T]) Enqueued(ctx context.Context, db DB) (payloads []T, err error) {
+func (d Definition[T]) Enqueued(ctx context.Context, db DB) (payloads []T, err error) {
 	var answer string
 	err = db.QueryRow(ctx, `SELECT coalesce(json_agg(payload ORDER BY job_id), '[]')::text FROM jobq.jobs
 		WHERE queue = $1 AND coalesce(name, '') = $2
 		AND state IN ('ready', 'delayed', 'suspended', 'pending', 'active')`,
-		k.queue, k.name).Scan(&answer)
+		d.queue, d.name).Scan(&answer)
 	if err == nil {
 		err = json.Unmarshal([]byte(answer), &payloads)
 	}
@@ -149,10 +155,10 @@ func Signal(ctx context.Context, db DB, job int64, name string, payload any,
 	return status, err
 }
 
-// defaults returns the options of the kind for these payloads.
-func (k Kind[T]) defaults(payloads []T, many bool) []Option {
-	options := k.options[:len(k.options):len(k.options)]
-	for name, key := range k.keys {
+// defaults returns the options of the definition for these payloads.
+func (d Definition[T]) defaults(payloads []T, many bool) []Option {
+	options := d.options[:len(d.options):len(d.options)]
+	for name, key := range d.keys {
 		keys := make([]string, len(payloads))
 		for i, payload := range payloads {
 			keys[i] = key(payload)
@@ -163,10 +169,10 @@ func (k Kind[T]) defaults(payloads []T, many bool) []Option {
 			options = append(options, set(name, "text", keys[0]))
 		}
 	}
-	if k.cost != nil {
+	if d.cost != nil {
 		costs := make([]int, len(payloads))
 		for i, payload := range payloads {
-			costs[i] = k.cost(payload)
+			costs[i] = d.cost(payload)
 		}
 		if many {
 			return append(options, Costs(costs...))
@@ -177,22 +183,22 @@ func (k Kind[T]) defaults(payloads []T, many bool) []Option {
 }
 
 // arguments returns those of an SQL function that adds jobs, except for the queue and the payloads.
-func (k Kind[T]) arguments(function string, payloads []T, options []Option) (*arguments, error) {
+func (d Definition[T]) arguments(function string, payloads []T, options []Option) (*arguments, error) {
 	many := 0
 	if function == "enqueue_many" {
 		many = len(payloads)
 	}
-	a, err := collect(function, many, k.defaults(payloads, many > 0), options)
+	a, err := collect(function, many, d.defaults(payloads, many > 0), options)
 	if err != nil {
 		return nil, err
 	}
-	if k.name != "" && function == "schedule" {
-		a.add("job_name", "text", k.name)
-	} else if k.name != "" {
-		a.add("name", "text", k.name)
+	if d.name != "" && function == "schedule" {
+		a.add("job_name", "text", d.name)
+	} else if d.name != "" {
+		a.add("name", "text", d.name)
 	}
-	if _, has := a.named["unique_key"]; many == 0 && !has && k.keys["unique_key"] != nil {
-		// The function of the kind says that this job is not unique.
+	if _, has := a.named["unique_key"]; many == 0 && !has && d.keys["unique_key"] != nil {
+		// The function of the definition says that this job is not unique.
 		for _, name := range []string{"on_conflict", "unique_for", "max_delay"} {
 			delete(a.named, name)
 		}
@@ -201,20 +207,20 @@ func (k Kind[T]) arguments(function string, payloads []T, options []Option) (*ar
 }
 
 // call calls an SQL function that adds jobs, inside the middleware, and scans its answer.
-func (k Kind[T]) call(ctx context.Context, db DB, answer any, function string, payloads []T, options []Option) error {
-	a, err := k.arguments(function, payloads, options)
+func (d Definition[T]) call(ctx context.Context, db DB, answer any, function string, payloads []T, options []Option) error {
+	a, err := d.arguments(function, payloads, options)
 	if err != nil {
 		return err
 	}
 	jobs := make([]NewJob, len(payloads))
 	for i, payload := range payloads {
-		jobs[i] = NewJob{Name: k.name, Queue: k.queue, Headers: a.headers, Scheduled: function == "schedule"}
+		jobs[i] = NewJob{Name: d.name, Queue: d.queue, Headers: a.headers, Scheduled: function == "schedule"}
 		if jobs[i].Payload, err = writePayload(payload); err != nil {
 			return err
 		}
 	}
-	send := func(ctx context.Context) error { return a.send(ctx, db, answer, k.queue, jobs) }
-	if len(k.aroundEnqueue) == 0 {
+	send := func(ctx context.Context) error { return a.send(ctx, db, answer, d.queue, jobs) }
+	if len(d.aroundEnqueue) == 0 {
 		return send(ctx)
 	}
 	shown := make([]*NewJob, len(jobs))
@@ -224,7 +230,7 @@ func (k Kind[T]) call(ctx context.Context, db DB, answer any, function string, p
 			jobs[i].Headers[name] = value
 		}
 	}
-	return runInside(ctx, k.aroundEnqueue, shown, send, func(error) bool { return true })
+	return runInside(ctx, d.aroundEnqueue, shown, send, func(error) bool { return true })
 }
 
 // enqueue adds one job by the call that costs the server least. That returns null if the queue has to
