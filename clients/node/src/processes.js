@@ -107,8 +107,9 @@ class Child {
 
 	#keepProgramAlive(keep) {
 		for (const handle of [this.#process, this.#process.channel]) {
-			if (keep) handle?.ref();
-			else handle?.unref();
+			// The channel of Bun has neither method.
+			if (keep) handle?.ref?.();
+			else handle?.unref?.();
 		}
 	}
 
