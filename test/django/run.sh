@@ -31,6 +31,12 @@ manage()
 	PGUSER=developer PYTHONPATH=$PWD/clients/python/src "$python" -B test/django/manage.py "$@"
 }
 
+run_pytest()
+{
+	PGUSER=developer PYTHONPATH=$PWD/clients/python/src:$PWD/test/django "$python" -B -m pytest \
+		-q -W error -p no:cacheprovider --ds shop.settings "$@"
+}
+
 nothing_is_left()
 {
 	! jobq_sql "SELECT datname FROM pg_database WHERE datname ~ 'shop'" | grep .
@@ -48,6 +54,8 @@ jobq_sql 'CREATE ROLE developer LOGIN CREATEDB; CREATE ROLE support ROLE develop
 
 install django "$PYTHON" -m venv
 check 'manage.py test' manage test shop --noinput --exclude-tag slow
+check 'it leaves no database behind' nothing_is_left
+check 'pytest-django, without migrations' run_pytest --no-migrations test/django/with_pytest.py
 check 'it leaves no database behind' nothing_is_left
 test_in_parallel
 

@@ -355,6 +355,25 @@ def test_a_deadlock_is_tried_again_at_once(db, queue, jobs):
     assert jobs.column("attempt") == [1]
 
 
+def test_a_worker_closes_the_persistent_connections_of_django(db, queue, jobs, monkeypatch):
+    set_up_django(URL)
+    from django.db import connection
+
+    monkeypatch.setitem(connection.settings_dict, "CONN_MAX_AGE", 600)
+    opened = []
+
+    @jobq.job(queue=queue)
+    def connect(payload):
+        connection.ensure_connection()
+        opened.append(connection.connection)
+
+    connect.enqueue(db, 1)
+    with working(connect):
+        assert jobs.states() == ["completed"]
+        assert not opened[0].closed
+    until(lambda: opened[0].closed)
+
+
 def test_async_jobs_get_over_a_broken_connection_of_django(db, queue, jobs):
     set_up_django(URL)
     from asgiref.sync import sync_to_async

@@ -4,6 +4,7 @@ import os
 
 NAME = os.environ.get("SHOP_DATABASE", "shop")  # a test gives its database to a worker by this
 DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", "NAME": NAME}}
+DATABASES["other"] = {**DATABASES["default"], "TEST": {"MIRROR": "default"}}
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 SECRET_KEY = "only for tests"
 ROOT_URLCONF = "shop.urls"
@@ -36,3 +37,7 @@ INSTALLED_APPS += ["jobq.django"]
 TASKS = {"default": {"BACKEND": "jobq.django.Backend"}}
 
 TASKS["default"] |= {"QUEUES": ["default", "billing"], "OPTIONS": {"keep_completed": "7 days"}}
+TASKS["default"]["OPTIONS"] |= {
+    "around_enqueue": ["shop.middleware.send_language"],
+    "around_job": ["shop.middleware.use_language"],
+}

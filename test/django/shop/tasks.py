@@ -1,9 +1,14 @@
 """The tasks of the project. The first two are the examples of doc/django.md."""
 
+import contextvars
 import pathlib
+import signal
+import threading
 
 import django
+from asgiref.local import Local
 from django.db import connection
+from django.utils import timezone, translation
 
 from shop.models import Order
 
@@ -44,6 +49,42 @@ def misbehave(kind):
     if kind == "exit":
         raise SystemExit(1)
     return "x" * 300_000 if kind == "large" else object()
+
+
+PLACES = (threading.local(), Local(), Local(thread_critical=True), connection)
+TENANT = contextvars.ContextVar("tenant", default=None)
+
+
+@task
+def enter_tenant(name):
+    """Leaves the name wherever applications keep a tenant."""
+    for place in PLACES:
+        place.tenant = name
+    TENANT.set(name)
+    translation.activate("de")
+    timezone.activate("Asia/Tokyo")
+
+
+@task
+def find_tenant():
+    names = {TENANT.get(), *(getattr(place, "tenant", None) for place in PLACES)}
+    return [
+        sorted(names - {None}),
+        translation.get_language(),
+        str(timezone.get_current_timezone()),
+    ]
+
+
+@task
+def query(sql):
+    with connection.cursor() as cursor:
+        cursor.execute(sql)
+        return cursor.fetchone()
+
+
+@task
+def takes_sigterm():
+    return signal.getsignal(signal.SIGTERM) != signal.SIG_DFL
 
 
 @task

@@ -1,4 +1,4 @@
-"""The backend for tasks, its worker, its mixin for tests and its pages in the admin site."""
+"""The backend for tasks, its worker, its functions for tests and its pages in the admin site."""
 
 import datetime
 import io
@@ -10,26 +10,28 @@ import subprocess
 import sys
 import tempfile
 import textwrap
+import warnings
 from unittest import mock
 
 import jobq
+from django.conf import settings
 from django.contrib.auth.models import User
 from django.core import checks
 from django.core.management import CommandError, call_command
-from django.db import connection, transaction
+from django.db import connection, connections, transaction
 from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_settings, tag
-from django.utils import timezone
-from jobq import _django_orm
+from django.utils import timezone, translation
 from jobq.django import JobError
 from jobq.django._handler import url_of
 from jobq.django._interface import TaskResultDoesNotExist
-from jobq.django.testing import TasksMixin
+from jobq.django.testing import reset_tasks, run_tasks
 
 from shop.models import Order
-from shop.tasks import charge, confirm, echo, misbehave, note_finish, second_try
+from shop.tasks import charge, confirm, echo, find_tenant, misbehave, note_finish, second_try
 from shop.tests import rows
 
 HERE = pathlib.Path(__file__).parent
+ERRORS = []
 logging.disable()
 
 
@@ -38,39 +40,59 @@ def reloaded(result):
     return result
 
 
-class ConfirmTest(TasksMixin, TestCase):
+def run_command(*options):
+    return subprocess.check_output(
+        [sys.executable, HERE.parent / "manage.py", "jobq_worker", *options],
+        env={**os.environ, "SHOP_DATABASE": connection.settings_dict["NAME"]},
+        text=True,
+        timeout=120,
+    )
+
+
+def with_options(**options):
+    return override_settings(TASKS={"default": {**settings.TASKS["default"], "OPTIONS": options}})
+
+
+def note_error(job):
+    try:
+        yield
+    except BaseException as error:
+        ERRORS.append(error)
+
+
+class ConfirmTest(TestCase):
     def test_confirm(self):
         result = confirm.enqueue("ada@example.org")
-        self.run_tasks()
+        run_tasks()
         result.refresh()
         self.assertEqual(result.return_value, "confirmed to ada@example.org")
 
 
-class ReportTest(TasksMixin, TestCase):
+class ReportTest(TestCase):
     def test_the_report_of_a_death_does_not_run_the_task(self):
         rows("SELECT jobq.alter_queue('default', dead_letter_queue => 'billing')")
         misbehave.enqueue("exit")
-        self.run_tasks()
+        run_tasks()
         found = rows("SELECT queue, attempt FROM jobq.jobs WHERE name ~ 'misbehave' ORDER BY queue")
         self.assertEqual(found, [("billing", 0), ("default", 1)])
 
 
-class RunTasks(TasksMixin):
+class RunTasks:
     """What holds both inside the transaction of a test and without one."""
 
     def test_values_come_back_unchanged(self):
         values = [{"bb": 1, "a": 2}, {"text": "1"}, "a\0b", 1e22, float("inf"), 2**70, [None]]
         results = [echo.enqueue(value) for value in values]
         self.assertEqual(results, [echo.get_result(result.id) for result in results])
-        self.run_tasks()
+        run_tasks()
         self.assertEqual(repr([reloaded(result).return_value for result in results]), repr(values))
         self.assertEqual(jobq.get_job(connection, int(results[-1].id)).payload["args"], [[None]])
 
     def test_each_attempt_is_in_the_result(self):
         result = second_try.enqueue()
-        self.run_tasks()
+        run_tasks()
         self.assertEqual((reloaded(result).status, result.attempts), ("READY", 1))
-        self.run_tasks(ahead="1 min")
+        run_tasks(ahead="1 min")
         self.assertEqual((reloaded(result).return_value, result.attempts), (0, 2))
         self.assertLess(result.started_at, result.last_attempted_at)
         self.assertIs(result.errors[0].exception_class, OSError)
@@ -79,25 +101,22 @@ class RunTasks(TasksMixin):
         )
 
     def test_a_middleware_sees_the_error_of_the_task(self):
-        errors = []
-
-        @jobq.around_job
-        def note(job):
-            try:
-                yield
-            except BaseException as error:
-                errors.append(error)
-
-        self.addCleanup(jobq.remove_middleware, note)
         charge.enqueue("ada@example.org", -1)
-        self.run_tasks()
-        self.assertEqual(repr(errors), "[ValueError('no refunds')]")
+        with with_options(around_job=[f"{__name__}.note_error"]):
+            run_tasks()
+        self.assertEqual(repr(ERRORS.pop()), "ValueError('no refunds')")
+
+    def test_middleware_passes_the_language_on(self):
+        with translation.override("fr"):
+            result = find_tenant.enqueue()
+        run_tasks()
+        self.assertEqual(reloaded(result).return_value[1], "fr")
 
     def test_a_task_that_misbehaves_fails_alone(self):
         results = [misbehave.enqueue(kind) for kind in ("sql", "exit", "large", "object")]
         ((other,),) = rows("SELECT jobq.enqueue('default', name => 'os.getpid')")
         last = echo.enqueue(1)
-        self.run_tasks()
+        run_tasks()
         classes = [reloaded(result).errors[0].exception_class.__name__ for result in results]
         self.assertEqual(classes, ["DataError", "SystemExit", "ValueError", "TypeError"])
         self.assertEqual({(result.status, result.attempts) for result in results}, {("FAILED", 1)})
@@ -106,9 +125,9 @@ class RunTasks(TasksMixin):
 
     def test_an_atomic_task_writes_once_and_its_group_goes_on(self):
         refund, payment = charge.enqueue("ada", -1), charge.enqueue("ada", euro=1)
-        self.run_tasks()
+        run_tasks()
         self.assertEqual(reloaded(payment).attempts, 0)
-        self.run_tasks(ahead="1 hour")
+        run_tasks(ahead="1 hour")
         self.assertEqual((reloaded(refund).status, refund.attempts), ("FAILED", 5))
         self.assertEqual((reloaded(payment).status, Order.objects.count()), ("SUCCESSFUL", 1))
         self.assertEqual(rows("SELECT * FROM jobq.verify()"), [])
@@ -117,10 +136,10 @@ class RunTasks(TasksMixin):
         tomorrow = timezone.now() + datetime.timedelta(days=1)
         later = echo.using(run_after=tomorrow, priority=100).enqueue(0)
         low, high = echo.using(priority=-1).enqueue(1), echo.using(priority=1).enqueue(2)
-        self.run_tasks()
+        run_tasks()
         self.assertLess(reloaded(high).started_at, reloaded(low).started_at)
         self.assertEqual(reloaded(later).status, "READY")
-        self.run_tasks(ahead="25 hours")
+        run_tasks(ahead="25 hours")
         self.assertEqual(echo.get_result(later.id).task, later.task)
         self.assertEqual(reloaded(later).status, "SUCCESSFUL")
 
@@ -166,6 +185,25 @@ class InTransaction(RunTasks, TestCase):
 class Committed(RunTasks, TransactionTestCase):
     available_apps = ("shop", "jobq.django")  # then a flush sends no signal
 
+    def tearDown(self):
+        reset_tasks()
+        self.assertEqual(rows("SELECT * FROM jobq.jobs WHERE queue <> 'ticks'"), [])
+
+
+class TwoDatabases(TransactionTestCase):
+    databases = ("default", "other")
+
+    def test_enqueue_warns_if_the_only_transaction_is_on_another_database(self):
+        self.addCleanup(connections["other"].close)
+        with warnings.catch_warnings(action="error"), transaction.atomic("other"):
+            with self.assertWarnsRegex(RuntimeWarning, "'default', outside .* 'other'") as caught:
+                confirm.enqueue("ada")
+            self.assertEqual(caught.filename, __file__)
+            with transaction.atomic():
+                confirm.enqueue("bob")
+            transaction.on_commit(lambda: confirm.enqueue("cy"), using="other")
+        self.assertEqual(rows("SELECT count(*) FROM jobq.jobs WHERE queue = 'default'"), [(3,)])
+
 
 class Flush(TransactionTestCase):
     def test_migrate_keeps_jobs_and_flush_deletes_them(self):
@@ -184,6 +222,14 @@ class Worker(TransactionTestCase):
         with self.assertRaisesMessage(CommandError, "'mial' is not in QUEUES"):
             call_command("jobq_worker", "--queue=mial")
 
+    def test_reload_leaves_the_start_to_the_reloader_of_django(self):
+        result = echo.enqueue(1)
+        with mock.patch("django.utils.autoreload.run_with_reloader", autospec=True) as reloader:
+            call_command("jobq_worker", "--reload", "--until-empty", verbosity=0)
+        self.assertEqual(reloaded(result).status, "READY")
+        reloader.call_args.args[0]()
+        self.assertEqual(reloaded(result).status, "SUCCESSFUL")
+
     def test_a_new_task_is_left_to_newer_workers(self):
         ((new,),) = rows("SELECT jobq.enqueue('default', name => 'shop.tasks.of_next_version')")
         known = echo.enqueue(1)
@@ -193,29 +239,23 @@ class Worker(TransactionTestCase):
 
     @tag("slow")
     def test_the_command_runs_tasks_and_sends_task_finished_last(self):
-        self.assertRegex(self.run_command("--queue=default=1"), r"state=FAILED\nTraceback")
+        self.assertRegex(self.run_two_tasks("--queue=default=1"), r"state=FAILED\nTraceback")
 
     @tag("slow")
     def test_the_same_in_child_processes(self):
-        self.run_command("--processes=1")
+        self.run_two_tasks("--processes=1")
 
-    def run_command(self, option):
+    def run_two_tasks(self, option):
         with tempfile.NamedTemporaryFile("r") as note:
             failed, noted = misbehave.enqueue("sql"), note_finish.enqueue(note.name)
-            options = ["--max-jobs=2", "--name=w", option]
-            output = subprocess.check_output(
-                [sys.executable, HERE.parent / "manage.py", "jobq_worker", *options],
-                env={**os.environ, "SHOP_DATABASE": connection.settings_dict["NAME"]},
-                text=True,
-                timeout=120,
-            )
+            output = run_command("--max-jobs=2", "--name=w", option)
             self.assertEqual(note.read(), "SUCCESSFUL")
         self.assertEqual((reloaded(failed).status, failed.worker_ids), ("FAILED", ["w"]))
         self.assertIn(f"Task id={noted.id} path=shop.tasks.note_finish state=SUCCESSFUL", output)
         return output
 
 
-class Admin(TasksMixin, TestCase):
+class Admin(TestCase):
     def test_the_pages_need_the_permission(self):
         self.client.force_login(User.objects.create(username="staff", is_staff=True))
         for page in ("", f"{echo.enqueue(1).id}/"):
@@ -224,7 +264,7 @@ class Admin(TasksMixin, TestCase):
     def test_the_pages_show_jobs_and_change_nothing(self):
         self.client.force_login(User.objects.create_superuser("root"))
         dead = misbehave.enqueue("sql")
-        self.run_tasks()
+        run_tasks()
         last = [echo.enqueue("<b>") for _ in range(51)][-1]
         self.assertContains(self.client.get("/admin/"), "/admin/jobq/job/")
         first = self.client.get("/admin/jobq/job/?queue=default")
@@ -254,23 +294,21 @@ class Admin(TasksMixin, TestCase):
 
 class Setup(SimpleTestCase):
     def test_a_wrong_option_is_an_error_of_the_checks(self):
-        backend = {"BACKEND": "jobq.django.Backend", "OPTIONS": {"keep": "1 day"}}
-        with override_settings(TASKS={"default": backend}):
+        with with_options(keep="1 day"):
             self.assertIn("jobq.E003", [message.id for message in checks.run_checks()])
+
+    def test_so_is_wrong_middleware(self):
+        for wrong in (["no.module"], ["os.no_name"], ["os.sep"], [note_error], "os.getpid"):
+            with self.subTest(wrong), with_options(around_job=wrong, around_enqueue=wrong):
+                self.assertEqual([message.id for message in checks.run_checks()], ["jobq.E004"] * 2)
 
     def test_the_worker_gets_options_that_are_paths(self):
         with mock.patch.dict(connection.settings_dict["OPTIONS"], sslrootcert=pathlib.Path("/ca")):
             self.assertIn("sslrootcert=/ca", url_of("default"))
 
-    def test_a_child_process_forgets_the_pools(self):
-        with mock.patch.dict(connection._connection_pools, other=None) as pools:
-            with mock.patch.object(_django_orm, "close"):
-                _django_orm.forget()
-            self.assertEqual(pools, {})
-
     def test_the_examples_of_the_manual_are_in_this_project(self):
         manual = (HERE.parents[2] / "doc/django.md").read_text()
-        project = "".join(path.read_text() for path in HERE.glob("*.py"))
+        project = "".join(path.read_text() for path in HERE.parent.rglob("*.py"))
         for example in re.findall(r"^```python\n(.*?)^```", manual, re.S | re.M):
             for part in example.split("\n\n\n"):
                 self.assertTrue(part in project or textwrap.indent(part, "    ") in project, part)

@@ -11,6 +11,7 @@ import concurrent.futures
 import contextlib
 import contextvars
 import fcntl
+import functools
 import itertools
 import math
 import os
@@ -95,7 +96,8 @@ class _Child:
         threading.Thread(target=_runner.run_forever, args=[self._loop], daemon=True).start()
         threading.Thread(target=self._listen, daemon=True).start()
         while (run := self._runs.get()) is not None:
-            outcome = contextvars.Context().run(self._perform, run)
+            isolate = run.definition.isolate or contextvars.Context().run
+            outcome = isolate(functools.partial(self._perform, run))
             _flush()
             too_large = self._max_memory is not None and resident_bytes() > self._max_memory
             self._current = None

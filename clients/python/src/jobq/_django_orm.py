@@ -8,38 +8,45 @@ from __future__ import annotations
 import contextlib
 import sys
 from collections.abc import AsyncIterator
-from typing import Any
 
 
 def in_use() -> bool:
+    """Whether this process can have connections of Django.
+
+    These are global, so the application passes nothing that would tell. To import Django for the
+    answer would slow down each program that merely has it installed.
+    """
     return "django.db" in sys.modules and bool(sys.modules["django.conf"].settings.configured)
 
 
 def clean() -> None:
     """Closes the connections of this thread that are broken or too old."""
-    db: Any = sys.modules["django.db"]
+    import django.db
+
     with contextlib.suppress(Exception):  # the outcome of the job does not depend on it
-        db.reset_queries()
-        db.close_old_connections()
+        django.db.reset_queries()
+        django.db.close_old_connections()
 
 
 def close() -> None:
     """Closes all connections of this thread."""
+    import django.db
+
     with contextlib.suppress(Exception):
-        sys.modules["django.db"].connections.close_all()
+        django.db.connections.close_all()
 
 
 @contextlib.asynccontextmanager
 async def own_thread() -> AsyncIterator[None]:
     """Gives the queries of an `async def` a thread and connections of their own, as under ASGI.
 
-    The thread starts with the first query. Without it, all jobs would share one connection, which
-    none of them could close while the others use it.
+    Without it, all jobs would share one connection, which none of them could close while the others
+    use it.
     """
-    sync: Any = sys.modules["asgiref.sync"]
-    async with sync.ThreadSensitiveContext() as context:
+    from asgiref.sync import ThreadSensitiveContext, sync_to_async
+
+    async with ThreadSensitiveContext():
         try:
             yield
         finally:
-            if context in sync.SyncToAsync.context_to_thread_executor:
-                await sync.sync_to_async(close)()
+            await sync_to_async(close)()

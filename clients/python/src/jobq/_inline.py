@@ -7,6 +7,7 @@ import concurrent.futures
 import contextlib
 import contextvars
 import copy
+import functools
 import json
 import math
 import threading
@@ -139,13 +140,16 @@ class _Inline:
                 unknown.append(run)
                 continue
             run.definition, ran = definition, True
-            perform = self._run_isolated if self._in_transaction else self._run
-            self._tell(run, contextvars.Context().run(perform, run))
-            if run.definition.after is not None:
-                run.definition.after(run)
+            isolate = definition.isolate or contextvars.Context().run
+            isolate(functools.partial(self._perform, run))
         for run in unknown:
             self._ask(_PUT_OFF, str(run.id), run.token, end)
         return ran
+
+    def _perform(self, run: Run) -> None:
+        self._tell(run, self._run_isolated(run) if self._in_transaction else self._run(run))
+        if run.definition.after is not None:
+            run.definition.after(run)
 
     def _run(self, run: Run) -> Outcome | None:
         if not run.definition.is_async:
@@ -169,7 +173,9 @@ class _Inline:
                 self._ask("RELEASE jobq_job")
                 return outcome
         if self._is_django:
-            self._db.needs_rollback = False
+            from django.db import transaction
+
+            transaction.set_rollback(False, self._db.alias)
         self._ask("ROLLBACK TO jobq_job")
         self._ask("RELEASE jobq_job")
         return outcome

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import collections
+import functools
 import logging
 import math
 import queue
@@ -22,7 +23,7 @@ import weakref
 from collections.abc import Iterable, Sequence
 from contextvars import Context
 
-from . import _runner
+from . import _django_orm, _runner
 from ._chunk import Chunk
 from ._outcome import COMMITTED, Complete, Fail, Outcome, Release
 from ._results import Results
@@ -196,7 +197,7 @@ class Slots:
         if run.reason is None:
             self._set_alarm(run.limit())
             run.outcome = await _runner.in_loop(run)
-        self._start_from_loop(self._end(run))
+        self._start_from_loop(self._end(run, self._pass_on(run)))
 
     def _start_from_loop(self, run: Run | None) -> None:
         if run is None:
@@ -220,22 +221,32 @@ class Slots:
             threading.Thread(target=self._run_thread, name="jobq handler", daemon=True).start()
 
     def _run_thread(self) -> None:
-        assert self.loop is not None
         while (run := self._inbox.get()) is not None:
             follower: Run | None = run
             while follower is not None:
                 run = follower
                 run.started = time.monotonic()
-                if run.reason is None:
-                    if (limit := run.limit()) < self._alarm:
-                        self._in_loop(self._set_alarm, limit)
-                    run.outcome = Context().run(self.in_thread, run, self.loop)
-                follower = self._end(run)
+                if (isolate := run.definition.isolate) is None:
+                    continues = Context().run(self._perform, run)
+                else:
+                    continues = isolate(functools.partial(self._perform, run))
+                follower = self._end(run, continues)
                 if follower is not None and follower.definition.is_async:
                     self._in_loop(self._start_from_loop, follower)
                     follower = None
             with self._lock:
                 self._idle_threads += 1
+        if _django_orm.in_use():
+            _django_orm.close()
+
+    def _perform(self, run: Run) -> bool:
+        """Runs the handler in this thread. Returns what `_pass_on` returns."""
+        assert self.loop is not None
+        if run.reason is None:
+            if (limit := run.limit()) < self._alarm:
+                self._in_loop(self._set_alarm, limit)
+            run.outcome = self.in_thread(run, self.loop)
+        return self._pass_on(run)
 
     def _set_alarm(self, limit: float) -> None:
         """One timer serves all jobs, because most of them end long before their limits."""
@@ -329,9 +340,8 @@ class Slots:
 
     # Jobs end
 
-    def _end(self, run: Run) -> Run | None:
-        """Passes on the outcome, and returns the job that gets the slot."""
-        continues = self._pass_on(run)
+    def _end(self, run: Run, continues: bool) -> Run | None:
+        """Returns the job that gets the slot. `continues` is the answer of `_pass_on`."""
         follower = run.successor
         late = follower is not None and time.monotonic() > follower.follow_by
         if follower and (self.stopping or late or not continues or follower.outcome is not None):

@@ -5,18 +5,19 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import re
+import warnings
 from collections.abc import Callable, Iterator
 from typing import Any
 
 from django.apps import apps
 from django.conf import settings
 from django.core import checks
-from django.core.exceptions import SuspiciousOperation
+from django.core.exceptions import ImproperlyConfigured, SuspiciousOperation
 from django.db import DEFAULT_DB_ALIAS, connections
 from django.utils import timezone
 from django.utils.module_loading import import_string
 
-from .. import _payload
+from .. import _middleware, _payload
 from .._client import JobInfo, QueueOptions, get_job
 from .._definition import Definition
 from .._producer import Key
@@ -27,6 +28,7 @@ from ._interface import TaskResult, TaskResultStatus, normalize_json
 USUAL_PRIORITY = 1000  # in jobq, where a smaller number starts first
 # Django does not retry, and its users do not expect that a failed task stops others.
 QUEUE_DEFAULTS = {"max_attempts": 1, "on_dead": "skip"}
+MIDDLEWARE = ("around_job", "around_enqueue")
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,7 +65,11 @@ def _status(job: JobInfo) -> TaskResultStatus:
 
 
 class Backend(_interface.BaseTaskBackend):
-    """OPTIONS has `database`, an alias of DATABASES, and options of `jobq.create_queue`."""
+    """The backend for the setting TASKS.
+
+    OPTIONS has `database`, an alias of DATABASES, the lists `around_job` and `around_enqueue` with
+    dotted paths of middleware, and options of `jobq.create_queue`.
+    """
 
     task_class = Task
     supports_async_task = True
@@ -75,7 +81,25 @@ class Backend(_interface.BaseTaskBackend):
         super().__init__(alias, params)
         self.queue_options = dict(self.options)
         self.database: str = self.queue_options.pop("database", DEFAULT_DB_ALIAS)
+        self._middleware = {option: self.queue_options.pop(option, []) for option in MIDDLEWARE}
         self.new_queue_options: Any = {**QUEUE_DEFAULTS, **self.queue_options}
+
+    def middleware(self, option: str) -> list[Any]:
+        """Imports the functions of an option of MIDDLEWARE, or raises ImproperlyConfigured.
+
+        That happens late, because their modules may define tasks, which need the backend.
+        """
+        name, paths = f"{option} of TASKS[{self.alias!r}]", self._middleware[option]
+        if not isinstance(paths, list | tuple) or not all(isinstance(one, str) for one in paths):
+            raise ImproperlyConfigured(f"{name} must be a list of dotted paths.")
+        functions = []
+        for path in paths:
+            try:
+                functions.append(import_string(path))
+                _middleware.check(functions[-1])
+            except (ImportError, TypeError) as error:
+                raise ImproperlyConfigured(f"{name} cannot use {path!r}: {error}") from error
+        return functions
 
     def validate_task(self, task: Task) -> None:
         super().validate_task(task)
@@ -87,6 +111,7 @@ class Backend(_interface.BaseTaskBackend):
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
         """Adds a job in the current transaction of the database."""
         self.validate_task(task)
+        self._warn_of_other_transaction(task)
         now = timezone.now()
         call = normalize_json({"args": args, "kwargs": kwargs})
         # A job forgets its run_at when it starts.
@@ -101,7 +126,12 @@ class Backend(_interface.BaseTaskBackend):
         for name in ("group_key", "unique_key"):
             if key := getattr(task, name, None):
                 options[name] = key(*args, **kwargs)
-        job: Definition[Any] = Definition(lambda payload: None, task.queue_name, task.module_path)
+        job: Definition[Any] = Definition(
+            lambda payload: None,
+            task.queue_name,
+            task.module_path,
+            around_enqueue=self.middleware("around_enqueue"),
+        )
         job.queue_options = self.new_queue_options
         job_id = job.enqueue(connections[self.database], _payload.pack(call), **options)
         if options.get("unique_key") is not None:  # the id can be that of an earlier job
@@ -122,6 +152,19 @@ class Backend(_interface.BaseTaskBackend):
             )
         _interface.signals.task_enqueued.send(type(self), task_result=result)
         return result
+
+    def _warn_of_other_transaction(self, task: Task) -> None:
+        """The caller probably expects that a rollback of that transaction removes the task."""
+        opened = (db for db in connections.all(initialized_only=True) if db.connection is not None)
+        other = next((db.alias for db in opened if not db.get_autocommit()), None)
+        if other is not None and connections[self.database].get_autocommit():
+            warnings.warn(
+                f"{task.module_path} is enqueued at once in the database {self.database!r}, outside"
+                f" of the open transaction of {other!r}. Enqueue it in transaction.on_commit(...,"
+                f" using={other!r}), or use a backend whose option database is {other!r}.",
+                RuntimeWarning,
+                stacklevel=4,  # the caller of Task.enqueue
+            )
 
     def get_result(self, result_id: str) -> TaskResult:
         is_id = re.fullmatch(r"[1-9][0-9]{0,18}", str(result_id)) and int(result_id) < 2**63
@@ -164,6 +207,7 @@ class Backend(_interface.BaseTaskBackend):
             errors=[_stored.task_error(text) for text in errors],
             worker_ids=[worker or "" for worker, _ in attempts],
         )
+        # Django gives a backend no other way to set the return value. Its own backends do the same.
         object.__setattr__(result, "_return_value", _payload.unpack(job.result))
         return result
 
@@ -178,8 +222,13 @@ class Backend(_interface.BaseTaskBackend):
             yield checks.Error(message, id="jobq.E002")
         known = QueueOptions.__annotations__.keys() - {"on_conflict"}
         for option in self.queue_options.keys() - known:
-            hint = f"The options are database, {', '.join(sorted(known))}."
+            hint = f"The options are {', '.join(['database', *MIDDLEWARE, *sorted(known)])}."
             yield checks.Error(f"{name} has no option {option!r}.", hint=hint, id="jobq.E003")
+        for option in MIDDLEWARE:
+            try:
+                self.middleware(option)
+            except ImproperlyConfigured as error:
+                yield checks.Error(str(error), id="jobq.E004")
 
 
 def backends_of(database: str) -> list[Backend]:

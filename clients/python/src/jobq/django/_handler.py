@@ -7,6 +7,7 @@ import contextlib
 import functools
 import json
 import logging
+from collections.abc import Callable
 from typing import Any
 
 from django.db import connections, transaction
@@ -42,13 +43,16 @@ def url_of(database: str) -> str:
     return make_conninfo(**given)
 
 
-def handler_of(backend: Backend, release_unknown: bool = False) -> Definition[Any]:
-    """The definition for all jobs in the queues of the backend.
+def handler_of(
+    backend: Backend, isolate: Callable[[Callable[[], Any]], Any], release_unknown: bool = False
+) -> Definition[Any]:
+    """The definition for all jobs in the queues of the backend. `isolate` is of _isolation.py.
 
     A job whose task cannot be imported fails. With `release_unknown` it is left to other workers,
     which may have newer code.
     """
-    handler: Definition[Any] = Definition(lambda payload: None, "*", "*")
+    around = backend.middleware("around_job")
+    handler: Definition[Any] = Definition(lambda payload: None, "*", "*", around_job=around)
     logged: set[str | None] = set()
 
     def choose(run: Run) -> Definition[Any]:
@@ -67,13 +71,14 @@ def handler_of(backend: Backend, release_unknown: bool = False) -> Definition[An
         with contextlib.suppress(Discard):
             _Attempt(backend, run).finished(run)
 
+    handler.isolate = isolate
     handler.choose = choose
     handler.after = after
     return handler
 
 
 class _Attempt:
-    """One run of a task, in a thread of the worker."""
+    """One run of a task, in the thread that it has for itself."""
 
     def __init__(self, backend: Backend, run: Run) -> None:
         self._backend = backend

@@ -1,4 +1,8 @@
-"""The interface of tasks: `django.tasks` from Django 6 on, and the package django-tasks before."""
+"""The interface of tasks: `django.tasks` from Django 6 on, and the package django-tasks before.
+
+Django does not document `normalize_json`, but only that function tells which values its results
+accept.
+"""
 
 from typing import TYPE_CHECKING
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from django.apps import AppConfig
+from django.conf import settings
 from django.db import DatabaseError, connections, transaction
-from django.db.migrations.loader import MigrationLoader
 from django.db.models.signals import post_migrate
 
 from .. import _drivers
@@ -57,7 +57,8 @@ def reset(connection: Any) -> None:
 def _after_migrate(using: str, **details: Any) -> None:
     connection = connections[using]
     backends = backends_of(using)
-    if MigrationLoader.migrations_module("jobq")[0] is None:  # tests can turn migrations off
+    modules = settings.MIGRATION_MODULES  # tests can turn migrations off, with an object of theirs
+    if "jobq" in modules and modules["jobq"] is None:
         create_extension(connection)
     if not backends or not _has_jobq(connection):
         return

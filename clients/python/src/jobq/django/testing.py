@@ -1,36 +1,36 @@
-"""A mixin for TestCase and TransactionTestCase. The database must be marked as a test for jobq."""
+"""Functions for tests, with unittest or pytest. The database must be marked as a test for jobq."""
 
 from __future__ import annotations
 
-from typing import Any
-
 from django.db import connections
-from django.test import TestCase
 
 from .._inline import run_inline
 from .._text import Interval
 from ._handler import handler_of
 from ._interface import task_backends
+from ._isolation import with_connections_of_caller
 from .apps import reset
 
+__all__ = ["reset_tasks", "run_tasks"]
 
-class TasksMixin:
-    """Runs tasks in the thread and the transaction of the test, and leaves no job to the next."""
 
-    task_backend = "default"
+def run_tasks(ahead: Interval | None = None, *, backend: str = "default") -> None:
+    """Runs all tasks that are ready, and those that they enqueue, one after the other.
 
-    def run_tasks(self, ahead: Interval | None = None) -> None:
-        """Runs all tasks that are ready, and those that they enqueue, one after the other.
+    As in a worker, each task has a thread of its own. But it uses the connections of the test, and
+    so its transaction. The error of a task is in its result.
 
-        With `ahead`, it moves the clock of jobq forward by this time, and runs what becomes due.
-        The error of a task is in its result.
-        """
-        backend = task_backends[self.task_backend]
-        queues = sorted(backend.queues) or ["*"]
-        run_inline(connections[backend.database], {("*", "*"): handler_of(backend)}, queues, ahead)
+    With `ahead`, it moves the clock of jobq forward by this time, and runs what becomes due.
+    """
+    chosen = task_backends[backend]
+    handlers = {("*", "*"): handler_of(chosen, with_connections_of_caller)}
+    run_inline(connections[chosen.database], handlers, sorted(chosen.queues) or ["*"], ahead)
 
-    def run(self: Any, result: Any = None) -> Any:
-        # A TestCase rolls its jobs back. The others do not always flush with a signal.
-        if not isinstance(self, TestCase):
-            self.addCleanup(lambda: reset(connections[task_backends[self.task_backend].database]))
-        return super().run(result)  # type: ignore[misc]
+
+def reset_tasks(*, backend: str = "default") -> None:
+    """Deletes all jobs in the database of the backend, and sets the clock of jobq back.
+
+    Django's flush after a test does the same, except with `available_apps` or
+    `serialized_rollback`.
+    """
+    reset(connections[task_backends[backend].database])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import functools
 import logging
 import sys
@@ -17,10 +18,12 @@ from django.utils import autoreload
 
 from jobq.__main__ import add_worker_arguments, run_command, worker_options
 from jobq._definition import Definition
+from jobq._pools import Pool
 from jobq._worker import Worker
 from jobq.django._backend import Backend
 from jobq.django._handler import handler_of, url_of
 from jobq.django._interface import signals, task_backends
+from jobq.django._isolation import Threads
 
 
 def _backend(alias: str) -> str:
@@ -73,9 +76,23 @@ def _prepare_child(names: dict[str, str], verbosity: int) -> None:
     _show_logs(verbosity, sys.stdout)
 
 
-def _handler(alias: str, release_unknown: bool) -> Definition[Any]:
-    """The worker calls this, and so does each of its child processes."""
-    return handler_of(task_backends[alias], release_unknown)
+def _handler_of_child(alias: str, release_unknown: bool) -> Definition[Any]:
+    """The connections of a child process end with it."""
+    return handler_of(task_backends[alias], Threads().run, release_unknown)
+
+
+def _with_pools() -> list[Any]:
+    """The connections that have the option "pool"."""
+    return [db for db in connections.all() if db.vendor == "postgresql" and db.pool is not None]
+
+
+def _smallest_pool() -> Pool | None:
+    """A task can use any database."""
+    pools = (
+        Pool(db.alias, db.pool.max_size, f"max_size of the pool in DATABASES[{db.alias!r}]")
+        for db in _with_pools()
+    )
+    return min(pools, key=lambda pool: pool.size, default=None)
 
 
 class Command(BaseCommand):
@@ -100,16 +117,24 @@ class Command(BaseCommand):
         prepare_child = functools.partial(_prepare_child, names, parsed["verbosity"])
 
         def work() -> None:
-            origin = functools.partial(_handler, backend.alias, not options.get("until_empty"))
-            handler = origin()
-            handler.origin = origin
-            worker = Worker(lambda: url_of(backend.database), jobs=[handler], **options)
-            run_command(worker, prepare_child)
+            release_unknown = not options.get("until_empty")
+            with contextlib.ExitStack() as at_end:
+                for db in _with_pools():
+                    if db.pool.closed:  # else the caller of the command uses it, too
+                        at_end.callback(db.close_pool)
+                threads = at_end.enter_context(contextlib.closing(Threads()))
+                handler = handler_of(backend, threads.run, release_unknown)
+                handler.pool = _smallest_pool()
+                handler.origin = functools.partial(
+                    _handler_of_child, backend.alias, release_unknown
+                )
+                worker = Worker(lambda: url_of(backend.database), jobs=[handler], **options)
+                run_command(worker, prepare_child)
 
         for connection in connections.all(initialized_only=True):
             if not connection.in_atomic_block:
                 connection.close()  # the checks may have opened it, and tasks have their own
         if parsed["reload"]:
-            autoreload.run_with_reloader(work)
+            autoreload.run_with_reloader(work)  # Django documents no way to use its reloader
         else:
             work()

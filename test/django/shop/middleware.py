@@ -1,0 +1,15 @@
+"""The middleware of doc/django.md."""
+
+from django.conf import settings
+from django.utils import translation
+
+
+def send_language(jobs):
+    for job in jobs:
+        job.headers["language"] = translation.get_language()
+    yield
+
+
+def use_language(job):
+    with translation.override(job.headers.get("language", settings.LANGUAGE_CODE)):
+        yield

@@ -1,0 +1,148 @@
+"""What tasks and their worker leave behind: in threads, sessions, pools and signal handlers."""
+
+import concurrent.futures
+import contextlib
+import io
+import logging
+import signal
+from unittest import mock
+
+from django.core.management import call_command
+from django.db import connection
+from django.db.backends.signals import connection_created
+from django.test import TransactionTestCase, tag
+from django.utils import translation
+from jobq.django.testing import run_tasks
+
+from shop.tasks import PLACES, TENANT, enter_tenant, find_tenant, query, takes_sigterm
+from shop.test_tasks import reloaded, run_command, with_options
+
+NO_TENANT = [[], "en-us", "America/Chicago"]
+PID = "SELECT pg_backend_pid()"
+
+
+def work(*options):
+    call_command("jobq_worker", "--until-empty", *options, verbosity=0)
+
+
+def answers(*statements):
+    """Runs a task for each statement, one after the other. None stands for a failure."""
+    results = [query.enqueue(sql) for sql in statements]
+    work("--queue=default=1")
+    return [
+        one.return_value if one.status == "SUCCESSFUL" else None for one in map(reloaded, results)
+    ]
+
+
+@contextlib.contextmanager
+def database(**settings):
+    connection.close()
+    with mock.patch.dict(connection.settings_dict, settings):
+        try:
+            yield
+        finally:
+            connection.close()
+            connection.close_pool()
+
+
+class Context(TransactionTestCase):
+    def setUp(self):
+        self.enterContext(with_options())  # the middleware would hide the language
+
+    def tenant_after(self, run):
+        enter_tenant.enqueue("acme")
+        result = find_tenant.enqueue()
+        self.addCleanup(TENANT.reset, TENANT.set("of the start"))
+        with translation.override("fr"):
+            run()
+        return reloaded(result).return_value
+
+    def test_a_task_has_no_tenant_of_another_or_of_the_start(self):
+        with database(CONN_MAX_AGE=600):
+            self.assertEqual(self.tenant_after(lambda: work("--queue=default=1")), NO_TENANT)
+
+    @tag("slow")
+    def test_the_same_in_a_child_process(self):
+        found = self.tenant_after(lambda: run_command("--until-empty", "--processes=1"))
+        self.assertEqual(found, NO_TENANT)
+
+    def test_the_same_in_tests_but_for_the_shared_connection(self):
+        with mock.patch("shop.tasks.PLACES", PLACES[:-1]):
+            self.assertEqual(self.tenant_after(run_tasks), NO_TENANT)
+
+    def test_the_command_takes_signals_only_in_the_main_thread(self):
+        self.addCleanup(
+            signal.signal, signal.SIGTERM, signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        )
+        in_main = takes_sigterm.enqueue()
+        work()
+        in_other = takes_sigterm.enqueue()
+        with concurrent.futures.ThreadPoolExecutor() as executor:
+            executor.submit(work).result()
+        self.assertEqual([reloaded(one).return_value for one in (in_main, in_other)], [True, False])
+
+
+class Persistent(TransactionTestCase):
+    def setUp(self):
+        self.enterContext(database(CONN_MAX_AGE=600))
+
+    def test_a_connection_is_kept_without_its_state_until_the_end(self):
+        state = (
+            "SELECT pg_backend_pid(), current_user, current_setting('search_path'),"
+            " current_setting('TimeZone'), to_regclass('pg_temp.t'),"
+            " (SELECT count(*) FROM pg_prepared_statements),"
+            " (SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid() AND objid = 7)"
+        )
+        change = (
+            "SELECT pg_advisory_lock(7); CREATE TEMP TABLE t (); PREPARE p AS SELECT;"
+            " SET search_path = acme; SET TimeZone = 'Asia/Tokyo'; SET ROLE support"
+        )
+        opened = []
+
+        def note(connection, **details):
+            opened.append(connection.connection)
+
+        connection.ensure_connection()
+        connection_created.connect(note)
+        self.addCleanup(connection_created.disconnect, note)
+        before, changed, after = answers(state, change, state)
+        self.assertIsNotNone(changed)
+        self.assertEqual(before, after)
+        self.assertEqual([one.closed for one in opened[:3]], [True] * 3)
+
+    def test_a_connection_that_is_broken_or_in_use_is_replaced(self):
+        kill = "SELECT pg_terminate_backend(pg_backend_pid())"
+        cursor = f"{PID}; DECLARE c CURSOR WITH HOLD FOR SELECT"
+        first, _, *others = answers(PID, kill, f"{PID}; BEGIN", cursor, PID)
+        self.assertEqual(len({pid for (pid,) in (first, *others)}), 4)
+
+    def test_so_is_one_that_is_too_old(self):
+        with database(CONN_MAX_AGE=1e-6):
+            self.assertNotEqual(*answers(PID, PID))
+
+
+class Pool(TransactionTestCase):
+    def setUp(self):
+        self.enterContext(database(OPTIONS={"pool": {"min_size": 1, "max_size": 4}}))
+
+    def warnings_of(self, *options):
+        logging.disable(logging.NOTSET)
+        self.addCleanup(logging.disable)
+        call_command("jobq_worker", "--until-empty", *options, stdout=(output := io.StringIO()))
+        return [line for line in output.getvalue().splitlines() if "pool" in line]
+
+    def test_the_queues_share_the_pool_by_default(self):
+        self.assertEqual(self.warnings_of(), [])
+        self.assertEqual(self.warnings_of("--queue=default"), [])
+
+    def test_more_slots_cause_a_warning(self):
+        (warning,) = self.warnings_of("--queue=default=3", "--queue=billing=2")
+        self.assertRegex(warning, "5 .* 4 .*max_size")
+
+    def test_the_worker_closes_a_pool_that_it_has_opened(self):
+        result = query.enqueue("SELECT 1")
+        connection.close()
+        connection.close_pool()
+        work()
+        self.assertTrue(connection.pool.closed)
+        self.assertEqual(reloaded(result).return_value, [1])
