@@ -6,6 +6,7 @@ import time
 
 import jobq.celery
 import psycopg
+from celery import chord
 from celery.exceptions import Reject
 from kombu import Exchange, Queue
 from kombu.common import Broadcast
@@ -81,4 +82,6 @@ def continued(self, how):
     if self.request.retries == 2:
         return 3
     with psycopg.connect("dbname=shop") as db, jobq.celery.using(db):
-        raise self.retry(countdown=0.01) if how == "retry" else self.replace(add.s(1, 2))
+        if how == "retry":
+            raise self.retry(countdown=0.01)
+        raise self.replace(chord([add.s(1, 2)], total.s()) if how == "chord" else add.s(1, 2))

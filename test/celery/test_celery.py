@@ -5,6 +5,7 @@ import os
 import signal
 import subprocess
 import sys
+import types
 
 import jobq.celery
 import kombu
@@ -13,8 +14,9 @@ import pytest
 import shop
 import sqlalchemy.orm
 import tasks
-from celery import Celery, chain, chord
+from celery import Celery, chain, chord, signals
 from celery.exceptions import TaskRevokedError
+from celery.worker.consumer.mingle import Mingle
 from conftest import LIMIT, as_superuser, kill, sql, until
 from jobq.celery import _bindings
 from kombu.exceptions import ChannelError
@@ -143,6 +145,57 @@ def test_beat(start):
     kill(beat)
 
 
+def test_a_worker_mingles():
+    signals.worker_init.send(None)
+    assert Mingle(types.SimpleNamespace(app=app)).enabled
+
+
+# Settings
+
+
+def test_the_settings_of_other_brokers_are_refused():
+    def send(**settings):
+        with Celery(broker=URL, set_as_current=False, changes=settings) as other:
+            other.send_task("tasks.add", queue="refused")
+
+    options = {"priority_steps": [0, 9], "max_retries": 1, "sep": ":"}
+    with pytest.raises(TypeError, match=r"know priority_steps, sep in .* are queue_settings and"):
+        send(broker_transport_options=options)
+    with pytest.raises(TypeError, match="queue_settings has no option leese"):
+        send(broker_transport_options={"queue_settings": {"leese": "1 s"}})
+    with pytest.raises(TypeError, match="sslmode"):
+        send(broker_use_ssl={"ssl_ca_certs": "ca.pem"})
+    assert "refused" not in queues()
+
+
+def test_the_options_of_kombu_work():
+    retries = []
+    options = {"max_retries": 2, "interval_start": 0, "interval_step": 0, "polling_interval": 1}
+    options["errback"] = lambda error, pause: retries.append(pause)
+    with pytest.raises(kombu.exceptions.OperationalError):
+        _ = kombu.Connection("jobq://shop@/missing", transport_options=options).default_channel
+    assert retries == [0, 0]
+    with kombu.Connection(URL) as connection:
+        policy = {"max_retries": 1, "retry_errors": (OSError,)}  # kombu adds it to the options
+        connection.Producer().publish("", routing_key="nowhere", retry=True, retry_policy=policy)
+        with connection.clone() as clone:
+            clone.connect()
+
+
+@pytest.mark.parametrize(("low_first", "first"), [(None, 9), (False, 9), (True, 0)])
+def test_a_priority_warns_unless_its_order_is_chosen(low_first, first, caplog):
+    options = {} if low_first is None else {"low_priority_first": low_first}
+    with kombu.Connection(URL, transport_options=options) as connection:
+        queue = connection.SimpleQueue("ranked")
+        for priority in (3, 9, 0):
+            queue.put(priority, priority=priority)
+        message = queue.get_nowait()
+        assert (message.payload, queue.clear()) == (first, 2)
+        message.ack()
+        until(lambda: sql("SELECT FROM jobq.queues WHERE queue = 'ranked' AND active = 0"))
+    assert caplog.text.count("set low_priority_first") == (low_first is None)
+
+
 # Transactions
 
 
@@ -166,7 +219,7 @@ def test_a_session_of_sqlalchemy_sends_a_first_task_with_a_countdown():
         assert jobs(result) == expected
 
 
-@pytest.mark.parametrize("how", ["retry", "replace"])
+@pytest.mark.parametrize("how", ["retry", "replace", "chord"])
 def test_what_continues_a_task_is_not_rolled_back(how):
     assert value(tasks.continued.delay(how)) == 3
 
@@ -292,6 +345,64 @@ def test_a_cold_shutdown_returns_tasks_at_once_and_a_warm_one_waits(start):
     tasks.mark("stop go")
     assert worker.wait(LIMIT) == 0
     assert jobs(running) == [("completed",)]
+
+
+def test_leases_are_extended_while_a_greenlet_blocks():
+    """One job is delivered before the program blocks, and one is claimed while it does."""
+    program = """if True:
+        import sys
+        from gevent import monkey
+        url, when = sys.argv[1:]
+        if when == "patch-early":
+            monkey.patch_all()
+        import jobq.celery, kombu
+        if when == "patch-late":
+            monkey.patch_all()
+        connection = kombu.Connection(url)
+        queue = connection.SimpleQueue(when)
+        queue.put("first")
+        first = queue.get()
+        print(flush=True)
+        sys.stdin.read()  # gevent does not patch it
+        first.ack()
+        queue.get().ack()
+        if when != "patch-early":  # else the exit has to end the threads
+            connection.close()
+        """
+    programs = {}
+    for when in ("patch-early", "patch-late"):
+        set_lease(when, "6 s")
+        command = [sys.executable, "-c", program, URL, when]
+        programs[when] = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    ours = "FROM jobq.jobs WHERE queue ~ '^patch-'"
+    try:
+        for process in programs.values():
+            assert process.stdout.readline()
+        sql(f"SELECT jobq.enqueue(queue, payload) FROM (SELECT * {ours} OFFSET 0) job")
+        until(lambda: len(sql(f"SELECT {ours} AND lease_expires_at > started_at + '7 s'")) == 4)
+        for process in programs.values():
+            process.stdin.close()
+        assert [process.wait(LIMIT) for process in programs.values()] == [0, 0]
+    finally:
+        for process in programs.values():
+            process.kill()
+    assert sql(f"SELECT state, attempt {ours}") == [("completed", 1)] * 4
+
+
+def test_the_worker_of_the_library_refuses_greenlets():
+    program = """if True:
+        import jobq
+        from gevent import monkey
+
+        @jobq.job(queue="green")
+        def green(payload): ...
+
+        worker = jobq.Worker("dbname=shop", jobs=[green], until_empty=True)
+        monkey.patch_all(queue=False)
+        worker.run()
+        """
+    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, timeout=LIMIT)
+    assert b"RuntimeError: the worker needs real threads" in ended.stderr
 
 
 def test_a_restart_of_the_server(main_worker):

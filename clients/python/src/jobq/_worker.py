@@ -27,6 +27,7 @@ from ._health import serve_health
 from ._imports import Imports, refuse_during_import
 from ._limits import Limits
 from ._middleware import JobMiddleware, managers
+from ._patching import require_real_threads
 from ._pools import Pools, pool_of
 from ._processes import EXIT_WITHIN, Processes
 from ._report import LAST_WITHIN, Report
@@ -248,6 +249,7 @@ class Worker:
         the worker has ended.
         """
         refuse_during_import()
+        require_real_threads()
         if self._slots.stopping:
             return
         if self._loop is not None:

@@ -178,12 +178,12 @@ class Channel(virtual.Channel):
         temporary = self.connection.temporary.pop(queue, None)
         with _ignoring("42704"):
             if temporary is None:
-                self._purge(queue)
+                self.queue_purge(queue)
             else:
                 self._run(_bindings.drop_temporary(queue))
                 self._run(_bindings.remove(temporary.bindings))
 
-    def _purge(self, queue: str) -> int:
+    def queue_purge(self, queue: str, **options: Any) -> int:
         return int(self._value("SELECT jobq.purge_queue($1)", queue) or 0)
 
     def _renew(self, transport: Any, connection: Connection) -> None:
@@ -197,7 +197,10 @@ class Channel(virtual.Channel):
     def basic_publish(self, message: Message, exchange: str, routing_key: str, **_: Any) -> None:
         if exchange and exchange.endswith(".pidbox") and not exchange.startswith("reply."):
             self._cancel_revoked(message)
-        self._inplace_augment_message(message, exchange, routing_key)
+        properties = message["properties"]
+        message["body"], encoding = self.encode_body(message["body"], self.body_encoding)
+        properties["body_encoding"] = encoding
+        properties["delivery_info"].update(exchange=exchange, routing_key=routing_key)
         is_task = "task" in message["headers"]
         targets = self._route(exchange, routing_key) if exchange else [Binding(routing_key)]
         if is_task and not targets and self.typeof(exchange).type != "fanout":
@@ -205,19 +208,27 @@ class Channel(virtual.Channel):
                 f'no queue is bound to the exchange "{exchange}" for the routing key'
                 f' "{routing_key}", so the task would be lost'
             )
-        priority = self._get_message_priority(message)
-        priority = USUAL_PRIORITY + (priority if self.connection.low_priority_first else -priority)
+        priority = self._job_priority(properties.get("priority"))
         for target in targets:
             if is_task and target.life is None:
                 transport = self.connection
-                db = connection_for_task(transport.session, transport.url)
+                db = connection_for_task(transport.session)
                 settings = transport.queue_settings
                 self._run(_messages.enqueue_task(target.queue, settings, message, priority), db)
             else:
                 self._put_if_queue_exists(target, message, priority)
 
-    def _next_delivery_tag(self) -> None:
-        """The consumer makes the tag, from the job and its token."""
+    def _job_priority(self, given: Any) -> int:
+        """Redis and RabbitMQ have opposite orders, and only the user knows which one is meant."""
+        priority: int = max(0, min(int(given or 0), self.max_priority))
+        low_first = self.connection.low_priority_first
+        if priority and low_first is None:
+            self.connection.warn_once(
+                "a task has a priority, and a high number starts first, as with RabbitMQ. In"
+                " broker_transport_options, set low_priority_first to True for the order of Redis,"
+                " or to False to keep this order"
+            )
+        return USUAL_PRIORITY + (priority if low_first else -priority)
 
     def _route(self, exchange: str, routing_key: str) -> list[Binding]:
         """One binding for each queue that gets the message."""
@@ -253,7 +264,6 @@ class Channel(virtual.Channel):
             renew = functools.partial(self._renew, transport)
             results, wake = transport.started_results(), transport.alarm().ring
             self._receiver = Receiver(transport.url, transport.worker, results, wake, renew)
-            self._receiver.start()
         return self._receiver
 
     def _consumers_changed(self) -> None:

@@ -24,6 +24,7 @@ from .._report import Report
 from .._results import Results
 from .._run import Run
 from .._slots import MAX_WAIT, PREFETCH_TIME
+from . import _threads
 from ._bindings import RENEW_AFTER
 from ._requests import Delivery
 
@@ -36,6 +37,10 @@ class Acknowledgements(Results):
     def __init__(self, url: str) -> None:
         super().__init__(url)
         self.on_end = _forget
+        self._inbox = _threads.simple_queue()
+        self.put = self._inbox.put
+        self._hurry = _threads.Event()  # type: ignore[assignment]
+        self.thread = _threads.start("jobq results", self.run)
 
     def lose(self, run: Run) -> None:
         """Only a task is worth a warning. The queue of a reply is often dropped before its end."""
@@ -50,7 +55,7 @@ def _forget(runs: Sequence[Run]) -> None:
         run.claimed.discard(run)
 
 
-class Receiver(threading.Thread):
+class Receiver:
     """`wake` says that `take` has a job. `renew` is called now and then, with a connection."""
 
     def __init__(
@@ -61,7 +66,6 @@ class Receiver(threading.Thread):
         wake: Callable[[], None],
         renew: Callable[[Connection], None],
     ) -> None:
-        super().__init__(name="jobq claims", daemon=True)
         self._connection = Connection(url, "claims")
         self._worker = worker
         self._report = Report(worker, "Celery")
@@ -72,12 +76,12 @@ class Receiver(threading.Thread):
         self._limit = 0  # Celery's prefetch count; 0: none
         self._extra = 0  # further jobs that may wait here, because tasks end quickly
         # A signal handler of Celery cancels consumers, whatever the main thread is doing.
-        self._lock = threading.RLock()
+        self._lock = _threads.RLock()
         self._claimed: set[Delivery] = set()  # until the server knows their end
         self._waiting: collections.deque[Delivery] = collections.deque()
         self._delivered: dict[str, Delivery] = {}  # by delivery tag, until they are settled
         self._settled: list[Delivery] = []  # not yet passed to the thread of the results
-        self._wants_turn = threading.Event()
+        self._wants_turn = _threads.Event()
         self._call: object | None = None  # stands for the claim or the wait that is under way
         self._idle = False  # a claim has waited in vain, and no job has come since
         self._ending = False
@@ -86,6 +90,8 @@ class Receiver(threading.Thread):
         self._next_heartbeat = float("inf")
         self._next_renewal = 0.0
         self._window = 0
+        self._cancels: list[threading.Thread] = []
+        self._thread = _threads.start("jobq claims", self._run)
 
     # For the consumer
 
@@ -94,8 +100,8 @@ class Receiver(threading.Thread):
         with self._lock:
             before, self._queues, self._limit = self._queues, frozenset(queues), limit
             self._release([one for one in self._waiting if one.queue not in self._queues])
-            if before != self._queues:
-                self._interrupt()
+        if before != self._queues:
+            self._interrupt()
         self._wants_turn.set()
         self._wake()
 
@@ -125,12 +131,13 @@ class Receiver(threading.Thread):
                     return self._deliver(one), one
         claimed = self._claim(session, [queue], 1, 0)
         with self._lock:
-            for one in self._hold(claimed):
-                if self._idle:  # its wait could outlast the lease
-                    self._interrupt()
-                self._wants_turn.set()
-                return self._deliver(one), one
-        return None
+            taken = [(self._deliver(one), one) for one in self._hold(claimed)]
+        if not taken:
+            return None
+        if self._idle:  # its wait could outlast the lease
+            self._interrupt()
+        self._wants_turn.set()
+        return taken[0]
 
     def settle(self, tag: str, outcome: Callable[[Delivery], Outcome]) -> None:
         """Ends a job that was delivered. Does nothing if it has ended already."""
@@ -151,20 +158,24 @@ class Receiver(threading.Thread):
         """Gives all jobs back. Waits up to `seconds` for a claim that is under way."""
         self._ending = True
         self.consume((), 0)
-        self.join(seconds)
+        self._thread.join(seconds)
         self.settle_all(Delivery.abandoned)
         self._send_settled()
+        if _threads.are_green():
+            for thread in self._cancels:
+                thread.join(seconds)
 
     def _interrupt(self) -> None:
-        """Ends the claim or the wait that is under way, if any. The caller has the lock."""
+        """Ends the claim or the wait that is under way, if any. Call it without the lock."""
 
-        def cancel(call: object) -> None:
+        def cancel() -> None:
             while self._call is call:  # the server ignores a request that comes too early
                 self._connection.cancel()
                 time.sleep(0.05)
 
-        if self._call is not None:
-            threading.Thread(target=cancel, args=[self._call], daemon=True).start()
+        if (call := self._call) is not None:
+            self._cancels = [thread for thread in self._cancels if thread.is_alive()]
+            self._cancels.append(_threads.start("jobq cancel", cancel))
 
     def _deliver(self, one: Delivery) -> str:
         tag = f"{one.id}.{one.token}"
@@ -206,7 +217,7 @@ class Receiver(threading.Thread):
 
     # The thread
 
-    def run(self) -> None:
+    def _run(self) -> None:
         while not self._ending:
             try:
                 self._turn()

@@ -1,4 +1,8 @@
-"""What the transport must know of Celery's worker, and kombu's interface does not tell."""
+"""What the transport must know of Celery's worker, and kombu's interface does not tell.
+
+Celery has no setting or signal for three things, so this module changes its objects: the set of
+revoked tasks, the transports that can mingle, and `on_failure` of a request.
+"""
 
 from __future__ import annotations
 
@@ -13,8 +17,6 @@ from celery import signals
 from .._error_text import fit, headline
 from .._outcome import DONE, Fail, Outcome, Release
 from .._run import Run
-
-log = logging.getLogger("jobq")
 
 
 class Delivery(Run):
@@ -79,7 +81,10 @@ def _follow(request: Any, **details: Any) -> None:
         # The signal task_failure is sent in the child process, which does not have the job.
         request.on_failure = functools.partial(_note_failure, delivery, request.on_failure)
     elif delivery.group_key is not None:
-        _warn_of_early_ack(request.task_name)
+        request.message.channel.connection.warn_once(
+            f"task {request.task_name} has a group, but Celery acknowledges it before it runs. So"
+            " the next task of the group does not wait for it: set task_acks_late"
+        )
 
 
 def _note_failure(
@@ -89,12 +94,3 @@ def _note_failure(
     error = error.exc if isinstance(error, ExceptionWithTraceback) else error
     delivery.error = fit([headline(error), str(info.traceback)])
     return on_failure(info, *args, **kwargs)
-
-
-@functools.cache
-def _warn_of_early_ack(task: str) -> None:
-    log.warning(
-        "task %s has a group, but Celery acknowledges it before it runs. So the next task of the"
-        " group does not wait for it: set task_acks_late",
-        task,
-    )

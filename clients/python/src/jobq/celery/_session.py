@@ -16,6 +16,8 @@ class Session(Connection):
         super().__init__(url, "messages")
         self._pid = os.getpid()
         self._lock = threading.RLock()
+        # Whether a database of Django, by its alias and its name, is the one of this session.
+        self.same_database: dict[tuple[str, str], bool] = {}
 
     @property
     def inherited(self) -> bool:

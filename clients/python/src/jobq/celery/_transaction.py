@@ -11,16 +11,17 @@ from typing import Any
 
 from celery import Task, current_task
 
-from .. import _django_orm, _drivers
+from .. import _drivers
+from ._session import Session
 
 # This tells databases apart, whatever address or pooler leads to them, and needs no privilege.
 _IDENTITY = "SELECT current_database() || extract(epoch FROM pg_postmaster_start_time())"
 # These methods send what continues the running task, and then raise an exception. That rolls back
-# the transaction around them, while Celery acknowledges the old message.
+# the transaction around them, while Celery acknowledges the old message. Only the stack shows them:
+# Celery sends no signal before, and does not mark each message of a chord that replaces a task.
 _CONTINUATIONS = (Task.retry.__code__, Task.replace.__code__)
 
 _chosen: contextvars.ContextVar[Any] = contextvars.ContextVar("jobq.celery.using")
-_is_broker: dict[tuple[Any, ...], bool] = {}
 
 
 @contextlib.contextmanager
@@ -43,12 +44,12 @@ def using(db: object) -> Iterator[None]:
         _chosen.reset(before)
 
 
-def connection_for_task(session: object, url: str) -> object:
-    """The connection whose transaction a task joins, or else `session`, which leads to `url`."""
+def connection_for_task(session: Session) -> object:
+    """The connection whose transaction a task joins, or else `session`."""
     try:
         db = _chosen.get()
     except LookupError:
-        db = _django_transaction(session, url) if _django_orm.in_use() else None
+        db = _django_transaction(session)
     return session if db is None or _continues_task() else db
 
 
@@ -57,15 +58,23 @@ def _continues_task() -> bool:
     return any(frame.f_code in _CONTINUATIONS for frame, _ in frames)
 
 
-def _django_transaction(session: object, url: str) -> object:
+def _django_transaction(session: Session) -> object:
     """A connection of Django that has an open transaction in the database of the broker."""
-    for db in sys.modules["django.db"].connections.all(initialized_only=True):
+    # Without this module there is no transaction. Importing it would harm programs that only have
+    # Django installed: its lazy settings make a later patch of gevent fail.
+    if "django.db" not in sys.modules:
+        return None
+    from django.conf import settings
+    from django.db import connections
+
+    for db in connections.all(initialized_only=True) if settings.configured else ():
+        # in_atomic_block is not documented, but get_autocommit() would open a connection.
         if db.vendor == "postgresql" and db.in_atomic_block:
-            key = (url, db.alias, db.settings_dict["NAME"])
-            if key not in _is_broker:
+            key = (db.alias, db.settings_dict["NAME"])
+            if key not in session.same_database:
                 # If the server restarts between the two calls, the second one fails.
-                _is_broker[key] = _identity(session) == _identity(db)
-            if _is_broker[key]:
+                session.same_database[key] = _identity(session) == _identity(db)
+            if session.same_database[key]:
                 return db
     return None
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import atexit
 import contextlib
+import logging
 import os
 import re
 import select
@@ -19,12 +21,14 @@ from psycopg.conninfo import make_conninfo
 
 from .._client import QueueOptions
 from .._connection import Lost
-from .._producer import check_names
 from .._results import Results
 from ..errors import ServerError
+from . import _options, _threads
 from ._channel import CLOSE_TIME, Channel, Temporary
 from ._receiver import Acknowledgements
 from ._session import Session
+
+log = logging.getLogger("jobq")
 
 QUEUE_DEFAULTS: QueueOptions = {
     "max_attempts": 5,  # only a requeue uses one up
@@ -99,15 +103,15 @@ class Transport(virtual.Transport):
 
     def __init__(self, client: Any, **kwargs: Any) -> None:
         super().__init__(client, **kwargs)
-        settings = client.transport_options.get("queue_settings", {})
-        check_names("queue_settings", QueueOptions, settings)
-        self.queue_settings = QUEUE_DEFAULTS | settings
-        self.low_priority_first = bool(client.transport_options.get("low_priority_first"))
+        _options.check(client)
+        self.queue_settings = QUEUE_DEFAULTS | client.transport_options.get("queue_settings", {})
+        self.low_priority_first: bool | None = client.transport_options.get("low_priority_first")
         self.url = _conninfo(client)
         self.session = Session(self.url)
         self.worker = f"{socket.gethostname()}-{os.getpid()}-{uuid.uuid4().hex[:4]}"
         self.temporary: dict[str, Temporary] = {}  # the temporary queues that it has declared
-        self._results: Results | None = None
+        self._warned: set[str] = set()
+        self._results: Acknowledgements | None = None
         self._alarm: Alarm | None = None
         self._hub: Any = None
 
@@ -128,10 +132,11 @@ class Transport(virtual.Transport):
 
     def close_connection(self, connection: Any) -> None:
         """Waits a moment until the server has the last acknowledgements."""
+        atexit.unregister(self.close_connection)
         super().close_connection(connection)
         if self._results is not None and self.has_threads:
             self._results.close([])
-            self._results.join(CLOSE_TIME)
+            self._results.thread.join(CLOSE_TIME)
             self._results.abandon()
         if not self.session.inherited:
             self.session.close()
@@ -141,17 +146,23 @@ class Transport(virtual.Transport):
             self._alarm.close()
         self._results = self._alarm = self._hub = None
 
+    def warn_once(self, text: str) -> None:
+        if text not in self._warned:
+            self._warned.add(text)
+            log.warning("%s", text)
+
     # What the consumers share
 
     @property
     def has_threads(self) -> bool:
         """False in a child process, where the jobs and the temporary queues are the parent's."""
-        return self._results is not None and self._results.is_alive()
+        return self._results is not None and self._results.thread.is_alive()
 
     def started_results(self) -> Results:
         if self._results is None or not self.has_threads:
             self._results = Acknowledgements(self.url)
-            self._results.start()
+            if _threads.are_green():
+                atexit.register(self.close_connection, self)
         return self._results
 
     def alarm(self) -> Alarm:

@@ -1,0 +1,20 @@
+"""Keeps the worker out of a process whose threads are greenlets."""
+
+from __future__ import annotations
+
+import queue
+import threading
+
+
+def require_real_threads() -> None:
+    """Raises RuntimeError if one handler that blocks would let all leases expire."""
+    ids = {threading.get_native_id()}
+    probe = threading.Thread(target=lambda: ids.add(threading.get_native_id()))
+    probe.start()
+    probe.join()
+    # gevent can patch the queues alone, and then they do not work between threads.
+    if len(ids) == 1 or queue.SimpleQueue.__module__.startswith("gevent"):
+        raise RuntimeError(
+            "the worker needs real threads to extend its leases, but gevent or eventlet has patched"
+            " this process. Run the worker in a process without monkey-patching"
+        )

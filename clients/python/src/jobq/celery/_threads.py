@@ -1,0 +1,90 @@
+"""Threads of the operating system, and what they share with others, whatever gevent has patched.
+
+gevent turns threads into greenlets, and one task that does not yield stops them all. The leases
+must be extended even then. So claims and results have real threads, and never wait for a lock or a
+queue of gevent. Their sleeps and sockets can stay patched, because gevent gives each real thread
+an event loop of its own. All is looked up when it is needed, because a program can patch late.
+"""
+
+from __future__ import annotations
+
+import _thread
+import contextlib
+import queue
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+# A lock that belongs to a real thread. Its holder must not yield to another greenlet. The name is
+# not documented, but gevent also changes what the original threading.RLock returns.
+RLock = _thread.RLock
+
+
+def _monkey() -> Any:
+    """The module that knows what gevent has patched, or None without gevent."""
+    try:
+        from gevent import monkey
+    except ImportError:
+        return None
+    return monkey
+
+
+def simple_queue() -> queue.SimpleQueue[Any]:
+    monkey = _monkey()
+    return monkey.get_original("queue", "SimpleQueue")() if monkey else queue.SimpleQueue()
+
+
+def are_green() -> bool:
+    """Then `start` uses gevent, and Python can crash at its exit unless the threads have ended."""
+    monkey = _monkey()
+    return bool(monkey and monkey.is_module_patched("threading"))
+
+
+def start(name: str, function: Callable[[], None]) -> threading.Thread:
+    """Calls the function in a real thread. A greenlet that joins the result lets the others run."""
+
+    def in_pool() -> None:
+        from gevent import get_hub
+        from gevent.threadpool import ThreadPool
+
+        pool = ThreadPool(1)
+        try:
+            pool.spawn(function).get()
+        finally:
+            # The pool would do this, too, but only after `kill` has returned.
+            pool.spawn(lambda: get_hub().destroy()).get()
+            pool.kill()
+            time.sleep(0.01)  # gevent cannot wait for the last instructions of its thread
+
+    thread = threading.Thread(target=in_pool if are_green() else function, name=name, daemon=True)
+    thread.start()
+    return thread
+
+
+class Event:
+    """Like threading.Event, for one real thread that waits. A signal handler may set it."""
+
+    def __init__(self) -> None:
+        self._set = False
+        self._wakeups = simple_queue()
+
+    def is_set(self) -> bool:
+        return self._set
+
+    def set(self) -> None:
+        if not self._set:
+            self._set = True
+            self._wakeups.put(None)
+
+    def clear(self) -> None:
+        self._set = False
+        while not self._wakeups.empty():
+            self._wakeups.get()
+
+    def wait(self, seconds: float) -> bool:
+        end = time.monotonic() + seconds
+        with contextlib.suppress(queue.Empty):
+            while not self._set:
+                self._wakeups.get(timeout=max(0, end - time.monotonic()))
+        return self._set
