@@ -549,3 +549,10 @@ def test_a_role_that_may_create_queues_needs_nothing_else():
         queue.put("hello")
         assert queue.get(timeout=LIMIT).payload == "hello"
     assert as_superuser("SELECT queue FROM jobq.queues", "team") == [("celery.bindings",)]
+
+
+def test_a_program_that_only_sends_loads_no_worker():
+    program = "import sys, tasks; tasks.add.delay(1, 2); print(*sys.modules)"
+    loaded = set(subprocess.check_output([sys.executable, "-c", program], text=True).split())
+    assert "jobq.celery._channel" in loaded
+    assert not loaded & {"jobq._claims", "jobq._results", "jobq._runner", "jobq._worker"}

@@ -205,6 +205,20 @@ class TwoDatabases(TransactionTestCase):
         self.assertEqual(rows("SELECT count(*) FROM jobq.jobs WHERE queue = 'default'"), [(3,)])
 
 
+class Producer(TransactionTestCase):
+    def test_a_program_that_only_enqueues_loads_no_worker(self):
+        program = (
+            "import sys, django; django.setup(); import shop.tasks, shop.urls;"
+            " shop.tasks.confirm.enqueue('ada'); print(*sys.modules)"
+        )
+        database = connection.settings_dict["NAME"]
+        env = {**os.environ, "SHOP_DATABASE": database, "DJANGO_SETTINGS_MODULE": "shop.settings"}
+        command = [sys.executable, "-B", "-c", program]
+        loaded = set(subprocess.check_output(command, cwd=HERE.parent, env=env, text=True).split())
+        self.assertIn("jobq.django._backend", loaded)
+        self.assertFalse(loaded & {"jobq._claims", "jobq._results", "jobq._runner", "jobq._worker"})
+
+
 class Flush(TransactionTestCase):
     def test_migrate_keeps_jobs_and_flush_deletes_them(self):
         result = confirm.enqueue("ada")

@@ -7,7 +7,7 @@ import dataclasses
 import functools
 import logging
 from collections.abc import Callable, Iterator
-from typing import Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from amqp.protocol import queue_declare_ok_t
 from kombu import serialization
@@ -27,9 +27,11 @@ from ..errors import ServerError
 from . import _bindings, _messages
 from ._bindings import Binding
 from ._messages import Message
-from ._receiver import Receiver
 from ._requests import Delivery
 from ._transaction import connection_for_task
+
+if TYPE_CHECKING:
+    from ._receiver import Receiver
 
 T = TypeVar("T")
 log = logging.getLogger("jobq")
@@ -260,6 +262,8 @@ class Channel(virtual.Channel):
 
     def _started_receiver(self) -> Receiver:
         if self._receiver is None:
+            from ._receiver import Receiver  # a program that only sends loads no worker
+
             transport = self.connection
             renew = functools.partial(self._renew, transport)
             results, wake = transport.started_results(), transport.alarm().ring

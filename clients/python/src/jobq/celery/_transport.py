@@ -12,7 +12,7 @@ import socket
 import time
 import urllib.parse
 import uuid
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import psycopg
 from kombu.exceptions import ChannelError
@@ -21,12 +21,13 @@ from psycopg.conninfo import make_conninfo
 
 from .._client import QueueOptions
 from .._connection import Lost
-from .._results import Results
 from ..errors import ServerError
 from . import _options, _threads
 from ._channel import CLOSE_TIME, Channel, Temporary
-from ._receiver import Acknowledgements
 from ._session import Session
+
+if TYPE_CHECKING:
+    from ._receiver import Acknowledgements
 
 log = logging.getLogger("jobq")
 
@@ -158,8 +159,10 @@ class Transport(virtual.Transport):
         """False in a child process, where the jobs and the temporary queues are the parent's."""
         return self._results is not None and self._results.thread.is_alive()
 
-    def started_results(self) -> Results:
+    def started_results(self) -> Acknowledgements:
         if self._results is None or not self.has_threads:
+            from ._receiver import Acknowledgements  # a program that only sends loads no worker
+
             self._results = Acknowledgements(self.url)
             if _threads.are_green():
                 atexit.register(self.close_connection, self)
