@@ -38,6 +38,11 @@ def add(a, b):
     return a + b
 
 
+@app.task(acks_late=False)
+def early():
+    pass
+
+
 @app.task
 def total(numbers):
     return sum(numbers)

@@ -139,6 +139,14 @@ def test_a_group_runs_in_order_beside_other_tasks():
     assert marks("group") == ["started", "go", "last"]
 
 
+def test_a_group_without_late_acknowledgement_warns_once(start, tmp_path):
+    worker = worker_of(start, "early", "-P", "solo", "--logfile", tmp_path / "log")
+    sent = [tasks.early.apply_async(queue="early", headers={"jobq_group": "a"}) for _ in range(2)]
+    value(sent[-1])
+    kill(worker)
+    assert (tmp_path / "log").read_text().count("set task_acks_late") == 1
+
+
 def test_beat(start):
     beat = start("beat")
     until(lambda: len(marks("tick")) >= 2)
@@ -154,18 +162,16 @@ def test_a_worker_mingles():
 
 
 def test_the_settings_of_other_brokers_are_refused():
-    def send(**settings):
-        with Celery(broker=URL, set_as_current=False, changes=settings) as other:
-            other.send_task("tasks.add", queue="refused")
+    def connect(**settings):  # not through the pools of kombu, which all applications share
+        Celery(broker=URL, set_as_current=False, changes=settings).connection_for_write().connect()
 
     options = {"priority_steps": [0, 9], "max_retries": 1, "sep": ":"}
     with pytest.raises(TypeError, match=r"know priority_steps, sep in .* are queue_settings and"):
-        send(broker_transport_options=options)
+        connect(broker_transport_options=options)
     with pytest.raises(TypeError, match="queue_settings has no option leese"):
-        send(broker_transport_options={"queue_settings": {"leese": "1 s"}})
+        connect(broker_transport_options={"queue_settings": {"leese": "1 s"}})
     with pytest.raises(TypeError, match="sslmode"):
-        send(broker_use_ssl={"ssl_ca_certs": "ca.pem"})
-    assert "refused" not in queues()
+        connect(broker_use_ssl={"ssl_ca_certs": "ca.pem"})
 
 
 def test_the_options_of_kombu_work():
