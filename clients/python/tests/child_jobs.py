@@ -66,6 +66,7 @@ async def work(what, job):
         await asyncio.sleep(600)
     if what == "deaf":
         program = subprocess.Popen(["sleep", "600"])  # noqa: ASYNC220
-        pathlib.Path(job.headers["pids"]).write_text(f"{os.getpid()} {program.pid}")  # noqa: ASYNC240
+        pids = f"{os.getpid()} {program.pid}"
+        pathlib.Path(job.headers["pids"]).write_text(pids)  # noqa: ASYNC240
         ctypes.PyDLL(None).sleep(600)
     return os.getpid()
