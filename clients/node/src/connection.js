@@ -8,6 +8,7 @@ const { setTimeout, clearTimeout } = require('timers');
 const { Client } = require('pg');
 const { reasonOf } = require('./error-text');
 const { hostsOf } = require('./hosts');
+const { ask } = require('./statement');
 
 const FIRST_PAUSE = 50;
 const LONGEST_PAUSE = 500;
@@ -39,8 +40,6 @@ function brokeConnection(error) {
 	);
 }
 
-const AS_TEXT = { getTypeParser: () => (text) => text };
-
 // A client of pg that has its socket. end() would wait for a server that may never answer.
 function newClient({ stream = () => new Socket(), ...config }) {
 	let socket;
@@ -50,25 +49,10 @@ function newClient({ stream = () => new Socket(), ...config }) {
 		keepAlive: true,
 		keepAliveInitialDelayMillis: 1000,
 		...config,
-		binary: false,
+		pipeline: false, // in that mode, pg refuses a Statement
 		stream: (...args) => (socket = typeof stream === 'function' ? stream(...args) : stream),
 	});
 	return Object.assign(client, { destroySocket: () => socket.destroy() });
-}
-
-// Runs a statement, and returns what read(rows) returns. With a name, the session keeps it.
-function ask(client, text, name, values, read) {
-	return new Promise((resolve, reject) => {
-		const statement = { text, name, values, rowMode: 'array', types: AS_TEXT };
-		client.query(statement, (refusal, result) => {
-			try {
-				if (refusal) reject(refusal);
-				else resolve(read(result.rows));
-			} catch (error) {
-				reject(error);
-			}
-		});
-	});
 }
 
 class Connection {
@@ -76,7 +60,7 @@ class Connection {
 	pooled = false; // each transaction may get another session
 	sessionLiveness = false; // the groups of each new session are free as soon as it ends
 	#sessionChanges = false; // an error has revealed a pooler that looks like a server
-	#names = new Map(); // of the statements that sessions keep, by their text
+	#prepared = new Map(); // the statements that the session keeps, by their text
 	#database;
 	#role;
 	#log;
@@ -116,7 +100,9 @@ class Connection {
 			client.destroySocket();
 		}, deadline);
 		try {
-			const result = await ask(client, text, this.#nameOf(text), values, read);
+			const statement = this.#statement(text);
+			const result = await ask(client, statement, values, read);
+			statement.isPrepared = true;
 			this.#answered();
 			return result;
 		} catch (error) {
@@ -135,14 +121,14 @@ class Connection {
 		}
 	}
 
-	#nameOf(text) {
-		if (this.pooled || !FREQUENT.test(text)) return undefined;
-		if (!this.#names.has(text)) {
+	#statement(text) {
+		if (this.pooled || !FREQUENT.test(text)) return { text };
+		if (!this.#prepared.has(text)) {
 			// The name depends on the text, so that it means the same in each session.
 			const hash = createHash('sha256').update(text).digest('hex');
-			this.#names.set(text, `jobq_${hash.slice(0, 16)}`);
+			this.#prepared.set(text, { text, name: `jobq_${hash.slice(0, 16)}` });
 		}
-		return this.#names.get(text);
+		return this.#prepared.get(text);
 	}
 
 	#answered() {
@@ -204,7 +190,7 @@ class Connection {
 		client.on('error', () => this.#drop(client)).on('end', () => this.#drop(client));
 		const begin = async () => {
 			await client.connect();
-			const [readOnly, pid] = await ask(client, SESSION, undefined, [], (rows) => rows[0]);
+			const [readOnly, pid] = await ask(client, { text: SESSION }, [], (rows) => rows[0]);
 			// Most poolers tell their clients a process id of their own making. pg has it only
 			// under this undocumented name. The test "a direct connection prepares the frequent
 			// statements" notices a change.
@@ -212,7 +198,7 @@ class Connection {
 			if (this.sessionLiveness) {
 				// The session of a pooler would keep the setting for its other clients.
 				if (pooled) this.#log.write('warn', 'session liveness is off behind a pooler');
-				else await ask(client, SESSION_LIVENESS, undefined, [], () => {});
+				else await ask(client, { text: SESSION_LIVENESS }, [], () => {});
 			}
 			return { readOnly: readOnly === 'on' && !mayBeReadOnly, pooled };
 		};
@@ -229,6 +215,7 @@ class Connection {
 			throw error;
 		}
 		this.#client = client;
+		this.#prepared.clear();
 		return client;
 	}
 

@@ -1,0 +1,74 @@
+// One statement of the worker, as an object that pg can run. It asks for no description of the
+// columns, and leaves the values as the text that the server has sent. So pg has less to do between
+// the answer to a claim and the start of the handler.
+//
+// pg documents submit(), but not the methods that it calls with the answer, which pg-cursor has,
+// too. With an ordinary query, a worker with small claims needs 40 % more time of the processor.
+// The test "a direct connection prepares the frequent statements" notices a change.
+'use strict';
+
+class Statement {
+	#text;
+	#name;
+	#isPrepared;
+	#values;
+	#rows = [];
+
+	// callback(error, rows) is called after the commit. pg replaces it for its query_timeout.
+	constructor({ text, name = '', isPrepared = false }, values, callback) {
+		this.#text = text;
+		this.#name = name;
+		this.#isPrepared = isPrepared;
+		this.#values = values.map((value) => (value == null ? null : String(value)));
+		this.callback = callback;
+	}
+
+	submit(connection) {
+		connection.stream.cork();
+		try {
+			if (!this.#isPrepared) {
+				// After an error, the name can be taken or not.
+				if (this.#name) connection.close({ type: 'S', name: this.#name });
+				connection.parse({ text: this.#text, name: this.#name });
+			}
+			connection.bind({ statement: this.#name, values: this.#values });
+			connection.execute({});
+			connection.sync();
+		} finally {
+			connection.stream.uncork();
+		}
+	}
+
+	handleDataRow({ fields }) {
+		this.#rows.push(fields);
+	}
+
+	// The commit comes after this, and can still fail.
+	handleCommandComplete() {}
+
+	handleReadyForQuery() {
+		this.callback(null, this.#rows);
+	}
+
+	handleError(error) {
+		this.callback(error);
+	}
+}
+
+// Runs a statement, and returns what read(rows) returns. The statement is { text }, or else
+// { text, name, isPrepared } if the session is to keep it.
+function ask(client, statement, values, read) {
+	return new Promise((resolve, reject) => {
+		const answered = (refusal, rows) => {
+			try {
+				if (refusal) reject(refusal);
+				else resolve(read(rows));
+			} catch (error) {
+				reject(error);
+			}
+		};
+		client.query(new Statement(statement, values, answered));
+	});
+}
+
+module.exports = { ask };
