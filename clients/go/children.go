@@ -74,17 +74,17 @@ func RunMany[R, T any](ctx context.Context, job *Job, step string, child Definit
 }
 
 // runChildren spawns the children unless the job has this step, and returns how they have ended.
-func (k Definition[T]) runChildren(ctx context.Context, job *Job, step string, payloads []T,
+func (d Definition[T]) runChildren(ctx context.Context, job *Job, step string, payloads []T,
 	options []Option) (children []Child, err error) {
 	if job.w == nil {
-		return k.perform(ctx, job, payloads)
+		return d.perform(ctx, job, payloads)
 	}
 	var a answer
 	if _, spawned := job.stored(step); spawned {
-		a, err = job.await(ctx, step, []byte("[]"), k.queue)
+		a, err = job.await(ctx, step, []byte("[]"), d.queue)
 	} else if len(payloads) > 0 {
-		err = k.asChildren(ctx, payloads, options, func(ctx context.Context, jobs []byte) (err error) {
-			a, err = job.await(ctx, step, jobs, k.queue)
+		err = d.asChildren(ctx, payloads, options, func(ctx context.Context, jobs []byte) (err error) {
+			a, err = job.await(ctx, step, jobs, d.queue)
 			return err
 		})
 	}
@@ -98,24 +98,24 @@ func (k Definition[T]) runChildren(ctx context.Context, job *Job, step string, p
 }
 
 // asChildren calls send with the argument jobs of jobq.spawn, inside the middleware.
-func (k Definition[T]) asChildren(ctx context.Context, payloads []T, options []Option,
+func (d Definition[T]) asChildren(ctx context.Context, payloads []T, options []Option,
 	send func(context.Context, []byte) error) error {
 	each, jobs := make([]*arguments, len(payloads)), make([]*NewJob, len(payloads))
 	for i, payload := range payloads {
-		a, err := k.arguments("enqueue", []T{payload}, options)
+		a, err := d.arguments("enqueue", []T{payload}, options)
 		if err != nil {
 			return err
 		}
-		each[i], jobs[i] = a, &NewJob{Name: k.name, Queue: k.queue, Headers: a.headers}
+		each[i], jobs[i] = a, &NewJob{Name: d.name, Queue: d.queue, Headers: a.headers}
 		if jobs[i].Payload, err = writePayload(payload); err != nil {
 			return err
 		}
 	}
-	return runInside(ctx, k.aroundEnqueue, append([]*NewJob{}, jobs...), func(ctx context.Context) error {
+	return runInside(ctx, d.aroundEnqueue, append([]*NewJob{}, jobs...), func(ctx context.Context) error {
 		elements := make([]map[string]any, len(jobs))
 		for i, job := range jobs {
 			elements[i] = each[i].describe(job.Headers)
-			elements[i]["queue"], elements[i]["payload"] = k.queue, job.Payload
+			elements[i]["queue"], elements[i]["payload"] = d.queue, job.Payload
 		}
 		text, err := json.Marshal(elements)
 		if err != nil {
@@ -158,13 +158,13 @@ func (j *Job) await(ctx context.Context, step string, jobs []byte, queue string)
 }
 
 // perform runs the children of a job in Perform, one after the other, with one attempt.
-func (k Definition[T]) perform(ctx context.Context, parent *Job, payloads []T) (children []Child, err error) {
-	if parent.performer.handlers.byName[k.name] == nil {
-		return nil, errNoHandler(k.name)
+func (d Definition[T]) perform(ctx context.Context, parent *Job, payloads []T) (children []Child, err error) {
+	if parent.performer.handlers.byName[d.name] == nil {
+		return nil, errNoHandler(d.name)
 	}
 	for _, payload := range payloads {
 		child := Child{State: "completed"}
-		if child.Result, err = Perform(ctx, parent.performer, k, payload, parent.signals...); errors.Is(err, ErrSuspended) {
+		if child.Result, err = Perform(ctx, parent.performer, d, payload, parent.signals...); errors.Is(err, ErrSuspended) {
 			return nil, err
 		} else if err != nil {
 			child = Child{State: "dead", Error: err.Error()}

@@ -104,7 +104,8 @@ func (j *Job) sendProgress() {
 // Step returns the result of do, which runs once for each job: later attempts get the stored
 // result. Each step of a job has a name of its own. Within HandleTx, the result is committed
 // together with what the handler writes. If the worker dies before the result is stored, do runs
-// again. Steps, waits and children inside of do must get its context, which names the step.
+// again. Steps, waits and children inside of do must get its context, which names the step. One
+// from outside is an error, except for a step in another goroutine, which then runs beside this one.
 func Step[T any](ctx context.Context, job *Job, name string, do func(context.Context) (T, error)) (T, error) {
 	return onceByName(ctx, job, name, func(name string) (T, error) { return runStep(ctx, job, name, do) })
 }
@@ -118,16 +119,16 @@ func runStep[T any](ctx context.Context, job *Job, name string,
 		return result, err
 	}
 	db := job.db // if do outlives a transaction, its step must not be stored in another one
-	inside, leave := job.used().enter(ctx, name)
-	defer leave()
-	if result, err = do(inside); err != nil {
-		return result, err
-	}
-	value, err := json.Marshal(result)
-	if err == nil {
-		_, err = job.ask(ctx, db, &op{action: step, text: name, value: value},
-			"SELECT jobq.step($1, $2, $3, $4::text::jsonb)::text, NULL", name, string(value))
-	}
+	job.used().inStep(ctx, name, func(inside context.Context) {
+		if result, err = do(inside); err != nil {
+			return
+		}
+		var value []byte
+		if value, err = json.Marshal(result); err == nil {
+			_, err = job.ask(ctx, db, &op{action: step, text: name, value: value},
+				"SELECT jobq.step($1, $2, $3, $4::text::jsonb)::text, NULL", name, string(value))
+		}
+	})
 	return result, err
 }
 
@@ -177,7 +178,11 @@ const suspendJob = `LATERAL jobq.suspend(j, t, name, d::interval,
 
 func (j *Job) suspend(ctx context.Context, name string, anyOf []byte, timeout time.Duration) (answer, error) {
 	used := j.used()
-	name = used.nextWait(ctx, name)
+	name, err := used.full(ctx, name)
+	if err != nil {
+		return answer{}, err
+	}
+	name = used.nextWait(name)
 	request := &op{action: suspend, text: name, value: anyOf}
 	if timeout != 0 {
 		request.delay = interval(timeout)

@@ -81,13 +81,35 @@ func TestAWaitWithoutTheContextOfItsStepIsRefused(t *testing.T) {
 	w := worker(t, jobq.Queues{name: 1})
 	jobq.Handle(w, kind, func(ctx context.Context, _ int, job *jobq.Job) (any, error) {
 		return jobq.Step(ctx, job, "round", func(context.Context) (bool, error) {
-			_, err := job.Suspend(ctx, "vote", 0, nil)
-			return strings.Contains(fmt.Sprint(err), "pass the context"), nil
+			end := make(chan error)
+			go func() { _, err := job.Suspend(ctx, "vote", 0, nil); end <- err }()
+			return strings.Contains(fmt.Sprint(<-end), "pass the context"), nil
 		})
 	})
 	_, _ = kind.Enqueue(ctx, pool, 1)
 	start(t, w)
 	untilValue(t, "completed 1 true", state, name)
+}
+
+func TestAStepWithAnOuterContextIsRefusedUnlessItRunsInParallel(t *testing.T) {
+	kind := jobq.Define[int]("steps", "unused")
+	w := jobq.NewWorker("", jobq.Queues{"unused": 1})
+	jobq.Handle(w, kind, func(outer context.Context, _ int, job *jobq.Job) (any, error) {
+		refused := func(ctx context.Context, name string) bool {
+			_, err := jobq.Step(ctx, job, name, func(context.Context) (int, error) { return 0, nil })
+			return strings.Contains(fmt.Sprint(err), "pass the context")
+		}
+		return jobq.Step(outer, job, "round", func(round context.Context) ([]bool, error) {
+			parallel := make(chan bool)
+			go func() { parallel <- refused(outer, "beside") }()
+			first := []bool{<-parallel, refused(round, "a"), refused(outer, "b")}
+			return jobq.Step(round, job, "part", func(part context.Context) ([]bool, error) {
+				return append(first, refused(part, "c"), refused(round, "d")), nil
+			})
+		})
+	})
+	result, err := jobq.Perform(ctx, w, kind, 0)
+	equal(t, "the refusals", []any{string(result), err}, []any{"[false,false,true,false,true]", nil})
 }
 
 func TestATransactionThatIsTriedAgainComesToTheSameNames(t *testing.T) {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 )
@@ -12,14 +14,24 @@ import (
 //
 // Each run of a job must come to the same names, although it skips the functions of finished steps.
 // So what such a function does has the name of its step before its own: "round 1/vote". The
-// context of the function has that name, under the key of these names.
+// context of the function has its place, under the key of these names.
 type runNames struct {
 	steps, waits sync.Map     // those that have given this run a result
 	running      atomic.Int32 // functions of steps
 }
 
-var errWaitBesideStep = errors.New("jobq: a job cannot wait beside a step that runs: " +
-	"pass the context that the function of the step gets, or wait after the step")
+// place says inside of which steps something runs. It is empty for the handler itself.
+type place struct {
+	prefix string // of the names
+	depth  int32
+}
+
+var (
+	errWaitBesideStep = errors.New("jobq: a job cannot wait beside a step that runs: " +
+		"pass the context that the function of the step gets, or wait after the step")
+	errOuterContext = errors.New("jobq: a call inside of a step has a context from outside of it: " +
+		"pass the context that the function of the step gets")
+)
 
 func (j *Job) used() *runNames {
 	names := j.names.Load()
@@ -29,18 +41,39 @@ func (j *Job) used() *runNames {
 	return names
 }
 
-// full returns the name for a step or wait that is called with this context.
-func (n *runNames) full(ctx context.Context, name string) string {
-	if step, inside := ctx.Value(n).(string); inside {
-		return step + "/" + name
+// full returns the name for a step or wait that is called with this context. With a context from
+// outside of its step, a later run could take it for one that a skipped step has finished.
+func (n *runNames) full(ctx context.Context, name string) (string, error) {
+	at, _ := ctx.Value(n).(place)
+	if n.running.Load() > at.depth && depthOfCaller() > at.depth {
+		return "", errOuterContext
 	}
-	return name
+	return at.prefix + name, nil
 }
 
-// enter returns the context for the function of a step, which runs until it calls leave.
-func (n *runNames) enter(ctx context.Context, step string) (inside context.Context, leave func()) {
+// inStep calls do with the context for the function of a step.
+func (n *runNames) inStep(ctx context.Context, step string, do func(context.Context)) {
 	n.running.Add(1)
-	return context.WithValue(ctx, n, step), func() { n.running.Add(-1) }
+	defer n.running.Add(-1)
+	outer, _ := ctx.Value(n).(place)
+	do(context.WithValue(ctx, n, place{step + "/", outer.depth + 1}))
+}
+
+// depthOfCaller counts the calls of inStep that this goroutine has made for its job. Nothing else
+// tells a step with the wrong context from one that runs in parallel. It serves only to refuse that
+// mistake: names never depend on it.
+func depthOfCaller() (depth int32) {
+	callers := make([]uintptr, 1000)
+	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])
+	for {
+		frame, more := frames.Next()
+		if strings.HasSuffix(frame.Function, ".(*runNames).inStep") {
+			depth++
+		}
+		if !more || strings.HasSuffix(frame.Function, ".(*Worker).call") {
+			return depth
+		}
+	}
 }
 
 // checkWait returns an error if a step runs, and the context of a wait belongs to no step.
@@ -52,8 +85,7 @@ func (n *runNames) checkWait(ctx context.Context) error {
 }
 
 // nextWait numbers the waits of a name, so that each one gets another signal: "vote", "vote#2".
-func (n *runNames) nextWait(ctx context.Context, name string) string {
-	name = n.full(ctx, name)
+func (n *runNames) nextWait(name string) string {
 	for wait, number := name, 2; ; number++ {
 		if _, answered := n.waits.Load(wait); !answered {
 			return wait
@@ -67,7 +99,9 @@ func (n *runNames) nextWait(ctx context.Context, name string) string {
 func onceByName[T any](ctx context.Context, job *Job, name string,
 	step func(name string) (T, error)) (result T, err error) {
 	used := job.used()
-	name = used.full(ctx, name)
+	if name, err = used.full(ctx, name); err != nil {
+		return result, err
+	}
 	_, twice := used.steps.Load(name)
 	if !twice {
 		if result, err = step(name); err == nil {
