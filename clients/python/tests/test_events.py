@@ -10,6 +10,7 @@ import sys
 import pytest
 
 import jobq
+from jobq import _subscribe
 
 # Forks while the parent has a thread that reads. As under uWSGI, no hook of the library is called.
 FORK = """
@@ -42,6 +43,17 @@ def test_an_event_has_the_columns_of_events_and_earlier_ones_are_left_out(db, qu
     assert (event.event, event.name, event.attempt, event.error) == ("retrying", "mail", 1, "full")
     assert datetime.timedelta(seconds=80) < event.delay <= datetime.timedelta(seconds=90)
     assert event.at.tzinfo and event.duration is None
+
+
+def test_more_earlier_events_than_one_call_returns_are_left_out_too(db, queue, monkeypatch):
+    monkeypatch.setattr(_subscribe, "_START", _subscribe._START.replace("100000", "2"))
+    monkeypatch.setattr(_subscribe, "MAX_EVENTS", 2)
+    jobq.create_queue(db, queue, events=["waiting"])
+    enqueue = "SELECT jobq.enqueue(%s) FROM generate_series(1, %s)"
+    db.execute(enqueue, [queue, 4])
+    events = iter(jobq.subscribe("", queue, events=iter(["waiting"])))
+    (job_id,) = db.execute(enqueue, [queue, 1]).fetchone()
+    assert next(events).job_id == job_id
 
 
 def test_a_subscription_that_is_refused_says_why_and_fails_no_other(db, queue):

@@ -60,6 +60,23 @@ def test_a_cancellation_that_comes_again_and_again_aborts_nothing(db, queue, job
     assert jobs.column("state") == ["completed"]
 
 
+def test_a_job_keeps_its_attempt_if_the_event_loop_ends_before_the_worker(db, queue, jobs):
+    started, tasks = asyncio.Event(), []
+
+    @jobq.job(queue=queue, max_attempts=1)
+    async def slow(payload):
+        started.set()
+        await asyncio.sleep(600)
+
+    async def application():
+        tasks.append(asyncio.create_task(jobq.Worker(jobs=[slow]).serve()))
+        await started.wait()
+
+    slow.enqueue(db, 1)
+    asyncio.run(application())
+    assert jobs.column("state") == ["ready"]
+
+
 def test_run_takes_no_signal_and_ends_in_order_after_ctrl_c(db, queue, jobs):
     @jobq.job(queue=queue)
     async def interrupt(payload):

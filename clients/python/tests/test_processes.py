@@ -105,6 +105,25 @@ if {guard}:
     assert f"the end of {jobs.column('result')[0]}" in ended.stdout
 
 
+def test_health_waits_for_a_child_which_never_starts_a_worker(db, queue, jobs, tmp_path):
+    (tmp_path / "program.py").write_text(f"""
+import jobq
+
+@jobq.job(queue="{queue}", max_attempts=1)
+def late(payload):
+    jobq.Worker(jobs=[late], queues={{"none*": 1}}, until_empty=True).run()
+
+if __name__ == "__main__":
+    worker = jobq.Worker(jobs=[late], processes=1, until_empty=True)
+    print(worker.health()["problems"])
+    worker.run()
+""")
+    db.execute("SELECT jobq.enqueue(%s, name => 'late', max_attempts => 1)", (queue,))
+    said = subprocess.check_output([sys.executable, tmp_path / "program.py"], timeout=120)
+    assert b"no child process has finished its imports" in said
+    assert "starts another worker" in jobs.column("last_error")[0]
+
+
 def test_the_processes_end_with_a_worker_that_is_killed(db, queue, jobs, tmp_path):
     (tmp_path / "hogs.py").write_text(
         f"import ctypes, jobq, os\n\n@jobq.job(queue='{queue}')\ndef hog(payload, job):\n"

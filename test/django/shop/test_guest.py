@@ -12,6 +12,7 @@ from django.db import connection
 from django.db.backends.signals import connection_created
 from django.test import TransactionTestCase, tag
 from django.utils import translation
+from jobq.django._isolation import Threads
 from jobq.django.testing import run_tasks
 
 from shop.tasks import PLACES, TENANT, enter_tenant, find_tenant, query, takes_sigterm
@@ -109,6 +110,21 @@ class Persistent(TransactionTestCase):
         self.assertIsNotNone(changed)
         self.assertEqual(before, after)
         self.assertEqual([one.closed for one in opened[:3]], [True] * 3)
+
+    def test_a_lock_does_not_wait_for_the_next_task(self):
+        def lock():
+            with connection.cursor() as cursor:
+                cursor.execute("SELECT pg_backend_pid(), pg_advisory_lock(7)")
+                connection.connection.read_only = True
+                return cursor.fetchone()[0], connection.connection
+
+        threads = self.enterContext(contextlib.closing(Threads()))
+        pid, session = threads.run(lock)
+        with connection.cursor() as cursor:
+            cursor.execute("SELECT pg_try_advisory_xact_lock(7)")
+            self.assertEqual((cursor.fetchone()[0], session.read_only), (True, None))
+            cursor.execute("SELECT pg_terminate_backend(%s, 60000)", [pid])
+        self.assertNotEqual(threads.run(lock)[0], pid)
 
     def test_a_connection_that_is_broken_or_in_use_is_replaced(self):
         kill = "SELECT pg_terminate_backend(pg_backend_pid())"

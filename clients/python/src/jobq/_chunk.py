@@ -95,8 +95,7 @@ class Chunk:
         payloads, jobs = [one[0] for one in joined], [one[1] for one in joined]
         try:
             if inspect.iscoroutinefunction(self.many.function):
-                in_use = _django_orm.in_use()
-                async with _django_orm.own_thread() if in_use else contextlib.nullcontext():
+                async with _django_orm.own_thread():
                     answer = await _many.call(self.many, payloads, jobs)
             else:
                 answer = await _in_thread(lambda: _many.call(self.many, payloads, jobs))
@@ -127,8 +126,7 @@ async def _in_thread(function: Callable[[], Any]) -> Any:
         except BaseException as error:
             done.set_result((None, error))
         finally:
-            if _django_orm.in_use():
-                _django_orm.close()
+            _django_orm.close()
 
     context = contextvars.copy_context()
     threading.Thread(target=context.run, args=(call,), name="jobq handler", daemon=True).start()

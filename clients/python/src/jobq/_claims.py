@@ -140,6 +140,7 @@ class Claims(threading.Thread):
                 self._report.send_if_due(self.connection, self._slots_by_queue)
                 self._turn()
             except Unusable as error:
+                self.connection.close()
                 self._finish(error)
                 return
             except Exception as error:

@@ -29,11 +29,12 @@ def clean() -> None:
 
 
 def close() -> None:
-    """Closes all connections of this thread."""
-    import django.db
+    """Closes all connections of this thread, if it can have any."""
+    if in_use():
+        import django.db
 
-    with contextlib.suppress(Exception):
-        django.db.connections.close_all()
+        with contextlib.suppress(Exception):
+            django.db.connections.close_all()
 
 
 @contextlib.asynccontextmanager
@@ -43,6 +44,9 @@ async def own_thread() -> AsyncIterator[None]:
     Without it, all jobs would share one connection, which none of them could close while the others
     use it.
     """
+    if not in_use():
+        yield
+        return
     from asgiref.sync import ThreadSensitiveContext, sync_to_async
 
     async with ThreadSensitiveContext():

@@ -16,7 +16,9 @@ from ._definition import Definition
 from ._handlers import Definitions
 from ._middleware import JobMiddleware
 
-IMPORTING = "JOBQ_CHILD_IMPORTS"  # is in the environment while a child imports the application
+# In the environment, the process that must start no worker: a child, and during its imports also
+# each process that it starts. A thread of those imports can come to its worker after their end.
+NO_WORKER = "JOBQ_NO_WORKER"
 MAIN = "__mp_main__"  # the name of the main module in a child, as with multiprocessing
 
 
@@ -45,7 +47,7 @@ class Imports:
     def load(self) -> Definitions:
         """Imports the application. Returns its jobs, inside the middleware of the worker."""
         sys.argv = self._arguments
-        os.environ[IMPORTING] = "1"
+        os.environ[NO_WORKER] = "all"
         try:
             self._import_main()
             if self.prepare is not None:
@@ -55,7 +57,7 @@ class Imports:
             around = [pickle.loads(middleware) for middleware in self._around_job]
             return {key: pickle.loads(one)().inside(around) for key, one in self._origins.items()}
         finally:
-            del os.environ[IMPORTING]
+            os.environ[NO_WORKER] = str(os.getpid())
 
     def _import_main(self) -> None:
         """The `__main__` of a package is left out, because it usually has no guard."""
@@ -69,9 +71,9 @@ class Imports:
         vars(main).update(values)
 
 
-def refuse_during_import() -> None:
+def refuse_in_child() -> None:
     """Otherwise each child would start a worker with children of its own."""
-    if IMPORTING in os.environ:
+    if os.environ.get(NO_WORKER) in ("all", str(os.getpid())):
         raise RuntimeError(
             "a child process imports the program, which then starts another worker: start the"
             ' worker below if __name__ == "__main__"'

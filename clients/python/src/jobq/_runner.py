@@ -136,7 +136,7 @@ def _finish_in(loop: asyncio.AbstractEventLoop, run: Run, value: Any) -> Any:
         try:
             if run.reason is not None:
                 raise asyncio.CancelledError(run.reason)
-            async with _django_orm.own_thread() if _django_orm.in_use() else _NOTHING:
+            async with _django_orm.own_thread():
                 return await _finish(value), None
         except BaseException as error:  # a SystemExit would end the event loop
             return None, error

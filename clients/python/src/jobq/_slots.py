@@ -94,12 +94,14 @@ class Slots:
                     raise ValueError(f"the queues {pattern} and {other} overlap: give only one")
         self.queues = {name: Queue(name, limit, max_prefetch) for name, limit in queues.items()}
         self.limit: int | None = None  # of the running jobs of all queues together
+        self.limit_since = -math.inf
         self.in_thread = _runner.in_thread
         self.claimed: set[Run] = set()  # claimed, and not yet ended at the server
         self.wants_jobs = threading.Event()  # set when a queue may have capacity
         self.stopping = False  # then no job begins
         self.stuck: list[Run] = []  # handlers that still run long after their abort
         self.loop: asyncio.AbstractEventLoop | None = None
+        self._serving: asyncio.Task[None] | None = None  # the task of the worker itself
         self._alarm = float("inf")  # when to look at the deadlines and leases
         self._timer: asyncio.TimerHandle | None = None
         self._lock = threading.Lock()
@@ -109,13 +111,13 @@ class Slots:
         self._idle_threads = 0
 
     def open(self, loop: asyncio.AbstractEventLoop, results: Results) -> None:
-        self.loop, self.results = loop, results
+        self.loop, self.results, self._serving = loop, results, asyncio.current_task(loop)
         results.on_end, results.on_cool_down = self.forget, self.cooled
 
     def change_limit(self, by: int) -> None:
         """Notes that a child process has become ready, or is no longer there."""
         with self._lock:
-            self.limit = (self.limit or 0) + by
+            self.limit, self.limit_since = (self.limit or 0) + by, time.monotonic()
         self.wants_jobs.set()
 
     def matching(self, name: str) -> str:
@@ -197,7 +199,15 @@ class Slots:
         if run.reason is None:
             self._set_alarm(run.limit())
             run.outcome = await _runner.in_loop(run)
+            if type(run.outcome) is Fail and self._is_cancelled_with_worker(run):
+                run.log(logging.WARNING, "keeps its attempt: the program has cancelled all tasks")
+                run.outcome = Release()
         self._start_from_loop(self._end(run, self._pass_on(run)))
+
+    def _is_cancelled_with_worker(self, run: Run) -> bool:
+        """That happens at the end of `asyncio.run`, if the program has not awaited the worker."""
+        tasks = run.task, self._serving
+        return run.reason is None and all(task and task.cancelling() for task in tasks)
 
     def _start_from_loop(self, run: Run | None) -> None:
         if run is None:
@@ -236,8 +246,7 @@ class Slots:
                     follower = None
             with self._lock:
                 self._idle_threads += 1
-        if _django_orm.in_use():
-            _django_orm.close()
+        _django_orm.close()
 
     def _perform(self, run: Run) -> bool:
         """Runs the handler in this thread. Returns what `_pass_on` returns."""

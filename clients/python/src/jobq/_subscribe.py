@@ -28,9 +28,9 @@ _REQUESTS = "unnest($1::text::text[], $2::text::bigint[]) WITH ORDINALITY f (que
 
 # After position 0 the first row is "lost", so there is a position even if there is no event.
 _START = f"""
-SELECT array_to_json(q.events), q.alert_dead,
-  (SELECT max(position) FROM jobq.events(f.start_after, f.queue, {MAX_EVENTS}))
-FROM {_REQUESTS} LEFT JOIN jobq.queues q USING (queue)
+SELECT array_to_json(q.events), q.alert_dead, coalesce(e.max, f.start_after), e.count
+FROM {_REQUESTS} LEFT JOIN jobq.queues q USING (queue),
+  LATERAL (SELECT max(position), count(*) FROM jobq.events(f.start_after, f.queue, {MAX_EVENTS})) e
 ORDER BY f.n
 """
 _READ = f"""
@@ -117,10 +117,15 @@ def subscribe(url: Url, queue: str, *, events: Collection[str] | None = None) ->
     The call waits for an answer of the server, so an event loop runs it with `asyncio.to_thread`.
     `url` and the errors are as for `follow`, whose connection it shares.
     """
-    if events is not None and not (events and all(name in _KNOWN for name in events)):
+    wanted = None if events is None else tuple(events)
+    if wanted is not None and not (wanted and all(name in _KNOWN for name in wanted)):
         raise ValueError(f"events must be a list with some of {', '.join(_KNOWN)}, not {events!r}")
     if not isinstance(queue, str):
         raise TypeError(f"queue must be a str, not {queue!r}")
-    chosen, alert, position = ask(url, _START, queue, 0).result()
-    _check_reported(queue, events or (), json.loads(chosen or "[]"), alert is not None)
-    return Subscription(url, queue, int(position or 0), events)
+    position = 0
+    while True:  # the server can keep more events than one call returns
+        chosen, alert, last, count = ask(url, _START, queue, position).result()
+        _check_reported(queue, wanted or (), json.loads(chosen or "[]"), alert is not None)
+        position = int(last or 0)
+        if int(count or 0) < MAX_EVENTS:
+            return Subscription(url, queue, position, wanted)

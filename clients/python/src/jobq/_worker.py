@@ -24,7 +24,7 @@ from ._connection import Url
 from ._definition import Definition
 from ._handlers import Definitions
 from ._health import serve_health
-from ._imports import Imports, refuse_during_import
+from ._imports import Imports, refuse_in_child
 from ._limits import Limits
 from ._middleware import JobMiddleware, managers
 from ._patching import require_real_threads
@@ -129,6 +129,7 @@ class Worker:
         self._version = version
         self._health_port = health
         self._stop_after = stop_after
+        self._stuck_after = stuck_after
         self._processes: Processes | None = None
         if processes is None:
             self._pools = Pools(
@@ -248,7 +249,7 @@ class Worker:
         To cancel its task, however often, is the same as `stop()`. It raises CancelledError when
         the worker has ended.
         """
-        refuse_during_import()
+        refuse_in_child()
         require_real_threads()
         if self._slots.stopping:
             return
@@ -357,6 +358,9 @@ class Worker:
         fatal = [str(cause) for cause in causes if cause]
         if not fatal and not (claims and claims.checked):
             fatal.append("the worker has not connected yet")
+        without_child = time.monotonic() - self._slots.limit_since if self._slots.limit == 0 else 0
+        if without_child > self._stuck_after:
+            fatal.append("no child process has finished its imports")
         refused = [problem for q in self._slots.queues.values() if (problem := q.problem)]
         return {
             "healthy": not fatal and len(refused) < len(self._slots.queues),

@@ -73,19 +73,27 @@ class _Session(NamedTuple):
     connection: psycopg.Connection[Any]
     parameters: dict[str, Any]  # they can depend on the tenant
     ends_at: float  # on the monotonic clock
-
-    def is_idle(self) -> bool:
-        return self.connection.info.transaction_status == TransactionStatus.IDLE
+    isolation_level: psycopg.IsolationLevel | None
 
     def reset(self) -> bool:
         """Makes the session like a new one. Returns False if it cannot be used again."""
+        db = self.connection
+        if db.info.transaction_status != TransactionStatus.IDLE:
+            return False
         # If psycopg prepares statements by itself, it relies on them.
-        sql = _RESET + ("; DEALLOCATE ALL" if self.connection.prepare_threshold is None else "")
+        sql = _RESET + ("; DEALLOCATE ALL" if db.prepare_threshold is None else "")
         try:
-            self.connection.autocommit = True
-            return not self.connection.execute(sql, prepare=False).fetchall()[0][0]
+            db.autocommit = True
+            db.isolation_level, db.read_only, db.deferrable = self.isolation_level, None, None
+            return not db.execute(sql, prepare=False).fetchall()[0][0]
         except psycopg.Error:
             return False
+
+    def answers(self) -> bool:
+        with contextlib.suppress(psycopg.Error):
+            self.connection.execute("", prepare=False)
+            return True
+        return False
 
 
 class Threads:
@@ -138,7 +146,7 @@ class Threads:
         parameters = {**conn_params, "password": None}  # that can be a token for one login
         while (session := self._take(alias)) is not None:
             fits = session.parameters == parameters and time.monotonic() < session.ends_at
-            if fits and session.reset():
+            if fits and session.answers():
                 used[alias] = session
                 return session.connection
             session.connection.close()
@@ -146,7 +154,7 @@ class Threads:
         if isinstance(connection, psycopg.Connection):  # only these sessions can be reset
             max_age = connections.settings[alias]["CONN_MAX_AGE"]
             ends_at = math.inf if max_age is None else time.monotonic() + max_age
-            used[alias] = _Session(connection, parameters, ends_at)
+            used[alias] = _Session(connection, parameters, ends_at, connection.isolation_level)
         return connection
 
     def _take(self, alias: str) -> _Session | None:
@@ -154,8 +162,13 @@ class Threads:
             return self._idle[alias].pop() if self._idle[alias] else None
 
     def _keep(self, wrapper: Any, session: _Session) -> None:
-        """Takes the connection from the wrapper, unless it is broken or in a transaction."""
+        """Takes the connection from the wrapper, unless it is broken or in a transaction.
+
+        The reset cannot wait for the next task, because others may wait for an advisory lock.
+        """
+        if wrapper.connection is not session.connection or not session.reset():
+            return
         with self._lock:
-            if wrapper.connection is session.connection and session.is_idle() and not self._closed:
+            if not self._closed:
                 wrapper.connection = None
                 self._idle[wrapper.alias].append(session)
