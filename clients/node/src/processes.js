@@ -12,6 +12,7 @@ const { serialize, deserialize } = require('v8');
 const { AS_CHILD } = require('./child');
 const { HAS_STEP, AWAIT } = require('./children');
 const { pack, unpack } = require('./error-copy');
+const { Snooze } = require('./outcomes');
 
 const KILL_AFTER = 2000; // what a handler has after its abort; less than a stopping worker waits
 const LONGEST_IDLE = 60000;
@@ -60,11 +61,7 @@ class Child {
 		this.#process = fork(file, [AS_CHILD, String(process.pid)], options)
 			.on('message', (message) => this.#hear(message))
 			.on('error', (error) => this.#ended(error))
-			.on('exit', (status, signal) => {
-				const how = signal ? `by signal ${signal}` : `with status ${status}`;
-				if (this.#server === null) this.#neverServed(`has ended ${how}`);
-				else this.#ended(new Error(`the process of the handler has ended ${how}`));
-			});
+			.on('exit', (status, signal) => this.#exited(status, signal));
 		const late = () => this.#neverServed(`has run for ${LONGEST_START / 1000} s`);
 		this.#startTimer = setTimeout(late, LONGEST_START).unref();
 	}
@@ -126,6 +123,17 @@ class Child {
 		clearTimeout(this.#startTimer);
 		this.#server = server;
 		for (const message of this.#unsent.splice(0)) this.#send(message);
+	}
+
+	#exited(status, signal) {
+		const how = signal ? `by signal ${signal}` : `with status ${status}`;
+		if (this.#server !== null) {
+			this.#ended(new Error(`the process of the handler has ended ${how}`));
+		} else if (signal === 'SIGTERM' || signal === 'SIGINT') {
+			// A service manager signals all processes, and only serveHandler() makes one ignore
+			// that. The job has not begun, so it loses no attempt.
+			this.#ended(new Snooze('1 s', `the process of the handler got ${signal} at its start`));
+		} else this.#neverServed(`has ended ${how}`);
 	}
 
 	#neverServed(what) {

@@ -91,6 +91,11 @@ function performIn(file) {
 	return job.perform({});
 }
 
+test('a job loses no attempt if SIGTERM ends its process before serveHandler', async (t) => {
+	const file = program(t, "process.kill(process.pid, 'SIGTERM'); setInterval(() => {}, 1000);");
+	await assert.rejects(performIn(file), { name: 'Snooze', reason: /got SIGTERM at its start/ });
+});
+
 test('a file has to call serveHandler once, and must not run a worker', async (t) => {
 	const twice = 'for (const n of [1, 2]) jobq.serveHandler(() => n);';
 	await assert.rejects(performIn(program(t, twice)), /more than once/);
