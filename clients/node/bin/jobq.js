@@ -97,7 +97,8 @@ async function load(modules) {
 		await register(recorder);
 	}
 	if (calls.length === 0) refuse('there is no job to run: no module has called handle()');
-	return { aroundJob: aroundJob.flat(), calls };
+	// Several modules can export the same middleware, which must not decrypt a payload twice.
+	return { aroundJob: [...new Set(aroundJob.flat())], calls };
 }
 
 // Takes pairs of a queue and its slots, and fills in the slots that are undefined. Queues whose

@@ -85,7 +85,12 @@ test('the command takes middleware and chunks, and its slots from a pool', async
 			});
 		module.exports.aroundJob = [(job, next) => (console.log(job.name), next())];`,
 	);
-	const args = ['node_modules/jobq/bin/jobq.js', 'jobs.js', '--until-empty', '--name', 'pooled'];
+	fs.writeFileSync(
+		path.join(dir, 'more.mjs'),
+		"export { aroundJob } from './jobs.js'; export default () => {};",
+	);
+	const command = ['node_modules/jobq/bin/jobq.js', 'jobs.js', 'more.mjs'];
+	const args = [...command, '--until-empty', '--name', 'pooled'];
 	const options = { cwd: dir, env: { ...process.env, DATABASE_URL: url }, timeout: 60000 };
 	assert.equal((await execFile(process.execPath, args, options)).stdout, 'slots\n3\n');
 });
