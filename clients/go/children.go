@@ -111,7 +111,7 @@ func (d Definition[T]) asChildren(ctx context.Context, payloads []T, options []O
 			return err
 		}
 	}
-	return runInside(ctx, d.aroundEnqueue, append([]*NewJob{}, jobs...), func(ctx context.Context) error {
+	return d.insideEnqueue(ctx, jobs, func(ctx context.Context) error {
 		elements := make([]map[string]any, len(jobs))
 		for i, job := range jobs {
 			elements[i] = each[i].describe(job.Headers)
@@ -122,7 +122,7 @@ func (d Definition[T]) asChildren(ctx context.Context, payloads []T, options []O
 			return fmt.Errorf("jobq: the children cannot be written as JSON: %w", err)
 		}
 		return send(ctx, text)
-	}, func(error) bool { return true })
+	})
 }
 
 // awaitChildren is a query with the columns status and children, for the job j with the token t. The

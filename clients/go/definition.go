@@ -230,7 +230,7 @@ func (d Definition[T]) call(ctx context.Context, db DB, answer any, function str
 			jobs[i].Headers[name] = value
 		}
 	}
-	return runInside(ctx, d.aroundEnqueue, shown, send, func(error) bool { return true })
+	return d.insideEnqueue(ctx, shown, send)
 }
 
 // enqueue adds one job by the call that costs the server least. That returns null if the queue has to

@@ -94,6 +94,15 @@ func TestOnlyMiddlewareGivesAJobItsContext(t *testing.T) {
 	equal(t, "contexts", seen, "[start abcdef abcdef]")
 }
 
+func TestAMiddlewareCannotReplaceAJob(t *testing.T) {
+	replace := func(ctx context.Context, jobs []*jobq.NewJob, next jobq.Next) error {
+		jobs[0] = &jobq.NewJob{Payload: []byte(`"sealed"`)}
+		return next(ctx)
+	}
+	_, err := jobq.Define[string]("do", queue(t, "")).WithAroundEnqueue(replace).Enqueue(ctx, pool, "secret")
+	equal(t, "refused", strings.Contains(fmt.Sprint(err), "changed the list of jobs"), true)
+}
+
 func TestAWorkerTakesAConfiguration(t *testing.T) {
 	name := queue(t, "")
 	config := pool.Config().ConnConfig

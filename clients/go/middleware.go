@@ -54,7 +54,22 @@ func joined[M any](outer, inner []M) []M { return append(outer[:len(outer):len(o
 var (
 	errNoNext    = errors.New("a middleware has returned without calling next")
 	errNextTwice = errors.New("a middleware has called next twice")
+	errOtherJobs = errors.New("a middleware has changed the list of jobs: set job.Payload")
 )
+
+// insideEnqueue runs send inside the middleware. To ignore a job that a middleware has replaced
+// would store in the clear what was to be encrypted.
+func (d Definition[T]) insideEnqueue(ctx context.Context, jobs []*NewJob, send Next) error {
+	shown := append([]*NewJob{}, jobs...)
+	return runInside(ctx, d.aroundEnqueue, shown, func(ctx context.Context) error {
+		for i, job := range jobs {
+			if shown[i] != job {
+				return errOtherJobs
+			}
+		}
+		return send(ctx)
+	}, func(error) bool { return true })
+}
 
 // runInside runs work inside the middleware, and returns its error unless a middleware returns
 // another one. The middleware sees only the errors for which fails is true.

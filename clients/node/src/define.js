@@ -117,12 +117,17 @@ class Definition {
 			headers: { ...headers?.[i] },
 			scheduled,
 		}));
-		return inside(this.#aroundEnqueue, [...jobs], () =>
-			send(
+		const shown = [...jobs];
+		return inside(this.#aroundEnqueue, shown, () => {
+			// To ignore a replaced job would store in the clear what was to be encrypted.
+			if (shown.length !== jobs.length || shown.some((job, i) => job !== jobs[i])) {
+				throw new TypeError('a middleware has changed the list of jobs: set job.payload');
+			}
+			return send(
 				jobs.map((job) => json.payloadText(this, job.payload)),
 				jobs.map((job) => (Object.keys(job.headers).length > 0 ? job.headers : null)),
-			),
-		);
+			);
+		});
 	}
 
 	// Adds one job and returns its id, or null if onConflict 'skip' has left it out.

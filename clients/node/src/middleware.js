@@ -17,6 +17,7 @@ function middlewareOf(list = [], option) {
 async function inside(list, argument, work, fails = () => true) {
 	const levels = [];
 	let outcome;
+	let ended = false;
 	let thrown; // by the innermost level that has failed, even if an outer one has caught it
 	const enter = async (depth) => {
 		if (depth < list.length) {
@@ -30,6 +31,8 @@ async function inside(list, argument, work, fails = () => true) {
 	};
 	function next(depth) {
 		if (depth in levels) throw new Error('a middleware has called next() twice');
+		// The caller has got an error and may try again, so the work must not happen after all.
+		if (ended) return Promise.resolve();
 		const level = enter(depth);
 		levels[depth] = level.catch((error) => {
 			thrown ??= error;
@@ -40,6 +43,7 @@ async function inside(list, argument, work, fails = () => true) {
 		await next(0);
 	} finally {
 		for (const level of levels) await level;
+		ended = true;
 	}
 	if (outcome !== undefined) return outcome;
 	throw thrown ?? new Error('a middleware has returned without calling next()');

@@ -49,22 +49,33 @@ test('a payload that would change is refused, unless parse can restore it', asyn
 });
 
 test('headers that do not fit the payloads are refused, also with a middleware', async (t) => {
-	const job = jobq.defineJob('any', { queue: await queue(t) });
-	t.after(jobq.aroundEnqueue((jobs, next) => next()));
+	const aroundEnqueue = [(jobs, next) => next()];
+	const job = jobq.defineJob('any', { queue: await queue(t), aroundEnqueue });
 	for (const headers of [{ tenant: 7 }, [{ tenant: 7 }]]) {
 		await assert.rejects(job.enqueueMany(db, [1, 2], { headers }), /one element for each/);
 	}
 	assert.deepEqual(await jobq.enqueued(db, job), []);
 });
 
+test('a middleware that replaces a job, or calls next() too late, adds none', async () => {
+	const unused = { query: () => assert.fail('a statement was sent') };
+	const enqueue = (middleware) =>
+		jobq.defineJob('any', { queue: 'any', aroundEnqueue: [middleware] }).enqueue(unused, 1);
+	const replace = (jobs, next) => {
+		jobs[0] = { ...jobs[0], payload: 'sealed' };
+		return next();
+	};
+	await assert.rejects(enqueue(replace), /changed the list of jobs/);
+	let late;
+	const postpone = (jobs, next) => void (late = next);
+	await assert.rejects(enqueue(postpone), /without calling next/);
+	await late();
+});
+
 test('a middleware that leaves out next() or its await completes no job', async (t) => {
-	const job = jobq.defineJob('any', { queue: await queue(t), maxAttempts: 1 });
+	const aroundJob = [({ payload }, next) => void (payload === 'hurry' && next())];
+	const job = jobq.defineJob('any', { queue: await queue(t), maxAttempts: 1, aroundJob });
 	const ids = await job.enqueueMany(db, ['skip', 'hurry']);
-	t.after(
-		jobq.aroundJob(({ payload }, next) => {
-			if (payload === 'hurry') next();
-		}),
-	);
 	await work(job, async () => {
 		await nextTurn();
 		throw new Error('too late');

@@ -173,6 +173,16 @@ def test_one_middleware_serves_all_kinds_of_jobs(db, queue, jobs):
         jobq.job(queue=queue, around_enqueue=note)(writes.function)
 
 
+def test_a_middleware_cannot_replace_a_job(db, queue):
+    def replace(jobs):
+        jobs[0] = jobq.NewJob(jobs[0].name, queue, "sealed", {})
+        yield
+
+    send = jobq.job(queue=queue, around_enqueue=[replace])(lambda payload: None)
+    with pytest.raises(TypeError, match="changed the list of jobs"):
+        send.enqueue(db, "secret")
+
+
 def test_perform_runs_no_middleware():
     def never(argument):
         raise AssertionError

@@ -95,5 +95,11 @@ def around_run(run: Run) -> Iterator[None]:
             raise timeout.with_traceback(error.__traceback__) from None
 
 
-def around_statement(added: Managers, jobs: list[NewJob]) -> Manager:
-    return _inside(added, list(jobs), lambda error: True)
+@contextlib.contextmanager
+def around_statement(added: Managers, jobs: list[NewJob]) -> Iterator[None]:
+    shown = list(jobs)
+    with _inside(added, shown, lambda error: True):
+        # To ignore a replaced job would store in the clear what was to be encrypted.
+        if list(map(id, shown)) != list(map(id, jobs)):
+            raise TypeError("a middleware has changed the list of jobs: set job.payload")
+        yield
