@@ -19,8 +19,9 @@ const REQUESTS = `unnest($1::text::text[], $2::text::bigint[])
 
 // After position 0 the first row is "lost", so there is a position even if there is no event.
 const START = `SELECT array_to_json(q.events)::text AS events, q.alert_dead::text AS alert,
-	(SELECT max(position)::text FROM jobq.events(f.start_after, f.queue, ${MAX_EVENTS})) AS position
-	FROM ${REQUESTS} LEFT JOIN jobq.queues q USING (queue)
+	coalesce(e.max, f.start_after)::text AS position, e.count::text AS count
+	FROM ${REQUESTS} LEFT JOIN jobq.queues q USING (queue), LATERAL (
+		SELECT max(position), count(*) FROM jobq.events(f.start_after, f.queue, ${MAX_EVENTS})) e
 	ORDER BY f.n`;
 
 const READ = `SELECT (SELECT json_agg(json_build_array(e, e.job_id::text,
@@ -82,8 +83,11 @@ async function subscribe(db, queue, { events, signal, ...unknown } = {}) {
 		refuse(events, 'events', `an array with some of ${KNOWN.join(', ')}`);
 	}
 	const name = text(queue, 'queue');
-	const start = await askShared(db, START, name, 0);
-	checkReported(name, events, start);
+	let start = { position: 0 };
+	do {
+		start = await askShared(db, START, name, start.position);
+		checkReported(name, events, start);
+	} while (Number(start.count) === MAX_EVENTS); // the server can keep more than one call returns
 	return eventsAfter(db, name, start.position, events, signal);
 }
 
