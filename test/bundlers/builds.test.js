@@ -79,6 +79,10 @@ test('esbuild, as an ES module', async (t) => {
 	await deploy(t, [await bundle('single.js', '../single.mjs', { format: 'esm', banner })]);
 });
 
+test('esbuild, the worker beside Next.js', async (t) => {
+	await deploy(t, [await bundle('worker.mjs', '../worker.cjs')]);
+});
+
 test('NestJS', async (t) => {
 	const tsconfigRaw = { compilerOptions: { experimentalDecorators: true } };
 	await deploy(t, [await bundle('nest.ts', 'nest.cjs', { packages: 'external', tsconfigRaw })]);
