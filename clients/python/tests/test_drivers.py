@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import datetime
 import uuid
@@ -9,8 +10,8 @@ import uuid
 import psycopg
 import pytest
 from conftest import DATABASE, until, working
-from drivers import TRANSACTIONS, of_asyncpg, of_psycopg_async, set_up_django, transact
-from sqlalchemy import create_engine, text
+from drivers import TRANSACTIONS, of_asyncpg, of_psycopg_async, set_up_django, transact, with_driver
+from sqlalchemy import NullPool, create_engine, text
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import sessionmaker
 
@@ -47,6 +48,29 @@ def test_commit_and_rollback(db, queue, jobs, driver):
     assert run(driver, lambda tx: jobq.close_batch(tx, batch)) is True
     run(driver, lambda tx: send.schedule(tx, "30 2 * * *", {"kind": "digest"}, name=queue))
     assert db.execute("SELECT jobq.unschedule(%s)", (queue,)).fetchone() == (True,)
+
+
+@pytest.mark.filterwarnings("error::DeprecationWarning:jobq")
+def test_the_sessions_of_sqlmodel_do_not_warn(queue, jobs):
+    from sqlmodel import Session
+    from sqlmodel.ext.asyncio.session import AsyncSession
+
+    @jobq.job(queue=queue)
+    def send(payload): ...
+
+    async def enqueue():
+        async with AsyncSession(create_async_engine(url, poolclass=NullPool)) as session:
+            await send.enqueue(session, "committed, too")
+            await session.commit()
+            await send.enqueue(session, "rolled back")
+
+    url = with_driver(URL, "psycopg")
+    with Session(create_engine(url, poolclass=NullPool)) as session:
+        send.enqueue(session, "committed")
+        session.commit()
+        send.enqueue(session, "rolled back")
+    asyncio.run(enqueue())
+    assert jobs.column("payload") == ["committed", "committed, too"]
 
 
 def test_every_option(db, queue, jobs):

@@ -65,6 +65,12 @@ def _is_sqlalchemy(db: Any) -> bool:
     return hasattr(db, "get_bind") or hasattr(db, "exec_driver_sql")
 
 
+def _sqlalchemy_execute(db: Any, sql: str, values: Sequence[str | None]) -> Any:
+    if hasattr(db, "exec"):  # a session of SQLModel, whose execute() is deprecated
+        return db.exec(_sqlalchemy_text(sql), params=_named(values))
+    return db.execute(_sqlalchemy_text(sql), _named(values))
+
+
 def _plain_cursor(db: Any) -> Any:
     """A cursor that returns tuples, even if the application has asked psycopg for others."""
     if hasattr(db, "pgconn"):
@@ -76,7 +82,7 @@ def _plain_cursor(db: Any) -> Any:
 
 async def _fetch_async(db: Any, sql: str, values: Sequence[str | None]) -> Any:
     if _is_sqlalchemy(db):
-        result = await db.execute(_sqlalchemy_text(sql), _named(values))
+        result = await _sqlalchemy_execute(db, sql, values)
         return result.all() if result.returns_rows else []
     if hasattr(db, "fetchrow"):  # asyncpg
         return await db.fetch(numbered(sql, "$#"), *values)
@@ -87,7 +93,7 @@ async def _fetch_async(db: Any, sql: str, values: Sequence[str | None]) -> Any:
 
 def _fetch_now(db: Any, sql: str, values: Sequence[str | None]) -> Any:
     if _is_sqlalchemy(db):
-        result = db.execute(_sqlalchemy_text(sql), _named(values))
+        result = _sqlalchemy_execute(db, sql, values)
         return result.all() if result.returns_rows else []
     if isinstance(db, Connection):  # one of the library's own
         return db.query(numbered(sql, "$#"), *values, timeout=30)
