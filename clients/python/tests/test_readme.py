@@ -98,7 +98,7 @@ def test_the_examples(db, tmp_path, monkeypatch, capsys):
 def test_the_worker_in_fastapi(db, tmp_path, monkeypatch):
     (tmp_path / "mails.py").write_text(FILES["mails.py"])
     monkeypatch.syspath_prepend(tmp_path)
-    monkeypatch.setenv("DATABASE_URL", URL)
+    monkeypatch.setenv("DATABASE_URL", with_driver(URL, "psycopg"))
     names = {}
     exec(compile(FILES["app.py"], "README.md", "exec"), names)
     job_id = names["mails"].send_mail.enqueue(db, names["mails"].Mail("ada@example.org"))
@@ -110,6 +110,7 @@ def test_the_worker_in_fastapi(db, tmp_path, monkeypatch):
         events.put_nowait({"type": "lifespan.startup"})
         assert await answers.get() == {"type": "lifespan.startup.complete"}
         assert (await asyncio.to_thread(jobq.wait_job, db, job_id, 60)).state == "completed"
+        assert (await names["health"]()).status_code == 200
         events.put_nowait({"type": "lifespan.shutdown"})
         assert await answers.get() == {"type": "lifespan.shutdown.complete"}
         await app
