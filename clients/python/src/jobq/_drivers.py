@@ -48,7 +48,10 @@ def _named(values: Sequence[str | None]) -> dict[str, str | None]:
 
 def is_async(db: Any) -> bool:
     """Whether statements on this connection are awaited."""
-    return hasattr(db, "fetchrow") or inspect.iscoroutinefunction(getattr(db, "execute", None))
+    # A decorator can hide that execute() is an async def, as that of SQLModel does in Python 3.11.
+    if hasattr(type(db), "__aenter__") or hasattr(db, "fetchrow"):
+        return True
+    return inspect.iscoroutinefunction(getattr(db, "execute", None))
 
 
 def in_transaction(db: Any) -> bool:
