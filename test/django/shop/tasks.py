@@ -1,6 +1,7 @@
 """The tasks of the project. The first two are the examples of doc/django.md."""
 
 import contextvars
+import functools
 import pathlib
 import signal
 import threading
@@ -40,6 +41,16 @@ async def second_try(context):
     if context.attempt == 1:
         raise OSError("not\0yet " + "x" * 20_000)
     return await Order.objects.acount()
+
+
+def ordinary_decorator(function):
+    return functools.wraps(function)(lambda *args: function(*args))
+
+
+@task(atomic=True)
+@ordinary_decorator
+async def decorated(address):
+    return (await Order.objects.acreate(address=address)).address
 
 
 @task(unique_key=lambda kind: kind)

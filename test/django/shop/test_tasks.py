@@ -27,7 +27,16 @@ from jobq.django._interface import TaskResultDoesNotExist
 from jobq.django.testing import reset_tasks, run_tasks
 
 from shop.models import Order
-from shop.tasks import charge, confirm, echo, find_tenant, misbehave, note_finish, second_try
+from shop.tasks import (
+    charge,
+    confirm,
+    decorated,
+    echo,
+    find_tenant,
+    misbehave,
+    note_finish,
+    second_try,
+)
 from shop.tests import rows
 
 HERE = pathlib.Path(__file__).parent
@@ -87,6 +96,11 @@ class RunTasks:
         run_tasks()
         self.assertEqual(repr([reloaded(result).return_value for result in results]), repr(values))
         self.assertEqual(jobq.get_job(connection, int(results[-1].id)).payload["args"], [[None]])
+
+    def test_an_async_task_under_an_ordinary_decorator_is_awaited(self):
+        result = decorated.enqueue("ada")
+        run_tasks()
+        self.assertEqual((reloaded(result).return_value, Order.objects.count()), ("ada", 1))
 
     def test_each_attempt_is_in_the_result(self):
         result = second_try.enqueue()

@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import inspect
 import json
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any
 
+from asgiref.sync import async_to_sync
 from django.db import connections, transaction
 from psycopg.conninfo import make_conninfo
 from psycopg.pq import Conninfo
@@ -77,6 +79,10 @@ def handler_of(
     return handler
 
 
+async def _awaited(work: Awaitable[Any]) -> Any:
+    return await work
+
+
 class _Attempt:
     """One run of a task, in the thread that it has for itself."""
 
@@ -113,7 +119,10 @@ class _Attempt:
             result = self._result()
             signals.task_started.send(type(self._backend), task_result=result)
             context = [TaskContext(task_result=result)] if self._task.takes_context else []
-            return self._pack(self._task.call(*context, *result.args, **result.kwargs))
+            value = self._task.call(*context, *result.args, **result.kwargs)
+            if inspect.isawaitable(value):  # an async def under an ordinary decorator
+                value = async_to_sync(_awaited)(value)
+            return self._pack(value)
         except BaseException as raised:
             error = ungrouped(raised)
             if isinstance(error, Snooze | asyncio.CancelledError):
