@@ -115,7 +115,7 @@ func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
 				job.lock(false)
 			}
 		}()
-		suspended, begin := false, begin
+		began, suspended, begin := false, false, begin
 		if tx, ok := driverOf(job.db).(Tx); ok { // RunAllIn has the transaction of a test
 			db := job.db
 			begin = func(_ context.Context, run func(Tx, DB) error) error { return run(tx, db) }
@@ -124,6 +124,7 @@ func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
 		pool.note(job, false)
 		defer pool.forget(job)
 		err = begin(ctx, func(tx Tx, db DB) (err error) {
+			began = true
 			pool.note(job, true)
 			job.db = db
 			job.names.Store(nil) // the steps and waits of an earlier try were rolled back
@@ -156,6 +157,9 @@ func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
 			}
 			return err
 		})
+		if !began && job.w != nil && isClosedPool(err) {
+			return nil, w.lostPool(job, err)
+		}
 		if err == nil && suspended {
 			if err = ErrSuspended; job.w != nil {
 				job.leave()

@@ -142,6 +142,36 @@ func TestSlotsOfAllQueuesCountAgainstAPool(t *testing.T) {
 	}
 }
 
+func TestAClosedPoolStopsTheWorker(t *testing.T) {
+	name := queue(t, "")
+	closed, err := pgxpool.New(ctx, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	closed.Close()
+	db := stdlib.OpenDBFromPool(pool)
+	_ = db.Close()
+	for _, with := range []string{"pgx", "sql"} {
+		kind := jobq.Define[int](with, name, jobq.MaxAttempts(1))
+		w := jobq.NewWorker("", jobq.Queues{name: 1}, jobq.UntilEmpty(), jobq.Log(logged(t)))
+		if with == "pgx" {
+			jobq.HandleTx(w, kind, closed,
+				func(context.Context, int, *jobq.Job, pgx.Tx) (any, error) { return nil, nil })
+		} else {
+			jobq.HandleSQL(w, kind, db,
+				func(context.Context, int, *jobq.Job, *sql.Tx) (any, error) { return nil, nil })
+		}
+		ids, _ := kind.EnqueueMany(ctx, pool, make([]int, 2))
+		equal(t, "Run", strings.Contains(fmt.Sprint(w.Run(ctx)), "close it only after Run"), true)
+		equal(t, "healthy", w.Health().Healthy, false)
+		for _, id := range ids {
+			job, _ := jobq.GetJob(ctx, pool, id)
+			equal(t, "the job waits", job.State == "ready" || job.State == "delayed", true)
+			_, _ = jobq.Cancel(ctx, pool, id)
+		}
+	}
+}
+
 func TestHandlersThatWaitForEachOtherAreReported(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("do", name)

@@ -2,11 +2,14 @@ package jobq
 
 import (
 	"database/sql"
+	"database/sql/driver"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/puddle/v2"
 )
 
 const poolRemedy = "give the pool more connections than its queues have slots, " +
@@ -79,6 +82,29 @@ func (p *txPool) forget(job *Job) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.uses, job)
+}
+
+// isClosedPool tells whether the error is that of a pool after its Close.
+func isClosedPool(err error) bool {
+	// database/sql does not export its error, so a pool that is closed at once supplies it.
+	db := sql.OpenDB(struct{ driver.Connector }{})
+	_ = db.Close()
+	return errors.Is(err, puddle.ErrClosedPool) || errors.Is(err, db.Ping())
+}
+
+// lostPool stops the worker, because a closed pool never opens again, and each further job would
+// fail. It returns the outcome for the job that has found this out, which costs no attempt.
+func (w *Worker) lostPool(job *Job, err error) error {
+	err = fmt.Errorf("the pool for the jobs of queue %q is closed: "+
+		"close it only after Run has returned (%w)", job.Queue, err)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.stopping {
+		w.err = err
+		w.log.Error("the worker stops: "+err.Error(), "worker", w.name)
+		w.stop()
+	}
+	return Snooze(time.Second, err.Error())
 }
 
 // checkPoolSizes warns of each pool that has fewer connections than its queues have slots.

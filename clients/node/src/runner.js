@@ -29,12 +29,15 @@ class Runner {
 	#definitions;
 	#log;
 	#stuckAfter;
+	#giveUp;
 	#filling = false;
 
-	constructor(definitions, log, stuckAfter) {
+	// giveUp stops the worker with an error.
+	constructor(definitions, log, stuckAfter, giveUp) {
 		this.#definitions = definitions;
 		this.#log = log;
 		this.#stuckAfter = stuckAfter;
+		this.#giveUp = giveUp;
 	}
 
 	connect(claims, results) {
@@ -178,6 +181,12 @@ class Runner {
 
 	async #callInTransaction(run, handler, value) {
 		await run.previous?.settled();
+		// After its end(), a pool of pg would fail each job.
+		if (handler.tx.ending === true) {
+			const problem = 'the pool of a job is closed: end it only after the worker has ended';
+			this.#giveUp(new Error(problem));
+			throw new Snooze('1 s', problem);
+		}
 		await runInTransaction(handler.tx, run, this.results, (tx, transaction) =>
 			finished(handler.run(value, new Job(run, transaction), tx)),
 		);

@@ -121,7 +121,9 @@ class Worker {
 		}
 		this.#log = new Log(logger);
 		this.#limits = new Limits({ untilEmpty, maxJobs, maxMemory }, this.#log);
-		this.#runner = new Runner(this.#definitions, this.#log, stuckAfter);
+		this.#runner = new Runner(this.#definitions, this.#log, stuckAfter, (error) =>
+			this.#giveUp(error),
+		);
 	}
 
 	// Runs the jobs of this definition with the function. With the option tx, its writes commit
@@ -356,16 +358,20 @@ class Worker {
 		if (this.#claims.claimed.size === 0 && !this.#connections[0].connected) this.#leave();
 	}
 
+	// Stops with an error that run() throws, unless a stop is under way.
+	#giveUp(error) {
+		if (this.#stopping) return;
+		this.#error = error;
+		const fields = { worker: this.#options.name };
+		this.#log.write('error', `the worker stops: ${error.message}`, fields);
+		this.stop();
+	}
+
 	// Ends the worker if a queue has no slot left that works. No stop waits for stuck handlers.
 	#watchSlots(now) {
 		const { running, stuck } = this.#runner;
 		const queue = this.#runner.findStuck(now - this.#options.stuckAfter);
-		if (queue !== undefined && !this.#stopping) {
-			this.#error = new Stuck(queue.name);
-			const fields = { worker: this.#options.name };
-			this.#log.write('error', `the worker stops: ${this.#error.message}`, fields);
-			this.stop();
-		}
+		if (queue !== undefined) this.#giveUp(new Stuck(queue.name));
 		if (this.#stopping && stuck.size > 0 && stuck.size === running.size) this.stop(0);
 	}
 

@@ -6,7 +6,7 @@ const assert = require('node:assert/strict');
 const { setTimeout: sleep, setImmediate } = require('timers/promises');
 const { AsyncLocalStorage } = require('async_hooks');
 const { Client, Pool } = require('pg');
-const { defineJob, Worker, signal, Discard, runAll } = require('..');
+const { defineJob, Worker, signal, Discard, runAll, getJob } = require('..');
 const { Connection } = require('../src/connection');
 const { errorText } = require('../src/error-text');
 const { hostsOf } = require('../src/hosts');
@@ -466,6 +466,16 @@ test('a worker warns once if its slots exceed the pool of their transactions', a
 	await until('it works', () => worker.health().healthy);
 	assert.equal(log.length, 1);
 	assert.match(log[0], /have 5 slots, but .* has 4 connections.*raise max/);
+});
+
+test('a closed pool stops the worker, and costs no attempt', async (t) => {
+	const job = defineJob('one', { queue: await queue(t) });
+	const id = await job.enqueue({ query: sql }, 1, { maxAttempts: 1 });
+	const tx = new Pool();
+	await tx.end();
+	const options = { queues: { [job.queue]: 1 }, untilEmpty: true, logger: loggerInto([]) };
+	await assert.rejects(new Worker(url, options).handle(job, { tx }, String).run(), /is closed/);
+	assert.match((await getJob({ query: sql }, id)).state, /ready|delayed/);
 });
 
 test('a worker refuses a pool', () => {

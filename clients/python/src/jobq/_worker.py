@@ -33,6 +33,7 @@ from ._processes import EXIT_WITHIN, Processes
 from ._report import LAST_WITHIN, Report
 from ._results import Results
 from ._slots import Slots
+from .errors import Snooze
 
 log = logging.getLogger("jobq")
 
@@ -137,6 +138,8 @@ class Worker:
             )
             self._slots = Slots(self._pools.slots(), prefetch)
             found = {key: one.inside(around_job) for key, one in found.items()}
+            for one in found.values():
+                self._mind_pool(one)
         else:
             self._pools = Pools((), queues)  # each child has its own, and one job at a time
             self._slots = Slots(self._pools.slots(processes), 0)
@@ -342,6 +345,26 @@ class Worker:
     def _lacks_process(self, error: Exception) -> None:
         if not self._slots.stopping:  # else the signal for the worker may have ended the child
             self._finish(error)
+
+    def _mind_pool(self, definition: Definition[Any]) -> None:
+        """A closed pool of psycopg would fail each job. It stops the worker instead."""
+        tx, known = definition.tx, pool_of(definition.tx)
+        pool: Any = known and known.identity
+        if tx is None or not hasattr(pool, "closed"):
+            return
+
+        def begin() -> Any:
+            if not pool.closed:
+                return tx()
+            problem = (
+                f'the pool for the jobs of queue "{definition.queue}" is closed: open it before the'
+                " worker starts, and close it only after the worker has ended"
+            )
+            if not self._slots.stopping:
+                self._finish(RuntimeError(problem))
+            raise Snooze("1 s", problem)
+
+        definition.tx = begin
 
     def _finish(self, error: Exception | None) -> None:
         if error is not None:
