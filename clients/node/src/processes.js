@@ -45,7 +45,9 @@ function optionsOfChild() {
 class Child {
 	alive = true;
 	idleTimer = null;
+	stoppedAtStart = false;
 	#file;
+	#followsStopped;
 	#process;
 	#server = null; // the id in its messages, once it has called serveHandler()
 	#unsent = []; // the messages that wait for that
@@ -53,8 +55,9 @@ class Child {
 	#job = null;
 	#settle = null; // of the promise of run()
 
-	constructor(file) {
+	constructor(file, followsStopped) {
 		this.#file = file;
+		this.#followsStopped = followsStopped;
 		// In a process group of its own, so that kill() also ends what the handler has started.
 		const detached = process.platform !== 'win32';
 		const options = { serialization: 'advanced', detached, execArgv: optionsOfChild() };
@@ -127,11 +130,13 @@ class Child {
 
 	#exited(status, signal) {
 		const how = signal ? `by signal ${signal}` : `with status ${status}`;
+		this.stoppedAtStart = this.#server === null && ['SIGTERM', 'SIGINT'].includes(signal);
 		if (this.#server !== null) {
 			this.#ended(new Error(`the process of the handler has ended ${how}`));
-		} else if (signal === 'SIGTERM' || signal === 'SIGINT') {
+		} else if (this.stoppedAtStart && !this.#followsStopped) {
 			// A service manager signals all processes, and only serveHandler() makes one ignore
-			// that. The job has not begun, so it loses no attempt.
+			// that. The job has not begun, so it loses no attempt. If the next process ends like
+			// that, too, the file does it itself, and its jobs must not snooze for ever.
 			this.#ended(new Snooze('1 s', `the process of the handler got ${signal} at its start`));
 		} else this.#neverServed(`has ended ${how}`);
 	}
@@ -193,15 +198,17 @@ function inProcess(module) {
 	const file = /^file:/.test(module) ? fileURLToPath(module) : path.resolve(module);
 	accessSync(file);
 	const idle = [];
+	let stopped = false; // the last process was stopped at its start
 	return async (payload, job, tx) => {
 		if (tx !== undefined) throw new TypeError('inProcess() does not work with the option tx');
 		if (payload !== job.payload) checkClasses(payload, deserialize(serialize(payload)));
 		while (idle.length > 0 && !idle.at(-1).alive) idle.pop();
-		const child = idle.pop() ?? new Child(file);
+		const child = idle.pop() ?? new Child(file, stopped);
 		clearTimeout(child.idleTimer);
 		try {
 			return await child.run(payload, job);
 		} finally {
+			stopped = child.stoppedAtStart;
 			if (child.alive) {
 				idle.push(child);
 				child.idleTimer = setTimeout(() => {

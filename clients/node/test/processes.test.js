@@ -85,15 +85,20 @@ test('a start that fails once fails only one job', async (t) => {
 	await verify();
 });
 
-function performIn(file) {
+function jobIn(file) {
 	const job = defineJob('apart', { queue: 'any' });
 	new Worker(url, { queues: { any: 1 } }).handle(job, inProcess(file));
-	return job.perform({});
+	return job;
 }
+
+const performIn = (file) => jobIn(file).perform({});
 
 test('a job loses no attempt if SIGTERM ends its process before serveHandler', async (t) => {
 	const file = program(t, "process.kill(process.pid, 'SIGTERM'); setInterval(() => {}, 1000);");
-	await assert.rejects(performIn(file), { name: 'Snooze', reason: /got SIGTERM at its start/ });
+	const job = jobIn(file);
+	await assert.rejects(job.perform({}), { name: 'Snooze', reason: /got SIGTERM at its start/ });
+	// A file that always ends like that fails its jobs.
+	await assert.rejects(job.perform({}), /by signal SIGTERM without calling serveHandler/);
 });
 
 test('a file has to call serveHandler once, and must not run a worker', async (t) => {
