@@ -21,11 +21,12 @@ class Log {
 	}
 
 	write(level, message, fields = {}) {
+		// No job may depend on the log, and the rejection of an async logger would end the program.
+		const failed = (err) => print({ err }, `${message}; the logger has failed`);
 		try {
-			this.#logger[level](fields, message);
+			Promise.resolve(this.#logger[level](fields, message)).catch(failed);
 		} catch (error) {
-			// No job may depend on the log.
-			print({ err: error }, `${message}; the logger has failed`);
+			failed(error);
 		}
 	}
 

@@ -325,6 +325,21 @@ test('an error is stored with its stack', async (t) => {
 	assert.deepEqual(errors.slice(1), ['no such address', 'undefined']);
 });
 
+test('a logger that throws or rejects harms no job, and its error is shown', async (t) => {
+	const printed = t.mock.method(console, 'error', () => {}).mock;
+	const job = defineJob('logged', { queue: await queue(t, 'max_attempts => 1') });
+	for (const write of [() => assert.fail('no log'), async () => assert.fail('no log')]) {
+		printed.resetCalls();
+		const [bad, good] = await job.enqueueMany({ query: sql }, [false, true]);
+		const logger = { info: write, warn: write, error: write };
+		const worker = new Worker(url, { queues: { [job.queue]: 1 }, maxJobs: 2, logger });
+		await worker.handle(job, (payload) => assert.ok(payload)).run();
+		await untilJobs([bad], 'dead');
+		await untilJobs([good], 'completed');
+		assert.match(printed.calls[0].arguments[0], /the logger has failed\n.*no log/);
+	}
+});
+
 test('the health endpoint', async (t) => {
 	const job = defineJob('slow', { queue: await queue(t) });
 	const port = await freePort();
