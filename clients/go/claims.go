@@ -286,15 +286,15 @@ func (w *Worker) sleep(limit time.Duration) {
 }
 
 // endClaim waits until no claim is under way. At a router or pooler, that takes up to a second.
+// It does not wait for a server that has stopped answering.
 func (w *Worker) endClaim() {
 	for tries := 0; tries < 100; tries++ {
 		w.mu.Lock()
 		claiming := w.claiming
 		w.mu.Unlock()
-		if !claiming {
+		if !claiming || !w.claims.interrupt() {
 			return
 		}
-		w.claims.interrupt()
 		within(w.over, 20*time.Millisecond, nil)
 	}
 }

@@ -231,18 +231,21 @@ func (c *connection) close() {
 // the one after it, fails with SQLSTATE 57014. If the server cannot be reached, nothing happens.
 // The same at a router, because a shard may just have committed the claim. And behind a pooler,
 // where no wait is longer than a second: a request to cancel can crash PgBouncer before 1.21.
-func (c *connection) interrupt() {
+// It returns false if the server has not answered in time.
+func (c *connection) interrupt() bool {
 	if c.w.router {
-		return
+		return true
 	}
 	c.mutex.Lock()
 	pg, pooled := c.pg, c.pooled
 	c.mutex.Unlock()
-	if pg != nil && !pooled {
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-		defer cancel()
-		_ = pg.CancelRequest(ctx)
+	if pg == nil || pooled {
+		return true
 	}
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
+	defer cancel()
+	_ = pg.CancelRequest(ctx)
+	return ctx.Err() == nil
 }
 
 // arg is an argument of a statement, as text or in PostgreSQL's binary format.

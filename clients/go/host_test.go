@@ -142,6 +142,24 @@ func TestSlotsOfAllQueuesCountAgainstAPool(t *testing.T) {
 	}
 }
 
+func TestAnIdleWorkerStopsWithoutItsServer(t *testing.T) {
+	name := queue(t, "")
+	config := pool.Config().ConnConfig
+	var silent atomic.Bool
+	config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+		if silent.Load() {
+			<-ctx.Done()
+		}
+		return (&net.Dialer{}).DialContext(ctx, network, address)
+	}
+	stop := start(t, jobq.NewWorker(config, jobq.Queues{name: 1}, jobq.Name(name), jobq.Log(logged(t))))
+	waiting := " FROM pg_stat_activity WHERE application_name = $1 AND query LIKE 'CALL jobq.wait(%' AND state = 'active'"
+	untilValue(t, "1", "SELECT count(*)"+waiting, name)
+	silent.Store(true)
+	stop()
+	equal(t, "the wait has outlasted the worker", value(t, "SELECT count(pg_terminate_backend(pid))"+waiting, name), 1)
+}
+
 func TestAClosedPoolStopsTheWorker(t *testing.T) {
 	name := queue(t, "")
 	closed, err := pgxpool.New(ctx, "")
