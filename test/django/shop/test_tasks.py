@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 import textwrap
+import threading
 import warnings
 from unittest import mock
 
@@ -23,7 +24,7 @@ from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_
 from django.utils import timezone, translation
 from jobq.django import JobError
 from jobq.django._handler import url_of
-from jobq.django._interface import TaskResultDoesNotExist
+from jobq.django._interface import TaskResultDoesNotExist, signals
 from jobq.django.testing import reset_tasks, run_tasks
 
 from shop.models import Order
@@ -256,6 +257,30 @@ class Worker(TransactionTestCase):
             call_command("jobq_worker", "--reload", "--until-empty", verbosity=0)
         self.assertEqual(reloaded(result).status, "READY")
         reloader.call_args.args[0]()
+        self.assertEqual(reloaded(result).status, "SUCCESSFUL")
+
+    def test_a_reload_waits_for_the_running_task(self):
+        def reloader(work):
+            threading.Thread(target=work, daemon=True).start()
+            started.wait(60)
+            sys.exit(3)
+
+        def hold(**arguments):
+            started.set()
+            stopped.wait(60)
+
+        def stop(worker):
+            real_stop(worker)
+            stopped.set()
+
+        started, stopped, real_stop = threading.Event(), threading.Event(), jobq.Worker.stop
+        signals.task_started.connect(hold)
+        self.addCleanup(signals.task_started.disconnect, hold)
+        self.enterContext(mock.patch("django.utils.autoreload.run_with_reloader", reloader))
+        self.enterContext(mock.patch.object(jobq.Worker, "stop", stop))
+        result = echo.enqueue(1)
+        with self.assertRaises(SystemExit):
+            call_command("jobq_worker", "--reload", verbosity=0)
         self.assertEqual(reloaded(result).status, "SUCCESSFUL")
 
     def test_a_new_task_is_left_to_newer_workers(self):

@@ -7,6 +7,7 @@ import contextlib
 import functools
 import logging
 import sys
+import threading
 from typing import Any
 
 import django
@@ -116,9 +117,13 @@ class Command(BaseCommand):
         names = {alias: connections[alias].settings_dict["NAME"] for alias in connections}
         prepare_child = functools.partial(_prepare_child, names, parsed["verbosity"])
 
+        running: list[Worker] = []
+        ended = threading.Event()
+
         def work() -> None:
             release_unknown = not options.get("until_empty")
             with contextlib.ExitStack() as at_end:
+                at_end.callback(ended.set)
                 for db in _with_pools():
                     if db.pool.closed:  # else the caller of the command uses it, too
                         at_end.callback(db.close_pool)
@@ -129,12 +134,17 @@ class Command(BaseCommand):
                     _handler_of_child, backend.alias, release_unknown
                 )
                 worker = Worker(lambda: url_of(backend.database), jobs=[handler], **options)
+                running.append(worker)
                 run_command(worker, prepare_child)
 
         for connection in connections.all(initialized_only=True):
             if not connection.in_atomic_block:
                 connection.close()  # the checks may have opened it, and tasks have their own
-        if parsed["reload"]:
+        if not parsed["reload"]:
+            return work()
+        try:
             autoreload.run_with_reloader(work)  # Django documents no way to use its reloader
-        else:
-            work()
+        finally:  # at a change, it ends the process without regard to the thread of the worker
+            for worker in running:
+                worker.stop()
+                ended.wait()
