@@ -5,6 +5,7 @@ import dataclasses
 import datetime
 import decimal
 import enum
+import sys
 import typing
 import uuid
 import zoneinfo
@@ -236,3 +237,20 @@ def test_each_option_is_cast_to_the_type_of_its_argument(db, queue, function, op
     for name in names:
         values = name, _producer._TYPES.get(name, "text"), f"jobq.{function}"
         assert db.execute(sql, values).fetchone()[0], name
+
+
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="it evaluates annotations at once")
+def test_annotations_can_have_names_that_are_not_defined_yet():
+    @jobq.job(queue="q")
+    def one(payload: Later, context: Job) -> Unknown:  # noqa: F821
+        return type(payload).__name__
+
+    @jobq.job_many(queue="q", size=2, wait=0)
+    def many(payloads: list[Later], jobs: list[Job]):  # noqa: F821
+        return [type(payload).__name__ for payload in payloads]
+
+    @dataclasses.dataclass
+    class Later:
+        n: int
+
+    assert one.perform(Later(1)) == many.perform(Later(1)) == "Later"

@@ -160,3 +160,36 @@ def test_a_closed_pool_stops_the_worker_and_costs_no_attempt(db, queue):
     with pytest.raises(RuntimeError, match="close it only after the worker has ended"):
         jobq.Worker(jobs=[job], until_empty=True).run()
     assert jobq.get_job(db, job_id).state in ("ready", "delayed")
+
+
+def test_a_job_that_waits_for_a_pool_loses_no_attempt_when_it_closes(db, queue):
+    async def handle(payload): ...
+
+    async def main():
+        async with psycopg_pool.AsyncConnectionPool(min_size=1, open=False) as pool:
+            job = jobq.job(queue=queue, tx=pool.connection, max_attempts=1)(handle)
+            job_id, taken = job.enqueue(db, 1), await pool.getconn()
+            serving = asyncio.create_task(jobq.Worker(jobs=[job], until_empty=True).serve())
+            await asyncio.to_thread(until, lambda: pool.get_stats()["requests_waiting"])
+        await taken.close()
+        with pytest.raises(RuntimeError, match="is closed"):
+            await serving
+        assert jobq.get_job(db, job_id).state in ("ready", "delayed")
+
+    asyncio.run(main())
+
+
+def test_a_proxy_of_a_connection_is_not_taken_for_an_asynchronous_one(db, queue):
+    class Proxy:
+        """As in Werkzeug and wrapt, its type has the special methods of all objects."""
+
+        __class__ = property(lambda self: type(db))
+
+        def __getattr__(self, name):
+            return getattr(db, name)
+
+        def __aenter__(self):
+            return db.__aenter__()
+
+    job_id = jobq.job(queue=queue)(lambda payload: None).enqueue(Proxy(), 1)
+    assert jobq.get_job(db, job_id).state == "ready"

@@ -14,7 +14,7 @@ from ._client import QueueOptions, add_queue
 from ._drivers import Rows, Steps
 from ._job import Job
 from ._middleware import EnqueueMiddleware, JobMiddleware, NewJob
-from ._payload import Codec
+from ._payload import Codec, parameters_of
 from ._pools import Pool
 from ._producer import (
     AsyncConnection,
@@ -46,7 +46,7 @@ _KINDS = {"enqueue_many": ManyOptions, "schedule": ScheduleOptions}
 
 def _count_places(name: str, function: Function, has_tx: bool) -> int:
     """How many arguments the function gets. Raises TypeError if it expects something else."""
-    parameters = inspect.signature(function).parameters.values()
+    parameters = parameters_of(function)
     places = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
     count = len(places)
     if any(p.kind is p.VAR_POSITIONAL for p in parameters):
@@ -63,7 +63,7 @@ def _count_places(name: str, function: Function, has_tx: bool) -> int:
 
 
 def _is_job(parameter: inspect.Parameter) -> bool:
-    annotation = parameter.annotation
+    annotation = getattr(parameter.annotation, "__forward_arg__", parameter.annotation)
     named = isinstance(annotation, str) and annotation.split(".")[-1] == "Job"
     return annotation is Job or named or parameter.name.strip("_") in ("job", "")
 
@@ -102,7 +102,7 @@ class Definition(BaseDefinition[P]):
         self.codec = Codec(function, parse)
         self.is_async = inspect.iscoroutinefunction(function)
         self.places = _count_places(self.name, function, tx is not None)
-        self.many = self.choose = self.after = self.isolate = None
+        self.many = self.choose = self.after = self.isolate = self.not_begun = None
         self.queue_options = {}
         self.describe = lambda error: None
         self.pool: Pool | None = None  # that each job uses, if `tx` does not tell it
@@ -428,7 +428,7 @@ def job_many(
         raise ValueError("size must be 1 or more, and wait a number of seconds")
 
     def define(function: Callable[Concatenate[list[P], ...], Any]) -> Definition[P]:
-        if len(inspect.signature(function).parameters) not in (1, 2):
+        if len(parameters_of(function)) not in (1, 2):
             raise TypeError(f"{function.__name__}() must take the payloads, and can take the jobs")
         many = Many(function, size, wait)
         one: Definition[P] = Definition(

@@ -49,7 +49,8 @@ def _named(values: Sequence[str | None]) -> dict[str, str | None]:
 def is_async(db: Any) -> bool:
     """Whether statements on this connection are awaited."""
     # A decorator can hide that execute() is an async def, as that of SQLModel does in Python 3.11.
-    if hasattr(type(db), "__aenter__") or hasattr(db, "fetchrow"):
+    # The type of a proxy, such as that of Flask, has all methods. Its __class__ is the real one.
+    if hasattr(db.__class__, "__aenter__") or hasattr(db, "fetchrow"):
         return True
     return inspect.iscoroutinefunction(getattr(db, "execute", None))
 

@@ -7,11 +7,12 @@ from collections.abc import Callable
 from typing import Any
 
 from ._job import Job
+from ._payload import parameters_of
 from ._run import Many
 
 
 def call(many: Many, payloads: list[Any], jobs: list[Job]) -> Any:
-    wants_jobs = len(inspect.signature(many.function).parameters) > 1
+    wants_jobs = len(parameters_of(many.function)) > 1
     return many.function(payloads, jobs) if wants_jobs else many.function(payloads)
 
 

@@ -14,6 +14,7 @@ import json
 import math
 import re
 import reprlib
+import sys
 import types
 import typing
 from collections.abc import Callable
@@ -92,6 +93,16 @@ def _same(sent: Any, arrives: Any) -> bool:
     return all(_same(getattr(sent, name), getattr(arrives, name)) for name in names)
 
 
+def parameters_of(function: Callable[..., Any]) -> list[inspect.Parameter]:
+    """Their annotations can have names that come later in the file, or only for a type checker."""
+    options: dict[str, Any] = {}
+    if sys.version_info >= (3, 14):  # which evaluates annotations when they are read
+        import annotationlib
+
+        options["annotation_format"] = annotationlib.Format.FORWARDREF
+    return list(inspect.signature(function, **options).parameters.values())
+
+
 class Codec:
     """Writes and reads the payloads of one function."""
 
@@ -108,7 +119,7 @@ class Codec:
     @functools.cached_property
     def _adapter(self) -> Any:
         """pydantic's TypeAdapter, or None. It is made late, when the module has all its names."""
-        first = next(iter(inspect.signature(self._function).parameters.values()))
+        first = parameters_of(self._function)[0]
         if self._parse is not None or first.annotation is first.empty:
             return None
         # The other annotations are left out, because they can have names only for a type checker.

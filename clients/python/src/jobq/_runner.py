@@ -209,7 +209,7 @@ def _in_transaction(run: Run) -> Outcome:
     if run.follows:  # the result of the job before comes first
         run.server.flush(run).result()
     for tries in range(4):
-        own, value = Transaction(run), None
+        own, db, value = Transaction(run), None, None
         try:
             with (transaction := definition.tx()) as entered:
                 db = _connection(transaction, entered)
@@ -221,6 +221,8 @@ def _in_transaction(run: Run) -> Outcome:
         except AlreadyDone:
             break
         except BaseException as error:
+            if db is None and definition.not_begun is not None:
+                definition.not_begun()
             with contextlib.suppress(Exception):
                 concurrent.futures.wait(own.restore_notes())
             if tries == 3 or sqlstate(error) not in TRY_AGAIN:
@@ -234,7 +236,7 @@ async def _in_transaction_async(run: Run) -> Outcome:
     if run.follows:
         await asyncio.wrap_future(run.server.flush(run))
     for tries in range(4):
-        own, value = Transaction(run), None
+        own, db, value = Transaction(run), None, None
         try:
             async with (transaction := definition.tx()) as entered:
                 db = _connection(transaction, entered)
@@ -246,6 +248,8 @@ async def _in_transaction_async(run: Run) -> Outcome:
         except AlreadyDone:
             break
         except BaseException as error:
+            if db is None and definition.not_begun is not None:
+                definition.not_begun()
             with contextlib.suppress(Exception):
                 await asyncio.gather(*map(asyncio.wrap_future, own.restore_notes()))
             if tries == 3 or sqlstate(error) not in TRY_AGAIN:

@@ -348,23 +348,22 @@ class Worker:
 
     def _mind_pool(self, definition: Definition[Any]) -> None:
         """A closed pool of psycopg would fail each job. It stops the worker instead."""
-        tx, known = definition.tx, pool_of(definition.tx)
+        known = pool_of(definition.tx)
         pool: Any = known and known.identity
-        if tx is None or not hasattr(pool, "closed"):
+        if not hasattr(pool, "closed"):
             return
 
-        def begin() -> Any:
-            if not pool.closed:
-                return tx()
-            problem = (
-                f'the pool for the jobs of queue "{definition.queue}" is closed: open it before the'
-                " worker starts, and close it only after the worker has ended"
-            )
-            if not self._slots.stopping:
-                self._finish(RuntimeError(problem))
-            raise Snooze("1 s", problem)
+        def snooze_if_closed() -> None:
+            if pool.closed:
+                problem = (
+                    f'the pool for the jobs of queue "{definition.queue}" is closed: open it before'
+                    " the worker starts, and close it only after the worker has ended"
+                )
+                if not self._slots.stopping:
+                    self._finish(RuntimeError(problem))
+                raise Snooze("1 s", problem)
 
-        definition.tx = begin
+        definition.not_begun = snooze_if_closed
 
     def _finish(self, error: Exception | None) -> None:
         if error is not None:
