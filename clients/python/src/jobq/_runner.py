@@ -75,19 +75,25 @@ def in_thread(run: Run, loop: asyncio.AbstractEventLoop) -> Outcome | None:
 
 def call_in_thread(run: Run, loop: asyncio.AbstractEventLoop) -> Outcome | None:
     """`in_thread` without the care for Django's connections."""
-    definition = run.definition
     try:
-        with _middleware.around_run(run) if definition.around_job else _NOTHING:
-            if definition.choose is not None:
-                definition = run.definition = definition.choose(run)
-            if definition.tx is not None:
-                return _in_transaction(run)
-            value = definition.function(*definition.arguments(run))
-            if value is not None and _is_unfinished(value):
-                value = _finish_in(loop, run, value)
-        return DONE if value is None else Complete(result_text(run, value))
+        if not run.definition.around_job:
+            return _call_handler(run, loop)
+        with _middleware.around_run(run):
+            return _call_handler(run, loop)
     except BaseException as error:
         return of_error(run, error)
+
+
+def _call_handler(run: Run, loop: asyncio.AbstractEventLoop) -> Outcome | None:
+    definition = run.definition
+    if definition.choose is not None:
+        definition = run.definition = definition.choose(run)
+    if definition.tx is not None:
+        return _in_transaction(run)
+    value = definition.function(*definition.arguments(run))
+    if value is not None and _is_unfinished(value):
+        value = _finish_in(loop, run, value)
+    return DONE if value is None else Complete(result_text(run, value))
 
 
 # A job completes only if its work has ended. But an async def under an ordinary decorator returns
