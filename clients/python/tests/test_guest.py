@@ -183,8 +183,6 @@ def test_a_proxy_of_a_connection_is_not_taken_for_an_asynchronous_one(db, queue)
     class Proxy:
         """As in Werkzeug and wrapt, its type has the special methods of all objects."""
 
-        __class__ = property(lambda self: type(db))
-
         def __getattr__(self, name):
             return getattr(db, name)
 

@@ -48,11 +48,11 @@ def _named(values: Sequence[str | None]) -> dict[str, str | None]:
 
 def is_async(db: Any) -> bool:
     """Whether statements on this connection are awaited."""
+    # A wrong yes would make a call that nobody awaits, while a wrong no raises an error. So
+    # __aenter__ does not count: a proxy, such as that of Flask, has all special methods.
     # A decorator can hide that execute() is an async def, as that of SQLModel does in Python 3.11.
-    # The type of a proxy, such as that of Flask, has all methods. Its __class__ is the real one.
-    if hasattr(db.__class__, "__aenter__") or hasattr(db, "fetchrow"):
-        return True
-    return inspect.iscoroutinefunction(getattr(db, "execute", None))
+    methods = getattr(db, "execute", None), getattr(db, "commit", None)
+    return hasattr(db, "fetchrow") or any(inspect.iscoroutinefunction(one) for one in methods)
 
 
 def in_transaction(db: Any) -> bool:
