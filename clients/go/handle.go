@@ -157,7 +157,8 @@ func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
 			}
 			return err
 		})
-		if !began && job.w != nil && isClosedPool(err) {
+		// Code of the application may have another pool for the next job.
+		if !began && job.w != nil && pool.from != nil && isClosedPool(err) {
 			return nil, w.lostPool(job, err)
 		}
 		if err == nil && suspended {

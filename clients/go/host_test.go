@@ -142,24 +142,6 @@ func TestSlotsOfAllQueuesCountAgainstAPool(t *testing.T) {
 	}
 }
 
-func TestAnIdleWorkerStopsWithoutItsServer(t *testing.T) {
-	name := queue(t, "")
-	config := pool.Config().ConnConfig
-	var silent atomic.Bool
-	config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
-		if silent.Load() {
-			<-ctx.Done()
-		}
-		return (&net.Dialer{}).DialContext(ctx, network, address)
-	}
-	stop := start(t, jobq.NewWorker(config, jobq.Queues{name: 1}, jobq.Name(name), jobq.Log(logged(t))))
-	waiting := " FROM pg_stat_activity WHERE application_name = $1 AND query LIKE 'CALL jobq.wait(%' AND state = 'active'"
-	untilValue(t, "1", "SELECT count(*)"+waiting, name)
-	silent.Store(true)
-	stop()
-	equal(t, "the wait has outlasted the worker", value(t, "SELECT count(pg_terminate_backend(pid))"+waiting, name), 1)
-}
-
 func TestAClosedPoolStopsTheWorker(t *testing.T) {
 	name := queue(t, "")
 	closed, err := pgxpool.New(ctx, "")
@@ -188,6 +170,19 @@ func TestAClosedPoolStopsTheWorker(t *testing.T) {
 			_, _ = jobq.Cancel(ctx, pool, id)
 		}
 	}
+}
+
+func TestAClosedPoolInAFunctionOfTheProgramOnlyFailsTheJob(t *testing.T) {
+	name := queue(t, "")
+	old := stdlib.OpenDBFromPool(pool)
+	_ = old.Close()
+	kind := jobq.Define[int]("do", name, jobq.MaxAttempts(1))
+	w := jobq.NewWorker("", jobq.Queues{name: 1}, jobq.UntilEmpty(), jobq.Log(logged(t)))
+	jobq.HandleIn(w, kind, func(context.Context, func(*sql.Tx, jobq.DB) error) error { return old.Ping() },
+		func(context.Context, int, *jobq.Job, *sql.Tx) (any, error) { return nil, nil })
+	_, _ = kind.EnqueueMany(ctx, pool, make([]int, 2))
+	equal(t, "Run", fmt.Sprint(w.Run(ctx)), "<nil>")
+	equal(t, "dead letters", value(t, "SELECT count(*) FROM jobq.dead_letters WHERE queue = $1", name), 2)
 }
 
 func TestHandlersThatWaitForEachOtherAreReported(t *testing.T) {

@@ -256,7 +256,7 @@ class Worker:
         """Ends the process when all jobs have ended, or have been given up."""
         if FAULT == "cancels":
             connect().cancel()
-        self.thread.join(2)
+        self.thread.join(None if FAULT == "awaits-claim" else 2)
         self.report(True)
         for job in self.gathered:
             self.results.ask(released().statement, [job.id], [job.token], *released().values)

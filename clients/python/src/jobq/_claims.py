@@ -103,6 +103,7 @@ class Claims(threading.Thread):
         self._limits = limits
         self._finish = finish  # stops the worker, which then raises the error if there is one
         self.claiming = False  # a claim is under way, or a wait for jobs
+        self.waits_long = False  # it is a wait, which takes no jobs
         self._ending = False
         # A router refuses jobq.wait. And its claims are not cancelled, because the shard may just
         # have committed them.
@@ -346,11 +347,14 @@ class Claims(threading.Thread):
         seconds = RETRY_QUEUE if len(queues) < len(self._slots.queues) else IDLE_WAIT
         self._idle = False  # after an error, a claim comes first
         names = [q.name for q in queues]
+        self.waits_long = True
         try:
             self._idle = not _dequeue.wait(self.connection, names, seconds, self._groups)
         except ServerError as error:
             self._find_refused(queues, error, time.monotonic())
             return
+        finally:
+            self.waits_long = False
         if not self._idle and not self._slots.stopping:
             now = time.monotonic()
             self._claim(queues, self._wait_timeout(queues, now), now)

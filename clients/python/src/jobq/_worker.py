@@ -321,7 +321,10 @@ class Worker:
             return busy <= len(set(self._slots.running()) & set(self._slots.stuck))
 
         self._slots.release_waiting()
+        silent_at = time.monotonic() + STOP_GRACE
         while claims.claiming and not overdue():  # its jobs are released, too
+            if claims.waits_long and time.monotonic() >= silent_at:
+                break  # the server does not answer, and nothing is lost with this call
             claims.interrupt()
             await self._until(lambda: not claims.claiming, 1)
         await self._until(lambda: only_stuck() or self._is_late())
