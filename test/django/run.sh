@@ -31,9 +31,10 @@ manage()
 	PGUSER=developer PYTHONPATH=$PWD/clients/python/src "$python" -B test/django/manage.py "$@"
 }
 
+# Without -P, Python would take the extension's jobq.so in the working directory for the library.
 run_pytest()
 {
-	PGUSER=developer PYTHONPATH=$PWD/clients/python/src:$PWD/test/django "$python" -B -m pytest \
+	PGUSER=developer PYTHONPATH=$PWD/clients/python/src:$PWD/test/django "$python" -BP -m pytest \
 		-q -W error -p no:cacheprovider --ds shop.settings "$@"
 }
 
