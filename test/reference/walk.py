@@ -374,7 +374,8 @@ def footprint(before, after, arguments):
     """The jobs, keys and leases that a call may lock."""
     jobs = (after.changed & set(after.jobs)) | set(named_jobs(arguments))
     jobs |= {arguments["batch"]} if "batch" in arguments else set()
-    jobs |= {i for i in arguments.get("after", []) if before.jobs[i].phase == "dead"}
+    awaited = [*arguments.get("after", []), *arguments.get("job_ids", [])]
+    jobs |= {i for i in awaited if before.jobs[i].phase == "dead"}
     # run_now marks the children for which a job no longer waits.
     jobs |= {c for i in arguments.get("job_ids", []) for c in before.jobs[i].awaited or ()}
     tokens = set()
