@@ -1,5 +1,6 @@
 """The tasks of the project. The first two are the examples of doc/django.md."""
 
+import asyncio
 import contextvars
 import functools
 import pathlib
@@ -96,6 +97,12 @@ def query(sql):
 @task
 def takes_sigterm():
     return signal.getsignal(signal.SIGTERM) != signal.SIG_DFL
+
+
+@task
+async def wait_for_file(path):
+    while not pathlib.Path(path).exists():
+        await asyncio.sleep(0.02)
 
 
 @task

@@ -10,7 +10,6 @@ import subprocess
 import sys
 import tempfile
 import textwrap
-import threading
 import warnings
 from unittest import mock
 
@@ -24,7 +23,7 @@ from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_
 from django.utils import timezone, translation
 from jobq.django import JobError
 from jobq.django._handler import url_of
-from jobq.django._interface import TaskResultDoesNotExist, signals
+from jobq.django._interface import TaskResultDoesNotExist
 from jobq.django.testing import reset_tasks, run_tasks
 
 from shop.models import Order
@@ -250,38 +249,6 @@ class Worker(TransactionTestCase):
         self.assertEqual((reloaded(mail).status, reloaded(payment).status), ("READY", "SUCCESSFUL"))
         with self.assertRaisesMessage(CommandError, "'mial' is not in QUEUES"):
             call_command("jobq_worker", "--queue=mial")
-
-    def test_reload_leaves_the_start_to_the_reloader_of_django(self):
-        result = echo.enqueue(1)
-        with mock.patch("django.utils.autoreload.run_with_reloader", autospec=True) as reloader:
-            call_command("jobq_worker", "--reload", "--until-empty", verbosity=0)
-        self.assertEqual(reloaded(result).status, "READY")
-        reloader.call_args.args[0]()
-        self.assertEqual(reloaded(result).status, "SUCCESSFUL")
-
-    def test_a_reload_waits_for_the_running_task(self):
-        def reloader(work):
-            threading.Thread(target=work, daemon=True).start()
-            started.wait(60)
-            sys.exit(3)
-
-        def hold(**arguments):
-            started.set()
-            stopped.wait(60)
-
-        def stop(worker):
-            real_stop(worker)
-            stopped.set()
-
-        started, stopped, real_stop = threading.Event(), threading.Event(), jobq.Worker.stop
-        signals.task_started.connect(hold)
-        self.addCleanup(signals.task_started.disconnect, hold)
-        self.enterContext(mock.patch("django.utils.autoreload.run_with_reloader", reloader))
-        self.enterContext(mock.patch.object(jobq.Worker, "stop", stop))
-        result = echo.enqueue(1)
-        with self.assertRaises(SystemExit):
-            call_command("jobq_worker", "--reload", verbosity=0)
-        self.assertEqual(reloaded(result).status, "SUCCESSFUL")
 
     def test_a_new_task_is_left_to_newer_workers(self):
         ((new,),) = rows("SELECT jobq.enqueue('default', name => 'shop.tasks.of_next_version')")

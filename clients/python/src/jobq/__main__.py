@@ -84,7 +84,7 @@ def run_command(worker: Worker, prepare_child: Callable[[], None]) -> None:
     """
     if worker._processes is not None:
         worker._processes.imports.prepare = prepare_child
-    if threading.current_thread() is not threading.main_thread():  # as with Django's reloader
+    if threading.current_thread() is not threading.main_thread():  # as call_command can be
         return worker.run()
     try:
         worker.run_until_signal()

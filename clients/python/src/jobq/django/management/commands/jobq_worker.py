@@ -7,7 +7,6 @@ import contextlib
 import functools
 import logging
 import sys
-import threading
 from typing import Any
 
 import django
@@ -15,7 +14,6 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
 from django.db import connections
-from django.utils import autoreload
 
 from jobq.__main__ import add_worker_arguments, run_command, worker_options
 from jobq._definition import Definition
@@ -25,6 +23,7 @@ from jobq.django._backend import Backend
 from jobq.django._handler import handler_of, url_of
 from jobq.django._interface import signals, task_backends
 from jobq.django._isolation import Threads
+from jobq.django._reload import ReloadingWorker
 
 
 def _backend(alias: str) -> str:
@@ -116,14 +115,11 @@ class Command(BaseCommand):
         _show_logs(parsed["verbosity"], self.stdout)
         names = {alias: connections[alias].settings_dict["NAME"] for alias in connections}
         prepare_child = functools.partial(_prepare_child, names, parsed["verbosity"])
-
-        running: list[Worker] = []
-        ended = threading.Event()
+        kind = ReloadingWorker if parsed["reload"] else Worker
 
         def work() -> None:
             release_unknown = not options.get("until_empty")
             with contextlib.ExitStack() as at_end:
-                at_end.callback(ended.set)
                 for db in _with_pools():
                     if db.pool.closed:  # else the caller of the command uses it, too
                         at_end.callback(db.close_pool)
@@ -133,18 +129,10 @@ class Command(BaseCommand):
                 handler.origin = functools.partial(
                     _handler_of_child, backend.alias, release_unknown
                 )
-                worker = Worker(lambda: url_of(backend.database), jobs=[handler], **options)
-                running.append(worker)
+                worker = kind(lambda: url_of(backend.database), jobs=[handler], **options)
                 run_command(worker, prepare_child)
 
         for connection in connections.all(initialized_only=True):
             if not connection.in_atomic_block:
                 connection.close()  # the checks may have opened it, and tasks have their own
-        if not parsed["reload"]:
-            return work()
-        try:
-            autoreload.run_with_reloader(work)  # Django documents no way to use its reloader
-        finally:  # at a change, it ends the process without regard to the thread of the worker
-            for worker in running:
-                worker.stop()
-                ended.wait()
+        work()
