@@ -395,6 +395,27 @@ def test_leases_are_extended_while_a_greenlet_blocks():
     assert sql(f"SELECT state, attempt {ours}") == [("completed", 1)] * 4
 
 
+def test_a_join_under_gevent_outlasts_a_thread_that_ends_slowly():
+    """Python can crash if it exits before such a thread has ended."""
+    program = """if True:
+        from threading import local
+        from time import sleep
+        from gevent import monkey
+        monkey.patch_all()
+        from jobq.celery import _threads
+
+        class Slow:
+            def __del__(self):
+                sleep(0.2)
+                ended.append(True)
+
+        ended, of_thread = [], local()
+        _threads.start("slow", lambda: setattr(of_thread, "slow", Slow())).join()
+        assert ended
+        """
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=LIMIT)
+
+
 def test_the_worker_of_the_library_refuses_greenlets():
     program = """if True:
         import jobq

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import _thread
 import contextlib
+import os
 import queue
 import threading
 import time
@@ -45,17 +46,22 @@ def start(name: str, function: Callable[[], None]) -> threading.Thread:
     """Calls the function in a real thread. A greenlet that joins the result lets the others run."""
 
     def in_pool() -> None:
-        from gevent import get_hub
+        from gevent import getcurrent
         from gevent.threadpool import ThreadPool
 
         pool = ThreadPool(1)
+        owner = os.getpid()
+        # Twice: greenlet can take a single reference to a dead root for a leak, and free the root.
+        roots = pool.spawn(lambda: [getcurrent().parent] * 2).get()
         try:
             pool.spawn(function).get()
         finally:
-            # The pool would do this, too, but only after `kill` has returned.
-            pool.spawn(lambda: get_hub().destroy()).get()
             pool.kill()
-            time.sleep(0.01)  # gevent cannot wait for the last instructions of its thread
+            # `kill` returns before the thread has ended. At its exit, Python would end the thread
+            # with pthread_exit, whose unwinding makes greenlet free objects without the GIL. The
+            # root greenlet dies when its thread has left Python for good, and never in a fork.
+            while not roots[0].dead and os.getpid() == owner:
+                time.sleep(0.001)
 
     thread = threading.Thread(target=in_pool if are_green() else function, name=name, daemon=True)
     thread.start()
