@@ -10,6 +10,7 @@ import pathlib
 import signal
 import subprocess
 import sys
+import threading
 import time
 
 import psycopg
@@ -18,6 +19,8 @@ import jobq
 
 path = contextvars.ContextVar("path", default="")
 path.set("import ")
+local = threading.local()
+local.tenant = "of the import"
 
 
 def outer(job):
@@ -48,6 +51,15 @@ async def asynchronous(payload, job):
 @jobq.job(queue="unused", tx=psycopg.connect)
 def in_transaction(payload, job, tx):
     return tx.execute("SELECT 7").fetchone()[0]
+
+
+@jobq.job(queue="unused")
+def switch(tenant):
+    """Returns the tenant that it has found, and its thread."""
+    found = None
+    if tenant:
+        found, local.tenant = getattr(local, "tenant", None), tenant
+    return [found, threading.get_native_id()]
 
 
 async def _leave():

@@ -6,11 +6,13 @@ import asyncio
 import contextlib
 import functools
 import os
+import pathlib
 import signal
 import subprocess
 import sys
 import threading
 
+import child_jobs
 import psycopg_pool
 import pytest
 import sqlalchemy
@@ -116,6 +118,22 @@ worker.run()
     subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
     sql = "SELECT worker ~ ('-' || result::text || '-') FROM jobq.job(%s)"
     assert [db.execute(sql, (id,)).fetchone() for id in jobs.column("job_id")] == [(True,)] * 2
+
+
+@pytest.mark.parametrize("processes", [None, 1])
+def test_a_thread_gets_no_job_after_one_that_has_used_a_local(db, queue, jobs, processes):
+    """The worker has a process of its own, because other tests have set up Django in this one."""
+    program = f"""
+import jobq, child_jobs
+options = dict(queues={{"{queue}": 1}}, max_jobs=4, processes={processes})
+jobq.Worker(jobs=[child_jobs.switch], **options).run()
+"""
+    child_jobs.switch.enqueue_many(db, [None, "acme", "other", None], queue=queue, group_key="g")
+    here = pathlib.Path(__file__).parent
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=60, cwd=here)
+    tenants, threads = zip(*jobs.column("result"), strict=True)
+    assert tenants == (None,) * 4
+    assert len(set(threads)) == (4 if processes else 3)
 
 
 def transactions_of_four_connections():

@@ -7,12 +7,14 @@ import logging
 import signal
 from unittest import mock
 
+import jobq
 from django.core.management import call_command
 from django.db import connection
 from django.db.backends.signals import connection_created
 from django.test import TransactionTestCase, tag
 from django.utils import translation
-from jobq.django._isolation import Threads
+from jobq import _django_orm, _threads
+from jobq.django._handler import url_of
 from jobq.django.testing import run_tasks
 
 from shop.tasks import PLACES, TENANT, enter_tenant, find_tenant, query, takes_sigterm
@@ -61,6 +63,20 @@ class Context(TransactionTestCase):
     def test_a_task_has_no_tenant_of_another_or_of_the_start(self):
         with database(CONN_MAX_AGE=600):
             self.assertEqual(self.tenant_after(lambda: work("--queue=default=1")), NO_TENANT)
+
+    def test_the_same_for_a_job_that_is_no_task(self):
+        @jobq.job(queue="plain")
+        def switch(name):
+            found.append([find_tenant.call(), query.call("SHOW search_path")])
+            enter_tenant.call(name)
+            query.call(f"SET search_path = {name}; SELECT 1")
+
+        found = []
+        with database(CONN_MAX_AGE=600):
+            switch.enqueue_many(connection, ["acme", "other"])
+            worker = jobq.Worker(url_of("default"), jobs=[switch], queues={"plain": 1}, max_jobs=2)
+            worker.run()
+        self.assertEqual(found, [[NO_TENANT, ('"$user", public',)]] * 2)
 
     @tag("slow")
     def test_the_same_in_a_child_process(self):
@@ -118,13 +134,16 @@ class Persistent(TransactionTestCase):
                 connection.connection.read_only = True
                 return cursor.fetchone()[0], connection.connection
 
-        threads = self.enterContext(contextlib.closing(Threads()))
-        pid, session = threads.run(lock)
+        def lock_in_job():
+            return _threads.start(lambda: sessions.run(lock)).result()
+
+        sessions = self.enterContext(contextlib.closing(_django_orm.Sessions()))
+        pid, session = lock_in_job()
         with connection.cursor() as cursor:
             cursor.execute("SELECT pg_try_advisory_xact_lock(7)")
             self.assertEqual((cursor.fetchone()[0], session.read_only), (True, None))
             cursor.execute("SELECT pg_terminate_backend(%s, 60000)", [pid])
-        self.assertNotEqual(threads.run(lock)[0], pid)
+        self.assertNotEqual(lock_in_job()[0], pid)
 
     def test_a_connection_that_is_broken_or_in_use_is_replaced(self):
         kill = "SELECT pg_terminate_backend(pg_backend_pid())"

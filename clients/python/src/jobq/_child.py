@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextlib
-import contextvars
 import fcntl
 import functools
 import itertools
@@ -23,7 +22,7 @@ import traceback
 from multiprocessing.connection import Connection
 from typing import Any
 
-from . import _notes, _runner, _signals
+from . import _django_orm, _notes, _runner, _signals, _threads
 from ._connection import Rows
 from ._error_text import headline
 from ._handlers import Definitions
@@ -77,7 +76,7 @@ def _end_with_worker(lifeline: int) -> None:
 class _Child:
     """Runs the jobs that the worker sends, and stands in for the server meanwhile.
 
-    A `def` runs in the main thread. One more thread has the event loop, and one hears the worker.
+    Each `def` runs in a new thread. One more thread has the event loop, and one hears the worker.
     """
 
     def __init__(self, pipe: Connection, definitions: Definitions, max_memory: int | None) -> None:
@@ -95,13 +94,15 @@ class _Child:
     def serve(self) -> None:
         threading.Thread(target=_runner.run_forever, args=[self._loop], daemon=True).start()
         threading.Thread(target=self._listen, daemon=True).start()
+        sessions = _django_orm.Sessions()
         while (run := self._runs.get()) is not None:
-            isolate = run.definition.isolate or contextvars.Context().run
-            outcome = isolate(functools.partial(self._perform, run))
+            perform = functools.partial(sessions.run, self._perform, run)
+            outcome = _threads.start(perform).result()
             _flush()
             too_large = self._max_memory is not None and resident_bytes() > self._max_memory
             self._current = None
             self._send("end", outcome, outcome is COMMITTED, run.gone, too_large)
+        sessions.close()
 
     def _perform(self, run: Run) -> Outcome | None:
         async def in_loop() -> Outcome | None:

@@ -8,16 +8,14 @@ is called, and each job ends with its part of the answer. _slots.py gathers the 
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
 import contextlib
 import contextvars
 import functools
 import inspect
-import threading
 from collections.abc import Callable
 from typing import Any
 
-from . import _django_orm, _many
+from . import _django_orm, _many, _threads
 from ._job import Job
 from ._run import Run
 
@@ -118,19 +116,16 @@ class Chunk:
 
 async def _in_thread(function: Callable[[], Any]) -> Any:
     """Calls a function in a daemon thread. A thread cannot be cancelled, so this waits for it."""
-    done: concurrent.futures.Future[tuple[Any, BaseException | None]] = concurrent.futures.Future()
 
-    def call() -> None:
+    def call() -> tuple[Any, BaseException | None]:
         try:
-            done.set_result((function(), None))
+            return function(), None
         except BaseException as error:
-            done.set_result((None, error))
+            return None, error
         finally:
             _django_orm.close()
 
-    context = contextvars.copy_context()
-    threading.Thread(target=context.run, args=(call,), name="jobq handler", daemon=True).start()
-    ended = asyncio.wrap_future(done)
+    ended = asyncio.wrap_future(_threads.start(call, contextvars.copy_context()))
     while not ended.done():
         with contextlib.suppress(asyncio.CancelledError):
             await asyncio.shield(ended)

@@ -1,13 +1,36 @@
-"""Cleans the connections of Django around each job, as Django does around each request.
+"""Gives each job its own connections of Django, whether it is a task of Django or not.
 
-Otherwise a job would get a connection that has broken in the meantime, and so would all later ones.
+Applications keep the tenant on Django's wrappers of connections, and in the sessions of the
+database. A job has a new thread, and so new wrappers. A persistent connection goes from job to job
+without its wrapper, and its session is reset on the way.
 """
 
 from __future__ import annotations
 
+import collections
 import contextlib
+import functools
+import math
 import sys
-from collections.abc import AsyncIterator
+import threading
+import time
+from collections.abc import AsyncIterator, Callable
+from typing import Any, NamedTuple, TypeVar
+
+import psycopg
+from psycopg.pq import TransactionStatus
+
+from . import _threads
+
+T = TypeVar("T")
+
+# This does what DISCARD ALL does, but keeps the cached plans, and only looks for open cursors. The
+# garbage collector closes a forgotten cursor at any time, and would disturb another job with that.
+_RESET = (
+    "SELECT EXISTS (SELECT FROM pg_catalog.pg_cursors), pg_catalog.pg_advisory_unlock_all();"
+    " RESET SESSION AUTHORIZATION; RESET ROLE; RESET ALL; UNLISTEN *; DISCARD TEMP;"
+    " DISCARD SEQUENCES"
+)
 
 
 def in_use() -> bool:
@@ -19,22 +42,14 @@ def in_use() -> bool:
     return "django.db" in sys.modules and bool(sys.modules["django.conf"].settings.configured)
 
 
-def clean() -> None:
-    """Closes the connections of this thread that are broken or too old."""
-    import django.db
-
-    with contextlib.suppress(Exception):  # the outcome of the job does not depend on it
-        django.db.reset_queries()
-        django.db.close_old_connections()
-
-
 def close() -> None:
     """Closes all connections of this thread, if it can have any."""
     if in_use():
-        import django.db
+        from django.db import connections
 
-        with contextlib.suppress(Exception):
-            django.db.connections.close_all()
+        for wrapper in connections.all(initialized_only=True):
+            with contextlib.suppress(Exception):  # the outcome of the job does not depend on it
+                wrapper.close()
 
 
 @contextlib.asynccontextmanager
@@ -54,3 +69,132 @@ async def own_thread() -> AsyncIterator[None]:
             yield
         finally:
             await sync_to_async(close)()
+
+
+def with_connections_of_caller(function: Callable[[], T]) -> T:
+    """Calls the function in a new thread that shares the connections of this one. For tests."""
+    from django.db import connections
+
+    wrappers = connections.all()
+
+    def call() -> T:
+        with contextlib.ExitStack() as at_end:
+            for wrapper in wrappers:
+                wrapper.inc_thread_sharing()
+                at_end.callback(wrapper.dec_thread_sharing)
+                connections[wrapper.alias] = wrapper
+            return function()
+
+    return _threads.start(call).result()
+
+
+class _Session(NamedTuple):
+    """A persistent connection to PostgreSQL."""
+
+    connection: psycopg.Connection[Any]
+    parameters: dict[str, Any]  # they can depend on the tenant
+    ends_at: float  # on the monotonic clock
+    isolation_level: psycopg.IsolationLevel | None
+
+    def reset(self) -> bool:
+        """Makes the session like a new one. Returns False if it cannot be used again."""
+        db = self.connection
+        if db.info.transaction_status != TransactionStatus.IDLE:
+            return False
+        # If psycopg prepares statements by itself, it relies on them.
+        sql = _RESET + ("; DEALLOCATE ALL" if db.prepare_threshold is None else "")
+        try:
+            db.autocommit = True
+            db.isolation_level, db.read_only, db.deferrable = self.isolation_level, None, None
+            return not db.execute(sql, prepare=False).fetchall()[0][0]
+        except psycopg.Error:
+            return False
+
+    def answers(self) -> bool:
+        with contextlib.suppress(psycopg.Error):
+            self.connection.execute("", prepare=False)
+            return True
+        return False
+
+
+class Sessions:
+    """Keeps the persistent connections of a worker between its jobs, until `close`."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._closed = False
+        self._idle: dict[str, list[_Session]] = collections.defaultdict(list)
+
+    def close(self) -> None:
+        """Closes the connections. A job that still runs closes its own when it ends."""
+        with self._lock:
+            self._closed = True
+            for sessions in self._idle.values():
+                while sessions:
+                    sessions.pop().connection.close()
+
+    def run(self, function: Callable[..., T], *arguments: Any) -> T:
+        """Calls the function of a job, and then closes or keeps the connections that it has opened.
+
+        This thread must be new, and must get no further job.
+        """
+        if not in_use():
+            return function(*arguments)
+        from django.db import connections
+
+        used: dict[str, _Session] = {}
+        for alias in list(connections):
+            with contextlib.suppress(Exception):  # a job that uses this database gets the error
+                if connections.settings[alias]["CONN_MAX_AGE"] != 0:
+                    # Django has no hook for this. With a connection that comes from this method,
+                    # it does all that it does with a new one, and sends connection_created.
+                    wrapper = connections[alias]
+                    wrapper.get_new_connection = functools.partial(
+                        self._connect, alias, wrapper.get_new_connection, used
+                    )
+        try:
+            return function(*arguments)
+        finally:
+            for alias, session in used.items():
+                with contextlib.suppress(Exception):  # the job has its outcome
+                    self._keep(connections[alias], session)
+            close()
+
+    def _connect(
+        self,
+        alias: str,
+        connect: Callable[[dict[str, Any]], Any],
+        used: dict[str, _Session],
+        conn_params: dict[str, Any],
+    ) -> Any:
+        from django.db import connections
+
+        parameters = {**conn_params, "password": None}  # that can be a token for one login
+        while (session := self._take(alias)) is not None:
+            fits = session.parameters == parameters and time.monotonic() < session.ends_at
+            if fits and session.answers():
+                used[alias] = session
+                return session.connection
+            session.connection.close()
+        connection = connect(conn_params)
+        if isinstance(connection, psycopg.Connection):  # only these sessions can be reset
+            max_age = connections.settings[alias]["CONN_MAX_AGE"]
+            ends_at = math.inf if max_age is None else time.monotonic() + max_age
+            used[alias] = _Session(connection, parameters, ends_at, connection.isolation_level)
+        return connection
+
+    def _take(self, alias: str) -> _Session | None:
+        with self._lock:
+            return self._idle[alias].pop() if self._idle[alias] else None
+
+    def _keep(self, wrapper: Any, session: _Session) -> None:
+        """Takes the connection from the wrapper, unless it is broken or in a transaction.
+
+        The reset cannot wait for the next job, because others may wait for an advisory lock.
+        """
+        if wrapper.connection is not session.connection or not session.reset():
+            return
+        with self._lock:
+            if not self._closed:
+                wrapper.connection = None
+                self._idle[wrapper.alias].append(session)

@@ -15,7 +15,7 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from . import _drivers, _notes, _runner, _text
+from . import _django_orm, _drivers, _notes, _runner, _text
 from ._connection import Rows
 from ._handlers import Definitions, Handlers
 from ._outcome import COMMITTED, COOL_DOWN, Complete, Fail, Outcome
@@ -140,8 +140,10 @@ class _Inline:
                 unknown.append(run)
                 continue
             run.definition, ran = definition, True
-            isolate = definition.isolate or contextvars.Context().run
-            isolate(functools.partial(self._perform, run))
+            if self._is_django:
+                _django_orm.with_connections_of_caller(functools.partial(self._perform, run))
+            else:  # in another thread, a scoped_session would not have the transaction of the test
+                contextvars.Context().run(self._perform, run)
         for run in unknown:
             self._ask(_PUT_OFF, str(run.id), run.token, end)
         return ran
@@ -153,8 +155,8 @@ class _Inline:
 
     def _run(self, run: Run) -> Outcome | None:
         if not run.definition.is_async:
-            return _runner.call_in_thread(run, self._loop)
-        if self._is_django:  # then the queries of the ORM come back to the thread of the test
+            return _runner.in_thread(run, self._loop)
+        if self._is_django:  # then the queries of the ORM come back to this thread
             from asgiref.sync import async_to_sync
 
             return async_to_sync(_runner.call_in_loop)(run)

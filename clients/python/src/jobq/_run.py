@@ -56,8 +56,6 @@ class BaseDefinition(abc.ABC, Generic[P]):
     # the job in place of this definition, and what is called when its outcome is on its way.
     choose: Callable[[Run], BaseDefinition[Any]] | None
     after: Callable[[Run], None] | None
-    # What calls its argument in a new thread, in which the handler and `after` then run.
-    isolate: Callable[[Callable[[], Any]], Any] | None
     # What is called if `tx` gives no connection. Its error replaces that of `tx`.
     not_begun: Callable[[], None] | None
     # The text to store for an error, if the framework has a format of its own, or else None.

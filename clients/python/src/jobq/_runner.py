@@ -64,17 +64,6 @@ async def call_in_loop(run: Run) -> Outcome | None:
 
 def in_thread(run: Run, loop: asyncio.AbstractEventLoop) -> Outcome | None:
     """If the handler returns something to await, it runs in `loop`, which has another thread."""
-    if not _django_orm.in_use():
-        return call_in_thread(run, loop)
-    _django_orm.clean()
-    try:
-        return call_in_thread(run, loop)
-    finally:
-        _django_orm.clean()
-
-
-def call_in_thread(run: Run, loop: asyncio.AbstractEventLoop) -> Outcome | None:
-    """`in_thread` without the care for Django's connections."""
     try:
         if not run.definition.around_job:
             return _call_handler(run, loop)

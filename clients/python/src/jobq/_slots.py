@@ -3,7 +3,7 @@
 A slot is what the application calls concurrency: one running handler of a queue. Jobs with an
 `async def` run in the event loop, the others in threads. Both kinds end here, in any thread, and
 whoever ends a job takes the next one of its queue. So a job without `await` needs no event loop.
-Each job begins in an empty context.
+Each job begins in an empty context, and in a thread that has nothing of another job.
 
 The first job of a chunk takes a slot, and later jobs join it there until the chunk is full.
 """
@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import collections
-import functools
 import logging
 import math
 import queue
@@ -23,7 +22,7 @@ import weakref
 from collections.abc import Iterable, Sequence
 from contextvars import Context
 
-from . import _django_orm, _runner
+from . import _django_orm, _runner, _threads
 from ._chunk import Chunk
 from ._outcome import COMMITTED, Complete, Fail, Outcome, Release
 from ._results import Results
@@ -107,6 +106,7 @@ class Slots:
         self._lock = threading.Lock()
         self._inbox: queue.SimpleQueue[Run | None] = queue.SimpleQueue()
         self._chunk_tasks: set[asyncio.Task[None]] = set()  # the event loop does not keep them
+        self._sessions = _django_orm.Sessions()
         self._threads = 0
         self._idle_threads = 0
 
@@ -231,22 +231,26 @@ class Slots:
             threading.Thread(target=self._run_thread, name="jobq handler", daemon=True).start()
 
     def _run_thread(self) -> None:
-        while (run := self._inbox.get()) is not None:
-            follower: Run | None = run
-            while follower is not None:
-                run = follower
-                run.started = time.monotonic()
-                if (isolate := run.definition.isolate) is None:
-                    continues = Context().run(self._perform, run)
-                else:
-                    continues = isolate(functools.partial(self._perform, run))
-                follower = self._end(run, continues)
-                if follower is not None and follower.definition.is_async:
-                    self._in_loop(self._start_from_loop, follower)
-                    follower = None
-            with self._lock:
-                self._idle_threads += 1
-        _django_orm.close()
+        """Runs jobs until the worker ends, or until one may have left something in this thread."""
+        has_locals = _threads.watch_locals()
+        run = self._inbox.get()
+        while run is not None:
+            run.started = time.monotonic()
+            if _django_orm.in_use():
+                continues, used = Context().run(self._sessions.run, self._perform, run), True
+            else:
+                continues, used = Context().run(self._perform, run), has_locals() > 0
+            run = self._end(run, continues)
+            if run is not None and (used or run.definition.is_async):
+                self._begin([run])
+                run = None
+            if run is None:
+                with self._lock:
+                    if used:
+                        self._threads -= 1
+                        return
+                    self._idle_threads += 1
+                run = self._inbox.get()
 
     def _perform(self, run: Run) -> bool:
         """Runs the handler in this thread. Returns what `_pass_on` returns."""
@@ -486,3 +490,4 @@ class Slots:
     def end_threads(self) -> None:
         for _ in range(self._threads):
             self._inbox.put(None)
+        self._sessions.close()

@@ -8,7 +8,7 @@ import functools
 import inspect
 import json
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 from typing import Any
 
 from asgiref.sync import async_to_sync
@@ -45,10 +45,8 @@ def url_of(database: str) -> str:
     return make_conninfo(**given)
 
 
-def handler_of(
-    backend: Backend, isolate: Callable[[Callable[[], Any]], Any], release_unknown: bool = False
-) -> Definition[Any]:
-    """The definition for all jobs in the queues of the backend. `isolate` is of _isolation.py.
+def handler_of(backend: Backend, release_unknown: bool = False) -> Definition[Any]:
+    """The definition for all jobs in the queues of the backend.
 
     A job whose task cannot be imported fails. With `release_unknown` it is left to other workers,
     which may have newer code.
@@ -73,7 +71,6 @@ def handler_of(
         with contextlib.suppress(Discard):
             _Attempt(backend, run).finished(run)
 
-    handler.isolate = isolate
     handler.choose = choose
     handler.after = after
     return handler

@@ -8,7 +8,6 @@ from .._inline import run_inline
 from .._text import Interval
 from ._handler import handler_of
 from ._interface import task_backends
-from ._isolation import with_connections_of_caller
 from .apps import reset
 
 __all__ = ["reset_tasks", "run_tasks"]
@@ -23,7 +22,7 @@ def run_tasks(ahead: Interval | None = None, *, backend: str = "default") -> Non
     With `ahead`, it moves the clock of jobq forward by this time, and runs what becomes due.
     """
     chosen = task_backends[backend]
-    handlers = {("*", "*"): handler_of(chosen, with_connections_of_caller)}
+    handlers = {("*", "*"): handler_of(chosen)}
     run_inline(connections[chosen.database], handlers, sorted(chosen.queues) or ["*"], ahead)
 
 

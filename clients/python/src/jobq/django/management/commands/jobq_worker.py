@@ -22,7 +22,6 @@ from jobq._worker import Worker
 from jobq.django._backend import Backend
 from jobq.django._handler import handler_of, url_of
 from jobq.django._interface import signals, task_backends
-from jobq.django._isolation import Threads
 from jobq.django._reload import ReloadingWorker
 
 
@@ -77,8 +76,7 @@ def _prepare_child(names: dict[str, str], verbosity: int) -> None:
 
 
 def _handler_of_child(alias: str, release_unknown: bool) -> Definition[Any]:
-    """The connections of a child process end with it."""
-    return handler_of(task_backends[alias], Threads().run, release_unknown)
+    return handler_of(task_backends[alias], release_unknown)
 
 
 def _with_pools() -> list[Any]:
@@ -115,24 +113,17 @@ class Command(BaseCommand):
         _show_logs(parsed["verbosity"], self.stdout)
         names = {alias: connections[alias].settings_dict["NAME"] for alias in connections}
         prepare_child = functools.partial(_prepare_child, names, parsed["verbosity"])
-        kind = ReloadingWorker if parsed["reload"] else Worker
-
-        def work() -> None:
-            release_unknown = not options.get("until_empty")
-            with contextlib.ExitStack() as at_end:
-                for db in _with_pools():
-                    if db.pool.closed:  # else the caller of the command uses it, too
-                        at_end.callback(db.close_pool)
-                threads = at_end.enter_context(contextlib.closing(Threads()))
-                handler = handler_of(backend, threads.run, release_unknown)
-                handler.pool = _smallest_pool()
-                handler.origin = functools.partial(
-                    _handler_of_child, backend.alias, release_unknown
-                )
-                worker = kind(lambda: url_of(backend.database), jobs=[handler], **options)
-                run_command(worker, prepare_child)
-
+        release_unknown = not options.get("until_empty")
         for connection in connections.all(initialized_only=True):
             if not connection.in_atomic_block:
                 connection.close()  # the checks may have opened it, and tasks have their own
-        work()
+        with contextlib.ExitStack() as at_end:
+            for db in _with_pools():
+                if db.pool.closed:  # else the caller of the command uses it, too
+                    at_end.callback(db.close_pool)
+            handler = handler_of(backend, release_unknown)
+            handler.pool = _smallest_pool()
+            handler.origin = functools.partial(_handler_of_child, backend.alias, release_unknown)
+            kind = ReloadingWorker if parsed["reload"] else Worker
+            worker = kind(lambda: url_of(backend.database), jobs=[handler], **options)
+            run_command(worker, prepare_child)
