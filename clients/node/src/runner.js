@@ -8,7 +8,7 @@ const { finished } = require('./finished');
 const { Job } = require('./job');
 const { insideJobMiddleware } = require('./middleware');
 const { coolDownOf } = require('./results');
-const { runInTransaction } = require('./transaction');
+const { ClosedPool, runInTransaction } = require('./transaction');
 const { traced } = require('./tracing');
 const { errorText, fit } = require('./error-text');
 const { Snooze, Discard, RetryIn, checkedOutcome } = require('./outcomes');
@@ -181,15 +181,15 @@ class Runner {
 
 	async #callInTransaction(run, handler, value) {
 		await run.previous?.settled();
-		// After its end(), a pool of pg would fail each job.
-		if (handler.tx.ending === true) {
-			const problem = 'the pool of a job is closed: end it only after the worker has ended';
-			this.#giveUp(new Error(problem));
-			throw new Snooze('1 s', problem);
+		try {
+			await runInTransaction(handler.tx, run, this.results, (tx, transaction) =>
+				finished(handler.run(value, new Job(run, transaction), tx)),
+			);
+		} catch (error) {
+			if (!(error instanceof ClosedPool)) throw error;
+			this.#giveUp(error); // each further job would fail
+			throw new Snooze('1 s', error.message);
 		}
-		await runInTransaction(handler.tx, run, this.results, (tx, transaction) =>
-			finished(handler.run(value, new Job(run, transaction), tx)),
-		);
 		return COMMITTED;
 	}
 

@@ -1,6 +1,7 @@
 // Handlers whose writes commit together with the completion of their job.
 'use strict';
 
+const { setInterval, clearInterval } = require('timers');
 const { setImmediate: nextTurn } = require('timers/promises');
 const { isPostgresJs, rowsOf, sqlstate } = require('./database');
 const { writeWith } = require('./notes');
@@ -21,7 +22,34 @@ const AT_ROUTER =
 	'the option tx needs a connection to the database that has the job: through a router, the ' +
 	'job cannot be completed together with its writes';
 const TRIES = 4;
+const LOOK_AT_POOL = 200; // milliseconds
 const TRANSIENT = ['40001', '40P01', '55P03']; // conflicts with other transactions
+
+// The pool of a handler has been ended before its job got a connection.
+class ClosedPool extends Error {
+	message = 'the pool of a job is closed: end it only after the worker has ended';
+}
+
+// Takes a connection. Without a listener from the first moment on, its loss would end the program.
+function connect(pool, onError) {
+	return new Promise((resolve, reject) => {
+		// After its end(), a pool of pg never answers those who still wait for it.
+		let waits = true;
+		const watch = setInterval(() => {
+			if (pool.ending !== true) return;
+			waits = false;
+			clearInterval(watch);
+			reject(new ClosedPool());
+		}, LOOK_AT_POOL).unref();
+		pool.connect((error, client) => {
+			clearInterval(watch);
+			if (error) return reject(pool.ending === true ? new ClosedPool() : error);
+			if (!waits) return client.release();
+			client.on('error', onError);
+			return resolve(client);
+		});
+	});
+}
 
 // A pool of pg has no function that runs a transaction.
 async function inPool(pool, run) {
@@ -29,14 +57,7 @@ async function inPool(pool, run) {
 	const onError = (error) => {
 		broken = error;
 	};
-	const client = await new Promise((resolve, reject) => {
-		pool.connect((error, connected) => {
-			// Without a listener from the first moment on, a lost connection would end the program.
-			connected?.on('error', onError);
-			if (error) reject(error);
-			else resolve(connected);
-		});
-	});
+	const client = await connect(pool, onError);
 	try {
 		await client.query(`BEGIN; ${MARK}`);
 		const result = await run(client);
@@ -179,4 +200,4 @@ async function runInTransaction(tx, run, results, handler) {
 	}
 }
 
-module.exports = { runInTransaction };
+module.exports = { ClosedPool, runInTransaction };

@@ -493,6 +493,20 @@ test('a closed pool stops the worker, and costs no attempt', async (t) => {
 	assert.match((await getJob({ query: sql }, id)).state, /ready|delayed/);
 });
 
+test('a job that waits for a pool loses no attempt when it closes', async (t) => {
+	const job = defineJob('one', { queue: await queue(t) });
+	const id = await job.enqueue({ query: sql }, 1, { maxAttempts: 1 });
+	const tx = new Pool({ connectionString: url, max: 1 });
+	const taken = await tx.connect();
+	const options = { queues: { [job.queue]: 1 }, logger: loggerInto([]) };
+	const running = new Worker(url, options).handle(job, { tx }, String).run();
+	await until('the job waits', () => tx.waitingCount === 1);
+	const closing = tx.end();
+	taken.release();
+	await Promise.all([closing, assert.rejects(running, /is closed/)]);
+	assert.match((await getJob({ query: sql }, id)).state, /ready|delayed/);
+});
+
 test('a worker refuses a pool', () => {
 	assert.throws(() => new Worker(new Pool(), { queues: { q: 1 } }), /TypeError.*not a pool/);
 });
