@@ -21,6 +21,7 @@ from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import sessionmaker
 
 import jobq
+import jobq.testing
 from jobq import _signals
 
 
@@ -85,7 +86,7 @@ def test_run_takes_no_signal_and_ends_in_order_after_ctrl_c(db, queue, jobs):
         assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
         os.kill(os.getpid(), signal.SIGINT)
         until(lambda: worker.health()["stopping"])
-        await asyncio.sleep(0.05)
+        await asyncio.to_thread(until, lambda: not worker._claims.claiming)  # the stop has acted
 
     interrupt.enqueue(db, 1)
     worker = jobq.Worker(jobs=[interrupt])
@@ -207,5 +208,19 @@ def test_a_proxy_of_a_connection_is_not_taken_for_an_asynchronous_one(db, queue)
         def __aenter__(self):
             return db.__aenter__()
 
-    job_id = jobq.job(queue=queue)(lambda payload: None).enqueue(Proxy(), 1)
-    assert jobq.get_job(db, job_id).state == "ready"
+        def __call__(self):
+            return db()
+
+    class Late:
+        """Looks for a method only when it is called, and so seems to have them all."""
+
+        def __getattr__(self, name):
+            return lambda *args, **options: getattr(db, name)(*args, **options)
+
+    job = jobq.job(queue=queue)(lambda payload: None)
+    with pytest.raises(AttributeError):
+        job.enqueue(Late(), 1)
+    with db.transaction(force_rollback=True):
+        job_id = job.enqueue(Proxy(), 1)
+        jobq.testing.run_all(Proxy(), [job])
+        assert jobq.get_job(db, job_id).state == "completed"

@@ -51,8 +51,10 @@ def is_async(db: Any) -> bool:
     # A wrong yes would make a call that nobody awaits, while a wrong no raises an error. So
     # __aenter__ does not count: a proxy, such as that of Flask, has all special methods.
     # A decorator can hide that execute() is an async def, as that of SQLModel does in Python 3.11.
-    methods = getattr(db, "execute", None), getattr(db, "commit", None)
-    return hasattr(db, "fetchrow") or any(inspect.iscoroutinefunction(one) for one in methods)
+    execute, commit = getattr(db, "execute", None), getattr(db, "commit", None)
+    # asyncpg has no commit(), but a proxy that makes up a method for each name has.
+    is_asyncpg = commit is None and hasattr(db, "fetchrow")
+    return is_asyncpg or any(inspect.iscoroutinefunction(one) for one in (execute, commit))
 
 
 def in_transaction(db: Any) -> bool:

@@ -94,7 +94,8 @@ def run_all(
     if _drivers.is_async(db):
         return later()
     with raising as watched:
-        if isinstance(db, str) or callable(db):
+        # A proxy of a connection, such as that of Flask or a scoped session, is callable, too.
+        if isinstance(db, str) or (callable(db) and not hasattr(db, "commit")):
             return _run_in_worker(db, watched, queues, ahead)
         return run_inline(db, watched, queues, ahead)
 
