@@ -21,6 +21,7 @@ my %checks = (
 	'named-tests' => \&named_tests,
 	'registries' => \&registries,
 	'fixes' => \&fixes,
+	'events' => \&events,
 	'interface' => \&interface,
 );
 
@@ -400,6 +401,25 @@ sub fixes
 		}
 	}
 	breach('src/monitoring: names no functions') if $found < 10;
+}
+
+# No function lists the events, so these files have their own lists. Each must have all that a queue can choose.
+sub events
+{
+	my %lists = (
+		'clients/go/subscribe.go' => qr/const allEvents = (.*?)\n\n/s,
+		'clients/node/index.d.ts' => qr/type EventName =(.*?);/s,
+		'clients/node/src/subscribe.js' => qr/const ALL = (.*?);/s,
+		'clients/python/src/jobq/_subscribe.py' => qr/\n_ALL = (.*?)\n\)/s,
+		'src/sql/restore.sql' => qr/events <@ '(.*?)'/s);
+	my $chosen = sub { join ' ', sort grep { !/^(all|dead_alert|lost)$/ } @_ };
+	my $events = $chosen->(slurp('src/base/event_kind.c') =~ /\[EVENT_\w+\] = "(\w+)"/g);
+	for my $file (sort keys %lists)
+	{
+		my ($list) = slurp($file) =~ $lists{$file};
+		breach("$file: does not list the events of src/base/event_kind.c: $events")
+			unless $list && $chosen->($list =~ /\w+/g) eq $events;
+	}
 }
 
 # A release freezes the public functions and views, so one more of them must be a decision.
