@@ -25,22 +25,32 @@ import (
 
 func TestOnlyASecondInterruptAborts(t *testing.T) {
 	late := make(chan os.Signal, 1) // a signal after the end of the worker must not end the test
-	signal.Notify(late, os.Interrupt)
+	signal.Notify(late, os.Interrupt, syscall.SIGTERM)
 	t.Cleanup(func() { signal.Stop(late) })
 	name := queue(t, "")
 	kind := jobq.Define[int]("sleep", name)
 	said := make(events, 10)
 	w := worker(t, jobq.Queues{name: 2}, jobq.StopAfter(time.Hour))
-	jobq.Handle(w, kind, said.handler)
-	_, _ = kind.EnqueueMany(ctx, pool, []int{3600000, 300})
+	resume := make(chan struct{})
+	jobq.Handle(w, kind, func(ctx context.Context, limit int, job *jobq.Job) (any, error) {
+		if limit > 0 {
+			return said.handler(ctx, limit, job)
+		}
+		said <- "started"
+		<-resume
+		return "resumed", ctx.Err()
+	})
+	_, _ = kind.EnqueueMany(ctx, pool, []int{3600000, 0})
 	ended := make(chan error)
 	go func() { ended <- w.RunUntilSignal() }()
 	said.expect(t, "started", "started")
 	for _, s := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGTERM} {
 		_ = syscall.Kill(os.Getpid(), s)
+		<-late // the worker gets it at the same time
 		w.Stop()
 	}
-	untilValue(t, `completed 1 "slept"`, state, name)
+	close(resume)
+	untilValue(t, `completed 1 "resumed"`, state, name)
 	equal(t, "aborts", len(said), 0)
 	until(t, "an interrupt that is late enough to be the second", func() bool {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGINT)

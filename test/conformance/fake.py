@@ -251,6 +251,15 @@ class Worker:
             threading.Thread(target=self.finish).start()
         elif FAULT == "counts-stops":
             self.given_end = now
+        self.abort_if_late()
+
+    def abort_if_late(self):
+        """Aborts the jobs if the grace time is over, and returns whether it is."""
+        end = self.default_end if self.given_end == math.inf else self.given_end
+        if late := time.monotonic() >= end:
+            for job in list(self.jobs.values()):
+                job.abort("stop")
+        return late
 
     def finish(self):
         """Ends the process when all jobs have ended, or have been given up."""
@@ -263,10 +272,8 @@ class Worker:
             del self.jobs[job.id, job.token]
         give_up = math.inf
         while self.jobs and FAULT != "hard-stop" and (now := time.monotonic()) < give_up:
-            if now > (self.default_end if self.given_end == math.inf else self.given_end):
+            if self.abort_if_late():
                 give_up = min(give_up, now + 2 + len(self.jobs) / 20)
-                for job in list(self.jobs.values()):
-                    job.abort("stop")
             self.renew()
             time.sleep(0.02)
         for job in list(self.jobs.values()) if FAULT not in ("hard-stop", "leaves-running") else ():

@@ -131,12 +131,6 @@ class Play:
             self.limit = float(seconds) * SCALE
         self.step(step)
 
-    def do_after(self, rest):
-        """after SECONDS STEP: gives a program time to do what it must not do, and then looks"""
-        seconds, step = rest.split(" ", 1)
-        time.sleep(float(seconds) * SCALE)
-        self.step(step)
-
     # -- the database ------------------------------------------------------
 
     def do_queue(self, rest):
