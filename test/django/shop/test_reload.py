@@ -76,6 +76,15 @@ class Reload(TransactionTestCase):
         self.assert_end("SUCCESSFUL")
         self.assertEqual(self.running.attempts, 1)
 
+    def test_a_syntax_error_puts_off_the_start_until_it_is_repaired(self):
+        self.go.touch()
+        self.code.write_text("def (:")
+        self.change_code()
+        self.until(lambda: "keeps its old code" in self.log.read_text())
+        self.code.write_text(PROGRAM)
+        os.utime(self.code, (0, time.time() + 10**6))  # later than the times of change_code
+        self.until(lambda: self.log.read_text().count("has started") == 2)
+
     def test_sigterm_waits_for_the_task_and_outweighs_a_change(self):
         self.change_code()
         self.worker.terminate()

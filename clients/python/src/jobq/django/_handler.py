@@ -59,7 +59,7 @@ def handler_of(backend: Backend, release_unknown: bool = False) -> Definition[An
         try:
             return _Attempt(backend, run).definition()
         except Discard as discard:
-            if not release_unknown or not isinstance(discard.__context__, ImportError):
+            if not (release_unknown and isinstance(discard.__context__, ImportError | SyntaxError)):
                 raise
             if run.name not in logged and len(logged) < MAX_UNKNOWN:
                 logged.add(run.name)

@@ -6,13 +6,34 @@ only the watcher of files is Django's, and one process takes the signals as any 
 
 from __future__ import annotations
 
+import functools
+import logging
 import os
 import sys
 import threading
+from pathlib import Path
+from typing import Any
 
+from django.apps import apps
 from django.utils import autoreload
 
 from jobq._worker import Worker
+
+
+def _must_wait(changed: set[Path], file_path: Path, **_: Any) -> bool:
+    """Whether a changed file has a syntax error, with which the program could not start again.
+
+    Django does not reload if a receiver of `file_changed` returns True.
+    """
+    changed.add(file_path)
+    for path in changed:
+        try:
+            if path.suffix == ".py" and path.exists():
+                compile(path.read_bytes(), path, "exec", dont_inherit=True)
+        except SyntaxError as error:
+            logging.getLogger("jobq").warning("the worker keeps its old code: %s", error)
+            return True
+    return False
 
 
 class ReloadingWorker(Worker):
@@ -36,8 +57,15 @@ class ReloadingWorker(Worker):
                 os.execv(command[0], command)
 
     def _watch_code(self) -> None:
+        reloader = autoreload.get_reloader()
+        # Django watches what this process has imported, but a task is imported only for its first
+        # job, and perhaps in a child process.
+        for app in apps.get_app_configs():
+            if not autoreload.is_django_path(app.path):
+                reloader.watch_dir(app.path, "**/*.py")
+        autoreload.file_changed.connect(functools.partial(_must_wait, set()), weak=False)
         try:
-            autoreload.get_reloader().run(threading.main_thread())
+            reloader.run(threading.main_thread())
         except SystemExit:  # this is how Django tells of a change
             self._code_changed = True
             super().stop()
