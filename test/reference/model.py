@@ -962,8 +962,8 @@ class Model:
             self.let_wait(job, self.now)
             statuses[job.id] = "pending" if job.pending else status
             self.ask_for_place(job)
-        for i in sorted(i for i in statuses if statuses[i] == "dead"):
-            statuses[i] = "ok" if self.redrive(self.jobs[i].queue, [i]) else "key_taken"
+        for job in [job for job in self.jobs.values() if statuses.get(job.id) == "dead"]:
+            statuses[job.id] = "ok" if self.redrive(job.queue, [job.id]) else "key_taken"
         return [(i, statuses[i]) for i in job_ids]
 
     def state_for_status(self, job):
