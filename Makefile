@@ -108,8 +108,6 @@ docs:
 
 dist:
 	@git diff --quiet HEAD || { echo 'commit your changes first' >&2; exit 1; }
-	@grep -q '^## $(EXTVERSION) - [0-9-]*$$' CHANGELOG.md || \
-		{ echo 'CHANGELOG.md has no section "$(EXTVERSION) - DATE"' >&2; exit 1; }
 	git archive --prefix=$(EXTENSION)-$(EXTVERSION)/ -o $(EXTENSION)-$(EXTVERSION).zip HEAD
 
 .PHONY: dist docs format generate .force

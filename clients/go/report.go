@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	libraryVersion = "0.2.0"
+	libraryVersion = "1.0.0-rc1"
 	reportEvery    = 10 * time.Second
 )
 

@@ -194,7 +194,7 @@ class Worker:
     def report(self, stopped):
         if FAULT == ("no-last-report" if stopped else "no-report") or "version" not in self.options:
             return
-        sql = "SELECT jobq.report_worker(%s, %s, %s, 'fake 0.2.0', %s, '0', %s)"
+        sql = "SELECT jobq.report_worker(%s, %s, %s, 'fake 1.0.0', %s, '0', %s)"
         slots = list(self.queues.values())
         self.results.ask(sql, NAME, list(self.queues), slots, self.options["version"], stopped)
 

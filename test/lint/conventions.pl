@@ -69,7 +69,7 @@ sub all_files
 		opendir my $dh, $dir or next;
 		for my $name (sort readdir $dh)
 		{
-			next if $name =~ /^(\.|\.\.|\.git|\.build-type|\.venv|\.\w+_cache|results|tmp_check|output_iso|regression\.\w+|jobq(_router)?--[\d.]+\.sql|__pycache__|_site|node_modules|vendor)$/;
+			next if $name =~ /^(\.|\.\.|\.git|\.build-type|\.venv|\.\w+_cache|results|tmp_check|output_iso|regression\.\w+|jobq(_router)?--[\d.]+(-rc\d+)?\.sql|__pycache__|_site|node_modules|vendor)$/;
 			my $path = $dir eq '.' ? $name : "$dir/$name";
 			if (-l $path) { next }
 			elsif (-d $path) { push @dirs, $path }
@@ -230,13 +230,14 @@ sub expected_files
 	}
 }
 
-# One version, wherever it is written.
+# One version, wherever it is written. Debian and Python have their own spellings of a candidate.
 sub versions
 {
 	my ($version) = slurp('jobq.control') =~ /^default_version\s*=\s*'([^']+)'/m or die "jobq.control: no default_version\n";
 	my %others = (
 		'src/router/jobq_router.control' => qr/^default_version = '([^']+)'/m,
-		'debian/changelog' => qr/\Ajobq \(([^-)]+)/,
+		'debian/changelog' => qr/\Ajobq \(([^)]+)/,
+		'CHANGELOG.md' => qr/\A# Changelog\s+## (\S+)/,
 		'clients/node/package.json' => qr/"version"\s*:\s*"([^"]+)"/,
 		'clients/node/package-lock.json' => qr/"name": "jobq-client",\s*"version": "([^"]+)"/,
 		'clients/node/src/report.js' => qr/^const LIBRARY_VERSION = '([^']+)'/m,
@@ -245,13 +246,17 @@ sub versions
 		'clients/go/report.go' => qr/libraryVersion = "([^"]+)"/,
 		'META.json' => qr/^\t+"version": "([^"]+)"/m,
 	);
+	my %spelled = ('debian/changelog' => $version =~ s/-/~/r, 'clients/python/pyproject.toml' => $version =~ s/-//r);
 	for my $file (sort keys %others)
 	{
+		my $wanted = $spelled{$file} // $version;
 		my @found = slurp($file) =~ /$others{$file}/g;
-		breach("$file: version $_, but jobq.control says $version") for grep { $_ ne $version } @found ? @found : 'none';
+		breach("$file: version $_, but jobq.control asks for $wanted") for grep { $_ ne $wanted } @found ? @found : 'none';
 	}
 	require JSON::PP;
-	eval { JSON::PP::decode_json(slurp('META.json')); 1 } or breach("META.json: $@");
+	my $meta = eval { JSON::PP::decode_json(slurp('META.json')) } or return breach("META.json: $@");
+	my $status = $version =~ /-/ ? 'testing' : 'stable';
+	breach("META.json: the release_status of $version is $status") if $meta->{release_status} ne $status;
 }
 
 # elog(ERROR) is for what cannot happen: shown as a number, to be looked at when it grows.

@@ -4,7 +4,7 @@
 const { setTimeout: sleep } = require('timers/promises');
 const { arrayText } = require('./database');
 
-const LIBRARY_VERSION = '0.2.0';
+const LIBRARY_VERSION = '1.0.0-rc1';
 const EVERY = 10000;
 const ANSWER_WITHIN = 5000;
 const LAST_WITHIN = 1000; // the end of the worker waits no longer for its last report

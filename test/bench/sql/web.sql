@@ -60,5 +60,5 @@ CALL take('queue-100', 500, 'complete');
 CALL take('queue-100', 20, 'die');
 SELECT count(jobq.schedule(coalesce(nullif(queue, 'queue-001'), 'nightly'), '@yearly', queue)) FROM jobq.queues;
 SELECT count(jobq.run_schedule(name)) FROM jobq.schedules;
-SELECT count(jobq.report_worker(queue || '-' || n, ARRAY[queue], '{8}', 'Go 0.2.0', '1.0')) FROM jobq.queues, generate_series(1, 3) n;
+SELECT count(jobq.report_worker(queue || '-' || n, ARRAY[queue], '{8}', 'Go 1.0.0', '1.0')) FROM jobq.queues, generate_series(1, 3) n;
 VACUUM ANALYZE;

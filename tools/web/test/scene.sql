@@ -114,7 +114,7 @@ BEGIN
 		PERFORM add('billing', 20, 'charge_invoice', 'globex');
 		CALL pass(1);
 		PERFORM FROM jobq.dequeue('webhooks', 8, worker => 'hooks-1');
-		PERFORM jobq.report_worker('hooks-1', '{webhooks}', '{8}', 'Node.js 0.2.0', '4.18.0',
+		PERFORM jobq.report_worker('hooks-1', '{webhooks}', '{8}', 'Node.js 1.0.0', '4.18.0',
 			'3 h');
 		PERFORM jobq.alter_queue('webhooks', concurrency => 8);
 		PERFORM jobq.fail(job_id, token, 'GatewayTimeout: no answer in 30 s', retry => false)
@@ -188,7 +188,7 @@ BEGIN
 	PERFORM FROM jobq.dequeue('llm', 8, worker => 'llm-1', group_batch => 1, wait => '10 s');
 	PERFORM FROM jobq.dequeue('embeddings', 7, worker => 'embed-1');
 	PERFORM FROM jobq.dequeue('embeddings', 5, worker => 'embed-2');
-	PERFORM jobq.report_worker(name, ARRAY[queue], ARRAY[slots], library || ' 0.2.0',
+	PERFORM jobq.report_worker(name, ARRAY[queue], ARRAY[slots], library || ' 1.0.0',
 		CASE name WHEN 'docs-2' THEN '4.17.3' ELSE '4.18.0' END, '3 h')
 	FROM (VALUES ('hooks-2', 'webhooks', 8, 'Node.js'), ('billing-1', 'billing', 4, 'Go'),
 		('docs-1', 'documents', 4, 'Python'), ('docs-2', 'documents', 4, 'Python'),

@@ -11,7 +11,7 @@ from . import _text
 from ._connection import Connection, Lost
 from .errors import ServerError
 
-LIBRARY_VERSION = "0.2.0"
+LIBRARY_VERSION = "1.0.0-rc1"
 EVERY = 10.0  # seconds
 LAST_WITHIN = 1.0  # seconds that the end of a worker waits for its last report
 
