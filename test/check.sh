@@ -61,6 +61,7 @@ site            more   10     dashboard  doc/site/test.sh
 demo-groups     more   10     demo       examples/demo/groups.sh 200
 demo-packages   more   10     demo       examples/demo/test-packages.sh
 demo-handlers   more   10     demo       examples/demo/handlers.sh 600
+dev             -      20     libraries  test/dev/run.sh
 soak            -      120    test       test/stress/run.sh --jobs 100000
 groups-soak     -      60     test       test/stress/run.sh --groups --workers 48 --producers 15 --groups-count 5000 --seconds 600 --pace 300
 order-soak      -      60     test       test/stress/run.sh --order --jobs 1000000

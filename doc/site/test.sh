@@ -21,7 +21,7 @@ refuses()
 	local small=$JOBQ_TMP/small
 	mkdir -p "$small"
 	cp -r --parents doc/site/{build.sh,hooks.py,mkdocs.yml,requirements.txt,static} \
-		test/drivers/paths.sh test/lib/server.sh "$small"
+		test/drivers/paths.sh test/lib/server.sh tools/lib/postgres.sh "$small"
 	mkdir -p "$small/tools/web"
 	echo '# Dashboard' >"$small/tools/web/README.md"
 	printf '# jobq\n\n[a link](%s)\n' "$1" >"$small/README.md"

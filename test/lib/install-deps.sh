@@ -49,7 +49,8 @@ debian_version()
 	for v in 19 18 17 16 15; do
 		! offered "postgresql-server-dev-$v" || { echo $v; return; }
 	done
-	echo 15
+	# apt has no lists of packages yet.
+	if grep -qs '^12' /etc/debian_version; then echo 15; else echo 17; fi
 }
 
 # need PACKAGE COMMAND...: the package is missing if the command fails.
@@ -82,15 +83,20 @@ need_library()
 	fi
 }
 
-need_server()
+need_build()
 {
 	need gcc command -v gcc
 	need libc6-dev test -e /usr/include/stdio.h
 	need make command -v make
-	need_module psycopg
 	[ -n "$v" ] || return 0
 	need "postgresql-$v" test -x "/usr/lib/postgresql/$v/bin/postgres"
 	need "postgresql-server-dev-$v" test -e "/usr/include/postgresql/$v/server/postgres.h"
+}
+
+need_server()
+{
+	need_build
+	need_module psycopg
 }
 
 need_web_headers()
@@ -123,6 +129,11 @@ list_missing()
 	missing=()
 	for set in "${sets[@]}"; do
 		case $set in
+			dev) need_build ;;
+			go)
+				need golang-go command -v go
+				need ca-certificates test -e /etc/ssl/certs/ca-certificates.crt
+				;;
 			demo) need_server ;;
 			test) need_tests ;;
 			tools)
@@ -214,9 +225,11 @@ install_in_cache()
 		lacks "the server of $PG_CONFIG has no header files" ${v:+"postgresql-server-dev-$v"}
 	jobq_has_compiler "$PG_CONFIG" || command -v cc >/dev/null ||
 		lacks 'there is no C compiler' gcc libc6-dev
-	for program in make perl "$PYTHON"; do
-		command -v "$program" >/dev/null || lacks "$program is missing" "${program##*/}"
+	for program in make perl; do
+		command -v "$program" >/dev/null || lacks "$program is missing" "$program"
 	done
+	[ "${sets[*]}" != dev ] || return 0
+	command -v "$PYTHON" >/dev/null || lacks "$PYTHON is missing" "${PYTHON##*/}"
 	if [ "${sets[*]}" = serve ] && [ -n "$v" ]; then
 		missing=()
 		need_web_headers

@@ -1,0 +1,239 @@
+#!/bin/bash
+# The cases of run.sh, for one user. They change their checkout, and each builds on those before it.
+#
+#	cases.sh all         also the cases that need other programs, or a second build
+#	cases.sh defaults    with the default directory, which is in HOME
+# shellcheck disable=SC2016 # for other shells
+set -u
+cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+. test/lib/server.sh
+. test/lib/checks.sh
+. test/drivers/paths.sh
+jobq_tmp
+export JOBQ_TMP_PARENT=$JOBQ_TMP/temporary
+mkdir -m 755 "$JOBQ_TMP_PARENT"
+dir="$JOBQ_TMP/it's too long for a socket $(printf %0100d 0)" where=(--dir "$dir")
+[ "$1" != defaults ] || dir=$HOME/.local/state/jobq-dev where=()
+trap 'dev stop 2>/dev/null; jobq_cleanup' EXIT
+
+dev()
+{
+	tools/jobq-dev "$1" "${where[@]}" "${@:2}"
+}
+
+sql()
+{
+	(eval "$(dev env)" && psql -XAtqc "$1")
+}
+
+# refuses TEXT COMMAND...: the command fails with this text, and prints nothing to stdout.
+refuses()
+{
+	local output
+	! output=$("${@:2}" 2>"$JOBQ_TMP/error") && cat "$JOBQ_TMP/error" &&
+		[ -z "$output" ] && grep -q "$1" "$JOBQ_TMP/error"
+}
+
+becomes()
+{
+	local deadline=$((SECONDS + 120 * ${JOBQ_TIMEOUT_SCALE:-1}))
+	until "$@"; do
+		((SECONDS < deadline)) || return 1
+		sleep 0.05
+	done
+}
+
+# The server starts without a build, has its first URL, and still has its job.
+comes_back()
+{
+	[ "$(dev start 2>"$JOBQ_TMP/error")" = "$(<"$JOBQ_TMP/url")" ] && ! grep building "$JOBQ_TMP/error" &&
+		[ "$(sql 'SELECT count(*) FROM jobq.jobs')" = 1 ]
+}
+
+interrupted_first_start()
+{
+	setsid tools/jobq-dev start "${where[@]}" &
+	becomes test -e "$dir/data/PG_VERSION" && kill -KILL -- -$! && test -e "$dir/unfinished"
+}
+
+two_starts_at_once()
+{
+	dev start >"$JOBQ_TMP/one" 2>"$JOBQ_TMP/errors" &
+	dev start >"$JOBQ_TMP/two" 2>"$JOBQ_TMP/errors.2"
+	wait
+	cat "$JOBQ_TMP"/{one,two} >"$JOBQ_TMP/url"
+	cat "$JOBQ_TMP"/errors*
+	[ "$(wc -l <"$JOBQ_TMP/url")" = 1 ] && grep -q 'runs already' "$JOBQ_TMP"/errors*
+}
+
+url_works()
+{
+	"$("$(jobq_pg_config)" --bindir)/psql" -X -v ON_ERROR_STOP=1 "$(<"$JOBQ_TMP/url")" \
+		-c "SELECT jobq.create_queue('q'), jobq.enqueue('q')" -c 'CREATE DATABASE more' \
+		-c '\c more' -c 'CREATE EXTENSION jobq'
+}
+
+keeps_others_out()
+{
+	eval "$(dev env)"
+	refuses 'password authentication failed' env PGPASSWORD=wrong psql -Xc '' &&
+		[ "$(sql 'SHOW unix_socket_directories')$(sql 'SHOW listen_addresses')" = 127.0.0.1 ] &&
+		[ -z "$(find "$dir" -mindepth 1 -perm /077)" ] &&
+		! grep -sqaFf "$dir/password" /proc/[0-9]*/cmdline
+}
+
+taken_port()
+{
+	dev stop &&
+		refuses 'is taken' tools/jobq-dev run sh -c 'tools/jobq-dev start "$@" --port $PGPORT' - "${where[@]}" &&
+		comes_back
+}
+
+killed_server()
+{
+	local pid
+	read -r pid <"$dir/data/postmaster.pid"
+	kill -KILL "$pid" && becomes eval "! as_pg test -e /proc/$pid/cwd" && comes_back
+}
+
+# After a reboot, the id in the file is that of another process of the same user.
+stale_pid_file()
+{
+	local pid
+	cp -p "$dir/data/postmaster.pid" "$JOBQ_TMP/pid" && dev stop || return 1
+	pid=$(as_pg sh -c 'sleep 600 >/dev/null 2>&1 & echo $!')
+	sed -i "1s/.*/$pid/" "$JOBQ_TMP/pid" && cp -p "$JOBQ_TMP/pid" "$dir/data/postmaster.pid"
+	dev stop && comes_back && kill "$pid"
+}
+
+# other_data FILE EDIT TEXT: while the file has this change, a start fails with this text.
+other_data()
+{
+	local status
+	dev stop && cp -p "$1" "$JOBQ_TMP/saved" && sed -i "$2" "$1" || return 1
+	refuses "$3" dev start
+	status=$?
+	cp -p "$JOBQ_TMP/saved" "$1" && ((status == 0)) && comes_back
+}
+
+other_files()
+{
+	mkdir -p "$JOBQ_TMP/other/data" &&
+		refuses 'has other files' dev start --dir "$JOBQ_TMP/other" && [ "$(ls -A "$JOBQ_TMP/other")" = data ]
+}
+
+missing_package()
+{
+	mkdir "$JOBQ_TMP/bin" && ln -s /usr/bin/* "$JOBQ_TMP/bin" && rm "$JOBQ_TMP/bin/make" &&
+		refuses 'sudo .*apt-get install .* make$' env PATH="$JOBQ_TMP/bin" tools/jobq-dev run true
+}
+
+nothing_is_left()
+{
+	[ -z "$(ls -A "$JOBQ_TMP_PARENT")" ] && ! grep -sqaFf <(echo "$JOBQ_TMP_PARENT/") /proc/[0-9]*/cmdline
+}
+
+run_passes_input_and_status()
+{
+	local output
+	output=$(PGHOSTADDR=192.0.2.1 tools/jobq-dev run sh -c 'psql -XAt "$DATABASE_URL"; exit 7' <<<'SHOW jobq.test')
+	[[ $? == 7 && $output == on ]] && nothing_is_left
+}
+
+# Each command waits for the other one, and creates the same table.
+runs_at_once()
+{
+	local script='psql -Xc "CREATE TABLE t ()" && touch "$1" && until [ -e "$2" ]; do sleep 0.05; done'
+	timeout 120 tools/jobq-dev run sh -c "$script" - "$JOBQ_TMP"/{a,b} &
+	timeout 120 tools/jobq-dev run sh -c "$script" - "$JOBQ_TMP"/{b,a} && wait $! && nothing_is_left
+}
+
+# run_with_signal SIGNAL STATUS: the command still has its server when it handles the signal.
+run_with_signal()
+{
+	local status
+	rm -f "$JOBQ_TMP/ready"
+	setsid env --default-signal=INT tools/jobq-dev run sh -c 'trap "psql -Xc \"\" && exit 9" INT TERM
+		touch "$1"; while [ -e "$1" ]; do sleep 0.05; done' - "$JOBQ_TMP/ready" &
+	becomes test -e "$JOBQ_TMP/ready" && kill -"$1" $!
+	wait $!
+	status=$?
+	rm -f "$JOBQ_TMP/ready"
+	[ "$status" = "$2" ] && becomes nothing_is_left
+}
+
+changed_checkout()
+{
+	dev stop && sed -i 's/Marks databases as tests/Changed/' src/base/guc.c && dev start &&
+		[[ $(sql "SELECT short_desc FROM pg_settings WHERE name = 'jobq.test'") == Changed* ]] &&
+		[ "$(sql 'SELECT count(*) FROM jobq.jobs')" = 1 ]
+}
+
+# The workers of the libraries connect by DATABASE_URL alone. jobq-run stands for the one of Go.
+libraries()
+{
+	eval "$(dev env)"
+	unset "${!PG@}"
+	PYTHONPATH=clients/python/src "$PYTHON" -B -c 'import os, jobq, psycopg
+with psycopg.connect(os.environ["DATABASE_URL"]) as db: db.execute("SELECT jobq.enqueue(%s)", ["q"])' &&
+		(cd clients/node && npm ci --silent --omit=optional --ignore-scripts &&
+			node -e 'new (require("pg").Pool)({connectionString: process.env.DATABASE_URL, allowExitOnIdle: true})
+				.query("SELECT jobq.enqueue($1)", ["q"])') &&
+		[ "$(jobq-run q --until-empty -- sh -c 'echo ran >>"$0"' "$JOBQ_TMP/ran" && wc -l <"$JOBQ_TMP/ran")" = 3 ]
+}
+
+# blocks PAGE SECTION LANGUAGE: prints these blocks, without the lines that need root.
+blocks()
+{
+	awk -v section="## $2" -v fence="\`\`\`$3" '
+		/^## / { here = $0 == section }
+		/^```/ { open = !open; wanted = here && open && $1 == fence; next }
+		wanted && !/^sudo /' "$1"
+}
+
+# types PAGE SECTION...: runs the shell blocks of these sections, on this server.
+types()
+{
+	local section
+	for section in "${@:2}"; do
+		blocks "$1" "$section" shell
+	done | sed -E 's/jobq-dev (start|env|stop)/& "$@"/' >"$JOBQ_TMP/typed"
+	dev stop && rm -r "$dir" && timeout 600 bash -e -o pipefail "$JOBQ_TMP/typed" "${where[@]}" </dev/null
+}
+
+first_job()
+{
+	types README.md 'A first job' &&
+		[ "$(sql "SELECT string_agg(concat_ws(' ', name, state), ',') FROM jobq.jobs")" = \
+			'send_mail completed,send_mail completed' ]
+}
+
+check 'a first start can be interrupted' interrupted_first_start
+check 'of two starts at once, one succeeds' two_starts_at_once
+check 'the URL works, and can create databases' url_works
+check 'other users cannot get in' keeps_others_out
+check 'stop and start keep the URL and the jobs' eval 'dev stop && comes_back'
+check 'a taken port' taken_port
+check 'a killed server' killed_server
+check 'a stale pid file' stale_pid_file
+check 'data of other SQL' other_data src/sql/tables.sql '1a -- changed' 'another build of jobq'
+check 'data of another jobq' other_data jobq.control "s/^default_version = '/&9/" 'this checkout is 9'
+check 'data of another PostgreSQL' other_data "$dir/data/PG_VERSION" 's/.*/14/' 'of PostgreSQL 14'
+check 'a directory with other files' other_files
+check 'run passes input and status' run_passes_input_and_status
+check 'two runs at once' runs_at_once
+check 'run passes SIGTERM' run_with_signal TERM 9
+check 'run passes SIGINT' run_with_signal INT 9
+check 'run leaves nothing after SIGKILL' run_with_signal KILL 137
+if [ "$(id -u)" = 0 ]; then
+	check "a directory that the server cannot reach" refuses 'cannot reach' dev start --dir "$PWD/server"
+elif [ -z "${PG_CONFIG:-}" ]; then
+	check 'a missing package' missing_package
+fi
+if [ "$1" = all ]; then
+	check 'a changed checkout is built again' changed_checkout
+	check 'the URL works in the libraries' libraries
+	check 'the examples of the manual' types doc/dev-server.md 'A server that stays' 'A server for one command'
+	check "the README's first job" first_job
+fi
+((failed == 0))
