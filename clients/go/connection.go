@@ -199,6 +199,11 @@ func (c *connection) connect() error {
 		return c.failed(err)
 	}
 	c.prepared = map[string]string{}
+	if c == &c.w.claims {
+		c.w.mu.Lock()
+		c.w.connectedAt = time.Now()
+		c.w.mu.Unlock()
+	}
 	if within(c.w.over, 0, nil) {
 		_ = pg.Close(ctx)
 		return errStopped

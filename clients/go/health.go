@@ -46,6 +46,9 @@ func (w *Worker) Health() Health {
 	} else if len(problems) == 0 && !w.checked {
 		problems = append(problems, "the worker has not connected yet")
 	}
+	if w.paused != "" {
+		problems = append(problems, w.paused)
+	}
 	h, usable := w.health, len(problems) == 0
 	h.Worker, h.Connected, h.Stopping, h.Unknown = w.name, connected, w.stopping, []string{}
 	if !w.lastClaim.IsZero() {

@@ -72,6 +72,9 @@ func (j *Job) Header(name string, value any) bool {
 	return headers[name] != nil && json.Unmarshal(headers[name], value) == nil
 }
 
+// Headers returns all headers of the job as a JSON object, as the server prints it.
+func (j *Job) Headers() json.RawMessage { return either(j.headers, []byte("{}")) }
+
 // Progress stores how far the job is, for the view jobq.jobs. It returns at once. Of several values
 // within a second, the last one is stored.
 func (j *Job) Progress(value any) error {

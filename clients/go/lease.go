@@ -100,14 +100,17 @@ func (w *Worker) extendLeases() {
 	if len(jobs) == 0 {
 		return
 	}
-	answers := map[int64]string{}
+	answers := map[int]answer{}
 	err := w.claims.rows(5*time.Second,
 		`SELECT n, status FROM jobq.extend_many($1, $2) WITH ORDINALITY e(job, status, n)
 		WHERE status <> 'ok'`,
 		[]arg{
 			ids(len(jobs), func(i int) int64 { return jobs[i].ID }),
 			ids(len(jobs), func(i int) int64 { return jobs[i].Token }),
-		}, func(row [][]byte) { answers[number(row[0])] = string(row[1]) })
+		}, func(row [][]byte) { answers[int(number(row[0]))-1] = answer{status: string(row[1])} })
+	if err == nil {
+		w.claims.findEndedBySQL(answers, func(i int) *Job { return jobs[i] })
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err != nil {
@@ -118,7 +121,11 @@ func (w *Worker) extendLeases() {
 		return
 	}
 	for i, job := range jobs {
-		status := answers[int64(i+1)]
+		status := answers[i].status
+		if status == endedBySQL {
+			job.lost, job.until = true, now.AddDate(100, 0, 0) // only its timeout still holds
+			continue
+		}
 		if status == "lost" {
 			if !job.ended {
 				job.lost = true

@@ -109,7 +109,7 @@ func (j *Job) fails(err error) bool {
 	return reason == "" || reason == "timeout"
 }
 
-// Payload returns the payload as JSON.
+// Payload returns the payload as JSON, as the server prints it.
 func (j *Job) Payload() json.RawMessage { return j.payload }
 
 // SetPayload replaces the payload that the handler gets. A middleware calls it before next.

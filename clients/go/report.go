@@ -11,6 +11,9 @@ const (
 	reportEvery    = 10 * time.Second
 )
 
+// LibraryVersion returns the version of this library.
+func LibraryVersion() string { return libraryVersion }
+
 // Version is the version of the application, for the view jobq.workers. The default is the value of
 // the environment variable JOBQ_APP_VERSION.
 func Version(version string) WorkerOption { return func(w *Worker) { w.version = version } }

@@ -302,6 +302,7 @@ func (w *Worker) tell(ops []*op, wait time.Duration) {
 		}
 		switch {
 		case err == nil:
+			w.results.findEndedBySQL(answers, func(i int) *Job { return ops[i].job })
 			ops = w.toldAll(ops, answers)
 		case state == "" || !locked && strings.Contains("08 25 40 53 55 57 58", state[:2]) ||
 			strings.Contains(err.Error(), ": PL/Proxy function"):

@@ -28,6 +28,7 @@ type Worker struct {
 	poll       bool
 	groups     arg  // NULL: all jobs
 	liveness   bool // the session of the claims has jobq.session_liveness
+	endsBySQL  bool // handlers may end their jobs by their tokens
 	around     []JobMiddleware
 	pools      []*txPool
 	router     bool // the server is a router, whose shards commit each call by themselves
@@ -58,6 +59,7 @@ type Worker struct {
 	last          bool       // no handler runs any more, so nothing comes after what is in out
 	ran           bool       // Run was called
 	stopping      bool       // soft is closed
+	paused        string     // why the worker takes no jobs for now, or ""
 	grace         grace      // the time that handlers have after that
 	asleep        bool       // the goroutine of claims waits for wake
 	claiming      bool       // it has asked for jobs, and has no answer yet
@@ -71,6 +73,7 @@ type Worker struct {
 	checked       bool            // the server has answered that it has jobq
 	err           error           // why the worker has stopped by itself
 	lastClaim     time.Time       // when the server has last answered a claim
+	connectedAt   time.Time       // when the connection for claims was last made
 	health        Health
 }
 

@@ -1,0 +1,56 @@
+package jobq
+
+import "time"
+
+// EndsBySQL is for handlers that pass the id and the token of their job to other code, which may
+// complete or suspend the job with SQL. The worker does not take that for a lost lease: it logs no
+// warning, lets the handler run to its end or its timeout, and ignores what the handler returns.
+//
+// The option includes Prefetch(0), so that no two jobs of a group share a token.
+func EndsBySQL() WorkerOption { return func(w *Worker) { w.endsBySQL, w.prefetch = true, 0 } }
+
+// endedBySQL is the status of a job whose own attempt has ended its lease.
+const endedBySQL = "ended by SQL"
+
+// findEndedBySQL changes the status "lost" to endedBySQL where that is the cause. The keys of the
+// answers are the arguments for jobAt. In doubt, a lease stays lost.
+func (c *connection) findEndedBySQL(answers map[int]answer, jobAt func(int) *Job) {
+	for i, a := range answers {
+		if c.w.endsBySQL && a.status == "lost" && c.hasEndedBySQL(jobAt(i)) {
+			answers[i] = answer{status: endedBySQL}
+		}
+	}
+}
+
+// hasEndedBySQL tells why the token of a job is no longer valid. The server does not say so, but
+// the number of attempts does: a crash or a timeout counts as an attempt, and a suspension does not.
+func (c *connection) hasEndedBySQL(job *Job) bool {
+	if c.pg == nil {
+		return false
+	}
+	state, attempt, worker := "", 0, ""
+	err := c.rows(5*time.Second, "SELECT state, attempt, worker FROM jobq.job(($1::bigint[])[1])",
+		[]arg{ids(1, func(int) int64 { return job.ID })},
+		func(row [][]byte) { state, attempt, worker = string(row[0]), int(number(row[1])), string(row[2]) })
+	if err != nil {
+		return false
+	}
+	if state == "completed" && attempt == job.Attempt && worker == c.w.name ||
+		state == "suspended" && attempt < job.Attempt {
+		return true
+	}
+	// A signal may have woken the job since, or its queue keeps no history. It looks the same if
+	// the server has lost the claim in a failover, so the lease must have been beyond doubt.
+	c.w.mu.Lock()
+	sure := time.Now().Before(job.until) && c.w.connectedAt.Before(job.claimed)
+	c.w.mu.Unlock()
+	switch state {
+	case "":
+		return sure
+	case "ready", "delayed":
+		return sure && attempt < job.Attempt
+	case "active", "completed":
+		return sure && attempt == job.Attempt
+	}
+	return false
+}

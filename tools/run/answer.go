@@ -1,0 +1,70 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net/http"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"jobq"
+)
+
+const maxCoolDown = time.Hour
+
+var htmlTag = regexp.MustCompile(`(?i)<(/?[a-z][a-z0-9-]*|!doctype)([\s/][^<>]*)?>`)
+
+// readAnswer returns the body of an answer that completes its job, or else the outcome as an error.
+func readAnswer(response *http.Response) ([]byte, error) {
+	code := response.StatusCode
+	status := strings.TrimSpace(fmt.Sprint("HTTP ", code, " ", http.StatusText(code)))
+	if code/100 == 2 {
+		return readSuccess(status, response)
+	}
+	var excerpt []byte
+	if code != http.StatusSwitchingProtocols { // no context would end the reading of that body
+		excerpt, _ = io.ReadAll(io.LimitReader(response.Body, maxExcerpt))
+	}
+	why := explained(status, excerpt)
+	switch code {
+	case http.StatusGone, http.StatusUnprocessableEntity:
+		return nil, jobq.Discard(why)
+	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
+		if delay, ok := retryAfter(response.Header.Get("Retry-After")); ok {
+			return nil, jobq.CoolDownQueue(delay, why)
+		}
+	}
+	return nil, errors.New(why)
+}
+
+// readSuccess reads the whole body, because the application works until its end, and can still fail.
+func readSuccess(status string, response *http.Response) ([]byte, error) {
+	var body capture
+	if _, err := io.Copy(&body, response.Body); err != nil {
+		return nil, fmt.Errorf("%s, but the body breaks off: %w", status, err)
+	}
+	kind, _, _ := strings.Cut(response.Header.Get("Content-Type"), ";")
+	// PHP answers a fatal error with 200 and a page, and so does a login form.
+	if strings.EqualFold(strings.TrimSpace(kind), "text/html") && (htmlTag.Match(body.head) || htmlTag.Match(body.tail)) {
+		return nil, errors.New(explained(status+", but the answer is an HTML page", first(body.head, maxExcerpt)))
+	}
+	return body.head, nil
+}
+
+// retryAfter reads a number of seconds or a date, and returns false for all else. The delay is at
+// least a second, because a job that uses no attempts would otherwise run again without a pause.
+func retryAfter(value string) (time.Duration, bool) {
+	var seconds float64
+	if n, err := strconv.ParseUint(value, 10, 64); err == nil || errors.Is(err, strconv.ErrRange) {
+		seconds = float64(n)
+	} else if date, err := http.ParseTime(value); err == nil {
+		seconds = time.Until(date).Seconds()
+	} else {
+		return 0, false
+	}
+	return time.Duration(math.Max(1, math.Min(seconds, maxCoolDown.Seconds())) * float64(time.Second)), true
+}

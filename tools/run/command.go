@@ -1,0 +1,187 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+	"unicode/utf8"
+
+	"jobq"
+)
+
+const (
+	exitDataError = 65      // EX_DATAERR of sysexits.h
+	maxLine       = 4 << 10 // bytes of a line in the log of a job; a longer one is split
+)
+
+// program is the target that runs a command for each job, below a guard.
+type program struct {
+	args []string
+
+	// A file can be found and still not start, as a script without its interpreter. Only a job
+	// can show that, so the probe believes the last start until the file changes, or for a while.
+	mu          sync.Mutex
+	brokenFile  os.FileInfo
+	brokenUntil time.Time
+	brokenBy    error
+}
+
+func (p *program) cannotStart(err error) error {
+	return away{fmt.Errorf("the command %s cannot be started: %w", p.args[0], err)}
+}
+
+// find looks for the command as a shell does.
+func (p *program) find() (path string, file os.FileInfo, err error) {
+	if path, err = exec.LookPath(p.args[0]); err == nil {
+		file, err = os.Stat(path)
+	}
+	if err != nil {
+		err = p.cannotStart(errors.Unwrap(err))
+	}
+	return path, file, err
+}
+
+func (p *program) probe() error {
+	_, file, err := p.find()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err == nil && time.Now().Before(p.brokenUntil) && file.ModTime().Equal(p.brokenFile.ModTime()) {
+		return p.brokenBy
+	}
+	return err
+}
+
+func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte, error) {
+	path, file, err := p.find()
+	if err != nil {
+		return nil, err
+	}
+	var stdout, stderr capture
+	end, err := runGuarded(ctx, append([]string{path}, p.args...), environment(facts), job.Payload(),
+		func(r io.Reader) { _, _ = io.Copy(&stdout, r) },
+		func(r io.Reader) { logLines(job, io.TeeReader(r, &stderr)) })
+	if end.StartError != 0 {
+		err = end.StartError
+	}
+	switch {
+	case errors.Is(err, syscall.E2BIG) || errors.Is(err, syscall.EINVAL):
+		// The variables of this job may be the cause. If it were released, it would come back
+		// for ever, and pause the worker each time.
+		return nil, errors.New(p.cannotStart(err).Error())
+	case end.StartError == syscall.ENOEXEC || end.StartError == syscall.ENOENT:
+		err = p.cannotStart(fmt.Errorf("%w (check its first line, which names the interpreter)", err))
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.brokenFile, p.brokenUntil, p.brokenBy = file, time.Now().Add(30*time.Second), err
+		return nil, err
+	case err != nil:
+		return nil, p.cannotStart(err)
+	case end.Status.Signaled():
+		signal := end.Status.Signal()
+		return nil, errors.New(explained(fmt.Sprintf("signal %d (%v)", signal, signal), stderr.tail))
+	case end.Status.ExitStatus() == 0:
+		return stdout.head, nil
+	}
+	why := explained(fmt.Sprint("exit status ", end.Status.ExitStatus()), stderr.tail)
+	if end.Status.ExitStatus() == exitDataError {
+		return nil, jobq.Discard(why)
+	}
+	return nil, errors.New(why)
+}
+
+// environment is that of this process without the secret, and with a variable for each fact. Of
+// two variables with one name, package exec passes on the last.
+func environment(facts []fact) (variables []string) {
+	for _, variable := range os.Environ() {
+		if !strings.HasPrefix(variable, secretVariable+"=") {
+			variables = append(variables, variable)
+		}
+	}
+	for _, f := range facts {
+		variables = append(variables, strings.ToUpper(strings.ReplaceAll(f.name, "-", "_"))+"="+f.value)
+	}
+	return variables
+}
+
+// logLines adds each line to the log of the job.
+func logLines(job *jobq.Job, r io.Reader) {
+	lines := bufio.NewScanner(r)
+	lines.Split(func(data []byte, atEOF bool) (int, []byte, error) {
+		advance, line, err := bufio.ScanLines(data, atEOF)
+		if len(line) <= maxLine && (advance > 0 || len(data) <= maxLine) {
+			return advance, line, err
+		}
+		cut := maxLine
+		for cut > maxLine-utf8.UTFMax && !utf8.RuneStart(data[cut]) {
+			cut--
+		}
+		return cut, data[:cut], nil
+	})
+	for lines.Scan() {
+		_ = job.Log(storable(lines.Bytes()))
+	}
+}
+
+// runGuarded starts a guard with these arguments, and returns when the command has ended and its
+// output has been read. An error means that the command has not started.
+func runGuarded(ctx context.Context, args, env []string, input []byte,
+	readStdout, readStderr func(io.Reader)) (end ending, err error) {
+	// Package exec could make the pipes, but it would wait for each process that holds one.
+	var ours, theirs [guardFiles]*os.File
+	for fd := range ours {
+		if ours[fd], theirs[fd], err = os.Pipe(); err != nil {
+			return end, err
+		}
+		if fd == syscall.Stdin || fd == lifelineFD {
+			ours[fd], theirs[fd] = theirs[fd], ours[fd]
+		}
+		defer ours[fd].Close()
+		defer theirs[fd].Close()
+	}
+	// In a group of its own, the guard gets neither Ctrl-C nor a signal for the worker's group.
+	process := &exec.Cmd{
+		Path: ownProgram(), Args: append([]string{guardName}, args...), Env: env,
+		Stdin: theirs[0], Stdout: theirs[1], Stderr: theirs[2], ExtraFiles: theirs[3:],
+		SysProcAttr: &syscall.SysProcAttr{Setpgid: true},
+	}
+	if err := process.Start(); err != nil {
+		return end, err
+	}
+	for _, file := range theirs {
+		file.Close()
+	}
+	go func() {
+		_, _ = ours[syscall.Stdin].Write(input) // a command need not read its input
+		ours[syscall.Stdin].Close()
+	}()
+	var readers sync.WaitGroup
+	readers.Add(2)
+	go func() { defer readers.Done(); readStdout(ours[syscall.Stdout]) }()
+	go func() { defer readers.Done(); readStderr(ours[syscall.Stderr]) }()
+
+	ended := make(chan struct{})
+	go func() { defer close(ended); _ = process.Wait() }()
+	select {
+	case <-ended:
+	case <-ctx.Done():
+		_, _ = ours[lifelineFD].Write([]byte{0})
+		<-ended
+	}
+	// A process that the guard may not kill can still hold the pipes.
+	_ = ours[syscall.Stdout].SetReadDeadline(time.Now().Add(2 * time.Second))
+	_ = ours[syscall.Stderr].SetReadDeadline(time.Now().Add(2 * time.Second))
+	readers.Wait()
+	if json.NewDecoder(ours[endingFD]).Decode(&end) != nil {
+		end.Status = syscall.WaitStatus(syscall.SIGKILL) // the guard has died, and the command with it
+	}
+	return end, nil
+}

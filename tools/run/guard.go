@@ -1,0 +1,138 @@
+package main
+
+// Each command runs below a guard, which is this program under another name. The guard sees to it
+// that no process of a job outlasts the job or the worker. The worker cannot do that itself after
+// SIGKILL, and the kernel's signal at the death of a parent does not reach grandchildren.
+
+import (
+	"encoding/json"
+	"errors"
+	"os"
+	"os/signal"
+	"runtime"
+	"syscall"
+	"time"
+)
+
+const (
+	guardName = "jobq-guard"
+	killAfter = 2 * time.Second        // between SIGTERM and SIGKILL
+	lingering = 100 * time.Millisecond // for children to end by themselves after the command
+)
+
+// The files of a guard, after the three that it passes on to the command.
+const (
+	lifelineFD = 3 + iota // a byte asks to stop the command, and the end means that the worker is dead
+	endingFD              // gets the ending as JSON
+	guardFiles
+)
+
+// ending is what has become of a command.
+type ending struct {
+	StartError syscall.Errno
+	Status     syscall.WaitStatus
+}
+
+// guard runs the program at path, and returns when it and its descendants have ended.
+func guard(path string, args []string) {
+	var end ending
+	defer func() { _ = json.NewEncoder(os.NewFile(endingFD, "ending")).Encode(end) }()
+	syscall.CloseOnExec(lifelineFD)
+	syscall.CloseOnExec(endingFD)
+	// These signals must not end the guard. If it ignored them, the command would inherit that.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
+
+	runtime.LockOSThread() // the signal at the death of a parent comes when this thread ends
+	pid, err := syscall.ForkExec(path, args,
+		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: adoptOrphans()})
+	if err != nil {
+		errors.As(err, &end.StartError)
+		return
+	}
+	stop, orphaned := watchLifeline()
+	status, childless := reap(pid)
+	ended := false
+	select {
+	case end.Status = <-status:
+		ended = true
+		waitFor(lingering, childless, orphaned)
+	case <-stop:
+	}
+	if !isClosed(childless) && !isClosed(orphaned) {
+		signalAll(pid, syscall.SIGTERM)
+		waitFor(killAfter, childless, orphaned)
+	}
+	// Each death can leave new orphans. A process of another user cannot be killed at all.
+	for try := 0; try < 100 && !isClosed(childless); try++ {
+		signalAll(pid, syscall.SIGKILL)
+		waitFor(10*time.Millisecond, childless, nil)
+	}
+	if !ended {
+		end.Status = <-status
+	}
+}
+
+// watchLifeline closes stop when the command shall end, and also orphaned when the worker is dead.
+func watchLifeline() (stop, orphaned chan struct{}) {
+	stop, orphaned = make(chan struct{}), make(chan struct{})
+	go func() {
+		lifeline := os.NewFile(lifelineFD, "lifeline")
+		if _, err := lifeline.Read(make([]byte, 1)); err != nil {
+			close(orphaned)
+			close(stop)
+			return
+		}
+		close(stop)
+		_, _ = lifeline.Read(make([]byte, 1))
+		close(orphaned)
+	}()
+	return stop, orphaned
+}
+
+// reap waits for all children. It sends the status of the command, and closes childless after the
+// last one.
+func reap(command int) (status chan syscall.WaitStatus, childless chan struct{}) {
+	status, childless = make(chan syscall.WaitStatus, 1), make(chan struct{})
+	go func() {
+		defer close(childless)
+		for {
+			var s syscall.WaitStatus
+			pid, err := syscall.Wait4(-1, &s, 0, nil)
+			if pid == command {
+				status <- s
+				command = 0 // a later child can get the same id
+			} else if err != nil && err != syscall.EINTR {
+				return
+			}
+		}
+	}()
+	return status, childless
+}
+
+// signalAll signals the process group of the command, and those children that have left it.
+func signalAll(group int, s syscall.Signal) {
+	_ = syscall.Kill(-group, s)
+	for _, child := range children() {
+		if its, _ := syscall.Getpgid(child); its != group {
+			_ = syscall.Kill(child, s)
+		}
+	}
+}
+
+// waitFor returns when one of the channels is closed, or the time is over.
+func waitFor(limit time.Duration, one, other <-chan struct{}) {
+	select {
+	case <-one:
+	case <-other:
+	case <-time.After(limit):
+	}
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}

@@ -1,0 +1,33 @@
+package main
+
+import (
+	"bytes"
+	"os"
+	"strconv"
+	"syscall"
+)
+
+// ownProgram returns a path of this program that also works after an upgrade has replaced its file.
+func ownProgram() string { return "/proc/self/exe" }
+
+// adoptOrphans makes this process the parent of each descendant that loses its own, also after
+// setsid. It returns the attributes of a command that has its own group, and dies with this thread.
+func adoptOrphans() *syscall.SysProcAttr {
+	const setChildSubreaper = 36
+	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, setChildSubreaper, 1, 0)
+	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+}
+
+// children returns the ids of the processes whose parent this one is.
+func children() (pids []int) {
+	parent := []byte("\nPPid:\t" + strconv.Itoa(os.Getpid()) + "\n")
+	entries, _ := os.ReadDir("/proc")
+	for _, entry := range entries {
+		if pid, err := strconv.Atoi(entry.Name()); err == nil {
+			if status, _ := os.ReadFile("/proc/" + entry.Name() + "/status"); bytes.Contains(status, parent) {
+				pids = append(pids, pid)
+			}
+		}
+	}
+	return pids
+}

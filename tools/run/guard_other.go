@@ -1,0 +1,20 @@
+//go:build !linux
+
+package main
+
+import (
+	"os"
+	"syscall"
+)
+
+// Other systems give orphans to init. So there, a guard signals the process group only as long as
+// the command itself runs.
+
+func ownProgram() string {
+	path, _ := os.Executable()
+	return path
+}
+
+func adoptOrphans() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
+
+func children() []int { return nil }

@@ -1,0 +1,167 @@
+// jobq-run is a worker that runs a command or calls a URL for each job. doc/run.md describes it.
+//
+// The library has the leases, the connections and the stop. This program adds two targets, in
+// command.go and request.go, and in runner.go what they have in common.
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log"
+	"net"
+	"net/http"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"jobq"
+)
+
+const usage = `Runs a command or calls a URL for each job of these queues.
+
+  jobq-run QUEUE... [OPTION...] -- COMMAND [ARGUMENT...]
+  jobq-run QUEUE... [OPTION...] --url URL
+
+A QUEUE can end with *. The database is that of DATABASE_URL, or of PGHOST, PGUSER and so on.
+With JOBQ_SECRET, requests are signed.
+
+`
+
+// settings is what the command line asks for.
+type settings struct {
+	queues  jobq.Queues
+	target  target
+	health  string // an address, or ""
+	options []jobq.WorkerOption
+}
+
+func main() {
+	if os.Args[0] == guardName {
+		guard(os.Args[1], os.Args[2:])
+		return
+	}
+	s, err := parse(os.Args[1:])
+	if err != nil {
+		fmt.Fprintf(os.Stderr, "jobq-run: %v\nSee jobq-run --help.\n", err)
+		os.Exit(2)
+	}
+	if err := work(s); err != nil {
+		fmt.Fprintln(os.Stderr, "jobq-run:", strings.TrimPrefix(err.Error(), "jobq: "))
+		os.Exit(1)
+	}
+}
+
+// parse reads the command line. After --help or --version, it ends the program.
+func parse(args []string) (s settings, err error) {
+	flags := pflag.NewFlagSet("jobq-run", pflag.ContinueOnError)
+	flags.SortFlags = false
+	address := flags.String("url", "", "send each job to this `URL` as a POST")
+	headers := flags.StringArray("header", nil, "add this `'Name: value'` to each request")
+	insecure := flags.Bool("insecure", false, "allow signed requests by plain http to another host")
+	jobs := flags.Int("jobs", 0, "run `N` jobs of each queue at a time (10 for a URL, 1 for a command)")
+	untilEmpty := flags.Bool("until-empty", false, "exit when no job is ready")
+	maxJobs := flags.Int("max-jobs", 0, "exit after `N` jobs")
+	stopAfter := flags.Float64("stop-after", 25, "give running jobs so many `SECONDS` after SIGTERM")
+	flags.StringVar(&s.health, "health", "", "answer health checks at this `[HOST:]PORT`")
+	poll := flags.Bool("poll", false, "ask for jobs once a second instead of waiting")
+	version := flags.Bool("version", false, "print the version")
+	help := flags.BoolP("help", "h", false, "print this text")
+	if err := flags.Parse(args); err != nil {
+		return s, err
+	}
+	names, command := flags.Args(), []string(nil)
+	if dash := flags.ArgsLenAtDash(); dash >= 0 {
+		names, command = names[:dash], names[dash:]
+	}
+	slots := 1
+	switch {
+	case *help:
+		fmt.Print(usage, flags.FlagUsages())
+		os.Exit(0)
+	case *version:
+		fmt.Println(jobq.LibraryVersion())
+		os.Exit(0)
+	case len(names) == 0:
+		err = errors.New("name at least one queue")
+	case flags.Changed("url") == (len(command) > 0):
+		err = errors.New("give either --url, or a command after --")
+	case flags.Changed("jobs") && *jobs < 1 || flags.Changed("max-jobs") && *maxJobs < 1:
+		err = errors.New("--jobs and --max-jobs must be 1 or more")
+	case !(*stopAfter >= 0 && *stopAfter <= 1e9):
+		err = errors.New("--stop-after must be between 0 and 1000000000 seconds")
+	case len(command) == 0:
+		slots = 10
+		s.target, err = newEndpoint(*address, *headers, *insecure)
+	case len(*headers) > 0 || *insecure:
+		err = errors.New("--header and --insecure need --url")
+	default:
+		s.target = &program{args: command}
+	}
+	if *jobs > 0 {
+		slots = *jobs
+	}
+	s.queues = jobq.Queues{}
+	for _, name := range names {
+		s.queues[name] = slots
+	}
+	s.options = []jobq.WorkerOption{
+		jobq.EndsBySQL(), jobq.Log(logger{}), jobq.StopAfter(time.Duration(*stopAfter * float64(time.Second))),
+	}
+	if *untilEmpty {
+		s.options = append(s.options, jobq.UntilEmpty())
+	}
+	if *maxJobs > 0 {
+		s.options = append(s.options, jobq.MaxJobs(*maxJobs))
+	}
+	if *poll {
+		s.options = append(s.options, jobq.Poll())
+	}
+	return s, err
+}
+
+// work runs jobs until a signal or a limit ends the worker.
+func work(s settings) error {
+	worker := jobq.NewWorker(os.Getenv("DATABASE_URL"), s.queues, s.options...)
+	r := &runner{worker: worker, target: s.target}
+	for queue := range s.queues {
+		jobq.Handle(worker, jobq.Define[json.RawMessage]("*", queue), r.handle)
+	}
+	if err := s.target.probe(); err != nil {
+		r.pauseUntilBack(err)
+	}
+	if s.health != "" {
+		if !strings.Contains(s.health, ":") {
+			s.health = ":" + s.health
+		}
+		listener, err := net.Listen("tcp", s.health)
+		if err != nil {
+			return fmt.Errorf("--health: %w", err)
+		}
+		go (&http.Server{Handler: worker, ReadTimeout: 10 * time.Second}).Serve(listener)
+	}
+	return worker.RunUntilSignal()
+}
+
+// logger writes one line for each message to standard error.
+type logger struct{}
+
+func (l logger) Info(message string, _ ...any)  { l.print("INFO", message) }
+func (l logger) Warn(message string, _ ...any)  { l.print("WARN", message) }
+func (l logger) Error(message string, _ ...any) { l.print("ERROR", message) }
+
+// print escapes control characters, so that no job can forge a line or steer a terminal.
+func (logger) print(level, message string) {
+	var line strings.Builder
+	for _, c := range message {
+		if strconv.IsPrint(c) {
+			line.WriteRune(c)
+		} else {
+			line.WriteString(strings.Trim(strconv.QuoteRune(c), "'"))
+		}
+	}
+	log.Println(level, line.String())
+}
