@@ -73,6 +73,7 @@ fuzz-soak       -      25     test       test/fuzz/run.sh --seconds 600
 pauses          -      15     test       test/stress/run.sh --pauses
 faults          -      75     test       test/stress/run.sh --faults
 libraries-chaos -      60     libraries  test/conformance/libraries.sh --chaos
+spring          -      20     spring     test/recipes/spring/run.sh
 packager        -      20     test       test/lib/installcheck.sh packager
 patroni         -      10     patroni    test/lib/installcheck.sh tap test/patroni/failover_move.pl
 sanitize        -      120    sanitize   test/lint/sanitize.sh

@@ -156,6 +156,11 @@ list_missing()
 				need php-pgsql php --re pdo_pgsql
 				need php-laravel-framework test -e /usr/share/php/Illuminate/autoload.php
 				;;
+			spring)
+				need default-jdk-headless command -v javac
+				need maven command -v mvn
+				need curl command -v curl
+				;;
 			model)
 				need spin command -v spin
 				! offered tcc || need tcc command -v tcc

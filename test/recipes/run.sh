@@ -5,18 +5,12 @@ set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 . test/lib/server.sh
 . test/lib/checks.sh
+. test/recipes/block.sh
 
 if ! { ruby -e 'require "rails"' && [ -e /usr/share/php/Illuminate/autoload.php ]; } 2>/dev/null; then
 	echo "Debian's packages of Rails and Laravel are missing"
 	exit 77
 fi
-
-# block PAGE N: prints the Nth block of code of the page.
-block()
-{
-	awk -v wanted="$2" '/^```/ { count += !inside; inside = !inside; next }
-		inside && count == wanted' "$1"
-}
 
 # becomes QUERY: waits until the query returns true.
 becomes()
