@@ -1,7 +1,7 @@
 """Tells MkDocs which files of the checkout make up the manual, and in which order.
 
 The pages stay where they are, so their links work in a checkout and on the site. The navigation is
-the section "Documentation" of README.md. Each other file that a page links to becomes a page, too.
+the lists of doc/README.md. Each other file that a page links to becomes a page, too.
 """
 
 import json
@@ -12,6 +12,7 @@ from pathlib import Path
 from mkdocs.structure.files import File, InclusionLevel
 
 ROOT = Path(__file__).resolve().parents[2]
+INDEX = "doc/README.md"
 LINK = re.compile(r"(?<=\]\()[^)#:\s]+(?=[)#])")  # the path of a link that has no scheme
 FENCE = re.compile(r"^( *```)(\w+).*$", re.M)
 LANGUAGES = {"signature": "sql", "conf": "ini"}
@@ -46,21 +47,20 @@ def source_page(path):
 
 
 def on_config(config):
-    contents = read("README.md").partition("\n## Documentation\n")[2]
     sections = {"Libraries": matching("clients/*/README.md")}
-    for title, items in re.findall(r"^(\w.*):\n\n((?:[- ] .*\n)+)", contents, re.M):
-        sections[title] = [link for link in LINK.findall(items) if link.endswith(".md")]
-    listed = sum(sections.values(), [])
+    for title, items in re.findall(r"^(\w.*):\n\n((?:[- ] .*\n)+)", read(INDEX), re.M):
+        sections[title] = [target(INDEX, to) for to in LINK.findall(items) if to.endswith(".md")]
+    listed = sum(sections.values(), [INDEX])
     others = ["tools/web/README.md", *matching("examples/*/README.md"), *matching("doc/*.md")]
     sections["More"] = [page for page in others if page not in listed]
-    config.nav = [{"Introduction": "README.md"}, *({k: v} for k, v in sections.items())]
+    config.nav = [{"Introduction": ["README.md", INDEX]}, *({k: v} for k, v in sections.items())]
 
 
 def on_files(files, config):
     """Adds the pages, and what they link to. MkDocs reports a link to a file that does not exist."""
     for file in [file for file in files if UNUSED.search(file.src_uri)]:
         files.remove(file)
-    listed = ["README.md", *(page for part in config.nav[1:] for page in sum(part.values(), []))]
+    listed = [page for part in config.nav for page in sum(part.values(), [])]
     waiting, seen = [*listed, config.theme["favicon"]], set()
     while waiting:
         path = waiting.pop()

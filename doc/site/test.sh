@@ -23,6 +23,7 @@ refuses()
 	cp -r --parents doc/site/{build.sh,hooks.py,mkdocs.yml,requirements.txt,static} \
 		test/drivers/paths.sh test/lib/server.sh tools/lib/postgres.sh "$small"
 	mkdir -p "$small/tools/web"
+	echo '# The manual' >"$small/doc/README.md"
 	echo '# Dashboard' >"$small/tools/web/README.md"
 	printf '# jobq\n\n[a link](%s)\n' "$1" >"$small/README.md"
 	! bash "$small/doc/site/build.sh" >"$small/log" 2>&1 && grep "WARNING.*$1" "$small/log"

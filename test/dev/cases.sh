@@ -191,21 +191,33 @@ blocks()
 		wanted && !/^sudo /' "$1"
 }
 
-# types PAGE SECTION...: runs the shell blocks of these sections, on this server.
+# types PAGE SECTION...: runs the shell blocks of these sections, on a new server. The worker in
+# Python goes to the background.
 types()
 {
 	local section
 	for section in "${@:2}"; do
 		blocks "$1" "$section" shell
-	done | sed -E 's/jobq-dev (start|env|stop)/& "$@"/' >"$JOBQ_TMP/typed"
+	done | sed -E 's/jobq-dev (start|env|stop)/& "$@"/; s/.* first.py$/& \& echo $! >worker/' >"$JOBQ_TMP/typed"
 	dev stop && rm -r "$dir" && timeout 600 bash -e -o pipefail "$JOBQ_TMP/typed" "${where[@]}" </dev/null
 }
 
+completed()
+{
+	[ "$(sql "SELECT count(*) FROM jobq.jobs WHERE state = 'completed'")" = "$1" ]
+}
+
+# The worker in Python runs its own job, and then the one from SQL.
 first_job()
 {
-	types README.md 'A first job' &&
-		[ "$(sql "SELECT string_agg(concat_ws(' ', name, state), ',') FROM jobq.jobs")" = \
-			'send_mail completed,send_mail completed' ]
+	local status
+	blocks README.md 'A first job' python >first.py
+	types README.md 'A first job' >"$JOBQ_TMP/output" 2>&1 &&
+		grep -F 'send_mail | completed |       1 | {"to": "bob@example.org"}' "$JOBQ_TMP/output" &&
+		becomes completed 2 && sql "$(grep '^SELECT jobq.enqueue' README.md)" && becomes completed 3
+	status=$?
+	cat "$JOBQ_TMP/output"
+	kill "$(<worker)" && return $status
 }
 
 check 'a first start can be interrupted' interrupted_first_start

@@ -10,7 +10,7 @@ The first line of a fenced block says how it is checked:
     LANGUAGE FILE excerpt   FILE must contain these lines
     sh                runs in bash, and must succeed
     conf              lines "name = value": the setting must exist and accept the value
-Other blocks are not checked.
+Other blocks are not checked here. The suite dev runs those of README.md and doc/dev-server.md.
 
 The script also checks the links of the pages, and the files and functions of src/ that they name.
 doc/api.md must be what doc/api.py makes, and must name every limit of src/jobq.h.
@@ -291,10 +291,10 @@ def main():
         for page in about_source:
             check_links(page)
         check_names(["doc/internals.md"] + about_source)
-    if "README.md" in pages:
-        linked = read("README.md")
-        for page in glob.glob("doc/*.md"):
-            result(page in linked, "README.md: link to " + page)
+    if "doc/README.md" in pages:
+        linked = read("doc/README.md")
+        for page in set(glob.glob("*.md", root_dir="doc")) - {"README.md"}:
+            result("(%s)" % page in linked, "doc/README.md: link to " + page)
     print("%d passed, %d failed" % (passed, failed))
     sys.exit(failed > 0 or passed == 0)
 

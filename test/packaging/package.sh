@@ -75,37 +75,37 @@ readme()
 		wanted' jobq/README.md
 }
 # A new user follows the README. Only the version of PostgreSQL is that of this Debian release.
-readme Install | sed "s/postgresql-17/postgresql-$version/" >install.sh
-[ "$(grep -c ^sudo install.sh)" = 4 ] || die "the README needs more than four commands: $(cat install.sh)"
-readme 'A first job' sql >first_job.sql
+readme Install | sed "s/\b17\b/$version/g" >install.sh
+readme 'A first job' shell | sed -n '/^psql <</,/^jobq-run /p' >first_job.sh
 readme 'A first job' python >first_job.py
-# A user's machine has systemd, and most of what packages recommend.
-echo 'APT::Get::Assume-Yes "true"; APT::Install-Recommends "false";' >/etc/apt/apt.conf.d/90user
+# As on a user's machine, the server starts when it is installed.
+echo 'APT::Install-Recommends "false";' >/etc/apt/apt.conf.d/90user
 if [ ! -d /run/systemd/system ]; then
 	printf '#!/bin/sh\n[ "$1" = postgresql ] || exit 101\n' >/usr/sbin/policy-rc.d
 	chmod 755 /usr/sbin/policy-rc.d
-	printf '#!/bin/sh\nexec service "$2" "$1"\n' >/usr/local/sbin/systemctl
-	chmod 755 /usr/local/sbin/systemctl
 fi
 start=$SECONDS
-quiet bash -e install.sh </dev/null
-quiet sudo -u postgres psql -v ON_ERROR_STOP=1 <first_job.sql
+quiet env -C jobq bash -e ../install.sh </dev/null
+quiet bash -e first_job.sh </dev/null
 completed()
 {
-	[ "$(as_postgres psql -XAtc "SELECT count(*) FROM jobq.jobs WHERE state = 'completed'")" = "$1" ]
+	[ "$(psql -XAtc "SELECT count(*) FROM jobq.jobs WHERE state = 'completed'")" = "$1" ]
 }
 completed 1 || die 'the job in SQL is not completed'
 echo "from the installation to the first completed job: $((SECONDS - start)) s"
 
 quiet python3 -m venv venv
 (cd jobq && quiet ../venv/bin/pip install --no-cache-dir './clients/python[binary]')
-setpriv --reuid=postgres --regid=postgres --init-groups venv/bin/python first_job.py >first_job.log 2>&1 &
+venv/bin/python first_job.py >first_job.log 2>&1 &
 worker=$!
 becomes completed 2 || die "the job in Python is not completed: $(cat first_job.log)"
 kill "$worker"
 wait "$worker" || die "the worker ended with $?: $(cat first_job.log)"
-bad=$(as_postgres psql -XAtc 'SELECT * FROM jobq.verify()')
+bad=$(as_postgres psql -d root -XAtc 'SELECT * FROM jobq.verify()')
 [ -z "$bad" ] || die "verify: $bad"
+# The other steps use the database postgres.
+as_postgres psql -qc 'DROP DATABASE root WITH (FORCE)' -c 'DROP ROLE root' -c 'CREATE EXTENSION jobq' \
+	-c "SELECT jobq.create_queue('mail')" >/dev/null
 
 step 'other libraries'
 as_postgres psql -qc 'ALTER SYSTEM SET shared_preload_libraries = auto_explain, pg_stat_statements'
