@@ -159,7 +159,7 @@ run_with_signal()
 	wait $!
 	status=$?
 	rm -f "$JOBQ_TMP/ready"
-	[ "$status" = "$2" ] && becomes nothing_is_left
+	[ "$status" = "$2" ] && if [ "$1" = KILL ]; then becomes nothing_is_left; else nothing_is_left; fi
 }
 
 changed_checkout()
@@ -169,14 +169,14 @@ changed_checkout()
 		[ "$(sql 'SELECT count(*) FROM jobq.jobs')" = 1 ]
 }
 
-# The workers of the libraries connect by DATABASE_URL alone. jobq-run stands for the one of Go.
+# The drivers of the three libraries connect by DATABASE_URL alone. jobq-run has the one of Go.
 libraries()
 {
 	eval "$(dev env)"
 	unset "${!PG@}"
 	PYTHONPATH=clients/python/src "$PYTHON" -B -c 'import os, jobq, psycopg
 with psycopg.connect(os.environ["DATABASE_URL"]) as db: db.execute("SELECT jobq.enqueue(%s)", ["q"])' &&
-		(cd clients/node && npm ci --silent --omit=optional --ignore-scripts &&
+		(cd test/drivers/node && npm ci --silent --ignore-scripts --no-audit &&
 			node -e 'new (require("pg").Pool)({connectionString: process.env.DATABASE_URL, allowExitOnIdle: true})
 				.query("SELECT jobq.enqueue($1)", ["q"])') &&
 		[ "$(jobq-run q --until-empty -- sh -c 'echo ran >>"$0"' "$JOBQ_TMP/ran" && wc -l <"$JOBQ_TMP/ran")" = 3 ]
