@@ -147,6 +147,7 @@ done
 touch "$app/hold-1"
 job=$(enqueue stubborn 30)
 eventually logged 1 'holds stubborn 1' && jobq_sql "SELECT jobq.cancel($job)" >/dev/null
+check 'cancel interrupts the handler' eventually logged 1 "ignores the interrupt of job $job"
 check 'cancel rolls back a handler that ignores the interrupt' \
 	ends "$job" "state = 'cancelled'" 30 0
 job=$(enqueue stubborn 31 "timeout => '3 s', max_attempts => 1")
