@@ -41,6 +41,7 @@ type op struct {
 	seq    int         // the number of the last line, so that the server ignores what it has got before
 	final  bool        // fail: there is no further try; flush: the job gets its postponed notes back
 	reply  chan answer // if a handler waits for the answer
+	warn   func()      // logs a failure, if that is still to do
 }
 
 // send passes something to the goroutine that talks to the server. The caller has locked the
@@ -390,6 +391,9 @@ func (w *Worker) toldAll(ops []*op, answers map[int]answer) (again []*op) {
 
 // told takes the answer of the server to one op. The caller has locked the worker.
 func (w *Worker) told(o *op, a answer) {
+	if o.warn != nil && a.status != endedBySQL {
+		o.warn()
+	}
 	switch {
 	case o.reply != nil:
 		o.reply <- a

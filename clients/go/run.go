@@ -230,11 +230,17 @@ func (w *Worker) releaseWaiting(q *queue) {
 	}
 }
 
-// logFailure logs the first line of the error with which a job is about to fail.
+// logFailure logs the first line of the error with which a job is about to fail. If the job
+// may have ended by SQL, that waits for the answer of the server.
 func (w *Worker) logFailure(job *Job, fields ...any) {
 	why, _, _ := strings.Cut(job.last.text, "\n")
 	sentence := fmt.Sprintf("has failed in attempt %d of %d: %s", job.Attempt, job.MaxAttempts, why)
-	job.log(w.log.Warn, sentence, fields...)
+	warn := func() { job.log(w.log.Warn, sentence, fields...) }
+	if w.endsBySQL {
+		job.last.warn = warn
+	} else {
+		warn()
+	}
 }
 
 func min[N int | time.Duration](a, b N) N {

@@ -185,6 +185,10 @@ list_missing()
 				need npm command -v npm
 				need golang-go command -v go
 				;;
+			run)
+				need_server
+				need golang-go command -v go
+				;;
 			serve)
 				need_server
 				need_web_headers

@@ -3,6 +3,7 @@ module jobq-run
 go 1.19
 
 require (
+	github.com/jackc/pgx/v5 v5.5.5
 	github.com/spf13/pflag v1.0.10
 	jobq v0.0.0
 )
@@ -10,7 +11,6 @@ require (
 require (
 	github.com/jackc/pgpassfile v1.0.0 // indirect
 	github.com/jackc/pgservicefile v0.0.0-20221227161230-091c0ba34f0a // indirect
-	github.com/jackc/pgx/v5 v5.5.5 // indirect
 	github.com/jackc/puddle/v2 v2.2.1 // indirect
 	golang.org/x/crypto v0.17.0 // indirect
 	golang.org/x/sync v0.1.0 // indirect

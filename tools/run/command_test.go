@@ -1,0 +1,186 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+)
+
+// shell is a command that runs the payload, a string, so that each job can behave in another way.
+var shell = []string{"--", "sh", "-c", `eval "$(sed 's/^"//; s/"$//; s/\\\(.\)/\1/g')"`}
+
+func (f *fixture) enqueueScript(script, options string) string {
+	return f.enqueue(query("to_jsonb($1::text)", script), options)
+}
+
+func TestOutcomesOfCommands(t *testing.T) {
+	f := setUp(t, "")
+	want := map[string]string{}
+	for script, outcome := range map[string]string{
+		`true`:                                   `completed 1`,
+		`echo text`:                              `completed 1 "text\n"`,
+		`echo [12345678901234567890123.10]`:      `completed 1 [12345678901234567890123.10]`,
+		`printf 'a\0b\377'`:                      "completed 1 \"a\uFFFDb\uFFFD\"",
+		`printf %s '"\u0000"'`:                   `completed 1 "\"\\u0000\""`,
+		`printf %s '"\\u0000"'`:                  `completed 1 "\\u0000"`,
+		`echo 1e999999`:                          `completed 1`,
+		`printf %65536s`:                         `completed 1 "` + strings.Repeat(" ", 65536) + `"`,
+		`printf %65537s`:                         `completed 1`,
+		`head -c 300000000 /dev/zero`:            `completed 1`,
+		`exec >&- 2>&-; sleep 0.1; exit 4`:       `delayed 1 exit status 4`,
+		`echo no >&2; exit 65`:                   `dead 1 exit status 65: no`,
+		`printf 'a%9000s' | tr ' ' . >&2; false`: `delayed 1 exit status 1: ` + strings.Repeat(".", 2048),
+		`kill -9 $$`:                             `delayed 1 signal 9 (killed)`,
+		`kill -9 $PPID; exec sleep 100`:          `delayed 1 signal 9 (killed)`,
+	} {
+		want[f.enqueueScript(script, "")] = outcome
+	}
+	f.drain(append([]string{"--jobs", "4"}, shell...)...)
+	for id := range want {
+		f.equal(query("SELECT payload FROM jobq.job("+id+")"), outcome(id), want[id])
+	}
+}
+
+func TestResultAboveTheLimitOfTheQueue(t *testing.T) {
+	f := setUp(t, ", max_payload_bytes => 1024")
+	id := f.enqueueScript(`printf %5000s`, "")
+	f.drain(shell...)
+	f.equal("outcome", outcome(id), "completed 1")
+}
+
+func TestWhatACommandGets(t *testing.T) {
+	f := setUp(t, "")
+	f.env = []string{"JOBQ_SECRET=aHVzaA==", "JOBQ_NAME=inherited", "JOBQ_HEADERS=inherited"}
+	odd := f.enqueue(`{"z":1.10,"a":["é\t\n<",123456789012345678901234567890]}`,
+		`, name => $3, group_key => $4, headers => '{"k": "v"}'`, "$(x) é\nWARN", "a=b\nc")
+	large := `, headers => jsonb_build_object('k', repeat('x', 4096))`
+	plain := f.enqueue("null", large)
+	f.enqueue("null", large)
+	f.drain("--", "sh", "-c", `cat >$JOBQ_JOB_ID.in; printf %s "$JOBQ_QUEUE|$JOBQ_NAME|$JOBQ_GROUP_KEY|`+
+		`$JOBQ_ATTEMPT|$JOBQ_MAX_ATTEMPTS|$JOBQ_HEADERS|$JOBQ_SECRET|$0" >$JOBQ_JOB_ID.env; false`, "--url")
+	f.equal("input", f.read(odd+".in"), query("SELECT payload FROM jobq.job("+odd+")"))
+	f.equal("input", f.read(plain+".in"), "null")
+	f.equal("variables", f.read(odd+".env"), t.Name()+"|$(x) é\nWARN|a=b\nc|1|25|{\"k\": \"v\"}||--url")
+	f.equal("variables", f.read(plain+".env"), t.Name()+"|||1|25|||--url")
+	f.equal("notes on headers", strings.Count(f.read("log"), "without its headers"), 1)
+	f.equal("the name is escaped", strings.Contains(f.read("log"), `é\nWARN) has failed`), true)
+}
+
+func TestLargePayloadThatIsNotRead(t *testing.T) {
+	f := setUp(t, ", max_payload_bytes => 8000000")
+	id := f.enqueue(`"`+strings.Repeat("x", 4000000)+`"`, "")
+	f.drain("--", "true")
+	f.equal("outcome", outcome(id), "completed 1")
+}
+
+func TestStandardErrorIsTheLog(t *testing.T) {
+	f := setUp(t, "")
+	id := f.enqueueScript(`(printf 'a\0\n\n.'; printf %3000s | sed 's/ /é/g') >&2`, "")
+	flood := f.enqueueScript(`head -c 20000000 /dev/zero | tr '\0' x >&2`, "")
+	f.drain(shell...)
+	f.equal("lines", query(`SELECT array_agg(length(line #>> '{}') ORDER BY line_no) FROM jobq.job_log(`+id+`)`),
+		"{2,0,2048,953}")
+	f.equal("flood", outcome(flood), "completed 1")
+}
+
+// family starts two children, of which one leaves the group and ignores SIGTERM. Both hold the pipes.
+const family = `sleep 100 & a=$!; setsid sh -c 'trap "" TERM; echo $0 $$ . >pids; exec sleep 100' "$$ $a" & ` +
+	`until [ -s pids ]; do sleep 0.02; done; `
+
+// survivors counts the processes of the family that still exist.
+func (f *fixture) survivors() string {
+	count := 0
+	for _, pid := range strings.Fields(f.read("pids"))[:3] {
+		if _, err := os.Stat("/proc/" + pid); err == nil {
+			count++
+		}
+	}
+	return fmt.Sprint(count)
+}
+
+func TestNoProcessOutlastsItsJob(t *testing.T) {
+	t.Parallel()
+	for how, want := range map[string]string{"exit": "completed 1", "cancel": "cancelled 1", "stop": "ready 0", "kill": ""} {
+		how, want := how, want
+		t.Run(how, func(t *testing.T) {
+			f := setUp(t, ", lease => '6 s'")
+			script := `trap 'echo TERM >signal' TERM; ` + family + `wait; wait; exit 1`
+			if how == "exit" {
+				script = family
+			}
+			id := f.enqueueScript(script, "")
+			worker := f.start(append([]string{"--stop-after", "0"}, shell...)...)
+			f.awaitFile("pids", ".")
+			switch how {
+			case "cancel":
+				query("jobq.cancel(" + id + ")")
+				f.awaitFile("signal", "TERM")
+			case "stop":
+				f.stop(worker)
+			case "kill":
+				must(0, worker.Process.Kill())
+				f.await("0", f.survivors)
+			}
+			f.awaitOutcome(id, want)
+			f.equal("survivors", f.survivors(), 0)
+		})
+	}
+}
+
+func TestTimeoutOfACommand(t *testing.T) {
+	f := setUp(t, ", timeout => '1 s'")
+	id := f.enqueue("{}", "")
+	f.drain("--", "sh", "-c", `trap "" TERM; sleep 100`)
+	f.awaitOutcome(id, "delayed 1")
+}
+
+func TestCommandThatCannotBeStarted(t *testing.T) {
+	f := setUp(t, "")
+	id := f.enqueue("{}", "")
+	f.start("--", "./job")
+	f.awaitFile("log", "takes no jobs: the command ./job cannot be started")
+	f.write("job", "#!/no/such/interpreter\n")
+	f.awaitFile("log", "names the interpreter")
+	f.awaitOutcome(id, "ready 0")
+	f.write("job", "#!/bin/sh\n")
+	f.awaitOutcome(id, "completed 1")
+}
+
+func TestJobThatEndsItself(t *testing.T) {
+	t.Parallel()
+	call := func(function, more string) string {
+		return `psql -XAtqc "SELECT jobq.` + function + `($JOBQ_JOB_ID, $JOBQ_TOKEN` + more + `)" >/dev/null; `
+	}
+	suspend, linger := call("suspend", ", 'w'"), "sleep 3; " // until after a heartbeat
+	for name, c := range map[string]struct{ settings, script, want string }{
+		"completed":  {"", call("complete", ", '7'") + linger, "completed 1 7"},
+		"fails":      {"", call("complete", ", '7'") + "trap 'exit 1' 0; ", "completed 1 7"},
+		"no_history": {", keep_completed => '0'", call("complete", "") + linger, ""},
+		"suspended":  {"", suspend + linger, "suspended 0"},
+		"at_once":    {"", suspend, "suspended 0"},
+		"woken":      {"", suspend + `psql -Xqc "SELECT jobq.signal($JOBQ_JOB_ID, 'w')"; ` + linger, "ready 0"},
+	} {
+		c := c
+		t.Run(name, func(t *testing.T) {
+			f := setUp(t, ", lease => '6 s'"+c.settings)
+			id := f.enqueueScript(c.script+"echo yes >ended", "")
+			f.drain(append([]string{"--max-jobs", "1"}, shell...)...)
+			f.equal("the command has ended", f.read("ended"), "yes\n")
+			f.equal("warnings", strings.Count(f.read("log"), "WARN"), 0)
+			if c.want != "" {
+				f.equal("outcome", outcome(id), c.want)
+			}
+		})
+	}
+}
+
+func TestLostLeaseEndsTheCommand(t *testing.T) {
+	f := setUp(t, ", lease => '6 s'")
+	id := f.enqueueScript(family+"wait", "")
+	f.start(append([]string{"--max-jobs", "1"}, shell...)...)
+	f.awaitFile("pids", ".")
+	query("SELECT jobq.end_leases(worker) FROM jobq.job(" + id + ")")
+	f.awaitFile("log", "has lost its lease")
+	f.await("0", f.survivors)
+}

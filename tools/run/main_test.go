@@ -1,0 +1,196 @@
+// The tests start their own program as jobq-run, against a new database on the server of the PG
+// variables. Each test has a queue with its name. This file has what they share.
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"jobq"
+)
+
+var (
+	ctx  = context.Background()
+	pool *pgxpool.Pool
+)
+
+func TestMain(m *testing.M) {
+	if os.Getenv("JOBQ_RUN_AS_MAIN") != "" {
+		main()
+		return
+	}
+	os.Unsetenv("DATABASE_URL")
+	os.Unsetenv(secretVariable)
+	name := fmt.Sprint("jobq_run_", os.Getpid())
+	admin := must(pgx.Connect(ctx, "dbname=postgres"))
+	must(admin.Exec(ctx, "CREATE DATABASE "+name+" TEMPLATE template0 ENCODING 'UTF8'"))
+	defer admin.Exec(ctx, "DROP DATABASE "+name+" WITH (FORCE)")
+	os.Setenv("PGDATABASE", name)
+	pool = must(pgxpool.New(ctx, ""))
+	must(pool.Exec(ctx, "CREATE EXTENSION jobq"))
+	m.Run()
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func query(sql string, args ...any) (text string) {
+	must(0, pool.QueryRow(ctx, "SELECT coalesce(("+sql+")::text, '')", args...).Scan(&text))
+	return text
+}
+
+// fixture is a test with its queue and its directory, in which its workers run.
+type fixture struct {
+	*testing.T
+	queue, dir string
+	env        []string
+}
+
+// setUp makes a queue whose failed jobs stay delayed. The settings begin with a comma.
+func setUp(t *testing.T, settings string) *fixture {
+	t.Parallel()
+	f := &fixture{T: t, queue: strings.ReplaceAll(t.Name(), "/", "_"), dir: t.TempDir()}
+	query("jobq.create_queue($1, backoff => 'fixed', backoff_base => '1 hour'"+settings+")", f.queue)
+	return f
+}
+
+// enqueue returns the id of a new job. The options begin with a comma, and can use $3 and so on.
+func (f *fixture) enqueue(payload, options string, args ...any) string {
+	return query("jobq.enqueue($1, $2::text::jsonb"+options+")", append([]any{f.queue, payload}, args...)...)
+}
+
+func outcome(id string) string {
+	return query("SELECT concat_ws(' ', state, attempt, result, last_error) FROM jobq.job($1::text::bigint)", id)
+}
+
+func (f *fixture) equal(what string, got, want any) {
+	f.Helper()
+	if fmt.Sprint(got) != fmt.Sprint(want) {
+		f.Errorf("%s: got %.300v, want %.300v", what, got, want)
+	}
+}
+
+// await polls until the text contains want.
+func (f *fixture) await(want string, text func() string) {
+	f.Helper()
+	for end := time.Now().Add(time.Minute); !strings.Contains(text(), want); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(end) {
+			f.Fatalf("got %.500q, want %.500q in it", text(), want)
+		}
+	}
+}
+
+func (f *fixture) awaitOutcome(id, want string) {
+	f.Helper()
+	f.await(want, func() string { return outcome(id) })
+}
+
+func (f *fixture) read(name string) string {
+	text, _ := os.ReadFile(filepath.Join(f.dir, name))
+	return string(text)
+}
+
+func (f *fixture) awaitFile(name, want string) {
+	f.Helper()
+	f.await(want, func() string { return f.read(name) })
+}
+
+// write makes a file that can be run. Another process writes it, because a child that another test
+// forks meanwhile would inherit the open file, and keep it from starting.
+func (f *fixture) write(name, text string) {
+	command := exec.Command("sh", "-c", `printf %s "$1" >new && chmod +x new && mv new "$0"`, name, text)
+	command.Dir = f.dir
+	must(command.Output())
+}
+
+func (f *fixture) command(args ...string) *exec.Cmd {
+	command := exec.Command(must(os.Executable()), args...)
+	command.Dir, command.Env = f.dir, append(append(os.Environ(), "JOBQ_RUN_AS_MAIN=1"), f.env...)
+	return command
+}
+
+// start starts a worker for the queue, which logs to the file "log".
+func (f *fixture) start(args ...string) *exec.Cmd {
+	worker, log := f.command(append([]string{f.queue}, args...)...), must(os.Create(filepath.Join(f.dir, "log")))
+	defer log.Close()
+	worker.Stderr = log
+	must(0, worker.Start())
+	f.Cleanup(func() {
+		_, _ = worker.Process.Kill(), worker.Wait()
+		if f.Failed() {
+			f.Logf("the log of the worker:\n%.5000s", f.read("log"))
+		}
+	})
+	return worker
+}
+
+func (f *fixture) stop(worker *exec.Cmd) {
+	f.Helper()
+	must(0, worker.Process.Signal(syscall.SIGTERM))
+	f.equal("the end of the worker", worker.Wait(), nil)
+}
+
+// drain runs a worker until the queue is empty, and checks that it has needed little memory.
+func (f *fixture) drain(args ...string) {
+	f.Helper()
+	worker := f.start(append([]string{"--until-empty"}, args...)...)
+	f.equal("the end of the worker", worker.Wait(), nil)
+	if kB := worker.ProcessState.SysUsage().(*syscall.Rusage).Maxrss; kB > 100000 {
+		f.Errorf("the worker has used %d kB", kB)
+	}
+}
+
+func TestCommandLine(t *testing.T) {
+	f := setUp(t, "")
+	f.equal("version", string(must(f.command("--version").Output())), jobq.LibraryVersion()+"\n")
+	for _, c := range []struct{ env, args, want string }{
+		{"", "-- true", "at least one queue"},
+		{"", "q", "either --url"},
+		{"", "q --url http://h -- true", "either --url"},
+		{"", "q --jobs 0 -- true", "1 or more"},
+		{"", "q --stop-after NaN -- true", "--stop-after must"},
+		{"", "q --header A:b -- true", "need --url"},
+		{"", "q q* -- true", "overlap"},
+		{"", "q --health 99999 -- true", "--health"},
+		{"", "q --url http://u:hush@h:port", "valid URL"},
+		{"", "q --url http://h --header hush", "must have the form"},
+		{"", "q --url http://h --header A:hush\nB:c", "must have the form"},
+		{"", "q --url http://h --header jobq-token:hush", "cannot set"},
+		{"JOBQ_SECRET=hush", "q --url http://localhost.example", "--insecure"},
+		{"JOBQ_SECRET=hush!", "q --url https://h", "base64"},
+		{"JOBQ_SECRET=", "q --url https://h", "base64"},
+		{"DATABASE_URL=postgres://u:hush@h:port/d", "q -- true", "malformed"},
+	} {
+		f.env = strings.Fields(c.env)
+		output, err := f.command(strings.Split(c.args, " ")...).CombinedOutput()
+		if text := string(output); err == nil || !strings.Contains(text, c.want) || strings.Contains(text, "hush") {
+			t.Errorf("%v: %v, %s", c, err, text)
+		}
+	}
+}
+
+func TestScriptOfTheManual(t *testing.T) {
+	f := setUp(t, "")
+	_, script, _ := strings.Cut(string(must(os.ReadFile("../../doc/run.md"))), "```shell\n")
+	script, _, _ = strings.Cut(script, "```")
+	f.write("count.sh", script)
+	id, next := f.enqueue(`"one two three"`, ""), f.enqueue("1", "")
+	f.drain("--max-jobs", "1", "--poll", "--", "./count.sh")
+	f.equal("outcomes", []string{outcome(id), outcome(next)}, `[completed 1 {"words": 3} ready 0]`)
+	f.equal("log", query("SELECT line FROM jobq.job_log("+id+")"), `"attempt 1 of 25"`)
+}

@@ -1,0 +1,198 @@
+package main
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+)
+
+func (f *fixture) serve(handler http.HandlerFunc) *httptest.Server {
+	server := httptest.NewServer(handler)
+	f.Cleanup(server.Close)
+	return server
+}
+
+// serveRaw answers each request with its payload, a string, and closes the connection.
+func (f *fixture) serveRaw(requests *atomic.Int32) string {
+	return f.serve(func(w http.ResponseWriter, r *http.Request) {
+		requests.Add(1)
+		var answer string
+		_ = json.NewDecoder(r.Body).Decode(&answer)
+		conn, _, _ := w.(http.Hijacker).Hijack()
+		defer conn.Close()
+		_, _ = io.WriteString(conn, strings.ReplaceAll(answer, "|", "\r\n"))
+	}).URL
+}
+
+func TestOutcomesOfRequests(t *testing.T) {
+	f := setUp(t, ", max_payload_bytes => 1000000")
+	const html = "HTTP/1.1 200 OK|Content-Type: Text/HTML; charset=UTF-8||"
+	long := strings.Repeat("x", 300000)
+	want := map[string]string{}
+	for answer, outcome := range map[string]string{
+		`HTTP/1.1 200 OK||{"a":1}`:                `completed 1 {"a": 1}`,
+		`HTTP/1.1 204 No Content||`:               `completed 1`,
+		`HTTP/1.1 103 Hints||HTTP/1.1 201 A||<b>`: `completed 1 "<b>"`,
+		`HTTP/1.1 200 OK||` + long:                `completed 1`,
+		html + "OK, 1 < 2 > 0":                    `completed 1 "OK, 1 < 2 > 0"`,
+		html + "<br />Fatal error":                `delayed 1 HTTP 200 OK, but the answer is an HTML page: <br />Fatal`,
+		html + long + "<b>Fatal error</b>":        `delayed 1 HTTP 200 OK, but the answer is an HTML page: xxx`,
+		`HTTP/1.1 200 OK|Content-Length: 9||cut`:  `delayed 1 HTTP 200 OK, but the body breaks off`,
+		`HTTP/1.1 200 OK|A: ` + long + `||`:       `delayed 1 no answer from`,
+		``:                                        `delayed 1 no answer from`,
+		`HTTP/1.1 307 Go|Location: /other||`:      `delayed 1 HTTP 307`,
+		`HTTP/1.1 302 Go|Location: :%||`:          `delayed 1 `,
+		`HTTP/1.1 410 Gone||why`:                  `dead 1 HTTP 410 Gone: why`,
+		`HTTP/1.1 422 No||`:                       `dead 1 HTTP 422`,
+		`HTTP/1.1 429 Busy||`:                     `delayed 1 HTTP 429`,
+		`HTTP/1.1 503 Busy|Retry-After: -1||`:     `delayed 1 HTTP 503`,
+		`HTTP/1.1 500 No|Retry-After: 9||` + long: `delayed 1 HTTP 500 Internal Server Error: ` + long[:2048],
+
+		`HTTP/1.1 101 Up|Connection: upgrade|Upgrade: x||`: `delayed 1 HTTP 101`,
+	} {
+		want[f.enqueueScript(answer, "")] = outcome
+	}
+	var requests atomic.Int32
+	url := strings.Replace(f.serveRaw(&requests), "//", "//user:secret@", 1) + "/?key=secret"
+	f.drain("--url", url, "--header", "Idempotency-Key: 1") // package http would repeat such a request
+	f.equal("requests", requests.Load(), len(want))
+	for id := range want {
+		got := outcome(id)
+		if !strings.HasPrefix(got, want[id]) || want[id][0] == 'c' && got != want[id] || len(got) > 2200 {
+			t.Errorf("got %.200q, want %.200q", got, want[id])
+		}
+		f.equal("the URL is shown", strings.Contains(got+f.read("log"), "secret"), false)
+	}
+}
+
+func TestRetryAfter(t *testing.T) {
+	f := setUp(t, "")
+	for value, want := range map[string]string{
+		"7": "7s true", "0": "1s true", "99999999999999999999999": "1h0m0s true", "1.5": "0s false", "": "0s false",
+		"Fri, 31 Dec 9999 23:59:59 GMT": "1h0m0s true", "Sun, 06 Nov 1994 08:49:37 GMT": "1s true",
+	} {
+		f.equal(value, fmt.Sprint(retryAfter(value)), want)
+	}
+	busy, next := f.enqueueScript("HTTP/1.1 429 Busy|Retry-After: 600||", ""), f.enqueueScript("", "")
+	worker := f.start("--jobs", "1", "--url", f.serveRaw(new(atomic.Int32)))
+	f.awaitOutcome(busy, "delayed 0")
+	f.await("cool", func() string { return query("SELECT string_agg(message, ' ') FROM jobq.explain_job(" + next + ")") })
+	f.stop(worker)
+	f.equal("the next job", outcome(next), "ready 0")
+}
+
+func TestWhatARequestHas(t *testing.T) {
+	f := setUp(t, "")
+	f.env = []string{"JOBQ_SECRET=whsec_b2xk bmV3"}
+	requests := make(chan *http.Request, 2)
+	server := f.serve(func(_ http.ResponseWriter, r *http.Request) {
+		body, signatures := string(must(io.ReadAll(r.Body))), []string{}
+		for _, key := range []string{"old", "new"} {
+			mac := hmac.New(sha256.New, []byte(key))
+			fmt.Fprintf(mac, "%s.%s.%s", r.Header.Get("Jobq-Job-Id"), r.Header.Get("Webhook-Timestamp"), body)
+			signatures = append(signatures, "v1,"+base64.StdEncoding.EncodeToString(mac.Sum(nil)))
+		}
+		f.equal("signatures", r.Header.Get("Webhook-Signature"), strings.Join(signatures, " "))
+		f.equal("request", []string{r.Method, r.Host, body}, `[POST app {"a": "é<", "b": 1.0}]`)
+		requests <- r
+	})
+	for _, c := range []struct {
+		options string
+		want    map[string]string
+	}{
+		{`, name => E'é +%\n', group_key => E'a\r\nB: c', headers => '{"traceparent": "00\nA: b"}'`, map[string]string{
+			"Jobq-Name": "%C3%A9%20%2B%25%0A", "Ce-Type": "%C3%A9%20%2B%25%0A", "Jobq-Group-Key": "a%0D%0AB:%20c",
+			"Jobq-Headers": `{%22traceparent%22:%20%2200\nA:%20b%22}`, "Traceparent": "00%0AA:%20b",
+			"Jobq-Queue": f.queue, "Jobq-Attempt": "1", "Jobq-Max-Attempts": "25", "X-Key": "a, b",
+		}},
+		{`, headers => jsonb_build_object('traceparent', '00-1', 'k', repeat('é', 2000))`, map[string]string{
+			"Jobq-Name": "", "Ce-Type": "jobq.job", "Jobq-Headers": "", "Traceparent": "00-1", "Accept-Encoding": "",
+			"Ce-Specversion": "1.0", "Ce-Source": "/jobq/" + f.queue, "Content-Type": "application/json",
+		}},
+	} {
+		id := f.enqueue(`{"b":1.0,"a":"é<"}`, c.options)
+		f.drain("--url", server.URL, "--header", "X-Key: a, b", "--header", "Host: app")
+		f.equal("outcome", outcome(id), "completed 1")
+		c.want["Ce-Id"], c.want["Webhook-Id"] = id, id
+		r := <-requests
+		for name, want := range c.want {
+			f.equal(name, r.Header.Get(name), want)
+		}
+	}
+}
+
+func TestEndlessAnswer(t *testing.T) {
+	f := setUp(t, ", timeout => '1 s'")
+	id := f.enqueue("{}", "")
+	f.drain("--url", f.serve(func(w http.ResponseWriter, _ *http.Request) {
+		for err := error(nil); err == nil; {
+			_, err = w.Write(make([]byte, 1<<16))
+		}
+	}).URL)
+	f.awaitOutcome(id, "delayed 1")
+}
+
+// freeAddress is on a host of its own, so that no other test gets the port while it is closed.
+func freeAddress(host string) string {
+	listener := must(net.Listen("tcp", host+":0"))
+	defer listener.Close()
+	return listener.Addr().String()
+}
+
+func TestTargetThatIsAway(t *testing.T) {
+	f := setUp(t, ", max_attempts => 1")
+	address, healthAddress := freeAddress("127.0.0.71"), freeAddress("127.0.0.72")
+	health := func() string {
+		response, err := http.Get("http://" + healthAddress)
+		if err != nil {
+			return err.Error()
+		}
+		defer response.Body.Close()
+		body := string(must(io.ReadAll(response.Body)))
+		return fmt.Sprint(response.StatusCode, strings.Contains(body, "no connection to "+address))
+	}
+	f.start("--url", "http://"+address, "--health", healthAddress)
+	for round := 1; round <= 2; round++ { // away at the start, and then after it has answered
+		var ids []string
+		for len(ids) < 20 {
+			ids = append(ids, f.enqueue("{}", ", group_key => $3", fmt.Sprint(len(ids)%3)))
+		}
+		f.await("503 true", health)
+		server := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
+		go server.Serve(must(net.Listen("tcp", address)))
+		for _, id := range ids {
+			f.awaitOutcome(id, "completed 1")
+		}
+		f.await("200 false", health)
+		server.Close()
+	}
+	f.equal("beginnings", strings.Count(f.read("log"), "takes no jobs"), 2)
+	f.equal("ends", strings.Count(f.read("log"), "takes jobs again"), 2)
+}
+
+func TestTLS(t *testing.T) {
+	f := setUp(t, "")
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	server.Config.ErrorLog = log.New(io.Discard, "", 0)
+	server.StartTLS()
+	defer server.Close()
+	id := f.enqueue("{}", "")
+	f.start("--url", server.URL)
+	f.awaitFile("log", "certificate")
+	f.equal("with an unknown certificate", outcome(id), "ready 0")
+	f.write("ca.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
+	f.env = []string{"SSL_CERT_FILE=ca.pem"}
+	f.drain("--url", server.URL)
+	f.equal("with a known one", outcome(id), "completed 1")
+}

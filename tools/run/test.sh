@@ -1,0 +1,24 @@
+#!/bin/bash
+# Lints jobq-run, and runs its Go tests on a private server. The last line is "N passed, N failed".
+# The arguments are those of go test, such as -run Away.
+set -u
+cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+exec </dev/null
+export LC_ALL=C.UTF-8 CGO_ENABLED=0
+
+. test/lib/server.sh
+. test/lib/checks.sh
+. test/drivers/paths.sh
+
+jobq_start fsync=off
+cd tools/run || exit 1
+check 'gofmt' diff /dev/null <(gofmt -l .)
+check 'go vet' go vet .
+output=$(go test -count=1 -v -parallel 8 -timeout 8m "$@" . 2>&1)
+status=$?
+passed=$((passed + $(grep -c '^--- PASS: ' <<<"$output")))
+sed -n 's/^--- PASS: /ok - /p' <<<"$output"
+[ $status = 0 ] || grep -vE '^(=== |--- PASS: )' <<<"$output" | tail -150
+result $status 'go test'
+echo "$passed passed, $failed failed"
+[ "$failed" = 0 ]
