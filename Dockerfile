@@ -1,4 +1,4 @@
-# PostgreSQL with jobq preloaded and created:
+# PostgreSQL with jobq preloaded and created, and with the worker jobq-run:
 #
 #	docker build -t postgres-jobq .
 #	docker run -e POSTGRES_PASSWORD=secret -p 5432:5432 postgres-jobq
@@ -19,10 +19,24 @@ RUN make -C /jobq -j"$(nproc)" with_llvm=no all \
 	&& cp /out/usr/share/postgresql/*/extension/* /extension/share/extension
 
 FROM scratch AS extension
+LABEL org.opencontainers.image.title="the files of jobq"
 COPY --from=build /extension /
 
-FROM ${BASE}
+FROM ${BASE} AS run
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates golang-go
+COPY jobq.control /jobq/
+COPY clients/go /jobq/clients/go
+COPY tools/release /jobq/tools/release
+COPY tools/run /jobq/tools/run
+RUN bash /jobq/tools/release/jobq-run.sh /out
+
+FROM ${BASE} AS server
+LABEL org.opencontainers.image.title="PostgreSQL with jobq"
 COPY --from=build /out /
+COPY --from=run /out/jobq-run /usr/local/bin/
+COPY --from=run /out/licenses /usr/local/share/doc/jobq-run/
+# jobq-run needs the certificates for https, and the official image has none.
+COPY --from=run /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 # The entrypoint of the official image makes the configuration of a new cluster from this file, and runs the script there.
 RUN echo "shared_preload_libraries = 'jobq'" >>/usr/share/postgresql/postgresql.conf.sample \
 	&& mkdir -p /docker-entrypoint-initdb.d \

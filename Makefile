@@ -8,7 +8,7 @@
 #	make format          formats the source
 #	make generate        writes doc/api.md, test/catalog.txt and src/router/generated.sql
 #	make docs            builds the manual as a site, in doc/site/_site
-#	make dist            the archive of a release, from the last commit
+#	make dist            the source archive, from the last commit
 
 EXTENSION = jobq
 EXTVERSION := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" jobq.control)
@@ -107,7 +107,6 @@ docs:
 	@echo 'The manual is at file://$(CURDIR)/doc/site/_site/index.html'
 
 dist:
-	@git diff --quiet HEAD || { echo 'commit your changes first' >&2; exit 1; }
-	git archive --prefix=$(EXTENSION)-$(EXTVERSION)/ -o $(EXTENSION)-$(EXTVERSION).zip HEAD
+	bash tools/release/source.sh .
 
 .PHONY: dist docs format generate .force

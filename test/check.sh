@@ -81,6 +81,7 @@ sanitize        -      120    sanitize   test/lint/sanitize.sh
 pg-upgrade      -      60     chroot     test/packaging/pg-upgrade.sh
 package         -      120    chroot     test/packaging/chroot.sh -w test/packaging/package.sh
 image           -      60     chroot     test/packaging/image.sh
+portable        -      30     chroot     test/packaging/portable.sh
 dist            -      15     dist       test/packaging/dist.sh
 '
 

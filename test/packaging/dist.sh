@@ -1,13 +1,13 @@
 #!/bin/bash
-# Makes all that a release publishes from the last commit, and uses it as a user would: the archive
-# for PGXN, the package for npm and those for PyPI. It publishes nothing.
+# Makes the source archive and the packages of the libraries from the last commit, with the scripts
+# of a release, and uses them as a user would. It publishes nothing.
 #
 #	bash test/check.sh dist
 #
 # The files stay in the directory that the argument names, if there is one.
 set -eu
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/server.sh"
-FLIT=flit==4.2.0
+ADDRESS=https://example.org/jobq
 
 keep=${1:-}
 work=$(mktemp -d)
@@ -16,41 +16,87 @@ chmod 755 "$work"
 git -c safe.directory='*' clone -q "${JOBQ_CHECKOUT:-$JOBQ_SRC}" "$work/clone"
 cd "$work/clone"
 
+version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" jobq.control)
+out=$work/out
+
+# refuses MESSAGE TAG: source.sh fails with this message.
+refuses()
+{
+	local said
+	! said=$(bash tools/release/source.sh "$out" "$2" $ADDRESS 2>&1) && [[ $said == *"$1"* ]] ||
+		jobq_die "instead of \"$1\", source.sh says: $said"
+}
+
+# Commits a heading of the changelog with this date.
+date_changelog()
+{
+	sed -i "s/^## $version - .*/## $version - $1/" CHANGELOG.md
+	git -c user.name=test -c user.email=test@example.org commit -qam "$1"
+}
+
 echo '== the archive'
-echo >>README.md
-! make -s dist 2>/dev/null || jobq_die 'make dist accepts changes that are not committed'
-git checkout -q README.md
+date_changelog 'no date'
 make -s dist
-mv jobq-*.zip "$work"
-cd "$work"
-unzip -q jobq-*.zip
-cd jobq-*/
-perl -MCPAN::Meta -e 'CPAN::Meta->load_json_string(join "", <>)' META.json
+unzip -tq "jobq-$version.zip"
+refuses 'has no heading' "v$version"
+date_changelog 2001-02-03
+refuses "needs the tag v$version" v0.0.1
+echo >>README.md
+refuses 'commit your changes' "v$version"
+git checkout -q README.md
+bash tools/release/source.sh "$out" "v$version" $ADDRESS
+unzip -q -d "$work" "$out"/jobq-*.zip
+cd "$work/jobq-$version"
+[ "$(perl -MJSON::PP -0777 -ne 'print decode_json($_)->{resources}{homepage}' META.json)" = $ADDRESS ]
+grep -q ' 03 Feb 2001 ' debian/changelog
 env -u JOBQ_BUILT -u JOBQ_SRC bash examples/demo.sh >"$work/demo.log" 2>&1 ||
 	{ cat "$work/demo.log"; jobq_die 'the demo fails in the archive'; }
 
+bash tools/release/libraries.sh "$out" >"$work/libraries.log" 2>&1 || { cat "$work/libraries.log"; exit 1; }
+
 echo '== npm'
-(cd clients/node && npm pack --silent --pack-destination "$work")
 mkdir "$work/app"
 (
 	cd "$work/app"
-	npm install --silent --prefix . "$work"/jobq-client-*.tgz
+	npm install --silent --prefix . "$out"/jobq-client-*.tgz
 	node -e "require('jobq-client').defineJob('mail', { queue: 'mail' })"
 	npx --no-install jobq --help >/dev/null
+	grep -qF $ADDRESS node_modules/jobq-client/package.json
 	cmp node_modules/jobq-client/LICENSE "$work/clone/LICENSE"
 )
 
 echo '== PyPI'
 "$PYTHON" -m venv "$work/venv"
 PATH=$work/venv/bin:$PATH
-pip install --quiet --disable-pip-version-check $FLIT
-(cd clients/python && flit build --no-use-vcs 2>"$work/flit.log") || { cat "$work/flit.log"; exit 1; }
-mv clients/python/dist/* "$work"
-pip install --quiet --disable-pip-version-check "$(echo "$work"/jobq_client-*.tar.gz)[binary]"
+pip install --quiet --disable-pip-version-check "$(echo "$out"/jobq_client-*.tar.gz)[binary]"
 python -m jobq --help >/dev/null
-unzip -p "$work"/jobq_client-*.whl '*/LICENSE' | cmp - "$work/clone/LICENSE"
+unzip -p "$out"/jobq_client-*.whl '*/LICENSE' | cmp - "$work/clone/LICENSE"
+unzip -p "$out"/jobq_client-*.whl '*/METADATA' | grep -F $ADDRESS >/dev/null
+
+echo '== the release'
+# This gh notes its arguments, and makes the tag that it is asked for in the clone.
+cat >"$work/venv/bin/gh" <<END
+#!/bin/bash
+echo "\$*" >>$work/gh.log
+[ "\$1" != api ] || git -C $work/clone update-ref "\${4#ref=}" "\${6#sha=}"
+END
+chmod +x "$work/venv/bin/gh"
+IMAGE_REGISTRY='' GH_REPO=owner/jobq bash "$work/clone/tools/release/publish.sh" "$out"
+(cd "$out" && sha256sum --check SHA256SUMS)
+grep -q "^release create v$version .* SHA256SUMS" "$work/gh.log" || jobq_die "gh got: $(cat "$work/gh.log")"
+[ "$(grep -c -e --prerelease "$work/gh.log")" = "$(grep -c -e - <<<"$version")" ] ||
+	jobq_die 'a candidate, and nothing else, is a prerelease'
 
 echo '== Go'
-(cd clients/go && go mod verify && go vet .)
+# An application fetches the module by that tag. Git reads the clone in place of the address.
+mkdir "$work/go"
+cd "$work/go"
+printf 'package main\n\nimport _ "jobq"\n\nfunc main() {}\n' >main.go
+export GOPATH=$work/gopath GOFLAGS=-modcacherw GOPRIVATE=example.org GIT_ALLOW_PROTOCOL=file:https
+export GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0=url.$work/clone.insteadOf GIT_CONFIG_VALUE_0=$ADDRESS
+go mod init app 2>/dev/null
+go mod edit -require=jobq@v0.0.0 -replace="jobq=${ADDRESS#https://}.git/clients/go@v$version"
+go mod tidy
+go vet . jobq
 
-[ -z "$keep" ] || cp "$work"/*.{zip,tgz,whl,tar.gz} "$keep"
+[ -z "$keep" ] || cp "$out"/* "$keep"

@@ -1,27 +1,23 @@
 #!/bin/bash
-# Builds the images of the Dockerfile on a local base, since it may have no access to a registry of images. Runs a job in the one, and
+# Builds the images of a release on a local base, since it may have no access to a registry of images. Runs a job in the one, and
 # looks at the files of the other. As root, on Debian, with buildah; nothing is left behind.
 #
 #	bash test/packaging/image.sh
 set -eu
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 command -v buildah >/dev/null || apt-get install -y --no-install-recommends buildah >/dev/null
-export BUILDAH_ISOLATION=chroot STORAGE_DRIVER=overlay
 store=$(mktemp -d /var/tmp/jobq-images.XXXXXX)
+export BUILDAH_ISOLATION=chroot CONTAINERS_STORAGE_CONF=$store/storage.conf
+printf '[storage]\ndriver = "overlay"\ngraphroot = "%s"\nrunroot = "%s"\n' "$store/root" "$store/run" >"$store/storage.conf"
 root=
 finish()
 {
-	b rm -a >/dev/null 2>&1 || true
-	b rmi -a -f >/dev/null 2>&1 || true
+	buildah rm -a >/dev/null 2>&1 || true
+	buildah rmi -a -f >/dev/null 2>&1 || true
 	umount "$store/root/overlay" 2>/dev/null || true
 	rm -rf --one-file-system "$store" ${root:+"$root"}
 }
 trap finish EXIT
-
-b()
-{
-	buildah --root "$store/root" --runroot "$store/run" "$@"
-}
 
 die()
 {
@@ -32,22 +28,31 @@ die()
 # Debian's PostgreSQL 17, with what the official image has and the Dockerfile relies on: PG_MAJOR, and one sample for all clusters.
 root=$(bash test/packaging/chroot.sh -w -k -p 17 true | sed -n 's/^kept: //p')
 [ -n "$root" ] || die 'there is no base system'
-rm -rf "$root/jobq"
+mv "$root/jobq" "$store/jobq"
 mv "$root/usr/share/postgresql/17/postgresql.conf.sample" "$root/usr/share/postgresql/"
 ln -s ../postgresql.conf.sample "$root/usr/share/postgresql/17/"
-base=$(b from scratch)
-b copy -q "$base" "$root" / >/dev/null
-b config --env PG_MAJOR=17 --env PATH=/usr/lib/postgresql/17/bin:/usr/sbin:/usr/bin:/sbin:/bin "$base"
-b commit -q "$base" jobq-base >/dev/null
-b rm "$base" >/dev/null
+base=$(buildah from scratch)
+buildah copy -q "$base" "$root" / >/dev/null
+buildah config --env PG_MAJOR=17 --env PATH=/usr/lib/postgresql/17/bin:/usr/sbin:/usr/bin:/sbin:/bin "$base"
+buildah commit -q "$base" jobq-base:17 >/dev/null
+buildah rm "$base" >/dev/null
 
-for target in '' extension; do
-	b bud -q --build-arg BASE=localhost/jobq-base ${target:+--target "$target"} -t "jobq${target:+-$target}" . >"$store/log" 2>&1 || { tail -30 "$store/log" >&2; die "the image ${target:-jobq} is not built"; }
+bash "$store/jobq/tools/release/stamp.sh" https://example.org/jobq "$(date +%F)"
+bash "$store/jobq/tools/release/images.sh" "$store/out" localhost/jobq-base:17 localhost/Owner/jobq >"$store/log" 2>&1 ||
+	die "the images are not built: $(tail -30 "$store/log")"
+# What follows tests the files, as a user loads them.
+buildah rmi -a -f >/dev/null
+version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" jobq.control)
+for tag in "$version"-pg17{,-extension}; do
+	buildah pull -q "docker-archive:$store/out/jobq-image-$tag.tar" >/dev/null
+	address=$(buildah inspect --type image --format '{{index .OCIv1.Config.Labels "org.opencontainers.image.source"}}' "localhost/owner/jobq:$tag")
+	[ "$address" = https://example.org/jobq ] || die "the image $tag has the address $address"
 done
 
-c=$(b from jobq)
+c=$(buildah from "localhost/owner/jobq:$version-pg17")
+[[ $(buildah run "$c" -- jobq-run --version) == *"$version"* ]] || die 'jobq-run does not start'
 # shellcheck disable=SC2016 # the variables are those of the inner shell
-state=$(b run "$c" -- setpriv --reuid=postgres --regid=postgres --init-groups env HOME=/tmp bash -ec '
+state=$(buildah run "$c" -- setpriv --reuid=postgres --regid=postgres --init-groups env HOME=/tmp bash -ec '
 	initdb -D /tmp/data >/dev/null
 	pg_ctl -D /tmp/data -o "-k /tmp -h \"\"" -l /tmp/log -w start >/dev/null
 	export PGHOST=/tmp
@@ -57,8 +62,8 @@ state=$(b run "$c" -- setpriv --reuid=postgres --regid=postgres --init-groups en
 	pg_ctl -D /tmp/data -m fast -w stop >/dev/null')
 [ "$state" = completed ] || die "the job is $state"
 
-e=$(b from jobq-extension)
-files=$(cd "$(b mount "$e")" && find . -type f | sort)
+e=$(buildah from "localhost/owner/jobq:$version-pg17-extension")
+files=$(cd "$(buildah mount "$e")" && find . -type f | sort)
 [ "$(grep -cxE './(lib/jobq.so|share/extension/jobq.control)' <<<"$files")" = 2 ] || die "the image has: $files"
 [ "$(grep -cvE '^./(lib|share/extension)/jobq' <<<"$files")" = 0 ] || die "the image has more: $files"
 echo 'ok: both images can be built, and a job runs in one of them'

@@ -32,22 +32,17 @@ quiet()
 
 step 'build'
 quiet apt-get update
-quiet apt-get install -y --no-install-recommends autopkgtest build-essential curl debhelper \
-	libmicrohttpd-dev lintian postgresql-server-dev-all python3-venv sudo
+quiet apt-get install -y --no-install-recommends autopkgtest curl python3-venv sudo
 work=$(mktemp -d /var/tmp/package.XXXXXX)
 trap 'rm -rf "$work"' EXIT
 chmod 755 "$work"
 mkdir "$work/jobq"
 tar -c --exclude=./.git --exclude='*.o' --exclude='*.so' --exclude='*.bc' . | tar -x --no-same-owner -C "$work/jobq"
-cd "$work/jobq"
-quiet pg_buildext updatecontrol
-quiet dpkg-buildpackage -us -uc
-cd ..
+cd "$work"
+quiet bash jobq/tools/release/stamp.sh https://example.org/jobq "$(date +%F)"
+quiet bash jobq/tools/release/debian.sh .
 ls -- *.deb
-
-step 'lintian'
-# It leaves a directory behind.
-TMPDIR=$work lintian --fail-on error,warning --tag-display-limit 0 -- *.changes
+[ "$(dpkg-deb --field jobq-tools_*.deb Homepage)" = https://example.org/jobq ] || die 'the packages have no address'
 
 step "the README's first job"
 package=$(basename "$(ls postgresql-*-jobq_*.deb)")
@@ -116,7 +111,9 @@ libraries=$(as_postgres psql -XAtc 'SHOW shared_preload_libraries')
 [ "$libraries" = 'auto_explain, pg_stat_statements, jobq' ] || die "the server loads $libraries"
 
 step 'the tools'
-quiet apt-get install -y ./jobq-tools_*.deb ./jobq-web_*.deb
+quiet apt-get install -y ./jobq-run_*.deb ./jobq-tools_*.deb ./jobq-web_*.deb
+! ldd /usr/bin/jobq-run &>/dev/null || die 'jobq-run is not static'
+quiet jobq-run --version
 # It shows a round, and continues until it is stopped.
 setpriv --reuid=postgres --regid=postgres --init-groups jobq-top -v clear=0 >jobq-top.log 2>&1 &
 top=$!
@@ -152,7 +149,7 @@ step 'remove'
 as_postgres psql -qc 'DROP OWNED BY ops' -c 'DROP ROLE ops'
 as_postgres psql -qc 'DROP EXTENSION jobq' -c 'ALTER SYSTEM RESET shared_preload_libraries'
 pg_ctlcluster "$version" main restart
-quiet apt-get purge -y "postgresql-$version-jobq" jobq-tools jobq-web
+quiet apt-get purge -y "postgresql-$version-jobq" jobq-run jobq-tools jobq-web
 left=$(find /etc /usr /var/lib -path /usr/local -prune -o -name '*jobq*' -print)
 [ -z "$left" ] || die "left behind: $left"
 as_postgres psql -qXAtc 'SELECT 1' >/dev/null

@@ -1,0 +1,81 @@
+# A tag vVERSION makes a release. The suites dist, package, image and portable test the same scripts:
+# see "Release" in CONTRIBUTING.md.
+name: release
+
+on:
+  push:
+    tags: ['v*']
+
+permissions: {}
+
+env:
+  IMAGE_REGISTRY: ${{ vars.IMAGE_REGISTRY }}
+
+jobs:
+  source:
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: bash tools/release/source.sh out "$GITHUB_REF_NAME" "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: source
+          path: out
+
+  # These build from the source archive, which has the address of the repository in it.
+  build:
+    name: ${{ matrix.name }}
+    needs: source
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    container: ${{ matrix.container }}
+    strategy:
+      matrix:
+        include:
+          - { name: libraries, script: libraries.sh out }
+          - { name: portable, script: portable.sh out }
+          - { name: debian-12, script: debian.sh out, container: 'debian:12' }
+          - { name: debian-13, script: debian.sh out, container: 'debian:13' }
+          - { name: image-17, script: 'images.sh out postgres:17 "$IMAGE"' }
+          - { name: image-18, script: 'images.sh out postgres:18 "$IMAGE"' }
+    env:
+      IMAGE: ${{ vars.IMAGE_REGISTRY || 'localhost' }}/${{ github.repository }}
+    steps:
+      - if: matrix.container
+        run: apt-get update && apt-get install -y unzip
+      - if: matrix.name == 'portable'
+        uses: mamba-org/setup-micromamba@v2
+      - uses: actions/download-artifact@v4
+        with:
+          name: source
+      - run: unzip -q jobq-*.zip && mv jobq-*/ jobq
+      - run: bash jobq/tools/release/${{ matrix.script }}
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.name }}
+          path: out
+
+  publish:
+    needs: build
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    permissions:
+      contents: write
+      packages: write
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v4
+        with:
+          path: out
+          merge-multiple: true
+      - run: bash tools/release/publish.sh out
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}

@@ -1,0 +1,71 @@
+#!/bin/bash
+# Makes the archive for PostgreSQL 18, and loads it as the manual says, without installing it, into
+# the servers of two makers: conda-forge and Debian. As root, with micromamba.
+#
+#	bash test/check.sh portable
+#	bash test/packaging/portable.sh ARCHIVE BINDIR   only tries an archive with one server
+set -eu -o pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+. test/lib/server.sh
+
+if [ $# = 0 ]; then
+	command -v micromamba >/dev/null || { echo 'micromamba is missing'; exit 77; }
+	work=$(mktemp -d /var/tmp/jobq-portable.XXXXXX)
+	trap 'rm -rf "$work"' EXIT
+	chmod 755 "$work"
+	bash tools/release/portable.sh "$work"
+	archive=$(echo "$work"/*.tar.gz)
+	echo "${archive##*/} has $(($(stat -c %s "$archive") / 1000)) kB"
+
+	tar -xOf "$archive" --wildcards '*/lib/jobq.so' >"$work/jobq.so"
+	needs=$(objdump -p "$work/jobq.so" | awk '/NEEDED|RPATH|RUNPATH/ && $2 !~ /^lib[cm]\.so\.6$/')
+	[ -z "$needs" ] || jobq_die "the library needs more than glibc: $needs"
+	glibc=$(objdump -p "$work/jobq.so" | grep -o 'GLIBC_[0-9.]*' | sort -V | tail -n 1)
+	printf '%s\n' "$glibc" GLIBC_2.17 | sort -VC || jobq_die "the library needs $glibc"
+
+	micromamba create --quiet --yes --channel conda-forge --prefix "$work/conda" postgresql=18.6
+	bash test/packaging/portable.sh "$archive" "$work/conda/bin"
+	bash test/packaging/chroot.sh -w -p 18 -f "$archive" \
+		"bash test/packaging/portable.sh $archive /usr/lib/postgresql/18/bin"
+	exit
+fi
+
+jobq_tmp
+JOBQ_BIN=$2 # so that jobq_start builds nothing
+mkdir "$JOBQ_TMP/jobq"
+tar -xf "$1" -C "$JOBQ_TMP/jobq" --strip-components=1
+mapfile -t settings < <(sed -nE "s|^(\w+_path) = '(.*)/opt/jobq(.*)'$|\1=\2$JOBQ_TMP/jobq\3|p" doc/operations.md)
+jobq_start fsync=off "${settings[@]}"
+[ -z "$(find "$("$2/pg_config" --pkglibdir)" "$("$2/pg_config" --sharedir)" -name 'jobq*')" ] ||
+	jobq_die 'this server has a jobq of its own'
+
+# expect QUERY RESULT: waits until the query has this result.
+expect()
+{
+	local deadline=$((SECONDS + 120 * ${JOBQ_TIMEOUT_SCALE:-1})) result
+	until result=$(jobq_sql "$1") && [ "$result" = "$2" ]; do
+		[ $SECONDS -lt $deadline ] || jobq_die "$1 returns \"$result\": $(tail "$JOBQ_TMP/server.log")"
+		sleep 0.2
+	done
+}
+
+jobq_sql 'CREATE ROLE app LOGIN'
+jobq_sql 'CREATE DATABASE app OWNER app'
+(
+	export PGUSER=app PGDATABASE=app
+	jobq_sql 'CREATE EXTENSION jobq'
+	jobq_sql "SELECT jobq.create_queue('mail'), jobq.create_queue('ticks')" >/dev/null
+	# A payload of this size is compressed.
+	jobq_sql "SELECT jobq.enqueue('mail', to_jsonb(repeat('x', 100000)))" >/dev/null
+	jobq_sql "SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mail') WHERE length(payload #>> '{}') = 100000" >/dev/null
+	expect "SELECT state FROM jobq.jobs WHERE queue = 'mail'" completed
+	# The background workers must find the library, too.
+	jobq_sql "SELECT jobq.schedule('tick', 'every 1 second', 'ticks')" >/dev/null
+	expect "SELECT count(*) > 0 FROM jobq.jobs WHERE queue = 'ticks'" t
+)
+expect "SELECT count(*) FROM pg_available_extensions WHERE name = 'jobq_router'" 1
+if [ "$(jobq_sql "SELECT count(*) FROM pg_available_extensions WHERE name = 'plproxy'")" = 1 ]; then
+	jobq_sql 'CREATE SCHEMA jobq; CREATE EXTENSION jobq_router SCHEMA jobq CASCADE'
+fi
+PGDATABASE=app expect 'SELECT * FROM jobq.verify()' ''
+echo "ok: $(jobq_sql 'SELECT version()')"

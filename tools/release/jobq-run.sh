@@ -1,0 +1,14 @@
+#!/bin/bash
+# Builds the static program jobq-run for the Debian package and the image. The file "licenses"
+# beside it has those of the modules in it.
+#
+#	jobq-run.sh DIRECTORY
+. "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+export CGO_ENABLED=0
+
+cd tools/run
+go build -buildvcs=false -trimpath -ldflags='-s -w' -o "$out/jobq-run" .
+go list -buildvcs=false -deps -f '{{with .Module}}{{if not (or .Main .Replace)}}{{.Path}} {{.Dir}}{{end}}{{end}}' . |
+	sort -u | while read -r module directory; do
+	printf '== %s\n\n%s\n\n' "$module" "$(cat "$directory"/LICENSE*)"
+done >"$out/licenses"

@@ -1,0 +1,13 @@
+#!/bin/bash
+# Makes the packages for npm and PyPI. Go has none: it fetches a module from the repository.
+#
+#	libraries.sh DIRECTORY
+. "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+
+(cd clients/node && npm pack --silent --pack-destination "$out")
+
+"${PYTHON:-python3}" -m venv "$work/venv"
+"$work/venv/bin/pip" install --quiet --disable-pip-version-check flit==4.2.0
+cp -RL clients/python "$work/python"
+(cd "$work/python" && "$work/venv/bin/flit" build --no-use-vcs)
+cp "$work"/python/dist/* "$out"

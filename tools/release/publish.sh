@@ -1,0 +1,23 @@
+#!/bin/bash
+# Attaches the files of a directory and their checksums to a new release on GitHub. It needs gh, with
+# GH_TOKEN and GH_REPO. If IMAGE_REGISTRY is set, it first pushes the images there, as GITHUB_ACTOR.
+#
+#	publish.sh DIRECTORY
+. "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+
+commit=$(git rev-parse HEAD)
+options=(--verify-tag --title "jobq $version" --notes "CHANGELOG.md in jobq-$version.zip lists the changes.")
+[[ $version != *-* ]] || options+=(--prerelease)
+
+cd "$out"
+shopt -s nullglob
+[ -z "${IMAGE_REGISTRY:-}" ] || docker login --username "$GITHUB_ACTOR" --password-stdin "$IMAGE_REGISTRY" <<<"$GH_TOKEN"
+for image in jobq-image-*.tar; do
+	[ -z "${IMAGE_REGISTRY:-}" ] || docker push "$(docker load --quiet --input "$image" | sed -n 's/^Loaded image: //p')"
+	gzip "$image"
+done
+sha256sum -- * >"$work/SHA256SUMS"
+mv "$work/SHA256SUMS" .
+gh release create "v$version" "${options[@]}" -- *
+# Go finds the versions of a module in a folder by tags that begin with this folder.
+gh api "repos/$GH_REPO/git/refs" -f ref="refs/tags/clients/go/v$version" -f sha="$commit"

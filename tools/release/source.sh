@@ -1,0 +1,18 @@
+#!/bin/bash
+# Makes the source archive from the last commit. The other files of a release are made from it.
+#
+#	source.sh DIRECTORY               the commit as it is
+#	source.sh DIRECTORY TAG ADDRESS   a release, with the URL of its repository and its date in it
+. "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+
+git diff --quiet HEAD || die 'commit your changes first'
+git clone -q . "$work/jobq"
+cd "$work/jobq"
+if [ $# -gt 1 ]; then
+	[ "$2" = "v$version" ] || die "the tag is $2, but version $version needs the tag v$version"
+	date=$(sed -nE "s/^## $version - ([0-9]{4}-[0-9]{2}-[0-9]{2})$/\1/p" CHANGELOG.md)
+	[ -n "$date" ] || die "CHANGELOG.md has no heading \"$version - YYYY-MM-DD\""
+	bash tools/release/stamp.sh "${3:-}" "$date"
+	git add -u
+fi
+git archive --prefix="jobq-$version/" -o "$out/jobq-$version.zip" "$(git write-tree)"
