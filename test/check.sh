@@ -77,6 +77,7 @@ libraries-chaos -      60     libraries  test/conformance/libraries.sh --chaos
 spring          -      20     spring     test/recipes/spring/run.sh
 packager        -      20     test       test/lib/installcheck.sh packager
 patroni         -      10     patroni    test/lib/installcheck.sh tap test/patroni/failover_move.pl
+run-targets     -      20     targets    test/run/run.sh
 sanitize        -      120    sanitize   test/lint/sanitize.sh
 pg-upgrade      -      60     chroot     test/packaging/pg-upgrade.sh
 package         -      120    chroot     test/packaging/chroot.sh -w test/packaging/package.sh

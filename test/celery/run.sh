@@ -4,6 +4,7 @@
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 . test/lib/server.sh
+. test/lib/checks.sh
 . test/celery/install.sh
 
 jobq_start fsync=off max_connections=200
@@ -11,9 +12,4 @@ jobq_start fsync=off max_connections=200
 export -f as_pg jobq_restart jobq_stop jobq_up jobq_die
 export JOBQ_BIN JOBQ_DATA JOBQ_TMP JOBQ_OS_USER
 
-"$celery_python" -m pytest -q -rfE --tb=short -p no:cacheprovider --basetemp="$JOBQ_TMP/pytest" \
-	test/celery "$@" | tee "$JOBQ_TMP/log"
-status=${PIPESTATUS[0]}
-passed=$(tail -n 1 "$JOBQ_TMP/log" | grep -oP '\d+(?= passed)')
-echo "${passed:-0} passed, $(grep -cE '^(FAILED|ERROR) ' "$JOBQ_TMP/log") failed"
-exit "$status"
+run_pytest "$celery_python" test/celery "$@"

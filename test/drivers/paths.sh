@@ -45,3 +45,31 @@ install_venv()
 {
 	install_once "$1" "$("${PYTHON:-python3}" -VV && cat "$2")" fill_venv "$1" "$2"
 }
+
+fill_npm()
+{
+	cp "$2"/package*.json "$1/" && npm ci --prefix "$1" --ignore-scripts --no-audit --no-fund
+}
+
+# install_npm DIRECTORY SOURCE: installs the packages of SOURCE/package-lock.json.
+install_npm()
+{
+	install_once "$1" "$(cat "$2"/package*.json)" fill_npm "$1" "$2"
+}
+
+fill_jar()
+{
+	local artifact sum group name version repository=${1%/*}/m2
+	read -r artifact sum <"$2"
+	mvn -B -q -C -Dmaven.repo.local="$repository" -Dartifact="$artifact" -Dtransitive=false \
+		org.apache.maven.plugins:maven-dependency-plugin:3.8.1:get || return 1
+	IFS=: read -r group name version <<<"$artifact"
+	cp "$repository/${group//.//}/$name/$version/$name-$version.jar" "$1" && rm -r "$repository" &&
+		sha256sum --check <<<"$sum  $1"
+}
+
+# install_jar DIRECTORY/NAME.jar LOCK: the file LOCK has Maven's name of the jar, and its SHA-256.
+install_jar()
+{
+	install_once "${1%/*}" "$(cat "$2")" fill_jar "$1" "$2"
+}

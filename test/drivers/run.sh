@@ -29,39 +29,19 @@ cleanup()
 	jobq_cleanup
 }
 
-install_pg()
-{
-	cp "$here"/node/package*.json "$1/" &&
-		npm ci --prefix "$1" --ignore-scripts --no-audit --no-fund
-}
-
-install_jdbc()
-{
-	local artifact sum
-	read -r artifact sum <"$here/java/driver.lock"
-	mvn -B -q -C -Dmaven.repo.local="$1/m2" -Dartifact="$artifact" -Dtransitive=false \
-		org.apache.maven.plugins:maven-dependency-plugin:3.8.1:get &&
-		cp "$1"/m2/org/postgresql/postgresql/*/postgresql-*.jar "$jdbc" && rm -r "$1/m2" &&
-		sha256sum --check <<<"$sum  $jdbc"
-}
-
 # build LANG: installs the driver in the version of its lock file, and compiles into $out.
 build()
 {
 	local conf mod=old.mod
 	case $1 in
 		python) install_venv "$CLIENTS_DIR/psycopg" "$here/python/requirements.txt" ;;
-		node)
-			install_once "$CLIENTS_DIR/pg" "$(cat "$here"/node/package*.json)" \
-				install_pg "$CLIENTS_DIR/pg"
-			;;
+		node) install_npm "$CLIENTS_DIR/pg" "$here/node" ;;
 		go)
 			! go_is_new || mod=go.mod
 			(cd "$here/go" && go build -modfile=$mod -o "$out/worker-go" "$workers/worker.go")
 			;;
 		java)
-			install_once "$CLIENTS_DIR/jdbc" "$(cat "$here/java/driver.lock")" \
-				install_jdbc "$CLIENTS_DIR/jdbc" &&
+			install_jar "$jdbc" "$here/java/driver.lock" &&
 				javac -J-XX:TieredStopAtLevel=1 -Xlint:all -Werror -cp "$jdbc" -d "$out/java" \
 					"$here/java/Steps.java" "$workers/Worker.java"
 			;;

@@ -31,3 +31,15 @@ check()
 	fi
 	return 0
 }
+
+# run_pytest PYTHON ARGUMENT...: runs pytest, prints its counts, and returns its status.
+run_pytest()
+{
+	local status log=$JOBQ_TMP/pytest.log
+	"$1" -m pytest -q -rfE --tb=short -p no:cacheprovider --basetemp="$JOBQ_TMP/pytest" "${@:2}" |
+		tee "$log"
+	status=${PIPESTATUS[0]}
+	passed=$(tail -n 1 "$log" | grep -oP '\d+(?= passed)')
+	echo "${passed:-0} passed, $(grep -cE '^(FAILED|ERROR) ' "$log") failed"
+	return "$status"
+}

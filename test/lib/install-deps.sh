@@ -161,6 +161,16 @@ list_missing()
 				need maven command -v mvn
 				need curl command -v curl
 				;;
+			targets)
+				need_module venv ensurepip
+				need npm command -v npm
+				need golang-go command -v go
+				need default-jdk-headless command -v javac
+				need maven command -v mvn
+				need php-cli command -v php
+				need php-pgsql php --re pdo_pgsql
+				need nginx test -x /usr/sbin/nginx
+				;;
 			model)
 				need spin command -v spin
 				! offered tcc || need tcc command -v tcc

@@ -1,0 +1,24 @@
+#!/bin/bash
+# Runs jobq-run against programs of other authors, which it installs in pinned versions. The
+# arguments are those of pytest. The last line is "N passed, N failed".
+set -u
+cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+. test/lib/server.sh
+. test/lib/checks.sh
+. test/drivers/paths.sh
+
+cache=$CLIENTS_DIR/run-targets
+export NODE_PATH=$cache-node/node_modules CLASSPATH=$cache-java/standardwebhooks.jar
+install_venv "$cache-python" test/run/requirements.txt &&
+	install_npm "$cache-node" test/run &&
+	install_jar "$CLASSPATH" test/run/java.lock || exit 1
+export PATH=$cache-python/bin:$PATH:/usr/sbin PYTHONPYCACHEPREFIX=$cache-python/compiled
+unset PYTHONDONTWRITEBYTECODE DATABASE_URL JOBQ_SECRET
+
+jobq_start fsync=off
+jobq_sql 'CREATE EXTENSION jobq' || exit 1
+mkdir "$JOBQ_TMP/bin"
+(cd tools/run && CGO_ENABLED=0 go build -o "$JOBQ_TMP/bin/jobq-run" .) || exit 1
+PATH=$JOBQ_TMP/bin:$PATH
+
+run_pytest "$cache-python/bin/python" test/run "$@"

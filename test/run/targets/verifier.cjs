@@ -1,0 +1,15 @@
+// verifier.cjs PORT SECRET: answers 204 to a request that is signed with the secret, or else 401.
+const { createServer } = require("node:http");
+const { buffer } = require("node:stream/consumers");
+const { Webhook } = require("standardwebhooks");
+
+const [port, secret] = process.argv.slice(2);
+
+createServer(async (request, response) => {
+  try {
+    new Webhook(secret).verify(await buffer(request), request.headers);
+    response.writeHead(204).end();
+  } catch (error) {
+    response.writeHead(401).end(error.message);
+  }
+}).listen(port, "127.0.0.1");
