@@ -33,7 +33,7 @@ mv "$root/usr/share/postgresql/17/postgresql.conf.sample" "$root/usr/share/postg
 ln -s ../postgresql.conf.sample "$root/usr/share/postgresql/17/"
 base=$(buildah from scratch)
 buildah copy -q "$base" "$root" / >/dev/null
-buildah config --env PG_MAJOR=17 --env PATH=/usr/lib/postgresql/17/bin:/usr/sbin:/usr/bin:/sbin:/bin "$base"
+buildah config --env PG_MAJOR=17 --env PATH=/usr/lib/postgresql/17/bin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin "$base"
 buildah commit -q "$base" jobq-base:17 >/dev/null
 buildah rm "$base" >/dev/null
 
