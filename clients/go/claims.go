@@ -135,10 +135,10 @@ func (w *Worker) nextRequest(now time.Time) *request {
 	if len(w.queues) <= maxQueues {
 		w.turn++
 	}
+	r.total = min(min(r.total, 10000), w.limits.maxJobs-w.limits.taken)
 	if r.total < 1 {
 		return nil
 	}
-	r.total = min(min(r.total, 10000), w.limits.maxJobs-w.limits.taken)
 	r.names = texts(len(r.queues), func(i int) []byte { return []byte(r.queues[i].name) })
 	r.each = "{" + strings.Join(each, ",") + "}"
 	r.groupBatch = "{" + strings.Join(batches, ",") + "}"
@@ -171,13 +171,12 @@ func (w *Worker) claimJobs() {
 		}
 		// After trouble, the answer shall soon show whether it is over.
 		looked = looked || w.claims.pause > 0
-		allowed := w.allowClaim()
 		w.mu.Lock()
 		jobless := w.claimed.next == &w.claimed
 		if jobless {
 			w.nextHeartbeat = time.Time{}
 		}
-		if jobless && !allowed && !w.stopping {
+		if !w.allowClaim(jobless) && jobless && !w.stopping {
 			w.stop()
 		}
 		mayEnd := jobless && w.limits.untilEmpty
@@ -327,9 +326,7 @@ func (w *Worker) accept(jobs []*Job) {
 		w.watch(job)
 		size := len(job.payload) + len(job.headers) + len(job.steps)
 		job.q.size = max(size, job.q.size+(size-job.q.size)/16)
-		if w.handlers.of(job) != nil {
-			w.limits.taken++
-		}
+		w.count(job, 1)
 		if i > 0 && job.GroupKey != "" && job.Token == jobs[i-1].Token {
 			jobs[i-1].follower, job.follows = job, true
 			continue

@@ -12,13 +12,15 @@ import (
 // UntilEmpty lets Run return when no job is ready, and the worker's own jobs have ended.
 func UntilEmpty() WorkerOption { return func(w *Worker) { w.limits.untilEmpty = true } }
 
-// MaxJobs lets Run return when the worker has taken so many jobs, and they have ended.
+// MaxJobs lets Run return when the worker has taken so many jobs, and they have ended. A job that
+// is released or snoozed during a Pause does not count.
 func MaxJobs(n int) WorkerOption { return func(w *Worker) { w.limits.maxJobs = n } }
 
 // MaxMemory lets Run return when the process uses more bytes than this, and the jobs have ended.
 func MaxMemory(bytes int64) WorkerOption { return func(w *Worker) { w.limits.maxMemory = bytes } }
 
-// limits let a worker end by itself. Only the goroutine of the claims uses them.
+// limits let a worker end by itself. Only the goroutine of the claims uses them, except for
+// taken, which the lock of the worker protects.
 type limits struct {
 	untilEmpty bool
 	maxJobs    int
@@ -27,18 +29,25 @@ type limits struct {
 	reached    bool
 }
 
-// allowClaim tells whether the worker is within its limits.
-func (w *Worker) allowClaim() bool {
+// allowClaim tells whether the worker is within its limits. The caller has locked the worker.
+func (w *Worker) allowClaim(jobless bool) bool {
 	l := &w.limits
 	switch {
 	case l.reached:
-	case l.taken >= l.maxJobs:
+	case l.taken >= l.maxJobs && jobless: // until then, a job can still cease to count
 		w.reach(fmt.Sprintf("it has taken %d jobs", l.taken))
 	// A worker that is too large from its start still runs a job, so that the queue moves.
 	case l.maxMemory > 0 && l.taken > 0 && residentBytes() > l.maxMemory:
 		w.reach(fmt.Sprintf("it uses more than %d bytes of memory", l.maxMemory))
 	}
 	return !l.reached
+}
+
+// count adds n to the taken jobs if the job has a handler. The caller has locked the worker.
+func (w *Worker) count(job *Job, n int) {
+	if w.handlers.of(job) != nil {
+		w.limits.taken += n
+	}
 }
 
 func (w *Worker) reach(why string) {

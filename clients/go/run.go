@@ -187,6 +187,11 @@ func (w *Worker) end(job *Job, result []byte, err error) *Job {
 		last.text = errorText(err)
 		w.logFailure(job, "err", err)
 	}
+	if last.action == release && w.paused != "" {
+		for j := job; j != nil; j = j.follower {
+			w.count(j, -1)
+		}
+	}
 	if last.action == nothing {
 		w.forget(job)
 	} else {

@@ -138,13 +138,14 @@ func TestTimeoutOfACommand(t *testing.T) {
 func TestCommandThatCannotBeStarted(t *testing.T) {
 	f := setUp(t, "")
 	id := f.enqueue("{}", "")
-	f.start("--", "./job")
+	worker := f.start("--max-jobs", "1", "--", "./job") // the released job must not count
 	f.awaitFile("log", "takes no jobs: the command ./job cannot be started")
 	f.write("job", "#!/no/such/interpreter\n")
 	f.awaitFile("log", "names the interpreter")
 	f.awaitOutcome(id, "ready 0")
 	f.write("job", "#!/bin/sh\n")
 	f.awaitOutcome(id, "completed 1")
+	f.equal("the end of the worker", worker.Wait(), nil)
 }
 
 func TestJobThatEndsItself(t *testing.T) {
