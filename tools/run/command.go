@@ -85,6 +85,8 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 		return nil, err
 	case err != nil:
 		return nil, p.cannotStart(err)
+	case end.Stopped: // many programs exit with 0 after SIGTERM, in the middle of their work
+		return nil, ctx.Err()
 	case end.Status.Signaled():
 		signal := end.Status.Signal()
 		return nil, errors.New(explained(fmt.Sprintf("signal %d (%v)", signal, signal), stderr.tail))
@@ -147,11 +149,11 @@ func runGuarded(ctx context.Context, args, env []string, input []byte,
 		defer ours[fd].Close()
 		defer theirs[fd].Close()
 	}
-	// In a group of its own, the guard gets neither Ctrl-C nor a signal for the worker's group.
+	// In a session of its own, the guard gets neither Ctrl-C nor a signal for the worker's group.
 	process := &exec.Cmd{
 		Path: ownProgram(), Args: append([]string{guardName}, args...), Env: env,
 		Stdin: theirs[0], Stdout: theirs[1], Stderr: theirs[2], ExtraFiles: theirs[3:],
-		SysProcAttr: &syscall.SysProcAttr{Setpgid: true},
+		SysProcAttr: &syscall.SysProcAttr{Setsid: true},
 	}
 	if err := process.Start(); err != nil {
 		return end, err
@@ -174,14 +176,16 @@ func runGuarded(ctx context.Context, args, env []string, input []byte,
 	case <-ended:
 	case <-ctx.Done():
 		_, _ = ours[lifelineFD].Write([]byte{0})
+		_ = process.Process.Signal(syscall.SIGCONT) // a stopped guard would keep the slot for ever
 		<-ended
+	}
+	if json.NewDecoder(ours[endingFD]).Decode(&end) != nil {
+		end.Status = syscall.WaitStatus(syscall.SIGKILL) // the guard has died, and the command with it
+		killSession(process.Process.Pid)
 	}
 	// A process that the guard may not kill can still hold the pipes.
 	_ = ours[syscall.Stdout].SetReadDeadline(time.Now().Add(2 * time.Second))
 	_ = ours[syscall.Stderr].SetReadDeadline(time.Now().Add(2 * time.Second))
 	readers.Wait()
-	if json.NewDecoder(ours[endingFD]).Decode(&end) != nil {
-		end.Status = syscall.WaitStatus(syscall.SIGKILL) // the guard has died, and the command with it
-	}
 	return end, nil
 }

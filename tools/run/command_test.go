@@ -105,9 +105,11 @@ func TestNoProcessOutlastsItsJob(t *testing.T) {
 		how, want := how, want
 		t.Run(how, func(t *testing.T) {
 			f := setUp(t, ", lease => '6 s'")
-			script := `trap 'echo TERM >signal' TERM; ` + family + `wait; wait; exit 1`
+			script := `trap 'echo TERM >signal' TERM; ` + family + `wait; exit 0`
 			if how == "exit" {
 				script = family
+			} else if how == "cancel" {
+				script = "kill -STOP $PPID; " + script
 			}
 			id := f.enqueueScript(script, "")
 			worker := f.start(append([]string{"--stop-after", "0"}, shell...)...)
@@ -126,6 +128,15 @@ func TestNoProcessOutlastsItsJob(t *testing.T) {
 			f.equal("survivors", f.survivors(), 0)
 		})
 	}
+}
+
+func TestGuardThatIsKilled(t *testing.T) {
+	f := setUp(t, "")
+	id := f.enqueueScript(`sleep 100 & echo $! >pid; kill -9 $PPID; wait`, "")
+	f.drain(shell...)
+	f.equal("outcome", outcome(id), "delayed 1 signal 9 (killed)")
+	status, _ := os.ReadFile("/proc/" + strings.TrimSpace(f.read("pid")) + "/status")
+	f.equal("the child has ended", len(status) == 0 || strings.Contains(string(status), "zombie"), true)
 }
 
 func TestTimeoutOfACommand(t *testing.T) {

@@ -30,6 +30,7 @@ const (
 // ending is what has become of a command.
 type ending struct {
 	StartError syscall.Errno
+	Stopped    bool // it was still running when the worker asked to stop it
 	Status     syscall.WaitStatus
 }
 
@@ -51,12 +52,11 @@ func guard(path string, args []string) {
 	}
 	stop, orphaned := watchLifeline()
 	status, childless := reap(pid)
-	ended := false
 	select {
 	case end.Status = <-status:
-		ended = true
 		waitFor(lingering, childless, orphaned)
 	case <-stop:
+		end.Stopped = true
 	}
 	if !isClosed(childless) && !isClosed(orphaned) {
 		signalAll(pid, syscall.SIGTERM)
@@ -67,7 +67,7 @@ func guard(path string, args []string) {
 		signalAll(pid, syscall.SIGKILL)
 		waitFor(10*time.Millisecond, childless, nil)
 	}
-	if !ended {
+	if end.Stopped {
 		end.Status = <-status
 	}
 }
@@ -112,10 +112,25 @@ func reap(command int) (status chan syscall.WaitStatus, childless chan struct{})
 // signalAll signals the process group of the command, and those children that have left it.
 func signalAll(group int, s syscall.Signal) {
 	_ = syscall.Kill(-group, s)
-	for _, child := range children() {
+	for _, child := range processesWith("PPid", os.Getpid()) {
 		if its, _ := syscall.Getpgid(child); its != group {
 			_ = syscall.Kill(child, s)
 		}
+	}
+}
+
+// killSession ends what a guard has left behind, because it was killed itself.
+func killSession(guard int) {
+	for try := 0; try < 100; try++ {
+		pids := processesWith("NSsid", guard)
+		if len(pids) == 0 {
+			return
+		}
+		for _, pid := range pids {
+			_ = syscall.Kill(pid, syscall.SIGKILL)
+			_, _ = syscall.Wait4(pid, nil, syscall.WNOHANG, nil) // in a container, this process can be init
+		}
+		time.Sleep(10 * time.Millisecond)
 	}
 }
 

@@ -18,13 +18,13 @@ func adoptOrphans() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }
 
-// children returns the ids of the processes whose parent this one is.
-func children() (pids []int) {
-	parent := []byte("\nPPid:\t" + strconv.Itoa(os.Getpid()) + "\n")
+// processesWith returns the ids of the processes that have this value in a field of their status.
+func processesWith(field string, value int) (pids []int) {
+	line := []byte("\n" + field + ":\t" + strconv.Itoa(value) + "\n")
 	entries, _ := os.ReadDir("/proc")
 	for _, entry := range entries {
 		if pid, err := strconv.Atoi(entry.Name()); err == nil {
-			if status, _ := os.ReadFile("/proc/" + entry.Name() + "/status"); bytes.Contains(status, parent) {
+			if status, _ := os.ReadFile("/proc/" + entry.Name() + "/status"); bytes.Contains(status, line) {
 				pids = append(pids, pid)
 			}
 		}

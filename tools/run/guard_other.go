@@ -17,4 +17,4 @@ func ownProgram() string {
 
 func adoptOrphans() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
-func children() []int { return nil }
+func processesWith(string, int) []int { return nil }
