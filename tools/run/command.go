@@ -87,6 +87,8 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 		return nil, p.cannotStart(err)
 	case end.Stopped: // many programs exit with 0 after SIGTERM, in the middle of their work
 		return nil, ctx.Err()
+	case end.Terminated:
+		return nil, terminated{errors.New("SIGTERM has interrupted the command")}
 	case end.Status.Signaled():
 		signal := end.Status.Signal()
 		return nil, errors.New(explained(fmt.Sprintf("signal %d (%v)", signal, signal), stderr.tail))

@@ -2,8 +2,12 @@ package main
 
 import (
 	"fmt"
+	"io"
+	"net/http"
 	"os"
+	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -31,6 +35,7 @@ func TestOutcomesOfCommands(t *testing.T) {
 		`exec >&- 2>&-; sleep 0.1; exit 4`:       `delayed 1 exit status 4`,
 		`echo no >&2; exit 65`:                   `dead 1 exit status 65: no`,
 		`printf 'a%9000s' | tr ' ' . >&2; false`: `delayed 1 exit status 1: ` + strings.Repeat(".", 2048),
+		`kill $$`:                                `delayed 1 signal 15 (terminated)`,
 		`kill -9 $$`:                             `delayed 1 signal 9 (killed)`,
 		`kill -9 $PPID; exec sleep 100`:          `delayed 1 signal 9 (killed)`,
 	} {
@@ -137,6 +142,31 @@ func TestGuardThatIsKilled(t *testing.T) {
 	f.equal("outcome", outcome(id), "delayed 1 signal 9 (killed)")
 	status, _ := os.ReadFile("/proc/" + strings.TrimSpace(f.read("pid")) + "/status")
 	f.equal("the child has ended", len(status) == 0 || strings.Contains(string(status), "zombie"), true)
+}
+
+func TestStopThatSignalsAllProcesses(t *testing.T) {
+	f := setUp(t, ", max_attempts => 1")
+	ids := []string{
+		f.enqueueScript(`echo $PPID $$ . >$JOBQ_JOB_ID; exec sleep 100`, ""),
+		f.enqueueScript(`trap 'exit 0' TERM; echo $PPID $$ . >$JOBQ_JOB_ID; sleep 100 & wait`, ""),
+	}
+	address := freeAddress("127.0.0.73")
+	worker := f.start(append([]string{"--jobs", "2", "--stop-after", "100", "--health", address}, shell...)...)
+	for _, id := range ids {
+		f.awaitFile(id, ".")
+	}
+	must(0, worker.Process.Signal(syscall.SIGTERM))
+	f.await(`"stopping":true`, func() string {
+		response := must(http.Get("http://" + address))
+		defer response.Body.Close()
+		return string(must(io.ReadAll(response.Body)))
+	})
+	for _, id := range ids {
+		for _, pid := range strings.Fields(f.read(id))[:2] { // the guard, and then the command
+			must(0, syscall.Kill(must(strconv.Atoi(pid)), syscall.SIGTERM))
+		}
+		f.awaitOutcome(id, "ready 0")
+	}
 }
 
 func TestTimeoutOfACommand(t *testing.T) {

@@ -31,6 +31,7 @@ const (
 type ending struct {
 	StartError syscall.Errno
 	Stopped    bool // it was still running when the worker asked to stop it
+	Terminated bool // the guard has got SIGTERM, as do all processes of a service that is stopped
 	Status     syscall.WaitStatus
 }
 
@@ -42,6 +43,8 @@ func guard(path string, args []string) {
 	syscall.CloseOnExec(endingFD)
 	// These signals must not end the guard. If it ignored them, the command would inherit that.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
+	term := make(chan os.Signal, 1)
+	signal.Notify(term, syscall.SIGTERM)
 
 	runtime.LockOSThread() // the signal at the death of a parent comes when this thread ends
 	pid, err := syscall.ForkExec(path, args,
@@ -54,6 +57,8 @@ func guard(path string, args []string) {
 	status, childless := reap(pid)
 	select {
 	case end.Status = <-status:
+		signal.Stop(term) // waits for a signal that is on its way to the channel
+		end.Terminated = len(term) > 0
 		waitFor(lingering, childless, orphaned)
 	case <-stop:
 		end.Stopped = true

@@ -14,6 +14,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -153,7 +154,13 @@ func (l logger) Info(message string, _ ...any)  { l.print("INFO", message) }
 func (l logger) Warn(message string, _ ...any)  { l.print("WARN", message) }
 func (l logger) Error(message string, _ ...any) { l.print("ERROR", message) }
 
-// print escapes control characters, so that no job can forge a line or steer a terminal.
+var (
+	logging sync.Mutex
+	written chan struct{} // closed when the last line has been written
+)
+
+// print escapes control characters, so that no job can forge a line or steer a terminal. While
+// standard error is blocked, it drops the lines, because the worker must go on renewing its leases.
 func (logger) print(level, message string) {
 	var line strings.Builder
 	for _, c := range message {
@@ -163,5 +170,11 @@ func (logger) print(level, message string) {
 			line.WriteString(strings.Trim(strconv.QuoteRune(c), "'"))
 		}
 	}
-	log.Println(level, line.String())
+	logging.Lock()
+	defer logging.Unlock()
+	if written == nil || isClosed(written) {
+		written = make(chan struct{})
+		go func(done chan struct{}) { defer close(done); log.Println(level, line.String()) }(written)
+		waitFor(time.Second, written, nil)
+	}
 }

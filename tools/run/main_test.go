@@ -6,6 +6,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -193,4 +194,16 @@ func TestScriptOfTheManual(t *testing.T) {
 	f.drain("--max-jobs", "1", "--poll", "--", "./count.sh")
 	f.equal("outcomes", []string{outcome(id), outcome(next)}, `[completed 1 {"words": 3} ready 0]`)
 	f.equal("log", query("SELECT line FROM jobq.job_log("+id+")"), `"attempt 1 of 25"`)
+}
+
+func TestLogThatNobodyReads(t *testing.T) {
+	f := setUp(t, "")
+	query("SELECT count(jobq.enqueue($1)) FROM generate_series(1, 100)", f.queue)
+	server := f.serve(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, strings.Repeat("x", 2000), 500) })
+	worker := f.command(f.queue, "--url", server.URL)
+	must(worker.StderrPipe())
+	must(0, worker.Start())
+	defer worker.Process.Kill()
+	f.await("100", func() string { return query("SELECT delayed FROM jobq.queues WHERE queue = $1", f.queue) })
+	f.stop(worker)
 }

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os"
 	"regexp"
 	"strconv"
 	"strings"
@@ -17,7 +18,10 @@ import (
 	"jobq"
 )
 
-const connectTimeout = 5 * time.Second // with the lookup of the address and the TLS handshake
+const (
+	connectTimeout = 5 * time.Second        // with the lookup of the address and the TLS handshake
+	probeTime      = 200 * time.Millisecond // for which the connection of a probe has to stay open
+)
 
 var (
 	headerLine = regexp.MustCompile("^([\\w!#$%&'*+.^`|~-]+):[ \t]*([^\\x00-\\x08\\x0a-\\x1f\\x7f]*)$")
@@ -92,19 +96,35 @@ func (e *endpoint) connect(ctx context.Context) (net.Conn, error) {
 	if err != nil {
 		return nil, e.unreachable(err)
 	}
-	return conn, nil
+	return connection{conn}, nil
+}
+
+// connection leaves its errors to Read. A target can answer and close before it has read the whole
+// request, and package http would drop that answer for the error of the write.
+type connection struct{ net.Conn }
+
+func (c connection) Write(p []byte) (int, error) {
+	_, _ = c.Conn.Write(p)
+	return len(p), nil
 }
 
 func (e *endpoint) unreachable(err error) error {
 	return away{fmt.Errorf("no connection to %s: %w", e.url.Host, err)}
 }
 
+// probe also reads, because a forwarded port, such as one of Docker, accepts each connection, and
+// then closes it if the application is away.
 func (e *endpoint) probe() error {
 	conn, err := e.connect(context.Background())
-	if err == nil {
-		conn.Close()
+	if err != nil {
+		return err
 	}
-	return err
+	defer conn.Close()
+	_ = conn.SetReadDeadline(time.Now().Add(probeTime))
+	if _, err := conn.Read(make([]byte, 1)); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
+		return e.unreachable(fmt.Errorf("it is closed at once: %w", err))
+	}
+	return nil
 }
 
 func (e *endpoint) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte, error) {
@@ -129,7 +149,7 @@ func (e *endpoint) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte
 	case lateRefusal.MatchString(err.Error()):
 		return nil, e.unreachable(err)
 	}
-	return nil, errors.New(explained("no answer from "+e.url.Host, first([]byte(err.Error()), maxExcerpt)))
+	return nil, unanswered{errors.New(explained("no answer from "+e.url.Host, first([]byte(err.Error()), maxExcerpt)))}
 }
 
 func (e *endpoint) headersOf(job *jobq.Job, facts []fact) http.Header {

@@ -176,9 +176,42 @@ func TestTargetThatIsAway(t *testing.T) {
 		}
 		f.await("200 false", health)
 		server.Close()
+		// A child that another test has just forked keeps the port open for a moment.
+		f.await("refused", func() string { return fmt.Sprint(net.Dial("tcp", address)) })
 	}
 	f.equal("beginnings", strings.Count(f.read("log"), "takes no jobs"), 2)
 	f.equal("ends", strings.Count(f.read("log"), "takes jobs again"), 2)
+}
+
+func TestForwardedPortWithoutItsTarget(t *testing.T) {
+	f := setUp(t, ", max_attempts => 1")
+	var gone atomic.Bool
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	server.Config.ConnState = func(conn net.Conn, _ http.ConnState) {
+		if gone.Load() {
+			conn.Close()
+		}
+	}
+	server.Start()
+	defer server.Close()
+	f.start("--jobs", "1", "--url", server.URL)
+	f.awaitOutcome(f.enqueue("{}", ""), "completed 1")
+	gone.Store(true)
+	last := query("SELECT max(jobq.enqueue($1, group_key => n::text)) FROM generate_series(1, 100) n", f.queue)
+	f.awaitFile("log", "takes no jobs")
+	gone.Store(false)
+	f.awaitOutcome(last, "completed 1")
+}
+
+func TestAnswerBeforeTheRequestIsRead(t *testing.T) {
+	f := setUp(t, "")
+	query("SELECT count(jobq.enqueue($1, to_jsonb(repeat('x', 250000)))) FROM generate_series(1, 100)", f.queue)
+	f.drain("--url", f.serve(func(w http.ResponseWriter, _ *http.Request) {
+		conn, _, _ := w.(http.Hijacker).Hijack()
+		defer conn.Close()
+		_, _ = io.WriteString(conn, "HTTP/1.1 204 No Content\r\n\r\n")
+	}).URL)
+	f.equal("failures", strings.Count(f.read("log"), "has failed"), 0)
 }
 
 func TestTLS(t *testing.T) {

@@ -24,7 +24,12 @@ type target interface {
 	probe() error
 }
 
-type away struct{ error }
+// The errors of a target for which the job may not be to blame.
+type (
+	away       struct{ error }
+	unanswered struct{ error } // the connection has broken, before or after the target got the job
+	terminated struct{ error } // another program has sent SIGTERM
+)
 
 // fact is something that a target learns about a job. The name is that of the HTTP header.
 type fact struct{ name, value string }
@@ -40,8 +45,17 @@ type runner struct {
 
 func (r *runner) handle(ctx context.Context, _ json.RawMessage, job *jobq.Job) (any, error) {
 	output, err := r.target.run(ctx, job, r.factsOf(job))
-	if errors.As(err, &away{}) {
+	switch {
+	case errors.As(err, &away{}):
 		r.pauseUntilBack(err)
+		return nil, jobq.Snooze(0, err.Error())
+	case errors.As(err, &unanswered{}):
+		// The attempt counts, because the job may have crashed the target. Further jobs are spared.
+		if reason := r.target.probe(); reason != nil {
+			r.pauseUntilBack(reason)
+		}
+	case errors.As(err, &terminated{}) && r.worker.Health().Stopping:
+		// To stop a service, systemd signals all of its processes.
 		return nil, jobq.Snooze(0, err.Error())
 	}
 	return resultOf(output), err
