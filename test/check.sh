@@ -70,7 +70,7 @@ workflows-soak  -      25     test       test/stress/run.sh --workflows
 reference-soak  -      240    test       test/reference/run.sh --seed random --faults --calls 200000
 model-soak      -      240    model      test/model/run.sh --soak
 fuzz-soak       -      25     test       test/fuzz/run.sh --seconds 600
-run             -      10     run        tools/run/test.sh
+run             more   10     run        tools/run/test.sh
 pauses          -      15     test       test/stress/run.sh --pauses
 faults          -      75     test       test/stress/run.sh --faults
 libraries-chaos -      60     libraries  test/conformance/libraries.sh --chaos

@@ -140,8 +140,26 @@ func TestGuardThatIsKilled(t *testing.T) {
 	id := f.enqueueScript(`sleep 100 & echo $! >pid; kill -9 $PPID; wait`, "")
 	f.drain(shell...)
 	f.equal("outcome", outcome(id), "delayed 1 signal 9 (killed)")
+	f.equal("the child has ended", f.childHasEnded(), true)
+}
+
+func TestGuardThatIsKilledWithItsWorker(t *testing.T) {
+	f := setUp(t, "")
+	f.enqueueScript(`sleep 100 & echo $! >pid; echo $PPID. >guard; wait`, "")
+	worker := f.start(shell...)
+	f.awaitFile("guard", ".")
+	guard := must(strconv.Atoi(strings.Trim(f.read("guard"), ".\n")))
+	f.await("020000", func() string { // O_ASYNC, so the guard is ready
+		return string(must(os.ReadFile(fmt.Sprint("/proc/", guard, "/fdinfo/100"))))
+	})
+	must(0, worker.Process.Signal(syscall.SIGSTOP))
+	must(0, syscall.Kill(guard, syscall.SIGKILL))
+	f.await("true", f.childHasEnded)
+}
+
+func (f *fixture) childHasEnded() string {
 	status, _ := os.ReadFile("/proc/" + strings.TrimSpace(f.read("pid")) + "/status")
-	f.equal("the child has ended", len(status) == 0 || strings.Contains(string(status), "zombie"), true)
+	return fmt.Sprint(len(status) == 0 || strings.Contains(string(status), "zombie"))
 }
 
 func TestStopThatSignalsAllProcesses(t *testing.T) {

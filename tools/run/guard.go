@@ -47,12 +47,14 @@ func guard(path string, args []string) {
 	signal.Notify(term, syscall.SIGTERM)
 
 	runtime.LockOSThread() // the signal at the death of a parent comes when this thread ends
+	takeAlong := prepareTakeAlong()
 	pid, err := syscall.ForkExec(path, args,
 		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: adoptOrphans()})
 	if err != nil {
 		errors.As(err, &end.StartError)
 		return
 	}
+	takeAlong(pid)
 	stop, orphaned := watchLifeline()
 	status, childless := reap(pid)
 	select {

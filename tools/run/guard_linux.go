@@ -18,6 +18,25 @@ func adoptOrphans() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }
 
+// prepareTakeAlong returns a function that has the kernel kill a process group when this process
+// ends. That is for a kill that hits both the worker and its guards. The group must be started in
+// between, so that it inherits one end of a pipe, whose other end only this process has.
+func prepareTakeAlong() func(group int) {
+	const unusedFD = 100 // scripts use the low ones
+	var ends [2]int
+	if syscall.Pipe2(ends[:], syscall.O_CLOEXEC) != nil || syscall.Dup3(ends[0], unusedFD, 0) != nil {
+		return func(int) {}
+	}
+	set := func(what, value int) {
+		_, _, _ = syscall.Syscall(syscall.SYS_FCNTL, unusedFD, uintptr(what), uintptr(value))
+	}
+	return func(group int) {
+		set(syscall.F_SETOWN, -group)
+		set(syscall.F_SETSIG, int(syscall.SIGKILL))
+		set(syscall.F_SETFL, syscall.O_ASYNC)
+	}
+}
+
 // processesWith returns the ids of the processes that have this value in a field of their status.
 func processesWith(field string, value int) (pids []int) {
 	line := []byte("\n" + field + ":\t" + strconv.Itoa(value) + "\n")

@@ -17,4 +17,6 @@ func ownProgram() string {
 
 func adoptOrphans() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
+func prepareTakeAlong() func(int) { return func(int) {} }
+
 func processesWith(string, int) []int { return nil }

@@ -26,7 +26,7 @@ const (
 var (
 	headerLine = regexp.MustCompile("^([\\w!#$%&'*+.^`|~-]+):[ \t]*([^\\x00-\\x08\\x0a-\\x1f\\x7f]*)$")
 	ownHeader  = regexp.MustCompile(`(?i)^(jobq-.*|webhook-.*|ce-(specversion|id|source|type)|` +
-		`content-length|transfer-encoding|connection)$`)
+		`accept-encoding|content-length|transfer-encoding|connection)$`)
 
 	// With TLS 1.3, a server refuses the client only after the client has finished its handshake.
 	lateRefusal = regexp.MustCompile(`remote error: tls: (bad certificate|certificate required)$`)
@@ -80,7 +80,6 @@ func newEndpoint(address string, headers []string, insecure bool) (*endpoint, er
 		// has got the job. With a new one for each job, a refusal is certain, and package http
 		// never repeats a request.
 		DisableKeepAlives:      true,
-		DisableCompression:     true,
 		MaxResponseHeaderBytes: 256 << 10,
 	}
 	return e, nil

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"compress/gzip"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/base64"
@@ -117,7 +118,7 @@ func TestWhatARequestHas(t *testing.T) {
 			"Jobq-Queue": f.queue, "Jobq-Attempt": "1", "Jobq-Max-Attempts": "25", "X-Key": "a, b",
 		}},
 		{`, headers => jsonb_build_object('traceparent', '00-1', 'k', repeat('é', 2000))`, map[string]string{
-			"Jobq-Name": "", "Ce-Type": "jobq.job", "Jobq-Headers": "", "Traceparent": "00-1", "Accept-Encoding": "",
+			"Jobq-Name": "", "Ce-Type": "jobq.job", "Jobq-Headers": "", "Traceparent": "00-1",
 			"Ce-Specversion": "1.0", "Ce-Source": "/jobq/" + f.queue, "Content-Type": "application/json",
 		}},
 	} {
@@ -130,6 +131,20 @@ func TestWhatARequestHas(t *testing.T) {
 			f.equal(name, r.Header.Get(name), want)
 		}
 	}
+}
+
+func TestPageThatIsCompressed(t *testing.T) {
+	f := setUp(t, "")
+	server := f.serve(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/html")
+		w.Header().Set("Content-Encoding", "gzip")
+		page := gzip.NewWriter(w)
+		defer page.Close()
+		must(io.WriteString(page, "<form>"))
+	})
+	id := f.enqueue("{}", "")
+	f.drain("--url", server.URL)
+	f.equal("outcome", outcome(id), "delayed 1 HTTP 200 OK, but the answer is an HTML page: <form>")
 }
 
 func TestEndlessAnswer(t *testing.T) {
