@@ -89,6 +89,29 @@ taken_port()
 		comes_back
 }
 
+# The shell has the variables of a server that runs, and must not keep them.
+failed_env()
+{
+	eval "$(dev env)"
+	! eval "$(dev env --port $((PGPORT + 1)))" &&
+		[[ $PGHOST == *.invalid && $DATABASE_URL == *.invalid:* && $JDBC_DATABASE_URL == *.invalid:* ]]
+}
+
+env_twice()
+{
+	sh -ec 'eval "$1"; once=$PATH; eval "$1"; [ "$PATH" = "$once" ]; command -v jobq-run' - "$(dev env)"
+}
+
+password_is_no_command()
+{
+	local password variables hostile="\$(exit)'; exit 1; '"
+	password=$(<"$dir/password")
+	echo "$hostile" >"$dir/password"
+	variables=$(dev env)
+	echo "$password" >"$dir/password"
+	[ "$(eval "$variables" && echo "$PGPASSWORD")" = "$hostile" ]
+}
+
 killed_server()
 {
 	local pid
@@ -162,6 +185,15 @@ run_with_signal()
 	[ "$status" = "$2" ] && if [ "$1" = KILL ]; then becomes nothing_is_left; else nothing_is_left; fi
 }
 
+# The last step of "When the checkout changes" in the manual, which lets the jobs run again.
+takes_data_along()
+{
+	eval "$(dev env)"
+	pg_dump -f "$JOBQ_TMP/app.sql" &&
+		tools/jobq-dev run sh -c 'psql -Xq -1 -v ON_ERROR_STOP=1 -f "$1" -c "SELECT jobq.adopt()" &&
+			[ "$(psql -XAtc "$2")" = 1 ]' - "$JOBQ_TMP/app.sql" "SELECT count(*) FROM jobq.dequeue('q')"
+}
+
 changed_checkout()
 {
 	dev stop && sed -i 's/Marks databases as tests/Changed/' src/base/guc.c && dev start &&
@@ -226,6 +258,9 @@ check 'the URL works, and can create databases' url_works
 check 'other users cannot get in' keeps_others_out
 check 'stop and start keep the URL and the jobs' eval 'dev stop && comes_back'
 check 'a taken port' taken_port
+check 'a failed env leads to no server' failed_env
+check 'env twice, in sh' env_twice
+check 'the file of the password cannot run a command' password_is_no_command
 check 'a killed server' killed_server
 check 'a stale pid file' stale_pid_file
 check 'data of other SQL' other_data src/sql/tables.sql '1a -- changed' 'another build of jobq'
@@ -243,6 +278,7 @@ elif [ -z "${PG_CONFIG:-}" ]; then
 	check 'a missing package' missing_package
 fi
 if [ "$1" = all ]; then
+	check 'a dump takes the data to a new server' takes_data_along
 	check 'a changed checkout is built again' changed_checkout
 	check 'the URL works in the libraries' libraries
 	check 'the examples of the manual' types doc/dev-server.md 'A server that stays' 'A server for one command'
