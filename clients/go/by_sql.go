@@ -46,11 +46,17 @@ func (c *connection) hasEndedBySQL(job *Job) bool {
 	c.w.mu.Unlock()
 	switch state {
 	case "":
-		return sure
+		return sure && c.hasQueue(job.Queue) // a forced drop_queue deletes running jobs
 	case "ready", "delayed":
 		return sure && attempt < job.Attempt
 	case "active", "completed":
 		return sure && attempt == job.Attempt
 	}
 	return false
+}
+
+func (c *connection) hasQueue(name string) (found bool) {
+	err := c.rows(5*time.Second, "SELECT FROM jobq.queues WHERE queue = $1", []arg{text(name)},
+		func([][]byte) { found = true })
+	return err == nil && found
 }

@@ -29,6 +29,7 @@ type program struct {
 
 	// A file can be found and still not start, as a script without its interpreter. Only a job
 	// can show that, so the probe believes the last start until the file changes, or for a while.
+	// That is short, because the file itself may only have been missing for a moment.
 	mu          sync.Mutex
 	brokenFile  os.FileInfo
 	brokenUntil time.Time
@@ -81,14 +82,14 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 		err = p.cannotStart(fmt.Errorf("%w (check its first line, which names the interpreter)", err))
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.brokenFile, p.brokenUntil, p.brokenBy = file, time.Now().Add(30*time.Second), err
+		p.brokenFile, p.brokenUntil, p.brokenBy = file, time.Now().Add(5*time.Second), err
 		return nil, err
 	case err != nil:
 		return nil, p.cannotStart(err)
 	case end.Stopped: // many programs exit with 0 after SIGTERM, in the middle of their work
 		return nil, ctx.Err()
 	case end.Terminated:
-		return nil, terminated{errors.New("SIGTERM has interrupted the command")}
+		return nil, terminated{errors.New("a signal has interrupted the command")}
 	case end.Status.Signaled():
 		signal := end.Status.Signal()
 		return nil, errors.New(explained(fmt.Sprintf("signal %d (%v)", signal, signal), stderr.tail))
@@ -135,6 +136,9 @@ func logLines(job *jobq.Job, r io.Reader) {
 	}
 }
 
+// starting lets one guard start at a time. Near a limit of processes, several would all fail.
+var starting sync.Mutex
+
 // runGuarded starts a guard with these arguments, and returns when the command has ended and its
 // output has been read. An error means that the command has not started.
 func runGuarded(ctx context.Context, args, env []string, input []byte,
@@ -157,11 +161,17 @@ func runGuarded(ctx context.Context, args, env []string, input []byte,
 		Stdin: theirs[0], Stdout: theirs[1], Stderr: theirs[2], ExtraFiles: theirs[3:],
 		SysProcAttr: &syscall.SysProcAttr{Setsid: true},
 	}
-	if err := process.Start(); err != nil {
-		return end, err
-	}
+	starting.Lock()
+	err = process.Start()
 	for _, file := range theirs {
 		file.Close()
+	}
+	_, notReady := ours[endingFD].Read(make([]byte, 1))
+	starting.Unlock()
+	if err != nil {
+		return end, err
+	} else if notReady != nil {
+		return end, fmt.Errorf("its guard has ended, perhaps at a limit of processes: %v", process.Wait())
 	}
 	go func() {
 		_, _ = ours[syscall.Stdin].Write(input) // a command need not read its input
@@ -172,8 +182,13 @@ func runGuarded(ctx context.Context, args, env []string, input []byte,
 	go func() { defer readers.Done(); readStdout(ours[syscall.Stdout]) }()
 	go func() { defer readers.Done(); readStderr(ours[syscall.Stderr]) }()
 
+	var report []byte
 	ended := make(chan struct{})
-	go func() { defer close(ended); _ = process.Wait() }()
+	go func() {
+		defer close(ended)
+		report, _ = io.ReadAll(ours[endingFD]) // unlike Wait, this needs no thread while the job runs
+		_ = process.Wait()
+	}()
 	select {
 	case <-ended:
 	case <-ctx.Done():
@@ -181,7 +196,7 @@ func runGuarded(ctx context.Context, args, env []string, input []byte,
 		_ = process.Process.Signal(syscall.SIGCONT) // a stopped guard would keep the slot for ever
 		<-ended
 	}
-	if json.NewDecoder(ours[endingFD]).Decode(&end) != nil {
+	if json.Unmarshal(report, &end) != nil {
 		end.Status = syscall.WaitStatus(syscall.SIGKILL) // the guard has died, and the command with it
 		killSession(process.Process.Pid)
 	}

@@ -244,3 +244,19 @@ func TestLostLeaseEndsTheCommand(t *testing.T) {
 	f.awaitFile("log", "has lost its lease")
 	f.await("0", f.survivors)
 }
+
+func TestDroppedQueueEndsTheCommand(t *testing.T) {
+	f := setUp(t, ", lease => '6 s'")
+	f.enqueueScript(family+"wait", "")
+	f.start(shell...)
+	f.awaitFile("pids", ".")
+	query("jobq.drop_queue($1, force => true)", f.queue)
+	f.await("0", f.survivors)
+}
+
+func TestInterruptedCommandCompletesNothing(t *testing.T) {
+	f := setUp(t, "")
+	id := f.enqueueScript(`kill -INT $PPID; sleep 1`, "")
+	f.drain(shell...)
+	f.equal("outcome", outcome(id), "delayed 1 a signal has interrupted the command")
+}

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -23,7 +24,7 @@ const (
 // The files of a guard, after the three that it passes on to the command.
 const (
 	lifelineFD = 3 + iota // a byte asks to stop the command, and the end means that the worker is dead
-	endingFD              // gets the ending as JSON
+	endingFD              // gets a space before the command starts, and then the ending as JSON
 	guardFiles
 )
 
@@ -31,23 +32,26 @@ const (
 type ending struct {
 	StartError syscall.Errno
 	Stopped    bool // it was still running when the worker asked to stop it
-	Terminated bool // the guard has got SIGTERM, as do all processes of a service that is stopped
+	Terminated bool // the guard has got a signal, as do all processes of a service that is stopped
 	Status     syscall.WaitStatus
 }
 
 // guard runs the program at path, and returns when it and its descendants have ended.
 func guard(path string, args []string) {
 	var end ending
-	defer func() { _ = json.NewEncoder(os.NewFile(endingFD, "ending")).Encode(end) }()
+	report := os.NewFile(endingFD, "ending")
+	defer func() { _ = json.NewEncoder(report).Encode(end) }()
 	syscall.CloseOnExec(lifelineFD)
 	syscall.CloseOnExec(endingFD)
 	// These signals must not end the guard. If it ignored them, the command would inherit that.
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
 	term := make(chan os.Signal, 1)
-	signal.Notify(term, syscall.SIGTERM)
+	signal.Notify(term, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
 
 	runtime.LockOSThread() // the signal at the death of a parent comes when this thread ends
+	runtime.GOMAXPROCS(1)
+	reserveThreads(4)
 	takeAlong := prepareTakeAlong()
+	_, _ = report.WriteString(" ")
 	pid, err := syscall.ForkExec(path, args,
 		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: adoptOrphans()})
 	if err != nil {
@@ -139,6 +143,22 @@ func killSession(guard int) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
+}
+
+// reserveThreads leaves n idle threads to the runtime. Go ends a program that cannot get a thread,
+// and with a full process table, that must happen before a job has begun or not at all.
+func reserveThreads(n int) {
+	var locked sync.WaitGroup
+	locked.Add(n)
+	for i := 0; i < n; i++ {
+		go func() {
+			runtime.LockOSThread()
+			defer runtime.UnlockOSThread()
+			locked.Done()
+			locked.Wait()
+		}()
+	}
+	locked.Wait()
 }
 
 // waitFor returns when one of the channels is closed, or the time is over.

@@ -12,9 +12,11 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/signal"
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -127,6 +129,14 @@ func parse(args []string) (s settings, err error) {
 // work runs jobs until a signal or a limit ends the worker.
 func work(s settings) error {
 	worker := jobq.NewWorker(os.Getenv("DATABASE_URL"), s.queues, s.options...)
+	// A closed standard error must not end the worker. A command would inherit signal.Ignore.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+	if !signal.Ignored(syscall.SIGHUP) { // as it is after nohup
+		hangUp := make(chan os.Signal, 1)
+		signal.Notify(hangUp, syscall.SIGHUP)
+		go func() { <-hangUp; worker.Stop() }()
+	}
+	reserveThreads(8)
 	r := &runner{worker: worker, target: s.target}
 	for queue := range s.queues {
 		jobq.Handle(worker, jobq.Define[json.RawMessage]("*", queue), r.handle)

@@ -5,10 +5,13 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -206,4 +209,31 @@ func TestLogThatNobodyReads(t *testing.T) {
 	defer worker.Process.Kill()
 	f.await("100", func() string { return query("SELECT delayed FROM jobq.queues WHERE queue = $1", f.queue) })
 	f.stop(worker)
+}
+
+func TestClosedLogAndHangUp(t *testing.T) {
+	f := setUp(t, "")
+	ids := []string{f.enqueue("1", ""), f.enqueue("2", "")}
+	worker := f.command(f.queue, "--", "false")
+	must(worker.StderrPipe()).Close()
+	must(0, worker.Start())
+	defer worker.Process.Kill()
+	for _, id := range ids {
+		f.awaitOutcome(id, "delayed 1")
+	}
+	if !signal.Ignored(syscall.SIGHUP) {
+		must(0, worker.Process.Signal(syscall.SIGHUP))
+		f.equal("the end of the worker", worker.Wait(), nil)
+	}
+}
+
+func TestPortThatClosesBeforeTheRequest(t *testing.T) {
+	e := must(newEndpoint("http://h", nil, false))
+	e.dial = func(context.Context, string, string) (net.Conn, error) {
+		ours, theirs := net.Pipe()
+		return ours, theirs.Close()
+	}
+	if _, err := e.client.Post("http://h", "", nil); !errors.As(err, &away{}) {
+		t.Errorf("got %v, want an away", err)
+	}
 }

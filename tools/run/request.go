@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"crypto/tls"
@@ -13,6 +14,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"jobq"
@@ -21,6 +23,7 @@ import (
 const (
 	connectTimeout = 5 * time.Second        // with the lookup of the address and the TLS handshake
 	probeTime      = 200 * time.Millisecond // for which the connection of a probe has to stay open
+	checkTime      = 50 * time.Millisecond  // the same for a job, after a second without an answer
 )
 
 var (
@@ -40,6 +43,8 @@ type endpoint struct {
 	secrets secrets
 	dial    func(ctx context.Context, network, address string) (net.Conn, error)
 	client  http.Client
+
+	answered atomic.Int64 // the time of the last answer, in Unix milliseconds
 }
 
 func newEndpoint(address string, headers []string, insecure bool) (*endpoint, error) {
@@ -72,7 +77,12 @@ func newEndpoint(address string, headers []string, insecure bool) (*endpoint, er
 		config := &tls.Config{ClientSessionCache: tls.NewLRUClientSessionCache(0)}
 		e.dial = (&tls.Dialer{NetDialer: dialer, Config: config}).DialContext
 	}
-	connect := func(ctx context.Context, _, _ string) (net.Conn, error) { return e.connect(ctx) }
+	connect := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		if time.Since(time.UnixMilli(e.answered.Load())) < time.Second {
+			return e.connect(ctx, 0)
+		}
+		return e.connect(ctx, checkTime)
+	}
 	e.client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	e.client.Transport = &http.Transport{ // without a proxy, whatever the environment says
 		DialContext: connect, DialTLSContext: connect,
@@ -85,8 +95,10 @@ func newEndpoint(address string, headers []string, insecure bool) (*endpoint, er
 	return e, nil
 }
 
-// connect makes a connection, with its TLS handshake. Each error is an away.
-func (e *endpoint) connect(ctx context.Context) (net.Conn, error) {
+// connect makes a connection, with its TLS handshake. Each error is an away. The connection has to
+// stay open for a time, because a forwarded port, such as one of Docker, accepts each connection,
+// and then closes it if the application is away.
+func (e *endpoint) connect(ctx context.Context, stayOpen time.Duration) (net.Conn, error) {
 	port := e.url.Port()
 	if port == "" {
 		port = map[string]string{"http": "80", "https": "443"}[e.url.Scheme]
@@ -95,12 +107,24 @@ func (e *endpoint) connect(ctx context.Context) (net.Conn, error) {
 	if err != nil {
 		return nil, e.unreachable(err)
 	}
-	return connection{conn}, nil
+	reader := bufio.NewReader(conn)
+	_ = conn.SetReadDeadline(time.Now().Add(stayOpen))
+	if _, err := reader.Peek(1); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
+		conn.Close()
+		return nil, e.unreachable(fmt.Errorf("it is closed at once: %w", err))
+	}
+	_ = conn.SetReadDeadline(time.Time{})
+	return connection{conn, reader}, nil
 }
 
 // connection leaves its errors to Read. A target can answer and close before it has read the whole
 // request, and package http would drop that answer for the error of the write.
-type connection struct{ net.Conn }
+type connection struct {
+	net.Conn
+	reader *bufio.Reader
+}
+
+func (c connection) Read(p []byte) (int, error) { return c.reader.Read(p) }
 
 func (c connection) Write(p []byte) (int, error) {
 	_, _ = c.Conn.Write(p)
@@ -111,19 +135,12 @@ func (e *endpoint) unreachable(err error) error {
 	return away{fmt.Errorf("no connection to %s: %w", e.url.Host, err)}
 }
 
-// probe also reads, because a forwarded port, such as one of Docker, accepts each connection, and
-// then closes it if the application is away.
 func (e *endpoint) probe() error {
-	conn, err := e.connect(context.Background())
-	if err != nil {
-		return err
+	conn, err := e.connect(context.Background(), probeTime)
+	if err == nil {
+		conn.Close()
 	}
-	defer conn.Close()
-	_ = conn.SetReadDeadline(time.Now().Add(probeTime))
-	if _, err := conn.Read(make([]byte, 1)); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
-		return e.unreachable(fmt.Errorf("it is closed at once: %w", err))
-	}
-	return nil
+	return err
 }
 
 func (e *endpoint) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte, error) {
@@ -138,6 +155,7 @@ func (e *endpoint) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte
 	response, err := e.client.Do(request)
 	if err == nil {
 		defer response.Body.Close()
+		e.answered.Store(time.Now().UnixMilli())
 		return readAnswer(response)
 	}
 	switch err = errors.Unwrap(err); { // the outer error has the URL

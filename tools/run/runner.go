@@ -28,7 +28,7 @@ type target interface {
 type (
 	away       struct{ error }
 	unanswered struct{ error } // the connection has broken, before or after the target got the job
-	terminated struct{ error } // another program has sent SIGTERM
+	terminated struct{ error } // another program has sent SIGTERM, SIGINT or SIGHUP
 )
 
 // fact is something that a target learns about a job. The name is that of the HTTP header.
