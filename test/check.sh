@@ -74,7 +74,7 @@ run             more   10     run        tools/run/test.sh
 pauses          -      15     test       test/stress/run.sh --pauses
 faults          -      75     test       test/stress/run.sh --faults
 libraries-chaos -      60     libraries  test/conformance/libraries.sh --chaos
-spring          -      20     spring     test/recipes/spring/run.sh
+spring          -      25     spring     test/recipes/spring/run.sh
 packager        -      20     test       test/lib/installcheck.sh packager
 patroni         -      10     patroni    test/lib/installcheck.sh tap test/patroni/failover_move.pl
 run-targets     -      20     targets    test/run/run.sh

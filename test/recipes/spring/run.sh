@@ -106,7 +106,7 @@ block "$page" 2 >"$app/Jobq.java"
 block "$page" 3 >"$app/JobqWorker.java"
 { cat "$here/Shop.java" && block "$page" 4; } >"$app/Shop.java"
 javac -J-XX:TieredStopAtLevel=1 -Xlint:all,-path,-classfile -Werror -parameters -proc:none \
-	-cp "$jars/*" -d "$app/classes" "$app"/*.java || exit 1
+	-cp "$jars/*" -d "$app/classes" "$app"/*.java "$here/Setups.java" || exit 1
 
 # JDBC needs TCP, where only the application's role gets in.
 jobq_start fsync=off
@@ -120,7 +120,7 @@ printf '%s\n' "listen_addresses = '127.0.0.1'" "port = $port" >>"$JOBQ_DATA/post
 export PGPORT=$port PGUSER=shop PGDATABASE=shop
 jobq_restart
 jobq_sql "CREATE EXTENSION jobq; $(block "$page" 1)
-	SELECT jobq.create_queue('graveyard');
+	SELECT jobq.create_queue('graveyard'), jobq.create_queue('setups');
 	SELECT jobq.alter_queue('bookings', lease => '5 s', dead_letter_queue => 'graveyard');
 	CREATE TABLE account (id bigint PRIMARY KEY CHECK (id > 0));
 	CREATE TABLE account_amounts (account_id bigint REFERENCES account, place int, amounts int);
@@ -201,6 +201,17 @@ rm "$app/hold-1"
 check 'SIGTERM interrupts no job' ends "$job" "state = 'completed' AND attempt = 1" 40 1
 timeout 60 tail --pid="$pid" -s 0.1 -f /dev/null && pid=
 result $? 'the application then ends'
+
+timeout 120 java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "$app/classes:$jars/*" \
+	-Dspring.datasource.{url="jdbc:postgresql://127.0.0.1:$PGPORT/shop",username=shop} \
+	-Dspring.datasource.{password="$password",hikari.auto-commit=false} \
+	com.example.shop.Setups >>"$app/log" 2>&1
+for line in 'list: runs' {empty,test}': rests' {Asynchronous,Separate,Isolated}': A handler runs' \
+	{manager,listener,afterCommit}': The transaction has ended' 'beforeCommit: accepted'; do
+	check "without JPA, $line" grep -aq "^$line" "$app/log"
+done
+check 'each enqueue that was accepted has left a job' is_true \
+	"SELECT array_agg(name) = '{beforeCommit}' FROM jobq.jobs WHERE queue = 'setups'"
 check 'jobq.verify() finds nothing' is_true 'SELECT count(*) = 0 FROM jobq.verify()'
 
 [ "$failed" = 0 ] || grep -av '^	' "$app/log" | tail -40
