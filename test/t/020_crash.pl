@@ -124,7 +124,8 @@ my $lost = 0;
 for my $round (1 .. 20)
 {
 	last if $round > 3 && $lost; # on a slow machine, the WAL can reach the disk first
-	my $id = sql(q{SELECT jobq.enqueue('async')});
+	# With checksums, the first use of the catalog after a crash can write WAL. That commit waits for the disk.
+	sql(q{SELECT job_id, token FROM jobq.dequeue('async'); SELECT jobq.enqueue('async')});
 	my ($got, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('async')});
 	cmp_ok($token, '>', $highest_token, "round $round: the token is new");
 	$highest_token = $token;
