@@ -613,8 +613,8 @@ installation_is_adopted(void)
 	is_mixed = false;
 	if (adopted && read_identity(TABLE_ORIGIN, &origin, NULL))
 	{
-		adopted = memcmp(&identity, &origin, sizeof(origin)) == 0;
 		is_mixed = memcmp(&(pg_uuid_t){0}, &origin, sizeof(origin)) == 0;
+		adopted = !is_mixed && memcmp(&identity, &origin, sizeof(origin)) == 0;
 	}
 	else if (adopted)
 	{

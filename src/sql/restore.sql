@@ -41,6 +41,21 @@ CREATE TRIGGER restore AFTER INSERT ON jobq_internal.announced_queue
 	FOR EACH ROW EXECUTE FUNCTION jobq_internal.queue_announced();
 ALTER TABLE jobq_internal.announced_queue ENABLE ALWAYS TRIGGER restore;
 
+-- A publication of all tables also sends the identity of the original. With it, a subscriber could
+-- take itself for the original, and run the same jobs.
+CREATE FUNCTION jobq_internal.skip_row() RETURNS trigger
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+	RETURN NULL;
+END
+$$;
+COMMENT ON FUNCTION jobq_internal.skip_row IS
+'Internal: the trigger that keeps logical replication from copying the identity of a database.';
+CREATE TRIGGER restore BEFORE INSERT ON jobq_internal.identity FOR EACH ROW
+	WHEN (pg_replication_origin_session_is_setup()) EXECUTE FUNCTION jobq_internal.skip_row();
+ALTER TABLE jobq_internal.identity ENABLE ALWAYS TRIGGER restore;
+
 -- The C code decides by these values, uses them as positions in arrays, or copies them into
 -- buffers. The tables of the history have their constraint in tables.sql.
 ALTER TABLE jobq_internal.queue ADD CONSTRAINT well_formed CHECK (
