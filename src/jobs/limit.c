@@ -187,7 +187,7 @@ reserve_within_concurrency(QueueInfo *queue, int wanted)
 	int64 mine;
 	int64 own = xact_active(queue, &mine);
 	int64 capacity = queue->concurrency;
-	Reservation reservation;
+	Reservation reservation = {0};
 	LimitUse use;
 
 	if (queue->slot == NULL)

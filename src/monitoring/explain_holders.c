@@ -138,6 +138,7 @@ add_hung(Holders *holders, const QueueInfo *queue, uint64 row, bool stalled)
 	ReasonList *list = &holders->list;
 	Reason *problem;
 
+	Assert(known < list->n);
 	if (known >= 0)
 	{
 		if (list->reasons[known].job_id != 0)
