@@ -452,6 +452,8 @@ subtest 'a group that cannot continue stops no other' => sub {
 		is(sql(q{SELECT count(*) FROM jobq_internal.lease}), '2', "$how: the bad ones stay");
 		my @errors = grep { /ERROR:/ } split /\n/, slurp_file($node->logfile, $offset);
 		cmp_ok(scalar(@errors), '<=', 20, "$how: without an error loop");
+		# jobq never uses the id of a group again. The deleted row would hide the new one if that got an earlier place in the table.
+		sql('VACUUM FULL jobq_internal.job_group');
 		sql(q{INSERT INTO jobq_internal.job_group SELECT * FROM lost; DROP TABLE lost; DELETE FROM jobq_internal.dead_letter WHERE reason = 'rejected'});
 		advance_clock('15 min'); # the scheduler skips them for a while
 		becomes(q{SELECT count(*) = 4 FROM jobq.groups WHERE queue = 'bad' AND state = 'blocked'}, "$how: and continue once they can");
