@@ -9,7 +9,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 
 jobq_start fsync=off max_connections=200
 # One test restarts the server.
-export -f as_pg jobq_restart jobq_stop jobq_up jobq_die
+export -f as_pg jobq_restart jobq_stop jobq_up jobq_launch jobq_die
 export JOBQ_BIN JOBQ_DATA JOBQ_TMP JOBQ_OS_USER
 
 run_pytest "$celery_python" test/celery "$@"
