@@ -8,6 +8,7 @@ import signal
 from unittest import mock
 
 import jobq
+from asgiref.sync import sync_to_async
 from django.core.management import call_command
 from django.db import connection
 from django.db.backends.signals import connection_created
@@ -22,6 +23,16 @@ from shop.test_tasks import reloaded, run_command, with_options
 
 NO_TENANT = [[], "en-us", "America/Chicago"]
 PID = "SELECT pg_backend_pid()"
+STATE = (
+    "SELECT pg_backend_pid(), current_user, current_setting('search_path'),"
+    " current_setting('TimeZone'), to_regclass('pg_temp.t'),"
+    " (SELECT count(*) FROM pg_prepared_statements),"
+    " (SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid() AND objid = 7)"
+)
+CHANGE = (
+    "SELECT pg_advisory_lock(7); CREATE TEMP TABLE t (); PREPARE p AS SELECT;"
+    " SET search_path = acme; SET TimeZone = 'Asia/Tokyo'; SET ROLE support"
+)
 
 
 def work(*options):
@@ -69,7 +80,7 @@ class Context(TransactionTestCase):
         def switch(name):
             found.append([find_tenant.call(), query.call("SHOW search_path")])
             enter_tenant.call(name)
-            query.call(f"SET search_path = {name}; SELECT 1")
+            query.call(f"SELECT 1; SET search_path = {name}")
 
         found = []
         with database(CONN_MAX_AGE=600):
@@ -104,16 +115,6 @@ class Persistent(TransactionTestCase):
         self.enterContext(database(CONN_MAX_AGE=600))
 
     def test_a_connection_is_kept_without_its_state_until_the_end(self):
-        state = (
-            "SELECT pg_backend_pid(), current_user, current_setting('search_path'),"
-            " current_setting('TimeZone'), to_regclass('pg_temp.t'),"
-            " (SELECT count(*) FROM pg_prepared_statements),"
-            " (SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid() AND objid = 7)"
-        )
-        change = (
-            "SELECT pg_advisory_lock(7); CREATE TEMP TABLE t (); PREPARE p AS SELECT;"
-            " SET search_path = acme; SET TimeZone = 'Asia/Tokyo'; SET ROLE support"
-        )
         opened = []
 
         def note(connection, **details):
@@ -122,7 +123,7 @@ class Persistent(TransactionTestCase):
         connection.ensure_connection()
         connection_created.connect(note)
         self.addCleanup(connection_created.disconnect, note)
-        before, changed, after = answers(state, change, state)
+        before, changed, after = answers(STATE, CHANGE, STATE)
         self.assertIsNotNone(changed)
         self.assertEqual(before, after)
         self.assertEqual([one.closed for one in opened[:3]], [True] * 3)
@@ -181,3 +182,53 @@ class Pool(TransactionTestCase):
         work()
         self.assertTrue(connection.pool.closed)
         self.assertEqual(reloaded(result).return_value, [1])
+
+
+class SessionOfPool(TransactionTestCase):
+    def setUp(self):
+        # A reset leads to this time zone, so Django has to set its own again.
+        options = {"pool": {"min_size": 1, "max_size": 1}, "options": "-c TimeZone=Europe/Oslo"}
+        self.enterContext(database(OPTIONS=options))
+
+    def run_jobs(self, function, *payloads):
+        job = jobq.job(queue="plain")(function)
+        job.enqueue_many(connection, payloads)
+        connection.close()
+        url = url_of("default")
+        jobq.Worker(url, jobs=[job], queues={"plain": 1}, max_jobs=len(payloads)).run()
+
+    def test_it_is_reset_wherever_it_comes_from(self):
+        def change():
+            query.call(CHANGE)
+            connection.close()
+
+        def job(how):
+            found.append(query.call(STATE))
+            if how == "leaves it":
+                query.call(CHANGE)
+            elif how == "closes it":
+                change()
+            else:
+                connection.close()
+                _threads.start(change).result()
+
+        found = [query.call(STATE)]
+        query.call("SELECT 1; SET search_path = before_the_worker")
+        self.run_jobs(job, "leaves it", "closes it", "in a thread", "the last")
+        self.assertEqual(found, found[:1] * 5)
+
+    def test_the_same_for_async_def(self):
+        async def job(sql):
+            found.append(await sync_to_async(query.call)(sql))
+
+        found = []
+        self.run_jobs(job, STATE, CHANGE, STATE)
+        self.assertEqual(found[0], found[2])
+
+    def test_one_that_is_in_use_is_replaced(self):
+        def job(sql):
+            pids.add(query.call(f"{PID}; {sql}"))
+
+        pids = set()
+        self.run_jobs(job, "BEGIN", "DECLARE c CURSOR WITH HOLD FOR SELECT", "")
+        self.assertEqual(len(pids), 3)

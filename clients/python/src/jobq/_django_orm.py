@@ -1,8 +1,8 @@
 """Gives each job its own connections of Django, whether it is a task of Django or not.
 
 Applications keep the tenant on Django's wrappers of connections, and in the sessions of the
-database. A job has a new thread, and so new wrappers. A persistent connection goes from job to job
-without its wrapper, and its session is reset on the way.
+database. A job has a new thread, and so new wrappers. A connection that is persistent or in a pool
+goes from job to job without its wrapper, and its session is reset on the way.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ import math
 import sys
 import threading
 import time
+import weakref
 from collections.abc import AsyncIterator, Callable
 from typing import Any, NamedTuple, TypeVar
 
@@ -66,6 +67,8 @@ async def own_thread() -> AsyncIterator[None]:
 
     async with ThreadSensitiveContext():
         try:
+            if _new_pools():
+                await sync_to_async(_let_pools_reset)()
             yield
         finally:
             await sync_to_async(close)()
@@ -88,6 +91,67 @@ def with_connections_of_caller(function: Callable[[], T]) -> T:
     return _threads.start(call).result()
 
 
+def _reset(db: psycopg.Connection[Any], isolation_level: psycopg.IsolationLevel | None) -> bool:
+    """Makes a session like a new one. Returns False if it cannot be used again."""
+    if db.info.transaction_status != TransactionStatus.IDLE:
+        return False
+    # If psycopg prepares statements by itself, it relies on them.
+    sql = _RESET + ("; DEALLOCATE ALL" if db.prepare_threshold is None else "")
+    try:
+        db.autocommit = True
+        db.isolation_level, db.read_only, db.deferrable = isolation_level, None, None
+        return not db.execute(sql, prepare=False).fetchall()[0][0]
+    except psycopg.Error:
+        return False
+
+
+_resetting_pools: weakref.WeakSet[Any] = weakref.WeakSet()
+_pools_lock = threading.Lock()
+
+
+def _new_pools() -> list[Any]:
+    """Returns those pools of Django that do not reset their sessions yet."""
+    from django.db import connections
+
+    pools = []
+    for alias, settings in list(connections.settings.items()):
+        with contextlib.suppress(Exception):  # a job that uses this database gets the error
+            if settings["OPTIONS"].get("pool") and connections[alias].vendor == "postgresql":
+                pools.append(connections[alias].pool)
+    return [pool for pool in pools if pool not in _resetting_pools]
+
+
+def _let_pools_reset() -> None:
+    """Makes each pool of Django reset its sessions when they come back, and its idle ones now.
+
+    The end of a job is too late for that. A job can close its connection earlier, it can start
+    threads that have their own, and requests in this process use the same pool.
+    """
+    for pool in _new_pools():
+        with _pools_lock:
+            if pool in _resetting_pools:
+                continue
+            pool.putconn = functools.partial(_put_back, pool.putconn, pool)
+            with contextlib.suppress(psycopg.Error):  # after the timeout, none is idle
+                for _ in range(pool.get_stats()["pool_available"]):  # they come out in turns
+                    pool.putconn(pool.getconn(timeout=1))
+            _resetting_pools.add(pool)
+
+
+def _put_back(putconn: Callable[[Any], None], pool: Any, db: psycopg.Connection[Any]) -> None:
+    """Returns a connection to its pool. If it cannot be reset, the pool will replace it."""
+    like_new = False
+    try:
+        with contextlib.suppress(Exception):
+            if _reset(db, None):
+                pool._configure(db)  # Django sets its time zone
+                like_new = True
+    finally:
+        if not like_new:
+            db.close()
+        putconn(db)
+
+
 class _Session(NamedTuple):
     """A persistent connection to PostgreSQL."""
 
@@ -95,20 +159,6 @@ class _Session(NamedTuple):
     parameters: dict[str, Any]  # they can depend on the tenant
     ends_at: float  # on the monotonic clock
     isolation_level: psycopg.IsolationLevel | None
-
-    def reset(self) -> bool:
-        """Makes the session like a new one. Returns False if it cannot be used again."""
-        db = self.connection
-        if db.info.transaction_status != TransactionStatus.IDLE:
-            return False
-        # If psycopg prepares statements by itself, it relies on them.
-        sql = _RESET + ("; DEALLOCATE ALL" if db.prepare_threshold is None else "")
-        try:
-            db.autocommit = True
-            db.isolation_level, db.read_only, db.deferrable = self.isolation_level, None, None
-            return not db.execute(sql, prepare=False).fetchall()[0][0]
-        except psycopg.Error:
-            return False
 
     def answers(self) -> bool:
         with contextlib.suppress(psycopg.Error):
@@ -142,6 +192,7 @@ class Sessions:
             return function(*arguments)
         from django.db import connections
 
+        _let_pools_reset()
         used: dict[str, _Session] = {}
         for alias in list(connections):
             with contextlib.suppress(Exception):  # a job that uses this database gets the error
@@ -192,7 +243,8 @@ class Sessions:
 
         The reset cannot wait for the next job, because others may wait for an advisory lock.
         """
-        if wrapper.connection is not session.connection or not session.reset():
+        db = session.connection
+        if wrapper.connection is not db or not _reset(db, session.isolation_level):
             return
         with self._lock:
             if not self._closed:
