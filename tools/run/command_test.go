@@ -212,7 +212,11 @@ func TestJobThatEndsItself(t *testing.T) {
 	call := func(function, more string) string {
 		return `psql -XAtqc "SELECT jobq.` + function + `($JOBQ_JOB_ID, $JOBQ_TOKEN` + more + `)" >/dev/null; `
 	}
-	suspend, linger := call("suspend", ", 'w'"), "sleep 3; " // until after a heartbeat
+	suspend := call("suspend", ", 'w'")
+	// A second job runs as long as the first, and its lease shows when heartbeats have passed.
+	const witness = `until [ -s pid ] && ! kill -0 $(cat pid) 2>/dev/null; do sleep 0.02; done`
+	const linger = `lease() { psql -XAtc "SELECT lease_expires_at FROM jobq.job($witness)"; }; ` +
+		`for _ in 1 2; do old=$(lease); while [ "$(lease)" = "$old" ]; do sleep 0.2; done; done; `
 	for name, c := range map[string]struct{ settings, script, want string }{
 		"completed":  {"", call("complete", ", '7'") + linger, "completed 1 7"},
 		"fails":      {"", call("complete", ", '7'") + "trap 'exit 1' 0; ", "completed 1 7"},
@@ -224,8 +228,9 @@ func TestJobThatEndsItself(t *testing.T) {
 		c := c
 		t.Run(name, func(t *testing.T) {
 			f := setUp(t, ", lease => '6 s'"+c.settings)
-			id := f.enqueueScript(c.script+"echo yes >ended", "")
-			f.drain(append([]string{"--max-jobs", "1"}, shell...)...)
+			start := "echo $$ >pid; witness=" + f.enqueueScript(witness, "") + "; "
+			id := f.enqueueScript(start+c.script+"echo yes >ended", "")
+			f.drain(append([]string{"--jobs", "2", "--max-jobs", "2"}, shell...)...)
 			f.equal("the command has ended", f.read("ended"), "yes\n")
 			f.equal("warnings", strings.Count(f.read("log"), "WARN"), 0)
 			if c.want != "" {
@@ -256,7 +261,7 @@ func TestDroppedQueueEndsTheCommand(t *testing.T) {
 
 func TestInterruptedCommandCompletesNothing(t *testing.T) {
 	f := setUp(t, "")
-	id := f.enqueueScript(`kill -INT $PPID; sleep 1`, "")
+	id := f.enqueueScript(`kill -INT $PPID`, "")
 	f.drain(shell...)
 	f.equal("outcome", outcome(id), "delayed 1 a signal has interrupted the command")
 }
