@@ -145,6 +145,12 @@ other_files()
 		refuses 'has other files' dev start --dir "$JOBQ_TMP/other" && [ "$(ls -A "$JOBQ_TMP/other")" = data ]
 }
 
+foreign_link()
+{
+	ln -s "$JOBQ_TMP/chosen" "$JOBQ_TMP/link" && chown -h nobody "$JOBQ_TMP/link" &&
+		refuses 'is a link of nobody' dev start --dir "$JOBQ_TMP/link/server" && [ ! -e "$JOBQ_TMP/chosen" ]
+}
+
 missing_package()
 {
 	mkdir "$JOBQ_TMP/bin" && ln -s /usr/bin/* "$JOBQ_TMP/bin" && rm "$JOBQ_TMP/bin/make" &&
@@ -274,6 +280,7 @@ check 'run passes SIGINT' run_with_signal INT 9
 check 'run leaves nothing after SIGKILL' run_with_signal KILL 137
 if [ "$(id -u)" = 0 ]; then
 	check "a directory that the server cannot reach" refuses 'cannot reach' dev start --dir "$PWD/server"
+	check 'a link of another user' foreign_link
 elif [ -z "${PG_CONFIG:-}" ]; then
 	check 'a missing package' missing_package
 fi
