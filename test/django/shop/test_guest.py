@@ -8,6 +8,7 @@ import signal
 from unittest import mock
 
 import jobq
+import psycopg
 from asgiref.sync import sync_to_async
 from django.core.management import call_command
 from django.db import connection
@@ -186,12 +187,25 @@ class Pool(TransactionTestCase):
 
 class SessionOfPool(TransactionTestCase):
     def setUp(self):
-        # A reset leads to this time zone, so Django has to set its own again.
-        options = {"pool": {"min_size": 1, "max_size": 1}, "options": "-c TimeZone=Europe/Oslo"}
-        self.enterContext(database(OPTIONS=options))
+        class Tuned(psycopg.Connection):
+            @classmethod
+            def connect(cls, *arguments, **options):
+                db = super().connect(*arguments, **options)
+                db.execute("SET search_path = public, tuned")
+                return db
 
-    def run_jobs(self, function, *payloads):
-        job = jobq.job(queue="plain")(function)
+        options = {
+            "pool": {"min_size": 1, "max_size": 1, "connection_class": Tuned},
+            "options": "-c TimeZone=Europe/Oslo",  # so Django has to set its own after a reset
+            "prepare_threshold": 5,
+        }
+        self.enterContext(database(OPTIONS=options))
+        # The worker is the first one of its process.
+        connection_created.disconnect(_django_orm._let_pool_reset)
+        _django_orm._pools_reset.clear()
+
+    def run_jobs(self, function, *payloads, **options):
+        job = jobq.job(queue="plain", **options)(function)
         job.enqueue_many(connection, payloads)
         connection.close()
         url = url_of("default")
@@ -225,10 +239,20 @@ class SessionOfPool(TransactionTestCase):
         self.run_jobs(job, STATE, CHANGE, STATE)
         self.assertEqual(found[0], found[2])
 
+    def test_the_same_in_a_pool_that_a_job_has_made(self):
+        def job(sql):
+            if sql == CHANGE:
+                connection.close_pool()
+            found.append(query.call(sql)[1:])
+
+        found = []
+        self.run_jobs(job, STATE, CHANGE, STATE)
+        self.assertEqual(found[0], found[2])
+
     def test_one_that_is_in_use_is_replaced(self):
         def job(sql):
             pids.add(query.call(f"{PID}; {sql}"))
 
         pids = set()
-        self.run_jobs(job, "BEGIN", "DECLARE c CURSOR WITH HOLD FOR SELECT", "")
-        self.assertEqual(len(pids), 3)
+        self.run_jobs(job, "BEGIN", "DECLARE c CURSOR WITH HOLD FOR SELECT", "LISTEN a", "")
+        self.assertEqual(len(pids), 4)

@@ -97,7 +97,9 @@ class Chunk:
                     answer = await _many.call(self.many, payloads, jobs)
             else:
                 answer = await _in_thread(lambda: _many.call(self.many, payloads, jobs))
-                answer = await answer if inspect.isawaitable(answer) else answer
+                if inspect.isawaitable(answer):
+                    async with _django_orm.own_thread():
+                        answer = await answer
         except BaseException as error:
             answer = [error] * len(joined)
         outcomes = answer if isinstance(answer, list | tuple) else ()
@@ -119,6 +121,7 @@ async def _in_thread(function: Callable[[], Any]) -> Any:
 
     def call() -> tuple[Any, BaseException | None]:
         try:
+            _django_orm.let_pools_reset()
             return function(), None
         except BaseException as error:
             return None, error

@@ -7,6 +7,7 @@ goes from job to job without its wrapper, and its session is reset on the way.
 
 from __future__ import annotations
 
+import asyncio
 import collections
 import contextlib
 import functools
@@ -14,7 +15,6 @@ import math
 import sys
 import threading
 import time
-import weakref
 from collections.abc import AsyncIterator, Callable
 from typing import Any, NamedTuple, TypeVar
 
@@ -25,12 +25,14 @@ from . import _threads
 
 T = TypeVar("T")
 
-# This does what DISCARD ALL does, but keeps the cached plans, and only looks for open cursors. The
-# garbage collector closes a forgotten cursor at any time, and would disturb another job with that.
+# This does what DISCARD ALL does, but keeps the cached plans, and only looks for what also has state
+# in the client. The garbage collector closes a forgotten cursor at any time, and would disturb
+# another job with that. Notifications can have arrived already.
 _RESET = (
-    "SELECT EXISTS (SELECT FROM pg_catalog.pg_cursors), pg_catalog.pg_advisory_unlock_all();"
-    " RESET SESSION AUTHORIZATION; RESET ROLE; RESET ALL; UNLISTEN *; DISCARD TEMP;"
-    " DISCARD SEQUENCES"
+    "SELECT EXISTS (SELECT FROM pg_catalog.pg_cursors)"
+    " OR EXISTS (SELECT FROM pg_catalog.pg_listening_channels()),"
+    " pg_catalog.pg_advisory_unlock_all(); RESET SESSION AUTHORIZATION; RESET ROLE; RESET ALL;"
+    " DISCARD TEMP; DISCARD SEQUENCES; DEALLOCATE ALL"
 )
 
 
@@ -48,6 +50,7 @@ def close() -> None:
     if in_use():
         from django.db import connections
 
+        let_pools_reset()  # the job itself may have set up Django
         for wrapper in connections.all(initialized_only=True):
             with contextlib.suppress(Exception):  # the outcome of the job does not depend on it
                 wrapper.close()
@@ -67,11 +70,11 @@ async def own_thread() -> AsyncIterator[None]:
 
     async with ThreadSensitiveContext():
         try:
-            if _new_pools():
-                await sync_to_async(_let_pools_reset)()
+            if not _pools_reset.is_set():
+                await sync_to_async(let_pools_reset)()
             yield
         finally:
-            await sync_to_async(close)()
+            await asyncio.shield(sync_to_async(close)())  # it can wait behind a slow query
 
 
 def with_connections_of_caller(function: Callable[[], T]) -> T:
@@ -95,61 +98,86 @@ def _reset(db: psycopg.Connection[Any], isolation_level: psycopg.IsolationLevel 
     """Makes a session like a new one. Returns False if it cannot be used again."""
     if db.info.transaction_status != TransactionStatus.IDLE:
         return False
-    # If psycopg prepares statements by itself, it relies on them.
-    sql = _RESET + ("; DEALLOCATE ALL" if db.prepare_threshold is None else "")
     try:
         db.autocommit = True
         db.isolation_level, db.read_only, db.deferrable = isolation_level, None, None
-        return not db.execute(sql, prepare=False).fetchall()[0][0]
+        if db.prepare_threshold is not None:
+            with db.transaction(force_rollback=True):
+                pass  # after a rollback, psycopg forgets the statements that it has prepared
+        return not db.execute(_RESET, prepare=False).fetchall()[0][0]
     except psycopg.Error:
         return False
 
 
-_resetting_pools: weakref.WeakSet[Any] = weakref.WeakSet()
-_pools_lock = threading.Lock()
-
-
-def _new_pools() -> list[Any]:
-    """Returns those pools of Django that do not reset their sessions yet."""
-    from django.db import connections
-
-    pools = []
-    for alias, settings in list(connections.settings.items()):
-        with contextlib.suppress(Exception):  # a job that uses this database gets the error
-            if settings["OPTIONS"].get("pool") and connections[alias].vendor == "postgresql":
-                pools.append(connections[alias].pool)
-    return [pool for pool in pools if pool not in _resetting_pools]
-
-
-def _let_pools_reset() -> None:
-    """Makes each pool of Django reset its sessions when they come back, and its idle ones now.
+class _ResettingPutconn:
+    """Replaces the method `putconn` of a pool, so that each session is reset when it comes back.
 
     The end of a job is too late for that. A job can close its connection earlier, it can start
     threads that have their own, and requests in this process use the same pool.
     """
-    for pool in _new_pools():
-        with _pools_lock:
-            if pool in _resetting_pools:
-                continue
-            pool.putconn = functools.partial(_put_back, pool.putconn, pool)
-            with contextlib.suppress(psycopg.Error):  # after the timeout, none is idle
-                for _ in range(pool.get_stats()["pool_available"]):  # they come out in turns
-                    pool.putconn(pool.getconn(timeout=1))
-            _resetting_pools.add(pool)
+
+    def __init__(self, pool: Any) -> None:
+        self._pool, self._putconn = pool, pool.putconn
+
+    def __call__(self, db: psycopg.Connection[Any]) -> None:
+        like_new = False
+        try:
+            with contextlib.suppress(Exception):
+                if _reset(db, None):
+                    for setting in self._settings_of_class:
+                        db.execute("SELECT pg_catalog.set_config(%s, %s, false)", setting)
+                    self._pool._configure(db)  # Django sets its time zone
+                    like_new = True
+        finally:
+            if not like_new:
+                db.pgconn.finish()  # the pool replaces it. Its close() could lead here again
+            self._putconn(db)
+
+    @functools.cached_property
+    def _settings_of_class(self) -> list[Any]:
+        """The names and values that the pool's `connection_class` sets in a new session."""
+        pool = self._pool
+        if pool.connection_class is psycopg.Connection:
+            return []
+        with pool.connection_class.connect(pool.conninfo, **pool.kwargs) as db:
+            return list(
+                db.execute(
+                    "SELECT name, setting FROM pg_catalog.pg_settings WHERE source = 'session'"
+                    " UNION ALL SELECT 'role', pg_catalog.current_setting('role')"
+                )
+            )
 
 
-def _put_back(putconn: Callable[[Any], None], pool: Any, db: psycopg.Connection[Any]) -> None:
-    """Returns a connection to its pool. If it cannot be reset, the pool will replace it."""
-    like_new = False
-    try:
-        with contextlib.suppress(Exception):
-            if _reset(db, None):
-                pool._configure(db)  # Django sets its time zone
-                like_new = True
-    finally:
-        if not like_new:
-            db.close()
-        putconn(db)
+_pools_lock = threading.Lock()
+_pools_reset = threading.Event()
+
+
+def let_pools_reset() -> None:
+    """Makes the pools of Django reset their sessions from now on, and the idle ones at once."""
+    if _pools_reset.is_set() or not in_use():
+        return
+    from django.db import connections
+    from django.db.backends.signals import connection_created
+
+    with _pools_lock:
+        if _pools_reset.is_set():
+            return
+        connection_created.connect(_let_pool_reset)  # for the pools that come later
+        for alias in list(connections):
+            # A job that uses this database gets its errors. After the timeout, no session is idle.
+            with contextlib.suppress(Exception):
+                if pool := _let_pool_reset(connections[alias]):
+                    for _ in range(pool.get_stats()["pool_available"]):  # they come out in turns
+                        pool.putconn(pool.getconn(timeout=1))
+        _pools_reset.set()
+
+
+def _let_pool_reset(connection: Any, **_details: Any) -> Any:
+    """Returns the pool of a wrapper, or None."""
+    pool = getattr(connection, "pool", None) if connection.vendor == "postgresql" else None
+    if pool is not None and not isinstance(pool.putconn, _ResettingPutconn):
+        pool.putconn = _ResettingPutconn(pool)
+    return pool
 
 
 class _Session(NamedTuple):
@@ -192,7 +220,7 @@ class Sessions:
             return function(*arguments)
         from django.db import connections
 
-        _let_pools_reset()
+        let_pools_reset()
         used: dict[str, _Session] = {}
         for alias in list(connections):
             with contextlib.suppress(Exception):  # a job that uses this database gets the error

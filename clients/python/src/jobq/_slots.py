@@ -240,6 +240,8 @@ class Slots:
                 continues, used = Context().run(self._sessions.run, self._perform, run), True
             else:
                 continues, used = Context().run(self._perform, run), has_locals() > 0
+                if used:
+                    _django_orm.close()  # the job can have been the first to use Django
             run = self._end(run, continues)
             if run is not None and (used or run.definition.is_async):
                 self._begin([run])
