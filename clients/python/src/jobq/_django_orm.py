@@ -25,9 +25,9 @@ from . import _threads
 
 T = TypeVar("T")
 
-# This does what DISCARD ALL does, but keeps the cached plans, and only looks for what also has state
-# in the client. The garbage collector closes a forgotten cursor at any time, and would disturb
-# another job with that. Notifications can have arrived already.
+# This does what DISCARD ALL does, but keeps the cached plans, and only looks for what also has
+# state in the client. The garbage collector closes a forgotten cursor at any time, and would
+# disturb another job with that. Notifications can have arrived already.
 _RESET = (
     "SELECT EXISTS (SELECT FROM pg_catalog.pg_cursors)"
     " OR EXISTS (SELECT FROM pg_catalog.pg_listening_channels()),"
