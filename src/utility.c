@@ -134,6 +134,8 @@ process_utility(PlannedStmt *planned, const char *sql, bool read_only_tree,
 		role_commands_follow(planned->utilityStmt);
 	if (OidIsValid(copied) && completion && completion->nprocessed > 0)
 		adopt_note_copy(copied);
+	if (tag == T_CreateSubscriptionStmt || tag == T_AlterSubscriptionStmt)
+		adopt_note_subscription();
 	/* The files of the database are gone, so not even a rollback brings it back. */
 	if (OidIsValid(dropped))
 		shmem_db_free(dropped);

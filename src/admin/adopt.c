@@ -8,6 +8,9 @@
  * again, or end if cancel() was called for them, and no attempt is counted. The old tokens are
  * worthless in the copy, because its own tokens are of a new generation.
  *
+ * A logical subscriber is a copy that still changes. Like a standby, it refuses all changes of its
+ * own, because the original would not know of them.
+ *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
@@ -142,7 +145,8 @@ raise_numbers(void)
 			   " (SELECT max(token) FROM jobq_internal.failure), (SELECT max(token)"
 			   " FROM jobq_internal.dead_letter), (SELECT max(token)"
 			   " FROM jobq_internal.resource_fence), (SELECT max(token)"
-			   " FROM jobq_internal.history), 0)",
+			   " FROM jobq_internal.history),"
+			   " (SELECT max(generation) << 40 FROM jobq_internal.origin), 0)",
 		.result = SPI_OK_SELECT};
 	static SpiStatement queue_ids = {.sql = "SELECT setval('jobq_internal.queue_id_seq', m.id) FROM"
 											" (SELECT greatest((SELECT max(id)"
@@ -169,11 +173,11 @@ raise_numbers(void)
 }
 
 /*
- * Gives this database a new identity, and makes it the origin of its jobs. The old rows may have
- * come with the copy.
+ * Gives this database a new identity. The old rows may have come with the copy. db_oid: InvalidOid
+ * marks a subscriber.
  */
 static void
-write_identity(void)
+write_identity(Oid db_oid)
 {
 	static SpiStatement forget = {.sql = "DELETE FROM jobq_internal.identity",
 								  .result = SPI_OK_DELETE};
@@ -182,6 +186,21 @@ write_identity(void)
 								.result = SPI_OK_INSERT,
 								.nargs = 1,
 								.argtypes = {OIDOID}};
+	Datum db = ObjectIdGetDatum(db_oid);
+
+	(void) spi_run_alone(&forget, NULL, NULL);
+	/* The trigger of the table takes such a session for a worker of logical replication. */
+	if (spi_run_alone(&make, &db, NULL) == 0)
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("a session with a replication origin cannot do this for jobq"),
+						errhint("Call pg_replication_origin_session_reset() first.")));
+	installation_settings_changed();
+}
+
+/* Makes this database the origin of its jobs. */
+static void
+write_origin(void)
+{
 	static SpiStatement clear = {.sql = "DELETE FROM jobq_internal.origin",
 								 .result = SPI_OK_DELETE};
 	static SpiStatement note = {
@@ -189,15 +208,34 @@ write_identity(void)
 			   " FROM jobq_internal.identity) INSERT INTO jobq_internal.origin SELECT id"
 			   " FROM jobq_internal.identity",
 		.result = SPI_OK_INSERT};
-	Datum db = ObjectIdGetDatum(MyDatabaseId);
-	SpiScope scope;
 
-	spi_begin(&scope);
-	spi_run(&forget, NULL, NULL);
-	spi_run(&make, &db, NULL);
-	spi_run(&clear, NULL, NULL);
-	spi_run(&note, NULL, NULL);
-	spi_end(&scope);
+	(void) spi_run_alone(&clear, NULL, NULL);
+	(void) spi_run_alone(&note, NULL, NULL);
+	token_publish_generation(installation_db());
+}
+
+/* Returns true if a subscription writes to tables of jobq, other than the outbox. */
+static bool
+has_subscription(void)
+{
+	static SpiStatement look = {
+		.sql = "SELECT FROM pg_subscription_rel r JOIN pg_class c ON c.oid = r.srrelid"
+			   " WHERE c.relnamespace = 'jobq_internal'::regnamespace LIMIT 1",
+		.result = SPI_OK_SELECT};
+
+	return spi_run_alone(&look, NULL, NULL) > 0;
+}
+
+/* Called when a subscription was created or changed. Marks this database if it is a subscriber. */
+void
+adopt_note_subscription(void)
+{
+	if (!installation_is_complete() || installation_is_subscriber() || !has_subscription())
+		return;
+	write_identity(InvalidOid);
+	ereport(WARNING,
+			(errmsg("jobq is read-only in this database, because it is a logical subscriber"),
+			 errhint("To run the jobs here, drop the subscription and call jobq.adopt().")));
 }
 
 /*
@@ -248,9 +286,10 @@ report_unconfirmed(void)
 void
 adopt_note_copy(Oid relid)
 {
-	static SpiStatement mark = {.sql = "INSERT INTO jobq_internal.origin SELECT id"
-									   " FROM jobq_internal.identity"
-									   " WHERE ARRAY[id] = ARRAY(TABLE jobq_internal.origin)",
+	static SpiStatement mark = {.sql =
+									"INSERT INTO jobq_internal.origin SELECT id"
+									" FROM jobq_internal.identity"
+									" WHERE ARRAY[id] = ARRAY(SELECT id FROM jobq_internal.origin)",
 								.result = SPI_OK_INSERT};
 
 	if (extension_has_member(RelationRelationId, relid) && installation_is_complete() &&
@@ -274,21 +313,25 @@ jobq_queue_announced(PG_FUNCTION_ARGS)
  * them. Only does the latter if the database is not a copy, or was adopted before.
  *
  * Errors: 42501 if the current user is neither a superuser nor the owner of the database; 55000 if
- * the queues are not those of the original.
+ * the queues are not those of the original, or if a subscription still writes to them.
  */
 PG_FUNCTION_INFO_V1(jobq_adopt);
 Datum
 jobq_adopt(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("adopt", CALL_WRITES);
 	SpiScope scope;
 
+	(void) call_check("adopt", CALL_ADOPTS);
 	if (!privileges_has_all())
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("permission denied to adopt the jobs of this database"),
 						errhint("Only a superuser or the owner of the database can do this.")));
 
 	LockRelationOid(installation_table_oid(TABLE_ORIGIN), ShareRowExclusiveLock);
+	if (has_subscription())
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("a subscription still writes to the tables of jobq"),
+						errhint("Let it catch up, and drop it.")));
 	check_queues();
 	if (!installation_has_row(TABLE_QUEUE, 0))
 		ereport(
@@ -296,7 +339,10 @@ jobq_adopt(PG_FUNCTION_ARGS)
 			(errmsg("this database has no queues"),
 			 errhint(
 				 "If you have restored a dump that has some, look at the errors of the restore.")));
-	xact_call_begin(db);
+	/* Replication has changed the tables without shared memory, so that begins as after a start. */
+	if (installation_is_subscriber())
+		shmem_db_free(MyDatabaseId);
+	xact_call_begin(installation_db());
 	if (!installation_is_adopted())
 	{
 		raise_numbers();
@@ -305,12 +351,12 @@ jobq_adopt(PG_FUNCTION_ARGS)
 		forget_lost_leases();
 		/* With --no-owner, a restore gives all functions to its user. */
 		code_unconfirm("changes_role");
-		write_identity();
+		write_identity(MyDatabaseId);
+		write_origin();
 		spi_begin(&scope);
 		schema_usage_grant(NULL); /* pg_restore --no-privileges has left it out */
 		report_unconfirmed();
 		spi_end(&scope);
-		installation_settings_changed();
 		xact_register_database(installation_extension_oid(false));
 	}
 	tell_scheduler(TASK_RECOUNT_JOBS, DT_NOBEGIN);

@@ -5,5 +5,6 @@
 #include "jobq.h"
 
 extern void adopt_note_copy(Oid relid);
+extern void adopt_note_subscription(void);
 
 #endif

@@ -94,6 +94,7 @@ static const char *const sequence_names[NUM_SEQUENCES] = {
 static bool installation_stale = true;
 static bool adopted = false;
 static bool is_clone = false;      /* the identity was made for another database */
+static bool is_subscriber = false; /* the identity was made for no database */
 static bool is_mixed = false;      /* jobq_internal.origin has several rows */
 static uint32 adopted_changes = 0; /* installation_changes when `adopted` was determined */
 static Oid extension_oid = InvalidOid;
@@ -477,7 +478,8 @@ installation_db(void)
  *
  * Raises 25006 if the transaction is read-only or on a standby, and 0A000 for the isolation level.
  * Raises 55000 if the library was not preloaded, if the extension does not exist or has another
- * version, if jobq.enabled is off, if the database was not adopted, or if it is not a test.
+ * version, if jobq.enabled is off, if the database was not adopted, if it is not a test, or if the
+ * function would write in a logical subscriber.
  */
 DbSlot *
 call_check(const char *function_name, CallNeeds needs)
@@ -529,6 +531,12 @@ call_check(const char *function_name, CallNeeds needs)
 			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 			 errmsg("this database is a copy and must not run the jobs of the original database"),
 			 errhint("Run SELECT jobq.adopt() if this database should run them.")));
+	if ((needs & CALL_ADOPTS) == NEEDS_WRITES && installation_is_subscriber())
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("cannot execute %s() in a logical subscriber", function_name),
+				 errdetail("The change could conflict with those of the original database."),
+				 errhint("To use jobq here, drop the subscription and run SELECT jobq.adopt().")));
 	return installation_db();
 }
 
@@ -610,8 +618,11 @@ installation_is_adopted(void)
 		return adopted && (!is_clone || jobq_test);
 	adopted = read_identity(TABLE_IDENTITY, &identity, &db_oid);
 	is_clone = db_oid != MyDatabaseId;
+	is_subscriber = adopted && !OidIsValid(db_oid);
 	is_mixed = false;
-	if (adopted && read_identity(TABLE_ORIGIN, &origin, NULL))
+	if (is_subscriber)
+		adopted = false;
+	else if (adopted && read_identity(TABLE_ORIGIN, &origin, NULL))
 	{
 		is_mixed = memcmp(&(pg_uuid_t){0}, &origin, sizeof(origin)) == 0;
 		adopted = !is_mixed && memcmp(&identity, &origin, sizeof(origin)) == 0;
@@ -627,6 +638,13 @@ installation_is_adopted(void)
 	}
 	adopted_changes = changes;
 	return adopted && (!is_clone || jobq_test);
+}
+
+/* Returns true from the moment a subscription has tables of jobq, until adopt() is called. */
+bool
+installation_is_subscriber(void)
+{
+	return !installation_is_adopted() && is_subscriber;
 }
 
 /* Returns true if a dump was restored after this database had had queues, until it is adopted. */

@@ -62,15 +62,17 @@ typedef enum JobqSequence
 } JobqSequence;
 
 /* What an SQL function can require from its transaction and its database. */
-#define NEEDS_WRITES 0x01  /* the transaction is not read-only, parallel or on a standby */
-#define NEEDS_ADOPTED 0x02 /* the database is not a copy, or was adopted */
-#define NEEDS_TAKES 0x04   /* jobq.enabled is on, and the isolation level READ COMMITTED */
-#define NEEDS_TEST 0x08    /* jobq.test is on */
+#define NEEDS_WRITES 0x01    /* the transaction is not read-only, parallel or on a standby */
+#define NEEDS_ADOPTED 0x02   /* the database is not a copy, or was adopted */
+#define NEEDS_TAKES 0x04     /* jobq.enabled is on, and the isolation level READ COMMITTED */
+#define NEEDS_TEST 0x08      /* jobq.test is on */
+#define ENDS_SUBSCRIBER 0x10 /* the function may write in a logical subscriber */
 
 typedef enum CallNeeds
 {
 	CALL_READS = 0,
 	CALL_WRITES = NEEDS_WRITES,
+	CALL_ADOPTS = NEEDS_WRITES | ENDS_SUBSCRIBER,
 	CALL_TESTS = NEEDS_WRITES | NEEDS_TEST,
 	CALL_USES_TOKEN = NEEDS_WRITES | NEEDS_ADOPTED,
 	CALL_WAITS = NEEDS_ADOPTED | NEEDS_TAKES,
@@ -101,6 +103,7 @@ extern Oid installation_index_oid(JobqTable table, int n);
 extern Oid installation_sequence_oid(JobqSequence sequence);
 extern bool installation_has_row(JobqTable table, int32 queue_id);
 extern bool installation_is_adopted(void);
+extern bool installation_is_subscriber(void);
 extern bool installation_is_complete(void);
 extern bool installation_is_mixed(void);
 extern bool installation_is_old(void);

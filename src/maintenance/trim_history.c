@@ -25,6 +25,7 @@
 #include "cache/installation.h"
 #include "cache/spi.h"
 #include "maintenance/task.h"
+#include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
 #define TRIM_PAUSE (60 * USECS_PER_SEC) /* the shortest time between two passes */
@@ -273,6 +274,8 @@ trim_rates(void)
  *   leaves them all.
  * - Jobs of other databases that have become jobs here. Until then, their rows are needed if the
  *   other database sends them again, and to find the jobs that others name with after.
+ *
+ * This also runs first after each start or promotion, so it publishes the generation of tokens.
  */
 static void
 trim_daily(DbSlot *db)
@@ -303,6 +306,8 @@ trim_daily(DbSlot *db)
 		stage = STAGE_DEAD;
 		return;
 	}
+	if (lock_to_delete(TABLE_ORIGIN))
+		token_publish_generation(db);
 	if (lock_to_delete(TABLE_STEP))
 		more = spi_run_alone(&delete_signals, &before, NULL) == TRIM_ROWS;
 	before = TimestampTzGetDatum(now - KEEP_RECEIVED);

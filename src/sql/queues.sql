@@ -315,4 +315,4 @@ the original, not even from a late worker. It never allocates an id or a token t
 allocated before.
 
 Errors: 42501 if the caller is neither a superuser nor the owner of the database. 55000 if the
-queues of the dump were not restored.';
+queues of the dump were not restored, or if a subscription still writes to the tables of jobq.';

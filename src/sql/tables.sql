@@ -704,14 +704,17 @@ ALTER TABLE jobq_internal.identity REPLICA IDENTITY FULL;
 INSERT INTO jobq_internal.identity SELECT pg_catalog.gen_random_uuid(), d.oid
 	FROM pg_catalog.pg_database d WHERE d.datname = pg_catalog.current_database();
 COMMENT ON TABLE jobq_internal.identity IS
-'One row: a random id, and the oid of the database that it was made for. Not part of a dump.';
+'One row: a random id, and the oid of the database that it was made for, or 0 in a logical
+subscriber. Not part of a dump.';
 
 CREATE TABLE jobq_internal.origin (
-	id uuid NOT NULL
+	id         uuid NOT NULL,
+	generation bigint NOT NULL DEFAULT 1
 );
 ALTER TABLE jobq_internal.origin REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.origin IS
-'One row after the first queue was created: a copy of identity.id, which a dump contains.';
+'One row after the first queue was created: a copy of identity.id, which a dump contains. A logical
+subscriber learns the generation of the tokens from it.';
 
 -- Rows of jobq_internal.queue can conflict with those that a database already has, and pg_restore
 -- continues after such an error. This table has no unique key, so its rows always arrive. They also

@@ -31,6 +31,7 @@
 
 #include "access/xlog.h"
 #include "catalog/pg_class.h"
+#include "catalog/pg_type.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
 #include "utils/fmgrprotos.h"
@@ -217,6 +218,25 @@ known_generation(DbSlot *db)
 	return result;
 }
 
+/*
+ * Writes the generation to jobq_internal.origin, because a logical subscriber gets no sequences,
+ * and the tables of an idle database need not contain any token.
+ */
+void
+token_publish_generation(DbSlot *db)
+{
+	static SpiStatement write = {
+		.sql = "UPDATE jobq_internal.origin SET generation = $1 WHERE generation < $1",
+		.result = SPI_OK_UPDATE,
+		.nargs = 1,
+		.argtypes = {INT8OID}};
+	int64 generation = known_generation(db);
+	Datum value = Int64GetDatum(generation);
+
+	if (generation > 1)
+		(void) spi_run_alone(&write, &value, NULL);
+}
+
 /* Returns the last value of a sequence, or 0 if it was never set. Any user may call this. */
 static int64
 read_sequence(JobqSequence sequence)
@@ -385,10 +405,11 @@ token_raise_generation(int64 seen_id, int64 seen_token)
 	DbSlot *db = installation_db();
 	int64 current = current_generation();
 	int64 next = Max(current, seen_token >> GENERATION_BITS) + 1;
+	int64 skipped = (next - 2) * ID_GAP; /* by the generations of the original */
 
 	sequence_set(SEQ_TOKEN_BASE, sequence_value(SEQ_TOKEN_BASE) + next - current);
 	sequence_set(SEQ_TOKEN_GENERATION, next);
-	(void) allocate_block(SEQ_JOB_BLOCK, seen_id / ID_BLOCK, ID_GAP);
+	(void) allocate_block(SEQ_JOB_BLOCK, Max(seen_id / ID_BLOCK, skipped), ID_GAP);
 	flush_wal();
 	SpinLockAcquire(&db->mutex);
 	db->generation = next;

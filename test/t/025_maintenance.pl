@@ -175,45 +175,50 @@ $node->start;
 $node->promote;
 poll_until('promoted again', 'SELECT NOT pg_is_in_recovery()');
 
-# A subscriber is a copy: it runs nothing until adopt(), and then its ids and tokens come after those of the original.
+# A subscriber is a copy, also if it has run jobs itself: it changes nothing until adopt(), and then
+# its ids and tokens come after those of the original.
 my $other = jobq_node('subscriber', init => [ allows_streaming => 'logical' ]);
+my $there = sub { $other->safe_psql('postgres', shift) };
 load('q', 20);
 my $token = sql(q{SET jobq.async_dequeue = off; SELECT max(token) FROM jobq.dequeue('q', 5)});
-my $id = sql('SELECT max(job_id) FROM jobq.jobs');
-$other->safe_psql('postgres', 'CREATE TABLE sent (job_id bigint PRIMARY KEY, n int, queue text); CREATE UNLOGGED TABLE claimed (job_id bigint, token bigint, payload jsonb)');
-my $identity = $other->safe_psql('postgres', 'TABLE jobq_internal.identity');
-$other->safe_psql('postgres', q{CREATE SUBSCRIPTION sub CONNECTION $$} . $node->connstr('postgres') . q{$$ PUBLICATION everything});
+becomes('SELECT generation = 3 FROM jobq_internal.origin', 'the generation is in a table');
+$there->('CREATE TABLE sent (job_id bigint PRIMARY KEY, n int, queue text); CREATE UNLOGGED TABLE claimed (job_id bigint, token bigint, payload jsonb)');
+$there->(q{SELECT jobq.create_queue('own'); SELECT jobq.enqueue('own'); SELECT jobq.drop_queue('own', force => true)});
+$there->(q{CREATE SUBSCRIPTION sub CONNECTION $$} . $node->connstr('postgres') . q{$$ PUBLICATION everything WITH (enabled = false)});
+is((sqlstate_of($other, q{SELECT jobq.create_queue('early')}))[0], '55000', 'a subscriber is read-only before any row has come');
+my $identity = $there->('TABLE jobq_internal.identity');
+$there->('ALTER SUBSCRIPTION sub ENABLE');
 poll_until('the subscriber has it all', q{SELECT count(*) = 0 FROM pg_subscription_rel WHERE srsubstate NOT IN ('r', 's')}, node => $other);
-is($other->safe_psql('postgres', q{SELECT count(*) FROM jobq_internal.job}), '20', 'the jobs are there');
-is($other->safe_psql('postgres', 'TABLE jobq_internal.identity'), $identity, 'but not the identity of the original');
+is($there->(q{SELECT count(*) FROM jobq_internal.job}), '20', 'the jobs are there');
+is($there->('TABLE jobq_internal.identity'), $identity, 'but not the identity of the original');
 my ($state, $message) = sqlstate_of($other, q{SELECT * FROM jobq.dequeue('q')});
 is($state, '55000', 'a subscriber runs nothing');
 like($message, qr/HINT:.*adopt/s, 'until adopt()');
+like((sqlstate_of($other, 'SELECT jobq.adopt()'))[1], qr/a subscription still writes/, 'which waits for the end of the subscription');
 
-# It receives the deletions of tickets, and can enqueue before adopt(), although it got no sequences.
+# It receives the deletions of tickets.
 sql(q{SELECT count(jobq.complete(job_id, token)) FROM jobq.dequeue('q', 3)});
 sql(q{SELECT count(jobq.release(job_id, token)) FROM jobq.dequeue('q', 3)});
 sql(q{SELECT count(jobq.release(job_id, token, '1 hour')) FROM jobq.dequeue('q', 3)});
 $node->wait_for_catchup('sub');
 for my $table (qw(job ready delayed lease))
 {
-	is($other->safe_psql('postgres', "SELECT count(*) FROM jobq_internal.$table"), sql("SELECT count(*) FROM jobq_internal.$table"), "the subscriber has the same number of rows in $table");
+	is($there->("SELECT count(*) FROM jobq_internal.$table"), sql("SELECT count(*) FROM jobq_internal.$table"), "the subscriber has the same number of rows in $table");
 }
-is((sqlstate_of($other, q{SELECT count(jobq.enqueue('q')) FROM generate_series(1, 300)}))[0], '00000', 'a subscriber can enqueue before adopt()');
-load('q', 300);
-$node->wait_for_catchup('sub');
-is($other->safe_psql('postgres', q{SELECT count(*) FROM jobq_internal.job}), sql('SELECT count(*) + 300 FROM jobq_internal.job'), 'and its ids are no obstacle to those that come');
-$id = $other->safe_psql('postgres', 'SELECT max(id) FROM jobq_internal.job');
-$other->safe_psql('postgres', q{ALTER SUBSCRIPTION sub DISABLE; ALTER SUBSCRIPTION sub SET (slot_name = NONE); DROP SUBSCRIPTION sub});
-$other->safe_psql('postgres', q{
-	INSERT INTO jobq_internal.identity TABLE jobq_internal.identity;
-	INSERT INTO jobq_internal.origin TABLE jobq_internal.origin});
-is((sqlstate_of($other, q{SELECT * FROM jobq.dequeue('q')}))[0], '55000', 'it stays a copy if a tool adds rows to both tables');
-$other->safe_psql('postgres', q{SELECT jobq.adopt()});
+my $id = $there->('SELECT max(id) FROM jobq_internal.job');
+$there->(q{ALTER SUBSCRIPTION sub DISABLE; ALTER SUBSCRIPTION sub SET (slot_name = NONE); DROP SUBSCRIPTION sub});
+like((sqlstate_of($other, q{SELECT jobq.enqueue('q')}))[1], qr/enqueue\(\) in a logical subscriber/, 'it stays read-only without the subscription');
+like((sqlstate_of($other, q{SELECT pg_replication_origin_create('o'), pg_replication_origin_session_setup('o'), jobq.adopt()}))[1],
+	qr/replication origin/, 'a session that replicates cannot adopt it');
+$there->(q{
+	UPDATE jobq_internal.identity SET db_oid = (SELECT oid FROM pg_database WHERE datname = 'postgres');
+	INSERT INTO jobq_internal.identity TABLE jobq_internal.identity});
+is((sqlstate_of($other, q{SELECT * FROM jobq.dequeue('q')}))[0], '55000', 'it is also a copy if a tool has added rows to identity and origin');
+$there->(q{UPDATE jobq_internal.identity SET db_oid = 0; SELECT jobq.adopt()});
 verify_ok($other, 'subscriber: verify after adopt()');
-cmp_ok($other->safe_psql('postgres', q{SELECT jobq.enqueue('q')}), '>', $id, 'after adopt() ids continue');
-cmp_ok($other->safe_psql('postgres', q{SELECT min(token) FROM jobq.dequeue('q', 100)}), '>', $token, 'and tokens');
-$other->safe_psql('postgres', q{SELECT jobq.create_queue('another')});
+cmp_ok($there->(q{SELECT jobq.enqueue('q')}), '>', $id, 'after adopt() ids continue');
+cmp_ok($there->(q{SELECT min(token) FROM jobq.dequeue('q', 100)}), '>', $token, 'and tokens');
+$there->(q{SELECT jobq.create_queue('another')});
 poll_until('counters are exact there', 'SELECT bool_and(exact) FROM jobq.queues', node => $other);
 verify_ok($other, 'subscriber: verify');
 server_alive_ok($other);
