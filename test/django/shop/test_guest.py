@@ -157,6 +157,23 @@ class Persistent(TransactionTestCase):
         with database(CONN_MAX_AGE=1e-6):
             self.assertNotEqual(*answers(PID, PID))
 
+    def test_and_one_behind_a_pooler(self):
+        with mock.patch.object(psycopg.ConnectionInfo, "backend_pid", 1):
+            self.assertNotEqual(*answers(PID, PID))
+
+    def test_a_child_of_a_task_gets_no_session_of_its_parent(self):
+        def pid_in_child():
+            with mock.patch("os.getpid", return_value=0):
+                return query.call(PID)
+
+        def in_job(function):
+            return _threads.start(lambda: sessions.run(function)).result()
+
+        sessions = self.enterContext(contextlib.closing(_django_orm.Sessions()))
+        kept = in_job(lambda: query.call(PID))
+        self.assertNotEqual(in_job(pid_in_child), kept)
+        self.assertEqual(in_job(lambda: query.call(PID)), kept)
+
 
 class Pool(TransactionTestCase):
     def setUp(self):

@@ -12,6 +12,7 @@ import collections
 import contextlib
 import functools
 import math
+import os
 import sys
 import threading
 import time
@@ -25,14 +26,21 @@ from . import _threads
 
 T = TypeVar("T")
 
-# This does what DISCARD ALL does, but keeps the cached plans, and only looks for what also has
-# state in the client. The garbage collector closes a forgotten cursor at any time, and would
-# disturb another job with that. Notifications can have arrived already.
+# The garbage collector closes a forgotten cursor at any time, and would disturb another job with
+# that. Notifications can have arrived already. Behind a pooler, which makes up the id of the
+# process, a reset could hit the session of another client.
+_CAN_BE_RESET = (
+    "SELECT pg_catalog.pg_backend_pid() = %s AND NOT EXISTS (SELECT FROM pg_catalog.pg_cursors)"
+    " AND NOT EXISTS (SELECT FROM pg_catalog.pg_listening_channels())"
+)
+# This is the rest of DISCARD ALL, except that the cached plans of functions stay.
 _RESET = (
-    "SELECT EXISTS (SELECT FROM pg_catalog.pg_cursors)"
-    " OR EXISTS (SELECT FROM pg_catalog.pg_listening_channels()),"
-    " pg_catalog.pg_advisory_unlock_all(); RESET SESSION AUTHORIZATION; RESET ROLE; RESET ALL;"
-    " DISCARD TEMP; DISCARD SEQUENCES; DEALLOCATE ALL"
+    "SELECT pg_catalog.pg_advisory_unlock_all(); RESET SESSION AUTHORIZATION; RESET ROLE;"
+    " RESET ALL; DISCARD TEMP; DISCARD SEQUENCES; DEALLOCATE ALL"
+)
+_SETTINGS = (
+    "SELECT name, setting FROM pg_catalog.pg_settings WHERE source = 'session' UNION ALL"
+    " SELECT 'role', role FROM pg_catalog.current_setting('role') role WHERE role <> 'none'"
 )
 
 
@@ -42,7 +50,10 @@ def in_use() -> bool:
     These are global, so the application passes nothing that would tell. To import Django for the
     answer would slow down each program that merely has it installed.
     """
-    return "django.db" in sys.modules and bool(sys.modules["django.conf"].settings.configured)
+    if "django.db" not in sys.modules:
+        return False
+    settings = getattr(sys.modules.get("django.conf"), "settings", None)  # it may be loading
+    return settings is not None and bool(settings.configured)
 
 
 def close() -> None:
@@ -94,19 +105,35 @@ def with_connections_of_caller(function: Callable[[], T]) -> T:
     return _threads.start(call).result()
 
 
-def _reset(db: psycopg.Connection[Any], isolation_level: psycopg.IsolationLevel | None) -> bool:
-    """Makes a session like a new one. Returns False if it cannot be used again."""
-    if db.info.transaction_status != TransactionStatus.IDLE:
-        return False
-    try:
+class _Fresh(NamedTuple):
+    """What a new connection is like. A backend or a class of connections can have changed it."""
+
+    isolation_level: psycopg.IsolationLevel | None
+    settings: list[tuple[str, str]]
+
+    @classmethod
+    def of(cls, db: psycopg.Connection[Any]) -> _Fresh:
         db.autocommit = True
-        db.isolation_level, db.read_only, db.deferrable = isolation_level, None, None
-        if db.prepare_threshold is not None:
-            with db.transaction(force_rollback=True):
-                pass  # after a rollback, psycopg forgets the statements that it has prepared
-        return not db.execute(_RESET, prepare=False).fetchall()[0][0]
-    except psycopg.Error:
-        return False
+        return cls(db.isolation_level, db.execute(_SETTINGS, prepare=False).fetchall())
+
+    def restore(self, db: psycopg.Connection[Any]) -> bool:
+        """Makes a connection like a new one. Returns False if it cannot be used again."""
+        if db.info.transaction_status != TransactionStatus.IDLE:
+            return False
+        try:
+            db.autocommit = True
+            db.isolation_level, db.read_only, db.deferrable = self.isolation_level, None, None
+            if not db.execute(_CAN_BE_RESET, [db.info.backend_pid], prepare=False).fetchall()[0][0]:
+                return False
+            if db.prepare_threshold is not None:
+                with db.transaction(force_rollback=True):
+                    pass  # after a rollback, psycopg forgets the statements that it has prepared
+            db.execute(_RESET, prepare=False)
+            for setting in self.settings:
+                db.execute("SELECT pg_catalog.set_config(%s, %s, false)", setting, prepare=False)
+        except psycopg.Error:
+            return False
+        return True
 
 
 class _ResettingPutconn:
@@ -119,33 +146,27 @@ class _ResettingPutconn:
     def __init__(self, pool: Any) -> None:
         self._pool, self._putconn = pool, pool.putconn
 
-    def __call__(self, db: psycopg.Connection[Any]) -> None:
+    def __call__(self, db: Any) -> None:
         like_new = False
         try:
             with contextlib.suppress(Exception):
-                if _reset(db, None):
-                    for setting in self._settings_of_class:
-                        db.execute("SELECT pg_catalog.set_config(%s, %s, false)", setting)
+                if self._fresh.restore(db):
                     self._pool._configure(db)  # Django sets its time zone
                     like_new = True
         finally:
-            if not like_new:
-                db.pgconn.finish()  # the pool replaces it. Its close() could lead here again
+            if not like_new and hasattr(db, "_expire_at"):
+                db._expire_at = -math.inf  # the pool replaces it without a warning
+            elif not like_new:
+                db.pgconn.finish()  # close() could lead here again
             self._putconn(db)
 
     @functools.cached_property
-    def _settings_of_class(self) -> list[Any]:
-        """The names and values that the pool's `connection_class` sets in a new session."""
+    def _fresh(self) -> _Fresh:
         pool = self._pool
         if pool.connection_class is psycopg.Connection:
-            return []
+            return _Fresh(None, [])
         with pool.connection_class.connect(pool.conninfo, **pool.kwargs) as db:
-            return list(
-                db.execute(
-                    "SELECT name, setting FROM pg_catalog.pg_settings WHERE source = 'session'"
-                    " UNION ALL SELECT 'role', pg_catalog.current_setting('role')"
-                )
-            )
+            return _Fresh.of(db)
 
 
 _pools_lock = threading.Lock()
@@ -173,9 +194,11 @@ def let_pools_reset() -> None:
 
 
 def _let_pool_reset(connection: Any, **_details: Any) -> Any:
-    """Returns the pool of a wrapper, or None."""
-    pool = getattr(connection, "pool", None) if connection.vendor == "postgresql" else None
-    if pool is not None and not isinstance(pool.putconn, _ResettingPutconn):
+    """Returns the pool of a wrapper, or None. Some backends have other pools of the same name."""
+    pool: Any = getattr(connection, "pool", None) if connection.vendor == "postgresql" else None
+    if not any(kind.__module__.startswith("psycopg_pool") for kind in type(pool).__mro__):
+        return None
+    if not isinstance(pool.putconn, _ResettingPutconn):
         pool.putconn = _ResettingPutconn(pool)
     return pool
 
@@ -186,7 +209,7 @@ class _Session(NamedTuple):
     connection: psycopg.Connection[Any]
     parameters: dict[str, Any]  # they can depend on the tenant
     ends_at: float  # on the monotonic clock
-    isolation_level: psycopg.IsolationLevel | None
+    fresh: _Fresh
 
     def answers(self) -> bool:
         with contextlib.suppress(psycopg.Error):
@@ -201,6 +224,7 @@ class Sessions:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._closed = False
+        self._pid = os.getpid()
         self._idle: dict[str, list[_Session]] = collections.defaultdict(list)
 
     def close(self) -> None:
@@ -248,6 +272,8 @@ class Sessions:
     ) -> Any:
         from django.db import connections
 
+        if os.getpid() != self._pid:  # the job has forked, and the sessions are its parent's
+            return connect(conn_params)
         parameters = {**conn_params, "password": None}  # that can be a token for one login
         while (session := self._take(alias)) is not None:
             fits = session.parameters == parameters and time.monotonic() < session.ends_at
@@ -259,7 +285,7 @@ class Sessions:
         if isinstance(connection, psycopg.Connection):  # only these sessions can be reset
             max_age = connections.settings[alias]["CONN_MAX_AGE"]
             ends_at = math.inf if max_age is None else time.monotonic() + max_age
-            used[alias] = _Session(connection, parameters, ends_at, connection.isolation_level)
+            used[alias] = _Session(connection, parameters, ends_at, _Fresh.of(connection))
         return connection
 
     def _take(self, alias: str) -> _Session | None:
@@ -272,7 +298,7 @@ class Sessions:
         The reset cannot wait for the next job, because others may wait for an advisory lock.
         """
         db = session.connection
-        if wrapper.connection is not db or not _reset(db, session.isolation_level):
+        if wrapper.connection is not db or not session.fresh.restore(db):
             return
         with self._lock:
             if not self._closed:
