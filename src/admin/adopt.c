@@ -138,7 +138,8 @@ raise_numbers(void)
 			   " FROM jobq_internal.blocked_group),"
 			   " (SELECT max(group_seqs[cardinality(group_seqs)] % (1::bigint << 45))"
 			   " FROM jobq_internal.lease),"
-			   " (SELECT max(id) FROM jobq_internal.history), 0),"
+			   " (SELECT max(id) FROM jobq_internal.history),"
+			   " (SELECT max(id_floor) FROM jobq_internal.origin), 0),"
 			   " greatest((SELECT max(token) FROM jobq_internal.lease),"
 			   " (SELECT max(token) FROM jobq_internal.step), (SELECT max(left_token)"
 			   " FROM jobq_internal.job), (SELECT max(left_token) FROM jobq_internal.dead_letter),"
@@ -146,7 +147,7 @@ raise_numbers(void)
 			   " FROM jobq_internal.dead_letter), (SELECT max(token)"
 			   " FROM jobq_internal.resource_fence), (SELECT max(token)"
 			   " FROM jobq_internal.history),"
-			   " (SELECT max(generation) << 40 FROM jobq_internal.origin), 0)",
+			   " (SELECT max(token_floor) FROM jobq_internal.origin), 0)",
 		.result = SPI_OK_SELECT};
 	static SpiStatement queue_ids = {.sql = "SELECT setval('jobq_internal.queue_id_seq', m.id) FROM"
 											" (SELECT greatest((SELECT max(id)"
@@ -211,7 +212,7 @@ write_origin(void)
 
 	(void) spi_run_alone(&clear, NULL, NULL);
 	(void) spi_run_alone(&note, NULL, NULL);
-	token_publish_generation(installation_db());
+	numbers_publish();
 }
 
 /* Returns true if a subscription writes to tables of jobq, other than the outbox. */
@@ -230,7 +231,11 @@ has_subscription(void)
 void
 adopt_note_subscription(void)
 {
-	if (!installation_is_complete() || installation_is_subscriber() || !has_subscription())
+	if (!installation_is_complete() || !has_subscription())
+		return;
+	/* An adopt() that has not committed yet cannot have seen the subscription. */
+	LockRelationOid(installation_table_oid(TABLE_ORIGIN), ShareRowExclusiveLock);
+	if (installation_is_subscriber())
 		return;
 	write_identity(InvalidOid);
 	ereport(WARNING,

@@ -41,6 +41,7 @@
 #include "jobs/group_lock.h"
 #include "jobs/group_recheck.h"
 #include "jobs/rate.h"
+#include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
 /* The objsubid of locks on the names of queues. Other files use other numbers. */
@@ -207,6 +208,7 @@ note_origin(void)
 		return;
 	spi_run(&own, &db, NULL);
 	spi_run(&note, NULL, NULL);
+	numbers_publish();
 }
 
 /*

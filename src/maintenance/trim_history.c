@@ -275,7 +275,7 @@ trim_rates(void)
  * - Jobs of other databases that have become jobs here. Until then, their rows are needed if the
  *   other database sends them again, and to find the jobs that others name with after.
  *
- * This also runs first after each start or promotion, so it publishes the generation of tokens.
+ * This also runs first after each start or promotion, so it publishes the new ids and tokens.
  */
 static void
 trim_daily(DbSlot *db)
@@ -307,7 +307,7 @@ trim_daily(DbSlot *db)
 		return;
 	}
 	if (lock_to_delete(TABLE_ORIGIN))
-		token_publish_generation(db);
+		numbers_publish();
 	if (lock_to_delete(TABLE_STEP))
 		more = spi_run_alone(&delete_signals, &before, NULL) == TRIM_ROWS;
 	before = TimestampTzGetDatum(now - KEEP_RECEIVED);

@@ -39,7 +39,7 @@ queue_stats_slot(DbSlot *db, QueueInfo *queue, QueueStats *stats)
 	stats->queue = queue;
 	stats->next_due = DT_NOBEGIN;
 	stats->oldest_ready = DT_NOEND;
-	if (slot == NULL)
+	if (slot == NULL || installation_is_subscriber()) /* replication does not count */
 		return;
 	SpinLockAcquire(&slot->mutex);
 	if (slot->db_oid == MyDatabaseId && slot->queue_id == queue->id)

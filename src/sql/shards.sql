@@ -28,6 +28,8 @@ BEGIN
 				HINT = 'Call jobq.set_shard() before the first job or group.';
 		END IF;
 		PERFORM setval('jobq_internal.job_block_seq', number::bigint << 37);
+		UPDATE jobq_internal.origin
+		SET id_floor = (number::bigint << 45) + id_floor % (1::bigint << 45);
 	END IF;
 	-- The ids of the next shard must not come here, too.
 	EXECUTE format('ALTER SEQUENCE jobq_internal.job_block_seq MAXVALUE %s',

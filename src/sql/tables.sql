@@ -708,13 +708,14 @@ COMMENT ON TABLE jobq_internal.identity IS
 subscriber. Not part of a dump.';
 
 CREATE TABLE jobq_internal.origin (
-	id         uuid NOT NULL,
-	generation bigint NOT NULL DEFAULT 1
+	id          uuid NOT NULL,
+	id_floor    bigint NOT NULL DEFAULT 0,
+	token_floor bigint NOT NULL DEFAULT 0
 );
 ALTER TABLE jobq_internal.origin REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.origin IS
 'One row after the first queue was created: a copy of identity.id, which a dump contains. A logical
-subscriber learns the generation of the tokens from it.';
+subscriber learns from the floors how far ids and tokens have come.';
 
 -- Rows of jobq_internal.queue can conflict with those that a database already has, and pg_restore
 -- continues after such an error. This table has no unique key, so its rows always arrive. They also

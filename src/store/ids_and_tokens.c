@@ -218,25 +218,6 @@ known_generation(DbSlot *db)
 	return result;
 }
 
-/*
- * Writes the generation to jobq_internal.origin, because a logical subscriber gets no sequences,
- * and the tables of an idle database need not contain any token.
- */
-void
-token_publish_generation(DbSlot *db)
-{
-	static SpiStatement write = {
-		.sql = "UPDATE jobq_internal.origin SET generation = $1 WHERE generation < $1",
-		.result = SPI_OK_UPDATE,
-		.nargs = 1,
-		.argtypes = {INT8OID}};
-	int64 generation = known_generation(db);
-	Datum value = Int64GetDatum(generation);
-
-	if (generation > 1)
-		(void) spi_run_alone(&write, &value, NULL);
-}
-
 /* Returns the last value of a sequence, or 0 if it was never set. Any user may call this. */
 static int64
 read_sequence(JobqSequence sequence)
@@ -250,6 +231,37 @@ read_sequence(JobqSequence sequence)
 	value = sequence_value(sequence);
 	SetUserIdAndSecContext(user, context);
 	return value;
+}
+
+/*
+ * Writes to jobq_internal.origin how far ids and tokens have come, unless the gap that adopt()
+ * leaves covers their progress since the last time. A logical subscriber gets no sequences, and the
+ * other tables of an idle database can be empty.
+ *
+ * A generation that is due counts, but this does not begin it. That would allocate ids, and
+ * set_shard() must come before the first one.
+ */
+void
+numbers_publish(void)
+{
+	static SpiStatement write = {
+		.sql = "UPDATE jobq_internal.origin SET id_floor = $1, token_floor = $2"
+			   " WHERE id_floor < $1 OR token_floor < $2",
+		.result = SPI_OK_UPDATE,
+		.nargs = 2,
+		.argtypes = {INT8OID, INT8OID}};
+	int64 saved = max_int64(read_sequence(SEQ_TOKEN_GENERATION), 1);
+	int64 system = read_sequence(SEQ_TOKEN_SYSTEM);
+	int64 generation = max_int64(read_sequence(SEQ_TOKEN_BASE) + GetWALInsertionTimeLine(),
+								 saved + (system != 0 && system != (int64) GetSystemIdentifier()));
+	int64 block = read_sequence(SEQ_JOB_BLOCK) + (generation - saved) * ID_GAP;
+	Datum values[2];
+
+	block -= block % (ID_GAP / 2);
+	values[0] = Int64GetDatum(block * ID_BLOCK);
+	values[1] = Int64GetDatum(generation << GENERATION_BITS);
+	if (generation > 1 || block > 0)
+		(void) spi_run_alone(&write, values, NULL);
 }
 
 /*
@@ -405,11 +417,10 @@ token_raise_generation(int64 seen_id, int64 seen_token)
 	DbSlot *db = installation_db();
 	int64 current = current_generation();
 	int64 next = Max(current, seen_token >> GENERATION_BITS) + 1;
-	int64 skipped = (next - 2) * ID_GAP; /* by the generations of the original */
 
 	sequence_set(SEQ_TOKEN_BASE, sequence_value(SEQ_TOKEN_BASE) + next - current);
 	sequence_set(SEQ_TOKEN_GENERATION, next);
-	(void) allocate_block(SEQ_JOB_BLOCK, Max(seen_id / ID_BLOCK, skipped), ID_GAP);
+	(void) allocate_block(SEQ_JOB_BLOCK, seen_id / ID_BLOCK, ID_GAP);
 	flush_wal();
 	SpinLockAcquire(&db->mutex);
 	db->generation = next;

@@ -10,7 +10,7 @@ extern void id_allocate_many(DbSlot *db, int64 *ids, int n);
 extern int64 id_allocate_range(DbSlot *db, int n);
 extern bool id_was_allocated(DbSlot *db, int64 id);
 extern int64 token_allocate(DbSlot *db);
-extern void token_publish_generation(DbSlot *db);
+extern void numbers_publish(void);
 extern void token_raise_generation(int64 seen_id, int64 seen_token);
 
 static inline int64

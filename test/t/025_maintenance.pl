@@ -175,13 +175,18 @@ $node->start;
 $node->promote;
 poll_until('promoted again', 'SELECT NOT pg_is_in_recovery()');
 
+sql('CREATE DATABASE shard');
+sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q'); SELECT jobq.set_shard(3)}, 'shard');
+is(sql('SELECT id_floor >> 45 FROM jobq_internal.origin', 'shard'), 3, 'a new database there can still become a shard');
+sql('DROP DATABASE shard');
+
 # A subscriber is a copy, also if it has run jobs itself: it changes nothing until adopt(), and then
 # its ids and tokens come after those of the original.
 my $other = jobq_node('subscriber', init => [ allows_streaming => 'logical' ]);
 my $there = sub { $other->safe_psql('postgres', shift) };
 load('q', 20);
 my $token = sql(q{SET jobq.async_dequeue = off; SELECT max(token) FROM jobq.dequeue('q', 5)});
-becomes('SELECT generation = 3 FROM jobq_internal.origin', 'the generation is in a table');
+becomes('SELECT id_floor >> 32 = 2 AND token_floor >> 40 = 3 FROM jobq_internal.origin', 'a table shows how far ids and tokens have come');
 $there->('CREATE TABLE sent (job_id bigint PRIMARY KEY, n int, queue text); CREATE UNLOGGED TABLE claimed (job_id bigint, token bigint, payload jsonb)');
 $there->(q{SELECT jobq.create_queue('own'); SELECT jobq.enqueue('own'); SELECT jobq.drop_queue('own', force => true)});
 $there->(q{CREATE SUBSCRIPTION sub CONNECTION $$} . $node->connstr('postgres') . q{$$ PUBLICATION everything WITH (enabled = false)});
