@@ -576,6 +576,7 @@ change_queue(const text *name, const QueueSettings *given, const text *dead_lett
 	QueueSettings settings;
 	SpiScope scope;
 	int32 id;
+	bool recheck_groups;
 
 	spi_begin(&scope);
 	id = load_queue_row(name, true, &before);
@@ -594,10 +595,11 @@ change_queue(const text *name, const QueueSettings *given, const text *dead_lett
 					   " WHERE name = $1",
 					   SPI_OK_UPDATE, name, "", &settings);
 	confirm_backoff_function(given, id, owner);
+	recheck_groups = changes_group_limits(&before, &settings); /* spi_end() frees their values */
 	spi_end(&scope);
 	apply_change(name);
 	xact_changed_limits();
-	if (changes_group_limits(&before, &settings))
+	if (recheck_groups)
 		group_recheck_after_commit(queue_by_name(name));
 }
 
