@@ -6,12 +6,23 @@ SELECT jobq.create_queue('next'), jobq.create_queue('brief', keep_completed => '
 	jobq.create_queue('dropped');
 
 -- Moves the clock, and waits. The scheduler cannot empty the history while a question reads it, and tries again a minute later.
+-- So that minute passes between two questions, and the pauses grow until they are long enough for it.
 CREATE FUNCTION skip(ahead interval) RETURNS boolean LANGUAGE sql AS $$SELECT jobq.test_clock(jobq.clock() - clock_timestamp() + ahead) IS NOT NULL$$;
 CREATE PROCEDURE later(ahead interval, question text) LANGUAGE plpgsql AS $$
+DECLARE
+	answer boolean;
 BEGIN
-	PERFORM skip(ahead);
-	COMMIT;
-	CALL becomes_true(format('SELECT skip(''2 min'') AND (%s)', question));
+	FOR n IN 1 .. 150 LOOP
+		PERFORM skip(CASE n WHEN 1 THEN ahead ELSE '2 min' END);
+		COMMIT;
+		PERFORM pg_sleep(0.005 * n);
+		EXECUTE question INTO answer;
+		COMMIT;
+		IF answer THEN
+			RETURN;
+		END IF;
+	END LOOP;
+	RAISE EXCEPTION 'never came true: %', question;
 END
 $$;
 
