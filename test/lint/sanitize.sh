@@ -46,7 +46,8 @@ fi
 export ASAN_OPTIONS=abort_on_error=1:detect_leaks=0:detect_stack_use_after_return=0
 export UBSAN_OPTIONS=abort_on_error=1:print_stacktrace=1
 PG_CONFIG=$(bash test/lib/sanitized-server.sh) || { echo "$PG_CONFIG"; exit 1; }
-export PG_CONFIG COPT='-O1 -g -fno-omit-frame-pointer -fsanitize=address,undefined -fno-sanitize-recover=all'
+# With optimization, the build takes several times as long.
+export PG_CONFIG COPT='-O0 -U_FORTIFY_SOURCE -g -fno-omit-frame-pointer -fsanitize=address,undefined -fno-sanitize-recover=all'
 export JOBQ_TIMEOUT_SCALE=${JOBQ_TIMEOUT_SCALE:-4}
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
