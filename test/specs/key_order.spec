@@ -12,7 +12,9 @@ step with_a   { SELECT status FROM jobq.enqueue_many('q', '[1, 2, 3, 4]', unique
 step spawn    { SELECT cardinality(jobq.spawn(job_id, token, 's', (SELECT jsonb_agg(jsonb_build_object('unique_key', k)) FROM unnest(ARRAY['m', 'l', 'k']) k))) FROM jobq.dequeue('q'); }
 step commit   { COMMIT; }
 
+# Its notices have ids of jobs. These vary, because the scheduler takes numbers from the same source.
 session worker
+setup         { SET client_min_messages = warning; }
 step plain    { INSERT INTO hand SELECT array_agg(job_id) FROM jobq.enqueue_many('q', '[0, 0, 0]', unique_keys => ARRAY[NULL, 'm', 'k']); }
 step grouped  { INSERT INTO hand SELECT array_agg(job_id) FROM jobq.enqueue_many('q', '[0, 0, 0]', unique_keys => ARRAY[NULL, 'm', 'k'], group_keys => ARRAY['g', 'g', 'g']); }
 step take     { UPDATE hand SET tokens = ARRAY(SELECT token FROM jobq.dequeue('q', 3, group_batch => 3)); }
