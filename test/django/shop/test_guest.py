@@ -24,6 +24,7 @@ from shop.test_tasks import reloaded, run_command, with_options
 
 NO_TENANT = [[], "en-us", "America/Chicago"]
 PID = "SELECT pg_backend_pid()"
+REGION = "SHOW app.region"
 STATE = (
     "SELECT pg_backend_pid(), current_user, current_setting('search_path'),"
     " current_setting('TimeZone'), to_regclass('pg_temp.t'),"
@@ -47,6 +48,15 @@ def answers(*statements):
     return [
         one.return_value if one.status == "SUCCESSFUL" else None for one in map(reloaded, results)
     ]
+
+
+class Regional(psycopg.Connection):
+    @classmethod
+    def connect(cls, *arguments, **options):
+        db = super().connect(*arguments, **options)
+        db.execute("SET app.region = north")
+        db.commit()
+        return db
 
 
 @contextlib.contextmanager
@@ -161,6 +171,10 @@ class Persistent(TransactionTestCase):
         with mock.patch.object(psycopg.ConnectionInfo, "backend_pid", 1):
             self.assertNotEqual(*answers(PID, PID))
 
+    def test_a_task_has_what_a_backend_sets_when_it_connects(self):
+        with mock.patch("psycopg.connect", Regional.connect):
+            self.assertEqual(answers(REGION, REGION), [["north"]] * 2)
+
     def test_a_child_of_a_task_gets_no_session_of_its_parent(self):
         def pid_in_child():
             with mock.patch("os.getpid", return_value=0):
@@ -204,15 +218,8 @@ class Pool(TransactionTestCase):
 
 class SessionOfPool(TransactionTestCase):
     def setUp(self):
-        class Tuned(psycopg.Connection):
-            @classmethod
-            def connect(cls, *arguments, **options):
-                db = super().connect(*arguments, **options)
-                db.execute("SET search_path = public, tuned")
-                return db
-
         options = {
-            "pool": {"min_size": 1, "max_size": 1, "connection_class": Tuned},
+            "pool": {"min_size": 1, "max_size": 1},
             "options": "-c TimeZone=Europe/Oslo",  # so Django has to set its own after a reset
             "prepare_threshold": 5,
         }
@@ -273,3 +280,18 @@ class SessionOfPool(TransactionTestCase):
         pids = set()
         self.run_jobs(job, "BEGIN", "DECLARE c CURSOR WITH HOLD FOR SELECT", "LISTEN a", "")
         self.assertEqual(len(pids), 4)
+
+    def test_the_class_of_the_connections_decides_whether_it_can_be_reset(self):
+        class Silent(psycopg.Connection):
+            pass
+
+        def job(sql):
+            found.append(query.call(sql))
+
+        for kind, sql in (Regional, REGION), (Silent, PID):
+            options = {"pool": {"min_size": 1, "max_size": 1, "connection_class": kind}}
+            with self.subTest(kind), database(OPTIONS=options):
+                found = []
+                self.run_jobs(job, sql, sql)
+                self.assertEqual(found[0], found[1])
+                self.assertNotEqual(found[1], ("",))

@@ -38,10 +38,6 @@ _RESET = (
     "SELECT pg_catalog.pg_advisory_unlock_all(); RESET SESSION AUTHORIZATION; RESET ROLE;"
     " RESET ALL; DISCARD TEMP; DISCARD SEQUENCES; DEALLOCATE ALL"
 )
-_SETTINGS = (
-    "SELECT name, setting FROM pg_catalog.pg_settings WHERE source = 'session' UNION ALL"
-    " SELECT 'role', role FROM pg_catalog.current_setting('role') role WHERE role <> 'none'"
-)
 
 
 def in_use() -> bool:
@@ -105,35 +101,35 @@ def with_connections_of_caller(function: Callable[[], T]) -> T:
     return _threads.start(call).result()
 
 
-class _Fresh(NamedTuple):
-    """What a new connection is like. A backend or a class of connections can have changed it."""
-
-    isolation_level: psycopg.IsolationLevel | None
-    settings: list[tuple[str, str]]
-
-    @classmethod
-    def of(cls, db: psycopg.Connection[Any]) -> _Fresh:
+def _reset(isolation_level: psycopg.IsolationLevel | None, db: psycopg.Connection[Any]) -> bool:
+    """Makes a connection like a new one. Returns False if it cannot be used again."""
+    if db.info.transaction_status != TransactionStatus.IDLE:
+        return False
+    try:
         db.autocommit = True
-        return cls(db.isolation_level, db.execute(_SETTINGS, prepare=False).fetchall())
+        db.isolation_level, db.read_only, db.deferrable = isolation_level, None, None
+        if not db.execute(_CAN_BE_RESET, [db.info.backend_pid], prepare=False).fetchall()[0][0]:
+            return False
+        if db.prepare_threshold is not None:
+            with db.transaction(force_rollback=True):
+                pass  # after a rollback, psycopg forgets the statements that it has prepared
+        db.execute(_RESET, prepare=False)
+    except psycopg.Error:
+        return False
+    return True
 
-    def restore(self, db: psycopg.Connection[Any]) -> bool:
-        """Makes a connection like a new one. Returns False if it cannot be used again."""
-        if db.info.transaction_status != TransactionStatus.IDLE:
-            return False
-        try:
-            db.autocommit = True
-            db.isolation_level, db.read_only, db.deferrable = self.isolation_level, None, None
-            if not db.execute(_CAN_BE_RESET, [db.info.backend_pid], prepare=False).fetchall()[0][0]:
-                return False
-            if db.prepare_threshold is not None:
-                with db.transaction(force_rollback=True):
-                    pass  # after a rollback, psycopg forgets the statements that it has prepared
-            db.execute(_RESET, prepare=False)
-            for setting in self.settings:
-                db.execute("SELECT pg_catalog.set_config(%s, %s, false)", setting, prepare=False)
-        except psycopg.Error:
-            return False
-        return True
+
+def _is_untouched(new: psycopg.Connection[Any], connect: Callable[[], Any]) -> bool:
+    """Whether a new connection has run no statement, as a second one sees it.
+
+    A backend or a class of connections can prepare its sessions. A reset would undo that, and
+    PostgreSQL cannot list all that was set.
+    """
+    look = (
+        "SELECT FROM pg_catalog.pg_stat_activity WHERE pid = %s AND (state, query) = ('idle', '')"
+    )
+    with connect() as other:
+        return bool(other.execute(look, [new.info.backend_pid], prepare=False).rowcount)
 
 
 class _ResettingPutconn:
@@ -150,7 +146,7 @@ class _ResettingPutconn:
         like_new = False
         try:
             with contextlib.suppress(Exception):
-                if self._fresh.restore(db):
+                if self._reset(db):
                     self._pool._configure(db)  # Django sets its time zone
                     like_new = True
         finally:
@@ -161,12 +157,15 @@ class _ResettingPutconn:
             self._putconn(db)
 
     @functools.cached_property
-    def _fresh(self) -> _Fresh:
+    def _reset(self) -> Callable[[Any], bool]:
         pool = self._pool
         if pool.connection_class is psycopg.Connection:
-            return _Fresh(None, [])
-        with pool.connection_class.connect(pool.conninfo, **pool.kwargs) as db:
-            return _Fresh.of(db)
+            return functools.partial(_reset, None)
+        connect = functools.partial(pool.connection_class.connect, pool.conninfo, **pool.kwargs)
+        with connect() as new:
+            if _is_untouched(new, connect):
+                return functools.partial(_reset, new.isolation_level)
+        return lambda _: False
 
 
 _pools_lock = threading.Lock()
@@ -209,7 +208,7 @@ class _Session(NamedTuple):
     connection: psycopg.Connection[Any]
     parameters: dict[str, Any]  # they can depend on the tenant
     ends_at: float  # on the monotonic clock
-    fresh: _Fresh
+    isolation_level: psycopg.IsolationLevel | None
 
     def answers(self) -> bool:
         with contextlib.suppress(psycopg.Error):
@@ -225,6 +224,7 @@ class Sessions:
         self._lock = threading.Lock()
         self._closed = False
         self._pid = os.getpid()
+        self._can_be_reset: dict[str, bool] = {}
         self._idle: dict[str, list[_Session]] = collections.defaultdict(list)
 
     def close(self) -> None:
@@ -282,10 +282,13 @@ class Sessions:
                 return session.connection
             session.connection.close()
         connection = connect(conn_params)
-        if isinstance(connection, psycopg.Connection):  # only these sessions can be reset
+        if isinstance(connection, psycopg.Connection) and alias not in self._can_be_reset:
+            with contextlib.suppress(psycopg.Error):  # then the next connection will tell
+                self._can_be_reset[alias] = _is_untouched(connection, lambda: connect(conn_params))
+        if self._can_be_reset.get(alias):
             max_age = connections.settings[alias]["CONN_MAX_AGE"]
             ends_at = math.inf if max_age is None else time.monotonic() + max_age
-            used[alias] = _Session(connection, parameters, ends_at, _Fresh.of(connection))
+            used[alias] = _Session(connection, parameters, ends_at, connection.isolation_level)
         return connection
 
     def _take(self, alias: str) -> _Session | None:
@@ -298,7 +301,7 @@ class Sessions:
         The reset cannot wait for the next job, because others may wait for an advisory lock.
         """
         db = session.connection
-        if wrapper.connection is not db or not session.fresh.restore(db):
+        if wrapper.connection is not db or not _reset(session.isolation_level, db):
             return
         with self._lock:
             if not self._closed:
