@@ -28,6 +28,18 @@ tests()
 	fi
 }
 
+start_server()
+{
+	jobq_start fsync=off max_connections=150 max_worker_processes=40
+}
+
+check_server()
+{
+	local crashes
+	crashes=$(grep -aE 'was terminated by signal|TRAP:|PANIC:' "$JOBQ_TMP/server.log")
+	check 'the server did not crash' [ -z "$crashes" ]
+}
+
 part_node()
 {
 	bash test/conformance/install.sh node "$JOBQ_TMP/node" && cd "$JOBQ_TMP/node" || return 1
@@ -51,6 +63,9 @@ part_python()
 part_go()
 {
 	local packages=(./...)
+	# One test overflows the buffer of events, which all databases of a server share.
+	JOBQ_TMP='' JOBQ_DATA=''
+	start_server
 	cd clients/go || return 1
 	check 'gofmt' diff /dev/null <(gofmt -l .)
 	check 'go vet' go vet -race ./...
@@ -62,6 +77,7 @@ part_go()
 	fi
 	check 'go vet, with the ORMs' go vet -race ./...
 	tests '^--- PASS: ' go test -race -count=1 -v "${packages[@]}"
+	check_server
 }
 
 # The runner's status says whether a scenario has failed. Its lines say which one.
@@ -83,7 +99,7 @@ part_chaos()
 
 parts=("${@#--}")
 [ $# -gt 0 ] || parts=(scenarios node python go)
-jobq_start fsync=off max_connections=150 max_worker_processes=40
+start_server
 export JOBQ_BUILT # the servers of the scenarios use the same build
 for part in "${parts[@]}"; do
 	{
@@ -97,7 +113,6 @@ for part in "${parts[@]}"; do
 	passed=$((passed + $(grep -c '^ok ' "$JOBQ_TMP/$part.out")))
 	failed=$((failed + $(grep -c '^not ok ' "$JOBQ_TMP/$part.out")))
 done
-crashes=$(grep -aE 'was terminated by signal|TRAP:|PANIC:' "$JOBQ_TMP/server.log")
-check 'the server did not crash' [ -z "$crashes" ]
+check_server
 echo "$passed passed, $failed failed"
 [ "$failed" = 0 ]
