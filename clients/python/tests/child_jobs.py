@@ -62,6 +62,20 @@ def switch(tenant):
     return [found, threading.get_native_id()]
 
 
+@jobq.job(queue="unused")
+async def borrow(tenant):
+    """Returns what it has found in the threads of the default executor."""
+
+    def enter():
+        found = [getattr(local, "tenant", None), path.get()]
+        local.tenant = tenant
+        path.set(tenant)
+        return found
+
+    loop = asyncio.get_running_loop()
+    return [await asyncio.to_thread(enter), await loop.run_in_executor(None, enter)]
+
+
 async def _leave():
     sys.exit(2)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import contextlib
 import functools
 import os
@@ -135,6 +136,21 @@ jobq.Worker(jobs=[child_jobs.switch], **options).run()
     tenants, threads = zip(*jobs.column("result"), strict=True)
     assert tenants == (None,) * 4
     assert len(set(threads)) == (4 if processes else 3)
+
+
+@pytest.mark.parametrize("processes", [None, 1])
+def test_a_job_borrows_only_new_threads(db, queue, jobs, processes):
+    async def application():
+        loop = asyncio.get_running_loop()
+        loop.set_default_executor(concurrent.futures.ThreadPoolExecutor(1))
+        await asyncio.to_thread(setattr, child_jobs.local, "tenant", "of a request")
+        options = {"queues": {queue: 1}, "max_jobs": 2, "processes": processes}
+        await jobq.Worker(jobs=[child_jobs.borrow], **options).serve()
+        return await asyncio.to_thread(getattr, child_jobs.local, "tenant")
+
+    child_jobs.borrow.enqueue_many(db, ["acme", "other"], queue=queue)
+    assert asyncio.run(application()) == "of a request"
+    assert jobs.column("result") == [[[None, ""]] * 2] * 2
 
 
 def transactions_of_four_connections():

@@ -1,7 +1,9 @@
 """What tasks and their worker leave behind: in threads, sessions, pools and signal handlers."""
 
+import asyncio
 import concurrent.futures
 import contextlib
+import functools
 import io
 import logging
 import signal
@@ -256,12 +258,19 @@ class SessionOfPool(TransactionTestCase):
         self.assertEqual(found, found[:1] * 5)
 
     def test_the_same_for_async_def(self):
-        async def job(sql):
-            found.append(await sync_to_async(query.call)(sql))
+        ways = {
+            "in its thread": sync_to_async(query.call),
+            "in any thread": sync_to_async(query.call, thread_sensitive=False),
+            "to_thread": functools.partial(asyncio.to_thread, query.call),
+        }
+
+        async def job(way):
+            found.append(await ways[way](STATE))
+            await ways[way](CHANGE)
 
         found = []
-        self.run_jobs(job, STATE, CHANGE, STATE)
-        self.assertEqual(found[0], found[2])
+        self.run_jobs(job, *ways, *ways)
+        self.assertEqual(found, found[:1] * 6)
 
     def test_the_same_in_a_pool_that_a_job_has_made(self):
         def job(sql):
@@ -278,7 +287,9 @@ class SessionOfPool(TransactionTestCase):
             pids.add(query.call(f"{PID}; {sql}"))
 
         pids = set()
-        self.run_jobs(job, "BEGIN", "DECLARE c CURSOR WITH HOLD FOR SELECT", "LISTEN a", "")
+        with self.assertNoLogs("psycopg.pool", logging.WARNING):
+            self.run_jobs(job, "DECLARE c CURSOR WITH HOLD FOR SELECT", "LISTEN a", "")
+        self.run_jobs(job, "BEGIN", "")
         self.assertEqual(len(pids), 4)
 
     def test_the_class_of_the_connections_decides_whether_it_can_be_reset(self):

@@ -90,6 +90,7 @@ class _Child:
         self._numbers = itertools.count()
         self._current: Run | None = None
         self._loop = asyncio.new_event_loop()
+        _threads.lend_new_threads(self._loop)
 
     def serve(self) -> None:
         threading.Thread(target=_runner.run_forever, args=[self._loop], daemon=True).start()
@@ -97,7 +98,7 @@ class _Child:
         sessions = _django_orm.Sessions()
         while (run := self._runs.get()) is not None:
             perform = functools.partial(sessions.run, self._perform, run)
-            outcome = _threads.start(perform).result()
+            outcome = _threads.start(perform, _threads.context_of_jobs(sessions.run)).result()
             _flush()
             too_large = self._max_memory is not None and resident_bytes() > self._max_memory
             self._current = None

@@ -28,13 +28,14 @@ def runs_alone(run: Run) -> bool:
 class Chunk:
     """The jobs that share one slot. Once they run, only the event loop uses it."""
 
-    def __init__(self, first: Run) -> None:
+    def __init__(self, first: Run, context: contextvars.Context) -> None:
         assert first.definition.many is not None
         self.many = first.definition.many
         self.definition = first.definition
         self.room = 1 if runs_alone(first) else self.many.size
         self.runs: list[Run] = []
         self.heads: list[Run] = []  # the first job of each lease of a group, and all other jobs
+        self._context = context.copy()  # for the call: that of one job is not for the others
         self._joined: dict[Run, tuple[Any, Job, asyncio.Future[Any]]] = {}
         self._awaited: set[Run] = set()  # neither joined nor ended
         self._call: asyncio.Task[None] | None = None
@@ -75,8 +76,7 @@ class Chunk:
         if run in self._awaited:
             self._awaited.remove(run)
             if not self._awaited:
-                context = contextvars.Context()  # that of one job is not for the others
-                asyncio.get_running_loop().call_soon(self._begin_call, context=context)
+                asyncio.get_running_loop().call_soon(self._begin_call, context=self._context)
 
     def _begin_call(self) -> None:
         for run in self.runs:  # a job does not run before an earlier one of its group

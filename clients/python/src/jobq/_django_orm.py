@@ -241,7 +241,10 @@ class Sessions:
         This thread must be new, and must get no further job.
         """
         if not in_use():
-            return function(*arguments)
+            try:
+                return function(*arguments)
+            finally:
+                close()  # the job can have been the first to use Django
         from django.db import connections
 
         let_pools_reset()

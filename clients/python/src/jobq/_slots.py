@@ -20,7 +20,6 @@ import threading
 import time
 import weakref
 from collections.abc import Iterable, Sequence
-from contextvars import Context
 
 from . import _django_orm, _runner, _threads
 from ._chunk import Chunk
@@ -107,12 +106,14 @@ class Slots:
         self._inbox: queue.SimpleQueue[Run | None] = queue.SimpleQueue()
         self._chunk_tasks: set[asyncio.Task[None]] = set()  # the event loop does not keep them
         self._sessions = _django_orm.Sessions()
+        self._context = _threads.context_of_jobs(self._sessions.run)
         self._threads = 0
         self._idle_threads = 0
 
     def open(self, loop: asyncio.AbstractEventLoop, results: Results) -> None:
         self.loop, self.results, self._serving = loop, results, asyncio.current_task(loop)
         results.on_end, results.on_cool_down = self.forget, self.cooled
+        _threads.lend_new_threads(loop)
 
     def change_limit(self, by: int) -> None:
         """Notes that a child process has become ready, or is no longer there."""
@@ -191,7 +192,7 @@ class Slots:
                 run.task = task
                 await self._run_task(run)
 
-        task = self.loop.create_task(wait_and_run(), context=Context())
+        task = self.loop.create_task(wait_and_run(), context=self._context.copy())
         return spare
 
     async def _run_task(self, run: Run) -> None:
@@ -214,7 +215,7 @@ class Slots:
             return
         if run.definition.is_async:
             assert self.loop is not None
-            run.task = self.loop.create_task(self._run_task(run), context=Context())
+            run.task = self.loop.create_task(self._run_task(run), context=self._context.copy())
         else:
             self._start_in_thread(run)
 
@@ -236,10 +237,11 @@ class Slots:
         run = self._inbox.get()
         while run is not None:
             run.started = time.monotonic()
+            context = self._context.copy()
             if _django_orm.in_use():
-                continues, used = Context().run(self._sessions.run, self._perform, run), True
+                continues, used = context.run(self._sessions.run, self._perform, run), True
             else:
-                continues, used = Context().run(self._perform, run), has_locals() > 0
+                continues, used = context.run(self._perform, run), has_locals() > 0
                 if used:
                     _django_orm.close()  # the job can have been the first to use Django
             run = self._end(run, continues)
@@ -288,7 +290,7 @@ class Slots:
 
     def _open_chunk(self, first: Run) -> None:
         """Begins a chunk in the slot of its first job, with the jobs that wait."""
-        slots, chunk = self.queues[first.worker_queue], Chunk(first)
+        slots, chunk = self.queues[first.worker_queue], Chunk(first, self._context)
         slots.chunk_size = chunk.many.size
         for _ in range(len(slots.waiting)):
             run = slots.waiting.popleft()
@@ -329,7 +331,7 @@ class Slots:
 
     def _start_chunk(self, chunk: Chunk) -> None:
         assert self.loop is not None
-        task = self.loop.create_task(self._run_chunk(chunk), context=Context())
+        task = self.loop.create_task(self._run_chunk(chunk), context=self._context.copy())
         self._chunk_tasks.add(task)
         task.add_done_callback(self._chunk_tasks.discard)
 

@@ -7,6 +7,7 @@ job would be simpler, but costs more than all else that a worker does for a job.
 
 from __future__ import annotations
 
+import asyncio
 import concurrent.futures
 import contextlib
 import contextvars
@@ -16,9 +17,12 @@ import gc
 import threading
 import weakref
 from collections.abc import Callable
-from typing import TypeVar
+from typing import Any, TypeVar
 
 T = TypeVar("T")
+
+# In the context of a job: what calls a function for it in a new thread, and cleans up afterwards.
+_caller: contextvars.ContextVar[Callable[..., Any]] = contextvars.ContextVar("jobq.caller")
 
 
 def start(
@@ -37,6 +41,39 @@ def start(
     # A daemon, so that a handler that never returns does not keep the process alive.
     threading.Thread(target=run, args=[call], name="jobq handler", daemon=True).start()
     return answer
+
+
+def context_of_jobs(caller: Callable[..., Any]) -> contextvars.Context:
+    """Returns the context of which each job gets a copy. It has nothing of the application.
+
+    `caller` gets each function that a job gives to the default executor, and its arguments.
+    """
+    context = contextvars.Context()
+    context.run(_caller.set, caller)
+    return context
+
+
+def lend_new_threads(loop: asyncio.AbstractEventLoop) -> None:
+    """Makes each call that a job gives to the default executor run in a new thread.
+
+    That includes `asyncio.to_thread`. The loop can be the program's, so its executor stays, and
+    still limits how many calls run at a time. Calls that come from no job are passed on unchanged.
+    """
+    if not isinstance(loop.run_in_executor, _RunInExecutor):
+        wrapper: Any = _RunInExecutor(loop.run_in_executor)
+        with contextlib.suppress(AttributeError):  # a loop in C may not allow it
+            loop.run_in_executor = wrapper  # type: ignore[method-assign]
+
+
+class _RunInExecutor:
+    def __init__(self, original: Callable[..., asyncio.Future[Any]]) -> None:
+        self._original = original
+
+    def __call__(self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:
+        if executor is not None or (caller := _caller.get(None)) is None:
+            return self._original(executor, func, *args)
+        call = functools.partial(caller, func, *args)
+        return self._original(None, lambda: start(call, context_of_jobs(caller)).result())
 
 
 def watch_locals() -> Callable[[], int]:
