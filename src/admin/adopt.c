@@ -39,6 +39,9 @@
 #include "transaction/tell_scheduler.h"
 #include "transaction/xact.h"
 
+/* Each adopt() and each promotion begins a generation. */
+#define UNSEEN_GENERATIONS 16
+
 /*
  * Returns the unfinished jobs of a lease to their queue, or cancels those that are leaving.
  * This transaction has deleted the lease.
@@ -124,6 +127,9 @@ forget_lost_leases(void)
 /*
  * Makes sure that new ids and tokens are greater than all that the tables contain. The sequences
  * can be behind, because logical replication does not copy them.
+ *
+ * A subscriber that still has its origin from before the subscription has not learned how far its
+ * publisher has come. That happens with copy_data = false, so it leaves more room.
  */
 static void
 raise_numbers(void)
@@ -147,7 +153,9 @@ raise_numbers(void)
 			   " FROM jobq_internal.dead_letter), (SELECT max(token)"
 			   " FROM jobq_internal.resource_fence), (SELECT max(token)"
 			   " FROM jobq_internal.history),"
-			   " (SELECT max(token_floor) FROM jobq_internal.origin), 0)",
+			   " (SELECT max(token_floor) FROM jobq_internal.origin), 0),"
+			   " (SELECT bool_and(o.id = i.id AND i.db_oid = 0) IS TRUE"
+			   " FROM jobq_internal.origin o, jobq_internal.identity i)",
 		.result = SPI_OK_SELECT};
 	static SpiStatement queue_ids = {.sql = "SELECT setval('jobq_internal.queue_id_seq', m.id) FROM"
 											" (SELECT greatest((SELECT max(id)"
@@ -162,20 +170,22 @@ raise_numbers(void)
 	SpiScope scope;
 	int64 id;
 	int64 token;
+	bool own_origin;
 	bool isnull;
 
 	spi_begin(&scope);
 	spi_run(&look, NULL, NULL);
 	id = DatumGetInt64(spi_value(0, 1, &isnull));
 	token = DatumGetInt64(spi_value(0, 2, &isnull));
+	own_origin = DatumGetBool(spi_value(0, 3, &isnull));
 	spi_run(&queue_ids, NULL, NULL);
-	token_raise_generation(id, token);
+	token_raise_generation(id, token, own_origin ? UNSEEN_GENERATIONS : 0);
 	spi_end(&scope);
 }
 
 /*
  * Gives this database a new identity. The old rows may have come with the copy. db_oid: InvalidOid
- * marks a subscriber.
+ * marks a subscriber, whose identity is its present origin, for raise_numbers().
  */
 static void
 write_identity(Oid db_oid)
@@ -183,7 +193,8 @@ write_identity(Oid db_oid)
 	static SpiStatement forget = {.sql = "DELETE FROM jobq_internal.identity",
 								  .result = SPI_OK_DELETE};
 	static SpiStatement make = {.sql = "INSERT INTO jobq_internal.identity"
-									   " SELECT gen_random_uuid(), $1",
+									   " SELECT coalesce((SELECT id FROM jobq_internal.origin"
+									   " WHERE $1 = 0 LIMIT 1), gen_random_uuid()), $1",
 								.result = SPI_OK_INSERT,
 								.nargs = 1,
 								.argtypes = {OIDOID}};

@@ -23,6 +23,7 @@
 #include "access/xlog.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_extension.h"
+#include "catalog/pg_subscription_rel.h"
 #include "commands/extension.h"
 #include "miscadmin.h"
 #include "pgstat.h"
@@ -597,6 +598,24 @@ installation_has_row(JobqTable table, int32 queue_id)
 	return found;
 }
 
+/* Returns true if a subscription writes to the table of jobs. */
+static bool
+jobs_are_subscribed(void)
+{
+	Relation rel = table_open(SubscriptionRelRelationId, AccessShareLock);
+	ScanKeyData key;
+	SysScanDesc scan;
+	bool found;
+
+	ScanKeyInit(&key, Anum_pg_subscription_rel_srrelid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(installation_table_oid(TABLE_JOB)));
+	scan = systable_beginscan(rel, SubscriptionRelSrrelidSrsubidIndexId, true, NULL, 1, &key);
+	found = HeapTupleIsValid(systable_getnext(scan));
+	systable_endscan(scan);
+	table_close(rel, AccessShareLock);
+	return found;
+}
+
 /*
  * Returns true if this database may run its jobs: they were created in it, or adopt() was called. A
  * copy must not run them, because the original database does. The exception is a test database that
@@ -618,7 +637,8 @@ installation_is_adopted(void)
 		return adopted && (!is_clone || jobq_test);
 	adopted = read_identity(TABLE_IDENTITY, &identity, &db_oid);
 	is_clone = db_oid != MyDatabaseId;
-	is_subscriber = adopted && !OidIsValid(db_oid);
+	/* Before a new copy of the data, administrators truncate all tables, and so the mark. */
+	is_subscriber = adopted ? !OidIsValid(db_oid) : jobs_are_subscribed();
 	is_mixed = false;
 	if (is_subscriber)
 		adopted = false;

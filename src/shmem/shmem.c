@@ -526,8 +526,8 @@ shmem_db(Oid db_oid, Oid ext_oid)
 }
 
 /*
- * Frees the slot of a database that was dropped or no longer has the extension, and the slots of
- * its queues.
+ * Frees the slot of a database and the slots of its queues. Sessions that wait for these queues are
+ * woken, because a queue that still exists gets another slot.
  */
 void
 shmem_db_free(Oid db_oid)
@@ -544,6 +544,7 @@ shmem_db_free(Oid db_oid)
 			hash_search(queue_hash, &key, HASH_REMOVE, NULL);
 			queue_slot_reset(&jobq_queues[i], InvalidOid, InvalidOid, 0);
 			pg_atomic_fetch_add_u32(&jobq_shared->slots_freed, 1);
+			queue_waits_wake_all(&jobq_queues[i].waits);
 		}
 	}
 	db = shmem_db_find(db_oid);

@@ -266,8 +266,8 @@ numbers_publish(void)
 
 /*
  * Returns the block of the highest id in the tables of a copy that was not adopted. Returns -1 if
- * the sequence is already past this block, or if the database is no such copy. In a logical
- * subscriber the sequence is behind, because replication does not copy sequences.
+ * the sequence is already past this block, or if the database is no such copy. The sequence is
+ * behind until a restore has set it, or if a tool has copied only the tables.
  */
 static int64
 original_block(void)
@@ -314,7 +314,7 @@ allocate_ids(DbSlot *db, int64 end, int n)
 	int64 block;
 
 	(void) known_generation(db); /* A new one skips ids. */
-	/* The gap is for the ids that a subscriber will still get from the original. */
+	/* The gap is for the ids of the rows that the copy has not got yet. */
 	if (original >= 0)
 		block = allocate_block(SEQ_JOB_BLOCK, original, ID_GAP + more);
 	else if (end == 0 && read_sequence(SEQ_JOB_BLOCK) > 0)
@@ -409,18 +409,19 @@ token_allocate(DbSlot *db)
  * Skips ids, too, because the original may have given out more of them since the copy was made.
  *
  * seen_id and seen_token are the highest numbers in the tables. Logical replication does not copy
- * sequences, so those of a copy can be lower. Needs spi_begin(), for the privileges.
+ * sequences, so those of a copy can be lower. unseen: how many generations the original can have
+ * begun of which the tables show nothing. Needs spi_begin(), for the privileges.
  */
 void
-token_raise_generation(int64 seen_id, int64 seen_token)
+token_raise_generation(int64 seen_id, int64 seen_token, int unseen)
 {
 	DbSlot *db = installation_db();
 	int64 current = current_generation();
-	int64 next = Max(current, seen_token >> GENERATION_BITS) + 1;
+	int64 next = Max(current, seen_token >> GENERATION_BITS) + unseen + 1;
 
 	sequence_set(SEQ_TOKEN_BASE, sequence_value(SEQ_TOKEN_BASE) + next - current);
 	sequence_set(SEQ_TOKEN_GENERATION, next);
-	(void) allocate_block(SEQ_JOB_BLOCK, seen_id / ID_BLOCK, ID_GAP);
+	(void) allocate_block(SEQ_JOB_BLOCK, seen_id / ID_BLOCK, (unseen + 1) * ID_GAP);
 	flush_wal();
 	SpinLockAcquire(&db->mutex);
 	db->generation = next;

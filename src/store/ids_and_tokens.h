@@ -11,7 +11,7 @@ extern int64 id_allocate_range(DbSlot *db, int n);
 extern bool id_was_allocated(DbSlot *db, int64 id);
 extern int64 token_allocate(DbSlot *db);
 extern void numbers_publish(void);
-extern void token_raise_generation(int64 seen_id, int64 seen_token);
+extern void token_raise_generation(int64 seen_id, int64 seen_token, int unseen);
 
 static inline int64
 id_allocate(DbSlot *db)

@@ -226,6 +226,36 @@ cmp_ok($there->(q{SELECT min(token) FROM jobq.dequeue('q', 100)}), '>', $token, 
 $there->(q{SELECT jobq.create_queue('another')});
 poll_until('counters are exact there', 'SELECT bool_and(exact) FROM jobq.queues', node => $other);
 verify_ok($other, 'subscriber: verify');
+
+# The way back, without a copy of the data: it does not learn how far its publisher has come.
+my $subscribe = q{CREATE SUBSCRIPTION back CONNECTION $$} . $node->connstr('postgres') . q{$$ PUBLICATION everything WITH (create_slot = false, slot_name = NONE, enabled = false, copy_data = false)};
+my $numbers = q{SELECT jobq.enqueue('another') >> 32, (SELECT token >> 40 FROM jobq.dequeue('q'))};
+$there->(q{SELECT jobq.create_queue('empty'), jobq.enqueue_many('q', '[1, 2]')});
+my @before = split /\|/, $there->($numbers);
+my $waiter = JobqSession->new($other);
+$waiter->send(q{SELECT jobq.dequeue('empty', wait => '1 hour')});
+poll_until('a worker waits', q{SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = } . $waiter->pid, node => $other);
+$there->("$subscribe; DROP SUBSCRIPTION back");
+my $adopter = JobqSession->new($other);
+$adopter->query('BEGIN; SELECT jobq.adopt()');
+$waiter->result;
+is($waiter->sqlstate, '55000', 'a worker does not sleep through adopt()');
+$waiter->close;
+
+# A subscription that comes before the commit of adopt() waits for it.
+my $subscriber = JobqSession->new($other);
+$subscriber->send($subscribe);
+poll_until('the subscription waits', 'SELECT cardinality(pg_blocking_pids(' . $subscriber->pid . ')) > 0', node => $other);
+my @after = split /\|/, $adopter->query($numbers);
+cmp_ok($after[$_] - $before[$_], '>', 16, 'there is room for the ' . qw(ids tokens)[$_] . ' of the publisher') for 0, 1;
+$adopter->query('COMMIT');
+$subscriber->result;
+$_->close for $adopter, $subscriber;
+like((sqlstate_of($other, q{SELECT jobq.enqueue('q')}))[1], qr/logical subscriber/, 'then the database is a subscriber again');
+$there->('TRUNCATE jobq_internal.identity, jobq_internal.origin');
+like((sqlstate_of($other, q{SELECT jobq.enqueue('q')}))[1], qr/logical subscriber/, 'also after TRUNCATE');
+$there->('DROP SUBSCRIPTION back; SELECT jobq.adopt()');
+verify_ok($other, 'subscriber: verify after the way back');
 server_alive_ok($other);
 $other->stop;
 sql('DROP PUBLICATION everything');
