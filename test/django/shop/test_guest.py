@@ -13,7 +13,7 @@ import jobq
 import psycopg
 from asgiref.sync import sync_to_async
 from django.core.management import call_command
-from django.db import connection
+from django.db import connection, connections, transaction
 from django.db.backends.signals import connection_created
 from django.test import TransactionTestCase, tag
 from django.utils import translation
@@ -177,6 +177,12 @@ class Persistent(TransactionTestCase):
         with mock.patch("psycopg.connect", Regional.connect):
             self.assertEqual(answers(REGION, REGION), [["north"]] * 2)
 
+    def test_a_backend_with_its_own_way_to_connect_is_asked_each_time(self):
+        backend = type(connections["default"])
+        connect = backend.get_new_connection
+        with mock.patch.object(backend, "get_new_connection", lambda *both: connect(*both)):
+            self.assertNotEqual(*answers(PID, PID))
+
     def test_a_child_of_a_task_gets_no_session_of_its_parent(self):
         def pid_in_child():
             with mock.patch("os.getpid", return_value=0):
@@ -227,7 +233,7 @@ class SessionOfPool(TransactionTestCase):
         }
         self.enterContext(database(OPTIONS=options))
         # The worker is the first one of its process.
-        connection_created.disconnect(_django_orm._let_pool_reset)
+        connection_created.disconnect(_django_orm._note_connection)
         _django_orm._pools_reset.clear()
 
     def run_jobs(self, function, *payloads, **options):
@@ -271,6 +277,51 @@ class SessionOfPool(TransactionTestCase):
         found = []
         self.run_jobs(job, *ways, *ways)
         self.assertEqual(found, found[:1] * 6)
+
+    def test_the_same_in_a_loop_that_a_job_has_made(self):
+        def job(thread_sensitive):
+            async def work():
+                call = sync_to_async(query.call, thread_sensitive=thread_sensitive)
+                found.append(await call(STATE))
+                await call(CHANGE)
+
+            asyncio.run(work())
+
+        found = []
+        self.run_jobs(job, True, False, True, False)
+        self.assertEqual(found, found[:1] * 4)
+
+    def test_a_task_that_outlives_its_job_keeps_no_connection(self):
+        async def late():
+            await next_job.wait()
+            await sync_to_async(query.call)(CHANGE)
+
+        async def job(is_first):
+            if is_first:
+                tasks.append(asyncio.create_task(late()))
+            else:
+                next_job.set()
+                await tasks[0]
+            found.append(await sync_to_async(query.call)(STATE))
+
+        found, tasks, next_job = [], [], asyncio.Event()
+        self.run_jobs(job, True, False)
+        self.assertEqual(found, found[:1] * 2)
+
+    def test_a_forgotten_cursor_does_not_reach_the_next_job(self):
+        def job(is_first):
+            with transaction.atomic():
+                if is_first:
+                    cursors.append(connection.chunked_cursor())
+                    cursors[0].execute("SELECT")
+                else:
+                    query.call(PID)
+                    cursors[0].close()
+                found.append(query.call(PID))
+
+        found, cursors = [], []
+        self.run_jobs(job, True, False)
+        self.assertEqual(len(set(found)), 2)
 
     def test_the_same_in_a_pool_that_a_job_has_made(self):
         def job(sql):

@@ -121,12 +121,9 @@ async def _in_thread(function: Callable[[], Any]) -> Any:
 
     def call() -> tuple[Any, BaseException | None]:
         try:
-            _django_orm.let_pools_reset()
-            return function(), None
+            return _threads.caller_of_job.get()(function), None
         except BaseException as error:
             return None, error
-        finally:
-            _django_orm.close()
 
     ended = asyncio.wrap_future(_threads.start(call, contextvars.copy_context()))
     while not ended.done():

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import collections
+import concurrent.futures
 import contextlib
 import functools
 import math
@@ -16,6 +17,7 @@ import os
 import sys
 import threading
 import time
+import weakref
 from collections.abc import AsyncIterator, Callable
 from typing import Any, NamedTuple, TypeVar
 
@@ -26,8 +28,8 @@ from . import _threads
 
 T = TypeVar("T")
 
-# The garbage collector closes a forgotten cursor at any time, and would disturb another job with
-# that. Notifications can have arrived already. Behind a pooler, which makes up the id of the
+# A cursor that is held open belongs to the job that has declared it, and the reset would leave it.
+# Notifications can have arrived already. Behind a pooler, which makes up the id of the
 # process, a reset could hit the session of another client.
 _CAN_BE_RESET = (
     "SELECT pg_catalog.pg_backend_pid() = %s AND NOT EXISTS (SELECT FROM pg_catalog.pg_cursors)"
@@ -63,25 +65,69 @@ def close() -> None:
                 wrapper.close()
 
 
+def closing(function: Callable[[], T]) -> T:
+    """Calls the function, and then closes the connections of this thread."""
+    try:
+        let_pools_reset()
+        return function()
+    finally:
+        close()
+
+
+class _OwnThread(concurrent.futures.ThreadPoolExecutor):
+    """Runs what a job gives to `sync_to_async`, from now on. The first call starts the thread.
+
+    Without it, all jobs would share one thread and one connection, which none of them could close
+    while the others use it. asgiref takes an executor as an argument only in its latest versions,
+    and only in a coroutine.
+    """
+
+    def __init__(self) -> None:
+        from asgiref.sync import SyncToAsync, ThreadSensitiveContext
+
+        super().__init__(1)
+        self._lock = threading.Lock()
+        self._used = self._ended = False
+        context = ThreadSensitiveContext()
+        SyncToAsync.context_to_thread_executor[context] = self
+        self._token = SyncToAsync.thread_sensitive_context.set(context)
+
+    def submit(
+        self, function: Callable[..., T], /, *arguments: Any, **options: Any
+    ) -> concurrent.futures.Future[T]:
+        call = functools.partial(function, *arguments, **options)
+        with self._lock:
+            if self._ended:  # a task has outlived its job
+                return _threads.start(functools.partial(closing, call))
+            if not self._used:
+                self._used = True
+                super().submit(let_pools_reset)
+            return super().submit(call)
+
+    def end(self) -> concurrent.futures.Future[None] | None:
+        """Begins to close the connections of the thread, if there is one. That can take long."""
+        with self._lock:
+            self._ended = True
+            closed = super().submit(close) if self._used else None
+        self.shutdown(wait=False)
+        self._token.var.reset(self._token)
+        return closed
+
+
 @contextlib.asynccontextmanager
 async def own_thread() -> AsyncIterator[None]:
-    """Gives the queries of an `async def` a thread and connections of their own, as under ASGI.
-
-    Without it, all jobs would share one connection, which none of them could close while the others
-    use it.
-    """
+    """Gives the queries of an `async def` a thread and connections of their own, as under ASGI."""
     if not in_use():
         yield
         return
-    from asgiref.sync import ThreadSensitiveContext, sync_to_async
-
-    async with ThreadSensitiveContext():
-        try:
-            if not _pools_reset.is_set():
-                await sync_to_async(let_pools_reset)()
-            yield
-        finally:
-            await asyncio.shield(sync_to_async(close)())  # it can wait behind a slow query
+    thread = _OwnThread()
+    try:
+        yield
+    finally:
+        if os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE"):  # then the loop has connections, too
+            close()
+        if closed := thread.end():
+            await asyncio.shield(asyncio.wrap_future(closed))
 
 
 def with_connections_of_caller(function: Callable[[], T]) -> T:
@@ -101,9 +147,24 @@ def with_connections_of_caller(function: Callable[[], T]) -> T:
     return _threads.start(call).result()
 
 
+def _cursors(db: Any) -> weakref.WeakSet[Any]:
+    """The cursors that Django has made for a connection, and that still exist."""
+    cursors: weakref.WeakSet[Any] = vars(db).setdefault("jobq_cursors", weakref.WeakSet())
+    return cursors
+
+
+def _create_cursor(wrapper: Any, name: str | None = None) -> Any:
+    cursor = type(wrapper).create_cursor(wrapper, name)
+    _cursors(wrapper.connection).add(cursor)
+    return cursor
+
+
 def _reset(isolation_level: psycopg.IsolationLevel | None, db: psycopg.Connection[Any]) -> bool:
     """Makes a connection like a new one. Returns False if it cannot be used again."""
     if db.info.transaction_status != TransactionStatus.IDLE:
+        return False
+    # Its owner could still use such a cursor. Even to close one can fail a later transaction.
+    if not all(cursor.closed for cursor in _cursors(db)):
         return False
     try:
         db.autocommit = True
@@ -117,6 +178,11 @@ def _reset(isolation_level: psycopg.IsolationLevel | None, db: psycopg.Connectio
     except psycopg.Error:
         return False
     return True
+
+
+def _connects_plainly(wrapper: Any) -> bool:
+    """Whether Django's own method makes the connections. Another may prepare them by tenant."""
+    return bool(type(wrapper).get_new_connection.__module__.startswith("django."))
 
 
 def _is_untouched(new: psycopg.Connection[Any], connect: Callable[[], Any]) -> bool:
@@ -139,14 +205,14 @@ class _ResettingPutconn:
     threads that have their own, and requests in this process use the same pool.
     """
 
-    def __init__(self, pool: Any) -> None:
-        self._pool, self._putconn = pool, pool.putconn
+    def __init__(self, pool: Any, is_plain: bool) -> None:
+        self._pool, self._putconn, self._is_plain = pool, pool.putconn, is_plain
 
     def __call__(self, db: Any) -> None:
         like_new = False
         try:
             with contextlib.suppress(Exception):
-                if self._reset(db):
+                if self._is_plain and self._reset(db):
                     self._pool._configure(db)  # Django sets its time zone
                     like_new = True
         finally:
@@ -182,7 +248,7 @@ def let_pools_reset() -> None:
     with _pools_lock:
         if _pools_reset.is_set():
             return
-        connection_created.connect(_let_pool_reset)  # for the pools that come later
+        connection_created.connect(_note_connection)
         for alias in list(connections):
             # A job that uses this database gets its errors. After the timeout, no session is idle.
             with contextlib.suppress(Exception):
@@ -192,13 +258,20 @@ def let_pools_reset() -> None:
         _pools_reset.set()
 
 
-def _let_pool_reset(connection: Any, **_details: Any) -> Any:
+def _note_connection(connection: Any, **_details: Any) -> None:
+    """Django calls this whenever a wrapper gets a connection, perhaps of a new pool."""
+    _let_pool_reset(connection)
+    if isinstance(connection.connection, psycopg.Connection):
+        connection.create_cursor = functools.partial(_create_cursor, connection)
+
+
+def _let_pool_reset(connection: Any) -> Any:
     """Returns the pool of a wrapper, or None. Some backends have other pools of the same name."""
     pool: Any = getattr(connection, "pool", None) if connection.vendor == "postgresql" else None
     if not any(kind.__module__.startswith("psycopg_pool") for kind in type(pool).__mro__):
         return None
     if not isinstance(pool.putconn, _ResettingPutconn):
-        pool.putconn = _ResettingPutconn(pool)
+        pool.putconn = _ResettingPutconn(pool, _connects_plainly(connection))
     return pool
 
 
@@ -209,6 +282,7 @@ class _Session(NamedTuple):
     parameters: dict[str, Any]  # they can depend on the tenant
     ends_at: float  # on the monotonic clock
     isolation_level: psycopg.IsolationLevel | None
+    level_of_wrapper: psycopg.IsolationLevel  # Django sets it when it connects
 
     def answers(self) -> bool:
         with contextlib.suppress(psycopg.Error):
@@ -241,26 +315,26 @@ class Sessions:
         This thread must be new, and must get no further job.
         """
         if not in_use():
-            try:
-                return function(*arguments)
-            finally:
-                close()  # the job can have been the first to use Django
+            return closing(lambda: function(*arguments))  # the job can be the first to use Django
         from django.db import connections
 
         let_pools_reset()
         used: dict[str, _Session] = {}
         for alias in list(connections):
             with contextlib.suppress(Exception):  # a job that uses this database gets the error
-                if connections.settings[alias]["CONN_MAX_AGE"] != 0:
+                is_persistent = connections.settings[alias]["CONN_MAX_AGE"] != 0
+                if is_persistent and _connects_plainly(wrapper := connections[alias]):
                     # Django has no hook for this. With a connection that comes from this method,
                     # it does all that it does with a new one, and sends connection_created.
-                    wrapper = connections[alias]
                     wrapper.get_new_connection = functools.partial(
                         self._connect, alias, wrapper.get_new_connection, used
                     )
+        thread = _OwnThread()  # for a loop that the function runs
         try:
             return function(*arguments)
         finally:
+            if closed := thread.end():
+                closed.result()
             for alias, session in used.items():
                 with contextlib.suppress(Exception):  # the job has its outcome
                     self._keep(connections[alias], session)
@@ -282,6 +356,7 @@ class Sessions:
             fits = session.parameters == parameters and time.monotonic() < session.ends_at
             if fits and session.answers():
                 used[alias] = session
+                connections[alias].isolation_level = session.level_of_wrapper
                 return session.connection
             session.connection.close()
         connection = connect(conn_params)
@@ -291,7 +366,8 @@ class Sessions:
         if self._can_be_reset.get(alias):
             max_age = connections.settings[alias]["CONN_MAX_AGE"]
             ends_at = math.inf if max_age is None else time.monotonic() + max_age
-            used[alias] = _Session(connection, parameters, ends_at, connection.isolation_level)
+            levels = connection.isolation_level, connections[alias].isolation_level
+            used[alias] = _Session(connection, parameters, ends_at, *levels)
         return connection
 
     def _take(self, alias: str) -> _Session | None:

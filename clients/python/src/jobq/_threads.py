@@ -22,14 +22,20 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 # In the context of a job: what calls a function for it in a new thread, and cleans up afterwards.
-_caller: contextvars.ContextVar[Callable[..., Any]] = contextvars.ContextVar("jobq.caller")
+caller_of_job: contextvars.ContextVar[Callable[..., Any]] = contextvars.ContextVar("jobq.caller")
 
 
 def start(
-    function: Callable[[], T], context: contextvars.Context | None = None
+    function: Callable[[], T],
+    context: contextvars.Context | None = None,
+    daemon: bool | None = True,
 ) -> concurrent.futures.Future[T]:
-    """Calls the function in a new thread, by default with an empty context."""
+    """Calls the function in a new thread, by default with an empty context.
+
+    As a daemon, a handler that never returns does not keep the process alive.
+    """
     answer: concurrent.futures.Future[T] = concurrent.futures.Future()
+    answer.set_running_or_notify_cancel()
 
     def call() -> None:
         try:
@@ -38,8 +44,7 @@ def start(
             answer.set_exception(error)
 
     run = (contextvars.Context() if context is None else context).run
-    # A daemon, so that a handler that never returns does not keep the process alive.
-    threading.Thread(target=run, args=[call], name="jobq handler", daemon=True).start()
+    threading.Thread(target=run, args=[call], name="jobq handler", daemon=daemon).start()
     return answer
 
 
@@ -49,31 +54,33 @@ def context_of_jobs(caller: Callable[..., Any]) -> contextvars.Context:
     `caller` gets each function that a job gives to the default executor, and its arguments.
     """
     context = contextvars.Context()
-    context.run(_caller.set, caller)
+    context.run(caller_of_job.set, caller)
     return context
 
 
 def lend_new_threads(loop: asyncio.AbstractEventLoop) -> None:
-    """Makes each call that a job gives to the default executor run in a new thread.
+    """Makes each call that a job gives to a default executor run in a new thread.
 
-    That includes `asyncio.to_thread`. The loop can be the program's, so its executor stays, and
-    still limits how many calls run at a time. Calls that come from no job are passed on unchanged.
+    That includes `asyncio.to_thread`. It wraps a method of the classes of loops, because a job can
+    make a loop of its own, as Django does for an asynchronous task. A loop keeps its executor,
+    which still limits how many calls run at a time. Calls from outside of a job are only passed on.
     """
-    if not isinstance(loop.run_in_executor, _RunInExecutor):
-        wrapper: Any = _RunInExecutor(loop.run_in_executor)
-        with contextlib.suppress(AttributeError):  # a loop in C may not allow it
-            loop.run_in_executor = wrapper  # type: ignore[method-assign]
+    kind: Any
+    for kind in asyncio.BaseEventLoop, type(loop):
+        if not hasattr(kind.run_in_executor, "lends_new_threads"):
+            with contextlib.suppress(TypeError):  # a class in C does not allow it
+                kind.run_in_executor = _lending(kind.run_in_executor)
 
 
-class _RunInExecutor:
-    def __init__(self, original: Callable[..., asyncio.Future[Any]]) -> None:
-        self._original = original
+def _lending(original: Callable[..., T]) -> Callable[..., T]:
+    def run_in_executor(self: Any, executor: Any, func: Callable[..., Any], *args: Any) -> T:
+        if executor is not None or (caller := caller_of_job.get(None)) is None:
+            return original(self, executor, func, *args)
+        call, context = functools.partial(caller, func, *args), contextvars.copy_context()
+        return original(self, None, lambda: start(call, context, daemon=None).result())
 
-    def __call__(self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:
-        if executor is not None or (caller := _caller.get(None)) is None:
-            return self._original(executor, func, *args)
-        call = functools.partial(caller, func, *args)
-        return self._original(None, lambda: start(call, context_of_jobs(caller)).result())
+    vars(run_in_executor)["lends_new_threads"] = True
+    return functools.wraps(original)(run_in_executor)
 
 
 def watch_locals() -> Callable[[], int]:
