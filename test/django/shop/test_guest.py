@@ -4,9 +4,12 @@ import asyncio
 import concurrent.futures
 import contextlib
 import functools
+import gc
 import io
 import logging
 import signal
+import threading
+import weakref
 from unittest import mock
 
 import jobq
@@ -110,6 +113,24 @@ class Context(TransactionTestCase):
     def test_the_same_in_tests_but_for_the_shared_connection(self):
         with mock.patch("shop.tasks.PLACES", PLACES[:-1]):
             self.assertEqual(self.tenant_after(run_tasks), NO_TENANT)
+
+    def test_the_locals_of_a_job_are_freed_even_if_they_have_a_traceback(self):
+        @jobq.job(queue="plain")
+        def catch(payload):
+            wrappers.add(connections["default"])
+            try:
+                raise KeyError(payload)
+            except KeyError as error:
+                connection.rollback_exc = error  # as Django does if a save fails
+
+        wrappers = weakref.WeakSet()
+        catch.enqueue(connection, 1)
+        jobq.Worker(url_of("default"), jobs=[catch], max_jobs=1).run()
+        for thread in threading.enumerate():
+            if thread.name == "jobq handler":
+                thread.join(60)
+        gc.collect()
+        self.assertEqual(len(wrappers), 0)
 
     def test_the_command_takes_signals_only_in_the_main_thread(self):
         self.addCleanup(

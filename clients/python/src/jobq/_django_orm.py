@@ -54,7 +54,7 @@ def in_use() -> bool:
     return settings is not None and bool(settings.configured)
 
 
-def close() -> None:
+def close(but_not: Callable[[Any], bool] = lambda wrapper: False) -> None:
     """Closes all connections of this thread, if it can have any."""
     if in_use():
         from django.db import connections
@@ -62,55 +62,44 @@ def close() -> None:
         let_pools_reset()  # the job itself may have set up Django
         for wrapper in connections.all(initialized_only=True):
             with contextlib.suppress(Exception):  # the outcome of the job does not depend on it
-                wrapper.close()
+                if not but_not(wrapper):
+                    wrapper.close()
 
 
-def closing(function: Callable[[], T]) -> T:
-    """Calls the function, and then closes the connections of this thread."""
-    try:
-        let_pools_reset()
-        return function()
-    finally:
-        close()
+def _is_busy(wrapper: Any) -> bool:
+    return bool(wrapper.in_atomic_block) or _has_open_cursor(wrapper.connection)
 
 
-class _OwnThread(concurrent.futures.ThreadPoolExecutor):
-    """Runs what a job gives to `sync_to_async`, from now on. The first call starts the thread.
+class _OwnThread(concurrent.futures.Executor):
+    """Runs what a job gives to `sync_to_async`. The first call starts the thread.
 
     Without it, all jobs would share one thread and one connection, which none of them could close
-    while the others use it. asgiref takes an executor as an argument only in its latest versions,
-    and only in a coroutine.
+    while the others use it.
     """
 
     def __init__(self) -> None:
-        from asgiref.sync import SyncToAsync, ThreadSensitiveContext
-
-        super().__init__(1)
         self._lock = threading.Lock()
-        self._used = self._ended = False
-        context = ThreadSensitiveContext()
-        SyncToAsync.context_to_thread_executor[context] = self
-        self._token = SyncToAsync.thread_sensitive_context.set(context)
+        self._thread: concurrent.futures.ThreadPoolExecutor | None = None
+        self._ended = False
 
     def submit(
         self, function: Callable[..., T], /, *arguments: Any, **options: Any
     ) -> concurrent.futures.Future[T]:
-        call = functools.partial(function, *arguments, **options)
         with self._lock:
-            if self._ended:  # a task has outlived its job
-                return _threads.start(functools.partial(closing, call))
-            if not self._used:
-                self._used = True
-                super().submit(let_pools_reset)
-            return super().submit(call)
+            self._thread = self._thread or concurrent.futures.ThreadPoolExecutor(1)
+            answer = self._thread.submit(function, *arguments, **options)
+            if self._ended:  # a task has outlived its job, and any call can be its last
+                self._thread.submit(close, but_not=_is_busy)
+            return answer
 
     def end(self) -> concurrent.futures.Future[None] | None:
         """Begins to close the connections of the thread, if there is one. That can take long."""
         with self._lock:
-            self._ended = True
-            closed = super().submit(close) if self._used else None
-        self.shutdown(wait=False)
-        self._token.var.reset(self._token)
+            thread, self._thread, self._ended = self._thread, None, True
+        if thread is None:
+            return None
+        closed = thread.submit(close)
+        thread.shutdown(wait=False)
         return closed
 
 
@@ -120,13 +109,22 @@ async def own_thread() -> AsyncIterator[None]:
     if not in_use():
         yield
         return
-    thread = _OwnThread()
+    from asgiref.sync import SyncToAsync, ThreadSensitiveContext, sync_to_async
+
+    # Only the latest versions of asgiref take the executor as an argument.
+    context, thread = ThreadSensitiveContext(), _OwnThread()
+    SyncToAsync.context_to_thread_executor[context] = thread
+    token = SyncToAsync.thread_sensitive_context.set(context)
     try:
+        if not _pools_reset.is_set():
+            await sync_to_async(let_pools_reset)()
         yield
     finally:
         if os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE"):  # then the loop has connections, too
             close()
-        if closed := thread.end():
+        closed = thread.end()
+        token.var.reset(token)
+        if closed:
             await asyncio.shield(asyncio.wrap_future(closed))
 
 
@@ -147,16 +145,15 @@ def with_connections_of_caller(function: Callable[[], T]) -> T:
     return _threads.start(call).result()
 
 
-def _cursors(db: Any) -> weakref.WeakSet[Any]:
-    """The cursors that Django has made for a connection, and that still exist."""
-    cursors: weakref.WeakSet[Any] = vars(db).setdefault("jobq_cursors", weakref.WeakSet())
-    return cursors
-
-
 def _create_cursor(wrapper: Any, name: str | None = None) -> Any:
     cursor = type(wrapper).create_cursor(wrapper, name)
-    _cursors(wrapper.connection).add(cursor)
+    vars(wrapper.connection).setdefault("jobq_cursors", weakref.WeakSet()).add(cursor)
     return cursor
+
+
+def _has_open_cursor(db: Any) -> bool:
+    """Whether a cursor that Django has made for this connection is open, and still exists."""
+    return not all(cursor.closed for cursor in getattr(db, "jobq_cursors", ()))
 
 
 def _reset(isolation_level: psycopg.IsolationLevel | None, db: psycopg.Connection[Any]) -> bool:
@@ -164,7 +161,7 @@ def _reset(isolation_level: psycopg.IsolationLevel | None, db: psycopg.Connectio
     if db.info.transaction_status != TransactionStatus.IDLE:
         return False
     # Its owner could still use such a cursor. Even to close one can fail a later transaction.
-    if not all(cursor.closed for cursor in _cursors(db)):
+    if _has_open_cursor(db):
         return False
     try:
         db.autocommit = True
@@ -315,7 +312,11 @@ class Sessions:
         This thread must be new, and must get no further job.
         """
         if not in_use():
-            return closing(lambda: function(*arguments))  # the job can be the first to use Django
+            try:
+                return function(*arguments)
+            finally:
+                close()  # the job can have been the first to use Django
+        from asgiref.sync import SyncToAsync
         from django.db import connections
 
         let_pools_reset()
@@ -330,6 +331,7 @@ class Sessions:
                         self._connect, alias, wrapper.get_new_connection, used
                     )
         thread = _OwnThread()  # for a loop that the function runs
+        _threads.executor_of_job.set((SyncToAsync.single_thread_executor, thread))
         try:
             return function(*arguments)
         finally:

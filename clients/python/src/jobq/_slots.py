@@ -252,9 +252,11 @@ class Slots:
                 with self._lock:
                     if used:
                         self._threads -= 1
-                        return
+                        break
                     self._idle_threads += 1
                 run = self._inbox.get()
+        # It keeps the locals of this thread alive, and a traceback among them can keep this frame.
+        del has_locals
 
     def _perform(self, run: Run) -> bool:
         """Runs the handler in this thread. Returns what `_pass_on` returns."""

@@ -14,6 +14,7 @@ import contextvars
 import ctypes
 import functools
 import gc
+import importlib
 import threading
 import weakref
 from collections.abc import Callable
@@ -23,6 +24,8 @@ T = TypeVar("T")
 
 # In the context of a job: what calls a function for it in a new thread, and cleans up afterwards.
 caller_of_job: contextvars.ContextVar[Callable[..., Any]] = contextvars.ContextVar("jobq.caller")
+# In the context of a job: an executor of the process, and the one that this job gets instead.
+executor_of_job: contextvars.ContextVar[tuple[Any, Any]] = contextvars.ContextVar("jobq.executor")
 
 
 def start(
@@ -65,8 +68,10 @@ def lend_new_threads(loop: asyncio.AbstractEventLoop) -> None:
     make a loop of its own, as Django does for an asynchronous task. A loop keeps its executor,
     which still limits how many calls run at a time. Calls from outside of a job are only passed on.
     """
-    kind: Any
-    for kind in asyncio.BaseEventLoop, type(loop):
+    kinds: list[Any] = [asyncio.BaseEventLoop, type(loop)]
+    with contextlib.suppress(ImportError, AttributeError):
+        kinds.append(importlib.import_module("uvloop").Loop)
+    for kind in kinds:
         if not hasattr(kind.run_in_executor, "lends_new_threads"):
             with contextlib.suppress(TypeError):  # a class in C does not allow it
                 kind.run_in_executor = _lending(kind.run_in_executor)
@@ -74,13 +79,20 @@ def lend_new_threads(loop: asyncio.AbstractEventLoop) -> None:
 
 def _lending(original: Callable[..., T]) -> Callable[..., T]:
     def run_in_executor(self: Any, executor: Any, func: Callable[..., Any], *args: Any) -> T:
-        if executor is not None or (caller := caller_of_job.get(None)) is None:
-            return original(self, executor, func, *args)
-        call, context = functools.partial(caller, func, *args), contextvars.copy_context()
-        return original(self, None, lambda: start(call, context, daemon=None).result())
+        if executor is None and (caller := caller_of_job.get(None)):
+            return original(self, None, _in_new_thread, caller, func, *args)
+        shared, own = executor_of_job.get((None, None))
+        return original(self, own if executor is shared else executor, func, *args)
 
     vars(run_in_executor)["lends_new_threads"] = True
     return functools.wraps(original)(run_in_executor)
+
+
+def _in_new_thread(caller: Callable[..., T], *arguments: Any) -> T:
+    answer = start(functools.partial(caller, *arguments), context_of_jobs(caller), daemon=None)
+    if (error := answer.exception()) is not None:  # result() would miss an error that is false
+        raise error
+    return answer.result()
 
 
 def watch_locals() -> Callable[[], int]:
