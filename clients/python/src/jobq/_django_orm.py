@@ -29,8 +29,8 @@ from . import _threads
 T = TypeVar("T")
 
 # A cursor that is held open belongs to the job that has declared it, and the reset would leave it.
-# Notifications can have arrived already. Behind a pooler, which makes up the id of the
-# process, a reset could hit the session of another client.
+# Notifications can have arrived already. Behind a pooler, which makes up the id of the process, a
+# reset could hit the session of another client.
 _CAN_BE_RESET = (
     "SELECT pg_catalog.pg_backend_pid() = %s AND NOT EXISTS (SELECT FROM pg_catalog.pg_cursors)"
     " AND NOT EXISTS (SELECT FROM pg_catalog.pg_listening_channels())"
@@ -55,7 +55,7 @@ def in_use() -> bool:
 
 
 def close(but_not: Callable[[Any], bool] = lambda wrapper: False) -> None:
-    """Closes all connections of this thread, if it can have any."""
+    """Closes the connections of this thread, except those for which `but_not` is true."""
     if in_use():
         from django.db import connections
 
