@@ -166,7 +166,8 @@ inline write_settlement()
 #define CLOSED closed
 #endif
 #if defined(PARALLEL) && !defined(JOINS_WITHOUT_HEAD)
-#define NEEDS_LOCK (heads[priority_of[j]] == 0)
+/* adds_priority() reads heads by the id that it has found. It never sees those of a later row. */
+#define NEEDS_LOCK (row != group_of[j] || heads[priority_of[j]] == 0)
 #else
 #define NEEDS_LOCK 0
 #endif
