@@ -66,6 +66,12 @@ def close(but_not: Callable[[Any], bool] = lambda wrapper: False) -> None:
                     wrapper.close()
 
 
+def close_in_loop() -> None:
+    """Closes the connections that a coroutine has opened itself, where Django allows that."""
+    if os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE"):
+        close()
+
+
 def _is_busy(wrapper: Any) -> bool:
     return bool(wrapper.in_atomic_block) or _has_open_cursor(wrapper.connection)
 
@@ -120,8 +126,7 @@ async def own_thread() -> AsyncIterator[None]:
             await sync_to_async(let_pools_reset)()
         yield
     finally:
-        if os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE"):  # then the loop has connections, too
-            close()
+        close_in_loop()
         closed = thread.end()
         token.var.reset(token)
         if closed:

@@ -16,7 +16,7 @@ from django.db import connections, transaction
 from psycopg.conninfo import make_conninfo
 from psycopg.pq import Conninfo
 
-from .. import _payload
+from .. import _django_orm, _payload
 from .._claims import MAX_UNKNOWN
 from .._client import JOB, read_job
 from .._definition import Definition
@@ -77,7 +77,10 @@ def handler_of(backend: Backend, release_unknown: bool = False) -> Definition[An
 
 
 async def _awaited(work: Awaitable[Any]) -> Any:
-    return await work
+    try:
+        return await work
+    finally:
+        _django_orm.close_in_loop()
 
 
 class _Attempt:
@@ -116,8 +119,10 @@ class _Attempt:
             result = self._result()
             signals.task_started.send(type(self._backend), task_result=result)
             context = [TaskContext(task_result=result)] if self._task.takes_context else []
-            value = self._task.call(*context, *result.args, **result.kwargs)
-            if inspect.isawaitable(value):  # an async def under an ordinary decorator
+            is_async = inspect.iscoroutinefunction(self._task.func)
+            call = self._task.func if is_async else self._task.call
+            value = call(*context, *result.args, **result.kwargs)
+            if inspect.isawaitable(value):  # also an async def under an ordinary decorator
                 value = async_to_sync(_awaited)(value)
             return self._pack(value)
         except BaseException as raised:
