@@ -122,6 +122,8 @@ process_utility(PlannedStmt *planned, const char *sql, bool read_only_tree,
 		return;
 	copied = copy_target(&planned);
 	dropped = database_commands_prepare(planned->utilityStmt, context == PROCESS_UTILITY_TOPLEVEL);
+	if (tag == T_AlterSubscriptionStmt || tag == T_DropSubscriptionStmt)
+		adopt_renew_subscriber_mark();
 	if (!OidIsValid(copied) ||
 		!write_guard_copy((CopyStmt *) planned->utilityStmt, copied, completion))
 		execute(planned, sql, read_only_tree, context, params, environment, dest, completion);

@@ -255,6 +255,18 @@ adopt_note_subscription(void)
 }
 
 /*
+ * Called before a subscription is changed or dropped. If TRUNCATE has removed the mark of a
+ * subscriber, only the subscription shows that it is one. So this function writes the mark again.
+ */
+void
+adopt_renew_subscriber_mark(void)
+{
+	if (!XactReadOnly && installation_is_complete() && !installation_has_row(TABLE_IDENTITY, 0) &&
+		installation_is_subscriber())
+		write_identity(InvalidOid);
+}
+
+/*
  * Raises 55000 unless each queue of the original has arrived, once, in a database without queues.
  * Otherwise its queues or jobs can have met others with the same ids.
  */

@@ -6,5 +6,6 @@
 
 extern void adopt_note_copy(Oid relid);
 extern void adopt_note_subscription(void);
+extern void adopt_renew_subscriber_mark(void);
 
 #endif

@@ -526,8 +526,8 @@ shmem_db(Oid db_oid, Oid ext_oid)
 }
 
 /*
- * Frees the slot of a database and the slots of its queues. Sessions that wait for these queues are
- * woken, because a queue that still exists gets another slot.
+ * Frees the slot of a database and the slots of its queues. Sessions that wait in them are woken,
+ * because a database or a queue that still exists gets another slot.
  */
 void
 shmem_db_free(Oid db_oid)
@@ -549,7 +549,10 @@ shmem_db_free(Oid db_oid)
 	}
 	db = shmem_db_find(db_oid);
 	if (db)
+	{
 		db_slot_reset(db, InvalidOid, InvalidOid);
+		queue_waits_wake_all(&db->settings_waits);
+	}
 	LWLockRelease(&jobq_shared->lock);
 
 	for (int i = 0; i < ROLLBACK_SLOTS; i++)
