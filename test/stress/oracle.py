@@ -785,8 +785,25 @@ class Oracle:
                 "%r was refused %.3f s before its lease ended" % (a.call, end - a.call.t1),
                 job,
             )
-        elif a.kind in ("complete", "fail") and d.status == "c" and self.untouched(job, d, a.call):
+        elif (
+            a.kind in ("complete", "fail")
+            and d.status == "c"
+            and self.untouched(job, d, a.call)
+            and not self.may_have_timed_out(d, a.call)
+        ):
             self.bad("false_refusal", "%r was late, but the job still waited" % a.call, job)
+
+    def may_have_timed_out(self, d, call):
+        """Whether the lease can have ended with a timeout before the call, and not with a crash.
+
+        Only a crash leaves the token good (rule 4). A timeout needs an extension in the second half
+        of the time (rule 15).
+        """
+        half = (d.call.t0 + d.deadline) / 2
+        return call.t1 > d.deadline - TOLERANCE and any(
+            e.call.t1 > half - TOLERANCE and e.call.t0 < call.t1
+            for e in self.extends.get(d.token, ())
+        )
 
     def untouched(self, job, d, call):
         """Whether nobody can have taken or changed the job between its delivery and the call."""

@@ -863,6 +863,26 @@ def refused_late_though_nobody_took_the_job(f):
     f.complete(z, f.take(z, attempt=2), attempt=2)
 
 
+def refuse_after_the_deadline(f, extended_after, max_attempts):
+    z = f.enqueue("z")
+    t = f.take(z, lease=1.5, deadline=f.now + 2)
+    f.now += extended_after
+    f.act("extend", z, t, "ok", l=5.0)
+    f.now += 3
+    f.act("complete", z, t, error="JQ001")
+    f.complete(z, f.take(z, attempt=2, max_attempts=max_attempts), attempt=2)
+
+
+@case()
+def refused_after_a_timeout(f):
+    refuse_after_the_deadline(f, extended_after=1.2, max_attempts=3)
+
+
+@case("false_refusal")
+def refused_after_a_deadline_that_was_a_crash(f):
+    refuse_after_the_deadline(f, extended_after=0.2, max_attempts=4)
+
+
 @case("false_refusal")
 def refused_though_history_knows(f):
     z = f.enqueue("z")
