@@ -82,6 +82,7 @@ class FaultRun(GroupRun):
         self.next_fault = time.monotonic() + 2
         self.faults = collections.Counter()
         self.full = False  # the disk was, in this round
+        self.dropped = set()  # the oids of the databases that this round has dropped
 
     def setup(self):
         self.connect()
@@ -248,6 +249,8 @@ class FaultRun(GroupRun):
                 time.sleep(0.02)
             raise RuntimeError("somebody is always connected: " + sql)
 
+        cur.execute("SELECT oid FROM pg_database WHERE datname = 'postgres'")
+        self.dropped.update(cur.fetchone())
         cur.execute("ALTER DATABASE postgres ALLOW_CONNECTIONS false")
         # Prepared transactions are in the way, and can only be ended in their database.
         alone("SELECT", self.conn.info.backend_pid)
@@ -330,6 +333,10 @@ class FaultRun(GroupRun):
         if super().log_is_expected(text) or re.search(
             '^P0001 |not currently accepting connections|database "postgres" does not exist', text
         ):
+            return True
+        # DROP DATABASE ends a process that has connected with 57P01, and one that is starting with this.
+        gone = re.search(r"^3D000 .* database (\d+) does not exist", text)
+        if gone and int(gone[1]) in self.dropped:
             return True
         # A server that finds no space for its WAL aborts, and a new session may need some, too.
         return self.full and bool(re.search("^53100 |signal 6|could not write init file", text))

@@ -134,6 +134,7 @@ def dump(run):
     damage = psql(run, "SELECT * FROM jobq.verify()", "restored")
     if damage or psql(run, "SELECT count(*) FROM jobq.jobs", "restored") == "0":
         raise Wrong("the restored dump is empty or damaged: " + damage)
+    run.dropped.update(run.sql("SELECT oid FROM pg_database WHERE datname = 'restored'")[0])
     run.sql("DROP DATABASE restored WITH (FORCE)")
     shutil.rmtree(directory)
 

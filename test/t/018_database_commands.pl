@@ -90,6 +90,8 @@ subtest 'jobq in the default template' => sub {
 		is(sql(q{SELECT jobq.create_queue('q'), jobq.enqueue('q') > 0; SELECT count(*) FROM jobq.dequeue('q')}, 'test'),
 			"t|t\n1", "database $_ runs jobs");
 		verify_ok($node, undef, 'test');
+		# A process that is just starting would say that its database is gone.
+		poll_until('the scheduler has started', q{SELECT count(*) = 1 FROM pg_stat_activity WHERE datname = 'test' AND backend_type = 'jobq scheduler'});
 		$dev->query('DROP DATABASE test');
 	}
 };
