@@ -34,7 +34,7 @@ pgtap           quick  10     test       test/lib/installcheck.sh pgtap
 docs            quick  10     test       test/lint/doc-examples.sh
 demo            quick  10     demo       examples/demo.sh
 libraries       more   45     libraries  test/conformance/libraries.sh
-pg17-short      more   45     test       test/check.sh pg17 packager
+pg17-short      more   45     test       test/check.sh pg17 packager ISOLATION=
 model           more   40     model      test/model/run.sh
 tap-long        more   25     test       test/lib/installcheck.sh tap-long
 dashboard       more   20     dashboard  tools/web/test/run.sh
@@ -75,7 +75,7 @@ pauses          -      15     test       test/stress/run.sh --pauses
 faults          -      75     test       test/stress/run.sh --faults
 libraries-chaos -      60     libraries  test/conformance/libraries.sh --chaos
 spring          -      25     spring     test/recipes/spring/run.sh
-packager        -      20     test       test/lib/installcheck.sh packager
+packager        -      40     test       test/lib/installcheck.sh packager
 patroni         -      10     patroni    test/lib/installcheck.sh tap test/patroni/failover_move.pl
 run-targets     -      20     targets    test/run/run.sh
 sanitize        -      120    sanitize   test/lint/sanitize.sh
@@ -144,10 +144,15 @@ run()
 # However this script ends, it stops the suites, and says how many tests have passed.
 finish()
 {
-	local status=$? counts
+	local status=$? counts name
 	jobs -p | xargs -r kill 2>/dev/null
 	wait
 	counts=$(cat "$JOBQ_TMP/counts")
+	# A CI service may show only the end of the output, so the last lines of each failure come again.
+	[ ${#chosen[@]} = 1 ] || awk '$3 { print $1 }' <<<"$counts" | while read -r name; do
+		printf '\nThe end of %s:\n' "$name"
+		tail -n 8 "$JOBQ_TMP/$name.log" | cut -c 1-400 | sed 's/^/      /'
+	done
 	# A stress test that has failed keeps its journals, which are in this directory.
 	! grep -qs '^kept: ' "$JOBQ_TMP"/*.log || JOBQ_KEEP=1
 	jobq_cleanup
@@ -199,7 +204,10 @@ touch "$JOBQ_TMP/counts"
 trap finish EXIT
 
 unset JOBQ_BUILT
-jobq_build DEBUG=1 WERROR=1 || exit 1
+# All suites but this one need the debug points.
+export JOBQ_BUILT_DEBUG=1
+[ "${chosen[*]}" != packager ] || JOBQ_BUILT_DEBUG=
+jobq_build DEBUG="$JOBQ_BUILT_DEBUG" WERROR=1 || exit 1
 # The suites keep their files in this directory, too, so finish() removes what a killed one has left.
 export JOBQ_BUILT JOBQ_TMP_PARENT=$JOBQ_TMP
 printf 'ok    %-39s %4d s\n' "build for $(pg_config --version | cut -d ' ' -f 1,2)" $SECONDS

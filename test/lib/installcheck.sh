@@ -3,7 +3,8 @@
 # line is "N passed, N failed".
 #
 #	installcheck.sh regress|isolation|pgtap|tap|tap-long|router [FILE...]
-#	installcheck.sh packager    a build without debug points, on a server with default settings
+#	installcheck.sh packager [MAKE ARGUMENT...]    a build without debug points, on a server with
+#	                                               default settings
 set -u
 cd "$(dirname "$0")/../.." || exit 1
 . test/lib/server.sh
@@ -35,7 +36,7 @@ pgtap()
 	return "$result"
 }
 
-[ "$suite" != packager ] || unset JOBQ_BUILT
+[[ $suite != packager || -z ${JOBQ_BUILT_DEBUG:-} ]] || unset JOBQ_BUILT
 jobq_build WERROR=1 || exit 1
 # The tests write beside their files, and other suites run at the same time.
 work=$JOBQ_TMP/work
@@ -46,7 +47,7 @@ export PG_TEST_TIMEOUT_DEFAULT=$((120 * ${JOBQ_TIMEOUT_SCALE:-1})) TMPDIR=$JOBQ_
 case $suite in
 	regress) run=(installcheck DEBUG=1 ISOLATION= TAP_TESTS= ${1:+"REGRESS=$(names "$@")"}) ;;
 	isolation) run=(installcheck DEBUG=1 REGRESS= TAP_TESTS= ${1:+"ISOLATION=$(names "$@")"}) ;;
-	packager) run=(installcheck PROVE_TESTS=test/t/000_smoke.pl) ;;
+	packager) run=(installcheck PROVE_TESTS=test/t/000_smoke.pl "$@") ;;
 	pgtap)
 		[ -e "$(pg_config --sharedir)/extension/pgtap.control" ] || { echo 'needs pgTAP'; exit 77; }
 		[ $# -gt 0 ] || set -- test/pgtap/*.sql
