@@ -95,6 +95,11 @@ def query(sql):
 
 
 @task
+async def query_in_loop(sql):
+    return query.func(sql)
+
+
+@task
 def takes_sigterm():
     return signal.getsignal(signal.SIGTERM) != signal.SIG_DFL
 

@@ -7,6 +7,7 @@ import functools
 import gc
 import io
 import logging
+import os
 import signal
 import threading
 import weakref
@@ -24,7 +25,15 @@ from jobq import _django_orm, _threads
 from jobq.django._handler import url_of
 from jobq.django.testing import run_tasks
 
-from shop.tasks import PLACES, TENANT, enter_tenant, find_tenant, query, takes_sigterm
+from shop.tasks import (
+    PLACES,
+    TENANT,
+    enter_tenant,
+    find_tenant,
+    query,
+    query_in_loop,
+    takes_sigterm,
+)
 from shop.test_tasks import reloaded, run_command, with_options
 
 NO_TENANT = [[], "en-us", "America/Chicago"]
@@ -311,6 +320,16 @@ class SessionOfPool(TransactionTestCase):
         found = []
         self.run_jobs(job, True, False, True, False)
         self.assertEqual(found, found[:1] * 4)
+
+    @mock.patch.dict(os.environ, DJANGO_ALLOW_ASYNC_UNSAFE="1")
+    def test_an_async_task_returns_the_connection_of_its_loop(self):
+        kind = type(query_in_loop)
+        results = [query_in_loop.enqueue(PID) for _ in range(2)]
+        connection.close()
+        with mock.patch.object(kind, "call", autospec=True, side_effect=kind.call) as call:
+            work("--queue=default=1")
+        self.assertEqual([reloaded(one).status for one in results], ["SUCCESSFUL"] * 2)
+        self.assertEqual(call.call_count, 2, "a subclass of Task may have its own call()")
 
     def test_a_task_that_outlives_its_job_keeps_no_connection(self):
         async def late():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import functools
 import inspect
 import json
@@ -83,6 +84,18 @@ async def _awaited(work: Awaitable[Any]) -> Any:
         _django_orm.close_in_loop()
 
 
+def _closing(task: Any) -> Any:
+    """Returns the task, or for an `async def` a copy whose coroutine ends as `_awaited` does."""
+    if not inspect.iscoroutinefunction(task.func):
+        return task
+
+    @functools.wraps(task.func)
+    async def func(*args: Any, **kwargs: Any) -> Any:
+        return await _awaited(task.func(*args, **kwargs))
+
+    return dataclasses.replace(task, func=func)
+
+
 class _Attempt:
     """One run of a task, in the thread that it has for itself."""
 
@@ -119,10 +132,8 @@ class _Attempt:
             result = self._result()
             signals.task_started.send(type(self._backend), task_result=result)
             context = [TaskContext(task_result=result)] if self._task.takes_context else []
-            is_async = inspect.iscoroutinefunction(self._task.func)
-            call = self._task.func if is_async else self._task.call
-            value = call(*context, *result.args, **result.kwargs)
-            if inspect.isawaitable(value):  # also an async def under an ordinary decorator
+            value = _closing(self._task).call(*context, *result.args, **result.kwargs)
+            if inspect.isawaitable(value):  # an async def under an ordinary decorator
                 value = async_to_sync(_awaited)(value)
             return self._pack(value)
         except BaseException as raised:
