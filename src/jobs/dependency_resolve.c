@@ -310,6 +310,9 @@ read_unsure(Resolution *res, const DependencyNote *note)
 	bool known;
 	Unsure *u = hash_search(res->unsure, &note->other, room ? HASH_ENTER : HASH_FIND, &known);
 
+	/* This covers all dependents from note->job on. */
+	if (note->kind == DEPENDENCY_NAMED && (u == NULL || !known || note->job < u->from_job))
+		outcome_skip_past_deaths(note->other, note->job);
 	if (u == NULL)
 		leave_unsure(res, note->other, note->job);
 	else if (known)

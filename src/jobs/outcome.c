@@ -253,6 +253,46 @@ outcome_revive(TupleTableSlot *dead)
 }
 
 /*
+ * Called before the commit of a transaction that has given a job dependents, with ids from from_job
+ * on. If another transaction has revived the job meanwhile, makes their rows younger than that.
+ * To others, they exist only from this commit on, so that death does not count for them (rule 2).
+ */
+void
+outcome_skip_past_deaths(int64 job_id, int64 from_job)
+{
+	Snapshot snapshot = store_snapshot();
+	int64 revived = store_outcome_revived_by_others(snapshot, job_id);
+
+	if (revived > from_job)
+	{
+		StoreTable *dependency = store_open(TABLE_DEPENDENCY);
+		StoreScan scan;
+
+		store_dependencies_on(&scan, dependency, snapshot, 0);
+		store_dependencies_on_next(&scan, job_id, from_job);
+		while (store_scan_next(&scan))
+		{
+			Dependency row;
+			TupleTableSlot *slot;
+
+			CHECK_FOR_INTERRUPTS();
+			store_dependency_read(scan.slot, &row);
+			if (row.outcome != OUTCOME_NONE || row.since >= revived || !slot_is_mine(scan.slot) ||
+				store_delete(dependency, &row.tid, false) != TM_Ok)
+				continue;
+			slot = store_slot(dependency, 0);
+			store_dependency_fill(slot, row.job_id, job_id, OUTCOME_NONE, true);
+			slot_set(slot, Anum_dependency_since, Int64GetDatum(revived));
+			store_insert(dependency, &slot, 1);
+		}
+		store_scan_end(&scan);
+		store_close(dependency);
+		CommandCounterIncrement();
+	}
+	store_snapshot_done(snapshot);
+}
+
+/*
  * Marks the open dependencies of a job that can still end, so that the view jobq.dependencies does
  * not show their ends. The caller has taken the ticket of the job.
  */

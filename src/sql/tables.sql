@@ -296,7 +296,7 @@ COMMENT ON TABLE jobq_internal.dependency IS
 callback pending. A row is deleted when its dependency completes. ended is set if the dependency
 ended in another way: d dead, x cancelled, e expired, r deleted. Upper case: the job stays pending,
 because the dependency may be redriven. Lower case: the job does not wait for it any more.
-since is a number that await() has taken from the ids of jobs, else NULL: see
+since is a number from the ids of jobs that says how old the row is, if job_id does not: see
 jobq_internal.outcome.';
 
 -- A commit resolves a limited number of dependents, and leaves the rest to the scheduler.

@@ -1012,6 +1012,7 @@ extern bool store_is_child(Snapshot snapshot, int64 parent, int64 job_id);
 extern int64 store_member_next(Snapshot snapshot, int64 batch, int64 from_job);
 extern void store_outcome_insert(StoreTable *outcome, const OutcomeRow *row);
 extern int64 store_outcome_revived(Snapshot snapshot, int64 job_id);
+extern int64 store_outcome_revived_by_others(Snapshot snapshot, int64 job_id);
 extern bool store_awaited_find(Snapshot snapshot, int64 job_id, OutcomeRow *row);
 extern bool store_outcome_find(Snapshot snapshot, int64 job_id, OutcomeRow *row);
 

@@ -234,9 +234,8 @@ store_awaited_find(Snapshot snapshot, int64 job_id, OutcomeRow *row)
 	return true;
 }
 
-/* Returns the greatest value of revived in the rows of a job, or 0. */
-int64
-store_outcome_revived(Snapshot snapshot, int64 job_id)
+static int64
+last_revived(Snapshot snapshot, int64 job_id, bool with_mine)
 {
 	StoreTable *outcome = store_open_read(TABLE_OUTCOME);
 	StoreScan scan;
@@ -249,10 +248,24 @@ store_outcome_revived(Snapshot snapshot, int64 job_id)
 		Datum revived = slot_datum(scan.slot, Anum_outcome_revived, &isnull);
 
 		CHECK_FOR_INTERRUPTS();
-		if (!isnull)
+		if (!isnull && (with_mine || !slot_is_mine(scan.slot)))
 			last = Max(last, DatumGetInt64(revived));
 	}
 	store_scan_end(&scan);
 	store_close(outcome);
 	return last;
+}
+
+/* Returns the greatest value of revived in the rows of a job, or 0. */
+int64
+store_outcome_revived(Snapshot snapshot, int64 job_id)
+{
+	return last_revived(snapshot, job_id, true);
+}
+
+/* Does the same, but ignores the rows of this transaction. */
+int64
+store_outcome_revived_by_others(Snapshot snapshot, int64 job_id)
+{
+	return last_revived(snapshot, job_id, false);
 }

@@ -18,6 +18,8 @@ step repeat1   { BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT states(); }
 step serial1   { BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT states(); }
 step done1     { SELECT done('a'); }
 step fail1     { SELECT failed('a'); }
+step redrive1  { SELECT jobq.redrive('q'); }
+step again1    { SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q'); }
 step save1     { SAVEPOINT s; }
 step back1     { ROLLBACK TO s; }
 step commit1   { COMMIT; }
@@ -39,6 +41,7 @@ step put3      { SELECT jobq.enqueue('other', to_jsonb('new ' || p), after => AR
 step both3     { SELECT jobq.enqueue('other', '"new"', after => ARRAY[id('b'), id('a')]) > 0 AS job; }
 step grouped3  { SELECT jobq.enqueue('other', '"new"', after => ARRAY[id('a')], group_key => 'g') > 0 AS job; }
 step below3    { SELECT jobq.enqueue('other', '"new"', after => ARRAY[id('wait')], after_dead => 'cancel') > 0 AS job; }
+step redrive3  { SELECT jobq.redrive('q'); }
 step commit3   { COMMIT; }
 step rollback3 { ROLLBACK; }
 
@@ -121,6 +124,9 @@ permutation repeat3 fail1 put3 commit3 states verify
 permutation fail1 begin4 redrive4 put3 commit4 states verify
 permutation fail1 begin3 put3 redrive4 commit3 states verify
 permutation fail1 begin4 redrive4 begin3 put3 commit3 rollback4 states verify
+# ... dies and comes back before the commit: only the older dependents count that death
+permutation begin3 put3 begin1 fail1 redrive1 commit1 commit3 states again1 states verify
+permutation begin3 put3 fail1 redrive3 commit3 states verify
 # ... is resolved itself, is cancelled, deleted or dropped
 permutation done1 begin3 below3 done2 commit3 states verify
 permutation begin3 below3 begin4 cancel4 commit4 commit3 states verify
