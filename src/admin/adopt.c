@@ -226,23 +226,12 @@ write_origin(void)
 	numbers_publish();
 }
 
-/* Returns true if a subscription writes to tables of jobq, other than the outbox. */
-static bool
-has_subscription(void)
-{
-	static SpiStatement look = {
-		.sql = "SELECT FROM pg_subscription_rel r JOIN pg_class c ON c.oid = r.srrelid"
-			   " WHERE c.relnamespace = 'jobq_internal'::regnamespace LIMIT 1",
-		.result = SPI_OK_SELECT};
-
-	return spi_run_alone(&look, NULL, NULL) > 0;
-}
-
 /* Called when a subscription was created or changed. Marks this database if it is a subscriber. */
 void
 adopt_note_subscription(void)
 {
-	if (!installation_is_complete() || !has_subscription())
+	CommandCounterIncrement();
+	if (!installation_is_complete() || !installation_has_subscription())
 		return;
 	/* An adopt() that has not committed yet cannot have seen the subscription. */
 	LockRelationOid(installation_table_oid(TABLE_ORIGIN), ShareRowExclusiveLock);
@@ -356,7 +345,7 @@ jobq_adopt(PG_FUNCTION_ARGS)
 						errhint("Only a superuser or the owner of the database can do this.")));
 
 	LockRelationOid(installation_table_oid(TABLE_ORIGIN), ShareRowExclusiveLock);
-	if (has_subscription())
+	if (installation_has_subscription())
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("a subscription still writes to the tables of jobq"),
 						errhint("Let it catch up, and drop it.")));

@@ -598,19 +598,18 @@ installation_has_row(JobqTable table, int32 queue_id)
 	return found;
 }
 
-/* Returns true if a subscription writes to the table of jobs. */
-static bool
-jobs_are_subscribed(void)
+/* Returns true if a subscription writes to tables of jobq, other than the outbox. */
+bool
+installation_has_subscription(void)
 {
+	Oid schema = get_namespace_oid(JOBQ_INTERNAL_SCHEMA, false);
 	Relation rel = table_open(SubscriptionRelRelationId, AccessShareLock);
-	ScanKeyData key;
-	SysScanDesc scan;
-	bool found;
+	SysScanDesc scan = systable_beginscan(rel, InvalidOid, false, NULL, 0, NULL);
+	HeapTuple tuple;
+	bool found = false;
 
-	ScanKeyInit(&key, Anum_pg_subscription_rel_srrelid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(installation_table_oid(TABLE_JOB)));
-	scan = systable_beginscan(rel, SubscriptionRelSrrelidSrsubidIndexId, true, NULL, 1, &key);
-	found = HeapTupleIsValid(systable_getnext(scan));
+	while (!found && HeapTupleIsValid(tuple = systable_getnext(scan)))
+		found = get_rel_namespace(((Form_pg_subscription_rel) GETSTRUCT(tuple))->srrelid) == schema;
 	systable_endscan(scan);
 	table_close(rel, AccessShareLock);
 	return found;
@@ -638,7 +637,7 @@ installation_is_adopted(void)
 	adopted = read_identity(TABLE_IDENTITY, &identity, &db_oid);
 	is_clone = db_oid != MyDatabaseId;
 	/* Before a new copy of the data, administrators truncate all tables, and so the mark. */
-	is_subscriber = adopted ? !OidIsValid(db_oid) : jobs_are_subscribed();
+	is_subscriber = adopted ? !OidIsValid(db_oid) : installation_has_subscription();
 	is_mixed = false;
 	if (is_subscriber)
 		adopted = false;

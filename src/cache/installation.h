@@ -103,6 +103,7 @@ extern Oid installation_index_oid(JobqTable table, int n);
 extern Oid installation_sequence_oid(JobqSequence sequence);
 extern bool installation_has_row(JobqTable table, int32 queue_id);
 extern bool installation_is_adopted(void);
+extern bool installation_has_subscription(void);
 extern bool installation_is_subscriber(void);
 extern bool installation_is_complete(void);
 extern bool installation_is_mixed(void);
