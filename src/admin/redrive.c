@@ -265,7 +265,7 @@ take_dead(Redrive *r, TupleTableSlot *dead)
 	if (!insert_job(r, job) || (!plain && store_delete(r->dead, &dead->tts_tid, true) != TM_Ok))
 		return NULL;
 	xact_count(r->queue, COUNT_DEAD, -1);
-	outcome_revive(dead);
+	outcome_revive(r->queue, dead);
 	restore_failures(&origin, dead);
 	steps = slot_datum(dead, Anum_dead_letter_steps, &no_steps);
 	if (!no_steps && !r->forget_steps)

@@ -42,6 +42,12 @@
 /* The notes of this transaction. */
 NoteList dependency_notes = {NULL, sizeof(DependencyNote), 0, 0};
 
+/*
+ * True if this transaction may have revived a job that has died in it. Only its notes tell of that
+ * death to dependents that others have added since, so its commit leaves nothing to the scheduler.
+ */
+bool dependency_death_undone = false;
+
 /* The slots whose counter "ending" includes this transaction. */
 static NoteList counted = {NULL, sizeof(QueueSlot *), 0, 0};
 
@@ -298,4 +304,5 @@ dependency_forget(void)
 		pg_atomic_fetch_sub_u32(&COUNTED(i)->ending, 1);
 	note_list_empty(&counted);
 	note_list_empty(&dependency_notes);
+	dependency_death_undone = false;
 }

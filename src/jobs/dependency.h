@@ -44,6 +44,7 @@ typedef struct DependencyNote
 } DependencyNote;
 
 extern NoteList dependency_notes;
+extern bool dependency_death_undone;
 
 #define DEPENDENCY_NOTE(i) (&((DependencyNote *) dependency_notes.items)[i])
 

@@ -275,7 +275,7 @@ read_ended(Resolution *res, DependencyNote *note)
 				(!now || (forgotten && dependency_may_be_named(note->slot)));
 
 	/* But it must not find only an earlier death. */
-	if (note->outcome == OUTCOME_DELETED && !now)
+	if (!keep && (forgotten || note->outcome == OUTCOME_DELETED))
 	{
 		Snapshot snapshot = store_snapshot();
 
@@ -1085,7 +1085,8 @@ dependency_resolve(bool prepare, bool unlimited)
 	MemoryContext context;
 	MemoryContext old;
 	Snapshot for_toast;
-	Resolution res = {.unlimited = unlimited, .no_time = group_notes.n > MAX_GROUP_NOTES};
+	Resolution res = {.unlimited = unlimited || dependency_death_undone,
+					  .no_time = group_notes.n > MAX_GROUP_NOTES};
 
 	if (dependency_notes.n == 0 || dependency_nothing_to_do())
 		return;

@@ -232,15 +232,18 @@ is_cancelling(void)
 /*
  * Keeps the death of a job that is redriven or completed late, for dependents and cancellations
  * that the scheduler has not reached yet. Ids only grow, so a new one tells them from later ones.
+ * Such dependents can also belong to an open transaction, which may commit before this one.
  */
 void
-outcome_revive(TupleTableSlot *dead)
+outcome_revive(QueueInfo *queue, TupleTableSlot *dead)
 {
 	OutcomeRow row = {.job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id)),
 					  .outcome = OUTCOME_DEAD};
 	StoreTable *kept = NULL;
 
-	if (!has_unaware_dependent(row.job_id) && !is_cancelling())
+	dependency_death_undone |= slot_is_mine(dead);
+	if (!dependency_may_be_named(queue->slot) && !has_unaware_dependent(row.job_id) &&
+		!is_cancelling())
 		return;
 	row.ended = DatumGetTimestampTz(slot_value(dead, Anum_dead_letter_died));
 	row.queue_id = DatumGetInt32(slot_value(dead, Anum_dead_letter_queue_id));

@@ -50,7 +50,7 @@ extern void outcome_keep(StoreTable **kept, const DependencyNote *note);
 extern void outcome_keep_for_waiters(bool prepare);
 extern void outcome_keep_deleted(TupleTableSlot *history);
 extern bool outcome_find(OutcomeSearch *search, Snapshot snapshot, int64 job_id);
-extern void outcome_revive(TupleTableSlot *dead);
+extern void outcome_revive(QueueInfo *queue, TupleTableSlot *dead);
 extern void outcome_skip_past_deaths(int64 job_id, int64 from_job);
 extern void outcome_drop_open(int64 dependent);
 extern void outcome_close(OutcomeSearch *search);

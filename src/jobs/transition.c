@@ -368,7 +368,7 @@ transition_complete_dead(JobTables *r, QueueInfo *queue, TupleTableSlot *dead,
 	slot_copy(job, Anum_job_cost, dead, Anum_dead_letter_cost);
 	ExecStoreVirtualTuple(job);
 	xact_count(queue, COUNT_DEAD, -1);
-	outcome_revive(dead);
+	outcome_revive(queue, dead);
 	if (queue->keep_completed != 0)
 	{
 		TupleTableSlot *history = begin_history(r, queue, job, OUTCOME_COMPLETED, attempt);

@@ -20,6 +20,8 @@ step done1     { SELECT done('a'); }
 step fail1     { SELECT failed('a'); }
 step redrive1  { SELECT jobq.redrive('q'); }
 step again1    { SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q'); }
+step delete1   { SELECT delete_jobs(ARRAY[id('a')]); }
+step forgetful1 { SELECT jobq.alter_queue('q', keep_completed => '0'); }
 step save1     { SAVEPOINT s; }
 step back1     { ROLLBACK TO s; }
 step commit1   { COMMIT; }
@@ -41,6 +43,7 @@ step put3      { SELECT jobq.enqueue('other', to_jsonb('new ' || p), after => AR
 step both3     { SELECT jobq.enqueue('other', '"new"', after => ARRAY[id('b'), id('a')]) > 0 AS job; }
 step grouped3  { SELECT jobq.enqueue('other', '"new"', after => ARRAY[id('a')], group_key => 'g') > 0 AS job; }
 step below3    { SELECT jobq.enqueue('other', '"new"', after => ARRAY[id('wait')], after_dead => 'cancel') > 0 AS job; }
+step many3     { SELECT count(*) FROM jobq.enqueue_many('other', to_jsonb(array_fill(0, ARRAY[1100])), after => ARRAY[id('a')], after_dead => 'run'); }
 step redrive3  { SELECT jobq.redrive('q'); }
 step commit3   { COMMIT; }
 step rollback3 { ROLLBACK; }
@@ -68,6 +71,7 @@ step rollback4 { ROLLBACK; }
 session s5
 step states    { SELECT states(), waits(); }
 step take      { SELECT payload, priority FROM jobq.dequeue('other', 20) ORDER BY job_id; }
+step resolved  { CALL becomes_true($$SELECT count(*) = 1100 FROM jobq.jobs WHERE queue = 'other' AND state = 'ready'$$); }
 # whoever has nothing left to wait for has been resolved, or ended
 step settled   { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.jobs j WHERE j.state = 'pending' AND (
 			NOT EXISTS (SELECT FROM jobq.dependencies d JOIN jobq.jobs o ON o.job_id = d.on_job WHERE d.job_id = j.job_id AND o.state <> 'completed')
@@ -127,6 +131,10 @@ permutation fail1 begin4 redrive4 begin3 put3 commit3 rollback4 states verify
 # ... dies and comes back before the commit: only the older dependents count that death
 permutation begin3 put3 begin1 fail1 redrive1 commit1 commit3 states again1 states verify
 permutation begin3 put3 fail1 redrive3 commit3 states verify
+permutation purge4 forgetful1 begin3 put3 fail1 redrive4 delete1 commit3 states verify
+# ... and the redrive commits last: all count the death, also those that are too many for one commit
+permutation purge4 begin3 many3 fail1 begin4 redrive4 commit3 commit4 resolved verify
+permutation purge4 begin1 fail1 redrive1 many3 commit1 resolved verify
 # ... is resolved itself, is cancelled, deleted or dropped
 permutation done1 begin3 below3 done2 commit3 states verify
 permutation begin3 below3 begin4 cancel4 commit4 commit3 states verify
