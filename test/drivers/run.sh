@@ -161,8 +161,9 @@ run_workers()
 	set_up_mails || { result 1 "$what: its queue is set up"; return; }
 	program "$1" worker
 	: >"$log"
+	# The time of --kill-after also begins with the SIGTERM below, which timeout passes on.
 	for _ in 1 2; do
-		client "$2" timeout --foreground --kill-after=5 300 "${cmd[@]}" mail >>"$log" 2>&1 &
+		client "$2" timeout --foreground --kill-after=120 300 "${cmd[@]}" mail >>"$log" 2>&1 &
 		pids+=($!)
 	done
 	eventually answers '1|t' "SELECT ($open), is_called FROM slow" &&
