@@ -226,12 +226,22 @@ write_origin(void)
 	numbers_publish();
 }
 
+/*
+ * Returns true if a subscription writes to this installation. If none does, this raises no error,
+ * so a jobq that does not work cannot stop the commands for other subscriptions.
+ */
+static bool
+is_subscribed(void)
+{
+	return installation_has_subscription() && installation_is_complete();
+}
+
 /* Called when a subscription was created or changed. Marks this database if it is a subscriber. */
 void
 adopt_note_subscription(void)
 {
 	CommandCounterIncrement();
-	if (!installation_is_complete() || !installation_has_subscription())
+	if (!is_subscribed())
 		return;
 	/* An adopt() that has not committed yet cannot have seen the subscription. */
 	LockRelationOid(installation_table_oid(TABLE_ORIGIN), ShareRowExclusiveLock);
@@ -250,8 +260,7 @@ adopt_note_subscription(void)
 void
 adopt_renew_subscriber_mark(void)
 {
-	if (!XactReadOnly && installation_is_complete() && !installation_has_row(TABLE_IDENTITY, 0) &&
-		installation_is_subscriber())
+	if (!XactReadOnly && is_subscribed() && !installation_has_row(TABLE_IDENTITY, 0))
 		write_identity(InvalidOid);
 }
 

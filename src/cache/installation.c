@@ -598,17 +598,20 @@ installation_has_row(JobqTable table, int32 queue_id)
 	return found;
 }
 
-/* Returns true if a subscription writes to tables of jobq, other than the outbox. */
+/*
+ * Returns true if a subscription writes to tables of jobq, other than the outbox. Reads only the
+ * server's catalogs, so it also works without the extension.
+ */
 bool
 installation_has_subscription(void)
 {
-	Oid schema = get_namespace_oid(JOBQ_INTERNAL_SCHEMA, false);
+	Oid schema = get_namespace_oid(JOBQ_INTERNAL_SCHEMA, true);
 	Relation rel = table_open(SubscriptionRelRelationId, AccessShareLock);
 	SysScanDesc scan = systable_beginscan(rel, InvalidOid, false, NULL, 0, NULL);
 	HeapTuple tuple;
 	bool found = false;
 
-	while (!found && HeapTupleIsValid(tuple = systable_getnext(scan)))
+	while (OidIsValid(schema) && !found && HeapTupleIsValid(tuple = systable_getnext(scan)))
 		found = get_rel_namespace(((Form_pg_subscription_rel) GETSTRUCT(tuple))->srrelid) == schema;
 	systable_endscan(scan);
 	table_close(rel, AccessShareLock);

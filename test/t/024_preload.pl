@@ -94,6 +94,11 @@ poll_until('and leaves', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backe
 is($state, '55000', 'refused after a restart, too');
 my $told = () = slurp_file($node->logfile, $log) =~ /jobq scheduler does not run in database/g;
 cmp_ok($told, '<=', 2, 'no loop of starts');
+($state) = sqlstate_of($node, q{
+	CREATE SUBSCRIPTION other CONNECTION '' PUBLICATION other WITH (connect = false, slot_name = NONE);
+	ALTER SUBSCRIPTION other DISABLE;
+	DROP SUBSCRIPTION other});
+is($state, '00000', 'subscriptions of other tables can still be administered');
 
 # A session that was there before the change, and one in the middle of a transaction.
 sql(q{UPDATE pg_extension SET extversion = (SELECT default_version FROM pg_available_extensions WHERE name = 'jobq') WHERE extname = 'jobq'});
