@@ -188,6 +188,22 @@ SELECT jobq.drop_queue('brief', true);
 SET ROLE regress_jobq_worker;
 SELECT awaited('far', :'far'), done('far');
 RESET ROLE;
+
+-- The ends of other jobs are kept, too: of one that dies during the wait, and of two that were dead
+-- before it. Of those, one is redriven and completes. Then all three are deleted.
+CALL start('curious');
+CALL start('before', 'risky');
+CALL start('redriven', 'risky');
+CALL start('during', 'risky');
+SELECT ids('before', 'redriven', 'during') AS others \gset
+SELECT failed('before', retry => false), failed('redriven', retry => false);
+SELECT awaited('curious', :'others');
+SELECT failed('during', retry => false), jobq.redrive('risky', ids('redriven'));
+SELECT take('risky'), done('redriven', '5');
+SELECT count(*) FROM jobq.delete_jobs(:'others') WHERE status = 'ok';
+SELECT take('q');
+SELECT awaited('curious', :'others'), done('curious');
+
 -- cancel() of a parent that has ended still stops its children.
 CALL start('buried', 'risky');
 SELECT cardinality(kids('buried', 'mourner')), done('buried');

@@ -131,6 +131,14 @@ refuse_unknown(int64 id, AfterDead policy)
 					 "With after_dead => 'run', the outcome does not matter.")));
 }
 
+/* Watches the queue of a job that can still end, as a dead job can. queue is NULL if it is gone. */
+static void
+watch_unless_final(QueueInfo *queue, const OutcomeSearch *found)
+{
+	if (queue && (found->outcome == OUTCOME_NONE || found->outcome == OUTCOME_DEAD))
+		dependency_watch(queue, !found->mine);
+}
+
 /*
  * Returns how a dependency has ended, or OUTCOME_NONE if it is live or not known. Sets *own as in
  * After. From now on, commits that end jobs of its queue look for dependents (dependency.c).
@@ -142,17 +150,13 @@ find_end(Look *look, int64 id, AfterDead policy, bool *own)
 {
 	OutcomeSearch *found = &look->found;
 	const DependencyNote *ended;
-	QueueInfo *queue;
 
 	*own = false;
 	if (outcome_find(found, look->snapshot, id))
 	{
 		/* Another transaction may have dropped the queue since the snapshot. */
-		queue = check_privilege(id, found->queue_id);
+		watch_unless_final(check_privilege(id, found->queue_id), found);
 		*own = found->mine;
-		/* A dead job may be redriven, and complete then. */
-		if (queue && (found->outcome == OUTCOME_NONE || found->outcome == OUTCOME_DEAD))
-			dependency_watch(queue, !*own);
 		return found->outcome;
 	}
 	ended = dependency_ended_here(id);
@@ -358,8 +362,6 @@ enqueue_after_find_live(Snapshot snapshot, int64 waiter, int64 *ids, int n, Afte
 				 .own = palloc(Max(n, 1) * sizeof(bool))};
 	for (int i = 0; i < n; i++)
 	{
-		QueueInfo *queue;
-
 		CHECK_FOR_INTERRUPTS();
 		if (!outcome_find(&found, snapshot, ids[i]))
 		{
@@ -372,11 +374,9 @@ enqueue_after_find_live(Snapshot snapshot, int64 waiter, int64 *ids, int n, Afte
 			(void) check_privilege(ids[i], found.queue_id);
 			a->named[a->nnamed++] = ids[i];
 		}
-		queue = queue_by_id(found.queue_id);
+		watch_unless_final(queue_by_id(found.queue_id), &found);
 		if (found.outcome != OUTCOME_NONE)
 			continue;
-		if (queue)
-			dependency_watch(queue, !found.mine);
 		a->ends[a->n] = OUTCOME_NONE;
 		a->own[a->n] = found.mine;
 		a->on_jobs[a->n++] = ids[i];

@@ -188,11 +188,9 @@ dependency_watch(QueueInfo *queue, bool wait)
 static bool
 init_watched(QueueSlot *slot)
 {
-	StoreTable *dependency = store_open(TABLE_DEPENDENCY);
 	uint32 expected = WATCHED_UNKNOWN;
-	bool exist = store_dependencies_exist(dependency);
+	bool exist = store_dependencies_exist();
 
-	store_close(dependency);
 	if (pg_atomic_compare_exchange_u32(&slot->watched, &expected,
 									   exist ? WATCHED_ANNOUNCED : WATCHED_NOT))
 		return exist;

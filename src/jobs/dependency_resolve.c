@@ -274,8 +274,8 @@ read_ended(Resolution *res, DependencyNote *note)
 	bool keep = note->outcome != OUTCOME_DELETED &&
 				(!now || (forgotten && dependency_may_be_named(note->slot)));
 
-	/* But it must not find only an earlier death. */
-	if (!keep && (forgotten || note->outcome == OUTCOME_DELETED))
+	/* But neither it nor a later await() must find only an earlier death. */
+	if (!keep)
 	{
 		Snapshot snapshot = store_snapshot();
 

@@ -7,9 +7,9 @@
  * So the outcome of a dependency is also written to jobq_internal.outcome:
  *
  *	- for a member of a batch, by the call that ends it
- *	- for another job, by the commit that ends it, if this finds dependents
+ *	- for another job, by the commit that ends it, if this finds dependents or an earlier death
  *	- for a job of the history, by the call that deletes it, if it may have uncommitted dependents
- *	- for a job that has ended before, by the transaction that names it in after
+ *	- for a job that has ended before, by the transaction that names it in after or await()
  *	- for a dead job, by the call that revives it, if a dependent or a cancellation may miss it
  *	- for a job that leaves no history, by the commit that ends it, if wait_job() may wait for it
  *
@@ -63,6 +63,19 @@ row_of_note(const DependencyNote *note)
 						.outcome = note->outcome};
 }
 
+/* Returns the outcome of a dead letter. */
+static OutcomeRow
+row_of_dead_letter(TupleTableSlot *dead)
+{
+	return (OutcomeRow){.job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id)),
+						.ended = DatumGetTimestampTz(slot_value(dead, Anum_dead_letter_died)),
+						.queue_id = DatumGetInt32(slot_value(dead, Anum_dead_letter_queue_id)),
+						.outcome = OUTCOME_DEAD,
+						.enqueued_by = slot_text(dead, Anum_dead_letter_enqueued_by),
+						.name = slot_text(dead, Anum_dead_letter_name),
+						.error = slot_text(dead, Anum_dead_letter_last_error)};
+}
+
 /* Keeps the outcome of a job at once, whether it has dependents or not. */
 static void
 keep_now(DependencyNote *note, TupleTableSlot *job, const Jsonb *result, const text *error)
@@ -81,7 +94,7 @@ keep_now(DependencyNote *note, TupleTableSlot *job, const Jsonb *result, const t
 
 /* Copies the outcome of a job into its note, since only the commit learns whether it is needed. */
 static void
-note_result(DependencyNote *note, TupleTableSlot *job, const Jsonb *result)
+note_result(DependencyNote *note, TupleTableSlot *job, const Jsonb *result, const text *error)
 {
 	text *enqueued_by = slot_text(job, Anum_job_enqueued_by);
 	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
@@ -90,6 +103,8 @@ note_result(DependencyNote *note, TupleTableSlot *job, const Jsonb *result)
 	*row = row_of_note(note);
 	if (result)
 		row->result = memcpy(palloc(VARSIZE(result)), result, VARSIZE(result));
+	if (error)
+		row->error = DatumGetTextPCopy(PointerGetDatum(error));
 	if (enqueued_by)
 		row->enqueued_by = DatumGetTextPCopy(PointerGetDatum(enqueued_by));
 	note->row = row;
@@ -140,8 +155,8 @@ outcome_note(QueueInfo *queue, TupleTableSlot *job, Outcome outcome, const Jsonb
 			.job_id = note->job, .queue_id = queue->id, .outcome = outcome, .error = error});
 	if (!no_batch)
 		keep_now(note, job, result, error);
-	else if (result || note->no_history)
-		note_result(note, job, result);
+	else if (result || error || note->no_history)
+		note_result(note, job, result, error);
 }
 
 /* Keeps the outcome of a note. *kept is the table, or NULL if it is not open yet. */
@@ -237,19 +252,14 @@ is_cancelling(void)
 void
 outcome_revive(QueueInfo *queue, TupleTableSlot *dead)
 {
-	OutcomeRow row = {.job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id)),
-					  .outcome = OUTCOME_DEAD};
+	int64 job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id));
 	StoreTable *kept = NULL;
+	OutcomeRow row;
 
 	dependency_death_undone |= slot_is_mine(dead);
-	if (!dependency_may_be_named(queue->slot) && !has_unaware_dependent(row.job_id) &&
-		!is_cancelling())
+	if (!dependency_may_be_named(queue->slot) && !has_unaware_dependent(job_id) && !is_cancelling())
 		return;
-	row.ended = DatumGetTimestampTz(slot_value(dead, Anum_dead_letter_died));
-	row.queue_id = DatumGetInt32(slot_value(dead, Anum_dead_letter_queue_id));
-	row.enqueued_by = slot_text(dead, Anum_dead_letter_enqueued_by);
-	row.name = slot_text(dead, Anum_dead_letter_name);
-	row.error = slot_text(dead, Anum_dead_letter_last_error);
+	row = row_of_dead_letter(dead);
 	row.revived = id_allocate(installation_db());
 	insert_row(&kept, row);
 	store_close(kept);
@@ -363,17 +373,19 @@ outcome_keep_deleted(TupleTableSlot *history)
 	store_close(kept);
 }
 
-/* Does the work of outcome_find() for a job that is neither live nor a dead letter. */
+/* Does the work of outcome_find() for a job that is not live. */
 static bool
-find_finished(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
+find_ended(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
 {
 	OutcomeRow row = {0};
 	bool kept = store_outcome_find(snapshot, job_id, &row);
 	bool copy = !kept || row.check_at < clock_now() + OUTCOME_KEPT / 2;
 
-	if (search->ended.outcome != OUTCOME_NONE)
+	if (store_ended_find(&search->ended, snapshot, job_id) != OUTCOME_NONE)
 	{
-		OutcomeRow last = row_of_history(search->ended.row);
+		OutcomeRow last = search->ended.outcome == OUTCOME_DEAD
+							  ? row_of_dead_letter(search->ended.row)
+							  : row_of_history(search->ended.row);
 
 		copy |= last.outcome != row.outcome;
 		row = last;
@@ -389,8 +401,8 @@ find_finished(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
 }
 
 /*
- * Finds out what a job is for a dependent, and sets the first fields of *search. If the job is
- * finished, keeps its outcome long enough for the caller to commit a row of jobq_internal.member.
+ * Finds out what a job is for a dependent, and sets the first fields of *search. If the job has
+ * ended, keeps its outcome long enough for the caller to commit a row of jobq_internal.member.
  * Returns false if nothing is known of the job.
  */
 bool
@@ -402,21 +414,11 @@ outcome_find(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
 	job = search->job->read_slot;
 	search->mine = false;
 	search->row = (OutcomeRow){0};
-	if (store_job_fetch(search->job, snapshot, job_id, NULL, job))
-	{
-		search->outcome = OUTCOME_NONE;
-		search->queue_id = DatumGetInt32(slot_value(job, Anum_job_queue_id));
-		search->mine = slot_is_mine(job);
-	}
-	else if (store_ended_find(&search->ended, snapshot, job_id) == OUTCOME_DEAD)
-	{
-		search->outcome = OUTCOME_DEAD;
-		search->queue_id = search->ended.queue_id;
-		search->row.enqueued_by = search->ended.enqueued_by;
-		search->row.error = slot_text(search->ended.row, Anum_dead_letter_last_error);
-	}
-	else
-		return find_finished(search, snapshot, job_id);
+	if (!store_job_fetch(search->job, snapshot, job_id, NULL, job))
+		return find_ended(search, snapshot, job_id);
+	search->outcome = OUTCOME_NONE;
+	search->queue_id = DatumGetInt32(slot_value(job, Anum_job_queue_id));
+	search->mine = slot_is_mine(job);
 	return true;
 }
 

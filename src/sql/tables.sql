@@ -359,8 +359,8 @@ COMMENT ON TABLE jobq_internal.outcome IS
 completed, x cancelled, e expired, d dead, r deleted. A job can have several rows, for example after
 a redrive. Then its completion counts, or else the latest end. revived is a number from the ids of
 jobs. It says when a dead job was redriven or completed, if some dependents did not know of its
-death yet, or a cancellation was unfinished. The death counts for the older rows of
-jobq_internal.dependency and jobq_internal.unresolved.
+death yet, an open transaction may have added some, or a cancellation was unfinished. The death
+counts for the older rows of jobq_internal.dependency and jobq_internal.unresolved.
 The row for a run has the id with a minus sign, and revived 1 if a user has cancelled or deleted the
 dead letter.';
 

@@ -912,7 +912,7 @@ typedef struct Dependency
 } Dependency;
 
 /* store_dependency.c */
-extern bool store_dependencies_exist(StoreTable *dependency);
+extern bool store_dependencies_exist(void);
 extern void store_dependency_fill(TupleTableSlot *slot, int64 job_id, int64 on_job, Outcome outcome,
 								  bool keeps_pending);
 extern void store_dependency_read(TupleTableSlot *slot, Dependency *row);

@@ -330,8 +330,10 @@ def spawn(d):
 @call("children", 6)
 def await_(d):
     a = d.lease(in_order=True)
-    members = d.model.jobs[a["job_id"]].members
-    return "await", a | {"job_ids": (d.pick(1, 1, 0) and list(members)) or d.known_jobs()}
+    job = d.model.jobs[a["job_id"]]
+    # A replay also asks for jobs that are gone by now.
+    job_ids = d.pick(job.members, job.members, [], *job.awaits[-2:])
+    return "await", a | {"job_ids": list(job_ids) or d.known_jobs()}
 
 
 @call("crashes", 8)

@@ -151,7 +151,7 @@ class Job:
     signals: list = field(default_factory=list)
     wanted_signals: tuple = ()
     awaited: set | None = None  # while await() suspends it, the jobs that have yet to end
-    has_awaited: bool = False
+    awaits: list = field(default_factory=list)  # the job_ids of each call
 
     @property
     def group(self):
@@ -160,7 +160,7 @@ class Job:
     @property
     def takes_content(self):
         """Rule 10."""
-        return self.phase == "waiting" and not (self.steps or self.waits or self.has_awaited)
+        return self.phase == "waiting" and not (self.steps or self.waits or self.awaits)
 
     @property
     def end(self):
@@ -917,7 +917,7 @@ class Model:
         job, lease = self.held(job_id, token, in_order=True)
         refuse_if(self.is_ordered(job) and self.setting(job, "on_retry") != "pass")
         refuse_if(self.waits_for(job_ids, job_id))
-        job.has_awaited = True
+        job.awaits.append(job_ids)
         awaited = {i for i in job_ids if not self.jobs[i].end}
         if awaited or job.told_to_stop:
             return [(self.put_aside(job, lease, inf, awaited=awaited), None, None)]
@@ -994,7 +994,7 @@ class Model:
             if job.outdated and (holder := self.holder(queue, job.key)):
                 self.outdate(holder)
             if not keep_steps:
-                job.steps, job.waits, job.has_awaited = {}, {}, False
+                job.steps, job.waits, job.awaits = {}, {}, []
                 job.signals = [signal for signal in job.signals if not signal.read]
             job.outdated, job.used_attempts, job.crashes, job.expires = False, 0, 0, inf
             job.is_callback = False
