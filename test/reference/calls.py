@@ -330,10 +330,23 @@ def spawn(d):
 @call("children", 6)
 def await_(d):
     a = d.lease(in_order=True)
-    job = d.model.jobs[a["job_id"]]
-    # A replay also asks for jobs that are gone by now.
-    job_ids = d.pick(job.members, job.members, [], *job.awaits[-2:])
-    return "await", a | {"job_ids": list(job_ids) or d.known_jobs()}
+    members = d.model.jobs[a["job_id"]].members
+    return "await", a | {"job_ids": (d.pick(1, 1, 0) and list(members)) or d.known_jobs()}
+
+
+@call("children", 6)
+def await_dead(d):
+    """The job keeps its lease, so a replay can follow soon."""
+    return "await", d.lease(in_order=True) | {"job_ids": [d.job("dead", strictly=True)]}
+
+
+@call("children", 6)
+def await_again(d):
+    """A replay also asks for jobs that are gone by now."""
+    tokens = d.next_in_leases()
+    job_id = d.among([i for i in tokens if d.model.jobs[i].awaits])
+    job_ids = d.pick(*d.model.jobs[job_id].awaits)
+    return "await", {"job_id": job_id, "token": tokens[job_id], "job_ids": job_ids}
 
 
 @call("crashes", 8)
