@@ -60,6 +60,8 @@ write_what_follows(bool prepare)
 	step_write_noted_progress(); /* It locks jobs, and they come before queues. */
 	queue_drop_hold_off(prepare);
 	dependency_resolve(prepare, false);
+	if (named_jobs.n > 0)
+		outcome_renew_named(prepare);
 	outcome_keep_for_waiters(prepare);
 	xact_closed = true;
 	group_commit(prepare, false);
@@ -98,6 +100,7 @@ forget_notes(void)
 	commit_wait_end();
 	test_transaction_end();
 	dependency_forget();
+	note_list_empty(&named_jobs);
 	group_note_forget_all();
 	note_list_empty(&rate_notes);
 	executor_slot_allow_starts();
@@ -174,6 +177,7 @@ subxact_callback(SubXactEvent event, SubTransactionId subid, SubTransactionId pa
 	xact_end_subxact(subid, parent, committed);
 	event_end_subxact(subid, parent, committed);
 	note_list_end_subxact(&dependency_notes, subid, parent, committed);
+	note_list_end_subxact(&named_jobs, subid, parent, committed);
 	note_list_end_subxact(&rate_notes, subid, parent, committed);
 	group_note_end_subxact(subid, parent, committed);
 }

@@ -433,7 +433,7 @@ drop_queue_jobs(QueueInfo *queue)
 	{
 		int64 job_id = DatumGetInt64(spi_value(i - 1, 1, &isnull));
 
-		dependency_ended(queue, job_id, OUTCOME_DELETED);
+		outcome_note_deleted(queue, job_id);
 		if (DatumGetBool(spi_value(i - 1, 2, &isnull)))
 			dependency_note(DEPENDENCY_LEFT, job_id, 0);
 	}

@@ -131,10 +131,15 @@ refuse_unknown(int64 id, AfterDead policy)
 					 "With after_dead => 'run', the outcome does not matter.")));
 }
 
-/* Watches the queue of a job that can still end, as a dead job can. queue is NULL if it is gone. */
+/*
+ * Makes sure that the end of a job that was found is not missed or forgotten. A dead job can still
+ * end, too. queue is NULL if it is gone.
+ */
 static void
-watch_unless_final(QueueInfo *queue, const OutcomeSearch *found)
+watch_job(int64 id, QueueInfo *queue, const OutcomeSearch *found)
 {
+	if (!found->mine)
+		outcome_note_named(id);
 	if (queue && (found->outcome == OUTCOME_NONE || found->outcome == OUTCOME_DEAD))
 		dependency_watch(queue, !found->mine);
 }
@@ -155,7 +160,7 @@ find_end(Look *look, int64 id, AfterDead policy, bool *own)
 	if (outcome_find(found, look->snapshot, id))
 	{
 		/* Another transaction may have dropped the queue since the snapshot. */
-		watch_unless_final(check_privilege(id, found->queue_id), found);
+		watch_job(id, check_privilege(id, found->queue_id), found);
 		*own = found->mine;
 		return found->outcome;
 	}
@@ -374,7 +379,7 @@ enqueue_after_find_live(Snapshot snapshot, int64 waiter, int64 *ids, int n, Afte
 			(void) check_privilege(ids[i], found.queue_id);
 			a->named[a->nnamed++] = ids[i];
 		}
-		watch_unless_final(queue_by_id(found.queue_id), &found);
+		watch_job(ids[i], queue_by_id(found.queue_id), &found);
 		if (found.outcome != OUTCOME_NONE)
 			continue;
 		a->ends[a->n] = OUTCOME_NONE;

@@ -227,6 +227,13 @@ dependency_is_watched(const DependencyNote *note)
 	return true;
 }
 
+/* Returns false if certainly no job has named a job of a queue. slot is NULL if it has none. */
+bool
+dependency_may_exist(QueueSlot *slot)
+{
+	return slot == NULL || pg_atomic_read_u32(&slot->watched) != WATCHED_NOT;
+}
+
 /*
  * Returns true if a transaction that has not committed yet may have named a job of a queue in
  * after. slot is NULL if the queue has none.

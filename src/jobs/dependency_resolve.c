@@ -267,21 +267,15 @@ read_ended(Resolution *res, DependencyNote *note)
 {
 	QueueInfo *queue = queue_by_id(note->queue_id);
 	bool now = below(res, ended.n, MAX_ENDED) && below(res, res->looks, MAX_LOOKS);
-	bool forgotten = queue == NULL || queue->keep_completed < OUTCOME_KEPT;
+	/* A dead letter can be deleted at any time, and leaves nothing behind. */
+	bool forgotten =
+		queue == NULL || queue->keep_completed < OUTCOME_KEPT || note->outcome == OUTCOME_DEAD;
 	/*
 	 * Another transaction will ask how the job has ended. If it finds nothing, the job was removed.
 	 */
 	bool keep = note->outcome != OUTCOME_DELETED &&
 				(!now || (forgotten && dependency_may_be_named(note->slot)));
 
-	/* But neither it nor a later await() must find only an earlier death. */
-	if (!keep)
-	{
-		Snapshot snapshot = store_snapshot();
-
-		keep = store_outcome_find(snapshot, note->job, &(OutcomeRow){0});
-		store_snapshot_done(snapshot);
-	}
 	if (keep)
 		outcome_keep(&res->search.kept, note);
 	if (now)

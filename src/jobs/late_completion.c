@@ -22,6 +22,7 @@
 #include "cache/spi.h"
 #include "jobs/group_lease.h"
 #include "jobs/late_completion.h"
+#include "jobs/outcome.h"
 #include "jobs/take_waiting.h"
 #include "transaction/xact.h"
 
@@ -212,6 +213,7 @@ fail_dead(TupleTableSlot *dead, LeaseItem *item)
 	if ((ordered && !group_lease_is_blocked_by(queue, key, item->job_id)) ||
 		spi_run_alone(&change, values, error ? NULL : "   n") == 0)
 		return ITEM_LOST;
+	outcome_change_error(item->job_id, error);
 	return ordered ? ITEM_BLOCKED : ITEM_DEAD;
 }
 

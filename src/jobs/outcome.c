@@ -6,15 +6,16 @@
  * The history and the dead letters forget a job after a time that knows nothing of its dependents.
  * So the outcome of a dependency is also written to jobq_internal.outcome:
  *
- *	- for a member of a batch, by the call that ends it
- *	- for another job, by the commit that ends it, if this finds dependents or an earlier death
+ *	- for a member of a batch, or a job whose earlier death is kept, by the call that ends it
+ *	- for another job, by the commit that ends it, if this finds dependents, or they may be uncommitted
  *	- for a job of the history, by the call that deletes it, if it may have uncommitted dependents
  *	- for a job that has ended before, by the transaction that names it in after or await()
  *	- for a dead job, by the call that revives it, if a dependent or a cancellation may miss it
  *	- for a job that leaves no history, by the commit that ends it, if wait_job() may wait for it
  *
  * Rows are only inserted, so none of these waits for another one. The scheduler deletes them when
- * jobq_internal.member does not name the job any more (delete_expired_rows.c).
+ * jobq_internal.member does not name the job any more (delete_expired_rows.c). It cannot see the
+ * rows of an open transaction, so a long one looks at its jobs again before it commits.
  *
  * The call that ends the job of a schedule also writes a row, which is kept while schedule_run
  * names the job. So the call needs no lock on the schedule. It knows such a job by its header
@@ -35,6 +36,16 @@
 #include "transaction/tell_scheduler.h"
 #include "transaction/wake.h"
 
+/* A job of another transaction that this one has named in after or await(). */
+typedef struct NamedJob
+{
+	SubTransactionId subid;
+	int64 id;
+	TimestampTz at;
+} NamedJob;
+
+NoteList named_jobs = {NULL, sizeof(NamedJob), 0, 0};
+
 /* Returns check_at for a new row, and announces it to the task that deletes the row. */
 TimestampTz
 outcome_check_at(TaskId task)
@@ -51,6 +62,16 @@ insert_row(StoreTable **kept, OutcomeRow row)
 {
 	row.check_at = outcome_check_at(TASK_DELETE_UNUSED_OUTCOMES);
 	store_outcome_insert(store_open_once(kept, TABLE_OUTCOME), &row);
+}
+
+/* Does the same for a single row. */
+static void
+keep_row(OutcomeRow row)
+{
+	StoreTable *kept = NULL;
+
+	insert_row(&kept, row);
+	store_close(kept);
 }
 
 /* Returns a row with what the note says. */
@@ -81,14 +102,12 @@ static void
 keep_now(DependencyNote *note, TupleTableSlot *job, const Jsonb *result, const text *error)
 {
 	OutcomeRow row = row_of_note(note);
-	StoreTable *kept = NULL;
 
 	row.enqueued_by = slot_text(job, Anum_job_enqueued_by);
 	row.name = slot_text(job, Anum_job_name);
 	row.result = result;
 	row.error = error;
-	insert_row(&kept, row);
-	store_close(kept);
+	keep_row(row);
 	note->outcome_kept = true;
 }
 
@@ -115,14 +134,11 @@ note_result(DependencyNote *note, TupleTableSlot *job, const Jsonb *result, cons
 static void
 keep_for_run(TupleTableSlot *job, int headers_column, OutcomeRow row)
 {
-	StoreTable *kept = NULL;
-
 	if (!outcome_has_header(job, headers_column, "scheduled_at"))
 		return;
 	row.job_id = -row.job_id;
 	row.ended = clock_now();
-	insert_row(&kept, row);
-	store_close(kept);
+	keep_row(row);
 }
 
 /* Notes for the run of a schedule that a user has cancelled or deleted its dead letter. */
@@ -136,6 +152,24 @@ outcome_dismiss(TupleTableSlot *dead)
 					 .outcome = OUTCOME_DEAD,
 					 .error = slot_text(dead, Anum_dead_letter_last_error),
 					 .revived = 1});
+}
+
+/* Copies the row that counts now for a job to *row. Returns false if the job has none. */
+static bool
+find_kept(int64 job_id, OutcomeRow *row)
+{
+	Snapshot snapshot = store_snapshot();
+	bool found = store_outcome_find(snapshot, job_id, row);
+
+	store_snapshot_done(snapshot);
+	return found;
+}
+
+/* Returns true if an earlier death of a job is kept. Without a new row, it would count as its end. */
+static bool
+has_kept_death(QueueInfo *queue, int64 job_id)
+{
+	return dependency_may_exist(queue->slot) && find_kept(job_id, &(OutcomeRow){0});
 }
 
 /* Notes for its dependents that a job has ended. result and error can be NULL. */
@@ -153,10 +187,36 @@ outcome_note(QueueInfo *queue, TupleTableSlot *job, Outcome outcome, const Jsonb
 		job, Anum_job_headers,
 		(OutcomeRow){
 			.job_id = note->job, .queue_id = queue->id, .outcome = outcome, .error = error});
-	if (!no_batch)
+	if (!no_batch || has_kept_death(queue, note->job))
 		keep_now(note, job, result, error);
 	else if (result || error || note->no_history)
 		note_result(note, job, result, error);
+}
+
+/* Does the same for a deleted job whose row the caller does not have. */
+void
+outcome_note_deleted(QueueInfo *queue, int64 job_id)
+{
+	DependencyNote *note = dependency_ended(queue, job_id, OUTCOME_DELETED);
+
+	if (has_kept_death(queue, job_id))
+	{
+		keep_row(row_of_note(note));
+		note->outcome_kept = true;
+	}
+}
+
+/* Replaces the error of a dead job, if its death is kept. */
+void
+outcome_change_error(int64 job_id, const text *error)
+{
+	OutcomeRow row = {0};
+
+	if (!find_kept(job_id, &row))
+		return;
+	row.error = error;
+	row.ended++; /* the latest end counts */
+	keep_row(row);
 }
 
 /* Keeps the outcome of a note. *kept is the table, or NULL if it is not open yet. */
@@ -253,7 +313,6 @@ void
 outcome_revive(QueueInfo *queue, TupleTableSlot *dead)
 {
 	int64 job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id));
-	StoreTable *kept = NULL;
 	OutcomeRow row;
 
 	dependency_death_undone |= slot_is_mine(dead);
@@ -261,8 +320,7 @@ outcome_revive(QueueInfo *queue, TupleTableSlot *dead)
 		return;
 	row = row_of_dead_letter(dead);
 	row.revived = id_allocate(installation_db());
-	insert_row(&kept, row);
-	store_close(kept);
+	keep_row(row);
 }
 
 /*
@@ -364,13 +422,11 @@ outcome_keep_deleted(TupleTableSlot *history)
 {
 	QueueInfo *queue = queue_by_id(DatumGetInt32(slot_value(history, Anum_history_queue_id)));
 	TimestampTz ended = DatumGetTimestampTz(slot_value(history, Anum_history_finished));
-	StoreTable *kept = NULL;
 
 	if (queue == NULL || !dependency_may_be_named(queue->slot) ||
 		ended < clock_now() - OUTCOME_KEPT)
 		return;
-	insert_row(&kept, row_of_history(history));
-	store_close(kept);
+	keep_row(row_of_history(history));
 }
 
 /* Does the work of outcome_find() for a job that is not live. */
@@ -379,7 +435,7 @@ find_ended(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
 {
 	OutcomeRow row = {0};
 	bool kept = store_outcome_find(snapshot, job_id, &row);
-	bool copy = !kept || row.check_at < clock_now() + OUTCOME_KEPT / 2;
+	bool copy = !kept || search->always_copies || row.check_at < clock_now() + OUTCOME_KEPT / 2;
 
 	if (store_ended_find(&search->ended, snapshot, job_id) != OUTCOME_NONE)
 	{
@@ -420,6 +476,51 @@ outcome_find(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
 	search->queue_id = DatumGetInt32(slot_value(job, Anum_job_queue_id));
 	search->mine = slot_is_mine(job);
 	return true;
+}
+
+/* Notes that this transaction has named a job, and needs its outcome to be known at the commit. */
+void
+outcome_note_named(int64 job_id)
+{
+	NamedJob *job = note_list_add(&named_jobs);
+
+	*job = (NamedJob){.subid = GetCurrentSubTransactionId(), .id = job_id, .at = clock_now()};
+}
+
+/*
+ * Before a commit: keeps the outcomes anew of the jobs that were named so long ago that the
+ * scheduler may delete them. A prepared transaction can last for any time, so it keeps them all.
+ *
+ * Raises 42704 if it is too late for one. The job may have completed, and its dependents would wait
+ * for ever, or miss its result.
+ */
+void
+outcome_renew_named(bool prepare)
+{
+	OutcomeSearch search = {.always_copies = prepare};
+	TimestampTz long_ago = prepare ? DT_NOEND : clock_now() - OUTCOME_KEPT / 2;
+
+	for (int i = 0; i < named_jobs.n; i++)
+	{
+		NamedJob *job = (NamedJob *) named_jobs.items + i;
+		Snapshot snapshot;
+
+		CHECK_FOR_INTERRUPTS();
+		if (job->at > long_ago)
+			continue;
+		snapshot = store_snapshot();
+		if (!outcome_find(&search, snapshot, job->id) && !dependency_ended_here(job->id))
+			ereport(
+				ERROR,
+				(errcode(ERRCODE_UNDEFINED_OBJECT),
+				 errmsg("it is not known whether job " INT64_FORMAT " has completed", job->id),
+				 errdetail(
+					 "This transaction waits for it, but it is no longer kept, or was deleted."),
+				 errhint("Commit within 30 minutes, or raise keep_completed.")));
+		store_snapshot_done(snapshot);
+		CommandCounterIncrement();
+	}
+	outcome_close(&search);
 }
 
 void

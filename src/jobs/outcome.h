@@ -21,13 +21,16 @@ typedef struct OutcomeSearch
 {
 	Outcome outcome; /* OUTCOME_NONE: the job is live, and has not died */
 	int32 queue_id;
-	bool mine;       /* it is live, and the current transaction has written its row */
-	OutcomeRow row;  /* for outcome_details(); valid until the next search */
-	bool only_reads; /* set by a caller that has had the outcomes kept before */
+	bool mine;          /* it is live, and the current transaction has written its row */
+	OutcomeRow row;     /* for outcome_details(); valid until the next search */
+	bool only_reads;    /* set by a caller that has had the outcomes kept before */
+	bool always_copies; /* set by a caller that cannot rely on the rows of others */
 	StoreTable *job;
 	StoreTable *kept;
 	EndedSearch ended;
 } OutcomeSearch;
+
+extern NoteList named_jobs;
 
 /* Returns true if a job or dead letter has a header of this name. */
 static inline bool
@@ -46,6 +49,8 @@ extern TimestampTz outcome_check_at(TaskId task);
 extern void outcome_dismiss(TupleTableSlot *dead);
 extern void outcome_note(QueueInfo *queue, TupleTableSlot *job, Outcome outcome,
 						 const Jsonb *result, const text *error);
+extern void outcome_note_deleted(QueueInfo *queue, int64 job_id);
+extern void outcome_change_error(int64 job_id, const text *error);
 extern void outcome_keep(StoreTable **kept, const DependencyNote *note);
 extern void outcome_keep_for_waiters(bool prepare);
 extern void outcome_keep_deleted(TupleTableSlot *history);
@@ -53,6 +58,8 @@ extern bool outcome_find(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
 extern void outcome_revive(QueueInfo *queue, TupleTableSlot *dead);
 extern void outcome_skip_past_deaths(int64 job_id, int64 from_job);
 extern void outcome_drop_open(int64 dependent);
+extern void outcome_note_named(int64 job_id);
+extern void outcome_renew_named(bool prepare);
 extern void outcome_close(OutcomeSearch *search);
 
 #endif

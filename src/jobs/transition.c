@@ -369,6 +369,7 @@ transition_complete_dead(JobTables *r, QueueInfo *queue, TupleTableSlot *dead,
 	ExecStoreVirtualTuple(job);
 	xact_count(queue, COUNT_DEAD, -1);
 	outcome_revive(queue, dead);
+	CommandCounterIncrement(); /* so that note_end() sees whether the death is kept */
 	if (queue->keep_completed != 0)
 	{
 		TupleTableSlot *history = begin_history(r, queue, job, OUTCOME_COMPLETED, attempt);
@@ -410,7 +411,7 @@ void
 transition_lost(QueueInfo *queue, int64 job_id)
 {
 	store_job_is_lost(queue->id, job_id);
-	dependency_ended(queue, job_id, OUTCOME_DELETED);
+	outcome_note_deleted(queue, job_id);
 	wake_note_job(job_id);
 }
 

@@ -1,13 +1,15 @@
-# Child jobs through a dump and a crash. JOBQ_CHILDREN=100000 tries the cancellation with so many.
+# Child jobs through a dump and a crash, and how long the ends of jobs are kept.
+# JOBQ_CHILDREN=100000 tries the cancellation with so many.
 use strict;
 use warnings;
 
 use Jobq;
+use JobqSession;
 use PostgreSQL::Test::Cluster;
 use Test::More;
 
 my $leaves = $ENV{JOBQ_CHILDREN} // 6_000;
-$node = jobq_node('children', conf => "fsync = off\nmax_prepared_transactions = 1\n");
+$node = jobq_node('children', conf => "fsync = off\nmax_prepared_transactions = 1\njobq.test = on\n");
 sql(q{
 	SELECT jobq.create_queue(q, lease => '1 hour') FROM unnest('{root,branch,leaf}'::text[]) q;
 	-- Lets each ready job of a queue wait for n children in another one. Returns the answers.
@@ -53,6 +55,75 @@ subtest 'a cancellation continues after a crash' => sub {
 	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE state = 'cancelled'}), $leaves + 11, 'each job once');
 	cmp_ok(sql(q{SELECT max(n) FROM (SELECT count(*) AS n FROM jobq.jobs WHERE state = 'cancelled' GROUP BY finished_at) t}),
 		'<=', 1000, 'in small transactions');
+	verify_ok($node);
+};
+
+sql(q{
+	SELECT jobq.create_queue('brief', keep_completed => '0', max_attempts => 1), jobq.create_queue('waits', lease => '30 days');
+	CREATE TABLE waiter AS SELECT 0::bigint AS job_id, 0::bigint AS token;
+	CREATE FUNCTION awaited(id bigint) RETURNS text LANGUAGE sql AS $$
+		SELECT concat_ws(' ', a.state, a.result, a.error) FROM waiter w, jobq.await(w.job_id, w.token, ARRAY[id]) a $$;
+	SELECT jobq.enqueue('waits');
+	UPDATE waiter SET (job_id, token) = (SELECT job_id, token FROM jobq.dequeue('waits'))});
+my $complete = q{SELECT jobq.complete(job_id, token, '7') FROM jobq.dequeue('brief')};
+my $fail = q{SELECT jobq.fail(job_id, token, 'broken') FROM jobq.dequeue('brief')};
+my $new_job = q{SELECT jobq.enqueue('brief')};
+my $hours = 0;
+
+# Lets two hours pass, and waits until the scheduler has deleted the outcome of a job.
+sub forget
+{
+	my ($id) = @_;
+	sql("SELECT jobq.test_clock('@{[ $hours += 2 ]} hours')");
+	becomes("SELECT NOT EXISTS (SELECT FROM jobq_internal.outcome WHERE job_id = $id)", 'the outcome is forgotten', long => 1);
+	return;
+}
+
+subtest 'a death does not outlast a later end' => sub {
+	my $id = sql($new_job);
+	sql($fail);
+	is(sql("SELECT awaited($id)"), 'dead broken', 'the job is dead');
+	sql(q{SELECT jobq.redrive('brief')});
+	is(sql("BEGIN; $complete; SELECT awaited($id); ROLLBACK"), "t\ncompleted 7", 'a completion counts in its own transaction');
+	sql("BEGIN; SELECT jobq.delete_jobs(ARRAY[$id]); PREPARE TRANSACTION 'p'; COMMIT PREPARED 'p'");
+	is(sql("SELECT awaited($id)"), 'deleted', 'and so does a prepared deletion');
+};
+
+subtest 'a late failure changes the error that is kept' => sub {
+	my $id = sql($new_job);
+	my $token = sql(q{SELECT token FROM jobq.dequeue('brief', lease => '10 ms')});
+	becomes("SELECT state = 'dead' FROM jobq.job($id)", 'the lease expires');
+	is(sql("SELECT awaited($id)"), 'dead lease expired', 'the first error');
+	sql("SELECT jobq.fail($id, $token, 'late'); SELECT jobq.delete_jobs(ARRAY[$id])");
+	is(sql("SELECT awaited($id)"), 'dead late', 'the second one');
+};
+
+subtest 'a job ends and is gone while a transaction has named it' => sub {
+	my $open = JobqSession->new($node);
+	my $id = sql($new_job);
+	$open->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id])");
+	sql("$fail; SELECT jobq.delete_jobs(ARRAY[$id])");
+	$open->query('COMMIT');
+	is(sql("SELECT state FROM jobq.dependencies WHERE on_job = $id"), 'dead', 'a death is kept');
+
+	$id = sql($new_job);
+	$open->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id])");
+	sql($complete);
+	forget($id);
+	is($open->state('COMMIT'), '42704', 'after hours, the commit fails, so no dependent waits for ever');
+
+	$id = sql($new_job);
+	sql($complete);
+	$open->query("BEGIN; SELECT awaited($id); PREPARE TRANSACTION 'p'");
+	forget($id);
+	sql(q{COMMIT PREPARED 'p'});
+	is(sql("SELECT awaited($id)"), 'completed 7', 'a prepared transaction has its own copy');
+
+	$id = sql($new_job);
+	$open->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id]), jobq.delete_jobs(ARRAY[$id])");
+	forget($id);
+	is($open->state('COMMIT'), '00000', 'a long transaction knows what it has deleted itself');
+	$open->close;
 	verify_ok($node);
 };
 
