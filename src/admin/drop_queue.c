@@ -416,7 +416,8 @@ drop_queue_jobs(QueueInfo *queue)
 		.nargs = 1,
 		.argtypes = {INT4OID}};
 	static SpiStatement jobs = {
-		.sql = "SELECT id, after_dead IS NOT NULL FROM jobq_internal.job WHERE queue_id = $1",
+		.sql = "SELECT id, after_dead IS NOT NULL, was_dead IS TRUE FROM jobq_internal.job"
+			   " WHERE queue_id = $1",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
@@ -433,7 +434,7 @@ drop_queue_jobs(QueueInfo *queue)
 	{
 		int64 job_id = DatumGetInt64(spi_value(i - 1, 1, &isnull));
 
-		outcome_note_deleted(queue, job_id);
+		outcome_note_deleted(queue, job_id, DatumGetBool(spi_value(i - 1, 3, &isnull)));
 		if (DatumGetBool(spi_value(i - 1, 2, &isnull)))
 			dependency_note(DEPENDENCY_LEFT, job_id, 0);
 	}

@@ -166,6 +166,7 @@ revive(Redrive *r, TupleTableSlot *dead, Origin *origin)
 	slot_copy(job, Anum_job_enqueued_by, dead, Anum_dead_letter_enqueued_by);
 	slot_copy(job, Anum_job_batch, dead, Anum_dead_letter_batch);
 	slot_copy(job, Anum_job_cost, dead, Anum_dead_letter_cost);
+	slot_set(job, Anum_job_was_dead, BoolGetDatum(true));
 
 	origin->queue = r->queue->name;
 	origin->job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id));

@@ -188,9 +188,11 @@ dependency_watch(QueueInfo *queue, bool wait)
 static bool
 init_watched(QueueSlot *slot)
 {
+	StoreTable *dependency = store_open(TABLE_DEPENDENCY);
 	uint32 expected = WATCHED_UNKNOWN;
-	bool exist = store_dependencies_exist();
+	bool exist = store_dependencies_exist(dependency);
 
+	store_close(dependency);
 	if (pg_atomic_compare_exchange_u32(&slot->watched, &expected,
 									   exist ? WATCHED_ANNOUNCED : WATCHED_NOT))
 		return exist;
@@ -225,13 +227,6 @@ dependency_is_watched(const DependencyNote *note)
 	counted.n--;
 	pg_atomic_fetch_sub_u32(&slot->ending, 1);
 	return true;
-}
-
-/* Returns false if certainly no job has named a job of a queue. slot is NULL if it has none. */
-bool
-dependency_may_exist(QueueSlot *slot)
-{
-	return slot == NULL || pg_atomic_read_u32(&slot->watched) != WATCHED_NOT;
 }
 
 /*

@@ -213,7 +213,7 @@ fail_dead(TupleTableSlot *dead, LeaseItem *item)
 	if ((ordered && !group_lease_is_blocked_by(queue, key, item->job_id)) ||
 		spi_run_alone(&change, values, error ? NULL : "   n") == 0)
 		return ITEM_LOST;
-	outcome_change_error(item->job_id, error);
+	outcome_change_error(dead, error);
 	return ordered ? ITEM_BLOCKED : ITEM_DEAD;
 }
 

@@ -6,8 +6,8 @@
  * The history and the dead letters forget a job after a time that knows nothing of its dependents.
  * So the outcome of a dependency is also written to jobq_internal.outcome:
  *
- *	- for a member of a batch, or a job whose earlier death is kept, by the call that ends it
- *	- for another job, by the commit that ends it, if this finds dependents, or they may be uncommitted
+ *	- for a member of a batch, or a job that has been dead before, by the call that ends it
+ *	- for another job, by the commit that ends it, if it has dependents or may have uncommitted ones
  *	- for a job of the history, by the call that deletes it, if it may have uncommitted dependents
  *	- for a job that has ended before, by the transaction that names it in after or await()
  *	- for a dead job, by the call that revives it, if a dependent or a cancellation may miss it
@@ -154,24 +154,6 @@ outcome_dismiss(TupleTableSlot *dead)
 					 .revived = 1});
 }
 
-/* Copies the row that counts now for a job to *row. Returns false if the job has none. */
-static bool
-find_kept(int64 job_id, OutcomeRow *row)
-{
-	Snapshot snapshot = store_snapshot();
-	bool found = store_outcome_find(snapshot, job_id, row);
-
-	store_snapshot_done(snapshot);
-	return found;
-}
-
-/* Returns true if an earlier death of a job is kept. Without a new row, it would count as its end. */
-static bool
-has_kept_death(QueueInfo *queue, int64 job_id)
-{
-	return dependency_may_exist(queue->slot) && find_kept(job_id, &(OutcomeRow){0});
-}
-
 /* Notes for its dependents that a job has ended. result and error can be NULL. */
 void
 outcome_note(QueueInfo *queue, TupleTableSlot *job, Outcome outcome, const Jsonb *result,
@@ -187,7 +169,8 @@ outcome_note(QueueInfo *queue, TupleTableSlot *job, Outcome outcome, const Jsonb
 		job, Anum_job_headers,
 		(OutcomeRow){
 			.job_id = note->job, .queue_id = queue->id, .outcome = outcome, .error = error});
-	if (!no_batch || has_kept_death(queue, note->job))
+	/* An earlier death may be kept, and must not count as the end. */
+	if (!no_batch || slot_flag(job, Anum_job_was_dead))
 		keep_now(note, job, result, error);
 	else if (result || error || note->no_history)
 		note_result(note, job, result, error);
@@ -195,27 +178,25 @@ outcome_note(QueueInfo *queue, TupleTableSlot *job, Outcome outcome, const Jsonb
 
 /* Does the same for a deleted job whose row the caller does not have. */
 void
-outcome_note_deleted(QueueInfo *queue, int64 job_id)
+outcome_note_deleted(QueueInfo *queue, int64 job_id, bool was_dead)
 {
 	DependencyNote *note = dependency_ended(queue, job_id, OUTCOME_DELETED);
 
-	if (has_kept_death(queue, job_id))
+	if (was_dead)
 	{
 		keep_row(row_of_note(note));
 		note->outcome_kept = true;
 	}
 }
 
-/* Replaces the error of a dead job, if its death is kept. */
+/* Keeps a death anew, because a late worker has given it another error. */
 void
-outcome_change_error(int64 job_id, const text *error)
+outcome_change_error(TupleTableSlot *dead, const text *error)
 {
-	OutcomeRow row = {0};
+	OutcomeRow row = row_of_dead_letter(dead);
 
-	if (!find_kept(job_id, &row))
-		return;
 	row.error = error;
-	row.ended++; /* the latest end counts */
+	row.ended = clock_now(); /* the latest end counts */
 	keep_row(row);
 }
 
@@ -488,6 +469,24 @@ outcome_note_named(int64 job_id)
 }
 
 /*
+ * Returns true if it is certain what has become of a job, and keeps its outcome anew if necessary.
+ * A death that is only kept may be this transaction's own copy. After a long time, the job may
+ * have been redriven since, and its end forgotten.
+ */
+static bool
+is_still_known(OutcomeSearch *search, int64 job_id, bool long_ago)
+{
+	Snapshot snapshot = store_snapshot();
+	bool known = outcome_find(search, snapshot, job_id);
+
+	store_snapshot_done(snapshot);
+	CommandCounterIncrement();
+	if (long_ago && search->outcome == OUTCOME_DEAD && search->ended.outcome != OUTCOME_DEAD)
+		known = false;
+	return known || !long_ago || dependency_ended_here(job_id) != NULL;
+}
+
+/*
  * Before a commit: keeps the outcomes anew of the jobs that were named so long ago that the
  * scheduler may delete them. A prepared transaction can last for any time, so it keeps them all.
  *
@@ -498,18 +497,15 @@ void
 outcome_renew_named(bool prepare)
 {
 	OutcomeSearch search = {.always_copies = prepare};
-	TimestampTz long_ago = prepare ? DT_NOEND : clock_now() - OUTCOME_KEPT / 2;
+	TimestampTz now = clock_now();
 
 	for (int i = 0; i < named_jobs.n; i++)
 	{
 		NamedJob *job = (NamedJob *) named_jobs.items + i;
-		Snapshot snapshot;
+		bool long_ago = job->at < now - OUTCOME_KEPT / 2;
 
 		CHECK_FOR_INTERRUPTS();
-		if (job->at > long_ago)
-			continue;
-		snapshot = store_snapshot();
-		if (!outcome_find(&search, snapshot, job->id) && !dependency_ended_here(job->id))
+		if ((long_ago || prepare) && !is_still_known(&search, job->id, long_ago))
 			ereport(
 				ERROR,
 				(errcode(ERRCODE_UNDEFINED_OBJECT),
@@ -517,8 +513,6 @@ outcome_renew_named(bool prepare)
 				 errdetail(
 					 "This transaction waits for it, but it is no longer kept, or was deleted."),
 				 errhint("Commit within 30 minutes, or raise keep_completed.")));
-		store_snapshot_done(snapshot);
-		CommandCounterIncrement();
 	}
 	outcome_close(&search);
 }

@@ -49,8 +49,8 @@ extern TimestampTz outcome_check_at(TaskId task);
 extern void outcome_dismiss(TupleTableSlot *dead);
 extern void outcome_note(QueueInfo *queue, TupleTableSlot *job, Outcome outcome,
 						 const Jsonb *result, const text *error);
-extern void outcome_note_deleted(QueueInfo *queue, int64 job_id);
-extern void outcome_change_error(int64 job_id, const text *error);
+extern void outcome_note_deleted(QueueInfo *queue, int64 job_id, bool was_dead);
+extern void outcome_change_error(TupleTableSlot *dead, const text *error);
 extern void outcome_keep(StoreTable **kept, const DependencyNote *note);
 extern void outcome_keep_for_waiters(bool prepare);
 extern void outcome_keep_deleted(TupleTableSlot *history);

@@ -366,10 +366,10 @@ transition_complete_dead(JobTables *r, QueueInfo *queue, TupleTableSlot *dead,
 	slot_copy(job, Anum_job_batch, dead, Anum_dead_letter_batch);
 	slot_copy(job, Anum_job_crashes, dead, Anum_dead_letter_crashes);
 	slot_copy(job, Anum_job_cost, dead, Anum_dead_letter_cost);
+	slot_set(job, Anum_job_was_dead, BoolGetDatum(true));
 	ExecStoreVirtualTuple(job);
 	xact_count(queue, COUNT_DEAD, -1);
 	outcome_revive(queue, dead);
-	CommandCounterIncrement(); /* so that note_end() sees whether the death is kept */
 	if (queue->keep_completed != 0)
 	{
 		TupleTableSlot *history = begin_history(r, queue, job, OUTCOME_COMPLETED, attempt);
@@ -411,7 +411,7 @@ void
 transition_lost(QueueInfo *queue, int64 job_id)
 {
 	store_job_is_lost(queue->id, job_id);
-	outcome_note_deleted(queue, job_id);
+	outcome_note_deleted(queue, job_id, true); /* it may have been dead */
 	wake_note_job(job_id);
 }
 

@@ -93,13 +93,16 @@ static Kind members = {
 	.find = {.sql = "SELECT check_at FROM jobq_internal.member ORDER BY check_at LIMIT 1",
 			 .result = SPI_OK_SELECT}};
 
+/* A row also stays as long as a death of its job, which would otherwise count as the end. */
 static Kind outcomes = {
 	.remove = {.sql = DELETE_OR_RENEW(
 				   "jobq_internal.outcome",
 				   "coalesce((SELECT greatest(m.check_at, $1) + interval '2 min'"
 				   " FROM jobq_internal.member m WHERE m.job_id = r.job_id LIMIT 1),"
 				   " (SELECT $1 + interval '24 h' FROM jobq_internal.schedule_run s"
-				   " WHERE s.job_id = -r.job_id LIMIT 1))"),
+				   " WHERE s.job_id = -r.job_id LIMIT 1),"
+				   " (SELECT max(o.check_at) FROM jobq_internal.outcome o"
+				   " WHERE o.job_id = r.job_id AND o.state = 'd' AND o.check_at > $1))"),
 			   .result = SPI_OK_SELECT,
 			   .nargs = 2,
 			   .argtypes = {TIMESTAMPTZOID, INT4OID}},

@@ -149,7 +149,8 @@ CREATE TABLE jobq_internal.job (
 	dependent        boolean,
 	awaited          boolean,
 	left_token       bigint,
-	no_handler       boolean
+	no_handler       boolean,
+	was_dead         boolean
 );
 CREATE UNIQUE INDEX job_pkey ON jobq_internal.job (id);
 ALTER TABLE jobq_internal.job ADD PRIMARY KEY USING INDEX job_pkey;
@@ -173,7 +174,8 @@ run_at. crashes: how often the job has crashed in a row. free_attempts: how many
 crashed, or came before its latest new step. In both, NULL means 0. replaces: it was enqueued with
 on_conflict replace, which a relay passes on. cost: what each attempt pays to the rates; NULL means
 1. max_attempts, timeout: NULL means that of the queue. dependent: true if it was enqueued with
-after or by open_batch, else NULL. no_handler: the worker in returned had no handler for the job.';
+after or by open_batch, else NULL. no_handler: the worker in returned had no handler for the job.
+was_dead: true if it has been a dead letter, else NULL.';
 
 CREATE TABLE jobq_internal.ready (
 	seq            bigint NOT NULL,

@@ -54,7 +54,8 @@ enum
 	Anum_job_awaited,
 	Anum_job_left_token,
 	Anum_job_no_handler,
-	Natts_job = Anum_job_no_handler
+	Anum_job_was_dead,
+	Natts_job = Anum_job_was_dead
 };
 enum
 {
@@ -912,7 +913,7 @@ typedef struct Dependency
 } Dependency;
 
 /* store_dependency.c */
-extern bool store_dependencies_exist(void);
+extern bool store_dependencies_exist(StoreTable *dependency);
 extern void store_dependency_fill(TupleTableSlot *slot, int64 job_id, int64 on_job, Outcome outcome,
 								  bool keeps_pending);
 extern void store_dependency_read(TupleTableSlot *slot, Dependency *row);

@@ -19,22 +19,11 @@
 /* The number of entries to read next to the one just deleted, before the search goes elsewhere. */
 #define NEAR_ENTRIES 32
 
-/* Returns false if a table certainly has no rows. This is much cheaper than a lookup. */
-static bool
-may_have_rows(JobqTable which)
-{
-	StoreTable *table = store_open_read(which);
-	bool may = RelationGetNumberOfBlocks(table->rel) > 0;
-
-	store_close(table);
-	return may;
-}
-
-/* Returns false if certainly no job waits for another one, or has asked how another has ended. */
+/* Returns false if there are certainly no dependencies. This is much cheaper than a lookup. */
 bool
-store_dependencies_exist(void)
+store_dependencies_exist(StoreTable *dependency)
 {
-	return may_have_rows(TABLE_DEPENDENCY) || may_have_rows(TABLE_MEMBER);
+	return RelationGetNumberOfBlocks(dependency->rel) > 0;
 }
 
 /*

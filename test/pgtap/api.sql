@@ -88,7 +88,7 @@ CREATE FUNCTION pg_temp.columns(rel regclass) RETURNS text LANGUAGE sql AS $$
 	SELECT string_agg(attname, ' ' ORDER BY attnum) FROM pg_attribute WHERE attrelid = rel AND attnum > 0
 $$;
 SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': columns') FROM (VALUES
-	('job', 'id created queue_id max_attempts priority timeout expires name group_key unique_key payload headers outdated cancel_requested after_dead run_at enqueued_by group_lease batch returned crashes free_attempts replaces cost dependent awaited left_token no_handler'),
+	('job', 'id created queue_id max_attempts priority timeout expires name group_key unique_key payload headers outdated cancel_requested after_dead run_at enqueued_by group_lease batch returned crashes free_attempts replaces cost dependent awaited left_token no_handler was_dead'),
 	('dependency', 'job_id on_job ended since'),
 	('unresolved', 'seq job_id from_job cancels since'),
 	('member', 'batch job_id check_at in_after child dropped'),

@@ -89,6 +89,18 @@ subtest 'a death does not outlast a later end' => sub {
 	is(sql("SELECT awaited($id)"), 'deleted', 'and so does a prepared deletion');
 };
 
+subtest 'nor an end that is not committed when the job is first named' => sub {
+	my $open = JobqSession->new($node);
+	sql(q{SELECT jobq.create_queue('unnamed')});
+	my $id = sql(q{SELECT jobq.enqueue('unnamed')});
+	sql(q{SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM jobq.dequeue('unnamed')});
+	$open->query("BEGIN; SELECT jobq.redrive('unnamed'); SELECT jobq.delete_jobs(ARRAY[$id])");
+	is(sql("SELECT awaited($id)"), 'dead broken', 'before the commit');
+	$open->query('COMMIT');
+	is(sql("SELECT awaited($id)"), 'deleted', 'after it');
+	$open->close;
+};
+
 subtest 'a late failure changes the error that is kept' => sub {
 	my $id = sql($new_job);
 	my $token = sql(q{SELECT token FROM jobq.dequeue('brief', lease => '10 ms')});
@@ -111,6 +123,13 @@ subtest 'a job ends and is gone while a transaction has named it' => sub {
 	sql($complete);
 	forget($id);
 	is($open->state('COMMIT'), '42704', 'after hours, the commit fails, so no dependent waits for ever');
+
+	$id = sql($new_job);
+	sql($fail);
+	$open->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id])");
+	sql("SELECT jobq.redrive('brief'); $complete");
+	forget($id);
+	is($open->state('COMMIT'), '42704', 'also if it knows of an earlier death');
 
 	$id = sql($new_job);
 	sql($complete);
