@@ -569,7 +569,8 @@ class Model:
     def make_job(self, queue, content, **more):
         self.last_id += 1
         job = Job(f":j{self.last_id}", queue, content, self.now, **more)
-        self.jobs[job.id] = job
+        # Calls take jobs in the order of their ids, and a second transaction commits its own late.
+        self.jobs = dict(sorted([*self.jobs.items(), (job.id, job)], key=lambda j: int(j[0][2:])))
         self.changed.add(job.id)
         return job
 
