@@ -29,15 +29,15 @@ TABLE runs;
 SELECT jobq.fail(job_id, token, 'still full') FROM jobq.dequeue('night');
 SELECT status FROM jobq.delete_jobs(ARRAY[:job]);
 TABLE shown;
--- It does not come back when keep_dead has passed, and only the run knows the job.
+-- It does not come back when keep_dead has passed.
 SELECT jobq.alter_queue('night', keep_dead => '0');
 TABLE shown;
-SELECT left(outcome(format($$SELECT jobq.enqueue('night', after => ARRAY[%s])$$, id)), 5) FROM unnest(ARRAY[:job, -:job]) id;
--- A dead letter that has only expired stays a problem.
-SELECT jobq.run_schedule('nightly') > 0;
+-- A dead letter that has only expired stays a problem, but only the run knows the job.
+SELECT jobq.run_schedule('nightly') AS job \gset
 SELECT jobq.fail(job_id, token, 'full again') FROM jobq.dequeue('night');
 SELECT jobq.test_clock('2 days 10 min') > now();
 CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.dead_letters)');
+SELECT left(outcome(format($$SELECT jobq.enqueue('night', after => ARRAY[%s])$$, id)), 5) FROM unnest(ARRAY[:job, -:job]) id;
 TABLE shown;
 SELECT last_job_state, last_job_error FROM jobq.schedules;
 -- A run that was cancelled does not make up for it, and one that has expired has failed.

@@ -157,10 +157,7 @@ find_end(Look *look, int64 id, AfterDead policy, bool *own)
 	const DependencyNote *ended;
 
 	*own = false;
-	/* The end of a deleted job can still be kept for others. It is no reason to accept new ones. */
-	if (outcome_find(found, look->snapshot, id) &&
-		(policy == AFTER_DEAD_RUN || found->outcome <= OUTCOME_EXPIRED ||
-		 found->ended.outcome == OUTCOME_DEAD))
+	if (outcome_find(found, look->snapshot, id))
 	{
 		/* Another transaction may have dropped the queue since the snapshot. */
 		watch_job(id, check_privilege(id, found->queue_id), found);
