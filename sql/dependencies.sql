@@ -44,6 +44,8 @@ SELECT count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generat
 SELECT jobq.enqueue('work', '"last"', after => (SELECT array_agg(job_id) FROM jobq.jobs)) > 0 AS job;
 SELECT pending, ready FROM pending;
 SELECT take('work', 10), done('one');
+-- With "last", there are more dependents than one commit resolves.
+CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)');
 SELECT pending, ready FROM pending;
 SELECT count(*) FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM jobq.dequeue('work', 999)) d, jobq.complete_many(d.ids, d.tokens) c WHERE c.status = 'ok';
 SELECT pending, ready FROM pending;
