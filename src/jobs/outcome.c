@@ -12,6 +12,7 @@
  *	- for a job that has ended before, by the transaction that names it in after or await()
  *	- for a dead job, by the call that revives it, if a dependent or a cancellation may miss it
  *	- for a job that leaves no history, by the commit that ends it, if wait_job() may wait for it
+ *	- for any job, by the PREPARE TRANSACTION that ends it
  *
  * Rows are only inserted, so none of these waits for another one. The scheduler deletes them when
  * jobq_internal.member does not name the job any more (delete_expired_rows.c). It cannot see the
@@ -154,10 +155,10 @@ outcome_dismiss(TupleTableSlot *dead)
 					 .revived = 1});
 }
 
-/* Notes for its dependents that a job has ended. result and error can be NULL. */
+/* Notes for its dependents that a job has ended now. result and error can be NULL. */
 void
-outcome_note(QueueInfo *queue, TupleTableSlot *job, Outcome outcome, const Jsonb *result,
-			 const text *error)
+outcome_note(QueueInfo *queue, TupleTableSlot *job, TimestampTz now, Outcome outcome,
+			 const Jsonb *result, const text *error)
 {
 	DependencyNote *note =
 		dependency_ended(queue, DatumGetInt64(slot_value(job, Anum_job_id)), outcome);
@@ -165,6 +166,8 @@ outcome_note(QueueInfo *queue, TupleTableSlot *job, Outcome outcome, const Jsonb
 
 	(void) slot_datum(job, Anum_job_batch, &no_batch);
 	note->no_history = queue->keep_completed == 0 && outcome <= OUTCOME_EXPIRED;
+	/* A dead letter can be deleted at any time, and leaves nothing behind. */
+	note->known_until = outcome <= OUTCOME_EXPIRED ? now + queue->keep_completed : now;
 	keep_for_run(
 		job, Anum_job_headers,
 		(OutcomeRow){
@@ -208,22 +211,26 @@ outcome_keep(StoreTable **kept, const DependencyNote *note)
 		insert_row(kept, note->row ? *note->row : row_of_note(note));
 }
 
-/* Returns true if a note is of a final job whose history does not last as long as an outcome. */
-static bool
-is_soon_forgotten(const DependencyNote *note)
+/*
+ * Keeps the outcome of a note before a PREPARE. The row is due at once, so its hour begins when the
+ * scheduler sees it, however late the COMMIT PREPARED comes (delete_expired_rows.c).
+ */
+static void
+keep_for_prepared(StoreTable **kept, Snapshot snapshot, const DependencyNote *note)
 {
-	QueueInfo *queue;
+	OutcomeRow row = note->row ? *note->row : row_of_note(note);
 
-	if (note->kind != DEPENDENCY_ENDED || note->outcome > OUTCOME_EXPIRED)
-		return false;
-	queue = queue_by_id(note->queue_id);
-	return note->no_history || queue == NULL || queue->keep_completed < OUTCOME_KEPT;
+	if (note->outcome_kept)
+		(void) store_outcome_find(snapshot, note->job, &row);
+	row.check_at = DT_NOBEGIN;
+	store_outcome_insert(store_open_once(kept, TABLE_OUTCOME), &row);
 }
 
 /*
  * Before a commit: keeps the outcomes of the jobs without a history for which wait_job() may wait.
- * A wait that begins later counts as one after the end. Before a PREPARE, there is no way to know
- * who will wait for a job, or name it in after, until the COMMIT PREPARED.
+ * A wait that begins later counts as one after the end. Before a PREPARE, keeps those of all final
+ * jobs. There is no way to know who will wait for a job, or name it in after, until the COMMIT
+ * PREPARED, nor whether the history lasts that long.
  */
 void
 outcome_keep_for_waiters(bool prepare)
@@ -234,11 +241,15 @@ outcome_keep_for_waiters(bool prepare)
 	{
 		DependencyNote *note = DEPENDENCY_NOTE(i);
 
-		if (prepare ? is_soon_forgotten(note) : note->no_history && wake_job_has_waiters(note->job))
+		if (prepare ? note->kind == DEPENDENCY_ENDED && note->outcome <= OUTCOME_EXPIRED
+					: note->no_history && wake_job_has_waiters(note->job))
 		{
 			Snapshot snapshot = store_snapshot(); /* for a result that is stored out of line */
 
-			outcome_keep(&kept, note);
+			if (prepare)
+				keep_for_prepared(&kept, snapshot, note);
+			else
+				outcome_keep(&kept, note);
 			note->outcome_kept = true;
 			store_snapshot_done(snapshot);
 		}
@@ -491,7 +502,8 @@ is_still_known(OutcomeSearch *search, int64 job_id, bool long_ago)
  * scheduler may delete them. A prepared transaction can last for any time, so it keeps them all.
  *
  * Raises 42704 if it is too late for one. The job may have completed, and its dependents would wait
- * for ever, or miss its result.
+ * for ever, or miss its result. Raises 0A000 before a PREPARE if one is dead, because it can end
+ * again and be forgotten before the COMMIT PREPARED.
  */
 void
 outcome_renew_named(bool prepare)
@@ -513,6 +525,11 @@ outcome_renew_named(bool prepare)
 				 errdetail(
 					 "This transaction waits for it, but it is no longer kept, or was deleted."),
 				 errhint("Commit within 30 minutes, or raise keep_completed.")));
+		if (prepare && search.outcome == OUTCOME_DEAD)
+			ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+							errmsg("cannot PREPARE a transaction that has awaited a dead job"),
+							errdetail("Job " INT64_FORMAT " can still be redriven.", job->id),
+							errhint("Commit in one phase.")));
 	}
 	outcome_close(&search);
 }

@@ -47,7 +47,7 @@ outcome_has_header(TupleTableSlot *job, int headers_column, const char *name)
 
 extern TimestampTz outcome_check_at(TaskId task);
 extern void outcome_dismiss(TupleTableSlot *dead);
-extern void outcome_note(QueueInfo *queue, TupleTableSlot *job, Outcome outcome,
+extern void outcome_note(QueueInfo *queue, TupleTableSlot *job, TimestampTz now, Outcome outcome,
 						 const Jsonb *result, const text *error);
 extern void outcome_note_deleted(QueueInfo *queue, int64 job_id, bool was_dead);
 extern void outcome_change_error(TupleTableSlot *dead, const text *error);

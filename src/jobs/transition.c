@@ -278,7 +278,7 @@ note_end(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome outcome,
 	xact_count(queue, totals[outcome], 1);
 	event_job_end(queue, events[outcome], job, attempt->attempt, run_time(r, attempt), NULL,
 				  attempt->result);
-	outcome_note(queue, job, outcome, attempt->result, NULL);
+	outcome_note(queue, job, r->now, outcome, attempt->result, NULL);
 	wake_note_job(job_id);
 	if (outcome == OUTCOME_COMPLETED)
 		xact_time(queue, TIME_RUN, run_time(r, attempt));
@@ -398,7 +398,7 @@ transition_delete(JobTables *r, QueueInfo *queue, TupleTableSlot *job)
 		store_windows_delete(store_open_once(&r->window, TABLE_UNIQUE_WINDOW), queue->id,
 							 slot_text(job, Anum_job_unique_key), job_id, false);
 	event_job(queue, EVENT_DELETED, job, -1, EVENT_NO_DELAY, NULL);
-	outcome_note(queue, job, OUTCOME_DELETED, NULL, NULL);
+	outcome_note(queue, job, r->now, OUTCOME_DELETED, NULL, NULL);
 	wake_note_job(job_id);
 	return true;
 }
@@ -694,7 +694,7 @@ transition_fail(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const Attem
 
 	/* First of all, because this reads what a user may have changed in the row by hand. */
 	(void) delete_row(r, job, 0);
-	outcome_note(queue, job, OUTCOME_DEAD, NULL, error);
+	outcome_note(queue, job, r->now, OUTCOME_DEAD, NULL, error);
 	/* Makes the failure visible that was written above, so that it moves with the others. */
 	CommandCounterIncrement();
 	steps = steps_take(queue, job_id, 0, STEPS_KEEP_ALL);

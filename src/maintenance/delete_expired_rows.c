@@ -93,11 +93,15 @@ static Kind members = {
 	.find = {.sql = "SELECT check_at FROM jobq_internal.member ORDER BY check_at LIMIT 1",
 			 .result = SPI_OK_SELECT}};
 
-/* A row also stays as long as a death of its job, which would otherwise count as the end. */
+/*
+ * The hour of a row of a prepared transaction begins here. A row also stays as long as a death of
+ * its job, which would otherwise count as the end.
+ */
 static Kind outcomes = {
 	.remove = {.sql = DELETE_OR_RENEW(
 				   "jobq_internal.outcome",
-				   "coalesce((SELECT greatest(m.check_at, $1) + interval '2 min'"
+				   "coalesce(CASE r.check_at WHEN '-infinity' THEN $1 + interval '1 h' END,"
+				   " (SELECT greatest(m.check_at, $1) + interval '2 min'"
 				   " FROM jobq_internal.member m WHERE m.job_id = r.job_id LIMIT 1),"
 				   " (SELECT $1 + interval '24 h' FROM jobq_internal.schedule_run s"
 				   " WHERE s.job_id = -r.job_id LIMIT 1),"

@@ -357,8 +357,9 @@ CREATE INDEX outcome_job ON jobq_internal.outcome (job_id);
 CREATE INDEX outcome_check_at ON jobq_internal.outcome (check_at);
 ALTER TABLE jobq_internal.outcome REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.outcome IS
-'How a job has ended, while jobq_internal.member or jobq_internal.schedule_run names it. state: c
-completed, x cancelled, e expired, d dead, r deleted. A job can have several rows, for example after
+'How a job has ended, for an hour, and then while jobq_internal.member or jobq_internal.schedule_run
+names it. check_at is -infinity until the scheduler has seen the row of a prepared transaction.
+state: c completed, x cancelled, e expired, d dead, r deleted. A job can have several rows, as after
 a redrive. Then its completion counts, or else the latest end. revived is a number from the ids of
 jobs. It says when a dead job was redriven or completed, if some dependents did not know of its
 death yet, an open transaction may have added some, or a cancellation was unfinished. The death

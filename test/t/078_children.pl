@@ -139,12 +139,48 @@ subtest 'a job ends and is gone while a transaction has named it' => sub {
 	is(sql("SELECT awaited($id)"), 'completed 7', 'a prepared transaction has its own copy');
 
 	$id = sql($new_job);
+	sql($fail);
+	$open->query("BEGIN; SELECT awaited($id)");
+	is($open->state(q{PREPARE TRANSACTION 'p'}), '0A000', 'but not of a death, which may be undone');
+
+	$id = sql($new_job);
 	$open->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id]), jobq.delete_jobs(ARRAY[$id])");
 	forget($id);
 	is($open->state('COMMIT'), '00000', 'a long transaction knows what it has deleted itself');
 	$open->close;
 	verify_ok($node);
 };
+
+# In each case, the history of the job is over soon after its end commits. A dependent commits then.
+for my $case (
+	[ 'a prepared completion', '2 hours', q{PREPARE TRANSACTION 'p'}, 240, q{COMMIT PREPARED 'p'} ],
+	[ 'that of a redriven job', '2 hours', q{PREPARE TRANSACTION 'p'}, 240, q{COMMIT PREPARED 'p'}, 'dead' ],
+	[ 'a completion in a long transaction', '2 hours', 'SELECT', 240, 'COMMIT' ],
+	[ 'a completion before keep_completed is raised', '0', 'SELECT', 0, q{SELECT jobq.alter_queue('late', keep_completed => '1 day'); COMMIT} ])
+{
+	my ($name, $keep, $first, $minutes, $last, $was_dead) = @$case;
+	subtest "$name reaches a dependent that commits later" => sub {
+		my ($worker, $producer) = map { JobqSession->new($node) } 1 .. 2;
+		sql("SELECT jobq.create_queue('late', lease => '1 day', keep_completed => '$keep')");
+		my $id = sql(q{SELECT jobq.enqueue('late')});
+		sql(q{SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM jobq.dequeue('late'); SELECT jobq.redrive('late')}) if $was_dead;
+		my $token = sql(q{SELECT token FROM jobq.dequeue('late')});
+		$worker->query("BEGIN; SELECT jobq.complete($id, $token, '7'); $first");
+		sql("SELECT jobq.test_clock('@{[ $hours += $minutes / 60 ]} hours')");
+		my $dependent = $producer->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id])") =~ s/\D//gr;
+		$worker->query($last);
+		sql("SELECT jobq.test_clock('@{[ $hours += 0.25 ]} hours')");
+		becomes("SELECT NOT EXISTS (SELECT FROM jobq_internal.history WHERE id = $id)
+			AND NOT EXISTS (SELECT FROM jobq_internal.outcome WHERE job_id = $id AND check_at < now() + '$hours hours' - interval '5 min')",
+			'the scheduler deletes what is over', long => 1);
+		$producer->query('COMMIT');
+		is(sql("SELECT state, result FROM jobq.dependencies WHERE job_id = $dependent"), 'completed|7', 'the dependent has the result');
+		is(sql("SELECT state FROM jobq.job($dependent)"), 'ready', 'and is ready');
+		$_->close for $worker, $producer;
+		sql(q{SELECT jobq.drop_queue('late')});
+		verify_ok($node);
+	};
+}
 
 $node->stop;
 done_testing();
