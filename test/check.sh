@@ -35,7 +35,6 @@ docs            quick  10     test       test/lint/doc-examples.sh
 demo            quick  10     demo       examples/demo.sh
 libraries       more   45     libraries  test/conformance/libraries.sh
 pg17-short      more   45     test       test/check.sh pg17 packager ISOLATION=
-model           more   40     model      test/model/run.sh
 tap-long        more   25     test       test/lib/installcheck.sh tap-long
 dashboard       more   20     dashboard  tools/web/test/run.sh
 router          more   15     test       test/lib/installcheck.sh router
@@ -68,6 +67,7 @@ order-soak      -      60     test       test/stress/run.sh --order --jobs 10000
 order-slow      -      30     test       test/stress/run.sh --order --jobs 50000 --flush 4
 workflows-soak  -      25     test       test/stress/run.sh --workflows
 reference-soak  -      240    test       test/reference/run.sh --seed random --faults --calls 200000
+model           -      40     model      test/model/run.sh
 model-soak      -      240    model      test/model/run.sh --soak
 fuzz-soak       -      25     test       test/fuzz/run.sh --seconds 600
 run             more   10     run        tools/run/test.sh

@@ -38,7 +38,7 @@ jobs:
       - run: apt-get update && apt-get install -y git
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$PWD"
-      - run: bash test/check.sh more
+      - run: bash test/check.sh more model
 
   macos:
     runs-on: macos-latest

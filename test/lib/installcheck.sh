@@ -55,7 +55,7 @@ case $suite in
 		;;
 	tap | tap-long | router)
 		# The TAP tests that need the most processor time. The longest one comes first.
-		long=(test/t/{064,022,023,031,065,033,071}_*.pl)
+		long=(test/t/{064,010,022,030,023,031,040,065,026,033,071}_*.pl)
 		mapfile -t others < <(printf '%s\n' test/t/0[0-7]*.pl | grep -vxF "$(printf '%s\n' "${long[@]}")")
 		[ $# -gt 0 ] || case $suite in
 			tap) set -- "${others[@]}" ;;
