@@ -28,14 +28,15 @@ typedef struct DependencyNote
 {
 	SubTransactionId subid;
 	int16 kind;
-	int16 outcome;           /* ENDED */
-	int32 queue_id;          /* ENDED: of job */
-	CommandId died_in;       /* ENDED: the command in which the job has died, if it has */
-	bool outcome_kept;       /* ENDED: jobq_internal.outcome has this end already */
-	bool no_history;         /* ENDED: the job is final, and its queue does not keep it */
-	QueueSlot *slot;         /* ENDED: of queue_id. NULL: the queue has none */
-	TimestampTz known_until; /* ENDED: the history has the job at least until then */
-	int64 since;             /* CANCEL: when the cancellation has begun */
+	int16 outcome;        /* ENDED */
+	int32 queue_id;       /* ENDED: of job */
+	CommandId died_in;    /* ENDED: the command in which the job has died, if it has */
+	bool outcome_kept;    /* ENDED: jobq_internal.outcome has this end already */
+	bool no_history;      /* ENDED: the job is final, and its queue does not keep it */
+	bool soon_forgotten;  /* ENDED: its row may be gone within OUTCOME_KEPT */
+	QueueSlot *slot;      /* ENDED: of queue_id. NULL: the queue has none */
+	TimestampTz ended_at; /* ENDED: the time of the call */
+	int64 since;          /* CANCEL: when the cancellation has begun */
 	int64 job;
 	union
 	{

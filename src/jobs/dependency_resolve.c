@@ -267,8 +267,7 @@ read_ended(Resolution *res, DependencyNote *note)
 {
 	QueueInfo *queue = queue_by_id(note->queue_id);
 	bool now = below(res, ended.n, MAX_ENDED) && below(res, res->looks, MAX_LOOKS);
-	/* A transaction that has named the job relies on half of OUTCOME_KEPT. */
-	bool forgotten = queue == NULL || note->known_until < clock_now() + OUTCOME_KEPT * 3 / 4;
+	bool forgotten = queue == NULL || note->soon_forgotten;
 	/*
 	 * Another transaction will ask how the job has ended. If it finds nothing, the job was removed.
 	 */

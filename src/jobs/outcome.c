@@ -12,7 +12,7 @@
  *	- for a job that has ended before, by the transaction that names it in after or await()
  *	- for a dead job, by the call that revives it, if a dependent or a cancellation may miss it
  *	- for a job that leaves no history, by the commit that ends it, if wait_job() may wait for it
- *	- for any job, by the PREPARE TRANSACTION that ends it
+ *	- for any job, by the transaction that ends it, if that is prepared or commits much later
  *
  * Rows are only inserted, so none of these waits for another one. The scheduler deletes them when
  * jobq_internal.member does not name the job any more (delete_expired_rows.c). It cannot see the
@@ -167,7 +167,8 @@ outcome_note(QueueInfo *queue, TupleTableSlot *job, TimestampTz now, Outcome out
 	(void) slot_datum(job, Anum_job_batch, &no_batch);
 	note->no_history = queue->keep_completed == 0 && outcome <= OUTCOME_EXPIRED;
 	/* A dead letter can be deleted at any time, and leaves nothing behind. */
-	note->known_until = outcome <= OUTCOME_EXPIRED ? now + queue->keep_completed : now;
+	note->soon_forgotten = queue->keep_completed < OUTCOME_KEPT || outcome == OUTCOME_DEAD;
+	note->ended_at = now;
 	keep_for_run(
 		job, Anum_job_headers,
 		(OutcomeRow){
@@ -175,7 +176,7 @@ outcome_note(QueueInfo *queue, TupleTableSlot *job, TimestampTz now, Outcome out
 	/* An earlier death may be kept, and must not count as the end. */
 	if (!no_batch || slot_flag(job, Anum_job_was_dead))
 		keep_now(note, job, result, error);
-	else if (result || error || note->no_history)
+	else if (result || outcome == OUTCOME_DEAD || note->no_history)
 		note_result(note, job, result, error);
 }
 
@@ -189,6 +190,7 @@ outcome_note_deleted(QueueInfo *queue, int64 job_id, bool was_dead)
 	{
 		keep_row(row_of_note(note));
 		note->outcome_kept = true;
+		note->ended_at = clock_now();
 	}
 }
 
@@ -212,42 +214,55 @@ outcome_keep(StoreTable **kept, const DependencyNote *note)
 }
 
 /*
- * Keeps the outcome of a note before a PREPARE. The row is due at once, so its hour begins when the
- * scheduler sees it, however late the COMMIT PREPARED comes (delete_expired_rows.c).
+ * Returns true if others may see an end only long after its call, from which the history and the
+ * rows of this file count their time. A deletion needs no row, unless it overrules a death.
+ */
+static bool
+is_seen_late(const DependencyNote *note, bool prepare, TimestampTz now)
+{
+	return note->kind == DEPENDENCY_ENDED &&
+		   (note->outcome != OUTCOME_DELETED || note->outcome_kept) &&
+		   (prepare || note->ended_at < now - OUTCOME_KEPT / 4);
+}
+
+/*
+ * Keeps the outcome of such an end. The row is due at once, so its hour begins when the scheduler
+ * sees it, however late the commit comes (delete_expired_rows.c).
  */
 static void
-keep_for_prepared(StoreTable **kept, Snapshot snapshot, const DependencyNote *note)
+keep_from_commit(StoreTable **kept, Snapshot snapshot, const DependencyNote *note)
 {
 	OutcomeRow row = note->row ? *note->row : row_of_note(note);
 
 	if (note->outcome_kept)
 		(void) store_outcome_find(snapshot, note->job, &row);
 	row.check_at = DT_NOBEGIN;
+	tell_scheduler(TASK_DELETE_UNUSED_OUTCOMES, clock_now());
 	store_outcome_insert(store_open_once(kept, TABLE_OUTCOME), &row);
 }
 
 /*
- * Before a commit: keeps the outcomes of the jobs without a history for which wait_job() may wait.
- * A wait that begins later counts as one after the end. Before a PREPARE, keeps those of all final
- * jobs. There is no way to know who will wait for a job, or name it in after, until the COMMIT
- * PREPARED, nor whether the history lasts that long.
+ * Before a commit or a PREPARE: keeps the outcomes that others see late, since an open transaction
+ * may name the job until then. Also keeps those of the jobs without a history for which wait_job()
+ * may wait. A wait that begins later counts as one after the end.
  */
 void
 outcome_keep_for_waiters(bool prepare)
 {
+	TimestampTz now = dependency_notes.n > 0 ? clock_now() : 0;
 	StoreTable *kept = NULL;
 
 	for (int i = 0; i < dependency_notes.n; i++)
 	{
 		DependencyNote *note = DEPENDENCY_NOTE(i);
+		bool late = is_seen_late(note, prepare, now);
 
-		if (prepare ? note->kind == DEPENDENCY_ENDED && note->outcome <= OUTCOME_EXPIRED
-					: note->no_history && wake_job_has_waiters(note->job))
+		if (late || (note->no_history && wake_job_has_waiters(note->job)))
 		{
 			Snapshot snapshot = store_snapshot(); /* for a result that is stored out of line */
 
-			if (prepare)
-				keep_for_prepared(&kept, snapshot, note);
+			if (late)
+				keep_from_commit(&kept, snapshot, note);
 			else
 				outcome_keep(&kept, note);
 			note->outcome_kept = true;

@@ -94,8 +94,8 @@ static Kind members = {
 			 .result = SPI_OK_SELECT}};
 
 /*
- * The hour of a row of a prepared transaction begins here. A row also stays as long as a death of
- * its job, which would otherwise count as the end.
+ * The hour of a row of a long or prepared transaction begins here. A row also stays as long as a
+ * death of its job, which would otherwise count as the end.
  */
 static Kind outcomes = {
 	.remove = {.sql = DELETE_OR_RENEW(

@@ -357,8 +357,9 @@ recount(TaskRun *task, bool all)
 }
 
 /*
- * Counts the queues. After PREPARE TRANSACTION, waits until no prepared transaction of jobq is
- * open, counts all queues, and then has all tasks run once.
+ * Counts the queues. After PREPARE TRANSACTION, tries again until no prepared transaction of jobq
+ * is open, and then counts all queues. Each try has all tasks run once, since one prepared
+ * transaction may have committed while another is still open.
  */
 static void
 run(TaskRun *task)
@@ -372,12 +373,10 @@ run(TaskRun *task)
 	make_slots(task);
 	done = !(prepared && prepared_open()) && recount(task, prepared);
 	task_end(task);
-	if (!done)
-	{
+	if (done)
+		waiting_since = DT_NOEND;
+	else
 		retry_later(task);
-		return;
-	}
-	waiting_since = DT_NOEND;
 	/* COMMIT PREPARED does not announce its tickets, ended jobs and handlers to the scheduler. */
 	if (prepared)
 		task_run_all(task);

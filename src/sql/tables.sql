@@ -358,7 +358,7 @@ CREATE INDEX outcome_check_at ON jobq_internal.outcome (check_at);
 ALTER TABLE jobq_internal.outcome REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.outcome IS
 'How a job has ended, for an hour, and then while jobq_internal.member or jobq_internal.schedule_run
-names it. check_at is -infinity until the scheduler has seen the row of a prepared transaction.
+names it. check_at is -infinity until the scheduler has seen a row that commits late.
 state: c completed, x cancelled, e expired, d dead, r deleted. A job can have several rows, as after
 a redrive. Then its completion counts, or else the latest end. revived is a number from the ids of
 jobs. It says when a dead job was redriven or completed, if some dependents did not know of its

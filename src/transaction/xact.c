@@ -731,8 +731,8 @@ xact_changed_limits(void)
 
 /*
  * After PREPARE TRANSACTION: forgets the notes. The server calls no extension at COMMIT PREPARED.
- * Instead, the scheduler counts the jobs and searches for tickets when no prepared transaction is
- * left.
+ * Instead, the scheduler searches for work until no prepared transaction is left, and then counts
+ * the jobs.
  */
 void
 xact_prepared(void)

@@ -9,7 +9,7 @@ use PostgreSQL::Test::Cluster;
 use Test::More;
 
 my $leaves = $ENV{JOBQ_CHILDREN} // 6_000;
-$node = jobq_node('children', conf => "fsync = off\nmax_prepared_transactions = 1\njobq.test = on\n");
+$node = jobq_node('children', conf => "fsync = off\nmax_prepared_transactions = 2\njobq.test = on\n");
 sql(q{
 	SELECT jobq.create_queue(q, lease => '1 hour') FROM unnest('{root,branch,leaf}'::text[]) q;
 	-- Lets each ready job of a queue wait for n children in another one. Returns the answers.
@@ -151,11 +151,30 @@ subtest 'a job ends and is gone while a transaction has named it' => sub {
 	verify_ok($node);
 };
 
+subtest 'one prepared transaction does not hold up the dependents of another' => sub {
+	my ($completes, $dies) = map { sql($new_job) } 1 .. 2;
+	my @tokens = split /\n/, sql(q{SELECT token FROM jobq.dequeue('brief', 2, lease => '1 hour') ORDER BY job_id});
+	sql(q{BEGIN; SELECT jobq.enqueue('waits'); PREPARE TRANSACTION 'other'});
+	sql("BEGIN; SELECT jobq.complete($completes, $tokens[0]), jobq.fail($dies, $tokens[1], 'broken'); PREPARE TRANSACTION 'p'");
+	my $dependent = sql("SELECT jobq.enqueue('waits', after => ARRAY[$completes])");
+	my $open = JobqSession->new($node);
+	$open->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$dies])");
+	sql(q{COMMIT PREPARED 'p'});
+	becomes("SELECT state = 'ready' FROM jobq.job($dependent)", 'the dependent becomes ready');
+	sql("SELECT jobq.delete_jobs(ARRAY[$dies])");
+	$open->query('COMMIT');
+	is(sql("SELECT state FROM jobq.dependencies WHERE on_job = $dies"), 'dead', 'a prepared death is kept');
+	$open->close;
+	sql(q{ROLLBACK PREPARED 'other'});
+};
+
 # In each case, the history of the job is over soon after its end commits. A dependent commits then.
 for my $case (
 	[ 'a prepared completion', '2 hours', q{PREPARE TRANSACTION 'p'}, 240, q{COMMIT PREPARED 'p'} ],
 	[ 'that of a redriven job', '2 hours', q{PREPARE TRANSACTION 'p'}, 240, q{COMMIT PREPARED 'p'}, 'dead' ],
 	[ 'a completion in a long transaction', '2 hours', 'SELECT', 240, 'COMMIT' ],
+	[ 'a long completion of a redriven job', '2 hours', 'SELECT', 240, 'COMMIT', 'dead' ],
+	[ 'a long completion that is purged', '1 day', 'SELECT', 120, q{COMMIT; SELECT jobq.purge_queue('late', '{completed}')} ],
 	[ 'a completion before keep_completed is raised', '0', 'SELECT', 0, q{SELECT jobq.alter_queue('late', keep_completed => '1 day'); COMMIT} ])
 {
 	my ($name, $keep, $first, $minutes, $last, $was_dead) = @$case;
