@@ -116,6 +116,7 @@ class Job:
         self.rank = 0  # its place in that call
         self.group = None  # key
         self.deliveries, self.acts, self.cancels, self.deletes, self.moves = [], [], [], [], []
+        self.undone = []  # the cancels, deletes and moves that were rolled back
         self.history, self.dead, self.live, self.met = [], [], False, False
 
     def __repr__(self):
@@ -341,8 +342,7 @@ class Oracle:
                         where = {"cancel": job.cancels, "delete_jobs": job.deletes}.get(
                             function, job.moves
                         )
-                        if c.fate != "r":
-                            where.append(c)
+                        (job.undone if c.fate == "r" else where).append(c)
 
     def collect_many(self, c, function):
         pairs = list(zip(c.args["js"], c.args["ts"]))
@@ -810,6 +810,7 @@ class Oracle:
         return (
             not any(e.token > d.token and e.call.t0 < call.t1 for e in job.deliveries)
             and not job.moves
+            and not any(c.t0 < call.t1 and c.end > call.t0 for c in job.undone)  # rule 4
             and self.last_revival(job) < d.call.t0
             and not any(
                 self.between(times.get(job.queue, ()), d.call.t0, call.t1)

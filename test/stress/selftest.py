@@ -863,6 +863,30 @@ def refused_late_though_nobody_took_the_job(f):
     f.complete(z, f.take(z, attempt=2), attempt=2)
 
 
+def refuse_beside_a_deletion(f, rolled_back_before):
+    z = f.enqueue("z")
+    t = f.take(z)
+    f.now += 3
+    x = f.begin("admin")
+    f.call("admin", "delete_jobs", dict(js=[z]), 1, x)
+    if rolled_back_before:
+        f.end("admin", x, "r", "rollback")
+    f.act("complete", z, t, error="JQ001")
+    if not rolled_back_before:
+        f.end("admin", x, "r", "rollback")
+    f.complete(z, f.take(z, attempt=2), attempt=2)
+
+
+@case()
+def refused_late_during_a_deletion(f):
+    refuse_beside_a_deletion(f, rolled_back_before=False)
+
+
+@case("false_refusal")
+def refused_late_after_a_deletion_was_rolled_back(f):
+    refuse_beside_a_deletion(f, rolled_back_before=True)
+
+
 def refuse_after_the_deadline(f, extended_after, max_attempts):
     z = f.enqueue("z")
     t = f.take(z, lease=1.5, deadline=f.now + 2)
