@@ -33,6 +33,7 @@
 #include "jobs/test_transaction.h"
 #include "shmem/executor_slots.h"
 #include "shmem/group_joins.h"
+#include "shmem/hanging_commits.h"
 #include "shmem/test_clock.h"
 #include "transaction/async_commit.h"
 #include "transaction/commit_wait.h"
@@ -99,6 +100,7 @@ forget_notes(void)
 {
 	commit_wait_end();
 	test_transaction_end();
+	hanging_commits_unlist();
 	dependency_forget();
 	note_list_empty(&named_jobs);
 	group_note_forget_all();

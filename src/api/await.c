@@ -193,8 +193,16 @@ jobq_await(PG_FUNCTION_ARGS)
 	InitMaterializedSRF(fcinfo, 0);
 	xact_call_begin(db);
 	check_waiter(job_id, token);
-	snapshot = store_snapshot();
-	enqueue_after_find_live(snapshot, job_id, ids, n, &after);
+	for (;;)
+	{
+		uint32 watches = dependency_watches();
+
+		snapshot = store_snapshot();
+		enqueue_after_find_live(snapshot, job_id, ids, n, &after);
+		if (dependency_watches() == watches)
+			break;
+		store_snapshot_done(snapshot);
+	}
 	/* The children of a cancelled job may have ended only because of that. */
 	if (after.n == 0 && extend_look(job_id, token) != ITEM_CANCEL)
 	{

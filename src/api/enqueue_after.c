@@ -182,6 +182,7 @@ find_unfinished(Look *look, After *a)
 	a->on_jobs = MemoryContextAllocHuge(CurrentMemoryContext, Max(a->nnamed, 1) * sizeof(int64));
 	a->own = palloc(Max(a->nnamed, 1) * sizeof(bool));
 	a->ends = palloc(Max(a->nnamed, 1) * sizeof(Outcome));
+	a->n = 0;
 	for (int i = 0; i < a->nnamed; i++)
 	{
 		Outcome end = find_end(look, a->named[i], a->policy, &a->own[a->n]);
@@ -334,9 +335,17 @@ enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a)
 				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("after must not contain null"),
 				 errhint("If the job need not wait, use array_remove(ids, NULL).")));
 	a->named = arg_id_set(fcinfo, argno, "after", &a->nnamed);
-	look_begin(&look);
-	DEBUG_POINT("after-snapshot");
-	find_unfinished(&look, a);
+	for (;;)
+	{
+		uint32 watches = dependency_watches();
+
+		look_begin(&look);
+		DEBUG_POINT("after-snapshot");
+		find_unfinished(&look, a);
+		if (dependency_watches() == watches)
+			break;
+		look_end(&look);
+	}
 	read_batch(fcinfo, argno + 2, &look, a);
 	if (a->batch != 0 && a->n > 0 && leads_to(look.snapshot, a->on_jobs, a->n, a->batch))
 		ereport(ERROR,

@@ -12,13 +12,12 @@
  * wait for them. This needs no lock:
  *
  *	- A commit that ends jobs first adds itself to slot->ending, and then reads slot->watched. If
- *	  the jobs are not watched, it has nothing to do, but it stays in slot->ending until the
- *	  transaction is over.
- *	- A transaction that adds a dependency first sets slot->watched, and then waits until
- *	  slot->ending is 0.
+ *	  no other transaction may have named its jobs, it stays in slot->ending until it is over.
+ *	- A transaction that names a job of another one first sets slot->watched, and then waits until
+ *	  slot->ending is 0. Then it looks at the job again, as do all who have looked meanwhile.
  *
- * So either the commit sees that the jobs are watched, or the other transaction sees after its wait
- * that the job has ended.
+ * So either the commit knows that it must keep the outcome, or the call sees that the job has
+ * ended. test/model/watch.pml checks this.
  *
  *-------------------------------------------------------------------------
  */
@@ -36,8 +35,9 @@
 /* Values of QueueSlot.watched, in the order in which it can take them. */
 #define WATCHED_UNKNOWN 0
 #define WATCHED_NOT 1
-#define WATCHED_ANNOUNCED 2 /* but commits in progress may have read the flag before */
-#define WATCHED_YES 3
+#define WATCHED_OWN 2       /* but no open transaction has named a job of another one */
+#define WATCHED_ANNOUNCED 3 /* one has, but commits in progress may not know */
+#define WATCHED_YES 4
 
 /* The notes of this transaction. */
 NoteList dependency_notes = {NULL, sizeof(DependencyNote), 0, 0};
@@ -153,6 +153,17 @@ dependency_cancel_members(int64 job, bool may_be_batch)
 	store_snapshot_done(snapshot);
 }
 
+/* Sets slot->watched, unless it has a later value. Returns the value that it had. */
+static uint32
+raise_watched(QueueSlot *slot, uint32 value)
+{
+	uint32 watched = pg_atomic_read_u32(&slot->watched);
+
+	while (watched < value && !pg_atomic_compare_exchange_u32(&slot->watched, &watched, value))
+		continue;
+	return watched;
+}
+
 /*
  * Announces that the jobs of a queue are watched. Call this before you insert a row into
  * jobq_internal.dependency about a dependency in this queue. Waits until no commit is left that may
@@ -162,71 +173,87 @@ dependency_cancel_members(int64 job, bool may_be_batch)
 void
 dependency_watch(QueueInfo *queue, bool wait)
 {
-	QueueSlot *slot = queue->slot;
-	uint32 watched;
+	uint32 announced = WATCHED_ANNOUNCED;
+	QueueSlot *slot;
 
-	if (slot == NULL)
-		return;
-	watched = pg_atomic_read_u32(&slot->watched);
-	while (watched < WATCHED_ANNOUNCED &&
-		   !pg_atomic_compare_exchange_u32(&slot->watched, &watched, WATCHED_ANNOUNCED))
-		continue;
-	if (watched == WATCHED_YES || !wait)
+	if (queue->slot == NULL && wait)
+	{
+		/* The queue can get a slot at any time, which must not begin as if it were not watched. */
+		installation_db()->named_without_slot = true;
+		pg_memory_barrier();
+		queue = queue_by_id(queue->id);
+	}
+	slot = queue ? queue->slot : NULL;
+	if (slot == NULL ||
+		raise_watched(slot, wait ? WATCHED_ANNOUNCED : WATCHED_OWN) == WATCHED_YES || !wait)
 		return;
 	xact_check_open(); /* While this transaction commits, it would wait for itself. */
 	/* Wait even if another transaction has set the flag, because it may not have waited yet. */
 	pg_memory_barrier();
 	wait_for_commits(&slot->ending);
-	watched = WATCHED_ANNOUNCED;
-	(void) pg_atomic_compare_exchange_u32(&slot->watched, &watched, WATCHED_YES);
+	pg_atomic_fetch_add_u32(&installation_db()->watches, 1);
+	/* This changes nothing if another queue has got the slot meanwhile. */
+	(void) pg_atomic_compare_exchange_u32(&slot->watched, &announced, WATCHED_YES);
 }
 
 /*
- * Sets slot->watched if it is unknown, as after a server start. Returns true if the jobs may be
- * watched.
+ * Returns a number to read before taking a snapshot, and again after dependency_watch(). If it has
+ * changed, a job that the snapshot shows as live may have ended without a trace: take a new one.
  */
-static bool
-init_watched(QueueSlot *slot)
+uint32
+dependency_watches(void)
 {
-	StoreTable *dependency = store_open(TABLE_DEPENDENCY);
-	uint32 expected = WATCHED_UNKNOWN;
-	bool exist = store_dependencies_exist(dependency);
+	uint32 watches;
 
-	store_close(dependency);
-	if (pg_atomic_compare_exchange_u32(&slot->watched, &expected,
-									   exist ? WATCHED_ANNOUNCED : WATCHED_NOT))
-		return exist;
-	return expected >= WATCHED_ANNOUNCED;
+	pg_read_barrier();
+	watches = pg_atomic_read_u32(&installation_db()->watches);
+	pg_read_barrier();
+	return watches;
+}
+
+/* Returns slot->watched. Sets it first if it is unknown, as after a server start. */
+static uint32
+read_watched(QueueSlot *slot)
+{
+	if (pg_atomic_read_u32(&slot->watched) == WATCHED_UNKNOWN)
+	{
+		StoreTable *dependency = store_open(TABLE_DEPENDENCY);
+		bool exist = store_dependencies_exist(dependency) || installation_db()->named_without_slot;
+
+		(void) raise_watched(slot, exist ? WATCHED_OWN : WATCHED_NOT);
+		store_close(dependency);
+	}
+	return pg_atomic_read_u32(&slot->watched);
 }
 
 /*
- * Returns true if the jobs of the note's queue may be watched. Called just before the commit. If
- * the result is false, transactions that start to watch the queue wait until this transaction is
- * over.
+ * Returns true if the jobs of the note's queue may be watched. Called just before the commit.
+ * Unless others may have named them, transactions that start to do so wait until this one is over.
  */
 bool
 dependency_is_watched(const DependencyNote *note)
 {
 	QueueSlot *slot = note->slot;
-	uint32 watched;
+	uint32 watched = WATCHED_YES;
 
 	if (slot == NULL)
 		return true;
 	for (int i = 0; i < counted.n; i++)
 		if (COUNTED(i) == slot)
-			return false;
+			return read_watched(slot) != WATCHED_NOT;
 	note_list_reserve(&counted);
 	/* This is a full memory barrier, so the flag is read after it. */
 	pg_atomic_fetch_add_u32(&slot->ending, 1);
 	COUNTED(counted.n++) = slot;
-	watched = pg_atomic_read_u32(&slot->watched);
 	/* The slot may belong to another queue by now. */
-	if (slot->queue_id == note->queue_id && slot->db_oid == MyDatabaseId &&
-		(watched == WATCHED_NOT || (watched == WATCHED_UNKNOWN && !init_watched(slot))))
-		return false;
-	counted.n--;
-	pg_atomic_fetch_sub_u32(&slot->ending, 1);
-	return true;
+	if (slot->queue_id == note->queue_id && slot->db_oid == MyDatabaseId)
+		watched = read_watched(slot);
+	if (watched >= WATCHED_ANNOUNCED)
+	{
+		counted.n--;
+		pg_atomic_fetch_sub_u32(&slot->ending, 1);
+	}
+	return watched != WATCHED_NOT;
 }
 
 /*
@@ -236,7 +263,8 @@ dependency_is_watched(const DependencyNote *note)
 bool
 dependency_may_be_named(QueueSlot *slot)
 {
-	return slot == NULL || pg_atomic_read_u32(&slot->watched) == WATCHED_YES;
+	return slot == NULL || installation_db()->named_without_slot ||
+		   pg_atomic_read_u32(&slot->watched) >= WATCHED_ANNOUNCED;
 }
 
 /*

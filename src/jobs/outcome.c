@@ -16,7 +16,8 @@
  *
  * Rows are only inserted, so none of these waits for another one. The scheduler deletes them when
  * jobq_internal.member does not name the job any more (delete_expired_rows.c). It cannot see the
- * rows of an open transaction, so a long one looks at its jobs again before it commits.
+ * rows of an open transaction, so a long one looks at its jobs again before it commits. And it
+ * deletes neither these rows nor the history while a commit hangs, and for an hour after that.
  *
  * The call that ends the job of a schedule also writes a row, which is kept while schedule_run
  * names the job. So the call needs no lock on the schedule. It knows such a job by its header
@@ -33,9 +34,11 @@
 
 #include "base/clock.h"
 #include "jobs/outcome.h"
+#include "shmem/hanging_commits.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/tell_scheduler.h"
 #include "transaction/wake.h"
+#include "transaction/xact.h"
 
 /* A job of another transaction that this one has named in after or await(). */
 typedef struct NamedJob
@@ -55,6 +58,16 @@ outcome_check_at(TaskId task)
 
 	tell_scheduler(task, at);
 	return at;
+}
+
+/*
+ * Returns the time before which no end may be forgotten, because a commit has hung. Others may have
+ * named its jobs until it was over, or it may have named theirs.
+ */
+TimestampTz
+outcome_held_until(DbSlot *db)
+{
+	return hanging_commits_last(db) + OUTCOME_KEPT;
 }
 
 /* Inserts a copy of a row. *kept is the table, or NULL if it is not open yet. */
@@ -244,14 +257,19 @@ keep_from_commit(StoreTable **kept, Snapshot snapshot, const DependencyNote *not
 /*
  * Before a commit or a PREPARE: keeps the outcomes that others see late, since an open transaction
  * may name the job until then. Also keeps those of the jobs without a history for which wait_job()
- * may wait. A wait that begins later counts as one after the end.
+ * may wait. A wait that begins later counts as one after the end. If the commit takes long from
+ * here on, outcome_held_until() learns of it.
  */
 void
 outcome_keep_for_waiters(bool prepare)
 {
-	TimestampTz now = dependency_notes.n > 0 ? clock_now() : 0;
 	StoreTable *kept = NULL;
+	TimestampTz now;
 
+	if (dependency_notes.n == 0 && named_jobs.n == 0)
+		return;
+	now = clock_now();
+	hanging_commits_list(xact_db(), now);
 	for (int i = 0; i < dependency_notes.n; i++)
 	{
 		DependencyNote *note = DEPENDENCY_NOTE(i);
@@ -429,9 +447,10 @@ outcome_keep_deleted(TupleTableSlot *history)
 {
 	QueueInfo *queue = queue_by_id(DatumGetInt32(slot_value(history, Anum_history_queue_id)));
 	TimestampTz ended = DatumGetTimestampTz(slot_value(history, Anum_history_finished));
+	TimestampTz now = clock_now();
 
 	if (queue == NULL || !dependency_may_be_named(queue->slot) ||
-		ended < clock_now() - OUTCOME_KEPT)
+		(ended < now - OUTCOME_KEPT && outcome_held_until(installation_db()) <= now))
 		return;
 	keep_row(row_of_history(history));
 }
@@ -442,7 +461,8 @@ find_ended(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
 {
 	OutcomeRow row = {0};
 	bool kept = store_outcome_find(snapshot, job_id, &row);
-	bool copy = !kept || search->always_copies || row.check_at < clock_now() + OUTCOME_KEPT / 2;
+	/* It must last for half an hour until the commit, and for a commit that does not quite hang. */
+	bool copy = !kept || search->always_copies || row.check_at < clock_now() + OUTCOME_KEPT * 3 / 4;
 
 	if (store_ended_find(&search->ended, snapshot, job_id) != OUTCOME_NONE)
 	{

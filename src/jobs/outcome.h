@@ -51,6 +51,7 @@ extern void outcome_note(QueueInfo *queue, TupleTableSlot *job, TimestampTz now,
 						 const Jsonb *result, const text *error);
 extern void outcome_note_deleted(QueueInfo *queue, int64 job_id, bool was_dead);
 extern void outcome_change_error(TupleTableSlot *dead, const text *error);
+extern TimestampTz outcome_held_until(DbSlot *db);
 extern void outcome_keep(StoreTable **kept, const DependencyNote *note);
 extern void outcome_keep_for_waiters(bool prepare);
 extern void outcome_keep_deleted(TupleTableSlot *history);

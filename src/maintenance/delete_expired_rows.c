@@ -16,6 +16,7 @@
 
 #include "base/clock.h"
 #include "cache/spi.h"
+#include "jobs/outcome.h"
 #include "maintenance/task.h"
 
 #define DELETE_DELAY (60 * USECS_PER_SEC) /* after the first row has expired */
@@ -158,7 +159,12 @@ delete_members(TaskRun *task)
 static void
 delete_outcomes(TaskRun *task)
 {
-	delete_expired(task, &outcomes);
+	TimestampTz held = outcome_held_until(task->db);
+
+	if (held > clock_now())
+		task->next = held;
+	else
+		delete_expired(task, &outcomes);
 }
 
 const SchedulerTask delete_expired_once_records = {.name = "delete expired once records",

@@ -24,6 +24,7 @@
 #include "base/clock.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
+#include "jobs/outcome.h"
 #include "maintenance/task.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
@@ -418,6 +419,8 @@ trim_dead(void)
 static void
 run(TaskRun *task)
 {
+	TimestampTz held = outcome_held_until(task->db);
+
 	if (!task_begin(task))
 		return;
 	if (stage == STAGE_IDLE)
@@ -426,6 +429,11 @@ run(TaskRun *task)
 		deleted_queue = -1;
 		table = -1;
 		stage = STAGE_RING;
+	}
+	if (stage <= STAGE_FAR && held > clock_now())
+	{
+		need_pass_at(held);
+		stage = STAGE_RATES;
 	}
 	/*
 	 * After an error, continue with the next table or stage. So a table that cannot be emptied does

@@ -47,6 +47,7 @@ WorkerReport *jobq_workers = NULL;
 JoinSlot *jobq_joins = NULL;
 pg_atomic_uint64 *jobq_joins_used = NULL;
 pg_atomic_uint32 *jobq_settings_commits = NULL;
+RunningCommit *jobq_running_commits = NULL;
 
 static HTAB *queue_hash = NULL;
 static shmem_request_hook_type prev_shmem_request_hook = NULL;
@@ -79,6 +80,7 @@ lay_out(char *base)
 	jobq_joins = add_array(base, &size, MaxBackends, sizeof(JoinSlot));
 	jobq_joins_used = add_array(base, &size, JOINS_USED_WORDS, sizeof(pg_atomic_uint64));
 	jobq_settings_commits = add_array(base, &size, MaxBackends, sizeof(pg_atomic_uint32));
+	jobq_running_commits = add_array(base, &size, MaxBackends, sizeof(RunningCommit));
 	return size;
 }
 
@@ -129,6 +131,8 @@ init_shared(Size size)
 		pg_atomic_init_u32(&jobq_dbs[i].clock_changes, 0);
 		LWLockInitialize(&jobq_dbs[i].count_lock, tranche);
 		pg_atomic_init_u32(&jobq_dbs[i].drains, 0);
+		pg_atomic_init_u32(&jobq_dbs[i].watches, 0);
+		pg_atomic_init_u64(&jobq_dbs[i].last_hang, 0);
 		queue_waits_init(&jobq_dbs[i].settings_waits);
 	}
 	for (int i = 0; i < jobq_max_queues; i++)
@@ -156,6 +160,7 @@ init_shared(Size size)
 		pg_atomic_init_u64(&jobq_sessions[i], 0);
 		pg_atomic_init_u64(&jobq_joins[i].first_place, 0);
 		pg_atomic_init_u32(&jobq_settings_commits[i], InvalidTransactionId);
+		pg_atomic_init_u64(&jobq_running_commits[i].since, 0);
 	}
 	for (int i = 0; i < JOINS_USED_WORDS; i++)
 		pg_atomic_init_u64(&jobq_joins_used[i], 0);
@@ -464,6 +469,8 @@ db_slot_reset(DbSlot *db, Oid db_oid, Oid ext_oid)
 	db->adopted_at = 0;
 	db->totals_since = GetCurrentTimestamp();
 	db->last_damage = 0;
+	db->named_without_slot = false;
+	pg_atomic_write_u64(&db->last_hang, 0);
 	pg_atomic_write_u64(&db->multixacts, 0);
 	pg_atomic_write_u64(&db->clock_ahead, 0);
 	SpinLockRelease(&db->mutex);

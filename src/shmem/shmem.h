@@ -195,8 +195,8 @@ typedef struct QueueSlot
 
 	/*
 	 * watched shows whether other jobs may depend on jobs of this queue. ending counts the commits
-	 * that end jobs of this queue and rely on there being no dependents. jobs/dependency.c explains
-	 * the protocol.
+	 * that end jobs of this queue and rely on no other transaction naming them.
+	 * jobs/dependency.c explains the protocol.
 	 */
 	pg_atomic_uint32 watched;
 	pg_atomic_uint32 ending;
@@ -337,6 +337,12 @@ typedef struct DbSlot
 	 * started, so all sessions are younger than any drain.
 	 */
 	pg_atomic_uint32 drains;
+
+	/* For jobs/dependency.c. */
+	pg_atomic_uint32 watches; /* grows when others begin to name the jobs of a queue */
+	bool named_without_slot;  /* a job was named while its queue had no slot */
+
+	pg_atomic_uint64 last_hang; /* when the last commit that hung was over; 0: never */
 
 	QueueWaits settings_waits; /* the sessions that also wait for queues that do not exist yet */
 
@@ -568,6 +574,14 @@ typedef struct JobqShared
 	LeaseExtension extensions[LEASE_EXTENSION_SLOTS];
 } JobqShared;
 
+/* The commit of a backend, if it ends or has named jobs (hanging_commits.c). */
+typedef struct RunningCommit
+{
+	pg_atomic_uint64 since;      /* 0: there is none */
+	TimestampTz statement_start; /* by the server's clock */
+	DbSlot *db;
+} RunningCommit;
+
 extern JobqShared *jobq_shared; /* NULL if the library was not preloaded */
 extern DbSlot *jobq_dbs;
 extern QueueSlot *jobq_queues;
@@ -579,6 +593,7 @@ extern JoinSlot *jobq_joins;                    /* one for each backend */
 extern pg_atomic_uint64 *jobq_joins_used;       /* has a bit for each JoinSlot that is in use */
 extern WorkerReport *jobq_workers;              /* has jobq.max_workers slots, under worker_lock */
 extern pg_atomic_uint32 *jobq_settings_commits; /* a transaction id for each backend, or 0 */
+extern RunningCommit *jobq_running_commits;     /* one for each backend */
 
 #define JOINS_USED_WORDS ((MaxBackends + 63) / 64)
 

@@ -198,6 +198,13 @@ xact_call_begin(DbSlot *call_db)
 	db = call_db;
 }
 
+/* Returns the slot of the database that the calls of this transaction have used. Cannot fail. */
+DbSlot *
+xact_db(void)
+{
+	return db;
+}
+
 /*
  * Returns true if this transaction has dropped the extension after it has used it. Then no rows can
  * follow from its notes.

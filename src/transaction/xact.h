@@ -40,6 +40,7 @@ extern void xact_end_subxact(SubTransactionId subid, SubTransactionId parent, bo
 
 /* An SQL function calls these before its first change and after its last one. */
 extern void xact_call_begin(DbSlot *db);
+extern DbSlot *xact_db(void);
 extern void xact_call_end(bool may_be_lost);
 
 extern void xact_count(QueueInfo *queue, JobqCounter counter, int64 delta);

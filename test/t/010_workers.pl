@@ -4,6 +4,7 @@ use strict;
 use warnings;
 
 use Jobq;
+use JobqSession;
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -321,6 +322,16 @@ subtest 'more queues than slots' => sub {
 	is(sql("SELECT count(*) FROM jobq.dequeue('q$_', 9, lease => '200 ms')"), '2', "queue $_ gives out its jobs")
 	  for 1 .. 4;
 	becomes(q{SELECT count(*) = 8 FROM jobq_internal.ready}, 'their leases end');
+
+	sql(q{SELECT jobq.create_queue('brief', keep_completed => '0')});
+	my $id = sql(q{SELECT jobq.enqueue('brief')});
+	my $open = JobqSession->new($node);
+	$open->query("BEGIN; SELECT jobq.enqueue('brief', after => '{$id}')");
+	sql("SELECT jobq.drop_queue('q$_', force => true)") for 1 .. 4;
+	sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('brief')});
+	$open->query('COMMIT');
+	$open->close;
+	is(sql(q{SELECT state FROM jobq.jobs WHERE queue = 'brief'}), 'ready', 'a dependent learns of an end although the queue got its slot in between');
 	verify_ok($node);
 	$node->stop;
 	server_alive_ok($node);

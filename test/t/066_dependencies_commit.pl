@@ -1,6 +1,6 @@
 # A commit that completes a job is in progress when a session starts to enqueue jobs that depend on
 # jobs of the queue. A session that names this job sees that it has ended. And a commit that hangs
-# with the locks of jobs does not hold up the scheduler.
+# with the locks of jobs does not hold up the scheduler, nor lose the end of a job.
 use strict;
 use warnings;
 
@@ -36,14 +36,21 @@ sub waits_for
 	return $s;
 }
 
-sub ends_well
+# Waits until each session has finished, or waits itself.
+sub have_begun
 {
-	my ($name, $job, $committing, @naming) = @_;
-	# those that do not wait have committed by then
+	my ($name, @naming) = @_;
 	poll_until("$name: they have begun", sub {
 		return !grep { !$_->finished && sql('SELECT coalesce(bool_and(clock_timestamp() - query_start < \'0.3 s\'), true) FROM pg_stat_activity
 			WHERE state = \'active\' AND pid = ' . $_->pid) eq 't' } @naming;
 	});
+	return;
+}
+
+sub ends_well
+{
+	my ($name, $job, $committing, @naming) = @_;
+	have_begun($name, @naming);
 	sql('SELECT pg_cancel_backend(' . $committing->pid . ')');
 	$committing->result;
 	is($_->sqlstate, '00000', "$name: enqueued") for grep { $_->result; 1 } @naming;
@@ -150,6 +157,84 @@ for my $n (5, 50)
 	poll_until('its members were searched', 'SELECT count(*) = 0 FROM jobq_internal.unresolved WHERE cancels');
 	continues($s);
 	becomes("SELECT count(*) = 0 FROM jobq.jobs WHERE queue = 'batches' AND state IN ('ready', 'pending')", 'and so is the new member');
+}
+
+# Starts a job in a new queue. Returns its id, and the statement that completes it.
+sub started
+{
+	my ($queue, $keep) = @_;
+	sql("SELECT jobq.create_queue('$queue', keep_completed => '$keep', lease => '1 day'); SELECT jobq.enqueue('$queue')");
+	my ($job, $token) = split /\|/, sql("SELECT job_id, token FROM jobq.dequeue('$queue')");
+	return ($job, "SELECT jobq.complete($job, $token, '7')");
+}
+
+# A commit does not expect dependents, and keeps nothing. So the calls that meet it come after it.
+for my $own (0, 1)
+{
+	my ($job, $completes) = started("unaware$own", '0');
+	sql("SELECT jobq.enqueue('waiting', after => ARRAY[jobq.enqueue('unaware$own')])") if $own;
+	my ($waiter, $ends) = started("waiter$own", '0');
+	my $token = (split /, /, $ends)[1];
+	my $s = hangs($completes);
+	my @naming = (waits_for($job), waits_for($job), JobqSession->new($node));
+	$naming[2]->send("SELECT status, state FROM jobq.await($waiter, $token, '{$job}')");
+	have_begun("own dependents: $own", @naming);
+	continues($s);
+	is($_->sqlstate, '42704', "own dependents: $own: no job waits for an end that is forgotten") for grep { $_->result; 1 } @naming[0, 1];
+	is($naming[2]->result, 'ended|unknown', "own dependents: $own: and await does not call it deleted");
+	sql($ends);
+}
+
+# Sets the clock forward, and waits until the scheduler has done what is due by then.
+sub passes
+{
+	my ($time) = @_;
+	my $id = sql("SELECT jobq.enqueue('waiting', delay => '$time')");
+	advance_clock($time);
+	poll_until('a job is due', "SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)");
+	poll_until('the scheduler sleeps', "SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'");
+	return;
+}
+
+# Leaves a session in a commit for hours. It takes a second of the server's time to count as more than a jump of the clock.
+sub hangs_for_hours
+{
+	my $s = hangs(shift);
+	poll_until('a second passes', "SELECT clock_timestamp() > query_start + '1 s' FROM pg_stat_activity WHERE pid = " . $s->pid);
+	passes('4 h');
+	return $s;
+}
+
+sub has_result
+{
+	my ($job, $name) = @_;
+	is(sql("SELECT j.state, d.state, d.result FROM jobq.dependencies d, jobq.job(d.job_id) j WHERE d.on_job = $job"), 'ready|completed|7', $name);
+	return;
+}
+
+for my $case ([ 'no_history', '0' ], [ 'history', '1 hour' ], [ 'purged', '1 day' ])
+{
+	my ($queue, $keep) = @$case;
+	my ($job, $completes) = started($queue, $keep);
+	my $names = "BEGIN; SELECT jobq.enqueue('waiting', after => '{$job}')";
+	sql("$names; ROLLBACK");
+	my $s = hangs_for_hours($completes);
+	my $producer = JobqSession->new($node);
+	$producer->query($names);
+	continues($s);
+	sql("SELECT jobq.purge_queue('$queue', '{completed}')") if $queue eq 'purged';
+	passes('10 min');
+	$producer->query('COMMIT');
+	has_result($job, "$queue: an end whose commit hung reaches a dependent that commits later");
+	passes('2 h');
+	becomes("SELECT NOT EXISTS (SELECT FROM jobq_internal.history WHERE id = $job)", "$queue: the history ends later");
+}
+{
+	my ($job, $completes) = started('producer', '0');
+	my $names = "SELECT jobq.enqueue('waiting', after => '{$job}')";
+	sql("BEGIN; $names; ROLLBACK; $completes");
+	continues(hangs_for_hours($names));
+	has_result($job, 'a dependent whose commit hung has the result');
 }
 becomes('SELECT count(*) = 0 FROM jobq_internal.unresolved', 'nothing is left');
 verify_ok($node, 'verify');

@@ -1,0 +1,13 @@
+/* hanging_commits.h: finds out whether a commit hangs */
+#ifndef JOBQ_HANGING_COMMITS_H
+#define JOBQ_HANGING_COMMITS_H
+
+#include "jobq.h"
+
+#include "shmem/shmem.h"
+
+extern void hanging_commits_list(DbSlot *db, TimestampTz now);
+extern void hanging_commits_unlist(void);
+extern TimestampTz hanging_commits_last(DbSlot *db);
+
+#endif
