@@ -171,7 +171,7 @@ return_outcomes(ReturnSetInfo *rsinfo, Snapshot snapshot, int64 waiter, const in
  * Returns one row 'suspended' or 'cancelled', as suspend() does. If all jobs have ended, the worker
  * keeps the lease, and gets a row 'ended' for each element of job_ids.
  *
- * Errors: 22004; 22023; 42501; 0A000; JQ001; JQ002; 25006.
+ * Errors: 22004; 22023; 42501; 42704; 0A000; JQ001; JQ002; 25006.
  */
 Datum
 jobq_await(PG_FUNCTION_ARGS)

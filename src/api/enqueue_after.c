@@ -108,6 +108,22 @@ check_privilege(int64 id, int32 queue_id)
 	return queue_by_id(queue_id);
 }
 
+/* Returns true if a job that the caller's snapshot does not know is only about to exist. */
+static bool
+is_being_enqueued(int64 id)
+{
+	StoreTable *job = store_open_read(TABLE_JOB);
+	TupleTableSlot *slot = store_read_slot(job);
+	SnapshotData dirty;
+	bool found;
+
+	InitDirtySnapshot(dirty);
+	found = store_job_fetch(job, &dirty, id, NULL, slot);
+	ExecDropSingleTupleTableSlot(slot);
+	store_close(job);
+	return found;
+}
+
 /*
  * Raises the error for a dependency of which nothing is known: 22023 if there was never such a job,
  * else 42704. But with the policy to run, it does not matter how the job has ended.
@@ -121,14 +137,18 @@ refuse_unknown(int64 id, AfterDead policy)
 			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 			 errmsg("there was never a job " INT64_FORMAT, id),
 			 errhint("Pass ids that jobq.enqueue() returned, of jobs that were not rolled back.")));
+	if (is_being_enqueued(id))
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
+						errmsg("job " INT64_FORMAT " does not exist yet", id),
+						errdetail("The transaction that enqueues it has not committed."),
+						errhint("Wait for that commit, or enqueue both jobs in one transaction.")));
 	if (policy != AFTER_DEAD_RUN)
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_UNDEFINED_OBJECT),
-			 errmsg("it is not known whether job " INT64_FORMAT " has completed", id),
-			 errdetail("It is no longer kept, it was deleted, or its enqueue has not committed."),
-			 errhint("Enqueue the dependent earlier, or raise keep_completed. "
-					 "With after_dead => 'run', the outcome does not matter.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_UNDEFINED_OBJECT),
+				 errmsg("it is not known whether job " INT64_FORMAT " has completed", id),
+				 errdetail("It is no longer kept, it was deleted, or its enqueue was rolled back."),
+				 errhint("Enqueue the dependent earlier, or raise keep_completed. "
+						 "With after_dead => 'run', the outcome does not matter.")));
 }
 
 /*
@@ -145,8 +165,8 @@ watch_job(int64 id, QueueInfo *queue, const OutcomeSearch *found)
 }
 
 /*
- * Returns how a dependency has ended, or OUTCOME_NONE if it is live or not known. Sets *own as in
- * After. From now on, commits that end jobs of its queue look for dependents (dependency.c).
+ * Returns how a dependency has ended, or OUTCOME_NONE if it is live. Sets *own as in After.
+ * From now on, commits that end jobs of its queue look for dependents (dependency.c).
  *
  * Errors: 42501; those of refuse_unknown().
  */
@@ -168,7 +188,7 @@ find_end(Look *look, int64 id, AfterDead policy, bool *own)
 	if (ended == NULL)
 	{
 		refuse_unknown(id, policy);
-		return OUTCOME_NONE;
+		return OUTCOME_DELETED;
 	}
 	(void) check_privilege(id, ended->queue_id);
 	outcome_keep(&found->kept, ended);
@@ -363,7 +383,8 @@ enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a)
  * a->named gets only the jobs that are known, and for which waiter has no row in
  * jobq_internal.member yet.
  *
- * Errors: 22023 for an id that was never allocated, or if a job waits for the job waiter; 42501.
+ * Errors: 22023 for an id that was never allocated, or if a job waits for the job waiter; 42501;
+ * 42704 for a job whose enqueue has not committed.
  */
 void
 enqueue_after_find_live(Snapshot snapshot, int64 waiter, int64 *ids, int n, After *a)

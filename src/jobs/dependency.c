@@ -48,6 +48,9 @@ NoteList dependency_notes = {NULL, sizeof(DependencyNote), 0, 0};
  */
 bool dependency_death_undone = false;
 
+/* True if this transaction has ended a job and then deleted it from the history. */
+bool dependency_history_deleted = false;
+
 /* The slots whose counter "ending" includes this transaction. */
 static NoteList counted = {NULL, sizeof(QueueSlot *), 0, 0};
 
@@ -176,10 +179,10 @@ dependency_watch(QueueInfo *queue, bool wait)
 	uint32 announced = WATCHED_ANNOUNCED;
 	QueueSlot *slot;
 
-	if (queue->slot == NULL && wait)
+	if (queue->slot == NULL)
 	{
 		/* The queue can get a slot at any time, which must not begin as if it were not watched. */
-		installation_db()->named_without_slot = true;
+		installation_db()->watched_without_slot = true;
 		pg_memory_barrier();
 		queue = queue_by_id(queue->id);
 	}
@@ -218,7 +221,8 @@ read_watched(QueueSlot *slot)
 	if (pg_atomic_read_u32(&slot->watched) == WATCHED_UNKNOWN)
 	{
 		StoreTable *dependency = store_open(TABLE_DEPENDENCY);
-		bool exist = store_dependencies_exist(dependency) || installation_db()->named_without_slot;
+		bool exist =
+			store_dependencies_exist(dependency) || installation_db()->watched_without_slot;
 
 		(void) raise_watched(slot, exist ? WATCHED_OWN : WATCHED_NOT);
 		store_close(dependency);
@@ -263,7 +267,7 @@ dependency_is_watched(const DependencyNote *note)
 bool
 dependency_may_be_named(QueueSlot *slot)
 {
-	return slot == NULL || installation_db()->named_without_slot ||
+	return slot == NULL || installation_db()->watched_without_slot ||
 		   pg_atomic_read_u32(&slot->watched) >= WATCHED_ANNOUNCED;
 }
 
@@ -333,4 +337,5 @@ dependency_forget(void)
 	note_list_empty(&counted);
 	note_list_empty(&dependency_notes);
 	dependency_death_undone = false;
+	dependency_history_deleted = false;
 }

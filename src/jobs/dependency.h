@@ -47,6 +47,7 @@ typedef struct DependencyNote
 
 extern NoteList dependency_notes;
 extern bool dependency_death_undone;
+extern bool dependency_history_deleted;
 
 #define DEPENDENCY_NOTE(i) (&((DependencyNote *) dependency_notes.items)[i])
 

@@ -267,7 +267,7 @@ read_ended(Resolution *res, DependencyNote *note)
 {
 	QueueInfo *queue = queue_by_id(note->queue_id);
 	bool now = below(res, ended.n, MAX_ENDED) && below(res, res->looks, MAX_LOOKS);
-	bool forgotten = queue == NULL || note->soon_forgotten;
+	bool forgotten = queue == NULL || note->soon_forgotten || dependency_history_deleted;
 	/*
 	 * Another transaction will ask how the job has ended. If it finds nothing, the job was removed.
 	 */

@@ -440,7 +440,7 @@ row_of_history(TupleTableSlot *history)
 /*
  * Keeps the outcome of a job whose row the caller deletes from the history, if an open transaction
  * may have named the job in after while it was live. The commit that ended it has relied on the
- * row.
+ * row. If that commit is still to come, others can name the job until then, so it decides again.
  */
 void
 outcome_keep_deleted(TupleTableSlot *history)
@@ -449,6 +449,7 @@ outcome_keep_deleted(TupleTableSlot *history)
 	TimestampTz ended = DatumGetTimestampTz(slot_value(history, Anum_history_finished));
 	TimestampTz now = clock_now();
 
+	dependency_history_deleted |= slot_is_mine(history);
 	if (queue == NULL || !dependency_may_be_named(queue->slot) ||
 		(ended < now - OUTCOME_KEPT && outcome_held_until(installation_db()) <= now))
 		return;

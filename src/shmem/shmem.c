@@ -469,7 +469,7 @@ db_slot_reset(DbSlot *db, Oid db_oid, Oid ext_oid)
 	db->adopted_at = 0;
 	db->totals_since = GetCurrentTimestamp();
 	db->last_damage = 0;
-	db->named_without_slot = false;
+	db->watched_without_slot = false;
 	pg_atomic_write_u64(&db->last_hang, 0);
 	pg_atomic_write_u64(&db->multixacts, 0);
 	pg_atomic_write_u64(&db->clock_ahead, 0);

@@ -16,6 +16,8 @@ setup
 	SELECT jobq.enqueue('q', name => 'member', batch => (ids('batch'))[1]) > 0 AS member;
 }
 setup { INSERT INTO held SELECT name, job_id, token FROM jobq.dequeue('q', 1000, '1 h'); }
+# The first dependent of a queue waits for all commits that end its jobs.
+setup { BEGIN; CALL put_after('a'); ROLLBACK; }
 teardown
 {
 	SELECT jobq.drop_queue('q', force => true), jobq.drop_queue('other', force => true);

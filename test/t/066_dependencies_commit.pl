@@ -185,6 +185,26 @@ for my $own (0, 1)
 	sql($ends);
 }
 
+sub has_result
+{
+	my ($job, $name) = @_;
+	is(sql("SELECT j.state, d.state, d.result FROM jobq.dependencies d, jobq.job(d.job_id) j WHERE d.on_job = $job"), 'ready|completed|7', $name);
+	return;
+}
+
+{
+	my ($worker, $producer) = map { JobqSession->new($node) } 1 .. 2;
+	my ($job, $completes) = started('erased', '1 day');
+	$worker->query("BEGIN; $completes; SELECT jobq.delete_jobs('{$job}')");
+	$producer->query("BEGIN; SELECT jobq.enqueue('waiting', after => '{$job}')");
+	$_->query('COMMIT') for $worker, $producer;
+	has_result($job, 'the first dependent learns of an end that its own transaction has deleted');
+
+	$job = $worker->query("BEGIN; SELECT jobq.enqueue('erased')") =~ s/\D//gr;
+	is($producer->state("SELECT jobq.enqueue('waiting', after => '{$job}', after_dead => 'run')"), '42704', 'a job that is not committed has not ended');
+	$_->close for $worker, $producer;
+}
+
 # Sets the clock forward, and waits until the scheduler has done what is due by then.
 sub passes
 {
@@ -203,13 +223,6 @@ sub hangs_for_hours
 	poll_until('a second passes', "SELECT clock_timestamp() > query_start + '1 s' FROM pg_stat_activity WHERE pid = " . $s->pid);
 	passes('4 h');
 	return $s;
-}
-
-sub has_result
-{
-	my ($job, $name) = @_;
-	is(sql("SELECT j.state, d.state, d.result FROM jobq.dependencies d, jobq.job(d.job_id) j WHERE d.on_job = $job"), 'ready|completed|7', $name);
-	return;
 }
 
 for my $case ([ 'no_history', '0' ], [ 'history', '1 hour' ], [ 'purged', '1 day' ])
