@@ -75,6 +75,7 @@ after_commit(void)
 	installation_end_xact(true);
 	async_commit_restore(true);
 	rate_committed();
+	dependency_committed();
 	xact_committed(); /* the jobs first, then the events about them */
 	event_end(true);
 	wake_job_waiters();

@@ -199,7 +199,7 @@ jobq_await(PG_FUNCTION_ARGS)
 
 		snapshot = store_snapshot();
 		enqueue_after_find_live(snapshot, job_id, ids, n, &after);
-		if (dependency_watches() == watches)
+		if (dependency_watches() == watches && !after.look_again)
 			break;
 		store_snapshot_done(snapshot);
 	}

@@ -108,9 +108,9 @@ check_privilege(int64 id, int32 queue_id)
 	return queue_by_id(queue_id);
 }
 
-/* Returns true if a job that the caller's snapshot does not know is only about to exist. */
+/* Returns true if a job is live now, or will be when an open transaction commits. */
 static bool
-is_being_enqueued(int64 id)
+may_be_live(int64 id)
 {
 	StoreTable *job = store_open_read(TABLE_JOB);
 	TupleTableSlot *slot = store_read_slot(job);
@@ -137,7 +137,7 @@ refuse_unknown(int64 id, AfterDead policy)
 			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 			 errmsg("there was never a job " INT64_FORMAT, id),
 			 errhint("Pass ids that jobq.enqueue() returned, of jobs that were not rolled back.")));
-	if (is_being_enqueued(id))
+	if (may_be_live(id))
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 						errmsg("job " INT64_FORMAT " does not exist yet", id),
 						errdetail("The transaction that enqueues it has not committed."),
@@ -156,12 +156,14 @@ refuse_unknown(int64 id, AfterDead policy)
  * end, too. queue is NULL if it is gone.
  */
 static void
-watch_job(int64 id, QueueInfo *queue, const OutcomeSearch *found)
+watch_job(After *a, int64 id, QueueInfo *queue, const OutcomeSearch *found)
 {
 	if (!found->mine)
 		outcome_note_named(id);
 	if (queue && (found->outcome == OUTCOME_NONE || found->outcome == OUTCOME_DEAD))
 		dependency_watch(queue, !found->mine);
+	else if (found->outcome == OUTCOME_NONE && !may_be_live(id))
+		a->look_again = true;
 }
 
 /*
@@ -171,7 +173,7 @@ watch_job(int64 id, QueueInfo *queue, const OutcomeSearch *found)
  * Errors: 42501; those of refuse_unknown().
  */
 static Outcome
-find_end(Look *look, int64 id, AfterDead policy, bool *own)
+find_end(Look *look, After *a, int64 id, bool *own)
 {
 	OutcomeSearch *found = &look->found;
 	const DependencyNote *ended;
@@ -180,14 +182,14 @@ find_end(Look *look, int64 id, AfterDead policy, bool *own)
 	if (outcome_find(found, look->snapshot, id))
 	{
 		/* Another transaction may have dropped the queue since the snapshot. */
-		watch_job(id, check_privilege(id, found->queue_id), found);
+		watch_job(a, id, check_privilege(id, found->queue_id), found);
 		*own = found->mine;
 		return found->outcome;
 	}
 	ended = dependency_ended_here(id);
 	if (ended == NULL)
 	{
-		refuse_unknown(id, policy);
+		refuse_unknown(id, a->policy);
 		return OUTCOME_DELETED;
 	}
 	(void) check_privilege(id, ended->queue_id);
@@ -203,9 +205,10 @@ find_unfinished(Look *look, After *a)
 	a->own = palloc(Max(a->nnamed, 1) * sizeof(bool));
 	a->ends = palloc(Max(a->nnamed, 1) * sizeof(Outcome));
 	a->n = 0;
+	a->look_again = false;
 	for (int i = 0; i < a->nnamed; i++)
 	{
-		Outcome end = find_end(look, a->named[i], a->policy, &a->own[a->n]);
+		Outcome end = find_end(look, a, a->named[i], &a->own[a->n]);
 
 		CHECK_FOR_INTERRUPTS();
 		a->ends[a->n] = a->policy == AFTER_DEAD_WAIT ? OUTCOME_NONE : end;
@@ -362,7 +365,7 @@ enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a)
 		look_begin(&look);
 		DEBUG_POINT("after-snapshot");
 		find_unfinished(&look, a);
-		if (dependency_watches() == watches)
+		if (dependency_watches() == watches && !a->look_again)
 			break;
 		look_end(&look);
 	}
@@ -400,7 +403,15 @@ enqueue_after_find_live(Snapshot snapshot, int64 waiter, int64 *ids, int n, Afte
 		CHECK_FOR_INTERRUPTS();
 		if (!outcome_find(&found, snapshot, ids[i]))
 		{
-			refuse_unknown(ids[i], AFTER_DEAD_RUN);
+			const DependencyNote *ended = dependency_ended_here(ids[i]);
+
+			if (ended && ended->outcome != OUTCOME_DELETED && !ended->outcome_kept)
+			{
+				outcome_keep(&found.kept, ended);
+				a->look_again = true;
+			}
+			else
+				refuse_unknown(ids[i], AFTER_DEAD_RUN);
 			continue;
 		}
 		/* If the waiter knows a job already, the queue of that job may have been dropped since. */
@@ -409,7 +420,7 @@ enqueue_after_find_live(Snapshot snapshot, int64 waiter, int64 *ids, int n, Afte
 			(void) check_privilege(ids[i], found.queue_id);
 			a->named[a->nnamed++] = ids[i];
 		}
-		watch_job(ids[i], queue_by_id(found.queue_id), &found);
+		watch_job(a, ids[i], queue_by_id(found.queue_id), &found);
 		if (found.outcome != OUTCOME_NONE)
 			continue;
 		a->ends[a->n] = OUTCOME_NONE;
@@ -417,6 +428,11 @@ enqueue_after_find_live(Snapshot snapshot, int64 waiter, int64 *ids, int n, Afte
 		a->on_jobs[a->n++] = ids[i];
 	}
 	outcome_close(&found);
+	if (a->look_again)
+	{
+		CommandCounterIncrement();
+		return;
+	}
 	if (a->n > 0)
 		a->since = id_allocate(installation_db());
 	a->given = true;

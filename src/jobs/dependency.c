@@ -51,6 +51,9 @@ bool dependency_death_undone = false;
 /* True if this transaction has ended a job and then deleted it from the history. */
 bool dependency_history_deleted = false;
 
+/* DbSlot.prepared_checks when this transaction first named a job of another one, or -1. */
+static int64 prepared_checks_seen = -1;
+
 /* The slots whose counter "ending" includes this transaction. */
 static NoteList counted = {NULL, sizeof(QueueSlot *), 0, 0};
 
@@ -75,6 +78,8 @@ void
 dependency_note(DependencyKind kind, int64 job, int64 other)
 {
 	new_note(kind, job)->other = other;
+	if (kind == DEPENDENCY_NAMED && prepared_checks_seen < 0)
+		prepared_checks_seen = pg_atomic_read_u32(&xact_db()->prepared_checks);
 }
 
 /* Notes that a job has ended. The note is valid until the next one is added. */
@@ -328,6 +333,21 @@ dependency_may_prepare(void)
 	return may;
 }
 
+/*
+ * Called after a commit. A prepared transaction may have ended a job that this one has named, after
+ * its last look. If the scheduler has searched for such dependents meanwhile, it could not see the
+ * new ones, and must search again.
+ */
+void
+dependency_committed(void)
+{
+	if (prepared_checks_seen < 0)
+		return;
+	pg_memory_barrier();
+	if (pg_atomic_read_u32(&xact_db()->prepared_checks) != prepared_checks_seen)
+		tell_scheduler(TASK_RECHECK_DEPENDENCIES, DT_NOBEGIN);
+}
+
 /* Forgets all notes, because the transaction is over. */
 void
 dependency_forget(void)
@@ -338,4 +358,5 @@ dependency_forget(void)
 	note_list_empty(&dependency_notes);
 	dependency_death_undone = false;
 	dependency_history_deleted = false;
+	prepared_checks_seen = -1;
 }

@@ -75,6 +75,7 @@ extern bool dependency_is_watched(const DependencyNote *note);
 extern bool dependency_may_be_named(QueueSlot *slot);
 extern bool dependency_nothing_to_do(void);
 extern bool dependency_may_prepare(void);
+extern void dependency_committed(void);
 extern void dependency_forget(void);
 
 #endif

@@ -21,6 +21,7 @@
 
 #include "base/clock.h"
 #include "jobs/dependency.h"
+#include "jobs/outcome.h"
 #include "maintenance/task.h"
 #include "store/store.h"
 
@@ -39,6 +40,17 @@ static Position position = {0};
 static bool failed = false; /* the last run failed, and may have left out a job */
 static bool busy = false;   /* a row was locked: check all jobs once more */
 static int64 backoff = 0;   /* the pause before that */
+
+/* Returns true if a job that was dead has ended in another way since. */
+static bool
+has_ended_again(Snapshot snapshot, int64 id)
+{
+	OutcomeSearch search = {.only_reads = true};
+	bool found = outcome_find(&search, snapshot, id);
+
+	outcome_close(&search);
+	return found && search.outcome != OUTCOME_NONE && search.outcome != OUTCOME_DEAD;
+}
 
 /*
  * Notes what the commit must check for one pending job: dependencies that may have ended, or
@@ -59,6 +71,9 @@ recheck_job(StoreTable *dependency, StoreTable *job, TupleTableSlot *slot, Snaps
 		CHECK_FOR_INTERRUPTS();
 		store_dependency_read(scan.slot, &row);
 		pending = pending || row.keeps_pending;
+		if (row.keeps_pending && row.outcome == OUTCOME_DEAD &&
+			has_ended_again(snapshot, row.on_job))
+			dependency_note(DEPENDENCY_UNSURE, id, row.on_job);
 		if (row.outcome != OUTCOME_NONE || row.on_job == id)
 			continue;
 		if (!store_job_fetch(job, snapshot, row.on_job, NULL, slot) ||

@@ -379,7 +379,10 @@ run(TaskRun *task)
 		retry_later(task);
 	/* COMMIT PREPARED does not announce its tickets, ended jobs and handlers to the scheduler. */
 	if (prepared)
+	{
+		pg_atomic_fetch_add_u32(&task->db->prepared_checks, 1); /* see dependency_committed() */
 		task_run_all(task);
+	}
 }
 
 const SchedulerTask recount_jobs = {.name = "recount jobs", .run = run, .due = due, .undo = undo};

@@ -132,6 +132,7 @@ init_shared(Size size)
 		LWLockInitialize(&jobq_dbs[i].count_lock, tranche);
 		pg_atomic_init_u32(&jobq_dbs[i].drains, 0);
 		pg_atomic_init_u32(&jobq_dbs[i].watches, 0);
+		pg_atomic_init_u32(&jobq_dbs[i].prepared_checks, 0);
 		pg_atomic_init_u64(&jobq_dbs[i].last_hang, 0);
 		queue_waits_init(&jobq_dbs[i].settings_waits);
 	}

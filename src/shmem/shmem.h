@@ -339,8 +339,9 @@ typedef struct DbSlot
 	pg_atomic_uint32 drains;
 
 	/* For jobs/dependency.c. */
-	pg_atomic_uint32 watches;  /* grows when others begin to name the jobs of a queue */
-	bool watched_without_slot; /* a queue was watched while it had no slot */
+	pg_atomic_uint32 watches;         /* grows when others begin to name the jobs of a queue */
+	pg_atomic_uint32 prepared_checks; /* grows when the scheduler looks for COMMIT PREPARED */
+	bool watched_without_slot;        /* a queue was watched while it had no slot */
 
 	pg_atomic_uint64 last_hang; /* when the last commit that hung was over; 0: never */
 

@@ -48,7 +48,7 @@ Errors:
 - 42710 if the unique key is taken and on_conflict is `error`. With `batch` also for `keep`, if the
   job that has the key is no member.
 - 42704 if the batch does not exist, or if `after` names a job that is no longer kept and after_dead
-  is not `run`.
+  is not `run`. Also if another transaction has enqueued that job and is still open.
 - 42501 if `after` names a job of a queue on which the caller has no privilege.
 - 22023 if `after` contains an id that was never allocated, if a member would wait for its own
   batch, if `replace` is combined with `after` or `batch`, or if the job would expire before it

@@ -121,8 +121,8 @@ Status:
 results are kept as long as the job that has waited.
 
 Errors: those of release(); 22004 if an id is NULL; 22023 if there was never such a job, or if it
-waits for this one; 42501 if you may not read it; 0A000 if the job belongs to an ordered group and
-on_retry is `hold`.';
+waits for this one; 42704 if its enqueue has not committed; 42501 if you may not read it; 0A000 if
+the job belongs to an ordered group and on_retry is `hold`.';
 
 CREATE VIEW jobq.steps WITH (security_barrier) AS
 SELECT s.job_id, q.name AS queue, s.name, s.at, s.value AS result

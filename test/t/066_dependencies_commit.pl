@@ -11,7 +11,8 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 # Only the completing session waits for the standby that does not exist: so its commit takes as long as the test likes.
-$node = jobq_node('commit', test => 1, init => [ allows_streaming => 1 ], conf => "synchronous_standby_names = 'nowhere'\nsynchronous_commit = local\n");
+$node = jobq_node('commit', test => 1, init => [ allows_streaming => 1 ],
+	conf => "synchronous_standby_names = 'nowhere'\nsynchronous_commit = local\nmax_prepared_transactions = 1\n");
 
 # Completes a job of a queue on whose jobs no other depends yet; returns the job and the session.
 sub completes
@@ -163,7 +164,7 @@ for my $n (5, 50)
 sub started
 {
 	my ($queue, $keep) = @_;
-	sql("SELECT jobq.create_queue('$queue', keep_completed => '$keep', lease => '1 day'); SELECT jobq.enqueue('$queue')");
+	sql("SELECT jobq.create_queue('$queue', keep_completed => '$keep', lease => '1 day', max_attempts => 1); SELECT jobq.enqueue('$queue')");
 	my ($job, $token) = split /\|/, sql("SELECT job_id, token FROM jobq.dequeue('$queue')");
 	return ($job, "SELECT jobq.complete($job, $token, '7')");
 }
@@ -203,6 +204,12 @@ sub has_result
 	$job = $worker->query("BEGIN; SELECT jobq.enqueue('erased')") =~ s/\D//gr;
 	is($producer->state("SELECT jobq.enqueue('waiting', after => '{$job}', after_dead => 'run')"), '42704', 'a job that is not committed has not ended');
 	$_->close for $worker, $producer;
+
+	($job, $completes) = started('awaited', '0');
+	my ($waiter, $ends) = started('awaits', '0');
+	my $token = (split /, /, $ends)[1];
+	is(sql("BEGIN; $completes; SELECT state, result FROM jobq.await($waiter, $token, '{$job}'); $ends; COMMIT"), "t\ncompleted|7\nt",
+		'await knows what its own transaction has completed');
 }
 
 # Sets the clock forward, and waits until the scheduler has done what is due by then.
@@ -223,6 +230,25 @@ sub hangs_for_hours
 	poll_until('a second passes', "SELECT clock_timestamp() > query_start + '1 s' FROM pg_stat_activity WHERE pid = " . $s->pid);
 	passes('4 h');
 	return $s;
+}
+
+{
+	my ($job, $completes) = started('prepared', '0');
+	sql("BEGIN; $completes; PREPARE TRANSACTION 'p'");
+	my $s = hangs("SELECT jobq.enqueue('waiting', after => '{$job}')");
+	sql(q{COMMIT PREPARED 'p'});
+	passes('2 min');
+	continues($s);
+	becomes("SELECT j.state = 'ready' FROM jobq.dependencies d, jobq.job(d.job_id) j WHERE d.on_job = $job",
+		'a dependent learns of a COMMIT PREPARED during its own commit');
+
+	($job, $completes) = started('prepared_late', '0');
+	passes('2 days');
+	poll_until('it dies', "SELECT state = 'dead' FROM jobq.job($job)");
+	sql("BEGIN; $completes; PREPARE TRANSACTION 'p'");
+	my $dependent = sql("SELECT jobq.enqueue('waiting', after => '{$job}')");
+	sql(q{COMMIT PREPARED 'p'});
+	becomes("SELECT state = 'ready' FROM jobq.job($dependent)", 'and of one that completes a dead job');
 }
 
 for my $case ([ 'no_history', '0' ], [ 'history', '1 hour' ], [ 'purged', '1 day' ])
