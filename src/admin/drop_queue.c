@@ -261,20 +261,17 @@ delete_visible(JobqTable which, int32 id, Snapshot snapshot, bool wait, int64 ma
 
 	while (n < max && store_heap_next(scan, slot))
 	{
+		bool taken;
+
 		CHECK_FOR_INTERRUPTS();
 		if (DatumGetInt32(slot_value(slot, column)) != id)
 			continue;
-		if (store_take(table, &slot->tts_tid, snapshot))
-		{
-			if (which >= TABLE_HISTORY)
-				outcome_keep_deleted(slot);
-			n++;
-		}
-		else if (wait)
-		{
-			(void) store_delete(table, &slot->tts_tid, true);
-			n++;
-		}
+		taken = store_take(table, &slot->tts_tid, snapshot);
+		n += taken || wait;
+		if (!taken && wait)
+			taken = store_delete(table, &slot->tts_tid, true) == TM_Ok;
+		if (taken && which >= TABLE_HISTORY)
+			outcome_keep_deleted(slot);
 		if (which == TABLE_LEASE)
 			lock_jobs_of(slot);
 	}

@@ -24,7 +24,9 @@
 #include "postgres.h"
 
 #include "access/xact.h"
+#include "catalog/pg_class.h"
 #include "miscadmin.h"
+#include "storage/lmgr.h"
 
 #include "jobs/dependency.h"
 #include "store/ids_and_tokens.h"
@@ -173,6 +175,43 @@ raise_watched(QueueSlot *slot, uint32 value)
 }
 
 /*
+ * The scheduler has this lock exclusively while it frees the slots of queues that it cannot see.
+ * Such a queue may commit meanwhile, and must not lose the announcement that it is watched.
+ */
+void
+dependency_lock_slots(LOCKMODE mode)
+{
+	LockDatabaseObject(RelationRelationId, installation_table_oid(TABLE_DEPENDENCY), 0, mode);
+}
+
+void
+dependency_unlock_slots(LOCKMODE mode)
+{
+	UnlockDatabaseObject(RelationRelationId, installation_table_oid(TABLE_DEPENDENCY), 0, mode);
+}
+
+/* Returns the slot that a queue has now, in order to watch it. Returns NULL if there is none. */
+static QueueSlot *
+slot_to_watch(int32 queue_id)
+{
+	QueueInfo *queue;
+
+	dependency_lock_slots(ShareLock);
+	dependency_unlock_slots(ShareLock);
+	queue = queue_by_id(queue_id);
+	if (queue && queue->slot == NULL)
+	{
+		/* The queue can get a slot at any time, which must not begin as if it were not watched. */
+		installation_db()->watched_without_slot = true;
+		pg_memory_barrier();
+		queue = queue_by_id(queue_id);
+	}
+	if (queue == NULL)
+		pg_atomic_fetch_add_u32(&installation_db()->watches, 1); /* Its jobs are gone, too. */
+	return queue ? queue->slot : NULL;
+}
+
+/*
  * Announces that the jobs of a queue are watched. Call this before you insert a row into
  * jobq_internal.dependency about a dependency in this queue. Waits until no commit is left that may
  * have read the old value. The wait is not necessary if this transaction itself has enqueued the
@@ -182,18 +221,13 @@ void
 dependency_watch(QueueInfo *queue, bool wait)
 {
 	uint32 announced = WATCHED_ANNOUNCED;
-	QueueSlot *slot;
+	uint32 wanted = wait ? WATCHED_ANNOUNCED : WATCHED_OWN;
+	QueueSlot *slot = queue->slot;
 
-	if (queue->slot == NULL)
-	{
-		/* The queue can get a slot at any time, which must not begin as if it were not watched. */
-		installation_db()->watched_without_slot = true;
-		pg_memory_barrier();
-		queue = queue_by_id(queue->id);
-	}
-	slot = queue ? queue->slot : NULL;
-	if (slot == NULL ||
-		raise_watched(slot, wait ? WATCHED_ANNOUNCED : WATCHED_OWN) == WATCHED_YES || !wait)
+	if (slot && pg_atomic_read_u32(&slot->watched) >= (wait ? WATCHED_YES : WATCHED_OWN))
+		return;
+	slot = slot_to_watch(queue->id);
+	if (slot == NULL || raise_watched(slot, wanted) == WATCHED_YES || !wait)
 		return;
 	xact_check_open(); /* While this transaction commits, it would wait for itself. */
 	/* Wait even if another transaction has set the flag, because it may not have waited yet. */

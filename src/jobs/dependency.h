@@ -69,6 +69,8 @@ dependency_left(TupleTableSlot *job)
 extern void dependency_delete_rows(int64 job_id);
 extern void dependency_cancel_later(int64 job, int64 from_job, int64 since);
 extern void dependency_cancel_members(int64 job, bool may_be_batch);
+extern void dependency_lock_slots(LOCKMODE mode);
+extern void dependency_unlock_slots(LOCKMODE mode);
 extern void dependency_watch(QueueInfo *queue, bool wait);
 extern uint32 dependency_watches(void);
 extern bool dependency_is_watched(const DependencyNote *note);

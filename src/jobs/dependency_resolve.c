@@ -1080,6 +1080,12 @@ dependency_resolve(bool prepare, bool unlimited)
 	Resolution res = {.unlimited = unlimited || dependency_death_undone,
 					  .no_time = group_notes.n > MAX_GROUP_NOTES};
 
+	/* Dependents can be added until the COMMIT PREPARED, and would not learn of the death. */
+	if (prepare && dependency_death_undone)
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot PREPARE a transaction in which a job has died and was redriven"),
+				 errhint("Commit in one phase.")));
 	if (dependency_notes.n == 0 || dependency_nothing_to_do())
 		return;
 	if (prepare && dependency_may_prepare())

@@ -30,6 +30,7 @@
 #include "base/guc.h"
 #include "cache/queue_cache.h"
 #include "cache/spi.h"
+#include "jobs/dependency.h"
 #include "maintenance/task.h"
 #include "shmem/dead_alert.h"
 #include "transaction/tell_scheduler.h"
@@ -314,10 +315,12 @@ make_slots(TaskRun *task)
 	 * look as if it were missing. A queue whose creation is not committed yet gets another slot
 	 * later, and is counted again.
 	 */
+	dependency_lock_slots(ExclusiveLock);
 	n = queue_ids(task->cycle, &ids);
 	for (int i = 0; i < nused; i++)
 		if (bsearch(&used[i], ids, n, sizeof(int32), compare_ids) == NULL)
 			shmem_queue_free(MyDatabaseId, used[i]);
+	dependency_unlock_slots(ExclusiveLock);
 	for (int i = 0; i < n; i++)
 		(void) queue_by_id(ids[i]);
 	slots_made = true;

@@ -203,7 +203,23 @@ sub has_result
 
 	$job = $worker->query("BEGIN; SELECT jobq.enqueue('erased')") =~ s/\D//gr;
 	is($producer->state("SELECT jobq.enqueue('waiting', after => '{$job}', after_dead => 'run')"), '42704', 'a job that is not committed has not ended');
-	$_->close for $worker, $producer;
+
+	($job, $completes) = started('dropped', '1 day');
+	$producer->query("BEGIN; SELECT jobq.enqueue('waiting', after => '{$job}')");
+	sql($completes);
+	$worker->query(q{ROLLBACK; BEGIN; SELECT jobq.purge_queue('dropped', '{completed}')});
+	my $drops = JobqSession->new($node);
+	$drops->send(q{SELECT jobq.drop_queue('dropped')});
+	poll_until('the drop waits', "SELECT wait_event_type = 'Lock' FROM pg_stat_activity WHERE pid = " . $drops->pid);
+	$worker->query('ROLLBACK');
+	$drops->result;
+	$producer->query('COMMIT');
+	has_result($job, 'a drop keeps an end after it has waited for its row');
+
+	($job, $completes) = started('revived', '1 day');
+	$worker->query('BEGIN; ' . ($completes =~ s/complete/fail/r) . "; SELECT jobq.redrive('revived')");
+	is($worker->state(q{PREPARE TRANSACTION 'p'}), '0A000', 'a death that is undone cannot be prepared');
+	$_->close for $worker, $producer, $drops;
 
 	($job, $completes) = started('awaited', '0');
 	my ($waiter, $ends) = started('awaits', '0');
