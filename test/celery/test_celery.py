@@ -322,6 +322,7 @@ def test_a_task_outlives_its_lease_and_returns_after_a_kill(start):
     becomes(result, "completed")
 
     # Its queue for remote control is dropped when its bindings are due, but no other queue.
+    assert {"long@test.celery.pidbox", "celery"} <= queues()
     with app.connection_for_write() as connection:
         run = connection.default_channel._run
         run(_bindings.store(_bindings.Binding("celery", life=3600)))
@@ -330,9 +331,15 @@ def test_a_task_outlives_its_lease_and_returns_after_a_kill(start):
             " AND payload->>'queue' IN ('long@test.celery.pidbox', 'celery')"
             " AND payload->>'life' IS NOT NULL"
         )
-        before = queues()
-        run(_bindings.renew([], {}))
-    assert "long@test.celery.pidbox" not in queues() and "celery" in before & queues()
+
+        # The main worker does the same every 20 seconds, and may have claimed these bindings.
+        def is_swept():
+            run(_bindings.renew([], {}))
+            due = "queue = 'celery.bindings' AND state IN ('ready', 'active')"
+            return not sql(f"SELECT FROM jobq.jobs WHERE {due}")
+
+        until(is_swept)
+    assert "long@test.celery.pidbox" not in queues() and "celery" in queues()
 
 
 def test_a_cold_shutdown_returns_tasks_at_once_and_a_warm_one_waits(start):
