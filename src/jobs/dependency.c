@@ -44,12 +44,6 @@
 /* The notes of this transaction. */
 NoteList dependency_notes = {NULL, sizeof(DependencyNote), 0, 0};
 
-/*
- * True if this transaction may have revived a job that has died in it. Only its notes tell of that
- * death to dependents that others have added since, so its commit leaves nothing to the scheduler.
- */
-bool dependency_death_undone = false;
-
 /* True if this transaction has ended a job and then deleted it from the history. */
 bool dependency_history_deleted = false;
 
@@ -390,7 +384,6 @@ dependency_forget(void)
 		pg_atomic_fetch_sub_u32(&COUNTED(i)->ending, 1);
 	note_list_empty(&counted);
 	note_list_empty(&dependency_notes);
-	dependency_death_undone = false;
 	dependency_history_deleted = false;
 	prepared_checks_seen = -1;
 }

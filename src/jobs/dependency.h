@@ -18,7 +18,8 @@ typedef enum DependencyKind
 	DEPENDENCY_NAMED,  /* the same, but this transaction has added these dependents itself */
 	DEPENDENCY_MEMBER, /* other was added to the batch job, which must still be pending at commit */
 	DEPENDENCY_CANCEL, /* the members of job must be cancelled; other is 1 if it may be a batch */
-	DEPENDENCY_CLOSE   /* the batch job was closed */
+	DEPENDENCY_CLOSE,  /* the batch job was closed */
+	DEPENDENCY_REVIVED /* job has died in this transaction, and was redriven or completed late */
 } DependencyKind;
 
 /* The value of "since" for a cancellation that begins with this commit: see cancel.c. */
@@ -46,7 +47,6 @@ typedef struct DependencyNote
 } DependencyNote;
 
 extern NoteList dependency_notes;
-extern bool dependency_death_undone;
 extern bool dependency_history_deleted;
 
 #define DEPENDENCY_NOTE(i) (&((DependencyNote *) dependency_notes.items)[i])

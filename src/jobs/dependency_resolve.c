@@ -395,9 +395,7 @@ read_notes(Resolution *res)
 			read_unsure(res, note);
 		else if (note->kind == DEPENDENCY_CANCEL)
 			read_parent(res, note);
-		else if (note->kind != DEPENDENCY_ENDED)
-			read_dependent(res, note);
-		else
+		else if (note->kind == DEPENDENCY_ENDED)
 		{
 			if (note->queue_id != queue_id)
 				watched = dependency_is_watched(note);
@@ -405,6 +403,8 @@ read_notes(Resolution *res)
 			if (watched)
 				read_ended(res, note);
 		}
+		else if (note->kind != DEPENDENCY_REVIVED)
+			read_dependent(res, note);
 	}
 }
 
@@ -1063,6 +1063,20 @@ do_rounds(Resolution *res)
 }
 
 /*
+ * Returns true if this transaction may have revived a job that has died in it. Only its notes tell
+ * of that death to dependents that others have added since, so its commit leaves nothing to the
+ * scheduler.
+ */
+static bool
+has_undone_death(void)
+{
+	for (int i = 0; i < dependency_notes.n; i++)
+		if (DEPENDENCY_NOTE(i)->kind == DEPENDENCY_REVIVED)
+			return true;
+	return false;
+}
+
+/*
  * Resolves the dependents of jobs that the transaction has ended. Called just before the commit.
  * Locks jobs until the transaction is over. With unlimited, leaves nothing to the
  * scheduler, which does not see the rows of a test that is rolled back.
@@ -1077,17 +1091,18 @@ dependency_resolve(bool prepare, bool unlimited)
 	MemoryContext context;
 	MemoryContext old;
 	Snapshot for_toast;
-	Resolution res = {.unlimited = unlimited || dependency_death_undone,
-					  .no_time = group_notes.n > MAX_GROUP_NOTES};
+	Resolution res = {.no_time = group_notes.n > MAX_GROUP_NOTES};
 
-	/* Dependents can be added until the COMMIT PREPARED, and would not learn of the death. */
-	if (prepare && dependency_death_undone)
-		ereport(ERROR,
-				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("cannot PREPARE a transaction in which a job has died and was redriven"),
-				 errhint("Commit in one phase.")));
 	if (dependency_notes.n == 0 || dependency_nothing_to_do())
 		return;
+	res.unlimited = unlimited || has_undone_death();
+	/* Dependents can be added until the COMMIT PREPARED, and would not learn of the death. */
+	if (prepare && has_undone_death())
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot PREPARE a transaction that has undone the death of a job"),
+				 errdetail("The job died in this transaction, and was then redriven or completed."),
+				 errhint("Commit in one phase.")));
 	if (prepare && dependency_may_prepare())
 	{
 		/* The ends of members would need locks. */

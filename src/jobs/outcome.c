@@ -340,7 +340,8 @@ outcome_revive(QueueInfo *queue, TupleTableSlot *dead)
 	int64 job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id));
 	OutcomeRow row;
 
-	dependency_death_undone |= slot_is_mine(dead);
+	if (slot_is_mine(dead))
+		dependency_note(DEPENDENCY_REVIVED, job_id, 0);
 	if (!dependency_may_be_named(queue->slot) && !has_unaware_dependent(job_id) && !is_cancelling())
 		return;
 	row = row_of_dead_letter(dead);

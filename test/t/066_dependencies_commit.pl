@@ -217,8 +217,12 @@ sub has_result
 	has_result($job, 'a drop keeps an end after it has waited for its row');
 
 	($job, $completes) = started('revived', '1 day');
-	$worker->query('BEGIN; ' . ($completes =~ s/complete/fail/r) . "; SELECT jobq.redrive('revived')");
+	my $dies = $completes =~ s/complete/fail/r;
+	$worker->query("BEGIN; $dies; SELECT jobq.redrive('revived')");
 	is($worker->state(q{PREPARE TRANSACTION 'p'}), '0A000', 'a death that is undone cannot be prepared');
+	$worker->query("BEGIN; $dies; SAVEPOINT s; SELECT jobq.redrive('revived'); ROLLBACK TO s");
+	is($worker->state(q{PREPARE TRANSACTION 'p'}), '00000', 'but it can after a rollback of the redrive');
+	sql(q{COMMIT PREPARED 'p'});
 	$_->close for $worker, $producer, $drops;
 
 	($job, $completes) = started('awaited', '0');
