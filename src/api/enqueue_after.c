@@ -124,12 +124,26 @@ may_be_live(int64 id)
 	return found;
 }
 
+/* Returns true if a new snapshot shows a job, or how it has ended. */
+static bool
+is_known_now(int64 id)
+{
+	OutcomeSearch search = {.only_reads = true};
+	Snapshot snapshot = store_snapshot();
+	bool known = outcome_find(&search, snapshot, id);
+
+	outcome_close(&search);
+	store_snapshot_done(snapshot);
+	return known;
+}
+
 /*
  * Raises the error for a dependency of which nothing is known: 22023 if there was never such a job,
- * else 42704. But with the policy to run, it does not matter how the job has ended.
+ * else 42704. But with the policy to run, it does not matter how the job has ended. Sets
+ * a->look_again instead if its enqueue and its end have both committed since the caller's snapshot.
  */
 static void
-refuse_unknown(int64 id, AfterDead policy)
+refuse_unknown(After *a, int64 id, AfterDead policy)
 {
 	if (!id_was_allocated(installation_db(), id))
 		ereport(
@@ -142,7 +156,9 @@ refuse_unknown(int64 id, AfterDead policy)
 						errmsg("job " INT64_FORMAT " does not exist yet", id),
 						errdetail("The transaction that enqueues it has not committed."),
 						errhint("Wait for that commit, or enqueue both jobs in one transaction.")));
-	if (policy != AFTER_DEAD_RUN)
+	if (is_known_now(id))
+		a->look_again = true;
+	else if (policy != AFTER_DEAD_RUN)
 		ereport(ERROR,
 				(errcode(ERRCODE_UNDEFINED_OBJECT),
 				 errmsg("it is not known whether job " INT64_FORMAT " has completed", id),
@@ -189,7 +205,7 @@ find_end(Look *look, After *a, int64 id, bool *own)
 	ended = dependency_ended_here(id);
 	if (ended == NULL)
 	{
-		refuse_unknown(id, a->policy);
+		refuse_unknown(a, id, a->policy);
 		return OUTCOME_DELETED;
 	}
 	(void) check_privilege(id, ended->queue_id);
@@ -411,7 +427,7 @@ enqueue_after_find_live(Snapshot snapshot, int64 waiter, int64 *ids, int n, Afte
 				a->look_again = true;
 			}
 			else
-				refuse_unknown(ids[i], AFTER_DEAD_RUN);
+				refuse_unknown(a, ids[i], AFTER_DEAD_RUN);
 			continue;
 		}
 		/* If the waiter knows a job already, the queue of that job may have been dropped since. */

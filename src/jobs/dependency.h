@@ -19,7 +19,7 @@ typedef enum DependencyKind
 	DEPENDENCY_MEMBER, /* other was added to the batch job, which must still be pending at commit */
 	DEPENDENCY_CANCEL, /* the members of job must be cancelled; other is 1 if it may be a batch */
 	DEPENDENCY_CLOSE,  /* the batch job was closed */
-	DEPENDENCY_REVIVED /* job has died in this transaction, and was redriven or completed late */
+	DEPENDENCY_REVIVED /* this transaction has written the dead letter of job, and revived it */
 } DependencyKind;
 
 /* The value of "since" for a cancellation that begins with this commit: see cancel.c. */

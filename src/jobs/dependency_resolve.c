@@ -1101,7 +1101,7 @@ dependency_resolve(bool prepare, bool unlimited)
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				 errmsg("cannot PREPARE a transaction that has undone the death of a job"),
-				 errdetail("The job died in this transaction, and was then redriven or completed."),
+				 errdetail("It has written a dead letter, and then redriven or completed its job."),
 				 errhint("Commit in one phase.")));
 	if (prepare && dependency_may_prepare())
 	{
