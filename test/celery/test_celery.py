@@ -315,6 +315,7 @@ def test_a_task_outlives_its_lease_and_returns_after_a_kill(start):
     result = tasks.hold.apply_async(["long"], queue="long")
     until(lambda: jobs(result, "started_at < now() - interval '6 s'") == [(True,)])
     assert jobs(result, "state, attempt") == [("active", 1)]
+    assert {"long@test.celery.pidbox", "celery"} <= queues()
     kill(first)
     assert app.control.add_consumer("long", destination=[MAIN], reply=True, timeout=LIMIT)
     until(lambda: marks("long") == ["started", "again"])
@@ -322,7 +323,6 @@ def test_a_task_outlives_its_lease_and_returns_after_a_kill(start):
     becomes(result, "completed")
 
     # Its queue for remote control is dropped when its bindings are due, but no other queue.
-    assert {"long@test.celery.pidbox", "celery"} <= queues()
     with app.connection_for_write() as connection:
         run = connection.default_channel._run
         run(_bindings.store(_bindings.Binding("celery", life=3600)))
