@@ -43,6 +43,13 @@ SELECT how, left(outcome(format($$SELECT jobq.enqueue('next', after => '{%s}', a
 SELECT outcome(format($$SELECT jobq.enqueue('next', after => '{%s}')$$, :rolled_back));
 SELECT jobq.enqueue('next', '"anyway"', after => ARRAY[:rolled_back], after_dead => 'run') > 0 AS enqueued;
 SELECT waits(), take('next'), done('anyway');
+-- Neither the view nor await claims that such a job was deleted, because it may have completed.
+SELECT jobq.enqueue('brief', '"unkept"') AS unkept \gset
+SELECT take('brief'), done('unkept');
+SELECT jobq.enqueue('next', '"unsure"', after => ARRAY[:unkept], after_dead => 'run') AS unsure \gset
+SELECT state FROM jobq.dependencies WHERE job_id = :unsure;
+SELECT * FROM jobq.verify();
+SELECT a.status, a.state, jobq.complete(d.job_id, d.token) FROM jobq.dequeue('next') d, jobq.await(d.job_id, d.token, ARRAY[:unkept]) a;
 
 -- A transaction knows how it has ended a job itself, also without a history.
 SELECT count(*) FROM jobq.enqueue_many('brief', '["good", "bad"]');

@@ -138,27 +138,33 @@ is_known_now(int64 id)
 }
 
 /*
- * Raises the error for a dependency of which nothing is known: 22023 if there was never such a job,
- * else 42704. But with the policy to run, it does not matter how the job has ended. Sets
- * a->look_again instead if its enqueue and its end have both committed since the caller's snapshot.
+ * Handles a dependency of which the caller's snapshot shows nothing. Sets a->look_again if its
+ * enqueue has committed since. Otherwise raises 22023 if there was never such a job, and else
+ * 42704. But with the policy to run, it does not matter how the job has ended.
  */
 static void
-refuse_unknown(After *a, int64 id, AfterDead policy)
+handle_missing(After *a, int64 id, AfterDead policy)
 {
+	/* This comes first. If it is false, a job that exists has ended before the new snapshot. */
+	bool live = may_be_live(id);
+
+	if (is_known_now(id))
+	{
+		a->look_again = true;
+		return;
+	}
 	if (!id_was_allocated(installation_db(), id))
 		ereport(
 			ERROR,
 			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 			 errmsg("there was never a job " INT64_FORMAT, id),
 			 errhint("Pass ids that jobq.enqueue() returned, of jobs that were not rolled back.")));
-	if (may_be_live(id))
+	if (live)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 						errmsg("job " INT64_FORMAT " does not exist yet", id),
 						errdetail("The transaction that enqueues it has not committed."),
 						errhint("Wait for that commit, or enqueue both jobs in one transaction.")));
-	if (is_known_now(id))
-		a->look_again = true;
-	else if (policy != AFTER_DEAD_RUN)
+	if (policy != AFTER_DEAD_RUN)
 		ereport(ERROR,
 				(errcode(ERRCODE_UNDEFINED_OBJECT),
 				 errmsg("it is not known whether job " INT64_FORMAT " has completed", id),
@@ -186,7 +192,7 @@ watch_job(After *a, int64 id, QueueInfo *queue, const OutcomeSearch *found)
  * Returns how a dependency has ended, or OUTCOME_NONE if it is live. Sets *own as in After.
  * From now on, commits that end jobs of its queue look for dependents (dependency.c).
  *
- * Errors: 42501; those of refuse_unknown().
+ * Errors: 42501; those of handle_missing().
  */
 static Outcome
 find_end(Look *look, After *a, int64 id, bool *own)
@@ -205,31 +211,41 @@ find_end(Look *look, After *a, int64 id, bool *own)
 	ended = dependency_ended_here(id);
 	if (ended == NULL)
 	{
-		refuse_unknown(a, id, a->policy);
-		return OUTCOME_DELETED;
+		handle_missing(a, id, a->policy);
+		return OUTCOME_UNKNOWN;
 	}
 	(void) check_privilege(id, ended->queue_id);
 	outcome_keep(&found->kept, ended);
 	return ended->outcome;
 }
 
-/* Finds those of the named jobs that the new jobs have to wait for. */
+/* Empties the lists of dependencies, and gives them room for n jobs. */
 static void
-find_unfinished(Look *look, After *a)
+begin_lists(After *a, int n)
 {
-	a->on_jobs = MemoryContextAllocHuge(CurrentMemoryContext, Max(a->nnamed, 1) * sizeof(int64));
-	a->own = palloc(Max(a->nnamed, 1) * sizeof(bool));
-	a->ends = palloc(Max(a->nnamed, 1) * sizeof(Outcome));
-	a->n = 0;
+	a->named = palloc(n * sizeof(int64));
+	a->on_jobs = palloc(n * sizeof(int64));
+	a->ends = palloc(n * sizeof(Outcome));
+	a->own = palloc(n * sizeof(bool));
+	a->nnamed = a->n = 0;
 	a->look_again = false;
-	for (int i = 0; i < a->nnamed; i++)
+}
+
+/* Finds out which of the n jobs in after are known, and which of them have not completed. */
+static void
+find_unfinished(Look *look, const int64 *ids, int n, After *a)
+{
+	begin_lists(a, n);
+	for (int i = 0; i < n; i++)
 	{
-		Outcome end = find_end(look, a, a->named[i], &a->own[a->n]);
+		Outcome end = find_end(look, a, ids[i], &a->own[a->n]);
 
 		CHECK_FOR_INTERRUPTS();
 		a->ends[a->n] = a->policy == AFTER_DEAD_WAIT ? OUTCOME_NONE : end;
+		if (end != OUTCOME_UNKNOWN)
+			a->named[a->nnamed++] = ids[i];
 		if (end != OUTCOME_COMPLETED)
-			a->on_jobs[a->n++] = a->named[i];
+			a->on_jobs[a->n++] = ids[i];
 	}
 }
 
@@ -363,6 +379,8 @@ void
 enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a)
 {
 	Look look;
+	int64 *ids;
+	int n;
 
 	memset(a, 0, sizeof(*a));
 	a->opens = a->waits = a->given = a->dependent = opens;
@@ -373,14 +391,14 @@ enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a)
 		ereport(ERROR,
 				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("after must not contain null"),
 				 errhint("If the job need not wait, use array_remove(ids, NULL).")));
-	a->named = arg_id_set(fcinfo, argno, "after", &a->nnamed);
+	ids = arg_id_set(fcinfo, argno, "after", &n);
 	for (;;)
 	{
 		uint32 watches = dependency_watches();
 
 		look_begin(&look);
 		DEBUG_POINT("after-snapshot");
-		find_unfinished(&look, a);
+		find_unfinished(&look, ids, n, a);
 		if (dependency_watches() == watches && !a->look_again)
 			break;
 		look_end(&look);
@@ -393,7 +411,7 @@ enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a)
 						a->batch)));
 	look_end(&look);
 	a->waits = opens || a->n > 0;
-	a->dependent = opens || a->nnamed > 0;
+	a->dependent = opens || n > 0;
 	a->given = true;
 }
 
@@ -410,10 +428,8 @@ enqueue_after_find_live(Snapshot snapshot, int64 waiter, int64 *ids, int n, Afte
 {
 	OutcomeSearch found = {0};
 
-	*a = (After){.named = palloc(Max(n, 1) * sizeof(int64)),
-				 .on_jobs = palloc(Max(n, 1) * sizeof(int64)),
-				 .ends = palloc(Max(n, 1) * sizeof(Outcome)),
-				 .own = palloc(Max(n, 1) * sizeof(bool))};
+	memset(a, 0, sizeof(*a));
+	begin_lists(a, n);
 	for (int i = 0; i < n; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
@@ -427,7 +443,7 @@ enqueue_after_find_live(Snapshot snapshot, int64 waiter, int64 *ids, int n, Afte
 				a->look_again = true;
 			}
 			else
-				refuse_unknown(a, ids[i], AFTER_DEAD_RUN);
+				handle_missing(a, ids[i], AFTER_DEAD_RUN);
 			continue;
 		}
 		/* If the waiter knows a job already, the queue of that job may have been dropped since. */
@@ -542,13 +558,14 @@ void
 enqueue_after_attach(const After *a, QueueInfo *queue, const int64 *ids, int n)
 {
 	int64 first = PG_INT64_MAX;
+	int each = Max(a->nnamed, a->n); /* the rows of a job in the larger of the two tables */
 	int open = 0;
 
 	if (n == 0 || !a->given)
 		return;
-	if ((int64) n * a->nnamed > JOBQ_MAX_MANY)
+	if ((int64) n * each > JOBQ_MAX_MANY)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("%d jobs cannot wait for %d others each", n, a->nnamed),
+						errmsg("%d jobs cannot wait for %d others each", n, each),
 						errhint("Let them wait for one job, which waits for the others.")));
 	if (a->nnamed > 0 || a->batch != 0)
 		write_members(a, ids, n);

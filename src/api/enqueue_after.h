@@ -15,9 +15,9 @@ typedef struct After
 	bool given;     /* after, batch or opens was given */
 	bool dependent; /* the producer has named dependencies, even completed ones, or opens */
 	AfterDead policy;
-	int nnamed;      /* number of jobs in after */
+	int nnamed;      /* number of known jobs in after, whose outcomes are to be kept */
 	int64 *named;    /* their ids, in ascending order */
-	int n;           /* number of those that have not completed */
+	int n;           /* number of jobs in after that are not known to have completed */
 	int64 *on_jobs;  /* their ids */
 	Outcome *ends;   /* how it has ended, if the policy does not wait for it any more */
 	bool *own;       /* this transaction has enqueued it, so no other one can have ended it */

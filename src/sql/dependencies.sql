@@ -40,6 +40,7 @@ FROM (
 			WHEN d.ended IN ('d', 'D') THEN 'dead'
 			WHEN d.ended IN ('x', 'X') THEN 'cancelled'
 			WHEN d.ended IN ('e', 'E') THEN 'expired'
+			WHEN d.ended = 'u' THEN 'unknown'
 			ELSE 'deleted'
 		END AS state,
 		d.ended IS NULL OR d.ended IN ('D', 'X', 'E', 'R') AS waits,
@@ -65,7 +66,8 @@ COMMENT ON COLUMN jobq.dependencies.on_job IS
 'The job that it waits for, in any queue. While a batch is open, its callback waits for itself.';
 COMMENT ON COLUMN jobq.dependencies.state IS
 '`waiting`; `open` for a batch that close_batch() has not closed; or how on_job ended: `completed`,
-`dead`, `cancelled`, `expired` or `deleted` (also if its queue was dropped).';
+`dead`, `cancelled`, `expired` or `deleted` (also if its queue was dropped). With after_dead `run`,
+it is `unknown` for a job that was no longer kept at the enqueue.';
 COMMENT ON COLUMN jobq.dependencies.waits IS
 'False if the job does not wait for on_job any more, because it has completed, or because it has
 ended and after_dead is `run` or `cancel`.';

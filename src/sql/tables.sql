@@ -296,8 +296,8 @@ CREATE INDEX dependency_on ON jobq_internal.dependency (on_job, job_id);
 COMMENT ON TABLE jobq_internal.dependency IS
 'One row per job (job_id) and dependency (on_job). The row of an open batch on itself keeps its
 callback pending. A row is deleted when its dependency completes. ended is set if the dependency
-ended in another way: d dead, x cancelled, e expired, r deleted. Upper case: the job stays pending,
-because the dependency may be redriven. Lower case: the job does not wait for it any more.
+ended in another way: d dead, x cancelled, e expired, r deleted, u unknown. Upper case: the job
+stays pending, because the dependency may be redriven. Lower case: it does not wait for it any more.
 since is a number from the ids of jobs that says how old the row is, if job_id does not: see
 jobq_internal.outcome.';
 

@@ -409,7 +409,8 @@ typedef enum Outcome
 	OUTCOME_CANCELLED,
 	OUTCOME_EXPIRED,
 	OUTCOME_DEAD,
-	OUTCOME_DELETED
+	OUTCOME_DELETED,
+	OUTCOME_UNKNOWN /* only for a dependency: it was no longer kept when a call named it */
 } Outcome;
 
 /* What happens to a dependent if its dependency ends without completing: job.after_dead. */

@@ -22,7 +22,7 @@ static const struct
 } outcomes[] = {
 	[OUTCOME_COMPLETED] = {'c', "completed"}, [OUTCOME_CANCELLED] = {'x', "cancelled"},
 	[OUTCOME_EXPIRED] = {'e', "expired"},     [OUTCOME_DEAD] = {'d', "dead"},
-	[OUTCOME_DELETED] = {'r', "deleted"},
+	[OUTCOME_DELETED] = {'r', "deleted"},     [OUTCOME_UNKNOWN] = {'u', "unknown"},
 };
 
 /* Returns the letter that is stored for an outcome. */
@@ -37,7 +37,7 @@ Outcome
 store_outcome_read(Datum letter)
 {
 	char lower = (char) pg_ascii_tolower((unsigned char) DatumGetChar(letter));
-	Outcome outcome = OUTCOME_DELETED;
+	Outcome outcome = lengthof(outcomes) - 1;
 
 	while (outcome > OUTCOME_NONE && outcomes[outcome].letter != lower)
 		outcome--;

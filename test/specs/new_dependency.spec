@@ -1,4 +1,4 @@
-# A job is enqueued and completed while a call that names it is under way.
+# A job is enqueued, and perhaps completed, while a call that names it is under way.
 
 setup { SELECT jobq.create_queue('first'), jobq.create_queue('q'); CREATE SEQUENCE named; }
 teardown { SELECT jobq.drop_queue('first'), jobq.drop_queue('q', force => true); DROP SEQUENCE named; }
@@ -22,3 +22,4 @@ step verify    { SELECT * FROM jobq.verify(); }
 
 permutation hold enqueue wait commit complete go result verify
 permutation hold enqueue run commit complete go result verify
+permutation hold enqueue wait commit go complete result verify
