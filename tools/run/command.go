@@ -92,7 +92,11 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 		return nil, terminated{errors.New("a signal has interrupted the command")}
 	case end.Status.Signaled():
 		signal := end.Status.Signal()
-		return nil, errors.New(explained(fmt.Sprintf("signal %d (%v)", signal, signal), stderr.tail))
+		err = errors.New(explained(fmt.Sprintf("signal %d (%v)", signal, signal), stderr.tail))
+		if signal == syscall.SIGTERM || signal == syscall.SIGINT || signal == syscall.SIGHUP {
+			err = terminated{err} // the guard may only get its signal later
+		}
+		return nil, err
 	case end.Status.ExitStatus() == 0:
 		return stdout.head, nil
 	}

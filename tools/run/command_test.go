@@ -5,6 +5,8 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"os/signal"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -184,6 +186,49 @@ func TestStopThatSignalsAllProcesses(t *testing.T) {
 			must(0, syscall.Kill(must(strconv.Atoi(pid)), syscall.SIGTERM))
 		}
 		f.awaitOutcome(id, "ready 0")
+	}
+}
+
+// The worker gets SIGSTOP, so that it finds the end of the command no later than its own SIGTERM.
+func TestStopThatReachesTheWorkerLate(t *testing.T) {
+	for name, script := range map[string]string{
+		"guard_first":   `kill $PPID; exit 0`,
+		"command_first": `kill $$`,
+	} {
+		script := script
+		t.Run(name, func(t *testing.T) {
+			f := setUp(t, ", max_attempts => 1")
+			worker := f.start(shell...)
+			id := f.enqueueScript(fmt.Sprint("kill -STOP ", worker.Process.Pid, "; echo $PPID >pid; ", script), "")
+			f.awaitFile("pid", "\n")
+			f.await("true", f.childHasEnded)
+			must(0, worker.Process.Signal(syscall.SIGTERM))
+			must(0, worker.Process.Signal(syscall.SIGCONT))
+			f.awaitOutcome(id, "ready 0")
+		})
+	}
+}
+
+func TestSignalWithoutAStop(t *testing.T) {
+	f := setUp(t, "")
+	id := f.enqueueScript(`kill $$`, "")
+	f.start(shell...)
+	f.awaitOutcome(id, "delayed 1 signal 15 (terminated)")
+}
+
+func TestNoSignalIsStillOnItsWay(t *testing.T) {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	for round := 0; round < 200; round++ {
+		got := make(chan os.Signal, 1)
+		signal.Notify(got, syscall.SIGWINCH)
+		must(0, syscall.Kill(os.Getpid(), syscall.SIGWINCH))
+		awaitSignalHandlers()
+		status := string(must(os.ReadFile("/proc/self/status")))
+		signal.Stop(got)
+		if len(got) == 0 || !strings.Contains(status, "ShdPnd:\t0000000000000000") {
+			t.Fatal("the signal was missed in round", round)
+		}
 	}
 }
 

@@ -63,6 +63,7 @@ func guard(path string, args []string) {
 	status, childless := reap(pid)
 	select {
 	case end.Status = <-status:
+		awaitSignalHandlers()
 		signal.Stop(term) // waits for a signal that is on its way to the channel
 		end.Terminated = len(term) > 0
 		waitFor(lingering, childless, orphaned)

@@ -5,6 +5,7 @@ import (
 	"os"
 	"strconv"
 	"syscall"
+	"time"
 )
 
 // ownProgram returns a path of this program that also works after an upgrade has replaced its file.
@@ -34,6 +35,25 @@ func prepareTakeAlong() func(group int) {
 		set(syscall.F_SETOWN, -group)
 		set(syscall.F_SETSIG, int(syscall.SIGKILL))
 		set(syscall.F_SETFL, syscall.O_ASYNC)
+	}
+}
+
+// awaitSignalHandlers returns when the runtime has handled the signals that were sent before the
+// call. The caller must be locked to its thread. Any thread can take a signal, and lose its CPU
+// before the handler has run. But it does not sleep from the kill to the end of the handler.
+func awaitSignalHandlers() {
+	const tasks = "/proc/self/task/"
+	threads, _ := os.ReadDir(tasks)
+	own, limit := strconv.Itoa(syscall.Gettid()), time.Now().Add(killAfter)
+	pause := syscall.NsecToTimespec(int64(50 * time.Microsecond))
+	for _, thread := range threads {
+		for thread.Name() != own && time.Now().Before(limit) {
+			status, err := os.ReadFile(tasks + thread.Name() + "/status")
+			if err != nil || bytes.Contains(status, []byte("\nState:\tS")) {
+				break
+			}
+			_ = syscall.Nanosleep(&pause, nil) // time.Sleep would wake other threads
+		}
 	}
 }
 

@@ -19,4 +19,6 @@ func adoptOrphans() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: 
 
 func prepareTakeAlong() func(int) { return func(int) {} }
 
+func awaitSignalHandlers() {}
+
 func processesWith(string, int) []int { return nil }

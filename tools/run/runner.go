@@ -54,11 +54,22 @@ func (r *runner) handle(ctx context.Context, _ json.RawMessage, job *jobq.Job) (
 		if reason := r.target.probe(); reason != nil {
 			r.pauseUntilBack(reason)
 		}
-	case errors.As(err, &terminated{}) && r.worker.Health().Stopping:
+	case errors.As(err, &terminated{}) && r.stopsSoon():
 		// To stop a service, systemd signals all of its processes.
 		return nil, jobq.Snooze(0, err.Error())
 	}
 	return resultOf(output), err
+}
+
+// stopsSoon returns true if the worker is stopping, or begins to within a second. The processes of
+// a service can get their signals in any order, and need different times to notice them.
+func (r *runner) stopsSoon() bool {
+	for limit := time.Now().Add(time.Second); !r.worker.Health().Stopping; time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(limit) {
+			return false
+		}
+	}
+	return true
 }
 
 // factsOf has an empty value for what the job lacks, and for headers that are too large.
