@@ -67,7 +67,8 @@ COMMENT ON COLUMN jobq.dependencies.on_job IS
 COMMENT ON COLUMN jobq.dependencies.state IS
 '`waiting`; `open` for a batch that close_batch() has not closed; or how on_job ended: `completed`,
 `dead`, `cancelled`, `expired` or `deleted` (also if its queue was dropped). With after_dead `run`,
-it is `unknown` for a job that was no longer kept at the enqueue.';
+it is `unknown` for a job that was no longer kept at the enqueue. Such a row is only shown until the
+job that waits dies, or is suspended by await().';
 COMMENT ON COLUMN jobq.dependencies.waits IS
 'False if the job does not wait for on_job any more, because it has completed, or because it has
 ended and after_dead is `run` or `cancel`.';
