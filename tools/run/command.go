@@ -93,8 +93,10 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 	case end.Status.Signaled():
 		signal := end.Status.Signal()
 		err = errors.New(explained(fmt.Sprintf("signal %d (%v)", signal, signal), stderr.tail))
-		if signal == syscall.SIGTERM || signal == syscall.SIGINT || signal == syscall.SIGHUP {
-			err = terminated{err} // the guard may only get its signal later
+		for _, stop := range stopSignals {
+			if signal == stop {
+				return nil, terminated{err} // the guard may only get its signal later
+			}
 		}
 		return nil, err
 	case end.Status.ExitStatus() == 0:

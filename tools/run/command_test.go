@@ -209,6 +209,15 @@ func TestStopThatReachesTheWorkerLate(t *testing.T) {
 	}
 }
 
+func TestSignalAfterTheEndOfACommand(t *testing.T) {
+	f := setUp(t, ", max_attempts => 1")
+	// The child answers the SIGTERM that the guard sends when the command has ended.
+	id := f.enqueueScript(`(trap 'kill $PPID; exit' TERM; : >ready; sleep 100 & wait) & `+
+		`until [ -e ready ]; do sleep 0.01; done`, "")
+	f.drain(shell...)
+	f.equal("outcome", outcome(id), "completed 1")
+}
+
 func TestSignalWithoutAStop(t *testing.T) {
 	f := setUp(t, "")
 	id := f.enqueueScript(`kill $$`, "")

@@ -21,6 +21,9 @@ const (
 	lingering = 100 * time.Millisecond // for children to end by themselves after the command
 )
 
+// stopSignals are those with which a service is stopped.
+var stopSignals = []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP}
+
 // The files of a guard, after the three that it passes on to the command.
 const (
 	lifelineFD = 3 + iota // a byte asks to stop the command, and the end means that the worker is dead
@@ -44,8 +47,10 @@ func guard(path string, args []string) {
 	syscall.CloseOnExec(lifelineFD)
 	syscall.CloseOnExec(endingFD)
 	// These signals must not end the guard. If it ignored them, the command would inherit that.
+	// The first channel keeps the handlers in place when term has been stopped.
+	signal.Notify(make(chan os.Signal, 1), stopSignals...)
 	term := make(chan os.Signal, 1)
-	signal.Notify(term, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
+	signal.Notify(term, stopSignals...)
 
 	runtime.LockOSThread() // the signal at the death of a parent comes when this thread ends
 	runtime.GOMAXPROCS(1)
