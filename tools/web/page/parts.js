@@ -12,7 +12,7 @@ export function icon(name, tone = name) {
 	);
 }
 
-const ICONS = { waiting: 'ready', deleted: 'cancelled' };
+const ICONS = { waiting: 'ready', deleted: 'cancelled', unknown: 'notice' };
 
 export const stateIcon = state => icon(ICONS[state] ?? state, state);
 
