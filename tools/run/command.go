@@ -90,23 +90,30 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 		return nil, ctx.Err()
 	case end.Terminated:
 		return nil, terminated{errors.New("a signal has interrupted the command")}
-	case end.Status.Signaled():
-		signal := end.Status.Signal()
-		err = errors.New(explained(fmt.Sprintf("signal %d (%v)", signal, signal), stderr.tail))
-		for _, stop := range stopSignals {
-			if signal == stop {
-				return nil, terminated{err} // the guard may only get its signal later
-			}
-		}
-		return nil, err
 	case end.Status.ExitStatus() == 0:
 		return stdout.head, nil
 	}
-	why := explained(fmt.Sprint("exit status ", end.Status.ExitStatus()), stderr.tail)
-	if end.Status.ExitStatus() == exitDataError {
-		return nil, jobq.Discard(why)
+	return nil, failureOf(end.Status, stderr.tail)
+}
+
+// failureOf returns the error of a command that has not exited with 0.
+func failureOf(status syscall.WaitStatus, stderr []byte) error {
+	how := fmt.Sprint("exit status ", status.ExitStatus())
+	signal := syscall.Signal(status.ExitStatus() - 128) // as a shell reports the signal of its child
+	if status.Signaled() {
+		signal = status.Signal()
+		how = fmt.Sprintf("signal %d (%v)", signal, signal)
 	}
-	return nil, errors.New(why)
+	why := explained(how, stderr)
+	if status.ExitStatus() == exitDataError {
+		return jobq.Discard(why)
+	}
+	for _, stop := range stopSignals {
+		if signal == stop {
+			return terminated{errors.New(why)} // the guard may get its signal much later, or never
+		}
+	}
+	return errors.New(why)
 }
 
 // environment is that of this process without the secret, and with a variable for each fact. Of

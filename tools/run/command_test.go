@@ -194,6 +194,7 @@ func TestStopThatReachesTheWorkerLate(t *testing.T) {
 	for name, script := range map[string]string{
 		"guard_first":   `kill $PPID; exit 0`,
 		"command_first": `kill $$`,
+		"child_first":   `sh -c 'kill $$'; exit`,
 	} {
 		script := script
 		t.Run(name, func(t *testing.T) {
@@ -202,6 +203,25 @@ func TestStopThatReachesTheWorkerLate(t *testing.T) {
 			id := f.enqueueScript(fmt.Sprint("kill -STOP ", worker.Process.Pid, "; echo $PPID >pid; ", script), "")
 			f.awaitFile("pid", "\n")
 			f.await("true", f.childHasEnded)
+			must(0, worker.Process.Signal(syscall.SIGTERM))
+			must(0, worker.Process.Signal(syscall.SIGCONT))
+			f.awaitOutcome(id, "ready 0")
+		})
+	}
+}
+
+func TestStopThatSignalsChildrenFirst(t *testing.T) {
+	for _, status := range []string{"0", "1", "65"} {
+		status := status
+		t.Run(status, func(t *testing.T) {
+			f := setUp(t, ", max_attempts => 1")
+			f.env = []string{"JOBQ_RUN_SIGNAL_LAG=5m"}
+			worker := f.start(shell...)
+			id := f.enqueueScript(`trap 'exit `+status+`' TERM; echo $PPID >guard; echo $$ >pid; kill $$`, "")
+			f.awaitFile("pid", "\n")
+			f.await("true", f.childHasEnded)
+			must(0, worker.Process.Signal(syscall.SIGSTOP)) // so that no time passes for it
+			must(0, syscall.Kill(must(strconv.Atoi(strings.TrimSpace(f.read("guard")))), syscall.SIGTERM))
 			must(0, worker.Process.Signal(syscall.SIGTERM))
 			must(0, worker.Process.Signal(syscall.SIGCONT))
 			f.awaitOutcome(id, "ready 0")

@@ -24,6 +24,11 @@ const (
 // stopSignals are those with which a service is stopped.
 var stopSignals = []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP}
 
+// signalLag is how much later than its command a guard may get the signal of a stop. Some programs
+// signal children before their parents. No process can see the signals of another, so each end of a
+// command counts only after this time. Only tests change it.
+var signalLag = 20 * time.Millisecond
+
 // The files of a guard, after the three that it passes on to the command.
 const (
 	lifelineFD = 3 + iota // a byte asks to stop the command, and the end means that the worker is dead
@@ -68,9 +73,7 @@ func guard(path string, args []string) {
 	status, childless := reap(pid)
 	select {
 	case end.Status = <-status:
-		awaitSignalHandlers()
-		signal.Stop(term) // waits for a signal that is on its way to the channel
-		end.Terminated = len(term) > 0
+		end.Terminated = getsSignal(term)
 		waitFor(lingering, childless, orphaned)
 	case <-stop:
 		end.Stopped = true
@@ -87,6 +90,18 @@ func guard(path string, args []string) {
 	if end.Stopped {
 		end.Status = <-status
 	}
+}
+
+// getsSignal returns true if a signal for term has been sent, or is sent within signalLag.
+func getsSignal(term chan os.Signal) bool {
+	select {
+	case <-term:
+		return true
+	case <-time.After(signalLag):
+	}
+	awaitSignalHandlers()
+	signal.Stop(term) // waits for a signal that is on its way to the channel
+	return len(term) > 0
 }
 
 // watchLifeline closes stop when the command shall end, and also orphaned when the worker is dead.
