@@ -50,6 +50,19 @@ SELECT jobq.enqueue('next', '"unsure"', after => ARRAY[:unkept], after_dead => '
 SELECT state FROM jobq.dependencies WHERE job_id = :unsure;
 SELECT * FROM jobq.verify();
 SELECT a.status, a.state, jobq.complete(d.job_id, d.token) FROM jobq.dequeue('next') d, jobq.await(d.job_id, d.token, ARRAY[:unkept]) a;
+-- The view keeps such a row through a redrive and a suspension, and gets one from await, too.
+SELECT jobq.enqueue('next', '"curious"', after => ARRAY[:unkept], after_dead => 'run') AS curious \gset
+SELECT jobq.enqueue('brief', '"slow"') AS slow \gset
+SELECT take('next'), failed('curious', retry => false), jobq.redrive('next');
+SELECT a.status FROM jobq.dequeue('next') d, jobq.await(d.job_id, d.token, ARRAY[:rolled_back, :slow]) a;
+SELECT state, waits FROM jobq.dependencies WHERE job_id = :curious ORDER BY on_job;
+-- run_now() drops the wait, but the end is kept for the next await, which brings the row back.
+SELECT run_now(ARRAY[:curious]), take('brief'), done('slow');
+SELECT state, waits FROM jobq.dependencies WHERE job_id = :curious ORDER BY on_job;
+SELECT take('next');
+SELECT a.state FROM hand h, jobq.await(h.job_id, h.token, ARRAY[:rolled_back, :unkept, :slow]) a WHERE h.n = (SELECT max(n) FROM hand);
+SELECT state, waits FROM jobq.dependencies WHERE job_id = :curious ORDER BY on_job;
+SELECT done('curious');
 
 -- A transaction knows how it has ended a job itself, also without a history.
 SELECT count(*) FROM jobq.enqueue_many('brief', '["good", "bad"]');

@@ -498,7 +498,7 @@ wake(Work *w, Snapshot snapshot, int64 id)
 	const char *status = w->waited.suspended ? "replayed" : "ok";
 	bool behind = is_pending(w) && leaving_ahead_of(w->tables.job, snapshot, w->queue, w->job) != 0;
 
-	if (is_pending(w) && !w->waited.suspended)
+	if (is_pending(w))
 		outcome_drop_open(id);
 	if (behind)
 	{

@@ -120,6 +120,7 @@ return_outcome(ReturnSetInfo *rsinfo, OutcomeSearch *search, Snapshot snapshot, 
 	bool nulls[NUM_AWAIT_COLUMNS] = {false};
 	OutcomeRow row = {0};
 	const char *state;
+	MemberRow member;
 
 	if (outcome_find(search, snapshot, id))
 	{
@@ -127,7 +128,8 @@ return_outcome(ReturnSetInfo *rsinfo, OutcomeSearch *search, Snapshot snapshot, 
 		row = search->row;
 	}
 	else
-		state = store_member_next(snapshot, waiter, id) == id ? "deleted" : "unknown";
+		state = store_member_find(snapshot, waiter, id, &member) && !member.unknown ? "deleted"
+																					: "unknown";
 	if ((row.result || row.error) && !may_read(&row, search->queue_id, snapshot, waiter, id))
 		ereport(ERROR,
 				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),

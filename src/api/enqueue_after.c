@@ -189,13 +189,14 @@ watch_job(After *a, int64 id, QueueInfo *queue, const OutcomeSearch *found)
 }
 
 /*
- * Returns how a dependency has ended, or OUTCOME_NONE if it is live. Sets *own as in After.
+ * Sets *end to how a dependency has ended, or to OUTCOME_NONE if it is live, and *own as in After.
+ * Returns false if the job is no longer kept.
  * From now on, commits that end jobs of its queue look for dependents (dependency.c).
  *
  * Errors: 42501; those of handle_missing().
  */
-static Outcome
-find_end(Look *look, After *a, int64 id, bool *own)
+static bool
+find_end(Look *look, After *a, int64 id, Outcome *end, bool *own)
 {
 	OutcomeSearch *found = &look->found;
 	const DependencyNote *ended;
@@ -206,17 +207,19 @@ find_end(Look *look, After *a, int64 id, bool *own)
 		/* Another transaction may have dropped the queue since the snapshot. */
 		watch_job(a, id, check_privilege(id, found->queue_id), found);
 		*own = found->mine;
-		return found->outcome;
+		*end = found->outcome;
+		return true;
 	}
 	ended = dependency_ended_here(id);
 	if (ended == NULL)
 	{
 		handle_missing(a, id, a->policy);
-		return OUTCOME_UNKNOWN;
+		return false;
 	}
 	(void) check_privilege(id, ended->queue_id);
 	outcome_keep(&found->kept, ended);
-	return ended->outcome;
+	*end = ended->outcome;
+	return true;
 }
 
 /* Empties the lists of dependencies, and gives them room for n jobs. */
@@ -224,11 +227,20 @@ static void
 begin_lists(After *a, int n)
 {
 	a->named = palloc(n * sizeof(int64));
+	a->unknown = palloc(n * sizeof(bool));
 	a->on_jobs = palloc(n * sizeof(int64));
 	a->ends = palloc(n * sizeof(Outcome));
 	a->own = palloc(n * sizeof(bool));
 	a->nnamed = a->n = 0;
 	a->look_again = false;
+}
+
+/* Adds a job to those that get a row in jobq_internal.member. */
+static void
+add_named(After *a, int64 id, bool known)
+{
+	a->named[a->nnamed] = id;
+	a->unknown[a->nnamed++] = !known;
 }
 
 /* Finds out which of the n jobs in after are known, and which of them have not completed. */
@@ -238,14 +250,15 @@ find_unfinished(Look *look, const int64 *ids, int n, After *a)
 	begin_lists(a, n);
 	for (int i = 0; i < n; i++)
 	{
-		Outcome end = find_end(look, a, ids[i], &a->own[a->n]);
+		Outcome end;
+		bool known = find_end(look, a, ids[i], &end, &a->own[a->n]);
 
 		CHECK_FOR_INTERRUPTS();
+		add_named(a, ids[i], known);
+		if (!known || end == OUTCOME_COMPLETED)
+			continue;
 		a->ends[a->n] = a->policy == AFTER_DEAD_WAIT ? OUTCOME_NONE : end;
-		if (end != OUTCOME_UNKNOWN)
-			a->named[a->nnamed++] = ids[i];
-		if (end != OUTCOME_COMPLETED)
-			a->on_jobs[a->n++] = ids[i];
+		a->on_jobs[a->n++] = ids[i];
 	}
 }
 
@@ -417,8 +430,8 @@ enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a)
 
 /*
  * Looks up jobs for await(), as enqueue_after_read() does for after, but a dead job has ended.
- * a->named gets only the jobs that are known, and for which waiter has no row in
- * jobq_internal.member yet.
+ * a->named gets only the jobs for which waiter has no row in jobq_internal.member yet. A job that
+ * run_now() has dropped is shown again.
  *
  * Errors: 22023 for an id that was never allocated, or if a job waits for the job waiter; 42501;
  * 42704 for a job whose enqueue has not committed.
@@ -432,8 +445,20 @@ enqueue_after_find_live(Snapshot snapshot, int64 waiter, int64 *ids, int n, Afte
 	begin_lists(a, n);
 	for (int i = 0; i < n; i++)
 	{
+		bool known = outcome_find(&found, snapshot, ids[i]);
+		MemberRow member;
+
 		CHECK_FOR_INTERRUPTS();
-		if (!outcome_find(&found, snapshot, ids[i]))
+		/* If the waiter knows a job already, the queue of that job may have been dropped since. */
+		if (!store_member_find(snapshot, waiter, ids[i], &member))
+		{
+			if (known)
+				(void) check_privilege(ids[i], found.queue_id);
+			add_named(a, ids[i], known);
+		}
+		else if (member.dropped)
+			store_member_set(waiter, ids[i], Anum_member_dropped, false);
+		if (!known)
 		{
 			const DependencyNote *ended = dependency_ended_here(ids[i]);
 
@@ -445,12 +470,6 @@ enqueue_after_find_live(Snapshot snapshot, int64 waiter, int64 *ids, int n, Afte
 			else
 				handle_missing(a, ids[i], AFTER_DEAD_RUN);
 			continue;
-		}
-		/* If the waiter knows a job already, the queue of that job may have been dropped since. */
-		if (store_member_next(snapshot, waiter, ids[i]) != ids[i])
-		{
-			(void) check_privilege(ids[i], found.queue_id);
-			a->named[a->nnamed++] = ids[i];
 		}
 		watch_job(a, ids[i], queue_by_id(found.queue_id), &found);
 		if (found.outcome != OUTCOME_NONE)
@@ -535,7 +554,13 @@ write_members(const After *a, const int64 *ids, int n)
 	{
 		CHECK_FOR_INTERRUPTS();
 		for (int k = 0; k < a->nnamed; k++)
-			store_member_fill(next_row(&rows), ids[i], a->named[k], true, check_at);
+		{
+			TupleTableSlot *row = next_row(&rows);
+
+			store_member_fill(row, ids[i], a->named[k], true, check_at);
+			if (a->unknown[k])
+				slot_set(row, Anum_member_unknown, BoolGetDatum(true));
+		}
 		if (a->batch != 0)
 		{
 			TupleTableSlot *row = next_row(&rows);

@@ -15,9 +15,10 @@ typedef struct After
 	bool given;     /* after, batch or opens was given */
 	bool dependent; /* the producer has named dependencies, even completed ones, or opens */
 	AfterDead policy;
-	int nnamed;      /* number of known jobs in after, whose outcomes are to be kept */
+	int nnamed;      /* number of jobs in after */
 	int64 *named;    /* their ids, in ascending order */
-	int n;           /* number of jobs in after that are not known to have completed */
+	bool *unknown;   /* it is no longer kept */
+	int n;           /* number of jobs in after that are kept, and have not completed */
 	int64 *on_jobs;  /* their ids */
 	Outcome *ends;   /* how it has ended, if the policy does not wait for it any more */
 	bool *own;       /* this transaction has enqueued it, so no other one can have ended it */

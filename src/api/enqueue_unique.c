@@ -111,14 +111,9 @@ keeps_turn(const Keyed *k, const Waited *w, TimestampTz created)
 static void
 hide_from_parent(TupleTableSlot *job, int64 id)
 {
-	StoreTable *member;
-
-	if (slot_attisnull(job, Anum_job_batch))
-		return;
-	member = store_open(TABLE_MEMBER);
-	store_member_set(member, DatumGetInt64(slot_value(job, Anum_job_batch)), id, Anum_member_child,
-					 false);
-	store_close(member);
+	if (!slot_attisnull(job, Anum_job_batch))
+		store_member_set(DatumGetInt64(slot_value(job, Anum_job_batch)), id, Anum_member_child,
+						 false);
 }
 
 /* Gives the holder the new content. This transaction has taken it from where it waited. */

@@ -253,12 +253,9 @@ read_watched(QueueSlot *slot)
 {
 	if (pg_atomic_read_u32(&slot->watched) == WATCHED_UNKNOWN)
 	{
-		StoreTable *dependency = store_open(TABLE_DEPENDENCY);
-		bool exist =
-			store_dependencies_exist(dependency) || installation_db()->watched_without_slot;
+		bool exist = store_members_exist() || installation_db()->watched_without_slot;
 
 		(void) raise_watched(slot, exist ? WATCHED_OWN : WATCHED_NOT);
-		store_close(dependency);
 	}
 	return pg_atomic_read_u32(&slot->watched);
 }

@@ -70,7 +70,7 @@ typedef struct Ended
 	int64 id;
 	int64 from_job;    /* dependents with smaller ids know of the end already */
 	int64 rest;        /* the first dependent that the last round has left; 0: none */
-	int note;          /* the note whose outcome is to be kept if there are dependents; or -1 */
+	int note;          /* the note whose outcome is to be kept if the job was named; or -1 */
 	Outcome outcome;   /* OUTCOME_NONE: the job is live again after a redrive */
 	CommandId died_in; /* as in DependencyNote */
 	int64 revived;     /* see outcome_revive(); 0: never; -1: not looked up yet */
@@ -149,6 +149,7 @@ typedef struct Resolution
 	bool stable;     /* no other round is needed */
 	JobTables tables;
 	StoreTable *dependency;
+	StoreTable *member;
 	Snapshot snapshot;   /* of this round */
 	TupleTableSlot *job; /* for the row of a job */
 	StoreTable *unresolved;
@@ -279,7 +280,7 @@ read_ended(Resolution *res, DependencyNote *note)
 	if (now)
 		add_ended(res, (Ended){.id = note->job,
 							   .from_job = FIRST_JOB,
-							   .note = keep ? -1 : res->notes_read,
+							   .note = keep || note->outcome_kept ? -1 : res->notes_read,
 							   .outcome = note->outcome,
 							   .died_in = note->died_in,
 							   .revived = -1,
@@ -686,12 +687,22 @@ is_news(const Ended *e, const Dependency *row, TupleTableSlot *slot)
 /*
  * Goes through the dependents of a job that has ended, as far as the limits allow. scan is used for
  * all ended jobs in turn.
+ *
+ * The outcome is also kept for a job that does not wait any more, because it can still ask for it.
+ * A job that none has named has no dependents.
  */
 static void
 process_ended(Resolution *res, StoreScan *scan, Ended *e)
 {
 	if (!job_locks_have(&res->locks, e->id, e->mode))
 		res->stable = false;
+	if (e->note >= 0)
+	{
+		if (!store_is_named(res->member, res->snapshot, e->id))
+			return;
+		outcome_keep(&res->search.kept, DEPENDENCY_NOTE(e->note));
+		e->note = -1;
+	}
 	store_dependencies_on_next(scan, e->id, e->from_job);
 	while (store_scan_next(scan))
 	{
@@ -703,9 +714,6 @@ process_ended(Resolution *res, StoreScan *scan, Ended *e)
 		/* The row of an open batch on itself does not wait for an end. */
 		if (row.job_id == row.on_job)
 			continue;
-		if (e->note >= 0)
-			outcome_keep(&res->search.kept, DEPENDENCY_NOTE(e->note));
-		e->note = -1;
 		if (e->outcome == OUTCOME_NONE ? !has_missed_death(res, e, &row)
 									   : !is_news(e, &row, scan->slot))
 			continue;
@@ -1125,6 +1133,7 @@ dependency_resolve(bool prepare, bool unlimited)
 	xact_call_begin(installation_db());
 	transition_begin(&res.tables);
 	res.dependency = store_open(TABLE_DEPENDENCY);
+	res.member = store_open_read(TABLE_MEMBER);
 	res.job = store_read_slot(res.tables.job);
 	/* The server writes to a table with a TOAST table only while there is a snapshot. */
 	for_toast = store_snapshot();
@@ -1136,6 +1145,7 @@ dependency_resolve(bool prepare, bool unlimited)
 	ExecDropSingleTupleTableSlot(res.job);
 	outcome_close(&res.search);
 	store_close(res.unresolved);
+	store_close(res.member);
 	store_close(res.dependency);
 	xact_call_end(true);
 	MemoryContextSwitchTo(old);

@@ -7,7 +7,7 @@
  * So the outcome of a dependency is also written to jobq_internal.outcome:
  *
  *	- for a member of a batch, or a job that has been dead before, by the call that ends it
- *	- for another job, by the commit that ends it, if it has dependents or may have uncommitted ones
+ *	- for another job, by the commit that ends it, if it was named, or may be in an open transaction
  *	- for a job of the history, by the call that deletes it, if it may have uncommitted dependents
  *	- for a job that has ended before, by the transaction that names it in after or await()
  *	- for a dead job, by the call that revives it, if a dependent or a cancellation may miss it
@@ -397,7 +397,6 @@ void
 outcome_drop_open(int64 dependent)
 {
 	StoreTable *dependency = store_open_read(TABLE_DEPENDENCY);
-	StoreTable *member = store_open(TABLE_MEMBER);
 	Snapshot snapshot = store_snapshot();
 	OutcomeSearch search = {.only_reads = true};
 	StoreScan scan;
@@ -411,12 +410,11 @@ outcome_drop_open(int64 dependent)
 		store_dependency_read(scan.slot, &row);
 		if (row.keeps_pending && outcome_find(&search, snapshot, row.on_job) &&
 			(search.outcome == OUTCOME_NONE || search.outcome == OUTCOME_DEAD))
-			store_member_set(member, dependent, row.on_job, Anum_member_dropped, true);
+			store_member_set(dependent, row.on_job, Anum_member_dropped, true);
 	}
 	store_scan_end(&scan);
 	outcome_close(&search);
 	store_snapshot_done(snapshot);
-	store_close(member);
 	store_close(dependency);
 }
 

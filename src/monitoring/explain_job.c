@@ -137,7 +137,6 @@ say_outcome(Explain *e)
 				column_time(e, JOB_FINISHED), attempt, max_attempts, job->reason);
 			break;
 		case OUTCOME_DELETED:
-		case OUTCOME_UNKNOWN:
 		case OUTCOME_NONE:
 			break; /* such a job has no row, so job_info_find() does not return it */
 	}

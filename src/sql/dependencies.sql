@@ -1,12 +1,14 @@
 -- The views and functions that show what jobs wait for, and how their dependencies have ended.
 
--- A job that is neither live nor has an outcome was deleted by hand, or with its queue.
+-- A job that was known when it was named, and now is neither live nor has an outcome, was deleted
+-- by hand, or with its queue.
 CREATE VIEW jobq_internal.member_full AS
 SELECT m.batch, m.job_id, m.in_after,
 	coalesce(j.queue_id, o.queue_id) AS queue_id,
 	coalesce(j.enqueued_by, o.enqueued_by) AS enqueued_by,
 	coalesce(j.name, o.name) AS name,
 	CASE WHEN j.queue_id IS NOT NULL THEN 'waiting'
+		WHEN m.unknown THEN 'unknown'
 		ELSE CASE o.state WHEN 'c' THEN 'completed' WHEN 'd' THEN 'dead' WHEN 'x' THEN 'cancelled'
 			WHEN 'e' THEN 'expired' ELSE 'deleted' END END AS state,
 	o.result, o.error, o.ended, m.dropped
@@ -23,55 +25,49 @@ COMMENT ON VIEW jobq_internal.member_full IS
 'The rows of jobq_internal.member with the state of each job, for the view dependencies, batch() and
 members().';
 
--- If dependency.ended is in upper case, the job stays pending, because on_job may be redriven. When
--- on_job completes, its row is deleted, and the second part finds it.
+-- A row of jobq_internal.dependency says what a job still waits for, or which death has counted for
+-- it. While the row has no end, the outcome may be missing, because only the commit keeps it.
 CREATE VIEW jobq.dependencies WITH (security_barrier) AS
-SELECT u.job_id, q.name AS queue, u.on_job, u.state, u.waits, u.result
+SELECT u.job_id, q.name AS queue, u.on_job, u.state, u.waits,
+	CASE WHEN u.state = 'completed' AND jobq_internal.may_read(u.on_queue, u.enqueued_by)
+		THEN u.result END AS result
 FROM (
-	SELECT d.job_id,
+	SELECT m.batch AS job_id,
 		j.queue_id,
-		d.on_job,
+		m.job_id AS on_job,
 		CASE
-			WHEN d.on_job = d.job_id THEN 'open'
-			WHEN d.ended IS NULL THEN 'waiting'
-			WHEN d.ended IN ('D', 'X', 'E', 'R')
-				AND EXISTS (SELECT FROM jobq_internal.job o WHERE o.id = d.on_job)
-				THEN 'waiting'
-			WHEN d.ended IN ('d', 'D') THEN 'dead'
-			WHEN d.ended IN ('x', 'X') THEN 'cancelled'
-			WHEN d.ended IN ('e', 'E') THEN 'expired'
-			WHEN d.ended = 'u' THEN 'unknown'
-			ELSE 'deleted'
+			WHEN d.job_id IS NOT NULL AND d.ended IS NULL THEN 'waiting'
+			WHEN d.ended = 'd' THEN 'dead'
+			ELSE m.state
 		END AS state,
-		d.ended IS NULL OR d.ended IN ('D', 'X', 'E', 'R') AS waits,
-		NULL::jsonb AS result
-	FROM jobq_internal.dependency d
-		JOIN jobq_internal.job j ON j.id = d.job_id
-	UNION ALL
-	SELECT m.batch, j.queue_id, m.job_id, m.state, false,
-		CASE WHEN jobq_internal.may_read(m.queue_id, m.enqueued_by) THEN m.result END
+		d.job_id IS NOT NULL AND (d.ended IS NULL OR d.ended IN ('D', 'X', 'E', 'R')) AS waits,
+		m.queue_id AS on_queue, m.enqueued_by, m.result
 	FROM jobq_internal.member_full m
 		JOIN jobq_internal.job j ON j.id = m.batch
-	WHERE m.state <> 'waiting' AND m.queue_id IS NOT NULL AND m.dropped IS NOT TRUE AND NOT EXISTS (
-		SELECT FROM jobq_internal.dependency d WHERE d.job_id = m.batch AND d.on_job = m.job_id)
+		LEFT JOIN jobq_internal.dependency d ON d.job_id = m.batch AND d.on_job = m.job_id
+	WHERE m.dropped IS NOT TRUE
+	UNION ALL
+	SELECT d.job_id, j.queue_id, d.on_job, 'open', true, NULL, NULL, NULL
+	FROM jobq_internal.dependency d
+		JOIN jobq_internal.job j ON j.id = d.job_id
+	WHERE d.on_job = d.job_id
 ) u
 	LEFT JOIN jobq_internal.queue q ON q.id = u.queue_id
 WHERE jobq_internal.may_read(u.queue_id);
 COMMENT ON VIEW jobq.dependencies IS
-'Shows for which jobs each live job waits or has waited, one row per pair. It leaves out the
-dependencies that run_now() has dropped. A query by job_id or on_job reads only a few index pages. A
-user sees the rows of those waiting jobs that the user can read.';
+'Shows the dependencies and children of each live job, and the jobs that it has awaited, one row per
+pair. It leaves out the dependencies that run_now() has dropped. A query by job_id or on_job reads
+only a few index pages. A user sees the rows of those waiting jobs that the user can read.';
 COMMENT ON COLUMN jobq.dependencies.queue IS 'The queue of the job that waits, which is job_id.';
 COMMENT ON COLUMN jobq.dependencies.on_job IS
 'The job that it waits for, in any queue. While a batch is open, its callback waits for itself.';
 COMMENT ON COLUMN jobq.dependencies.state IS
-'`waiting`; `open` for a batch that close_batch() has not closed; or how on_job ended: `completed`,
-`dead`, `cancelled`, `expired` or `deleted` (also if its queue was dropped). With after_dead `run`,
-it is `unknown` for a job that was no longer kept at the enqueue. Such a row is only shown until the
-job that waits dies, or is suspended by await().';
+'`waiting` while on_job is live; `open` for a batch that close_batch() has not closed; or how on_job
+ended: `completed`, `dead`, `cancelled`, `expired` or `deleted` (also if its queue was dropped). It
+is `unknown` for a job that was no longer kept when it was named. A death that has ended the wait is
+shown even after a redrive of on_job, until the job that waited starts anew (rule 20).';
 COMMENT ON COLUMN jobq.dependencies.waits IS
-'False if the job does not wait for on_job any more, because it has completed, or because it has
-ended and after_dead is `run` or `cancel`.';
+'True while on_job keeps the job pending or suspended.';
 COMMENT ON COLUMN jobq.dependencies.result IS
 'Result of on_job if it has completed, whatever keep_completed says. NULL if the user may not read
 on_job.';

@@ -74,7 +74,7 @@ ALTER TABLE jobq_internal.lease ADD CONSTRAINT well_formed CHECK (
 	AND cardinality(job_tids) = cardinality(job_ids)
 	AND cardinality(attempts) = cardinality(job_ids));
 ALTER TABLE jobq_internal.dependency ADD CONSTRAINT well_formed CHECK (
-	ended IN ('d', 'x', 'e', 'r', 'u', 'D', 'X', 'E', 'R'));
+	ended IN ('d', 'x', 'e', 'r', 'D', 'X', 'E', 'R'));
 ALTER TABLE jobq_internal.outcome
 	ADD CONSTRAINT well_formed CHECK (state IN ('c', 'x', 'e', 'd', 'r'));
 ALTER TABLE jobq_internal.group_backlog ADD CONSTRAINT well_formed CHECK (

@@ -296,9 +296,9 @@ CREATE INDEX dependency_on ON jobq_internal.dependency (on_job, job_id);
 COMMENT ON TABLE jobq_internal.dependency IS
 'One row per job (job_id) and dependency (on_job). The row of an open batch on itself keeps its
 callback pending. A row is deleted when its dependency completes. ended is set if the dependency
-ended in another way: d dead, x cancelled, e expired, r deleted, u unknown. Upper case: the job
-stays pending, because the dependency may be redriven. Lower case: it does not wait for it any more.
-since is a number from the ids of jobs that says how old the row is, if job_id does not: see
+ended in another way: d dead, x cancelled, e expired, r deleted. Upper case: the job stays
+pending, because the dependency may be redriven. Lower case: it does not wait for it any more. since
+is a number from the ids of jobs that says how old the row is, if job_id does not: see
 jobq_internal.outcome.';
 
 -- A commit resolves a limited number of dependents, and leaves the rest to the scheduler.
@@ -329,7 +329,8 @@ CREATE TABLE jobq_internal.member (
 	check_at timestamptz NOT NULL,
 	in_after boolean NOT NULL,
 	child    boolean,
-	dropped  boolean
+	dropped  boolean,
+	unknown  boolean
 );
 CREATE UNIQUE INDEX member_pkey ON jobq_internal.member (batch, job_id);
 ALTER TABLE jobq_internal.member ADD PRIMARY KEY USING INDEX member_pkey;
@@ -337,9 +338,10 @@ CREATE INDEX member_job ON jobq_internal.member (job_id);
 CREATE INDEX member_check_at ON jobq_internal.member (check_at);
 COMMENT ON TABLE jobq_internal.member IS
 'One row per member of a batch. With in_after, the job is no member, but the job batch was enqueued
-after it. child is true if the job has its content from spawn(), and dropped if run_now() has ended
-the wait for it. A row is kept while the job batch is live, a dead letter or in the history. That of
-a member is also kept while the job batch is a member itself, so that a cancellation reaches it.';
+after it or has awaited it. child is true if the job has its content from spawn(), dropped if
+run_now() has ended the wait for it, and unknown if it was no longer kept when it was named. A row
+is kept while the job batch is live, a dead letter or in the history. That of a member is also kept
+while the job batch is a member itself, so that a cancellation reaches it.';
 
 CREATE TABLE jobq_internal.outcome (
 	job_id      bigint NOT NULL,

@@ -671,7 +671,6 @@ BEGIN ATOMIC
 		JOIN jobq_internal.job j ON j.id = d.job_id
 	WHERE d.ended IS NOT NULL AND (d.on_job = d.job_id
 		OR CASE WHEN d.ended IN ('d', 'x', 'e', 'r') THEN coalesce(j.after_dead, 'w') = 'w'
-			WHEN d.ended = 'u' THEN j.after_dead IS DISTINCT FROM 'r'
 			WHEN d.ended IN ('D', 'X', 'E', 'R') THEN j.after_dead IS DISTINCT FROM 'w'
 			ELSE true END)
 		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = d.job_id AND u.dependent)
@@ -696,7 +695,7 @@ BEGIN ATOMIC
 	FROM jobq_internal.dependency d
 		JOIN jobq_internal.job j ON j.id = d.job_id
 		LEFT JOIN jobq_internal.member m ON m.batch = d.job_id AND m.job_id = d.on_job
-	WHERE m.batch IS NULL AND d.on_job <> d.job_id AND d.ended IS DISTINCT FROM 'u'
+	WHERE m.batch IS NULL AND d.on_job <> d.job_id
 	UNION ALL
 	-- A completion is the last end of a job.
 	SELECT 'outcome', format('Job %s has an outcome with state %s%s.', o.job_id, o.state,

@@ -82,7 +82,8 @@ enum
 	Anum_member_in_after,
 	Anum_member_child,
 	Anum_member_dropped,
-	Natts_member = Anum_member_dropped
+	Anum_member_unknown,
+	Natts_member = Anum_member_unknown
 };
 enum
 {
@@ -409,8 +410,7 @@ typedef enum Outcome
 	OUTCOME_CANCELLED,
 	OUTCOME_EXPIRED,
 	OUTCOME_DEAD,
-	OUTCOME_DELETED,
-	OUTCOME_UNKNOWN /* only for a dependency: it was no longer kept when a call named it */
+	OUTCOME_DELETED
 } Outcome;
 
 /* What happens to a dependent if its dependency ends without completing: job.after_dead. */
@@ -914,7 +914,6 @@ typedef struct Dependency
 } Dependency;
 
 /* store_dependency.c */
-extern bool store_dependencies_exist(StoreTable *dependency);
 extern void store_dependency_fill(TupleTableSlot *slot, int64 job_id, int64 on_job, Outcome outcome,
 								  bool keeps_pending);
 extern void store_dependency_read(TupleTableSlot *slot, Dependency *row);
@@ -1003,14 +1002,26 @@ typedef struct OutcomeRow
 	int64 revived; /* see outcome_revive(); or 0 */
 } OutcomeRow;
 
+/* The flags of a row of jobq_internal.member. */
+typedef struct MemberRow
+{
+	bool in_after;
+	bool child;
+	bool dropped;
+	bool unknown;
+} MemberRow;
+
 /* store_outcome.c */
+extern bool store_members_exist(void);
+extern bool store_member_find(Snapshot snapshot, int64 batch, int64 job_id, MemberRow *row);
 extern void store_member_fill(TupleTableSlot *slot, int64 batch, int64 job_id, bool in_after,
 							  TimestampTz check_at);
 extern void store_members_scan(StoreScan *scan, StoreTable *member, Snapshot snapshot, int64 batch,
 							   int64 from_job);
 extern bool store_is_member(Snapshot snapshot, int64 batch, int64 job_id);
-extern void store_member_set(StoreTable *member, int64 batch, int64 job_id, int attnum, bool value);
+extern void store_member_set(int64 batch, int64 job_id, int attnum, bool value);
 extern bool store_is_child(Snapshot snapshot, int64 parent, int64 job_id);
+extern bool store_is_named(StoreTable *member, Snapshot snapshot, int64 job_id);
 extern int64 store_member_next(Snapshot snapshot, int64 batch, int64 from_job);
 extern void store_outcome_insert(StoreTable *outcome, const OutcomeRow *row);
 extern int64 store_outcome_revived(Snapshot snapshot, int64 job_id);

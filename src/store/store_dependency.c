@@ -19,13 +19,6 @@
 /* The number of entries to read next to the one just deleted, before the search goes elsewhere. */
 #define NEAR_ENTRIES 32
 
-/* Returns false if there are certainly no dependencies. This is much cheaper than a lookup. */
-bool
-store_dependencies_exist(StoreTable *dependency)
-{
-	return RelationGetNumberOfBlocks(dependency->rel) > 0;
-}
-
 /*
  * Fills an empty slot of store_slot(dependency, ..). The letter of an outcome is in upper case if
  * the row keeps the dependent pending all the same.

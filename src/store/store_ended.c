@@ -22,7 +22,7 @@ static const struct
 } outcomes[] = {
 	[OUTCOME_COMPLETED] = {'c', "completed"}, [OUTCOME_CANCELLED] = {'x', "cancelled"},
 	[OUTCOME_EXPIRED] = {'e', "expired"},     [OUTCOME_DEAD] = {'d', "dead"},
-	[OUTCOME_DELETED] = {'r', "deleted"},     [OUTCOME_UNKNOWN] = {'u', "unknown"},
+	[OUTCOME_DELETED] = {'r', "deleted"},
 };
 
 /* Returns the letter that is stored for an outcome. */

@@ -11,10 +11,22 @@
 #include "access/stratnum.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
+#include "storage/bufmgr.h"
 #include "utils/fmgroids.h"
 #include "utils/timestamp.h"
 
 #include "store/store.h"
+
+/* Returns false if certainly no job waits for others or keeps their ends. Reads no page. */
+bool
+store_members_exist(void)
+{
+	StoreTable *member = store_open_read(TABLE_MEMBER);
+	bool exist = RelationGetNumberOfBlocks(member->rel) > 0;
+
+	store_close(member);
+	return exist;
+}
 
 /* Fills an empty slot of store_slot(member, ..). */
 void
@@ -55,34 +67,42 @@ store_member_next(Snapshot snapshot, int64 batch, int64 from_job)
 	return id;
 }
 
-/* Returns true if the job has a row for the batch, and a boolean column of it has this value. */
-static bool
-member_has(Snapshot snapshot, int64 batch, int64 job_id, int attnum, bool value)
+/* Reads the row that a job has for a batch. Returns false, and clears *row, if there is none. */
+bool
+store_member_find(Snapshot snapshot, int64 batch, int64 job_id, MemberRow *row)
 {
 	StoreTable *member = store_open_read(TABLE_MEMBER);
 	StoreScan scan;
-	bool has;
+	bool found;
 
 	store_members_scan(&scan, member, snapshot, batch, job_id);
-	has = store_scan_next(&scan) &&
-		  DatumGetInt64(slot_value(scan.slot, Anum_member_job_id)) == job_id &&
-		  slot_flag(scan.slot, attnum) == value;
+	found = store_scan_next(&scan) &&
+			DatumGetInt64(slot_value(scan.slot, Anum_member_job_id)) == job_id;
+	*row = (MemberRow){0};
+	if (found)
+		*row = (MemberRow){.in_after = slot_flag(scan.slot, Anum_member_in_after),
+						   .child = slot_flag(scan.slot, Anum_member_child),
+						   .dropped = slot_flag(scan.slot, Anum_member_dropped),
+						   .unknown = slot_flag(scan.slot, Anum_member_unknown)};
 	store_scan_end(&scan);
 	store_close(member);
-	return has;
+	return found;
 }
 
 /* Returns true if the job is a member of the batch, and not only a dependency of its callback. */
 bool
 store_is_member(Snapshot snapshot, int64 batch, int64 job_id)
 {
-	return member_has(snapshot, batch, job_id, Anum_member_in_after, false);
+	MemberRow row;
+
+	return store_member_find(snapshot, batch, job_id, &row) && !row.in_after;
 }
 
 /* Sets a flag of a row, if that changes it. Waits for other transactions that update the row. */
 void
-store_member_set(StoreTable *member, int64 batch, int64 job_id, int attnum, bool value)
+store_member_set(int64 batch, int64 job_id, int attnum, bool value)
 {
+	StoreTable *member = store_open(TABLE_MEMBER);
 	TM_Result result;
 
 	do
@@ -104,13 +124,29 @@ store_member_set(StoreTable *member, int64 batch, int64 job_id, int attnum, bool
 		store_scan_end(&scan);
 		store_snapshot_done(snapshot);
 	} while (result == TM_Updated);
+	store_close(member);
 }
 
 /* Returns true if spawn() of the parent has enqueued the job with its present content. */
 bool
 store_is_child(Snapshot snapshot, int64 parent, int64 job_id)
 {
-	return member_has(snapshot, parent, job_id, Anum_member_child, true);
+	MemberRow row;
+
+	return store_member_find(snapshot, parent, job_id, &row) && row.child;
+}
+
+/* Returns true if a job has a row for any batch. */
+bool
+store_is_named(StoreTable *member, Snapshot snapshot, int64 job_id)
+{
+	StoreScan scan;
+	bool found;
+
+	store_scan_id(&scan, member, INDEX_MEMBER_JOB, snapshot, job_id);
+	found = store_scan_next(&scan);
+	store_scan_end(&scan);
+	return found;
 }
 
 /* Returns true if a live job was enqueued after this one, or is the callback of its batch. */

@@ -143,6 +143,8 @@ class Job:
     batch_open: bool = False
     after_dead: str = "wait"
     doomed: bool = False  # a dependency has not completed, and after_dead is cancel
+    deaths: set = field(default_factory=set)  # the jobs whose death has ended its wait for them
+    named: set = field(default_factory=set)  # its rows in the view dependencies
     had_dependencies: bool = False
     is_callback: bool = False
     members: list = field(default_factory=list)  # and children
@@ -305,8 +307,9 @@ class Model:
     def tell_dependents(self, job):
         """Rule 18: the job has ended."""
         for other in self.jobs.values():
-            if other.awaited:
+            if job.id in (other.awaited or ()):
                 other.awaited.discard(job.id)
+                other.deaths |= {job.id} if job.end == "dead" else set()
             if job.id in other.open:
                 self.count_end(other, job)
 
@@ -314,6 +317,7 @@ class Model:
         if dependency.end == "completed" or (dependency.end and job.after_dead != "wait"):
             job.open.discard(dependency.id)
             job.doomed |= job.after_dead == "cancel" and dependency.end != "completed"
+            job.deaths |= {dependency.id} if dependency.end == "dead" else set()
 
     def finish(self, job, phase):
         self.touch(job)
@@ -611,7 +615,7 @@ class Model:
         job = holder and self.take_key(holder, content, max_delay)
         if not job:
             job = self.make_job(queue, content, key=unique_key, after_dead=after_dead)
-            job.open, job.batch_open = set(after), batch_open
+            job.open, job.named, job.batch_open = set(after), set(after), batch_open
             job.had_dependencies = bool(after or batch_open)
             job.is_callback = batch_open or any(self.jobs[i].end != "completed" for i in after)
             for job_id in after:
@@ -619,6 +623,7 @@ class Model:
         if callback:
             callback.members.append(job.id)
             callback.open.add(job.id)
+            callback.named.add(job.id)
 
         due = min(self.now + delay if run_at is None else run_at, job.created + max_delay)
         if unique_for:
@@ -888,6 +893,7 @@ class Model:
             older = set(self.jobs)
             job_ids = [self.enqueue(**{"queue": job.queue} | child) for child in jobs]
             job.members += [i for i in dict.fromkeys(job_ids) if i not in older]
+            job.named |= set(job_ids) - older
             self.step(job_id, token, step, job_ids)
         return job.steps[step]
 
@@ -920,7 +926,9 @@ class Model:
         refuse_if(self.waits_for(job_ids, job_id))
         job.awaits.append(job_ids)
         awaited = {i for i in job_ids if not self.jobs[i].end}
+        job.named |= set(job_ids)
         if awaited or job.told_to_stop:
+            job.deaths = set()
             return [(self.put_aside(job, lease, inf, awaited=awaited), None, None)]
         return [("ended", self.jobs[i].end, self.jobs[i].result) for i in job_ids]
 
@@ -959,6 +967,9 @@ class Model:
         jobs = [job for job in self.having("pending", "suspended", "delayed") if job.id in job_ids]
         for job in jobs:
             status = "replayed" if job.suspended else "ok"
+            waited_for = job.open | (job.awaited or set())
+            job.deaths = set() if job.pending or job.awaited is not None else job.deaths
+            job.named -= {i for i in waited_for if self.jobs[i].end in (None, "dead")}
             job.open, job.batch_open, job.doomed = set(), False, False
             self.let_wait(job, self.now)
             statuses[job.id] = "pending" if job.pending else status
@@ -998,7 +1009,7 @@ class Model:
                 job.steps, job.waits, job.awaits = {}, {}, []
                 job.signals = [signal for signal in job.signals if not signal.read]
             job.outdated, job.used_attempts, job.crashes, job.expires = False, 0, 0, inf
-            job.is_callback = False
+            job.is_callback, job.deaths = False, set()
             self.let_wait(job, self.now)
             if job_ids == [job.id]:
                 self.ask_for_place(job)

@@ -108,6 +108,7 @@ def check_everything(server, model):
     check_functions(server, model)
     check_groups(server, model)
     check_members(server, model)
+    check_dependencies(server, model)
     check_reasons(server, model)
     check_problems(server, model)
     blocked = server.query("SELECT head_job_id FROM jobq.groups WHERE blocked_reason ~ 'dead job'")
@@ -157,6 +158,21 @@ def check_members(server, model):
             members = [model.jobs[i] for i in job.members]
             expected = {(each.id, each.end or "waiting", each.result) for each in members}
             same(f"members() of {job.id}", set(shown), expected, rule=20)
+
+
+def check_dependencies(server, model):
+    expected = set()
+    for job in model.having(*WAITING, "active"):
+        for other in (model.jobs[i] for i in job.named):
+            state = "dead" if other.id in job.deaths else other.end or "waiting"
+            waits = other.id in job.open | (job.awaited or set())
+            result = other.result if state == "completed" else None
+            expected.add((job.id, other.id, state, waits, result))
+        if job.batch_open:
+            expected.add((job.id, job.id, "open", True, None))
+    query = "SELECT job_id, on_job, state, waits, result FROM jobq.dependencies"
+    shown = server.named(server.query(query))
+    same("the view dependencies", Counter(shown), Counter(expected), rule=20)
 
 
 def check_reasons(server, model):

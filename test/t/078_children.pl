@@ -201,5 +201,20 @@ for my $case (
 	};
 }
 
+subtest 'an end is kept for a job that does not wait for it any more, also after a restart' => sub {
+	my $await = q{SELECT concat_ws(' ', a.status, a.state, a.result) FROM jobq.dequeue('waits') d, jobq.await(d.job_id, d.token, ARRAY[%d]) a};
+	sql('CREATE DATABASE idle TEMPLATE template0');
+	sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('brief', keep_completed => '0'), jobq.create_queue('waits')}, 'idle');
+	my $id = sql($new_job, 'idle');
+	my $waiter = sql(q{SELECT jobq.enqueue('waits')}, 'idle');
+	is(sql(sprintf($await, $id), 'idle'), 'suspended', 'the job waits');
+	sql("SELECT jobq.run_now(ARRAY[$waiter])", 'idle');
+	sql('TRUNCATE jobq_internal.dependency', 'idle');    # as a vacuum does with an empty table
+	$node->restart;
+	sql($complete, 'idle');
+	is(sql(sprintf($await, $id), 'idle'), 'ended completed 7', 'its next run has the result');
+	verify_ok($node, 'verify', 'idle');
+};
+
 $node->stop;
 done_testing();
