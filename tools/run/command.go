@@ -117,10 +117,11 @@ func failureOf(status syscall.WaitStatus, stderr []byte) error {
 }
 
 // environment is that of this process without the secret, and with a variable for each fact. Of
-// two variables with one name, package exec passes on the last.
+// two variables with one name, package exec passes on the last. A parent in Node.js, such as pm2,
+// names a file of this process in NODE_CHANNEL_FD, and a command in Node.js would abort on it.
 func environment(facts []fact) (variables []string) {
 	for _, variable := range os.Environ() {
-		if !strings.HasPrefix(variable, secretVariable+"=") {
+		if name, _, _ := strings.Cut(variable, "="); name != secretVariable && name != "NODE_CHANNEL_FD" {
 			variables = append(variables, variable)
 		}
 	}

@@ -58,14 +58,14 @@ func TestResultAboveTheLimitOfTheQueue(t *testing.T) {
 
 func TestWhatACommandGets(t *testing.T) {
 	f := setUp(t, "")
-	f.env = []string{"JOBQ_SECRET=aHVzaA==", "JOBQ_NAME=inherited", "JOBQ_HEADERS=inherited"}
+	f.env = []string{"JOBQ_SECRET=aHVzaA==", "JOBQ_NAME=inherited", "JOBQ_HEADERS=inherited", "NODE_CHANNEL_FD=3"}
 	odd := f.enqueue(`{"z":1.10,"a":["é\t\n<",123456789012345678901234567890]}`,
 		`, name => $3, group_key => $4, headers => '{"k": "v"}'`, "$(x) é\nWARN", "a=b\nc")
 	large := `, headers => jsonb_build_object('k', repeat('x', 4096))`
 	plain := f.enqueue("null", large)
 	f.enqueue("null", large)
 	f.drain("--", "sh", "-c", `cat >$JOBQ_JOB_ID.in; printf %s "$JOBQ_QUEUE|$JOBQ_NAME|$JOBQ_GROUP_KEY|`+
-		`$JOBQ_ATTEMPT|$JOBQ_MAX_ATTEMPTS|$JOBQ_HEADERS|$JOBQ_SECRET|$0" >$JOBQ_JOB_ID.env; false`, "--url")
+		`$JOBQ_ATTEMPT|$JOBQ_MAX_ATTEMPTS|$JOBQ_HEADERS|$JOBQ_SECRET$NODE_CHANNEL_FD|$0" >$JOBQ_JOB_ID.env; false`, "--url")
 	f.equal("input", f.read(odd+".in"), query("SELECT payload FROM jobq.job("+odd+")"))
 	f.equal("input", f.read(plain+".in"), "null")
 	f.equal("variables", f.read(odd+".env"), t.Name()+"|$(x) é\nWARN|a=b\nc|1|25|{\"k\": \"v\"}||--url")

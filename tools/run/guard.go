@@ -24,10 +24,19 @@ const (
 // stopSignals are those with which a service is stopped.
 var stopSignals = []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP}
 
-// signalLag is how much later than its command a guard may get the signal of a stop. Some programs
-// signal children before their parents. No process can see the signals of another, so each end of a
-// command counts only after this time. Only tests change it.
-var signalLag = 20 * time.Millisecond
+// leastSignalLag is the signalLag of the shortest commands. Only tests change it.
+var leastSignalLag = 20 * time.Millisecond
+
+// signalLag returns how much later than its command a guard may get the signal of a stop. Some
+// programs signal children before their parents. No process can see the signals of another, so the
+// end of a command counts only after this time. A longer command can afford more of it.
+func signalLag(ran time.Duration) time.Duration {
+	const longCommand = 5 * time.Second
+	if ran > longCommand {
+		ran = longCommand
+	}
+	return leastSignalLag + ran/20
+}
 
 // The files of a guard, after the three that it passes on to the command.
 const (
@@ -69,11 +78,12 @@ func guard(path string, args []string) {
 		return
 	}
 	takeAlong(pid)
+	started := time.Now()
 	stop, orphaned := watchLifeline()
 	status, childless := reap(pid)
 	select {
 	case end.Status = <-status:
-		end.Terminated = getsSignal(term)
+		end.Terminated = getsSignal(term, signalLag(time.Since(started)))
 		waitFor(lingering, childless, orphaned)
 	case <-stop:
 		end.Stopped = true
@@ -92,12 +102,12 @@ func guard(path string, args []string) {
 	}
 }
 
-// getsSignal returns true if a signal for term has been sent, or is sent within signalLag.
-func getsSignal(term chan os.Signal) bool {
+// getsSignal returns true if a signal for term has been sent, or is sent within this time.
+func getsSignal(term chan os.Signal, within time.Duration) bool {
 	select {
 	case <-term:
 		return true
-	case <-time.After(signalLag):
+	case <-time.After(within):
 	}
 	awaitSignalHandlers()
 	signal.Stop(term) // waits for a signal that is on its way to the channel
