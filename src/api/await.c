@@ -121,15 +121,16 @@ return_outcome(ReturnSetInfo *rsinfo, OutcomeSearch *search, Snapshot snapshot, 
 	OutcomeRow row = {0};
 	const char *state;
 	MemberRow member;
+	bool was_named = store_member_find(snapshot, waiter, id, &member);
 
-	if (outcome_find(search, snapshot, id))
+	/* Another transaction can commit a copy of a forgotten end, but the first answer stays. */
+	if (!member.unknown && outcome_find(search, snapshot, id))
 	{
 		state = store_outcome_name(search->outcome);
 		row = search->row;
 	}
 	else
-		state = store_member_find(snapshot, waiter, id, &member) && !member.unknown ? "deleted"
-																					: "unknown";
+		state = was_named && !member.unknown ? "deleted" : "unknown";
 	if ((row.result || row.error) && !may_read(&row, search->queue_id, snapshot, waiter, id))
 		ereport(ERROR,
 				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),

@@ -431,7 +431,7 @@ enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a)
 /*
  * Looks up jobs for await(), as enqueue_after_read() does for after, but a dead job has ended.
  * a->named gets only the jobs for which waiter has no row in jobq_internal.member yet. A job that
- * run_now() has dropped is shown again.
+ * was dropped, as by run_now(), is shown again.
  *
  * Errors: 22023 for an id that was never allocated, or if a job waits for the job waiter; 42501;
  * 42704 for a job whose enqueue has not committed.

@@ -390,11 +390,12 @@ outcome_skip_past_deaths(int64 job_id, int64 from_job)
 }
 
 /*
- * Marks the open dependencies of a job that can still end, so that the view jobq.dependencies does
- * not show their ends. The caller has taken the ticket of the job.
+ * Marks the live dependencies of a job, so that the view jobq.dependencies leaves them out. The
+ * caller has taken the ticket of the job. A suspended job keeps its children. A replace can have
+ * locked their rows, and this call must not wait for that.
  */
 void
-outcome_drop_open(int64 dependent)
+outcome_drop_open(int64 dependent, bool suspended)
 {
 	StoreTable *dependency = store_open_read(TABLE_DEPENDENCY);
 	Snapshot snapshot = store_snapshot();
@@ -408,8 +409,8 @@ outcome_drop_open(int64 dependent)
 
 		CHECK_FOR_INTERRUPTS();
 		store_dependency_read(scan.slot, &row);
-		if (row.keeps_pending && outcome_find(&search, snapshot, row.on_job) &&
-			(search.outcome == OUTCOME_NONE || search.outcome == OUTCOME_DEAD))
+		if (outcome_find(&search, snapshot, row.on_job) && search.outcome == OUTCOME_NONE &&
+			!(suspended && store_is_member(snapshot, dependent, row.on_job)))
 			store_member_set(dependent, row.on_job, Anum_member_dropped, true);
 	}
 	store_scan_end(&scan);

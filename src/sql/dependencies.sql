@@ -25,39 +25,45 @@ COMMENT ON VIEW jobq_internal.member_full IS
 'The rows of jobq_internal.member with the state of each job, for the view dependencies, batch() and
 members().';
 
--- A row of jobq_internal.dependency says what a job still waits for, or which death has counted for
--- it. While the row has no end, the outcome may be missing, because only the commit keeps it.
+-- If dependency.ended is in upper case, the job stays pending, because on_job may be redriven. The
+-- second part has the jobs without such a row, which is deleted when on_job completes, and when the
+-- job that has waited starts anew.
 CREATE VIEW jobq.dependencies WITH (security_barrier) AS
-SELECT u.job_id, q.name AS queue, u.on_job, u.state, u.waits,
-	CASE WHEN u.state = 'completed' AND jobq_internal.may_read(u.on_queue, u.enqueued_by)
-		THEN u.result END AS result
+SELECT u.job_id, q.name AS queue, u.on_job, u.state, u.waits, u.result
 FROM (
-	SELECT m.batch AS job_id,
+	SELECT d.job_id,
 		j.queue_id,
-		m.job_id AS on_job,
+		d.on_job,
 		CASE
-			WHEN d.job_id IS NOT NULL AND d.ended IS NULL THEN 'waiting'
-			WHEN d.ended = 'd' THEN 'dead'
-			ELSE m.state
+			WHEN d.on_job = d.job_id THEN 'open'
+			WHEN d.ended IS NULL THEN 'waiting'
+			WHEN d.ended IN ('D', 'X', 'E', 'R')
+				AND EXISTS (SELECT FROM jobq_internal.job o WHERE o.id = d.on_job)
+				THEN 'waiting'
+			WHEN d.ended IN ('d', 'D') THEN 'dead'
+			WHEN d.ended IN ('x', 'X') THEN 'cancelled'
+			WHEN d.ended IN ('e', 'E') THEN 'expired'
+			ELSE 'deleted'
 		END AS state,
-		d.job_id IS NOT NULL AND (d.ended IS NULL OR d.ended IN ('D', 'X', 'E', 'R')) AS waits,
-		m.queue_id AS on_queue, m.enqueued_by, m.result
-	FROM jobq_internal.member_full m
-		JOIN jobq_internal.job j ON j.id = m.batch
-		LEFT JOIN jobq_internal.dependency d ON d.job_id = m.batch AND d.on_job = m.job_id
-	WHERE m.dropped IS NOT TRUE
-	UNION ALL
-	SELECT d.job_id, j.queue_id, d.on_job, 'open', true, NULL, NULL, NULL
+		d.ended IS NULL OR d.ended IN ('D', 'X', 'E', 'R') AS waits,
+		NULL::jsonb AS result
 	FROM jobq_internal.dependency d
 		JOIN jobq_internal.job j ON j.id = d.job_id
-	WHERE d.on_job = d.job_id
+	UNION ALL
+	SELECT m.batch, j.queue_id, m.job_id, m.state, false,
+		CASE WHEN jobq_internal.may_read(m.queue_id, m.enqueued_by) THEN m.result END
+	FROM jobq_internal.member_full m
+		JOIN jobq_internal.job j ON j.id = m.batch
+	WHERE m.dropped IS NOT TRUE AND NOT EXISTS (
+		SELECT FROM jobq_internal.dependency d WHERE d.job_id = m.batch AND d.on_job = m.job_id)
 ) u
 	LEFT JOIN jobq_internal.queue q ON q.id = u.queue_id
 WHERE jobq_internal.may_read(u.queue_id);
 COMMENT ON VIEW jobq.dependencies IS
 'Shows the dependencies and children of each live job, and the jobs that it has awaited, one row per
-pair. It leaves out the dependencies that run_now() has dropped. A query by job_id or on_job reads
-only a few index pages. A user sees the rows of those waiting jobs that the user can read.';
+pair. It leaves out the dependencies that a person has dropped, as with run_now(). A query by job_id
+or on_job reads only a few index pages. A user sees the rows of the waiting jobs that the user can
+read.';
 COMMENT ON COLUMN jobq.dependencies.queue IS 'The queue of the job that waits, which is job_id.';
 COMMENT ON COLUMN jobq.dependencies.on_job IS
 'The job that it waits for, in any queue. While a batch is open, its callback waits for itself.';

@@ -293,6 +293,9 @@ CREATE TABLE jobq_internal.dependency (
 CREATE UNIQUE INDEX dependency_pkey ON jobq_internal.dependency (job_id, on_job);
 ALTER TABLE jobq_internal.dependency ADD PRIMARY KEY USING INDEX dependency_pkey;
 CREATE INDEX dependency_on ON jobq_internal.dependency (on_job, job_id);
+-- After one large batch or fan-out, the planner would expect that each id has that many rows.
+ALTER TABLE jobq_internal.dependency
+	ALTER job_id SET (n_distinct = -0.1), ALTER on_job SET (n_distinct = -0.1);
 COMMENT ON TABLE jobq_internal.dependency IS
 'One row per job (job_id) and dependency (on_job). The row of an open batch on itself keeps its
 callback pending. A row is deleted when its dependency completes. ended is set if the dependency
@@ -336,10 +339,12 @@ CREATE UNIQUE INDEX member_pkey ON jobq_internal.member (batch, job_id);
 ALTER TABLE jobq_internal.member ADD PRIMARY KEY USING INDEX member_pkey;
 CREATE INDEX member_job ON jobq_internal.member (job_id);
 CREATE INDEX member_check_at ON jobq_internal.member (check_at);
+ALTER TABLE jobq_internal.member
+	ALTER batch SET (n_distinct = -0.1), ALTER job_id SET (n_distinct = -0.1);
 COMMENT ON TABLE jobq_internal.member IS
 'One row per member of a batch. With in_after, the job is no member, but the job batch was enqueued
 after it or has awaited it. child is true if the job has its content from spawn(), dropped if
-run_now() has ended the wait for it, and unknown if it was no longer kept when it was named. A row
+a person has ended the wait for it, and unknown if it was no longer kept when it was named. A row
 is kept while the job batch is live, a dead letter or in the history. That of a member is also kept
 while the job batch is a member itself, so that a cancellation reaches it.';
 

@@ -955,6 +955,8 @@ class Model:
         job.content = replace(job.content, **values)
         if run_at is not None:
             before, job.first_turn = self.state(job), False
+            if job.suspended:
+                self.drop_dependencies(job)
             self.let_wait(job, run_at)
             job.pending |= before == "pending"  # at the latest until the commit
             if run_at > self.now:
@@ -962,15 +964,20 @@ class Model:
             elif before != "ready":
                 self.ask_for_place(job)
 
+    def drop_dependencies(self, job):
+        """Rule 20: a person ends the wait for other jobs."""
+        if job.pending or job.awaited is not None:
+            waited_for = job.open | job.deaths | (job.awaited or set())
+            waited_for -= set(job.members if job.suspended else ())
+            job.named -= {i for i in waited_for if not self.jobs[i].end}
+            job.open, job.batch_open, job.doomed, job.deaths = set(), False, False, set()
+
     def run_now(self, job_ids):
         statuses = {i: self.state_for_status(self.jobs[i]) for i in job_ids}
         jobs = [job for job in self.having("pending", "suspended", "delayed") if job.id in job_ids]
         for job in jobs:
             status = "replayed" if job.suspended else "ok"
-            waited_for = job.open | (job.awaited or set())
-            job.deaths = set() if job.pending or job.awaited is not None else job.deaths
-            job.named -= {i for i in waited_for if self.jobs[i].end in (None, "dead")}
-            job.open, job.batch_open, job.doomed = set(), False, False
+            self.drop_dependencies(job)
             self.let_wait(job, self.now)
             statuses[job.id] = "pending" if job.pending else status
             self.ask_for_place(job)
