@@ -123,7 +123,7 @@ return_outcome(ReturnSetInfo *rsinfo, OutcomeSearch *search, Snapshot snapshot, 
 	MemberRow member;
 	bool was_named = store_member_find(snapshot, waiter, id, &member);
 
-	/* Another transaction can commit a copy of a forgotten end, but the first answer stays. */
+	/* An unknown job stays so, even if another transaction has committed something about it. */
 	if (!member.unknown && outcome_find(search, snapshot, id))
 	{
 		state = store_outcome_name(search->outcome);

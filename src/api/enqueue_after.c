@@ -190,8 +190,8 @@ watch_job(After *a, int64 id, QueueInfo *queue, const OutcomeSearch *found)
 
 /*
  * Sets *end to how a dependency has ended, or to OUTCOME_NONE if it is live, and *own as in After.
- * Returns false if the job is no longer kept.
- * From now on, commits that end jobs of its queue look for dependents (dependency.c).
+ * Returns false if the job is no longer kept. From now on, commits that end jobs of its queue look
+ * for dependents (dependency.c).
  *
  * Errors: 42501; those of handle_missing().
  */
@@ -456,6 +456,8 @@ enqueue_after_find_live(Snapshot snapshot, int64 waiter, int64 *ids, int n, Afte
 				(void) check_privilege(ids[i], found.queue_id);
 			add_named(a, ids[i], known);
 		}
+		else if (member.unknown)
+			continue; /* No privilege was checked, so the waiter must not learn more. */
 		else if (member.dropped)
 			store_member_set(waiter, ids[i], Anum_member_dropped, false);
 		if (!known)

@@ -688,8 +688,8 @@ is_news(const Ended *e, const Dependency *row, TupleTableSlot *slot)
  * Goes through the dependents of a job that has ended, as far as the limits allow. scan is used for
  * all ended jobs in turn.
  *
- * The outcome is also kept for a job that does not wait any more, because it can still ask for it.
- * A job that none has named has no dependents.
+ * The outcome is kept if any job has named this one. Even if that job does not wait any more, it
+ * can still ask for it. Without such a job, there are no dependents to search for.
  */
 static void
 process_ended(Resolution *res, StoreScan *scan, Ended *e)

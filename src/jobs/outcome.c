@@ -7,7 +7,7 @@
  * So the outcome of a dependency is also written to jobq_internal.outcome:
  *
  *	- for a member of a batch, or a job that has been dead before, by the call that ends it
- *	- for another job, by the commit that ends it, if it was named, or may be in an open transaction
+ *	- for another job, by the commit that ends it, if it is named or may have uncommitted dependents
  *	- for a job of the history, by the call that deletes it, if it may have uncommitted dependents
  *	- for a job that has ended before, by the transaction that names it in after or await()
  *	- for a dead job, by the call that revives it, if a dependent or a cancellation may miss it

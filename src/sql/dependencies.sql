@@ -1,7 +1,7 @@
 -- The views and functions that show what jobs wait for, and how their dependencies have ended.
 
 -- A job that was known when it was named, and now is neither live nor has an outcome, was deleted
--- by hand, or with its queue.
+-- by hand, or with its queue. An unknown job stays so, because no privilege on it was checked.
 CREATE VIEW jobq_internal.member_full AS
 SELECT m.batch, m.job_id, m.in_after,
 	coalesce(j.queue_id, o.queue_id) AS queue_id,
@@ -15,10 +15,11 @@ SELECT m.batch, m.job_id, m.in_after,
 FROM jobq_internal.member m
 	LEFT JOIN LATERAL (
 		SELECT j.queue_id, j.enqueued_by, j.name FROM jobq_internal.job j
-		WHERE j.id = m.job_id
+		WHERE j.id = m.job_id AND m.unknown IS NULL
 		LIMIT 1) j ON true
 	LEFT JOIN LATERAL (
-		SELECT o.* FROM jobq_internal.outcome o WHERE o.job_id = m.job_id AND j.queue_id IS NULL
+		SELECT o.* FROM jobq_internal.outcome o
+		WHERE o.job_id = m.job_id AND j.queue_id IS NULL AND m.unknown IS NULL
 		ORDER BY o.state = 'c' DESC, o.ended DESC
 		LIMIT 1) o ON true;
 COMMENT ON VIEW jobq_internal.member_full IS

@@ -151,6 +151,32 @@ subtest 'a job ends and is gone while a transaction has named it' => sub {
 	verify_ok($node);
 };
 
+subtest 'an unknown job stays so when another transaction commits a copy of its end' => sub {
+	my $open = JobqSession->new($node);
+	sql(q{SELECT jobq.create_queue('purged', keep_completed => '1 day')});
+	my $id = sql(q{SELECT jobq.enqueue('purged')});
+	sql(q{SELECT jobq.complete(job_id, token, '7') FROM jobq.dequeue('purged')});
+	$open->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id])");
+	sql(q{SELECT jobq.purge_queue('purged', '{completed}')});
+	is(sql("SELECT awaited($id)"), 'unknown', 'before the commit');
+	$open->query('COMMIT');
+	is(sql("SELECT awaited($id)"), 'unknown', 'after it');
+	is(sql("SELECT state, result FROM jobq.dependencies WHERE on_job = $id ORDER BY job_id"), "unknown|\ncompleted|7", 'each job has its own answer');
+	$open->close;
+};
+
+subtest 'run_now does not wait for an open replace of a child' => sub {
+	my $open = JobqSession->new($node);
+	sql(q{SELECT jobq.create_queue('keyed')});
+	my $id = sql(q{SELECT jobq.enqueue('keyed')});
+	sql(q{SELECT FROM jobq.dequeue('keyed') d, jobq.await(d.job_id, d.token, jobq.spawn(d.job_id, d.token, 's', '[{"unique_key": "k"}]'))});
+	$open->query(q{BEGIN; SELECT jobq.enqueue('keyed', '1', unique_key => 'k', on_conflict => 'replace')});
+	is(sql("SET lock_timeout = '1 s'; SELECT status FROM jobq.run_now(ARRAY[$id])"), 'replayed', 'the parent is woken');
+	$open->query('COMMIT');
+	is(sql("SELECT state, waits FROM jobq.dependencies WHERE job_id = $id"), 'waiting|f', 'and keeps its child');
+	$open->close;
+};
+
 subtest 'one prepared transaction does not hold up the dependents of another' => sub {
 	my ($completes, $dies) = map { sql($new_job) } 1 .. 2;
 	my @tokens = split /\n/, sql(q{SELECT token FROM jobq.dequeue('brief', 2, lease => '1 hour') ORDER BY job_id});
