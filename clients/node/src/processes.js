@@ -121,7 +121,10 @@ class Child {
 
 	#ready(server) {
 		if (this.#server !== null) {
-			throw new Error(`${this.#file} and its imports call serveHandler() more than once`);
+			// A throw would reject the job too late if its result is the next message.
+			const text = `${this.#file} and its imports call serveHandler() more than once`;
+			this.#ended(new Error(text));
+			return;
 		}
 		clearTimeout(this.#startTimer);
 		this.#server = server;

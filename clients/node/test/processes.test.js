@@ -104,6 +104,16 @@ test('a job loses no attempt if SIGTERM ends its process before serveHandler', a
 test('a file has to call serveHandler once, and must not run a worker', async (t) => {
 	const twice = 'for (const n of [1, 2]) jobq.serveHandler(() => n);';
 	await assert.rejects(performIn(program(t, twice)), /more than once/);
+	// This program cannot read until the second call and the result have both been sent.
+	const together = program(
+		t,
+		`jobq.serveHandler(() => {
+			jobq.serveHandler(() => 2);
+			setImmediate(() => process.kill(process.ppid, 'SIGCONT'));
+		});
+		process.prependOnceListener('message', () => process.kill(process.ppid, 'SIGSTOP'));`,
+	);
+	await assert.rejects(performIn(together), /more than once/);
 	const worker = 'new jobq.Worker("", { queues: { any: 1 } }).run().catch(({ message }) => {';
 	const told = program(t, `${worker} jobq.serveHandler(() => message); });`);
 	assert.match(await performIn(told), /cannot run a worker/);
