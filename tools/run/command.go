@@ -27,6 +27,9 @@ const (
 type program struct {
 	args []string
 
+	starting sync.Mutex // One guard starts at a time. Near a limit of processes, several would all fail.
+	launcher launcher
+
 	// A file can be found and still not start, as a script without its interpreter. Only a job
 	// can show that, so the probe believes the last start until the file changes, or for a while.
 	// That is short, because the file itself may only have been missing for a moment.
@@ -67,7 +70,7 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 		return nil, err
 	}
 	var stdout, stderr capture
-	end, err := runGuarded(ctx, append([]string{path}, p.args...), environment(facts), job.Payload(),
+	end, err := p.runGuarded(ctx, launch{append([]string{path}, p.args...), environment(facts)}, job.Payload(),
 		func(r io.Reader) { _, _ = io.Copy(&stdout, r) },
 		func(r io.Reader) { logLines(job, io.TeeReader(r, &stderr)) })
 	if end.StartError != 0 {
@@ -150,14 +153,31 @@ func logLines(job *jobq.Job, r io.Reader) {
 	}
 }
 
-// starting lets one guard start at a time. Near a limit of processes, several would all fail.
-var starting sync.Mutex
+// startGuard starts a guard with these files, which it closes, and returns its process id. reports
+// reads from the file endingFD. An error means that the command has not started.
+func (p *program) startGuard(request launch, files []*os.File, reports *json.Decoder) (int, error) {
+	p.starting.Lock()
+	defer p.starting.Unlock()
+	err := p.launcher.send(request, files)
+	for _, file := range files {
+		file.Close()
+	}
+	var begun beginning
+	switch {
+	case err != nil:
+		return 0, fmt.Errorf("its launcher has ended, perhaps at a limit of processes: %v", err)
+	case reports.Decode(&begun) != nil:
+		return 0, errors.New("its guard has ended, perhaps at a limit of processes")
+	case begun.Error != 0:
+		return 0, begun.Error
+	}
+	return begun.Guard, nil
+}
 
-// runGuarded starts a guard with these arguments, and returns when the command has ended and its
-// output has been read. An error means that the command has not started.
-func runGuarded(ctx context.Context, args, env []string, input []byte,
+// runGuarded starts a guard, and returns when the command has ended and its output has been read.
+// An error means that the command has not started.
+func (p *program) runGuarded(ctx context.Context, request launch, input []byte,
 	readStdout, readStderr func(io.Reader)) (end ending, err error) {
-	// Package exec could make the pipes, but it would wait for each process that holds one.
 	var ours, theirs [guardFiles]*os.File
 	for fd := range ours {
 		if ours[fd], theirs[fd], err = os.Pipe(); err != nil {
@@ -169,23 +189,10 @@ func runGuarded(ctx context.Context, args, env []string, input []byte,
 		defer ours[fd].Close()
 		defer theirs[fd].Close()
 	}
-	// In a session of its own, the guard gets neither Ctrl-C nor a signal for the worker's group.
-	process := &exec.Cmd{
-		Path: ownProgram(), Args: append([]string{guardName}, args...), Env: env,
-		Stdin: theirs[0], Stdout: theirs[1], Stderr: theirs[2], ExtraFiles: theirs[3:],
-		SysProcAttr: &syscall.SysProcAttr{Setsid: true},
-	}
-	starting.Lock()
-	err = process.Start()
-	for _, file := range theirs {
-		file.Close()
-	}
-	_, notReady := ours[endingFD].Read(make([]byte, 1))
-	starting.Unlock()
+	reports := json.NewDecoder(ours[endingFD])
+	guard, err := p.startGuard(request, theirs[:], reports)
 	if err != nil {
 		return end, err
-	} else if notReady != nil {
-		return end, fmt.Errorf("its guard has ended, perhaps at a limit of processes: %v", process.Wait())
 	}
 	go func() {
 		_, _ = ours[syscall.Stdin].Write(input) // a command need not read its input
@@ -196,23 +203,23 @@ func runGuarded(ctx context.Context, args, env []string, input []byte,
 	go func() { defer readers.Done(); readStdout(ours[syscall.Stdout]) }()
 	go func() { defer readers.Done(); readStderr(ours[syscall.Stderr]) }()
 
-	var report []byte
+	var noEnding error
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		report, _ = io.ReadAll(ours[endingFD]) // unlike Wait, this needs no thread while the job runs
-		_ = process.Wait()
+		noEnding = reports.Decode(&end)
+		_, _ = io.Copy(io.Discard, ours[endingFD]) // until the guard exits
 	}()
 	select {
 	case <-ended:
 	case <-ctx.Done():
 		_, _ = ours[lifelineFD].Write([]byte{0})
-		_ = process.Process.Signal(syscall.SIGCONT) // a stopped guard would keep the slot for ever
+		_ = syscall.Kill(guard, syscall.SIGCONT) // a stopped guard would keep the slot for ever
 		<-ended
 	}
-	if json.Unmarshal(report, &end) != nil {
+	if noEnding != nil {
 		end.Status = syscall.WaitStatus(syscall.SIGKILL) // the guard has died, and the command with it
-		killSession(process.Process.Pid)
+		killSession(guard)
 	}
 	// A process that the guard may not kill can still hold the pipes.
 	_ = ours[syscall.Stdout].SetReadDeadline(time.Now().Add(2 * time.Second))

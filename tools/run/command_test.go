@@ -229,6 +229,50 @@ func TestStopThatSignalsChildrenFirst(t *testing.T) {
 	}
 }
 
+// descendants returns the tree of processes below one, children before their parents.
+func descendants(parent int) (pids []int) {
+	for _, child := range processesWith("PPid", parent) {
+		pids = append(append(pids, descendants(child)...), child)
+	}
+	return pids
+}
+
+// However slowly a program signals the tree of the worker, it can interrupt no command.
+func TestTreeOfTheWorkerHasNoCommand(t *testing.T) {
+	f := setUp(t, "")
+	f.enqueueScript(`echo . >begun; sleep 100 | cat`, "")
+	worker := f.start(shell...)
+	f.awaitFile("begun", ".")
+	f.equal("descendants", descendants(worker.Process.Pid), "[]")
+}
+
+// noteLauncher writes the process id of the launcher into the file "pid".
+const noteLauncher = `sed -n 's/^PPid:\s*//p' /proc/$PPID/status >pid; `
+
+func TestLauncherThatIsKilled(t *testing.T) {
+	f := setUp(t, "")
+	first := f.enqueueScript(noteLauncher+`until [ -e go ]; do sleep 0.01; done`, "")
+	f.start(append([]string{"--jobs", "2"}, shell...)...)
+	f.awaitFile("pid", "\n")
+	must(0, syscall.Kill(must(strconv.Atoi(strings.TrimSpace(f.read("pid")))), syscall.SIGKILL))
+	f.await("true", f.childHasEnded)
+	f.awaitOutcome(f.enqueueScript(`: >go`, ""), "completed 1")
+	f.awaitOutcome(first, "completed 1")
+}
+
+func TestLauncherLeavesNothingBehind(t *testing.T) {
+	f := setUp(t, "")
+	id := f.enqueueScript(noteLauncher+`grep SigIgn /proc/$$/status >ignored`, "")
+	worker := f.start(shell...)
+	f.awaitOutcome(id, "completed 1")
+	ignored := must(strconv.ParseUint(strings.Fields(f.read("ignored"))[1], 16, 64))
+	f.equal("the command ignores SIGCHLD", ignored&(1<<(syscall.SIGCHLD-1)) != 0, false)
+	launcher := must(strconv.Atoi(strings.TrimSpace(f.read("pid"))))
+	f.await("[]", func() string { return fmt.Sprint(descendants(launcher)) })
+	must(0, worker.Process.Kill())
+	f.await("true", f.childHasEnded)
+}
+
 func TestSignalAfterTheEndOfACommand(t *testing.T) {
 	f := setUp(t, ", max_attempts => 1")
 	// The child answers the SIGTERM that the guard sends when the command has ended.

@@ -24,26 +24,23 @@ const (
 // stopSignals are those with which a service is stopped.
 var stopSignals = []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP}
 
-// leastSignalLag is the signalLag of the shortest commands. Only tests change it.
-var leastSignalLag = 20 * time.Millisecond
-
-// signalLag returns how much later than its command a guard may get the signal of a stop. Some
-// programs signal children before their parents. No process can see the signals of another, so the
-// end of a command counts only after this time. A longer command can afford more of it.
-func signalLag(ran time.Duration) time.Duration {
-	const longCommand = 5 * time.Second
-	if ran > longCommand {
-		ran = longCommand
-	}
-	return leastSignalLag + ran/20
-}
+// signalLag is how much later than its command a guard may get the signal of a stop, from a program
+// that goes through a list of all processes. No process can see the signals of another, so the end
+// of a command counts only after this time. Only tests change it.
+var signalLag = 20 * time.Millisecond
 
 // The files of a guard, after the three that it passes on to the command.
 const (
 	lifelineFD = 3 + iota // a byte asks to stop the command, and the end means that the worker is dead
-	endingFD              // gets a space before the command starts, and then the ending as JSON
+	endingFD              // gets the beginning before the command starts, and then the ending
 	guardFiles
 )
+
+// beginning has the process id of a guard that is ready, or else why it could not be started.
+type beginning struct {
+	Guard int
+	Error syscall.Errno
+}
 
 // ending is what has become of a command.
 type ending struct {
@@ -53,11 +50,14 @@ type ending struct {
 	Status     syscall.WaitStatus
 }
 
+// report tells the worker a beginning or an ending, as JSON.
+func report(file *os.File, what any) { _ = json.NewEncoder(file).Encode(what) }
+
 // guard runs the program at path, and returns when it and its descendants have ended.
 func guard(path string, args []string) {
 	var end ending
-	report := os.NewFile(endingFD, "ending")
-	defer func() { _ = json.NewEncoder(report).Encode(end) }()
+	worker := os.NewFile(endingFD, "ending")
+	defer report(worker, &end)
 	syscall.CloseOnExec(lifelineFD)
 	syscall.CloseOnExec(endingFD)
 	// These signals must not end the guard. If it ignored them, the command would inherit that.
@@ -70,7 +70,7 @@ func guard(path string, args []string) {
 	runtime.GOMAXPROCS(1)
 	reserveThreads(4)
 	takeAlong := prepareTakeAlong()
-	_, _ = report.WriteString(" ")
+	report(worker, beginning{Guard: os.Getpid()})
 	pid, err := syscall.ForkExec(path, args,
 		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: adoptOrphans()})
 	if err != nil {
@@ -78,12 +78,11 @@ func guard(path string, args []string) {
 		return
 	}
 	takeAlong(pid)
-	started := time.Now()
 	stop, orphaned := watchLifeline()
 	status, childless := reap(pid)
 	select {
 	case end.Status = <-status:
-		end.Terminated = getsSignal(term, signalLag(time.Since(started)))
+		end.Terminated = getsSignal(term, signalLag)
 		waitFor(lingering, childless, orphaned)
 	case <-stop:
 		end.Stopped = true

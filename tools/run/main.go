@@ -43,8 +43,12 @@ type settings struct {
 }
 
 func main() {
-	if os.Args[0] == guardName {
+	switch os.Args[0] {
+	case guardName:
 		guard(os.Args[1], os.Args[2:])
+		return
+	case launcherName:
+		serveLaunches(len(os.Args) > 1)
 		return
 	}
 	s, err := parse(os.Args[1:])

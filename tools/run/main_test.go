@@ -32,7 +32,7 @@ var (
 func TestMain(m *testing.M) {
 	if os.Getenv("JOBQ_RUN_AS_MAIN") != "" {
 		if lag, err := time.ParseDuration(os.Getenv("JOBQ_RUN_SIGNAL_LAG")); err == nil {
-			leastSignalLag = lag
+			signalLag = lag
 		}
 		main()
 		return

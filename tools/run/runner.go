@@ -61,10 +61,10 @@ func (r *runner) handle(ctx context.Context, _ json.RawMessage, job *jobq.Job) (
 	return resultOf(output), err
 }
 
-// stopsSoon returns true if the worker is stopping, or begins to within five seconds. The processes
-// of a service can get their signals in any order, and a script needs seconds for a large tree.
+// stopsSoon returns true if the worker is stopping, or begins to within a second. The processes of
+// a service can get their signals in any order.
 func (r *runner) stopsSoon() bool {
-	for limit := time.Now().Add(5 * time.Second); !r.worker.Health().Stopping; time.Sleep(10 * time.Millisecond) {
+	for limit := time.Now().Add(time.Second); !r.worker.Health().Stopping; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(limit) {
 			return false
 		}
