@@ -35,6 +35,7 @@
 #include "shmem/group_joins.h"
 #include "shmem/hanging_commits.h"
 #include "shmem/test_clock.h"
+#include "store/ids_and_tokens.h"
 #include "transaction/async_commit.h"
 #include "transaction/commit_wait.h"
 #include "transaction/queue_drop.h"
@@ -86,6 +87,7 @@ static void
 after_abort(void)
 {
 	group_joins_withdraw();
+	id_jobs_done();
 	installation_end_xact(false);
 	backoff_call_end();
 	async_commit_restore(false);
@@ -173,6 +175,7 @@ subxact_callback(SubXactEvent event, SubTransactionId subid, SubTransactionId pa
 		return;
 	if (!committed)
 	{
+		id_jobs_done();
 		backoff_call_end();
 		rate_aborted(subid);
 	}

@@ -36,7 +36,7 @@ add_job(const JobTemplate *t, JobInput *input)
 	StoreTable *job = store_open(TABLE_JOB);
 	TupleTableSlot *row = store_slot(job, 0);
 
-	input->id = id_allocate(t->db);
+	input->id = id_allocate_jobs(t->db, 1);
 	enqueue_fill(row, t, input);
 	store_insert(job, &row, 1);
 	enqueue_complete_job(t, input, row);
@@ -84,6 +84,7 @@ enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens, int6
 		add_job(&t, &input);
 	else if (enqueue_unique(&t, &input) == ENQUEUED_DUPLICATE)
 		fcinfo->isnull = t.on_conflict == CONFLICT_SKIP;
+	id_jobs_done();
 	xact_call_end(false);
 	PG_RETURN_INT64(input.id);
 }

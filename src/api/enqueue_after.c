@@ -145,15 +145,16 @@ is_known_now(int64 id)
 static void
 handle_missing(After *a, int64 id, AfterDead policy)
 {
-	/* This comes first. If it is false, a job that exists has ended before the new snapshot. */
-	bool live = may_be_live(id);
+	/* The checks follow a job through its life, so that it cannot slip between two of them. */
+	bool allocated = id_was_allocated(installation_db(), id);
+	bool live = id_is_new_job(installation_db(), id) || may_be_live(id);
 
 	if (is_known_now(id))
 	{
 		a->look_again = true;
 		return;
 	}
-	if (!id_was_allocated(installation_db(), id))
+	if (!allocated)
 		ereport(
 			ERROR,
 			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),

@@ -558,6 +558,17 @@ insert_unique(Many *m)
 	return written;
 }
 
+/* Gives a new id to each job that has no status yet. */
+static void
+allocate_ids(Many *m)
+{
+	int64 first = m->n > 0 ? id_allocate_jobs(m->t.db, m->n) : 0;
+
+	for (int i = 0; i < m->n; i++)
+		if (m->status[i] == NULL)
+			m->ids[i] = first + i;
+}
+
 /* Inserts jobs of which some have unique keys. */
 static void
 enqueue_with_keys(Many *m)
@@ -575,9 +586,7 @@ enqueue_with_keys(Many *m)
 		/* The results of the lookups may be out of date, so forget them. */
 		for (int i = m->settled; i < m->nkeys; i++)
 			m->status[m->order[i].job] = NULL;
-		for (int i = 0; i < m->n; i++)
-			if (m->status[i] == NULL)
-				m->ids[i] = id_allocate(m->t.db);
+		allocate_ids(m);
 	}
 }
 
@@ -661,7 +670,7 @@ jobq_enqueue_many(PG_FUNCTION_ARGS)
 	xact_call_begin(m.t.db);
 	m.ids = palloc(Max(m.n, 1) * sizeof(int64));
 	m.status = palloc0(Max(m.n, 1) * sizeof(char *));
-	id_allocate_many(m.t.db, m.ids, m.n);
+	allocate_ids(&m);
 	if (m.unique_keys)
 		enqueue_with_keys(&m);
 	else
@@ -670,6 +679,7 @@ jobq_enqueue_many(PG_FUNCTION_ARGS)
 		insert_all(&m);
 		close_tables(&m);
 	}
+	id_jobs_done();
 	if (m.any_alone && m.group_keys)
 		restore_order(&m);
 	attach(&m);

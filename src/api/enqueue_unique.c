@@ -75,7 +75,7 @@ add_job(Keyed *k)
 		return ENQUEUED_NOT_YET;
 	/* Allocate the id only now, so that duplicates do not use up ids. */
 	if (k->input->id == 0)
-		k->input->id = id_allocate(k->asked->db);
+		k->input->id = id_allocate_jobs(k->asked->db, 1);
 	t = plan_start(k, k->asked->now, k->asked->after.waits);
 	enqueue_fill(row, &t, k->input);
 	if (!unique_insert(&k->unique, row))

@@ -547,7 +547,7 @@ report_death(JobTables *r, QueueInfo *to, TupleTableSlot *job, const Origin *ori
 	TupleTableSlot *slot = store_slot(r->job, 0);
 
 	slot_getallattrs(job);
-	slot_set(slot, Anum_job_id, Int64GetDatum(id_allocate(installation_db())));
+	slot_set(slot, Anum_job_id, Int64GetDatum(id_allocate_jobs(installation_db(), 1)));
 	slot_set(slot, Anum_job_created, TimestampTzGetDatum(r->now));
 	slot_set(slot, Anum_job_queue_id, Int32GetDatum(to->id));
 	slot_copy(slot, Anum_job_priority, job, Anum_job_priority);
@@ -555,6 +555,7 @@ report_death(JobTables *r, QueueInfo *to, TupleTableSlot *job, const Origin *ori
 	slot_copy(slot, Anum_job_payload, job, Anum_job_payload);
 	slot_set(slot, Anum_job_headers, transition_origin_headers((Datum) 0, true, origin));
 	store_insert(r->job, &slot, 1);
+	id_jobs_done();
 	xact_count(to, TOTAL_ENQUEUED, 1);
 	event_job(to, EVENT_WAITING, slot, 0, EVENT_NO_DELAY, NULL);
 	transition_requeue(r, to, slot, 0, r->now);

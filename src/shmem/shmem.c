@@ -48,6 +48,7 @@ JoinSlot *jobq_joins = NULL;
 pg_atomic_uint64 *jobq_joins_used = NULL;
 pg_atomic_uint32 *jobq_settings_commits = NULL;
 RunningCommit *jobq_running_commits = NULL;
+NewJobs *jobq_new_jobs = NULL;
 
 static HTAB *queue_hash = NULL;
 static shmem_request_hook_type prev_shmem_request_hook = NULL;
@@ -81,6 +82,7 @@ lay_out(char *base)
 	jobq_joins_used = add_array(base, &size, JOINS_USED_WORDS, sizeof(pg_atomic_uint64));
 	jobq_settings_commits = add_array(base, &size, MaxBackends, sizeof(pg_atomic_uint32));
 	jobq_running_commits = add_array(base, &size, MaxBackends, sizeof(RunningCommit));
+	jobq_new_jobs = add_array(base, &size, MaxBackends, sizeof(NewJobs));
 	return size;
 }
 
@@ -162,6 +164,8 @@ init_shared(Size size)
 		pg_atomic_init_u64(&jobq_joins[i].first_place, 0);
 		pg_atomic_init_u32(&jobq_settings_commits[i], InvalidTransactionId);
 		pg_atomic_init_u64(&jobq_running_commits[i].since, 0);
+		pg_atomic_init_u64(&jobq_new_jobs[i].first, 0);
+		pg_atomic_init_u64(&jobq_new_jobs[i].end, 0);
 	}
 	for (int i = 0; i < JOINS_USED_WORDS; i++)
 		pg_atomic_init_u64(&jobq_joins_used[i], 0);

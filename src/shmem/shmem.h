@@ -583,6 +583,14 @@ typedef struct RunningCommit
 	DbSlot *db;
 } RunningCommit;
 
+/* The ids of the jobs that a backend is about to insert (ids_and_tokens.c). */
+typedef struct NewJobs
+{
+	pg_atomic_uint64 first;
+	pg_atomic_uint64 end; /* after the last one; 0: there are none */
+	DbSlot *db;
+} NewJobs;
+
 extern JobqShared *jobq_shared; /* NULL if the library was not preloaded */
 extern DbSlot *jobq_dbs;
 extern QueueSlot *jobq_queues;
@@ -595,6 +603,7 @@ extern pg_atomic_uint64 *jobq_joins_used;       /* has a bit for each JoinSlot t
 extern WorkerReport *jobq_workers;              /* has jobq.max_workers slots, under worker_lock */
 extern pg_atomic_uint32 *jobq_settings_commits; /* a transaction id for each backend, or 0 */
 extern RunningCommit *jobq_running_commits;     /* one for each backend */
+extern NewJobs *jobq_new_jobs;                  /* one for each backend */
 
 #define JOINS_USED_WORDS ((MaxBackends + 63) / 64)
 

@@ -37,6 +37,7 @@
 #include "utils/fmgrprotos.h"
 
 #include "base/compat.h"
+#include "base/debug.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
 #include "store/ids_and_tokens.h"
@@ -49,8 +50,14 @@
 #define TOKEN_BLOCK 16384
 #define GENERATION_BITS 40
 
+/* NewJobs.end while the ids are being allocated. */
+#define ALLOCATING PG_UINT64_MAX
+
 /* The sub-object id of the lock in allocate_block(). */
 #define LOCK_BLOCKS 1
+
+/* The entry of this backend, from id_allocate_jobs() to id_jobs_done(). */
+static NewJobs *new_jobs = NULL;
 
 /*
  * Returns the last value of a sequence, or 0 if it was never set. The current user must be allowed
@@ -339,7 +346,7 @@ id_allocate_range(DbSlot *db, int n)
 	return got == n && first != 0 ? first : allocate_ids(db, first + got, n);
 }
 
-/* Allocates n numbers in ascending order, for jobs, tickets or groups. */
+/* Allocates n numbers in ascending order, for tickets or groups. */
 void
 id_allocate_many(DbSlot *db, int64 *ids, int n)
 {
@@ -359,6 +366,60 @@ id_allocate_many(DbSlot *db, int64 *ids, int n)
 }
 
 /*
+ * Allocates the ids of n new jobs as id_allocate_range() does. Until their rows are inserted, only
+ * id_is_new_job() tells them from jobs that are no longer kept. Then call id_jobs_done().
+ */
+int64
+id_allocate_jobs(DbSlot *db, int n)
+{
+	int64 first;
+
+	new_jobs = &jobq_new_jobs[backend_index_compat()];
+	new_jobs->db = db;
+	pg_write_barrier();
+	pg_atomic_write_u64(&new_jobs->end, ALLOCATING);
+	first = id_allocate_range(db, n);
+	pg_atomic_write_u64(&new_jobs->first, first);
+	pg_write_barrier();
+	pg_atomic_write_u64(&new_jobs->end, first + n);
+	DEBUG_POINT("ids-allocated");
+	return first;
+}
+
+/* Says that the jobs of id_allocate_jobs() have been inserted, or never will be. Cannot fail. */
+void
+id_jobs_done(void)
+{
+	if (new_jobs)
+		pg_atomic_write_u64(&new_jobs->end, 0);
+	new_jobs = NULL;
+}
+
+/*
+ * Returns true if a call is about to insert a job with this id, for which id_was_allocated() has
+ * returned true. Waits for calls that are allocating ids right now.
+ */
+bool
+id_is_new_job(DbSlot *db, int64 id)
+{
+	for (int i = 0; i < MaxBackends; i++)
+	{
+		NewJobs *jobs = &jobq_new_jobs[i];
+		uint64 end;
+
+		while ((end = pg_atomic_read_u64(&jobs->end)) == ALLOCATING && jobs->db == db)
+		{
+			CHECK_FOR_INTERRUPTS();
+			pg_usleep(100);
+		}
+		pg_read_barrier();
+		if (jobs->db == db && (uint64) id >= pg_atomic_read_u64(&jobs->first) && (uint64) id < end)
+			return true;
+	}
+	return false;
+}
+
+/*
  * Returns true if the number was allocated before, also by the old primary if this server was
  * promoted. It need not be the id of a job, because tickets and groups take their numbers from the
  * same blocks. An id of another shard is smaller or greater than all that this one has allocated.
@@ -368,14 +429,12 @@ id_was_allocated(DbSlot *db, int64 id)
 {
 	int64 block = id / ID_BLOCK;
 	int64 last;
-	bool unused;
 
 	(void) known_generation(db); /* A new one skips the ids of the old primary. */
-	SpinLockAcquire(&db->mutex);
-	unused = id >= db->ids.next && id < db->ids.limit;
-	SpinLockRelease(&db->mutex);
 	last = read_sequence(SEQ_JOB_BLOCK);
-	return id > 0 && !unused && block <= last && block >> SHARD_BITS == last >> SHARD_BITS;
+	/* The sequence is asked first, because set_shard() must come before the first block. */
+	return id > 0 && last > 0 && block <= last && block >> SHARD_BITS == last >> SHARD_BITS &&
+		   id < id_allocate_range(db, 0);
 }
 
 /*
