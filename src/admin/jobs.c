@@ -26,6 +26,7 @@
 #include "base/args.h"
 #include "base/clock.h"
 #include "base/compat.h"
+#include "base/result.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "jobs/cancel.h"
@@ -663,7 +664,7 @@ status_rows(FunctionCallInfo fcinfo, const int64 *ids, const char **statuses, in
 	for (int i = 0; i < n; i++)
 		answers[i] = (Answer){ids[i], statuses[i]};
 	qsort(answers, n, sizeof(Answer), compare_answers);
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	for (int i = 0; i < ngiven; i++)
 	{
 		Answer key = {.id = given[i]};

@@ -24,6 +24,7 @@
 #include "admin/schedules.h"
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/result.h"
 #include "cache/installation.h"
 #include "cache/queue_cache.h"
 #include "cache/privileges.h"
@@ -465,7 +466,7 @@ jobq_schedule_next(PG_FUNCTION_ARGS)
 	if (TIMESTAMP_NOT_FINITE(after))
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("start_after must be finite")));
-	InitMaterializedSRF(fcinfo, MAT_SRF_USE_EXPECTED_DESC);
+	result_begin(fcinfo);
 	cron_walk_begin(&walk, &expr, tz, after);
 	while (n-- > 0 && cron_walk_next(&walk, &instant))
 	{

@@ -23,6 +23,7 @@
 #include "api/extend.h"
 #include "api/finish.h"
 #include "base/args.h"
+#include "base/result.h"
 #include "cache/privileges.h"
 #include "jobs/dependency.h"
 #include "jobs/lease.h"
@@ -193,7 +194,7 @@ jobq_await(PG_FUNCTION_ARGS)
 		ereport(ERROR,
 				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("job_ids must not contain null")));
 	ids = arg_id_set(fcinfo, 2, "job_ids", &n);
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	xact_call_begin(db);
 	check_waiter(job_id, token);
 	for (;;)

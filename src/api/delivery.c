@@ -22,6 +22,7 @@
 #include "base/clock.h"
 #include "base/compat.h"
 #include "base/json_text.h"
+#include "base/result.h"
 
 /* Lets the jobs become the rows that the SQL function returns. */
 void
@@ -29,7 +30,7 @@ deliveries_begin_rows(Deliveries *out, FunctionCallInfo fcinfo)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	out->rows = rsinfo->setResult;
 	out->desc = rsinfo->setDesc;
 	out->durable = false;

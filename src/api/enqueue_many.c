@@ -35,6 +35,7 @@
 #include "base/args.h"
 #include "base/debug.h"
 #include "base/json_size.h"
+#include "base/result.h"
 #include "base/subtransaction.h"
 #include "jobs/group_backlog.h"
 #include "jobs/group_settings.h"
@@ -665,7 +666,7 @@ jobq_enqueue_many(PG_FUNCTION_ARGS)
 	m.group_keys = keys_arg(fcinfo, ARG_GROUP_KEY, "group_keys", m.n);
 	m.unique_keys = keys_arg(fcinfo, ARG_UNIQUE_KEY, "unique_keys", m.n);
 	read_costs(fcinfo, &m);
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 
 	xact_call_begin(m.t.db);
 	m.ids = palloc(Max(m.n, 1) * sizeof(int64));

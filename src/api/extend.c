@@ -18,6 +18,7 @@
 #include "api/extend.h"
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/result.h"
 #include "cache/queue_cache.h"
 #include "jobs/group_lease.h"
 #include "jobs/lease.h"
@@ -368,7 +369,7 @@ jobq_extend_many(PG_FUNCTION_ARGS)
 	LeaseItem *items = lease_items_args(fcinfo, &n);
 	bool may_be_lost;
 
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	xact_call_begin(db);
 	may_be_lost = extend_list(items, n, lease);
 	lease_items_result(fcinfo, items, n);

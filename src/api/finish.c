@@ -20,6 +20,7 @@
 #include "base/args.h"
 #include "base/clock.h"
 #include "base/json_size.h"
+#include "base/result.h"
 #include "cache/privileges.h"
 #include "cache/queue_cache.h"
 #include "jobs/transition.h"
@@ -326,7 +327,7 @@ finish_many(DbSlot *db, const FinishCall *call, LeaseItem *items, int n)
 static Datum
 status_rows(FunctionCallInfo fcinfo, LeaseItem *items, int n)
 {
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	lease_items_result(fcinfo, items, n);
 	return (Datum) 0;
 }

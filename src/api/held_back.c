@@ -15,6 +15,7 @@
 
 #include "api/queue_set.h"
 #include "base/compat.h"
+#include "base/result.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
 
@@ -49,7 +50,7 @@ jobq_held_back(PG_FUNCTION_ARGS)
 		accumArrayResult(names, CStringGetTextDatum(((QueueInfo *) lfirst(cell))->name), false,
 						 TEXTOID, CurrentMemoryContext);
 	value = makeArrayResult(names, CurrentMemoryContext);
-	InitMaterializedSRF(fcinfo, MAT_SRF_USE_EXPECTED_DESC);
+	result_begin(fcinfo);
 	spi_begin(&scope);
 	n = spi_run(&find, &value, NULL);
 	for (uint64 i = 0; i < n; i++)

@@ -30,6 +30,7 @@
 #include "base/args.h"
 #include "base/clock.h"
 #include "base/json_size.h"
+#include "base/result.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
@@ -153,7 +154,7 @@ jobq_once(PG_FUNCTION_ARGS)
 	bool nulls[2] = {false};
 
 	privileges_check_any_queue("once", PRIVILEGE_CONSUME);
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	row[0] = BoolGetDatum(once_begin(db, key, ALL_ROLES, ttl, &result));
 	row[1] = PointerGetDatum(result);
 	nulls[1] = result == NULL;

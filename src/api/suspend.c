@@ -26,6 +26,7 @@
 #include "api/finish.h"
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/result.h"
 #include "base/subtransaction.h"
 #include "cache/privileges.h"
 #include "jobs/event_buffer.h"
@@ -250,7 +251,7 @@ jobq_suspend(PG_FUNCTION_ARGS)
 	wait.until = until_arg(fcinfo, 3, 4);
 	wait.any_of = !PG_ARGISNULL(5);
 	wait.nnames = wait.any_of ? any_of_arg(fcinfo, 5, names) : 1;
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	xact_call_begin(db);
 	if (!answer_or_suspend(&wait, token))
 		status = "cancelled";

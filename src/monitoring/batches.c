@@ -17,6 +17,7 @@
 #include "utils/tuplestore.h"
 
 #include "base/args.h"
+#include "base/result.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
@@ -58,7 +59,7 @@ batch_arg(FunctionCallInfo fcinfo, const char *function_name)
 						errhint("Pass the id that jobq.open_batch() returned. "
 								"A batch is kept as long as its callback.")));
 	job_info_end(callback);
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	return id;
 }
 

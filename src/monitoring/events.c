@@ -16,6 +16,7 @@
 
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/result.h"
 #include "cache/privileges.h"
 #include "jobs/event_buffer.h"
 
@@ -165,7 +166,7 @@ jobq_events(PG_FUNCTION_ARGS)
 		reader.slot = queue->slot;
 	}
 	left = arg_int32_range(fcinfo, 2, "max_events", 1000, 1, MAX_EVENTS);
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	rows = AllocSetContextCreate(CurrentMemoryContext, "jobq events", ALLOCSET_DEFAULT_SIZES);
 	old = MemoryContextSwitchTo(rows);
 	do

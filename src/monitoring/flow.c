@@ -17,6 +17,7 @@
 
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/result.h"
 #include "cache/installation.h"
 #include "cache/queue_cache.h"
 #include "cache/privileges.h"
@@ -103,7 +104,7 @@ jobq_queue_flow(PG_FUNCTION_ARGS)
 	since = (now / length - (n - 1)) * length;
 	/* The first step that did not end before the totals began. */
 	first = db->totals_since > since ? (int) Min((db->totals_since - since) / length, n) : 0;
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	if (rsinfo->setDesc->natts != FLOW_COLUMNS)
 		elog(ERROR, "_queue_flow() must return %d columns", FLOW_COLUMNS);
 	queues = queue_ids(CurrentMemoryContext, &ids);

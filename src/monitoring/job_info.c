@@ -27,6 +27,7 @@
 #include "utils/tuplestore.h"
 
 #include "base/clock.h"
+#include "base/result.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "jobs/attempts.h"
@@ -490,7 +491,7 @@ jobq_job(PG_FUNCTION_ARGS)
 	JobInfo *info;
 
 	(void) call_check("job", CALL_READS);
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	if (rsinfo->setDesc->natts != NUM_JOB_COLUMNS)
 		elog(ERROR, "job() must return %d columns", NUM_JOB_COLUMNS);
 	if (PG_ARGISNULL(0))
@@ -515,7 +516,7 @@ jobq_joining(PG_FUNCTION_ARGS)
 	int64 *job_ids;
 	int n = backlog_joining(&job_ids);
 
-	InitMaterializedSRF(fcinfo, MAT_SRF_USE_EXPECTED_DESC);
+	result_begin(fcinfo);
 	for (int i = 0; i < n; i++)
 	{
 		Datum value = Int64GetDatum(job_ids[i]);
@@ -597,7 +598,7 @@ jobq_long_backlogs(PG_FUNCTION_ARGS)
 	int n;
 
 	(void) call_check("long_backlogs", CALL_READS);
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	backlog = store_open_read(TABLE_GROUP_BACKLOG);
 	n = store_backlog_sample(backlog, &sample);
 	store_close(backlog);

@@ -15,6 +15,7 @@
 #include "utils/tuplestore.h"
 
 #include "base/args.h"
+#include "base/result.h"
 #include "cache/privileges.h"
 #include "store/store_log.h"
 
@@ -103,7 +104,7 @@ jobq_job_log(PG_FUNCTION_ARGS)
 	(void) call_check("job_log", CALL_READS);
 	page.after = PG_ARGISNULL(1) ? 0 : Max(PG_GETARG_INT64(1), 0);
 	page.left = arg_int32_range(fcinfo, 2, "max_lines", DEFAULT_LINES, 1, MAX_LINES);
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	if (PG_ARGISNULL(0))
 		return (Datum) 0;
 	page.job_id = PG_GETARG_INT64(0);

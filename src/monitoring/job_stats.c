@@ -29,6 +29,7 @@
 
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/result.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "store/store_recent.h"
@@ -388,7 +389,7 @@ jobq_job_stats(PG_FUNCTION_ARGS)
 	arg_not_null(fcinfo, 2, "period");
 	c.period = arg_interval(fcinfo, 2, "period", 0, USECS_PER_SEC, JOBQ_MAX_DELAY_USECS);
 	c.since = clock_now() - c.period;
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	if (rsinfo->setDesc->natts != NUM_STATS_COLUMNS)
 		elog(ERROR, "_job_stats() must return %d columns", NUM_STATS_COLUMNS);
 	collect(&c);

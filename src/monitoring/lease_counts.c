@@ -16,6 +16,7 @@
 #include "utils/tuplestore.h"
 
 #include "base/clock.h"
+#include "base/result.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "jobs/lease.h"
@@ -162,7 +163,7 @@ jobq_lease_counts(PG_FUNCTION_ARGS)
 	TupleTableSlot *job_slot;
 	StoreHeapScan *scan;
 
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	if (rsinfo->setDesc->natts != LEASE_COLUMNS)
 		elog(ERROR, "lease_counts() must return %d columns", LEASE_COLUMNS);
 	if (silent)

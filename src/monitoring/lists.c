@@ -20,6 +20,7 @@
 #include "utils/tuplestore.h"
 
 #include "base/args.h"
+#include "base/result.h"
 #include "base/subtransaction.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
@@ -69,7 +70,7 @@ begin_list(FunctionCallInfo fcinfo, const char *function_name, SpiStatement *sta
 	ListCall call = {(ReturnSetInfo *) fcinfo->resultinfo, statement, .add_row = copy_row};
 
 	(void) call_check(function_name, CALL_READS);
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	for (int i = 0; i < PG_NARGS(); i++)
 	{
 		call.values[i] = PG_GETARG_DATUM(i);
@@ -357,7 +358,7 @@ jobq_parts_left(PG_FUNCTION_ARGS)
 	int n;
 	int64 *parts = arg_bigints(fcinfo, 0, "parts", -1, &n);
 
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	for (int i = 0; i < n; i++)
 	{
 		bool whole = parts[i] > place[0];

@@ -29,6 +29,7 @@
 
 #include "base/clock.h"
 #include "base/guc.h"
+#include "base/result.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
@@ -542,7 +543,7 @@ jobq_metric_values(PG_FUNCTION_ARGS)
 	DbSlot *db = call_check("metric_values", CALL_READS);
 	Output out = {.rows = (ReturnSetInfo *) fcinfo->resultinfo};
 
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	if (out.rows->setDesc->natts != VALUE_COLUMNS)
 		elog(ERROR, "metric_values() must return %d columns", VALUE_COLUMNS);
 	put_all(&out, db, privileges_may_call("metrics", GetUserId()));

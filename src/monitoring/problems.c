@@ -26,6 +26,7 @@
 
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/result.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
@@ -1023,7 +1024,7 @@ jobq_problems(PG_FUNCTION_ARGS)
 	arg_not_null(fcinfo, 0, "min_wait");
 	search.min_wait = arg_interval(fcinfo, 0, "min_wait", 0, 0, JOBQ_MAX_DELAY_USECS);
 	search.now = clock_now();
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	if (rsinfo->setDesc->natts != PROBLEM_COLUMNS)
 		elog(ERROR, "problems() must return %d columns", PROBLEM_COLUMNS);
 	search.stats = queue_stats_collect(search.db, &search.n);

@@ -13,6 +13,7 @@
 #include "utils/tuplestore.h"
 
 #include "base/clock.h"
+#include "base/result.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "monitoring/oldest_job.h"
@@ -59,7 +60,7 @@ jobq_queue_counts(PG_FUNCTION_ARGS)
 	QueueStats *stats;
 	int n;
 
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	if (rsinfo->setDesc->natts != COUNTS_COLUMNS)
 		elog(ERROR, "queue_counts() must return %d columns", COUNTS_COLUMNS);
 	stats = queue_stats_collect(db, &n);

@@ -27,6 +27,7 @@
 #include "utils/tuplestore.h"
 
 #include "base/compat.h"
+#include "base/result.h"
 #include "base/utf8.h"
 #include "cache/queue_cache.h"
 #include "cache/spi.h"
@@ -400,7 +401,7 @@ reason_return(FunctionCallInfo fcinfo, const ReasonList *list)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	if (rsinfo->setDesc->natts != REASON_COLUMNS)
 		elog(ERROR, "the function must return %d columns", REASON_COLUMNS);
 	for (int i = 0; i < list->n; i++)

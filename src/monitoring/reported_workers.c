@@ -16,6 +16,7 @@
 
 #include "base/clock.h"
 #include "base/guc.h"
+#include "base/result.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "shmem/executor_slots.h"
@@ -84,7 +85,7 @@ jobq_reported_workers(PG_FUNCTION_ARGS)
 	int n;
 	WorkerReport *reports = worker_reports_read(db, &n);
 
-	InitMaterializedSRF(fcinfo, 0);
+	result_begin(fcinfo);
 	if (rsinfo->setDesc->natts != REPORTED_COLUMNS)
 		elog(ERROR, "reported_workers() must return %d columns", REPORTED_COLUMNS);
 	for (int i = 0; i < n; i++)

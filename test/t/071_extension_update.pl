@@ -236,7 +236,14 @@ sub objects_of_users_work
 	my $session = JobqSession->new($node, db => 'used');
 	$session->query(q{PREPARE star AS SELECT * FROM jobq.once('star'); PREPARE named AS SELECT first FROM jobq.once('named')});
 	is($session->state('EXECUTE star; EXECUTE named'), '00000', 'prepared statements work before the update');
+	# A cursor is a statement that has begun, and has not called its function yet.
+	my $running = JobqSession->new($node, db => 'used');
+	my %begun = (claim => q{job_id > 0 FROM jobq.dequeue('q')}, in_from => q{first FROM jobq.once('from')},
+		in_list => q{(jobq.once('list')).first});
+	$running->query(join '; ', 'BEGIN', map { "DECLARE $_ CURSOR FOR SELECT $begun{$_}" } keys %begun);
 	sql('ALTER EXTENSION jobq UPDATE', 'used');
+	is($running->query("FETCH $_"), 't', "a statement that runs during the update goes on: $_") for sort keys %begun;
+	$running->close;
 	is($session->state('EXECUTE named'), '00000', 'one that names its columns works afterwards');
 	is($session->state('EXECUTE star'), '0A000', 'one with a star must be prepared again');
 	$session->close;
