@@ -265,12 +265,12 @@ SELECT cardinality(jobq.spawn(job_id, token, 's', '[{}]')), jobq.complete(job_id
 SELECT jobq.cancel(:top);
 SELECT count(*) AS cancelled, count(DISTINCT xmin::text) AS commits FROM jobq_internal.history_far WHERE id >= :top AND state = 'x';
 
--- A dependency that run_now() has dropped stays out of the view when it ends.
+-- After run_now(), the view still shows how a dependency ends.
 CALL start('dropped', 'kids');
 SELECT jobq.enqueue('tree', '"ancestor"', after => ARRAY[id('dropped')]) AS ancestor \gset
 SELECT run_now(ARRAY[:ancestor]);
 SELECT done('dropped');
-SELECT count(*) FROM jobq.dependencies WHERE job_id = :ancestor;
+SELECT state, waits FROM jobq.dependencies WHERE job_id = :ancestor;
 
 -- A cancellation passes through children that are no longer kept.
 SELECT take('tree'), cardinality(kids('ancestor', 'gone')), done('ancestor');

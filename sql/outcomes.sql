@@ -56,8 +56,12 @@ SELECT jobq.enqueue('brief', '"slow"') AS slow \gset
 SELECT take('next'), failed('curious', retry => false), jobq.redrive('next');
 SELECT a.status FROM jobq.dequeue('next') d, jobq.await(d.job_id, d.token, ARRAY[:rolled_back, :slow]) a;
 SELECT state, waits FROM jobq.dependencies WHERE job_id = :curious ORDER BY on_job;
--- run_now() drops the wait, but the end is kept for the next await, which brings the row back.
-SELECT run_now(ARRAY[:curious]), take('brief'), done('slow');
+-- run_now() ends the wait, but the row stays. It learns of the end at the commit.
+SELECT run_now(ARRAY[:curious]), take('brief');
+BEGIN;
+SELECT done('slow');
+SELECT state, waits FROM jobq.dependencies WHERE job_id = :curious ORDER BY on_job;
+COMMIT;
 SELECT state, waits FROM jobq.dependencies WHERE job_id = :curious ORDER BY on_job;
 SELECT take('next');
 SELECT a.state FROM hand h, jobq.await(h.job_id, h.token, ARRAY[:rolled_back, :unkept, :slow]) a WHERE h.n = (SELECT max(n) FROM hand);

@@ -406,16 +406,6 @@ check_not_expired(TupleTableSlot *job, TimestampTz run_at)
 						errhint("Choose an earlier time, or enqueue a new job.")));
 }
 
-/* Ends the wait for other jobs, if the job that was taken has one. */
-static void
-drop_dependencies(Work *w)
-{
-	if (!is_pending(w))
-		return;
-	outcome_drop_open(DatumGetInt64(slot_value(w->job, Anum_job_id)), w->waited.suspended);
-	dependency_left(w->job);
-}
-
 /* Changes the job that was taken, and lets it wait again. */
 static void
 change_waiting(Work *w, const Change *change)
@@ -434,7 +424,7 @@ change_waiting(Work *w, const Change *change)
 		ereport(NOTICE, (errmsg("run_at does not end the wait of a suspended job"),
 						 errdetail("The job runs at that time, and repeats its wait."),
 						 errhint("To end a wait for a signal, call jobq.signal().")));
-		drop_dependencies(w);
+		dependency_left(w->job);
 		waited->suspended = false;
 		waited->visible_at = *change->run_at;
 	}
@@ -511,14 +501,14 @@ wake(Work *w, Snapshot snapshot, int64 id)
 
 	if (behind)
 	{
-		outcome_drop_open(id, w->waited.suspended);
 		/* The commit would keep the dependencies of a job that is still pending. */
 		dependency_delete_rows(id);
 		store_job_set_run_at(w->tables.job, w->job, w->tables.now);
 		transition_requeue(&w->tables, w->queue, w->job, w->waited.attempt, DT_NOEND);
 		return "pending";
 	}
-	drop_dependencies(w);
+	if (is_pending(w))
+		dependency_left(w->job);
 	late_completion_forget(w->job);
 	take_waiting_wake(&w->tables, w->queue, w->job, &w->waited);
 	event_job(w->queue, EVENT_WAITING, w->job, w->waited.attempt, EVENT_NO_DELAY, NULL);

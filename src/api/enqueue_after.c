@@ -431,8 +431,7 @@ enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a)
 
 /*
  * Looks up jobs for await(), as enqueue_after_read() does for after, but a dead job has ended.
- * a->named gets only the jobs for which waiter has no row in jobq_internal.member yet. A job that
- * was dropped, as by run_now(), is shown again.
+ * a->named gets only the jobs for which waiter has no row in jobq_internal.member yet.
  *
  * Errors: 22023 for an id that was never allocated, or if a job waits for the job waiter; 42501;
  * 42704 for a job whose enqueue has not committed.
@@ -459,8 +458,6 @@ enqueue_after_find_live(Snapshot snapshot, int64 waiter, int64 *ids, int n, Afte
 		}
 		else if (member.unknown)
 			continue; /* No privilege was checked, so the waiter must not learn more. */
-		else if (member.dropped)
-			store_member_set(waiter, ids[i], Anum_member_dropped, false);
 		if (!known)
 		{
 			const DependencyNote *ended = dependency_ended_here(ids[i]);

@@ -112,8 +112,7 @@ static void
 hide_from_parent(TupleTableSlot *job, int64 id)
 {
 	if (!slot_attisnull(job, Anum_job_batch))
-		store_member_set(DatumGetInt64(slot_value(job, Anum_job_batch)), id, Anum_member_child,
-						 false);
+		store_member_unset_child(DatumGetInt64(slot_value(job, Anum_job_batch)), id);
 }
 
 /* Gives the holder the new content. This transaction has taken it from where it waited. */

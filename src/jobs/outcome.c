@@ -389,36 +389,6 @@ outcome_skip_past_deaths(int64 job_id, int64 from_job)
 	store_snapshot_done(snapshot);
 }
 
-/*
- * Marks the live dependencies of a job, so that the view jobq.dependencies leaves them out. The
- * caller has taken the ticket of the job. A suspended job keeps its children. A replace can have
- * locked their rows, and this call must not wait for that.
- */
-void
-outcome_drop_open(int64 dependent, bool suspended)
-{
-	StoreTable *dependency = store_open_read(TABLE_DEPENDENCY);
-	Snapshot snapshot = store_snapshot();
-	OutcomeSearch search = {.only_reads = true};
-	StoreScan scan;
-
-	store_dependencies_of(&scan, dependency, snapshot, dependent);
-	while (store_scan_next(&scan))
-	{
-		Dependency row;
-
-		CHECK_FOR_INTERRUPTS();
-		store_dependency_read(scan.slot, &row);
-		if (outcome_find(&search, snapshot, row.on_job) && search.outcome == OUTCOME_NONE &&
-			!(suspended && store_is_member(snapshot, dependent, row.on_job)))
-			store_member_set(dependent, row.on_job, Anum_member_dropped, true);
-	}
-	store_scan_end(&scan);
-	outcome_close(&search);
-	store_snapshot_done(snapshot);
-	store_close(dependency);
-}
-
 /* Returns the outcome of a job of the history, for its dependents. */
 static OutcomeRow
 row_of_history(TupleTableSlot *history)

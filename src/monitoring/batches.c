@@ -21,10 +21,12 @@
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
+#include "jobs/dependency.h"
 #include "monitoring/job_info.h"
 
 PG_FUNCTION_INFO_V1(jobq_batch);
 PG_FUNCTION_INFO_V1(jobq_members);
+PG_FUNCTION_INFO_V1(jobq_is_ending);
 
 #define BATCH_COLUMNS 6
 
@@ -160,4 +162,18 @@ jobq_members(PG_FUNCTION_ARGS)
 	}
 	spi_end(&scope);
 	return (Datum) 0;
+}
+
+/*
+ * is_ending(job_id): returns true if this transaction has ended a job, other than by deleting it.
+ * Only the commit may keep its outcome, and until then member_full must not take it for deleted.
+ */
+Datum
+jobq_is_ending(PG_FUNCTION_ARGS)
+{
+	const DependencyNote *note;
+
+	(void) call_check("is_ending", CALL_READS);
+	note = PG_ARGISNULL(0) ? NULL : dependency_ended_here(PG_GETARG_INT64(0));
+	PG_RETURN_BOOL(note && note->outcome != OUTCOME_DELETED);
 }

@@ -1,5 +1,11 @@
 -- The views and functions that show what jobs wait for, and how their dependencies have ended.
 
+CREATE FUNCTION jobq_internal.is_ending(job_id bigint)
+	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_is_ending';
+COMMENT ON FUNCTION jobq_internal.is_ending IS
+'Internal: returns whether the current transaction has ended this job, other than by deleting it.
+The jobs that have named it learn of that at the commit. For the views.';
+
 -- A job that was known when it was named, and now is neither live nor has an outcome, was deleted
 -- by hand, or with its queue. An unknown job stays so, because no privilege on it was checked.
 CREATE VIEW jobq_internal.member_full AS
@@ -9,9 +15,10 @@ SELECT m.batch, m.job_id, m.in_after,
 	coalesce(j.name, o.name) AS name,
 	CASE WHEN j.queue_id IS NOT NULL THEN 'waiting'
 		WHEN m.unknown THEN 'unknown'
+		WHEN o.state IS NULL AND jobq_internal.is_ending(m.job_id) THEN 'waiting'
 		ELSE CASE o.state WHEN 'c' THEN 'completed' WHEN 'd' THEN 'dead' WHEN 'x' THEN 'cancelled'
 			WHEN 'e' THEN 'expired' ELSE 'deleted' END END AS state,
-	o.result, o.error, o.ended, m.dropped
+	o.result, o.error, o.ended
 FROM jobq_internal.member m
 	LEFT JOIN LATERAL (
 		SELECT j.queue_id, j.enqueued_by, j.name FROM jobq_internal.job j
@@ -55,16 +62,15 @@ FROM (
 		CASE WHEN jobq_internal.may_read(m.queue_id, m.enqueued_by) THEN m.result END
 	FROM jobq_internal.member_full m
 		JOIN jobq_internal.job j ON j.id = m.batch
-	WHERE m.dropped IS NOT TRUE AND NOT EXISTS (
+	WHERE NOT EXISTS (
 		SELECT FROM jobq_internal.dependency d WHERE d.job_id = m.batch AND d.on_job = m.job_id)
 ) u
 	LEFT JOIN jobq_internal.queue q ON q.id = u.queue_id
 WHERE jobq_internal.may_read(u.queue_id);
 COMMENT ON VIEW jobq.dependencies IS
 'Shows the dependencies and children of each live job, and the jobs that it has awaited, one row per
-pair. It leaves out the dependencies that a person has dropped, as with run_now(). A query by job_id
-or on_job reads only a few index pages. A user sees the rows of the waiting jobs that the user can
-read.';
+pair. A query by job_id or on_job reads only a few index pages. A user sees the rows of the waiting
+jobs that the user can read.';
 COMMENT ON COLUMN jobq.dependencies.queue IS 'The queue of the job that waits, which is job_id.';
 COMMENT ON COLUMN jobq.dependencies.on_job IS
 'The job that it waits for, in any queue. While a batch is open, its callback waits for itself.';

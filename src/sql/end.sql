@@ -70,7 +70,7 @@ GRANT SELECT ON jobq.status, jobq.queues, jobq.grants, jobq.jobs, jobq.dependenc
 	jobq.workers, jobq.handlers, jobq.schedules, jobq.schedule_runs TO PUBLIC;
 -- The views call these with the privileges of the current user.
 GRANT EXECUTE ON ROUTINE jobq_internal.may_read, jobq_internal.may_see,
-	jobq_internal.queue_privileges,
+	jobq_internal.queue_privileges, jobq_internal.is_ending,
 	jobq_internal.queue_counts, jobq_internal.oldest_ready_age, jobq_internal.joining,
 		jobq_internal.lease_end,
 	jobq_internal.handler_progress, jobq_internal.long_backlogs, jobq_internal.lease_counts,

@@ -332,7 +332,6 @@ CREATE TABLE jobq_internal.member (
 	check_at timestamptz NOT NULL,
 	in_after boolean NOT NULL,
 	child    boolean,
-	dropped  boolean,
 	unknown  boolean
 );
 CREATE UNIQUE INDEX member_pkey ON jobq_internal.member (batch, job_id);
@@ -343,10 +342,10 @@ ALTER TABLE jobq_internal.member
 	ALTER batch SET (n_distinct = -0.1), ALTER job_id SET (n_distinct = -0.1);
 COMMENT ON TABLE jobq_internal.member IS
 'One row per member of a batch. With in_after, the job is no member, but the job batch was enqueued
-after it or has awaited it. child is true if the job has its content from spawn(), dropped if
-a person has ended the wait for it, and unknown if it was no longer kept when it was named. A row
-is kept while the job batch is live, a dead letter or in the history. That of a member is also kept
-while the job batch is a member itself, so that a cancellation reaches it.';
+after it or has awaited it. child is true if the job has its content from spawn(), and unknown if
+it was no longer kept when it was named. A row is kept while the job batch is live, a dead letter or
+in the history. That of a member is also kept while the job batch is a member itself, so that a
+cancellation reaches it.';
 
 CREATE TABLE jobq_internal.outcome (
 	job_id      bigint NOT NULL,

@@ -81,7 +81,6 @@ enum
 	Anum_member_check_at,
 	Anum_member_in_after,
 	Anum_member_child,
-	Anum_member_dropped,
 	Anum_member_unknown,
 	Natts_member = Anum_member_unknown
 };
@@ -1007,7 +1006,6 @@ typedef struct MemberRow
 {
 	bool in_after;
 	bool child;
-	bool dropped;
 	bool unknown;
 } MemberRow;
 
@@ -1019,7 +1017,7 @@ extern void store_member_fill(TupleTableSlot *slot, int64 batch, int64 job_id, b
 extern void store_members_scan(StoreScan *scan, StoreTable *member, Snapshot snapshot, int64 batch,
 							   int64 from_job);
 extern bool store_is_member(Snapshot snapshot, int64 batch, int64 job_id);
-extern void store_member_set(int64 batch, int64 job_id, int attnum, bool value);
+extern void store_member_unset_child(int64 batch, int64 job_id);
 extern bool store_is_child(Snapshot snapshot, int64 parent, int64 job_id);
 extern bool store_is_named(StoreTable *member, Snapshot snapshot, int64 job_id);
 extern int64 store_member_next(Snapshot snapshot, int64 batch, int64 from_job);

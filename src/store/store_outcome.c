@@ -82,7 +82,6 @@ store_member_find(Snapshot snapshot, int64 batch, int64 job_id, MemberRow *row)
 	if (found)
 		*row = (MemberRow){.in_after = slot_flag(scan.slot, Anum_member_in_after),
 						   .child = slot_flag(scan.slot, Anum_member_child),
-						   .dropped = slot_flag(scan.slot, Anum_member_dropped),
 						   .unknown = slot_flag(scan.slot, Anum_member_unknown)};
 	store_scan_end(&scan);
 	store_close(member);
@@ -98,9 +97,9 @@ store_is_member(Snapshot snapshot, int64 batch, int64 job_id)
 	return store_member_find(snapshot, batch, job_id, &row) && !row.in_after;
 }
 
-/* Sets a flag of a row, if that changes it. Waits for other transactions that update the row. */
+/* Clears the flag child of a row, if it is set. Waits for other transactions that update the row. */
 void
-store_member_set(int64 batch, int64 job_id, int attnum, bool value)
+store_member_unset_child(int64 batch, int64 job_id)
 {
 	StoreTable *member = store_open(TABLE_MEMBER);
 	TM_Result result;
@@ -114,11 +113,11 @@ store_member_set(int64 batch, int64 job_id, int attnum, bool value)
 		store_members_scan(&scan, member, snapshot, batch, job_id);
 		if (store_scan_next(&scan) &&
 			DatumGetInt64(slot_value(scan.slot, Anum_member_job_id)) == job_id &&
-			slot_flag(scan.slot, attnum) != value)
+			slot_flag(scan.slot, Anum_member_child))
 		{
 			TupleTableSlot *row = store_slot_copy(member, scan.slot, Natts_member);
 
-			slot_set(row, attnum, BoolGetDatum(value));
+			slot_set(row, Anum_member_child, BoolGetDatum(false));
 			result = store_update(member, &scan.slot->tts_tid, row);
 		}
 		store_scan_end(&scan);

@@ -91,7 +91,7 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 	('job', 'id created queue_id max_attempts priority timeout expires name group_key unique_key payload headers outdated cancel_requested after_dead run_at enqueued_by group_lease batch returned crashes free_attempts replaces cost dependent awaited left_token no_handler was_dead'),
 	('dependency', 'job_id on_job ended since'),
 	('unresolved', 'seq job_id from_job cancels since'),
-	('member', 'batch job_id check_at in_after child dropped unknown'),
+	('member', 'batch job_id check_at in_after child unknown'),
 	('outcome', 'job_id ended check_at queue_id state enqueued_by name result error revived'),
 	('unique_window', 'queue_id unique_key job_id until since'),
 	('ready', 'seq job_id queue_id attempt lane priority job_tid group_id from_group_seq since leases bytes'),

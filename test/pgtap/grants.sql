@@ -159,6 +159,7 @@ INSERT INTO expected VALUES
 	('events', 'cmr', $$SELECT event, job_id, error FROM jobq.events(queue => '{q}')$$),
 	('events', 'cmr', $$SELECT event, job_id, error FROM jobq.events() WHERE queue = '{q}'$$),
 	('lease_counts', 'cmr', $$SELECT worker FROM jobq_internal.lease_counts(false) WHERE queue_id = {id}$$),
+	('is_ending', 'x', $$SELECT jobq_internal.is_ending({done})$$),
 	('joining', 'x', $$SELECT count(*) FROM jobq_internal.joining()$$),
 	('long_backlogs', 'x', $$SELECT count(*) FROM jobq_internal.long_backlogs()$$),
 	('may_read', 'cmr', $$SELECT jobq_internal.may_read({id}) OR NULL$$),

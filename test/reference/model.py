@@ -967,9 +967,6 @@ class Model:
     def drop_dependencies(self, job):
         """Rule 20: a person ends the wait for other jobs."""
         if job.pending or job.awaited is not None:
-            waited_for = job.open | job.deaths | (job.awaited or set())
-            waited_for -= set(job.members if job.suspended else ())
-            job.named -= {i for i in waited_for if not self.jobs[i].end}
             job.open, job.batch_open, job.doomed, job.deaths = set(), False, False, set()
 
     def run_now(self, job_ids):

@@ -376,8 +376,6 @@ def footprint(before, after, arguments):
     jobs |= {arguments["batch"]} if "batch" in arguments else set()
     awaited = [*arguments.get("after", []), *arguments.get("job_ids", [])]
     jobs |= {i for i in awaited if before.jobs[i].phase == "dead"}
-    # A call that ends a wait drops the jobs that are live at the call, and not at its commit.
-    jobs |= {c for i in named_jobs(arguments) for c in before.jobs[i].named - after.jobs[i].named}
     tokens = set()
     for token, lease in before.leases.items():
         if lease.group and jobs & set(lease.jobs):

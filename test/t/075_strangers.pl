@@ -16,8 +16,8 @@ $node = jobq_node('main', test => 1, conf => "autovacuum = off\nlog_statement = 
 my %is_exception = map { $_ => 1 } (
 	map({ "jobq.$_" } qw(adopt create_queue discard_outbox drain_worker metrics receive_outbox retry_outbox
 		  set_shard start_handlers stop_handlers test_reset undrain_worker verify)),
-	map({ "jobq_internal.$_" } qw(handler_progress joining lease_counts lease_end long_backlogs may_read may_see
-		  oldest_ready_age queue_counts queue_privileges reported_workers)));
+	map({ "jobq_internal.$_" } qw(handler_progress is_ending joining lease_counts lease_end long_backlogs may_read
+		  may_see oldest_ready_age queue_counts queue_privileges reported_workers)));
 
 sql(q{CREATE ROLE nobody; CREATE ROLE stranger; CREATE ROLE monitor IN ROLE pg_monitor; CREATE ROLE reader;
 	GRANT USAGE ON SCHEMA jobq TO stranger;
