@@ -487,11 +487,11 @@ export default {
 					{ class: 'stack' },
 					details(job, data),
 					dependencyPanel(
-						'Waits for',
+						'Dependencies',
 						children.length > 0 ? [] : dependencies.filter(d => d.direction === 'on'),
 					),
 					dependencyPanel(
-						'Awaited by',
+						'Dependents',
 						dependencies.filter(d => d.direction === 'by'),
 					),
 					who.payloads
