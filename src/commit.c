@@ -175,7 +175,7 @@ subxact_callback(SubXactEvent event, SubTransactionId subid, SubTransactionId pa
 		return;
 	if (!committed)
 	{
-		id_jobs_done();
+		id_jobs_aborted(subid);
 		backoff_call_end();
 		rate_aborted(subid);
 	}

@@ -164,6 +164,7 @@ typedef struct Many
 	bool *no_costs;
 	text **group_keys;
 	text **unique_keys; /* NULL: none. Then the fields from order to deadlocks are not used */
+	int64 first_id;     /* of the n that the call has allocated */
 	int64 *ids;
 	const char **status; /* NULL: the job was or will be inserted */
 	KeyOrder *order;     /* the unique keys, sorted */
@@ -559,15 +560,13 @@ insert_unique(Many *m)
 	return written;
 }
 
-/* Gives a new id to each job that has no status yet. */
+/* Gives each job that has no status its own id, so that the ids have the order of the array. */
 static void
-allocate_ids(Many *m)
+assign_ids(Many *m)
 {
-	int64 first = m->n > 0 ? id_allocate_jobs(m->t.db, m->n) : 0;
-
 	for (int i = 0; i < m->n; i++)
 		if (m->status[i] == NULL)
-			m->ids[i] = first + i;
+			m->ids[i] = m->first_id + i;
 }
 
 /* Inserts jobs of which some have unique keys. */
@@ -587,7 +586,7 @@ enqueue_with_keys(Many *m)
 		/* The results of the lookups may be out of date, so forget them. */
 		for (int i = m->settled; i < m->nkeys; i++)
 			m->status[m->order[i].job] = NULL;
-		allocate_ids(m);
+		assign_ids(m);
 	}
 }
 
@@ -671,7 +670,9 @@ jobq_enqueue_many(PG_FUNCTION_ARGS)
 	xact_call_begin(m.t.db);
 	m.ids = palloc(Max(m.n, 1) * sizeof(int64));
 	m.status = palloc0(Max(m.n, 1) * sizeof(char *));
-	allocate_ids(&m);
+	if (m.n > 0)
+		m.first_id = id_allocate_jobs(m.t.db, m.n);
+	assign_ids(&m);
 	if (m.unique_keys)
 		enqueue_with_keys(&m);
 	else

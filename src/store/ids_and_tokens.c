@@ -29,6 +29,7 @@
  */
 #include "postgres.h"
 
+#include "access/xact.h"
 #include "access/xlog.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_type.h"
@@ -50,14 +51,12 @@
 #define TOKEN_BLOCK 16384
 #define GENERATION_BITS 40
 
-/* NewJobs.end while the ids are being allocated. */
-#define ALLOCATING PG_UINT64_MAX
-
 /* The sub-object id of the lock in allocate_block(). */
 #define LOCK_BLOCKS 1
 
 /* The entry of this backend, from id_allocate_jobs() to id_jobs_done(). */
 static NewJobs *new_jobs = NULL;
+static SubTransactionId new_jobs_subid;
 
 /*
  * Returns the last value of a sequence, or 0 if it was never set. The current user must be allowed
@@ -118,10 +117,11 @@ flush_wal(void)
 
 /*
  * Takes up to n numbers in a row from a block, and sets *first to the first of them. Returns how
- * many it has taken, 0 if the block is used up.
+ * many it has taken, 0 if the block is used up. Unless shown is NULL, it has them before another
+ * session can see that they are taken.
  */
 static int
-block_take(DbSlot *db, NumberBlock *block, int n, int64 *first)
+block_take(DbSlot *db, NumberBlock *block, int n, int64 *first, NewJobs *shown)
 {
 	int got;
 
@@ -129,6 +129,12 @@ block_take(DbSlot *db, NumberBlock *block, int n, int64 *first)
 	got = (int) Min((int64) n, block->limit - block->next);
 	*first = block->next;
 	block->next += got;
+	if (shown)
+	{
+		pg_atomic_write_u64(&shown->first, *first);
+		pg_write_barrier();
+		pg_atomic_write_u64(&shown->end, block->next);
+	}
 	SpinLockRelease(&db->mutex);
 	return got;
 }
@@ -310,10 +316,10 @@ make_block_safe(DbSlot *db, int64 block)
 }
 
 /*
- * Allocates new blocks of ids, and returns the first id. The caller gets n ids, and all sessions
- * the rest. The last block has ended before the id end; 0: there was none.
+ * Allocates and installs blocks with more than n ids. The last block has ended before the id end;
+ * 0: there was none.
  */
-static int64
+static void
 allocate_ids(DbSlot *db, int64 end, int n)
 {
 	int64 original = end == 0 ? original_block() : -1;
@@ -329,8 +335,22 @@ allocate_ids(DbSlot *db, int64 end, int n)
 	else
 		block = allocate_block(SEQ_JOB_BLOCK, (end - 1) / ID_BLOCK, more);
 	make_block_safe(db, block);
-	block_install(db, &db->ids, block * ID_BLOCK + n % ID_BLOCK, ID_BLOCK - n % ID_BLOCK);
-	return (block - more) * ID_BLOCK;
+	block_install(db, &db->ids, (block - more) * ID_BLOCK, (more + 1) * (int64) ID_BLOCK);
+}
+
+static inline int64
+allocate_range(DbSlot *db, int n, NewJobs *shown)
+{
+	for (;;)
+	{
+		int64 first;
+		int got = block_take(db, &db->ids, n, &first, shown);
+
+		if (got == n && first != 0)
+			return first;
+		CHECK_FOR_INTERRUPTS();
+		allocate_ids(db, first + got, n);
+	}
 }
 
 /*
@@ -340,10 +360,7 @@ allocate_ids(DbSlot *db, int64 end, int n)
 int64
 id_allocate_range(DbSlot *db, int n)
 {
-	int64 first;
-	int got = block_take(db, &db->ids, n, &first);
-
-	return got == n && first != 0 ? first : allocate_ids(db, first + got, n);
+	return allocate_range(db, n, NULL);
 }
 
 /* Allocates n numbers in ascending order, for tickets or groups. */
@@ -355,14 +372,30 @@ id_allocate_many(DbSlot *db, int64 *ids, int n)
 	while (done < n)
 	{
 		int64 first;
-		int got = block_take(db, &db->ids, n - done, &first);
+		int got = block_take(db, &db->ids, n - done, &first, NULL);
 
 		CHECK_FOR_INTERRUPTS();
 		if (got == 0)
-			(void) allocate_ids(db, first, 0);
+			allocate_ids(db, first, 0);
 		for (int i = 0; i < got; i++)
 			ids[done++] = first + i;
 	}
+}
+
+/*
+ * Makes sure that no number up to the block of the sequence is taken any more, unless that is the
+ * current block. A restore sets the sequence, and another session may be about to install a block.
+ */
+static void
+follow_sequence(DbSlot *db, int64 block)
+{
+	int64 limit;
+
+	SpinLockAcquire(&db->mutex);
+	limit = db->ids.limit;
+	SpinLockRelease(&db->mutex);
+	if (limit <= block * ID_BLOCK)
+		allocate_ids(db, limit, 0);
 }
 
 /*
@@ -374,14 +407,12 @@ id_allocate_jobs(DbSlot *db, int n)
 {
 	int64 first;
 
+	if (!installation_is_adopted())
+		follow_sequence(db, read_sequence(SEQ_JOB_BLOCK));
 	new_jobs = &jobq_new_jobs[backend_index_compat()];
 	new_jobs->db = db;
-	pg_write_barrier();
-	pg_atomic_write_u64(&new_jobs->end, ALLOCATING);
-	first = id_allocate_range(db, n);
-	pg_atomic_write_u64(&new_jobs->first, first);
-	pg_write_barrier();
-	pg_atomic_write_u64(&new_jobs->end, first + n);
+	new_jobs_subid = GetCurrentSubTransactionId();
+	first = allocate_range(db, n, new_jobs);
 	DEBUG_POINT("ids-allocated");
 	return first;
 }
@@ -395,9 +426,17 @@ id_jobs_done(void)
 	new_jobs = NULL;
 }
 
+/* Called when a subtransaction is rolled back. One within the call does not end it. Cannot fail. */
+void
+id_jobs_aborted(SubTransactionId subid)
+{
+	if (subid == new_jobs_subid)
+		id_jobs_done();
+}
+
 /*
- * Returns true if a call is about to insert a job with this id, for which id_was_allocated() has
- * returned true. Waits for calls that are allocating ids right now.
+ * Returns true if a call is about to insert a job with this id. Ask id_was_allocated() before,
+ * because that makes the entry of such a call visible.
  */
 bool
 id_is_new_job(DbSlot *db, int64 id)
@@ -405,15 +444,10 @@ id_is_new_job(DbSlot *db, int64 id)
 	for (int i = 0; i < MaxBackends; i++)
 	{
 		NewJobs *jobs = &jobq_new_jobs[i];
-		uint64 end;
+		int64 end = (int64) pg_atomic_read_u64(&jobs->end);
 
-		while ((end = pg_atomic_read_u64(&jobs->end)) == ALLOCATING && jobs->db == db)
-		{
-			CHECK_FOR_INTERRUPTS();
-			pg_usleep(100);
-		}
 		pg_read_barrier();
-		if (jobs->db == db && (uint64) id >= pg_atomic_read_u64(&jobs->first) && (uint64) id < end)
+		if (id < end && id >= (int64) pg_atomic_read_u64(&jobs->first) && jobs->db == db)
 			return true;
 	}
 	return false;
@@ -427,14 +461,17 @@ id_is_new_job(DbSlot *db, int64 id)
 bool
 id_was_allocated(DbSlot *db, int64 id)
 {
-	int64 block = id / ID_BLOCK;
 	int64 last;
+	int64 before_first; /* the block before the first one of this shard */
 
 	(void) known_generation(db); /* A new one skips the ids of the old primary. */
 	last = read_sequence(SEQ_JOB_BLOCK);
-	/* The sequence is asked first, because set_shard() must come before the first block. */
-	return id > 0 && last > 0 && block <= last && block >> SHARD_BITS == last >> SHARD_BITS &&
-		   id < id_allocate_range(db, 0);
+	before_first = last >> SHARD_BITS << SHARD_BITS;
+	/* An unused sequence must stay so, because set_shard() comes before the first block. */
+	if (id <= before_first * ID_BLOCK || last == before_first)
+		return false;
+	follow_sequence(db, last);
+	return id < id_allocate_range(db, 0);
 }
 
 /*
@@ -446,7 +483,7 @@ token_allocate(DbSlot *db)
 {
 	int64 token;
 
-	while (block_take(db, &db->tokens, 1, &token) == 0)
+	while (block_take(db, &db->tokens, 1, &token, NULL) == 0)
 	{
 		int64 start = known_generation(db) << GENERATION_BITS;
 		int64 last;

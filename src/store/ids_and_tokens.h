@@ -10,6 +10,7 @@ extern void id_allocate_many(DbSlot *db, int64 *ids, int n);
 extern int64 id_allocate_range(DbSlot *db, int n);
 extern int64 id_allocate_jobs(DbSlot *db, int n);
 extern void id_jobs_done(void);
+extern void id_jobs_aborted(SubTransactionId subid);
 extern bool id_is_new_job(DbSlot *db, int64 id);
 extern bool id_was_allocated(DbSlot *db, int64 id);
 extern int64 token_allocate(DbSlot *db);

@@ -9,12 +9,14 @@ step put1      { SELECT jobq.enqueue('q', '"one"', unique_key => 'b') > 0 AS put
 step begin1r   { BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM jobq_internal.job; }
 step commit1   { COMMIT; }
 step many1     { SELECT ord, status FROM jobq.enqueue_many('q', '["a1", "b1", "c1", "none"]', unique_keys => ARRAY['a', 'b', 'c', NULL]); }
+step replace1  { SELECT ord, status FROM jobq.enqueue_many('q', '[1, 2, 3, 4, 5]', unique_keys => ARRAY[NULL, 'y', 'a', 'b', 'z'], on_conflict => 'replace'); }
 step error1    { SELECT ord, status FROM jobq.enqueue_many('q', '["a1", "b1"]', unique_keys => ARRAY['a', 'b'], on_conflict => 'error'); }
 teardown       { RESET jobq.debug_point; }
 
 session s2
 step begin2    { BEGIN; }
 step put2      { SELECT jobq.enqueue('q', '"two"', unique_key => 'b') > 0 AS put; }
+step last2     { SELECT jobq.enqueue('q', '"two"', unique_key => 'z') > 0 AS put; }
 step window2   { SELECT jobq.enqueue('q', '"two"', unique_key => 'b', unique_for => '1 h') > 0 AS put; }
 step many2     { SELECT ord, status FROM jobq.enqueue_many('q', '["c2", "b2", "a2"]', unique_keys => ARRAY['c', 'b', 'a']); }
 step done2     { SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q'); }
@@ -36,6 +38,8 @@ permutation hold many1 put2 go result verify
 permutation hold many1 many2 go result verify
 permutation hold error1 put2 go result verify
 permutation hold begin1r many1 put2 go commit1 result verify
+# The jobs that were inserted before the second try do not overtake the others.
+permutation put2 hold replace1 last2 go result verify
 # not decided yet
 permutation hold put1 begin2 put2 go commit2 result verify
 permutation hold put1 begin2 put2 go rollback2 result verify

@@ -95,6 +95,20 @@ migrate('ownerless', '');
 restore('ownerless', '--no-owner', $dump);
 is(sql('SELECT FROM jobq.adopt(); SELECT count(*), bool_or(usable) FROM jobq.handlers', 'ownerless'), '3|f', 'none runs as the superuser');
 
+# Shared memory still has a block of ids from before the restore.
+my $gone = sql(q{SELECT max(job_id) FROM jobq.enqueue_many('mail', to_jsonb(array_fill(1, '{1000}')))});
+sql("SELECT jobq.delete_jobs('{$gone}')");
+command_ok([ 'pg_dump', '-Fc', '-f', $dump, $node->connstr('postgres') ], 'a dump with many ids');
+for my $after ('NULL', "'{$gone}'")
+{
+	sql('DROP DATABASE IF EXISTS tried WITH (FORCE)');
+	migrate('tried', 'trial');
+	sql(q{SELECT jobq.enqueue('trial'); SELECT jobq.drop_queue('trial', force => true)}, 'tried');
+	restore('tried', $dump);
+	cmp_ok(sql("SELECT jobq.enqueue('mail', after => $after, after_dead => 'run')", 'tried'), '>', $gone,
+		"a database that has had a job gives out no id of the dump (after $after)");
+}
+
 verify_ok($node, undef, 'emptied');
 server_alive_ok($node);
 done_testing();
