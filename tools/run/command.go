@@ -171,6 +171,7 @@ func (p *program) startGuard(request launch, files []*os.File, reports *json.Dec
 	case begun.Error != 0:
 		return 0, begun.Error
 	}
+	p.launcher.pid = begun.Parent
 	return begun.Guard, nil
 }
 
@@ -194,6 +195,9 @@ func (p *program) runGuarded(ctx context.Context, request launch, input []byte,
 	if err != nil {
 		return end, err
 	}
+	if ctx.Err() == nil {
+		_, _ = ours[lifelineFD].Write([]byte{startByte})
+	}
 	go func() {
 		_, _ = ours[syscall.Stdin].Write(input) // a command need not read its input
 		ours[syscall.Stdin].Close()
@@ -213,7 +217,7 @@ func (p *program) runGuarded(ctx context.Context, request launch, input []byte,
 	select {
 	case <-ended:
 	case <-ctx.Done():
-		_, _ = ours[lifelineFD].Write([]byte{0})
+		_, _ = ours[lifelineFD].Write([]byte{stopByte})
 		_ = syscall.Kill(guard, syscall.SIGCONT) // a stopped guard would keep the slot for ever
 		<-ended
 	}

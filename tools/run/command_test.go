@@ -152,7 +152,7 @@ func TestGuardThatIsKilledWithItsWorker(t *testing.T) {
 	f.awaitFile("guard", ".")
 	guard := must(strconv.Atoi(strings.Trim(f.read("guard"), ".\n")))
 	f.await("020000", func() string { // O_ASYNC, so the guard is ready
-		return string(must(os.ReadFile(fmt.Sprint("/proc/", guard, "/fdinfo/100"))))
+		return string(must(os.ReadFile(fmt.Sprint("/proc/", guard, "/fdinfo/50"))))
 	})
 	must(0, worker.Process.Signal(syscall.SIGSTOP))
 	must(0, syscall.Kill(guard, syscall.SIGKILL))
@@ -243,7 +243,7 @@ func TestTreeOfTheWorkerHasNoCommand(t *testing.T) {
 	f.enqueueScript(`echo . >begun; sleep 100 | cat`, "")
 	worker := f.start(shell...)
 	f.awaitFile("begun", ".")
-	f.equal("descendants", descendants(worker.Process.Pid), "[]")
+	f.await("[]", func() string { return fmt.Sprint(descendants(worker.Process.Pid)) })
 }
 
 // noteLauncher writes the process id of the launcher into the file "pid".
@@ -258,6 +258,24 @@ func TestLauncherThatIsKilled(t *testing.T) {
 	f.await("true", f.childHasEnded)
 	f.awaitOutcome(f.enqueueScript(`: >go`, ""), "completed 1")
 	f.awaitOutcome(first, "completed 1")
+}
+
+func TestLauncherThatIsStopped(t *testing.T) {
+	f := setUp(t, "")
+	f.enqueueScript(noteLauncher+`kill -STOP $(cat pid)`, "")
+	id := f.enqueueScript(`true`, "")
+	f.start(shell...)
+	f.awaitOutcome(id, "completed 1")
+}
+
+func TestGuardOfAnAttemptThatIsOver(t *testing.T) {
+	f := setUp(t, "")
+	f.write("lifeline", string(rune(stopByte)))
+	guard := f.command()
+	guard.Args = []string{guardName, "/no/such/file", "job"}
+	guard.ExtraFiles = []*os.File{must(os.Open(f.dir + "/lifeline")), must(os.Create(f.dir + "/ending"))}
+	must(0, guard.Run())
+	f.equal("no start was tried", strings.Contains(f.read("ending"), `"StartError":0,"Stopped":true`), true)
 }
 
 func TestLauncherLeavesNothingBehind(t *testing.T) {

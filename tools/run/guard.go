@@ -31,15 +31,21 @@ var signalLag = 20 * time.Millisecond
 
 // The files of a guard, after the three that it passes on to the command.
 const (
-	lifelineFD = 3 + iota // a byte asks to stop the command, and the end means that the worker is dead
+	lifelineFD = 3 + iota // has startByte and perhaps stopByte, and its end means that the worker is dead
 	endingFD              // gets the beginning before the command starts, and then the ending
 	guardFiles
 )
 
-// beginning has the process id of a guard that is ready, or else why it could not be started.
+// What a worker asks of a guard.
+const (
+	startByte = iota + 1
+	stopByte
+)
+
+// beginning has the process ids of a guard that is ready, or else why it could not be started.
 type beginning struct {
-	Guard int
-	Error syscall.Errno
+	Guard, Parent int
+	Error         syscall.Errno
 }
 
 // ending is what has become of a command.
@@ -70,7 +76,13 @@ func guard(path string, args []string) {
 	runtime.GOMAXPROCS(1)
 	reserveThreads(4)
 	takeAlong := prepareTakeAlong()
-	report(worker, beginning{Guard: os.Getpid()})
+	report(worker, beginning{Guard: os.Getpid(), Parent: os.Getppid()})
+	// The attempt can be over by now, if this guard or its launcher was held up.
+	lifeline, request := os.NewFile(lifelineFD, "lifeline"), make([]byte, 1)
+	if _, _ = lifeline.Read(request); request[0] != startByte {
+		end.Stopped = true
+		return
+	}
 	pid, err := syscall.ForkExec(path, args,
 		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: adoptOrphans()})
 	if err != nil {
@@ -78,7 +90,7 @@ func guard(path string, args []string) {
 		return
 	}
 	takeAlong(pid)
-	stop, orphaned := watchLifeline()
+	stop, orphaned := watchLifeline(lifeline)
 	status, childless := reap(pid)
 	select {
 	case end.Status = <-status:
@@ -114,10 +126,9 @@ func getsSignal(term chan os.Signal, within time.Duration) bool {
 }
 
 // watchLifeline closes stop when the command shall end, and also orphaned when the worker is dead.
-func watchLifeline() (stop, orphaned chan struct{}) {
+func watchLifeline(lifeline *os.File) (stop, orphaned chan struct{}) {
 	stop, orphaned = make(chan struct{}), make(chan struct{})
 	go func() {
-		lifeline := os.NewFile(lifelineFD, "lifeline")
 		if _, err := lifeline.Read(make([]byte, 1)); err != nil {
 			close(orphaned)
 			close(stop)
@@ -169,7 +180,6 @@ func killSession(guard int) {
 		}
 		for _, pid := range pids {
 			_ = syscall.Kill(pid, syscall.SIGKILL)
-			_, _ = syscall.Wait4(pid, nil, syscall.WNOHANG, nil) // in a container, this process can be init
 		}
 		time.Sleep(10 * time.Millisecond)
 	}

@@ -23,7 +23,8 @@ func adoptOrphans() *syscall.SysProcAttr {
 // ends. That is for a kill that hits both the worker and its guards. The group must be started in
 // between, so that it inherits one end of a pipe, whose other end only this process has.
 func prepareTakeAlong() func(group int) {
-	const unusedFD = 100 // scripts use the low ones
+	// Scripts use the low numbers. From 64 on, the table of files must grow, which takes 10 ms.
+	const unusedFD = 50
 	var ends [2]int
 	if syscall.Pipe2(ends[:], syscall.O_CLOEXEC) != nil || syscall.Dup3(ends[0], unusedFD, 0) != nil {
 		return func(int) {}

@@ -20,11 +20,17 @@ const launcherName = "jobq-launcher"
 type launch struct{ Args, Env []string }
 
 // launcher is the connection of a worker to its launcher. Only one goroutine may use it at a time.
-type launcher struct{ socket *net.UnixConn }
+type launcher struct {
+	socket *net.UnixConn
+	pid    int // 0 until its first guard has reported it
+}
 
 // send asks for a guard, and first starts a launcher if there is none, or if it has been killed.
 // The answer comes through the file endingFD. After an error, no guard starts.
 func (l *launcher) send(request launch, files []*os.File) error {
+	if l.pid > 0 {
+		_ = syscall.Kill(l.pid, syscall.SIGCONT) // a stopped launcher would hold up all slots
+	}
 	if l.socket != nil && l.write(request, files) == nil {
 		return nil
 	}
@@ -45,7 +51,7 @@ func (l *launcher) write(request launch, files []*os.File) error {
 	}
 	if err != nil {
 		l.socket.Close()
-		l.socket = nil
+		*l = launcher{}
 	}
 	return err
 }
@@ -62,7 +68,7 @@ func (l *launcher) start() error {
 	ours, theirs := os.NewFile(uintptr(fds[0]), "launcher"), os.NewFile(uintptr(fds[1]), "worker")
 	defer ours.Close()
 	defer theirs.Close()
-	if err := ownCommand([]string{launcherName, "detach"}, environment(nil), theirs).Run(); err != nil {
+	if err := startAndForget(ownCommand([]string{launcherName, "detach"}, environment(nil), theirs)); err != nil {
 		return err
 	}
 	l.socket, err = unixConn(ours)
@@ -70,15 +76,14 @@ func (l *launcher) start() error {
 }
 
 // serveLaunches is the launcher. Its standard input is the socket, and it returns when the worker
-// has ended. With detach, it only starts the real launcher. The worker learns of a failure because
+// has ended. With first, it only starts the real launcher. The worker learns of a failure because
 // the socket closes.
-func serveLaunches(detach bool) {
-	if detach {
-		_ = ownCommand([]string{launcherName}, os.Environ(), os.Stdin).Start()
+func serveLaunches(first bool) {
+	if first {
+		_ = startAndForget(ownCommand([]string{launcherName}, os.Environ(), os.Stdin))
 		return
 	}
 	signal.Notify(make(chan os.Signal, 1), stopSignals...)
-	signal.Ignore(syscall.SIGCHLD) // so the kernel reaps the guards
 	socket, err := unixConn(os.Stdin)
 	for err == nil {
 		err = launchNext(socket)
@@ -108,11 +113,20 @@ func launchNext(socket *net.UnixConn) error {
 	}
 	process := ownCommand(append([]string{guardName}, request.Args...), request.Env, files[0])
 	process.Stdout, process.Stderr, process.ExtraFiles = files[1], files[2], files[3:]
-	if err := process.Start(); err != nil {
+	if err := startAndForget(process); err != nil {
 		failed := beginning{Error: syscall.EINVAL} // as for a variable that package exec refuses
 		errors.As(err, &failed.Error)
 		report(files[endingFD], failed)
-		return nil
+	}
+	return nil
+}
+
+// startAndForget starts a process, and lets the kernel reap all children of this one. If the worker
+// is the init of a container, those include each orphan.
+func startAndForget(process *exec.Cmd) error {
+	signal.Ignore(syscall.SIGCHLD)
+	if err := process.Start(); err != nil {
+		return err
 	}
 	return process.Process.Release()
 }
