@@ -115,6 +115,17 @@ flush_wal(void)
 	XLogFlush(log_message_compat("jobq", "", 1));
 }
 
+/* Writes n ids into an entry, unless it is NULL. */
+static inline void
+show_ids(NewJobs *shown, int64 first, int n)
+{
+	if (shown == NULL)
+		return;
+	pg_atomic_write_u64(&shown->first, first);
+	pg_write_barrier();
+	pg_atomic_write_u64(&shown->end, first + n);
+}
+
 /*
  * Takes up to n numbers in a row from a block, and sets *first to the first of them. Returns how
  * many it has taken, 0 if the block is used up. Unless shown is NULL, it has them before another
@@ -129,12 +140,7 @@ block_take(DbSlot *db, NumberBlock *block, int n, int64 *first, NewJobs *shown)
 	got = (int) Min((int64) n, block->limit - block->next);
 	*first = block->next;
 	block->next += got;
-	if (shown)
-	{
-		pg_atomic_write_u64(&shown->first, *first);
-		pg_write_barrier();
-		pg_atomic_write_u64(&shown->end, block->next);
-	}
+	show_ids(shown, *first, got);
 	SpinLockRelease(&db->mutex);
 	return got;
 }
@@ -316,17 +322,21 @@ make_block_safe(DbSlot *db, int64 block)
 }
 
 /*
- * Allocates and installs blocks with more than n ids. The last block has ended before the id end;
- * 0: there was none.
+ * Allocates new blocks of ids, and returns the first id. The caller gets n ids, and all sessions
+ * the rest. The last block has ended before the id end; 0: there was none. shown is as for
+ * block_take().
  */
-static void
-allocate_ids(DbSlot *db, int64 end, int n)
+static int64
+allocate_ids(DbSlot *db, int64 end, int n, NewJobs *shown)
 {
+	Oid oid = installation_sequence_oid(SEQ_JOB_BLOCK);
 	int64 original = end == 0 ? original_block() : -1;
 	int more = n / ID_BLOCK; /* blocks before the last one */
 	int64 block;
 
 	(void) known_generation(db); /* A new one skips ids. */
+	/* No higher block may be installed before these ids are shown. */
+	LockDatabaseObject(RelationRelationId, oid, LOCK_BLOCKS, ExclusiveLock);
 	/* The gap is for the ids of the rows that the copy has not got yet. */
 	if (original >= 0)
 		block = allocate_block(SEQ_JOB_BLOCK, original, ID_GAP + more);
@@ -334,23 +344,20 @@ allocate_ids(DbSlot *db, int64 end, int n)
 		block = allocate_block(SEQ_JOB_BLOCK, 0, UNFLUSHED_BLOCKS + more);
 	else
 		block = allocate_block(SEQ_JOB_BLOCK, (end - 1) / ID_BLOCK, more);
+	show_ids(shown, (block - more) * ID_BLOCK, n);
+	UnlockDatabaseObject(RelationRelationId, oid, LOCK_BLOCKS, ExclusiveLock);
 	make_block_safe(db, block);
-	block_install(db, &db->ids, (block - more) * ID_BLOCK, (more + 1) * (int64) ID_BLOCK);
+	block_install(db, &db->ids, block * ID_BLOCK + n % ID_BLOCK, ID_BLOCK - n % ID_BLOCK);
+	return (block - more) * ID_BLOCK;
 }
 
 static inline int64
 allocate_range(DbSlot *db, int n, NewJobs *shown)
 {
-	for (;;)
-	{
-		int64 first;
-		int got = block_take(db, &db->ids, n, &first, shown);
+	int64 first;
+	int got = block_take(db, &db->ids, n, &first, shown);
 
-		if (got == n && first != 0)
-			return first;
-		CHECK_FOR_INTERRUPTS();
-		allocate_ids(db, first + got, n);
-	}
+	return got == n && first != 0 ? first : allocate_ids(db, first + got, n, shown);
 }
 
 /*
@@ -376,7 +383,7 @@ id_allocate_many(DbSlot *db, int64 *ids, int n)
 
 		CHECK_FOR_INTERRUPTS();
 		if (got == 0)
-			allocate_ids(db, first, 0);
+			(void) allocate_ids(db, first, 0, NULL);
 		for (int i = 0; i < got; i++)
 			ids[done++] = first + i;
 	}
@@ -395,7 +402,7 @@ follow_sequence(DbSlot *db, int64 block)
 	limit = db->ids.limit;
 	SpinLockRelease(&db->mutex);
 	if (limit <= block * ID_BLOCK)
-		allocate_ids(db, limit, 0);
+		(void) allocate_ids(db, limit, 0, NULL);
 }
 
 /*
