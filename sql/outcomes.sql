@@ -68,6 +68,22 @@ SELECT a.state FROM hand h, jobq.await(h.job_id, h.token, ARRAY[:rolled_back, :u
 SELECT state, waits FROM jobq.dependencies WHERE job_id = :curious ORDER BY on_job;
 SELECT done('curious');
 
+-- A redriven job does not look dead again between its next end and the commit.
+SELECT jobq.enqueue('brief', '"twice"') AS twice \gset
+SELECT jobq.enqueue('next', '"patient"', after => ARRAY[:twice]) AS patient \gset
+SELECT take('brief'), failed('twice', retry => false);
+SELECT state, waits FROM jobq.dependencies WHERE job_id = :patient;
+SELECT jobq.redrive('brief');
+BEGIN;
+SELECT jobq.cancel(:twice);
+SELECT state, waits FROM jobq.dependencies WHERE job_id = :patient;
+ROLLBACK;
+BEGIN;
+SELECT take('brief'), done('twice');
+SELECT state, waits FROM jobq.dependencies WHERE job_id = :patient;
+COMMIT;
+SELECT take('next'), done('patient');
+
 -- A transaction knows how it has ended a job itself, also without a history.
 SELECT count(*) FROM jobq.enqueue_many('brief', '["good", "bad"]');
 SELECT id('good') AS good, id('bad') AS bad, take('brief') \gset

@@ -33,9 +33,9 @@ COMMENT ON VIEW jobq_internal.member_full IS
 'The rows of jobq_internal.member with the state of each job, for the view dependencies, batch() and
 members().';
 
--- If dependency.ended is in upper case, the job stays pending, because on_job may be redriven. The
--- second part has the jobs without such a row, which is deleted when on_job completes, and when the
--- job that has waited starts anew.
+-- If dependency.ended is in upper case, the job stays pending, because on_job may be redriven. It
+-- can then end again before the row learns of that. The second part has the jobs without such a row,
+-- which is deleted when on_job completes, and when the job that has waited starts anew.
 CREATE VIEW jobq.dependencies WITH (security_barrier) AS
 SELECT u.job_id, q.name AS queue, u.on_job, u.state, u.waits, u.result
 FROM (
@@ -48,7 +48,11 @@ FROM (
 			WHEN d.ended IN ('D', 'X', 'E', 'R')
 				AND EXISTS (SELECT FROM jobq_internal.job o WHERE o.id = d.on_job)
 				THEN 'waiting'
-			WHEN d.ended IN ('d', 'D') THEN 'dead'
+			WHEN d.ended = 'D' THEN coalesce((
+				SELECT CASE WHEN m.state = 'completed' THEN 'waiting' ELSE m.state END
+				FROM jobq_internal.member_full m
+				WHERE m.batch = d.job_id AND m.job_id = d.on_job), 'dead')
+			WHEN d.ended = 'd' THEN 'dead'
 			WHEN d.ended IN ('x', 'X') THEN 'cancelled'
 			WHEN d.ended IN ('e', 'E') THEN 'expired'
 			ELSE 'deleted'
