@@ -34,8 +34,8 @@ COMMENT ON VIEW jobq_internal.member_full IS
 members().';
 
 -- If dependency.ended is in upper case, the job stays pending, because on_job may be redriven. It
--- can then end again before the row learns of that. The second part has the jobs without such a row,
--- which is deleted when on_job completes, and when the job that has waited starts anew.
+-- can then end again before the row learns of that. The second part has the jobs without such a
+-- row, which is deleted when on_job completes, and when the job that has waited starts anew.
 CREATE VIEW jobq.dependencies WITH (security_barrier) AS
 SELECT u.job_id, q.name AS queue, u.on_job, u.state, u.waits, u.result
 FROM (

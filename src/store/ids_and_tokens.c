@@ -128,8 +128,8 @@ show_ids(NewJobs *shown, int64 first, int n)
 
 /*
  * Takes up to n numbers in a row from a block, and sets *first to the first of them. Returns how
- * many it has taken, 0 if the block is used up. Unless shown is NULL, it has them before another
- * session can see that they are taken.
+ * many it has taken, 0 if the block is used up. Unless shown is NULL, they are written into this
+ * entry before another session can see that they are taken.
  */
 static int
 block_take(DbSlot *db, NumberBlock *block, int n, int64 *first, NewJobs *shown)

@@ -97,7 +97,7 @@ store_is_member(Snapshot snapshot, int64 batch, int64 job_id)
 	return store_member_find(snapshot, batch, job_id, &row) && !row.in_after;
 }
 
-/* Clears the flag child of a row, if it is set. Waits for other transactions that update the row. */
+/* Clears the flag child of a row. If it is set, waits for transactions that update the row. */
 void
 store_member_unset_child(int64 batch, int64 job_id)
 {
