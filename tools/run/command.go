@@ -154,24 +154,26 @@ func logLines(job *jobq.Job, r io.Reader) {
 }
 
 // startGuard starts a guard with these files, which it closes, and returns its process id. reports
-// reads from the file endingFD. An error means that the command has not started.
-func (p *program) startGuard(request launch, files []*os.File, reports *json.Decoder) (int, error) {
+// is the other end of endingFD. An error means that the command has not started.
+func (p *program) startGuard(request launch, files []*os.File, reports *os.File) (int, error) {
 	p.starting.Lock()
 	defer p.starting.Unlock()
 	err := p.launcher.send(request, files)
 	for _, file := range files {
 		file.Close()
 	}
+	_ = reports.SetReadDeadline(time.Now().Add(startWithin))
+	defer func() { _ = reports.SetReadDeadline(time.Time{}) }()
 	var begun beginning
 	switch {
 	case err != nil:
 		return 0, fmt.Errorf("its launcher has ended, perhaps at a limit of processes: %v", err)
-	case reports.Decode(&begun) != nil:
-		return 0, errors.New("its guard has ended, perhaps at a limit of processes")
+	case json.NewDecoder(reports).Decode(&begun) != nil:
+		p.launcher.close()
+		return 0, errors.New("its guard does not answer, perhaps at a limit of processes")
 	case begun.Error != 0:
 		return 0, begun.Error
 	}
-	p.launcher.pid = begun.Parent
 	return begun.Guard, nil
 }
 
@@ -190,8 +192,7 @@ func (p *program) runGuarded(ctx context.Context, request launch, input []byte,
 		defer ours[fd].Close()
 		defer theirs[fd].Close()
 	}
-	reports := json.NewDecoder(ours[endingFD])
-	guard, err := p.startGuard(request, theirs[:], reports)
+	guard, err := p.startGuard(request, theirs[:], ours[endingFD])
 	if err != nil {
 		return end, err
 	}
@@ -207,12 +208,11 @@ func (p *program) runGuarded(ctx context.Context, request launch, input []byte,
 	go func() { defer readers.Done(); readStdout(ours[syscall.Stdout]) }()
 	go func() { defer readers.Done(); readStderr(ours[syscall.Stderr]) }()
 
-	var noEnding error
+	var report []byte
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		noEnding = reports.Decode(&end)
-		_, _ = io.Copy(io.Discard, ours[endingFD]) // until the guard exits
+		report, _ = io.ReadAll(ours[endingFD]) // until the guard exits
 	}()
 	select {
 	case <-ended:
@@ -221,7 +221,7 @@ func (p *program) runGuarded(ctx context.Context, request launch, input []byte,
 		_ = syscall.Kill(guard, syscall.SIGCONT) // a stopped guard would keep the slot for ever
 		<-ended
 	}
-	if noEnding != nil {
+	if json.Unmarshal(report, &end) != nil {
 		end.Status = syscall.WaitStatus(syscall.SIGKILL) // the guard has died, and the command with it
 		killSession(guard)
 	}

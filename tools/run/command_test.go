@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"os/exec"
 	"os/signal"
 	"runtime"
 	"strconv"
@@ -151,8 +152,9 @@ func TestGuardThatIsKilledWithItsWorker(t *testing.T) {
 	worker := f.start(shell...)
 	f.awaitFile("guard", ".")
 	guard := must(strconv.Atoi(strings.Trim(f.read("guard"), ".\n")))
-	f.await("020000", func() string { // O_ASYNC, so the guard is ready
-		return string(must(os.ReadFile(fmt.Sprint("/proc/", guard, "/fdinfo/50"))))
+	f.await("flags:\t02020001", func() string { // O_ASYNC on the second end of a pipe, so the guard is ready
+		files, _ := exec.Command("grep", "-rh", "flags", fmt.Sprint("/proc/", guard, "/fdinfo")).Output()
+		return string(files)
 	})
 	must(0, worker.Process.Signal(syscall.SIGSTOP))
 	must(0, syscall.Kill(guard, syscall.SIGKILL))

@@ -42,10 +42,10 @@ const (
 	stopByte
 )
 
-// beginning has the process ids of a guard that is ready, or else why it could not be started.
+// beginning has the process id of a guard that is ready, or else why it could not be started.
 type beginning struct {
-	Guard, Parent int
-	Error         syscall.Errno
+	Guard int
+	Error syscall.Errno
 }
 
 // ending is what has become of a command.
@@ -75,12 +75,11 @@ func guard(path string, args []string) {
 	runtime.LockOSThread() // the signal at the death of a parent comes when this thread ends
 	runtime.GOMAXPROCS(1)
 	reserveThreads(4)
-	takeAlong := prepareTakeAlong()
-	report(worker, beginning{Guard: os.Getpid(), Parent: os.Getppid()})
-	// The attempt can be over by now, if this guard or its launcher was held up.
+	report(worker, beginning{Guard: os.Getpid()})
+	// By now the attempt can be over, or a stop can have passed that the command would miss.
 	lifeline, request := os.NewFile(lifelineFD, "lifeline"), make([]byte, 1)
-	if _, _ = lifeline.Read(request); request[0] != startByte {
-		end.Stopped = true
+	_, _ = lifeline.Read(request)
+	if end.Stopped, end.Terminated = request[0] != startByte, len(term) > 0; end.Stopped || end.Terminated {
 		return
 	}
 	pid, err := syscall.ForkExec(path, args,

@@ -19,23 +19,20 @@ func adoptOrphans() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }
 
-// prepareTakeAlong returns a function that has the kernel kill a process group when this process
-// ends. That is for a kill that hits both the worker and its guards. The group must be started in
-// between, so that it inherits one end of a pipe, whose other end only this process has.
-func prepareTakeAlong() func(group int) {
-	// Scripts use the low numbers. From 64 on, the table of files must grow, which takes 10 ms.
-	const unusedFD = 50
+// takeAlong has the kernel kill a process group when this process ends. That is for a kill that
+// hits both the worker and its guards. When one end of a pipe closes, the other sends the signal.
+func takeAlong(group int) {
 	var ends [2]int
-	if syscall.Pipe2(ends[:], syscall.O_CLOEXEC) != nil || syscall.Dup3(ends[0], unusedFD, 0) != nil {
-		return func(int) {}
+	if syscall.Pipe2(ends[:], syscall.O_CLOEXEC) != nil {
+		return
 	}
-	set := func(what, value int) {
-		_, _, _ = syscall.Syscall(syscall.SYS_FCNTL, unusedFD, uintptr(what), uintptr(value))
+	set := func(fd, what, value int) {
+		_, _, _ = syscall.Syscall(syscall.SYS_FCNTL, uintptr(fd), uintptr(what), uintptr(value))
 	}
-	return func(group int) {
-		set(syscall.F_SETOWN, -group)
-		set(syscall.F_SETSIG, int(syscall.SIGKILL))
-		set(syscall.F_SETFL, syscall.O_ASYNC)
+	for _, fd := range ends {
+		set(fd, syscall.F_SETOWN, -group)
+		set(fd, syscall.F_SETSIG, int(syscall.SIGKILL))
+		set(fd, syscall.F_SETFL, syscall.O_ASYNC)
 	}
 }
 

@@ -17,7 +17,7 @@ func ownProgram() string {
 
 func adoptOrphans() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
-func prepareTakeAlong() func(int) { return func(int) {} }
+func takeAlong(int) {}
 
 func awaitSignalHandlers() {}
 

@@ -12,25 +12,23 @@ import (
 	"os/exec"
 	"os/signal"
 	"syscall"
+	"time"
 )
 
-const launcherName = "jobq-launcher"
+const (
+	launcherName = "jobq-launcher"
+	startWithin  = 5 * time.Second // A launcher or a new guard that takes longer is given up.
+)
 
 // launch asks for a guard. It follows one byte that carries the files of the guard.
 type launch struct{ Args, Env []string }
 
 // launcher is the connection of a worker to its launcher. Only one goroutine may use it at a time.
-type launcher struct {
-	socket *net.UnixConn
-	pid    int // 0 until its first guard has reported it
-}
+type launcher struct{ socket *net.UnixConn }
 
 // send asks for a guard, and first starts a launcher if there is none, or if it has been killed.
 // The answer comes through the file endingFD. After an error, no guard starts.
 func (l *launcher) send(request launch, files []*os.File) error {
-	if l.pid > 0 {
-		_ = syscall.Kill(l.pid, syscall.SIGCONT) // a stopped launcher would hold up all slots
-	}
 	if l.socket != nil && l.write(request, files) == nil {
 		return nil
 	}
@@ -45,15 +43,21 @@ func (l *launcher) write(request launch, files []*os.File) error {
 	for _, file := range files {
 		fds = append(fds, int(file.Fd()))
 	}
+	_ = l.socket.SetWriteDeadline(time.Now().Add(startWithin))
 	_, _, err := l.socket.WriteMsgUnix([]byte{0}, syscall.UnixRights(fds...), nil)
 	if err == nil {
 		err = gob.NewEncoder(l.socket).Encode(request)
 	}
 	if err != nil {
-		l.socket.Close()
-		*l = launcher{}
+		l.close()
 	}
 	return err
+}
+
+// close lets the launcher end, so that the next request gets a new one.
+func (l *launcher) close() {
+	l.socket.Close()
+	l.socket = nil
 }
 
 // start starts a launcher through a process that ends at once.
