@@ -265,9 +265,12 @@ func TestLauncherThatIsKilled(t *testing.T) {
 func TestLauncherThatIsStopped(t *testing.T) {
 	f := setUp(t, "")
 	f.enqueueScript(noteLauncher+`kill -STOP $(cat pid)`, "")
-	id := f.enqueueScript(`true`, "")
+	id := f.enqueueScript(`echo run >>runs`, "")
 	f.start(shell...)
 	f.awaitOutcome(id, "completed 1")
+	must(0, syscall.Kill(must(strconv.Atoi(strings.TrimSpace(f.read("pid")))), syscall.SIGCONT))
+	f.await("true", f.childHasEnded)
+	f.equal("runs", f.read("runs"), "run\n")
 }
 
 func TestGuardOfAnAttemptThatIsOver(t *testing.T) {
