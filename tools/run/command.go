@@ -28,7 +28,6 @@ type program struct {
 	args []string
 
 	starting sync.Mutex // One guard starts at a time. Near a limit of processes, several would all fail.
-	launcher launcher
 
 	// A file can be found and still not start, as a script without its interpreter. Only a job
 	// can show that, so the probe believes the last start until the file changes, or for a while.
@@ -70,13 +69,15 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 		return nil, err
 	}
 	var stdout, stderr capture
-	end, err := p.runGuarded(ctx, launch{append([]string{path}, p.args...), environment(facts)}, job.Payload(),
+	end, err := p.runGuarded(ctx, append([]string{path}, p.args...), environment(facts), job.Payload(),
 		func(r io.Reader) { _, _ = io.Copy(&stdout, r) },
 		func(r io.Reader) { logLines(job, io.TeeReader(r, &stderr)) })
 	if end.StartError != 0 {
 		err = end.StartError
 	}
 	switch {
+	case end.Stopped || err != nil && ctx.Err() != nil:
+		return nil, ctx.Err() // many programs exit with 0 after SIGTERM, in the middle of their work
 	case errors.Is(err, syscall.E2BIG) || errors.Is(err, syscall.EINVAL):
 		// The variables of this job may be the cause. If it were released, it would come back
 		// for ever, and pause the worker each time.
@@ -89,10 +90,8 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 		return nil, err
 	case err != nil:
 		return nil, p.cannotStart(err)
-	case end.Stopped: // many programs exit with 0 after SIGTERM, in the middle of their work
-		return nil, ctx.Err()
 	case end.Terminated:
-		return nil, terminated{errors.New("a signal has interrupted the command")}
+		return nil, terminated{errors.New("a signal has interrupted the command"), 10 * time.Second}
 	case end.Status.ExitStatus() == 0:
 		return stdout.head, nil
 	}
@@ -113,7 +112,7 @@ func failureOf(status syscall.WaitStatus, stderr []byte) error {
 	}
 	for _, stop := range stopSignals {
 		if signal == stop {
-			return terminated{errors.New(why)} // the guard may get its signal much later, or never
+			return terminated{errors.New(why), time.Second} // more often, only the command was meant
 		}
 	}
 	return errors.New(why)
@@ -153,34 +152,38 @@ func logLines(job *jobq.Job, r io.Reader) {
 	}
 }
 
-// startGuard starts a guard with these files, which it closes, and returns its process id. reports
-// is the other end of endingFD. An error means that the command has not started.
-func (p *program) startGuard(request launch, files []*os.File, reports *os.File) (int, error) {
+// startGuard starts a guard with these files, which it closes, and returns its process id. It waits
+// a moment for ready to be closed.
+func (p *program) startGuard(ctx context.Context, args, env []string, files []*os.File,
+	ready chan struct{}) (int, error) {
 	p.starting.Lock()
 	defer p.starting.Unlock()
-	err := p.launcher.send(request, files)
+	// In a session of its own, the guard gets neither Ctrl-C nor a signal for the worker's group.
+	guard := &exec.Cmd{
+		Path: ownProgram(), Args: append([]string{guardName}, args...), Env: env,
+		Stdin: files[0], Stdout: files[1], Stderr: files[2], ExtraFiles: files[3:],
+		SysProcAttr: &syscall.SysProcAttr{Setsid: true},
+	}
+	err := ctx.Err()
+	if err == nil {
+		err = guard.Start()
+	}
 	for _, file := range files {
 		file.Close()
 	}
-	_ = reports.SetReadDeadline(time.Now().Add(startWithin))
-	defer func() { _ = reports.SetReadDeadline(time.Time{}) }()
-	var begun beginning
-	switch {
-	case err != nil:
-		return 0, fmt.Errorf("its launcher has ended, perhaps at a limit of processes: %v", err)
-	case json.NewDecoder(reports).Decode(&begun) != nil:
-		p.launcher.close()
-		return 0, errors.New("its guard does not answer, perhaps at a limit of processes")
-	case begun.Error != 0:
-		return 0, begun.Error
+	if err != nil {
+		return 0, err
 	}
-	return begun.Guard, nil
+	defer guard.Process.Release()
+	waitFor(time.Second, ready, ctx.Done())
+	return guard.Process.Pid, nil
 }
 
 // runGuarded starts a guard, and returns when the command has ended and its output has been read.
 // An error means that the command has not started.
-func (p *program) runGuarded(ctx context.Context, request launch, input []byte,
+func (p *program) runGuarded(ctx context.Context, args, env []string, input []byte,
 	readStdout, readStderr func(io.Reader)) (end ending, err error) {
+	// Package exec could make the pipes, but it would wait for each process that holds one.
 	var ours, theirs [guardFiles]*os.File
 	for fd := range ours {
 		if ours[fd], theirs[fd], err = os.Pipe(); err != nil {
@@ -192,12 +195,18 @@ func (p *program) runGuarded(ctx context.Context, request launch, input []byte,
 		defer ours[fd].Close()
 		defer theirs[fd].Close()
 	}
-	guard, err := p.startGuard(request, theirs[:], ours[endingFD])
+	var report []byte
+	ready, ended := make(chan struct{}), make(chan struct{})
+	go func() {
+		defer close(ended)
+		reports := bufio.NewReader(ours[endingFD])
+		_, _ = reports.Peek(1)
+		close(ready)
+		report, _ = io.ReadAll(reports) // until the guard exits
+	}()
+	guard, err := p.startGuard(ctx, args, env, theirs[:], ready)
 	if err != nil {
 		return end, err
-	}
-	if ctx.Err() == nil {
-		_, _ = ours[lifelineFD].Write([]byte{startByte})
 	}
 	go func() {
 		_, _ = ours[syscall.Stdin].Write(input) // a command need not read its input
@@ -208,20 +217,16 @@ func (p *program) runGuarded(ctx context.Context, request launch, input []byte,
 	go func() { defer readers.Done(); readStdout(ours[syscall.Stdout]) }()
 	go func() { defer readers.Done(); readStderr(ours[syscall.Stderr]) }()
 
-	var report []byte
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		report, _ = io.ReadAll(ours[endingFD]) // until the guard exits
-	}()
 	select {
 	case <-ended:
 	case <-ctx.Done():
-		_, _ = ours[lifelineFD].Write([]byte{stopByte})
+		_, _ = ours[lifelineFD].Write([]byte{0})
 		_ = syscall.Kill(guard, syscall.SIGCONT) // a stopped guard would keep the slot for ever
 		<-ended
 	}
-	if json.Unmarshal(report, &end) != nil {
+	if len(report) == 0 {
+		return end, errors.New("its guard has ended, perhaps at a limit of processes")
+	} else if json.Unmarshal(report, &end) != nil {
 		end.Status = syscall.WaitStatus(syscall.SIGKILL) // the guard has died, and the command with it
 		killSession(guard)
 	}

@@ -148,10 +148,10 @@ func TestGuardThatIsKilled(t *testing.T) {
 
 func TestGuardThatIsKilledWithItsWorker(t *testing.T) {
 	f := setUp(t, "")
-	f.enqueueScript(`sleep 100 & echo $! >pid; echo $PPID. >guard; wait`, "")
+	f.enqueueScript(`sleep 100 & echo $! >pid; echo $PPID >guard; wait`, "")
 	worker := f.start(shell...)
-	f.awaitFile("guard", ".")
-	guard := must(strconv.Atoi(strings.Trim(f.read("guard"), ".\n")))
+	f.awaitFile("guard", "\n")
+	guard := f.pid("guard")
 	f.await("flags:\t02020001", func() string { // O_ASYNC on the second end of a pipe, so the guard is ready
 		files, _ := exec.Command("grep", "-rh", "flags", fmt.Sprint("/proc/", guard, "/fdinfo")).Output()
 		return string(files)
@@ -160,6 +160,9 @@ func TestGuardThatIsKilledWithItsWorker(t *testing.T) {
 	must(0, syscall.Kill(guard, syscall.SIGKILL))
 	f.await("true", f.childHasEnded)
 }
+
+// pid reads a process id from a file.
+func (f *fixture) pid(name string) int { return must(strconv.Atoi(strings.TrimSpace(f.read(name)))) }
 
 func (f *fixture) childHasEnded() string {
 	status, _ := os.ReadFile("/proc/" + strings.TrimSpace(f.read("pid")) + "/status")
@@ -223,7 +226,7 @@ func TestStopThatSignalsChildrenFirst(t *testing.T) {
 			f.awaitFile("pid", "\n")
 			f.await("true", f.childHasEnded)
 			must(0, worker.Process.Signal(syscall.SIGSTOP)) // so that no time passes for it
-			must(0, syscall.Kill(must(strconv.Atoi(strings.TrimSpace(f.read("guard")))), syscall.SIGTERM))
+			must(0, syscall.Kill(f.pid("guard"), syscall.SIGTERM))
 			must(0, worker.Process.Signal(syscall.SIGTERM))
 			must(0, worker.Process.Signal(syscall.SIGCONT))
 			f.awaitOutcome(id, "ready 0")
@@ -239,61 +242,80 @@ func descendants(parent int) (pids []int) {
 	return pids
 }
 
-// However slowly a program signals the tree of the worker, it can interrupt no command.
-func TestTreeOfTheWorkerHasNoCommand(t *testing.T) {
-	f := setUp(t, "")
-	f.enqueueScript(`echo . >begun; sleep 100 | cat`, "")
-	worker := f.start(shell...)
-	f.awaitFile("begun", ".")
-	f.await("[]", func() string { return fmt.Sprint(descendants(worker.Process.Pid)) })
+// A script can take any time from one process to the next. Here the guard has ended before its turn.
+func TestSlowStopFromTheLeavesUpwards(t *testing.T) {
+	for name, c := range map[string]struct {
+		script string
+		signal syscall.Signal
+	}{
+		"trap":        {`trap 'exit 0' TERM; sleep 100 & echo $PPID >pid; wait`, syscall.SIGTERM},
+		"failure":     {`sleep 100 & echo $PPID >pid; wait; exit 65`, syscall.SIGHUP},
+		"killed_pipe": {`(echo $PPID >pid; exec sleep 100) | cat`, syscall.SIGKILL},
+	} {
+		c := c
+		t.Run(name, func(t *testing.T) {
+			f := setUp(t, ", max_attempts => 1")
+			id := f.enqueueScript(c.script, "")
+			worker := f.start(shell...)
+			f.awaitFile("pid", "\n")
+			for _, pid := range descendants(f.pid("pid")) {
+				_ = syscall.Kill(pid, c.signal) // it can have ended with its child
+			}
+			f.await("true", f.childHasEnded)
+			f.stop(worker)
+			f.equal("outcome", outcome(id), "ready 0")
+		})
+	}
 }
 
-// noteLauncher writes the process id of the launcher into the file "pid".
-const noteLauncher = `sed -n 's/^PPid:\s*//p' /proc/$PPID/status >pid; `
+// findSentinel sets the variable sentinel of a script.
+const findSentinel = `sentinel=$(grep -lsxP "PPid:\t$PPID" /proc/[0-9]*/status | cut -d/ -f3 | grep -vx $$); `
 
-func TestLauncherThatIsKilled(t *testing.T) {
+func TestSentinelThatIsStopped(t *testing.T) {
 	f := setUp(t, "")
-	first := f.enqueueScript(noteLauncher+`until [ -e go ]; do sleep 0.01; done`, "")
-	f.start(append([]string{"--jobs", "2"}, shell...)...)
-	f.awaitFile("pid", "\n")
-	must(0, syscall.Kill(must(strconv.Atoi(strings.TrimSpace(f.read("pid")))), syscall.SIGKILL))
-	f.await("true", f.childHasEnded)
-	f.awaitOutcome(f.enqueueScript(`: >go`, ""), "completed 1")
-	f.awaitOutcome(first, "completed 1")
+	id := f.enqueueScript(findSentinel+`kill -STOP $sentinel`, "")
+	f.drain(shell...)
+	f.equal("outcome", outcome(id), "completed 1")
 }
 
-func TestLauncherThatIsStopped(t *testing.T) {
+// A handler would leave the sentinel time to exit with 0 after a signal.
+func TestSentinelHasNoHandlers(t *testing.T) {
 	f := setUp(t, "")
-	f.enqueueScript(noteLauncher+`kill -STOP $(cat pid)`, "")
-	id := f.enqueueScript(`echo run >>runs`, "")
+	f.enqueueScript(findSentinel+`echo $sentinel >pid; exec sleep 100`, "")
 	f.start(shell...)
-	f.awaitOutcome(id, "completed 1")
-	must(0, syscall.Kill(must(strconv.Atoi(strings.TrimSpace(f.read("pid")))), syscall.SIGCONT))
-	f.await("true", f.childHasEnded)
-	f.equal("runs", f.read("runs"), "run\n")
+	f.awaitFile("pid", "\n")
+	f.await("true", func() string {
+		caught := signalsIn(string(must(os.ReadFile(fmt.Sprint("/proc/", f.pid("pid"), "/status")))), "SigCgt")
+		return fmt.Sprint(caught(syscall.SIGURG) && // the runtime has begun
+			!caught(syscall.SIGTERM) && !caught(syscall.SIGINT) && !caught(syscall.SIGHUP))
+	})
 }
 
-func TestGuardOfAnAttemptThatIsOver(t *testing.T) {
+// signalsIn reads a set of signals from the status of a process.
+func signalsIn(status, field string) (has func(syscall.Signal) bool) {
+	_, rest, _ := strings.Cut(status, field+":")
+	set := must(strconv.ParseUint(strings.Fields(rest)[0], 16, 64))
+	return func(s syscall.Signal) bool { return set&(1<<(s-1)) != 0 }
+}
+
+func TestGuardOfADeadWorkerStartsNothing(t *testing.T) {
 	f := setUp(t, "")
-	f.write("lifeline", string(rune(stopByte)))
+	ours, theirs, err := os.Pipe()
+	must(0, err)
+	defer theirs.Close()
 	guard := f.command()
-	guard.Args = []string{guardName, "/no/such/file", "job"}
-	guard.ExtraFiles = []*os.File{must(os.Open(f.dir + "/lifeline")), must(os.Create(f.dir + "/ending"))}
-	must(0, guard.Run())
-	f.equal("no start was tried", strings.Contains(f.read("ending"), `"StartError":0,"Stopped":true`), true)
+	guard.Args = []string{guardName, "/bin/sh", "sh", "-c", "echo run"}
+	guard.ExtraFiles = []*os.File{ours, must(os.Open(os.DevNull))} // the second cannot be written
+	f.equal("output", string(must(guard.Output())), "")
 }
 
-func TestLauncherLeavesNothingBehind(t *testing.T) {
+func TestNoZombies(t *testing.T) {
 	f := setUp(t, "")
-	id := f.enqueueScript(noteLauncher+`grep SigIgn /proc/$$/status >ignored`, "")
+	id := f.enqueueScript(`cat /proc/$$/status >status`, "")
 	worker := f.start(shell...)
 	f.awaitOutcome(id, "completed 1")
-	ignored := must(strconv.ParseUint(strings.Fields(f.read("ignored"))[1], 16, 64))
-	f.equal("the command ignores SIGCHLD", ignored&(1<<(syscall.SIGCHLD-1)) != 0, false)
-	launcher := must(strconv.Atoi(strings.TrimSpace(f.read("pid"))))
-	f.await("[]", func() string { return fmt.Sprint(descendants(launcher)) })
-	must(0, worker.Process.Kill())
-	f.await("true", f.childHasEnded)
+	f.equal("the command ignores SIGCHLD", signalsIn(f.read("status"), "SigIgn")(syscall.SIGCHLD), false)
+	f.await("[]", func() string { return fmt.Sprint(descendants(worker.Process.Pid)) })
 }
 
 func TestSignalAfterTheEndOfACommand(t *testing.T) {

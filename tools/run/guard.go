@@ -31,39 +31,24 @@ var signalLag = 20 * time.Millisecond
 
 // The files of a guard, after the three that it passes on to the command.
 const (
-	lifelineFD = 3 + iota // has startByte and perhaps stopByte, and its end means that the worker is dead
-	endingFD              // gets the beginning before the command starts, and then the ending
+	lifelineFD = 3 + iota // a byte asks to stop the command, and the end means that the worker is dead
+	endingFD              // gets a space before the command starts, and then the ending as JSON
 	guardFiles
 )
-
-// What a worker asks of a guard.
-const (
-	startByte = iota + 1
-	stopByte
-)
-
-// beginning has the process id of a guard that is ready, or else why it could not be started.
-type beginning struct {
-	Guard int
-	Error syscall.Errno
-}
 
 // ending is what has become of a command.
 type ending struct {
 	StartError syscall.Errno
 	Stopped    bool // it was still running when the worker asked to stop it
-	Terminated bool // the guard has got a signal, as do all processes of a service that is stopped
+	Terminated bool // the guard or its sentinel has got a signal, as in the stop of a service
 	Status     syscall.WaitStatus
 }
-
-// report tells the worker a beginning or an ending, as JSON.
-func report(file *os.File, what any) { _ = json.NewEncoder(file).Encode(what) }
 
 // guard runs the program at path, and returns when it and its descendants have ended.
 func guard(path string, args []string) {
 	var end ending
-	worker := os.NewFile(endingFD, "ending")
-	defer report(worker, &end)
+	report := os.NewFile(endingFD, "ending")
+	defer func() { _ = json.NewEncoder(report).Encode(end) }()
 	syscall.CloseOnExec(lifelineFD)
 	syscall.CloseOnExec(endingFD)
 	// These signals must not end the guard. If it ignored them, the command would inherit that.
@@ -75,25 +60,30 @@ func guard(path string, args []string) {
 	runtime.LockOSThread() // the signal at the death of a parent comes when this thread ends
 	runtime.GOMAXPROCS(1)
 	reserveThreads(4)
-	report(worker, beginning{Guard: os.Getpid()})
-	// By now the attempt can be over, or a stop can have passed that the command would miss.
-	lifeline, request := os.NewFile(lifelineFD, "lifeline"), make([]byte, 1)
-	_, _ = lifeline.Read(request)
-	if end.Stopped, end.Terminated = request[0] != startByte, len(term) > 0; end.Stopped || end.Terminated {
+	sentinel, err := startSentinel()
+	if errors.As(err, &end.StartError) {
+		return
+	}
+	// By now the worker can be dead, or a stop can have passed that the command would miss.
+	if _, err := report.WriteString(" "); err != nil || len(term) > 0 {
+		end.Terminated = true
+		sentinel.remove()
 		return
 	}
 	pid, err := syscall.ForkExec(path, args,
 		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: adoptOrphans()})
-	if err != nil {
-		errors.As(err, &end.StartError)
+	if errors.As(err, &end.StartError) {
+		sentinel.remove()
 		return
 	}
 	takeAlong(pid)
-	stop, orphaned := watchLifeline(lifeline)
-	status, childless := reap(pid)
+	stop, orphaned := watchLifeline()
+	status := make(chan syscall.WaitStatus, 1)
+	childless := reap(map[int]chan syscall.WaitStatus{pid: status, sentinel.pid: sentinel.status})
 	select {
 	case end.Status = <-status:
-		end.Terminated = getsSignal(term, signalLag)
+		signalled := getsSignal(term, signalLag)
+		end.Terminated = !sentinel.endsUnharmed(stop) || signalled
 		waitFor(lingering, childless, orphaned)
 	case <-stop:
 		end.Stopped = true
@@ -125,9 +115,10 @@ func getsSignal(term chan os.Signal, within time.Duration) bool {
 }
 
 // watchLifeline closes stop when the command shall end, and also orphaned when the worker is dead.
-func watchLifeline(lifeline *os.File) (stop, orphaned chan struct{}) {
+func watchLifeline() (stop, orphaned chan struct{}) {
 	stop, orphaned = make(chan struct{}), make(chan struct{})
 	go func() {
+		lifeline := os.NewFile(lifelineFD, "lifeline")
 		if _, err := lifeline.Read(make([]byte, 1)); err != nil {
 			close(orphaned)
 			close(stop)
@@ -140,24 +131,24 @@ func watchLifeline(lifeline *os.File) (stop, orphaned chan struct{}) {
 	return stop, orphaned
 }
 
-// reap waits for all children. It sends the status of the command, and closes childless after the
-// last one.
-func reap(command int) (status chan syscall.WaitStatus, childless chan struct{}) {
-	status, childless = make(chan syscall.WaitStatus, 1), make(chan struct{})
+// reap waits for all children, and closes childless after the last one. It takes over a map from
+// process ids to the channels that get their status.
+func reap(watched map[int]chan syscall.WaitStatus) (childless chan struct{}) {
+	childless = make(chan struct{})
 	go func() {
 		defer close(childless)
 		for {
 			var s syscall.WaitStatus
 			pid, err := syscall.Wait4(-1, &s, 0, nil)
-			if pid == command {
+			if status := watched[pid]; status != nil {
 				status <- s
-				command = 0 // a later child can get the same id
+				delete(watched, pid) // a later child can get the same id
 			} else if err != nil && err != syscall.EINTR {
 				return
 			}
 		}
 	}()
-	return status, childless
+	return childless
 }
 
 // signalAll signals the process group of the command, and those children that have left it.

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"syscall"
 	"time"
+	"unsafe"
 )
 
 // ownProgram returns a path of this program that also works after an upgrade has replaced its file.
@@ -33,6 +34,17 @@ func takeAlong(group int) {
 		set(fd, syscall.F_SETOWN, -group)
 		set(fd, syscall.F_SETSIG, int(syscall.SIGKILL))
 		set(fd, syscall.F_SETFL, syscall.O_ASYNC)
+	}
+}
+
+// leaveToKernel gives signals their default action. The kill then fixes the exit status of this
+// process at once. The handler of Go, which signal.Reset keeps, could lose a race with the exit.
+func leaveToKernel(signals []os.Signal) {
+	const setSize = 8
+	var action [4]uint64 // a struct sigaction with SIG_DFL
+	for _, s := range signals {
+		_, _, _ = syscall.RawSyscall6(syscall.SYS_RT_SIGACTION, uintptr(s.(syscall.Signal)),
+			uintptr(unsafe.Pointer(&action)), 0, setSize, 0, 0)
 	}
 }
 

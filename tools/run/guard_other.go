@@ -19,6 +19,8 @@ func adoptOrphans() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: 
 
 func takeAlong(int) {}
 
+func leaveToKernel([]os.Signal) {}
+
 func awaitSignalHandlers() {}
 
 func processesWith(string, int) []int { return nil }

@@ -47,8 +47,8 @@ func main() {
 	case guardName:
 		guard(os.Args[1], os.Args[2:])
 		return
-	case launcherName:
-		serveLaunches(len(os.Args) > 1)
+	case sentinelName:
+		standSentinel()
 		return
 	}
 	s, err := parse(os.Args[1:])
@@ -135,6 +135,8 @@ func work(s settings) error {
 	worker := jobq.NewWorker(os.Getenv("DATABASE_URL"), s.queues, s.options...)
 	// A closed standard error must not end the worker. A command would inherit signal.Ignore.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+	// The kernel reaps the guards, and each orphan if this is the init of a container.
+	signal.Ignore(syscall.SIGCHLD)
 	if !signal.Ignored(syscall.SIGHUP) { // as it is after nohup
 		hangUp := make(chan os.Signal, 1)
 		signal.Notify(hangUp, syscall.SIGHUP)

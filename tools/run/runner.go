@@ -28,7 +28,12 @@ type target interface {
 type (
 	away       struct{ error }
 	unanswered struct{ error } // the connection has broken, before or after the target got the job
-	terminated struct{ error } // another program has sent SIGTERM, SIGINT or SIGHUP
+
+	// terminated says that another program has sent a signal, perhaps to stop the whole service.
+	terminated struct {
+		error
+		stopWithin time.Duration // how much later such a stop may reach the worker
+	}
 )
 
 // fact is something that a target learns about a job. The name is that of the HTTP header.
@@ -45,6 +50,7 @@ type runner struct {
 
 func (r *runner) handle(ctx context.Context, _ json.RawMessage, job *jobq.Job) (any, error) {
 	output, err := r.target.run(ctx, job, r.factsOf(job))
+	var signalled terminated
 	switch {
 	case errors.As(err, &away{}):
 		r.pauseUntilBack(err)
@@ -54,18 +60,18 @@ func (r *runner) handle(ctx context.Context, _ json.RawMessage, job *jobq.Job) (
 		if reason := r.target.probe(); reason != nil {
 			r.pauseUntilBack(reason)
 		}
-	case errors.As(err, &terminated{}) && r.stopsSoon():
+	case errors.As(err, &signalled) && r.stopsSoon(ctx, signalled.stopWithin):
 		// To stop a service, systemd signals all of its processes.
 		return nil, jobq.Snooze(0, err.Error())
 	}
 	return resultOf(output), err
 }
 
-// stopsSoon returns true if the worker is stopping, or begins to within a second. The processes of
-// a service can get their signals in any order.
-func (r *runner) stopsSoon() bool {
-	for limit := time.Now().Add(time.Second); !r.worker.Health().Stopping; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(limit) {
+// stopsSoon returns true if the worker is stopping, or begins to within this time and before the
+// attempt is over. The processes of a service can get their signals in any order.
+func (r *runner) stopsSoon(ctx context.Context, within time.Duration) bool {
+	for limit := time.Now().Add(within); !r.worker.Health().Stopping; time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(limit) || ctx.Err() != nil {
 			return false
 		}
 	}
