@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"runtime"
+	"sort"
 	"strconv"
 	"strings"
 	"syscall"
@@ -164,9 +165,15 @@ func TestGuardThatIsKilledWithItsWorker(t *testing.T) {
 // pid reads a process id from a file.
 func (f *fixture) pid(name string) int { return must(strconv.Atoi(strings.TrimSpace(f.read(name)))) }
 
+// procFile reads a file of a process, and is empty if that is gone.
+func procFile(pid int, name string) string {
+	text, _ := os.ReadFile(fmt.Sprint("/proc/", pid, "/", name))
+	return string(text)
+}
+
 func (f *fixture) childHasEnded() string {
-	status, _ := os.ReadFile("/proc/" + strings.TrimSpace(f.read("pid")) + "/status")
-	return fmt.Sprint(len(status) == 0 || strings.Contains(string(status), "zombie"))
+	status := procFile(f.pid("pid"), "status")
+	return fmt.Sprint(status == "" || strings.Contains(status, "zombie"))
 }
 
 func TestStopThatSignalsAllProcesses(t *testing.T) {
@@ -234,9 +241,12 @@ func TestStopThatSignalsChildrenFirst(t *testing.T) {
 	}
 }
 
-// descendants returns the tree of processes below one, children before their parents.
+// descendants returns the tree of processes below one, children before their parents, and siblings
+// by age. Ids wrap around, so the age is the distance from the id of the parent.
 func descendants(parent int) (pids []int) {
-	for _, child := range processesWith("PPid", parent) {
+	children := processesWith("PPid", parent)
+	sort.Slice(children, func(i, j int) bool { return uint(children[i]-parent) < uint(children[j]-parent) })
+	for _, child := range children {
 		pids = append(append(pids, descendants(child)...), child)
 	}
 	return pids
@@ -258,7 +268,9 @@ func TestSlowStopFromTheLeavesUpwards(t *testing.T) {
 			id := f.enqueueScript(c.script, "")
 			worker := f.start(shell...)
 			f.awaitFile("pid", "\n")
-			for _, pid := range descendants(f.pid("pid")) {
+			tree := descendants(f.pid("pid"))
+			f.await(sentinelName, func() string { return procFile(tree[0], "cmdline") })
+			for _, pid := range tree {
 				_ = syscall.Kill(pid, c.signal) // it can have ended with its child
 			}
 			f.await("true", f.childHasEnded)
@@ -285,7 +297,7 @@ func TestSentinelHasNoHandlers(t *testing.T) {
 	f.start(shell...)
 	f.awaitFile("pid", "\n")
 	f.await("true", func() string {
-		caught := signalsIn(string(must(os.ReadFile(fmt.Sprint("/proc/", f.pid("pid"), "/status")))), "SigCgt")
+		caught := signalsIn(procFile(f.pid("pid"), "status"), "SigCgt")
 		return fmt.Sprint(caught(syscall.SIGURG) && // the runtime has begun
 			!caught(syscall.SIGTERM) && !caught(syscall.SIGINT) && !caught(syscall.SIGHUP))
 	})
@@ -298,15 +310,16 @@ func signalsIn(status, field string) (has func(syscall.Signal) bool) {
 	return func(s syscall.Signal) bool { return set&(1<<(s-1)) != 0 }
 }
 
-func TestGuardOfADeadWorkerStartsNothing(t *testing.T) {
+// The second job shows when the shorter wait, for a command that was signalled alone, is over.
+func TestStopThatIsSlowerThanASecond(t *testing.T) {
 	f := setUp(t, "")
-	ours, theirs, err := os.Pipe()
-	must(0, err)
-	defer theirs.Close()
-	guard := f.command()
-	guard.Args = []string{guardName, "/bin/sh", "sh", "-c", "echo run"}
-	guard.ExtraFiles = []*os.File{ours, must(os.Open(os.DevNull))} // the second cannot be written
-	f.equal("output", string(must(guard.Output())), "")
+	id := f.enqueueScript(`echo $PPID >pid; kill $PPID`, "")
+	worker := f.start(append([]string{"--jobs", "2"}, shell...)...)
+	f.awaitFile("pid", "\n")
+	f.await("true", f.childHasEnded)
+	f.awaitOutcome(f.enqueueScript(`kill $$`, ""), "delayed 1 signal 15 (terminated)")
+	f.stop(worker)
+	f.equal("outcome", outcome(id), "ready 0")
 }
 
 func TestNoZombies(t *testing.T) {
@@ -325,13 +338,6 @@ func TestSignalAfterTheEndOfACommand(t *testing.T) {
 		`until [ -e ready ]; do sleep 0.01; done`, "")
 	f.drain(shell...)
 	f.equal("outcome", outcome(id), "completed 1")
-}
-
-func TestSignalWithoutAStop(t *testing.T) {
-	f := setUp(t, "")
-	id := f.enqueueScript(`kill $$`, "")
-	f.start(shell...)
-	f.awaitOutcome(id, "delayed 1 signal 15 (terminated)")
 }
 
 func TestNoSignalIsStillOnItsWay(t *testing.T) {

@@ -64,12 +64,7 @@ func guard(path string, args []string) {
 	if errors.As(err, &end.StartError) {
 		return
 	}
-	// By now the worker can be dead, or a stop can have passed that the command would miss.
-	if _, err := report.WriteString(" "); err != nil || len(term) > 0 {
-		end.Terminated = true
-		sentinel.remove()
-		return
-	}
+	_, _ = report.WriteString(" ")
 	pid, err := syscall.ForkExec(path, args,
 		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: adoptOrphans()})
 	if errors.As(err, &end.StartError) {
