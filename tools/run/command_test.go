@@ -259,7 +259,7 @@ func TestSlowStopFromTheLeavesUpwards(t *testing.T) {
 		signal syscall.Signal
 	}{
 		"trap":        {`trap 'exit 0' TERM; sleep 100 & echo $PPID >pid; wait`, syscall.SIGTERM},
-		"failure":     {`sleep 100 & echo $PPID >pid; wait; exit 65`, syscall.SIGHUP},
+		"failure":     {`trap : HUP; sleep 100 & echo $PPID >pid; wait; exit 65`, syscall.SIGHUP},
 		"killed_pipe": {`(echo $PPID >pid; exec sleep 100) | cat`, syscall.SIGKILL},
 	} {
 		c := c
