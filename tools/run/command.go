@@ -221,8 +221,10 @@ func (p *program) runGuarded(ctx context.Context, args, env []string, input []by
 	case <-ended:
 	case <-ctx.Done():
 		_, _ = ours[lifelineFD].Write([]byte{0})
+	}
+	for !isClosed(ended) {
 		_ = syscall.Kill(guard, syscall.SIGCONT) // a stopped guard would keep the slot for ever
-		<-ended
+		waitFor(time.Second, ended, nil)
 	}
 	if len(report) == 0 {
 		return end, errors.New("its guard has ended, perhaps at a limit of processes")

@@ -118,7 +118,7 @@ func TestNoProcessOutlastsItsJob(t *testing.T) {
 			if how == "exit" {
 				script = family
 			} else if how == "cancel" {
-				script = "kill -STOP $PPID; " + script
+				script = `kill -STOP $PPID; trap 'kill -STOP $PPID; echo TERM >signal' TERM; ` + family + `wait`
 			}
 			id := f.enqueueScript(script, "")
 			worker := f.start(append([]string{"--stop-after", "0"}, shell...)...)
@@ -352,6 +352,19 @@ func TestNoSignalIsStillOnItsWay(t *testing.T) {
 		signal.Stop(got)
 		if len(got) == 0 || !strings.Contains(status, "ShdPnd:\t0000000000000000") {
 			t.Fatal("the signal was missed in round", round)
+		}
+	}
+}
+
+func TestReservedThreadsAreIdle(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	buffer := make([]byte, 1<<20)
+	for round := 0; round < 20; round++ {
+		reserveThreads(5)
+		for _, stack := range strings.Split(string(buffer[:runtime.Stack(buffer, true)]), "\n\n") {
+			if strings.Contains(stack, "reserveThreads") && strings.Contains(stack, "locked to thread") {
+				t.Fatal("a thread is still in use:\n", stack)
+			}
 		}
 	}
 }

@@ -59,7 +59,7 @@ func guard(path string, args []string) {
 
 	runtime.LockOSThread() // the signal at the death of a parent comes when this thread ends
 	runtime.GOMAXPROCS(1)
-	reserveThreads(4)
+	reserveThreads(5)
 	sentinel, err := startSentinel()
 	if errors.As(err, &end.StartError) {
 		return
@@ -173,17 +173,19 @@ func killSession(guard int) {
 // reserveThreads leaves n idle threads to the runtime. Go ends a program that cannot get a thread,
 // and with a full process table, that must happen before a job has begun or not at all.
 func reserveThreads(n int) {
-	var locked sync.WaitGroup
+	var locked, unlocked sync.WaitGroup
 	locked.Add(n)
+	unlocked.Add(n)
 	for i := 0; i < n; i++ {
 		go func() {
+			defer unlocked.Done()
 			runtime.LockOSThread()
 			defer runtime.UnlockOSThread()
 			locked.Done()
 			locked.Wait()
 		}()
 	}
-	locked.Wait()
+	unlocked.Wait()
 }
 
 // waitFor returns when one of the channels is closed, or the time is over.

@@ -32,8 +32,9 @@ func startSentinel() (s sentinel, err error) {
 		return s, err
 	}
 	defer theirs.Close()
+	env := append([]string{"GOMAXPROCS=1"}, os.Environ()...) // for fewer threads
 	pid, err := syscall.ForkExec(ownProgram(), []string{sentinelName},
-		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{theirs.Fd()}})
+		&syscall.ProcAttr{Env: env, Files: []uintptr{theirs.Fd()}})
 	return sentinel{pid, ours, make(chan syscall.WaitStatus, 1)}, err
 }
 
