@@ -297,8 +297,11 @@ SELECT is(:two_n::text || :one_n, '21', 'joining() forgets what was rolled back'
 SELECT is_empty('SELECT * FROM jobq_internal.joining()', 'and has nothing after the commit');
 SELECT jobq.drop_queue('verify-joining', true) \g /dev/null
 
--- The counters do not know of a job that is put there by hand. They are compared only while nobody else writes, so ask more than once:
--- autovacuum or the scheduler may be at work.
+-- The counters do not know of a job that is put there by hand. They are compared only while nobody else writes, and autovacuum can write
+-- for seconds. So ask until there is a report, each time in a statement of its own, because only those compare the counters.
+CREATE TEMP TABLE reported (detail text);
+\set ask 'INSERT INTO reported SELECT detail FROM jobq.verify() WHERE rule = \'counters\' AND NOT EXISTS (TABLE reported)'
+\set until_reported 'SELECT ' :'ask' ' FROM generate_series(1, 300)'
 CREATE FUNCTION pg_temp.until_exact() RETURNS boolean LANGUAGE plpgsql AS $fn$
 BEGIN
 	FOR i IN 1 .. 200 LOOP
@@ -314,24 +317,20 @@ SELECT jobq.create_queue('verify-counters') \g /dev/null
 SELECT ok(pg_temp.until_exact(), 'the counters become exact');
 INSERT INTO jobq_internal.dead_letter (id, created, died, queue_id, attempt, max_attempts, priority, reason, payload)
 	SELECT 0, now(), now(), q.id, 1, 1, 1000, 'by hand', '{}' FROM jobq_internal.queue q WHERE q.name = 'verify-counters';
-SELECT count(*) AS n, coalesce(min(detail), '') AS detail FROM jobq.verify() WHERE rule = 'counters' \gset a_
-SELECT count(*) AS n, coalesce(min(detail), '') AS detail FROM jobq.verify() WHERE rule = 'counters' \gset b_
-SELECT count(*) AS n, coalesce(min(detail), '') AS detail FROM jobq.verify() WHERE rule = 'counters' \gset c_
+:until_reported \gexec
 BEGIN;
 SELECT pg_backend_pid() \g /dev/null
 SELECT count(*) AS n FROM jobq.verify() WHERE rule = 'counters' \gset later_
 COMMIT;
 DELETE FROM jobq_internal.dead_letter WHERE id = 0;
-SELECT ok(:a_n + :b_n + :c_n > 0, 'a counter that is wrong');
-SELECT matches(concat(:'a_detail', :'b_detail', :'c_detail'), 'ready 0, delayed 0, suspended 0, pending 0, active 0, dead 1, but its counters are 0, 0, 0, 0, 0, 0', 'and by how much');
+SELECT matches((TABLE reported), 'ready 0, delayed 0, suspended 0, pending 0, active 0, dead 1, but its counters are 0, 0, 0, 0, 0, 0', 'a counter that is wrong, and by how much');
+TRUNCATE reported;
 SELECT is(:later_n, 0, 'counters are not compared later in a transaction');
 INSERT INTO jobq_internal.delayed (visible_at, job_id, queue_id, attempt, priority)
 	SELECT 'infinity', 0, q.id, 0, 1000 FROM jobq_internal.queue q WHERE q.name = 'verify-counters';
-SELECT count(*) AS n, coalesce(min(detail), '') AS detail FROM jobq.verify() WHERE rule = 'counters' \gset a_
-SELECT count(*) AS n, coalesce(min(detail), '') AS detail FROM jobq.verify() WHERE rule = 'counters' \gset b_
-SELECT count(*) AS n, coalesce(min(detail), '') AS detail FROM jobq.verify() WHERE rule = 'counters' \gset c_
+:until_reported \gexec
 DELETE FROM jobq_internal.delayed WHERE job_id = 0;
-SELECT matches(concat(:'a_detail', :'b_detail', :'c_detail'), 'ready 0, delayed 0, suspended 0, pending 1, active 0, dead 0, but its counters are 0, 0, 0, 0, 0, 0', 'a pending one');
+SELECT matches((TABLE reported), 'ready 0, delayed 0, suspended 0, pending 1, active 0, dead 0, but its counters are 0, 0, 0, 0, 0, 0', 'a pending one');
 INSERT INTO rule_seen VALUES ('counters');
 SELECT jobq.drop_queue('verify-counters', true) \g /dev/null
 
