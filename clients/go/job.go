@@ -65,6 +65,10 @@ func (j *Job) Reason() string {
 	return j.reason
 }
 
+// Deadline returns when the attempt times out, by the clock of this machine. It returns false if the
+// job has no timeout.
+func (j *Job) Deadline() (time.Time, bool) { return j.deadline, !j.deadline.IsZero() }
+
 // Header writes a header of the job into value, a pointer. It returns false if there is none.
 func (j *Job) Header(name string, value any) bool {
 	headers := map[string]json.RawMessage{}

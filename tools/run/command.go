@@ -23,11 +23,15 @@ const (
 	maxLine       = 4 << 10 // bytes of a line in the log of a job; a longer one is split
 )
 
+// errCrowded keeps a command from starting with too little of its time left.
+var errCrowded = errors.New("the job has waited a tenth of its timeout for other commands to start")
+
 // program is the target that runs a command for each job, below a guard.
 type program struct {
 	args []string
 
 	starting sync.Mutex // One guard starts at a time. Near a limit of processes, several would all fail.
+	crowded  sync.Once
 
 	// A file can be found and still not start, as a script without its interpreter. Only a job
 	// can show that, so the probe believes the last start until the file changes, or for a while.
@@ -69,15 +73,20 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 		return nil, err
 	}
 	var stdout, stderr capture
-	end, err := p.runGuarded(ctx, append([]string{path}, p.args...), environment(facts), job.Payload(),
+	end, err := p.runGuarded(ctx, job, append([]string{path}, p.args...), environment(facts),
 		func(r io.Reader) { _, _ = io.Copy(&stdout, r) },
 		func(r io.Reader) { logLines(job, io.TeeReader(r, &stderr)) })
 	if end.StartError != 0 {
 		err = end.StartError
 	}
 	switch {
-	case end.Stopped || err != nil && ctx.Err() != nil:
+	case ctx.Err() != nil && (end.Stopped || err != nil):
 		return nil, ctx.Err() // many programs exit with 0 after SIGTERM, in the middle of their work
+	case errors.Is(err, errCrowded):
+		p.crowded.Do(func() {
+			logger{}.Warn(fmt.Sprint(job, " is released: ", err, ". Lower --jobs. This is logged only once"))
+		})
+		return nil, jobq.Snooze(0, err.Error())
 	case errors.Is(err, syscall.E2BIG) || errors.Is(err, syscall.EINVAL):
 		// The variables of this job may be the cause. If it were released, it would come back
 		// for ever, and pause the worker each time.
@@ -90,7 +99,7 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 		return nil, err
 	case err != nil:
 		return nil, p.cannotStart(err)
-	case end.Terminated:
+	case end.Stopped || end.Terminated:
 		return nil, terminated{errors.New("a signal has interrupted the command"), 10 * time.Second}
 	case end.Status.ExitStatus() == 0:
 		return stdout.head, nil
@@ -154,8 +163,9 @@ func logLines(job *jobq.Job, r io.Reader) {
 
 // startGuard starts a guard with these files, which it closes, and returns its process id. It waits
 // a moment for ready to be closed.
-func (p *program) startGuard(ctx context.Context, args, env []string, files []*os.File,
-	ready chan struct{}) (int, error) {
+func (p *program) startGuard(ctx context.Context, job *jobq.Job, args, env []string,
+	files []*os.File, ready chan struct{}) (int, error) {
+	asked := time.Now()
 	p.starting.Lock()
 	defer p.starting.Unlock()
 	// In a session of its own, the guard gets neither Ctrl-C nor a signal for the worker's group.
@@ -165,6 +175,9 @@ func (p *program) startGuard(ctx context.Context, args, env []string, files []*o
 		SysProcAttr: &syscall.SysProcAttr{Setsid: true},
 	}
 	err := ctx.Err()
+	if deadline, has := job.Deadline(); has && time.Since(asked) > deadline.Sub(asked)/10 {
+		err = errCrowded
+	}
 	if err == nil {
 		err = guard.Start()
 	}
@@ -181,7 +194,7 @@ func (p *program) startGuard(ctx context.Context, args, env []string, files []*o
 
 // runGuarded starts a guard, and returns when the command has ended and its output has been read.
 // An error means that the command has not started.
-func (p *program) runGuarded(ctx context.Context, args, env []string, input []byte,
+func (p *program) runGuarded(ctx context.Context, job *jobq.Job, args, env []string,
 	readStdout, readStderr func(io.Reader)) (end ending, err error) {
 	// Package exec could make the pipes, but it would wait for each process that holds one.
 	var ours, theirs [guardFiles]*os.File
@@ -204,12 +217,12 @@ func (p *program) runGuarded(ctx context.Context, args, env []string, input []by
 		close(ready)
 		report, _ = io.ReadAll(reports) // until the guard exits
 	}()
-	guard, err := p.startGuard(ctx, args, env, theirs[:], ready)
+	guard, err := p.startGuard(ctx, job, args, env, theirs[:], ready)
 	if err != nil {
 		return end, err
 	}
 	go func() {
-		_, _ = ours[syscall.Stdin].Write(input) // a command need not read its input
+		_, _ = ours[syscall.Stdin].Write(job.Payload()) // a command need not read its input
 		ours[syscall.Stdin].Close()
 	}()
 	var readers sync.WaitGroup
@@ -229,7 +242,7 @@ func (p *program) runGuarded(ctx context.Context, args, env []string, input []by
 	if len(report) == 0 {
 		return end, errors.New("its guard has ended, perhaps at a limit of processes")
 	} else if json.Unmarshal(report, &end) != nil {
-		end.Status = syscall.WaitStatus(syscall.SIGKILL) // the guard has died, and the command with it
+		end.Status = killed
 		killSession(guard)
 	}
 	// A process that the guard may not kill can still hold the pipes.

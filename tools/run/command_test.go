@@ -41,6 +41,7 @@ func TestOutcomesOfCommands(t *testing.T) {
 		`printf 'a%9000s' | tr ' ' . >&2; false`: `delayed 1 exit status 1: ` + strings.Repeat(".", 2048),
 		`kill $$`:                                `delayed 1 signal 15 (terminated)`,
 		`kill -9 $$`:                             `delayed 1 signal 9 (killed)`,
+		`echo >/proc/$PPID/fd/3; sleep 100`:      `delayed 1 a signal has interrupted the command`,
 		`kill -9 $PPID; exec sleep 100`:          `delayed 1 signal 9 (killed)`,
 	} {
 		want[f.enqueueScript(script, "")] = outcome
@@ -117,6 +118,8 @@ func TestNoProcessOutlastsItsJob(t *testing.T) {
 			script := `trap 'echo TERM >signal' TERM; ` + family + `wait; exit 0`
 			if how == "exit" {
 				script = family
+			} else if how == "kill" {
+				script = "kill -STOP $PPID; " + script
 			} else if how == "cancel" {
 				script = `kill -STOP $PPID; trap 'kill -STOP $PPID; echo TERM >signal' TERM; ` + family + `wait`
 			}
@@ -244,7 +247,9 @@ func TestStopThatSignalsChildrenFirst(t *testing.T) {
 // descendants returns the tree of processes below one, children before their parents, and siblings
 // by age. Ids wrap around, so the age is the distance from the id of the parent.
 func descendants(parent int) (pids []int) {
-	children := processesWith("PPid", parent)
+	children := processes(func(pid uintptr) bool {
+		return strings.Contains(procFile(int(pid), "status"), fmt.Sprint("\nPPid:\t", parent, "\n"))
+	})
 	sort.Slice(children, func(i, j int) bool { return uint(children[i]-parent) < uint(children[j]-parent) })
 	for _, child := range children {
 		pids = append(append(pids, descendants(child)...), child)
@@ -320,6 +325,29 @@ func TestStopThatIsSlowerThanASecond(t *testing.T) {
 	f.awaitOutcome(f.enqueueScript(`kill $$`, ""), "delayed 1 signal 15 (terminated)")
 	f.stop(worker)
 	f.equal("outcome", outcome(id), "ready 0")
+}
+
+func TestEndJustBeforeAStop(t *testing.T) {
+	f := setUp(t, "")
+	f.env = []string{"JOBQ_RUN_SIGNAL_LAG=2s"}
+	id := f.enqueueScript(`echo $$ >pid`, "")
+	worker := f.start(append([]string{"--stop-after", "0"}, shell...)...)
+	f.awaitFile("pid", "\n")
+	f.await("true", func() string { return fmt.Sprint(procFile(f.pid("pid"), "status") == "") })
+	f.stop(worker)
+	f.equal("outcome", outcome(id), "completed 1")
+}
+
+// Each guard takes a second to start, so the fourth job has waited more than a tenth of its timeout.
+func TestLongWaitForTheStart(t *testing.T) {
+	f := setUp(t, ", timeout => '25 s', max_attempts => 1")
+	f.env = []string{"JOBQ_RUN_SLOW_GUARD=1s"}
+	ids := []string{f.enqueue("1", ""), f.enqueue("2", ""), f.enqueue("3", ""), f.enqueue("4", "")}
+	f.start("--jobs", "4", "--", "true")
+	f.awaitFile("log", "Lower --jobs")
+	for _, id := range ids {
+		f.awaitOutcome(id, "completed 1")
+	}
 }
 
 func TestNoZombies(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
+	"strconv"
 	"sync"
 	"syscall"
 	"time"
@@ -44,9 +45,12 @@ type ending struct {
 	Status     syscall.WaitStatus
 }
 
+// killed is the status of a command whose guard has died.
+const killed = syscall.WaitStatus(syscall.SIGKILL)
+
 // guard runs the program at path, and returns when it and its descendants have ended.
 func guard(path string, args []string) {
-	var end ending
+	end := ending{Status: killed} // so that a panic reports no success
 	report := os.NewFile(endingFD, "ending")
 	defer func() { _ = json.NewEncoder(report).Encode(end) }()
 	syscall.CloseOnExec(lifelineFD)
@@ -58,6 +62,7 @@ func guard(path string, args []string) {
 	signal.Notify(term, stopSignals...)
 
 	runtime.LockOSThread() // the signal at the death of a parent comes when this thread ends
+	continueWhenOrphaned()
 	runtime.GOMAXPROCS(1)
 	reserveThreads(5)
 	sentinel, err := startSentinel()
@@ -149,7 +154,7 @@ func reap(watched map[int]chan syscall.WaitStatus) (childless chan struct{}) {
 // signalAll signals the process group of the command, and those children that have left it.
 func signalAll(group int, s syscall.Signal) {
 	_ = syscall.Kill(-group, s)
-	for _, child := range processesWith("PPid", os.Getpid()) {
+	for _, child := range children() {
 		if its, _ := syscall.Getpgid(child); its != group {
 			_ = syscall.Kill(child, s)
 		}
@@ -159,7 +164,7 @@ func signalAll(group int, s syscall.Signal) {
 // killSession ends what a guard has left behind, because it was killed itself.
 func killSession(guard int) {
 	for try := 0; try < 100; try++ {
-		pids := processesWith("NSsid", guard)
+		pids := membersOf(guard)
 		if len(pids) == 0 {
 			return
 		}
@@ -168,6 +173,18 @@ func killSession(guard int) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
+}
+
+// processes returns the ids that match. Hundreds of guards can ask at once, so a match should be a
+// system call, and not the reading of a file.
+func processes(matches func(pid uintptr) bool) (pids []int) {
+	entries, _ := os.ReadDir("/proc")
+	for _, entry := range entries {
+		if pid, err := strconv.Atoi(entry.Name()); err == nil && matches(uintptr(pid)) {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
 }
 
 // reserveThreads leaves n idle threads to the runtime. Go ends a program that cannot get a thread,

@@ -3,7 +3,7 @@ package main
 import (
 	"bytes"
 	"os"
-	"strconv"
+	"path"
 	"syscall"
 	"time"
 	"unsafe"
@@ -18,6 +18,12 @@ func adoptOrphans() *syscall.SysProcAttr {
 	const setChildSubreaper = 36
 	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, setChildSubreaper, 1, 0)
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+}
+
+// continueWhenOrphaned wakes this process if it is stopped when its parent dies. The caller must be
+// locked to its thread.
+func continueWhenOrphaned() {
+	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, syscall.PR_SET_PDEATHSIG, uintptr(syscall.SIGCONT), 0)
 }
 
 // takeAlong has the kernel kill a process group when this process ends. That is for a kill that
@@ -54,7 +60,8 @@ func leaveToKernel(signals []os.Signal) {
 func awaitSignalHandlers() {
 	const tasks = "/proc/self/task/"
 	threads, _ := os.ReadDir(tasks)
-	own, limit := strconv.Itoa(syscall.Gettid()), time.Now().Add(killAfter)
+	self, _ := os.Readlink("/proc/thread-self") // /proc can be that of another namespace
+	own, limit := path.Base(self), time.Now().Add(killAfter)
 	pause := syscall.NsecToTimespec(int64(50 * time.Microsecond))
 	for _, thread := range threads {
 		for thread.Name() != own && time.Now().Before(limit) {
@@ -67,16 +74,19 @@ func awaitSignalHandlers() {
 	}
 }
 
-// processesWith returns the ids of the processes that have this value in a field of their status.
-func processesWith(field string, value int) (pids []int) {
-	line := []byte("\n" + field + ":\t" + strconv.Itoa(value) + "\n")
-	entries, _ := os.ReadDir("/proc")
-	for _, entry := range entries {
-		if pid, err := strconv.Atoi(entry.Name()); err == nil {
-			if status, _ := os.ReadFile("/proc/" + entry.Name() + "/status"); bytes.Contains(status, line) {
-				pids = append(pids, pid)
-			}
-		}
-	}
-	return pids
+// children returns the ids of the children of this process.
+func children() []int {
+	return processes(func(pid uintptr) bool {
+		const byID, onlyLook = 1, syscall.WEXITED | syscall.WNOHANG | syscall.WNOWAIT
+		_, _, errno := syscall.RawSyscall6(syscall.SYS_WAITID, byID, pid, 0, onlyLook, 0, 0)
+		return errno == 0
+	})
+}
+
+// membersOf returns the ids of the processes of a session.
+func membersOf(session int) []int {
+	return processes(func(pid uintptr) bool {
+		its, _, _ := syscall.RawSyscall(syscall.SYS_GETSID, pid, 0, 0)
+		return int(its) == session
+	})
 }

@@ -17,10 +17,14 @@ func ownProgram() string {
 
 func adoptOrphans() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
+func continueWhenOrphaned() {}
+
 func takeAlong(int) {}
 
 func leaveToKernel([]os.Signal) {}
 
 func awaitSignalHandlers() {}
 
-func processesWith(string, int) []int { return nil }
+func children() []int { return nil }
+
+func membersOf(int) []int { return nil }

@@ -8,6 +8,7 @@ package main
 import (
 	"os"
 	"syscall"
+	"time"
 )
 
 const sentinelName = "jobq-sentinel"
@@ -32,21 +33,27 @@ func startSentinel() (s sentinel, err error) {
 		return s, err
 	}
 	defer theirs.Close()
-	env := append([]string{"GOMAXPROCS=1"}, os.Environ()...) // for fewer threads
+	// It needs few threads, and if it cannot get them, it must not abort by a signal.
+	env := append([]string{"GOMAXPROCS=1", "GOTRACEBACK=none"}, os.Environ()...)
 	pid, err := syscall.ForkExec(ownProgram(), []string{sentinelName},
 		&syscall.ProcAttr{Env: env, Files: []uintptr{theirs.Fd()}})
 	return sentinel{pid, ours, make(chan syscall.WaitStatus, 1)}, err
 }
 
-// endsUnharmed lets the sentinel exit. It returns false if a signal or stop comes first.
+// endsUnharmed lets the sentinel exit, and returns false if a signal has come first. It also does
+// if the sentinel hangs when stop is closed.
 func (s sentinel) endsUnharmed(stop <-chan struct{}) bool {
 	s.input.Close()
-	_ = syscall.Kill(0, syscall.SIGCONT) // by the group, because its id may be another's by now
-	select {
-	case status := <-s.status:
-		return !status.Signaled()
-	case <-stop:
-		return false
+	for {
+		_ = syscall.Kill(0, syscall.SIGCONT) // by the group, because its id may be another's by now
+		select {
+		case status := <-s.status:
+			return !status.Signaled()
+		case <-time.After(time.Second):
+		}
+		if isClosed(stop) {
+			return false
+		}
 	}
 }
 
