@@ -87,6 +87,7 @@ func guard(path string, args []string) {
 		waitFor(lingering, childless, orphaned)
 	case <-stop:
 		end.Stopped = true
+		sentinel.input.Close()
 	}
 	if !isClosed(childless) && !isClosed(orphaned) {
 		signalAll(pid, syscall.SIGTERM)

@@ -135,7 +135,8 @@ func work(s settings) error {
 	worker := jobq.NewWorker(os.Getenv("DATABASE_URL"), s.queues, s.options...)
 	// A closed standard error must not end the worker. A command would inherit signal.Ignore.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
-	// The kernel reaps the guards, and each orphan if this is the init of a container.
+	// The kernel reaps the guards, and each orphan if this is the init of a container. No command
+	// inherits that, because its guard has a handler again.
 	signal.Ignore(syscall.SIGCHLD)
 	if !signal.Ignored(syscall.SIGHUP) { // as it is after nohup
 		hangUp := make(chan os.Signal, 1)

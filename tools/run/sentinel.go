@@ -2,8 +2,8 @@ package main
 
 // A sentinel is the first child of a guard, and does nothing but die of a signal. Scripts stop a
 // tree of processes from the leaves upwards, and can reach the guard long after its command has
-// exited with 0 in the middle of its work. But they take the children of a process by their ids, so
-// they reach the sentinel before any process of the command.
+// exited with 0 in the middle of its work. But the usual recursion takes the children of a process
+// in the order of their ids, so it reaches the sentinel before any process of the command.
 
 import (
 	"os"
