@@ -44,6 +44,8 @@ SELECT take('q', 10);
 SELECT jobq.alter_group('q', 'a', reset => '{concurrency}');
 SELECT take('q', 10);
 SELECT done('a4'), done('a5'), done('b1'), done('more1'), done('more2');
+-- after alter_queue(), the scheduler looks at the groups, and an end that finds one locked leaves a receipt
+CALL becomes_true('SELECT groups + delayed = 0 FROM left_over');
 SELECT * FROM left_over, (SELECT count(*) AS uses FROM jobq_internal.group_use) u;
 
 -- Turns: one tenant can fill a call, two share it, and a weight gives more turns.
