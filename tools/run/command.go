@@ -32,6 +32,7 @@ type program struct {
 
 	starting sync.Mutex // One guard starts at a time. Near a limit of processes, several would all fail.
 	crowded  sync.Once
+	leftover sync.Once
 
 	// A file can be found and still not start, as a script without its interpreter. Only a job
 	// can show that, so the probe believes the last start until the file changes, or for a while.
@@ -79,6 +80,9 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 	if end.StartError != 0 {
 		err = end.StartError
 	}
+	if end.Leftover != "" && !end.Stopped {
+		p.reportLeftover(job, end.Leftover)
+	}
 	switch {
 	case ctx.Err() != nil && (end.Stopped || err != nil):
 		return nil, ctx.Err() // many programs exit with 0 after SIGTERM, in the middle of their work
@@ -105,6 +109,17 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 		return stdout.head, nil
 	}
 	return nil, failureOf(end.Status, stderr.tail)
+}
+
+// reportLeftover tells that the guard has ended a process after the command. Only the author of the
+// command knows whether that was an agent, such as gpg starts, or a part of the work.
+func (p *program) reportLeftover(job *jobq.Job, name string) {
+	what := "has left the process " + name + " running, and jobq-run has ended it. " +
+		"A command must wait for its work"
+	_ = job.Log("the command " + what)
+	p.leftover.Do(func() {
+		logger{}.Warn(fmt.Sprint("the command of ", job, " ", what, ". From now on, only the logs of jobs say this"))
+	})
 }
 
 // failureOf returns the error of a command that has not exited with 0.

@@ -42,6 +42,8 @@ func TestOutcomesOfCommands(t *testing.T) {
 		`kill $$`:                                `delayed 1 signal 15 (terminated)`,
 		`kill -9 $$`:                             `delayed 1 signal 9 (killed)`,
 		`echo >/proc/$PPID/fd/3; sleep 100`:      `delayed 1 a signal has interrupted the command`,
+		`exec setsid sh -c 'sleep 1.5; exit 3'`:  `delayed 1 exit status 3`,
+		`trap '' TERM; kill 0; echo 1`:           `completed 1 1`,
 		`kill -9 $PPID; exec sleep 100`:          `delayed 1 signal 9 (killed)`,
 	} {
 		want[f.enqueueScript(script, "")] = outcome
@@ -138,8 +140,47 @@ func TestNoProcessOutlastsItsJob(t *testing.T) {
 			}
 			f.awaitOutcome(id, want)
 			f.equal("survivors", f.survivors(), 0)
+			const said = `has left the process "s` // sleep, or the sh that becomes it
+			f.equal("the worker says so", strings.Contains(f.read("log"), said), how == "exit")
+			lines := query("SELECT string_agg(line #>> '{}', '') FROM jobq.job_log(" + id + ")")
+			f.equal("the job says so", strings.Contains(lines, said), how == "exit")
 		})
 	}
+}
+
+// The program timeout creates a process group, and setsid also a session.
+func TestCommandThatLeavesItsGroup(t *testing.T) {
+	for _, how := range []string{"timeout 100", "setsid"} {
+		how := how
+		t.Run(strings.Fields(how)[0], func(t *testing.T) {
+			f := setUp(t, ", lease => '6 s'")
+			f.write("inner", `trap 'echo TERM >signal; exit' TERM; echo >ready; sleep 100 & wait`)
+			id := f.enqueueScript(`exec `+how+` sh -c 'trap : TERM; sh inner; :'`, "")
+			f.start(shell...)
+			f.awaitFile("ready", "\n")
+			query("jobq.cancel(" + id + ")")
+			f.awaitFile("signal", "TERM")
+		})
+	}
+}
+
+func TestOutputOfAChildThatEndsLater(t *testing.T) {
+	f := setUp(t, "")
+	f.env = []string{"JOBQ_RUN_LINGERING=5m"}
+	id := f.enqueueScript(`(while kill -0 $$ 2>&-; do sleep 0.2; done; echo 7) &`, "")
+	f.drain(shell...)
+	f.equal("outcome", outcome(id), "completed 1 7")
+}
+
+func TestStopBeforeTheLastChildHasEnded(t *testing.T) {
+	f := setUp(t, "")
+	f.env = []string{"JOBQ_RUN_LINGERING=5m"}
+	id := f.enqueueScript(`sleep 100 & echo $$ >pid`, "")
+	worker := f.start(append([]string{"--stop-after", "0"}, shell...)...)
+	f.awaitFile("pid", "\n")
+	f.await("true", func() string { return fmt.Sprint(procFile(f.pid("pid"), "status") == "") })
+	f.stop(worker)
+	f.equal("outcome", outcome(id), "ready 0")
 }
 
 func TestGuardThatIsKilled(t *testing.T) {
@@ -286,7 +327,7 @@ func TestSlowStopFromTheLeavesUpwards(t *testing.T) {
 }
 
 // findSentinel sets the variable sentinel of a script.
-const findSentinel = `sentinel=$(grep -lsxP "PPid:\t$PPID" /proc/[0-9]*/status | cut -d/ -f3 | grep -vx $$); `
+const findSentinel = `sentinel=$(grep -lsP "^NSpgid:\t$PPID$" /proc/[0-9]*/status | cut -d/ -f3 | grep -vx $PPID); `
 
 func TestSentinelThatIsStopped(t *testing.T) {
 	f := setUp(t, "")
@@ -329,7 +370,7 @@ func TestStopThatIsSlowerThanASecond(t *testing.T) {
 
 func TestEndJustBeforeAStop(t *testing.T) {
 	f := setUp(t, "")
-	f.env = []string{"JOBQ_RUN_SIGNAL_LAG=2s"}
+	f.env = []string{"JOBQ_RUN_SIGNAL_LAG=1s"}
 	id := f.enqueueScript(`echo $$ >pid`, "")
 	worker := f.start(append([]string{"--stop-after", "0"}, shell...)...)
 	f.awaitFile("pid", "\n")

@@ -11,6 +11,7 @@ import (
 	"os/signal"
 	"runtime"
 	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -18,9 +19,12 @@ import (
 
 const (
 	guardName = "jobq-guard"
-	killAfter = 2 * time.Second        // between SIGTERM and SIGKILL
-	lingering = 100 * time.Millisecond // for children to end by themselves after the command
+	killAfter = 2 * time.Second // between SIGTERM and SIGKILL
 )
+
+// lingering is the time for children, such as a tee, to end by themselves after the command. Only
+// tests change it.
+var lingering = time.Second
 
 // stopSignals are those with which a service is stopped.
 var stopSignals = []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP}
@@ -40,8 +44,9 @@ const (
 // ending is what has become of a command.
 type ending struct {
 	StartError syscall.Errno
-	Stopped    bool // it was still running when the worker asked to stop it
-	Terminated bool // the guard or its sentinel has got a signal, as in the stop of a service
+	Stopped    bool   // one of its processes was still running when the worker asked to stop it
+	Terminated bool   // the guard or its sentinel has got a signal, as in the stop of a service
+	Leftover   string // the quoted name of a process that has outlasted it, and that the guard has ended
 	Status     syscall.WaitStatus
 }
 
@@ -65,18 +70,15 @@ func guard(path string, args []string) {
 	continueWhenOrphaned()
 	runtime.GOMAXPROCS(1)
 	reserveThreads(5)
-	sentinel, err := startSentinel()
+	sentinel, err := startSentinel(nil)
 	if errors.As(err, &end.StartError) {
 		return
 	}
-	_, _ = report.WriteString(" ")
-	pid, err := syscall.ForkExec(path, args,
-		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: adoptOrphans()})
+	pid, groups, err := startCommand(path, args, report)
 	if errors.As(err, &end.StartError) {
 		sentinel.remove()
 		return
 	}
-	takeAlong(pid)
 	stop, orphaned := watchLifeline()
 	status := make(chan syscall.WaitStatus, 1)
 	childless := reap(map[int]chan syscall.WaitStatus{pid: status, sentinel.pid: sentinel.status})
@@ -84,23 +86,57 @@ func guard(path string, args []string) {
 	case end.Status = <-status:
 		signalled := getsSignal(term, signalLag)
 		end.Terminated = !sentinel.endsUnharmed(stop) || signalled
-		waitFor(lingering, childless, orphaned)
+		waitFor(lingering, childless, stop)
+		if !isClosed(childless) {
+			end.Leftover = nameOfOne(children())
+			end.Stopped = end.Leftover != "" && isClosed(stop)
+		}
 	case <-stop:
 		end.Stopped = true
 		sentinel.input.Close()
+		defer func() { end.Status = <-status }()
 	}
 	if !isClosed(childless) && !isClosed(orphaned) {
-		signalAll(pid, syscall.SIGTERM)
+		signalAll(groups, syscall.SIGTERM)
 		waitFor(killAfter, childless, orphaned)
 	}
 	// Each death can leave new orphans. A process of another user cannot be killed at all.
 	for try := 0; try < 100 && !isClosed(childless); try++ {
-		signalAll(pid, syscall.SIGKILL)
+		signalAll(groups, syscall.SIGKILL)
 		waitFor(10*time.Millisecond, childless, nil)
 	}
-	if end.Stopped {
-		end.Status = <-status
+}
+
+// startCommand writes a space to report, and starts the command. It returns its process id, and the
+// two process groups that it can be in: the one that it starts in, and one that it may create.
+//
+// The command is not the leader of its group, as if a script had started it. As a leader, the
+// program setsid would fork, and exit with 0 before the work has begun. So a second sentinel creates
+// the group, and is removed when the command has joined it.
+func startCommand(path string, args []string, report *os.File) (pid int, groups [2]int, err error) {
+	leader, err := startSentinel(&syscall.SysProcAttr{Setpgid: true})
+	if err != nil {
+		return 0, groups, err
 	}
+	defer leader.remove()
+	takeAlong(leader.pid)
+	_, _ = report.WriteString(" ")
+	pid, err = syscall.ForkExec(path, args,
+		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: adoptOrphans(leader.pid)})
+	if err == nil {
+		takeAlong(pid)
+	}
+	return pid, [2]int{leader.pid, pid}, err
+}
+
+// nameOfOne returns the quoted name of one of these processes, or nothing if all are gone.
+func nameOfOne(pids []int) string {
+	for _, pid := range pids {
+		if name, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/comm"); err == nil {
+			return strconv.Quote(strings.TrimSuffix(string(name), "\n"))
+		}
+	}
+	return ""
 }
 
 // getsSignal returns true if a signal for term has been sent, or is sent within this time.
@@ -152,11 +188,13 @@ func reap(watched map[int]chan syscall.WaitStatus) (childless chan struct{}) {
 	return childless
 }
 
-// signalAll signals the process group of the command, and those children that have left it.
-func signalAll(group int, s syscall.Signal) {
-	_ = syscall.Kill(-group, s)
+// signalAll signals the process groups of the command, and those children that have left them.
+func signalAll(groups [2]int, s syscall.Signal) {
+	for _, group := range groups {
+		_ = syscall.Kill(-group, s)
+	}
 	for _, child := range children() {
-		if its, _ := syscall.Getpgid(child); its != group {
+		if its, _ := syscall.Getpgid(child); its != groups[0] && its != groups[1] {
 			_ = syscall.Kill(child, s)
 		}
 	}

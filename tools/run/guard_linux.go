@@ -13,11 +13,11 @@ import (
 func ownProgram() string { return "/proc/self/exe" }
 
 // adoptOrphans makes this process the parent of each descendant that loses its own, also after
-// setsid. It returns the attributes of a command that has its own group, and dies with this thread.
-func adoptOrphans() *syscall.SysProcAttr {
+// setsid. It returns the attributes of a command that joins the group, and dies with this thread.
+func adoptOrphans(group int) *syscall.SysProcAttr {
 	const setChildSubreaper = 36
 	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, setChildSubreaper, 1, 0)
-	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	return &syscall.SysProcAttr{Setpgid: true, Pgid: group, Pdeathsig: syscall.SIGKILL}
 }
 
 // continueWhenOrphaned wakes this process if it is stopped when its parent dies. The caller must be

@@ -15,7 +15,9 @@ func ownProgram() string {
 	return path
 }
 
-func adoptOrphans() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
+func adoptOrphans(group int) *syscall.SysProcAttr {
+	return &syscall.SysProcAttr{Setpgid: true, Pgid: group}
+}
 
 func continueWhenOrphaned() {}
 

@@ -34,6 +34,9 @@ func TestMain(m *testing.M) {
 		if lag, err := time.ParseDuration(os.Getenv("JOBQ_RUN_SIGNAL_LAG")); err == nil {
 			signalLag = lag
 		}
+		if limit, err := time.ParseDuration(os.Getenv("JOBQ_RUN_LINGERING")); err == nil {
+			lingering = limit
+		}
 		if delay, err := time.ParseDuration(os.Getenv("JOBQ_RUN_SLOW_GUARD")); err == nil && os.Args[0] == guardName {
 			time.Sleep(delay)
 		}
