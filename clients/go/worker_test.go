@@ -231,6 +231,23 @@ func TestReasons(t *testing.T) {
 	untilValue(t, "ready 0", state, name)
 }
 
+func TestDeadline(t *testing.T) {
+	name := queue(t, "")
+	kind := jobq.Define[int]("deadline", name)
+	w := worker(t, jobq.Queues{name: 1})
+	jobq.Handle(w, kind, func(_ context.Context, _ int, job *jobq.Job) (any, error) {
+		if deadline, has := job.Deadline(); has {
+			return time.Until(deadline).Round(time.Hour).Hours(), nil
+		}
+		return "none", nil
+	})
+	start(t, w)
+	_, _ = kind.Enqueue(ctx, pool, 0, jobq.Timeout(5*time.Hour))
+	untilValue(t, "completed 1 5", state, name)
+	_, _ = kind.Enqueue(ctx, pool, 0)
+	untilValue(t, `completed 1 "none"`, state, name)
+}
+
 func TestStopWaitsForHandlers(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("sleep", name)
