@@ -80,8 +80,9 @@ class Server {
 		this.#send({ ready: true });
 	}
 
+	// It fails if the worker has ended, which can happen before this process listens for that.
 	#send(message) {
-		process.send({ jobq: this.#id, ...message });
+		process.send({ jobq: this.#id, ...message }, (error) => error && process.exit());
 	}
 
 	#hear(message) {

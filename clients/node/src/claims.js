@@ -253,6 +253,11 @@ class Claims {
 		slots.retryAt = performance.now() + RETRY_QUEUE;
 	}
 
+	// A job goes back before its handler has begun, and with it the later jobs of its group lease.
+	uncount(run) {
+		for (let one = run; one; one = one.next) if (this.#handles(one)) this.#limits.uncount();
+	}
+
 	#take(rows, size, some, now) {
 		const runs = [];
 		let last = null;

@@ -8,6 +8,7 @@ class Limits {
 	#maxJobs;
 	#maxMemory;
 	#log;
+	#logged = false;
 
 	constructor({ untilEmpty = false, maxJobs = Infinity, maxMemory = Infinity }, log) {
 		if (!(maxJobs >= 1 && maxMemory >= 1)) {
@@ -33,8 +34,15 @@ class Limits {
 		return this.reached === null;
 	}
 
+	// A job that was taken has not run. If it counted, a worker could always end before its first.
+	uncount() {
+		this.taken--;
+		this.reached = null;
+	}
+
 	reach(why) {
-		if (this.reached === null) this.#log.write('info', `the worker takes no more jobs: ${why}`);
+		if (!this.#logged) this.#log.write('info', `the worker takes no more jobs: ${why}`);
+		this.#logged = true;
 		this.reached ??= why;
 	}
 }

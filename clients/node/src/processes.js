@@ -12,7 +12,8 @@ const { serialize, deserialize } = require('v8');
 const { AS_CHILD } = require('./child');
 const { HAS_STEP, AWAIT } = require('./children');
 const { pack, unpack } = require('./error-copy');
-const { Snooze } = require('./outcomes');
+const { TIME_LEFT } = require('./job');
+const { Snooze, NotBegun } = require('./outcomes');
 
 const KILL_AFTER = 2000; // what a handler has after its abort; less than a stopping worker waits
 const LONGEST_IDLE = 60000;
@@ -46,11 +47,12 @@ class Child {
 	alive = true;
 	idleTimer = null;
 	stoppedAtStart = false;
+	unreported = null; // why its start has failed, if no job was waiting for it then
 	#file;
 	#followsStopped;
 	#process;
 	#server = null; // the id in its messages, once it has called serveHandler()
-	#unsent = []; // the messages that wait for that
+	#unsent = null; // the message with the job that waits for that
 	#startTimer;
 	#job = null;
 	#settle = null; // of the promise of run()
@@ -69,12 +71,24 @@ class Child {
 		this.#startTimer = setTimeout(late, LONGEST_START).unref();
 	}
 
+	get isReady() {
+		return this.#server !== null;
+	}
+
+	// Throws NotBegun if the start of the process takes a tenth of the time that the job has left.
+	// The process then continues to start, for the next job.
 	async run(payload, job) {
+		if (this.unreported) throw this.unreported;
 		let timer;
 		const abort = () => {
-			this.#send({ abort: job.signal.reason });
-			timer = setTimeout(() => this.kill(), KILL_AFTER);
+			if (this.isReady) {
+				this.#send({ abort: job.signal.reason });
+				timer = setTimeout(() => this.kill(), KILL_AFTER);
+			} else this.#ended(new Error('the job was aborted while its process was starting'));
 		};
+		const patience = (job[TIME_LEFT] ?? Infinity) / 10;
+		const isLimited = !this.isReady && patience < LONGEST_START;
+		const giveBack = isLimited ? setTimeout(() => this.#giveBack(), patience) : null;
 		try {
 			this.#keepProgramAlive(true);
 			this.#job = job;
@@ -82,16 +96,24 @@ class Child {
 				this.#settle = { resolve, reject };
 				const { id, token, name, queue, attempt, maxAttempts, groupKey, headers } = job;
 				const fields = { id, token, name, queue, attempt, maxAttempts, groupKey, headers };
-				this.#send({ run: fields, payload });
+				if (this.isReady) this.#send({ run: fields, payload });
+				else this.#unsent = { run: fields, payload };
 				if (job.signal.aborted) abort();
 				else job.signal.addEventListener('abort', abort);
 			});
 		} finally {
 			job.signal.removeEventListener('abort', abort);
 			clearTimeout(timer);
-			this.#job = this.#settle = null;
+			clearTimeout(giveBack);
+			this.#job = this.#settle = this.#unsent = null;
 			this.#keepProgramAlive(false);
 		}
+	}
+
+	#giveBack() {
+		if (this.isReady) return;
+		this.#unsent = null;
+		this.#settle.reject(new NotBegun('the process of the handler is still starting'));
 	}
 
 	kill() {
@@ -113,14 +135,13 @@ class Child {
 		}
 	}
 
+	// If it fails, the event exit tells why.
 	#send(message) {
-		if (this.#server === null) this.#unsent.push(message);
-		// If it fails, the event exit tells why.
-		else this.#process.send({ jobq: this.#server, ...message }, () => {});
+		this.#process.send({ jobq: this.#server, ...message }, () => {});
 	}
 
 	#ready(server) {
-		if (this.#server !== null) {
+		if (this.isReady) {
 			// A throw would reject the job too late if its result is the next message.
 			const text = `${this.#file} and its imports call serveHandler() more than once`;
 			this.#ended(new Error(text));
@@ -128,13 +149,13 @@ class Child {
 		}
 		clearTimeout(this.#startTimer);
 		this.#server = server;
-		for (const message of this.#unsent.splice(0)) this.#send(message);
+		if (this.#unsent) this.#send(this.#unsent);
 	}
 
 	#exited(status, signal) {
 		const how = signal ? `by signal ${signal}` : `with status ${status}`;
-		this.stoppedAtStart = this.#server === null && ['SIGTERM', 'SIGINT'].includes(signal);
-		if (this.#server !== null) {
+		this.stoppedAtStart = !this.isReady && ['SIGTERM', 'SIGINT'].includes(signal);
+		if (this.isReady) {
 			this.#ended(new Error(`the process of the handler has ended ${how}`));
 		} else if (this.stoppedAtStart && !this.#followsStopped) {
 			// A service manager signals all processes, and only serveHandler() makes one ignore
@@ -154,6 +175,7 @@ class Child {
 	}
 
 	#ended(error) {
+		if (this.alive && !this.isReady && this.#job === null) this.unreported = error;
 		this.kill();
 		this.#settle?.reject(error);
 	}
@@ -205,14 +227,17 @@ function inProcess(module) {
 	return async (payload, job, tx) => {
 		if (tx !== undefined) throw new TypeError('inProcess() does not work with the option tx');
 		if (payload !== job.payload) checkClasses(payload, deserialize(serialize(payload)));
-		while (idle.length > 0 && !idle.at(-1).alive) idle.pop();
+		while (idle.length > 0 && !idle.at(-1).alive && !idle.at(-1).unreported) idle.pop();
 		const child = idle.pop() ?? new Child(file, stopped);
 		clearTimeout(child.idleTimer);
 		try {
 			return await child.run(payload, job);
 		} finally {
 			stopped = child.stoppedAtStart;
-			if (child.alive) {
+			// One that still starts is the last choice. It waits for a job however long that takes,
+			// or a job with a low rate would never find a process that is ready.
+			if (child.alive && !child.isReady) idle.unshift(child);
+			else if (child.alive) {
 				idle.push(child);
 				child.idleTimer = setTimeout(() => {
 					idle.splice(0, idle.indexOf(child) + 1).forEach((old) => old.kill());

@@ -260,6 +260,7 @@ class Runner {
 
 	#report(run, error) {
 		if (error instanceof Snooze) {
+			if (error.notBegun) this.claims.uncount(run);
 			const reason = error.reason ? fit([error.reason]) : null;
 			this.results.release(run, error.delay, reason, coolDownOf(run, error));
 			if (run.queue.cooling > 0) this.releaseWaiting([run.queue]);

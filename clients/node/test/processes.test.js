@@ -8,6 +8,7 @@ const os = require('os');
 const path = require('path');
 const execFile = require('util').promisify(require('child_process').execFile);
 const { defineJob, Worker, inProcess, signal } = require('..');
+const { TIME_LEFT } = require('../src/job');
 const { url, sql, queue, until, untilJobs, verify, quiet } = require('./support');
 
 const db = { query: sql };
@@ -83,6 +84,55 @@ test('a start that fails once fails only one job', async (t) => {
 	assert.match(await column('last_error', first), /status 3 without calling serveHandler/);
 	assert.equal(await column('state', second), 'completed');
 	await verify();
+});
+
+// The file calls serveHandler(), or does something else, when the test has written a second file.
+function slowProgram(t, then = 'jobq.serveHandler((n) => (fs.appendFileSync(ran, `${n}`), n))') {
+	const file = program(
+		t,
+		`const fs = require('fs'), ran = __filename + '.ran';
+		fs.writeFileSync(__filename + '.pid', String(process.pid));
+		const timer = setInterval(() => {
+			if (fs.existsSync(__filename + '.go')) clearInterval(timer), ${then};
+		}, 10);`,
+	);
+	const read = (end) => (fs.existsSync(file + end) ? fs.readFileSync(file + end, 'utf8') : '');
+	return { file, read, go: () => fs.writeFileSync(`${file}.go`, '') };
+}
+
+test('the start of a process uses up neither the timeout nor the limits', async (t) => {
+	const { file, read, go } = slowProgram(t);
+	const settings = "max_attempts => 1, timeout => '3 s'";
+	const job = defineJob('apart', { queue: await queue(t, settings) });
+	const ids = await job.enqueueMany(db, [1, 2], { groupKey: 'g' });
+	const began = performance.now();
+	const aroundJob = [(_, next) => (performance.now() - began > 3500 && go(), next())];
+	const limits = { maxJobs: 2, untilEmpty: true };
+	const options = { queues: { [job.queue]: 1 }, ...limits, aroundJob, logger: quiet };
+	await new Worker(url, options).handle(job, inProcess(file)).run();
+	for (const id of ids) assert.equal(await column('state', id), 'completed');
+	assert.equal(read('.ran'), '12');
+	await verify();
+});
+
+test('a start that fails after its job has gone back fails the next job', async (t) => {
+	const { file, read, go } = slowProgram(t, 'process.exit(3)');
+	const handler = inProcess(file);
+	const job = { signal: new AbortController().signal, [TIME_LEFT]: 0 };
+	await assert.rejects(handler(undefined, job), { name: 'Snooze', reason: /still starting/ });
+	go();
+	await until('it has ended', () => read('.pid') !== '' && !isAlive(Number(read('.pid'))));
+	await assert.rejects(handler(undefined, job), /status 3 without calling serveHandler/);
+});
+
+test('a job that is aborted during the start of its process never begins', async (t) => {
+	const { file, read, go } = slowProgram(t);
+	const abort = new AbortController();
+	const performed = jobIn(file).perform(1, { signal: abort.signal });
+	abort.abort('cancelled');
+	go();
+	await assert.rejects(performed, /aborted while its process was starting/);
+	assert.equal(read('.ran'), '');
 });
 
 function jobIn(file) {
