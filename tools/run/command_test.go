@@ -42,7 +42,7 @@ func TestOutcomesOfCommands(t *testing.T) {
 		`kill $$`:                                `delayed 1 signal 15 (terminated)`,
 		`kill -9 $$`:                             `delayed 1 signal 9 (killed)`,
 		`echo >/proc/$PPID/fd/3; sleep 100`:      `delayed 1 a signal has interrupted the command`,
-		`exec setsid sh -c 'sleep 1.5; exit 3'`:  `delayed 1 exit status 3`,
+		`x=$(kill -TERM -$$); sleep 100`:         `delayed 1 signal 15 (terminated)`,
 		`trap '' TERM; kill 0; echo 1`:           `completed 1 1`,
 		`kill -9 $PPID; exec sleep 100`:          `delayed 1 signal 9 (killed)`,
 	} {
@@ -148,14 +148,32 @@ func TestNoProcessOutlastsItsJob(t *testing.T) {
 	}
 }
 
-// The program timeout creates a process group, and setsid also a session.
-func TestCommandThatLeavesItsGroup(t *testing.T) {
+func TestCommandThatBeginsASession(t *testing.T) {
+	for name, command := range map[string][]string{
+		"first":   {"setsid", "./job"},
+		"wrapped": {"env", "/usr/bin/setsid", "./job"},
+		"shell":   {"sh", "-c", "exec setsid ./job"},
+	} {
+		command := command
+		t.Run(name, func(t *testing.T) {
+			f := setUp(t, "")
+			f.write("job", "#!/bin/sh\nexit 3")
+			id := f.enqueue("{}", "")
+			f.drain(append([]string{"--"}, command...)...)
+			f.equal("outcome", outcome(id), "delayed 1 exit status 3")
+		})
+	}
+}
+
+// The program timeout creates a process group, and setsid also a session. The guard adopts them
+// only when the shell has died.
+func TestOtherGroupsGetSIGTERM(t *testing.T) {
 	for _, how := range []string{"timeout 100", "setsid"} {
 		how := how
 		t.Run(strings.Fields(how)[0], func(t *testing.T) {
 			f := setUp(t, ", lease => '6 s'")
 			f.write("inner", `trap 'echo TERM >signal; exit' TERM; echo >ready; sleep 100 & wait`)
-			id := f.enqueueScript(`exec `+how+` sh -c 'trap : TERM; sh inner; :'`, "")
+			id := f.enqueueScript(`trap 'sleep 0.1; exit' TERM; `+how+` sh -c 'trap : TERM; sh inner; :' & wait`, "")
 			f.start(shell...)
 			f.awaitFile("ready", "\n")
 			query("jobq.cancel(" + id + ")")
@@ -173,14 +191,23 @@ func TestOutputOfAChildThatEndsLater(t *testing.T) {
 }
 
 func TestStopBeforeTheLastChildHasEnded(t *testing.T) {
-	f := setUp(t, "")
-	f.env = []string{"JOBQ_RUN_LINGERING=5m"}
-	id := f.enqueueScript(`sleep 100 & echo $$ >pid`, "")
-	worker := f.start(append([]string{"--stop-after", "0"}, shell...)...)
-	f.awaitFile("pid", "\n")
-	f.await("true", func() string { return fmt.Sprint(procFile(f.pid("pid"), "status") == "") })
-	f.stop(worker)
-	f.equal("outcome", outcome(id), "ready 0")
+	for name, stopAfter := range map[string]string{"of_the_worker": "0", "of_all": "100"} {
+		name, stopAfter := name, stopAfter
+		t.Run(name, func(t *testing.T) {
+			f := setUp(t, "")
+			f.env = []string{"JOBQ_RUN_LINGERING=5m"}
+			id := f.enqueueScript(`sleep 100 & echo $! >child; echo $PPID >guard`, "")
+			worker := f.start(append([]string{"--stop-after", stopAfter}, shell...)...)
+			f.awaitFile("guard", "\n")
+			f.await(fmt.Sprint([]int{f.pid("child")}), func() string { return fmt.Sprint(descendants(f.pid("guard"))) })
+			if name == "of_all" {
+				must(0, syscall.Kill(f.pid("guard"), syscall.SIGTERM))
+				must(0, syscall.Kill(f.pid("child"), syscall.SIGTERM))
+			}
+			f.stop(worker)
+			f.equal("outcome", outcome(id), "ready 0")
+		})
+	}
 }
 
 func TestGuardThatIsKilled(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"runtime"
 	"strconv"
 	"strings"
@@ -46,7 +47,7 @@ type ending struct {
 	StartError syscall.Errno
 	Stopped    bool   // one of its processes was still running when the worker asked to stop it
 	Terminated bool   // the guard or its sentinel has got a signal, as in the stop of a service
-	Leftover   string // the quoted name of a process that has outlasted it, and that the guard has ended
+	Leftover   string // a process that has outlasted it, and that the guard has ended
 	Status     syscall.WaitStatus
 }
 
@@ -70,82 +71,95 @@ func guard(path string, args []string) {
 	continueWhenOrphaned()
 	runtime.GOMAXPROCS(1)
 	reserveThreads(5)
-	sentinel, err := startSentinel(nil)
+	sentinel, err := startSentinel()
 	if errors.As(err, &end.StartError) {
 		return
 	}
-	pid, groups, err := startCommand(path, args, report)
+	_, _ = report.WriteString(" ")
+	attributes := adoptOrphans()
+	attributes.Setpgid = !namesSetsid(args)
+	pid, err := syscall.ForkExec(path, args,
+		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: attributes})
 	if errors.As(err, &end.StartError) {
 		sentinel.remove()
 		return
 	}
+	takeAlong(pid)
+	takeAlong(os.Getpid())
 	stop, orphaned := watchLifeline()
 	status := make(chan syscall.WaitStatus, 1)
 	childless := reap(map[int]chan syscall.WaitStatus{pid: status, sentinel.pid: sentinel.status})
 	select {
 	case end.Status = <-status:
-		signalled := getsSignal(term, signalLag)
-		end.Terminated = !sentinel.endsUnharmed(stop) || signalled
-		waitFor(lingering, childless, stop)
-		if !isClosed(childless) {
+		signalled := signalFollows(term)
+		signalled = !sentinel.endsUnharmed(stop) || signalled
+		if !signalled && !isClosed(childless) && len(children()) > 0 {
+			waitFor(lingering, childless, stop)
 			end.Leftover = nameOfOne(children())
 			end.Stopped = end.Leftover != "" && isClosed(stop)
+			signalled = signalFollows(term)
 		}
+		end.Terminated = signalled || signalIsOnItsWay(term)
 	case <-stop:
 		end.Stopped = true
 		sentinel.input.Close()
 		defer func() { end.Status = <-status }()
 	}
-	if !isClosed(childless) && !isClosed(orphaned) {
-		signalAll(groups, syscall.SIGTERM)
-		waitFor(killAfter, childless, orphaned)
+	endChildren(pid, childless, orphaned)
+}
+
+// endChildren sends SIGTERM, and SIGKILL after killAfter or when orphaned is closed. It repeats
+// that, because each death can leave new orphans.
+func endChildren(command int, childless, orphaned <-chan struct{}) {
+	const rounds = 8
+	warned := map[int]bool{}
+	for round := 0; round < rounds && !isClosed(childless) && !isClosed(orphaned); round++ {
+		signalGroups(command, syscall.SIGTERM, warned)
+		waitFor(killAfter/rounds, childless, orphaned)
 	}
-	// Each death can leave new orphans. A process of another user cannot be killed at all.
+	// A process of another user cannot be killed at all.
 	for try := 0; try < 100 && !isClosed(childless); try++ {
-		signalAll(groups, syscall.SIGKILL)
+		signalGroups(command, syscall.SIGKILL, map[int]bool{})
 		waitFor(10*time.Millisecond, childless, nil)
 	}
 }
 
-// startCommand writes a space to report, and starts the command. It returns its process id, and the
-// two process groups that it can be in: the one that it starts in, and one that it may create.
-//
-// The command is not the leader of its group, as if a script had started it. As a leader, the
-// program setsid would fork, and exit with 0 before the work has begun. So a second sentinel creates
-// the group, and is removed when the command has joined it.
-func startCommand(path string, args []string, report *os.File) (pid int, groups [2]int, err error) {
-	leader, err := startSentinel(&syscall.SysProcAttr{Setpgid: true})
-	if err != nil {
-		return 0, groups, err
-	}
-	defer leader.remove()
-	takeAlong(leader.pid)
-	_, _ = report.WriteString(" ")
-	pid, err = syscall.ForkExec(path, args,
-		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: adoptOrphans(leader.pid)})
-	if err == nil {
-		takeAlong(pid)
-	}
-	return pid, [2]int{leader.pid, pid}, err
-}
-
-// nameOfOne returns the quoted name of one of these processes, or nothing if all are gone.
-func nameOfOne(pids []int) string {
-	for _, pid := range pids {
-		if name, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/comm"); err == nil {
-			return strconv.Quote(strings.TrimSuffix(string(name), "\n"))
+// namesSetsid returns true if a word of the command line is the program setsid. A command leads a
+// process group of its own, as in a terminal. But a leader cannot begin a session, so setsid would
+// fork, and exit with 0 before the work has begun. Such a command starts in the group of its guard.
+func namesSetsid(args []string) bool {
+	for _, word := range strings.Fields(strings.Join(args, " ")) {
+		if filepath.Base(word) == "setsid" {
+			return true
 		}
 	}
-	return ""
+	return false
 }
 
-// getsSignal returns true if a signal for term has been sent, or is sent within this time.
-func getsSignal(term chan os.Signal, within time.Duration) bool {
+// nameOfOne returns the quoted name or the id of one of these processes, or nothing for none.
+func nameOfOne(pids []int) string {
+	if len(pids) == 0 {
+		return ""
+	}
+	id := strconv.Itoa(pids[0])
+	if name, err := os.ReadFile("/proc/" + id + "/comm"); err == nil {
+		return strconv.Quote(strings.TrimSuffix(string(name), "\n"))
+	}
+	return id
+}
+
+// signalFollows returns true if term gets a signal within signalLag.
+func signalFollows(term chan os.Signal) bool {
 	select {
 	case <-term:
 		return true
-	case <-time.After(within):
+	case <-time.After(signalLag):
+		return false
 	}
+}
+
+// signalIsOnItsWay stops term, and returns true if a signal for it has been sent.
+func signalIsOnItsWay(term chan os.Signal) bool {
 	awaitSignalHandlers()
 	signal.Stop(term) // waits for a signal that is on its way to the channel
 	return len(term) > 0
@@ -188,14 +202,22 @@ func reap(watched map[int]chan syscall.WaitStatus) (childless chan struct{}) {
 	return childless
 }
 
-// signalAll signals the process groups of the command, and those children that have left them.
-func signalAll(groups [2]int, s syscall.Signal) {
-	for _, group := range groups {
-		_ = syscall.Kill(-group, s)
+// signalGroups signals the process group of each child, unless done has it, and adds it to done.
+// The id of a group without a child can be another's by now. A child in the group of the guard
+// gets the signal alone.
+func signalGroups(command int, s syscall.Signal, done map[int]bool) {
+	targets := children()
+	if runtime.GOOS != "linux" {
+		targets = []int{command}
 	}
-	for _, child := range children() {
-		if its, _ := syscall.Getpgid(child); its != groups[0] && its != groups[1] {
-			_ = syscall.Kill(child, s)
+	for _, target := range targets {
+		group, err := syscall.Getpgid(target)
+		if group != os.Getpid() {
+			target = -group
+		}
+		if err == nil && !done[target] {
+			done[target] = true
+			_ = syscall.Kill(target, s)
 		}
 	}
 }

@@ -4,6 +4,9 @@ import (
 	"bytes"
 	"os"
 	"path"
+	"path/filepath"
+	"strconv"
+	"strings"
 	"syscall"
 	"time"
 	"unsafe"
@@ -13,11 +16,11 @@ import (
 func ownProgram() string { return "/proc/self/exe" }
 
 // adoptOrphans makes this process the parent of each descendant that loses its own, also after
-// setsid. It returns the attributes of a command that joins the group, and dies with this thread.
-func adoptOrphans(group int) *syscall.SysProcAttr {
+// setsid. It returns the attributes of a command that dies with this thread.
+func adoptOrphans() *syscall.SysProcAttr {
 	const setChildSubreaper = 36
 	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, setChildSubreaper, 1, 0)
-	return &syscall.SysProcAttr{Setpgid: true, Pgid: group, Pdeathsig: syscall.SIGKILL}
+	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 }
 
 // continueWhenOrphaned wakes this process if it is stopped when its parent dies. The caller must be
@@ -74,13 +77,28 @@ func awaitSignalHandlers() {
 	}
 }
 
-// children returns the ids of the children of this process.
-func children() []int {
-	return processes(func(pid uintptr) bool {
-		const byID, onlyLook = 1, syscall.WEXITED | syscall.WNOHANG | syscall.WNOWAIT
-		_, _, errno := syscall.RawSyscall6(syscall.SYS_WAITID, byID, pid, 0, onlyLook, 0, 0)
-		return errno == 0
-	})
+// children returns the ids of the children of this process. Not all kernels have lists of them, but
+// only those show a child that the option hidepid of /proc hides.
+func children() (pids []int) {
+	lists, _ := filepath.Glob("/proc/self/task/*/children")
+	for _, list := range lists {
+		text, _ := os.ReadFile(list)
+		for _, word := range strings.Fields(string(text)) {
+			if pid, err := strconv.Atoi(word); err == nil && isChild(uintptr(pid)) {
+				pids = append(pids, pid)
+			}
+		}
+	}
+	if len(pids) == 0 {
+		return processes(isChild)
+	}
+	return pids
+}
+
+func isChild(pid uintptr) bool {
+	const byID, onlyLook = 1, syscall.WEXITED | syscall.WNOHANG | syscall.WNOWAIT
+	_, _, errno := syscall.RawSyscall6(syscall.SYS_WAITID, byID, pid, 0, onlyLook, 0, 0)
+	return errno == 0
 }
 
 // membersOf returns the ids of the processes of a session.

@@ -15,9 +15,7 @@ func ownProgram() string {
 	return path
 }
 
-func adoptOrphans(group int) *syscall.SysProcAttr {
-	return &syscall.SysProcAttr{Setpgid: true, Pgid: group}
-}
+func adoptOrphans() *syscall.SysProcAttr { return &syscall.SysProcAttr{} }
 
 func continueWhenOrphaned() {}
 

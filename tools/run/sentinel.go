@@ -26,8 +26,8 @@ func standSentinel() {
 	_, _ = os.Stdin.Read(make([]byte, 1))
 }
 
-// startSentinel starts a sentinel that ends with the caller. The attributes can be nil.
-func startSentinel(attributes *syscall.SysProcAttr) (s sentinel, err error) {
+// startSentinel starts a sentinel in the process group of the caller, with which it ends.
+func startSentinel() (s sentinel, err error) {
 	theirs, ours, err := os.Pipe()
 	if err != nil {
 		return s, err
@@ -36,7 +36,7 @@ func startSentinel(attributes *syscall.SysProcAttr) (s sentinel, err error) {
 	// It needs few threads, and if it cannot get them, it must not abort by a signal.
 	env := append([]string{"GOMAXPROCS=1", "GOTRACEBACK=none"}, os.Environ()...)
 	pid, err := syscall.ForkExec(ownProgram(), []string{sentinelName},
-		&syscall.ProcAttr{Env: env, Files: []uintptr{theirs.Fd()}, Sys: attributes})
+		&syscall.ProcAttr{Env: env, Files: []uintptr{theirs.Fd()}})
 	return sentinel{pid, ours, make(chan syscall.WaitStatus, 1)}, err
 }
 
@@ -57,9 +57,8 @@ func (s sentinel) endsUnharmed(stop <-chan struct{}) bool {
 	}
 }
 
-// remove kills and reaps a sentinel. Nobody else may be waiting for the children of the caller.
+// remove kills and reaps the sentinel of a command that has not started.
 func (s sentinel) remove() {
-	defer s.input.Close()
 	_ = syscall.Kill(s.pid, syscall.SIGKILL)
 	_, _ = syscall.Wait4(s.pid, nil, 0, nil)
 }
