@@ -12,6 +12,7 @@ import (
 const (
 	notePause    = 100 * time.Millisecond // between two calls with lines and costs, unless a job ends
 	maxNote      = 100000                 // bytes of lines in one op
+	maxNoteCall  = 1000000                // bytes of lines in one call
 	maxLines     = 100000                 // of a job, that wait to be sent
 	maxLineBytes = 8000000                // of these lines together
 )
@@ -164,6 +165,21 @@ func (j *Job) writeNotes(ctx context.Context, db DB) error {
 	return db.QueryRow(ctx, `SELECT `+storeNotes+` FROM (VALUES ($1::bigint, $2::bigint,
 		nullif($3::text, ''), NULL, nullif($4::text, ''))) x(j, t, lines, seq, cost)`,
 		j.ID, j.Token, o.linesText(), o.text).Scan(new(*string), new(*string))
+}
+
+// tellNotes sends notes in calls of about maxNoteCall bytes, because a call needs several times its
+// size in memory.
+func (w *Worker) tellNotes(ops []*op, wait time.Duration) {
+	first, size := 0, 0
+	for i, o := range ops {
+		for _, line := range o.lines {
+			size += len(line)
+		}
+		if size >= maxNoteCall || i == len(ops)-1 {
+			w.tell(ops[first:i+1], wait)
+			first, size = i+1, 0
+		}
+	}
 }
 
 func (o *op) linesText() string {

@@ -96,6 +96,8 @@ func (w *Worker) tellAll(out []*op, wait time.Duration) {
 	for _, ops := range actions {
 		if len(ops) > 0 && ops[0].action == releaseUnknown {
 			w.tellUnknown(ops, wait)
+		} else if len(ops) > 0 && ops[0].action == note {
+			w.tellNotes(ops, wait)
 		} else if len(ops) > 0 {
 			w.tell(ops, wait)
 		}
