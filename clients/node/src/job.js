@@ -27,9 +27,6 @@ const CHILDREN = `SELECT * FROM (
 const CREATE_QUEUE = `SELECT jobq.create_queue($3::text, on_conflict => 'keep')::text AS status
 	FROM (VALUES ($1::text, $2::text)) unused`;
 
-// The milliseconds until a job times out. Global, because there can be two copies of the library.
-const TIME_LEFT = Symbol.for('jobq.timeLeft');
-
 // What the worker keeps for each claimed job.
 class Run {
 	// The row is a job as jobq._dequeue_any() returns it. Its times are milliseconds from now.
@@ -142,10 +139,6 @@ class Job {
 		return run.controller.signal;
 	}
 
-	get [TIME_LEFT]() {
-		return this.#run.deadline - performance.now();
-	}
-
 	progress(value) {
 		this.#results.progress(this.#run, value);
 	}
@@ -223,4 +216,4 @@ class Job {
 	}
 }
 
-module.exports = { Run, Job, TIME_LEFT };
+module.exports = { Run, Job };

@@ -48,15 +48,6 @@ class Snooze extends errorOfKind('Snooze') {
 	}
 }
 
-// The library gives a job back at once, before the handler of the application has got it.
-class NotBegun extends Snooze {
-	notBegun = true;
-
-	constructor(reason) {
-		super('0', reason);
-	}
-}
-
 // Returns what a handler has thrown, or a TypeError if that asks for something impossible.
 function checkedOutcome(run, error) {
 	if (!(error instanceof Snooze && error.coolDown === 'group' && run.groupKey === null)) {
@@ -111,13 +102,4 @@ class Stuck extends errorOfKind('Stuck') {
 	}
 }
 
-module.exports = {
-	ChildFailed,
-	Snooze,
-	NotBegun,
-	Discard,
-	RetryIn,
-	LeaseEnded,
-	Stuck,
-	checkedOutcome,
-};
+module.exports = { ChildFailed, Snooze, Discard, RetryIn, LeaseEnded, Stuck, checkedOutcome };

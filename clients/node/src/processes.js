@@ -12,12 +12,16 @@ const { serialize, deserialize } = require('v8');
 const { AS_CHILD } = require('./child');
 const { HAS_STEP, AWAIT } = require('./children');
 const { pack, unpack } = require('./error-copy');
-const { TIME_LEFT } = require('./job');
-const { Snooze, NotBegun } = require('./outcomes');
+const { Snooze } = require('./outcomes');
 
 const KILL_AFTER = 2000; // what a handler has after its abort; less than a stopping worker waits
 const LONGEST_IDLE = 60000;
 const LONGEST_START = 30000; // until the file calls serveHandler()
+
+// The method of a handler with which a worker lets a job wait for its process. The symbols are
+// global, because the two can come from different copies of the library.
+const WITH_PROCESS = Symbol.for('jobq.withProcess');
+const NOT_BEGUN = Symbol.for('jobq.notBegun'); // what it returns if the job has waited too long
 
 // With these options of Node.js, a child would run something else than its file, or ask for the
 // port of the worker's debugger. It gets all others, such as a loader for TypeScript.
@@ -43,17 +47,21 @@ function optionsOfChild() {
 	});
 }
 
+// Only serveHandler() makes a process end with its worker, so the worker kills those before it.
+const starting = new Set();
+const killStarting = () => starting.forEach((child) => child.kill());
+
 class Child {
 	alive = true;
 	idleTimer = null;
 	stoppedAtStart = false;
-	unreported = null; // why its start has failed, if no job was waiting for it then
 	#file;
 	#followsStopped;
 	#process;
 	#server = null; // the id in its messages, once it has called serveHandler()
-	#unsent = null; // the message with the job that waits for that
 	#startTimer;
+	#onStarted = null;
+	#error = null; // why it has ended
 	#job = null;
 	#settle = null; // of the promise of run()
 
@@ -69,26 +77,42 @@ class Child {
 			.on('exit', (status, signal) => this.#exited(status, signal));
 		const late = () => this.#neverServed(`has run for ${LONGEST_START / 1000} s`);
 		this.#startTimer = setTimeout(late, LONGEST_START).unref();
+		if (starting.size === 0) process.on('exit', killStarting);
+		starting.add(this);
 	}
 
-	get isReady() {
+	get serves() {
 		return this.#server !== null;
 	}
 
-	// Throws NotBegun if the start of the process takes a tenth of the time that the job has left.
-	// The process then continues to start, for the next job.
+	// Waits until the process serves or has ended, or until the signal. Returns false if these
+	// milliseconds pass first.
+	async started(patience, signal) {
+		if (!starting.has(this) || signal.aborted) return true;
+		let timer;
+		try {
+			this.#keepProgramAlive(true);
+			return await new Promise((resolve) => {
+				this.#onStarted = () => resolve(true);
+				signal.addEventListener('abort', this.#onStarted);
+				if (patience < LONGEST_START) timer = setTimeout(resolve, patience, false);
+			});
+		} finally {
+			clearTimeout(timer);
+			signal.removeEventListener('abort', this.#onStarted);
+			this.#keepProgramAlive(false);
+		}
+	}
+
+	// The caller has waited for started().
 	async run(payload, job) {
-		if (this.unreported) throw this.unreported;
+		if (!this.alive) throw this.#error;
+		if (job.signal.aborted) throw new Error('the job was aborted before its handler began');
 		let timer;
 		const abort = () => {
-			if (this.isReady) {
-				this.#send({ abort: job.signal.reason });
-				timer = setTimeout(() => this.kill(), KILL_AFTER);
-			} else this.#ended(new Error('the job was aborted while its process was starting'));
+			this.#send({ abort: job.signal.reason });
+			timer = setTimeout(() => this.kill(), KILL_AFTER);
 		};
-		const patience = (job[TIME_LEFT] ?? Infinity) / 10;
-		const isLimited = !this.isReady && patience < LONGEST_START;
-		const giveBack = isLimited ? setTimeout(() => this.#giveBack(), patience) : null;
 		try {
 			this.#keepProgramAlive(true);
 			this.#job = job;
@@ -96,35 +120,33 @@ class Child {
 				this.#settle = { resolve, reject };
 				const { id, token, name, queue, attempt, maxAttempts, groupKey, headers } = job;
 				const fields = { id, token, name, queue, attempt, maxAttempts, groupKey, headers };
-				if (this.isReady) this.#send({ run: fields, payload });
-				else this.#unsent = { run: fields, payload };
-				if (job.signal.aborted) abort();
-				else job.signal.addEventListener('abort', abort);
+				this.#send({ run: fields, payload });
+				job.signal.addEventListener('abort', abort);
 			});
 		} finally {
 			job.signal.removeEventListener('abort', abort);
 			clearTimeout(timer);
-			clearTimeout(giveBack);
-			this.#job = this.#settle = this.#unsent = null;
+			this.#job = this.#settle = null;
 			this.#keepProgramAlive(false);
 		}
-	}
-
-	#giveBack() {
-		if (this.isReady) return;
-		this.#unsent = null;
-		this.#settle.reject(new NotBegun('the process of the handler is still starting'));
 	}
 
 	kill() {
 		if (!this.alive) return;
 		this.alive = false;
-		clearTimeout(this.#startTimer);
+		this.#endStart();
 		try {
 			process.kill(-this.#process.pid, 'SIGKILL');
 		} catch {
 			this.#process.kill('SIGKILL'); // it has no process group
 		}
+	}
+
+	#endStart() {
+		clearTimeout(this.#startTimer);
+		starting.delete(this);
+		if (starting.size === 0) process.off('exit', killStarting);
+		this.#onStarted?.();
 	}
 
 	#keepProgramAlive(keep) {
@@ -141,21 +163,20 @@ class Child {
 	}
 
 	#ready(server) {
-		if (this.isReady) {
+		if (this.serves) {
 			// A throw would reject the job too late if its result is the next message.
 			const text = `${this.#file} and its imports call serveHandler() more than once`;
 			this.#ended(new Error(text));
 			return;
 		}
-		clearTimeout(this.#startTimer);
 		this.#server = server;
-		if (this.#unsent) this.#send(this.#unsent);
+		this.#endStart();
 	}
 
 	#exited(status, signal) {
 		const how = signal ? `by signal ${signal}` : `with status ${status}`;
-		this.stoppedAtStart = !this.isReady && ['SIGTERM', 'SIGINT'].includes(signal);
-		if (this.isReady) {
+		this.stoppedAtStart = !this.serves && ['SIGTERM', 'SIGINT'].includes(signal);
+		if (this.serves) {
 			this.#ended(new Error(`the process of the handler has ended ${how}`));
 		} else if (this.stoppedAtStart && !this.#followsStopped) {
 			// A service manager signals all processes, and only serveHandler() makes one ignore
@@ -175,7 +196,7 @@ class Child {
 	}
 
 	#ended(error) {
-		if (this.alive && !this.isReady && this.#job === null) this.unreported = error;
+		this.#error ??= error;
 		this.kill();
 		this.#settle?.reject(error);
 	}
@@ -217,34 +238,67 @@ function checkClasses(value, copy, seen = new Set()) {
 	for (const key of Object.keys(value)) checkClasses(value[key], copy[key], seen);
 }
 
+// The processes of one file.
+class Pool {
+	#file;
+	#idle = []; // the next one is the last
+	#stopped = false; // the last process was stopped at its start
+	#keeps = 0; // idle processes that stay for ever
+
+	constructor(file) {
+		this.#file = file;
+	}
+
+	// Calls use(handler) with a handler that runs a job in one process, and returns its result.
+	// Returns NOT_BEGUN instead if the start takes more than patience milliseconds. The process
+	// then continues to start, for the next job.
+	async withProcess(patience, signal, use) {
+		while (this.#idle.length > 0 && !this.#idle.at(-1).alive) {
+			// If all starts failed while no job waits, no job would ever get their error.
+			if (!this.#idle.pop().serves) patience = Infinity;
+		}
+		const child = this.#idle.pop() ?? new Child(this.#file, this.#stopped);
+		clearTimeout(child.idleTimer);
+		try {
+			if (!(await child.started(patience, signal))) return NOT_BEGUN;
+			return await use((payload, job) => runIn(child, payload, job));
+		} finally {
+			// With such a slow start, a job that comes seldom would otherwise never run.
+			if (!child.serves && child.alive) this.#keeps = 1;
+			this.#stopped = child.stoppedAtStart;
+			if (child.alive) this.#rest(child);
+		}
+	}
+
+	#rest(child) {
+		if (child.serves) this.#idle = [...this.#idle.filter((one) => one.alive), child];
+		else this.#idle.unshift(child);
+		child.idleTimer = setTimeout(() => {
+			const index = this.#idle.indexOf(child);
+			if (index < 0 || this.#idle.length <= this.#keeps) return;
+			this.#idle.splice(index, 1);
+			child.kill();
+		}, LONGEST_IDLE).unref();
+	}
+}
+
+async function runIn(child, payload, job) {
+	if (payload !== job.payload) checkClasses(payload, deserialize(serialize(payload)));
+	return child.run(payload, job);
+}
+
 // Returns a handler that starts the file as a child process, where it calls serveHandler(). There
 // is one process for each running job, and it serves later jobs, too.
 function inProcess(module) {
 	const file = /^file:/.test(module) ? fileURLToPath(module) : path.resolve(module);
 	accessSync(file);
-	const idle = [];
-	let stopped = false; // the last process was stopped at its start
-	return async (payload, job, tx) => {
+	const pool = new Pool(file);
+	const handler = async (payload, job, tx) => {
 		if (tx !== undefined) throw new TypeError('inProcess() does not work with the option tx');
-		if (payload !== job.payload) checkClasses(payload, deserialize(serialize(payload)));
-		while (idle.length > 0 && !idle.at(-1).alive && !idle.at(-1).unreported) idle.pop();
-		const child = idle.pop() ?? new Child(file, stopped);
-		clearTimeout(child.idleTimer);
-		try {
-			return await child.run(payload, job);
-		} finally {
-			stopped = child.stoppedAtStart;
-			// One that still starts is the last choice. It waits for a job however long that takes,
-			// or a job with a low rate would never find a process that is ready.
-			if (child.alive && !child.isReady) idle.unshift(child);
-			else if (child.alive) {
-				idle.push(child);
-				child.idleTimer = setTimeout(() => {
-					idle.splice(0, idle.indexOf(child) + 1).forEach((old) => old.kill());
-				}, LONGEST_IDLE).unref();
-			}
-		}
+		return pool.withProcess(Infinity, job.signal, (run) => run(payload, job));
 	};
+	handler[WITH_PROCESS] = (...args) => pool.withProcess(...args);
+	return handler;
 }
 
-module.exports = { inProcess };
+module.exports = { inProcess, WITH_PROCESS, NOT_BEGUN };

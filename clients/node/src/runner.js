@@ -7,6 +7,7 @@ const { Chunk } = require('./chunk');
 const { finished } = require('./finished');
 const { Job } = require('./job');
 const { insideJobMiddleware } = require('./middleware');
+const { WITH_PROCESS, NOT_BEGUN } = require('./processes');
 const { coolDownOf } = require('./results');
 const { ClosedPool, runInTransaction } = require('./transaction');
 const { traced } = require('./tracing');
@@ -26,6 +27,7 @@ class Runner {
 	unknown = new Set(); // names of jobs for which this worker has no handler
 	lost = 0;
 	stopping = false;
+	patience = 0.1; // the part of its time that a job waits for a child process to start
 	#definitions;
 	#log;
 	#stuckAfter;
@@ -170,13 +172,19 @@ class Runner {
 
 	#call(run, { parse, handler, aroundJob }) {
 		const job = new Job(run, this.results);
-		const work = () => {
-			const value = parse ? parse(run.payload) : run.payload;
-			if (handler.tx) return this.#callInTransaction(run, handler, value);
-			return run.chunk ? run.chunk.join(run, value, job) : finished(handler.run(value, job));
-		};
 		const hasTx = Boolean(handler.tx);
-		return traced(job, () => insideJobMiddleware(aroundJob, run, job, work, hasTx));
+		const begin = (handle) => {
+			const work = () => {
+				const value = parse ? parse(run.payload) : run.payload;
+				if (hasTx) return this.#callInTransaction(run, handler, value);
+				return run.chunk ? run.chunk.join(run, value, job) : finished(handle(value, job));
+			};
+			return traced(job, () => insideJobMiddleware(aroundJob, run, job, work, hasTx));
+		};
+		if (hasTx || !handler.run[WITH_PROCESS]) return begin(handler.run);
+		// No code of the application runs until the process is ready, so the job can go back.
+		const patience = Math.max(run.deadline - run.started, 1) * this.patience;
+		return handler.run[WITH_PROCESS](patience, job.signal, begin);
 	}
 
 	async #callInTransaction(run, handler, value) {
@@ -250,6 +258,11 @@ class Runner {
 		this.running.delete(run);
 		if (run.reason !== null) this.stuck.delete(run);
 		run.payload = null; // the outcome may have to wait for the server
+		if (value === NOT_BEGUN && !run.over) {
+			this.claims.uncount(run);
+			this.results.release(run, '0', 'the process of the handler is still starting');
+			return false;
+		}
 		run.queue.count(now, now - run.started);
 		if (value === COMMITTED) this.settled(run);
 		else if (run.over) this.claims.claimed.delete(run);
@@ -260,7 +273,6 @@ class Runner {
 
 	#report(run, error) {
 		if (error instanceof Snooze) {
-			if (error.notBegun) this.claims.uncount(run);
 			const reason = error.reason ? fit([error.reason]) : null;
 			this.results.release(run, error.delay, reason, coolDownOf(run, error));
 			if (run.queue.cooling > 0) this.releaseWaiting([run.queue]);

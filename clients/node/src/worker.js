@@ -30,6 +30,8 @@ const OPTIONS =
 	'maxJobs, maxMemory, version, groups, sessionLiveness';
 // An option for runAll(): the longest wait of a claim, so that its worker stops sooner.
 const LONGEST_WAIT = Symbol('longestWait');
+// Another one, for Runner.patience. A release would use up a start of a rate, which a test counts.
+const PATIENCE = Symbol('patience');
 const STOP_AFTER = 25000;
 const STUCK_AFTER = 10000;
 const STOP_GRACE = 3000; // what handlers have after the abort signal
@@ -81,6 +83,7 @@ class Worker {
 			prefetch = 1000,
 			poll = false,
 			[LONGEST_WAIT]: longestWait = poll ? 0 : Infinity,
+			[PATIENCE]: patience,
 			groups = null,
 			sessionLiveness = false,
 			aroundJob,
@@ -124,6 +127,7 @@ class Worker {
 		this.#runner = new Runner(this.#definitions, this.#log, stuckAfter, (error) =>
 			this.#giveUp(error),
 		);
+		if (patience !== undefined) this.#runner.patience = patience;
 	}
 
 	// Runs the jobs of this definition with the function. With the option tx, its writes commit
@@ -396,4 +400,4 @@ class Worker {
 	}
 }
 
-module.exports = { Worker, LONGEST_WAIT };
+module.exports = { Worker, LONGEST_WAIT, PATIENCE };

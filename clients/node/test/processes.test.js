@@ -8,7 +8,7 @@ const os = require('os');
 const path = require('path');
 const execFile = require('util').promisify(require('child_process').execFile);
 const { defineJob, Worker, inProcess, signal } = require('..');
-const { TIME_LEFT } = require('../src/job');
+const { WITH_PROCESS, NOT_BEGUN } = require('../src/processes');
 const { url, sql, queue, until, untilJobs, verify, quiet } = require('./support');
 
 const db = { query: sql };
@@ -105,34 +105,51 @@ test('the start of a process uses up neither the timeout nor the limits', async 
 	const settings = "max_attempts => 1, timeout => '3 s'";
 	const job = defineJob('apart', { queue: await queue(t, settings) });
 	const ids = await job.enqueueMany(db, [1, 2], { groupKey: 'g' });
-	const began = performance.now();
-	const aroundJob = [(_, next) => (performance.now() - began > 3500 && go(), next())];
+	const seen = [];
+	const aroundJob = [(one, next) => (seen.push(one.payload), next())];
 	const limits = { maxJobs: 2, untilEmpty: true };
 	const options = { queues: { [job.queue]: 1 }, ...limits, aroundJob, logger: quiet };
-	await new Worker(url, options).handle(job, inProcess(file)).run();
+	const running = new Worker(url, options).handle(job, inProcess(file)).run();
+	const later = performance.now() + 3500;
+	await until('a timeout has passed', () => performance.now() > later);
+	go();
+	await running;
 	for (const id of ids) assert.equal(await column('state', id), 'completed');
-	assert.equal(read('.ran'), '12');
+	assert.deepEqual([read('.ran'), seen], ['12', [1, 2]]);
 	await verify();
 });
 
-test('a start that fails after its job has gone back fails the next job', async (t) => {
+test('after a start has failed without a job, the next job waits for the error', async (t) => {
 	const { file, read, go } = slowProgram(t, 'process.exit(3)');
 	const handler = inProcess(file);
-	const job = { signal: new AbortController().signal, [TIME_LEFT]: 0 };
-	await assert.rejects(handler(undefined, job), { name: 'Snooze', reason: /still starting/ });
+	const job = { signal: new AbortController().signal };
+	const impatient = () => handler[WITH_PROCESS](0, job.signal, (run) => run(undefined, job));
+	assert.equal(await impatient(), NOT_BEGUN);
 	go();
 	await until('it has ended', () => read('.pid') !== '' && !isAlive(Number(read('.pid'))));
-	await assert.rejects(handler(undefined, job), /status 3 without calling serveHandler/);
+	await assert.rejects(impatient(), /status 3 without calling serveHandler/);
+});
+
+test('a process that is still starting ends with its worker', async (t) => {
+	const { file } = slowProgram(t);
+	const worker = program(
+		t,
+		`const handler = jobq.inProcess(${JSON.stringify(file)});
+		handler[Symbol.for('jobq.withProcess')](0, new AbortController().signal);`,
+	);
+	// This returns when no process has the standard output any more.
+	await execFile(process.execPath, [worker], { timeout: 60000 }).child.stdout.toArray();
 });
 
 test('a job that is aborted during the start of its process never begins', async (t) => {
 	const { file, read, go } = slowProgram(t);
-	const abort = new AbortController();
-	const performed = jobIn(file).perform(1, { signal: abort.signal });
+	const [job, abort] = [jobIn(file), new AbortController()];
+	const performed = job.perform(1, { signal: abort.signal });
 	abort.abort('cancelled');
+	await assert.rejects(performed, /aborted before its handler began/);
 	go();
-	await assert.rejects(performed, /aborted while its process was starting/);
-	assert.equal(read('.ran'), '');
+	await job.perform(2);
+	assert.equal(read('.ran'), '2');
 });
 
 function jobIn(file) {
