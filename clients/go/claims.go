@@ -104,7 +104,7 @@ func (r *request) queueOf(name string) (pattern *queue) {
 // nextRequest returns what to ask for now, or nil if there is capacity for nothing. The queues take
 // turns to be the first. The caller has locked the worker.
 func (w *Worker) nextRequest(now time.Time) *request {
-	if w.stopping || w.paused != "" || w.limits.reached || len(w.out)+w.sending > maxUnsent {
+	if w.stopping || w.paused != "" || w.limits.reached || w.unsent > maxUnsent {
 		return nil
 	}
 	most := w.prefetch

@@ -17,6 +17,10 @@ const (
 	maxLineBytes = 8000000                // of these lines together
 )
 
+// The lines of a job that has ended count towards maxUnsent, as one result for so many bytes. Else
+// a slot could go on with ever more jobs whose lines wait.
+const bytesPerResult = 100
+
 // storeNotes stores the lines and the cost of the job j with the token t.
 const storeNotes = `CASE WHEN lines IS NOT NULL THEN jobq.log(j, t, lines::jsonb, seq::int)::text END,
 	CASE WHEN cost IS NOT NULL THEN jobq.set_cost(j, t, cost::int)::text END`
@@ -126,6 +130,9 @@ func (j *Job) takeNotes(maxBytes int) *op {
 	n.taken, n.size = n.taken+count, n.size-size
 	o := &op{job: j, action: note, lines: n.lines[:count:count], seq: n.taken, text: n.cost}
 	n.lines, n.cost = n.lines[count:], ""
+	if j.ended {
+		o.extra = size / bytesPerResult
+	}
 	return o
 }
 

@@ -38,6 +38,7 @@ type op struct {
 	delay  string // an interval, or ""
 	queue  string // of children, or of a cool-down
 	lines  [][]byte
+	extra  int         // for how many further results it counts while it waits
 	seq    int         // the number of the last line, so that the server ignores what it has got before
 	final  bool        // fail: there is no further try; flush: the job gets its postponed notes back
 	reply  chan answer // if a handler waits for the answer
@@ -51,6 +52,7 @@ func (w *Worker) send(o *op) {
 		w.news.Signal()
 	}
 	w.out = append(w.out, o)
+	w.unsent += 1 + o.extra
 }
 
 // sendResults tells the server what there is to tell. What comes while one call is under way goes
@@ -63,9 +65,12 @@ func (w *Worker) sendResults() {
 			w.mu.Unlock()
 			return
 		}
-		w.sending = 0
+		w.unsent = 0
 		for _, t := range w.postponed {
-			w.sending += len(t.ops)
+			w.unsent += len(t.ops)
+		}
+		for _, o := range w.out {
+			w.unsent += 1 + o.extra
 		}
 		for _, q := range w.queues {
 			w.capacityFreed(q)
@@ -75,7 +80,6 @@ func (w *Worker) sendResults() {
 		}
 		out, due := w.out, w.due[:min(len(w.due), 1)]
 		w.out, w.due = nil, w.due[len(due):]
-		w.sending += len(out)
 		w.mu.Unlock()
 		w.tellAll(out, firstTry)
 		if len(due) > 0 {

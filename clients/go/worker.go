@@ -54,7 +54,7 @@ type Worker struct {
 	claimed       Job        // the head of the ring of all claimed jobs
 	out           []*op      // what is to be sent to the server
 	due           []leaseKey // postponed leases whose pause is over
-	sending       int        // the length of what is being sent, or is postponed
+	unsent        int        // how many results wait, are being sent, or are postponed
 	news          *sync.Cond // out or due has changed, or last was set
 	last          bool       // no handler runs any more, so nothing comes after what is in out
 	ran           bool       // Run was called
