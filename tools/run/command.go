@@ -113,9 +113,8 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 
 // reportLeftover tells that the guard has ended a process after the command. Only the author of the
 // command knows whether that was an agent, such as gpg starts, or a part of the work.
-func (p *program) reportLeftover(job *jobq.Job, name string) {
-	what := "has left the process " + name + " running, and jobq-run has ended it. " +
-		"A command must wait for its work"
+func (p *program) reportLeftover(job *jobq.Job, process string) {
+	what := "has left " + process + " running, and jobq-run has ended it. A command must wait for its work"
 	_ = job.Log("the command " + what)
 	p.leftover.Do(func() {
 		logger{}.Warn(fmt.Sprint("the command of ", job, " ", what, ". From now on, only the logs of jobs say this"))

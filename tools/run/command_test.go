@@ -96,6 +96,15 @@ func TestStandardErrorIsTheLog(t *testing.T) {
 	f.equal("flood", outcome(flood), "completed 1")
 }
 
+// JSON makes six bytes of each <, so these jobs end faster than the server takes their lines.
+func TestUnsentLinesStopTheClaims(t *testing.T) {
+	f := setUp(t, "")
+	for i := 0; i < 30; i++ {
+		f.enqueueScript(`head -c 1000000 /dev/zero | tr '\0' '<' >&2`, "")
+	}
+	f.drain(shell...)
+}
+
 // family starts two children, of which one leaves the group and ignores SIGTERM. Both hold the pipes.
 const family = `sleep 100 & a=$!; setsid sh -c 'trap "" TERM; echo $0 $$ . >pids; exec sleep 100' "$$ $a" & ` +
 	`until [ -s pids ]; do sleep 0.02; done; `
@@ -152,7 +161,6 @@ func TestCommandThatBeginsASession(t *testing.T) {
 	for name, command := range map[string][]string{
 		"first":   {"setsid", "./job"},
 		"wrapped": {"env", "/usr/bin/setsid", "./job"},
-		"shell":   {"sh", "-c", "exec setsid ./job"},
 	} {
 		command := command
 		t.Run(name, func(t *testing.T) {

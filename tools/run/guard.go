@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"strconv"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -47,7 +46,7 @@ type ending struct {
 	StartError syscall.Errno
 	Stopped    bool   // one of its processes was still running when the worker asked to stop it
 	Terminated bool   // the guard or its sentinel has got a signal, as in the stop of a service
-	Leftover   string // a process that has outlasted it, and that the guard has ended
+	Leftover   string // describes a process that has outlasted it, and that the guard has ended
 	Status     syscall.WaitStatus
 }
 
@@ -77,7 +76,7 @@ func guard(path string, args []string) {
 	}
 	_, _ = report.WriteString(" ")
 	attributes := adoptOrphans()
-	attributes.Setpgid = !namesSetsid(args)
+	attributes.Setpgid = !runsSetsid(args)
 	pid, err := syscall.ForkExec(path, args,
 		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: attributes})
 	if errors.As(err, &end.StartError) {
@@ -93,9 +92,9 @@ func guard(path string, args []string) {
 	case end.Status = <-status:
 		signalled := signalFollows(term)
 		signalled = !sentinel.endsUnharmed(stop) || signalled
-		if !signalled && !isClosed(childless) && len(children()) > 0 {
+		if !signalled && hasChildren() {
 			waitFor(lingering, childless, stop)
-			end.Leftover = nameOfOne(children())
+			end.Leftover = describeChild()
 			end.Stopped = end.Leftover != "" && isClosed(stop)
 			signalled = signalFollows(term)
 		}
@@ -124,28 +123,16 @@ func endChildren(command int, childless, orphaned <-chan struct{}) {
 	}
 }
 
-// namesSetsid returns true if a word of the command line is the program setsid. A command leads a
-// process group of its own, as in a terminal. But a leader cannot begin a session, so setsid would
-// fork, and exit with 0 before the work has begun. Such a command starts in the group of its guard.
-func namesSetsid(args []string) bool {
-	for _, word := range strings.Fields(strings.Join(args, " ")) {
-		if filepath.Base(word) == "setsid" {
+// runsSetsid returns true if setsid is the command, or what a wrapper such as env runs. A command
+// leads a process group, as in a terminal. But a leader cannot begin a session, so setsid would
+// fork, and exit with 0 before the work has begun. So it starts in the group of its guard.
+func runsSetsid(args []string) bool {
+	for _, arg := range args[:len(args)-1] {
+		if filepath.Base(arg) == "setsid" {
 			return true
 		}
 	}
 	return false
-}
-
-// nameOfOne returns the quoted name or the id of one of these processes, or nothing for none.
-func nameOfOne(pids []int) string {
-	if len(pids) == 0 {
-		return ""
-	}
-	id := strconv.Itoa(pids[0])
-	if name, err := os.ReadFile("/proc/" + id + "/comm"); err == nil {
-		return strconv.Quote(strings.TrimSuffix(string(name), "\n"))
-	}
-	return id
 }
 
 // signalFollows returns true if term gets a signal within signalLag.
@@ -206,18 +193,20 @@ func reap(watched map[int]chan syscall.WaitStatus) (childless chan struct{}) {
 // The id of a group without a child can be another's by now. A child in the group of the guard
 // gets the signal alone.
 func signalGroups(command int, s syscall.Signal, done map[int]bool) {
-	targets := children()
-	if runtime.GOOS != "linux" {
-		targets = []int{command}
-	}
-	for _, target := range targets {
-		group, err := syscall.Getpgid(target)
-		if group != os.Getpid() {
-			target = -group
-		}
-		if err == nil && !done[target] {
+	send := func(target int) {
+		if !done[target] {
 			done[target] = true
 			_ = syscall.Kill(target, s)
+		}
+	}
+	if hasChildIn(command) { // also without a /proc that shows the children
+		send(-command)
+	}
+	for _, child := range children() {
+		if group, err := syscall.Getpgid(child); group == os.Getpid() {
+			send(child)
+		} else if err == nil {
+			send(-group)
 		}
 	}
 }

@@ -95,10 +95,35 @@ func children() (pids []int) {
 	return pids
 }
 
-func isChild(pid uintptr) bool {
-	const byID, onlyLook = 1, syscall.WEXITED | syscall.WNOHANG | syscall.WNOWAIT
-	_, _, errno := syscall.RawSyscall6(syscall.SYS_WAITID, byID, pid, 0, onlyLook, 0, 0)
+// The values of idtype_t for waitid.
+const (
+	anyChild = iota
+	byID
+	byGroup
+)
+
+func hasChild(idType, id uintptr) bool {
+	const onlyLook = syscall.WEXITED | syscall.WNOHANG | syscall.WNOWAIT
+	_, _, errno := syscall.RawSyscall6(syscall.SYS_WAITID, idType, id, 0, onlyLook, 0, 0)
 	return errno == 0
+}
+
+func hasChildren() bool         { return hasChild(anyChild, 0) }
+func isChild(pid uintptr) bool  { return hasChild(byID, pid) }
+func hasChildIn(group int) bool { return hasChild(byGroup, uintptr(group)) }
+
+// describeChild names a child for a message, as far as /proc tells. It is empty if there is none.
+func describeChild() string {
+	self, _ := os.Readlink("/proc/self") // /proc can be that of another namespace
+	if pids := children(); len(pids) > 0 && self == strconv.Itoa(os.Getpid()) {
+		if name, err := os.ReadFile("/proc/" + strconv.Itoa(pids[0]) + "/comm"); err == nil {
+			return "the process " + strconv.Quote(strings.TrimSuffix(string(name), "\n"))
+		}
+	}
+	if hasChildren() {
+		return "a process"
+	}
+	return ""
 }
 
 // membersOf returns the ids of the processes of a session.

@@ -27,4 +27,10 @@ func awaitSignalHandlers() {}
 
 func children() []int { return nil }
 
+func hasChildren() bool { return false }
+
+func hasChildIn(int) bool { return true }
+
+func describeChild() string { return "" }
+
 func membersOf(int) []int { return nil }
