@@ -85,6 +85,10 @@ class Child {
 		return this.#server !== null;
 	}
 
+	get hasFailedToStart() {
+		return !this.alive && !this.serves && !(this.#error instanceof Snooze);
+	}
+
 	// Waits until the process serves or has ended, or until the signal. Returns false if these
 	// milliseconds pass first.
 	async started(patience, signal) {
@@ -249,19 +253,32 @@ class Pool {
 		this.#file = file;
 	}
 
+	// Runs a job, however long it has to wait for its process.
+	run(payload, job) {
+		return this.withProcess(Infinity, job.signal, (run) => run(payload, job));
+	}
+
 	// Calls use(handler) with a handler that runs a job in one process, and returns its result.
 	// Returns NOT_BEGUN instead if the start takes more than patience milliseconds. The process
 	// then continues to start, for the next job.
 	async withProcess(patience, signal, use) {
 		while (this.#idle.length > 0 && !this.#idle.at(-1).alive) {
+			const ended = this.#idle.pop();
+			this.#stopped ||= ended.stoppedAtStart;
 			// If all starts failed while no job waits, no job would ever get their error.
-			if (!this.#idle.pop().serves) patience = Infinity;
+			if (ended.hasFailedToStart) patience = Infinity;
 		}
 		const child = this.#idle.pop() ?? new Child(this.#file, this.#stopped);
 		clearTimeout(child.idleTimer);
+		const hasServed = child.serves;
+		const run = async (payload, job) => {
+			// What an earlier job has left behind can end the process while a middleware runs.
+			if (hasServed && !child.alive) return this.run(payload, job);
+			if (payload !== job.payload) checkClasses(payload, deserialize(serialize(payload)));
+			return child.run(payload, job);
+		};
 		try {
-			if (!(await child.started(patience, signal))) return NOT_BEGUN;
-			return await use((payload, job) => runIn(child, payload, job));
+			return (await child.started(patience, signal)) ? await use(run) : NOT_BEGUN;
 		} finally {
 			// With such a slow start, a job that comes seldom would otherwise never run.
 			if (!child.serves && child.alive) this.#keeps = 1;
@@ -282,11 +299,6 @@ class Pool {
 	}
 }
 
-async function runIn(child, payload, job) {
-	if (payload !== job.payload) checkClasses(payload, deserialize(serialize(payload)));
-	return child.run(payload, job);
-}
-
 // Returns a handler that starts the file as a child process, where it calls serveHandler(). There
 // is one process for each running job, and it serves later jobs, too.
 function inProcess(module) {
@@ -295,7 +307,7 @@ function inProcess(module) {
 	const pool = new Pool(file);
 	const handler = async (payload, job, tx) => {
 		if (tx !== undefined) throw new TypeError('inProcess() does not work with the option tx');
-		return pool.withProcess(Infinity, job.signal, (run) => run(payload, job));
+		return pool.run(payload, job);
 	};
 	handler[WITH_PROCESS] = (...args) => pool.withProcess(...args);
 	return handler;

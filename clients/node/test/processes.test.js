@@ -130,6 +130,18 @@ test('after a start has failed without a job, the next job waits for the error',
 	await assert.rejects(impatient(), /status 3 without calling serveHandler/);
 });
 
+test('a process that ends before it gets its next job is replaced', async (t) => {
+	const handler = inProcess(program(t, 'jobq.serveHandler(() => process.pid);'));
+	const job = { signal: new AbortController().signal };
+	const first = await handler(undefined, job);
+	const second = await handler[WITH_PROCESS](0, job.signal, async (run) => {
+		process.kill(first, 'SIGKILL');
+		await until('it has ended', () => !isAlive(first));
+		return run(undefined, job);
+	});
+	assert.ok(isAlive(second));
+});
+
 test('a process that is still starting ends with its worker', async (t) => {
 	const { file } = slowProgram(t);
 	const worker = program(
