@@ -42,7 +42,7 @@ func TestOutcomesOfCommands(t *testing.T) {
 		`kill $$`:                                `delayed 1 signal 15 (terminated)`,
 		`kill -9 $$`:                             `delayed 1 signal 9 (killed)`,
 		`echo >/proc/$PPID/fd/3; sleep 100`:      `delayed 1 a signal has interrupted the command`,
-		`x=$(kill -TERM -$$); sleep 100`:         `delayed 1 signal 15 (terminated)`,
+		`x=$(kill -TERM 0); sleep 100`:           `delayed 1 signal 15 (terminated)`,
 		`trap '' TERM; kill 0; echo 1`:           `completed 1 1`,
 		`kill -9 $PPID; exec sleep 100`:          `delayed 1 signal 9 (killed)`,
 	} {
@@ -161,6 +161,8 @@ func TestCommandThatBeginsASession(t *testing.T) {
 	for name, command := range map[string][]string{
 		"first":   {"setsid", "./job"},
 		"wrapped": {"env", "/usr/bin/setsid", "./job"},
+		"script":  {"sh", "-c", "exec setsid ./job"},
+		"call":    {"perl", "-MPOSIX", "-e", "exec './job' if setsid() > 0"},
 	} {
 		command := command
 		t.Run(name, func(t *testing.T) {
@@ -173,15 +175,15 @@ func TestCommandThatBeginsASession(t *testing.T) {
 	}
 }
 
-// The program timeout creates a process group, and setsid also a session. The guard adopts them
-// only when the shell has died.
+// The program timeout creates a process group, and setsid also a session. The shell outlives the
+// SIGTERM, so the guard does not adopt them.
 func TestOtherGroupsGetSIGTERM(t *testing.T) {
 	for _, how := range []string{"timeout 100", "setsid"} {
 		how := how
 		t.Run(strings.Fields(how)[0], func(t *testing.T) {
 			f := setUp(t, ", lease => '6 s'")
 			f.write("inner", `trap 'echo TERM >signal; exit' TERM; echo >ready; sleep 100 & wait`)
-			id := f.enqueueScript(`trap 'sleep 0.1; exit' TERM; `+how+` sh -c 'trap : TERM; sh inner; :' & wait`, "")
+			id := f.enqueueScript(`trap : TERM; `+how+` sh -c 'trap : TERM; sh inner; :' & wait; wait`, "")
 			f.start(shell...)
 			f.awaitFile("ready", "\n")
 			query("jobq.cancel(" + id + ")")
@@ -207,7 +209,7 @@ func TestStopBeforeTheLastChildHasEnded(t *testing.T) {
 			id := f.enqueueScript(`sleep 100 & echo $! >child; echo $PPID >guard`, "")
 			worker := f.start(append([]string{"--stop-after", stopAfter}, shell...)...)
 			f.awaitFile("guard", "\n")
-			f.await(fmt.Sprint([]int{f.pid("child")}), func() string { return fmt.Sprint(descendants(f.pid("guard"))) })
+			f.await(fmt.Sprint([]int{f.pid("child")}), func() string { return fmt.Sprint(below(f.pid("guard"))) })
 			if name == "of_all" {
 				must(0, syscall.Kill(f.pid("guard"), syscall.SIGTERM))
 				must(0, syscall.Kill(f.pid("child"), syscall.SIGTERM))
@@ -218,27 +220,62 @@ func TestStopBeforeTheLastChildHasEnded(t *testing.T) {
 	}
 }
 
+// A kill by name can hit the guard and the sentinel, too. The worker gets SIGSTOP for its kill, and
+// a guard that does not look for groups stands for a group that has just been created.
 func TestGuardThatIsKilled(t *testing.T) {
-	f := setUp(t, "")
-	id := f.enqueueScript(`sleep 100 & echo $! >pid; kill -9 $PPID; wait`, "")
-	f.drain(shell...)
-	f.equal("outcome", outcome(id), "delayed 1 signal 9 (killed)")
-	f.equal("the child has ended", f.childHasEnded(), true)
+	for name, c := range map[string]struct {
+		wrapper, lookEvery string
+		groups             int // that the guard has given to the kernel
+		worker, sentinel   bool
+	}{
+		"worker_is_left":   {"timeout 100", "1h", 2, false, true},
+		"sentinel_is_left": {"timeout 100", "1h", 2, true, false},
+		"all":              {"", "1h", 2, true, true},
+		"all_with_exec":    {"exec timeout 100", "1h", 2, true, true},
+		"all_with_group":   {"timeout 100", "10ms", 3, true, true},
+		"all_with_session": {"setsid", "10ms", 3, true, true},
+	} {
+		c := c
+		t.Run(name, func(t *testing.T) {
+			f := setUp(t, "")
+			f.env = []string{"JOBQ_RUN_LOOK_EVERY=" + c.lookEvery}
+			id := f.enqueueScript(findSentinel+`echo $sentinel >sentinel; echo $PPID >guard; `+
+				c.wrapper+` sh -c 'sleep 100 & echo $! >pid; wait'; exit`, "")
+			worker := f.start(shell...)
+			f.awaitFile("pid", "\n")
+			f.awaitGroups(c.groups)
+			if c.worker {
+				must(0, worker.Process.Signal(syscall.SIGSTOP))
+			}
+			if c.sentinel {
+				must(0, syscall.Kill(f.pid("sentinel"), syscall.SIGKILL))
+			}
+			must(0, syscall.Kill(f.pid("guard"), syscall.SIGKILL))
+			f.await("true", f.childHasEnded)
+			if !c.worker {
+				f.awaitOutcome(id, "delayed 1 signal 9 (killed)")
+			}
+		})
+	}
 }
 
-func TestGuardThatIsKilledWithItsWorker(t *testing.T) {
+func TestGuardForgetsGroupsThatAreGone(t *testing.T) {
 	f := setUp(t, "")
-	f.enqueueScript(`sleep 100 & echo $! >pid; echo $PPID >guard; wait`, "")
-	worker := f.start(shell...)
-	f.awaitFile("guard", "\n")
-	guard := f.pid("guard")
-	f.await("flags:\t02020001", func() string { // O_ASYNC on the second end of a pipe, so the guard is ready
-		files, _ := exec.Command("grep", "-rh", "flags", fmt.Sprint("/proc/", guard, "/fdinfo")).Output()
-		return string(files)
+	f.enqueueScript(`echo $PPID >guard; setsid sh -c 'echo $$ >pid; exec sleep 100'; exec sleep 100`, "")
+	f.start(shell...)
+	f.awaitFile("pid", "\n")
+	f.awaitGroups(3)
+	must(0, syscall.Kill(f.pid("pid"), syscall.SIGKILL))
+	f.awaitGroups(2)
+}
+
+// awaitGroups waits until the guard has so many pipes of takeAlong, with O_ASYNC on the second end.
+func (f *fixture) awaitGroups(count int) {
+	f.Helper()
+	f.await(fmt.Sprint([]int{count}), func() string {
+		files, _ := exec.Command("grep", "-rh", "flags", fmt.Sprint("/proc/", f.pid("guard"), "/fdinfo")).Output()
+		return fmt.Sprint([]int{strings.Count(string(files), "flags:\t02020001")})
 	})
-	must(0, worker.Process.Signal(syscall.SIGSTOP))
-	must(0, syscall.Kill(guard, syscall.SIGKILL))
-	f.await("true", f.childHasEnded)
 }
 
 // pid reads a process id from a file.
@@ -320,15 +357,15 @@ func TestStopThatSignalsChildrenFirst(t *testing.T) {
 	}
 }
 
-// descendants returns the tree of processes below one, children before their parents, and siblings
+// below returns the tree of processes below one, children before their parents, and siblings
 // by age. Ids wrap around, so the age is the distance from the id of the parent.
-func descendants(parent int) (pids []int) {
+func below(parent int) (pids []int) {
 	children := processes(func(pid uintptr) bool {
 		return strings.Contains(procFile(int(pid), "status"), fmt.Sprint("\nPPid:\t", parent, "\n"))
 	})
 	sort.Slice(children, func(i, j int) bool { return uint(children[i]-parent) < uint(children[j]-parent) })
 	for _, child := range children {
-		pids = append(append(pids, descendants(child)...), child)
+		pids = append(append(pids, below(child)...), child)
 	}
 	return pids
 }
@@ -349,9 +386,9 @@ func TestSlowStopFromTheLeavesUpwards(t *testing.T) {
 			id := f.enqueueScript(c.script, "")
 			worker := f.start(shell...)
 			f.awaitFile("pid", "\n")
-			tree := descendants(f.pid("pid"))
-			f.await(sentinelName, func() string { return procFile(tree[0], "cmdline") })
-			for _, pid := range tree {
+			pids := below(f.pid("pid"))
+			f.await(sentinelName, func() string { return procFile(pids[0], "cmdline") })
+			for _, pid := range pids {
 				_ = syscall.Kill(pid, c.signal) // it can have ended with its child
 			}
 			f.await("true", f.childHasEnded)
@@ -432,7 +469,7 @@ func TestNoZombies(t *testing.T) {
 	worker := f.start(shell...)
 	f.awaitOutcome(id, "completed 1")
 	f.equal("the command ignores SIGCHLD", signalsIn(f.read("status"), "SigIgn")(syscall.SIGCHLD), false)
-	f.await("[]", func() string { return fmt.Sprint(descendants(worker.Process.Pid)) })
+	f.await("[]", func() string { return fmt.Sprint(below(worker.Process.Pid)) })
 }
 
 func TestSignalAfterTheEndOfACommand(t *testing.T) {

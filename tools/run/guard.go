@@ -3,15 +3,16 @@ package main
 // Each command runs below a guard, which is this program under another name. The guard sees to it
 // that no process of a job outlasts the job or the worker. The worker cannot do that itself after
 // SIGKILL, and the kernel's signal at the death of a parent does not reach grandchildren.
+//
+// A kill by name can hit the guard, too. Then the kernel kills each process group that the guard
+// has seen, and the worker or the sentinel, whichever is left, kills the rest of its session.
 
 import (
 	"encoding/json"
 	"errors"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"runtime"
-	"strconv"
 	"sync"
 	"syscall"
 	"time"
@@ -70,24 +71,20 @@ func guard(path string, args []string) {
 	continueWhenOrphaned()
 	runtime.GOMAXPROCS(1)
 	reserveThreads(5)
-	sentinel, err := startSentinel()
+	sentinel, err := startSentinel(nil)
 	if errors.As(err, &end.StartError) {
 		return
 	}
 	_, _ = report.WriteString(" ")
-	attributes := adoptOrphans()
-	attributes.Setpgid = !runsSetsid(args)
-	pid, err := syscall.ForkExec(path, args,
-		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: attributes})
+	command, err := startCommand(path, args)
 	if errors.As(err, &end.StartError) {
 		sentinel.remove()
 		return
 	}
-	takeAlong(pid)
-	takeAlong(os.Getpid())
+	go command.followGroups()
 	stop, orphaned := watchLifeline()
 	status := make(chan syscall.WaitStatus, 1)
-	childless := reap(map[int]chan syscall.WaitStatus{pid: status, sentinel.pid: sentinel.status})
+	childless := reap(map[int]chan syscall.WaitStatus{command.pid: status, sentinel.pid: sentinel.status})
 	select {
 	case end.Status = <-status:
 		signalled := signalFollows(term)
@@ -101,38 +98,10 @@ func guard(path string, args []string) {
 		end.Terminated = signalled || signalIsOnItsWay(term)
 	case <-stop:
 		end.Stopped = true
-		sentinel.input.Close()
+		sentinel.dismiss()
 		defer func() { end.Status = <-status }()
 	}
-	endChildren(pid, childless, orphaned)
-}
-
-// endChildren sends SIGTERM, and SIGKILL after killAfter or when orphaned is closed. It repeats
-// that, because each death can leave new orphans.
-func endChildren(command int, childless, orphaned <-chan struct{}) {
-	const rounds = 8
-	warned := map[int]bool{}
-	for round := 0; round < rounds && !isClosed(childless) && !isClosed(orphaned); round++ {
-		signalGroups(command, syscall.SIGTERM, warned)
-		waitFor(killAfter/rounds, childless, orphaned)
-	}
-	// A process of another user cannot be killed at all.
-	for try := 0; try < 100 && !isClosed(childless); try++ {
-		signalGroups(command, syscall.SIGKILL, map[int]bool{})
-		waitFor(10*time.Millisecond, childless, nil)
-	}
-}
-
-// runsSetsid returns true if setsid is the command, or what a wrapper such as env runs. A command
-// leads a process group, as in a terminal. But a leader cannot begin a session, so setsid would
-// fork, and exit with 0 before the work has begun. So it starts in the group of its guard.
-func runsSetsid(args []string) bool {
-	for _, arg := range args[:len(args)-1] {
-		if filepath.Base(arg) == "setsid" {
-			return true
-		}
-	}
-	return false
+	command.end(childless, orphaned)
 }
 
 // signalFollows returns true if term gets a signal within signalLag.
@@ -187,54 +156,6 @@ func reap(watched map[int]chan syscall.WaitStatus) (childless chan struct{}) {
 		}
 	}()
 	return childless
-}
-
-// signalGroups signals the process group of each child, unless done has it, and adds it to done.
-// The id of a group without a child can be another's by now. A child in the group of the guard
-// gets the signal alone.
-func signalGroups(command int, s syscall.Signal, done map[int]bool) {
-	send := func(target int) {
-		if !done[target] {
-			done[target] = true
-			_ = syscall.Kill(target, s)
-		}
-	}
-	if hasChildIn(command) { // also without a /proc that shows the children
-		send(-command)
-	}
-	for _, child := range children() {
-		if group, err := syscall.Getpgid(child); group == os.Getpid() {
-			send(child)
-		} else if err == nil {
-			send(-group)
-		}
-	}
-}
-
-// killSession ends what a guard has left behind, because it was killed itself.
-func killSession(guard int) {
-	for try := 0; try < 100; try++ {
-		pids := membersOf(guard)
-		if len(pids) == 0 {
-			return
-		}
-		for _, pid := range pids {
-			_ = syscall.Kill(pid, syscall.SIGKILL)
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-}
-
-// processes returns the ids that match. Hundreds of guards can ask at once, so a match should be a
-// system call, and not the reading of a file.
-func processes(matches func(pid uintptr) bool) (pids []int) {
-	entries, _ := os.ReadDir("/proc")
-	for _, entry := range entries {
-		if pid, err := strconv.Atoi(entry.Name()); err == nil && matches(uintptr(pid)) {
-			pids = append(pids, pid)
-		}
-	}
-	return pids
 }
 
 // reserveThreads leaves n idle threads to the runtime. Go ends a program that cannot get a thread,

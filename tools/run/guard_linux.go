@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"os"
 	"path"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -29,12 +28,13 @@ func continueWhenOrphaned() {
 	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, syscall.PR_SET_PDEATHSIG, uintptr(syscall.SIGCONT), 0)
 }
 
-// takeAlong has the kernel kill a process group when this process ends. That is for a kill that
-// hits both the worker and its guards. When one end of a pipe closes, the other sends the signal.
-func takeAlong(group int) {
+// takeAlong has the kernel kill a process group when this process ends, even by SIGKILL. When one
+// end of a pipe closes, the other sends the signal, and never to a later group with the same id.
+// The result frees the pipe, for when the group is gone. It is nil if there is no pipe.
+func takeAlong(group int) (forget func()) {
 	var ends [2]int
 	if syscall.Pipe2(ends[:], syscall.O_CLOEXEC) != nil {
-		return
+		return nil
 	}
 	set := func(fd, what, value int) {
 		_, _, _ = syscall.Syscall(syscall.SYS_FCNTL, uintptr(fd), uintptr(what), uintptr(value))
@@ -44,6 +44,7 @@ func takeAlong(group int) {
 		set(fd, syscall.F_SETSIG, int(syscall.SIGKILL))
 		set(fd, syscall.F_SETFL, syscall.O_ASYNC)
 	}
+	return func() { _, _ = syscall.Close(ends[0]), syscall.Close(ends[1]) }
 }
 
 // leaveToKernel gives signals their default action. The kill then fixes the exit status of this
@@ -77,20 +78,38 @@ func awaitSignalHandlers() {
 	}
 }
 
-// children returns the ids of the children of this process. Not all kernels have lists of them, but
-// only those show a child that the option hidepid of /proc hides.
-func children() (pids []int) {
-	lists, _ := filepath.Glob("/proc/self/task/*/children")
-	for _, list := range lists {
-		text, _ := os.ReadFile(list)
+// listedChildren returns what /proc lists as the children of a process, if the kernel has such lists.
+func listedChildren(process string) (pids []int) {
+	tasks := "/proc/" + process + "/task/"
+	threads, _ := os.ReadDir(tasks)
+	for _, thread := range threads {
+		text, _ := os.ReadFile(tasks + thread.Name() + "/children")
 		for _, word := range strings.Fields(string(text)) {
-			if pid, err := strconv.Atoi(word); err == nil && isChild(uintptr(pid)) {
+			if pid, err := strconv.Atoi(word); err == nil {
 				pids = append(pids, pid)
 			}
 		}
 	}
+	return pids
+}
+
+// procIsOurs returns false if /proc is missing, or has the ids of another namespace.
+func procIsOurs() bool {
+	self, _ := os.Readlink("/proc/self")
+	return self == strconv.Itoa(os.Getpid())
+}
+
+// descendants returns the ids of the processes below this one, parents first. Without the lists of
+// the kernel, it finds only children. Those lists also show what the option hidepid of /proc hides.
+func descendants() (pids []int) {
+	if procIsOurs() {
+		pids = listedChildren("self")
+	}
 	if len(pids) == 0 {
 		return processes(isChild)
+	}
+	for i := 0; i < len(pids); i++ {
+		pids = append(pids, listedChildren(strconv.Itoa(pids[i]))...)
 	}
 	return pids
 }
@@ -114,8 +133,7 @@ func hasChildIn(group int) bool { return hasChild(byGroup, uintptr(group)) }
 
 // describeChild names a child for a message, as far as /proc tells. It is empty if there is none.
 func describeChild() string {
-	self, _ := os.Readlink("/proc/self") // /proc can be that of another namespace
-	if pids := children(); len(pids) > 0 && self == strconv.Itoa(os.Getpid()) {
+	if pids := descendants(); len(pids) > 0 && procIsOurs() {
 		if name, err := os.ReadFile("/proc/" + strconv.Itoa(pids[0]) + "/comm"); err == nil {
 			return "the process " + strconv.Quote(strings.TrimSuffix(string(name), "\n"))
 		}
@@ -126,10 +144,8 @@ func describeChild() string {
 	return ""
 }
 
-// membersOf returns the ids of the processes of a session.
-func membersOf(session int) []int {
-	return processes(func(pid uintptr) bool {
-		its, _, _ := syscall.RawSyscall(syscall.SYS_GETSID, pid, 0, 0)
-		return int(its) == session
-	})
+// sessionOf returns the session of a process, or of this one for 0. It is -1 if there is none.
+func sessionOf(pid uintptr) int {
+	session, _, _ := syscall.RawSyscall(syscall.SYS_GETSID, pid, 0, 0)
+	return int(session)
 }

@@ -19,18 +19,23 @@ func adoptOrphans() *syscall.SysProcAttr { return &syscall.SysProcAttr{} }
 
 func continueWhenOrphaned() {}
 
-func takeAlong(int) {}
+func takeAlong(int) (forget func()) { return nil }
 
 func leaveToKernel([]os.Signal) {}
 
 func awaitSignalHandlers() {}
 
-func children() []int { return nil }
+func descendants() []int { return nil }
 
 func hasChildren() bool { return false }
 
-func hasChildIn(int) bool { return true }
+func isChild(uintptr) bool { return true }
+
+func hasChildIn(int) bool { return false }
 
 func describeChild() string { return "" }
 
-func membersOf(int) []int { return nil }
+func sessionOf(pid uintptr) int {
+	session, _ := syscall.Getsid(int(pid))
+	return session
+}

@@ -31,11 +31,12 @@ var (
 
 func TestMain(m *testing.M) {
 	if os.Getenv("JOBQ_RUN_AS_MAIN") != "" {
-		if lag, err := time.ParseDuration(os.Getenv("JOBQ_RUN_SIGNAL_LAG")); err == nil {
-			signalLag = lag
-		}
-		if limit, err := time.ParseDuration(os.Getenv("JOBQ_RUN_LINGERING")); err == nil {
-			lingering = limit
+		for name, setting := range map[string]*time.Duration{
+			"JOBQ_RUN_SIGNAL_LAG": &signalLag, "JOBQ_RUN_LINGERING": &lingering, "JOBQ_RUN_LOOK_EVERY": &lookEvery,
+		} {
+			if value, err := time.ParseDuration(os.Getenv(name)); err == nil {
+				*setting = value
+			}
 		}
 		if delay, err := time.ParseDuration(os.Getenv("JOBQ_RUN_SLOW_GUARD")); err == nil && os.Args[0] == guardName {
 			time.Sleep(delay)
