@@ -27,7 +27,7 @@ class Runner {
 	unknown = new Set(); // names of jobs for which this worker has no handler
 	lost = 0;
 	stopping = false;
-	patience = 0.1; // the part of its time that a job waits for a child process to start
+	partForStart = 0.1; // the part of its time that a job waits for a child process to start
 	#definitions;
 	#log;
 	#stuckAfter;
@@ -183,7 +183,7 @@ class Runner {
 		};
 		if (hasTx || !handler.run[WITH_PROCESS]) return begin(handler.run);
 		// No code of the application runs until the process is ready, so the job can go back.
-		const patience = Math.max(run.deadline - run.started, 1) * this.patience;
+		const patience = Math.max(run.deadline - run.started, 1) * this.partForStart;
 		return handler.run[WITH_PROCESS](patience, job.signal, begin);
 	}
 

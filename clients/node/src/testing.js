@@ -9,7 +9,7 @@ const { Connection } = require('./connection');
 const { Log } = require('./log');
 const { handlerOf } = require('./perform');
 const { refuseUnknown, interval } = require('./values');
-const { Worker, LONGEST_WAIT, PATIENCE } = require('./worker');
+const { Worker, LONGEST_WAIT, PART_FOR_START } = require('./worker');
 
 const LONGEST = 60000;
 
@@ -60,7 +60,7 @@ async function runInWorker(database, definitions, queues, ahead) {
 		queues: Object.fromEntries(queues.map((queue) => [queue, 10])),
 		name: 'runAll',
 		[LONGEST_WAIT]: 20,
-		[PATIENCE]: Infinity,
+		[PART_FOR_START]: Infinity,
 		logger,
 	});
 	for (const definition of definitions) {

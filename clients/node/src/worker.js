@@ -30,8 +30,8 @@ const OPTIONS =
 	'maxJobs, maxMemory, version, groups, sessionLiveness';
 // An option for runAll(): the longest wait of a claim, so that its worker stops sooner.
 const LONGEST_WAIT = Symbol('longestWait');
-// Another one, for Runner.patience. A release would use up a start of a rate, which a test counts.
-const PATIENCE = Symbol('patience');
+// Another one, for the Runner. A release would use up a start of a rate, which a test counts.
+const PART_FOR_START = Symbol('partForStart');
 const STOP_AFTER = 25000;
 const STUCK_AFTER = 10000;
 const STOP_GRACE = 3000; // what handlers have after the abort signal
@@ -83,7 +83,7 @@ class Worker {
 			prefetch = 1000,
 			poll = false,
 			[LONGEST_WAIT]: longestWait = poll ? 0 : Infinity,
-			[PATIENCE]: patience,
+			[PART_FOR_START]: partForStart,
 			groups = null,
 			sessionLiveness = false,
 			aroundJob,
@@ -127,7 +127,7 @@ class Worker {
 		this.#runner = new Runner(this.#definitions, this.#log, stuckAfter, (error) =>
 			this.#giveUp(error),
 		);
-		if (patience !== undefined) this.#runner.patience = patience;
+		if (partForStart !== undefined) this.#runner.partForStart = partForStart;
 	}
 
 	// Runs the jobs of this definition with the function. With the option tx, its writes commit
@@ -400,4 +400,4 @@ class Worker {
 	}
 }
 
-module.exports = { Worker, LONGEST_WAIT, PATIENCE };
+module.exports = { Worker, LONGEST_WAIT, PART_FOR_START };

@@ -7,7 +7,7 @@ const fs = require('fs');
 const os = require('os');
 const path = require('path');
 const execFile = require('util').promisify(require('child_process').execFile);
-const { defineJob, Worker, inProcess, signal } = require('..');
+const { defineJob, Worker, inProcess, runAll, signal } = require('..');
 const { WITH_PROCESS, NOT_BEGUN } = require('../src/processes');
 const { url, sql, queue, until, untilJobs, verify, quiet } = require('./support');
 
@@ -110,13 +110,44 @@ test('the start of a process uses up neither the timeout nor the limits', async 
 	const limits = { maxJobs: 2, untilEmpty: true };
 	const options = { queues: { [job.queue]: 1 }, ...limits, aroundJob, logger: quiet };
 	const running = new Worker(url, options).handle(job, inProcess(file)).run();
-	const later = performance.now() + 3500;
-	await until('a timeout has passed', () => performance.now() > later);
+	const starts = new Set([null]);
+	const start = () => column('started_at::text', ids[0]);
+	await until('it is taken again', async () => starts.add(await start()).size > 2);
 	go();
 	await running;
 	for (const id of ids) assert.equal(await column('state', id), 'completed');
 	assert.deepEqual([read('.ran'), seen], ['12', [1, 2]]);
 	await verify();
+});
+
+test('runAll waits for a slow start, because a release would use up a rate', async (t) => {
+	const { file, read, go } = slowProgram(t);
+	const settings = "rate_limit => 1, rate_interval => '1 hour', timeout => '100 s'";
+	const job = defineJob('apart', { queue: await queue(t, settings) });
+	new Worker(url, { queues: { [job.queue]: 1 } }).handle(job, inProcess(file));
+	await job.enqueue(db, 1);
+	const timers = t.mock.method(globalThis, 'setTimeout').mock;
+	const running = runAll(url, [job]);
+	await until('its process has begun', () => read('.pid') !== '');
+	// Such a timer would release the job, after a tenth of its time.
+	assert.ok(!timers.calls.some((call) => call.arguments[2] === false));
+	go();
+	await running;
+	assert.equal(read('.ran'), '1');
+	await verify();
+});
+
+test('a process whose start has outlasted a job stays, however seldom jobs come', async (t) => {
+	const { file, read, go } = slowProgram(t, 'jobq.serveHandler(() => process.pid)');
+	const handler = inProcess(file);
+	const job = { signal: new AbortController().signal };
+	const timers = t.mock.method(globalThis, 'setTimeout').mock;
+	assert.equal(await handler[WITH_PROCESS](0, job.signal), NOT_BEGUN);
+	await until('it has begun', () => read('.pid') !== '');
+	const first = Number(read('.pid'));
+	timers.calls.find((call) => call.arguments[1] === 60000).arguments[0]();
+	go();
+	assert.equal(await handler(undefined, job), first);
 });
 
 test('after a start has failed without a job, the next job waits for the error', async (t) => {

@@ -79,7 +79,7 @@ class _Process:
         return ()
 
     def kill(self) -> str:
-        """Kills the process with all that it has started. Returns words for how it has ended."""
+        """Kills the process with its process group. Returns words for how it has ended."""
         with contextlib.suppress(OSError):
             os.killpg(self._process.pid, signal.SIGKILL)
         self._process.kill()  # a handler can have changed its group
