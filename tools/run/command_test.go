@@ -175,21 +175,45 @@ func TestCommandThatBeginsASession(t *testing.T) {
 	}
 }
 
-// The program timeout creates a process group, and setsid also a session. The shell outlives the
-// SIGTERM, so the guard does not adopt them.
+// The program timeout creates a process group, and setsid also a session. The guard adopts them
+// only when the shell has died.
 func TestOtherGroupsGetSIGTERM(t *testing.T) {
 	for _, how := range []string{"timeout 100", "setsid"} {
 		how := how
 		t.Run(strings.Fields(how)[0], func(t *testing.T) {
 			f := setUp(t, ", lease => '6 s'")
 			f.write("inner", `trap 'echo TERM >signal; exit' TERM; echo >ready; sleep 100 & wait`)
-			id := f.enqueueScript(`trap : TERM; `+how+` sh -c 'trap : TERM; sh inner; :' & wait; wait`, "")
+			id := f.enqueueScript(`trap 'sleep 0.1; exit' TERM; `+how+` sh -c 'trap : TERM; sh inner; :' & wait`, "")
 			f.start(shell...)
 			f.awaitFile("ready", "\n")
 			query("jobq.cancel(" + id + ")")
 			f.awaitFile("signal", "TERM")
 		})
 	}
+}
+
+// The shell stands for tini. Its child must get no SIGTERM but the one that it passes on, as USR1.
+func TestWrapperPassesOnSIGTERM(t *testing.T) {
+	f := setUp(t, ", lease => '6 s'")
+	f.write("inner", `trap 'echo TERM >>signals' TERM; trap 'echo USR1 >>signals; exit' USR1; echo >ready; `+
+		`while :; do sleep 100 & wait; done`)
+	id := f.enqueueScript(`setsid sh inner & trap "sleep 0.1; kill -USR1 $!; wait" TERM; echo >trap; wait`, "")
+	f.start(shell...)
+	f.awaitFile("ready", "\n")
+	f.awaitFile("trap", "\n")
+	query("jobq.cancel(" + id + ")")
+	f.awaitFile("signals", "USR1")
+	f.equal("signals", f.read("signals"), "USR1\n")
+}
+
+func TestStoppedCommandGetsSIGTERM(t *testing.T) {
+	f := setUp(t, ", lease => '6 s'")
+	id := f.enqueueScript(`trap 'echo TERM >signal' TERM; echo $$ >pid; kill -STOP $$`, "")
+	f.start(shell...)
+	f.awaitFile("pid", "\n")
+	f.await("stopped", func() string { return procFile(f.pid("pid"), "status") })
+	query("jobq.cancel(" + id + ")")
+	f.awaitFile("signal", "TERM")
 }
 
 func TestOutputOfAChildThatEndsLater(t *testing.T) {
@@ -224,7 +248,7 @@ func TestStopBeforeTheLastChildHasEnded(t *testing.T) {
 // a guard that does not look for groups stands for a group that has just been created.
 func TestGuardThatIsKilled(t *testing.T) {
 	for name, c := range map[string]struct {
-		wrapper, lookEvery string
+		wrapper, firstLook string
 		groups             int // that the guard has given to the kernel
 		worker, sentinel   bool
 	}{
@@ -238,7 +262,7 @@ func TestGuardThatIsKilled(t *testing.T) {
 		c := c
 		t.Run(name, func(t *testing.T) {
 			f := setUp(t, "")
-			f.env = []string{"JOBQ_RUN_LOOK_EVERY=" + c.lookEvery}
+			f.env = []string{"JOBQ_RUN_FIRST_LOOK=" + c.firstLook}
 			id := f.enqueueScript(findSentinel+`echo $sentinel >sentinel; echo $PPID >guard; `+
 				c.wrapper+` sh -c 'sleep 100 & echo $! >pid; wait'; exit`, "")
 			worker := f.start(shell...)
@@ -267,6 +291,24 @@ func TestGuardForgetsGroupsThatAreGone(t *testing.T) {
 	f.awaitGroups(3)
 	must(0, syscall.Kill(f.pid("pid"), syscall.SIGKILL))
 	f.awaitGroups(2)
+}
+
+func TestMoreGroupsThanFiles(t *testing.T) {
+	f := setUp(t, "")
+	id := f.enqueueScript(`prlimit -p $PPID -n40; echo $PPID >guard; echo $$ >command; `+
+		`for _ in $(seq 30); do setsid sleep 100 & done; echo >ready; wait`, "")
+	f.start(shell...)
+	f.awaitFile("ready", "\n")
+	f.await("true", func() string {
+		_, err := os.Lstat(fmt.Sprint("/proc/", f.pid("guard"), "/fd/19"))
+		return fmt.Sprint(err == nil)
+	})
+	pids := below(f.pid("command"))
+	must(0, syscall.Kill(f.pid("command"), syscall.SIGKILL))
+	f.awaitOutcome(id, "delayed 1 signal 9")
+	for _, pid := range pids {
+		f.equal("a survivor", procFile(pid, "comm"), "")
+	}
 }
 
 // awaitGroups waits until the guard has so many pipes of takeAlong, with O_ASYNC on the second end.

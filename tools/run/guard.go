@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	guardName = "jobq-guard"
+	guardName = "job-guard"     // without jobq, so that pkill -f jobq spares it
 	killAfter = 2 * time.Second // between SIGTERM and SIGKILL
 )
 

@@ -30,10 +30,16 @@ func continueWhenOrphaned() {
 
 // takeAlong has the kernel kill a process group when this process ends, even by SIGKILL. When one
 // end of a pipe closes, the other sends the signal, and never to a later group with the same id.
-// The result frees the pipe, for when the group is gone. It is nil if there is no pipe.
+// The result frees the pipe, for when the group is gone. It is nil if files are scarce.
 func takeAlong(group int) (forget func()) {
 	var ends [2]int
 	if syscall.Pipe2(ends[:], syscall.O_CLOEXEC) != nil {
+		return nil
+	}
+	forget = func() { _, _ = syscall.Close(ends[0]), syscall.Close(ends[1]) }
+	var files syscall.Rlimit
+	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) != nil || uint64(ends[1]) > files.Cur/2 {
+		forget() // the guard must still be able to read /proc
 		return nil
 	}
 	set := func(fd, what, value int) {
@@ -44,7 +50,7 @@ func takeAlong(group int) (forget func()) {
 		set(fd, syscall.F_SETSIG, int(syscall.SIGKILL))
 		set(fd, syscall.F_SETFL, syscall.O_ASYNC)
 	}
-	return func() { _, _ = syscall.Close(ends[0]), syscall.Close(ends[1]) }
+	return forget
 }
 
 // leaveToKernel gives signals their default action. The kill then fixes the exit status of this
@@ -79,39 +85,61 @@ func awaitSignalHandlers() {
 }
 
 // listedChildren returns what /proc lists as the children of a process, if the kernel has such lists.
-func listedChildren(process string) (pids []int) {
+func listedChildren(process string) (names []string) {
 	tasks := "/proc/" + process + "/task/"
 	threads, _ := os.ReadDir(tasks)
 	for _, thread := range threads {
 		text, _ := os.ReadFile(tasks + thread.Name() + "/children")
-		for _, word := range strings.Fields(string(text)) {
-			if pid, err := strconv.Atoi(word); err == nil {
-				pids = append(pids, pid)
+		names = append(names, strings.Fields(string(text))...)
+	}
+	return names
+}
+
+// idsInNamespaces returns the ids of a process, from the namespace of /proc inwards.
+func idsInNamespaces(process string) []string {
+	status, _ := os.ReadFile("/proc/" + process + "/status")
+	_, rest, _ := strings.Cut(string(status), "\nNSpid:")
+	line, _, _ := strings.Cut(rest, "\n")
+	return strings.Fields(line)
+}
+
+// idsOf turns names in /proc into process ids. They differ if /proc is that of an outer namespace.
+func idsOf(names []string) (pids []int) {
+	depth := len(idsInNamespaces("self")) - 1
+	for _, name := range names {
+		if depth > 0 {
+			ids := idsInNamespaces(name)
+			if len(ids) <= depth {
+				continue
 			}
+			name = ids[depth]
+		}
+		if pid, err := strconv.Atoi(name); err == nil {
+			pids = append(pids, pid)
 		}
 	}
 	return pids
 }
 
-// procIsOurs returns false if /proc is missing, or has the ids of another namespace.
-func procIsOurs() bool {
-	self, _ := os.Readlink("/proc/self")
-	return self == strconv.Itoa(os.Getpid())
+// children returns the ids of the children of this process. Not all kernels have lists of them, but
+// only those show a child that the option hidepid of /proc hides.
+func children() []int {
+	if names := listedChildren("self"); len(names) > 0 {
+		return idsOf(names)
+	}
+	return processes(isChild)
 }
 
-// descendants returns the ids of the processes below this one, parents first. Without the lists of
-// the kernel, it finds only children. Those lists also show what the option hidepid of /proc hides.
-func descendants() (pids []int) {
-	if procIsOurs() {
-		pids = listedChildren("self")
+// descendants returns the ids of the processes below this one. Without lists, it has only children.
+func descendants() []int {
+	names := listedChildren("self")
+	if len(names) == 0 {
+		return children()
 	}
-	if len(pids) == 0 {
-		return processes(isChild)
+	for i := 0; i < len(names); i++ {
+		names = append(names, listedChildren(names[i])...)
 	}
-	for i := 0; i < len(pids); i++ {
-		pids = append(pids, listedChildren(strconv.Itoa(pids[i]))...)
-	}
-	return pids
+	return idsOf(names)
 }
 
 // The values of idtype_t for waitid.
@@ -133,8 +161,8 @@ func hasChildIn(group int) bool { return hasChild(byGroup, uintptr(group)) }
 
 // describeChild names a child for a message, as far as /proc tells. It is empty if there is none.
 func describeChild() string {
-	if pids := descendants(); len(pids) > 0 && procIsOurs() {
-		if name, err := os.ReadFile("/proc/" + strconv.Itoa(pids[0]) + "/comm"); err == nil {
+	if names := listedChildren("self"); len(names) > 0 {
+		if name, err := os.ReadFile("/proc/" + names[0] + "/comm"); err == nil {
 			return "the process " + strconv.Quote(strings.TrimSuffix(string(name), "\n"))
 		}
 	}

@@ -25,6 +25,8 @@ func leaveToKernel([]os.Signal) {}
 
 func awaitSignalHandlers() {}
 
+func children() []int { return nil }
+
 func descendants() []int { return nil }
 
 func hasChildren() bool { return false }

@@ -32,7 +32,7 @@ var (
 func TestMain(m *testing.M) {
 	if os.Getenv("JOBQ_RUN_AS_MAIN") != "" {
 		for name, setting := range map[string]*time.Duration{
-			"JOBQ_RUN_SIGNAL_LAG": &signalLag, "JOBQ_RUN_LINGERING": &lingering, "JOBQ_RUN_LOOK_EVERY": &lookEvery,
+			"JOBQ_RUN_SIGNAL_LAG": &signalLag, "JOBQ_RUN_LINGERING": &lingering, "JOBQ_RUN_FIRST_LOOK": &firstLook,
 		} {
 			if value, err := time.ParseDuration(os.Getenv(name)); err == nil {
 				*setting = value

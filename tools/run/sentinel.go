@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-const sentinelName = "jobq-sentinel"
+const sentinelName = "job-sentinel"
 
 // sentinel is what a guard knows of its sentinel.
 type sentinel struct {

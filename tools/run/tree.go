@@ -4,13 +4,15 @@ package main
 
 import (
 	"os"
+	"runtime/debug"
 	"strconv"
 	"syscall"
 	"time"
 )
 
-// lookEvery is how often a guard looks for new process groups. Only tests change it.
-var lookEvery = 200 * time.Millisecond
+// firstLook is when a guard first looks for new process groups. Only tests change it. Most are
+// created at the start, so the pause then doubles until it is a second.
+var firstLook = time.Second / 16
 
 // tree is a command with all of its descendants.
 type tree struct {
@@ -42,11 +44,11 @@ func startCommand(path string, args []string) (t tree, err error) {
 	return t, err
 }
 
-// targets returns the arguments for kill that reach all processes: their groups, as negative
-// numbers, but those in the group of the guard one by one. It has no group without a process of
-// the tree, because such an id can be another's by now.
-func (t tree) targets() map[int]bool {
-	targets, pids := map[int]bool{}, descendants()
+// targets returns the arguments for kill that reach the command, its first group and these other
+// processes: their groups, as negative numbers, but those in the group of the guard one by one. It
+// has no group without a process of the tree, because such an id can be another's by now.
+func (t tree) targets(pids []int) map[int]bool {
+	targets := map[int]bool{}
 	// These two are also found without a /proc that shows the children.
 	if hasChildIn(t.group) {
 		targets[-t.group] = true
@@ -68,35 +70,49 @@ func (t tree) targets() map[int]bool {
 // The kernel tells no process when a descendant creates a group, so this has to look.
 func (t tree) followGroups() {
 	known := map[int]func(){}
-	for range time.Tick(lookEvery) {
+	debug.SetGCPercent(10) // hundreds of guards would each keep megabytes of garbage
+	for pause := firstLook; ; {
+		time.Sleep(pause)
+		if pause < time.Second {
+			pause *= 2
+		}
 		for target, forget := range known {
 			if syscall.Kill(target, 0) == syscall.ESRCH {
 				forget()
 				delete(known, target)
 			}
 		}
-		for target := range t.targets() {
+		for target := range t.targets(descendants()) {
 			if target < 0 && target != -t.group && known[target] == nil {
-				known[target] = takeAlong(-target)
+				if forget := takeAlong(-target); forget != nil {
+					known[target] = forget
+				}
 			}
 		}
 	}
 }
 
-// end sends SIGTERM, and SIGKILL after killAfter or when orphaned is closed.
+// end sends SIGTERM, and SIGKILL after killAfter or when orphaned is closed. SIGTERM goes once to
+// the group of each child, also of one that is adopted meanwhile. Other groups get it from their
+// parents, such as tini, and many programs give up their clean-up at a second one.
 func (t tree) end(childless, orphaned <-chan struct{}) {
-	send := func(s syscall.Signal) {
-		for target := range t.targets() {
-			_ = syscall.Kill(target, s)
+	const rounds = 8
+	warned := map[int]bool{}
+	for round := 0; round < rounds && !isClosed(childless) && !isClosed(orphaned); round++ {
+		for target := range t.targets(children()) {
+			if !warned[target] {
+				warned[target] = true
+				_ = syscall.Kill(target, syscall.SIGTERM)
+				_ = syscall.Kill(target, syscall.SIGCONT) // a stopped process runs no handler
+			}
 		}
-	}
-	if !isClosed(childless) && !isClosed(orphaned) {
-		send(syscall.SIGTERM)
-		waitFor(killAfter, childless, orphaned)
+		waitFor(killAfter/rounds, childless, orphaned)
 	}
 	// A round can miss a process that is just being created. One of another user cannot be killed.
 	for try := 0; try < 100 && !isClosed(childless); try++ {
-		send(syscall.SIGKILL)
+		for target := range t.targets(descendants()) {
+			_ = syscall.Kill(target, syscall.SIGKILL)
+		}
 		waitFor(10*time.Millisecond, childless, nil)
 	}
 }
