@@ -192,6 +192,17 @@ func TestOtherGroupsGetSIGTERM(t *testing.T) {
 	}
 }
 
+func TestGroupThatTheCommandHasLeftGetsSIGTERM(t *testing.T) {
+	f := setUp(t, ", lease => '6 s'")
+	f.write("inner", `trap 'echo TERM >signal; exit' TERM; echo >ready; sleep 100 & wait`)
+	id := f.enqueueScript(`sh inner & exec setsid sh -c 'trap "" TERM; echo >left; sleep 100'`, "")
+	f.start(shell...)
+	f.awaitFile("ready", "\n")
+	f.awaitFile("left", "\n")
+	query("jobq.cancel(" + id + ")")
+	f.awaitFile("signal", "TERM")
+}
+
 // The shell stands for tini. Its child must get no SIGTERM but the one that it passes on, as USR1.
 func TestWrapperPassesOnSIGTERM(t *testing.T) {
 	f := setUp(t, ", lease => '6 s'")
@@ -293,21 +304,27 @@ func TestGuardForgetsGroupsThatAreGone(t *testing.T) {
 	f.awaitGroups(2)
 }
 
+// A group takes two files, so one of these limits would leave none.
 func TestMoreGroupsThanFiles(t *testing.T) {
-	f := setUp(t, "")
-	id := f.enqueueScript(`prlimit -p $PPID -n40; echo $PPID >guard; echo $$ >command; `+
-		`for _ in $(seq 30); do setsid sleep 100 & done; echo >ready; wait`, "")
-	f.start(shell...)
-	f.awaitFile("ready", "\n")
-	f.await("true", func() string {
-		_, err := os.Lstat(fmt.Sprint("/proc/", f.pid("guard"), "/fd/19"))
-		return fmt.Sprint(err == nil)
-	})
-	pids := below(f.pid("command"))
-	must(0, syscall.Kill(f.pid("command"), syscall.SIGKILL))
-	f.awaitOutcome(id, "delayed 1 signal 9")
-	for _, pid := range pids {
-		f.equal("a survivor", procFile(pid, "comm"), "")
+	for _, limit := range []string{"40", "41"} {
+		limit := limit
+		t.Run(limit, func(t *testing.T) {
+			f := setUp(t, "")
+			id := f.enqueueScript(`prlimit -p $PPID -n`+limit+`; echo $PPID >guard; `+
+				`for _ in $(seq 30); do setsid sleep 100 & done; echo $$ >command; wait`, "")
+			f.start(shell...)
+			f.awaitFile("command", "\n")
+			f.await("pipe", func() string {
+				file, _ := os.Readlink(fmt.Sprint("/proc/", f.pid("guard"), "/fd/19"))
+				return file
+			})
+			pids := below(f.pid("command"))
+			must(0, syscall.Kill(f.pid("command"), syscall.SIGKILL))
+			f.awaitOutcome(id, "delayed 1 signal 9")
+			for _, pid := range pids {
+				f.equal("a survivor", procFile(pid, "comm"), "")
+			}
+		})
 	}
 }
 

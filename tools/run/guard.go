@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	guardName = "job-guard"     // without jobq, so that pkill -f jobq spares it
+	guardName = "jobq-guard"
 	killAfter = 2 * time.Second // between SIGTERM and SIGKILL
 )
 
@@ -98,7 +98,9 @@ func guard(path string, args []string) {
 		end.Terminated = signalled || signalIsOnItsWay(term)
 	case <-stop:
 		end.Stopped = true
-		sentinel.dismiss()
+		if !isClosed(orphaned) { // the kill of the worker can be about to hit the guard
+			sentinel.dismiss()
+		}
 		defer func() { end.Status = <-status }()
 	}
 	command.end(childless, orphaned)

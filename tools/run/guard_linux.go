@@ -146,7 +146,6 @@ func descendants() []int {
 const (
 	anyChild = iota
 	byID
-	byGroup
 )
 
 func hasChild(idType, id uintptr) bool {
@@ -155,9 +154,8 @@ func hasChild(idType, id uintptr) bool {
 	return errno == 0
 }
 
-func hasChildren() bool         { return hasChild(anyChild, 0) }
-func isChild(pid uintptr) bool  { return hasChild(byID, pid) }
-func hasChildIn(group int) bool { return hasChild(byGroup, uintptr(group)) }
+func hasChildren() bool        { return hasChild(anyChild, 0) }
+func isChild(pid uintptr) bool { return hasChild(byID, pid) }
 
 // describeChild names a child for a message, as far as /proc tells. It is empty if there is none.
 func describeChild() string {

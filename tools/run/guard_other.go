@@ -33,8 +33,6 @@ func hasChildren() bool { return false }
 
 func isChild(uintptr) bool { return true }
 
-func hasChildIn(int) bool { return false }
-
 func describeChild() string { return "" }
 
 func sessionOf(pid uintptr) int {

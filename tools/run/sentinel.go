@@ -12,6 +12,7 @@ import (
 	"time"
 )
 
+// sentinelName lacks "jobq", so that pkill -9 -f jobq leaves a process that can clean up.
 const sentinelName = "job-sentinel"
 
 // sentinel is what a guard knows of its sentinel.

@@ -44,15 +44,11 @@ func startCommand(path string, args []string) (t tree, err error) {
 	return t, err
 }
 
-// targets returns the arguments for kill that reach the command, its first group and these other
-// processes: their groups, as negative numbers, but those in the group of the guard one by one. It
-// has no group without a process of the tree, because such an id can be another's by now.
+// targets returns the arguments for kill that reach the command and these other processes: their
+// groups, as negative numbers, but those in the group of the guard one by one. It has no group
+// without a process of the tree, because such an id can be another's by now.
 func (t tree) targets(pids []int) map[int]bool {
 	targets := map[int]bool{}
-	// These two are also found without a /proc that shows the children.
-	if hasChildIn(t.group) {
-		targets[-t.group] = true
-	}
 	if isChild(uintptr(t.pid)) {
 		pids = append(pids, t.pid)
 	}
@@ -64,6 +60,16 @@ func (t tree) targets(pids []int) map[int]bool {
 		}
 	}
 	return targets
+}
+
+// firstGroup returns the processes of the group in which the command has started.
+func (t tree) firstGroup() (pids []int) {
+	for _, pid := range descendants() {
+		if group, _ := syscall.Getpgid(pid); group == t.group {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
 }
 
 // followGroups has the kernel kill each group of the tree when this process ends. It never returns.
@@ -93,13 +99,13 @@ func (t tree) followGroups() {
 }
 
 // end sends SIGTERM, and SIGKILL after killAfter or when orphaned is closed. SIGTERM goes once to
-// the group of each child, also of one that is adopted meanwhile. Other groups get it from their
-// parents, such as tini, and many programs give up their clean-up at a second one.
+// the first group and to that of each child, also of one that is adopted meanwhile. Other groups
+// get it from their parents, such as tini. A second SIGTERM makes many programs end at once.
 func (t tree) end(childless, orphaned <-chan struct{}) {
 	const rounds = 8
 	warned := map[int]bool{}
 	for round := 0; round < rounds && !isClosed(childless) && !isClosed(orphaned); round++ {
-		for target := range t.targets(children()) {
+		for target := range t.targets(append(children(), t.firstGroup()...)) {
 			if !warned[target] {
 				warned[target] = true
 				_ = syscall.Kill(target, syscall.SIGTERM)
@@ -111,7 +117,9 @@ func (t tree) end(childless, orphaned <-chan struct{}) {
 	// A round can miss a process that is just being created. One of another user cannot be killed.
 	for try := 0; try < 100 && !isClosed(childless); try++ {
 		for target := range t.targets(descendants()) {
-			_ = syscall.Kill(target, syscall.SIGKILL)
+			if target < 0 || try > 0 { // the sentinel is the last
+				_ = syscall.Kill(target, syscall.SIGKILL)
+			}
 		}
 		waitFor(10*time.Millisecond, childless, nil)
 	}
