@@ -30,6 +30,9 @@ var errCrowded = errors.New("the job has waited a tenth of its timeout for other
 type program struct {
 	args []string
 
+	guardPath string   // from which a reaper starts its guard
+	guardCopy *os.File // the file behind that path, or nil for the file of this program
+
 	starting sync.Mutex // One guard starts at a time. Near a limit of processes, several would all fail.
 	crowded  sync.Once
 	leftover sync.Once
@@ -41,6 +44,25 @@ type program struct {
 	brokenFile  os.FileInfo
 	brokenUntil time.Time
 	brokenBy    error
+}
+
+// newProgram returns the target for a command. A system can forbid to make or to run the copy for
+// the guards, so this tries it.
+func newProgram(args []string) *program {
+	path := fmt.Sprint("/proc/self/fd/", copyFD)
+	file, err := copyProgram()
+	if file != nil {
+		trial := &exec.Cmd{Path: path, Args: []string{sentinelName}, ExtraFiles: []*os.File{copyFD - 3: file}}
+		if err = trial.Run(); err == nil {
+			return &program{args: args, guardPath: path, guardCopy: file}
+		}
+		file.Close()
+	}
+	if err != nil {
+		logger{}.Warn(fmt.Sprint("jobq-run cannot run a copy of itself from memory: ", err, ". So kill it",
+			" by its process id: processes of a job can survive a SIGKILL of all that runs from its file"))
+	}
+	return &program{args: args, guardPath: ownProgram()}
 }
 
 func (p *program) cannotStart(err error) error {
@@ -105,6 +127,9 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 		return nil, p.cannotStart(err)
 	case end.Stopped || end.Terminated:
 		return nil, terminated{errors.New("a signal has interrupted the command"), 10 * time.Second}
+	case end.Status.ExitStatus() == 0 && end.Forked:
+		return nil, errors.New("setsid has ended before a process that may be the work. " +
+			"Remove setsid: the command already has its own process group, and no terminal")
 	case end.Status.ExitStatus() == 0:
 		return stdout.head, nil
 	}
@@ -175,17 +200,18 @@ func logLines(job *jobq.Job, r io.Reader) {
 	}
 }
 
-// startGuard starts a guard with these files, which it closes, and returns its process id. It waits
-// a moment for ready to be closed.
-func (p *program) startGuard(ctx context.Context, job *jobq.Job, args, env []string,
+// startReaper starts a reaper with these files, which it closes, and returns its process id. It
+// waits a moment for ready to be closed.
+func (p *program) startReaper(ctx context.Context, job *jobq.Job, env []string,
 	files []*os.File, ready chan struct{}) (int, error) {
 	asked := time.Now()
 	p.starting.Lock()
 	defer p.starting.Unlock()
-	// In a session of its own, the guard gets neither Ctrl-C nor a signal for the worker's group.
-	guard := &exec.Cmd{
-		Path: ownProgram(), Args: append([]string{guardName}, args...), Env: env,
-		Stdin: files[0], Stdout: files[1], Stderr: files[2], ExtraFiles: files[3:],
+	// In a session of its own, the reaper gets neither Ctrl-C nor a signal for the worker's group.
+	reaper := &exec.Cmd{
+		Path: ownProgram(), Args: []string{reaperName, p.guardPath}, Env: env,
+		Stdin: files[0], Stdout: files[1], Stderr: files[2],
+		ExtraFiles:  []*os.File{files[lifelineFD], files[endingFD], p.guardCopy},
 		SysProcAttr: &syscall.SysProcAttr{Setsid: true},
 	}
 	err := ctx.Err()
@@ -193,7 +219,7 @@ func (p *program) startGuard(ctx context.Context, job *jobq.Job, args, env []str
 		err = errCrowded
 	}
 	if err == nil {
-		err = guard.Start()
+		err = reaper.Start()
 	}
 	for _, file := range files {
 		file.Close()
@@ -201,9 +227,9 @@ func (p *program) startGuard(ctx context.Context, job *jobq.Job, args, env []str
 	if err != nil {
 		return 0, err
 	}
-	defer guard.Process.Release()
+	defer reaper.Process.Release()
 	waitFor(time.Second, ready, ctx.Done())
-	return guard.Process.Pid, nil
+	return reaper.Process.Pid, nil
 }
 
 // runGuarded starts a guard, and returns when the command has ended and its output has been read.
@@ -211,7 +237,7 @@ func (p *program) startGuard(ctx context.Context, job *jobq.Job, args, env []str
 func (p *program) runGuarded(ctx context.Context, job *jobq.Job, args, env []string,
 	readStdout, readStderr func(io.Reader)) (end ending, err error) {
 	// Package exec could make the pipes, but it would wait for each process that holds one.
-	var ours, theirs [guardFiles]*os.File
+	var ours, theirs [endingFD + 1]*os.File
 	for fd := range ours {
 		if ours[fd], theirs[fd], err = os.Pipe(); err != nil {
 			return end, err
@@ -224,14 +250,21 @@ func (p *program) runGuarded(ctx context.Context, job *jobq.Job, args, env []str
 	}
 	var report []byte
 	ready, ended := make(chan struct{}), make(chan struct{})
+	running, cancel := context.WithCancel(ctx)
 	go func() {
+		defer cancel()
 		defer close(ended)
 		reports := bufio.NewReader(ours[endingFD])
 		_, _ = reports.Peek(1)
 		close(ready)
-		report, _ = io.ReadAll(reports) // until the guard exits
+		report, _ = io.ReadAll(reports) // until the guard and the reaper have exited
 	}()
-	guard, err := p.startGuard(ctx, job, args, env, theirs[:], ready)
+	go func() {
+		_, _ = ours[lifelineFD].WriteString(commandLine(args))
+		<-running.Done()
+		_, _ = ours[lifelineFD].Write([]byte{0})
+	}()
+	reaper, err := p.startReaper(ctx, job, env, theirs[:], ready)
 	if err != nil {
 		return end, err
 	}
@@ -244,20 +277,15 @@ func (p *program) runGuarded(ctx context.Context, job *jobq.Job, args, env []str
 	go func() { defer readers.Done(); readStdout(ours[syscall.Stdout]) }()
 	go func() { defer readers.Done(); readStderr(ours[syscall.Stderr]) }()
 
-	select {
-	case <-ended:
-	case <-ctx.Done():
-		_, _ = ours[lifelineFD].Write([]byte{0})
-	}
+	<-running.Done()
 	for !isClosed(ended) {
-		_ = syscall.Kill(guard, syscall.SIGCONT) // a stopped guard would keep the slot for ever
+		_ = syscall.Kill(reaper, syscall.SIGCONT) // a stopped reaper would keep the slot for ever
 		waitFor(time.Second, ended, nil)
 	}
 	if len(report) == 0 {
 		return end, errors.New("its guard has ended, perhaps at a limit of processes")
 	} else if json.Unmarshal(report, &end) != nil {
 		end.Status = killed
-		killSession(guard)
 	}
 	// A process that the guard may not kill can still hold the pipes.
 	_ = ours[syscall.Stdout].SetReadDeadline(time.Now().Add(2 * time.Second))

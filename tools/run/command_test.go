@@ -42,7 +42,9 @@ func TestOutcomesOfCommands(t *testing.T) {
 		`kill $$`:                                `delayed 1 signal 15 (terminated)`,
 		`kill -9 $$`:                             `delayed 1 signal 9 (killed)`,
 		`echo >/proc/$PPID/fd/3; sleep 100`:      `delayed 1 a signal has interrupted the command`,
-		`x=$(kill -TERM 0); sleep 100`:           `delayed 1 signal 15 (terminated)`,
+		`x=$(kill -TERM -$$); sleep 100`:         `delayed 1 signal 15 (terminated)`,
+		`trap '' TERM; kill -TERM -$$`:           `completed 1`,
+		`cd /proc/$$/fd; ls 3 4 5 2>&-; true`:    `completed 1`,
 		`trap '' TERM; kill 0; echo 1`:           `completed 1 1`,
 		`kill -9 $PPID; exec sleep 100`:          `delayed 1 signal 9 (killed)`,
 	} {
@@ -157,20 +159,34 @@ func TestNoProcessOutlastsItsJob(t *testing.T) {
 	}
 }
 
+// A command leads its group, so setsid forks.
 func TestCommandThatBeginsASession(t *testing.T) {
-	for name, command := range map[string][]string{
-		"first":   {"setsid", "./job"},
-		"wrapped": {"env", "/usr/bin/setsid", "./job"},
-		"script":  {"sh", "-c", "exec setsid ./job"},
-		"call":    {"perl", "-MPOSIX", "-e", "exec './job' if setsid() > 0"},
+	const (
+		unsure = "delayed 1 setsid has ended before a process"
+		// A daemon begins its session without an exec, and a detached program with one.
+		daemon   = `perl -MPOSIX -e 'fork and exit; setsid; open F, ">left"; sleep 100'; `
+		detached = `setsid sh -c 'echo >left; exec sleep 100' & `
+		left     = `until [ -e left ]; do sleep 0.01; done; `
+	)
+	for name, c := range map[string]struct{ command, job, want string }{
+		"direct":        {"setsid ./job", "sleep 0.1; exit 3", "delayed 1 exit status 3"},
+		"wrapped":       {"env /usr/bin/setsid ./job", "sleep 0.1; echo 7", "completed 1 7"},
+		"script":        {"./script", "exit 3", "delayed 1 exit status 3"},
+		"leftover":      {"setsid ./job", "sleep 0.1; " + daemon + left, "completed 1"},
+		"wait":          {"setsid --wait ./job", "exit 3", "delayed 1 exit status 3"},
+		"wait_daemon":   {"setsid --wait ./job", "sleep 100 & " + daemon + left, "completed 1"},
+		"wait_detached": {"setsid --wait ./job", detached + left, unsure},
+		"after_a_child": {"./script env", "sleep 100", unsure},
+		"two_sessions":  {"./script setsid", "sleep 100", unsure},
 	} {
-		command := command
+		c := c
 		t.Run(name, func(t *testing.T) {
 			f := setUp(t, "")
-			f.write("job", "#!/bin/sh\nexit 3")
+			f.write("job", "#!/bin/sh\n"+c.job)
+			f.write("script", "#!/bin/sh\ncase $1 in env) env true;; setsid) setsid sleep 100 & esac; exec setsid ./job")
 			id := f.enqueue("{}", "")
-			f.drain(append([]string{"--"}, command...)...)
-			f.equal("outcome", outcome(id), "delayed 1 exit status 3")
+			f.drain(append([]string{"--"}, strings.Fields(c.command)...)...)
+			f.awaitOutcome(id, c.want)
 		})
 	}
 }
@@ -192,20 +208,10 @@ func TestOtherGroupsGetSIGTERM(t *testing.T) {
 	}
 }
 
-func TestGroupThatTheCommandHasLeftGetsSIGTERM(t *testing.T) {
-	f := setUp(t, ", lease => '6 s'")
-	f.write("inner", `trap 'echo TERM >signal; exit' TERM; echo >ready; sleep 100 & wait`)
-	id := f.enqueueScript(`sh inner & exec setsid sh -c 'trap "" TERM; echo >left; sleep 100'`, "")
-	f.start(shell...)
-	f.awaitFile("ready", "\n")
-	f.awaitFile("left", "\n")
-	query("jobq.cancel(" + id + ")")
-	f.awaitFile("signal", "TERM")
-}
-
 // The shell stands for tini. Its child must get no SIGTERM but the one that it passes on, as USR1.
 func TestWrapperPassesOnSIGTERM(t *testing.T) {
 	f := setUp(t, ", lease => '6 s'")
+	f.env = []string{"JOBQ_RUN_KILL_AFTER=5m"}
 	f.write("inner", `trap 'echo TERM >>signals' TERM; trap 'echo USR1 >>signals; exit' USR1; echo >ready; `+
 		`while :; do sleep 100 & wait; done`)
 	id := f.enqueueScript(`setsid sh inner & trap "sleep 0.1; kill -USR1 $!; wait" TERM; echo >trap; wait`, "")
@@ -255,86 +261,128 @@ func TestStopBeforeTheLastChildHasEnded(t *testing.T) {
 	}
 }
 
-// A kill by name can hit the guard and the sentinel, too. The worker gets SIGSTOP for its kill, and
-// a guard that does not look for groups stands for a group that has just been created.
-func TestGuardThatIsKilled(t *testing.T) {
+// A process that is killed along with others gets SIGSTOP first, so that it can do nothing for them.
+func TestKillThatHitsMoreThanTheWorker(t *testing.T) {
+	has := func(text string) func(int) bool {
+		return func(pid int) bool { return strings.Contains(procFile(pid, "cmdline"), text) }
+	}
 	for name, c := range map[string]struct {
-		wrapper, firstLook string
-		groups             int // that the guard has given to the kernel
-		worker, sentinel   bool
+		hits    func(pid int) bool
+		wrapper string
 	}{
-		"worker_is_left":   {"timeout 100", "1h", 2, false, true},
-		"sentinel_is_left": {"timeout 100", "1h", 2, true, false},
-		"all":              {"", "1h", 2, true, true},
-		"all_with_exec":    {"exec timeout 100", "1h", 2, true, true},
-		"all_with_group":   {"timeout 100", "10ms", 3, true, true},
-		"all_with_session": {"setsid", "10ms", 3, true, true},
+		"command": {has("work.sh"), "setsid"},
+		"name":    {has("job"), "setsid"},
+		"guard":   {has("guard"), "setsid"},
+		"reaper":  {has("reaper"), "setsid"}, // as pkill -P does
+		"file": {func(pid int) bool {
+			file, _ := os.Readlink(fmt.Sprint("/proc/", pid, "/exe"))
+			return file == must(os.Executable())
+		}, "setsid"},
+		"all": {func(pid int) bool { return has("job")(pid) || has("guard")(pid) }, ""},
 	} {
 		c := c
 		t.Run(name, func(t *testing.T) {
 			f := setUp(t, "")
-			f.env = []string{"JOBQ_RUN_FIRST_LOOK=" + c.firstLook}
-			id := f.enqueueScript(findSentinel+`echo $sentinel >sentinel; echo $PPID >guard; `+
-				c.wrapper+` sh -c 'sleep 100 & echo $! >pid; wait'; exit`, "")
-			worker := f.start(shell...)
+			f.write("work.sh", "#!/bin/sh\n"+c.wrapper+` sh -c 'sleep 100 & echo $! >pid; wait'; exit`)
+			f.enqueue("{}", "")
+			worker := f.start("--", "./work.sh")
 			f.awaitFile("pid", "\n")
-			f.awaitGroups(c.groups)
-			if c.worker {
-				must(0, worker.Process.Signal(syscall.SIGSTOP))
+			f.await("sleep", func() string { return procFile(f.pid("pid"), "cmdline") })
+			victims := []int{worker.Process.Pid}
+			for _, pid := range below(worker.Process.Pid) {
+				if c.hits(pid) {
+					victims = append(victims, pid)
+				}
 			}
-			if c.sentinel {
-				must(0, syscall.Kill(f.pid("sentinel"), syscall.SIGKILL))
+			for _, signal := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGKILL} {
+				for _, pid := range victims {
+					_ = syscall.Kill(pid, signal) // it can have ended with another
+				}
 			}
-			must(0, syscall.Kill(f.pid("guard"), syscall.SIGKILL))
 			f.await("true", f.childHasEnded)
-			if !c.worker {
-				f.awaitOutcome(id, "delayed 1 signal 9 (killed)")
-			}
 		})
 	}
 }
 
-func TestGuardForgetsGroupsThatAreGone(t *testing.T) {
-	f := setUp(t, "")
-	f.enqueueScript(`echo $PPID >guard; setsid sh -c 'echo $$ >pid; exec sleep 100'; exec sleep 100`, "")
-	f.start(shell...)
-	f.awaitFile("pid", "\n")
-	f.awaitGroups(3)
-	must(0, syscall.Kill(f.pid("pid"), syscall.SIGKILL))
-	f.awaitGroups(2)
-}
-
-// A group takes two files, so one of these limits would leave none.
-func TestMoreGroupsThanFiles(t *testing.T) {
-	for _, limit := range []string{"40", "41"} {
-		limit := limit
-		t.Run(limit, func(t *testing.T) {
+// The slot is free only when the reaper has ended a session that began with the guard's last moment.
+func TestGuardThatIsKilled(t *testing.T) {
+	const last = `setsid sh -c "echo \$\$ >pid; kill -9 -$PPID; exec sleep 100"`
+	for name, script := range map[string]string{
+		"running":   last + "; exit",
+		"lingering": `(while kill -0 $$ 2>&-; do sleep 0.01; done; ` + last + `) &`,
+		"ending":    `trap '` + last + `' TERM; echo >/proc/$PPID/fd/3; sleep 100 & wait`,
+	} {
+		script := script
+		t.Run(name, func(t *testing.T) {
 			f := setUp(t, "")
-			id := f.enqueueScript(`prlimit -p $PPID -n`+limit+`; echo $PPID >guard; `+
-				`for _ in $(seq 30); do setsid sleep 100 & done; echo $$ >command; wait`, "")
-			f.start(shell...)
-			f.awaitFile("command", "\n")
-			f.await("pipe", func() string {
-				file, _ := os.Readlink(fmt.Sprint("/proc/", f.pid("guard"), "/fd/19"))
-				return file
-			})
-			pids := below(f.pid("command"))
-			must(0, syscall.Kill(f.pid("command"), syscall.SIGKILL))
-			f.awaitOutcome(id, "delayed 1 signal 9")
-			for _, pid := range pids {
-				f.equal("a survivor", procFile(pid, "comm"), "")
-			}
+			f.env = []string{"JOBQ_RUN_LINGERING=5m"}
+			id := f.enqueueScript(script, "")
+			f.drain(shell...)
+			f.equal("a survivor", procFile(f.pid("pid"), "comm"), "")
+			f.equal("outcome", outcome(id), "delayed 1 signal 9 (killed)")
 		})
 	}
 }
 
-// awaitGroups waits until the guard has so many pipes of takeAlong, with O_ASYNC on the second end.
-func (f *fixture) awaitGroups(count int) {
-	f.Helper()
-	f.await(fmt.Sprint([]int{count}), func() string {
-		files, _ := exec.Command("grep", "-rh", "flags", fmt.Sprint("/proc/", f.pid("guard"), "/fdinfo")).Output()
-		return fmt.Sprint([]int{strings.Count(string(files), "flags:\t02020001")})
-	})
+func TestJobOutlivesItsReaper(t *testing.T) {
+	f := setUp(t, "")
+	id := f.enqueueScript(`kill -9 `+reaperOfScript+`; echo 7`, "")
+	f.drain(shell...)
+	f.equal("outcome", outcome(id), "completed 1 7")
+}
+
+func TestReaperThatIsStopped(t *testing.T) {
+	f := setUp(t, "")
+	id := f.enqueueScript(`kill -STOP `+reaperOfScript+`; echo $PPID >pid`, "")
+	worker := f.start(append([]string{"--stop-after", "0"}, shell...)...)
+	f.awaitFile("pid", "\n")
+	f.await("true", f.childHasEnded)
+	f.stop(worker)
+	f.equal("outcome", outcome(id), "completed 1")
+}
+
+// reaperOfScript is the process id of the reaper, for a script.
+const reaperOfScript = `$(cut -d' ' -f4 /proc/$PPID/stat)`
+
+func TestNobodyCanChangeTheCopy(t *testing.T) {
+	file := must(copyProgram())
+	defer file.Close()
+	if _, err := file.WriteAt([]byte{0}, 0); err == nil || file.Truncate(0) == nil {
+		t.Error("the copy has changed")
+	}
+}
+
+func TestSystemThatAllowsNoCopy(t *testing.T) {
+	f := setUp(t, "")
+	id := f.enqueue("{}", "")
+	worker := f.command(f.queue, "--until-empty", "--", "echo", "7")
+	worker.Path, worker.Args = must(exec.LookPath("prlimit")), append([]string{"prlimit", "--fsize=9999"}, worker.Args...)
+	f.equal("warnings", strings.Count(string(must(worker.CombinedOutput())), "cannot run a copy of itself"), 1)
+	f.equal("outcome", outcome(id), "completed 1 7")
+}
+
+func TestArgumentsReachTheCommand(t *testing.T) {
+	f := setUp(t, "")
+	args := []string{"", " a\"\n\\", "\xff%s", strings.Repeat("x", 100000), ""}
+	f.enqueue("{}", "")
+	f.drain(append([]string{"--", "sh", "-c", `printf '%s|' "$@" >args`, "sh"}, args...)...)
+	f.equal("arguments", f.read("args"), strings.Join(args, "|")+"|")
+}
+
+// pkill -f goes by the order of the ids, so the command ends after its sentinel.
+func TestStopByTheNameOfTheCommand(t *testing.T) {
+	f := setUp(t, "")
+	f.write("work.sh", "#!/bin/sh\ntrap 'exit 0' TERM; sleep 100 & echo $! >pid; wait")
+	id := f.enqueue("{}", "")
+	worker := f.start("--", "./work.sh")
+	f.awaitFile("pid", "\n")
+	for _, pid := range below(worker.Process.Pid) {
+		if strings.Contains(procFile(pid, "cmdline"), "work.sh") {
+			_ = syscall.Kill(pid, syscall.SIGTERM) // the child can have the name until its exec
+		}
+	}
+	f.stop(worker)
+	f.equal("outcome", outcome(id), "ready 0")
 }
 
 // pid reads a process id from a file.
@@ -419,9 +467,13 @@ func TestStopThatSignalsChildrenFirst(t *testing.T) {
 // below returns the tree of processes below one, children before their parents, and siblings
 // by age. Ids wrap around, so the age is the distance from the id of the parent.
 func below(parent int) (pids []int) {
-	children := processes(func(pid uintptr) bool {
-		return strings.Contains(procFile(int(pid), "status"), fmt.Sprint("\nPPid:\t", parent, "\n"))
-	})
+	var children []int
+	for _, entry := range must(os.ReadDir("/proc")) {
+		pid, _ := strconv.Atoi(entry.Name())
+		if strings.Contains(procFile(pid, "status"), fmt.Sprint("\nPPid:\t", parent, "\n")) {
+			children = append(children, pid)
+		}
+	}
 	sort.Slice(children, func(i, j int) bool { return uint(children[i]-parent) < uint(children[j]-parent) })
 	for _, child := range children {
 		pids = append(append(pids, below(child)...), child)
@@ -527,7 +579,9 @@ func TestNoZombies(t *testing.T) {
 	id := f.enqueueScript(`cat /proc/$$/status >status`, "")
 	worker := f.start(shell...)
 	f.awaitOutcome(id, "completed 1")
-	f.equal("the command ignores SIGCHLD", signalsIn(f.read("status"), "SigIgn")(syscall.SIGCHLD), false)
+	for _, s := range []syscall.Signal{syscall.SIGCHLD, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP} {
+		f.equal(fmt.Sprint("the command ignores ", s), signalsIn(f.read("status"), "SigIgn")(s), false)
+	}
 	f.await("[]", func() string { return fmt.Sprint(below(worker.Process.Pid)) })
 }
 

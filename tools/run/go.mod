@@ -5,6 +5,7 @@ go 1.19
 require (
 	github.com/jackc/pgx/v5 v5.5.5
 	github.com/spf13/pflag v1.0.10
+	golang.org/x/sys v0.30.0
 	jobq v0.0.0
 )
 

@@ -4,24 +4,31 @@ package main
 // that no process of a job outlasts the job or the worker. The worker cannot do that itself after
 // SIGKILL, and the kernel's signal at the death of a parent does not reach grandchildren.
 //
-// A kill by name can hit the guard, too. Then the kernel kills each process group that the guard
-// has seen, and the worker or the sentinel, whichever is left, kills the rest of its session.
+//	jobq-run                      the worker
+//	  jobq-reaper                 cleans up if the guard is killed (reaper.go)
+//	    command-guard
+//	      job-sentinel ./work.sh  notices a signal that is meant for the command (sentinel.go)
+//	      ./work.sh
 
 import (
+	"bufio"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"os/signal"
 	"runtime"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
 )
 
-const (
-	guardName = "jobq-guard"
-	killAfter = 2 * time.Second // between SIGTERM and SIGKILL
-)
+// guardName has nothing in common with reaperName, so that one pattern does not match both.
+const guardName = "command-guard"
+
+// killAfter is the time between SIGTERM and SIGKILL. Only tests change it.
+var killAfter = 2 * time.Second
 
 // lingering is the time for children, such as a tee, to end by themselves after the command. Only
 // tests change it.
@@ -37,9 +44,9 @@ var signalLag = 20 * time.Millisecond
 
 // The files of a guard, after the three that it passes on to the command.
 const (
-	lifelineFD = 3 + iota // a byte asks to stop the command, and the end means that the worker is dead
+	lifelineFD = 3 + iota // has the command; then a byte asks to stop it, and the end says that the worker is dead
 	endingFD              // gets a space before the command starts, and then the ending as JSON
-	guardFiles
+	copyFD                // the copy of this program, if there is one
 )
 
 // ending is what has become of a command.
@@ -48,49 +55,52 @@ type ending struct {
 	Stopped    bool   // one of its processes was still running when the worker asked to stop it
 	Terminated bool   // the guard or its sentinel has got a signal, as in the stop of a service
 	Leftover   string // describes a process that has outlasted it, and that the guard has ended
+	Forked     bool   // the program setsid has ended, and may have left the work to a child
 	Status     syscall.WaitStatus
 }
 
 // killed is the status of a command whose guard has died.
 const killed = syscall.WaitStatus(syscall.SIGKILL)
 
-// guard runs the program at path, and returns when it and its descendants have ended.
-func guard(path string, args []string) {
+// guard runs the command of its lifeline, and returns when that and its descendants have ended.
+func guard() {
 	end := ending{Status: killed} // so that a panic reports no success
 	report := os.NewFile(endingFD, "ending")
 	defer func() { _ = json.NewEncoder(report).Encode(end) }()
-	syscall.CloseOnExec(lifelineFD)
-	syscall.CloseOnExec(endingFD)
+	for fd := lifelineFD; fd <= copyFD; fd++ {
+		syscall.CloseOnExec(fd)
+	}
 	// These signals must not end the guard. If it ignored them, the command would inherit that.
 	// The first channel keeps the handlers in place when term has been stopped.
 	signal.Notify(make(chan os.Signal, 1), stopSignals...)
 	term := make(chan os.Signal, 1)
 	signal.Notify(term, stopSignals...)
 
-	runtime.LockOSThread() // the signal at the death of a parent comes when this thread ends
-	continueWhenOrphaned()
-	runtime.GOMAXPROCS(1)
-	reserveThreads(5)
-	sentinel, err := startSentinel(nil)
+	becomeSubreaper()
+	lifeline := bufio.NewReader(os.NewFile(lifelineFD, "lifeline"))
+	args, err := readCommand(lifeline)
+	if err != nil {
+		return // the worker is dead
+	}
+	sentinel, err := startSentinel(args)
 	if errors.As(err, &end.StartError) {
 		return
 	}
 	_, _ = report.WriteString(" ")
-	command, err := startCommand(path, args)
+	pid, err := startCommand(args[0], args[1:])
 	if errors.As(err, &end.StartError) {
-		sentinel.remove()
 		return
 	}
-	go command.followGroups()
-	stop, orphaned := watchLifeline()
+	stop, orphaned := watch(lifeline)
 	status := make(chan syscall.WaitStatus, 1)
-	childless := reap(map[int]chan syscall.WaitStatus{command.pid: status, sentinel.pid: sentinel.status})
+	command := reap(pid, map[int]chan syscall.WaitStatus{pid: status, sentinel.pid: sentinel.status})
 	select {
 	case end.Status = <-status:
+		end.Forked = command.forked
 		signalled := signalFollows(term)
 		signalled = !sentinel.endsUnharmed(stop) || signalled
-		if !signalled && hasChildren() {
-			waitFor(lingering, childless, stop)
+		if !signalled && !end.Forked && hasChildren() {
+			waitFor(lingering, command.childless, stop)
 			end.Leftover = describeChild()
 			end.Stopped = end.Leftover != "" && isClosed(stop)
 			signalled = signalFollows(term)
@@ -98,12 +108,30 @@ func guard(path string, args []string) {
 		end.Terminated = signalled || signalIsOnItsWay(term)
 	case <-stop:
 		end.Stopped = true
-		if !isClosed(orphaned) { // the kill of the worker can be about to hit the guard
-			sentinel.dismiss()
-		}
+		sentinel.dismiss()
 		defer func() { end.Status = <-status }()
 	}
-	command.end(childless, orphaned)
+	command.terminate(orphaned)
+	command.kill()
+}
+
+// becomeSubreaper prepares this process to adopt and to end the processes of a job.
+func becomeSubreaper() {
+	runtime.LockOSThread() // the signal at the death of a parent comes when this thread ends
+	continueWhenOrphaned()
+	adoptOrphans()
+	runtime.GOMAXPROCS(1)
+	reserveThreads(5)
+}
+
+// commandLine returns what tells a guard the path and the arguments of its command.
+func commandLine(args []string) string { return fmt.Sprintf("%q\n", strings.Join(args, "\x00")) }
+
+// readCommand reads what commandLine has returned.
+func readCommand(lifeline *bufio.Reader) (args []string, err error) {
+	var joined string
+	_, err = fmt.Fscanf(lifeline, "%q\n", &joined)
+	return strings.Split(joined, "\x00"), err
 }
 
 // signalFollows returns true if term gets a signal within signalLag.
@@ -123,41 +151,20 @@ func signalIsOnItsWay(term chan os.Signal) bool {
 	return len(term) > 0
 }
 
-// watchLifeline closes stop when the command shall end, and also orphaned when the worker is dead.
-func watchLifeline() (stop, orphaned chan struct{}) {
+// watch closes stop when the command shall end, and also orphaned when the worker is dead.
+func watch(lifeline *bufio.Reader) (stop, orphaned chan struct{}) {
 	stop, orphaned = make(chan struct{}), make(chan struct{})
 	go func() {
-		lifeline := os.NewFile(lifelineFD, "lifeline")
-		if _, err := lifeline.Read(make([]byte, 1)); err != nil {
+		if _, err := lifeline.ReadByte(); err != nil {
 			close(orphaned)
 			close(stop)
 			return
 		}
 		close(stop)
-		_, _ = lifeline.Read(make([]byte, 1))
+		_, _ = lifeline.ReadByte()
 		close(orphaned)
 	}()
 	return stop, orphaned
-}
-
-// reap waits for all children, and closes childless after the last one. It takes over a map from
-// process ids to the channels that get their status.
-func reap(watched map[int]chan syscall.WaitStatus) (childless chan struct{}) {
-	childless = make(chan struct{})
-	go func() {
-		defer close(childless)
-		for {
-			var s syscall.WaitStatus
-			pid, err := syscall.Wait4(-1, &s, 0, nil)
-			if status := watched[pid]; status != nil {
-				status <- s
-				delete(watched, pid) // a later child can get the same id
-			} else if err != nil && err != syscall.EINTR {
-				return
-			}
-		}
-	}()
-	return childless
 }
 
 // reserveThreads leaves n idle threads to the runtime. Go ends a program that cannot get a thread,

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"io"
 	"os"
 	"path"
 	"strconv"
@@ -9,48 +10,68 @@ import (
 	"syscall"
 	"time"
 	"unsafe"
+
+	"golang.org/x/sys/unix"
 )
 
 // ownProgram returns a path of this program that also works after an upgrade has replaced its file.
 func ownProgram() string { return "/proc/self/exe" }
 
-// adoptOrphans makes this process the parent of each descendant that loses its own, also after
-// setsid. It returns the attributes of a command that dies with this thread.
-func adoptOrphans() *syscall.SysProcAttr {
-	const setChildSubreaper = 36
-	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, setChildSubreaper, 1, 0)
-	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+// copyProgram returns a copy of this program in memory, which nobody can change. It returns nil for
+// the init of a container, because the kernel ends all other processes with that.
+func copyProgram() (*os.File, error) {
+	if os.Getpid() == 1 {
+		return nil, nil
+	}
+	original, err := os.Open(ownProgram())
+	if err != nil {
+		return nil, err
+	}
+	defer original.Close()
+	const flags = unix.MFD_CLOEXEC | unix.MFD_ALLOW_SEALING
+	fd, err := unix.MemfdCreate(guardName, flags|unix.MFD_EXEC)
+	if err == syscall.EINVAL { // before Linux 6.3
+		fd, err = unix.MemfdCreate(guardName, flags)
+	}
+	if err != nil {
+		return nil, err
+	}
+	file := os.NewFile(uintptr(fd), guardName)
+	if _, err = io.Copy(file, original); err == nil {
+		_, err = unix.FcntlInt(file.Fd(), unix.F_ADD_SEALS, unix.F_SEAL_WRITE|unix.F_SEAL_GROW|unix.F_SEAL_SHRINK)
+	}
+	if err != nil {
+		file.Close()
+		return nil, err
+	}
+	return file, nil
 }
+
+// adoptOrphans makes this process the parent of each descendant that loses its own, also after setsid.
+func adoptOrphans() { _ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
 
 // continueWhenOrphaned wakes this process if it is stopped when its parent dies. The caller must be
 // locked to its thread.
-func continueWhenOrphaned() {
-	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, syscall.PR_SET_PDEATHSIG, uintptr(syscall.SIGCONT), 0)
+func continueWhenOrphaned() { _ = unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(syscall.SIGCONT), 0, 0, 0) }
+
+// commandAttributes are those of a command that leads a group, and dies with this thread.
+func commandAttributes() *syscall.SysProcAttr {
+	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }
 
-// takeAlong has the kernel kill a process group when this process ends, even by SIGKILL. When one
-// end of a pipe closes, the other sends the signal, and never to a later group with the same id.
-// The result frees the pipe, for when the group is gone. It is nil if files are scarce.
-func takeAlong(group int) (forget func()) {
+// takeAlong has the kernel kill a process group when this process ends, even if no reaper is left.
+// When one end of a pipe closes, the other sends the signal, and never to a later group with the
+// same id.
+func takeAlong(group int) {
 	var ends [2]int
 	if syscall.Pipe2(ends[:], syscall.O_CLOEXEC) != nil {
-		return nil
-	}
-	forget = func() { _, _ = syscall.Close(ends[0]), syscall.Close(ends[1]) }
-	var files syscall.Rlimit
-	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) != nil || uint64(ends[1]) > files.Cur/2 {
-		forget() // the guard must still be able to read /proc
-		return nil
-	}
-	set := func(fd, what, value int) {
-		_, _, _ = syscall.Syscall(syscall.SYS_FCNTL, uintptr(fd), uintptr(what), uintptr(value))
+		return
 	}
 	for _, fd := range ends {
-		set(fd, syscall.F_SETOWN, -group)
-		set(fd, syscall.F_SETSIG, int(syscall.SIGKILL))
-		set(fd, syscall.F_SETFL, syscall.O_ASYNC)
+		_, _ = unix.FcntlInt(uintptr(fd), syscall.F_SETOWN, -group)
+		_, _ = unix.FcntlInt(uintptr(fd), syscall.F_SETSIG, int(syscall.SIGKILL))
+		_, _ = unix.FcntlInt(uintptr(fd), syscall.F_SETFL, syscall.O_ASYNC)
 	}
-	return forget
 }
 
 // leaveToKernel gives signals their default action. The kill then fixes the exit status of this
@@ -121,57 +142,130 @@ func idsOf(names []string) (pids []int) {
 	return pids
 }
 
-// children returns the ids of the children of this process. Not all kernels have lists of them, but
-// only those show a child that the option hidepid of /proc hides.
-func children() []int {
-	if names := listedChildren("self"); len(names) > 0 {
-		return idsOf(names)
+// childrenInProc returns the names of the children of this process. Not all kernels have lists of
+// them, but only those show a child that the option hidepid of /proc hides.
+func childrenInProc() (names []string) {
+	if names = listedChildren("self"); len(names) > 0 || !hasChildren() {
+		return names
 	}
-	return processes(isChild)
+	entries, _ := os.ReadDir("/proc")
+	for _, entry := range entries {
+		if pid, err := strconv.Atoi(entry.Name()); err == nil && isChild(pid) {
+			names = append(names, entry.Name())
+		}
+	}
+	return names
 }
+
+// children returns the ids of the children of this process.
+func children() []int { return idsOf(childrenInProc()) }
 
 // descendants returns the ids of the processes below this one. Without lists, it has only children.
 func descendants() []int {
-	names := listedChildren("self")
-	if len(names) == 0 {
-		return children()
-	}
+	names := childrenInProc()
 	for i := 0; i < len(names); i++ {
 		names = append(names, listedChildren(names[i])...)
 	}
 	return idsOf(names)
 }
 
-// The values of idtype_t for waitid.
-const (
-	anyChild = iota
-	byID
-)
-
-func hasChild(idType, id uintptr) bool {
-	const onlyLook = syscall.WEXITED | syscall.WNOHANG | syscall.WNOWAIT
-	_, _, errno := syscall.RawSyscall6(syscall.SYS_WAITID, idType, id, 0, onlyLook, 0, 0)
-	return errno == 0
+// findZombie returns a child that has ended, or 0, and does not reap it. The arguments and the
+// error are those of waitid.
+func findZombie(idType, id, options int) (pid int, err error) {
+	var info unix.Siginfo
+	err = unix.Waitid(idType, id, &info, options|unix.WEXITED|unix.WNOWAIT, nil)
+	type childInfo struct {
+		_   [3]int32
+		_   [0]uintptr // aligns the union of siginfo_t
+		pid int32
+	}
+	return int((*childInfo)(unsafe.Pointer(&info)).pid), err
 }
 
-func hasChildren() bool        { return hasChild(anyChild, 0) }
-func isChild(pid uintptr) bool { return hasChild(byID, pid) }
+func hasChildren() bool {
+	_, err := findZombie(unix.P_ALL, 0, unix.WNOHANG)
+	return err == nil
+}
+
+func isChild(pid int) bool {
+	_, err := findZombie(unix.P_PID, pid, unix.WNOHANG)
+	return err == nil
+}
+
+// awaitChild returns the child to reap next, which is the preferred one if that has ended. It
+// returns -1 if there are no children.
+func awaitChild(preferred int) int {
+	for {
+		pid, err := findZombie(unix.P_ALL, 0, 0)
+		if ended, _ := findZombie(unix.P_PID, preferred, unix.WNOHANG); ended != 0 {
+			return ended
+		} else if err == nil {
+			return pid
+		} else if err != syscall.EINTR {
+			return -1
+		}
+	}
+}
+
+// processStat is what /proc tells of a process, also of a zombie. It is zero for a hidden one.
+type processStat struct {
+	name       string
+	onlyForked bool // it has not called exec
+	hasReaped  bool // it has waited for a child, also before an exec
+}
+
+// statOf reads the file stat of a process. The numbers of the fields are those of proc(5).
+func statOf(process string) (s processStat) {
+	const flags, childFaults, forkNoExec = 9, 11, 0x40
+	text, err := os.ReadFile("/proc/" + process + "/stat")
+	begin, end := bytes.IndexByte(text, '('), bytes.LastIndexByte(text, ')')
+	if err != nil || begin < 0 {
+		return s
+	}
+	fields := strings.Fields(string(text[end+1:]))
+	number := func(field int) uint64 {
+		n, _ := strconv.ParseUint(fields[field-3], 10, 64)
+		return n
+	}
+	return processStat{string(text[begin+1 : end]), number(flags)&forkNoExec != 0, number(childFaults) > 0}
+}
+
+// forkOfSetsid returns the child that does the work if the command, a zombie, has ended as the
+// program setsid. That child is still setsid, or has begun a session and called exec. But after
+// setsid --wait, such a process would be a leftover, which may never end. So if the command has
+// waited for anything, or if there are several, the result is only that this is unsure.
+func forkOfSetsid(command int) (fork int, unsure bool) {
+	const setsid = "setsid"
+	var parent processStat
+	var forks []int
+	for _, name := range childrenInProc() {
+		stat := statOf(name)
+		for _, pid := range idsOf([]string{name}) {
+			if session, _ := unix.Getsid(pid); pid == command {
+				parent = stat
+			} else if stat.name == setsid || session == pid && !stat.onlyForked {
+				forks = append(forks, pid)
+			}
+		}
+	}
+	switch {
+	case parent.name != setsid || len(forks) == 0:
+		return 0, false
+	case parent.hasReaped || len(forks) > 1:
+		return 0, true
+	}
+	return forks[0], false
+}
 
 // describeChild names a child for a message, as far as /proc tells. It is empty if there is none.
 func describeChild() string {
-	if names := listedChildren("self"); len(names) > 0 {
-		if name, err := os.ReadFile("/proc/" + names[0] + "/comm"); err == nil {
-			return "the process " + strconv.Quote(strings.TrimSuffix(string(name), "\n"))
+	if names := childrenInProc(); len(names) > 0 {
+		if name := statOf(names[0]).name; name != "" {
+			return "the process " + strconv.Quote(name)
 		}
 	}
 	if hasChildren() {
 		return "a process"
 	}
 	return ""
-}
-
-// sessionOf returns the session of a process, or of this one for 0. It is -1 if there is none.
-func sessionOf(pid uintptr) int {
-	session, _, _ := syscall.RawSyscall(syscall.SYS_GETSID, pid, 0, 0)
-	return int(session)
 }

@@ -15,11 +15,15 @@ func ownProgram() string {
 	return path
 }
 
-func adoptOrphans() *syscall.SysProcAttr { return &syscall.SysProcAttr{} }
+func copyProgram() (*os.File, error) { return nil, nil }
+
+func adoptOrphans() {}
 
 func continueWhenOrphaned() {}
 
-func takeAlong(int) (forget func()) { return nil }
+func commandAttributes() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
+
+func takeAlong(int) {}
 
 func leaveToKernel([]os.Signal) {}
 
@@ -31,11 +35,10 @@ func descendants() []int { return nil }
 
 func hasChildren() bool { return false }
 
-func isChild(uintptr) bool { return true }
+func isChild(int) bool { return true }
+
+func awaitChild(int) int { return -1 }
+
+func forkOfSetsid(int) (fork int, unsure bool) { return 0, false }
 
 func describeChild() string { return "" }
-
-func sessionOf(pid uintptr) int {
-	session, _ := syscall.Getsid(int(pid))
-	return session
-}

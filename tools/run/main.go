@@ -44,8 +44,11 @@ type settings struct {
 
 func main() {
 	switch os.Args[0] {
+	case reaperName:
+		standReaper(os.Args[1])
+		return
 	case guardName:
-		guard(os.Args[1], os.Args[2:])
+		guard()
 		return
 	case sentinelName:
 		standSentinel()
@@ -106,7 +109,7 @@ func parse(args []string) (s settings, err error) {
 	case len(*headers) > 0 || *insecure:
 		err = errors.New("--header and --insecure need --url")
 	default:
-		s.target = &program{args: command}
+		s.target = newProgram(command)
 	}
 	if *jobs > 0 {
 		slots = *jobs
@@ -135,7 +138,7 @@ func work(s settings) error {
 	worker := jobq.NewWorker(os.Getenv("DATABASE_URL"), s.queues, s.options...)
 	// A closed standard error must not end the worker. A command would inherit signal.Ignore.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
-	// The kernel reaps the guards, and each orphan if this is the init of a container. No command
+	// The kernel reaps the reapers, and each orphan if this is the init of a container. No command
 	// inherits that, because its guard has a handler again.
 	signal.Ignore(syscall.SIGCHLD)
 	if !signal.Ignored(syscall.SIGHUP) { // as it is after nohup

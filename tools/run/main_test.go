@@ -32,7 +32,7 @@ var (
 func TestMain(m *testing.M) {
 	if os.Getenv("JOBQ_RUN_AS_MAIN") != "" {
 		for name, setting := range map[string]*time.Duration{
-			"JOBQ_RUN_SIGNAL_LAG": &signalLag, "JOBQ_RUN_LINGERING": &lingering, "JOBQ_RUN_FIRST_LOOK": &firstLook,
+			"JOBQ_RUN_SIGNAL_LAG": &signalLag, "JOBQ_RUN_LINGERING": &lingering, "JOBQ_RUN_KILL_AFTER": &killAfter,
 		} {
 			if value, err := time.ParseDuration(os.Getenv(name)); err == nil {
 				*setting = value

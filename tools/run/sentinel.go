@@ -4,15 +4,16 @@ package main
 // tree of processes from the leaves upwards, and can reach the guard long after its command has
 // exited with 0 in the middle of its work. But the usual recursion takes the children of a process
 // in the order of their ids, so it reaches the sentinel before any process of the command.
+//
+// It has the command in its arguments, so that pkill -f work.sh hits it, too.
 
 import (
-	"io"
 	"os"
 	"syscall"
 	"time"
 )
 
-// sentinelName lacks "jobq", so that pkill -9 -f jobq leaves a process that can clean up.
+// sentinelName lacks "jobq", because pkill -f jobq interrupts no command.
 const sentinelName = "job-sentinel"
 
 // sentinel is what a guard knows of its sentinel.
@@ -22,17 +23,14 @@ type sentinel struct {
 	status chan syscall.WaitStatus // for whoever reaps the process
 }
 
-// standSentinel is the process itself. It returns when a byte on its standard input dismisses it.
-// If the input ends without one, the guard is dead.
+// standSentinel is the process itself. It returns when its standard input ends.
 func standSentinel() {
 	leaveToKernel(stopSignals)
-	if _, err := os.Stdin.Read(make([]byte, 1)); err == io.EOF {
-		killSession(sessionOf(0))
-	}
+	_, _ = os.Stdin.Read(make([]byte, 1))
 }
 
-// startSentinel starts a sentinel as a child of the caller, which must lead a session.
-func startSentinel(attributes *syscall.SysProcAttr) (s sentinel, err error) {
+// startSentinel starts the sentinel of a command, as a child of the caller.
+func startSentinel(command []string) (s sentinel, err error) {
 	theirs, ours, err := os.Pipe()
 	if err != nil {
 		return s, err
@@ -40,13 +38,13 @@ func startSentinel(attributes *syscall.SysProcAttr) (s sentinel, err error) {
 	defer theirs.Close()
 	// It needs few threads, and if it cannot get them, it must not abort by a signal.
 	env := append([]string{"GOMAXPROCS=1", "GOTRACEBACK=none"}, os.Environ()...)
-	pid, err := syscall.ForkExec(ownProgram(), []string{sentinelName},
-		&syscall.ProcAttr{Env: env, Files: []uintptr{theirs.Fd()}, Sys: attributes})
+	pid, err := syscall.ForkExec(ownProgram(), append([]string{sentinelName}, command...),
+		&syscall.ProcAttr{Env: env, Files: []uintptr{theirs.Fd()}})
 	return sentinel{pid, ours, make(chan syscall.WaitStatus, 1)}, err
 }
 
 // dismiss lets the sentinel exit.
-func (s sentinel) dismiss() { _, _ = s.input.Write([]byte{0}) }
+func (s sentinel) dismiss() { s.input.Close() }
 
 // endsUnharmed lets the sentinel exit, and returns false if a signal has come first. It also does
 // if the sentinel hangs when stop is closed.
@@ -63,11 +61,4 @@ func (s sentinel) endsUnharmed(stop <-chan struct{}) bool {
 			return false
 		}
 	}
-}
-
-// remove kills and reaps a sentinel that nobody else reaps.
-func (s sentinel) remove() {
-	_ = syscall.Kill(s.pid, syscall.SIGKILL)
-	_, _ = syscall.Wait4(s.pid, nil, 0, nil)
-	s.input.Close()
 }
