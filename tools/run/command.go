@@ -30,10 +30,8 @@ var errCrowded = errors.New("the job has waited a tenth of its timeout for other
 type program struct {
 	args []string
 
-	guardPath string   // from which a reaper starts its guard
-	guardCopy *os.File // the file behind that path, or nil for the file of this program
-
 	starting sync.Mutex // One guard starts at a time. Near a limit of processes, several would all fail.
+	reaper   reaper
 	crowded  sync.Once
 	leftover sync.Once
 
@@ -46,23 +44,11 @@ type program struct {
 	brokenBy    error
 }
 
-// newProgram returns the target for a command. A system can forbid to make or to run the copy for
-// the guards, so this tries it.
 func newProgram(args []string) *program {
-	path := fmt.Sprint("/proc/self/fd/", copyFD)
-	file, err := copyProgram()
-	if file != nil {
-		trial := &exec.Cmd{Path: path, Args: []string{sentinelName}, ExtraFiles: []*os.File{copyFD - 3: file}}
-		if err = trial.Run(); err == nil {
-			return &program{args: args, guardPath: path, guardCopy: file}
-		}
-		file.Close()
+	if adoptionFails() {
+		logger{}.Warn("this kernel or emulator has no subreapers, so the children of a command can outlast their job")
 	}
-	if err != nil {
-		logger{}.Warn(fmt.Sprint("jobq-run cannot run a copy of itself from memory: ", err, ". So kill it",
-			" by its process id: processes of a job can survive a SIGKILL of all that runs from its file"))
-	}
-	return &program{args: args, guardPath: ownProgram()}
+	return &program{args: args, reaper: reaper{guardCopy: copyForGuards()}}
 }
 
 func (p *program) cannotStart(err error) error {
@@ -96,13 +82,17 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 		return nil, err
 	}
 	var stdout, stderr capture
-	end, err := p.runGuarded(ctx, job, append([]string{path}, p.args...), environment(facts),
+	end, err := p.runGuarded(ctx, job, commandLine(append([]string{path}, p.args...), variablesOf(facts)),
 		func(r io.Reader) { _, _ = io.Copy(&stdout, r) },
 		func(r io.Reader) { logLines(job, io.TeeReader(r, &stderr)) })
 	if end.StartError != 0 {
 		err = end.StartError
 	}
-	if end.Leftover != "" && !end.Stopped {
+	if end.Forbidden {
+		const what = " has left a process of another user running, which jobq-run may not kill"
+		_ = job.Log("the command" + what)
+		logger{}.Warn(fmt.Sprint("the command of ", job, what))
+	} else if end.Leftover != "" && !end.Stopped {
 		p.reportLeftover(job, end.Leftover)
 	}
 	switch {
@@ -166,15 +156,20 @@ func failureOf(status syscall.WaitStatus, stderr []byte) error {
 	return errors.New(why)
 }
 
-// environment is that of this process without the secret, and with a variable for each fact. Of
-// two variables with one name, package exec passes on the last. A parent in Node.js, such as pm2,
-// names a file of this process in NODE_CHANNEL_FD, and a command in Node.js would abort on it.
-func environment(facts []fact) (variables []string) {
+// inheritedVariables are those of this process without the secret. A parent in Node.js, such as
+// pm2, names a file of this process in NODE_CHANNEL_FD, and a command in Node.js would abort on it.
+func inheritedVariables() []string {
+	variables := []string{} // for package exec, nil means all
 	for _, variable := range os.Environ() {
 		if name, _, _ := strings.Cut(variable, "="); name != secretVariable && name != "NODE_CHANNEL_FD" {
 			variables = append(variables, variable)
 		}
 	}
+	return variables
+}
+
+// variablesOf has a variable for each fact.
+func variablesOf(facts []fact) (variables []string) {
 	for _, f := range facts {
 		variables = append(variables, strings.ToUpper(strings.ReplaceAll(f.name, "-", "_"))+"="+f.value)
 	}
@@ -200,44 +195,34 @@ func logLines(job *jobq.Job, r io.Reader) {
 	}
 }
 
-// startReaper starts a reaper with these files, which it closes, and returns its process id. It
-// waits a moment for ready to be closed.
-func (p *program) startReaper(ctx context.Context, job *jobq.Job, env []string,
-	files []*os.File, ready chan struct{}) (int, error) {
+// startGuard starts a guard with these files, which it closes. It waits a moment for ready to be
+// closed.
+func (p *program) startGuard(ctx context.Context, job *jobq.Job, files []*os.File, ready chan struct{}) error {
 	asked := time.Now()
 	p.starting.Lock()
 	defer p.starting.Unlock()
-	// In a session of its own, the reaper gets neither Ctrl-C nor a signal for the worker's group.
-	reaper := &exec.Cmd{
-		Path: ownProgram(), Args: []string{reaperName, p.guardPath}, Env: env,
-		Stdin: files[0], Stdout: files[1], Stderr: files[2],
-		ExtraFiles:  []*os.File{files[lifelineFD], files[endingFD], p.guardCopy},
-		SysProcAttr: &syscall.SysProcAttr{Setsid: true},
-	}
 	err := ctx.Err()
 	if deadline, has := job.Deadline(); has && time.Since(asked) > deadline.Sub(asked)/10 {
 		err = errCrowded
 	}
 	if err == nil {
-		err = reaper.Start()
+		err = p.reaper.startGuard(files)
 	}
 	for _, file := range files {
 		file.Close()
 	}
-	if err != nil {
-		return 0, err
+	if err == nil {
+		waitFor(time.Second, ready, ctx.Done())
 	}
-	defer reaper.Process.Release()
-	waitFor(time.Second, ready, ctx.Done())
-	return reaper.Process.Pid, nil
+	return err
 }
 
 // runGuarded starts a guard, and returns when the command has ended and its output has been read.
 // An error means that the command has not started.
-func (p *program) runGuarded(ctx context.Context, job *jobq.Job, args, env []string,
+func (p *program) runGuarded(ctx context.Context, job *jobq.Job, command string,
 	readStdout, readStderr func(io.Reader)) (end ending, err error) {
 	// Package exec could make the pipes, but it would wait for each process that holds one.
-	var ours, theirs [endingFD + 1]*os.File
+	var ours, theirs [guardFiles]*os.File
 	for fd := range ours {
 		if ours[fd], theirs[fd], err = os.Pipe(); err != nil {
 			return end, err
@@ -257,15 +242,14 @@ func (p *program) runGuarded(ctx context.Context, job *jobq.Job, args, env []str
 		reports := bufio.NewReader(ours[endingFD])
 		_, _ = reports.Peek(1)
 		close(ready)
-		report, _ = io.ReadAll(reports) // until the guard and the reaper have exited
+		report, _ = io.ReadAll(reports) // until the reaper has seen the end of the guard
 	}()
 	go func() {
-		_, _ = ours[lifelineFD].WriteString(commandLine(args))
+		_, _ = ours[lifelineFD].WriteString(command)
 		<-running.Done()
 		_, _ = ours[lifelineFD].Write([]byte{0})
 	}()
-	reaper, err := p.startReaper(ctx, job, env, theirs[:], ready)
-	if err != nil {
+	if err := p.startGuard(ctx, job, theirs[:], ready); err != nil {
 		return end, err
 	}
 	go func() {
@@ -279,7 +263,7 @@ func (p *program) runGuarded(ctx context.Context, job *jobq.Job, args, env []str
 
 	<-running.Done()
 	for !isClosed(ended) {
-		_ = syscall.Kill(reaper, syscall.SIGCONT) // a stopped reaper would keep the slot for ever
+		p.reaper.wake()
 		waitFor(time.Second, ended, nil)
 	}
 	if len(report) == 0 {

@@ -159,31 +159,29 @@ func TestNoProcessOutlastsItsJob(t *testing.T) {
 	}
 }
 
-// A command leads its group, so setsid forks.
+// In the leader of a group, setsid forks. Only the arguments show in advance that a command runs it.
 func TestCommandThatBeginsASession(t *testing.T) {
 	const (
-		unsure = "delayed 1 setsid has ended before a process"
+		forked = "delayed 1 setsid has ended before a process"
 		// A daemon begins its session without an exec, and a detached program with one.
 		daemon   = `perl -MPOSIX -e 'fork and exit; setsid; open F, ">left"; sleep 100'; `
 		detached = `setsid sh -c 'echo >left; exec sleep 100' & `
 		left     = `until [ -e left ]; do sleep 0.01; done; `
 	)
 	for name, c := range map[string]struct{ command, job, want string }{
-		"direct":        {"setsid ./job", "sleep 0.1; exit 3", "delayed 1 exit status 3"},
-		"wrapped":       {"env /usr/bin/setsid ./job", "sleep 0.1; echo 7", "completed 1 7"},
-		"script":        {"./script", "exit 3", "delayed 1 exit status 3"},
-		"leftover":      {"setsid ./job", "sleep 0.1; " + daemon + left, "completed 1"},
-		"wait":          {"setsid --wait ./job", "exit 3", "delayed 1 exit status 3"},
-		"wait_daemon":   {"setsid --wait ./job", "sleep 100 & " + daemon + left, "completed 1"},
-		"wait_detached": {"setsid --wait ./job", detached + left, unsure},
-		"after_a_child": {"./script env", "sleep 100", unsure},
-		"two_sessions":  {"./script setsid", "sleep 100", unsure},
+		"direct":       {"setsid ./job", "exit 3", "delayed 1 exit status 3"},
+		"wrapped":      {"env /usr/bin/setsid ./job", detached + left + "echo 7", "completed 1 7"},
+		"script_short": {"./script", "exit 3", forked},
+		"script_long":  {"./script", "sleep 100", forked},
+		"wait":         {"./script --wait", "exit 3", "delayed 1 exit status 3"},
+		"wait_daemon":  {"./script --wait", "sleep 100 & " + daemon + left, "completed 1"},
+		"background":   {"./job", detached + left, "completed 1"},
 	} {
 		c := c
 		t.Run(name, func(t *testing.T) {
 			f := setUp(t, "")
 			f.write("job", "#!/bin/sh\n"+c.job)
-			f.write("script", "#!/bin/sh\ncase $1 in env) env true;; setsid) setsid sleep 100 & esac; exec setsid ./job")
+			f.write("script", "#!/bin/sh\nexec setsid $1 ./job")
 			id := f.enqueue("{}", "")
 			f.drain(append([]string{"--"}, strings.Fields(c.command)...)...)
 			f.awaitOutcome(id, c.want)
@@ -263,34 +261,37 @@ func TestStopBeforeTheLastChildHasEnded(t *testing.T) {
 
 // A process that is killed along with others gets SIGSTOP first, so that it can do nothing for them.
 func TestKillThatHitsMoreThanTheWorker(t *testing.T) {
-	has := func(text string) func(int) bool {
-		return func(pid int) bool { return strings.Contains(procFile(pid, "cmdline"), text) }
+	has := func(text string) func(pid, worker int) bool {
+		return func(pid, _ int) bool { return strings.Contains(procFile(pid, "cmdline")+procFile(pid, "comm"), text) }
 	}
-	for name, c := range map[string]struct {
-		hits    func(pid int) bool
-		wrapper string
-	}{
-		"command": {has("work.sh"), "setsid"},
-		"name":    {has("job"), "setsid"},
-		"guard":   {has("guard"), "setsid"},
-		"reaper":  {has("reaper"), "setsid"}, // as pkill -P does
-		"file": {func(pid int) bool {
-			file, _ := os.Readlink(fmt.Sprint("/proc/", pid, "/exe"))
-			return file == must(os.Executable())
-		}, "setsid"},
-		"all": {func(pid int) bool { return has("job")(pid) || has("guard")(pid) }, ""},
+	shares := func(link string) func(pid, worker int) bool {
+		return func(pid, worker int) bool { return procLink(pid, link) == procLink(worker, link) }
+	}
+	for name, hits := range map[string]func(pid, worker int) bool{
+		"command":   has("work.sh"),
+		"name":      has("job"),
+		"guard":     has("guard"),
+		"exe":       has("exe"),
+		"file":      shares("exe"),
+		"directory": shares("cwd"),
+		"tree":      func(int, int) bool { return false },
+		"all":       func(pid, _ int) bool { return has("job")(pid, 0) || has("guard")(pid, 0) },
 	} {
-		c := c
+		hits, wrapper := hits, "setsid"
+		if name == "all" {
+			wrapper = "" // the kernel kills only the group of the command
+		}
 		t.Run(name, func(t *testing.T) {
 			f := setUp(t, "")
-			f.write("work.sh", "#!/bin/sh\n"+c.wrapper+` sh -c 'sleep 100 & echo $! >pid; wait'; exit`)
+			f.write("work.sh", "#!/bin/sh\necho "+reaperOfScript+" >reaper; echo $PPID >guard; "+
+				wrapper+` sh -c '(cd /; exec sleep 100) & echo $! >pid; wait'; exit`)
 			f.enqueue("{}", "")
-			worker := f.start("--", "./work.sh")
+			worker := f.start("--", "./work.sh").Process.Pid
 			f.awaitFile("pid", "\n")
-			f.await("sleep", func() string { return procFile(f.pid("pid"), "cmdline") })
-			victims := []int{worker.Process.Pid}
-			for _, pid := range below(worker.Process.Pid) {
-				if c.hits(pid) {
+			f.await("sleep\n/", func() string { return procFile(f.pid("pid"), "comm") + procLink(f.pid("guard"), "cwd") })
+			victims := append(below(worker), worker)
+			for _, pid := range append([]int{f.pid("reaper")}, below(f.pid("reaper"))...) {
+				if hits(pid, worker) {
 					victims = append(victims, pid)
 				}
 			}
@@ -324,11 +325,23 @@ func TestGuardThatIsKilled(t *testing.T) {
 	}
 }
 
-func TestJobOutlivesItsReaper(t *testing.T) {
+func TestOtherJobsOutliveAGuard(t *testing.T) {
 	f := setUp(t, "")
-	id := f.enqueueScript(`kill -9 `+reaperOfScript+`; echo 7`, "")
-	f.drain(shell...)
-	f.equal("outcome", outcome(id), "completed 1 7")
+	other := f.enqueueScript(`echo >ready; until [ -e go ]; do sleep 0.02; done`, "")
+	id := f.enqueueScript(`until [ -e ready ]; do sleep 0.02; done; kill -9 $PPID`, "")
+	f.start(append([]string{"--jobs", "2"}, shell...)...)
+	f.awaitOutcome(id, "delayed 1 signal 9")
+	f.write("go", "")
+	f.awaitOutcome(other, "completed 1")
+}
+
+func TestJobsOutliveTheReaper(t *testing.T) {
+	f := setUp(t, "")
+	ids := []string{f.enqueueScript(`kill -9 `+reaperOfScript+`; echo 7`, ""), f.enqueueScript(`echo 7`, "")}
+	f.start(shell...)
+	for _, id := range ids {
+		f.awaitOutcome(id, "completed 1 7")
+	}
 }
 
 func TestReaperThatIsStopped(t *testing.T) {
@@ -343,6 +356,13 @@ func TestReaperThatIsStopped(t *testing.T) {
 
 // reaperOfScript is the process id of the reaper, for a script.
 const reaperOfScript = `$(cut -d' ' -f4 /proc/$PPID/stat)`
+
+func TestJobsShareNoFiles(t *testing.T) {
+	f := setUp(t, "")
+	query("SELECT count(jobq.enqueue($1)) FROM generate_series(1, 40)", f.queue)
+	f.drain("--jobs", "8", "--", "sh", "-c", `find /proc/self/fd/ -lname 'pipe:*' -o -lname 'socket:*' -o -lname '/memfd:*' | wc -l`)
+	f.equal("kinds", query("SELECT count(DISTINCT result) FROM jobq.jobs WHERE queue = $1", f.queue), 1)
+}
 
 func TestNobodyCanChangeTheCopy(t *testing.T) {
 	file := must(copyProgram())
@@ -372,11 +392,11 @@ func TestArgumentsReachTheCommand(t *testing.T) {
 // pkill -f goes by the order of the ids, so the command ends after its sentinel.
 func TestStopByTheNameOfTheCommand(t *testing.T) {
 	f := setUp(t, "")
-	f.write("work.sh", "#!/bin/sh\ntrap 'exit 0' TERM; sleep 100 & echo $! >pid; wait")
+	f.write("work.sh", "#!/bin/sh\ntrap 'exit 0' TERM; sleep 100 & echo $PPID >guard; wait")
 	id := f.enqueue("{}", "")
 	worker := f.start("--", "./work.sh")
-	f.awaitFile("pid", "\n")
-	for _, pid := range below(worker.Process.Pid) {
+	f.awaitFile("guard", "\n")
+	for _, pid := range below(f.pid("guard")) {
 		if strings.Contains(procFile(pid, "cmdline"), "work.sh") {
 			_ = syscall.Kill(pid, syscall.SIGTERM) // the child can have the name until its exec
 		}
@@ -392,6 +412,11 @@ func (f *fixture) pid(name string) int { return must(strconv.Atoi(strings.TrimSp
 func procFile(pid int, name string) string {
 	text, _ := os.ReadFile(fmt.Sprint("/proc/", pid, "/", name))
 	return string(text)
+}
+
+func procLink(pid int, name string) string {
+	target, _ := os.Readlink(fmt.Sprint("/proc/", pid, "/", name))
+	return target
 }
 
 func (f *fixture) childHasEnded() string {
@@ -576,13 +601,15 @@ func TestLongWaitForTheStart(t *testing.T) {
 
 func TestNoZombies(t *testing.T) {
 	f := setUp(t, "")
-	id := f.enqueueScript(`cat /proc/$$/status >status`, "")
+	id := f.enqueueScript(`cat /proc/$$/status >status; echo `+reaperOfScript+` >pid`, "")
 	worker := f.start(shell...)
 	f.awaitOutcome(id, "completed 1")
 	for _, s := range []syscall.Signal{syscall.SIGCHLD, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP} {
 		f.equal(fmt.Sprint("the command ignores ", s), signalsIn(f.read("status"), "SigIgn")(s), false)
 	}
-	f.await("[]", func() string { return fmt.Sprint(below(worker.Process.Pid)) })
+	f.await("[] []", func() string { return fmt.Sprint(below(worker.Process.Pid), below(f.pid("pid"))) })
+	f.stop(worker)
+	f.await("true", f.childHasEnded) // the reaper
 }
 
 func TestSignalAfterTheEndOfACommand(t *testing.T) {

@@ -4,11 +4,11 @@ package main
 // that no process of a job outlasts the job or the worker. The worker cannot do that itself after
 // SIGKILL, and the kernel's signal at the death of a parent does not reach grandchildren.
 //
-//	jobq-run                      the worker
-//	  jobq-reaper                 cleans up if the guard is killed (reaper.go)
-//	    command-guard
-//	      job-sentinel ./work.sh  notices a signal that is meant for the command (sentinel.go)
-//	      ./work.sh
+//	jobq-run                    the worker
+//	orphan-reaper               starts the guards, and cleans up if one is killed (reaper.go)
+//	  command-guard             one for each job
+//	    job-sentinel ./work.sh  notices a signal that is meant for the command (sentinel.go)
+//	    ./work.sh
 
 import (
 	"bufio"
@@ -24,7 +24,7 @@ import (
 	"time"
 )
 
-// guardName has nothing in common with reaperName, so that one pattern does not match both.
+// guardName shares no word with reaperName or the worker, so that a kill must name each of them.
 const guardName = "command-guard"
 
 // killAfter is the time between SIGTERM and SIGKILL. Only tests change it.
@@ -47,6 +47,8 @@ const (
 	lifelineFD = 3 + iota // has the command; then a byte asks to stop it, and the end says that the worker is dead
 	endingFD              // gets a space before the command starts, and then the ending as JSON
 	copyFD                // the copy of this program, if there is one
+
+	guardFiles = endingFD + 1 // so many come from the worker
 )
 
 // ending is what has become of a command.
@@ -56,6 +58,7 @@ type ending struct {
 	Terminated bool   // the guard or its sentinel has got a signal, as in the stop of a service
 	Leftover   string // describes a process that has outlasted it, and that the guard has ended
 	Forked     bool   // the program setsid has ended, and may have left the work to a child
+	Forbidden  bool   // a process of another user is still running
 	Status     syscall.WaitStatus
 }
 
@@ -76,6 +79,8 @@ func guard() {
 	term := make(chan os.Signal, 1)
 	signal.Notify(term, stopSignals...)
 
+	runtime.LockOSThread() // the signal at the death of a parent comes when this thread ends
+	continueWhenOrphaned()
 	becomeSubreaper()
 	lifeline := bufio.NewReader(os.NewFile(lifelineFD, "lifeline"))
 	args, err := readCommand(lifeline)
@@ -91,6 +96,7 @@ func guard() {
 	if errors.As(err, &end.StartError) {
 		return
 	}
+	_ = os.Chdir("/") // fuser -k on the directory must not hit it along with the reaper
 	stop, orphaned := watch(lifeline)
 	status := make(chan syscall.WaitStatus, 1)
 	command := reap(pid, map[int]chan syscall.WaitStatus{pid: status, sentinel.pid: sentinel.status})
@@ -112,26 +118,31 @@ func guard() {
 		defer func() { end.Status = <-status }()
 	}
 	command.terminate(orphaned)
-	command.kill()
+	end.Forbidden = command.kill()
 }
 
 // becomeSubreaper prepares this process to adopt and to end the processes of a job.
 func becomeSubreaper() {
-	runtime.LockOSThread() // the signal at the death of a parent comes when this thread ends
-	continueWhenOrphaned()
 	adoptOrphans()
 	runtime.GOMAXPROCS(1)
 	reserveThreads(5)
 }
 
-// commandLine returns what tells a guard the path and the arguments of its command.
-func commandLine(args []string) string { return fmt.Sprintf("%q\n", strings.Join(args, "\x00")) }
+// commandLine returns what tells a guard the path and the arguments of its command, and the
+// variables of the job.
+func commandLine(args, variables []string) string {
+	return fmt.Sprintf("%q %q\n", strings.Join(args, "\x00"), strings.Join(variables, "\x00"))
+}
 
-// readCommand reads what commandLine has returned.
-func readCommand(lifeline *bufio.Reader) (args []string, err error) {
-	var joined string
-	_, err = fmt.Fscanf(lifeline, "%q\n", &joined)
-	return strings.Split(joined, "\x00"), err
+// readCommand reads what commandLine has returned, and sets the variables.
+func readCommand(lifeline *bufio.Reader) ([]string, error) {
+	var args, variables string
+	_, err := fmt.Fscanf(lifeline, "%q %q\n", &args, &variables)
+	for _, variable := range strings.Split(variables, "\x00") {
+		name, value, _ := strings.Cut(variable, "=")
+		_ = os.Setenv(name, value)
+	}
+	return strings.Split(args, "\x00"), err
 }
 
 // signalFollows returns true if term gets a signal within signalLag.

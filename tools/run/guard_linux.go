@@ -17,12 +17,8 @@ import (
 // ownProgram returns a path of this program that also works after an upgrade has replaced its file.
 func ownProgram() string { return "/proc/self/exe" }
 
-// copyProgram returns a copy of this program in memory, which nobody can change. It returns nil for
-// the init of a container, because the kernel ends all other processes with that.
+// copyProgram returns a copy of this program in memory, which nobody can change.
 func copyProgram() (*os.File, error) {
-	if os.Getpid() == 1 {
-		return nil, nil
-	}
 	original, err := os.Open(ownProgram())
 	if err != nil {
 		return nil, err
@@ -50,14 +46,19 @@ func copyProgram() (*os.File, error) {
 // adoptOrphans makes this process the parent of each descendant that loses its own, also after setsid.
 func adoptOrphans() { _ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
 
+// adoptionFails returns true if adoptOrphans would fail, as it does in some emulators.
+func adoptionFails() bool {
+	var is int32
+	_, _, errno := syscall.RawSyscall(syscall.SYS_PRCTL, unix.PR_GET_CHILD_SUBREAPER, uintptr(unsafe.Pointer(&is)), 0)
+	return errno != 0
+}
+
 // continueWhenOrphaned wakes this process if it is stopped when its parent dies. The caller must be
 // locked to its thread.
 func continueWhenOrphaned() { _ = unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(syscall.SIGCONT), 0, 0, 0) }
 
-// commandAttributes are those of a command that leads a group, and dies with this thread.
-func commandAttributes() *syscall.SysProcAttr {
-	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
-}
+// diesWithParent returns the attributes of a child that dies with this thread.
+func diesWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
 
 // takeAlong has the kernel kill a process group when this process ends, even if no reaper is left.
 // When one end of a pipe closes, the other sends the signal, and never to a later group with the
@@ -160,9 +161,15 @@ func childrenInProc() (names []string) {
 // children returns the ids of the children of this process.
 func children() []int { return idsOf(childrenInProc()) }
 
-// descendants returns the ids of the processes below this one. Without lists, it has only children.
-func descendants() []int {
-	names := childrenInProc()
+// descendants returns the ids of the children that match, or of all for nil, and of the processes
+// below them. Without lists, it has only the children.
+func descendants(matches func(child int) bool) []int {
+	var names []string
+	for _, name := range childrenInProc() {
+		if ids := idsOf([]string{name}); matches == nil || len(ids) > 0 && matches(ids[0]) {
+			names = append(names, name)
+		}
+	}
 	for i := 0; i < len(names); i++ {
 		names = append(names, listedChildren(names[i])...)
 	}
@@ -207,60 +214,41 @@ func awaitChild(preferred int) int {
 	}
 }
 
-// processStat is what /proc tells of a process, also of a zombie. It is zero for a hidden one.
-type processStat struct {
-	name       string
-	onlyForked bool // it has not called exec
-	hasReaped  bool // it has waited for a child, also before an exec
-}
-
-// statOf reads the file stat of a process. The numbers of the fields are those of proc(5).
-func statOf(process string) (s processStat) {
-	const flags, childFaults, forkNoExec = 9, 11, 0x40
+// nameOf returns the name of a process, also of a zombie, and whether it has only been forked, with
+// no exec. It returns nothing for a hidden one. proc(5) describes the file.
+func nameOf(process string) (name string, onlyForked bool) {
+	const flagsField, forkNoExec = 9, 0x40
 	text, err := os.ReadFile("/proc/" + process + "/stat")
 	begin, end := bytes.IndexByte(text, '('), bytes.LastIndexByte(text, ')')
 	if err != nil || begin < 0 {
-		return s
+		return "", false
 	}
-	fields := strings.Fields(string(text[end+1:]))
-	number := func(field int) uint64 {
-		n, _ := strconv.ParseUint(fields[field-3], 10, 64)
-		return n
-	}
-	return processStat{string(text[begin+1 : end]), number(flags)&forkNoExec != 0, number(childFaults) > 0}
+	flags, _ := strconv.ParseUint(strings.Fields(string(text[end+1:]))[flagsField-3], 10, 64)
+	return string(text[begin+1 : end]), flags&forkNoExec != 0
 }
 
-// forkOfSetsid returns the child that does the work if the command, a zombie, has ended as the
-// program setsid. That child is still setsid, or has begun a session and called exec. But after
-// setsid --wait, such a process would be a leftover, which may never end. So if the command has
-// waited for anything, or if there are several, the result is only that this is unsure.
-func forkOfSetsid(command int) (fork int, unsure bool) {
-	const setsid = "setsid"
-	var parent processStat
-	var forks []int
-	for _, name := range childrenInProc() {
-		stat := statOf(name)
-		for _, pid := range idsOf([]string{name}) {
+// setsidHasForked returns true if the command, a zombie, has ended as the program setsid, and a
+// child may be its fork. That is still setsid, or has begun a session and called exec. The agents
+// of ssh and gpg, which setsid --wait can leave behind, begin their sessions without an exec.
+func setsidHasForked(command int) bool {
+	var isSetsid, hasFork bool
+	for _, process := range childrenInProc() {
+		name, onlyForked := nameOf(process)
+		for _, pid := range idsOf([]string{process}) {
 			if session, _ := unix.Getsid(pid); pid == command {
-				parent = stat
-			} else if stat.name == setsid || session == pid && !stat.onlyForked {
-				forks = append(forks, pid)
+				isSetsid = name == "setsid"
+			} else if name == "setsid" || session == pid && !onlyForked {
+				hasFork = true
 			}
 		}
 	}
-	switch {
-	case parent.name != setsid || len(forks) == 0:
-		return 0, false
-	case parent.hasReaped || len(forks) > 1:
-		return 0, true
-	}
-	return forks[0], false
+	return isSetsid && hasFork
 }
 
 // describeChild names a child for a message, as far as /proc tells. It is empty if there is none.
 func describeChild() string {
 	if names := childrenInProc(); len(names) > 0 {
-		if name := statOf(names[0]).name; name != "" {
+		if name, _ := nameOf(names[0]); name != "" {
 			return "the process " + strconv.Quote(name)
 		}
 	}

@@ -19,9 +19,11 @@ func copyProgram() (*os.File, error) { return nil, nil }
 
 func adoptOrphans() {}
 
+func adoptionFails() bool { return false }
+
 func continueWhenOrphaned() {}
 
-func commandAttributes() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
+func diesWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{} }
 
 func takeAlong(int) {}
 
@@ -31,7 +33,7 @@ func awaitSignalHandlers() {}
 
 func children() []int { return nil }
 
-func descendants() []int { return nil }
+func descendants(func(int) bool) []int { return nil }
 
 func hasChildren() bool { return false }
 
@@ -39,6 +41,6 @@ func isChild(int) bool { return true }
 
 func awaitChild(int) int { return -1 }
 
-func forkOfSetsid(int) (fork int, unsure bool) { return 0, false }
+func setsidHasForked(int) bool { return false }
 
 func describeChild() string { return "" }

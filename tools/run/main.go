@@ -43,15 +43,10 @@ type settings struct {
 }
 
 func main() {
-	switch os.Args[0] {
-	case reaperName:
-		standReaper(os.Args[1])
-		return
-	case guardName:
-		guard()
-		return
-	case sentinelName:
-		standSentinel()
+	roles := map[string]func(){reaperName: standReaper, guardName: guard, sentinelName: standSentinel}
+	if role := roles[os.Args[0]]; role != nil {
+		_ = os.WriteFile("/proc/self/comm", []byte(os.Args[0]), 0) // ps and pkill would see "exe"
+		role()
 		return
 	}
 	s, err := parse(os.Args[1:])
@@ -138,8 +133,8 @@ func work(s settings) error {
 	worker := jobq.NewWorker(os.Getenv("DATABASE_URL"), s.queues, s.options...)
 	// A closed standard error must not end the worker. A command would inherit signal.Ignore.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
-	// The kernel reaps the reapers, and each orphan if this is the init of a container. No command
-	// inherits that, because its guard has a handler again.
+	// The kernel reaps what starts the reaper, and each orphan if this is the init of a container.
+	// No command inherits that, because its guard has a handler again.
 	signal.Ignore(syscall.SIGCHLD)
 	if !signal.Ignored(syscall.SIGHUP) { // as it is after nohup
 		hangUp := make(chan os.Signal, 1)

@@ -1,41 +1,205 @@
 package main
 
-// A reaper is the parent of a guard, and is there to outlive it. It then adopts the processes of
-// the job, and kills them. If the reaper dies first, the guard goes on without it.
+// The reaper starts the guards of a worker, and is there to outlive them. If one is killed, it
+// adopts the processes of that job, and kills them. If it dies first, the guards go on without it.
 //
-// So no usual kill may hit both. They differ in name, parent, session and even file, because the
-// guard runs from a copy of this program, and neither has the command in its arguments.
+// So no usual kill may hit both. They differ in name, session, directory and even file, because the
+// guards run from a copy of this program. Neither has the command in its arguments, and neither is
+// a descendant of the worker, because a kill of that tree misses a process that is just starting.
 
 import (
-	"encoding/json"
-	"errors"
+	"fmt"
 	"os"
+	"os/exec"
 	"os/signal"
+	"sync"
+	"sync/atomic"
 	"syscall"
 )
 
-const reaperName = "jobq-reaper"
+const (
+	reaperName = "orphan-reaper"
+	requestFD  = 3 // a socket of the reaper; each byte on it comes with the files of a new guard
+)
 
-// standReaper starts a guard from the program at path, and passes its own files on to it. It
-// returns when the guard and its descendants have ended.
-func standReaper(path string) {
+// copyPath is the file copyFD as a program.
+var copyPath = fmt.Sprint("/proc/self/fd/", copyFD)
+
+// reaper is what a worker knows of its reaper. Only wake may be called concurrently.
+type reaper struct {
+	guardCopy *os.File // nil if guards run from the file of this program
+	requests  *os.File // nil until the process has been started
+	group     atomic.Int32
+}
+
+// copyForGuards returns a copy of this program, or nil. A system can forbid to make it or to run
+// it, so this tries both.
+func copyForGuards() *os.File {
+	file, err := copyProgram()
+	if file != nil {
+		trial := &exec.Cmd{Path: copyPath, Args: []string{sentinelName}, ExtraFiles: []*os.File{copyFD - 3: file}}
+		if err = trial.Run(); err == nil {
+			return file
+		}
+		file.Close()
+	}
+	if err != nil {
+		logger{}.Warn(fmt.Sprint("jobq-run cannot run a copy of itself from memory: ", err, ". So kill it",
+			" by its process id: processes of a job can survive a SIGKILL of all that runs from its file"))
+	}
+	return nil
+}
+
+// startGuard asks for a guard with these files. It starts the reaper if there is none.
+func (r *reaper) startGuard(files []*os.File) error {
+	var fds []int
+	for _, file := range files {
+		fds = append(fds, int(file.Fd()))
+	}
+	send := func() error {
+		r.wake()
+		return syscall.Sendmsg(int(r.requests.Fd()), []byte{0}, syscall.UnixRights(fds...), nil, 0)
+	}
+	if r.requests != nil && send() == nil {
+		return nil
+	}
+	if err := r.start(); err != nil {
+		return err
+	}
+	return send()
+}
+
+// wake continues a reaper that has been stopped, because it would keep all slots for ever.
+func (r *reaper) wake() { _ = syscall.Kill(-int(r.group.Load()), syscall.SIGCONT) }
+
+// start starts a new reaper.
+func (r *reaper) start() error {
+	ends, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
+	if err != nil {
+		return err
+	}
+	syscall.CloseOnExec(ends[0])
+	syscall.CloseOnExec(ends[1])
+	ours, theirs := os.NewFile(uintptr(ends[0]), "requests"), os.NewFile(uintptr(ends[1]), "requests")
+	defer theirs.Close()
+	process := &exec.Cmd{
+		Path: ownProgram(), Args: []string{reaperName, ownProgram()}, Env: inheritedVariables(),
+		ExtraFiles:  []*os.File{requestFD - 3: theirs, copyFD - 3: r.guardCopy},
+		SysProcAttr: &syscall.SysProcAttr{Setsid: true},
+	}
+	if r.guardCopy != nil {
+		process.Args[1] = copyPath
+	}
+	if err := process.Start(); err != nil {
+		ours.Close()
+		return err
+	}
+	r.requests.Close()
+	r.requests = ours
+	r.group.Store(int32(process.Process.Pid))
+	return process.Process.Release()
+}
+
+// guards is what a reaper knows of its children.
+type guards struct {
+	open sync.WaitGroup // counts the reports
+	mu   sync.Mutex
+
+	// reports has the file endingFD of each living guard, by its process id. The worker waits for
+	// the end of that file, so the slot of a job is not free before the reaper has closed it.
+	reports map[int]*os.File
+}
+
+// standReaper is the process itself. It starts guards from the program in its argument, and
+// returns when the worker and all of them have ended.
+func standReaper() {
 	signal.Ignore(stopSignals...)
-	becomeSubreaper()
-	guard, err := syscall.ForkExec(path, []string{guardName}, &syscall.ProcAttr{
-		Env: os.Environ(), Files: []uintptr{0, 1, 2, lifelineFD, endingFD}, Sys: &syscall.SysProcAttr{Setsid: true},
-	})
-	if end := (ending{}); errors.As(err, &end.StartError) {
-		_ = json.NewEncoder(os.NewFile(endingFD, "ending")).Encode(end)
+	if syscall.Getpgrp() == os.Getpid() { // the child of the worker only starts the real reaper
+		_, _ = syscall.ForkExec(ownProgram(), os.Args, &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}})
 		return
 	}
+	becomeSubreaper()
+	g := &guards{reports: map[int]*os.File{}}
+	defer g.open.Wait()
+	changed := make(chan os.Signal, 1)
+	signal.Notify(changed, syscall.SIGCHLD)
+	go func() {
+		for range changed {
+			g.collect()
+		}
+	}()
+	control := make([]byte, syscall.CmsgSpace(4*guardFiles))
 	for {
-		var status syscall.WaitStatus
-		_, err := syscall.Wait4(guard, &status, syscall.WUNTRACED, nil)
-		if err == nil && status.Stopped() {
-			_ = syscall.Kill(guard, syscall.SIGCONT) // a stopped guard would keep the slot for ever
-		} else if err != syscall.EINTR {
-			break
+		size, controlSize, _, _, err := syscall.Recvmsg(requestFD, make([]byte, 1), control, 0)
+		if size <= 0 && err != syscall.EINTR {
+			return
+		}
+		if messages, _ := syscall.ParseSocketControlMessage(control[:controlSize]); len(messages) > 0 {
+			fds, _ := syscall.ParseUnixRights(&messages[0])
+			g.start(os.Args[1], fds)
 		}
 	}
-	reap(guard, nil).kill()
+}
+
+// start starts a guard with these files, and takes them over. Near a limit of files, some are missing.
+func (g *guards) start(path string, fds []int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	attributes := &syscall.ProcAttr{Env: os.Environ(), Sys: &syscall.SysProcAttr{Setsid: true}}
+	for i, fd := range fds {
+		syscall.CloseOnExec(fd)
+		attributes.Files = append(attributes.Files, uintptr(fd))
+		if i != endingFD {
+			defer syscall.Close(fd)
+		}
+	}
+	if len(fds) < guardFiles {
+		return
+	}
+	report := os.NewFile(uintptr(fds[endingFD]), "ending")
+	pid, err := syscall.ForkExec(path, []string{guardName}, attributes)
+	if err != nil {
+		report.Close()
+		return
+	}
+	g.reports[pid] = report
+	g.open.Add(1)
+}
+
+// collect reaps the children that have ended, and frees the slots of those that were guards. If
+// one of them has not done its work, it first kills all that it has adopted.
+func (g *guards) collect() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	ended, abandoned := g.reap()
+	if abandoned {
+		killAll(func() ([]int, bool) {
+			more, _ := g.reap()
+			ended = append(ended, more...)
+			adopted := descendants(func(child int) bool { return g.reports[child] == nil })
+			return adopted, len(adopted) > 0
+		})
+	}
+	for _, report := range ended {
+		report.Close()
+		g.open.Done()
+	}
+}
+
+// reap takes the guards that have ended out of reports. The caller must have the lock.
+func (g *guards) reap() (ended []*os.File, abandoned bool) {
+	for {
+		var status syscall.WaitStatus
+		pid, _ := syscall.Wait4(-1, &status, syscall.WNOHANG|syscall.WUNTRACED, nil)
+		switch report := g.reports[pid]; {
+		case pid <= 0:
+			return ended, abandoned
+		case report == nil:
+		case status.Stopped():
+			_ = syscall.Kill(pid, syscall.SIGCONT) // it would keep its slot for ever
+		default:
+			ended, abandoned = append(ended, report), abandoned || status.ExitStatus() != 0
+			delete(g.reports, pid)
+		}
+	}
 }

@@ -1,14 +1,15 @@
 package main
 
-// The processes of a job, as a guard or a reaper starts, reaps and ends them.
+// The processes of a job, as its guard starts, reaps and ends them.
 
 import (
 	"os"
+	"path/filepath"
 	"syscall"
 	"time"
 )
 
-// tree is all processes below this one.
+// tree is all processes below a guard.
 type tree struct {
 	command   int           // its process id
 	childless chan struct{} // closed when the last child has been reaped
@@ -17,9 +18,18 @@ type tree struct {
 
 // startCommand starts a command as the leader of a new process group, as a terminal does. The
 // caller must be locked to its thread.
+//
+// A leader cannot begin a session, so the program setsid would fork, and exit with 0 before the work
+// has begun. A command that names it therefore starts in the group of its guard. If a script
+// turns into setsid, that can only be seen afterwards, and the job fails.
 func startCommand(path string, args []string) (pid int, err error) {
+	attributes := diesWithParent()
+	attributes.Setpgid = true
+	for _, arg := range args[:len(args)-1] {
+		attributes.Setpgid = attributes.Setpgid && filepath.Base(arg) != "setsid"
+	}
 	pid, err = syscall.ForkExec(path, args,
-		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: commandAttributes()})
+		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: attributes})
 	if err == nil {
 		takeAlong(pid)
 	}
@@ -28,22 +38,14 @@ func startCommand(path string, args []string) (pid int, err error) {
 
 // reap begins to wait for all children. It takes over a map from process ids to the channels that
 // get their status.
-//
-// The leader of a group cannot begin a session. So the program setsid forks, and exits with 0
-// before the work has begun. Its child then takes the place of the command.
 func reap(command int, watched map[int]chan syscall.WaitStatus) *tree {
 	t := &tree{command: command, childless: make(chan struct{})}
 	go func() {
 		defer close(t.childless)
 		for {
 			next := awaitChild(command)
-			if next == command {
-				if fork, unsure := forkOfSetsid(command); fork != 0 {
-					takeAlong(fork)
-					watched[fork], watched[command], command = watched[command], nil, fork
-				} else {
-					t.forked, command = unsure, 0
-				}
+			if next == command && watched[command] != nil {
+				t.forked = setsidHasForked(command)
 			}
 			var s syscall.WaitStatus
 			pid, err := syscall.Wait4(next, &s, 0, nil)
@@ -58,22 +60,12 @@ func reap(command int, watched map[int]chan syscall.WaitStatus) *tree {
 	return t
 }
 
-// targets returns the arguments for kill that reach the command and these other processes: their
-// groups, as negative numbers, but those in the group of the caller one by one. It has no group
-// without a process of the tree, because such an id can be another's by now.
-func (t *tree) targets(pids []int) map[int]bool {
-	targets := map[int]bool{}
-	if isChild(t.command) {
-		pids = append(pids, t.command)
+// with adds the command to other processes, also where /proc does not show it.
+func (t *tree) with(pids []int) []int {
+	if !isClosed(t.childless) && isChild(t.command) {
+		return append(pids, t.command)
 	}
-	for _, pid := range pids {
-		if group, err := syscall.Getpgid(pid); group == os.Getpid() {
-			targets[pid] = true
-		} else if err == nil {
-			targets[-group] = true
-		}
-	}
-	return targets
+	return pids
 }
 
 // terminate sends SIGTERM, and waits for killAfter or until orphaned is closed. The signal goes
@@ -83,7 +75,7 @@ func (t *tree) terminate(orphaned <-chan struct{}) {
 	const rounds = 8
 	warned := map[int]bool{}
 	for round := 0; round < rounds && !isClosed(t.childless) && !isClosed(orphaned); round++ {
-		for target := range t.targets(children()) {
+		for target := range targets(t.with(children())) {
 			if !warned[target] {
 				warned[target] = true
 				_ = syscall.Kill(target, syscall.SIGTERM)
@@ -94,13 +86,41 @@ func (t *tree) terminate(orphaned <-chan struct{}) {
 	}
 }
 
-// kill sends SIGKILL until no child is left, because a round can miss a process that is just being
-// created. It gives up after a second, because one of another user cannot be killed.
-func (t *tree) kill() {
-	for try := 0; try < 100 && !isClosed(t.childless); try++ {
-		for target := range t.targets(descendants()) {
+// kill kills the tree, and returns true if it has a process that the guard may not kill.
+func (t *tree) kill() (forbidden bool) {
+	// Only childless is sure, because the list can miss a process while another is reaped.
+	for _, pid := range killAll(func() ([]int, bool) { return t.with(descendants(nil)), !isClosed(t.childless) }) {
+		forbidden = forbidden || syscall.Kill(pid, 0) == syscall.EPERM
+	}
+	return forbidden
+}
+
+// targets returns the arguments for kill that reach these processes: their groups, as negative
+// numbers, but those in the group of the caller one by one. It has no group without one of them,
+// because such an id can be another's by now.
+func targets(pids []int) map[int]bool {
+	targets := map[int]bool{}
+	for _, pid := range pids {
+		if group, err := syscall.Getpgid(pid); group == syscall.Getpgrp() {
+			targets[pid] = true
+		} else if err == nil {
+			targets[-group] = true
+		}
+	}
+	return targets
+}
+
+// killAll sends SIGKILL until no process remains, because a round can miss one that is just being
+// created. After a second, it returns the rest, because one of another user cannot be killed.
+func killAll(remaining func() (pids []int, some bool)) []int {
+	for try := 0; ; try++ {
+		pids, some := remaining()
+		if !some || try == 100 {
+			return pids
+		}
+		for target := range targets(pids) {
 			_ = syscall.Kill(target, syscall.SIGKILL)
 		}
-		waitFor(10*time.Millisecond, t.childless, nil)
+		time.Sleep(10 * time.Millisecond)
 	}
 }
