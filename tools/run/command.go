@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"os/signal"
 	"strings"
 	"sync"
 	"syscall"
@@ -44,11 +45,25 @@ type program struct {
 	brokenBy    error
 }
 
+// newProgram returns the target for a command, and prepares this process for it.
 func newProgram(args []string) *program {
 	if adoptionFails() {
 		logger{}.Warn("this kernel or emulator has no subreapers, so the children of a command can outlast their job")
 	}
+	suspend := make(chan os.Signal, 1)
+	signal.Notify(suspend, syscall.SIGTSTP)
+	go func() {
+		for range suspend {
+			logger{}.Warn("jobq-run cannot be suspended, because its commands would go on and lose their leases")
+		}
+	}()
 	return &program{args: args, reaper: reaper{guardCopy: copyForGuards()}}
+}
+
+func (p *program) close() {
+	p.starting.Lock()
+	defer p.starting.Unlock()
+	p.reaper.dismiss()
 }
 
 func (p *program) cannotStart(err error) error {
@@ -118,8 +133,8 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 	case end.Stopped || end.Terminated:
 		return nil, terminated{errors.New("a signal has interrupted the command"), 10 * time.Second}
 	case end.Status.ExitStatus() == 0 && end.Forked:
-		return nil, errors.New("setsid has ended before a process that may be the work. " +
-			"Remove setsid: the command already has its own process group, and no terminal")
+		return nil, errors.New(explained("setsid has ended before a process that may be the work. "+
+			"Remove it, because the command already has its own process group and no terminal", stderr.tail))
 	case end.Status.ExitStatus() == 0:
 		return stdout.head, nil
 	}
@@ -261,10 +276,8 @@ func (p *program) runGuarded(ctx context.Context, job *jobq.Job, command string,
 	go func() { defer readers.Done(); readStdout(ours[syscall.Stdout]) }()
 	go func() { defer readers.Done(); readStderr(ours[syscall.Stderr]) }()
 
-	<-running.Done()
-	for !isClosed(ended) {
+	for waitFor(time.Second, ended, nil); !isClosed(ended); waitFor(time.Second, ended, nil) {
 		p.reaper.wake()
-		waitFor(time.Second, ended, nil)
 	}
 	if len(report) == 0 {
 		return end, errors.New("its guard has ended, perhaps at a limit of processes")

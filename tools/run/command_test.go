@@ -288,7 +288,7 @@ func TestKillThatHitsMoreThanTheWorker(t *testing.T) {
 			f.enqueue("{}", "")
 			worker := f.start("--", "./work.sh").Process.Pid
 			f.awaitFile("pid", "\n")
-			f.await("sleep\n/", func() string { return procFile(f.pid("pid"), "comm") + procLink(f.pid("guard"), "cwd") })
+			f.await("/ sleep", func() string { return procLink(f.pid("guard"), "cwd") + " " + procFile(f.pid("pid"), "comm") })
 			victims := append(below(worker), worker)
 			for _, pid := range append([]int{f.pid("reaper")}, below(f.pid("reaper"))...) {
 				if hits(pid, worker) {
@@ -346,12 +346,32 @@ func TestJobsOutliveTheReaper(t *testing.T) {
 
 func TestReaperThatIsStopped(t *testing.T) {
 	f := setUp(t, "")
-	id := f.enqueueScript(`kill -STOP `+reaperOfScript+`; echo $PPID >pid`, "")
-	worker := f.start(append([]string{"--stop-after", "0"}, shell...)...)
-	f.awaitFile("pid", "\n")
+	id := f.enqueueScript(`kill -STOP `+reaperOfScript, "")
+	f.start(shell...)
+	f.awaitOutcome(id, "completed 1")
+}
+
+func TestKillOfTheWorkerContinuesAGuard(t *testing.T) {
+	f := setUp(t, "")
+	f.enqueueScript(`echo `+reaperOfScript+` >pid; echo $PPID >guard; exec sleep 100`, "")
+	worker := f.start(shell...)
+	f.awaitFile("guard", "\n")
+	for _, pid := range []int{worker.Process.Pid, f.pid("pid"), f.pid("guard")} {
+		must(0, syscall.Kill(pid, syscall.SIGSTOP))
+		f.await("stopped", func() string { return procFile(pid, "status") })
+	}
+	must(0, syscall.Kill(f.pid("pid"), syscall.SIGKILL))
+	must(0, worker.Process.Kill())
+	f.write("pid", f.read("guard"))
 	f.await("true", f.childHasEnded)
-	f.stop(worker)
-	f.equal("outcome", outcome(id), "completed 1")
+}
+
+func TestWorkerCannotBeSuspended(t *testing.T) {
+	f := setUp(t, "")
+	worker := f.start("--", "true")
+	f.awaitOutcome(f.enqueue("{}", ""), "completed 1")
+	must(0, worker.Process.Signal(syscall.SIGTSTP))
+	f.awaitFile("log", "cannot be suspended")
 }
 
 // reaperOfScript is the process id of the reaper, for a script.
@@ -601,6 +621,7 @@ func TestLongWaitForTheStart(t *testing.T) {
 
 func TestNoZombies(t *testing.T) {
 	f := setUp(t, "")
+	f.env = []string{"JOBQ_RUN_KILL_AFTER=5m"}
 	id := f.enqueueScript(`cat /proc/$$/status >status; echo `+reaperOfScript+` >pid`, "")
 	worker := f.start(shell...)
 	f.awaitOutcome(id, "completed 1")
@@ -609,7 +630,7 @@ func TestNoZombies(t *testing.T) {
 	}
 	f.await("[] []", func() string { return fmt.Sprint(below(worker.Process.Pid), below(f.pid("pid"))) })
 	f.stop(worker)
-	f.await("true", f.childHasEnded) // the reaper
+	f.equal("the program of the reaper", procLink(f.pid("pid"), "exe"), "")
 }
 
 func TestSignalAfterTheEndOfACommand(t *testing.T) {

@@ -80,8 +80,7 @@ func guard() {
 	signal.Notify(term, stopSignals...)
 
 	runtime.LockOSThread() // the signal at the death of a parent comes when this thread ends
-	continueWhenOrphaned()
-	becomeSubreaper()
+	becomeSubreaper(lifelineFD)
 	lifeline := bufio.NewReader(os.NewFile(lifelineFD, "lifeline"))
 	args, err := readCommand(lifeline)
 	if err != nil {
@@ -121,8 +120,10 @@ func guard() {
 	end.Forbidden = command.kill()
 }
 
-// becomeSubreaper prepares this process to adopt and to end the processes of a job.
-func becomeSubreaper() {
+// becomeSubreaper prepares this process to adopt and to end the processes of a job. It must act
+// when the worker writes to this file or dies, even if it has been stopped.
+func becomeSubreaper(fromWorker int) {
+	signalOnChange(fromWorker, os.Getpid(), syscall.SIGCONT)
 	adoptOrphans()
 	runtime.GOMAXPROCS(1)
 	reserveThreads(5)

@@ -53,25 +53,24 @@ func adoptionFails() bool {
 	return errno != 0
 }
 
-// continueWhenOrphaned wakes this process if it is stopped when its parent dies. The caller must be
-// locked to its thread.
-func continueWhenOrphaned() { _ = unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(syscall.SIGCONT), 0, 0, 0) }
-
 // diesWithParent returns the attributes of a child that dies with this thread.
 func diesWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
 
+// signalOnChange has the kernel send a signal when a pipe or socket gets data or loses its other
+// end. The target is as for kill, but is never a later process or group with the same id.
+func signalOnChange(fd, target int, signal syscall.Signal) {
+	_, _ = unix.FcntlInt(uintptr(fd), syscall.F_SETOWN, target)
+	_, _ = unix.FcntlInt(uintptr(fd), syscall.F_SETSIG, int(signal))
+	_, _ = unix.FcntlInt(uintptr(fd), syscall.F_SETFL, syscall.O_ASYNC)
+}
+
 // takeAlong has the kernel kill a process group when this process ends, even if no reaper is left.
-// When one end of a pipe closes, the other sends the signal, and never to a later group with the
-// same id.
+// Either end of the pipe can be the first to close.
 func takeAlong(group int) {
 	var ends [2]int
-	if syscall.Pipe2(ends[:], syscall.O_CLOEXEC) != nil {
-		return
-	}
-	for _, fd := range ends {
-		_, _ = unix.FcntlInt(uintptr(fd), syscall.F_SETOWN, -group)
-		_, _ = unix.FcntlInt(uintptr(fd), syscall.F_SETSIG, int(syscall.SIGKILL))
-		_, _ = unix.FcntlInt(uintptr(fd), syscall.F_SETFL, syscall.O_ASYNC)
+	if syscall.Pipe2(ends[:], syscall.O_CLOEXEC) == nil {
+		signalOnChange(ends[0], -group, syscall.SIGKILL)
+		signalOnChange(ends[1], -group, syscall.SIGKILL)
 	}
 }
 

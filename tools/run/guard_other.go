@@ -21,7 +21,7 @@ func adoptOrphans() {}
 
 func adoptionFails() bool { return false }
 
-func continueWhenOrphaned() {}
+func signalOnChange(int, int, syscall.Signal) {}
 
 func diesWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{} }
 

@@ -159,6 +159,9 @@ func work(s settings) error {
 		}
 		go (&http.Server{Handler: worker, ReadTimeout: 10 * time.Second}).Serve(listener)
 	}
+	if p, isProgram := s.target.(*program); isProgram {
+		defer p.close()
+	}
 	return worker.RunUntilSignal()
 }
 

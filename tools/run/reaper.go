@@ -57,11 +57,13 @@ func (r *reaper) startGuard(files []*os.File) error {
 		fds = append(fds, int(file.Fd()))
 	}
 	send := func() error {
-		r.wake()
 		return syscall.Sendmsg(int(r.requests.Fd()), []byte{0}, syscall.UnixRights(fds...), nil, 0)
 	}
-	if r.requests != nil && send() == nil {
-		return nil
+	if r.requests != nil {
+		if send() == nil {
+			return nil
+		}
+		logger{}.Warn("the process " + reaperName + " has died, so jobq-run starts a new one")
 	}
 	if err := r.start(); err != nil {
 		return err
@@ -100,6 +102,17 @@ func (r *reaper) start() error {
 	return process.Process.Release()
 }
 
+// dismiss lets the reaper exit, and waits a moment for that. It has the file of this program open,
+// and all that the worker has inherited, such as a lock.
+func (r *reaper) dismiss() {
+	if r.requests == nil || syscall.Shutdown(int(r.requests.Fd()), syscall.SHUT_WR) != nil {
+		return
+	}
+	gone := make(chan struct{})
+	go func(requests *os.File) { defer close(gone); _, _ = requests.Read(make([]byte, 1)) }(r.requests)
+	waitFor(killAfter, gone, nil)
+}
+
 // guards is what a reaper knows of its children.
 type guards struct {
 	open sync.WaitGroup // counts the reports
@@ -118,7 +131,7 @@ func standReaper() {
 		_, _ = syscall.ForkExec(ownProgram(), os.Args, &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}})
 		return
 	}
-	becomeSubreaper()
+	becomeSubreaper(requestFD)
 	g := &guards{reports: map[int]*os.File{}}
 	defer g.open.Wait()
 	changed := make(chan os.Signal, 1)
@@ -166,40 +179,36 @@ func (g *guards) start(path string, fds []int) {
 	g.open.Add(1)
 }
 
-// collect reaps the children that have ended, and frees the slots of those that were guards. If
-// one of them has not done its work, it first kills all that it has adopted.
+// collect reaps the children that have ended, and frees the slots of those that were guards.
 func (g *guards) collect() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	ended, abandoned := g.reap()
-	if abandoned {
-		killAll(func() ([]int, bool) {
-			more, _ := g.reap()
-			ended = append(ended, more...)
-			adopted := descendants(func(child int) bool { return g.reports[child] == nil })
-			return adopted, len(adopted) > 0
-		})
-	}
-	for _, report := range ended {
-		report.Close()
-		g.open.Done()
-	}
-}
-
-// reap takes the guards that have ended out of reports. The caller must have the lock.
-func (g *guards) reap() (ended []*os.File, abandoned bool) {
 	for {
 		var status syscall.WaitStatus
 		pid, _ := syscall.Wait4(-1, &status, syscall.WNOHANG|syscall.WUNTRACED, nil)
 		switch report := g.reports[pid]; {
 		case pid <= 0:
-			return ended, abandoned
+			return
 		case report == nil:
 		case status.Stopped():
 			_ = syscall.Kill(pid, syscall.SIGCONT) // it would keep its slot for ever
 		default:
-			ended, abandoned = append(ended, report), abandoned || status.ExitStatus() != 0
 			delete(g.reports, pid)
+			go func() {
+				if status.ExitStatus() != 0 {
+					killAll(g.adopted)
+				}
+				report.Close()
+				g.open.Done()
+			}()
 		}
 	}
+}
+
+// adopted returns the processes that are below no guard.
+func (g *guards) adopted() (pids []int, some bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	pids = descendants(func(child int) bool { return g.reports[child] == nil })
+	return pids, len(pids) > 0
 }
