@@ -274,8 +274,15 @@ func TestKillThatHitsMoreThanTheWorker(t *testing.T) {
 		"exe":       has("exe"),
 		"file":      shares("exe"),
 		"directory": shares("cwd"),
-		"tree":      func(int, int) bool { return false },
-		"all":       func(pid, _ int) bool { return has("job")(pid, 0) || has("guard")(pid, 0) },
+		"tree": func(pid, worker int) bool { // the list misses the sleep, as if that had just started
+			for _, descendant := range below(worker) {
+				if pid == descendant {
+					return procFile(pid, "comm") != "sleep\n"
+				}
+			}
+			return false
+		},
+		"all": func(pid, _ int) bool { return has("job")(pid, 0) || has("guard")(pid, 0) },
 	} {
 		hits, wrapper := hits, "setsid"
 		if name == "all" {
@@ -289,7 +296,7 @@ func TestKillThatHitsMoreThanTheWorker(t *testing.T) {
 			worker := f.start("--", "./work.sh").Process.Pid
 			f.awaitFile("pid", "\n")
 			f.await("/ sleep", func() string { return procLink(f.pid("guard"), "cwd") + " " + procFile(f.pid("pid"), "comm") })
-			victims := append(below(worker), worker)
+			victims := []int{worker}
 			for _, pid := range append([]int{f.pid("reaper")}, below(f.pid("reaper"))...) {
 				if hits(pid, worker) {
 					victims = append(victims, pid)
