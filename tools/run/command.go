@@ -54,6 +54,7 @@ func newProgram(args []string) *program {
 	signal.Notify(suspend, syscall.SIGTSTP)
 	go func() {
 		for range suspend {
+			_ = syscall.Kill(0, syscall.SIGCONT) // Ctrl-Z has stopped the rest of a pipeline, or a new child
 			logger{}.Warn("jobq-run cannot be suspended, because its commands would go on and lose their leases")
 		}
 	}()
