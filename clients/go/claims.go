@@ -332,7 +332,11 @@ func (w *Worker) accept(jobs []*Job) {
 			continue
 		}
 		q := job.q
-		if q.stale || w.paused != "" {
+		expired := !job.until.After(job.claimed)
+		if expired {
+			job.log(w.log.Warn, "is not started, because its claim has taken longer than its lease")
+		}
+		if expired || q.stale || w.paused != "" {
 			w.abort(job, "stop")
 		}
 		q.fed = job.claimed

@@ -321,6 +321,7 @@ class Worker:
         polls = self.options.get("poll") and FAULT != "no-poll"
         wait = "0" if polls else "100 ms"
         groups = None if FAULT == "all-groups" else self.options.get("groups")
+        sent = time.monotonic()
         rows = self.claims.ask(CLAIM, queues, sum(free), NAME, wait, free, batch, groups)
         if polls and not rows:
             time.sleep(1)
@@ -328,7 +329,10 @@ class Worker:
             self.queues.pop("q", None)
         for row in rows:
             job = Job(row)
-            if self.stale and FAULT != "starts-stale":
+            expired = time.monotonic() > sent + 0.1 + job.lease and FAULT != "starts-expired"
+            if expired:
+                print("its claim has taken longer than its lease", file=sys.stderr)
+            if expired or (self.stale and FAULT != "starts-stale"):
                 self.results.ask("SELECT jobq.release(%s, %s)", job.id, job.token)
                 continue
             self.taken += 1

@@ -207,6 +207,7 @@ class Claims {
 			MAX_JOBS,
 			this.#limits.jobsLeft,
 		);
+		const due = performance.now() + wait;
 		try {
 			return await this.#connection.query(
 				CLAIM,
@@ -220,7 +221,7 @@ class Claims {
 					this.#groups,
 				],
 				wait + GRACE,
-				(rows) => this.#answered(rows[0][0], some),
+				(rows) => this.#answered(rows[0][0], some, due),
 			);
 		} catch (error) {
 			if (error.disconnected || error.code === '57014') throw error;
@@ -230,13 +231,13 @@ class Claims {
 	}
 
 	// Starts the jobs of a claim, and returns their number.
-	#answered(text, some) {
+	#answered(text, some, due) {
 		const now = performance.now();
 		this.lastClaim = now;
 		for (const slots of some) slots.problem = null;
 		if (text === null) return 0;
 		const rows = json.parse(text);
-		this.#take(rows, text.length / rows.length, some, now);
+		this.#take(rows, text.length / rows.length, some, now, due);
 		return rows.length;
 	}
 
@@ -258,11 +259,14 @@ class Claims {
 		for (let one = run; one; one = one.next) if (this.#handles(one)) this.#limits.uncount();
 	}
 
-	#take(rows, size, some, now) {
+	// The leases count from when the answer was due, if that is earlier. It can have waited for
+	// long in the network, or for a process that was stopped.
+	#take(rows, size, some, now, due) {
+		const leased = Math.min(now, due);
 		const runs = [];
 		let last = null;
 		for (const row of rows) {
-			const run = new Run(row, now);
+			const run = new Run(row, now, leased);
 			run.queue = some.length === 1 ? some[0] : this.#slotsOf(run.queueName);
 			if (this.#handles(run)) this.#limits.taken++;
 			this.claimed.add(run);
@@ -273,7 +277,7 @@ class Claims {
 				runs.push(run);
 			}
 			last = run;
-			this.#nextHeartbeat = Math.min(this.#nextHeartbeat, now + this.#renewal(run));
+			this.#nextHeartbeat = Math.min(this.#nextHeartbeat, leased + this.#renewal(run));
 		}
 		this.#received(runs, size, now);
 	}

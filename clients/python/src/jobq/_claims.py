@@ -116,6 +116,7 @@ class Claims(threading.Thread):
         self._bytes = 100.0  # of a job, on average; it rises at once, and falls slowly
         self._many = False  # the last claim has brought many jobs
         self._answer = 0, 0  # the size of the last answer, and the slots that its jobs need
+        self._due = 0.0  # when the server has to answer the claim that is under way
         self._window = 0
         self._empty_windows = 0
 
@@ -299,6 +300,7 @@ class Claims(threading.Thread):
         )
         self._idle = False
         timeout = self._time_for_answer(wait_timeout)
+        self._due = time.monotonic() + wait_timeout
         try:
             self.connection.send(_dequeue.CLAIM, *call, timeout=timeout)
             self._await_jobs()
@@ -389,13 +391,15 @@ class Claims(threading.Thread):
         heads: list[Run] = []
         last: dict[str, Run] = {}  # of each group lease
         shortest = 30.0
+        # The answer can have waited for long in the network, or for a process that was stopped.
+        leased = min(now, self._due)
         for (
             job_id, token, name, payload, attempt, max_attempts,
             lease, deadline, queue, group_key, headers, steps,
         ) in claimed:  # fmt: skip
             run = Run(int(job_id), token, name, queue, payload, attempt, max_attempts)
             run.lease = lease / 1000
-            run.lease_end = now + run.lease
+            run.lease_end = leased + run.lease
             if run.lease < shortest:
                 shortest = run.lease
             run.server = self._results
@@ -420,10 +424,14 @@ class Claims(threading.Thread):
                 last[run.token] = run
             if not run.follows:
                 heads.append(run)
+                if run.lease_end <= now and run.outcome is None:
+                    reason = "its claim has taken longer than its lease"
+                    run.log(logging.WARNING, "is not started, because %s", reason)
+                    run.outcome = Release()
             self._slots.claimed.add(run)
         self._many = len(claimed) > FEW_JOBS
-        self._next_heartbeat = min(self._next_heartbeat, now + shortest / 3)
-        self._first_end = min(self._first_end, now + shortest)
+        self._next_heartbeat = min(self._next_heartbeat, leased + shortest / 3)
+        self._first_end = min(self._first_end, leased + shortest)
         if later := [run for run in heads if run.attempt > 1 or run.group_key is not None]:
             self._hold_back(later, now)
         return heads
