@@ -9,7 +9,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"os/signal"
 	"strings"
 	"sync"
 	"syscall"
@@ -32,7 +31,7 @@ type program struct {
 	args []string
 
 	starting sync.Mutex // One guard starts at a time. Near a limit of processes, several would all fail.
-	reaper   reaper
+	reaper   reaperLink
 	crowded  sync.Once
 	leftover sync.Once
 
@@ -45,20 +44,12 @@ type program struct {
 	brokenBy    error
 }
 
-// newProgram returns the target for a command, and prepares this process for it.
+// newProgram returns the target for a command, and warns of what the system lacks for it.
 func newProgram(args []string) *program {
 	if adoptionFails() {
 		logger{}.Warn("this kernel or emulator has no subreapers, so the children of a command can outlast their job")
 	}
-	suspend := make(chan os.Signal, 1)
-	signal.Notify(suspend, syscall.SIGTSTP)
-	go func() {
-		for range suspend {
-			_ = syscall.Kill(0, syscall.SIGCONT) // Ctrl-Z has stopped the rest of a pipeline, or a new child
-			logger{}.Warn("jobq-run cannot be suspended, because its commands would go on and lose their leases")
-		}
-	}()
-	return &program{args: args, reaper: reaper{guardCopy: copyForGuards()}}
+	return &program{args: args, reaper: reaperLink{guardCopy: copyForGuards()}}
 }
 
 func (p *program) close() {
@@ -109,7 +100,9 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 		_ = job.Log("the command" + what)
 		logger{}.Warn(fmt.Sprint("the command of ", job, what))
 	} else if end.Leftover != "" && !end.Stopped {
-		p.reportLeftover(job, end.Leftover)
+		p.reportLeftover(job, end.Leftover+" running, and jobq-run has ended it")
+	} else if end.Unawaited != 0 && !end.Stopped && !end.Forked {
+		p.reportLeftover(job, fmt.Sprint("a process running, which has then ended with exit status ", end.Unawaited))
 	}
 	switch {
 	case ctx.Err() != nil && (end.Stopped || err != nil):
@@ -131,7 +124,12 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 		return nil, err
 	case err != nil:
 		return nil, p.cannotStart(err)
-	case end.Stopped || end.Terminated:
+	case end.Stopped && end.Orphaned:
+		return nil, errors.New("the command was killed, because the process " + reaperName + " has died")
+	case end.Stopped:
+		waitFor(time.Second, ctx.Done(), nil) // the library usually notices the limit, too, and knows its reason
+		return nil, errors.New("the command was ended, because its lease was not extended in time")
+	case end.Terminated:
 		return nil, terminated{errors.New("a signal has interrupted the command"), 10 * time.Second}
 	case end.Status.ExitStatus() == 0 && end.Forked:
 		return nil, errors.New(explained("setsid has ended before a process that may be the work. "+
@@ -142,10 +140,10 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 	return nil, failureOf(end.Status, stderr.tail)
 }
 
-// reportLeftover tells that the guard has ended a process after the command. Only the author of the
-// command knows whether that was an agent, such as gpg starts, or a part of the work.
-func (p *program) reportLeftover(job *jobq.Job, process string) {
-	what := "has left " + process + " running, and jobq-run has ended it. A command must wait for its work"
+// reportLeftover tells of a process that has outlasted the command, and has not succeeded. Only the
+// author of the command knows whether that was an agent, such as gpg starts, or a part of the work.
+func (p *program) reportLeftover(job *jobq.Job, fate string) {
+	what := "has left " + fate + ". A command must wait for its work"
 	_ = job.Log("the command " + what)
 	p.leftover.Do(func() {
 		logger{}.Warn(fmt.Sprint("the command of ", job, " ", what, ". From now on, only the logs of jobs say this"))
@@ -251,9 +249,7 @@ func (p *program) runGuarded(ctx context.Context, job *jobq.Job, command string,
 	}
 	var report []byte
 	ready, ended := make(chan struct{}), make(chan struct{})
-	running, cancel := context.WithCancel(ctx)
 	go func() {
-		defer cancel()
 		defer close(ended)
 		reports := bufio.NewReader(ours[endingFD])
 		_, _ = reports.Peek(1)
@@ -262,8 +258,7 @@ func (p *program) runGuarded(ctx context.Context, job *jobq.Job, command string,
 	}()
 	go func() {
 		_, _ = ours[lifelineFD].WriteString(command)
-		<-running.Done()
-		_, _ = ours[lifelineFD].Write([]byte{0})
+		sendLimits(ctx, job, ours[lifelineFD], ended)
 	}()
 	if err := p.startGuard(ctx, job, theirs[:], ready); err != nil {
 		return end, err

@@ -41,10 +41,10 @@ func TestOutcomesOfCommands(t *testing.T) {
 		`printf 'a%9000s' | tr ' ' . >&2; false`: `delayed 1 exit status 1: ` + strings.Repeat(".", 2048),
 		`kill $$`:                                `delayed 1 signal 15 (terminated)`,
 		`kill -9 $$`:                             `delayed 1 signal 9 (killed)`,
-		`echo >/proc/$PPID/fd/3; sleep 100`:      `delayed 1 a signal has interrupted the command`,
+		`echo 0 >/proc/$PPID/fd/3; sleep 100`:    `delayed 1 the command was ended, because its lease was not extended in time`,
 		`x=$(kill -TERM -$$); sleep 100`:         `delayed 1 signal 15 (terminated)`,
 		`trap '' TERM; kill -TERM -$$`:           `completed 1`,
-		`cd /proc/$$/fd; ls 3 4 5 2>&-; true`:    `completed 1`,
+		`cd /proc/$$/fd; ls 3 4 5 6 2>&-; true`:  `completed 1`,
 		`trap '' TERM; kill 0; echo 1`:           `completed 1 1`,
 		`kill -9 $PPID; exec sleep 100`:          `delayed 1 signal 9 (killed)`,
 	} {
@@ -175,6 +175,8 @@ func TestCommandThatBeginsASession(t *testing.T) {
 		"script_long":  {"./script", "sleep 100", forked},
 		"wait":         {"./script --wait", "exit 3", "delayed 1 exit status 3"},
 		"wait_daemon":  {"./script --wait", "sleep 100 & " + daemon + left, "completed 1"},
+		"inside_short": {"./multicall", "exit 3", forked},
+		"inside_long":  {"./multicall", "sleep 100", forked},
 		"background":   {"./job", detached + left, "completed 1"},
 	} {
 		c := c
@@ -182,6 +184,8 @@ func TestCommandThatBeginsASession(t *testing.T) {
 			f := setUp(t, "")
 			f.write("job", "#!/bin/sh\n"+c.job)
 			f.write("script", "#!/bin/sh\nexec setsid $1 ./job")
+			// This looks like busybox setsid, which not each machine has.
+			f.write("multicall", "#!/bin/sh\nln -s $(command -v setsid) busybox; exec ./busybox ./job setsid x")
 			id := f.enqueue("{}", "")
 			f.drain(append([]string{"--"}, strings.Fields(c.command)...)...)
 			f.awaitOutcome(id, c.want)
@@ -239,6 +243,20 @@ func TestOutputOfAChildThatEndsLater(t *testing.T) {
 	f.equal("outcome", outcome(id), "completed 1 7")
 }
 
+func TestFailureOfAChildThatEndsLater(t *testing.T) {
+	f := setUp(t, "")
+	f.env = []string{"JOBQ_RUN_LINGERING=5m"}
+	early := f.enqueueScript(`(sh -c 'echo $$ >pid; exit 3' &); until [ -s pid ]; do sleep 0.02; done; `+
+		`while kill -0 $(cat pid) 2>&-; do sleep 0.02; done`, "")
+	late := f.enqueueScript(`(while kill -0 $$ 2>&-; do sleep 0.02; done; exit 3) &`, "")
+	f.drain(shell...)
+	for _, id := range []string{early, late} {
+		lines := query("SELECT string_agg(line #>> '{}', '') FROM jobq.job_log(" + id + ")")
+		f.equal("the job says so", strings.Contains(lines, "has then ended with exit status 3"), id == late)
+		f.equal("outcome", outcome(id), "completed 1")
+	}
+}
+
 func TestStopBeforeTheLastChildHasEnded(t *testing.T) {
 	for name, stopAfter := range map[string]string{"of_the_worker": "0", "of_all": "100"} {
 		name, stopAfter := name, stopAfter
@@ -284,18 +302,18 @@ func TestKillThatHitsMoreThanTheWorker(t *testing.T) {
 		},
 		"all": func(pid, _ int) bool { return has("job")(pid, 0) || has("guard")(pid, 0) },
 	} {
-		hits, wrapper := hits, "setsid"
-		if name == "all" {
-			wrapper = "" // the kernel kills only the group of the command
-		}
+		name, hits := name, hits
 		t.Run(name, func(t *testing.T) {
 			f := setUp(t, "")
 			f.write("work.sh", "#!/bin/sh\necho "+reaperOfScript+" >reaper; echo $PPID >guard; "+
-				wrapper+` sh -c '(cd /; exec sleep 100) & echo $! >pid; wait'; exit`)
+				`setsid sh -c '(cd /; exec sleep 100) & echo $! >pid; wait'; exit`)
 			f.enqueue("{}", "")
 			worker := f.start("--", "./work.sh").Process.Pid
 			f.awaitFile("pid", "\n")
 			f.await("/ sleep", func() string { return procLink(f.pid("guard"), "cwd") + " " + procFile(f.pid("pid"), "comm") })
+			if name == "all" {
+				f.awaitGroupIsKnown()
+			}
 			victims := []int{worker}
 			for _, pid := range append([]int{f.pid("reaper")}, below(f.pid("reaper"))...) {
 				if hits(pid, worker) {
@@ -312,13 +330,27 @@ func TestKillThatHitsMoreThanTheWorker(t *testing.T) {
 	}
 }
 
+// awaitGroupIsKnown waits until the guard has a pipe for the group of the process in the file "pid".
+func (f *fixture) awaitGroupIsKnown() {
+	f.await("3", func() string { // those of the command and the sentinel come first
+		count := 0
+		for _, file := range must(os.ReadDir(fmt.Sprint("/proc/", f.pid("guard"), "/fdinfo"))) {
+			_, rest, _ := strings.Cut(procFile(f.pid("guard"), "fdinfo/"+file.Name())+"flags: 0", "flags:")
+			if must(strconv.ParseInt(strings.Fields(rest)[0], 8, 64)) == syscall.O_ASYNC|syscall.O_CLOEXEC|syscall.O_WRONLY {
+				count++
+			}
+		}
+		return fmt.Sprint(count)
+	})
+}
+
 // The slot is free only when the reaper has ended a session that began with the guard's last moment.
 func TestGuardThatIsKilled(t *testing.T) {
 	const last = `setsid sh -c "echo \$\$ >pid; kill -9 -$PPID; exec sleep 100"`
 	for name, script := range map[string]string{
 		"running":   last + "; exit",
 		"lingering": `(while kill -0 $$ 2>&-; do sleep 0.01; done; ` + last + `) &`,
-		"ending":    `trap '` + last + `' TERM; echo >/proc/$PPID/fd/3; sleep 100 & wait`,
+		"ending":    `trap '` + last + `' TERM; echo 0 >/proc/$PPID/fd/3; sleep 100 & wait`,
 	} {
 		script := script
 		t.Run(name, func(t *testing.T) {
@@ -342,13 +374,13 @@ func TestOtherJobsOutliveAGuard(t *testing.T) {
 	f.awaitOutcome(other, "completed 1")
 }
 
-func TestJobsOutliveTheReaper(t *testing.T) {
+func TestReaperThatIsKilled(t *testing.T) {
 	f := setUp(t, "")
-	ids := []string{f.enqueueScript(`kill -9 `+reaperOfScript+`; echo 7`, ""), f.enqueueScript(`echo 7`, "")}
+	id, next := f.enqueueScript(family+`kill -9 `+reaperOfScript+`; wait`, ""), f.enqueueScript(`echo 7`, "")
 	f.start(shell...)
-	for _, id := range ids {
-		f.awaitOutcome(id, "completed 1 7")
-	}
+	f.awaitOutcome(id, "delayed 1 the command was killed, because the process orphan-reaper has died")
+	f.equal("survivors", f.survivors(), 0)
+	f.awaitOutcome(next, "completed 1 7")
 }
 
 func TestReaperThatIsStopped(t *testing.T) {
@@ -373,12 +405,77 @@ func TestKillOfTheWorkerContinuesAGuard(t *testing.T) {
 	f.await("true", f.childHasEnded)
 }
 
-func TestWorkerCannotBeSuspended(t *testing.T) {
+// With the longer lease or timeout, the processes would outlast the test.
+func TestFrozenWorker(t *testing.T) {
+	for name, settings := range map[string]string{
+		"lease":   ", lease => '4 s', timeout => '1 hour'",
+		"timeout": ", lease => '1 hour', timeout => '8 s'",
+	} {
+		settings := settings
+		t.Run(name, func(t *testing.T) {
+			f := setUp(t, settings)
+			worker := f.start(shell...)
+			id := f.enqueueScript(`[ -e signal ] && exit; trap 'echo TERM >signal; exit' TERM; `+family+
+				fmt.Sprint("kill -STOP ", worker.Process.Pid, "; wait"), "")
+			f.awaitFile("signal", "TERM")
+			f.await("0", f.survivors)
+			f.awaitOutcome(id, "ready 1")
+			must(0, worker.Process.Signal(syscall.SIGCONT))
+			f.awaitOutcome(id, "completed 2")
+		})
+	}
+}
+
+// All processes are frozen, as in a paused container. Those of the job must not wake up again.
+func TestFrozenGuard(t *testing.T) {
+	f := setUp(t, ", lease => '4 s'")
+	f.env = []string{"JOBQ_RUN_KILL_AFTER=10ms"}
+	f.enqueueScript(`echo `+reaperOfScript+` >reaper; echo $PPID >guard; setsid sh -c 'echo $$ >pid; exec sleep 100'`, "")
+	worker := f.start(shell...)
+	f.awaitFile("pid", "\n")
+	f.awaitGroupIsKnown()
+	defer syscall.Kill(f.pid("reaper"), syscall.SIGCONT)
+	for _, pid := range append([]int{worker.Process.Pid, f.pid("reaper")}, below(f.pid("reaper"))...) {
+		must(0, syscall.Kill(pid, syscall.SIGSTOP))
+		f.await("stopped", func() string { return procFile(pid, "status") })
+	}
+	f.await("true", f.childHasEnded)
+}
+
+// The job lasts for more than its lease and the time after which the kernel kills a guard.
+func TestExtensionsReachTheGuard(t *testing.T) {
+	f := setUp(t, ", lease => '4 s'")
+	f.env = []string{"JOBQ_RUN_KILL_AFTER=10ms"}
+	id := f.enqueueScript(`until [ -e go ]; do sleep 0.05; done`, "")
+	f.start(shell...)
+	f.await("true", func() string {
+		return query("SELECT lease_expires_at > started_at + '10 s' FROM jobq.job(" + id + ")")
+	})
+	f.write("go", "")
+	f.awaitOutcome(id, "completed 1")
+}
+
+// A guard says that it starts a command by a space before its ending.
+func TestNoCommandStartsAfterItsLimit(t *testing.T) {
 	f := setUp(t, "")
-	worker := f.start("--", "true")
-	f.awaitOutcome(f.enqueue("{}", ""), "completed 1")
-	must(0, worker.Process.Signal(syscall.SIGTSTP))
-	f.awaitFile("log", "cannot be suspended")
+	guard := f.command()
+	guard.Args = []string{guardName}
+	var ours [copyFD]*os.File
+	for fd := lifelineFD; fd < copyFD; fd++ {
+		reader, writer, err := os.Pipe()
+		must(0, err)
+		defer reader.Close()
+		defer writer.Close()
+		if fd == endingFD {
+			reader, writer = writer, reader
+		}
+		ours[fd], guard.ExtraFiles = writer, append(guard.ExtraFiles, reader)
+	}
+	must(fmt.Fprintf(ours[lifelineFD], "%s%d\n", commandLine([]string{"/bin/true", "true"}, nil), uptime()))
+	must(0, guard.Run())
+	report := make([]byte, 1)
+	must(ours[endingFD].Read(report))
+	f.equal("the report", string(report), "{")
 }
 
 // reaperOfScript is the process id of the reaper, for a script.
@@ -391,11 +488,19 @@ func TestJobsShareNoFiles(t *testing.T) {
 	f.equal("kinds", query("SELECT count(DISTINCT result) FROM jobq.jobs WHERE queue = $1", f.queue), 1)
 }
 
-func TestNobodyCanChangeTheCopy(t *testing.T) {
-	file := must(copyProgram())
-	defer file.Close()
-	if _, err := file.WriteAt([]byte{0}, 0); err == nil || file.Truncate(0) == nil {
-		t.Error("the copy has changed")
+func TestEachKindOfCopy(t *testing.T) {
+	directory := t.TempDir()
+	t.Setenv("TMPDIR", directory)
+	t.Setenv("JOBQ_RUN_AS_MAIN", "1")
+	for kind, makeCopy := range copiers {
+		file := must(tryCopy(makeCopy))
+		defer file.Close()
+		if _, err := file.WriteAt([]byte{0}, 0); err == nil || file.Truncate(0) == nil {
+			t.Error("the copy has changed:", kind)
+		}
+	}
+	if files := must(os.ReadDir(directory)); len(files) > 0 {
+		t.Error("a file is left:", files[0].Name())
 	}
 }
 

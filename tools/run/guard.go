@@ -1,8 +1,9 @@
 package main
 
 // Each command runs below a guard, which is this program under another name. The guard sees to it
-// that no process of a job outlasts the job or the worker. The worker cannot do that itself after
-// SIGKILL, and the kernel's signal at the death of a parent does not reach grandchildren.
+// that no process of a job outlasts the job, its lease (limit.go), the worker or the reaper. The
+// worker cannot do that itself after SIGKILL or SIGSTOP, and the kernel's signal at the death of a
+// parent does not reach grandchildren.
 //
 //	jobq-run                    the worker
 //	orphan-reaper               starts the guards, and cleans up if one is killed (reaper.go)
@@ -44,8 +45,9 @@ var signalLag = 20 * time.Millisecond
 
 // The files of a guard, after the three that it passes on to the command.
 const (
-	lifelineFD = 3 + iota // has the command; then a byte asks to stop it, and the end says that the worker is dead
+	lifelineFD = 3 + iota // has the command and then its limits, and ends when the worker dies
 	endingFD              // gets a space before the command starts, and then the ending as JSON
+	reaperFD              // has nothing, and ends when the reaper dies
 	copyFD                // the copy of this program, if there is one
 
 	guardFiles = endingFD + 1 // so many come from the worker
@@ -54,9 +56,11 @@ const (
 // ending is what has become of a command.
 type ending struct {
 	StartError syscall.Errno
-	Stopped    bool   // one of its processes was still running when the worker asked to stop it
+	Stopped    bool   // one of its processes was still running at its limit, or none has started
+	Orphaned   bool   // the reaper has died, which is such a limit
 	Terminated bool   // the guard or its sentinel has got a signal, as in the stop of a service
 	Leftover   string // describes a process that has outlasted it, and that the guard has ended
+	Unawaited  int    // the exit status with which such a process has failed by itself
 	Forked     bool   // the program setsid has ended, and may have left the work to a child
 	Forbidden  bool   // a process of another user is still running
 	Status     syscall.WaitStatus
@@ -80,11 +84,16 @@ func guard() {
 	signal.Notify(term, stopSignals...)
 
 	runtime.LockOSThread() // the signal at the death of a parent comes when this thread ends
-	becomeSubreaper(lifelineFD)
+	standBy(lifelineFD)
 	lifeline := bufio.NewReader(os.NewFile(lifelineFD, "lifeline"))
 	args, err := readCommand(lifeline)
 	if err != nil {
 		return // the worker is dead
+	}
+	stop, orphaned := followLimits(lifeline, os.NewFile(reaperFD, "reaper"))
+	defer func() { end.Orphaned = isClosed(orphaned) }()
+	if end.Stopped = isClosed(stop); end.Stopped {
+		return
 	}
 	sentinel, err := startSentinel(args)
 	if errors.As(err, &end.StartError) {
@@ -96,9 +105,9 @@ func guard() {
 		return
 	}
 	_ = os.Chdir("/") // fuser -k on the directory must not hit it along with the reaper
-	stop, orphaned := watch(lifeline)
 	status := make(chan syscall.WaitStatus, 1)
 	command := reap(pid, map[int]chan syscall.WaitStatus{pid: status, sentinel.pid: sentinel.status})
+	go command.followGroups()
 	select {
 	case end.Status = <-status:
 		end.Forked = command.forked
@@ -110,6 +119,7 @@ func guard() {
 			end.Stopped = end.Leftover != "" && isClosed(stop)
 			signalled = signalFollows(term)
 		}
+		end.Unawaited = int(command.unawaited.Load())
 		end.Terminated = signalled || signalIsOnItsWay(term)
 	case <-stop:
 		end.Stopped = true
@@ -120,9 +130,9 @@ func guard() {
 	end.Forbidden = command.kill()
 }
 
-// becomeSubreaper prepares this process to adopt and to end the processes of a job. It must act
-// when the worker writes to this file or dies, even if it has been stopped.
-func becomeSubreaper(fromWorker int) {
+// standBy prepares a guard or a reaper to end the processes of a job. From now on it adopts them,
+// needs no new thread, and is continued after SIGSTOP when the worker writes to this file or dies.
+func standBy(fromWorker int) {
 	signalOnChange(fromWorker, os.Getpid(), syscall.SIGCONT)
 	adoptOrphans()
 	runtime.GOMAXPROCS(1)
@@ -161,22 +171,6 @@ func signalIsOnItsWay(term chan os.Signal) bool {
 	awaitSignalHandlers()
 	signal.Stop(term) // waits for a signal that is on its way to the channel
 	return len(term) > 0
-}
-
-// watch closes stop when the command shall end, and also orphaned when the worker is dead.
-func watch(lifeline *bufio.Reader) (stop, orphaned chan struct{}) {
-	stop, orphaned = make(chan struct{}), make(chan struct{})
-	go func() {
-		if _, err := lifeline.ReadByte(); err != nil {
-			close(orphaned)
-			close(stop)
-			return
-		}
-		close(stop)
-		_, _ = lifeline.ReadByte()
-		close(orphaned)
-	}()
-	return stop, orphaned
 }
 
 // reserveThreads leaves n idle threads to the runtime. Go ends a program that cannot get a thread,

@@ -14,16 +14,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// uptimeClock goes on while the machine sleeps, as leases do.
+const uptimeClock = unix.CLOCK_BOOTTIME
+
 // ownProgram returns a path of this program that also works after an upgrade has replaced its file.
 func ownProgram() string { return "/proc/self/exe" }
 
-// copyProgram returns a copy of this program in memory, which nobody can change.
-func copyProgram() (*os.File, error) {
-	original, err := os.Open(ownProgram())
-	if err != nil {
-		return nil, err
-	}
-	defer original.Close()
+// copiers make a file without a name that can be run. They can return a file along with an error.
+var copiers = []func(original io.Reader) (*os.File, error){copyToMemory, copyToDisk}
+
+// copyToMemory makes a copy that nobody can change.
+func copyToMemory(original io.Reader) (*os.File, error) {
 	const flags = unix.MFD_CLOEXEC | unix.MFD_ALLOW_SEALING
 	fd, err := unix.MemfdCreate(guardName, flags|unix.MFD_EXEC)
 	if err == syscall.EINVAL { // before Linux 6.3
@@ -36,11 +37,23 @@ func copyProgram() (*os.File, error) {
 	if _, err = io.Copy(file, original); err == nil {
 		_, err = unix.FcntlInt(file.Fd(), unix.F_ADD_SEALS, unix.F_SEAL_WRITE|unix.F_SEAL_GROW|unix.F_SEAL_SHRINK)
 	}
+	return file, err
+}
+
+func copyToDisk(original io.Reader) (*os.File, error) {
+	file, err := os.CreateTemp("", guardName)
 	if err != nil {
-		file.Close()
 		return nil, err
 	}
-	return file, nil
+	defer os.Remove(file.Name())
+	defer file.Close()
+	if _, err = io.Copy(file, original); err == nil {
+		err = file.Chmod(0o500)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return os.Open(file.Name()) // a file that is open for writing cannot be run
 }
 
 // adoptOrphans makes this process the parent of each descendant that loses its own, also after setsid.
@@ -64,13 +77,39 @@ func signalOnChange(fd, target int, signal syscall.Signal) {
 	_, _ = unix.FcntlInt(uintptr(fd), syscall.F_SETFL, syscall.O_ASYNC)
 }
 
-// takeAlong has the kernel kill a process group when this process ends, even if no reaper is left.
-// Either end of the pipe can be the first to close.
-func takeAlong(group int) {
+// takeAlong has the kernel kill a target, as for kill, when this process ends. Either end of the
+// pipe can be the first to close. The result frees the pipe, for when the target is gone. It is nil
+// if files are scarce, because the guard must still be able to read /proc.
+func takeAlong(target int) (forget func()) {
 	var ends [2]int
-	if syscall.Pipe2(ends[:], syscall.O_CLOEXEC) == nil {
-		signalOnChange(ends[0], -group, syscall.SIGKILL)
-		signalOnChange(ends[1], -group, syscall.SIGKILL)
+	if syscall.Pipe2(ends[:], syscall.O_CLOEXEC) != nil {
+		return nil
+	}
+	forget = func() { _, _ = syscall.Close(ends[0]), syscall.Close(ends[1]) }
+	var files syscall.Rlimit
+	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) != nil || uint64(ends[1]) > files.Cur/2 {
+		forget()
+		return nil
+	}
+	signalOnChange(ends[0], target, syscall.SIGKILL)
+	signalOnChange(ends[1], target, syscall.SIGKILL)
+	return forget
+}
+
+// newKillTimer returns a function that has the kernel kill this process after a time, which must be
+// positive. Each call replaces the one before.
+func newKillTimer() (dieAfter func(time.Duration)) {
+	event := struct { // a struct sigevent with SIGEV_SIGNAL
+		_      uintptr
+		signal int32
+		_      [64]byte
+	}{signal: int32(syscall.SIGKILL)}
+	timer := int32(-1)
+	_, _, _ = syscall.RawSyscall(syscall.SYS_TIMER_CREATE, uptimeClock,
+		uintptr(unsafe.Pointer(&event)), uintptr(unsafe.Pointer(&timer)))
+	return func(d time.Duration) {
+		when := unix.ItimerSpec{Value: unix.NsecToTimespec(int64(d))}
+		_, _, _ = syscall.RawSyscall6(syscall.SYS_TIMER_SETTIME, uintptr(timer), 0, uintptr(unsafe.Pointer(&when)), 0, 0, 0)
 	}
 }
 
@@ -213,9 +252,9 @@ func awaitChild(preferred int) int {
 	}
 }
 
-// nameOf returns the name of a process, also of a zombie, and whether it has only been forked, with
-// no exec. It returns nothing for a hidden one. proc(5) describes the file.
-func nameOf(process string) (name string, onlyForked bool) {
+// programOf returns the name of the program in a process, also in a zombie, and whether it has only
+// come by a fork, with no exec. It returns nothing for a hidden process. proc(5) describes the file.
+func programOf(process string) (name string, onlyForked bool) {
 	const flagsField, forkNoExec = 9, 0x40
 	text, err := os.ReadFile("/proc/" + process + "/stat")
 	begin, end := bytes.IndexByte(text, '('), bytes.LastIndexByte(text, ')')
@@ -226,18 +265,24 @@ func nameOf(process string) (name string, onlyForked bool) {
 	return string(text[begin+1 : end]), flags&forkNoExec != 0
 }
 
-// setsidHasForked returns true if the command, a zombie, has ended as the program setsid, and a
-// child may be its fork. That is still setsid, or has begun a session and called exec. The agents
+// hasSetsid has the names of setsid and of the programs that contain it.
+var hasSetsid = map[string]bool{"setsid": true, "busybox": true, "toybox": true}
+
+// setsidHasForked returns true if the command, a zombie, may have ended as setsid, and a child may
+// be its fork. That first has its arguments, then begins a session, and then calls exec. The agents
 // of ssh and gpg, which setsid --wait can leave behind, begin their sessions without an exec.
 func setsidHasForked(command int) bool {
 	var isSetsid, hasFork bool
 	for _, process := range childrenInProc() {
-		name, onlyForked := nameOf(process)
+		args, _ := os.ReadFile("/proc/" + process + "/cmdline")
+		name, onlyForked := programOf(process)
 		for _, pid := range idsOf([]string{process}) {
 			if session, _ := unix.Getsid(pid); pid == command {
-				isSetsid = name == "setsid"
-			} else if name == "setsid" || session == pid && !onlyForked {
-				hasFork = true
+				isSetsid = hasSetsid[name]
+			} else if session == pid {
+				hasFork = hasFork || hasSetsid[name] || !onlyForked
+			} else if hasSetsid[name] {
+				hasFork = hasFork || namesSetsid(strings.Split(string(args), "\x00"))
 			}
 		}
 	}
@@ -247,7 +292,7 @@ func setsidHasForked(command int) bool {
 // describeChild names a child for a message, as far as /proc tells. It is empty if there is none.
 func describeChild() string {
 	if names := childrenInProc(); len(names) > 0 {
-		if name, _ := nameOf(names[0]); name != "" {
+		if name, _ := programOf(names[0]); name != "" {
 			return "the process " + strconv.Quote(name)
 		}
 	}

@@ -3,19 +3,25 @@
 package main
 
 import (
+	"io"
 	"os"
 	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // Other systems give orphans to init. So there, a guard signals the process group only as long as
 // the command itself runs.
+
+const uptimeClock = unix.CLOCK_MONOTONIC
 
 func ownProgram() string {
 	path, _ := os.Executable()
 	return path
 }
 
-func copyProgram() (*os.File, error) { return nil, nil }
+var copiers []func(io.Reader) (*os.File, error)
 
 func adoptOrphans() {}
 
@@ -25,7 +31,9 @@ func signalOnChange(int, int, syscall.Signal) {}
 
 func diesWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{} }
 
-func takeAlong(int) {}
+func takeAlong(int) func() { return nil }
+
+func newKillTimer() func(time.Duration) { return func(time.Duration) {} }
 
 func leaveToKernel([]os.Signal) {}
 

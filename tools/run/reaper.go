@@ -1,14 +1,16 @@
 package main
 
 // The reaper starts the guards of a worker, and is there to outlive them. If one is killed, it
-// adopts the processes of that job, and kills them. If it dies first, the guards go on without it.
+// adopts the processes of that job, and kills them. If it dies first, the guards kill their jobs.
 //
-// So no usual kill may hit both. They differ in name, session, directory and even file, because the
-// guards run from a copy of this program. Neither has the command in its arguments, and neither is
-// a descendant of the worker, because a kill of that tree misses a process that is just starting.
+// So no usual kill may hit both at once. They differ in name, session, directory and even file,
+// because the guards run from a copy of this program. Neither has the command in its arguments, and
+// neither is a descendant of the worker, because a kill of that tree misses a process that is just
+// starting.
 
 import (
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -25,33 +27,49 @@ const (
 // copyPath is the file copyFD as a program.
 var copyPath = fmt.Sprint("/proc/self/fd/", copyFD)
 
-// reaper is what a worker knows of its reaper. Only wake may be called concurrently.
-type reaper struct {
+// reaperLink is what a worker knows of its reaper. Only wake may be called concurrently.
+type reaperLink struct {
 	guardCopy *os.File // nil if guards run from the file of this program
 	requests  *os.File // nil until the process has been started
 	group     atomic.Int32
 }
 
-// copyForGuards returns a copy of this program, or nil. A system can forbid to make it or to run
-// it, so this tries both.
-func copyForGuards() *os.File {
-	file, err := copyProgram()
-	if file != nil {
-		trial := &exec.Cmd{Path: copyPath, Args: []string{sentinelName}, ExtraFiles: []*os.File{copyFD - 3: file}}
-		if err = trial.Run(); err == nil {
+// copyForGuards returns a copy of this program, or nil. A system can forbid each kind.
+func copyForGuards() (file *os.File) {
+	var err error
+	for _, makeCopy := range copiers {
+		if file, err = tryCopy(makeCopy); err == nil {
 			return file
 		}
-		file.Close()
 	}
 	if err != nil {
-		logger{}.Warn(fmt.Sprint("jobq-run cannot run a copy of itself from memory: ", err, ". So kill it",
-			" by its process id: processes of a job can survive a SIGKILL of all that runs from its file"))
+		logger{}.Warn(fmt.Sprint("jobq-run cannot run a copy of itself from memory or from TMPDIR: ", err,
+			". So kill it by its process id: a new process of a job can survive a SIGKILL of all that runs from its file"))
 	}
 	return nil
 }
 
+// tryCopy returns a copy of this program if it can be made and run.
+func tryCopy(makeCopy func(original io.Reader) (*os.File, error)) (*os.File, error) {
+	original, err := os.Open(ownProgram())
+	if err != nil {
+		return nil, err
+	}
+	defer original.Close()
+	file, err := makeCopy(original)
+	if err == nil {
+		trial := &exec.Cmd{Path: copyPath, Args: []string{sentinelName}, ExtraFiles: []*os.File{copyFD - 3: file}}
+		err = trial.Run()
+	}
+	if err != nil {
+		file.Close()
+		return nil, err
+	}
+	return file, nil
+}
+
 // startGuard asks for a guard with these files. It starts the reaper if there is none.
-func (r *reaper) startGuard(files []*os.File) error {
+func (r *reaperLink) startGuard(files []*os.File) error {
 	var fds []int
 	for _, file := range files {
 		fds = append(fds, int(file.Fd()))
@@ -72,10 +90,10 @@ func (r *reaper) startGuard(files []*os.File) error {
 }
 
 // wake continues a reaper that has been stopped, because it would keep all slots for ever.
-func (r *reaper) wake() { _ = syscall.Kill(-int(r.group.Load()), syscall.SIGCONT) }
+func (r *reaperLink) wake() { _ = syscall.Kill(-int(r.group.Load()), syscall.SIGCONT) }
 
 // start starts a new reaper.
-func (r *reaper) start() error {
+func (r *reaperLink) start() error {
 	ends, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
 	if err != nil {
 		return err
@@ -104,7 +122,7 @@ func (r *reaper) start() error {
 
 // dismiss lets the reaper exit, and waits a moment for that. It has the file of this program open,
 // and all that the worker has inherited, such as a lock.
-func (r *reaper) dismiss() {
+func (r *reaperLink) dismiss() {
 	if r.requests == nil || syscall.Shutdown(int(r.requests.Fd()), syscall.SHUT_WR) != nil {
 		return
 	}
@@ -115,8 +133,9 @@ func (r *reaper) dismiss() {
 
 // guards is what a reaper knows of its children.
 type guards struct {
-	open sync.WaitGroup // counts the reports
-	mu   sync.Mutex
+	alive int            // becomes reaperFD; it is a pipe whose other end only the reaper has
+	open  sync.WaitGroup // counts the reports
+	mu    sync.Mutex
 
 	// reports has the file endingFD of each living guard, by its process id. The worker waits for
 	// the end of that file, so the slot of a job is not free before the reaper has closed it.
@@ -131,8 +150,15 @@ func standReaper() {
 		_, _ = syscall.ForkExec(ownProgram(), os.Args, &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}})
 		return
 	}
-	becomeSubreaper(requestFD)
-	g := &guards{reports: map[int]*os.File{}}
+	standBy(requestFD)
+	var alive [2]int
+	if syscall.Pipe(alive[:]) != nil {
+		return
+	}
+	syscall.CloseOnExec(alive[0])
+	syscall.CloseOnExec(alive[1])
+	_ = syscall.SetNonblock(alive[0], true) // so that a guard needs no thread to read it
+	g := &guards{alive: alive[0], reports: map[int]*os.File{}}
 	defer g.open.Wait()
 	changed := make(chan os.Signal, 1)
 	signal.Notify(changed, syscall.SIGCHLD)
@@ -169,6 +195,7 @@ func (g *guards) start(path string, fds []int) {
 	if len(fds) < guardFiles {
 		return
 	}
+	attributes.Files = append(attributes.Files, uintptr(g.alive))
 	report := os.NewFile(uintptr(fds[endingFD]), "ending")
 	pid, err := syscall.ForkExec(path, []string{guardName}, attributes)
 	if err != nil {
@@ -185,14 +212,11 @@ func (g *guards) collect() {
 	defer g.mu.Unlock()
 	for {
 		var status syscall.WaitStatus
-		pid, _ := syscall.Wait4(-1, &status, syscall.WNOHANG|syscall.WUNTRACED, nil)
-		switch report := g.reports[pid]; {
-		case pid <= 0:
+		pid, _ := syscall.Wait4(-1, &status, syscall.WNOHANG, nil)
+		if pid <= 0 {
 			return
-		case report == nil:
-		case status.Stopped():
-			_ = syscall.Kill(pid, syscall.SIGCONT) // it would keep its slot for ever
-		default:
+		}
+		if report := g.reports[pid]; report != nil {
 			delete(g.reports, pid)
 			go func() {
 				if status.ExitStatus() != 0 {

@@ -5,6 +5,8 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"runtime/debug"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -14,6 +16,7 @@ type tree struct {
 	command   int           // its process id
 	childless chan struct{} // closed when the last child has been reaped
 	forked    bool          // as in ending; it is set before the status of the command is sent
+	unawaited atomic.Int32  // as in ending
 }
 
 // startCommand starts a command as the leader of a new process group, as a terminal does. The
@@ -24,16 +27,23 @@ type tree struct {
 // turns into setsid, that can only be seen afterwards, and the job fails.
 func startCommand(path string, args []string) (pid int, err error) {
 	attributes := diesWithParent()
-	attributes.Setpgid = true
-	for _, arg := range args[:len(args)-1] {
-		attributes.Setpgid = attributes.Setpgid && filepath.Base(arg) != "setsid"
-	}
+	attributes.Setpgid = !namesSetsid(args)
 	pid, err = syscall.ForkExec(path, args,
 		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: attributes})
 	if err == nil {
-		takeAlong(pid)
+		takeAlong(-pid)
 	}
 	return pid, err
+}
+
+// namesSetsid returns true if setsid is one of these arguments, and has something to run.
+func namesSetsid(args []string) bool {
+	for _, arg := range args[:len(args)-1] {
+		if filepath.Base(arg) == "setsid" {
+			return true
+		}
+	}
+	return false
 }
 
 // reap begins to wait for all children. It takes over a map from process ids to the channels that
@@ -54,14 +64,43 @@ func reap(command int, watched map[int]chan syscall.WaitStatus) *tree {
 				delete(watched, pid) // a later child can get the same id
 			} else if err != nil && err != syscall.EINTR {
 				return
+			} else if watched[command] == nil && s.ExitStatus() > 0 {
+				t.unawaited.Store(int32(s.ExitStatus()))
 			}
 		}
 	}()
 	return t
 }
 
-// with adds the command to other processes, also where /proc does not show it.
-func (t *tree) with(pids []int) []int {
+// followGroups has the kernel kill each group of the tree when this process ends, in case that no
+// reaper is left to do it. It never returns. The kernel tells nobody when a descendant creates a
+// group, so this has to look: soon at first, when most are created, and then once a second.
+func (t *tree) followGroups() {
+	known := map[int]func(){}
+	debug.SetGCPercent(10) // hundreds of guards would each keep megabytes of garbage
+	for pause := time.Second / 16; ; {
+		time.Sleep(pause)
+		if pause < time.Second {
+			pause *= 2
+		}
+		for target, forget := range known {
+			if syscall.Kill(target, 0) == syscall.ESRCH {
+				forget()
+				delete(known, target)
+			}
+		}
+		for target := range targets(descendants(nil)) {
+			if target != -t.command && known[target] == nil {
+				if forget := takeAlong(target); forget != nil {
+					known[target] = forget
+				}
+			}
+		}
+	}
+}
+
+// withCommand adds the command to other processes, also where /proc does not show it.
+func (t *tree) withCommand(pids []int) []int {
 	if !isClosed(t.childless) && isChild(t.command) {
 		return append(pids, t.command)
 	}
@@ -75,7 +114,7 @@ func (t *tree) terminate(orphaned <-chan struct{}) {
 	const rounds = 8
 	warned := map[int]bool{}
 	for round := 0; round < rounds && !isClosed(t.childless) && !isClosed(orphaned); round++ {
-		for target := range targets(t.with(children())) {
+		for target := range targets(t.withCommand(children())) {
 			if !warned[target] {
 				warned[target] = true
 				_ = syscall.Kill(target, syscall.SIGTERM)
@@ -89,7 +128,8 @@ func (t *tree) terminate(orphaned <-chan struct{}) {
 // kill kills the tree, and returns true if it has a process that the guard may not kill.
 func (t *tree) kill() (forbidden bool) {
 	// Only childless is sure, because the list can miss a process while another is reaped.
-	for _, pid := range killAll(func() ([]int, bool) { return t.with(descendants(nil)), !isClosed(t.childless) }) {
+	remaining := func() ([]int, bool) { return t.withCommand(descendants(nil)), !isClosed(t.childless) }
+	for _, pid := range killAll(remaining) {
 		forbidden = forbidden || syscall.Kill(pid, 0) == syscall.EPERM
 	}
 	return forbidden
@@ -113,9 +153,9 @@ func targets(pids []int) map[int]bool {
 // killAll sends SIGKILL until no process remains, because a round can miss one that is just being
 // created. After a second, it returns the rest, because one of another user cannot be killed.
 func killAll(remaining func() (pids []int, some bool)) []int {
-	for try := 0; ; try++ {
+	for try, start := 0, time.Now(); ; try++ {
 		pids, some := remaining()
-		if !some || try == 100 {
+		if !some || try >= 20 && time.Since(start) > time.Second {
 			return pids
 		}
 		for target := range targets(pids) {
