@@ -173,17 +173,18 @@ func (w *Worker) gather(first *Job, m *many) *chunk {
 func (w *Worker) runChunk(first *Job, m *many) {
 	c, q := w.gather(first, m), first.q
 	var members []*member
+	start := time.Now()
 	for _, lease := range c.leases {
 		if w.stopping || q.cooling > 0 {
 			w.abort(lease[0], "stop")
 		}
+		w.abortIfExpired(lease[0], start)
 		for i := 0; i < len(lease) && lease[i].reason == ""; i++ {
 			lease[i].begun, lease[i].member = true, &member{job: lease[i], chunk: c}
 			members = append(members, lease[i].member)
 		}
 	}
 	w.mu.Unlock()
-	start := time.Now()
 	c.run(w, members)
 	w.mu.Lock()
 	q.measure(time.Since(start))

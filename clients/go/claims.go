@@ -238,6 +238,7 @@ func (w *Worker) claimJobs() {
 				wait = 0
 			}
 			jobs, err = w.claim(r, wait)
+			w.confirm(jobs)
 			answered = err == nil
 			looked, idle = false, wait == claimWait && len(jobs) == 0 && err == nil
 		}
@@ -332,11 +333,7 @@ func (w *Worker) accept(jobs []*Job) {
 			continue
 		}
 		q := job.q
-		expired := !job.until.After(job.claimed)
-		if expired {
-			job.log(w.log.Warn, "is not started, because its claim has taken longer than its lease")
-		}
-		if expired || q.stale || w.paused != "" {
+		if q.stale || w.paused != "" {
 			w.abort(job, "stop")
 		}
 		q.fed = job.claimed

@@ -60,8 +60,10 @@ func (c *connection) rows(limit time.Duration, sql string, args []arg, row func(
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
+	// If the process has been stopped until the limit, the answer can be there already.
+	defer time.AfterFunc(limit, func() { time.AfterFunc(100*time.Millisecond, cancel) }).Stop()
 	values, formats := make([][]byte, len(args)), make([]int16, len(args))
 	for i, a := range args {
 		values[i], formats[i] = a.value, a.format
@@ -78,6 +80,9 @@ func (c *connection) rows(limit time.Duration, sql string, args []arg, row func(
 	if err == nil {
 		c.works()
 		return nil
+	}
+	if errors.Is(err, context.Canceled) {
+		err = errors.New("the server has not answered in time")
 	}
 	changed := otherSession.MatchString(sqlState(err))
 	c.sessionChanges = c.sessionChanges || changed

@@ -21,7 +21,7 @@ func (w *Worker) waitForJob(r *request, wait time.Duration) (found bool, err err
 
 // claim takes jobs, or waits for the first one. The jobs of one group lease follow each other.
 func (w *Worker) claim(r *request, wait time.Duration) (jobs []*Job, err error) {
-	due := time.Now().Add(wait)
+	sent := time.Now()
 	// Behind a pooler, the server parses and plans each call, so it is as short as possible.
 	err = w.claims.rows(wait+5*time.Second,
 		"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $5, $6, $7, $8)",
@@ -31,7 +31,7 @@ func (w *Worker) claim(r *request, wait time.Duration) (jobs []*Job, err error) 
 		},
 		func(row [][]byte) {
 			if row[0] != nil {
-				jobs = w.readJobs(r, row[0], due)
+				jobs = w.readJobs(r, row[0], sent)
 			}
 		})
 	if err != nil {
@@ -50,12 +50,8 @@ func (w *Worker) probe(q *queue) error {
 // readJobs makes the jobs of a claim. The answer is a JSON array with an array for each job. Line
 // feeds occur only between jobs, and tabs only between their values. So it needs no parser, which
 // would take longer than all else that the worker does for a job.
-//
-// The leases count from when the answer was due, if that is earlier. It can have waited for long in
-// the network, or for a process that was stopped.
-func (w *Worker) readJobs(r *request, answer []byte, due time.Time) []*Job {
+func (w *Worker) readJobs(r *request, answer []byte, sent time.Time) []*Job {
 	now := time.Now()
-	age := max(now.Sub(due), 0)
 	lines := bytes.Split(answer[len("[["):len(answer)-len("]]")], []byte("],\n["))
 	jobs := make([]*Job, len(lines))
 	var fresh []Job // memory for the next jobs
@@ -79,7 +75,7 @@ func (w *Worker) readJobs(r *request, answer []byte, due time.Time) []*Job {
 			job.q = r.queueOf(job.Queue)
 		}
 		job.ctx, job.cancel = context.WithCancel(context.Background())
-		job.claimed, job.until = now, now.Add(job.lease-age)
+		job.claimed, job.until = now, sent.Add(job.lease)
 		jobs[i], before, fresh = job, job, fresh[1:]
 	}
 	return jobs

@@ -5,9 +5,7 @@ import "time"
 // watch plans when to extend the lease of a claimed job, and when to look whether its time is over.
 // The caller has locked the worker.
 func (w *Worker) watch(job *Job) {
-	pause := min(job.lease/3, 10*time.Second)
-	due := job.until.Add(pause - job.lease)
-	if w.nextHeartbeat.IsZero() || due.Before(w.nextHeartbeat) {
+	if due := job.extensionDue(); w.nextHeartbeat.IsZero() || due.Before(w.nextHeartbeat) {
 		w.nextHeartbeat = due
 	}
 	end := job.until
@@ -20,6 +18,30 @@ func (w *Worker) watch(job *Job) {
 			w.alarm.Stop()
 		}
 		w.alarm = time.AfterFunc(time.Until(end), w.checkTimes)
+	}
+}
+
+// extensionDue returns when the lease is to be extended.
+func (j *Job) extensionDue() time.Time { return j.until.Add(min(j.lease/3, 10*time.Second) - j.lease) }
+
+// confirm extends the leases of new jobs before they begin, if that is due. A lease counts from when
+// its claim was sent, because the answer can have waited in the network, or for a stopped process.
+// Only the server knows whether the claim has waited for the job instead.
+func (w *Worker) confirm(jobs []*Job) {
+	for i, job := range jobs {
+		if (i == 0 || job.lease < jobs[0].lease) && !job.claimed.Before(job.extensionDue()) {
+			w.extend(jobs)
+			return
+		}
+	}
+}
+
+// abortIfExpired keeps a job from beginning after its lease. When the process has been stopped, the
+// alarm can come too late for that. The caller has locked the worker.
+func (w *Worker) abortIfExpired(job *Job, now time.Time) {
+	if job.reason == "" && (!now.Before(job.until) || !job.deadline.IsZero() && !now.Before(job.deadline)) {
+		job.log(w.log.Warn, "does not start, because its lease has ended")
+		w.abort(job, "lost")
 	}
 }
 
@@ -94,12 +116,16 @@ func (w *Worker) extendLeases() {
 			jobs = append(jobs, job)
 		}
 	}
-	now := time.Now()
 	w.nextHeartbeat = time.Time{}
 	w.mu.Unlock()
-	if len(jobs) == 0 {
-		return
+	if len(jobs) > 0 {
+		w.extend(jobs)
 	}
+}
+
+// extend does that for these jobs. After an error, the next heartbeat comes soon.
+func (w *Worker) extend(jobs []*Job) {
+	now := time.Now()
 	answers := map[int]answer{}
 	err := w.claims.rows(5*time.Second,
 		`SELECT n, status FROM jobq.extend_many($1, $2) WITH ORDINALITY e(job, status, n)

@@ -53,6 +53,8 @@ func (w *Worker) runJob(job *Job) *Job {
 	if job.q.cooling > 0 {
 		w.abort(job, "stop")
 	}
+	start := time.Now()
+	w.abortIfExpired(job, start)
 	if job.reason != "" || w.handlers.of(job) == nil {
 		return w.end(job, nil, errNotBegun)
 	}
@@ -62,7 +64,6 @@ func (w *Worker) runJob(job *Job) *Job {
 	}
 	job.begun = true
 	w.mu.Unlock()
-	start := time.Now()
 	var result []byte
 	var err error
 	returned := false

@@ -213,7 +213,9 @@ class Worker:
         threading.Thread(target=self.work_on_chunk, args=(gathered,), daemon=True).start()
 
     def work_on_chunk(self, gathered):
-        jobs = [job for job in gathered if job.reason is None]
+        jobs = [job for job in gathered if job.reason is None and time.monotonic() < job.until]
+        if FAULT == "starts-expired":
+            jobs = gathered
         say(event="chunk", size=len(jobs))
         for job in jobs:
             poisoned = any(other.payload == [{"poison": True}] for other in jobs)
@@ -329,12 +331,14 @@ class Worker:
             self.queues.pop("q", None)
         for row in rows:
             job = Job(row)
-            expired = time.monotonic() > sent + 0.1 + job.lease and FAULT != "starts-expired"
-            if expired:
-                print("its claim has taken longer than its lease", file=sys.stderr)
-            if expired or (self.stale and FAULT != "starts-stale"):
+            if self.stale and FAULT != "starts-stale":
                 self.results.ask("SELECT jobq.release(%s, %s)", job.id, job.token)
                 continue
+            if time.monotonic() > sent + job.lease / 3 and FAULT != "starts-expired":
+                extend = "SELECT status FROM jobq.extend_many(%s, %s)"
+                ((status,),) = self.claims.ask(extend, [job.id], [job.token])
+                if status == "lost" or FAULT == "distrusts-claims":
+                    continue
             self.taken += 1
             self.jobs[job.id, job.token] = job
             if job.name == "many":

@@ -55,6 +55,7 @@ class Claims {
 	#nextHeartbeat = Infinity;
 	#isIdle = false; // the last claim has found nothing, although it has waited for long
 	#waitsLong = false;
+	#unconfirmed = null; // the jobs of the last claim and their size, if they wait for a renewal
 	#wake = null;
 	#changed = false; // since the loop has last looked
 
@@ -207,9 +208,9 @@ class Claims {
 			MAX_JOBS,
 			this.#limits.jobsLeft,
 		);
-		const due = performance.now() + wait;
+		const sent = performance.now();
 		try {
-			return await this.#connection.query(
+			const found = await this.#connection.query(
 				CLAIM,
 				[
 					arrayText(some.map((slots) => slots.name)),
@@ -221,8 +222,10 @@ class Claims {
 					this.#groups,
 				],
 				wait + GRACE,
-				(rows) => this.#answered(rows[0][0], some, due),
+				(rows) => this.#answered(rows[0][0], some, sent),
 			);
+			if (this.#unconfirmed !== null) await this.#confirm();
+			return found;
 		} catch (error) {
 			if (error.disconnected || error.code === '57014') throw error;
 			await this.#findRefused(some, error);
@@ -231,14 +234,32 @@ class Claims {
 	}
 
 	// Starts the jobs of a claim, and returns their number.
-	#answered(text, some, due) {
+	#answered(text, some, sent) {
 		const now = performance.now();
 		this.lastClaim = now;
 		for (const slots of some) slots.problem = null;
 		if (text === null) return 0;
-		const rows = json.parse(text);
-		this.#take(rows, text.length / rows.length, some, now, due);
-		return rows.length;
+		const runs = json.parse(text).map((row) => {
+			const run = new Run(row, now, sent);
+			run.queue = some.length === 1 ? some[0] : this.#slotsOf(run.queueName);
+			return run;
+		});
+		const size = text.length / runs.length;
+		if (runs.some((run) => now >= this.#renewalDue(run))) this.#unconfirmed = { runs, size };
+		else this.#take(runs, size, now);
+		return runs.length;
+	}
+
+	// Renews the leases of new jobs before they start. A lease counts from when its claim was sent,
+	// because the answer can have waited in the network, or for a stopped process. Only the server
+	// knows whether the claim has waited for the job instead.
+	async #confirm() {
+		const { runs, size } = this.#unconfirmed;
+		this.#unconfirmed = null;
+		// After an error, the renewal is still due, so the loop meets it again.
+		await this.#renew(performance.now(), runs).catch(() => {});
+		const kept = runs.filter((run) => !run.over);
+		this.#take(kept, size, performance.now());
 	}
 
 	// One refused queue, for example a dropped one, must not keep the others from being served.
@@ -259,27 +280,22 @@ class Claims {
 		for (let one = run; one; one = one.next) if (this.#handles(one)) this.#limits.uncount();
 	}
 
-	// The leases count from when the answer was due, if that is earlier. It can have waited for
-	// long in the network, or for a process that was stopped.
-	#take(rows, size, some, now, due) {
-		const leased = Math.min(now, due);
-		const runs = [];
+	#take(runs, size, now) {
+		const heads = [];
 		let last = null;
-		for (const row of rows) {
-			const run = new Run(row, now, leased);
-			run.queue = some.length === 1 ? some[0] : this.#slotsOf(run.queueName);
+		for (const run of runs) {
 			if (this.#handles(run)) this.#limits.taken++;
 			this.claimed.add(run);
 			if (last !== null && run.groupKey !== null && last.token === run.token) {
 				last.next = run;
 				run.previous = last;
 			} else {
-				runs.push(run);
+				heads.push(run);
 			}
 			last = run;
-			this.#nextHeartbeat = Math.min(this.#nextHeartbeat, leased + this.#renewal(run));
+			this.#nextHeartbeat = Math.min(this.#nextHeartbeat, this.#renewalDue(run));
 		}
-		this.#received(runs, size, now);
+		this.#received(heads, size, now);
 	}
 
 	#slotsOf(queue) {
@@ -290,8 +306,12 @@ class Claims {
 		return Math.min(run.lease / 3, LONGEST_RENEWAL);
 	}
 
-	async #renew(now) {
-		const runs = [...this.claimed];
+	#renewalDue(run) {
+		return run.expires - run.lease + this.#renewal(run);
+	}
+
+	async #renew(now, fresh = []) {
+		const runs = [...this.claimed, ...fresh];
 		const rows = await this.#connection.query(
 			RENEW,
 			[`{${runs.map((run) => run.id).join()}}`, `{${runs.map((run) => run.token).join()}}`],

@@ -10,6 +10,8 @@ const { reasonOf } = require('./error-text');
 const { hostsOf } = require('./hosts');
 const { ask } = require('./statement');
 
+// After the deadline of a call, for an answer that has come while the process stood still.
+const LAST_CHANCE = 100;
 const FIRST_PAUSE = 50;
 const LONGEST_PAUSE = 500;
 const CONNECT_TIMEOUT = 5000; // for each host
@@ -95,9 +97,12 @@ class Connection {
 	async #run(text, values, deadline, read) {
 		const client = this.#client || (await this.#connect());
 		let late = false;
-		const timer = setTimeout(() => {
+		const giveUp = () => {
 			late = true;
 			client.destroySocket();
+		};
+		let timer = setTimeout(() => {
+			timer = setTimeout(giveUp, LAST_CHANCE);
 		}, deadline);
 		try {
 			const statement = this.#statement(text);

@@ -30,7 +30,7 @@ const CREATE_QUEUE = `SELECT jobq.create_queue($3::text, on_conflict => 'keep'):
 // What the worker keeps for each claimed job.
 class Run {
 	// The row is a job as jobq._dequeue_any() returns it. Its times are milliseconds from now.
-	constructor(row, now, leased = now) {
+	constructor(row, now, sent = now) {
 		this.id = row[0];
 		this.token = row[1];
 		this.name = row[2];
@@ -46,7 +46,7 @@ class Run {
 		this.headers = row[10];
 		this.steps = row[11];
 		this.queue = null; // its Slots, whose name can be a pattern
-		this.expires = leased + this.lease; // by the clock of this process
+		this.expires = sent + this.lease; // by the clock of this process
 		this.started = 0;
 		this.next = null; // the next job of the same group lease
 		this.previous = null;

@@ -57,7 +57,6 @@ class Runner {
 		const later = runs.filter((run) => run.attempt > 1 || run.groupKey !== null);
 		if (later.length > 0) this.#holdBack(later, now);
 		for (const run of runs) {
-			if (!run.ended && run.expires <= now) this.#releaseExpired(run);
 			if (run.ended) continue;
 			run.queue.add(run, size, now);
 			queues.add(run.queue);
@@ -152,6 +151,11 @@ class Runner {
 
 	#begin(run, definition) {
 		run.started = performance.now();
+		if (run.started >= Math.min(run.expires, run.deadline)) {
+			this.#log.job('warn', run, 'does not start, because its lease has ended');
+			this.#end(run, true, new Snooze('0'));
+			return;
+		}
 		this.running.add(run);
 		let result;
 		try {
@@ -343,12 +347,6 @@ class Runner {
 			this.#log.job('warn', run, `is left to other workers: ${reason}`);
 		}
 		this.results.releaseUnknown(run);
-	}
-
-	#releaseExpired(run) {
-		const reason = 'its claim has taken longer than its lease';
-		this.#log.job('warn', run, `is not started, because ${reason}`);
-		this.#release(run);
 	}
 
 	// Releases a job that has not started. The later jobs of its group lease go back with it. If

@@ -116,7 +116,8 @@ class Claims(threading.Thread):
         self._bytes = 100.0  # of a job, on average; it rises at once, and falls slowly
         self._many = False  # the last claim has brought many jobs
         self._answer = 0, 0  # the size of the last answer, and the slots that its jobs need
-        self._due = 0.0  # when the server has to answer the claim that is under way
+        self._sent = 0.0  # when the last claim was sent
+        self._unconfirmed: list[Run] = []  # its jobs, if they wait for an extension
         self._window = 0
         self._empty_windows = 0
 
@@ -193,6 +194,9 @@ class Claims(threading.Thread):
                 log.warning("claims: %s; the leases are extended again in 1 s", error)
                 now = time.monotonic()
                 self._next_heartbeat = now + 1
+        if self._unconfirmed:
+            runs, self._unconfirmed = self._unconfirmed, []
+            self._slots.add(runs, None)
         if self._results.unsent() > MAX_UNSENT:
             time.sleep(0.01)
             return
@@ -300,7 +304,7 @@ class Claims(threading.Thread):
         )
         self._idle = False
         timeout = self._time_for_answer(wait_timeout)
-        self._due = time.monotonic() + wait_timeout
+        self._sent = time.monotonic()
         try:
             self.connection.send(_dequeue.CLAIM, *call, timeout=timeout)
             self._await_jobs()
@@ -339,9 +343,15 @@ class Claims(threading.Thread):
         if rows is None:
             return False
         answer = rows[0][0]
-        runs = self._runs(_dequeue.read(answer), time.monotonic())
+        runs = self._runs(_dequeue.read(answer), now := time.monotonic())
         self._answer = len(answer or ""), len(runs)
-        self._slots.add(runs, spare)
+        # A lease counts from when its claim was sent, because the answer can have waited in the
+        # network, or for a stopped process. Only the server knows whether the claim has waited for
+        # the job instead. So an extension that is due comes first.
+        if now >= self._next_heartbeat:
+            self._unconfirmed = runs
+        else:
+            self._slots.add(runs, spare)
         return True
 
     def _wait_long(self, queues: list[Queue]) -> None:
@@ -391,15 +401,13 @@ class Claims(threading.Thread):
         heads: list[Run] = []
         last: dict[str, Run] = {}  # of each group lease
         shortest = 30.0
-        # The answer can have waited for long in the network, or for a process that was stopped.
-        leased = min(now, self._due)
         for (
             job_id, token, name, payload, attempt, max_attempts,
             lease, deadline, queue, group_key, headers, steps,
         ) in claimed:  # fmt: skip
             run = Run(int(job_id), token, name, queue, payload, attempt, max_attempts)
             run.lease = lease / 1000
-            run.lease_end = leased + run.lease
+            run.lease_end = self._sent + run.lease
             if run.lease < shortest:
                 shortest = run.lease
             run.server = self._results
@@ -424,14 +432,10 @@ class Claims(threading.Thread):
                 last[run.token] = run
             if not run.follows:
                 heads.append(run)
-                if run.lease_end <= now and run.outcome is None:
-                    reason = "its claim has taken longer than its lease"
-                    run.log(logging.WARNING, "is not started, because %s", reason)
-                    run.outcome = Release()
             self._slots.claimed.add(run)
         self._many = len(claimed) > FEW_JOBS
-        self._next_heartbeat = min(self._next_heartbeat, leased + shortest / 3)
-        self._first_end = min(self._first_end, leased + shortest)
+        self._next_heartbeat = min(self._next_heartbeat, self._sent + shortest / 3)
+        self._first_end = min(self._first_end, self._sent + shortest)
         if later := [run for run in heads if run.attempt > 1 or run.group_key is not None]:
             self._hold_back(later, now)
         return heads

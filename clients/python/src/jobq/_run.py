@@ -276,6 +276,13 @@ class Run:
         end = float("inf") if self.gone else self.lease_end
         return end if self.deadline is None else min(end, self.deadline)
 
+    def may_start(self) -> bool:
+        """Whether the handler may be called at the time `started`. If it is too late, it stops."""
+        if self.reason is None and self.started >= self.limit():
+            self.log(logging.WARNING, "does not start, because its lease has ended")
+            self.reason = "stop"
+        return self.reason is None
+
     def lose(self) -> None:
         """Notes that the handler has found its lease ended."""
         self.gone = True

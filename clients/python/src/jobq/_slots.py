@@ -197,7 +197,7 @@ class Slots:
 
     async def _run_task(self, run: Run) -> None:
         run.started = time.monotonic()
-        if run.reason is None:
+        if run.may_start():
             self._set_alarm(run.limit())
             run.outcome = await _runner.in_loop(run)
             if type(run.outcome) is Fail and self._is_cancelled_with_worker(run):
@@ -261,7 +261,7 @@ class Slots:
     def _perform(self, run: Run) -> bool:
         """Runs the handler in this thread. Returns what `_pass_on` returns."""
         assert self.loop is not None
-        if run.reason is None:
+        if run.may_start():
             if (limit := run.limit()) < self._alarm:
                 self._in_loop(self._set_alarm, limit)
             run.outcome = self.in_thread(run, self.loop)
@@ -342,7 +342,7 @@ class Slots:
             run.started = time.monotonic()
             self._set_alarm(run.limit())
             try:
-                return None if run.reason else await _runner.call_in_loop(run)
+                return await _runner.call_in_loop(run) if run.may_start() else None
             finally:
                 chunk.has_arrived(run)
 
