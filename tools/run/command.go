@@ -112,6 +112,8 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 			logger{}.Warn(fmt.Sprint(job, " is released: ", err, ". Lower --jobs. This is logged only once"))
 		})
 		return nil, jobq.Snooze(0, err.Error())
+	case end.StartError == errTooLate:
+		return nil, jobq.Snooze(0, "the lease or the process "+reaperName+" has ended before the command could start")
 	case errors.Is(err, syscall.E2BIG) || errors.Is(err, syscall.EINVAL):
 		// The variables of this job may be the cause. If it were released, it would come back
 		// for ever, and pause the worker each time.
@@ -248,6 +250,7 @@ func (p *program) runGuarded(ctx context.Context, job *jobq.Job, command string,
 		defer theirs[fd].Close()
 	}
 	var report []byte
+	payload := job.Payload() // the library takes it away when the handler has returned
 	ready, ended := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -258,15 +261,14 @@ func (p *program) runGuarded(ctx context.Context, job *jobq.Job, command string,
 	}()
 	go func() {
 		_, _ = ours[lifelineFD].WriteString(command)
-		sendLimits(ctx, job, ours[lifelineFD], ended)
+		go sendLimits(ctx, job, ours[lifelineFD], ended)
+		_, _ = ours[syscall.Stdin].Write(payload) // a command need not read its input
+		ours[syscall.Stdin].Close()
+		_, _ = ours[lifelineFD].WriteString(inputIsComplete)
 	}()
 	if err := p.startGuard(ctx, job, theirs[:], ready); err != nil {
 		return end, err
 	}
-	go func() {
-		_, _ = ours[syscall.Stdin].Write(job.Payload()) // a command need not read its input
-		ours[syscall.Stdin].Close()
-	}()
 	var readers sync.WaitGroup
 	readers.Add(2)
 	go func() { defer readers.Done(); readStdout(ours[syscall.Stdout]) }()

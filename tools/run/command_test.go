@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -13,6 +14,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // shell is a command that runs the payload, a string, so that each job can behave in another way.
@@ -41,12 +43,12 @@ func TestOutcomesOfCommands(t *testing.T) {
 		`printf 'a%9000s' | tr ' ' . >&2; false`: `delayed 1 exit status 1: ` + strings.Repeat(".", 2048),
 		`kill $$`:                                `delayed 1 signal 15 (terminated)`,
 		`kill -9 $$`:                             `delayed 1 signal 9 (killed)`,
-		`echo 0 >/proc/$PPID/fd/3; sleep 100`:    `delayed 1 the command was ended, because its lease was not extended in time`,
-		`x=$(kill -TERM -$$); sleep 100`:         `delayed 1 signal 15 (terminated)`,
-		`trap '' TERM; kill -TERM -$$`:           `completed 1`,
-		`cd /proc/$$/fd; ls 3 4 5 6 2>&-; true`:  `completed 1`,
-		`trap '' TERM; kill 0; echo 1`:           `completed 1 1`,
-		`kill -9 $PPID; exec sleep 100`:          `delayed 1 signal 9 (killed)`,
+		`while echo 1 >/proc/$PPID/fd/3; do sleep 0.1; done`: `delayed 1 the command was ended, because its lease was not extended in time`,
+		`x=$(kill -TERM -$$); sleep 100`:                     `delayed 1 signal 15 (terminated)`,
+		`trap '' TERM; kill -TERM -$$`:                       `completed 1`,
+		`cd /proc/$$/fd; ls 3 4 5 6 2>&-; true`:              `completed 1`,
+		`trap '' TERM; kill 0; echo 1`:                       `completed 1 1`,
+		`kill -9 $PPID; exec sleep 100`:                      `delayed 1 signal 9 (killed)`,
 	} {
 		want[f.enqueueScript(script, "")] = outcome
 	}
@@ -350,7 +352,7 @@ func TestGuardThatIsKilled(t *testing.T) {
 	for name, script := range map[string]string{
 		"running":   last + "; exit",
 		"lingering": `(while kill -0 $$ 2>&-; do sleep 0.01; done; ` + last + `) &`,
-		"ending":    `trap '` + last + `' TERM; echo 0 >/proc/$PPID/fd/3; sleep 100 & wait`,
+		"ending":    `trap '` + last + `' TERM; while echo 1 >/proc/$PPID/fd/3; do sleep 0.1; done`,
 	} {
 		script := script
 		t.Run(name, func(t *testing.T) {
@@ -455,27 +457,52 @@ func TestExtensionsReachTheGuard(t *testing.T) {
 	f.awaitOutcome(id, "completed 1")
 }
 
-// A guard says that it starts a command by a space before its ending.
-func TestNoCommandStartsAfterItsLimit(t *testing.T) {
-	f := setUp(t, "")
-	guard := f.command()
-	guard.Args = []string{guardName}
-	var ours [copyFD]*os.File
-	for fd := lifelineFD; fd < copyFD; fd++ {
-		reader, writer, err := os.Pipe()
-		must(0, err)
-		defer reader.Close()
-		defer writer.Close()
-		if fd == endingFD {
-			reader, writer = writer, reader
-		}
-		ours[fd], guard.ExtraFiles = writer, append(guard.ExtraFiles, reader)
+// The test stands for the worker and the reaper. Its lines are there before the guard starts.
+func TestOnlyTheNewestLimitCounts(t *testing.T) {
+	for name, want := range map[string]ending{"past": {StartError: errTooLate, Status: killed}, "future": {}} {
+		name, want := name, want
+		t.Run(name, func(t *testing.T) {
+			guard := setUp(t, "").command()
+			guard.Args = []string{guardName}
+			var ours [copyFD]*os.File
+			for fd := lifelineFD; fd < copyFD; fd++ {
+				theirs, other, err := os.Pipe()
+				must(0, err)
+				defer theirs.Close()
+				defer other.Close()
+				if fd == endingFD {
+					theirs, other = other, theirs
+				}
+				ours[fd], guard.ExtraFiles = other, append(guard.ExtraFiles, theirs)
+			}
+			older, newest := uptime()+time.Hour, uptime()
+			if name == "future" {
+				older, newest = newest, older
+			}
+			must(fmt.Fprint(ours[lifelineFD], commandLine([]string{"/bin/true", "true"}, nil),
+				strings.Repeat(fmt.Sprintln(int64(older)), 1000), fmt.Sprintln(int64(newest))))
+			must(0, guard.Run())
+			var got ending
+			must(0, json.NewDecoder(ours[endingFD]).Decode(&got))
+			if got != want {
+				t.Errorf("got %+v, want %+v", got, want)
+			}
+		})
 	}
-	must(fmt.Fprintf(ours[lifelineFD], "%s%d\n", commandLine([]string{"/bin/true", "true"}, nil), uptime()))
-	must(0, guard.Run())
-	report := make([]byte, 1)
-	must(ours[endingFD].Read(report))
-	f.equal("the report", string(report), "{")
+}
+
+// The command holds the lifeline open, so that it wins each race with its guard.
+func TestKillOfTheWorkerCutsNoPayload(t *testing.T) {
+	f := setUp(t, ", max_payload_bytes => 8000000")
+	f.enqueue(`"`+strings.Repeat("x", 4000000)+`"`, "")
+	worker := f.start("--", "sh", "-c", `exec 3>/proc/$PPID/fd/3; echo >ready; until [ -e go ]; do sleep 0.02; done; `+
+		`timeout 1 cat >/dev/null; echo $? >status`)
+	f.awaitFile("ready", "\n")
+	must(0, worker.Process.Kill())
+	_ = worker.Wait()
+	f.write("go", "")
+	f.awaitFile("status", "\n")
+	f.equal("the status of timeout", f.read("status"), "124\n")
 }
 
 // reaperOfScript is the process id of the reaper, for a script.

@@ -56,7 +56,7 @@ const (
 // ending is what has become of a command.
 type ending struct {
 	StartError syscall.Errno
-	Stopped    bool   // one of its processes was still running at its limit, or none has started
+	Stopped    bool   // one of its processes was still running at its limit
 	Orphaned   bool   // the reaper has died, which is such a limit
 	Terminated bool   // the guard or its sentinel has got a signal, as in the stop of a service
 	Leftover   string // describes a process that has outlasted it, and that the guard has ended
@@ -65,6 +65,9 @@ type ending struct {
 	Forbidden  bool   // a process of another user is still running
 	Status     syscall.WaitStatus
 }
+
+// errTooLate is the StartError of a command whose limit has come before its start.
+const errTooLate = syscall.ECANCELED
 
 // killed is the status of a command whose guard has died.
 const killed = syscall.WaitStatus(syscall.SIGKILL)
@@ -90,13 +93,14 @@ func guard() {
 	if err != nil {
 		return // the worker is dead
 	}
-	stop, orphaned := followLimits(lifeline, os.NewFile(reaperFD, "reaper"))
-	defer func() { end.Orphaned = isClosed(orphaned) }()
-	if end.Stopped = isClosed(stop); end.Stopped {
-		return
-	}
+	watcher := newWatcher(lifeline)
+	stop, orphaned := watcher.stop, watcher.orphaned
 	sentinel, err := startSentinel(args)
 	if errors.As(err, &end.StartError) {
+		return
+	}
+	if watcher.update(0); isClosed(stop) {
+		end.StartError = errTooLate
 		return
 	}
 	_, _ = report.WriteString(" ")
@@ -107,6 +111,7 @@ func guard() {
 	_ = os.Chdir("/") // fuser -k on the directory must not hit it along with the reaper
 	status := make(chan syscall.WaitStatus, 1)
 	command := reap(pid, map[int]chan syscall.WaitStatus{pid: status, sentinel.pid: sentinel.status})
+	go watcher.follow()
 	go command.followGroups()
 	select {
 	case end.Status = <-status:
@@ -126,6 +131,7 @@ func guard() {
 		sentinel.dismiss()
 		defer func() { end.Status = <-status }()
 	}
+	end.Orphaned = isClosed(orphaned)
 	command.terminate(orphaned)
 	end.Forbidden = command.kill()
 }

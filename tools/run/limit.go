@@ -18,6 +18,9 @@ import (
 	"jobq"
 )
 
+// inputIsComplete is the only line of a lifeline, after the command, that is no limit.
+const inputIsComplete = "input\n"
+
 // uptime reads the clock of limits. It is the same in all processes, and nobody can set it.
 func uptime() time.Duration {
 	var now unix.Timespec
@@ -54,35 +57,88 @@ func sendLimits(ctx context.Context, job *jobq.Job, lifeline io.Writer, ended <-
 	}
 }
 
-// followLimits returns when it has read the first limit. It closes stop when a limit has come, and
-// both channels when the worker or the reaper has died.
-//
-// The guard can be frozen, too, as in a paused container. So the kernel kills it, and with it the
-// groups of the job, when it should long have ended them.
-func followLimits(lifeline *bufio.Reader, reaper *os.File) (stop, orphaned <-chan struct{}) {
+// watcher is what a guard knows from its lifeline. Only its channels may be used concurrently.
+type watcher struct {
+	lifeline *bufio.Reader
+	limit    time.Duration // the newest one
+	dieAfter func(time.Duration)
+
+	// input keeps the standard input open until inputIsComplete. Otherwise, the command would take
+	// a part of its payload for the whole if the worker were killed.
+	input *os.File
+
+	stop, orphaned <-chan struct{} // both are closed when the worker or the reaper has died
+	halt, orphan   func()          // close them
+}
+
+// newWatcher returns when it has read the first limit.
+func newWatcher(lifeline *bufio.Reader) *watcher {
 	attended, orphan := context.WithCancel(context.Background())
 	allowed, halt := context.WithCancel(attended)
-	timer, dieAfter := time.AfterFunc(time.Hour, halt), newKillTimer()
-	follow := func() bool {
-		var limit time.Duration
-		if _, err := fmt.Fscanf(lifeline, "%d\n", &limit); err != nil {
-			orphan()
-			return false
-		}
-		left := limit - uptime()
-		if left <= 0 {
-			left = 0
-			halt()
-		}
-		timer.Reset(left)
-		dieAfter(left + 2*killAfter)
-		return true
+	w := &watcher{
+		lifeline: lifeline, dieAfter: newKillTimer(),
+		stop: allowed.Done(), orphaned: attended.Done(), halt: halt, orphan: orphan,
 	}
-	follow()
-	go func() {
-		for follow() {
+	w.input, _ = os.OpenFile("/proc/self/fd/0", os.O_WRONLY, 0)
+	for w.limit == 0 && !isClosed(w.orphaned) {
+		w.readLine()
+	}
+	return w
+}
+
+// readLine waits for a line, and notes what it says. The guard can be frozen, too, as in a paused
+// container. So the kernel kills it, and with it the job, when it should long have ended that.
+func (w *watcher) readLine() {
+	line, err := w.lifeline.ReadString('\n')
+	if err != nil {
+		w.orphan()
+	} else if line == inputIsComplete {
+		w.input.Close()
+	} else if _, err := fmt.Sscanf(line, "%d", &w.limit); err == nil {
+		w.dieAfter(w.timeLeft() + 2*killAfter)
+	}
+}
+
+func (w *watcher) timeLeft() time.Duration {
+	if left := w.limit - uptime(); left > 0 {
+		return left
+	}
+	return 0
+}
+
+// update waits up to this time for news, and reads all that has come. Only then it closes stop if
+// the time is over, because lines pile up for a guard that starts late or is stopped.
+func (w *watcher) update(wait time.Duration) {
+	for ; !isClosed(w.orphaned); wait = 0 {
+		if w.lifeline.Buffered() > 0 {
+			w.readLine()
+			continue
 		}
-	}()
-	go func() { defer orphan(); _, _ = reaper.Read(make([]byte, 1)) }()
-	return allowed.Done(), attended.Done()
+		over := w.timeLeft() == 0
+		files := []unix.PollFd{{Fd: lifelineFD, Events: unix.POLLIN}, {Fd: reaperFD, Events: unix.POLLIN}}
+		_, err := unix.Poll(files, int((wait+time.Millisecond-1)/time.Millisecond))
+		switch {
+		case err == unix.EINTR:
+		case files[1].Revents != 0:
+			w.orphan()
+		case files[0].Revents != 0:
+			w.readLine()
+		default:
+			if over {
+				w.halt()
+			}
+			return
+		}
+	}
+}
+
+// follow updates the watcher until the guard is orphaned.
+func (w *watcher) follow() {
+	for !isClosed(w.orphaned) {
+		wait := w.timeLeft()
+		if wait > time.Minute || isClosed(w.stop) {
+			wait = time.Minute
+		}
+		w.update(wait)
+	}
 }

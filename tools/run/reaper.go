@@ -157,7 +157,6 @@ func standReaper() {
 	}
 	syscall.CloseOnExec(alive[0])
 	syscall.CloseOnExec(alive[1])
-	_ = syscall.SetNonblock(alive[0], true) // so that a guard needs no thread to read it
 	g := &guards{alive: alive[0], reports: map[int]*os.File{}}
 	defer g.open.Wait()
 	changed := make(chan os.Signal, 1)
