@@ -19,6 +19,7 @@ from celery.exceptions import TaskRevokedError
 from celery.worker.consumer.mingle import Mingle
 from conftest import LIMIT, as_superuser, kill, sql, until
 from jobq.celery import _bindings
+from jobq.celery._receiver import Receiver
 from kombu.exceptions import ChannelError
 from tasks import app
 
@@ -400,6 +401,35 @@ def test_leases_are_extended_while_a_greenlet_blocks():
         for process in programs.values():
             process.kill()
     assert sql(f"SELECT state, attempt {ours}") == [("completed", 1)] * 4
+
+
+def test_a_late_answer_delivers_no_job_whose_lease_has_ended(monkeypatch):
+    claim, delayed = Receiver._claim, []
+    ours = "FROM jobq.jobs WHERE queue = 'late'"
+
+    def states():
+        return [state for (state,) in sql(f"SELECT state {ours} ORDER BY job_id")]
+
+    def claim_late(*arguments):
+        rows = claim(*arguments)
+        if rows and not delayed:
+            delayed.append(rows)
+            until(lambda: states()[0] == "ready")
+            sql("SELECT jobq.cancel(%s::bigint)", rows[0][0])
+            sql("SELECT jobq.alter_queue('late', lease => '1 hour')")
+            sql(f"SELECT jobq.run_now(array_agg(job_id)) {ours} AND state = 'delayed'")
+        return rows
+
+    monkeypatch.setattr(Receiver, "_claim", claim_late)
+    set_lease("late", "1 s")
+    with kombu.Connection(URL) as connection, connection.SimpleQueue("late") as queue:
+        queue.put("first")
+        sql(
+            "SELECT jobq.enqueue(queue, payload, delay => '1 hour')"
+            f" FROM (SELECT * {ours} OFFSET 0) job"
+        )
+        queue.get(timeout=LIMIT).ack()
+        until(lambda: states() == ["cancelled", "completed"])
 
 
 def test_a_join_under_gevent_outlasts_a_thread_that_ends_slowly():
