@@ -31,7 +31,7 @@ func (w *Worker) claim(r *request, wait time.Duration) (jobs []*Job, err error) 
 		},
 		func(row [][]byte) {
 			if row[0] != nil {
-				jobs = w.readJobs(r, row[0], sent)
+				jobs = w.readJobs(r, row[0], sent, wait)
 			}
 		})
 	if err != nil {
@@ -50,8 +50,9 @@ func (w *Worker) probe(q *queue) error {
 // readJobs makes the jobs of a claim. The answer is a JSON array with an array for each job. Line
 // feeds occur only between jobs, and tabs only between their values. So it needs no parser, which
 // would take longer than all else that the worker does for a job.
-func (w *Worker) readJobs(r *request, answer []byte, sent time.Time) []*Job {
+func (w *Worker) readJobs(r *request, answer []byte, sent time.Time, wait time.Duration) []*Job {
 	now := time.Now()
+	taken := sent.Add(min(now.Sub(sent), wait)) // a late answer must not prolong a timeout
 	lines := bytes.Split(answer[len("[["):len(answer)-len("]]")], []byte("],\n["))
 	jobs := make([]*Job, len(lines))
 	var fresh []Job // memory for the next jobs
@@ -66,7 +67,7 @@ func (w *Worker) readJobs(r *request, answer []byte, sent time.Time) []*Job {
 		job.Attempt, job.MaxAttempts = int(v.number()), int(v.number())
 		job.lease = time.Duration(v.number()) * time.Millisecond
 		if left := v.next(); left != nil {
-			job.deadline = now.Add(time.Duration(integer(left)) * time.Millisecond)
+			job.deadline = taken.Add(time.Duration(integer(left)) * time.Millisecond)
 		}
 		job.Queue, job.GroupKey = v.text(before.Queue), v.text(before.GroupKey)
 		job.headers, job.steps = clone(v.next()), clone(v.next())

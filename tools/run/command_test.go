@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -15,6 +16,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"jobq"
 )
 
 // shell is a command that runs the payload, a string, so that each job can behave in another way.
@@ -43,12 +46,12 @@ func TestOutcomesOfCommands(t *testing.T) {
 		`printf 'a%9000s' | tr ' ' . >&2; false`: `delayed 1 exit status 1: ` + strings.Repeat(".", 2048),
 		`kill $$`:                                `delayed 1 signal 15 (terminated)`,
 		`kill -9 $$`:                             `delayed 1 signal 9 (killed)`,
-		`while echo 1 >/proc/$PPID/fd/3; do sleep 0.1; done`: `delayed 1 the command was ended, because its lease was not extended in time`,
-		`x=$(kill -TERM -$$); sleep 100`:                     `delayed 1 signal 15 (terminated)`,
-		`trap '' TERM; kill -TERM -$$`:                       `completed 1`,
-		`cd /proc/$$/fd; ls 3 4 5 6 2>&-; true`:              `completed 1`,
-		`trap '' TERM; kill 0; echo 1`:                       `completed 1 1`,
-		`kill -9 $PPID; exec sleep 100`:                      `delayed 1 signal 9 (killed)`,
+		`while echo 1 >/proc/$PPID/fd/3; do sleep 0.1 & wait; done`: `delayed 1 the command was ended, because its lease was not extended in time`,
+		`x=$(kill -TERM -$$); sleep 100`:                            `delayed 1 signal 15 (terminated)`,
+		`trap '' TERM; kill -TERM -$$`:                              `completed 1`,
+		`cd /proc/$$/fd; ls 3 4 5 6 2>&-; true`:                     `completed 1`,
+		`trap '' TERM; kill 0; echo 1`:                              `completed 1 1`,
+		`kill -9 $PPID; exec sleep 100`:                             `delayed 1 signal 9 (killed)`,
 	} {
 		want[f.enqueueScript(script, "")] = outcome
 	}
@@ -352,7 +355,7 @@ func TestGuardThatIsKilled(t *testing.T) {
 	for name, script := range map[string]string{
 		"running":   last + "; exit",
 		"lingering": `(while kill -0 $$ 2>&-; do sleep 0.01; done; ` + last + `) &`,
-		"ending":    `trap '` + last + `' TERM; while echo 1 >/proc/$PPID/fd/3; do sleep 0.1; done`,
+		"ending":    `trap '` + last + `' TERM; while echo 1 >/proc/$PPID/fd/3; do sleep 0.1 & wait; done`,
 	} {
 		script := script
 		t.Run(name, func(t *testing.T) {
@@ -426,6 +429,22 @@ func TestFrozenWorker(t *testing.T) {
 			f.awaitOutcome(id, "completed 2")
 		})
 	}
+}
+
+func TestTimeoutLimitsAnExtendedLease(t *testing.T) {
+	f := setUp(t, ", timeout => '6 s'")
+	id := f.enqueue("{}", "")
+	worker := jobq.NewWorker("", jobq.Queues{f.queue: 1}, jobq.MaxJobs(1))
+	jobq.Handle(worker, jobq.Define[any]("*", f.queue), func(ctx context.Context, _ any, job *jobq.Job) (any, error) {
+		deadline, _ := job.Deadline()
+		for job.LeaseExpiresAt().Sub(deadline) < time.Second && ctx.Err() == nil {
+			time.Sleep(10 * time.Millisecond)
+		}
+		untilDeadline := time.Until(deadline)
+		return timeLeft(job) <= untilDeadline, nil
+	})
+	must(0, worker.Run(ctx))
+	f.equal("outcome", outcome(id), "completed 1 true")
 }
 
 // All processes are frozen, as in a paused container. Those of the job must not wake up again.

@@ -10,7 +10,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"os"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -64,8 +63,9 @@ type watcher struct {
 	dieAfter func(time.Duration)
 
 	// input keeps the standard input open until inputIsComplete. Otherwise, the command would take
-	// a part of its payload for the whole if the worker were killed.
-	input *os.File
+	// a part of its payload for the whole if the worker were killed. The collector would close an
+	// os.File.
+	input int
 
 	stop, orphaned <-chan struct{} // both are closed when the worker or the reaper has died
 	halt, orphan   func()          // close them
@@ -79,7 +79,7 @@ func newWatcher(lifeline *bufio.Reader) *watcher {
 		lifeline: lifeline, dieAfter: newKillTimer(),
 		stop: allowed.Done(), orphaned: attended.Done(), halt: halt, orphan: orphan,
 	}
-	w.input, _ = os.OpenFile("/proc/self/fd/0", os.O_WRONLY, 0)
+	w.input, _ = unix.Open("/proc/self/fd/0", unix.O_WRONLY|unix.O_CLOEXEC, 0)
 	for w.limit == 0 && !isClosed(w.orphaned) {
 		w.readLine()
 	}
@@ -93,7 +93,8 @@ func (w *watcher) readLine() {
 	if err != nil {
 		w.orphan()
 	} else if line == inputIsComplete {
-		w.input.Close()
+		_ = unix.Close(w.input)
+		w.input = -1
 	} else if _, err := fmt.Sscanf(line, "%d", &w.limit); err == nil {
 		w.dieAfter(w.timeLeft() + 2*killAfter)
 	}

@@ -222,7 +222,7 @@ class Claims {
 					this.#groups,
 				],
 				wait + GRACE,
-				(rows) => this.#answered(rows[0][0], some, sent),
+				(rows) => this.#answered(rows[0][0], some, sent, wait),
 			);
 			if (this.#unconfirmed !== null) await this.#confirm();
 			return found;
@@ -234,13 +234,14 @@ class Claims {
 	}
 
 	// Starts the jobs of a claim, and returns their number.
-	#answered(text, some, sent) {
+	#answered(text, some, sent, wait) {
 		const now = performance.now();
 		this.lastClaim = now;
 		for (const slots of some) slots.problem = null;
 		if (text === null) return 0;
+		const taken = Math.min(now, sent + wait); // a late answer must not prolong a timeout
 		const runs = json.parse(text).map((row) => {
-			const run = new Run(row, now, sent);
+			const run = new Run(row, taken, sent);
 			run.queue = some.length === 1 ? some[0] : this.#slotsOf(run.queueName);
 			return run;
 		});

@@ -151,11 +151,6 @@ class Runner {
 
 	#begin(run, definition) {
 		run.started = performance.now();
-		if (run.started >= Math.min(run.expires, run.deadline)) {
-			this.#log.job('warn', run, 'does not start, because its lease has ended');
-			this.#end(run, true, new Snooze('0'));
-			return;
-		}
 		this.running.add(run);
 		let result;
 		try {
@@ -179,6 +174,10 @@ class Runner {
 		const job = new Job(run, this.results);
 		const hasTx = Boolean(handler.tx);
 		const begin = (handle) => {
+			if (performance.now() >= Math.min(run.expires, run.deadline)) {
+				this.#log.job('warn', run, 'does not start, because its lease has ended');
+				throw new Snooze('0');
+			}
 			const work = () => {
 				const value = parse ? parse(run.payload) : run.payload;
 				if (hasTx) return this.#callInTransaction(run, handler, value);

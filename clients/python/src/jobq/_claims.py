@@ -116,7 +116,7 @@ class Claims(threading.Thread):
         self._bytes = 100.0  # of a job, on average; it rises at once, and falls slowly
         self._many = False  # the last claim has brought many jobs
         self._answer = 0, 0  # the size of the last answer, and the slots that its jobs need
-        self._sent = 0.0  # when the last claim was sent
+        self._sent = self._due = 0.0  # when the last claim was sent, and when its wait ends
         self._unconfirmed: list[Run] = []  # its jobs, if they wait for an extension
         self._window = 0
         self._empty_windows = 0
@@ -185,18 +185,8 @@ class Claims(threading.Thread):
         if not self._slots.claimed:
             self._next_heartbeat = self._first_end = float("inf")
         elif now >= self._next_heartbeat:
-            try:
-                self._extend(now)
-            except ServerError as error:
-                if not (self._at_router and error.transient):
-                    raise
-                # A router says so if one shard does not answer. The others still have jobs.
-                log.warning("claims: %s; the leases are extended again in 1 s", error)
-                now = time.monotonic()
-                self._next_heartbeat = now + 1
-        if self._unconfirmed:
-            runs, self._unconfirmed = self._unconfirmed, []
-            self._slots.add(runs, None)
+            self._heartbeat(now)
+            now = time.monotonic()
         if self._results.unsent() > MAX_UNSENT:
             time.sleep(0.01)
             return
@@ -305,6 +295,7 @@ class Claims(threading.Thread):
         self._idle = False
         timeout = self._time_for_answer(wait_timeout)
         self._sent = time.monotonic()
+        self._due = self._sent + wait_timeout
         try:
             self.connection.send(_dequeue.CLAIM, *call, timeout=timeout)
             self._await_jobs()
@@ -325,6 +316,8 @@ class Claims(threading.Thread):
         self._bytes = max(size / count, self._bytes + (size / count - self._bytes) / 8)
         for q in window:
             q.prefetch = min(q.prefetch, int(MAX_BYTES / self._bytes))
+        if self._unconfirmed:
+            self._heartbeat(now)
 
     def _await_jobs(self) -> None:
         """Returns when the claim has been answered, and its jobs are with the slots."""
@@ -401,6 +394,7 @@ class Claims(threading.Thread):
         heads: list[Run] = []
         last: dict[str, Run] = {}  # of each group lease
         shortest = 30.0
+        taken = min(now, self._due)  # a late answer must not prolong a timeout
         for (
             job_id, token, name, payload, attempt, max_attempts,
             lease, deadline, queue, group_key, headers, steps,
@@ -413,9 +407,9 @@ class Claims(threading.Thread):
             run.server = self._results
             run.worker_queue = queue if queue in self._slots.queues else self._slots.matching(queue)
             if deadline is not None:
-                run.deadline = now + deadline / 1000
+                run.deadline = taken + deadline / 1000
                 # The jobs of a lease share the deadline. Later, this one would lack too much time.
-                run.follow_by = now + min(deadline / 1000 / 10, 1.0)
+                run.follow_by = taken + min(deadline / 1000 / 10, 1.0)
             if headers is not None or steps is not None:
                 run.add(headers, steps)
             definition = self._handlers.of(run)
@@ -467,6 +461,21 @@ class Claims(threading.Thread):
         return WITHOUT_HANDLER
 
     # Leases
+
+    def _heartbeat(self, now: float) -> None:
+        """Extends the leases, and then starts the jobs that have waited for that."""
+        unconfirmed, self._unconfirmed = self._unconfirmed, []
+        try:
+            self._extend(now)
+        except ServerError as error:
+            if not (self._at_router and error.transient):
+                raise
+            # A router says so if one shard does not answer. The others still have jobs.
+            log.warning("claims: %s; the leases are extended again in 1 s", error)
+            self._next_heartbeat = time.monotonic() + 1
+        finally:
+            if unconfirmed:
+                self._slots.add(unconfirmed, None)
 
     def _extend(self, now: float) -> None:
         """Extends all leases with one call, and tells jobs that are to stop."""
