@@ -28,8 +28,8 @@ func (j *Job) extensionDue() time.Time { return j.until.Add(min(j.lease/3, 10*ti
 // its claim was sent, because the answer can have waited in the network, or for a stopped process.
 // Only the server knows whether the claim has waited for the job instead.
 func (w *Worker) confirm(jobs []*Job) {
-	for i, job := range jobs {
-		if (i == 0 || job.lease < jobs[0].lease) && !job.claimed.Before(job.extensionDue()) {
+	for _, job := range jobs {
+		if !job.claimed.Before(job.extensionDue()) {
 			w.extend(jobs)
 			return
 		}
@@ -123,7 +123,7 @@ func (w *Worker) extendLeases() {
 	}
 }
 
-// extend does that for these jobs. After an error, the next heartbeat comes soon.
+// extend extends the leases of these jobs. After an error, the next heartbeat comes soon.
 func (w *Worker) extend(jobs []*Job) {
 	now := time.Now()
 	answers := map[int]answer{}
