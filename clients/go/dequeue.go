@@ -67,7 +67,7 @@ func (w *Worker) readJobs(r *request, answer []byte, sent time.Time, wait time.D
 		job.Attempt, job.MaxAttempts = int(v.number()), int(v.number())
 		job.lease = time.Duration(v.number()) * time.Millisecond
 		if left := v.next(); left != nil {
-			job.deadline = taken.Add(time.Duration(integer(left)) * time.Millisecond)
+			job.deadline, job.lag = taken.Add(time.Duration(integer(left))*time.Millisecond), taken.Sub(sent)
 		}
 		job.Queue, job.GroupKey = v.text(before.Queue), v.text(before.GroupKey)
 		job.headers, job.steps = clone(v.next()), clone(v.next())

@@ -41,7 +41,7 @@ func (w *Worker) confirm(jobs []*Job) {
 func (w *Worker) abortIfExpired(job *Job, now time.Time) {
 	if job.reason == "" && (!now.Before(job.until) || !job.deadline.IsZero() && !now.Before(job.deadline)) {
 		job.log(w.log.Warn, "does not start, because its lease has ended")
-		w.abort(job, "lost")
+		w.abort(job, "stop")
 	}
 }
 
@@ -99,7 +99,7 @@ func (w *Worker) checkTimes() {
 // abort ends the context of a handler. The caller has locked the worker.
 func (w *Worker) abort(job *Job, reason string) {
 	if job.reason == "" && !job.ended {
-		if reason == "lost" && !job.deadline.IsZero() && !time.Now().Before(job.deadline) {
+		if reason == "lost" && !job.deadline.IsZero() && time.Until(job.deadline) <= job.lag {
 			reason = "timeout" // and the server has noticed it first
 		}
 		job.reason, job.aborted = reason, time.Now()
@@ -155,9 +155,12 @@ func (w *Worker) extend(jobs []*Job) {
 		if status == "lost" {
 			if !job.ended {
 				job.lost = true
-				w.health.Lost++
-				w.abort(job, "lost")
-				job.log(w.log.Warn, "has lost its lease, so its end does not count")
+				if w.abort(job, "lost"); job.reason == "timeout" {
+					job.log(w.log.Warn, "has timed out")
+				} else {
+					w.health.Lost++
+					job.log(w.log.Warn, "has lost its lease, so its end does not count")
+				}
 			}
 			continue
 		}

@@ -40,6 +40,7 @@ class Run {
 		this.maxAttempts = row[5];
 		this.lease = row[6];
 		this.deadline = taken + (row[7] ?? Infinity);
+		this.lag = taken - sent; // how much earlier the deadline can be for the server
 		// The jobs of a group lease share the deadline. Later, this one would lack too much time.
 		this.followBy = row[7] ? taken + Math.min(row[7] / 10, 1000) : Infinity;
 		this.queueName = row[8];

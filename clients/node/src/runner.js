@@ -329,10 +329,14 @@ class Runner {
 	lose(run) {
 		this.claims.claimed.delete(run);
 		if (run.over) return;
-		this.lost++;
-		this.#log.job('warn', run, 'has lost its lease, so its end does not count');
-		// If its time is over, the server has only noticed it first.
-		run.abort(performance.now() >= run.deadline ? 'timeout' : 'lost');
+		if (performance.now() >= run.deadline - run.lag) {
+			this.#log.job('warn', run, 'has timed out'); // and the server has noticed it first
+			run.abort('timeout');
+		} else {
+			this.lost++;
+			this.#log.job('warn', run, 'has lost its lease, so its end does not count');
+			run.abort('lost');
+		}
 		run.over = true;
 	}
 

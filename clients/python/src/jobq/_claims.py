@@ -408,6 +408,7 @@ class Claims(threading.Thread):
             run.worker_queue = queue if queue in self._slots.queues else self._slots.matching(queue)
             if deadline is not None:
                 run.deadline = taken + deadline / 1000
+                run.lag = taken - self._sent
                 # The jobs of a lease share the deadline. Later, this one would lack too much time.
                 run.follow_by = taken + min(deadline / 1000 / 10, 1.0)
             if headers is not None or steps is not None:

@@ -162,6 +162,7 @@ class Run:
         "headers",
         "holds_back",
         "id",
+        "lag",
         "latest_progress",
         "lease",
         "lease_end",
@@ -219,6 +220,7 @@ class Run:
         self.steps: dict[str, Any] | None = None
         self.lease = 0.0  # its length in seconds
         self.lease_end = float("inf")
+        self.lag = 0.0  # how much earlier the deadline can be for the server
         self.deadline: float | None = None
         self.follow_by = float("inf")  # it does not follow a job of its group lease after this
         self.started = 0.0  # 0: not yet

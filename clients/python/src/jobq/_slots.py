@@ -433,8 +433,9 @@ class Slots:
         if run.reason is not None or run.outcome is not None:
             return
         run.gone = reason == "lost"
-        if run.gone and run.deadline is not None and time.monotonic() >= run.deadline:
+        if run.gone and run.deadline is not None and time.monotonic() >= run.deadline - run.lag:
             reason = "timeout"  # and the server has noticed it first
+            run.log(logging.WARNING, "has timed out")
         run.reason = reason
         if reason == "lost":
             self.results.lose(run)
