@@ -8,6 +8,10 @@ import (
 	"time"
 )
 
+// slowClaim is how long after its wait a claim can still have taken its jobs. If the answer comes
+// later, it has probably been held up, and that must not prolong their timeouts.
+const slowClaim = time.Second
+
 // waitForJob waits until a queue of the request probably has a job, and returns false if none
 // comes. Unlike a claim, it holds no snapshot meanwhile.
 func (w *Worker) waitForJob(r *request, wait time.Duration) (found bool, err error) {
@@ -52,7 +56,7 @@ func (w *Worker) probe(q *queue) error {
 // would take longer than all else that the worker does for a job.
 func (w *Worker) readJobs(r *request, answer []byte, sent time.Time, wait time.Duration) []*Job {
 	now := time.Now()
-	taken := sent.Add(min(now.Sub(sent), wait)) // a late answer must not prolong a timeout
+	taken := sent.Add(min(now.Sub(sent), wait+slowClaim))
 	lines := bytes.Split(answer[len("[["):len(answer)-len("]]")], []byte("],\n["))
 	jobs := make([]*Job, len(lines))
 	var fresh []Job // memory for the next jobs

@@ -30,7 +30,7 @@ func (j *Job) extensionDue() time.Time { return j.until.Add(min(j.lease/3, 10*ti
 func (w *Worker) confirm(jobs []*Job) {
 	for _, job := range jobs {
 		if !job.claimed.Before(job.extensionDue()) {
-			w.extend(jobs)
+			w.extendLeases(jobs...)
 			return
 		}
 	}
@@ -107,25 +107,22 @@ func (w *Worker) abort(job *Job, reason string) {
 	}
 }
 
-// extendLeases extends the leases of all claimed jobs, and learns which of them shall stop.
-func (w *Worker) extendLeases() {
+// extendLeases extends the leases of all claimed jobs and of these new ones, and learns which of them
+// shall stop.
+func (w *Worker) extendLeases(fresh ...*Job) {
 	w.mu.Lock()
-	jobs := []*Job{}
+	jobs := append([]*Job{}, fresh...)
 	for job := w.claimed.next; job != &w.claimed; job = job.next {
 		if !job.lost {
 			jobs = append(jobs, job)
 		}
 	}
+	now := time.Now()
 	w.nextHeartbeat = time.Time{}
 	w.mu.Unlock()
-	if len(jobs) > 0 {
-		w.extend(jobs)
+	if len(jobs) == 0 {
+		return
 	}
-}
-
-// extend extends the leases of these jobs. After an error, the next heartbeat comes soon.
-func (w *Worker) extend(jobs []*Job) {
-	now := time.Now()
 	answers := map[int]answer{}
 	err := w.claims.rows(5*time.Second,
 		`SELECT n, status FROM jobq.extend_many($1, $2) WITH ORDINALITY e(job, status, n)

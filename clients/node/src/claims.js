@@ -21,6 +21,10 @@ const SMALL_CLAIM = 32; // jobs; a larger one costs little for each of them
 const GATHER = 1; // the pause after a small claim
 const RETRY_QUEUE = 1000; // a queue that the server has refused is left alone for so long
 
+// How long after its wait a claim can still have taken its jobs. If the answer comes later, it has
+// probably been held up, and that must not prolong their timeouts.
+const SLOW_CLAIM = 1000;
+
 // All jobs arrive as one JSON text, or NULL. The constructor of Run names the elements of a job.
 const CLAIM = `SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5, ${MAX_BYTES}, $6)`;
 
@@ -239,7 +243,7 @@ class Claims {
 		this.lastClaim = now;
 		for (const slots of some) slots.problem = null;
 		if (text === null) return 0;
-		const taken = Math.min(now, sent + wait); // a late answer must not prolong a timeout
+		const taken = Math.min(now, sent + wait + SLOW_CLAIM);
 		const runs = json.parse(text).map((row) => {
 			const run = new Run(row, taken, sent);
 			run.queue = some.length === 1 ? some[0] : this.#slotsOf(run.queueName);

@@ -36,6 +36,10 @@ MAX_UNKNOWN = 100  # names of jobs without a handler that are logged
 RETRY_QUEUE = 1.0  # seconds until a queue that the server has refused is tried again
 AT_ONCE = 0.002  # seconds: a small claim that takes longer is probably waiting for a job
 
+# How long after its wait a claim can still have taken its jobs, in seconds. If the answer comes
+# later, it has probably been held up, and that must not prolong their timeouts.
+SLOW_CLAIM = 1.0
+
 _EXTEND = (
     "SELECT string_agg(status, ',') FROM jobq.extend_many($1::text::bigint[], $2::text::bigint[])"
 )
@@ -394,7 +398,7 @@ class Claims(threading.Thread):
         heads: list[Run] = []
         last: dict[str, Run] = {}  # of each group lease
         shortest = 30.0
-        taken = min(now, self._due)  # a late answer must not prolong a timeout
+        taken = min(now, self._due + SLOW_CLAIM)
         for (
             job_id, token, name, payload, attempt, max_attempts,
             lease, deadline, queue, group_key, headers, steps,
