@@ -238,7 +238,6 @@ func (w *Worker) claimJobs() {
 				wait = 0
 			}
 			jobs, err = w.claim(r, wait)
-			w.confirm(jobs)
 			answered = err == nil
 			looked, idle = false, wait == claimWait && len(jobs) == 0 && err == nil
 		}

@@ -89,7 +89,7 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 		return nil, err
 	}
 	var stdout, stderr capture
-	end, err := p.runGuarded(ctx, job, commandLine(append([]string{path}, p.args...), variablesOf(facts)),
+	end, err := p.runGuarded(ctx, job, append([]string{path}, p.args...), variablesOf(facts),
 		func(r io.Reader) { _, _ = io.Copy(&stdout, r) },
 		func(r io.Reader) { logLines(job, io.TeeReader(r, &stderr)) })
 	if end.StartError != 0 {
@@ -114,6 +114,8 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 		return nil, jobq.Snooze(0, err.Error())
 	case end.StartError == errTooLate:
 		return nil, jobq.Snooze(0, "the lease or the process "+reaperName+" has ended before the command could start")
+	case errors.Is(err, errLargePayload):
+		return nil, err
 	case errors.Is(err, syscall.E2BIG) || errors.Is(err, syscall.EINVAL):
 		// The variables of this job may be the cause. If it were released, it would come back
 		// for ever, and pause the worker each time.
@@ -235,22 +237,26 @@ func (p *program) startGuard(ctx context.Context, job *jobq.Job, files []*os.Fil
 
 // runGuarded starts a guard, and returns when the command has ended and its output has been read.
 // An error means that the command has not started.
-func (p *program) runGuarded(ctx context.Context, job *jobq.Job, command string,
+func (p *program) runGuarded(ctx context.Context, job *jobq.Job, args, variables []string,
 	readStdout, readStderr func(io.Reader)) (end ending, err error) {
 	// Package exec could make the pipes, but it would wait for each process that holds one.
 	var ours, theirs [guardFiles]*os.File
-	for fd := range ours {
+	if theirs[syscall.Stdin], err = inputOf(job.Payload()); err != nil {
+		return end, err
+	}
+	defer theirs[syscall.Stdin].Close()
+	for fd := syscall.Stdout; fd < guardFiles; fd++ {
 		if ours[fd], theirs[fd], err = os.Pipe(); err != nil {
 			return end, err
 		}
-		if fd == syscall.Stdin || fd == lifelineFD {
+		if fd == lifelineFD {
 			ours[fd], theirs[fd] = theirs[fd], ours[fd]
 		}
 		defer ours[fd].Close()
 		defer theirs[fd].Close()
 	}
 	var report []byte
-	payload := job.Payload() // the library takes it away when the handler has returned
+	processes := newMark()
 	ready, ended := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -260,11 +266,8 @@ func (p *program) runGuarded(ctx context.Context, job *jobq.Job, command string,
 		report, _ = io.ReadAll(reports) // until the reaper has seen the end of the guard
 	}()
 	go func() {
-		_, _ = ours[lifelineFD].WriteString(command)
-		go sendLimits(ctx, job, ours[lifelineFD], ended)
-		_, _ = ours[syscall.Stdin].Write(payload) // a command need not read its input
-		ours[syscall.Stdin].Close()
-		_, _ = ours[lifelineFD].WriteString(inputIsComplete)
+		_, _ = ours[lifelineFD].WriteString(commandLine(processes, args, variables))
+		sendLimits(ctx, job, ours[lifelineFD], ended)
 	}()
 	if err := p.startGuard(ctx, job, theirs[:], ready); err != nil {
 		return end, err
@@ -281,6 +284,7 @@ func (p *program) runGuarded(ctx context.Context, job *jobq.Job, command string,
 		return end, errors.New("its guard has ended, perhaps at a limit of processes")
 	} else if json.Unmarshal(report, &end) != nil {
 		end.Status = killed
+		processes.kill() // the reaper may have died along with the guard
 	}
 	// A process that the guard may not kill can still hold the pipes.
 	_ = ours[syscall.Stdout].SetReadDeadline(time.Now().Add(2 * time.Second))

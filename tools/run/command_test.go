@@ -337,7 +337,7 @@ func TestKillThatHitsMoreThanTheWorker(t *testing.T) {
 
 // awaitGroupIsKnown waits until the guard has a pipe for the group of the process in the file "pid".
 func (f *fixture) awaitGroupIsKnown() {
-	f.await("3", func() string { // those of the command and the sentinel come first
+	f.await("3", func() string { // those of the reaper and the command come first
 		count := 0
 		for _, file := range must(os.ReadDir(fmt.Sprint("/proc/", f.pid("guard"), "/fdinfo"))) {
 			_, rest, _ := strings.Cut(procFile(f.pid("guard"), "fdinfo/"+file.Name())+"flags: 0", "flags:")
@@ -400,10 +400,7 @@ func TestKillOfTheWorkerContinuesAGuard(t *testing.T) {
 	f.enqueueScript(`echo `+reaperOfScript+` >pid; echo $PPID >guard; exec sleep 100`, "")
 	worker := f.start(shell...)
 	f.awaitFile("guard", "\n")
-	for _, pid := range []int{worker.Process.Pid, f.pid("pid"), f.pid("guard")} {
-		must(0, syscall.Kill(pid, syscall.SIGSTOP))
-		f.await("stopped", func() string { return procFile(pid, "status") })
-	}
+	f.freeze(worker.Process.Pid, f.pid("pid"), f.pid("guard"))
 	must(0, syscall.Kill(f.pid("pid"), syscall.SIGKILL))
 	must(0, worker.Process.Kill())
 	f.write("pid", f.read("guard"))
@@ -456,10 +453,7 @@ func TestFrozenGuard(t *testing.T) {
 	f.awaitFile("pid", "\n")
 	f.awaitGroupIsKnown()
 	defer syscall.Kill(f.pid("reaper"), syscall.SIGCONT)
-	for _, pid := range append([]int{worker.Process.Pid, f.pid("reaper")}, below(f.pid("reaper"))...) {
-		must(0, syscall.Kill(pid, syscall.SIGSTOP))
-		f.await("stopped", func() string { return procFile(pid, "status") })
-	}
+	f.freeze(append([]int{worker.Process.Pid, f.pid("reaper")}, below(f.pid("reaper"))...)...)
 	f.await("true", f.childHasEnded)
 }
 
@@ -498,7 +492,7 @@ func TestOnlyTheNewestLimitCounts(t *testing.T) {
 			if name == "future" {
 				older, newest = newest, older
 			}
-			must(fmt.Fprint(ours[lifelineFD], commandLine([]string{"/bin/true", "true"}, nil),
+			must(fmt.Fprint(ours[lifelineFD], commandLine(newMark(), []string{"/bin/true", "true"}, nil),
 				strings.Repeat(fmt.Sprintln(int64(older)), 1000), fmt.Sprintln(int64(newest))))
 			must(0, guard.Run())
 			var got ending
@@ -510,18 +504,59 @@ func TestOnlyTheNewestLimitCounts(t *testing.T) {
 	}
 }
 
-// The command holds the lifeline open, so that it wins each race with its guard.
-func TestKillOfTheWorkerCutsNoPayload(t *testing.T) {
-	f := setUp(t, ", max_payload_bytes => 8000000")
-	f.enqueue(`"`+strings.Repeat("x", 4000000)+`"`, "")
-	worker := f.start("--", "sh", "-c", `exec 3>/proc/$PPID/fd/3; echo >ready; until [ -e go ]; do sleep 0.02; done; `+
-		`timeout 1 cat >/dev/null; echo $? >status`)
-	f.awaitFile("ready", "\n")
-	must(0, worker.Process.Kill())
-	_ = worker.Wait()
-	f.write("go", "")
-	f.awaitFile("status", "\n")
-	f.equal("the status of timeout", f.read("status"), "124\n")
+// The worker is frozen before the command reads, so nothing of the payload can still be with it.
+func TestPayloadIsCompleteAtTheStart(t *testing.T) {
+	for size, kind := range map[int]string{2: "fifo", 262144: "fifo", 4000000: "regular file"} {
+		size, kind := size, kind
+		t.Run(fmt.Sprint(size), func(t *testing.T) {
+			f := setUp(t, ", max_payload_bytes => 8000000")
+			f.enqueue(`"`+strings.Repeat("x", size-2)+`"`, "")
+			worker := f.start("--", "sh", "-c",
+				`echo >ready; until [ -e go ]; do sleep 0.02; done; echo $(stat -Lc %F /dev/stdin; wc -c) >input`)
+			f.awaitFile("ready", "\n")
+			f.freeze(worker.Process.Pid)
+			f.write("go", "")
+			f.awaitFile("input", fmt.Sprintln(kind, size))
+		})
+	}
+}
+
+// freeze stops processes.
+func (f *fixture) freeze(pids ...int) {
+	for _, pid := range pids {
+		must(0, syscall.Kill(pid, syscall.SIGSTOP))
+		f.await("stopped", func() string { return procFile(pid, "status") })
+	}
+}
+
+// The guard is frozen before the session begins, so it cannot have told the kernel of that.
+func TestOneSurvivorEndsANewSession(t *testing.T) {
+	for _, survivor := range []string{"worker", "sentinel", "reaper"} {
+		survivor := survivor
+		t.Run(survivor, func(t *testing.T) {
+			f := setUp(t, "")
+			f.enqueueScript(findSentinel+`echo $sentinel >sentinel; echo `+reaperOfScript+` >reaper; echo $PPID >guard; `+
+				`until [ -e go ]; do sleep 0.02; done; env -i setsid sh -c 'echo $$ >pid; exec sleep 100'`, "")
+			worker := f.start(shell...).Process.Pid
+			f.awaitFile("guard", "\n")
+			f.freeze(worker, f.pid("reaper"), f.pid("guard"))
+			f.write("go", "")
+			f.awaitFile("pid", "\n")
+			if survivor == "sentinel" {
+				f.freeze(f.pid("sentinel"))
+			} else {
+				must(0, syscall.Kill(f.pid("sentinel"), syscall.SIGKILL))
+			}
+			if survivor != "reaper" { // else it and the worker stay frozen
+				must(0, syscall.Kill(f.pid("reaper"), syscall.SIGKILL))
+			}
+			must(0, syscall.Kill(f.pid("guard"), syscall.SIGKILL))
+			if survivor == "worker" {
+				must(0, syscall.Kill(worker, syscall.SIGCONT))
+			}
+			f.await("true", f.childHasEnded)
+		})
+	}
 }
 
 // reaperOfScript is the process id of the reaper, for a script.
@@ -550,12 +585,13 @@ func TestEachKindOfCopy(t *testing.T) {
 	}
 }
 
-func TestSystemThatAllowsNoCopy(t *testing.T) {
-	f := setUp(t, "")
-	id := f.enqueue("{}", "")
+func TestSystemThatAllowsNoLargeFile(t *testing.T) {
+	f := setUp(t, ", max_payload_bytes => 8000000")
+	large, id := f.enqueue(`"`+strings.Repeat("x", 4000000)+`"`, ""), f.enqueue("{}", "")
 	worker := f.command(f.queue, "--until-empty", "--", "echo", "7")
 	worker.Path, worker.Args = must(exec.LookPath("prlimit")), append([]string{"prlimit", "--fsize=9999"}, worker.Args...)
 	f.equal("warnings", strings.Count(string(must(worker.CombinedOutput())), "cannot run a copy of itself"), 1)
+	f.awaitOutcome(large, "delayed 1 the payload does not fit into a pipe")
 	f.equal("outcome", outcome(id), "completed 1 7")
 }
 

@@ -88,14 +88,16 @@ func guard() {
 
 	runtime.LockOSThread() // the signal at the death of a parent comes when this thread ends
 	standBy(lifelineFD)
+	signalAtExit(os.Getppid(), syscall.SIGCONT) // a stopped reaper would kill nothing
 	lifeline := bufio.NewReader(os.NewFile(lifelineFD, "lifeline"))
-	args, err := readCommand(lifeline)
+	job, args, err := readCommand(lifeline)
 	if err != nil {
 		return // the worker is dead
 	}
+	job.carry()
 	watcher := newWatcher(lifeline)
 	stop, orphaned := watcher.stop, watcher.orphaned
-	sentinel, err := startSentinel(args)
+	sentinel, err := startSentinel(job, args)
 	if errors.As(err, &end.StartError) {
 		return
 	}
@@ -110,7 +112,7 @@ func guard() {
 	}
 	_ = os.Chdir("/") // fuser -k on the directory must not hit it along with the reaper
 	status := make(chan syscall.WaitStatus, 1)
-	command := reap(pid, map[int]chan syscall.WaitStatus{pid: status, sentinel.pid: sentinel.status})
+	command := reap(pid, status, sentinel)
 	go watcher.follow()
 	go command.followGroups()
 	select {
@@ -128,7 +130,9 @@ func guard() {
 		end.Terminated = signalled || signalIsOnItsWay(term)
 	case <-stop:
 		end.Stopped = true
-		sentinel.dismiss()
+		if !isClosed(orphaned) { // else a kill may be on its way to the guard, too
+			sentinel.dismiss()
+		}
 		defer func() { end.Status = <-status }()
 	}
 	end.Orphaned = isClosed(orphaned)
@@ -145,21 +149,22 @@ func standBy(fromWorker int) {
 	reserveThreads(5)
 }
 
-// commandLine returns what tells a guard the path and the arguments of its command, and the
-// variables of the job.
-func commandLine(args, variables []string) string {
-	return fmt.Sprintf("%q %q\n", strings.Join(args, "\x00"), strings.Join(variables, "\x00"))
+// commandLine returns what tells a guard the mark of its job, the path and the arguments of its
+// command, and the variables of the job.
+func commandLine(job mark, args, variables []string) string {
+	return fmt.Sprintf("%d %q %q\n", job, strings.Join(args, "\x00"), strings.Join(variables, "\x00"))
 }
 
 // readCommand reads what commandLine has returned, and sets the variables.
-func readCommand(lifeline *bufio.Reader) ([]string, error) {
+func readCommand(lifeline *bufio.Reader) (mark, []string, error) {
+	var job mark
 	var args, variables string
-	_, err := fmt.Fscanf(lifeline, "%q %q\n", &args, &variables)
+	_, err := fmt.Fscanf(lifeline, "%d %q %q\n", &job, &args, &variables)
 	for _, variable := range strings.Split(variables, "\x00") {
 		name, value, _ := strings.Cut(variable, "=")
 		_ = os.Setenv(name, value)
 	}
-	return strings.Split(args, "\x00"), err
+	return job, strings.Split(args, "\x00"), err
 }
 
 // signalFollows returns true if term gets a signal within signalLag.

@@ -56,6 +56,38 @@ func copyToDisk(original io.Reader) (*os.File, error) {
 	return os.Open(file.Name()) // a file that is open for writing cannot be run
 }
 
+func fileInMemory(name string) (*os.File, error) {
+	fd, err := unix.MemfdCreate(name, unix.MFD_CLOEXEC)
+	return os.NewFile(uintptr(fd), name), err
+}
+
+func resizePipe(fd, size int) { _, _ = unix.FcntlInt(uintptr(fd), unix.F_SETPIPE_SZ, size) }
+
+// carry marks this process and its later descendants. The mark is their limit of file locks, which
+// Linux has ignored since 2.4.25 (getrlimit(2)). Unlike a variable or a session, it outlasts env -i
+// and setsid.
+func (m mark) carry() {
+	_ = unix.Prlimit(0, unix.RLIMIT_LOCKS, &unix.Rlimit{Cur: uint64(m), Max: unix.RLIM_INFINITY}, nil)
+}
+
+// eachCarrier visits the other processes with this mark, also zombies. It begins with the newest,
+// which may be about to fork and exit.
+func (m mark) eachCarrier(visit func(pid int)) {
+	proc, _ := os.Open("/proc")
+	defer proc.Close()
+	names, _ := proc.Readdirnames(0)
+	digits := []byte(" " + strconv.FormatUint(uint64(m), 10) + " ")
+	for i := len(names) - 1; i >= 0; i-- {
+		if limits, _ := os.ReadFile("/proc/" + names[i] + "/limits"); bytes.Contains(limits, digits) {
+			for _, pid := range idsOf(names[i : i+1]) {
+				if pid != os.Getpid() {
+					visit(pid)
+				}
+			}
+		}
+	}
+}
+
 // adoptOrphans makes this process the parent of each descendant that loses its own, also after setsid.
 func adoptOrphans() { _ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
 
@@ -77,10 +109,10 @@ func signalOnChange(fd, target int, signal syscall.Signal) {
 	_, _ = unix.FcntlInt(uintptr(fd), syscall.F_SETFL, syscall.O_ASYNC)
 }
 
-// takeAlong has the kernel kill a target, as for kill, when this process ends. Either end of the
-// pipe can be the first to close. The result frees the pipe, for when the target is gone. It is nil
-// if files are scarce, because the guard must still be able to read /proc.
-func takeAlong(target int) (forget func()) {
+// signalAtExit has the kernel signal a target, as for kill, when this process ends. Either end of
+// the pipe can be the first to close. The result frees the pipe, for when the target is gone. It is
+// nil if files are scarce, because the guard must still be able to read /proc.
+func signalAtExit(target int, signal syscall.Signal) (forget func()) {
 	var ends [2]int
 	if syscall.Pipe2(ends[:], syscall.O_CLOEXEC) != nil {
 		return nil
@@ -91,8 +123,9 @@ func takeAlong(target int) (forget func()) {
 		forget()
 		return nil
 	}
-	signalOnChange(ends[0], target, syscall.SIGKILL)
-	signalOnChange(ends[1], target, syscall.SIGKILL)
+	resizePipe(ends[0], 1)
+	signalOnChange(ends[0], target, signal)
+	signalOnChange(ends[1], target, signal)
 	return forget
 }
 

@@ -23,6 +23,14 @@ func ownProgram() string {
 
 var copiers []func(io.Reader) (*os.File, error)
 
+func fileInMemory(string) (*os.File, error) { return nil, syscall.ENOSYS }
+
+func resizePipe(int, int) {}
+
+func (mark) carry() {}
+
+func (mark) eachCarrier(func(int)) {}
+
 func adoptOrphans() {}
 
 func adoptionFails() bool { return false }
@@ -31,7 +39,7 @@ func signalOnChange(int, int, syscall.Signal) {}
 
 func diesWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{} }
 
-func takeAlong(int) func() { return nil }
+func signalAtExit(int, syscall.Signal) func() { return nil }
 
 func newKillTimer() func(time.Duration) { return func(time.Duration) {} }
 

@@ -17,9 +17,6 @@ import (
 	"jobq"
 )
 
-// inputIsComplete is the only line of a lifeline, after the command, that is no limit.
-const inputIsComplete = "input\n"
-
 // uptime reads the clock of limits. It is the same in all processes, and nobody can set it.
 func uptime() time.Duration {
 	var now unix.Timespec
@@ -62,11 +59,6 @@ type watcher struct {
 	limit    time.Duration // the newest one
 	dieAfter func(time.Duration)
 
-	// input keeps the standard input open until inputIsComplete. Otherwise, the command would take
-	// a part of its payload for the whole if the worker were killed. The collector would close an
-	// os.File.
-	input int
-
 	stop, orphaned <-chan struct{} // both are closed when the worker or the reaper has died
 	halt, orphan   func()          // close them
 }
@@ -79,7 +71,6 @@ func newWatcher(lifeline *bufio.Reader) *watcher {
 		lifeline: lifeline, dieAfter: newKillTimer(),
 		stop: allowed.Done(), orphaned: attended.Done(), halt: halt, orphan: orphan,
 	}
-	w.input, _ = unix.Open("/proc/self/fd/0", unix.O_WRONLY|unix.O_CLOEXEC, 0)
 	for w.limit == 0 && !isClosed(w.orphaned) {
 		w.readLine()
 	}
@@ -92,9 +83,6 @@ func (w *watcher) readLine() {
 	line, err := w.lifeline.ReadString('\n')
 	if err != nil {
 		w.orphan()
-	} else if line == inputIsComplete {
-		_ = unix.Close(w.input)
-		w.input = -1
 	} else if _, err := fmt.Sscanf(line, "%d", &w.limit); err == nil {
 		w.dieAfter(w.timeLeft() + 2*killAfter)
 	}

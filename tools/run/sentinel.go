@@ -5,9 +5,11 @@ package main
 // exited with 0 in the middle of its work. But the usual recursion takes the children of a process
 // in the order of their ids, so it reaches the sentinel before any process of the command.
 //
-// It has the command in its arguments, so that pkill -f work.sh hits it, too.
+// It has the command in its arguments, so that pkill -f work.sh hits it, too. If it outlives its
+// guard, it kills the job, because worker and reaper may be dead as well.
 
 import (
+	"fmt"
 	"os"
 	"syscall"
 	"time"
@@ -23,19 +25,28 @@ type sentinel struct {
 	status chan syscall.WaitStatus // for whoever reaps the process
 }
 
-// standSentinel is the process itself. It returns when its standard input ends.
+// standSentinel is the process itself. Its standard input has a line with the mark of the job, and
+// another one if the guard dismisses it.
 func standSentinel() {
 	leaveToKernel(stopSignals)
-	_, _ = os.Stdin.Read(make([]byte, 1))
+	signalOnChange(syscall.Stdin, os.Getpid(), syscall.SIGCONT)
+	var job mark
+	if _, err := fmt.Scanln(&job); err != nil {
+		return
+	}
+	if _, err := os.Stdin.Read(make([]byte, 1)); err != nil {
+		job.kill()
+	}
 }
 
 // startSentinel starts the sentinel of a command, as a child of the caller.
-func startSentinel(command []string) (s sentinel, err error) {
+func startSentinel(job mark, command []string) (s sentinel, err error) {
 	theirs, ours, err := os.Pipe()
 	if err != nil {
 		return s, err
 	}
 	defer theirs.Close()
+	_, _ = fmt.Fprintln(ours, job)
 	// It needs few threads, and if it cannot get them, it must not abort by a signal.
 	env := append([]string{"GOMAXPROCS=1", "GOTRACEBACK=none"}, os.Environ()...)
 	pid, err := syscall.ForkExec(ownProgram(), append([]string{sentinelName}, command...),
@@ -44,7 +55,7 @@ func startSentinel(command []string) (s sentinel, err error) {
 }
 
 // dismiss lets the sentinel exit.
-func (s sentinel) dismiss() { s.input.Close() }
+func (s sentinel) dismiss() { _, _ = fmt.Fprintln(s.input) }
 
 // endsUnharmed lets the sentinel exit, and returns false if a signal has come first. It also does
 // if the sentinel hangs when stop is closed.

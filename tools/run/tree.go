@@ -14,6 +14,7 @@ import (
 // tree is all processes below a guard.
 type tree struct {
 	command   int           // its process id
+	sentinel  int           // and that of its sentinel
 	childless chan struct{} // closed when the last child has been reaped
 	forked    bool          // as in ending; it is set before the status of the command is sent
 	unawaited atomic.Int32  // as in ending
@@ -31,7 +32,7 @@ func startCommand(path string, args []string) (pid int, err error) {
 	pid, err = syscall.ForkExec(path, args,
 		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: attributes})
 	if err == nil {
-		takeAlong(-pid)
+		signalAtExit(-pid, syscall.SIGKILL)
 	}
 	return pid, err
 }
@@ -46,10 +47,10 @@ func namesSetsid(args []string) bool {
 	return false
 }
 
-// reap begins to wait for all children. It takes over a map from process ids to the channels that
-// get their status.
-func reap(command int, watched map[int]chan syscall.WaitStatus) *tree {
-	t := &tree{command: command, childless: make(chan struct{})}
+// reap begins to wait for all children. It sends the status of the command and of its sentinel.
+func reap(command int, status chan syscall.WaitStatus, sentinel sentinel) *tree {
+	t := &tree{command: command, sentinel: sentinel.pid, childless: make(chan struct{})}
+	watched := map[int]chan syscall.WaitStatus{command: status, sentinel.pid: sentinel.status}
 	go func() {
 		defer close(t.childless)
 		for {
@@ -72,9 +73,9 @@ func reap(command int, watched map[int]chan syscall.WaitStatus) *tree {
 	return t
 }
 
-// followGroups has the kernel kill each group of the tree when this process ends, in case that no
-// reaper is left to do it. It never returns. The kernel tells nobody when a descendant creates a
-// group, so this has to look: soon at first, when most are created, and then once a second.
+// followGroups has the kernel kill all of the tree but the sentinel when this process ends, in case
+// that nobody is left to do it. It never returns. The kernel tells nobody when a descendant creates
+// a group, so this has to look: soon at first, when most are created, and then once a second.
 func (t *tree) followGroups() {
 	known := map[int]func(){}
 	debug.SetGCPercent(10) // hundreds of guards would each keep megabytes of garbage
@@ -89,15 +90,18 @@ func (t *tree) followGroups() {
 				delete(known, target)
 			}
 		}
-		for target := range targets(descendants(nil)) {
+		for target := range targets(t.work()) {
 			if target != -t.command && known[target] == nil {
-				if forget := takeAlong(target); forget != nil {
+				if forget := signalAtExit(target, syscall.SIGKILL); forget != nil {
 					known[target] = forget
 				}
 			}
 		}
 	}
 }
+
+// work returns the processes of the tree but the sentinel.
+func (t *tree) work() []int { return descendants(func(child int) bool { return child != t.sentinel }) }
 
 // withCommand adds the command to other processes, also where /proc does not show it.
 func (t *tree) withCommand(pids []int) []int {
@@ -127,6 +131,7 @@ func (t *tree) terminate(orphaned <-chan struct{}) {
 
 // kill kills the tree, and returns true if it has a process that the guard may not kill.
 func (t *tree) kill() (forbidden bool) {
+	killGroups(t.work()) // the sentinel comes last, in case that the guard is killed meanwhile
 	// Only childless is sure, because the list can miss a process while another is reaped.
 	remaining := func() ([]int, bool) { return t.withCommand(descendants(nil)), !isClosed(t.childless) }
 	for _, pid := range killAll(remaining) {
@@ -158,9 +163,14 @@ func killAll(remaining func() (pids []int, some bool)) []int {
 		if !some || try >= 20 && time.Since(start) > time.Second {
 			return pids
 		}
-		for target := range targets(pids) {
-			_ = syscall.Kill(target, syscall.SIGKILL)
-		}
+		killGroups(pids)
 		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+// killGroups sends SIGKILL to the targets of these processes.
+func killGroups(pids []int) {
+	for target := range targets(pids) {
+		_ = syscall.Kill(target, syscall.SIGKILL)
 	}
 }

@@ -21,10 +21,6 @@ const SMALL_CLAIM = 32; // jobs; a larger one costs little for each of them
 const GATHER = 1; // the pause after a small claim
 const RETRY_QUEUE = 1000; // a queue that the server has refused is left alone for so long
 
-// How long after its wait a claim can still have taken its jobs. If the answer comes later, it has
-// probably been held up, and that must not prolong their timeouts.
-const SLOW_CLAIM = 1000;
-
 // All jobs arrive as one JSON text, or NULL. The constructor of Run names the elements of a job.
 const CLAIM = `SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5, ${MAX_BYTES}, $6)`;
 
@@ -59,7 +55,6 @@ class Claims {
 	#nextHeartbeat = Infinity;
 	#isIdle = false; // the last claim has found nothing, although it has waited for long
 	#waitsLong = false;
-	#unconfirmed = null; // the jobs of the last claim and their size, if they wait for a renewal
 	#wake = null;
 	#changed = false; // since the loop has last looked
 
@@ -212,9 +207,8 @@ class Claims {
 			MAX_JOBS,
 			this.#limits.jobsLeft,
 		);
-		const sent = performance.now();
 		try {
-			const found = await this.#connection.query(
+			return await this.#connection.query(
 				CLAIM,
 				[
 					arrayText(some.map((slots) => slots.name)),
@@ -226,10 +220,8 @@ class Claims {
 					this.#groups,
 				],
 				wait + GRACE,
-				(rows) => this.#answered(rows[0][0], some, sent, wait),
+				(rows) => this.#answered(rows[0][0], some),
 			);
-			if (this.#unconfirmed !== null) await this.#confirm();
-			return found;
 		} catch (error) {
 			if (error.disconnected || error.code === '57014') throw error;
 			await this.#findRefused(some, error);
@@ -238,33 +230,14 @@ class Claims {
 	}
 
 	// Starts the jobs of a claim, and returns their number.
-	#answered(text, some, sent, wait) {
+	#answered(text, some) {
 		const now = performance.now();
 		this.lastClaim = now;
 		for (const slots of some) slots.problem = null;
 		if (text === null) return 0;
-		const taken = Math.min(now, sent + wait + SLOW_CLAIM);
-		const runs = json.parse(text).map((row) => {
-			const run = new Run(row, taken, sent);
-			run.queue = some.length === 1 ? some[0] : this.#slotsOf(run.queueName);
-			return run;
-		});
-		const size = text.length / runs.length;
-		if (runs.some((run) => now >= this.#renewalDue(run))) this.#unconfirmed = { runs, size };
-		else this.#take(runs, size, now);
-		return runs.length;
-	}
-
-	// Renews the leases of new jobs before they start. A lease counts from when its claim was sent,
-	// because the answer can have waited in the network, or for a stopped process. Only the server
-	// knows whether the claim has waited for the job instead.
-	async #confirm() {
-		const { runs, size } = this.#unconfirmed;
-		this.#unconfirmed = null;
-		// After an error, the renewal is still due, so the loop meets it again.
-		await this.#renew(performance.now(), runs).catch(() => {});
-		const kept = runs.filter((run) => !run.over);
-		this.#take(kept, size, performance.now());
+		const rows = json.parse(text);
+		this.#take(rows, text.length / rows.length, some, now);
+		return rows.length;
 	}
 
 	// One refused queue, for example a dropped one, must not keep the others from being served.
@@ -285,22 +258,24 @@ class Claims {
 		for (let one = run; one; one = one.next) if (this.#handles(one)) this.#limits.uncount();
 	}
 
-	#take(runs, size, now) {
-		const heads = [];
+	#take(rows, size, some, now) {
+		const runs = [];
 		let last = null;
-		for (const run of runs) {
+		for (const row of rows) {
+			const run = new Run(row, now);
+			run.queue = some.length === 1 ? some[0] : this.#slotsOf(run.queueName);
 			if (this.#handles(run)) this.#limits.taken++;
 			this.claimed.add(run);
 			if (last !== null && run.groupKey !== null && last.token === run.token) {
 				last.next = run;
 				run.previous = last;
 			} else {
-				heads.push(run);
+				runs.push(run);
 			}
 			last = run;
-			this.#nextHeartbeat = Math.min(this.#nextHeartbeat, this.#renewalDue(run));
+			this.#nextHeartbeat = Math.min(this.#nextHeartbeat, now + this.#renewal(run));
 		}
-		this.#received(heads, size, now);
+		this.#received(runs, size, now);
 	}
 
 	#slotsOf(queue) {
@@ -311,12 +286,8 @@ class Claims {
 		return Math.min(run.lease / 3, LONGEST_RENEWAL);
 	}
 
-	#renewalDue(run) {
-		return run.expires - run.lease + this.#renewal(run);
-	}
-
-	async #renew(now, fresh = []) {
-		const runs = [...this.claimed, ...fresh];
+	async #renew(now) {
+		const runs = [...this.claimed];
 		const rows = await this.#connection.query(
 			RENEW,
 			[`{${runs.map((run) => run.id).join()}}`, `{${runs.map((run) => run.token).join()}}`],

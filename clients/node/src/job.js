@@ -29,9 +29,8 @@ const CREATE_QUEUE = `SELECT jobq.create_queue($3::text, on_conflict => 'keep'):
 
 // What the worker keeps for each claimed job.
 class Run {
-	// The row is a job as jobq._dequeue_any() returns it. Its timeout counts from when it was
-	// taken, and its lease from when the claim was sent. All times are in milliseconds.
-	constructor(row, taken, sent = taken) {
+	// The row is a job as jobq._dequeue_any() returns it. Its times are milliseconds from now.
+	constructor(row, now) {
 		this.id = row[0];
 		this.token = row[1];
 		this.name = row[2];
@@ -39,16 +38,15 @@ class Run {
 		this.attempt = row[4];
 		this.maxAttempts = row[5];
 		this.lease = row[6];
-		this.deadline = taken + (row[7] ?? Infinity);
-		this.lag = taken - sent; // how much earlier the deadline can be for the server
+		this.deadline = now + (row[7] ?? Infinity);
 		// The jobs of a group lease share the deadline. Later, this one would lack too much time.
-		this.followBy = row[7] ? taken + Math.min(row[7] / 10, 1000) : Infinity;
+		this.followBy = row[7] ? now + Math.min(row[7] / 10, 1000) : Infinity;
 		this.queueName = row[8];
 		this.groupKey = row[9];
 		this.headers = row[10];
 		this.steps = row[11];
 		this.queue = null; // its Slots, whose name can be a pattern
-		this.expires = sent + this.lease; // by the clock of this process
+		this.expires = now + this.lease; // by the clock of this process
 		this.started = 0;
 		this.next = null; // the next job of the same group lease
 		this.previous = null;

@@ -36,10 +36,6 @@ MAX_UNKNOWN = 100  # names of jobs without a handler that are logged
 RETRY_QUEUE = 1.0  # seconds until a queue that the server has refused is tried again
 AT_ONCE = 0.002  # seconds: a small claim that takes longer is probably waiting for a job
 
-# How long after its wait a claim can still have taken its jobs, in seconds. If the answer comes
-# later, it has probably been held up, and that must not prolong their timeouts.
-SLOW_CLAIM = 1.0
-
 _EXTEND = (
     "SELECT string_agg(status, ',') FROM jobq.extend_many($1::text::bigint[], $2::text::bigint[])"
 )
@@ -120,8 +116,6 @@ class Claims(threading.Thread):
         self._bytes = 100.0  # of a job, on average; it rises at once, and falls slowly
         self._many = False  # the last claim has brought many jobs
         self._answer = 0, 0  # the size of the last answer, and the slots that its jobs need
-        self._sent = self._due = 0.0  # when the last claim was sent, and when its wait ends
-        self._unconfirmed: list[Run] = []  # its jobs, if they wait for an extension
         self._window = 0
         self._empty_windows = 0
 
@@ -189,8 +183,15 @@ class Claims(threading.Thread):
         if not self._slots.claimed:
             self._next_heartbeat = self._first_end = float("inf")
         elif now >= self._next_heartbeat:
-            self._heartbeat(now)
-            now = time.monotonic()
+            try:
+                self._extend(now)
+            except ServerError as error:
+                if not (self._at_router and error.transient):
+                    raise
+                # A router says so if one shard does not answer. The others still have jobs.
+                log.warning("claims: %s; the leases are extended again in 1 s", error)
+                now = time.monotonic()
+                self._next_heartbeat = now + 1
         if self._results.unsent() > MAX_UNSENT:
             time.sleep(0.01)
             return
@@ -298,8 +299,6 @@ class Claims(threading.Thread):
         )
         self._idle = False
         timeout = self._time_for_answer(wait_timeout)
-        self._sent = time.monotonic()
-        self._due = self._sent + wait_timeout
         try:
             self.connection.send(_dequeue.CLAIM, *call, timeout=timeout)
             self._await_jobs()
@@ -320,8 +319,6 @@ class Claims(threading.Thread):
         self._bytes = max(size / count, self._bytes + (size / count - self._bytes) / 8)
         for q in window:
             q.prefetch = min(q.prefetch, int(MAX_BYTES / self._bytes))
-        if self._unconfirmed:
-            self._heartbeat(now)
 
     def _await_jobs(self) -> None:
         """Returns when the claim has been answered, and its jobs are with the slots."""
@@ -340,15 +337,9 @@ class Claims(threading.Thread):
         if rows is None:
             return False
         answer = rows[0][0]
-        runs = self._runs(_dequeue.read(answer), now := time.monotonic())
+        runs = self._runs(_dequeue.read(answer), time.monotonic())
         self._answer = len(answer or ""), len(runs)
-        # A lease counts from when its claim was sent, because the answer can have waited in the
-        # network, or for a stopped process. Only the server knows whether the claim has waited for
-        # the job instead. So an extension that is due comes first.
-        if now >= self._next_heartbeat:
-            self._unconfirmed = runs
-        else:
-            self._slots.add(runs, spare)
+        self._slots.add(runs, spare)
         return True
 
     def _wait_long(self, queues: list[Queue]) -> None:
@@ -398,23 +389,21 @@ class Claims(threading.Thread):
         heads: list[Run] = []
         last: dict[str, Run] = {}  # of each group lease
         shortest = 30.0
-        taken = min(now, self._due + SLOW_CLAIM)
         for (
             job_id, token, name, payload, attempt, max_attempts,
             lease, deadline, queue, group_key, headers, steps,
         ) in claimed:  # fmt: skip
             run = Run(int(job_id), token, name, queue, payload, attempt, max_attempts)
             run.lease = lease / 1000
-            run.lease_end = self._sent + run.lease
+            run.lease_end = now + run.lease
             if run.lease < shortest:
                 shortest = run.lease
             run.server = self._results
             run.worker_queue = queue if queue in self._slots.queues else self._slots.matching(queue)
             if deadline is not None:
-                run.deadline = taken + deadline / 1000
-                run.lag = taken - self._sent
+                run.deadline = now + deadline / 1000
                 # The jobs of a lease share the deadline. Later, this one would lack too much time.
-                run.follow_by = taken + min(deadline / 1000 / 10, 1.0)
+                run.follow_by = now + min(deadline / 1000 / 10, 1.0)
             if headers is not None or steps is not None:
                 run.add(headers, steps)
             definition = self._handlers.of(run)
@@ -433,8 +422,8 @@ class Claims(threading.Thread):
                 heads.append(run)
             self._slots.claimed.add(run)
         self._many = len(claimed) > FEW_JOBS
-        self._next_heartbeat = min(self._next_heartbeat, self._sent + shortest / 3)
-        self._first_end = min(self._first_end, self._sent + shortest)
+        self._next_heartbeat = min(self._next_heartbeat, now + shortest / 3)
+        self._first_end = min(self._first_end, now + shortest)
         if later := [run for run in heads if run.attempt > 1 or run.group_key is not None]:
             self._hold_back(later, now)
         return heads
@@ -466,21 +455,6 @@ class Claims(threading.Thread):
         return WITHOUT_HANDLER
 
     # Leases
-
-    def _heartbeat(self, now: float) -> None:
-        """Extends the leases, and then starts the jobs that have waited for that."""
-        unconfirmed, self._unconfirmed = self._unconfirmed, []
-        try:
-            self._extend(now)
-        except ServerError as error:
-            if not (self._at_router and error.transient):
-                raise
-            # A router says so if one shard does not answer. The others still have jobs.
-            log.warning("claims: %s; the leases are extended again in 1 s", error)
-            self._next_heartbeat = time.monotonic() + 1
-        finally:
-            if unconfirmed:
-                self._slots.add(unconfirmed, None)
 
     def _extend(self, now: float) -> None:
         """Extends all leases with one call, and tells jobs that are to stop."""

@@ -129,10 +129,9 @@ class Receiver:
                     self._waiting.remove(one)
                     self._ask_for_turn()
                     return self._deliver(one), one
-        sent = time.monotonic()
         claimed = self._claim(session, [queue], 1, 0)
         with self._lock:
-            taken = [(self._deliver(one), one) for one in self._hold(claimed, sent)]
+            taken = [(self._deliver(one), one) for one in self._hold(claimed)]
         if not taken:
             return None
         if self._idle:  # its wait could outlast the lease
@@ -261,25 +260,15 @@ class Receiver:
             idle = self._idle and pause == CLAIM_WAIT and not self._at_router
             if idle and not _dequeue.wait(self._connection, queues, self._next_renewal - now):
                 return
-            sent = time.monotonic()
             claimed = self._claim(self._connection, queues, wanted, pause)
         finally:
             self._call = None
         with self._lock:
             self._idle = not claimed and pause == CLAIM_WAIT
-            jobs = self._hold(claimed, sent)
+            jobs = self._hold(claimed)
+            self._waiting += jobs
+            self._release([one for one in jobs if one.queue not in self._queues])
         if jobs:
-            self._offer(jobs)
-
-    def _offer(self, jobs: list[Delivery]) -> None:
-        """Lets `take` have new jobs. An extension that is due comes first, as in the worker."""
-        try:
-            if (now := time.monotonic()) >= self._next_heartbeat:
-                self._extend(now)
-        finally:
-            with self._lock:
-                self._waiting += jobs
-                self._release([one for one in jobs if one.queue not in self._queues])
             self._wake()
 
     @functools.cached_property
@@ -304,16 +293,17 @@ class Receiver:
         call = (_text.array(queues), str(most), self._worker, f"{wait:.3f} s", None, None, None)
         return _dequeue.read(connection.query(_dequeue.CLAIM, *call, timeout=wait + 5)[0][0])
 
-    def _hold(self, claimed: list[Claimed], sent: float) -> list[Delivery]:
-        """Makes the records of claimed jobs. Their leases count from when the claim was sent."""
+    def _hold(self, claimed: list[Claimed]) -> list[Delivery]:
+        """Makes the records of claimed jobs, whose leases are extended from now on."""
+        now = time.monotonic()
         jobs = []
         for row in claimed:
             job_id, token, name, payload, attempt, most, lease, _, queue, group_key, *more = row
             one = Delivery(int(job_id), token, name, queue, payload, attempt, most)
             one.group_key, one.lease, one.claimed = group_key, lease / 1000, self._claimed
             one.add(*more)
-            one.lease_end = sent + one.lease
-            self._next_heartbeat = min(self._next_heartbeat, sent + min(10, one.lease / 3))
+            one.lease_end = now + one.lease
+            self._next_heartbeat = min(self._next_heartbeat, now + min(10, one.lease / 3))
             self._claimed.add(one)
             jobs.append(one)
         return jobs

@@ -1,0 +1,50 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"syscall"
+)
+
+// errLargePayload is the fault of one job, so the worker goes on with others.
+var errLargePayload = errors.New("the payload does not fit into a pipe, and cannot be written to a file")
+
+// largestPipe is the default of max_payload_bytes. All pipes of a user share a quota (pipe(7)).
+const largestPipe = 256 << 10
+
+// inputOf returns a standard input that already has all of a payload. If the worker wrote it while
+// the command reads, a kill of the worker would look like the end of the payload.
+//
+// As for a here document of bash, that is a pipe if it can hold so much, and else a file without a
+// name. Some programs and security modules only work with a pipe.
+func inputOf(payload []byte) (*os.File, error) {
+	theirs, ours, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	defer ours.Close()
+	fd := int(ours.Fd())
+	if len(payload) <= largestPipe {
+		resizePipe(fd, len(payload))
+	}
+	_ = syscall.SetNonblock(fd, true)
+	if written, _ := syscall.Write(fd, payload); written == len(payload) {
+		return theirs, nil
+	}
+	theirs.Close()
+	file, err := fileInMemory("payload")
+	if err != nil {
+		if file, err = os.CreateTemp("", "payload"); err == nil {
+			_ = os.Remove(file.Name())
+		}
+	}
+	if err == nil {
+		_, err = file.WriteAt(payload, 0)
+	}
+	if err != nil {
+		file.Close()
+		return nil, fmt.Errorf("%w: %v", errLargePayload, err)
+	}
+	return file, nil
+}
