@@ -87,7 +87,7 @@ SELECT job_id AS job, token FROM jobq.dequeue('one') \gset
 SELECT starts('two');
 SELECT jobq.set_cost(:job, :token, 1);
 SELECT job ->> 8 AS queue, count(*)
-	FROM jsonb_array_elements(jobq._dequeue_any('{two,free}', 10, NULL, NULL, NULL, NULL, NULL, NULL, 1000, NULL)::jsonb) job
+	FROM jsonb_array_elements(jobq._dequeue_any('{two,free}', 10, NULL, NULL, NULL, NULL, NULL, NULL, 1000, NULL)::jsonb - 0) job
 	GROUP BY 1 ORDER BY 1;
 
 -- Other ways to enqueue

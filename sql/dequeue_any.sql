@@ -12,7 +12,7 @@ CREATE FUNCTION claim(queues text[], max_jobs int DEFAULT 1, wait interval DEFAU
 		max_each int[] DEFAULT NULL, max_bytes int DEFAULT NULL, group_batch_each int[] DEFAULT NULL)
 	RETURNS TABLE (queue text, payload jsonb, group_key text) LANGUAGE sql AS
 	$$SELECT job ->> 8, job -> 3, job ->> 9 FROM jsonb_array_elements(
-		jobq._dequeue_any(queues, max_jobs, NULL, 'w', wait, group_batch, NULL, max_each, max_bytes, group_batch_each)::jsonb) job$$;
+		jobq._dequeue_any(queues, max_jobs, NULL, 'w', wait, group_batch, NULL, max_each, max_bytes, group_batch_each)::jsonb - 0) job$$;
 
 -- the order of the array; the next queue only if the first has too few
 SELECT take('{b,a}', 2);

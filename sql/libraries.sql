@@ -7,7 +7,7 @@ CREATE FUNCTION claim(queues text[], max_jobs int, max_bytes int DEFAULT NULL) R
 -- The jobs of a claim, cut into their elements as a library does it, without parsing.
 CREATE FUNCTION cut(claim text) RETURNS TABLE (n bigint, e text[]) LANGUAGE sql AS
 	$$SELECT n, string_to_array(job, E',\t')
-		FROM string_to_table(left(substr(claim, 3), -2), E'],\n[') WITH ORDINALITY j (job, n)$$;
+		FROM string_to_table(left(substr(claim, strpos(claim, E'\n') + 2), -2), E'],\n[') WITH ORDINALITY j (job, n)$$;
 
 SELECT claim('{a,a.other}', 10) IS NULL AS no_job;
 
@@ -20,7 +20,7 @@ CREATE TABLE claimed AS SELECT claim('{a,a.other}', 10) AS jobs;
 SELECT cardinality(e) AS elements, e[3] AS name, e[4] AS payload, e[5] AS attempt, e[6] AS most,
 	round(e[7]::int / 3600000.0) AS lease, round(nullif(e[8], 'null')::int / 3600000.0) AS deadline,
 	e[9] AS queue, e[10] AS group_key, e[11] AS headers, e[12] AS steps,
-	('[' || array_to_string(e, ',') || ']')::jsonb = jobs::jsonb -> (n::int - 1) AS as_parsed
+	('[' || array_to_string(e, ',') || ']')::jsonb = jobs::jsonb -> n::int AS as_parsed
 FROM claimed, cut(jobs) ORDER BY n;
 CREATE TABLE taken AS
 	SELECT n, (e[1]::jsonb #>> '{}')::bigint AS id, (e[2]::jsonb #>> '{}')::bigint AS token FROM claimed, cut(jobs);
@@ -54,6 +54,11 @@ CREATE TABLE payloads AS SELECT n, payload::jsonb FROM unnest(ARRAY[
 SELECT count(jobq._enqueue('a', payload::text, n::text, NULL)) FROM payloads;
 SELECT count(*), count(*) FILTER (WHERE e[4] = payload::text) AS same
 FROM cut(claim('{a}', 100)) JOIN payloads p ON e[3] = '"' || p.n || '"';
+
+-- A claim says how long its statement has taken until the first job, whatever the test clock shows.
+SELECT count(jobq._enqueue('a', '1', NULL, NULL)) FROM generate_series(1, 2);
+SELECT (jobs::jsonb ->> 0)::int BETWEEN 50 AND extract(epoch FROM clock_timestamp() - statement_timestamp()) * 1000 AS in_time
+FROM (SELECT claim('{a}', 10) AS jobs FROM pg_sleep(0.05), jobq.test_clock('1 min', local => true) OFFSET 0) late;
 
 -- max_bytes ends a claim.
 SELECT count(jobq._enqueue('a', to_jsonb(repeat('x', 1000))::text, NULL, NULL)) FROM generate_series(1, 5);

@@ -26,6 +26,7 @@ type connection struct {
 	pg      *pgconn.PgConn
 	problem string // why calls fail, until one succeeds
 
+	sent           time.Time         // when the last statement went out
 	pooled         bool              // each transaction may get another session
 	sessionChanges bool              // an error has revealed a pooler that looks like a server
 	prepared       map[string]string // the names of the statements that the session keeps
@@ -98,6 +99,7 @@ func (c *connection) rows(limit time.Duration, sql string, args []arg, row func(
 func (c *connection) send(ctx context.Context, sql string, values [][]byte,
 	formats []int16) (*pgconn.ResultReader, error) {
 	if c.pooled || !strings.HasPrefix(sql, "SELECT jobq._") && !strings.HasPrefix(sql, "CALL ") {
+		c.sent = time.Now()
 		return c.pg.ExecParams(ctx, sql, values, nil, formats, []int16{1}), nil
 	}
 	if c.prepared[sql] == "" {
@@ -108,6 +110,7 @@ func (c *connection) send(ctx context.Context, sql string, values [][]byte,
 		}
 		c.prepared[sql] = name
 	}
+	c.sent = time.Now()
 	return c.pg.ExecPrepared(ctx, c.prepared[sql], values, formats, []int16{1}), nil
 }
 

@@ -8,10 +8,6 @@ import (
 	"time"
 )
 
-// slowClaim is how long after its wait a claim can still have taken its jobs. If the answer comes
-// later, it has probably been held up, and that must not prolong their timeouts.
-const slowClaim = time.Second
-
 // waitForJob waits until a queue of the request probably has a job, and returns false if none
 // comes. Unlike a claim, it holds no snapshot meanwhile.
 func (w *Worker) waitForJob(r *request, wait time.Duration) (found bool, err error) {
@@ -25,7 +21,6 @@ func (w *Worker) waitForJob(r *request, wait time.Duration) (found bool, err err
 
 // claim takes jobs, or waits for the first one. The jobs of one group lease follow each other.
 func (w *Worker) claim(r *request, wait time.Duration) (jobs []*Job, err error) {
-	sent := time.Now()
 	// Behind a pooler, the server parses and plans each call, so it is as short as possible.
 	err = w.claims.rows(wait+5*time.Second,
 		"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $5, $6, $7, $8)",
@@ -35,7 +30,7 @@ func (w *Worker) claim(r *request, wait time.Duration) (jobs []*Job, err error) 
 		},
 		func(row [][]byte) {
 			if row[0] != nil {
-				jobs = w.readJobs(r, row[0], sent, wait)
+				jobs = w.readJobs(r, row[0])
 			}
 		})
 	if err != nil {
@@ -51,13 +46,17 @@ func (w *Worker) probe(q *queue) error {
 	return err
 }
 
-// readJobs makes the jobs of a claim. The answer is a JSON array with an array for each job. Line
-// feeds occur only between jobs, and tabs only between their values. So it needs no parser, which
-// would take longer than all else that the worker does for a job.
-func (w *Worker) readJobs(r *request, answer []byte, sent time.Time, wait time.Duration) []*Job {
-	now := time.Now()
-	taken := sent.Add(min(now.Sub(sent), wait+slowClaim))
-	lines := bytes.Split(answer[len("[["):len(answer)-len("]]")], []byte("],\n["))
+// readJobs makes the jobs of a claim. The answer is a JSON array with a time, and then an array for
+// each job. Line feeds occur only before jobs, and tabs only between their values. So it needs no
+// parser, which would take longer than all else that the worker does for a job.
+//
+// The answer can have waited in the network, or for a frozen process. So leases and timeouts count
+// from when the claim was sent, plus that time, which it has spent in the server before its jobs.
+func (w *Worker) readJobs(r *request, answer []byte) []*Job {
+	elapsed, rest, _ := bytes.Cut(answer[len("["):len(answer)-len("]]")], []byte(",\n["))
+	now, sent := time.Now(), w.claims.sent
+	taken := sent.Add(min(time.Duration(integer(elapsed))*time.Millisecond, now.Sub(sent)))
+	lines := bytes.Split(rest, []byte("],\n["))
 	jobs := make([]*Job, len(lines))
 	var fresh []Job // memory for the next jobs
 	before := &Job{}
@@ -71,7 +70,7 @@ func (w *Worker) readJobs(r *request, answer []byte, sent time.Time, wait time.D
 		job.Attempt, job.MaxAttempts = int(v.number()), int(v.number())
 		job.lease = time.Duration(v.number()) * time.Millisecond
 		if left := v.next(); left != nil {
-			job.deadline, job.lag = taken.Add(time.Duration(integer(left))*time.Millisecond), taken.Sub(sent)
+			job.deadline = taken.Add(time.Duration(integer(left)) * time.Millisecond)
 		}
 		job.Queue, job.GroupKey = v.text(before.Queue), v.text(before.GroupKey)
 		job.headers, job.steps = clone(v.next()), clone(v.next())
@@ -80,7 +79,7 @@ func (w *Worker) readJobs(r *request, answer []byte, sent time.Time, wait time.D
 			job.q = r.queueOf(job.Queue)
 		}
 		job.ctx, job.cancel = context.WithCancel(context.Background())
-		job.claimed, job.until = now, sent.Add(job.lease)
+		job.claimed, job.until = now, taken.Add(job.lease)
 		jobs[i], before, fresh = job, job, fresh[1:]
 	}
 	return jobs

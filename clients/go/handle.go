@@ -126,6 +126,9 @@ func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
 		err = begin(ctx, func(tx Tx, db DB) (err error) {
 			began = true
 			pool.note(job, true)
+			if err := job.mayBegin(); err != nil {
+				return err
+			}
 			job.db = db
 			job.names.Store(nil) // the steps and waits of an earlier try were rolled back
 			job.setEnding(false)

@@ -43,7 +43,6 @@ type Job struct {
 	lease          time.Duration // its length
 	until          time.Time     // its end, by the clock of this machine
 	deadline       time.Time     // the end of its run time, or zero
-	lag            time.Duration // how much earlier the deadline can be for the server
 	previous, next *Job          // in the ring of the claimed jobs
 	follower       *Job          // the next job of the same group lease
 	holdsBack      int64         // after its timeout, the id of the group's next job

@@ -5,7 +5,9 @@ import "time"
 // watch plans when to extend the lease of a claimed job, and when to look whether its time is over.
 // The caller has locked the worker.
 func (w *Worker) watch(job *Job) {
-	if due := job.extensionDue(); w.nextHeartbeat.IsZero() || due.Before(w.nextHeartbeat) {
+	pause := min(job.lease/3, 10*time.Second)
+	due := job.until.Add(pause - job.lease)
+	if w.nextHeartbeat.IsZero() || due.Before(w.nextHeartbeat) {
 		w.nextHeartbeat = due
 	}
 	end := job.until
@@ -21,21 +23,6 @@ func (w *Worker) watch(job *Job) {
 	}
 }
 
-// extensionDue returns when the lease is to be extended.
-func (j *Job) extensionDue() time.Time { return j.until.Add(min(j.lease/3, 10*time.Second) - j.lease) }
-
-// confirm extends the leases of new jobs before they begin, if that is due. A lease counts from when
-// its claim was sent, because the answer can have waited in the network, or for a stopped process.
-// Only the server knows whether the claim has waited for the job instead.
-func (w *Worker) confirm(jobs []*Job) {
-	for _, job := range jobs {
-		if !job.claimed.Before(job.extensionDue()) {
-			w.extendLeases(jobs...)
-			return
-		}
-	}
-}
-
 // abortIfExpired keeps a job from beginning after its lease. When the process has been stopped, the
 // alarm can come too late for that. The caller has locked the worker.
 func (w *Worker) abortIfExpired(job *Job, now time.Time) {
@@ -43,6 +30,18 @@ func (w *Worker) abortIfExpired(job *Job, now time.Time) {
 		job.log(w.log.Warn, "does not start, because its lease has ended")
 		w.abort(job, "stop")
 	}
+}
+
+// mayBegin is for a handler that has waited for its transaction. It returns the error of the job's
+// context if the job has been aborted meanwhile, or should have been.
+func (j *Job) mayBegin() error {
+	if j.w == nil {
+		return nil
+	}
+	j.w.mu.Lock()
+	defer j.w.mu.Unlock()
+	j.w.abortIfExpired(j, time.Now())
+	return j.ctx.Err()
 }
 
 // mayFollow reports whether a job may still begin after another one of its group lease. They share
@@ -99,7 +98,7 @@ func (w *Worker) checkTimes() {
 // abort ends the context of a handler. The caller has locked the worker.
 func (w *Worker) abort(job *Job, reason string) {
 	if job.reason == "" && !job.ended {
-		if reason == "lost" && !job.deadline.IsZero() && time.Until(job.deadline) <= job.lag {
+		if reason == "lost" && !job.deadline.IsZero() && !time.Now().Before(job.deadline) {
 			reason = "timeout" // and the server has noticed it first
 		}
 		job.reason, job.aborted = reason, time.Now()
@@ -107,11 +106,10 @@ func (w *Worker) abort(job *Job, reason string) {
 	}
 }
 
-// extendLeases extends the leases of all claimed jobs and of these new ones, and learns which of them
-// shall stop.
-func (w *Worker) extendLeases(fresh ...*Job) {
+// extendLeases extends the leases of all claimed jobs, and learns which of them shall stop.
+func (w *Worker) extendLeases() {
 	w.mu.Lock()
-	jobs := append([]*Job{}, fresh...)
+	jobs := []*Job{}
 	for job := w.claimed.next; job != &w.claimed; job = job.next {
 		if !job.lost {
 			jobs = append(jobs, job)

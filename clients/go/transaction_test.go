@@ -109,3 +109,20 @@ func TestStepThatOutlivesItsTransaction(t *testing.T) {
 	start(t, w)
 	ends(t, kind, "late", "completed 1 1")
 }
+
+func TestJobThatTimesOutBeforeItsTransactionNeverBegins(t *testing.T) {
+	name := queue(t, ", timeout => '1 s'")
+	kind := jobq.Define[int]("late", name)
+	w := worker(t, jobq.Queues{name: 1}, jobq.MaxJobs(1))
+	begun := false
+	jobq.HandleIn(w, kind, func(ofJob context.Context, run func(pgx.Tx, jobq.DB) error) error {
+		<-ofJob.Done()
+		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return run(tx, tx) })
+	}, func(context.Context, int, *jobq.Job, pgx.Tx) (any, error) {
+		begun = true
+		return nil, nil
+	})
+	_, _ = kind.Enqueue(ctx, pool, 0)
+	equal(t, "Run has failed", w.Run(ctx) != nil, false)
+	equal(t, "the handler has begun", begun, false)
+}

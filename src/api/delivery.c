@@ -3,15 +3,16 @@
  * delivery.c
  *		Makes the result of a claim: a row for each job, or one JSON text for the libraries.
  *
- * The text is an array with one array for each job, whose elements the comment of
- * jobq._dequeue_any() lists. A line feed follows the comma between two jobs, and a tab the comma
- * between two elements of a job. These characters occur nowhere else. So a library can cut the text
- * into its values without parsing it, and a payload that it cannot parse fails only its own job.
+ * The text is an array with a time and then one array for each job, as the comment of
+ * jobq._dequeue_any() says. A line feed comes before each job, and a tab after the comma between
+ * two elements of a job. These characters occur nowhere else. So a library can cut the text into
+ * its values without parsing it, and a payload that it cannot parse fails only its own job.
  *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
+#include "access/xact.h"
 #include "funcapi.h"
 #include "utils/builtins.h"
 #include "utils/jsonb.h"
@@ -100,6 +101,20 @@ append_column(StringInfo json, int column, Datum value, TimestampTz now)
 	}
 }
 
+/*
+ * Begins the text with the milliseconds that the statement has taken until its first job. An answer
+ * can lie in the network or wait for a frozen worker, so its arrival says nothing. But with this, a
+ * worker can count from when it has sent the claim, and is never later than the server.
+ */
+static void
+append_elapsed(StringInfo json)
+{
+	int64 usecs = GetCurrentTimestamp() - GetCurrentStatementStartTimestamp();
+
+	append(json, "[");
+	append_integer(json, Max(usecs, 0) / 1000);
+}
+
 static void
 append_job(StringInfo json, const Datum *values, const bool *nulls)
 {
@@ -107,9 +122,12 @@ append_job(StringInfo json, const Datum *values, const bool *nulls)
 								  DELIVERY_PAYLOAD,     DELIVERY_ATTEMPT,  DELIVERY_MAX_ATTEMPTS,
 								  DELIVERY_LEASE_UNTIL, DELIVERY_DEADLINE, DELIVERY_QUEUE,
 								  DELIVERY_GROUP_KEY,   DELIVERY_HEADERS,  DELIVERY_STEPS};
-	TimestampTz now = clock_now();
+	TimestampTz now;
 
-	append(json, json->len == VARHDRSZ ? "[[" : ",\n[");
+	if (json->len == VARHDRSZ)
+		append_elapsed(json);
+	now = clock_now();
+	append(json, ",\n[");
 	for (int i = 0; i < lengthof(columns); i++)
 	{
 		if (i > 0)

@@ -174,8 +174,9 @@ $body$);
 --
 -- A shard that fails is left out for 5 seconds. The call fails if all of them do.
 --
--- _dequeue_any() has three more arguments, and its result is a text, which passes through
--- unchanged. If here is NULL, the shard gets all queues, and pick() returns NULL.
+-- _dequeue_any() has three more arguments. If here is NULL, the shard gets all queues, and pick()
+-- returns NULL. Its result is a text that begins with how long the call has taken at the shard. The
+-- router adds its own time before that call.
 INSERT INTO body SELECT name, 'plpgsql', format($body$
 DECLARE
 	till timestamptz := clock_timestamp()
@@ -192,6 +193,7 @@ DECLARE
 	here int[];
 	queues_here text[] := queues;
 	wait_here interval;
+	asked_at timestamptz;
 	jobs text; -- only for _dequeue_any()
 	spare int := jobq_router.keep_spare_memory();
 BEGIN
@@ -202,8 +204,9 @@ BEGIN
 			here := jobq_router.queues_on(p, queues, shards);
 			queues_here := jobq_router.pick('queues', queues, cardinality(queues), here);
 		END IF;
+		asked_at := clock_timestamp();
 		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the shard refuses it
-			ELSE least(greatest(till - clock_timestamp(), '0'), CASE
+			ELSE least(greatest(till - asked_at, '0'), CASE
 				WHEN NOT several THEN interval '1 s'
 				WHEN asked >= cardinality(up) THEN '250 ms'
 				ELSE '0' END) END;
@@ -242,7 +245,9 @@ FROM (VALUES
 				max_bytes,
 				coalesce(jobq_router.pick('group_batch_each', group_batch_each,
 					cardinality(queues), here), group_batch_each)$$,
-		'jobs IS NOT NULL', 'RETURN jobs'))
+		'jobs IS NOT NULL', $$RETURN '[' || substr(split_part(jobs, ',', 1), 2)::bigint + floor(
+					greatest(extract(epoch FROM asked_at - statement_timestamp()), 0) * 1000)
+					|| substr(jobs, strpos(jobs, ','))$$))
 	form(name, take, more_arguments, has_jobs, finish);
 
 -- A shard that does not answer must not keep a worker from the others.

@@ -201,6 +201,7 @@ DECLARE
 	here int[];
 	queues_here text[] := queues;
 	wait_here interval;
+	asked_at timestamptz;
 	jobs text; -- only for _dequeue_any()
 	spare int := jobq_router.keep_spare_memory();
 BEGIN
@@ -211,8 +212,9 @@ BEGIN
 			here := jobq_router.queues_on(p, queues, shards);
 			queues_here := jobq_router.pick('queues', queues, cardinality(queues), here);
 		END IF;
+		asked_at := clock_timestamp();
 		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the shard refuses it
-			ELSE least(greatest(till - clock_timestamp(), '0'), CASE
+			ELSE least(greatest(till - asked_at, '0'), CASE
 				WHEN NOT several THEN interval '1 s'
 				WHEN asked >= cardinality(up) THEN '250 ms'
 				ELSE '0' END) END;
@@ -228,7 +230,9 @@ BEGIN
 				IF p IS DISTINCT FROM last THEN
 					PERFORM set_config('jobq_router.last', p::text, false);
 				END IF;
-				RETURN jobs;
+				RETURN '[' || substr(split_part(jobs, ',', 1), 2)::bigint + floor(
+					greatest(extract(epoch FROM asked_at - statement_timestamp()), 0) * 1000)
+					|| substr(jobs, strpos(jobs, ','));
 			END IF;
 			asked := asked + 1;
 		EXCEPTION WHEN OTHERS THEN
@@ -245,7 +249,9 @@ BEGIN
 			up := jobq_router.reachable(places);
 		END IF;
 	END LOOP;
-	RETURN jobs;
+	RETURN '[' || substr(split_part(jobs, ',', 1), 2)::bigint + floor(
+					greatest(extract(epoch FROM asked_at - statement_timestamp()), 0) * 1000)
+					|| substr(jobs, strpos(jobs, ','));
 END
 $$;
 CREATE FUNCTION @extschema@._enqueue(queue text, payload text, name text, options text)
@@ -646,6 +652,7 @@ DECLARE
 	here int[];
 	queues_here text[] := queues;
 	wait_here interval;
+	asked_at timestamptz;
 	jobs text; -- only for _dequeue_any()
 	spare int := jobq_router.keep_spare_memory();
 BEGIN
@@ -656,8 +663,9 @@ BEGIN
 			here := jobq_router.queues_on(p, queues, shards);
 			queues_here := jobq_router.pick('queues', queues, cardinality(queues), here);
 		END IF;
+		asked_at := clock_timestamp();
 		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the shard refuses it
-			ELSE least(greatest(till - clock_timestamp(), '0'), CASE
+			ELSE least(greatest(till - asked_at, '0'), CASE
 				WHEN NOT several THEN interval '1 s'
 				WHEN asked >= cardinality(up) THEN '250 ms'
 				ELSE '0' END) END;

@@ -23,10 +23,11 @@ COMMENT ON FUNCTION jobq._dequeue_any IS
 - max_bytes: take no further job once the payloads, headers and steps have so many bytes as text, 1
   or more; NULL = no limit. A small job may count with up to max_bytes / max_jobs
 - group_batch_each: for each element of queues, its group_batch; NULL = group_batch
-Returns NULL if there is no job, and otherwise a JSON array with this array for each job: job_id and
-token as strings, name, payload, attempt, max_attempts, the milliseconds until lease_expires_at and
-until deadline_at, queue, group_key, headers, steps. A line feed follows the comma between two jobs,
-and a tab the comma between two elements of a job. These characters occur nowhere else.';
+Returns NULL if there is no job, and otherwise a JSON array. It has the milliseconds from the start
+of the statement to its first job, and then this array for each job: job_id and token as strings,
+name, payload, attempt, max_attempts, the milliseconds until lease_expires_at and until deadline_at,
+queue, group_key, headers, steps. A line feed comes before each job, and a tab after the comma
+between two elements of a job. These characters occur nowhere else.';
 
 CREATE FUNCTION jobq._complete_many(job_ids bigint[], tokens bigint[], results jsonb,
 		lock_timeout int)

@@ -411,14 +411,14 @@ def test_a_late_answer_delivers_no_job_whose_lease_has_ended(monkeypatch):
         return [state for (state,) in sql(f"SELECT state {ours} ORDER BY job_id")]
 
     def claim_late(*arguments):
-        rows = claim(*arguments)
+        rows, taken = claim(*arguments)
         if rows and not delayed:
             delayed.append(rows)
             until(lambda: states()[0] == "ready")
             sql("SELECT jobq.cancel(%s::bigint)", rows[0][0])
             sql("SELECT jobq.alter_queue('late', lease => '1 hour')")
             sql(f"SELECT jobq.run_now(array_agg(job_id)) {ours} AND state = 'delayed'")
-        return rows
+        return rows, taken
 
     monkeypatch.setattr(Receiver, "_claim", claim_late)
     set_lease("late", "1 s")
@@ -430,6 +430,28 @@ def test_a_late_answer_delivers_no_job_whose_lease_has_ended(monkeypatch):
         )
         queue.get(timeout=LIMIT).ack()
         until(lambda: states() == ["cancelled", "completed"])
+
+
+@pytest.mark.parametrize("pool", ["prefork", "threads"])
+def test_a_prefetched_task_does_not_start_after_its_lease(start, pool):
+    queue = f"frozen-{pool}"
+    ours = f"FROM jobq.jobs WHERE queue = '{queue}'"
+    set_lease(queue, "4 s")
+    tasks.hold.apply_async([queue], queue=queue)
+    late = tasks.mark.apply_async([f"{queue} late"], queue=queue)
+    worker = worker_of(start, queue, "-P", pool)
+    until(lambda: marks(queue) == ["started"] and jobs(late) == [("active",)])
+    until(lambda: any((app.control.inspect([f"{queue}@test"]).reserved() or {}).values()))
+    os.killpg(worker.pid, signal.SIGSTOP)
+    until(lambda: not sql(f"SELECT {ours} AND state = 'active'"))
+    sql(f"SELECT jobq.cancel(job_id) FROM (SELECT job_id {ours} OFFSET 0) job")
+    set_lease(queue, "1 hour")
+    tasks.mark(f"{queue} go")
+    tasks.mark.apply_async([f"{queue} next"], queue=queue)
+    os.killpg(worker.pid, signal.SIGCONT)
+    until(lambda: "next" in marks(queue))
+    kill(worker)
+    assert marks(queue) == ["started", "go", "next"]
 
 
 def test_a_join_under_gevent_outlasts_a_thread_that_ends_slowly():

@@ -26,9 +26,10 @@ URL, NAME, FAULT = os.environ["JOBQ_URL"], os.environ["JOBQ_WORKER"], os.environ
 DEADLINE = 5  # seconds that the server may take for an answer
 SIGNALS = signal.SIGTERM, signal.SIGINT
 CLAIM = """SELECT (j ->> 0)::bigint, (j ->> 1)::bigint, j ->> 2, j -> 3, j -> 4, j ->> 9, j -> 11,
-    j ->> 8, j -> 5, (j ->> 6)::float8 / 1000, (j ->> 7)::float8 / 1000
-    FROM jsonb_array_elements(jobq._dequeue_any(%s, %s, NULL, %s, %s, max_each => %s,
-        group_batch => %s, groups => %s, max_bytes => NULL, group_batch_each => NULL)::jsonb) j"""
+    j ->> 8, j -> 5, (j ->> 6)::float8 / 1000, (j ->> 7)::float8 / 1000,
+    (c::jsonb ->> 0)::float8 / 1000
+    FROM jobq._dequeue_any(%s, %s, NULL, %s, %s, max_each => %s, group_batch => %s, groups => %s,
+        max_bytes => NULL, group_batch_each => NULL) c, jsonb_array_elements(c::jsonb - 0) j"""
 output = threading.Lock()
 urls = [URL]
 mark = contextvars.ContextVar("mark", default=None)
@@ -122,7 +123,7 @@ def released(delay="0", reason=None, no_handler=False):
 
 
 class Job:
-    def __init__(self, row):
+    def __init__(self, row, sent):
         (
             self.id,
             self.token,
@@ -135,8 +136,11 @@ class Job:
             self.max_attempts,
             self.lease,
             self.limit,
+            elapsed,
         ) = row
-        self.until = time.monotonic() + self.lease
+        wrong = {"counts-from-answer": time.monotonic(), "counts-from-claim": sent}
+        self.taken = wrong.get(FAULT, sent + elapsed)
+        self.until = self.taken + self.lease
         self.stop = threading.Event()
         self.reason = self.aborted = None
         self.seq = 0
@@ -324,21 +328,18 @@ class Worker:
         wait = "0" if polls else "100 ms"
         groups = None if FAULT == "all-groups" else self.options.get("groups")
         sent = time.monotonic()
-        rows = self.claims.ask(CLAIM, queues, sum(free), NAME, wait, free, batch, groups)
+        rows = self.claims.insist(CLAIM, (queues, sum(free), NAME, wait, free, batch, groups))
         if polls and not rows:
             time.sleep(1)
-        if FAULT == "forgets-queue" and all(Job(row).queue != "q" for row in rows):
+        if FAULT == "forgets-queue" and all(Job(row, sent).queue != "q" for row in rows):
             self.queues.pop("q", None)
         for row in rows:
-            job = Job(row)
+            job = Job(row, sent)
             if self.stale and FAULT != "starts-stale":
                 self.results.ask("SELECT jobq.release(%s, %s)", job.id, job.token)
                 continue
-            if time.monotonic() > sent + job.lease / 3 and FAULT != "starts-expired":
-                extend = "SELECT status FROM jobq.extend_many(%s, %s)"
-                ((status,),) = self.claims.ask(extend, [job.id], [job.token])
-                if status == "lost" or FAULT == "distrusts-claims":
-                    continue
+            if time.monotonic() > (sent + 1 if FAULT == "distrusts-claims" else job.until):
+                continue
             self.taken += 1
             self.jobs[job.id, job.token] = job
             if job.name == "many":
@@ -366,7 +367,8 @@ class Worker:
 
     def work(self, job):
         if job.limit is not None and FAULT != "no-timeout":
-            timer = threading.Timer(job.limit, job.abort, ("timeout",))
+            left = job.taken + job.limit - time.monotonic()
+            timer = threading.Timer(left, job.abort, ("timeout",))
             timer.daemon = True
             timer.start()
         if FAULT == "start-context":
@@ -809,7 +811,7 @@ class Commands:
             for part in (0, 0.25, 0.75, 1):
                 test.ask("SELECT jobq.test_clock(%s * %s::interval, local => true)", part, ahead)
                 while rows := test.ask(CLAIM, [queue], 1, NAME, "0", None, 1, None):
-                    test.run(Job(rows[0]))
+                    test.run(Job(rows[0], time.monotonic()))
             return [test.ask("SELECT state FROM jobq.job(%s)", job)[0][0] for job in ids]
 
     def enqueue_many(self, queue, payloads, name="do", options=()):

@@ -163,6 +163,10 @@ is(sql(q{SELECT ready FROM jobq.queues WHERE queue = 'lists/4'}), '0', 'and has 
 is(sql("SELECT string_agg(concat(e.ord, j.group_key, j.payload), ' ') FROM jobq.enqueue_many($eight) e, jobq.job(e.job_id) j"),
 	'1a1 2b2 3c3 4d4 5e5 6f6 7g7 8h8', 'the rows are in the order of the payloads, and an array may begin at 0');
 is(state_of("SELECT jobq._dequeue_any('{mail,$other}', 1, NULL, NULL, NULL, NULL, NULL, '{1}', NULL, NULL)"), '22023', '_dequeue_any refuses too few limits');
+sql(q{SELECT jobq.create_queue('late'); SELECT jobq.enqueue('late', '"ä"')});
+is(sql(q{SELECT (jobs ->> 0)::int BETWEEN 50 AND extract(epoch FROM clock_timestamp() - statement_timestamp()) * 1000, jobs #>> '{1,3}'
+	FROM (SELECT jobq._dequeue_any('{late}', 1, '1 h', NULL, NULL, NULL, NULL, NULL, NULL, NULL)::jsonb AS jobs FROM pg_sleep(0.05) OFFSET 0) late}),
+	't|ä', 'the time of a claim includes that at the router');
 my ($ids, $tokens) = split /\|/, sql(q{SELECT string_agg(job_id::text, ',' ORDER BY job_id), string_agg(token::text, ',' ORDER BY job_id)
 	FROM generate_series(1, 8) n, jobq.dequeue('lists/4', least(n, 1), '1 h')});
 is(state_of("SELECT jobq.complete_many('{$ids}', '{$tokens}', '[1]')"), '22023', 'complete_many refuses too few results');

@@ -3,7 +3,6 @@
 
 const json = require('./json');
 const { randomUUID } = require('crypto');
-const { Worker: Thread } = require('worker_threads');
 const { HAS_STEP, AWAIT, runMany } = require('./children');
 const { apart } = require('./context');
 const { pack, unpack } = require('./error-copy');
@@ -11,16 +10,12 @@ const { finished } = require('./finished');
 const { lineText, checkCost } = require('./notes');
 const { runStep, onceByName } = require('./step-names');
 const { suspend } = require('./waits');
+const { startWatchdog } = require('./watchdog');
 
-// The first argument of such a process. The second is the id of the worker's process.
+// The first argument of such a process.
 const AS_CHILD = 'jobq-handler';
 
 const isChild = () => process.argv[2] === AS_CHILD && process.send !== undefined;
-
-// Ends this process after the worker. It is a thread, because the handler may block the event loop.
-const watchdog = (worker) => `setInterval(() => {
-	if (process.ppid !== ${Number(worker)}) process.kill(0, 'SIGKILL');
-}, 500)`;
 
 // The value as the worker would store it. If it has no JSON form, the worker says so.
 function plain(value) {
@@ -70,6 +65,7 @@ class Server {
 	#calls = new Map(); // that wait for their answer, by number
 	#lastNumber = 0;
 	#controller = null; // of the job that runs
+	#isBusy = false;
 
 	constructor(handler) {
 		this.#handler = handler;
@@ -77,12 +73,20 @@ class Server {
 
 	start() {
 		process.on('message', (message) => this.#hear(message));
+		process.on('disconnect', () => this.#leave());
 		this.#send({ ready: true });
+	}
+
+	// The worker has ended. A job is killed with all that it has started. An idle process ends as a
+	// program does, and tells what its jobs have left in its group.
+	#leave() {
+		if (process.platform !== 'win32') process.kill(0, this.#isBusy ? 'SIGKILL' : 'SIGTERM');
+		process.exit();
 	}
 
 	// It fails if the worker has ended, which can happen before this process listens for that.
 	#send(message) {
-		process.send({ jobq: this.#id, ...message }, (error) => error && process.exit());
+		process.send({ jobq: this.#id, ...message }, (error) => error && this.#leave());
 	}
 
 	#hear(message) {
@@ -111,10 +115,13 @@ class Server {
 		const handler = this.#handler;
 		let result;
 		try {
+			this.#isBusy = true;
 			result = await finished(handler(payload, job));
 		} catch (error) {
 			this.#send({ job: job.id, error: pack(error) });
 			return;
+		} finally {
+			this.#isBusy = false;
 		}
 		try {
 			this.#send({ job: job.id, result: plain(result) });
@@ -131,8 +138,7 @@ function serveHandler(handler) {
 	if (!isChild()) return false;
 	// A service manager may send these to all processes. The worker decides when a handler ends.
 	process.on('SIGTERM', () => {}).on('SIGINT', () => {});
-	process.on('disconnect', () => process.exit());
-	new Thread(watchdog(process.argv[3]), { eval: true, execArgv: [] }).unref();
+	startWatchdog();
 	new Server(handler).start();
 	return true;
 }

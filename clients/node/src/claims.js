@@ -21,7 +21,8 @@ const SMALL_CLAIM = 32; // jobs; a larger one costs little for each of them
 const GATHER = 1; // the pause after a small claim
 const RETRY_QUEUE = 1000; // a queue that the server has refused is left alone for so long
 
-// All jobs arrive as one JSON text, or NULL. The constructor of Run names the elements of a job.
+// The answer is NULL, or a JSON array with a time and then the jobs. The constructor of Run names
+// the elements of a job.
 const CLAIM = `SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5, ${MAX_BYTES}, $6)`;
 
 const RENEW = `SELECT e.ord::text, e.status
@@ -236,7 +237,10 @@ class Claims {
 		for (const slots of some) slots.problem = null;
 		if (text === null) return 0;
 		const rows = json.parse(text);
-		this.#take(rows, text.length / rows.length, some, now);
+		// The answer can have waited in the network, or for a frozen process. So leases and
+		// timeouts count from when the claim was sent, plus its time in the server before the jobs.
+		const taken = Math.min(this.#connection.sent + rows.shift(), now);
+		this.#received(this.#take(rows, some, taken), text.length / rows.length, now);
 		return rows.length;
 	}
 
@@ -258,11 +262,12 @@ class Claims {
 		for (let one = run; one; one = one.next) if (this.#handles(one)) this.#limits.uncount();
 	}
 
-	#take(rows, size, some, now) {
+	// Makes the runs of a claim. Of a group lease, it returns only the first one.
+	#take(rows, some, taken) {
 		const runs = [];
 		let last = null;
 		for (const row of rows) {
-			const run = new Run(row, now);
+			const run = new Run(row, taken);
 			run.queue = some.length === 1 ? some[0] : this.#slotsOf(run.queueName);
 			if (this.#handles(run)) this.#limits.taken++;
 			this.claimed.add(run);
@@ -273,9 +278,9 @@ class Claims {
 				runs.push(run);
 			}
 			last = run;
-			this.#nextHeartbeat = Math.min(this.#nextHeartbeat, now + this.#renewal(run));
+			this.#nextHeartbeat = Math.min(this.#nextHeartbeat, taken + this.#renewal(run));
 		}
-		this.#received(runs, size, now);
+		return runs;
 	}
 
 	#slotsOf(queue) {

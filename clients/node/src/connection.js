@@ -59,6 +59,7 @@ function newClient({ stream = () => new Socket(), ...config }) {
 
 class Connection {
 	problem = null; // why calls fail, until one succeeds
+	sent = 0; // when the last statement went out
 	pooled = false; // each transaction may get another session
 	sessionLiveness = false; // the groups of each new session are free as soon as it ends
 	#sessionChanges = false; // an error has revealed a pooler that looks like a server
@@ -106,6 +107,7 @@ class Connection {
 		}, deadline);
 		try {
 			const statement = this.#statement(text);
+			this.sent = performance.now();
 			const result = await ask(client, statement, values, read);
 			statement.isPrepared = true;
 			this.#answered();

@@ -65,7 +65,7 @@ class Inline {
 		const unknown = []; // they stay claimed meanwhile, so that they do not come again
 		let ran = false;
 		for (let text; (text = await this.ask(CLAIM, arrayText(queues))); ) {
-			const run = new Run(json.parse(text)[0], 0);
+			const run = new Run(json.parse(text)[1], Infinity);
 			const definition = this.#definitions.of(run);
 			if (definition) await this.#run(run, definition);
 			else unknown.push(run);

@@ -9,6 +9,7 @@ const { lineText, addLine, checkCost } = require('./notes');
 const { LeaseEnded } = require('./outcomes');
 const { runStep, onceByName } = require('./step-names');
 const { suspendArguments, suspend } = require('./waits');
+const { TIME_LEFT } = require('./watchdog');
 
 const STEP = `SELECT jobq.step($1::text::bigint, $2::text::bigint, $3::text,
 	$4::text::jsonb)::text AS status`;
@@ -29,8 +30,8 @@ const CREATE_QUEUE = `SELECT jobq.create_queue($3::text, on_conflict => 'keep'):
 
 // What the worker keeps for each claimed job.
 class Run {
-	// The row is a job as jobq._dequeue_any() returns it. Its times are milliseconds from now.
-	constructor(row, now) {
+	// The row is a job as jobq._dequeue_any() returns it. Its times are milliseconds from taken.
+	constructor(row, taken) {
 		this.id = row[0];
 		this.token = row[1];
 		this.name = row[2];
@@ -38,15 +39,15 @@ class Run {
 		this.attempt = row[4];
 		this.maxAttempts = row[5];
 		this.lease = row[6];
-		this.deadline = now + (row[7] ?? Infinity);
+		this.deadline = taken + (row[7] ?? Infinity);
 		// The jobs of a group lease share the deadline. Later, this one would lack too much time.
-		this.followBy = row[7] ? now + Math.min(row[7] / 10, 1000) : Infinity;
+		this.followBy = row[7] ? taken + Math.min(row[7] / 10, 1000) : Infinity;
 		this.queueName = row[8];
 		this.groupKey = row[9];
 		this.headers = row[10];
 		this.steps = row[11];
 		this.queue = null; // its Slots, whose name can be a pattern
-		this.expires = now + this.lease; // by the clock of this process
+		this.expires = taken + this.lease; // by the clock of this process
 		this.started = 0;
 		this.next = null; // the next job of the same group lease
 		this.previous = null;
@@ -73,6 +74,11 @@ class Run {
 
 	toString() {
 		return `job ${this.id} (${this.name})`;
+	}
+
+	// The milliseconds until the lease or the timeout ends.
+	timeLeft() {
+		return Math.min(this.expires, this.deadline) - performance.now();
 	}
 
 	// Returns when the server knows how the job has ended. Jobs of one group lease have to end in
@@ -137,6 +143,10 @@ class Job {
 			if (run.reason !== null) run.controller.abort(run.reason);
 		}
 		return run.controller.signal;
+	}
+
+	[TIME_LEFT]() {
+		return this.#run.timeLeft();
 	}
 
 	progress(value) {

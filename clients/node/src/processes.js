@@ -13,6 +13,7 @@ const { AS_CHILD } = require('./child');
 const { HAS_STEP, AWAIT } = require('./children');
 const { pack, unpack } = require('./error-copy');
 const { Snooze } = require('./outcomes');
+const { STDIO, Watchdog } = require('./watchdog');
 
 const KILL_AFTER = 2000; // what a handler has after its abort; less than a stopping worker waits
 const LONGEST_IDLE = 60000;
@@ -58,6 +59,7 @@ class Child {
 	#file;
 	#followsStopped;
 	#process;
+	#watchdog;
 	#server = null; // the id in its messages, once it has called serveHandler()
 	#startTimer;
 	#onStarted = null;
@@ -71,10 +73,11 @@ class Child {
 		// In a process group of its own, so that kill() also ends what the handler has started.
 		const detached = process.platform !== 'win32';
 		const options = { serialization: 'advanced', detached, execArgv: optionsOfChild() };
-		this.#process = fork(file, [AS_CHILD, String(process.pid)], options)
+		this.#process = fork(file, [AS_CHILD], { ...options, stdio: STDIO })
 			.on('message', (message) => this.#hear(message))
 			.on('error', (error) => this.#ended(error))
 			.on('exit', (status, signal) => this.#exited(status, signal));
+		this.#watchdog = new Watchdog(this.#process);
 		const late = () => this.#neverServed(`has run for ${LONGEST_START / 1000} s`);
 		this.#startTimer = setTimeout(late, LONGEST_START).unref();
 		if (starting.size === 0) process.on('exit', killStarting);
@@ -120,6 +123,7 @@ class Child {
 		try {
 			this.#keepProgramAlive(true);
 			this.#job = job;
+			this.#watchdog.watch(job);
 			return await new Promise((resolve, reject) => {
 				this.#settle = { resolve, reject };
 				const { id, token, name, queue, attempt, maxAttempts, groupKey, headers } = job;
@@ -130,6 +134,7 @@ class Child {
 		} finally {
 			job.signal.removeEventListener('abort', abort);
 			clearTimeout(timer);
+			this.#watchdog.rest();
 			this.#job = this.#settle = null;
 			this.#keepProgramAlive(false);
 		}

@@ -174,10 +174,7 @@ class Runner {
 		const job = new Job(run, this.results);
 		const hasTx = Boolean(handler.tx);
 		const begin = (handle) => {
-			if (performance.now() >= Math.min(run.expires, run.deadline)) {
-				this.#log.job('warn', run, 'does not start, because its lease has ended');
-				throw new Snooze('0');
-			}
+			this.#checkMayBegin(run);
 			const work = () => {
 				const value = parse ? parse(run.payload) : run.payload;
 				if (hasTx) return this.#callInTransaction(run, handler, value);
@@ -191,12 +188,22 @@ class Runner {
 		return handler.run[WITH_PROCESS](patience, job.signal, begin);
 	}
 
+	// Keeps a handler from beginning after its abort or its lease. If the process has been frozen,
+	// the timers can come too late for that.
+	#checkMayBegin(run) {
+		if (run.reason !== null) throw new Error('the job was aborted before its handler began');
+		if (run.timeLeft() > 0) return;
+		this.#log.job('warn', run, 'does not start, because its lease has ended');
+		throw new Snooze('0');
+	}
+
 	async #callInTransaction(run, handler, value) {
 		await run.previous?.settled();
 		try {
-			await runInTransaction(handler.tx, run, this.results, (tx, transaction) =>
-				finished(handler.run(value, new Job(run, transaction), tx)),
-			);
+			await runInTransaction(handler.tx, run, this.results, (tx, transaction) => {
+				this.#checkMayBegin(run);
+				return finished(handler.run(value, new Job(run, transaction), tx));
+			});
 		} catch (error) {
 			if (!(error instanceof ClosedPool)) throw error;
 			this.#giveUp(error); // each further job would fail
@@ -329,7 +336,7 @@ class Runner {
 	lose(run) {
 		this.claims.claimed.delete(run);
 		if (run.over) return;
-		if (performance.now() >= run.deadline - run.lag) {
+		if (performance.now() >= run.deadline) {
 			this.#log.job('warn', run, 'has timed out'); // and the server has noticed it first
 			run.abort('timeout');
 		} else {

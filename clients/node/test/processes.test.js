@@ -6,6 +6,7 @@ const assert = require('node:assert/strict');
 const fs = require('fs');
 const os = require('os');
 const path = require('path');
+const { spawn } = require('child_process');
 const execFile = require('util').promisify(require('child_process').execFile);
 const { defineJob, Worker, inProcess, runAll, signal } = require('..');
 const { WITH_PROCESS, NOT_BEGUN } = require('../src/processes');
@@ -25,9 +26,10 @@ function program(t, code) {
 	return file;
 }
 
+// A process whose parent is frozen or dead can stay a zombie.
 function isAlive(pid) {
 	try {
-		return process.kill(pid, 0);
+		return !fs.readFileSync(`/proc/${pid}/stat`, 'utf8').includes(') Z ');
 	} catch {
 		return false;
 	}
@@ -182,6 +184,47 @@ test('a process that is still starting ends with its worker', async (t) => {
 	);
 	// This returns when no process has the standard output any more.
 	await execFile(process.execPath, [worker], { timeout: 60000 }).child.stdout.toArray();
+});
+
+for (const how of ['SIGKILL', 'SIGSTOP']) {
+	test(`a process that blocks ends if its worker gets ${how}`, async (t) => {
+		const name = await queue(t, "lease => '3 s'");
+		const file = program(
+			t,
+			`if (!jobq.serveHandler((_, job) => { job.progress(process.pid); for (;;); })) {
+				new jobq.Worker(${JSON.stringify(url)}, { queues: { '${name}': 1 } })
+					.handle(jobq.defineJob('hog', { queue: '${name}' }), jobq.inProcess(__filename))
+					.run();
+			}`,
+		);
+		const worker = spawn(process.execPath, [file], { stdio: 'inherit' });
+		t.after(() => worker.kill('SIGKILL'));
+		const id = await defineJob('hog', { queue: name }).enqueue(db, {});
+		await until('extensions', () => column("lease_expires_at > started_at + '7 s'", id));
+		const child = await column('progress', id);
+		assert.equal(await column('attempt', id), 1);
+		assert.ok(isAlive(child));
+		worker.kill(how);
+		await until('the end of the child', () => !isAlive(child));
+	});
+}
+
+test('an idle process exits after its worker, and ends what its jobs have left', async (t) => {
+	const file = program(
+		t,
+		`const handler = () => {
+			process.on('exit', () => {
+				Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+				require('fs').writeSync(1, 'exit');
+			});
+			require('child_process').spawn('sleep', ['600'], { stdio: 'inherit' });
+		};
+		if (!jobq.serveHandler(handler)) {
+			jobq.inProcess(__filename)(null, { id: '1', payload: null, signal: new AbortController().signal });
+		}`,
+	);
+	// This returns when no process has the standard output any more.
+	assert.equal((await execFile(process.execPath, [file], { timeout: 60000 })).stdout, 'exit');
 });
 
 test('a job that is aborted during the start of its process never begins', async (t) => {

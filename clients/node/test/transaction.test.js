@@ -144,6 +144,16 @@ test('the progress and the timeout of a locked job delay no other result', async
 	await ends('dead', 1, []);
 });
 
+test('a job that has timed out while it waits for its transaction never begins', async (t) => {
+	const job = defineJob('late', { queue: await queue(t) });
+	const id = await job.enqueue(db, {}, { timeout: '1 s', maxAttempts: 1 });
+	const worker = new Worker(url, { queues: { [job.queue]: 1 }, maxJobs: 1, logger: quiet });
+	const tx = (work) => untilJobs([id], 'dead').then(() => work(db));
+	const handler = t.mock.fn();
+	await worker.handle(job, { tx }, handler).run();
+	assert.equal(handler.mock.callCount(), 0);
+});
+
 test('a result without a JSON form does not undo the work', async (t) => {
 	const { ends } = await start(t, 'pool', (me, tx, write) => write(1).then(BigInt));
 	await ends('completed', 1, [1]);

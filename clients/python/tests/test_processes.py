@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pathlib
+import signal
 import subprocess
 import sys
 
@@ -124,7 +125,9 @@ if __name__ == "__main__":
     assert "starts another worker" in jobs.column("last_error")[0]
 
 
-def test_the_processes_end_with_a_worker_that_is_killed(db, queue, jobs, tmp_path):
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
+def test_the_processes_end_if_their_worker_is_killed_or_frozen(db, queue, jobs, tmp_path, number):
+    db.execute("SELECT jobq.alter_queue(%s, lease => '3 s')", (queue,))
     (tmp_path / "hogs.py").write_text(
         f"import ctypes, jobq, os\n\n@jobq.job(queue='{queue}')\ndef hog(payload, job):\n"
         "    job.progress(os.getpid())\n    ctypes.PyDLL(None).sleep(600)\n"
@@ -134,7 +137,10 @@ def test_the_processes_end_with_a_worker_that_is_killed(db, queue, jobs, tmp_pat
         try:
             db.execute("SELECT jobq.enqueue(%s, name => 'hog')", (queue,))
             (child,) = until(lambda: jobs.column("progress", "progress IS NOT NULL"))
+            until(lambda: jobs.column("attempt", "lease_expires_at > started_at + '7 s'"))
+            assert not has_ended(child)
+            worker.send_signal(number)
+            until(lambda: has_ended(child))
         finally:
             worker.kill()
-    until(lambda: has_ended(child))
     db.execute("SELECT jobq.drop_queue(%s, force => true)", (queue,))

@@ -715,6 +715,22 @@ def test_context_variables_belong_to_one_job(db, queue, jobs):
     assert jobs.column("result") == ["nobody"] * 16
 
 
+def test_a_job_that_has_timed_out_while_it_waits_for_its_transaction_never_begins(db, queue, jobs):
+    begun = []
+
+    def connect_late():
+        jobs.states()
+        return psycopg.connect()
+
+    @jobq.job(queue=queue, tx=connect_late)
+    def late(payload):
+        begun.append(payload)
+
+    late.enqueue(db, 1, max_attempts=1, timeout="1 s")
+    jobq.Worker(jobs=[late], max_jobs=1).run()
+    assert (jobs.states(), begun) == (["dead"], [])
+
+
 def test_a_job_that_comes_back_to_a_worker_that_still_runs_it(db, queue, jobs):
     """The heartbeat names both runs. The end of the first one must not end the second one."""
     first, stop = [], threading.Event()

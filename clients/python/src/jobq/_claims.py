@@ -337,7 +337,7 @@ class Claims(threading.Thread):
         if rows is None:
             return False
         answer = rows[0][0]
-        runs = self._runs(_dequeue.read(answer), time.monotonic())
+        runs = self._runs(*_dequeue.read(answer, self.connection.sent))
         self._answer = len(answer or ""), len(runs)
         self._slots.add(runs, spare)
         return True
@@ -384,7 +384,7 @@ class Claims(threading.Thread):
 
     # What was claimed
 
-    def _runs(self, claimed: list[Claimed], now: float) -> list[Run]:
+    def _runs(self, claimed: list[Claimed], taken: float) -> list[Run]:
         """Makes the runs of a claim. Of a group lease it returns the first one, with the others."""
         heads: list[Run] = []
         last: dict[str, Run] = {}  # of each group lease
@@ -395,15 +395,15 @@ class Claims(threading.Thread):
         ) in claimed:  # fmt: skip
             run = Run(int(job_id), token, name, queue, payload, attempt, max_attempts)
             run.lease = lease / 1000
-            run.lease_end = now + run.lease
+            run.lease_end = taken + run.lease
             if run.lease < shortest:
                 shortest = run.lease
             run.server = self._results
             run.worker_queue = queue if queue in self._slots.queues else self._slots.matching(queue)
             if deadline is not None:
-                run.deadline = now + deadline / 1000
+                run.deadline = taken + deadline / 1000
                 # The jobs of a lease share the deadline. Later, this one would lack too much time.
-                run.follow_by = now + min(deadline / 1000 / 10, 1.0)
+                run.follow_by = taken + min(deadline / 1000 / 10, 1.0)
             if headers is not None or steps is not None:
                 run.add(headers, steps)
             definition = self._handlers.of(run)
@@ -422,10 +422,10 @@ class Claims(threading.Thread):
                 heads.append(run)
             self._slots.claimed.add(run)
         self._many = len(claimed) > FEW_JOBS
-        self._next_heartbeat = min(self._next_heartbeat, now + shortest / 3)
-        self._first_end = min(self._first_end, now + shortest)
+        self._next_heartbeat = min(self._next_heartbeat, taken + shortest / 3)
+        self._first_end = min(self._first_end, taken + shortest)
         if later := [run for run in heads if run.attempt > 1 or run.group_key is not None]:
-            self._hold_back(later, now)
+            self._hold_back(later, time.monotonic())
         return heads
 
     def _hold_back(self, runs: list[Run], now: float) -> None:

@@ -97,6 +97,7 @@ class Connection:
         self._rows: Rows = []  # what has come of that answer
         self._refused: ServerError | None = None
         self._pause = 0.0
+        self.sent = 0.0  # when the last statement went out
         self.problem: str | None = None  # why calls fail, until one succeeds
         self.pooled = False  # each transaction may get another session
         self.session_liveness = False  # the groups of each new session are free as soon as it ends
@@ -181,7 +182,8 @@ class Connection:
     def _begin(self, timeout: float, send: Callable[..., None], *arguments: object) -> None:
         assert self._connection is not None
         pg = self._connection.pgconn
-        self._end, self._rows, self._refused = time.monotonic() + timeout, [], None
+        self.sent = time.monotonic()
+        self._end, self._rows, self._refused = self.sent + timeout, [], None
         try:
             send(*arguments)
             while pg.flush():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Iterable
 from typing import Any
 
@@ -33,15 +34,21 @@ Claimed = list[Any]
 _decode = json.JSONDecoder().raw_decode
 
 
-def read(answer: str | None) -> list[Claimed]:
-    """The jobs of a claim. A value that Python cannot read becomes an `Unreadable`."""
+def read(answer: str | None, sent: float) -> tuple[list[Claimed], float]:
+    """The jobs of a claim, and the time from which their leases and timeouts count.
+
+    The answer can have waited in the network, or for a frozen process. So that time is when the
+    claim was sent, plus what it has spent in the server before the jobs. A value that Python cannot
+    read becomes an `Unreadable`.
+    """
     if answer is None:
-        return []
-    jobs = _value(answer)
-    if type(jobs) is list:
-        return jobs
-    # Line feeds occur only between jobs, and tabs only between their values.
-    return [[_value(text) for text in job.split(",\t")] for job in answer[2:-2].split("],\n[")]
+        return [], sent
+    if type(values := _value(answer)) is list:
+        elapsed, *jobs = values
+    else:  # line feeds occur only before jobs, and tabs only between their values
+        elapsed, rest = answer[1:-2].split(",\n[", 1)
+        jobs = [[_value(text) for text in job.split(",\t")] for job in rest.split("],\n[")]
+    return jobs, min(sent + int(elapsed) / 1000, time.monotonic())
 
 
 def _value(text: str) -> Any:

@@ -162,7 +162,6 @@ class Run:
         "headers",
         "holds_back",
         "id",
-        "lag",
         "latest_progress",
         "lease",
         "lease_end",
@@ -220,7 +219,6 @@ class Run:
         self.steps: dict[str, Any] | None = None
         self.lease = 0.0  # its length in seconds
         self.lease_end = float("inf")
-        self.lag = 0.0  # how much earlier the deadline can be for the server
         self.deadline: float | None = None
         self.follow_by = float("inf")  # it does not follow a job of its group lease after this
         self.started = 0.0  # 0: not yet
@@ -278,9 +276,9 @@ class Run:
         end = float("inf") if self.gone else self.lease_end
         return end if self.deadline is None else min(end, self.deadline)
 
-    def may_start(self) -> bool:
-        """Whether the handler may be called at the time `started`. If it is too late, it stops."""
-        if self.reason is None and self.started >= self.limit():
+    def may_start(self, now: float) -> bool:
+        """Whether the handler may be called now. If it is too late, the job stops."""
+        if self.reason is None and now >= self.limit():
             self.log(logging.WARNING, "does not start, because its lease has ended")
             self.reason = "stop"
         return self.reason is None

@@ -7,6 +7,7 @@ import concurrent.futures
 import contextlib
 import inspect
 import logging
+import time
 import types
 from collections.abc import Awaitable, Iterator
 from typing import Any
@@ -145,6 +146,13 @@ def _finish_in(loop: asyncio.AbstractEventLoop, run: Run, value: Any) -> Any:
 # A job with tx: the function, the completion and the commit succeed or fail together.
 
 
+def _call_with(run: Run, db: Any) -> Any:
+    """Calls the handler, unless the job has had to wait too long for its transaction."""
+    if not run.may_start(time.monotonic()):
+        raise asyncio.CancelledError(run.reason)
+    return run.definition.function(*run.definition.arguments(run, db))
+
+
 def _result(run: Run, value: object) -> str | None:
     if run.reason is not None:
         raise asyncio.CancelledError(run.reason)
@@ -210,7 +218,7 @@ def _in_transaction(run: Run) -> Outcome:
                 db = _connection(transaction, entered)
                 with _block(db, is_async=False):
                     with _kept_open(db), own.around_handler(db):
-                        value = definition.function(*definition.arguments(run, db))
+                        value = _call_with(run, db)
                     own.end(_result(run, value))
             break
         except AlreadyDone:
@@ -237,7 +245,7 @@ async def _in_transaction_async(run: Run) -> Outcome:
                 db = _connection(transaction, entered)
                 async with _block(db, is_async=True):
                     with _kept_open(db), own.around_handler(db):
-                        value = await _finish(definition.function(*definition.arguments(run, db)))
+                        value = await _finish(_call_with(run, db))
                     await own.end(_result(run, value))
             break
         except AlreadyDone:

@@ -197,7 +197,7 @@ class Slots:
 
     async def _run_task(self, run: Run) -> None:
         run.started = time.monotonic()
-        if run.may_start():
+        if run.may_start(run.started):
             self._set_alarm(run.limit())
             run.outcome = await _runner.in_loop(run)
             if type(run.outcome) is Fail and self._is_cancelled_with_worker(run):
@@ -261,7 +261,7 @@ class Slots:
     def _perform(self, run: Run) -> bool:
         """Runs the handler in this thread. Returns what `_pass_on` returns."""
         assert self.loop is not None
-        if run.may_start():
+        if run.may_start(run.started):
             if (limit := run.limit()) < self._alarm:
                 self._in_loop(self._set_alarm, limit)
             run.outcome = self.in_thread(run, self.loop)
@@ -342,7 +342,7 @@ class Slots:
             run.started = time.monotonic()
             self._set_alarm(run.limit())
             try:
-                return await _runner.call_in_loop(run) if run.may_start() else None
+                return await _runner.call_in_loop(run) if run.may_start(run.started) else None
             finally:
                 chunk.has_arrived(run)
 
@@ -433,7 +433,7 @@ class Slots:
         if run.reason is not None or run.outcome is not None:
             return
         run.gone = reason == "lost"
-        if run.gone and run.deadline is not None and time.monotonic() >= run.deadline - run.lag:
+        if run.gone and run.deadline is not None and time.monotonic() >= run.deadline:
             reason = "timeout"  # and the server has noticed it first
             run.log(logging.WARNING, "has timed out")
         run.reason = reason

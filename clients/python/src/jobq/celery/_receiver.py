@@ -110,34 +110,30 @@ class Receiver:
         with self._lock:
             while self._waiting and self._free() > 0:
                 one = self._waiting.popleft()
-                self._last_take = now = time.monotonic()
+                self._last_take = time.monotonic()
                 self._taken += 1
                 self._ask_for_turn()
-                if one.gone:
-                    self._claimed.discard(one)
-                elif one.lease_end < now:  # another worker may have it
-                    self._end(one, Release())
-                else:
-                    return self._deliver(one), one
+                if delivered := self._deliver(one):
+                    return delivered
         return None
 
     def get(self, session: Connection, queue: str) -> tuple[str, Delivery] | None:
         """Takes a job that waits here, or else claims one on the connection of the caller."""
         with self._lock:
-            for one in self._waiting:
-                if one.queue == queue and not one.gone:
-                    self._waiting.remove(one)
-                    self._ask_for_turn()
-                    return self._deliver(one), one
-        claimed = self._claim(session, [queue], 1, 0)
-        with self._lock:
-            taken = [(self._deliver(one), one) for one in self._hold(claimed)]
-        if not taken:
+            for one in [one for one in self._waiting if one.queue == queue]:
+                self._waiting.remove(one)
+                self._ask_for_turn()
+                if delivered := self._deliver(one):
+                    return delivered
+        claimed, taken = self._claim(session, [queue], 1, 0)
+        if not claimed:
             return None
+        with self._lock:
+            delivered = self._deliver(*self._hold(claimed, taken))
         if self._idle:  # its wait could outlast the lease
             self._interrupt()
         self._wants_turn.set()
-        return taken[0]
+        return delivered
 
     def settle(self, tag: str, outcome: Callable[[Delivery], Outcome]) -> None:
         """Ends a job that was delivered. Does nothing if it has ended already."""
@@ -177,10 +173,17 @@ class Receiver:
             self._cancels = [thread for thread in self._cancels if thread.is_alive()]
             self._cancels.append(_threads.start("jobq cancel", cancel))
 
-    def _deliver(self, one: Delivery) -> str:
-        tag = f"{one.id}.{one.token}"
-        self._delivered[tag] = one
-        return tag
+    def _deliver(self, one: Delivery) -> tuple[str, Delivery] | None:
+        """Returns the job with its delivery tag, or None if another worker may have it by now."""
+        if one.gone:
+            self._claimed.discard(one)
+        elif one.has_expired():
+            self._end(one, Release())
+        else:
+            tag = f"{one.id}.{one.token}"
+            self._delivered[tag] = one
+            return tag, one
+        return None
 
     def _free(self) -> int:
         return self._limit - len(self._delivered) if self._limit else NO_LIMIT
@@ -260,12 +263,12 @@ class Receiver:
             idle = self._idle and pause == CLAIM_WAIT and not self._at_router
             if idle and not _dequeue.wait(self._connection, queues, self._next_renewal - now):
                 return
-            claimed = self._claim(self._connection, queues, wanted, pause)
+            claimed, taken = self._claim(self._connection, queues, wanted, pause)
         finally:
             self._call = None
         with self._lock:
             self._idle = not claimed and pause == CLAIM_WAIT
-            jobs = self._hold(claimed)
+            jobs = self._hold(claimed, taken)
             self._waiting += jobs
             self._release([one for one in jobs if one.queue not in self._queues])
         if jobs:
@@ -289,21 +292,21 @@ class Receiver:
 
     def _claim(
         self, connection: Connection, queues: list[str], most: int, wait: float
-    ) -> list[Claimed]:
+    ) -> tuple[list[Claimed], float]:
         call = (_text.array(queues), str(most), self._worker, f"{wait:.3f} s", None, None, None)
-        return _dequeue.read(connection.query(_dequeue.CLAIM, *call, timeout=wait + 5)[0][0])
+        rows = connection.query(_dequeue.CLAIM, *call, timeout=wait + 5)
+        return _dequeue.read(rows[0][0], connection.sent)
 
-    def _hold(self, claimed: list[Claimed]) -> list[Delivery]:
+    def _hold(self, claimed: list[Claimed], taken: float) -> list[Delivery]:
         """Makes the records of claimed jobs, whose leases are extended from now on."""
-        now = time.monotonic()
         jobs = []
         for row in claimed:
             job_id, token, name, payload, attempt, most, lease, _, queue, group_key, *more = row
             one = Delivery(int(job_id), token, name, queue, payload, attempt, most)
             one.group_key, one.lease, one.claimed = group_key, lease / 1000, self._claimed
             one.add(*more)
-            one.lease_end = now + one.lease
-            self._next_heartbeat = min(self._next_heartbeat, now + min(10, one.lease / 3))
+            one.lease_end = taken + one.lease
+            self._next_heartbeat = min(self._next_heartbeat, taken + min(10, one.lease / 3))
             self._claimed.add(one)
             jobs.append(one)
         return jobs

@@ -1,18 +1,20 @@
 """What the transport must know of Celery's worker, and kombu's interface does not tell.
 
 Celery has no setting or signal for three things, so this module changes its objects: the set of
-revoked tasks, the transports that can mingle, and `on_failure` of a request.
+revoked tasks, the transports that can mingle, and some methods of a request.
 """
 
 from __future__ import annotations
 
 import functools
 import logging
+import time
 from collections.abc import Callable
 from typing import Any
 
 from billiard.einfo import ExceptionWithTraceback
 from celery import signals
+from celery.exceptions import TaskRevokedError
 
 from .._error_text import fit, headline
 from .._outcome import DONE, Fail, Outcome, Release
@@ -30,6 +32,10 @@ class Delivery(Run):
         self.request: Any = None  # Celery's record of the task
         self.error: str | None = None  # what the task has raised
 
+    def has_expired(self) -> bool:
+        """Whether another worker may have the job by now."""
+        return self.gone or self.lease_end < time.monotonic()
+
     def revoke(self) -> None:
         """Lets this worker discard the task, unless it has started."""
         from celery.worker import state
@@ -45,6 +51,8 @@ class Delivery(Run):
 
     def rejected(self, requeue: bool) -> Outcome:
         """A requeue counts as an attempt. Otherwise the message would lack `redelivered`."""
+        if self.reason == "stop":
+            return Release()
         return Fail(self.error or "The consumer has rejected the message.", "0", retry=requeue)
 
     def abandoned(self) -> Outcome:
@@ -56,7 +64,8 @@ class Delivery(Run):
     def forget_request(self) -> None:
         """Ends the cycles of references, which would keep the garbage collector busy."""
         if self.request is not None:
-            vars(self.request).pop("on_failure", None)
+            for method in "execute_using_pool", "on_accepted", "on_failure":
+                vars(self.request).pop(method, None)
             self.request = None
 
 
@@ -77,6 +86,7 @@ def _follow(request: Any, **details: Any) -> None:
     if not isinstance(delivery, Delivery):  # the message comes from another broker
         return
     delivery.request = request
+    request.execute_using_pool = functools.partial(_execute, delivery, request)
     if request.task.acks_late:
         # The signal task_failure is sent in the child process, which does not have the job.
         request.on_failure = functools.partial(_note_failure, delivery, request.on_failure)
@@ -85,6 +95,37 @@ def _follow(request: Any, **details: Any) -> None:
             f"task {request.task_name} has a group, but Celery acknowledges it before it runs. So"
             " the next task of the group does not wait for it: set task_acks_late"
         )
+
+
+def _execute(delivery: Delivery, request: Any, pool: Any) -> None:
+    """Keeps a task that Celery has prefetched from starting after its lease.
+
+    With prefork, it has waited until now, and the pool frees the slot when a function has ended. In
+    the other pools it waits from now on, and they call `on_accepted` just before it.
+    """
+    if not pool.uses_semaphore:
+        request.on_accepted = functools.partial(_accept, delivery, request)
+    elif _give_back_if_expired(delivery, request):
+        pool.apply_async(int)
+        return
+    type(request).execute_using_pool(request, pool)
+
+
+def _accept(delivery: Delivery, request: Any, *arguments: Any) -> None:
+    if _give_back_if_expired(delivery, request):
+        raise TaskRevokedError(request.id)
+    type(request).on_accepted(request, *arguments)
+
+
+def _give_back_if_expired(delivery: Delivery, request: Any) -> bool:
+    from celery.worker import state
+
+    if expired := delivery.has_expired():
+        delivery.log(logging.WARNING, "does not start, because its lease has ended")
+        delivery.reason = "stop"
+        state.task_ready(request)
+        request.reject(requeue=True)
+    return expired
 
 
 def _note_failure(
