@@ -255,6 +255,7 @@ func (p *program) runGuarded(ctx context.Context, job *jobq.Job, args, variables
 		defer ours[fd].Close()
 		defer theirs[fd].Close()
 	}
+	resizePipe(int(theirs[endingFD].Fd()), 1)
 	var report []byte
 	processes := newMark()
 	ready, ended := make(chan struct{}), make(chan struct{})

@@ -61,6 +61,7 @@ func fileInMemory(name string) (*os.File, error) {
 	return os.NewFile(uintptr(fd), name), err
 }
 
+// resizePipe asks for this capacity, which Linux rounds up. All pipes of a user share a quota.
 func resizePipe(fd, size int) { _, _ = unix.FcntlInt(uintptr(fd), unix.F_SETPIPE_SZ, size) }
 
 // carry marks this process and its later descendants. The mark is their limit of file locks, which

@@ -10,7 +10,7 @@ import (
 // errLargePayload is the fault of one job, so the worker goes on with others.
 var errLargePayload = errors.New("the payload does not fit into a pipe, and cannot be written to a file")
 
-// largestPipe is the default of max_payload_bytes. All pipes of a user share a quota (pipe(7)).
+// largestPipe is the default of max_payload_bytes. Larger pipes would use up the quota of pipe(7).
 const largestPipe = 256 << 10
 
 // inputOf returns a standard input that already has all of a payload. If the worker wrote it while
@@ -39,7 +39,9 @@ func inputOf(payload []byte) (*os.File, error) {
 			_ = os.Remove(file.Name())
 		}
 	}
-	if err == nil {
+	if errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) { // no fault of this job
+		return nil, err
+	} else if err == nil {
 		_, err = file.WriteAt(payload, 0)
 	}
 	if err != nil {

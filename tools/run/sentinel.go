@@ -46,6 +46,7 @@ func startSentinel(job mark, command []string) (s sentinel, err error) {
 		return s, err
 	}
 	defer theirs.Close()
+	resizePipe(int(ours.Fd()), 1)
 	_, _ = fmt.Fprintln(ours, job)
 	// It needs few threads, and if it cannot get them, it must not abort by a signal.
 	env := append([]string{"GOMAXPROCS=1", "GOTRACEBACK=none"}, os.Environ()...)
