@@ -434,12 +434,15 @@ def test_a_late_answer_delivers_no_job_whose_lease_has_ended(monkeypatch):
 
 @pytest.mark.parametrize("pool", ["prefork", "threads"])
 def test_a_prefetched_task_does_not_start_after_its_lease(start, pool):
+    """When prefork has replaced a child, it lets more tasks wait in its buffer."""
     queue = f"frozen-{pool}"
     ours = f"FROM jobq.jobs WHERE queue = '{queue}'"
     set_lease(queue, "4 s")
+    for _ in range(2):
+        tasks.early.apply_async(queue=queue)
     tasks.hold.apply_async([queue], queue=queue)
     late = tasks.mark.apply_async([f"{queue} late"], queue=queue)
-    worker = worker_of(start, queue, "-P", pool)
+    worker = worker_of(start, queue, "-P", pool, "--max-tasks-per-child", "2")
     until(lambda: marks(queue) == ["started"] and jobs(late) == [("active",)])
     until(lambda: any((app.control.inspect([f"{queue}@test"]).reserved() or {}).values()))
     os.killpg(worker.pid, signal.SIGSTOP)

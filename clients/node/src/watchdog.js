@@ -15,7 +15,7 @@ const STDIO = ['inherit', 'inherit', 'inherit', 'ipc', 'pipe'];
 const PIPE = STDIO.indexOf('pipe');
 const FEED_EVERY = 250;
 const LEAST = 1000; // a worker that is not silent for so long aborts and kills the handler itself
-const EXIT_WITHIN = 1000;
+const EXIT_WITHIN = 3000; // for the listeners of exit
 const MOST = 2 ** 31 - 1; // of a timer
 
 // Each line has milliseconds, or 0 for no job. If this process has been stopped, lines can be

@@ -26,8 +26,16 @@ function program(t, code) {
 	return file;
 }
 
-// A process whose parent is frozen or dead can stay a zombie.
 function isAlive(pid) {
+	try {
+		return process.kill(pid, 0);
+	} catch {
+		return false;
+	}
+}
+
+// A process whose parent is frozen or dead can stay a zombie, which is alive for kill().
+function isRunning(pid) {
 	try {
 		return !fs.readFileSync(`/proc/${pid}/stat`, 'utf8').includes(') Z ');
 	} catch {
@@ -203,9 +211,9 @@ for (const how of ['SIGKILL', 'SIGSTOP']) {
 		await until('extensions', () => column("lease_expires_at > started_at + '7 s'", id));
 		const child = await column('progress', id);
 		assert.equal(await column('attempt', id), 1);
-		assert.ok(isAlive(child));
+		assert.ok(isRunning(child));
 		worker.kill(how);
-		await until('the end of the child', () => !isAlive(child));
+		await until('the end of the child', () => !isRunning(child));
 	});
 }
 
@@ -220,7 +228,8 @@ test('an idle process exits after its worker, and ends what its jobs have left',
 			require('child_process').spawn('sleep', ['600'], { stdio: 'inherit' });
 		};
 		if (!jobq.serveHandler(handler)) {
-			jobq.inProcess(__filename)(null, { id: '1', payload: null, signal: new AbortController().signal });
+			const { signal } = new AbortController();
+			jobq.inProcess(__filename)(null, { id: '1', payload: null, signal });
 		}`,
 	);
 	// This returns when no process has the standard output any more.

@@ -1,7 +1,7 @@
 """What the transport must know of Celery's worker, and kombu's interface does not tell.
 
-Celery has no setting or signal for three things, so this module changes its objects: the set of
-revoked tasks, the transports that can mingle, and some methods of a request.
+Celery has no setting or signal for some things, so this module changes its objects: the set of
+revoked tasks, the transports that can mingle, methods of a request, and the buffer of prefork.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import Any
 from billiard.einfo import ExceptionWithTraceback
 from celery import signals
 from celery.exceptions import TaskRevokedError
+from kombu.asynchronous import get_event_loop
 
 from .._error_text import fit, headline
 from .._outcome import DONE, Fail, Outcome, Release
@@ -100,15 +101,26 @@ def _follow(request: Any, **details: Any) -> None:
 def _execute(delivery: Delivery, request: Any, pool: Any) -> None:
     """Keeps a task that Celery has prefetched from starting after its lease.
 
-    With prefork, it has waited until now, and the pool frees the slot when a function has ended. In
-    the other pools it waits from now on, and they call `on_accepted` just before it.
+    With prefork, it waits in a buffer that the event loop writes to the children. The other pools
+    run it in this process, and call `on_accepted` just before.
     """
     if not pool.uses_semaphore:
         request.on_accepted = functools.partial(_accept, delivery, request)
-    elif _give_back_if_expired(delivery, request):
-        pool.apply_async(int)
+    job = type(request).execute_using_pool(request, pool)
+    if not (buffer := getattr(getattr(pool, "_pool", None), "outbound_buffer", None)):
         return
-    type(request).execute_using_pool(request, pool)
+    before_each_turn = get_event_loop().on_tick
+
+    def watch() -> None:
+        if request.time_start or delivery.has_expired():
+            before_each_turn.discard(watch)
+            if job in buffer and _give_back_if_expired(delivery, request):
+                buffer.remove(job)
+                job.discard()
+                pool.apply_async(int)  # the pool frees a slot only when a function has ended
+
+    before_each_turn.add(watch)
+    watch()
 
 
 def _accept(delivery: Delivery, request: Any, *arguments: Any) -> None:
