@@ -49,6 +49,10 @@ func newProgram(args []string) *program {
 	if adoptionFails() {
 		logger{}.Warn("this kernel or emulator has no subreapers, so the children of a command can outlast their job")
 	}
+	if marksFail() {
+		logger{}.Warn("ulimit -Hx is not unlimited, so a new process of a job can survive a SIGKILL of both " +
+			reaperName + " and " + guardName)
+	}
 	return &program{args: args, reaper: reaperLink{guardCopy: copyForGuards()}}
 }
 

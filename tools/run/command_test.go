@@ -585,12 +585,15 @@ func TestEachKindOfCopy(t *testing.T) {
 	}
 }
 
-func TestSystemThatAllowsNoLargeFile(t *testing.T) {
+func TestSystemWithLowLimits(t *testing.T) {
 	f := setUp(t, ", max_payload_bytes => 8000000")
 	large, id := f.enqueue(`"`+strings.Repeat("x", 4000000)+`"`, ""), f.enqueue("{}", "")
 	worker := f.command(f.queue, "--until-empty", "--", "echo", "7")
-	worker.Path, worker.Args = must(exec.LookPath("prlimit")), append([]string{"prlimit", "--fsize=9999"}, worker.Args...)
-	f.equal("warnings", strings.Count(string(must(worker.CombinedOutput())), "cannot run a copy of itself"), 1)
+	worker.Path, worker.Args = must(exec.LookPath("prlimit")), append([]string{"prlimit", "--fsize=9999", "--locks=99"}, worker.Args...)
+	log := string(must(worker.CombinedOutput()))
+	for _, warning := range []string{"cannot run a copy of itself", "ulimit -Hx"} {
+		f.equal(warning, strings.Count(log, warning), 1)
+	}
 	f.awaitOutcome(large, "delayed 1 the payload does not fit into a pipe")
 	f.equal("outcome", outcome(id), "completed 1 7")
 }

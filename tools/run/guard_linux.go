@@ -71,6 +71,12 @@ func (m mark) carry() {
 	_ = unix.Prlimit(0, unix.RLIMIT_LOCKS, &unix.Rlimit{Cur: uint64(m), Max: unix.RLIM_INFINITY}, nil)
 }
 
+// marksFail returns true if a hard limit leaves no room for a mark.
+func marksFail() bool {
+	var locks unix.Rlimit
+	return unix.Getrlimit(unix.RLIMIT_LOCKS, &locks) == nil && locks.Max != unix.RLIM_INFINITY
+}
+
 // eachCarrier visits the other processes with this mark, also zombies. It begins with the newest,
 // which may be about to fork and exit.
 func (m mark) eachCarrier(visit func(pid int)) {

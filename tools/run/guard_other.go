@@ -29,6 +29,8 @@ func resizePipe(int, int) {}
 
 func (mark) carry() {}
 
+func marksFail() bool { return false }
+
 func (mark) eachCarrier(func(int)) {}
 
 func adoptOrphans() {}
