@@ -40,7 +40,9 @@ func (j *Job) mayBegin() error {
 	}
 	j.w.mu.Lock()
 	defer j.w.mu.Unlock()
-	j.w.abortIfExpired(j, time.Now())
+	if !j.until.IsZero() { // the leases of RunAllIn are not watched
+		j.w.abortIfExpired(j, time.Now())
+	}
 	return j.ctx.Err()
 }
 
