@@ -133,6 +133,9 @@ func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
 			job.names.Store(nil) // the steps and waits of an earlier try were rolled back
 			job.setEnding(false)
 			value, err = fn(ctx, payload, job, tx)
+			if stepErr := job.stepError(); stepErr != nil {
+				err = stepErr
+			}
 			job.setEnding(true)
 			if suspended = errors.Is(err, ErrSuspended); suspended {
 				return nil // what the handler has written until here is committed

@@ -152,6 +152,6 @@ func (in *inline) run(job *Job) {
 			in.failed = &HandlerError{fmt.Sprintf("%v has failed: %v", job, err), err}
 		}
 		in.ask("SELECT jobq.fail($1, $2, $3, nullif($4, '')::interval, retry => $5)::text",
-			job.ID, job.Token, errorText(err), wish.delay, !wish.final)
+			job.ID, job.Token, errorText(err), wish.delay, !wish.final && job.stepError() == nil)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -19,6 +20,7 @@ type Job struct {
 
 	payload, headers, steps []byte                   // JSON, or nil
 	names                   atomic.Pointer[runNames] // nil until the first step or wait
+	unstored                atomic.Pointer[error]    // see stepError
 	waits                   atomic.Bool              // a call that can suspend the job is under way
 	signals                 []Signals                // only in Perform
 	performer               *Worker                  // only in Perform: it has the handlers of children
@@ -124,12 +126,19 @@ func (j *Job) sendProgress() {
 // together with what the handler writes. If the worker dies before the result is stored, do runs
 // again. Steps, waits and children inside of do must get its context, which names the step. One
 // from outside is an error, except for a step in another goroutine, which then runs beside this one.
+//
+// Step returns an error if the result can never be stored, for example because it is too large or
+// cannot be encoded as JSON and decoded again. The job then becomes a dead letter without a retry,
+// whatever the handler returns.
 func Step[T any](ctx context.Context, job *Job, name string, do func(context.Context) (T, error)) (T, error) {
 	return onceByName(ctx, job, name, func(name string) (T, error) { return runStep(ctx, job, name, do) })
 }
 
 func runStep[T any](ctx context.Context, job *Job, name string,
 	do func(context.Context) (T, error)) (result T, err error) {
+	if err = job.stepError(); err != nil {
+		return result, err
+	}
 	if stored, ok := job.stored(name); ok {
 		if err = json.Unmarshal(stored, &result); err != nil {
 			err = fmt.Errorf("the stored result of step %q: %w", name, err)
@@ -142,12 +151,55 @@ func runStep[T any](ctx context.Context, job *Job, name string,
 			return
 		}
 		var value []byte
-		if value, err = json.Marshal(result); err == nil {
-			_, err = job.ask(ctx, db, &op{action: step, text: name, value: value},
-				"SELECT jobq.step($1, $2, $3, $4::text::jsonb)::text, NULL", name, string(value))
+		if value, err = encodeStep(result); err != nil {
+			err = job.unstorable(name, err)
+			return
+		}
+		_, err = job.ask(ctx, db, &op{action: step, text: name, value: value},
+			"SELECT jobq.step($1, $2, $3, $4::text::jsonb)::text, NULL", name, string(value))
+		if isPermanent(err) {
+			err = job.unstorable(name, err)
 		}
 	})
 	return result, err
+}
+
+// encodeStep returns a step's result as JSON, and checks that a later attempt could decode it.
+func encodeStep[T any](result T) (value []byte, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = panicked(p)
+		}
+	}()
+	if value, err = json.Marshal(result); err != nil {
+		return nil, err
+	}
+	return value, json.Unmarshal(value, new(T))
+}
+
+// isPermanent reports whether the server will always refuse a step: because of invalid data, a
+// PostgreSQL limit, too many steps, or results that are too large.
+func isPermanent(err error) bool {
+	state := sqlState(err)
+	return strings.HasPrefix(state, "22") || strings.HasPrefix(state, "54") ||
+		state == "JQ003" || state == "JQ004"
+}
+
+// unstorable records that a step's result can never be stored, and returns the step's error.
+func (j *Job) unstorable(step string, cause error) error {
+	err := fmt.Errorf("step %q ran, but its result cannot be stored, so the job is not retried: %w",
+		step, cause)
+	j.unstored.CompareAndSwap(nil, &err)
+	return err
+}
+
+// stepError returns the error that unstorable recorded, or nil. It overrides whatever the handler
+// returns, because running the job again would repeat the step's side effects.
+func (j *Job) stepError() error {
+	if err := j.unstored.Load(); err != nil {
+		return *err
+	}
+	return nil
 }
 
 // stored returns the result of a step that an earlier run has finished.
@@ -274,6 +326,9 @@ func (j *Job) ask(ctx context.Context, db DB, request *op, query string,
 		return a, nil
 	}
 	if request != nil && (request.action == suspend || request.action == await) {
+		if err = j.stepError(); err != nil {
+			return a, err
+		}
 		if j.member != nil {
 			return a, errChunkWaits
 		}

@@ -103,6 +103,9 @@ func (w *Worker) call(job *Job, result *[]byte, err *error) {
 		} else if *err != nil && *err != errCommitted && job.w != nil {
 			*err = checkedOutcome(job, *err)
 		}
+		if stepErr := job.stepError(); stepErr != nil && *err != errCommitted {
+			*result, *err = nil, stepErr
+		}
 	}()
 	if h := w.handlers.of(job); len(h.around) > 0 && job.w != nil {
 		*result, *err = h.runInMiddleware(job)
@@ -159,6 +162,9 @@ func (w *Worker) end(job *Job, result []byte, err error) *Job {
 		last.action = nothing
 	case err == nil:
 		last.action, last.value = complete, result
+	case err == job.stepError():
+		last.text, last.final = errorText(err), true
+		w.logFailure(job, "err", err)
 	case deliberate:
 		last.action, last.text = wish.action, errorText(err)
 		last.delay, last.final = wish.delay, wish.final

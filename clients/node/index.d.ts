@@ -398,7 +398,12 @@ export interface Job {
 	log(value: unknown): void;
 	/** Tells the rate limits the true cost of this attempt. It is sent in the background. */
 	setCost(cost: number): void;
-	/** Runs the function once and stores its result. Later attempts get the result. */
+	/**
+	 * Runs the function once and stores its result. Later attempts get the result.
+	 *
+	 * Throws if the result can never be stored, for example because it is circular or too large.
+	 * The job then becomes a dead letter without a retry, even if the handler catches the error.
+	 */
 	step<Result>(name: string, run: () => Result | Promise<Result>): Promise<Result>;
 	/**
 	 * Waits for the next signal of this name without occupying a worker. Returns its payload, or

@@ -623,10 +623,26 @@ class Handler:
         finished.add(name)
         if FAULT == "no-steps" or name not in (self.job.steps or {}):
             say(event="step", job=str(self.job.id), name=given)
-            self.ask("SELECT jobq.step(%s, %s, %s, %s)", name, json.dumps(value))
+            try:
+                self.ask("SELECT jobq.step(%s, %s, %s, %s)", name, json.dumps(value))
+            except psycopg2.Error as error:
+                if not (error.pgcode or "").startswith(("22", "54", "JQ003", "JQ004")):
+                    raise
+                text = f'step "{name}" ran, but its result cannot be stored'
+                raise fails(text, retry=FAULT == "retries-all") from error
         else:
             value = self.job.steps[name]
         say(event="stepped", job=str(self.job.id), name=given, value=value)
+
+    def do_bad_step(self, name):
+        self.do_step([name, "a\0b"])
+
+    def do_catch(self, action):
+        try:
+            getattr(self, "do_" + action[0])(action[1])
+        except Ends:
+            if FAULT != "forgets-step-error":
+                raise
 
     def do_in_step(self, step):
         name, action, value = step

@@ -9,6 +9,7 @@ const { pack, unpack } = require('./error-copy');
 const { finished } = require('./finished');
 const { lineText, checkCost } = require('./notes');
 const { runStep, onceByName } = require('./step-names');
+const { stepText } = require('./step-result');
 const { suspend } = require('./waits');
 const { startWatchdog } = require('./watchdog');
 
@@ -23,6 +24,15 @@ function plain(value) {
 		return json.parse(json.stringify(value));
 	} catch {
 		return value;
+	}
+}
+
+// A step's result as JSON text, or the error that prevents serializing it.
+function packStep(result) {
+	try {
+		return { text: stepText(result) };
+	} catch (error) {
+		return { error: pack(error) };
 	}
 }
 
@@ -46,7 +56,7 @@ function jobOf(fields, signal, call) {
 		step: (name, run) =>
 			onceByName(job, name, async (full) => {
 				if (await call('hasStep', full)) return call('step', full);
-				return call('step', full, plain(await runStep(job, full, run)));
+				return call('step', full, packStep(await runStep(job, full, run)));
 			}),
 		run: async (step, child, payload, options) =>
 			(await runMany(job, step, child, [payload], options))[0],

@@ -20,15 +20,27 @@ function hasWork(value, depth) {
 	return depth > 0 && membersOf(value).some((member) => hasWork(member, depth - 1));
 }
 
+function rethrow(error) {
+	throw error;
+}
+
 // Takes what a handler or a step has returned, and returns its result or a promise of it. It waits
 // for promises in arrays and objects, as from items.map(async ..), and refuses a generator.
-function finished(value, depth = DEPTH) {
-	if (!hasWork(value, depth)) return value;
-	if (isPromise(value)) return Promise.resolve(value).then((result) => finished(result, depth));
-	if (isGeneratorObject(value)) {
-		throw new TypeError('the handler has returned a generator, whose code has not run');
+// refuse(error) is called for a generator or a getter that throws, but not for a rejected promise.
+function finished(value, refuse = rethrow, depth = DEPTH) {
+	try {
+		if (!hasWork(value, depth)) return value;
+	} catch (error) {
+		return refuse(error);
 	}
-	const members = membersOf(value).map(async (member) => finished(member, depth - 1));
+	if (isPromise(value)) {
+		return Promise.resolve(value).then((result) => finished(result, refuse, depth));
+	}
+	if (isGeneratorObject(value)) {
+		const message = 'the handler has returned a generator, whose code has not run';
+		return refuse(new TypeError(message));
+	}
+	const members = membersOf(value).map(async (member) => finished(member, refuse, depth - 1));
 	// After a failure, the next attempt must not begin beside the rest of this one.
 	const all = Promise.allSettled(members).then(() => Promise.all(members));
 	if (Array.isArray(value)) return all;

@@ -89,9 +89,10 @@ class Inline {
 			result = await this.#inEmptyContext(() =>
 				insideJobMiddleware(aroundJob, run, job, work),
 			);
+			if (run.stepError) throw run.stepError;
 		} catch (error) {
 			await (handler.tx && !(error instanceof LeaseEnded) ? undo() : release().catch(undo));
-			await this.#report(run, checkedOutcome(run, error));
+			await this.#report(run, run.stepError ?? checkedOutcome(run, error));
 			return;
 		}
 		await release().catch(undo);
@@ -106,7 +107,8 @@ class Inline {
 		} else if (!(error instanceof LeaseEnded)) {
 			if (!(error instanceof RetryIn || error instanceof Discard)) this.errors.push(error);
 			const delay = error instanceof RetryIn ? error.delay : null;
-			await this.call(run, FAIL, [errorText(error), delay, `${!(error instanceof Discard)}`]);
+			const retry = !(error instanceof Discard || run.stepError);
+			await this.call(run, FAIL, [errorText(error), delay, `${retry}`]);
 		}
 	}
 }

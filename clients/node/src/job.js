@@ -8,6 +8,7 @@ const json = require('./json');
 const { lineText, addLine, checkCost } = require('./notes');
 const { LeaseEnded } = require('./outcomes');
 const { runStep, onceByName } = require('./step-names');
+const { storeStep } = require('./step-result');
 const { suspendArguments, suspend } = require('./waits');
 const { TIME_LEFT } = require('./watchdog');
 
@@ -46,6 +47,7 @@ class Run {
 		this.groupKey = row[9];
 		this.headers = row[10];
 		this.steps = row[11];
+		this.stepError = null; // set if a step ran, but its result can never be stored
 		this.queue = null; // its Slots, whose name can be a pattern
 		this.expires = taken + this.lease; // by the clock of this process
 		this.started = 0;
@@ -177,12 +179,13 @@ class Job {
 	async #step(name, run) {
 		if (this[HAS_STEP](name)) return this.#run.steps[name];
 		const result = await runStep(this, name, run);
-		const text = json.stringify(result === undefined ? null : result);
-		await this.#results.call(this.#run, STEP, [name, text]);
-		return json.parse(text);
+		const store = (text) => this.#results.call(this.#run, STEP, [name, text]);
+		return storeStep(this.#run, name, result, store);
 	}
 
+	// Every step starts with this call, including steps in a child process.
 	[HAS_STEP](name) {
+		if (this.#run.stepError) throw this.#run.stepError;
 		return Object.hasOwn(this.#run.steps ?? {}, name);
 	}
 
@@ -219,6 +222,7 @@ class Job {
 	async #wait(text, values) {
 		if (this.#run.chunk) throw new TypeError('a job of a chunk cannot wait');
 		await this.#run.previous?.settled();
+		if (this.#run.stepError) throw this.#run.stepError; // resuming would repeat the step
 		const [row] = await this.#results.call(this.#run, text, values);
 		if (row[0] !== 'suspended' && row[0] !== 'cancelled') return row;
 		this.#results.suspended(this.#run);

@@ -7,6 +7,7 @@ const json = require('./json');
 const { lineText, checkCost } = require('./notes');
 const { describeJob } = require('./options');
 const { runStep, onceByName } = require('./step-names');
+const { storeStep } = require('./step-result');
 const { refuse, refuseUnknown } = require('./values');
 const { onlyWait, suspend } = require('./waits');
 
@@ -71,7 +72,7 @@ class TestJob {
 	async #step(name, run) {
 		if (!Object.hasOwn(this.#steps, name)) {
 			const result = await runStep(this, name, run);
-			this.#steps[name] = json.parse(json.stringify(result ?? null));
+			this.#steps[name] = await storeStep({}, name, result, () => {});
 		}
 		return this.#steps[name];
 	}

@@ -12,7 +12,9 @@ const { serialize, deserialize } = require('v8');
 const { AS_CHILD } = require('./child');
 const { HAS_STEP, AWAIT } = require('./children');
 const { pack, unpack } = require('./error-copy');
+const json = require('./json');
 const { Snooze } = require('./outcomes');
+const { unserializable } = require('./step-result');
 const { STDIO, Watchdog } = require('./watchdog');
 
 const KILL_AFTER = 2000; // what a handler has after its abort; less than a stopping worker waits
@@ -28,13 +30,18 @@ const NOT_BEGUN = Symbol.for('jobq.notBegun'); // what it returns if the job has
 // port of the worker's debugger. It gets all others, such as a loader for TypeScript.
 const NOT_FOR_CHILDREN = /^(-e|-pe?|--(eval|print|input-type|test|(inspect|watch)[\w-]*))(=|$)/;
 
+// Returns a value that serializes, or fails to, just as the step's result did in the child.
+function unpackStep({ text, error }) {
+	return text === undefined ? unserializable(unpack(error)) : json.parse(text);
+}
+
 // What a child can ask of its job.
 const CALLS = {
 	progress: (job, value) => job.progress(value),
 	log: (job, value) => job.log(value),
 	setCost: (job, cost) => job.setCost(cost),
 	suspend: (job, name, options) => job.suspend(name, options),
-	step: (job, name, result) => job.step(name, () => result),
+	step: (job, name, packed) => job.step(name, () => unpackStep(packed)),
 	hasStep: (job, name) => job[HAS_STEP](name),
 	await: (job, ...args) => job[AWAIT](...args),
 };

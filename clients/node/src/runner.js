@@ -221,7 +221,8 @@ class Runner {
 			run.abort('timeout');
 			run.over = true;
 			this.#logFailure(run, 'timed out', { err: new Error(`${run} has timed out`) });
-			const fail = () => this.results.fail(run, TIMED_OUT);
+			const fail = () =>
+				run.stepError ? this.#reportStepError(run) : this.results.fail(run, TIMED_OUT);
 			if (run.locked) run.onUnlocked = fail;
 			else fail();
 		}, left);
@@ -277,9 +278,16 @@ class Runner {
 		run.queue.count(now, now - run.started);
 		if (value === COMMITTED) this.settled(run);
 		else if (run.over) this.claims.claimed.delete(run);
+		else if (run.stepError) this.#reportStepError(run);
 		else if (failed) this.#report(run, checkedOutcome(run, value));
 		else this.results.complete(run, value);
-		return !failed && (!run.over || value === COMMITTED);
+		return value === COMMITTED || !(failed || run.over || run.stepError);
+	}
+
+	#reportStepError(run) {
+		const text = errorText(run.stepError);
+		this.#logFailure(run, text, { err: run.stepError });
+		this.results.fail(run, text, { retry: false });
 	}
 
 	#report(run, error) {

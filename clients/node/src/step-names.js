@@ -6,6 +6,7 @@
 
 const { AsyncLocalStorage } = require('async_hooks');
 const { finished } = require('./finished');
+const { unserializable } = require('./step-result');
 
 const runningStep = new AsyncLocalStorage();
 const usedBy = new WeakMap(); // by job: the steps and waits that have given this run a result
@@ -22,7 +23,7 @@ function fullName(job, name) {
 
 // Returns the result of the function of a step.
 function runStep(job, step, run) {
-	return runningStep.run({ job, step }, async () => finished(run()));
+	return runningStep.run({ job, step }, async () => finished(run(), unserializable));
 }
 
 // Returns the result of step(), which gets the full name. Throws if the job has had a result under

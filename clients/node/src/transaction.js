@@ -141,6 +141,7 @@ class Transaction {
 		run.ending = false;
 		try {
 			const value = await handler(this.#db, this);
+			if (run.stepError) throw run.stepError;
 			run.ending = true;
 			await this.call(run, COMPLETE, [this.#results.encode(run, value)]);
 			this.#open = false;

@@ -97,6 +97,8 @@ const actions = {
 		});
 		tell({ event: 'stepped', job: job.id, name, value: stored });
 	},
+	bad_step: (name, context) => actions.step([name, 'a\0b'], context),
+	catch: ([action, value], context) => act({ [action]: value }, context).catch(() => {}),
 	in_step: ([name, action, value], context) =>
 		context.job.step(name, () => actions[action](value, context)),
 	suspend: async ([name, timeout], { job }) => {

@@ -158,6 +158,11 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
     elif kind == "step":
         result = await answer_of(job.step(value[0], lambda: run_step(job, *value)))
         tell(event="stepped", job=str(job.id), name=value[0], value=result)
+    elif kind == "bad_step":
+        await act("step", [value, "a\0b"], job, db)
+    elif kind == "catch":
+        with contextlib.suppress(Exception):
+            await act(value[0], value[1], job, db)
     elif kind == "in_step":
         await answer_of(job.step(value[0], lambda: maybe_plain(act)(value[1], value[2], job, db)))
     elif kind == "suspend":

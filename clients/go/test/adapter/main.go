@@ -165,6 +165,11 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 			tell(object{"event": "stepped", "job": fmt.Sprint(job.ID), "name": text, "value": stored})
 		}
 		return err
+	case "bad_step":
+		return act(ctx, job, tx, "step", fmt.Appendf(nil, `[%s, "a\u0000b"]`, value), result)
+	case "catch":
+		must(json.Unmarshal(list[0], &name))
+		_ = act(ctx, job, tx, name, list[1], result)
 	case "in_step":
 		must(json.Unmarshal(list[0], &text))
 		must(json.Unmarshal(list[1], &name))

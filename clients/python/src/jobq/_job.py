@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
+import contextlib
 import inspect
 import json
 import operator
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, NoReturn, TypeVar, Unpack
 
 from . import _text, _waits
@@ -20,11 +21,13 @@ from ._producer import ChildOptions, Time
 from ._run import Answer, BaseDefinition, Reason, Run
 from ._text import Interval
 from ._waits import Wait
-from .errors import ChildFailed, ServerError
+from .errors import ChildFailed, ServerError, sqlstate
 
 P = TypeVar("P")
 
 _first_name = threading.Lock()
+# Invalid data, a PostgreSQL limit, too many steps, or results that are too large.
+_PERMANENT = ("22", "54", "JQ003", "JQ004")
 
 
 class Job:
@@ -128,7 +131,12 @@ class Job:
 
         Calls `function` and stores what it returns. Later attempts get that without the call. The
         result is what JSON makes of it. Await `step` in an `async def`.
+
+        Raises `RuntimeError` if the result can never be stored, for example because it has no JSON
+        form or is too large. The job then becomes a dead letter without a retry, even if the
+        handler catches the error.
         """
+        self._run.check_steps()
         name = self._used.full(name)
         self._used.check_unused(name)
         steps = self._run.steps = self._run.steps or {}
@@ -136,9 +144,9 @@ class Job:
             return self._step_async(steps, name, function)
         if name not in steps:
             with self._used.inside(name):
-                text = _text.to_json(function())
-            self._answer(self._store(name, text))
-            steps[name] = json.loads(text)
+                value = function()
+            with self._storing(steps, name, value) as text:
+                self._answer(self._store(name, text))
         self._used.finish(name)
         return steps[name]
 
@@ -148,11 +156,35 @@ class Job:
         if name not in steps:
             with self._used.inside(name):
                 value = function()
-                text = _text.to_json(await value if inspect.isawaitable(value) else value)
-            await self._answer_async(self._store(name, text))
-            steps[name] = json.loads(text)
+                if inspect.isawaitable(value):
+                    value = await value
+            with self._storing(steps, name, value) as text:
+                await self._answer_async(self._store(name, text))
         self._used.finish(name)
         return steps[name]
+
+    @contextlib.contextmanager
+    def _storing(self, steps: dict[str, Any], name: str, value: object) -> Iterator[str]:
+        """Yields a step's result as JSON for the block to store, and then adds it to `steps`."""
+        try:
+            text = _text.to_json(value)
+            stored = json.loads(text)
+        except Exception as error:
+            raise self._unstorable(name) from error
+        try:
+            yield text
+        except Exception as error:
+            if (sqlstate(error) or "").startswith(_PERMANENT):
+                raise self._unstorable(name) from error
+            raise
+        steps[name] = stored
+
+    def _unstorable(self, name: str) -> Exception:
+        """The error stays on the run, so it decides the outcome even if the handler catches it."""
+        self._run.step_error = RuntimeError(
+            f'step "{name}" ran, but its result cannot be stored, so the job is not retried'
+        )
+        return self._run.step_error
 
     @property
     def _used(self) -> Names:
@@ -227,6 +259,7 @@ class Job:
         return self._wait("run_many", self._as_step(step, wait))
 
     def _wait(self, what: str, wait: Wait[Any]) -> Any:
+        self._run.check_steps()  # resuming would repeat the step
         if self._run.definition.many is not None:
             raise RuntimeError(f"job.{what}() would end the other jobs of the chunk, too")
         if self._run.definition.is_async or self._run.awaits:

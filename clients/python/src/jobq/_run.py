@@ -176,6 +176,7 @@ class Run:
         "seq",
         "server",
         "started",
+        "step_error",
         "steps",
         "successor",
         "suspended",
@@ -217,6 +218,7 @@ class Run:
         self.awaits = False  # the handler is no async def, but has returned something to await
         self.token = token
         self.steps: dict[str, Any] | None = None
+        self.step_error: Exception | None = None  # a step ran, but its result can never be stored
         self.lease = 0.0  # its length in seconds
         self.lease_end = float("inf")
         self.deadline: float | None = None
@@ -270,6 +272,11 @@ class Run:
         if cost is not None:
             self.costs.append(cost)
         self.server.note(self)
+
+    def check_steps(self) -> None:
+        """Raises `step_error` again, in case the handler has caught it."""
+        if self.step_error is not None:
+            raise self.step_error
 
     def limit(self) -> float:
         """When the handler has to stop: at its deadline, or when a lease that it needs ends."""

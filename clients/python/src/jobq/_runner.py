@@ -58,6 +58,7 @@ async def call_in_loop(run: Run) -> Outcome | None:
             value = await definition.function(*definition.arguments(run))
             if value is not None and _is_unfinished(value):
                 value = await _finish(value)
+            run.check_steps()
         return DONE if value is None else Complete(result_text(run, value))
     except BaseException as error:
         return of_error(run, error)
@@ -83,6 +84,7 @@ def _call_handler(run: Run, loop: asyncio.AbstractEventLoop) -> Outcome | None:
     value = definition.function(*definition.arguments(run))
     if value is not None and _is_unfinished(value):
         value = _finish_in(loop, run, value)
+    run.check_steps()
     return DONE if value is None else Complete(result_text(run, value))
 
 
@@ -154,6 +156,7 @@ def _call_with(run: Run, db: Any) -> Any:
 
 
 def _result(run: Run, value: object) -> str | None:
+    run.check_steps()
     if run.reason is not None:
         raise asyncio.CancelledError(run.reason)
     if _is_unfinished(value):
@@ -286,6 +289,8 @@ def of_error(run: Run, error: BaseException) -> Outcome | None:
     """What follows from the error that a handler has raised. None: nothing is to be told."""
     if run.gone:
         return None
+    if run.step_error is not None:
+        return _failed(run, run.step_error)._replace(retry=False)
     if run.reason == "stop":
         return Release()
     if run.reason == "cancelled":
@@ -297,13 +302,16 @@ def of_error(run: Run, error: BaseException) -> Outcome | None:
     if run.reason == "timeout":
         text = "timed out (timeout of the job or its queue)"
         error = TimeoutError(text).with_traceback(error.__traceback__)
-        text = fit([text, stack(error)])
-    elif isinstance(error, Snooze):
+        return _failed(run, error, fit([text, stack(error)]))
+    if isinstance(error, Snooze):
         return _snoozed(run, error)
-    elif isinstance(error, NoHandler):
+    if isinstance(error, NoHandler):
         return WITHOUT_HANDLER
-    else:
-        text = run.definition.describe(error) or error_text(error)
+    return _failed(run, error)
+
+
+def _failed(run: Run, error: BaseException, text: str | None = None) -> Fail:
+    text = text or run.definition.describe(error) or error_text(error)
     run.log(
         logging.WARNING,
         "has failed in attempt %d of %d: %s",

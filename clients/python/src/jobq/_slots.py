@@ -200,7 +200,8 @@ class Slots:
         if run.may_start(run.started):
             self._set_alarm(run.limit())
             run.outcome = await _runner.in_loop(run)
-            if type(run.outcome) is Fail and self._is_cancelled_with_worker(run):
+            may_release = type(run.outcome) is Fail and run.step_error is None
+            if may_release and self._is_cancelled_with_worker(run):
                 run.log(logging.WARNING, "keeps its attempt: the program has cancelled all tasks")
                 run.outcome = Release()
         self._start_from_loop(self._end(run, self._pass_on(run)))

@@ -1,0 +1,73 @@
+package jobq_test
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"jobq"
+)
+
+const (
+	unstorable = `step "charge" ran, but its result cannot be stored`
+	notRetried = `SELECT count(*)::text FROM jobq.jobs
+		WHERE queue = $1 AND state = 'dead' AND attempt = 1 AND starts_with(last_error, $2)`
+)
+
+type panicsInJSON struct{}
+
+func (panicsInJSON) MarshalJSON() ([]byte, error) { panic("no JSON") }
+
+// chargeBadly runs a step whose result cannot be encoded or decoded, and ignores the error.
+func chargeBadly(ctx context.Context, kind string, job *jobq.Job) (any, error) {
+	type receipt struct {
+		Value any
+		Err   error
+	}
+	_, _ = jobq.Step(ctx, job, "charge", func(context.Context) (receipt, error) {
+		return map[string]receipt{
+			"nan":         {Value: math.NaN()},
+			"panic":       {Value: panicsInJSON{}},
+			"undecodable": {Err: errRollback},
+		}[kind], nil
+	})
+	return nil, nil
+}
+
+func TestAStepWithAnUnserializableResultIsNotRetried(t *testing.T) {
+	name := queue(t, "")
+	plain, inTx := jobq.Define[string]("plain", name), jobq.Define[string]("tx", name)
+	w := worker(t, jobq.Queues{name: 1})
+	jobq.Handle(w, plain, chargeBadly)
+	jobq.HandleTx(w, inTx, pool,
+		func(ctx context.Context, kind string, job *jobq.Job, _ pgx.Tx) (any, error) {
+			return chargeBadly(ctx, kind, job)
+		})
+	for _, pay := range []jobq.Definition[string]{plain, inTx} {
+		_, err := pay.EnqueueMany(ctx, pool, []string{"nan", "panic", "undecodable"})
+		equal(t, "the enqueue error", err, nil)
+	}
+	defer start(t, w)()
+	untilValue(t, "6", notRetried, name, unstorable)
+}
+
+func TestRunAllInReportsAnUnserializableStepResult(t *testing.T) {
+	name := queue(t, "")
+	pay := jobq.Define[string]("pay", name)
+	w := worker(t, jobq.Queues{name: 1})
+	jobq.Handle(w, pay, chargeBadly)
+	tx, err := pool.Begin(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer tx.Rollback(ctx)
+	_, _ = pay.Enqueue(ctx, tx, "nan")
+	equal(t, "reported", strings.Contains(fmt.Sprint(w.RunAllIn(ctx, tx, 0)), unstorable), true)
+	var dead string
+	err = tx.QueryRow(ctx, notRetried, name, unstorable).Scan(&dead)
+	equal(t, "dead jobs", []any{dead, err}, []any{1, nil})
+}

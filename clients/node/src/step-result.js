@@ -1,0 +1,49 @@
+// Stores the result of a step. If that can never succeed, the job must not be retried, because each
+// attempt would repeat the step's side effects.
+'use strict';
+
+const { sqlstate } = require('./database');
+const json = require('./json');
+
+// Invalid data, a PostgreSQL limit, too many steps, or results that are too large.
+const PERMANENT = /^(22|54|JQ003|JQ004)/;
+
+function stepText(result) {
+	const text = json.stringify(result ?? null);
+	if (text === undefined) throw new TypeError(`this ${typeof result} has no JSON form`);
+	return text;
+}
+
+// Stands in for a result that is already known to have no JSON form, so storeStep() reports it.
+function unserializable(error) {
+	return {
+		toJSON() {
+			throw error;
+		},
+	};
+}
+
+// The error stays on the run, so it decides the job's outcome even if the handler catches it.
+function unstorable(run, name, cause) {
+	const problem = `step "${name}" ran, but its result cannot be stored`;
+	return (run.stepError ??= new Error(`${problem}, so the job is not retried`, { cause }));
+}
+
+// Calls store() with the result's JSON text. Returns the result as later attempts will see it.
+async function storeStep(run, name, result, store) {
+	let text, stored;
+	try {
+		text = stepText(result);
+		stored = json.parse(text);
+	} catch (error) {
+		throw unstorable(run, name, error);
+	}
+	try {
+		await store(text);
+	} catch (error) {
+		throw PERMANENT.test(sqlstate(error)) ? unstorable(run, name, error) : error;
+	}
+	return stored;
+}
+
+module.exports = { stepText, unserializable, storeStep };
