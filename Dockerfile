@@ -5,6 +5,7 @@
 #
 # Another version: --build-arg BASE=postgres:18. Only the files of the extension, as CloudNativePG mounts them: --target extension
 ARG BASE=postgres:17
+ARG GO_IMAGE=golang:1
 
 FROM ${BASE} AS build
 RUN apt-get update \
@@ -22,10 +23,10 @@ FROM scratch AS extension
 LABEL org.opencontainers.image.title="the files of jobq"
 COPY --from=build /extension /
 
-FROM ${BASE} AS run
-RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates golang-go
+FROM ${GO_IMAGE} AS run
 COPY jobq.control /jobq/
 COPY clients/go /jobq/clients/go
+COPY tools/lib/go.sh /jobq/tools/lib/
 COPY tools/release /jobq/tools/release
 COPY tools/run /jobq/tools/run
 RUN bash /jobq/tools/release/jobq-run.sh /out

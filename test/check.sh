@@ -80,7 +80,7 @@ patroni         -      10     patroni    test/lib/installcheck.sh tap test/patro
 run-targets     -      20     targets    test/run/run.sh
 sanitize        -      120    sanitize   test/lint/sanitize.sh
 pg-upgrade      -      60     chroot     test/packaging/pg-upgrade.sh
-package         -      120    chroot     test/packaging/chroot.sh -w test/packaging/package.sh
+package         -      120    chroot     test/packaging/chroot.sh -w -g test/packaging/package.sh
 image           -      60     chroot     test/packaging/image.sh
 portable        -      30     chroot     test/packaging/portable.sh
 dist            -      15     dist       test/packaging/dist.sh

@@ -48,6 +48,11 @@ jobs:
     steps:
       - if: matrix.container
         run: apt-get update && apt-get install -y unzip
+      - if: matrix.container
+        uses: actions/setup-go@v5
+        with:
+          go-version: stable
+          cache: false
       - if: matrix.name == 'portable'
         uses: mamba-org/setup-micromamba@v2
       - uses: actions/download-artifact@v4

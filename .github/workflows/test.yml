@@ -37,6 +37,10 @@ jobs:
     steps:
       - run: apt-get update && apt-get install -y git
       - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable
+          cache: false
       - run: git config --global --add safe.directory "$PWD"
       - run: bash test/check.sh more model
 

@@ -211,11 +211,11 @@ func (c *chunk) run(w *Worker, members []*member) {
 	ended.Add(len(members))
 	c.arrived.Add(len(members))
 	for _, one := range members {
-		go func(one *member) {
+		go func() {
 			defer ended.Done()
 			defer one.arrival.Do(c.arrived.Done)
 			w.call(one.job, &one.result, &one.err)
-		}(one)
+		}()
 	}
 	c.arrived.Wait()
 	var joined []*member

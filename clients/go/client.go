@@ -9,8 +9,6 @@ import (
 	"regexp"
 	"strings"
 	"time"
-
-	"github.com/jackc/pgx/v5"
 )
 
 // ErrNotFound means that a job never existed, or is no longer kept.
@@ -48,13 +46,11 @@ func (j *JobInfo) Ended() bool {
 	return j.State == "completed" || j.State == "dead" || j.State == "cancelled" || j.State == "expired"
 }
 
-func noRows(err error) bool { return errors.Is(err, pgx.ErrNoRows) || errors.Is(err, sql.ErrNoRows) }
-
 // GetJob returns a job in any state, or ErrNotFound.
 func GetJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 	var text string
 	err := db.QueryRow(ctx, "SELECT to_json(j)::text FROM jobq.job($1) j", id).Scan(&text)
-	if noRows(err) {
+	if errors.Is(err, sql.ErrNoRows) {
 		return nil, ErrNotFound
 	}
 	job := &JobInfo{}
@@ -87,7 +83,7 @@ func Cancel(ctx context.Context, db DB, id int64) (status string, err error) {
 func Retry(ctx context.Context, db DB, id int64) (retried bool, err error) {
 	err = db.QueryRow(ctx, `SELECT (SELECT status = 'ok' FROM jobq.run_now(ARRAY[j.job_id]))
 		FROM jobq.job($1) j WHERE state IN ('dead', 'delayed')`, id).Scan(&retried)
-	if noRows(err) {
+	if errors.Is(err, sql.ErrNoRows) {
 		err = nil
 	}
 	return retried, err
@@ -101,7 +97,7 @@ func Retry(ctx context.Context, db DB, id int64) (retried bool, err error) {
 func WaitJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 	for pause := 10 * time.Millisecond; ; pause = min(2*pause, 500*time.Millisecond) {
 		// A driver closes its connection if the context ends during a statement.
-		job, err := GetJob(endless{ctx}, db, id)
+		job, err := GetJob(context.WithoutCancel(ctx), db, id)
 		if err != nil || job.Ended() {
 			return job, err
 		}
@@ -110,13 +106,6 @@ func WaitJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 		}
 	}
 }
-
-// endless is a context with the values of another one, but without its end.
-type endless struct{ context.Context }
-
-func (endless) Deadline() (end time.Time, ok bool) { return end, false }
-func (endless) Done() <-chan struct{}              { return nil }
-func (endless) Err() error                         { return nil }
 
 // JobCounts has the number of jobs of a queue in each state, as the view jobq.queues counts them.
 type JobCounts struct {
@@ -139,7 +128,7 @@ func CountJobs(ctx context.Context, db DB, queue string) (c JobCounts, err error
 
 // ofQueueRow explains the error of a query for one row of the view jobq.queues.
 func ofQueueRow(queue string, err error) error {
-	if noRows(err) {
+	if errors.Is(err, sql.ErrNoRows) {
 		return fmt.Errorf("jobq: queue %q does not exist, or this role has no privilege on it", queue)
 	}
 	return withHint(err)

@@ -6,7 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"math/rand"
+	"math/rand/v2"
 	"regexp"
 	"strings"
 	"sync"
@@ -179,7 +179,7 @@ func (c *connection) trouble() string {
 // rest waits for a time that grows with each failure since the last success. It returns false if
 // the worker has ended.
 func (c *connection) rest() bool {
-	return !within(c.w.over, c.pause/2+time.Duration(rand.Int63n(int64(c.pause/2)+1)), nil)
+	return !within(c.w.over, c.pause/2+rand.N(c.pause/2+1), nil)
 }
 
 // connect tries each host once, after a rest. It gets the configuration each time, and so reads the

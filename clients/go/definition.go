@@ -7,7 +7,9 @@ package jobq
 import (
 	"bytes"
 	"context"
+	"database/sql"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strconv"
 )
@@ -296,7 +298,7 @@ func (a *arguments) send(ctx context.Context, db DB, answer any, queue string, j
 	query := fmt.Sprintf(selected, call)
 	guarded := fmt.Sprintf("%s WHERE NOT jobq._can_create_queue($%d::text)", query, len(values)+1)
 	err = db.QueryRow(ctx, guarded, append(values, queue)...).Scan(answer)
-	if noRows(err) {
+	if errors.Is(err, sql.ErrNoRows) {
 		if _, err = CreateQueue(ctx, db, queue, OnConflict("keep")); err != nil {
 			return err
 		}

@@ -66,14 +66,15 @@ func (w *Worker) readJobs(r *request, answer []byte) []*Job {
 		}
 		job, v := &fresh[0], values{line}
 		job.ID, job.Token = v.number(), v.number()
-		job.Name, job.payload = v.text(before.Name), clone(v.raw())
+		// Values are cloned because the connection reuses its buffer.
+		job.Name, job.payload = v.text(before.Name), bytes.Clone(v.raw())
 		job.Attempt, job.MaxAttempts = int(v.number()), int(v.number())
 		job.lease = time.Duration(v.number()) * time.Millisecond
 		if left := v.next(); left != nil {
 			job.deadline = taken.Add(time.Duration(integer(left)) * time.Millisecond)
 		}
 		job.Queue, job.GroupKey = v.text(before.Queue), v.text(before.GroupKey)
-		job.headers, job.steps = clone(v.next()), clone(v.next())
+		job.headers, job.steps = bytes.Clone(v.next()), bytes.Clone(v.next())
 
 		if job.w, job.q = w, before.q; job.Queue != before.Queue {
 			job.q = r.queueOf(job.Queue)
@@ -137,6 +138,3 @@ func integer(value []byte) (n int64) {
 	}
 	return sign * n
 }
-
-// clone copies a value, because the connection uses its memory again.
-func clone(value []byte) []byte { return append([]byte(nil), value...) }

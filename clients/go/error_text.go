@@ -2,7 +2,7 @@ package jobq
 
 import (
 	"fmt"
-	"sort"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -50,7 +50,7 @@ func fit(parts ...string) string {
 	for i, part := range parts {
 		order[i], parts[i] = i, strings.ReplaceAll(strings.ToValidUTF8(part, "?"), "\x00", `\x00`)
 	}
-	sort.Slice(order, func(a, b int) bool { return len(parts[order[a]]) < len(parts[order[b]]) })
+	slices.SortFunc(order, func(a, b int) int { return len(parts[a]) - len(parts[b]) })
 	room := maxErrorBytes
 	for done, i := range order {
 		if share := room / (len(parts) - done); len(parts[i]) > share {

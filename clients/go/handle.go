@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -56,7 +57,7 @@ func Handle[T any](w *Worker, definition Definition[T], fn func(ctx context.Cont
 		}
 		return w.encode(job, value), nil
 	}
-	w.handlers.add(definition.queue, definition.name, &handler{run, joined(w.around, definition.aroundJob)})
+	w.handlers.add(definition.queue, definition.name, &handler{run, slices.Concat(w.around, definition.aroundJob)})
 }
 
 // serves tells whether the worker takes jobs of this queue.

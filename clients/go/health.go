@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"sort"
+	"slices"
 	"strings"
 	"time"
 )
@@ -76,7 +76,7 @@ func (w *Worker) Health() Health {
 	for name := range w.unknown {
 		h.Unknown = append(h.Unknown, name)
 	}
-	sort.Strings(h.Unknown)
+	slices.Sort(h.Unknown)
 	h.Problems = problems
 	return h
 }

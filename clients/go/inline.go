@@ -2,6 +2,7 @@ package jobq
 
 import (
 	"context"
+	"database/sql"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -64,7 +65,7 @@ type inline struct {
 func (in *inline) ask(query string, args ...any) string {
 	var value *string
 	if in.err == nil {
-		if err := in.db.QueryRow(in.ctx, query, args...).Scan(&value); !noRows(err) {
+		if err := in.db.QueryRow(in.ctx, query, args...).Scan(&value); !errors.Is(err, sql.ErrNoRows) {
 			in.err = err
 		}
 	}

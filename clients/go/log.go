@@ -17,7 +17,7 @@ type Logger interface {
 	Error(message string, args ...any)
 }
 
-// Log gives the worker a logger. The default is slog.Default(), or package log before Go 1.21.
+// Log gives the worker a logger. The default is slog.Default().
 func Log(logger Logger) WorkerOption { return func(w *Worker) { w.log = logger } }
 
 // String names the job as the log does.

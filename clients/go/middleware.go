@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
 )
 
 // NewJob is a job that is about to be enqueued. A middleware can change Payload and Headers.
@@ -31,25 +32,22 @@ type EnqueueMiddleware = func(ctx context.Context, jobs []*NewJob, next Next) er
 // AroundJob runs the middleware around each handler of the worker, and outside of the middleware of
 // its definition. The first is the outermost.
 func AroundJob(middleware ...JobMiddleware) WorkerOption {
-	return func(w *Worker) { w.around = joined(w.around, middleware) }
+	return func(w *Worker) { w.around = slices.Concat(w.around, middleware) }
 }
 
 // WithAroundJob returns the definition with more middleware around its handler. The first is the
 // outermost.
 func (d Definition[T]) WithAroundJob(middleware ...JobMiddleware) Definition[T] {
-	d.aroundJob = joined(d.aroundJob, middleware)
+	d.aroundJob = slices.Concat(d.aroundJob, middleware)
 	return d
 }
 
 // WithAroundEnqueue returns the definition with more middleware around each call that adds its
 // jobs, also as children, batches or schedules. The first is the outermost.
 func (d Definition[T]) WithAroundEnqueue(middleware ...EnqueueMiddleware) Definition[T] {
-	d.aroundEnqueue = joined(d.aroundEnqueue, middleware)
+	d.aroundEnqueue = slices.Concat(d.aroundEnqueue, middleware)
 	return d
 }
-
-// joined never changes the memory of outer, which the copies of a definition share.
-func joined[M any](outer, inner []M) []M { return append(outer[:len(outer):len(outer)], inner...) }
 
 var (
 	errNoNext    = errors.New("a middleware has returned without calling next")

@@ -61,10 +61,10 @@ func TestASecondWaitAtTheSameTimeIsRefused(t *testing.T) {
 		_, _ = tx.Exec(ctx, "SELECT jobq.step($1, $2, 'lock', '1')", job.ID, job.Token)
 		ends := make(chan error)
 		for _, signal := range []string{"a", "b"} {
-			go func(signal string) {
+			go func() {
 				_, err := job.Suspend(ctx, signal, 0, nil)
 				ends <- err
-			}(signal)
+			}()
 		}
 		first <- <-ends
 		_ = tx.Rollback(ctx)

@@ -4,7 +4,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"sort"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -143,11 +144,7 @@ func (a *arguments) checkText(name string, values ...string) {
 
 // call returns the call of the function, and its values.
 func (a *arguments) call() (call string, values []any) {
-	names := make([]string, 0, len(a.named))
-	for name := range a.named {
-		names = append(names, name)
-	}
-	sort.Strings(names) // drivers prepare each text once
+	names := slices.Sorted(maps.Keys(a.named)) // drivers prepare each text once
 	list := make([]string, len(names))
 	for i, name := range names {
 		values = append(values, a.named[name].value)

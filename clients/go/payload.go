@@ -33,7 +33,7 @@ var stringOrNumber = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|\d[\d.eE+-]*`)
 // readPayload is json.Unmarshal, but refuses to round an integer for a field of the type any.
 func readPayload[T any](text []byte) (payload T, err error) {
 	if raw, ok := any(&payload).(*json.RawMessage); ok {
-		*raw = clone(text)
+		*raw = bytes.Clone(text)
 		return payload, nil
 	}
 	if err = json.Unmarshal(text, &payload); err != nil || !hasLongNumber(text) {

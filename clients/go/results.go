@@ -1,6 +1,7 @@
 package jobq
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"strconv"
@@ -245,7 +246,7 @@ func (w *Worker) ask(ops []*op, wait time.Duration) (answers map[int]answer, err
 	}
 	err = w.results.rows(30*time.Second, call.sql, args, func(row [][]byte) {
 		if ops[0].action != complete {
-			answers[int(number(row[0]))-1] = answer{status: string(row[1]), value: clone(row[2])}
+			answers[int(number(row[0]))-1] = answer{status: string(row[1]), value: bytes.Clone(row[2])}
 		} else if row[0] != nil {
 			readNotOK(row[0], answers)
 		}

@@ -254,17 +254,3 @@ func (w *Worker) logFailure(job *Job, fields ...any) {
 		warn()
 	}
 }
-
-func min[N int | time.Duration](a, b N) N {
-	if a < b {
-		return a
-	}
-	return b
-}
-
-func max[N int | time.Duration](a, b N) N {
-	if a > b {
-		return a
-	}
-	return b
-}

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"os"
 	"sync"
@@ -112,7 +113,7 @@ func SessionLiveness() WorkerOption { return func(w *Worker) { w.liveness = true
 // NewWorker makes a worker for the jobs of these queues. It connects when it runs.
 func NewWorker[D Database](database D, queues Queues, options ...WorkerOption) *Worker {
 	w := &Worker{
-		log:       defaultLogger(),
+		log:       slog.Default(),
 		stopAfter: 25 * time.Second, stuckAfter: 10 * time.Second, prefetch: maxPrefetch,
 		many: map[*handler]*many{}, postponed: map[leaseKey]*tries{},
 		handlers: newHandlers(), unknown: map[string]bool{}, wake: make(chan struct{}, 1),

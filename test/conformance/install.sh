@@ -46,8 +46,6 @@ case $library in
 		;;
 	go)
 		cd test
-		mod=go.mod
-		! go_is_new || mod=new.mod
-		go build -modfile=$mod -o "$directory/adapter" ./adapter
+		go build -o "$directory/adapter" ./adapter
 		;;
 esac

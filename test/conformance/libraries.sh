@@ -59,10 +59,9 @@ part_python()
 	check 'import-linter' "$python" "$CLIENTS_DIR/python-library/bin/lint-imports" --no-cache
 }
 
-# The library is tested with its own version of pgx and, if Go is new enough, with the newest one.
+# The library is tested with the oldest pgx that it allows, and from test/ with the newest.
 part_go()
 {
-	local packages=(./...)
 	# One test overflows the buffer of events, which all databases of a server share.
 	JOBQ_TMP='' JOBQ_DATA=''
 	start_server
@@ -71,12 +70,8 @@ part_go()
 	check 'go vet' go vet -race ./...
 	tests '^--- PASS: ' go test -race -count=1 -v ./...
 	cd test || return 1
-	if go_is_new; then
-		GOFLAGS+=' -modfile=new.mod'
-		packages+=(jobq)
-	fi
 	check 'go vet, with the ORMs' go vet -race ./...
-	tests '^--- PASS: ' go test -race -count=1 -v "${packages[@]}"
+	tests '^--- PASS: ' go test -race -count=1 -v ./... jobq
 	check_server
 }
 

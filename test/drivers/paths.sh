@@ -7,12 +7,6 @@ CLIENTS_DIR=${JOBQ_CLIENTS_DIR:-${XDG_CACHE_HOME:-${HOME:-/var/tmp}/.cache}/jobq
 export GOTOOLCHAIN=local GOFLAGS=-buildvcs=false
 export GOMODCACHE=$CLIENTS_DIR/go/mod GOCACHE=$CLIENTS_DIR/go/build
 
-# The current pgx needs Go 1.25. An older Go gets the last versions that work with Go 1.19.
-go_is_new()
-{
-	printf '%s\n' go1.25 "$(go env GOVERSION)" | sort -C -V
-}
-
 # install_once DIRECTORY VERSIONS COMMAND...: lets the command fill an empty directory, unless it
 # has done so for the same text VERSIONS. Quiet unless it fails.
 install_once()

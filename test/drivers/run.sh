@@ -32,13 +32,12 @@ cleanup()
 # build LANG: installs the driver in the version of its lock file, and compiles into $out.
 build()
 {
-	local conf mod=old.mod
+	local conf
 	case $1 in
 		python) install_venv "$CLIENTS_DIR/psycopg" "$here/python/requirements.txt" ;;
 		node) install_npm "$CLIENTS_DIR/pg" "$here/node" ;;
 		go)
-			! go_is_new || mod=go.mod
-			(cd "$here/go" && go build -modfile=$mod -o "$out/worker-go" "$workers/worker.go")
+			(cd "$here/go" && go build -o "$out/worker-go" "$workers/worker.go")
 			;;
 		java)
 			install_jar "$jdbc" "$here/java/driver.lock" &&

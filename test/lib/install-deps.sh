@@ -10,6 +10,8 @@ set -u
 here=$(dirname "${BASH_SOURCE[0]}")
 sets=("${@:-demo}")
 export LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive
+# shellcheck source=tools/lib/go.sh
+. "$here/../../tools/lib/go.sh"
 
 die()
 {
@@ -83,6 +85,20 @@ need_library()
 	fi
 }
 
+# Debian's Go is installed only if it is recent enough. Otherwise the user has to provide Go.
+need_go()
+{
+	local candidate
+	if ! command -v go >/dev/null; then
+		candidate=$(apt-cache policy golang-go 2>/dev/null | sed -n 's/^ *Candidate: 2://p')
+		if dpkg --compare-versions "$candidate" ge "$JOBQ_GO~" 2>/dev/null; then
+			need golang-go false
+			return
+		fi
+	fi
+	GOTOOLCHAIN=local jobq_require_go
+}
+
 need_build()
 {
 	need gcc command -v gcc
@@ -131,7 +147,7 @@ list_missing()
 		case $set in
 			dev) need_build ;;
 			go)
-				need golang-go command -v go
+				need_go
 				need ca-certificates test -e /etc/ssl/certs/ca-certificates.crt
 				;;
 			demo) need_server ;;
@@ -164,7 +180,7 @@ list_missing()
 			targets)
 				need_module venv ensurepip
 				need npm command -v npm
-				need golang-go command -v go
+				need_go
 				need default-jdk-headless command -v javac
 				need maven command -v mvn
 				need php-cli command -v php
@@ -185,7 +201,7 @@ list_missing()
 				need_module venv ensurepip
 				need nodejs command -v node
 				need npm command -v npm
-				need golang-go command -v go
+				need_go
 				;;
 			dist)
 				need_server
@@ -193,11 +209,11 @@ list_missing()
 				need unzip command -v unzip
 				need_module venv ensurepip
 				need npm command -v npm
-				need golang-go command -v go
+				need_go
 				;;
 			run)
 				need_server
-				need golang-go command -v go
+				need_go
 				;;
 			serve)
 				need_server

@@ -2,11 +2,12 @@
 # Shows that a minimal Debian needs nothing but the checkout: runs the README's two commands in a
 # new chroot. As root, on Debian. test/check.sh uses it for other versions of PostgreSQL.
 #
-#	bash test/packaging/chroot.sh [-w] [-k] [-n] [-f FILE]... [-d RELEASE | -p VERSION] [COMMAND...]
+#	bash test/packaging/chroot.sh [-w] [-k] [-n] [-g] [-f FILE]... [-d RELEASE | -p VERSION] [COMMAND...]
 #
 #	-w          the working tree as it stands, not the last commit
 #	-k          keep the chroot and print where it is
 #	-n          a new base system even when one is cached
+#	-g          copy this machine's Go to /opt/go, which is not in PATH
 #	-f FILE     this file, too, at the same place
 #	-d RELEASE  this Debian release: bookworm (12), trixie (13). Without it, that of this machine
 #	-p VERSION  the Debian release with this version of PostgreSQL: 15, 17, 18 or 19. The packages
@@ -48,14 +49,16 @@ bash test/lib/install-deps.sh chroot || exit 77
 working_tree=
 keep=
 new=
+with_go=
 version=
 files=(/etc/pip.conf /etc/npmrc)
 release=
-while getopts wknf:d:p: opt; do
+while getopts wkngf:d:p: opt; do
 	case $opt in
 		w) working_tree=1 ;;
 		k) keep=1 ;;
 		n) new=1 ;;
+		g) with_go=1 ;;
 		d) release=$OPTARG ;;
 		p) version=$OPTARG ;;
 		f)
@@ -245,6 +248,10 @@ if [ -n "$install" ]; then
 	# Some packages make directories for sockets there.
 	find "$root/tmp" -mindepth 1 -delete
 	save_base "$base"
+fi
+
+if [ -n "$with_go" ]; then
+	bash test/lib/install-deps.sh go && cp -RL "$(go env GOROOT)" "$root/opt/go" || exit 1
 fi
 
 failed=0

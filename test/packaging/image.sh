@@ -26,7 +26,9 @@ die()
 }
 
 # Debian's PostgreSQL 17, with what the official image has and the Dockerfile relies on: PG_MAJOR, and one sample for all clusters.
-root=$(bash test/packaging/chroot.sh -w -k -p 17 true | sed -n 's/^kept: //p')
+# With Go and certificates, it also stands in for the Go image.
+root=$(bash test/packaging/chroot.sh -w -k -g -p 17 \
+	'apt-get update && apt-get install -y ca-certificates' | sed -n 's/^kept: //p')
 [ -n "$root" ] || die 'there is no base system'
 mv "$root/jobq" "$store/jobq"
 mv "$root/usr/share/postgresql/17/postgresql.conf.sample" "$root/usr/share/postgresql/"
@@ -35,6 +37,9 @@ base=$(buildah from scratch)
 buildah copy -q "$base" "$root" / >/dev/null
 buildah config --env PG_MAJOR=17 --env PATH=/usr/lib/postgresql/17/bin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin "$base"
 buildah commit -q "$base" jobq-base:17 >/dev/null
+buildah config --env PATH=/opt/go/bin:/usr/bin:/bin "$base"
+buildah commit -q "$base" jobq-go >/dev/null
+export GO_IMAGE=localhost/jobq-go
 buildah rm "$base" >/dev/null
 
 bash "$store/jobq/tools/release/stamp.sh" https://example.org/jobq "$(date +%F)"

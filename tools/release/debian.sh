@@ -1,15 +1,18 @@
 #!/bin/bash
 # Builds the packages for this release of Debian, and checks them with lintian. It installs what it
-# needs and builds in this tree, so run it as root in a container or a chroot.
+# needs and builds in this tree, so run it as root in a container or a chroot. Only Go, which
+# jobq-run needs, must already be in PATH.
 #
 #	debian.sh DIRECTORY
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-export DEBIAN_FRONTEND=noninteractive
+. tools/lib/go.sh
+jobq_require_go
+export DEBIAN_FRONTEND=noninteractive DEB_BUILD_PROFILES=pkg.jobq.run
 
 apt-get update
 apt-get install -y --no-install-recommends lintian postgresql-server-dev-all
 pg_buildext updatecontrol
-apt-get build-dep -y --no-install-recommends ./
+apt-get build-dep -P "$DEB_BUILD_PROFILES" -y --no-install-recommends ./
 dpkg-buildpackage -us -uc
 debian_version=$(dpkg-parsechangelog -S Version)
 # It leaves a directory behind.

@@ -4,6 +4,8 @@
 #
 #	jobq-run.sh DIRECTORY
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+. tools/lib/go.sh
+jobq_require_go
 export CGO_ENABLED=0
 
 cd tools/run

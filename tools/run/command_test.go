@@ -130,7 +130,6 @@ func (f *fixture) survivors() string {
 func TestNoProcessOutlastsItsJob(t *testing.T) {
 	t.Parallel()
 	for how, want := range map[string]string{"exit": "completed 1", "cancel": "cancelled 1", "stop": "ready 0", "kill": ""} {
-		how, want := how, want
 		t.Run(how, func(t *testing.T) {
 			f := setUp(t, ", lease => '6 s'")
 			script := `trap 'echo TERM >signal' TERM; ` + family + `wait; exit 0`
@@ -184,7 +183,6 @@ func TestCommandThatBeginsASession(t *testing.T) {
 		"inside_long":  {"./multicall", "sleep 100", forked},
 		"background":   {"./job", detached + left, "completed 1"},
 	} {
-		c := c
 		t.Run(name, func(t *testing.T) {
 			f := setUp(t, "")
 			f.write("job", "#!/bin/sh\n"+c.job)
@@ -202,7 +200,6 @@ func TestCommandThatBeginsASession(t *testing.T) {
 // only when the shell has died.
 func TestOtherGroupsGetSIGTERM(t *testing.T) {
 	for _, how := range []string{"timeout 100", "setsid"} {
-		how := how
 		t.Run(strings.Fields(how)[0], func(t *testing.T) {
 			f := setUp(t, ", lease => '6 s'")
 			f.write("inner", `trap 'echo TERM >signal; exit' TERM; echo >ready; sleep 100 & wait`)
@@ -264,7 +261,6 @@ func TestFailureOfAChildThatEndsLater(t *testing.T) {
 
 func TestStopBeforeTheLastChildHasEnded(t *testing.T) {
 	for name, stopAfter := range map[string]string{"of_the_worker": "0", "of_all": "100"} {
-		name, stopAfter := name, stopAfter
 		t.Run(name, func(t *testing.T) {
 			f := setUp(t, "")
 			f.env = []string{"JOBQ_RUN_LINGERING=5m"}
@@ -307,7 +303,6 @@ func TestKillThatHitsMoreThanTheWorker(t *testing.T) {
 		},
 		"all": func(pid, _ int) bool { return has("job")(pid, 0) || has("guard")(pid, 0) },
 	} {
-		name, hits := name, hits
 		t.Run(name, func(t *testing.T) {
 			f := setUp(t, "")
 			f.write("work.sh", "#!/bin/sh\necho "+reaperOfScript+" >reaper; echo $PPID >guard; "+
@@ -357,7 +352,6 @@ func TestGuardThatIsKilled(t *testing.T) {
 		"lingering": `(while kill -0 $$ 2>&-; do sleep 0.01; done; ` + last + `) &`,
 		"ending":    `trap '` + last + `' TERM; while echo 1 >/proc/$PPID/fd/3; do sleep 0.1 & wait; done`,
 	} {
-		script := script
 		t.Run(name, func(t *testing.T) {
 			f := setUp(t, "")
 			f.env = []string{"JOBQ_RUN_LINGERING=5m"}
@@ -413,7 +407,6 @@ func TestFrozenWorker(t *testing.T) {
 		"lease":   ", lease => '4 s', timeout => '1 hour'",
 		"timeout": ", lease => '1 hour', timeout => '8 s'",
 	} {
-		settings := settings
 		t.Run(name, func(t *testing.T) {
 			f := setUp(t, settings)
 			worker := f.start(shell...)
@@ -473,7 +466,6 @@ func TestExtensionsReachTheGuard(t *testing.T) {
 // The test stands for the worker and the reaper. Its lines are there before the guard starts.
 func TestOnlyTheNewestLimitCounts(t *testing.T) {
 	for name, want := range map[string]ending{"past": {StartError: errTooLate, Status: killed}, "future": {}} {
-		name, want := name, want
 		t.Run(name, func(t *testing.T) {
 			guard := setUp(t, "").command()
 			guard.Args = []string{guardName}
@@ -507,7 +499,6 @@ func TestOnlyTheNewestLimitCounts(t *testing.T) {
 // The worker is frozen before the command reads, so nothing of the payload can still be with it.
 func TestPayloadIsCompleteAtTheStart(t *testing.T) {
 	for size, kind := range map[int]string{2: "fifo", 262144: "fifo", 4000000: "regular file"} {
-		size, kind := size, kind
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			f := setUp(t, ", max_payload_bytes => 8000000")
 			f.enqueue(`"`+strings.Repeat("x", size-2)+`"`, "")
@@ -532,7 +523,6 @@ func (f *fixture) freeze(pids ...int) {
 // The guard is frozen before the session begins, so it cannot have told the kernel of that.
 func TestOneSurvivorEndsANewSession(t *testing.T) {
 	for _, survivor := range []string{"worker", "sentinel", "reaper"} {
-		survivor := survivor
 		t.Run(survivor, func(t *testing.T) {
 			f := setUp(t, "")
 			f.enqueueScript(findSentinel+`echo $sentinel >sentinel; echo `+reaperOfScript+` >reaper; echo $PPID >guard; `+
@@ -673,7 +663,6 @@ func TestStopThatReachesTheWorkerLate(t *testing.T) {
 		"command_first": `kill $$`,
 		"child_first":   `sh -c 'kill $$'; exit`,
 	} {
-		script := script
 		t.Run(name, func(t *testing.T) {
 			f := setUp(t, ", max_attempts => 1")
 			worker := f.start(shell...)
@@ -689,7 +678,6 @@ func TestStopThatReachesTheWorkerLate(t *testing.T) {
 
 func TestStopThatSignalsChildrenFirst(t *testing.T) {
 	for _, status := range []string{"0", "1", "65"} {
-		status := status
 		t.Run(status, func(t *testing.T) {
 			f := setUp(t, ", max_attempts => 1")
 			f.env = []string{"JOBQ_RUN_SIGNAL_LAG=5m"}
@@ -733,7 +721,6 @@ func TestSlowStopFromTheLeavesUpwards(t *testing.T) {
 		"failure":     {`trap : HUP; sleep 100 & echo $PPID >pid; wait; exit 65`, syscall.SIGHUP},
 		"killed_pipe": {`(echo $PPID >pid; exec sleep 100) | cat`, syscall.SIGKILL},
 	} {
-		c := c
 		t.Run(name, func(t *testing.T) {
 			f := setUp(t, ", max_attempts => 1")
 			id := f.enqueueScript(c.script, "")
@@ -906,7 +893,6 @@ func TestJobThatEndsItself(t *testing.T) {
 		"at_once":    {"", suspend, "suspended 0"},
 		"woken":      {"", suspend + `psql -Xqc "SELECT jobq.signal($JOBQ_JOB_ID, 'w')"; ` + linger, "ready 0"},
 	} {
-		c := c
 		t.Run(name, func(t *testing.T) {
 			f := setUp(t, ", lease => '6 s'"+c.settings)
 			start := "echo $$ >pid; witness=" + f.enqueueScript(witness, "") + "; "

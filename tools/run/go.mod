@@ -1,21 +1,20 @@
 module jobq-run
 
-go 1.19
+go 1.26.0 // If your Go calls this version invalid, it is too old.
 
 require (
-	github.com/jackc/pgx/v5 v5.5.5
-	github.com/spf13/pflag v1.0.10
-	golang.org/x/sys v0.30.0
+	github.com/jackc/pgx/v5 v5.14.1
+	github.com/spf13/pflag v1.1.0
+	golang.org/x/sys v0.51.0
 	jobq v0.0.0
 )
 
 require (
 	github.com/jackc/pgpassfile v1.0.0 // indirect
-	github.com/jackc/pgservicefile v0.0.0-20221227161230-091c0ba34f0a // indirect
-	github.com/jackc/puddle/v2 v2.2.1 // indirect
-	golang.org/x/crypto v0.17.0 // indirect
-	golang.org/x/sync v0.1.0 // indirect
-	golang.org/x/text v0.14.0 // indirect
+	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
+	github.com/jackc/puddle/v2 v2.2.4 // indirect
+	golang.org/x/sync v0.25.0 // indirect
+	golang.org/x/text v0.45.0 // indirect
 )
 
 replace jobq => ../../clients/go

@@ -14,8 +14,7 @@ import (
 
 const secretVariable = "JOBQ_SECRET"
 
-// secrets are the keys that sign requests as Standard Webhooks says. The Go library of that standard
-// needs a newer Go than Debian 12 has.
+// secrets are the keys that sign requests as Standard Webhooks says.
 type secrets [][]byte
 
 // readSecrets returns none if the variable is not set. If it is empty, that is an error, so that a

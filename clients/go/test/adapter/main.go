@@ -10,7 +10,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
-	"sort"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -602,7 +602,7 @@ func main() {
 	for name := range opened {
 		names = append(names, name)
 	}
-	sort.Strings(names)
+	slices.Sort(names)
 	tell(object{"event": "up", "drivers": names})
 	lines := bufio.NewScanner(os.Stdin)
 	lines.Buffer(nil, 64<<20)
