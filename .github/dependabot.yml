@@ -1,0 +1,72 @@
+version: 2
+
+updates:
+  # clients/go requires the oldest safe versions, so only security updates should raise them.
+  - package-ecosystem: gomod
+    directories:
+      - /clients/go/test
+      - /test/drivers/go
+      - /tools/run
+    schedule:
+      interval: monthly
+    groups:
+      gomod:
+        patterns: ['*']
+
+  - package-ecosystem: npm
+    directories:
+      - /clients/node
+      - /test/bundlers
+      - /test/drivers/node
+      - /test/run
+      - /tools/web/test
+    versioning-strategy: increase-if-necessary
+    schedule:
+      interval: monthly
+    groups:
+      npm:
+        patterns: ['*']
+
+  - package-ecosystem: pip
+    directories:
+      - /clients/python/tests
+      - /doc/site
+      - /examples/demo
+      - /test/celery
+      - /test/django
+      - /test/drivers/python
+      - /test/lib
+      - /test/run
+    schedule:
+      interval: monthly
+    groups:
+      pip:
+        patterns: ['*']
+
+  - package-ecosystem: maven
+    directories:
+      - /test/recipes/spring
+    schedule:
+      interval: monthly
+    groups:
+      maven:
+        patterns: ['*']
+
+  - package-ecosystem: github-actions
+    directories:
+      - /
+    schedule:
+      interval: monthly
+    groups:
+      github-actions:
+        patterns: ['*']
+
+  - package-ecosystem: docker
+    directories:
+      - /
+      - /examples/demo
+    schedule:
+      interval: monthly
+    groups:
+      docker:
+        patterns: ['*']
