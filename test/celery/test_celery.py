@@ -644,4 +644,4 @@ def test_a_program_that_only_sends_loads_no_worker():
     program = "import sys, tasks; tasks.add.delay(1, 2); print(*sys.modules)"
     loaded = set(subprocess.check_output([sys.executable, "-c", program], text=True).split())
     assert "jobq.celery._channel" in loaded
-    assert not loaded & {"jobq._claims", "jobq._results", "jobq._runner", "jobq._worker"}
+    assert "jobq._worker" not in loaded

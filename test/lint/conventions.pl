@@ -242,7 +242,7 @@ sub versions
 		'clients/node/package-lock.json' => qr/"name": "jobq-client",\s*"version": "([^"]+)"/,
 		'clients/node/src/report.js' => qr/^const LIBRARY_VERSION = '([^']+)'/m,
 		'clients/python/pyproject.toml' => qr/^version = "([^"]+)"/m,
-		'clients/python/src/jobq/_report.py' => qr/^LIBRARY_VERSION = "([^"]+)"/m,
+		'clients/python/src/jobq/_worker/report.py' => qr/^LIBRARY_VERSION = "([^"]+)"/m,
 		'clients/go/report.go' => qr/libraryVersion = "([^"]+)"/,
 		'META.json' => qr/^\t+"version": "([^"]+)"/m,
 	);
@@ -415,7 +415,7 @@ sub events
 		'clients/go/subscribe.go' => qr/const allEvents = (.*?)\n\n/s,
 		'clients/node/index.d.ts' => qr/type EventName =(.*?);/s,
 		'clients/node/src/subscribe.js' => qr/const ALL = (.*?);/s,
-		'clients/python/src/jobq/_subscribe.py' => qr/\n_ALL = (.*?)\n\)/s,
+		'clients/python/src/jobq/_producer/subscribe.py' => qr/\n_ALL = (.*?)\n\)/s,
 		'src/sql/restore.sql' => qr/events <@ '(.*?)'/s);
 	my $chosen = sub { join ' ', sort grep { !/^(all|dead_alert|lost)$/ } @_ };
 	my $events = $chosen->(slurp('src/base/event_kind.c') =~ /\[EVENT_\w+\] = "(\w+)"/g);

@@ -16,7 +16,7 @@ import pytest
 from conftest import working
 
 import jobq
-from jobq import _client, _producer
+from jobq._producer import client, producer
 
 NOW = datetime.datetime(2026, 1, 2, 3, 4, tzinfo=datetime.UTC)
 
@@ -221,10 +221,10 @@ def test_the_client_and_middleware_with_an_asynchronous_connection(queue):
 @pytest.mark.parametrize(
     ("function", "options"),
     [
-        ("enqueue", _producer.Options),
-        ("enqueue_many", _producer.ManyOptions),
-        ("schedule", _producer.ScheduleOptions),
-        ("create_queue", _client.QueueOptions),
+        ("enqueue", producer.Options),
+        ("enqueue_many", producer.ManyOptions),
+        ("schedule", producer.ScheduleOptions),
+        ("create_queue", client.QueueOptions),
     ],
 )
 def test_each_option_is_cast_to_the_type_of_its_argument(db, queue, function, options):
@@ -235,7 +235,7 @@ def test_each_option_is_cast_to_the_type_of_its_argument(db, queue, function, op
     # enqueue_many makes an array of one group key.
     names = set(options.__annotations__) - ({"group_key"} if function == "enqueue_many" else set())
     for name in names:
-        values = name, _producer._TYPES.get(name, "text"), f"jobq.{function}"
+        values = name, producer._TYPES.get(name, "text"), f"jobq.{function}"
         assert db.execute(sql, values).fetchone()[0], name
 
 

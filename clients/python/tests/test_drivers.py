@@ -16,7 +16,7 @@ from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import sessionmaker
 
 import jobq
-from jobq import _drivers
+from jobq._db import drivers
 from jobq.testing import enqueued, run_all
 
 URL = f"postgresql:///{DATABASE}"  # the rest comes from the PG variables
@@ -433,7 +433,7 @@ def test_run_all_in_a_transaction_that_is_rolled_back(db, queue, driver):
             await run_all(tx, [now, later], ahead="2 hours")
 
     def use(tx):
-        if _drivers.is_async(tx):
+        if drivers.is_async(tx):
             return use_async(tx)
         later.enqueue(tx, "later", delay="1 hour")
         now.enqueue(tx, "now")

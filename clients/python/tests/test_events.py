@@ -10,7 +10,7 @@ import sys
 import pytest
 
 import jobq
-from jobq import _subscribe
+from jobq._producer import subscribe
 
 # Forks while the parent has a thread that reads. As under uWSGI, no hook of the library is called.
 FORK = """
@@ -46,8 +46,8 @@ def test_an_event_has_the_columns_of_events_and_earlier_ones_are_left_out(db, qu
 
 
 def test_more_earlier_events_than_one_call_returns_are_left_out_too(db, queue, monkeypatch):
-    monkeypatch.setattr(_subscribe, "_START", _subscribe._START.replace("100000", "2"))
-    monkeypatch.setattr(_subscribe, "MAX_EVENTS", 2)
+    monkeypatch.setattr(subscribe, "_START", subscribe._START.replace("100000", "2"))
+    monkeypatch.setattr(subscribe, "MAX_EVENTS", 2)
     jobq.create_queue(db, queue, events=["waiting"])
     enqueue = "SELECT jobq.enqueue(%s) FROM generate_series(1, %s)"
     db.execute(enqueue, [queue, 4])

@@ -23,7 +23,7 @@ from sqlalchemy.orm import sessionmaker
 
 import jobq
 import jobq.testing
-from jobq import _signals
+from jobq._worker import signals
 
 
 def test_a_worker_that_is_stopped_before_its_start_does_not_connect():
@@ -100,10 +100,10 @@ def test_run_takes_no_signal_and_ends_in_order_after_ctrl_c(db, queue, jobs):
 
 def test_only_a_second_ctrl_c_aborts(monkeypatch):
     graces = []
-    interrupts = _signals.Interrupts(graces.append)
+    interrupts = signals.Interrupts(graces.append)
     for now, name in [(1, "TERM"), (2, "TERM"), (3, "INT"), (3.05, "INT"), (4, "TERM"), (5, "INT")]:
         with monkeypatch.context() as patch:
-            patch.setattr(_signals.time, "monotonic", lambda now=now: now)
+            patch.setattr(signals.time, "monotonic", lambda now=now: now)
             interrupts.handle(signal.Signals["SIG" + name])
     assert graces == [None] * 5 + [0]
 

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import pathlib
-import re
 import subprocess
 import sys
-import tomllib
 
 PROGRAM = """
 import sys
@@ -24,10 +21,7 @@ print(*sys.modules)
 
 
 def test_a_program_that_only_enqueues_loads_no_worker(queue):
-    project = tomllib.loads((pathlib.Path(__file__).parent.parent / "pyproject.toml").read_text())
-    layers = project["tool"]["importlinter"]["contracts"][0]["layers"]
-    worker = {f"jobq.{name}" for name in re.findall(r"\w+", layers[1])}
     said = subprocess.check_output([sys.executable, "-c", PROGRAM, queue], text=True, timeout=100)
-    before, after = (worker.intersection(line.split()) for line in said.splitlines())
-    assert not before
+    before, after = (line.split() for line in said.splitlines())
+    assert not {"jobq._worker", "jobq.__main__", "jobq.testing"}.intersection(before)
     assert "jobq._worker" in after

@@ -10,9 +10,9 @@ import pytest
 from conftest import working
 
 import jobq
-from jobq._client import QueueOptions
-from jobq._producer import type_of
-from jobq._run import Run, WithoutServer
+from jobq._producer.client import QueueOptions
+from jobq._producer.producer import type_of
+from jobq._producer.run import Run, WithoutServer
 from jobq.testing import run_all
 
 

@@ -1,6 +1,6 @@
 """What a worker asks for when few jobs have ended lately, as between slow commits."""
 
-from jobq._slots import Queue
+from jobq._worker.slots import Queue
 
 
 def after_a_job(seconds, max_prefetch=1000):

@@ -22,7 +22,7 @@ import pytest
 from conftest import DATABASE, free_port, until, working
 
 import jobq
-from jobq._connection import Connection, Lost
+from jobq._db.connection import Connection, Lost
 
 
 def test_both_kinds_of_handlers(db, queue, jobs):

@@ -21,7 +21,7 @@ from django.db import connection, connections, transaction
 from django.db.backends.signals import connection_created
 from django.test import TransactionTestCase, tag
 from django.utils import translation
-from jobq import _django_orm, _threads
+from jobq._worker import django_orm, threads
 from jobq.django._handler import url_of
 from jobq.django.testing import run_tasks
 
@@ -179,9 +179,9 @@ class Persistent(TransactionTestCase):
                 return cursor.fetchone()[0], connection.connection
 
         def lock_in_job():
-            return _threads.start(lambda: sessions.run(lock)).result()
+            return threads.start(lambda: sessions.run(lock)).result()
 
-        sessions = self.enterContext(contextlib.closing(_django_orm.Sessions()))
+        sessions = self.enterContext(contextlib.closing(django_orm.Sessions()))
         pid, session = lock_in_job()
         with connection.cursor() as cursor:
             cursor.execute("SELECT pg_try_advisory_xact_lock(7)")
@@ -219,9 +219,9 @@ class Persistent(TransactionTestCase):
                 return query.call(PID)
 
         def in_job(function):
-            return _threads.start(lambda: sessions.run(function)).result()
+            return threads.start(lambda: sessions.run(function)).result()
 
-        sessions = self.enterContext(contextlib.closing(_django_orm.Sessions()))
+        sessions = self.enterContext(contextlib.closing(django_orm.Sessions()))
         kept = in_job(lambda: query.call(PID))
         self.assertNotEqual(in_job(pid_in_child), kept)
         self.assertEqual(in_job(lambda: query.call(PID)), kept)
@@ -263,8 +263,8 @@ class SessionOfPool(TransactionTestCase):
         }
         self.enterContext(database(OPTIONS=options))
         # The worker is the first one of its process.
-        connection_created.disconnect(_django_orm._note_connection)
-        _django_orm._pools_reset.clear()
+        connection_created.disconnect(django_orm._note_connection)
+        django_orm._pools_reset.clear()
 
     def run_jobs(self, function, *payloads, **options):
         job = jobq.job(queue="plain", **options)(function)
@@ -286,7 +286,7 @@ class SessionOfPool(TransactionTestCase):
                 change()
             else:
                 connection.close()
-                _threads.start(change).result()
+                threads.start(change).result()
 
         found = [query.call(STATE)]
         query.call("SELECT 1; SET search_path = before_the_worker")

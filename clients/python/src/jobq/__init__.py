@@ -2,7 +2,7 @@
 
 import typing
 
-from ._client import (
+from ._producer.client import (
     Failure,
     JobCounts,
     JobInfo,
@@ -16,23 +16,23 @@ from ._client import (
     retry,
     wait_job,
 )
-from ._definition import Definition, job, job_many
-from ._follow import LogLine, follow
-from ._job import Job
-from ._middleware import EnqueueMiddleware, JobMiddleware, NewJob
-from ._producer import close_batch, signal
-from ._subscribe import Event, Subscription, subscribe
+from ._producer.definition import Definition, job, job_many
+from ._producer.follow import LogLine, follow
+from ._producer.job import Job
+from ._producer.middleware import EnqueueMiddleware, JobMiddleware, NewJob
+from ._producer.producer import close_batch, signal
+from ._producer.subscribe import Event, Subscription, subscribe
 from .errors import Child, ChildFailed, Discard, RetryIn, ServerError, Snooze, Stuck
 
 if typing.TYPE_CHECKING:
-    from ._worker import Worker
+    from ._worker.worker import Worker
 else:
 
     def __getattr__(name):
         """Loads the worker at its first use, because most programs only enqueue."""
         if name != "Worker":
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        from ._worker import Worker
+        from ._worker.worker import Worker
 
         return Worker
 

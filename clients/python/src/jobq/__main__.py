@@ -17,7 +17,7 @@ import threading
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from ._worker import STOP_GRACE, Worker
+from ._worker.worker import STOP_GRACE, Worker
 from .errors import Stuck
 
 

@@ -12,16 +12,17 @@ from typing import Any, TypeVar, overload
 
 import psycopg
 
-from . import _drivers, _text
-from ._connection import Url, conninfo
-from ._definition import Definition
-from ._handlers import Definitions
-from ._inline import run_inline
-from ._job import Job
-from ._middleware import managers
-from ._producer import AsyncConnection
+from . import _text
+from ._db import drivers
+from ._db.connection import Url, conninfo
+from ._producer.definition import Definition
+from ._producer.handlers import Definitions
+from ._producer.job import Job
+from ._producer.middleware import managers
+from ._producer.producer import AsyncConnection
 from ._text import Interval
-from ._worker import Worker, find_jobs
+from ._worker.inline import run_inline
+from ._worker.worker import Worker, find_jobs
 from .errors import Discard, RetryIn, ungrouped
 
 P = TypeVar("P")
@@ -48,7 +49,7 @@ def enqueued(db: object, job: Definition[P], queue: str | None = None) -> Any:
     A transaction also sees the jobs that it has enqueued itself, before it commits.
     """
 
-    def read(rows: _drivers.Rows) -> list[P]:
+    def read(rows: drivers.Rows) -> list[P]:
         payloads = [_text.from_json(row[0]) for row in rows]
         return list(map(job.codec.convert, payloads)) if job.codec.convert else payloads
 
@@ -56,7 +57,7 @@ def enqueued(db: object, job: Definition[P], queue: str | None = None) -> Any:
         "SELECT payload::text FROM jobq.jobs WHERE queue = {} AND name = {}"
         " AND state IN ('ready', 'delayed', 'suspended', 'pending') ORDER BY job_id"
     )
-    return _drivers.run(db, sql, [queue or job.queue, job.name], read)
+    return drivers.run(db, sql, [queue or job.queue, job.name], read)
 
 
 @overload
@@ -91,7 +92,7 @@ def run_all(
         with raising as watched:
             await run_inline(db, watched, queues, ahead)
 
-    if _drivers.is_async(db):
+    if drivers.is_async(db):
         return later()
     with raising as watched:
         # A proxy of a connection, such as that of Flask or a scoped session, is callable, too.

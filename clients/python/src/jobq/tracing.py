@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from opentelemetry import propagate, trace
 
-from ._job import Job
-from ._middleware import NewJob
+from ._producer.job import Job
+from ._producer.middleware import NewJob
 
 
 def around_enqueue(jobs: list[NewJob]) -> Iterator[None]:

@@ -14,10 +14,10 @@ import json
 from collections.abc import Iterable
 
 from .. import _text
-from .._client import QueueOptions, add_queue
-from .._definition import send
-from .._drivers import Steps
-from .._producer import one_id
+from .._db.drivers import Steps
+from .._producer.client import QueueOptions, add_queue
+from .._producer.definition import send
+from .._producer.producer import one_id
 
 QUEUE = "celery.bindings"
 SHORTEST_LIFE = 60.0  # seconds

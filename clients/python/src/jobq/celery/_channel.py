@@ -16,13 +16,14 @@ from kombu.transport import base, virtual
 from kombu.utils.functional import maybe_list
 from kombu.utils.uuid import uuid
 
-from .. import _drivers, _text
-from .._client import QueueOptions, add_queue
-from .._connection import Connection, Lost
-from .._dequeue import PROBE
-from .._handlers import reports_death
-from .._outcome import WITHOUT_HANDLER, Fail
-from .._producer import enqueue_statement
+from .. import _text
+from .._db import drivers
+from .._db.connection import Connection, Lost
+from .._db.dequeue import PROBE
+from .._producer.client import QueueOptions, add_queue
+from .._producer.handlers import reports_death
+from .._producer.outcome import WITHOUT_HANDLER, Fail
+from .._producer.producer import enqueue_statement
 from ..errors import ServerError
 from . import _bindings, _messages
 from ._bindings import Binding
@@ -80,8 +81,8 @@ class Channel(virtual.Channel):
         self._consumed: set[str] = set()  # all queues that have had a consumer
         self._prefetch_count = 0
 
-    def _run(self, steps: _drivers.Steps[T], db: object = None) -> T:
-        return cast(T, _drivers.run_steps(db or self.connection.session, steps))
+    def _run(self, steps: drivers.Steps[T], db: object = None) -> T:
+        return cast(T, drivers.run_steps(db or self.connection.session, steps))
 
     def _value(self, sql: str, *values: str | None) -> str | None:
         rows = self.connection.session.query(sql, *values)
@@ -247,7 +248,7 @@ class Channel(virtual.Channel):
         options = {"name": message["headers"].get("task"), "priority": priority, "expires_in": ttl}
         sql, values = enqueue_statement(target.queue, _messages.to_payload(message), options)
         with _ignoring("42704"):
-            _drivers.run(self.connection.session, sql, values, len)
+            drivers.run(self.connection.session, sql, values, len)
 
     def _cancel_revoked(self, message: Message) -> None:
         """Workers remember a revoke only until they restart, and a job can wait much longer."""

@@ -11,11 +11,11 @@ from typing import Any
 from kombu.utils import json as kombu_json
 
 from .. import _text
-from .._client import QueueOptions
-from .._definition import send
-from .._drivers import Steps
-from .._payload import pack, unpack
-from .._producer import one_id
+from .._db.drivers import Steps
+from .._producer.client import QueueOptions
+from .._producer.definition import send
+from .._producer.payload import pack, unpack
+from .._producer.producer import one_id
 
 Message = dict[str, Any]
 

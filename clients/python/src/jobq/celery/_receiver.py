@@ -15,15 +15,16 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
 
-from .. import _dequeue, _text
-from .._claims import MAX_JOBS, WINDOW, extend_leases
-from .._connection import Connection
-from .._dequeue import CLAIM_WAIT, Claimed
-from .._outcome import Outcome, Release
-from .._report import Report
-from .._results import Results
-from .._run import Run
-from .._slots import MAX_WAIT, PREFETCH_TIME
+from .. import _text
+from .._db import dequeue
+from .._db.connection import Connection
+from .._db.dequeue import CLAIM_WAIT, Claimed
+from .._producer.outcome import Outcome, Release
+from .._producer.run import Run
+from .._worker.claims import MAX_JOBS, WINDOW, extend_leases
+from .._worker.report import Report
+from .._worker.results import Results
+from .._worker.slots import MAX_WAIT, PREFETCH_TIME
 from . import _threads
 from ._bindings import RENEW_AFTER
 from ._requests import Delivery
@@ -261,7 +262,7 @@ class Receiver:
         random.shuffle(queues)
         try:
             idle = self._idle and pause == CLAIM_WAIT and not self._at_router
-            if idle and not _dequeue.wait(self._connection, queues, self._next_renewal - now):
+            if idle and not dequeue.wait(self._connection, queues, self._next_renewal - now):
                 return
             claimed, taken = self._claim(self._connection, queues, wanted, pause)
         finally:
@@ -276,7 +277,7 @@ class Receiver:
 
     @functools.cached_property
     def _at_router(self) -> bool:
-        return _dequeue.extension(self._connection) == "jobq_router"
+        return dequeue.extension(self._connection) == "jobq_router"
 
     def _measure(self, now: float) -> None:
         """Lets as many further jobs wait as are taken in a moment. For slow tasks that is none."""
@@ -294,8 +295,8 @@ class Receiver:
         self, connection: Connection, queues: list[str], most: int, wait: float
     ) -> tuple[list[Claimed], float]:
         call = (_text.array(queues), str(most), self._worker, f"{wait:.3f} s", None, None, None)
-        rows = connection.query(_dequeue.CLAIM, *call, timeout=wait + 5)
-        return _dequeue.read(rows[0][0], connection.sent)
+        rows = connection.query(dequeue.CLAIM, *call, timeout=wait + 5)
+        return dequeue.read(rows[0][0], connection.sent)
 
     def _hold(self, claimed: list[Claimed], taken: float) -> list[Delivery]:
         """Makes the records of claimed jobs, whose leases are extended from now on."""

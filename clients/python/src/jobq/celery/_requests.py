@@ -17,9 +17,9 @@ from celery import signals
 from celery.exceptions import TaskRevokedError
 from kombu.asynchronous import get_event_loop
 
-from .._error_text import fit, headline
-from .._outcome import DONE, Fail, Outcome, Release
-from .._run import Run
+from .._producer.error_text import fit, headline
+from .._producer.outcome import DONE, Fail, Outcome, Release
+from .._producer.run import Run
 
 
 class Delivery(Run):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import threading
 
-from .._connection import Connection, Lost, Rows
+from .._db.connection import Connection, Lost, Rows
 from ..errors import ServerError
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from celery import Task, current_task
 
-from .. import _drivers
+from .._db import drivers
 from ._session import Session
 
 # This tells databases apart, whatever address or pooler leads to them, and needs no privilege.
@@ -32,7 +32,7 @@ def using(db: object) -> Iterator[None]:
     the tasks are sent at once, also in a transaction of Django. Raises TypeError for an
     asynchronous connection.
     """
-    if _drivers.is_async(db):
+    if drivers.is_async(db):
         raise TypeError(
             "Celery sends tasks without await, so it cannot use an asynchronous connection."
             " With SQLAlchemy, send them in a function that you pass to run_sync"
@@ -80,4 +80,4 @@ def _django_transaction(session: Session) -> object:
 
 
 def _identity(db: object) -> object:
-    return _drivers.run(db, _IDENTITY, [], lambda rows: rows[0][0])
+    return drivers.run(db, _IDENTITY, [], lambda rows: rows[0][0])

@@ -19,8 +19,8 @@ from kombu.exceptions import ChannelError
 from kombu.transport import virtual
 from psycopg.conninfo import make_conninfo
 
-from .._client import QueueOptions
-from .._connection import Lost
+from .._db.connection import Lost
+from .._producer.client import QueueOptions
 from ..errors import ServerError
 from . import _options, _threads
 from ._channel import CLOSE_TIME, Channel, Temporary

@@ -17,10 +17,11 @@ from django.db import DEFAULT_DB_ALIAS, connections
 from django.utils import timezone
 from django.utils.module_loading import import_string
 
-from .. import _middleware, _payload
-from .._client import JobInfo, QueueOptions, get_job
-from .._definition import Definition
-from .._producer import Key
+from .._producer import middleware as _middleware
+from .._producer import payload as _payload
+from .._producer.client import JobInfo, QueueOptions, get_job
+from .._producer.definition import Definition
+from .._producer.producer import Key
 from .._text import Interval
 from . import _interface, _stored
 from ._interface import TaskResult, TaskResultStatus, normalize_json

@@ -17,14 +17,15 @@ from django.db import connections, transaction
 from psycopg.conninfo import make_conninfo
 from psycopg.pq import Conninfo
 
-from .. import _django_orm, _payload
-from .._claims import MAX_UNKNOWN
-from .._client import JOB, read_job
-from .._definition import Definition
-from .._drivers import numbered
-from .._job import Job
-from .._outcome import NoHandler
-from .._run import Run
+from .._db.drivers import numbered
+from .._producer import payload as _payload
+from .._producer.client import JOB, read_job
+from .._producer.definition import Definition
+from .._producer.job import Job
+from .._producer.outcome import NoHandler
+from .._producer.run import Run
+from .._worker import django_orm
+from .._worker.claims import MAX_UNKNOWN
 from ..errors import Discard, Snooze, ungrouped
 from . import _stored
 from ._backend import Backend, import_task
@@ -81,7 +82,7 @@ async def _awaited(work: Awaitable[Any]) -> Any:
     try:
         return await work
     finally:
-        _django_orm.close_in_loop()
+        django_orm.close_in_loop()
 
 
 def _closing(task: Any) -> Any:

@@ -17,7 +17,7 @@ from typing import Any
 from django.apps import apps
 from django.utils import autoreload
 
-from jobq._worker import Worker
+from jobq._worker.worker import Worker
 
 
 def _must_wait(changed: set[Path], file_path: Path, **_: Any) -> bool:

@@ -12,8 +12,8 @@ from django.http import Http404
 from django.template.response import TemplateResponse
 from django.urls import path
 
-from .. import _payload
-from .._client import get_job
+from .._producer import payload
+from .._producer.client import get_job
 from ._backend import Backend
 from ._interface import task_backends
 from .models import Job
@@ -35,7 +35,7 @@ def _databases() -> list[str]:
 
 
 def _readable(stored: Any) -> str:
-    return json.dumps(_payload.unpack(stored), indent=2, ensure_ascii=False)
+    return json.dumps(payload.unpack(stored), indent=2, ensure_ascii=False)
 
 
 @admin.register(Job)

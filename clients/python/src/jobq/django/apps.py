@@ -9,8 +9,8 @@ from django.conf import settings
 from django.db import DatabaseError, connections, transaction
 from django.db.models.signals import post_migrate
 
-from .. import _drivers
-from .._client import add_queue, create_queue
+from .._db import drivers
+from .._producer.client import add_queue, create_queue
 from ._backend import Backend, backends_of
 
 
@@ -75,5 +75,5 @@ def _create_queues(connection: Any, backend: Backend) -> None:
     if not _is_true(connection, "has_function_privilege('jobq.create_queue'::regproc, 'EXECUTE')"):
         return  # an administrator creates them
     for name in sorted(backend.queues):
-        if not _drivers.run_steps(connection, add_queue(name, **backend.new_queue_options)):
+        if not drivers.run_steps(connection, add_queue(name, **backend.new_queue_options)):
             create_queue(connection, name, **backend.queue_options)

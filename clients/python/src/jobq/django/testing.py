@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from django.db import connections
 
-from .._inline import run_inline
 from .._text import Interval
+from .._worker.inline import run_inline
 from ._handler import handler_of
 from ._interface import task_backends
 from .apps import reset

@@ -16,9 +16,9 @@ from django.core.management.base import BaseCommand, CommandError
 from django.db import connections
 
 from jobq.__main__ import add_worker_arguments, run_command, worker_options
-from jobq._definition import Definition
-from jobq._pools import Pool
-from jobq._worker import Worker
+from jobq._producer.definition import Definition
+from jobq._producer.pools import Pool
+from jobq._worker.worker import Worker
 from jobq.django._backend import Backend
 from jobq.django._handler import handler_of, url_of
 from jobq.django._interface import signals, task_backends

@@ -1,0 +1,1 @@
+"""Database access: connections, driver adapters and shared queries."""

@@ -1,0 +1,286 @@
+"""One connection of the worker. It speaks to libpq directly: text goes out, text comes back.
+
+That costs a fraction of a cursor, and lets every call have a deadline: psycopg itself would wait
+for ever for the answer of a server whose network has gone.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import logging
+import os
+import random
+import select
+import time
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+import psycopg
+from psycopg.conninfo import conninfo_to_dict
+from psycopg.pq import ConnStatus, DiagnosticField, ExecStatus
+from psycopg.pq.abc import PGresult
+
+from .. import _text
+from ..errors import ServerError
+
+T = TypeVar("T")
+log = logging.getLogger("jobq")
+
+Url = str | Callable[[], str]
+Rows = list[tuple[str | None, ...]]
+
+_BROKEN = int(ConnStatus.BAD)
+_REFUSED = int(ExecStatus.FATAL_ERROR)
+_TEXTS = (
+    DiagnosticField.MESSAGE_PRIMARY,
+    DiagnosticField.MESSAGE_DETAIL,
+    DiagnosticField.MESSAGE_HINT,
+)
+
+# These errors are about the session or its server, not about the statement: it is read-only, has
+# another isolation level, or has no jobq that works. A new connection may reach a better one.
+_SESSION_FAULTS = ("08", "0A000", "25006", "3F000", "42883", "55000", "57P")
+
+# A prepared statement is missing, or exists already. So there is a pooler after all.
+_OTHER_SESSION = ("26000", "42P05")
+
+# The URL and the PG variables can choose otherwise. After a failover that moves the address, the
+# next keepalive tells that the connection is dead.
+_DEFAULTS = {
+    "connect_timeout": "5",
+    "target_session_attrs": "read-write",
+    "keepalives_idle": "1",
+    "keepalives_interval": "1",
+    "keepalives_count": "10",
+}
+_VARIABLES = {
+    "connect_timeout": "PGCONNECT_TIMEOUT",
+    "target_session_attrs": "PGTARGETSESSIONATTRS",
+}
+
+# The statements for each job. The server needs longer to parse and plan them than to run them.
+_FREQUENT = ("SELECT jobq._", "CALL ")
+
+FIRST_PAUSE = 0.05  # seconds
+LONGEST_PAUSE = 0.5
+
+
+class Lost(Exception):
+    """The connection has broken or is of no use, or an answer did not come in time."""
+
+
+def conninfo(url: Url) -> str:
+    """The connection string for libpq. If `url` is a function, this calls it."""
+    return _text.libpq_url(url() if callable(url) else url)
+
+
+def _parse(text: str) -> dict[str, Any]:
+    """Most errors of libpq quote the password, which would reach the log and the health page."""
+    try:
+        return conninfo_to_dict(text)
+    except psycopg.ProgrammingError as error:
+        if "invalid URI query parameter" in str(error):
+            raise
+        raise ValueError(
+            "the URL is malformed: check its scheme, and percent-encode its password"
+        ) from None
+
+
+class Connection:
+    def __init__(self, url: Url, role: str) -> None:
+        self._url = url
+        self._role = role
+        self._connection: psycopg.Connection | None = None
+        self._socket = -1
+        self._end = 0.0  # when the answer to the running statement is overdue
+        self._rows: Rows = []  # what has come of that answer
+        self._refused: ServerError | None = None
+        self._pause = 0.0
+        self.sent = 0.0  # when the last statement went out
+        self.problem: str | None = None  # why calls fail, until one succeeds
+        self.pooled = False  # each transaction may get another session
+        self.session_liveness = False  # the groups of each new session are free as soon as it ends
+        self._session_changes = False  # an error has revealed a pooler that looks like a server
+        self._prepared: dict[str, bytes] = {}  # the names of the statements that the session keeps
+
+    @property
+    def connected(self) -> bool:
+        return self._connection is not None
+
+    def _connect(self) -> psycopg.Connection:
+        try:
+            given = _parse(conninfo(self._url))
+            options: dict[str, Any] = {
+                name: os.environ.get(_VARIABLES.get(name, ""), value)
+                for name, value in _DEFAULTS.items()
+            }
+            options |= given | {"client_encoding": "utf8"}
+            connection = psycopg.connect(autocommit=True, **options)
+        except Exception as error:  # also of the function that returns the URL
+            raise Lost(str(error).strip() or repr(error)) from None
+        self.pooled = True  # until the server has answered
+        self._connection = connection
+        self._socket = connection.fileno()
+        self._prepared = {}
+        try:
+            self._begin(5, connection.pgconn.send_query, b"SELECT pg_backend_pid()")
+            pid = self._await(self._read)[0][0]
+            # Most poolers tell their clients a process id of their own making.
+            self.pooled = self._session_changes or pid != str(connection.pgconn.backend_pid)
+            if self.session_liveness and self.pooled:  # its other clients would get the setting
+                log.warning("session liveness is off behind a pooler")
+            elif self.session_liveness:
+                self._begin(5, connection.pgconn.send_query, b"SET jobq.session_liveness = on")
+                self._await(self._read)
+        except ServerError as error:
+            raise self._lost(error) from None
+        return connection
+
+    def close(self) -> None:
+        connection, self._connection = self._connection, None
+        if connection is not None:
+            with contextlib.suppress(Exception):
+                connection.close()
+
+    def cancel(self) -> None:
+        """Ends the running call with an error, from another thread.
+
+        Does nothing behind a pooler. No wait is longer than a second there, and a request to cancel
+        can crash PgBouncer before version 1.21.
+        """
+        connection = self._connection
+        if connection is not None and not self.pooled:
+            with contextlib.suppress(Exception):
+                if hasattr(connection, "cancel_safe"):  # it lets the other threads run meanwhile
+                    connection.cancel_safe(timeout=5)
+                else:
+                    connection.cancel()
+
+    def query(self, sql: str, *values: str | None, timeout: float) -> Rows:
+        """Runs one statement. Raises `Lost`, or `ServerError` if the server refuses it."""
+        self.send(sql, *values, timeout=timeout)
+        return self._await(self.receive)
+
+    # The parts of a query
+
+    def send(self, sql: str, *values: str | None, timeout: float) -> None:
+        """Begins a statement. Raises `Lost`, or `ServerError` if it cannot be prepared."""
+        pg = (self._connection or self._connect()).pgconn
+        encoded = [None if v is None else v.encode(errors="replace") for v in values]
+        if self.pooled or not sql.startswith(_FREQUENT):
+            self._begin(timeout, pg.send_query_params, sql.encode(), encoded)
+            return
+        if sql not in self._prepared:
+            # The name depends on the text, so that it means the same in each session.
+            name = f"jobq_{hashlib.sha256(sql.encode()).hexdigest()[:16]}".encode()
+            self._begin(min(timeout, 5), pg.send_prepare, name, sql.encode())
+            self._await(self._read)
+            self._prepared[sql] = name
+        self._begin(timeout, pg.send_query_prepared, self._prepared[sql], encoded)
+
+    def _begin(self, timeout: float, send: Callable[..., None], *arguments: object) -> None:
+        assert self._connection is not None
+        pg = self._connection.pgconn
+        self.sent = time.monotonic()
+        self._end, self._rows, self._refused = self.sent + timeout, [], None
+        try:
+            send(*arguments)
+            while pg.flush():
+                self.wait(select.POLLIN | select.POLLOUT)
+                pg.consume_input()
+        except psycopg.Error as error:
+            raise self._lost(error) from None
+
+    def _await(self, read: Callable[[], Rows | None]) -> Rows:
+        while (rows := read()) is None:  # _begin() may have read the answer already
+            self.wait()
+        return rows
+
+    def fileno(self) -> int:
+        return self._socket
+
+    def readable(self, seconds: float) -> bool:
+        return self._ready(select.POLLIN, seconds)
+
+    def overdue(self) -> bool:
+        return time.monotonic() >= self._end
+
+    def wait(self, events: int = select.POLLIN) -> None:
+        """Waits until the server has sent something. Raises `Lost` if that is overdue."""
+        if not self._ready(events, self._end - time.monotonic()):
+            raise self._lost("the server has not answered in time")
+
+    def receive(self) -> Rows | None:
+        """Reads what has come, without waiting. Returns None if the answer is not complete."""
+        rows = self._read()
+        if rows is not None and self.problem is not None:
+            log.info("the connection for %s works again", self._role)
+            self.problem, self._pause = None, 0
+        return rows
+
+    def _read(self) -> Rows | None:
+        assert self._connection is not None
+        pg = self._connection.pgconn
+        try:
+            pg.consume_input()
+            while True:
+                if pg.is_busy():
+                    return None
+                if (result := pg.get_result()) is None:
+                    break
+                self._note(result)
+        except psycopg.Error as error:
+            raise self._lost(error) from None
+        if pg.status == _BROKEN:
+            raise self._lost(self._refused or "the connection has broken")
+        if self._refused is not None:
+            self._session_changes |= self._refused.sqlstate in _OTHER_SESSION
+            if self._refused.sqlstate.startswith(_SESSION_FAULTS + _OTHER_SESSION):
+                raise self._lost(self._refused)
+            raise self._refused
+        rows, self._rows = self._rows, []
+        return rows
+
+    def _note(self, result: PGresult) -> None:
+        if result.status == _REFUSED:
+            state = result.error_field(DiagnosticField.SQLSTATE) or b"08006"
+            message, *more = [result.error_field(field) for field in _TEXTS]
+            text = b"\n".join(filter(None, [message or result.error_message, *more]))
+            self._refused = ServerError(state.decode(), text.decode(errors="replace").strip())
+        for row in range(result.ntuples):
+            cells = [result.get_value(row, column) for column in range(result.nfields)]
+            self._rows.append(tuple([None if cell is None else cell.decode() for cell in cells]))
+
+    def _ready(self, events: int, seconds: float) -> bool:
+        poll = select.poll()
+        poll.register(self._socket, events)
+        return bool(poll.poll(max(0, seconds) * 1000))
+
+    def _lost(self, why: object) -> Lost:
+        self.close()
+        return Lost(str(why).strip())
+
+    def failed(self, error: Exception) -> float:
+        """Notes why a call has failed, and logs a new reason. Returns the pause in seconds."""
+        problem = f"the connection for {self._role} does not work: {error}"
+        if problem != self.problem:
+            log.warning("%s", problem, exc_info=not isinstance(error, Lost | ServerError))
+        self.problem = problem
+        self._pause = min(max(self._pause * 2, FIRST_PAUSE), LONGEST_PAUSE)
+        return self._pause * random.uniform(0.5, 1)
+
+    def insist(self, call: Callable[[], T], pause: Callable[[float], bool]) -> T:
+        """Repeats a call until the server has answered it, connecting again as often as needed.
+
+        `pause` waits for some seconds, and returns False when the caller gives up.
+        """
+        while True:
+            try:
+                return call()
+            except (Lost, ServerError) as error:
+                if isinstance(error, ServerError) and not error.transient:
+                    self.problem = None  # the server has answered
+                    raise
+                if not pause(self.failed(error)):
+                    raise

@@ -1,0 +1,1 @@
+"""Job definitions, enqueueing and the client API. Nothing here imports the worker."""

@@ -1,0 +1,452 @@
+"""`@jobq.job`: a function becomes a job that can be enqueued, and that a worker runs."""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import inspect
+import json
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from typing import Any, Concatenate, Protocol, TypeVar, Unpack, overload
+
+from .. import _text
+from .._db import drivers
+from .._db.drivers import Rows, Steps
+from .._text import Unreadable
+from . import many as _many
+from . import middleware
+from .client import QueueOptions, add_queue
+from .job import Job
+from .middleware import EnqueueMiddleware, JobMiddleware, NewJob
+from .payload import Codec, parameters_of
+from .pools import Pool
+from .producer import (
+    AsyncConnection,
+    ChildOptions,
+    DefaultOptions,
+    ManyOptions,
+    Options,
+    ScheduleOptions,
+    arguments,
+    call_of,
+    check_names,
+    describe,
+    enqueue_statement,
+    many_ids,
+    one_id,
+)
+from .run import BaseDefinition, Many, Run, Signals, WithoutServer
+
+P = TypeVar("P")
+T = TypeVar("T")
+Function = Callable[..., Any]
+
+_OF_PAYLOAD = ("group_key", "unique_key", "cost")
+_FOR_SCHEDULES = ("priority", "max_attempts", "timeout", "expires_in", "group_key", "cost")
+_FOR_UNIQUE_KEYS = ("on_conflict", "unique_for", "max_delay")
+_KINDS = {"enqueue_many": ManyOptions, "schedule": ScheduleOptions}
+
+
+def _count_places(name: str, function: Function, has_tx: bool) -> int:
+    """How many arguments the function gets. Raises TypeError if it expects something else."""
+    parameters = parameters_of(function)
+    places = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
+    count = len(places)
+    if any(p.kind is p.VAR_POSITIONAL for p in parameters):
+        count = max(count, 3 if has_tx else 2)
+    others = [p for p in parameters if p.kind is p.KEYWORD_ONLY and p.default is p.empty]
+    others += [p for p in places[1:2] if not _is_job(p)] + places[3 if has_tx else 2 :]
+    if others or not count:
+        wrong = f"the parameter {others[0].name}" if others else "no parameters"
+        raise TypeError(
+            f"{name}() cannot have {wrong}: it takes one payload, then `job: jobq.Job` if it needs"
+            " it, and with tx the connection. Pass several values as one dataclass or dict"
+        )
+    return count
+
+
+def _is_job(parameter: inspect.Parameter) -> bool:
+    annotation = getattr(parameter.annotation, "__forward_arg__", parameter.annotation)
+    named = isinstance(annotation, str) and annotation.split(".")[-1] == "Job"
+    return annotation is Job or named or parameter.name.strip("_") in ("job", "")
+
+
+class _NoConnection:
+    """What a job with tx gets from `perform` if the test has passed no connection."""
+
+    def __getattr__(self, name: str) -> Any:
+        raise TypeError("this job needs a connection: call perform(payload, tx=db)")
+
+
+class Definition(BaseDefinition[P]):
+    """A job: what to enqueue, and how to run it."""
+
+    def __init__(
+        self,
+        function: Function,
+        queue: str,
+        name: str | None = None,
+        tx: Callable[[], Any] | None = None,
+        parse: Callable[[Any], P] | None = None,
+        *,
+        around_enqueue: Sequence[EnqueueMiddleware] = (),
+        around_job: Sequence[JobMiddleware] = (),
+        **options: Unpack[DefaultOptions],
+    ) -> None:
+        check_names("job", DefaultOptions, options)
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError("a job must not contain yield: a call of it would not run its code")
+        self.function = function
+        self.queue = queue
+        self.name = name or function.__name__
+        self.tx = tx
+        self.around_enqueue = middleware.managers(around_enqueue)
+        self.around_job = middleware.managers(around_job)
+        self.codec = Codec(function, parse)
+        self.is_async = inspect.iscoroutinefunction(function)
+        self.places = _count_places(self.name, function, tx is not None)
+        self.many = self.choose = self.after = self.not_begun = None
+        self.queue_options = {}
+        self.describe = lambda error: None
+        self.pool: Pool | None = None  # that each job uses, if `tx` does not tell it
+        # What makes this definition in a child process, if no module has it. It is pickled.
+        self.origin: Callable[[], Definition[Any]] | None = None
+        self._defaults: dict[str, Any] = dict(options)
+        self._keys = {key: self._defaults.pop(key) for key in _OF_PAYLOAD if key in options}
+        for key, of_payload in self._keys.items():
+            if not callable(of_payload):
+                raise TypeError(f"{key} of {self.name}() must be a function of the payload")
+        arguments(self._defaults)  # this checks their types
+        self.__doc__ = function.__doc__
+        self.__wrapped__ = function
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        return self.__wrapped__(*args, **kwargs)
+
+    def __repr__(self) -> str:
+        return f"<job {self.name} of queue {self.queue}>"
+
+    def inside(self, around_job: Sequence[JobMiddleware]) -> Definition[P]:
+        """A copy for a worker, whose middleware is outside of that of the definition."""
+        wrapped = copy.copy(self)
+        wrapped.around_job = middleware.managers(around_job) + self.around_job
+        return wrapped
+
+    def _add(
+        self,
+        function: str,
+        payloads: list[P],
+        options: dict[str, Any],
+        read: Callable[[Rows], T],
+        **fixed: str,
+    ) -> Steps[T]:
+        """Checks a call of the SQL function at once, and returns the steps that make it."""
+        check_names(function, _KINDS.get(function, Options), options)
+        texts = [self.codec.write(payload) for payload in payloads]
+        if function == "enqueue_many" and (key := options.pop("group_key", None)) is not None:
+            if options.get("group_keys") is not None:
+                raise TypeError("give group_key or group_keys, not both")
+            options["group_keys"] = [key] * len(texts)
+        given = self._with_defaults(function, payloads, {**options, **fixed})
+        queue = given.pop("queue", self.queue)
+        headers = given.pop("headers", None)
+        headers = (headers if function == "enqueue_many" else [headers]) or [None] * len(texts)
+        if len(headers) != len(texts):
+            raise ValueError("headers must have one element for each payload")
+        if not self.around_enqueue:
+            return send(function, queue, self.queue_options, texts, headers, given, read)
+        jobs = [
+            NewJob(self.name, queue, json.loads(text), dict(own or {}), function == "schedule")
+            for text, own in zip(texts, headers, strict=True)
+        ]
+
+        def in_middleware() -> Steps[T]:
+            with middleware.around_statement(self.around_enqueue, jobs):
+                texts = [_text.to_json(job.payload) for job in jobs]
+                headers = [job.headers for job in jobs]
+                steps = send(function, queue, self.queue_options, texts, headers, given, read)
+                return (yield from steps)
+
+        return in_middleware()
+
+    @contextlib.contextmanager
+    def as_children(
+        self, payloads: list[P], options: dict[str, Any], in_middleware: bool = True
+    ) -> Iterator[str]:
+        """Gives the argument `jobs` of `jobq.spawn`. For `job.run_many`."""
+        check_names("run_many", ChildOptions, options)
+        queue = options.get("queue", self.queue)
+        headers = options.get("headers") or {}
+        jobs = [
+            NewJob(self.name, queue, json.loads(self.codec.write(payload)), dict(headers))
+            for payload in payloads
+        ]
+        given = [self._with_defaults("enqueue", [payload], options) for payload in payloads]
+        with middleware.around_statement(self.around_enqueue if in_middleware else (), jobs):
+            yield _text.to_json(
+                [
+                    {
+                        **describe(own),
+                        "name": job.name,
+                        "queue": job.queue,
+                        "payload": job.payload,
+                        "headers": job.headers or None,
+                    }
+                    for job, own in zip(jobs, given, strict=True)
+                ]
+            )
+
+    def _with_defaults(
+        self, function: str, payloads: list[P], options: dict[str, Any]
+    ) -> dict[str, Any]:
+        given = {**self._default_options(function, payloads), **options}
+        if options.get("run_at") is not None and "delay" not in options:
+            given.pop("delay", None)
+        if given.get("unique_key", "") is None and "unique_key" in self._keys:
+            # The function of the definition says that this job is not unique.
+            given = {name: value for name, value in given.items() if name not in _FOR_UNIQUE_KEYS}
+        return given
+
+    def _default_options(self, function: str, payloads: list[P]) -> dict[str, Any]:
+        if function == "schedule":
+            self._check_schedule()
+        keys = {key: [of(payload) for payload in payloads] for key, of in self._keys.items()}
+        if function == "enqueue_many":
+            return {**self._defaults, **{f"{key}s": values for key, values in keys.items()}}
+        return {**self._defaults, **{key: values[0] for key, values in keys.items()}}
+
+    def _check_schedule(self) -> None:
+        """Raises TypeError if the jobs of a schedule would lack an option of the definition."""
+        for option in (*self._defaults, *self._keys):
+            if option not in _FOR_SCHEDULES:
+                raise TypeError(
+                    f"{self.name}() has the option {option}, which a schedule cannot give to its"
+                    " jobs: schedule another job that enqueues this one"
+                )
+
+    @overload
+    def enqueue(  # type: ignore[overload-overlap]
+        self, db: AsyncConnection, payload: P, **options: Unpack[Options]
+    ) -> Awaitable[int]: ...
+    @overload
+    def enqueue(self, db: object, payload: P, **options: Unpack[Options]) -> int: ...
+    def enqueue(self, db: object, payload: P, **options: Any) -> Any:
+        """Enqueues the job in the transaction of `db`, and returns its id.
+
+        The options are the arguments of the SQL function `jobq.enqueue`. The id is 0 if
+        `on_conflict="skip"` has left the job out.
+        """
+        steps = self._add("enqueue", [payload], options, one_id, name=self.name)
+        return drivers.run_steps(db, steps)
+
+    @overload
+    def enqueue_many(  # type: ignore[overload-overlap]
+        self, db: AsyncConnection, payloads: Iterable[P], **options: Unpack[ManyOptions]
+    ) -> Awaitable[list[int]]: ...
+    @overload
+    def enqueue_many(
+        self, db: object, payloads: Iterable[P], **options: Unpack[ManyOptions]
+    ) -> list[int]: ...
+    def enqueue_many(self, db: object, payloads: Iterable[P], **options: Any) -> Any:
+        """Enqueues one job for each payload, all or none, and returns their ids."""
+        steps = self._add("enqueue_many", list(payloads), options, many_ids, name=self.name)
+        return drivers.run_steps(db, steps)
+
+    @overload
+    def open_batch(  # type: ignore[overload-overlap]
+        self, db: AsyncConnection, payload: P, **options: Unpack[Options]
+    ) -> Awaitable[int]: ...
+    @overload
+    def open_batch(self, db: object, payload: P, **options: Unpack[Options]) -> int: ...
+    def open_batch(self, db: object, payload: P, **options: Any) -> Any:
+        """Enqueues the job so that it runs after the members of a batch, and returns the batch.
+
+        Enqueue the members with the option `batch`, then call `jobq.close_batch`.
+        """
+        steps = self._add("open_batch", [payload], options, one_id, name=self.name)
+        return drivers.run_steps(db, steps)
+
+    @overload
+    def schedule(  # type: ignore[overload-overlap]
+        self,
+        db: AsyncConnection,
+        cron: str,
+        payload: P,
+        name: str | None = None,
+        **options: Unpack[ScheduleOptions],
+    ) -> Awaitable[None]: ...
+    @overload
+    def schedule(
+        self,
+        db: object,
+        cron: str,
+        payload: P,
+        name: str | None = None,
+        **options: Unpack[ScheduleOptions],
+    ) -> None: ...
+    def schedule(
+        self, db: object, cron: str, payload: P, name: str | None = None, **options: Any
+    ) -> Any:
+        """Enqueues the job at the times that `cron` gives, until `jobq.unschedule` is called.
+
+        `name` is the name of the schedule; a job with one schedule needs none. Calling this at
+        each start of the application is fine.
+        """
+        fixed = {"name": name or self.name, "cron": cron, "job_name": self.name}
+        steps = self._add("schedule", [payload], options, lambda rows: None, **fixed)
+        return drivers.run_steps(db, steps)
+
+    def perform(self, payload: P, tx: object = None, signals: Signals | None = None) -> Any:
+        """Runs the function without a database, for tests. Await it if the function is async.
+
+        The payload goes through JSON, as it does in real life. `tx` is the connection for a job
+        with a transaction, and `signals` has the payloads that `job.suspend` returns, each one
+        once: a dict, or pairs of a name and a payload, in which a name can repeat.
+        Children are performed, too, one after the other.
+        """
+        run = Run(0, "0", self.name, self.queue, json.loads(self.codec.write(payload)))
+        run.definition = self
+        run.server = WithoutServer(signals or {}, tx)
+        value = self.function(*self.arguments(run, _NoConnection() if tx is None else tx))
+        run.awaits = inspect.isawaitable(value)
+        return value
+
+    def arguments(self, run: Run, db: object = None) -> tuple[Any, ...]:
+        """What the function is called with."""
+        payload = run.payload
+        if type(payload) is Unreadable:
+            raise payload
+        if (convert := self.codec.convert) is not None:
+            payload = convert(payload)
+        return (payload,) if self.places == 1 else (payload, Job(run), db)[: self.places]
+
+
+def send(
+    function: str,
+    queue: str,
+    queue_options: QueueOptions,
+    texts: list[str],
+    headers: list[Any],
+    options: dict[str, Any],
+    read: Callable[[Rows], T],
+) -> Steps[T]:
+    """Calls the SQL function with the JSON texts of the payloads."""
+    if not texts:
+        return read([])
+    many = function == "enqueue_many"
+    if any(headers):
+        options = {**options, "headers": [own or None for own in headers] if many else headers[0]}
+    if function == "enqueue":
+        statement = enqueue_statement(queue, texts[0], options)
+        while (rows := (yield statement))[0][0] is None:
+            yield from add_queue(queue, **queue_options)
+        return read(rows)
+    call, values = call_of(function, queue, f"[{','.join(texts)}]" if many else texts[0], options)
+    sql = f"SELECT job_id::text FROM {call}" if many else f"SELECT {call}::text"
+    order = " ORDER BY ord" if many else ""
+    # An error for a missing queue would abort the transaction of the application.
+    rows = yield f"{sql} WHERE NOT jobq._can_create_queue({{}}){order}", [*values, queue]
+    if not rows:
+        yield from add_queue(queue, **queue_options)
+        rows = yield sql + order, values
+    return read(rows)
+
+
+class Decorator(Protocol):
+    """What `job` returns. The first parameter of the function is the type of the payload."""
+
+    def __call__(self, function: Callable[Concatenate[P, ...], Any]) -> Definition[P]: ...
+
+
+def job(
+    *,
+    queue: str,
+    name: str | None = None,
+    tx: Callable[[], Any] | None = None,
+    parse: Callable[[Any], Any] | None = None,
+    around_enqueue: Sequence[EnqueueMiddleware] = (),
+    around_job: Sequence[JobMiddleware] = (),
+    **options: Unpack[DefaultOptions],
+) -> Decorator:
+    """Makes a function a job.
+
+    An `async def` runs in the event loop of the worker, a `def` in a thread. The function gets the
+    payload, as the type that its first parameter is annotated with, and the `jobq.Job`.
+
+    `tx` returns a context manager that begins a transaction, such as `engine.begin`. Then the
+    function also gets the connection, and what it writes is committed with the job's completion.
+
+    `parse` makes the first argument from the JSON value, in place of the annotation.
+
+    `around_enqueue` and `around_job` are lists of middleware, whose first is the outermost. One of
+    the former gets a `NewJob` for each payload, and the statement runs at its `yield`. One of the
+    latter gets the `Job`, and its `yield` runs the function and raises the error of a failure.
+
+    With the `name` "*", the function handles the jobs of all names that have no other function.
+
+    The other options apply to each enqueue that does not give its own. `group_key`, `unique_key`
+    and `cost` are functions of the payload here.
+    """
+
+    def define(function: Callable[Concatenate[P, ...], Any]) -> Definition[P]:
+        return Definition(
+            function,
+            queue,
+            name,
+            tx,
+            parse,
+            around_enqueue=around_enqueue,
+            around_job=around_job,
+            **options,
+        )
+
+    return define
+
+
+class ManyDecorator(Protocol):
+    """What `job_many` returns. The first parameter of the function is a list of payloads."""
+
+    def __call__(self, function: Callable[Concatenate[list[P], ...], Any]) -> Definition[P]: ...
+
+
+def job_many(
+    *,
+    queue: str,
+    size: int,
+    wait: float,
+    name: str | None = None,
+    parse: Callable[[Any], Any] | None = None,
+    around_enqueue: Sequence[EnqueueMiddleware] = (),
+    around_job: Sequence[JobMiddleware] = (),
+    **options: Unpack[DefaultOptions],
+) -> ManyDecorator:
+    """Makes a function a job that workers handle in chunks. Otherwise the same as `job`.
+
+    A worker gathers jobs until it has `size` of them, or the first has waited for `wait` seconds.
+    The function gets a list of payloads and, if it has a second parameter, the list of their jobs.
+    It returns None if all have completed, or a list with the result or the exception of each job.
+    If it raises an error, all jobs fail.
+    """
+    if not (isinstance(size, int) and size >= 1 and isinstance(wait, int | float) and wait >= 0):
+        raise ValueError("size must be 1 or more, and wait a number of seconds")
+
+    def define(function: Callable[Concatenate[list[P], ...], Any]) -> Definition[P]:
+        if len(parameters_of(function)) not in (1, 2):
+            raise TypeError(f"{function.__name__}() must take the payloads, and can take the jobs")
+        many = Many(function, size, wait)
+        one: Definition[P] = Definition(
+            _many.handler(many),
+            queue,
+            name or function.__name__,
+            None,
+            parse,
+            around_enqueue=around_enqueue,
+            around_job=around_job,
+            **options,
+        )
+        one.many, one.codec = many, Codec(function, parse, of_list=True)
+        one.is_async = inspect.iscoroutinefunction(function)
+        one.__doc__, one.__wrapped__ = function.__doc__, function
+        return one
+
+    return define

@@ -1,0 +1,72 @@
+"""The text that is stored with a failed attempt: the error, its causes, and their stacks."""
+
+from __future__ import annotations
+
+import os
+import traceback
+
+from ..errors import Discard, RetryIn
+
+ROOT = os.path.dirname(os.path.dirname(__file__))
+OWN_DIRECTORIES = {ROOT, *(os.path.join(ROOT, name) for name in ("_db", "_producer", "_worker"))}
+MAX_BYTES = 8000  # the server cuts an error after 8,192 bytes
+MAX_ERRORS = 10  # of a chain or a group
+GAP = b" [...] "
+
+
+def error_text(error: BaseException) -> str:
+    """A text that the server accepts and does not cut. Its first line says what has happened."""
+    parts = []
+    for cause in _with_causes(error):
+        if cause is error and isinstance(error, RetryIn | Discard):
+            parts.append(_message(error))
+        else:
+            head = headline(cause)
+            parts += [head if cause is error else f"Caused by: {head}", stack(cause)]
+    return fit(parts)
+
+
+def headline(error: BaseException) -> str:
+    """The class and the message."""
+    return "".join(traceback.format_exception_only(error)).strip()
+
+
+def stack(error: BaseException) -> str:
+    """Where the error was raised. The library's own part of the stack is left out."""
+    frames = traceback.extract_tb(error.__traceback__)
+    own = [frame for frame in frames if os.path.dirname(frame.filename) not in OWN_DIRECTORIES]
+    return "".join(traceback.format_list(own)).rstrip()
+
+
+def fit(parts: list[str]) -> str:
+    """Joins the parts as lines. The longest lose their middle, so that none pushes out another."""
+    texts = [p.replace("\0", "\\x00").encode(errors="backslashreplace") for p in parts if p]
+    room = MAX_BYTES
+    for done, i in enumerate(sorted(range(len(texts)), key=lambda i: len(texts[i]))):
+        share = room // (len(texts) - done)
+        if len(texts[i]) > share:
+            half = (share - len(GAP)) // 2
+            texts[i] = texts[i][:half] + GAP + texts[i][-half:]
+        room -= len(texts[i])
+    return b"\n".join(texts).decode(errors="ignore")
+
+
+def _message(error: BaseException) -> str:
+    try:
+        return str(error)
+    except Exception:
+        return type(error).__name__
+
+
+def _with_causes(error: BaseException) -> list[BaseException]:
+    """The error, the members of groups, and the causes. Of a long chain, the root is kept."""
+    found = [error]
+    seen = {id(error)}
+    for one in found:
+        members = one.exceptions if isinstance(one, BaseExceptionGroup) else ()
+        context = None if one.__suppress_context__ else one.__context__
+        for cause in (*members, context if one.__cause__ is None else one.__cause__):
+            if cause is not None and id(cause) not in seen:
+                seen.add(id(cause))
+                found.append(cause)
+    return found if len(found) <= MAX_ERRORS else found[: MAX_ERRORS - 1] + found[-1:]

@@ -1,0 +1,37 @@
+"""Chooses the handler of a job, as doc/concepts.md says under "Dead letters"."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from .definition import Definition
+from .run import Run
+
+Definitions = Mapping[tuple[str, str], Definition[Any]]  # by queue and name
+
+
+def reports_death(run: Run) -> bool:
+    """A redriven job has an origin, too, but that is the job itself."""
+    origin = run.headers.get("jobq_origin")
+    return (
+        type(origin) is dict and origin.get("job_id") != run.id and origin.get("queue") != run.queue
+    )
+
+
+class Handlers:
+    def __init__(self, definitions: Definitions) -> None:
+        self._by_queue: dict[str, dict[str | None, Definition[Any]]] = {}
+        self._by_name: dict[str | None, Definition[Any]] = {}
+        for (queue, name), definition in definitions.items():
+            self._by_queue.setdefault(queue, {})[name] = definition
+            self._by_name.setdefault(name, definition)
+
+    def of(self, run: Run) -> Definition[Any] | None:
+        """A job that reports a death has the name of the dead job, but must not do its work."""
+        own = self._by_queue.get(run.queue) or {}
+        if run.name in own:
+            return own[run.name]
+        if reports_death(run):
+            return next(iter(own.values())) if len(own) == 1 else own.get("*")
+        return self._by_name.get(run.name) or own.get("*") or self._by_name.get("*")

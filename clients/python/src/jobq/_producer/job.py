@@ -1,0 +1,336 @@
+"""The job as its handler sees it."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import contextlib
+import inspect
+import json
+import operator
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, NoReturn, TypeVar, Unpack
+
+from .. import _text
+from .._db.connection import Rows
+from .._text import Interval
+from ..errors import ChildFailed, ServerError, sqlstate
+from . import waits
+from .error_text import error_text
+from .names import Names
+from .producer import ChildOptions, Time
+from .run import Answer, BaseDefinition, Reason, Run
+from .waits import Wait
+
+P = TypeVar("P")
+
+_first_name = threading.Lock()
+# Invalid data, a PostgreSQL limit, too many steps, or results that are too large.
+_PERMANENT = ("22", "54", "JQ003", "JQ004")
+
+
+class Job:
+    """A running job. Handlers get it as their second argument."""
+
+    __slots__ = ("_names", "_run", "_waits")
+
+    def __init__(self, run: Run) -> None:
+        self._run = run
+        self._names: Names | None = None  # few jobs need it
+        self._waits = 0  # how many have begun since the job had none
+
+    def __repr__(self) -> str:
+        return repr(self._run)
+
+    @property
+    def id(self) -> int:
+        return self._run.id
+
+    @property
+    def token(self) -> int:
+        """The token of the lease, for SQL functions such as `jobq.fence`."""
+        return int(self._run.token)
+
+    @property
+    def name(self) -> str | None:
+        return self._run.name
+
+    @property
+    def queue(self) -> str:
+        return self._run.queue
+
+    @property
+    def payload(self) -> Any:
+        """The payload as JSON values. A middleware can replace it before the handler runs."""
+        return self._run.payload
+
+    @payload.setter
+    def payload(self, value: Any) -> None:
+        self._run.payload = value
+
+    @property
+    def attempt(self) -> int:
+        return self._run.attempt
+
+    @property
+    def max_attempts(self) -> int:
+        return self._run.max_attempts
+
+    @property
+    def headers(self) -> Mapping[str, Any]:
+        return self._run.headers
+
+    @property
+    def group_key(self) -> str | None:
+        return self._run.group_key
+
+    @property
+    def reason(self) -> Reason | None:
+        """Why the job is to stop, or None."""
+        return self._run.reason
+
+    def check(self) -> None:
+        """Raises `asyncio.CancelledError` if the job is to stop. For handlers that run in a thread.
+
+        An `async def` gets the error by itself, where it awaits something. `reason` says why.
+        """
+        run = self._run
+        if run.reason is None and time.monotonic() > run.lease_end:
+            run.lose()
+        if run.reason is not None:
+            raise asyncio.CancelledError(run.reason)
+
+    def progress(self, value: object) -> None:
+        """Stores how far the job is. The last value wins; the server gets one a second at most."""
+        self._run.latest_progress = _text.to_json(value)
+        self._run.server.report(self._run)
+
+    def log(self, line: object) -> None:
+        """Adds a line to the log of the job, for `jobq.follow`. A line is any JSON value.
+
+        An exception becomes its text.
+
+        Returns at once. The worker sends the lines ten times a second, and before the result.
+        """
+        if isinstance(line, BaseException):
+            line = error_text(line)
+        self._run.note([_text.to_json(line)], None)
+
+    def set_cost(self, cost: int) -> None:
+        """Says what this attempt has really cost, so that the rate of the queue is corrected.
+
+        Returns at once. The worker sends the cost like a line of the log.
+        """
+        if not 0 <= operator.index(cost) < 2**31:
+            raise ValueError(f"a cost must be between 0 and {2**31 - 1}, not {cost}")
+        self._run.note([], int(cost))
+
+    def step(self, name: str, function: Callable[[], Any]) -> Any:
+        """Runs a part of the job only once, also if the job runs again.
+
+        Calls `function` and stores what it returns. Later attempts get that without the call. The
+        result is what JSON makes of it. Await `step` in an `async def`.
+
+        Raises `RuntimeError` if the result can never be stored, for example because it has no JSON
+        form or is too large. The job then becomes a dead letter without a retry, even if the
+        handler catches the error.
+        """
+        self._run.check_steps()
+        name = self._used.full(name)
+        self._used.check_unused(name)
+        steps = self._run.steps = self._run.steps or {}
+        if self._run.definition.is_async or self._run.awaits:
+            return self._step_async(steps, name, function)
+        if name not in steps:
+            with self._used.inside(name):
+                value = function()
+            with self._storing(steps, name, value) as text:
+                self._answer(self._store(name, text))
+        self._used.finish(name)
+        return steps[name]
+
+    async def _step_async(
+        self, steps: dict[str, Any], name: str, function: Callable[[], Any]
+    ) -> Any:
+        if name not in steps:
+            with self._used.inside(name):
+                value = function()
+                if inspect.isawaitable(value):
+                    value = await value
+            with self._storing(steps, name, value) as text:
+                await self._answer_async(self._store(name, text))
+        self._used.finish(name)
+        return steps[name]
+
+    @contextlib.contextmanager
+    def _storing(self, steps: dict[str, Any], name: str, value: object) -> Iterator[str]:
+        """Yields a step's result as JSON for the block to store, and then adds it to `steps`."""
+        try:
+            text = _text.to_json(value)
+            stored = json.loads(text)
+        except Exception as error:
+            raise self._unstorable(name) from error
+        try:
+            yield text
+        except Exception as error:
+            if (sqlstate(error) or "").startswith(_PERMANENT):
+                raise self._unstorable(name) from error
+            raise
+        steps[name] = stored
+
+    def _unstorable(self, name: str) -> Exception:
+        """The error stays on the run, so it decides the outcome even if the handler catches it."""
+        self._run.step_error = RuntimeError(
+            f'step "{name}" ran, but its result cannot be stored, so the job is not retried'
+        )
+        return self._run.step_error
+
+    @property
+    def _used(self) -> Names:
+        with _first_name:
+            self._names = self._names or Names()
+            return self._names
+
+    def _as_step(self, name: str, wait: Wait[Any]) -> Wait[Any]:
+        self._used.check_unused(name)
+        try:
+            result = yield from wait
+        except ChildFailed:
+            self._used.finish(name)  # another call would get the same children
+            raise
+        self._used.finish(name)
+        return result
+
+    def _store(self, name: str, text: str) -> Answer:
+        sql = "SELECT jobq.step($1::text::bigint, $2::text::bigint, $3, $4::text::jsonb)::text"
+        return self._run.call(sql, str(self.id), self._run.token, name, text)
+
+    def suspend(
+        self,
+        name: str,
+        timeout: Interval | None = None,
+        *,
+        run_at: Time | None = None,
+        any_of: Iterable[str] | None = None,
+    ) -> Any:
+        """Waits for the next signal of this name that `jobq.signal` sends, and returns its payload.
+
+        Returns None if the timeout is over before that. While the job waits, it takes no slot and
+        no connection: the handler ends here, and runs again from its start when the signal has
+        come. So do what comes before in `step`. Await `suspend` in an `async def`.
+
+        With `run_at` in place of `timeout`, it waits until that time.
+
+        With `any_of`, it waits for the first of these signals, and `name` is only that of the wait.
+        It then returns `{"name": .., "payload": ..}`.
+        """
+        if not isinstance(name, str):
+            raise TypeError(f"the name must be a str, not {name!r}: several go into any_of")
+        if isinstance(any_of, str):
+            raise TypeError("any_of is a list of names")
+        names = None if any_of is None else list(any_of)
+        wait = waits.for_signal(self._run, self._used, name, timeout, run_at, names)
+        return self._wait("suspend", wait)
+
+    def run(
+        self, step: str, child: BaseDefinition[P], payload: P, **options: Unpack[ChildOptions]
+    ) -> Any:
+        """Runs another job as a child of this one, and returns its result. See `run_many`."""
+        step = self._used.full(step)
+        wait = waits.for_child(self._run, step, child, payload, dict(options))
+        return self._wait("run", self._as_step(step, wait))
+
+    def run_many(
+        self,
+        step: str,
+        child: BaseDefinition[P],
+        payloads: Iterable[P],
+        **options: Unpack[ChildOptions],
+    ) -> Any:
+        """Runs a child for each payload, in parallel, and returns their results in the same order.
+
+        The children are enqueued once, as the step with this name, and are cancelled with this job.
+        It waits for them as in `suspend`. Raises `ChildFailed` when all have ended, unless all have
+        completed. Await `run_many` in an `async def`.
+        """
+        step = self._used.full(step)
+        wait = waits.for_children(self._run, step, child, list(payloads), dict(options))
+        return self._wait("run_many", self._as_step(step, wait))
+
+    def _wait(self, what: str, wait: Wait[Any]) -> Any:
+        self._run.check_steps()  # resuming would repeat the step
+        if self._run.definition.many is not None:
+            raise RuntimeError(f"job.{what}() would end the other jobs of the chunk, too")
+        if self._run.definition.is_async or self._run.awaits:
+            return self._wait_async(wait)
+        self._used.check_thread()
+        self._begin_wait()
+        try:
+            answer = next(wait)
+            while True:
+                try:
+                    rows = self._answer(answer)
+                except BaseException as error:  # a middleware is around the statement
+                    answer = wait.throw(error)
+                else:
+                    answer = wait.send(rows)
+        except StopIteration as end:
+            return end.value
+        finally:
+            self._waits = 0
+
+    def _begin_wait(self) -> None:
+        self._waits += 1
+        self._check_only_wait()
+
+    def _check_only_wait(self) -> None:
+        """The first wait would end the handler, and nothing would wake the job for the second."""
+        if self._waits > 1:
+            raise RuntimeError(
+                "a job can wait for one thing at a time: use suspend(name, any_of=..) for the first"
+                " of several signals, and run_many for several children"
+            )
+
+    async def _wait_async(self, wait: Wait[Any]) -> Any:
+        self._begin_wait()
+        try:
+            await asyncio.sleep(0)  # once the job is suspended, no error can fail its attempt
+            self._check_only_wait()
+            answer = next(wait)
+            while True:
+                try:
+                    rows = await self._answer_async(answer)
+                except BaseException as error:
+                    answer = wait.throw(error)
+                else:
+                    answer = wait.send(rows)
+        except StopIteration as end:
+            return end.value
+        finally:
+            self._waits = 0
+
+    def _answer(self, answer: Answer) -> Rows:
+        assert isinstance(answer, concurrent.futures.Future)
+        while True:
+            try:
+                return answer.result(timeout=0.5)
+            except concurrent.futures.TimeoutError:
+                self.check()
+            except ServerError as error:
+                self._refused(error)
+
+    async def _answer_async(self, answer: Answer) -> Rows:
+        if not isinstance(answer, concurrent.futures.Future):
+            return await answer
+        try:
+            return await asyncio.wrap_future(answer)
+        except ServerError as error:
+            self._refused(error)
+
+    def _refused(self, error: ServerError) -> NoReturn:
+        if error.sqlstate != "JQ001":
+            raise error
+        self._run.lose()
+        raise asyncio.CancelledError("lost") from None

@@ -1,0 +1,43 @@
+"""Calls the function of `job_many`, and gives each job its part of the answer."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+from typing import Any
+
+from .job import Job
+from .payload import parameters_of
+from .run import Many
+
+
+def call(many: Many, payloads: list[Any], jobs: list[Job]) -> Any:
+    wants_jobs = len(parameters_of(many.function)) > 1
+    return many.function(payloads, jobs) if wants_jobs else many.function(payloads)
+
+
+def handler(many: Many) -> Callable[[Any, Job], Any]:
+    """The handler of one job. In the helpers for tests, the job is a chunk by itself."""
+
+    def handle(payload: Any, job: Job) -> Any:
+        if (chunk := job._run.chunk) is not None:
+            return chunk.join(payload, job)
+        answer = call(many, [payload], [job])
+        return _own_part(answer) if inspect.isawaitable(answer) else part(answer, 0, 1)
+
+    return handle
+
+
+def part(answer: Any, position: int, count: int) -> Any:
+    """Returns the result of one job, or raises its error."""
+    if answer is None:
+        return None
+    if not isinstance(answer, list | tuple) or len(answer) != count:
+        raise TypeError(f"the handler of a chunk must return None or a list of {count} outcomes")
+    if isinstance(answer[position], BaseException):
+        raise answer[position]
+    return answer[position]
+
+
+async def _own_part(answer: Any) -> Any:
+    return part(await answer, 0, 1)

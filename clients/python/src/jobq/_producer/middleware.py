@@ -1,0 +1,105 @@
+"""Middleware: the application's code around each job and around each enqueue.
+
+A middleware is a generator function that yields once, or a function that returns a context manager.
+So the same one serves `def` and `async def`. The first of a list is the outermost.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import inspect
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any
+
+from ..errors import Snooze, ungrouped
+from .job import Job
+from .run import Run
+
+Manager = contextlib.AbstractContextManager[Any]
+Around = Iterator[None] | Manager
+
+
+@dataclasses.dataclass
+class NewJob:
+    """A job that is about to be enqueued. A middleware can change `payload` and `headers`."""
+
+    name: str
+    queue: str
+    payload: Any  # as JSON values
+    headers: dict[str, Any]
+    scheduled: bool = False  # then each job of the schedule gets this payload and these headers
+
+
+JobMiddleware = Callable[[Job], Around]
+EnqueueMiddleware = Callable[[list[NewJob]], Around]
+Managers = tuple[Callable[[Any], Manager], ...]
+
+
+def check(middleware: object) -> None:
+    """Raises TypeError if this cannot be a middleware."""
+    is_async = inspect.iscoroutinefunction(middleware) or inspect.isasyncgenfunction(middleware)
+    if is_async or not callable(middleware):
+        raise TypeError("a middleware is a def with one yield, also for jobs that are async")
+
+
+def managers(middleware: Sequence[Callable[[Any], Any]]) -> Managers:
+    """The value of an option as functions that return context managers."""
+    if not isinstance(middleware, Sequence):
+        raise TypeError("around_job and around_enqueue are lists of middleware")
+    return tuple(map(_manager, middleware))
+
+
+def _manager(middleware: Callable[[Any], Any]) -> Callable[[Any], Manager]:
+    check(middleware)
+    if inspect.isgeneratorfunction(middleware):
+        return contextlib.contextmanager(middleware)
+    return middleware
+
+
+@contextlib.contextmanager
+def _inside(
+    added: Managers, argument: object, fails: Callable[[BaseException], bool]
+) -> Iterator[None]:
+    """An error of the block is raised whatever the middleware does, unless it raises another."""
+    raised = None
+    with contextlib.ExitStack() as stack:
+        for middleware in added:
+            stack.enter_context(middleware(argument))
+        try:
+            yield
+        except BaseException as error:
+            raised = error
+            if fails(error):
+                raise
+    if raised is not None:
+        raise raised
+
+
+@contextlib.contextmanager
+def around_run(run: Run) -> Iterator[None]:
+    """To snooze, to suspend, to be cancelled and to be stopped are no failures."""
+
+    def fails(error: BaseException) -> bool:
+        interrupted = run.gone or run.reason in ("stop", "cancelled")
+        return run.reason == "timeout" or not (interrupted or isinstance(ungrouped(error), Snooze))
+
+    with _inside(run.definition.around_job, Job(run), fails):
+        try:
+            yield
+        except BaseException as error:
+            if run.reason != "timeout":
+                raise
+            # The handler's error only tells of the abort, but its stack shows where it was.
+            timeout = TimeoutError(f"{run.name} has timed out")
+            raise timeout.with_traceback(error.__traceback__) from None
+
+
+@contextlib.contextmanager
+def around_statement(added: Managers, jobs: list[NewJob]) -> Iterator[None]:
+    shown = list(jobs)
+    with _inside(added, shown, lambda error: True):
+        # To ignore a replaced job would store in the clear what was to be encrypted.
+        if list(map(id, shown)) != list(map(id, jobs)):
+            raise TypeError("a middleware has changed the list of jobs: set job.payload")
+        yield

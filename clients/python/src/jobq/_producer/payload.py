@@ -1,0 +1,169 @@
+"""Payloads as JSON, in both directions: a payload arrives as it was sent, or it is refused.
+
+pydantic writes and reads what the annotation of a handler describes. JSON's own types need none of
+that, so a program that uses only those never imports it.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import functools
+import inspect
+import json
+import math
+import re
+import reprlib
+import sys
+import types
+import typing
+from collections.abc import Callable
+from typing import Any
+
+from .. import _text
+
+# PostgreSQL's jsonb has no NUL, and no half of a surrogate pair. The first alternatives skip the
+# escapes that are fine.
+_ESCAPES = re.compile(r"\\\\|\\ud[89ab]..\\ud[c-f]..|(\\u0000|\\ud[89a-f]..)")
+
+
+def storable(text: str) -> bool:
+    """Whether PostgreSQL takes this JSON text as jsonb."""
+    return "\\u" not in text or not any(_ESCAPES.findall(text))
+
+
+def pack(value: Any, dumps: Callable[[Any], str] = json.dumps) -> Any:
+    """The value itself, so that people can search it, or its text if jsonb would change it."""
+    text = dumps(value)
+    return value if storable(text) and _stays(value) and not _is_text(value) else {"text": text}
+
+
+def unpack(stored: Any, loads: Callable[[str], Any] = json.loads) -> Any:
+    return loads(stored["text"]) if _is_text(stored) else stored
+
+
+def _is_text(value: Any) -> bool:
+    return isinstance(value, dict) and list(value) == ["text"]
+
+
+def _stays(value: Any) -> bool:
+    """jsonb sorts keys by their length and then by their bytes, and has only finite numbers."""
+    if isinstance(value, dict):
+        keys = [key.encode() for key in value if isinstance(key, str)]
+        in_order = len(keys) == len(value) and keys == sorted(keys, key=lambda k: (len(k), k))
+        return in_order and all(map(_stays, value.values()))
+    if isinstance(value, list):
+        return all(map(_stays, value))
+    if isinstance(value, float):
+        return math.isfinite(value)
+    return value is None or isinstance(value, str | int)
+
+
+def _is_json(hint: Any, seen: tuple[Any, ...] = ()) -> bool:
+    """Whether each value of the type is made of JSON's own types."""
+    if hint in (Any, object, None, type(None), dict, list, str, int, float, bool, *seen):
+        return True
+    origin, inner = typing.get_origin(hint), typing.get_args(hint)
+    if typing.is_typeddict(hint):
+        return all(_is_json(h, (*seen, hint)) for h in typing.get_type_hints(hint).values())
+    if origin is dict and inner and inner[0] not in (str, Any):
+        return False
+    is_container = origin in (dict, list, typing.Union, types.UnionType)
+    return is_container and all(_is_json(h, seen) for h in inner)
+
+
+def _same(sent: Any, arrives: Any) -> bool:
+    """Like `==`, but that finds no time equal to one of another zone while clocks are changed."""
+    if sent is arrives or sent == arrives:
+        return True
+    if type(sent) is not type(arrives):
+        return False
+    if isinstance(sent, datetime.datetime):
+        return bool(sent.isoformat() == arrives.isoformat())
+    if isinstance(sent, dict):
+        return sent.keys() == arrives.keys() and all(_same(sent[k], arrives[k]) for k in sent)
+    if isinstance(sent, list | tuple):
+        return len(sent) == len(arrives) and all(map(_same, sent, arrives))
+    if dataclasses.is_dataclass(sent):
+        names = [field.name for field in dataclasses.fields(sent)]
+    elif hasattr(sent, "__pydantic_private__"):
+        names = ["__dict__", "__pydantic_extra__", "__pydantic_private__"]
+    else:
+        return False
+    return all(_same(getattr(sent, name), getattr(arrives, name)) for name in names)
+
+
+def parameters_of(function: Callable[..., Any]) -> list[inspect.Parameter]:
+    """Their annotations can have names that come later in the file, or only for a type checker."""
+    options: dict[str, Any] = {}
+    if sys.version_info >= (3, 14):  # which evaluates annotations when they are read
+        import annotationlib
+
+        options["annotation_format"] = annotationlib.Format.FORWARDREF
+    return list(inspect.signature(function, **options).parameters.values())
+
+
+class Codec:
+    """Writes and reads the payloads of one function."""
+
+    def __init__(
+        self,
+        function: Callable[..., Any],
+        parse: Callable[[Any], Any] | None,
+        of_list: bool = False,
+    ) -> None:
+        self._of_list = of_list  # the function takes a list of payloads
+        self._function = function
+        self._parse = parse
+
+    @functools.cached_property
+    def _adapter(self) -> Any:
+        """pydantic's TypeAdapter, or None. It is made late, when the module has all its names."""
+        first = parameters_of(self._function)[0]
+        if self._parse is not None or first.annotation is first.empty:
+            return None
+        # The other annotations are left out, because they can have names only for a type checker.
+        only_first = types.SimpleNamespace(__annotations__={"payload": first.annotation})
+        names = getattr(inspect.unwrap(self._function), "__globals__", {})
+        try:
+            hint = typing.get_type_hints(only_first, names, include_extras=True)["payload"]
+            if self._of_list:
+                hint = next(iter(typing.get_args(hint)), Any)
+            if _is_json(hint):
+                return None
+        except NameError:  # so has this one, and only JSON's own types can arrive
+            return None
+        import pydantic
+
+        return pydantic.TypeAdapter(hint)
+
+    @functools.cached_property
+    def convert(self) -> Callable[[Any], Any] | None:
+        """What makes the first argument of the function from a JSON value. None: it is that."""
+        if self._adapter is None:
+            return self._parse
+        return lambda value: self._adapter.validate_json(json.dumps(value))
+
+    def write(self, payload: Any) -> str:
+        """Returns the JSON text. Raises TypeError or ValueError if the payload would not arrive.
+
+        What `parse` makes of a payload is the application's matter, so that is not compared.
+        """
+        if self._adapter is None:
+            text = _text.to_json(payload)
+            arrives = payload if self._parse else _text.from_json(text)
+        else:
+            written = self._adapter.dump_json(
+                payload, by_alias=True, round_trip=True, warnings=False
+            )
+            text = _text.to_json(json.loads(written))
+            arrives = self._adapter.validate_json(text)
+        if not _same(payload, arrives):
+            raise TypeError(
+                f"the payload {reprlib.repr(payload)} would arrive changed, as"
+                f" {reprlib.repr(arrives)}: annotate the first parameter of the function with the"
+                " exact type of the payload, or pass only dicts, lists, strings and numbers"
+            )
+        if not storable(text):
+            raise ValueError("PostgreSQL cannot store a string with a NUL or a lone surrogate")
+        return text

@@ -1,0 +1,298 @@
+"""The record of a job that runs. Handlers see only the `Job` of job.py.
+
+It lies below the worker, because `Job` and `perform` need it, too.
+"""
+
+from __future__ import annotations
+
+import abc
+import asyncio
+import collections
+import concurrent.futures
+import contextlib
+import logging
+import threading
+import types
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from typing import Any, Generic, Literal, NamedTuple, Protocol, TypeVar
+
+from .. import _text
+from .._db.connection import Rows
+from .._text import Unreadable
+from .client import QueueOptions
+from .outcome import Outcome
+
+P = TypeVar("P")
+Reason = Literal["cancelled", "lost", "timeout", "stop"]
+Answer = concurrent.futures.Future[Rows] | Awaitable[Rows]  # the latter only for an async def
+Signals = Mapping[str, Any] | Iterable[tuple[str, Any]]
+
+_log = logging.getLogger("jobq")
+_first_note = threading.Lock()
+_MAX_LINES = 100_000  # of a job, that wait to be sent; like the server, it keeps the newest
+_NO_HEADERS: Mapping[str, Any] = types.MappingProxyType({})
+
+
+class Many(NamedTuple):
+    """How the jobs of a definition are handled in chunks."""
+
+    function: Callable[..., Any]
+    size: int
+    wait: float  # seconds
+
+
+class BaseDefinition(abc.ABC, Generic[P]):
+    """What a running job needs of its own `Definition`, and of those of its children."""
+
+    name: str
+    queue: str
+    function: Callable[..., Any]
+    is_async: bool
+    tx: Callable[[], Any] | None
+    around_job: tuple[Callable[[Any], contextlib.AbstractContextManager[Any]], ...]
+    many: Many | None  # if its jobs are handled in chunks
+    queue_options: QueueOptions  # for a queue that an enqueue creates
+    # For the adapters of frameworks, in the thread of a handler that is no async def: what runs
+    # the job in place of this definition, and what is called when its outcome is on its way.
+    choose: Callable[[Run], BaseDefinition[Any]] | None
+    after: Callable[[Run], None] | None
+    # What is called if `tx` gives no connection. Its error replaces that of `tx`.
+    not_begun: Callable[[], None] | None
+    # The text to store for an error, if the framework has a format of its own, or else None.
+    describe: Callable[[BaseException], str | None]
+
+    @abc.abstractmethod
+    def arguments(self, run: Run, db: object = None) -> tuple[Any, ...]: ...
+
+    @abc.abstractmethod
+    def as_children(
+        self, payloads: list[P], options: dict[str, Any], in_middleware: bool = True
+    ) -> contextlib.AbstractContextManager[str]: ...
+
+    @abc.abstractmethod
+    def perform(self, payload: P, tx: object = None, signals: Signals | None = None) -> Any: ...
+
+
+class SharedCall(Protocol):
+    """What a running job needs of its chunk."""
+
+    runs: list[Run]
+
+    def is_aborted(self) -> bool: ...
+
+    def stop_if_aborted(self) -> None: ...
+
+    async def join(self, payload: Any, job: Any) -> Any: ...
+
+
+class Server(Protocol):
+    """What a running job needs of the worker: the connection for results."""
+
+    def call(self, sql: str, *values: str | None) -> concurrent.futures.Future[Rows]: ...
+
+    def report(self, run: Run) -> None: ...
+
+    def note(self, run: Run) -> None:
+        """The run has new lines or a new cost."""
+
+    def flush(self, run: Run) -> concurrent.futures.Future[Rows]:
+        """Is done when the server has the lines, the cost, and earlier results of the lease."""
+
+    def hand_over(self, run: Run) -> concurrent.futures.Future[Rows]:
+        """Like `flush`, but returns what a lock on the job keeps back: see `notes.take_all`.
+
+        From then on, the worker sends no notes until the handler has ended.
+        """
+
+    def lose(self, run: Run) -> None: ...
+
+
+class WithoutServer:
+    """Takes the place of the server when a test calls `perform`."""
+
+    def __init__(self, signals: Signals, db: object) -> None:
+        self.signals = list(signals.items() if isinstance(signals, Mapping) else signals)
+        self._unread = self.signals.copy()
+        self.db = db
+
+    def signal(self, name: str, any_of: list[str] | None) -> Any:
+        """What `job.suspend` returns. The signals have come in the order of the list."""
+        for position, (sent, payload) in enumerate(self._unread):
+            if sent in (any_of or [name]):
+                del self._unread[position]
+                payload = _text.from_json(_text.to_json(payload))
+                return payload if any_of is None else {"name": sent, "payload": payload}
+        return None
+
+    def call(self, sql: str, *values: str | None) -> concurrent.futures.Future[Rows]:
+        answer: concurrent.futures.Future[Rows] = concurrent.futures.Future()
+        answer.set_result([])
+        return answer
+
+    def report(self, run: Run) -> None: ...
+
+    def note(self, run: Run) -> None: ...
+
+    def flush(self, run: Run) -> concurrent.futures.Future[Rows]:
+        return self.call("")
+
+    def hand_over(self, run: Run) -> concurrent.futures.Future[Rows]:
+        return self.call("")
+
+    def lose(self, run: Run) -> None: ...
+
+
+class Run:
+    """One attempt of a job. All times are those of the monotonic clock."""
+
+    __slots__ = (
+        "aborted",
+        "attempt",
+        "awaits",
+        "chunk",
+        "costs",
+        "deadline",
+        "definition",
+        "ending",
+        "follow_by",
+        "follows",
+        "gone",
+        "group_key",
+        "handed_over",
+        "headers",
+        "holds_back",
+        "id",
+        "latest_progress",
+        "lease",
+        "lease_end",
+        "lines",
+        "max_attempts",
+        "name",
+        "notes_postponed",
+        "outcome",
+        "payload",
+        "queue",
+        "reason",
+        "seq",
+        "server",
+        "started",
+        "step_error",
+        "steps",
+        "successor",
+        "suspended",
+        "task",
+        "token",
+        "transaction",
+        "worker_queue",
+    )
+
+    definition: BaseDefinition[Any]
+    worker_queue: str  # the name or the pattern by which the worker has its queue
+    server: Server
+    suspended: bool  # with tx: a wait has ended the lease, if the transaction commits
+    # These exist once `lines` is not None. Few jobs need them.
+    costs: collections.deque[int]
+    seq: int  # the number of the last call with its lines
+    notes_postponed: bool  # its lines and its cost have met a lock
+
+    def __init__(
+        self,
+        job_id: int,
+        token: str,
+        name: str | None,
+        queue: str,
+        payload: Any,
+        attempt: int = 1,
+        max_attempts: int = 1,
+    ) -> None:
+        self.id = job_id
+        self.name = name
+        self.queue = queue
+        self.payload = payload
+        self.attempt = attempt
+        self.max_attempts = max_attempts
+        self.headers: Mapping[str, Any] = _NO_HEADERS
+        self.group_key: str | None = None
+        self.reason: Reason | None = None  # why the job is to stop, or None
+        self.aborted = 0.0  # when the worker has first seen that the handler has not stopped yet
+        self.awaits = False  # the handler is no async def, but has returned something to await
+        self.token = token
+        self.steps: dict[str, Any] | None = None
+        self.step_error: Exception | None = None  # a step ran, but its result can never be stored
+        self.lease = 0.0  # its length in seconds
+        self.lease_end = float("inf")
+        self.deadline: float | None = None
+        self.follow_by = float("inf")  # it does not follow a job of its group lease after this
+        self.started = 0.0  # 0: not yet
+        self.task: asyncio.Task[None] | None = None
+        self.outcome: Outcome | None = None  # None: it runs, or its end does not matter
+        self.gone = False  # the lease has ended, so the server expects no result
+        self.follows = False  # another job of the same group lease
+        self.successor: Run | None = None  # the next job of the same group lease
+        self.latest_progress: str | None = None
+        self.lines: collections.deque[str] | None = None  # for its log, as JSON, not yet sent
+        self.chunk: SharedCall | None = None
+        self.transaction: Callable[..., Answer] | None = None  # with tx: sends a statement in it
+        self.handed_over = False  # that transaction locks the job, and stores its notes
+        self.ending = False  # it ends the job, so progress would wait for its commit
+        self.holds_back: int | None = None  # after its timeout, the id of the group's next job
+
+    def __repr__(self) -> str:
+        return f"job {self.id} ({self.name})"
+
+    def log(self, level: int, message: str, *args: object, **options: Any) -> None:
+        """Logs a sentence about this job, which begins with it. The record gets its fields."""
+        fields = {
+            "job_id": self.id,
+            "job_name": self.name,
+            "queue": self.queue,
+            "attempt": self.attempt,
+        }
+        _log.log(level, "%s " + message, repr(self), *args, extra=fields, stacklevel=2, **options)
+
+    def add(self, headers: Any, steps: Any) -> None:
+        """What only some jobs have."""
+        for value in (headers, steps):
+            if type(value) is Unreadable:
+                self.payload = value
+        self.headers = headers if type(headers) is dict else _NO_HEADERS
+        self.steps = steps if type(steps) is dict else None
+
+    def call(self, sql: str, *values: str | None) -> Answer:
+        """Sends a statement of the handler, in its transaction if it has one."""
+        return (self.transaction or self.server.call)(sql, *values)
+
+    def note(self, lines: Iterable[str], cost: int | None) -> None:
+        """Has the worker send lines for the log of the job, or its cost."""
+        with _first_note:
+            if self.lines is None:
+                self.costs, self.seq, self.notes_postponed = collections.deque(), 0, False
+                self.lines = collections.deque(maxlen=_MAX_LINES)
+        self.lines.extend(lines)
+        if cost is not None:
+            self.costs.append(cost)
+        self.server.note(self)
+
+    def check_steps(self) -> None:
+        """Raises `step_error` again, in case the handler has caught it."""
+        if self.step_error is not None:
+            raise self.step_error
+
+    def limit(self) -> float:
+        """When the handler has to stop: at its deadline, or when a lease that it needs ends."""
+        end = float("inf") if self.gone else self.lease_end
+        return end if self.deadline is None else min(end, self.deadline)
+
+    def may_start(self, now: float) -> bool:
+        """Whether the handler may be called now. If it is too late, the job stops."""
+        if self.reason is None and now >= self.limit():
+            self.log(logging.WARNING, "does not start, because its lease has ended")
+            self.reason = "stop"
+        return self.reason is None
+
+    def lose(self) -> None:
+        """Notes that the handler has found its lease ended."""
+        self.gone = True
+        if self.reason is None:  # else the worker has noticed it before, or it is a timeout
+            self.reason = "lost"
+            self.server.lose(self)

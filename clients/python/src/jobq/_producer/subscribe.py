@@ -1,0 +1,131 @@
+"""Reads the events of a queue.
+
+It polls `jobq.events`, because LISTEN does not work behind a pooler, and would not tell what a
+broken connection has missed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import datetime
+import json
+from collections.abc import AsyncIterator, Collection, Iterator
+from typing import Any
+
+from .._db.connection import Url
+from .._db.shared_query import Row, ask
+
+MAX_EVENTS = 100_000  # the most that jobq.events returns
+# What a queue with the events {all} reports.
+_ALL = (
+    *("waiting", "active", "suspended", "completed", "failed", "retrying", "dead"),
+    *("cancelled", "expired", "deleted", "group_blocked", "group_unblocked"),
+)
+_KNOWN = (*_ALL, "dead_alert", "lost")
+
+_REQUESTS = "unnest($1::text::text[], $2::text::bigint[]) WITH ORDINALITY f (queue, start_after, n)"
+
+# After position 0 the first row is "lost", so there is a position even if there is no event.
+_START = f"""
+SELECT array_to_json(q.events), q.alert_dead, coalesce(e.max, f.start_after), e.count
+FROM {_REQUESTS} LEFT JOIN jobq.queues q USING (queue),
+  LATERAL (SELECT max(position), count(*) FROM jobq.events(f.start_after, f.queue, {MAX_EVENTS})) e
+ORDER BY f.n
+"""
+_READ = f"""
+SELECT (SELECT json_agg(
+    json_build_array(e, extract(epoch FROM e.delay), extract(epoch FROM e.duration)))
+  FROM jobq.events(f.start_after, f.queue, {MAX_EVENTS}) e)
+FROM {_REQUESTS}
+ORDER BY f.n
+"""
+
+
+@dataclasses.dataclass(frozen=True)
+class Event:
+    """What has happened in a queue. The fields are the columns of the SQL function `events`."""
+
+    position: int
+    at: datetime.datetime
+    queue: str | None
+    event: str
+    job_id: int | None
+    name: str | None
+    attempt: int | None
+    max_attempts: int | None
+    delay: datetime.timedelta | None
+    group_key: str | None
+    error: str | None
+    count: int | None
+    duration: datetime.timedelta | None
+    result: Any
+
+
+class Subscription:
+    """The events of a queue, for `for` or `async for`. A second loop continues after the first."""
+
+    def __init__(self, url: Url, queue: str, position: int, wanted: Collection[str] | None) -> None:
+        self._url = url
+        self._queue = queue
+        self._position = position
+        self._wanted = wanted
+
+    def __iter__(self) -> Iterator[Event]:
+        while True:
+            yield from self._events(ask(self._url, _READ, self._queue, self._position).result())
+
+    async def __aiter__(self) -> AsyncIterator[Event]:
+        while True:
+            page = await asyncio.wrap_future(ask(self._url, _READ, self._queue, self._position))
+            for event in self._events(page):
+                yield event
+
+    def _events(self, page: Row) -> Iterator[Event]:
+        for row, *spans in json.loads(page[0] or "[]"):
+            self._position = row["position"]
+            if self._wanted is None or row["event"] in ("lost", *self._wanted):
+                row["at"] = datetime.datetime.fromisoformat(row["at"])
+                for name, seconds in zip(("delay", "duration"), spans, strict=True):
+                    row[name] = None if seconds is None else datetime.timedelta(seconds=seconds)
+                yield Event(**{field.name: row[field.name] for field in dataclasses.fields(Event)})
+
+
+def _check_reported(queue: str, wanted: Collection[str], chosen: list[str], alerts: bool) -> None:
+    """Raises an error unless the queue reports the wanted events, or any event if none is named."""
+    reported = [*(_ALL if "all" in chosen else chosen), *(["dead_alert"] if alerts else [])]
+    missing = [name for name in wanted if name not in ("lost", *reported)]
+    if reported and not missing:
+        return
+    settings = ["'" + queue.replace("'", "''") + "'"]
+    if added := [name for name in missing if name in _ALL] if missing else ["all"]:
+        settings.append("events => '{" + ",".join(chosen + added) + "}'")
+    if "dead_alert" in missing:
+        settings.append("alert_dead => 1")
+    raise ValueError(
+        f'queue "{queue}" does not report {", ".join(missing) or "any event"}:'
+        f" call jobq.alter_queue({', '.join(settings)})"
+    )
+
+
+def subscribe(url: Url, queue: str, *, events: Collection[str] | None = None) -> Subscription:
+    """Returns the events of a queue that commit from now on, for `for` or `async for`.
+
+    `events` are the wanted ones; the default is all that the queue reports. It is an error if the
+    queue does not report them. The event "lost", which says that some are missing, always comes.
+
+    The call waits for an answer of the server, so an event loop runs it with `asyncio.to_thread`.
+    `url` and the errors are as for `follow`, whose connection it shares.
+    """
+    wanted = None if events is None else tuple(events)
+    if wanted is not None and not (wanted and all(name in _KNOWN for name in wanted)):
+        raise ValueError(f"events must be a list with some of {', '.join(_KNOWN)}, not {events!r}")
+    if not isinstance(queue, str):
+        raise TypeError(f"queue must be a str, not {queue!r}")
+    position = 0
+    while True:  # the server can keep more events than one call returns
+        chosen, alert, last, count = ask(url, _START, queue, position).result()
+        _check_reported(queue, wanted or (), json.loads(chosen or "[]"), alert is not None)
+        position = int(last or 0)
+        if int(count or 0) < MAX_EVENTS:
+            return Subscription(url, queue, position, wanted)

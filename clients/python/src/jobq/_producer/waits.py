@@ -1,0 +1,139 @@
+"""How a running job waits for a signal or for its children.
+
+Each wait is a generator that yields the future of a statement and gets its rows. So the same code
+serves `def` and `async def`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import inspect
+import json
+from collections.abc import Generator
+from typing import Any, TypeVar
+
+from .. import _text
+from .._db import drivers
+from .._db.connection import Rows
+from .._text import Interval
+from ..errors import Child, ChildFailed
+from .client import add_queue
+from .names import Names
+from .producer import Time
+from .run import Answer, BaseDefinition, Run, WithoutServer
+
+T = TypeVar("T")
+Wait = Generator[Answer, Rows, T]
+
+_JOB = "$1::text::bigint, $2::text::bigint"
+_SUSPEND = (
+    f"SELECT status, payload::text FROM jobq.suspend({_JOB}, $3, timeout => $4::text::interval,"
+    " run_at => $5::text::timestamptz, any_of => $6::text::text[])"
+)
+# The status is null if the queue of the children has to be created first.
+_AWAIT = (
+    "SELECT min(status), json_agg(json_build_array(job_id, state, result, error) ORDER BY n)::text"
+    f" FROM jobq.await({_JOB}, jobq.spawn({_JOB}, $3, $4::text::jsonb))"
+    " WITH ORDINALITY a (status, job_id, state, result, error, n)"
+    " WHERE NOT jobq._can_create_queue($5)"
+)
+
+
+def _call(run: Run, sql: str, *values: str | None) -> Wait[Rows]:
+    """Runs a statement that can end the lease, after which the server takes no lines."""
+    if run.transaction is None and (run.lines is not None or run.follows):
+        yield run.server.flush(run)
+    return (yield run.call(sql, str(run.id), run.token, *values))
+
+
+def _end_if_suspended(run: Run, status: str | None) -> None:
+    if status in ("suspended", "cancelled"):
+        if run.transaction is None:
+            run.gone = True
+        else:
+            run.suspended = True
+        raise asyncio.CancelledError(status)
+
+
+def for_signal(
+    run: Run,
+    used: Names,
+    name: str,
+    timeout: Interval | None,
+    run_at: Time | None,
+    any_of: list[str] | None,
+) -> Wait[Any]:
+    if isinstance(run.server, WithoutServer):
+        return run.server.signal(name, any_of)
+    wait = used.next_wait(name)
+    limit = None if timeout is None else _text.interval(timeout)
+    end = None if run_at is None else _text.timestamp(run_at)
+    names = _text.array([name] if any_of is None else any_of)
+    ((status, text),) = yield from _call(run, _SUSPEND, wait, limit, end, names)
+    _end_if_suspended(run, status)
+    used.answered.add(wait)
+    if text is None:  # the time is over
+        return None
+    sent = json.loads(text)
+    if sent["payload"] is None:
+        sent["payload"] = True
+    return sent["payload"] if any_of is None else sent
+
+
+def for_child(
+    run: Run, step: str, child: BaseDefinition[Any], payload: Any, options: dict[str, Any]
+) -> Wait[Any]:
+    return (yield from for_children(run, step, child, [payload], options))[0]
+
+
+def for_children(
+    run: Run, step: str, child: BaseDefinition[Any], payloads: list[Any], options: dict[str, Any]
+) -> Wait[list[Any]]:
+    queue = options.get("queue", child.queue)
+    if isinstance(run.server, WithoutServer):
+        with child.as_children(payloads, options, in_middleware=False):  # this checks the options
+            return _results(child, [_perform(child, payload, run.server) for payload in payloads])
+    if step in (run.steps or {}):
+        status, text = yield from _await(run, step, "[]", child, queue)
+    elif not payloads:
+        return []
+    else:
+        with child.as_children(payloads, options) as jobs:
+            status, text = yield from _await(run, step, jobs, child, queue)
+    _end_if_suspended(run, status)
+    return _results(child, [Child(*row) for row in json.loads(text or "[]")])
+
+
+def _await(
+    run: Run, step: str, jobs: str, child: BaseDefinition[Any], queue: str
+) -> Wait[tuple[str | None, ...]]:
+    (row,) = yield from _call(run, _AWAIT, step, jobs, queue)
+    if row[0] is None:
+        statement = next(add_queue(queue, **child.queue_options))
+        assert isinstance(statement, tuple)
+        yield run.call(drivers.numbered(statement[0], "$#"), *statement[1])
+        (row,) = yield from _call(run, _AWAIT, step, jobs, queue)
+    return row
+
+
+def _results(child: BaseDefinition[Any], children: list[Child]) -> list[Any]:
+    if any(one.state != "completed" for one in children):
+        raise ChildFailed(child.name, children)
+    return [one.result for one in children]
+
+
+def _perform(child: BaseDefinition[Any], payload: Any, server: WithoutServer) -> Child:
+    """Runs a child for `perform`, with one attempt. The parent may be in an event loop."""
+
+    async def finish(call: Any) -> Any:
+        return await call
+
+    try:
+        value = child.perform(payload, server.db, server.signals)
+        if inspect.isawaitable(value):
+            with concurrent.futures.ThreadPoolExecutor(1) as thread:
+                value = thread.submit(asyncio.run, finish(value)).result()
+    except Exception as error:
+        return Child(0, "dead", None, f"{type(error).__name__}: {error}")
+    return Child(0, "completed", json.loads(_text.to_json(value)), None)

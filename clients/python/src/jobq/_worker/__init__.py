@@ -1,0 +1,1 @@
+"""The worker. Programs that only enqueue jobs never load this package."""

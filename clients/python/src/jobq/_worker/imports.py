@@ -1,0 +1,112 @@
+"""How a child process gets the jobs and the middleware of its worker: it imports them by name."""
+
+from __future__ import annotations
+
+import functools
+import importlib
+import os
+import pickle
+import runpy
+import sys
+import types
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
+
+from .._producer.definition import Definition
+from .._producer.handlers import Definitions
+from .._producer.middleware import JobMiddleware
+
+# In the environment, the process that must start no worker: a child, and during its imports also
+# each process that it starts. A thread of those imports can come to its worker after their end.
+NO_WORKER = "JOBQ_NO_WORKER"
+MAIN = "__mp_main__"  # the name of the main module in a child, as with multiprocessing
+
+
+class Imports:
+    """Is made in the worker and loaded in a child. Raises ValueError for what has no name."""
+
+    def __init__(
+        self,
+        modules: Sequence[types.ModuleType],
+        definitions: Definitions,
+        around_job: Iterable[JobMiddleware],
+    ) -> None:
+        # For the commands: a function that a child calls before it imports the jobs.
+        self.prepare: Callable[[], None] | None = None
+        main = sys.modules["__main__"]
+        self._main_name: str | None = getattr(main.__spec__, "name", None)
+        self._main_path: str | None = getattr(main, "__file__", None)
+        self._arguments = sys.argv
+        self._modules = [module.__name__ for module in modules]
+        self._origins = {
+            key: pickle.dumps(one.origin or _origin(one, [*modules, main]))
+            for key, one in definitions.items()
+        }
+        self._around_job = [_pickled(middleware) for middleware in around_job]
+
+    def load(self) -> Definitions:
+        """Imports the application. Returns its jobs, inside the middleware of the worker."""
+        sys.argv = self._arguments
+        os.environ[NO_WORKER] = "all"
+        try:
+            self._import_main()
+            if self.prepare is not None:
+                self.prepare()
+            for name in self._modules:
+                importlib.import_module(name)
+            around = [pickle.loads(middleware) for middleware in self._around_job]
+            return {key: pickle.loads(one)().inside(around) for key, one in self._origins.items()}
+        finally:
+            os.environ[NO_WORKER] = str(os.getpid())
+
+    def _import_main(self) -> None:
+        """The `__main__` of a package is left out, because it usually has no guard."""
+        if self._main_name is not None and self._main_name.split(".")[-1] != "__main__":
+            values = runpy.run_module(self._main_name, run_name=MAIN, alter_sys=True)
+        elif self._main_name is None and os.path.isfile(self._main_path or ""):
+            values = runpy.run_path(self._main_path or "", run_name=MAIN)
+        else:
+            return
+        sys.modules["__main__"] = sys.modules[MAIN] = main = types.ModuleType(MAIN)
+        vars(main).update(values)
+
+
+def refuse_in_child() -> None:
+    """Otherwise each child would start a worker with children of its own."""
+    if os.environ.get(NO_WORKER) in ("all", str(os.getpid())):
+        raise RuntimeError(
+            "a child process imports the program, which then starts another worker: start the"
+            ' worker below if __name__ == "__main__"'
+        )
+
+
+def _origin(one: Definition[Any], modules: list[types.ModuleType]) -> Callable[[], Any]:
+    own = sys.modules.get(getattr(one.function, "__module__", ""))
+    for module in filter(None, [own, *modules]):
+        for name, value in list(vars(module).items()):
+            if value is one:
+                return functools.partial(_find, module.__name__, name)
+    raise ValueError(
+        f"a child process cannot import the job {one.name}: define it at the top level of a"
+        " module, and pass that module in jobs"
+    )
+
+
+def _find(module: str, name: str) -> Any:
+    found = getattr(importlib.import_module(module), name, None)
+    if not isinstance(found, Definition):
+        raise ImportError(
+            f"an import of {module} does not define the job {name}: define it at the top level of"
+            ' a module, and not below if __name__ == "__main__"'
+        )
+    return found
+
+
+def _pickled(middleware: JobMiddleware) -> bytes:
+    try:
+        return pickle.dumps(middleware)
+    except (pickle.PicklingError, AttributeError, TypeError) as error:
+        raise ValueError(
+            f"a child process cannot import the middleware {middleware!r}: define it at the top"
+            " level of a module"
+        ) from error

@@ -1,0 +1,204 @@
+"""Runs jobs one after the other on the connection of a test, inside its transaction."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import contextlib
+import contextvars
+import copy
+import functools
+import json
+import math
+import threading
+import time
+from collections.abc import Iterator
+from typing import Any
+
+from .. import _text
+from .._db import drivers
+from .._db.connection import Rows
+from .._producer.handlers import Definitions, Handlers
+from .._producer.outcome import COMMITTED, COOL_DOWN, Complete, Fail, Outcome
+from .._producer.run import Run
+from .._text import Interval
+from . import django_orm, notes, runner
+
+_JOB = "$1::bigint, $2::bigint"
+_CLAIM = (
+    "SELECT to_json(j)::text FROM jobq.dequeue_any($1::text[], lease => '1 hour',"
+    " worker => 'run_all') j"
+)
+_NEXT_DUE = "SELECT jobq._next_start($1::text[], $2::timestamptz, $3::timestamptz)::text"
+_OVERDUE = "SELECT jobq._next_start($1::text[], '-infinity', jobq.clock())::text"
+_PUT_OFF = f"SELECT jobq.release({_JOB}, greatest($3::timestamptz - jobq.clock(), '0'))::text"
+_SET_CLOCK = (
+    "SELECT jobq.test_clock(greatest(greatest($1::timestamptz, jobq.clock()) - clock_timestamp(),"
+    " '0'), local => $2::boolean)::text"
+)
+
+
+def run_inline(db: Any, definitions: Definitions, queues: list[str], ahead: Interval | None) -> Any:
+    """With an asynchronous connection, the result is to be awaited."""
+
+    async def later() -> None:
+        inline = _Inline(db, definitions, asyncio.get_running_loop())
+        await asyncio.to_thread(inline.run_all, queues, ahead)
+
+    if drivers.is_async(db):
+        return later()
+    with _loop_in_thread() as loop:
+        return _Inline(db, definitions, loop).run_all(queues, ahead)
+
+
+@contextlib.contextmanager
+def _loop_in_thread() -> Iterator[asyncio.AbstractEventLoop]:
+    with contextlib.closing(asyncio.new_event_loop()) as loop:
+        thread = threading.Thread(target=runner.run_forever, args=[loop], daemon=True)
+        thread.start()
+        try:
+            yield loop
+        finally:
+            loop.call_soon_threadsafe(loop.stop)
+            thread.join()
+
+
+class _Inline:
+    """Takes the place of the worker. What is asynchronous runs in `loop`, in another thread."""
+
+    def __init__(self, db: Any, definitions: Definitions, loop: asyncio.AbstractEventLoop) -> None:
+        self._db = db
+        self._handlers = Handlers(definitions)
+        self._loop = loop
+        self._in_transaction = False
+        self._is_django = hasattr(db, "needs_rollback")
+
+    # What a running job needs of the worker
+
+    def call(self, sql: str, *values: str | None) -> concurrent.futures.Future[Rows]:
+        sql, ordered = drivers.unnumbered(sql, values)
+        rows: Any = drivers.run(self._db, sql, ordered, lambda rows: [tuple(r) for r in rows])
+        if asyncio.iscoroutine(rows):
+            return asyncio.run_coroutine_threadsafe(rows, self._loop)
+        answer: concurrent.futures.Future[Rows] = concurrent.futures.Future()
+        answer.set_result(rows)
+        return answer
+
+    def report(self, run: Run) -> None: ...
+
+    def note(self, run: Run) -> None: ...
+
+    def flush(self, run: Run) -> concurrent.futures.Future[Rows]:
+        return self.call(notes.WRITE, *notes.arguments([notes.take(run, math.inf)]))
+
+    def hand_over(self, run: Run) -> concurrent.futures.Future[Rows]:
+        answer: concurrent.futures.Future[Rows] = concurrent.futures.Future()
+        answer.set_result(notes.take_all(run))
+        return answer
+
+    def lose(self, run: Run) -> None: ...
+
+    def _ask(self, sql: str, *values: str | None) -> str | None:
+        rows = self.call(sql, *values).result()
+        return rows[0][0] if rows else None
+
+    # The loop
+
+    def run_all(self, queues: list[str], ahead: Interval | None) -> None:
+        end = self._ask("SELECT (jobq.clock() + $1::interval)::text", _text.interval(ahead or "0"))
+        self._in_transaction = drivers.in_transaction(self._db)
+        if self._in_transaction:
+            self._ask("SELECT jobq.test_settle()::text")
+        before = self._ask("SELECT jobq.clock()::text")  # the claims see all that was due by then
+        self._run_ready(queues, end)
+        due = end if ahead else None
+        names = _text.array(queues)
+        while due:
+            due = self._ask(_NEXT_DUE, names, before, end)
+            # A rate that has allowed a start since the last claim has no time to tell.
+            while self._run_ready(queues, end):
+                due = self._ask(_NEXT_DUE, names, before, end)
+            before = self._ask(_SET_CLOCK, due or end, str(self._in_transaction))
+            # Outside of a transaction, the scheduler can have locked what has become due.
+            limit = time.monotonic() + 5
+            while not self._in_transaction and self._ask(_OVERDUE, names):
+                if time.monotonic() > limit:
+                    break
+                time.sleep(0.002)
+            self._run_ready(queues, end)
+
+    def _run_ready(self, queues: list[str], end: str | None) -> bool:
+        """Returns whether a handler has run. Jobs without one are put off until `end`."""
+        unknown = []  # they stay claimed meanwhile, so that they do not come again
+        ran = False
+        while text := self._ask(_CLAIM, _text.array(queues)):
+            job = json.loads(text)
+            columns = ("name", "queue", "payload", "attempt", "max_attempts")
+            run = Run(job["job_id"], str(job["token"]), *(job[name] for name in columns))
+            run.add(job["headers"], job["steps"])
+            run.group_key, run.server = job["group_key"], self
+            definition = self._handlers.of(run)
+            if definition is None:
+                unknown.append(run)
+                continue
+            run.definition, ran = definition, True
+            if self._is_django:
+                django_orm.with_connections_of_caller(functools.partial(self._perform, run))
+            else:  # in another thread, a scoped_session would not have the transaction of the test
+                contextvars.Context().run(self._perform, run)
+        for run in unknown:
+            self._ask(_PUT_OFF, str(run.id), run.token, end)
+        return ran
+
+    def _perform(self, run: Run) -> None:
+        self._tell(run, self._run_isolated(run) if self._in_transaction else self._run(run))
+        if run.definition.after is not None:
+            run.definition.after(run)
+
+    def _run(self, run: Run) -> Outcome | None:
+        if not run.definition.is_async:
+            return runner.in_thread(run, self._loop)
+        if self._is_django:  # then the queries of the ORM come back to this thread
+            from asgiref.sync import async_to_sync
+
+            return async_to_sync(runner.call_in_loop)(run)
+        return asyncio.run_coroutine_threadsafe(runner.call_in_loop(run), self._loop).result()
+
+    def _run_isolated(self, run: Run) -> Outcome | None:
+        """A savepoint stands for the transaction of a job with tx, and outlasts a failed query."""
+        has_tx = run.definition.tx is not None
+        if has_tx:
+            run.definition = copy.copy(run.definition)
+            run.definition.tx = lambda: contextlib.nullcontext(self._db)
+        self._ask("SAVEPOINT jobq_job")
+        outcome = self._run(run)
+        if outcome is COMMITTED or run.gone or not has_tx:
+            with contextlib.suppress(Exception):
+                self._ask("RELEASE jobq_job")
+                return outcome
+        if self._is_django:
+            from django.db import transaction
+
+            transaction.set_rollback(False, self._db.alias)
+        self._ask("ROLLBACK TO jobq_job")
+        self._ask("RELEASE jobq_job")
+        return outcome
+
+    def _tell(self, run: Run, outcome: Outcome | None) -> None:
+        if outcome is None or outcome is COMMITTED:
+            return
+        job = str(run.id), run.token
+        if run.lines is not None:
+            self.flush(run).result()
+        if run.latest_progress is not None:
+            self._ask(f"SELECT jobq.progress({_JOB}, $3::jsonb)::text", *job, run.latest_progress)
+        if isinstance(outcome, Complete):
+            self._ask(f"SELECT jobq.complete({_JOB}, $3::jsonb)::text", *job, outcome.result)
+        elif isinstance(outcome, Fail):
+            sql = f"SELECT jobq.fail({_JOB}, $3, $4::interval, retry => $5::boolean)::text"
+            self._ask(sql, *job, outcome.error, outcome.retry_in, str(outcome.retry))
+        else:
+            if outcome.cool_down is not None:
+                self._ask(COOL_DOWN, *outcome.cool_down, outcome.delay)
+            sql = f"SELECT jobq.release({_JOB}, $3::interval, $4)::text"
+            self._ask(sql, *job, outcome.delay, outcome.reason)

@@ -1,0 +1,84 @@
+"""Lets the event loop read the answer to a claim that waits for a job.
+
+The handler begins sooner if the answer wakes the event loop itself, and not a thread that then
+wakes the event loop. But the lease of the job must be kept even if the event loop is blocked. So
+the thread of the claims looks from time to time, and takes over if an answer is lying there.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+from collections.abc import Callable
+
+from .._db.connection import Connection
+from .slots import Slots, Spare
+
+LOOK_AGAIN = 0.05  # seconds
+
+
+class Lookout:
+    """Serves one claim. `receive` reads without waiting, and says if the answer was complete."""
+
+    def __init__(
+        self, slots: Slots, connection: Connection, receive: Callable[[Spare | None], bool]
+    ) -> None:
+        assert slots.loop is not None
+        self._loop = slots.loop
+        self._slots = slots
+        self._connection = connection
+        self._receive = receive
+        self._lock = threading.Lock()  # whoever has it may use the connection
+        self._over = False  # the event loop does not use the connection any more
+        self._outcome: bool | Exception = False
+        self._left = threading.Event()
+        self._socket: int | None = None
+        self._spare: Spare | None = None
+
+    def wait(self) -> bool:
+        """Returns or raises what `receive` did in the event loop, or False if it has not run."""
+        self._in_loop(self._watch)
+        while not self._left.wait(LOOK_AGAIN):
+            with self._lock:
+                if self._over or self._connection.overdue() or self._connection.readable(0):
+                    self._over = True
+                    self._in_loop(self._leave)
+                    break
+        if isinstance(self._outcome, Exception):
+            raise self._outcome
+        return self._outcome
+
+    def _in_loop(self, function: Callable[[], None]) -> None:
+        with contextlib.suppress(RuntimeError):  # the event loop has ended
+            self._loop.call_soon_threadsafe(function)
+
+    # In the event loop
+
+    def _watch(self) -> None:
+        with self._lock, contextlib.suppress(OSError):
+            if not self._over:
+                # The connection can be closed before the event loop leaves, so it gets a copy.
+                self._socket = os.dup(self._connection.fileno())
+                self._loop.add_reader(self._socket, self._read)
+                self._spare = self._slots.spare_task()
+
+    def _read(self) -> None:
+        with self._lock:
+            if self._over:
+                return
+            self._over = True
+            try:
+                self._outcome = self._receive(self._spare)
+            except Exception as error:
+                self._outcome = error
+        self._loop.call_soon(self._leave)  # the first handler begins before that
+
+    def _leave(self) -> None:
+        if self._socket is not None:
+            self._loop.remove_reader(self._socket)
+            os.close(self._socket)
+            self._socket = None
+        if self._spare is not None and not self._spare.done():
+            self._spare.set_result(None)
+        self._left.set()

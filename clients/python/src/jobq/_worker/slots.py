@@ -1,0 +1,501 @@
+"""Which jobs run now, and which wait in the worker for a free slot.
+
+A slot is what the application calls concurrency: one running handler of a queue. Jobs with an
+`async def` run in the event loop, the others in threads. Both kinds end here, in any thread, and
+whoever ends a job takes the next one of its queue. So a job without `await` needs no event loop.
+Each job begins in an empty context, and in a thread that has nothing of another job.
+
+The first job of a chunk takes a slot, and later jobs join it there until the chunk is full.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import collections
+import logging
+import math
+import queue
+import sys
+import threading
+import time
+import weakref
+from collections.abc import Iterable, Sequence
+
+from .._producer.outcome import COMMITTED, Complete, Fail, Outcome, Release
+from .._producer.run import Reason, Run
+from . import django_orm, runner, threads
+from .chunk import Chunk
+from .results import Results
+
+log = logging.getLogger("jobq")
+
+PREFETCH_TIME = 0.02  # seconds: the worker prefetches the jobs that start within this time
+MAX_WAIT = 0.2  # seconds: claimed jobs are released if no slot has become free within this time
+
+Spare = asyncio.Future[Run | None]  # gives a task its job; None ends it
+
+
+class Queue:
+    """The slots of one queue, and the jobs that wait for them."""
+
+    def __init__(self, name: str, limit: int, max_prefetch: int) -> None:
+        self.name = name
+        self.limit = limit
+        self.max_prefetch = max_prefetch
+        self.running = 0
+        self.waiting: collections.deque[Run] = collections.deque()
+        self.prefetch = 0  # how many may wait; the claims decide it
+        self.next: Run | None = None  # the first that waits, and since when it is the first
+        self.next_since = 0.0
+        self.ended = 0
+        self.run_time = 0.0  # of a job, in seconds, on average
+        self.problem: str | None = None  # why the server refuses to give jobs of this queue
+        self.retry_at = 0.0  # when to ask it again
+        self.cooling: list[Run] = []  # jobs whose cool-down the server does not know yet
+        self.stale = False  # one has begun since the last claim was sent
+        self.gathering: list[Chunk] = []
+        self.chunk_size = 1  # jobs that the next free slot will probably take
+
+    def has_capacity(self) -> bool:
+        """Whether to claim jobs: a slot is free, or half of the prefetched jobs have started."""
+        wants = self.running < self.limit or len(self.waiting) * 2 < self.prefetch
+        return (wants or (bool(self.gathering) and self.capacity() > 0)) and not self.cooling
+
+    def capacity(self) -> int:
+        """How many jobs to claim now. A free slot can always take a whole group lease.
+
+        A group waits for a commit after each lease, so short leases would keep `prefetch` low.
+        """
+        places = (self.limit - self.running) * self.chunk_size
+        places += sum(chunk.room for chunk in self.gathering)
+        least = self.group_batch() if self.running < self.limit else 0
+        return max(places + self.prefetch - len(self.waiting), least)
+
+    def group_batch(self) -> int:
+        """How many jobs of one group a slot can run in a short time, or in one chunk."""
+        quick = int(min(64, PREFETCH_TIME / self.run_time)) if self.run_time else 1
+        return min(64, max(self.chunk_size, min(quick, self.max_prefetch + 1)))
+
+    def count(self, run_time: float) -> None:
+        """Notes that a job has ended. The average begins as a plain one, and then moves."""
+        self.ended += 1
+        self.run_time += (run_time - self.run_time) / min(self.ended, 16)
+
+
+class Slots:
+    results: Results  # from `open` on
+
+    def __init__(self, queues: dict[str, int], max_prefetch: int) -> None:
+        for pattern in (name for name in queues if name.endswith("*")):
+            for other in queues:
+                if other != pattern and other.startswith(pattern[:-1]):
+                    raise ValueError(f"the queues {pattern} and {other} overlap: give only one")
+        self.queues = {name: Queue(name, limit, max_prefetch) for name, limit in queues.items()}
+        self.limit: int | None = None  # of the running jobs of all queues together
+        self.limit_since = -math.inf
+        self.in_thread = runner.in_thread
+        self.claimed: set[Run] = set()  # claimed, and not yet ended at the server
+        self.wants_jobs = threading.Event()  # set when a queue may have capacity
+        self.stopping = False  # then no job begins
+        self.stuck: list[Run] = []  # handlers that still run long after their abort
+        self.loop: asyncio.AbstractEventLoop | None = None
+        self._serving: asyncio.Task[None] | None = None  # the task of the worker itself
+        self._alarm = float("inf")  # when to look at the deadlines and leases
+        self._timer: asyncio.TimerHandle | None = None
+        self._lock = threading.Lock()
+        self._inbox: queue.SimpleQueue[Run | None] = queue.SimpleQueue()
+        self._chunk_tasks: set[asyncio.Task[None]] = set()  # the event loop does not keep them
+        self._sessions = django_orm.Sessions()
+        self._context = threads.context_of_jobs(self._sessions.run)
+        self._threads = 0
+        self._idle_threads = 0
+
+    def open(self, loop: asyncio.AbstractEventLoop, results: Results) -> None:
+        self.loop, self.results, self._serving = loop, results, asyncio.current_task(loop)
+        results.on_end, results.on_cool_down = self.forget, self.cooled
+        threads.lend_new_threads(loop)
+
+    def change_limit(self, by: int) -> None:
+        """Notes that a child process has become ready, or is no longer there."""
+        with self._lock:
+            self.limit, self.limit_since = (self.limit or 0) + by, time.monotonic()
+        self.wants_jobs.set()
+
+    def matching(self, name: str) -> str:
+        """The pattern that matches the name of a queue."""
+        patterns = (q for q in self.queues.values() if q.name.endswith("*"))
+        return next(q.name for q in patterns if name.startswith(q.name[:-1]))
+
+    def room(self) -> int:
+        """How many more jobs the limit for all queues allows."""
+        if self.limit is None:
+            return sys.maxsize
+        return self.limit - sum(q.running for q in self.queues.values())
+
+    # Jobs come
+
+    def add(self, runs: Iterable[Run], spare: Spare | None) -> None:
+        """Starts jobs that were just claimed, or lets them wait. The first gets the spare task."""
+        begin = []
+        with self._lock:
+            for run in runs:
+                slots = self.queues[run.worker_queue]
+                if run.outcome is not None or slots.cooling or slots.stale:  # it must not start
+                    self._drop(run, release=True)
+                elif slots.gathering and self._join_chunk(run):
+                    pass
+                elif slots.running >= slots.limit or self.stopping:
+                    slots.waiting.append(run)
+                elif run.definition.many is not None:
+                    slots.running += 1
+                    self._open_chunk(run)
+                else:
+                    slots.running += 1
+                    slots.chunk_size = 1
+                    begin.append(run)
+        if self.stopping:
+            self.release_waiting()
+        if begin and spare is not None and not spare.done():
+            spare.set_result(begin.pop(0))
+        if begin:
+            self._begin(begin)
+
+    def _begin(self, runs: list[Run]) -> None:
+        tasks = [run for run in runs if run.definition.is_async]
+        if tasks:
+            self._in_loop(self._start_tasks, tasks)
+        if len(tasks) < len(runs):
+            for run in runs:
+                if not run.definition.is_async:
+                    self._start_in_thread(run)
+
+    def _in_loop(self, function: object, argument: object) -> None:
+        assert self.loop is not None
+        try:
+            self.loop.call_soon_threadsafe(function, argument)  # type: ignore[arg-type]
+        except RuntimeError:  # the loop is closed, so the leases will tell
+            log.debug("the event loop has ended")
+
+    # Jobs run
+
+    def _start_tasks(self, runs: list[Run]) -> None:
+        for run in runs:
+            self._start_from_loop(run)
+
+    def spare_task(self) -> Spare:
+        """Makes a task before its job has come, so that the job need not wait for that."""
+        assert self.loop is not None
+        spare: Spare = self.loop.create_future()
+
+        async def wait_and_run() -> None:
+            if (run := await spare) is not None:
+                run.task = task
+                await self._run_task(run)
+
+        task = self.loop.create_task(wait_and_run(), context=self._context.copy())
+        return spare
+
+    async def _run_task(self, run: Run) -> None:
+        run.started = time.monotonic()
+        if run.may_start(run.started):
+            self._set_alarm(run.limit())
+            run.outcome = await runner.in_loop(run)
+            may_release = type(run.outcome) is Fail and run.step_error is None
+            if may_release and self._is_cancelled_with_worker(run):
+                run.log(logging.WARNING, "keeps its attempt: the program has cancelled all tasks")
+                run.outcome = Release()
+        self._start_from_loop(self._end(run, self._pass_on(run)))
+
+    def _is_cancelled_with_worker(self, run: Run) -> bool:
+        """That happens at the end of `asyncio.run`, if the program has not awaited the worker."""
+        tasks = run.task, self._serving
+        return run.reason is None and all(task and task.cancelling() for task in tasks)
+
+    def _start_from_loop(self, run: Run | None) -> None:
+        if run is None:
+            return
+        if run.definition.is_async:
+            assert self.loop is not None
+            run.task = self.loop.create_task(self._run_task(run), context=self._context.copy())
+        else:
+            self._start_in_thread(run)
+
+    def _start_in_thread(self, run: Run) -> None:
+        with self._lock:
+            spare = self._idle_threads > 0
+            if spare:
+                self._idle_threads -= 1
+            else:
+                self._threads += 1
+        self._inbox.put(run)
+        if not spare:
+            # A daemon, so that a handler that never returns does not keep the process alive.
+            threading.Thread(target=self._run_thread, name="jobq handler", daemon=True).start()
+
+    def _run_thread(self) -> None:
+        """Runs jobs until the worker ends, or until one may have left something in this thread."""
+        has_locals = threads.watch_locals()
+        run = self._inbox.get()
+        while run is not None:
+            run.started = time.monotonic()
+            context = self._context.copy()
+            if django_orm.in_use():
+                continues, used = context.run(self._sessions.run, self._perform, run), True
+            else:
+                continues, used = context.run(self._perform, run), has_locals() > 0
+                if used:
+                    django_orm.close()  # the job can have been the first to use Django
+            run = self._end(run, continues)
+            if run is not None and (used or run.definition.is_async):
+                self._begin([run])
+                run = None
+            if run is None:
+                with self._lock:
+                    if used:
+                        self._threads -= 1
+                        break
+                    self._idle_threads += 1
+                run = self._inbox.get()
+        # It keeps the locals of this thread alive, and a traceback among them can keep this frame.
+        del has_locals
+
+    def _perform(self, run: Run) -> bool:
+        """Runs the handler in this thread. Returns what `_pass_on` returns."""
+        assert self.loop is not None
+        if run.may_start(run.started):
+            if (limit := run.limit()) < self._alarm:
+                self._in_loop(self._set_alarm, limit)
+            run.outcome = self.in_thread(run, self.loop)
+        return self._pass_on(run)
+
+    def _set_alarm(self, limit: float) -> None:
+        """One timer serves all jobs, because most of them end long before their limits."""
+        assert self.loop is not None
+        if limit < self._alarm:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._alarm = limit
+            self._timer = self.loop.call_later(limit - time.monotonic(), self._check_limits)
+
+    def _check_limits(self) -> None:
+        """Aborts the jobs whose time or lease is over, also while the server does not answer."""
+        self._alarm = float("inf")
+        now = time.monotonic()
+        for run in self.running():
+            if run.deadline is not None and run.deadline <= now:
+                self.abort(run, "timeout")
+            elif run.limit() <= now:
+                self.abort(run, "lost")
+            else:
+                self._set_alarm(run.limit())
+
+    # Chunks. The caller of the first three methods has the lock.
+
+    def _open_chunk(self, first: Run) -> None:
+        """Begins a chunk in the slot of its first job, with the jobs that wait."""
+        slots, chunk = self.queues[first.worker_queue], Chunk(first, self._context)
+        slots.chunk_size = chunk.many.size
+        for _ in range(len(slots.waiting)):
+            run = slots.waiting.popleft()
+            (chunk.add if chunk.takes(run) else slots.waiting.append)(run)
+        slots.gathering.append(chunk)
+        if chunk.room == 0:
+            self._close_chunk(chunk)
+        else:
+            self._in_loop(self._limit_gathering, chunk)
+            self.wants_jobs.set()
+
+    def _join_chunk(self, run: Run) -> bool:
+        for chunk in self.queues[run.worker_queue].gathering:
+            if chunk.takes(run):
+                chunk.add(run)
+                if chunk.room == 0:
+                    self._close_chunk(chunk)
+                return True
+        return False
+
+    def _close_chunk(self, chunk: Chunk) -> None:
+        gathering = self.queues[chunk.runs[0].worker_queue].gathering
+        if chunk in gathering:
+            gathering.remove(chunk)
+            self._in_loop(self._start_chunk, chunk)
+
+    def _limit_gathering(self, chunk: Chunk) -> None:
+        """Lets the chunk begin after its wait, but at the latest when half of a timeout is over."""
+
+        def close(ref: weakref.ref[Chunk]) -> None:
+            with self._lock:
+                if (gathered := ref()) is not None:
+                    self._close_chunk(gathered)
+
+        assert self.loop is not None
+        left = (chunk.runs[0].deadline or math.inf) - time.monotonic()
+        self.loop.call_later(min(chunk.many.wait, left / 2), close, weakref.ref(chunk))
+
+    def _start_chunk(self, chunk: Chunk) -> None:
+        assert self.loop is not None
+        task = self.loop.create_task(self._run_chunk(chunk), context=self._context.copy())
+        self._chunk_tasks.add(task)
+        task.add_done_callback(self._chunk_tasks.discard)
+
+    async def _run_chunk(self, chunk: Chunk) -> None:
+        async def run_one(run: Run) -> Outcome | None:
+            run.started = time.monotonic()
+            self._set_alarm(run.limit())
+            try:
+                return await runner.call_in_loop(run) if run.may_start(run.started) else None
+            finally:
+                chunk.has_arrived(run)
+
+        outcomes = await asyncio.gather(*map(run_one, chunk.runs))
+        for run, outcome in zip(chunk.runs, outcomes, strict=True):
+            run.outcome = outcome
+        for head in chunk.heads:
+            run, completed = head, self._pass_on(head)
+            while completed and run.successor is not None and run.successor.chunk is chunk:
+                run = run.successor
+                completed = self._pass_on(run)
+            self._drop(run.successor, release=completed)
+        self._start_from_loop(self._leave_slot(chunk.runs[0], None))
+
+    # Jobs end
+
+    def _end(self, run: Run, continues: bool) -> Run | None:
+        """Returns the job that gets the slot. `continues` is the answer of `_pass_on`."""
+        follower = run.successor
+        late = follower is not None and time.monotonic() > follower.follow_by
+        if follower and (self.stopping or late or not continues or follower.outcome is not None):
+            self._drop(follower, release=continues)
+            follower = None
+        return self._leave_slot(run, follower)
+
+    def _pass_on(self, run: Run) -> bool:
+        """Has the outcome sent. Returns whether the next job of the same lease may run."""
+        outcome = run.outcome
+        if outcome is None and run.reason is not None and not run.gone:
+            outcome = run.outcome = Release() if run.reason == "stop" else Fail(run.reason)
+        if outcome is None or outcome is COMMITTED or run.gone:
+            self.claimed.discard(run)
+        elif type(outcome) is Release and outcome.cool_down is not None:
+            slots = self.queues[run.worker_queue]
+            slots.cooling.append(run)
+            slots.stale = True
+            self.results.put(run)
+            self._release_queue(slots)
+        else:
+            self.results.put(run)
+        if run.definition.after is not None:
+            run.definition.after(run)
+        run.payload = None  # the outcome may have to wait for the server
+        return type(outcome) is Complete and not run.gone
+
+    def _leave_slot(self, run: Run, follower: Run | None) -> Run | None:
+        """Gives the slot to the follower or a job that waits. Returns it if it is to be started."""
+        now, slots = time.monotonic(), self.queues[run.worker_queue]
+        with self._lock:
+            slots.count(now - run.started)
+            if follower is None and slots.waiting and not self.stopping:
+                follower = slots.waiting.popleft()
+            if follower is None:
+                slots.running -= 1
+            elif follower.definition.many is not None:
+                self._open_chunk(follower)
+                follower = None
+            if not self.wants_jobs.is_set() and slots.has_capacity():
+                self.wants_jobs.set()
+        return follower
+
+    def forget(self, runs: Sequence[Run]) -> None:
+        """The server knows how these jobs have ended."""
+        self.claimed.difference_update(runs)
+        if any(slots.cooling for slots in self.queues.values()):
+            self.cooled(runs)
+
+    def cooled(self, runs: Sequence[Run]) -> None:
+        """The cool-downs of these jobs no longer keep the worker from claiming."""
+        for run in runs:
+            if run in (cooling := self.queues[run.worker_queue].cooling):
+                cooling.remove(run)
+                self.wants_jobs.set()
+
+    def _drop(self, run: Run | None, release: bool) -> None:
+        """The rest of a group lease does not run here. The server has it back, or gets it now."""
+        if run is not None and release:
+            run.outcome = run.outcome or Release()
+            self.results.put(run)
+            run = run.successor
+        while run is not None:
+            run.gone = True
+            self.claimed.discard(run)
+            run = run.successor
+
+    def abort(self, run: Run, reason: Reason) -> None:
+        """Asks the handler of a job to stop. The slot is free when it has returned."""
+        if run.reason is not None or run.outcome is not None:
+            return
+        run.gone = reason == "lost"
+        if run.gone and run.deadline is not None and time.monotonic() >= run.deadline:
+            reason = "timeout"  # and the server has noticed it first
+            run.log(logging.WARNING, "has timed out")
+        run.reason = reason
+        if reason == "lost":
+            self.results.lose(run)
+        if run.task is not None:
+            self._in_loop(self._cancel, run)
+        elif run.chunk is not None:
+            self._in_loop(lambda chunk: chunk.stop_if_aborted(), run.chunk)
+
+    def _cancel(self, run: Run) -> None:
+        # A task that has not begun would end without a word; it looks at the reason when it begins.
+        if run.started and run.task is not None:
+            run.task.cancel(run.reason)
+
+    def release_waiting(self) -> None:
+        """Releases the jobs that have not begun."""
+        for slots in self.queues.values():
+            self._release_queue(slots)
+
+    def _release_queue(self, slots: Queue, with_chunks: bool = True) -> None:
+        with self._lock:
+            waiting = list(slots.waiting)
+            slots.waiting.clear()
+            while with_chunks and slots.gathering:
+                waiting += slots.gathering.pop().heads
+                slots.running -= 1
+        for run in waiting:
+            self._drop(run, release=True)
+
+    def release_overdue(self, slots: Queue, now: float) -> None:
+        """Slow jobs occupy all slots: what waits behind them is for other workers."""
+        with self._lock:
+            first = slots.waiting[0] if slots.waiting else None
+        if first is not slots.next:
+            slots.next, slots.next_since = first, now
+        elif first is not None and now - slots.next_since >= MAX_WAIT:
+            self._release_queue(slots, with_chunks=False)
+
+    def find_stuck(self, now: float, stuck_after: float) -> Queue | None:
+        """Logs handlers that ignore their abort. Returns a queue whose slots they all have."""
+        aborted = [run for run in self.running() if run.reason not in (None, "stop")]
+        # A chunk counts once, and continues as long as one of its jobs does.
+        aborted = [
+            run
+            for run in aborted
+            if run.chunk is None or (run is run.chunk.runs[0] and run.chunk.is_aborted())
+        ]
+        for run in aborted:
+            run.aborted = run.aborted or now
+        stuck = [run for run in aborted if now - run.aborted >= stuck_after]
+        for run in set(stuck).difference(self.stuck):
+            run.log(logging.ERROR, "is stuck: its handler ignores the abort (%s)", run.reason)
+        self.stuck = stuck
+        counts = collections.Counter(self.queues[run.worker_queue] for run in stuck)
+        return next((slots for slots, count in counts.items() if count >= slots.limit), None)
+
+    def running(self) -> list[Run]:
+        return [run for run in list(self.claimed) if run.started and run.outcome is None]
+
+    def end_threads(self) -> None:
+        for _ in range(self._threads):
+            self._inbox.put(None)
+        self._sessions.close()

@@ -1,0 +1,121 @@
+"""The statements that a job with tx sends in its own transaction.
+
+So its steps and waits are committed or rolled back together with its writes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import contextlib
+import inspect
+from collections.abc import Iterator
+from typing import Any
+
+from .._db import drivers
+from .._db.connection import Rows
+from .._db.drivers import Steps
+from .._producer.run import Answer, Run
+from . import notes
+
+# A router has no tables. It would commit each call at once.
+_HAS_TABLES = "to_regnamespace('jobq_internal') IS NOT NULL"
+_COMPLETE = (
+    f"SELECT CASE WHEN {_HAS_TABLES} THEN jobq.complete("
+    "CAST({} AS text)::bigint, CAST({} AS text)::bigint, CAST({} AS text)::jsonb)::text END"
+)
+_IS_ACTIVE = "SELECT 1 FROM jobq.job(CAST({} AS text)::bigint) WHERE state = 'active'"
+_AT_ROUTER = (
+    "tx needs a connection to the database that has the job: through a router, the job cannot be"
+    " completed together with its writes"
+)
+
+
+class AlreadyDone(Exception):
+    """An earlier try has committed, so this one must not."""
+
+
+class Transaction:
+    """One try of a handler. For an `async def`, the results of `call` and `end` are awaited."""
+
+    def __init__(self, run: Run) -> None:
+        run.suspended = False
+        self._run = run
+        self._db: Any = None
+        self._handler_runs = False
+        self._has_called = False
+        self._notes: Rows = []  # what the transaction has stored of the log
+        self._turn = asyncio.Lock()  # steps can end at the same time
+
+    @contextlib.contextmanager
+    def around_handler(self, db: Any) -> Iterator[None]:
+        """If a wait ends the handler, the block ends without an error, so that it is committed."""
+        run, steps = self._run, self._run.steps
+        run.transaction, run.steps = self.call, dict(steps or {})
+        run.ending = False
+        self._db, self._handler_runs = db, True
+        try:
+            yield
+        except asyncio.CancelledError:
+            if not self._run.suspended:
+                raise
+        finally:
+            self._handler_runs = False
+            run.steps = steps  # another try runs the new ones again
+
+    def call(self, sql: str, *values: str | None) -> Answer:
+        """Takes the place of the worker's `call`."""
+        if not self._handler_runs:  # the connection may belong to another transaction by now
+            raise RuntimeError("a step or a wait has outlived the transaction of its job")
+        return self._send(self._call(sql, values), hand_over=True)
+
+    def end(self, result: str | None) -> Any:
+        """Completes the job, unless it is suspended."""
+        self._run.ending = True
+        has_notes = self._run.lines is not None and not self._run.suspended
+        return self._send(self._end(result), hand_over=has_notes)
+
+    def restore_notes(self) -> list[concurrent.futures.Future[Rows]]:
+        """Has the worker store the lines again that a rollback has removed."""
+        return [self._run.server.call(notes.WRITE, *values) for values in self._notes]
+
+    def _call(self, sql: str, values: tuple[str | None, ...]) -> Steps[Rows]:
+        if not self._has_called and not (yield f"SELECT 1 WHERE {_HAS_TABLES}", ()):
+            raise RuntimeError(_AT_ROUTER)
+        self._has_called = True
+        rows = yield drivers.unnumbered(sql, values)
+        return [tuple(row) for row in rows]
+
+    def _end(self, result: str | None) -> Steps[Rows]:
+        if not self._run.suspended:
+            rows = yield _COMPLETE, [str(self._run.id), self._run.token, result]
+            if rows[0][0] is None:
+                raise RuntimeError(_AT_ROUTER)
+            if rows[0][0] != "true":
+                raise AlreadyDone
+        elif (yield _IS_ACTIVE, [str(self._run.id)]):
+            raise RuntimeError(
+                "a savepoint has rolled back the wait of the job: wait outside of nested"
+                " transactions"
+            )
+        return []
+
+    def _after_notes(self, unsent: Rows, steps: Steps[Rows]) -> Steps[Rows]:
+        self._notes += unsent
+        yield from notes.write_in_transaction(self._run, unsent)
+        return (yield from steps)
+
+    def _send(self, steps: Steps[Rows], hand_over: bool) -> Answer:
+        if self._run.definition.is_async:
+            return self._send_async(steps, hand_over)
+        unsent = self._run.server.hand_over(self._run).result() if hand_over else []
+        answer: concurrent.futures.Future[Any] = concurrent.futures.Future()
+        answer.set_result(drivers.run_steps(self._db, self._after_notes(unsent, steps)))
+        return answer
+
+    async def _send_async(self, steps: Steps[Rows], hand_over: bool) -> Rows:
+        run = self._run
+        async with self._turn:
+            unsent = await asyncio.wrap_future(run.server.hand_over(run)) if hand_over else []
+            rows = drivers.run_steps(self._db, self._after_notes(unsent, steps))
+            return await rows if inspect.isawaitable(rows) else rows
