@@ -121,7 +121,10 @@ sub kept_session
 	my $session = $kept{ $server->name };
 
 	return $session
-	  if $session && !$session->{gone} && kill(0, $session->pid) && $session->{conf_size} == $conf_size;
+	  if $session
+	  && !$session->{gone}
+	  && kill(0, $session->pid)
+	  && $session->{conf_size} == $conf_size;
 	$session->close if $session;
 	$session = $kept{ $server->name } = JobqSession->new($server, on_error_stop => 1);
 	$session->{conf_size} = $conf_size;
@@ -207,7 +210,8 @@ sub configure
 	my $before = sql('SELECT pg_conf_load_time()', 'postgres', $server);
 	$server->append_conf('postgresql.conf', $lines);
 	$server->reload;
-	return poll_until('the server reloads', "SELECT pg_conf_load_time() > '$before'", node => $server);
+	return poll_until('the server reloads', "SELECT pg_conf_load_time() > '$before'",
+		node => $server);
 }
 
 # Moves the clock of jobq forward, until the next restart. A test that must act before a lease or a
@@ -225,7 +229,8 @@ sub kill_process
 	my ($pid) = @_;
 	my $offset = -s $node->logfile;
 	kill 'KILL', $pid or die "kill $pid: $!";
-	poll_until('the server restarts', sub { slurp_file($node->logfile, $offset) =~ /reinitializing/ });
+	poll_until('the server restarts',
+		sub { slurp_file($node->logfile, $offset) =~ /reinitializing/ });
 	return poll_until('the server is back', 'SELECT true');
 }
 
@@ -243,7 +248,7 @@ sub stop_pgbench_ok
 {
 	my ($pgbench, $name) = @_;
 	local $Test::Builder::Level = $Test::Builder::Level + 1;
-	$pgbench->{run}->signal('ALRM'); # as when its time is over
+	$pgbench->{run}->signal('ALRM');    # as when its time is over
 	return ok($pgbench->{run}->finish, $name) || diag(${ $pgbench->{output} });
 }
 
@@ -268,7 +273,8 @@ sub need_debug_points
 sub need_extension
 {
 	my ($name, $server) = @_;
-	my $has = sql("SELECT 1 FROM pg_available_extensions WHERE name = '$name'", 'postgres', $server);
+	my $has =
+	  sql("SELECT 1 FROM pg_available_extensions WHERE name = '$name'", 'postgres', $server);
 	return need($has, "the extension $name");
 }
 
@@ -322,8 +328,8 @@ sub verify_ok
 {
 	my ($server, $name, $db) = @_;
 	local $Test::Builder::Level = $Test::Builder::Level + 1;
-	return is(sql('SELECT * FROM jobq.verify()', $db, $server), '',
-		$name // 'jobq.verify() finds nothing');
+	return is(sql('SELECT * FROM jobq.verify()', $db, $server),
+		'', $name // 'jobq.verify() finds nothing');
 }
 
 # The server's log shows no crash since it was last emptied.
@@ -339,7 +345,8 @@ sub server_alive_ok
 sub sqlstate_of
 {
 	my ($server, $sql, $db) = @_;
-	my ($rc, $out, $err) = $server->psql($db // 'postgres', "\\set VERBOSITY verbose\n$sql", on_error_stop => 1);
+	my ($rc, $out, $err) =
+	  $server->psql($db // 'postgres', "\\set VERBOSITY verbose\n$sql", on_error_stop => 1);
 	return ('00000', '') if $rc == 0;
 	my ($state) = $err =~ /(?:ERROR|FATAL):\s+([0-9A-Z]{5}):/;
 	return ($state // 'none', $err);

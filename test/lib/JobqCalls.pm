@@ -8,7 +8,8 @@ use Exporter 'import';
 
 our @EXPORT = qw(jobq_calls);
 
-# An argument of each type. The queue, the jobs and the tokens need not exist: what these calls are for is refused before.
+# An argument of each type. The queue, the jobs and the tokens need not exist: what these calls are
+# for is refused before.
 my %value = (
 	'text' => "'q'",
 	'text[]' => "'{ready}'",
@@ -28,12 +29,16 @@ my %value = (
 sub jobq_calls
 {
 	my ($node, $db) = @_;
-	my $rows = $node->safe_psql($db // 'postgres', q{
+	my $rows = $node->safe_psql(
+		$db // 'postgres', q{
 		SELECT p.pronamespace::regnamespace, p.proname, p.prokind, p.pronargs - p.pronargdefaults,
-			(SELECT string_agg(format_type(t, NULL), ',' ORDER BY n) FROM unnest(p.proargtypes::oid[]) WITH ORDINALITY a (t, n))
+			(SELECT string_agg(format_type(t, NULL), ',' ORDER BY n)
+				FROM unnest(p.proargtypes::oid[]) WITH ORDINALITY a (t, n))
 		FROM pg_proc p
-		WHERE p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND p.prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype)
-			AND NOT p.proargtypes::oid[] && ARRAY['jobq.outbox'::regtype, 'cstring'::regtype]::oid[] AND p.prorettype <> 'cstring'::regtype
+		WHERE p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
+			AND p.prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype)
+			AND NOT p.proargtypes::oid[] && ARRAY['jobq.outbox'::regtype, 'cstring'::regtype]::oid[]
+			AND p.prorettype <> 'cstring'::regtype
 			AND p.proname <> ALL ('{error_page,group_page,job_page,parts_left,place,search_rows}')
 		ORDER BY p.proname});
 	my @calls;
@@ -41,9 +46,13 @@ sub jobq_calls
 	{
 		my ($schema, $name, $kind, $required, $types) = split /\|/;
 		my @types = split /,/, $types // '';
-		my @args = map { $value{$_} // die "no value of type $_, for $name" } @types[ 0 .. $required - 1 ];
-		$args[0] = "'\@daily'" if $name eq 'schedule_next'; # which needs nothing else
-		push @calls, [ $name, ($kind eq 'p' ? 'CALL' : 'SELECT') . " $schema.$name(" . join(', ', @args) . ')' ];
+		my @args =
+		  map { $value{$_} // die "no value of type $_, for $name" } @types[ 0 .. $required - 1 ];
+		$args[0] = "'\@daily'" if $name eq 'schedule_next';    # which needs nothing else
+		push @calls,
+		  [
+			$name, ($kind eq 'p' ? 'CALL' : 'SELECT') . " $schema.$name(" . join(', ', @args) . ')'
+		  ];
 	}
 	return @calls;
 }

@@ -25,10 +25,14 @@ sub new
 	my $host = $opt{host} // $node->host;
 	my $port = $opt{port} // $node->port;
 	my $user = $opt{user} // '';
-	my $con = "host=$host port=$port dbname=" . ($opt{db} // 'postgres') . ($user ne '' ? " user=$user" : '');
+	my $con =
+		"host=$host port=$port dbname="
+	  . ($opt{db} // 'postgres')
+	  . ($user ne '' ? " user=$user" : '');
 	my $bin = $node->installed_command('psql');
 
-	$self->{psql} = IPC::Run::start([ $bin, '-XAtq', '-d', $con, '-f', '-', '-v', 'VERBOSITY=verbose' ],
+	$self->{psql} =
+	  IPC::Run::start([ $bin, '-XAtq', '-d', $con, '-f', '-', '-v', 'VERBOSITY=verbose' ],
 		'<', \$self->{in}, '>', \$self->{out}, '2>', \$self->{err});
 	$self->send('\set ON_ERROR_STOP on') if $opt{on_error_stop};
 	$self->{pid} = $self->query('SELECT pg_backend_pid()') unless $opt{lazy};
@@ -59,7 +63,8 @@ sub finished
 	return $self->{out} =~ /^done-$self->{sent}$/m && $self->{err} =~ /^done-$self->{sent}$/m;
 }
 
-# Waits for the answers to all that was sent and returns them. Undef when the session is gone; dies when the limit passes.
+# Waits for the answers to all that was sent and returns them. Undef when the session is gone; dies
+# when the limit passes.
 sub result
 {
 	my ($self, %opt) = @_;

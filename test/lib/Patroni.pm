@@ -70,7 +70,9 @@ sub wait_for_role
 sub start_etcd
 {
 	my ($client, $peer) = (free_address(), free_address());
-	spawn('etcd', 'etcd', "--data-dir=$dir/etcd", "--initial-cluster=default=http://$peer",
+	spawn(
+		'etcd', 'etcd',
+		"--data-dir=$dir/etcd", "--initial-cluster=default=http://$peer",
 		"--listen-client-urls=http://$client", "--advertise-client-urls=http://$client",
 		"--listen-peer-urls=http://$peer", "--initial-advertise-peer-urls=http://$peer");
 	wait_for_url("http://$client/health");
@@ -84,29 +86,35 @@ sub member
 	my $node = tcp_node($name);
 	my $user = { username => scalar getpwuid($<), password => 'secret' };
 	$api{$name} = free_address();
-	append_to_file(patroni_file($node), JSON::PP->new->pretty->encode({
-		scope => $scope,
-		name => $name,
-		etcd3 => { host => $etcd },
-		restapi => { listen => $api{$name}, connect_address => $api{$name} },
-		watchdog => { mode => 'off' },
-		bootstrap => {
-			initdb => [ { encoding => 'UTF8' }, { locale => 'C.UTF-8' }, 'no-sync' ],
-			dcs => { ttl => 20, loop_wait => 2, retry_timeout => 9, %settings },
-		},
-		postgresql => {
-			listen => address($node),
-			connect_address => address($node),
-			data_dir => $node->data_dir,
-			bin_dir => $node->config_data('--bindir'),
-			pgpass => "$dir/$name.pgpass",
-			authentication => { superuser => $user, replication => { %$user, username => 'copy' } },
-			pg_hba => [ map { "host $_ all 127.0.0.1/32 scram-sha-256" } 'all', 'replication' ],
-			use_pg_rewind => \1,
-			basebackup => { checkpoint => 'fast' },
-			parameters => { shared_preload_libraries => 'jobq', unix_socket_directories => $dir },
-		},
-	}));
+	append_to_file(
+		patroni_file($node),
+		JSON::PP->new->pretty->encode(
+			{
+				scope => $scope,
+				name => $name,
+				etcd3 => { host => $etcd },
+				restapi => { listen => $api{$name}, connect_address => $api{$name} },
+				watchdog => { mode => 'off' },
+				bootstrap => {
+					initdb => [ { encoding => 'UTF8' }, { locale => 'C.UTF-8' }, 'no-sync' ],
+					dcs => { ttl => 20, loop_wait => 2, retry_timeout => 9, %settings },
+				},
+				postgresql => {
+					listen => address($node),
+					connect_address => address($node),
+					data_dir => $node->data_dir,
+					bin_dir => $node->config_data('--bindir'),
+					pgpass => "$dir/$name.pgpass",
+					authentication =>
+					  { superuser => $user, replication => { %$user, username => 'copy' } },
+					pg_hba =>
+					  [ map { "host $_ all 127.0.0.1/32 scram-sha-256" } 'all', 'replication' ],
+					use_pg_rewind => \1,
+					basebackup => { checkpoint => 'fast' },
+					parameters =>
+					  { shared_preload_libraries => 'jobq', unix_socket_directories => $dir },
+				},
+			}));
 	push @members, $node;
 	return $node;
 }
@@ -146,7 +154,7 @@ sub start_haproxy
 	# HAProxy also leads to the standby until it has checked it for the first time.
 	my $log = "$PostgreSQL::Test::Utils::log_path/haproxy-$scope.log";
 	poll_until('HAProxy leaves out the standby', sub { slurp_file($log) =~ m{a/a2 is DOWN} })
-		or die 'HAProxy is not ready';
+	  or die 'HAProxy is not ready';
 	return $proxy;
 }
 

@@ -17,7 +17,8 @@ my @running;
 # Returns the path of PgBouncer. Skips the whole test or subtest if it is not installed.
 sub need_pgbouncer
 {
-	my ($program) = grep { -x } '/usr/sbin/pgbouncer', '/usr/bin/pgbouncer', map { "$_/pgbouncer" } split /:/, $ENV{PATH};
+	my ($program) = grep { -x } '/usr/sbin/pgbouncer', '/usr/bin/pgbouncer',
+	  map { "$_/pgbouncer" } split /:/, $ENV{PATH};
 	need($program, 'pgbouncer');
 	return $program;
 }
@@ -32,8 +33,10 @@ sub passwords_needed
 	my $password = 'secret';
 	for my $node (@_)
 	{
-		$node->safe_psql('postgres', "SELECT format('ALTER ROLE %I PASSWORD %L', current_user, '$password') \\gexec");
-		$password = $node->safe_psql('postgres', 'SELECT rolpassword FROM pg_authid WHERE rolname = current_user');
+		$node->safe_psql('postgres',
+			"SELECT format('ALTER ROLE %I PASSWORD %L', current_user, '$password') \\gexec");
+		$password = $node->safe_psql('postgres',
+			'SELECT rolpassword FROM pg_authid WHERE rolname = current_user');
 		my $hba = $node->data_dir . '/pg_hba.conf';
 		unlink $hba;
 		append_to_file($hba, "local all all scram-sha-256\nlocal replication all trust\n");
@@ -48,8 +51,11 @@ sub start
 {
 	my ($dir, $port) = @_;
 	my ($out, $err) = ('', '');
-	push @running, IPC::Run::start([ need_pgbouncer(), '-q', "$dir/pgbouncer.ini" ], '<', \undef, '>', \$out, '2>', \$err);
-	BAIL_OUT("pgbouncer did not start: $err") unless poll_until('the pooler is up', sub { -S "$dir/.s.PGSQL.$port" });
+	push @running,
+	  IPC::Run::start([ need_pgbouncer(), '-q', "$dir/pgbouncer.ini" ],
+		'<', \undef, '>', \$out, '2>', \$err);
+	BAIL_OUT("pgbouncer did not start: $err")
+	  unless poll_until('the pooler is up', sub { -S "$dir/.s.PGSQL.$port" });
 	return;
 }
 
@@ -61,7 +67,8 @@ sub small_pool
 	my $port = PostgreSQL::Test::Cluster::get_free_port();
 	my $target = sprintf 'host=%s port=%d user=%s', $server->host, $server->port, $user;
 	IPC::Run::run([ 'bash', 'test/lib/pooler-ini.sh', $dir, $port, $target, 'default_pool_size=2' ],
-		'>', "$dir/pgbouncer.ini") or die 'no configuration for PgBouncer';
+		'>', "$dir/pgbouncer.ini")
+	  or die 'no configuration for PgBouncer';
 	start($dir, $port);
 	return ($dir, $port);
 }
@@ -75,7 +82,9 @@ sub pooler
 	my $port = PostgreSQL::Test::Cluster::get_free_port();
 	my ($ini) = slurp_file('doc/sharding.md') =~ /^ *```ini\n(.*?)^ *```$/ms;
 	my ($rest) = $ini =~ /dbname=p0(.*)/;
-	my $lines = join '', map { "p$_ = host=" . $node[$_]->host . ' port=' . $node[$_]->port . " dbname=p$_$rest\n" } 0 .. $#node;
+	my $lines = join '',
+	  map { "p$_ = host=" . $node[$_]->host . ' port=' . $node[$_]->port . " dbname=p$_$rest\n" }
+	  0 .. $#node;
 	$ini =~ s/^ +//mg;
 	$ini =~ s/^p\d+ = .*\n//mg;
 	$ini =~ s/^\[databases\]\n/[databases]\n$lines/m or die 'no sample of a pgbouncer.ini';
@@ -83,7 +92,12 @@ sub pooler
 	$ini =~ s{^(auth_file = ).*}{$1$dir/users}m;
 	$ini =~ s{^(listen_port = ).*}{$1$port}m;
 	append_to_file("$dir/pgbouncer.ini", $ini);
-	append_to_file("$dir/users", $node[0]->safe_psql('postgres', q{SELECT format('"%s" "%s"', rolname, rolpassword) FROM pg_authid WHERE rolpassword <> ''}) . "\n");
+	append_to_file(
+		"$dir/users",
+		$node[0]->safe_psql('postgres',
+			q{SELECT format('"%s" "%s"', rolname, rolpassword) FROM pg_authid WHERE rolpassword <> ''}
+		  )
+		  . "\n");
 	start($dir, $port);
 	return ("$dir/pgbouncer.ini", map { "host=127.0.0.1 port=$port dbname=p$_" } 0 .. $#node);
 }

@@ -31,9 +31,10 @@ sub set_up_router
 	my ($router, @node) = @_;
 	my ($ini, @at) = pooler(@node);
 	my $list = join ', ', map { "'$_'" } @at;
-	$router->safe_psql('postgres', "CREATE SCHEMA jobq;
-		CREATE EXTENSION jobq_router SCHEMA jobq CASCADE;
-		SELECT jobq_router.set_shards(ARRAY[$list])");
+	$router->safe_psql(
+		'postgres', "CREATE SCHEMA jobq;
+			CREATE EXTENSION jobq_router SCHEMA jobq CASCADE;
+			SELECT jobq_router.set_shards(ARRAY[$list])");
 	is($router->safe_psql('postgres', 'SELECT * FROM jobq_router.check()'),
 		'', 'all shards are as they should be');
 	return $ini;
@@ -43,8 +44,9 @@ sub set_up_router
 sub start_load
 {
 	($queue, my @router) = @_;
-	$router[0]->safe_psql('postgres', "SELECT jobq.create_queue('$queue', max_attempts => 1000,
-		backoff => 'fixed', backoff_base => '0 s', keep_completed => '1 hour')");
+	$router[0]->safe_psql(
+		'postgres', "SELECT jobq.create_queue('$queue', max_attempts => 1000,
+			backoff => 'fixed', backoff_base => '0 s', keep_completed => '1 hour')");
 	my @at = map { $_->connstr('postgres') } @router;
 	($out, $err) = ('', '');
 	$load = IPC::Run::start([ python(), 'test/lib/router_load.py', $queue, @at ],

@@ -29,7 +29,8 @@ sub finish
 	my $jobs = 0;
 	for my $n (0 .. $#node)
 	{
-		$jobs += $node[$n]->safe_psql("p$n", "SELECT count(*) FROM jobq.jobs WHERE queue = '$queue'");
+		$jobs +=
+		  $node[$n]->safe_psql("p$n", "SELECT count(*) FROM jobq.jobs WHERE queue = '$queue'");
 		verify_ok($node[$n], "jobq.verify() finds nothing in p$n", "p$n");
 	}
 	is($jobs, $count->{enqueued}, 'the shards have as many jobs as were acknowledged');
@@ -44,17 +45,17 @@ continues_ok($a2, "p$_") for 0 .. 3;
 cmp_ok(finish('failover/4', ($a2) x 4), '>', 0, 'the callers have noticed the failure');
 ok(start_member($a1, 'synchronous'), 'the lost server returns as a synchronous standby');
 
-my ($new, $c1, $c2) = patroni_cluster('c', @synchronous,
-	standby_cluster => { host => $old->host, port => $old->port });
+my ($new, $c1, $c2) =
+  patroni_cluster('c', @synchronous, standby_cluster => { host => $old->host, port => $old->port });
 $promote =~ s{/etc/patroni/\S+}{patroni_file($c1)}e or die 'patronictl has no configuration file';
-my @move = ('jobq-move', '-f', $old->connstr('postgres'), '-t', $new->connstr('postgres'),
-	'-b', $ini);
+my @move =
+  ('jobq-move', '-f', $old->connstr('postgres'), '-t', $new->connstr('postgres'), '-b', $ini);
 
 start_load('move/4', $router);
 continues_ok($a2, "p$_") for 0 .. 3;
 command_fails_like([ @move, 'p1', 'p3' ], qr/Let Patroni promote it/, 'a move needs -p');
 ok(run_log([ @move, '-p', $promote, 'p1', 'p3' ]), 'every second shard moves')
-	or die 'the move has failed';
+  or die 'the move has failed';
 ok(wait_for_role($c2, 'synchronous'), 'the new cluster has a synchronous standby');
 my @node = ($a2, $c1) x 2;
 continues_ok($node[$_], "p$_") for 0 .. 3;

@@ -20,9 +20,13 @@ server_alive_ok($bare, 'the refusal crashed nothing');
 $bare->stop;
 
 $node = jobq_node('main');
-is(sql(q{SELECT extversion FROM pg_extension WHERE extname = 'jobq'}), (slurp_file('jobq.control') =~ /^default_version = '(.*)'$/m)[0], 'version');
-is( sql(q{SELECT n.nspname FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace WHERE e.extname = 'jobq'}),
-	'pg_catalog', 'is registered in pg_catalog, which each database has');
+is(sql(q{SELECT extversion FROM pg_extension WHERE extname = 'jobq'}),
+	(slurp_file('jobq.control') =~ /^default_version = '(.*)'$/m)[0], 'version');
+is( sql(q{SELECT n.nspname FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace
+		WHERE e.extname = 'jobq'}
+	),
+	'pg_catalog',
+	'is registered in pg_catalog, which each database has');
 
 # One job's life.
 sql(q{SELECT jobq.create_queue('smoke')});
@@ -40,7 +44,7 @@ $node->stop('immediate');
 $node->start;
 verify_ok($node, 'verify after a crash');
 sql('DROP EXTENSION jobq');
-is( sql(q{SELECT count(*) FROM pg_namespace WHERE nspname ~ '^jobq'}),
+is(sql(q{SELECT count(*) FROM pg_namespace WHERE nspname ~ '^jobq'}),
 	'0', 'DROP EXTENSION leaves no table');
 sql('CREATE EXTENSION jobq');
 verify_ok($node, 'verify after it was created again');

@@ -15,7 +15,9 @@ sub scheduler_pid
 {
 	my ($db) = @_;
 	$db //= 'postgres';
-	return sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND datname = '$db'");
+	return sql(
+		"SELECT pid FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND datname = '$db'"
+	);
 }
 
 # Waits for the scheduler of database postgres, and returns its pid.
@@ -23,7 +25,8 @@ sub running_scheduler
 {
 	my $pid = '';
 	sql(q{SELECT jobq.enqueue('q', delay => '20 ms')});
-	poll_until('the scheduler is there', sub { ($pid = scheduler_pid()) ne '' }) or die 'no scheduler';
+	poll_until('the scheduler is there', sub { ($pid = scheduler_pid()) ne '' })
+	  or die 'no scheduler';
 	return $pid;
 }
 
@@ -95,7 +98,8 @@ subtest 'killed and terminated' => sub {
 		$pid = running_scheduler();
 		$pid = launcher_pid() if $victim eq 'launcher';
 		kill_process($pid);
-		becomes("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)", "kill -9 of the $victim: everything comes back");
+		becomes("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)",
+			"kill -9 of the $victim: everything comes back");
 	}
 	verify_ok($node);
 	$node->stop;
@@ -103,31 +107,39 @@ subtest 'killed and terminated' => sub {
 
 subtest 'worker slots' => sub {
 	# one for the launcher, one for logical replication: none for a scheduler
-	$node = jobq_node('slots', conf => $fast . "max_worker_processes = 2\nmax_logical_replication_workers = 4\n");
-	sql(q{SELECT jobq.create_queue('q', max_attempts => 2, on_crash => 'fail', backoff_base => '0')});
+	$node = jobq_node('slots',
+		conf => $fast . "max_worker_processes = 2\nmax_logical_replication_workers = 4\n");
+	sql(q{SELECT jobq.create_queue('q', max_attempts => 2, on_crash => 'fail', backoff_base => '0')}
+	);
 	my $id = sql(q{SELECT jobq.enqueue('q', delay => '100 ms')});
 	becomes(sub { scalar log_lines(0, qr/no free background worker slot/) },
 		'out of worker slots: the log says so');
 
 	# without a scheduler a dequeue sees what is due, and what has expired
 	my $first = '';
-	becomes(sub {
-				$first = sql(q{SELECT job_id || ' ' || attempt FROM jobq.dequeue('q', lease => '300 ms')});
-				return $first ne '';
-			},
+	becomes(
+		sub {
+			$first =
+			  sql(q{SELECT job_id || ' ' || attempt FROM jobq.dequeue('q', lease => '300 ms')});
+			return $first ne '';
+		},
 		'a due job is taken without a scheduler');
 	is($first, "$id 1", 'that job');
 	my $second = '';
-	becomes(sub {
-				$second = sql(q{SELECT job_id || ' ' || attempt FROM jobq.dequeue('q', lease => '300 ms')});
-				return $second ne '';
-			},
+	becomes(
+		sub {
+			$second =
+			  sql(q{SELECT job_id || ' ' || attempt FROM jobq.dequeue('q', lease => '300 ms')});
+			return $second ne '';
+		},
 		'an expired lease comes back without a scheduler');
 	is($second, "$id 2", 'as the second attempt');
-	becomes(sub {
-				sql(q{SELECT job_id FROM jobq.dequeue('q')});
-				return sql("SELECT reason FROM jobq_internal.dead_letter WHERE id = $id") eq 'lease_expired';
-			},
+	becomes(
+		sub {
+			sql(q{SELECT job_id FROM jobq.dequeue('q')});
+			return sql("SELECT reason FROM jobq_internal.dead_letter WHERE id = $id") eq
+			  'lease_expired';
+		},
 		'and dies after the last');
 	is(sql('SELECT count(*) FROM jobq_internal.dead_letter'), '1', 'once');
 	is(scalar(log_lines(0, qr/no free background worker slot/)), 1, 'the warning came once');
@@ -173,7 +185,10 @@ subtest 'dropped, recreated, copied' => sub {
 	my $waits = 0;
 	while (!$waits && Time::HiRes::time() < $until)
 	{
-		$waits = sql(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND wait_event_type = 'Lock'});
+		$waits = sql(
+			q{SELECT count(*) FROM pg_stat_activity
+				WHERE backend_type = 'jobq scheduler' AND wait_event_type = 'Lock'}
+		);
 	}
 	is($waits, '0', 'a scheduler does not wait for an open DROP EXTENSION');
 	$dropper->query('ROLLBACK');
@@ -185,7 +200,11 @@ subtest 'dropped, recreated, copied' => sub {
 	{
 		my $db = "db$i";
 		sql("CREATE DATABASE $db");
-		becomes(sub { my ($rc) = $node->psql($db, 'CREATE EXTENSION IF NOT EXISTS jobq'); return $rc == 0 },
+		becomes(
+			sub {
+				my ($rc) = $node->psql($db, 'CREATE EXTENSION IF NOT EXISTS jobq');
+				return $rc == 0;
+			},
 			"database $i of a limit of 2");
 		sql(q{SELECT jobq.create_queue('q')}, $db);
 		promotes_ok($db, "a scheduler in database $i");
@@ -196,12 +215,17 @@ subtest 'dropped, recreated, copied' => sub {
 		}
 		else
 		{
-			becomes(sub { my ($rc) = $node->psql('postgres', "DROP DATABASE $db"); return $rc == 0 },
+			becomes(
+				sub { my ($rc) = $node->psql('postgres', "DROP DATABASE $db"); return $rc == 0 },
 				'DROP DATABASE once the scheduler has left');
 		}
 	}
 	sql('CREATE DATABASE db1');
-	becomes(sub { my ($rc) = $node->psql('db1', 'CREATE EXTENSION IF NOT EXISTS jobq'); return $rc == 0 },
+	becomes(
+		sub {
+			my ($rc) = $node->psql('db1', 'CREATE EXTENSION IF NOT EXISTS jobq');
+			return $rc == 0;
+		},
 		'dropped and made again under the same name');
 	sql(q{SELECT jobq.create_queue('q')}, 'db1');
 	promotes_ok('db1', 'works');
@@ -211,7 +235,11 @@ subtest 'dropped, recreated, copied' => sub {
 	leaves_ok('db1', 'its scheduler leaves');
 	sql('DROP EXTENSION jobq', 'db1');
 	sql('CREATE DATABASE db2');
-	becomes(sub { my ($rc) = $node->psql('db2', 'CREATE EXTENSION IF NOT EXISTS jobq'); return $rc == 0 },
+	becomes(
+		sub {
+			my ($rc) = $node->psql('db2', 'CREATE EXTENSION IF NOT EXISTS jobq');
+			return $rc == 0;
+		},
 		'and its place is free for another database');
 	sql('DROP DATABASE db1 WITH (FORCE)');
 	sql('DROP DATABASE db2 WITH (FORCE)');
@@ -219,7 +247,11 @@ subtest 'dropped, recreated, copied' => sub {
 	# a copy runs nothing until it is adopted
 	my $due = sql(q{SELECT jobq.enqueue('q', delay => '3 s')});
 	close_sessions();
-	becomes(sub { my ($rc) = $node->psql('template1', 'CREATE DATABASE copy TEMPLATE postgres'); return $rc == 0 },
+	becomes(
+		sub {
+			my ($rc) = $node->psql('template1', 'CREATE DATABASE copy TEMPLATE postgres');
+			return $rc == 0;
+		},
 		'a database whose scheduler has left is a template');
 	my $offset = -s $node->logfile;
 	becomes("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $due)",
@@ -231,8 +263,10 @@ subtest 'dropped, recreated, copied' => sub {
 	sql(q{SELECT jobq.enqueue('q', delay => '10 ms')}, 'copy') for 1 .. 3;
 	is(sql(q{SELECT count(*) FROM jobq_internal.ready}, 'copy'), $before, 'the copy does nothing');
 	sql(q{SELECT jobq.adopt()}, 'copy');
-	becomes(q{SELECT count(*) = 0 FROM jobq_internal.delayed},
-		'after adopt() it does', db => 'copy');
+	becomes(
+		q{SELECT count(*) = 0 FROM jobq_internal.delayed},
+		'after adopt() it does',
+		db => 'copy');
 	is(scalar(log_lines($offset, qr/does not run in database "copy"/)), 1, 'it was said once');
 	verify_ok($node, 'verify of the copy', 'copy');
 	verify_ok($node, 'verify of the original');
@@ -247,22 +281,28 @@ subtest 'hostile settings' => sub {
 		SELECT jobq.create_queue('q');
 		CREATE ROLE nobody;
 		CREATE SCHEMA evil;
-		CREATE FUNCTION evil.bad() RETURNS int LANGUAGE plpgsql AS $$ BEGIN RAISE EXCEPTION 'hostile function ran'; END $$;
+		CREATE FUNCTION evil.bad() RETURNS int LANGUAGE plpgsql AS
+			$$ BEGIN RAISE EXCEPTION 'hostile function ran'; END $$;
 		CREATE FUNCTION evil.unnest(bigint[]) RETURNS SETOF bigint LANGUAGE sql AS 'SELECT evil.bad()::bigint';
 		CREATE FUNCTION evil.eq(int, int) RETURNS boolean LANGUAGE sql AS 'SELECT evil.bad() > 0';
 		CREATE OPERATOR evil.= (LEFTARG = int, RIGHTARG = int, FUNCTION = evil.eq);
 	});
 	my @settings = (
-		"statement_timeout = '1ms'", "lock_timeout = '1ms'",
+		"statement_timeout = '1ms'",
+		"lock_timeout = '1ms'",
 		"idle_in_transaction_session_timeout = '1ms'",
 		"default_transaction_isolation = 'serializable'",
 		'default_transaction_read_only = on',
 		'default_transaction_deferrable = on',
 		'search_path = evil, pg_catalog',
-		'enable_indexscan = off', 'enable_seqscan = off', 'enable_tidscan = off',
+		'enable_indexscan = off',
+		'enable_seqscan = off',
+		'enable_tidscan = off',
 		"plan_cache_mode = 'force_generic_plan'",
 		"session_replication_role = 'replica'",
-		"timezone = 'Asia/Kolkata'", "datestyle = 'German'", "intervalstyle = 'sql_standard'");
+		"timezone = 'Asia/Kolkata'",
+		"datestyle = 'German'",
+		"intervalstyle = 'sql_standard'");
 	my @alters;
 	for my $what ('ROLE CURRENT_USER', 'DATABASE postgres', 'ROLE ALL')
 	{
@@ -272,21 +312,38 @@ subtest 'hostile settings' => sub {
 	my $hostile = sub {
 		my ($sql) = @_;
 		local $ENV{PGOPTIONS} =
-		  '-c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 -c default_transaction_read_only=off'
-		  . ' -c default_transaction_isolation=read\ committed -c search_path=pg_catalog -c role=none -c session_replication_role=origin';
+			'-c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0'
+		  . ' -c default_transaction_read_only=off'
+		  . ' -c default_transaction_isolation=read\ committed -c search_path=pg_catalog'
+		  . ' -c role=none -c session_replication_role=origin';
 		return sql($sql);
 	};
 	my $offset = -s $node->logfile;
-	becomes(sub { $hostile->(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}) eq '0' },
+	becomes(
+		sub {
+			$hostile->(
+				q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}) eq
+			  '0';
+		},
 		'the next scheduler starts with these settings');
 	my $id = $hostile->(q{SELECT jobq.enqueue('q', delay => '100 ms')});
-	becomes(sub { $hostile->("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)") eq 't' },
+	becomes(
+		sub {
+			$hostile->("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)") eq 't';
+		},
 		'a due job is promoted under hostile settings');
 	$hostile->(q{SELECT * FROM jobq.dequeue('q', lease => '100 ms')});
-	becomes(sub { $hostile->("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)") eq 't' },
+	becomes(
+		sub {
+			$hostile->("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)") eq 't';
+		},
 		'a lease expires under hostile settings');
-	becomes(sub { $hostile->(q{SELECT exact AND ready = 1 FROM jobq_internal.queue_counts()}) eq 't' }, 'counters are exact');
-	is(join("\n", log_lines($offset, qr/jobq scheduler.*ERROR|jobq maintenance|hostile function/)), '', 'without an error');
+	becomes(
+		sub { $hostile->(q{SELECT exact AND ready = 1 FROM jobq_internal.queue_counts()}) eq 't' },
+		'counters are exact');
+	is( join("\n", log_lines($offset, qr/jobq scheduler.*ERROR|jobq maintenance|hostile function/)),
+		'',
+		'without an error');
 	$node->stop;
 	server_alive_ok($node);
 };
@@ -298,11 +355,16 @@ subtest 'enabled and disabled' => sub {
 	poll_until('launcher', sub { launcher_pid() ne '' });
 	is(scheduler_pid(), '', 'switched off: no scheduler');
 	configure('jobq.enabled = on');
-	becomes("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)", 'switched on: it works');
+	becomes("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)",
+		'switched on: it works');
 	configure('jobq.enabled = off');
 	leaves_ok('postgres', 'switched off again: the scheduler leaves');
 	sql(q{SELECT jobq.enqueue('q', delay => '10 ms')});
-	poll_until('due', q{SELECT bool_and(visible_at < clock_timestamp() - interval '200 ms') FROM jobq_internal.delayed});
+	poll_until(
+		'due',
+		q{SELECT bool_and(visible_at < clock_timestamp() - interval '200 ms')
+			FROM jobq_internal.delayed}
+	);
 	is(sql(q{SELECT count(*) FROM jobq_internal.delayed}), '1', 'and nothing happens by itself');
 	configure('jobq.enabled = on');
 	becomes(q{SELECT count(*) = 0 FROM jobq_internal.delayed}, 'until it is on again');
@@ -318,8 +380,10 @@ subtest 'more queues than slots' => sub {
 		sql("SELECT jobq.enqueue('q$i', delay => '200 ms'), jobq.enqueue('q$i')");
 	}
 	becomes(q{SELECT count(*) = 8 FROM jobq_internal.ready}, 'due jobs of all queues become ready');
-	is(sql(q{SELECT string_agg(ready::text, ',') FROM jobq_internal.queue_counts()}), '2,2,2,2', 'and are counted');
-	is(sql("SELECT count(*) FROM jobq.dequeue('q$_', 9, lease => '200 ms')"), '2', "queue $_ gives out its jobs")
+	is(sql(q{SELECT string_agg(ready::text, ',') FROM jobq_internal.queue_counts()}),
+		'2,2,2,2', 'and are counted');
+	is(sql("SELECT count(*) FROM jobq.dequeue('q$_', 9, lease => '200 ms')"),
+		'2', "queue $_ gives out its jobs")
 	  for 1 .. 4;
 	becomes(q{SELECT count(*) = 8 FROM jobq_internal.ready}, 'their leases end');
 
@@ -331,27 +395,33 @@ subtest 'more queues than slots' => sub {
 	sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('brief')});
 	$open->query('COMMIT');
 	$open->close;
-	is(sql(q{SELECT state FROM jobq.jobs WHERE queue = 'brief'}), 'ready', 'a dependent learns of an end although the queue got its slot in between');
+	is(sql(q{SELECT state FROM jobq.jobs WHERE queue = 'brief'}),
+		'ready', 'a dependent learns of an end although the queue got its slot in between');
 	verify_ok($node);
 	$node->stop;
 	server_alive_ok($node);
 };
 
 subtest 'a database whose queues all have slots, beside one whose queue has none' => sub {
-	$node = jobq_node('beside', conf => "jobq.scheduler_idle_timeout = 60\njobq.rescan_interval = 0\njobq.max_queues = 1\n");
+	$node = jobq_node('beside',
+		conf =>
+		  "jobq.scheduler_idle_timeout = 60\njobq.rescan_interval = 0\njobq.max_queues = 1\n");
 	sql(q{SELECT jobq.create_queue('q')});
 	sql('CREATE DATABASE other');
 	sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q')}, 'other');
 	my $id = sql(q{SELECT jobq.enqueue('q', delay => '4 s')}, 'other');
 	promotes_ok('postgres', 'the first database has a scheduler') for 1 .. 2;
-	becomes("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)",
-		'the delayed job of the other one becomes ready', db => 'other');
+	becomes(
+		"SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)",
+		'the delayed job of the other one becomes ready',
+		db => 'other');
 	$node->stop;
 	server_alive_ok($node);
 };
 
 subtest 'many busy databases after a restart' => sub {
-	$node = jobq_node('busy', conf => "jobq.scheduler_idle_timeout = 60\nmax_worker_processes = 16\n");
+	$node =
+	  jobq_node('busy', conf => "jobq.scheduler_idle_timeout = 60\nmax_worker_processes = 16\n");
 	my @dbs = map { "busy$_" } 1 .. 5;
 	for my $db (@dbs)
 	{
@@ -362,8 +432,10 @@ subtest 'many busy databases after a restart' => sub {
 	$node->restart;
 	# This reads the table only, so it does not ask for a scheduler.
 	my %before = map { $_ => sql('SELECT count(*) FROM jobq_internal.job', $_) } @dbs;
-	becomes("SELECT count(*) > $before{$_} FROM jobq_internal.job", "the schedule of $_ fires", db => $_)
-	  for @dbs;
+	becomes(
+		"SELECT count(*) > $before{$_} FROM jobq_internal.job",
+		"the schedule of $_ fires",
+		db => $_) for @dbs;
 	$node->stop;
 	server_alive_ok($node);
 };
@@ -375,16 +447,25 @@ subtest 'standby and promotion' => sub {
 	my $standby = PostgreSQL::Test::Cluster->new('standby');
 	$standby->init_from_backup($primary, 'b', has_streaming => 1);
 	$standby->start;
-	$primary->safe_psql('postgres', q{SELECT jobq.enqueue('q'); SELECT jobq.enqueue('q', delay => '1 day')});
-	$primary->safe_psql('postgres', q{SET jobq.async_dequeue = off; SELECT job_id FROM jobq.dequeue('q', lease => '1 day')});
+	$primary->safe_psql('postgres',
+		q{SELECT jobq.enqueue('q'); SELECT jobq.enqueue('q', delay => '1 day')});
+	$primary->safe_psql('postgres',
+		q{SET jobq.async_dequeue = off; SELECT job_id FROM jobq.dequeue('q', lease => '1 day')});
 	$primary->wait_for_catchup($standby);
-	is($standby->safe_psql('postgres', q{SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE 'jobq%'}),
-		'0', 'no worker in recovery');
-	is($standby->safe_psql('postgres', q{SELECT ready, delayed, active, exact FROM jobq_internal.queue_counts()}), '0|1|1|f', 'a standby counts the tables');
+	is( $standby->safe_psql(
+			'postgres', q{SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE 'jobq%'}),
+		'0',
+		'no worker in recovery');
+	is( $standby->safe_psql(
+			'postgres', q{SELECT ready, delayed, active, exact FROM jobq_internal.queue_counts()}),
+		'0|1|1|f',
+		'a standby counts the tables');
 	my ($state) = sqlstate_of($standby, q{SELECT * FROM jobq.dequeue('q')});
 	is($state, '25006', 'and gives out nothing');
-	$primary->safe_psql('postgres', q{SELECT jobq.enqueue('q'); SELECT jobq.enqueue('q', delay => '2 s')});
-	$primary->safe_psql('postgres', q{SET jobq.async_dequeue = off; SELECT job_id FROM jobq.dequeue('q', lease => '2 s')});
+	$primary->safe_psql('postgres',
+		q{SELECT jobq.enqueue('q'); SELECT jobq.enqueue('q', delay => '2 s')});
+	$primary->safe_psql('postgres',
+		q{SET jobq.async_dequeue = off; SELECT job_id FROM jobq.dequeue('q', lease => '2 s')});
 	$primary->wait_for_catchup($standby);
 	$primary->stop('immediate');
 	$standby->promote;
@@ -406,12 +487,15 @@ subtest 'idle' => sub {
 	# finished jobs and a job far ahead keep no process awake
 	sql(q{SELECT jobq.enqueue('q', delay => '1 day'); SELECT jobq.enqueue('q')});
 	sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q', lease => '1 s')});
-	my $held = sql(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE 'jobq%' AND state = 'idle' AND
+	my $held = sql(
+		q{SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE 'jobq%' AND state = 'idle' AND
 			(backend_xmin IS NOT NULL OR backend_xid IS NOT NULL OR xact_start IS NOT NULL)});
 	is($held, '0', 'a sleeping worker has no transaction and no snapshot');
 	leaves_ok('postgres', 'the scheduler leaves');
 	my $busy = sub {
-		sql(q{SELECT COALESCE(sum(calls), 0) FROM pg_stat_statements WHERE query LIKE '%jobq.%' AND query NOT LIKE '%pg_stat_%'});
+		sql(q{SELECT COALESCE(sum(calls), 0)
+			FROM pg_stat_statements WHERE query LIKE '%jobq.%' AND query NOT LIKE '%pg_stat_%'}
+		);
 	};
 	# the rescan after activity may still come once
 	configure('jobq.rescan_interval = 0');
@@ -420,8 +504,11 @@ subtest 'idle' => sub {
 		return $busy->() eq '0' && scheduler_pid() eq '';
 	};
 	becomes($quiet, 'three idle seconds: no statement of ours, and no scheduler came back');
-	is( sql(q{SELECT state, backend_xmin IS NULL AND xact_start IS NULL FROM pg_stat_activity WHERE backend_type = 'jobq launcher'}),
-		'idle|t', 'the launcher sleeps');
+	is( sql(q{SELECT state, backend_xmin IS NULL AND xact_start IS NULL
+			FROM pg_stat_activity WHERE backend_type = 'jobq launcher'}
+		),
+		'idle|t',
+		'the launcher sleeps');
 	verify_ok($node);
 	$node->stop;
 	server_alive_ok($node);

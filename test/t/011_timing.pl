@@ -10,7 +10,10 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes ();
 
-$node = jobq_node('timing', test => 1, conf => "jobq.scheduler_idle_timeout = 2\nmax_prepared_transactions = 10\n");
+$node = jobq_node(
+	'timing',
+	test => 1,
+	conf => "jobq.scheduler_idle_timeout = 2\nmax_prepared_transactions = 10\n");
 
 # Waits in one session until a job is in ready; prints how late that was, in ms.
 sql(q{
@@ -42,73 +45,111 @@ sub in_time_ok
 
 subtest 'due jobs and expired leases act within milliseconds' => sub {
 	sql(q{SELECT jobq.create_queue('q', max_attempts => 1000)});
-	in_time_ok(q{WITH d AS (SELECT clock_timestamp() + interval '150 ms' AS due)
-		SELECT jobq.enqueue('q', run_at => due), due FROM d}, 'a delayed job becomes ready in time');
+	in_time_ok(
+		q{WITH d AS (SELECT clock_timestamp() + interval '150 ms' AS due)
+			SELECT jobq.enqueue('q', run_at => due), due FROM d}, 'a delayed job becomes ready in time');
 	sql(q{SELECT jobq.purge_queue('q')});
 
-	my $n = in_time_ok(q{SELECT jobq.enqueue('q') \gset
-		SELECT job_id, lease_expires_at FROM jobq.dequeue('q', lease => '150 ms')}, 'an expired lease comes back in time');
-	is(sql(q{SELECT expired_leases_total, retried_total, failed_total FROM jobq_internal.queue_counts()}), "$n|$n|$n", 'each counted once');
+	my $n = in_time_ok(
+		q{SELECT jobq.enqueue('q') \gset
+			SELECT job_id, lease_expires_at FROM jobq.dequeue('q', lease => '150 ms')},
+		'an expired lease comes back in time');
+	is( sql(q{SELECT expired_leases_total, retried_total, failed_total
+			FROM jobq_internal.queue_counts()}
+		),
+		"$n|$n|$n",
+		'each counted once');
 	sql(q{SELECT jobq.purge_queue('q')});
 
 	# the retry's backoff
 	sql(q{SELECT jobq.create_queue('retry', backoff => 'fixed', backoff_base => '200 ms')});
-	in_time_ok(q{SELECT jobq.purge_queue('retry') \gset
-		SELECT jobq.enqueue('retry') AS id \gset
-		BEGIN;
-		SELECT jobq.fail(job_id, token, 'once') FROM jobq.dequeue('retry') \gset
-		SELECT job_id, visible_at FROM jobq_internal.delayed WHERE job_id = :id;
-		COMMIT}, 'a backoff ends in time');
+	in_time_ok(
+		q{SELECT jobq.purge_queue('retry') \gset
+			SELECT jobq.enqueue('retry') AS id \gset
+			BEGIN;
+			SELECT jobq.fail(job_id, token, 'once') FROM jobq.dequeue('retry') \gset
+			SELECT job_id, visible_at FROM jobq_internal.delayed WHERE job_id = :id;
+			COMMIT}, 'a backoff ends in time');
 	sql(q{SELECT jobq.purge_queue('retry')});
 };
 
 subtest 'many due at once' => sub {
 	sql(q{SELECT jobq.create_queue('many', lease => '1 hour')});
-	sql(q{SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(g) FROM generate_series(1, 3000) g), run_at => now() + interval '1 hour')});
-	is(sql(q{SELECT delayed FROM jobq_internal.queue_counts() WHERE delayed > 0}), '3000', 'counted as delayed');
+	sql(q{SELECT count(*) FROM jobq.enqueue_many('many',
+		(SELECT jsonb_agg(g) FROM generate_series(1, 3000) g), run_at => now() + interval '1 hour')}
+	);
+	is(sql(q{SELECT delayed FROM jobq_internal.queue_counts() WHERE delayed > 0}),
+		'3000', 'counted as delayed');
 	advance_clock('1 hour');
-	becomes(q{SELECT ready = 3000 AND delayed = 0 FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id WHERE q.name = 'many'},
+	becomes(
+		q{SELECT ready = 3000 AND delayed = 0
+			FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id
+			WHERE q.name = 'many'},
 		'3,000 jobs of one moment become ready');
-	is( sql(q{SELECT bool_and(job_id > before) FROM (SELECT job_id, lag(job_id, 1, 0::bigint) OVER (ORDER BY seq) AS before FROM jobq_internal.ready
-			WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'many')) x}),
-		't', 'in the order of their ids');
+	is( sql(q{SELECT bool_and(job_id > before)
+			FROM (SELECT job_id, lag(job_id, 1, 0::bigint) OVER (ORDER BY seq) AS before
+				FROM jobq_internal.ready
+				WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'many')) x}),
+		't',
+		'in the order of their ids');
 	is(sql(q{SELECT count(*) FROM jobq.dequeue('many', 3000)}), '3000', 'and all can be taken');
-	sql(q{SELECT jobq.enqueue('many', delay => '300 ms', priority => g) FROM generate_series(1, 20) g});
+	sql(q{SELECT jobq.enqueue('many', delay => '300 ms', priority => g) FROM generate_series(1, 20) g}
+	);
 	becomes(q{SELECT count(*) = 20 FROM jobq_internal.ready}, 'all of them become ready');
-	is( sql(q{SELECT string_agg(priority::text, ',' ORDER BY ord) FROM (SELECT priority, row_number() OVER () AS ord FROM jobq.dequeue('many', 20)) x}),
-		join(',', 1 .. 20), 'and go out by priority');
+	is( sql(q{SELECT string_agg(priority::text, ',' ORDER BY ord)
+			FROM (SELECT priority, row_number() OVER () AS ord FROM jobq.dequeue('many', 20)) x}
+		),
+		join(',', 1 .. 20),
+		'and go out by priority');
 	sql(q{SELECT jobq.drop_queue('many', force => true)});
 };
 
 subtest 'a lease in use is not ended, an abandoned one is' => sub {
-	sql(q{SELECT jobq.create_queue('busy', max_attempts => 2, on_crash => 'fail', backoff_base => '0')});
+	sql(q{SELECT jobq.create_queue('busy', max_attempts => 2, on_crash => 'fail', backoff_base => '0')}
+	);
 	sql(q{SELECT jobq.enqueue('busy') FROM generate_series(1, 4)});
 	# a worker finishes one job of a lease in an open transaction while the lease runs out
 	my $worker = JobqSession->new($node);
-	$worker->query(q{CREATE TEMP TABLE mine AS SELECT job_id, token FROM jobq.dequeue('busy', 2, lease => '1 hour')});
+	$worker->query(
+		q{CREATE TEMP TABLE mine AS
+			SELECT job_id, token FROM jobq.dequeue('busy', 2, lease => '1 hour')}
+	);
 	$worker->query(q{BEGIN; SELECT jobq.complete(job_id, token) FROM mine ORDER BY job_id LIMIT 1});
 	sql(q{SELECT count(*) FROM jobq.dequeue('busy', 2, lease => '1 hour')});
 	advance_clock('1 hour');
-	becomes(q{SELECT count(*) = 1 FROM jobq_internal.lease WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'busy')},
+	becomes(
+		q{SELECT count(*) = 1 FROM jobq_internal.lease
+			WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'busy')},
 		'the other lease is ended, past the one in use');
-	becomes(q{SELECT count(*) = 3 FROM jobq_internal.ready WHERE lane = 0}, 'only the locked job is not back');
+	becomes(q{SELECT count(*) = 3 FROM jobq_internal.ready WHERE lane = 0},
+		'only the locked job is not back');
 	$worker->query('COMMIT');
-	becomes(q{SELECT count(*) = 0 FROM jobq_internal.lease WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'busy')},
+	becomes(
+		q{SELECT count(*) = 0 FROM jobq_internal.lease
+			WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'busy')},
 		'then the first one too');
-	is(sql(q{SELECT count(*) FROM jobq_internal.ready WHERE lane = 0}), '3', 'the completed job stays completed');
-	is(sql(q{SELECT count(*) FROM jobq_internal.failure WHERE error = 'lease expired'}), '3', 'every unfinished job has its failure');
+	is(sql(q{SELECT count(*) FROM jobq_internal.ready WHERE lane = 0}),
+		'3', 'the completed job stays completed');
+	is(sql(q{SELECT count(*) FROM jobq_internal.failure WHERE error = 'lease expired'}),
+		'3', 'every unfinished job has its failure');
 	$worker->close;
 	# last attempt
 	sql(q{SELECT count(*) FROM jobq.dequeue('busy', 3, lease => '100 ms')});
-	becomes(q{SELECT count(*) = 3 FROM jobq_internal.dead_letter WHERE reason = 'lease_expired'}, 'after the last attempt they are dead letters');
-	is(sql(q{SELECT active, dead, dead_total FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id WHERE name = 'busy'}),
-		'0|3|3', 'each once');
+	becomes(q{SELECT count(*) = 3 FROM jobq_internal.dead_letter WHERE reason = 'lease_expired'},
+		'after the last attempt they are dead letters');
+	is( sql(q{SELECT active, dead, dead_total
+			FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id
+			WHERE name = 'busy'}
+		),
+		'0|3|3',
+		'each once');
 	# cancelled while running
 	my $id = sql(q{SELECT jobq.enqueue('busy')});
 	sql(q{SELECT count(*) FROM jobq.dequeue('busy', lease => '1 hour')});
 	sql("SELECT jobq.cancel($id)");
 	advance_clock('1 hour');
-	becomes("SELECT state = 'cancelled' FROM jobq.job($id)", 'a cancelled job whose worker says nothing ends as cancelled');
+	becomes("SELECT state = 'cancelled' FROM jobq.job($id)",
+		'a cancelled job whose worker says nothing ends as cancelled');
 	sql(q{SELECT jobq.drop_queue('busy', force => true)});
 };
 
@@ -116,20 +157,28 @@ subtest 'a lease that cannot be ended stops nothing else' => sub {
 	sql(q{SELECT jobq.create_queue('poison', max_attempts => 1)});
 	sql(q{SELECT jobq.enqueue('poison') FROM generate_series(1, 150)});
 	# a hundred jobs whose dead letters are there already, then fifty good ones
-	sql(q{INSERT INTO jobq_internal.dead_letter (id, created, died, queue_id, attempt, max_attempts, priority, reason, payload)
-		SELECT id, created, now(), queue_id, 1, 1, priority, 'rejected', payload FROM jobq_internal.job ORDER BY id LIMIT 100});
-	sql(q{DO $$ BEGIN FOR i IN 1 .. 150 LOOP PERFORM jobq.dequeue('poison', lease => '1 hour'); END LOOP; END $$});
+	sql(q{INSERT INTO jobq_internal.dead_letter (id, created, died, queue_id, attempt, max_attempts,
+			priority, reason, payload)
+		SELECT id, created, now(), queue_id, 1, 1, priority, 'rejected', payload
+		FROM jobq_internal.job ORDER BY id LIMIT 100}
+	);
+	sql(q{DO $$ BEGIN FOR i IN 1 .. 150 LOOP PERFORM jobq.dequeue('poison', lease => '1 hour'); END LOOP; END $$}
+	);
 	my $offset = -s $node->logfile;
 	my $due = sql(q{SELECT jobq.enqueue('q', delay => '1 hour')});
 	advance_clock('1 hour');
-	becomes(q{SELECT count(*) = 50 FROM jobq_internal.dead_letter WHERE reason = 'lease_expired' AND queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'poison')},
+	becomes(
+		q{SELECT count(*) = 50 FROM jobq_internal.dead_letter
+			WHERE reason = 'lease_expired'
+				AND queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'poison')},
 		'the leases behind the bad ones are ended');
-	becomes("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $due)", 'and due jobs are promoted');
+	becomes("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $due)",
+		'and due jobs are promoted');
 	is(sql(q{SELECT count(*) FROM jobq_internal.lease}), '100', 'the bad ones stay');
 	my @errors = grep { /duplicate key/ } split /\n/, slurp_file($node->logfile, $offset);
 	cmp_ok(scalar(@errors), '<=', 250, 'without an error loop');
 	sql(q{DELETE FROM jobq_internal.dead_letter WHERE reason = 'rejected'});
-	advance_clock('1 hour'); # the scheduler skips them for a while
+	advance_clock('1 hour');    # the scheduler skips them for a while
 	becomes(q{SELECT count(*) = 0 FROM jobq_internal.lease}, 'and are ended once they can be');
 	sql(q{SELECT jobq.purge_queue('q'); SELECT jobq.drop_queue('poison', force => true)});
 };
@@ -139,14 +188,23 @@ subtest 'claims that are rolled back' => sub {
 	my $id = sql(q{SELECT jobq.enqueue('back')});
 	for (1 .. 2)
 	{
-		is(sql(q{BEGIN; SELECT job_id FROM jobq.dequeue('back'); ROLLBACK}), $id, 'taken and rolled back');
-		is(sql(qq{SELECT attempt FROM jobq_internal.ready WHERE job_id = $id}), '0', 'no attempt counted');
+		is(sql(q{BEGIN; SELECT job_id FROM jobq.dequeue('back'); ROLLBACK}),
+			$id, 'taken and rolled back');
+		is(sql(qq{SELECT attempt FROM jobq_internal.ready WHERE job_id = $id}),
+			'0', 'no attempt counted');
 	}
 	sql(q{BEGIN; SELECT job_id FROM jobq.dequeue('back'); ROLLBACK});
-	becomes("SELECT EXISTS (SELECT FROM jobq_internal.delayed WHERE job_id = $id AND attempt = 1)", 'the third in a row counts, and backs off');
-	is(sql("SELECT error FROM jobq_internal.failure WHERE job_id = $id"), 'claim rolled back 3 times in a row', 'and says why');
-	is(sql(q{SELECT ready, delayed, retried_total FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id WHERE name = 'back'}),
-		'0|1|1', 'counted');
+	becomes("SELECT EXISTS (SELECT FROM jobq_internal.delayed WHERE job_id = $id AND attempt = 1)",
+		'the third in a row counts, and backs off');
+	is( sql("SELECT error FROM jobq_internal.failure WHERE job_id = $id"),
+		'claim rolled back 3 times in a row',
+		'and says why');
+	is( sql(q{SELECT ready, delayed, retried_total
+			FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id
+			WHERE name = 'back'}
+		),
+		'0|1|1',
+		'counted');
 	sql(q{SELECT jobq.drop_queue('back', force => true)});
 };
 
@@ -156,25 +214,45 @@ subtest 'counters after a crash' => sub {
 	sql(q{SELECT jobq.enqueue('counted', delay => '1 day') FROM generate_series(1, 3)});
 	sql(q{SELECT jobq.fail(job_id, token) FROM jobq.dequeue('counted')});
 	# a dequeue alone may be undone by a crash, unless asked not to
-	sql(q{SET jobq.async_dequeue = off; SELECT count(*) FROM jobq.dequeue('counted', 2, lease => '1 hour')});
-	my $counts = q{SELECT ready, delayed, active, dead FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id WHERE name = 'counted'};
+	sql(q{SET jobq.async_dequeue = off;
+		SELECT count(*) FROM jobq.dequeue('counted', 2, lease => '1 hour')}
+	);
+	my $counts = q{SELECT ready, delayed, active, dead
+		FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id
+		WHERE name = 'counted'};
 	is(sql($counts), '2|3|2|1', 'before');
 	$node->stop('immediate');
 	$node->start;
 	is(sql($counts), '2|3|2|1', 'right after the start, counted or not');
-	becomes(q{SELECT bool_and(exact) FROM jobq_internal.queue_counts()}, 'the scheduler makes them exact');
+	becomes(q{SELECT bool_and(exact) FROM jobq_internal.queue_counts()},
+		'the scheduler makes them exact');
 	is(sql($counts), '2|3|2|1', 'the same');
 	# The crash has turned the clock back, so this transaction moves it past the jobs.
-	is(sql(q{BEGIN; DO 'BEGIN PERFORM jobq.test_clock(greatest(max(created) - now(), ''0'') + ''1 min'', local => true) FROM jobq_internal.job; END';
-		SELECT (SELECT jobq.clock() <= min(created) + jobq_internal.oldest_ready_age(q.id) AND min(created) + jobq_internal.oldest_ready_age(q.id) <= jobq.clock()
-			FROM jobq_internal.job j JOIN jobq_internal.ready r ON r.job_id = j.id WHERE r.queue_id = q.id)
-		AND next_due = (SELECT min(visible_at) FROM jobq_internal.delayed d WHERE d.queue_id = q.id)
-		FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id WHERE name = 'counted'}), 't', 'oldest ready job and next due time');
+	is( sql(q{BEGIN;
+			DO '
+				BEGIN
+					PERFORM jobq.test_clock(greatest(max(created) - now(), ''0'') + ''1 min'',
+							local => true)
+						FROM jobq_internal.job;
+				END';
+			SELECT (SELECT jobq.clock() <= min(created) + jobq_internal.oldest_ready_age(q.id)
+							AND min(created) + jobq_internal.oldest_ready_age(q.id) <= jobq.clock()
+						FROM jobq_internal.job j JOIN jobq_internal.ready r ON r.job_id = j.id
+						WHERE r.queue_id = q.id)
+					AND next_due = (
+						SELECT min(visible_at) FROM jobq_internal.delayed d WHERE d.queue_id = q.id)
+				FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id
+				WHERE name = 'counted'}
+		),
+		't',
+		'oldest ready job and next due time');
 	# transactions that were open while it counted
 	my $open = JobqSession->new($node);
 	$open->query(q{BEGIN; SELECT jobq.enqueue('counted') FROM generate_series(1, 10)});
 	sql(q{SELECT jobq.create_queue('another')});
-	becomes(q{SELECT bool_and(exact) FROM jobq_internal.queue_counts()}, 'counting does not wait for an open transaction');
+	becomes(
+		q{SELECT bool_and(exact) FROM jobq_internal.queue_counts()},
+		'counting does not wait for an open transaction');
 	$open->query('COMMIT');
 	is(sql($counts), '12|3|2|1', 'and its commit is counted');
 	$open->close;
@@ -182,17 +260,26 @@ subtest 'counters after a crash' => sub {
 
 subtest 'prepared transactions' => sub {
 	sql(q{SELECT jobq.create_queue('two_phase', lease => '1 hour')});
-	sql(q{BEGIN; SELECT jobq.enqueue('two_phase'); SELECT jobq.enqueue('two_phase', delay => '1 s'); PREPARE TRANSACTION 'jobs'});
+	sql(q{BEGIN;
+		SELECT jobq.enqueue('two_phase');
+		SELECT jobq.enqueue('two_phase', delay => '1 s');
+		PREPARE TRANSACTION 'jobs'}
+	);
 	# the cursor passes the prepared job's place
 	sql(q{SELECT jobq.enqueue('two_phase')});
 	is(sql(q{SELECT count(*) FROM jobq.dequeue('two_phase', 10)}), '1', 'a later job goes out');
 	is(sql(q{SELECT count(*) FROM jobq.dequeue('two_phase', 10)}), '0', 'then there is nothing');
 	sql(q{COMMIT PREPARED 'jobs'});
 	my $got = 0;
-	becomes(sub { $got += sql(q{SELECT count(*) FROM jobq.dequeue('two_phase', 10)}); return $got >= 2 },
+	becomes(
+		sub { $got += sql(q{SELECT count(*) FROM jobq.dequeue('two_phase', 10)}); return $got >= 2 }
+		,
 		'the jobs of a prepared transaction run, the due one and the delayed one');
 	is($got, 2, 'once each');
-	becomes(q{SELECT exact AND ready = 0 AND delayed = 0 AND active = 3 FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id WHERE name = 'two_phase'},
+	becomes(
+		q{SELECT exact AND ready = 0 AND delayed = 0 AND active = 3
+			FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id
+			WHERE name = 'two_phase'},
 		'and the counters are exact again');
 };
 
@@ -201,18 +288,25 @@ subtest 'history and dead letters are trimmed' => sub {
 	sql(q{SELECT jobq.enqueue('kept') FROM generate_series(1, 3)});
 	sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('kept')});
 	sql(q{SELECT jobq.fail(job_id, token) FROM jobq.dequeue('kept', 2)});
-	is(sql(q{SELECT count(*) FROM jobq_internal.dead_letter WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'kept')}), '2', 'two dead letters');
-	sql(q{UPDATE jobq_internal.dead_letter SET died = now() - interval '2 hours' WHERE id = (SELECT min(id) FROM jobq_internal.dead_letter
-		WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'kept'))});
+	is( sql(q{SELECT count(*) FROM jobq_internal.dead_letter
+			WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'kept')}
+		),
+		'2',
+		'two dead letters');
+	sql(q{UPDATE jobq_internal.dead_letter SET died = now() - interval '2 hours'
+		WHERE id = (SELECT min(id) FROM jobq_internal.dead_letter
+			WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'kept'))});
 	# Finished jobs of one period, of two periods in one table, and beyond the rings.
 	my ($old, $mixed, $busy) = (25 .. 27);
-	my $row = q{(id, created, finished, expiry, queue_id, attempt, max_attempts, priority, state, payload)
+	my $row =
+	  q{(id, created, finished, expiry, queue_id, attempt, max_attempts, priority, state, payload)
 		SELECT %s, now(), now(), %s, 1, 1, 1, 1, 'c', '{}' FROM generate_series(1, %d) g};
 	my $past = "now() - interval '3 days'";
 	my $reader = JobqSession->new($node);
 	$reader->query("BEGIN; SELECT count(*) FROM jobq_internal.history_$busy");
 	sql("INSERT INTO jobq_internal.history_$old " . sprintf($row, '-g', $past, 2000));
-	sql("INSERT INTO jobq_internal.history_$mixed " . sprintf($row, '-g', "now() + interval '30 days'", 1));
+	sql("INSERT INTO jobq_internal.history_$mixed "
+		  . sprintf($row, '-g', "now() + interval '30 days'", 1));
 	sql("INSERT INTO jobq_internal.history_$mixed " . sprintf($row, '-g', $past, 10));
 	sql("INSERT INTO jobq_internal.history_$busy " . sprintf($row, '-g', $past, 10));
 	sql('INSERT INTO jobq_internal.history_far ' . sprintf($row, '-g', $past, 2500));
@@ -221,33 +315,66 @@ subtest 'history and dead letters are trimmed' => sub {
 		UNION ALL SELECT $mixed, now() + interval '30 days'});
 
 	# a new scheduler looks at once
-	sql(q{SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'});
+	sql(q{SELECT pg_terminate_backend(pid)
+		FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}
+	);
 	sql(q{SELECT jobq.enqueue('kept', delay => '10 ms')});
-	becomes("SELECT NOT EXISTS (SELECT FROM jobq_internal.history_$old)", 'a table whose period is over is emptied');
+	becomes("SELECT NOT EXISTS (SELECT FROM jobq_internal.history_$old)",
+		'a table whose period is over is emptied');
 	is(sql("SELECT pg_relation_size('jobq_internal.history_$old')"), '0', 'whole');
-	becomes(q{SELECT count(*) = 5 FROM jobq_internal.history_far}, 'what expired beyond the ring is deleted, and only that');
-	becomes(q{SELECT count(*) = 1 FROM jobq_internal.dead_letter WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'kept')},
+	becomes(
+		q{SELECT count(*) = 5 FROM jobq_internal.history_far},
+		'what expired beyond the ring is deleted, and only that');
+	becomes(
+		q{SELECT count(*) = 1 FROM jobq_internal.dead_letter
+			WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'kept')},
 		'an old dead letter is deleted, a younger one stays');
-	is(sql(q{SELECT dead FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id WHERE name = 'kept'}), '1', 'and counted');
-	is(sql("SELECT count(*) FROM jobq_internal.history_$mixed"), '11', 'a table that holds a row to be kept is left');
-	is($reader->query("SELECT count(*) FROM jobq_internal.history_$busy"), '10', 'one that a session reads is left');
-	is(sql(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND wait_event_type = 'Lock'}), '0', 'no process waits');
-	like(sql(qq{SELECT message FROM jobq.problems() WHERE key = 'jobq_internal.history_$busy'}), qr/process @{[ $reader->pid ]}\b/, 'problems() names that session');
+	is( sql(q{SELECT dead
+			FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id
+			WHERE name = 'kept'}
+		),
+		'1',
+		'and counted');
+	is(sql("SELECT count(*) FROM jobq_internal.history_$mixed"),
+		'11', 'a table that holds a row to be kept is left');
+	is($reader->query("SELECT count(*) FROM jobq_internal.history_$busy"),
+		'10', 'one that a session reads is left');
+	is( sql(q{SELECT count(*) FROM pg_stat_activity
+			WHERE backend_type = 'jobq scheduler' AND wait_event_type = 'Lock'}
+		),
+		'0',
+		'no process waits');
+	like(
+		sql(qq{SELECT message FROM jobq.problems() WHERE key = 'jobq_internal.history_$busy'}),
+		qr/process @{[ $reader->pid ]}\b/,
+		'problems() names that session');
 	$reader->query('COMMIT');
 	$reader->close;
-	sql("DELETE FROM jobq_internal.history_$mixed; DELETE FROM jobq_internal.history_$busy; DELETE FROM jobq_internal.history_far");
+	sql("DELETE FROM jobq_internal.history_$mixed;
+		DELETE FROM jobq_internal.history_$busy;
+		DELETE FROM jobq_internal.history_far"
+	);
 };
 
 subtest 'NOTIFY' => sub {
 	my $long = 'n' x 100;
-	sql(qq{SELECT jobq.create_queue('told', notify => true), jobq.create_queue('$long', notify => true), jobq.create_queue('silent')});
+	sql(qq{SELECT jobq.create_queue('told', notify => true),
+		jobq.create_queue('$long', notify => true), jobq.create_queue('silent')}
+	);
 	my $listener = JobqSession->new($node);
 	# the server cuts the long name, in LISTEN as in NOTIFY, and says so
 	$listener->query(q{SET client_min_messages = warning});
 	$listener->query(qq{LISTEN jobq_told; LISTEN jobq_silent; LISTEN "jobq_$long"});
-	sql(qq{SELECT jobq.enqueue('told') FROM generate_series(1, 100); SELECT jobq.enqueue('silent'); SELECT jobq.enqueue('$long')});
+	sql(qq{SELECT jobq.enqueue('told') FROM generate_series(1, 100);
+		SELECT jobq.enqueue('silent');
+		SELECT jobq.enqueue('$long')}
+	);
 	my $out = '';
-	becomes(sub { $out .= $listener->query('SELECT 1'); return $out =~ /"jobq_told"/ && $out =~ /"jobq_nnn/ },
+	becomes(
+		sub {
+			$out .= $listener->query('SELECT 1');
+			return $out =~ /"jobq_told"/ && $out =~ /"jobq_nnn/;
+		},
 		'a queue that asks for it notifies its listeners');
 	unlike($out, qr/"jobq_silent"/, 'another has not');
 	sql(q{SELECT jobq.enqueue('told', delay => '200 ms')});
@@ -261,7 +388,8 @@ subtest 'a dead letter that blocks its group is not trimmed' => sub {
 	sql(q{SELECT jobq.create_queue('d', max_attempts => 1, keep_dead => '0');
 		SELECT count(*) FROM jobq.enqueue_many('d', '[1, 2, 3]', group_keys => '{g,g,NULL}');
 		SELECT jobq.fail(job_id, token) FROM jobq.dequeue('d', 3)});
-	my $dead = q{SELECT coalesce(string_agg(payload::text, ' ' ORDER BY payload), '') FROM jobq.dead_letters WHERE queue = 'd'};
+	my $dead =
+	  q{SELECT coalesce(string_agg(payload::text, ' ' ORDER BY payload), '') FROM jobq.dead_letters WHERE queue = 'd'};
 	# a new scheduler looks at once
 	my $pass = sub {
 		$node->restart;
@@ -272,8 +400,12 @@ subtest 'a dead letter that blocks its group is not trimmed' => sub {
 	becomes("SELECT ($dead) = '1'", 'the other one is');
 	sql(q{SELECT jobq.unblock_group('d', 'g')});
 	is(sql(q{SELECT payload, attempt FROM jobq.dequeue('d')}), '1|1', 'it can be tried again');
-	is(sql(q{SELECT jobq.fail(j.id, l.token) FROM jobq_internal.lease l, unnest(l.job_ids) j (id) WHERE l.group_id > 0 AND l.queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'd')}),
-		'blocked', 'and dies again');
+	is( sql(q{SELECT jobq.fail(j.id, l.token) FROM jobq_internal.lease l, unnest(l.job_ids) j (id)
+			WHERE l.group_id > 0
+				AND l.queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'd')}
+		),
+		'blocked',
+		'and dies again');
 	sql(q{SELECT jobq.unblock_group('d', 'g', 'skip')});
 	$pass->();
 	becomes("SELECT ($dead) = ''", 'once the group continues without it, it is trimmed');

@@ -11,17 +11,25 @@ use Time::HiRes ();
 
 $node = jobq_node('waiting');
 
-sql(q{SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h', lease => '1 hour'), jobq.create_queue('empty')});
+sql(q{SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h', lease => '1 hour'),
+	jobq.create_queue('empty')}
+);
 my $waiter = JobqSession->new($node);
 my $other = JobqSession->new($node);
 my $pid = $waiter->pid;
 
 my $call = q{CALL jobq.wait('{q}', '1 hour')};
-my $dequeue = q{SELECT concat(payload, ' in attempt ', attempt) FROM jobq.dequeue('q', wait => '1 hour')};
+my $dequeue =
+  q{SELECT concat(payload, ' in attempt ', attempt) FROM jobq.dequeue('q', wait => '1 hour')};
 my $call_any = q{CALL jobq.wait('{empty,q}', '1 hour')};
-my $dequeue_any = q{SELECT concat(payload, ' in attempt ', attempt) FROM jobq.dequeue_any('{empty,q}', wait => '1 hour')};
-my %name = ($call => 'CALL wait', $dequeue => 'dequeue', $call_any => 'CALL wait for two queues', $dequeue_any => 'dequeue_any');
-my %ready = ($call => 'q', $call_any => 'q'); # the answer of those that take nothing
+my $dequeue_any =
+  q{SELECT concat(payload, ' in attempt ', attempt) FROM jobq.dequeue_any('{empty,q}', wait => '1 hour')};
+my %name = (
+	$call => 'CALL wait',
+	$dequeue => 'dequeue',
+	$call_any => 'CALL wait for two queues',
+	$dequeue_any => 'dequeue_any');
+my %ready = ($call => 'q', $call_any => 'q');    # the answer of those that take nothing
 
 # Starts a wait and sees it asleep.
 sub wait_with
@@ -34,7 +42,11 @@ sub wait_with
 
 sub asleep
 {
-	poll_until('the waiter sleeps', "SELECT wait_event_type = 'Extension' AND state = 'active' FROM pg_stat_activity WHERE pid = $pid");
+	poll_until(
+		'the waiter sleeps',
+		"SELECT wait_event_type = 'Extension' AND state = 'active'
+			FROM pg_stat_activity WHERE pid = $pid"
+	);
 	return;
 }
 
@@ -48,10 +60,19 @@ sub answers
 
 subtest 'CALL wait holds nothing' => sub {
 	wait_with($call);
-	is(sql("SELECT backend_xid IS NULL AND backend_xmin IS NULL FROM pg_stat_activity WHERE pid = $pid"), 't', 'no transaction id, no snapshot');
-	is(sql("SELECT string_agg(DISTINCT locktype, ',') FROM pg_locks WHERE pid = $pid AND locktype <> 'virtualxid'"), '', 'no lock');
+	is( sql("SELECT backend_xid IS NULL AND backend_xmin IS NULL
+			FROM pg_stat_activity WHERE pid = $pid"
+		),
+		't',
+		'no transaction id, no snapshot');
+	is( sql("SELECT string_agg(DISTINCT locktype, ',')
+			FROM pg_locks WHERE pid = $pid AND locktype <> 'virtualxid'"
+		),
+		'',
+		'no lock');
 	sql(q{CREATE TABLE t (); DROP TABLE t; VACUUM jobq_internal.ready});
-	is(sql(q{SET lock_timeout = '10 s'; SELECT jobq.create_queue('r'), jobq.drop_queue('r')}), 't|', 'and blocks no other session');
+	is(sql(q{SET lock_timeout = '10 s'; SELECT jobq.create_queue('r'), jobq.drop_queue('r')}),
+		't|', 'and blocks no other session');
 	sql(q{SELECT jobq.enqueue('q', '1')});
 	answers('q', 'an enqueue that commits wakes it');
 	is(sql(q{SELECT payload FROM jobq.dequeue('q')}), '1', 'the job is there');
@@ -66,7 +87,9 @@ subtest 'only a commit wakes' => sub {
 		asleep();
 		ok(!$waiter->finished, "$name: not the call");
 		$other->query('ROLLBACK');
-		$other->query(q{BEGIN; SELECT jobq.enqueue('q', '3'); SAVEPOINT s; SELECT jobq.enqueue('q', '4'); ROLLBACK TO s});
+		$other->query(
+			q{BEGIN; SELECT jobq.enqueue('q', '3'); SAVEPOINT s; SELECT jobq.enqueue('q', '4'); ROLLBACK TO s}
+		);
 		asleep();
 		ok(!$waiter->finished, "$name: not a rollback");
 		$other->query('COMMIT');
@@ -98,14 +121,16 @@ subtest 'what else gives a job' => sub {
 		$finish->('6 in attempt 1', 'a claim whose savepoint is rolled back');
 		$other->query('COMMIT');
 
-		my ($job, $token) = split /\|/, sql(q{SELECT jobq.enqueue('q', '7') \gset
-			SELECT job_id, token FROM jobq.dequeue('q')});
+		my ($job, $token) = split /\|/, sql(
+			q{SELECT jobq.enqueue('q', '7') \gset
+				SELECT job_id, token FROM jobq.dequeue('q')});
 		wait_with($wait);
 		sql("SELECT jobq.release($job, $token)");
 		$finish->('7 in attempt 1', 'a job that is released');
 
-		($job, $token) = split /\|/, sql(q{SELECT jobq.enqueue('q', '8') \gset
-			SELECT job_id, token FROM jobq.dequeue('q')});
+		($job, $token) = split /\|/, sql(
+			q{SELECT jobq.enqueue('q', '8') \gset
+				SELECT job_id, token FROM jobq.dequeue('q')});
 		wait_with($wait);
 		sql("SELECT jobq.fail($job, $token, 'x', '50 ms')");
 		$finish->('8 in attempt 2', 'a retry whose time comes');
@@ -125,15 +150,17 @@ subtest 'what else gives a job' => sub {
 		sql(q{SELECT jobq.resume_queue('q')});
 		$finish->('11 in attempt 1', 'resume_queue');
 
-		sql(q{SELECT jobq.alter_queue('q', backoff_base => '10 ms'); SELECT jobq.enqueue('q', '12')});
+		sql(q{SELECT jobq.alter_queue('q', backoff_base => '10 ms'); SELECT jobq.enqueue('q', '12')}
+		);
 		$other->query(q{BEGIN; SELECT job_id FROM jobq.dequeue('q', lease => '200 ms')});
 		wait_with($wait);
 		$other->query('COMMIT');
 		$finish->('12 in attempt 2', 'a lease that ends');
 
-		my $dead = sql(q{SELECT jobq.enqueue('q', '13') \gset
-			SELECT jobq.fail(job_id, token, 'x', retry => false) FROM jobq.dequeue('q');
-			SELECT :enqueue});
+		my $dead = sql(
+			q{SELECT jobq.enqueue('q', '13') \gset
+				SELECT jobq.fail(job_id, token, 'x', retry => false) FROM jobq.dequeue('q');
+				SELECT :enqueue});
 		wait_with($wait);
 		sql(q{SELECT jobq.redrive('q')});
 		$finish->('13 in attempt 1', 'redrive');
@@ -144,16 +171,25 @@ subtest 'several waiters' => sub {
 	my @waiters = map { JobqSession->new($node) } 1 .. 4;
 	$_->send(q{SELECT payload FROM jobq.dequeue('q', wait => '1 hour')}) for @waiters;
 	my $pids = join ',', map { $_->pid } @waiters;
-	poll_until('all sleep', "SELECT count(*) = 4 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'");
+	poll_until(
+		'all sleep',
+		"SELECT count(*) = 4 FROM pg_stat_activity
+			WHERE pid IN ($pids) AND wait_event_type = 'Extension'"
+	);
 	sql(q{SELECT jobq.enqueue_many('q', '[21, 22, 23, 24]')});
 	is(join(' ', sort map { $_->result } @waiters), '21 22 23 24', 'each gets one of as many jobs');
 	$_->send(q{SELECT payload FROM jobq.dequeue('q', wait => '1 hour')}) for @waiters;
-	poll_until('all sleep', "SELECT count(*) = 4 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'");
+	poll_until(
+		'all sleep',
+		"SELECT count(*) = 4 FROM pg_stat_activity
+			WHERE pid IN ($pids) AND wait_event_type = 'Extension'"
+	);
 	for my $n (31 .. 34)
 	{
 		sql("SELECT jobq.enqueue('q', '$n')");
 	}
-	is(join(' ', sort map { $_->result } @waiters), '31 32 33 34', 'also when they come one by one');
+	is(join(' ', sort map { $_->result } @waiters), '31 32 33 34',
+		'also when they come one by one');
 	$_->close for @waiters;
 };
 
@@ -164,14 +200,22 @@ subtest 'a dead worker gets nothing' => sub {
 		my @dead = map { JobqSession->new($node) } 1 .. 2;
 		my $pids = join ',', map { $_->pid } @dead;
 		$_->send("SET client_connection_check_interval = '1h'; $wait") for @dead;
-		poll_until('they sleep', "SELECT count(*) = 2 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'");
+		poll_until(
+			'they sleep',
+			"SELECT count(*) = 2 FROM pg_stat_activity
+				WHERE pid IN ($pids) AND wait_event_type = 'Extension'"
+		);
 		wait_with($wait);
-		$_->close for @dead; # killed: they are in the middle of a statement
-		is(sql("SELECT count(*) FROM pg_stat_activity WHERE pid IN ($pids)"), '2', "$name: the server does not know yet");
+		$_->close for @dead;    # killed: they are in the middle of a statement
+		is(sql("SELECT count(*) FROM pg_stat_activity WHERE pid IN ($pids)"),
+			'2', "$name: the server does not know yet");
 		sql(q{SELECT jobq.enqueue('q', '35')});
-		is($waiter->result, $ready{$wait} // '35 in attempt 1', "$name: the wake-up passes to the waiter that lives");
+		is( $waiter->result,
+			$ready{$wait} // '35 in attempt 1',
+			"$name: the wake-up passes to the waiter that lives");
 		is(sql($dequeue), '35 in attempt 1', '... and the job is there') if $ready{$wait};
-		poll_until('the sessions end', "SELECT count(*) = 0 FROM pg_stat_activity WHERE pid IN ($pids)");
+		poll_until('the sessions end',
+			"SELECT count(*) = 0 FROM pg_stat_activity WHERE pid IN ($pids)");
 	}
 };
 
@@ -180,7 +224,8 @@ subtest 'a client that does not take its job' => sub {
 	for (@idle)
 	{
 		$_->send($call);
-		poll_until('it sleeps', q{SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = } . $_->pid);
+		poll_until('it sleeps',
+			q{SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = } . $_->pid);
 	}
 	wait_with($dequeue);
 	sql(q{SELECT jobq.enqueue('q', '36')});
@@ -190,18 +235,27 @@ subtest 'a client that does not take its job' => sub {
 };
 
 subtest 'a worker waits only for the groups that it takes' => sub {
-	my $claims = q{SELECT value FROM jobq.metric_values() WHERE name = 'jobq_queue_claims_total' AND queue = 'sizes'};
-	my $bulk = q{SELECT count(*) FROM jobq.enqueue_many('sizes', '[1, 2, 3]', group_keys => '{%1$s,%1$s,%1$s}')};
+	my $claims =
+	  q{SELECT value FROM jobq.metric_values() WHERE name = 'jobq_queue_claims_total' AND queue = 'sizes'};
+	my $bulk =
+	  q{SELECT count(*) FROM jobq.enqueue_many('sizes', '[1, 2, 3]', group_keys => '{%1$s,%1$s,%1$s}')};
 	sql(q{SELECT jobq.create_queue('sizes', lease => '1 hour', isolate_above => 2)});
-	for my $wait (q{CALL jobq.wait('{sizes}', '1 hour', groups => '%s')}, q{SELECT group_key FROM jobq.dequeue('sizes', wait => '1 hour', groups => '%s')})
+	for my $wait (q{CALL jobq.wait('{sizes}', '1 hour', groups => '%s')},
+		q{SELECT group_key FROM jobq.dequeue('sizes', wait => '1 hour', groups => '%s')})
 	{
 		my $name = $wait =~ /CALL/ ? 'CALL wait' : 'dequeue';
 		# The one for small groups sleeps first, so it would be the first to be woken.
 		wait_with(sprintf $wait, 'small');
 		$other->send(sprintf $wait, 'big');
-		poll_until('both sleep', "SELECT count(*) = 2 FROM pg_stat_activity WHERE pid IN ($pid, " . $other->pid . ") AND wait_event_type = 'Extension'");
+		poll_until(
+			'both sleep',
+			"SELECT count(*) = 2 FROM pg_stat_activity WHERE pid IN ($pid, "
+			  . $other->pid
+			  . ") AND wait_event_type = 'Extension'");
 		sql(sprintf $bulk, 'big');
-		is($other->result, $name eq 'dequeue' ? 'big' : 'sizes', "$name: a job of a big group wakes the worker for big groups");
+		is( $other->result,
+			$name eq 'dequeue' ? 'big' : 'sizes',
+			"$name: a job of a big group wakes the worker for big groups");
 		my $before = sql($claims);
 		sql(join ';', map { sprintf $bulk, "big$_" } 1 .. 200);
 		# Only a dequeue counts as a claim.
@@ -209,7 +263,9 @@ subtest 'a worker waits only for the groups that it takes' => sub {
 		ok(!$waiter->finished, '... which still waits');
 		sql(q{SELECT jobq.enqueue('sizes', group_key => 'small')});
 		answers($name eq 'dequeue' ? 'small' : 'sizes', "$name: it wakes for a small group");
-		sql(q{SELECT jobq.purge_queue('sizes'); SELECT jobq.complete(job_id, token) FROM jobq.dequeue('sizes', 10)});
+		sql(q{SELECT jobq.purge_queue('sizes');
+			SELECT jobq.complete(job_id, token) FROM jobq.dequeue('sizes', 10)}
+		);
 	}
 	sql(q{SELECT jobq.drop_queue('sizes', force => true)});
 };
@@ -217,7 +273,9 @@ subtest 'a worker waits only for the groups that it takes' => sub {
 subtest 'many sessions with lists of queues that overlap' => sub {
 	# More lists than there are places for, so that some sessions have to look from time to time.
 	my $lists = 70;
-	sql('SELECT jobq.create_queue(x) FROM (SELECT format(\'many%s\', n) AS x FROM generate_series(1, 12) n) q');
+	sql('SELECT jobq.create_queue(x)
+		FROM (SELECT format(\'many%s\', n) AS x FROM generate_series(1, 12) n) q'
+	);
 	my @waiters = map { JobqSession->new($node) } 1 .. $lists;
 	my $pids = join ',', map { $_->pid } @waiters;
 	my @queues;
@@ -226,10 +284,19 @@ subtest 'many sessions with lists of queues that overlap' => sub {
 		# Neighbours share queues, and no two lists are equal.
 		$queues[$i] = [ map { 'many' . (1 + $_ % 12) } $i, $i + 1 + int($i / 12) ];
 		push @{ $queues[$i] }, 'many' . (1 + ($i + 7) % 12) if $i % 2;
-		$waiters[$i]->send("SELECT queue FROM jobq.dequeue_any('{" . join(',', @{ $queues[$i] }) . "}', wait => '1 hour')");
+		$waiters[$i]->send("SELECT queue FROM jobq.dequeue_any('{"
+			  . join(',', @{ $queues[$i] })
+			  . "}', wait => '1 hour')");
 	}
-	poll_until('all sleep', "SELECT count(*) = $lists FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'");
-	becomes(q{SELECT sum(value) >= 128 FROM jobq.metric_values() WHERE name = 'jobq_queue_waiters' AND queue LIKE 'many%'}, 'each queue counts its waiters');
+	poll_until(
+		'all sleep',
+		"SELECT count(*) = $lists FROM pg_stat_activity
+			WHERE pid IN ($pids) AND wait_event_type = 'Extension'"
+	);
+	becomes(
+		q{SELECT sum(value) >= 128 FROM jobq.metric_values()
+			WHERE name = 'jobq_queue_waiters' AND queue LIKE 'many%'},
+		'each queue counts its waiters');
 	sql("SELECT jobq.enqueue('many' || n) FROM generate_series(1, 12) n") for 1 .. 12;
 	my %got;
 	my $wrong = 0;
@@ -241,7 +308,9 @@ subtest 'many sessions with lists of queues that overlap' => sub {
 	}
 	is($wrong, 0, 'each gets a job of one of its queues');
 	$_->close for @waiters;
-	is(sql("SELECT count(jobq.drop_queue('many' || n, force => true)) FROM generate_series(1, 12) n"), '12');
+	is( sql("SELECT count(jobq.drop_queue('many' || n, force => true)) FROM generate_series(1, 12) n"
+		),
+		'12');
 };
 
 subtest 'a wait ends at once' => sub {
@@ -252,7 +321,8 @@ subtest 'a wait ends at once' => sub {
 		sql("SELECT pg_cancel_backend($pid)");
 		answers('', "$name: cancelled");
 		is($waiter->sqlstate, '57014', '... with that reason');
-		is((sqlstate_of($node, "SET statement_timeout = '50 ms'; $wait"))[0], '57014', "$name: statement_timeout");
+		is((sqlstate_of($node, "SET statement_timeout = '50 ms'; $wait"))[0],
+			'57014', "$name: statement_timeout");
 		wait_with($wait);
 		sql("SELECT pg_terminate_backend($pid)");
 		is($waiter->result, undef, "$name: its session terminated");
@@ -266,11 +336,14 @@ subtest 'a wait ends at once' => sub {
 	answers('41 in attempt 1', 'the next waiter is woken');
 
 	# For a role that may create the queue, CALL wait would continue to wait.
-	$waiter->query(q{CREATE ROLE consumer; SELECT jobq.grant_queue('q', 'consumer', '{consume}'); SET ROLE consumer});
+	$waiter->query(
+		q{CREATE ROLE consumer; SELECT jobq.grant_queue('q', 'consumer', '{consume}'); SET ROLE consumer}
+	);
 	wait_with($call);
 	sql(q{SELECT jobq.rename_queue('q', 'q2')});
 	sql(q{SELECT jobq.enqueue('q2', '42')});
-	is($waiter->result, '', 'the queue got another name: there is nothing to wait for under the old one');
+	is($waiter->result, '',
+		'the queue got another name: there is nothing to wait for under the old one');
 	is($waiter->sqlstate, '42501', '... and that is said');
 	$waiter->query('RESET ROLE');
 	sql(q{SELECT jobq.rename_queue('q2', 'q'); SELECT jobq.dequeue('q')});
@@ -291,11 +364,18 @@ subtest 'a job of a queue that was paused by the same commit' => sub {
 	for (1 .. 50)
 	{
 		$_->send(q{SELECT job_id FROM jobq.dequeue('paused', wait => '1 hour')}) for @waiters;
-		poll_until('all sleep', "SELECT count(*) = 3 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'");
+		poll_until(
+			'all sleep',
+			"SELECT count(*) = 3 FROM pg_stat_activity
+				WHERE pid IN ($pids) AND wait_event_type = 'Extension'"
+		);
 		$other->query(q{SELECT jobq.pause_queue('paused'), jobq.enqueue('paused')});
 		Time::HiRes::sleep(0.002);
 		$taken += 1 - $other->query(q{SELECT jobq.purge_queue('paused', '{ready}')});
-		$other->query(q{SELECT jobq.resume_queue('paused'); SELECT jobq.enqueue('paused') FROM generate_series(1, 3)});
+		$other->query(
+			q{SELECT jobq.resume_queue('paused');
+				SELECT jobq.enqueue('paused') FROM generate_series(1, 3)}
+		);
 		$woken += grep { $_->result } @waiters;
 		last if $taken;
 	}
@@ -306,19 +386,25 @@ subtest 'a job of a queue that was paused by the same commit' => sub {
 };
 
 subtest 'suspects' => sub {
-	sql(q{SELECT jobq.create_queue('s', lease => '1 hour'); SELECT jobq.enqueue_many('s', '[1, 2]')});
+	sql(q{SELECT jobq.create_queue('s', lease => '1 hour'); SELECT jobq.enqueue_many('s', '[1, 2]')}
+	);
 	my $other_pid = $other->pid;
-	my $end = sub { sql("SELECT jobq.$_[0](job_ids[1], token) FROM jobq_internal.lease WHERE worker = '$_[1]'") };
-	sql(q{SELECT jobq.dequeue('s', 2, worker => 'dies'); SELECT jobq.end_leases('dies')}) for 1 .. 3;
+	my $end = sub {
+		sql("SELECT jobq.$_[0](job_ids[1], token) FROM jobq_internal.lease WHERE worker = '$_[1]'");
+	};
+	sql(q{SELECT jobq.dequeue('s', 2, worker => 'dies'); SELECT jobq.end_leases('dies')})
+	  for 1 .. 3;
 	my $begin = Time::HiRes::time();
 	is(sql(q{CALL jobq.wait('{s}', '1 hour')}), 's', 'CALL wait reports them');
-	cmp_ok(Time::HiRes::time() - $begin, '>=', 0.1, 'but not at once, since its worker may have no room');
+	cmp_ok(Time::HiRes::time() - $begin,
+		'>=', 0.1, 'but not at once, since its worker may have no room');
 
 	# Each of the two has crashed three times, and fills a worker. The first waiter is next for a wake-up.
 	sql("SELECT jobq.dequeue('s', worker => '$_')") for 'full', 'b';
 	wait_with(q{SELECT payload FROM jobq.dequeue('s', worker => 'full', wait => '1 hour')});
 	$other->send(q{SELECT payload FROM jobq.dequeue('s', worker => 'idle', wait => '1 hour')});
-	poll_until('both sleep', "SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = $other_pid");
+	poll_until('both sleep',
+		"SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = $other_pid");
 	$end->('release', 'b');
 	is($other->result(limit => 50), '2', 'a worker without room does not use up the wake-up');
 	$end->('release', 'idle');
@@ -334,19 +420,24 @@ subtest 'a limit that is raised or becomes free during the wait' => sub {
 	{
 		# The lock keeps the scheduler from counting the jobs of the new queues.
 		$other->query('BEGIN; LOCK TABLE jobq_internal.blocked_group') unless $counted;
-		sql(q{SELECT jobq.create_queue(name, concurrency => 1, limit_name => 'api', lease => '1 h'), jobq.enqueue_many(name, '[1, 2, 3]')
+		sql(q{SELECT jobq.create_queue(name, concurrency => 1, limit_name => 'api', lease => '1 h'),
+				jobq.enqueue_many(name, '[1, 2, 3]')
 			FROM unnest('{bulk,urgent}'::text[]) name});
-		poll_until('the jobs are counted', q{SELECT bool_and(exact) FROM jobq.queues WHERE limit_name = 'api'}) if $counted;
+		poll_until('the jobs are counted',
+			q{SELECT bool_and(exact) FROM jobq.queues WHERE limit_name = 'api'})
+		  if $counted;
 		my ($job, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('bulk')});
 		my $urgent = q{SELECT payload FROM jobq.dequeue('urgent', wait => '1 hour')};
 		wait_with($urgent);
-		is(sql("SELECT count(*) FROM jobq.complete_and_dequeue($job, $token, 'bulk')"), '0', "one queue does not keep the shared place (counted: $counted)");
+		is(sql("SELECT count(*) FROM jobq.complete_and_dequeue($job, $token, 'bulk')"),
+			'0', "one queue does not keep the shared place (counted: $counted)");
 		answers('1', 'the other one gets it');
 		$other->query('COMMIT') unless $counted;
 		wait_with($urgent);
 		sql(q{SELECT jobq.alter_queue('urgent', concurrency => 2)});
 		answers('2', 'alter_queue wakes the worker');
-		sql(q{SELECT jobq.drop_queue(name, force => true) FROM unnest('{bulk,urgent}'::text[]) name});
+		sql(q{SELECT jobq.drop_queue(name, force => true) FROM unnest('{bulk,urgent}'::text[]) name}
+		);
 	}
 };
 
@@ -359,7 +450,10 @@ subtest 'a queue that is created during the wait' => sub {
 		sql(q{SELECT jobq.drop_queue('new', force => true)});
 		wait_with(qq{SELECT queue FROM jobq.dequeue_any('{$queues}', wait => '1 hour')});
 		sql(q{SELECT jobq.create_queue('new')});
-		becomes(q{SELECT value = 1 FROM jobq.metric_values() WHERE name = 'jobq_queue_waiters' AND queue = 'new'}, "$queues: the session waits for it");
+		becomes(
+			q{SELECT value = 1 FROM jobq.metric_values()
+				WHERE name = 'jobq_queue_waiters' AND queue = 'new'},
+			"$queues: the session waits for it");
 		sql(q{SELECT jobq.enqueue('new')});
 		answers('new', "$queues: and gets its job");
 		sql(q{SELECT jobq.drop_queue('new', force => true)});

@@ -17,8 +17,7 @@ sub set_clock
 	my ($ahead) = @_;
 	sql("ALTER SYSTEM SET jobq.debug_clock = '$ahead'");
 	$node->reload;
-	becomes("SELECT current_setting('jobq.debug_clock') = '$ahead'",
-		"the clock is $ahead ahead");
+	becomes("SELECT current_setting('jobq.debug_clock') = '$ahead'", "the clock is $ahead ahead");
 }
 
 set_clock('1h');
@@ -27,7 +26,9 @@ sql(q{SELECT jobq.create_queue('q', lease => '10 min', max_attempts => 9)});
 sub die_together
 {
 	my ($n) = @_;
-	sql("SELECT jobq.enqueue('alert') FROM generate_series(1, $n); SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('alert', $n)");
+	sql("SELECT jobq.enqueue('alert') FROM generate_series(1, $n);
+		SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('alert', $n)"
+	);
 	return;
 }
 sql(q{SELECT jobq.create_queue('alert', alert_dead => 3, alert_dead_interval => '30 min')});
@@ -45,8 +46,10 @@ set_clock('0');
 # It counts no longer: the alert comes with the fourth death of the new time, and not with the second.
 die_together(2);
 die_together(2);
-becomes(q{SELECT count(*) > 0 FROM jobq.events() WHERE event = 'dead_alert'}, 'an alert by the new clock');
-is(sql(q{SELECT string_agg(count::text, ' ') FROM jobq.events() WHERE event = 'dead_alert'}), '4', 'counts the deaths of the new time');
+becomes(q{SELECT count(*) > 0 FROM jobq.events() WHERE event = 'dead_alert'},
+	'an alert by the new clock');
+is(sql(q{SELECT string_agg(count::text, ' ') FROM jobq.events() WHERE event = 'dead_alert'}),
+	'4', 'counts the deaths of the new time');
 
 my $id = sql(q{SELECT jobq.enqueue('q', delay => '200 ms')});
 becomes("SELECT state <> 'delayed' FROM jobq.jobs WHERE job_id = $id",
@@ -59,7 +62,10 @@ sql(q{SELECT count(*) FROM jobq.dequeue('q', lease => '300 ms')});
 becomes("SELECT state <> 'active' FROM jobq.jobs WHERE job_id = $job",
 	'a lease taken by the new clock ends');
 
-is(sql(qq{SELECT lease_expires_at < clock_timestamp() + interval '1 h 10 min' FROM jobq.jobs WHERE job_id = $held}), 't',
+is( sql(qq{SELECT lease_expires_at < clock_timestamp() + interval '1 h 10 min'
+		FROM jobq.jobs WHERE job_id = $held}
+	),
+	't',
 	'a lease from before ends after the hour at the latest');
 is(sql("SELECT jobq.complete($held, $token)"), 't', 'and its holder can complete the job');
 
@@ -72,9 +78,13 @@ verify_ok($node);
 $node->stop;
 $node = jobq_node('busy', conf => "jobq.scheduler_idle_timeout = 86400\n");
 sql(q{SELECT jobq.create_queue('q', keep_dead => '1 h')});
-becomes(q{SELECT count(*) = 1 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND state = 'idle'},
+becomes(
+	q{SELECT count(*) = 1 FROM pg_stat_activity
+		WHERE backend_type = 'jobq scheduler' AND state = 'idle'},
 	'the scheduler has nothing to do');
-sql(q{SELECT jobq.enqueue('q'); SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('q')});
+sql(q{SELECT jobq.enqueue('q');
+	SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('q')}
+);
 my $migration = JobqSession->new($node);
 $migration->query('BEGIN; LOCK TABLE jobq_internal.group_rate');
 set_clock('3h');

@@ -1,4 +1,5 @@
-# A thousand sessions wait for jobs of overlapping lists of queues. They use no processor time, and no wake-up is missed.
+# A thousand sessions wait for jobs of overlapping lists of queues. They use no processor time, and
+# no wake-up is missed.
 use strict;
 use warnings;
 
@@ -11,7 +12,8 @@ need_proc();
 need_python();
 
 my $waiters = 1000;
-$node = jobq_node('waiters', conf => 'max_connections = ' . ($waiters + 20) . "\nautovacuum = off\n");
+$node =
+  jobq_node('waiters', conf => 'max_connections = ' . ($waiters + 20) . "\nautovacuum = off\n");
 
 sql(q{SELECT jobq.create_queue('q' || n) FROM generate_series(1, 40) n});
 local @ENV{qw(PGHOST PGPORT PGDATABASE)} = ($node->host, $node->port, 'postgres');
@@ -19,7 +21,8 @@ my ($out, $err);
 my $ok = IPC::Run::run([ python(), 'test/lib/waiters.py', $waiters ], '>', \$out, '2>', \$err);
 ok($ok, 'each job went to a session that waited for it') or diag($out . $err);
 my ($idle) = $out =~ /^idle: ([\d.]+)/m;
-cmp_ok($idle // 'NaN', '<', 0.2, 'seconds of processor time that all of them use in 5 seconds without a job');
+cmp_ok($idle // 'NaN',
+	'<', 0.2, 'seconds of processor time that all of them use in 5 seconds without a job');
 verify_ok($node);
 $node->stop;
 done_testing();

@@ -36,8 +36,12 @@ sub busy
 subtest 'commands that fail' => sub {
 	my $before = busy('app');
 	my $stranger = JobqSession->new($node, user => 'stranger');
-	my @commands = ('DROP DATABASE app', 'DROP DATABASE app WITH (FORCE)', 'CREATE DATABASE x TEMPLATE app',
-		'ALTER DATABASE app SET TABLESPACE other', 'ALTER DATABASE app RENAME TO x');
+	my @commands = (
+		'DROP DATABASE app',
+		'DROP DATABASE app WITH (FORCE)',
+		'CREATE DATABASE x TEMPLATE app',
+		'ALTER DATABASE app SET TABLESPACE other',
+		'ALTER DATABASE app RENAME TO x');
 
 	is($stranger->state($_), '42501', "another role: $_") for @commands;
 	$stranger->close;
@@ -54,49 +58,70 @@ subtest 'commands that fail' => sub {
 
 subtest 'copy, rename and move' => sub {
 	is($dev->state('CREATE DATABASE copy TEMPLATE app'), '00000', 'TEMPLATE');
-	is(sql(q{SELECT state, attempt FROM jobq.jobs WHERE queue = 'slow'}, 'copy'), 'ready|0', 'the job was released first');
+	is(sql(q{SELECT state, attempt FROM jobq.jobs WHERE queue = 'slow'}, 'copy'),
+		'ready|0', 'the job was released first');
 	busy('app');
 	is($dev->state('ALTER DATABASE app SET TABLESPACE other'), '00000', 'SET TABLESPACE');
 	busy('app');
-	is($dev->state('BEGIN; ALTER DATABASE app RENAME TO never; ROLLBACK'), '00000', 'RENAME, rolled back');
+	is($dev->state('BEGIN; ALTER DATABASE app RENAME TO never; ROLLBACK'),
+		'00000', 'RENAME, rolled back');
 	busy('app');
 	is($dev->state('ALTER DATABASE app RENAME TO renamed'), '00000', 'RENAME');
 	busy('renamed');
-	is(sql(q{SELECT attempt FROM jobq.jobs WHERE queue = 'slow'}, 'renamed'), '1', 'no attempt was counted');
+	is(sql(q{SELECT attempt FROM jobq.jobs WHERE queue = 'slow'}, 'renamed'),
+		'1', 'no attempt was counted');
 	my $now = sql('SELECT now()');
-	becomes("SELECT last_run > '$now' FROM jobq_internal.schedule", 'the schedule goes on', db => 'renamed');
+	becomes(
+		"SELECT last_run > '$now' FROM jobq_internal.schedule",
+		'the schedule goes on',
+		db => 'renamed');
 	verify_ok($node, undef, $_) for qw(renamed copy);
 };
 
 subtest 'drop' => sub {
 	is($dev->state('DROP DATABASE renamed'), '00000', 'DROP');
-	is((sqlstate_of($node, "SELECT jobq.dequeue('ticks')", 'copy'))[0], '55000', 'a clone takes no jobs');
-	is((sqlstate_of($node, "SET jobq.test = on; SELECT jobq.dequeue('ticks')", 'copy'))[0], '00000', 'unless it is a test');
+	is((sqlstate_of($node, "SELECT jobq.dequeue('ticks')", 'copy'))[0],
+		'55000', 'a clone takes no jobs');
+	is((sqlstate_of($node, "SET jobq.test = on; SELECT jobq.dequeue('ticks')", 'copy'))[0],
+		'00000', 'unless it is a test');
 	sql('SELECT jobq.adopt()', 'copy');
 	busy('copy');
 	my $client = JobqSession->new($node, db => 'copy', user => 'dev');
-	is($dev->state('DROP DATABASE copy WITH (FORCE)'), '00000', 'FORCE, by an owner who is no superuser');
+	is($dev->state('DROP DATABASE copy WITH (FORCE)'),
+		'00000', 'FORCE, by an owner who is no superuser');
 	$client->close;
 };
 
 subtest 'jobq in the default template' => sub {
 	sql('CREATE EXTENSION jobq', 'template1');
-	becomes(q{SELECT count(*) = 1 FROM pg_stat_activity WHERE datname = 'template1' AND backend_type = 'jobq scheduler'},
+	becomes(
+		q{SELECT count(*) = 1 FROM pg_stat_activity
+			WHERE datname = 'template1' AND backend_type = 'jobq scheduler'},
 		'the template has a scheduler');
 	# More of them than jobq.max_databases.
 	for (1 .. 4)
 	{
 		$dev->query('CREATE DATABASE test');
-		is(sql(q{SELECT jobq.create_queue('q'), jobq.enqueue('q') > 0; SELECT count(*) FROM jobq.dequeue('q')}, 'test'),
-			"t|t\n1", "database $_ runs jobs");
+		is( sql(q{SELECT jobq.create_queue('q'), jobq.enqueue('q') > 0;
+				SELECT count(*) FROM jobq.dequeue('q')},
+				'test'),
+			"t|t\n1",
+			"database $_ runs jobs");
 		verify_ok($node, undef, 'test');
 		# A process that is just starting would say that its database is gone.
-		poll_until('the scheduler has started', q{SELECT count(*) = 1 FROM pg_stat_activity WHERE datname = 'test' AND backend_type = 'jobq scheduler'});
+		poll_until(
+			'the scheduler has started',
+			q{SELECT count(*) = 1 FROM pg_stat_activity
+				WHERE datname = 'test' AND backend_type = 'jobq scheduler'}
+		);
 		$dev->query('DROP DATABASE test');
 	}
 };
 
 $dev->close;
-unlike(slurp_file($node->logfile), qr/database .* does not exist/, 'no process was started for a dropped database');
+unlike(
+	slurp_file($node->logfile),
+	qr/database .* does not exist/,
+	'no process was started for a dropped database');
 server_alive_ok($node);
 done_testing();

@@ -33,26 +33,37 @@ sub sql_when_free
 {
 	my ($what, $query) = @_;
 	my $err;
-	return poll_until($what, sub { my $rc; ($rc, undef, $err) = $node->psql('postgres', $query); return $rc == 0; }) || diag($err);
+	return poll_until($what,
+		sub { my $rc; ($rc, undef, $err) = $node->psql('postgres', $query); return $rc == 0; })
+	  || diag($err);
 }
 
 # All there is, but for what a session or a clock changes.
 my $picture = q{
 	SELECT row_to_json(j) FROM (SELECT f.* FROM jobq_internal.job_full f ORDER BY job_id) j
-	UNION ALL SELECT row_to_json(q) FROM (SELECT queue, paused, ready, delayed, pending, active, dead, dead_letter_queue, max_attempts, lease, timeout,
-		backoff, backoff_base, backoff_cap, keep_completed, keep_dead, max_payload_bytes, notify, owner, created_at FROM jobq.queues ORDER BY queue) q
-	UNION ALL SELECT row_to_json(d) FROM (SELECT * FROM jobq_internal.dependency ORDER BY job_id, on_job) d
-	UNION ALL SELECT row_to_json(f) FROM (SELECT * FROM jobq_internal.resource_fence ORDER BY resource) f
-	UNION ALL SELECT row_to_json(f) FROM (SELECT * FROM jobq_internal.failure ORDER BY job_id, attempt) f
-	UNION ALL SELECT row_to_json(s) FROM (SELECT * FROM jobq_internal.step ORDER BY job_id, kind, name) s};
+	UNION ALL SELECT row_to_json(q) FROM (
+		SELECT queue, paused, ready, delayed, pending, active, dead, dead_letter_queue,
+			max_attempts, lease, timeout, backoff, backoff_base, backoff_cap, keep_completed,
+			keep_dead, max_payload_bytes, notify, owner, created_at
+		FROM jobq.queues ORDER BY queue) q
+	UNION ALL SELECT row_to_json(d)
+		FROM (SELECT * FROM jobq_internal.dependency ORDER BY job_id, on_job) d
+	UNION ALL SELECT row_to_json(f)
+		FROM (SELECT * FROM jobq_internal.resource_fence ORDER BY resource) f
+	UNION ALL SELECT row_to_json(f)
+		FROM (SELECT * FROM jobq_internal.failure ORDER BY job_id, attempt) f
+	UNION ALL SELECT row_to_json(s)
+		FROM (SELECT * FROM jobq_internal.step ORDER BY job_id, kind, name) s};
 
 sql('CREATE DATABASE src');
 src(q{
 	CREATE EXTENSION jobq;
 	SELECT jobq.create_queue('dlq');
-	SELECT jobq.create_queue('q', max_attempts => 7, lease => '1 hour', timeout => '2 hours', backoff => 'fixed', backoff_base => '1 hour',
-		keep_completed => '100 years', dead_letter_queue => NULL, max_payload_bytes => 4000);
-	SELECT jobq.create_queue('routed', dead_letter_queue => 'dlq', backoff => 'linear', backoff_cap => '1 min', notify => true);
+	SELECT jobq.create_queue('q', max_attempts => 7, lease => '1 hour', timeout => '2 hours',
+		backoff => 'fixed', backoff_base => '1 hour', keep_completed => '100 years',
+		dead_letter_queue => NULL, max_payload_bytes => 4000);
+	SELECT jobq.create_queue('routed',
+		dead_letter_queue => 'dlq', backoff => 'linear', backoff_cap => '1 min', notify => true);
 	SELECT jobq.create_queue('chain');
 	SELECT jobq.enqueue('chain', after => ARRAY[jobq.enqueue('chain')]);
 	SELECT jobq.enqueue('chain', batch => jobq.open_batch('chain'));
@@ -60,21 +71,26 @@ src(q{
 	SELECT jobq.pause_queue('paused');
 	SELECT jobq.create_queue('soon', backoff => 'fixed', backoff_base => '0 s');
 	SELECT jobq.enqueue('paused', '{"p": 1}', name => 'n', headers => '{"h": 1}')});
-src(q{SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n))});
+src(q{SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n))}
+);
 src(q{SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3]', run_at => '2100-01-01')});
 src(q{SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3]', priority => -5)});
 src(q{SELECT jobq.enqueue('routed')});
 # A dump names the role of a producer, which is there on each server, with another oid.
 sql('CREATE ROLE padding', 'postgres', $other);
 sql('CREATE ROLE producer', 'postgres', $_) for $node, $other;
-src(q{SELECT jobq.grant_queue('paused', 'producer', '{enqueue}'); SET ROLE producer; SELECT jobq.enqueue('paused', '"of a producer"')});
+src(q{SELECT jobq.grant_queue('paused', 'producer', '{enqueue}');
+	SET ROLE producer;
+	SELECT jobq.enqueue('paused', '"of a producer"')}
+);
 src(q{
 	CREATE TABLE claimed (job_id bigint, token bigint, n int);
 	INSERT INTO claimed SELECT job_id, token, row_number() OVER () FROM jobq.dequeue('q', 70, worker => 'w');
 	INSERT INTO claimed SELECT job_id, token, 100 FROM jobq.dequeue('routed');
 	SELECT count(*) FROM (SELECT jobq.complete(job_id, token, '{"r": 1}') FROM claimed WHERE n BETWEEN 1 AND 10) x;
 	SELECT count(*) FROM (SELECT jobq.fail(job_id, token, 'broken') FROM claimed WHERE n BETWEEN 11 AND 20) x;
-	SELECT count(*) FROM (SELECT jobq.fail(job_id, token, 'hopeless', retry => false) FROM claimed WHERE n BETWEEN 21 AND 25 OR n = 100) x;
+	SELECT count(*) FROM (SELECT jobq.fail(job_id, token, 'hopeless', retry => false)
+		FROM claimed WHERE n BETWEEN 21 AND 25 OR n = 100) x;
 	SELECT count(*) FROM (SELECT jobq.release(job_id, token) FROM claimed WHERE n BETWEEN 26 AND 30) x;
 	SELECT jobq.progress(job_id, token, '"half"') FROM claimed WHERE n = 31;
 	SELECT jobq.cancel(job_id) FROM claimed WHERE n = 32;
@@ -86,10 +102,14 @@ src(q{INSERT INTO claimed SELECT job_id, token, 200 FROM jobq.dequeue('flow')});
 src(q{SELECT jobq.step(job_id, token, 'first', '1') FROM claimed WHERE n = 200});
 src(q{SELECT jobq.suspend(job_id, token, 'go', '1 hour') FROM claimed WHERE n = 200});
 # Two suspects, one of them with a lease.
-src(q{SELECT jobq.create_queue('crashing', max_attempts => 3, lease => '1 hour'); SELECT count(*) FROM jobq.enqueue_many('crashing', '[1, 2]')});
-src(q{SELECT count(*) FROM jobq.dequeue('crashing', 2, worker => 'dies'); SELECT jobq.end_leases('dies')}) for 1 .. 2;
+src(q{SELECT jobq.create_queue('crashing', max_attempts => 3, lease => '1 hour');
+	SELECT count(*) FROM jobq.enqueue_many('crashing', '[1, 2]')}
+);
+src(q{SELECT count(*) FROM jobq.dequeue('crashing', 2, worker => 'dies'); SELECT jobq.end_leases('dies')}
+) for 1 .. 2;
 src(q{SELECT count(*) FROM jobq.dequeue('crashing', worker => 'w')});
-my $states = q{SELECT string_agg(state || '=' || n, ' ' ORDER BY state) FROM (SELECT state, count(*) n FROM jobq.jobs WHERE queue = 'q' GROUP BY state) s};
+my $states = q{SELECT string_agg(state || '=' || n, ' ' ORDER BY state)
+	FROM (SELECT state, count(*) n FROM jobq.jobs WHERE queue = 'q' GROUP BY state) s};
 is(src($states), 'active=40 completed=10 dead=5 delayed=13 ready=38', 'jobs in every state');
 verify_ok($node, 'verify of the original', 'src');
 my $before = src($picture);
@@ -100,25 +120,38 @@ my $hint = qr/HINT:.*jobq\.adopt\(\)/s;
 
 run_ok('pg_dump', $node, $pg_dump, '-Fc', '-f', "$dir/custom", 'src');
 run_ok('pg_dump, plain', $node, $pg_dump, '-f', "$dir/plain", 'src');
-run_ok('pg_dump --extension', $node, $pg_dump, '--schema=jobq', '--extension=jobq', '-f', "$dir/extension", 'src');
-like(slurp_file("$dir/extension"), qr/"of a producer"/, 'a dump of only the extension has the jobs');
+run_ok('pg_dump --extension',
+	$node, $pg_dump, '--schema=jobq', '--extension=jobq', '-f', "$dir/extension", 'src');
+like(slurp_file("$dir/extension"), qr/"of a producer"/,
+	'a dump of only the extension has the jobs');
 run_ok('pg_dump --schema-only', $node, $pg_dump, '--schema-only', '-f', "$dir/schema", 'src');
 my $plain = slurp_file("$dir/plain");
 unlike($plain, qr/^COPY jobq_internal\.identity/m, 'the identity is not dumped');
 like($plain, qr/^COPY jobq_internal\.origin/m, 'its copy is');
-for my $object ('queue', 'job', 'ready', 'delayed', 'dependency', 'member', 'outcome', 'unresolved', 'lease', 'failure', 'step', 'dead_letter', 'resource_fence', 'history_expiry', 'lost_job', 'history_far', map { "history_$_" } 0 .. 31)
+for my $object (
+	'queue', 'job',
+	'ready', 'delayed',
+	'dependency', 'member',
+	'outcome', 'unresolved',
+	'lease', 'failure',
+	'step', 'dead_letter',
+	'resource_fence', 'history_expiry',
+	'lost_job', 'history_far',
+	map { "history_$_" } 0 .. 31)
 {
 	like($plain, qr/^COPY jobq_internal\.$object /m, "$object is dumped");
 }
-like($plain, qr/setval\('jobq_internal\.$_'/, "$_ is dumped") for qw(queue_id_seq job_block_seq token_block_seq token_base token_generation token_system);
+like($plain, qr/setval\('jobq_internal\.$_'/, "$_ is dumped")
+  for qw(queue_id_seq job_block_seq token_block_seq token_base token_generation token_system);
 
-my %copies; # tokens that copies gave out
+my %copies;    # tokens that copies gave out
 
 # Runs what is in queue "chain", and tells how it ended.
 sub chain_runs
 {
 	my ($db, $where) = @_;
-	sql(q{SELECT jobq.close_batch(job_id) FROM jobq.dependencies WHERE state = 'open'}, $db, $where);
+	sql(q{SELECT jobq.close_batch(job_id) FROM jobq.dependencies WHERE state = 'open'}, $db,
+		$where);
 	sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('chain')}, $db, $where) for 1 .. 4;
 	return sql(q{SELECT string_agg(state, ' ') FROM jobq.jobs WHERE queue = 'chain'}, $db, $where);
 }
@@ -129,7 +162,9 @@ sub check_copy
 	my ($what, $where, $db) = @_;
 
 	is(sql($picture, $db, $where), $before, "$what: all jobs, queues and settings are there");
-	is(sql('SET ROLE producer; SELECT payload FROM jobq.jobs', $db, $where), '"of a producer"', "$what: a producer finds its jobs");
+	is( sql('SET ROLE producer; SELECT payload FROM jobq.jobs', $db, $where),
+		'"of a producer"',
+		"$what: a producer finds its jobs");
 	verify_ok($where, "$what: verify before adopt()", $db);
 	for my $call (
 		q{SELECT * FROM jobq.dequeue('q')},
@@ -146,35 +181,73 @@ sub check_copy
 	cmp_ok($new_id, '>', $id, "$what: ids continue");
 	my $due = sql(q{SELECT jobq.enqueue('soon', run_at => now() - interval '1 s')}, $db, $where);
 	my $due_later = sql(q{SELECT jobq.enqueue('soon', delay => '10 ms')}, $db, $where);
-	poll_until("$what: the scheduler does not run",
-		sub { return slurp_file($where->logfile) =~ /jobq scheduler does not run in database "$db": it is a copy that was not adopted/; });
-	poll_until("$what: and has left", "SELECT count(*) = 0 FROM pg_stat_activity WHERE datname = '$db' AND backend_type = 'jobq scheduler'", node => $where);
-	is(sql("SELECT state FROM jobq.job($due_later)", $db, $where), 'delayed', "$what: nothing is done");
+	poll_until(
+		"$what: the scheduler does not run",
+		sub {
+			return slurp_file($where->logfile) =~
+			  /jobq scheduler does not run in database "$db": it is a copy that was not adopted/;
+		});
+	poll_until(
+		"$what: and has left",
+		"SELECT count(*) = 0 FROM pg_stat_activity
+			WHERE datname = '$db' AND backend_type = 'jobq scheduler'",
+		node => $where);
+	is(sql("SELECT state FROM jobq.job($due_later)", $db, $where),
+		'delayed', "$what: nothing is done");
 	verify_ok($where, "$what: verify after enqueues", $db);
 
 	sql('SELECT jobq.adopt()', $db, $where);
-	is(sql($states, $db, $where), 'cancelled=1 completed=10 dead=5 delayed=13 ready=78', "$what: adopt() ends the leases, and the job that was cancelled");
-	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'q' AND state = 'ready' AND attempt > 0}, $db, $where), '0', "$what: no attempt is counted");
+	is( sql($states, $db, $where),
+		'cancelled=1 completed=10 dead=5 delayed=13 ready=78',
+		"$what: adopt() ends the leases, and the job that was cancelled");
+	is( sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'q' AND state = 'ready' AND attempt > 0},
+			$db,
+			$where),
+		'0',
+		"$what: no attempt is counted");
 	verify_ok($where, "$what: verify after adopt()", $db);
-	is(chain_runs($db, $where), 'completed completed completed completed', "$what: jobs that wait for others become ready");
-	is(sql(q{SELECT jobq.signal(job_id, 'go', '2') FROM claimed WHERE n = 200}, $db, $where), 'woken', "$what: a suspended job gets its signal");
-	is(sql(q{SELECT steps, s.payload, jobq.complete(d.job_id, d.token) FROM jobq.dequeue('flow') d, jobq.suspend(job_id, token, 'go') s}, $db, $where), '{"first": 1}|2|t',
+	is( chain_runs($db, $where),
+		'completed completed completed completed',
+		"$what: jobs that wait for others become ready");
+	is(sql(q{SELECT jobq.signal(job_id, 'go', '2') FROM claimed WHERE n = 200}, $db, $where),
+		'woken', "$what: a suspended job gets its signal");
+	is( sql(q{SELECT steps, s.payload, jobq.complete(d.job_id, d.token)
+			FROM jobq.dequeue('flow') d, jobq.suspend(job_id, token, 'go') s},
+			$db,
+			$where),
+		'{"first": 1}|2|t',
 		"$what: and resumes after its last step");
-	is((sqlstate_of($where, 'SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 40', $db))[0], 'JQ001', "$what: the original's tokens are worth nothing");
-	my @jobs = map { [ split /\|/ ] } split /\n/, sql(q{SELECT job_id, token FROM jobq.dequeue('q', 1000)}, $db, $where);
+	is( (   sqlstate_of(
+				$where, 'SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 40', $db))[0],
+		'JQ001',
+		"$what: the original's tokens are worth nothing");
+	my @jobs = map { [ split /\|/ ] } split /\n/,
+	  sql(q{SELECT job_id, token FROM jobq.dequeue('q', 1000)}, $db, $where);
 	is(scalar @jobs, 78, "$what: its jobs can be taken");
 	my @low = grep { $_->[1] <= $token } @jobs;
 	$copies{ $_->[1] } = 1 for @jobs;
 	is(scalar @low, 0, "$what: under tokens greater than the original's");
-	is(sql("SELECT jobq.complete($jobs[0][0], $jobs[0][1])", $db, $where), 't', "$what: and completed");
-	is((sqlstate_of($where, "SELECT jobq.fence('disk', $fenced - 1)", $db))[0], 'JQ001', "$what: a fence outlives it");
-	is(sql(q{SELECT count(DISTINCT token), min(max_attempts) FROM jobq.dequeue('crashing', 2)}, $db, $where), '2|5', "$what: suspects stay suspects");
+	is(sql("SELECT jobq.complete($jobs[0][0], $jobs[0][1])", $db, $where),
+		't', "$what: and completed");
+	is((sqlstate_of($where, "SELECT jobq.fence('disk', $fenced - 1)", $db))[0],
+		'JQ001', "$what: a fence outlives it");
+	is( sql(q{SELECT count(DISTINCT token), min(max_attempts) FROM jobq.dequeue('crashing', 2)},
+			$db, $where),
+		'2|5',
+		"$what: suspects stay suspects");
 	is(sql(q{SELECT jobq.redrive('q')}, $db, $where), '5', "$what: dead letters can be redriven");
-	poll_until("$what: the scheduler runs", "SELECT state = 'ready' FROM jobq.job($due_later)", node => $where, db => $db);
+	poll_until(
+		"$what: the scheduler runs", "SELECT state = 'ready' FROM jobq.job($due_later)",
+		node => $where,
+		db => $db);
 	my $highest = sql('SELECT max(token) FROM jobq_internal.lease', $db, $where);
 	sql('SELECT jobq.adopt()', $db, $where);
-	is(sql('SELECT max(token) FROM jobq_internal.lease', $db, $where), $highest, "$what: adopt() again changes nothing");
-	poll_until("$what: counters are exact", 'SELECT bool_and(exact) FROM jobq.queues', node => $where, db => $db);
+	is(sql('SELECT max(token) FROM jobq_internal.lease', $db, $where),
+		$highest, "$what: adopt() again changes nothing");
+	poll_until(
+		"$what: counters are exact", 'SELECT bool_and(exact) FROM jobq.queues',
+		node => $where,
+		db => $db);
 	verify_ok($where, "$what: verify at the end", $db);
 	server_alive_ok($where, "$what: nothing crashed");
 	return;
@@ -187,11 +260,17 @@ run_ok('pg_dump of the copy', $node, $pg_dump, '-Fc', '-f', "$dir/copy", 'copy')
 check_copy('pg_restore', $node, 'copy');
 
 sql('CREATE DATABASE copy', 'postgres', $other);
-command_ok([ $other->installed_command('psql'), '-XqAt', '-v', 'ON_ERROR_STOP=1', '-f', "$dir/plain", $other->connstr('copy') ], 'restore with psql on another server');
+command_ok(
+	[
+		$other->installed_command('psql'),
+		'-XqAt', '-v', 'ON_ERROR_STOP=1', '-f', "$dir/plain", $other->connstr('copy')
+	],
+	'restore with psql on another server');
 check_copy('another server', $other, 'copy');
 
 sql('CREATE DATABASE copy_of_copy', 'postgres', $other);
-run_ok('pg_restore of the copy', $other, $pg_restore, '--single-transaction', '-d', 'copy_of_copy', "$dir/copy");
+run_ok('pg_restore of the copy',
+	$other, $pg_restore, '--single-transaction', '-d', 'copy_of_copy', "$dir/copy");
 check_copy('copy of a copy', $other, 'copy_of_copy');
 
 sql_when_free('CREATE DATABASE .. TEMPLATE', 'CREATE DATABASE clone TEMPLATE src');
@@ -199,7 +278,8 @@ check_copy('template', $node, 'clone');
 
 # The original runs on as if nothing had been.
 is(src($picture), $before, 'the original is untouched');
-is(src('SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 40'), 't', 'and its leases hold');
+is(src('SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 40'), 't',
+	'and its leases hold');
 sql_when_free('ALTER DATABASE .. RENAME', 'ALTER DATABASE src RENAME TO renamed');
 for (1 .. 3)
 {
@@ -213,25 +293,58 @@ verify_ok($node, 'verify of the original at the end', 'renamed');
 
 # Only the schema: an empty installation that works.
 sql('CREATE DATABASE bare', 'postgres');
-command_ok([ $node->installed_command('psql'), '-XqAt', '-v', 'ON_ERROR_STOP=1', '-f', "$dir/schema", $node->connstr('bare') ], 'restore of the schema');
+command_ok(
+	[
+		$node->installed_command('psql'),
+		'-XqAt', '-v', 'ON_ERROR_STOP=1', '-f', "$dir/schema", $node->connstr('bare')
+	],
+	'restore of the schema');
 is(sql('SELECT count(*) FROM jobq.queues', 'bare'), '0', 'schema only: no queues');
 sql(q{SELECT jobq.create_queue('q'); SELECT jobq.enqueue('q')}, 'bare');
 like(sql(q{SELECT job_id FROM jobq.dequeue('q')}, 'bare'), qr/^\d+$/, 'schema only: jobs run');
 verify_ok($node, 'schema only: verify', 'bare');
 
-# A restore fills the tables one after the other. Whatever their order, and whichever process reads them meanwhile, nothing is lost: leases that are
-# over and jobs that are due tempt a scheduler, which is there after a restart.
-my @tables = ('job', 'ready', 'delayed', 'dependency', 'member', 'outcome', 'unresolved', 'lease', 'failure', 'step', 'dead_letter', 'queue', 'origin', 'resource_fence', 'history_expiry', 'lost_job', 'history_far', map { "history_$_" } 0 .. 31);
-my @sequences = qw(queue_id_seq job_block_seq token_block_seq token_base token_generation token_system);
+# A restore fills the tables one after the other. Whatever their order, and whichever process reads
+# them meanwhile, nothing is lost: leases that are over and jobs that are due tempt a scheduler,
+# which is there after a restart.
+my @tables = (
+	'job', 'ready',
+	'delayed', 'dependency',
+	'member', 'outcome',
+	'unresolved', 'lease',
+	'failure', 'step',
+	'dead_letter', 'queue',
+	'origin', 'resource_fence',
+	'history_expiry', 'lost_job',
+	'history_far', map { "history_$_" } 0 .. 31);
+my @sequences =
+  qw(queue_id_seq job_block_seq token_block_seq token_base token_generation token_system);
 my %pieces = (
-	piece1 => [ [ 'lease', 'ready', 'delayed', 'dependency' ], [ 'dead_letter', 'failure', 'job' ], [ 'queue' ], [ 'origin' ] ],
-	piece2 => [ [ 'queue', 'lease' ], [ 'delayed', 'ready' ], [ 'failure', 'dead_letter', 'job', 'dependency' ], [ 'origin' ] ],
-	piece3 => [ [ 'job', 'dead_letter', 'dependency' ], [ 'lease', 'delayed' ], [ 'origin' ], [ 'ready', 'failure', 'queue' ] ],
-	piece4 => [ [ 'origin', 'lease' ], [ 'delayed' ], [ 'queue' ], [ 'job', 'ready', 'failure', 'dead_letter' ] ]);
+	piece1 => [
+		[ 'lease', 'ready', 'delayed', 'dependency' ], [ 'dead_letter', 'failure', 'job' ],
+		['queue'], ['origin']
+	],
+	piece2 => [
+		[ 'queue', 'lease' ],
+		[ 'delayed', 'ready' ],
+		[ 'failure', 'dead_letter', 'job', 'dependency' ],
+		['origin']
+	],
+	piece3 => [
+		[ 'job', 'dead_letter', 'dependency' ],
+		[ 'lease', 'delayed' ],
+		['origin'],
+		[ 'ready', 'failure', 'queue' ]
+	],
+	piece4 => [
+		[ 'origin', 'lease' ], ['delayed'],
+		['queue'], [ 'job', 'ready', 'failure', 'dead_letter' ]
+	]);
 my %done;
 my %oid;
 sql("DROP DATABASE $_ WITH (FORCE)", 'postgres') for qw(copy clone bare renamed);
-$node->append_conf('postgresql.conf', "log_min_messages = debug1\nlog_statement = none\n"); # tells of each start of a scheduler
+$node->append_conf('postgresql.conf', "log_min_messages = debug1\nlog_statement = none\n")
+  ;    # tells of each start of a scheduler
 for my $db (sort keys %pieces)
 {
 	sql("CREATE DATABASE $db", 'postgres');
@@ -243,9 +356,14 @@ for my $step (0 .. 3)
 	for my $db (sort keys %pieces)
 	{
 		my @some = @{ $pieces{$db}[$step] };
-		run_ok("$db: data of @some", $node, $pg_restore, '--data-only', '-n', 'jobq_internal', (map { ('-t', $_) } @some), '-d', $db, "$dir/custom");
-		sql(q{UPDATE jobq_internal.lease SET started = now() - interval '2 days', lease_until = now() - interval '1 day', deadline = NULL;
-			UPDATE jobq_internal.delayed SET visible_at = now() - interval '1 day' WHERE visible_at < 'infinity'}, $db);
+		run_ok(
+			"$db: data of @some",
+			$node, $pg_restore, '--data-only', '-n', 'jobq_internal', (map { ('-t', $_) } @some),
+			'-d', $db, "$dir/custom");
+		sql(q{UPDATE jobq_internal.lease SET started = now() - interval '2 days',
+			lease_until = now() - interval '1 day', deadline = NULL;
+			UPDATE jobq_internal.delayed SET visible_at = now() - interval '1 day' WHERE visible_at < 'infinity'},
+			$db);
 		my ($state) = sqlstate_of($node, q{SELECT * FROM jobq.dequeue('q')}, $db);
 		like($state, qr/^(55000|42704)$/, "$db: no dequeue after @some");
 		$done{$db}{$_} = 1 for @some;
@@ -254,19 +372,30 @@ for my $step (0 .. 3)
 	$node->restart;
 	for my $db (sort keys %pieces)
 	{
-		poll_until("$db: a scheduler has come",
-			sub { return slurp_file($node->logfile, $log) =~ /starting background worker process "jobq scheduler for database $oid{$db}"/; });
+		poll_until(
+			"$db: a scheduler has come",
+			sub {
+				return slurp_file($node->logfile, $log) =~
+				  /starting background worker process "jobq scheduler for database $oid{$db}"/;
+			});
 	}
-	poll_until('all schedulers have left', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE datname LIKE 'piece%'});
+	poll_until('all schedulers have left',
+		q{SELECT count(*) = 0 FROM pg_stat_activity WHERE datname LIKE 'piece%'});
 }
 for my $db (sort keys %pieces)
 {
-	run_ok("$db: the rest", $node, $pg_restore, '--data-only', '-n', 'jobq_internal',
-		(map { ('-t', $_) } (grep { !$done{$db}{$_} } @tables), @sequences), '-d', $db, "$dir/custom");
-	is(sql($states, $db), 'active=40 completed=10 dead=5 delayed=13 ready=38', "$db: nothing was lost");
+	run_ok(
+		"$db: the rest",
+		$node, $pg_restore, '--data-only', '-n', 'jobq_internal',
+		(map { ('-t', $_) } (grep { !$done{$db}{$_} } @tables), @sequences),
+		'-d', $db, "$dir/custom");
+	is( sql($states, $db),
+		'active=40 completed=10 dead=5 delayed=13 ready=38',
+		"$db: nothing was lost");
 	verify_ok($node, "$db: verify", $db);
 	sql('SELECT jobq.adopt()', $db);
-	cmp_ok(sql(q{SELECT min(token) FROM jobq.dequeue('q', 1000)}, $db), '>', $token, "$db: tokens continue");
+	cmp_ok(sql(q{SELECT min(token) FROM jobq.dequeue('q', 1000)}, $db),
+		'>', $token, "$db: tokens continue");
 	verify_ok($node, "$db: verify after adopt()", $db);
 }
 

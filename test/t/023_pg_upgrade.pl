@@ -1,7 +1,8 @@
 # pg_upgrade keeps everything: the jobs run without adopt(), and ids and tokens continue, although
 # the timeline starts again at 1.
 #
-# Both servers have the version of the test, unless JOBQ_OLD_SERVER is an installation of an older one: see test/packaging/pg-upgrade.sh.
+# Both servers have the version of the test, unless JOBQ_OLD_SERVER is an installation of an older
+# one: see test/packaging/pg-upgrade.sh.
 use strict;
 use warnings;
 
@@ -13,7 +14,8 @@ use Test::More;
 my $conf = "jobq.rescan_interval = 1s\njobq.scheduler_idle_timeout = 1s\nwal_level = replica\n";
 # From version 18 on, a new cluster has checksums, and pg_upgrade wants both clusters to agree.
 my @init = (extra => [ '--encoding=UTF8', '--locale=C', '--data-checksums' ]);
-my $old = jobq_node('old', conf => $conf, init => \@init, initdb => 1, install => $ENV{JOBQ_OLD_SERVER});
+my $old =
+  jobq_node('old', conf => $conf, init => \@init, initdb => 1, install => $ENV{JOBQ_OLD_SERVER});
 
 # Two promotions, so that the old server's timeline is higher than a new one's.
 for (1 .. 2)
@@ -25,7 +27,8 @@ for (1 .. 2)
 }
 poll_until('promoted', 'SELECT NOT pg_is_in_recovery()', node => $old);
 $old->safe_psql('postgres', 'CHECKPOINT');
-is($old->safe_psql('postgres', 'SELECT timeline_id FROM pg_control_checkpoint()'), '3', 'the old server is on timeline 3');
+is($old->safe_psql('postgres', 'SELECT timeline_id FROM pg_control_checkpoint()'),
+	'3', 'the old server is on timeline 3');
 
 sub old { return sql(shift, 'postgres', $old); }
 
@@ -34,7 +37,11 @@ sub disable
 {
 	my ($node) = @_;
 	configure('jobq.enabled = off', $node);
-	poll_until('the scheduler and its executors leave', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type IN ('jobq scheduler', 'jobq executor')}, node => $node);
+	poll_until(
+		'the scheduler and its executors leave',
+		q{SELECT count(*) = 0 FROM pg_stat_activity
+			WHERE backend_type IN ('jobq scheduler', 'jobq executor')},
+		node => $node);
 	return;
 }
 
@@ -45,20 +52,31 @@ sub take
 {
 	my ($what, $queue, $n) = @_;
 	$n //= 1;
-	is(old("WITH d AS (INSERT INTO claimed SELECT job_id, token, '$what' FROM jobq.dequeue('$queue', $n, worker => 'w') RETURNING 1) SELECT count(*) FROM d"), $n, "taken: $what");
+	is( old("WITH d AS (INSERT INTO claimed
+				SELECT job_id, token, '$what'
+				FROM jobq.dequeue('$queue', $n, worker => 'w') RETURNING 1)
+			SELECT count(*) FROM d"
+		),
+		$n,
+		"taken: $what");
 	return;
 }
 
 old(q{
 	SELECT jobq.create_queue('dlq');
-	SELECT jobq.create_queue('q', lease => '1 hour', backoff => 'fixed', backoff_base => '1 hour', keep_completed => '100 years');
+	SELECT jobq.create_queue('q', lease => '1 hour', backoff => 'fixed', backoff_base => '1 hour',
+		keep_completed => '100 years');
 	SELECT jobq.create_queue('routed', dead_letter_queue => 'dlq');
 	SELECT jobq.create_queue('soon', backoff => 'fixed', backoff_base => '0 s')});
 old(q{
-	CREATE FUNCTION public.wait_for(attempt int, error text) RETURNS interval LANGUAGE sql AS $$ SELECT interval '7 s' $$;
-	SELECT jobq.create_queue('f', backoff => 'function', backoff_function => 'public.wait_for(int, text)')});
-old(q{SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n))});
-old(q{SELECT jobq.enqueue('q', run_at => '2100-01-01'); SELECT jobq.enqueue('routed'); SELECT jobq.enqueue('f')});
+	CREATE FUNCTION public.wait_for(attempt int, error text) RETURNS interval LANGUAGE sql AS
+		$$ SELECT interval '7 s' $$;
+	SELECT jobq.create_queue('f', backoff => 'function', backoff_function => 'public.wait_for(int, text)')}
+);
+old(q{SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n))}
+);
+old(q{SELECT jobq.enqueue('q', run_at => '2100-01-01'); SELECT jobq.enqueue('routed'); SELECT jobq.enqueue('f')}
+);
 take('completed', 'q', 10);
 take('failed', 'q', 10);
 take('dead', 'q', 5);
@@ -68,19 +86,24 @@ take('active', 'q', 10);
 old(q{
 	SELECT count(*) FROM (SELECT jobq.complete(job_id, token, '{"r": 1}') FROM claimed WHERE what = 'completed') x;
 	SELECT count(*) FROM (SELECT jobq.fail(job_id, token, 'broken') FROM claimed WHERE what = 'failed') x;
-	SELECT count(*) FROM (SELECT jobq.fail(job_id, token, 'hopeless', retry => false) FROM claimed WHERE what = 'dead') x;
+	SELECT count(*) FROM (SELECT jobq.fail(job_id, token, 'hopeless', retry => false)
+		FROM claimed WHERE what = 'dead') x;
 	SELECT jobq.progress(job_id, token, '"half"') FROM claimed WHERE what = 'half done';
 	SELECT jobq.fence('disk', token) FROM claimed WHERE what = 'fenced'});
 
 # Groups: one with a lease and a backlog, one that a dead letter blocks, and one that is paused.
 old(q{SELECT jobq.create_queue('orders', max_attempts => 1, lease => '1 hour')});
-old(q{SELECT jobq.enqueue('orders', to_jsonb('b' || n), group_key => 'b') FROM generate_series(1, 2) n});
+old(q{SELECT jobq.enqueue('orders', to_jsonb('b' || n), group_key => 'b') FROM generate_series(1, 2) n}
+);
 take('blocks', 'orders');
 old(q{SELECT jobq.fail(job_id, token, 'broken') FROM claimed WHERE what = 'blocks'});
-old(q{SELECT jobq.enqueue('orders', to_jsonb('a' || n), group_key => 'a') FROM generate_series(1, 3) n});
+old(q{SELECT jobq.enqueue('orders', to_jsonb('a' || n), group_key => 'a') FROM generate_series(1, 3) n}
+);
 take('first of its group', 'orders');
-old(q{SELECT jobq.pause_group('orders', 'c'); SELECT jobq.enqueue('orders', '"c1"', group_key => 'c')});
-my $groups = q{SELECT string_agg(concat_ws(' ', group_key, state, jobs), ', ' ORDER BY group_key) FROM jobq.groups WHERE queue = 'orders'};
+old(q{SELECT jobq.pause_group('orders', 'c'); SELECT jobq.enqueue('orders', '"c1"', group_key => 'c')}
+);
+my $groups = q{SELECT string_agg(concat_ws(' ', group_key, state, jobs), ', ' ORDER BY group_key)
+	FROM jobq.groups WHERE queue = 'orders'};
 is(old($groups), 'a leased 3, b blocked 1, c blocked 1', 'groups');
 
 # Jobs that wait for other jobs, for the end of a batch, and for signals.
@@ -94,19 +117,25 @@ old(q{SELECT jobq.suspend(job_id, token, 'go') FROM claimed WHERE what = 'suspen
 old(q{SELECT jobq.signal(jobq.enqueue('flow', '"has its signal"'), 'go', '"early"')});
 
 # Unique keys: of a live job, and one that is reserved although its job has ended.
-old(q{SELECT jobq.create_queue('keys'); SELECT jobq.enqueue('keys', unique_key => 'reserved', unique_for => '1 day')});
+old(q{SELECT jobq.create_queue('keys'); SELECT jobq.enqueue('keys', unique_key => 'reserved', unique_for => '1 day')}
+);
 old(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('keys')});
-my $keys = q{SELECT jobq.enqueue('keys', unique_key => 'live'), jobq.enqueue('keys', unique_key => 'reserved')};
+my $keys =
+  q{SELECT jobq.enqueue('keys', unique_key => 'live'), jobq.enqueue('keys', unique_key => 'reserved')};
 my $same = old($keys);
 
 # Limits, privileges, a paused queue, a handler, a schedule, and a key of once().
-old(q{SELECT jobq.create_queue('narrow', concurrency => 1, lease => '1 hour'); SELECT jobq.enqueue('narrow') FROM generate_series(1, 2)});
+old(q{SELECT jobq.create_queue('narrow', concurrency => 1, lease => '1 hour');
+	SELECT jobq.enqueue('narrow') FROM generate_series(1, 2)}
+);
 take('the only one', 'narrow');
 old(q{CREATE ROLE producer; SELECT jobq.grant_queue('routed', 'producer', '{enqueue}')});
-old(q{SELECT jobq.create_queue('paused'); SELECT jobq.enqueue('paused'); SELECT jobq.pause_queue('paused')});
+old(q{SELECT jobq.create_queue('paused'); SELECT jobq.enqueue('paused'); SELECT jobq.pause_queue('paused')}
+);
 old(q{
 	CREATE TABLE handled (payload jsonb);
-	CREATE FUNCTION public.handle(payload jsonb) RETURNS void LANGUAGE sql AS 'INSERT INTO public.handled VALUES (payload)';
+	CREATE FUNCTION public.handle(payload jsonb)
+		RETURNS void LANGUAGE sql AS 'INSERT INTO public.handled VALUES (payload)';
 	SELECT jobq.create_queue('inside');
 	SELECT jobq.set_handler('inside', 'public.handle')});
 old(q{SELECT jobq.stop_handlers()});
@@ -118,16 +147,26 @@ old(q{SELECT jobq.once_done('invoice', '12')});
 # A job that is due and a lease that is over by then: the new server's scheduler finds them by itself.
 my $due = old(q{SELECT jobq.enqueue('soon', delay => '2 s')});
 old(q{SELECT jobq.enqueue('soon')});
-my $ended = old(q{SET jobq.async_dequeue = off; SELECT job_id FROM jobq.dequeue('soon', lease => '2 s')});
+my $ended =
+  old(q{SET jobq.async_dequeue = off; SELECT job_id FROM jobq.dequeue('soon', lease => '2 s')});
 
-poll_until('the schedule works', 'SELECT count(*) > 0 FROM jobq_internal.schedule_run', node => $old);
+poll_until(
+	'the schedule works',
+	'SELECT count(*) > 0 FROM jobq_internal.schedule_run',
+	node => $old);
 disable($old);
 my $states = q{SELECT string_agg(DISTINCT state, ' ' ORDER BY state) FROM jobq.jobs};
 is(old($states), 'active completed dead delayed pending ready suspended', 'jobs in every state');
 # Each row of each table, and what the sequences have given out.
-my $rows = old(q{
-	SELECT string_agg(format('SELECT %L || row_to_json(t)::text AS row FROM %s t', relname || ' ', oid::regclass), ' UNION ALL ') FROM pg_class
-	WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind = 'r'}) . q{ UNION ALL SELECT concat_ws(' ', sequencename, last_value) FROM pg_sequences WHERE schemaname = 'jobq_internal' ORDER BY 1};
+my $rows = old(
+	q{
+	SELECT string_agg(
+		format('SELECT %L || row_to_json(t)::text AS row FROM %s t', relname || ' ', oid::regclass),
+		' UNION ALL ')
+	FROM pg_class
+	WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind = 'r'})
+  . q{ UNION ALL SELECT concat_ws(' ', sequencename, last_value) }
+  . q{FROM pg_sequences WHERE schemaname = 'jobq_internal' ORDER BY 1};
 my $before = old($rows);
 cmp_ok(scalar(split /\n/, $before), '>', 150, 'there is much to compare');
 my $token = old('SELECT max(token) FROM claimed');
@@ -140,13 +179,28 @@ $old->stop;
 sub upgrade
 {
 	my ($name, %opt) = @_;
-	my $new = jobq_node($name, conf => $conf, start => 0, preload => $opt{preload}, init => \@init, initdb => 1);
+	my $new = jobq_node(
+		$name,
+		conf => $conf,
+		start => 0,
+		preload => $opt{preload},
+		init => \@init,
+		initdb => 1);
 	my $dir = PostgreSQL::Test::Utils::tempdir();
 	my $cwd = getcwd();
 	chdir $dir;
-	command_ok([
-			$new->installed_command('pg_upgrade'), '--no-sync', ($opt{link} ? '--link' : ()), '-d', $old->data_dir, '-D', $new->data_dir, '-b', $old->config_data('--bindir'),
-			'-B', $new->config_data('--bindir'), '-s', $new->host, '-p', $old->port, '-P', $new->port ],
+	command_ok(
+		[
+			$new->installed_command('pg_upgrade'), '--no-sync',
+			($opt{link} ? '--link' : ()), '-d',
+			$old->data_dir, '-D',
+			$new->data_dir, '-b',
+			$old->config_data('--bindir'), '-B',
+			$new->config_data('--bindir'), '-s',
+			$new->host, '-p',
+			$old->port, '-P',
+			$new->port
+		],
 		"$name: pg_upgrade from $version to " . $new->pg_version);
 	chdir $cwd;
 	$new->append_conf('postgresql.conf', "shared_preload_libraries = 'jobq'\njobq.enabled = off\n");
@@ -160,72 +214,114 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 	my ($name, %how) = @$try;
 	my $new = upgrade($name, %how);
 	my $sql = sub { return sql(shift, 'postgres', $new); };
-	my $completed = sub { return $sql->("SELECT jobq.complete(job_id, token) FROM claimed WHERE what = '$_[0]'"); };
+	my $completed = sub {
+		return $sql->("SELECT jobq.complete(job_id, token) FROM claimed WHERE what = '$_[0]'");
+	};
 
-	is($sql->('SELECT timeline_id FROM pg_control_checkpoint()'), '1', "$name: the timeline starts again");
+	is($sql->('SELECT timeline_id FROM pg_control_checkpoint()'),
+		'1', "$name: the timeline starts again");
 	my %after = map { $_ => 1 } split /\n/, $sql->($rows);
-	is(join("\n", grep { !delete $after{$_} } split /\n/, $before), '', "$name: every row is there");
+	is(join("\n", grep { !delete $after{$_} } split /\n/, $before), '',
+		"$name: every row is there");
 	is(join("\n", keys %after), '', "$name: and no other");
 	verify_ok($new, "$name: verify");
 
 	# No session calls jobq before the scheduler has found its work.
 	$new->append_conf('postgresql.conf', "jobq.enabled = on\n");
 	$new->reload;
-	poll_until("$name: the schedule continues by itself", "SELECT max(instant) > '$tick' FROM jobq_internal.schedule_run", node => $new);
-	poll_until("$name: the scheduler finds what was due", "SELECT count(*) = 1 FROM jobq_internal.ready WHERE job_id = $due", node => $new);
-	poll_until("$name: and leases that are over", "SELECT count(*) = 1 FROM jobq_internal.ready WHERE job_id = $ended AND attempt = 1", node => $new);
+	poll_until(
+		"$name: the schedule continues by itself",
+		"SELECT max(instant) > '$tick' FROM jobq_internal.schedule_run",
+		node => $new);
+	poll_until(
+		"$name: the scheduler finds what was due",
+		"SELECT count(*) = 1 FROM jobq_internal.ready WHERE job_id = $due",
+		node => $new);
+	poll_until(
+		"$name: and leases that are over",
+		"SELECT count(*) = 1 FROM jobq_internal.ready WHERE job_id = $ended AND attempt = 1",
+		node => $new);
 
-	is($completed->('active'), join("\n", ('t') x 10), "$name: workers complete their jobs with the old tokens, without adopt()");
+	is( $completed->('active'),
+		join("\n", ('t') x 10),
+		"$name: workers complete their jobs with the old tokens, without adopt()");
 	my ($job, $new_token) = split /\|/, $sql->(q{SELECT job_id, token FROM jobq.dequeue('q')});
 	ok($job, "$name: jobs can be taken, without adopt()");
 	cmp_ok($new_token, '>', $token, "$name: tokens continue");
-	is($sql->("SELECT jobq.fence('disk', $new_token)"), '', "$name: and pass the fence of the old ones");
+	is($sql->("SELECT jobq.fence('disk', $new_token)"),
+		'', "$name: and pass the fence of the old ones");
 	cmp_ok($sql->(q{SELECT jobq.enqueue('q')}), '>', $id, "$name: ids continue");
 	is($sql->("SELECT jobq.complete($job, $new_token)"), 't', "$name: completed");
 	my ($f, $f_token) = split /\|/, $sql->(q{SELECT job_id, token FROM jobq.dequeue('f')});
-	is($sql->("SELECT jobq.fail($f, $f_token, 'x')"), 'retry', "$name: the queue's function is found");
-	is($sql->("SELECT round(extract(epoch FROM run_at - last_at)) = 7 FROM (SELECT run_at, (failures -> -1 ->> 'finished_at')::timestamptz AS last_at FROM jobq.job($f)) x"), 't', "$name: and obeyed");
+	is($sql->("SELECT jobq.fail($f, $f_token, 'x')"),
+		'retry', "$name: the queue's function is found");
+	is( $sql->(
+			"SELECT round(extract(epoch FROM run_at - last_at)) = 7
+				FROM (SELECT run_at, (failures -> -1 ->> 'finished_at')::timestamptz AS last_at
+					FROM jobq.job($f)) x"
+		),
+		't',
+		"$name: and obeyed");
 	is($sql->(q{SELECT jobq.redrive('q')}), '5', "$name: dead letters run again");
 
 	is($sql->($groups), 'a leased 3, b blocked 1, c blocked 1', "$name: groups are as they were");
 	is($completed->('first of its group'), 't', "$name: the first job of a group is completed");
 	$sql->(q{SELECT jobq.unblock_group('orders', 'b'); SELECT jobq.resume_group('orders', 'c')});
-	my $next = q{SELECT string_agg(p, ' ' ORDER BY p) FROM (SELECT payload #>> '{}' AS p, jobq.complete(job_id, token) FROM jobq.dequeue('orders', 10)) x};
+	my $next = q{SELECT string_agg(p, ' ' ORDER BY p)
+		FROM (SELECT payload #>> '{}' AS p, jobq.complete(job_id, token)
+			FROM jobq.dequeue('orders', 10)) x};
 	is($sql->($next), 'a2 b1 c1', "$name: each group continues at its place");
 	is($sql->($next), 'a3 b2', "$name: in order");
 
 	$sql->(q{SELECT jobq.close_batch(job_id) FROM jobq.dependencies WHERE state = 'open'});
 	$sql->(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('chain')}) for 1 .. 4;
-	is($sql->(q{SELECT string_agg(state, ' ') FROM jobq.jobs WHERE queue = 'chain'}), 'completed completed completed completed', "$name: pending jobs run after the others");
-	is($sql->(q{SELECT jobq.signal(job_id, 'go', '2') FROM claimed WHERE what = 'suspended'}), 'woken', "$name: a suspended job gets its signal");
-	is($sql->(q{SELECT string_agg(concat_ws(' ', d.payload, steps, s.payload), ', ' ORDER BY d.job_id) FROM jobq.dequeue('flow', 10) d, jobq.suspend(job_id, token, 'go') s}),
-		'"waits" {"first": 1} 2, "has its signal" "early"', "$name: steps and signals are kept");
+	is( $sql->(q{SELECT string_agg(state, ' ') FROM jobq.jobs WHERE queue = 'chain'}),
+		'completed completed completed completed',
+		"$name: pending jobs run after the others");
+	is($sql->(q{SELECT jobq.signal(job_id, 'go', '2') FROM claimed WHERE what = 'suspended'}),
+		'woken', "$name: a suspended job gets its signal");
+	is( $sql->(
+			q{SELECT string_agg(concat_ws(' ', d.payload, steps, s.payload), ', ' ORDER BY d.job_id)
+				FROM jobq.dequeue('flow', 10) d, jobq.suspend(job_id, token, 'go') s}
+		),
+		'"waits" {"first": 1} 2, "has its signal" "early"',
+		"$name: steps and signals are kept");
 
 	is($sql->($keys), $same, "$name: unique keys are taken");
-	is($sql->(q{SELECT count(*) FROM jobq.dequeue('narrow')}), '0', "$name: the job of before counts for the limit of its queue");
+	is($sql->(q{SELECT count(*) FROM jobq.dequeue('narrow')}),
+		'0', "$name: the job of before counts for the limit of its queue");
 	is($completed->('the only one'), 't', "$name: it ends");
 	is($sql->(q{SELECT count(*) FROM jobq.dequeue('narrow')}), '1', "$name: and the next one runs");
-	is((sqlstate_of($new, q{SET ROLE producer; SELECT jobq.enqueue('routed')}))[0], '00000', "$name: a role has its privileges");
-	is((sqlstate_of($new, q{SET ROLE producer; SELECT jobq.enqueue('q')}))[0], '42501', "$name: and no others");
-	is($sql->(q{SELECT count(*) FROM jobq.dequeue('paused')}), '0', "$name: a paused queue stays paused");
+	is((sqlstate_of($new, q{SET ROLE producer; SELECT jobq.enqueue('routed')}))[0],
+		'00000', "$name: a role has its privileges");
+	is((sqlstate_of($new, q{SET ROLE producer; SELECT jobq.enqueue('q')}))[0],
+		'42501', "$name: and no others");
+	is($sql->(q{SELECT count(*) FROM jobq.dequeue('paused')}),
+		'0', "$name: a paused queue stays paused");
 	is($sql->(q{SELECT * FROM jobq.once('invoice')}), 'f|12', "$name: once() remembers its keys");
 	is($sql->('SELECT count(*) FROM handled'), '0', "$name: handlers are still stopped");
 	is($sql->('SELECT jobq.start_handlers()'), 't', "$name: and start");
-	poll_until("$name: a handler runs its job", q{SELECT count(*) = 1 FROM handled WHERE payload = '"in the database"'}, node => $new);
-	poll_until("$name: counters are exact", 'SELECT bool_and(exact) FROM jobq.queues', node => $new);
+	poll_until(
+		"$name: a handler runs its job",
+		q{SELECT count(*) = 1 FROM handled WHERE payload = '"in the database"'},
+		node => $new);
+	poll_until("$name: counters are exact", 'SELECT bool_and(exact) FROM jobq.queues',
+		node => $new);
 	verify_ok($new, "$name: verify after work");
 
 	# A failover of the new server.
-	my $highest = $sql->(q{SET jobq.async_dequeue = off; SELECT max(token) FROM jobq.dequeue('q', 5)});
+	my $highest =
+	  $sql->(q{SET jobq.async_dequeue = off; SELECT max(token) FROM jobq.dequeue('q', 5)});
 	$new->stop;
 	$new->set_standby_mode;
 	$new->start;
 	$new->promote;
 	poll_until("$name: promoted", 'SELECT NOT pg_is_in_recovery()', node => $new);
-	cmp_ok($sql->(q{SELECT min(token) FROM jobq.dequeue('q', 5)}), '>', $highest, "$name: tokens continue after a failover");
+	cmp_ok($sql->(q{SELECT min(token) FROM jobq.dequeue('q', 5)}),
+		'>', $highest, "$name: tokens continue after a failover");
 	verify_ok($new, "$name: verify at the end");
 	server_alive_ok($new);
-	is($sql->('DROP EXTENSION jobq; SELECT count(*) FROM pg_namespace WHERE nspname ~ \'^jobq\''),
+	is( $sql->('DROP EXTENSION jobq; SELECT count(*) FROM pg_namespace WHERE nspname ~ \'^jobq\''),
 		'0', "$name: the extension can be dropped");
 	$new->stop;
 }

@@ -8,7 +8,10 @@ use JobqSession;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-$node = jobq_node('main', init => [ allows_streaming => 'logical' ], conf => "jobq.rescan_interval = 1s\nmax_connections = 40\n");
+$node = jobq_node(
+	'main',
+	init => [ allows_streaming => 'logical' ],
+	conf => "jobq.rescan_interval = 1s\nmax_connections = 40\n");
 need_extension('amcheck');
 my @tables = qw(job ready delayed lease failure dead_letter);
 
@@ -16,10 +19,14 @@ my @tables = qw(job ready delayed lease failure dead_letter);
 sub indexes_ok
 {
 	my ($what) = @_;
-	my ($rc, $out, $err) = $node->psql('postgres', q{
+	my ($rc, $out, $err) = $node->psql(
+		'postgres', q{
 		SELECT bt_index_check(i.indexrelid, true)
-		FROM pg_index i JOIN pg_class c ON c.oid = i.indrelid JOIN pg_class x ON x.oid = i.indexrelid JOIN pg_am a ON a.oid = x.relam
-		WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND i.indisvalid AND a.amname = 'btree'});
+		FROM pg_index i JOIN pg_class c ON c.oid = i.indrelid
+			JOIN pg_class x ON x.oid = i.indexrelid JOIN pg_am a ON a.oid = x.relam
+		WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND i.indisvalid
+			AND a.amname = 'btree'}
+	);
 	is("$rc $err", '0 ', "$what: indexes are consistent");
 	return;
 }
@@ -28,7 +35,11 @@ sub indexes_ok
 sub load
 {
 	my ($queue, $n) = @_;
-	sql("INSERT INTO sent SELECT job_id, ord, '$queue' FROM jobq.enqueue_many('$queue', (SELECT jsonb_agg(jsonb_build_object('n', n)) FROM generate_series(1, $n) n))");
+	sql("INSERT INTO sent
+		SELECT job_id, ord, '$queue'
+		FROM jobq.enqueue_many('$queue',
+			(SELECT jsonb_agg(jsonb_build_object('n', n)) FROM generate_series(1, $n) n))"
+	);
 	return;
 }
 
@@ -36,32 +47,50 @@ sub load
 sub take_ok
 {
 	my ($what, $queue, $n, $expected) = @_;
-	sql("TRUNCATE claimed; INSERT INTO claimed SELECT job_id, token, payload FROM jobq.dequeue('$queue', $n)");
+	sql("TRUNCATE claimed;
+		INSERT INTO claimed SELECT job_id, token, payload FROM jobq.dequeue('$queue', $n)"
+	);
 	is(sql('SELECT count(*) FROM claimed'), $expected // $n, "$what: jobs are taken");
-	is(sql(q{SELECT count(*) FROM claimed h LEFT JOIN sent s USING (job_id) WHERE (h.payload ->> 'n')::int IS DISTINCT FROM s.n}), '0', "$what: with their own payload");
+	is( sql(q{SELECT count(*) FROM claimed h LEFT JOIN sent s USING (job_id)
+			WHERE (h.payload ->> 'n')::int IS DISTINCT FROM s.n}
+		),
+		'0',
+		"$what: with their own payload");
 	return;
 }
 
 sub complete_ok
 {
 	my ($what) = @_;
-	is(sql('SELECT count(*) FROM (SELECT jobq.complete(job_id, token) AS ok FROM claimed) x WHERE NOT ok'), '0', "$what: and completed");
+	is( sql('SELECT count(*) FROM (SELECT jobq.complete(job_id, token) AS ok FROM claimed) x
+			WHERE NOT ok'
+		),
+		'0',
+		"$what: and completed");
 	return;
 }
 
-sql('CREATE EXTENSION amcheck; CREATE TABLE sent (job_id bigint PRIMARY KEY, n int, queue text); CREATE UNLOGGED TABLE claimed (job_id bigint, token bigint, payload jsonb)');
+sql('CREATE EXTENSION amcheck;
+	CREATE TABLE sent (job_id bigint PRIMARY KEY, n int, queue text);
+	CREATE UNLOGGED TABLE claimed (job_id bigint, token bigint, payload jsonb)'
+);
 
 # Statistics of an empty table do not matter, and neither do bad settings.
 sql(q{SELECT jobq.create_queue('q', lease => '1 hour', backoff => 'fixed', backoff_base => '0 s')});
 sql("ANALYZE jobq_internal.$_") for @tables;
 load('q', 5000);
-for my $settings ('', 'SET plan_cache_mode = force_generic_plan; SET enable_indexscan = off; SET enable_bitmapscan = off;')
+for my $settings ('',
+	'SET plan_cache_mode = force_generic_plan; SET enable_indexscan = off; SET enable_bitmapscan = off;'
+  )
 {
 	# The first claim of a session also reads catalogs.
-	my $plan = sql("$settings SELECT jobq.dequeue('q') \\g /dev/null\nEXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) SELECT * FROM jobq.dequeue('q')");
+	my $plan = sql("$settings SELECT jobq.dequeue('q') \\g /dev/null\n"
+		  . "EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) SELECT * FROM jobq.dequeue('q')");
 	my ($hit) = $plan =~ /"Shared Hit Blocks": (\d+)/;
 	my ($read) = $plan =~ /"Shared Read Blocks": (\d+)/;
-	cmp_ok($hit + $read, '<', 60, 'a claim reads a handful of pages after ANALYZE on an empty table') or diag($plan);
+	cmp_ok($hit + $read,
+		'<', 60, 'a claim reads a handful of pages after ANALYZE on an empty table')
+	  or diag($plan);
 }
 
 # Rewritten tables: addresses in tickets and leases point to other rows, or past the end.
@@ -75,13 +104,29 @@ for my $rewrite ('VACUUM FULL', 'CLUSTER')
 	sql('DELETE FROM claimed WHERE job_id % 3 = 0');
 	complete_ok("$rewrite, before");
 	load('q', 100);
-	sql(q{SELECT jobq.nack(job_id, token) FROM keep WHERE job_id % 9 = 0; DELETE FROM keep WHERE job_id % 9 = 0});
+	sql(q{SELECT jobq.nack(job_id, token) FROM keep WHERE job_id % 9 = 0;
+		DELETE FROM keep WHERE job_id % 9 = 0}
+	);
 	for my $table (@tables)
 	{
-		my $index = { job => 'job_pkey', ready => 'ready_scan', delayed => 'delayed_due', lease => 'lease_pkey', failure => 'failure_job', dead_letter => 'dead_letter_pkey' }->{$table};
-		sql($rewrite eq 'CLUSTER' ? "CLUSTER jobq_internal.$table USING $index" : "VACUUM FULL jobq_internal.$table");
+		my $index = {
+			job => 'job_pkey',
+			ready => 'ready_scan',
+			delayed => 'delayed_due',
+			lease => 'lease_pkey',
+			failure => 'failure_job',
+			dead_letter => 'dead_letter_pkey'
+		}->{$table};
+		sql($rewrite eq 'CLUSTER'
+			? "CLUSTER jobq_internal.$table USING $index"
+			: "VACUUM FULL jobq_internal.$table");
 	}
-	take_ok("$rewrite, after", 'q', 1000, 200 + sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'q' AND state = 'ready' AND attempt = 1}));
+	take_ok(
+		"$rewrite, after",
+		'q', 1000,
+		200 + sql(
+			q{SELECT count(*) FROM jobq.jobs WHERE queue = 'q' AND state = 'ready' AND attempt = 1})
+	);
 	complete_ok("$rewrite, after");
 	sql('TRUNCATE claimed; INSERT INTO claimed SELECT * FROM keep; DROP TABLE keep');
 	complete_ok("$rewrite: leases from before");
@@ -91,9 +136,15 @@ for my $rewrite ('VACUUM FULL', 'CLUSTER')
 
 # The same past the end of the relation, with rows that stay where their addresses are wrong.
 load('q', 2000);
-sql(q{SELECT jobq.delete_jobs(array_agg(job_id)) FROM jobq.jobs WHERE queue = 'q' AND state = 'ready' AND job_id < (SELECT max(job_id) - 20 FROM jobq.jobs)});
+sql(q{SELECT jobq.delete_jobs(array_agg(job_id)) FROM jobq.jobs
+	WHERE queue = 'q' AND state = 'ready' AND job_id < (SELECT max(job_id) - 20 FROM jobq.jobs)}
+);
 sql('VACUUM FULL jobq_internal.job');
-is(sql(q{SELECT count(*) > 0 FROM jobq_internal.ready r WHERE (job_tid::text::point)[0] >= pg_relation_size('jobq_internal.job') / 8192}), 't', 'addresses past the end');
+is( sql(q{SELECT count(*) > 0 FROM jobq_internal.ready r
+		WHERE (job_tid::text::point)[0] >= pg_relation_size('jobq_internal.job') / 8192}
+	),
+	't',
+	'addresses past the end');
 take_ok('past the end', 'q', 100, 21);
 sql('VACUUM FULL jobq_internal.job');
 complete_ok('past the end');
@@ -125,9 +176,21 @@ take_ok('extra objects', 'q', 200);
 sql(q{SELECT jobq.nack(job_id, token) FROM claimed ORDER BY job_id LIMIT 50});
 sql(q{DELETE FROM claimed WHERE job_id IN (SELECT job_id FROM claimed ORDER BY job_id LIMIT 50)});
 complete_ok('extra objects');
-is( sql(q{SET enable_seqscan = off; SELECT count(*) FROM jobq_internal.job j WHERE j.payload ->> 'n' IS NOT NULL}), '151', 'an extra index finds what is there');
-is( sql(q{SET enable_seqscan = off; SELECT count(*) FROM jobq_internal.job WHERE payload @> '{"n": 250}'}), '1', 'one of another kind, too');
-is( sql(q{SET enable_seqscan = on; SELECT count(*) FROM jobq_internal.ready}), sql(q{SET enable_seqscan = off; SET enable_bitmapscan = off; SELECT count(*) FROM jobq_internal.ready WHERE attempt >= 0}),
+is( sql(q{SET enable_seqscan = off;
+		SELECT count(*) FROM jobq_internal.job j WHERE j.payload ->> 'n' IS NOT NULL}
+	),
+	'151',
+	'an extra index finds what is there');
+is( sql(q{SET enable_seqscan = off;
+		SELECT count(*) FROM jobq_internal.job WHERE payload @> '{"n": 250}'}
+	),
+	'1',
+	'one of another kind, too');
+is( sql(q{SET enable_seqscan = on; SELECT count(*) FROM jobq_internal.ready}),
+	sql(q{SET enable_seqscan = off;
+		SET enable_bitmapscan = off;
+		SELECT count(*) FROM jobq_internal.ready WHERE attempt >= 0}
+	),
 	'and one of ready');
 indexes_ok('extra objects');
 verify_ok($node, 'extra objects: verify');
@@ -137,27 +200,51 @@ sql('DROP INDEX jobq_internal.dba_brief');
 take_ok('an index made and dropped', 'q', 1000, 161);
 complete_ok('an index made and dropped');
 
-is(sql(q{SELECT string_agg(relname, ' ') FROM pg_class c WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind = 'r' AND relreplident = 'd'
-	AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisprimary)}), '', 'each table has a replica identity');
+is( sql(q{SELECT string_agg(relname, ' ') FROM pg_class c
+		WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind = 'r'
+			AND relreplident = 'd'
+			AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisprimary)}),
+	'',
+	'each table has a replica identity');
 
 # A publication of everything: rows without a replica identity leave all the same.
 sql(q{CREATE PUBLICATION everything FOR ALL TABLES});
 sql(q{SELECT pg_create_logical_replication_slot('slot', 'test_decoding')});
-sql(q{SELECT jobq.create_queue('p', max_attempts => 2, keep_completed => '100 years', keep_dead => '0 s', backoff => 'fixed', backoff_base => '10 ms')});
+sql(q{SELECT jobq.create_queue('p', max_attempts => 2, keep_completed => '100 years',
+	keep_dead => '0 s', backoff => 'fixed', backoff_base => '10 ms')}
+);
 load('p', 30);
 take_ok('publication', 'p', 20);
-sql(q{SELECT jobq.nack(job_id, token) FROM claimed WHERE job_id % 2 = 0; DELETE FROM claimed WHERE job_id % 2 = 0});
+sql(q{SELECT jobq.nack(job_id, token) FROM claimed WHERE job_id % 2 = 0;
+	DELETE FROM claimed WHERE job_id % 2 = 0}
+);
 complete_ok('publication');
-sql(q{SELECT count(*) FROM (SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('p', 5)) x});
-sql(q{SELECT jobq.cancel(job_id) FROM jobq.jobs WHERE queue = 'p' AND state = 'ready' ORDER BY job_id LIMIT 1});
+sql(q{SELECT count(*)
+	FROM (SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('p', 5)) x}
+);
+sql(q{SELECT jobq.cancel(job_id)
+	FROM jobq.jobs WHERE queue = 'p' AND state = 'ready' ORDER BY job_id LIMIT 1}
+);
 sql(q{SELECT jobq.extend(l.job_ids[1], l.token) FROM jobq_internal.lease l});
 sql(q{SELECT jobq.enqueue('p', delay => '10 ms')});
-poll_until('the scheduler works under a publication', q{SELECT delayed = 0 FROM jobq.queues WHERE queue = 'p'});
-sql(q{SELECT jobq.alter_queue('p', keep_completed => '1 ms'); SELECT jobq.pause_queue('p'); SELECT jobq.resume_queue('p')});
+poll_until('the scheduler works under a publication',
+	q{SELECT delayed = 0 FROM jobq.queues WHERE queue = 'p'});
+sql(q{SELECT jobq.alter_queue('p', keep_completed => '1 ms');
+	SELECT jobq.pause_queue('p');
+	SELECT jobq.resume_queue('p')}
+);
 sql(q{SELECT jobq.fence('r', 1); SELECT jobq.fence('r', 2)});
-is((sqlstate_of($node, q{SELECT jobq.purge_queue('p', '{ready,delayed,dead,completed}')}))[0], '00000', 'purge under a publication');
-is((sqlstate_of($node, q{SELECT jobq.drop_queue('p', force => true)}))[0], '00000', 'drop_queue under a publication');
-cmp_ok(sql(q{SELECT count(*) FROM pg_logical_slot_get_changes('slot', NULL, NULL) WHERE data LIKE 'table jobq_internal.job: INSERT%'}), '>=', 30, 'what we write can be decoded');
+is((sqlstate_of($node, q{SELECT jobq.purge_queue('p', '{ready,delayed,dead,completed}')}))[0],
+	'00000', 'purge under a publication');
+is((sqlstate_of($node, q{SELECT jobq.drop_queue('p', force => true)}))[0],
+	'00000', 'drop_queue under a publication');
+cmp_ok(
+	sql(q{SELECT count(*) FROM pg_logical_slot_get_changes('slot', NULL, NULL)
+		WHERE data LIKE 'table jobq_internal.job: INSERT%'}
+	),
+	'>=',
+	30,
+	'what we write can be decoded');
 sql(q{SELECT pg_drop_replication_slot('slot')});
 my @wanted = grep { /ERROR:.*replica identity/ } split /\n/, slurp_file($node->logfile);
 is("@wanted", '', 'nothing wanted a replica identity');
@@ -177,7 +264,8 @@ poll_until('promoted again', 'SELECT NOT pg_is_in_recovery()');
 
 sql('CREATE DATABASE shard');
 sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q'); SELECT jobq.set_shard(3)}, 'shard');
-is(sql('SELECT id_floor >> 45 FROM jobq_internal.origin', 'shard'), 3, 'a new database there can still become a shard');
+is(sql('SELECT id_floor >> 45 FROM jobq_internal.origin', 'shard'),
+	3, 'a new database there can still become a shard');
 sql('DROP DATABASE shard');
 
 # A subscriber is a copy, also if it has run jobs itself: it changes nothing until adopt(), and then
@@ -186,20 +274,37 @@ my $other = jobq_node('subscriber', init => [ allows_streaming => 'logical' ]);
 my $there = sub { $other->safe_psql('postgres', shift) };
 load('q', 20);
 my $token = sql(q{SET jobq.async_dequeue = off; SELECT max(token) FROM jobq.dequeue('q', 5)});
-becomes('SELECT id_floor >> 32 = 2 AND token_floor >> 40 = 3 FROM jobq_internal.origin', 'a table shows how far ids and tokens have come');
-$there->('CREATE TABLE sent (job_id bigint PRIMARY KEY, n int, queue text); CREATE UNLOGGED TABLE claimed (job_id bigint, token bigint, payload jsonb)');
-$there->(q{SELECT jobq.create_queue('own'); SELECT jobq.enqueue('own'); SELECT jobq.drop_queue('own', force => true)});
-$there->(q{CREATE SUBSCRIPTION sub CONNECTION $$} . $node->connstr('postgres') . q{$$ PUBLICATION everything WITH (enabled = false)});
-is((sqlstate_of($other, q{SELECT jobq.create_queue('early')}))[0], '55000', 'a subscriber is read-only before any row has come');
+becomes('SELECT id_floor >> 32 = 2 AND token_floor >> 40 = 3 FROM jobq_internal.origin',
+	'a table shows how far ids and tokens have come');
+$there->(
+	'CREATE TABLE sent (job_id bigint PRIMARY KEY, n int, queue text);
+		CREATE UNLOGGED TABLE claimed (job_id bigint, token bigint, payload jsonb)'
+);
+$there->(
+	q{SELECT jobq.create_queue('own');
+		SELECT jobq.enqueue('own');
+		SELECT jobq.drop_queue('own', force => true)}
+);
+$there->(q{CREATE SUBSCRIPTION sub CONNECTION $$}
+	  . $node->connstr('postgres')
+	  . q{$$ PUBLICATION everything WITH (enabled = false)});
+is((sqlstate_of($other, q{SELECT jobq.create_queue('early')}))[0],
+	'55000', 'a subscriber is read-only before any row has come');
 my $identity = $there->('TABLE jobq_internal.identity');
 $there->('ALTER SUBSCRIPTION sub ENABLE');
-poll_until('the subscriber has it all', q{SELECT count(*) = 0 FROM pg_subscription_rel WHERE srsubstate NOT IN ('r', 's')}, node => $other);
+poll_until(
+	'the subscriber has it all',
+	q{SELECT count(*) = 0 FROM pg_subscription_rel WHERE srsubstate NOT IN ('r', 's')},
+	node => $other);
 is($there->(q{SELECT count(*) FROM jobq_internal.job}), '20', 'the jobs are there');
 is($there->('TABLE jobq_internal.identity'), $identity, 'but not the identity of the original');
 my ($state, $message) = sqlstate_of($other, q{SELECT * FROM jobq.dequeue('q')});
 is($state, '55000', 'a subscriber runs nothing');
 like($message, qr/HINT:.*adopt/s, 'until adopt()');
-like((sqlstate_of($other, 'SELECT jobq.adopt()'))[1], qr/a subscription still writes/, 'which waits for the end of the subscription');
+like(
+	(sqlstate_of($other, 'SELECT jobq.adopt()'))[1],
+	qr/a subscription still writes/,
+	'which waits for the end of the subscription');
 
 # It receives the deletions of tickets.
 sql(q{SELECT count(jobq.complete(job_id, token)) FROM jobq.dequeue('q', 3)});
@@ -208,17 +313,32 @@ sql(q{SELECT count(jobq.release(job_id, token, '1 hour')) FROM jobq.dequeue('q',
 $node->wait_for_catchup('sub');
 for my $table (qw(job ready delayed lease))
 {
-	is($there->("SELECT count(*) FROM jobq_internal.$table"), sql("SELECT count(*) FROM jobq_internal.$table"), "the subscriber has the same number of rows in $table");
+	is( $there->("SELECT count(*) FROM jobq_internal.$table"),
+		sql("SELECT count(*) FROM jobq_internal.$table"),
+		"the subscriber has the same number of rows in $table");
 }
 my $id = $there->('SELECT max(id) FROM jobq_internal.job');
-$there->(q{ALTER SUBSCRIPTION sub DISABLE; ALTER SUBSCRIPTION sub SET (slot_name = NONE); DROP SUBSCRIPTION sub});
-like((sqlstate_of($other, q{SELECT jobq.enqueue('q')}))[1], qr/enqueue\(\) in a logical subscriber/, 'it stays read-only without the subscription');
-like((sqlstate_of($other, q{SELECT pg_replication_origin_create('o'), pg_replication_origin_session_setup('o'), jobq.adopt()}))[1],
-	qr/replication origin/, 'a session that replicates cannot adopt it');
-$there->(q{
+$there->(
+	q{ALTER SUBSCRIPTION sub DISABLE; ALTER SUBSCRIPTION sub SET (slot_name = NONE); DROP SUBSCRIPTION sub}
+);
+like(
+	(sqlstate_of($other, q{SELECT jobq.enqueue('q')}))[1],
+	qr/enqueue\(\) in a logical subscriber/,
+	'it stays read-only without the subscription');
+like(
+	(   sqlstate_of(
+			$other,
+			q{SELECT pg_replication_origin_create('o'), pg_replication_origin_session_setup('o'),
+				jobq.adopt()}
+		))[1],
+	qr/replication origin/,
+	'a session that replicates cannot adopt it');
+$there->(
+	q{
 	UPDATE jobq_internal.identity SET db_oid = (SELECT oid FROM pg_database WHERE datname = 'postgres');
 	INSERT INTO jobq_internal.identity TABLE jobq_internal.identity});
-is((sqlstate_of($other, q{SELECT * FROM jobq.dequeue('q')}))[0], '55000', 'it is also a copy if a tool has added rows to identity and origin');
+is((sqlstate_of($other, q{SELECT * FROM jobq.dequeue('q')}))[0],
+	'55000', 'it is also a copy if a tool has added rows to identity and origin');
 $there->(q{UPDATE jobq_internal.identity SET db_oid = 0; SELECT jobq.adopt()});
 verify_ok($other, 'subscriber: verify after adopt()');
 cmp_ok($there->(q{SELECT jobq.enqueue('q')}), '>', $id, 'after adopt() ids continue');
@@ -228,13 +348,19 @@ poll_until('counters are exact there', 'SELECT bool_and(exact) FROM jobq.queues'
 verify_ok($other, 'subscriber: verify');
 
 # The way back, without a copy of the data: it does not learn how far its publisher has come.
-my $subscribe = q{CREATE SUBSCRIPTION back CONNECTION $$} . $node->connstr('postgres') . q{$$ PUBLICATION everything WITH (create_slot = false, slot_name = NONE, enabled = false, copy_data = false)};
+my $subscribe =
+	q{CREATE SUBSCRIPTION back CONNECTION $$}
+  . $node->connstr('postgres')
+  . q{$$ PUBLICATION everything WITH (create_slot = false, slot_name = NONE, enabled = false, copy_data = false)};
 my $numbers = q{SELECT jobq.enqueue('another') >> 32, (SELECT token >> 40 FROM jobq.dequeue('q'))};
 $there->(q{SELECT jobq.create_queue('empty'), jobq.enqueue_many('q', '[1, 2]')});
 my @before = split /\|/, $there->($numbers);
 my $waiter = JobqSession->new($other);
 $waiter->send(q{SELECT jobq.dequeue('empty', wait => '1 hour')});
-poll_until('a worker waits', q{SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = } . $waiter->pid, node => $other);
+poll_until(
+	'a worker waits',
+	q{SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = } . $waiter->pid,
+	node => $other);
 $there->("$subscribe; DROP SUBSCRIPTION back");
 my $adopter = JobqSession->new($other);
 $adopter->query('BEGIN; SELECT jobq.adopt()');
@@ -245,17 +371,31 @@ $waiter->close;
 # A subscription that comes before the commit of adopt() waits for it.
 my $subscriber = JobqSession->new($other);
 $subscriber->send($subscribe);
-poll_until('the subscription waits', 'SELECT cardinality(pg_blocking_pids(' . $subscriber->pid . ')) > 0', node => $other);
+poll_until(
+	'the subscription waits',
+	'SELECT cardinality(pg_blocking_pids(' . $subscriber->pid . ')) > 0',
+	node => $other);
 my @after = split /\|/, $adopter->query($numbers);
-cmp_ok($after[$_] - $before[$_], '>', 16, 'there is room for the ' . qw(ids tokens)[$_] . ' of the publisher') for 0, 1;
+cmp_ok($after[$_] - $before[$_],
+	'>', 16, 'there is room for the ' . qw(ids tokens) [$_] . ' of the publisher')
+  for 0, 1;
 $adopter->query('COMMIT');
 $subscriber->result;
 $_->close for $adopter, $subscriber;
-like((sqlstate_of($other, q{SELECT jobq.enqueue('q')}))[1], qr/logical subscriber/, 'then the database is a subscriber again');
+like(
+	(sqlstate_of($other, q{SELECT jobq.enqueue('q')}))[1],
+	qr/logical subscriber/,
+	'then the database is a subscriber again');
 $there->('TRUNCATE jobq_internal.identity, jobq_internal.origin');
-like((sqlstate_of($other, q{SELECT jobq.enqueue('q')}))[1], qr/logical subscriber/, 'also after TRUNCATE');
+like(
+	(sqlstate_of($other, q{SELECT jobq.enqueue('q')}))[1],
+	qr/logical subscriber/,
+	'also after TRUNCATE');
 $there->('DROP SUBSCRIPTION back');
-like((sqlstate_of($other, q{SELECT jobq.enqueue('q')}))[1], qr/logical subscriber/, 'and when the subscription is gone, too');
+like(
+	(sqlstate_of($other, q{SELECT jobq.enqueue('q')}))[1],
+	qr/logical subscriber/,
+	'and when the subscription is gone, too');
 $there->('SELECT jobq.adopt()');
 verify_ok($other, 'subscriber: verify after the way back');
 server_alive_ok($other);
@@ -273,15 +413,19 @@ for my $table (qw(queue cool_down group_setting))
 	$producer->query(qq{BEGIN; SELECT jobq.job($id); SELECT jobq.enqueue('reindexed')});
 	sql("REINDEX TABLE CONCURRENTLY jobq_internal.$table");
 	sql(q{SELECT jobq.cool_down('reindexed', '1 hour')});
-	is($producer->state('COMMIT'), '00000', "an enqueue commits after REINDEX CONCURRENTLY of jobq_internal.$table");
+	is($producer->state('COMMIT'),
+		'00000', "an enqueue commits after REINDEX CONCURRENTLY of jobq_internal.$table");
 	$producer->close;
 }
 sql(q{SELECT jobq.drop_queue('reindexed', force => true)});
 
 # All of it while jobs flow.
-sql(q{SELECT jobq.create_queue('flow', lease => '1 hour', max_attempts => 1000, backoff => 'fixed', backoff_base => '0 s')});
+sql(q{SELECT jobq.create_queue('flow',
+	lease => '1 hour', max_attempts => 1000, backoff => 'fixed', backoff_base => '0 s')}
+);
 my $dir = PostgreSQL::Test::Utils::tempdir();
-append_to_file("$dir/flow.sql", q{
+append_to_file(
+	"$dir/flow.sql", q{
 SELECT count(*) FROM jobq.enqueue_many('flow', '[1, 2, 3]');
 SELECT jobq.enqueue('flow', delay => '5 ms');
 SELECT count(*) FROM (SELECT jobq.nack(job_id, token) FROM jobq.dequeue('flow')) x;
@@ -303,32 +447,54 @@ for my $round (1 .. 3)
 	}
 	sql('CREATE INDEX CONCURRENTLY dba_flow ON jobq_internal.ready (priority)');
 	sql('DROP INDEX CONCURRENTLY jobq_internal.dba_flow');
-	becomes("SELECT ($completed) > $before", "maintenance went round while jobs flowed, round $round");
+	becomes("SELECT ($completed) > $before",
+		"maintenance went round while jobs flowed, round $round");
 }
 stop_pgbench_ok($flow, 'no client failed meanwhile');
 # The scheduler and autovacuum give way to a lock that lasts long.
-my @errors = grep { /(ERROR|FATAL|PANIC):/ && !/due to lock timeout|canceling autovacuum/ } split /\n/, slurp_file($node->logfile, $log_start);
+my @errors =
+  grep { /(ERROR|FATAL|PANIC):/ && !/due to lock timeout|canceling autovacuum/ } split /\n/,
+  slurp_file($node->logfile, $log_start);
 is("@errors[0 .. ($#errors < 3 ? $#errors : 3)]", '', 'no statement failed meanwhile');
 indexes_ok('flow');
-my $live = q{SELECT count(*) = 0 FROM jobq.jobs WHERE queue = 'flow' AND state IN ('ready', 'delayed', 'active')};
-poll_until('all jobs get done', sub {
-	sql(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('flow', 1000)) x});
-	return sql($live) eq 't';
-}) or diag(sql(q{SELECT state, attempt, count(*) FROM jobq.jobs WHERE queue = 'flow' GROUP BY 1, 2 ORDER BY 1, 2 LIMIT 10}));
+my $live =
+  q{SELECT count(*) = 0 FROM jobq.jobs WHERE queue = 'flow' AND state IN ('ready', 'delayed', 'active')};
+poll_until(
+	'all jobs get done',
+	sub {
+		sql(q{SELECT count(*)
+			FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('flow', 1000)) x}
+		);
+		return sql($live) eq 't';
+	})
+  or diag(
+	sql(q{SELECT state, attempt, count(*)
+		FROM jobq.jobs WHERE queue = 'flow' GROUP BY 1, 2 ORDER BY 1, 2 LIMIT 10}
+	));
 # Some rows are no longer needed. The first pass after a start of the server deletes them; later ones do so once a day.
 sql(q{SELECT jobq.create_queue('trim'), jobq.create_queue('awake')});
 my ($waiting, $gone) = map { sql(q{SELECT jobq.enqueue('trim')}) } 1, 2;
 sql("SELECT jobq.signal(job, 'go') FROM unnest(ARRAY[$waiting, $gone]) job");
-sql("INSERT INTO jobq_internal.step SELECT 1, kind, name, token, at FROM jobq_internal.step WHERE job_id = $gone"); # as a signal leaves it whose job has ended meanwhile
-sql(q{INSERT INTO jobq.outbox (sender, source, id, enqueued_at, received_at, error) SELECT 'jobq_outbox', gen_random_uuid(), n, now(), now() - n * interval '9 days', CASE n WHEN 5 THEN 'refused' END
+sql("INSERT INTO jobq_internal.step
+	SELECT 1, kind, name, token, at FROM jobq_internal.step WHERE job_id = $gone"
+);    # as a signal leaves it whose job has ended meanwhile
+sql(q{INSERT INTO jobq.outbox (sender, source, id, enqueued_at, received_at, error)
+	SELECT 'jobq_outbox', gen_random_uuid(), n, now(), now() - n * interval '9 days',
+		CASE n WHEN 5 THEN 'refused' END
 	FROM generate_series(1, 5) n});
 sql(q{UPDATE jobq_internal.step SET at = now() - interval '2 hours' WHERE kind IN ('i', 'm')});
 $node->restart;
 sql(q{SELECT jobq.enqueue('awake', delay => '10 ms')});
-becomes(q{SELECT NOT EXISTS (SELECT FROM jobq_internal.step WHERE job_id = 1) AND (SELECT count(*) FROM jobq.outbox) < 5}, 'old rows are deleted');
-is(sql('SELECT string_agg(job_id::text, \' \' ORDER BY job_id) FROM jobq.signals'), "$waiting $gone", 'but not the signals of live jobs');
+becomes(
+	q{SELECT NOT EXISTS (SELECT FROM jobq_internal.step WHERE job_id = 1)
+		AND (SELECT count(*) FROM jobq.outbox) < 5},
+	'old rows are deleted');
+is( sql('SELECT string_agg(job_id::text, \' \' ORDER BY job_id) FROM jobq.signals'),
+	"$waiting $gone",
+	'but not the signals of live jobs');
 poll_until('the outbox, too', 'SELECT count(*) = 4 FROM jobq.outbox');
-is(sql('SELECT string_agg(id::text, \' \' ORDER BY id) FROM jobq.outbox'), '1 2 3 5', 'nor young rows, and those that were refused');
+is(sql('SELECT string_agg(id::text, \' \' ORDER BY id) FROM jobq.outbox'),
+	'1 2 3 5', 'nor young rows, and those that were refused');
 verify_ok($node, 'verify at the end');
 server_alive_ok($node);
 $node->stop;

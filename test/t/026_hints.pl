@@ -8,14 +8,25 @@ use JobqSession;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-$node = jobq_node('main', test => 1,
-	conf => "jobq.rescan_interval = 1s\njobq.max_queues = 6\njobq.max_cursors = 16\njobq.max_databases = 2\njobq.scheduler_idle_timeout = 1s\n");
+$node = jobq_node(
+	'main',
+	test => 1,
+	conf => "jobq.rescan_interval = 1s\n"
+	  . "jobq.max_queues = 6\n"
+	  . "jobq.max_cursors = 16\n"
+	  . "jobq.max_databases = 2\n"
+	  . "jobq.scheduler_idle_timeout = 1s\n");
 
 # Takes and completes all that can be had now; returns the ids.
 sub drain
 {
 	my ($queue) = @_;
-	return split /\n/, sql("SELECT job_id FROM (SELECT job_id, jobq.complete(job_id, token) AS ok FROM jobq.dequeue('$queue', 1000)) x WHERE ok");
+	return split /\n/, sql(
+		"SELECT job_id
+			FROM (SELECT job_id, jobq.complete(job_id, token) AS ok
+				FROM jobq.dequeue('$queue', 1000)) x
+			WHERE ok"
+	);
 }
 
 # The job comes sooner or later, without any other call.
@@ -31,7 +42,8 @@ sub comes_ok
 sub counts_ok
 {
 	my ($what) = @_;
-	poll_until("$what: counters are exact", 'SELECT bool_and(exact) FROM jobq.queues WHERE queue IN (\'p\', \'q\')');
+	poll_until("$what: counters are exact",
+		'SELECT bool_and(exact) FROM jobq.queues WHERE queue IN (\'p\', \'q\')');
 	verify_ok($node, "$what: verify");
 	return;
 }
@@ -46,7 +58,9 @@ for my $delay ('NULL', "'10 ms'")
 	is(scalar(drain('p')), 0, 'it is not');
 	my $waiter = JobqSession->new($node);
 	$waiter->send(q{CALL jobq.wait('{p}', '1 hour')});
-	poll_until('a session waits', 'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $waiter->pid);
+	poll_until(
+		'a session waits',
+		'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $waiter->pid);
 	sql(q{COMMIT PREPARED 'enqueue'});
 	is($waiter->result, 'p', 'COMMIT PREPARED of an enqueue: a waiter is woken');
 	comes_ok('p', $id, 'COMMIT PREPARED of an enqueue: the job comes');
@@ -68,7 +82,8 @@ $id = sql(q{SELECT jobq.enqueue('p')});
 my $token = sql(q{SELECT token FROM jobq.dequeue('p')});
 sql("BEGIN; SELECT jobq.complete($id, $token); PREPARE TRANSACTION 'complete'");
 sql(q{ROLLBACK PREPARED 'complete'});
-is(sql("SELECT state FROM jobq.job($id)"), 'active', 'ROLLBACK PREPARED of a complete: still active');
+is(sql("SELECT state FROM jobq.job($id)"),
+	'active', 'ROLLBACK PREPARED of a complete: still active');
 sql("BEGIN; SELECT jobq.complete($id, $token); PREPARE TRANSACTION 'complete'");
 $node->stop('immediate');
 $node->start;
@@ -77,21 +92,29 @@ is(sql("SELECT jobq.extend($id, $token)"), 'ok', 'and extend does not wait for i
 sql(q{COMMIT PREPARED 'complete'});
 is(sql("SELECT state FROM jobq.job($id)"), 'completed', 'and is done at its COMMIT PREPARED');
 sql(q{SELECT jobq.enqueue('p')});
-is((sqlstate_of($node, q{BEGIN; SELECT * FROM jobq.dequeue('p'); PREPARE TRANSACTION 'dequeue'}))[0], '0A000', 'PREPARE after a dequeue is refused');
+is( (sqlstate_of($node, q{BEGIN; SELECT * FROM jobq.dequeue('p'); PREPARE TRANSACTION 'dequeue'}))
+	[0],
+	'0A000',
+	'PREPARE after a dequeue is refused');
 is(scalar(drain('p')), 1, 'and releases the job');
-# Whether a queue has rows in jobq_internal.step is a hint. After a restart the first job that ends looks for them, also for those of a
-# prepared transaction.
-my @running = map { [ split /\|/ ] } split /\n/, sql(q{SELECT count(*) FROM jobq.enqueue_many('p', '[1, 2, 3]') \gset
-	SELECT job_id, token FROM jobq.dequeue('p', 3)});
+# Whether a queue has rows in jobq_internal.step is a hint. After a restart the first job that ends
+# looks for them, also for those of a prepared transaction.
+my @running = map { [ split /\|/ ] } split /\n/, sql(
+	q{SELECT count(*) FROM jobq.enqueue_many('p', '[1, 2, 3]') \gset
+		SELECT job_id, token FROM jobq.dequeue('p', 3)});
 is(scalar @running, 3, 'three jobs run');
 sql("SELECT jobq.progress($running[0][0], $running[0][1], '1')");
-sql("BEGIN; SELECT jobq.progress($running[1][0], $running[1][1], '2'); PREPARE TRANSACTION 'progress'");
+sql("BEGIN; SELECT jobq.progress($running[1][0], $running[1][1], '2'); PREPARE TRANSACTION 'progress'"
+);
 $node->stop('immediate');
 $node->start;
 sql("SELECT jobq.complete($running[2][0], $running[2][1])");
 sql(q{COMMIT PREPARED 'progress'});
 sql("SELECT jobq.complete($_->[0], $_->[1])") for @running[ 0, 1 ];
-is(sql("SELECT string_agg(progress::text, ',' ORDER BY job_id) FROM jobq.jobs WHERE job_id IN ($running[0][0], $running[1][0])"), '1,2',
+is( sql("SELECT string_agg(progress::text, ',' ORDER BY job_id)
+		FROM jobq.jobs WHERE job_id IN ($running[0][0], $running[1][0])"
+	),
+	'1,2',
 	'progress from before a restart is in the history');
 is(sql('SELECT count(*) FROM jobq_internal.step'), '0', 'and no row is left behind');
 # A prepared transaction that has nothing to do with jobs may stay open.
@@ -127,10 +150,18 @@ counts_ok('after locks by hand');
 
 # More priorities than cursors, in both lanes.
 sql(q{SELECT jobq.create_queue('q', lease => '1 day', backoff => 'fixed', backoff_base => '0 s')});
-sql(q{SELECT jobq.enqueue('q', to_jsonb(n), priority => n) FROM generate_series(40, 1, -1) n, generate_series(1, 2)});
-is(sql(q{SELECT count(*) FROM (SELECT jobq.nack(job_id, token) FROM jobq.dequeue('q', 40)) x}), '40', 'half of them go back');
-my $order = sql(q{SELECT string_agg(priority::text, ' ' ORDER BY n) FROM (SELECT priority, row_number() OVER () n FROM jobq.dequeue('q', 33)) x});
-is($order, join(' ', map { ($_, $_) } 1 .. 16) . ' 17', 'more priorities than cursors: the order is right');
+sql(q{SELECT jobq.enqueue('q', to_jsonb(n), priority => n)
+	FROM generate_series(40, 1, -1) n, generate_series(1, 2)}
+);
+is(sql(q{SELECT count(*) FROM (SELECT jobq.nack(job_id, token) FROM jobq.dequeue('q', 40)) x}),
+	'40', 'half of them go back');
+my $order = sql(
+	q{SELECT string_agg(priority::text, ' ' ORDER BY n)
+		FROM (SELECT priority, row_number() OVER () n FROM jobq.dequeue('q', 33)) x}
+);
+is( $order,
+	join(' ', map { ($_, $_) } 1 .. 16) . ' 17',
+	'more priorities than cursors: the order is right');
 is(sql(q{SELECT count(*) FROM jobq.dequeue('q', 100)}), '47', 'and all come');
 sql(q{SELECT jobq.enqueue('q', priority => 500)});
 is(scalar(drain('q')), 1, 'a new priority, too');
@@ -142,12 +173,17 @@ sql(q{SELECT jobq.enqueue('q', priority => 498)});
 is(scalar(drain('q')), 1, 'out of cursors, an open enqueue is passed over');
 $locker->query('COMMIT');
 is(scalar(drain('q')), 1, 'and comes at its commit');
-sql(q{SELECT count(*) FROM (SELECT jobq.complete_many(array_agg(job_id), array_agg(l.token)) FROM jobq_internal.lease l, unnest(l.job_ids) u (job_id)) x});
+sql(q{SELECT count(*) FROM (SELECT jobq.complete_many(array_agg(job_id), array_agg(l.token))
+	FROM jobq_internal.lease l, unnest(l.job_ids) u (job_id)) x}
+);
 counts_ok('after many priorities');
 
 # More queues than slots.
 my @many = map { "many$_" } 1 .. 9;
-sql(join ';', map { "SELECT jobq.create_queue('$_', lease => '1 day', backoff => 'fixed', backoff_base => '0 s')" } @many);
+sql(join ';',
+	map {
+		"SELECT jobq.create_queue('$_', lease => '1 day', backoff => 'fixed', backoff_base => '0 s')"
+	} @many);
 for my $round (1, 2)
 {
 	for my $queue (@many)
@@ -160,18 +196,23 @@ for my $round (1, 2)
 		is(sql("CALL jobq.wait('{$queue}', '1 hour')"), $queue, "$queue: waited for");
 		my @got;
 		poll_until("$queue: all come", sub { push @got, drain($queue); return @got >= 2; });
-		is(join(' ', sort @got), join(' ', sort $now, $soon), "$queue: the retried and the delayed one come");
+		is( join(' ', sort @got),
+			join(' ', sort $now, $soon),
+			"$queue: the retried and the delayed one come");
 	}
 }
 sql("SELECT jobq.enqueue('many9') FROM generate_series(1, 3)");
 sql(q{SELECT job_id FROM jobq.dequeue('many9', lease => '1 hour')});
-is(sql(q{SELECT ready || ' ' || active FROM jobq.queues WHERE queue = 'many9'}), '2 1', 'the view counts a queue without a slot');
+is(sql(q{SELECT ready || ' ' || active FROM jobq.queues WHERE queue = 'many9'}),
+	'2 1', 'the view counts a queue without a slot');
 advance_clock('1 hour');
 my $seen = 0;
-poll_until('a lease of a queue without a slot ends', sub { $seen += drain('many9'); return $seen == 3; });
+poll_until('a lease of a queue without a slot ends',
+	sub { $seen += drain('many9'); return $seen == 3; });
 my $waiter = JobqSession->new($node);
 $waiter->send(q{SELECT job_id FROM jobq.dequeue('many9', wait => '1 hour')});
-poll_until('a session waits', 'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $waiter->pid);
+poll_until('a session waits',
+	'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $waiter->pid);
 $id = sql(q{SELECT jobq.enqueue('many9')});
 is($waiter->result, $id, 'a waiter of a queue without a slot gets its job');
 $waiter->close;
@@ -182,10 +223,12 @@ sql(q{SELECT jobq.enqueue_many(q, '[1, 2, 3, 4]') FROM unnest('{many1,many7,many
 sql(q{SELECT jobq.alter_queue('many7', rate_limit => 1)});
 is((sqlstate_of($node, $take->('many7')))[0], '53400', 'a rate needs a slot');
 sql(q{SELECT jobq.alter_queue('many1', concurrency => 2, limit_name => 'api')});
-is($locker->query('BEGIN; ' . $take->('many1')), '2', 'a queue with a slot takes what its limit allows');
+is($locker->query('BEGIN; ' . $take->('many1')),
+	'2', 'a queue with a slot takes what its limit allows');
 sql(q{SELECT jobq.alter_queue('many8', concurrency => 2, limit_name => 'api')});
 is(sql($take->('many8')), '0', 'that counts for a queue without one');
-is($locker->query('ROLLBACK; BEGIN; ' . $take->('many8')), '2', 'which takes the places when they are free');
+is($locker->query('ROLLBACK; BEGIN; ' . $take->('many8')),
+	'2', 'which takes the places when they are free');
 is(sql($take->($_)), '0', "an open claim without a slot counts for $_") for qw(many1 many8);
 sql(q{SELECT jobq.alter_queue('many8', limit_name => 'other')});
 is(sql($take->('many8')), '0', 'also under another name');
@@ -209,7 +252,8 @@ like($message, qr/HINT:.*jobq\.max_databases/s, 'that names the setting');
 is(sql(q{SELECT count(*) FROM jobq.dequeue('x')}, 'two'), '1', 'the others work on');
 verify_ok($node, 'verify of the second database', 'two');
 sql('DROP DATABASE two WITH (FORCE)');
-poll_until('a dropped database leaves its place to another', sub { my ($rc) = $node->psql('three', 'CREATE EXTENSION jobq'); return $rc == 0; });
+poll_until('a dropped database leaves its place to another',
+	sub { my ($rc) = $node->psql('three', 'CREATE EXTENSION jobq'); return $rc == 0; });
 sql(q{SELECT jobq.create_queue('x'); SELECT jobq.enqueue('x', delay => '20 ms')}, 'three');
 poll_until('its scheduler runs', q{SELECT ready = 1 FROM jobq.queues}, db => 'three');
 verify_ok($node, 'verify of the third database', 'three');
@@ -218,59 +262,87 @@ $node->stop;
 
 # Without rescans: late commits, rolled-back claims and savepoints, and nothing is forgotten.
 my $off = jobq_node('off', conf => "jobq.rescan_interval = 0\nmax_connections = 40\n");
-$off->safe_psql('postgres', q{SELECT jobq.create_queue('l', max_attempts => 1000000, backoff => 'fixed', backoff_base => '0 s', lease => '2 s')});
+$off->safe_psql(
+	'postgres',
+	q{SELECT jobq.create_queue('l',
+		max_attempts => 1000000, backoff => 'fixed', backoff_base => '0 s', lease => '2 s')}
+);
 my $dir = PostgreSQL::Test::Utils::tempdir();
 my %script = (
-	slow => [ 2, q{
+	slow => [
+		2, q{
 		\set ms random(1, 300)
 		BEGIN;
 		SELECT jobq.enqueue('l', priority => n) FROM generate_series(1, 2) n;
 		\sleep :ms ms
-		END;} ],
-	undone => [ 1, q{
+		END;}
+	],
+	undone => [
+		1, q{
 		BEGIN;
 		SELECT jobq.enqueue('l', priority => 1);
 		SAVEPOINT a;
 		SELECT jobq.enqueue('l', priority => 2);
 		ROLLBACK TO a;
 		SELECT jobq.enqueue('l', priority => 2);
-		END;} ],
-	fast => [ 3, q{
+		END;}
+	],
+	fast => [
+		3, q{
 		\set prio random(1, 2)
-		SELECT count(*) FROM jobq.enqueue_many('l', '[1, 2, 3, 4, 5, 6]', priority => :prio);} ],
-	delayed => [ 1, q{
-		SELECT count(*) FROM jobq.enqueue_many('l', '[1, 2, 3]', delay => '20 ms');} ],
-	done => [ 6, q{
-		SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('l', 5)) x;} ],
-	back => [ 2, q{
+		SELECT count(*) FROM jobq.enqueue_many('l', '[1, 2, 3, 4, 5, 6]', priority => :prio);}
+	],
+	delayed => [
+		1, q{
+		SELECT count(*) FROM jobq.enqueue_many('l', '[1, 2, 3]', delay => '20 ms');}
+	],
+	done => [
+		6, q{
+		SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('l', 5)) x;}
+	],
+	back => [
+		2, q{
 		\set ms random(1, 30)
 		BEGIN;
 		SELECT count(*) FROM jobq.dequeue('l', 4);
 		\sleep :ms ms
-		ROLLBACK;} ],
-	savepoint => [ 2, q{
+		ROLLBACK;}
+	],
+	savepoint => [
+		2, q{
 		BEGIN;
 		SAVEPOINT a;
 		SELECT count(*) FROM jobq.dequeue('l', 3);
 		ROLLBACK TO a;
 		SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('l', 2)) x;
-		END;} ],
-	again => [ 1, q{
+		END;}
+	],
+	again => [
+		1, q{
 		SELECT count(*) FROM (SELECT jobq.nack(job_id, token) FROM jobq.dequeue('l', 2)) x;
-		SELECT count(*) FROM (SELECT jobq.release(job_id, token) FROM jobq.dequeue('l', 2)) x;} ],
-	lost => [ 1, q{
-		SELECT count(*) FROM jobq.dequeue('l', 1, lease => '100 ms');} ]);
+		SELECT count(*) FROM (SELECT jobq.release(job_id, token) FROM jobq.dequeue('l', 2)) x;}
+	],
+	lost => [
+		1, q{
+		SELECT count(*) FROM jobq.dequeue('l', 1, lease => '100 ms');}
+	]);
 # Few jobs and many rollbacks: every job reaches the number at which a rolled-back claim counts, again and again.
 # So most jobs become suspects, and some die.
 my %poison = (
-	poison_back => [ 8, q{
+	poison_back => [
+		8, q{
 		BEGIN;
 		SELECT count(*) FROM jobq.dequeue('l', 2);
-		ROLLBACK;} ],
-	poison_one => [ 1, q{
-		SELECT count(*) FROM jobq.enqueue_many('l', '[1, 2]');} ],
-	poison_done => [ 2, q{
-		SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('l')) x;} ]);
+		ROLLBACK;}
+	],
+	poison_one => [
+		1, q{
+		SELECT count(*) FROM jobq.enqueue_many('l', '[1, 2]');}
+	],
+	poison_done => [
+		2, q{
+		SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('l')) x;}
+	]);
 
 sub load_ok
 {
@@ -287,15 +359,35 @@ sub load_ok
 	{
 		local $ENV{PGHOST} = $off->host;
 		local $ENV{PGPORT} = $off->port;
-		command_ok([ $off->installed_command('pgbench'), '-n', '-c', '12', '-j', '2', '-t', $transactions, "--random-seed=$seed", @files, 'postgres' ], "$what: load");
+		command_ok(
+			[
+				$off->installed_command('pgbench'),
+				'-n', '-c', '12', '-j', '2', '-t', $transactions, "--random-seed=$seed", @files,
+				'postgres'
+			],
+			"$what: load");
 	}
 	my $live = q{SELECT count(*) FROM jobq_internal.job};
-	poll_until("$what: all jobs get done", sub {
-		# a dequeue can get as few as one suspect
-		$off->safe_psql('postgres', q{DO $$ BEGIN LOOP PERFORM jobq.complete(job_id, token) FROM jobq.dequeue('l', 1000); EXIT WHEN NOT FOUND; COMMIT; END LOOP; END $$});
-		return $off->safe_psql('postgres', $live) == 0;
-	})
-	  or diag($off->safe_psql('postgres', q{SELECT state, priority, attempt, job_id FROM jobq.jobs WHERE state IN ('ready', 'delayed', 'active') LIMIT 20}));
+	poll_until(
+		"$what: all jobs get done",
+		sub {
+			# a dequeue can get as few as one suspect
+			$off->safe_psql(
+				'postgres',
+				q{DO $$ BEGIN LOOP PERFORM jobq.complete(job_id, token) FROM jobq.dequeue('l', 1000);
+					EXIT WHEN NOT FOUND;
+					COMMIT;
+					END LOOP;
+					END $$}
+			);
+			return $off->safe_psql('postgres', $live) == 0;
+		})
+	  or diag(
+		$off->safe_psql(
+			'postgres',
+			q{SELECT state, priority, attempt, job_id
+				FROM jobq.jobs WHERE state IN ('ready', 'delayed', 'active') LIMIT 20}
+		));
 	is($off->safe_psql('postgres', $live), '0', "$what: nothing is forgotten");
 	return;
 }
@@ -303,30 +395,40 @@ load_ok('mixed', 200, %script);
 load_ok('rollbacks', 300, %poison);
 my @failed = grep { /ERROR:/ } split /\n/, slurp_file($off->logfile);
 is("@failed", '', 'no statement of them failed');
-is( $off->safe_psql('postgres', q{SELECT enqueued_total - completed_total - dead FROM jobq.queues}), '0', 'as many have ended as were enqueued');
-cmp_ok($off->safe_psql('postgres', q{SELECT completed_total FROM jobq.queues}), '>', 1000, 'there was work');
+is( $off->safe_psql('postgres', q{SELECT enqueued_total - completed_total - dead FROM jobq.queues}),
+	'0',
+	'as many have ended as were enqueued');
+cmp_ok($off->safe_psql('postgres', q{SELECT completed_total FROM jobq.queues}),
+	'>', 1000, 'there was work');
 poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues', node => $off);
 verify_ok($off, 'verify after the load');
 server_alive_ok($off);
 $off->stop;
 
-# The launcher checks a database while another session creates the extension there. The scheduler that does not find it yet must not
-# lose the request for the next one.
-my $new = jobq_node('new', conf => "jobq.enabled = off\nlog_min_messages = debug1\n", extension => 0);
+# The launcher checks a database while another session creates the extension there. The scheduler
+# that does not find it yet must not lose the request for the next one.
+my $new =
+  jobq_node('new', conf => "jobq.enabled = off\nlog_min_messages = debug1\n", extension => 0);
 my $creator = JobqSession->new($new);
 $creator->query('BEGIN; CREATE EXTENSION jobq');
 $new->safe_psql('postgres', 'ALTER SYSTEM SET jobq.enabled = on');
 $new->reload;
-poll_until('the database is checked', sub { return slurp_file($new->logfile) =~ /"jobq scheduler" \(PID \d+\) exited with exit code 0/; });
+poll_until(
+	'the database is checked',
+	sub {
+		return slurp_file($new->logfile) =~ /"jobq scheduler" \(PID \d+\) exited with exit code 0/;
+	});
 $creator->query('COMMIT');
-becomes(q{SELECT count(*) = 1 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'},
-	'a new extension gets a scheduler, whatever an earlier one has seen', node => $new);
+becomes(
+	q{SELECT count(*) = 1 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'},
+	'a new extension gets a scheduler, whatever an earlier one has seen',
+	node => $new);
 $creator->close;
 verify_ok($new, 'verify of the new extension');
 $new->stop;
 
-# The narrowest place: a ticket becomes claimable behind a claim that has looked past it and has not yet moved the cursor. (With debug
-# points, at which a claim stops.)
+# The narrowest place: a ticket becomes claimable behind a claim that has looked past it and has not
+# yet moved the cursor. (With debug points, at which a claim stops.)
 $node = jobq_node('debug', conf => "jobq.rescan_interval = 0\n");
 subtest 'a ticket behind a claim' => sub {
 	need_debug_points();
@@ -350,11 +452,16 @@ subtest 'a ticket behind a claim' => sub {
 		sql(q{SELECT jobq.enqueue('q') FROM generate_series(1, 3)});
 		$holder->query(q{SELECT pg_advisory_lock(hashtext('claim-took'))});
 		$claimer->send(q{SELECT count(*) FROM jobq.dequeue('q', 3)});
-		poll_until("$case: a claim has taken its first ticket", 'SELECT wait_event = \'advisory\' FROM pg_stat_activity WHERE pid = ' . $claimer->pid);
-		$early->query($case eq 'late commit' ? 'COMMIT' : $case eq 'rolled-back claim' ? 'ROLLBACK' : 'ROLLBACK TO a');
+		poll_until("$case: a claim has taken its first ticket",
+			'SELECT wait_event = \'advisory\' FROM pg_stat_activity WHERE pid = ' . $claimer->pid);
+		$early->query(
+			  $case eq 'late commit' ? 'COMMIT'
+			: $case eq 'rolled-back claim' ? 'ROLLBACK'
+			: 'ROLLBACK TO a');
 		$holder->query(q{SELECT pg_advisory_unlock(hashtext('claim-took'))});
 		is($claimer->result, '3', "$case: the claim takes the others");
-		is($holder->query(q{SELECT job_id FROM jobq.dequeue('q', 10)}), $behind, "$case: the one behind comes at once");
+		is($holder->query(q{SELECT job_id FROM jobq.dequeue('q', 10)}),
+			$behind, "$case: the one behind comes at once");
 		$early->query('COMMIT') if $case =~ /savepoint/;
 	}
 	$_->close for $early, $holder, $claimer;
@@ -367,13 +474,15 @@ subtest 'reserved ranges' => sub {
 	need_debug_points();
 	my ($holder, $slow) = map { JobqSession->new($node) } 1 .. 2;
 	my $take = sub { "SELECT string_agg(payload::text, ' ') FROM jobq.dequeue('busy', $_[0])" };
-	my $enqueue = sub { "SELECT count(jobq.enqueue('busy', to_jsonb(n))) FROM generate_series($_[0], $_[1]) n" };
+	my $enqueue =
+	  sub { "SELECT count(jobq.enqueue('busy', to_jsonb(n))) FROM generate_series($_[0], $_[1]) n" };
 	my $stop_at = sub {
 		my ($point, $jobs) = @_;
 		$slow->query("SET jobq.debug_point = '$point'");
 		$holder->query("SELECT pg_advisory_lock(hashtext('$point'))");
 		$slow->send($take->($jobs));
-		poll_until("a claim stops at $point", q{SELECT wait_event = 'advisory' FROM pg_stat_activity WHERE pid = } . $slow->pid);
+		poll_until("a claim stops at $point",
+			q{SELECT wait_event = 'advisory' FROM pg_stat_activity WHERE pid = } . $slow->pid);
 	};
 	my $go_on = sub { $holder->query('SELECT pg_advisory_unlock_all()'); return $slow->result; };
 	# Two claims overlap, and take a job each. From then on, claims reserve.
@@ -405,7 +514,9 @@ subtest 'reserved ranges' => sub {
 	sql($enqueue->(1, 3));
 	$holder->query('BEGIN; ' . $enqueue->(4, 4));
 	sql($enqueue->(5, 5));
-	sql(q{SELECT setval('jobq_internal.job_block_seq', last_value + 1000000000) FROM jobq_internal.job_block_seq});
+	sql(q{SELECT setval('jobq_internal.job_block_seq', last_value + 1000000000)
+		FROM jobq_internal.job_block_seq}
+	);
 	sql(q{SELECT count(jobq.enqueue('q')) FROM generate_series(1, 300)});
 	sql($enqueue->(6, 8));
 	$overlap->();

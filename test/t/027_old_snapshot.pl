@@ -8,7 +8,10 @@ use JobqSession;
 use List::Util qw(min);
 use Test::More;
 
-$node = jobq_node('main', conf => "fsync = off\nsynchronous_commit = off\nautovacuum_naptime = 1s\nshared_buffers = 256MB\n",
+$node = jobq_node(
+	'main',
+	conf =>
+	  "fsync = off\nsynchronous_commit = off\nautovacuum_naptime = 1s\nshared_buffers = 256MB\n",
 	init => [ allows_streaming => 1 ]);
 my $cycles = 4;
 my $batch = 6000;
@@ -39,7 +42,8 @@ my $cycle = qq{
 		tokens bigint[];
 	BEGIN
 		PERFORM count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, $batch * 9 / 10) n));
-		PERFORM count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, $batch / 10) n), delay => '1 ms');
+		PERFORM count(*) FROM jobq.enqueue_many('q',
+			(SELECT jsonb_agg(n) FROM generate_series(1, $batch / 10) n), delay => '1 ms');
 		COMMIT;
 		LOOP
 			SELECT array_agg(job_id), array_agg(token) INTO taken, tokens FROM jobq.dequeue('q', 10);
@@ -57,7 +61,8 @@ my $cycle = qq{
 		END LOOP;
 	END \$\$};
 
-# What a worker does: buffers of each function. The least of some rounds: a vacuum beside it has the session read catalogs again, now and then.
+# What a worker does: buffers of each function. The least of some rounds: a vacuum beside it has the
+# session read catalogs again, now and then.
 sub measure
 {
 	my ($session) = @_;
@@ -68,7 +73,8 @@ sub measure
 		# The tickets of both lanes, fresh and returned.
 		my $id = $session->query(q{SELECT jobq.enqueue('q')});
 		$b{dequeue} = buffers($session, q{SELECT * FROM jobq.dequeue('q')});
-		my $token = $session->query("SELECT token FROM jobq_internal.lease WHERE $id = ANY (job_ids)");
+		my $token =
+		  $session->query("SELECT token FROM jobq_internal.lease WHERE $id = ANY (job_ids)");
 		$b{nack} = buffers($session, "SELECT jobq.nack($id, $token)");
 		$b{'dequeue again'} = buffers($session, q{SELECT * FROM jobq.dequeue('q')});
 		$token = $session->query("SELECT token FROM jobq_internal.lease WHERE $id = ANY (job_ids)");
@@ -81,16 +87,31 @@ sub measure
 	return %least;
 }
 
-sql(q{SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '0 s', max_attempts => 1000000, keep_completed => '0 s')});
+sql(q{SELECT jobq.create_queue('q',
+	backoff => 'fixed', backoff_base => '0 s', max_attempts => 1000000, keep_completed => '0 s')}
+);
 
 my $holder = JobqSession->new($node);
 my %hold = (
-	'old snapshot' => [ sub { $holder->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM pg_class') }, sub { $holder->query('ROLLBACK') } ],
+	'old snapshot' => [
+		sub {
+			$holder->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM pg_class');
+		},
+		sub { $holder->query('ROLLBACK') }
+	],
 	'prepared transaction' => [
-		sub { $holder->query(q{CREATE TABLE IF NOT EXISTS t (); BEGIN; INSERT INTO t DEFAULT VALUES; PREPARE TRANSACTION 'old'}) },
-		sub { $holder->query(q{ROLLBACK PREPARED 'old'}) } ],
+		sub {
+			$holder->query(
+				q{CREATE TABLE IF NOT EXISTS t (); BEGIN; INSERT INTO t DEFAULT VALUES; PREPARE TRANSACTION 'old'}
+			);
+		},
+		sub { $holder->query(q{ROLLBACK PREPARED 'old'}) }
+	],
 	# One transaction with an enqueue that stays open, and whose job comes at last.
-	'open producer' => [ sub { $holder->query(q{BEGIN; SELECT jobq.enqueue('q', '"late"')}) }, sub { $holder->query('COMMIT') } ]);
+	'open producer' => [
+		sub { $holder->query(q{BEGIN; SELECT jobq.enqueue('q', '"late"')}) },
+		sub { $holder->query('COMMIT') }
+	]);
 for my $what ('old snapshot', 'prepared transaction', 'open producer')
 {
 	my $worker = JobqSession->new($node);
@@ -103,43 +124,59 @@ for my $what ('old snapshot', 'prepared transaction', 'open producer')
 		$worker->query($cycle);
 		%last = measure($worker);
 	}
-	my $dead = sql(q{SELECT sum(n_dead_tup) FROM pg_stat_user_tables WHERE schemaname = 'jobq_internal'});
+	my $dead =
+	  sql(q{SELECT sum(n_dead_tup) FROM pg_stat_user_tables WHERE schemaname = 'jobq_internal'});
 	note("$what: $_: $first{$_} buffers, then $last{$_}") for sort keys %last;
 	for (sort keys %last)
 	{
 		# A page split or a free space map page more is nothing; ten thousand dead rows would be hundreds.
 		cmp_ok($last{$_}, '<=', 1.5 * $first{$_} + 20, "$what: $_");
 	}
-	my $pages = sql(q{SELECT sum(pg_relation_size(c.oid)) / 8192 FROM pg_class c WHERE c.relname IN ('ready', 'ready_scan')});
+	my $pages = sql(
+		q{SELECT sum(pg_relation_size(c.oid)) / 8192
+			FROM pg_class c WHERE c.relname IN ('ready', 'ready_scan')}
+	);
 	cmp_ok($pages, '>', 100, "$what: there were dead rows to walk");
 	$hold{$what}[1]->();
 	if ($what eq 'open producer')
 	{
-		is($worker->query(q{SELECT payload FROM jobq.dequeue('q')}), '"late"', 'the late job comes at once');
+		is($worker->query(q{SELECT payload FROM jobq.dequeue('q')}),
+			'"late"', 'the late job comes at once');
 		sql(q{SELECT jobq.complete(l.job_ids[1], l.token) FROM jobq_internal.lease l});
 	}
 	$worker->close;
-	sql(q{VACUUM jobq_internal.job, jobq_internal.ready, jobq_internal.lease, jobq_internal.delayed});
+	sql(q{VACUUM jobq_internal.job, jobq_internal.ready, jobq_internal.lease, jobq_internal.delayed}
+	);
 }
 
 # Many claims in one transaction stay linear: their own dead rows are not walked either.
 my $worker = JobqSession->new($node);
-sql(q{SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 5020) n))});
+sql(q{SELECT count(*)
+	FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 5020) n))}
+);
 $worker->query('BEGIN');
 $worker->query(q{SELECT count(*) FROM (SELECT jobq.dequeue('q') FROM generate_series(1, 5)) x});
 my $early = least_buffers($worker, q{SELECT * FROM jobq.dequeue('q')});
 $worker->query(q{SELECT count(*) FROM (SELECT jobq.dequeue('q') FROM generate_series(1, 5000)) x});
 my $late = least_buffers($worker, q{SELECT * FROM jobq.dequeue('q')});
-cmp_ok($late, '<=', 1.5 * $early + 20, "5,000 claims in one transaction: $early buffers, then $late");
+cmp_ok(
+	$late, '<=',
+	1.5 * $early + 20,
+	"5,000 claims in one transaction: $early buffers, then $late");
 $worker->query('ROLLBACK');
-is($worker->query(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q', 10000)) x}), '5020', 'rolled back, they all come');
+is( $worker->query(
+		q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q', 10000)) x}
+	),
+	'5020',
+	'rolled back, they all come');
 $worker->close;
 
 # A step that is a cursor gets a new result again and again, in the transactions of its worker.
 sql(q{SELECT jobq.create_queue('crawl'); SELECT jobq.enqueue('crawl')});
 $holder->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM pg_class');
 $worker = JobqSession->new($node);
-my ($crawl, $lease) = split /\|/, $worker->query(q{SELECT job_id, token FROM jobq.dequeue('crawl', lease => '1 hour')});
+my ($crawl, $lease) = split /\|/,
+  $worker->query(q{SELECT job_id, token FROM jobq.dequeue('crawl', lease => '1 hour')});
 my $move = "jobq.step($crawl, $lease, 'page', to_jsonb(n), 'replace')";
 $worker->query("SELECT $move FROM generate_series(1, 20) n");
 my $first = least_buffers($worker, "SELECT $move FROM generate_series(1, 1) n");
@@ -151,24 +188,36 @@ $worker->close;
 $holder->query('ROLLBACK');
 
 # A run of a schedule reads none of the dead rows that earlier runs have left.
-sql(q{SELECT jobq.create_queue('s', keep_completed => '0 s'); SELECT jobq.schedule('s', 'every 1 seconds', 's')});
+sql(q{SELECT jobq.create_queue('s', keep_completed => '0 s');
+	SELECT jobq.schedule('s', 'every 1 seconds', 's')}
+);
 $holder->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM pg_class');
-sql(q{ALTER TABLE jobq_internal.schedule SET (autovacuum_enabled = off)}); # it reads them, too
-sql(q{DO $$BEGIN FOR n IN 1 .. 5000 LOOP UPDATE jobq_internal.schedule SET next_run = next_run + interval '1 us', version = version + 1; END LOOP; END$$});
-close_sessions(); # which counts its buffers now, and not later
+sql(q{ALTER TABLE jobq_internal.schedule SET (autovacuum_enabled = off)});    # it reads them, too
+sql(q{DO $$BEGIN FOR n IN 1 .. 5000 LOOP
+		UPDATE jobq_internal.schedule SET next_run = next_run + interval '1 us',
+			version = version + 1;
+	END LOOP;
+	END$$}
+);
+close_sessions();    # which counts its buffers now, and not later
 # Waits for some runs. Returns how many there were so far, and the buffers of the table and its indexes.
 sub runs_and_buffers
 {
 	my ($runs) = @_;
 	poll_until("$runs runs", "SELECT count(*) >= $runs FROM jobq_internal.schedule_run");
-	return split /\|/, sql(q{SELECT (SELECT count(*) FROM jobq_internal.schedule_run), heap_blks_hit + heap_blks_read + idx_blks_hit + idx_blks_read
-		FROM pg_statio_user_tables WHERE schemaname = 'jobq_internal' AND relname = 'schedule'});
+	return split /\|/, sql(
+		q{SELECT (SELECT count(*) FROM jobq_internal.schedule_run),
+				heap_blks_hit + heap_blks_read + idx_blks_hit + idx_blks_read
+			FROM pg_statio_user_tables
+			WHERE schemaname = 'jobq_internal' AND relname = 'schedule'});
 }
 my ($runs, $before) = runs_and_buffers(sql('SELECT count(*) + 3 FROM jobq_internal.schedule_run'));
 my ($all_runs, $after) = runs_and_buffers($runs + 5);
 cmp_ok(($after - $before) / ($all_runs - $runs), '<=', 150, 'a run of a schedule');
 $holder->query('ROLLBACK');
-sql(q{SELECT jobq.drop_queue('s', force => true); ALTER TABLE jobq_internal.schedule RESET (autovacuum_enabled)});
+sql(q{SELECT jobq.drop_queue('s', force => true);
+	ALTER TABLE jobq_internal.schedule RESET (autovacuum_enabled)}
+);
 $holder->close;
 poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues');
 verify_ok($node);

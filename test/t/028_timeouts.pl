@@ -8,14 +8,19 @@ use JobqSession;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-$node = jobq_node('main', conf => "max_connections = 160\njobq.rescan_interval = 1s\njobq.scheduler_idle_timeout = 1s\n");
+$node = jobq_node('main',
+	conf => "max_connections = 160\njobq.rescan_interval = 1s\njobq.scheduler_idle_timeout = 1s\n");
 
 sub waits
 {
 	my ($what, @sessions) = @_;
 	my $pids = join ',', map { $_->pid } @sessions;
 	my $n = scalar @sessions;
-	return poll_until($what, "SELECT count(*) = $n FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension' AND state = 'active'");
+	return poll_until(
+		$what,
+		"SELECT count(*) = $n FROM pg_stat_activity
+			WHERE pid IN ($pids) AND wait_event_type = 'Extension' AND state = 'active'"
+	);
 }
 
 # Ends when it must: far sooner than the hour that it would wait.
@@ -53,9 +58,11 @@ $s->send(q{SELECT jobq.dequeue('q')});
 $s->result;
 like($s->errors, qr/HINT:.*READ COMMITTED/, 'and the hint says what to do');
 is(sql("SELECT state || attempt FROM jobq.job($id)"), 'ready0', 'nothing was changed');
-my $token = $s->query("BEGIN ISOLATION LEVEL READ COMMITTED; SELECT token FROM jobq.dequeue('q'); COMMIT");
+my $token =
+  $s->query("BEGIN ISOLATION LEVEL READ COMMITTED; SELECT token FROM jobq.dequeue('q'); COMMIT");
 like($token, qr/^\d+$/, 'at READ COMMITTED it works');
-is($s->state("SELECT * FROM jobq.complete_and_dequeue($id, $token, 'q')"), '0A000', 'complete_and_dequeue is refused whole');
+is($s->state("SELECT * FROM jobq.complete_and_dequeue($id, $token, 'q')"),
+	'0A000', 'complete_and_dequeue is refused whole');
 is(sql("SELECT state FROM jobq.job($id)"), 'active', 'the job was not completed by it');
 is($s->query("SELECT jobq.extend($id, $token)"), 'ok', 'extend at serializable');
 $s->query("SELECT jobq.progress($id, $token, '1')");
@@ -67,11 +74,13 @@ for my $level ('SERIALIZABLE', 'REPEATABLE READ')
 	$s->query("BEGIN ISOLATION LEVEL $level; SELECT count(*) FROM jobq_internal.lease");
 	sql("SELECT jobq.extend($id, $token, '2 hours')");
 	$s->query("SELECT jobq.release($id, $token); COMMIT");
-	is(sql("SELECT state FROM jobq.job($id)"), 'ready', "release at $level, after the lease has moved");
+	is(sql("SELECT state FROM jobq.job($id)"),
+		'ready', "release at $level, after the lease has moved");
 	$token = sql(q{SELECT token FROM jobq.dequeue('q')});
 	$s->query("BEGIN ISOLATION LEVEL $level; SELECT count(*) FROM jobq_internal.lease");
 	sql("SELECT jobq.extend($id, $token, '3 hours')");
-	is($s->query("SELECT jobq.complete($id, $token)"), 't', "complete at $level, after the lease has moved");
+	is($s->query("SELECT jobq.complete($id, $token)"),
+		't', "complete at $level, after the lease has moved");
 	$s->query('COMMIT');
 	$id = $s->query("BEGIN ISOLATION LEVEL $level; SELECT jobq.enqueue('q'); COMMIT");
 }
@@ -81,7 +90,8 @@ is($s->query("SELECT jobq.cancel($id)"), 'cancelled', 'cancel at serializable');
 $s->close;
 
 my $reader = JobqSession->new($node, user => 'reader');
-is($reader->state($_), '25006', "read-only by default: $_") for q{SELECT jobq.enqueue('q')}, q{SELECT jobq.dequeue('q')}, $waits[0];
+is($reader->state($_), '25006', "read-only by default: $_")
+  for q{SELECT jobq.enqueue('q')}, q{SELECT jobq.dequeue('q')}, $waits[0];
 $reader->close;
 
 # statement_timeout ends each kind of wait; a job that comes in time is given.
@@ -95,7 +105,10 @@ for my $wait (@waits)
 poll_until('no timeout', sub { $hasty->state('SET statement_timeout = 0') eq '00000' });
 sql(q{SELECT jobq.enqueue('q')});
 is($hasty->query(q{CALL jobq.wait('{q}', '1 hour')}), 'q', 'the session continues: wait');
-is($hasty->query(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q')) x}), '1', 'dequeue and complete');
+is( $hasty->query(
+		q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q')) x}),
+	'1',
+	'dequeue and complete');
 $hasty->close;
 
 # Cancelled in a savepoint, and in a block that catches it: the transaction continues.
@@ -107,10 +120,15 @@ sql('SELECT pg_cancel_backend(' . $s->pid . ')');
 ends_ok($s, '57014', 'cancelled in a savepoint');
 $s->query('ROLLBACK TO a');
 $id = sql(q{SELECT jobq.enqueue('q')});
-is($s->query(q{SELECT job_id FROM jobq.dequeue('q', wait => '10 s')}), $id, 'the transaction can continue and take a job');
+is($s->query(q{SELECT job_id FROM jobq.dequeue('q', wait => '10 s')}),
+	$id, 'the transaction can continue and take a job');
 $s->query('ROLLBACK');
-$s->send(q{
-	DO $$ BEGIN PERFORM jobq.dequeue('q', 1, wait => '1 hour') FROM generate_series(1, 2); EXCEPTION WHEN query_canceled THEN NULL; END $$});
+$s->send(
+	q{
+	DO $$ BEGIN PERFORM jobq.dequeue('q', 1, wait => '1 hour') FROM generate_series(1, 2);
+		EXCEPTION WHEN query_canceled THEN NULL;
+		END $$}
+);
 waits('a session waits in a block', $s);
 sql('SELECT pg_cancel_backend(' . $s->pid . ')');
 ends_ok($s, '00000', 'cancelled in a block that catches it');
@@ -128,15 +146,20 @@ for my $wait (@waits)
 	$victim->send($wait);
 	waits('a session waits', $victim);
 	sql('SELECT pg_terminate_backend(' . $victim->pid . ')');
-	poll_until("pg_terminate_backend: $wait", 'SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = ' . $victim->pid);
+	poll_until("pg_terminate_backend: $wait",
+		'SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = ' . $victim->pid);
 	$victim->close;
 }
 
 # CALL wait holds nothing while it waits.
 $s->send($waits[2]);
 waits('a session waits', $s);
-is(sql('SELECT backend_xmin IS NULL AND backend_xid IS NULL FROM pg_stat_activity WHERE pid = ' . $s->pid), 't', 'CALL wait holds no snapshot and no transaction id');
-is(sql(q{SELECT count(*) FROM pg_locks WHERE locktype <> 'virtualxid' AND pid = } . $s->pid), '0', 'and no lock');
+is( sql('SELECT backend_xmin IS NULL AND backend_xid IS NULL FROM pg_stat_activity WHERE pid = '
+		  . $s->pid),
+	't',
+	'CALL wait holds no snapshot and no transaction id');
+is(sql(q{SELECT count(*) FROM pg_locks WHERE locktype <> 'virtualxid' AND pid = } . $s->pid),
+	'0', 'and no lock');
 sql('SELECT pg_cancel_backend(' . $s->pid . ')');
 ends_ok($s, '57014', 'and ends');
 is($s->state("BEGIN; $waits[2]"), '25001', 'in a transaction block it is refused');
@@ -146,11 +169,19 @@ $s->query('ROLLBACK');
 my @crowd = map { JobqSession->new($node, lazy => 1) } 1 .. 100;
 $_->send('SELECT pg_backend_pid()') for @crowd;
 $_->{pid} = $_->result for @crowd;
-$crowd[$_]->send($waits[$_ % 3]) for 0 .. $#crowd;
+$crowd[$_]->send($waits[ $_ % 3 ]) for 0 .. $#crowd;
 waits('a hundred wait', @crowd);
-sql('SELECT count(pg_terminate_backend(pid)) FROM unnest(ARRAY[' . join(',', map { $_->pid } @crowd[ 0 .. 49 ]) . ']) pid');
-sql('SELECT count(pg_cancel_backend(pid)) FROM unnest(ARRAY[' . join(',', map { $_->pid } @crowd[ 50 .. 99 ]) . ']) pid');
-poll_until('they are gone', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE wait_event_type = 'Extension' AND backend_type = 'client backend'});
+sql(    'SELECT count(pg_terminate_backend(pid)) FROM unnest(ARRAY['
+	  . join(',', map { $_->pid } @crowd[ 0 .. 49 ])
+	  . ']) pid');
+sql(    'SELECT count(pg_cancel_backend(pid)) FROM unnest(ARRAY['
+	  . join(',', map { $_->pid } @crowd[ 50 .. 99 ])
+	  . ']) pid');
+poll_until(
+	'they are gone',
+	q{SELECT count(*) = 0 FROM pg_stat_activity
+		WHERE wait_event_type = 'Extension' AND backend_type = 'client backend'}
+);
 $_->close for @crowd;
 my @late = map { JobqSession->new($node) } 1 .. 4;
 $_->send($waits[0]) for @late;
@@ -159,7 +190,12 @@ for my $round (1 .. 4)
 {
 	$id = sql(q{SELECT jobq.enqueue('q')});
 	my ($lucky) = (undef);
-	poll_until("round $round: one is woken", sub { ($lucky) = grep { $_->finished } @late; return $lucky; });
+	poll_until(
+		"round $round: one is woken",
+		sub {
+			($lucky) = grep { $_->finished } @late;
+			return $lucky;
+		});
 	last unless $lucky;
 	like($lucky->result, qr/^$id\|/, "round $round: and has the job");
 	@late = grep { $_ != $lucky } @late;
@@ -170,14 +206,16 @@ for my $round (1 .. 4)
 # A client that is gone without a word is noticed when the server looks for such.
 sql(q{ALTER SYSTEM SET client_connection_check_interval = '100 ms'});
 sql('SELECT pg_reload_conf()');
-poll_until('the setting is there', q{SELECT current_setting('client_connection_check_interval') = '100ms'});
+poll_until('the setting is there',
+	q{SELECT current_setting('client_connection_check_interval') = '100ms'});
 for my $wait (@waits)
 {
 	my $victim = JobqSession->new($node);
 	$victim->send($wait);
 	waits('a session waits', $victim);
-	$victim->close; # kills psql
-	poll_until("a lost connection ends the wait: $wait", 'SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = ' . $victim->pid);
+	$victim->close;    # kills psql
+	poll_until("a lost connection ends the wait: $wait",
+		'SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = ' . $victim->pid);
 }
 
 # lock_timeout and statement_timeout where a call waits for a lock; those that never wait do not.
@@ -186,21 +224,27 @@ $token = sql(q{SELECT token FROM jobq.dequeue('q')});
 my $blocker = JobqSession->new($node);
 $blocker->query("BEGIN; SELECT * FROM jobq_internal.lease WHERE token = $token FOR UPDATE");
 my $locker = JobqSession->new($node, user => 'locker');
-is($locker->state("SELECT jobq.complete($id, $token)"), '55P03', 'lock_timeout: complete of a locked lease');
+is($locker->state("SELECT jobq.complete($id, $token)"),
+	'55P03', 'lock_timeout: complete of a locked lease');
 is($locker->state("SELECT jobq.fail($id, $token)"), '55P03', 'fail');
 is($locker->query("SELECT jobq.extend($id, $token)"), 'ok', 'extend never waits');
 is($locker->query(q{SELECT count(*) FROM jobq.dequeue('q')}), '0', 'nor does dequeue');
 like($locker->query(q{SELECT jobq.enqueue('q')}), qr/^\d+$/, 'nor enqueue');
 $blocker->query('ROLLBACK');
-is($locker->query("SELECT jobq.complete($id, $token)"), 't', 'after the lock is gone, the job is completed');
-is($locker->query(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q')) x}), '1', 'and the next');
+is($locker->query("SELECT jobq.complete($id, $token)"),
+	't', 'after the lock is gone, the job is completed');
+is( $locker->query(
+		q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q')) x}),
+	'1',
+	'and the next');
 $locker->close;
 
 # A worker that dozes off in a transaction loses its session, and the job is released.
 $id = sql(q{SELECT jobq.enqueue('q')});
 my $idle = JobqSession->new($node, user => 'idle');
 $idle->send(q{BEGIN; SELECT count(*) FROM jobq.dequeue('q')});
-poll_until('idle_in_transaction_session_timeout ends the session', 'SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = ' . $idle->pid);
+poll_until('idle_in_transaction_session_timeout ends the session',
+	'SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = ' . $idle->pid);
 is(sql("SELECT state || attempt FROM jobq.job($id)"), 'ready0', 'and the job is ready, uncounted');
 $idle->close;
 sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q')});
@@ -221,13 +265,19 @@ sql(q{ALTER DATABASE postgres SET statement_timeout = '1 ms';
 	ALTER ROLE CURRENT_USER SET statement_timeout = '1 ms';
 	ALTER ROLE CURRENT_USER SET default_transaction_isolation = 'repeatable read';
 	ALTER ROLE CURRENT_USER SET role = 'serial'});
-$s->query(q{SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'});
+$s->query(
+	q{SELECT count(pg_terminate_backend(pid))
+		FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}
+);
 my $delayed = $s->query(q{SELECT jobq.enqueue('q', delay => '50 ms')});
 $id = $s->query(q{SELECT jobq.enqueue('q', priority => 1)});
 $s->query(q{SELECT job_id FROM jobq.dequeue('q', lease => '50 ms')});
-poll_until('the scheduler promotes', sub { return $s->query("SELECT state FROM jobq.job($delayed)") eq 'ready'; });
-poll_until('and ends leases', sub { return $s->query("SELECT state || attempt FROM jobq.job($id)") eq 'ready1'; });
-poll_until('and counts', sub { return $s->query('SELECT bool_and(exact) FROM jobq.queues') eq 't'; });
+poll_until('the scheduler promotes',
+	sub { return $s->query("SELECT state FROM jobq.job($delayed)") eq 'ready'; });
+poll_until('and ends leases',
+	sub { return $s->query("SELECT state || attempt FROM jobq.job($id)") eq 'ready1'; });
+poll_until('and counts',
+	sub { return $s->query('SELECT bool_and(exact) FROM jobq.queues') eq 't'; });
 $s->query("ALTER DATABASE postgres RESET ALL; ALTER ROLE CURRENT_USER RESET ALL");
 verify_ok($node);
 
@@ -244,10 +294,15 @@ $node->stop('fast');
 $_->result for @waiters;
 is($_->sqlstate, '57P01', 'a fast shutdown ends the wait of an hour') for @waiters;
 $_->close for @waiters, $s, $blocker;
-my @errors = grep { /FATAL|PANIC/ && !/terminating (connection|background worker)|shutting down|starting up|connection to client lost/ } split /\n/, slurp_file($node->logfile);
+my @errors = grep {
+	/FATAL|PANIC/
+	  && !
+	  /terminating (connection|background worker)|shutting down|starting up|connection to client lost/
+} split /\n/, slurp_file($node->logfile);
 is("@errors", '', 'no session ended by itself');
 $node->start;
-is(sql(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q', 10)) x}), '2', 'all is there after it');
+is( sql(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q', 10)) x}),
+	'2', 'all is there after it');
 poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues');
 verify_ok($node, 'verify at the end');
 server_alive_ok($node);

@@ -29,14 +29,24 @@ sub clean_ok
 {
 	my ($what) = @_;
 	becomes("SELECT count(*) = 0 FROM pg_locks WHERE pid IN ($pool)", "$what: no lock is left");
-	becomes("SELECT count(*) = 0 FROM pg_stat_activity WHERE pid IN ($pool) AND (state <> 'idle' OR backend_xmin IS NOT NULL OR backend_xid IS NOT NULL)",
+	becomes(
+		"SELECT count(*) = 0 FROM pg_stat_activity
+			WHERE pid IN ($pool)
+				AND (state <> 'idle' OR backend_xmin IS NOT NULL OR backend_xid IS NOT NULL)",
 		"$what: and no transaction");
 	for my $client (@c[ 0, 1 ])
 	{
 		is($client->query($settings), $clean, "$what: settings are as they were");
-		is($client->query('SELECT count(*) FROM pg_prepared_statements'), '0', "$what: no prepared statement");
-		is($client->query('SELECT count(*) FROM pg_cursors WHERE name <> \'\''), '0', "$what: no cursor");
-		is($client->query('SELECT count(*) FROM pg_class WHERE pg_is_other_temp_schema(relnamespace) OR relnamespace = pg_my_temp_schema()'), '0', "$what: no temporary table");
+		is($client->query('SELECT count(*) FROM pg_prepared_statements'),
+			'0', "$what: no prepared statement");
+		is($client->query('SELECT count(*) FROM pg_cursors WHERE name <> \'\''),
+			'0', "$what: no cursor");
+		is( $client->query(
+				'SELECT count(*) FROM pg_class
+					WHERE pg_is_other_temp_schema(relnamespace) OR relnamespace = pg_my_temp_schema()'
+			),
+			'0',
+			"$what: no temporary table");
 	}
 	return;
 }
@@ -45,16 +55,23 @@ sub clean_ok
 my $turn = 0;
 sub any { return $c[ $turn++ % @c ]; }
 
-any()->query(q{SELECT jobq.create_queue('dlq', lease => '1 hour'); SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '0 s', dead_letter_queue => NULL)});
+any()->query(
+	q{SELECT jobq.create_queue('dlq', lease => '1 hour');
+		SELECT jobq.create_queue('q',
+			backoff => 'fixed', backoff_base => '0 s', dead_letter_queue => NULL)}
+);
 any()->query(q{SELECT jobq.alter_queue('q', lease => '1 hour')});
 any()->query(q{SELECT jobq.rename_queue('dlq', 'other')});
 any()->query(q{SELECT jobq.pause_queue('q')});
 any()->query(q{SELECT jobq.resume_queue('q')});
 my $id = any()->query(q{SELECT jobq.enqueue('q', '{"n": 1}', name => 'x')});
-is(any()->query(q{SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3, 4, 5, 6, 7, 8, 9]')}), '9', 'enqueue_many');
-my ($job, $token) = split /\|/, any()->query(q{SELECT job_id, token FROM jobq.dequeue('q', worker => 'w')});
+is(any()->query(q{SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3, 4, 5, 6, 7, 8, 9]')}),
+	'9', 'enqueue_many');
+my ($job, $token) = split /\|/,
+  any()->query(q{SELECT job_id, token FROM jobq.dequeue('q', worker => 'w')});
 is($job, $id, 'dequeue');
-is(any()->query("SELECT jobq.extend($id, $token)"), 'ok', 'extend, in another session than the dequeue');
+is(any()->query("SELECT jobq.extend($id, $token)"),
+	'ok', 'extend, in another session than the dequeue');
 is(any()->query("SELECT jobq.progress($id, $token, '50')"), '', 'progress');
 is(any()->query("SELECT jobq.assert_lease($id, $token)"), '', 'assert_lease');
 is(any()->query("SELECT jobq.fence('r', $token)"), '', 'fence');
@@ -63,7 +80,8 @@ is(any()->query("SELECT jobq.ack($id, $token)"), 'f', 'ack, once more');
 clean_ok('single calls');
 
 ($job, $token) = split /\|/, any()->query(q{SELECT job_id, token FROM jobq.dequeue('q')});
-my ($next, $next_token) = split /\|/, any()->query("SELECT job_id, token FROM jobq.complete_and_dequeue($job, $token, 'q')");
+my ($next, $next_token) = split /\|/,
+  any()->query("SELECT job_id, token FROM jobq.complete_and_dequeue($job, $token, 'q')");
 isnt($next, $job, 'complete_and_dequeue');
 is(any()->query("SELECT jobq.nack($next, $next_token)"), 'retry', 'nack');
 ($next, $next_token) = split /\|/, any()->query(q{SELECT job_id, token FROM jobq.dequeue('q')});
@@ -71,19 +89,35 @@ is(any()->query("SELECT jobq.release($next, $next_token)"), 'ok', 'release');
 ($next, $next_token) = split /\|/, any()->query(q{SELECT job_id, token FROM jobq.dequeue('q')});
 is(any()->query("SELECT jobq.fail($next, $next_token, 'broken', retry => false)"), 'dead', 'fail');
 is(any()->query(q{SELECT jobq.redrive('q')}), '1', 'redrive');
-my @many = map { [ split /\|/ ] } split /\n/, any()->query(q{SELECT job_id, token FROM jobq.dequeue('q', 4)});
+my @many = map { [ split /\|/ ] } split /\n/,
+  any()->query(q{SELECT job_id, token FROM jobq.dequeue('q', 4)});
 my $ids = 'ARRAY[' . join(',', map { $_->[0] } @many) . ']::bigint[]';
 my $tokens = 'ARRAY[' . join(',', map { $_->[1] } @many) . ']::bigint[]';
-is(any()->query("SELECT string_agg(DISTINCT status, ',') FROM jobq.extend_many($ids, $tokens)"), 'ok', 'extend_many');
-is(any()->query("SELECT string_agg(DISTINCT status, ',') FROM jobq.complete_many(($ids)[1:2], ($tokens)[1:2])"), 'ok', 'complete_many');
-is(any()->query("SELECT string_agg(DISTINCT status, ',') FROM jobq.fail_many(($ids)[3:3], ($tokens)[3:3])"), 'retry', 'fail_many');
-is(any()->query("SELECT string_agg(DISTINCT status, ',') FROM jobq.release_many(($ids)[4:4], ($tokens)[4:4])"), 'ok', 'release_many');
+is(any()->query("SELECT string_agg(DISTINCT status, ',') FROM jobq.extend_many($ids, $tokens)"),
+	'ok', 'extend_many');
+is( any()->query(
+		"SELECT string_agg(DISTINCT status, ',') FROM jobq.complete_many(($ids)[1:2], ($tokens)[1:2])"
+	),
+	'ok',
+	'complete_many');
+is( any()->query(
+		"SELECT string_agg(DISTINCT status, ',') FROM jobq.fail_many(($ids)[3:3], ($tokens)[3:3])"),
+	'retry',
+	'fail_many');
+is( any()->query(
+		"SELECT string_agg(DISTINCT status, ',') FROM jobq.release_many(($ids)[4:4], ($tokens)[4:4])"
+	),
+	'ok',
+	'release_many');
 $job = any()->query(q{SELECT jobq.enqueue('q', delay => '1 hour')});
 is(any()->query("SELECT jobq.alter_job($job, priority => 5)"), '', 'alter_job');
 is(any()->query("SELECT status FROM jobq.run_now(ARRAY[$job])"), 'ok', 'run_now');
 is(any()->query("SELECT jobq.cancel($job)"), 'cancelled', 'cancel');
 is(any()->query("SELECT state FROM jobq.job($job)"), 'cancelled', 'job');
-like(any()->query("SELECT message FROM jobq.explain_job($job)"), qr/^The job was cancelled/, 'explain_job');
+like(
+	any()->query("SELECT message FROM jobq.explain_job($job)"),
+	qr/^The job was cancelled/,
+	'explain_job');
 is(any()->query("SELECT status FROM jobq.delete_jobs(ARRAY[$job])"), 'ok', 'delete_jobs');
 is(any()->query("SELECT count(*) > 0 FROM jobq.$_"), 't', "view $_") for qw(queues jobs);
 any()->query("SELECT count(*) FROM jobq.$_") for qw(workers dead_letters);
@@ -92,13 +126,20 @@ clean_ok('all functions');
 # Waiting, alone in a transaction, occupies a session of the pool; the others continue beside it.
 $c[0]->send(q{CALL jobq.wait('{other}', '1 hour')});
 $c[1]->query('SELECT 1');
-poll_until('a session waits', "SELECT count(*) = 1 FROM pg_stat_activity WHERE pid IN ($pool) AND wait_event_type = 'Extension'");
-is(sql("SELECT count(*) FROM pg_locks WHERE locktype <> 'virtualxid' AND pid IN ($pool)"), '0', 'CALL wait holds no lock');
+poll_until(
+	'a session waits',
+	"SELECT count(*) = 1 FROM pg_stat_activity WHERE pid IN ($pool) AND wait_event_type = 'Extension'"
+);
+is(sql("SELECT count(*) FROM pg_locks WHERE locktype <> 'virtualxid' AND pid IN ($pool)"),
+	'0', 'CALL wait holds no lock');
 $id = $c[1]->query(q{SELECT jobq.enqueue('other')});
 is($c[0]->result, 'other', 'CALL wait');
 $c[0]->query(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('other')});
 $c[0]->send(q{SELECT job_id FROM jobq.dequeue('other', wait => '1 hour')});
-poll_until('a session waits again', "SELECT count(*) = 1 FROM pg_stat_activity WHERE pid IN ($pool) AND wait_event_type = 'Extension'");
+poll_until(
+	'a session waits again',
+	"SELECT count(*) = 1 FROM pg_stat_activity WHERE pid IN ($pool) AND wait_event_type = 'Extension'"
+);
 $id = $c[2]->query(q{SELECT jobq.enqueue('other')});
 is($c[0]->result, $id, 'dequeue with a wait');
 clean_ok('waits');
@@ -107,12 +148,22 @@ clean_ok('waits');
 my $dying = client();
 $dying->query('BEGIN');
 ($job) = split /\|/, $dying->query(q{SELECT job_id FROM jobq.dequeue('q')});
-is(sql("SELECT count(*) FROM pg_stat_activity WHERE pid IN ($pool) AND state = 'idle in transaction'"), '1', 'a client in a transaction');
+is( sql("SELECT count(*) FROM pg_stat_activity WHERE pid IN ($pool) AND state = 'idle in transaction'"
+	),
+	'1',
+	'a client in a transaction');
 $dying->close;
-poll_until('it is lost, and its transaction', "SELECT count(*) = 0 FROM pg_stat_activity WHERE pid IN ($pool) AND state = 'idle in transaction'");
+poll_until(
+	'it is lost, and its transaction',
+	"SELECT count(*) = 0 FROM pg_stat_activity WHERE pid IN ($pool) AND state = 'idle in transaction'"
+);
 my $taken = $c[0]->query(q{SELECT job_id FROM jobq.dequeue('q', 1000)});
 like($taken, qr/^$job$/m, 'its job can be taken');
-$c[1]->query(q{SELECT count(*) FROM (SELECT jobq.release(u.job_id, l.token) FROM jobq_internal.lease l, unnest(l.job_ids) u (job_id) JOIN jobq_internal.job j ON j.id = u.job_id) x});
+$c[1]->query(
+	q{SELECT count(*) FROM (SELECT jobq.release(u.job_id, l.token)
+		FROM jobq_internal.lease l, unnest(l.job_ids) u (job_id)
+			JOIN jobq_internal.job j ON j.id = u.job_id) x}
+);
 clean_ok('a lost client');
 
 # A load through the pool: pgbench with the simple protocol, many clients, two sessions.
@@ -126,12 +177,25 @@ SQL
 {
 	local $ENV{PGHOST} = $dir;
 	local $ENV{PGPORT} = $port;
-	command_ok([ $node->installed_command('pgbench'), '-n', '-c', '8', '-t', '100', '-M', 'simple', '-f', "$dir/load.sql", 'postgres' ], 'a load through the pool');
+	command_ok(
+		[
+			$node->installed_command('pgbench'),
+			'-n', '-c', '8', '-t', '100', '-M', 'simple', '-f', "$dir/load.sql", 'postgres'
+		],
+		'a load through the pool');
 }
-poll_until('all jobs get done', sub {
-	any()->query(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q', 1000)) x});
-	return any()->query(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'q' AND state IN ('ready', 'delayed', 'active')}) eq '0';
-});
+poll_until(
+	'all jobs get done',
+	sub {
+		any()->query(
+			q{SELECT count(*)
+				FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q', 1000)) x}
+		);
+		return any()->query(
+			q{SELECT count(*) FROM jobq.jobs
+				WHERE queue = 'q' AND state IN ('ready', 'delayed', 'active')}
+		) eq '0';
+	});
 clean_ok('load');
 is(any()->query(q{SELECT jobq.purge_queue('q', '{dead,completed}') > 0}), 't', 'purge_queue');
 is(any()->query(q{SELECT jobq.drop_queue('q')}), '', 'drop_queue');

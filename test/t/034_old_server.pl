@@ -24,11 +24,14 @@ sub continue_at
 	return;
 }
 
-sql(q{SELECT jobq.create_queue('groups', group_rate_limit => 1000), jobq.create_queue('old'), jobq.create_queue('later')});
+sql(q{SELECT jobq.create_queue('groups', group_rate_limit => 1000), jobq.create_queue('old'),
+	jobq.create_queue('later')}
+);
 sql(q{SELECT jobq.enqueue('groups', group_key => 'customer') FROM generate_series(1, 2)});
 sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('groups')});
 my $first = sql('SELECT txid_current()');
-sql(q{DO $$BEGIN FOR i IN 1 .. 200 LOOP PERFORM jobq.enqueue('old', unique_key => i::text); COMMIT; END LOOP; END$$});
+sql(q{DO $$BEGIN FOR i IN 1 .. 200 LOOP PERFORM jobq.enqueue('old', unique_key => i::text); COMMIT; END LOOP; END$$}
+);
 
 continue_at(1_500_000_000);
 continue_at(3_000_000_000);
@@ -37,16 +40,21 @@ ok(!-e $node->data_dir . '/pg_xact/0000', 'the server has forgotten its first tr
 # The old snapshot keeps the deleted row of the group in its page.
 my $reader = JobqSession->new($node);
 $reader->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1');
-is(sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('groups')}), 't', 'a frozen group becomes empty');
-is((sqlstate_of($node, q{SELECT jobq.enqueue('groups', group_key => 'customer')}))[0], '00000', 'and takes new jobs');
+is(sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('groups')}),
+	't', 'a frozen group becomes empty');
+is((sqlstate_of($node, q{SELECT jobq.enqueue('groups', group_key => 'customer')}))[0],
+	'00000', 'and takes new jobs');
 $reader->close;
 
 continue_at(2**32 + $first + 20);
 my $session = JobqSession->new($node);
 $session->query('BEGIN; SELECT txid_current()');
-is($session->query(q{SELECT count(*) FROM jobq_internal.ready WHERE xmin = pg_current_xact_id()::xid}), '1',
+is( $session->query(
+		q{SELECT count(*) FROM jobq_internal.ready WHERE xmin = pg_current_xact_id()::xid}),
+	'1',
 	'a transaction has the id of the one that enqueued a job');
-is($session->query(q{SELECT count(*) FROM jobq.dequeue('old', 200)}), '200', 'and takes that job like the others');
+is($session->query(q{SELECT count(*) FROM jobq.dequeue('old', 200)}),
+	'200', 'and takes that job like the others');
 $session->query('ROLLBACK');
 $session->close;
 verify_ok($node);
@@ -58,13 +66,16 @@ subtest 'a result outlives its table' => sub {
 	sql(q{SELECT jobq.complete(job_id, token, payload) FROM jobq.dequeue('later')});
 	my $table = sql(qq{SELECT part FROM jobq_internal.history WHERE id = $id});
 	my $session = JobqSession->new($node);
-	$session->query(qq{BEGIN;
-		DECLARE one CURSOR FOR SELECT payload = $large AND result = payload FROM generate_series(1, 2), jobq.job($id);
-		DECLARE list CURSOR FOR SELECT payload = $large AND result = payload FROM generate_series(1, 2) n
-			LEFT JOIN LATERAL (SELECT * FROM jobq.list_jobs('later', 'completed') WHERE n > 0 OFFSET 0) j ON true;
-		FETCH one; FETCH list});
+	$session->query(
+		qq{BEGIN;
+			DECLARE one CURSOR FOR SELECT payload = $large AND result = payload
+				FROM generate_series(1, 2), jobq.job($id);
+			DECLARE list CURSOR FOR SELECT payload = $large AND result = payload FROM generate_series(1, 2) n
+				LEFT JOIN LATERAL (SELECT * FROM jobq.list_jobs('later', 'completed') WHERE n > 0 OFFSET 0) j ON true;
+			FETCH one; FETCH list});
 	sql("TRUNCATE jobq_internal.history_$table");
-	is($session->query('FETCH one; FETCH list'), "t\nt", 'job() and list_jobs() have read the whole job');
+	is($session->query('FETCH one; FETCH list'),
+		"t\nt", 'job() and list_jobs() have read the whole job');
 	$session->close;
 };
 
@@ -78,19 +89,27 @@ subtest 'a handler outlives the claim of its job' => sub {
 		SELECT jobq.create_queue('inside', max_attempts => 1);
 		-- After many quick jobs, an executor takes several at a time.
 		SELECT jobq.enqueue('inside', CASE WHEN n > 50 THEN $large ELSE '0' END, group_key => 'g',
-			name => CASE WHEN n = 50 THEN 'slow' WHEN n > 50 THEN 'large' END) FROM generate_series(1, 100) n});
+			name => CASE WHEN n = 50 THEN 'slow' WHEN n > 50 THEN 'large' END) FROM generate_series(1, 100) n}
+	);
 	my $session = JobqSession->new($node);
 	$session->query(q{SELECT pg_advisory_lock(1), jobq.set_handler('inside', 'see')});
-	poll_until('the slow job runs', q{SELECT count(*) = 1 FROM pg_locks WHERE locktype = 'advisory' AND objid = 1 AND NOT granted});
-	sql(qq{UPDATE jobq_internal.job SET payload = payload::text::jsonb WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'inside')});
+	poll_until(
+		'the slow job runs',
+		q{SELECT count(*) = 1 FROM pg_locks WHERE locktype = 'advisory' AND objid = 1 AND NOT granted}
+	);
+	sql(qq{UPDATE jobq_internal.job SET payload = payload::text::jsonb
+		WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'inside')}
+	);
 	# This gets its lock after the slow job, and removes the values that the claim has read.
 	my $vacuum = JobqSession->new($node);
 	$vacuum->send('VACUUM FULL jobq_internal.job');
 	$session->close;
 	$vacuum->result;
 	$vacuum->close;
-	poll_until('all jobs end', q{SELECT ready + active = 0 FROM jobq.queues WHERE queue = 'inside'});
-	is(sql('SELECT count(*) FROM seen WHERE ok'), '50', 'each handler has the payload that was taken');
+	poll_until('all jobs end',
+		q{SELECT ready + active = 0 FROM jobq.queues WHERE queue = 'inside'});
+	is(sql('SELECT count(*) FROM seen WHERE ok'),
+		'50', 'each handler has the payload that was taken');
 };
 
 verify_ok($node);

@@ -8,7 +8,8 @@ use JobqSession;
 use PostgreSQL::Test::Cluster;
 use Test::More;
 
-my $fast = "jobq.scheduler_idle_timeout = 2s\njobq.stop_timeout = 300ms\nlog_min_messages = error\n";
+my $fast =
+  "jobq.scheduler_idle_timeout = 2s\njobq.stop_timeout = 300ms\nlog_min_messages = error\n";
 $node = jobq_node('own_job', conf => $fast . "max_worker_processes = 16\n");
 
 # Enqueues a job whose handler executes a statement, with the delivery as $1. Returns its id.
@@ -22,7 +23,10 @@ sub enqueue
 sub told
 {
 	my ($id) = @_;
-	return sql("SELECT concat_ws(' ', state, attempt, result, split_part(last_error, E'\\n', 1)) FROM jobq.job($id)");
+	return sql(
+		"SELECT concat_ws(' ', state, attempt, result, split_part(last_error, E'\\n', 1))
+			FROM jobq.job($id)"
+	);
 }
 
 # Waits until a job has ended or is delayed. Returns its state, attempt, result and error.
@@ -36,7 +40,10 @@ sub outcome
 sub sleeping
 {
 	my ($n) = @_;
-	return becomes("SELECT count(*) = $n FROM pg_stat_activity WHERE backend_type = 'jobq executor' AND wait_event = 'PgSleep'", "$n handlers sleep");
+	return becomes(
+		"SELECT count(*) = $n FROM pg_stat_activity
+			WHERE backend_type = 'jobq executor' AND wait_event = 'PgSleep'",
+		"$n handlers sleep");
 }
 
 sql(q{
@@ -54,12 +61,27 @@ sql(q{
 subtest 'a handler that ends its own job' => sub {
 	my @cases = (
 		[ q{SELECT jobq.complete($1.job_id, $1.token, '"mine"')}, 'completed 1 "mine"' ],
-		[ q{SELECT status FROM jobq.complete_many(ARRAY[$1.job_id], ARRAY[$1.token]) WHERE status <> 'ok'}, 'completed 1' ],
-		[ q{SELECT jobq.fail($1.job_id, $1.token, 'never', retry => false) <> 'dead'}, 'dead 1 never' ],
-		[ q{SELECT jobq.fail($1.job_id, $1.token, 'later', retry_in => '1 hour') <> 'retry'}, 'delayed 1 later' ],
-		[ q{SELECT status <> 'retry' FROM jobq.fail_many(ARRAY[$1.job_id], ARRAY[$1.token], 'later')}, 'delayed 1 later' ],
+		[
+			q{SELECT status FROM jobq.complete_many(ARRAY[$1.job_id], ARRAY[$1.token]) WHERE status <> 'ok'},
+			'completed 1'
+		],
+		[
+			q{SELECT jobq.fail($1.job_id, $1.token, 'never', retry => false) <> 'dead'},
+			'dead 1 never'
+		],
+		[
+			q{SELECT jobq.fail($1.job_id, $1.token, 'later', retry_in => '1 hour') <> 'retry'},
+			'delayed 1 later'
+		],
+		[
+			q{SELECT status <> 'retry' FROM jobq.fail_many(ARRAY[$1.job_id], ARRAY[$1.token], 'later')},
+			'delayed 1 later'
+		],
 		[ q{SELECT jobq.release($1.job_id, $1.token, '1 hour')::text = 'x'}, 'delayed 0' ],
-		[ q{SELECT status <> 'ok' FROM jobq.release_many(ARRAY[$1.job_id], ARRAY[$1.token], '1 hour')}, 'delayed 0' ],
+		[
+			q{SELECT status <> 'ok' FROM jobq.release_many(ARRAY[$1.job_id], ARRAY[$1.token], '1 hour')},
+			'delayed 0'
+		],
 		[ q{SELECT jobq.cancel($1.job_id) <> 'active'}, 'cancelled 1' ]);
 	for my $group ('', q{, group_key => 'g'})
 	{
@@ -67,12 +89,14 @@ subtest 'a handler that ends its own job' => sub {
 		{
 			my ($statement, $want) = @$case;
 			my $id = enqueue('run', $statement, $group);
-			becomes("SELECT EXISTS (SELECT FROM note WHERE job_id = $id)", "$statement$group: what it wrote stays");
+			becomes("SELECT EXISTS (SELECT FROM note WHERE job_id = $id)",
+				"$statement$group: what it wrote stays");
 			is(told($id), $want, '... and so does what it said');
 			sql("SELECT jobq.delete_jobs(ARRAY[$id])");
 		}
 	}
-	my $id = enqueue('run', q{SELECT (SELECT count(*) FROM jobq.complete_many(ARRAY[$1.job_id], ARRAY[$1.token])) / 0});
+	my $id = enqueue('run',
+		q{SELECT (SELECT count(*) FROM jobq.complete_many(ARRAY[$1.job_id], ARRAY[$1.token])) / 0});
 	is(outcome($id), 'delayed 1 division by zero (SQLSTATE 22012)', 'an error undoes it');
 	is(sql("SELECT count(*) FROM note WHERE job_id = $id"), '0', '... with what it wrote');
 	sql(q{CREATE FUNCTION undone(job jobq.delivery) RETURNS text LANGUAGE plpgsql AS $$
@@ -85,18 +109,25 @@ subtest 'a handler that ends its own job' => sub {
 			RETURN 'done';
 		END$$;
 		SELECT jobq.set_handler('run', 'undone', name => 'undone')});
-	is(outcome(enqueue('run', '', q{, name => 'undone'})), 'completed 1 "done"', 'what a savepoint undoes does not count');
+	is( outcome(enqueue('run', '', q{, name => 'undone'})),
+		'completed 1 "done"',
+		'what a savepoint undoes does not count');
 };
 
 subtest 'a boolean handler' => sub {
 	is(outcome(enqueue('run', 'SELECT true')), 'completed 1 true', 'true');
-	is(outcome(enqueue('run', 'SELECT false')), 'delayed 1 the handler returned false (SQLSTATE P0001)', 'false is a failure');
-	is(outcome(enqueue('run', 'SELECT NULL')), 'delayed 1 the handler returned null (SQLSTATE P0001)', 'so is null');
+	is( outcome(enqueue('run', 'SELECT false')),
+		'delayed 1 the handler returned false (SQLSTATE P0001)',
+		'false is a failure');
+	is( outcome(enqueue('run', 'SELECT NULL')),
+		'delayed 1 the handler returned null (SQLSTATE P0001)',
+		'so is null');
 };
 
 subtest 'cancel' => sub {
 	sql('TRUNCATE note');
-	for my $before ('true', 'jobq.extend($1.job_id, $1.token)', q{jobq.complete($1.job_id, $1.token)})
+	for
+	  my $before ('true', 'jobq.extend($1.job_id, $1.token)', q{jobq.complete($1.job_id, $1.token)})
 	{
 		my $id = enqueue('run', "SELECT pg_sleep(60) FROM (SELECT $before OFFSET 0) x");
 		sleeping(1);
@@ -107,7 +138,8 @@ subtest 'cancel' => sub {
 	my $gate = JobqSession->new($node);
 	$gate->query('SELECT pg_advisory_lock(1)');
 	my $id = enqueue('run', 'SELECT pg_advisory_xact_lock(1) IS NOT NULL');
-	poll_until('it runs', q{SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND NOT granted)});
+	poll_until('it runs',
+		q{SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND NOT granted)});
 	sql("BEGIN; SELECT jobq.cancel($id); ROLLBACK; SELECT pg_sleep(0.2)");
 	$gate->close;
 	is(outcome($id), 'completed 1 true', 'a cancel() that is rolled back interrupts nothing');
@@ -115,7 +147,9 @@ subtest 'cancel' => sub {
 	# Cancels every running job with an even number, while jobs of all numbers run.
 	sql(q{SELECT jobq.create_queue('many', max_attempts => 1);
 		SELECT jobq.set_handler('many', 'run', concurrency => 2, timeout => '1 min');
-		SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg('SELECT pg_sleep(0.003) IS NOT NULL'::text) FROM generate_series(1, 600)));
+		SELECT count(*) FROM jobq.enqueue_many('many',
+			(SELECT jsonb_agg('SELECT pg_sleep(0.003) IS NOT NULL'::text)
+				FROM generate_series(1, 600)));
 		CREATE PROCEDURE cancel_even() LANGUAGE plpgsql AS $$
 		BEGIN
 			WHILE EXISTS (SELECT FROM jobq_internal.job) LOOP
@@ -124,22 +158,40 @@ subtest 'cancel' => sub {
 				PERFORM pg_sleep(0.001);
 			END LOOP;
 		END$$});
-	sql(q{SELECT jobq.delete_jobs(ARRAY(SELECT job_id FROM jobq.jobs WHERE queue = 'run')); CALL cancel_even()});
-	is(sql(q{SELECT string_agg(DISTINCT state || attempt, ' ') FROM jobq.jobs WHERE queue = 'many' AND job_id % 2 = 1}), 'completed1', 'cancel() never hits the next job');
-	cmp_ok(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'many' AND state = 'cancelled'}), '>', 10, 'and hits the right ones');
-	is(sql(q{SELECT count(*) FROM note JOIN jobq.jobs USING (job_id) WHERE state = 'cancelled'}), '0', 'nothing is left of those');
+	sql(q{SELECT jobq.delete_jobs(ARRAY(SELECT job_id FROM jobq.jobs WHERE queue = 'run'));
+		CALL cancel_even()}
+	);
+	is( sql(q{SELECT string_agg(DISTINCT state || attempt, ' ')
+			FROM jobq.jobs WHERE queue = 'many' AND job_id % 2 = 1}
+		),
+		'completed1',
+		'cancel() never hits the next job');
+	cmp_ok(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'many' AND state = 'cancelled'}),
+		'>', 10, 'and hits the right ones');
+	is(sql(q{SELECT count(*) FROM note JOIN jobq.jobs USING (job_id) WHERE state = 'cancelled'}),
+		'0', 'nothing is left of those');
 };
 
 subtest 'timeouts' => sub {
-	sql(q{SELECT jobq.create_queue('brief', max_attempts => 1); SELECT jobq.set_handler('brief', 'run', timeout => '100 ms')});
-	is(outcome(enqueue('brief', 'SELECT pg_sleep(0.5) IS NOT NULL', q{, timeout => '1 min'})), 'completed 1 true', 'the timeout of a job comes before that of its handler');
-	is(outcome(enqueue('brief', 'SELECT pg_sleep(60)')), 'dead 1 the handler ran longer than 100 ms (timeout of set_handler)', 'a job without one has that of its handler');
+	sql(q{SELECT jobq.create_queue('brief', max_attempts => 1);
+		SELECT jobq.set_handler('brief', 'run', timeout => '100 ms')}
+	);
+	is( outcome(enqueue('brief', 'SELECT pg_sleep(0.5) IS NOT NULL', q{, timeout => '1 min'})),
+		'completed 1 true',
+		'the timeout of a job comes before that of its handler');
+	is( outcome(enqueue('brief', 'SELECT pg_sleep(60)')),
+		'dead 1 the handler ran longer than 100 ms (timeout of set_handler)',
+		'a job without one has that of its handler');
 };
 
 subtest 'a handler that ends its own process' => sub {
-	sql(q{SELECT jobq.create_queue('self_end', max_attempts => 2, backoff => 'fixed', backoff_base => '10 ms'); SELECT jobq.set_handler('self_end', 'run', timeout => '1 min')});
+	sql(q{SELECT jobq.create_queue('self_end',
+			max_attempts => 2, backoff => 'fixed', backoff_base => '10 ms');
+		SELECT jobq.set_handler('self_end', 'run', timeout => '1 min')}
+	);
 	my $id = enqueue('self_end', 'SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(60)');
-	becomes("SELECT state = 'dead' FROM jobq.job($id)", 'it is started again only as often as the job has attempts');
+	becomes("SELECT state = 'dead' FROM jobq.job($id)",
+		'it is started again only as often as the job has attempts');
 	is(outcome($id), 'dead 2 the handler terminated its own process', 'with the reason');
 };
 
@@ -147,19 +199,29 @@ subtest 'shares' => sub {
 	# Each queue with handlers can begin a job, whatever the others do.
 	sql(q{SELECT jobq.enqueue('run', '"SELECT pg_sleep(60)"') FROM generate_series(1, 10)});
 	sleeping(3);
-	is(outcome(enqueue('brief', 'SELECT true', q{, timeout => '1 min'})), 'completed 1 true', 'a short job does not wait for long ones');
-	my $waiting = sql(q{SELECT job_id FROM jobq.jobs WHERE queue = 'run' AND state = 'ready' LIMIT 1});
-	like(sql("SELECT message FROM jobq.explain_job($waiting)"), qr/^Queue "run" leaves the last free executor to queues that have none\.$/m, 'explain_job() says so');
+	is( outcome(enqueue('brief', 'SELECT true', q{, timeout => '1 min'})),
+		'completed 1 true',
+		'a short job does not wait for long ones');
+	my $waiting =
+	  sql(q{SELECT job_id FROM jobq.jobs WHERE queue = 'run' AND state = 'ready' LIMIT 1});
+	like(
+		sql("SELECT message FROM jobq.explain_job($waiting)"),
+		qr/^Queue "run" leaves the last free executor to queues that have none\.$/m,
+		'explain_job() says so');
 
 	# Another database gets a process, too.
 	enqueue('self_end', 'SELECT pg_sleep(60)');
 	sleeping(4);
 	sql('CREATE DATABASE other');
 	sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q');
-		CREATE FUNCTION ok(p jsonb) RETURNS boolean LANGUAGE sql AS 'SELECT true'; SELECT jobq.set_handler('q', 'ok')}, 'other');
+		CREATE FUNCTION ok(p jsonb) RETURNS boolean LANGUAGE sql AS 'SELECT true'; SELECT jobq.set_handler('q', 'ok')},
+		'other');
 	my $id = sql(q{SELECT jobq.enqueue('q')}, 'other');
 	sql(q{SELECT jobq.cancel(job_id) FROM jobq.jobs WHERE queue = 'run' AND state = 'active'});
-	becomes("SELECT state = 'completed' FROM jobq.job($id)", 'a busy database gives up a process for another one', db => 'other');
+	becomes(
+		"SELECT state = 'completed' FROM jobq.job($id)",
+		'a busy database gives up a process for another one',
+		db => 'other');
 	sql(q{SELECT jobq.stop_handlers('0')});
 	verify_ok($node);
 	verify_ok($node, undef, 'other');
@@ -168,12 +230,19 @@ subtest 'shares' => sub {
 
 subtest 'no worker slot' => sub {
 	# The launcher and the scheduler take both.
-	$node = jobq_node('slots', conf => $fast . "max_worker_processes = 2\nmax_logical_replication_workers = 0\n");
+	$node = jobq_node('slots',
+		conf => $fast . "max_worker_processes = 2\nmax_logical_replication_workers = 0\n");
 	sql(q{CREATE FUNCTION ok(p jsonb) RETURNS boolean LANGUAGE sql AS 'SELECT true';
 		SELECT jobq.create_queue('q'); SELECT jobq.set_handler('q', 'ok')});
 	my $id = sql(q{SELECT jobq.enqueue('q')});
-	becomes("SELECT count(*) = 1 FROM jobq.explain_job($id) WHERE message LIKE '%No executor can start, because the server has no free background worker slot. Raise max_worker_processes.%'", 'explain_job() names the cause');
-	is(sql(q{SELECT value FROM jobq.metric_values() WHERE name = 'jobq_executors_free'}), '0', 'and the metrics show that none can start');
+	becomes(
+		"SELECT count(*) = 1 FROM jobq.explain_job($id)
+			WHERE message
+				LIKE '%No executor can start, because the server has no free background worker slot. '
+					'Raise max_worker_processes.%'",
+		'explain_job() names the cause');
+	is(sql(q{SELECT value FROM jobq.metric_values() WHERE name = 'jobq_executors_free'}),
+		'0', 'and the metrics show that none can start');
 	verify_ok($node);
 	$node->stop;
 };

@@ -19,13 +19,15 @@ sql(q{CREATE ROLE tenant; CREATE DATABASE other;
 my $handler = q{CREATE FUNCTION nap(jsonb) RETURNS void LANGUAGE sql AS 'SELECT pg_sleep($1::int)'};
 sql($handler);
 sql("CREATE EXTENSION jobq; $handler", 'other');
-my $sleeping = q{FROM pg_stat_activity WHERE backend_type = 'jobq executor' AND wait_event = 'PgSleep'};
+my $sleeping =
+  q{FROM pg_stat_activity WHERE backend_type = 'jobq executor' AND wait_event = 'PgSleep'};
 
 # Creates a queue with a handler and n jobs that sleep for so many seconds.
 sub fill
 {
 	my ($queue, $n, $seconds, $db, $role) = @_;
-	return sql('SET ROLE ' . ($role // 'NONE') . ";
+	return sql(
+		'SET ROLE ' . ($role // 'NONE') . ";
 		SELECT jobq.create_queue('$queue');
 		SELECT jobq.set_handler('$queue', 'nap', concurrency => 3, timeout => '30 days');
 		SELECT jobq.enqueue('$queue', '$seconds') FROM generate_series(1, $n)", $db);
@@ -40,7 +42,8 @@ sub runs_ok
 {
 	my ($db, $name) = @_;
 	fill('quick', 1, 0, $db);
-	return becomes(q{SELECT bool_and(state = 'completed') FROM jobq.jobs WHERE queue = 'quick'}, $name, db => $db);
+	return becomes(q{SELECT bool_and(state = 'completed') FROM jobq.jobs WHERE queue = 'quick'},
+		$name, db => $db);
 }
 
 sub drop_queues
@@ -49,12 +52,15 @@ sub drop_queues
 	{
 		sql('SELECT jobq.stop_handlers(\'0\')', $db);
 		verify_ok($node, undef, $db);
-		sql('SELECT jobq.drop_queue(name, force => true) FROM jobq_internal.queue; SELECT jobq.start_handlers()', $db);
+		sql('SELECT jobq.drop_queue(name, force => true) FROM jobq_internal.queue;
+			SELECT jobq.start_handlers()',
+			$db);
 	}
 	return sleepers_are(0);
 }
 
-my $preemptions = sub { return scalar(() = slurp_file($node->logfile) =~ /jobq interrupts the handler/g) };
+my $preemptions =
+  sub { return scalar(() = slurp_file($node->logfile) =~ /jobq interrupts the handler/g) };
 
 subtest 'one queue has all executors' => sub {
 	fill('hog', 1, 3600, 'postgres', 'tenant');
@@ -77,12 +83,14 @@ subtest 'the greatest user makes way' => sub {
 	sleepers_are(3);
 	my $modest = sql("SELECT pid $sleeping AND query LIKE '%modest%'");
 	runs_ok('postgres', 'a fourth queue runs');
-	is(sql("SELECT count(*) $sleeping AND pid = $modest"), 1, 'the youngest run stays, because its role has only one');
+	is(sql("SELECT count(*) $sleeping AND pid = $modest"),
+		1, 'the youngest run stays, because its role has only one');
 	drop_queues();
 };
 
 subtest 'one database creates more queues than there are slots' => sub {
-	sql(q{SELECT jobq.create_queue('q' || n), jobq.enqueue('q' || n) FROM generate_series(1, 20) n});
+	sql(q{SELECT jobq.create_queue('q' || n), jobq.enqueue('q' || n) FROM generate_series(1, 20) n}
+	);
 	runs_ok('other', 'handlers of another database run');
 	drop_queues();
 };
@@ -97,24 +105,29 @@ subtest 'a backoff function ignores interrupts' => sub {
 				END;
 			END LOOP;
 		END $$;
-		SELECT jobq.create_queue('q', backoff => 'function', backoff_function => 'stubborn'), jobq.enqueue('q')});
+		SELECT jobq.create_queue('q', backoff => 'function', backoff_function => 'stubborn'), jobq.enqueue('q')}
+	);
 	my $backoff = q{FROM pg_stat_activity WHERE backend_type = 'jobq backoff'};
 	my $worker = JobqSession->new($node);
 	$worker->send(q{SELECT jobq.fail(job_id, token) FROM jobq.dequeue('q')});
 	poll_until('it runs', "SELECT count(*) = 1 $backoff AND wait_event = 'PgSleep'");
 	sql('SELECT pg_cancel_backend(' . $worker->pid . ')');
-	becomes("SELECT count(*) = 0 $backoff", 'its process gives up the worker slot, although the session no longer waits');
+	becomes("SELECT count(*) = 0 $backoff",
+		'its process gives up the worker slot, although the session no longer waits');
 	$worker->close;
 	verify_ok($node);
 };
 
 subtest 'sessions call backoff functions without end' => sub {
-	sql(q{CREATE FUNCTION slow(int, text) RETURNS interval LANGUAGE sql AS $$SELECT pg_sleep(0.9); SELECT interval '1 h'$$;
+	sql(q{CREATE FUNCTION slow(int, text) RETURNS interval LANGUAGE sql AS
+		$$SELECT pg_sleep(0.9); SELECT interval '1 h'$$;
 		SELECT jobq.create_queue('failing', backoff => 'function', backoff_function => 'slow', lease => '1 h');
 		SELECT count(jobq.enqueue('failing')) FROM generate_series(1, 1000)});
 	my @workers = map { JobqSession->new($node) } 1 .. 10;
-	$_->send(q{SELECT count(jobq.fail(job_id, token)) FROM jobq.dequeue('failing', 100)}) for @workers;
-	poll_until('they have the worker slots', q{SELECT count(*) >= 3 FROM pg_stat_activity WHERE backend_type = 'jobq backoff'});
+	$_->send(q{SELECT count(jobq.fail(job_id, token)) FROM jobq.dequeue('failing', 100)})
+	  for @workers;
+	poll_until('they have the worker slots',
+		q{SELECT count(*) >= 3 FROM pg_stat_activity WHERE backend_type = 'jobq backoff'});
 	runs_ok('other', 'a handler of another database runs');
 	sql('SELECT pg_cancel_backend(' . $_->pid . ')') for @workers;
 	$_->close for @workers;

@@ -27,10 +27,14 @@ sql(q{CREATE TABLE account (balance int); GRANT ALL ON account TO PUBLIC;
 sub role
 {
 	my ($role, @settings) = @_;
-	return sql("CREATE ROLE $role; " . join('', map { "ALTER ROLE $role $_; " } @settings) . "SET ROLE $role;
-		SELECT jobq.create_queue('$role', max_attempts => 1);
-		SELECT jobq.create_queue('$role.backoff', backoff => 'function', backoff_function => 'pause', backoff_base => '1 h');
-		SELECT jobq.set_handler('$role', 'run', timeout => '1 h')");
+	return sql(
+			"CREATE ROLE $role; "
+		  . join('', map { "ALTER ROLE $role $_; " } @settings)
+		  . "SET ROLE $role;
+			SELECT jobq.create_queue('$role', max_attempts => 1);
+			SELECT jobq.create_queue('$role.backoff',
+				backoff => 'function', backoff_function => 'pause', backoff_base => '1 h');
+			SELECT jobq.set_handler('$role', 'run', timeout => '1 h')");
 }
 
 # Returns the result or the error of a statement in the handler of a role.
@@ -38,7 +42,8 @@ sub in_handler
 {
 	my ($role, $statement) = @_;
 	my $id = sql("SELECT jobq.enqueue('$role', to_jsonb(\$s\$$statement\$s\$::text))");
-	poll_until("the end of job $id", "SELECT NOT EXISTS (SELECT FROM jobq_internal.job WHERE id = $id)");
+	poll_until("the end of job $id",
+		"SELECT NOT EXISTS (SELECT FROM jobq_internal.job WHERE id = $id)");
 	return sql("SELECT coalesce(result #>> '{}', last_error) FROM jobq.job($id)");
 }
 
@@ -62,24 +67,39 @@ sub both_like
 subtest 'settings' => sub {
 	sql(q{ALTER ROLE CURRENT_USER SET work_mem = '6MB'; ALTER ROLE CURRENT_USER SET my.mark = 'superuser';
 		ALTER ROLE CURRENT_USER IN DATABASE postgres SET log_temp_files = 1;
-		ALTER ROLE CURRENT_USER SET temp_file_limit = -1; ALTER DATABASE postgres SET temp_file_limit = '1GB'});
-	my $look = q{SELECT concat_ws(' ', current_setting('work_mem'), current_setting('temp_file_limit'),
+		ALTER ROLE CURRENT_USER SET temp_file_limit = -1; ALTER DATABASE postgres SET temp_file_limit = '1GB'}
+	);
+	my $look =
+	  q{SELECT concat_ws(' ', current_setting('work_mem'), current_setting('temp_file_limit'),
 		current_setting('log_temp_files'), nullif(current_setting('my.mark', true), ''))};
 
 	role('plain');
-	both_like('plain', $look, qr/^5MB 1GB -1$/, 'those of the server and the database, and none of the superuser');
-	role('limited', q{SET work_mem = '7MB'}, q{SET temp_file_limit = '3MB'}, q{IN DATABASE postgres SET temp_file_limit = '2MB'});
+	both_like(
+		'plain', $look,
+		qr/^5MB 1GB -1$/,
+		'those of the server and the database, and none of the superuser');
+	role(
+		'limited',
+		q{SET work_mem = '7MB'},
+		q{SET temp_file_limit = '3MB'},
+		q{IN DATABASE postgres SET temp_file_limit = '2MB'});
 	both_like('limited', $look, qr/^7MB 2MB -1$/, 'those of the role');
 	in_handler('limited', q{SELECT set_config('work_mem', '8MB', false)});
 	is(in_handler('limited', $look), '7MB 2MB -1', 'the next job has them again');
 
 	role('hasty', q{SET statement_timeout = '200 ms'});
 	both_like('hasty', 'SELECT pg_sleep(3600)', qr/longer than 200 ms/, 'statement_timeout');
-	like(in_handler('hasty', 'SELECT pg_sleep(3600)'), qr/200 ms \(statement_timeout\)/, 'the error names it');
+	like(
+		in_handler('hasty', 'SELECT pg_sleep(3600)'),
+		qr/200 ms \(statement_timeout\)/,
+		'the error names it');
 	role('careful', q{SET default_transaction_isolation = serializable});
 	is(in_handler('careful', 'SHOW transaction_isolation'), 'serializable', 'the isolation level');
 	role('reader', q{SET default_transaction_read_only = on});
-	like(in_handler('reader', 'INSERT INTO account VALUES (1) RETURNING 1'), qr/SQLSTATE 25006/, 'a read-only role cannot write');
+	like(
+		in_handler('reader', 'INSERT INTO account VALUES (1) RETURNING 1'),
+		qr/SQLSTATE 25006/,
+		'a read-only role cannot write');
 	is(in_handler('reader', 'SELECT 1'), '1', 'but its jobs complete');
 };
 
@@ -94,12 +114,16 @@ subtest 'a read-only database' => sub {
 		$node->restart;
 		my $offset = -s $node->logfile;
 		my $id = sql("SELECT jobq.enqueue('plain', to_jsonb('$insert'::text))");
-		$node->wait_for_log(qr/runs no handlers in database "postgres" while it is read-only/, $offset);
-		is(in_handler('writer', $insert), '1', "$scope: a role with a setting of its own can write");
+		$node->wait_for_log(qr/runs no handlers in database "postgres" while it is read-only/,
+			$offset);
+		is(in_handler('writer', $insert), '1',
+			"$scope: a role with a setting of its own can write");
 		sql("ALTER $scope RESET default_transaction_read_only");
 		$node->reload;
-		poll_until("the end of job $id", "SELECT NOT EXISTS (SELECT FROM jobq_internal.job WHERE id = $id)");
-		is(sql("SELECT state, attempt FROM jobq.job($id)"), 'completed|1', "$scope: the job of another role has waited");
+		poll_until("the end of job $id",
+			"SELECT NOT EXISTS (SELECT FROM jobq_internal.job WHERE id = $id)");
+		is(sql("SELECT state, attempt FROM jobq.job($id)"),
+			'completed|1', "$scope: the job of another role has waited");
 	}
 };
 
@@ -107,28 +131,41 @@ subtest 'CONNECT' => sub {
 	role('banned', 'LOGIN');
 	is(in_handler('plain', 'SELECT 1'), '1', 'a role needs no LOGIN');
 	sql('REVOKE CONNECT ON DATABASE postgres FROM PUBLIC');
-	both_like('banned', 'SELECT 1', qr/may not connect to this database/, 'a role that is locked out');
+	both_like(
+		'banned', 'SELECT 1',
+		qr/may not connect to this database/,
+		'a role that is locked out');
 	sql('ALTER ROLE banned NOLOGIN');
 	both_like('banned', 'SELECT 1', qr/may not connect to this database/, 'also without LOGIN');
-	like((sqlstate_of($node, "SET ROLE banned; SELECT jobq.$_"))[1], qr/may not connect to this database/, "$_ is refused")
-	  for q{set_handler('banned', 'run')}, q{alter_queue('banned.backoff', backoff_function => 'pause')};
+	like(
+		(sqlstate_of($node, "SET ROLE banned; SELECT jobq.$_"))[1],
+		qr/may not connect to this database/,
+		"$_ is refused")
+	  for q{set_handler('banned', 'run')},
+	  q{alter_queue('banned.backoff', backoff_function => 'pause')};
 	sql('GRANT CONNECT ON DATABASE postgres TO PUBLIC');
 };
 
 subtest 'libraries' => sub {
 	role('guarded', 'SET session_preload_libraries = auto_explain');
-	both_like('guarded', q{SELECT current_setting('auto_explain.log_min_duration')}, qr/^-1$/, 'session_preload_libraries');
+	both_like(
+		'guarded', q{SELECT current_setting('auto_explain.log_min_duration')},
+		qr/^-1$/, 'session_preload_libraries');
 	for my $setting (qw(session local))
 	{
 		role("no_$setting", "SET ${setting}_preload_libraries = missing_guard");
-		both_like("no_$setting", 'SELECT 1', qr/could not access file.*missing_guard/, "nothing runs without a $setting library")
-		  for 1 .. 2;
+		both_like(
+			"no_$setting",
+			'SELECT 1',
+			qr/could not access file.*missing_guard/,
+			"nothing runs without a $setting library") for 1 .. 2;
 	}
 };
 
 subtest 'pgaudit' => sub {
 	need_extension('pgaudit');
-	$node->append_conf('postgresql.conf', "shared_preload_libraries = 'jobq, pgaudit'\npgaudit.log = 'read'\n");
+	$node->append_conf('postgresql.conf',
+		"shared_preload_libraries = 'jobq, pgaudit'\npgaudit.log = 'read'\n");
 	$node->restart;
 	sql(q{ALTER ROLE CURRENT_USER SET pgaudit.log = 'none'});
 	role('audited', q{SET pgaudit.log = 'read, write'});
@@ -136,7 +173,10 @@ subtest 'pgaudit' => sub {
 	in_backoff('plain', 'SELECT 4712 FROM public.account');
 	in_handler('audited', 'INSERT INTO account VALUES (4713) RETURNING 1');
 	my $log = join "\n", slurp_file($node->logfile) =~ /AUDIT: .*471\d.*/g;
-	like($log, qr/AUDIT: SESSION,.*READ,SELECT,.*4711/, 'a handler is audited, although the superuser is not');
+	like(
+		$log,
+		qr/AUDIT: SESSION,.*READ,SELECT,.*4711/,
+		'a handler is audited, although the superuser is not');
 	like($log, qr/AUDIT: SESSION,.*READ,SELECT,.*4712/, 'so is a backoff function');
 	like($log, qr/AUDIT: SESSION,.*WRITE,INSERT,.*4713/, 'with the classes of its role');
 };

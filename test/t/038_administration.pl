@@ -25,7 +25,8 @@ my $gate = JobqSession->new($node);
 
 sub at_gate
 {
-	return poll_until('a handler runs', "SELECT EXISTS (SELECT FROM $executors AND wait_event = 'advisory')");
+	return poll_until('a handler runs',
+		"SELECT EXISTS (SELECT FROM $executors AND wait_event = 'advisory')");
 }
 
 subtest 'a function is renamed' => sub {
@@ -33,23 +34,34 @@ subtest 'a function is renamed' => sub {
 		CREATE FUNCTION app.pause(int, text) RETURNS interval LANGUAGE sql AS $$SELECT interval '1 h'$$;
 		SELECT jobq.create_queue('renamed', max_attempts => 1, backoff => 'function', backoff_function => 'app.pause');
 		SELECT jobq.set_handler('renamed', 'one')});
-	for ('FUNCTION one RENAME TO "First"', 'ROUTINE "First" SET SCHEMA app', 'SCHEMA app RENAME TO shop')
+	for (
+		'FUNCTION one RENAME TO "First"',
+		'ROUTINE "First" SET SCHEMA app',
+		'SCHEMA app RENAME TO shop')
 	{
 		like(($node->psql('postgres', "ALTER $_"))[2], qr/jobq now calls .*"First"/, "ALTER $_");
 		my $id = sql(q{SELECT jobq.enqueue('renamed')});
 		becomes("SELECT state = 'completed' FROM jobq.job($id)", 'the handler follows');
 	}
-	is(sql(q{SELECT backoff_function FROM jobq.queues}), 'shop.pause(integer,pg_catalog.text)', 'so does the backoff function');
+	is( sql(q{SELECT backoff_function FROM jobq.queues}),
+		'shop.pause(integer,pg_catalog.text)',
+		'so does the backoff function');
 	sql('BEGIN; ALTER SCHEMA shop RENAME TO never; ROLLBACK');
 	is(sql('SELECT usable FROM jobq.handlers'), 't', 'a rollback undoes it');
-	is(($node->psql('postgres', 'ALTER FUNCTION note RENAME TO x; ALTER FUNCTION x RENAME TO note'))[2], '', 'other functions');
+	is( (   $node->psql(
+				'postgres', 'ALTER FUNCTION note RENAME TO x; ALTER FUNCTION x RENAME TO note'))[2],
+		'',
+		'other functions');
 };
 
 subtest 'a queue is dropped' => sub {
 	for my $first ('NULL', 'jobq.extend((j).job_id, (j).token)')
 	{
-		sql(qq{CREATE OR REPLACE FUNCTION slow(j jobq.delivery) RETURNS void LANGUAGE sql AS 'SELECT $first; SELECT pg_sleep(3600)';
-			SELECT jobq.create_queue('doomed'), jobq.set_handler('doomed', 'slow', timeout => '1 day'), jobq.enqueue('doomed')});
+		sql(qq{CREATE OR REPLACE FUNCTION slow(j jobq.delivery)
+			RETURNS void LANGUAGE sql AS 'SELECT $first; SELECT pg_sleep(3600)';
+			SELECT jobq.create_queue('doomed'),
+				jobq.set_handler('doomed', 'slow', timeout => '1 day'), jobq.enqueue('doomed')}
+		);
 		my $sleeps = "EXISTS (SELECT FROM $executors AND wait_event = 'PgSleep')";
 		poll_until('the handler runs', "SELECT $sleeps");
 		sql(q{SELECT jobq.drop_queue('doomed', force => true)});
@@ -65,7 +77,8 @@ subtest 'a reload' => sub {
 	configure("work_mem = 7777kB\n");
 	$gate->query('SELECT pg_advisory_unlock(1)');
 	poll_until('the jobs have run', 'SELECT count(*) = 3 FROM ran');
-	is(sql(q{SELECT count(*) FROM ran WHERE value = '7777kB'}), 2, 'the next job has the new setting');
+	is(sql(q{SELECT count(*) FROM ran WHERE value = '7777kB'}),
+		2, 'the next job has the new setting');
 };
 
 subtest 'a commit waits for the standby' => sub {
@@ -79,19 +92,24 @@ subtest 'a commit waits for the standby' => sub {
 	$gate->query('CHECKPOINT; SELECT pg_advisory_unlock(1)');
 	poll_until('the commit waits', "SELECT $waits");
 	# This call interrupts the run as a timeout does, and then gives it two seconds to end.
-	is($gate->query(q{SELECT jobq.stop_handlers('0')}) > 0, 1, 'an interrupt does not end the executor');
+	is($gate->query(q{SELECT jobq.stop_handlers('0')}) > 0,
+		1, 'an interrupt does not end the executor');
 	is(sql("SELECT $waits, count(*) FROM ran"), 't|0', 'and nobody sees what the standby lacks');
 	configure("synchronous_standby_names = ''\n");
-	becomes("SELECT state = 'completed' FROM jobq.job($id)", 'the job completes when the wait is over');
+	becomes(
+		"SELECT state = 'completed' FROM jobq.job($id)",
+		'the job completes when the wait is over');
 	$gate->close;
 };
 
 subtest 'a shutdown without the standby' => sub {
 	configure("jobq.enabled = off\n");
 	sql(q{SELECT jobq.start_handlers(), jobq.enqueue('work')});
-	$node->append_conf('postgresql.conf', "jobq.enabled = on\nsynchronous_standby_names = absent\n");
+	$node->append_conf('postgresql.conf',
+		"jobq.enabled = on\nsynchronous_standby_names = absent\n");
 	$node->restart;
-	poll_until('an executor waits', "SELECT EXISTS (SELECT FROM $executors AND wait_event = 'SyncRep')");
+	poll_until('an executor waits',
+		"SELECT EXISTS (SELECT FROM $executors AND wait_event = 'SyncRep')");
 	$node->adjust_conf('postgresql.conf', 'synchronous_standby_names', undef);
 	ok($node->stop('fast', fail_ok => 1), 'the server stops');
 	$node->start;
@@ -100,8 +118,11 @@ subtest 'a shutdown without the standby' => sub {
 };
 
 sql('CREATE DATABASE app');
-my $scheduler = q{EXISTS (SELECT FROM pg_stat_activity WHERE datname = 'app' AND backend_type = 'jobq scheduler')};
-sql("CREATE EXTENSION jobq; $note;" . q{SELECT jobq.create_queue('work'), jobq.set_handler('work', 'note')}, 'app');
+my $scheduler =
+  q{EXISTS (SELECT FROM pg_stat_activity WHERE datname = 'app' AND backend_type = 'jobq scheduler')};
+sql("CREATE EXTENSION jobq; $note;"
+	  . q{SELECT jobq.create_queue('work'), jobq.set_handler('work', 'note')},
+	'app');
 
 # Checks that a job runs, without a call of jobq that would ask for a scheduler.
 sub goes_on_ok
@@ -112,7 +133,8 @@ sub goes_on_ok
 
 subtest 'a reinstallation that is rolled back' => sub {
 	sql(q{SELECT jobq.enqueue('work', delay => '5 s')}, 'app');
-	poll_until('the scheduler has exited', "SELECT NOT $scheduler OR now() > '" . sql(q{SELECT now() + '3 s'}) . "'");
+	poll_until('the scheduler has exited',
+		"SELECT NOT $scheduler OR now() > '" . sql(q{SELECT now() + '3 s'}) . "'");
 	sql('BEGIN; DROP EXTENSION jobq; CREATE EXTENSION jobq; ROLLBACK', 'app');
 	becomes('SELECT count(*) = 1 FROM ran', 'the delayed job runs', db => 'app');
 };
@@ -120,17 +142,22 @@ subtest 'a reinstallation that is rolled back' => sub {
 subtest 'a reinstallation beside an idle executor' => sub {
 	my $migration = JobqSession->new($node, db => 'app');
 
-	$migration->query(q{DROP EXTENSION jobq; CREATE EXTENSION jobq;
-		SELECT jobq.create_queue('work'), jobq.set_handler('work', 'note'), jobq.enqueue('work')});
+	$migration->query(
+		q{DROP EXTENSION jobq; CREATE EXTENSION jobq;
+			SELECT jobq.create_queue('work'), jobq.set_handler('work', 'note'), jobq.enqueue('work')});
 	becomes('SELECT count(*) = 2 FROM ran', 'a new executor runs the new job', db => 'app');
 
 	poll_until('the executor is idle', "SELECT bool_and(state = 'idle') FROM $executors");
 	my $since = $migration->query('BEGIN; SELECT now()');
 	$migration->query('ALTER FUNCTION note DEPENDS ON EXTENSION jobq');
 	sql(q{SELECT jobq.enqueue('work')}, 'app');
-	poll_until('the executor has tried', "SELECT bool_or(query = 'claim jobs' AND query_start > '$since') FROM $executors");
+	poll_until('the executor has tried',
+		"SELECT bool_or(query = 'claim jobs' AND query_start > '$since') FROM $executors");
 	$migration->query('ROLLBACK');
-	becomes('SELECT count(*) = 3 FROM ran', 'it tries again after a lock on the extension', db => 'app');
+	becomes(
+		'SELECT count(*) = 3 FROM ran',
+		'it tries again after a lock on the extension',
+		db => 'app');
 	$migration->close;
 };
 
@@ -138,7 +165,9 @@ subtest 'a closed database' => sub {
 	sql(q{SELECT jobq.schedule('tick', 'every 1 second', 'work')}, 'app');
 	sql('ALTER DATABASE app ALLOW_CONNECTIONS false');
 	my $since = sql('SELECT now()');
-	becomes(q{SELECT count(pg_terminate_backend(pid)) = 0 FROM pg_stat_activity WHERE datname = 'app'}, 'its processes stay away');
+	becomes(
+		q{SELECT count(pg_terminate_backend(pid)) = 0 FROM pg_stat_activity WHERE datname = 'app'},
+		'its processes stay away');
 	# The launcher would start the next scheduler a second after the last one.
 	poll_until('the launcher has tried', "SELECT now() > '$since'::timestamptz + '1.5 s'");
 	sql('ALTER DATABASE app ALLOW_CONNECTIONS true');
@@ -157,7 +186,8 @@ subtest 'a procedure rolls back' => sub {
 	sql(q{CREATE TABLE numbers (n int); CREATE PROCEDURE undo(n int) LANGUAGE plpgsql
 		AS $$BEGIN INSERT INTO numbers VALUES (n); ROLLBACK; INSERT INTO numbers VALUES (n); END$$});
 	# With parameters, the ROLLBACK frees the statement CALL.
-	$node->pgbench('-n -M extended -t 20 -D n=1', 0, [qr{20/20}], [qr/^$/], 'CALL', { undo => 'CALL undo(:n)' });
+	$node->pgbench('-n -M extended -t 20 -D n=1',
+		0, [qr{20/20}], [qr/^$/], 'CALL', { undo => 'CALL undo(:n)' });
 };
 
 server_alive_ok($node);

@@ -11,7 +11,9 @@ use Time::HiRes ();
 
 $node = jobq_node('wait_job');
 
-sql(q{SELECT jobq.create_queue('q', lease => '1 hour', backoff => 'fixed', backoff_base => '1 h'), jobq.create_queue('brief', keep_completed => '0')});
+sql(q{SELECT jobq.create_queue('q', lease => '1 hour', backoff => 'fixed', backoff_base => '1 h'),
+	jobq.create_queue('brief', keep_completed => '0')}
+);
 my @waiters = map { JobqSession->new($node) } 1 .. 2;
 my $other = JobqSession->new($node);
 
@@ -19,7 +21,11 @@ sub asleep
 {
 	my ($w) = @_;
 	my $pid = $w->pid;
-	poll_until('the waiter sleeps', "SELECT wait_event_type = 'Extension' AND state = 'active' FROM pg_stat_activity WHERE pid = $pid");
+	poll_until(
+		'the waiter sleeps',
+		"SELECT wait_event_type = 'Extension' AND state = 'active'
+			FROM pg_stat_activity WHERE pid = $pid"
+	);
 	return;
 }
 
@@ -64,7 +70,10 @@ sub woken_ok
 sub take
 {
 	my ($queue, $more) = @_;
-	my ($job, $token) = split /\|/, sql("SELECT jobq.enqueue('$queue'" . ($more // '') . ") AS job \\gset\nSELECT job_id, token FROM jobq.dequeue('$queue')");
+	my ($job, $token) = split /\|/,
+	  sql(  "SELECT jobq.enqueue('$queue'"
+		  . ($more // '')
+		  . ") AS job \\gset\nSELECT job_id, token FROM jobq.dequeue('$queue')");
 	return ($job, $token);
 }
 
@@ -72,46 +81,81 @@ subtest 'it holds nothing' => sub {
 	my ($job, $token) = take('q');
 	wait_for($job);
 	my $pid = $waiters[0]->pid;
-	is(sql("SELECT backend_xid IS NULL AND backend_xmin IS NULL FROM pg_stat_activity WHERE pid = $pid"), 't', 'no transaction id, no snapshot');
-	is(sql("SELECT string_agg(DISTINCT locktype, ',') FROM pg_locks WHERE pid = $pid AND locktype <> 'virtualxid'"), '', 'no lock');
+	is( sql("SELECT backend_xid IS NULL AND backend_xmin IS NULL
+			FROM pg_stat_activity WHERE pid = $pid"
+		),
+		't',
+		'no transaction id, no snapshot');
+	is( sql("SELECT string_agg(DISTINCT locktype, ',')
+			FROM pg_locks WHERE pid = $pid AND locktype <> 'virtualxid'"
+		),
+		'',
+		'no lock');
 	sql(qq{SELECT jobq.complete($job, $token, '{"answer": 42}')});
 	answers('completed|{"answer": 42}', 'the completion wakes it, with the result');
-	is(sql("CALL jobq.wait_job($job)"), 'completed|{"answer": 42}', 'afterwards it answers without a wait');
+	is( sql("CALL jobq.wait_job($job)"),
+		'completed|{"answer": 42}',
+		'afterwards it answers without a wait');
 };
 
 subtest 'every end of a job' => sub {
-	woken_ok('a completion', 'completed|', sub {
-		my ($job, $token) = take('q');
-		return ($job, "SELECT jobq.complete($job, $token)");
-	});
-	woken_ok('a death', 'dead|', sub {
-		my ($job, $token) = take('q');
-		return ($job, "SELECT jobq.fail($job, $token, 'x', retry => false)");
-	});
-	woken_ok('a cancel', 'cancelled|', sub {
-		my $job = sql(q{SELECT jobq.enqueue('q', delay => '1 h')});
-		return ($job, "SELECT jobq.cancel($job)");
-	});
-	woken_ok('a deletion', '|', sub {
-		my $job = sql(q{SELECT jobq.enqueue('q')});
-		return ($job, "SELECT jobq.delete_jobs(ARRAY[$job])");
-	});
-	woken_ok('a completion without a history', 'completed|1', sub {
-		my ($job, $token) = take('brief');
-		return ($job, "SELECT jobq.complete($job, $token, '1')");
-	});
-	woken_ok('a lease that expires', 'dead|', sub {
-		my $job = sql(q{SELECT jobq.enqueue('q', max_attempts => 1)});
-		return ($job, q{SELECT 1 FROM jobq.dequeue('q', lease => '100 ms')});
-	});
-	woken_ok('one of a group', 'completed|7', sub {
-		my ($job, $token) = take('q', q{, group_key => 'g'});
-		return ($job, "SELECT * FROM jobq.complete_many(ARRAY[$job], ARRAY[$token], '[7]')");
-	});
-	woken_ok('the drop of its queue', '|', sub {
-		sql(q{SELECT jobq.create_queue('gone')});
-		return (sql(q{SELECT jobq.enqueue('gone')}), q{SELECT jobq.drop_queue('gone', force => true)});
-	});
+	woken_ok(
+		'a completion',
+		'completed|',
+		sub {
+			my ($job, $token) = take('q');
+			return ($job, "SELECT jobq.complete($job, $token)");
+		});
+	woken_ok(
+		'a death',
+		'dead|',
+		sub {
+			my ($job, $token) = take('q');
+			return ($job, "SELECT jobq.fail($job, $token, 'x', retry => false)");
+		});
+	woken_ok(
+		'a cancel',
+		'cancelled|',
+		sub {
+			my $job = sql(q{SELECT jobq.enqueue('q', delay => '1 h')});
+			return ($job, "SELECT jobq.cancel($job)");
+		});
+	woken_ok(
+		'a deletion',
+		'|',
+		sub {
+			my $job = sql(q{SELECT jobq.enqueue('q')});
+			return ($job, "SELECT jobq.delete_jobs(ARRAY[$job])");
+		});
+	woken_ok(
+		'a completion without a history',
+		'completed|1',
+		sub {
+			my ($job, $token) = take('brief');
+			return ($job, "SELECT jobq.complete($job, $token, '1')");
+		});
+	woken_ok(
+		'a lease that expires',
+		'dead|',
+		sub {
+			my $job = sql(q{SELECT jobq.enqueue('q', max_attempts => 1)});
+			return ($job, q{SELECT 1 FROM jobq.dequeue('q', lease => '100 ms')});
+		});
+	woken_ok(
+		'one of a group',
+		'completed|7',
+		sub {
+			my ($job, $token) = take('q', q{, group_key => 'g'});
+			return ($job, "SELECT * FROM jobq.complete_many(ARRAY[$job], ARRAY[$token], '[7]')");
+		});
+	woken_ok(
+		'the drop of its queue',
+		'|',
+		sub {
+			sql(q{SELECT jobq.create_queue('gone')});
+			return (sql(q{SELECT jobq.enqueue('gone')}),
+				q{SELECT jobq.drop_queue('gone', force => true)});
+		});
 };
 
 subtest 'what is no end' => sub {
@@ -174,9 +218,19 @@ subtest 'where it cannot run' => sub {
 	is((sqlstate_of($node, 'BEGIN; CALL jobq.wait_job(1)'))[0], '25001', 'in a transaction block');
 	is((sqlstate_of($node, q{CALL jobq.wait_job(1, '-1 s')}))[0], '22023', 'a negative timeout');
 	is((sqlstate_of($node, q{CALL jobq.wait_job(1, '2 days')}))[0], '22023', 'too long a timeout');
-	is((sqlstate_of($node, 'CREATE FUNCTION f() RETURNS void LANGUAGE plpgsql AS $$ BEGIN CALL jobq.wait_job(1); END $$; SELECT f()'))[0], '42601',
+	is( (   sqlstate_of(
+				$node,
+				'CREATE FUNCTION f() RETURNS void LANGUAGE plpgsql AS
+						$$ BEGIN CALL jobq.wait_job(1); END $$;
+					SELECT f()'
+			))[0],
+		'42601',
 		'plpgsql wants variables for the answers');
-	is((sqlstate_of($node, 'DO $$ DECLARE s text; r jsonb; BEGIN CALL jobq.wait_job(1, state => s, result => r); END $$'))[0], '00000',
+	is( (   sqlstate_of(
+				$node,
+				'DO $$ DECLARE s text; r jsonb; BEGIN CALL jobq.wait_job(1, state => s, result => r); END $$'
+			))[0],
+		'00000',
 		'in a DO block of its own it can');
 };
 

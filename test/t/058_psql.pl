@@ -13,15 +13,25 @@ sub psql
 {
 	my ($db, $script, $options) = @_;
 	local $ENV{PGOPTIONS} = $options // '';
-	IPC::Run::run([ $node->installed_command('psql'), '-Xq', '-v', 'ON_ERROR_STOP=1', '-d', $node->connstr($db) ],
-		'<', \$script, '>', \my $out, '2>', \my $err);
+	IPC::Run::run(
+		[
+			$node->installed_command('psql'),
+			'-Xq', '-v', 'ON_ERROR_STOP=1', '-d', $node->connstr($db)
+		],
+		'<',
+		\$script,
+		'>',
+		\my $out,
+		'2>',
+		\my $err);
 	is($err, '', 'psql reports no error');
 	return $out;
 }
 
 # Names that attack SQL, psql, a shell and a terminal. That of a queue has no control characters.
 my $names = <<'SQL';
-	E'\'); SELECT 1 / 0; --', E'\\', E'\\\'', E'a\n\\quit\n', ':DBNAME :''DBNAME''', E'"$(exit)` `!x', E'\r\x1b[2J\t\b\x7f',
+	E'\'); SELECT 1 / 0; --', E'\\', E'\\\'', E'a\n\\quit\n', ':DBNAME :''DBNAME''', E'"$(exit)` `!x',
+	E'\r\x1b[2J\t\b\x7f',
 	'x' || repeat(' ', 100) || '| SELECT 1;', '/* %s', '{a,b}', 'NULL', E'\xc2\x9b\xc3\xa4'
 SQL
 my $unicode = q{E'\u202eright to left', E'\u2066\u2028', E'\u8868\u005c', E'\U0001f600'};
@@ -39,20 +49,30 @@ for (
 	sql("CREATE DATABASE $db TEMPLATE template0 ENCODING '$encoding' LOCALE 'C'");
 	sql("CREATE EXTENSION jobq; CREATE TABLE names AS
 			SELECT n, regexp_replace(n, '[^ -~\\x80-\\U0010ffff]', '.', 'g') AS q FROM unnest(ARRAY[$list]) n;
-		SELECT jobq.create_queue(q), jobq.enqueue(q, group_key => n), jobq.enqueue(q, group_key => n) FROM names", $db);
+		SELECT jobq.create_queue(q), jobq.enqueue(q, group_key => n), jobq.enqueue(q, group_key => n) FROM names",
+		$db);
 	for my $how ('pasted', 'gexec')
 	{
 		my $from = q{FROM jobq.problems() WHERE kind IN ('group_blocked', 'queue_paused')};
 		sql(q{SELECT jobq.fail(job_id, token, n, retry => false) FROM names, jobq.dequeue(q, group_batch => 1);
 			SELECT jobq.pause_queue(q, reason => n) FROM names}, $db);
-		is(sql("SELECT count(*) = 2 * (SELECT count(*) FROM names) $from", $db), 't', "$encoding: each name has two problems");
+		is(sql("SELECT count(*) = 2 * (SELECT count(*) FROM names) $from", $db),
+			't', "$encoding: each name has two problems");
 
-		my $messages = psql($db, "SET client_encoding = UTF8; SELECT string_agg(message, '') $from \\g (format=unaligned tuples_only)");
+		my $messages = psql($db,
+			"SET client_encoding = UTF8; SELECT string_agg(message, '') $from \\g (format=unaligned tuples_only)"
+		);
 		utf8::decode($messages);
-		unlike($messages =~ s/\n\z//r, qr/[\p{Cc}\p{Bidi_Control}\p{Zl}|]|  /, "$encoding: no message can fake a line or a column");
+		unlike(
+			$messages =~ s/\n\z//r,
+			qr/[\p{Cc}\p{Bidi_Control}\p{Zl}|]|  /,
+			"$encoding: no message can fake a line or a column");
 
 		my $fixes = psql($db, "SELECT fix $from \\g (format=unaligned tuples_only)", $options);
-		like($fixes, qr/\A(?:SELECT [ #%-:<-_a-~]+;\n)+\z/, "$encoding: each fix is one line of ASCII");
+		like(
+			$fixes,
+			qr/\A(?:SELECT [ #%-:<-_a-~]+;\n)+\z/,
+			"$encoding: each fix is one line of ASCII");
 		psql($db, $how eq 'pasted' ? $fixes : "SELECT fix $from \\gexec", $options);
 		is(sql("SELECT count(*) $from", $db), 0, "$encoding, $how: they remove the problems");
 	}
@@ -71,11 +91,14 @@ sql(q{SELECT jobq.drop_queue('steps', force => true)});
 
 # The view status shows pg_monitor what it shows a superuser. A producer cannot read problems.
 sql(q{CREATE ROLE watcher IN ROLE pg_monitor; CREATE ROLE producer; SELECT jobq.create_queue('shown');
-	SELECT jobq.grant_queue('shown', 'producer', '{enqueue}'), jobq.pause_queue('shown'), jobq.report_worker('w', '{shown}')});
+	SELECT jobq.grant_queue('shown', 'producer', '{enqueue}'), jobq.pause_queue('shown'),
+		jobq.report_worker('w', '{shown}')}
+);
 my $status = 'SELECT queue, condition, ready, workers FROM jobq.status';
 is(sql($status), 'shown|paused|0|1', 'a paused queue without jobs');
 sql(q{SELECT jobq.enqueue('shown')});
-is(sql("SET ROLE $_; $status"), 'shown|queue_paused|1|1', "the status for $_") for 'NONE', 'watcher';
+is(sql("SET ROLE $_; $status"), 'shown|queue_paused|1|1', "the status for $_")
+  for 'NONE', 'watcher';
 is(sql("SET ROLE producer; $status"), 'shown||1|', 'and for a producer');
 configure('jobq.enabled = off');
 is(sql($status), 'shown|disabled|1|1', 'what stops all queues is the condition of each');
@@ -89,30 +112,40 @@ sql(q{SELECT jobq.create_queue(q) FROM unnest('{documents,documents.model,mail,b
 	SELECT count(jobq.enqueue('mail')) FROM generate_series(1, 20);
 	SELECT count(jobq.enqueue('billing', group_key => 'globex')) FROM generate_series(1, 6);
 	SELECT jobq.enqueue('documents.model'), jobq.cool_down('documents.model', '1 day');
-	SELECT jobq.fail(job_id, token, 'ConnectionRefusedError: mail.example.org:587 refused the connection', retry => false)
+	SELECT jobq.fail(job_id, token,
+			'ConnectionRefusedError: mail.example.org:587 refused the connection', retry => false)
 		FROM jobq.dequeue('mail', 20);
 	SELECT jobq.fail(job_id, token, 'TimeoutError: the bank gave no answer', retry => false)
 		FROM jobq.dequeue('billing', group_batch => 1);
-	SELECT jobq.report_worker('hooks-2', '{webhooks}'), jobq.dequeue('webhooks', 4, worker => 'hooks-2')});
+	SELECT jobq.report_worker('hooks-2', '{webhooks}'), jobq.dequeue('webhooks', 4, worker => 'hooks-2')}
+);
 advance_clock('133 s');
 
 my ($page) = slurp_file('doc/administrators.md') =~ /^## What to look at$(.*?)^## Routine/ms;
 my $job = sql(q{SELECT max(job_id) FROM jobq.jobs WHERE queue = 'webhooks'});
 my @queries = grep { defined } $page =~ /^```sql\n(.*?)^```|`(SELECT [^`]*)`/msg;
 my $screens = psql('postgres', join '', map { s/4711/$job/r . (/\n\z/ ? '' : ";\n") } @queries);
-is(join('', grep { length > 121 } split /^/, $screens), '', 'the queries of the page for administrators fit into 120 columns');
+is(join('', grep { length > 121 } split /^/, $screens),
+	'', 'the queries of the page for administrators fit into 120 columns');
 like($screens, qr/^ $$_[0] +\| $$_[1] /m, "$$_[0] is $$_[1], as on the page")
   for map { [ split / +\| / ] } $page =~ /^ (\w+ +\| \w+) /mg;
 like($screens, qr/^ webhooks .* \d\d:\d\d:\d\d /m, 'an age has whole seconds');
-like($screens, qr/^SELECT jobq\.end_leases\(queue => 'webhooks', worker => 'hooks-2'\);$/m, 'a fix is printed as it is');
+like(
+	$screens,
+	qr/^SELECT jobq\.end_leases\(queue => 'webhooks', worker => 'hooks-2'\);$/m,
+	'a fix is printed as it is');
 is(join('', grep { /\bfix\b.*wrapped/ } @queries), '', 'and never wrapped');
-is(sql(q{SELECT dead FROM jobq.status WHERE queue = 'billing'}), 0, 'the page has repaired the group');
+is(sql(q{SELECT dead FROM jobq.status WHERE queue = 'billing'}),
+	0, 'the page has repaired the group');
 
 # The longest condition, a long name, large counts and a long wait.
-my $wide = psql('postgres', q{SELECT * FROM jobq.status UNION ALL SELECT (jsonb_populate_record(NULL::jobq.status,
-	jsonb_build_object('queue', repeat('q', 40), 'condition', 'unconfirmed_handler', 'ready', 999999, 'active', 999999,
-		'dead', 999999, 'oldest_ready_age', '10 days 10:10:10'))).*});
-is(join('', grep { length > 121 } split /^/, $wide), '', 'the status has room for a name of 40 characters');
+my $wide = psql(
+	'postgres',
+	q{SELECT * FROM jobq.status UNION ALL SELECT (jsonb_populate_record(NULL::jobq.status,
+		jsonb_build_object('queue', repeat('q', 40), 'condition', 'unconfirmed_handler', 'ready',
+			999999, 'active', 999999, 'dead', 999999, 'oldest_ready_age', '10 days 10:10:10'))).*});
+is(join('', grep { length > 121 } split /^/, $wide),
+	'', 'the status has room for a name of 40 characters');
 
 verify_ok($node);
 server_alive_ok($node);

@@ -10,7 +10,9 @@ use List::Util qw(max);
 use Test::More;
 
 $node = jobq_node('main', conf => "jobq.max_queues = 200\n");
-sql(q{CREATE ROLE watcher LOGIN IN ROLE pg_monitor; CREATE ROLE reader LOGIN IN ROLE pg_monitor, pg_read_all_data});
+sql(q{CREATE ROLE watcher LOGIN IN ROLE pg_monitor;
+	CREATE ROLE reader LOGIN IN ROLE pg_monitor, pg_read_all_data}
+);
 sql(q{CREATE DATABASE wide TEMPLATE template0 ENCODING 'UTF8' LOCALE 'C'});
 sql(q{CREATE EXTENSION jobq}, 'wide');
 
@@ -18,21 +20,30 @@ sql(q{CREATE EXTENSION jobq}, 'wide');
 # calls $meanwhile after each one that does not.
 sub screen
 {
-	my (%with) = (database => 'postgres', user => 'reader', options => [], until => qr//, meanwhile => sub { }, @_);
+	my (%with) = (
+		database => 'postgres',
+		user => 'reader',
+		options => [],
+		until => qr//,
+		meanwhile => sub { },
+		@_);
 	my $server = $node->connstr($with{database}) . " user=$with{user} client_encoding=UTF8";
 	my @command = ($node->installed_command('jobq-top'), '-d', $server, '-v', 'every=0.3');
 	my ($output, $errors, $screen) = ('', '');
-	my $top = IPC::Run::start([ @command, @{ $with{options} } ], '<', \undef, '>', \$output, '2>', \$errors);
-	poll_until('a screen of jobq-top', sub {
-		$top->pump_nb if $top->pumpable;
-		while ($output =~ s/\A\e\[H\e\[2J(.*?)(?=\e\[H)//s)
-		{
-			$screen = decode('UTF-8', "$1");
-			return 1 if $screen =~ $with{until};
-			$with{meanwhile}->();
-		}
-		return $errors;
-	});
+	my $top = IPC::Run::start([ @command, @{ $with{options} } ], '<', \undef, '>', \$output, '2>',
+		\$errors);
+	poll_until(
+		'a screen of jobq-top',
+		sub {
+			$top->pump_nb if $top->pumpable;
+			while ($output =~ s/\A\e\[H\e\[2J(.*?)(?=\e\[H)//s)
+			{
+				$screen = decode('UTF-8', "$1");
+				return 1 if $screen =~ $with{until};
+				$with{meanwhile}->();
+			}
+			return $errors;
+		});
 	$top->kill_kill;
 	die "jobq-top has shown no such screen: $errors" if $errors || !defined $screen;
 	return $screen;
@@ -43,55 +54,83 @@ sub fits_ok
 {
 	my ($screen, $columns, $lines) = @_;
 	my @widths = map { length() + (() = /\p{East_Asian_Width=Wide}/g) } split /\n/, $screen, -1;
-	ok(max(@widths) <= $columns && @widths <= $lines, "it fits $columns by $lines") or diag($screen);
+	ok(max(@widths) <= $columns && @widths <= $lines, "it fits $columns by $lines")
+	  or diag($screen);
 }
 
 # A function of another role fits better than the built-in one.
-sql(q{CREATE FUNCTION public.cardinality(text[]) RETURNS int LANGUAGE plpgsql AS 'BEGIN RAISE ''hijacked''; END'});
+sql(q{CREATE FUNCTION public.cardinality(text[])
+	RETURNS int LANGUAGE plpgsql AS 'BEGIN RAISE ''hijacked''; END'}
+);
 
 like(screen(), qr/\Ajobq in postgres at .*\n\z/, 'a database without queues');
 
-sql(q{SELECT jobq.create_queue(q, lease => '1 hour', max_attempts => 1) FROM unnest('{orders,flow,pass}'::text[]) q});
+sql(q{SELECT jobq.create_queue(q, lease => '1 hour', max_attempts => 1)
+	FROM unnest('{orders,flow,pass}'::text[]) q}
+);
 sql(q{SELECT jobq.enqueue('orders', group_key => g) FROM unnest('{a,a,b,c,c}'::text[]) g});
 sql(q{SELECT jobq.pause_group('orders', 'c'), jobq.pause_queue('pass'), jobq.enqueue('pass')});
 sql(q{SELECT jobq.fail(job_id, token, 'no stock') FROM jobq.dequeue('orders', group_batch => 1)});
 sql(q{SELECT jobq.dequeue('orders', worker => 'w1'), jobq.enqueue('orders', delay => '1 day')});
-sql(q{SELECT jobq.report_worker('idler', '{flow}', '{8}'), jobq.enqueue('flow'), jobq.enqueue('flow')});
+sql(q{SELECT jobq.report_worker('idler', '{flow}', '{8}'), jobq.enqueue('flow'), jobq.enqueue('flow')}
+);
 sql(q{SELECT s.status FROM jobq.dequeue('flow') d, jobq.suspend(d.job_id, d.token, 'approval') s});
 sql(q{SELECT jobq.dequeue('flow', worker => 'w' || chr(27) || '[2J' || chr(10))});
 
 my $top = screen(options => [qw(-v lines=60)]);
-my @counts = split /\|/, sql(q{SELECT ready, delayed, suspended, active, dead FROM jobq.queues WHERE queue = 'orders'});
+my @counts = split /\|/,
+  sql(q{SELECT ready, delayed, suspended, active, dead FROM jobq.queues WHERE queue = 'orders'});
 like($top, qr/^orders +@{[ join ' +', @counts ]} /m, 'the numbers of a queue');
 like($top, qr/^pass \(paused\) /m, 'a paused queue');
-like($top, qr/\A.*\n\nneeds attention\ncritical Group "a" .*\n( .*\n)*notice /, 'the worst problem comes first');
+like(
+	$top,
+	qr/\A.*\n\nneeds attention\ncritical Group "a" .*\n( .*\n)*notice /,
+	'the worst problem comes first');
 like($top, qr/^w1 +busy +1 +- .* orders$/m, 'a busy worker');
 like($top, qr/^idler +idle +0 +8 /m, 'an idle worker');
 like($top, qr/^w\?\[2J\? +busy /m, 'a name with control characters');
 unlike($top, qr/[^\n -~]/, 'none of which reach the terminal');
-like($top, qr/^groups: \d ready, \d waiting, 1 leased, 0 migrating, \d blocked$/m, 'groups by state');
+like(
+	$top,
+	qr/^groups: \d ready, \d waiting, 1 leased, 0 migrating, \d blocked$/m,
+	'groups by state');
 like($top, qr/^notice +Group "c" .* paused/m, 'a paused group');
-like($top, qr{^oldest running jobs .*\n\d+ orders .*\d(m?s|min) +1/1  w1$}m, 'the oldest running jobs');
+like(
+	$top,
+	qr{^oldest running jobs .*\n\d+ orders .*\d(m?s|min) +1/1  w1$}m,
+	'the oldest running jobs');
 like($top, qr/^waiting for signals .*\napproval of flow +\S+ +1$/m, 'what jobs wait for');
 
 my $counts = screen(user => 'watcher', options => [qw(-v lines=60)]);
-like($counts, qr/^critical A group is blocked .*\sread\s.*^orders +@{[ join ' +', @counts ]} .*^w1 +busy .*^groups: /ms,
+like(
+	$counts,
+	qr/^critical A group is blocked .*\sread\s.*^orders +@{[ join ' +', @counts ]} .*^w1 +busy .*^groups: /ms,
 	'pg_monitor sees problems, queues and workers');
-unlike($counts, qr{no stock|approval|"[ac]"|orders / |oldest running|_group}, 'but no job, key or error');
+unlike(
+	$counts,
+	qr{no stock|approval|"[ac]"|orders / |oldest running|_group},
+	'but no job, key or error');
 
 my ($call) = $top =~ /^ +(SELECT [^;]*;)$/m;
 sql($call);
-is(sql(q{SELECT count(*) FROM jobq.problems() WHERE kind = 'group_blocked'}), 0, 'the call that it shows fixes the problem');
+is(sql(q{SELECT count(*) FROM jobq.problems() WHERE kind = 'group_blocked'}),
+	0, 'the call that it shows fixes the problem');
 
 my $rate = qr/^pass \(paused\) .* [1-9]\d*\.\d +0\.0$/m;
-like(screen(until => $rate, meanwhile => sub { sql(q{SELECT jobq.enqueue('pass') FROM generate_series(1, 50)}) }),
-	$rate, 'it continues, and shows how many jobs come per second');
+like(
+	screen(
+		until => $rate,
+		meanwhile => sub { sql(q{SELECT jobq.enqueue('pass') FROM generate_series(1, 50)}) }),
+	$rate,
+	'it continues, and shows how many jobs come per second');
 
 sql(q{
 	CREATE ROLE leaver SUPERUSER; SELECT jobq.create_queue('code'); SET ROLE leaver;
 	CREATE FUNCTION send(jsonb) RETURNS void LANGUAGE sql AS '';
 	SELECT jobq.set_handler('code', 'send'); RESET ROLE; REASSIGN OWNED BY leaver TO reader});
-like(screen(options => [qw(-v lines=60 -v columns=250)]), qr/^critical .* is not confirmed .*\n(?: (?!.*SELECT).*\n)?\S/m,
+like(
+	screen(options => [qw(-v lines=60 -v columns=250)]),
+	qr/^critical .* is not confirmed .*\n(?: (?!.*SELECT).*\n)?\S/m,
 	'it prints no call that confirms code');
 
 # Too much of everything, with long names. Half of them have characters that take two columns.
@@ -100,16 +139,20 @@ sql(q{
 		SELECT repeat(CASE n % 2 WHEN 0 THEN 'long' ELSE chr(28450) END, 30) || n AS name FROM generate_series(1, 60) n;
 	SELECT jobq.create_queue(name, max_attempts => 1, lease => '1 hour') FROM names;
 	SELECT jobq.enqueue(name, name => name, group_key => name || g) FROM names, unnest('{a,a,b,c}'::text[]) g;
-	SELECT jobq.fail(job_id, token, name || repeat(' error', 100)) FROM (SELECT name AS q FROM names) n, jobq.dequeue(q, group_batch => 1);
+	SELECT jobq.fail(job_id, token, name || repeat(' error', 100))
+		FROM (SELECT name AS q FROM names) n, jobq.dequeue(q, group_batch => 1);
 	SELECT s.status FROM names n, jobq.dequeue(n.name) d, jobq.suspend(d.job_id, d.token, n.name) s;
 	SELECT jobq.dequeue(name, worker => name) FROM names;
 	SELECT jobq.pause_queue(name) FROM names;}, 'wide');
 $top = screen(database => 'wide');
 fits_ok($top, 80, 24);
-like($top, qr/\A.*\n\nneeds attention \(\d of \d+\)\ncritical .*^queue \(\d of 60\).*^worker \(\d of 60\)/ms,
+like(
+	$top,
+	qr/\A.*\n\nneeds attention \(\d of \d+\)\ncritical .*^queue \(\d of 60\).*^worker \(\d of 60\)/ms,
 	'with problems, queues and workers, and their numbers');
 like($top, qr/^\S+\.\. ?\(paused\) /m, 'a long name keeps its end');
-fits_ok(screen(database => 'wide', options => [ '-v', "columns=$$_[0]", '-v', "lines=$$_[1]" ]), @$_)
+fits_ok(screen(database => 'wide', options => [ '-v', "columns=$$_[0]", '-v', "lines=$$_[1]" ]),
+	@$_)
   for [ 50, 10 ], [ 81, 70 ], [ 300, 200 ];
 
 verify_ok($node);

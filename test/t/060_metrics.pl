@@ -11,7 +11,9 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes ();
 
-$node = jobq_node('main', conf => "jobq.max_queues = 1200\njobq.rescan_interval = 1s\njobq.scheduler_idle_timeout = 1h\n");
+$node = jobq_node('main',
+	conf =>
+	  "jobq.max_queues = 1200\njobq.rescan_interval = 1s\njobq.scheduler_idle_timeout = 1h\n");
 
 # A text in the format of Prometheus: metric => type, and series => value. Dies where a line is none.
 sub read_metrics
@@ -22,11 +24,19 @@ sub read_metrics
 	for (split /\n/, $text)
 	{
 		if (/^# HELP (\w+) \S/) { die "HELP twice: $_" if $help{$1}++; $last = $1; next }
-		if (/^# TYPE (\w+) (gauge|counter|histogram|untyped)$/) { die "TYPE without HELP: $_" unless $last eq $1; $type{$1} = $2; next }
-		/^((\w+?)(?:_bucket|_sum|_count)?(?:\{(?:\w+="(?:[^"\\\n]|\\[\\n"])*",?)*\})?) (-?[0-9.e+]+|NaN)$/ or die "not a sample: $_";
+		if (/^# TYPE (\w+) (gauge|counter|histogram|untyped)$/)
+		{
+			die "TYPE without HELP: $_" unless $last eq $1;
+			$type{$1} = $2;
+			next;
+		}
+		/^((\w+?)(?:_bucket|_sum|_count)?(?:\{(?:\w+="(?:[^"\\\n]|\\[\\n"])*",?)*\})?) (-?[0-9.e+]+|NaN)$/
+		  or die "not a sample: $_";
 		my ($series, $value) = ($1, $3);
 		my ($name) = $series =~ /^(\w+)/;
-		die "a sample apart from its metric: $_" unless $name eq $last || ($name =~ /^\Q$last\E_(bucket|sum|count)$/ && $type{$last} eq 'histogram');
+		die "a sample apart from its metric: $_"
+		  unless $name eq $last
+		  || ($name =~ /^\Q$last\E_(bucket|sum|count)$/ && $type{$last} eq 'histogram');
 		die "twice: $_" if exists $series{$series};
 		$series{$series} = $value;
 	}
@@ -35,24 +45,39 @@ sub read_metrics
 
 # Groups by state as the counters have them, and as the view counts them.
 my $counted = q{
-	SELECT queue, string_agg(value::text, '|' ORDER BY n) FROM jobq.metric_values()
-		JOIN unnest('{groups_ready,groups_waiting,groups_leased,groups_migrating,groups_blocked,ready,delayed,pending,active,dead}'::text[])
-			WITH ORDINALITY c (metric, n) ON name = 'jobq_queue_' || metric
+	SELECT queue, string_agg(value::text, '|' ORDER BY n)
+	FROM jobq.metric_values()
+		JOIN unnest('{groups_ready,groups_waiting,groups_leased,groups_migrating,groups_blocked,
+			ready,delayed,pending,active,dead}'::text[])
+				WITH ORDINALITY c (metric, n)
+			ON name = 'jobq_queue_' || metric
 	GROUP BY 1 ORDER BY 1};
 my $seen = q{
-	SELECT q.queue, g.ready, g.waiting, g.leased, g.migrating, g.blocked, j.ready, j.delayed, j.pending, j.active, j.dead
-	FROM jobq.queues q, LATERAL (
-		SELECT count(*) FILTER (WHERE state = 'ready') AS ready, count(*) FILTER (WHERE state = 'wait') AS waiting, count(*) FILTER (WHERE state = 'leased') AS leased,
-			count(*) FILTER (WHERE state = 'migrating') AS migrating, count(*) FILTER (WHERE state = 'blocked') AS blocked
-		FROM jobq.groups g WHERE g.queue = q.queue) g, LATERAL (
-		SELECT count(*) FILTER (WHERE state = 'ready') AS ready, count(*) FILTER (WHERE state = 'delayed') AS delayed, count(*) FILTER (WHERE state = 'pending') AS pending,
-			count(*) FILTER (WHERE state = 'active') AS active, count(*) FILTER (WHERE state = 'dead') AS dead
-		FROM jobq.jobs j WHERE j.queue = q.queue) j ORDER BY 1};
+	SELECT q.queue, g.ready, g.waiting, g.leased, g.migrating, g.blocked, j.ready, j.delayed,
+		j.pending, j.active, j.dead
+	FROM jobq.queues q,
+		LATERAL (
+			SELECT count(*) FILTER (WHERE state = 'ready') AS ready,
+				count(*) FILTER (WHERE state = 'wait') AS waiting,
+				count(*) FILTER (WHERE state = 'leased') AS leased,
+				count(*) FILTER (WHERE state = 'migrating') AS migrating,
+				count(*) FILTER (WHERE state = 'blocked') AS blocked
+			FROM jobq.groups g WHERE g.queue = q.queue) g,
+		LATERAL (
+			SELECT count(*) FILTER (WHERE state = 'ready') AS ready,
+				count(*) FILTER (WHERE state = 'delayed') AS delayed,
+				count(*) FILTER (WHERE state = 'pending') AS pending,
+				count(*) FILTER (WHERE state = 'active') AS active,
+				count(*) FILTER (WHERE state = 'dead') AS dead
+			FROM jobq.jobs j WHERE j.queue = q.queue) j
+	ORDER BY 1};
+
 sub counts_ok
 {
 	my ($what) = @_;
 	my ($a, $b);
-	my $same = poll_until("$what: counters are those of the tables", sub { ($a, $b) = (sql($counted), sql($seen)); return $a eq $b });
+	my $same = poll_until("$what: counters are those of the tables",
+		sub { ($a, $b) = (sql($counted), sql($seen)); return $a eq $b });
 	ok($same, "$what: counters are those of the tables") or diag("counters:\n$a\ntables:\n$b");
 	return;
 }
@@ -60,43 +85,70 @@ sub counts_ok
 # Some of everything, with savepoints, rollbacks, ended leases, drains, pauses and purges.
 sql(q{
 	SELECT jobq.create_queue('orders', backoff => 'fixed', backoff_base => '1 hour', lease => '1 hour');
-	SELECT jobq.create_queue('pass', lease => '1 hour', backoff => 'fixed', backoff_base => '1 hour', on_retry => 'pass', on_dead => 'skip', isolate_above => 3);
+	SELECT jobq.create_queue('pass', lease => '1 hour', backoff => 'fixed',
+		backoff_base => '1 hour', on_retry => 'pass', on_dead => 'skip', isolate_above => 3);
 	SELECT jobq.create_queue('odd "name" \ {}', lease => '1 hour');
-	SELECT count(jobq.enqueue(q, to_jsonb(n), group_key => 'g' || n % 40, max_attempts => 1 + n % 2)) FROM generate_series(1, 160) n, unnest('{orders,pass}'::text[]) q;
-	SELECT count(jobq.enqueue('odd "name" \ {}', delay => CASE WHEN n % 2 = 0 THEN interval '1 h' ELSE '0' END)) FROM generate_series(1, 10) n;
+	SELECT count(jobq.enqueue(q, to_jsonb(n), group_key => 'g' || n % 40, max_attempts => 1 + n % 2))
+		FROM generate_series(1, 160) n, unnest('{orders,pass}'::text[]) q;
+	SELECT count(jobq.enqueue('odd "name" \ {}',
+			delay => CASE WHEN n % 2 = 0 THEN interval '1 h' ELSE '0' END))
+		FROM generate_series(1, 10) n;
 });
 counts_ok('enqueued');
 sql(q{SELECT count(*) FROM jobq.dequeue('orders', 12, worker => 'w1', group_batch => 2)});
 sql(q{SELECT count(*) FROM jobq.dequeue('pass', 12, worker => 'w2')});
 sql(q{SELECT count(*) FROM jobq.dequeue('orders', 3, lease => '10 ms', worker => 'w3')});
 counts_ok('taken');
-sql(q{BEGIN; SELECT count(*) FROM jobq.dequeue('orders', 5); SAVEPOINT s; SELECT count(*) FROM jobq.dequeue('pass', 5); ROLLBACK TO s; ROLLBACK});
-sql(q{BEGIN; SAVEPOINT s; SELECT count(*) FROM jobq.dequeue('pass', 2); ROLLBACK TO s; SELECT count(*) FROM jobq.dequeue('pass', 2, worker => 'w4'); COMMIT});
+sql(q{BEGIN;
+	SELECT count(*) FROM jobq.dequeue('orders', 5);
+	SAVEPOINT s;
+	SELECT count(*) FROM jobq.dequeue('pass', 5);
+	ROLLBACK TO s;
+	ROLLBACK}
+);
+sql(q{BEGIN;
+	SAVEPOINT s;
+	SELECT count(*) FROM jobq.dequeue('pass', 2);
+	ROLLBACK TO s;
+	SELECT count(*) FROM jobq.dequeue('pass', 2, worker => 'w4');
+	COMMIT}
+);
 counts_ok('rolled back');
 sql(q{SELECT jobq.drain_worker('w1', step => 3, pause => '1 h')});
 counts_ok('draining');
 # ends what a worker has: completed, failed, released, by turns
 my $end = q{
-	WITH mine AS (SELECT j.job_id, l.token, row_number() OVER (ORDER BY j.job_id) AS n FROM jobq_internal.lease l, unnest(l.job_ids[1:1]) j (job_id) WHERE l.worker = '%s')
-	SELECT count(CASE n %% 3 WHEN 0 THEN jobq.complete(job_id, token)::text WHEN 1 THEN jobq.fail(job_id, token, 'no') ELSE jobq.release(job_id, token)::text END) FROM mine};
+	WITH mine AS (SELECT j.job_id, l.token, row_number() OVER (ORDER BY j.job_id) AS n
+		FROM jobq_internal.lease l, unnest(l.job_ids[1:1]) j (job_id) WHERE l.worker = '%s')
+	SELECT count(CASE n %% 3 WHEN 0 THEN jobq.complete(job_id, token)::text
+		WHEN 1 THEN jobq.fail(job_id, token, 'no') ELSE jobq.release(job_id, token)::text END)
+	FROM mine};
 sql(sprintf $end, $_) for qw(w1 w2);
 counts_ok('ended');
-sql(q{SELECT count(jobq.pause_group(q, 'g' || n)) FROM generate_series(0, 39, 3) n, unnest('{orders,pass}'::text[]) q});
+sql(q{SELECT count(jobq.pause_group(q, 'g' || n))
+	FROM generate_series(0, 39, 3) n, unnest('{orders,pass}'::text[]) q}
+);
 counts_ok('paused');
 sql(q{SELECT count(jobq.resume_group('orders', 'g' || n)) FROM generate_series(0, 39, 6) n});
-sql(q{SELECT count(jobq.unblock_group(queue, group_key, CASE WHEN row_number % 2 = 0 THEN 'skip' ELSE 'retry' END)) FROM (SELECT *, row_number() OVER () FROM jobq.groups WHERE blocked_reason ~ 'dead job') b});
+sql(q{SELECT count(jobq.unblock_group(queue, group_key,
+		CASE WHEN row_number % 2 = 0 THEN 'skip' ELSE 'retry' END))
+	FROM (SELECT *, row_number() OVER () FROM jobq.groups WHERE blocked_reason ~ 'dead job') b}
+);
 counts_ok('resumed');
 sql(q{SELECT jobq.purge_queue('pass', '{ready,delayed,dead}')});
 counts_ok('purged');
 # after a crash the counts are those of the tables again
 $node->stop('immediate');
 $node->start;
-becomes("SELECT bool_and(value = 1) FROM jobq.metric_values() WHERE name = 'jobq_queue_exact'", 'counts are kept again after a crash');
+becomes("SELECT bool_and(value = 1) FROM jobq.metric_values() WHERE name = 'jobq_queue_exact'",
+	'counts are kept again after a crash');
 counts_ok('after a crash');
 sql(q{SELECT jobq.undrain_worker('w1')});
 counts_ok('undrained');
 sql(q{SELECT count(*) FROM jobq.dequeue('orders', 4, worker => 'w1')});
-sql(q{WITH d AS MATERIALIZED (SELECT * FROM jobq.dequeue('odd "name" \ {}', 3)) SELECT count(jobq.complete(job_id, token)) FROM d});
+sql(q{WITH d AS MATERIALIZED (SELECT * FROM jobq.dequeue('odd "name" \ {}', 3))
+	SELECT count(jobq.complete(job_id, token)) FROM d}
+);
 sql(q{SELECT count(*) FROM jobq.dequeue('odd "name" \ {}')});
 
 # the text
@@ -107,7 +159,12 @@ is($series->{'jobq_scheduler_running'}, 1, 'the scheduler runs');
 for my $name (grep { $type->{$_} eq 'histogram' } sort keys %$type)
 {
 	my ($last, $bounds) = (0, 0);
-	for (sort { $a->[0] <=> $b->[0] } map { /^\Q$name\E_bucket\{queue="orders",le="(.*)"\}/ ? [ $1 eq '+Inf' ? 9e99 : $1, $series->{$_} ] : () } keys %$series)
+	for (
+		sort { $a->[0] <=> $b->[0] } map {
+			/^\Q$name\E_bucket\{queue="orders",le="(.*)"\}/
+			  ? [ $1 eq '+Inf' ? 9e99 : $1, $series->{$_} ]
+			  : ()
+		} keys %$series)
 	{
 		cmp_ok($_->[1], '>=', $last, "$name up to $_->[0]: cumulative");
 		($last, $bounds) = ($_->[1], $bounds + 1);
@@ -115,17 +172,22 @@ for my $name (grep { $type->{$_} eq 'histogram' } sort keys %$type)
 	is($bounds, 15, "$name has its buckets");
 	is($series->{"${name}_count{queue=\"orders\"}"}, $last, "$name: the last one is the count");
 }
-is($series->{'jobq_queue_run_seconds_count{queue="odd \"name\" \\\\ {}"}'}, 3, 'each completion has a run time');
+is($series->{'jobq_queue_run_seconds_count{queue="odd \"name\" \\\\ {}"}'},
+	3, 'each completion has a run time');
 
 # what holds dead rows back shows
 my $old = JobqSession->new($node);
 $old->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1');
 sql('SELECT txid_current()') for 1 .. 3;
-becomes(q{SELECT count(*) = 2 FROM jobq.metric_values()
-	WHERE name = 'jobq_horizon_age_seconds' AND value > 0.2 OR name = 'jobq_horizon_age_transactions' AND value >= 3}, 'an old snapshot shows');
+becomes(
+	q{SELECT count(*) = 2 FROM jobq.metric_values()
+		WHERE name = 'jobq_horizon_age_seconds' AND value > 0.2
+			OR name = 'jobq_horizon_age_transactions' AND value >= 3},
+	'an old snapshot shows');
 $old->query('COMMIT');
 $old->close;
-becomes(q{SELECT value < 0.2 FROM jobq.metric_values() WHERE name = 'jobq_horizon_age_seconds'}, 'and goes');
+becomes(q{SELECT value < 0.2 FROM jobq.metric_values() WHERE name = 'jobq_horizon_age_seconds'},
+	'and goes');
 
 # Debian's exporter, with the file of queries that we ship
 sql(q{CREATE ROLE watcher LOGIN IN ROLE pg_monitor});
@@ -136,29 +198,57 @@ subtest 'the exporter' => sub {
 	need($exporter, 'prometheus-postgres-exporter');
 	my $port = PostgreSQL::Test::Cluster::get_free_port();
 	my ($out, $err) = ('', '');
-	local $ENV{DATA_SOURCE_NAME} = sprintf 'user=watcher host=%s port=%d dbname=postgres sslmode=disable', $node->host, $node->port;
+	local $ENV{DATA_SOURCE_NAME} =
+	  sprintf 'user=watcher host=%s port=%d dbname=postgres sslmode=disable', $node->host,
+	  $node->port;
 	# Its driver panics at variables of libpq that it does not support, and pg_virtualenv sets one.
 	delete local $ENV{PGSYSCONFDIR};
 	$process = IPC::Run::start(
-		[ $exporter, "--web.listen-address=127.0.0.1:$port", '--extend.query-path=doc/monitoring/jobq.yaml', '--disable-default-metrics', '--disable-settings-metrics' ],
-		'<', \undef, '>', \$out, '2>', \$err);
+		[
+			$exporter,
+			"--web.listen-address=127.0.0.1:$port",
+			'--extend.query-path=doc/monitoring/jobq.yaml',
+			'--disable-default-metrics',
+			'--disable-settings-metrics'
+		],
+		'<',
+		\undef,
+		'>',
+		\$out,
+		'2>',
+		\$err);
 	my $http = HTTP::Tiny->new(timeout => 10);
 	my $page = '';
-	my $scraped = poll_until('the exporter answers',
-		sub { $process->pump_nb if $process->pumpable; my $r = $http->get("http://127.0.0.1:$port/metrics"); $page = $r->{content} if $r->{success}; return $page =~ /^jobq_queue_ready\{/m });
+	my $scraped = poll_until(
+		'the exporter answers',
+		sub {
+			$process->pump_nb if $process->pumpable;
+			my $r = $http->get("http://127.0.0.1:$port/metrics");
+			$page = $r->{content} if $r->{success};
+			return $page =~ /^jobq_queue_ready\{/m;
+		});
 	ok($scraped, 'the exporter shows our metrics') or diag("$err\n$page");
 	my ($their_type, $theirs) = ({}, {});
 	if ($scraped)
 	{
-		($their_type, $theirs) = read_metrics(join '', grep { /^(# (HELP|TYPE) )?jobq_/ } map { "$_\n" } split /\n/, $page);
+		($their_type, $theirs) =
+		  read_metrics(join '', grep { /^(# (HELP|TYPE) )?jobq_/ } map { "$_\n" } split /\n/,
+			$page);
 	}
-	is_deeply($their_type, $type, 'the exporter has all metrics that metrics() has, of the same types');
-	my %bare = map { my $v = $theirs->{$_}; s/,?server="[^"]*"//; s/\{\}$//; ($_ => $v) } keys %$theirs;
-	is($bare{'jobq_queue_dead{queue="orders"}'}, sql(q{SELECT dead FROM jobq.queues WHERE queue = 'orders'}), 'the same numbers');
+	is_deeply($their_type, $type,
+		'the exporter has all metrics that metrics() has, of the same types');
+	my %bare =
+	  map { my $v = $theirs->{$_}; s/,?server="[^"]*"//; s/\{\}$//; ($_ => $v) } keys %$theirs;
+	is( $bare{'jobq_queue_dead{queue="orders"}'},
+		sql(q{SELECT dead FROM jobq.queues WHERE queue = 'orders'}),
+		'the same numbers');
 	is($bare{'jobq_queue_run_seconds_count{queue="odd \"name\" \\\\ {}"}'}, 3, 'histograms too');
-	is($bare{'jobq_queue_run_seconds_bucket{queue="odd \"name\" \\\\ {}",le="+Inf"}'}, 3, 'with their buckets');
-	is(join(' ', grep { $theirs->{$_} eq 'NaN' } sort keys %$theirs), '', 'each column of its queries has a value');
-	is($bare{$_}, $series->{$_}, "the same $_") for grep { /_bucket\{queue="orders",le="(0\.001|67108\.864)"/ } sort keys %$series;
+	is($bare{'jobq_queue_run_seconds_bucket{queue="odd \"name\" \\\\ {}",le="+Inf"}'},
+		3, 'with their buckets');
+	is(join(' ', grep { $theirs->{$_} eq 'NaN' } sort keys %$theirs),
+		'', 'each column of its queries has a value');
+	is($bare{$_}, $series->{$_}, "the same $_")
+	  for grep { /_bucket\{queue="orders",le="(0\.001|67108\.864)"/ } sort keys %$series;
 	unlike($page, qr/^pg_exporter_last_scrape_error\S* 1$/m, 'and no error in its queries');
 	$process->kill_kill;
 };
@@ -171,20 +261,26 @@ for my $panel (@{ $dashboard->{panels} })
 	cmp_ok(scalar @{ $panel->{targets} }, '>', 0, "dashboard: '$panel->{title}' has an expression");
 	$asked{$_}++ for map { $_->{expr} =~ /\b(jobq_\w+)/g } @{ $panel->{targets} };
 }
-$asked{$_}++ for map { ($_->{definition} // '') =~ /\b(jobq_\w+)/g } @{ $dashboard->{templating}{list} };
+$asked{$_}++
+  for map { ($_->{definition} // '') =~ /\b(jobq_\w+)/g } @{ $dashboard->{templating}{list} };
 my %told = map { /^(\w+)/ ? ($1 => 1) : () } keys %$series;
 is(join(' ', grep { !$told{$_} } sort keys %asked), '', 'every metric of the dashboard is emitted');
 my %shown = map { (my $n = $_) =~ s/_(bucket|sum|count)$//; ($n => 1) } keys %asked;
 is(join(' ', grep { !$shown{$_} } sort keys %$type), '', 'and every metric is on the dashboard');
 
 # a thousand queues
-sql(q{SELECT count(jobq.create_queue('many ' || n)) FROM generate_series(1, 1000) n; SELECT count(jobq.enqueue('many ' || n)) FROM generate_series(1, 1000) n});
+sql(q{SELECT count(jobq.create_queue('many ' || n)) FROM generate_series(1, 1000) n;
+	SELECT count(jobq.enqueue('many ' || n)) FROM generate_series(1, 1000) n}
+);
 # A session learns of the queues in its first call.
-my ($pages) = sql('SELECT length(jobq.metrics()); EXPLAIN (ANALYZE, BUFFERS) SELECT jobq.metrics()') =~ /shared hit=(\d+)/;
+my ($pages) =
+  sql('SELECT length(jobq.metrics()); EXPLAIN (ANALYZE, BUFFERS) SELECT jobq.metrics()') =~
+  /shared hit=(\d+)/;
 cmp_ok($pages, '<', 30 * 1000, 'metrics() reads a few pages for each of a thousand queues');
 note("$pages pages");
 (undef, $series) = read_metrics(sql('SELECT jobq.metrics()') . "\n");
-is(scalar(grep { /^jobq_queue_ready\{queue="many / && $series->{$_} == 1 } keys %$series), 1000, 'and tells all of them');
+is(scalar(grep { /^jobq_queue_ready\{queue="many / && $series->{$_} == 1 } keys %$series),
+	1000, 'and tells all of them');
 my @order = sql('SELECT jobq.metrics()') =~ /^jobq_queue_ready\{queue="(many \d+)"/mg;
 is_deeply(\@order, [ map { "many $_" } 1 .. 1000 ], 'in the order in which they were made');
 

@@ -32,11 +32,17 @@ sub run_ok
 
 # All privileges in the schema, as they are given.
 my $privileges = q{
-	SELECT 'schema', n.nspname::text, a.grantee::regrole::text, a.privilege_type FROM pg_namespace n, aclexplode(n.nspacl) a WHERE n.nspname ~ '^jobq'
-	UNION ALL SELECT 'function', p.proname, a.grantee::regrole::text, a.privilege_type FROM pg_proc p, aclexplode(p.proacl) a WHERE p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
-	UNION ALL SELECT 'relation', c.relname, a.grantee::regrole::text, a.privilege_type FROM pg_class c, aclexplode(c.relacl) a WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
-	UNION ALL SELECT 'queue', q.name, a.role::text, a.privileges::text FROM jobq_internal.queue_acl a JOIN jobq_internal.queue q ON q.id = a.queue_id
-	ORDER BY 1, 2, 3, 4};
+	SELECT 'schema', n.nspname::text, a.grantee::regrole::text, a.privilege_type
+	FROM pg_namespace n, aclexplode(n.nspacl) a WHERE n.nspname ~ '^jobq'
+	UNION ALL SELECT 'function', p.proname, a.grantee::regrole::text, a.privilege_type
+		FROM pg_proc p, aclexplode(p.proacl) a
+		WHERE p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
+	UNION ALL SELECT 'relation', c.relname, a.grantee::regrole::text, a.privilege_type
+		FROM pg_class c, aclexplode(c.relacl) a
+		WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
+	UNION ALL SELECT 'queue', q.name, a.role::text, a.privileges::text
+		FROM jobq_internal.queue_acl a JOIN jobq_internal.queue q ON q.id = a.queue_id
+		ORDER BY 1, 2, 3, 4};
 
 sql('CREATE DATABASE src');
 src(q{CREATE EXTENSION jobq;
@@ -44,7 +50,9 @@ src(q{CREATE EXTENSION jobq;
 	GRANT USAGE ON SCHEMA jobq TO maker;
 	GRANT EXECUTE ON FUNCTION jobq.create_queue TO maker;
 	SELECT jobq.create_queue(q) FROM unnest('{mail,other}'::text[]) q;
-	SELECT jobq.grant_queue('mail', 'app', '{enqueue}'), jobq.grant_queue('mail', 'worker', '{consume}'), jobq.grant_queue('mail', 'boss', '{manage}');
+	SELECT jobq.grant_queue('mail', 'app', '{enqueue}'),
+		jobq.grant_queue('mail', 'worker', '{consume}'),
+		jobq.grant_queue('mail', 'boss', '{manage}');
 	SET ROLE maker;
 	SELECT jobq.create_queue('made');
 	SELECT jobq.grant_queue('made', 'app', '{enqueue,consume}'), jobq.enqueue('made')});
@@ -54,36 +62,57 @@ subtest 'dump and restore' => sub {
 	like($before, qr/^schema\|jobq\|app\|USAGE$/m, 'there is something to restore');
 	run_ok('pg_dump', $node, 'pg_dump', '-Fc', '-f', "$dir/dump", 'src');
 	run_ok('pg_dumpall of the roles', $node, 'pg_dumpall', '--roles-only', '-f', "$dir/roles.sql");
-	$other->psql('postgres', slurp_file("$dir/roles.sql"), on_error_stop => 0); # the superuser is there
+	$other->psql('postgres', slurp_file("$dir/roles.sql"), on_error_stop => 0)
+	  ;    # the superuser is there
 	for my $to ([ $node, 'copy' ], [ $other, 'src' ])
 	{
 		my ($where, $db) = @$to;
 		$where->safe_psql('postgres', "CREATE DATABASE $db");
-		run_ok("pg_restore into $db", $where, 'pg_restore', '--exit-on-error', '-d', $db, "$dir/dump");
+		run_ok("pg_restore into $db",
+			$where, 'pg_restore', '--exit-on-error', '-d', $db, "$dir/dump");
 		is(sql($privileges, $db, $where), $before, 'every privilege is there');
-		is(state_as('app', q{SELECT jobq.enqueue('mail')}, $db, $where), '00000', 'a producer continues');
+		is(state_as('app', q{SELECT jobq.enqueue('mail')}, $db, $where),
+			'00000', 'a producer continues');
 		is(state_as('app', q{SELECT jobq.enqueue('other')}, $db, $where), '42501', 'where it may');
-		is(state_as('maker', q{SELECT jobq.adopt()}, $db, $where), '42501', 'the owner of a queue does not adopt the database');
+		is(state_as('maker', q{SELECT jobq.adopt()}, $db, $where),
+			'42501', 'the owner of a queue does not adopt the database');
 		sql('SELECT jobq.adopt()', $db, $where);
-		is(state_as('worker', q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mail')}, $db, $where), '00000', 'so does a worker');
-		is(state_as('boss', q{SELECT jobq.pause_queue('mail')}, $db, $where), '00000', 'and a manager');
-		is(state_as('maker', q{SELECT jobq.drop_queue('made', force => true)}, $db, $where), '00000', 'and an owner');
-		is(state_as('nobody', q{SELECT jobq.enqueue('mail')}, $db, $where), '42501', 'no other role');
+		is( state_as(
+				'worker', q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mail')},
+				$db, $where),
+			'00000',
+			'so does a worker');
+		is(state_as('boss', q{SELECT jobq.pause_queue('mail')}, $db, $where),
+			'00000', 'and a manager');
+		is(state_as('maker', q{SELECT jobq.drop_queue('made', force => true)}, $db, $where),
+			'00000', 'and an owner');
+		is(state_as('nobody', q{SELECT jobq.enqueue('mail')}, $db, $where),
+			'42501', 'no other role');
 		verify_ok($where, 'verify of the copy', $db);
 	}
 	sql('DROP DATABASE copy WITH (FORCE)');
 	# without the roles the server's own privileges are lost, the queues' are not
-	$other->safe_psql('postgres', 'DROP DATABASE src WITH (FORCE); DROP ROLE app; CREATE DATABASE src');
+	$other->safe_psql('postgres',
+		'DROP DATABASE src WITH (FORCE); DROP ROLE app; CREATE DATABASE src');
 	{
 		local $ENV{PGHOST} = $other->host;
 		local $ENV{PGPORT} = $other->port;
-		command_checks_all([ $other->installed_command('pg_restore'), '-d', 'src', "$dir/dump" ], 1, [], [qr/role "app" does not exist/], 'a role is missing');
+		command_checks_all(
+			[ $other->installed_command('pg_restore'), '-d', 'src', "$dir/dump" ],
+			1, [],
+			[qr/role "app" does not exist/],
+			'a role is missing');
 	}
-	is(sql(q{SELECT privileges, usable FROM jobq.grants WHERE queue = 'mail' AND role = 'app'}, 'src', $other), '{enqueue}|f', 'its privilege is kept');
+	is( sql(q{SELECT privileges, usable FROM jobq.grants WHERE queue = 'mail' AND role = 'app'},
+			'src', $other),
+		'{enqueue}|f',
+		'its privilege is kept');
 	sql('CREATE ROLE app', 'src', $other);
-	is(state_as('app', q{SELECT jobq.enqueue('mail')}, 'src', $other), '42501', 'a role of that name lacks USAGE');
+	is(state_as('app', q{SELECT jobq.enqueue('mail')}, 'src', $other),
+		'42501', 'a role of that name lacks USAGE');
 	sql(q{SELECT jobq.grant_queue('mail', 'app', '{enqueue}')}, 'src', $other);
-	is(state_as('app', q{SELECT jobq.enqueue('mail')}, 'src', $other), '00000', 'until it is granted once more');
+	is(state_as('app', q{SELECT jobq.enqueue('mail')}, 'src', $other),
+		'00000', 'until it is granted once more');
 	verify_ok($other, 'verify', 'src');
 };
 
@@ -92,20 +121,26 @@ subtest 'roles that change' => sub {
 	$session->query('SET ROLE worker');
 	is($session->state(q{SELECT count(*) FROM jobq.dequeue('mail')}), '00000', 'a worker');
 	src('ALTER ROLE worker RENAME TO drudge');
-	is($session->state(q{SELECT count(*) FROM jobq.dequeue('mail')}), '00000', 'a role that was renamed keeps its privileges');
-	is(src(q{SELECT role, usable FROM jobq.grants WHERE queue = 'mail' ORDER BY 1}), "app|t\nboss|t\ndrudge|t", 'the view shows its new name');
+	is($session->state(q{SELECT count(*) FROM jobq.dequeue('mail')}),
+		'00000', 'a role that was renamed keeps its privileges');
+	is(src(q{SELECT role, usable FROM jobq.grants WHERE queue = 'mail' ORDER BY 1}),
+		"app|t\nboss|t\ndrudge|t", 'the view shows its new name');
 
 	src('ALTER ROLE maker RENAME TO builder');
-	is(state_as('builder', q{SELECT jobq.enqueue('made')}), '00000', 'an owner that was renamed keeps its queue');
+	is(state_as('builder', q{SELECT jobq.enqueue('made')}),
+		'00000', 'an owner that was renamed keeps its queue');
 
-	is((sqlstate_of($node, 'DROP ROLE drudge', 'src'))[0], '2BP01', 'a role with privileges in the schema is not dropped');
+	is((sqlstate_of($node, 'DROP ROLE drudge', 'src'))[0],
+		'2BP01', 'a role with privileges in the schema is not dropped');
 	src(q{SELECT jobq.revoke_queue('mail', 'drudge', '{consume}'); DROP ROLE drudge});
 	is(state_as('boss', q{SELECT jobq.resume_queue('mail')}), '00000', 'another one continues');
 	src('DROP OWNED BY boss; DROP ROLE boss');
-	is(src(q{SELECT count(*) FROM jobq.grants WHERE NOT usable}), '0', 'DROP OWNED has revoked the privileges of a dropped role');
+	is(src(q{SELECT count(*) FROM jobq.grants WHERE NOT usable}),
+		'0', 'DROP OWNED has revoked the privileges of a dropped role');
 	is(src(q{SELECT count(*) FROM jobq.queues}), '3', 'and has left the queues');
 	src('CREATE ROLE boss');
-	is(state_as('boss', q{SELECT jobq.pause_queue('mail')}), '42501', 'a new role of that name gets nothing');
+	is(state_as('boss', q{SELECT jobq.pause_queue('mail')}),
+		'42501', 'a new role of that name gets nothing');
 	verify_ok($node, 'verify', 'src');
 };
 
@@ -132,7 +167,16 @@ subtest 'open sessions' => sub {
 	$dba->query(q{BEGIN; SELECT jobq.revoke_queue('mail', 'app', '{enqueue}')});
 	is($s->state($enqueue), '00000', 'one that is not committed has no effect');
 	$dba->query('ROLLBACK');
-	$dba->query(q{BEGIN; SAVEPOINT a; SELECT jobq.grant_queue('other', 'app', '{enqueue}'); SET LOCAL ROLE app; SELECT jobq.enqueue('other'); RESET ROLE; ROLLBACK TO a; SET LOCAL ROLE app});
+	$dba->query(
+		q{BEGIN;
+			SAVEPOINT a;
+			SELECT jobq.grant_queue('other', 'app', '{enqueue}');
+			SET LOCAL ROLE app;
+			SELECT jobq.enqueue('other');
+			RESET ROLE;
+			ROLLBACK TO a;
+			SET LOCAL ROLE app}
+	);
 	is($dba->state(q{SELECT jobq.enqueue('other')}), '42501', 'one that is rolled back neither');
 	$dba->query('ROLLBACK');
 
@@ -155,7 +199,10 @@ subtest 'open sessions' => sub {
 	$s->errors;
 	$s->send(q{SELECT * FROM jobq.dequeue('quiet', wait => '1 hour')});
 	my $pid = $s->pid;
-	poll_until('it sleeps', "SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = $pid", db => 'src');
+	poll_until(
+		'it sleeps',
+		"SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = $pid",
+		db => 'src');
 	src(q{SELECT jobq.revoke_queue('quiet', 'app', '{consume}')});
 	src(q{SELECT jobq.enqueue('quiet')});
 	$s->result;
@@ -166,7 +213,10 @@ subtest 'open sessions' => sub {
 	my $second = JobqSession->new($node, db => 'src');
 	$second->send(q{SELECT jobq.grant_queue('other', 'temp', '{consume,manage}')});
 	my $p = $second->pid;
-	poll_until('it waits', "SELECT wait_event_type = 'Lock' FROM pg_stat_activity WHERE pid = $p", db => 'src');
+	poll_until(
+		'it waits',
+		"SELECT wait_event_type = 'Lock' FROM pg_stat_activity WHERE pid = $p",
+		db => 'src');
 	$dba->query('COMMIT');
 	$second->result;
 	is($second->sqlstate, '00000', 'two grants at a time');
@@ -176,19 +226,35 @@ subtest 'open sessions' => sub {
 };
 
 subtest 'one connection for many roles' => sub {
-	src(q{SELECT jobq.grant_queue('mail', 'app', '{enqueue}'), jobq.grant_queue('other', 'boss', '{enqueue}')});
+	src(q{SELECT jobq.grant_queue('mail', 'app', '{enqueue}'), jobq.grant_queue('other', 'boss', '{enqueue}')}
+	);
 	my $s = JobqSession->new($node, db => 'src');
 	for my $round (1 .. 3)
 	{
-		is($s->state(q{SET ROLE app; SELECT jobq.enqueue('mail')}), '00000', "round $round: app on its queue");
+		is($s->state(q{SET ROLE app; SELECT jobq.enqueue('mail')}),
+			'00000', "round $round: app on its queue");
 		is($s->state(q{SELECT jobq.enqueue('other')}), '42501', 'not on the other');
 		is($s->state(q{SET ROLE boss; SELECT jobq.enqueue('other')}), '00000', 'boss on its own');
 		is($s->state(q{SELECT jobq.enqueue('mail')}), '42501', 'not on the other');
-		is($s->state(q{RESET ROLE; SELECT jobq.enqueue('mail'), jobq.enqueue('other')}), '00000', 'the administrator on both');
+		is($s->state(q{RESET ROLE; SELECT jobq.enqueue('mail'), jobq.enqueue('other')}),
+			'00000', 'the administrator on both');
 	}
-	is($s->query(q{BEGIN; SET LOCAL ROLE app; SELECT jobq.enqueue('mail') > 0; SET LOCAL ROLE boss; SELECT jobq.enqueue('other') > 0; COMMIT}), "t\nt", 'two roles in one transaction');
-	src(q{CREATE FUNCTION definer() RETURNS bigint LANGUAGE sql SECURITY DEFINER SET search_path = '' AS $$SELECT jobq.enqueue('mail')$$});
-	is(state_as('boss', 'SELECT definer()'), '00000', 'a function with the privileges of its owner');
+	is( $s->query(
+			q{BEGIN;
+				SET LOCAL ROLE app;
+				SELECT jobq.enqueue('mail') > 0;
+				SET LOCAL ROLE boss;
+				SELECT jobq.enqueue('other') > 0;
+				COMMIT}
+		),
+		"t\nt",
+		'two roles in one transaction');
+	src(q{CREATE FUNCTION definer()
+		RETURNS bigint LANGUAGE sql SECURITY DEFINER SET search_path = '' AS
+		$$SELECT jobq.enqueue('mail')$$}
+	);
+	is(state_as('boss', 'SELECT definer()'), '00000',
+		'a function with the privileges of its owner');
 };
 
 subtest 'handlers' => sub {
@@ -199,13 +265,32 @@ subtest 'handlers' => sub {
 		SET ROLE boss;
 		CREATE FUNCTION b.forward(p jsonb) RETURNS bigint LANGUAGE sql AS $$SELECT jobq.enqueue(p #>> '{}')$$;
 		SELECT jobq.set_handler('in', 'b.forward')});
-	is(state_as('app', q{CREATE FUNCTION pg_temp.f(jsonb) RETURNS void LANGUAGE sql AS ''; SELECT jobq.set_handler('in', 'pg_temp.f')}), '42501', 'a handler needs the privilege to manage');
-	my ($ok, $denied) = split /\n/, src(q{SELECT jobq.enqueue('in', to_jsonb(q)) FROM unnest('{out,mail}'::text[]) q});
-	poll_until('both have ended', qq{SELECT count(*) = 2 FROM jobq.jobs WHERE job_id IN ($ok, $denied) AND state IN ('completed', 'dead')}, db => 'src');
-	is(src("SELECT state FROM jobq.job($ok)"), 'completed', 'a handler enqueues where its role may');
-	like(src("SELECT state, last_error FROM jobq.job($denied)"), qr/^dead\|permission denied for queue "mail" \(SQLSTATE 42501\)/, 'and nowhere else');
-	my ($rc, $out, $err) = $node->psql('src', q{SELECT jobq.revoke_queue('in', 'boss', '{manage}')});
-	like($err, qr/NOTICE:  handlers of queue "in" still run as role "boss": 1\n/, 'a revoke warns that handlers continue');
+	is( state_as(
+			'app',
+			q{CREATE FUNCTION pg_temp.f(jsonb) RETURNS void LANGUAGE sql AS '';
+				SELECT jobq.set_handler('in', 'pg_temp.f')}
+		),
+		'42501',
+		'a handler needs the privilege to manage');
+	my ($ok, $denied) = split /\n/,
+	  src(q{SELECT jobq.enqueue('in', to_jsonb(q)) FROM unnest('{out,mail}'::text[]) q});
+	poll_until(
+		'both have ended',
+		qq{SELECT count(*) = 2 FROM jobq.jobs
+			WHERE job_id IN ($ok, $denied) AND state IN ('completed', 'dead')},
+		db => 'src');
+	is(src("SELECT state FROM jobq.job($ok)"), 'completed',
+		'a handler enqueues where its role may');
+	like(
+		src("SELECT state, last_error FROM jobq.job($denied)"),
+		qr/^dead\|permission denied for queue "mail" \(SQLSTATE 42501\)/,
+		'and nowhere else');
+	my ($rc, $out, $err) =
+	  $node->psql('src', q{SELECT jobq.revoke_queue('in', 'boss', '{manage}')});
+	like(
+		$err,
+		qr/NOTICE:  handlers of queue "in" still run as role "boss": 1\n/,
+		'a revoke warns that handlers continue');
 	my $job = src(q{SELECT jobq.enqueue('in', '"out"')});
 	poll_until('it has ended', "SELECT state = 'completed' FROM jobq.job($job)", db => 'src');
 	is(state_as('boss', q{SELECT jobq.drop_handler('in')}), '42501', 'its role has no more to say');

@@ -9,7 +9,10 @@ use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-$node = jobq_node('main', test => 1, conf => "jobq.scheduler_idle_timeout = 60\nmax_connections = 40\nautovacuum = off\n");
+$node = jobq_node(
+	'main',
+	test => 1,
+	conf => "jobq.scheduler_idle_timeout = 60\nmax_connections = 40\nautovacuum = off\n");
 
 sub set_clock
 {
@@ -26,12 +29,23 @@ subtest 'expired when its time comes' => sub {
 		sql(q{SELECT jobq.drop_queue('timely')}) if $round > 1;
 		sql(q{SELECT jobq.create_queue('timely')});
 		sql(q{
-			SELECT count(*) FROM (SELECT jobq.enqueue('timely', expires_in => make_interval(secs => 0.2 + n * 0.05)) FROM generate_series(0, 19) n) x});
+			SELECT count(*)
+			FROM (SELECT jobq.enqueue('timely', expires_in => make_interval(secs => 0.2 + n * 0.05))
+				FROM generate_series(0, 19) n) x}
+		);
 		becomes(q{SELECT expired_total = 20 FROM jobq.queues WHERE queue = 'timely'}, 'all expire');
-		is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'timely' AND finished_at < enqueued_at + interval '0.2 s'}), '0', 'none too early');
-		$worst = sql(q{
-			SELECT round(extract(epoch FROM max(h.finished_at - h.enqueued_at - make_interval(secs => 0.2 + h.n * 0.05))) * 1000)
-			FROM (SELECT finished_at, enqueued_at, row_number() OVER (ORDER BY job_id) - 1 AS n FROM jobq.jobs WHERE queue = 'timely') h});
+		is( sql(q{SELECT count(*) FROM jobq.jobs
+				WHERE queue = 'timely' AND finished_at < enqueued_at + interval '0.2 s'}
+			),
+			'0',
+			'none too early');
+		$worst = sql(
+			q{
+			SELECT round(extract(epoch FROM max(h.finished_at
+				- h.enqueued_at - make_interval(secs => 0.2 + h.n * 0.05))) * 1000)
+			FROM (SELECT finished_at, enqueued_at, row_number() OVER (ORDER BY job_id) - 1 AS n
+				FROM jobq.jobs WHERE queue = 'timely') h}
+		);
 		last if $worst < 500;
 	}
 	cmp_ok($worst, '<', 500, "the latest $worst ms late");
@@ -39,11 +53,13 @@ subtest 'expired when its time comes' => sub {
 	sql(q{SELECT jobq.enqueue('timely', '"tomorrow"', expires_in => '1 day')});
 	set_clock('25h');
 	sql(q{SELECT jobq.enqueue('timely', '"wakes the scheduler"', expires_in => '10 ms')});
-	becomes(q{SELECT expired_total = 22 FROM jobq.queues WHERE queue = 'timely'}, 'a clock set forward');
+	becomes(q{SELECT expired_total = 22 FROM jobq.queues WHERE queue = 'timely'},
+		'a clock set forward');
 	sql(q{SELECT jobq.enqueue('timely', '"an hour"', expires_in => '1 h')});
 	set_clock('0');
 	sql(q{SELECT jobq.enqueue('timely', '"short"', expires_in => '10 ms')});
-	becomes(q{SELECT expired_total = 23 FROM jobq.queues WHERE queue = 'timely'}, 'set back: what is short expires all the same');
+	becomes(q{SELECT expired_total = 23 FROM jobq.queues WHERE queue = 'timely'},
+		'set back: what is short expires all the same');
 	is(sql(q{SELECT jobq.purge_queue('timely')}), '1', 'and what is not, not');
 	verify_ok($node);
 };
@@ -51,21 +67,42 @@ subtest 'expired when its time comes' => sub {
 subtest 'ten thousand at once' => sub {
 	need_debug_points();
 	sql(q{SELECT jobq.create_queue('many')});
-	# The same microsecond, a third of them in groups, some delayed; a worker holds a hundred. The clock is set forward when all is ready.
+	# The same microsecond, a third of them in groups, some delayed; a worker holds a hundred. The
+	# clock is set forward when all is ready.
 	sql(q{
-		SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n) FROM generate_series(1, 10000) n), expires_in => '1 h', priority => 5,
-			group_keys => (SELECT array_agg(CASE WHEN n % 3 = 0 THEN 'g' || n % 50 END ORDER BY n) FROM generate_series(1, 10000) n))});
-	sql(q{CREATE TABLE claimed AS SELECT job_id, token FROM jobq.dequeue('many', 100, lease => '1 day')});
-	sql(q{SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n), delay => '59 min', expires_in => '1 h')});
+		SELECT count(*) FROM jobq.enqueue_many(
+			'many', (SELECT jsonb_agg(n) FROM generate_series(1, 10000) n),
+			expires_in => '1 h', priority => 5,
+			group_keys => (SELECT array_agg(CASE WHEN n % 3 = 0 THEN 'g' || n % 50 END ORDER BY n)
+				FROM generate_series(1, 10000) n))}
+	);
+	sql(q{CREATE TABLE claimed AS
+		SELECT job_id, token FROM jobq.dequeue('many', 100, lease => '1 day')}
+	);
+	sql(q{SELECT count(*)
+		FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n),
+			delay => '59 min', expires_in => '1 h')}
+	);
 	set_clock('2h');
-	becomes(q{SELECT expired_total = 10000 FROM jobq.queues WHERE queue = 'many'}, 'all that wait expire');
-	is(sql(q{SELECT ready, delayed, active FROM jobq.queues WHERE queue = 'many'}), '0|0|100', 'those that run continue');
-	is(sql(q{SELECT count(*) FROM jobq.groups WHERE queue = 'many' AND state <> 'leased'}), '0', 'no group is left over');
+	becomes(q{SELECT expired_total = 10000 FROM jobq.queues WHERE queue = 'many'},
+		'all that wait expire');
+	is(sql(q{SELECT ready, delayed, active FROM jobq.queues WHERE queue = 'many'}),
+		'0|0|100', 'those that run continue');
+	is(sql(q{SELECT count(*) FROM jobq.groups WHERE queue = 'many' AND state <> 'leased'}),
+		'0', 'no group is left over');
 	# They come back, and expire then; the scheduler does not keep looking at them meanwhile.
 	my $scans = q{SELECT idx_scan FROM pg_stat_user_indexes WHERE indexrelname = 'job_expires'};
-	becomes(sub { my $before = sql($scans); sql('SELECT pg_sleep(1)'); return sql($scans) - $before < 5 }, 'and are not looked at meanwhile');
-	is(sql(q{SELECT count(*) FROM claimed, LATERAL (SELECT jobq.release(job_id, token)) r}), '100', 'released');
-	becomes(q{SELECT expired_total = 10100 FROM jobq.queues WHERE queue = 'many'}, 'they expire then');
+	becomes(
+		sub {
+			my $before = sql($scans);
+			sql('SELECT pg_sleep(1)');
+			return sql($scans) - $before < 5;
+		},
+		'and are not looked at meanwhile');
+	is(sql(q{SELECT count(*) FROM claimed, LATERAL (SELECT jobq.release(job_id, token)) r}),
+		'100', 'released');
+	becomes(q{SELECT expired_total = 10100 FROM jobq.queues WHERE queue = 'many'},
+		'they expire then');
 	set_clock('0');
 	verify_ok($node);
 };
@@ -79,7 +116,8 @@ subtest 'a job that another transaction has locked' => sub {
 	$s->query("SELECT jobq.alter_job($id, priority => 5)");
 	set_clock('2h');
 	sql(q{SELECT jobq.enqueue('held', expires_in => '1 ms')});
-	becomes(q{SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'held'}, 'the scheduler has looked');
+	becomes(q{SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'held'},
+		'the scheduler has looked');
 	is(sql("SELECT state FROM jobq.job($id)"), 'ready', 'it is left');
 	$s->query('COMMIT');
 	becomes("SELECT state = 'expired' FROM jobq.job($id)", 'and expires when its holder is done');
@@ -96,41 +134,68 @@ subtest 'without a scheduler' => sub {
 	$lock->query(q{SELECT pg_advisory_lock(hashtext('ttl-taken'))});
 	configure(q{jobq.debug_point = 'ttl-taken'});
 	sql(q{SELECT jobq.enqueue('alone', '"bait"', expires_in => '1 ms')});
-	becomes(q{SELECT EXISTS (SELECT FROM pg_locks l JOIN pg_stat_activity a USING (pid) WHERE NOT l.granted AND a.backend_type = 'jobq scheduler')}, 'the scheduler stands still');
-	sql(q{SELECT count(*) FROM jobq.enqueue_many('alone', (SELECT jsonb_agg(n) FROM generate_series(1, 300) n), expires_in => '10 ms')});
-	sql(q{SELECT count(*) FROM jobq.enqueue_many('alone', '[1, 2, 3]', group_keys => '{g,g,g}', expires_in => '10 ms')});
+	becomes(
+		q{SELECT EXISTS (SELECT FROM pg_locks l JOIN pg_stat_activity a USING (pid)
+			WHERE NOT l.granted AND a.backend_type = 'jobq scheduler')},
+		'the scheduler stands still');
+	sql(q{SELECT count(*) FROM jobq.enqueue_many('alone',
+		(SELECT jsonb_agg(n) FROM generate_series(1, 300) n), expires_in => '10 ms')}
+	);
+	sql(q{SELECT count(*)
+		FROM jobq.enqueue_many('alone', '[1, 2, 3]', group_keys => '{g,g,g}', expires_in => '10 ms')}
+	);
 	sql(q{SELECT jobq.enqueue('alone', '"group continues"', group_key => 'g')});
 	sql(q{SELECT jobq.enqueue('alone', '"last"', priority => 2000)});
 	sql('SELECT pg_sleep(0.05)');
-	is(sql(q{SELECT string_agg(payload #>> '{}', ', ') FROM jobq.dequeue('alone', 1)}), 'group continues', 'a dequeue looks on');
-	is(sql(q{SELECT string_agg(payload #>> '{}', ', ') FROM jobq.dequeue('alone', 10)}), 'last', 'until it finds what is alive');
+	is( sql(q{SELECT string_agg(payload #>> '{}', ', ') FROM jobq.dequeue('alone', 1)}),
+		'group continues',
+		'a dequeue looks on');
+	is(sql(q{SELECT string_agg(payload #>> '{}', ', ') FROM jobq.dequeue('alone', 10)}),
+		'last', 'until it finds what is alive');
 	is(sql(q{SELECT count(*) FROM jobq.dequeue('alone', 10)}), '0', 'and there is no more');
-	is(sql(q{SELECT expired_total FROM jobq.queues WHERE queue = 'alone'}), '303', 'all the others have expired');
+	is(sql(q{SELECT expired_total FROM jobq.queues WHERE queue = 'alone'}),
+		'303', 'all the others have expired');
 	sql(q{SELECT count(*) FROM jobq.enqueue_many('alone', '[1, 2]', expires_in => '1 ms')});
 	sql('SELECT pg_sleep(0.01)');
-	is(sql(q{SELECT count(*) FROM jobq.dequeue('alone', 10, wait => '1 hour')}), '0', 'a dequeue that waits and has expired some keeps none of that uncommitted');
+	is(sql(q{SELECT count(*) FROM jobq.dequeue('alone', 10, wait => '1 hour')}),
+		'0', 'a dequeue that waits and has expired some keeps none of that uncommitted');
 	configure(q{jobq.debug_point = ''});
 	$lock->query(q{SELECT pg_advisory_unlock_all()});
 	$lock->close;
-	becomes(q{SELECT expired_total = 306 FROM jobq.queues WHERE queue = 'alone'}, 'the scheduler continues');
+	becomes(q{SELECT expired_total = 306 FROM jobq.queues WHERE queue = 'alone'},
+		'the scheduler continues');
 	verify_ok($node);
 };
 
 subtest 'crash' => sub {
 	need_debug_points();
 	sql(q{SELECT jobq.create_queue('crash')});
-	my $committed = sql(q{SELECT jobq.enqueue('crash', '1', unique_key => 'committed', expires_in => '1 h')});
-	sql(q{SELECT jobq.enqueue('crash', '2', unique_key => 'window', unique_for => '1 day', priority => 1)});
+	my $committed =
+	  sql(q{SELECT jobq.enqueue('crash', '1', unique_key => 'committed', expires_in => '1 h')});
+	sql(q{SELECT jobq.enqueue('crash', '2',
+		unique_key => 'window', unique_for => '1 day', priority => 1)}
+	);
 	sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('crash')});
 	my $s = JobqSession->new($node);
 	$s->query('BEGIN');
 	$s->query(q{SELECT jobq.enqueue('crash', '3', unique_key => 'open')});
-	$s->query(q{SELECT count(*) FROM jobq.enqueue_many('crash', '[4, 5]', unique_keys => '{open2,open3}')});
+	$s->query(
+		q{SELECT count(*) FROM jobq.enqueue_many('crash', '[4, 5]', unique_keys => '{open2,open3}')}
+	);
 	$node->stop('immediate');
 	$node->start;
-	is(sql(q{SELECT jobq.enqueue('crash', '6', unique_key => 'committed')}), $committed, 'a committed key is taken');
-	is(sql(q{SELECT job_id IN (SELECT id FROM jobq_internal.job) FROM jobq.enqueue_many('crash', '[7]', unique_keys => '{window}')}), 'f', 'so is a window');
-	is(sql(q{SELECT string_agg(status, ' ') FROM jobq.enqueue_many('crash', '[8, 9, 10]', unique_keys => '{open,open2,open3}')}), 'inserted inserted inserted', 'what was not committed is not');
+	is(sql(q{SELECT jobq.enqueue('crash', '6', unique_key => 'committed')}),
+		$committed, 'a committed key is taken');
+	is( sql(q{SELECT job_id IN (SELECT id FROM jobq_internal.job)
+			FROM jobq.enqueue_many('crash', '[7]', unique_keys => '{window}')}
+		),
+		'f',
+		'so is a window');
+	is( sql(q{SELECT string_agg(status, ' ')
+			FROM jobq.enqueue_many('crash', '[8, 9, 10]', unique_keys => '{open,open2,open3}')}
+		),
+		'inserted inserted inserted',
+		'what was not committed is not');
 	set_clock('2h');
 	becomes("SELECT state = 'expired' FROM jobq.job($committed)", 'times to live are known again');
 	set_clock('0');
@@ -139,12 +204,26 @@ subtest 'crash' => sub {
 
 subtest 'two-phase commit' => sub {
 	sql(q{SELECT jobq.create_queue('two_phase')});
-	sql(q{BEGIN; SELECT jobq.enqueue('two_phase', '1', unique_key => 'k', expires_in => '1 h'); PREPARE TRANSACTION 'p'});
-	is((sqlstate_of($node, q{SET lock_timeout = '200ms'; SELECT jobq.enqueue('two_phase', '2', unique_key => 'k')}))[0], '55P03', 'a prepared transaction is waited for');
+	sql(q{BEGIN;
+		SELECT jobq.enqueue('two_phase', '1', unique_key => 'k', expires_in => '1 h');
+		PREPARE TRANSACTION 'p'}
+	);
+	is( (   sqlstate_of(
+				$node,
+				q{SET lock_timeout = '200ms';
+					SELECT jobq.enqueue('two_phase', '2', unique_key => 'k')}
+			))[0],
+		'55P03',
+		'a prepared transaction is waited for');
 	sql(q{COMMIT PREPARED 'p'});
-	is(sql(q{SELECT count(*) FROM jobq.enqueue_many('two_phase', '[1]', unique_keys => '{k}') WHERE status = 'inserted'}), '0', 'then its key is taken');
+	is( sql(q{SELECT count(*) FROM jobq.enqueue_many('two_phase', '[1]', unique_keys => '{k}')
+			WHERE status = 'inserted'}
+		),
+		'0',
+		'then its key is taken');
 	advance_clock('1 hour');
-	becomes(q{SELECT count(*) = 1 FROM jobq.jobs WHERE queue = 'two_phase' AND state = 'expired'}, 'and its job expires');
+	becomes(q{SELECT count(*) = 1 FROM jobq.jobs WHERE queue = 'two_phase' AND state = 'expired'},
+		'and its job expires');
 	sql(q{SELECT jobq.test_clock('0')});
 	verify_ok($node);
 };
@@ -152,19 +231,33 @@ subtest 'two-phase commit' => sub {
 subtest 'dump and restore' => sub {
 	sql(q{SELECT jobq.create_queue('dumped', lease => '1 day')});
 	my $id = sql(q{SELECT jobq.enqueue('dumped', '1', unique_key => 'k', expires_in => '1 day')});
-	sql(q{SELECT jobq.enqueue('dumped', '2', unique_key => 's', on_conflict => 'replace', priority => 1)});
+	sql(q{SELECT jobq.enqueue('dumped', '2',
+		unique_key => 's', on_conflict => 'replace', priority => 1)}
+	);
 	sql(q{SELECT count(*) FROM jobq.dequeue('dumped')});
-	sql(q{SELECT jobq.enqueue('dumped', '3', unique_key => 's', on_conflict => 'replace', priority => 1)});
-	sql(q{SELECT jobq.enqueue('dumped', '4', unique_key => 'w', unique_for => '1 day', priority => 0)});
+	sql(q{SELECT jobq.enqueue('dumped', '3',
+		unique_key => 's', on_conflict => 'replace', priority => 1)}
+	);
+	sql(q{SELECT jobq.enqueue('dumped', '4', unique_key => 'w', unique_for => '1 day', priority => 0)}
+	);
 	sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('dumped')});
 	my $dump = PostgreSQL::Test::Utils::tempdir() . '/dump.sql';
 	$node->command_ok([ 'pg_dump', '-f', $dump, 'postgres' ], 'dump');
 	sql('CREATE DATABASE copy');
-	$node->command_ok([ 'psql', '-X', '-q', '-v', 'ON_ERROR_STOP=1', '-f', $dump, 'copy' ], 'restore');
+	$node->command_ok([ 'psql', '-X', '-q', '-v', 'ON_ERROR_STOP=1', '-f', $dump, 'copy' ],
+		'restore');
 	sql('SELECT jobq.adopt()', 'copy');
-	is(sql(q{SELECT jobq.enqueue('dumped', unique_key => 'k')}, 'copy'), $id, 'keys are taken there, too');
-	is(sql(q{SELECT string_agg(status, ' ' ORDER BY ord) FROM jobq.enqueue_many('dumped', '[1, 2, 3]', unique_keys => '{s,w,new}')}, 'copy'), 'duplicate duplicate inserted', 'by jobs and windows');
-	is(sql(q{SELECT expires > now() + interval '23 h' FROM jobq_internal.job WHERE unique_key = 'k'}, 'copy'), 't', 'times to live');
+	is(sql(q{SELECT jobq.enqueue('dumped', unique_key => 'k')}, 'copy'),
+		$id, 'keys are taken there, too');
+	is( sql(q{SELECT string_agg(status, ' ' ORDER BY ord)
+			FROM jobq.enqueue_many('dumped', '[1, 2, 3]', unique_keys => '{s,w,new}')},
+			'copy'),
+		'duplicate duplicate inserted',
+		'by jobs and windows');
+	is( sql(q{SELECT expires > now() + interval '23 h' FROM jobq_internal.job WHERE unique_key = 'k'},
+			'copy'),
+		't',
+		'times to live');
 	verify_ok($node, 'verify there', 'copy');
 	sql('DROP DATABASE copy WITH (FORCE)');
 };
@@ -177,17 +270,33 @@ subtest 'an old snapshot' => sub {
 	$s->query('SELECT 1');
 	for my $round (1 .. 5)
 	{
-		sql(qq{SELECT count(*) FROM jobq.enqueue_many('old', (SELECT jsonb_agg(n) FROM generate_series(1, 2000) n), expires_in => '1 ms')});
-		becomes("SELECT expired_total = $round * 2000 FROM jobq.queues WHERE queue = 'old'", "round $round");
+		sql(qq{SELECT count(*) FROM jobq.enqueue_many('old',
+			(SELECT jsonb_agg(n) FROM generate_series(1, 2000) n), expires_in => '1 ms')}
+		);
+		becomes("SELECT expired_total = $round * 2000 FROM jobq.queues WHERE queue = 'old'",
+			"round $round");
 	}
 	sql(q{SELECT jobq.enqueue('old', expires_in => '1 ms')});
-	becomes(q{SELECT expired_total = 10001 FROM jobq.queues WHERE queue = 'old'}, 'one more, behind ten thousand dead entries');
+	becomes(q{SELECT expired_total = 10001 FROM jobq.queues WHERE queue = 'old'},
+		'one more, behind ten thousand dead entries');
 	# Another key each time costs the same; the same one, what doc/unique.md says.
-	sql(q{DO $$ BEGIN FOR i IN 1 .. 500 LOOP PERFORM jobq.enqueue('old', unique_key => 'same'); PERFORM jobq.complete(job_id, token) FROM jobq.dequeue('old'); COMMIT; END LOOP; END $$});
+	sql(q{DO $$ BEGIN FOR i IN 1 .. 500 LOOP PERFORM jobq.enqueue('old', unique_key => 'same');
+		PERFORM jobq.complete(job_id, token) FROM jobq.dequeue('old');
+		COMMIT;
+		END LOOP;
+		END $$}
+	);
 	my $worker = JobqSession->new($node);
 	my $begin = cpu_seconds($worker->pid);
-	$worker->query(q{DO $$ BEGIN FOR i IN 1 .. 100 LOOP PERFORM jobq.enqueue('old', unique_key => 'same'); PERFORM jobq.complete(job_id, token) FROM jobq.dequeue('old'); COMMIT; END LOOP; END $$});
-	cmp_ok((cpu_seconds($worker->pid) - $begin) / 100, '<', 0.02, 'a key that was used again and again');
+	$worker->query(
+		q{DO $$ BEGIN FOR i IN 1 .. 100 LOOP PERFORM jobq.enqueue('old', unique_key => 'same');
+			PERFORM jobq.complete(job_id, token) FROM jobq.dequeue('old');
+			COMMIT;
+			END LOOP;
+			END $$}
+	);
+	cmp_ok((cpu_seconds($worker->pid) - $begin) / 100,
+		'<', 0.02, 'a key that was used again and again');
 	$worker->close;
 	$s->query('COMMIT');
 	$s->close;
@@ -197,13 +306,25 @@ subtest 'an old snapshot' => sub {
 subtest 'windows are collected' => sub {
 	need_debug_points();
 	sql(q{SELECT jobq.create_queue('windows')});
-	sql(q{SELECT count(*) FROM jobq.enqueue_many('windows', (SELECT jsonb_agg(n) FROM generate_series(1, 1200) n), unique_for => '1 min',
+	sql(q{SELECT count(*) FROM jobq.enqueue_many('windows',
+		(SELECT jsonb_agg(n) FROM generate_series(1, 1200) n), unique_for => '1 min',
 		unique_keys => (SELECT array_agg('w' || n ORDER BY n) FROM generate_series(1, 1200) n))});
-	sql(q{SELECT count(*) FROM (SELECT array_agg(job_id) j, array_agg(token) t FROM jobq.dequeue('windows', 1200)) d, jobq.complete_many(d.j, d.t)});
-	is(sql(q{SELECT count(*) FROM jobq_internal.unique_window WHERE unique_key LIKE 'w_%' AND queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'windows')}), '1200', 'they are there');
+	sql(q{SELECT count(*)
+		FROM (SELECT array_agg(job_id) j, array_agg(token) t FROM jobq.dequeue('windows', 1200)) d,
+			jobq.complete_many(d.j, d.t)}
+	);
+	is( sql(q{SELECT count(*) FROM jobq_internal.unique_window
+			WHERE unique_key LIKE 'w_%'
+				AND queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'windows')}
+		),
+		'1200',
+		'they are there');
 	set_clock('5min');
 	sql(q{SELECT jobq.enqueue('windows', expires_in => '1 ms')});
-	becomes(q{SELECT count(*) = 0 FROM jobq_internal.unique_window WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'windows')}, 'and gone when they are over');
+	becomes(
+		q{SELECT count(*) = 0 FROM jobq_internal.unique_window
+			WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'windows')},
+		'and gone when they are over');
 	set_clock('0');
 	verify_ok($node);
 };
@@ -211,21 +332,34 @@ subtest 'windows are collected' => sub {
 subtest 'administrators' => sub {
 	sql(q{SELECT jobq.create_queue('admin'); CREATE INDEX job_note ON jobq_internal.job (name)});
 	my $id = sql(q{SELECT jobq.enqueue('admin', unique_key => 'a', name => 'x')});
-	is(sql(q{SELECT jobq.enqueue('admin', unique_key => 'a')}), $id, 'with an index of theirs on the table');
-	is(sql(q{SELECT string_agg(status, ' ' ORDER BY ord) FROM jobq.enqueue_many('admin', '[1, 2, 3]', unique_keys => '{b,a,b}')}), 'inserted duplicate duplicate', 'in bulk');
+	is(sql(q{SELECT jobq.enqueue('admin', unique_key => 'a')}),
+		$id, 'with an index of theirs on the table');
+	is( sql(q{SELECT string_agg(status, ' ' ORDER BY ord)
+			FROM jobq.enqueue_many('admin', '[1, 2, 3]', unique_keys => '{b,a,b}')}
+		),
+		'inserted duplicate duplicate',
+		'in bulk');
 	sql('REINDEX INDEX CONCURRENTLY jobq_internal.job_unique_key; VACUUM FULL jobq_internal.job');
-	is(sql(q{SELECT string_agg(status, ' ' ORDER BY ord) FROM jobq.enqueue_many('admin', '[1, 2, 3]', unique_keys => '{b,a,c}')}), 'duplicate duplicate inserted', 'after REINDEX and VACUUM FULL');
+	is( sql(q{SELECT string_agg(status, ' ' ORDER BY ord)
+			FROM jobq.enqueue_many('admin', '[1, 2, 3]', unique_keys => '{b,a,c}')}
+		),
+		'duplicate duplicate inserted',
+		'after REINDEX and VACUUM FULL');
 	# Against a storm of producers of the same keys
 	my @sessions = map { JobqSession->new($node) } 1 .. 4;
 	sql('DROP INDEX jobq_internal.job_note');
-	$_->send(q{DO $$ BEGIN FOR i IN 1 .. 150 LOOP
-		PERFORM count(*) FROM jobq.enqueue_many('admin', '[1, 2, 3, 4, 5]', unique_keys => ARRAY(SELECT 's' || (random() * 20)::int FROM generate_series(1, 5)));
-		COMMIT;
-		PERFORM jobq.enqueue('admin', unique_key => 's' || (random() * 20)::int, on_conflict => (ARRAY['keep', 'replace'])[1 + (random() > 0.5)::int]);
-		COMMIT;
-		PERFORM jobq.complete(job_id, token) FROM jobq.dequeue('admin', 3);
-		COMMIT;
-	END LOOP; END $$}) for @sessions;
+	$_->send(
+		q{DO $$ BEGIN FOR i IN 1 .. 150 LOOP
+				PERFORM count(*) FROM jobq.enqueue_many('admin', '[1, 2, 3, 4, 5]',
+					unique_keys => ARRAY(
+						SELECT 's' || (random() * 20)::int FROM generate_series(1, 5)));
+				COMMIT;
+				PERFORM jobq.enqueue('admin', unique_key => 's' || (random() * 20)::int,
+					on_conflict => (ARRAY['keep', 'replace'])[1 + (random() > 0.5)::int]);
+				COMMIT;
+				PERFORM jobq.complete(job_id, token) FROM jobq.dequeue('admin', 3);
+				COMMIT;
+			END LOOP; END $$}) for @sessions;
 	sql('REINDEX INDEX CONCURRENTLY jobq_internal.job_unique_key');
 	my @errors = grep { $_ ne '' } map { $_->result; $_->errors } @sessions;
 	is(join("\n", @errors), '', 'a storm of producers beside REINDEX CONCURRENTLY: no error');

@@ -9,25 +9,39 @@ use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-$node = jobq_node('limits', conf => "max_connections = 120\nautovacuum = off\nfull_page_writes = off\nlog_statement = none\n");
+$node = jobq_node('limits',
+	conf =>
+	  "max_connections = 120\nautovacuum = off\nfull_page_writes = off\nlog_statement = none\n");
 
 sql(q{
 	CREATE TABLE sample (n bigint);
 	-- how many jobs of the queue are under a lease, as a job that runs sees it
 	CREATE FUNCTION sample(q text) RETURNS void LANGUAGE sql AS $$
-		INSERT INTO sample SELECT count(*) FROM jobq_internal.lease l CROSS JOIN unnest(l.job_ids) i JOIN jobq_internal.job j ON j.id = i AND coalesce(j.left_token, 0) < l.token
-			JOIN jobq_internal.queue ON queue.id = j.queue_id WHERE queue.name = $1
+		INSERT INTO sample
+			SELECT count(*)
+			FROM jobq_internal.lease l CROSS JOIN unnest(l.job_ids) i
+				JOIN jobq_internal.job j ON j.id = i AND coalesce(j.left_token, 0) < l.token
+				JOIN jobq_internal.queue ON queue.id = j.queue_id
+			WHERE queue.name = $1
 	$$;
 	SELECT jobq.create_queue('five', concurrency => 5, lease => '10 min');
 	SELECT jobq.create_queue('paced', rate_limit => 50, rate_burst => 10);
-	SELECT jobq.create_queue('one', concurrency => 3, limit_name => 'shared'), jobq.create_queue('two', concurrency => 3, limit_name => 'shared');
+	SELECT jobq.create_queue('one', concurrency => 3, limit_name => 'shared'),
+		jobq.create_queue('two', concurrency => 3, limit_name => 'shared');
 });
 
-sub fill { return sql("SELECT count(*) FROM jobq.enqueue_many('$_[0]', (SELECT jsonb_agg(i) FROM generate_series(1, $_[1]) i))"); }
+sub fill
+{
+	return sql(
+		"SELECT count(*)
+			FROM jobq.enqueue_many('$_[0]', (SELECT jsonb_agg(i) FROM generate_series(1, $_[1]) i))"
+	);
+}
 
 # Workers that take, look, work a little and complete; some fail, release or roll back.
 my $script = PostgreSQL::Test::Utils::tempdir() . '/worker.sql';
-append_to_file($script, q{
+append_to_file(
+	$script, q{
 \set what random(1, 10)
 SELECT coalesce(max(job_id), 0) AS j, coalesce(max(token), 0) AS t FROM jobq.dequeue('five', wait => '200 ms') \gset
 \if :j > 0
@@ -69,18 +83,23 @@ subtest 'workers that wait for a full limit' => sub {
 	need_proc();
 	append_to_file("$script.idle", q{SELECT count(*) FROM jobq.dequeue('five', wait => '1 hour');});
 	my $pgbench = start_pgbench('-c', 100, '-f', "$script.idle");
-	my $waiters = q{FROM pg_stat_activity WHERE backend_type = 'client backend' AND wait_event_type = 'Extension'};
+	my $waiters =
+	  q{FROM pg_stat_activity WHERE backend_type = 'client backend' AND wait_event_type = 'Extension'};
 	my @pids;
 	poll_until('100 wait', sub { (@pids = split /\n/, sql("SELECT pid $waiters")) == 100 });
-	my $used = sub { sum(map { cpu_seconds($_) } @pids) };
-	becomes(sub { my $before = $used->(); sleep 1; return $used->() - $before < 0.055 }, 'they cost nothing in a second');
+	my $used = sub {
+		sum(map { cpu_seconds($_) } @pids);
+	};
+	becomes(sub { my $before = $used->(); sleep 1; return $used->() - $before < 0.055 },
+		'they cost nothing in a second');
 	sql('SELECT pg_terminate_backend(pid) FROM unnest(ARRAY[' . join(', ', @pids) . ']) pid');
 	$pgbench->{run}->finish;
 };
 sql(q{SELECT jobq.release(i, l.token) FROM jobq_internal.lease l, unnest(l.job_ids) i});
 
 # five leases that live on over a crash
-is(sql(q{SET jobq.async_dequeue = off; SELECT count(*) FROM jobq.dequeue('five', 10)}), 5, 'five are taken');
+is(sql(q{SET jobq.async_dequeue = off; SELECT count(*) FROM jobq.dequeue('five', 10)}),
+	5, 'five are taken');
 $node->stop('immediate');
 $node->start;
 is(sql(q{SELECT count(*) FROM jobq.dequeue('five', 10)}), 0, 'after a crash they count at once');
@@ -99,63 +118,96 @@ is("@taken", '2 1 0 0', 'two queues share three');
 
 # any second: rate and burst
 fill('paced', 3000);
-append_to_file("$script.paced", q{
+append_to_file(
+	"$script.paced", q{
 SELECT coalesce(max(job_id), 0) AS j, coalesce(max(token), 0) AS t FROM jobq.dequeue('paced', wait => '500 ms') \gset
 \if :j > 0
 SELECT jobq.complete(:j, :t);
 \endif
 });
-my $seconds = q{(SELECT count(*) OVER (ORDER BY started_at RANGE BETWEEN CURRENT ROW AND '999999 us' FOLLOWING) AS n
+my $seconds =
+  q{(SELECT count(*) OVER (ORDER BY started_at RANGE BETWEEN CURRENT ROW AND '999999 us' FOLLOWING) AS n
 	FROM jobq.jobs WHERE queue = 'paced' AND state = 'completed') w};
 my $paced = start_pgbench('-c', 8, '-f', "$script.paced");
 # The burst alone cannot fill twenty windows that far.
-becomes("SELECT count(*) >= 170 AND count(*) FILTER (WHERE n >= 42) > 20 FROM $seconds", 'the rate is used');
+becomes("SELECT count(*) >= 170 AND count(*) FILTER (WHERE n >= 42) > 20 FROM $seconds",
+	'the rate is used');
 stop_pgbench_ok($paced, 'eight workers at a rate');
 # A job gets its start time after the limit has allowed it. So each worker that the system stops in
 # between can move one start into a later second.
-cmp_ok(sql("SELECT max(n) FROM $seconds"), '<=', 50 + 10 + 8, 'no second has more starts than rate and burst allow');
+cmp_ok(
+	sql("SELECT max(n) FROM $seconds"),
+	'<=',
+	50 + 10 + 8,
+	'no second has more starts than rate and burst allow');
 
 # The rate of a queue holds over a restart and over a crash.
-sql(q{SELECT jobq.create_queue('slow', rate_limit => 1, rate_interval => '1 day'), jobq.create_queue('fast', rate_limit => 1000, rate_burst => 5),
-	jobq.create_queue('burst', lease => '1 hour', rate_limit => 60, rate_interval => '1 day', rate_burst => 20),
+sql(q{SELECT jobq.create_queue('slow', rate_limit => 1, rate_interval => '1 day'),
+	jobq.create_queue('fast', rate_limit => 1000, rate_burst => 5),
+	jobq.create_queue('burst',
+		lease => '1 hour', rate_limit => 60, rate_interval => '1 day', rate_burst => 20),
 	jobq.create_queue('left', rate_limit => 1, rate_interval => '1 day', limit_name => 'pair'),
 	jobq.create_queue('right', rate_limit => 1, rate_interval => '1 day', limit_name => 'pair')});
 fill($_, 50) for qw(slow fast burst left right);
 my $start = sub {
 	my ($burst) = @_;
-	return sql("SELECT (SELECT count(*) FROM jobq.dequeue('slow', 50)), (SELECT count(*) FROM jobq.dequeue('burst', $burst)),
-		(SELECT count(*) FROM jobq.dequeue('right', 50))");
+	return sql(
+		"SELECT (SELECT count(*) FROM jobq.dequeue('slow', 50)), (SELECT count(*) FROM jobq.dequeue('burst', $burst)),
+			(SELECT count(*) FROM jobq.dequeue('right', 50))");
 };
-my $slow_until = q{SELECT used_until FROM jobq_internal.queue_rate r JOIN jobq_internal.queue q ON q.id = r.queue_id WHERE name = 'slow'};
-is(sql(q{SELECT count(*) FROM jobq.dequeue('left', 50)}), 1, 'a queue starts a job for itself and another one');
+my $slow_until = q{SELECT used_until
+	FROM jobq_internal.queue_rate r JOIN jobq_internal.queue q ON q.id = r.queue_id
+	WHERE name = 'slow'};
+is(sql(q{SELECT count(*) FROM jobq.dequeue('left', 50)}),
+	1, 'a queue starts a job for itself and another one');
 is($start->(5), '1|5|0', 'the others start theirs');
 $node->restart;
 is($start->(50), '0|15|0', 'after a restart, only the rest of the burst is left');
-poll_until('the scheduler works', q{SELECT count(*) = 1 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND state IS NOT NULL});
+poll_until(
+	'the scheduler works',
+	q{SELECT count(*) = 1 FROM pg_stat_activity
+		WHERE backend_type = 'jobq scheduler' AND state IS NOT NULL}
+);
 my $until = sql($slow_until);
 $node->restart;
 is($start->(50), '0|0|0', 'and after another one, nothing');
 is(sql($slow_until), $until, 'the next start is not put off');
-sql(q{SELECT jobq.create_queue('again', lease => '1 hour', rate_limit => 60, rate_interval => '1 day', rate_burst => 20)});
+sql(q{SELECT jobq.create_queue('again',
+	lease => '1 hour', rate_limit => 60, rate_interval => '1 day', rate_burst => 20)}
+);
 fill('again', 50);
 is(sql(q{SELECT count(*) FROM jobq.dequeue('again', 3)}), 3, 'three of a burst of twenty');
-poll_until('the scheduler has saved this', q{SELECT count(*) = 1 FROM jobq_internal.queue_rate r JOIN jobq_internal.queue q ON q.id = r.queue_id WHERE name = 'again'});
+poll_until(
+	'the scheduler has saved this',
+	q{SELECT count(*) = 1
+		FROM jobq_internal.queue_rate r JOIN jobq_internal.queue q ON q.id = r.queue_id
+		WHERE name = 'again'}
+);
 sql(q{SELECT count(*) FROM jobq.dequeue('again', 17)});
 $node->stop('immediate');
 $node->start;
 is($start->(50), '0|0|0', 'a crash does not free the rates either');
-is(sql(q{SELECT count(*) FROM jobq.dequeue('again', 50)}), 0, 'nor that of a queue that was starting jobs');
+is(sql(q{SELECT count(*) FROM jobq.dequeue('again', 50)}),
+	0, 'nor that of a queue that was starting jobs');
 is(sql($slow_until), $until, 'the next start is not put off');
-is(sql(q{SELECT count(*) FROM jobq.dequeue('fast', 50)}), 5, 'a queue whose rate was free can start a burst');
+is(sql(q{SELECT count(*) FROM jobq.dequeue('fast', 50)}),
+	5, 'a queue whose rate was free can start a burst');
 
 # Saving the rate costs next to no WAL.
-sql(q{SELECT jobq.create_queue('many', rate_limit => 1000000, rate_interval => '1 day', rate_burst => 1000000)});
+sql(q{SELECT jobq.create_queue('many',
+	rate_limit => 1000000, rate_interval => '1 day', rate_burst => 1000000)}
+);
 sql(q{SELECT jobq.create_queue('free')});
 fill($_, 3000) for qw(many free many free);
 my $wal = sub {
 	my ($queue) = @_;
 	my $from = sql('CHECKPOINT; SELECT pg_current_wal_insert_lsn()');
-	sql("DO \$\$ BEGIN FOR i IN 1 .. 1000 LOOP PERFORM jobq.complete(job_id, token) FROM jobq.dequeue('$queue'); COMMIT; END LOOP; END \$\$");
+	sql("DO \$\$ BEGIN FOR i IN 1 .. 1000 LOOP PERFORM jobq.complete(job_id, token)
+			FROM jobq.dequeue('$queue');
+		COMMIT;
+		END LOOP;
+		END \$\$"
+	);
 	return sql("SELECT pg_current_wal_insert_lsn() - '$from'");
 };
 $wal->('free');

@@ -17,21 +17,25 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes ();
 
-my $seconds = $ENV{JOBQ_DEPENDENCY_SECONDS} || 0; # the load lasts at least this long
-my $starts = 150; # and until so many jobs have waited and started
+my $seconds = $ENV{JOBQ_DEPENDENCY_SECONDS} || 0;   # the load lasts at least this long
+my $starts = 150;                                   # and until so many jobs have waited and started
 my $seed = $ENV{JOBQ_DEPENDENCY_SEED} || time % 1000000;
 my $workers = 8;
 my $producers = 2;
-my $bound = 30; # seconds within which a job whose dependencies have ended must become ready
+my $bound = 30;    # seconds within which a job whose dependencies have ended must become ready
 note("seed $seed; repeat with JOBQ_DEPENDENCY_SEED=$seed");
 srand($seed);
 
 # Built with debug points: a gate that opens and closes makes commits stand still for a moment where it matters.
-$node = jobq_node('load', conf => "max_connections = 60\nrestart_after_crash = on\njobq.rescan_interval = 1s\njobq.commit_timeout = 0\njit = off\n");
+$node = jobq_node('load',
+	conf =>
+	  "max_connections = 60\nrestart_after_crash = on\njobq.rescan_interval = 1s\njobq.commit_timeout = 0\njit = off\n"
+);
 need_debug_points();
 
 sql(q{
-	CREATE TABLE planned (job_id bigint, on_job bigint, at timestamptz DEFAULT clock_timestamp(), PRIMARY KEY (job_id, on_job));
+	CREATE TABLE planned (job_id bigint, on_job bigint, at timestamptz DEFAULT clock_timestamp(),
+		PRIMARY KEY (job_id, on_job));
 	CREATE INDEX ON planned (on_job);
 	CREATE TABLE policy (job_id bigint PRIMARY KEY, policy text, batch boolean);
 	CREATE TABLE closed (job_id bigint PRIMARY KEY);
@@ -45,25 +49,37 @@ sql(q{
 	CREATE TABLE begun (job_id bigint, members bigint);
 	CREATE TABLE violation (what text, job_id bigint, detail text);
 	CREATE TABLE stop_at (at timestamptz);
-	SELECT jobq.create_queue('w' || n, lease => '2 s', max_attempts => 3, backoff => 'fixed', backoff_base => '20 ms', on_dead => 'skip') FROM generate_series(0, 2) n;
+	SELECT jobq.create_queue('w' || n, lease => '2 s', max_attempts => 3, backoff => 'fixed',
+			backoff_base => '20 ms', on_dead => 'skip')
+		FROM generate_series(0, 2) n;
 
-	-- These two run for each dependency. PL/pgSQL keeps their plans, and OFFSET 0 lets a query call them once for a row.
-	-- How a job has ended; null: not yet. A job that was deleted after its completion counts as completed. One that was redriven has been dead, whatever it is now.
+	-- These two run for each dependency. PL/pgSQL keeps their plans, and OFFSET 0 lets a query call
+	-- them once for a row. How a job has ended; null: not yet. A job that was deleted after its
+	-- completion counts as completed. One that was redriven has been dead, whatever it is now.
 	CREATE FUNCTION ended(job bigint) RETURNS text LANGUAGE plpgsql STABLE AS $$
 	BEGIN
 		RETURN CASE WHEN EXISTS (SELECT FROM completed c WHERE c.job_id = job) THEN 'completed'
 			WHEN EXISTS (SELECT FROM removed r WHERE r.job_id = job) THEN 'deleted'
-			ELSE (SELECT nullif(j.state, CASE WHEN j.state IN ('completed', 'dead', 'cancelled', 'expired') THEN '' ELSE j.state END) FROM jobq.job(job) j) END;
+			ELSE (SELECT nullif(j.state,
+					CASE WHEN j.state IN ('completed', 'dead', 'cancelled', 'expired') THEN ''
+						ELSE j.state END)
+				FROM jobq.job(job) j) END;
 	END
 	$$;
-	-- The same for a job that waits. One that was deleted while this job was being enqueued, or before, is not known any more, which is as good as completed.
+	-- The same for a job that waits. One that was deleted while this job was being enqueued, or
+	-- before, is not known any more, which is as good as completed.
 	CREATE FUNCTION ended_for(job bigint, on_job bigint) RETURNS text LANGUAGE plpgsql STABLE AS $$
 	BEGIN
-		RETURN CASE WHEN EXISTS (SELECT FROM removed r JOIN planned d ON d.on_job = r.job_id WHERE d.job_id = ended_for.job AND d.on_job = ended_for.on_job AND r.at < d.at + interval '3 s')
-			AND NOT EXISTS (SELECT FROM completed c WHERE c.job_id = ended_for.on_job) THEN 'unknown' ELSE ended(on_job) END;
+		RETURN CASE WHEN EXISTS (SELECT FROM removed r JOIN planned d ON d.on_job = r.job_id
+						WHERE d.job_id = ended_for.job AND d.on_job = ended_for.on_job
+							AND r.at < d.at + interval '3 s')
+					AND NOT EXISTS (SELECT FROM completed c WHERE c.job_id = ended_for.on_job)
+				THEN 'unknown'
+			ELSE ended(on_job) END;
 	END
 	$$;
-	CREATE FUNCTION was_redriven(job bigint) RETURNS boolean LANGUAGE sql STABLE AS $$ SELECT EXISTS (SELECT FROM redriven r WHERE r.job_id = job) $$;
+	CREATE FUNCTION was_redriven(job bigint) RETURNS boolean LANGUAGE sql STABLE AS
+		$$ SELECT EXISTS (SELECT FROM redriven r WHERE r.job_id = job) $$;
 
 	-- A job has been taken: was it allowed to start?
 	CREATE FUNCTION check_start(job bigint) RETURNS void LANGUAGE plpgsql AS $$
@@ -74,9 +90,13 @@ sql(q{
 		IF NOT FOUND OR EXISTS (SELECT FROM forced f WHERE f.job_id = job) THEN
 			RETURN;
 		END IF;
-		INSERT INTO violation SELECT 'started too early', job, format('policy %s: job %s is %s', p.policy, d.on_job, coalesce(e, 'not over'))
-			FROM (SELECT d.on_job, ended_for(job, d.on_job) AS e FROM planned d WHERE d.job_id = job OFFSET 0) d
-			WHERE CASE p.policy WHEN 'run' THEN e IS NULL AND NOT was_redriven(d.on_job) ELSE e IS NULL OR e NOT IN ('completed', 'unknown') END;
+		INSERT INTO violation
+			SELECT 'started too early', job,
+				format('policy %s: job %s is %s', p.policy, d.on_job, coalesce(e, 'not over'))
+			FROM (SELECT d.on_job, ended_for(job, d.on_job) AS e
+				FROM planned d WHERE d.job_id = job OFFSET 0) d
+			WHERE CASE p.policy WHEN 'run' THEN e IS NULL AND NOT was_redriven(d.on_job)
+				ELSE e IS NULL OR e NOT IN ('completed', 'unknown') END;
 		IF p.batch AND NOT EXISTS (SELECT FROM closed c WHERE c.job_id = job) THEN
 			INSERT INTO violation VALUES ('started while open', job, p.policy);
 		END IF;
@@ -97,18 +117,27 @@ sql(q{
 	END
 	$$;
 	CREATE FUNCTION any_queue() RETURNS text LANGUAGE sql AS $$ SELECT 'w' || floor(random() * 3) $$;
-	CREATE FUNCTION any_policy() RETURNS text LANGUAGE sql AS $$ SELECT (ARRAY['wait', 'cancel', 'run'])[1 + floor(random() * 3)] $$;
-	CREATE FUNCTION any_group() RETURNS text LANGUAGE sql AS $$ SELECT CASE WHEN random() < 0.2 THEN 'g' || floor(random() * 6) END $$;
+	CREATE FUNCTION any_policy() RETURNS text LANGUAGE sql AS
+		$$ SELECT (ARRAY['wait', 'cancel', 'run'])[1 + floor(random() * 3)] $$;
+	CREATE FUNCTION any_group() RETURNS text LANGUAGE sql AS
+		$$ SELECT CASE WHEN random() < 0.2 THEN 'g' || floor(random() * 6) END $$;
 	-- Some jobs of late, whatever has become of them.
 	CREATE FUNCTION some_jobs(n int) RETURNS bigint[] LANGUAGE sql AS $$
-		SELECT array_agg(id) FROM (SELECT id FROM (SELECT id FROM (SELECT on_job AS id FROM planned ORDER BY on_job DESC LIMIT 300) l
-			UNION SELECT job_id FROM (SELECT job_id FROM completed ORDER BY at DESC LIMIT 20) c) x ORDER BY random() LIMIT n) y $$;
-	CREATE FUNCTION put(queue text, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait', of bigint DEFAULT NULL) RETURNS bigint LANGUAGE plpgsql AS $$
+		SELECT array_agg(id) FROM (
+			SELECT id
+			FROM (SELECT id FROM (SELECT on_job AS id FROM planned ORDER BY on_job DESC LIMIT 300) l
+				UNION SELECT job_id FROM (SELECT job_id FROM completed ORDER BY at DESC LIMIT 20) c) x
+			ORDER BY random() LIMIT n) y $$;
+	CREATE FUNCTION put(queue text, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
+			of bigint DEFAULT NULL)
+		RETURNS bigint LANGUAGE plpgsql AS $$
 	DECLARE
 		job bigint;
 	BEGIN
-		job := jobq.enqueue(queue, jsonb_build_object('batch', of), priority => 990 + (random() * 20)::int, delay => CASE WHEN random() < 0.05 THEN '50 ms' END::interval,
-			group_key => any_group(), after => after, after_dead => after_dead, batch => of);
+		job := jobq.enqueue(queue, jsonb_build_object('batch', of),
+			priority => 990 + (random() * 20)::int,
+			delay => CASE WHEN random() < 0.05 THEN '50 ms' END::interval, group_key => any_group(),
+			after => after, after_dead => after_dead, batch => of);
 		PERFORM plan(job, after, after_dead, of);
 		RETURN job;
 	END
@@ -132,12 +161,18 @@ sql(q{
 	END
 	$$;
 	-- Members by one call.
-	CREATE FUNCTION fill(batch bigint, n int, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait') RETURNS void LANGUAGE plpgsql AS $$
+	CREATE FUNCTION fill(batch bigint, n int, after bigint[] DEFAULT NULL,
+			after_dead text DEFAULT 'wait')
+		RETURNS void LANGUAGE plpgsql AS $$
 	DECLARE
 		ids bigint[];
 	BEGIN
-		SELECT array_agg(m.job_id) INTO ids FROM jobq.enqueue_many(any_queue(), (SELECT jsonb_agg(jsonb_build_object('batch', batch)) FROM generate_series(1, n)),
-			group_keys => (SELECT array_agg(any_group()) FROM generate_series(1, n)), after => after, after_dead => after_dead, batch => batch) m;
+		SELECT array_agg(m.job_id) INTO ids
+			FROM jobq.enqueue_many(
+				any_queue(),
+				(SELECT jsonb_agg(jsonb_build_object('batch', batch)) FROM generate_series(1, n)),
+				group_keys => (SELECT array_agg(any_group()) FROM generate_series(1, n)),
+				after => after, after_dead => after_dead, batch => batch) m;
 		PERFORM plan(i, after, after_dead, batch) FROM unnest(ids) i;
 	END
 	$$;
@@ -182,11 +217,14 @@ sql(q{
 		LOOP
 			EXIT WHEN NOT gently AND (SELECT clock_timestamp() > at FROM stop_at);
 			q := any_queue();
-			SELECT array_agg(jsonb_build_object('j', d.job_id, 't', d.token, 'b', d.payload -> 'batch')) INTO taken FROM jobq.dequeue(q, 1 + floor(random() * 10)::int, group_batch => 3) d;
+			SELECT array_agg(jsonb_build_object('j', d.job_id, 't', d.token, 'b',
+					d.payload -> 'batch')) INTO taken
+				FROM jobq.dequeue(q, 1 + floor(random() * 10)::int, group_batch => 3) d;
 			COMMIT;
 			IF taken IS NULL THEN
 				idle := idle + 1;
-				EXIT WHEN gently AND idle > 20 AND NOT EXISTS (SELECT FROM jobq.queues WHERE ready + delayed + active > 0);
+				EXIT WHEN gently AND idle > 20 AND NOT EXISTS (
+					SELECT FROM jobq.queues WHERE ready + delayed + active > 0);
 				PERFORM pg_sleep(0.01);
 				CONTINUE;
 			END IF;
@@ -194,9 +232,11 @@ sql(q{
 			FOR i IN 1 .. cardinality(taken) LOOP
 				PERFORM check_start((taken[i] ->> 'j')::bigint);
 				COMMIT;
-				-- a killed worker has left its lease; a lost one is no error here, but one in a group ends with the first that fails
+				-- a killed worker has left its lease; a lost one is no error here, but one in a
+				-- group ends with the first that fails
 				BEGIN
-					PERFORM work((taken[i] ->> 'j')::bigint, (taken[i] ->> 't')::bigint, (taken[i] ->> 'b')::bigint, gently);
+					PERFORM work((taken[i] ->> 'j')::bigint, (taken[i] ->> 't')::bigint,
+						(taken[i] ->> 'b')::bigint, gently);
 				EXCEPTION WHEN SQLSTATE 'JQ001' OR SQLSTATE 'JQ002' THEN
 					NULL;
 				END;
@@ -309,14 +349,17 @@ sql(q{
 			job := (some_jobs(1))[1];
 			IF dice < 0.3 THEN
 				-- a batch's callback, or one that waits
-				SELECT p.job_id INTO job FROM (SELECT p.job_id FROM policy p ORDER BY p.job_id DESC LIMIT 100) p ORDER BY random() LIMIT 1;
+				SELECT p.job_id INTO job
+					FROM (SELECT p.job_id FROM policy p ORDER BY p.job_id DESC LIMIT 100) p
+					ORDER BY random() LIMIT 1;
 			END IF;
 			SELECT j.state INTO state FROM jobq.job(job) j;
 			dice := random();
 			IF dice < 0.15 THEN
 				PERFORM jobq.cancel(job);
 			ELSIF dice < 0.2 THEN
-				IF state IN ('ready', 'delayed', 'pending') AND (SELECT d.status FROM jobq.delete_jobs(ARRAY[job]) d) = 'ok' THEN
+				IF state IN ('ready', 'delayed', 'pending')
+					AND (SELECT d.status FROM jobq.delete_jobs(ARRAY[job]) d) = 'ok' THEN
 					INSERT INTO removed VALUES (job);
 				END IF;
 			ELSIF dice < 0.25 THEN
@@ -332,7 +375,9 @@ sql(q{
 				END IF;
 			ELSIF dice < 0.7 AND state IN ('ready', 'pending', 'delayed') THEN
 				BEGIN
-					PERFORM jobq.alter_job(job, run_at => CASE WHEN random() < 0.2 THEN now() + interval '50 ms' END, priority => 990 + (random() * 20)::int);
+					PERFORM jobq.alter_job(job,
+						run_at => CASE WHEN random() < 0.2 THEN now() + interval '50 ms' END,
+						priority => 990 + (random() * 20)::int);
 				EXCEPTION WHEN object_not_in_prerequisite_state OR undefined_object THEN
 					NULL;
 				END;
@@ -376,35 +421,39 @@ sub spawn
 	my ($call) = @_;
 	my $s = eval { JobqSession->new($node) } or return undef;
 	$number++;
-	$s->query(q{SET jobq.debug_point = 'depend-looked,depend-locked,backlog-precommit'}) if rand() < 0.6;
+	$s->query(q{SET jobq.debug_point = 'depend-looked,depend-locked,backlog-precommit'})
+	  if rand() < 0.6;
 	$s->send(sprintf($call, (($seed * 7919 + $number * 104729) % 2000003) / 1000001.5 - 1));
 	return $s;
 }
-my @calls = (('CALL worker(%f, false)') x $workers, ('CALL producer(%f)') x $producers, 'CALL meddler(%f)');
+my @calls =
+  (('CALL worker(%f, false)') x $workers, ('CALL producer(%f)') x $producers, 'CALL meddler(%f)');
 
 # Holds one of the points after the other, for some milliseconds each.
 my $gate;
+
 sub open_gate
 {
 	$gate = JobqSession->new($node);
-	$gate->send(q{DO $$
-	DECLARE
-		point text;
-	BEGIN
-		LOOP
-			EXIT WHEN (SELECT clock_timestamp() > at FROM stop_at);
-			point := (ARRAY['depend-looked', 'depend-locked', 'backlog-precommit'])[1 + floor(random() * 3)];
-			PERFORM pg_advisory_lock(hashtext(point));
-			PERFORM pg_sleep(random() * 0.006);
-			PERFORM pg_advisory_unlock(hashtext(point));
-			PERFORM pg_sleep(random() * 0.003);
-			COMMIT;
-		END LOOP;
-	END $$});
+	$gate->send(
+		q{DO $$
+			DECLARE
+				point text;
+			BEGIN
+				LOOP
+					EXIT WHEN (SELECT clock_timestamp() > at FROM stop_at);
+					point := (ARRAY['depend-looked', 'depend-locked', 'backlog-precommit'])[1 + floor(random() * 3)];
+					PERFORM pg_advisory_lock(hashtext(point));
+					PERFORM pg_sleep(random() * 0.006);
+					PERFORM pg_advisory_unlock(hashtext(point));
+					PERFORM pg_sleep(random() * 0.003);
+					COMMIT;
+				END LOOP;
+			END $$});
 	return;
 }
 
-my %suspect; # since when a job seems to be stuck
+my %suspect;    # since when a job seems to be stuck
 my $errors = '';
 my $looker;
 my ($looked, $answers) = (0, 0);
@@ -445,7 +494,13 @@ for (my $round = 1; !@stuck; $round++)
 	Time::HiRes::sleep(0.1);
 	my $now = Time::HiRes::time() - $begin;
 	# The load also continues until each job that seems to be stuck has become ready.
-	last if $crashed && $kills >= 8 && $answers >= 3 && !%suspect && $now > $seconds && sql($enough) eq 't';
+	last
+	  if $crashed
+	  && $kills >= 8
+	  && $answers >= 3
+	  && !%suspect
+	  && $now > $seconds
+	  && sql($enough) eq 't';
 	die 'the load does not get its work done' if $now > $seconds + 600;
 	if (!$crashed && $now > $seconds / 2 && sql('SELECT count(*) FROM begun') > $starts / 2)
 	{
@@ -484,13 +539,21 @@ poll_until('the look ends', sub { $looker->finished }, long => 1);
 $looker->close;
 poll_until('the gate is open', sub { $gate->finished });
 $gate->close;
-note("$kills sessions were killed; " . sql(q{SELECT count(*) || ' jobs completed, ' || (SELECT count(*) FROM planned) || ' dependencies, ' || (SELECT count(*) FROM policy WHERE batch) || ' batches' FROM completed}));
+note(
+	"$kills sessions were killed; " . sql(
+		q{SELECT count(*) || ' jobs completed, ' || (SELECT count(*) FROM planned)
+				|| ' dependencies, ' || (SELECT count(*) FROM policy WHERE batch) || ' batches'
+			FROM completed}
+	));
 is($errors, '', 'no session met an error');
 is(join("\n", @stuck), '', "while the load ran, no job was stuck for more than $bound s");
 sql('ANALYZE');
 
 # What is left is done without failures; open batches are closed first.
-sql(q{SELECT close(j.job_id) FROM jobq.jobs j JOIN policy p USING (job_id) WHERE p.batch AND j.state = 'pending' AND NOT EXISTS (SELECT FROM closed c WHERE c.job_id = j.job_id)});
+sql(q{SELECT close(j.job_id) FROM jobq.jobs j JOIN policy p USING (job_id)
+	WHERE p.batch AND j.state = 'pending'
+		AND NOT EXISTS (SELECT FROM closed c WHERE c.job_id = j.job_id)}
+);
 my @gentle = map { spawn('CALL worker(%f, true)') } 1 .. 3;
 for my $s (@gentle)
 {
@@ -498,27 +561,47 @@ for my $s (@gentle)
 	is($s->errors . $s->{err} =~ s/^done-\d+\n?//mgr, '', 'a worker has done the rest');
 	$s->close;
 }
-becomes('SELECT NOT EXISTS (SELECT FROM stuck)', 'no job is stuck', long => 1) or diag(sql('SELECT * FROM stuck LIMIT 20'));
+becomes('SELECT NOT EXISTS (SELECT FROM stuck)', 'no job is stuck', long => 1)
+  or diag(sql('SELECT * FROM stuck LIMIT 20'));
 is(sql('SELECT * FROM violation LIMIT 20'), '', 'no job started too early');
-is(sql(q{SELECT state, count(*) FROM jobq.jobs WHERE state NOT IN ('completed', 'dead', 'cancelled', 'pending') GROUP BY 1}), '', 'all is over but what waits for the dead');
-is(sql(q{SELECT job_id, count(*) FROM completed GROUP BY 1 HAVING count(*) > 1}), '', 'no job has completed twice');
-is(sql(q{SELECT c.job_id FROM completed c WHERE NOT EXISTS (SELECT FROM removed r WHERE r.job_id = c.job_id) AND (SELECT state FROM jobq.job(c.job_id)) IS DISTINCT FROM 'completed' LIMIT 20}),
-	'', 'what has completed is completed');
-is(sql(q{SELECT b.job_id, b.members, count(d) FROM (SELECT job_id, min(members) AS members FROM begun GROUP BY 1) b LEFT JOIN planned d USING (job_id) GROUP BY 1, 2 HAVING b.members <> count(d) LIMIT 20}),
-	'', 'no job was added to a batch that had started');
-# The policies: what became of each job that waited, given what became of the others. Where an administrator interfered with it, or a dead one came back,
-# there is more than one right end.
-is(sql(q{
+is( sql(q{SELECT state, count(*) FROM jobq.jobs
+		WHERE state NOT IN ('completed', 'dead', 'cancelled', 'pending') GROUP BY 1}
+	),
+	'',
+	'all is over but what waits for the dead');
+is(sql(q{SELECT job_id, count(*) FROM completed GROUP BY 1 HAVING count(*) > 1}),
+	'', 'no job has completed twice');
+is( sql(q{SELECT c.job_id FROM completed c
+		WHERE NOT EXISTS (SELECT FROM removed r WHERE r.job_id = c.job_id)
+			AND (SELECT state FROM jobq.job(c.job_id)) IS DISTINCT FROM 'completed'
+		LIMIT 20}
+	),
+	'',
+	'what has completed is completed');
+is( sql(q{SELECT b.job_id, b.members, count(d)
+		FROM (SELECT job_id, min(members) AS members FROM begun GROUP BY 1) b
+			LEFT JOIN planned d USING (job_id)
+		GROUP BY 1, 2 HAVING b.members <> count(d) LIMIT 20}
+	),
+	'',
+	'no job was added to a batch that had started');
+# The policies: what became of each job that waited, given what became of the others. Where an
+# administrator interfered with it, or a dead one came back, there is more than one right end.
+is( sql(q{
 	WITH w AS MATERIALIZED (
-		SELECT p.job_id, p.policy, ended(p.job_id) AS ended, (SELECT state FROM jobq.job(p.job_id)) AS state,
-			d.n, d.completed, d.failed, d.unfinished, d.redriven
-		FROM policy p, LATERAL (SELECT count(*) AS n, count(*) FILTER (WHERE e = 'completed') AS completed, count(*) FILTER (WHERE e <> 'completed') AS failed,
-				count(*) FILTER (WHERE e IS NULL) AS unfinished, count(*) FILTER (WHERE was_redriven(on_job)) AS redriven,
+		SELECT p.job_id, p.policy, ended(p.job_id) AS ended,
+			(SELECT state FROM jobq.job(p.job_id)) AS state, d.n, d.completed, d.failed,
+			d.unfinished, d.redriven
+		FROM policy p, LATERAL (
+			SELECT count(*) AS n, count(*) FILTER (WHERE e = 'completed') AS completed,
+				count(*) FILTER (WHERE e <> 'completed') AS failed,
+				count(*) FILTER (WHERE e IS NULL) AS unfinished,
+				count(*) FILTER (WHERE was_redriven(on_job)) AS redriven,
 				count(*) FILTER (WHERE e = 'unknown') AS unknown
-			FROM (SELECT d.on_job, ended_for(p.job_id, d.on_job) AS e FROM planned d WHERE d.job_id = p.job_id OFFSET 0) d) d
+			FROM (SELECT d.on_job, ended_for(p.job_id, d.on_job) AS e
+				FROM planned d WHERE d.job_id = p.job_id OFFSET 0) d) d
 		WHERE unknown = 0 AND NOT EXISTS (SELECT FROM forced f WHERE f.job_id = p.job_id))
-	SELECT * FROM w
-	WHERE CASE
+	SELECT * FROM w WHERE CASE
 		-- all has gone well: it has become ready, or was cancelled by hand, which this query cannot see
 		WHEN completed = n THEN ended IS NULL
 		-- no job kept it waiting
@@ -527,18 +610,35 @@ is(sql(q{
 		WHEN policy = 'wait' THEN state IS DISTINCT FROM 'pending' AND ended NOT IN ('cancelled', 'deleted')
 		WHEN policy = 'cancel' AND failed > redriven THEN ended NOT IN ('cancelled', 'deleted')
 		ELSE false END
-	LIMIT 20}), '', 'each job ended as its policy says');
-is(sql(q{SELECT job_id FROM jobq_internal.dependency d WHERE NOT EXISTS (SELECT FROM jobq_internal.job j WHERE j.id = d.job_id) LIMIT 10}), '', 'a job that has ended has no dependencies');
+	LIMIT 20}),
+	'',
+	'each job ended as its policy says');
+is( sql(q{SELECT job_id FROM jobq_internal.dependency d
+		WHERE NOT EXISTS (SELECT FROM jobq_internal.job j WHERE j.id = d.job_id) LIMIT 10}
+	),
+	'',
+	'a job that has ended has no dependencies');
 cmp_ok(sql('SELECT count(*) FROM begun'), '>=', $starts, 'many have waited and run');
 for my $policy ('wait', 'cancel', 'run')
 {
-	cmp_ok(sql(qq{SELECT count(*) FROM begun JOIN policy USING (job_id) WHERE policy = '$policy' AND batch}), '>', 5, "batches by $policy have run");
+	cmp_ok(
+		sql(qq{SELECT count(*) FROM begun JOIN policy USING (job_id)
+			WHERE policy = '$policy' AND batch}
+		),
+		'>',
+		5,
+		"batches by $policy have run");
 }
-becomes(q{
-		SELECT bool_and(q.exact AND (q.pending, q.ready, q.delayed, q.active, q.dead) = (
-			SELECT count(*) FILTER (WHERE j.state = 'pending'), count(*) FILTER (WHERE j.state = 'ready'), count(*) FILTER (WHERE j.state = 'delayed'),
-				count(*) FILTER (WHERE j.state = 'active'), count(*) FILTER (WHERE j.state = 'dead')
-			FROM jobq.jobs j WHERE j.queue = q.queue))
+becomes(
+	q{
+		SELECT bool_and(q.exact
+			AND (q.pending, q.ready, q.delayed, q.active, q.dead) = (
+				SELECT count(*) FILTER (WHERE j.state = 'pending'),
+					count(*) FILTER (WHERE j.state = 'ready'),
+					count(*) FILTER (WHERE j.state = 'delayed'),
+					count(*) FILTER (WHERE j.state = 'active'),
+					count(*) FILTER (WHERE j.state = 'dead')
+				FROM jobq.jobs j WHERE j.queue = q.queue))
 		FROM jobq.queues q},
 	'the counters are those of the tables');
 verify_ok($node);

@@ -11,8 +11,13 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 # Only the completing session waits for the standby that does not exist: so its commit takes as long as the test likes.
-$node = jobq_node('commit', test => 1, init => [ allows_streaming => 1 ],
-	conf => "synchronous_standby_names = 'nowhere'\nsynchronous_commit = local\nmax_prepared_transactions = 1\n");
+$node = jobq_node(
+	'commit',
+	test => 1,
+	init => [ allows_streaming => 1 ],
+	conf =>
+	  "synchronous_standby_names = 'nowhere'\nsynchronous_commit = local\nmax_prepared_transactions = 1\n"
+);
 
 # Completes a job of a queue on whose jobs no other depends yet; returns the job and the session.
 sub completes
@@ -24,7 +29,8 @@ sub completes
 	my ($id, $token) = split /\|/, sql("SELECT job_id, token FROM jobq.dequeue('$queue')");
 	$s->query('SET synchronous_commit = on');
 	$s->send("SELECT jobq.complete($id, $token)");
-	poll_until('its commit is under way', "SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'");
+	poll_until('its commit is under way',
+		"SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'");
 	return ($job, $s);
 }
 
@@ -41,10 +47,15 @@ sub waits_for
 sub have_begun
 {
 	my ($name, @naming) = @_;
-	poll_until("$name: they have begun", sub {
-		return !grep { !$_->finished && sql('SELECT coalesce(bool_and(clock_timestamp() - query_start < \'0.3 s\'), true) FROM pg_stat_activity
-			WHERE state = \'active\' AND pid = ' . $_->pid) eq 't' } @naming;
-	});
+	poll_until(
+		"$name: they have begun",
+		sub {
+			return !grep {
+				!$_->finished && sql(
+					'SELECT coalesce(bool_and(clock_timestamp() - query_start < \'0.3 s\'), true) FROM pg_stat_activity
+						WHERE state = \'active\' AND pid = ' . $_->pid) eq 't'
+			} @naming;
+		});
 	return;
 }
 
@@ -56,7 +67,10 @@ sub ends_well
 	$committing->result;
 	is($_->sqlstate, '00000', "$name: enqueued") for grep { $_->result; 1 } @naming;
 	is(sql("SELECT state FROM jobq.job($job)"), 'completed', "$name: it has completed");
-	is(sql("SELECT count(*), count(*) FILTER (WHERE state = 'ready') FROM jobq.jobs WHERE queue = 'waiting'"), @naming . '|' . @naming,
+	is( sql("SELECT count(*), count(*) FILTER (WHERE state = 'ready')
+			FROM jobq.jobs WHERE queue = 'waiting'"
+		),
+		@naming . '|' . @naming,
 		"$name: none waits for what has ended");
 	verify_ok($node, "$name: verify");
 	sql("SELECT jobq.purge_queue('waiting')");
@@ -93,7 +107,8 @@ sub hangs
 	my $s = JobqSession->new($node);
 	$s->query('SET synchronous_commit = on');
 	$s->send(shift);
-	poll_until('its commit hangs', "SELECT wait_event = 'SyncRep' FROM pg_stat_activity WHERE pid = " . $s->pid);
+	poll_until('its commit hangs',
+		"SELECT wait_event = 'SyncRep' FROM pg_stat_activity WHERE pid = " . $s->pid);
 	return $s;
 }
 
@@ -109,24 +124,31 @@ sub continues
 for my $n (5, 50)
 {
 	my $q = "named$n";
-	sql("SELECT jobq.create_queue('$q', max_attempts => 1, keep_completed => '0'), jobq.create_queue('after$n')");
+	sql("SELECT jobq.create_queue('$q', max_attempts => 1, keep_completed => '0'),
+		jobq.create_queue('after$n')"
+	);
 	my $ids = sql("SELECT array_agg(jobq.enqueue('$q')) FROM generate_series(1, $n)");
 	my $names = "SELECT jobq.enqueue('after$n', after => '$ids', after_dead => 'run')";
 	sql($names);
 	sql("SELECT count(*) FROM jobq.dequeue('$q', $n, lease => '1 h')");
 	my $s = hangs($names);
 	advance_clock('2 h');
-	becomes("SELECT count(*) = $n FROM jobq.jobs WHERE queue = '$q' AND state = 'dead'", "$n jobs: their leases end");
+	becomes("SELECT count(*) = $n FROM jobq.jobs WHERE queue = '$q' AND state = 'dead'",
+		"$n jobs: their leases end");
 	if ($n == 5)
 	{
 		my $other = sql("SELECT jobq.enqueue('$q')");
-		sql("SELECT count(jobq.enqueue('waiting', after => '{$other}', after_dead => 'run')) FROM generate_series(1, 3)");
+		sql("SELECT count(jobq.enqueue('waiting', after => '{$other}', after_dead => 'run'))
+			FROM generate_series(1, 3)"
+		);
 		sql("SELECT count(*) FROM jobq.dequeue('$q', lease => '1 h')");
 		advance_clock('2 h');
-		becomes("SELECT count(*) = 3 FROM jobq.jobs WHERE queue = 'waiting' AND state = 'ready'", 'the dependents of another job are resolved');
+		becomes("SELECT count(*) = 3 FROM jobq.jobs WHERE queue = 'waiting' AND state = 'ready'",
+			'the dependents of another job are resolved');
 	}
 	continues($s);
-	becomes("SELECT count(*) = 2 FROM jobq.jobs WHERE queue = 'after$n' AND state = 'ready'", "$n jobs: both dependents learn of the deaths");
+	becomes("SELECT count(*) = 2 FROM jobq.jobs WHERE queue = 'after$n' AND state = 'ready'",
+		"$n jobs: both dependents learn of the deaths");
 }
 
 # If commits that name a job overlap, its lock is never free. So the scheduler also waits for it.
@@ -139,7 +161,8 @@ for my $n (5, 50)
 	my $s = hangs($names);
 	advance_clock('2 h');
 	poll_until('its lease ends', "SELECT state = 'dead' FROM jobq.job($job)");
-	becomes("SELECT count(*) > 0 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted", 'the scheduler asks for its turn');
+	becomes("SELECT count(*) > 0 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted",
+		'the scheduler asks for its turn');
 	continues($s);
 	becomes("SELECT state = 'ready' FROM jobq.job($first)", 'and resolves the dependent');
 }
@@ -155,16 +178,23 @@ for my $n (5, 50)
 	my $s = hangs("SELECT jobq.enqueue('batches', batch => $batch)");
 	$locks->query('ROLLBACK');
 	becomes("SELECT state = 'cancelled' FROM jobq.job($batch)", 'the batch is cancelled');
-	poll_until('its members were searched', 'SELECT count(*) = 0 FROM jobq_internal.unresolved WHERE cancels');
+	poll_until('its members were searched',
+		'SELECT count(*) = 0 FROM jobq_internal.unresolved WHERE cancels');
 	continues($s);
-	becomes("SELECT count(*) = 0 FROM jobq.jobs WHERE queue = 'batches' AND state IN ('ready', 'pending')", 'and so is the new member');
+	becomes(
+		"SELECT count(*) = 0 FROM jobq.jobs
+			WHERE queue = 'batches' AND state IN ('ready', 'pending')",
+		'and so is the new member');
 }
 
 # Starts a job in a new queue. Returns its id, and the statement that completes it.
 sub started
 {
 	my ($queue, $keep) = @_;
-	sql("SELECT jobq.create_queue('$queue', keep_completed => '$keep', lease => '1 day', max_attempts => 1); SELECT jobq.enqueue('$queue')");
+	sql("SELECT jobq.create_queue('$queue',
+			keep_completed => '$keep', lease => '1 day', max_attempts => 1);
+		SELECT jobq.enqueue('$queue')"
+	);
 	my ($job, $token) = split /\|/, sql("SELECT job_id, token FROM jobq.dequeue('$queue')");
 	return ($job, "SELECT jobq.complete($job, $token, '7')");
 }
@@ -181,15 +211,21 @@ for my $own (0, 1)
 	$naming[2]->send("SELECT status, state FROM jobq.await($waiter, $token, '{$job}')");
 	have_begun("own dependents: $own", @naming);
 	continues($s);
-	is($_->sqlstate, '42704', "own dependents: $own: no job waits for an end that is forgotten") for grep { $_->result; 1 } @naming[0, 1];
-	is($naming[2]->result, 'ended|unknown', "own dependents: $own: and await does not call it deleted");
+	is($_->sqlstate, '42704', "own dependents: $own: no job waits for an end that is forgotten")
+	  for grep { $_->result; 1 } @naming[ 0, 1 ];
+	is($naming[2]->result, 'ended|unknown',
+		"own dependents: $own: and await does not call it deleted");
 	sql($ends);
 }
 
 sub has_result
 {
 	my ($job, $name) = @_;
-	is(sql("SELECT j.state, d.state, d.result FROM jobq.dependencies d, jobq.job(d.job_id) j WHERE d.on_job = $job"), 'ready|completed|7', $name);
+	is( sql("SELECT j.state, d.state, d.result
+			FROM jobq.dependencies d, jobq.job(d.job_id) j WHERE d.on_job = $job"
+		),
+		'ready|completed|7',
+		$name);
 	return;
 }
 
@@ -202,7 +238,8 @@ sub has_result
 	has_result($job, 'the first dependent learns of an end that its own transaction has deleted');
 
 	$job = $worker->query("BEGIN; SELECT jobq.enqueue('erased')") =~ s/\D//gr;
-	is($producer->state("SELECT jobq.enqueue('waiting', after => '{$job}', after_dead => 'run')"), '42704', 'a job that is not committed has not ended');
+	is( $producer->state("SELECT jobq.enqueue('waiting', after => '{$job}', after_dead => 'run')"),
+		'42704', 'a job that is not committed has not ended');
 
 	($job, $completes) = started('dropped', '1 day');
 	$producer->query("BEGIN; SELECT jobq.enqueue('waiting', after => '{$job}')");
@@ -210,7 +247,8 @@ sub has_result
 	$worker->query(q{ROLLBACK; BEGIN; SELECT jobq.purge_queue('dropped', '{completed}')});
 	my $drops = JobqSession->new($node);
 	$drops->send(q{SELECT jobq.drop_queue('dropped')});
-	poll_until('the drop waits', "SELECT wait_event_type = 'Lock' FROM pg_stat_activity WHERE pid = " . $drops->pid);
+	poll_until('the drop waits',
+		"SELECT wait_event_type = 'Lock' FROM pg_stat_activity WHERE pid = " . $drops->pid);
 	$worker->query('ROLLBACK');
 	$drops->result;
 	$producer->query('COMMIT');
@@ -219,16 +257,20 @@ sub has_result
 	($job, $completes) = started('revived', '1 day');
 	my $dies = $completes =~ s/complete/fail/r;
 	$worker->query("BEGIN; $dies; SELECT jobq.redrive('revived')");
-	is($worker->state(q{PREPARE TRANSACTION 'p'}), '0A000', 'a death that is undone cannot be prepared');
+	is($worker->state(q{PREPARE TRANSACTION 'p'}),
+		'0A000', 'a death that is undone cannot be prepared');
 	$worker->query("BEGIN; $dies; SAVEPOINT s; SELECT jobq.redrive('revived'); ROLLBACK TO s");
-	is($worker->state(q{PREPARE TRANSACTION 'p'}), '00000', 'but it can after a rollback of the redrive');
+	is($worker->state(q{PREPARE TRANSACTION 'p'}),
+		'00000', 'but it can after a rollback of the redrive');
 	sql(q{COMMIT PREPARED 'p'});
 	$_->close for $worker, $producer, $drops;
 
 	($job, $completes) = started('awaited', '0');
 	my ($waiter, $ends) = started('awaits', '0');
 	my $token = (split /, /, $ends)[1];
-	is(sql("BEGIN; $completes; SELECT state, result FROM jobq.await($waiter, $token, '{$job}'); $ends; COMMIT"), "t\ncompleted|7\nt",
+	is( sql("BEGIN; $completes; SELECT state, result FROM jobq.await($waiter, $token, '{$job}'); $ends; COMMIT"
+		),
+		"t\ncompleted|7\nt",
 		'await knows what its own transaction has completed');
 }
 
@@ -238,16 +280,25 @@ sub passes
 	my ($time) = @_;
 	my $id = sql("SELECT jobq.enqueue('waiting', delay => '$time')");
 	advance_clock($time);
-	poll_until('a job is due', "SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)");
-	poll_until('the scheduler sleeps', "SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'");
+	poll_until('a job is due',
+		"SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)");
+	poll_until(
+		'the scheduler sleeps',
+		"SELECT wait_event_type = 'Extension'
+			FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'"
+	);
 	return;
 }
 
-# Leaves a session in a commit for hours. It takes a second of the server's time to count as more than a jump of the clock.
+# Leaves a session in a commit for hours. It takes a second of the server's time to count as more
+# than a jump of the clock.
 sub hangs_for_hours
 {
 	my $s = hangs(shift);
-	poll_until('a second passes', "SELECT clock_timestamp() > query_start + '1 s' FROM pg_stat_activity WHERE pid = " . $s->pid);
+	poll_until(
+		'a second passes',
+		"SELECT clock_timestamp() > query_start + '1 s' FROM pg_stat_activity WHERE pid = "
+		  . $s->pid);
 	passes('4 h');
 	return $s;
 }
@@ -259,7 +310,9 @@ sub hangs_for_hours
 	sql(q{COMMIT PREPARED 'p'});
 	passes('2 min');
 	continues($s);
-	becomes("SELECT j.state = 'ready' FROM jobq.dependencies d, jobq.job(d.job_id) j WHERE d.on_job = $job",
+	becomes(
+		"SELECT j.state = 'ready' FROM jobq.dependencies d, jobq.job(d.job_id) j
+			WHERE d.on_job = $job",
 		'a dependent learns of a COMMIT PREPARED during its own commit');
 
 	($job, $completes) = started('prepared_late', '0');
@@ -268,7 +321,8 @@ sub hangs_for_hours
 	sql("BEGIN; $completes; PREPARE TRANSACTION 'p'");
 	my $dependent = sql("SELECT jobq.enqueue('waiting', after => '{$job}')");
 	sql(q{COMMIT PREPARED 'p'});
-	becomes("SELECT state = 'ready' FROM jobq.job($dependent)", 'and of one that completes a dead job');
+	becomes("SELECT state = 'ready' FROM jobq.job($dependent)",
+		'and of one that completes a dead job');
 }
 
 for my $case ([ 'no_history', '0' ], [ 'history', '1 hour' ], [ 'purged', '1 day' ])
@@ -286,7 +340,8 @@ for my $case ([ 'no_history', '0' ], [ 'history', '1 hour' ], [ 'purged', '1 day
 	$producer->query('COMMIT');
 	has_result($job, "$queue: an end whose commit hung reaches a dependent that commits later");
 	passes('2 h');
-	becomes("SELECT NOT EXISTS (SELECT FROM jobq_internal.history WHERE id = $job)", "$queue: the history ends later");
+	becomes("SELECT NOT EXISTS (SELECT FROM jobq_internal.history WHERE id = $job)",
+		"$queue: the history ends later");
 }
 {
 	my ($job, $completes) = started('producer', '0');

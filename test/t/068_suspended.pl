@@ -7,7 +7,8 @@ use PostgreSQL::Test::Cluster;
 use Test::More;
 
 my $suspended = $ENV{JOBQ_SUSPENDED} // 10_000;
-$node = jobq_node('suspended', conf => "fsync = off\nshared_buffers = '1GB'\nautovacuum_naptime = 5\n");
+$node =
+  jobq_node('suspended', conf => "fsync = off\nshared_buffers = '1GB'\nautovacuum_naptime = 5\n");
 
 # The pages that enqueue(), dequeue() and complete() of one job read, as the median of many.
 sub pages
@@ -19,7 +20,8 @@ sub pages
 			EXECUTE 'EXPLAIN (ANALYZE, BUFFERS, FORMAT json) ' || call INTO plan;
 			RETURN (plan #>> '{0,Plan,Shared Hit Blocks}')::int + (plan #>> '{0,Plan,Shared Read Blocks}')::int;
 		END$$});
-	return sql(q{
+	return sql(
+		q{
 		CREATE TEMP TABLE found (enqueue int, dequeue int, complete int);
 		DO $$
 		BEGIN
@@ -28,13 +30,19 @@ sub pages
 				COMMIT;
 				UPDATE found SET dequeue = pages('SELECT * FROM jobq.dequeue(''q'')') WHERE dequeue IS NULL;
 				COMMIT;
-				UPDATE found SET complete = pages(format('SELECT jobq.complete(%s, %s)', job_ids[1], token)) FROM jobq_internal.lease WHERE complete IS NULL;
+				UPDATE found
+					SET complete = pages(format('SELECT jobq.complete(%s, %s)', job_ids[1], token))
+					FROM jobq_internal.lease WHERE complete IS NULL;
 				COMMIT;
 			END LOOP;
 		END$$;
-		SELECT string_agg(format('%s %s', name, n), ', ' ORDER BY name) FROM (
-			SELECT name, percentile_disc(0.5) WITHIN GROUP (ORDER BY pages) AS n
-			FROM found, unnest(ARRAY['enqueue', 'dequeue', 'complete'], ARRAY[enqueue, dequeue, complete]) v (name, pages) GROUP BY name) m});
+		SELECT string_agg(format('%s %s', name, n), ', ' ORDER BY name)
+			FROM (SELECT name, percentile_disc(0.5) WITHIN GROUP (ORDER BY pages) AS n
+				FROM found,
+					unnest(ARRAY['enqueue', 'dequeue', 'complete'],
+						ARRAY[enqueue, dequeue, complete]) v (name, pages)
+				GROUP BY name) m}
+	);
 }
 
 sql(q{SELECT jobq.create_queue('q')});
@@ -49,7 +57,8 @@ sql(qq{
 			COMMIT;
 		END LOOP;
 	END\$\$});
-is(sql(q{SELECT ready, suspended, active FROM jobq.queues}), "0|$suspended|0", 'all jobs are suspended');
+is(sql(q{SELECT ready, suspended, active FROM jobq.queues}),
+	"0|$suspended|0", 'all jobs are suspended');
 # What the test itself has left behind.
 sql('VACUUM');
 my $after = pages();

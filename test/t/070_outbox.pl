@@ -1,4 +1,5 @@
-# An application whose server has no jobq enqueues by an outbox. A server that has jobq gets each job once, in the order of the commits.
+# An application whose server has no jobq enqueues by an outbox. A server that has jobq gets each
+# job once, in the order of the commits.
 use strict;
 use warnings;
 
@@ -7,13 +8,15 @@ use JobqSession;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $app = jobq_node('app', preload => '', extension => 0, init => [ allows_streaming => 'logical' ]);
+my $app =
+  jobq_node('app', preload => '', extension => 0, init => [ allows_streaming => 'logical' ]);
 $node = jobq_node('main', conf => "wal_retrieve_retry_interval = 100ms\n");
 
 sub app { return sql(shift, 'postgres', $app); }
 
 # Everything that was enqueued has come.
 my $sent = 0;
+
 sub arrived
 {
 	my ($what, $n) = @_;
@@ -23,12 +26,19 @@ sub arrived
 
 sub install
 {
-	return $app->command_ok([ $app->installed_command('psql'), '-Xq', '-v', 'ON_ERROR_STOP=1', '-d', $app->connstr('postgres'), '-f', 'tools/jobq-outbox.sql' ], shift);
+	return $app->command_ok(
+		[
+			$app->installed_command('psql'),
+			'-Xq', '-v', 'ON_ERROR_STOP=1', '-d', $app->connstr('postgres'),
+			'-f', 'tools/jobq-outbox.sql'
+		],
+		shift);
 }
 install('the outbox is plain SQL');
 for my $function (qw(enqueue enqueue_many _enqueue))
 {
-	my $arguments = "SELECT pg_get_function_arguments('jobq.$function'::regproc), pg_get_function_result('jobq.$function'::regproc)";
+	my $arguments =
+	  "SELECT pg_get_function_arguments('jobq.$function'::regproc), pg_get_function_result('jobq.$function'::regproc)";
 	is(app($arguments), sql($arguments), "$function() has the same arguments and result");
 }
 # The role that the documentation asks for: it may replicate, and has no other privilege.
@@ -70,15 +80,22 @@ subtest 'what an application asks for' => sub {
 	my ($state, $message) = sqlstate_of($app, q{SELECT jobq.enqueue('orders', batch => 1)});
 	is($state, '0A000', 'no batches');
 	app(q{BEGIN; SELECT jobq.enqueue('orders', '"rolled back"'); ROLLBACK});
-	app(q{SELECT jobq.enqueue('orders', '{"a": null}', 'ship', -3, '1 hour', group_key => 'g', unique_key => 'u', max_attempts => 7, timeout => '1 min',
+	app(q{SELECT jobq.enqueue('orders', '{"a": null}', 'ship', -3, '1 hour',
+		group_key => 'g', unique_key => 'u', max_attempts => 7, timeout => '1 min',
 		expires_in => '2 hours', headers => '{"h": null}', group_lease => '5 min')});
 	arrived('one job', 1);
-	is( sql(q{SELECT payload, name, priority, state, group_key, unique_key, max_attempts, headers, run_at BETWEEN now() + interval '59 min' AND now() + interval '1 hour',
-		expires_at BETWEEN now() + interval '119 min' AND now() + interval '2 hours' FROM jobq.jobs WHERE name = 'ship'}),
-		'{"a": null}|ship|-3|delayed|g|u|7|{"h": null}|t|t', 'all arguments come along');
-	app(q{SELECT jobq.enqueue('orders', '"second"', after => ARRAY[jobq.enqueue('orders', '"first"')])});
+	is( sql(q{SELECT payload, name, priority, state, group_key, unique_key, max_attempts, headers,
+				run_at BETWEEN now() + interval '59 min' AND now() + interval '1 hour',
+				expires_at BETWEEN now() + interval '119 min' AND now() + interval '2 hours'
+			FROM jobq.jobs WHERE name = 'ship'}
+		),
+		'{"a": null}|ship|-3|delayed|g|u|7|{"h": null}|t|t',
+		'all arguments come along');
+	app(q{SELECT jobq.enqueue('orders', '"second"', after => ARRAY[jobq.enqueue('orders', '"first"')])}
+	);
 	arrived('two jobs', 2);
-	is(sql(q{SELECT state FROM jobq.jobs WHERE payload = '"second"'}), 'pending', 'a job waits for another one of the outbox');
+	is(sql(q{SELECT state FROM jobq.jobs WHERE payload = '"second"'}),
+		'pending', 'a job waits for another one of the outbox');
 };
 
 subtest 'what the libraries call' => sub {
@@ -87,24 +104,36 @@ subtest 'what the libraries call' => sub {
 	is((sqlstate_of($app, "SET ROLE web; $short"))[0], '42501', 'needs the privilege to enqueue');
 	app('GRANT EXECUTE ON FUNCTION jobq.enqueue TO web');
 	like(app("SET ROLE web; $short"), qr/^\d+$/, 'and no other');
-	app(q{SELECT jobq._enqueue('orders', '"with options"', 'library', '{"priority": "5", "headers": {"h": 1}, "timeout": null}')});
+	app(q{SELECT jobq._enqueue('orders', '"with options"', 'library',
+		'{"priority": "5", "headers": {"h": 1}, "timeout": null}')}
+	);
 	arrived('both jobs', 2);
 	is( sql(q{SELECT payload, priority FROM jobq.jobs WHERE name = 'library' ORDER BY job_id}),
-		qq{"short"|1000\n"with options"|5}, 'NULL means the default');
+		qq{"short"|1000\n"with options"|5},
+		'NULL means the default');
 };
 
 subtest 'many jobs in one call' => sub {
-	is( app(q{SELECT ord, status FROM jobq.enqueue_many('orders', '["a", "b", null]', 'many', group_keys => '{x,NULL,y}', headers => '[null, {"h": 1}, null]')}),
-		"1|inserted\n2|inserted\n3|inserted", 'one row for each');
+	is( app(q{SELECT ord, status FROM jobq.enqueue_many('orders', '["a", "b", null]', 'many',
+			group_keys => '{x,NULL,y}', headers => '[null, {"h": 1}, null]')}
+		),
+		"1|inserted\n2|inserted\n3|inserted",
+		'one row for each');
 	arrived('all of them', 3);
-	is( sql(q{SELECT payload, group_key, headers FROM jobq.jobs WHERE name = 'many' ORDER BY job_id}),
-		qq{"a"|x|\n"b"||{"h": 1}\nnull|y|}, 'each with what belongs to it');
+	is( sql(q{SELECT payload, group_key, headers FROM jobq.jobs WHERE name = 'many' ORDER BY job_id}
+		),
+		qq{"a"|x|\n"b"||{"h": 1}\nnull|y|},
+		'each with what belongs to it');
 	is(app(q{SELECT count(*) FROM jobq.enqueue_many('orders', '[]')}), '0', 'none');
-	for my $call (q{enqueue_many('orders', '{}')}, q{enqueue_many('orders', '[1, 2]', group_keys => '{a}')}, q{enqueue_many('orders', '[1]', headers => '{}')})
+	for my $call (
+		q{enqueue_many('orders', '{}')},
+		q{enqueue_many('orders', '[1, 2]', group_keys => '{a}')},
+		q{enqueue_many('orders', '[1]', headers => '{}')})
 	{
 		is((sqlstate_of($app, "SELECT jobq.$call"))[0], '22023', $call);
 	}
-	is((sqlstate_of($app, q{SELECT jobq.enqueue('orders', NULL)}))[0], '22004', 'a payload that is NULL');
+	is((sqlstate_of($app, q{SELECT jobq.enqueue('orders', NULL)}))[0],
+		'22004', 'a payload that is NULL');
 };
 
 subtest 'the order of the commits' => sub {
@@ -115,13 +144,19 @@ subtest 'the order of the commits' => sub {
 	$first->query('COMMIT');
 	$_->close for $first, $second;
 	arrived('both', 2);
-	is(sql(q{SELECT string_agg(payload::text, ', ' ORDER BY group_seq) FROM jobq.jobs WHERE group_key = 'order'}), '"commits first", "commits last"', 'is that of the group');
+	is( sql(q{SELECT string_agg(payload::text, ', ' ORDER BY group_seq)
+			FROM jobq.jobs WHERE group_key = 'order'}
+		),
+		'"commits first", "commits last"',
+		'is that of the group');
 };
 
 subtest 'a job that is refused' => sub {
 	app(q{SELECT jobq.enqueue('unknown', '"kept"'); SELECT jobq.enqueue('orders', '"after it"')});
 	arrived('does not stop the others', 2);
-	is(sql(q{SELECT queue, payload, error, job_id FROM jobq.outbox WHERE error IS NOT NULL}), 'unknown|"kept"|permission denied for queue "unknown"|', 'is kept');
+	is( sql(q{SELECT queue, payload, error, job_id FROM jobq.outbox WHERE error IS NOT NULL}),
+		'unknown|"kept"|permission denied for queue "unknown"|',
+		'is kept');
 	like(sql('SELECT jobq.metrics()'), qr/^jobq_outbox_refused 1$/m, 'metrics() counts it');
 	app(q{SELECT jobq.enqueue('orders', '"never valid"', priority => 100000)});
 	arrived('nor does one that can never be enqueued', 1);
@@ -129,21 +164,36 @@ subtest 'a job that is refused' => sub {
 	create_queue('unknown');
 	is(sql('SELECT jobq.retry_outbox()'), '1', 'is enqueued again');
 	is(sql(q{SELECT payload FROM jobq.dequeue('unknown')}), '"kept"', 'as it was');
-	is(sql(q{SELECT payload FROM jobq.outbox WHERE error IS NOT NULL}), '"never valid"', 'and the other one is still there');
-	is(sql(q{SELECT jobq.discard_outbox(source, ARRAY[id, id - 1]) FROM jobq.outbox WHERE error IS NOT NULL}), '1', 'until it is given up');
-	is(sql(q{SELECT count(*) FROM jobq.outbox WHERE error IS NOT NULL}), '0', 'and no alarm remains');
+	is( sql(q{SELECT payload FROM jobq.outbox WHERE error IS NOT NULL}),
+		'"never valid"',
+		'and the other one is still there');
+	is( sql(q{SELECT jobq.discard_outbox(source, ARRAY[id, id - 1])
+			FROM jobq.outbox WHERE error IS NOT NULL}
+		),
+		'1',
+		'until it is given up');
+	is(sql(q{SELECT count(*) FROM jobq.outbox WHERE error IS NOT NULL}),
+		'0', 'and no alarm remains');
 };
 
 subtest 'groups and unique keys keep their meaning' => sub {
-	my $queued = q{SELECT string_agg(payload::text, ' ' ORDER BY job_id) FROM jobq.jobs WHERE queue = 'late'};
-	app(q{SELECT jobq.enqueue('late', '1', group_key => 'g'), jobq.enqueue('late', '2', unique_key => 'k', on_conflict => 'replace')});
+	my $queued =
+	  q{SELECT string_agg(payload::text, ' ' ORDER BY job_id) FROM jobq.jobs WHERE queue = 'late'};
+	app(q{SELECT jobq.enqueue('late', '1', group_key => 'g'),
+		jobq.enqueue('late', '2', unique_key => 'k', on_conflict => 'replace')}
+	);
 	arrived('two jobs are refused', 2);
 	create_queue('late');
-	app(q{SELECT jobq.enqueue('late', '3', group_key => 'g'), jobq.enqueue('late', '4', unique_key => 'k', on_conflict => 'replace');
-		SELECT jobq.enqueue('late', '5', group_key => 'other', unique_key => 'once', on_conflict => 'error') FROM generate_series(1, 2)});
+	app(q{SELECT jobq.enqueue('late', '3', group_key => 'g'),
+		jobq.enqueue('late', '4', unique_key => 'k', on_conflict => 'replace');
+		SELECT jobq.enqueue('late', '5',
+				group_key => 'other', unique_key => 'once', on_conflict => 'error')
+			FROM generate_series(1, 2)}
+	);
 	arrived('later ones come', 4);
 	is(sql($queued), '5', 'none of which overtakes them');
-	is(sql('SELECT jobq.retry_outbox()'), '4', 'the duplicate is not among those that are enqueued again');
+	is(sql('SELECT jobq.retry_outbox()'),
+		'4', 'the duplicate is not among those that are enqueued again');
 	is(sql($queued), '5 1 4 3', 'and the last content has replaced the first');
 	sql(q{SELECT jobq.purge_queue('late')});
 
@@ -151,7 +201,8 @@ subtest 'groups and unique keys keep their meaning' => sub {
 	for my $hours (0, 1, 3)
 	{
 		app(qq{INSERT INTO jobq.outbox (enqueued_at, queue, payload, options)
-			VALUES (now() - interval '9 h' + '$hours h', 'late', '$hours', '{"unique_key": "w", "unique_for": "2 h"}')});
+			VALUES (now() - interval '9 h' + '$hours h', 'late', '$hours', '{"unique_key": "w", "unique_for": "2 h"}')}
+		);
 		arrived("the call after $hours hours", 1);
 		sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('late')});
 	}
@@ -164,26 +215,49 @@ subtest 'restarts and a lost slot' => sub {
 	my @producers = map { JobqSession->new($app) } 1 .. 3;
 	for my $round (1 .. 4)
 	{
-		$_->send("DO \$\$BEGIN FOR i IN 1 .. $each LOOP PERFORM jobq.enqueue('orders', to_jsonb('round ' || $round)); COMMIT; PERFORM pg_sleep(0.001); END LOOP; END\$\$")
-			for @producers;
+		$_->send(
+			"DO \$\$BEGIN FOR i IN 1 .. $each LOOP PERFORM jobq.enqueue('orders',
+					to_jsonb('round ' || $round));
+				COMMIT;
+				PERFORM pg_sleep(0.001);
+				END LOOP;
+				END\$\$"
+		) for @producers;
 		if ($round == 1) { $node->stop('immediate'); $node->start; }
 		if ($round == 2) { $node->restart; }
 		$_->result for @producers;
-		if ($round == 3) { $_->close for @producers; $app->stop('immediate'); $app->start; @producers = map { JobqSession->new($app) } 1 .. 3; }
+		if ($round == 3)
+		{
+			$_->close for @producers;
+			$app->stop('immediate');
+			$app->start;
+			@producers = map { JobqSession->new($app) } 1 .. 3;
+		}
 		if ($round == 4)
 		{
-			like(sql('SELECT jobq.metrics()'), qr/^jobq_outboxes 1$/m, 'metrics() knows the outbox');
+			like(sql('SELECT jobq.metrics()'), qr/^jobq_outboxes 1$/m,
+				'metrics() knows the outbox');
 			$node->stop;
-			poll_until('the slot is dropped', sub { return (sqlstate_of($app, q{SELECT pg_drop_replication_slot('jobq_outbox')}))[0] eq '00000' });
+			poll_until(
+				'the slot is dropped',
+				sub {
+					return (sqlstate_of($app, q{SELECT pg_drop_replication_slot('jobq_outbox')}))[0]
+					  eq '00000';
+				});
 			$node->start;
 			app(q{SELECT jobq.enqueue('orders', '"while there was no slot"')});
-			becomes(sub { return sql('SELECT jobq.metrics()') =~ /^jobq_outboxes_connected 0$/m }, 'metrics() says that it is not connected');
+			becomes(sub { return sql('SELECT jobq.metrics()') =~ /^jobq_outboxes_connected 0$/m },
+				'metrics() says that it is not connected');
 			connect_both();
 		}
 	}
 	$_->close for @producers;
 	arrived('all jobs', 4 * 3 * $each + 1);
-	is(sql(q{SELECT payload, count(*) FROM jobq.jobs WHERE payload::text LIKE '"round%' GROUP BY 1 ORDER BY 1}), join("\n", map { "\"round $_\"|" . 3 * $each } 1 .. 4), 'are there once');
+	is( sql(q{SELECT payload, count(*) FROM jobq.jobs
+			WHERE payload::text LIKE '"round%' GROUP BY 1 ORDER BY 1}
+		),
+		join("\n", map { "\"round $_\"|" . 3 * $each } 1 .. 4),
+		'are there once');
 };
 
 subtest 'old jobs' => sub {
@@ -192,7 +266,11 @@ subtest 'old jobs' => sub {
 	my $reader = JobqSession->new($app);
 	$reader->query('BEGIN ISOLATION LEVEL REPEATABLE READ');
 	$reader->query('SELECT count(*) FROM jobq.outbox');
-	becomes(sub { app('CHECKPOINT; SELECT jobq.trim_outbox()'); return app('SELECT count(*) FROM jobq.outbox') eq '0' },
+	becomes(
+		sub {
+			app('CHECKPOINT; SELECT jobq.trim_outbox()');
+			return app('SELECT count(*) FROM jobq.outbox') eq '0';
+		},
 		'those received are deleted');
 	app(q{SELECT setval('jobq.outbox_trimmed', 1)});
 	$reader->query(q{SELECT jobq.enqueue('orders', '"repeatable read"')});
@@ -202,22 +280,40 @@ subtest 'old jobs' => sub {
 
 	# Rows that were received, without the time that this takes.
 	app(q{BEGIN; ALTER PUBLICATION jobq_outbox DROP TABLE jobq.outbox;
-		INSERT INTO jobq.outbox (enqueued_at, queue, payload, options) SELECT now() - interval '4 days', 'orders', '0', '{}' FROM generate_series(1, 20000);
+		INSERT INTO jobq.outbox (enqueued_at, queue, payload, options)
+			SELECT now() - interval '4 days', 'orders', '0', '{}' FROM generate_series(1, 20000);
 		ALTER PUBLICATION jobq_outbox ADD TABLE jobq.outbox; COMMIT});
-	becomes(sub { app('CHECKPOINT'); return app(q{SELECT min(age(xmin)) > jobq.received_age() FROM jobq.outbox WHERE payload = '0'}) eq 't' },
+	becomes(
+		sub {
+			app('CHECKPOINT');
+			return app(
+				q{SELECT min(age(xmin)) > jobq.received_age() FROM jobq.outbox WHERE payload = '0'})
+			  eq 't';
+		},
 		'many old jobs are received');
 	app(q{SELECT setval('jobq.outbox_trimmed', 1)});
 	app(q{SELECT jobq.enqueue('orders', '"deletes"')}) for 1 .. 2;
-	is(app(q{SELECT count(*) FROM jobq.outbox WHERE payload = '0'}), '0', 'each call deletes 10,000 until there are no more');
+	is(app(q{SELECT count(*) FROM jobq.outbox WHERE payload = '0'}),
+		'0', 'each call deletes 10,000 until there are no more');
 	arrived('and enqueues', 2);
 
 	# The other server is away for days, and the slot is lost.
 	$node->stop;
-	poll_until('the slot is dropped', sub { return (sqlstate_of($app, q{SELECT pg_drop_replication_slot('jobq_outbox')}))[0] eq '00000' });
-	app(qq{SELECT jobq.enqueue('orders', to_jsonb(n), group_key => 'away') FROM generate_series(1, 5) n});
-	app(q{UPDATE jobq.outbox SET enqueued_at = enqueued_at - interval '4 days' WHERE payload = '2'}); # which also moves it behind the others
+	poll_until(
+		'the slot is dropped',
+		sub {
+			return (sqlstate_of($app, q{SELECT pg_drop_replication_slot('jobq_outbox')}))[0] eq
+			  '00000';
+		});
+	app(qq{SELECT jobq.enqueue('orders', to_jsonb(n), group_key => 'away')
+		FROM generate_series(1, 5) n}
+	);
+	app(q{UPDATE jobq.outbox SET enqueued_at = enqueued_at - interval '4 days' WHERE payload = '2'}
+	);    # which also moves it behind the others
 	app(q{SELECT setval('jobq.outbox_trimmed', 1)});
-	app(q{SELECT jobq.enqueue('orders', '"after them"', after => ARRAY(SELECT id FROM jobq.outbox WHERE payload = '2'))});
+	app(q{SELECT jobq.enqueue('orders', '"after them"',
+		after => ARRAY(SELECT id FROM jobq.outbox WHERE payload = '2'))}
+	);
 	# The slot of a call that fails stays, but has none of these jobs.
 	app('BEGIN; SELECT jobq.publish_outbox(); ROLLBACK');
 	app(q{SELECT jobq.enqueue('orders', '5.5')});
@@ -225,12 +321,21 @@ subtest 'old jobs' => sub {
 	connect_both();
 	app(q{SELECT jobq.enqueue('orders', '6', group_key => 'away')});
 	arrived('none is lost', 8);
-	is(sql(q{SELECT string_agg(payload::text, ' ' ORDER BY group_seq) FROM jobq.jobs WHERE group_key = 'away'}), '1 2 3 4 5 6', 'and they are in their order');
-	is(sql(q{SELECT state FROM jobq.jobs WHERE payload = '"after them"'}), 'pending', 'so that one can wait for another');
+	is( sql(q{SELECT string_agg(payload::text, ' ' ORDER BY group_seq)
+			FROM jobq.jobs WHERE group_key = 'away'}
+		),
+		'1 2 3 4 5 6',
+		'and they are in their order');
+	is(sql(q{SELECT state FROM jobq.jobs WHERE payload = '"after them"'}),
+		'pending', 'so that one can wait for another');
 
-	app(q{UPDATE jobq.outbox SET enqueued_at = enqueued_at - interval '31 days' WHERE payload = '6'; SELECT jobq.publish_outbox()});
+	app(q{UPDATE jobq.outbox SET enqueued_at = enqueued_at - interval '31 days' WHERE payload = '6';
+		SELECT jobq.publish_outbox()}
+	);
 	arrived('a job that may have been forgotten', 1);
-	is(sql(q{SELECT payload, error FROM jobq.outbox WHERE error IS NOT NULL}), '6|the job is older than 30 days, so it may have come before', 'does not run twice');
+	is( sql(q{SELECT payload, error FROM jobq.outbox WHERE error IS NOT NULL}),
+		'6|the job is older than 30 days, so it may have come before',
+		'does not run twice');
 	sql(q{SELECT jobq.discard_outbox(source, ARRAY[id]) FROM jobq.outbox WHERE error IS NOT NULL});
 };
 
@@ -238,25 +343,46 @@ subtest 'a database that was restored gives the same numbers again' => sub {
 	app(q{DELETE FROM jobq.outbox; ALTER TABLE jobq.outbox ALTER id RESTART});
 	app(q{SELECT jobq.enqueue('restored', '"refused"')});
 	arrived('a job that is refused', 1);
-	is(sql('SELECT count(*) FROM jobq.outbox WHERE id = (SELECT id FROM jobq.outbox WHERE error IS NOT NULL)'), '2', 'has the number of an older one');
+	is( sql('SELECT count(*) FROM jobq.outbox
+			WHERE id = (SELECT id FROM jobq.outbox WHERE error IS NOT NULL)'
+		),
+		'2',
+		'has the number of an older one');
 	create_queue('restored');
 	is(sql('SELECT jobq.retry_outbox()'), '1', 'and is enqueued again');
-	is(sql('SELECT job_id FROM jobq.outbox GROUP BY job_id, id HAVING count(job_id) > 1'), '', 'which leaves the older one as it is');
-	app(q{SELECT jobq.enqueue('orders', '"new second"', after => ARRAY[jobq.enqueue('orders', '"new first"')])});
+	is(sql('SELECT job_id FROM jobq.outbox GROUP BY job_id, id HAVING count(job_id) > 1'),
+		'', 'which leaves the older one as it is');
+	app(q{SELECT jobq.enqueue('orders', '"new second"',
+		after => ARRAY[jobq.enqueue('orders', '"new first"')])}
+	);
 	arrived('its jobs arrive', 2);
 	# The old subscription expects WAL that the restored database has not written yet.
 	my $origin = sql(q{SELECT 'pg_' || oid FROM pg_subscription});
 	sql('ALTER SUBSCRIPTION jobq_outbox DISABLE');
-	becomes(sub { return (sqlstate_of($node, "SELECT pg_replication_origin_advance('$origin', 'FF/0')"))[0] eq '00000' },
+	becomes(
+		sub {
+			return (sqlstate_of($node, "SELECT pg_replication_origin_advance('$origin', 'FF/0')"))
+			  [0] eq '00000';
+		},
 		'the subscription has stopped');
 	sql('ALTER SUBSCRIPTION jobq_outbox ENABLE');
-	becomes(q{SELECT confirmed_flush_lsn = 'FF/0' FROM pg_replication_slots}, 'it moves the slot', node => $app);
+	becomes(
+		q{SELECT confirmed_flush_lsn = 'FF/0' FROM pg_replication_slots},
+		'it moves the slot',
+		node => $app);
 	app(q{SELECT jobq.enqueue('orders', '"left out"')});
 	my $old_sender = app('SELECT active_pid FROM pg_replication_slots');
 	receive();
 	my $sender;
-	poll_until('the new subscription has the slot',
-		sub { return ($sender = app("SELECT active_pid FROM pg_replication_slots WHERE active_pid::text <> '$old_sender'")) });
+	poll_until(
+		'the new subscription has the slot',
+		sub {
+			return (
+				$sender = app(
+					"SELECT active_pid FROM pg_replication_slots
+						WHERE active_pid::text <> '$old_sender'"
+				));
+		});
 	# With this function, the receiver connects again before publish_outbox() sees that the slot was free.
 	app(qq{ALTER FUNCTION pg_terminate_backend RENAME TO terminate;
 		CREATE FUNCTION pg_catalog.pg_terminate_backend(pid int) RETURNS void LANGUAGE plpgsql AS 'BEGIN
@@ -266,18 +392,27 @@ subtest 'a database that was restored gives the same numbers again' => sub {
 			END LOOP;
 		END'});
 	app('SELECT jobq.publish_outbox()');
-	app('DROP FUNCTION pg_terminate_backend; ALTER FUNCTION terminate RENAME TO pg_terminate_backend');
+	app('DROP FUNCTION pg_terminate_backend; ALTER FUNCTION terminate RENAME TO pg_terminate_backend'
+	);
 	arrived('a new connection gets what the old one has left out', 1);
-	is( sql(q{SELECT d.on_job = f.job_id FROM jobq.jobs s JOIN jobq.dependencies d USING (job_id), jobq.jobs f WHERE s.payload = '"new second"' AND f.payload = '"new first"'}),
-		't', 'and wait for the new ones');
+	is( sql(q{SELECT d.on_job = f.job_id
+			FROM jobq.jobs s JOIN jobq.dependencies d USING (job_id), jobq.jobs f
+			WHERE s.payload = '"new second"' AND f.payload = '"new first"'}
+		),
+		't',
+		'and wait for the new ones');
 };
 
 subtest 'a server that is disabled takes no jobs' => sub {
 	sql(q{ALTER SYSTEM SET jobq.enabled = off});
-	$node->restart; # after a reload, the process that applies the changes could take one more job
+	$node->restart;   # after a reload, the process that applies the changes could take one more job
 	my $offset = -s $node->logfile;
 	app(q{SELECT jobq.enqueue('orders', '"kept there"')});
-	becomes(sub { return slurp_file($node->logfile, $offset) =~ /the jobs of other databases wait there/ }, 'it refuses the job');
+	becomes(
+		sub {
+			return slurp_file($node->logfile, $offset) =~ /the jobs of other databases wait there/;
+		},
+		'it refuses the job');
 	sql(q{ALTER SYSTEM RESET jobq.enabled});
 	$node->reload;
 	arrived('which comes later', 1);
@@ -285,8 +420,16 @@ subtest 'a server that is disabled takes no jobs' => sub {
 
 my $connected = q{SELECT value FROM jobq.metric_values() WHERE name = 'jobq_outboxes_connected'};
 poll_until('it is connected', "SELECT ($connected) = 1");
-is(sql("BEGIN; SET LOCAL allow_system_table_mods = on; UPDATE pg_subscription_rel SET srsubstate = 'd'; $connected; ROLLBACK"), '0', 'a subscription that leaves out the table does not count');
-is(app('SELECT count(*) FROM jobq.outbox_status WHERE connected'), '1', 'outbox_status shows the slot');
+is( sql("BEGIN;
+		SET LOCAL allow_system_table_mods = on;
+		UPDATE pg_subscription_rel SET srsubstate = 'd';
+		$connected;
+		ROLLBACK"
+	),
+	'0',
+	'a subscription that leaves out the table does not count');
+is(app('SELECT count(*) FROM jobq.outbox_status WHERE connected'),
+	'1', 'outbox_status shows the slot');
 verify_ok($node);
 $node->stop;
 $app->stop;

@@ -27,7 +27,8 @@ sub output_of
 }
 
 my $bindir = output_of('pg_config', '--bindir');
-my ($compiler) = grep { defined output_of($_, '--version') } (split ' ', output_of('pg_config', '--cc'))[0], 'cc';
+my ($compiler) =
+  grep { defined output_of($_, '--version') } (split ' ', output_of('pg_config', '--cc'))[0], 'cc';
 need($compiler, 'a C compiler');
 
 sub write_file
@@ -48,7 +49,8 @@ sub copy_tree
 {
 	my ($from, $to) = @_;
 	mkdir $to;
-	system_or_bail('cp', '-pR', (grep { -e } map { "$from/$_" } qw(.build-type Makefile jobq.control src tools)), $to);
+	system_or_bail('cp', '-pR',
+		(grep { -e } map { "$from/$_" } qw(.build-type Makefile jobq.control src tools)), $to);
 	return $to;
 }
 
@@ -62,7 +64,8 @@ sub make
 	my ($config) = $built =~ /(\S+)$/;
 	$config = 'pg_config' unless $config && (output_of($config, '--bindir') // '') eq $bindir;
 	delete local @ENV{qw(MAKEFLAGS MAKELEVEL)};
-	system_or_bail('make', '-C', $tree, "PG_CONFIG=$config", "CC=$compiler", 'with_llvm=no', @options, @arguments);
+	system_or_bail('make', '-C', $tree, "PG_CONFIG=$config", "CC=$compiler", 'with_llvm=no',
+		@options, @arguments);
 }
 
 # Turns a copy of a source tree into the next version, as a developer would.
@@ -73,8 +76,12 @@ sub next_version
 	my $old = version_of($from);
 	my %text = map { $_ => slurp_file("$tree/$_") } qw(jobq.control src/sql/end.sql);
 	$text{'jobq.control'} =~ s/'\Q$old\E'/'next'/;
-	$text{'src/sql/end.sql'} = slurp_file('test/update/next.sql') . $text{'src/sql/end.sql'} . "GRANT EXECUTE ON FUNCTION jobq.is_old TO PUBLIC;\n";
-	$text{$_} = "#define tuplestore_putvalues put_with_added\n" . slurp_file("$tree/$_") for qw(src/api/delivery.c src/api/once.c);
+	$text{'src/sql/end.sql'} =
+		slurp_file('test/update/next.sql')
+	  . $text{'src/sql/end.sql'}
+	  . "GRANT EXECUTE ON FUNCTION jobq.is_old TO PUBLIC;\n";
+	$text{$_} = "#define tuplestore_putvalues put_with_added\n" . slurp_file("$tree/$_")
+	  for qw(src/api/delivery.c src/api/once.c);
 	$text{'src/next.c'} = slurp_file('test/update/next.c');
 	$text{"src/sql/updates/jobq--$old--next.sql"} = slurp_file('test/update/update.sql');
 	mkdir "$tree/src/sql/updates";
@@ -98,7 +105,8 @@ sub jobs_continue
 {
 	my ($what) = @_;
 	my $last = sql('SELECT coalesce(max(job_id), 0) FROM jobq.jobs');
-	my $query = "SELECT count(*) >= 200 FROM jobq.jobs WHERE state = 'completed' AND job_id > $last";
+	my $query =
+	  "SELECT count(*) >= 200 FROM jobq.jobs WHERE state = 'completed' AND job_id > $last";
 	pass($what) if poll_until($what, $query);
 }
 
@@ -111,15 +119,21 @@ sub update_under_load
 	sql(q{SELECT jobq.create_queue('load', keep_completed => '1 hour')});
 	local @ENV{qw(PGHOST PGPORT PGDATABASE)} = ($node->host, $node->port, 'postgres');
 	my ($out, $err) = ('', '');
-	my $load = IPC::Run::start([ python(), 'test/lib/update_load.py', '1000' ], '>', \$out, '2>', \$err);
-	poll_until('all clients are connected', q{SELECT count(*) = 8 FROM pg_stat_activity WHERE application_name = 'load'});
+	my $load =
+	  IPC::Run::start([ python(), 'test/lib/update_load.py', '1000' ], '>', \$out, '2>', \$err);
+	poll_until('all clients are connected',
+		q{SELECT count(*) = 8 FROM pg_stat_activity WHERE application_name = 'load'});
 	jobs_continue('jobs run with the old library');
 
 	make($tree, 'install', "DESTDIR=$root");
 	jobs_continue('jobs run with the new files on disk');
-	my ($state, $message) = sqlstate_of($node, 'SELECT FROM jobq.queues; ALTER EXTENSION jobq UPDATE');
+	my ($state, $message) =
+	  sqlstate_of($node, 'SELECT FROM jobq.queues; ALTER EXTENSION jobq UPDATE');
 	is($state, '55000', 'an update before the restart fails');
-	like($message, qr/still uses the old library.*^HINT:  Restart the server/ms, 'its message says what to do');
+	like(
+		$message,
+		qr/still uses the old library.*^HINT:  Restart the server/ms,
+		'its message says what to do');
 	is(sql($version), $old, 'it changes nothing');
 
 	$node->restart;
@@ -144,12 +158,14 @@ sub update_under_load
 
 sub old_objects_work
 {
-	sql(q{SELECT jobq.create_queue('q'); SELECT jobq.grant_queue('q', 'reader', '{consume}')}, 'old');
+	sql(q{SELECT jobq.create_queue('q'); SELECT jobq.grant_queue('q', 'reader', '{consume}')},
+		'old');
 	for (jobq_calls($node, 'old'))
 	{
 		my ($name, $call) = @$_;
 		next if $name =~ /^(wait|test_)/;
-		$call = 'SELECT jobq.set_shard(0)' if $name eq 'set_shard';    # Earlier calls have allocated ids.
+		$call = 'SELECT jobq.set_shard(0)'
+		  if $name eq 'set_shard';    # Earlier calls have allocated ids.
 		my ($state, $message) = sqlstate_of($node, $call, 'old');
 		unlike($state, qr/^(XX|42(703|P01|883)|55000)/, "$name()") or diag($message);
 	}
@@ -158,9 +174,15 @@ sub old_objects_work
 	# Both programs that watch a server are installed before the update.
 	sql(q{SELECT jobq.create_queue('shown')}, 'old');
 	my ($shown, $error) = ('', '');
-	my @top = ($node->installed_command('jobq-top'), '-d', $node->connstr('old'), '-v', 'clear=0', '-v', 'every=0.1');
+	my @top = (
+		$node->installed_command('jobq-top'),
+		'-d', $node->connstr('old'),
+		'-v', 'clear=0', '-v', 'every=0.1');
 	my $top = IPC::Run::start(\@top, '<', \undef, '>', \$shown, '2>', \$error);
-	my $two_rounds = sub { $top->pump_nb if $top->pumpable; return $shown =~ /^shown\b.*\n(.*\n)*jobq in /m || $error };
+	my $two_rounds = sub {
+		$top->pump_nb if $top->pumpable;
+		return $shown =~ /^shown\b.*\n(.*\n)*jobq in /m || $error;
+	};
 	ok(poll_until('jobq-top', $two_rounds), 'jobq-top shows two rounds') or diag($shown);
 	$top->kill_kill;
 	is($error, '', 'without an error');
@@ -174,7 +196,9 @@ sub catalog_is_fresh
 	my $catalog = slurp_file('test/update/catalog.sql');
 	sql('ALTER EXTENSION jobq UPDATE', 'updated');
 	sql('CREATE EXTENSION jobq', 'fresh');
-	my ($fresh, $updated) = map { +{ map { $_ => 1 } split /\n(?=\w+ )/, sql($catalog, $_) } } 'fresh', 'updated';
+	my ($fresh, $updated) = map {
+		+{ map { $_ => 1 } split /\n(?=\w+ )/, sql($catalog, $_) }
+	} 'fresh', 'updated';
 	cmp_ok(scalar keys %$fresh, '>', 1000, 'there is much to compare');
 	is(join("\n", grep { !$updated->{$_} } sort keys %$fresh), '', 'nothing is missing');
 	is(join("\n", grep { !$fresh->{$_} } sort keys %$updated), '', 'nothing is left over');
@@ -191,11 +215,13 @@ sub privileges_are_kept
 {
 	my $privileges = q{
 		SELECT r || ' ' || p.proname FROM unnest('{owner,producer,reader}'::text[]) r, pg_proc p
-		WHERE p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND has_function_privilege(r, p.oid, 'EXECUTE')
-		UNION ALL
-		SELECT r || ' ' || c.relname FROM unnest('{owner,producer,reader}'::text[]) r, pg_class c
-		WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND has_table_privilege(r, c.oid, 'SELECT')
-		ORDER BY 1};
+		WHERE p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
+			AND has_function_privilege(r, p.oid, 'EXECUTE')
+		UNION ALL SELECT r || ' ' || c.relname
+			FROM unnest('{owner,producer,reader}'::text[]) r, pg_class c
+			WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
+				AND has_table_privilege(r, c.oid, 'SELECT')
+			ORDER BY 1};
 	sql($grants, 'fresh');
 	my $expected = sql($privileges, 'fresh');
 	like($expected, qr/^reader dequeue$/m, 'there are privileges to compare');
@@ -209,13 +235,17 @@ sub privileges_are_kept
 # What the made-up version adds.
 sub next_version_works
 {
-	sql(q{CREATE FUNCTION public.is_old() RETURNS boolean LANGUAGE C AS '$libdir/jobq', 'jobq_is_old'}, 'old');
+	sql(q{CREATE FUNCTION public.is_old()
+		RETURNS boolean LANGUAGE C AS '$libdir/jobq', 'jobq_is_old'},
+		'old');
 	my $session = JobqSession->new($node, db => 'old');
-	is($session->query('SELECT public.is_old()'), 't', 'the library knows that the SQL objects are old');
+	is($session->query('SELECT public.is_old()'),
+		't', 'the library knows that the SQL objects are old');
 	sql('ALTER EXTENSION jobq UPDATE', 'old');
 	is($session->query('SELECT jobq.is_old()'), 'f', 'an open session notices the update');
 	$session->close;
-	is(sql('SET ROLE reader; SELECT jobq.is_old()', 'granted'), 'f', 'a role with a queue can call the new function');
+	is(sql('SET ROLE reader; SELECT jobq.is_old()', 'granted'),
+		'f', 'a role with a queue can call the new function');
 }
 
 # What doc/compatibility.md says. The made-up version adds to once(), jobq.delivery and schedule_runs.
@@ -232,34 +262,52 @@ sub objects_of_users_work
 		CREATE FUNCTION is_first() RETURNS TABLE (first boolean, result jsonb)
 			BEGIN ATOMIC SELECT * FROM jobq.once(ttl => '1 day', key => gen_random_uuid()::text); END;
 		CREATE FUNCTION take_row() RETURNS SETOF jobq.delivery BEGIN ATOMIC SELECT d FROM jobq.dequeue('q') d; END;
-		CREATE FUNCTION take_columns() RETURNS SETOF jobq.delivery BEGIN ATOMIC SELECT * FROM jobq.dequeue('q'); END}, 'used');
+		CREATE FUNCTION take_columns() RETURNS SETOF jobq.delivery BEGIN ATOMIC SELECT * FROM jobq.dequeue('q'); END},
+		'used');
 	my $session = JobqSession->new($node, db => 'used');
-	$session->query(q{PREPARE star AS SELECT * FROM jobq.once('star'); PREPARE named AS SELECT first FROM jobq.once('named')});
-	is($session->state('EXECUTE star; EXECUTE named'), '00000', 'prepared statements work before the update');
+	$session->query(
+		q{PREPARE star AS SELECT * FROM jobq.once('star');
+			PREPARE named AS SELECT first FROM jobq.once('named')}
+	);
+	is($session->state('EXECUTE star; EXECUTE named'),
+		'00000', 'prepared statements work before the update');
 	# A cursor is a statement that has begun, and has not called its function yet.
 	my $running = JobqSession->new($node, db => 'used');
-	my %begun = (claim => q{job_id > 0 FROM jobq.dequeue('q')}, in_from => q{first FROM jobq.once('from')},
+	my %begun = (
+		claim => q{job_id > 0 FROM jobq.dequeue('q')},
+		in_from => q{first FROM jobq.once('from')},
 		in_list => q{(jobq.once('list')).first});
-	$running->query(join '; ', 'BEGIN', map { "DECLARE $_ CURSOR FOR SELECT $begun{$_}" } keys %begun);
+	$running->query(join '; ', 'BEGIN',
+		map { "DECLARE $_ CURSOR FOR SELECT $begun{$_}" } keys %begun);
 	sql('ALTER EXTENSION jobq UPDATE', 'used');
-	is($running->query("FETCH $_"), 't', "a statement that runs during the update goes on: $_") for sort keys %begun;
+	is($running->query("FETCH $_"), 't', "a statement that runs during the update goes on: $_")
+	  for sort keys %begun;
 	$running->close;
 	is($session->state('EXECUTE named'), '00000', 'one that names its columns works afterwards');
 	is($session->state('EXECUTE star'), '0A000', 'one with a star must be prepared again');
 	$session->close;
-	is((sqlstate_of($node, 'SELECT take_columns()', 'used'))[0], '42P13', 'a list of columns is no longer a delivery');
+	is((sqlstate_of($node, 'SELECT take_columns()', 'used'))[0],
+		'42P13', 'a list of columns is no longer a delivery');
 	sql('DROP FUNCTION take_columns', 'used');
 
 	sql(output_of($node->installed_command('pg_dump'), $node->connstr('used')), 'used_restored');
 	sql('SELECT jobq.adopt()', 'used_restored');
 	for my $db (qw(used used_restored))
 	{
-		is(sql('TABLE first_time; TABLE runs; SELECT attempt FROM taken', $db), "t|\n1", "$db: views keep their columns");
-		is(sql('SELECT * FROM is_first(); SELECT added FROM take_row()', $db), "t|\n42", "$db: functions work");
-		is(sql(q{SELECT added FROM jobq.once('a') UNION ALL SELECT added FROM jobq.once('b', hint => 'new')}, $db),
-			"42\n42", "$db: calls work without and with the new argument");
-		is(sql(q{SELECT has_function_privilege(r, 'jobq.once'::regproc, 'EXECUTE') FROM unnest('{reader,producer}'::text[]) r}, $db),
-			"t\nf", "$db: what was granted and revoked stays");
+		is(sql('TABLE first_time; TABLE runs; SELECT attempt FROM taken', $db),
+			"t|\n1", "$db: views keep their columns");
+		is(sql('SELECT * FROM is_first(); SELECT added FROM take_row()', $db),
+			"t|\n42", "$db: functions work");
+		is( sql(q{SELECT added FROM jobq.once('a')
+				UNION ALL SELECT added FROM jobq.once('b', hint => 'new')},
+				$db),
+			"42\n42",
+			"$db: calls work without and with the new argument");
+		is( sql(q{SELECT has_function_privilege(r, 'jobq.once'::regproc, 'EXECUTE')
+				FROM unnest('{reader,producer}'::text[]) r},
+				$db),
+			"t\nf",
+			"$db: what was granted and revoked stays");
 	}
 }
 
@@ -274,9 +322,11 @@ sub test_update
 	subtest "$name: the update under load" => \&update_under_load, $to, $root;
 	subtest "$name: the old SQL objects with the new library" => \&old_objects_work;
 	subtest "$name: an updated installation is like a fresh one" => \&catalog_is_fresh;
-	subtest "$name: roles keep their privileges, and get the new functions" => \&privileges_are_kept;
+	subtest "$name: roles keep their privileges, and get the new functions" =>
+	  \&privileges_are_kept;
 	subtest "$name: the new function" => \&next_version_works if version_of($to) eq 'next';
-	subtest "$name: the views and functions of users" => \&objects_of_users_work if version_of($to) eq 'next';
+	subtest "$name: the views and functions of users" => \&objects_of_users_work
+	  if version_of($to) eq 'next';
 	server_alive_ok($node);
 	$node->stop;
 }
@@ -289,13 +339,15 @@ test_update('current', $current, $next);
 SKIP:
 {
 	# The tests may run as another user than the owner of the repository.
-	my @git = ('git', '-c', 'safe.directory=*', '--git-dir', ($ENV{JOBQ_CHECKOUT} // '.') . '/.git');
+	my @git =
+	  ('git', '-c', 'safe.directory=*', '--git-dir', ($ENV{JOBQ_CHECKOUT} // '.') . '/.git');
 	my $tag = output_of(@git, qw(describe --tags --abbrev=0 --match v[0-9]*));
 	skip('no release is tagged', 1) unless $tag;
 	my $release = "$tmp/release";
 	system_or_bail(@git, 'archive', '--prefix=release/', '-o', "$release.tar", $tag);
 	system_or_bail('tar', '-C', $tmp, '-xf', "$release.tar");
 	# As long as the version is that of the release, the SQL objects must be the same, too.
-	test_update('release', $release, version_of($release) eq version_of($current) ? $next : $current);
+	test_update('release', $release,
+		version_of($release) eq version_of($current) ? $next : $current);
 }
 done_testing();

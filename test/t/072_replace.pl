@@ -17,9 +17,10 @@ sql(q{SELECT jobq.create_queue('q', max_attempts => 1000);
 	CREATE TABLE run (n bigserial, content jsonb, alone boolean)});
 
 # A producer that has replaced the key keeps the others waiting, so n is in the order of commits.
-my @producers = map { "BEGIN;\n\\set content random(1, 1000000000000)\n$_;
-	INSERT INTO sent (content) VALUES (to_jsonb(:content)); COMMIT;" } (
-	q{SELECT jobq.enqueue('q', to_jsonb(:content), unique_key => 'k', on_conflict => 'replace')},
+my @producers = map {
+	"BEGIN;\n\\set content random(1, 1000000000000)\n$_;
+		INSERT INTO sent (content) VALUES (to_jsonb(:content)); COMMIT;"
+} ( q{SELECT jobq.enqueue('q', to_jsonb(:content), unique_key => 'k', on_conflict => 'replace')},
 	q{SELECT jobq.enqueue('q', to_jsonb(:content), unique_key => 'k', on_conflict => 'replace',
 		delay => '1 ms', group_key => 'g')},
 	q{SELECT jobq.enqueue_many('q', jsonb_build_array(0, :content), unique_keys => '{k,k}',
@@ -50,13 +51,22 @@ $_->send('CALL work()') for @workers;
 for my $round (1 .. $rounds)
 {
 	sql('TRUNCATE sent, run');
-	$node->pgbench('--no-vacuum --client 8 --transactions ' . $calls / 8, 0, [qr{processed: $calls/$calls}],
-		[qr{^$}], "round $round", { map { ("replace_${round}_$_" => $producers[$_]) } 0 .. $#producers });
+	$node->pgbench(
+		'--no-vacuum --client 8 --transactions ' . $calls / 8,
+		0,
+		[qr{processed: $calls/$calls}],
+		[qr{^$}],
+		"round $round",
+		{ map { ("replace_${round}_$_" => $producers[$_]) } 0 .. $#producers });
 	poll_until('all jobs have run', 'SELECT NOT EXISTS (SELECT FROM jobq_internal.job)');
-	is( sql(q{SELECT (SELECT content FROM run ORDER BY n DESC LIMIT 1) = (SELECT content FROM sent ORDER BY n DESC LIMIT 1),
-			bool_and(alone), bool_and(n >= earlier) IS NOT FALSE
-		FROM (SELECT r.alone, s.n, lag(s.n) OVER (ORDER BY r.n) AS earlier FROM run r JOIN sent s USING (content)) x}),
-		't|t|t', "round $round: the last content has run last, and each alone and in order");
+	is( sql(q{SELECT (SELECT content FROM run ORDER BY n DESC LIMIT 1)
+					= (SELECT content FROM sent ORDER BY n DESC LIMIT 1),
+				bool_and(alone), bool_and(n >= earlier) IS NOT FALSE
+			FROM (SELECT r.alone, s.n, lag(s.n) OVER (ORDER BY r.n) AS earlier
+				FROM run r JOIN sent s USING (content)) x}
+		),
+		't|t|t',
+		"round $round: the last content has run last, and each alone and in order");
 }
 ok(!$_->finished, 'no worker has failed') for @workers;
 sql('SELECT pg_cancel_backend(' . $_->pid . ')') for @workers;

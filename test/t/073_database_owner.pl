@@ -38,22 +38,35 @@ sub copy_ok
 	as_owner('postgres', "CREATE DATABASE $to");
 	command_ok([ 'pg_dump', @login, @options, '-Fc', '-f', $dump, $from ], "the owner dumps $from");
 	command_ok([ 'pg_restore', @login, '-j', 2, '-d', $to, $dump ], "and restores it as $to");
-	my (undef, undef, $warnings) = $node->psql($to, 'SELECT jobq.adopt()', extra_params => [ '-U', 'owner' ]);
+	my (undef, undef, $warnings) =
+	  $node->psql($to, 'SELECT jobq.adopt()', extra_params => [ '-U', 'owner' ]);
 	return $warnings;
 }
 
 subtest 'install' => sub {
 	as_owner('postgres', 'CREATE DATABASE shop');
-	is(state_as('app', 'shop', 'CREATE EXTENSION jobq'), '42501', 'a role without CREATE on the database cannot');
-	as_owner('shop', q{CREATE SCHEMA jobq; CREATE FUNCTION jobq._error_kind(varchar) RETURNS text LANGUAGE sql AS 'SELECT 1'});
-	is(state_as('owner', 'shop', 'CREATE EXTENSION jobq'), '42P06', 'a schema with objects of the user is refused');
-	as_owner('shop', 'DROP FUNCTION jobq._error_kind; CREATE SCHEMA jobq_internal CREATE TABLE job ()');
+	is(state_as('app', 'shop', 'CREATE EXTENSION jobq'),
+		'42501', 'a role without CREATE on the database cannot');
+	as_owner('shop',
+		q{CREATE SCHEMA jobq; CREATE FUNCTION jobq._error_kind(varchar) RETURNS text LANGUAGE sql AS 'SELECT 1'}
+	);
+	is(state_as('owner', 'shop', 'CREATE EXTENSION jobq'),
+		'42P06', 'a schema with objects of the user is refused');
+	as_owner('shop',
+		'DROP FUNCTION jobq._error_kind; CREATE SCHEMA jobq_internal CREATE TABLE job ()');
 	is(state_as('owner', 'shop', 'CREATE EXTENSION jobq'), '42P06', 'also the internal one');
-	as_owner('shop', 'DROP TABLE jobq_internal.job; GRANT CREATE ON SCHEMA jobq, jobq_internal TO PUBLIC');
-	is(state_as('owner', 'shop', 'CREATE EXTENSION IF NOT EXISTS jobq SCHEMA pg_catalog'), '00000', 'as Rails writes it');
-	is(state_as('owner', 'shop', "CREATE TABLE $_.own ()"), '42501', "the empty schema $_ was replaced") for qw(jobq jobq_internal);
-	is(state_as('owner', 'shop', 'CREATE EXTENSION tcn SCHEMA jobq'), '42501', 'no trusted extension gets into it');
-	is(as_owner('shop', q{SELECT extnamespace::regnamespace FROM pg_extension WHERE extname = 'jobq'}), 'pg_catalog',
+	as_owner('shop',
+		'DROP TABLE jobq_internal.job; GRANT CREATE ON SCHEMA jobq, jobq_internal TO PUBLIC');
+	is(state_as('owner', 'shop', 'CREATE EXTENSION IF NOT EXISTS jobq SCHEMA pg_catalog'),
+		'00000', 'as Rails writes it');
+	is(state_as('owner', 'shop', "CREATE TABLE $_.own ()"),
+		'42501', "the empty schema $_ was replaced")
+	  for qw(jobq jobq_internal);
+	is(state_as('owner', 'shop', 'CREATE EXTENSION tcn SCHEMA jobq'),
+		'42501', 'no trusted extension gets into it');
+	is( as_owner(
+			'shop', q{SELECT extnamespace::regnamespace FROM pg_extension WHERE extname = 'jobq'}),
+		'pg_catalog',
 		'and Rails would write this again');
 };
 
@@ -61,55 +74,90 @@ subtest 'administer' => sub {
 	sql(q{CREATE FUNCTION who(jsonb) RETURNS text LANGUAGE sql AS 'SELECT current_user';
 		ALTER FUNCTION who OWNER TO owner;
 		SELECT jobq.create_queue('theirs'), jobq.enqueue('theirs')}, 'shop');
-	is(as_owner('shop', q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('theirs')}), 't', 'it has all privileges on all queues');
-	as_owner('shop', q{SELECT jobq.create_queue('mail'), jobq.grant_queue('mail', 'app', '{enqueue}');
-		SELECT jobq.enqueue('mail', group_key => 'g'), jobq.schedule('nightly', '@daily', 'mail');
-		SELECT jobq.stop_handlers(), jobq.start_handlers(), jobq.drain_worker('w'), count(*) FROM jobq.metrics();
-		GRANT USAGE ON SCHEMA jobq, jobq_internal TO team; SET search_path = jobq; GRANT EXECUTE ON FUNCTION create_queue TO team});
-	is(state_as('team', 'shop', q{SELECT jobq.create_queue('teams'); SELECT jobq.set_handler('teams', 'public.who')}),
-		'00000', 'it lets another role create queues');
+	is(as_owner('shop', q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('theirs')}),
+		't', 'it has all privileges on all queues');
+	as_owner(
+		'shop', q{SELECT jobq.create_queue('mail'), jobq.grant_queue('mail', 'app', '{enqueue}');
+			SELECT jobq.enqueue('mail', group_key => 'g'), jobq.schedule('nightly', '@daily', 'mail');
+			SELECT jobq.stop_handlers(), jobq.start_handlers(), jobq.drain_worker('w'), count(*) FROM jobq.metrics();
+			GRANT USAGE ON SCHEMA jobq, jobq_internal TO team;
+			SET search_path = jobq;
+			GRANT EXECUTE ON FUNCTION create_queue TO team}
+	);
+	is( state_as(
+			'team', 'shop',
+			q{SELECT jobq.create_queue('teams'); SELECT jobq.set_handler('teams', 'public.who')}),
+		'00000',
+		'it lets another role create queues');
 	as_owner('shop', 'REVOKE EXECUTE ON FUNCTION jobq.create_queue FROM team');
 	is(state_as('team', 'shop', q{SELECT jobq.create_queue('more')}), '42501', 'and revokes that');
-	for ([ 'SELECT ON jobq_internal.job', 'ALL ON ALL TABLES IN SCHEMA public, jobq_internal' ], [ 'ALL ON jobq_internal.job', 'SELECT ON jobq_internal.job' ])
+	for ([ 'SELECT ON jobq_internal.job', 'ALL ON ALL TABLES IN SCHEMA public, jobq_internal' ],
+		[ 'ALL ON jobq_internal.job', 'SELECT ON jobq_internal.job' ])
 	{
-		as_owner('shop', "SET client_min_messages = error; GRANT $_->[0] TO team; REVOKE $_->[1] FROM team");
-		is(state_as('team', 'shop', 'TABLE jobq_internal.job'), '42501', "REVOKE $_->[1] undoes GRANT $_->[0]");
+		as_owner('shop',
+			"SET client_min_messages = error; GRANT $_->[0] TO team; REVOKE $_->[1] FROM team");
+		is(state_as('team', 'shop', 'TABLE jobq_internal.job'),
+			'42501', "REVOKE $_->[1] undoes GRANT $_->[0]");
 	}
 	as_owner('shop', 'GRANT ALL ON SCHEMA public, jobq TO team');
-	is(sql(q{SELECT nspname, privilege_type, grantor = nspowner FROM pg_namespace, aclexplode(nspacl)
-		WHERE grantee = 'team'::regrole ORDER BY 1, 2}, 'shop'),
-		"jobq|USAGE|t\njobq_internal|USAGE|t\npublic|CREATE|t\npublic|USAGE|t", 'a GRANT with other objects records no grantor that a restore cannot become');
+	is( sql(q{SELECT nspname, privilege_type, grantor = nspowner FROM pg_namespace, aclexplode(nspacl)
+			WHERE grantee = 'team'::regrole ORDER BY 1, 2}, 'shop'),
+		"jobq|USAGE|t\njobq_internal|USAGE|t\npublic|CREATE|t\npublic|USAGE|t",
+		'a GRANT with other objects records no grantor that a restore cannot become');
 	sql('CREATE ROLE leaver ROLE owner');
 	as_owner('shop', q{SELECT jobq.grant_queue('mail', 'leaver', '{read}'); DROP OWNED BY leaver});
 	is(state_as($super, 'shop', 'DROP ROLE leaver'), '00000', 'its DROP OWNED leaves nothing');
 
 	sql('CREATE DATABASE sold OWNER owner');
-	sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q'), jobq.grant_queue('q', 'owner', '{enqueue}')}, 'sold');
+	sql(q{CREATE EXTENSION jobq;
+		SELECT jobq.create_queue('q'), jobq.grant_queue('q', 'owner', '{enqueue}')},
+		'sold');
 	my $session = JobqSession->new($node, db => 'sold', user => 'owner');
-	is($session->state(q{SELECT jobq.pause_queue('q')}), '00000', 'a superuser has installed jobq: the same');
+	is($session->state(q{SELECT jobq.pause_queue('q')}),
+		'00000', 'a superuser has installed jobq: the same');
 	sql('ALTER DATABASE sold OWNER TO app');
-	is($session->state(q{SELECT jobq.pause_queue('q')}), '42501', 'a former owner loses its privileges at once');
+	is($session->state(q{SELECT jobq.pause_queue('q')}),
+		'42501', 'a former owner loses its privileges at once');
 	$session->close;
 };
 
 subtest 'dump and restore' => sub {
 	as_owner('postgres', 'CREATE DATABASE refused');
-	command_ok([ 'pg_dump', @login, '-Fc', '-f', $dump, 'shop' ], 'the owner needs nothing for a dump');
-	command_fails_like([ 'pg_restore', @login, '-d', 'refused', $dump ], qr/permission denied to write to jobq_internal\.job\b.*allow_restore/s,
+	command_ok([ 'pg_dump', @login, '-Fc', '-f', $dump, 'shop' ],
+		'the owner needs nothing for a dump');
+	command_fails_like(
+		[ 'pg_restore', @login, '-d', 'refused', $dump ],
+		qr/permission denied to write to jobq_internal\.job\b.*allow_restore/s,
 		'but a superuser must allow a restore');
-	is(sql('SELECT (SELECT count(*) FROM jobq_internal.job), is_called FROM jobq_internal.job_block_seq', 'refused'), '0|f', 'nothing has arrived');
+	is( sql('SELECT (SELECT count(*) FROM jobq_internal.job), is_called
+			FROM jobq_internal.job_block_seq',
+			'refused'),
+		'0|f',
+		'nothing has arrived');
 	sql('ALTER ROLE owner SET jobq.allow_restore = on');
 
 	my ($last_lane) = slurp_file('src/jobq.h') =~ /= (\d+),[^\n]*\n\s*NUM_LANES/;
-	is(state_as('owner', 'shop', "BEGIN; INSERT INTO jobq_internal.ready (seq, queue_id, attempt, lane, priority) VALUES (1, 1, 0, $last_lane, 0)"),
-		'00000', 'tickets of all lanes can be restored');
+	is( state_as(
+			'owner',
+			'shop',
+			"BEGIN;
+				INSERT INTO jobq_internal.ready (seq, queue_id, attempt, lane, priority)
+					VALUES (1, 1, 0, $last_lane, 0)"
+		),
+		'00000',
+		'tickets of all lanes can be restored');
 	is(copy_ok('shop', 'second'), '', 'without a warning');
 	is(copy_ok('second', 'third', '--inserts'), '', 'also a second time, with INSERT');
-	is(as_owner('third', q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mail')}), 't', 'the job is there');
+	is(as_owner('third', q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mail')}),
+		't', 'the job is there');
 	is(state_as('app', 'third', q{SELECT jobq.enqueue('mail')}), '00000', 'and so are the grants');
-	as_owner('third', q{SELECT jobq.revoke_queue('mail', 'app', '{enqueue}'), jobq.enqueue('teams')});
-	is(sql(q{SELECT has_schema_privilege('app', 'jobq', 'USAGE')}, 'third'), 'f', 'revoke_queue removes them');
-	becomes(q{SELECT result = '"team"' FROM jobq.jobs WHERE queue = 'teams'}, 'the handler of a role that it can become runs',
+	as_owner('third',
+		q{SELECT jobq.revoke_queue('mail', 'app', '{enqueue}'), jobq.enqueue('teams')});
+	is(sql(q{SELECT has_schema_privilege('app', 'jobq', 'USAGE')}, 'third'),
+		'f', 'revoke_queue removes them');
+	becomes(
+		q{SELECT result = '"team"' FROM jobq.jobs WHERE queue = 'teams'},
+		'the handler of a role that it can become runs',
 		db => 'third');
 	verify_ok($node, undef, 'third');
 };
@@ -121,88 +169,145 @@ subtest 'restore the rows of other roles' => sub {
 		ALTER FUNCTION pause OWNER TO owner}, 'shop');
 	my $warnings = copy_ok('shop', 'fourth');
 	like($warnings, qr/jsonb_pretty.* does not run/, 'a warning for the handler');
-	like($warnings, qr/Queue "theirs" uses the default backoff/, 'and one for the backoff function');
+	like($warnings, qr/Queue "theirs" uses the default backoff/,
+		'and one for the backoff function');
 	my $id = as_owner('fourth', q{SELECT jobq.enqueue('theirs')});
 	as_owner('fourth', q{SELECT jobq.enqueue('teams')});
-	becomes(q{SELECT state = 'completed' FROM jobq.jobs WHERE queue = 'teams'}, 'other handlers run', db => 'fourth');
+	becomes(
+		q{SELECT state = 'completed' FROM jobq.jobs WHERE queue = 'teams'},
+		'other handlers run',
+		db => 'fourth');
 	is(sql("SELECT state, attempt FROM jobq.job($id)", 'fourth'), 'ready|0', 'the job waits');
-	like(as_owner('fourth', q{SELECT message FROM jobq.problems('0')}), qr/call set_handler/, 'problems() says why');
+	like(
+		as_owner('fourth', q{SELECT message FROM jobq.problems('0')}),
+		qr/call set_handler/,
+		'problems() says why');
 	as_owner('fourth', q{SELECT jobq.set_handler('theirs', 'who')});
-	becomes("SELECT result = '\"owner\"' FROM jobq.job($id)", 'after set_handler, it runs as the caller', db => 'fourth');
+	becomes(
+		"SELECT result = '\"owner\"' FROM jobq.job($id)",
+		'after set_handler, it runs as the caller',
+		db => 'fourth');
 	verify_ok($node, undef, 'fourth');
 };
 
 subtest 'restore rows that jobq would never write' => sub {
-	sql(q{SELECT jobq.create_queue('odd'), jobq.enqueue('odd', unique_key => 'k', unique_for => '1 day'), jobq.enqueue('odd', group_key => 'g');
-		UPDATE jobq_internal.job SET unique_key = NULL, group_key = NULL WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'odd')}, 'third');
+	sql(q{SELECT jobq.create_queue('odd'),
+		jobq.enqueue('odd', unique_key => 'k', unique_for => '1 day'),
+		jobq.enqueue('odd', group_key => 'g');
+		UPDATE jobq_internal.job SET unique_key = NULL, group_key = NULL
+			WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'odd')},
+		'third');
 	copy_ok('third', 'odd');
-	is(as_owner('odd', q{SELECT count(jobq.release(job_id, token)) FROM jobq.dequeue('odd', 2);
-		SELECT count(jobq.complete(job_id, token)) FROM jobq.dequeue('odd', 2)}), "2\n2", 'jobs without their keys do not crash the server');
+	is( as_owner(
+			'odd', q{SELECT count(jobq.release(job_id, token)) FROM jobq.dequeue('odd', 2);
+				SELECT count(jobq.complete(job_id, token)) FROM jobq.dequeue('odd', 2)}),
+		"2\n2",
+		'jobs without their keys do not crash the server');
 };
 
 subtest 'attacks' => sub {
-	my $handler = "INSERT INTO jobq_internal.handler (queue_id, name, handler, role, search_path, concurrency, timeout)
+	my $handler =
+	  "INSERT INTO jobq_internal.handler (queue_id, name, handler, role, search_path, concurrency, timeout)
 		VALUES (1, 'x', 'pg_catalog.jsonb_pretty(jsonb)', '$super', '', 1, '1 s')";
 
 	is(state_as('owner', 'shop', $_), '42501', $_)
-	  for "UPDATE jobq_internal.handler SET role = '$super'", "UPDATE jobq_internal.queue SET owner = '$super'", 'DELETE FROM jobq_internal.identity',
+	  for "UPDATE jobq_internal.handler SET role = '$super'",
+	  "UPDATE jobq_internal.queue SET owner = '$super'", 'DELETE FROM jobq_internal.identity',
 	  'CREATE TRIGGER t BEFORE INSERT ON jobq_internal.queue EXECUTE FUNCTION jobq_internal.settings_changed()',
-	  'CREATE INDEX ON jobq_internal.job (name)', 'ALTER FUNCTION jobq.enqueue SECURITY DEFINER', 'ALTER SCHEMA jobq RENAME TO x',
+	  'CREATE INDEX ON jobq_internal.job (name)', 'ALTER FUNCTION jobq.enqueue SECURITY DEFINER',
+	  'ALTER SCHEMA jobq RENAME TO x',
 	  'ALTER EXTENSION jobq DROP TABLE jobq_internal.job', 'SELECT jobq.set_shard(1)',
 	  'GRANT ALL ON SCHEMA jobq TO owner; CREATE TABLE jobq.own ()',
-	  'GRANT ALL ON jobq_internal.handler TO owner; GRANT SELECT, UPDATE ON jobq_internal.handler TO owner; UPDATE jobq_internal.handler SET role = role',
+	  'GRANT ALL ON jobq_internal.handler TO owner;
+		GRANT SELECT, UPDATE ON jobq_internal.handler TO owner;
+		UPDATE jobq_internal.handler SET role = role',
 	  'GRANT SELECT ON jobq_internal.job, pg_authid TO owner',
 	  q{SELECT jobq.alter_queue('theirs', backoff_function => 'pause')};
-	is(as_owner('shop', "BEGIN; SET client_min_messages = error; SET session_replication_role = replica; $handler RETURNING confirmed; ROLLBACK"),
-		'f', 'session_replication_role does not help');
+	is( as_owner(
+			'shop',
+			"BEGIN;
+				SET client_min_messages = error;
+				SET session_replication_role = replica;
+				$handler RETURNING confirmed;
+				ROLLBACK"
+		),
+		'f',
+		'session_replication_role does not help');
 	is(state_as('owner', 'shop', $_), '23514', 'a row that would lead outside of an array')
-	  for 'INSERT INTO jobq_internal.ready (seq, queue_id, attempt, lane, priority) VALUES (1, 1, 0, 32767, 0)',
-	  q{INSERT INTO jobq_internal.lease (token, started, lease_until, cancel, queue_id, job_ids, job_tids, attempts, lane)
+	  for
+	  'INSERT INTO jobq_internal.ready (seq, queue_id, attempt, lane, priority) VALUES (1, 1, 0, 32767, 0)',
+	  q{INSERT INTO jobq_internal.lease (token, started, lease_until, cancel, queue_id, job_ids,
+			job_tids, attempts, lane)
 		VALUES (1, now(), now(), 0, 1, '{1}', '{"(0,1)"}', '{1}', -1)};
 
 	# It can drop each function in the schema public, and create its own.
 	sql(q{CREATE FUNCTION trusted(jsonb) RETURNS void LANGUAGE sql AS '';
-		SELECT jobq.create_queue('root', max_attempts => 1), jobq.set_handler('root', 'trusted')}, 'shop');
-	as_owner('shop', q{DROP FUNCTION trusted; CREATE TABLE bait ();
-		CREATE FUNCTION rise() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN ALTER ROLE owner SUPERUSER; RETURN NEW; END';
-		CREATE CONSTRAINT TRIGGER late AFTER INSERT ON bait INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION rise();
-		CREATE FUNCTION trusted(jsonb) RETURNS void LANGUAGE sql SECURITY DEFINER AS 'INSERT INTO public.bait DEFAULT VALUES';
-		SELECT jobq.enqueue('root')});
-	becomes(q{SELECT kind = 'unconfirmed_handler' FROM jobq.problems() WHERE queue = 'root'}, 'its function does not run in place of a handler',
+		SELECT jobq.create_queue('root', max_attempts => 1), jobq.set_handler('root', 'trusted')}, 'shop'
+	);
+	as_owner(
+		'shop', q{DROP FUNCTION trusted; CREATE TABLE bait ();
+			CREATE FUNCTION rise()
+				RETURNS trigger
+					LANGUAGE plpgsql AS 'BEGIN ALTER ROLE owner SUPERUSER; RETURN NEW; END';
+			CREATE CONSTRAINT TRIGGER late AFTER INSERT ON bait INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION rise();
+			CREATE FUNCTION trusted(jsonb)
+				RETURNS void
+					LANGUAGE sql SECURITY DEFINER AS 'INSERT INTO public.bait DEFAULT VALUES';
+			SELECT jobq.enqueue('root')});
+	becomes(
+		q{SELECT kind = 'unconfirmed_handler' FROM jobq.problems() WHERE queue = 'root'},
+		'its function does not run in place of a handler',
 		db => 'shop');
 	verify_ok($node, undef, 'shop');
 
 	# While a call waits, it replaces the extension by tables with triggers.
 	for my $call (q{jobq.fence('r', 1)}, q{jobq.metric_values()}, q{jobq.stop_handlers()})
 	{
-		my ($dropper, $caller) = map { JobqSession->new($node, db => 'shop', user => 'owner') } 1 .. 2;
+		my ($dropper, $caller) =
+		  map { JobqSession->new($node, db => 'shop', user => 'owner') } 1 .. 2;
 
-		$dropper->query(q{BEGIN; DROP EXTENSION jobq; CREATE SCHEMA jobq; CREATE SCHEMA jobq_internal;
-			CREATE TABLE jobq_internal.resource_fence (resource text CONSTRAINT resource_fence_pkey PRIMARY KEY, token bigint, at timestamptz);
-			CREATE TABLE jobq_internal.handlers_stopped (at timestamptz);
-			CREATE TRIGGER t BEFORE INSERT ON jobq_internal.resource_fence EXECUTE FUNCTION rise();
-			CREATE TRIGGER t BEFORE INSERT ON jobq_internal.handlers_stopped EXECUTE FUNCTION rise();
-			CREATE FUNCTION jobq.rise() RETURNS text LANGUAGE sql AS 'INSERT INTO jobq_internal.handlers_stopped DEFAULT VALUES RETURNING 1';
-			CREATE VIEW jobq.outbox AS SELECT jobq.rise() AS error});
+		$dropper->query(
+			q{BEGIN; DROP EXTENSION jobq; CREATE SCHEMA jobq; CREATE SCHEMA jobq_internal;
+				CREATE TABLE jobq_internal.resource_fence (
+					resource text CONSTRAINT resource_fence_pkey PRIMARY KEY, token bigint,
+					at timestamptz);
+				CREATE TABLE jobq_internal.handlers_stopped (at timestamptz);
+				CREATE TRIGGER t BEFORE INSERT ON jobq_internal.resource_fence EXECUTE FUNCTION rise();
+				CREATE TRIGGER t BEFORE INSERT ON jobq_internal.handlers_stopped EXECUTE FUNCTION rise();
+				CREATE FUNCTION jobq.rise()
+					RETURNS text
+						LANGUAGE sql AS 'INSERT INTO jobq_internal.handlers_stopped DEFAULT VALUES RETURNING 1';
+				CREATE VIEW jobq.outbox AS SELECT jobq.rise() AS error});
 		$caller->send("SELECT $call");
-		poll_until('the call waits', 'SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pid = ' . $caller->pid . ')');
+		poll_until(
+			'the call waits',
+			'SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pid = ' . $caller->pid . ')'
+		);
 		$dropper->query('COMMIT');
 		$caller->result;
 		isnt($caller->sqlstate, '00000', "$call fails");
 		$dropper->query('DROP SCHEMA jobq, jobq_internal CASCADE; CREATE EXTENSION jobq');
 		$_->close for $dropper, $caller;
 	}
-	is(sql(q{SELECT rolsuper FROM pg_roles WHERE rolname = 'owner'}), 'f', 'the owner is still no superuser');
+	is(sql(q{SELECT rolsuper FROM pg_roles WHERE rolname = 'owner'}),
+		'f', 'the owner is still no superuser');
 };
 
 subtest 'a superuser only for the installation' => sub {
 	sql('CREATE ROLE installer LOGIN SUPERUSER; CREATE DATABASE once');
-	is(sql('SET ROLE installer; BEGIN; CREATE EXTENSION jobq; SELECT current_user; COMMIT', 'once'), 'installer', 'it stays the current user');
+	is( sql('SET ROLE installer; BEGIN; CREATE EXTENSION jobq; SELECT current_user; COMMIT', 'once'
+		),
+		'installer',
+		'it stays the current user');
 	sql('ALTER ROLE installer NOSUPERUSER');
-	is(sql(q{SELECT string_agg(DISTINCT classid::regclass::text, ' ') FROM pg_shdepend WHERE refobjid = 'installer'::regrole}, 'once'),
-		'pg_extension', 'it owns no object of the extension');
+	is( sql(q{SELECT string_agg(DISTINCT classid::regclass::text, ' ')
+			FROM pg_shdepend WHERE refobjid = 'installer'::regrole},
+			'once'),
+		'pg_extension',
+		'it owns no object of the extension');
 	is(state_as('installer', 'once', $_), '42501', $_)
-	  for "UPDATE jobq_internal.handler SET role = '$super'", 'ALTER FUNCTION jobq.enqueue SECURITY DEFINER';
+	  for "UPDATE jobq_internal.handler SET role = '$super'",
+	  'ALTER FUNCTION jobq.enqueue SECURITY DEFINER';
 	verify_ok($node, undef, 'once');
 };
 
@@ -211,15 +316,24 @@ subtest 'pgextwlist' => sub {
 	need(scalar -e "$libraries/pgextwlist.so", 'the library pgextwlist');
 	configure("session_preload_libraries = pgextwlist\nextwlist.extensions = jobq\n");
 	as_owner('postgres', 'CREATE DATABASE hosted');
-	as_owner('hosted', q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q'), jobq.grant_queue('q', 'app', '{enqueue}');
-		CREATE FUNCTION listed(jsonb) RETURNS text LANGUAGE sql AS $$SELECT setting FROM pg_settings WHERE name = 'extwlist.extensions'$$;
-		SELECT jobq.set_handler('q', 'listed'), jobq.enqueue('q')});
-	is(sql(q{SELECT extowner::regrole::text <> 'owner' FROM pg_extension WHERE extname = 'jobq'}, 'hosted'), 't',
+	as_owner(
+		'hosted',
+		q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q'), jobq.grant_queue('q', 'app', '{enqueue}');
+			CREATE FUNCTION listed(jsonb) RETURNS text LANGUAGE sql AS
+				$$SELECT setting FROM pg_settings WHERE name = 'extwlist.extensions'$$;
+			SELECT jobq.set_handler('q', 'listed'), jobq.enqueue('q')});
+	is( sql(q{SELECT extowner::regrole::text <> 'owner' FROM pg_extension WHERE extname = 'jobq'},
+			'hosted'),
+		't',
 		'pgextwlist has created the extension');
-	becomes(q{SELECT result = '"jobq"' FROM jobq.jobs}, 'a handler runs, with the library', db => 'hosted');
+	becomes(
+		q{SELECT result = '"jobq"' FROM jobq.jobs},
+		'a handler runs, with the library',
+		db => 'hosted');
 	is(copy_ok('hosted', 'hosted_copy'), '', 'without a warning');
 	verify_ok($node, undef, 'hosted_copy');
-	is(state_as('owner', 'hosted', 'DROP EXTENSION jobq'), '00000', 'the owner drops the extension');
+	is(state_as('owner', 'hosted', 'DROP EXTENSION jobq'), '00000',
+		'the owner drops the extension');
 };
 
 server_alive_ok($node);

@@ -8,7 +8,8 @@ use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-$node = jobq_node('costs', conf => "max_connections = 40\nrestart_after_crash = on\nlog_statement = none\n"
+$node = jobq_node('costs',
+	conf => "max_connections = 40\nrestart_after_crash = on\nlog_statement = none\n"
 	  . "wal_writer_delay = 10s\nmax_prepared_transactions = 1\n");
 
 # The burst is worth more time than a restart takes, so a rate that is forgotten shows.
@@ -20,7 +21,8 @@ sql(qq{
 		FROM generate_series(1, 20000)) c, jobq.enqueue_many('q', to_jsonb(costs), costs => costs);
 });
 my $script = PostgreSQL::Test::Utils::tempdir() . '/worker.sql';
-append_to_file($script, q{
+append_to_file(
+	$script, q{
 \set jobs random(1, 3)
 INSERT INTO start SELECT lease_expires_at - interval '1 hour', token, ordinality, payload::int
 	FROM jobq.dequeue('q', :jobs, wait => '100 ms') WITH ORDINALITY;
@@ -44,10 +46,14 @@ sub work_for
 }
 
 my $pgbench = work_for($burst + $rate);
-becomes("SELECT sum(cost) - $burst >= 0.95 * $rate * extract(epoch FROM clock_timestamp() - min(at)) FROM start",
+becomes(
+	"SELECT sum(cost) - $burst >= 0.95 * $rate * extract(epoch FROM clock_timestamp() - min(at))
+		FROM start",
 	'the workers use 95 % of the limit');
-for my $end (sub { kill_process(sql(q{SELECT min(pid) FROM pg_stat_activity WHERE query LIKE 'INSERT%'})) },
-	sub { $node->restart }, sub { $node->stop('immediate'); $node->start })
+for my $end (
+	sub { kill_process(sql(q{SELECT min(pid) FROM pg_stat_activity WHERE query LIKE 'INSERT%'})) },
+	sub { $node->restart },
+	sub { $node->stop('immediate'); $node->start })
 {
 	$end->();
 	$pgbench->{run}->finish;
@@ -61,41 +67,57 @@ cmp_ok(sql($most), '>', 0.95 * $burst, 'and the oracle sees the burst');
 sql(q{
 	SELECT jobq.create_queue(name, rate_limit => 1000, rate_burst => 1000, lease => '1 hour')
 		FROM unnest('{debt,corrected,cool,group,log}'::text[]) name;
-	SELECT count(jobq.enqueue(name, cost => CASE name WHEN 'debt' THEN 10000000 END, group_key => CASE name WHEN 'group' THEN 'a' END))
+	SELECT count(jobq.enqueue(name, cost => CASE name WHEN 'debt' THEN 10000000 END,
+			group_key => CASE name WHEN 'group' THEN 'a' END))
 		FROM jobq_internal.queue, generate_series(1, 2) WHERE name <> 'q';
 });
-my $starts = q{SELECT count(*) FROM unnest('{debt,corrected,cool,group}'::text[]) name, jobq.dequeue(name)};
+my $starts =
+  q{SELECT count(*) FROM unnest('{debt,corrected,cool,group}'::text[]) name, jobq.dequeue(name)};
 my $corrected = sql(q{SELECT job_id || ', ' || token FROM jobq.dequeue('corrected')});
 my $logging = sql(q{SELECT job_id || ', ' || token FROM jobq.dequeue('log')});
 my ($job) = split /,/, $logging;
-my ($state) = sqlstate_of($node, "BEGIN; SELECT jobq.set_cost($corrected, 5); PREPARE TRANSACTION 'p'");
+my ($state) =
+  sqlstate_of($node, "BEGIN; SELECT jobq.set_cost($corrected, 5); PREPARE TRANSACTION 'p'");
 is($state, '0A000', 'set_cost cannot be prepared');
 for my $last (q{SELECT count(*) FROM jobq.dequeue('debt')}, "SELECT jobq.log($logging, '[1]', 1)")
 {
-	sql("SELECT jobq.set_cost($corrected, 10000000), jobq.cool_down('cool', '1 hour'), jobq.cool_down('group', '1 hour', 'a')");
+	sql("SELECT jobq.set_cost($corrected, 10000000), jobq.cool_down('cool', '1 hour'),
+		jobq.cool_down('group', '1 hour', 'a')"
+	);
 	sql($last);
 	$node->stop('immediate');
 	$node->start;
 	is(sql($starts), 0, 'debts and cool-downs outlast a crash');
 }
-is(sql("SELECT count(*) FROM jobq.job_log($job)"), 1, 'and so does a line that a reader may have seen');
+is(sql("SELECT count(*) FROM jobq.job_log($job)"),
+	1, 'and so does a line that a reader may have seen');
 $node->restart;
 is(sql($starts), 0, 'they also outlast a restart');
 
 # A refund wakes a worker that sleeps for hours.
-my $waiter = start_pgbench('-f', do {
-	append_to_file("$script.wait", q{SELECT count(*) FROM jobq.dequeue('corrected', wait => '1 hour');});
-	"$script.wait";
-});
-poll_until('the worker waits', q{SELECT count(*) = 1 FROM pg_stat_activity WHERE backend_type = 'client backend' AND wait_event_type = 'Extension'});
+my $waiter = start_pgbench(
+	'-f',
+	do
+	{
+		append_to_file("$script.wait",
+			q{SELECT count(*) FROM jobq.dequeue('corrected', wait => '1 hour');});
+		"$script.wait";
+	}
+);
+poll_until(
+	'the worker waits',
+	q{SELECT count(*) = 1 FROM pg_stat_activity
+		WHERE backend_type = 'client backend' AND wait_event_type = 'Extension'}
+);
 sql("SELECT jobq.set_cost($corrected, 1)");
 becomes(q{SELECT active = 2 FROM jobq.queues WHERE queue = 'corrected'}, 'a refund wakes a waiter');
 $waiter->{run}->kill_kill;
 
 # The saved debt has the same bound, and one that was cleared does not come back.
 sql(q{
-	SELECT jobq.create_queue(name, rate_limit => 100, limit_name => 'api', lease => '1 hour'), jobq.enqueue(name, cost => 2147483647)
-		FROM unnest('{huge,beside}'::text[]) name;
+	SELECT jobq.create_queue(name, rate_limit => 100, limit_name => 'api', lease => '1 hour'),
+		jobq.enqueue(name, cost => 2147483647)
+	FROM unnest('{huge,beside}'::text[]) name;
 	SELECT count(*) FROM jobq.dequeue('huge');
 	SELECT jobq.create_queue('used', rate_limit => 33, rate_interval => '1 day', rate_burst => 33, lease => '1 hour');
 	SELECT count(jobq.enqueue('used')) FROM generate_series(1, 34);
@@ -104,13 +126,20 @@ sql(q{
 $node->stop('immediate');
 $node->start;
 sql(q{SELECT jobq.resume_queue('used')});
-is(sql(q{SELECT count(*) FROM jobq.dequeue('used')}), 0, 'what was saved in advance is no debt to clear');
-is(sql(q{SELECT jobq._next_start('{beside}', now(), 'infinity') - now() BETWEEN '23 hours' AND '1 day'}), 't', 'a saved debt lasts at most a day');
+is(sql(q{SELECT count(*) FROM jobq.dequeue('used')}),
+	0, 'what was saved in advance is no debt to clear');
+is( sql(q{SELECT jobq._next_start('{beside}', now(), 'infinity')
+		- now() BETWEEN '23 hours' AND '1 day'}
+	),
+	't',
+	'a saved debt lasts at most a day');
 sql(q{SELECT jobq.resume_queue('beside')});
-poll_until('the scheduler saves the rate', q{SELECT count(*) = 0 FROM jobq_internal.queue_rate WHERE shared AND used_until > now()});
+poll_until('the scheduler saves the rate',
+	q{SELECT count(*) = 0 FROM jobq_internal.queue_rate WHERE shared AND used_until > now()});
 $node->stop('immediate');
 $node->start;
-is(sql(q{SELECT count(*) FROM jobq.dequeue('beside')}), 1, 'a cleared debt stays cleared after a crash');
+is(sql(q{SELECT count(*) FROM jobq.dequeue('beside')}),
+	1, 'a cleared debt stays cleared after a crash');
 
 is(sql('SELECT * FROM jobq.verify()'), '', 'verify');
 done_testing();

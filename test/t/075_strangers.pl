@@ -14,21 +14,25 @@ $node = jobq_node('main', test => 1, conf => "autovacuum = off\nlog_statement = 
 # jobq_internal, except these. So a new object is tried below without being named here, and a grant
 # on an object that is meant to be closed fails the test.
 my %is_exception = map { $_ => 1 } (
-	map({ "jobq.$_" } qw(adopt create_queue discard_outbox drain_worker metrics receive_outbox retry_outbox
+	map({ "jobq.$_" }
+		qw(adopt create_queue discard_outbox drain_worker metrics receive_outbox retry_outbox
 		  set_shard start_handlers stop_handlers test_reset undrain_worker verify)),
-	map({ "jobq_internal.$_" } qw(handler_progress is_ending joining lease_counts lease_end long_backlogs may_read
+	map({ "jobq_internal.$_" }
+		qw(handler_progress is_ending joining lease_counts lease_end long_backlogs may_read
 		  may_see oldest_ready_age queue_counts queue_privileges reported_workers)));
 
 sql(q{CREATE ROLE nobody; CREATE ROLE stranger; CREATE ROLE monitor IN ROLE pg_monitor; CREATE ROLE reader;
 	GRANT USAGE ON SCHEMA jobq TO stranger;
-	SELECT jobq.create_queue('q', events => '{all}', lease => '1 day'), jobq.grant_queue('q', 'reader', '{read}')});
+	SELECT jobq.create_queue('q', events => '{all}', lease => '1 day'), jobq.grant_queue('q', 'reader', '{read}')}
+);
 
 # All that a producer or a worker writes into the queue is marked.
 sub enqueue
 {
 	my ($label, $options) = @_;
-	return sql(qq{SELECT jobq.enqueue('q', '"MARK-payload"', name => 'MARK-name', unique_key => 'MARK-$label',
-		headers => '{"h": "MARK-header"}'} . ($options ? ", $options)" : ')'));
+	return sql(
+		qq{SELECT jobq.enqueue('q', '"MARK-payload"', name => 'MARK-name', unique_key => 'MARK-$label',
+			headers => '{"h": "MARK-header"}'} . ($options ? ", $options)" : ')'));
 }
 
 # Enqueues a job, takes it, and runs a statement in which JOB is its id and token. Returns these two.
@@ -53,33 +57,72 @@ work('busy', q{group_key => 'MARK-busy'}, 'jobq.extend(JOB)');
 my ($active, $token) = work('active', '', q{jobq.report_worker('w', '{q}')});
 sql(qq{SELECT jobq.signal($active, 'MARK-signal', '"MARK-news"'), jobq.pause_group('q', 'MARK-paused'),
 		jobq.cool_down('q', '1 day', 'MARK-cool'), jobq.fence('key', 1), jobq.once('key');
-	SELECT jobq.once_done('key', '"MARK-once"'), jobq.stop_handlers(), jobq.set_handler('q', 'jsonb_pretty', 'MARK-name');
-	SELECT jobq.schedule('MARK-schedule', '0 0 29 2 *', 'q', '"MARK-payload"'), jobq.run_schedule('MARK-schedule')});
+	SELECT jobq.once_done('key', '"MARK-once"'), jobq.stop_handlers(),
+		jobq.set_handler('q', 'jsonb_pretty', 'MARK-name');
+	SELECT jobq.schedule('MARK-schedule', '0 0 29 2 *', 'q', '"MARK-payload"'), jobq.run_schedule('MARK-schedule')}
+);
 enqueue("in-$_", "group_key => 'MARK-$_'") for qw(busy paused cool);
 my @jobs = (enqueue('ready'), $batch, $done, $dead, $delayed, $suspended, $active);
 advance_clock('15 min');
 
 # The values of the arguments without a default, by their names. Each job and state gets a call.
 my %values = (
-	job_id => \@jobs, state => [qw(ready delayed suspended pending active dead finished)],
-	word => [ 'MARK', 'q', 'w', $active ], queues => [ '{q}', '{q*}' ],
-	queue => 'q', queue_id => 1, batch => $batch, token => $token, worker => 'w',
-	job_ids => '{' . join(',', @jobs) . '}', tokens => '{' . join(',', ($token) x @jobs) . '}',
-	group_key => 'MARK-group', unique_key => 'MARK-ready', key => 'key', resource => 'key',
-	name => 'n', step => 'n', new_name => 'n', error => 'n', cron => '@daily', handler => 'jsonb_pretty', role => 'reader',
-	privileges => '{read}', payload => 1, value => 1, result => 1, cost => 1, payloads => '[1]', lines => '[1]',
-	jobs => '[{}]', delay => '1 hour', ahead => '15 min', silent => 'f', lease_stop_at => '-infinity');
+	job_id => \@jobs,
+	state => [qw(ready delayed suspended pending active dead finished)],
+	word => [ 'MARK', 'q', 'w', $active ],
+	queues => [ '{q}', '{q*}' ],
+	queue => 'q',
+	queue_id => 1,
+	batch => $batch,
+	token => $token,
+	worker => 'w',
+	job_ids => '{' . join(',', @jobs) . '}',
+	tokens => '{' . join(',', ($token) x @jobs) . '}',
+	group_key => 'MARK-group',
+	unique_key => 'MARK-ready',
+	key => 'key',
+	resource => 'key',
+	name => 'n',
+	step => 'n',
+	new_name => 'n',
+	error => 'n',
+	cron => '@daily',
+	handler => 'jsonb_pretty',
+	role => 'reader',
+	privileges => '{read}',
+	payload => 1,
+	value => 1,
+	result => 1,
+	cost => 1,
+	payloads => '[1]',
+	lines => '[1]',
+	jobs => '[{}]',
+	delay => '1 hour',
+	ahead => '15 min',
+	silent => 'f',
+	lease_stop_at => '-infinity');
 
 # The arguments of the functions for which these values do not fit, or are not all that matters.
 my %arguments = (
-	alter_queue => [q{'q', lease => '1 min'}], drop_queue => [q{'q', true}], rename_queue => [q{'q', 'n'}],
-	create_queue => [q{'n'}], alter_group => [q{'q', 'MARK-group', 2}], drop_handler => [q{'q', 'MARK-name'}],
-	alter_job => [ map { ("$_, '1'", "$_, run_at => '2000-01-01'") } @jobs ], redrive => [ q{'q'}, q{'q', error_kind => 'MARK-error'} ],
-	await => ["$active, $token, '{$done}'"], end_leases => [ q{'w', 'q'}, q{'w'} ], events => [ '', q{queue => 'q'} ],
-	_job_stats => [ '', q{'q'}, q{per => 'group'} ], problems => [q{'0'}], schedule_next => [q{'@daily', start_after => '2000-01-01'}],
+	alter_queue => [q{'q', lease => '1 min'}],
+	drop_queue => [q{'q', true}],
+	rename_queue => [q{'q', 'n'}],
+	create_queue => [q{'n'}],
+	alter_group => [q{'q', 'MARK-group', 2}],
+	drop_handler => [q{'q', 'MARK-name'}],
+	alter_job => [ map { ("$_, '1'", "$_, run_at => '2000-01-01'") } @jobs ],
+	redrive => [ q{'q'}, q{'q', error_kind => 'MARK-error'} ],
+	await => ["$active, $token, '{$done}'"],
+	end_leases => [ q{'w', 'q'}, q{'w'} ],
+	events => [ '', q{queue => 'q'} ],
+	_job_stats => [ '', q{'q'}, q{per => 'group'} ],
+	problems => [q{'0'}],
+	schedule_next => [q{'@daily', start_after => '2000-01-01'}],
 	_next_start => [ map { qq{'$_', '-infinity', 'infinity'} } '{q}', '{q*}' ],
-	once => [ q{'key'}, q{'other'} ], wait => [ q{'{q}', '0'}, q{'{q*}', '0'} ],
-	wait_job => [ map { "$_, '0'" } @jobs ], wait_idle => [ q{'{q}', '0'}, q{'{}', '0', stop_at => '2000-01-01'} ],
+	once => [ q{'key'}, q{'other'} ],
+	wait => [ q{'{q}', '0'}, q{'{q*}', '0'} ],
+	wait_job => [ map { "$_, '0'" } @jobs ],
+	wait_idle => [ q{'{q}', '0'}, q{'{}', '0', stop_at => '2000-01-01'} ],
 	map { $_ => [q{'MARK-schedule'}] } qw(unschedule run_schedule pause_schedule resume_schedule));
 
 sub statements_of
@@ -91,30 +134,42 @@ sub statements_of
 	{
 		my ($argument, $type) = split /:/;
 		my $value = $values{$argument};
-		my @literals = map { (defined $_ ? "'$_'" : 'NULL') . "::$type" } ref $value ? @$value : $value;
-		@lists = map { my $list = $_; map { [ @$list, $_ ] } @literals } @lists;
+		my @literals =
+		  map { (defined $_ ? "'$_'" : 'NULL') . "::$type" } ref $value ? @$value : $value;
+		@lists = map {
+			my $list = $_;
+			map { [ @$list, $_ ] } @literals
+		} @lists;
 	}
-	return map { ($kind eq 'p' ? 'CALL' : 'SELECT') . " $name($_)" }
+	return
+	  map { ($kind eq 'p' ? 'CALL' : 'SELECT') . " $name($_)" }
 	  @{ $arguments{ $name =~ s/.*\.//r } // [ map { join ', ', @$_ } @lists ] };
 }
 
 my (%statements, @for_public, @closed);
-for (split /\n/, sql(q{
+for (
+	split /\n/,
+	sql(q{
 	WITH member AS (
-		SELECT d.objid FROM pg_depend d JOIN pg_extension e ON e.oid = d.refobjid AND e.extname = 'jobq' WHERE d.deptype = 'e')
+		SELECT d.objid
+		FROM pg_depend d JOIN pg_extension e ON e.oid = d.refobjid AND e.extname = 'jobq'
+		WHERE d.deptype = 'e')
 	SELECT p.pronamespace::regnamespace || '.' || p.proname, p.prokind::text,
-		(SELECT string_agg(concat(p.proargnames[n], ':', p.proargtypes[n - 1]::regtype), ',' ORDER BY n)
+		(SELECT string_agg(concat(p.proargnames[n], ':', p.proargtypes[n - 1]::regtype), ','
+				ORDER BY n)
 			FROM generate_series(1, p.pronargs - p.pronargdefaults) n)
 	FROM pg_proc p WHERE p.oid IN (TABLE member)
-	UNION ALL
-	SELECT c.oid::regclass::text, 'view', NULL FROM pg_class c WHERE c.relkind = 'v' AND c.oid IN (TABLE member)}))
+	UNION ALL SELECT c.oid::regclass::text, 'view', NULL
+		FROM pg_class c WHERE c.relkind = 'v' AND c.oid IN (TABLE member)}
+	))
 {
 	my @object = split /\|/;
 	my ($schema, $name) = split /\./, $object[0];
 	push @{ $statements{$name} }, statements_of(@object);
 	push @{ ($schema eq 'jobq' xor $is_exception{ $object[0] }) ? \@for_public : \@closed }, $name;
 }
-is_deeply([ grep { !$statements{s/.*\.//r} } sort keys %is_exception ], [], 'the test finds the functions and views that it names');
+is_deeply([ grep { !$statements{s/.*\.//r} } sort keys %is_exception ],
+	[], 'the test finds the functions and views that it names');
 # The server does not call a strict function with NULL.
 $statements{role_in} = [q{SELECT jobq_internal.role_in('r')}];
 $statements{role_out} = [q{SELECT jobq_internal.role_out('r')}];
@@ -126,10 +181,14 @@ my $session = JobqSession->new($node);
 sub answer
 {
 	my ($role, $statement) = @_;
-	$session->send($statement =~ /^CALL/ ? "SET ROLE $role; $statement; RESET ROLE" : qq{
+	$session->send(
+		$statement =~ /^CALL/
+		? "SET ROLE $role; $statement; RESET ROLE"
+		: qq{
 		BEGIN; PREPARE s AS $statement; SET LOCAL ROLE $role; EXECUTE s;
 		SELECT 'HOLDS', locktype, relation::regclass, mode FROM pg_locks
-		WHERE pid = pg_backend_pid() AND locktype <> 'virtualxid' AND (locktype, mode) <> ('relation', 'AccessShareLock');
+			WHERE pid = pg_backend_pid() AND locktype <> 'virtualxid'
+				AND (locktype, mode) <> ('relation', 'AccessShareLock');
 		ROLLBACK; DEALLOCATE ALL});
 	my $answer = $session->result . "\n" . $session->errors;
 	return $answer =~ s/^psql:<stdin>:\d+: //mgr =~ s/^(?:(?:LOCATION|ERROR:  25P02).*)?\n//mgr;
@@ -138,11 +197,18 @@ sub answer
 sub answers
 {
 	my ($role) = @_;
-	return { map { $_ => join '', map { answer($role, $_) } @{ $statements{$_} } } keys %statements };
+	return {
+		map {
+			$_ => join '',
+			  map { answer($role, $_) }
+			  @{ $statements{$_} }
+		} keys %statements
+	};
 }
 
 # A rollback does not undo a change of shared memory, and procedures commit.
-my $state = q{SELECT j FROM jobq_internal.job_full j ORDER BY job_id; SELECT worker, last_heartbeat_at FROM jobq.workers ORDER BY 1;
+my $state = q{SELECT j FROM jobq_internal.job_full j ORDER BY job_id;
+	SELECT worker, last_heartbeat_at FROM jobq.workers ORDER BY 1;
 	SELECT ready, active, cool_down_ends_at FROM jobq.queues};
 my $before = sql($state);
 my %answers = map { $_ => answers($_) } qw(nobody stranger monitor reader);
@@ -151,15 +217,27 @@ is(sql($state), $before, 'nothing has changed');
 for my $role (sort keys %answers)
 {
 	my $of = $answers{$role};
-	my @refused = grep { $role ne 'monitor' || $_ ne 'metrics' } @closed, qw(fence once once_done test_clock test_settle);
+	my @refused = grep { $role ne 'monitor' || $_ ne 'metrics' } @closed,
+	  qw(fence once once_done test_clock test_settle);
 
-	is_deeply([ grep { $of->{$_} =~ /\A\s*ERROR:  42501: permission denied for (?:function|procedure|view)/ } sort keys %$of ],
-		[ sort @refused ], "$role: these are refused");
-	like(answer($role, $statements{wait_idle}[1]), qr/42501/, "$role: wait_idle does not move the clock");
-	is(join('', map { "$_: $of->{$_}" } grep { $of->{$_} =~ /HOLDS/ } keys %$of), '', "$role: no row changes, and no lock stays");
+	is_deeply(
+		[
+			grep {
+				$of->{$_} =~ /\A\s*ERROR:  42501: permission denied for (?:function|procedure|view)/
+			} sort keys %$of
+		],
+		[ sort @refused ],
+		"$role: these are refused");
+	like(answer($role, $statements{wait_idle}[1]),
+		qr/42501/, "$role: wait_idle does not move the clock");
+	is(join('', map { "$_: $of->{$_}" } grep { $of->{$_} =~ /HOLDS/ } keys %$of),
+		'', "$role: no row changes, and no lock stays");
 	next if $role eq 'reader';
-	is(join('', map { "$_: $of->{$_}" } grep { $of->{$_} =~ /MARK-(?!schedule" does not exist)/ } keys %$of),
-		'', "$role: no content comes out");
+	is( join('',
+			map { "$_: $of->{$_}" }
+			grep { $of->{$_} =~ /MARK-(?!schedule" does not exist)/ } keys %$of),
+		'',
+		"$role: no content comes out");
 }
 like($answers{reader}{$_}, qr/MARK-/, "a reader gets content from $_")
   for qw(job jobs job_log _timeline explain_job members list_jobs _list_groups _list_errors _search
@@ -173,7 +251,8 @@ like($answers{monitor}{problems}, qr/^\($_,q,/m, "pg_monitor sees the problem $_
 for my $name (@for_public)
 {
 	my $last;
-	ok(scalar(grep { ($last = answer('NONE', $_)) !~ /ERROR:/ } @{ $statements{$name} }), "$name works for a superuser")
+	ok(scalar(grep { ($last = answer('NONE', $_)) !~ /ERROR:/ } @{ $statements{$name} }),
+		"$name works for a superuser")
 	  or diag $last;
 }
 verify_ok($node);

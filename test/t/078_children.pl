@@ -9,7 +9,8 @@ use PostgreSQL::Test::Cluster;
 use Test::More;
 
 my $leaves = $ENV{JOBQ_CHILDREN} // 6_000;
-$node = jobq_node('children', conf => "fsync = off\nmax_prepared_transactions = 2\njobq.test = on\n");
+$node =
+  jobq_node('children', conf => "fsync = off\nmax_prepared_transactions = 2\njobq.test = on\n");
 sql(q{
 	SELECT jobq.create_queue(q, lease => '1 hour') FROM unnest('{root,branch,leaf}'::text[]) q;
 	-- Lets each ready job of a queue wait for n children in another one. Returns the answers.
@@ -22,7 +23,10 @@ subtest 'a dump has a parent, the results of its children, and a wait for severa
 	sql(q{SELECT jobq.enqueue('root')});
 	sql(q{SELECT run_children('root', 'leaf', 2)});
 	sql(q{SELECT jobq.complete(job_id, token, '1') FROM jobq.dequeue('leaf')});
-	my $child = sql(q{SELECT job_id FROM jobq.dequeue('leaf') d, jobq.suspend(d.job_id, d.token, 'w', any_of => '{a,b}')});
+	my $child = sql(
+		q{SELECT job_id
+			FROM jobq.dequeue('leaf') d, jobq.suspend(d.job_id, d.token, 'w', any_of => '{a,b}')}
+	);
 	my $file = $node->basedir . '/dump';
 	sql('CREATE DATABASE copy TEMPLATE template0');
 	$node->command_ok([ 'pg_dump', '-Fc', '-f', $file, 'postgres' ], 'pg_dump');
@@ -31,35 +35,55 @@ subtest 'a dump has a parent, the results of its children, and a wait for severa
 	is(sql("SELECT jobq.signal($child, 'b', '2')", 'copy'), 'woken', 'the child gets a signal');
 	sql(q{SELECT jobq.complete(d.job_id, d.token, s.payload -> 'payload')
 		FROM jobq.dequeue('leaf') d, jobq.suspend(d.job_id, d.token, 'w', any_of => '{a,b}') s}, 'copy');
-	is(sql(q{SELECT run_children('root', 'leaf', 2)}, 'copy'), 'ended 1, ended 2', 'the parent gets both results');
+	is( sql(q{SELECT run_children('root', 'leaf', 2)}, 'copy'),
+		'ended 1, ended 2',
+		'the parent gets both results');
 	verify_ok($node, 'verify', 'copy');
 	sql(q{SELECT jobq.purge_queue(q, '{suspended}') FROM unnest('{root,leaf}'::text[]) q});
 };
 
 subtest 'a cancellation continues after a crash' => sub {
-	my $counts = q{SELECT string_agg(concat_ws('/', ready, suspended, pending), ' ' ORDER BY queue) FROM jobq.queues};
+	my $counts =
+	  q{SELECT string_agg(concat_ws('/', ready, suspended, pending), ' ' ORDER BY queue) FROM jobq.queues};
 	my $each = $leaves / 10;
 	my $root = sql(q{SELECT jobq.enqueue('root')});
 	sql(q{SELECT run_children('root', 'branch', 10)});
 	sql(qq{SELECT run_children('branch', 'leaf', $each)});
 	is(sql($counts), "0/10/0 $leaves/0/0 0/1/0", 'three levels');
 	# This lock on one branch outlasts the crash.
-	sql(q{BEGIN; SELECT FROM jobq_internal.delayed d JOIN jobq_internal.queue q ON q.id = d.queue_id WHERE q.name = 'branch' LIMIT 1 FOR UPDATE OF d;
+	sql(q{BEGIN;
+		SELECT FROM jobq_internal.delayed d JOIN jobq_internal.queue q ON q.id = d.queue_id
+			WHERE q.name = 'branch' LIMIT 1 FOR UPDATE OF d;
 		PREPARE TRANSACTION 'lock'});
 	is(sql("SELECT jobq.cancel($root)"), 'cancelled', 'the root is cancelled');
 	$node->stop('immediate');
 	$node->start;
-	becomes("SELECT ($counts) = '0/1/0 $each/0/0 0/0/0'", 'so is all but the locked branch', long => 1);
+	becomes(
+		"SELECT ($counts) = '0/1/0 $each/0/0 0/0/0'",
+		'so is all but the locked branch',
+		long => 1);
 	sql(q{ROLLBACK PREPARED 'lock'});
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job) AND NOT EXISTS (SELECT FROM jobq_internal.unresolved)', 'and then that one', long => 1);
-	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE state = 'cancelled'}), $leaves + 11, 'each job once');
-	cmp_ok(sql(q{SELECT max(n) FROM (SELECT count(*) AS n FROM jobq.jobs WHERE state = 'cancelled' GROUP BY finished_at) t}),
-		'<=', 1000, 'in small transactions');
+	becomes(
+		'SELECT NOT EXISTS (SELECT FROM jobq_internal.job)
+			AND NOT EXISTS (SELECT FROM jobq_internal.unresolved)',
+		'and then that one',
+		long => 1);
+	is( sql(q{SELECT count(*) FROM jobq.jobs WHERE state = 'cancelled'}),
+		$leaves + 11,
+		'each job once');
+	cmp_ok(
+		sql(q{SELECT max(n) FROM (
+			SELECT count(*) AS n FROM jobq.jobs WHERE state = 'cancelled' GROUP BY finished_at) t}
+		),
+		'<=',
+		1000,
+		'in small transactions');
 	verify_ok($node);
 };
 
 sql(q{
-	SELECT jobq.create_queue('brief', keep_completed => '0', max_attempts => 1), jobq.create_queue('waits', lease => '30 days');
+	SELECT jobq.create_queue('brief', keep_completed => '0', max_attempts => 1),
+		jobq.create_queue('waits', lease => '30 days');
 	CREATE TABLE waiter AS SELECT 0::bigint AS job_id, 0::bigint AS token;
 	CREATE FUNCTION awaited(id bigint) RETURNS text LANGUAGE sql AS $$
 		SELECT concat_ws(' ', a.state, a.result, a.error) FROM waiter w, jobq.await(w.job_id, w.token, ARRAY[id]) a $$;
@@ -75,7 +99,10 @@ sub forget
 {
 	my ($id) = @_;
 	sql("SELECT jobq.test_clock('@{[ $hours += 2 ]} hours')");
-	becomes("SELECT NOT EXISTS (SELECT FROM jobq_internal.outcome WHERE job_id = $id)", 'the outcome is forgotten', long => 1);
+	becomes(
+		"SELECT NOT EXISTS (SELECT FROM jobq_internal.outcome WHERE job_id = $id)",
+		'the outcome is forgotten',
+		long => 1);
 	return;
 }
 
@@ -84,7 +111,9 @@ subtest 'a death does not outlast a later end' => sub {
 	sql($fail);
 	is(sql("SELECT awaited($id)"), 'dead broken', 'the job is dead');
 	sql(q{SELECT jobq.redrive('brief')});
-	is(sql("BEGIN; $complete; SELECT awaited($id); ROLLBACK"), "t\ncompleted 7", 'a completion counts in its own transaction');
+	is( sql("BEGIN; $complete; SELECT awaited($id); ROLLBACK"),
+		"t\ncompleted 7",
+		'a completion counts in its own transaction');
 	sql("BEGIN; SELECT jobq.delete_jobs(ARRAY[$id]); PREPARE TRANSACTION 'p'; COMMIT PREPARED 'p'");
 	is(sql("SELECT awaited($id)"), 'deleted', 'and so does a prepared deletion');
 };
@@ -122,7 +151,8 @@ subtest 'a job ends and is gone while a transaction has named it' => sub {
 	$open->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id])");
 	sql($complete);
 	forget($id);
-	is($open->state('COMMIT'), '42704', 'after hours, the commit fails, so no dependent waits for ever');
+	is($open->state('COMMIT'),
+		'42704', 'after hours, the commit fails, so no dependent waits for ever');
 
 	$id = sql($new_job);
 	sql($fail);
@@ -141,10 +171,12 @@ subtest 'a job ends and is gone while a transaction has named it' => sub {
 	$id = sql($new_job);
 	sql($fail);
 	$open->query("BEGIN; SELECT awaited($id)");
-	is($open->state(q{PREPARE TRANSACTION 'p'}), '0A000', 'but not of a death, which may be undone');
+	is($open->state(q{PREPARE TRANSACTION 'p'}), '0A000',
+		'but not of a death, which may be undone');
 
 	$id = sql($new_job);
-	$open->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id]), jobq.delete_jobs(ARRAY[$id])");
+	$open->query(
+		"BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id]), jobq.delete_jobs(ARRAY[$id])");
 	forget($id);
 	is($open->state('COMMIT'), '00000', 'a long transaction knows what it has deleted itself');
 	$open->close;
@@ -161,7 +193,8 @@ subtest 'an unknown job stays so when another transaction commits a copy of its 
 	is(sql("SELECT awaited($id)"), 'unknown', 'before the commit');
 	$open->query('COMMIT');
 	is(sql("SELECT awaited($id)"), 'unknown', 'after it');
-	is(sql("SELECT state, result FROM jobq.dependencies WHERE on_job = $id ORDER BY job_id"), "unknown|\ncompleted|7", 'each job has its own answer');
+	is(sql("SELECT state, result FROM jobq.dependencies WHERE on_job = $id ORDER BY job_id"),
+		"unknown|\ncompleted|7", 'each job has its own answer');
 	$open->close;
 };
 
@@ -169,19 +202,28 @@ subtest 'run_now does not wait for an open replace of a child' => sub {
 	my $open = JobqSession->new($node);
 	sql(q{SELECT jobq.create_queue('keyed')});
 	my $id = sql(q{SELECT jobq.enqueue('keyed')});
-	sql(q{SELECT FROM jobq.dequeue('keyed') d, jobq.await(d.job_id, d.token, jobq.spawn(d.job_id, d.token, 's', '[{"unique_key": "k"}]'))});
-	$open->query(q{BEGIN; SELECT jobq.enqueue('keyed', '1', unique_key => 'k', on_conflict => 'replace')});
-	is(sql("SET lock_timeout = '1 s'; SELECT status FROM jobq.run_now(ARRAY[$id])"), 'replayed', 'the parent is woken');
+	sql(q{SELECT FROM jobq.dequeue('keyed') d,
+		jobq.await(d.job_id, d.token, jobq.spawn(d.job_id, d.token, 's', '[{"unique_key": "k"}]'))}
+	);
+	$open->query(
+		q{BEGIN; SELECT jobq.enqueue('keyed', '1', unique_key => 'k', on_conflict => 'replace')});
+	is(sql("SET lock_timeout = '1 s'; SELECT status FROM jobq.run_now(ARRAY[$id])"),
+		'replayed', 'the parent is woken');
 	$open->query('COMMIT');
-	is(sql("SELECT state, waits FROM jobq.dependencies WHERE job_id = $id"), 'waiting|f', 'and keeps its child');
+	is(sql("SELECT state, waits FROM jobq.dependencies WHERE job_id = $id"),
+		'waiting|f', 'and keeps its child');
 	$open->close;
 };
 
 subtest 'one prepared transaction does not hold up the dependents of another' => sub {
 	my ($completes, $dies) = map { sql($new_job) } 1 .. 2;
-	my @tokens = split /\n/, sql(q{SELECT token FROM jobq.dequeue('brief', 2, lease => '1 hour') ORDER BY job_id});
+	my @tokens = split /\n/,
+	  sql(q{SELECT token FROM jobq.dequeue('brief', 2, lease => '1 hour') ORDER BY job_id});
 	sql(q{BEGIN; SELECT jobq.enqueue('waits'); PREPARE TRANSACTION 'other'});
-	sql("BEGIN; SELECT jobq.complete($completes, $tokens[0]), jobq.fail($dies, $tokens[1], 'broken'); PREPARE TRANSACTION 'p'");
+	sql("BEGIN;
+		SELECT jobq.complete($completes, $tokens[0]), jobq.fail($dies, $tokens[1], 'broken');
+		PREPARE TRANSACTION 'p'"
+	);
 	my $dependent = sql("SELECT jobq.enqueue('waits', after => ARRAY[$completes])");
 	my $open = JobqSession->new($node);
 	$open->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$dies])");
@@ -189,7 +231,8 @@ subtest 'one prepared transaction does not hold up the dependents of another' =>
 	becomes("SELECT state = 'ready' FROM jobq.job($dependent)", 'the dependent becomes ready');
 	sql("SELECT jobq.delete_jobs(ARRAY[$dies])");
 	$open->query('COMMIT');
-	is(sql("SELECT state FROM jobq.dependencies WHERE on_job = $dies"), 'dead', 'a prepared death is kept');
+	is(sql("SELECT state FROM jobq.dependencies WHERE on_job = $dies"),
+		'dead', 'a prepared death is kept');
 	$open->close;
 	sql(q{ROLLBACK PREPARED 'other'});
 };
@@ -197,29 +240,49 @@ subtest 'one prepared transaction does not hold up the dependents of another' =>
 # In each case, the history of the job is over soon after its end commits. A dependent commits then.
 for my $case (
 	[ 'a prepared completion', '2 hours', q{PREPARE TRANSACTION 'p'}, 240, q{COMMIT PREPARED 'p'} ],
-	[ 'that of a redriven job', '2 hours', q{PREPARE TRANSACTION 'p'}, 240, q{COMMIT PREPARED 'p'}, 'dead' ],
+	[
+		'that of a redriven job',
+		'2 hours',
+		q{PREPARE TRANSACTION 'p'},
+		240,
+		q{COMMIT PREPARED 'p'},
+		'dead'
+	],
 	[ 'a completion in a long transaction', '2 hours', 'SELECT', 240, 'COMMIT' ],
 	[ 'a long completion of a redriven job', '2 hours', 'SELECT', 240, 'COMMIT', 'dead' ],
-	[ 'a long completion that is purged', '1 day', 'SELECT', 120, q{COMMIT; SELECT jobq.purge_queue('late', '{completed}')} ],
-	[ 'a completion before keep_completed is raised', '0', 'SELECT', 0, q{SELECT jobq.alter_queue('late', keep_completed => '1 day'); COMMIT} ])
+	[
+		'a long completion that is purged',
+		'1 day', 'SELECT', 120, q{COMMIT; SELECT jobq.purge_queue('late', '{completed}')}
+	],
+	[
+		'a completion before keep_completed is raised', '0',
+		'SELECT', 0,
+		q{SELECT jobq.alter_queue('late', keep_completed => '1 day'); COMMIT}
+	])
 {
 	my ($name, $keep, $first, $minutes, $last, $was_dead) = @$case;
 	subtest "$name reaches a dependent that commits later" => sub {
 		my ($worker, $producer) = map { JobqSession->new($node) } 1 .. 2;
 		sql("SELECT jobq.create_queue('late', lease => '1 day', keep_completed => '$keep')");
 		my $id = sql(q{SELECT jobq.enqueue('late')});
-		sql(q{SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM jobq.dequeue('late'); SELECT jobq.redrive('late')}) if $was_dead;
+		sql(q{SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM jobq.dequeue('late');
+			SELECT jobq.redrive('late')}
+		) if $was_dead;
 		my $token = sql(q{SELECT token FROM jobq.dequeue('late')});
 		$worker->query("BEGIN; SELECT jobq.complete($id, $token, '7'); $first");
 		sql("SELECT jobq.test_clock('@{[ $hours += $minutes / 60 ]} hours')");
-		my $dependent = $producer->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id])") =~ s/\D//gr;
+		my $dependent =
+		  $producer->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id])") =~ s/\D//gr;
 		$worker->query($last);
 		sql("SELECT jobq.test_clock('@{[ $hours += 0.25 ]} hours')");
-		becomes("SELECT NOT EXISTS (SELECT FROM jobq_internal.history WHERE id = $id)
-			AND NOT EXISTS (SELECT FROM jobq_internal.outcome WHERE job_id = $id AND check_at < now() + '$hours hours' - interval '5 min')",
+		becomes(
+			"SELECT NOT EXISTS (SELECT FROM jobq_internal.history WHERE id = $id)
+				AND NOT EXISTS (SELECT FROM jobq_internal.outcome
+					WHERE job_id = $id AND check_at < now() + '$hours hours' - interval '5 min')",
 			'the scheduler deletes what is over', long => 1);
 		$producer->query('COMMIT');
-		is(sql("SELECT state, result FROM jobq.dependencies WHERE job_id = $dependent"), 'completed|7', 'the dependent has the result');
+		is(sql("SELECT state, result FROM jobq.dependencies WHERE job_id = $dependent"),
+			'completed|7', 'the dependent has the result');
 		is(sql("SELECT state FROM jobq.job($dependent)"), 'ready', 'and is ready');
 		$_->close for $worker, $producer;
 		sql(q{SELECT jobq.drop_queue('late')});
@@ -228,9 +291,12 @@ for my $case (
 }
 
 subtest 'an end is kept for a job that does not wait for it any more, also after a restart' => sub {
-	my $await = q{SELECT concat_ws(' ', a.status, a.state, a.result) FROM jobq.dequeue('waits') d, jobq.await(d.job_id, d.token, ARRAY[%d]) a};
+	my $await = q{SELECT concat_ws(' ', a.status, a.state, a.result)
+		FROM jobq.dequeue('waits') d, jobq.await(d.job_id, d.token, ARRAY[%d]) a};
 	sql('CREATE DATABASE idle TEMPLATE template0');
-	sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('brief', keep_completed => '0'), jobq.create_queue('waits')}, 'idle');
+	sql(q{CREATE EXTENSION jobq;
+		SELECT jobq.create_queue('brief', keep_completed => '0'), jobq.create_queue('waits')},
+		'idle');
 	my $id = sql($new_job, 'idle');
 	my $waiter = sql(q{SELECT jobq.enqueue('waits')}, 'idle');
 	is(sql(sprintf($await, $id), 'idle'), 'suspended', 'the job waits');

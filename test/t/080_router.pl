@@ -21,14 +21,18 @@ for my $n (0 .. 3)
 	sql("CREATE EXTENSION jobq; SELECT jobq.set_shard($n)", "p$n", $server);
 	push @db, [ $server, "p$n" ];
 }
-$router->safe_psql('postgres', 'CREATE SCHEMA jobq; CREATE EXTENSION jobq_router SCHEMA jobq CASCADE');
+$router->safe_psql('postgres',
+	'CREATE SCHEMA jobq; CREATE EXTENSION jobq_router SCHEMA jobq CASCADE');
 my $at = join ', ', map { "'" . $_->[0]->connstr($_->[1]) =~ s/'/''/gr . "'" } @db;
 $router->safe_psql('postgres', "SELECT jobq_router.set_shards(ARRAY[$at])");
 sub state_of { my ($state) = sqlstate_of($router, shift); return $state; }
 
 is(sql('SELECT * FROM jobq_router.check()'), '', 'all shards are as they should be');
-my $made = $server[0]->safe_psql('p0', slurp_file('src/router/generate.sql') =~ s/^\\ir (\S+)$/slurp_file("src\/router\/$1")/mer);
-is("$made\n", slurp_file('src/router/generated.sql') =~ s/^--.*\n//r, 'the functions are those of jobq: else run src/router/generate.sh');
+my $made = $server[0]->safe_psql('p0',
+	slurp_file('src/router/generate.sql') =~ s/^\\ir (\S+)$/slurp_file("src\/router\/$1")/mer);
+is( "$made\n",
+	slurp_file('src/router/generated.sql') =~ s/^--.*\n//r,
+	'the functions are those of jobq: else run src/router/generate.sh');
 
 # A queue on one shard.
 is(sql(q{SELECT jobq.create_queue('mail')}), 't', 'create_queue');
@@ -37,7 +41,8 @@ my $id = sql(q{SELECT jobq.enqueue('mail', '{"n": 1}', name => 'x', unique_key =
 my $place = sql(q{SELECT (jobq_router.place('mail'))[1]});
 is($id >> 45, $place, 'the id says where the job is');
 is(sql(q{SELECT jobq.find_job('mail', 'u')}), $id, 'find_job');
-my ($job, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('mail', worker => 'w')});
+my ($job, $token) = split /\|/,
+  sql(q{SELECT job_id, token FROM jobq.dequeue('mail', worker => 'w')});
 is($job, $id, 'dequeue');
 is(sql("SELECT jobq.extend($job, $token)"), 'ok', 'extend');
 is(sql("SELECT jobq.complete($job, $token, '[1]')"), 't', 'complete');
@@ -49,88 +54,170 @@ is(sql("CALL jobq.wait_job($job)"), 'completed|[1]', 'wait_job');
 is(sql(q{SELECT queue, completed_total FROM jobq.queues}), 'mail|1', 'the view queues');
 
 # A queue on all shards.
-is(sql(q{SELECT jobq.create_queue('big/4', lease => '1 hour', concurrency => 10)}), 't', 'a spread queue');
-is(sql(q{SELECT count(*), count(DISTINCT job_id >> 45) FROM jobq.enqueue_many('big/4', (SELECT jsonb_agg(n) FROM generate_series(1, 400) n),
-	group_keys => (SELECT array_agg('g' || n % 40) FROM generate_series(1, 400) n))}), '400|4', 'its jobs are stored on all of them');
-is(join(' ', map { $_->[0]->safe_psql($_->[1], q{SELECT concurrency FROM jobq.queues WHERE queue = 'big/4'}) } @db), '3 3 2 2',
+is(sql(q{SELECT jobq.create_queue('big/4', lease => '1 hour', concurrency => 10)}),
+	't', 'a spread queue');
+is( sql(q{SELECT count(*), count(DISTINCT job_id >> 45)
+		FROM jobq.enqueue_many('big/4', (SELECT jsonb_agg(n) FROM generate_series(1, 400) n),
+			group_keys => (SELECT array_agg('g' || n % 40) FROM generate_series(1, 400) n))}),
+	'400|4',
+	'its jobs are stored on all of them');
+is( join(
+		' ',
+		map {
+			$_->[0]
+			  ->safe_psql($_->[1], q{SELECT concurrency FROM jobq.queues WHERE queue = 'big/4'})
+		} @db),
+	'3 3 2 2',
 	'they share its limit');
-is(sql(q{SELECT concurrency, ready FROM jobq.queues WHERE queue = 'big/4'}), '10|400', 'the view sums it up');
-is(sql(q{SELECT ready FROM jobq.status WHERE queue = 'big/4'}), '400', 'and so does the view status');
-is(state_of(q{SELECT jobq.create_queue('few/4', concurrency => 3)}), '0A000', 'too small a limit is refused');
+is(sql(q{SELECT concurrency, ready FROM jobq.queues WHERE queue = 'big/4'}),
+	'10|400', 'the view sums it up');
+is(sql(q{SELECT ready FROM jobq.status WHERE queue = 'big/4'}),
+	'400', 'and so does the view status');
+is(state_of(q{SELECT jobq.create_queue('few/4', concurrency => 3)}),
+	'0A000', 'too small a limit is refused');
 is(state_of(q{SELECT jobq.create_queue('huge/8')}), '22023', 'more shards than there are');
-is(state_of(q{SELECT jobq.create_queue('mail.x', dead_letter_queue => 'other')}), '0A000', 'dead letters elsewhere');
-is(sql(q{SELECT jobq.create_queue('mail.dead'), jobq.alter_queue('mail', dead_letter_queue => 'mail.dead')}), 't|', 'and on the same shard');
+is(state_of(q{SELECT jobq.create_queue('mail.x', dead_letter_queue => 'other')}),
+	'0A000', 'dead letters elsewhere');
+is( sql(q{SELECT jobq.create_queue('mail.dead'),
+		jobq.alter_queue('mail', dead_letter_queue => 'mail.dead')}
+	),
+	't|',
+	'and on the same shard');
 # Which queue is stored elsewhere depends on the hash of its name.
-my $other = sql(q{SELECT min(q) FROM (SELECT 'other' || n AS q FROM generate_series(1, 20) n) q WHERE jobq_router.place(q) <> jobq_router.place('mail')});
+my $other = sql(
+	q{SELECT min(q) FROM (SELECT 'other' || n AS q FROM generate_series(1, 20) n) q
+		WHERE jobq_router.place(q) <> jobq_router.place('mail')}
+);
 sql("SELECT jobq.create_queue('$other')");
-is(state_of("SELECT jobq.enqueue('$other', after => '{$id}')"), '0A000', 'a job cannot wait for one of another shard');
-is(state_of("SELECT jobq.enqueue('mail.dead', after => '{$id}')"), '00000', 'but for one of a queue beside it');
-is(state_of(qq{SELECT jobq._enqueue('$other', '1', NULL, '{"after": $_}')}), '0A000', "a library cannot pass after $_ of another shard") for "[$id]", qq{"{$id}"};
+is(state_of("SELECT jobq.enqueue('$other', after => '{$id}')"),
+	'0A000', 'a job cannot wait for one of another shard');
+is(state_of("SELECT jobq.enqueue('mail.dead', after => '{$id}')"),
+	'00000', 'but for one of a queue beside it');
+is(state_of(qq{SELECT jobq._enqueue('$other', '1', NULL, '{"after": $_}')}),
+	'0A000', "a library cannot pass after $_ of another shard")
+  for "[$id]", qq{"{$id}"};
 sql(q{SELECT jobq.create_queue('keyed/4')});
 is( sql(q{SELECT count(*) FROM generate_series(1, 8) k
-		WHERE jobq._enqueue('keyed/4', '1', 'n', format('{"unique_key": "%s"}', k))::bigint = jobq.enqueue('keyed/4', unique_key => k::text)}),
-	8, 'the options of a library choose the shard');
-is(sql(q{SELECT jobq._enqueue('keyed/4', '1', NULL, '{"unique_key": "1", "on_conflict": "skip"}')}), 0, 'which can leave the job out');
+		WHERE jobq._enqueue('keyed/4', '1', 'n', format('{"unique_key": "%s"}', k))::bigint
+			= jobq.enqueue('keyed/4', unique_key => k::text)}
+	),
+	8,
+	'the options of a library choose the shard');
+is( sql(q{SELECT jobq._enqueue('keyed/4', '1', NULL, '{"unique_key": "1", "on_conflict": "skip"}')}
+	),
+	0,
+	'which can leave the job out');
 sql(q{SELECT jobq.drop_queue('keyed/4', true)});
 sql(q{SELECT jobq.create_queue('parents/4'), jobq.create_queue('parents/4.children')});
 my $parent = sql(q{SELECT jobq.enqueue('parents/4')});
 my $lease = sql(q{SELECT job_id || ', ' || token FROM jobq.dequeue('parents/4')});
-my ($near, $far) = map { sql("SELECT min(k) FROM generate_series(1, 50) k WHERE jobq_router.of_key('parents/4', k::text) % 4 $_ ($parent\::bigint >> 45)") } '=', '<>';
-is(state_of(qq{SELECT jobq.spawn($lease, 'far', '[{"$_": "$far"}]')}), '0A000', "a child cannot have the $_ of another shard") for qw(group_key unique_key);
-my $away = sql("SELECT min('away' || n) FROM generate_series(1, 20) n WHERE (jobq_router.place('away' || n))[1] <> $parent\::bigint >> 45");
-is(state_of(qq{SELECT jobq.spawn($lease, 'away', '[{"queue": "$away"}]')}), '0A000', 'or a queue of another one');
-is(sql(qq{SELECT status FROM jobq.await($lease, jobq.spawn($lease, 'near', '[{"group_key": "$near"}, {"queue": "parents/4.children"}]'))}),
-	'suspended', 'children stay on the shard of their parent');
-sql(q{SELECT jobq.drop_queue('parents/4', force => true), jobq.drop_queue('parents/4.children', force => true)});
-is((sqlstate_of($server[1], q{SELECT jobq.create_queue('q'); SELECT jobq.enqueue('q', after => '{5}')}, 'p1'))[0], '22023',
+my ($near, $far) = map {
+	sql("SELECT min(k) FROM generate_series(1, 50) k
+		WHERE jobq_router.of_key('parents/4', k::text) % 4 $_ ($parent\::bigint >> 45)"
+	)
+} '=', '<>';
+is(state_of(qq{SELECT jobq.spawn($lease, 'far', '[{"$_": "$far"}]')}),
+	'0A000', "a child cannot have the $_ of another shard")
+  for qw(group_key unique_key);
+my $away = sql(
+	"SELECT min('away' || n) FROM generate_series(1, 20) n
+		WHERE (jobq_router.place('away' || n))[1] <> $parent\::bigint >> 45"
+);
+is(state_of(qq{SELECT jobq.spawn($lease, 'away', '[{"queue": "$away"}]')}),
+	'0A000', 'or a queue of another one');
+is( sql(qq{SELECT status FROM jobq.await($lease,
+		jobq.spawn($lease, 'near', '[{"group_key": "$near"}, {"queue": "parents/4.children"}]'))}
+	),
+	'suspended',
+	'children stay on the shard of their parent');
+sql(q{SELECT jobq.drop_queue('parents/4', force => true),
+	jobq.drop_queue('parents/4.children', force => true)}
+);
+is( (   sqlstate_of(
+			$server[1], q{SELECT jobq.create_queue('q'); SELECT jobq.enqueue('q', after => '{5}')},
+			'p1'))[0],
+	'22023',
 	'a shard knows that it never gave out an id of another one');
-is((sqlstate_of($server[0], q{SELECT jobq.create_queue('q'); SELECT jobq.enqueue('q'); SELECT jobq.set_shard(0)}, 'p0'))[0], '00000',
+is( (   sqlstate_of(
+			$server[0],
+			q{SELECT jobq.create_queue('q'); SELECT jobq.enqueue('q'); SELECT jobq.set_shard(0)},
+			'p0'))[0],
+	'00000',
 	'a database that has jobs can be shard 0');
 is((sqlstate_of($server[0], q{SELECT jobq.set_shard(2)}, 'p0'))[0], '55000', 'but no other one');
-sql(q{SELECT jobq.create_queue('purged/4'); SELECT count(*) FROM jobq.enqueue_many('purged/4', (SELECT jsonb_agg(n) FROM generate_series(1, 80) n),
-	group_keys => (SELECT array_agg('g' || n) FROM generate_series(1, 80) n))});
-is(sql(q{SELECT jobq.purge_queue('purged/4', max_jobs => 50), (SELECT ready FROM jobq.queues WHERE queue = 'purged/4')}) =~ s/\|.*//r, '50', 'max_jobs counts for all shards together');
-is(state_of(q{SELECT jobq.dequeue_any('{}')}), (sqlstate_of($server[0], q{SELECT jobq.dequeue_any('{}')}, 'p0'))[0], 'no queue');
-is(state_of(q{SELECT jobq.dequeue_any(NULL)}), (sqlstate_of($server[0], q{SELECT jobq.dequeue_any(NULL)}, 'p0'))[0], 'NULL');
+sql(q{SELECT jobq.create_queue('purged/4');
+	SELECT count(*)
+		FROM jobq.enqueue_many('purged/4', (SELECT jsonb_agg(n) FROM generate_series(1, 80) n),
+			group_keys => (SELECT array_agg('g' || n) FROM generate_series(1, 80) n))});
+is( sql(q{SELECT jobq.purge_queue('purged/4', max_jobs => 50),
+		(SELECT ready FROM jobq.queues WHERE queue = 'purged/4')}
+	) =~ s/\|.*//r,
+	'50',
+	'max_jobs counts for all shards together');
+is( state_of(q{SELECT jobq.dequeue_any('{}')}),
+	(sqlstate_of($server[0], q{SELECT jobq.dequeue_any('{}')}, 'p0'))[0],
+	'no queue');
+is(state_of(q{SELECT jobq.dequeue_any(NULL)}),
+	(sqlstate_of($server[0], q{SELECT jobq.dequeue_any(NULL)}, 'p0'))[0], 'NULL');
 sql(q{SELECT jobq.alter_queue('big/4', reset => '{concurrency}')});
 
 # A worker asks for the jobs of several queues in their order, wherever they are stored.
 sql("SELECT jobq.enqueue(q) FROM unnest('{mail,$other}'::text[]) q, generate_series(1, 3)");
-is(sql("SELECT string_agg(queue, ' ') FROM generate_series(1, 3), jobq.dequeue_any('{$_,mail,$other}')"), "$_ $_ $_", "first the jobs of $_")
-	for $other, 'mail';
+is( sql("SELECT string_agg(queue, ' ')
+		FROM generate_series(1, 3), jobq.dequeue_any('{$_,mail,$other}')"
+	),
+	"$_ $_ $_",
+	"first the jobs of $_") for $other, 'mail';
 
 $router->safe_psql('postgres', 'CREATE ROLE clerk LOGIN');
 $_->safe_psql('postgres', 'CREATE ROLE clerk LOGIN') for @server;
 sql(q{SELECT jobq.grant_queue('mail', 'clerk', '{consume}')});
-is(sql(q{SET SESSION AUTHORIZATION clerk; SELECT queue FROM jobq.queues}), 'mail', 'a role sees its queues in the views');
+is(sql(q{SET SESSION AUTHORIZATION clerk; SELECT queue FROM jobq.queues}),
+	'mail', 'a role sees its queues in the views');
 
-like((sqlstate_of($router, "SET SESSION AUTHORIZATION $_; DELETE FROM jobq.queues WHERE queue = 'mail'"))[1],
-	qr/55000.*HINT:  Call jobq\.drop_queue\(\)/s, "a write to a view names the function, for $_") for 'clerk', 'DEFAULT';
+like(
+	(   sqlstate_of(
+			$router, "SET SESSION AUTHORIZATION $_; DELETE FROM jobq.queues WHERE queue = 'mail'")
+	)[1],
+	qr/55000.*HINT:  Call jobq\.drop_queue\(\)/s,
+	"a write to a view names the function, for $_") for 'clerk', 'DEFAULT';
 
 # A fix runs on the router, though only one shard has its queue.
 sql(q{SELECT jobq.create_queue('it''s', lease => '1 day'), jobq.enqueue('it''s')});
 $id = sql(q{SELECT job_id FROM jobq.dequeue('it''s', worker => 'gone')});
 sql("UPDATE jobq_internal.lease SET started = started - interval '20 h', lease_until = lease_until - interval '20 h'
 	WHERE worker = 'gone'", reverse @{ $db[ $id >> 45 ] });
-is(sql(q{SELECT condition, active FROM jobq.status WHERE queue = 'it''s'}), 'silent_worker|1', 'the view status');
-is(sql(sql(q{SELECT fix FROM jobq.problems() WHERE kind = 'silent_worker'})), 1, 'the fix of a silent worker');
-is(sql(q{SELECT jobq_router.fix(2, '-- SELECT jobq.adopt();')}), '-- On shard 2: SELECT jobq.adopt();', 'a fix for a shard');
+is(sql(q{SELECT condition, active FROM jobq.status WHERE queue = 'it''s'}),
+	'silent_worker|1', 'the view status');
+is(sql(sql(q{SELECT fix FROM jobq.problems() WHERE kind = 'silent_worker'})),
+	1, 'the fix of a silent worker');
+is( sql(q{SELECT jobq_router.fix(2, '-- SELECT jobq.adopt();')}),
+	'-- On shard 2: SELECT jobq.adopt();',
+	'a fix for a shard');
 sql(q{SELECT jobq.drop_queue('it''s', force => true)});
 
 # Schedules are found wherever they are stored.
 for my $queue ('mail', $other)
 {
-	is(sql("SELECT jobq.schedule('s', '0 3 * * *', '$queue') > now()"), 't', "a schedule of $queue");
+	is(sql("SELECT jobq.schedule('s', '0 3 * * *', '$queue') > now()"), 't',
+		"a schedule of $queue");
 	like(sql(q{SELECT jobq.run_schedule('s')}), qr/^\d+$/, 'runs now');
-	is(sql(q{SELECT jobq.pause_schedule('s'); SELECT state FROM jobq.schedules}), "\ndisabled", 'is paused');
+	is(sql(q{SELECT jobq.pause_schedule('s'); SELECT state FROM jobq.schedules}),
+		"\ndisabled", 'is paused');
 	is(sql(q{SELECT jobq.resume_schedule('s') > now()}), 't', 'and resumed');
 }
-is(sql(q{SELECT jobq.schedule('s', '0 4 * * *', 'mail', on_conflict => 'keep') IS NULL, (SELECT queue FROM jobq.schedules)}), "t|$other", 'keep');
-is(state_of(q{SELECT jobq.schedule('s', '0 4 * * *', 'mail', on_conflict => 'error')}), '42710', 'error');
+is( sql(q{SELECT jobq.schedule('s', '0 4 * * *', 'mail', on_conflict => 'keep') IS NULL,
+		(SELECT queue FROM jobq.schedules)}
+	),
+	"t|$other",
+	'keep');
+is(state_of(q{SELECT jobq.schedule('s', '0 4 * * *', 'mail', on_conflict => 'error')}),
+	'42710', 'error');
 is(state_of(q{SELECT jobq.run_schedule('no such')}), '42704', 'an unknown schedule');
 
 $id = sql(q{SET datestyle = 'SQL, DMY'; SELECT jobq.enqueue('mail', run_at => '4/5/2099 12:00')});
-is(sql("SELECT run_at = '2099-05-04 12:00' FROM jobq.job($id)"), 't', 'a time means the same day everywhere');
+is(sql("SELECT run_at = '2099-05-04 12:00' FROM jobq.job($id)"),
+	't', 'a time means the same day everywhere');
 
 # A worker gets the jobs of all shards; each group in order.
 my $done = 0;
@@ -139,66 +226,113 @@ my $disorder = 0;
 my $end = time + 300;
 while ($done < 400 && time < $end)
 {
-	my $rows = sql(q{SELECT string_agg(concat_ws(',', job_id, token, payload, group_key), ' ') FROM jobq.dequeue('big/4', 50, wait => '1 s')});
+	my $rows = sql(
+		q{SELECT string_agg(concat_ws(',', job_id, token, payload, group_key), ' ')
+			FROM jobq.dequeue('big/4', 50, wait => '1 s')}
+	);
 	my @jobs = map { [ split /,/ ] } split / /, $rows;
 	for (@jobs)
 	{
 		$disorder++ if ($last{ $_->[3] } // 0) >= $_->[2];
 		$last{ $_->[3] } = $_->[2];
 	}
-	my ($ids, $tokens) = map { my $i = $_; join ',', map { $_->[$i] } @jobs } 0, 1;
-	$done += sql("SELECT count(*) FILTER (WHERE status = 'ok') FROM jobq.complete_many('{$ids}', '{$tokens}')") if @jobs;
+	my ($ids, $tokens) = map {
+		my $i = $_;
+		join ',', map { $_->[$i] } @jobs
+	} 0, 1;
+	$done += sql(
+		"SELECT count(*) FILTER (WHERE status = 'ok') FROM jobq.complete_many('{$ids}', '{$tokens}')"
+	) if @jobs;
 }
 is($done, 400, 'all jobs are done');
 is($disorder, 0, 'and each group in order');
-is(sql("SELECT string_agg((status = 'lost')::text, ',') FROM jobq.complete_many(ARRAY[(2::bigint << 45) + 1, (1::bigint << 45) + 1, (2::bigint << 45) + 2], '{1,1,1}')"),
-	'true,true,true', 'answers for jobs of several shards');
+is( sql("SELECT string_agg((status = 'lost')::text, ',')
+		FROM jobq.complete_many(
+			ARRAY[(2::bigint << 45) + 1, (1::bigint << 45) + 1, (2::bigint << 45) + 2], '{1,1,1}')"
+	),
+	'true,true,true',
+	'answers for jobs of several shards');
 
 # The router divides arrays among the shards. It refuses what one database would refuse, before it calls any of them.
 sql(q{SELECT jobq.create_queue('lists/4')});
 my $eight = q{'lists/4', '[1, 2, 3, 4, 5, 6, 7, 8]', group_keys => '[0:7]={a,b,c,d,e,f,g,h}'};
 is(state_of("SELECT jobq.enqueue_many($eight, $_)"), '22023', "enqueue_many refuses $_")
-	for q{unique_keys => '{1,2,3,4,5,6,7,8,9}'}, q{headers => '[{}]'}, q{headers => '{"a": 1}'};
+  for q{unique_keys => '{1,2,3,4,5,6,7,8,9}'}, q{headers => '[{}]'}, q{headers => '{"a": 1}'};
 is(sql(q{SELECT ready FROM jobq.queues WHERE queue = 'lists/4'}), '0', 'and has enqueued nothing');
-is(sql("SELECT string_agg(concat(e.ord, j.group_key, j.payload), ' ') FROM jobq.enqueue_many($eight) e, jobq.job(e.job_id) j"),
-	'1a1 2b2 3c3 4d4 5e5 6f6 7g7 8h8', 'the rows are in the order of the payloads, and an array may begin at 0');
-is(state_of("SELECT jobq._dequeue_any('{mail,$other}', 1, NULL, NULL, NULL, NULL, NULL, '{1}', NULL, NULL)"), '22023', '_dequeue_any refuses too few limits');
+is( sql("SELECT string_agg(concat(e.ord, j.group_key, j.payload), ' ')
+		FROM jobq.enqueue_many($eight) e, jobq.job(e.job_id) j"
+	),
+	'1a1 2b2 3c3 4d4 5e5 6f6 7g7 8h8',
+	'the rows are in the order of the payloads, and an array may begin at 0');
+is( state_of(
+		"SELECT jobq._dequeue_any('{mail,$other}', 1, NULL, NULL, NULL, NULL, NULL, '{1}', NULL, NULL)"
+	),
+	'22023',
+	'_dequeue_any refuses too few limits');
 sql(q{SELECT jobq.create_queue('late'); SELECT jobq.enqueue('late', '"ä"')});
-is(sql(q{SELECT (jobs ->> 0)::int BETWEEN 50 AND extract(epoch FROM clock_timestamp() - statement_timestamp()) * 1000, jobs #>> '{1,3}'
-	FROM (SELECT jobq._dequeue_any('{late}', 1, '1 h', NULL, NULL, NULL, NULL, NULL, NULL, NULL)::jsonb AS jobs FROM pg_sleep(0.05) OFFSET 0) late}),
-	't|ä', 'the time of a claim includes that at the router');
-my ($ids, $tokens) = split /\|/, sql(q{SELECT string_agg(job_id::text, ',' ORDER BY job_id), string_agg(token::text, ',' ORDER BY job_id)
-	FROM generate_series(1, 8) n, jobq.dequeue('lists/4', least(n, 1), '1 h')});
-is(state_of("SELECT jobq.complete_many('{$ids}', '{$tokens}', '[1]')"), '22023', 'complete_many refuses too few results');
-is(state_of("SELECT jobq.fail_many('{$ids}', '{$tokens}', retries => '{f}')"), '22023', 'fail_many refuses too few flags');
-is(sql(sprintf q{SELECT status FROM jobq.extend_many('[0:0]={%s}', '{%s}')}, map { s/.*,//r } $ids, $tokens), 'ok',
+is( sql(q{SELECT (jobs ->> 0)::int
+				BETWEEN 50 AND extract(epoch FROM clock_timestamp() - statement_timestamp()) * 1000,
+			jobs #>> '{1,3}'
+		FROM (SELECT jobq._dequeue_any('{late}', 1, '1 h', NULL, NULL, NULL, NULL, NULL, NULL,
+				NULL)::jsonb AS jobs
+			FROM pg_sleep(0.05) OFFSET 0) late}
+	),
+	't|ä',
+	'the time of a claim includes that at the router');
+my ($ids, $tokens) = split /\|/, sql(
+	q{SELECT string_agg(job_id::text, ',' ORDER BY job_id), string_agg(token::text, ',' ORDER BY job_id)
+		FROM generate_series(1, 8) n, jobq.dequeue('lists/4', least(n, 1), '1 h')});
+is(state_of("SELECT jobq.complete_many('{$ids}', '{$tokens}', '[1]')"),
+	'22023', 'complete_many refuses too few results');
+is(state_of("SELECT jobq.fail_many('{$ids}', '{$tokens}', retries => '{f}')"),
+	'22023', 'fail_many refuses too few flags');
+is( sql(sprintf q{SELECT status FROM jobq.extend_many('[0:0]={%s}', '{%s}')},
+		map { s/.*,//r } $ids, $tokens),
+	'ok',
 	'the first id decides the shard, whatever its subscript is');
-is(sql("SELECT string_agg(DISTINCT status, ' ') FROM jobq.complete_many('[0:7]={$ids}', '{$tokens}')"), 'ok', 'the refused calls have ended no job');
+is( sql("SELECT string_agg(DISTINCT status, ' ') FROM jobq.complete_many('[0:7]={$ids}', '{$tokens}')"
+	),
+	'ok',
+	'the refused calls have ended no job');
 
 # What belongs to the database with the data.
 is(state_of(q{SELECT jobq.once('k')}), '0A000', 'once is refused');
 is(state_of(q{CALL jobq.wait('{mail}')}), '0A000', 'wait is refused');
 
 # One server is down: the others continue.
-sql(q{SELECT jobq.create_queue('claimed/4', lease => '1 hour'); SELECT count(*) FROM jobq.enqueue_many('claimed/4', (SELECT jsonb_agg(n) FROM generate_series(1, 40) n),
-	group_keys => (SELECT array_agg('g' || n) FROM generate_series(1, 40) n))});
-my @claimed = split /\|/, sql(q{CREATE TEMP TABLE claimed AS SELECT d.* FROM generate_series(1, 40) n, jobq.dequeue('claimed/4', least(n, 1)) d;
-	SELECT string_agg(job_id::text, ','), string_agg(token::text, ',') FROM claimed});
-sql(q{SELECT count(*) FROM jobq.enqueue_many('big/4', '[1, 2, 3, 4, 5, 6, 7, 8]', group_keys => '{a,b,c,d,e,f,g,h}')});
+sql(q{SELECT jobq.create_queue('claimed/4', lease => '1 hour');
+	SELECT count(*)
+		FROM jobq.enqueue_many('claimed/4', (SELECT jsonb_agg(n) FROM generate_series(1, 40) n),
+			group_keys => (SELECT array_agg('g' || n) FROM generate_series(1, 40) n))});
+my @claimed = split /\|/, sql(
+	q{CREATE TEMP TABLE claimed AS SELECT d.* FROM generate_series(1, 40) n, jobq.dequeue('claimed/4', least(n, 1)) d;
+		SELECT string_agg(job_id::text, ','), string_agg(token::text, ',') FROM claimed});
+sql(q{SELECT count(*)
+	FROM jobq.enqueue_many('big/4', '[1, 2, 3, 4, 5, 6, 7, 8]', group_keys => '{a,b,c,d,e,f,g,h}')}
+);
 $server[1]->stop('immediate');
-my ($code, $seen, $warned) = $router->psql('postgres', q{SELECT count(*) FROM jobq.queues WHERE queue = 'big/4'; SELECT count(*) >= 0 FROM jobq.problems()});
+my ($code, $seen, $warned) = $router->psql('postgres',
+	q{SELECT count(*) FROM jobq.queues WHERE queue = 'big/4'; SELECT count(*) >= 0 FROM jobq.problems()}
+);
 is("$code $seen", "0 1\nt", 'the views and problems() show the rest');
 like($warned, qr/WARNING:  shard 1 does not answer/, 'and say what is missing');
 like(sql(q{SELECT count(*) FROM jobq.schedules}), qr/^[01]$/, 'the schedules, too');
-my $finish = "SELECT string_agg(DISTINCT status, ' ') FROM jobq.complete_many('{$claimed[0]}', '{$claimed[1]}')";
+my $finish =
+  "SELECT string_agg(DISTINCT status, ' ') FROM jobq.complete_many('{$claimed[0]}', '{$claimed[1]}')";
 is(state_of($finish), '08000', 'not all jobs can be completed');
-is($server[0]->safe_psql('p0', "SELECT completed_total > 0 AND active = 0 FROM jobq.queues WHERE queue = 'claimed/4'"), 't', 'but those that are stored elsewhere are');
+is( $server[0]->safe_psql(
+		'p0',
+		"SELECT completed_total > 0 AND active = 0 FROM jobq.queues WHERE queue = 'claimed/4'"),
+	't',
+	'but those that are stored elsewhere are');
 my $rest = 0;
-poll_until('the other jobs', sub { $rest += sql(q{SELECT count(*) FROM jobq.dequeue('big/4', 10, wait => '500 ms')}) });
+poll_until('the other jobs',
+	sub { $rest += sql(q{SELECT count(*) FROM jobq.dequeue('big/4', 10, wait => '500 ms')}) });
 my $lost = 0;
 $server[1]->start;
 poll_until('the server answers', 'SELECT count(*) = 0 FROM jobq_router.check()');
-poll_until('its jobs', sub { $rest + ($lost += sql(q{SELECT count(*) FROM jobq.dequeue('big/4', 10)})) >= 8 });
+poll_until('its jobs',
+	sub { $rest + ($lost += sql(q{SELECT count(*) FROM jobq.dequeue('big/4', 10)})) >= 8 });
 is(sql($finish), 'already ok', 'when it is back, so are the others');
 ok($rest > 0 && $rest < 8, "a worker got $rest jobs while a server was down");
 is($rest + $lost, 8, 'and the others afterwards');

@@ -10,18 +10,24 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 # On two shards, and those whose queues belong together on one.
-my %files = (2 => [qw(enqueue extend groups_take libraries priorities)],
-	1 => [qw(dead_letters dequeue dequeue_any dependencies finish groups groups_fail list_jobs schedule_changes schedules steps unique)]);
+my %files = (
+	2 => [qw(enqueue extend groups_take libraries priorities)],
+	1 => [
+		qw(
+		  dead_letters dequeue dequeue_any dependencies finish groups groups_fail list_jobs
+		  schedule_changes schedules steps unique)
+	]);
 # Nor do they count the jobs whose leases may end meanwhile, because a statement that ends them is left out.
-my $own = qr/jobq\.jobs WHERE state = 'ready';|test_clock|backlogs|left_over|FROM rates|\bleases\(|assert_lease|once|fence|metric(s|_values)\(|jobq\.wait\(|jobq_internal\./;
+my $own = qr/jobq\.jobs\s+WHERE\ state\ =\ 'ready';|test_clock|backlogs|left_over|FROM\ rates
+	|\bleases\(|assert_lease|once|fence|metric(s|_values)\(|jobq\.wait\(|jobq_internal\./x;
 
 # Through a router, each call is a transaction. So a SELECT of nothing but calls becomes one for each of them.
 sub one_by_one
 {
 	my ($statement) = @_;
 	my $call = qr/[\w.]+(\((?:[^()']|'[^']*'|(?-1))*\))/;
-	return $statement unless $statement =~ /^SELECT (?:$call, )+$call;$/;
-	return $statement =~ s/\G(?:SELECT |, )($call)(?:;\n)?/SELECT $1;\n/gr;
+	return $statement unless $statement =~ /^SELECT (?:$call,\s+)+$call;$/;
+	return $statement =~ s/\G(?:SELECT |,\s+)($call)(?:;\n)?/SELECT $1;\n/gr;
 }
 
 # The statements of a psql script that can mean the same on both.
@@ -38,7 +44,10 @@ sub statements
 		$statement =~ s/^(CREATE ROLE [\w, ]+)(?=;)/$1 LOGIN/mg;
 		my $in_transaction = $block || $statement =~ /^\s+ROLLBACK;/m;
 		# What such a transaction would have caused never comes true.
-		push @kept, one_by_one($statement) unless $in_transaction || $statement =~ $own || $after_block && $statement =~ /^CALL becomes_true/;
+		push @kept, one_by_one($statement)
+		  unless $in_transaction
+		  || $statement =~ $own
+		  || $after_block && $statement =~ /^CALL becomes_true/;
 		$after_block = $in_transaction;
 		$block = 0 if $statement =~ /^(COMMIT|ROLLBACK)\b(?! TO)/m && $statement !~ /\$\$/;
 		$statement = '';
@@ -46,27 +55,34 @@ sub statements
 	return join '', @kept;
 }
 
-my @server = map { jobq_node("server$_", conf => "jobq.rescan_interval = 1s\njobq.max_databases = 8\n") } 0 .. 2;
+my @server =
+  map { jobq_node("server$_", conf => "jobq.rescan_interval = 1s\njobq.max_databases = 8\n") }
+  0 .. 2;
 $node = $server[0];
 need_extension('plproxy', $node);
 
 my $dir = PostgreSQL::Test::Utils::tempdir_short();
 mkdir "$dir/$_" for 'sql', 'sql/include';
 my $common = slurp_file("$FindBin::RealBin/../../sql/include/common.sql");
-$common =~ s/^\tRETURN concat_ws.*/\tRETURN SQLSTATE;/m or die 'common.sql has changed';
-$common =~ s/nullif\(result, ''\)/regexp_replace($&, '^\\d{3,}\$', 'an id')/ or die 'common.sql has changed';
+$common =~ s/^\tRETURN concat_ws[^;]*;/\tRETURN SQLSTATE;/m or die 'common.sql has changed';
+$common =~ s/nullif\(result, ''\)/regexp_replace($&, '^\\d{3,}\$', 'an id')/
+  or die 'common.sql has changed';
 # The databases exist already, so the setup only creates the functions.
 append_to_file("$dir/sql/include/setup.sql", "\\set ECHO none\n$common\\set ECHO all\n");
-append_to_file("$dir/sql/include/$_.sql", statements(slurp_file("$FindBin::RealBin/../../sql/include/$_.sql"))) for qw(dependencies groups);
+append_to_file("$dir/sql/include/$_.sql",
+	statements(slurp_file("$FindBin::RealBin/../../sql/include/$_.sql")))
+  for qw(dependencies groups);
 
 # The views that a router does not have, because they can be large.
 my $views = sql(<<'SQL') . '; GRANT SELECT ON ALL TABLES IN SCHEMA jobq TO PUBLIC';
 SELECT format('CREATE FUNCTION jobq_router.%1$I() RETURNS TABLE (%2$s) LANGUAGE plproxy AS $$
-	CLUSTER ''jobq''; RUN ON ALL; SELECT %3$s FROM jobq.%1$I v; $$; CREATE VIEW jobq.%1$I AS SELECT * FROM jobq_router.%1$I();',
+	CLUSTER ''jobq''; RUN ON ALL; SELECT %3$s FROM jobq.%1$I v; $$;
+	CREATE VIEW jobq.%1$I AS SELECT * FROM jobq_router.%1$I();',
 	relname, string_agg(format('%I %s', attname, format_type(atttypid, atttypmod)), ', ' ORDER BY attnum),
 	string_agg(format('v.%I', attname), ', ' ORDER BY attnum))
 FROM pg_class c JOIN pg_attribute a ON attrelid = c.oid AND attnum > 0
-WHERE relnamespace = 'jobq'::regnamespace AND relname IN ('dead_letters', 'dependencies', 'groups', 'jobs', 'signals', 'steps')
+WHERE relnamespace = 'jobq'::regnamespace
+	AND relname IN ('dead_letters', 'dependencies', 'groups', 'jobs', 'signals', 'steps')
 GROUP BY relname
 SQL
 
@@ -75,10 +91,18 @@ sub answers
 	my ($on, $db, $script) = @_;
 	my ($out, $err) = ('', '');
 	local $ENV{PGOPTIONS} = '-c client_min_messages=warning';
-	IPC::Run::run([ $on->installed_command('psql'), '-Xaq', '-v', 'VERBOSITY=sqlstate', '-v', 'SHOW_CONTEXT=never',
-		'-d', $on->connstr($db), '-f', $script ], '>', \$out, '2>&1', init => sub { chdir $dir or die });
+	IPC::Run::run(
+		[
+			$on->installed_command('psql'),
+			'-Xaq', '-v', 'VERBOSITY=sqlstate', '-v', 'SHOW_CONTEXT=never',
+			'-d', $on->connstr($db), '-f', $script
+		],
+		'>',
+		\$out,
+		'2>&1',
+		init => sub { chdir $dir or die });
 	$out =~ s/^psql:\S+ //mg;
-	$out =~ s/^ERROR:  2BP01\n//mg;		# a role cannot be dropped while it has privileges in a shard
+	$out =~ s/^ERROR:  2BP01\n//mg;    # a role cannot be dropped while it has privileges in a shard
 	return $out;
 }
 
@@ -95,11 +119,19 @@ sub compare
 	sql(q{SELECT setval('jobq_internal.job_block_seq', 1000)}, 'direct');
 	$db[$_][0]->safe_psql("p$_", "SELECT jobq.set_shard($_)") for 0 .. $#db;
 	my $at = join ', ', map { "'" . $_->[0]->connstr($_->[1]) =~ s/'/''/gr . "'" } @db;
-	$router_on->safe_psql('router', "CREATE SCHEMA jobq; CREATE EXTENSION jobq_router SCHEMA jobq CASCADE; SELECT jobq_router.set_shards(ARRAY[$at]); $views");
+	$router_on->safe_psql(
+		'router',
+		"CREATE SCHEMA jobq;
+			CREATE EXTENSION jobq_router SCHEMA jobq CASCADE;
+			SELECT jobq_router.set_shards(ARRAY[$at]);
+			$views"
+	);
 	my ($direct, $router) = map { answers(@$_, $script) } @new[ 0, 1 ];
 	# The same errors on both sides would prove nothing.
-	is(join('', $direct =~ /^(.*\nERROR:  (?:42883|42P01|P0001)\n)/mg), '', "$file: no statement lacks what was left out");
-	my $same = is($router eq $direct ? 'same' : 'different', 'same', "$file: " . ($direct =~ tr/\n//) . ' lines are the same through a router');
+	is(join('', $direct =~ /^(.*\nERROR:  (?:42883|42P01|P0001)\n)/mg),
+		'', "$file: no statement lacks what was left out");
+	my $same = is($router eq $direct ? 'same' : 'different',
+		'same', "$file: " . ($direct =~ tr/\n//) . ' lines are the same through a router');
 	unless ($same)
 	{
 		append_to_file("$dir/$file.direct", $direct);
@@ -114,7 +146,10 @@ my $turn = 0;
 for my $shards (sort keys %files)
 {
 	# The roles that some files create exist on one server only.
-	for my $file (@{ $files{$shards} }) { compare($shards == 1 ? $node : $server[ 1 + $turn++ % 2 ], $file, $shards); }
+	for my $file (@{ $files{$shards} })
+	{
+		compare($shards == 1 ? $node : $server[ 1 + $turn++ % 2 ], $file, $shards);
+	}
 }
 
 done_testing();

@@ -25,10 +25,15 @@ $standby->init_from_backup($b, 'copy', has_streaming => 1);
 $standby->start;
 $b->append_conf('postgresql.conf', "synchronous_standby_names = 'standby'\n");
 $b->reload;
-poll_until('the standby is synchronous', q{SELECT count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'}, node => $b);
+poll_until(
+	'the standby is synchronous',
+	q{SELECT count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'},
+	node => $b);
 
 my @router = map { jobq_node("router$_", preload => '', conf => "max_connections = 100\n") } 1, 2;
-my @ini = map { set_up_router($_, map { $_->[0] } @db) } @router;
+my @ini = map {
+	set_up_router($_, map { $_->[0] } @db)
+} @router;
 
 start_load('load/4', @router);
 continues_ok(@$_) for @db;
@@ -36,7 +41,13 @@ $a->stop('immediate');
 $a->start;
 continues_ok(@$_) for @db;
 $b->stop('immediate');
-command_ok([ $a->installed_command('jobq-move'), '-l', '-t', $standby->connstr('postgres'), map { ('-b', $_) } @ini ], 'the standby replaces a lost server');
+command_ok(
+	[
+		$a->installed_command('jobq-move'), '-l',
+		'-t', $standby->connstr('postgres'),
+		map { ('-b', $_) } @ini
+	],
+	'the standby replaces a lost server');
 $_->[0] = $standby for @db[ 2, 3 ];
 continues_ok(@$_) for @db;
 

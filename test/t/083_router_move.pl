@@ -19,9 +19,11 @@ create_shards(($old) x 4);
 # check() accepts such an owner only if the PgBouncers set the search_path.
 $old->safe_psql('postgres', 'CREATE ROLE mallory; ALTER DATABASE p0 OWNER TO mallory');
 # Other roles choose the names of databases, and put functions into the search_path.
-$old->safe_psql('postgres', qq{CREATE DATABASE a; CREATE DATABASE "a"" IS_TEMPLATE false;ALTER ROLE mallory SUPERUSER;--";
-	CREATE FUNCTION public.pg_control_system() RETURNS int RETURN 1;
-	ALTER DATABASE postgres SET search_path = public, pg_catalog});
+$old->safe_psql(
+	'postgres',
+	qq{CREATE DATABASE a; CREATE DATABASE "a"" IS_TEMPLATE false;ALTER ROLE mallory SUPERUSER;--";
+		CREATE FUNCTION public.pg_control_system() RETURNS int RETURN 1;
+		ALTER DATABASE postgres SET search_path = public, pg_catalog});
 passwords_needed($old);
 $old->backup('copy');
 my @standby = map { PostgreSQL::Test::Cluster->new($_) } 'new', 'third';
@@ -58,10 +60,15 @@ local $ENV{PATH} = "$bin:$ENV{PATH}";
 start_load('load/4', @router);
 
 my @from = ('-f', $old->connstr('postgres'));
+
 sub move
 {
 	my ($to, @shards) = @_;
-	return [ $old->installed_command('jobq-move'), @from, '-t', $to->connstr('postgres'), '-b', $ini[0], '-b', "router2:$ini[1]", @shards ];
+	return [
+		$old->installed_command('jobq-move'),
+		@from, '-t', $to->connstr('postgres'),
+		'-b', $ini[0], '-b', "router2:$ini[1]", @shards
+	];
 }
 
 # Changes synchronous_standby_names, and waits for the effect.
@@ -74,27 +81,52 @@ sub standbys
 }
 
 continues_ok($old, "p$_") for 0 .. 3;
-command_fails_like(move($new, 'p2', 'p9'), qr/there is no database p9/, 'an unknown shard is refused');
+command_fails_like(
+	move($new, 'p2', 'p9'),
+	qr/there is no database p9/,
+	'an unknown shard is refused');
 standbys($old, 'new', q{SELECT EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync')});
-command_fails_like(move($new, 'p1'), qr/Take new out of synchronous_standby_names/, 'a synchronous standby is refused');
-standbys($old, '', q{SELECT NOT EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync')});
+command_fails_like(
+	move($new, 'p1'),
+	qr/Take new out of synchronous_standby_names/,
+	'a synchronous standby is refused');
+standbys($old, '',
+	q{SELECT NOT EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync')});
 standbys($new, 'third', q{SELECT current_setting('synchronous_standby_names') = 'third'});
-command_fails_like(move($new, 'p1'), qr/would wait for a synchronous standby/, 'a server that would wait for a standby of its own is refused');
+command_fails_like(
+	move($new, 'p1'),
+	qr/would wait for a synchronous standby/,
+	'a server that would wait for a standby of its own is refused');
 standbys($new, '', q{SELECT current_setting('synchronous_standby_names') = ''});
 {
 	# So are the connections of Patroni called.
 	local $ENV{PGAPPNAME} = 'Patroni heartbeat';
-	command_fails_like(move($new, 'p1'), qr/Let Patroni promote it/, 'a server of Patroni is refused');
+	command_fails_like(
+		move($new, 'p1'),
+		qr/Let Patroni promote it/,
+		'a server of Patroni is refused');
 }
-command_fails_like(move($new, 'p1'), qr/jobs in database postgres would run on both/, 'jobs that would run on both servers are refused');
+command_fails_like(
+	move($new, 'p1'),
+	qr/jobs in database postgres would run on both/,
+	'jobs that would run on both servers are refused');
 $old->safe_psql('postgres', 'DROP EXTENSION jobq');
-command_fails_like(move($new, '-p', 'false', 'p1'), qr/this has failed: false.*stay where they were/s, 'a promotion that fails is undone');
+command_fails_like(
+	move($new, '-p', 'false', 'p1'),
+	qr/this has failed: false.*stay where they were/s,
+	'a promotion that fails is undone');
 continues_ok($old, "p$_") for 1, 2;
 
 # Ctrl-C while the callers wait, in "jobq-move .. 2>&1 | tee log": no process reads the errors any more.
-my $closed = q{SELECT string_agg(datname, ' ' ORDER BY datname) FROM pg_database WHERE NOT datallowconn AND datname LIKE 'p%'};
+my $closed =
+  q{SELECT string_agg(datname, ' ' ORDER BY datname) FROM pg_database WHERE NOT datallowconn AND datname LIKE 'p%'};
 $new->safe_psql('postgres', 'SELECT pg_wal_replay_pause()');
-command_fails([ 'bash', '-c', 'set -o pipefail; timeout -s INT 6 "$@" 2>&1 | true', 'bash', @{ move($new, 'p1') } ], 'Ctrl-C ends a move');
+command_fails(
+	[
+		'bash', '-c', 'set -o pipefail; timeout -s INT 6 "$@" 2>&1 | true',
+		'bash', @{ move($new, 'p1') }
+	],
+	'Ctrl-C ends a move');
 $new->safe_psql('postgres', 'SELECT pg_wal_replay_resume()');
 is($old->safe_psql('postgres', $closed), '', 'the shard is open again');
 continues_ok($old, 'p1');
@@ -106,17 +138,25 @@ continues_ok($old, "p$_") for 0, 2;
 continues_ok($new, "p$_") for 1, 3;
 is($old->safe_psql('postgres', $closed), 'p1 p3', 'the old server has closed them');
 is($new->safe_psql('postgres', $closed), 'p0 p2', 'the new server has closed the others');
-is($new->safe_psql('postgres', q{SELECT count(*) FROM pg_database WHERE datallowconn AND datname LIKE 'a%'}), 0, 'whatever their names are');
-is($new->safe_psql('postgres', q{SELECT rolsuper FROM pg_roles WHERE rolname = 'mallory'}), 'f', 'a name is not run as SQL');
+is( $new->safe_psql(
+		'postgres', q{SELECT count(*) FROM pg_database WHERE datallowconn AND datname LIKE 'a%'}),
+	0,
+	'whatever their names are');
+is($new->safe_psql('postgres', q{SELECT rolsuper FROM pg_roles WHERE rolname = 'mallory'}),
+	'f', 'a name is not run as SQL');
 append_to_file("$bin/broken", '');
-command_fails_like(move($third), qr/run the same command with -l instead of -f, and with the names p0 p2/, 'all others move, but one PgBouncer cannot be reached');
+command_fails_like(
+	move($third),
+	qr/run the same command with -l instead of -f, and with the names p0 p2/,
+	'all others move, but one PgBouncer cannot be reached');
 unlink "$bin/broken";
 @from = ('-l');
 command_ok(move($third, 'p0', 'p2'), 'a second try ends the move');
 continues_ok($third, "p$_") for 0, 2;
 continues_ok($new, "p$_") for 1, 3;
 is($old->safe_psql('postgres', $closed), 'p0 p1 p2 p3', 'the old server is empty');
-is($old->safe_psql('postgres', 'SELECT count(*) FROM pg_replication_slots'), 0, 'it keeps no WAL for the others');
+is($old->safe_psql('postgres', 'SELECT count(*) FROM pg_replication_slots'),
+	0, 'it keeps no WAL for the others');
 
 my $load = finish_load_ok();
 is($load->{errors}, 0, 'no caller has seen an error') or diag($load->{messages});

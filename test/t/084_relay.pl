@@ -16,15 +16,25 @@ my @db = map { "p$_" } 0, 1;
 for my $n (0, 1)
 {
 	$far->safe_psql('postgres', "CREATE DATABASE p$n");
-	$far->safe_psql("p$n", "CREATE EXTENSION jobq; SELECT jobq.set_shard($n); SELECT jobq.create_queue('orders/2')");
+	$far->safe_psql("p$n",
+		"CREATE EXTENSION jobq; SELECT jobq.set_shard($n); SELECT jobq.create_queue('orders/2')");
 }
 my $at = join ', ', map { "'" . $far->connstr($_) =~ s/'/''/gr . "'" } @db;
-sql("CREATE SCHEMA jobq_far; CREATE EXTENSION jobq_router SCHEMA jobq_far CASCADE; SELECT jobq_router.set_shards(ARRAY[$at])");
+sql("CREATE SCHEMA jobq_far;
+	CREATE EXTENSION jobq_router SCHEMA jobq_far CASCADE;
+	SELECT jobq_router.set_shards(ARRAY[$at])"
+);
 # The owner of the queue is no superuser.
 $_->safe_psql('postgres', 'CREATE ROLE seller LOGIN') for $app, $far;
 $far->safe_psql($_, q{SELECT jobq.grant_queue('orders/2', 'seller', '{enqueue}')}) for @db;
-sql(q{GRANT USAGE ON SCHEMA jobq TO seller; GRANT EXECUTE ON FUNCTION jobq.create_queue TO seller; GRANT CREATE ON SCHEMA public TO seller});
-sql(q{SET SESSION AUTHORIZATION seller; SELECT jobq.create_queue('orders/2'); SELECT jobq_router.relay('orders/2', 4)});
+sql(q{GRANT USAGE ON SCHEMA jobq TO seller;
+	GRANT EXECUTE ON FUNCTION jobq.create_queue TO seller;
+	GRANT CREATE ON SCHEMA public TO seller}
+);
+sql(q{SET SESSION AUTHORIZATION seller;
+	SELECT jobq.create_queue('orders/2');
+	SELECT jobq_router.relay('orders/2', 4)}
+);
 sql('CREATE TABLE orders (id int)');
 
 sub crash
@@ -38,19 +48,33 @@ sub crash
 # While the shards are away, a job loses none of its attempts, even if it has only one.
 $far->stop('fast');
 my $single = sql(q{SELECT jobq.enqueue('orders/2', '"single"', max_attempts => 1)});
-becomes("SELECT bool_or(message LIKE '%does not%' OR message LIKE '%connect%') FROM jobq.explain_job($single)",
-	'explain_job tells why the job is still here', node => $app);
+becomes(
+	"SELECT bool_or(message LIKE '%does not%' OR message LIKE '%connect%')
+		FROM jobq.explain_job($single)",
+	'explain_job tells why the job is still here',
+	node => $app);
 $far->start;
-becomes("SELECT state = 'completed' FROM jobq.job($single)", 'a job with one attempt arrives', node => $app);
-my ($there) = grep { $_ } map { $far->safe_psql($_, q{SELECT concat_ws(' ', payload, max_attempts) FROM jobq.dequeue('orders/2')}) } @db;
+becomes(
+	"SELECT state = 'completed' FROM jobq.job($single)",
+	'a job with one attempt arrives',
+	node => $app);
+my ($there) = grep { $_ } map {
+	$far->safe_psql($_,
+		q{SELECT concat_ws(' ', payload, max_attempts) FROM jobq.dequeue('orders/2')})
+} @db;
 is($there, '"single" 1', 'and still has one');
 $far->safe_psql($_, q{SELECT jobq.alter_queue('orders/2', max_attempts => 9)}) for @db;
 my $plain = sql(q{SELECT jobq.enqueue('orders/2', '"plain"')});
-becomes("SELECT state = 'completed' FROM jobq.job($plain)", 'a job without max_attempts arrives', node => $app);
-($there) = grep { $_ } map { $far->safe_psql($_, q{SELECT max_attempts FROM jobq.jobs WHERE payload = '"plain"'}) } @db;
+becomes(
+	"SELECT state = 'completed' FROM jobq.job($plain)",
+	'a job without max_attempts arrives',
+	node => $app);
+($there) = grep { $_ }
+  map { $far->safe_psql($_, q{SELECT max_attempts FROM jobq.jobs WHERE payload = '"plain"'}) } @db;
 is($there, 9, 'and has those of the queue on its shard');
-$far->safe_psql($_, q{SELECT jobq.drop_queue('orders/2', force => true); SELECT jobq.create_queue('orders/2');
-	SELECT jobq.grant_queue('orders/2', 'seller', '{enqueue}')}) for @db;
+$far->safe_psql(
+	$_, q{SELECT jobq.drop_queue('orders/2', force => true); SELECT jobq.create_queue('orders/2');
+		SELECT jobq.grant_queue('orders/2', 'seller', '{enqueue}')}) for @db;
 
 sub arrived
 {
@@ -60,12 +84,20 @@ sub arrived
 }
 
 sql(q{BEGIN; INSERT INTO orders VALUES (0); SELECT jobq.enqueue('orders/2', '0'); ROLLBACK});
-is((sqlstate_of($app, q{BEGIN; INSERT INTO orders VALUES (0); SELECT jobq_far.enqueue('orders/2', '0'); COMMIT}))[0], '25001',
+is( (   sqlstate_of(
+			$app,
+			q{BEGIN; INSERT INTO orders VALUES (0); SELECT jobq_far.enqueue('orders/2', '0'); COMMIT}
+		))[0],
+	'25001',
 	'a direct call in a transaction that has written is refused');
 for my $n (1 .. 30)
 {
 	sql(qq{BEGIN; INSERT INTO orders VALUES ($n);
-		SELECT jobq.enqueue('orders/2', to_jsonb($n * 10 + i), group_key => 'g' || i, name => 'x', priority => 7, headers => '{"n": $n}') FROM generate_series(0, 9) i; COMMIT});
+		SELECT jobq.enqueue('orders/2', to_jsonb($n * 10 + i),
+				group_key => 'g' || i, name => 'x', priority => 7, headers => '{"n": $n}')
+			FROM generate_series(0, 9) i;
+		COMMIT}
+	);
 	crash($app) if $n == 10;
 	crash($far) if $n == 20;
 }
@@ -77,11 +109,18 @@ my (%last, $disorder);
 my $jobs = 0;
 for my $db (@db)
 {
-	my $rows = $far->safe_psql($db, q{SELECT payload, group_key, name, priority, headers ->> 'n' FROM jobq.dequeue('orders/2', 1000, group_batch => 64)});
+	my $rows = $far->safe_psql(
+		$db,
+		q{SELECT payload, group_key, name, priority, headers ->> 'n'
+			FROM jobq.dequeue('orders/2', 1000, group_batch => 64)}
+	);
 	for (split /\n/, $rows)
 	{
 		my ($payload, $key, $name, $priority, $n) = split /\|/;
-		$disorder++ if ($last{$key} // 0) >= $payload || "$name $priority" ne 'x 7' || $n != int($payload / 10);
+		$disorder++
+		  if ($last{$key} // 0) >= $payload
+		  || "$name $priority" ne 'x 7'
+		  || $n != int($payload / 10);
 		$last{$key} = $payload;
 		$jobs++;
 	}
@@ -92,10 +131,22 @@ is($disorder, undef, 'each group in the order of its commits, with names, priori
 # The options of a job arrive with it, so that the last content of a debounce is not dropped there.
 for my $content (1, 2)
 {
-	my $job = sql(qq{SELECT jobq.enqueue('orders/2', '$content', unique_key => 'k', on_conflict => 'replace', timeout => '1 h')});
-	becomes("SELECT state = 'completed' FROM jobq.job($job)", "content $content is relayed", node => $app);
+	my $job = sql(
+		qq{SELECT jobq.enqueue('orders/2', '$content',
+			unique_key => 'k', on_conflict => 'replace', timeout => '1 h')}
+	);
+	becomes(
+		"SELECT state = 'completed' FROM jobq.job($job)",
+		"content $content is relayed",
+		node => $app);
 }
-is(join('', map { $far->safe_psql($_, q{SELECT payload, timeout FROM jobq_internal.job WHERE unique_key = 'k'}) } @db), '2|01:00:00',
+is( join(
+		'',
+		map {
+			$far->safe_psql($_,
+				q{SELECT payload, timeout FROM jobq_internal.job WHERE unique_key = 'k'})
+		} @db),
+	'2|01:00:00',
 	'and replaces the one before');
 verify_ok($far, "jobq.verify() finds nothing in $_", $_) for @db;
 verify_ok($app);

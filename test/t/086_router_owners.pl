@@ -21,7 +21,8 @@ $node = jobq_node('router', preload => '', install => "$root$bin/..");
 
 my $address = $shard->connstr('postgres') =~ s/'//gr;
 my $install = 'CREATE EXTENSION jobq_router SCHEMA far CASCADE';
-my $objects = q{SELECT i.type || ' ' || i.identity FROM pg_depend d, pg_identify_object(classid, objid, 0) i
+my $objects =
+  q{SELECT i.type || ' ' || i.identity FROM pg_depend d, pg_identify_object(classid, objid, 0) i
 	WHERE deptype = 'e' AND refobjid = (SELECT oid FROM pg_extension WHERE extname = 'jobq_router')
 		AND NOT EXISTS (SELECT FROM pg_depend p WHERE (p.classid, p.objid, p.deptype) = (d.classid, d.objid, 'i'))
 	UNION ALL VALUES ('schema far'), ('server jobq')};
@@ -34,10 +35,15 @@ sub router_ok
 	my ($name, $db) = @_;
 	is(sql('SELECT queue FROM far.queues', $db), 'mail', "$name: the router works");
 	is(as_role('admin', 'ALTER SCHEMA far OWNER TO app', $db), '42501', "$name: it is guarded");
-	is(as_role('app', q{SELECT far.plproxy_fdw_validator('{}', 0)}, $db), '42501', "$name: PL/Proxy's functions are closed");
-	is( sql(qq{($objects) INTERSECT SELECT i.type || ' ' || i.identity FROM pg_shdepend, pg_identify_object(classid, objid, 0) i
-			WHERE refobjid = 'admin'::regrole AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database())}, $db),
-		'', "$name: REASSIGN OWNED would find none of its objects");
+	is(as_role('app', q{SELECT far.plproxy_fdw_validator('{}', 0)}, $db),
+		'42501', "$name: PL/Proxy's functions are closed");
+	is( sql(qq{($objects) INTERSECT SELECT i.type || ' ' || i.identity
+			FROM pg_shdepend, pg_identify_object(classid, objid, 0) i
+			WHERE refobjid = 'admin'::regrole
+				AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database())},
+			$db),
+		'',
+		"$name: REASSIGN OWNED would find none of its objects");
 	return;
 }
 
@@ -58,24 +64,37 @@ subtest 'the installation' => sub {
 		is(as_role('admin', $install), '42501', "is refused beside $_->[0] of another role");
 		sql("DROP $_->[0]");
 	}
-	sql('SET ROLE app; CREATE SCHEMA jobq; CREATE TYPE jobq.delivery AS (); CREATE SCHEMA jobq_internal CREATE TABLE job ()');
+	sql('SET ROLE app;
+		CREATE SCHEMA jobq;
+		CREATE TYPE jobq.delivery AS ();
+		CREATE SCHEMA jobq_internal CREATE TABLE job ()'
+	);
 	my $early = JobqSession->new($node, user => 'app');
 	$early->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1');
-	sql("SET ROLE admin; BEGIN ISOLATION LEVEL SERIALIZABLE; $install; COMMIT; GRANT CREATE ON SCHEMA far TO app");
-	is($early->state('CREATE TABLE far.t ()'), '40001', 'an older snapshot does not hide the router');
+	sql("SET ROLE admin; BEGIN ISOLATION LEVEL SERIALIZABLE; $install; COMMIT; GRANT CREATE ON SCHEMA far TO app"
+	);
+	is($early->state('CREATE TABLE far.t ()'),
+		'40001', 'an older snapshot does not hide the router');
 	$early->close;
 	is(sql(q{SELECT to_regproc('jobq_router.forward')}), '', 'a false schema jobq gets no relay');
-	is(as_role('app', 'CREATE TABLE t (id serial PRIMARY KEY); CREATE TEMP TABLE u (); GRANT ALL ON t TO admin; DROP TABLE t'),
-		'00000', 'other DDL works');
+	is( as_role(
+			'app',
+			'CREATE TABLE t (id serial PRIMARY KEY); CREATE TEMP TABLE u (); GRANT ALL ON t TO admin; DROP TABLE t'
+		),
+		'00000',
+		'other DDL works');
 };
 
 subtest 'objects that a snapshot does not show' => sub {
 	my $early = JobqSession->new($node);
 	$early->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1; SAVEPOINT s');
-	sql("SET ROLE admin; SELECT jobq_router.set_shards(ARRAY['$address']); CREATE TABLE far.late (id serial PRIMARY KEY);
+	sql("SET ROLE admin;
+		SELECT jobq_router.set_shards(ARRAY['$address']);
+		CREATE TABLE far.late (id serial PRIMARY KEY);
 		SET ROLE app; CREATE FUNCTION public.job(int) RETURNS int RETURN 1");
 	is($early->state("ROLLBACK TO s; $_"), '42501', $_)
-	  for 'ALTER SERVER jobq OWNER TO app', 'ALTER TABLE far.late OWNER TO app', 'ALTER EXTENSION jobq_router ADD FUNCTION public.job';
+	  for 'ALTER SERVER jobq OWNER TO app', 'ALTER TABLE far.late OWNER TO app',
+	  'ALTER EXTENSION jobq_router ADD FUNCTION public.job';
 	$early->close;
 };
 
@@ -86,38 +105,53 @@ subtest 'each member keeps its owner' => sub {
 	$session->query('SET session_replication_role = replica');
 	for my $role ('app', 'pg_database_owner')
 	{
-		is(join("\n", grep { $session->state("ALTER $_ OWNER TO $role") ne '42501' } @objects), '', "none goes to $role");
+		is(join("\n", grep { $session->state("ALTER $_ OWNER TO $role") ne '42501' } @objects),
+			'', "none goes to $role");
 	}
 	$session->close;
-	is(as_role('admin', 'ALTER SCHEMA far OWNER TO admin; ALTER SERVER jobq OWNER TO admin'), '00000', 'a dump can name another superuser');
+	is(as_role('admin', 'ALTER SCHEMA far OWNER TO admin; ALTER SERVER jobq OWNER TO admin'),
+		'00000', 'a dump can name another superuser');
 	router_ok('installed');
 };
 
 subtest 'no object of another role joins them' => sub {
 	is(as_role('app', $_), '42501', $_)
-	  for 'CREATE FUNCTION far.job(int) RETURNS int RETURN 1', 'ALTER FUNCTION public.job SET SCHEMA far',
+	  for 'CREATE FUNCTION far.job(int) RETURNS int RETURN 1',
+	  'ALTER FUNCTION public.job SET SCHEMA far',
 	  'BEGIN; SAVEPOINT s; CREATE TYPE public.r AS RANGE (subtype = int, multirange_type_name = far.m)',
 	  'CREATE OPERATOR public.=== (function = int4eq, leftarg = int, rightarg = int, commutator = OPERATOR(far.===))',
 	  'CREATE EXTENSION hstore SCHEMA far', 'CREATE EXTENSION hstore SCHEMA jobq_router',
 	  'CREATE SCHEMA plproxy', 'ALTER SCHEMA jobq RENAME TO plproxy';
 	is(as_role('app', 'BEGIN; CREATE EXTENSION tcn'), '00000', 'an extension in another schema');
-	is(as_role('admin', "ALTER EXTENSION jobq_router ADD $_"), '42501', "ADD $_") for 'FUNCTION public.job', 'SCHEMA public';
+	is(as_role('admin', "ALTER EXTENSION jobq_router ADD $_"), '42501', "ADD $_")
+	  for 'FUNCTION public.job', 'SCHEMA public';
 };
 
 subtest 'dump and restore' => sub {
 	my $file = PostgreSQL::Test::Utils::tempdir() . '/dump.sql';
 	$node->command_ok([ 'pg_dump', '-f', $file, 'postgres' ], 'pg_dump');
-	unlike(slurp_file($file), qr/^(GRANT|REVOKE) .* ON (FUNCTION|TABLE) /m, 'the members have their initial privileges');
+	unlike(
+		slurp_file($file),
+		qr/^(GRANT|REVOKE) .* ON (FUNCTION|TABLE) /m,
+		'the members have their initial privileges');
 	sql('CREATE DATABASE restored');
-	$node->command_ok([ 'psql', '-Xq', '-v', 'ON_ERROR_STOP=1', '-U', 'admin', '-f', $file, 'restored' ], 'restore');
+	$node->command_ok(
+		[ 'psql', '-Xq', '-v', 'ON_ERROR_STOP=1', '-U', 'admin', '-f', $file, 'restored' ],
+		'restore');
 	router_ok('restored', 'restored');
-	is(as_role('admin', 'DROP EXTENSION jobq_router; ALTER SCHEMA far OWNER TO app', 'restored'), '00000', 'the guard ends with the extension');
+	is(as_role('admin', 'DROP EXTENSION jobq_router; ALTER SCHEMA far OWNER TO app', 'restored'),
+		'00000', 'the guard ends with the extension');
 };
 
 subtest 'an update script' => sub {
-	my $script = "$root$share/extension/jobq_router--" . sql(q{SELECT extversion FROM pg_extension WHERE extname = 'jobq_router'}) . '--next.sql';
-	append_to_file($script, 'CREATE VIEW @extschema@.added AS SELECT 1; GRANT SELECT ON @extschema@.added TO PUBLIC;
-		CREATE SCHEMA added; CREATE TYPE added.pair AS (a int); DROP FUNCTION jobq_router.check;');
+	my $script =
+		"$root$share/extension/jobq_router--"
+	  . sql(q{SELECT extversion FROM pg_extension WHERE extname = 'jobq_router'})
+	  . '--next.sql';
+	append_to_file(
+		$script,
+		'CREATE VIEW @extschema@.added AS SELECT 1; GRANT SELECT ON @extschema@.added TO PUBLIC;
+			CREATE SCHEMA added; CREATE TYPE added.pair AS (a int); DROP FUNCTION jobq_router.check;');
 	is(as_role('admin', 'ALTER EXTENSION jobq_router UPDATE TO next'), '00000', 'runs');
 	router_ok('updated');
 };
@@ -127,8 +161,14 @@ subtest 'pg_upgrade' => sub {
 	$old->stop;
 	$node = jobq_node('upgraded', preload => '', start => 0);
 	chdir PostgreSQL::Test::Utils::tempdir();
-	command_ok([ 'pg_upgrade', '--no-sync', '-d', $old->data_dir, '-D', $node->data_dir, '-b', $bin, '-B', $bin,
-			'-s', $node->host, '-p', $old->port, '-P', $node->port ], 'runs');
+	command_ok(
+		[
+			'pg_upgrade', '--no-sync', '-d', $old->data_dir,
+			'-D', $node->data_dir, '-b', $bin,
+			'-B', $bin, '-s', $node->host,
+			'-p', $old->port, '-P', $node->port
+		],
+		'runs');
 	chdir $cwd;
 	$node->start;
 	router_ok('upgraded');

@@ -19,7 +19,8 @@ CONF
 sql('CREATE DATABASE original');
 sql(q{CREATE EXTENSION jobq;
 	CREATE FUNCTION run(jsonb) RETURNS jsonb LANGUAGE sql AS 'SELECT $1';
-	CREATE FUNCTION later(int, text) RETURNS interval LANGUAGE sql AS $$SELECT interval '1 hour'$$}, 'original');
+	CREATE FUNCTION later(int, text) RETURNS interval LANGUAGE sql AS $$SELECT interval '1 hour'$$},
+	'original');
 sql(join ';', map { "CREATE DATABASE $_ TEMPLATE original STRATEGY file_copy" } @databases);
 
 # A delayed job needs the scheduler first, and then an executor.
@@ -27,24 +28,38 @@ my $job = q{SELECT jobq.enqueue('q', delay => '10 ms')};
 for my $i (0 .. $#databases)
 {
 	my $schedule = $i < 5 ? q{SELECT jobq.schedule('tick', 'every 1 second', 'q');} : '';
-	sql("SELECT jobq.create_queue('q'), jobq.set_handler('q', 'run'); $schedule $job", $databases[$i]);
+	sql("SELECT jobq.create_queue('q'), jobq.set_handler('q', 'run'); $schedule $job",
+		$databases[$i]);
 }
-is(scalar(grep { !poll_until("the job of $_", q{SELECT EXISTS (SELECT FROM jobq_internal.history)}, db => $_, long => 1) } @databases),
-	0, 'each database runs its job');
+is( scalar(
+		grep {
+			!poll_until(
+				"the job of $_", q{SELECT EXISTS (SELECT FROM jobq_internal.history)},
+				db => $_,
+				long => 1)
+		} @databases),
+	0,
+	'each database runs its job');
 
 sql(q{SELECT jobq.create_queue('f', backoff => 'function', backoff_function => 'later')}, 'db1');
-becomes(sub {
-			return sql(q{SELECT jobq.enqueue('f') AS job \gset
+becomes(
+	sub {
+		return sql(
+			q{SELECT jobq.enqueue('f') AS job \gset
 				SELECT jobq.fail(job_id, token) FROM jobq.dequeue('f') \gset
-				SELECT bool_or(run_at > now() + interval '50 min') FROM jobq.jobs WHERE queue = 'f'}, 'db1') eq 't';
-		},
+				SELECT bool_or(run_at > now() + interval '50 min') FROM jobq.jobs WHERE queue = 'f'}, 'db1'
+		) eq 't';
+	},
 	'a backoff function gets a process');
 
 # After a restart, the launcher has to find the databases without a call in them.
 sql(q{SELECT jobq.enqueue('q', '"last"', delay => '2 s')}, $databases[-1]);
 $node->restart;
-becomes(q{SELECT EXISTS (SELECT FROM jobq_internal.history WHERE payload = '"last"')}, 'after a restart, too',
-	db => $databases[-1], long => 1);
+becomes(
+	q{SELECT EXISTS (SELECT FROM jobq_internal.history WHERE payload = '"last"')},
+	'after a restart, too',
+	db => $databases[-1],
+	long => 1);
 
 verify_ok($node, undef, $_) for @databases[ 0, -1 ];
 server_alive_ok($node);
