@@ -18,7 +18,8 @@ SELECT jobq.open_batch('inside') AS batch \gset
 SELECT count(jobq.enqueue('work', '"secret"', batch => :batch)) FROM generate_series(1, 2);
 SET ROLE regress_jobq_reader;
 SELECT (SELECT count(*) FROM jobq.queues) AS queues, count(*) AS jobs FROM jobq.jobs;
-SELECT viewname FROM pg_views WHERE schemaname = 'jobq' AND outcome('SELECT count(*) FROM jobq.' || viewname) !~ '^\d+$';
+SELECT viewname FROM pg_views
+	WHERE schemaname = 'jobq' AND outcome('SELECT count(*) FROM jobq.' || viewname) !~ '^\d+$';
 RESET ROLE;
 
 -- A handler in a schema that the reader may not use.
@@ -40,12 +41,16 @@ SELECT relation::regclass FROM pg_locks WHERE pid = pg_backend_pid() AND relatio
 COMMIT;
 
 -- The estimates of EXPLAIN would tell a role the names and keys in the queues of others.
-SELECT count(jobq.enqueue('idle', name => 'secret', group_key => 'secret', unique_key => 'secret' || n)) FROM generate_series(1, 20) n;
+SELECT count(jobq.enqueue('idle', name => 'secret', group_key => 'secret', unique_key => 'secret' || n))
+	FROM generate_series(1, 20) n;
 ANALYZE;
-SELECT tablename, attname FROM pg_stats WHERE schemaname ~ '^jobq' AND concat(most_common_vals, histogram_bounds) ~ 'secret' AND attname !~ 'payload|result|value';
+SELECT tablename, attname FROM pg_stats
+	WHERE schemaname ~ '^jobq' AND concat(most_common_vals, histogram_bounds) ~ 'secret'
+		AND attname !~ 'payload|result|value';
 
 -- A test tool empties all tables.
-SELECT format('TRUNCATE %s', string_agg(schemaname || '.' || tablename, ', ')) AS empty_all FROM pg_tables WHERE schemaname ~ '^jobq' \gset
+SELECT format('TRUNCATE %s', string_agg(schemaname || '.' || tablename, ', ')) AS empty_all
+	FROM pg_tables WHERE schemaname ~ '^jobq' \gset
 :empty_all;
 SELECT jobq.create_queue('work'), jobq.enqueue('work', '"second"') > 0 AS enqueued;
 SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('work');

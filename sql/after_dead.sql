@@ -1,4 +1,5 @@
--- Jobs that wait for others: what happens when one of those does not complete (after_dead), or when the waiting job is withdrawn itself.
+-- Jobs that wait for others: what happens when one of those does not complete (after_dead), or when
+-- the waiting job is withdrawn itself.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 \i sql/include/dependencies.sql
@@ -6,8 +7,9 @@
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 
--- Each way to end, before and after the others were enqueued. x ends; of those that wait for it, w does what after_dead 'wait' says,
--- c 'cancel', r 'run'; cc waits for c by 'cancel', cr by 'run'. Of one that runs all the same, the view tells how the other ended.
+-- Each way to end, before and after the others were enqueued. x ends; of those that wait for it, w
+-- does what after_dead 'wait' says, c 'cancel', r 'run'; cc waits for c by 'cancel', cr by 'run'.
+-- Of one that runs all the same, the view tells how the other ended.
 CREATE TABLE fate (way text, "when" text, x text, w text, c text, cc text, cr text, r text, dependencies text);
 CREATE PROCEDURE try(way text, "when" text, VARIADIC steps text[]) LANGUAGE plpgsql AS $$
 DECLARE
@@ -17,11 +19,15 @@ DECLARE
 BEGIN
 	PERFORM jobq.create_queue('x', max_attempts => 1), jobq.create_queue('morgue'), jobq.create_queue('others');
 	COMMIT;
-	FOREACH step IN ARRAY CASE "when" WHEN 'before' THEN steps[:1] || ARRAY['others'] || steps[2:] ELSE steps || ARRAY['others'] END LOOP
+	FOREACH step IN ARRAY CASE "when" WHEN 'before' THEN steps[:1] || ARRAY['others'] || steps[2:]
+		ELSE steps || ARRAY['others'] END LOOP
 		IF step = 'others' THEN
 			BEGIN
-				PERFORM jobq.enqueue('others', to_jsonb(p), after => ARRAY[x], after_dead => p) FROM unnest('{wait,cancel,run}'::text[]) p;
-				PERFORM jobq.enqueue('others', to_jsonb(p), after => ids('cancel'), after_dead => substr(p, 2)) FROM unnest('{ccancel,crun}'::text[]) p;
+				PERFORM jobq.enqueue('others', to_jsonb(p), after => ARRAY[x], after_dead => p)
+					FROM unnest('{wait,cancel,run}'::text[]) p;
+				PERFORM jobq.enqueue('others', to_jsonb(p),
+						after => ids('cancel'), after_dead => substr(p, 2))
+					FROM unnest('{ccancel,crun}'::text[]) p;
 			EXCEPTION WHEN undefined_object THEN
 				-- If x is forgotten, only the job that runs in any case is accepted.
 				PERFORM jobq.enqueue('others', '"run"', after => ARRAY[x], after_dead => 'run');
@@ -35,10 +41,15 @@ BEGIN
 		END IF;
 		COMMIT;
 	END LOOP;
-	INSERT INTO fate SELECT way, "when", max(state) FILTER (WHERE job_id = x), max(state) FILTER (WHERE payload = '"wait"'),
-		max(state) FILTER (WHERE payload = '"cancel"'), max(state) FILTER (WHERE payload = '"ccancel"'),
-		max(state) FILTER (WHERE payload = '"crun"'), max(state) FILTER (WHERE payload = '"run"'),
-		(SELECT string_agg(j.payload #>> '{}' || ': ' || d.state, ', ' ORDER BY d.job_id, d.on_job) FROM jobq.dependencies d JOIN jobq.jobs j USING (job_id))
+	INSERT INTO fate
+		SELECT way, "when", max(state) FILTER (WHERE job_id = x),
+			max(state) FILTER (WHERE payload = '"wait"'),
+			max(state) FILTER (WHERE payload = '"cancel"'),
+			max(state) FILTER (WHERE payload = '"ccancel"'),
+			max(state) FILTER (WHERE payload = '"crun"'),
+			max(state) FILTER (WHERE payload = '"run"'),
+			(SELECT string_agg(j.payload #>> '{}' || ': ' || d.state, ', ' ORDER BY d.job_id, d.on_job)
+				FROM jobq.dependencies d JOIN jobq.jobs j USING (job_id))
 		FROM jobq.jobs;
 	FOR v IN SELECT rule || ': ' || detail AS violation FROM jobq.verify() LOOP
 		RAISE WARNING '% %: %', way, "when", v.violation;
@@ -54,45 +65,83 @@ BEGIN
 	CALL try(way, 'after', VARIADIC steps);
 END
 $$;
-CALL each_way('completed', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT jobq.complete(job_id, token) FROM jobq.dequeue('x')$$);
-CALL each_way('attempts used up', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$);
-CALL each_way('rejected', $$SELECT jobq.enqueue('x', '"x"', max_attempts => 9)$$, $$SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('x')$$);
+CALL each_way('completed', $$SELECT jobq.enqueue('x', '"x"')$$,
+	$$SELECT jobq.complete(job_id, token) FROM jobq.dequeue('x')$$);
+CALL each_way('attempts used up', $$SELECT jobq.enqueue('x', '"x"')$$,
+	$$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$);
+CALL each_way('rejected', $$SELECT jobq.enqueue('x', '"x"', max_attempts => 9)$$,
+	$$SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('x')$$);
 CALL each_way('rejected, one of many', $$SELECT jobq.enqueue('x', '"x"')$$,
-	$$SELECT count(*) FROM (SELECT array_agg(job_id) j, array_agg(token) t FROM jobq.dequeue('x')) d, jobq.fail_many(j, t, 'broken')$$);
-CALL each_way('last lease over', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT jobq.dequeue('x', lease => '1 ms')$$, $$CALL SELECT dead = 1 FROM jobq.queues WHERE queue = 'x'$$);
+	$$SELECT count(*)
+		FROM (SELECT array_agg(job_id) j, array_agg(token) t FROM jobq.dequeue('x')) d,
+			jobq.fail_many(j, t, 'broken')$$);
+CALL each_way('last lease over', $$SELECT jobq.enqueue('x', '"x"')$$,
+	$$SELECT jobq.dequeue('x', lease => '1 ms')$$,
+	$$CALL SELECT dead = 1 FROM jobq.queues WHERE queue = 'x'$$);
 CALL each_way('cancelled, ready', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT jobq.cancel(id('x'))$$);
-CALL each_way('cancelled, delayed', $$SELECT jobq.enqueue('x', '"x"', delay => '1 h')$$, $$SELECT jobq.cancel(id('x'))$$);
-CALL each_way('cancelled, in a group', $$SELECT jobq.enqueue('x', '"x"', group_key => 'g')$$, $$SELECT jobq.cancel(id('x'))$$);
-CALL each_way('cancelled, running, released', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT take('x'), jobq.cancel(id('x'))$$, $$SELECT released('x')$$);
-CALL each_way('cancelled, running, failed', $$SELECT jobq.enqueue('x', '"x"', max_attempts => 9)$$, $$SELECT take('x'), jobq.cancel(id('x'))$$, $$SELECT failed('x')$$);
-CALL each_way('cancelled, running, lease over', $$SELECT jobq.enqueue('x', '"x"', max_attempts => 9)$$, $$SELECT take('x', lease => '200 ms'), jobq.cancel(id('x'))$$,
+CALL each_way('cancelled, delayed', $$SELECT jobq.enqueue('x', '"x"', delay => '1 h')$$,
+	$$SELECT jobq.cancel(id('x'))$$);
+CALL each_way('cancelled, in a group', $$SELECT jobq.enqueue('x', '"x"', group_key => 'g')$$,
+	$$SELECT jobq.cancel(id('x'))$$);
+CALL each_way('cancelled, running, released', $$SELECT jobq.enqueue('x', '"x"')$$,
+	$$SELECT take('x'), jobq.cancel(id('x'))$$, $$SELECT released('x')$$);
+CALL each_way('cancelled, running, failed', $$SELECT jobq.enqueue('x', '"x"', max_attempts => 9)$$,
+	$$SELECT take('x'), jobq.cancel(id('x'))$$, $$SELECT failed('x')$$);
+CALL each_way('cancelled, running, lease over',
+	$$SELECT jobq.enqueue('x', '"x"', max_attempts => 9)$$,
+	$$SELECT take('x', lease => '200 ms'), jobq.cancel(id('x'))$$,
 	$$CALL SELECT active = 0 FROM jobq.queues WHERE queue = 'x'$$);
 SET client_min_messages = warning; -- the notice has an id
-CALL each_way('cancelled, running, completed', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT take('x'), jobq.cancel(id('x'))$$, $$SELECT done('x')$$);
+CALL each_way('cancelled, running, completed', $$SELECT jobq.enqueue('x', '"x"')$$,
+	$$SELECT take('x'), jobq.cancel(id('x'))$$, $$SELECT done('x')$$);
 RESET client_min_messages;
-CALL each_way('expired', $$SELECT jobq.enqueue('x', '"x"', expires_in => '1 min')$$, $$SELECT jobq.test_clock('2 min')$$,
-	$$CALL SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'x'$$, $$SELECT jobq.test_clock('0')$$);
-CALL each_way('expired, in a group', $$SELECT jobq.enqueue('x', '"x"', group_key => 'g', expires_in => '1 min')$$, $$SELECT jobq.test_clock('2 min')$$,
-	$$CALL SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'x'$$, $$SELECT jobq.test_clock('0')$$);
+CALL each_way('expired', $$SELECT jobq.enqueue('x', '"x"', expires_in => '1 min')$$,
+	$$SELECT jobq.test_clock('2 min')$$,
+	$$CALL SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'x'$$,
+	$$SELECT jobq.test_clock('0')$$);
+CALL each_way('expired, in a group',
+	$$SELECT jobq.enqueue('x', '"x"', group_key => 'g', expires_in => '1 min')$$,
+	$$SELECT jobq.test_clock('2 min')$$,
+	$$CALL SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'x'$$,
+	$$SELECT jobq.test_clock('0')$$);
 CALL each_way('deleted', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT delete_jobs(ids('x'))$$);
 CALL each_way('purged', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT jobq.purge_queue('x')$$);
-CALL each_way('purged, in a group', $$SELECT jobq.enqueue('x', '"x"', group_key => 'g')$$, $$SELECT jobq.purge_queue('x')$$);
+CALL each_way('purged, in a group', $$SELECT jobq.enqueue('x', '"x"', group_key => 'g')$$,
+	$$SELECT jobq.purge_queue('x')$$);
 CALL each_way('its queue dropped', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT jobq.drop_queue('x', force => true)$$);
-CALL each_way('its queue dropped, running', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT take('x')$$, $$SELECT jobq.drop_queue('x', force => true)$$);
-CALL each_way('dead, and deleted', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$, $$SELECT delete_jobs(ids('x'))$$);
-CALL each_way('dead, and purged', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$, $$SELECT jobq.purge_queue('x', '{dead}')$$);
-CALL each_way('dead, in its group', $$SELECT jobq.enqueue('x', '"x"', group_key => 'g')$$, $$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$);
-CALL each_way('dead, and skipped', $$SELECT jobq.enqueue('x', '"x"', group_key => 'g')$$, $$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$, $$SELECT jobq.unblock_group('x', 'g', 'skip')$$);
-CALL each_way('dead, and completed after all', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$,
-	$$SELECT jobq.redrive('x')$$, $$SELECT take('x')$$, $$SELECT done('x')$$);
-CALL each_way('with a dead letter queue', $$SELECT jobq.enqueue('x', '"x"'), jobq.alter_queue('x', dead_letter_queue => 'morgue')$$, $$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$);
-CALL each_way('... and completed there', $$SELECT jobq.enqueue('x', '"x"'), jobq.alter_queue('x', dead_letter_queue => 'morgue')$$, $$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$,
+CALL each_way('its queue dropped, running', $$SELECT jobq.enqueue('x', '"x"')$$,
+	$$SELECT take('x')$$, $$SELECT jobq.drop_queue('x', force => true)$$);
+CALL each_way('dead, and deleted', $$SELECT jobq.enqueue('x', '"x"')$$,
+	$$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$, $$SELECT delete_jobs(ids('x'))$$);
+CALL each_way('dead, and purged', $$SELECT jobq.enqueue('x', '"x"')$$,
+	$$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$,
+	$$SELECT jobq.purge_queue('x', '{dead}')$$);
+CALL each_way('dead, in its group', $$SELECT jobq.enqueue('x', '"x"', group_key => 'g')$$,
+	$$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$);
+CALL each_way('dead, and skipped', $$SELECT jobq.enqueue('x', '"x"', group_key => 'g')$$,
+	$$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$,
+	$$SELECT jobq.unblock_group('x', 'g', 'skip')$$);
+CALL each_way('dead, and completed after all', $$SELECT jobq.enqueue('x', '"x"')$$,
+	$$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$, $$SELECT jobq.redrive('x')$$,
+	$$SELECT take('x')$$, $$SELECT done('x')$$);
+CALL each_way('with a dead letter queue',
+	$$SELECT jobq.enqueue('x', '"x"'), jobq.alter_queue('x', dead_letter_queue => 'morgue')$$,
+	$$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$);
+CALL each_way('... and completed there',
+	$$SELECT jobq.enqueue('x', '"x"'), jobq.alter_queue('x', dead_letter_queue => 'morgue')$$,
+	$$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$,
 	$$SELECT jobq.complete(job_id, token) FROM jobq.dequeue('morgue')$$);
-CALL each_way('... and cancelled there', $$SELECT jobq.enqueue('x', '"x"'), jobq.alter_queue('x', dead_letter_queue => 'morgue')$$, $$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$,
+CALL each_way('... and cancelled there',
+	$$SELECT jobq.enqueue('x', '"x"'), jobq.alter_queue('x', dead_letter_queue => 'morgue')$$,
+	$$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$,
 	$$SELECT jobq.cancel(job_id) FROM jobq.jobs WHERE queue = 'morgue'$$);
 -- what is not kept is not known any more
-CALL each_way('cancelled, not kept', $$SELECT jobq.enqueue('x', '"x"'), jobq.alter_queue('x', keep_completed => '0')$$, $$SELECT jobq.cancel(id('x'))$$);
-CALL each_way('completed, not kept', $$SELECT jobq.enqueue('x', '"x"'), jobq.alter_queue('x', keep_completed => '0')$$, $$SELECT take('x')$$, $$SELECT done('x')$$);
+CALL each_way('cancelled, not kept',
+	$$SELECT jobq.enqueue('x', '"x"'), jobq.alter_queue('x', keep_completed => '0')$$,
+	$$SELECT jobq.cancel(id('x'))$$);
+CALL each_way('completed, not kept',
+	$$SELECT jobq.enqueue('x', '"x"'), jobq.alter_queue('x', keep_completed => '0')$$,
+	$$SELECT take('x')$$, $$SELECT done('x')$$);
 \a
 SELECT * FROM fate;
 \a
@@ -171,13 +220,16 @@ CALL work_off('work');
 SELECT state, count(*) FROM jobq.jobs GROUP BY state ORDER BY state;
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 
--- Withdrawn while it waits: cancel, delete, purge, drop, the end of its time to live. Each reaches the jobs that wait for it.
+-- Withdrawn while it waits: cancel, delete, purge, drop, the end of its time to live. Each reaches
+-- the jobs that wait for it.
 SELECT jobq.create_queue('mine', events => '{all}'), jobq.create_queue('theirs');
 SELECT jobq.enqueue('theirs', '"a"') > 0 AS job;
-SELECT jobq.enqueue('mine', to_jsonb(n), after => ids('a'), name => n, expires_in => CASE n WHEN 'expired' THEN '50 ms' END::interval) > 0 AS job
+SELECT jobq.enqueue('mine', to_jsonb(n), after => ids('a'), name => n,
+		expires_in => CASE n WHEN 'expired' THEN '50 ms' END::interval) > 0 AS job
 	FROM unnest('{cancelled,deleted,purged,expired}'::text[]) n;
 SELECT jobq.enqueue('theirs', to_jsonb(n || ' ' || p), after => ids(n), after_dead => p) > 0 AS job
-	FROM unnest('{cancelled,deleted,purged,expired}'::text[]) n, unnest('{cancel,run}'::text[]) p WHERE p = 'run' OR n <> 'expired';
+	FROM unnest('{cancelled,deleted,purged,expired}'::text[]) n, unnest('{cancel,run}'::text[]) p
+	WHERE p = 'run' OR n <> 'expired';
 CALL becomes_true($$SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'mine'$$);
 SELECT jobq.cancel(id('cancelled')), jobq.cancel(id('cancelled'));
 SELECT delete_jobs(ids('deleted', 'deleted', 'a'));
@@ -201,13 +253,15 @@ SELECT jobq.drop_queue('mine', force => true);
 SELECT states(), waits();
 -- events of one that is resolved
 SELECT jobq.create_queue('mine', events => '{all}');
-SELECT jobq.enqueue('mine', '"f"', after => ids('b'), name => 'f') > 0, jobq.enqueue('mine', '"g"', after => ids('b'), name => 'g', delay => '1 h') > 0,
+SELECT jobq.enqueue('mine', '"f"', after => ids('b'), name => 'f') > 0,
+	jobq.enqueue('mine', '"g"', after => ids('b'), name => 'g', delay => '1 h') > 0,
 	jobq.enqueue('mine', '"h"', after => ids('b'), name => 'h', group_key => 'h') > 0;
 SELECT event, name FROM jobq.events(NULL, 'mine') WHERE name IN ('f', 'g', 'h') ORDER BY "position";
 SELECT take('theirs'), done('b');
 SELECT event, name FROM jobq.events(NULL, 'mine') WHERE name IN ('f', 'g', 'h') ORDER BY "position";
 -- renamed meanwhile
-SELECT jobq.enqueue('mine', '"i"') > 0, jobq.rename_queue('mine', 'renamed'), jobq.enqueue('renamed', '"j"', after => ids('i')) > 0;
+SELECT jobq.enqueue('mine', '"i"') > 0, jobq.rename_queue('mine', 'renamed'),
+	jobq.enqueue('renamed', '"j"', after => ids('i')) > 0;
 SELECT queue FROM jobq.dependencies d JOIN jobq.jobs j USING (job_id, queue) WHERE payload = '"j"';
 SELECT jobq.drop_queue('renamed', force => true), jobq.drop_queue('theirs', force => true);
 SELECT * FROM jobq_internal.dependency;

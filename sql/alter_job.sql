@@ -3,12 +3,17 @@
 
 \pset null -
 SET client_min_messages = warning;
-SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h', max_payload_bytes => 20000), jobq.create_queue('other');
-CREATE VIEW job AS SELECT j.state, j.payload, j.priority, j.attempt, j.max_attempts, j.last_error FROM jobq.jobs j ORDER BY j.job_id;
+SELECT jobq.create_queue('work',
+		backoff => 'fixed', backoff_base => '1 h', max_payload_bytes => 20000),
+	jobq.create_queue('other');
+CREATE VIEW job AS
+	SELECT j.state, j.payload, j.priority, j.attempt, j.max_attempts, j.last_error
+	FROM jobq.jobs j ORDER BY j.job_id;
 
 -- Ready jobs: the second one keeps its place between the others.
 SELECT jobq.enqueue('work', '1') AS a \gset
-SELECT jobq.enqueue('work', '2', headers => jsonb_build_object('h', repeat('x', 9000)), unique_key => 'k', name => 'n') AS b \gset
+SELECT jobq.enqueue('work', '2', headers => jsonb_build_object('h', repeat('x', 9000)),
+	unique_key => 'k', name => 'n') AS b \gset
 SELECT jobq.enqueue('work', '3') AS c \gset
 SELECT jobq.alter_job(:b, '"two"', max_attempts => 7);
 SELECT length(headers ->> 'h') AS header, unique_key, name FROM jobq.job(:b);
@@ -29,7 +34,8 @@ SELECT payload FROM jobq.dequeue('work');
 SELECT * FROM job;
 SELECT jobq.purge_queue('work') > 0 AS purged;
 
--- A group: each job keeps its place in the backlog. If the group waits for the backoff of its first job, it continues waiting.
+-- A group: each job keeps its place in the backlog. If the group waits for the backoff of its first
+-- job, it continues waiting.
 SELECT min(job_id) AS g FROM jobq.enqueue_many('work', '["g1", "g2", "g3"]', group_keys => '{g,g,g}') \gset
 SELECT jobq.alter_job(:g, '"g1, fixed"'), jobq.alter_job(:g + 1, '"g2, fixed"', priority => 1);
 SELECT payload, jobq.fail(job_id, token, 'x') FROM jobq.dequeue('work');
@@ -48,7 +54,8 @@ SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('work');
 SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('work');
 
 -- Other dead letters are redriven with the new values.
-SELECT jobq.enqueue('work', '"wrong"', headers => jsonb_build_object('h', repeat('x', 9000)), max_attempts => 1) AS e \gset
+SELECT jobq.enqueue('work', '"wrong"',
+	headers => jsonb_build_object('h', repeat('x', 9000)), max_attempts => 1) AS e \gset
 SELECT jobq.fail(job_id, token, 'x') FROM jobq.dequeue('work');
 SELECT jobq.alter_job(:e, to_jsonb(repeat('right ', 3000)), priority => 3);
 SELECT jobq.redrive('work');
@@ -84,11 +91,15 @@ SELECT state, payload, max_attempts FROM jobq.jobs WHERE queue = 'timed' OR job_
 
 -- What is refused
 SELECT jobq.enqueue('work', '1') AS r \gset
-SELECT outcome(format('SELECT jobq.alter_job(%s)', args)) FROM unnest(ARRAY[:'r', :'r' || ', max_attempts => 0', :'r' || ', priority => 40000',
-	:'r' || ', to_jsonb(repeat(''x'', 20000))', :'r' || ', (repeat(''['', 1001) || repeat('']'', 1001))::jsonb', :'g' || ', ''1''', :'e' || ', ''1''', '1, ''1''', 'NULL, ''1''']) args;
+SELECT outcome(format('SELECT jobq.alter_job(%s)', args))
+	FROM unnest(ARRAY[:'r', :'r' || ', max_attempts => 0', :'r' || ', priority => 40000',
+		:'r' || ', to_jsonb(repeat(''x'', 20000))',
+		:'r' || ', (repeat(''['', 1001) || repeat('']'', 1001))::jsonb', :'g' || ', ''1''',
+		:'e' || ', ''1''', '1, ''1''', 'NULL, ''1''']) args;
 CREATE ROLE regress_jobq_worker;
 CREATE ROLE regress_jobq_stranger;
-SELECT jobq.grant_queue('work', 'regress_jobq_worker', '{consume}'), jobq.grant_queue('other', 'regress_jobq_stranger', '{manage}');
+SELECT jobq.grant_queue('work', 'regress_jobq_worker', '{consume}'),
+	jobq.grant_queue('other', 'regress_jobq_stranger', '{manage}');
 SET ROLE regress_jobq_worker;
 SELECT outcome(format('SELECT jobq.alter_job(%s, ''2'')', id)) FROM unnest(ARRAY[:r, :g]) id;
 SET ROLE regress_jobq_stranger;

@@ -4,7 +4,8 @@
 \i sql/include/dependencies.sql
 CREATE FUNCTION any_of(job text, wait text, names text[], timeout interval DEFAULT NULL) RETURNS text LANGUAGE sql AS $$
 	SELECT concat_ws(' ', s.status, s.payload)
-	FROM (SELECT * FROM hand WHERE job = $1 ORDER BY n DESC LIMIT 1) h, jobq.suspend(h.job_id, h.token, $2, $4, any_of => $3) s$$;
+	FROM (SELECT * FROM hand WHERE job = $1 ORDER BY n DESC LIMIT 1) h,
+		jobq.suspend(h.job_id, h.token, $2, $4, any_of => $3) s$$;
 CREATE FUNCTION signals(job text) RETURNS text LANGUAGE sql AS
 	$$SELECT string_agg(name || ' ' || status, ', ' ORDER BY name, status) FROM jobq.signals WHERE job_id = id($1)$$;
 SELECT jobq.create_queue('q', lease => '30 days', backoff => 'fixed', backoff_base => '0');
@@ -67,7 +68,8 @@ SELECT any_of('late', 'two', '{yes,no}'), any_of('late', 'three', '{yes,no}'), a
 -- Each signal answers one wait, in their order. Its key counts for its name, also after it was read.
 SELECT jobq.signal(id('late'), 'vote', to_jsonb(who), who) FROM unnest('{ann,bob,ann}'::text[]) who;
 SELECT any_of('late', 'round ' || n, '{vote,close}', '1 h') FROM generate_series(1, 3) n;
-SELECT jobq.signal(id('late'), 'vote', '"ann"', 'ann'), jobq.signal(id('late'), 'vote', '"cy"'), jobq.signal(id('late'), 'close', NULL, 'ann');
+SELECT jobq.signal(id('late'), 'vote', '"ann"', 'ann'), jobq.signal(id('late'), 'vote', '"cy"'),
+	jobq.signal(id('late'), 'close', NULL, 'ann');
 -- A signal that came in time counts, even if the job runs only after the deadline.
 SELECT jobq.test_clock('6 h') IS NOT NULL AS moved;
 SELECT name, status, payload, unique_key, wait FROM jobq.signals WHERE name IN ('vote', 'close') ORDER BY at;

@@ -1,4 +1,5 @@
--- Batches: jobs that belong together, and one that runs when all of them have ended: open_batch, enqueue's batch, close_batch.
+-- Batches: jobs that belong together, and one that runs when all of them have ended: open_batch,
+-- enqueue's batch, close_batch.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 \i sql/include/dependencies.sql
@@ -28,14 +29,16 @@ SELECT * FROM pending;
 SELECT jobq.open_batch('back', '"empty"') AS batch \gset
 SELECT take('back'), jobq.close_batch(:batch);
 SELECT take('back'), done('empty');
-SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
+SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true),
+	jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
 
 -- Members add members while they run, also when it is closed already, and after members that are done.
 SELECT jobq.open_batch('back', '"batch"') AS batch \gset
 SELECT jobq.enqueue('work', '"1"', batch => :batch) > 0, jobq.close_batch(:batch);
 SELECT take('work');
 BEGIN;
-SELECT jobq.enqueue('work', '"1.1"', batch => :batch) > 0, jobq.enqueue('work', '"1.2"', batch => :batch, after => ids('1')) > 0;
+SELECT jobq.enqueue('work', '"1.1"', batch => :batch) > 0,
+	jobq.enqueue('work', '"1.2"', batch => :batch, after => ids('1')) > 0;
 SELECT done('1');
 COMMIT;
 SELECT states(), waits();
@@ -55,10 +58,13 @@ SELECT outcome(format($$SELECT jobq.enqueue('work', '"late"', batch => %s, after
 SELECT done('batch'), outcome(format($$SELECT jobq.enqueue('work', '"late"', batch => %s)$$, :batch));
 -- nor to what is no batch, or is not there
 SELECT jobq.enqueue('work', '"plain"') > 0, jobq.enqueue('work', '"delayed"', delay => '1 h') > 0;
-SELECT job, outcome(format($$SELECT jobq.enqueue('work', '"lost"', batch => %s)$$, id(job))) FROM unnest('{plain,delayed,1}'::text[]) job;
+SELECT job, outcome(format($$SELECT jobq.enqueue('work', '"lost"', batch => %s)$$, id(job)))
+	FROM unnest('{plain,delayed,1}'::text[]) job;
 SELECT job, outcome(format('SELECT jobq.close_batch(%s)', id(job))) FROM unnest('{plain,delayed,1,batch}'::text[]) job;
-SELECT batch, outcome(format($$SELECT jobq.enqueue('work', '"lost"', batch => %s)$$, batch)) FROM unnest('{0,-1,1,9223372036854775807}'::bigint[]) batch;
-SELECT batch, outcome(format('SELECT jobq.close_batch(%s)', batch)) FROM unnest('{0,-1,1,9223372036854775807}'::bigint[]) batch;
+SELECT batch, outcome(format($$SELECT jobq.enqueue('work', '"lost"', batch => %s)$$, batch))
+	FROM unnest('{0,-1,1,9223372036854775807}'::bigint[]) batch;
+SELECT batch, outcome(format('SELECT jobq.close_batch(%s)', batch))
+	FROM unnest('{0,-1,1,9223372036854775807}'::bigint[]) batch;
 SELECT outcome('SELECT jobq.close_batch(NULL)');
 SELECT jobq.enqueue('work', '"none"', batch => NULL) > 0 AS job;
 -- one that waits for jobs, but was not opened as a batch
@@ -69,24 +75,32 @@ SELECT states(), waits();
 -- refused: as with after
 SELECT jobq.open_batch('back', '"batch 2"') AS batch \gset
 SELECT args, outcome(format('SELECT jobq.enqueue(''work'', batch => %s, %s) > 0', :batch, args))
-	FROM unnest(ARRAY[$$unique_key => 'u', on_conflict => 'replace'$$, $$after => '{9223372036854775807}'$$, $$after_dead => 'perhaps'$$]) args;
+	FROM unnest(ARRAY[$$unique_key => 'u', on_conflict => 'replace'$$,
+		$$after => '{9223372036854775807}'$$, $$after_dead => 'perhaps'$$]) args;
 SELECT args, outcome('SELECT jobq.open_batch(' || args || ') > 0')
-	FROM unnest(ARRAY[$$'no such'$$, 'NULL', $$'back', unique_key => 'u', on_conflict => 'replace'$$, $$'back', after_dead => 'perhaps'$$, $$'back', after_dead => NULL$$,
-		$$'back', after => '{9223372036854775807}'$$, $$'back', batch => 9223372036854775807$$, $$'back', delay => '-1 s'$$, $$'back', priority => 32768$$]) args;
+	FROM unnest(ARRAY[$$'no such'$$, 'NULL',
+		$$'back', unique_key => 'u', on_conflict => 'replace'$$,
+		$$'back', after_dead => 'perhaps'$$, $$'back', after_dead => NULL$$,
+		$$'back', after => '{9223372036854775807}'$$, $$'back', batch => 9223372036854775807$$,
+		$$'back', delay => '-1 s'$$, $$'back', priority => 32768$$]) args;
 -- the same arguments, in the same order
-SELECT pg_get_function_identity_arguments('jobq.open_batch'::regproc) = pg_get_function_identity_arguments('jobq.enqueue'::regproc) AS the_same;
-SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
+SELECT pg_get_function_identity_arguments('jobq.open_batch'::regproc)
+	= pg_get_function_identity_arguments('jobq.enqueue'::regproc) AS the_same;
+SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true),
+	jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
 
 -- after_dead of the batch: what a member does that does not complete.
 SELECT jobq.open_batch('back', to_jsonb(p), after_dead => p) > 0 AS job FROM unnest('{wait,cancel,run}'::text[]) p;
-SELECT jobq.enqueue('work', to_jsonb(p || ' ' || n), batch => id(p), max_attempts => 1) > 0 AS job FROM unnest('{wait,cancel,run}'::text[]) p, generate_series(1, 5) n;
+SELECT jobq.enqueue('work', to_jsonb(p || ' ' || n), batch => id(p), max_attempts => 1) > 0 AS job
+	FROM unnest('{wait,cancel,run}'::text[]) p, generate_series(1, 5) n;
 SELECT take('work', 20);
 SELECT failed(p || ' 1'), done(p || ' 2') FROM unnest('{wait,cancel,run}'::text[]) p;
 SELECT states('back'), waits();
 -- a callback is cancelled only after its last member, and then takes no more of them
 SELECT jobq.close_batch(id('cancel'));
 SELECT states('back'), done_all('cancel 3', 'cancel 4', 'cancel 5');
-SELECT outcome(format($$SELECT jobq.enqueue('work', '"lost"', batch => %s)$$, id('cancel'))), outcome(format('SELECT jobq.close_batch(%s)', id('cancel')));
+SELECT outcome(format($$SELECT jobq.enqueue('work', '"lost"', batch => %s)$$, id('cancel'))),
+	outcome(format('SELECT jobq.close_batch(%s)', id('cancel')));
 SELECT jobq.cancel(id(p || ' 3')), released(p || ' 3') FROM unnest('{wait,run}'::text[]) p;
 SELECT jobq.close_batch(id('wait')), jobq.close_batch(id('run'));
 SELECT done_all('wait 4', 'run 4', 'wait 5', 'run 5');
@@ -94,7 +108,10 @@ SELECT states('back'), waits();
 SELECT explained('wait');
 -- the one that runs learns by the view which have failed
 SELECT take('back');
-SELECT d.state, o.payload, o.last_error FROM jobq.dependencies d JOIN jobq.jobs j USING (job_id) LEFT JOIN jobq.jobs o ON o.job_id = d.on_job WHERE j.payload = '"run"' ORDER BY on_job;
+SELECT d.state, o.payload, o.last_error
+	FROM jobq.dependencies d JOIN jobq.jobs j USING (job_id)
+		LEFT JOIN jobq.jobs o ON o.job_id = d.on_job
+	WHERE j.payload = '"run"' ORDER BY on_job;
 SELECT failed('run', '0');
 SELECT take('back'), waits();
 SELECT done('run');
@@ -105,12 +122,15 @@ SELECT take('work'), done('wait 1');
 SELECT states('back'), waits();
 SELECT run_now(ids('wait'));
 SELECT take('back'), done('wait'), waits();
-SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
+SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true),
+	jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
 
 -- Nobody waits for himself, whether by one step or by many.
 SELECT jobq.open_batch('back', '"b"') AS b \gset
 SELECT outcome(format($$SELECT jobq.enqueue('work', '"self"', batch => %1$s, after => ARRAY[%1$s])$$, :b));
-SELECT outcome(format($$SELECT count(*) FROM jobq.enqueue_many('work', '["self"]', batch => %1$s, after => ARRAY[%1$s])$$, :b));
+SELECT outcome(format($$SELECT count(*)
+		FROM jobq.enqueue_many('work', '["self"]', batch => %1$s, after => ARRAY[%1$s])$$,
+	:b));
 SELECT outcome(format($$SELECT jobq.open_batch('work', '"self"', batch => %1$s, after => ARRAY[%1$s])$$, :b));
 SELECT jobq.enqueue('work', '"x"', after => ids('b')) > 0, jobq.enqueue('work', '"y"', after => ids('x')) > 0;
 SELECT outcome(format($$SELECT jobq.enqueue('work', '"self"', batch => %s, after => ids('x'))$$, :b));
@@ -130,14 +150,19 @@ SELECT jobq.enqueue('work', '"v"', after => ids('e')) > 0, jobq.enqueue('work', 
 SELECT outcome(format($$SELECT jobq.enqueue('work', '"self"', batch => %s, after => ids('w'))$$, :e));
 COMMIT;
 SELECT * FROM jobq.verify();
-SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
+SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true),
+	jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
 
 -- The callback is a job like others: its start, group, key, attempts; and it may wait for jobs that are no members.
 SELECT jobq.enqueue('work', '"other"') > 0 AS job;
-SELECT jobq.open_batch('back', '"later"', delay => '1 h') > 0, jobq.open_batch('back', '"past"', delay => '1 ms') > 0, jobq.open_batch('back', '"grouped"', group_key => 'g') > 0,
+SELECT jobq.open_batch('back', '"later"', delay => '1 h') > 0,
+	jobq.open_batch('back', '"past"', delay => '1 ms') > 0,
+	jobq.open_batch('back', '"grouped"', group_key => 'g') > 0,
 	jobq.open_batch('back', '"after other"', after => ids('other')) > 0;
 SELECT jobq.open_batch('back', '"keyed"', unique_key => 'k') AS keyed \gset
-SELECT jobq.open_batch('back', '"keyed 2"', unique_key => 'k', on_conflict => 'keep') = :keyed AS the_same, jobq.enqueue('back', '"keyed 3"', unique_key => 'k') = :keyed AS the_same;
+SELECT jobq.open_batch('back', '"keyed 2"', unique_key => 'k', on_conflict => 'keep')
+		= :keyed AS the_same,
+	jobq.enqueue('back', '"keyed 3"', unique_key => 'k') = :keyed AS the_same;
 SELECT outcome($$SELECT jobq.open_batch('back', '"keyed 2"', unique_key => 'k', on_conflict => 'error')$$);
 SELECT payload, state, run_at > now() AS waits FROM jobq.jobs WHERE queue = 'back' ORDER BY job_id;
 SELECT payload, jobq.close_batch(job_id) FROM jobq.jobs WHERE queue = 'back' ORDER BY job_id;
@@ -154,44 +179,58 @@ SELECT take('back'), done('later');
 SELECT jobq.enqueue('work', '"a"', unique_key => 'u') AS a \gset
 SELECT jobq.open_batch('back', '"batch"') AS batch \gset
 SELECT jobq.enqueue('work', '"b"', unique_key => 'u', on_conflict => 'skip', batch => :batch) IS NULL AS skipped;
-SELECT ord, status, job_id = :a AS is_a FROM jobq.enqueue_many('work', '["c", "d", "e"]', unique_keys => '{u,v,v}', on_conflict => 'skip', batch => :batch);
+SELECT ord, status, job_id = :a AS is_a
+	FROM jobq.enqueue_many('work', '["c", "d", "e"]',
+		unique_keys => '{u,v,v}', on_conflict => 'skip', batch => :batch);
 SELECT waits();
 -- members of every kind, in several queues
-SELECT jobq.enqueue('back', '"other queue"', batch => :batch) > 0, jobq.enqueue('work', '"in a group"', group_key => 'h', batch => :batch) > 0,
-	jobq.enqueue('work', '"delayed"', delay => '1 h', batch => :batch) > 0, jobq.enqueue('work', '"expires"', expires_in => '50 ms', batch => :batch) > 0;
+SELECT jobq.enqueue('back', '"other queue"', batch => :batch) > 0,
+	jobq.enqueue('work', '"in a group"', group_key => 'h', batch => :batch) > 0,
+	jobq.enqueue('work', '"delayed"', delay => '1 h', batch => :batch) > 0,
+	jobq.enqueue('work', '"expires"', expires_in => '50 ms', batch => :batch) > 0;
 CALL becomes_true($$SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'work'$$);
 SELECT jobq.close_batch(:batch);
 SELECT waits();
 SELECT run_now(ids('delayed', 'batch'));
 SELECT states(), waits();
-SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
+SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true),
+	jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
 SELECT * FROM jobq.verify();
 
 -- The callback withdrawn, moved, started while its batch is open. Only cancel() reaches the members.
-SELECT jobq.open_batch('back', to_jsonb(n), expires_in => CASE n WHEN 'expires' THEN '50 ms' END::interval) > 0 AS job FROM unnest('{cancelled,deleted,purged,started,moved,expires}'::text[]) n;
-SELECT jobq.enqueue('work', to_jsonb('m ' || n), batch => id(n)) > 0 AS job FROM unnest('{cancelled,deleted,purged,started,moved}'::text[]) n;
-SELECT jobq.enqueue('work', to_jsonb('after ' || n), after => ids(n), after_dead => 'run') > 0 AS job FROM unnest('{cancelled,deleted,purged,started,moved}'::text[]) n;
+SELECT jobq.open_batch('back', to_jsonb(n),
+		expires_in => CASE n WHEN 'expires' THEN '50 ms' END::interval) > 0 AS job
+	FROM unnest('{cancelled,deleted,purged,started,moved,expires}'::text[]) n;
+SELECT jobq.enqueue('work', to_jsonb('m ' || n), batch => id(n)) > 0 AS job
+	FROM unnest('{cancelled,deleted,purged,started,moved}'::text[]) n;
+SELECT jobq.enqueue('work', to_jsonb('after ' || n), after => ids(n), after_dead => 'run') > 0 AS job
+	FROM unnest('{cancelled,deleted,purged,started,moved}'::text[]) n;
 CREATE TEMP TABLE gone AS SELECT payload #>> '{}' AS name, job_id FROM jobq.jobs WHERE queue = 'back';
 CALL becomes_true($$SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'back'$$);
 SELECT jobq.cancel(id('cancelled')), delete_jobs(ids('deleted'));
 CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)');
 SELECT run_now(ids('started')), jobq.alter_job(id('moved'), run_at => now() + interval '1 h', priority => 5);
 SELECT states('back'), states('work'), waits();
-SELECT name, outcome(format($$SELECT jobq.enqueue('work', batch => %s)$$, job_id)) AS add, outcome(format('SELECT jobq.close_batch(%s)', job_id)) AS close
+SELECT name, outcome(format($$SELECT jobq.enqueue('work', batch => %s)$$, job_id)) AS add,
+		outcome(format('SELECT jobq.close_batch(%s)', job_id)) AS close
 	FROM gone WHERE name IN ('cancelled', 'deleted', 'started', 'expires') ORDER BY job_id;
 SELECT jobq.close_batch(id('moved'));
 SELECT take('work', 10), done('m moved'), done('m started');
 SELECT states('back'), run_at > now() AS waits, priority FROM jobq.jobs WHERE payload = '"moved"';
 SELECT jobq.purge_queue('back', '{pending}');
 SELECT states('back'), waits();
-SELECT name, outcome(format($$SELECT jobq.enqueue('work', batch => %s)$$, job_id)) AS add, outcome(format('SELECT jobq.close_batch(%s)', job_id)) AS close FROM gone WHERE name = 'purged';
+SELECT name, outcome(format($$SELECT jobq.enqueue('work', batch => %s)$$, job_id)) AS add,
+		outcome(format('SELECT jobq.close_batch(%s)', job_id)) AS close
+	FROM gone WHERE name = 'purged';
 SELECT done('m purged'), done('m deleted'), take('back', 10), done('started');
 SELECT waits();
 DROP TABLE gone;
-SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
+SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true),
+	jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
 -- the queue of the members dropped, that of the callback
 SELECT jobq.open_batch('back', to_jsonb(p), after_dead => p) > 0 AS job FROM unnest('{wait,cancel,run}'::text[]) p;
-SELECT count(*) FROM (SELECT jobq.enqueue('work', to_jsonb('m ' || p), batch => id(p)) FROM unnest('{wait,cancel,run}'::text[]) p) m;
+SELECT count(*) FROM (SELECT jobq.enqueue('work', to_jsonb('m ' || p), batch => id(p))
+	FROM unnest('{wait,cancel,run}'::text[]) p) m;
 SELECT jobq.close_batch(id(p)) FROM unnest('{wait,cancel,run}'::text[]) p;
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 SELECT states(), waits();
@@ -204,7 +243,8 @@ SELECT * FROM jobq.verify();
 SELECT jobq.open_batch('back', '"big"') AS batch \gset
 SELECT count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(1, 3000) n), batch => :batch);
 SELECT count(*) FROM (SELECT jobq.enqueue('work', to_jsonb(n), batch => :batch) FROM generate_series(1, 200) n) m;
-SELECT count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n), batch => :batch, group_keys => (SELECT array_agg('g' || n % 7) FROM generate_series(1, 100) n));
+SELECT count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n),
+	batch => :batch, group_keys => (SELECT array_agg('g' || n % 7) FROM generate_series(1, 100) n));
 SELECT queue, pending, ready FROM pending;
 SELECT count(*) FROM jobq.dependencies WHERE state <> 'completed';
 CREATE PROCEDURE work_off(queue text, at_a_time int, INOUT n bigint DEFAULT 0) LANGUAGE plpgsql AS $$
@@ -212,7 +252,10 @@ DECLARE
 	done bigint;
 BEGIN
 	LOOP
-		SELECT count(*) INTO done FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM jobq.dequeue(queue, at_a_time)) d, jobq.complete_many(d.ids, d.tokens);
+		SELECT count(*) INTO done
+			FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens
+					FROM jobq.dequeue(queue, at_a_time)) d,
+				jobq.complete_many(d.ids, d.tokens);
 		EXIT WHEN done = 0;
 		n := n + done;
 		COMMIT;
@@ -227,16 +270,23 @@ SELECT queue, pending, ready, completed FROM pending;
 
 -- The callback finds the results of its members: also of one that another member added, that died before, or that got
 -- new content. It finds them also when it runs again.
-SELECT jobq.create_queue('sums'), jobq.create_queue('parts', max_attempts => 1), jobq.create_queue('repair'), jobq.create_queue('sent', max_attempts => 1);
+SELECT jobq.create_queue('sums'), jobq.create_queue('parts', max_attempts => 1),
+	jobq.create_queue('repair'), jobq.create_queue('sent', max_attempts => 1);
 SELECT jobq.open_batch('sums', '"sum"', max_attempts => 1) AS batch \gset
-SELECT jobq.enqueue('parts', '1', batch => :batch) > 0 AS one, jobq.enqueue('parts', '2', batch => :batch) AS two, jobq.enqueue('sent', '3', batch => :batch) > 0 AS three,
+SELECT jobq.enqueue('parts', '1', batch => :batch) > 0 AS one,
+	jobq.enqueue('parts', '2', batch => :batch) AS two,
+	jobq.enqueue('sent', '3', batch => :batch) > 0 AS three,
 	jobq.enqueue('repair', '4', batch => :batch, unique_key => 'four') > 0 AS four \gset
-SELECT jobq.close_batch(:batch), jobq.enqueue('repair', '5', unique_key => 'four', on_conflict => 'replace') > 0 AS replaced;
+SELECT jobq.close_batch(:batch),
+	jobq.enqueue('repair', '5', unique_key => 'four', on_conflict => 'replace') > 0 AS replaced;
 SELECT jobq.fail(job_id, token, 'x') FROM jobq.dequeue('sent');
-SELECT CASE payload WHEN '1' THEN jobq.complete(job_id, token, '10')::text ELSE jobq.fail(job_id, token, 'x') END FROM jobq.dequeue('parts', 2);
+SELECT CASE payload WHEN '1' THEN jobq.complete(job_id, token, '10')::text
+		ELSE jobq.fail(job_id, token, 'x') END
+	FROM jobq.dequeue('parts', 2);
 SELECT jobq.redrive('parts', ARRAY[:two]);
 BEGIN;
-SELECT jobq.enqueue('parts', '6', batch => :batch) > 0 AS added, jobq.complete(job_id, token, '20') FROM jobq.dequeue('parts');
+SELECT jobq.enqueue('parts', '6', batch => :batch) > 0 AS added, jobq.complete(job_id, token, '20')
+	FROM jobq.dequeue('parts');
 COMMIT;
 SELECT jobq.complete(job_id, token, '60') FROM jobq.dequeue('parts');
 SELECT jobq.redrive('sent');
@@ -293,11 +343,15 @@ COMMIT;
 -- Privileges: adding and closing take enqueue on the batch's queue, and adding enqueue on the member's, too.
 CREATE ROLE regress_jobq_batch;
 SELECT jobq.create_queue('its'), jobq.create_queue('consumed');
-SELECT jobq.grant_queue('its', 'regress_jobq_batch', '{enqueue}'), jobq.grant_queue('consumed', 'regress_jobq_batch', '{consume}');
-SELECT jobq.open_batch('its', '"its"') AS its, jobq.open_batch('consumed', '"consumed"') AS consumed, jobq.open_batch('back', '"not its"') AS back \gset
+SELECT jobq.grant_queue('its', 'regress_jobq_batch', '{enqueue}'),
+	jobq.grant_queue('consumed', 'regress_jobq_batch', '{consume}');
+SELECT jobq.open_batch('its', '"its"') AS its,
+	jobq.open_batch('consumed', '"consumed"') AS consumed,
+	jobq.open_batch('back', '"not its"') AS back \gset
 SET ROLE regress_jobq_batch;
 SELECT jobq.open_batch('its', '"its own"') AS own \gset
-SELECT jobq.enqueue('its', '"member"', batch => :its) > 0, jobq.enqueue('its', '"member of its own"', batch => :own) > 0;
+SELECT jobq.enqueue('its', '"member"', batch => :its) > 0,
+	jobq.enqueue('its', '"member of its own"', batch => :own) > 0;
 \set VERBOSITY sqlstate
 SELECT jobq.enqueue('its', '"refused"', batch => :consumed);
 SELECT jobq.enqueue('its', '"refused"', batch => :back);
@@ -309,7 +363,8 @@ SELECT jobq.open_batch('consumed');
 SELECT jobq.close_batch(:its), jobq.close_batch(:own), jobq.close_batch(:own);
 RESET ROLE;
 SELECT states('its'), states('consumed'), waits();
-SELECT jobq.drop_queue('its', force => true), jobq.drop_queue('consumed', force => true), jobq.drop_queue('back', force => true), jobq.drop_queue('work', force => true);
+SELECT jobq.drop_queue('its', force => true), jobq.drop_queue('consumed', force => true),
+	jobq.drop_queue('back', force => true), jobq.drop_queue('work', force => true);
 DROP OWNED BY regress_jobq_batch;
 DROP ROLE regress_jobq_batch;
 

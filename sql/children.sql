@@ -15,9 +15,11 @@ CREATE FUNCTION done(job text, result jsonb) RETURNS boolean LANGUAGE sql AS
 	$$SELECT jobq.complete(job_id, token, $2) FROM held WHERE job = $1$$;
 CREATE PROCEDURE start(job text, queue text DEFAULT 'q') LANGUAGE plpgsql AS
 	$$BEGIN PERFORM jobq.enqueue(queue, to_jsonb(job)); COMMIT; ASSERT take(queue) = job; END$$;
-CREATE FUNCTION live() RETURNS text LANGUAGE sql AS
-	$$SELECT string_agg(payload #>> '{}' || ' ' || state, ', ' ORDER BY job_id) FROM jobq.jobs WHERE finished_at IS NULL$$;
-CREATE PROCEDURE settled() LANGUAGE plpgsql AS $$BEGIN CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)'); END$$;
+CREATE FUNCTION live() RETURNS text LANGUAGE sql AS $$
+	SELECT string_agg(payload #>> '{}' || ' ' || state, ', ' ORDER BY job_id)
+	FROM jobq.jobs WHERE finished_at IS NULL$$;
+CREATE PROCEDURE settled() LANGUAGE plpgsql AS
+	$$BEGIN CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)'); END$$;
 SELECT jobq.create_queue('q', lease => '30 days', backoff => 'fixed', backoff_base => '0', events => '{suspended}'),
 	jobq.create_queue('kids', lease => '30 days', keep_completed => '0', keep_dead => '30 days');
 
@@ -34,7 +36,8 @@ SELECT s.status FROM held h, jobq.suspend(h.job_id, h.token, 'go') s;
 SELECT run_now(ids('parent'));
 SELECT take('q');
 SELECT awaited('parent', :'ab');
-SELECT jobq.signal(id('parent'), 'go'), jobq.alter_job(id('parent'), priority => 5), jobq.alter_job(id('parent'), max_attempts => 3);
+SELECT jobq.signal(id('parent'), 'go'), jobq.alter_job(id('parent'), priority => 5),
+	jobq.alter_job(id('parent'), max_attempts => 3);
 SELECT v.state, v.run_at, v.attempt, (j.state, j.run_at) IS NOT DISTINCT FROM (v.state, v.run_at) AS job_agrees
 	FROM jobq.jobs v, jobq.job(v.job_id) j WHERE v.queue = 'q';
 SELECT s, (SELECT count(*) FROM jobq.list_jobs('q', s)) AS listed FROM unnest('{suspended,pending,delayed}'::text[]) s;
@@ -56,15 +59,20 @@ SELECT take('kids', 2);
 SELECT done('b', '20');
 SELECT live();
 SELECT failed('a', retry => false);
-WITH d AS MATERIALIZED (SELECT * FROM jobq.dequeue('q')), h AS (INSERT INTO hand (job, job_id, token) SELECT 'parent', job_id, token FROM d)
+WITH d AS MATERIALIZED (SELECT * FROM jobq.dequeue('q')),
+		h AS (INSERT INTO hand (job, job_id, token) SELECT 'parent', job_id, token FROM d)
 	SELECT attempt, steps ? 'a' AS has_step FROM d;
-SELECT awaited('parent', :'ab'), awaited('parent', ARRAY[(:'ab'::bigint[])[2], (:'ab'::bigint[])[1]]) AS reversed, awaited('parent', '{}') AS none;
+SELECT awaited('parent', :'ab'),
+	awaited('parent', ARRAY[(:'ab'::bigint[])[2], (:'ab'::bigint[])[1]]) AS reversed,
+	awaited('parent', '{}') AS none;
 SELECT * FROM jobq.batch(:parent);
 
 -- Results last as long as the parent. A child that is redriven after 9 days is waited for again.
 SELECT failed('parent', retry => false), jobq.alter_queue('q', keep_dead => '30 days');
 SELECT jobq.test_clock('9 days') IS NOT NULL AS moved;
-CALL becomes_true('SELECT min(check_at) > jobq.clock() FROM (SELECT check_at FROM jobq_internal.outcome UNION ALL SELECT check_at FROM jobq_internal.member) c');
+CALL becomes_true('SELECT min(check_at) > jobq.clock()
+	FROM (SELECT check_at FROM jobq_internal.outcome
+		UNION ALL SELECT check_at FROM jobq_internal.member) c');
 SELECT jobq.redrive('q'), jobq.redrive('kids');
 SELECT take('q');
 SELECT awaited('parent', :'ab');
@@ -76,8 +84,10 @@ SELECT awaited('parent', :'ab'), done('parent');
 -- The parent takes no place of a limit. Without a queue, children are in that of their parent.
 SELECT jobq.create_queue('one', concurrency => 1);
 CALL start('narrow', 'one');
-SELECT spawned('narrow', 's', '[{"payload": "inner", "name": "n", "priority": 7, "max_attempts": 2, "headers": {"h": 1}, "group_key": "g",
-	"expires_in": "1 day", "timeout": null}, {"delay": "1 h", "expires_in": "2 h"}, {"payload": null, "delay": "1 h"}]') AS inner \gset
+SELECT spawned('narrow', 's',
+	'[{"payload": "inner", "name": "n", "priority": 7, "max_attempts": 2, "headers": {"h": 1},
+	"group_key": "g", "expires_in": "1 day", "timeout": null}, {"delay": "1 h", "expires_in": "2 h"},
+	{"payload": null, "delay": "1 h"}]') AS inner \gset
 SELECT payload, state, name, priority, max_attempts, headers, group_key, expires_at IS NOT NULL AS expires
 	FROM jobq.jobs WHERE job_id = ANY (:'inner') ORDER BY job_id;
 SELECT awaited('narrow', :'inner');
@@ -99,36 +109,48 @@ SELECT take('q');
 SELECT awaited('waiter', ARRAY[:stranger, :gone]);
 
 -- Errors change nothing.
-SELECT outcome(format($$SELECT spawned('waiter', 'bad', %L)$$, jobs)) FROM (VALUES ('{}'), ('[1]'), ('[{}, {"unique_key": "k", "on_conflict": "skip"}]'),
-	('[{"unique_key": "k", "on_conflict": "replace"}]'), ('[{"unique_key": "k"}, {"unique_key": "k", "on_conflict": "error"}]'), ('[{"batch": 1}]'),
-	('[{"after": [1]}]'), ('[{"priorty": 1}]'), ('[{"name": []}]'), ('[{"priority": 99999}]'), ('[{"delay": "soon"}]'),
-	('[{}, {"queue": "none"}]'), (NULL), ((SELECT jsonb_agg('{}'::jsonb)::text FROM generate_series(0, 10000)))) v (jobs);
+SELECT outcome(format($$SELECT spawned('waiter', 'bad', %L)$$, jobs))
+	FROM (VALUES ('{}'), ('[1]'), ('[{}, {"unique_key": "k", "on_conflict": "skip"}]'),
+		('[{"unique_key": "k", "on_conflict": "replace"}]'),
+		('[{"unique_key": "k"}, {"unique_key": "k", "on_conflict": "error"}]'), ('[{"batch": 1}]'),
+		('[{"after": [1]}]'), ('[{"priorty": 1}]'), ('[{"name": []}]'), ('[{"priority": 99999}]'),
+		('[{"delay": "soon"}]'), ('[{}, {"queue": "none"}]'), (NULL),
+		((SELECT jsonb_agg('{}'::jsonb)::text FROM generate_series(0, 10000)))) v (jobs);
 SELECT jobq.step(job_id, token, 'plain', '"text"') FROM held WHERE job = 'waiter';
 SELECT jobq.enqueue('q', '"later"', after => ids('waiter')) > 0 AS enqueued;
-SELECT outcome(s) FROM unnest(ARRAY[$$SELECT spawned('waiter', 'plain', '[{}]')$$, $$SELECT spawned('narrow', 'lost', '[{}]')$$,
-	$$SELECT awaited('narrow', '{}')$$, $$SELECT awaited('waiter', '{NULL}')$$, $$SELECT awaited('waiter', NULL)$$,
-	$$SELECT awaited('waiter', '{9000000000000}')$$, $$SELECT awaited('waiter', ids('waiter'))$$, $$SELECT awaited('waiter', ids('later'))$$]) s;
+SELECT outcome(s) FROM unnest(ARRAY[
+	$$SELECT spawned('waiter', 'plain', '[{}]')$$, $$SELECT spawned('narrow', 'lost', '[{}]')$$,
+	$$SELECT awaited('narrow', '{}')$$, $$SELECT awaited('waiter', '{NULL}')$$,
+	$$SELECT awaited('waiter', NULL)$$, $$SELECT awaited('waiter', '{9000000000000}')$$,
+	$$SELECT awaited('waiter', ids('waiter'))$$, $$SELECT awaited('waiter', ids('later'))$$]) s;
 SELECT live();
 SELECT jobq.cancel(id('later')), done('waiter');
 
 -- Children with the same key are one job. The key of any other job is refused.
 CALL start('asker');
 SELECT jobq.enqueue('kids', '"holder"', unique_key => 'taken') AS holder \gset
-SELECT regexp_replace(outcome($$SELECT spawned('asker', 's', '[{"queue": "kids"}, {"queue": "kids", "unique_key": "taken"}]')$$), 'job \d+', 'job N');
-SELECT spawned('asker', 's', '[{"queue": "kids", "payload": "keyed", "unique_key": "1.0"}, {"queue": "kids", "unique_key": 1.0}]') AS asked \gset
-SELECT :'asked' = ARRAY[id('keyed'), id('keyed')] AS ids, (SELECT total FROM jobq.batch(id('asker'))) AS children, jobq.cancel(:holder);
+SELECT regexp_replace(outcome($$SELECT spawned('asker', 's',
+		'[{"queue": "kids"}, {"queue": "kids", "unique_key": "taken"}]')$$),
+	'job \d+', 'job N');
+SELECT spawned('asker', 's',
+	'[{"queue": "kids", "payload": "keyed", "unique_key": "1.0"}, {"queue": "kids", "unique_key": 1.0}]') AS asked \gset
+SELECT :'asked' = ARRAY[id('keyed'), id('keyed')] AS ids,
+	(SELECT total FROM jobq.batch(id('asker'))) AS children, jobq.cancel(:holder);
 
 -- A worker reads the results of its children in any queue, but not if another role has replaced their content.
 CREATE ROLE regress_jobq_parent;
-SELECT jobq.grant_queue('q', 'regress_jobq_parent', '{consume}'), jobq.grant_queue('kids', 'regress_jobq_parent', '{enqueue}');
-SELECT kids('asker', 'plain') AS plain, jobq.enqueue('kids', '"secret"', unique_key => '1.0', on_conflict => 'replace') AS replaced \gset
+SELECT jobq.grant_queue('q', 'regress_jobq_parent', '{consume}'),
+	jobq.grant_queue('kids', 'regress_jobq_parent', '{enqueue}');
+SELECT kids('asker', 'plain') AS plain,
+	jobq.enqueue('kids', '"secret"', unique_key => '1.0', on_conflict => 'replace') AS replaced \gset
 SELECT take('kids', 2), done('plain', '1'), done('secret', '2');
 SELECT job_id AS asker, token FROM held WHERE job = 'asker' \gset
 SET ROLE regress_jobq_parent;
 SELECT result FROM jobq.await(:asker, :token, :'plain');
 SELECT left(outcome(format('SELECT result FROM jobq.await(%s, %s, ARRAY[%s])', :asker, :token, :replaced)), 38);
 RESET ROLE;
-SELECT done('asker', '3'), jobq.revoke_queue('q', 'regress_jobq_parent', '{consume}'), jobq.revoke_queue('kids', 'regress_jobq_parent', '{enqueue}');
+SELECT done('asker', '3'), jobq.revoke_queue('q', 'regress_jobq_parent', '{consume}'),
+	jobq.revoke_queue('kids', 'regress_jobq_parent', '{enqueue}');
 DROP ROLE regress_jobq_parent;
 
 -- An ordered group cannot wait for a parent, but it can pass it.
@@ -149,7 +171,8 @@ SELECT awaited('tenant', spawned('tenant', 's', '[{"payload": "page", "group_key
 SELECT take('tenants', wait => '30 s');
 SELECT done('page', '6');
 SELECT take('tenants', wait => '30 s');
-SELECT awaited('tenant', spawned('tenant', 's', '[]')), awaited('tenant', spawned('tenant', 'more', '[{"group_key": "t"}, {"group_key": "t"}]'));
+SELECT awaited('tenant', spawned('tenant', 's', '[]')),
+	awaited('tenant', spawned('tenant', 'more', '[{"group_key": "t"}, {"group_key": "t"}]'));
 SELECT jobq.cancel(id('tenant'));
 CALL settled();
 CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.job_group)');
@@ -162,7 +185,8 @@ CALL start('limited');
 CALL start('secret', 'one');
 SELECT id('secret') AS secret, done('secret', '"hidden"') \gset
 SET ROLE regress_jobq_worker;
-SELECT outcome($$SELECT spawned('limited', 's', '[{}]')$$) UNION ALL SELECT outcome(format($$SELECT awaited('limited', '{%s}')$$, :secret));
+SELECT outcome($$SELECT spawned('limited', 's', '[{}]')$$)
+	UNION ALL SELECT outcome(format($$SELECT awaited('limited', '{%s}')$$, :secret));
 RESET ROLE;
 SELECT jobq.grant_queue('one', 'regress_jobq_worker', '{enqueue}');
 SET ROLE regress_jobq_worker;
@@ -181,7 +205,8 @@ SELECT jobq.create_queue('risky'), jobq.create_queue('brief');
 SELECT jobq.grant_queue(queue, 'regress_jobq_worker', '{enqueue}') FROM unnest('{risky,brief}'::text[]) queue;
 CALL start('far');
 SET ROLE regress_jobq_worker;
-SELECT spawned('far', 's', '[{"queue": "risky", "payload": "dies"}, {"queue": "brief", "payload": "stays"}]') AS far \gset
+SELECT spawned('far', 's',
+	'[{"queue": "risky", "payload": "dies"}, {"queue": "brief", "payload": "stays"}]') AS far \gset
 RESET ROLE;
 SELECT take('risky'), failed('dies', retry => false), take('brief'), done('stays', '1');
 SELECT jobq.drop_queue('brief', true);
@@ -217,7 +242,8 @@ CALL start('bystander', 'one');
 SELECT kids('root', 'waits', 'runs', 'finished', 'ready') AS children \gset
 SELECT awaited('root', :'children' || ids('bystander'));
 SELECT take('kids', 3);
-SELECT awaited('waits', kids('waits', 'x')), cardinality(kids('runs', 'y')), cardinality(kids('finished', 'z')), done('finished');
+SELECT awaited('waits', kids('waits', 'x')), cardinality(kids('runs', 'y')),
+	cardinality(kids('finished', 'z')), done('finished');
 SELECT jobq.cancel(id('root'));
 CALL settled();
 SELECT live(), extended('runs');
@@ -227,8 +253,10 @@ CALL settled();
 SELECT live(), done('bystander');
 
 -- It reaches the members of a batch. No other end of a parent or a callback does.
-SELECT jobq.open_batch('q', '"callback"') AS callback, jobq.open_batch('q', '"by policy"', after_dead => 'cancel') AS policy \gset
-SELECT count(*) FROM jobq.enqueue_many('kids', (SELECT jsonb_agg('many'::text) FROM generate_series(1, 1200)), batch => :callback,
+SELECT jobq.open_batch('q', '"callback"') AS callback,
+	jobq.open_batch('q', '"by policy"', after_dead => 'cancel') AS policy \gset
+SELECT count(*) FROM jobq.enqueue_many('kids',
+	(SELECT jsonb_agg('many'::text) FROM generate_series(1, 1200)), batch => :callback,
 	group_keys => ARRAY(SELECT nullif(n % 3, 0)::text FROM generate_series(1, 1200) n));
 SELECT count(*) FROM jobq.enqueue_many('kids', '["first", "second"]', batch => :policy);
 CALL start('dies');
@@ -263,7 +291,8 @@ SELECT jobq.enqueue('tree', after => ARRAY[:top], after_dead => 'cancel') AS doo
 SELECT jobq.enqueue('tree', batch => :doomed, priority => -1) AS spawner \gset
 SELECT cardinality(jobq.spawn(job_id, token, 's', '[{}]')), jobq.complete(job_id, token) FROM jobq.dequeue('tree');
 SELECT jobq.cancel(:top);
-SELECT count(*) AS cancelled, count(DISTINCT xmin::text) AS commits FROM jobq_internal.history_far WHERE id >= :top AND state = 'x';
+SELECT count(*) AS cancelled, count(DISTINCT xmin::text) AS commits
+	FROM jobq_internal.history_far WHERE id >= :top AND state = 'x';
 
 -- After run_now(), the view still shows how a dependency ends.
 CALL start('dropped', 'kids');

@@ -2,11 +2,13 @@
 \i sql/include/setup.sql
 CREATE TABLE hand (queue text, job_id bigint, token bigint);
 CREATE FUNCTION take(queue text, max_jobs int DEFAULT 100, wait interval DEFAULT '0') RETURNS bigint LANGUAGE sql AS $$
-	WITH d AS (INSERT INTO hand SELECT $1, job_id, token FROM jobq.dequeue($1, $2, wait => $3, lease => '1 h') RETURNING 1)
+	WITH d AS (INSERT INTO hand
+		SELECT $1, job_id, token FROM jobq.dequeue($1, $2, wait => $3, lease => '1 h') RETURNING 1)
 	SELECT count(*) FROM d
 $$;
 CREATE FUNCTION finish(queue text, n int) RETURNS bigint LANGUAGE sql AS $$
-	WITH h AS (DELETE FROM hand WHERE ctid IN (SELECT ctid FROM hand h WHERE h.queue = $1 LIMIT $2) RETURNING job_id, token)
+	WITH h AS (DELETE FROM hand WHERE ctid IN (SELECT ctid FROM hand h WHERE h.queue = $1 LIMIT $2)
+		RETURNING job_id, token)
 	SELECT count(jobq.complete(job_id, token)) FROM h
 $$;
 CREATE FUNCTION fill(queue text, n int) RETURNS bigint LANGUAGE sql AS
@@ -65,8 +67,9 @@ SELECT fill('even', 4);
 -- The time of a start is noted after the rate has allowed it, so gaps can look shorter. Their sums cannot.
 SELECT now() AS began \gset
 SELECT take('even', wait => '0 s'), take('even', wait => '5 s'), take('even', wait => '5 s');
-SELECT count(*), bool_and(started_at - :'began' >= (n - 1) * interval '99 ms') AS spaced FROM
-	(SELECT started_at, row_number() OVER (ORDER BY started_at) AS n FROM jobq.jobs WHERE queue = 'even' AND state = 'active') g;
+SELECT count(*), bool_and(started_at - :'began' >= (n - 1) * interval '99 ms') AS spaced
+	FROM (SELECT started_at, row_number() OVER (ORDER BY started_at) AS n
+		FROM jobq.jobs WHERE queue = 'even' AND state = 'active') g;
 SELECT jobq.alter_queue('slow', reset => '{rate_limit,rate_burst,rate_interval}');
 SELECT take('slow', 3);
 
@@ -79,7 +82,8 @@ SELECT take('narrow', 2);
 SELECT take('narrow', 2);
 
 -- limit_name: queues that share a limit; each goes up to its own number
-SELECT jobq.create_queue('big', concurrency => 4, limit_name => 'api'), jobq.create_queue('small', concurrency => 2, limit_name => 'api');
+SELECT jobq.create_queue('big', concurrency => 4, limit_name => 'api'),
+	jobq.create_queue('small', concurrency => 2, limit_name => 'api');
 SELECT fill('big', 10), fill('small', 10);
 SELECT take('small');
 SELECT take('big');

@@ -27,7 +27,8 @@ SELECT fill('q', '{3}'), jobq.cool_down('q', '100 ms');
 SELECT payload FROM jobq.dequeue('q', wait => '1 h') WHERE jobq.complete(job_id, token);
 
 -- It applies to all queues with the limit_name, and resume_queue ends it.
-SELECT jobq.create_queue(name, rate_limit => 1, rate_interval => '1 h', rate_burst => 5, lease => '30 days', limit_name => 'api')
+SELECT jobq.create_queue(name, rate_limit => 1, rate_interval => '1 h', rate_burst => 5,
+		lease => '30 days', limit_name => 'api')
 	FROM unnest('{one,two}'::text[]) name;
 SELECT fill('one', '{2}'), fill('two', '{1}'), fill('q', '{4}');
 SELECT jobq.cool_down('one', '1 h');
@@ -91,11 +92,15 @@ SELECT jobq.resume_queue('inside');
 CALL becomes_true($$SELECT completed_total = 300 FROM jobq.queues WHERE queue = 'inside'$$);
 
 -- A queue that joins a limit_name cools down with the others.
-SELECT jobq.create_queue('old', limit_name => 'service', concurrency => 9), jobq.create_queue('other'), jobq.cool_down('old', '1 h');
-SELECT jobq.create_queue('new', limit_name => 'service', concurrency => 9), jobq.alter_queue('other', limit_name => 'service', concurrency => 9);
+SELECT jobq.create_queue('old', limit_name => 'service', concurrency => 9),
+	jobq.create_queue('other'), jobq.cool_down('old', '1 h');
+SELECT jobq.create_queue('new', limit_name => 'service', concurrency => 9),
+	jobq.alter_queue('other', limit_name => 'service', concurrency => 9);
 SELECT count(cool_down_ends_at) FROM jobq.queues WHERE limit_name = 'service';
 
-SELECT outcome('SELECT jobq.cool_down' || args) FROM unnest(ARRAY[
-	$$('q', '25 h')$$, $$('q', '-1 s')$$, $$('q', NULL)$$, $$('q', '1 s', repeat('x', 257))$$, $$('nowhere', '1 s')$$]) args;
+SELECT outcome('SELECT jobq.cool_down' || args)
+	FROM unnest(ARRAY[
+		$$('q', '25 h')$$, $$('q', '-1 s')$$, $$('q', NULL)$$, $$('q', '1 s', repeat('x', 257))$$,
+		$$('nowhere', '1 s')$$]) args;
 SELECT jobq.drop_queue('q', true);
 SELECT * FROM jobq.verify();

@@ -19,12 +19,15 @@ SELECT starts('fine'), starts('fine');
 SELECT pass('61 s'), starts('fine');
 
 -- The default burst is 20 ms of the rate, also of a shared one.
-SELECT count(jobq.create_queue(name, rate_limit => n, rate_interval => per::interval, rate_burst => burst, limit_name => name))
+SELECT count(jobq.create_queue(name,
+		rate_limit => n, rate_interval => per::interval, rate_burst => burst, limit_name => name))
 	FROM (VALUES ('b1', 99, '1 s', NULL), ('b2', 100, '1 s', NULL), ('b20', 60000, '1 min', NULL),
-		('given', 1000, '1 s', 1), ('most', 2147483647, '1 ms', NULL), ('b40', 2000, '1 s', NULL)) v (name, n, per, burst);
+		('given', 1000, '1 s', 1), ('most', 2147483647, '1 ms', NULL),
+		('b40', 2000, '1 s', NULL)) v (name, n, per, burst);
 SELECT jobq.create_queue('shares', concurrency => 100, limit_name => 'b40');
 SELECT sum(fill(name, array_fill(1, '{50}'))) FROM unnest('{b1,b2,b20,given,most,shares}'::text[]) name;
-SELECT name, cardinality(regexp_split_to_array(nullif(starts(name), 'none'), '\D+')) FROM unnest('{b1,b2,b20,given,most,shares}'::text[]) name;
+SELECT name, cardinality(regexp_split_to_array(nullif(starts(name), 'none'), '\D+'))
+	FROM unnest('{b1,b2,b20,given,most,shares}'::text[]) name;
 
 -- set_cost pays the difference once, at the commit.
 SELECT pass('1 day'), fill('q', '{10,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1}');
@@ -50,7 +53,8 @@ SELECT starts('q');
 SELECT cost FROM jobq.job(:job);
 SELECT jobq.complete(:job, :token);
 SELECT j.cost, v.cost FROM jobq.job(:job) j JOIN jobq.jobs v USING (job_id);
-SELECT outcome(format('SELECT jobq.set_cost(%s, %s, %s)', :job, :token, cost)) FROM unnest('{1,-1,"NULL"}'::text[]) cost;
+SELECT outcome(format('SELECT jobq.set_cost(%s, %s, %s)', :job, :token, cost))
+	FROM unnest('{1,-1,"NULL"}'::text[]) cost;
 
 -- Each attempt pays the job's own cost, also after a redrive.
 SELECT jobq.create_queue('again', max_attempts => 2, rate_limit => 1, rate_interval => '1 h', rate_burst => 16);
@@ -87,7 +91,8 @@ SELECT job_id AS job, token FROM jobq.dequeue('one') \gset
 SELECT starts('two');
 SELECT jobq.set_cost(:job, :token, 1);
 SELECT job ->> 8 AS queue, count(*)
-	FROM jsonb_array_elements(jobq._dequeue_any('{two,free}', 10, NULL, NULL, NULL, NULL, NULL, NULL, 1000, NULL)::jsonb - 0) job
+	FROM jsonb_array_elements(jobq._dequeue_any('{two,free}', 10, NULL, NULL, NULL, NULL, NULL,
+		NULL, 1000, NULL)::jsonb - 0) job
 	GROUP BY 1 ORDER BY 1;
 
 -- Other ways to enqueue
@@ -118,9 +123,12 @@ SELECT fill('tested', '{5,5,5}');
 SELECT starts('tested');
 
 -- A debt lasts at most a day, or one rate_interval if that is longer.
-CREATE FUNCTION hours(queue text) RETURNS numeric LANGUAGE sql AS
-	$$SELECT coalesce(round(extract(epoch FROM jobq._next_start(ARRAY[queue], jobq.clock(), 'infinity') - jobq.clock()) / 3600), 0)$$;
-SELECT jobq.create_queue(name, rate_limit => 1, rate_interval => '1 h', rate_burst => 100, limit_name => 'bound', lease => '30 days')
+CREATE FUNCTION hours(queue text) RETURNS numeric LANGUAGE sql AS $$
+	SELECT coalesce(round(extract(epoch FROM jobq._next_start(ARRAY[queue], jobq.clock(),
+			'infinity') - jobq.clock()) / 3600),
+		0)$$;
+SELECT jobq.create_queue(name, rate_limit => 1, rate_interval => '1 h', rate_burst => 100,
+		limit_name => 'bound', lease => '30 days')
 	FROM unnest('{huge,beside}'::text[]) name;
 SELECT jobq.create_queue('weekly', rate_limit => 7, rate_interval => '7 days');
 SELECT fill('huge', '{2147483647,1}'), fill('beside', '{1,1}'), fill('weekly', '{2147483647,1}');
@@ -141,7 +149,8 @@ SELECT hours('huge'), starts('beside');
 SELECT jobq.resume_queue('beside');
 SELECT starts('beside');
 -- The same holds for the rate of a group, with resume_group.
-SELECT jobq.create_queue('ordered', group_rate_limit => 100), jobq.create_queue('parallel', group_rate_limit => 100, group_concurrency => 2);
+SELECT jobq.create_queue('ordered', group_rate_limit => 100),
+	jobq.create_queue('parallel', group_rate_limit => 100, group_concurrency => 2);
 SELECT fill(q, '{2147483647,2147483646,1}', 'a') FROM unnest('{ordered,parallel}'::text[]) q;
 SELECT starts('ordered'), starts('parallel');
 SELECT round(extract(epoch FROM next_at - jobq.clock()) / 3600) FROM jobq_internal.group_rate WHERE cost = 2147483647;
@@ -156,6 +165,7 @@ CREATE ROLE regress_jobq_sharer;
 SELECT jobq.create_queue(queue, limit_name => 'both', concurrency => 5) FROM unnest('{mine,theirs}'::text[]) queue;
 SELECT jobq.grant_queue('mine', 'regress_jobq_sharer', '{manage}');
 SET ROLE regress_jobq_sharer;
-SELECT outcome($$SELECT jobq.alter_queue('mine', rate_limit => 1)$$), outcome($$SELECT jobq.alter_queue('mine', max_attempts => 1)$$);
+SELECT outcome($$SELECT jobq.alter_queue('mine', rate_limit => 1)$$),
+	outcome($$SELECT jobq.alter_queue('mine', max_attempts => 1)$$);
 RESET ROLE;
 SELECT * FROM jobq.verify();

@@ -5,7 +5,8 @@
 
 -- A worker that is started again and again. In each turn it calls dequeue so many times, and then completes all jobs.
 -- If one of them is the culprit, it dies before it has reported any. Returns how often it has died.
-CREATE PROCEDURE supervise(queue text, calls int, max_jobs int, batch int DEFAULT 1, by_clock boolean DEFAULT false, INOUT deaths int DEFAULT 0)
+CREATE PROCEDURE supervise(queue text, calls int, max_jobs int, batch int DEFAULT 1,
+		by_clock boolean DEFAULT false, INOUT deaths int DEFAULT 0)
 	LANGUAGE plpgsql AS $$
 DECLARE
 	held record;
@@ -32,13 +33,15 @@ CREATE FUNCTION fill(queue text, jobs int, culprit int, groups int DEFAULT NULL)
 	SELECT count(*) FROM jobq.enqueue_many($1,
 		(SELECT jsonb_agg(CASE n WHEN $3 THEN 'culprit' ELSE 'j' || n END ORDER BY n) FROM generate_series(1, $2) n),
 		group_keys => (SELECT array_agg('g' || n % $4 ORDER BY n) FROM generate_series(1, $2) n WHERE $4 > 0))$$;
-CREATE FUNCTION result(queue text) RETURNS TABLE (completed bigint, waiting bigint, dead text, blocked bigint) LANGUAGE sql AS $$
+CREATE FUNCTION result(queue text)
+	RETURNS TABLE (completed bigint, waiting bigint, dead text, blocked bigint) LANGUAGE sql AS $$
 	SELECT count(*) FILTER (WHERE state = 'completed'), count(*) FILTER (WHERE state NOT IN ('completed', 'dead')),
 		(SELECT string_agg(concat_ws(' ', payload #>> '{}', reason), ', ') FROM jobq.dead_letters d WHERE d.queue = $1),
 		(SELECT count(*) FROM jobq.groups g WHERE g.queue = $1 AND state = 'blocked')
 	FROM jobq.jobs j WHERE j.queue = $1$$;
 -- A worker takes jobs and dies, so many times.
-CREATE PROCEDURE crash(queue text, times int DEFAULT 1, worker text DEFAULT 'w', batch int DEFAULT 1) LANGUAGE plpgsql AS $$
+CREATE PROCEDURE crash(queue text, times int DEFAULT 1, worker text DEFAULT 'w', batch int DEFAULT 1)
+	LANGUAGE plpgsql AS $$
 BEGIN
 	FOR n IN 1 .. times LOOP
 		PERFORM take(queue, 100, batch, worker);
@@ -48,13 +51,17 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE VIEW q AS SELECT payload #>> '{}' AS job, state, attempt, max_attempts, crashes FROM jobq.jobs WHERE queue = 'q' ORDER BY job_id;
+CREATE VIEW q AS
+	SELECT payload #>> '{}' AS job, state, attempt, max_attempts, crashes
+	FROM jobq.jobs WHERE queue = 'q' ORDER BY job_id;
 CREATE PROCEDURE anew(settings text DEFAULT '') LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM jobq.drop_queue(queue, force => true) FROM jobq.queues;
 	COMMIT;
 	PERFORM jobq.create_queue('q', max_attempts => 3);
-	EXECUTE format('SELECT jobq.create_queue(''q'', lease => ''1 h'', backoff => ''fixed'', backoff_base => ''0''%s)', ', ' || nullif(settings, ''));
+	EXECUTE format('SELECT jobq.create_queue(''q'',
+			lease => ''1 h'', backoff => ''fixed'', backoff_base => ''0''%s)',
+		', ' || nullif(settings, ''));
 END
 $$;
 
@@ -194,7 +201,10 @@ SELECT jobq.test_clock(jobq.clock() - clock_timestamp() + '2 min') IS NOT NULL A
 CALL becomes_true($$SELECT suspects = 2 FROM jobq.queues$$);
 SELECT take('q', 10, worker => 'a'), take('q', 10, worker => 'a'), take('q', 10, worker => 'b');
 -- A release with a delay and a suspension show that it does not kill its worker.
-SELECT released('j1', '1 h'), (SELECT s.status FROM (SELECT * FROM hand WHERE job = 'j2' ORDER BY n DESC LIMIT 1) h, jobq.suspend(job_id, token, 'go') s);
+SELECT released('j1', '1 h'),
+	(SELECT s.status
+		FROM (SELECT * FROM hand WHERE job = 'j2' ORDER BY n DESC LIMIT 1) h,
+			jobq.suspend(job_id, token, 'go') s);
 SELECT * FROM q;
 
 -- A suspect that becomes the first job of its group gets no exception: here by a cancel, and by complete_and_dequeue.
@@ -208,15 +218,19 @@ CALL crash('r', 3);
 SELECT take('r', worker => 'full'), jobq.cancel(id('j1'));
 SELECT take('q', 3, 3, 'full');
 SELECT take('q', 3, 3, 'a', wait => '30 s');
-SELECT count(*) FROM (SELECT * FROM hand ORDER BY n DESC LIMIT 1) h, jobq.complete_and_dequeue(job_id, token, 'q', worker => 'full');
+SELECT count(*)
+	FROM (SELECT * FROM hand ORDER BY n DESC LIMIT 1) h,
+		jobq.complete_and_dequeue(job_id, token, 'q', worker => 'full');
 SELECT take('q', 3, 3, 'a', wait => '30 s');
 SELECT * FROM jobq.verify();
 
--- A job that stores a new step, or a new result, in each run survives any number of crashes. One that repeats itself does not.
+-- A job that stores a new step, or a new result, in each run survives any number of crashes. One
+-- that repeats itself does not.
 CREATE PROCEDURE step_and_crash(times int, step text, result text) LANGUAGE plpgsql AS $$
 BEGIN
 	FOR n IN 1 .. times LOOP
-		PERFORM jobq.step(job_id, token, format(step, n), format(result, n)::jsonb, 'replace') FROM jobq.dequeue('q', worker => 'w');
+		PERFORM jobq.step(job_id, token, format(step, n), format(result, n)::jsonb, 'replace')
+			FROM jobq.dequeue('q', worker => 'w');
 		COMMIT;
 		PERFORM jobq.end_leases('w');
 		COMMIT;
@@ -234,7 +248,8 @@ SELECT * FROM q;
 SELECT jobq.alter_job(id('j1'), priority => 1), jobq.redrive('q');
 SELECT count(*) AS steps FROM jobq.dequeue('q'), jsonb_object_keys(steps);
 
--- A lease that ends at its deadline is a timeout, which uses an attempt, only after a heartbeat in the second half of its time.
+-- A lease that ends at its deadline is a timeout, which uses an attempt, only after a heartbeat in
+-- the second half of its time.
 CALL anew('timeout => ''40 min''');
 SELECT jobq.enqueue('q', to_jsonb(name), group_key => CASE WHEN name ~ 'group' THEN name END) > 0 AS job
 FROM unnest('{early,late,group early,group late}'::text[]) name;
@@ -255,7 +270,9 @@ BEGIN
 	FOR n IN 1 .. 5 LOOP
 		before := (SELECT value FROM jobq.metric_values() WHERE name = 'jobq_queue_claim_buffers_total');
 		PERFORM jobq.dequeue('q', 100, worker => 'full');
-		fewest := least(fewest, (SELECT value FROM jobq.metric_values() WHERE name = 'jobq_queue_claim_buffers_total') - before);
+		fewest := least(fewest,
+			(SELECT value FROM jobq.metric_values() WHERE name = 'jobq_queue_claim_buffers_total')
+				- before);
 	END LOOP;
 	RETURN fewest;
 END

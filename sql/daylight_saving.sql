@@ -30,7 +30,9 @@ CALL night('2060-10-31');
 TABLE runs;
 
 -- A series does not pause for the hour that comes twice.
-SELECT cron, max(gap) FROM unnest(ARRAY['*/10 1-6 * * *', '0 0-23 * * *', '0,30 1,2,3,4,5,6 * * *']) cron,
-	LATERAL (SELECT t - lag(t) OVER (ORDER BY t) AS gap FROM jobq.schedule_next(cron, 'Europe/Berlin', '2060-10-31 00:00+00', 9) t) g
-GROUP BY 1 ORDER BY 2;
+SELECT cron, max(gap)
+	FROM unnest(ARRAY['*/10 1-6 * * *', '0 0-23 * * *', '0,30 1,2,3,4,5,6 * * *']) cron,
+		LATERAL (SELECT t - lag(t) OVER (ORDER BY t) AS gap
+			FROM jobq.schedule_next(cron, 'Europe/Berlin', '2060-10-31 00:00+00', 9) t) g
+	GROUP BY 1 ORDER BY 2;
 SELECT * FROM jobq.verify();

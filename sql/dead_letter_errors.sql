@@ -1,41 +1,60 @@
--- Dead letters by kind of error: what errors have in common, how many jobs died of each, and how those of one kind run again.
+-- Dead letters by kind of error: what errors have in common, how many jobs died of each, and how
+-- those of one kind run again.
 \i sql/include/setup.sql
 \pset null -
 SET client_min_messages = warning;
 
 -- The first line, without the words that differ from job to job.
-SELECT error, jobq._error_kind(error) FROM unnest(ARRAY['no stock', 'no stock for order 17: 3 left.', 'cannot parse amount "12,50"', E'  KeyError: \'name\'\n  at line 7',
-	'user ada@example.org is unknown', 'connection to 10.0.0.7:5432 timed out', '17', '!', '', E'\n', 'kein Größenmaß für Artikel Nr. 5', '?', 'a=1, b=(2)']) error;
+SELECT error, jobq._error_kind(error) FROM unnest(ARRAY[
+	'no stock', 'no stock for order 17: 3 left.', 'cannot parse amount "12,50"',
+	E'  KeyError: \'name\'\n  at line 7', 'user ada@example.org is unknown',
+	'connection to 10.0.0.7:5432 timed out', '17', '!', '', E'\n',
+	'kein Größenmaß für Artikel Nr. 5', '?', 'a=1, b=(2)']) error;
 -- A code tells two kinds apart, but an id with the same digits does not.
-SELECT jobq._error_kind(error) FROM unnest(ARRAY['HTTP 400', 'HTTP 503 for order 503', 'HTTP Error 503: Service Unavailable', 'order 404 not found',
-	'503 Server Error: down for url: https://example.org/7', 'Request failed with status code 429', '{"status": 500, "id": 500}', 'exit status 2',
-	'[Errno 111] Connection refused', 'zip code 10115 is unknown', 'KeyError: 17', 'ERROR: no (SQLSTATE 23505)']) error;
-SELECT length(jobq._error_kind(repeat('x', 8000))), octet_length(jobq._error_kind('1' || repeat('é', 4000))), octet_length(jobq._error_kind(repeat('é', 4000)));
+SELECT jobq._error_kind(error) FROM unnest(ARRAY[
+	'HTTP 400', 'HTTP 503 for order 503', 'HTTP Error 503: Service Unavailable',
+	'order 404 not found', '503 Server Error: down for url: https://example.org/7',
+	'Request failed with status code 429', '{"status": 500, "id": 500}', 'exit status 2',
+	'[Errno 111] Connection refused', 'zip code 10115 is unknown', 'KeyError: 17',
+	'ERROR: no (SQLSTATE 23505)']) error;
+SELECT length(jobq._error_kind(repeat('x', 8000))),
+	octet_length(jobq._error_kind('1' || repeat('é', 4000))),
+	octet_length(jobq._error_kind(repeat('é', 4000)));
 
 SELECT jobq.create_queue('work', max_attempts => 1), jobq.create_queue('other', max_attempts => 1);
 -- Each job dies of its payload; the worker says nothing of the silent one.
 CREATE FUNCTION die(queue text) RETURNS bigint LANGUAGE sql AS
 	$$SELECT count(jobq.fail(job_id, token, nullif(payload #>> '{}', 'silent'))) FROM jobq.dequeue(queue, 10)$$;
-SELECT count(*) FROM jobq.enqueue_many('work', '["no stock for order 1", "no stock for order 2", "no stock for order 3", "no such customer", "silent"]');
+SELECT count(*) FROM jobq.enqueue_many('work',
+	'["no stock for order 1", "no stock for order 2", "no stock for order 3", "no such customer", "silent"]');
 SELECT jobq.enqueue('other', '"no stock for order 7"') > 0 AS job;
 SELECT die('work'), die('other');
-CREATE VIEW kinds AS SELECT error_kind, jobs, last_error, first_finished_at <= last_finished_at AS times, last_job_id = (SELECT max(d.job_id) FROM jobq.dead_letters d WHERE d.queue = 'work' AND d.error_kind = l.error_kind) AS last, next
+CREATE VIEW kinds AS
+	SELECT error_kind, jobs, last_error, first_finished_at <= last_finished_at AS times,
+		last_job_id = (SELECT max(d.job_id) FROM jobq.dead_letters d
+			WHERE d.queue = 'work' AND d.error_kind = l.error_kind) AS last,
+		next
 	FROM jobq._list_errors('work') l;
 SELECT * FROM kinds;
 SELECT error_kind, count(*) FROM jobq.dead_letters WHERE queue = 'work' GROUP BY 1 ORDER BY 1;
 
 -- Page by page, and the jobs of one kind.
 SELECT error_kind, next IS NOT NULL AS more FROM jobq._list_errors('work', max_errors => 2);
-SELECT error_kind, next FROM jobq._list_errors('work', (SELECT max(next) FROM jobq._list_errors('work', max_errors => 2)), 2);
+SELECT error_kind, next FROM jobq._list_errors('work',
+	(SELECT max(next) FROM jobq._list_errors('work', max_errors => 2)), 2);
 SELECT payload FROM jobq.list_jobs('work', 'dead', error_kind => 'no stock for order ?');
-SELECT next AS place FROM jobq.list_jobs('work', 'dead', error_kind => 'no stock for order ?', max_jobs => 2) OFFSET 1 \gset
+SELECT next AS place FROM jobq.list_jobs('work', 'dead',
+	error_kind => 'no stock for order ?', max_jobs => 2) OFFSET 1 \gset
 SELECT payload, next FROM jobq.list_jobs('work', 'dead', :'place', error_kind => 'no stock for order ?', max_jobs => 2);
 SELECT outcome($$SELECT jobq.list_jobs('work', 'ready', error_kind => 'x')$$);
 
 -- Run again: those that died first, and no others.
-SELECT jobq.redrive('work', error_kind => 'no stock for order ?', max_jobs => 2), jobq.redrive('work', error_kind => 'no stock'), jobq.redrive('work', error_kind => 'no such customer');
+SELECT jobq.redrive('work', error_kind => 'no stock for order ?', max_jobs => 2),
+	jobq.redrive('work', error_kind => 'no stock'),
+	jobq.redrive('work', error_kind => 'no such customer');
 SELECT queue, state, payload FROM jobq.jobs ORDER BY job_id;
-SELECT outcome($$SELECT jobq.redrive('work', error_kind => NULL)$$), outcome($$SELECT jobq.redrive('work', error_kind => 'x', max_jobs => 0)$$);
+SELECT outcome($$SELECT jobq.redrive('work', error_kind => NULL)$$),
+	outcome($$SELECT jobq.redrive('work', error_kind => 'x', max_jobs => 0)$$);
 -- a change of a dead letter keeps its kind, and one that runs again and dies has a new one
 SELECT jobq.alter_job(job_id, '"changed"') FROM jobq.list_jobs('work', 'dead', error_kind => 'no stock for order ?');
 SELECT payload FROM jobq.list_jobs('work', 'dead', error_kind => 'no stock for order ?');
@@ -55,8 +74,12 @@ SELECT jobq.drop_queue('both', force => true);
 -- A thousand are as many as more.
 SELECT jobq.create_queue('many', max_attempts => 1);
 SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n) FROM generate_series(1, 3000) n));
-SELECT count(*) FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens, array_agg('order ' || payload::text || CASE WHEN payload::int > 2000 THEN ' again' ELSE '' END) AS errors
-	FROM jobq.dequeue('many', 5000)) d, jobq.fail_many(ids, tokens, errors => errors);
+SELECT count(*)
+	FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens,
+				array_agg('order ' || payload::text
+					|| CASE WHEN payload::int > 2000 THEN ' again' ELSE '' END) AS errors
+			FROM jobq.dequeue('many', 5000)) d,
+		jobq.fail_many(ids, tokens, errors => errors);
 SELECT error_kind, jobs FROM jobq._list_errors('many');
 SELECT jobq.redrive('many', error_kind => 'order ?', max_jobs => 5000);
 SELECT jobq.cancel(last_job_id) FROM jobq._list_errors('many');
@@ -71,6 +94,7 @@ SELECT count(*) FROM jobq._list_errors('other');
 SELECT jobq.redrive('work', error_kind => 'stolen');
 RESET ROLE;
 
-SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('other', force => true), jobq.drop_queue('many', force => true);
+SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('other', force => true),
+	jobq.drop_queue('many', force => true);
 SELECT * FROM jobq.verify();
 DROP ROLE regress_jobq_reader;

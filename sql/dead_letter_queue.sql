@@ -5,19 +5,27 @@
 SELECT jobq.create_queue('last'), jobq.create_queue('dlq', max_attempts => 9, dead_letter_queue => 'last'),
 	jobq.create_queue('q', dead_letter_queue => 'dlq', alert_dead => 10), jobq.create_queue('next');
 
-SELECT jobq.enqueue('q', '"charge"', 'pay', 5, group_key => 'g', unique_key => 'k', max_attempts => 2, cost => 3, headers => '{"trace": 1, "jobq_origin": 2}') AS charge \gset
-SELECT jobq.enqueue('q', '"behind"', group_key => 'g') > 0 AS enqueued, jobq.enqueue('next', '"ship"', after => ARRAY[:charge]) > 0 AS enqueued;
+SELECT jobq.enqueue('q', '"charge"', 'pay', 5, group_key => 'g', unique_key => 'k',
+	max_attempts => 2, cost => 3, headers => '{"trace": 1, "jobq_origin": 2}') AS charge \gset
+SELECT jobq.enqueue('q', '"behind"', group_key => 'g') > 0 AS enqueued,
+	jobq.enqueue('next', '"ship"', after => ARRAY[:charge]) > 0 AS enqueued;
 SELECT take('q');
 SELECT jobq.step(job_id, token, 'reserved'), failed('charge', retry => false) FROM hand;
-SELECT queue, job_id = :charge AS same, state, name, payload, priority, group_key, unique_key, max_attempts, cost, last_error FROM jobq.jobs WHERE name = 'pay' ORDER BY job_id;
+SELECT queue, job_id = :charge AS same, state, name, payload, priority, group_key, unique_key,
+		max_attempts, cost, last_error
+	FROM jobq.jobs WHERE name = 'pay' ORDER BY job_id;
 SELECT job_id AS report FROM jobq.jobs WHERE queue = 'dlq' \gset
 SELECT headers #- '{jobq_origin,finished_at}' #- '{jobq_origin,job_id}' AS headers FROM jobq.job(:report);
 
 -- The new job can die, too, and is reported in turn. After a redrive, it still names the first job.
 SELECT steps, jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('dlq');
-SELECT (headers #> '{jobq_origin,job_id}')::bigint = :report AS names_report, jobq.complete(job_id, token) FROM jobq.dequeue('last');
+SELECT (headers #> '{jobq_origin,job_id}')::bigint = :report AS names_report,
+		jobq.complete(job_id, token)
+	FROM jobq.dequeue('last');
 SELECT jobq.redrive('dlq', ARRAY[:charge]), jobq.redrive('dlq');
-SELECT (headers #> '{jobq_origin,job_id}')::bigint = :charge AS names_charge, jobq.complete(job_id, token) FROM jobq.dequeue('dlq');
+SELECT (headers #> '{jobq_origin,job_id}')::bigint = :charge AS names_charge,
+		jobq.complete(job_id, token)
+	FROM jobq.dequeue('dlq');
 
 -- The first job is still dead. It returns to its place in its group, with its steps.
 CALL jobq.wait_job(:charge);

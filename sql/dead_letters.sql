@@ -19,9 +19,11 @@ $$;
 SELECT jobq.create_queue('work', max_attempts => 2);
 SELECT jobq.enqueue('work', '{"n": 1}', name => 'add', priority => 5, headers => '{"trace": "x"}') AS job \gset
 CALL kill('work', 'broken');
-SELECT job_id = :job AS it, queue, name, reason, last_error, attempt, max_attempts, priority, payload, headers, finished_at >= enqueued_at AS dates
+SELECT job_id = :job AS it, queue, name, reason, last_error, attempt, max_attempts, priority,
+		payload, headers, finished_at >= enqueued_at AS dates
 	FROM jobq.dead_letters;
-SELECT f.value - '{started_at,finished_at}'::text[] AS failure, (f.value ->> 'finished_at')::timestamptz <= now() AS dated
+SELECT f.value - '{started_at,finished_at}'::text[] AS failure,
+		(f.value ->> 'finished_at')::timestamptz <= now() AS dated
 	FROM jobq.dead_letters, jsonb_array_elements(failures) f;
 SELECT count(*) FROM jobq_internal.failure;
 -- rejected: no attempt more
@@ -33,15 +35,18 @@ SELECT dead, dead_total, failed_total, retried_total FROM jobq.queues WHERE queu
 -- redrive: the same job again, attempts counted anew, its past kept.
 SELECT enqueued_at FROM jobq.dead_letters WHERE job_id = :job \gset
 SELECT jobq.redrive('work', ARRAY[:job]);
-SELECT state, name, priority, attempt, max_attempts, payload, last_error, enqueued_at = :'enqueued_at' AS same_age, headers -> 'trace' AS trace,
-	(headers -> 'jobq_origin') - '{job_id,finished_at}'::text[] AS origin, (headers -> 'jobq_origin' ->> 'job_id')::bigint = job_id AS origin_job,
-	(headers -> 'jobq_origin' ->> 'finished_at')::timestamptz <= now() AS died
+SELECT state, name, priority, attempt, max_attempts, payload, last_error,
+		enqueued_at = :'enqueued_at' AS same_age, headers -> 'trace' AS trace,
+		(headers -> 'jobq_origin') - '{job_id,finished_at}'::text[] AS origin,
+		(headers -> 'jobq_origin' ->> 'job_id')::bigint = job_id AS origin_job,
+		(headers -> 'jobq_origin' ->> 'finished_at')::timestamptz <= now() AS died
 	FROM jobq.job(:job);
 SELECT f.value - '{started_at,finished_at}'::text[] AS failure FROM jobq.job(:job), jsonb_array_elements(failures) f;
 SELECT ready, dead FROM jobq.queues WHERE queue = 'work';
 -- its failures go along into history
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('work');
-SELECT state, attempt, f.value - '{started_at,finished_at}'::text[] AS failure FROM jobq.job(:job), jsonb_array_elements(failures) f;
+SELECT state, attempt, f.value - '{started_at,finished_at}'::text[] AS failure
+	FROM jobq.job(:job), jsonb_array_elements(failures) f;
 SELECT count(*) FROM jobq_internal.failure;
 SELECT outcome(format('SELECT jobq.redrive(''work'', ARRAY[%s])', :job));
 -- dies again, comes back again: the first origin stays
@@ -49,9 +54,11 @@ SELECT jobq.enqueue('work', '{"n": 3}') AS job \gset
 CALL kill('work', 'one');
 SELECT jobq.redrive('work', ARRAY[:job]);
 CALL kill('work', 'two');
-SELECT f.value - '{started_at,finished_at}'::text[] AS failure FROM jobq.dead_letters, jsonb_array_elements(failures) f WHERE job_id = :job;
+SELECT f.value - '{started_at,finished_at}'::text[] AS failure
+	FROM jobq.dead_letters, jsonb_array_elements(failures) f WHERE job_id = :job;
 SELECT jobq.redrive('work', ARRAY[:job]);
-SELECT last_error, f.value - '{started_at,finished_at}'::text[] AS failure FROM jobq.job(:job), jsonb_array_elements(failures) f;
+SELECT last_error, f.value - '{started_at,finished_at}'::text[] AS failure
+	FROM jobq.job(:job), jsonb_array_elements(failures) f;
 SELECT headers -> 'jobq_origin' ->> 'reason' AS reason FROM jobq.job(:job);
 SELECT jobq.cancel(:job);
 SELECT * FROM jobq.verify();
@@ -69,8 +76,11 @@ SELECT delete_jobs(ARRAY[:job]);
 -- Oldest first, at most max_jobs, again and again until nothing is left.
 SELECT jobq.create_queue('many', max_attempts => 1, keep_completed => '0'), jobq.create_queue('other');
 SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n) FROM generate_series(1, 200) n));
-SELECT status, count(*) FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM jobq.dequeue('many', 200)) d,
-	jobq.fail_many(d.ids, d.tokens, 'broken') GROUP BY 1;
+SELECT status, count(*)
+	FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens
+			FROM jobq.dequeue('many', 200)) d,
+		jobq.fail_many(d.ids, d.tokens, 'broken')
+	GROUP BY 1;
 SELECT jobq.redrive('many', max_jobs => 50);
 SELECT min(payload::int), max(payload::int) FROM jobq.jobs WHERE queue = 'many' AND state = 'ready';
 BEGIN;
@@ -78,12 +88,14 @@ SELECT jobq.redrive('many');
 ROLLBACK;
 SELECT queue, ready, dead FROM jobq.queues WHERE queue IN ('many', 'other') ORDER BY queue;
 -- of given ids those that are dead letters of the queue
-SELECT array_agg(job_id ORDER BY job_id) AS ids FROM (SELECT job_id FROM jobq.dead_letters WHERE queue = 'many' ORDER BY job_id LIMIT 10) d \gset
+SELECT array_agg(job_id ORDER BY job_id) AS ids
+	FROM (SELECT job_id FROM jobq.dead_letters WHERE queue = 'many' ORDER BY job_id LIMIT 10) d \gset
 SELECT jobq.redrive('other', :'ids');
 SELECT jobq.redrive('many', :'ids', max_jobs => 4), jobq.redrive('many', :'ids'), jobq.redrive('many', :'ids');
 SELECT jobq.redrive('many', NULL), jobq.redrive('many', '{}'), jobq.redrive('many', '{NULL,1}');
 SELECT jobq.redrive('many'), jobq.redrive('many');
 SELECT count(*), count(DISTINCT payload) FROM jobq.dequeue('many', 1000);
-SELECT outcome('SELECT jobq.redrive(' || args || ')') FROM unnest(ARRAY[$$'no such'$$, 'NULL', $$'many', max_jobs => 0$$, $$'many', max_jobs => -1$$,
-	$$'many', max_jobs => NULL$$, $$'many', max_jobs => 1000001$$]) args;
+SELECT outcome('SELECT jobq.redrive(' || args || ')')
+	FROM unnest(ARRAY[$$'no such'$$, 'NULL', $$'many', max_jobs => 0$$, $$'many', max_jobs => -1$$,
+		$$'many', max_jobs => NULL$$, $$'many', max_jobs => 1000001$$]) args;
 SELECT * FROM jobq.verify();

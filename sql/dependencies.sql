@@ -40,14 +40,19 @@ SELECT take('work', 10), done('join');
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 -- wide: a thousand resolved by one, and one by a thousand
 SELECT jobq.enqueue('work', '"one"') > 0 AS job;
-SELECT count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(1, 1000) n), after => ids('one'));
+SELECT count(*) FROM jobq.enqueue_many('work',
+	(SELECT jsonb_agg(n) FROM generate_series(1, 1000) n), after => ids('one'));
 SELECT jobq.enqueue('work', '"last"', after => (SELECT array_agg(job_id) FROM jobq.jobs)) > 0 AS job;
 SELECT pending, ready FROM pending;
 SELECT take('work', 10), done('one');
 -- With "last", there are more dependents than one commit resolves.
 CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)');
 SELECT pending, ready FROM pending;
-SELECT count(*) FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM jobq.dequeue('work', 999)) d, jobq.complete_many(d.ids, d.tokens) c WHERE c.status = 'ok';
+SELECT count(*)
+	FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens
+			FROM jobq.dequeue('work', 999)) d,
+		jobq.complete_many(d.ids, d.tokens) c
+	WHERE c.status = 'ok';
 SELECT pending, ready FROM pending;
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('work', 10);
 SELECT take('work', 10), done('last');
@@ -59,7 +64,9 @@ SELECT count(*) FROM jobq.enqueue_many('work', '["w1", "w2", "w3", "w4"]', prior
 SELECT jobq.enqueue('work', to_jsonb('after ' || w), after => ids(w)) > 0 AS job FROM unnest('{w1,w2,w3,w4}'::text[]) w;
 SELECT take('work', 4);
 SELECT jobq.ack(job_id, token), jobq.ack(job_id, token) FROM hand WHERE job = 'w1';
-SELECT c.status FROM hand h, jobq.complete_many(ARRAY[h.job_id, h.job_id], ARRAY[h.token, h.token]) c WHERE h.job = 'w2';
+SELECT c.status
+	FROM hand h, jobq.complete_many(ARRAY[h.job_id, h.job_id], ARRAY[h.token, h.token]) c
+	WHERE h.job = 'w2';
 SELECT payload FROM hand h, jobq.complete_and_dequeue(h.job_id, h.token, 'work') WHERE h.job = 'w3';
 SELECT states();
 -- asked to cancel, and completed all the same
@@ -73,7 +80,9 @@ SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff
 -- after: duplicates do not matter; none is none.
 SELECT jobq.enqueue('work', '"a"') > 0 AS job;
 SELECT jobq.enqueue('work', '"b"', after => ids('a') || ids('a')) > 0 AS job;
-SELECT jobq.enqueue('work', '"c"', after => '{}') > 0, jobq.enqueue('work', '"d"', after => NULL) > 0, jobq.enqueue('work', '"e"', after => array_remove('{NULL}'::bigint[], NULL)) > 0;
+SELECT jobq.enqueue('work', '"c"', after => '{}') > 0,
+	jobq.enqueue('work', '"d"', after => NULL) > 0,
+	jobq.enqueue('work', '"e"', after => array_remove('{NULL}'::bigint[], NULL)) > 0;
 SELECT jobq.enqueue('work', '"f"', after_dead => 'cancel') > 0 AS job;
 SELECT states(), waits();
 SELECT take('work', 10), done('a');
@@ -92,14 +101,21 @@ SELECT states();
 SELECT take('work', 10), done_all('h', 'i');
 -- What is refused.
 SELECT args, outcome('SELECT jobq.enqueue(''work'', ' || args || ') > 0')
-	FROM unnest(ARRAY[$$after => '{9223372036854775807}'$$, $$after => '{0}'$$, $$after => '{-1}'$$, $$after => ids('a') || 9223372036854775807$$,
-		$$after => ids('a') || 1000000000000$$, $$after => ARRAY[[1], [2]]$$,
-		$$after => array_fill(id('a'), ARRAY[1000000])$$, $$after => array_fill(id('a'), ARRAY[1000001])$$,
-		$$after => ids('a'), after_dead => 'perhaps'$$, $$after => ids('a'), after_dead => ''$$, $$after => ids('a'), after_dead => NULL$$, $$after_dead => 'perhaps'$$,
+	FROM unnest(ARRAY[$$after => '{9223372036854775807}'$$, $$after => '{0}'$$, $$after => '{-1}'$$,
+		$$after => ids('a') || 9223372036854775807$$, $$after => ids('a') || 1000000000000$$,
+		$$after => ARRAY[[1], [2]]$$,
+		$$after => array_fill(id('a'), ARRAY[1000000])$$,
+		$$after => array_fill(id('a'), ARRAY[1000001])$$,
+		$$after => ids('a'), after_dead => 'perhaps'$$, $$after => ids('a'), after_dead => ''$$,
+		$$after => ids('a'), after_dead => NULL$$, $$after_dead => 'perhaps'$$,
 		$$after => ids('a'), unique_key => 'u', on_conflict => 'replace'$$,
-		$$after => ids('a'), on_conflict => 'replace'$$, $$after => ids('a'), delay => '1 s', run_at => now()$$, $$after => ids('a'), run_at => 'infinity'$$]) args;
+		$$after => ids('a'), on_conflict => 'replace'$$,
+		$$after => ids('a'), delay => '1 s', run_at => now()$$,
+		$$after => ids('a'), run_at => 'infinity'$$]) args;
 SELECT args, outcome('SELECT count(*) FROM jobq.enqueue_many(''work'', ''[1]'', ' || args || ')')
-	FROM unnest(ARRAY[$$after => '{9223372036854775807}'$$, $$after => ids('a'), after_dead => 'perhaps'$$, $$after => ids('a'), unique_keys => '{u}', on_conflict => 'replace'$$]) args;
+	FROM unnest(ARRAY[$$after => '{9223372036854775807}'$$,
+		$$after => ids('a'), after_dead => 'perhaps'$$,
+		$$after => ids('a'), unique_keys => '{u}', on_conflict => 'replace'$$]) args;
 SELECT outcome($$SELECT count(*) FROM jobq.enqueue_many('work', '[]', after => '{9223372036854775807}')$$);
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 SELECT * FROM jobq.verify();
@@ -115,9 +131,12 @@ SELECT jobq.enqueue('work', '"urgent"', after => ids('a'), priority => 7) > 0 AS
 SELECT jobq.enqueue('work', '"urgent now"', after => ids('a'), delay => '1 h') > 0 AS job;
 SELECT * FROM pending;
 SELECT payload, state, run_at > now() AS waits, priority FROM jobq.jobs ORDER BY job_id;
-SELECT jobq.alter_job(id('moved'), run_at => now() - interval '1 s'), jobq.alter_job(id('moved back'), run_at => now() + interval '1 h'), jobq.alter_job(id('urgent now'), priority => 5);
+SELECT jobq.alter_job(id('moved'), run_at => now() - interval '1 s'),
+	jobq.alter_job(id('moved back'), run_at => now() + interval '1 h'),
+	jobq.alter_job(id('urgent now'), priority => 5);
 SELECT payload, state, run_at > now() AS waits, priority FROM jobq.jobs ORDER BY job_id;
-SELECT outcome(format('SELECT jobq.alter_job(%s, run_at => %L)', id('moved'), t)) FROM unnest(ARRAY['infinity', '-infinity']) t;
+SELECT outcome(format('SELECT jobq.alter_job(%s, run_at => %L)', id('moved'), t))
+	FROM unnest(ARRAY['infinity', '-infinity']) t;
 SELECT outcome(format('SELECT jobq.alter_job(%s)', id('moved')));
 SELECT take('work', 10), done('a');
 SELECT payload, state, run_at > now() AS waits, priority FROM jobq.jobs ORDER BY job_id;
@@ -215,8 +234,11 @@ CALL jobq.wait_job(:b, '30 s');
 
 -- Paused, limited, aging: it is resolved, and then the queue's rules hold.
 SELECT jobq.enqueue('work', '"a"') > 0 AS job;
-SELECT jobq.create_queue('paused'), jobq.create_queue('one', concurrency => 1), jobq.create_queue('aged', aging => true), jobq.create_queue('slow', rate_limit => 1, rate_interval => '1 h', rate_burst => 1);
-SELECT jobq.enqueue(q, to_jsonb(q || n), after => ids('a')) > 0 AS job FROM unnest('{paused,one,aged,slow}'::text[]) q, generate_series(1, 2) n;
+SELECT jobq.create_queue('paused'), jobq.create_queue('one', concurrency => 1),
+	jobq.create_queue('aged', aging => true),
+	jobq.create_queue('slow', rate_limit => 1, rate_interval => '1 h', rate_burst => 1);
+SELECT jobq.enqueue(q, to_jsonb(q || n), after => ids('a')) > 0 AS job
+	FROM unnest('{paused,one,aged,slow}'::text[]) q, generate_series(1, 2) n;
 SELECT jobq.pause_queue('paused');
 SELECT take('work', 10), done('a');
 SELECT queue, pending, ready FROM pending;
@@ -233,7 +255,8 @@ SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff
 -- Privileges: of the jobs named, some privilege on their queue is needed.
 CREATE ROLE regress_jobq_waits;
 SELECT jobq.create_queue('its'), jobq.create_queue('seen'), jobq.create_queue('secret');
-SELECT jobq.grant_queue('its', 'regress_jobq_waits', '{enqueue,consume}'), jobq.grant_queue('seen', 'regress_jobq_waits', '{consume}');
+SELECT jobq.grant_queue('its', 'regress_jobq_waits', '{enqueue,consume}'),
+	jobq.grant_queue('seen', 'regress_jobq_waits', '{consume}');
 SELECT jobq.enqueue('seen', '"seen"') AS seen, jobq.enqueue('secret', '"secret"') AS secret \gset
 SET ROLE regress_jobq_waits;
 SELECT jobq.enqueue('its', '"allowed"', after => ARRAY[:seen]) > 0 AS job;
@@ -245,7 +268,8 @@ SELECT count(*) FROM jobq_internal.dependency;
 SELECT queue, state FROM jobq.dependencies;
 RESET ROLE;
 -- one waits in a queue that the role sees, for one that it does not; one the other way round
-SELECT jobq.enqueue('its', '"for secret"', after => ARRAY[:secret]) > 0, jobq.enqueue('secret', '"for seen"', after => ARRAY[:seen], after_dead => 'cancel') > 0;
+SELECT jobq.enqueue('its', '"for secret"', after => ARRAY[:secret]) > 0,
+	jobq.enqueue('secret', '"for seen"', after => ARRAY[:seen], after_dead => 'cancel') > 0;
 SET ROLE regress_jobq_waits;
 SELECT queue, state FROM jobq.dependencies;
 SELECT token FROM jobq.dequeue('seen') \gset

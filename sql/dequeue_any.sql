@@ -8,11 +8,14 @@ CREATE FUNCTION take(queues text[], max_jobs int, OUT jobs text) LANGUAGE sql AS
 	$$SELECT string_agg(concat(queue, ':', payload #>> '{}'), ' ' ORDER BY ord)
 		FROM (SELECT d.*, row_number() OVER () AS ord FROM jobq.dequeue_any(queues, max_jobs, worker => 'w') d) d$$;
 -- Only the function of the libraries has max_each, max_bytes and group_batch_each.
-CREATE FUNCTION claim(queues text[], max_jobs int DEFAULT 1, wait interval DEFAULT NULL, group_batch int DEFAULT NULL,
-		max_each int[] DEFAULT NULL, max_bytes int DEFAULT NULL, group_batch_each int[] DEFAULT NULL)
+CREATE FUNCTION claim(queues text[], max_jobs int DEFAULT 1, wait interval DEFAULT NULL,
+		group_batch int DEFAULT NULL, max_each int[] DEFAULT NULL, max_bytes int DEFAULT NULL,
+		group_batch_each int[] DEFAULT NULL)
 	RETURNS TABLE (queue text, payload jsonb, group_key text) LANGUAGE sql AS
-	$$SELECT job ->> 8, job -> 3, job ->> 9 FROM jsonb_array_elements(
-		jobq._dequeue_any(queues, max_jobs, NULL, 'w', wait, group_batch, NULL, max_each, max_bytes, group_batch_each)::jsonb - 0) job$$;
+	$$SELECT job ->> 8, job -> 3, job ->> 9
+		FROM jsonb_array_elements(
+			jobq._dequeue_any(queues, max_jobs, NULL, 'w', wait, group_batch, NULL, max_each,
+				max_bytes, group_batch_each)::jsonb - 0) job$$;
 
 -- the order of the array; the next queue only if the first has too few
 SELECT take('{b,a}', 2);
@@ -34,20 +37,26 @@ CALL jobq.wait('{b,a}', '0');
 SELECT payload, queue FROM jobq.dequeue_any('{a}', wait => '10 ms');
 SELECT payload, queue FROM claim('{a}', wait => '10 s', max_each => '{0}');
 -- every job is completed as ever
-SELECT count(jobq.complete(j.job_id, l.token)) FROM jobq.jobs j JOIN jobq_internal.lease l ON j.job_id = ANY (l.job_ids);
+SELECT count(jobq.complete(j.job_id, l.token))
+	FROM jobq.jobs j JOIN jobq_internal.lease l ON j.job_id = ANY (l.job_ids);
 
 -- max_bytes ends a claim with the job that reaches it, over all queues and also within a group
 SELECT jobq.create_queue(q) FROM unnest('{large,more}'::text[]) q;
-SELECT count(jobq.enqueue(q, to_jsonb(repeat('x', 10000)))) FROM unnest('{large,more}'::text[]) q, generate_series(1, 4);
+SELECT count(jobq.enqueue(q, to_jsonb(repeat('x', 10000))))
+	FROM unnest('{large,more}'::text[]) q, generate_series(1, 4);
 SELECT count(*) AS one FROM claim('{large,more}', 100, max_bytes => 1);
 SELECT queue, count(*) FROM claim('{large,more}', 100, max_bytes => 45000) GROUP BY 1 ORDER BY 1;
-SELECT count(jobq.enqueue('large', headers => jsonb_build_object('h', repeat('x', 10000)), group_key => 'g' || n % 2)) FROM generate_series(1, 8) n;
+SELECT count(jobq.enqueue('large',
+		headers => jsonb_build_object('h', repeat('x', 10000)), group_key => 'g' || n % 2))
+	FROM generate_series(1, 8) n;
 SELECT group_key, count(*) FROM claim('{large}', 100, group_batch => 64, max_bytes => 25000) GROUP BY 1;
 -- the text of a number counts, and so do steps
 SELECT jobq.purge_queue('more');
 SELECT count(jobq.enqueue('more', '[1e10000]')) FROM generate_series(1, 5);
 SELECT count(*) AS numbers FROM claim('{more}', 100, max_bytes => 15000);
-SELECT count(jobq.step(job_id, token, 'big', to_jsonb(repeat('x', 50000)))), count(jobq.nack(job_id, token)) FROM jobq.dequeue('more', 100);
+SELECT count(jobq.step(job_id, token, 'big', to_jsonb(repeat('x', 50000)))),
+		count(jobq.nack(job_id, token))
+	FROM jobq.dequeue('more', 100);
 SELECT count(*) AS with_steps FROM claim('{more}', 100, max_bytes => 50000);
 -- a small job whose row the claim does not read counts, too, and one that has grown is read
 SELECT jobq.create_queue('small');
@@ -59,7 +68,9 @@ SELECT count(*) AS grown FROM claim('{small}', 10, max_bytes => 2000);
 -- each queue can have its own group_batch
 SELECT jobq.create_queue(q) FROM unnest('{three,two}'::text[]) q;
 SELECT count(jobq.enqueue(q, group_key => 'g')) FROM unnest('{three,two}'::text[]) q, generate_series(1, 5);
-SELECT queue, count(*) FROM claim('{three,two}', 100, group_batch => 2, group_batch_each => '{3,NULL}') GROUP BY 1 ORDER BY 1;
+SELECT queue, count(*)
+	FROM claim('{three,two}', 100, group_batch => 2, group_batch_each => '{3,NULL}') GROUP BY 1
+	ORDER BY 1;
 
 -- errors
 \set VERBOSITY sqlstate

@@ -3,11 +3,15 @@
 \i sql/include/groups.sql
 \pset null -
 
-SELECT jobq.create_queue('work', lease => '2 h'), jobq.create_queue('once', lease => '2 h', max_attempts => 1), jobq.create_queue('other', lease => '2 h');
+SELECT jobq.create_queue('work', lease => '2 h'),
+	jobq.create_queue('once', lease => '2 h', max_attempts => 1),
+	jobq.create_queue('other', lease => '2 h');
 SELECT count(*) FROM jobq.enqueue_many('work', '["a", "b", "c", "d"]');
 SELECT count(*) FROM jobq.enqueue_many('work', '["g1", "g2", "g3"]', group_keys => '{g,g,g}');
 SELECT jobq.enqueue('once', '"last"') > 0 AS job, jobq.enqueue('other', '"x"') > 0 AS job;
-SELECT take('work', 3, worker => 'gone'), take('work', 1, worker => 'alive'), take('work', 2, 2, worker => 'gone'), take('once', worker => 'gone'), take('other', worker => 'gone');
+SELECT take('work', 3, worker => 'gone'), take('work', 1, worker => 'alive'),
+	take('work', 2, 2, worker => 'gone'), take('once', worker => 'gone'),
+	take('other', worker => 'gone');
 SELECT done('a');
 
 -- One queue first, then all. A job without attempts left dies.
@@ -19,7 +23,8 @@ SELECT queue, expired_leases_total FROM jobq.queues ORDER BY 1;
 -- the worker was alive after all, and can still complete what no other worker has
 SELECT done('b');
 SELECT take('work', 10, 10, worker => 'new');
-SELECT outcome($$SELECT done('c')$$), outcome($$SELECT jobq.complete(job_id, token) FROM hand WHERE job = 'c' ORDER BY n LIMIT 1$$);
+SELECT outcome($$SELECT done('c')$$),
+	outcome($$SELECT jobq.complete(job_id, token) FROM hand WHERE job = 'c' ORDER BY n LIMIT 1$$);
 
 -- Workers without a name; a job that was cancelled ends.
 SELECT jobq.enqueue('other', '"unnamed"') AS job \gset
@@ -34,7 +39,8 @@ SELECT outcome($$SELECT jobq.end_leases(repeat('x', 257))$$), outcome($$SELECT j
 SELECT take('other', worker => 'w'), take('once', worker => 'w');
 CREATE ROLE regress_jobq_manager;
 CREATE ROLE regress_jobq_worker;
-SELECT jobq.grant_queue('work', 'regress_jobq_manager', '{manage}'), jobq.grant_queue('work', 'regress_jobq_worker', '{consume}');
+SELECT jobq.grant_queue('work', 'regress_jobq_manager', '{manage}'),
+	jobq.grant_queue('work', 'regress_jobq_worker', '{consume}');
 SET ROLE regress_jobq_manager;
 SELECT jobq.end_leases('w'), jobq.end_leases('new');
 SELECT jobq.end_leases('w', 'other');

@@ -11,8 +11,9 @@ SELECT events, alert_dead, alert_dead_interval FROM jobq.queues ORDER BY queue;
 CREATE TABLE reader (seen bigint);
 INSERT INTO reader VALUES (NULL);
 CREATE FUNCTION news(of text DEFAULT NULL)
-	RETURNS TABLE (queue text, event text, payload jsonb, name text, attempt int, max_attempts int, delay interval, group_key text, error text)
-	LANGUAGE plpgsql AS $$
+	RETURNS TABLE (queue text, event text, payload jsonb, name text, attempt int, max_attempts int,
+			delay interval, group_key text, error text)
+		LANGUAGE plpgsql AS $$
 DECLARE
 	upto bigint;
 BEGIN
@@ -36,7 +37,8 @@ SELECT jobq.enqueue('q', '1') > 0 AS job FROM generate_series(1, 3);
 SELECT jobq.complete(job_id, token, '{"messageId": "m1"}') FROM jobq.dequeue('q');
 SELECT jobq.complete(job_id, token, to_jsonb(repeat('x', 2000))) FROM jobq.dequeue('q');
 SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('q');
-SELECT event, duration BETWEEN '0' AND '1 min' AS duration, result FROM jobq.events((SELECT seen FROM reader)) WHERE event <> 'waiting';
+SELECT event, duration BETWEEN '0' AND '1 min' AS duration, result
+	FROM jobq.events((SELECT seen FROM reader)) WHERE event <> 'waiting';
 SELECT count(*) FROM news();
 
 -- Failures: every failed attempt is told, and then whether the job runs again, and when, or is dead.
@@ -101,25 +103,32 @@ SELECT status FROM jobq.enqueue_many('g', '[1, 2, 3]', group_keys => '{k,k,k}');
 SELECT jobq.fail(job_id, token, 'x') FROM jobq.dequeue('g');
 SELECT event, payload, group_key FROM news();
 SELECT jobq.unblock_group('g', 'k', 'skip');
-SELECT status FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM jobq.dequeue('g', 2, group_batch => 2)) d,
-	jobq.release_many(ids, tokens);
+SELECT status
+	FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens
+			FROM jobq.dequeue('g', 2, group_batch => 2)) d,
+		jobq.release_many(ids, tokens);
 SELECT event, payload, attempt, group_key FROM news('g');
 
 -- Texts are cut at the end of a character.
 SELECT jobq.enqueue('q', '20', name => repeat('é', 100), group_key => repeat('€', 80)) > 0 AS job;
-SELECT length(name), name = repeat('é', 60) AS cut, length(group_key), group_key = repeat('€', 42) AS key_cut FROM news('q');
+SELECT length(name), name = repeat('é', 60) AS cut, length(group_key),
+		group_key = repeat('€', 42) AS key_cut
+	FROM news('q');
 
 -- A reader: one position continues where the last one ended. Small pieces give the same.
 SELECT bool_and(p > before) AS in_order, count(DISTINCT p) = count(*) AS once
 	FROM (SELECT "position" AS p, lag("position", 1, 0::bigint) OVER () AS before FROM jobq.events()) e;
 WITH RECURSIVE piece AS (
-	SELECT (SELECT array_agg("position") FROM jobq.events(max_events => 3)) AS p
-	UNION ALL
-	SELECT (SELECT array_agg("position") FROM jobq.events(p[cardinality(p)], max_events => 3)) FROM piece WHERE p IS NOT NULL)
-SELECT array_agg(x) = (SELECT array_agg("position") FROM jobq.events()) AS same FROM piece, unnest(p) x;
+		SELECT (SELECT array_agg("position") FROM jobq.events(max_events => 3)) AS p
+		UNION ALL SELECT (
+				SELECT array_agg("position") FROM jobq.events(p[cardinality(p)], max_events => 3))
+			FROM piece WHERE p IS NOT NULL)
+	SELECT array_agg(x) = (SELECT array_agg("position") FROM jobq.events()) AS same
+	FROM piece, unnest(p) x;
 SELECT count(*) > 0 AS some, count(*) FILTER (WHERE queue <> 'g') AS others FROM jobq.events(queue => 'g');
 SELECT count(*) FROM jobq.events((SELECT max("position") FROM jobq.events()));
-SELECT at BETWEEN now() - interval '10 min' AND clock_timestamp() AS recent, count(*) > 0 AS any FROM jobq.events() GROUP BY 1;
+SELECT at BETWEEN now() - interval '10 min' AND clock_timestamp() AS recent, count(*) > 0 AS any
+	FROM jobq.events() GROUP BY 1;
 
 -- A position from before the last start, or from another server: what is kept follows.
 SELECT event, count, queue FROM jobq.events(1, max_events => 1);
@@ -128,7 +137,8 @@ SELECT event, count FROM jobq.events(0, 'grave');
 
 -- A transaction with very many events keeps the first ones, and tells how many it did not.
 SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 3000) n));
-SELECT event, count(*), max(count) AS not_kept FROM jobq.events((SELECT seen FROM reader), max_events => 100000) GROUP BY event ORDER BY 1;
+SELECT event, count(*), max(count) AS not_kept
+	FROM jobq.events((SELECT seen FROM reader), max_events => 100000) GROUP BY event ORDER BY 1;
 
 -- What a queue that is dropped has told is gone with it.
 SELECT jobq.drop_queue('q', force => true);

@@ -7,8 +7,11 @@ SET client_min_messages = warning;
 
 -- Times, tokens and ids as words.
 CREATE FUNCTION why(job_id bigint) RETURNS text LANGUAGE sql AS $$
-	SELECT regexp_replace(regexp_replace(regexp_replace(as_postgres(explanation(job_id)), '\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(\.\d+)?\+00', 'TIME', 'g'),
-		'token \d+', 'token N'), '([Jj]ob )\d+', '\1N', 'g')
+	SELECT regexp_replace(
+		regexp_replace(regexp_replace(as_postgres(explanation(job_id)),
+				'\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(\.\d+)?\+00', 'TIME', 'g'),
+			'token \d+', 'token N'),
+		'([Jj]ob )\d+', '\1N', 'g')
 $$;
 SET timezone = 'UTC';
 SET datestyle = ISO;
@@ -76,7 +79,9 @@ SELECT token FROM jobq.dequeue('q') \gset
 SELECT jobq.fail(:job, :token, 'no route', '1 h');
 SELECT why(:job);
 SELECT jobq.cancel(:job);
-SELECT (SELECT count(*) FROM jobq_internal.job WHERE id = :job) AS rows, jsonb_array_length(failures) AS failures FROM jobq.job(:job);
+SELECT (SELECT count(*) FROM jobq_internal.job WHERE id = :job) AS rows,
+		jsonb_array_length(failures) AS failures
+	FROM jobq.job(:job);
 -- a job that waits in its group, whose other jobs return without a reason
 SELECT jobq.enqueue('q', group_key => 'g') AS job, jobq.enqueue('q', group_key => 'g') AS second \gset
 SELECT token FROM jobq.dequeue('q', 2, worker => 'w2', group_batch => 2) LIMIT 1 \gset
@@ -114,7 +119,9 @@ SELECT jobq.alter_queue('q', reset => '{rate_limit,rate_interval,rate_burst}');
 SELECT delete_jobs(ARRAY[:third, :later]);
 
 -- groups: behind a job, blocked, paused, rate, joining
-SELECT jobq.enqueue('q', group_key => 'a') AS a1, jobq.enqueue('q', group_key => 'a', max_attempts => 1) AS a2, jobq.enqueue('q', group_key => 'b') AS b1 \gset
+SELECT jobq.enqueue('q', group_key => 'a') AS a1,
+	jobq.enqueue('q', group_key => 'a', max_attempts => 1) AS a2,
+	jobq.enqueue('q', group_key => 'b') AS b1 \gset
 BEGIN;
 SELECT jobq.enqueue('q', group_key => 'c') AS c1 \gset
 SELECT why(:c1);
@@ -149,8 +156,11 @@ SELECT why(:b3);
 
 -- waiting for others: where they stand, what to do about those that will not complete, what else matters meanwhile
 SELECT jobq.create_queue('p'), jobq.create_queue('none', keep_completed => '0');
-SELECT jobq.enqueue('p') AS a, jobq.enqueue('p', delay => '1 h') AS b, jobq.enqueue('q', delay => '1 h') AS c, jobq.enqueue('none') AS d \gset
-SELECT jobq.enqueue('q', after => ARRAY[:a]) AS one, jobq.enqueue('q', after => ARRAY[:a, :b, :c, :d], unique_key => 'u', expires_in => '1 h') AS four \gset
+SELECT jobq.enqueue('p') AS a, jobq.enqueue('p', delay => '1 h') AS b,
+	jobq.enqueue('q', delay => '1 h') AS c, jobq.enqueue('none') AS d \gset
+SELECT jobq.enqueue('q', after => ARRAY[:a]) AS one,
+	jobq.enqueue('q',
+		after => ARRAY[:a, :b, :c, :d], unique_key => 'u', expires_in => '1 h') AS four \gset
 SELECT why(:one);
 SELECT why(:four);
 SELECT jobq.enqueue('q', after => ARRAY[:c, :one], after_dead => 'cancel', delay => '2 h') AS late,
@@ -174,7 +184,9 @@ SELECT jobq.pause_queue('q');
 SELECT why(:batch);
 SELECT jobq.resume_queue('q');
 -- job() and the view agree on all of them; none has a time that never comes
-SELECT state, count(*), count(run_at) AS later, count(expires_at) AS expires, bool_and(run_at < 'infinity') AS finite FROM jobq.jobs WHERE state = 'pending' GROUP BY state;
+SELECT state, count(*), count(run_at) AS later, count(expires_at) AS expires,
+		bool_and(run_at < 'infinity') AS finite
+	FROM jobq.jobs WHERE state = 'pending' GROUP BY state;
 SELECT j.job_id FROM jobq.jobs j LEFT JOIN LATERAL jobq.job(j.job_id) f ON true
 	WHERE to_jsonb(j) IS DISTINCT FROM to_jsonb(f) - 'failures' - 'deadline_at';
 -- a ring, as two transactions can close it between them
@@ -186,8 +198,10 @@ SELECT why(:ring1);
 SELECT why(:ring2);
 ROLLBACK;
 -- very many: counted up to a bound; those that will not complete are named first
-SELECT array_agg(job_id) AS many FROM jobq.enqueue_many('p', (SELECT jsonb_agg(n) FROM generate_series(1, 1100) n)) \gset
-SELECT (:'many'::bigint[])[20] AS odd, (:'many'::bigint[])[900] AS far, (:'many'::bigint[])[1050] AS farther, jobq.enqueue('q', after => :'many') AS all_of_them \gset
+SELECT array_agg(job_id) AS many
+	FROM jobq.enqueue_many('p', (SELECT jsonb_agg(n) FROM generate_series(1, 1100) n)) \gset
+SELECT (:'many'::bigint[])[20] AS odd, (:'many'::bigint[])[900] AS far,
+	(:'many'::bigint[])[1050] AS farther, jobq.enqueue('q', after => :'many') AS all_of_them \gset
 SELECT jobq.cancel(:farther), jobq.cancel(:far), jobq.cancel(:odd);
 SELECT why(:all_of_them);
 SELECT run_now(ARRAY[:all_of_them]);
@@ -228,6 +242,7 @@ UPDATE jobq_internal.identity SET id = :'id';
 SELECT string_agg(DISTINCT state, ' ') AS states FROM jobq.jobs;
 SELECT j.job_id FROM jobq.jobs j LEFT JOIN LATERAL jobq.job(j.job_id) f ON true
 	WHERE to_jsonb(j) IS DISTINCT FROM to_jsonb(f) - 'failures' - 'deadline_at';
-SELECT j.job_id FROM jobq_internal.job_full j CROSS JOIN LATERAL jobq.job(j.job_id) f WHERE coalesce(j.failures, '[]') <> f.failures OR j.deadline IS DISTINCT FROM f.deadline_at;
+SELECT j.job_id FROM jobq_internal.job_full j CROSS JOIN LATERAL jobq.job(j.job_id) f
+	WHERE coalesce(j.failures, '[]') <> f.failures OR j.deadline IS DISTINCT FROM f.deadline_at;
 
 SELECT * FROM jobq.verify();

@@ -9,20 +9,23 @@ SELECT token FROM jobq.dequeue('work', lease => '1 min') \gset
 SELECT jobq.extend(:job, :token);
 SELECT lease_expires_at - now() BETWEEN '9 min 50 s' AND '10 min' AS queues_own, state, attempt FROM jobq.job(:job);
 SELECT jobq.extend(:job, :token, '1 h');
-SELECT lease_expires_at AS until, lease_expires_at - now() BETWEEN '59 min 50 s' AND '1 h' AS given FROM jobq.job(:job) \gset
+SELECT lease_expires_at AS until, lease_expires_at - now() BETWEEN '59 min 50 s' AND '1 h' AS given
+	FROM jobq.job(:job) \gset
 SELECT :'given' AS given;
 -- never back
 SELECT jobq.extend(:job, :token, '1 s'), jobq.extend(:job, :token);
 SELECT lease_expires_at = :'until' AS unchanged FROM jobq.job(:job);
 -- up to 30 days, from 1 ms
 SELECT jobq.extend(:job, :token, '30 days'), jobq.extend(:job, :token, '1 ms'), jobq.extend(:job, :token, NULL);
-SELECT outcome(format('SELECT jobq.extend(%s, %s, %L)', :job, :token, l)) FROM unnest('{0,"-1 s","0.9 ms","31 days","1000000 years"}'::text[]) l;
+SELECT outcome(format('SELECT jobq.extend(%s, %s, %L)', :job, :token, l))
+	FROM unnest('{0,"-1 s","0.9 ms","31 days","1000000 years"}'::text[]) l;
 -- as often as one likes: a job that runs for hours is still one lease and one attempt
 DO $$
 DECLARE
 	job record;
 BEGIN
-	SELECT l.token, j.job_id INTO job FROM jobq.jobs j, jobq_internal.lease l WHERE j.queue = 'work' AND j.job_id = ANY (l.job_ids);
+	SELECT l.token, j.job_id INTO job FROM jobq.jobs j, jobq_internal.lease l
+		WHERE j.queue = 'work' AND j.job_id = ANY (l.job_ids);
 	FOR n IN 1 .. 300 LOOP
 		ASSERT jobq.extend(job.job_id, job.token, n * interval '1 min') = 'ok';
 		COMMIT;
@@ -33,7 +36,8 @@ SELECT state, attempt, last_error FROM jobq.job(:job);
 SELECT ready, active, expired_leases_total FROM jobq.queues WHERE queue = 'work';
 SELECT jobq.complete(:job, :token);
 
--- An attempt that reaches its deadline has timed out, and extend does not help. Without a heartbeat, its lease has expired.
+-- An attempt that reaches its deadline has timed out, and extend does not help. Without a
+-- heartbeat, its lease has expired.
 SELECT jobq.create_queue('late', max_attempts => 1);
 SELECT jobq.enqueue('late', timeout => '2 s') AS job \gset
 SELECT jobq.extend(job_id, token, '10 min') FROM jobq.dequeue('late');
@@ -60,10 +64,13 @@ CREATE TEMP TABLE batch AS SELECT payload::int AS n, job_id, token FROM jobq.deq
 SELECT jobq.complete(job_id, token) FROM batch WHERE n = 1;
 SELECT n, outcome(format('SELECT jobq.extend(%s, %s, ''1 h'')', job_id, token)) FROM batch ORDER BY n;
 SELECT n, lease_expires_at - now() > '59 min' AS extended FROM batch, jobq.job(job_id) ORDER BY n;
-SELECT b.n, e.status FROM jobq.extend_many((SELECT array_agg(job_id ORDER BY n) FROM batch), (SELECT array_agg(token ORDER BY n) FROM batch), '2 h') e
-	JOIN batch b USING (job_id);
+SELECT b.n, e.status
+	FROM jobq.extend_many((SELECT array_agg(job_id ORDER BY n) FROM batch),
+			(SELECT array_agg(token ORDER BY n) FROM batch), '2 h') e
+		JOIN batch b USING (job_id);
 SELECT n, lease_expires_at - now() > '1 h 59 min' AS extended FROM batch, jobq.job(job_id) WHERE n > 1 ORDER BY n;
-SELECT e.status FROM jobq.extend_many(ARRAY[1, (SELECT job_id FROM batch WHERE n = 2), (SELECT job_id FROM batch WHERE n = 2)],
+SELECT e.status FROM jobq.extend_many(
+	ARRAY[1, (SELECT job_id FROM batch WHERE n = 2), (SELECT job_id FROM batch WHERE n = 2)],
 	(SELECT ARRAY[token, token, token + 1] FROM batch WHERE n = 2)) e;
 SELECT outcome($$SELECT jobq.extend_many('{1}', '{1}', '0')$$);
 SELECT count(*) FROM jobq.extend_many('{}', '{}');
@@ -97,9 +104,11 @@ SELECT state, progress FROM jobq.job(:job);
 SELECT jobq.progress(job_id, token, to_jsonb(n * 10)) FROM batch WHERE n > 1;
 SELECT n, progress FROM batch, jobq.job(job_id) ORDER BY n;
 -- null, too large, lost
-SELECT outcome(format('SELECT jobq.progress(%s, %s, %s)', job_id, token, v)) FROM batch, unnest(ARRAY['NULL', $$'null'$$, $$'[]'$$]) v WHERE n = 3;
+SELECT outcome(format('SELECT jobq.progress(%s, %s, %s)', job_id, token, v))
+	FROM batch, unnest(ARRAY['NULL', $$'null'$$, $$'[]'$$]) v WHERE n = 3;
 SELECT jobq.alter_queue('batch', max_payload_bytes => 100);
-SELECT outcome(format('SELECT jobq.progress(%s, %s, to_jsonb(repeat(''x'', 100)))', job_id, token)) FROM batch WHERE n = 3;
+SELECT outcome(format('SELECT jobq.progress(%s, %s, to_jsonb(repeat(''x'', 100)))', job_id, token))
+	FROM batch WHERE n = 3;
 SELECT outcome(format('SELECT jobq.progress(%s, %s, ''1'')', job_id, token)) FROM batch WHERE n = 1;
 SELECT progress FROM batch, jobq.job(job_id) WHERE n = 3;
 -- a retry starts without

@@ -3,10 +3,12 @@
 \i sql/include/groups.sql
 \i sql/include/dependencies.sql
 CREATE FUNCTION payloads(n int) RETURNS jsonb LANGUAGE sql AS $$SELECT jsonb_agg(i) FROM generate_series(1, n) i$$;
-CREATE PROCEDURE resolved() LANGUAGE plpgsql AS $$BEGIN CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)'); END$$;
+CREATE PROCEDURE resolved() LANGUAGE plpgsql AS
+	$$BEGIN CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)'); END$$;
 -- Whether several transactions have written the rows of a table.
-CREATE FUNCTION in_parts(rows regclass) RETURNS text LANGUAGE sql AS
-	$$SELECT outcome(format('SELECT format(''%%s rows, in parts: %%s'', count(*), count(DISTINCT xmin::text) > 1) FROM %s', rows))$$;
+CREATE FUNCTION in_parts(rows regclass) RETURNS text LANGUAGE sql AS $$SELECT outcome(format(
+	'SELECT format(''%%s rows, in parts: %%s'', count(*), count(DISTINCT xmin::text) > 1) FROM %s',
+	rows))$$;
 SELECT jobq.create_queue('root', keep_completed => '0'), jobq.create_queue('big', keep_completed => '1000 days');
 
 -- Many jobs wait for one, which leaves no history.
@@ -19,7 +21,9 @@ SELECT jobq.purge_queue('big');
 
 -- It dies, and completes after a redrive. verify() finds no fault while the scheduler works.
 SELECT jobq.enqueue('root', '"dies"') AS dies \gset
-SELECT count(*) FROM unnest('{wait,cancel,run}'::text[]) policy, jobq.enqueue_many('big', payloads(1200), after => ARRAY[:dies], after_dead => policy);
+SELECT count(*)
+	FROM unnest('{wait,cancel,run}'::text[]) policy,
+		jobq.enqueue_many('big', payloads(1200), after => ARRAY[:dies], after_dead => policy);
 SELECT take('root'), failed('dies', retry => false);
 SELECT * FROM jobq.verify();
 CALL resolved();
@@ -34,7 +38,9 @@ CALL resolved();
 -- The first end counts, even if the job is redriven before the scheduler reaches its dependents.
 -- Those that come after the redrive wait for the next end.
 SELECT jobq.enqueue('root', '"revived"') AS revived \gset
-SELECT count(*) FROM unnest('{wait,cancel,run}'::text[]) policy, jobq.enqueue_many('big', payloads(1100), after => ARRAY[:revived], after_dead => policy);
+SELECT count(*)
+	FROM unnest('{wait,cancel,run}'::text[]) policy,
+		jobq.enqueue_many('big', payloads(1100), after => ARRAY[:revived], after_dead => policy);
 SELECT jobq.enqueue('root', '"awaits"') AS awaits \gset
 SELECT take('root'), take('root');
 BEGIN;
@@ -73,7 +79,8 @@ SELECT in_parts('jobq_internal.history_far');
 
 -- One job waits for many of other transactions, which are then purged.
 SELECT count(*) FROM jobq.enqueue_many('big', payloads(10500));
-SELECT jobq.enqueue('root', '"join"', after => array_agg(job_id), after_dead => 'run') AS join FROM jobq.jobs WHERE state = 'ready' \gset
+SELECT jobq.enqueue('root', '"join"', after => array_agg(job_id), after_dead => 'run') AS join
+	FROM jobq.jobs WHERE state = 'ready' \gset
 SELECT jobq.purge_queue('big');
 CALL resolved();
 SELECT state, count(*) FROM jobq.dependencies WHERE job_id = :join GROUP BY state;

@@ -3,8 +3,10 @@
 
 -- The same, without the hints: for the many ways to hear of a lost lease.
 CREATE FUNCTION state_of(statement text) RETURNS text LANGUAGE sql AS $$SELECT split_part(outcome($1), ' | ', 1)$$;
-CREATE VIEW counts AS SELECT queue, ready, delayed, active, dead, completed_total AS completed, failed_total AS failed, retried_total AS retried,
-	dead_total AS died FROM jobq.queues;
+CREATE VIEW counts AS
+	SELECT queue, ready, delayed, active, dead, completed_total AS completed,
+		failed_total AS failed, retried_total AS retried, dead_total AS died
+	FROM jobq.queues;
 SELECT jobq.create_queue('work');
 
 -- complete: true now, false when it was done already with this token; the result is kept in the history.
@@ -12,9 +14,12 @@ SELECT jobq.enqueue('work', '{"n": 1}') AS job \gset
 SELECT token FROM jobq.dequeue('work', worker => 'w1') \gset
 SELECT jobq.complete(:job, :token, '{"sum": 3}');
 SELECT jobq.complete(:job, :token, '{"sum": 4}'), jobq.complete(:job, :token), jobq.ack(:job, :token);
-SELECT state, attempt, payload, result, worker, last_error, failures, finished_at >= started_at AS times FROM jobq.job(:job);
+SELECT state, attempt, payload, result, worker, last_error, failures,
+		finished_at >= started_at AS times
+	FROM jobq.job(:job);
 SELECT * FROM counts;
-SELECT state_of(format('SELECT jobq.%s(%s, %s)', call, :job, :token)) FROM unnest('{fail,nack,release,extend,assert_lease}'::text[]) call;
+SELECT state_of(format('SELECT jobq.%s(%s, %s)', call, :job, :token))
+	FROM unnest('{fail,nack,release,extend,assert_lease}'::text[]) call;
 -- without a result, by either name
 SELECT jobq.enqueue('work', '{"n": 2}') AS a, jobq.enqueue('work', '{"n": 3}') AS b \gset
 SELECT token FROM jobq.dequeue('work', 2) LIMIT 1 \gset
@@ -54,13 +59,20 @@ SELECT jobq.enqueue('work', '{"n": 5}') AS a, jobq.enqueue('work', '{"n": 6}') A
 SELECT token AS ta FROM jobq.dequeue('work') \gset
 SELECT token AS tb FROM jobq.dequeue('work') \gset
 SELECT token AS tc FROM jobq.dequeue('other') \gset
-SELECT call, string_agg(DISTINCT state_of(format('SELECT jobq.%s(%s, %s%s)', call, job, token, CASE call WHEN 'progress' THEN ', ''1''' END)), ' ') AS answers
+SELECT call,
+		string_agg(DISTINCT state_of(format('SELECT jobq.%s(%s, %s%s)', call, job, token,
+				CASE call WHEN 'progress' THEN ', ''1''' END)),
+			' ') AS answers
 	FROM unnest('{complete,ack,fail,nack,release,extend,progress,assert_lease}'::text[]) call,
-	(VALUES (:a, :'tb'), (:a, :'tc'), (:a, (:ta + 1000)::text), (:a, '0'), (:a, '-1'), (:a, 'NULL'), (:a, '9223372036854775807'), (:c, :'ta'), (1, :'ta'),
-		(-1, :'ta'), (0, '0'), (9223372036854775807, '-9223372036854775808')) AS wrong (job, token)
+		(VALUES (:a, :'tb'), (:a, :'tc'), (:a, (:ta + 1000)::text), (:a, '0'), (:a, '-1'),
+			(:a, 'NULL'), (:a, '9223372036854775807'), (:c, :'ta'), (1, :'ta'), (-1, :'ta'),
+			(0, '0'), (9223372036854775807, '-9223372036854775808')) AS wrong (job, token)
 	GROUP BY call ORDER BY call;
-SELECT call, state_of(format('SELECT jobq.%s(NULL, %s%s)', call, :ta, CASE call WHEN 'progress' THEN ', ''1''' END)) AS answer
-	FROM unnest('{complete,ack,fail,nack,release,extend,progress,assert_lease}'::text[]) call ORDER BY call;
+SELECT call,
+		state_of(format('SELECT jobq.%s(NULL, %s%s)', call, :ta,
+			CASE call WHEN 'progress' THEN ', ''1''' END)) AS answer
+	FROM unnest('{complete,ack,fail,nack,release,extend,progress,assert_lease}'::text[]) call
+	ORDER BY call;
 SELECT outcome(format('SELECT jobq.complete(%s, %s)', :a, :tb));
 SELECT * FROM counts WHERE queue IN ('work', 'other') ORDER BY queue;
 SELECT jobq.complete(:a, :ta), jobq.complete(:b, :tb), jobq.complete(:c, :tc);
@@ -69,7 +81,9 @@ SELECT jobq.complete(:a, :ta), jobq.complete(:b, :tb), jobq.complete(:c, :tc);
 SELECT jobq.create_queue('bad', max_attempts => 3, backoff => 'fixed', backoff_base => '1 h');
 SELECT jobq.enqueue('bad', '{"n": 1}') AS job \gset
 SELECT jobq.fail(job_id, token, 'first') FROM jobq.dequeue('bad', worker => 'w1');
-SELECT state, attempt, max_attempts, last_error, run_at - now() BETWEEN '59 min' AND '1 h' AS in_an_hour, worker FROM jobq.job(:job);
+SELECT state, attempt, max_attempts, last_error,
+		run_at - now() BETWEEN '59 min' AND '1 h' AS in_an_hour, worker
+	FROM jobq.job(:job);
 SELECT count(*) FROM jobq.dequeue('bad');
 -- ... or after the time given, which may be none
 SELECT run_now(ARRAY[:job]);
@@ -80,7 +94,8 @@ SELECT :'attempt' AS attempt;
 -- ... until no attempt is left: a dead letter with every error
 SELECT jobq.fail(:job, :token, 'third');
 SELECT state, attempt, last_error FROM jobq.job(:job);
-SELECT f.value ->> 'attempt' AS attempt, f.value ->> 'error' AS error FROM jobq.job(:job), jsonb_array_elements(failures) f;
+SELECT f.value ->> 'attempt' AS attempt, f.value ->> 'error' AS error
+	FROM jobq.job(:job), jsonb_array_elements(failures) f;
 SELECT reason, attempt, last_error, payload FROM jobq.dead_letters WHERE job_id = :job;
 -- with one token, once: one transition, one dead letter
 SELECT state_of(format('SELECT jobq.fail(%s, %s, ''fourth'')', :job, :token));
@@ -112,7 +127,8 @@ SELECT attempt, jobq.nack(job_id, token) FROM jobq.dequeue('bad');
 SELECT attempt, jobq.nack(job_id, token) FROM jobq.dequeue('bad');
 SELECT count(*) FROM jobq.dequeue('bad');
 -- checked arguments
-SELECT outcome('SELECT jobq.fail(1, 1, ' || args || ')') FROM unnest(ARRAY[$$retry_in => '-1 s'$$, $$retry_in => '200 years'$$]) args;
+SELECT outcome('SELECT jobq.fail(1, 1, ' || args || ')')
+	FROM unnest(ARRAY[$$retry_in => '-1 s'$$, $$retry_in => '200 years'$$]) args;
 SELECT outcome('SELECT jobq.release(1, 1, ' || args || ')') FROM unnest(ARRAY[$$'-1 s'$$, $$'200 years'$$]) args;
 
 -- release: released, nothing counted; a hundred times over, the job is what it was.
@@ -137,7 +153,8 @@ END
 $$;
 SELECT state, attempt, failures FROM jobq.job(:job);
 SELECT * FROM counts WHERE queue = 'calm';
-SELECT (SELECT count(*) FROM jobq_internal.lease WHERE :job = ANY (job_ids)) AS leases, (SELECT count(*) FROM jobq_internal.failure WHERE job_id = :job) AS failures,
+SELECT (SELECT count(*) FROM jobq_internal.lease WHERE :job = ANY (job_ids)) AS leases,
+	(SELECT count(*) FROM jobq_internal.failure WHERE job_id = :job) AS failures,
 	(SELECT count(*) FROM jobq_internal.ready WHERE job_id = :job) AS tickets;
 SELECT attempt, jobq.complete(job_id, token) FROM jobq.dequeue('calm');
 
@@ -166,7 +183,9 @@ SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n) FROM generat
 CREATE TEMP TABLE hand AS SELECT payload::int AS n, job_id, token FROM jobq.dequeue('many', 100);
 -- number 50 was released behind this list's back
 SELECT jobq.release(job_id, token, '1 h') FROM hand WHERE n = 50;
-SELECT s.status, count(*) FROM jobq.complete_many((SELECT array_agg(job_id ORDER BY n DESC) FROM hand), (SELECT array_agg(token ORDER BY n DESC) FROM hand)) s
+SELECT s.status, count(*)
+	FROM jobq.complete_many((SELECT array_agg(job_id ORDER BY n DESC) FROM hand),
+		(SELECT array_agg(token ORDER BY n DESC) FROM hand)) s
 	GROUP BY s.status;
 SELECT h.n, s.status FROM jobq.complete_many((SELECT array_agg(job_id) FROM hand WHERE n IN (49, 50, 51)),
 	(SELECT array_agg(token) FROM hand WHERE n IN (49, 50, 51))) s JOIN hand h USING (job_id) ORDER BY n;
@@ -175,8 +194,10 @@ SELECT * FROM counts WHERE queue = 'many';
 SELECT count(*) FROM jobq.enqueue_many('many', '["a", "b", "c"]');
 TRUNCATE hand;
 INSERT INTO hand SELECT row_number() OVER (), job_id, token FROM jobq.dequeue('many', 3);
-SELECT row_number() OVER () AS row, h.n, s.status FROM jobq.complete_many((SELECT array_agg(job_id ORDER BY n DESC) FROM hand),
-	(SELECT array_agg(token ORDER BY n DESC) FROM hand), '[{"r": 3}, null, 1]') s JOIN hand h USING (job_id);
+SELECT row_number() OVER () AS row, h.n, s.status
+	FROM jobq.complete_many((SELECT array_agg(job_id ORDER BY n DESC) FROM hand),
+			(SELECT array_agg(token ORDER BY n DESC) FROM hand), '[{"r": 3}, null, 1]') s
+		JOIN hand h USING (job_id);
 SELECT j.payload, j.result FROM hand h, jobq.job(h.job_id) j ORDER BY h.n;
 -- the same pair twice in one list counts once; pairs of two queues in one list
 SELECT jobq.enqueue('many', '"d"') AS a, jobq.enqueue('work', '"e"') AS b \gset
@@ -189,10 +210,17 @@ SELECT count(*) FROM jobq.enqueue_many('many', '[1, 2, 3, 4]', max_attempts => 1
 SELECT count(*) FROM jobq.enqueue_many('many', '[5, 6, 7, 8]');
 TRUNCATE hand;
 INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('many', 10);
-SELECT h.n, s.status FROM jobq.fail_many((SELECT array_agg(job_id) FROM hand WHERE n IN (1, 2, 5, 6)), (SELECT array_agg(token) FROM hand WHERE n IN (1, 2, 5, 6)),
-	'broken', retry_in => '1 h') s JOIN hand h USING (job_id) ORDER BY n;
-SELECT h.n, s.status FROM jobq.release_many((SELECT array_agg(job_id) FROM hand WHERE n < 8), (SELECT array_agg(token) FROM hand WHERE n < 8), '1 h') s
-	JOIN hand h USING (job_id) ORDER BY n;
+SELECT h.n, s.status
+	FROM jobq.fail_many((SELECT array_agg(job_id) FROM hand WHERE n IN (1, 2, 5, 6)),
+			(SELECT array_agg(token) FROM hand WHERE n IN (1, 2, 5, 6)), 'broken',
+			retry_in => '1 h') s
+		JOIN hand h USING (job_id)
+	ORDER BY n;
+SELECT h.n, s.status
+	FROM jobq.release_many((SELECT array_agg(job_id) FROM hand WHERE n < 8),
+			(SELECT array_agg(token) FROM hand WHERE n < 8), '1 h') s
+		JOIN hand h USING (job_id)
+	ORDER BY n;
 SELECT h.n, j.state, j.attempt, j.last_error FROM hand h, jobq.job(h.job_id) j ORDER BY n;
 SELECT jobq.complete(job_id, token) FROM hand WHERE n = 8;
 -- fail_many with an error, a delay and a retry flag for each job; where they are NULL, the values for all jobs apply
@@ -200,29 +228,46 @@ SELECT jobq.create_queue('each', max_attempts => 2, backoff => 'fixed', backoff_
 SELECT count(*) FROM jobq.enqueue_many('each', '[1, 2, 3, 4]');
 TRUNCATE hand;
 INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('each', 4);
-CREATE TEMP VIEW each AS SELECT h.n, j.state, j.attempt, j.last_error, round(extract(epoch FROM j.run_at - now()) / 3600) AS hours, d.reason
-	FROM hand h CROSS JOIN jobq.job(h.job_id) j LEFT JOIN jobq.dead_letters d ON d.job_id = h.job_id ORDER BY n;
-SELECT h.n, s.status FROM (SELECT array_agg(job_id ORDER BY n) AS ids, array_agg(token ORDER BY n) AS tokens FROM hand) a,
-	jobq.fail_many(ids, tokens, 'for all', '1 h', errors => '{one,NULL,three,""}', retry_ins => '{2 h,NULL,NULL,3 h}', retries => '{NULL,true,false,NULL}') s
-	JOIN hand h USING (job_id) ORDER BY n;
+CREATE TEMP VIEW each AS
+	SELECT h.n, j.state, j.attempt, j.last_error,
+		round(extract(epoch FROM j.run_at - now()) / 3600) AS hours, d.reason
+	FROM hand h CROSS JOIN jobq.job(h.job_id) j LEFT JOIN jobq.dead_letters d ON d.job_id = h.job_id
+	ORDER BY n;
+SELECT h.n, s.status
+	FROM (SELECT array_agg(job_id ORDER BY n) AS ids, array_agg(token ORDER BY n) AS tokens
+				FROM hand) a,
+			jobq.fail_many(ids, tokens, 'for all', '1 h', errors => '{one,NULL,three,""}',
+				retry_ins => '{2 h,NULL,NULL,3 h}', retries => '{NULL,true,false,NULL}') s
+		JOIN hand h USING (job_id)
+	ORDER BY n;
 SELECT * FROM each;
 -- without values for all jobs, a job has no error and waits as long as the backoff of the queue says
 SELECT count(*) FROM jobq.enqueue_many('each', '[1, 2, 3]');
 TRUNCATE hand;
 INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('each', 3);
-SELECT s.status FROM hand, jobq.fail_many(ARRAY[job_id], ARRAY[token], errors => ARRAY[NULL], retry_ins => ARRAY[NULL]::interval[]) s WHERE n = 1;
+SELECT s.status
+	FROM hand,
+		jobq.fail_many(ARRAY[job_id], ARRAY[token],
+			errors => ARRAY[NULL], retry_ins => ARRAY[NULL]::interval[]) s
+	WHERE n = 1;
 SELECT s.status FROM hand, jobq.fail_many(ARRAY[job_id], ARRAY[token], retries => ARRAY[false]) s WHERE n = 2;
 SELECT * FROM each;
-SELECT outcome('SELECT jobq.fail_many(''{1,2}'', ''{1,2}'', ' || args || ')') FROM unnest(ARRAY[$$errors => '{x}'$$, $$errors => '{}'$$, $$retry_ins => '{1 s,2 s,3 s}'$$,
-	$$retries => '{t}'$$, $$retries => '{{t,f}}'$$, $$retry_ins => '{1 s,-1 s}'$$]) args;
+SELECT outcome('SELECT jobq.fail_many(''{1,2}'', ''{1,2}'', ' || args || ')')
+	FROM unnest(ARRAY[$$errors => '{x}'$$, $$errors => '{}'$$, $$retry_ins => '{1 s,2 s,3 s}'$$,
+		$$retries => '{t}'$$, $$retries => '{{t,f}}'$$, $$retry_ins => '{1 s,-1 s}'$$]) args;
 SELECT jobq.complete(job_id, token) FROM hand WHERE n = 3;
 -- empty lists, NULL ones; different lengths and NULLs among the ids are errors, NULL tokens are nobody's
-SELECT call, (SELECT string_agg(outcome(format('SELECT count(*) || '' '' || min(status) FROM jobq.%s(%s)', call, args)), ' / ')
-		FROM unnest(ARRAY[$$'{}', '{}'$$, 'NULL, NULL', $$NULL, '{}'$$, $$'{1}', '{}'$$, $$'{1}', NULL$$, $$'{1,NULL}', '{1,1}'$$, $$'{1}', '{NULL}'$$,
+SELECT call, (SELECT string_agg(
+			outcome(format('SELECT count(*) || '' '' || min(status) FROM jobq.%s(%s)', call, args)),
+			' / ')
+		FROM unnest(ARRAY[$$'{}', '{}'$$, 'NULL, NULL', $$NULL, '{}'$$, $$'{1}', '{}'$$,
+			$$'{1}', NULL$$, $$'{1,NULL}', '{1,1}'$$, $$'{1}', '{NULL}'$$,
 			$$'{{1,2},{3,4}}', '{{1,2},{3,4}}'$$]) args)
 	FROM unnest('{complete_many,fail_many,release_many,extend_many}'::text[]) call;
-SELECT outcome(format('SELECT jobq.complete_many(''{1,2}'', ''{1,2}'', %L)', r)) FROM unnest('{[],[1],"[1,2,3]","{}","1","null"}'::text[]) r;
-SELECT outcome($$SELECT jobq.fail_many('{1}', '{1}', retry_in => '-1 s')$$), outcome($$SELECT jobq.release_many('{1}', '{1}', '-1 s')$$);
+SELECT outcome(format('SELECT jobq.complete_many(''{1,2}'', ''{1,2}'', %L)', r))
+	FROM unnest('{[],[1],"[1,2,3]","{}","1","null"}'::text[]) r;
+SELECT outcome($$SELECT jobq.fail_many('{1}', '{1}', retry_in => '-1 s')$$),
+	outcome($$SELECT jobq.release_many('{1}', '{1}', '-1 s')$$);
 
 -- A worker that has its own idea of time: an expired lease that nobody acted on is still its own.
 SELECT jobq.create_queue('late', lease => '1 ms');
@@ -254,8 +299,10 @@ SELECT s.status FROM hand, jobq.release_many(ARRAY[job_id], ARRAY[token], '1 h')
 COMMIT;
 SELECT n, state, attempt FROM hand, jobq.job(job_id) ORDER BY n;
 BEGIN READ ONLY;
-SELECT state_of('SELECT jobq.' || call) FROM unnest('{"complete(1,1)","ack(1,1)","fail(1,1)","nack(1,1)","release(1,1)","extend(1,1)","progress(1,1,''1'')","assert_lease(1,1)",
-	"complete_many(''{1}'',''{1}'')","fail_many(''{1}'',''{1}'')","release_many(''{1}'',''{1}'')","extend_many(''{1}'',''{1}'')"}'::text[]) call;
+SELECT state_of('SELECT jobq.' || call) FROM unnest('{"complete(1,1)","ack(1,1)","fail(1,1)",
+	"nack(1,1)","release(1,1)","extend(1,1)","progress(1,1,''1'')","assert_lease(1,1)",
+	"complete_many(''{1}'',''{1}'')","fail_many(''{1}'',''{1}'')",
+	"release_many(''{1}'',''{1}'')","extend_many(''{1}'',''{1}'')"}'::text[]) call;
 COMMIT;
 
 -- The reason can be of any size and content: kept up to 8192 bytes, cut at a character's end.
@@ -268,24 +315,33 @@ SELECT jobq.fail(job_id, token, 'a' || repeat('ä', 5000), '1 h') FROM hand WHER
 SELECT jobq.fail(job_id, token, E'line\nline\ttab \x01 "quoted" \\ back', '1 h') FROM hand WHERE n = 3;
 SELECT jobq.fail(job_id, token, '', '1 h') FROM hand WHERE n = 4;
 SELECT s.status FROM hand, jobq.fail_many(ARRAY[job_id], ARRAY[token], repeat('y', 8192), '1 h') s WHERE n = 5;
-SELECT n, octet_length(last_error), length(last_error), left(last_error, 40), failures -> 0 ->> 'error' = last_error AS same FROM hand, jobq.job(job_id) ORDER BY n;
+SELECT n, octet_length(last_error), length(last_error), left(last_error, 40),
+		failures -> 0 ->> 'error' = last_error AS same
+	FROM hand, jobq.job(job_id) ORDER BY n;
 
 -- One result that is too large: the others are done, that job is still claimed.
 SELECT count(*) FROM jobq.enqueue_many('small', '[1, 2, 3]');
 TRUNCATE hand;
 INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('small', 3);
-SELECT h.n, s.status FROM jobq.complete_many((SELECT array_agg(job_id ORDER BY n) FROM hand), (SELECT array_agg(token ORDER BY n) FROM hand),
-	jsonb_build_array(1, repeat('x', 100), 3)) s JOIN hand h USING (job_id) ORDER BY n;
+SELECT h.n, s.status
+	FROM jobq.complete_many((SELECT array_agg(job_id ORDER BY n) FROM hand),
+			(SELECT array_agg(token ORDER BY n) FROM hand),
+			jsonb_build_array(1, repeat('x', 100), 3)) s
+		JOIN hand h USING (job_id)
+	ORDER BY n;
 SELECT n, state, result FROM hand, jobq.job(job_id) ORDER BY n;
 SELECT active, completed FROM counts WHERE queue = 'small';
 SELECT jobq.extend(job_id, token), jobq.complete(job_id, token, '"short"') FROM hand WHERE n = 2;
 
 -- A lease whose other jobs are all completed ends with the last, however that one ends.
-CREATE FUNCTION leases(queue text) RETURNS bigint LANGUAGE sql AS $$SELECT count(*) FROM jobq_internal.lease l JOIN jobq_internal.queue q ON q.id = l.queue_id WHERE q.name = $1$$;
+CREATE FUNCTION leases(queue text) RETURNS bigint LANGUAGE sql AS $$
+	SELECT count(*) FROM jobq_internal.lease l JOIN jobq_internal.queue q ON q.id = l.queue_id
+	WHERE q.name = $1$$;
 SELECT jobq.create_queue('last');
 SELECT count(*) FROM jobq.enqueue_many('last', '[1, 2, 3, 1, 2, 3, 1, 2, 3]');
 TRUNCATE hand;
-INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('last', 3) UNION ALL SELECT payload::int + 3, job_id, token FROM jobq.dequeue('last', 3)
+INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('last', 3)
+	UNION ALL SELECT payload::int + 3, job_id, token FROM jobq.dequeue('last', 3)
 	UNION ALL SELECT payload::int + 6, job_id, token FROM jobq.dequeue('last', 3);
 SELECT count(jobq.complete(job_id, token)) FROM hand WHERE n % 3 = 1;
 SELECT count(jobq.complete(job_id, token)) FROM hand WHERE n % 3 = 2;
@@ -300,11 +356,13 @@ SELECT leases('last'), active FROM counts WHERE queue = 'last';
 -- Whether a lost pair was completed before is looked up in the history, which is not locked any longer than that.
 BEGIN;
 SELECT s.status, state_of('SELECT jobq.complete(2, 2)') FROM jobq.complete_many('{1,2}', '{1,2}') s;
-SELECT count(*) FROM pg_locks l JOIN pg_class c ON c.oid = l.relation WHERE l.pid = pg_backend_pid() AND c.relname LIKE 'history%';
+SELECT count(*) FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
+	WHERE l.pid = pg_backend_pid() AND c.relname LIKE 'history%';
 COMMIT;
 
 -- A worker whose lease has expired still completes the job, until somebody takes or changes it; also as a dead letter.
-SELECT jobq.create_queue('tardy'), jobq.create_queue('tardy_dead', max_attempts => 1), jobq.create_queue('tardy_other', max_attempts => 1, dead_letter_queue => 'tardy');
+SELECT jobq.create_queue('tardy'), jobq.create_queue('tardy_dead', max_attempts => 1),
+	jobq.create_queue('tardy_other', max_attempts => 1, dead_letter_queue => 'tardy');
 CREATE TABLE tardy (what text, job_id bigint, token bigint);
 CREATE PROCEDURE tardy(queue text, VARIADIC jobs text[]) LANGUAGE plpgsql AS $$
 BEGIN
@@ -318,19 +376,27 @@ END
 $$;
 CREATE FUNCTION late(job text, call text DEFAULT 'jobq.complete(%s, %s, ''"late"'')') RETURNS text LANGUAGE sql AS
 	$$SELECT state_of('SELECT ' || format(call, job_id, token)) FROM tardy WHERE what = job$$;
-CREATE VIEW tardies AS SELECT t.what, j.state, j.attempt, j.result, j.worker, j.started_at <= j.finished_at AS in_order, j.last_error, jsonb_array_length(i.failures) AS failures
+CREATE VIEW tardies AS
+	SELECT t.what, j.state, j.attempt, j.result, j.worker,
+		j.started_at <= j.finished_at AS in_order, j.last_error,
+		jsonb_array_length(i.failures) AS failures
 	FROM tardy t JOIN jobq.jobs j USING (job_id), jobq.job(t.job_id) i ORDER BY j.job_id;
 CALL tardy('tardy', 'waits', 'twice', 'failed', 'cancelled', 'moved', 'taken', 'other', 'refused', 'altered');
-SELECT late('failed', 'jobq.release(%s, %s)'), late('failed', 'jobq.extend(%s, %s)'), late('failed', 'jobq.assert_lease(%s, %s)');
+SELECT late('failed', 'jobq.release(%s, %s)'), late('failed', 'jobq.extend(%s, %s)'),
+	late('failed', 'jobq.assert_lease(%s, %s)');
 -- it can also fail the job; the attempt is counted once, and has the worker's own error
-SELECT late('failed', $$jobq.fail(%s, %s, 'no answer', '1 hour')$$), late('failed', 'jobq.fail(%s, %s)') AS again, late('refused', $$jobq.fail(%s, %s, 'no such address', retry => false)$$);
+SELECT late('failed', $$jobq.fail(%s, %s, 'no answer', '1 hour')$$),
+	late('failed', 'jobq.fail(%s, %s)') AS again,
+	late('refused', $$jobq.fail(%s, %s, 'no such address', retry => false)$$);
 SELECT delayed, dead, failed_total, retried_total, dead_total FROM jobq.queues WHERE queue = 'tardy';
 SELECT jobq.cancel(job_id) FROM tardy WHERE what = 'cancelled';
 SELECT jobq.alter_job(job_id, priority => 7) FROM tardy WHERE what = 'moved';
 SELECT jobq.alter_job(job_id, '"new"') FROM tardy WHERE what = 'altered';
 SELECT late('waits'), late('cancelled'), late('moved'), late('altered');
 SELECT s.status FROM tardy t, jobq.complete_many(ARRAY[job_id, job_id], ARRAY[token, token]) s WHERE what = 'twice';
-SELECT outcome(format('SELECT count(*) FROM jobq.complete_and_dequeue(%s, %s, ''tardy_dead'')', job_id, token)) FROM tardy WHERE what = 'other';
+SELECT outcome(format('SELECT count(*) FROM jobq.complete_and_dequeue(%s, %s, ''tardy_dead'')',
+		job_id, token))
+	FROM tardy WHERE what = 'other';
 SELECT late('waits'), late('twice'), late('other');
 -- who takes a job and releases it has taken it
 SELECT count(jobq.release(job_id, token)) FROM jobq.dequeue('tardy', 10);
@@ -344,7 +410,9 @@ SELECT jobq.redrive('tardy_dead', ARRAY[job_id]) FROM tardy WHERE what = 'redriv
 SELECT delete_jobs(ARRAY[job_id]) FROM tardy WHERE what = 'deleted';
 SELECT jobq.alter_job(job_id, '"new"') FROM tardy WHERE what = 'altered';
 SELECT late('failed', $$jobq.fail(%s, %s, 'no answer')$$), late('failed') AS then, late('altered');
-SELECT late('dead'), late('redriven'), late('deleted'), late('large', $$jobq.complete(%s, %s, to_jsonb(repeat('x', 100)))$$), late('large', 'jobq.complete(%s, %s + 1)');
+SELECT late('dead'), late('redriven'), late('deleted'),
+	late('large', $$jobq.complete(%s, %s, to_jsonb(repeat('x', 100)))$$),
+	late('large', 'jobq.complete(%s, %s + 1)');
 SELECT * FROM tardies;
 SELECT state FROM jobq.jobs WHERE payload = '"after"';
 SELECT ready, dead, completed_total, failed_total, dead_total FROM jobq.queues WHERE queue = 'tardy_dead';

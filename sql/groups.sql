@@ -4,7 +4,8 @@
 
 -- In a group the jobs run in their order, one at a time; other groups and jobs without one run beside it.
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h');
-SELECT count(*) FROM jobq.enqueue_many('work', '["a1", "a2", "a3", "b1", "b2", "free", "c1"]', group_keys => '{a,a,a,b,b,NULL,c}');
+SELECT count(*) FROM jobq.enqueue_many('work', '["a1", "a2", "a3", "b1", "b2", "free", "c1"]',
+	group_keys => '{a,a,a,b,b,NULL,c}');
 SELECT * FROM groups;
 SELECT * FROM jobs;
 SELECT * FROM counts;
@@ -21,23 +22,31 @@ SELECT * FROM left_over;
 SELECT * FROM counts;
 -- what dequeue says of a job, and what is known of it afterwards
 SELECT jobq.enqueue('work', '"told"', 'mail', 7, group_key => 'told', headers => '{"h": 1}') AS job \gset
-SELECT token, job_id = :job AS it, group_key, name, priority, attempt, headers FROM jobq.dequeue('work', worker => 'w') \gset
-SELECT :'it' AS it, :'group_key' AS group_key, :'name' AS name, :'priority' AS priority, :'attempt' AS attempt, :'headers' AS headers;
+SELECT token, job_id = :job AS it, group_key, name, priority, attempt, headers
+	FROM jobq.dequeue('work', worker => 'w') \gset
+SELECT :'it' AS it, :'group_key' AS group_key, :'name' AS name, :'priority' AS priority,
+	:'attempt' AS attempt, :'headers' AS headers;
 SELECT state, group_key, worker, attempt FROM jobq.job(:job);
 SELECT jobq.extend(:job, :token), jobq.progress(:job, :token, '1'), jobq.assert_lease(:job, :token);
 SELECT jobq.complete(:job, :token, '"result"'), jobq.complete(:job, :token);
 SELECT state, group_key, worker, result, progress FROM jobq.job(:job);
-SELECT outcome(format('SELECT jobq.%s(%s, %s)', call, :job, :token)) FROM unnest('{fail,release,extend,assert_lease}'::text[]) call;
+SELECT outcome(format('SELECT jobq.%s(%s, %s)', call, :job, :token))
+	FROM unnest('{fail,release,extend,assert_lease}'::text[]) call;
 SELECT outcome(format('SELECT jobq.complete(%s, %s)', :job, :token + 1));
 SELECT * FROM jobq.verify();
 
 -- Ten ready jobs of one group are one to take; several of them share a lease, in order, and only when asked for.
 SELECT jobq.create_queue('batch');
-SELECT count(*) FROM jobq.enqueue_many('batch', (SELECT jsonb_agg('A' || n) FROM generate_series(1, 10) n), group_keys => (SELECT array_agg('a'::text) FROM generate_series(1, 10) n));
+SELECT count(*)
+	FROM jobq.enqueue_many('batch', (SELECT jsonb_agg('A' || n) FROM generate_series(1, 10) n),
+		group_keys => (SELECT array_agg('a'::text) FROM generate_series(1, 10) n));
 SELECT take('batch', 10), take('batch', 10);
 SELECT done('A1');
 SELECT take('batch', 10, 4);
-SELECT count(*) AS leases, min(cardinality(job_ids)) AS jobs, bool_and(group_seqs[1] < group_seqs[2] AND group_seqs[2] < group_seqs[3] AND group_seqs[3] < group_seqs[4]) AS in_order FROM jobq_internal.lease;
+SELECT count(*) AS leases, min(cardinality(job_ids)) AS jobs,
+		bool_and(group_seqs[1] < group_seqs[2] AND group_seqs[2] < group_seqs[3]
+			AND group_seqs[3] < group_seqs[4]) AS in_order
+	FROM jobq_internal.lease;
 SELECT * FROM groups;
 -- in order, and nothing else
 SELECT outcome($$SELECT done('A3')$$);
@@ -61,8 +70,13 @@ SELECT done('A10'), done('B3');
 -- _many functions: in whatever order they are named, jobs of a group end in their own; the others are told
 SELECT count(*) FROM jobq.enqueue_many('batch', '["C1", "C2", "C3", "C4", "D1", "D2"]', group_keys => '{c,c,c,c,d,d}');
 SELECT take('batch', 10, 4);
-SELECT h.job, s.status FROM jobq.complete_many((SELECT array_agg(job_id ORDER BY n DESC) FROM hand WHERE job IN ('C1', 'C2', 'C4', 'D2')),
-	(SELECT array_agg(token ORDER BY n DESC) FROM hand WHERE job IN ('C1', 'C2', 'C4', 'D2'))) s JOIN hand h USING (job_id) ORDER BY 1;
+SELECT h.job, s.status
+	FROM jobq.complete_many((SELECT array_agg(job_id ORDER BY n DESC)
+				FROM hand WHERE job IN ('C1', 'C2', 'C4', 'D2')),
+			(SELECT array_agg(token ORDER BY n DESC)
+				FROM hand WHERE job IN ('C1', 'C2', 'C4', 'D2'))) s
+		JOIN hand h USING (job_id)
+	ORDER BY 1;
 SELECT job, state FROM jobs WHERE queue = 'batch' AND job ~ '^[CD]' ORDER BY 1;
 SELECT h.job, s.status FROM jobq.complete_many((SELECT array_agg(job_id ORDER BY n DESC) FROM hand WHERE job ~ '^[CD]'),
 	(SELECT array_agg(token ORDER BY n DESC) FROM hand WHERE job ~ '^[CD]')) s JOIN hand h USING (job_id) ORDER BY 1;
@@ -72,9 +86,12 @@ SELECT * FROM left_over;
 -- complete_and_dequeue: the next job is one of a group that waits, else of its own, under a new lease
 SELECT count(*) FROM jobq.enqueue_many('batch', '["E1", "F1", "E2", "E3", "E4"]', group_keys => '{e,f,e,e,e}');
 SELECT payload, job_id, token FROM jobq.complete_and_dequeue(NULL, NULL, 'batch') \gset
-SELECT payload, job_id, token > :token AS newer, token FROM jobq.complete_and_dequeue(:job_id, :token, 'batch', group_batch => 2) \gset
+SELECT payload, job_id, token > :token AS newer, token
+	FROM jobq.complete_and_dequeue(:job_id, :token, 'batch', group_batch => 2) \gset
 SELECT :'payload' AS payload, :'newer' AS newer;
-SELECT min(payload::text) AS first, min(job_id) AS job_id, max(job_id) AS last_id, min(token) AS token, count(*) FROM jobq.complete_and_dequeue(:job_id, :token, 'batch', max_jobs => 10, group_batch => 2) \gset
+SELECT min(payload::text) AS first, min(job_id) AS job_id, max(job_id) AS last_id,
+		min(token) AS token, count(*)
+	FROM jobq.complete_and_dequeue(:job_id, :token, 'batch', max_jobs => 10, group_batch => 2) \gset
 SELECT :'first' AS first, :'count' AS count;
 SELECT outcome(format('SELECT count(*) FROM jobq.complete_and_dequeue(%s, %s, ''batch'')', :last_id, :token));
 -- not before the lease is done
@@ -85,11 +102,14 @@ SELECT group_key, state, jobs FROM groups;
 SELECT outcome(format('SELECT jobq.complete(%s, %s)', :last_id, :token));
 SELECT payload FROM jobq.complete_and_dequeue(:job_id, :token, 'batch');
 SELECT * FROM left_over;
-SELECT n, outcome('SELECT count(*) FROM jobq.dequeue(''batch'', group_batch => ' || n || ')') FROM unnest('{0,-1,65,"NULL",64}'::text[]) n;
+SELECT n, outcome('SELECT count(*) FROM jobq.dequeue(''batch'', group_batch => ' || n || ')')
+	FROM unnest('{0,-1,65,"NULL",64}'::text[]) n;
 
 -- A group has one ticket and one turn however many jobs it has; who waits longest comes first.
 SELECT jobq.create_queue('turns');
-SELECT count(*) FROM jobq.enqueue_many('turns', (SELECT jsonb_agg('big' || n) FROM generate_series(1, 1000) n), group_keys => (SELECT array_agg('big'::text) FROM generate_series(1, 1000) n));
+SELECT count(*)
+	FROM jobq.enqueue_many('turns', (SELECT jsonb_agg('big' || n) FROM generate_series(1, 1000) n),
+		group_keys => (SELECT array_agg('big'::text) FROM generate_series(1, 1000) n));
 SELECT count(*) FROM jobq.enqueue_many('turns', '["x1", "x2", "y1"]', group_keys => '{x,x,y}');
 SELECT count(*) FROM jobq.enqueue_many('turns', '["big1001"]', group_keys => '{big}');
 SELECT count(*) AS tickets FROM jobq_internal.ready WHERE group_id > 0;
@@ -131,13 +151,17 @@ COMMIT;
 SELECT take('work', 10), done('own');
 -- enqueued, then cancelled, moved, deleted, in one transaction
 BEGIN;
-SELECT jobq.enqueue('work', '"one"', group_key => 'own') AS one, jobq.enqueue('work', '"two"', group_key => 'own') AS two,
-	jobq.enqueue('work', '"three"', group_key => 'own') AS three, jobq.enqueue('work', '"four"', group_key => 'own') AS four \gset
-SELECT jobq.cancel(:one), delete_jobs(ARRAY[:three]), jobq.alter_job(:two, run_at => now() + interval '1 h'), jobq.alter_job(:four, priority => 3);
+SELECT jobq.enqueue('work', '"one"', group_key => 'own') AS one,
+	jobq.enqueue('work', '"two"', group_key => 'own') AS two,
+	jobq.enqueue('work', '"three"', group_key => 'own') AS three,
+	jobq.enqueue('work', '"four"', group_key => 'own') AS four \gset
+SELECT jobq.cancel(:one), delete_jobs(ARRAY[:three]),
+	jobq.alter_job(:two, run_at => now() + interval '1 h'), jobq.alter_job(:four, priority => 3);
 SELECT job, state FROM jobs WHERE group_key = 'own' ORDER BY 1;
 SELECT * FROM jobq.verify();
 COMMIT;
-SELECT j.job, j.state, p.priority, waits FROM jobs j JOIN jobq.jobs p ON p.payload = to_jsonb(j.job) WHERE j.group_key = 'own' AND j.job <> 'own' ORDER BY 1;
+SELECT j.job, j.state, p.priority, waits FROM jobs j JOIN jobq.jobs p ON p.payload = to_jsonb(j.job)
+	WHERE j.group_key = 'own' AND j.job <> 'own' ORDER BY 1;
 CALL drain('work', NULL);
 SELECT jobq.cancel(:two);
 SELECT * FROM left_over;
@@ -197,32 +221,41 @@ SELECT outcome($$SELECT jobq.enqueue('names', group_key => repeat('x', 257))$$);
 SELECT outcome($$SELECT jobq.enqueue('names', group_key => repeat('ä', 129))$$);
 SELECT outcome($$SELECT jobq.enqueue('names', group_key => repeat('x', 1000000))$$);
 SELECT jobq.enqueue('names', to_jsonb(row_number() OVER ()), group_key => key) > 0 AS job
-	FROM unnest(ARRAY['orders', 'Orders', 'orders ', ' ', '''', '"', 'a:b,c', E'a\nb', E'\t', E'\x01', 'ä', 'é', 'NULL', '%', repeat('x', 256), repeat('ä', 128), NULL]) key;
+	FROM unnest(ARRAY['orders', 'Orders', 'orders ', ' ', '''', '"', 'a:b,c', E'a\nb', E'\t',
+		E'\x01', 'ä', 'é', 'NULL', '%', repeat('x', 256), repeat('ä', 128), NULL]) key;
 SELECT jobq.enqueue('names', '"again"', group_key => 'orders') > 0 AS job;
 SELECT jobq.enqueue('work', '"elsewhere"', group_key => 'orders') > 0 AS job;
-SELECT left(quote_literal(group_key), 20) AS key, octet_length(group_key) AS bytes, jobs FROM groups WHERE queue = 'names' ORDER BY group_key COLLATE "C";
+SELECT left(quote_literal(group_key), 20) AS key, octet_length(group_key) AS bytes, jobs
+	FROM groups WHERE queue = 'names' ORDER BY group_key COLLATE "C";
 SELECT count(DISTINCT token), count(DISTINCT group_key) FROM jobq.dequeue('names', 100);
 SELECT take('names'), take('work'), done('elsewhere');
-SELECT jobq.complete(j.job_id, l.token) FROM jobq.jobs j, jobq_internal.lease l WHERE j.job_id = ANY (l.job_ids) AND j.group_key = 'orders';
+SELECT jobq.complete(j.job_id, l.token) FROM jobq.jobs j, jobq_internal.lease l
+	WHERE j.job_id = ANY (l.job_ids) AND j.group_key = 'orders';
 CALL drain('names', NULL);
 SELECT jobq.drop_queue('names', force => true);
 SELECT * FROM left_over;
 
 -- Bulk: a key per payload, NULL for none.
 SELECT outcome('SELECT count(*) FROM jobq.enqueue_many(''work'', ' || args || ')')
-	FROM unnest(ARRAY[$$'[1, 2]', group_keys => '{a}'$$, $$'[1]', group_keys => '{}'$$, $$'[1]', group_keys => '{a,b}'$$, $$'[1, 2]', group_keys => '{{a,b}}'$$, $$'[1]', group_keys => '{""}'$$,
-		$$'[1, 2]', group_keys => ARRAY['a', repeat('x', 257)]$$, $$'[]', group_keys => '{}'$$, $$'[]', group_keys => '{a}'$$, $$'[]', group_keys => NULL$$]) args;
+	FROM unnest(ARRAY[$$'[1, 2]', group_keys => '{a}'$$, $$'[1]', group_keys => '{}'$$,
+		$$'[1]', group_keys => '{a,b}'$$, $$'[1, 2]', group_keys => '{{a,b}}'$$,
+		$$'[1]', group_keys => '{""}'$$, $$'[1, 2]', group_keys => ARRAY['a', repeat('x', 257)]$$,
+		$$'[]', group_keys => '{}'$$, $$'[]', group_keys => '{a}'$$,
+		$$'[]', group_keys => NULL$$]) args;
 SELECT count(*) FROM jobq.jobs WHERE state = 'ready';
 SELECT ord, status FROM jobq.enqueue_many('work', '["m1", "m2", "m3", "m4"]', group_keys => '{m,NULL,m,n}');
 SELECT take('work', 10, 10);
 SELECT done(job) FROM unnest('{m1,m3,m2,m4}'::text[]) job;
 -- a call that fails leaves nothing in the group
 SELECT jobq.alter_queue('work', max_payload_bytes => 100);
-SELECT ord, status FROM jobq.enqueue_many('work', jsonb_build_array('m1', repeat('x', 100), 'm3'), group_keys => '{m,m,m}');
+SELECT ord, status FROM jobq.enqueue_many('work', jsonb_build_array('m1', repeat('x', 100), 'm3'),
+	group_keys => '{m,m,m}');
 CALL drain('work', NULL);
 SELECT jobq.alter_queue('work', reset => '{max_payload_bytes}');
 -- more than one batch of rows at a time: each group in order, whatever the order among them
-SELECT count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(1, 2000) n), group_keys => (SELECT array_agg('g' || n % 300) FROM generate_series(1, 2000) n));
+SELECT count(*)
+	FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(1, 2000) n),
+		group_keys => (SELECT array_agg('g' || n % 300) FROM generate_series(1, 2000) n));
 SELECT count(*), min(jobs), max(jobs) FROM groups;
 CREATE TEMP TABLE came (n serial, job int, group_key text);
 DO $$
@@ -230,9 +263,15 @@ DECLARE
 	took int;
 BEGIN
 	LOOP
-		WITH d AS MATERIALIZED (SELECT * FROM jobq.dequeue('work', 500, group_batch => 2) WITH ORDINALITY),
-		t AS (INSERT INTO came (job, group_key) SELECT payload::int, group_key FROM d ORDER BY ordinality)
-		SELECT count(*) INTO took FROM (SELECT array_agg(job_id ORDER BY ordinality) AS ids, array_agg(token ORDER BY ordinality) AS tokens FROM d) a, jobq.complete_many(ids, tokens);
+		WITH d AS MATERIALIZED (
+					SELECT * FROM jobq.dequeue('work', 500, group_batch => 2) WITH ORDINALITY),
+				t AS (INSERT INTO came (job, group_key)
+					SELECT payload::int, group_key FROM d ORDER BY ordinality)
+			SELECT count(*) INTO took
+			FROM (SELECT array_agg(job_id ORDER BY ordinality) AS ids,
+						array_agg(token ORDER BY ordinality) AS tokens
+					FROM d) a,
+				jobq.complete_many(ids, tokens);
 		EXIT WHEN took = 0;
 		COMMIT;
 	END LOOP;
@@ -309,7 +348,8 @@ SELECT outcome($$SELECT jobq.drop_queue('renamed')$$);
 SELECT done('q1'), done('free');
 SELECT * FROM left_over;
 -- groups in every state go with their queue
-SELECT count(*) FROM jobq.enqueue_many('renamed', '["q4", "q5", "r4", "s4", "s5", "t4"]', group_keys => '{q,q,r,s,s,t}');
+SELECT count(*) FROM jobq.enqueue_many('renamed', '["q4", "q5", "r4", "s4", "s5", "t4"]',
+	group_keys => '{q,q,r,s,s,t}');
 SELECT jobq.pause_group('renamed', 'r'), jobq.alter_group('renamed', 'z', weight => 2);
 SELECT take('renamed'), released('q4', '1 h');
 SELECT take('renamed');

@@ -58,8 +58,10 @@ SELECT jobq.pause_group('work', 'e');
 SELECT jobq.enqueue('other', '"e1"', group_key => 'e') > 0 AS job;
 SELECT take('other'), done('e1');
 SELECT jobq.resume_group('work', 'e');
-SELECT call, args, outcome(format('SELECT jobq.%s(%s)', call, args)) FROM unnest('{pause_group,resume_group}'::text[]) call,
-	unnest(ARRAY[$$'no such', 'a'$$, $$'work', ''$$, $$'work', repeat('x', 257)$$, $$'work', NULL$$, $$NULL, 'a'$$]) args;
+SELECT call, args, outcome(format('SELECT jobq.%s(%s)', call, args))
+	FROM unnest('{pause_group,resume_group}'::text[]) call,
+		unnest(ARRAY[$$'no such', 'a'$$, $$'work', ''$$, $$'work', repeat('x', 257)$$,
+			$$'work', NULL$$, $$NULL, 'a'$$]) args;
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
@@ -75,11 +77,16 @@ SELECT jobq.alter_group('work', 'w'), jobq.alter_group('work', 'nothing');
 SELECT * FROM settings;
 SELECT jobq.alter_group('work', 'w', reset => '{weight,lease,rate_limit,rate_interval}');
 SELECT count(*) FROM settings;
-SELECT args, outcome('SELECT jobq.alter_group(' || args || ')') FROM unnest(ARRAY[$$'no such', 'a'$$, $$NULL, 'a'$$, $$'work', NULL$$, $$'work', ''$$, $$'work', repeat('x', 257)$$,
-	$$'work', 'a', weight => 0$$, $$'work', 'a', weight => 65$$, $$'work', 'a', weight => -1$$, $$'work', 'a', lease => '0'$$, $$'work', 'a', lease => '-1 s'$$,
-	$$'work', 'a', lease => '31 days'$$, $$'work', 'a', rate_limit => 0$$, $$'work', 'a', rate_limit => -5$$, $$'work', 'a', rate_interval => '0'$$, $$'work', 'a', rate_interval => '-1 s'$$,
-	$$'work', 'a', reset => '{speed}'$$, $$'work', 'a', reset => '{paused}'$$, $$'work', 'a', reset => '{NULL}'$$, $$'work', 'a', weight => 2, reset => '{weight}'$$,
-	$$'work', 'a', reset => NULL$$]) args;
+SELECT args, outcome('SELECT jobq.alter_group(' || args || ')')
+	FROM unnest(ARRAY[$$'no such', 'a'$$, $$NULL, 'a'$$, $$'work', NULL$$, $$'work', ''$$,
+		$$'work', repeat('x', 257)$$, $$'work', 'a', weight => 0$$, $$'work', 'a', weight => 65$$,
+		$$'work', 'a', weight => -1$$, $$'work', 'a', lease => '0'$$,
+		$$'work', 'a', lease => '-1 s'$$, $$'work', 'a', lease => '31 days'$$,
+		$$'work', 'a', rate_limit => 0$$, $$'work', 'a', rate_limit => -5$$,
+		$$'work', 'a', rate_interval => '0'$$, $$'work', 'a', rate_interval => '-1 s'$$,
+		$$'work', 'a', reset => '{speed}'$$, $$'work', 'a', reset => '{paused}'$$,
+		$$'work', 'a', reset => '{NULL}'$$, $$'work', 'a', weight => 2, reset => '{weight}'$$,
+		$$'work', 'a', reset => NULL$$]) args;
 SELECT count(*) FROM settings;
 -- rolled back
 BEGIN;
@@ -88,7 +95,9 @@ ROLLBACK;
 SELECT count(*) FROM settings;
 -- weight: jobs in a turn, for each that the worker asks for; never more than it can take, nor than a lease holds
 SELECT jobq.alter_group('work', 'w', weight => 3);
-SELECT count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg('w' || n) FROM generate_series(1, 100) n), group_keys => (SELECT array_agg('w'::text) FROM generate_series(1, 100) n));
+SELECT count(*)
+	FROM jobq.enqueue_many('work', (SELECT jsonb_agg('w' || n) FROM generate_series(1, 100) n),
+		group_keys => (SELECT array_agg('w'::text) FROM generate_series(1, 100) n));
 SELECT count(*) FROM jobq.enqueue_many('work', '["v1", "v2", "v3"]', group_keys => '{v,v,v}');
 SELECT take('work', 10);
 SELECT done('v1');
@@ -107,7 +116,8 @@ SELECT jobq.purge_queue('work');
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- How long a lease of a group lasts: the call's time, else the group's, else the queue's for groups, else the queue's; the same for extend.
+-- How long a lease of a group lasts: the call's time, else the group's, else the queue's for
+-- groups, else the queue's; the same for extend.
 CREATE FUNCTION lasts(queue text, lease interval DEFAULT NULL) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
 	job record;
@@ -115,7 +125,8 @@ DECLARE
 BEGIN
 	SELECT * INTO STRICT job FROM jobq.dequeue(queue, lease => lease);
 	PERFORM jobq.extend(job.job_id, job.token);
-	SELECT date_trunc('minute', j.lease_expires_at - clock_timestamp() + interval '5 s') INTO extended FROM jobq.job(job.job_id) j;
+	SELECT date_trunc('minute', j.lease_expires_at - clock_timestamp() + interval '5 s') INTO extended
+		FROM jobq.job(job.job_id) j;
 	PERFORM jobq.release(job.job_id, job.token);
 	RETURN date_trunc('minute', job.lease_expires_at - clock_timestamp() + interval '5 s') || ', then ' || extended;
 END
@@ -149,7 +160,8 @@ CALL drain('tiers', NULL);
 SELECT jobq.enqueue('tiers', '"u3"', group_key => 'u') > 0 AS job;
 SELECT lasts('tiers');
 CALL drain('tiers', NULL);
-SELECT outcome(format($$SELECT jobq.enqueue('tiers', group_key => 'u', group_lease => %L)$$, l)) FROM unnest('{0,-1 s,31 days}'::text[]) l;
+SELECT outcome(format($$SELECT jobq.enqueue('tiers', group_key => 'u', group_lease => %L)$$, l))
+	FROM unnest('{0,-1 s,31 days}'::text[]) l;
 -- jobs of no group have the queue's own
 SELECT jobq.alter_queue('tiers', group_lease => '4 min');
 SELECT jobq.enqueue('tiers', '"free"') > 0 AS job;
@@ -190,13 +202,15 @@ SELECT delete_jobs(ARRAY[id('i3')]);
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- alter_job: a priority is the job's, and its group's once it is the first and the ticket is written anew; a later start leaves the backlog.
+-- alter_job: a priority is the job's, and its group's once it is the first and the ticket is
+-- written anew; a later start leaves the backlog.
 SELECT count(*) FROM jobq.enqueue_many('work', '["j1", "j2", "j3", "j4", "j5"]', group_keys => '{j,j,j,j,j}');
 SELECT jobq.alter_job(id('j3'), priority => 5);
 SELECT jobq.alter_job(id('j2'), run_at => now() + interval '1 h');
 SELECT jobq.alter_job(id('j4'), run_at => now() - interval '1 h');
 SELECT jobq.alter_job(id('j5'), run_at => now(), priority => 7);
-SELECT j.job, j.state, j.waits, p.priority FROM jobs j JOIN jobq.jobs p ON p.payload = to_jsonb(j.job) WHERE j.group_key = 'j' ORDER BY 1;
+SELECT j.job, j.state, j.waits, p.priority
+	FROM jobs j JOIN jobq.jobs p ON p.payload = to_jsonb(j.job) WHERE j.group_key = 'j' ORDER BY 1;
 SELECT group_key, state, jobs FROM groups;
 SELECT * FROM jobq.verify();
 SELECT jobq.enqueue('work', '"urgent"', priority => 4, group_key => 'u') > 0 AS job;
@@ -213,15 +227,21 @@ SELECT * FROM jobq.verify();
 
 -- drain_worker: a worker that leaves hands its groups over, so many at a time; attempts stay, and so does the order.
 SELECT jobq.create_queue('ships');
-SELECT count(*) FROM jobq.enqueue_many('ships', (SELECT jsonb_agg(format('s%s.%s', g, n) ORDER BY n, g) FROM generate_series(1, 20) g, generate_series(1, 3) n),
-	group_keys => (SELECT array_agg('s' || g ORDER BY n, g) FROM generate_series(1, 20) g, generate_series(1, 3) n));
+SELECT count(*) FROM jobq.enqueue_many(
+	'ships',
+	(SELECT jsonb_agg(format('s%s.%s', g, n) ORDER BY n, g)
+		FROM generate_series(1, 20) g, generate_series(1, 3) n),
+	group_keys => (SELECT array_agg('s' || g ORDER BY n, g)
+		FROM generate_series(1, 20) g, generate_series(1, 3) n));
 SELECT jobq.enqueue('ships', '"free"') > 0 AS job;
 SELECT cardinality(string_to_array(take('ships', 41, 2, worker => 'old', lease => '10 min'), '|')) AS leases;
 SELECT jobq.drain_worker('old', 5, '1 h');
 SELECT state, count(*), min(worker) AS worker FROM jobq.groups GROUP BY 1 ORDER BY 1;
 SELECT worker, leases, draining FROM jobq.workers;
 SELECT extended('free');
-SELECT answer, count(*) FROM (SELECT extended('s' || g || '.1') AS answer FROM generate_series(1, 20) g) e GROUP BY 1 ORDER BY 1;
+SELECT answer, count(*)
+	FROM (SELECT extended('s' || g || '.1') AS answer FROM generate_series(1, 20) g) e GROUP BY 1
+	ORDER BY 1;
 -- asked again, no more of them at a time
 SELECT jobq.drain_worker('old', 5, '1 h');
 SELECT state, count(*) FROM jobq.groups GROUP BY 1 ORDER BY 1;
@@ -230,7 +250,8 @@ CREATE TABLE leaving AS SELECT group_key, group_key || '.1' AS job FROM jobq.gro
 SELECT explained(job) ~ 'Its lease ends' AS active FROM leaving LIMIT 1;
 SELECT count(*), bool_and(done(job)) FROM leaving;
 SELECT state, jobs, count(*) FROM jobq.groups GROUP BY 1, 2 ORDER BY 1;
-SELECT j.state, j.attempt, count(*) FROM jobs j JOIN leaving USING (group_key) WHERE j.queue = 'ships' GROUP BY 1, 2 ORDER BY 1, 2;
+SELECT j.state, j.attempt, count(*)
+	FROM jobs j JOIN leaving USING (group_key) WHERE j.queue = 'ships' GROUP BY 1, 2 ORDER BY 1, 2;
 SELECT outcome(format('SELECT done(%L)', group_key || '.2')) FROM leaving LIMIT 1;
 SELECT jobq.drain_worker('old', 5, '1 h');
 SELECT state, count(*) FROM jobq.groups GROUP BY 1 ORDER BY 1;
@@ -247,7 +268,8 @@ BEGIN
 		ASSERT clock_timestamp() < until, 'never handed over';
 		SELECT count(*) INTO marked FROM jobq.groups WHERE state = 'migrating';
 		most := greatest(most, marked);
-		PERFORM extended(group_key || '.1'), done(group_key || '.1') FROM jobq.groups WHERE state = 'migrating' ORDER BY group_key LIMIT 1;
+		PERFORM extended(group_key || '.1'), done(group_key || '.1')
+			FROM jobq.groups WHERE state = 'migrating' ORDER BY group_key LIMIT 1;
 		COMMIT;
 		PERFORM pg_sleep(0.005);
 	END LOOP;
@@ -270,9 +292,11 @@ SELECT released('s1.2'), failed('s2.2', '0'), done('s3.2');
 SELECT state, count(*) FROM jobq.groups WHERE group_key IN ('s1', 's2', 's3') GROUP BY 1;
 SELECT jobq.drop_queue('ships', force => true);
 CALL becomes_true('SELECT count(*) = 0 FROM jobq_internal.draining_worker WHERE pause IS NOT NULL');
-SELECT jobq.drain_worker('nobody'), (SELECT count(*) FROM jobq_internal.draining_worker WHERE pause IS NOT NULL) AS requests;
-SELECT args, outcome('SELECT jobq.drain_worker(' || args || ')') FROM unnest(ARRAY['NULL', $$''$$, $$repeat('x', 257)$$, $$'w', 0$$, $$'w', -1$$, $$'w', 10001$$, $$'w', 5, '0'$$, $$'w', 5, '-1 s'$$,
-	$$'w', NULL, NULL$$]) args;
+SELECT jobq.drain_worker('nobody'),
+	(SELECT count(*) FROM jobq_internal.draining_worker WHERE pause IS NOT NULL) AS requests;
+SELECT args, outcome('SELECT jobq.drain_worker(' || args || ')')
+	FROM unnest(ARRAY['NULL', $$''$$, $$repeat('x', 257)$$, $$'w', 0$$, $$'w', -1$$, $$'w', 10001$$,
+		$$'w', 5, '0'$$, $$'w', 5, '-1 s'$$, $$'w', NULL, NULL$$]) args;
 -- rolled back, nobody is asked for anything
 SELECT jobq.enqueue('work', '"m1"', group_key => 'm') > 0 AS job;
 SELECT take('work', worker => 'stays');
@@ -284,12 +308,15 @@ SELECT extended('m1'), done('m1');
 SELECT count(*) FROM jobq.enqueue_many('work', '["m2", "m3"]', group_keys => '{m,m}');
 SELECT take('work', worker => 'leaves');
 SELECT jobq.drain_worker('leaves');
-SELECT count(d.job_id) FROM (SELECT * FROM hand ORDER BY n DESC LIMIT 1) h, jobq.complete_and_dequeue(h.job_id, h.token, 'work', worker => 'leaves') d;
+SELECT count(d.job_id)
+	FROM (SELECT * FROM hand ORDER BY n DESC LIMIT 1) h,
+		jobq.complete_and_dequeue(h.job_id, h.token, 'work', worker => 'leaves') d;
 SELECT group_key, state, worker FROM groups;
 CALL drain('work', NULL);
 
 -- A drained worker that was not told so continues with its next job, and nobody else gets the group before.
-SELECT count(*) FROM jobq.enqueue_many('work', '["q1", "q2", "q3", "r1", "r2", "t1", "t2"]', group_keys => '{q,q,q,r,r,t,t}');
+SELECT count(*) FROM jobq.enqueue_many('work', '["q1", "q2", "q3", "r1", "r2", "t1", "t2"]',
+	group_keys => '{q,q,q,r,r,t,t}');
 SELECT take('work', 3, 3, worker => 'quits'), take('work', 2, 2, worker => 'quits');
 SELECT jobq.drain_worker('quits');
 SELECT done('q1');
@@ -304,7 +331,9 @@ SELECT take('work', worker => 'quits');
 SELECT take('work', worker => 'quits', wait => '10 ms');
 SELECT count(*) FROM jobq.dequeue_any('{work}', worker => 'quits', wait => '10 ms');
 CALL jobq.wait('{work}', '10 ms');
-SELECT count(d.job_id) FROM (SELECT * FROM hand WHERE job = 'r1') h, jobq.complete_and_dequeue(h.job_id, h.token, 'work', worker => 'quits') d;
+SELECT count(d.job_id)
+	FROM (SELECT * FROM hand WHERE job = 'r1') h,
+		jobq.complete_and_dequeue(h.job_id, h.token, 'work', worker => 'quits') d;
 SELECT jobq.drain_worker('quits'), done('r2');
 SELECT jobq.drain_worker('quits');
 -- until it is undrained
@@ -332,7 +361,8 @@ SELECT count(done(job)) FROM unnest('{q3,t1,u1,v1,w1,w2,x1,y1}'::text[]) job;
 CALL becomes_true('SELECT count(*) = 0 FROM jobq_internal.draining_worker WHERE pause IS NOT NULL');
 SELECT jobq.drain_worker('other');
 SELECT worker FROM jobq_internal.draining_worker;
-SELECT args, outcome('SELECT jobq.undrain_worker(' || args || ')') FROM unnest(ARRAY['NULL', $$''$$, $$repeat('x', 257)$$, $$'never'$$]) args;
+SELECT args, outcome('SELECT jobq.undrain_worker(' || args || ')')
+	FROM unnest(ARRAY['NULL', $$''$$, $$repeat('x', 257)$$, $$'never'$$]) args;
 BEGIN;
 SELECT jobq.undrain_worker('other');
 PREPARE TRANSACTION 'undrained';
@@ -349,9 +379,15 @@ CALL becomes_true(format('SELECT state = ''ready'' FROM jobq.job(%s)', :late));
 UPDATE jobq_internal.identity SET id = gen_random_uuid();
 SELECT outcome($$SELECT count(*) FROM jobq.dequeue('work')$$);
 -- the tokens of the original's workers do nothing here
-SELECT call, outcome(format('SELECT jobq.%s(job_id, token%s) FROM hand WHERE job = ''n2''', call, args)) FROM (VALUES ('complete', ''), ('fail', ''), ('release', ''), ('extend', ''),
-	('progress', ', ''1'''), ('assert_lease', ''), ('ack', ''), ('nack', '')) v (call, args);
-SELECT call, outcome(format('SELECT count(*) FROM jobq.%s(ARRAY(SELECT job_id FROM hand WHERE job = ''n2''), ARRAY(SELECT token FROM hand WHERE job = ''n2''))', call))
+SELECT call,
+		outcome(format('SELECT jobq.%s(job_id, token%s) FROM hand WHERE job = ''n2''', call, args))
+	FROM (VALUES ('complete', ''), ('fail', ''), ('release', ''), ('extend', ''),
+		('progress', ', ''1'''), ('assert_lease', ''), ('ack', ''), ('nack', '')) v (call, args);
+SELECT call,
+		outcome(format('SELECT count(*)
+				FROM jobq.%s(ARRAY(SELECT job_id FROM hand WHERE job = ''n2''),
+					ARRAY(SELECT token FROM hand WHERE job = ''n2''))',
+			call))
 	FROM unnest('{complete_many,fail_many,release_many,extend_many}'::text[]) call;
 SELECT jobq.enqueue('work', '"n4"', group_key => 'n') > 0 AS job;
 SELECT jobq.adopt();
@@ -371,9 +407,12 @@ SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
 -- A job fails for good, which will block its group, and somebody decides in the same transaction: the group continues.
-SELECT count(jobq.drop_queue(queue, force => true)) > 0 AS dropped FROM (SELECT queue FROM jobq.queues ORDER BY dead_letter_queue) q;
+SELECT count(jobq.drop_queue(queue, force => true)) > 0 AS dropped
+	FROM (SELECT queue FROM jobq.queues ORDER BY dead_letter_queue) q;
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h');
-SELECT count(*) FROM jobq.enqueue_many('work', '["g1", "g2", "h1", "h2", "i1", "i2", "j1", "j2", "k1", "k2"]', group_keys => '{g,g,h,h,i,i,j,j,k,k}');
+SELECT count(*)
+	FROM jobq.enqueue_many('work', '["g1", "g2", "h1", "h2", "i1", "i2", "j1", "j2", "k1", "k2"]',
+		group_keys => '{g,g,h,h,i,i,j,j,k,k}');
 SELECT take('work', 5);
 BEGIN;
 SELECT failed('g1', retry => false), jobq.redrive('work', ARRAY[id('g1')]);
@@ -395,7 +434,8 @@ SELECT * FROM backlogs;
 SELECT payload FROM jobq.dead_letters;
 SELECT * FROM jobq.verify();
 -- what is decided in a savepoint counts if that stays
-SELECT count(*) FROM jobq.enqueue_many('work', '["s1", "s2", "t1", "t2"]', group_keys => '{s,s,t,t}', priority => 1, max_attempts => 1);
+SELECT count(*) FROM jobq.enqueue_many('work', '["s1", "s2", "t1", "t2"]',
+	group_keys => '{s,s,t,t}', priority => 1, max_attempts => 1);
 SELECT take('work', 2);
 BEGIN;
 SELECT failed('s1'), failed('t1');
@@ -461,7 +501,8 @@ SELECT * FROM backlogs;
 SELECT take('work', 2, 2), done('n1'), done('n2');
 
 -- A rate: run_now does not count a group that waits for it, whatever else its first job waits for.
-SELECT jobq.create_queue('rate', group_rate_limit => 1, group_rate_interval => '1 h', backoff => 'fixed', backoff_base => '2 h');
+SELECT jobq.create_queue('rate',
+	group_rate_limit => 1, group_rate_interval => '1 h', backoff => 'fixed', backoff_base => '2 h');
 SELECT count(*) FROM jobq.enqueue_many('rate', '["r1", "r2", "s1"]', group_keys => '{r,r,s}');
 SELECT take('rate', 10), done('r1'), failed('s1');
 SELECT run_now(ARRAY[id('r2')]);
@@ -480,10 +521,12 @@ SELECT take('rate', wait => '30 s'), done('u2');
 SELECT group_key, state, waits FROM groups WHERE state <> 'idle';
 -- no longer than that: a rate of a minute for one that has waited less than the hour
 SELECT jobq.alter_group('rate', 's', rate_interval => '1 min');
-SELECT group_key, wake_at - now() BETWEEN '50 s' AND '1 min' AS within_the_minute FROM jobq.groups WHERE group_key = 's';
+SELECT group_key, wake_at - now() BETWEEN '50 s' AND '1 min' AS within_the_minute
+	FROM jobq.groups WHERE group_key = 's';
 -- made stricter, it holds from the next start on
 SELECT jobq.alter_group('rate', 's', rate_interval => '1 day');
-SELECT group_key, wake_at - now() BETWEEN '50 s' AND '1 min' AS within_the_minute FROM jobq.groups WHERE group_key = 's';
+SELECT group_key, wake_at - now() BETWEEN '50 s' AND '1 min' AS within_the_minute
+	FROM jobq.groups WHERE group_key = 's';
 -- eased for the queue: who waits is ready at once
 SELECT jobq.alter_group('rate', 's', reset => '{rate_interval}');
 SELECT jobq.alter_queue('rate', reset => '{group_rate_limit,group_rate_interval}');
@@ -492,8 +535,12 @@ SELECT jobq.alter_group('rate', 's');
 SELECT take('rate'), done('s1');
 
 -- The failures of a job that is cancelled in the tail of a lease go with it: into its history, or away.
-SELECT jobq.create_queue('kept', on_retry => 'pass'), jobq.create_queue('gone', on_retry => 'pass', keep_completed => '0');
-SELECT q, count(*) FROM unnest('{kept,gone}'::text[]) q, jobq.enqueue_many(q, jsonb_build_array(q || 1, q || 2), group_keys => '{g,g}') GROUP BY 1 ORDER BY 1;
+SELECT jobq.create_queue('kept', on_retry => 'pass'),
+	jobq.create_queue('gone', on_retry => 'pass', keep_completed => '0');
+SELECT q, count(*)
+	FROM unnest('{kept,gone}'::text[]) q,
+		jobq.enqueue_many(q, jsonb_build_array(q || 1, q || 2), group_keys => '{g,g}')
+	GROUP BY 1 ORDER BY 1;
 SELECT take('kept'), failed('kept1', '0'), take('gone'), failed('gone1', '0');
 SELECT take('kept', 2, 2), take('gone', 2, 2);
 SELECT jobq.cancel(id('kept1')), jobq.cancel(id('gone1'));

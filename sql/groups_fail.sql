@@ -31,7 +31,8 @@ SELECT count(*) FROM jobq.enqueue_many('hold', '["c1", "c2"]', group_keys => '{c
 SELECT take('hold'), failed('c1', '50 ms');
 SELECT take('hold', wait => '30 s'), done('c1');
 CALL drain('hold', NULL);
-SELECT f.value ->> 'attempt' AS attempt, f.value ->> 'error' AS error FROM jobq.job(id('a1')), jsonb_array_elements(failures) f;
+SELECT f.value ->> 'attempt' AS attempt, f.value ->> 'error' AS error
+	FROM jobq.job(id('a1')), jsonb_array_elements(failures) f;
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
@@ -69,18 +70,22 @@ SELECT jobq.unblock_group('hold', 'e', 'skip');
 SELECT take('hold'), failed('e2', retry => false);
 SELECT jobq.unblock_group('hold', 'e', head => 'skip');
 SELECT take('hold'), done('e3');
-SELECT payload, reason, attempt, jsonb_array_length(failures) AS failures FROM jobq.dead_letters WHERE queue = 'hold' ORDER BY job_id;
+SELECT payload, reason, attempt, jsonb_array_length(failures) AS failures
+	FROM jobq.dead_letters WHERE queue = 'hold' ORDER BY job_id;
 SELECT * FROM left_over;
 -- not blocked, unknown, misspelt
-SELECT args, outcome('SELECT jobq.unblock_group(' || args || ')') FROM unnest(ARRAY[$$'hold', 'e'$$, $$'hold', 'e', 'skip'$$, $$'hold', 'never seen'$$, $$'hold', 'e', 'drop'$$,
-	$$'hold', 'e', NULL$$, $$'no such', 'e'$$, $$'hold', ''$$, $$'hold', NULL$$, $$NULL, 'e'$$]) args;
+SELECT args, outcome('SELECT jobq.unblock_group(' || args || ')')
+	FROM unnest(ARRAY[$$'hold', 'e'$$, $$'hold', 'e', 'skip'$$, $$'hold', 'never seen'$$,
+		$$'hold', 'e', 'drop'$$, $$'hold', 'e', NULL$$, $$'no such', 'e'$$, $$'hold', ''$$,
+		$$'hold', NULL$$, $$NULL, 'e'$$]) args;
 
 -- fail and release of a job of a lease end the lease: it and those behind it go back to their places, those uncounted.
 SELECT count(*) FROM jobq.enqueue_many('hold', '["n1", "n2", "n3", "n4", "n5"]', group_keys => '{n,n,n,n,n}');
 SELECT take('hold', 4, 4), done('n1');
 SELECT failed('n2', '0');
 SELECT job, state, attempt, last_error FROM jobs WHERE group_key = 'n';
-SELECT outcome(format('SELECT %s(%L)', call, job)) FROM unnest('{done,failed,released,extended}'::text[]) call, unnest('{n2,n3}'::text[]) job;
+SELECT outcome(format('SELECT %s(%L)', call, job))
+	FROM unnest('{done,failed,released,extended}'::text[]) call, unnest('{n2,n3}'::text[]) job;
 SELECT * FROM jobq.verify();
 SELECT take('hold', 3, 3), released('n2');
 SELECT job, state, attempt FROM jobs WHERE group_key = 'n';
@@ -92,16 +97,26 @@ SELECT take('hold', 10, 10), failed('n4');
 SELECT run_now(ARRAY[id('n4')]);
 CALL drain('hold', NULL);
 -- the _many functions: who stands behind one that failed or was released is told so
-SELECT count(*) FROM jobq.enqueue_many('hold', '["q1", "q2", "q3", "r1", "r2", "s1", "s2"]', group_keys => '{q,q,q,r,r,s,s}');
+SELECT count(*) FROM jobq.enqueue_many('hold', '["q1", "q2", "q3", "r1", "r2", "s1", "s2"]',
+	group_keys => '{q,q,q,r,r,s,s}');
 SELECT take('hold', 10, 3);
-SELECT h.job, s.status FROM jobq.fail_many((SELECT array_agg(job_id ORDER BY n DESC) FROM hand WHERE job IN ('q1', 'q3', 'r2', 's1')),
-	(SELECT array_agg(token ORDER BY n DESC) FROM hand WHERE job IN ('q1', 'q3', 'r2', 's1')), 'broken', '0') s JOIN hand h USING (job_id) ORDER BY 1;
+SELECT h.job, s.status
+	FROM jobq.fail_many((SELECT array_agg(job_id ORDER BY n DESC)
+				FROM hand WHERE job IN ('q1', 'q3', 'r2', 's1')),
+			(SELECT array_agg(token ORDER BY n DESC) FROM hand WHERE job IN ('q1', 'q3', 'r2', 's1')),
+			'broken', '0') s
+		JOIN hand h USING (job_id)
+	ORDER BY 1;
 SELECT job, state, attempt FROM jobs WHERE group_key IN ('q', 'r', 's');
 SELECT h.job, s.status FROM jobq.release_many((SELECT array_agg(job_id ORDER BY n DESC) FROM hand WHERE job ~ '^[qrs]'),
 	(SELECT array_agg(token ORDER BY n DESC) FROM hand WHERE job ~ '^[qrs]')) s JOIN hand h USING (job_id) ORDER BY 1;
 SELECT take('hold', 10, 3);
-SELECT h.job, s.status FROM jobq.complete_many((SELECT array_agg(job_id ORDER BY job) FROM hand WHERE n > (SELECT max(n) - 7 FROM hand)),
-	(SELECT array_agg(token ORDER BY job) FROM hand WHERE n > (SELECT max(n) - 7 FROM hand))) s JOIN (SELECT DISTINCT job, job_id FROM hand) h USING (job_id) ORDER BY 1;
+SELECT h.job, s.status
+	FROM jobq.complete_many((SELECT array_agg(job_id ORDER BY job)
+				FROM hand WHERE n > (SELECT max(n) - 7 FROM hand)),
+			(SELECT array_agg(token ORDER BY job) FROM hand WHERE n > (SELECT max(n) - 7 FROM hand))) s
+		JOIN (SELECT DISTINCT job, job_id FROM hand) h USING (job_id)
+	ORDER BY 1;
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
@@ -122,7 +137,8 @@ SELECT take('hold', 2, 2), done('t4');
 SELECT jobq.enqueue('hold', '"u1"', group_key => 'u') > 0 AS job;
 SELECT job_id AS job, token AS old FROM jobq.dequeue('hold', lease => '1 ms') \gset
 SELECT take('hold', wait => '30 s');
-SELECT outcome(format('SELECT jobq.%s(%s, %s)', call, :job, :old)) FROM unnest('{complete,fail,release,extend}'::text[]) call;
+SELECT outcome(format('SELECT jobq.%s(%s, %s)', call, :job, :old))
+	FROM unnest('{complete,fail,release,extend}'::text[]) call;
 SELECT outcome(format('SELECT jobq.complete_and_dequeue(%s, %s, ''hold'')', :job, :old));
 SELECT max(token) > :old AS newer FROM hand WHERE job = 'u1';
 SELECT done('u1');
@@ -160,11 +176,21 @@ CALL drain('hold', NULL);
 
 SELECT * FROM counts;
 SELECT * FROM left_over;
--- A job whose lease has expired is completed late, if its group waits for it and its worker has no other job of the group.
-SELECT jobq.create_queue('tardy', max_attempts => 2), jobq.create_queue('tardy_dead', max_attempts => 1), jobq.create_queue('tardy_pass', on_retry => 'pass'), jobq.create_queue('tardy_skip', max_attempts => 1, on_dead => 'skip');
-CREATE FUNCTION late(job text) RETURNS text LANGUAGE sql AS
-	$$SELECT split_part(outcome(format('SELECT jobq.complete(%s, %s)', job_id, token)), ' | ', 1) FROM hand h WHERE h.job = $1 ORDER BY n DESC LIMIT 1$$;
-CREATE PROCEDURE expires() LANGUAGE plpgsql AS $$BEGIN COMMIT; CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.groups JOIN hand USING (token) WHERE lease_expires_at < clock_timestamp() + interval ''1 s'')'); END$$;
+-- A job whose lease has expired is completed late, if its group waits for it and its worker has no
+-- other job of the group.
+SELECT jobq.create_queue('tardy', max_attempts => 2),
+	jobq.create_queue('tardy_dead', max_attempts => 1),
+	jobq.create_queue('tardy_pass', on_retry => 'pass'),
+	jobq.create_queue('tardy_skip', max_attempts => 1, on_dead => 'skip');
+CREATE FUNCTION late(job text) RETURNS text LANGUAGE sql AS $$
+	SELECT split_part(outcome(format('SELECT jobq.complete(%s, %s)', job_id, token)), ' | ', 1)
+	FROM hand h WHERE h.job = $1 ORDER BY n DESC LIMIT 1$$;
+CREATE PROCEDURE expires() LANGUAGE plpgsql AS $$
+	BEGIN
+		COMMIT;
+		CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.groups JOIN hand USING (token)
+			WHERE lease_expires_at < clock_timestamp() + interval ''1 s'')');
+	END$$;
 SELECT count(*) FROM jobq.enqueue_many('tardy', '["t1","t2","t3"]', group_keys => '{g,g,g}');
 SELECT take('tardy', lease => '1 ms');
 CALL expires();
@@ -183,26 +209,37 @@ CALL expires();
 SELECT jobq.unblock_group('tardy_dead', 'g', head => 'skip');
 SELECT late('d2');
 -- With pass, a job that has crashed still has its place.
-SELECT count(*) FROM jobq.enqueue_many('tardy_pass', '["p1","p2"]', group_keys => '{g,g}') p, jobq.enqueue_many('tardy_skip', '["s1","s2"]', group_keys => '{g,g}') s;
+SELECT count(*)
+	FROM jobq.enqueue_many('tardy_pass', '["p1","p2"]', group_keys => '{g,g}') p,
+		jobq.enqueue_many('tardy_skip', '["s1","s2"]', group_keys => '{g,g}') s;
 SELECT take('tardy_pass', lease => '1 ms'), take('tardy_skip', lease => '1 ms');
 CALL expires();
 SELECT late('p1'), late('s1');
 SELECT take('tardy_pass'), take('tardy_skip');
 -- It can also fail the job: the group waits for its backoff, or is blocked.
-SELECT count(*) FROM jobq.enqueue_many('tardy', '["late1","late2"]', group_keys => '{u,u}') u, jobq.enqueue_many('tardy_dead', '["stuck1","stuck2"]', group_keys => '{v,v}') v;
+SELECT count(*)
+	FROM jobq.enqueue_many('tardy', '["late1","late2"]', group_keys => '{u,u}') u,
+		jobq.enqueue_many('tardy_dead', '["stuck1","stuck2"]', group_keys => '{v,v}') v;
 SELECT take('tardy', lease => '1 ms'), take('tardy_dead', lease => '1 ms');
 CALL expires();
 SELECT job, jobq.fail(job_id, token, 'no answer', '1 hour') FROM hand WHERE job IN ('late1', 'stuck1') ORDER BY 1;
-SELECT group_key, state, jobs, wake_at > now() + interval '50 min' AS waits FROM jobq.groups WHERE group_key IN ('u', 'v') ORDER BY 1;
+SELECT group_key, state, jobs, wake_at > now() + interval '50 min' AS waits
+	FROM jobq.groups WHERE group_key IN ('u', 'v') ORDER BY 1;
 SELECT payload, state, attempt, last_error FROM jobq.jobs WHERE group_key IN ('u', 'v') ORDER BY job_id;
 
 SELECT * FROM jobq.verify();
 
--- A lease that is rolled back three times: its first job is to blame, in each group, and an attempt is counted for none but that.
-SELECT count(jobq.drop_queue(queue, force => true)) > 0 AS dropped FROM (SELECT queue FROM jobq.queues ORDER BY dead_letter_queue) q;
+-- A lease that is rolled back three times: its first job is to blame, in each group, and an attempt
+-- is counted for none but that.
+SELECT count(jobq.drop_queue(queue, force => true)) > 0 AS dropped
+	FROM (SELECT queue FROM jobq.queues ORDER BY dead_letter_queue) q;
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h');
-SELECT count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(g || n ORDER BY n, g) FROM unnest('{a,b,c,d,e,f}'::text[]) g, generate_series(1, 6) n),
-	group_keys => (SELECT array_agg(g ORDER BY n, g) FROM unnest('{a,b,c,d,e,f}'::text[]) g, generate_series(1, 6) n));
+SELECT count(*) FROM jobq.enqueue_many(
+	'work',
+	(SELECT jsonb_agg(g || n ORDER BY n, g)
+		FROM unnest('{a,b,c,d,e,f}'::text[]) g, generate_series(1, 6) n),
+	group_keys => (SELECT array_agg(g ORDER BY n, g)
+		FROM unnest('{a,b,c,d,e,f}'::text[]) g, generate_series(1, 6) n));
 BEGIN;
 SELECT take('work', 36, 6);
 ROLLBACK;

@@ -1,12 +1,17 @@
 -- Which group comes next: rates, round robin, big groups apart, waiting.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
-CREATE VIEW rates AS SELECT q.name AS queue, r.group_key, count(*) AS rows, max(next_at) > now() AS limited FROM jobq_internal.group_rate r JOIN jobq_internal.queue q ON q.id = r.queue_id GROUP BY 1, 2 ORDER BY 1, 2;
+CREATE VIEW rates AS
+	SELECT q.name AS queue, r.group_key, count(*) AS rows, max(next_at) > now() AS limited
+	FROM jobq_internal.group_rate r JOIN jobq_internal.queue q ON q.id = r.queue_id GROUP BY 1, 2
+	ORDER BY 1, 2;
 
 -- A rate per group: a group that has used it up waits without a lease, and nobody else waits with it.
-SELECT jobq.create_queue('rate', group_rate_limit => 1, group_rate_interval => '1 h', backoff => 'fixed', backoff_base => '1 h');
+SELECT jobq.create_queue('rate',
+	group_rate_limit => 1, group_rate_interval => '1 h', backoff => 'fixed', backoff_base => '1 h');
 SELECT group_rate_limit, group_rate_interval FROM jobq.queues;
-SELECT count(*) FROM jobq.enqueue_many('rate', '["a1", "a2", "b1", "free 1", "free 2"]', group_keys => '{a,a,b,NULL,NULL}');
+SELECT count(*) FROM jobq.enqueue_many('rate', '["a1", "a2", "b1", "free 1", "free 2"]',
+	group_keys => '{a,a,b,NULL,NULL}');
 SELECT take('rate', 10, 10);
 SELECT * FROM groups ORDER BY 2;
 SELECT * FROM rates;
@@ -86,14 +91,20 @@ SELECT now() AS began \gset
 CALL run('even', 4);
 SELECT count(*) FROM jobq.enqueue_many('even', '["e5", "e6"]', group_keys => '{e,e}');
 CALL run('even', 2);
-SELECT string_agg(job, ' ' ORDER BY n) AS jobs, bool_and(at - :'began' >= (n - 1) * interval '50 ms') AS spaced FROM starts;
+SELECT string_agg(job, ' ' ORDER BY n) AS jobs,
+		bool_and(at - :'began' >= (n - 1) * interval '50 ms') AS spaced
+	FROM starts;
 SELECT rows FROM rates WHERE queue = 'even';
 SELECT * FROM left_over;
 
 -- Round robin: a group with ten thousand jobs and ten of one each; those are served within a round.
 SELECT jobq.create_queue('round');
-SELECT count(*) FROM jobq.enqueue_many('round', (SELECT jsonb_agg('big' || n) FROM generate_series(1, 10000) n), group_keys => (SELECT array_agg('big'::text) FROM generate_series(1, 10000) n));
-SELECT count(*) FROM jobq.enqueue_many('round', (SELECT jsonb_agg('small' || n) FROM generate_series(1, 10) n), group_keys => (SELECT array_agg('s' || n) FROM generate_series(1, 10) n));
+SELECT count(*)
+	FROM jobq.enqueue_many('round', (SELECT jsonb_agg('big' || n) FROM generate_series(1, 10000) n),
+		group_keys => (SELECT array_agg('big'::text) FROM generate_series(1, 10000) n));
+SELECT count(*)
+	FROM jobq.enqueue_many('round', (SELECT jsonb_agg('small' || n) FROM generate_series(1, 10) n),
+		group_keys => (SELECT array_agg('s' || n) FROM generate_series(1, 10) n));
 TRUNCATE starts RESTART IDENTITY;
 CALL run('round', 12);
 SELECT string_agg(job, ' ' ORDER BY n) AS jobs FROM starts;
@@ -108,27 +119,36 @@ SELECT group_key, state, jobs FROM groups;
 -- jobs without a group and groups take turns, too
 SELECT jobq.purge_queue('round');
 SELECT count(*) FROM jobq.enqueue_many('round', (SELECT jsonb_agg('u' || n) FROM generate_series(1, 200) n));
-SELECT count(*) FROM jobq.enqueue_many('round', (SELECT jsonb_agg('g' || n) FROM generate_series(1, 200) n), group_keys => (SELECT array_agg('g' || n) FROM generate_series(1, 200) n));
+SELECT count(*)
+	FROM jobq.enqueue_many('round', (SELECT jsonb_agg('g' || n) FROM generate_series(1, 200) n),
+		group_keys => (SELECT array_agg('g' || n) FROM generate_series(1, 200) n));
 TRUNCATE starts RESTART IDENTITY;
 CALL run('round', 40);
 SELECT count(*) FILTER (WHERE job ~ 'u') BETWEEN 5 AND 35 AS both,
-	string_agg(job, ' ' ORDER BY n) FILTER (WHERE job ~ 'u') = string_agg('u' || u, ' ' ORDER BY n) FILTER (WHERE job ~ 'u') AS in_order
+		string_agg(job, ' ' ORDER BY n) FILTER (WHERE job ~ 'u')
+			= string_agg('u' || u, ' ' ORDER BY n) FILTER (WHERE job ~ 'u') AS in_order
 	FROM (SELECT n, job, row_number() OVER (PARTITION BY left(job, 1) ORDER BY n) AS u FROM starts) s;
 SELECT jobq.purge_queue('round');
 -- the more urgent comes first, in a group or not
-SELECT jobq.enqueue('round', to_jsonb('p' || n), priority => 100 - n, group_key => CASE WHEN n % 2 = 0 THEN 'p' || n END) > 0 AS job FROM generate_series(1, 6) n;
+SELECT jobq.enqueue('round', to_jsonb('p' || n),
+		priority => 100 - n, group_key => CASE WHEN n % 2 = 0 THEN 'p' || n END) > 0 AS job
+	FROM generate_series(1, 6) n;
 CALL drain('round', NULL);
 SELECT * FROM left_over;
 
--- A weight: of four turns, the group gets three while the other one gets one, also when a worker takes one job at a time.
+-- A weight: of four turns, the group gets three while the other one gets one, also when a worker
+-- takes one job at a time.
 SELECT jobq.create_queue('weights');
 SELECT jobq.alter_group('weights', 'gold', weight => 3);
 CREATE FUNCTION fill(jobs int) RETURNS bigint LANGUAGE sql AS $$
-	SELECT count(*) FROM generate_series(1, jobs) n, unnest('{tin,gold}'::text[]) g, jobq.enqueue('weights', to_jsonb(g || n), group_key => g)
+	SELECT count(*)
+	FROM generate_series(1, jobs) n, unnest('{tin,gold}'::text[]) g,
+		jobq.enqueue('weights', to_jsonb(g || n), group_key => g)
 $$;
 SELECT fill(6);
 CALL drain('weights', NULL);
--- the same if the worker completes a job and takes the next one in one call; jobs with a smaller priority number come first
+-- the same if the worker completes a job and takes the next one in one call; jobs with a smaller
+-- priority number come first
 SELECT fill(6);
 SELECT jobq.enqueue('weights', '"lead1"', group_key => 'lead') > 0 AS job;
 CREATE PROCEDURE relay(queue text, INOUT jobs text DEFAULT NULL) LANGUAGE plpgsql AS $$
@@ -180,7 +200,9 @@ SELECT * FROM left_over;
 SELECT jobq.create_queue('apart', isolate_above => 5);
 SELECT isolate_above FROM jobq.queues WHERE queue = 'apart';
 -- a worker can take only the jobs of big groups, or only the others
-SELECT count(*) FROM jobq.enqueue_many('apart', '["x1", "x2", "x3", "x4", "x5", "x6", "x7", "x8", "y1", "y2"]', group_keys => '{x,x,x,x,x,x,x,x,y,y}');
+SELECT count(*)
+	FROM jobq.enqueue_many('apart', '["x1", "x2", "x3", "x4", "x5", "x6", "x7", "x8", "y1", "y2"]',
+		group_keys => '{x,x,x,x,x,x,x,x,y,y}');
 SELECT jobq.enqueue('apart', '"z"') > 0 AS without_group;
 SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('apart', 10, groups => 'small');
 SELECT payload, job_id, token FROM jobq.dequeue('apart', 10, groups => 'big') \gset
@@ -191,33 +213,50 @@ SELECT payload, job_id, token FROM jobq.complete_and_dequeue(:job_id, :token, 'a
 SELECT :'payload' AS payload;
 -- it continues with the same group only if this is one that it takes
 SELECT count(*) FROM jobq.complete_and_dequeue(:job_id, :token, 'apart', groups => 'big');
-SELECT outcome(format(call, '''medium''')), outcome(format(call, '''''')), outcome(format(call, 'NULL::text')) FROM unnest(ARRAY[
-	$$SELECT count(*) FROM jobq.dequeue('none', groups => %s)$$, $$SELECT count(*) FROM jobq.complete_and_dequeue(NULL, NULL, 'apart', groups => %s)$$]) call;
+SELECT outcome(format(call, '''medium''')), outcome(format(call, '''''')),
+		outcome(format(call, 'NULL::text'))
+	FROM unnest(ARRAY[
+		$$SELECT count(*) FROM jobq.dequeue('none', groups => %s)$$,
+		$$SELECT count(*) FROM jobq.complete_and_dequeue(NULL, NULL, 'apart', groups => %s)$$]) call;
 CALL jobq.wait('{apart}', '0', groups => 'medium');
 SELECT jobq.purge_queue('apart') > 0 AS purged;
-SELECT count(*) FROM jobq.enqueue_many('apart', (SELECT jsonb_agg('big' || n) FROM generate_series(1, 100) n), group_keys => (SELECT array_agg('big'::text) FROM generate_series(1, 100) n));
-SELECT count(*) FROM jobq.enqueue_many('apart', (SELECT jsonb_agg('five'::text) FROM generate_series(1, 5) n), group_keys => (SELECT array_agg('five'::text) FROM generate_series(1, 5) n));
-SELECT count(*) FROM jobq.enqueue_many('apart', (SELECT jsonb_agg('s' || n) FROM generate_series(1, 60) n), group_keys => (SELECT array_agg('s' || n) FROM generate_series(1, 60) n));
+SELECT count(*)
+	FROM jobq.enqueue_many('apart', (SELECT jsonb_agg('big' || n) FROM generate_series(1, 100) n),
+		group_keys => (SELECT array_agg('big'::text) FROM generate_series(1, 100) n));
+SELECT count(*)
+	FROM jobq.enqueue_many('apart', (SELECT jsonb_agg('five'::text) FROM generate_series(1, 5) n),
+		group_keys => (SELECT array_agg('five'::text) FROM generate_series(1, 5) n));
+SELECT count(*)
+	FROM jobq.enqueue_many('apart', (SELECT jsonb_agg('s' || n) FROM generate_series(1, 60) n),
+		group_keys => (SELECT array_agg('s' || n) FROM generate_series(1, 60) n));
 SELECT lane, count(*) FROM jobq_internal.ready GROUP BY 1 ORDER BY 1;
 TRUNCATE starts RESTART IDENTITY;
 CALL run('apart', 48);
-SELECT count(*) FILTER (WHERE job ~ 'big') BETWEEN 2 AND 4 AS one_in_16, bool_and(job <> 'big1' OR n < 18) AS soon FROM starts;
+SELECT count(*) FILTER (WHERE job ~ 'big') BETWEEN 2 AND 4 AS one_in_16,
+		bool_and(job <> 'big1' OR n < 18) AS soon
+	FROM starts;
 -- alone, it is served at once
 SELECT jobq.purge_queue('apart', '{ready}') > 0 AS purged;
-SELECT count(*) FROM jobq.enqueue_many('apart', (SELECT jsonb_agg('huge' || n) FROM generate_series(1, 40) n), group_keys => (SELECT array_agg('huge'::text) FROM generate_series(1, 40) n));
+SELECT count(*)
+	FROM jobq.enqueue_many('apart', (SELECT jsonb_agg('huge' || n) FROM generate_series(1, 40) n),
+		group_keys => (SELECT array_agg('huge'::text) FROM generate_series(1, 40) n));
 SELECT take('apart', 10, 2);
 SELECT done('huge1'), done('huge2');
 SELECT lane FROM jobq_internal.ready;
 -- and it is one of the others again a few turns after it has become small
 TRUNCATE starts RESTART IDENTITY;
 CALL run('apart', 37);
-SELECT string_agg(job, ' ' ORDER BY n) = (SELECT string_agg('huge' || n, ' ' ORDER BY n) FROM generate_series(3, 39) n) AS in_order FROM starts;
+SELECT string_agg(job, ' ' ORDER BY n)
+		= (SELECT string_agg('huge' || n, ' ' ORDER BY n) FROM generate_series(3, 39) n) AS in_order
+	FROM starts;
 SELECT take('apart'), done('huge40');
 SELECT jobq.enqueue('apart', '"one"', group_key => 'huge') > 0 AS job;
 SELECT lane FROM jobq_internal.ready;
 CALL drain('apart', NULL);
 -- delayed, held or blocked, it comes back where it belongs
-SELECT count(*) FROM jobq.enqueue_many('apart', (SELECT jsonb_agg('back' || n) FROM generate_series(1, 10) n), group_keys => (SELECT array_agg('back'::text) FROM generate_series(1, 10) n));
+SELECT count(*)
+	FROM jobq.enqueue_many('apart', (SELECT jsonb_agg('back' || n) FROM generate_series(1, 10) n),
+		group_keys => (SELECT array_agg('back'::text) FROM generate_series(1, 10) n));
 SELECT take('apart'), failed('back1', '1 h');
 SELECT run_now(ARRAY[id('back1')]);
 SELECT take('apart'), failed('back1', retry => false);
@@ -232,13 +271,22 @@ SELECT * FROM jobq.verify();
 -- complete_and_dequeue continues with its own group where a claim by anybody else would.
 SELECT jobq.create_queue('cad', group_lease => '5 min');
 SELECT jobq.create_queue('else');
-CREATE FUNCTION next(job text, queue text DEFAULT 'cad', batch int DEFAULT 1, max_jobs int DEFAULT 10) RETURNS text LANGUAGE sql AS $$
+CREATE FUNCTION next(job text, queue text DEFAULT 'cad', batch int DEFAULT 1, max_jobs int DEFAULT 10)
+	RETURNS text LANGUAGE sql AS $$
 	WITH h AS (SELECT * FROM hand WHERE hand.job = $1 ORDER BY n DESC LIMIT 1),
-	d AS MATERIALIZED (SELECT payload #>> '{}' AS job, d.job_id, d.token, d.attempt FROM h, jobq.complete_and_dequeue(h.job_id, h.token, $2, max_jobs => $4, worker => 'w', group_batch => $3) d),
-	i AS (INSERT INTO hand (job, job_id, token) SELECT job, job_id, token FROM d)
-	SELECT coalesce(string_agg(job || CASE WHEN attempt > 1 THEN '(' || attempt || ')' ELSE '' END, ' '), 'nothing') FROM d
+		d AS MATERIALIZED (SELECT payload #>> '{}' AS job, d.job_id, d.token, d.attempt
+			FROM h,
+				jobq.complete_and_dequeue(h.job_id, h.token, $2,
+					max_jobs => $4, worker => 'w', group_batch => $3) d),
+		i AS (INSERT INTO hand (job, job_id, token) SELECT job, job_id, token FROM d)
+	SELECT coalesce(
+		string_agg(job || CASE WHEN attempt > 1 THEN '(' || attempt || ')' ELSE '' END, ' '),
+		'nothing')
+	FROM d
 $$;
-SELECT count(*) FROM jobq.enqueue_many('cad', (SELECT jsonb_agg('a' || n) FROM generate_series(1, 30) n), group_keys => (SELECT array_agg('a'::text) FROM generate_series(1, 30) n));
+SELECT count(*)
+	FROM jobq.enqueue_many('cad', (SELECT jsonb_agg('a' || n) FROM generate_series(1, 30) n),
+		group_keys => (SELECT array_agg('a'::text) FROM generate_series(1, 30) n));
 SELECT take('cad', worker => 'w'), next('a1');
 SELECT jobq.pause_group('cad', 'a');
 SELECT next('a2');
@@ -276,7 +324,8 @@ SELECT * FROM groups;
 SELECT jobq.drop_queue('cad', force => true), jobq.drop_queue('else');
 SELECT * FROM jobq.verify();
 
--- Whoever waits is woken by what makes a group ready: a backoff that is over, a resume, the end of a pause, of a block, of a rate.
+-- Whoever waits is woken by what makes a group ready: a backoff that is over, a resume, the end of
+-- a pause, of a block, of a rate.
 SELECT jobq.create_queue('wake', backoff => 'fixed', backoff_base => '50 ms');
 SELECT count(*) FROM jobq.enqueue_many('wake', '["w1", "w2"]', group_keys => '{w,w}');
 SELECT take('wake'), failed('w1');

@@ -1,4 +1,5 @@
--- What the views say about groups: who blocks them, their place in line, their settings; the biggest ones; and the newest jobs.
+-- What the views say about groups: who blocks them, their place in line, their settings; the
+-- biggest ones; and the newest jobs.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 
@@ -13,9 +14,12 @@ SELECT jobq.alter_queue('work', reset => '{group_rate_limit,group_rate_interval}
 SELECT jobq.alter_group('work', 'vip', reset => '{weight,lease,rate_limit}');
 
 -- The job that the others wait for, and since when.
-CREATE VIEW heads AS SELECT g.group_key, g.state, g.jobs, j.payload #>> '{}' AS head, g.wait_began_at > now() - interval '1 min' AS since
+CREATE VIEW heads AS
+	SELECT g.group_key, g.state, g.jobs, j.payload #>> '{}' AS head,
+		g.wait_began_at > now() - interval '1 min' AS since
 	FROM jobq.groups g LEFT JOIN jobq.jobs j ON j.job_id = g.head_job_id ORDER BY 1;
-SELECT count(*) FROM jobq.enqueue_many('work', '["a2", "b1", "b2", "c1", "c2", "d1", "d2"]', group_keys => '{a,b,b,c,c,d,d}');
+SELECT count(*) FROM jobq.enqueue_many('work', '["a2", "b1", "b2", "c1", "c2", "d1", "d2"]',
+	group_keys => '{a,b,b,c,c,d,d}');
 SELECT take('work', 3, 2), take('work');
 SELECT done('a1'), failed('b1'), failed('c1', retry => false);
 SELECT * FROM heads;
@@ -35,7 +39,8 @@ SELECT take('work', 1);
 SELECT released('g1');
 SELECT take('work', 2, 2);
 SELECT string_agg(payload #>> '{}' || ' ' || state, ', ' ORDER BY group_seq) AS jobs,
-	bool_and(group_seq = (SELECT j.group_seq FROM jobq.job(v.job_id) j)) AS agree FROM jobq.jobs v WHERE group_key = 'g';
+		bool_and(group_seq = (SELECT j.group_seq FROM jobq.job(v.job_id) j)) AS agree
+	FROM jobq.jobs v WHERE group_key = 'g';
 SELECT done('g1');
 SELECT done('g2');
 SELECT count(*), count(group_seq) AS with_place FROM jobq.jobs WHERE group_key = 'g';
@@ -43,8 +48,11 @@ SELECT * FROM jobq.verify();
 
 -- The biggest groups, among thousands of others.
 SELECT jobq.create_queue('many'), jobq.create_queue('few');
-SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n) FROM generate_series(1, 30000) n),
-	group_keys => (SELECT array_agg(CASE n % 30 WHEN 0 THEN 'first' WHEN 10 THEN 'second' WHEN 20 THEN 'second' ELSE 'g' || n % 14000 END) FROM generate_series(1, 30000) n));
+SELECT count(*) FROM jobq.enqueue_many(
+	'many', (SELECT jsonb_agg(n) FROM generate_series(1, 30000) n),
+	group_keys => (SELECT array_agg(CASE n % 30 WHEN 0 THEN 'first' WHEN 10 THEN 'second'
+			WHEN 20 THEN 'second' ELSE 'g' || n % 14000 END)
+		FROM generate_series(1, 30000) n));
 SELECT count(*) FROM jobq.enqueue_many('few', '[1, 2, 3, 4]', group_keys => '{p,q,q,r}');
 SELECT group_key, jobs, state FROM jobq.biggest_groups WHERE queue = 'many' ORDER BY jobs DESC LIMIT 2;
 SELECT group_key, jobs, state FROM jobq.biggest_groups WHERE queue = 'few' ORDER BY jobs DESC, group_key;

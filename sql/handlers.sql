@@ -36,14 +36,16 @@ DROP FUNCTION send;
 CREATE FUNCTION send(payload jsonb) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
 	INSERT INTO sent VALUES (payload->>'to');
-	RAISE EXCEPTION 'no such address: %', payload->>'to' USING ERRCODE = 'MX001', DETAIL = 'It was looked for.', HINT = 'Ask around.';
+	RAISE EXCEPTION 'no such address: %', payload->>'to' USING ERRCODE = 'MX001',
+		DETAIL = 'It was looked for.', HINT = 'Ask around.';
 END
 $$;
 CALL run('mail', '{"to": "bob"}');
 SELECT * FROM sent;
 SELECT queue, reason, attempt FROM jobq.dead_letters;
 
--- A function of the whole job: the columns are those of dequeue(). The token is good for progress(), the deadline is when the run's time is over.
+-- A function of the whole job: the columns are those of dequeue(). The token is good for
+-- progress(), the deadline is when the run's time is over.
 CREATE TABLE seen (n serial, job jobq.delivery, at timestamptz DEFAULT clock_timestamp());
 CREATE FUNCTION look(job jobq.delivery) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -53,18 +55,22 @@ END
 $$;
 SELECT jobq.create_queue('look', max_attempts => 5);
 SELECT jobq.set_handler('look', 'look', timeout => '20 min');
-SELECT jobq.enqueue('look', '{"x": [1, 2]}', name => 'a name', priority => 7, headers => '{"h": 1}', group_key => 'g', max_attempts => 9, timeout => '10 min') AS job \gset
+SELECT jobq.enqueue('look', '{"x": [1, 2]}', name => 'a name', priority => 7, headers => '{"h": 1}',
+	group_key => 'g', max_attempts => 9, timeout => '10 min') AS job \gset
 CALL becomes_true(format('SELECT state = ''completed'' FROM jobq.job(%s)', :job));
-SELECT (job).job_id = :job AS job_id, (job).token <> 0 AS token, (job).name, (job).payload, (job).headers, (job).priority, (job).attempt, (job).max_attempts, (job).group_key,
-	(job).enqueued_at BETWEEN at - interval '1 min' AND at AS enqueued_at, (job).lease_expires_at > at AS lease_expires_at,
-	(job).deadline_at - at BETWEEN '5 min' AND '10 min' AS deadline
+SELECT (job).job_id = :job AS job_id, (job).token <> 0 AS token, (job).name, (job).payload,
+		(job).headers, (job).priority, (job).attempt, (job).max_attempts, (job).group_key,
+		(job).enqueued_at BETWEEN at - interval '1 min' AND at AS enqueued_at,
+		(job).lease_expires_at > at AS lease_expires_at,
+		(job).deadline_at - at BETWEEN '5 min' AND '10 min' AS deadline
 	FROM seen;
 SELECT progress FROM jobq.job(:job);
 -- a job with the least: no name, headers or group; the deadline is the handler's
 SELECT jobq.enqueue('look') AS job \gset
 CALL becomes_true(format('SELECT state = ''completed'' FROM jobq.job(%s)', :job));
-SELECT (job).name IS NULL AS name, (job).payload, (job).headers IS NULL AS headers, (job).priority, (job).attempt, (job).max_attempts, (job).group_key IS NULL AS group_key,
-	(job).deadline_at - at BETWEEN '15 min' AND '20 min' AS deadline
+SELECT (job).name IS NULL AS name, (job).payload, (job).headers IS NULL AS headers, (job).priority,
+		(job).attempt, (job).max_attempts, (job).group_key IS NULL AS group_key,
+		(job).deadline_at - at BETWEEN '15 min' AND '20 min' AS deadline
 	FROM seen WHERE (job).job_id = :job;
 
 -- The limit is that of the job, of set_handler, of the queue, or 30 s. The lease outlasts it.
@@ -75,11 +81,15 @@ $$;
 -- The relay of the router ignores the timeout of a job, which is meant for its shard.
 CREATE SCHEMA jobq_router;
 CREATE FUNCTION jobq_router.forward(job jobq.delivery) RETURNS text LANGUAGE sql AS 'SELECT limit_of(job)';
-SELECT FROM (SELECT jobq.create_queue(queue, timeout => of_queue), jobq.set_handler(queue, handler, timeout => of_handler),
-	jobq.enqueue(queue, timeout => of_job) FROM (VALUES
-	('limit 1', 'limit_of', NULL::interval, NULL::interval, NULL::interval), ('limit 2', 'limit_of', NULL, NULL, '1 h'),
-	('limit 3', 'limit_of', NULL, '2 h', '1 h'), ('limit 4', 'limit_of', NULL, '10 min', '1 h'),
-	('limit 5', 'limit_of', '2 h', '10 min', '1 h'), ('limit 6', 'jobq_router.forward', '1 ms', '10 min', NULL)) v (queue, handler, of_job, of_handler, of_queue)) calls;
+SELECT FROM (SELECT jobq.create_queue(queue, timeout => of_queue),
+		jobq.set_handler(queue, handler, timeout => of_handler),
+		jobq.enqueue(queue, timeout => of_job)
+	FROM (VALUES ('limit 1', 'limit_of', NULL::interval, NULL::interval, NULL::interval),
+		('limit 2', 'limit_of', NULL, NULL, '1 h'), ('limit 3', 'limit_of', NULL, '2 h', '1 h'),
+		('limit 4', 'limit_of', NULL, '10 min', '1 h'),
+		('limit 5', 'limit_of', '2 h', '10 min', '1 h'),
+		('limit 6', 'jobq_router.forward', '1 ms', '10 min',
+			NULL)) v (queue, handler, of_job, of_handler, of_queue)) calls;
 CALL becomes_true($$SELECT count(*) = 6 FROM jobq.jobs WHERE queue LIKE 'limit%' AND state = 'completed'$$);
 SELECT queue, result FROM jobq.jobs WHERE queue LIKE 'limit%' ORDER BY queue;
 SELECT count(jobq.drop_queue(queue)) FROM jobq.queues WHERE queue LIKE 'limit%';
@@ -99,15 +109,23 @@ DO $do$
 DECLARE
 	t record;
 BEGIN
-	FOR t IN SELECT * FROM (VALUES
-		('void', 'void', 'SELECT'), ('null', 'jsonb', 'SELECT NULL::jsonb'), ('jsonb', 'jsonb', $$SELECT '[1, {"a": null}]'::jsonb$$), ('jsonnull', 'jsonb', $$SELECT 'null'::jsonb$$),
-		('json', 'json', $$SELECT '{"b":  1}'::json$$), ('int', 'int', 'SELECT 42'), ('numeric', 'numeric', 'SELECT 1.50'), ('bool', 'boolean', 'SELECT true'),
-		('text', 'text', $$SELECT 'done "well"'::text$$), ('textnull', 'text', 'SELECT NULL::text'), ('time', 'timestamp', $$SELECT '2020-02-03 04:05'::timestamp$$),
-		('bytea', 'bytea', $$SELECT '\xff00'::bytea$$), ('array', 'int[]', 'SELECT ARRAY[1, NULL]'), ('pair', 'pair', $$SELECT (1, 'x')::pair$$), ('pairnull', 'pair', 'SELECT NULL::pair'),
-		('record', 'record', $$SELECT ROW(1, 'x'::text)$$), ('small', 'small', 'SELECT 3::small'), ('object', 'object', $$SELECT '{"o": 1}'::object$$), ('row', 'sent', 'SELECT s FROM sent s LIMIT 1'), ('nan', 'float8', $$SELECT 'NaN'::float8$$))
-		v (name, type, body)
+	FOR t IN SELECT * FROM (VALUES ('void', 'void', 'SELECT'),
+		('null', 'jsonb', 'SELECT NULL::jsonb'),
+		('jsonb', 'jsonb', $$SELECT '[1, {"a": null}]'::jsonb$$),
+		('jsonnull', 'jsonb', $$SELECT 'null'::jsonb$$),
+		('json', 'json', $$SELECT '{"b":  1}'::json$$), ('int', 'int', 'SELECT 42'),
+		('numeric', 'numeric', 'SELECT 1.50'), ('bool', 'boolean', 'SELECT true'),
+		('text', 'text', $$SELECT 'done "well"'::text$$), ('textnull', 'text', 'SELECT NULL::text'),
+		('time', 'timestamp', $$SELECT '2020-02-03 04:05'::timestamp$$),
+		('bytea', 'bytea', $$SELECT '\xff00'::bytea$$), ('array', 'int[]', 'SELECT ARRAY[1, NULL]'),
+		('pair', 'pair', $$SELECT (1, 'x')::pair$$), ('pairnull', 'pair', 'SELECT NULL::pair'),
+		('record', 'record', $$SELECT ROW(1, 'x'::text)$$), ('small', 'small', 'SELECT 3::small'),
+		('object', 'object', $$SELECT '{"o": 1}'::object$$),
+		('row', 'sent', 'SELECT s FROM sent s LIMIT 1'),
+		('nan', 'float8', $$SELECT 'NaN'::float8$$)) v (name, type, body)
 	LOOP
-		EXECUTE format('CREATE FUNCTION result_%s(payload jsonb) RETURNS %s LANGUAGE sql AS %L', t.name, t.type, t.body);
+		EXECUTE format('CREATE FUNCTION result_%s(payload jsonb) RETURNS %s LANGUAGE sql AS %L',
+			t.name, t.type, t.body);
 		PERFORM jobq.set_handler('mail', 'result_' || t.name, name => t.name);
 		PERFORM jobq.enqueue('mail', name => t.name);
 	END LOOP;
@@ -121,9 +139,12 @@ SELECT jobq.set_handler('mail', 'result_large', name => 'large');
 CALL run('mail', '{}', 'large');
 SELECT bool_and(jobq.drop_handler('mail', name)) FROM jobq.handlers WHERE queue = 'mail' AND name <> '*';
 
--- Names: a handler for the jobs of one name, * for all that have none of their own. Where there is none, the attempt fails for it.
-CREATE FUNCTION by_name(job jobq.delivery) RETURNS text LANGUAGE sql AS $$SELECT 'by name: ' || coalesce((job).name, 'none')$$;
-CREATE FUNCTION by_default(job jobq.delivery) RETURNS text LANGUAGE sql AS $$SELECT 'by default: ' || coalesce((job).name, 'none')$$;
+-- Names: a handler for the jobs of one name, * for all that have none of their own. Where there is
+-- none, the attempt fails for it.
+CREATE FUNCTION by_name(job jobq.delivery) RETURNS text LANGUAGE sql AS
+	$$SELECT 'by name: ' || coalesce((job).name, 'none')$$;
+CREATE FUNCTION by_default(job jobq.delivery) RETURNS text LANGUAGE sql AS
+	$$SELECT 'by default: ' || coalesce((job).name, 'none')$$;
 SELECT jobq.create_queue('names', max_attempts => 2, backoff => 'fixed', backoff_base => '1 ms');
 SELECT jobq.set_handler('names', 'by_name', name => 'a');
 CALL run('names', '{}', 'a');
@@ -139,7 +160,8 @@ SELECT jobq.redrive('names');
 CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.job)$$);
 SELECT name, state, result FROM jobq.jobs WHERE queue = 'names' ORDER BY job_id;
 -- dropped: true when there was one; * is the default's name
-SELECT jobq.drop_handler('names', 'a'), jobq.drop_handler('names', 'a'), jobq.drop_handler('names', '*'), jobq.drop_handler('names'), jobq.drop_handler('names', 'A b');
+SELECT jobq.drop_handler('names', 'a'), jobq.drop_handler('names', 'a'),
+	jobq.drop_handler('names', '*'), jobq.drop_handler('names'), jobq.drop_handler('names', 'A b');
 SELECT count(*) FROM jobq.handlers WHERE queue = 'names';
 -- without any, jobs wait
 SELECT jobq.enqueue('names') AS job \gset
@@ -155,17 +177,22 @@ BEGIN
 	RETURN 'attempt ' || job.attempt;
 END
 $$;
-SELECT jobq.create_queue('retry', max_attempts => 3, backoff => 'fixed', backoff_base => '1 ms'), jobq.set_handler('retry', 'third_time');
+SELECT jobq.create_queue('retry', max_attempts => 3, backoff => 'fixed', backoff_base => '1 ms'),
+	jobq.set_handler('retry', 'third_time');
 CALL run('retry', '{}');
 SELECT jobq.enqueue('retry', max_attempts => 2) AS job \gset
 CALL becomes_true(format('SELECT state = ''dead'' FROM jobq.job(%s)', :job));
-SELECT state, attempt, split_part(last_error, E'\n', 1) AS last_error, (SELECT string_agg(split_part(f->>'error', E'\n', 1), '; ') FROM jsonb_array_elements(failures) f) AS failures FROM jobq.job(:job);
+SELECT state, attempt, split_part(last_error, E'\n', 1) AS last_error,
+		(SELECT string_agg(split_part(f->>'error', E'\n', 1), '; ')
+			FROM jsonb_array_elements(failures) f) AS failures
+	FROM jobq.job(:job);
 -- one that takes too long: the message names the limit
 CREATE FUNCTION slow(payload jsonb) RETURNS void LANGUAGE sql AS $$SELECT pg_sleep(60)$$;
 SELECT jobq.set_handler('mail', 'slow', timeout => '50 ms');
 CALL run('mail', '{}');
 -- COMMIT is not for a handler
-CREATE FUNCTION commits(payload jsonb) RETURNS void LANGUAGE plpgsql AS $$BEGIN INSERT INTO sent VALUES ('by commit'); COMMIT; END$$;
+CREATE FUNCTION commits(payload jsonb) RETURNS void LANGUAGE plpgsql AS
+	$$BEGIN INSERT INTO sent VALUES ('by commit'); COMMIT; END$$;
 SELECT jobq.set_handler('mail', 'commits');
 CALL run('mail', '{}');
 -- nor is another role
@@ -182,14 +209,16 @@ SELECT count(*) FROM child;
 SELECT * FROM sent;
 
 -- A handler uses jobq like anybody: the next step of its job, in the same transaction.
-CREATE FUNCTION countdown(payload jsonb) RETURNS jsonb LANGUAGE sql AS
-	$$SELECT to_jsonb(CASE WHEN payload::int > 0 THEN jobq.enqueue('countdown', to_jsonb(payload::int - 1)) END IS NULL)$$;
+CREATE FUNCTION countdown(payload jsonb) RETURNS jsonb LANGUAGE sql AS $$
+	SELECT to_jsonb(CASE WHEN payload::int > 0
+		THEN jobq.enqueue('countdown', to_jsonb(payload::int - 1)) END IS NULL)$$;
 SELECT jobq.create_queue('countdown'), jobq.set_handler('countdown', 'countdown');
 SELECT jobq.enqueue('countdown', '5') AS job \gset
 CALL becomes_true($$SELECT count(*) = 6 FROM jobq.jobs WHERE queue = 'countdown' AND state = 'completed'$$);
 SELECT payload, result, attempt FROM jobq.jobs WHERE queue = 'countdown' ORDER BY job_id;
 -- completed by itself is completed
-CREATE FUNCTION completes(job jobq.delivery) RETURNS text LANGUAGE sql AS $$SELECT 'late: ' || jobq.complete((job).job_id, (job).token, '"early"')$$;
+CREATE FUNCTION completes(job jobq.delivery) RETURNS text LANGUAGE sql AS
+	$$SELECT 'late: ' || jobq.complete((job).job_id, (job).token, '"early"')$$;
 SELECT jobq.set_handler('mail', 'completes');
 CALL run('mail', '{}');
 -- stop() would wait for the handler that calls it
@@ -207,10 +236,17 @@ BEGIN
 	INSERT INTO grouped (job) VALUES (job.group_key || (job.payload->>'n'));
 END
 $$;
-SELECT jobq.create_queue('hold', max_attempts => 2, backoff => 'fixed', backoff_base => '20 ms', on_retry => 'hold', on_dead => 'block'),
-	jobq.create_queue('pass', max_attempts => 2, backoff => 'fixed', backoff_base => '500 ms', on_retry => 'pass', on_dead => 'skip');
-SELECT count(*) FROM jobq.enqueue_many('hold', (SELECT jsonb_agg(jsonb_build_object('n', n, 'fails', (n % 4 = 1)::int)) FROM generate_series(1, 12) n), group_keys => array_fill('g'::text, ARRAY[12]));
-SELECT count(*) FROM jobq.enqueue_many('pass', '[{"n": 1, "fails": 1}, {"n": 2, "fails": 0}, {"n": 3, "fails": 0}]', group_keys => '{p,p,p}');
+SELECT jobq.create_queue('hold', max_attempts => 2, backoff => 'fixed', backoff_base => '20 ms',
+		on_retry => 'hold', on_dead => 'block'),
+	jobq.create_queue('pass', max_attempts => 2, backoff => 'fixed', backoff_base => '500 ms',
+		on_retry => 'pass', on_dead => 'skip');
+SELECT count(*) FROM jobq.enqueue_many(
+	'hold',
+	(SELECT jsonb_agg(jsonb_build_object('n', n, 'fails', (n % 4 = 1)::int))
+		FROM generate_series(1, 12) n),
+	group_keys => array_fill('g'::text, ARRAY[12]));
+SELECT count(*) FROM jobq.enqueue_many('pass',
+	'[{"n": 1, "fails": 1}, {"n": 2, "fails": 0}, {"n": 3, "fails": 0}]', group_keys => '{p,p,p}');
 SELECT jobq.set_handler(q, 'in_order', concurrency => 3) FROM unnest('{hold,pass}'::text[]) q;
 CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.job)$$);
 SELECT string_agg(job, ' ' ORDER BY n) FROM grouped WHERE job LIKE 'g%';
@@ -274,7 +310,13 @@ CREATE FUNCTION "Odd name"(payload jsonb) RETURNS text LANGUAGE sql AS $$SELECT 
 CREATE SCHEMA "My Schema";
 CREATE FUNCTION "My Schema"."f(x)"(payload jsonb) RETURNS text LANGUAGE sql AS $$SELECT 'odder'$$;
 SELECT given, outcome(format('SELECT jobq.set_handler(%L, %L)', 'mail', given))
-	FROM unnest('{ok,public.ok,ok(jsonb),"public.ok ( pg_catalog.jsonb )",either,either(jobq.delivery),none,none(jsonb),no_schema.ok,wrong,wrong(json),"wrong(jsonb, int)",bare,bare(),on_row,plpgsql_call_handler,variadic_one,proc,proc(jsonb),agg,many,tab,poly,poly(anyelement),out_args,rank(),"\"Odd name\"","Odd name","\"My Schema\".\"f(x)\"","\"My Schema\".\"f(x)\"(jsonb)","ok(",")","","a.b.c.d","42",jsonb_typeof,pg_catalog.jsonb_typeof}'::text[]) given;
+	FROM unnest('{ok,public.ok,ok(jsonb),"public.ok ( pg_catalog.jsonb )",either,
+		either(jobq.delivery),none,none(jsonb),no_schema.ok,wrong,wrong(json),
+		"wrong(jsonb, int)",bare,bare(),on_row,plpgsql_call_handler,variadic_one,
+		proc,proc(jsonb),agg,many,tab,poly,poly(anyelement),out_args,rank(),
+		"\"Odd name\"","Odd name","\"My Schema\".\"f(x)\"",
+		"\"My Schema\".\"f(x)\"(jsonb)","ok(",")","","a.b.c.d","42",
+		jsonb_typeof,pg_catalog.jsonb_typeof}'::text[]) given;
 SELECT queue, handler FROM jobq.handlers WHERE queue = 'mail';
 SELECT outcome('SELECT jobq.set_handler(NULL, ''ok'')');
 SELECT outcome('SELECT jobq.set_handler(''mail'', NULL)');
@@ -283,13 +325,17 @@ SELECT outcome('SELECT jobq.set_handler('''', ''ok'')');
 SELECT outcome('SELECT jobq.set_handler(''mail'', ''ok'', '''')');
 SELECT outcome('SELECT jobq.set_handler(''mail'', ''ok'', repeat(''x'', 257))');
 SELECT outcome('SELECT jobq.set_handler(''mail'', repeat(''x'', 2000))');
-SELECT c, outcome(format('SELECT jobq.set_handler(''mail'', ''ok'', concurrency => %s)', c)) FROM unnest('{0,-1,1025,1024,"NULL"}'::text[]) WITH ORDINALITY u(c, n) ORDER BY n;
-SELECT t, outcome(format('SELECT jobq.set_handler(''mail'', ''ok'', timeout => %s)', t)) FROM unnest(ARRAY['NULL', '''0''', '''-1 s''', '''1 us''', '''31 days''', '''1 mon''', '''1 ms''']) t;
+SELECT c, outcome(format('SELECT jobq.set_handler(''mail'', ''ok'', concurrency => %s)', c))
+	FROM unnest('{0,-1,1025,1024,"NULL"}'::text[]) WITH ORDINALITY u(c, n) ORDER BY n;
+SELECT t, outcome(format('SELECT jobq.set_handler(''mail'', ''ok'', timeout => %s)', t))
+	FROM unnest(ARRAY['NULL', '''0''', '''-1 s''', '''1 us''', '''31 days''', '''1 mon''',
+		'''1 ms''']) t;
 SELECT outcome('SELECT jobq.drop_handler(NULL)');
 SELECT outcome('SELECT jobq.drop_handler(''none'')');
 SELECT outcome('SELECT jobq.drop_handler(''mail'', '''')');
 -- replaced by the same name: there is one row
-SELECT jobq.set_handler('mail', 'ok', concurrency => 2, timeout => '1 h'), jobq.set_handler('mail', 'either(jsonb)', '*', NULL);
+SELECT jobq.set_handler('mail', 'ok', concurrency => 2, timeout => '1 h'),
+	jobq.set_handler('mail', 'either(jsonb)', '*', NULL);
 SELECT name, handler, concurrency, timeout FROM jobq.handlers WHERE queue = 'mail';
 -- not usable: the function is gone, which a job says when it comes
 SELECT jobq.set_handler('letters', 'ok');
@@ -297,7 +343,8 @@ DROP FUNCTION ok;
 SELECT queue, handler, usable FROM jobq.handlers WHERE queue = 'letters';
 CALL run('letters', '{}');
 
--- Privileges: PUBLIC has none. A handler runs as who set it, who must be allowed to call it; with the search_path of then.
+-- Privileges: PUBLIC has none. A handler runs as who set it, who must be allowed to call it; with
+-- the search_path of then.
 CREATE ROLE regress_jobq_handler;
 SET ROLE regress_jobq_handler;
 SELECT outcome('SELECT jobq.set_handler(''letters'', ''either'')');
@@ -307,7 +354,8 @@ SELECT outcome('SELECT jobq.start_handlers()');
 SELECT outcome('SELECT * FROM jobq.handlers');
 RESET ROLE;
 CREATE SCHEMA private;
-CREATE FUNCTION private.who(payload jsonb) RETURNS text LANGUAGE plpgsql AS $$BEGIN RETURN current_user || ' ' || current_setting('search_path') || ' ' || f(); END$$;
+CREATE FUNCTION private.who(payload jsonb) RETURNS text LANGUAGE plpgsql AS
+	$$BEGIN RETURN current_user || ' ' || current_setting('search_path') || ' ' || f(); END$$;
 CREATE FUNCTION private.f() RETURNS text LANGUAGE sql AS $$SELECT 'private'$$;
 CREATE FUNCTION public.f() RETURNS text LANGUAGE sql AS $$SELECT 'public'$$;
 GRANT USAGE ON SCHEMA jobq TO regress_jobq_handler;
@@ -340,7 +388,11 @@ SELECT handler, usable FROM jobq.handlers WHERE queue = 'letters';
 
 -- Handlers are dumped, by the names of function and role; that the database is stopped is not.
 SELECT c.relname, c.oid = ANY (e.extconfig) AS dumped FROM pg_extension e, pg_class c
-	WHERE e.extname = 'jobq' AND c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND c.relname IN ('handler', 'stopped') ORDER BY 1;
-SELECT a.attname, format_type(a.atttypid, a.atttypmod) AS type FROM pg_attribute a WHERE a.attrelid = 'jobq_internal.handler'::regclass AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum;
+	WHERE e.extname = 'jobq' AND c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
+		AND c.relname IN ('handler', 'stopped')
+	ORDER BY 1;
+SELECT a.attname, format_type(a.atttypid, a.atttypmod) AS type FROM pg_attribute a
+	WHERE a.attrelid = 'jobq_internal.handler'::regclass AND a.attnum > 0 AND NOT a.attisdropped
+	ORDER BY a.attnum;
 
 SELECT * FROM jobq.verify();

@@ -10,7 +10,9 @@ CREATE FUNCTION kill(queue text) RETURNS text LANGUAGE sql AS
 -- The fix for a worker without a name would hit all such workers. A named one has taken a new job.
 SELECT jobq.create_queue('silent', lease => '5 h'), jobq.create_queue('hung', lease => '30 days');
 SELECT fill('silent', '{1,1,1}'), fill('hung', '{1,1}');
-SELECT count(*) FROM jobq.dequeue('silent') a, jobq.dequeue('silent', worker => 'w') b, jobq.dequeue('hung', worker => 'w') c;
+SELECT count(*)
+	FROM jobq.dequeue('silent') a, jobq.dequeue('silent', worker => 'w') b,
+		jobq.dequeue('hung', worker => 'w') c;
 SELECT pass('130 min');
 SELECT count(*) FROM jobq.dequeue('silent', worker => 'w') a, jobq.dequeue('hung', worker => 'w') b;
 SELECT * FROM shown ORDER BY queue, message COLLATE "C";
@@ -28,7 +30,8 @@ SELECT count(*) FROM jobq.dequeue('mixed', 2, worker => 'w');
 SELECT pass('15 min');
 SELECT j.name, p.fix FROM jobq.problems() p, jobq.job(p.job_id) j WHERE p.kind = 'hung_job';
 -- The second job may only have waited for the first one.
-SELECT jobq.complete(j.job_id, l.token) FROM jobq.jobs j, jobq_internal.lease l WHERE j.name = 'export' AND j.state = 'active';
+SELECT jobq.complete(j.job_id, l.token)
+	FROM jobq.jobs j, jobq_internal.lease l WHERE j.name = 'export' AND j.state = 'active';
 SELECT fix FROM shown WHERE kind = 'hung_job';
 SELECT jobq.drop_queue('mixed', force => true);
 
@@ -48,7 +51,8 @@ SELECT fill('skips', '{1,1}', 'g'), fill('parallel', '{1}', 'g'), fill('copies',
 SELECT kill(q) FROM unnest('{skips,parallel,copies,copies}'::text[]) q;
 SELECT * FROM shown WHERE kind <> 'no_worker' ORDER BY queue, kind;
 SELECT fill('skips', array_fill(1, '{100}'));
-SELECT count(jobq.fail(job_id, token, 'boom', retry => false)) FROM generate_series(1, 2) n, jobq.dequeue('skips', 100, worker => 'w' || n);
+SELECT count(jobq.fail(job_id, token, 'boom', retry => false))
+	FROM generate_series(1, 2) n, jobq.dequeue('skips', 100, worker => 'w' || n);
 SELECT fix FROM shown WHERE queue = 'skips';
 SELECT jobq.create_queue('flood');
 SELECT count(*) FROM jobq.enqueue_many('flood', to_jsonb(array_fill(1, '{1001}')));
@@ -70,7 +74,9 @@ SELECT queue, kind FROM shown WHERE kind = 'group_blocked' ORDER BY 1;
 
 -- The same holds for cool-downs, and for schedules that are paused or unusable.
 SELECT jobq.create_queue('first'), jobq.create_queue('second');
-CREATE VIEW crowd AS SELECT CASE WHEN n <= 100 THEN 'first' ELSE 'second' END AS q, 'n' || n AS name FROM generate_series(1, 101) n;
+CREATE VIEW crowd AS
+	SELECT CASE WHEN n <= 100 THEN 'first' ELSE 'second' END AS q, 'n' || n AS name
+	FROM generate_series(1, 101) n;
 SELECT count(fill(q, '{1}', name)), count(jobq.cool_down(q, '1 day', group_key => name)) FROM crowd;
 SELECT count(jobq.schedule(name, '0 0 29 2 *', q)), count(jobq.pause_schedule(name)) FROM crowd;
 SELECT DISTINCT queue, kind FROM jobq.problems('0') WHERE kind IN ('group_cool_down', 'paused_schedule') ORDER BY 1, 2;
@@ -78,7 +84,8 @@ SELECT kind FROM jobq.explain_queue('second') WHERE fix IS NOT NULL;
 CREATE ROLE regress_jobq_planner;
 SELECT jobq.grant_queue(q, 'regress_jobq_planner', '{enqueue,manage}') FROM unnest('{first,second}'::text[]) q;
 SET ROLE regress_jobq_planner;
-SELECT count(jobq.schedule('own' || n, '0 0 29 2 *', CASE WHEN n <= 100 THEN 'first' ELSE 'second' END)) FROM generate_series(1, 101) n;
+SELECT count(jobq.schedule('own' || n, '0 0 29 2 *', CASE WHEN n <= 100 THEN 'first' ELSE 'second' END))
+	FROM generate_series(1, 101) n;
 RESET ROLE;
 SELECT jobq.revoke_queue(q, 'regress_jobq_planner', '{enqueue,manage}') FROM unnest('{first,second}'::text[]) q;
 SELECT queue, count(*) FROM shown WHERE kind = 'unusable_schedule' GROUP BY 1 ORDER BY 1;

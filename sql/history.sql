@@ -6,14 +6,20 @@ CREATE VIEW kept AS SELECT q.name, q.keep_completed AS keep, h.part, e.expiry - 
 	FROM jobq_internal.history h JOIN jobq_internal.queue q ON q.id = h.queue_id
 		LEFT JOIN (SELECT part, max(expiry) AS expiry FROM jobq_internal.history_expiry GROUP BY 1) e USING (part);
 -- Waits for the scheduler. To read the history meanwhile would keep it from emptying a table.
-CREATE PROCEDURE trimmed() LANGUAGE plpgsql AS
-	$$BEGIN CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.history_expiry WHERE expiry < jobq.clock())'); END$$;
+CREATE PROCEDURE trimmed() LANGUAGE plpgsql AS $$
+	BEGIN
+		CALL becomes_true(
+			'SELECT NOT EXISTS (SELECT FROM jobq_internal.history_expiry WHERE expiry < jobq.clock())');
+	END$$;
 
-SELECT count(jobq.create_queue(keep, keep_completed => keep::interval)) FROM unnest(ARRAY['1 s', '5 min', '1 h', '6 h', '361 min', '1 day',
-	'36 h', '37 h', '7 days', '169 h', '35 days', '36 days']) keep;
+SELECT count(jobq.create_queue(keep, keep_completed => keep::interval))
+	FROM unnest(ARRAY['1 s', '5 min', '1 h', '6 h', '361 min', '1 day', '36 h', '37 h', '7 days',
+		'169 h', '35 days', '36 days']) keep;
 SELECT count(jobq.enqueue(queue)) FROM jobq.queues, generate_series(1, 3);
 SELECT sum(finish(queue)) FROM jobq.queues;
-SELECT name, stays BETWEEN keep AND greatest(2 * keep, keep + '1 hour') AS in_time, part = 32 AS row_by_row FROM kept ORDER BY keep;
+SELECT name, stays BETWEEN keep AND greatest(2 * keep, keep + '1 hour') AS in_time,
+		part = 32 AS row_by_row
+	FROM kept ORDER BY keep;
 
 SELECT jobq.test_clock('66 min') > now() AS later;
 CALL trimmed();
@@ -54,8 +60,10 @@ SELECT jobq.create_queue('lean', keep_payload => false), jobq.enqueue('lean', '{
 SELECT finish('lean');
 SELECT jobq.enqueue('lean', '"again"') > 0 AS enqueued;
 SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('lean');
-SELECT j.state, j.payload, j.result, (SELECT payload FROM jobq.job(j.job_id)) AS same FROM jobq.jobs j WHERE queue = 'lean' ORDER BY job_id;
-SELECT (SELECT count(*) FROM jobq.list_jobs('lean', 'completed')) AS listed, count(*) AS matching FROM jobq.list_jobs('lean', 'completed', has => '{}');
+SELECT j.state, j.payload, j.result, (SELECT payload FROM jobq.job(j.job_id)) AS same
+	FROM jobq.jobs j WHERE queue = 'lean' ORDER BY job_id;
+SELECT (SELECT count(*) FROM jobq.list_jobs('lean', 'completed')) AS listed, count(*) AS matching
+	FROM jobq.list_jobs('lean', 'completed', has => '{}');
 
 -- An index that a backlog has left large and empty.
 SELECT count(*) FROM jobq.enqueue_many('lean', (SELECT jsonb_agg(0) FROM generate_series(1, 56000)),

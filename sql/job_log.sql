@@ -17,7 +17,8 @@ SELECT jobq.log(:job, :token, '["again"]', seq => 1), jobq.log(:job, :token, '["
 BEGIN;
 SELECT jobq.log(:job, :token, '["undone"]', seq => 2);
 ROLLBACK;
-SELECT jobq.log(:job, :token, '["c"]', seq => 2), jobq.log(:job, :token, '["d"]'), jobq.log(:job, :token, '["c"]', seq => 2);
+SELECT jobq.log(:job, :token, '["c"]', seq => 2), jobq.log(:job, :token, '["d"]'),
+	jobq.log(:job, :token, '["c"]', seq => 2);
 SELECT lines(:job, 3);
 
 -- The numbers continue in the next attempt, in the dead letter, after a redrive, and in the history.
@@ -42,7 +43,8 @@ SELECT lines(:revived);
 -- A job keeps only its newest lines.
 SELECT jobq.enqueue('q') AS long \gset
 SELECT token FROM jobq.dequeue('q') \gset
-SELECT count(jobq.log(:long, :token, jsonb_build_array(repeat('x', 400), repeat('y', 400)))) FROM generate_series(1, 2000);
+SELECT count(jobq.log(:long, :token, jsonb_build_array(repeat('x', 400), repeat('y', 400))))
+	FROM generate_series(1, 2000);
 SELECT min(line_no), max(line_no), sum(length(line::text)) <= 4000 FROM jobq.job_log(:long);
 SELECT outcome(format('SELECT jobq.log(%s, %s, %s)', :long, :token, args)) FROM unnest(ARRAY[
 	$$'"text"'$$, $$'{}'$$, 'NULL', $$'[1]', -1$$, $$jsonb_build_array(repeat('x', 1000))$$]) args;
@@ -51,7 +53,8 @@ SELECT outcome('SELECT jobq.job_log(1, 0, 0)');
 -- Whoever may read the payload may read the log.
 CREATE ROLE regress_jobq_producer;
 CREATE ROLE regress_jobq_worker;
-SELECT jobq.grant_queue('q', 'regress_jobq_producer', '{enqueue}'), jobq.grant_queue('q', 'regress_jobq_worker', '{consume}');
+SELECT jobq.grant_queue('q', 'regress_jobq_producer', '{enqueue}'),
+	jobq.grant_queue('q', 'regress_jobq_worker', '{consume}');
 SET ROLE regress_jobq_producer;
 SELECT jobq.enqueue('q') AS own \gset
 SET ROLE regress_jobq_worker;
@@ -63,7 +66,8 @@ RESET ROLE;
 
 -- A job that is released begins again in the same attempt. run shows that.
 SELECT jobq.create_queue('again'), jobq.enqueue('again') AS again \gset
-SELECT jobq.log(job_id, token, '[1]'), jobq.log(job_id, token, '[2]'), jobq.release(job_id, token) FROM jobq.dequeue('again');
+SELECT jobq.log(job_id, token, '[1]'), jobq.log(job_id, token, '[2]'), jobq.release(job_id, token)
+	FROM jobq.dequeue('again');
 SELECT jobq.log(job_id, token, '[1]') FROM jobq.dequeue('again');
 SELECT line, attempt, run FROM jobq.job_log(:again);
 

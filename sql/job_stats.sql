@@ -3,14 +3,17 @@
 
 SET client_min_messages = warning;
 \pset null '(null)'
-SELECT count(jobq.create_queue(q, max_attempts => 2, lease => '1 day', backoff_base => '0')) FROM unnest('{a,b,big}'::text[]) q;
+SELECT count(jobq.create_queue(q, max_attempts => 2, lease => '1 day', backoff_base => '0'))
+	FROM unnest('{a,b,big}'::text[]) q;
 CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 SELECT date_trunc('hour', now()) + interval '3 hours' AS start \gset
-CREATE FUNCTION at(start timestamptz, after interval) RETURNS boolean LANGUAGE sql AS $$SELECT jobq.test_clock(start + after - clock_timestamp()) >= start + after$$;
+CREATE FUNCTION at(start timestamptz, after interval) RETURNS boolean LANGUAGE sql AS
+	$$SELECT jobq.test_clock(start + after - clock_timestamp()) >= start + after$$;
 
 -- The jobs wait for 10 minutes. Then 18 run for 5 minutes and 2 for 40, one fails once, and one dies.
 SELECT at(:'start', '1 s');
-SELECT count(jobq.enqueue('a', name => CASE WHEN i <= 18 THEN 'quick' WHEN i <= 20 THEN 'slow' END)) FROM generate_series(1, 21) i;
+SELECT count(jobq.enqueue('a', name => CASE WHEN i <= 18 THEN 'quick' WHEN i <= 20 THEN 'slow' END))
+	FROM generate_series(1, 21) i;
 SELECT jobq.enqueue('b', name => 'quick', group_key => 'ann', cost => 70) > 0 AS enqueued;
 SELECT at(:'start', '10 min 1 s');
 CREATE TABLE taken AS SELECT * FROM jobq.dequeue('a', 21, worker => 'w1');
@@ -21,9 +24,12 @@ SELECT count(jobq.complete(job_id, token)) FROM taken WHERE name = 'quick';
 SELECT at(:'start', '50 min 1 s');
 SELECT count(jobq.complete(job_id, token)) FROM taken WHERE name = 'slow';
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('b', worker => 'w2', wait => '30 s');
-SELECT queue, key, completed, failed, dead, round(run_seconds / 600) AS tens, round(run_p50 / 60) AS p50, round(run_p95 / 60) AS p95, sampled, exact
+SELECT queue, key, completed, failed, dead, round(run_seconds / 600) AS tens,
+		round(run_p50 / 60) AS p50, round(run_p95 / 60) AS p95, sampled, exact
 	FROM jobq._job_stats() ORDER BY 1, 2;
-SELECT key, i AS step, round(run_trend[i] / 60) AS minutes FROM jobq._job_stats('a', period => '2 hours'), generate_series(1, 30) i WHERE run_trend[i] > 0 ORDER BY 1;
+SELECT key, i AS step, round(run_trend[i] / 60) AS minutes
+	FROM jobq._job_stats('a', period => '2 hours'), generate_series(1, 30) i WHERE run_trend[i] > 0
+	ORDER BY 1;
 SELECT queue, key, completed, dead FROM jobq._job_stats(per => 'worker') ORDER BY 1, 2;
 SELECT queue, key, completed, cost FROM jobq._job_stats('b', 'group');
 SELECT key, completed, dead FROM jobq._job_stats('a', period => '10 min');
@@ -43,10 +49,13 @@ TABLE failures;
 SELECT failed FROM jobq._job_stats('b', period => '10 min');
 
 -- Each percentile is within a quarter of the true time, for minutes that have ended and for the running hour.
-CREATE FUNCTION near(seconds real, minutes int) RETURNS boolean LANGUAGE sql AS 'SELECT seconds / 60 BETWEEN minutes * 0.75 AND minutes * 1.25';
-SELECT near(wait_p50[20], 10) AS wait, near(run_p50[25], 5) AS quick, near(run_p95[60], 40) AS slow, run_p50[24] AS before, wait_p95[25] AS no_start
+CREATE FUNCTION near(seconds real, minutes int)
+	RETURNS boolean LANGUAGE sql AS 'SELECT seconds / 60 BETWEEN minutes * 0.75 AND minutes * 1.25';
+SELECT near(wait_p50[20], 10) AS wait, near(run_p50[25], 5) AS quick, near(run_p95[60], 40) AS slow,
+		run_p50[24] AS before, wait_p95[25] AS no_start
 	FROM jobq._queue_flow() WHERE queue = 'a';
-SELECT near(wait_p95[48], 10) AS wait, near(run_p50[48], 5) AS p50, near(run_p95[48], 40) AS p95 FROM jobq._queue_flow(true) WHERE queue = 'a';
+SELECT near(wait_p95[48], 10) AS wait, near(run_p50[48], 5) AS p50, near(run_p95[48], 40) AS p95
+	FROM jobq._queue_flow(true) WHERE queue = 'a';
 
 -- A role sees the queues that it may read.
 CREATE ROLE regress_jobq_app;
@@ -61,7 +70,10 @@ CREATE PROCEDURE work(name text, jobs int) LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM FROM jobq.enqueue_many('big', (SELECT jsonb_agg(repeat('x', 1500)) FROM generate_series(1, jobs)), name);
 	COMMIT;
-	PERFORM FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM jobq.dequeue('big', jobs)) d, jobq.complete_many(d.ids, d.tokens);
+	PERFORM
+		FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens
+				FROM jobq.dequeue('big', jobs)) d,
+			jobq.complete_many(d.ids, d.tokens);
 END
 $$;
 CALL work('old', 2000);

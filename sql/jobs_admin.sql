@@ -4,14 +4,17 @@
 SELECT jobq.create_queue('work');
 
 -- cancel: a waiting job never starts, ready or delayed.
-SELECT jobq.enqueue('work', '{"n": 1}') AS a, jobq.enqueue('work', '{"n": 2}', delay => '1 h') AS b, jobq.enqueue('work', '{"n": 3}') AS c \gset
+SELECT jobq.enqueue('work', '{"n": 1}') AS a, jobq.enqueue('work', '{"n": 2}', delay => '1 h') AS b,
+	jobq.enqueue('work', '{"n": 3}') AS c \gset
 SELECT jobq.cancel(:a), jobq.cancel(:b);
 SELECT jobq.cancel(:a), jobq.cancel(:b);
-SELECT payload, state, attempt, started_at IS NULL AS never_started, finished_at IS NOT NULL AS ended FROM jobq.jobs WHERE queue = 'work' ORDER BY job_id;
+SELECT payload, state, attempt, started_at IS NULL AS never_started, finished_at IS NOT NULL AS ended
+	FROM jobq.jobs WHERE queue = 'work' ORDER BY job_id;
 SELECT ready, delayed, active, cancelled_total FROM jobq.queues WHERE queue = 'work';
 SELECT job_id AS job, token, job_id = :c AS the_one_left FROM jobq.dequeue('work', 10) \gset
 -- a running one: its holder is told at each extend, and decides
-SELECT :'the_one_left' AS the_one_left, jobq.extend(:job, :token), jobq.cancel(:job), jobq.cancel(:job), jobq.extend(:job, :token);
+SELECT :'the_one_left' AS the_one_left, jobq.extend(:job, :token), jobq.cancel(:job),
+	jobq.cancel(:job), jobq.extend(:job, :token);
 SET client_min_messages = warning; -- the notice names the job
 SELECT jobq.complete(:job, :token);
 RESET client_min_messages;
@@ -22,12 +25,18 @@ SELECT outcome('SELECT jobq.cancel(NULL)');
 SELECT count(*) FROM jobq.enqueue_many('work', '[1, 2, 3]');
 CREATE TEMP TABLE batch AS SELECT * FROM jobq.dequeue('work', 3);
 SELECT jobq.cancel(job_id) FROM batch WHERE payload = '2';
-SELECT b.payload, e.status FROM jobq.extend_many((SELECT array_agg(job_id ORDER BY job_id) FROM batch), (SELECT array_agg(token) FROM batch)) e
-	JOIN batch b USING (job_id) ORDER BY 1;
+SELECT b.payload, e.status
+	FROM jobq.extend_many((SELECT array_agg(job_id ORDER BY job_id) FROM batch),
+			(SELECT array_agg(token) FROM batch)) e
+		JOIN batch b USING (job_id)
+	ORDER BY 1;
 -- released, it ends instead of waiting again
 SELECT jobq.release(job_id, token) FROM batch WHERE payload = '2';
 SELECT jobq.cancel(job_id) FROM batch WHERE payload = '2';
-SELECT c.status, count(*) FROM jobq.complete_many((SELECT array_agg(job_id) FROM batch), (SELECT array_agg(token) FROM batch)) c GROUP BY 1 ORDER BY 1;
+SELECT c.status, count(*)
+	FROM jobq.complete_many((SELECT array_agg(job_id) FROM batch),
+		(SELECT array_agg(token) FROM batch)) c
+	GROUP BY 1 ORDER BY 1;
 -- dead is finished
 SELECT jobq.enqueue('work') AS job \gset
 SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM jobq.dequeue('work');
@@ -67,13 +76,15 @@ SELECT count(*) FROM jobq.job(:job);
 
 -- alter_job: another start time, another priority, or both
 SELECT jobq.create_queue('plan');
-SELECT jobq.enqueue('plan', '"a"') AS a, jobq.enqueue('plan', '"b"') AS b, jobq.enqueue('plan', '"c"', delay => '1 h') AS c \gset
+SELECT jobq.enqueue('plan', '"a"') AS a, jobq.enqueue('plan', '"b"') AS b,
+	jobq.enqueue('plan', '"c"', delay => '1 h') AS c \gset
 SELECT run_at FROM jobq.job(:c) \gset
 SELECT jobq.alter_job(:c, priority => 7);
 SELECT payload, state, priority, run_at = :'run_at' AS same_time FROM jobq.jobs WHERE queue = 'plan' ORDER BY job_id;
 SELECT jobq.alter_job(:c, run_at => '2000-01-01');
 SELECT jobq.alter_job(:a, run_at => now() + interval '1 h');
-SELECT payload, state, priority, run_at > now() + interval '59 min' AS later FROM jobq.jobs WHERE queue = 'plan' ORDER BY job_id;
+SELECT payload, state, priority, run_at > now() + interval '59 min' AS later
+	FROM jobq.jobs WHERE queue = 'plan' ORDER BY job_id;
 SELECT jobq.alter_job(:a, run_at => now(), priority => 2000);
 SELECT jobq.alter_job(:b, priority => 1999);
 SELECT ready, delayed FROM jobq.queues WHERE queue = 'plan';
@@ -83,7 +94,8 @@ SELECT outcome(format('SELECT jobq.alter_job(%s)', :a));
 SELECT outcome('SELECT jobq.alter_job(NULL, run_at => now())');
 SELECT outcome('SELECT jobq.alter_job(1, run_at => now())');
 SELECT outcome(format('SELECT jobq.alter_job(%s, priority => %s)', :a, p)) FROM unnest(ARRAY[32768, -32769]) p;
-SELECT outcome(format('SELECT jobq.alter_job(%s, run_at => %L)', :a, t)) FROM unnest(ARRAY['infinity', '-infinity', '2200-01-01']) t;
+SELECT outcome(format('SELECT jobq.alter_job(%s, run_at => %L)', :a, t))
+	FROM unnest(ARRAY['infinity', '-infinity', '2200-01-01']) t;
 SELECT jobq.enqueue('plan') AS job \gset
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('plan');
 SELECT outcome(format('SELECT jobq.alter_job(%s, run_at => now())', :job));
@@ -91,11 +103,14 @@ SELECT jobq.enqueue('plan') AS job \gset
 SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('plan');
 SELECT outcome(format('SELECT jobq.alter_job(%s, run_at => now())', :job));
 -- attempts and failures stay; a payload out of line, too
-SELECT jobq.enqueue('plan', to_jsonb((SELECT string_agg(md5(n::text), '') FROM generate_series(1, 5000) n))) AS job \gset
+SELECT jobq.enqueue('plan',
+	to_jsonb((SELECT string_agg(md5(n::text), '') FROM generate_series(1, 5000) n))) AS job \gset
 SELECT jobq.fail(job_id, token, 'first', retry_in => '1 h') FROM jobq.dequeue('plan');
 SELECT jobq.alter_job(:job, run_at => now(), priority => -32768);
-SELECT job_id = :job AS it, priority, attempt, md5(payload::text) = md5(to_jsonb((SELECT string_agg(md5(n::text), '') FROM generate_series(1, 5000) n))::text)
-	AS whole FROM jobq.dequeue('plan');
+SELECT job_id = :job AS it, priority, attempt,
+		md5(payload::text) = md5(to_jsonb((
+			SELECT string_agg(md5(n::text), '') FROM generate_series(1, 5000) n))::text) AS whole
+	FROM jobq.dequeue('plan');
 SELECT last_error FROM jobq.job(:job);
 -- rolled back
 SELECT jobq.enqueue('plan', '"r"') AS job \gset
@@ -107,7 +122,8 @@ SELECT * FROM jobq.verify();
 
 -- run_now: what is delayed becomes ready; what is ready or active is passed over.
 SELECT jobq.create_queue('soon');
-SELECT jobq.enqueue('soon', '"a"', delay => '1 h') AS a, jobq.enqueue('soon', '"b"', delay => '1 h') AS b, jobq.enqueue('soon', '"c"') AS c \gset
+SELECT jobq.enqueue('soon', '"a"', delay => '1 h') AS a,
+	jobq.enqueue('soon', '"b"', delay => '1 h') AS b, jobq.enqueue('soon', '"c"') AS c \gset
 SELECT ids, r.* FROM (VALUES (NULL::bigint[]), ('{}'), ('{NULL}'), ('{2,NULL,1,2}')) v (ids), jobq.run_now(ids) r;
 SELECT string_agg(status, ' ') FROM jobq.run_now(ARRAY[:b, :a, :b, NULL, :c, 1]);
 SELECT string_agg(status, ' ') FROM jobq.run_now(ARRAY[:a, :b]);
@@ -116,9 +132,12 @@ SELECT string_agg(status, ' ') FROM jobq.run_now(ARRAY[:a, :b, :c]);
 SELECT outcome('SELECT jobq.run_now(ARRAY[[1],[2]])');
 -- It redrives dead letters of any queues, also outdated ones, unless their keys are busy.
 SELECT jobq.create_queue('died', max_attempts => 1);
-SELECT jobq.enqueue('died', '"blocks"', group_key => 'g') AS a, jobq.enqueue('died', '"behind"', group_key => 'g') > 0 AS behind,
-	jobq.enqueue('died', '"old"', unique_key => 'k') AS b, jobq.enqueue('soon', '"cancelled"') AS c, jobq.enqueue('soon', '"later"', delay => '1 h') AS d \gset
-SELECT payload, jobq.fail(job_id, token, retry => false) FROM unnest('{died,soon}'::text[]) q, jobq.dequeue(q, 10) ORDER BY job_id;
+SELECT jobq.enqueue('died', '"blocks"', group_key => 'g') AS a,
+	jobq.enqueue('died', '"behind"', group_key => 'g') > 0 AS behind,
+	jobq.enqueue('died', '"old"', unique_key => 'k') AS b, jobq.enqueue('soon', '"cancelled"') AS c,
+	jobq.enqueue('soon', '"later"', delay => '1 h') AS d \gset
+SELECT payload, jobq.fail(job_id, token, retry => false)
+	FROM unnest('{died,soon}'::text[]) q, jobq.dequeue(q, 10) ORDER BY job_id;
 SELECT jobq.cancel(:c), jobq.enqueue('died', '"new"', unique_key => 'k') > :b AS takes_the_key;
 SELECT string_agg(status, ' ') FROM jobq.run_now(ARRAY[:a, :b, :c, :d]);
 SELECT payload, attempt FROM unnest('{died,soon}'::text[]) q, jobq.dequeue(q, 10) ORDER BY job_id;
@@ -140,7 +159,8 @@ SELECT payload, state FROM jobq.jobs WHERE queue = 'del' ORDER BY job_id;
 SELECT ids, r.* FROM (VALUES (NULL::bigint[]), ('{}'), ('{NULL}'), ('{2,NULL,1,2}')) v (ids), jobq.delete_jobs(ids) r;
 BEGIN;
 \set VERBOSITY sqlstate
-SELECT string_agg(status, ' ') FROM jobq.delete_jobs(ARRAY[:done, :dead, :retry, :active, :ready, :cancelled, :ready, 1, NULL]);
+SELECT string_agg(status, ' ')
+	FROM jobq.delete_jobs(ARRAY[:done, :dead, :retry, :active, :ready, :cancelled, :ready, 1, NULL]);
 \set VERBOSITY default
 SELECT payload, state FROM jobq.jobs WHERE queue = 'del';
 ROLLBACK;

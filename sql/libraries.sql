@@ -42,23 +42,30 @@ SHOW lock_timeout;
 SELECT e[5] AS attempt, e[12] AS steps FROM cut(claim('{a}', 10));
 
 -- A payload arrives as jsonb prints it, whatever it is made of.
-CREATE TABLE payloads AS SELECT n, payload::jsonb FROM unnest(ARRAY[
-	'{}', '[]', '""', 'true', 'false', '[[], {}, [{}], {"": {"": []}}]', '"\u0001\b\f\r\t\n\u001f\u007f\"\\/ä€😀"',
-	'0', '-0.0', '0.000', '7', '-7', '9999', '10000', '100000001', '0.00001', '-0.00012300', '12345.678900', '1e-70', '1e300',
-	'[9007199254740993, -123456789012345678901234567890.123456789012345678901234567890]', '1e131071', '1e-16383',
-	'{"a": "x", "bb": 1, "c": [null, "odd", 2, {"d": "abc", "e": 3.5}]}',
-	(SELECT jsonb_object_agg(i, jsonb_build_array(md5(i::text), i / 7.0))::text FROM generate_series(1, 500) i),
-	(SELECT jsonb_agg(repeat('ä', i % 3) || repeat('x', i % 11) || chr(i % 127 + 1) || repeat('y', i % 13))::text
-		FROM generate_series(1, 2000) i),
-	repeat('[', 1000) || repeat(']', 1000)]) WITH ORDINALITY p (payload, n);
+CREATE TABLE payloads AS
+	SELECT n, payload::jsonb FROM unnest(ARRAY[
+		'{}', '[]', '""', 'true', 'false', '[[], {}, [{}], {"": {"": []}}]',
+		'"\u0001\b\f\r\t\n\u001f\u007f\"\\/ä€😀"', '0', '-0.0', '0.000', '7', '-7', '9999', '10000',
+		'100000001', '0.00001', '-0.00012300', '12345.678900', '1e-70', '1e300',
+		'[9007199254740993, -123456789012345678901234567890.123456789012345678901234567890]',
+		'1e131071', '1e-16383',
+		'{"a": "x", "bb": 1, "c": [null, "odd", 2, {"d": "abc", "e": 3.5}]}',
+		(SELECT jsonb_object_agg(i, jsonb_build_array(md5(i::text), i / 7.0))::text
+			FROM generate_series(1, 500) i),
+		(SELECT jsonb_agg(repeat('ä', i % 3) || repeat('x', i % 11) || chr(i % 127 + 1)
+				|| repeat('y', i % 13))::text
+			FROM generate_series(1, 2000) i),
+		repeat('[', 1000) || repeat(']', 1000)]) WITH ORDINALITY p (payload, n);
 SELECT count(jobq._enqueue('a', payload::text, n::text, NULL)) FROM payloads;
 SELECT count(*), count(*) FILTER (WHERE e[4] = payload::text) AS same
 FROM cut(claim('{a}', 100)) JOIN payloads p ON e[3] = '"' || p.n || '"';
 
 -- A claim says how long its statement has taken until the first job, whatever the test clock shows.
 SELECT count(jobq._enqueue('a', '1', NULL, NULL)) FROM generate_series(1, 2);
-SELECT (jobs::jsonb ->> 0)::int BETWEEN 50 AND extract(epoch FROM clock_timestamp() - statement_timestamp()) * 1000 AS in_time
-FROM (SELECT claim('{a}', 10) AS jobs FROM pg_sleep(0.05), jobq.test_clock('1 min', local => true) OFFSET 0) late;
+SELECT (jobs::jsonb ->> 0)::int BETWEEN 50 AND extract(epoch FROM clock_timestamp()
+		- statement_timestamp()) * 1000 AS in_time
+	FROM (SELECT claim('{a}', 10) AS jobs
+		FROM pg_sleep(0.05), jobq.test_clock('1 min', local => true) OFFSET 0) late;
 
 -- max_bytes ends a claim.
 SELECT count(jobq._enqueue('a', to_jsonb(repeat('x', 1000))::text, NULL, NULL)) FROM generate_series(1, 5);
@@ -77,20 +84,24 @@ SELECT outcome($$SELECT complete('{1}', '[]')$$);
 
 -- The options are arguments of enqueue(). The id of a job that is left out is 0.
 SELECT jobq.create_queue('b');
-SELECT jobq._enqueue('b', '1', 'n', '{"priority": 5, "unique_key": "k", "headers": {"h": null}, "delay": "1 h", "cost": null}') AS first \gset
+SELECT jobq._enqueue('b', '1', 'n',
+		'{"priority": 5, "unique_key": "k", "headers": {"h": null}, "delay": "1 h", "cost": null}')
+	AS first \gset
 SELECT jobq._enqueue('b', '2', NULL, '{"unique_key": "k", "on_conflict": "skip"}') AS skipped,
 	jobq._enqueue_json('b', '2', '{"unique_key": "k", "on_conflict": "skip"}') AS also;
 SELECT jobq._enqueue_json('b', '3', jsonb_build_object('after', after)) > 0 AS enqueued
 	FROM (VALUES (to_jsonb(ARRAY[:first])), (to_jsonb('{' || :first || '}')), ('[]')) v (after);
 SELECT payload, state, name, priority, unique_key, headers FROM jobq.jobs WHERE queue = 'b' ORDER BY job_id;
 SELECT options, outcome(format($$SELECT jobq._enqueue('b', '1', 'n', %L)$$, options))
-	FROM unnest(ARRAY['[]', '{"queue": "a"}', '{"payload": 2}', '{"name": "other"}', '{"priorty": 1}', '{"priority": true}',
-		'{"priority": 1.5}', '{"group_key": [1]}', '{"after": [[1]]}', '{"after": [null]}', '{"headers": 1}']) options;
+	FROM unnest(ARRAY['[]', '{"queue": "a"}', '{"payload": 2}', '{"name": "other"}',
+		'{"priorty": 1}', '{"priority": true}', '{"priority": 1.5}', '{"group_key": [1]}',
+		'{"after": [[1]]}', '{"after": [null]}', '{"headers": 1}']) options;
 
 -- _held_back has the queues with ready jobs and a rate. A pattern matches as it does in a claim.
 SELECT count(jobq.create_queue(name, rate_limit => 1, rate_interval => '1 day'))
 	FROM unnest('{rate.busy,rate.empty,rate.paused,rate.dead}'::text[]) name;
-SELECT jobq.create_queue('rate.groups', group_rate_limit => 1), jobq.create_queue('rate.none', dead_letter_queue => 'rate.dead');
+SELECT jobq.create_queue('rate.groups', group_rate_limit => 1),
+	jobq.create_queue('rate.none', dead_letter_queue => 'rate.dead');
 SELECT count(jobq.enqueue('rate.' || name)) FROM unnest('{busy,busy,paused,dead,groups,none}'::text[]) name;
 SELECT jobq.pause_queue('rate.paused');
 SELECT * FROM jobq._held_back('{rate.*,rate.busy,missing}');

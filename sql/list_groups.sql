@@ -11,10 +11,12 @@ DECLARE
 	list text := '';
 BEGIN
 	LOOP
-		SELECT string_agg(l.group_key, ' ' ORDER BY l.i), (array_agg(l.next ORDER BY l.i DESC))[1] INTO page, place
-			FROM jobq._list_groups($1, $2, place, $4, $3) WITH ORDINALITY
-				l (group_key, state, jobs, worker, token, lease_expires_at, wake_at, blocked_reason, head_job_id, wait_began_at, priority, turn, weight, lease, rate_limit,
-					rate_interval, concurrency, active, next, i);
+		SELECT string_agg(l.group_key, ' ' ORDER BY l.i),
+				(array_agg(l.next ORDER BY l.i DESC))[1] INTO page, place
+			FROM jobq._list_groups($1, $2, place, $4, $3) WITH ORDINALITY l (group_key, state, jobs,
+				worker, token, lease_expires_at, wake_at, blocked_reason, head_job_id,
+				wait_began_at, priority, turn, weight, lease, rate_limit, rate_interval,
+				concurrency, active, next, i);
 		list := list || coalesce(page, '');
 		EXIT WHEN place IS NULL;
 		list := list || ' | ';
@@ -30,8 +32,11 @@ CREATE VIEW different AS
 	WHERE to_jsonb(l) - 'next' IS DISTINCT FROM to_jsonb(g) - 'queue';
 
 SELECT jobq.create_queue('work', max_attempts => 1), jobq.create_queue('other');
-SELECT count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(k || n) FROM unnest('{a,b,c,d,e,f,g,h}'::text[]) k, generate_series(1, 3) n),
-	group_keys => (SELECT array_agg('key-' || k) FROM unnest('{a,b,c,d,e,f,g,h}'::text[]) k, generate_series(1, 3) n));
+SELECT count(*) FROM jobq.enqueue_many(
+	'work',
+	(SELECT jsonb_agg(k || n) FROM unnest('{a,b,c,d,e,f,g,h}'::text[]) k, generate_series(1, 3) n),
+	group_keys => (SELECT array_agg('key-' || k)
+		FROM unnest('{a,b,c,d,e,f,g,h}'::text[]) k, generate_series(1, 3) n));
 SELECT jobq.enqueue('other', '"x"', group_key => 'key-x') > 0 AS job;
 SELECT pages('work', NULL, 100), pages('work', NULL, 3), pages('work', 'ready', 3);
 SELECT * FROM different;
@@ -40,9 +45,13 @@ SELECT * FROM different;
 SELECT take('work', 6, worker => 'w1', lease => '1 h');
 SELECT failed('b1'), failed('a1');
 SELECT released('d1', '2 h'), released('c1', '1 h');
-SELECT jobq.pause_group('work', 'key-g'), jobq.pause_group('work', 'idle'), jobq.alter_group('work', 'fast', weight => 3, lease => '5 min');
-SELECT group_key, state, jobs, worker, regexp_replace(blocked_reason, '\d+', 'N') AS blocked_reason, weight, lease FROM jobq._list_groups('work');
-SELECT pages('work', s, 1) AS by_one, pages('work', s, 10) AS at_once FROM unnest('{ready,wait,leased,migrating,blocked,idle}'::text[]) s;
+SELECT jobq.pause_group('work', 'key-g'), jobq.pause_group('work', 'idle'),
+	jobq.alter_group('work', 'fast', weight => 3, lease => '5 min');
+SELECT group_key, state, jobs, worker, regexp_replace(blocked_reason, '\d+', 'N') AS blocked_reason,
+		weight, lease
+	FROM jobq._list_groups('work');
+SELECT pages('work', s, 1) AS by_one, pages('work', s, 10) AS at_once
+	FROM unnest('{ready,wait,leased,migrating,blocked,idle}'::text[]) s;
 SELECT * FROM different;
 SELECT jobq.drain_worker('w1', step => 1);
 SELECT pages('work', 'leased', 10), pages('work', 'migrating', 10);
@@ -51,25 +60,34 @@ SELECT jobq.undrain_worker('w1');
 
 -- By the beginning of the key.
 SELECT jobq.enqueue('work', group_key => k) > 0 AS job FROM unnest('{order-1,order-2,reorder}'::text[]) k;
-SELECT pages('work', NULL, 1, 'order-'), pages('work', 'idle', 5, 'i'), pages('work', 'blocked', 5, 'key-b'), pages('work', NULL, 5, 'order-3');
+SELECT pages('work', NULL, 1, 'order-'), pages('work', 'idle', 5, 'i'),
+	pages('work', 'blocked', 5, 'key-b'), pages('work', NULL, 5, 'order-3');
 
 -- A long backlog is not counted to its end.
-SELECT count(*) FROM jobq.enqueue_many('other', (SELECT jsonb_agg(n) FROM generate_series(1, 3000) n), group_keys => (SELECT array_agg('long'::text) FROM generate_series(1, 3000) n));
+SELECT count(*)
+	FROM jobq.enqueue_many('other', (SELECT jsonb_agg(n) FROM generate_series(1, 3000) n),
+		group_keys => (SELECT array_agg('long'::text) FROM generate_series(1, 3000) n));
 SELECT group_key, jobs FROM jobq._list_groups('other');
 
 -- A call looks at 20,000 tickets: here those of delayed jobs, which are in the same table.
 SELECT jobq.create_queue('third');
 SELECT jobq.enqueue('third', '"far"', group_key => 'far') > 0 AS job;
 SELECT take('third'), released('far', '2 days');
-SELECT count(*) FROM jobq.enqueue_many('third', (SELECT jsonb_agg(n) FROM generate_series(1, 25000) n), delay => '1 day');
+SELECT count(*) FROM jobq.enqueue_many('third',
+	(SELECT jsonb_agg(n) FROM generate_series(1, 25000) n), delay => '1 day');
 SELECT pages('third', 'wait', 10);
 
 -- Arguments and privileges.
 SELECT outcome($$SELECT jobq._list_groups('work', 'READY')$$);
-SELECT outcome($$SELECT jobq._list_groups('work', start_after => 'page 2')$$), outcome($$SELECT jobq._list_groups(NULL)$$), outcome($$SELECT jobq._list_groups('work', max_groups => 0)$$);
-SELECT count(*) >= 0 AS harmless FROM unnest('{ready,wait,leased,migrating,blocked,idle,NULL}'::text[]) s,
-	unnest('{"9223372036854775807,9223372036854775807,9223372036854775807,","-9223372036854775808,-9223372036854775808,-9223372036854775808,x","2,0,0,"}'::text[]) a,
-	jobq_internal.queue q, jobq._list_groups(q.name, s, format('groups/%s/%s/', q.id, s) || a) WHERE q.name = 'work';
+SELECT outcome($$SELECT jobq._list_groups('work', start_after => 'page 2')$$),
+	outcome($$SELECT jobq._list_groups(NULL)$$),
+	outcome($$SELECT jobq._list_groups('work', max_groups => 0)$$);
+SELECT count(*) >= 0 AS harmless
+	FROM unnest('{ready,wait,leased,migrating,blocked,idle,NULL}'::text[]) s,
+		unnest('{"9223372036854775807,9223372036854775807,9223372036854775807,",
+			"-9223372036854775808,-9223372036854775808,-9223372036854775808,x","2,0,0,"}'::text[]) a,
+		jobq_internal.queue q, jobq._list_groups(q.name, s, format('groups/%s/%s/', q.id, s) || a)
+	WHERE q.name = 'work';
 CREATE ROLE regress_jobq_reader;
 GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- the objects must be safe without this obstacle
 SELECT jobq.grant_queue('work', 'regress_jobq_reader', '{manage}');
@@ -79,6 +97,7 @@ SELECT count(*) FROM jobq._list_groups('other');
 SELECT count(*) FROM jobq_internal.group_page(1, NULL, NULL, NULL, 1);
 RESET ROLE;
 
-SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('other', force => true), jobq.drop_queue('third', force => true);
+SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('other', force => true),
+	jobq.drop_queue('third', force => true);
 SELECT * FROM jobq.verify();
 DROP ROLE regress_jobq_reader;

@@ -3,15 +3,20 @@
 \i sql/include/groups.sql
 \pset null -
 
--- Reads a whole list in pages of this size: the payloads in their order, a bar between two pages. An empty page is one that found no job.
-CREATE FUNCTION pages(queue text, state text, size int, name text DEFAULT NULL, group_key text DEFAULT NULL, has jsonb DEFAULT NULL, has_text text DEFAULT NULL) RETURNS text LANGUAGE plpgsql AS $$
+-- Reads a whole list in pages of this size: the payloads in their order, a bar between two pages.
+-- An empty page is one that found no job.
+CREATE FUNCTION pages(queue text, state text, size int, name text DEFAULT NULL,
+		group_key text DEFAULT NULL, has jsonb DEFAULT NULL, has_text text DEFAULT NULL)
+	RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
 	place text;
 	page text;
 	list text := '';
 BEGIN
 	LOOP
-		SELECT string_agg(l.payload ->> 'n', ' ' ORDER BY l.ordinality) FILTER (WHERE l.job_id IS NOT NULL), (array_agg(l.next ORDER BY l.ordinality DESC))[1] INTO page, place
+		SELECT string_agg(l.payload ->> 'n', ' ' ORDER BY l.ordinality)
+					FILTER (WHERE l.job_id IS NOT NULL),
+				(array_agg(l.next ORDER BY l.ordinality DESC))[1] INTO page, place
 			FROM jobq.list_jobs($1, $2, place, $4, $5, $6, $7, max_jobs => $3) WITH ORDINALITY l;
 		list := list || coalesce(page, '');
 		EXIT WHEN place IS NULL;
@@ -22,9 +27,12 @@ END
 $$;
 
 SELECT jobq.create_queue('work', max_attempts => 1), jobq.create_queue('other', max_attempts => 1);
-SELECT count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(jsonb_build_object('n', n)) FROM generate_series(1, 5) n), name => 'plain');
+SELECT count(*) FROM jobq.enqueue_many('work',
+	(SELECT jsonb_agg(jsonb_build_object('n', n)) FROM generate_series(1, 5) n), name => 'plain');
 SELECT jobq.enqueue('work', '{"n": "urgent"}', priority => 1) > 0 AS job;
-SELECT count(*) FROM jobq.enqueue_many('work', '[{"n": "a1"}, {"n": "b1"}, {"n": "a2"}, {"n": "b2"}, {"n": "a3"}]', group_keys => '{a,b,a,b,a}');
+SELECT count(*) FROM jobq.enqueue_many('work',
+	'[{"n": "a1"}, {"n": "b1"}, {"n": "a2"}, {"n": "b2"}, {"n": "a3"}]',
+	group_keys => '{a,b,a,b,a}');
 SELECT jobq.enqueue('other', '{"n": "not this one"}', group_key => 'a') > 0 AS job;
 
 -- Ready jobs come in the order of their tickets, then those in groups, by key.
@@ -35,14 +43,16 @@ SELECT pages('work', 'ready', 1, group_key => 'a'), pages('work', 'ready', 2, gr
 SELECT pages('work', 'ready', 2, name => 'plain'), pages('work', 'ready', 2, has => '{"n": 3}');
 
 -- The columns are those of job().
-SELECT count(*) AS jobs, bool_and(to_jsonb(j) = to_jsonb(l) - 'next') AS same FROM jobq.list_jobs('work', 'ready') l, jobq.job(l.job_id) j;
+SELECT count(*) AS jobs, bool_and(to_jsonb(j) = to_jsonb(l) - 'next') AS same
+	FROM jobq.list_jobs('work', 'ready') l, jobq.job(l.job_id) j;
 
 -- Delayed jobs come by their start time, also among several with the same one. Pending jobs come by their id.
 SELECT count(*) FROM jobq.enqueue_many('work', '[{"n": "l1"}, {"n": "l2"}, {"n": "l3"}]', run_at => '2100-01-01');
 SELECT jobq.enqueue('work', '{"n": "sooner"}', delay => '1 day') AS sooner \gset
 SELECT jobq.enqueue('work', '{"n": "later"}', run_at => '2101-01-01', group_key => 'a') > 0 AS job;
 SELECT pages('work', 'delayed', 1), pages('work', 'delayed', 2, group_key => 'a');
-SELECT count(jobq.enqueue('work', jsonb_build_object('n', 'p' || n), after => ARRAY[:sooner])) FROM generate_series(1, 3) n;
+SELECT count(jobq.enqueue('work', jsonb_build_object('n', 'p' || n), after => ARRAY[:sooner]))
+	FROM generate_series(1, 3) n;
 SELECT pages('work', 'pending', 2);
 
 -- Active jobs come lease by lease.
@@ -61,43 +71,59 @@ SELECT DISTINCT state, last_error FROM jobq.list_jobs('work', 'dead');
 
 -- Finished jobs: the newest first.
 SELECT jobq.cancel(:sooner);
-SELECT count(*) FROM jobq.list_jobs('work', 'active') j JOIN jobq_internal.lease l ON j.job_id = ANY (l.job_ids) CROSS JOIN LATERAL jobq.complete(j.job_id, l.token, '"done"');
-SELECT pages('work', 'finished', 1), pages('work', 'completed', 1), pages('work', 'cancelled', 5), pages('work', 'expired', 5);
+SELECT count(*)
+	FROM jobq.list_jobs('work', 'active') j JOIN jobq_internal.lease l ON j.job_id = ANY (l.job_ids)
+		CROSS JOIN LATERAL jobq.complete(j.job_id, l.token, '"done"');
+SELECT pages('work', 'finished', 1), pages('work', 'completed', 1), pages('work', 'cancelled', 5),
+	pages('work', 'expired', 5);
 SELECT state, result FROM jobq.list_jobs('work', 'finished');
 SELECT pages('other', 'finished', 5), pages('other', 'dead', 5), pages('other', 'active', 5);
 
 -- All states together: each job is listed once, whatever the size of a page is.
-SELECT array_agg(job_id ORDER BY job_id) = ARRAY(SELECT job_id FROM jobq.jobs WHERE queue = 'work' ORDER BY 1) AS each_once FROM jobq.list_jobs('work');
-SELECT replace(pages('work', 'all', 1), ' | ', ' ') = pages('work', 'all', 100) || ' ' AS same, pages('work', 'all', 100, group_key => 'a');
+SELECT array_agg(job_id ORDER BY job_id)
+		= ARRAY(SELECT job_id FROM jobq.jobs WHERE queue = 'work' ORDER BY 1) AS each_once
+	FROM jobq.list_jobs('work');
+SELECT replace(pages('work', 'all', 1), ' | ', ' ') = pages('work', 'all', 100) || ' ' AS same,
+	pages('work', 'all', 100, group_key => 'a');
 
 -- A text is found within strings and numbers at any depth, but not in keys, and it is no pattern.
 SELECT jobq.create_queue('mail');
-SELECT count(*) FROM jobq.enqueue_many('mail', '[{"n": "deep", "to": [{"cc": ["Ann <Ann@Example.org>"]}]}, {"n": "key", "ann@example.org": true},
+SELECT count(*) FROM jobq.enqueue_many('mail',
+	'[{"n": "deep", "to": [{"cc": ["Ann <Ann@Example.org>"]}]}, {"n": "key", "ann@example.org": true},
 	{"n": "number", "order": 471142}, {"n": "quote", "say": "50% \"off\""}]');
-SELECT t, pages('mail', 'all', 10, has_text => t) FROM unnest(ARRAY['ann@EXAMPLE.org', '7114', '% "off"', 'a_n', 'true']) t;
+SELECT t, pages('mail', 'all', 10, has_text => t)
+	FROM unnest(ARRAY['ann@EXAMPLE.org', '7114', '% "off"', 'a_n', 'true']) t;
 -- A large payload counts as many jobs, and is still listed once.
-SELECT count(jobq.enqueue('mail', jsonb_build_object('n', n, 'body', repeat('x', 250000) || n))) FROM generate_series(1, 45) n;
+SELECT count(jobq.enqueue('mail', jsonb_build_object('n', n, 'body', repeat('x', 250000) || n)))
+	FROM generate_series(1, 45) n;
 SELECT pages('mail', 'all', 50, has_text => 'x4'), outcome($$SELECT jobq.list_jobs('mail', has_text => '')$$);
 
 -- A call looks at 20,000 jobs. If it has found fewer than asked for, it says how far it has come.
-SELECT count(*) FROM jobq.enqueue_many('other', (SELECT jsonb_agg(jsonb_build_object('n', n)) FROM generate_series(1, 45000) n));
-SELECT count(*), count(job_id) AS jobs, count(next) AS next, bool_and(enqueued_at <= now()) AS created FROM jobq.list_jobs('other', 'ready', has => '{"n": 44999}');
+SELECT count(*) FROM jobq.enqueue_many('other',
+	(SELECT jsonb_agg(jsonb_build_object('n', n)) FROM generate_series(1, 45000) n));
+SELECT count(*), count(job_id) AS jobs, count(next) AS next, bool_and(enqueued_at <= now()) AS created
+	FROM jobq.list_jobs('other', 'ready', has => '{"n": 44999}');
 SELECT pages('other', 'ready', 2, has => '{"n": 44999}');
 
 -- Arguments.
 SELECT outcome($$SELECT jobq.list_jobs('work', 'done')$$);
 SELECT outcome($$SELECT jobq.list_jobs('work', NULL)$$), outcome($$SELECT jobq.list_jobs(NULL, 'ready')$$);
 SELECT outcome($$SELECT jobq.list_jobs('work', 'ready', 'page 2')$$);
-SELECT outcome($$SELECT jobq.list_jobs('work', 'ready', max_jobs => 1001)$$), outcome($$SELECT jobq.list_jobs('work', 'ready', max_jobs => 0)$$);
+SELECT outcome($$SELECT jobq.list_jobs('work', 'ready', max_jobs => 1001)$$),
+	outcome($$SELECT jobq.list_jobs('work', 'ready', max_jobs => 0)$$);
 -- a place in the list of another state or queue, or in another kind of list
 SELECT next FROM jobq.list_jobs('work', 'dead', max_jobs => 1) \gset
 SELECT c AS call, left(outcome(format('SELECT count(*) > 0 FROM jobq.' || c, :'next')), 36) AS outcome
-FROM unnest(ARRAY[$$list_jobs('work', 'dead', %L)$$, $$list_jobs('work', 'ready', %L)$$, $$list_jobs('other', 'dead', %L)$$,
-	$$_list_groups('work', 'idle', %L)$$, $$_list_errors('work', %L)$$]) c;
+	FROM unnest(ARRAY[$$list_jobs('work', 'dead', %L)$$, $$list_jobs('work', 'ready', %L)$$,
+		$$list_jobs('other', 'dead', %L)$$, $$_list_groups('work', 'idle', %L)$$,
+		$$_list_errors('work', %L)$$]) c;
 -- a place that no call has returned does no harm
-SELECT count(*) >= 0 AS harmless FROM unnest('{ready,delayed,pending,active,dead,finished}'::text[]) s,
-	unnest('{"9223372036854775807,9223372036854775807,9223372036854775807,","-9223372036854775808,-9223372036854775808,-9223372036854775808,x","2,0,0,"}'::text[]) a,
-	jobq_internal.queue q, jobq.list_jobs(q.name, s, format('jobs/%s/%s/', q.id, s) || a) WHERE q.name = 'work';
+SELECT count(*) >= 0 AS harmless
+	FROM unnest('{ready,delayed,pending,active,dead,finished}'::text[]) s,
+		unnest('{"9223372036854775807,9223372036854775807,9223372036854775807,",
+			"-9223372036854775808,-9223372036854775808,-9223372036854775808,x","2,0,0,"}'::text[]) a,
+		jobq_internal.queue q, jobq.list_jobs(q.name, s, format('jobs/%s/%s/', q.id, s) || a)
+	WHERE q.name = 'work';
 
 -- A page that ends among the jobs of another queue tells no id or time of them.
 SELECT jobq.create_queue('small'), jobq.create_queue('large'), jobq.enqueue('small') AS own \gset
@@ -112,7 +138,8 @@ FROM jobq.list_jobs('small', 'finished') p, jobq.list_jobs('small', 'finished', 
 -- Who may not read the queue gets no list of it.
 CREATE ROLE regress_jobq_reader;
 CREATE ROLE regress_jobq_producer;
-SELECT jobq.grant_queue('work', 'regress_jobq_reader', '{consume}'), jobq.grant_queue('work', 'regress_jobq_producer', '{enqueue}');
+SELECT jobq.grant_queue('work', 'regress_jobq_reader', '{consume}'),
+	jobq.grant_queue('work', 'regress_jobq_producer', '{enqueue}');
 SET ROLE regress_jobq_reader;
 SELECT count(*) > 0 AS reads FROM jobq.list_jobs('work', 'ready');
 SELECT count(*) FROM jobq.list_jobs('other', 'ready');

@@ -1,20 +1,23 @@
--- Every call with plain literals and with parameters as drivers bind them: it resolves, and to the one function there is.
--- A parameter without a declared type takes what the function has; one declared text, varchar or json needs a cast where jsonb or
--- interval is wanted.
+-- Every call with plain literals and with parameters as drivers bind them: it resolves, and to the
+-- one function there is. A parameter without a declared type takes what the function has; one
+-- declared text, varchar or json needs a cast where jsonb or interval is wanted.
 \i sql/include/setup.sql
 
 -- The functions, by literals.
 SELECT jobq.create_queue('q');
-SELECT jobq.create_queue('other', max_attempts => 5, lease => '1 min', timeout => '1 h', backoff => 'fixed', backoff_base => '1 s', backoff_cap => '1 min',
-	keep_completed => '1 h', keep_dead => NULL, dead_letter_queue => 'q', max_payload_bytes => 1000, notify => 'on');
+SELECT jobq.create_queue('other', max_attempts => 5, lease => '1 min', timeout => '1 h',
+	backoff => 'fixed', backoff_base => '1 s', backoff_cap => '1 min', keep_completed => '1 h',
+	keep_dead => NULL, dead_letter_queue => 'q', max_payload_bytes => 1000, notify => 'on');
 SELECT jobq.alter_queue('other', max_attempts => '7', lease => '2 min', reset => '{timeout,dead_letter_queue}');
 SELECT jobq.enqueue('q') > 0 AS job;
 SELECT jobq.enqueue('q', '{"a":1}') > 0 AS job;
-SELECT jobq.enqueue('q', '{"a":1}', 'name', 10, '1 h', NULL, NULL, 3, '1 min', NULL, '{"h": 1}', NULL, NULL, NULL, NULL, 'keep') > 0 AS job;
+SELECT jobq.enqueue('q', '{"a":1}', 'name', 10, '1 h', NULL, NULL, 3, '1 min', NULL, '{"h": 1}',
+	NULL, NULL, NULL, NULL, 'keep') > 0 AS job;
 SELECT jobq.enqueue('q', NULL) > 0 AS job;
 SELECT jobq.enqueue(queue => 'q', payload => '1', run_at => '2000-01-01 00:00:00+00', priority => '5') > 0 AS job;
 SELECT ord, job_id > 0 AS job, status FROM jobq.enqueue_many('q', '[1, 2, 3]');
-SELECT ord, status FROM jobq.enqueue_many('q', '[1]', 'name', 1, '0', NULL, NULL, 3, '1 min', NULL, '[{"h": 1}]', NULL, NULL, NULL, NULL, 'keep');
+SELECT ord, status FROM jobq.enqueue_many('q', '[1]', 'name', 1, '0', NULL, NULL, 3, '1 min', NULL,
+	'[{"h": 1}]', NULL, NULL, NULL, NULL, 'keep');
 SELECT count(*) FROM jobq.dequeue('q');
 SELECT count(*) FROM jobq.dequeue('q', 2);
 SELECT count(*) FROM jobq.dequeue('q', 1, '1 min', 'worker', '0', 1);
@@ -51,13 +54,15 @@ SELECT run_now('{1,2}'), run_now(ARRAY[1, 2]), delete_jobs('{1,2}'), delete_jobs
 SELECT jobq.redrive('q'), jobq.redrive('q', '{1}', 'kind', 10, 'false'), jobq.redrive('q', NULL, NULL, '10');
 SELECT count(*) FROM jobq.job(1);
 SELECT message FROM jobq.explain_job('1');
-SELECT jobq.pause_queue('other'), jobq.resume_queue('other'), jobq.rename_queue('other', 'another'), jobq.purge_queue('another'),
-	jobq.purge_queue('another', '{ready,delayed,dead}'), jobq.drop_queue('another'), jobq.create_queue('other');
+SELECT jobq.pause_queue('other'), jobq.resume_queue('other'), jobq.rename_queue('other', 'another'),
+	jobq.purge_queue('another'), jobq.purge_queue('another', '{ready,delayed,dead}'),
+	jobq.drop_queue('another'), jobq.create_queue('other');
 
 -- Parameters without types, as libpq, pgx, node-postgres and JDBC send most of them.
 PREPARE e1 AS SELECT jobq.enqueue($1, $2) > 0 AS job;
 EXECUTE e1('q', '{"a": 1}');
-PREPARE e2 AS SELECT jobq.enqueue($1, $2, $3, $4, $5, $6, NULL, $7, $8, NULL, $9, NULL, NULL, NULL, NULL, $10) > 0 AS job;
+PREPARE e2 AS SELECT jobq.enqueue($1, $2, $3, $4, $5, $6, NULL, $7, $8, NULL, $9, NULL, NULL, NULL,
+	NULL, $10) > 0 AS job;
 EXECUTE e2('q', '{"a": 1}', 'name', '10', '1 h', NULL, '3', '1 min', '{"h": 1}', 'keep');
 PREPARE e3 AS SELECT jobq.enqueue(queue => $1, payload => $2, priority => $3, run_at => $4) > 0 AS job;
 EXECUTE e3('q', '{"a": 1}', 5, now());
@@ -104,7 +109,8 @@ PREPARE e5(text, text) AS SELECT jobq.enqueue($1, $2::jsonb) > 0 AS job;
 EXECUTE e5('q', '{"a": 1}');
 PREPARE e6(text, json) AS SELECT jobq.enqueue($1, $2::jsonb) > 0 AS job;
 EXECUTE e6('q', '{"a": 1}');
-PREPARE e7(varchar, varchar, varchar) AS SELECT jobq.enqueue($1, CAST($2 AS jsonb), delay => CAST($3 AS interval)) > 0 AS job;
+PREPARE e7(varchar, varchar, varchar) AS
+	SELECT jobq.enqueue($1, CAST($2 AS jsonb), delay => CAST($3 AS interval)) > 0 AS job;
 EXECUTE e7('q', '{"a": 1}', '1 h');
 PREPARE c4(bigint, bigint, text) AS SELECT jobq.complete($1, $2, $3::jsonb);
 EXECUTE c4(1, 1, '1');
@@ -123,6 +129,8 @@ EXECUTE c1('1', '1', NULL);
 RESET plan_cache_mode;
 
 -- No overloads: one function per name.
-SELECT proname, count(*) FROM pg_proc WHERE pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) GROUP BY proname HAVING count(*) > 1;
+SELECT proname, count(*) FROM pg_proc
+	WHERE pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) GROUP BY proname
+	HAVING count(*) > 1;
 
 SELECT * FROM jobq.verify();

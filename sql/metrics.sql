@@ -14,13 +14,16 @@ $$;
 CREATE FUNCTION of_queue(queue text, metric text) RETURNS float8 LANGUAGE sql AS
 	$$SELECT value FROM jobq.metric_values() WHERE queue = $1 AND name = 'jobq_queue_' || $2$$;
 
-SELECT jobq.create_queue('work'), jobq.create_queue('say "hi" \ now'), jobq.create_queue('slow', backoff => 'fixed', backoff_base => '1 h');
+SELECT jobq.create_queue('work'), jobq.create_queue('say "hi" \ now'),
+	jobq.create_queue('slow', backoff => 'fixed', backoff_base => '1 h');
 CALL becomes_true($$SELECT bool_and(value = 1) FROM jobq.metric_values() WHERE name = 'jobq_queue_exact'$$);
 
 -- some of everything
 SELECT count(jobq.enqueue('work', to_jsonb(n))) FROM generate_series(1, 6) n;
 SELECT jobq.enqueue('work', delay => '1 h') > 0 AS delayed, jobq.enqueue('say "hi" \ now') > 0 AS quoted;
-SELECT count(jobq.enqueue('slow', to_jsonb(n), group_key => 'g' || n, max_attempts => CASE n WHEN 1 THEN 1 ELSE 2 END)) FROM generate_series(1, 5) n;
+SELECT count(jobq.enqueue('slow', to_jsonb(n),
+		group_key => 'g' || n, max_attempts => CASE n WHEN 1 THEN 1 ELSE 2 END))
+	FROM generate_series(1, 5) n;
 SELECT job_id, token FROM jobq.dequeue('work') \gset
 SELECT jobq.complete(:job_id, :token);
 SELECT job_id, token FROM jobq.dequeue('work') \gset
@@ -38,32 +41,43 @@ SELECT name, label, value FROM samples() WHERE label IN ('queue="work"', 'queue=
 	AND name !~ '_(seconds|sum|buffers_total|distance|intervals)$' ORDER BY label, name COLLATE "C";
 SELECT state, count(*) FROM jobq.groups WHERE queue = 'slow' GROUP BY state ORDER BY state COLLATE "C";
 SELECT value > 0 AS pages FROM samples() WHERE name = 'jobq_queue_claim_buffers_total' AND label = 'queue="work"';
-SELECT value BETWEEN 0.000001 AND 600 AS age FROM samples() WHERE name = 'jobq_queue_oldest_ready_age_seconds' AND label = 'queue="work"';
+SELECT value BETWEEN 0.000001 AND 600 AS age
+	FROM samples() WHERE name = 'jobq_queue_oldest_ready_age_seconds' AND label = 'queue="work"';
 
 -- names of queues are escaped
 SELECT name, label, value FROM samples() WHERE name = 'jobq_queue_ready' ORDER BY label COLLATE "C";
 
 -- of the database
-SELECT name, value FROM samples() WHERE label IS NULL AND name IN ('jobq_enabled', 'jobq_adopted', 'jobq_handlers_stopped', 'jobq_scheduler_running',
-	'jobq_queues') ORDER BY name COLLATE "C";
-SELECT value BETWEEN extract(epoch FROM now()) - 86400 AND extract(epoch FROM now()) + 1 AS since FROM samples() WHERE name = 'jobq_totals_start_time_seconds';
+SELECT name, value FROM samples()
+	WHERE label IS NULL AND name IN ('jobq_enabled', 'jobq_adopted', 'jobq_handlers_stopped',
+		'jobq_scheduler_running', 'jobq_queues')
+	ORDER BY name COLLATE "C";
+SELECT value BETWEEN extract(epoch FROM now()) - 86400 AND extract(epoch FROM now()) + 1 AS since
+	FROM samples() WHERE name = 'jobq_totals_start_time_seconds';
 SELECT jobq.stop_handlers();
 SELECT * FROM jobq.metric_values() WHERE name = 'jobq_handlers_stopped';
 SELECT jobq.start_handlers();
 
 -- a histogram's buckets are cumulative, the last one is the count, and only first starts are waits
-SELECT label, value FROM samples() WHERE name = 'jobq_queue_run_seconds_bucket' AND label ~ '"work".*(67108|Inf)' ORDER BY 1;
-SELECT bool_and(value >= before) AS cumulative FROM (
-	SELECT value, lag(value, 1, 0) OVER (ORDER BY CASE WHEN label ~ 'Inf' THEN 'Infinity' ELSE substring(label FROM 'le="([0-9.]+)"') END::float8) AS before
-	FROM samples() WHERE name = 'jobq_queue_wait_seconds_bucket' AND label ~ '"work"') b;
-SELECT array_agg(le) AS bounds FROM jobq.metric_values() WHERE name = 'jobq_queue_wait_seconds_bucket' AND queue = 'work';
-SELECT of_queue('work', 'wait_seconds_count') AS waits, of_queue('work', 'run_seconds_count') AS runs, of_queue('work', 'wait_seconds_sum') BETWEEN 0 AND 600 AS waited;
+SELECT label, value FROM samples()
+	WHERE name = 'jobq_queue_run_seconds_bucket' AND label ~ '"work".*(67108|Inf)' ORDER BY 1;
+SELECT bool_and(value >= before) AS cumulative
+	FROM (SELECT value,
+			lag(value, 1, 0) OVER (ORDER BY CASE WHEN label ~ 'Inf' THEN 'Infinity'
+				ELSE substring(label FROM 'le="([0-9.]+)"') END::float8) AS before
+		FROM samples() WHERE name = 'jobq_queue_wait_seconds_bucket' AND label ~ '"work"') b;
+SELECT array_agg(le) AS bounds
+	FROM jobq.metric_values() WHERE name = 'jobq_queue_wait_seconds_bucket' AND queue = 'work';
+SELECT of_queue('work', 'wait_seconds_count') AS waits,
+	of_queue('work', 'run_seconds_count') AS runs,
+	of_queue('work', 'wait_seconds_sum') BETWEEN 0 AND 600 AS waited;
 SELECT jobq.create_queue('again');
 SELECT jobq.enqueue('again') > 0 AS enqueued;
 SELECT job_id, token FROM jobq.dequeue('again') \gset
 SELECT jobq.nack(:job_id, :token);
 SELECT job_id, token, attempt FROM jobq.dequeue('again') \gset
-SELECT :attempt AS attempt, of_queue('again', 'wait_seconds_count') AS waits, of_queue('again', 'run_seconds_count') AS runs;
+SELECT :attempt AS attempt, of_queue('again', 'wait_seconds_count') AS waits,
+	of_queue('again', 'run_seconds_count') AS runs;
 
 -- a wait begins when the job may start: a delayed one has not waited before
 SELECT jobq.create_queue('later');
@@ -75,14 +89,22 @@ SELECT jobq.test_clock('0') \g /dev/null
 
 -- text and rows say the same
 CALL becomes_true($$SELECT bool_and(value = 1) FROM jobq.metric_values() WHERE name = 'jobq_queue_exact'$$);
-SELECT name, label, t.value, r.value FROM (SELECT name, coalesce(label, '') AS label, value FROM samples()) t
-	FULL JOIN (SELECT name, value, concat('queue="' || replace(replace(queue, '\', '\\'), '"', '\"') || '"',
-		',le="' || CASE le WHEN 'Infinity' THEN '+Inf' ELSE round(le::numeric, 3)::text END || '"') AS label FROM jobq.metric_values()) r USING (name, label)
+SELECT name, label, t.value, r.value
+	FROM (SELECT name, coalesce(label, '') AS label, value FROM samples()) t
+		FULL JOIN (SELECT name, value,
+				concat('queue="' || replace(replace(queue, '\', '\\'), '"', '\"') || '"',
+					',le="'
+						|| CASE le WHEN 'Infinity' THEN '+Inf' ELSE round(le::numeric, 3)::text END
+						|| '"') AS label
+			FROM jobq.metric_values()) r USING (name, label)
 	WHERE t.value IS NULL OR r.value IS NULL OR t.value <> r.value::numeric AND name !~ '_age(_|$)';
 SELECT count(*) FROM jobq.metric_values() WHERE queue IS NULL;
-SELECT jobq.metrics() ~ '\n$' AS ends_with_a_line, count(*) AS not_read FROM regexp_split_to_table(jobq.metrics(), '\n') line
+SELECT jobq.metrics() ~ '\n$' AS ends_with_a_line, count(*) AS not_read
+	FROM regexp_split_to_table(jobq.metrics(), '\n') line
 	WHERE line <> '' AND line !~ '^# (HELP|TYPE) ' AND line !~ '^[a-z_]+(\{.*\})? [0-9.]+$';
-SELECT name, count(DISTINCT kind) FROM regexp_matches(jobq.metrics(), '# (HELP|TYPE) ([a-z_]+)', 'g') m(words), LATERAL (SELECT words[2], words[1]) w(name, kind)
+SELECT name, count(DISTINCT kind)
+	FROM regexp_matches(jobq.metrics(), '# (HELP|TYPE) ([a-z_]+)', 'g') m(words),
+		LATERAL (SELECT words[2], words[1]) w(name, kind)
 	GROUP BY name HAVING count(*) <> 2;
 
 -- a run lasts from the dequeue to the completion
@@ -93,7 +115,8 @@ SELECT jobq.complete(:job_id, :token);
 SELECT of_queue('later', 'run_seconds_sum') BETWEEN 0.02 AND 60 AS ran;
 
 -- groups that nobody may take
-SELECT queue, group_key, blocked_reason ~ 'dead job' AS dead, wait_began_at <= now() AS since FROM jobq.groups WHERE state = 'blocked' ORDER BY 2;
+SELECT queue, group_key, blocked_reason ~ 'dead job' AS dead, wait_began_at <= now() AS since
+	FROM jobq.groups WHERE state = 'blocked' ORDER BY 2;
 
 -- a monitoring role, and nobody else
 CREATE ROLE regress_jobq_watch;
@@ -101,7 +124,9 @@ SET ROLE regress_jobq_watch;
 SELECT jobq.metrics();
 RESET ROLE;
 -- Another role gets the rows of its queues. It gets those of the database if it may call metrics().
-CREATE VIEW seen AS SELECT count(DISTINCT queue) AS queues, count(*) FILTER (WHERE queue IS NULL) AS of_database FROM jobq.metric_values();
+CREATE VIEW seen AS
+	SELECT count(DISTINCT queue) AS queues, count(*) FILTER (WHERE queue IS NULL) AS of_database
+	FROM jobq.metric_values();
 GRANT SELECT ON seen TO PUBLIC;
 SELECT jobq.grant_queue('slow', 'regress_jobq_watch', '{enqueue}');
 SET ROLE regress_jobq_watch;
@@ -115,7 +140,8 @@ SELECT jobq.revoke_queue('slow', 'regress_jobq_watch', '{enqueue}');
 DROP OWNED BY regress_jobq_watch;
 GRANT pg_monitor TO regress_jobq_watch;
 SET ROLE regress_jobq_watch;
-SELECT jobq.metrics() LIKE '# HELP jobq_enabled %' AS watched, seen.*, value AS jobq_queues FROM seen, jobq.metric_values() WHERE name = 'jobq_queues';
+SELECT jobq.metrics() LIKE '# HELP jobq_enabled %' AS watched, seen.*, value AS jobq_queues
+	FROM seen, jobq.metric_values() WHERE name = 'jobq_queues';
 RESET ROLE;
 DROP ROLE regress_jobq_watch;
 

@@ -3,19 +3,25 @@
 \set ECHO none
 \i sql/include/rates.sql
 \set ECHO all
-CREATE VIEW shown AS SELECT kind, waiting, regexp_replace(masked(message), 'than \d+ s', 'than N s') AS message, fix_function FROM jobq.problems();
+CREATE VIEW shown AS
+	SELECT kind, waiting, regexp_replace(masked(message), 'than \d+ s', 'than N s') AS message,
+		fix_function
+	FROM jobq.problems();
 
 -- Twenty ordered groups call a service that is away for an hour.
 SELECT jobq.create_queue('shop');
-SELECT count(jobq.enqueue('shop', to_jsonb(n), group_key => 'customer ' || c)) FROM generate_series(1, 3) n, generate_series(1, 20) c;
+SELECT count(jobq.enqueue('shop', to_jsonb(n), group_key => 'customer ' || c))
+	FROM generate_series(1, 3) n, generate_series(1, 20) c;
 CREATE TABLE done (n serial, group_key text, payload jsonb);
 CREATE PROCEDURE work(length interval, service_is_up boolean) LANGUAGE plpgsql AS $$
 DECLARE
 	until timestamptz := jobq.clock() + length;
 BEGIN
 	WHILE jobq.clock() < until LOOP
-		INSERT INTO done (group_key, payload) SELECT group_key, payload FROM jobq.dequeue('shop', 20, lease => '1 h')
-			WHERE CASE WHEN service_is_up THEN jobq.complete(job_id, token) ELSE jobq.fail(job_id, token, 'HTTP 503') IS NULL END;
+		INSERT INTO done (group_key, payload)
+			SELECT group_key, payload FROM jobq.dequeue('shop', 20, lease => '1 h')
+			WHERE CASE WHEN service_is_up THEN jobq.complete(job_id, token)
+				ELSE jobq.fail(job_id, token, 'HTTP 503') IS NULL END;
 		COMMIT;
 		PERFORM pass(greatest('10 s', length / 60));
 		CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.delayed WHERE visible_at <= jobq.clock())');
@@ -27,7 +33,9 @@ SELECT kind FROM shown WHERE kind = 'retrying_jobs';
 CALL work('1 h', false);
 SELECT dead, failed_total > 20 * 10 AS tried_often FROM jobq.queues;
 CALL work('16 min', true);
-SELECT jobs, count(*) FROM (SELECT string_agg(payload::text, ' ' ORDER BY n) AS jobs FROM done GROUP BY group_key) g GROUP BY 1;
+SELECT jobs, count(*)
+	FROM (SELECT string_agg(payload::text, ' ' ORDER BY n) AS jobs FROM done GROUP BY group_key) g
+	GROUP BY 1;
 TABLE shown;
 
 -- A handler hangs, while its worker extends the lease.
@@ -41,7 +49,8 @@ SELECT pass('5 min');
 TABLE shown;
 SELECT pass('10 min');
 TABLE shown;
-SELECT queue, floor(value / 300) * 5 AS minutes FROM jobq.metric_values() WHERE name = 'jobq_queue_oldest_active_age_seconds' ORDER BY 1;
+SELECT queue, floor(value / 300) * 5 AS minutes
+	FROM jobq.metric_values() WHERE name = 'jobq_queue_oldest_active_age_seconds' ORDER BY 1;
 SELECT fix FROM jobq.problems() \gexec
 SELECT starts('mail');
 
@@ -80,7 +89,8 @@ SELECT jobq.fail(job_id, token, 'down', retry_in => '2 h') FROM jobq.dequeue('sh
 SELECT * FROM shown WHERE kind = 'dead_jobs';
 
 -- Content that fails and is replaced again and again does not hold up its group.
-PREPARE save AS SELECT jobq.enqueue('shop', '"save"', group_key => 'g', unique_key => 'k', on_conflict => 'replace', max_delay => '0') > 0;
+PREPARE save AS SELECT jobq.enqueue('shop', '"save"',
+	group_key => 'g', unique_key => 'k', on_conflict => 'replace', max_delay => '0') > 0;
 EXECUTE save;
 SELECT jobq.enqueue('shop', '"other"', group_key => 'g') > 0;
 SELECT jobq.fail(job_id, token, retry_in => '1 h') FROM jobq.dequeue('shop');

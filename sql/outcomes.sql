@@ -2,12 +2,14 @@
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 \i sql/include/dependencies.sql
-SELECT jobq.create_queue('next'), jobq.create_queue('brief', keep_completed => '0'), jobq.create_queue('kept', keep_dead => '1 h'),
-	jobq.create_queue('dropped');
+SELECT jobq.create_queue('next'), jobq.create_queue('brief', keep_completed => '0'),
+	jobq.create_queue('kept', keep_dead => '1 h'), jobq.create_queue('dropped');
 
--- Moves the clock, and waits. The scheduler cannot empty the history while a question reads it, and tries again a minute later.
--- So that minute passes between two questions, and the pauses grow until they are long enough for it.
-CREATE FUNCTION skip(ahead interval) RETURNS boolean LANGUAGE sql AS $$SELECT jobq.test_clock(jobq.clock() - clock_timestamp() + ahead) IS NOT NULL$$;
+-- Moves the clock, and waits. The scheduler cannot empty the history while a question reads it, and
+-- tries again a minute later. So that minute passes between two questions, and the pauses grow
+-- until they are long enough for it.
+CREATE FUNCTION skip(ahead interval) RETURNS boolean LANGUAGE sql AS
+	$$SELECT jobq.test_clock(jobq.clock() - clock_timestamp() + ahead) IS NOT NULL$$;
 CREATE PROCEDURE later(ahead interval, question text) LANGUAGE plpgsql AS $$
 DECLARE
 	answer boolean;
@@ -28,18 +30,24 @@ $$;
 
 -- after refuses a job that is forgotten, in whatever way, unless its outcome does not matter.
 CREATE TABLE forgotten (how text, id bigint);
-INSERT INTO forgotten SELECT how, jobq.enqueue(queue, to_jsonb(how), expires_in => CASE how WHEN 'expired' THEN interval '1 h' END)
-	FROM (VALUES ('keep_dead', 'kept'), ('deleted dead', 'kept'), ('keep_completed', 'kept'), ('cancelled', 'brief'), ('expired', 'brief'),
-		('deleted', 'kept'), ('purged', 'kept'), ('dropped', 'dropped')) v (how, queue);
+INSERT INTO forgotten
+	SELECT how,
+		jobq.enqueue(queue, to_jsonb(how),
+			expires_in => CASE how WHEN 'expired' THEN interval '1 h' END)
+	FROM (VALUES ('keep_dead', 'kept'), ('deleted dead', 'kept'), ('keep_completed', 'kept'),
+		('cancelled', 'brief'), ('expired', 'brief'), ('deleted', 'kept'), ('purged', 'kept'),
+		('dropped', 'dropped')) v (how, queue);
 SELECT take('kept', 2), failed('keep_dead', retry => false), failed('deleted dead', retry => false);
-SELECT jobq.cancel(id('keep_completed')), jobq.cancel(id('cancelled')), delete_jobs(ids('deleted', 'deleted dead')), jobq.purge_queue('kept'),
+SELECT jobq.cancel(id('keep_completed')), jobq.cancel(id('cancelled')),
+	delete_jobs(ids('deleted', 'deleted dead')), jobq.purge_queue('kept'),
 	jobq.drop_queue('dropped', force => true);
 BEGIN;
 SELECT jobq.enqueue('kept') AS rolled_back \gset
 ROLLBACK;
 INSERT INTO forgotten VALUES ('rolled back', :rolled_back);
 CALL later('3 days', 'SELECT NOT EXISTS (SELECT FROM jobq.jobs)');
-SELECT how, left(outcome(format($$SELECT jobq.enqueue('next', after => '{%s}', after_dead => 'cancel')$$, id)), 5) FROM forgotten;
+SELECT how, left(outcome(format($$SELECT jobq.enqueue('next', after => '{%s}', after_dead => 'cancel')$$, id)), 5)
+	FROM forgotten;
 SELECT outcome(format($$SELECT jobq.enqueue('next', after => '{%s}')$$, :rolled_back));
 SELECT jobq.enqueue('next', '"anyway"', after => ARRAY[:rolled_back], after_dead => 'run') > 0 AS enqueued;
 SELECT waits(), take('next'), done('anyway');
@@ -49,7 +57,8 @@ SELECT take('brief'), done('unkept');
 SELECT jobq.enqueue('next', '"unsure"', after => ARRAY[:unkept], after_dead => 'run') AS unsure \gset
 SELECT state FROM jobq.dependencies WHERE job_id = :unsure;
 SELECT * FROM jobq.verify();
-SELECT a.status, a.state, jobq.complete(d.job_id, d.token) FROM jobq.dequeue('next') d, jobq.await(d.job_id, d.token, ARRAY[:unkept]) a;
+SELECT a.status, a.state, jobq.complete(d.job_id, d.token)
+	FROM jobq.dequeue('next') d, jobq.await(d.job_id, d.token, ARRAY[:unkept]) a;
 -- The view keeps such a row through a redrive and a suspension, and gets one from await, too.
 SELECT jobq.enqueue('next', '"curious"', after => ARRAY[:unkept], after_dead => 'run') AS curious \gset
 SELECT jobq.enqueue('brief', '"slow"') AS slow \gset
@@ -64,7 +73,8 @@ SELECT state, waits FROM jobq.dependencies WHERE job_id = :curious ORDER BY on_j
 COMMIT;
 SELECT state, waits FROM jobq.dependencies WHERE job_id = :curious ORDER BY on_job;
 SELECT take('next');
-SELECT a.state FROM hand h, jobq.await(h.job_id, h.token, ARRAY[:rolled_back, :unkept, :slow]) a WHERE h.n = (SELECT max(n) FROM hand);
+SELECT a.state FROM hand h, jobq.await(h.job_id, h.token, ARRAY[:rolled_back, :unkept, :slow]) a
+	WHERE h.n = (SELECT max(n) FROM hand);
 SELECT state, waits FROM jobq.dependencies WHERE job_id = :curious ORDER BY on_job;
 SELECT done('curious');
 
@@ -95,8 +105,9 @@ COMMIT;
 SELECT states('next'), take('next'), done('after good');
 
 -- Three jobs wait: the callback of a batch, a job enqueued before its dependencies have ended, and one enqueued later.
-CREATE FUNCTION finish(job text) RETURNS boolean LANGUAGE sql AS
-	$$SELECT jobq.complete(job_id, token, to_jsonb('result of ' || $1)) FROM hand WHERE n = (SELECT max(n) FROM hand WHERE job = $1)$$;
+CREATE FUNCTION finish(job text) RETURNS boolean LANGUAGE sql AS $$
+	SELECT jobq.complete(job_id, token, to_jsonb('result of ' || $1))
+	FROM hand WHERE n = (SELECT max(n) FROM hand WHERE job = $1)$$;
 SELECT jobq.alter_queue('kept', keep_dead => '30 days');
 SELECT jobq.open_batch('next', '"callback"') AS batch \gset
 SELECT count(*) FROM jobq.enqueue_many('brief', '["m1", "m2"]', name => 'part', batch => :batch);
@@ -111,12 +122,17 @@ SELECT name, state, result, error FROM jobq.members(:batch);
 SELECT finish('m2'), jobq.close_batch(:batch);
 
 -- The history forgets them all, and the scheduler has looked at what is kept.
-CALL later('9 days', $$SELECT NOT EXISTS (SELECT FROM jobq_internal.history) AND NOT EXISTS (SELECT FROM jobq_internal.member WHERE check_at < jobq.clock() - interval '1 day')
-	AND NOT EXISTS (SELECT FROM jobq_internal.outcome WHERE check_at < jobq.clock() - interval '1 day')$$);
+CALL later('9 days',
+	$$SELECT NOT EXISTS (SELECT FROM jobq_internal.history)
+		AND NOT EXISTS (
+			SELECT FROM jobq_internal.member WHERE check_at < jobq.clock() - interval '1 day')
+		AND NOT EXISTS (
+			SELECT FROM jobq_internal.outcome WHERE check_at < jobq.clock() - interval '1 day')$$);
 SELECT jobq.redrive('kept');
 SELECT * FROM jobq.batch(:batch);
 SELECT take('kept'), finish('m4');
-SELECT j.payload, j.state, d.state, d.waits, d.result FROM jobq.dependencies d JOIN jobq.jobs j USING (job_id) ORDER BY job_id, on_job;
+SELECT j.payload, j.state, d.state, d.waits, d.result
+	FROM jobq.dependencies d JOIN jobq.jobs j USING (job_id) ORDER BY job_id, on_job;
 SELECT queue, state, result, masked(explanation(:d1)) ~ '^The job was completed at' AS explained FROM jobq.job(:d1);
 CALL jobq.wait_job(:d3);
 SELECT result FROM jobq.members(:batch, (SELECT job_id FROM jobq.members(:batch, max_jobs => 1)), 2);
@@ -127,20 +143,25 @@ CALL later('8 days', 'SELECT count(*) = 4 FROM jobq_internal.member');
 SELECT jobq.redrive('next');
 SELECT take('next'), finish('callback');
 SELECT * FROM jobq.batch(:batch);
-CALL later('10 days', 'SELECT NOT EXISTS (SELECT FROM jobq_internal.member) AND NOT EXISTS (SELECT FROM jobq_internal.history)');
+CALL later('10 days',
+	'SELECT NOT EXISTS (SELECT FROM jobq_internal.member)
+		AND NOT EXISTS (SELECT FROM jobq_internal.history)');
 CALL later('1 day', 'SELECT NOT EXISTS (SELECT FROM jobq_internal.outcome)');
 SELECT outcome(format('SELECT jobq.batch(%s)', :batch)), outcome('SELECT jobq.members(NULL)');
 
--- Members that were cancelled, deleted, or dropped with their queue. A role sees only the ends of those that it may not read.
+-- Members that were cancelled, deleted, or dropped with their queue. A role sees only the ends of
+-- those that it may not read.
 SELECT jobq.create_queue('dropped');
 SELECT jobq.open_batch('next', '"summary"', after_dead => 'run') AS batch \gset
 SELECT count(jobq.enqueue(queue, to_jsonb(job), job, batch => :batch))
-	FROM (VALUES ('brief', 'done'), ('next', 'visible'), ('brief', 'cancelled'), ('brief', 'deleted'), ('dropped', 'dropped')) v (queue, job);
+	FROM (VALUES ('brief', 'done'), ('next', 'visible'), ('brief', 'cancelled'),
+		('brief', 'deleted'), ('dropped', 'dropped')) v (queue, job);
 SELECT take('brief'), finish('done'), take('next'), finish('visible');
 SELECT jobq.cancel(id('cancelled')), delete_jobs(ids('deleted')), jobq.drop_queue('dropped', force => true);
 CREATE ROLE regress_jobq_merger;
 CREATE ROLE regress_jobq_stranger;
-SELECT jobq.grant_queue('next', 'regress_jobq_merger', '{consume}'), jobq.grant_queue('brief', 'regress_jobq_stranger', '{consume}');
+SELECT jobq.grant_queue('next', 'regress_jobq_merger', '{consume}'),
+	jobq.grant_queue('brief', 'regress_jobq_stranger', '{consume}');
 SET ROLE regress_jobq_merger;
 SELECT * FROM jobq.batch(:batch);
 SELECT name, state, result FROM jobq.members(:batch);

@@ -4,9 +4,14 @@
 \pset tuples_only on
 \pset format unaligned
 SELECT jobq.create_queue('q', lease => '1 day');
-CREATE FUNCTION put(content text, on_conflict text = 'keep', group_key text = NULL, max_delay interval = NULL) RETURNS bigint LANGUAGE sql
-	RETURN jobq.enqueue('q', to_jsonb(content), unique_key => 'k', on_conflict => on_conflict, group_key => group_key, max_delay => max_delay);
-CREATE VIEW unfinished AS SELECT string_agg(concat_ws(' ', payload #>> '{}', state, CASE WHEN outdated THEN 'outdated' END), ', ' ORDER BY job_id)
+CREATE FUNCTION put(content text, on_conflict text = 'keep', group_key text = NULL,
+		max_delay interval = NULL)
+	RETURNS bigint LANGUAGE sql RETURN jobq.enqueue('q', to_jsonb(content), unique_key => 'k',
+		on_conflict => on_conflict, group_key => group_key, max_delay => max_delay);
+CREATE VIEW unfinished AS
+	SELECT string_agg(
+		concat_ws(' ', payload #>> '{}', state, CASE WHEN outdated THEN 'outdated' END), ', '
+		ORDER BY job_id)
 	FROM jobq.jobs WHERE state NOT IN ('completed', 'cancelled');
 
 -- A dead job holds its key until another job takes it. Then no fix redrives it.
@@ -54,7 +59,8 @@ SELECT put('h', 'replace', 'g') > 0;
 TABLE unfinished;
 SELECT done('g'), jobq.purge_queue('q', '{dead}');
 -- New content moves to the end, in the order of the array, unless its max_delay is over.
-SELECT count(*) FROM jobq.enqueue_many('q', '["i", "j", "l"]', unique_keys => '{z,k,a}', group_keys => '{g,g,g}', on_conflict => 'replace');
+SELECT count(*) FROM jobq.enqueue_many('q', '["i", "j", "l"]',
+	unique_keys => '{z,k,a}', group_keys => '{g,g,g}', on_conflict => 'replace');
 SELECT put('k', 'replace', 'g', '0') > 0;
 CALL drain('q', NULL);
 

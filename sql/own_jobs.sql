@@ -8,7 +8,8 @@ CREATE ROLE regress_jobq_shop;
 CREATE ROLE regress_jobq_rival;
 CREATE ROLE regress_jobq_clerk IN ROLE regress_jobq_shop;
 CREATE ROLE regress_jobq_guest NOINHERIT IN ROLE regress_jobq_shop;
-SELECT jobq.grant_queue('orders', role, '{enqueue}') FROM unnest('{regress_jobq_shop,regress_jobq_rival,regress_jobq_guest}'::text[]) role;
+SELECT jobq.grant_queue('orders', role, '{enqueue}')
+	FROM unnest('{regress_jobq_shop,regress_jobq_rival,regress_jobq_guest}'::text[]) role;
 
 SET ROLE regress_jobq_shop;
 SELECT jobq.enqueue('orders', '"shop 1"', unique_key => 'order 1') AS a \gset
@@ -47,7 +48,8 @@ SELECT jobq.cancel(:k);
 
 -- A SECURITY DEFINER function enqueues as its owner.
 RESET ROLE;
-CREATE FUNCTION order_by_shop() RETURNS bigint LANGUAGE sql SECURITY DEFINER AS $$SELECT jobq.enqueue('orders', '"by function"')$$;
+CREATE FUNCTION order_by_shop() RETURNS bigint LANGUAGE sql SECURITY DEFINER AS
+	$$SELECT jobq.enqueue('orders', '"by function"')$$;
 ALTER FUNCTION order_by_shop() OWNER TO regress_jobq_shop;
 SET ROLE regress_jobq_rival;
 SELECT order_by_shop() AS f \gset

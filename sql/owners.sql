@@ -26,10 +26,13 @@ ALTER EXTENSION jobq ADD DOMAIN d;
 ALTER EXTENSION jobq ADD OPERATOR === (int, int);
 -- A cast has no owner. Row and array types have that of their table or element.
 CREATE VIEW members AS
-SELECT o.type, o.identity
-FROM pg_extension e JOIN pg_depend d ON d.refobjid = e.oid AND d.deptype = 'e', pg_identify_object(d.classid, d.objid, 0) o
-WHERE e.extname = 'jobq' AND o.type <> 'cast'
-	AND NOT EXISTS (SELECT FROM pg_depend i WHERE (i.classid, i.objid, i.deptype) = (d.classid, d.objid, 'i'));
+	SELECT o.type, o.identity
+	FROM pg_extension e
+		JOIN pg_depend d ON d.refobjid = e.oid AND d.deptype = 'e',
+			pg_identify_object(d.classid, d.objid, 0) o
+	WHERE e.extname = 'jobq' AND o.type <> 'cast'
+		AND NOT EXISTS (SELECT FROM pg_depend i
+			WHERE (i.classid, i.objid, i.deptype) = (d.classid, d.objid, 'i'));
 SELECT DISTINCT type, left(outcome(format('ALTER %s %s OWNER TO %s', type, identity, role)), 5)
 FROM members, unnest('{regress_jobq_app,pg_database_owner}'::text[]) role ORDER BY 1;
 SELECT split_part(outcome(statement), ' | ', 1)

@@ -2,7 +2,8 @@
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 -- Adds the jobs KEY1 .. KEYn to a group.
-CREATE FUNCTION fill(queue text, key text, n int, priority int DEFAULT NULL, prefix text DEFAULT NULL) RETURNS bigint LANGUAGE sql AS $$
+CREATE FUNCTION fill(queue text, key text, n int, priority int DEFAULT NULL, prefix text DEFAULT NULL)
+	RETURNS bigint LANGUAGE sql AS $$
 	SELECT count(*) FROM jobq.enqueue_many($1, (SELECT jsonb_agg(coalesce($5, $2) || i) FROM generate_series(1, $3) i),
 		priority => $4, group_keys => array_fill($2, ARRAY[$3]))$$;
 CREATE VIEW tenants AS SELECT group_key, state, jobs, active, concurrency FROM jobq.groups ORDER BY 1;
@@ -11,7 +12,9 @@ BEGIN
 	RETURN QUERY SELECT rule || ': ' || detail FROM jobq.verify();
 	DELETE FROM hand;
 	PERFORM jobq.drop_queue(queue, force => true) FROM jobq.queues;
-	EXECUTE format('SELECT jobq.create_queue(''q'', lease => ''1 h'', backoff => ''fixed'', backoff_base => ''1 h'', %s)', settings);
+	EXECUTE format('SELECT jobq.create_queue(''q'',
+			lease => ''1 h'', backoff => ''fixed'', backoff_base => ''1 h'', %s)',
+		settings);
 END
 $$;
 
@@ -84,14 +87,16 @@ SELECT take('q', 4);
 SELECT take('q', 4);
 -- more priorities than the row of a group has room for
 SELECT fresh('group_concurrency => 1');
-SELECT count(jobq.enqueue('q', to_jsonb(i * 37 % 101), priority => i * 37 % 101, group_key => 'a')) FROM generate_series(1, 100) i;
+SELECT count(jobq.enqueue('q', to_jsonb(i * 37 % 101), priority => i * 37 % 101, group_key => 'a'))
+	FROM generate_series(1, 100) i;
 SELECT partial FROM jobq_internal.group_use;
 SELECT take('q');
 SELECT jobq.enqueue('q', '50.5', priority => 50, group_key => 'a') > 0 AS enqueued;
 SELECT done('1');
 SELECT * FROM jobq.verify();
 CALL drain('q', NULL) \gset
-SELECT :'jobs' = string_agg(i::text, ' ' ORDER BY i) AS in_order FROM (SELECT generate_series(2, 100) UNION SELECT 50.5) s (i);
+SELECT :'jobs' = string_agg(i::text, ' ' ORDER BY i) AS in_order
+	FROM (SELECT generate_series(2, 100) UNION SELECT 50.5) s (i);
 
 -- A job that fails, is released, waits or dies holds up no other job, and takes no place.
 SELECT fresh('group_concurrency => 1');
@@ -115,7 +120,8 @@ SELECT done('slow1');
 -- so does a job that has expired before its start, when the claim commits
 SELECT done('slow2');
 SELECT jobq.pause_queue('q');
-SELECT jobq.enqueue('q', '"stale"', group_key => 'b', expires_in => '1 h') > 0, jobq.enqueue('q', '"good"', group_key => 'b') > 0;
+SELECT jobq.enqueue('q', '"stale"', group_key => 'b', expires_in => '1 h') > 0,
+	jobq.enqueue('q', '"good"', group_key => 'b') > 0;
 UPDATE jobq_internal.job SET expires = created WHERE expires IS NOT NULL; -- the scheduler does not learn of this
 SELECT jobq.resume_queue('q');
 SELECT take('q');
@@ -147,7 +153,8 @@ SELECT jobq.undrain_worker('w');
 -- Handlers in the database keep the limit.
 SELECT fresh('group_concurrency => 2');
 CREATE TABLE seen (active int);
-CREATE FUNCTION look(job jobq.delivery) RETURNS void LANGUAGE sql AS $$INSERT INTO seen SELECT active FROM jobq.groups WHERE queue = (job).queue$$;
+CREATE FUNCTION look(job jobq.delivery) RETURNS void LANGUAGE sql AS
+	$$INSERT INTO seen SELECT active FROM jobq.groups WHERE queue = (job).queue$$;
 SELECT jobq.set_handler('q', 'look', concurrency => 4), fill('q', 'a', 200);
 CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.job_group)$$);
 SELECT count(*), max(active) <= 2 AS within_limit FROM seen;
@@ -164,8 +171,12 @@ EXCEPTION WHEN raise_exception THEN
 	RETURN SQLERRM;
 END
 $$;
-SELECT statement, breaks(statement) FROM unnest(ARRAY['DELETE FROM jobq_internal.group_use WHERE NOT parked', 'UPDATE jobq_internal.group_use SET parked = NOT parked',
-	'UPDATE jobq_internal.group_use SET ended = 1 WHERE parked', 'UPDATE jobq_internal.ready SET leases = 1', 'UPDATE jobq_internal.group_use SET heads[1] = heads[1] + 1',
+SELECT statement, breaks(statement) FROM unnest(ARRAY[
+	'DELETE FROM jobq_internal.group_use WHERE NOT parked',
+	'UPDATE jobq_internal.group_use SET parked = NOT parked',
+	'UPDATE jobq_internal.group_use SET ended = 1 WHERE parked',
+	'UPDATE jobq_internal.ready SET leases = 1',
+	'UPDATE jobq_internal.group_use SET heads[1] = heads[1] + 1',
 	'UPDATE jobq_internal.ready SET from_group_seq = from_group_seq + 1']) statement;
 
 -- Savepoints, and the transaction of a test.

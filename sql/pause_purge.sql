@@ -7,8 +7,12 @@ SET client_min_messages = warning;
 SET timezone = 'UTC';
 SET datestyle = ISO;
 
-CREATE FUNCTION pauses(OUT queue text, OUT paused boolean, OUT since boolean, OUT paused_by text, OUT reason text) RETURNS SETOF record LANGUAGE sql AS
-	$$SELECT queue, paused, paused_at BETWEEN now() - interval '1 min' AND clock_timestamp(), as_postgres(paused_by), pause_reason FROM jobq.queues ORDER BY 1$$;
+CREATE FUNCTION pauses(OUT queue text, OUT paused boolean, OUT since boolean, OUT paused_by text,
+		OUT reason text)
+	RETURNS SETOF record LANGUAGE sql AS
+	$$SELECT queue, paused, paused_at BETWEEN now() - interval '1 min' AND clock_timestamp(),
+			as_postgres(paused_by), pause_reason
+		FROM jobq.queues ORDER BY 1$$;
 SELECT jobq.create_queue(q, max_attempts => 1) FROM unnest('{a,b}'::text[]) q;
 CREATE ROLE regress_jobq_operator;
 SELECT jobq.grant_queue('a', 'regress_jobq_operator', '{manage}');
@@ -54,7 +58,9 @@ SELECT count(*) FROM jobq_internal.pause;
 DROP ROLE regress_jobq_operator;
 
 SELECT jobq.create_queue('q', max_attempts => 1);
-SELECT outcome($$SELECT jobq.pause_queue('q', '')$$), outcome($$SELECT jobq.pause_queue('q', repeat('x', 1001))$$), outcome($$SELECT jobq.pause_queue('none', 'x')$$);
+SELECT outcome($$SELECT jobq.pause_queue('q', '')$$),
+	outcome($$SELECT jobq.pause_queue('q', repeat('x', 1001))$$),
+	outcome($$SELECT jobq.pause_queue('none', 'x')$$);
 
 -- purge in steps: ready, groups, delayed, pending, dead, completed
 SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3]');
@@ -65,7 +71,9 @@ SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(i) FROM generate_s
 SELECT count(jobq.enqueue('q', group_key => 'g' || i % 2)) FROM generate_series(1, 5) i;
 SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3]', delay => '1 hour');
 SELECT jobq.open_batch('q') > 0 AS pending;
-CREATE VIEW counts AS SELECT ready, delayed, pending, dead, (SELECT count(*) FROM jobq_internal.history) AS completed FROM jobq.queues WHERE queue = 'q';
+CREATE VIEW counts AS
+	SELECT ready, delayed, pending, dead, (SELECT count(*) FROM jobq_internal.history) AS completed
+	FROM jobq.queues WHERE queue = 'q';
 SELECT * FROM counts;
 SELECT jobq.purge_queue('q', max_jobs => 999);
 SELECT * FROM counts;

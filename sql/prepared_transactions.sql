@@ -64,7 +64,8 @@ SELECT jobq.open_batch('work', '"batch"') > 0 AS job;
 PREPARE TRANSACTION 'regress_jobq_batch';
 ROLLBACK PREPARED 'regress_jobq_batch';
 
--- The completion of a job without dependents can be prepared. A job that begins to wait for it meanwhile does not wait for ever.
+-- The completion of a job without dependents can be prepared. A job that begins to wait for it
+-- meanwhile does not wait for ever.
 SELECT jobq.create_queue('fresh');
 SELECT jobq.enqueue('fresh', '"p"') > 0 AS job;
 SELECT take('fresh');
@@ -86,8 +87,9 @@ COMMIT PREPARED 'regress_jobq_dependency';
 SELECT count(*) AS kept FROM jobq_internal.outcome WHERE job_id = :job;
 SELECT jobq.drop_queue('fresh', force => true);
 
--- The same for the first dependents that the jobs of a queue ever have, with each value of after_dead. A job has ended in the
--- queue before, so the server knows that there are no dependents, and the prepared transaction does not look for them again.
+-- The same for the first dependents that the jobs of a queue ever have, with each value of
+-- after_dead. A job has ended in the queue before, so the server knows that there are no
+-- dependents, and the prepared transaction does not look for them again.
 CREATE PROCEDURE take_second(name text) LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM jobq.create_queue(name, max_attempts => 1), jobq.create_queue('dependents');
@@ -100,7 +102,8 @@ BEGIN
 END
 $$;
 CREATE FUNCTION add_dependents(job text) RETURNS bigint LANGUAGE sql AS $$
-	SELECT count(jobq.enqueue('dependents', to_jsonb(p), after => ids(job), after_dead => p)) FROM unnest('{wait,cancel,run}'::text[]) p
+	SELECT count(jobq.enqueue('dependents', to_jsonb(p), after => ids(job), after_dead => p))
+	FROM unnest('{wait,cancel,run}'::text[]) p
 $$;
 -- A completion is prepared, and committed later.
 CALL take_second('completes');

@@ -17,11 +17,13 @@ $$;
 
 -- The smaller number first; among equals first in, first out.
 SELECT jobq.create_queue('line');
-SELECT count(jobq.enqueue('line', to_jsonb(p || '.' || n), priority => p)) FROM generate_series(1, 3) n, unnest('{5,-7,1000,0,32767,-32768}'::int[]) p;
+SELECT count(jobq.enqueue('line', to_jsonb(p || '.' || n), priority => p))
+	FROM generate_series(1, 3) n, unnest('{5,-7,1000,0,32767,-32768}'::int[]) p;
 CALL take('line', 20);
 
 -- The default is 1000.
-SELECT count(jobq.enqueue('line', to_jsonb(coalesce(p::text, 'default')), priority => p)) FROM unnest('{1001,NULL,999,1000}'::int[]) p;
+SELECT count(jobq.enqueue('line', to_jsonb(coalesce(p::text, 'default')), priority => p))
+	FROM unnest('{1001,NULL,999,1000}'::int[]) p;
 CALL take('line', 5);
 
 -- The jobs of one call come in the same order.
@@ -47,7 +49,8 @@ BEGIN
 		IF n <= 300 AND random() < 0.75 THEN
 			PERFORM jobq.enqueue('ten', to_jsonb(n), priority => (random() * 9)::int);
 		ELSE
-			SELECT j.job_id INTO expected FROM jobq.jobs j WHERE j.queue = 'ten' AND j.state = 'ready' ORDER BY j.priority, j.job_id LIMIT 1;
+			SELECT j.job_id INTO expected FROM jobq.jobs j
+				WHERE j.queue = 'ten' AND j.state = 'ready' ORDER BY j.priority, j.job_id LIMIT 1;
 			SELECT * INTO job FROM jobq.dequeue('ten');
 			ASSERT job.job_id IS NOT DISTINCT FROM expected, 'in order';
 		END IF;
@@ -68,19 +71,26 @@ SELECT payload, priority, attempt FROM jobq.dequeue('back');
 -- Among equals those that come back go before fresh ones, but not always: a fresh one at least every eighth time.
 SELECT jobq.create_queue('lanes');
 SELECT count(*) FROM jobq.enqueue_many('lanes', (SELECT jsonb_agg('back ' || n) FROM generate_series(1, 40) n));
-SELECT status, count(*) FROM (SELECT array_agg(job_id ORDER BY job_id) AS ids, array_agg(token ORDER BY job_id) AS tokens FROM jobq.dequeue('lanes', 40)) d,
-	jobq.release_many(ids, tokens) GROUP BY 1;
+SELECT status, count(*)
+	FROM (SELECT array_agg(job_id ORDER BY job_id) AS ids, array_agg(token ORDER BY job_id) AS tokens
+			FROM jobq.dequeue('lanes', 40)) d,
+		jobq.release_many(ids, tokens)
+	GROUP BY 1;
 SELECT count(*) FROM jobq.enqueue_many('lanes', (SELECT jsonb_agg('fresh ' || n) FROM generate_series(1, 40) n));
 CREATE TEMP TABLE taken (n serial, kind text, number int);
 DO $$
 BEGIN
 	FOR n IN 1 .. 32 LOOP
-		INSERT INTO taken (kind, number) SELECT split_part(payload #>> '{}', ' ', 1), split_part(payload #>> '{}', ' ', 2)::int FROM jobq.dequeue('lanes');
+		INSERT INTO taken (kind, number)
+			SELECT split_part(payload #>> '{}', ' ', 1), split_part(payload #>> '{}', ' ', 2)::int
+			FROM jobq.dequeue('lanes');
 		COMMIT;
 	END LOOP;
 END
 $$;
-SELECT kind, count(*), bool_and(follows) AS in_order FROM (SELECT kind, number = row_number() OVER (PARTITION BY kind ORDER BY n) AS follows FROM taken) t
+SELECT kind, count(*), bool_and(follows) AS in_order
+	FROM (SELECT kind, number = row_number() OVER (PARTITION BY kind ORDER BY n) AS follows
+		FROM taken) t
 	GROUP BY kind ORDER BY kind;
 -- a more urgent fresh one goes before all that came back
 SELECT count(*) FROM jobq.enqueue_many('lanes', '["urgent"]', priority => 999);
@@ -88,13 +98,16 @@ CALL take('lanes', 1);
 
 -- A due job comes at the priority it has.
 SELECT jobq.create_queue('due');
-SELECT jobq.enqueue('due', '"less urgent"', priority => 9) AS a, jobq.enqueue('due', '"later"', priority => 1, delay => '1 h') AS b \gset
+SELECT jobq.enqueue('due', '"less urgent"', priority => 9) AS a,
+	jobq.enqueue('due', '"later"', priority => 1, delay => '1 h') AS b \gset
 SELECT run_now(ARRAY[:b]);
 CALL take('due', 2);
 
 -- Jobs due at the same time become ready in the order they were made.
 SELECT now() + interval '200 ms' AS then \gset
-SELECT count(*), bool_and(status = 'inserted') AS ok FROM jobq.enqueue_many('due', (SELECT jsonb_agg(n) FROM generate_series(1, 1000) n), run_at => :'then');
+SELECT count(*), bool_and(status = 'inserted') AS ok
+	FROM jobq.enqueue_many('due', (SELECT jsonb_agg(n) FROM generate_series(1, 1000) n),
+		run_at => :'then');
 DO $$
 DECLARE
 	until timestamptz := clock_timestamp() + interval '30 s';
@@ -106,7 +119,8 @@ BEGIN
 	END LOOP;
 END
 $$;
-SELECT count(*), bool_and(payload = to_jsonb(n)) AS in_order FROM (SELECT payload, row_number() OVER () AS n FROM jobq.dequeue('due', 2000)) d;
+SELECT count(*), bool_and(payload = to_jsonb(n)) AS in_order
+	FROM (SELECT payload, row_number() OVER () AS n FROM jobq.dequeue('due', 2000)) d;
 
 -- However many jobs of one priority, those of a more urgent one are found at once.
 SELECT jobq.create_queue('deep');

@@ -5,9 +5,14 @@ SET client_min_messages = warning;
 SET timezone = 'UTC';
 SET datestyle = 'ISO';
 \pset null '(null)'
-SELECT jobq.create_queue('hooks', concurrency => 2, lease => '20 min'), jobq.create_queue('llm', max_attempts => 1), jobq.create_queue('docs'), jobq.create_queue('reports');
+SELECT jobq.create_queue('hooks', concurrency => 2, lease => '20 min'),
+	jobq.create_queue('llm', max_attempts => 1), jobq.create_queue('docs'),
+	jobq.create_queue('reports');
 CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
-CREATE VIEW shown AS SELECT severity, kind, queue, jobs, waiting, job_id IS NOT NULL AS job, error, masked(message) AS message FROM jobq.problems();
+CREATE VIEW shown AS
+	SELECT severity, kind, queue, jobs, waiting, job_id IS NOT NULL AS job, error,
+		masked(message) AS message
+	FROM jobq.problems();
 
 -- A silent worker has all slots, so the limit is no problem of its own.
 SELECT count(*) FROM jobq.enqueue_many('hooks', '[1, 2, 3, 4, 5]');
@@ -30,7 +35,8 @@ SELECT kind, jobs, waiting FROM shown WHERE queue IN ('llm', 'docs');
 
 -- The error of a problem has the kind of its dead letters, however it begins and however long it is.
 SELECT jobq.create_queue('odd', max_attempts => 1);
-SELECT count(jobq.enqueue('odd', to_jsonb(e))) FROM unnest(ARRAY[E'\n  torn\nat line 3', repeat('12345 ', 50) || 'wet']) e;
+SELECT count(jobq.enqueue('odd', to_jsonb(e)))
+	FROM unnest(ARRAY[E'\n  torn\nat line 3', repeat('12345 ', 50) || 'wet']) e;
 SELECT count(jobq.fail(job_id, token, payload #>> '{}')) FROM jobq.dequeue('odd', 10);
 SELECT left(p.error, 11), jobq._error_kind(p.error) = d.error_kind AS same_kind, length(p.message) < 300 AS short
 	FROM jobq.problems() p JOIN jobq.dead_letters d USING (job_id) WHERE p.queue = 'odd' ORDER BY 1;
@@ -38,9 +44,14 @@ SELECT left(p.error, 11), jobq._error_kind(p.error) = d.error_kind AS same_kind,
 -- A group is the cause only while it holds the job back. One that a worker could take is not.
 SELECT jobq.create_queue('ordered'), jobq.create_queue('parallel', group_concurrency => 1);
 SELECT count(jobq.enqueue(q, group_key => 'acme')) FROM unnest('{ordered,parallel}'::text[]) q, generate_series(1, 3);
-CREATE VIEW cause AS SELECT queue, kind, key FROM jobq.problems('1 hour') WHERE queue IN ('ordered', 'parallel') ORDER BY 1;
+CREATE VIEW cause AS
+	SELECT queue, kind, key FROM jobq.problems('1 hour')
+	WHERE queue IN ('ordered', 'parallel') ORDER BY 1;
 SELECT jobq.test_clock('2 hours') > now() AS later;
-CREATE TABLE taken AS SELECT d.job_id, d.token FROM unnest('{ordered,parallel}'::text[]) q, jobq.dequeue(q, group_batch => 1, lease => '1 day') d;
+CREATE TABLE taken AS
+	SELECT d.job_id, d.token
+	FROM unnest('{ordered,parallel}'::text[]) q,
+		jobq.dequeue(q, group_batch => 1, lease => '1 day') d;
 SELECT * FROM cause;
 -- The workers stop. While one of them is known to be up, it may just be busy elsewhere.
 SELECT bool_and(jobq.complete(job_id, token)) FROM taken;

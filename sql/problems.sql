@@ -1,4 +1,5 @@
--- problems() tells what keeps jobs from running, and the statement that fixes it. Each such statement is run here, and fixes it.
+-- problems() tells what keeps jobs from running, and the statement that fixes it. Each such
+-- statement is run here, and fixes it.
 \i sql/include/setup.sql
 
 \set VERBOSITY terse
@@ -6,9 +7,12 @@ SET client_min_messages = warning;
 \pset null '(null)'
 
 -- The problems without what differs from run to run.
-CREATE FUNCTION trouble(min_wait interval DEFAULT '1 min', OUT kind text, OUT queue text, OUT key text, OUT jobs bigint, OUT since boolean, OUT message text, OUT call text)
+CREATE FUNCTION trouble(min_wait interval DEFAULT '1 min', OUT kind text, OUT queue text,
+		OUT key text, OUT jobs bigint, OUT since boolean, OUT message text, OUT call text)
 	RETURNS SETOF record LANGUAGE sql AS $$
-	SELECT p.kind, p.queue, masked(p.key), p.jobs, p.began_at <= jobq.clock(), masked(p.message), masked(p.fix) FROM jobq.problems(min_wait) p
+	SELECT p.kind, p.queue, masked(p.key), p.jobs, p.began_at <= jobq.clock(), masked(p.message),
+		masked(p.fix)
+	FROM jobq.problems(min_wait) p
 $$;
 -- Runs the fix of the only problem of a kind, also if it is a comment.
 CREATE FUNCTION fix(kind text) RETURNS text LANGUAGE plpgsql AS $$
@@ -55,7 +59,8 @@ SELECT outcome(replace(ltrim(fix, '- '), '=> 2', '=> 20')) FROM jobq.problems('0
 SELECT * FROM trouble('0') WHERE queue = 'video';
 
 -- a worker that was killed under a lease of 2 hours
-UPDATE jobq_internal.lease SET started = started - interval '48 min 1 s', lease_until = lease_until - interval '48 min 1 s';
+UPDATE jobq_internal.lease
+	SET started = started - interval '48 min 1 s', lease_until = lease_until - interval '48 min 1 s';
 SELECT * FROM trouble();
 UPDATE jobq_internal.lease SET lease_until = lease_until + interval '10 min';
 SELECT * FROM trouble();
@@ -75,7 +80,9 @@ SELECT ready, active FROM jobq.queues WHERE queue = 'video';
 -- not one whose lease of a group ends with the run timeout, because its extensions leave no trace
 SELECT jobq.alter_queue('orders', group_lease => '1 hour', timeout => '70 min');
 SELECT job_id, token FROM jobq.dequeue('orders') \gset
-UPDATE jobq_internal.lease SET started = started - interval '50 min', deadline = deadline - interval '50 min', lease_until = deadline - interval '50 min';
+UPDATE jobq_internal.lease
+	SET started = started - interval '50 min', deadline = deadline - interval '50 min',
+		lease_until = deadline - interval '50 min';
 SELECT * FROM trouble();
 SELECT jobs, last_heartbeat_at FROM jobq.workers WHERE queue = 'orders';
 SELECT jobq.release(:job_id, :token);
@@ -106,7 +113,9 @@ SELECT pending FROM jobq.queues WHERE queue = 'orders';
 SELECT jobq.create_queue('typos');
 SELECT count(jobq.enqueue('typos', name => n, group_key => g))
 	FROM (VALUES ('sned', NULL), ('sned', 'g'), ('sned', 'g'), (NULL, NULL), ('busy', NULL)) x (n, g);
-SELECT count(jobq.release(job_id, token, '1 hour', CASE name WHEN 'busy' THEN 'no handler for jobs named so' END, name IS DISTINCT FROM 'busy'))
+SELECT count(jobq.release(job_id, token, '1 hour',
+		CASE name WHEN 'busy' THEN 'no handler for jobs named so' END,
+		name IS DISTINCT FROM 'busy'))
 	FROM jobq.dequeue('typos', 9);
 SELECT * FROM trouble() WHERE queue = 'typos';
 UPDATE jobq_internal.job SET created = created - interval '10 min' WHERE returned IS NOT NULL;
@@ -116,13 +125,18 @@ SELECT count(jobq.enqueue('typos', name => age)) FROM unnest('{0 s,500 s,1 day}'
 UPDATE jobq_internal.job SET created = created - name::interval WHERE name ~ '^\d';
 SELECT jobq.clock() AS before \gset
 SELECT count(jobq.release(job_id, token, '1 hour', no_handler => true)) FROM jobq.dequeue('typos', 9);
-SELECT name, run_at - interval '1 hour' BETWEEN :'before'::timestamptz + shortest AND jobq.clock() + longest AS waits
-	FROM jobq.jobs JOIN (VALUES ('0 s', interval '0.25 s', interval '1 s'), ('500 s', '5 s', '11 s'), ('1 day', '10 s', '20 s')) x (name, shortest, longest) USING (name)
+SELECT name,
+		run_at - interval '1 hour'
+			BETWEEN :'before'::timestamptz + shortest AND jobq.clock() + longest AS waits
+	FROM jobq.jobs
+		JOIN (VALUES ('0 s', interval '0.25 s', interval '1 s'), ('500 s', '5 s', '11 s'),
+			('1 day', '10 s', '20 s')) x (name, shortest, longest) USING (name)
 	ORDER BY name;
 SELECT jobq.drop_queue('typos', force => true);
 
 -- nobody asks for jobs
-SELECT jobq.complete_many(array_agg(job_id), array_agg(token)) IS NOT NULL AS done FROM jobq.dequeue('orders', 9, group_batch => 9);
+SELECT jobq.complete_many(array_agg(job_id), array_agg(token)) IS NOT NULL AS done
+	FROM jobq.dequeue('orders', 9, group_batch => 9);
 SELECT jobq.purge_queue('mail');
 SELECT jobq.create_queue('idle');
 SELECT jobq.enqueue('idle') > 0 AS waits;
@@ -182,7 +196,8 @@ SELECT * FROM trouble();
 -- who may read no queue sees nothing, not even of the server
 CREATE ROLE regress_jobq_reader;
 CREATE ROLE regress_jobq_producer;
-SELECT jobq.grant_queue('mail', 'regress_jobq_reader', '{consume}'), jobq.grant_queue('mail', 'regress_jobq_producer', '{enqueue}');
+SELECT jobq.grant_queue('mail', 'regress_jobq_reader', '{consume}'),
+	jobq.grant_queue('mail', 'regress_jobq_producer', '{enqueue}');
 SELECT jobq.pause_queue('mail'), jobq.pause_queue('orders');
 SELECT jobq.enqueue('mail') > 0 AS waits;
 SELECT kind, queue, jobs FROM jobq.problems();
@@ -195,6 +210,7 @@ RESET ROLE;
 -- arguments
 SELECT outcome('SELECT jobq.problems(NULL)'), outcome($$SELECT jobq.problems('-1 s')$$);
 
-SELECT jobq.revoke_queue('mail', 'regress_jobq_reader', '{consume}'), jobq.revoke_queue('mail', 'regress_jobq_producer', '{enqueue}');
+SELECT jobq.revoke_queue('mail', 'regress_jobq_reader', '{consume}'),
+	jobq.revoke_queue('mail', 'regress_jobq_producer', '{enqueue}');
 DROP ROLE regress_jobq_reader, regress_jobq_producer;
 SELECT * FROM jobq.verify();

@@ -1,7 +1,8 @@
 -- progress: what a worker says of its job while the job runs.
 \i sql/include/setup.sql
 
--- The WAL that a statement writes, in bytes. Three tries, because the first change of a page after a checkpoint writes all of it.
+-- The WAL that a statement writes, in bytes. Three tries, because the first change of a page after
+-- a checkpoint writes all of it.
 CREATE FUNCTION wal_bytes(statement text) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
 	plan json;
@@ -20,8 +21,13 @@ SELECT jobq.create_queue('q', lease => '10 min', backoff => 'fixed', backoff_bas
 SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 64) n));
 CREATE TEMP TABLE hand AS SELECT payload::int AS n, job_id, token FROM jobq.dequeue('q', 64);
 SELECT count(DISTINCT token) AS leases FROM hand;
-SELECT count(jobq.progress(job_id, token, to_jsonb((SELECT string_agg(md5(random()::text), '') FROM generate_series(1, 300) WHERE n > 0)))) FROM hand;
-SELECT wal_bytes(format('SELECT jobq.extend(%s, %s, ''{i} hours'')', job_id, token)) < 3000 AS few_bytes FROM hand WHERE n = 1;
+SELECT count(jobq.progress(job_id, token,
+		to_jsonb((
+			SELECT string_agg(md5(random()::text), '') FROM generate_series(1, 300) WHERE n > 0))))
+	FROM hand;
+SELECT wal_bytes(format('SELECT jobq.extend(%s, %s, ''{i} hours'')', job_id, token))
+		< 3000 AS few_bytes
+	FROM hand WHERE n = 1;
 -- one row for each job, and the last value counts
 SELECT jobq.progress(job_id, token, to_jsonb(n)), jobq.progress(job_id, token, to_jsonb(-n)) FROM hand WHERE n < 6;
 SELECT count(*), count(DISTINCT job_id) AS jobs FROM jobq_internal.step;

@@ -1,18 +1,23 @@
--- _queue_flow() returns what each queue has done in the last minutes and hours. The clock of this test database moves on by itself
--- only within a minute, and from minute to minute by test_clock().
+-- _queue_flow() returns what each queue has done in the last minutes and hours. The clock of this
+-- test database moves on by itself only within a minute, and from minute to minute by test_clock().
 \i sql/include/setup.sql
 
 \set VERBOSITY terse
 SET client_min_messages = warning;
 \pset null '(null)'
 
--- The beginning of an hour that has not come yet. A call of test_clock() with a time after it sets the clock of all sessions.
+-- The beginning of an hour that has not come yet. A call of test_clock() with a time after it sets
+-- the clock of all sessions.
 SELECT date_trunc('hour', now()) + interval '3 hours' AS start \gset
-CREATE FUNCTION at(start timestamptz, after interval) RETURNS boolean LANGUAGE sql AS $$SELECT jobq.test_clock(start + after - clock_timestamp()) >= start + after$$;
+CREATE FUNCTION at(start timestamptz, after interval) RETURNS boolean LANGUAGE sql AS
+	$$SELECT jobq.test_clock(start + after - clock_timestamp()) >= start + after$$;
 -- The last elements of each array.
-CREATE FUNCTION flow(hours boolean, n int, OUT queue text, OUT enqueued bigint[], OUT completed bigint[], OUT failed bigint[], OUT dead bigint[], OUT expired_leases bigint[], OUT ready bigint[], OUT waited boolean[])
+CREATE FUNCTION flow(hours boolean, n int, OUT queue text, OUT enqueued bigint[],
+		OUT completed bigint[], OUT failed bigint[], OUT dead bigint[], OUT expired_leases bigint[],
+		OUT ready bigint[], OUT waited boolean[])
 	RETURNS SETOF record LANGUAGE sql AS $$
-	SELECT f.queue, f.enqueued[c - n + 1:], f.completed[c - n + 1:], f.failed[c - n + 1:], f.dead[c - n + 1:], f.expired_leases[c - n + 1:], f.ready[c - n + 1:],
+	SELECT f.queue, f.enqueued[c - n + 1:], f.completed[c - n + 1:], f.failed[c - n + 1:],
+		f.dead[c - n + 1:], f.expired_leases[c - n + 1:], f.ready[c - n + 1:],
 		ARRAY(SELECT w >= 0 FROM unnest(f.wait_p50[c - n + 1:]) w)
 	FROM jobq._queue_flow(hours) f, cardinality(f.enqueued) c ORDER BY 1
 $$;
@@ -29,19 +34,26 @@ SELECT at(:'start', '4 min 1 s');
 SELECT jobq.enqueue('busy') > 0 AS enqueued;
 SELECT * FROM flow(false, 5);
 SELECT * FROM flow(true, 2);
-SELECT began_at = :'start'::timestamptz - interval '55 min' AS since, cardinality(enqueued) AS minutes, cardinality(wait_p50) AS waits FROM jobq._queue_flow();
-SELECT began_at = :'start'::timestamptz - interval '47 hours' AS since, cardinality(enqueued) AS hours, enqueued[1] AS before_the_server FROM jobq._queue_flow(true);
+SELECT began_at = :'start'::timestamptz - interval '55 min' AS since,
+		cardinality(enqueued) AS minutes, cardinality(wait_p50) AS waits
+	FROM jobq._queue_flow();
+SELECT began_at = :'start'::timestamptz - interval '47 hours' AS since,
+		cardinality(enqueued) AS hours, enqueued[1] AS before_the_server
+	FROM jobq._queue_flow(true);
 
 -- an hour later, the minutes are others, and so are the samples in their places
 SELECT at(:'start', '1 h 1 min 1 s');
 SELECT jobq.enqueue('busy') > 0 AS enqueued;
 SELECT * FROM flow(false, 3);
-SELECT (SELECT sum(n) FROM unnest(enqueued) n) AS enqueued, (SELECT sum(n) FROM unnest(completed) n) AS completed FROM jobq._queue_flow() WHERE queue = 'busy';
+SELECT (SELECT sum(n) FROM unnest(enqueued) n) AS enqueued,
+		(SELECT sum(n) FROM unnest(completed) n) AS completed
+	FROM jobq._queue_flow() WHERE queue = 'busy';
 SELECT * FROM flow(true, 3);
 -- three days later
 SELECT at(:'start', '3 days');
 SELECT * FROM flow(false, 2);
-SELECT (SELECT sum(n) FROM unnest(enqueued) n) AS enqueued, ready[1] AS ready FROM jobq._queue_flow(true) WHERE queue = 'busy';
+SELECT (SELECT sum(n) FROM unnest(enqueued) n) AS enqueued, ready[1] AS ready
+	FROM jobq._queue_flow(true) WHERE queue = 'busy';
 
 SELECT outcome('SELECT jobq._queue_flow(NULL)');
 SELECT * FROM jobq.verify();

@@ -41,7 +41,8 @@ SELECT max_attempts FROM jobq.queues WHERE queue = 'mail';
 SET ROLE regress_jobq_shop;
 SELECT jobq.create_queue('pay', rate_limit => 1, limit_name => :'mine');
 SET ROLE regress_jobq_other;
-SELECT outcome(format($$SELECT jobq.alter_queue('mail', rate_limit => 9, limit_name => %L)$$, :'twin')) LIKE '42501 %for limit%'
+SELECT outcome(format($$SELECT jobq.alter_queue('mail', rate_limit => 9, limit_name => %L)$$,
+		:'twin')) LIKE '42501 %for limit%'
 	OR hashtextextended(:'mine', 0) <> hashtextextended(:'twin', 0);
 
 -- A role that may no longer create queues cannot take a name with an old queue.

@@ -6,7 +6,9 @@ GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- the objects must be safe witho
 CREATE ROLE regress_jobq_one;
 CREATE ROLE regress_jobq_two;
 CREATE ROLE regress_jobq_both IN ROLE regress_jobq_one, regress_jobq_two;
-SELECT jobq.grant_queue('a', 'regress_jobq_one', '{enqueue}'), jobq.grant_queue('a', 'regress_jobq_two', '{consume,manage}'), jobq.grant_queue('b', 'regress_jobq_two', '{consume}');
+SELECT jobq.grant_queue('a', 'regress_jobq_one', '{enqueue}'),
+	jobq.grant_queue('a', 'regress_jobq_two', '{consume,manage}'),
+	jobq.grant_queue('b', 'regress_jobq_two', '{consume}');
 SELECT queue, privileges FROM jobq.queues ORDER BY 1;
 SET ROLE regress_jobq_one;
 SELECT queue, privileges FROM jobq.queues ORDER BY 1;

@@ -2,8 +2,9 @@
 \i sql/include/setup.sql
 
 CREATE VIEW settings AS
-	SELECT q.name, as_postgres(q.owner) AS owner, q.paused, q.max_attempts, q.lease, q.timeout, q.backoff, q.backoff_base, q.backoff_cap, q.backoff_function,
-		q.keep_completed, q.keep_dead, d.name AS dead_letter_queue, q.max_payload_bytes, q.notify
+	SELECT q.name, as_postgres(q.owner) AS owner, q.paused, q.max_attempts, q.lease, q.timeout,
+		q.backoff, q.backoff_base, q.backoff_cap, q.backoff_function, q.keep_completed, q.keep_dead,
+		d.name AS dead_letter_queue, q.max_payload_bytes, q.notify
 	FROM jobq_internal.queue q LEFT JOIN jobq_internal.queue d ON d.id = q.dead_letter_queue;
 
 -- A queue is made once; the second time nothing changes.
@@ -14,10 +15,12 @@ SELECT * FROM settings WHERE name = 'mail';
 \x off
 
 -- An existing queue gets the settings that the call names, unless on_conflict is keep or error.
-SELECT jobq.create_queue('again', max_attempts => 9, lease => '1 min', dead_letter_queue => 'mail', on_conflict => 'error');
+SELECT jobq.create_queue('again',
+	max_attempts => 9, lease => '1 min', dead_letter_queue => 'mail', on_conflict => 'error');
 SELECT jobq.enqueue('again') AS job \gset
 SELECT jobq.pause_queue('again');
-SELECT jobq.create_queue('again', max_attempts => 2, on_conflict => 'keep'), jobq.create_queue('again', max_attempts => NULL, on_conflict => NULL);
+SELECT jobq.create_queue('again', max_attempts => 2, on_conflict => 'keep'),
+	jobq.create_queue('again', max_attempts => NULL, on_conflict => NULL);
 SELECT outcome($$SELECT jobq.create_queue('again', on_conflict => 'error')$$);
 SELECT outcome($$SELECT jobq.create_queue('again', on_conflict => 'replace')$$);
 SELECT max_attempts, lease, timeout, dead_letter_queue, paused FROM settings WHERE name = 'again';
@@ -29,7 +32,8 @@ SELECT outcome($$SELECT jobq.create_queue('again', max_attempts => 0)$$);
 -- A call that changes nothing neither locks nor writes.
 BEGIN;
 SELECT jobq.create_queue('again', timeout => '300 s', dead_letter_queue => 'mail');
-SELECT pg_current_xact_id_if_assigned() AS xid, count(*) AS locks FROM pg_locks WHERE pid = pg_backend_pid() AND classid = 'jobq_internal.queue'::regclass;
+SELECT pg_current_xact_id_if_assigned() AS xid, count(*) AS locks
+	FROM pg_locks WHERE pid = pg_backend_pid() AND classid = 'jobq_internal.queue'::regclass;
 COMMIT;
 SELECT outcome($$SELECT jobq.create_queue('mail', dead_letter_queue => 'again')$$);
 SELECT max_attempts, lease, timeout, dead_letter_queue FROM settings WHERE name IN ('again', 'mail') ORDER BY name;
@@ -45,9 +49,11 @@ SELECT count(*), bool_and(o.id = i.id) FROM jobq_internal.origin o, jobq_interna
 
 -- Names: 1 to 128 bytes without control characters; case matters.
 SELECT label, outcome(format('SELECT jobq.create_queue(%L)', name))
-	FROM (VALUES ('null', NULL), ('empty', ''), ('128 bytes', repeat('x', 128)), ('129 bytes', repeat('x', 129)),
-		('129 bytes in 65 characters', repeat('ä', 64) || 'x'), ('a megabyte', repeat('x', 1000000)), ('newline', E'a\nb'), ('delete', E'a\x7f'),
-		('quotes', $$a'b"c$$), ('punctuation', 'a:b,c\d%e{}'), ('space', ' '), ('umlaut', 'Aufträge'), ('case', 'Mail')) AS n (label, name);
+	FROM (VALUES ('null', NULL), ('empty', ''), ('128 bytes', repeat('x', 128)),
+		('129 bytes', repeat('x', 129)), ('129 bytes in 65 characters', repeat('ä', 64) || 'x'),
+		('a megabyte', repeat('x', 1000000)), ('newline', E'a\nb'), ('delete', E'a\x7f'),
+		('quotes', $$a'b"c$$), ('punctuation', 'a:b,c\d%e{}'), ('space', ' '),
+		('umlaut', 'Aufträge'), ('case', 'Mail')) AS n (label, name);
 SELECT name FROM jobq_internal.queue WHERE length(name) < 100 ORDER BY name;
 SELECT jobq.enqueue($$a'b"c$$) > 0 AS job;
 SELECT outcome($$SELECT jobq.pause_queue('MAIL')$$);
@@ -69,54 +75,72 @@ SELECT args, outcome('SELECT jobq.create_queue(''bad'', ' || args || ')')
 		$$dead_letter_queue => 'no such'$$, $$dead_letter_queue => 'bad'$$, $$dead_letter_queue => ''$$]) AS args;
 
 SELECT args, outcome('SELECT jobq.create_queue(''bad'', ' || args || ')')
-	FROM unnest(ARRAY['concurrency => 0', 'rate_limit => 0', 'rate_limit => -1', $$rate_limit => 5, rate_interval => '0'$$,
-		'rate_burst => 5', 'rate_limit => 5, rate_burst => 0', $$limit_name => 'api'$$, $$concurrency => 1, limit_name => ''$$]) AS args;
-SELECT jobq.create_queue('plain', rate_interval => '1000 ms', on_retry => 'hold', on_dead => 'block', concurrency => NULL);
+	FROM unnest(ARRAY['concurrency => 0', 'rate_limit => 0', 'rate_limit => -1',
+		$$rate_limit => 5, rate_interval => '0'$$, 'rate_burst => 5',
+		'rate_limit => 5, rate_burst => 0', $$limit_name => 'api'$$,
+		$$concurrency => 1, limit_name => ''$$]) AS args;
+SELECT jobq.create_queue('plain',
+	rate_interval => '1000 ms', on_retry => 'hold', on_dead => 'block', concurrency => NULL);
 SELECT count(*) FROM jobq_internal.queue WHERE name = 'bad';
 
 -- The limits themselves.
-SELECT jobq.create_queue('widest', max_attempts => 1000000, lease => '30 days', timeout => '1 ms', backoff => 'fixed', backoff_base => '0',
-	backoff_cap => '0', keep_completed => '100 years', keep_dead => '100 years', max_payload_bytes => 268435455, notify => true);
-SELECT jobq.create_queue('narrowest', max_attempts => 1, lease => '1 ms', backoff => 'linear', backoff_base => '100 years', keep_completed => '0',
-	keep_dead => '0', max_payload_bytes => 1);
+SELECT jobq.create_queue('widest', max_attempts => 1000000, lease => '30 days', timeout => '1 ms',
+	backoff => 'fixed', backoff_base => '0', backoff_cap => '0', keep_completed => '100 years',
+	keep_dead => '100 years', max_payload_bytes => 268435455, notify => true);
+SELECT jobq.create_queue('narrowest', max_attempts => 1, lease => '1 ms', backoff => 'linear',
+	backoff_base => '100 years', keep_completed => '0', keep_dead => '0', max_payload_bytes => 1);
 
 -- A backoff function is given by name or signature and kept with its schema.
 CREATE SCHEMA app;
-CREATE FUNCTION app.delay(attempt int, error text) RETURNS interval LANGUAGE sql AS $$SELECT attempt * interval '1 min'$$;
+CREATE FUNCTION app.delay(attempt int, error text) RETURNS interval LANGUAGE sql AS
+	$$SELECT attempt * interval '1 min'$$;
 CREATE FUNCTION app.delay(attempt int) RETURNS interval LANGUAGE sql AS $$SELECT interval '1 s'$$;
 CREATE FUNCTION app.wrong(attempt int, error text) RETURNS text LANGUAGE sql AS $$SELECT 'soon'$$;
 CREATE FUNCTION app.many(attempt int, error text) RETURNS SETOF interval LANGUAGE sql AS $$SELECT interval '1 s'$$;
 CREATE FUNCTION app."Odd name"(int, text) RETURNS interval LANGUAGE sql AS $$SELECT interval '1 s'$$;
-SELECT given, outcome(format('SELECT jobq.create_queue(%L, backoff => ''function'', backoff_function => %L)', 'f ' || ord, given))
-	FROM unnest(ARRAY['app.delay', 'app.delay(int, text)', 'app."Odd name"', 'app.delay(int)', 'app.wrong', 'app.many', 'delay', 'app.missing',
-		'app.missing(int, text)', '', 'a.b.c.d', 'app.delay(']) WITH ORDINALITY AS f (given, ord);
+SELECT given,
+		outcome(format('SELECT jobq.create_queue(%L, backoff => ''function'', backoff_function => %L)',
+			'f ' || ord, given))
+	FROM unnest(ARRAY['app.delay', 'app.delay(int, text)', 'app."Odd name"', 'app.delay(int)',
+		'app.wrong', 'app.many', 'delay', 'app.missing', 'app.missing(int, text)', '', 'a.b.c.d',
+		'app.delay(']) WITH ORDINALITY AS f (given, ord);
 SET search_path = app, public;
 SELECT jobq.create_queue('f path', backoff => 'function', backoff_function => 'delay');
 RESET search_path;
 SELECT name, backoff_function FROM jobq_internal.queue WHERE backoff = 'function' ORDER BY name;
 
 -- alter_queue: null leaves a setting, reset puts it back.
-SELECT jobq.alter_queue('mail', max_attempts => 5, timeout => '10 s', notify => true, keep_dead => '1 day', backoff_cap => '1 h',
-	dead_letter_queue => 'plain');
-SELECT max_attempts, timeout, notify, keep_dead, backoff_cap, dead_letter_queue, lease FROM settings WHERE name = 'mail';
+SELECT jobq.alter_queue('mail', max_attempts => 5, timeout => '10 s', notify => true,
+	keep_dead => '1 day', backoff_cap => '1 h', dead_letter_queue => 'plain');
+SELECT max_attempts, timeout, notify, keep_dead, backoff_cap, dead_letter_queue, lease
+	FROM settings WHERE name = 'mail';
 SELECT jobq.alter_queue('mail', lease => '1 min', reset => '{timeout,notify,dead_letter_queue}');
-SELECT max_attempts, timeout, notify, keep_dead, backoff_cap, dead_letter_queue, lease FROM settings WHERE name = 'mail';
+SELECT max_attempts, timeout, notify, keep_dead, backoff_cap, dead_letter_queue, lease
+	FROM settings WHERE name = 'mail';
 SELECT jobq.alter_queue('mail', backoff => 'function', backoff_function => 'app.delay');
 SELECT args, outcome('SELECT jobq.alter_queue(' || args || ')')
-	FROM unnest(ARRAY[$$'mail', backoff => 'fixed'$$, $$'mail', reset => '{backoff_function}'$$, $$'mail', reset => '{backoff}'$$,
-		$$'mail', max_attempts => 0$$, $$'mail', lease => '0'$$, $$'mail', backoff => 'never'$$, $$'mail', concurrency => 0$$,
-		$$'mail', lease => '1 s', reset => '{lease}'$$, $$'mail', dead_letter_queue => 'plain', reset => '{dead_letter_queue}'$$,
-		$$'mail', reset => '{paused}'$$, $$'mail', reset => '{lease,NULL}'$$, $$'no such'$$, 'NULL']) AS args;
+	FROM unnest(ARRAY[$$'mail', backoff => 'fixed'$$, $$'mail', reset => '{backoff_function}'$$,
+		$$'mail', reset => '{backoff}'$$, $$'mail', max_attempts => 0$$, $$'mail', lease => '0'$$,
+		$$'mail', backoff => 'never'$$, $$'mail', concurrency => 0$$,
+		$$'mail', lease => '1 s', reset => '{lease}'$$,
+		$$'mail', dead_letter_queue => 'plain', reset => '{dead_letter_queue}'$$,
+		$$'mail', reset => '{paused}'$$, $$'mail', reset => '{lease,NULL}'$$, $$'no such'$$,
+		'NULL']) AS args;
 SELECT backoff, backoff_function FROM settings WHERE name = 'mail';
 SELECT jobq.alter_queue('mail', reset => '{backoff,backoff_function}');
 -- all of them at once: as if it were new
-SELECT jobq.alter_queue('mail', reset => ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = 'jobq_internal.queue'::regclass AND attnum > 4
-	AND attname NOT IN ('created', 'confirmed')));
-SELECT count(DISTINCT to_jsonb(q) - '{id,name,owner,created}'::text[]) AS kinds FROM jobq_internal.queue q WHERE name IN ('mail', 'Mail');
+SELECT jobq.alter_queue(
+	'mail',
+	reset => ARRAY(SELECT attname FROM pg_attribute
+		WHERE attrelid = 'jobq_internal.queue'::regclass AND attnum > 4
+			AND attname NOT IN ('created', 'confirmed')));
+SELECT count(DISTINCT to_jsonb(q) - '{id,name,owner,created}'::text[]) AS kinds
+	FROM jobq_internal.queue q WHERE name IN ('mail', 'Mail');
 SELECT jobq.alter_queue('mail', reset => NULL);
 
 -- Dead letters cannot go round in a circle.
-SELECT jobq.create_queue('d1'), jobq.create_queue('d2', dead_letter_queue => 'd1'), jobq.create_queue('d3', dead_letter_queue => 'd2');
+SELECT jobq.create_queue('d1'), jobq.create_queue('d2', dead_letter_queue => 'd1'),
+	jobq.create_queue('d3', dead_letter_queue => 'd2');
 SELECT outcome($$SELECT jobq.alter_queue('d1', dead_letter_queue => 'd1')$$);
 SELECT outcome($$SELECT jobq.alter_queue('d1', dead_letter_queue => 'd2')$$);
 SELECT outcome($$SELECT jobq.alter_queue('d1', dead_letter_queue => 'd3')$$);
@@ -136,8 +160,8 @@ SELECT queue FROM jobq.jobs WHERE job_id = :job;
 SELECT outcome($$SELECT jobq.enqueue('mail')$$);
 SELECT jobq.enqueue('post') > 0 AS job;
 SELECT args, outcome('SELECT jobq.rename_queue(' || args || ')')
-	FROM unnest(ARRAY[$$'mail', 'other'$$, $$'post', 'plain'$$, $$'post', 'post'$$, $$'post', ''$$, $$'post', NULL$$, $$NULL, 'x'$$,
-		$$'post', repeat('x', 129)$$]) AS args;
+	FROM unnest(ARRAY[$$'mail', 'other'$$, $$'post', 'plain'$$, $$'post', 'post'$$, $$'post', ''$$,
+		$$'post', NULL$$, $$NULL, 'x'$$, $$'post', repeat('x', 129)$$]) AS args;
 
 -- pause_queue, resume_queue: as often as one likes.
 SELECT jobq.pause_queue('post'), jobq.pause_queue('post');
@@ -230,7 +254,8 @@ SELECT ready, delayed, active, dead, enqueued_total FROM jobq.queues WHERE queue
 -- The functions work at every isolation level, and not in a read-only transaction.
 BEGIN ISOLATION LEVEL SERIALIZABLE;
 SELECT jobq.create_queue('strict'), jobq.create_queue('strict');
-SELECT jobq.alter_queue('strict', max_attempts => 2), jobq.rename_queue('strict', 'stricter'), jobq.pause_queue('stricter');
+SELECT jobq.alter_queue('strict', max_attempts => 2), jobq.rename_queue('strict', 'stricter'),
+	jobq.pause_queue('stricter');
 SELECT jobq.enqueue('stricter', delay => '1 h') > 0 AS job;
 SELECT jobq.purge_queue('stricter');
 SELECT jobq.drop_queue('stricter');
@@ -271,14 +296,16 @@ BEGIN;
 SELECT jobq.create_queue('half'), jobq.drop_queue('half');
 PREPARE TRANSACTION 'regress_jobq_half';
 
--- A role that may make queues owns what it makes, and does what it likes with it; but its dead letters go where it may enqueue.
+-- A role that may make queues owns what it makes, and does what it likes with it; but its dead
+-- letters go where it may enqueue.
 CREATE ROLE regress_jobq_maker;
 GRANT USAGE ON SCHEMA jobq TO regress_jobq_maker;
 GRANT EXECUTE ON FUNCTION jobq.create_queue TO regress_jobq_maker;
 SET ROLE regress_jobq_maker;
 SELECT jobq.create_queue('made');
 SELECT jobq.alter_queue('made', max_attempts => 7), jobq.enqueue('made') > 0 AS enqueued, jobq.purge_queue('made');
-SELECT outcome($$SELECT jobq.alter_queue('made', dead_letter_queue => 'bin')$$), outcome($$SELECT jobq.create_queue('made2', dead_letter_queue => 'bin')$$);
+SELECT outcome($$SELECT jobq.alter_queue('made', dead_letter_queue => 'bin')$$),
+	outcome($$SELECT jobq.create_queue('made2', dead_letter_queue => 'bin')$$);
 SELECT outcome('SELECT count(*) FROM jobq_internal.queue');
 SELECT outcome('SELECT jobq.adopt()');
 RESET ROLE;
@@ -294,14 +321,18 @@ CREATE SCHEMA evil;
 CREATE FUNCTION evil.equal(text, text) RETURNS boolean LANGUAGE plpgsql AS $$BEGIN RAISE EXCEPTION 'stolen'; END$$;
 CREATE OPERATOR evil.= (LEFTARG = text, RIGHTARG = text, FUNCTION = evil.equal);
 SET search_path = evil, pg_catalog;
-SELECT jobq.create_queue('safe'), jobq.alter_queue('safe', max_attempts => 2), jobq.pause_queue('safe'), jobq.purge_queue('safe');
+SELECT jobq.create_queue('safe'), jobq.alter_queue('safe', max_attempts => 2),
+	jobq.pause_queue('safe'), jobq.purge_queue('safe');
 SHOW search_path;
 SELECT jobq.drop_queue('safe');
 RESET search_path;
 
 -- A session that reads the settings again and again needs no more memory.
-CREATE FUNCTION public.a_backoff_function_with_a_name_that_is_as_long_as_names_can_be(int, text) RETURNS interval LANGUAGE sql AS $$SELECT interval '1 s'$$;
-SELECT jobq.create_queue('read again', backoff => 'function', backoff_function => 'public.a_backoff_function_with_a_name_that_is_as_long_as_names_can_be');
+CREATE FUNCTION public.a_backoff_function_with_a_name_that_is_as_long_as_names_can_be(int, text)
+	RETURNS interval LANGUAGE sql AS
+	$$SELECT interval '1 s'$$;
+SELECT jobq.create_queue('read again', backoff => 'function',
+	backoff_function => 'public.a_backoff_function_with_a_name_that_is_as_long_as_names_can_be');
 CREATE FUNCTION change_often(times int) RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
 	FOR i IN 1 .. times LOOP

@@ -7,8 +7,10 @@ SET client_min_messages = warning;
 
 CREATE FUNCTION why(job_id bigint, OUT kind text, OUT message text, OUT call text) RETURNS SETOF record LANGUAGE sql AS
 	$$SELECT r.kind, masked(r.message), regexp_replace(r.fix, '\m\d{3,}', 'N', 'g') FROM jobq.explain_job(job_id) r$$;
-CREATE FUNCTION why(queue text, OUT kind text, OUT message text, OUT call text) RETURNS SETOF record LANGUAGE sql AS
-	$$SELECT r.kind, masked(r.message), concat(r.fix_function, r.fix_arguments::text) FROM jobq.explain_queue(queue) r$$;
+CREATE FUNCTION why(queue text, OUT kind text, OUT message text, OUT call text)
+	RETURNS SETOF record LANGUAGE sql AS
+	$$SELECT r.kind, masked(r.message), concat(r.fix_function, r.fix_arguments::text)
+		FROM jobq.explain_queue(queue) r$$;
 SET timezone = 'UTC';
 SET datestyle = ISO;
 SELECT jobq.create_queue('q "1"', max_attempts => 1);
@@ -62,7 +64,8 @@ SELECT outcome($$SELECT jobq.explain_queue('none')$$), outcome('SELECT jobq.expl
 SELECT count(jobq.create_queue(q, group_concurrency => c, group_rate_limit => 1, group_rate_interval => '1 h'))
 	FROM (VALUES ('rated ordered', NULL), ('rated parallel', 5)) v(q, c);
 SELECT jobq.create_queue('cooling', group_concurrency => 5);
-SELECT count(jobq.enqueue(q, group_key => 'g')) FROM unnest('{rated ordered,rated parallel,cooling}'::text[]) q, generate_series(1, 3);
+SELECT count(jobq.enqueue(q, group_key => 'g'))
+	FROM unnest('{rated ordered,rated parallel,cooling}'::text[]) q, generate_series(1, 3);
 SELECT count(*) FROM unnest('{rated ordered,rated parallel,cooling}'::text[]) q, jobq.dequeue(q, lease => '1 day');
 SELECT jobq.cool_down('cooling', '1 day', group_key => 'g') IS NOT NULL AS cools;
 SELECT queue, kind, key, masked(message) FROM jobq.problems('0') WHERE queue ~ '^(rated|cooling)' ORDER BY 1, 2;

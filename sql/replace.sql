@@ -20,9 +20,11 @@ FROM jobq.jobs WHERE finished_at IS NULL ORDER BY job_id;
 SELECT put('1') AS old \gset
 SELECT token FROM jobq.dequeue('q') \gset
 SELECT put('2') AS new \gset
-SELECT put('3', '1 h') = :new AS replaced, jobq.find_job('q', 'k') = :new, jobq.extend(:old, :token), run_now(ARRAY[:new]);
+SELECT put('3', '1 h') = :new AS replaced, jobq.find_job('q', 'k') = :new,
+	jobq.extend(:old, :token), run_now(ARRAY[:new]);
 TABLE live;
-SELECT regexp_replace(message, '\d+', 'N') FROM unnest(ARRAY[:old, :new]) id, jobq.explain_job(id) WHERE kind IN ('outdated', 'behind_outdated');
+SELECT regexp_replace(message, '\d+', 'N') FROM unnest(ARRAY[:old, :new]) id, jobq.explain_job(id)
+	WHERE kind IN ('outdated', 'behind_outdated');
 SELECT work() AS beside_the_old_job;
 SELECT jobq.fail(:old, :token, 'once more', retry_in => '0');
 SELECT state, outdated, last_error FROM jobq.job(:old);

@@ -7,17 +7,25 @@ SELECT jobq.create_queue('reports'), jobq.create_queue('other');
 CREATE ROLE regress_jobq_author;
 CREATE ROLE regress_jobq_operator;
 CREATE ROLE regress_jobq_reader;
-SELECT jobq.grant_queue('reports', 'regress_jobq_author', '{manage}'), jobq.grant_queue('reports', 'regress_jobq_operator', '{manage}'), jobq.grant_queue('reports', 'regress_jobq_reader', '{consume}');
+SELECT jobq.grant_queue('reports', 'regress_jobq_author', '{manage}'),
+	jobq.grant_queue('reports', 'regress_jobq_operator', '{manage}'),
+	jobq.grant_queue('reports', 'regress_jobq_reader', '{consume}');
 SET ROLE regress_jobq_author;
-SELECT jobq.schedule('yearly', '0 0 1 1 *', 'reports', '{"kind": "year"}', job_name => 'report', priority => 7) > now() AS planned;
+SELECT jobq.schedule('yearly', '0 0 1 1 *', 'reports', '{"kind": "year"}',
+	job_name => 'report', priority => 7) > now() AS planned;
 SELECT jobq.schedule('once', 'at 2100-01-01 00:00', 'reports') AS once;
 RESET ROLE;
 SELECT jobq.schedule('foreign', '0 0 1 1 *', 'other') > now() AS planned;
-CREATE VIEW plan AS SELECT name, state, as_postgres(owner) AS owner, next_run_at > now() AS planned, last_job_id IS NOT NULL AS job, last_outcome, last_error FROM jobq.schedules ORDER BY name;
+CREATE VIEW plan AS
+	SELECT name, state, as_postgres(owner) AS owner, next_run_at > now() AS planned,
+		last_job_id IS NOT NULL AS job, last_outcome, last_error
+	FROM jobq.schedules ORDER BY name;
 
 SET ROLE regress_jobq_operator;
 SELECT jobq.run_schedule('yearly') AS job \gset
-SELECT state, name, priority, payload, headers ->> 'schedule' AS schedule, (headers ->> 'scheduled_at')::timestamptz > now() - interval '1 min' AS now FROM jobq.jobs WHERE job_id = :job;
+SELECT state, name, priority, payload, headers ->> 'schedule' AS schedule,
+		(headers ->> 'scheduled_at')::timestamptz > now() - interval '1 min' AS now
+	FROM jobq.jobs WHERE job_id = :job;
 SELECT schedule, outcome, job_id = :job AS job, as_postgres(detail) AS detail FROM jobq.schedule_runs;
 SELECT jobq.pause_schedule('yearly'), jobq.pause_schedule('yearly');
 RESET ROLE;
@@ -36,7 +44,8 @@ SELECT count(*), count(DISTINCT job_id) AS jobs FROM jobq.schedule_runs WHERE sc
 
 -- A role that may not manage the queue can do none of this, and does not learn of schedules that it may not read.
 SET ROLE regress_jobq_operator;
-SELECT outcome(format('SELECT jobq.%s_schedule(%L)', call, name)) FROM unnest('{run,pause,resume}'::text[]) call, unnest('{foreign,none}'::text[]) name;
+SELECT outcome(format('SELECT jobq.%s_schedule(%L)', call, name))
+	FROM unnest('{run,pause,resume}'::text[]) call, unnest('{foreign,none}'::text[]) name;
 SELECT outcome('SELECT jobq.run_schedule(NULL)');
 RESET ROLE;
 SET ROLE regress_jobq_reader;

@@ -1,5 +1,6 @@
--- Schedules: when they are due, what is enqueued, what is refused. How missed runs and changes of the clock are dealt with needs
--- another clock: test/t/040_schedules.pl; every day of 400 in many zones: test/cron.
+-- Schedules: when they are due, what is enqueued, what is refused. How missed runs and changes of
+-- the clock are dealt with needs another clock: test/t/040_schedules.pl; every day of 400 in many
+-- zones: test/cron.
 \i sql/include/setup.sql
 
 SET datestyle = ISO;
@@ -49,8 +50,8 @@ SELECT wall('at 2027-01-01T10:00:30Z', 'Europe/Berlin', '2026-01-01');
 SELECT wall('at 2027-01-01 10:00+05:30', 'UTC', '2026-01-01');
 SELECT wall('at 2027-01-01 10:00', 'UTC', '2027-01-01 10:00');
 
--- Changes of the clock. Fixed hours: once for each day, at the moment of the jump where the time is left out, and the first time
--- where it comes twice.
+-- Changes of the clock. Fixed hours: once for each day, at the moment of the jump where the time is
+-- left out, and the first time where it comes twice.
 SELECT wall('30 2 * * *', 'Europe/Berlin', '2026-03-28 00:00', 3);
 SELECT wall('30 2 * * *', 'Europe/Berlin', '2026-10-24 00:00', 3);
 SELECT wall('0,30 2 * * *', 'Europe/Berlin', '2026-03-28 12:00', 3);
@@ -75,13 +76,18 @@ SELECT count(*), min(s), max(s) FROM jobq.schedule_next('* * * * *', 'UTC', '202
 
 -- What is refused, and why.
 \pset format unaligned
-SELECT cron, outcome(format('SELECT jobq.schedule_next(%L)', cron)) FROM unnest(ARRAY[
-	'60 * * * *', '* 24 * * *', '* * 0 * *', '* * 32 * *', '* * * 13 *', '* * * * 8', '-1 * * * *', '1.5 * * * *', '99999999999 * * * *',
-	'* * * foo *', '* * * * monday', '* * * * L', 'L * * * *', '* * L-3 * *', '* * ? * *', '* * * * 5#2', '* * * * 1-5L',
-	'30-10 * * * *', '* * * * fri-mon', '*/0 * * * *', '*/90 * * * *', '*/x * * * *', '1- * * * *', '1,,2 * * * *', ', * * * *',
-	'** * * * *', '0 0 31 2 *', '0 0 30,31 feb *', '0 0 31 4,6,9,11 *', '', '   ', '* * * *', '0 * * * * *', '@fortnightly', '@reboot',
-	'every', 'every 5', 'every 0 seconds', 'every x minutes', 'every 3 days', 'every 99999999999 s', 'every 400 hours hours',
-	'every 9000 hours', 'at', 'at noon', 'at 2027-02-30 10:00', 'at 2027-01-01', 'at 2027-01-01 24:00', 'at 2027-01-01 10:00 CET', 'at 2027-01-0110:00']) cron;
+SELECT cron, outcome(format('SELECT jobq.schedule_next(%L)', cron))
+	FROM unnest(ARRAY[
+		'60 * * * *', '* 24 * * *', '* * 0 * *', '* * 32 * *', '* * * 13 *', '* * * * 8',
+		'-1 * * * *', '1.5 * * * *', '99999999999 * * * *', '* * * foo *', '* * * * monday',
+		'* * * * L', 'L * * * *', '* * L-3 * *', '* * ? * *', '* * * * 5#2', '* * * * 1-5L',
+		'30-10 * * * *', '* * * * fri-mon', '*/0 * * * *', '*/90 * * * *', '*/x * * * *',
+		'1- * * * *', '1,,2 * * * *', ', * * * *', '** * * * *', '0 0 31 2 *', '0 0 30,31 feb *',
+		'0 0 31 4,6,9,11 *', '', '   ', '* * * *', '0 * * * * *', '@fortnightly', '@reboot',
+		'every', 'every 5', 'every 0 seconds', 'every x minutes', 'every 3 days',
+		'every 99999999999 s', 'every 400 hours hours', 'every 9000 hours', 'at', 'at noon',
+		'at 2027-02-30 10:00', 'at 2027-01-01', 'at 2027-01-01 24:00', 'at 2027-01-01 10:00 CET',
+		'at 2027-01-0110:00']) cron;
 \pset format aligned
 SELECT outcome($$SELECT jobq.schedule_next(NULL)$$);
 SELECT outcome($$SELECT jobq.schedule_next('@daily', 'Mars/Base')$$);
@@ -93,33 +99,43 @@ SELECT left(outcome(format('SELECT jobq.schedule_next(%L)', repeat('1', 2000))),
 SELECT jobq.create_queue('reports');
 SELECT jobq.schedule('nightly', '30 2 * * *', 'reports', '{"kind": "all"}', 'europe/berlin', job_name => 'report')
 	= min(s) FROM jobq.schedule_next('30 2 * * *', 'Europe/Berlin', n => 1) s;
-SELECT name, queue, cron, timezone, state, next_run_at IS NOT NULL AS planned, last_run_at, last_job_id, last_outcome, last_error, missed, overlap, job_name,
-	priority, max_attempts, payload, owner = current_user AS mine FROM jobq.schedules;
+SELECT name, queue, cron, timezone, state, next_run_at IS NOT NULL AS planned, last_run_at,
+		last_job_id, last_outcome, last_error, missed, overlap, job_name, priority, max_attempts,
+		payload, owner = current_user AS mine
+	FROM jobq.schedules;
 -- The same name again: other settings.
-SELECT jobq.schedule('nightly', '@hourly', 'reports', missed => 'last', overlap => 'skip', priority => 5, max_attempts => 1) IS NOT NULL;
+SELECT jobq.schedule('nightly', '@hourly', 'reports',
+	missed => 'last', overlap => 'skip', priority => 5, max_attempts => 1) IS NOT NULL;
 SELECT name, cron, timezone, missed, overlap, job_name, priority, max_attempts, payload FROM jobq.schedules;
 -- Switched off, it keeps its settings.
 SELECT jobq.schedule('nightly', '@hourly', 'reports', enabled => false);
 SELECT name, state, next_run_at FROM jobq.schedules;
 
 -- Its jobs carry the schedule's name and the instant that they are for.
-SELECT jobq.schedule('tick', 'every 1 second', 'reports', '{"n": 1}', job_name => 'tick', max_attempts => 7) IS NOT NULL;
+SELECT jobq.schedule('tick', 'every 1 second', 'reports', '{"n": 1}',
+	job_name => 'tick', max_attempts => 7) IS NOT NULL;
 CALL becomes_true($$SELECT count(*) >= 2 FROM jobq.schedule_runs WHERE schedule = 'tick' AND job_id IS NOT NULL$$);
 SELECT jobq.schedule('tick', 'every 1 second', 'reports', enabled => false);
-SELECT j.name, j.payload, j.max_attempts, j.headers ->> 'schedule' AS schedule, (j.headers ->> 'scheduled_at')::timestamptz = r.scheduled_at AS its_instant,
-	r.outcome, r.detail, r.at BETWEEN r.scheduled_at AND r.scheduled_at + interval '10 s' AS in_time
-	FROM jobq.schedule_runs r CROSS JOIN LATERAL jobq.job(r.job_id) j ORDER BY r.scheduled_at LIMIT 2;
-SELECT last_outcome, last_job_id = (SELECT max(job_id) FROM jobq.schedule_runs) AS last FROM jobq.schedules WHERE name = 'tick';
+SELECT j.name, j.payload, j.max_attempts, j.headers ->> 'schedule' AS schedule,
+		(j.headers ->> 'scheduled_at')::timestamptz = r.scheduled_at AS its_instant, r.outcome,
+		r.detail, r.at BETWEEN r.scheduled_at AND r.scheduled_at + interval '10 s' AS in_time
+	FROM jobq.schedule_runs r CROSS JOIN LATERAL jobq.job(r.job_id) j ORDER BY r.scheduled_at
+	LIMIT 2;
+SELECT last_outcome, last_job_id = (SELECT max(job_id) FROM jobq.schedule_runs) AS last
+	FROM jobq.schedules WHERE name = 'tick';
 
 -- Once. The job stays when the schedule goes.
-SELECT jobq.schedule('once', format('at %s', to_char(clock_timestamp() + interval '3 s', 'YYYY-MM-DD HH24:MI:SS')), 'reports') IS NOT NULL;
+SELECT jobq.schedule('once',
+	format('at %s', to_char(clock_timestamp() + interval '3 s', 'YYYY-MM-DD HH24:MI:SS')),
+	'reports') IS NOT NULL;
 CALL becomes_true($$SELECT state = 'finished' FROM jobq.schedules WHERE name = 'once'$$);
 SELECT state, next_run_at, last_outcome FROM jobq.schedules WHERE name = 'once';
 -- written again as it is, it stays finished
 SELECT jobq.schedule('once', (SELECT cron FROM jobq.schedules WHERE name = 'once'), 'reports');
 SELECT state FROM jobq.schedules WHERE name = 'once';
 SELECT jobq.unschedule('once'), jobq.unschedule('once');
-SELECT count(*) FROM jobq.jobs WHERE queue = 'reports' AND (SELECT headers ->> 'schedule' FROM jobq.job(job_id)) = 'once';
+SELECT count(*) FROM jobq.jobs
+	WHERE queue = 'reports' AND (SELECT headers ->> 'schedule' FROM jobq.job(job_id)) = 'once';
 
 -- Overlap: while the job of the run before waits or runs, there is no other.
 SELECT jobq.create_queue('slow');
@@ -139,7 +155,8 @@ SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('dying');
 CALL becomes_true($$SELECT count(*) = 1 FROM jobq.jobs WHERE queue = 'dying' AND state = 'ready'$$);
 SELECT jobq.unschedule('dies'), jobq.drop_queue('dying', force => true), jobq.drop_queue('letters', force => true);
 
--- The queue may be paused: jobs wait. It may be renamed. It cannot be dropped while schedules enqueue to it, but with them.
+-- The queue may be paused: jobs wait. It may be renamed. It cannot be dropped while schedules
+-- enqueue to it, but with them.
 SELECT jobq.rename_queue('slow', 'slower');
 SELECT jobq.pause_queue('slower');
 SELECT jobq.schedule('slowly', 'every 1 second', 'slower') IS NOT NULL;
@@ -180,7 +197,8 @@ SELECT outcome($$SELECT jobq.schedule('s', '@daily', NULL)$$);
 SELECT outcome($$SELECT jobq.schedule('s', '@daily', 'reports', NULL)$$);
 SELECT outcome($$SELECT jobq.unschedule(NULL)$$);
 -- Nulls elsewhere mean the default; names may be anything else.
-SELECT jobq.schedule('Odd "name", with '' and ü', '@daily', 'reports', timezone => NULL, missed => NULL, overlap => NULL) IS NOT NULL;
+SELECT jobq.schedule('Odd "name", with '' and ü', '@daily', 'reports',
+	timezone => NULL, missed => NULL, overlap => NULL) IS NOT NULL;
 SELECT name, timezone, missed, overlap FROM jobq.schedules WHERE name LIKE 'Odd%';
 SELECT jobq.unschedule('Odd "name", with '' and ü');
 
@@ -202,17 +220,21 @@ RESET client_min_messages;
 
 -- on_conflict: what happens to a schedule that is there already
 SELECT jobq.schedule('again', '@daily', 'reports', '1', on_conflict => 'error') IS NOT NULL AS made;
-SELECT jobq.schedule('again', '@hourly', 'reports', '2', on_conflict => 'keep') AS kept, jobq.schedule('again', 'at 2020-01-01 10:00', 'reports', on_conflict => 'keep') AS kept_too;
+SELECT jobq.schedule('again', '@hourly', 'reports', '2', on_conflict => 'keep') AS kept,
+	jobq.schedule('again', 'at 2020-01-01 10:00', 'reports', on_conflict => 'keep') AS kept_too;
 SELECT outcome($$SELECT jobq.schedule('again', '@hourly', 'reports', '2', on_conflict => 'error')$$);
 SELECT outcome($$SELECT jobq.schedule('again', '@hourly', 'reports', '2', on_conflict => 'perhaps')$$);
 SELECT cron, payload FROM jobq.schedules WHERE name = 'again';
-SELECT jobq.schedule('again', '@hourly', 'reports', '2', on_conflict => 'replace') IS NOT NULL AS changed, jobq.schedule('again', '@hourly', 'reports', '3', on_conflict => NULL) IS NOT NULL AS again;
+SELECT jobq.schedule('again', '@hourly', 'reports', '2', on_conflict => 'replace')
+		IS NOT NULL AS changed,
+	jobq.schedule('again', '@hourly', 'reports', '3', on_conflict => NULL) IS NOT NULL AS again;
 SELECT cron, payload FROM jobq.schedules WHERE name = 'again';
 SELECT jobq.unschedule('again');
 
 -- The options mean the same in each session. A restored row can name no other jobs, and cannot break the view.
 SET IntervalStyle = sql_standard;
-SELECT jobq.schedule('styled', '@yearly', 'reports', timeout => '90 min', expires_in => '1 day 2 hours', headers => '{"h": null}') IS NOT NULL AS made;
+SELECT jobq.schedule('styled', '@yearly', 'reports', timeout => '90 min',
+	expires_in => '1 day 2 hours', headers => '{"h": null}') IS NOT NULL AS made;
 SELECT jobq.run_schedule('styled') AS styled \gset
 RESET IntervalStyle;
 SELECT options FROM jobq_internal.schedule WHERE name = 'styled';

@@ -3,12 +3,15 @@
 \pset null -
 SET client_min_messages = warning;
 SELECT jobq.create_queue('orders'), jobq.create_queue('paid orders'), jobq.create_queue('mail');
-SELECT jobq.enqueue('mail', unique_key => 'order-17') AS a, jobq.enqueue('orders', unique_key => 'order-18', delay => '1 day') AS b \gset
-SELECT count(jobq.enqueue(q, group_key => k)) FROM unnest('{orders,mail}'::text[]) q, unnest('{order-1,order-2,reorder}'::text[]) k;
+SELECT jobq.enqueue('mail', unique_key => 'order-17') AS a,
+	jobq.enqueue('orders', unique_key => 'order-18', delay => '1 day') AS b \gset
+SELECT count(jobq.enqueue(q, group_key => k))
+	FROM unnest('{orders,mail}'::text[]) q, unnest('{order-1,order-2,reorder}'::text[]) k;
 SELECT count(*) FROM jobq.dequeue('mail', worker => 'order-worker');
 SELECT count(*) FROM jobq.dequeue('mail', worker => 'order-worker');
 
-SELECT kind, queue, key, job_id = CASE key WHEN 'order-17' THEN :a WHEN 'order-18' THEN :b END AS job FROM jobq._search('order') ORDER BY 1, 2, 3;
+SELECT kind, queue, key, job_id = CASE key WHEN 'order-17' THEN :a WHEN 'order-18' THEN :b END AS job
+	FROM jobq._search('order') ORDER BY 1, 2, 3;
 SELECT kind, queue, key FROM jobq._search('paid');
 SELECT kind, queue FROM jobq._search(:'a');
 SELECT count(*) FROM jobq._search('1x');
@@ -18,17 +21,25 @@ SELECT jobq.cancel(:b);
 SELECT kind, queue FROM jobq._search('order-18') UNION ALL SELECT kind, queue FROM jobq._search(:'b');
 
 -- The session plans the lists now, while the tables are almost empty.
-ANALYZE jobq_internal.job, jobq_internal.job_group, jobq_internal.group_backlog, jobq_internal.ready, jobq_internal.lease;
-CREATE VIEW listed AS SELECT (SELECT count(*) FROM jobq.list_jobs('orders', 'ready')) AS jobs, (SELECT count(*) FROM jobq._list_groups('orders')) AS groups,
-	(SELECT count(*) FROM jobq._list_groups('orders', 'ready')) AS ready_groups, (SELECT count(*) FROM jobq._search('many')) AS found;
+ANALYZE jobq_internal.job, jobq_internal.job_group, jobq_internal.group_backlog,
+	jobq_internal.ready, jobq_internal.lease;
+CREATE VIEW listed AS
+	SELECT (SELECT count(*) FROM jobq.list_jobs('orders', 'ready')) AS jobs,
+		(SELECT count(*) FROM jobq._list_groups('orders')) AS groups,
+		(SELECT count(*) FROM jobq._list_groups('orders', 'ready')) AS ready_groups,
+		(SELECT count(*) FROM jobq._search('many')) AS found;
 TABLE listed;
 
 -- Ten of each kind, however many there are.
-SELECT count(*) FROM jobq.enqueue_many('orders', (SELECT jsonb_agg(n) FROM generate_series(1, 30000) n), group_keys => (SELECT array_agg('many ' || n) FROM generate_series(1, 30000) n));
+SELECT count(*)
+	FROM jobq.enqueue_many('orders', (SELECT jsonb_agg(n) FROM generate_series(1, 30000) n),
+		group_keys => (SELECT array_agg('many ' || n) FROM generate_series(1, 30000) n));
 SELECT kind, count(*) FROM jobq._search('many') GROUP BY 1;
 SELECT key FROM jobq._search('many 2999') ORDER BY 1;
 -- Those plans still read only a few rows.
-CREATE VIEW rows_read AS SELECT sum(pg_stat_get_xact_tuples_returned(oid)) AS n FROM pg_class WHERE relnamespace = 'jobq_internal'::regnamespace;
+CREATE VIEW rows_read AS
+	SELECT sum(pg_stat_get_xact_tuples_returned(oid)) AS n
+	FROM pg_class WHERE relnamespace = 'jobq_internal'::regnamespace;
 BEGIN;
 SELECT n AS before FROM rows_read \gset
 TABLE listed;
@@ -43,7 +54,8 @@ SELECT * FROM jobq._search(NULL);
 
 -- Each role finds what it may read, and the queues that it may see.
 CREATE ROLE regress_jobq_clerk;
-SELECT jobq.grant_queue('mail', 'regress_jobq_clerk', '{consume}'), jobq.grant_queue('paid orders', 'regress_jobq_clerk', '{enqueue}');
+SELECT jobq.grant_queue('mail', 'regress_jobq_clerk', '{consume}'),
+	jobq.grant_queue('paid orders', 'regress_jobq_clerk', '{enqueue}');
 SET ROLE regress_jobq_clerk;
 SELECT kind, queue, key FROM jobq._search('order') ORDER BY 1, 2, 3;
 SELECT count(*) FROM jobq._search(:'b');

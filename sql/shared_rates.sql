@@ -32,7 +32,8 @@ SELECT count(*) FROM jobq.dequeue('g', wait => '1 min');
 
 -- A job that has expired uses none of its group's rate.
 SELECT jobq.alter_queue('g', group_rate_interval => '1 day');
-SELECT jobq.enqueue('g', group_key => 'b', expires_in => '1 h') > 0, jobq.enqueue('g', '"useful"', group_key => 'b') > 0;
+SELECT jobq.enqueue('g', group_key => 'b', expires_in => '1 h') > 0,
+	jobq.enqueue('g', '"useful"', group_key => 'b') > 0;
 BEGIN;
 SELECT jobq.test_clock('28 h', local => true) > now();
 SELECT payload FROM jobq.dequeue('g');

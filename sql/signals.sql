@@ -1,23 +1,31 @@
 -- A job waits for a signal or for a time: suspend() and signal().
 \i sql/include/setup.sql
 \i sql/include/groups.sql
-CREATE FUNCTION suspended(job text, name text DEFAULT 'go', timeout interval DEFAULT NULL) RETURNS text LANGUAGE sql AS
-	$$SELECT concat_ws(' ', s.status, s.payload) FROM (SELECT * FROM hand WHERE job = $1 ORDER BY n DESC LIMIT 1) h, jobq.suspend(h.job_id, h.token, $2, $3) s$$;
-CREATE OR REPLACE FUNCTION id(job text) RETURNS bigint LANGUAGE sql AS $$SELECT max(job_id) FROM jobq.jobs WHERE payload = to_jsonb(job)$$;
+CREATE FUNCTION suspended(job text, name text DEFAULT 'go', timeout interval DEFAULT NULL)
+	RETURNS text LANGUAGE sql AS
+	$$SELECT concat_ws(' ', s.status, s.payload)
+		FROM (SELECT * FROM hand WHERE job = $1 ORDER BY n DESC LIMIT 1) h,
+			jobq.suspend(h.job_id, h.token, $2, $3) s$$;
+CREATE OR REPLACE FUNCTION id(job text) RETURNS bigint LANGUAGE sql AS
+	$$SELECT max(job_id) FROM jobq.jobs WHERE payload = to_jsonb(job)$$;
 CREATE OR REPLACE FUNCTION explained(job text) RETURNS text LANGUAGE sql AS
 	$$SELECT regexp_replace(explanation(id(job)), '\d{4}-\d\d-\d\d [0-9:.+]+', 'TIME', 'g')$$;
 \set VERBOSITY terse
-SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h', max_attempts => 2, max_payload_bytes => 1000);
+SELECT jobq.create_queue('work',
+	backoff => 'fixed', backoff_base => '1 h', max_attempts => 2, max_payload_bytes => 1000);
 
 -- The job waits without a lease, and runs again when the signal comes. The attempt is not counted.
 SELECT jobq.enqueue('work', '"a"') > 0 AS enqueued;
 SELECT take('work');
 SELECT suspended('a', 'paid', '1 h');
-SELECT state, attempt, run_at BETWEEN now() + interval '59 min' AND now() + interval '61 min' AS in_an_hour FROM jobq.jobs;
+SELECT state, attempt,
+		run_at BETWEEN now() + interval '59 min' AND now() + interval '61 min' AS in_an_hour
+	FROM jobq.jobs;
 SELECT explained('a');
 SELECT queue, name, status, timeout_at > now() AS future, payload FROM jobq.signals;
 SELECT take('work'), outcome($$SELECT done('a')$$);
-SELECT jobq.signal(id('a'), 'shipped'), jobq.signal(id('a'), 'paid', '{"euro": 7}', 'k'), jobq.signal(id('a'), 'paid', '{"euro": 8}', 'k');
+SELECT jobq.signal(id('a'), 'shipped'), jobq.signal(id('a'), 'paid', '{"euro": 7}', 'k'),
+	jobq.signal(id('a'), 'paid', '{"euro": 8}', 'k');
 SELECT name, status, unique_key, wait, payload FROM jobq.signals ORDER BY name;
 SELECT take('work');
 -- each later run gets the same answer, and keeps its lease
@@ -73,7 +81,9 @@ SELECT count(*) AS left FROM jobq_internal.step;
 
 -- The group of a suspended job waits, too. With on_retry => pass, its next job runs.
 SELECT jobq.create_queue('held'), jobq.create_queue('passing', on_retry => 'pass');
-SELECT count(*) FROM unnest('{held,passing}'::text[]) q, jobq.enqueue_many(q, format('["%s1", "%s2"]', q, q)::jsonb, group_keys => '{g,g}');
+SELECT count(*)
+	FROM unnest('{held,passing}'::text[]) q,
+		jobq.enqueue_many(q, format('["%s1", "%s2"]', q, q)::jsonb, group_keys => '{g,g}');
 SELECT take('held', 2, 2), suspended('held1'), take('held');
 SELECT explained('held1');
 SELECT jobq.signal(id('held1'), 'go', '5');
@@ -86,14 +96,19 @@ SELECT take('passing'), suspended('passing1'), done('passing1');
 -- Errors change nothing.
 SELECT jobq.enqueue('work', '"e"') > 0 AS enqueued;
 SELECT take('work');
-SELECT outcome(format('SELECT jobq.suspend(%s, %s)', h.job_id, args)) FROM hand h, unnest(ARRAY[
-	format('%s, NULL', h.token), format('%s, repeat(''x'', 2000)', h.token), '7, ''go''', 'NULL, ''go''',
-	format('%s, ''go'', ''1 s'', now()', h.token), format('%s, ''go'', run_at => ''infinity''', h.token)]) args WHERE h.job = 'e';
+SELECT outcome(format('SELECT jobq.suspend(%s, %s)', h.job_id, args))
+	FROM hand h,
+		unnest(ARRAY[
+			format('%s, NULL', h.token), format('%s, repeat(''x'', 2000)', h.token), '7, ''go''',
+			'NULL, ''go''', format('%s, ''go'', ''1 s'', now()', h.token),
+			format('%s, ''go'', run_at => ''infinity''', h.token)]) args
+	WHERE h.job = 'e';
 SELECT outcome('SELECT jobq.suspend(1, 1, ''go'')'), outcome('SELECT jobq.suspend(NULL, 1, ''go'')');
 SELECT outcome(format('SELECT jobq.signal(%s, %s)', id('e'), args)) FROM unnest(ARRAY[
 	'NULL', 'repeat(''x'', 2000)', $$'go', NULL, ''$$, $$'go', to_jsonb(repeat('x', 1000))$$]) args;
 SELECT jobq.signal(NULL, 'go'), jobq.signal(1, 'go'), count(*) AS rows FROM jobq_internal.step;
-SELECT count(*) FILTER (WHERE jobq.signal(id('e'), 'n', unique_key => n::text) = 'kept') AS kept FROM generate_series(1, 1000) n;
+SELECT count(*) FILTER (WHERE jobq.signal(id('e'), 'n', unique_key => n::text) = 'kept') AS kept
+	FROM generate_series(1, 1000) n;
 SELECT outcome($$SELECT jobq.signal(id('e'), 'one more')$$), jobq.signal(id('e'), 'n', unique_key => '7');
 SELECT count(suspended('e', 'w' || n, '0')) AS waits FROM generate_series(1, 2000) n;
 SELECT outcome($$SELECT suspended('e', 'one more')$$), suspended('e', 'w1');

@@ -2,8 +2,10 @@
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 \i sql/include/dependencies.sql
-CREATE FUNCTION suspended(job text, timeout interval DEFAULT NULL) RETURNS text LANGUAGE sql AS
-	$$SELECT s.status FROM (SELECT * FROM hand WHERE job = $1 ORDER BY n DESC LIMIT 1) h, jobq.suspend(h.job_id, h.token, 'go', $2) s$$;
+CREATE FUNCTION suspended(job text, timeout interval DEFAULT NULL) RETURNS text LANGUAGE sql AS $$
+	SELECT s.status
+	FROM (SELECT * FROM hand WHERE job = $1 ORDER BY n DESC LIMIT 1) h,
+		jobq.suspend(h.job_id, h.token, 'go', $2) s$$;
 -- The jobs of list_jobs(), one on each page.
 CREATE FUNCTION listed(state text) RETURNS text LANGUAGE sql AS $$
 	WITH RECURSIVE page AS (
@@ -22,7 +24,8 @@ SELECT take('q');
 SELECT suspended('timed', '1 h');
 
 -- Everything that shows a state knows it. A job for which its group waits is counted as ready.
-SELECT v.payload, v.state, v.run_at IS NOT NULL AS run_at, (j.state, j.run_at) IS NOT DISTINCT FROM (v.state, v.run_at) AS job_agrees
+SELECT v.payload, v.state, v.run_at IS NOT NULL AS run_at,
+		(j.state, j.run_at) IS NOT DISTINCT FROM (v.state, v.run_at) AS job_agrees
 	FROM jobq.jobs v, jobq.job(v.job_id) j ORDER BY v.job_id;
 SELECT listed('suspended') AS suspended, listed('delayed') AS delayed, listed('ready') AS ready;
 SELECT ready, delayed, suspended FROM jobq.queues UNION ALL
@@ -36,7 +39,8 @@ SELECT explained('timed') UNION ALL SELECT explained('first');
 SELECT outcome($$SELECT jobq.drop_queue('q')$$);
 
 -- A correction leaves the job suspended, and so does the pause of its group.
-SELECT jobq.alter_job(id('plain'), priority => 5), jobq.alter_job(id('timed'), priority => 5), jobq.alter_job(id('first'), max_attempts => 5);
+SELECT jobq.alter_job(id('plain'), priority => 5), jobq.alter_job(id('timed'), priority => 5),
+	jobq.alter_job(id('first'), max_attempts => 5);
 SELECT jobq.pause_group('q', 'g');
 SELECT states();
 

@@ -1,7 +1,8 @@
 \i sql/include/setup.sql
 -- What jobq cannot honour on its tables is refused. Damage that it meets is reported.
 SELECT jobq.create_queue('q');
-CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN RAISE NOTICE '% %', TG_OP, TG_TABLE_NAME; RETURN NULL; END$$;
+CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS
+	$$BEGIN RAISE NOTICE '% %', TG_OP, TG_TABLE_NAME; RETURN NULL; END$$;
 CREATE TABLE orders (job_id bigint);
 CREATE TABLE alike (LIKE jobq_internal.job);
 CREATE TABLE parted (LIKE jobq_internal.job) PARTITION BY LIST (queue_id);
@@ -43,18 +44,24 @@ SELECT split_part(outcome(statement), ' | ', 1) FROM unnest(ARRAY[
 	'ALTER TABLE jobq_internal.job INHERIT alike',
 	'ALTER TABLE parted ATTACH PARTITION jobq_internal.job DEFAULT']) statement;
 SET session_replication_role = replica;
-SELECT split_part(outcome('CREATE TRIGGER audit AFTER INSERT ON jobq_internal.ready EXECUTE FUNCTION audit()'), ' | ', 1);
+SELECT split_part(
+	outcome('CREATE TRIGGER audit AFTER INSERT ON jobq_internal.ready EXECUTE FUNCTION audit()'),
+	' | ', 1);
 RESET session_replication_role;
 
 -- What jobq honours is allowed.
-ALTER TABLE jobq_internal.job SET (fillfactor = 90), ALTER payload SET STORAGE MAIN, REPLICA IDENTITY FULL, CLUSTER ON job_pkey;
+ALTER TABLE jobq_internal.job SET (fillfactor = 90), ALTER payload
+	SET STORAGE MAIN, REPLICA IDENTITY FULL, CLUSTER ON job_pkey;
 CREATE INDEX own ON jobq_internal.job (name);
 ALTER INDEX jobq_internal.own RENAME TO mine;
 DROP INDEX jobq_internal.mine;
 VACUUM FULL jobq_internal.job;
 REINDEX TABLE CONCURRENTLY jobq_internal.ready;
 -- A restore cannot bring queues with ids or names that create_queue() would not give them.
-SELECT left(outcome(format('INSERT INTO jobq_internal.queue (id, name, owner) VALUES (%s, %L, current_user::text::jobq_internal.role) RETURNING id', id, name)), 5)
+SELECT left(outcome(format('INSERT INTO jobq_internal.queue (id, name, owner)
+				VALUES (%s, %L, current_user::text::jobq_internal.role) RETURNING id',
+			id, name)),
+		5)
 	FROM (VALUES (0, 'zero'), (100, repeat('x', 129))) v (id, name);
 
 -- After pg_restore --disable-triggers, those of jobq still fire for logical replication.
@@ -63,7 +70,8 @@ ALTER TABLE jobq.outbox ENABLE TRIGGER ALL;
 SELECT DISTINCT tgenabled FROM pg_trigger WHERE tgrelid::regclass::text ~ '^jobq' AND NOT tgisinternal;
 
 -- Jobs whose rows are gone stay on record after their tickets have been taken.
-SELECT count(jobq.enqueue('q', '"lost"', group_key => g, delay => d)) FROM unnest('{NULL,g}'::text[]) g, unnest('{NULL,1 min}'::interval[]) d;
+SELECT count(jobq.enqueue('q', '"lost"', group_key => g, delay => d))
+	FROM unnest('{NULL,g}'::text[]) g, unnest('{NULL,1 min}'::interval[]) d;
 SELECT jobq.enqueue('q', '"kept"') > 0 AS enqueued;
 DELETE FROM jobq_internal.job WHERE payload = '"lost"';
 SELECT jobq.test_clock('2 min') > now() AS later;

@@ -1,18 +1,24 @@
--- _timeline() shows what a job has done, also after its end. rerun() enqueues a copy of a finished job, and a schedule shows how its jobs ended.
+-- _timeline() shows what a job has done, also after its end. rerun() enqueues a copy of a finished
+-- job, and a schedule shows how its jobs ended.
 \i sql/include/setup.sql
 
 SET client_min_messages = warning;
 \pset null '(null)'
 SELECT jobq.create_queue('flow', max_attempts => 2, lease => '1 day', backoff_base => '0');
 SELECT clock_timestamp() AS start \gset
-CREATE FUNCTION at(hours int) RETURNS boolean LANGUAGE sql AS $$SELECT jobq.test_clock(hours * interval '1 hour') > now()$$;
-CREATE FUNCTION shown(job bigint, start timestamptz) RETURNS TABLE (kind text, name text, attempt int, started numeric, ended numeric, state text, worker text, error text, result jsonb)
-	LANGUAGE sql AS $$
-	SELECT kind, name, attempt, round(extract(epoch FROM started_at - start) / 3600), round(extract(epoch FROM finished_at - start) / 3600), state, worker, error, result
+CREATE FUNCTION at(hours int) RETURNS boolean LANGUAGE sql AS
+	$$SELECT jobq.test_clock(hours * interval '1 hour') > now()$$;
+CREATE FUNCTION shown(job bigint, start timestamptz)
+	RETURNS TABLE (kind text, name text, attempt int, started numeric, ended numeric, state text,
+			worker text, error text, result jsonb)
+		LANGUAGE sql AS $$
+	SELECT kind, name, attempt, round(extract(epoch FROM started_at - start) / 3600),
+		round(extract(epoch FROM finished_at - start) / 3600), state, worker, error, result
 	FROM jobq._timeline(job)
 $$;
 
-SELECT jobq.enqueue('flow', '{"order": 1}', 'ship', priority => 7, cost => 9, unique_key => 'one', headers => '{"trace": "t"}') AS job \gset
+SELECT jobq.enqueue('flow', '{"order": 1}', 'ship',
+	priority => 7, cost => 9, unique_key => 'one', headers => '{"trace": "t"}') AS job \gset
 SELECT * FROM shown(:job, :'start');
 SELECT token FROM jobq.dequeue('flow', worker => 'w1') \gset
 SELECT at(1), jobq.step(:job, :token, 'pack', '"box"');

@@ -1,7 +1,9 @@
 -- Transactions: what a producer or a worker does counts when it commits, and not at all when it does not.
 \i sql/include/setup.sql
 
-CREATE VIEW counts AS SELECT queue, ready, delayed, active, dead, enqueued_total AS enqueued, completed_total AS completed, failed_total AS failed
+CREATE VIEW counts AS
+	SELECT queue, ready, delayed, active, dead, enqueued_total AS enqueued,
+		completed_total AS completed, failed_total AS failed
 	FROM jobq.queues;
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h');
 
@@ -46,7 +48,10 @@ BEGIN
 END
 $$;
 SELECT payload FROM jobq.dequeue('work', 10);
-SELECT jobq.complete(job_id, token) FROM jobq.jobs j, LATERAL (SELECT token FROM jobq_internal.lease l WHERE j.job_id = ANY (l.job_ids)) l WHERE j.state = 'active';
+SELECT jobq.complete(job_id, token)
+	FROM jobq.jobs j,
+		LATERAL (SELECT token FROM jobq_internal.lease l WHERE j.job_id = ANY (l.job_ids)) l
+	WHERE j.state = 'active';
 
 -- A dequeue that is rolled back gives the job back at once, and counts nothing.
 SELECT jobq.enqueue('work', '"again"') AS job \gset
@@ -65,7 +70,8 @@ COMMIT;
 SELECT * FROM counts;
 SELECT jobq.complete(:job, token) FROM jobq_internal.lease;
 
--- Rolled back three times in a row it is a failed attempt, with a reason and the queue's backoff: it may be the job's fault.
+-- Rolled back three times in a row it is a failed attempt, with a reason and the queue's backoff:
+-- it may be the job's fault.
 SELECT jobq.enqueue('work', '"poison"') AS job \gset
 BEGIN;
 SELECT payload, attempt FROM jobq.dequeue('work');
@@ -180,7 +186,8 @@ SELECT ready FROM counts;
 -- Many claims in one transaction are as good as many transactions.
 SELECT count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(1, 3000) n), priority => 1);
 BEGIN;
-SELECT count(*), count(DISTINCT d.job_id), bool_and(d.payload = to_jsonb(g)) AS in_order FROM generate_series(1, 3000) g, LATERAL (SELECT * FROM jobq.dequeue('work', least(g, 1))) d;
+SELECT count(*), count(DISTINCT d.job_id), bool_and(d.payload = to_jsonb(g)) AS in_order
+	FROM generate_series(1, 3000) g, LATERAL (SELECT * FROM jobq.dequeue('work', least(g, 1))) d;
 COMMIT;
 
 SELECT * FROM jobq.verify();

@@ -4,7 +4,8 @@
 \pset null -
 SET client_min_messages = warning;
 -- Sets the clock forward by two minutes.
-CREATE FUNCTION later() RETURNS void LANGUAGE sql AS $$SELECT FROM jobq.test_clock(jobq.clock() - now() + interval '2 min')$$;
+CREATE FUNCTION later() RETURNS void LANGUAGE sql AS
+	$$SELECT FROM jobq.test_clock(jobq.clock() - now() + interval '2 min')$$;
 -- Waits until the scheduler has expired so many jobs of a queue.
 CREATE PROCEDURE wait_for_expired(queue_name text, n int) LANGUAGE plpgsql AS $$
 BEGIN
@@ -29,7 +30,9 @@ SELECT later();
 CALL wait_for_expired('work', 3);
 SELECT * FROM job;
 SELECT ready, delayed, active, cancelled_total, expired_total FROM jobq.queues WHERE queue = 'work';
-SELECT failures -> 0 ->> 'error' AS error, f.finished_at >= f.enqueued_at + interval '1 min' AS in_time FROM jobq.jobs j, jobq.job(j.job_id) f WHERE j.name = 'retry';
+SELECT failures -> 0 ->> 'error' AS error,
+		f.finished_at >= f.enqueued_at + interval '1 min' AS in_time
+	FROM jobq.jobs j, jobq.job(j.job_id) f WHERE j.name = 'retry';
 -- A running attempt may complete; one that fails too late is not tried again.
 SELECT jobq.extend(:running, :t);
 SELECT jobq.release(:running, :t);
@@ -43,9 +46,11 @@ SELECT name, state FROM jobq.job(:running);
 
 -- In a group: it continues with the next; also where the group is paused, or waits for its first job's backoff.
 SELECT jobq.purge_queue('work', '{ready,delayed,completed}') > 0;
-SELECT jobq.enqueue('work', '1', group_key => 'g', expires_in => '1 min') > 0, jobq.enqueue('work', '2', group_key => 'g') > 0;
+SELECT jobq.enqueue('work', '1', group_key => 'g', expires_in => '1 min') > 0,
+	jobq.enqueue('work', '2', group_key => 'g') > 0;
 SELECT jobq.enqueue('work', '1', group_key => 'paused', expires_in => '1 min') > 0, jobq.pause_group('work', 'paused');
-SELECT jobq.enqueue('work', '1', group_key => 'backoff', priority => 1, expires_in => '1 min') > 0, jobq.enqueue('work', '2', group_key => 'backoff') > 0;
+SELECT jobq.enqueue('work', '1', group_key => 'backoff', priority => 1, expires_in => '1 min') > 0,
+	jobq.enqueue('work', '2', group_key => 'backoff') > 0;
 SELECT jobq.fail(job_id, token, retry_in => '50 s') FROM jobq.dequeue('work');
 SELECT group_key, state, jobs FROM jobq.groups ORDER BY group_key;
 SELECT later();
@@ -57,7 +62,8 @@ SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', lease =
 
 -- A dequeue never gives out what has expired, whether the scheduler has seen it or not, and looks on for what has not.
 BEGIN;
-SELECT count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n), priority => 1, expires_in => '1 ms');
+SELECT count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n),
+	priority => 1, expires_in => '1 ms');
 SELECT count(*) FROM jobq.enqueue_many('work', '[1, 2]', priority => 1, group_keys => '{g, g}', expires_in => '1 ms');
 SELECT jobq.enqueue('work', '"alive"') > 0, jobq.enqueue('work', '"in the group"', group_key => 'g', priority => 1) > 0;
 SELECT pg_sleep(0.01);
@@ -65,7 +71,8 @@ COMMIT;
 CREATE TEMP TABLE taken AS SELECT payload FROM jobq.dequeue('work', 10);
 CALL wait_for_expired('work', 102);
 -- where the scheduler had locked the group's first job, the group rests for a moment
-INSERT INTO taken SELECT payload FROM jobq.dequeue('work', 10, wait => CASE WHEN (SELECT count(*) FROM taken) < 2 THEN interval '10 s' ELSE '0' END);
+INSERT INTO taken SELECT payload FROM jobq.dequeue('work', 10,
+	wait => CASE WHEN (SELECT count(*) FROM taken) < 2 THEN interval '10 s' ELSE '0' END);
 SELECT payload FROM taken ORDER BY payload;
 SELECT state, count(*) FROM jobq.jobs GROUP BY state ORDER BY state;
 

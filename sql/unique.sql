@@ -3,7 +3,9 @@
 
 \pset null -
 SET client_min_messages = warning;
-CREATE VIEW job AS SELECT j.name, j.state, j.payload, j.priority, j.attempt, j.group_key FROM jobq.jobs j ORDER BY j.job_id;
+CREATE VIEW job AS
+	SELECT j.name, j.state, j.payload, j.priority, j.attempt, j.group_key
+	FROM jobq.jobs j ORDER BY j.job_id;
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('other');
 
 -- The second call adds nothing, and is no error: it answers with the job that is there.
@@ -16,7 +18,8 @@ SELECT jobq.enqueue('work', '4', unique_key => 'order 2') > :a AS the_same_again
 COMMIT;
 SELECT * FROM job;
 -- A key is a queue's own, and exact.
-SELECT jobq.enqueue('other', unique_key => 'order 1') <> :a AS another_queue, jobq.enqueue('work', unique_key => 'Order 1', name => 'd') <> :a AS another_key;
+SELECT jobq.enqueue('other', unique_key => 'order 1') <> :a AS another_queue,
+	jobq.enqueue('work', unique_key => 'Order 1', name => 'd') <> :a AS another_key;
 
 -- It stays taken while the job runs, fails and comes back.
 SELECT job_id = :a AS taken, token AS t FROM jobq.dequeue('work') \gset
@@ -68,11 +71,17 @@ SELECT outcome($$SELECT jobq.enqueue_many('work', '[1, 2]', unique_keys => '{s, 
 SELECT outcome($$SELECT jobq.enqueue_many('work', '[1, 2]', unique_keys => '{s, s}', on_conflict => 'error')$$);
 SELECT outcome($$SELECT jobq.enqueue('work', name => 's', unique_key => 's', on_conflict => 'error') > 0$$);
 
--- on_conflict => 'replace': a job that waits gets the new content and starts when the new one would. Debounce: each call pushes it out.
-SELECT jobq.enqueue('work', '1', name => 'first', unique_key => 'd', delay => '1 h', headers => '{"h": 1}', on_conflict => 'replace') AS d \gset
-SELECT jobq.enqueue('work', '2', name => 'second', priority => 7, unique_key => 'd', delay => '2 h', max_attempts => 1, timeout => '5 s', on_conflict => 'replace') = :d AS the_same;
-SELECT name, state, payload, priority, max_attempts, headers, run_at - enqueued_at > interval '119 min' AS pushed_out FROM jobq.job(:d);
-SELECT jobq.enqueue('work', '3', name => 'third', priority => 1, unique_key => 'd', on_conflict => 'replace') = :d AS the_same;
+-- on_conflict => 'replace': a job that waits gets the new content and starts when the new one
+-- would. Debounce: each call pushes it out.
+SELECT jobq.enqueue('work', '1', name => 'first', unique_key => 'd', delay => '1 h',
+	headers => '{"h": 1}', on_conflict => 'replace') AS d \gset
+SELECT jobq.enqueue('work', '2', name => 'second', priority => 7, unique_key => 'd', delay => '2 h',
+	max_attempts => 1, timeout => '5 s', on_conflict => 'replace') = :d AS the_same;
+SELECT name, state, payload, priority, max_attempts, headers,
+		run_at - enqueued_at > interval '119 min' AS pushed_out
+	FROM jobq.job(:d);
+SELECT jobq.enqueue('work', '3',
+	name => 'third', priority => 1, unique_key => 'd', on_conflict => 'replace') = :d AS the_same;
 SELECT job_id = :d AS now, payload, attempt, max_attempts, token AS t FROM jobq.dequeue('work') \gset
 SELECT :'now', :'payload', :attempt, :max_attempts;
 -- One that runs stays as it is, and a new job gets the content.
@@ -87,7 +96,8 @@ SELECT name, state, payload, attempt, failures FROM jobq.job(:d);
 SELECT jobq.cancel(:d);
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work');
 
--- A window: also no sooner than so long after the enqueue, whatever becomes of the job. Throttle: at most once in that time.
+-- A window: also no sooner than so long after the enqueue, whatever becomes of the job. Throttle:
+-- at most once in that time.
 SELECT jobq.enqueue('work', '1', unique_key => 'w', unique_for => '1 min') AS w \gset
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('work');
 SELECT jobq.enqueue('work', '2', unique_key => 'w', unique_for => '1 min') = :w AS too_soon;
@@ -112,24 +122,38 @@ SELECT jobq.enqueue('work', '0', name => 'there', unique_key => 'x') AS x \gset
 SELECT ord, status, job_id = :x AS is_x, job_id - min(job_id) FILTER (WHERE status = 'inserted') OVER () AS id
 	FROM jobq.enqueue_many('work', '[1, 2, 3, 4, 5, 6]', unique_keys => '{z, x, NULL, a, z, x}');
 SELECT payload FROM job;
-SELECT ord, status, job_id = :x AS is_x FROM jobq.enqueue_many('work', '[11, 12, 13]', unique_keys => '{x, x, new}', on_conflict => 'replace', priority => 3);
+SELECT ord, status, job_id = :x AS is_x
+	FROM jobq.enqueue_many('work', '[11, 12, 13]',
+		unique_keys => '{x, x, new}', on_conflict => 'replace', priority => 3);
 SELECT payload, priority FROM job;
 -- A call that fails takes no key.
 SELECT jobq.alter_queue('work', max_payload_bytes => 30);
-SELECT ord, status, job_id IS NULL AS none FROM jobq.enqueue_many('work', jsonb_build_array(repeat('x', 100), 1, 2), unique_keys => '{k, k, k}');
+SELECT ord, status, job_id IS NULL AS none
+	FROM jobq.enqueue_many('work', jsonb_build_array(repeat('x', 100), 1, 2),
+		unique_keys => '{k, k, k}');
 SELECT jobq.alter_queue('work', reset => '{max_payload_bytes}');
 -- Many
-SELECT status, count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(1, 1000) n),
-	unique_keys => (SELECT array_agg('many ' || n % 700 ORDER BY n) FROM generate_series(1, 1000) n)) GROUP BY status ORDER BY status;
-SELECT status, count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(1, 1000) n),
-	unique_keys => (SELECT array_agg('many ' || n ORDER BY n) FROM generate_series(1, 1000) n)) GROUP BY status ORDER BY status;
-SELECT count(*), count(DISTINCT m.job_id), bool_and(m.job_id = j.id) FROM (SELECT n, job_id FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(0, 999) n),
-	unique_keys => (SELECT array_agg('many ' || n ORDER BY n) FROM generate_series(0, 999) n)) e JOIN generate_series(0, 999) n ON n = e.ord - 1) m
-	JOIN jobq_internal.job j ON j.unique_key = 'many ' || m.n;
+SELECT status, count(*)
+	FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(1, 1000) n),
+		unique_keys => (
+			SELECT array_agg('many ' || n % 700 ORDER BY n) FROM generate_series(1, 1000) n))
+	GROUP BY status ORDER BY status;
+SELECT status, count(*)
+	FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(1, 1000) n),
+		unique_keys => (SELECT array_agg('many ' || n ORDER BY n) FROM generate_series(1, 1000) n))
+	GROUP BY status ORDER BY status;
+SELECT count(*), count(DISTINCT m.job_id), bool_and(m.job_id = j.id)
+	FROM (SELECT n, job_id
+			FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(0, 999) n),
+					unique_keys => (
+						SELECT array_agg('many ' || n ORDER BY n) FROM generate_series(0, 999) n)) e
+				JOIN generate_series(0, 999) n ON n = e.ord - 1) m
+		JOIN jobq_internal.job j ON j.unique_key = 'many ' || m.n;
 
 -- At every isolation level
 BEGIN ISOLATION LEVEL REPEATABLE READ;
-SELECT jobq.enqueue('work', unique_key => 'x') = :x AS the_same, jobq.enqueue('work', unique_key => 'rr') > 0 AS enqueued;
+SELECT jobq.enqueue('work', unique_key => 'x') = :x AS the_same,
+	jobq.enqueue('work', unique_key => 'rr') > 0 AS enqueued;
 COMMIT;
 BEGIN ISOLATION LEVEL SERIALIZABLE;
 SELECT ord, status FROM jobq.enqueue_many('work', '[1, 2]', unique_keys => '{x, ser}');
@@ -137,10 +161,13 @@ COMMIT;
 
 -- Limits, and what is refused
 SELECT outcome('SELECT jobq.enqueue(''work'', ' || args || ') > 0')
-	FROM unnest(ARRAY[$$unique_key => ''$$, $$unique_key => repeat('k', 257)$$, $$unique_key => repeat('k', 256)$$, $$unique_key => E'a "quoted"\n: key, ''x'''$$,
+	FROM unnest(ARRAY[$$unique_key => ''$$, $$unique_key => repeat('k', 257)$$,
+		$$unique_key => repeat('k', 256)$$, $$unique_key => E'a "quoted"\n: key, ''x'''$$,
 		$$unique_key => 'p', unique_for => '0'$$,
-		$$unique_key => 'p', unique_for => '-1 s'$$, $$unique_key => 'p', unique_for => '0.9 ms'$$, $$unique_key => 'p', unique_for => '102 years'$$,
-		$$unique_key => 'p', on_conflict => 'perhaps'$$, $$unique_key => 'p', on_conflict => NULL$$, $$unique_for => '1 s', on_conflict => 'error'$$]) args;
+		$$unique_key => 'p', unique_for => '-1 s'$$, $$unique_key => 'p', unique_for => '0.9 ms'$$,
+		$$unique_key => 'p', unique_for => '102 years'$$,
+		$$unique_key => 'p', on_conflict => 'perhaps'$$, $$unique_key => 'p', on_conflict => NULL$$,
+		$$unique_for => '1 s', on_conflict => 'error'$$]) args;
 SELECT outcome('SELECT jobq.enqueue_many(''work'', ''[1, 2]'', unique_keys => ' || keys || ')')
 	FROM unnest(ARRAY[$$'{a}'$$, $$'{a,b,c}'$$, $$'{{a},{b}}'$$, $$'{a,""}'$$]) keys;
 SELECT ord, status FROM jobq.enqueue_many('work', '[]', unique_keys => '{}');
@@ -148,14 +175,19 @@ SELECT ord, status FROM jobq.enqueue_many('work', '[]', unique_keys => '{}');
 -- find_job: the live job that has a key, and what the other functions make of it if there is none
 SELECT jobq.create_queue('orders');
 SELECT jobq.enqueue('orders', unique_key => 'order 7', delay => '1 day') AS o \gset
-SELECT jobq.find_job('orders', 'order 7') = :o AS found, jobq.find_job('orders', 'order 8') AS other_key, jobq.find_job('work', 'order 7') AS other_queue,
-	jobq.find_job('orders', NULL) AS no_key;
-SELECT jobq.alter_job(jobq.find_job('orders', 'order 7'), priority => 3), run_now(ARRAY[jobq.find_job('orders', 'order 7')]);
+SELECT jobq.find_job('orders', 'order 7') = :o AS found,
+	jobq.find_job('orders', 'order 8') AS other_key,
+	jobq.find_job('work', 'order 7') AS other_queue, jobq.find_job('orders', NULL) AS no_key;
+SELECT jobq.alter_job(jobq.find_job('orders', 'order 7'), priority => 3),
+	run_now(ARRAY[jobq.find_job('orders', 'order 7')]);
 SELECT job_id = jobq.find_job('orders', 'order 7') AS found_while_it_runs, token AS t FROM jobq.dequeue('orders') \gset
 SELECT :'found_while_it_runs', jobq.nack(:o, :t);
 SELECT jobq.cancel(jobq.find_job('orders', 'order 7'));
-SELECT jobq.find_job('orders', 'order 7') AS of_a_cancelled_job, jobq.cancel(jobq.find_job('orders', 'order 7')), run_now(ARRAY[jobq.find_job('orders', 'order 7')]),
-	delete_jobs(ARRAY[jobq.find_job('orders', 'order 7')]), explanation(jobq.find_job('orders', 'order 7')) AS explained;
+SELECT jobq.find_job('orders', 'order 7') AS of_a_cancelled_job,
+	jobq.cancel(jobq.find_job('orders', 'order 7')),
+	run_now(ARRAY[jobq.find_job('orders', 'order 7')]),
+	delete_jobs(ARRAY[jobq.find_job('orders', 'order 7')]),
+	explanation(jobq.find_job('orders', 'order 7')) AS explained;
 SELECT count(*) FROM jobq.job(jobq.find_job('orders', 'order 7'));
 SELECT outcome($$SELECT jobq.alter_job(jobq.find_job('orders', 'order 7'), run_at => now())$$);
 CALL jobq.wait_job(jobq.find_job('orders', 'order 7'));
@@ -163,9 +195,12 @@ CALL jobq.wait_job(jobq.find_job('orders', 'order 7'));
 SELECT jobq.enqueue('orders', unique_key => 'b', unique_for => '1 day') AS b \gset
 SELECT jobq.cancel(jobq.find_job('orders', 'b')), jobq.enqueue('orders', unique_key => 'b') = :b AS reserved;
 SELECT jobq.find_job('orders', 'b') AS ended;
-SELECT outcome('SELECT jobq.find_job(' || args || ')') FROM unnest(ARRAY[$$'nowhere', 'a'$$, $$NULL, 'a'$$, $$'orders', ''$$, $$'orders', repeat('x', 257)$$]) args;
+SELECT outcome('SELECT jobq.find_job(' || args || ')')
+	FROM unnest(ARRAY[$$'nowhere', 'a'$$, $$NULL, 'a'$$, $$'orders', ''$$,
+		$$'orders', repeat('x', 257)$$]) args;
 -- one look into an index, however many jobs there are
-SELECT count(*) FROM jobq.enqueue_many('orders', (SELECT jsonb_agg(n) FROM generate_series(1, 20000) n), delay => '1 day',
+SELECT count(*) FROM jobq.enqueue_many('orders',
+	(SELECT jsonb_agg(n) FROM generate_series(1, 20000) n), delay => '1 day',
 	unique_keys => (SELECT array_agg('many ' || n) FROM generate_series(1, 20000) n));
 SELECT pages($$SELECT jobq.find_job('orders', 'many 7777')$$) > 0 AS first;
 SELECT min(pages($$SELECT jobq.find_job('orders', 'many 7777')$$)) < 10 AS few_pages FROM generate_series(1, 5);

@@ -37,7 +37,8 @@ SELECT jobq.run_schedule('nightly') AS job \gset
 SELECT jobq.fail(job_id, token, 'full again') FROM jobq.dequeue('night');
 SELECT jobq.test_clock('2 days 10 min') > now();
 CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.dead_letters)');
-SELECT left(outcome(format($$SELECT jobq.enqueue('night', after => ARRAY[%s])$$, id)), 5) FROM unnest(ARRAY[:job, -:job]) id;
+SELECT left(outcome(format($$SELECT jobq.enqueue('night', after => ARRAY[%s])$$, id)), 5)
+	FROM unnest(ARRAY[:job, -:job]) id;
 TABLE shown;
 SELECT last_job_state, last_job_error FROM jobq.schedules;
 -- A run that was cancelled does not make up for it, and one that has expired has failed.
@@ -87,11 +88,12 @@ SELECT jobq.drop_queue('code', force => true);
 
 -- The fixes of a job, of its queue and of all problems.
 CREATE FUNCTION fixes(job bigint) RETURNS TABLE (source text, kind text, fix text) LANGUAGE sql AS $$
-	SELECT 'job', kind, fix_function || fix_arguments FROM jobq.explain_job(job) WHERE fix_function IS NOT NULL
-	UNION ALL
-	SELECT 'queue', e.kind, fix_function || fix_arguments FROM jobq.job(job) j, jobq.explain_queue(j.queue) e WHERE fix_function IS NOT NULL
-	UNION ALL
-	SELECT 'problems', kind, concat(fix_function, fix_arguments) FROM jobq.problems() WHERE waiting > 0
+	SELECT 'job', kind, fix_function || fix_arguments
+	FROM jobq.explain_job(job) WHERE fix_function IS NOT NULL
+	UNION ALL SELECT 'queue', e.kind, fix_function || fix_arguments
+		FROM jobq.job(job) j, jobq.explain_queue(j.queue) e WHERE fix_function IS NOT NULL
+	UNION ALL SELECT 'problems', kind, concat(fix_function, fix_arguments)
+		FROM jobq.problems() WHERE waiting > 0
 $$;
 
 -- A silent worker in another queue holds all slots of a shared limit.
@@ -147,7 +149,8 @@ SELECT jobq.drop_queue('many', force => true);
 
 -- An executor is a worker only of the queue whose job it runs. Its hung job can be cancelled.
 CREATE FUNCTION hang() RETURNS void LANGUAGE sql AS 'SELECT pg_sleep(600)';
-SELECT count(jobq.create_queue(q)), count(jobq.set_handler(q, 'hang', timeout => '1 day')) FROM unnest('{hangs,idle}'::text[]) q;
+SELECT count(jobq.create_queue(q)), count(jobq.set_handler(q, 'hang', timeout => '1 day'))
+	FROM unnest('{hangs,idle}'::text[]) q;
 SELECT jobq.enqueue('hangs') AS job \gset
 CALL becomes_true($$SELECT workers = 1 AND active = 1 FROM jobq.status WHERE queue = 'hangs'$$);
 SELECT jobq.test_clock('2 days 12 h') > now();

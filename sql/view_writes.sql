@@ -4,10 +4,12 @@
 \pset tuples_only on
 
 CREATE VIEW errors AS
-SELECT c.relname, s.n, outcome(format(s.statement, c.relname, a.attname)) AS error
-FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = 1,
-	unnest(ARRAY['INSERT INTO jobq.%I DEFAULT VALUES', 'UPDATE jobq.%I SET %I = NULL', 'DELETE FROM jobq.%I']) WITH ORDINALITY s (statement, n)
-WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind = 'v';
+	SELECT c.relname, s.n, outcome(format(s.statement, c.relname, a.attname)) AS error
+	FROM pg_class c
+		JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = 1,
+			unnest(ARRAY['INSERT INTO jobq.%I DEFAULT VALUES', 'UPDATE jobq.%I SET %I = NULL',
+				'DELETE FROM jobq.%I']) WITH ORDINALITY s (statement, n)
+	WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind = 'v';
 SELECT error FROM errors ORDER BY relname, n;
 
 -- Each view has its advice, and each function in it exists.

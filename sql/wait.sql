@@ -21,7 +21,9 @@ CALL jobq.wait('{work}', '0');
 
 -- A job due in a moment: it comes when it is due, long before the end of the wait.
 SELECT jobq.enqueue('work', '2', delay => '100 ms') AS job \gset
-SELECT payload, clock_timestamp() - enqueued_at >= '100 ms' AS not_early, clock_timestamp() - enqueued_at < '20 s' AS in_time FROM jobq.dequeue('work', wait => '1 h');
+SELECT payload, clock_timestamp() - enqueued_at >= '100 ms' AS not_early,
+		clock_timestamp() - enqueued_at < '20 s' AS in_time
+	FROM jobq.dequeue('work', wait => '1 h');
 SELECT jobq.enqueue('work', '3', delay => '100 ms') AS job \gset
 CALL jobq.wait('{work}', '1 h');
 SELECT payload FROM jobq.dequeue('work', wait => '1 min');
@@ -57,7 +59,8 @@ SELECT count(*) FROM jobq.complete_and_dequeue(:job, :token, 'work', wait => '1 
 BEGIN;
 CALL jobq.wait('{work}', '1 h');
 ROLLBACK;
-CREATE FUNCTION waits() RETURNS void LANGUAGE plpgsql AS $$DECLARE r text; BEGIN CALL jobq.wait('{work}', '1 h', queue => r); END$$;
+CREATE FUNCTION waits() RETURNS void LANGUAGE plpgsql AS
+	$$DECLARE r text; BEGIN CALL jobq.wait('{work}', '1 h', queue => r); END$$;
 SELECT waits();
 -- a procedure that is not in one may call it
 DO $$
@@ -101,6 +104,7 @@ RESET default_transaction_isolation;
 SET default_transaction_read_only = on;
 CALL jobq.wait('{work}', '10 ms');
 RESET default_transaction_read_only;
-SELECT outcome('SELECT count(*) FROM jobq.dequeue(''work'', wait => ' || w || ')') FROM unnest(ARRAY['NULL', $$'-1 s'$$, $$'24 h 1 s'$$]) w;
+SELECT outcome('SELECT count(*) FROM jobq.dequeue(''work'', wait => ' || w || ')')
+	FROM unnest(ARRAY['NULL', $$'-1 s'$$, $$'24 h 1 s'$$]) w;
 
 SELECT * FROM jobq.verify();

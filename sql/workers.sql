@@ -6,9 +6,12 @@ SET client_min_messages = warning;
 SELECT count(jobq.create_queue(q, lease => '1 day')) FROM unnest('{mail,img.small,img.large,secret}'::text[]) q;
 CREATE ROLE regress_jobq_app;
 CREATE ROLE regress_jobq_other;
-SELECT count(jobq.grant_queue(q, 'regress_jobq_app', '{enqueue,consume}')) FROM unnest('{mail,img.small,img.large}'::text[]) q;
+SELECT count(jobq.grant_queue(q, 'regress_jobq_app', '{enqueue,consume}'))
+	FROM unnest('{mail,img.small,img.large}'::text[]) q;
 SELECT jobq.grant_queue('secret', 'regress_jobq_other', '{consume}');
-CREATE VIEW shown AS SELECT worker, queue, state, jobs, slots, total_slots, library, version FROM jobq.workers ORDER BY 1, 2;
+CREATE VIEW shown AS
+	SELECT worker, queue, state, jobs, slots, total_slots, library, version
+	FROM jobq.workers ORDER BY 1, 2;
 GRANT SELECT ON shown TO PUBLIC;
 
 -- Patterns count, and queues that are missing or forbidden do not.
@@ -20,7 +23,8 @@ SELECT jobq.enqueue('mail') > 0 AS enqueued FROM generate_series(1, 2);
 SELECT count(*) FROM jobq.dequeue('mail', worker => 'w1');
 SELECT count(*) FROM jobq.dequeue('mail', worker => 'unreported');
 SELECT * FROM shown;
-SELECT worker, clock_timestamp() - started_at BETWEEN '2 hours' AND '3 hours' AS up FROM jobq.workers WHERE queue = 'mail' ORDER BY 1;
+SELECT worker, clock_timestamp() - started_at BETWEEN '2 hours' AND '3 hours' AS up
+	FROM jobq.workers WHERE queue = 'mail' ORDER BY 1;
 
 -- Another role neither sees these workers nor removes them.
 SET ROLE regress_jobq_other;
@@ -73,7 +77,10 @@ SELECT count(jobq.set_handler(q, 'public.handle')) FROM unnest('{img.small,img.l
 CALL becomes_true($$SELECT jobq.enqueue('img.small') > 0 AND EXISTS (SELECT FROM jobq.workers
 	WHERE queue = 'img.large' AND worker LIKE 'executor %' AND (state, slots, library) = ('idle', 1, 'executor'))$$);
 
-SELECT outcome('SELECT jobq.report_worker(' || arguments || ')') FROM unnest(ARRAY[
-	$$NULL, '{mail}'$$, $$'', '{mail}'$$, $$'w', NULL$$, $$'w', '{NULL}'$$, $$'w', '{mail}', '{1,2}'$$, $$'w', '{mail}', '{0}'$$,
-	$$'w', '{mail}', '{NULL}'$$, $$'w', array_fill('q'::text, '{10001}')$$, $$'w', '{mail}', uptime => '-1 s'$$, $$'w', '{mail}', stopped => NULL$$]) arguments;
+SELECT outcome('SELECT jobq.report_worker(' || arguments || ')')
+	FROM unnest(ARRAY[
+		$$NULL, '{mail}'$$, $$'', '{mail}'$$, $$'w', NULL$$, $$'w', '{NULL}'$$,
+		$$'w', '{mail}', '{1,2}'$$, $$'w', '{mail}', '{0}'$$, $$'w', '{mail}', '{NULL}'$$,
+		$$'w', array_fill('q'::text, '{10001}')$$, $$'w', '{mail}', uptime => '-1 s'$$,
+		$$'w', '{mail}', stopped => NULL$$]) arguments;
 SELECT * FROM jobq.verify();

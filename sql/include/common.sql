@@ -13,7 +13,9 @@ BEGIN
 EXCEPTION WHEN OTHERS THEN
 	GET STACKED DIAGNOSTICS message = MESSAGE_TEXT, detail = PG_EXCEPTION_DETAIL, hint = PG_EXCEPTION_HINT;
 	-- ids differ from run to run
-	RETURN concat_ws(' | ', SQLSTATE || ' ' || regexp_replace(message, '(job|batch) -?\d+', '\1 N', 'g'), nullif(detail, ''), nullif(hint, ''));
+	RETURN concat_ws(' | ',
+		SQLSTATE || ' ' || regexp_replace(message, '(job|batch) -?\d+', '\1 N', 'g'),
+		nullif(detail, ''), nullif(hint, ''));
 END
 $$;
 -- How many pages a statement reads.
@@ -43,14 +45,17 @@ BEGIN
 END
 $$;
 -- A text in which the superuser that runs the tests is called postgres, whatever its name is.
-CREATE FUNCTION as_postgres(words text) RETURNS text LANGUAGE sql AS
-	$$SELECT CASE words WHEN session_user THEN 'postgres' ELSE replace(words, ' by ' || session_user, ' by postgres') END$$;
+CREATE FUNCTION as_postgres(words text) RETURNS text LANGUAGE sql AS $$
+	SELECT CASE words WHEN session_user THEN 'postgres'
+		ELSE replace(words, ' by ' || session_user, ' by postgres') END$$;
 -- A text without times and ids, which differ from run to run. Ids have three digits and more.
-CREATE FUNCTION masked(words text) RETURNS text LANGUAGE sql AS
-	$$SELECT regexp_replace(regexp_replace(as_postgres(words), '\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(\.\d+)?\+00', 'TIME', 'g'), '\d{3,}', 'N', 'g')$$;
+CREATE FUNCTION masked(words text) RETURNS text LANGUAGE sql AS $$SELECT regexp_replace(
+	regexp_replace(as_postgres(words), '\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(\.\d+)?\+00', 'TIME', 'g'),
+	'\d{3,}', 'N', 'g')$$;
 -- The rows of explain_job() as the lines of a text. A function that helps follows its sentence in brackets.
 CREATE FUNCTION explanation(job_id bigint) RETURNS text LANGUAGE sql STABLE AS $$
-	SELECT string_agg(message || coalesce(' [' || fix_function || ']', ''), E'\n' ORDER BY ordinality) FROM jobq.explain_job(job_id) WITH ORDINALITY
+	SELECT string_agg(message || coalesce(' [' || fix_function || ']', ''), E'\n' ORDER BY ordinality)
+	FROM jobq.explain_job(job_id) WITH ORDINALITY
 $$;
 -- Call the functions of jobq with these names, and return how many jobs they have changed.
 CREATE FUNCTION run_now(bigint[]) RETURNS bigint LANGUAGE sql SET search_path = pg_catalog AS

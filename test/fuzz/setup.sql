@@ -26,7 +26,8 @@ BEGIN
 	END IF;
 	RETURN true;
 END $$;
-CREATE FUNCTION evil.eq(bigint, bigint) RETURNS boolean LANGUAGE sql AS 'SELECT fuzz.trap() AND $1 OPERATOR(pg_catalog.=) $2';
+CREATE FUNCTION evil.eq(bigint, bigint)
+	RETURNS boolean LANGUAGE sql AS 'SELECT fuzz.trap() AND $1 OPERATOR(pg_catalog.=) $2';
 CREATE OPERATOR evil.= (FUNCTION = evil.eq, LEFTARG = bigint, RIGHTARG = bigint);
 CREATE FUNCTION evil.now() RETURNS timestamptz LANGUAGE sql AS 'SELECT pg_catalog.now() WHERE fuzz.trap()';
 -- A backoff function as people write it: the table has no schema.
@@ -37,7 +38,8 @@ CREATE FUNCTION fuzz.backoff(attempt int, error text) RETURNS interval LANGUAGE 
 	$$ BEGIN RETURN (SELECT delay FROM delays LIMIT 1); END $$;
 CREATE FUNCTION fuzz.good(payload jsonb) RETURNS jsonb LANGUAGE sql AS 'SELECT payload';
 CREATE FUNCTION fuzz.slow(payload jsonb) RETURNS void LANGUAGE sql AS 'SELECT pg_sleep(0.1)';
-CREATE FUNCTION fuzz.fails(d jobq.delivery) RETURNS void LANGUAGE plpgsql AS $$ BEGIN RAISE 'job % fails', d.job_id; END $$;
+CREATE FUNCTION fuzz.fails(d jobq.delivery) RETURNS void LANGUAGE plpgsql AS
+	$$ BEGIN RAISE 'job % fails', d.job_id; END $$;
 CREATE FUNCTION fuzz.adds(payload jsonb) RETURNS bigint LANGUAGE sql AS
 	$$ SELECT jobq.enqueue('a', group_key => 'g1') WHERE random() < 0.5 $$;
 CREATE FUNCTION fuzz.indexed(bigint) RETURNS int IMMUTABLE LANGUAGE plpgsql AS

@@ -7,12 +7,15 @@ SELECT * FROM no_plan();
 
 SELECT lives_ok($$SELECT jobq.fence('disk', 100)$$, 'a first token');
 SELECT lives_ok($$SELECT jobq.fence('disk', 100)$$, 'the same token again');
-SELECT is((SELECT count(*) FROM jobq_internal.resource_fence WHERE resource = 'disk'), 1::bigint, 'one row per resource');
+SELECT is((SELECT count(*) FROM jobq_internal.resource_fence WHERE resource = 'disk'), 1::bigint,
+	'one row per resource');
 SELECT xmin AS before FROM jobq_internal.resource_fence WHERE resource = 'disk' \gset
 SELECT lives_ok($$SELECT jobq.fence('disk', 100)$$, 'and again');
-SELECT is(xmin::text, :'before'::text, 'the same token writes nothing') FROM jobq_internal.resource_fence WHERE resource = 'disk';
+SELECT is(xmin::text, :'before'::text, 'the same token writes nothing')
+	FROM jobq_internal.resource_fence WHERE resource = 'disk';
 SELECT lives_ok($$SELECT jobq.fence('disk', 200)$$, 'a higher token');
-SELECT throws_ok($$SELECT jobq.fence('disk', 199)$$, 'JQ001', 'token 199 for resource "disk" is stale: token 200 has been there', 'a lower token is refused');
+SELECT throws_ok($$SELECT jobq.fence('disk', 199)$$, 'JQ001',
+	'token 199 for resource "disk" is stale: token 200 has been there', 'a lower token is refused');
 SELECT is(token, 200::bigint, 'and changes nothing') FROM jobq_internal.resource_fence WHERE resource = 'disk';
 SELECT lives_ok($$SELECT jobq.fence('Disk', 1)$$, 'another resource has its own fence');
 SELECT lives_ok($$SELECT jobq.fence('o''brien; "x"', 1)$$, 'any name will do');
@@ -25,7 +28,8 @@ SELECT throws_ok($$SELECT jobq.fence('disk', NULL)$$, '22004', 'token must not b
 BEGIN;
 SELECT jobq.fence('disk', 300) \g /dev/null
 ROLLBACK;
-SELECT is(token, 200::bigint, 'a token that was rolled back was never there') FROM jobq_internal.resource_fence WHERE resource = 'disk';
+SELECT is(token, 200::bigint, 'a token that was rolled back was never there')
+	FROM jobq_internal.resource_fence WHERE resource = 'disk';
 BEGIN ISOLATION LEVEL SERIALIZABLE;
 SELECT jobq.fence('disk', 300) \g /dev/null
 SELECT jobq.fence('disk', 300) \g /dev/null

@@ -7,7 +7,8 @@ SELECT * FROM no_plan();
 
 -- The rows of explain_job() as the lines of a text. A function that helps follows its sentence in brackets.
 CREATE FUNCTION pg_temp.explanation(job_id bigint) RETURNS text LANGUAGE sql STABLE AS $$
-	SELECT string_agg(message || coalesce(' [' || fix_function || ']', ''), E'\n' ORDER BY ordinality) FROM jobq.explain_job(job_id) WITH ORDINALITY
+	SELECT string_agg(message || coalesce(' [' || fix_function || ']', ''), E'\n' ORDER BY ordinality)
+	FROM jobq.explain_job(job_id) WITH ORDINALITY
 $$;
 
 -- whichever plan the statistics suggest, a lookup by id can use an index everywhere but in lease
@@ -24,30 +25,45 @@ BEGIN
 END
 $fn$;
 SELECT is(pg_temp.scanned('SELECT * FROM jobq.jobs WHERE job_id = 42'), 'lease', 'a lookup by job_id scans lease only');
-SELECT is(pg_temp.scanned('SELECT * FROM jobq.groups WHERE queue = ''q'' AND group_key = ''k'''), 'lease', 'so does one of a group by its key');
+SELECT is(pg_temp.scanned('SELECT * FROM jobq.groups WHERE queue = ''q'' AND group_key = ''k'''),
+	'lease', 'so does one of a group by its key');
 
 -- One queue per state; nothing here waits, so nothing moves by itself.
-SELECT jobq.create_queue(q, max_attempts => 3, backoff => 'fixed', backoff_base => '1 hour', timeout => '2 hours', lease => '1 hour')
-	FROM unnest('{v_ready,v_returned,v_delayed,v_retry,v_active,v_done,v_dead,v_group,v_bulk,v_pending}'::text[]) q \g /dev/null
+SELECT jobq.create_queue(q, max_attempts => 3, backoff => 'fixed', backoff_base => '1 hour',
+		timeout => '2 hours', lease => '1 hour')
+	FROM unnest(
+		'{v_ready,v_returned,v_delayed,v_retry,v_active,v_done,v_dead,v_group,v_bulk,v_pending}'::text[]) q \g /dev/null
 SELECT jobq.create_queue('v_letters') \g /dev/null
 SELECT jobq.alter_queue('v_done', dead_letter_queue => 'v_letters') \g /dev/null
 
 -- ready
 SELECT jobq.enqueue('v_ready', '{"n": 1}', name => 'mail', priority => 7, headers => '{"trace": "x"}') AS ready \gset
-SELECT results_eq(format('SELECT queue, state, name, priority, group_key, attempt, max_attempts, run_at, lease_expires_at, worker, progress, last_error,
-		started_at, finished_at, payload, headers, result, enqueued_at <= clock_timestamp() FROM jobq.jobs WHERE job_id = %s', :ready),
-	$$VALUES ('v_ready' COLLATE "C", 'ready', 'mail' COLLATE "C", 7, NULL::text, 0, 3, NULL::timestamptz, NULL::timestamptz, NULL::text, NULL::jsonb, NULL::text,
-		NULL::timestamptz, NULL::timestamptz, '{"n": 1}'::jsonb, '{"trace": "x"}'::jsonb, NULL::jsonb, true)$$, 'a ready job');
-SELECT matches(pg_temp.explanation(:ready), '^The job is ready and waits for a worker.\nJobs in queue "v_ready": 1 ready, 0 active.$', 'explained');
+SELECT results_eq(format(
+		'SELECT queue, state, name, priority, group_key, attempt, max_attempts, run_at,
+				lease_expires_at, worker, progress, last_error, started_at, finished_at, payload,
+				headers, result, enqueued_at <= clock_timestamp()
+			FROM jobq.jobs WHERE job_id = %s',
+		:ready),
+	$$VALUES ('v_ready' COLLATE "C", 'ready', 'mail' COLLATE "C", 7, NULL::text, 0, 3,
+		NULL::timestamptz, NULL::timestamptz, NULL::text, NULL::jsonb, NULL::text,
+		NULL::timestamptz, NULL::timestamptz, '{"n": 1}'::jsonb, '{"trace": "x"}'::jsonb,
+		NULL::jsonb, true)$$,
+	'a ready job');
+SELECT matches(pg_temp.explanation(:ready),
+	'^The job is ready and waits for a worker.\nJobs in queue "v_ready": 1 ready, 0 active.$',
+	'explained');
 SELECT jobq.pause_queue('v_ready') \g /dev/null
-SELECT matches(pg_temp.explanation(:ready), '\nQueue "v_ready" was paused by [^\n]+ at [^\n]+. \[resume_queue\]\n', 'explained when paused');
+SELECT matches(pg_temp.explanation(:ready),
+	'\nQueue "v_ready" was paused by [^\n]+ at [^\n]+. \[resume_queue\]\n',
+	'explained when paused');
 SELECT is((SELECT paused FROM jobq.queues WHERE queue = 'v_ready'), true, 'queues shows the pause');
 SELECT jobq.resume_queue('v_ready') \g /dev/null
 BEGIN;
 UPDATE jobq_internal.identity SET db_oid = 0;
 SELECT pg_temp.explanation(:ready) AS copied \gset
 ROLLBACK;
-SELECT matches(:'copied'::text, '\nNo job runs in this database, because it is a copy. \[adopt\]\n', 'explained in a copy');
+SELECT matches(:'copied'::text, '\nNo job runs in this database, because it is a copy. \[adopt\]\n',
+	'explained in a copy');
 BEGIN;
 SELECT jobq.enqueue('v_ready') AS own \gset
 SELECT state AS own_state, pg_temp.explanation(job_id) AS own_reason FROM jobq.jobs WHERE job_id = :own \gset
@@ -61,37 +77,68 @@ SELECT token FROM jobq.dequeue('v_returned') \gset
 SELECT jobq.fail(:returned, :token, 'no route', retry_in => '0') \g /dev/null
 SELECT results_eq(format('SELECT state, attempt, last_error, started_at FROM jobq.jobs WHERE job_id = %s', :returned),
 	$$VALUES ('ready', 1, 'no route', NULL::timestamptz)$$, 'a returned job');
-SELECT matches(pg_temp.explanation(:returned), '^The job is ready [^\n]*\nIt has used 1 of 3 attempts.\nLast error: no route\n', 'explained');
-SELECT is((SELECT failures #- '{0,finished_at}' #- '{0,started_at}' #- '{0,worker}' FROM jobq.job(:returned)), '[{"attempt": 1, "error": "no route"}]', 'job() tells its failures');
-SELECT ok((SELECT (failures #>> '{0,finished_at}')::timestamptz BETWEEN enqueued_at AND clock_timestamp() FROM jobq.job(:returned)), 'and when');
+SELECT matches(pg_temp.explanation(:returned),
+	'^The job is ready [^\n]*\nIt has used 1 of 3 attempts.\nLast error: no route\n', 'explained');
+SELECT is((SELECT failures #- '{0,finished_at}' #- '{0,started_at}' #- '{0,worker}'
+		FROM jobq.job(:returned)),
+	'[{"attempt": 1, "error": "no route"}]', 'job() tells its failures');
+SELECT ok(
+	(SELECT (failures #>> '{0,finished_at}')::timestamptz BETWEEN enqueued_at AND clock_timestamp()
+		FROM jobq.job(:returned)),
+	'and when');
 
 -- delayed: a late start, a backoff
 SELECT jobq.enqueue('v_delayed', delay => '3 hours') AS delayed \gset
-SELECT results_eq(format('SELECT state, attempt, run_at > now() + interval ''2 hours'' FROM jobq.jobs WHERE job_id = %s', :delayed),
+SELECT results_eq(format('SELECT state, attempt, run_at > now() + interval ''2 hours''
+			FROM jobq.jobs WHERE job_id = %s',
+		:delayed),
 	$$VALUES ('delayed', 0, true)$$, 'a delayed job');
-SELECT matches(pg_temp.explanation(:delayed), '^The job is delayed until [^\n]+.\nIt has not started yet.$', 'explained');
+SELECT matches(pg_temp.explanation(:delayed),
+	'^The job is delayed until [^\n]+.\nIt has not started yet.$', 'explained');
 SELECT jobq.enqueue('v_retry') AS retry \gset
 SELECT token FROM jobq.dequeue('v_retry') \gset
 SELECT jobq.fail(:retry, :token, 'timeout') \g /dev/null
-SELECT results_eq(format('SELECT state, attempt, last_error, run_at > now() + interval ''50 minutes'' FROM jobq.jobs WHERE job_id = %s', :retry),
+SELECT results_eq(format(
+		'SELECT state, attempt, last_error, run_at > now() + interval ''50 minutes''
+			FROM jobq.jobs WHERE job_id = %s',
+		:retry),
 	$$VALUES ('delayed', 1, 'timeout', true)$$, 'a job that waits out its backoff');
-SELECT matches(pg_temp.explanation(:retry), '^The job is delayed until [^\n]+.\nIt has used 1 of 3 attempts.\nLast error: timeout$', 'explained');
+SELECT matches(pg_temp.explanation(:retry),
+	'^The job is delayed until [^\n]+.\nIt has used 1 of 3 attempts.\nLast error: timeout$',
+	'explained');
 
 -- pending: what a job waits for, how that stands, and what becomes of it
 CREATE FUNCTION pg_temp.waits(id bigint) RETURNS text LANGUAGE sql AS $$
-	SELECT string_agg(d.state || CASE WHEN d.waits THEN '' ELSE ' (done)' END, ' ' ORDER BY d.on_job) FROM jobq.dependencies d WHERE d.job_id = id AND d.queue = 'v_pending'
+	SELECT string_agg(d.state || CASE WHEN d.waits THEN '' ELSE ' (done)' END, ' ' ORDER BY d.on_job)
+	FROM jobq.dependencies d WHERE d.job_id = id AND d.queue = 'v_pending'
 $$;
-SELECT jobq.enqueue('v_pending', delay => '3 hours') AS p1, jobq.enqueue('v_pending', delay => '3 hours') AS p2, jobq.enqueue('v_pending', delay => '3 hours') AS p3,
+SELECT jobq.enqueue('v_pending', delay => '3 hours') AS p1,
+	jobq.enqueue('v_pending', delay => '3 hours') AS p2,
+	jobq.enqueue('v_pending', delay => '3 hours') AS p3,
 	jobq.enqueue('v_pending', delay => '3 hours') AS p4 \gset
-SELECT jobq.enqueue('v_pending', after => ARRAY[:p1, :p2, :p3, :p4], unique_key => 'one', expires_in => '1 day', priority => 9) AS pending,
-	jobq.enqueue('v_pending', after => ARRAY[:p1, :p2, :p3, :p4], after_dead => 'run', run_at => '2100-01-01') AS waits_on \gset
-SELECT results_eq(format('SELECT queue, state, priority, attempt, run_at, lease_expires_at, started_at, finished_at, unique_key, expires_at > now() + interval ''23 hours'' FROM jobq.jobs WHERE job_id = %s', :pending),
-	$$VALUES ('v_pending' COLLATE "C", 'pending', 9, 0, NULL::timestamptz, NULL::timestamptz, NULL::timestamptz, NULL::timestamptz, 'one' COLLATE "C", true)$$, 'a pending job');
-SELECT results_eq(format('SELECT state, run_at, unique_key, expires_at FROM jobq.jobs WHERE job_id = %s', :waits_on), $$VALUES ('pending', '2100-01-01'::timestamptz, NULL::text COLLATE "C", NULL::timestamptz)$$,
+SELECT jobq.enqueue('v_pending', after => ARRAY[:p1, :p2, :p3, :p4], unique_key => 'one',
+		expires_in => '1 day', priority => 9) AS pending,
+	jobq.enqueue('v_pending', after => ARRAY[:p1, :p2, :p3, :p4], after_dead => 'run',
+		run_at => '2100-01-01') AS waits_on \gset
+SELECT results_eq(format(
+		'SELECT queue, state, priority, attempt, run_at, lease_expires_at, started_at, finished_at,
+				unique_key, expires_at > now() + interval ''23 hours''
+			FROM jobq.jobs WHERE job_id = %s',
+		:pending),
+	$$VALUES ('v_pending' COLLATE "C", 'pending', 9, 0, NULL::timestamptz, NULL::timestamptz,
+		NULL::timestamptz, NULL::timestamptz, 'one' COLLATE "C", true)$$,
+	'a pending job');
+SELECT results_eq(format(
+		'SELECT state, run_at, unique_key, expires_at FROM jobq.jobs WHERE job_id = %s', :waits_on),
+	$$VALUES ('pending', '2100-01-01'::timestamptz, NULL::text COLLATE "C", NULL::timestamptz)$$,
 	'one that has a time, too');
-SELECT is(pg_temp.waits(:pending) || '; ' || pg_temp.waits(:waits_on), 'waiting waiting waiting waiting; waiting waiting waiting waiting', 'what they wait for');
-SELECT results_eq(format('SELECT job_id FROM jobq.dependencies WHERE on_job = %s ORDER BY 1', :p1), format('VALUES (%s::bigint), (%s)', :pending, :waits_on), 'and who waits for one');
-SELECT is(pg_temp.scanned('SELECT * FROM jobq.dependencies WHERE job_id = 42') || pg_temp.scanned('SELECT * FROM jobq.dependencies WHERE on_job = 42'), '', 'found by index');
+SELECT is(pg_temp.waits(:pending) || '; ' || pg_temp.waits(:waits_on),
+	'waiting waiting waiting waiting; waiting waiting waiting waiting', 'what they wait for');
+SELECT results_eq(format('SELECT job_id FROM jobq.dependencies WHERE on_job = %s ORDER BY 1', :p1),
+	format('VALUES (%s::bigint), (%s)', :pending, :waits_on), 'and who waits for one');
+SELECT is(pg_temp.scanned('SELECT * FROM jobq.dependencies WHERE job_id = 42')
+		|| pg_temp.scanned('SELECT * FROM jobq.dependencies WHERE on_job = 42'),
+	'', 'found by index');
 SELECT jobq.run_now(ARRAY[:p1]) \g /dev/null
 SELECT token FROM jobq.dequeue('v_pending') \gset
 SELECT jobq.complete(:p1, :token) \g /dev/null
@@ -99,10 +146,16 @@ SELECT jobq.run_now(ARRAY[:p2]) \g /dev/null
 SELECT token FROM jobq.dequeue('v_pending') \gset
 SELECT jobq.fail(:p2, :token, 'no', retry => false) \g /dev/null
 SELECT jobq.cancel(:p3) \g /dev/null
-SELECT is(pg_temp.waits(:pending) || '; ' || pg_temp.waits(:waits_on), 'completed (done) dead cancelled waiting; completed (done) dead (done) cancelled (done) waiting', 'one completed, one died, one was cancelled');
+SELECT is(pg_temp.waits(:pending) || '; ' || pg_temp.waits(:waits_on),
+	'completed (done) dead cancelled waiting; completed (done) dead (done) cancelled (done) waiting',
+	'one completed, one died, one was cancelled');
 SELECT jobq.delete_jobs(ARRAY[:p4]) \g /dev/null
-SELECT is(pg_temp.waits(:pending) || '; ' || pg_temp.waits(:waits_on), 'completed (done) dead cancelled deleted; completed (done) dead (done) cancelled (done) deleted (done)', 'one was deleted');
-SELECT is((SELECT string_agg(state, ' ' ORDER BY job_id) FROM jobq.jobs WHERE job_id IN (:pending, :waits_on)), 'pending delayed', 'which lets one go');
+SELECT is(pg_temp.waits(:pending) || '; ' || pg_temp.waits(:waits_on),
+	'completed (done) dead cancelled deleted; completed (done) dead (done) cancelled (done) deleted (done)',
+	'one was deleted');
+SELECT is((SELECT string_agg(state, ' ' ORDER BY job_id)
+		FROM jobq.jobs WHERE job_id IN (:pending, :waits_on)),
+	'pending delayed', 'which lets one go');
 SELECT jobq.redrive('v_pending', ARRAY[:p2]) \g /dev/null
 SELECT is(pg_temp.waits(:pending), 'completed (done) waiting cancelled deleted', 'one is redriven');
 SELECT jobq.open_batch('v_pending') AS batch \gset
@@ -111,26 +164,45 @@ SELECT is(pg_temp.waits(:batch), 'open waiting', 'an open batch');
 SELECT jobq.close_batch(:batch) \g /dev/null
 SELECT is(pg_temp.waits(:batch), 'waiting', 'a closed one');
 SELECT jobq.delete_jobs(ARRAY[:pending, :waits_on]) \g /dev/null
-SELECT is((SELECT count(*) FROM jobq.dependencies WHERE job_id IN (:pending, :waits_on)), 0::bigint, 'nothing is kept of who is gone');
+SELECT is((SELECT count(*) FROM jobq.dependencies WHERE job_id IN (:pending, :waits_on)), 0::bigint,
+	'nothing is kept of who is gone');
 
 -- active
 SELECT array_agg(jobq.enqueue('v_active')) AS ids FROM generate_series(1, 4) \gset
 SELECT job_id AS active, token FROM jobq.dequeue('v_active', worker => 'w1') \gset
 SELECT jobq.progress(:active, :token, '{"percent": 40}') \g /dev/null
-SELECT results_eq(format('SELECT state, attempt, worker, progress, started_at IS NOT NULL, lease_expires_at > now() + interval ''50 minutes'', finished_at
-	FROM jobq.jobs WHERE job_id = %s', :active),
-	$$VALUES ('active', 1, 'w1', '{"percent": 40}'::jsonb, true, true, NULL::timestamptz)$$, 'an active job');
-SELECT matches(pg_temp.explanation(:active), '^The job is active: worker "w1" took it at [^\n]+ for attempt 1 of 3.\nIts lease ends at [^\n]+$', 'explained');
+SELECT results_eq(format(
+		'SELECT state, attempt, worker, progress, started_at IS NOT NULL,
+				lease_expires_at > now() + interval ''50 minutes'', finished_at
+			FROM jobq.jobs WHERE job_id = %s',
+		:active),
+	$$VALUES ('active', 1, 'w1', '{"percent": 40}'::jsonb, true, true, NULL::timestamptz)$$,
+	'an active job');
+SELECT matches(pg_temp.explanation(:active),
+	'^The job is active: worker "w1" took it at [^\n]+ for attempt 1 of 3.\nIts lease ends at [^\n]+$',
+	'explained');
 SELECT ok((SELECT deadline_at = started_at + interval '2 hours' FROM jobq.job(:active)), 'job() tells its deadline_at');
 SELECT jobq.cancel(:active) \g /dev/null
-SELECT matches(pg_temp.explanation(:active), '\nThe job will be cancelled when this attempt ends, unless the worker completes it.$', 'explained when somebody wants it to end');
-SELECT array_agg(job_id ORDER BY job_id) AS batch, array_agg(token ORDER BY job_id) AS tokens FROM jobq.dequeue('v_active', 3) \gset
-SELECT matches(pg_temp.explanation((:'batch'::bigint[])[2]), ': a worker without a name took it at [^\n]+\nIts lease ends at [^\n]+$', 'explained without a name');
-SELECT results_eq($$SELECT worker, leases, jobs, oldest_started_at < clock_timestamp(), lease_expires_at > now(), expired FROM jobq.workers WHERE queue = 'v_active' ORDER BY 1$$,
-	$$VALUES ('w1', 1::bigint, 1::bigint, true, true, 0::bigint), (NULL, 1, 3, true, true, 0)$$, 'workers');
-SELECT ok(bool_and(last_heartbeat_at = oldest_started_at), 'their last heartbeat is when they took the jobs') FROM jobq.workers WHERE queue = 'v_active';
+SELECT matches(pg_temp.explanation(:active),
+	'\nThe job will be cancelled when this attempt ends, unless the worker completes it.$',
+	'explained when somebody wants it to end');
+SELECT array_agg(job_id ORDER BY job_id) AS batch, array_agg(token ORDER BY job_id) AS tokens
+	FROM jobq.dequeue('v_active', 3) \gset
+SELECT matches(pg_temp.explanation((:'batch'::bigint[])[2]),
+	': a worker without a name took it at [^\n]+\nIts lease ends at [^\n]+$',
+	'explained without a name');
+SELECT results_eq($$SELECT worker, leases, jobs, oldest_started_at < clock_timestamp(),
+			lease_expires_at > now(), expired
+		FROM jobq.workers WHERE queue = 'v_active' ORDER BY 1$$,
+	$$VALUES ('w1', 1::bigint, 1::bigint, true, true, 0::bigint), (NULL, 1, 3, true, true, 0)$$,
+	'workers');
+SELECT ok(bool_and(last_heartbeat_at = oldest_started_at),
+		'their last heartbeat is when they took the jobs')
+	FROM jobq.workers WHERE queue = 'v_active';
 BEGIN;
-UPDATE jobq_internal.lease SET started = started - interval '10 min', lease_until = lease_until - interval '10 min' WHERE token = :token;
+UPDATE jobq_internal.lease
+	SET started = started - interval '10 min', lease_until = lease_until - interval '10 min'
+	WHERE token = :token;
 SELECT last_heartbeat_at = oldest_started_at AS silent FROM jobq.workers WHERE worker = 'w1' \gset
 SELECT jobq.extend(:active, :token) \g /dev/null
 SELECT last_heartbeat_at BETWEEN now() AND clock_timestamp() AS renewed FROM jobq.workers WHERE worker = 'w1' \gset
@@ -142,21 +214,31 @@ SELECT results_eq($$SELECT worker, leases, jobs FROM jobq.workers WHERE queue = 
 	$$VALUES ('w1', 1::bigint, 1::bigint), (NULL, 1, 2)$$, 'workers count live jobs');
 SELECT is((SELECT state FROM jobq.job((:'batch'::bigint[])[1])), 'completed', 'one job of a lease is done');
 SELECT is((SELECT state FROM jobq.job((:'batch'::bigint[])[2])), 'active', 'the next one is not');
-SELECT is((SELECT count(*) FROM jobq.complete_many(:'batch'::bigint[], :'tokens'::bigint[])), 3::bigint, 'all are done');
-SELECT is((SELECT count(*) FROM jobq.workers WHERE worker IS NULL AND queue = 'v_active'), 0::bigint, 'a lease without a live job is none');
+SELECT is((SELECT count(*) FROM jobq.complete_many(:'batch'::bigint[], :'tokens'::bigint[])),
+	3::bigint, 'all are done');
+SELECT is((SELECT count(*) FROM jobq.workers WHERE worker IS NULL AND queue = 'v_active'),
+	0::bigint, 'a lease without a live job is none');
 BEGIN;
 UPDATE jobq_internal.lease SET lease_until = now() - interval '1 hour' WHERE token = :token;
 SELECT expired, pg_temp.explanation(:active) AS late FROM jobq.workers WHERE worker = 'w1' \gset
 ROLLBACK;
 SELECT is(:expired, 1, 'workers shows leases past their end');
-SELECT matches(:'late'::text, '\nIts lease expired at [^\n]+. The attempt ends unless the worker finishes it soon.', 'explained when the lease is over');
+SELECT matches(:'late'::text,
+	'\nIts lease expired at [^\n]+. The attempt ends unless the worker finishes it soon.',
+	'explained when the lease is over');
 
 -- finished
 SELECT jobq.enqueue('v_done', name => 'sum') AS done \gset
 SELECT token FROM jobq.dequeue('v_done', worker => 'w2') \gset
 SELECT jobq.complete(:done, :token, '{"sum": 3}') \g /dev/null
-SELECT results_eq(format('SELECT queue, state, name, attempt, worker, result, started_at <= finished_at, lease_expires_at FROM jobq.jobs WHERE job_id = %s', :done),
-	$$VALUES ('v_done' COLLATE "C", 'completed', 'sum' COLLATE "C", 1, 'w2', '{"sum": 3}'::jsonb, true, NULL::timestamptz)$$, 'a completed job');
+SELECT results_eq(format(
+		'SELECT queue, state, name, attempt, worker, result, started_at <= finished_at,
+				lease_expires_at
+			FROM jobq.jobs WHERE job_id = %s',
+		:done),
+	$$VALUES ('v_done' COLLATE "C", 'completed', 'sum' COLLATE "C", 1, 'w2', '{"sum": 3}'::jsonb,
+		true, NULL::timestamptz)$$,
+	'a completed job');
 SELECT matches(pg_temp.explanation(:done), '^The job was completed at [^\n]+ in attempt 1 of 3.$', 'explained');
 SELECT is((SELECT failures FROM jobq.job(:done)), '[]', 'it has no failures');
 SELECT jobq.enqueue('v_done', delay => '1 day') AS cancelled \gset
@@ -171,14 +253,27 @@ SELECT token FROM jobq.dequeue('v_dead') \gset
 SELECT jobq.fail(:dead, :token, 'first', retry_in => '0') \g /dev/null
 SELECT token FROM jobq.dequeue('v_dead') \gset
 SELECT jobq.fail(:dead, :token, 'second') \g /dev/null
-SELECT results_eq(format('SELECT queue, state, attempt, max_attempts, last_error, finished_at IS NOT NULL, payload FROM jobq.jobs WHERE job_id = %s', :dead),
-	$$VALUES ('v_dead' COLLATE "C", 'dead', 2, 2, 'second', true, '{"n": 9}'::jsonb)$$, 'a dead job');
-SELECT matches(pg_temp.explanation(:dead), '^The job died at [^\n]+ in attempt 2 of 2 \(reason: max_attempts\).\nLast error: second\nCall redrive\(\) to run the job again. \[redrive\]$', 'explained');
-SELECT results_eq(format('SELECT queue, reason, last_error, attempt, max_attempts, priority, payload, headers, enqueued_at <= finished_at,
-		jsonb_path_query_array(failures, ''$[*].error''), jsonb_path_query_array(failures, ''$[*].attempt'') FROM jobq.dead_letters WHERE job_id = %s', :dead),
-	$$VALUES ('v_dead' COLLATE "C", 'max_attempts', 'second', 2, 2, 3, '{"n": 9}'::jsonb, '{"a": 1}'::jsonb, true, '["first", "second"]'::jsonb, '[1, 2]'::jsonb)$$,
+SELECT results_eq(format(
+		'SELECT queue, state, attempt, max_attempts, last_error, finished_at IS NOT NULL, payload
+			FROM jobq.jobs WHERE job_id = %s',
+		:dead),
+	$$VALUES ('v_dead' COLLATE "C", 'dead', 2, 2, 'second', true, '{"n": 9}'::jsonb)$$,
+	'a dead job');
+SELECT matches(pg_temp.explanation(:dead),
+	'^The job died at [^\n]+ in attempt 2 of 2 \(reason: max_attempts\).\nLast error: second\n'
+	'Call redrive\(\) to run the job again. \[redrive\]$',
+	'explained');
+SELECT results_eq(format(
+		'SELECT queue, reason, last_error, attempt, max_attempts, priority, payload, headers,
+				enqueued_at <= finished_at, jsonb_path_query_array(failures, ''$[*].error''),
+				jsonb_path_query_array(failures, ''$[*].attempt'')
+			FROM jobq.dead_letters WHERE job_id = %s',
+		:dead),
+	$$VALUES ('v_dead' COLLATE "C", 'max_attempts', 'second', 2, 2, 3, '{"n": 9}'::jsonb,
+		'{"a": 1}'::jsonb, true, '["first", "second"]'::jsonb, '[1, 2]'::jsonb)$$,
 	'a dead letter');
-SELECT is((SELECT failures FROM jobq.job(:dead)), (SELECT failures FROM jobq.dead_letters WHERE job_id = :dead), 'job() tells the same failures');
+SELECT is((SELECT failures FROM jobq.job(:dead)),
+	(SELECT failures FROM jobq.dead_letters WHERE job_id = :dead), 'job() tells the same failures');
 
 -- groups, in each of their states; {a} is the first job of group a, {b} the second
 CREATE FUNCTION pg_temp.groups(key text) RETURNS text LANGUAGE sql AS $$
@@ -193,53 +288,92 @@ SELECT is(pg_temp.groups('a'), 'idle 0', 'but when it has settings');
 BEGIN;
 SELECT jobq.enqueue('v_group', '{"n": 1}', name => 'mail', priority => 7, group_key => 'a') AS a \gset
 SELECT jobq.enqueue('v_group', group_key => 'a') AS b \gset
-SELECT state || ' ' || group_key || ' ' || attempt AS joining, pg_temp.explanation(job_id) AS joining_reason FROM jobq.jobs WHERE job_id = :a \gset
+SELECT state || ' ' || group_key || ' ' || attempt AS joining,
+		pg_temp.explanation(job_id) AS joining_reason
+	FROM jobq.jobs WHERE job_id = :a \gset
 SELECT count(*) AS n FROM jobq.job(:b) \gset joining_
 COMMIT;
 SELECT is(:'joining'::text, 'ready a 0', 'a transaction sees its own grouped job');
-SELECT matches(:'joining_reason'::text, '^The job is ready. It joins group "a" when this transaction commits.\nJobs in queue "v_group": 0 ready', 'explained');
+SELECT matches(:'joining_reason'::text,
+	'^The job is ready. It joins group "a" when this transaction commits.\nJobs in queue "v_group": 0 ready',
+	'explained');
 SELECT is(:joining_n, 1, 'once');
-SELECT results_eq(format('SELECT queue, state, name, priority, group_key, attempt, max_attempts, run_at, worker, last_error, payload, enqueued_at <= clock_timestamp()
-	FROM jobq.jobs WHERE job_id = %s', :a), $$VALUES ('v_group' COLLATE "C", 'ready', 'mail' COLLATE "C", 7, 'a' COLLATE "C", 0, 3, NULL::timestamptz, NULL::text, NULL::text, '{"n": 1}'::jsonb, true)$$,
+SELECT results_eq(format(
+		'SELECT queue, state, name, priority, group_key, attempt, max_attempts, run_at, worker,
+				last_error, payload, enqueued_at <= clock_timestamp()
+			FROM jobq.jobs WHERE job_id = %s',
+		:a),
+	$$VALUES ('v_group' COLLATE "C", 'ready', 'mail' COLLATE "C", 7, 'a' COLLATE "C", 0, 3,
+		NULL::timestamptz, NULL::text, NULL::text, '{"n": 1}'::jsonb, true)$$,
 	'a job in line');
 SELECT is(pg_temp.groups('a'), 'ready 2', 'a ready group');
-SELECT is(pg_temp.explanation(:a), E'The job is ready and waits for a worker.\nJobs in queue "v_group": 2 ready, 0 active.', 'its first job explained');
-SELECT is(pg_temp.explanation(:b), format(E'The job is ready and waits for its turn in group "a".\nJob %s comes before this one in group "a".\nJobs in queue "v_group": 2 ready, 0 active.', :a),
+SELECT is(pg_temp.explanation(:a),
+	E'The job is ready and waits for a worker.\nJobs in queue "v_group": 2 ready, 0 active.',
+	'its first job explained');
+SELECT is(pg_temp.explanation(:b),
+	format(E'The job is ready and waits for its turn in group "a".\n'
+		'Job %s comes before this one in group "a".\n'
+		'Jobs in queue "v_group": 2 ready, 0 active.', :a),
 	'its second job explained');
 SELECT jobq.enqueue('v_group', priority => 7, group_key => 'other') AS other \gset
-SELECT matches(pg_temp.explanation(:other), '^The job is ready and waits for a worker.\n1 group comes before group "other".\nJobs', 'another group explained');
+SELECT matches(pg_temp.explanation(:other),
+	'^The job is ready and waits for a worker.\n1 group comes before group "other".\nJobs',
+	'another group explained');
 SELECT jobq.enqueue('v_group', priority => 5, group_key => 'other', delay => '2 hours') AS later \gset
-SELECT matches(pg_temp.explanation(:later), '^The job is delayed until [^\n]+\nIt has not started yet.\nThis job joins group "other" when it becomes ready.$', 'a delayed job of a group explained');
+SELECT matches(pg_temp.explanation(:later),
+	'^The job is delayed until [^\n]+\nIt has not started yet.\nThis job joins group "other" when it becomes ready.$',
+	'a delayed job of a group explained');
 SELECT is((SELECT state || ' ' || group_key FROM jobq.jobs WHERE job_id = :later), 'delayed other', 'and shown');
 
 SELECT token FROM jobq.dequeue('v_group', 2, worker => 'w3', group_batch => 2) LIMIT 1 \gset
 SELECT jobq.enqueue('v_group', group_key => 'a') AS c \gset
 SELECT is(pg_temp.groups('a'), 'leased 3 w3 token leased', 'a leased group');
-SELECT ok(last_heartbeat_at = oldest_started_at, 'the last heartbeat of its worker is when it took the group') FROM jobq.workers WHERE worker = 'w3';
-SELECT is((SELECT array_agg(state || ' ' || attempt ORDER BY job_id) FROM jobq.jobs WHERE job_id IN (:a, :b, :c)), '{active 1,active 1,ready 0}', 'its jobs');
-SELECT matches(pg_temp.explanation(:a), '^The job is active: worker "w3" took it at [^\n]+ for attempt 1 of 3.\nIts lease ends at [^\n]+$', 'the first one explained');
-SELECT matches(pg_temp.explanation(:b), format('\nIts lease ends at [^\n]+\nJob %s comes before this one in group "a".$', :a), 'the second of its batch explained');
-SELECT is(pg_temp.explanation(:c), format(E'The job is ready and waits for its turn in group "a".\nJob %s comes before this one in group "a".\n'
-	'Group "a" is leased to worker "w3" (token %s).\nJobs in queue "v_group": 2 ready, 2 active.', :b, :token), 'the one in line explained');
-SELECT results_eq($$SELECT worker, leases, jobs, draining FROM jobq.workers WHERE queue = 'v_group'$$, $$VALUES ('w3', 1::bigint, 2::bigint, 0::bigint)$$, 'workers count it');
+SELECT ok(last_heartbeat_at = oldest_started_at,
+		'the last heartbeat of its worker is when it took the group')
+	FROM jobq.workers WHERE worker = 'w3';
+SELECT is((SELECT array_agg(state || ' ' || attempt ORDER BY job_id)
+		FROM jobq.jobs WHERE job_id IN (:a, :b, :c)),
+	'{active 1,active 1,ready 0}', 'its jobs');
+SELECT matches(pg_temp.explanation(:a),
+	'^The job is active: worker "w3" took it at [^\n]+ for attempt 1 of 3.\nIts lease ends at [^\n]+$',
+	'the first one explained');
+SELECT matches(pg_temp.explanation(:b),
+	format('\nIts lease ends at [^\n]+\nJob %s comes before this one in group "a".$', :a),
+	'the second of its batch explained');
+SELECT is(pg_temp.explanation(:c),
+	format(E'The job is ready and waits for its turn in group "a".\n'
+		'Job %s comes before this one in group "a".\n'
+		'Group "a" is leased to worker "w3" (token %s).\n'
+		'Jobs in queue "v_group": 2 ready, 2 active.',
+		:b, :token),
+	'the one in line explained');
+SELECT results_eq($$SELECT worker, leases, jobs, draining FROM jobq.workers WHERE queue = 'v_group'$$,
+	$$VALUES ('w3', 1::bigint, 2::bigint, 0::bigint)$$, 'workers count it');
 BEGIN;
 SELECT jobq.drain_worker('w3') AS left \gset
-SELECT pg_temp.groups('a') AS migrating, draining, pg_temp.explanation(:a) AS active_reason, pg_temp.explanation(:c) AS ready_reason
+SELECT pg_temp.groups('a') AS migrating, draining, pg_temp.explanation(:a) AS active_reason,
+		pg_temp.explanation(:c) AS ready_reason
 	FROM jobq.workers WHERE worker = 'w3' \gset
 ROLLBACK;
 SELECT is(:'migrating'::text, 'migrating 3 w3 token leased', 'a group that is handed over');
 SELECT is(:draining, 1, 'counted by worker');
 SELECT matches(:'active_reason'::text, '\nThe worker must give up group "a".$', 'explained');
-SELECT matches(:'ready_reason'::text, '\nGroup "a" is leased to worker "w3" \(token \d+\), which must give it up.\n', 'also to who is in line');
+SELECT matches(:'ready_reason'::text,
+	'\nGroup "a" is leased to worker "w3" \(token \d+\), which must give it up.\n',
+	'also to who is in line');
 SELECT jobq.pause_group('v_group', 'a') \g /dev/null
 SELECT is(pg_temp.groups('a'), 'leased 3 w3 token leased paused', 'a leased group that is to stop');
-SELECT matches(pg_temp.explanation(:c), '\nGroup "a" is leased to worker "w3" [^\n]+\nGroup "a" was paused by [^\n]+. \[resume_group\]\n', 'explained');
+SELECT matches(pg_temp.explanation(:c),
+	'\nGroup "a" is leased to worker "w3" [^\n]+\nGroup "a" was paused by [^\n]+. \[resume_group\]\n',
+	'explained');
 SELECT jobq.complete(:a, :token) \g /dev/null
 SELECT is(pg_temp.groups('a'), 'leased 2 w3 token leased paused', 'one of its jobs is done');
 SELECT matches(pg_temp.explanation(:b), '\nIts lease ends at [^\n]+$', 'the next one is behind nobody');
 SELECT jobq.release(:b, :token) \g /dev/null
 SELECT is(pg_temp.groups('a'), 'blocked 2 paused', 'a paused group');
-SELECT matches(pg_temp.explanation(:b), '^The job is ready and waits for its turn in group "a".\nGroup "a" was paused by [^\n]+. \[resume_group\]\nJobs', 'explained');
+SELECT matches(pg_temp.explanation(:b),
+	'^The job is ready and waits for its turn in group "a".\nGroup "a" was paused by [^\n]+. \[resume_group\]\nJobs',
+	'explained');
 SELECT jobq.resume_group('v_group', 'a') \g /dev/null
 SELECT is(pg_temp.groups('a'), 'ready 2', 'a resumed group');
 
@@ -249,9 +383,17 @@ SELECT is(pg_temp.groups('other'), NULL, 'a group without jobs is gone');
 SELECT token FROM jobq.dequeue('v_group') \gset
 SELECT jobq.fail(:b, :token, 'no route') \g /dev/null
 SELECT is(pg_temp.groups('a'), 'wait 2 later', 'a group that waits for its first job''s backoff');
-SELECT is((SELECT state || ' ' || attempt || ' ' || last_error FROM jobq.jobs WHERE job_id = :b), 'delayed 1 no route', 'the job waits at its place');
-SELECT matches(pg_temp.explanation(:c), format('\nJob %s comes before this one in group "a".\nGroup "a" waits until [^\n]+ for the next attempt of job %s.\nJobs', :b, :b), 'explained');
-SELECT matches(pg_temp.explanation(:b), format('^The job is delayed until [^\n]+\nIt has used 1 of 3 attempts.\nLast error: no route\nGroup "a" waits until [^\n]+ for the next attempt of job %s.', :b), 'also to the first');
+SELECT is((SELECT state || ' ' || attempt || ' ' || last_error FROM jobq.jobs WHERE job_id = :b),
+	'delayed 1 no route', 'the job waits at its place');
+SELECT matches(pg_temp.explanation(:c),
+	format('\nJob %s comes before this one in group "a".\n'
+		'Group "a" waits until [^\n]+ for the next attempt of job %s.\nJobs',
+		:b, :b),
+	'explained');
+SELECT matches(pg_temp.explanation(:b),
+	format('^The job is delayed until [^\n]+\nIt has used 1 of 3 attempts.\nLast error: no route\n'
+		'Group "a" waits until [^\n]+ for the next attempt of job %s.', :b),
+	'also to the first');
 SELECT jobq.run_now(ARRAY[:b]::bigint[]) \g /dev/null
 SELECT token FROM jobq.dequeue('v_group') \gset
 SELECT jobq.release(:b, :token, '1 hour') \g /dev/null
@@ -260,15 +402,24 @@ SELECT jobq.run_now(ARRAY[:b]::bigint[]) \g /dev/null
 SELECT token FROM jobq.dequeue('v_group') \gset
 SELECT is(jobq.fail(:b, :token, 'lost', retry => false), 'blocked', 'the first job is dead');
 SELECT is(pg_temp.groups('a'), format('blocked 1 dead job %s: rejected', :b), 'a blocked group');
-SELECT is(pg_temp.explanation(:c), format(E'The job is ready and waits for its turn in group "a".\nGroup "a" is blocked, because job %s is dead. [unblock_group]\n'
-	'Jobs in queue "v_group": 1 ready, 0 active.', :b), 'explained');
-SELECT matches(pg_temp.explanation(:b), '^The job died at [^\n]+\nLast error: lost\nCall redrive\(\) to run the job again. \[redrive\]\nThe job blocks group "a". \[unblock_group\]$', 'the dead job explained');
+SELECT is(pg_temp.explanation(:c),
+	format(E'The job is ready and waits for its turn in group "a".\n'
+		'Group "a" is blocked, because job %s is dead. [unblock_group]\n'
+		'Jobs in queue "v_group": 1 ready, 0 active.', :b),
+	'explained');
+SELECT matches(pg_temp.explanation(:b),
+	'^The job died at [^\n]+\nLast error: lost\nCall redrive\(\) to run the job again. '
+	'\[redrive\]\nThe job blocks group "a". \[unblock_group\]$',
+	'the dead job explained');
 SELECT jobq.pause_group('v_group', 'a') \g /dev/null
 SELECT is(pg_temp.groups('a'), format('blocked 1 dead job %s: rejected; paused', :b), 'paused too');
 SELECT matches(pg_temp.explanation(:c), '\nGroup "a" is blocked, [^\n]+\nGroup "a" was paused by ', 'explained');
 SELECT jobq.unblock_group('v_group', 'a', 'skip') \g /dev/null
 SELECT is(pg_temp.groups('a'), 'blocked 1 paused', 'and still when it is unblocked');
-SELECT matches(pg_temp.explanation(:b), '\nCall redrive\(\) to run the job again. The fix can run a job after later ones of its ordered group. \[redrive\]$', 'the dead job blocks nobody any more');
+SELECT matches(pg_temp.explanation(:b),
+	'\nCall redrive\(\) to run the job again. '
+	'The fix can run a job after later ones of its ordered group. \[redrive\]$',
+	'the dead job blocks nobody any more');
 SELECT jobq.cancel(:c) \g /dev/null
 SELECT is(pg_temp.groups('a'), 'idle 0 paused', 'an idle group that is paused');
 SELECT jobq.resume_group('v_group', 'a') \g /dev/null
@@ -280,19 +431,28 @@ SELECT jobq.enqueue('v_group', group_key => 'slow') AS second \gset
 SELECT token FROM jobq.dequeue('v_group') \gset
 SELECT jobq.complete(:first, :token) \g /dev/null
 SELECT is(pg_temp.groups('slow'), 'wait 1 later', 'a group that waits for its rate');
-SELECT matches(pg_temp.explanation(:second), '^The job is ready and waits for its turn in group "slow".\nGroup "slow" has reached its rate limit and waits until [^\n]+\nJobs', 'explained');
+SELECT matches(pg_temp.explanation(:second),
+	'^The job is ready and waits for its turn in group "slow".\n'
+	'Group "slow" has reached its rate limit and waits until [^\n]+\nJobs',
+	'explained');
 
 -- a big group
 SELECT jobq.alter_queue('v_bulk', isolate_above => 2) \g /dev/null
 SELECT array_agg(job_id) AS big FROM jobq.enqueue_many('v_bulk', '[1, 2, 3]', group_keys => '{big,big,big}') \gset
-SELECT matches(pg_temp.explanation((:'big'::bigint[])[1]), '^The job is ready and waits for a worker.\nGroup "big" has more jobs than isolate_above. Others usually come first.\nJobs',
+SELECT matches(pg_temp.explanation((:'big'::bigint[])[1]),
+	'^The job is ready and waits for a worker.\n'
+	'Group "big" has more jobs than isolate_above. Others usually come first.\nJobs',
 	'a big group explained');
-SELECT ok((SELECT oldest_ready_age BETWEEN '0' AND '10 minutes' FROM jobq.queues WHERE queue = 'v_bulk'), 'age of the oldest job when groups are ready');
+SELECT ok(
+	(SELECT oldest_ready_age BETWEEN '0' AND '10 minutes' FROM jobq.queues WHERE queue = 'v_bulk'),
+	'age of the oldest job when groups are ready');
 
 -- unknown
 SELECT is_empty('SELECT * FROM jobq.job(1)', 'job() of an unknown job');
 SELECT is_empty('SELECT * FROM jobq.job(NULL)', 'job() of NULL');
-SELECT is(pg_temp.explanation(1), 'Job 1 is unknown. It never existed, it was deleted, or you may not read it.', 'explain_job() of an unknown job');
+SELECT is(pg_temp.explanation(1),
+	'Job 1 is unknown. It never existed, it was deleted, or you may not read it.',
+	'explain_job() of an unknown job');
 SELECT is(pg_temp.explanation(NULL), NULL, 'explain_job() of NULL');
 
 -- jobs and job() agree
@@ -313,24 +473,32 @@ BEGIN
 END
 $fn$;
 SELECT ok(pg_temp.until_known(), 'the scheduler makes the counts exact');
-SELECT results_eq($$SELECT queue, ready, delayed, pending, active, dead, enqueued_total, completed_total, failed_total, retried_total, dead_total, cancelled_total
-	FROM jobq.queues WHERE queue LIKE 'v\_%' ORDER BY 1$$, $$VALUES
-	('v_active' COLLATE "C", 0::bigint, 0::bigint, 0::bigint, 1::bigint, 0::bigint, 4::bigint, 3::bigint, 0::bigint, 0::bigint, 0::bigint, 0::bigint),
-	('v_bulk', 3, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0),
-	('v_dead', 0, 0, 0, 0, 1, 1, 0, 2, 1, 1, 0),
-	('v_delayed', 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0),
-	('v_done', 0, 0, 0, 0, 0, 2, 1, 0, 0, 0, 1),
-	('v_group', 1, 1, 0, 0, 1, 7, 2, 2, 1, 1, 2),
-	('v_letters', 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0),
-	('v_pending', 1, 1, 1, 0, 0, 8, 1, 1, 0, 1, 1),
-	('v_ready', 1, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0),
-	('v_retry', 0, 1, 0, 0, 0, 1, 0, 1, 1, 0, 0),
-	('v_returned', 1, 0, 0, 0, 0, 1, 0, 1, 1, 0, 0)$$, 'counts and totals');
+SELECT results_eq($$SELECT queue, ready, delayed, pending, active, dead, enqueued_total,
+			completed_total, failed_total, retried_total, dead_total, cancelled_total
+		FROM jobq.queues WHERE queue LIKE 'v\_%' ORDER BY 1$$,
+	$$VALUES ('v_active' COLLATE "C", 0::bigint, 0::bigint, 0::bigint, 1::bigint, 0::bigint,
+			4::bigint, 3::bigint, 0::bigint, 0::bigint, 0::bigint, 0::bigint),
+		('v_bulk', 3, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0),
+		('v_dead', 0, 0, 0, 0, 1, 1, 0, 2, 1, 1, 0),
+		('v_delayed', 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0),
+		('v_done', 0, 0, 0, 0, 0, 2, 1, 0, 0, 0, 1),
+		('v_group', 1, 1, 0, 0, 1, 7, 2, 2, 1, 1, 2),
+		('v_letters', 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0),
+		('v_pending', 1, 1, 1, 0, 0, 8, 1, 1, 0, 1, 1),
+		('v_ready', 1, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0),
+		('v_retry', 0, 1, 0, 0, 0, 1, 0, 1, 1, 0, 0),
+		('v_returned', 1, 0, 0, 0, 0, 1, 0, 1, 1, 0, 0)$$,
+	'counts and totals');
 SELECT is((SELECT dead_letter_queue FROM jobq.queues WHERE queue = 'v_done'), 'v_letters', 'where dead letters go');
-SELECT ok((SELECT oldest_ready_age BETWEEN '0' AND '10 minutes' FROM jobq.queues WHERE queue = 'v_ready'), 'age of the oldest ready job');
+SELECT ok(
+	(SELECT oldest_ready_age BETWEEN '0' AND '10 minutes' FROM jobq.queues WHERE queue = 'v_ready'),
+	'age of the oldest ready job');
 SELECT is((SELECT oldest_ready_age FROM jobq.queues WHERE queue = 'v_done'), NULL, 'none when there is none');
-SELECT is((SELECT next_due_at FROM jobq.queues WHERE queue = 'v_delayed'), (SELECT run_at FROM jobq.jobs WHERE job_id = :delayed), 'when the next job is due');
-SELECT ok(totals_reset_at < now() AND owner = current_user AND lease = '1 hour' AND backoff = 'fixed', 'since when, and settings') FROM jobq.queues WHERE queue = 'v_ready';
+SELECT is((SELECT next_due_at FROM jobq.queues WHERE queue = 'v_delayed'),
+	(SELECT run_at FROM jobq.jobs WHERE job_id = :delayed), 'when the next job is due');
+SELECT ok(totals_reset_at < now() AND owner = current_user AND lease = '1 hour' AND backoff = 'fixed',
+		'since when, and settings')
+	FROM jobq.queues WHERE queue = 'v_ready';
 
 SELECT is_empty('SELECT * FROM jobq.verify()', 'all is well');
 SELECT jobq.drop_queue(queue, true) FROM jobq.queues WHERE queue LIKE 'v\_%' ORDER BY queue = 'v_letters' \g /dev/null

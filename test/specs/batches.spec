@@ -3,7 +3,11 @@
 # m is the only member of batch, which is open, and of closed, which is not; both of two queues.
 setup { SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('back'); }
 setup { SELECT jobq.open_batch('back', '"batch"') > 0, jobq.open_batch('back', '"closed"') > 0; }
-setup { SELECT jobq.enqueue('q', '"m"', batch => id('batch')) > 0, jobq.enqueue('q', '"n"', batch => id('closed')) > 0, jobq.close_batch(id('closed')); }
+setup
+{
+	SELECT jobq.enqueue('q', '"m"', batch => id('batch')) > 0,
+		jobq.enqueue('q', '"n"', batch => id('closed')) > 0, jobq.close_batch(id('closed'));
+}
 setup { DO $$ BEGIN PERFORM take(), take(); END $$; }
 teardown { CALL clean_up(); }
 
@@ -58,11 +62,19 @@ session s5
 step states    { SELECT states(), waits(); }
 step settled   { CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)'); }
 step take      { SELECT payload FROM jobq.dequeue('back', 20) ORDER BY job_id; }
-step all       { WITH d AS MATERIALIZED (SELECT * FROM jobq.dequeue('q', 20)) SELECT payload, jobq.complete(job_id, token) FROM d ORDER BY job_id; }
+step all
+{
+	WITH d AS MATERIALIZED (SELECT * FROM jobq.dequeue('q', 20))
+	SELECT payload, jobq.complete(job_id, token) FROM d ORDER BY job_id;
+}
 step verify    { SELECT * FROM jobq.verify(); }
 
 session hold
-step hold      { SELECT pg_advisory_lock(hashtext('depend-looked')), pg_advisory_lock(hashtext('depend-locked')), pg_advisory_lock(hashtext('backlog-precommit')); }
+step hold
+{
+	SELECT pg_advisory_lock(hashtext('depend-looked')), pg_advisory_lock(hashtext('depend-locked')),
+		pg_advisory_lock(hashtext('backlog-precommit'));
+}
 step go        { SELECT pg_advisory_unlock_all(); }
 
 # Closed while the last member completes: the last one to commit lets go.
@@ -76,7 +88,8 @@ permutation repeat2 done1 close2 commit2 states verify
 permutation begin2 close2 close3 commit2 states verify
 permutation begin2 close2 close3 rollback2 states verify
 
-# Added to while the last member completes. A batch that has been resolved takes no more members: a transaction that adds one fails, at its commit at the latest.
+# Added to while the last member completes. A batch that has been resolved takes no more members: a
+# transaction that adds one fails, at its commit at the latest.
 permutation begin2 addn2 begin1 donen1 commit2 states commit1 states all states verify
 permutation begin2 addn2 begin1 donen1 commit1 states commit2 states verify
 permutation begin2 many2 donen1 commit2 states verify

@@ -4,10 +4,16 @@
 setup
 {
 	SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other');
-	CREATE FUNCTION spawn(job bigint, token bigint, child text) RETURNS int LANGUAGE sql AS
-	$$ SELECT cardinality(jobq.spawn($1, $2, $3, jsonb_build_array(jsonb_build_object('queue', 'other', 'payload', $3)))) $$;
+	CREATE FUNCTION spawn(job bigint, token bigint, child text) RETURNS int LANGUAGE sql AS $$
+		SELECT cardinality(jobq.spawn($1, $2, $3,
+			jsonb_build_array(jsonb_build_object('queue', 'other', 'payload', $3)))) $$;
 }
-setup { SELECT jobq.enqueue('q', '"job"', batch => jobq.open_batch('other', '"inner"', batch => jobq.open_batch('other', '"outer"'))) > 0 AS job; }
+setup
+{
+	SELECT jobq.enqueue('q', '"job"',
+		batch => jobq.open_batch('other', '"inner"',
+			batch => jobq.open_batch('other', '"outer"'))) > 0 AS job;
+}
 setup { SELECT spawn(job_id, token, 'old'), jobq.fail(job_id, token, 'broken') FROM jobq.dequeue('q'); }
 teardown { CALL clean_up(); DROP FUNCTION spawn; }
 

@@ -4,7 +4,9 @@ setup
 {
 	SELECT jobq.create_queue('q'), jobq.create_queue('kids');
 	CREATE FUNCTION spawned(step text) RETURNS bigint[] LANGUAGE sql AS $$
-		SELECT jobq.spawn(job_id, token, $1, jsonb_build_array(jsonb_build_object('queue', 'kids', 'payload', 'child'))) FROM taken WHERE job = 'parent' $$;
+		SELECT jobq.spawn(job_id, token, $1,
+			jsonb_build_array(jsonb_build_object('queue', 'kids', 'payload', 'child')))
+		FROM taken WHERE job = 'parent' $$;
 }
 setup { SELECT jobq.enqueue('q', '"parent"') > 0 AS job; }
 setup { SELECT take(); }
@@ -14,11 +16,28 @@ teardown { CALL clean_up(); DROP FUNCTION spawned; }
 session parent
 step begin    { BEGIN; }
 step spawn    { SELECT cardinality(spawned('second')); }
-step await    { SELECT a.status, a.state FROM taken h, jobq.await(h.job_id, h.token, spawned('first')) a WHERE h.job = 'parent'; }
+step await
+{
+	SELECT a.status, a.state FROM taken h, jobq.await(h.job_id, h.token, spawned('first')) a
+	WHERE h.job = 'parent';
+}
 step twins    { SELECT count(jobq.enqueue('q')) FROM generate_series(1, 2); }
-step take2    { INSERT INTO taken SELECT job_id, token, 'twin' || ordinality FROM jobq.dequeue('q', 2, '1 h') WITH ORDINALITY; }
-step spawn1   { SELECT cardinality(jobq.spawn(job_id, token, 's', jsonb_build_array(jsonb_build_object()))) FROM taken WHERE job = 'twin1'; }
-step await1   { SELECT status FROM taken h, jobq.await(h.job_id, h.token, jobq.spawn(h.job_id, h.token, 's', '[]')) WHERE job = 'twin1'; }
+step take2
+{
+	INSERT INTO taken
+		SELECT job_id, token, 'twin' || ordinality FROM jobq.dequeue('q', 2, '1 h') WITH ORDINALITY;
+}
+step spawn1
+{
+	SELECT cardinality(jobq.spawn(job_id, token, 's', jsonb_build_array(jsonb_build_object())))
+	FROM taken WHERE job = 'twin1';
+}
+step await1
+{
+	SELECT status
+	FROM taken h, jobq.await(h.job_id, h.token, jobq.spawn(h.job_id, h.token, 's', '[]'))
+	WHERE job = 'twin1';
+}
 step commit   { COMMIT; }
 step rollback { ROLLBACK; }
 step state    { SELECT states(); }
@@ -29,14 +48,34 @@ step take     { SELECT take(queue => 'kids'); }
 step cbegin   { BEGIN; }
 step complete { SELECT jobq.complete(job_id, token) FROM taken WHERE job = 'child'; }
 step lock     { SELECT jobq.alter_job(min(job_id), priority => 1) FROM jobq.jobs WHERE queue = 'kids'; }
-step lock_row { SELECT FROM jobq_internal.job WHERE id = (SELECT min(job_id) FROM jobq.jobs WHERE queue = 'kids') FOR KEY SHARE; }
-step ring2    { SELECT status FROM taken h, jobq.await(h.job_id, h.token, ARRAY(SELECT job_id FROM taken WHERE job = 'parent')) WHERE job = 'child'; }
-step fix      { SELECT kind, masked(outcome(ltrim(fix, '- '))) AS answer FROM jobq.problems('1 h') WHERE fix_function = 'run_now'; }
+step lock_row
+{
+	SELECT FROM jobq_internal.job
+	WHERE id = (SELECT min(job_id) FROM jobq.jobs WHERE queue = 'kids') FOR KEY SHARE;
+}
+step ring2
+{
+	SELECT status
+	FROM taken h, jobq.await(h.job_id, h.token, ARRAY(SELECT job_id FROM taken WHERE job = 'parent'))
+	WHERE job = 'child';
+}
+step fix
+{
+	SELECT kind, masked(outcome(ltrim(fix, '- '))) AS answer
+	FROM jobq.problems('1 h') WHERE fix_function = 'run_now';
+}
 step ccommit  { COMMIT; }
 
 session other
 step again    { SELECT cardinality(spawned('second')); }
-step await2   { SELECT status FROM taken h, jobq.await(h.job_id, h.token, jobq.spawn(h.job_id, h.token, 's', jsonb_build_array(jsonb_build_object()))) WHERE job = 'twin2'; }
+step await2
+{
+	SELECT status
+	FROM taken h,
+		jobq.await(h.job_id, h.token,
+			jobq.spawn(h.job_id, h.token, 's', jsonb_build_array(jsonb_build_object())))
+	WHERE job = 'twin2';
+}
 step cancel   { SELECT jobq.cancel(job_id) FROM taken WHERE job = 'parent'; }
 step release  { SELECT jobq.release(job_id, token) FROM taken WHERE job = 'parent'; }
 step settled  { CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)'); }

@@ -37,7 +37,11 @@ step all4      { SELECT take(10); }
 teardown       { RESET jobq.debug_point; }
 
 session s5
-step jobs      { SELECT state, attempt, array_agg(payload ORDER BY job_id) AS payloads FROM jobq.jobs WHERE queue = 'q' GROUP BY state, attempt ORDER BY state; }
+step jobs
+{
+	SELECT state, attempt, array_agg(payload ORDER BY job_id) AS payloads
+	FROM jobq.jobs WHERE queue = 'q' GROUP BY state, attempt ORDER BY state;
+}
 step leases    { SELECT count(*), count(DISTINCT job) FROM taken; }
 step verify    { SELECT * FROM jobq.verify(); }
 
@@ -47,7 +51,8 @@ permutation begin1 two1 begin2 all2 commit1 commit2 leases verify
 # One who has taken a ticket and stops there holds up none of the others, and a job goes to one of them only.
 permutation hold3 all4 take2 two1 go3 leases jobs verify
 
-# A job whose enqueue is still open is passed over; after the commit it is there at once, though later ones were taken before.
+# A job whose enqueue is still open is passed over; after the commit it is there at once, though
+# later ones were taken before.
 permutation begin1 enqueue1 enqueue2 all2 commit1 all3 leases verify
 permutation begin1 urgent1 all2 enqueue2 all2 commit1 all3 leases verify
 permutation begin1 enqueue1 all2 rollback1 all3 leases verify

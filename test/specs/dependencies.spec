@@ -1,12 +1,15 @@
-# Jobs that wait for others, beside whoever ends those others, names them, or has locked the waiting job. Nobody waits for anybody's open
-# transaction; the last one to commit lets go.
+# Jobs that wait for others, beside whoever ends those others, names them, or has locked the waiting
+# job. Nobody waits for anybody's open transaction; the last one to commit lets go.
 
-# a and b are taken, each for itself; wait, cancel and run wait for both, each by the policy of its name, and below waits for cancel.
+# a and b are taken, each for itself; wait, cancel and run wait for both, each by the policy of its
+# name, and below waits for cancel.
 setup { SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other'); }
 setup { SELECT count(*) FROM jobq.enqueue_many('q', '["a", "b"]'); }
 setup
 {
-	SELECT count(*) FROM (SELECT jobq.enqueue('other', to_jsonb(p), after => ARRAY[id('a'), id('b')], after_dead => p) FROM unnest(ARRAY['wait', 'cancel', 'run']) p) e;
+	SELECT count(*) FROM (
+		SELECT jobq.enqueue('other', to_jsonb(p), after => ARRAY[id('a'), id('b')], after_dead => p)
+		FROM unnest(ARRAY['wait', 'cancel', 'run']) p) e;
 	SELECT jobq.enqueue('other', '"below"', after => ARRAY[id('cancel')], after_dead => 'cancel') > 0;
 	DO $$ BEGIN PERFORM take(), take(); END $$;
 }
@@ -39,11 +42,20 @@ step rollback2 { ROLLBACK; }
 session s3
 step begin3    { BEGIN; }
 step repeat3   { BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT states(); }
-step put3      { SELECT jobq.enqueue('other', to_jsonb('new ' || p), after => ARRAY[id('a')], after_dead => p) > 0 AS job FROM unnest(ARRAY['wait', 'cancel', 'run']) p; }
+step put3
+{
+	SELECT jobq.enqueue('other', to_jsonb('new ' || p), after => ARRAY[id('a')], after_dead => p)
+		> 0 AS job
+	FROM unnest(ARRAY['wait', 'cancel', 'run']) p;
+}
 step both3     { SELECT jobq.enqueue('other', '"new"', after => ARRAY[id('b'), id('a')]) > 0 AS job; }
 step grouped3  { SELECT jobq.enqueue('other', '"new"', after => ARRAY[id('a')], group_key => 'g') > 0 AS job; }
 step below3    { SELECT jobq.enqueue('other', '"new"', after => ARRAY[id('wait')], after_dead => 'cancel') > 0 AS job; }
-step many3     { SELECT count(*) FROM jobq.enqueue_many('other', to_jsonb(array_fill(0, ARRAY[1100])), after => ARRAY[id('a')], after_dead => 'run'); }
+step many3
+{
+	SELECT count(*) FROM jobq.enqueue_many('other', to_jsonb(array_fill(0, ARRAY[1100])),
+		after => ARRAY[id('a')], after_dead => 'run');
+}
 step redrive3  { SELECT jobq.redrive('q'); }
 step commit3   { COMMIT; }
 step rollback3 { ROLLBACK; }
@@ -71,12 +83,25 @@ step rollback4 { ROLLBACK; }
 session s5
 step states    { SELECT states(), waits(); }
 step take      { SELECT payload, priority FROM jobq.dequeue('other', 20) ORDER BY job_id; }
-step resolved  { CALL becomes_true($$SELECT count(*) = 1100 FROM jobq.jobs WHERE queue = 'other' AND state = 'ready'$$); }
+step resolved
+{
+	CALL becomes_true(
+		$$SELECT count(*) = 1100 FROM jobq.jobs WHERE queue = 'other' AND state = 'ready'$$);
+}
 # whoever has nothing left to wait for has been resolved, or ended
-step settled   { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.jobs j WHERE j.state = 'pending' AND (
-			NOT EXISTS (SELECT FROM jobq.dependencies d JOIN jobq.jobs o ON o.job_id = d.on_job WHERE d.job_id = j.job_id AND o.state <> 'completed')
-			OR j.payload IN ('"cancel"', '"below"') AND NOT EXISTS (SELECT FROM jobq.dependencies d JOIN jobq.jobs o ON o.job_id = d.on_job
-				WHERE d.job_id = j.job_id AND o.state NOT IN ('completed', 'dead', 'cancelled'))))$$); }
+step settled
+{
+	CALL becomes_true($$SELECT NOT EXISTS (
+		SELECT FROM jobq.jobs j
+		WHERE j.state = 'pending' AND (
+			NOT EXISTS (SELECT FROM jobq.dependencies d JOIN jobq.jobs o ON o.job_id = d.on_job
+					WHERE d.job_id = j.job_id AND o.state <> 'completed')
+				OR j.payload IN ('"cancel"', '"below"')
+					AND NOT EXISTS (
+						SELECT FROM jobq.dependencies d JOIN jobq.jobs o ON o.job_id = d.on_job
+						WHERE d.job_id = j.job_id
+							AND o.state NOT IN ('completed', 'dead', 'cancelled'))))$$);
+}
 step verify    { SELECT * FROM jobq.verify(); }
 
 # The last two complete at the same time: whoever commits last lets go.
@@ -142,7 +167,8 @@ permutation begin3 below3 begin4 cancel4 commit3 commit4 states verify
 permutation begin3 below3 delete4 commit3 states verify
 permutation begin3 below3 begin4 delete4 commit3 rollback4 states verify
 
-# A transaction has locked the waiting job when the last one completes: it finishes what was begun, or the scheduler does.
+# A transaction has locked the waiting job when the last one completes: it finishes what was begun,
+# or the scheduler does.
 permutation done1 begin4 move4 done2 states commit4 states take verify
 permutation done1 begin4 move4 done2 rollback4 settled states take verify
 permutation done1 begin4 later4 done2 commit4 settled states verify

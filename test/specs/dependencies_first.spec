@@ -1,5 +1,5 @@
-# The first job ever that waits for one of a queue, named while that one ends: until then no end looks for anybody. (t/064 stops a commit
-# where nobody sees it wait.)
+# The first job ever that waits for one of a queue, named while that one ends: until then no end
+# looks for anybody. (t/064 stops a commit where nobody sees it wait.)
 
 setup { CREATE EXTENSION IF NOT EXISTS jobq; }
 setup { SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other'); }
@@ -23,14 +23,23 @@ step rollback1 { ROLLBACK; }
 session s2
 step begin2    { BEGIN; }
 step repeat2   { BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT states(); }
-step put2      { SELECT jobq.enqueue('other', to_jsonb(p), after => ARRAY[id('x')], after_dead => p) > 0 AS job FROM unnest(ARRAY['wait', 'cancel', 'run']) p; }
+step put2
+{
+	SELECT jobq.enqueue('other', to_jsonb(p), after => ARRAY[id('x')], after_dead => p) > 0 AS job
+	FROM unnest(ARRAY['wait', 'cancel', 'run']) p;
+}
 step commit2   { COMMIT; }
 
 session s3
 step states    { SELECT states(); }
 # whoever can continue has been resolved, or ended
-step settled   { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.jobs j JOIN jobq.jobs x ON x.payload = '"x"' WHERE j.state = 'pending'
-			AND (x.state = 'completed' OR x.state = 'dead' AND j.payload <> '"wait"'))$$); }
+step settled
+{
+	CALL becomes_true($$SELECT NOT EXISTS (
+		SELECT FROM jobq.jobs j JOIN jobq.jobs x ON x.payload = '"x"'
+		WHERE j.state = 'pending'
+			AND (x.state = 'completed' OR x.state = 'dead' AND j.payload <> '"wait"'))$$);
+}
 step brief     { SELECT jobq.alter_queue('q', keep_completed => '1 min'); }
 step forget    { SELECT jobq.purge_queue('q', ARRAY['completed']); }
 step verify    { SELECT * FROM jobq.verify(); }

@@ -1,18 +1,23 @@
-# Which commits wait for each other because of dependencies. The commit of s1 stops when it has all its locks, as in a slow flush.
+# Which commits wait for each other because of dependencies. The commit of s1 stops when it has all
+# its locks, as in a slow flush.
 
 # The jobs a, b and member are active, and so are 600 others. The job member belongs to the open batch.
 setup
 {
 	SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other');
 	CREATE TABLE held (name text, job_id bigint, token bigint);
-	CREATE FUNCTION ids(pattern text) RETURNS bigint[] RETURN ARRAY(SELECT job_id FROM held WHERE name ~ ('^(' || pattern || ')$'));
-	CREATE PROCEDURE put_after(pattern text) LANGUAGE sql AS $$ SELECT jobq.enqueue('other', name => 'after ' || pattern, after => ids(pattern)) $$;
-	CREATE PROCEDURE all_done(pattern text) LANGUAGE sql AS $$ SELECT jobq.complete(job_id, token) FROM held WHERE name ~ ('^(' || pattern || ')$') $$;
+	CREATE FUNCTION ids(pattern text)
+		RETURNS bigint[] RETURN ARRAY(SELECT job_id FROM held WHERE name ~ ('^(' || pattern || ')$'));
+	CREATE PROCEDURE put_after(pattern text) LANGUAGE sql AS
+		$$ SELECT jobq.enqueue('other', name => 'after ' || pattern, after => ids(pattern)) $$;
+	CREATE PROCEDURE all_done(pattern text) LANGUAGE sql AS
+		$$ SELECT jobq.complete(job_id, token) FROM held WHERE name ~ ('^(' || pattern || ')$') $$;
 }
 setup
 {
 	INSERT INTO held VALUES ('batch', jobq.open_batch('other', name => 'batch'));
-	SELECT count(jobq.enqueue('q', name => n)) FROM unnest(ARRAY['a', 'b'] || ARRAY(SELECT generate_series(100, 699)::text)) n;
+	SELECT count(jobq.enqueue('q', name => n))
+		FROM unnest(ARRAY['a', 'b'] || ARRAY(SELECT generate_series(100, 699)::text)) n;
 	SELECT jobq.enqueue('q', name => 'member', batch => (ids('batch'))[1]) > 0 AS member;
 }
 setup { INSERT INTO held SELECT name, job_id, token FROM jobq.dequeue('q', 1000, '1 h'); }
@@ -48,7 +53,11 @@ step again2    { SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q'); }
 
 session hold
 setup          { DO $$ BEGIN PERFORM pg_advisory_lock(hashtext('depend-resolved')); END $$; }
-step bounded   { SELECT count(*) <= 256 AS bounded FROM pg_locks JOIN pg_database d ON d.oid = database WHERE objsubid = 19026 AND datname = current_database(); }
+step bounded
+{
+	SELECT count(*) <= 256 AS bounded FROM pg_locks JOIN pg_database d ON d.oid = database
+	WHERE objsubid = 19026 AND datname = current_database();
+}
 step go        { DO $$ BEGIN PERFORM pg_advisory_unlock_all(); END $$; }
 step states    { SELECT name, state FROM jobq.jobs WHERE name ~ '^after' ORDER BY job_id; SELECT * FROM jobq.verify(); }
 

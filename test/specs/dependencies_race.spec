@@ -1,11 +1,14 @@
-# Commits that resolve waiting jobs, stopped between their first look and their locks (looked), or holding the locks (locked).
+# Commits that resolve waiting jobs, stopped between their first look and their locks (looked), or
+# holding the locks (locked).
 
 # a and b are taken, each for itself; wait, cancel and run wait for both, below for cancel.
 setup { SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other'); }
 setup { SELECT count(*) FROM jobq.enqueue_many('q', '["a", "b"]'); }
 setup
 {
-	SELECT count(*) FROM (SELECT jobq.enqueue('other', to_jsonb(p), after => ARRAY[id('a'), id('b')], after_dead => p) FROM unnest(ARRAY['wait', 'cancel', 'run']) p) e;
+	SELECT count(*) FROM (
+		SELECT jobq.enqueue('other', to_jsonb(p), after => ARRAY[id('a'), id('b')], after_dead => p)
+		FROM unnest(ARRAY['wait', 'cancel', 'run']) p) e;
 	SELECT jobq.enqueue('other', '"below"', after => ARRAY[id('cancel')], after_dead => 'cancel') > 0;
 	DO $$ BEGIN PERFORM take(), take(); END $$;
 }
@@ -22,7 +25,12 @@ step again1    { SELECT done('a'); }
 step both1     { SELECT done('a'), done('b'); }
 step fail1     { SELECT failed('a'); }
 step cancel1   { SELECT jobq.cancel(id('cancel')); }
-step put1      { SELECT jobq.enqueue('other', to_jsonb('new ' || p), after => ARRAY[id('a')], after_dead => p) > 0 AS job FROM unnest(ARRAY['wait', 'cancel', 'run']) p; }
+step put1
+{
+	SELECT jobq.enqueue('other', to_jsonb('new ' || p), after => ARRAY[id('a')], after_dead => p)
+		> 0 AS job
+	FROM unnest(ARRAY['wait', 'cancel', 'run']) p;
+}
 step only_b1   { SELECT jobq.enqueue('other', '"only b"', after => ARRAY[id('b')], after_dead => 'cancel') > 0 AS job; }
 step now1      { SELECT run_now(ARRAY[id('wait')]); }
 step commit1   { COMMIT; }
@@ -36,8 +44,17 @@ step done2     { SELECT done('b'); }
 step donea2    { SELECT done('a'); }
 step fail2     { SELECT failed('b'); }
 step faila2    { SELECT failed('a'); }
-step put2      { SELECT jobq.enqueue('other', to_jsonb('new ' || p), after => ARRAY[id('a')], after_dead => p) > 0 AS job FROM unnest(ARRAY['wait', 'cancel', 'run']) p; }
-step putw2     { SELECT jobq.enqueue('other', '"new"', after => ARRAY[id('wait'), id('cancel')], after_dead => 'cancel') > 0 AS job; }
+step put2
+{
+	SELECT jobq.enqueue('other', to_jsonb('new ' || p), after => ARRAY[id('a')], after_dead => p)
+		> 0 AS job
+	FROM unnest(ARRAY['wait', 'cancel', 'run']) p;
+}
+step putw2
+{
+	SELECT jobq.enqueue('other', '"new"',
+		after => ARRAY[id('wait'), id('cancel')], after_dead => 'cancel') > 0 AS job;
+}
 step move2     { SELECT jobq.alter_job(id('wait'), priority => 5); }
 step cancel2   { SELECT jobq.cancel(id('wait')); }
 step commit2   { COMMIT; }
@@ -45,7 +62,11 @@ step rollback2 { ROLLBACK; }
 teardown       { RESET jobq.debug_point; }
 
 session hold
-step hold      { SELECT pg_advisory_lock(hashtext('depend-looked')), pg_advisory_lock(hashtext('depend-locked')), pg_advisory_lock(hashtext('backlog-precommit')); }
+step hold
+{
+	SELECT pg_advisory_lock(hashtext('depend-looked')), pg_advisory_lock(hashtext('depend-locked')),
+		pg_advisory_lock(hashtext('backlog-precommit'));
+}
 step go        { SELECT pg_advisory_unlock_all(); }
 step states    { SELECT states(), waits(); }
 step verify    { SELECT * FROM jobq.verify(); }
@@ -57,8 +78,10 @@ step given_up
 	DECLARE
 		until timestamptz := clock_timestamp() + interval '30 s';
 	BEGIN
-		PERFORM pg_cancel_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND application_name ~ '/s1$';
-		WHILE EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND state = 'active' AND query ~ '^SELECT done') LOOP
+		PERFORM pg_cancel_backend(pid)
+			FROM pg_stat_activity WHERE datname = current_database() AND application_name ~ '/s1$';
+		WHILE EXISTS (SELECT FROM pg_stat_activity
+			WHERE datname = current_database() AND state = 'active' AND query ~ '^SELECT done') LOOP
 			ASSERT clock_timestamp() < until, 'still waiting';
 			COMMIT;
 			PERFORM pg_sleep(0.01);
@@ -69,7 +92,12 @@ step given_up
 
 # who is creating the group
 session s4
-step group4    { SET jobq.debug_point = 'backlog-locked'; BEGIN; SELECT jobq.enqueue('q', '"first"', group_key => 'g') > 0 AS job; }
+step group4
+{
+	SET jobq.debug_point = 'backlog-locked';
+	BEGIN;
+	SELECT jobq.enqueue('q', '"first"', group_key => 'g') > 0 AS job;
+}
 step commit4   { COMMIT; }
 teardown       { RESET jobq.debug_point; }
 session hold4
@@ -77,8 +105,8 @@ step hold4     { SELECT pg_advisory_lock(hashtext('backlog-locked')); }
 step first4    { SELECT pg_advisory_lock(hashtext('depend-looked')); }
 step go4       { SELECT pg_advisory_unlock_all(); }
 
-# A commit can unlock its stripes, lock them again, and then wait for the other session. So each go() names the steps that have to end
-# before the next step begins.
+# A commit can unlock its stripes, lock them again, and then wait for the other session. So each
+# go() names the steps that have to end before the next step begins.
 
 # The last two, both between the look and the locks: one of them lets go.
 permutation hold looked1 looked2 done1 done2(done1) go(done1, done2) states verify
@@ -95,8 +123,9 @@ permutation hold locked1 done1 fail2(done1) go(done1, fail2) states verify
 permutation hold looked1 fail1 fail2 go(fail1) states verify
 permutation hold locked1 fail1 fail2(fail1) go(fail1, fail2) states verify
 permutation hold locked1 locked2 fail1 fail2(fail1) go(fail1, fail2) states verify
-# A commit has noted in the rows of the dependents that b is dead, and has unlocked their stripes to lock more. Meanwhile a dependent
-# stops waiting. The other commit cannot delete that row, so the first one has to.
+# A commit has noted in the rows of the dependents that b is dead, and has unlocked their stripes to
+# lock more. Meanwhile a dependent stops waiting. The other commit cannot delete that row, so the
+# first one has to.
 permutation only_b1 first4 looked2 fail2 hold go4 fail1 go(fail2) states verify
 permutation only_b1 first4 looked2 fail2 hold go4 now1 go(fail2) states verify
 

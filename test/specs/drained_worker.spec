@@ -21,7 +21,8 @@ step waiting
 	DECLARE
 		until timestamptz := clock_timestamp() + interval '30 s';
 	BEGIN
-		WHILE NOT EXISTS (SELECT FROM pg_stat_activity WHERE query LIKE '%wait => ''60 s''%' AND wait_event_type = 'Extension') LOOP
+		WHILE NOT EXISTS (SELECT FROM pg_stat_activity
+			WHERE query LIKE '%wait => ''60 s''%' AND wait_event_type = 'Extension') LOOP
 			ASSERT clock_timestamp() < until, 'the worker does not wait';
 			PERFORM pg_stat_clear_snapshot(), pg_sleep(0.01);
 		END LOOP;

@@ -5,7 +5,12 @@ setup { SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2]'); }
 teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; }
 
 session s1
-step take1     { WITH d AS (SELECT * FROM jobq.dequeue('q', 2, worker => 'a')), t AS (INSERT INTO hand SELECT payload::int, job_id, token FROM d) SELECT payload FROM d; }
+step take1
+{
+	WITH d AS (SELECT * FROM jobq.dequeue('q', 2, worker => 'a')),
+		t AS (INSERT INTO hand SELECT payload::int, job_id, token FROM d)
+	SELECT payload FROM d;
+}
 step begin1    { BEGIN; }
 step done1     { SELECT s.status FROM hand, jobq.complete_many(ARRAY[job_id], ARRAY[token]) s WHERE job = 1; }
 step commit1   { COMMIT; }

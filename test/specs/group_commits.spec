@@ -23,7 +23,11 @@ step slow_one  { SELECT payload FROM jobq.dequeue('q'); }
 step slow_done { SELECT done(); }
 step slow_lock { SELECT jobq.alter_group('q', 'a', weight => 2); }
 step slow_open { SELECT jobq.resume_group('q', 'a'); }
-step slow_many { SELECT count(jobq.enqueue('q', group_key => 'm' || n, priority => 2000)) FROM generate_series(1, 500) n; }
+step slow_many
+{
+	SELECT count(jobq.enqueue('q', group_key => 'm' || n, priority => 2000))
+	FROM generate_series(1, 500) n;
+}
 step reshape   { BEGIN; SELECT jobq.alter_queue('q', group_concurrency => 2); }
 step unpause   { BEGIN; SELECT jobq.resume_group('q', 'a'); }
 step widen     { BEGIN; SELECT jobq.alter_queue('q', group_concurrency => 10); }
@@ -48,7 +52,12 @@ step a1        { SELECT put('a1'); }
 step b1        { SELECT put('b1'); }
 step rush      { SELECT put('a0', 1); }
 step a4        { SELECT put('a4'); }
-step delayed   { SELECT count(jobq.enqueue('q', to_jsonb(j), group_key => left(j, 1), delay => n * interval '50 min')) FROM unnest(ARRAY['a5', 'b5', 'a6', 'b6']) WITH ORDINALITY u (j, n); }
+step delayed
+{
+	SELECT count(jobq.enqueue('q', to_jsonb(j),
+		group_key => left(j, 1), delay => n * interval '50 min'))
+	FROM unnest(ARRAY['a5', 'b5', 'a6', 'b6']) WITH ORDINALITY u (j, n);
+}
 step plain     { SELECT jobq.enqueue('q', '"plain"', delay => '230 min') > 0 AS put; }
 step spread    { SELECT count(put('a' || n, n)) FROM generate_series(1001, 1070) n; }
 step single    { SELECT payload FROM jobq.dequeue('q', wait => '1 min'); }
@@ -66,23 +75,39 @@ step fragile   { SELECT jobq.alter_queue('q', max_attempts => 1); }
 step unblock   { SELECT jobq.unblock_group('q', 'a'); }
 
 session control
-step hold      { SELECT count(pg_advisory_lock(hashtext(p))) FROM unnest(ARRAY['backlog-written', 'group-entering', 'group-settling', 'group-bound']) p; }
+step hold
+{
+	SELECT count(pg_advisory_lock(hashtext(p)))
+	FROM unnest(ARRAY['backlog-written', 'group-entering', 'group-settling', 'group-bound']) p;
+}
 step go        { SELECT pg_advisory_unlock_all(); }
 step go_reader { SELECT pg_advisory_unlock(hashtext('group-bound')); }
 step abort     { SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE application_name = 'slow'; }
 step expire    { SELECT jobq.test_clock('2 h') > now() AS later; }
 step later     { SELECT jobq.test_clock('4 h') > now() AS later; }
 step one_ready { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq_internal.ready)$$); }
-step b_joined  { CALL becomes_true($$SELECT count(*) = 2 FROM jobq.jobs WHERE group_key = 'b' AND group_seq IS NOT NULL$$); }
+step b_joined
+{
+	CALL becomes_true(
+		$$SELECT count(*) = 2 FROM jobq.jobs WHERE group_key = 'b' AND group_seq IS NOT NULL$$);
+}
 step expired   { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.lease)$$); }
 step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.delayed)$$); }
 step urgent    { CALL becomes_true($$SELECT priority = 1 FROM jobq.groups$$); }
 step searched  { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq_internal.delayed WHERE attempt > 200)$$); }
 step parked    { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq_internal.blocked_group)$$); }
 step locks     { SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 19025; }
-step why       { SELECT r.message FROM jobq_internal.job j, jobq.explain_job(j.id) r WHERE payload = '"a4"' AND r.kind LIKE 'group%'; }
+step why
+{
+	SELECT r.message FROM jobq_internal.job j, jobq.explain_job(j.id) r
+	WHERE payload = '"a4"' AND r.kind LIKE 'group%';
+}
 step groups    { SELECT group_key, state, jobs, priority FROM jobq.groups ORDER BY 1; }
-step line      { SELECT string_agg(payload #>> ARRAY[]::text[], ' ' ORDER BY group_key, group_seq) FROM jobq.jobs WHERE state = 'ready'; }
+step line
+{
+	SELECT string_agg(payload #>> ARRAY[]::text[], ' ' ORDER BY group_key, group_seq)
+	FROM jobq.jobs WHERE state = 'ready';
+}
 step verify    { SELECT * FROM jobq.verify(); }
 
 # Neither producers nor workers wait for a commit that adds jobs. No job behind it starts until it is over.

@@ -12,12 +12,37 @@ teardown { CALL clean_up(); DROP VIEW in_line; DO $$ BEGIN PERFORM jobq.undrain_
 
 session s1
 step begin1    { BEGIN; }
-step ticket1   { SELECT count(*) FROM (SELECT FROM jobq_internal.ready r JOIN jobq_internal.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
-step wait1     { SELECT count(*) FROM (SELECT FROM jobq_internal.delayed r JOIN jobq_internal.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
-step held1     { SELECT count(*) FROM (SELECT FROM jobq_internal.blocked_group r JOIN jobq_internal.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
-step lease1    { SELECT count(*) FROM (SELECT FROM jobq_internal.lease r JOIN jobq_internal.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
+step ticket1
+{
+	SELECT count(*)
+	FROM (SELECT FROM jobq_internal.ready r JOIN jobq_internal.job_group g ON g.id = r.group_id
+		WHERE group_key = 'a' FOR UPDATE OF r) t;
+}
+step wait1
+{
+	SELECT count(*)
+	FROM (SELECT FROM jobq_internal.delayed r JOIN jobq_internal.job_group g ON g.id = r.group_id
+		WHERE group_key = 'a' FOR UPDATE OF r) t;
+}
+step held1
+{
+	SELECT count(*) FROM (
+		SELECT FROM jobq_internal.blocked_group r JOIN jobq_internal.job_group g ON g.id = r.group_id
+		WHERE group_key = 'a' FOR UPDATE OF r) t;
+}
+step lease1
+{
+	SELECT count(*)
+	FROM (SELECT FROM jobq_internal.lease r JOIN jobq_internal.job_group g ON g.id = r.group_id
+		WHERE group_key = 'a' FOR UPDATE OF r) t;
+}
 step group1    { SELECT count(*) FROM (SELECT FROM jobq_internal.job_group WHERE group_key = 'a' FOR KEY SHARE) t; }
-step first1    { SELECT count(*) FROM (SELECT FROM jobq_internal.group_backlog n JOIN jobq_internal.job j ON j.id = n.job_id WHERE payload = '"a1"' FOR UPDATE OF n) t; }
+step first1
+{
+	SELECT count(*)
+	FROM (SELECT FROM jobq_internal.group_backlog n JOIN jobq_internal.job j ON j.id = n.job_id
+		WHERE payload = '"a1"' FOR UPDATE OF n) t;
+}
 step job1      { SELECT count(*) FROM (SELECT FROM jobq_internal.job WHERE payload = '"a1"' FOR UPDATE) t; }
 step settings1 { SELECT count(*) FROM (SELECT FROM jobq_internal.group_setting FOR UPDATE) t; }
 step skip1     { SELECT jobq.unblock_group('q', 'a', 'skip'); }
@@ -36,7 +61,13 @@ session s2
 step begin2    { BEGIN; }
 step take2     { SELECT take(); }
 step ten2      { SELECT take(10); }
-step batch2    { WITH d AS MATERIALIZED (SELECT * FROM jobq.dequeue('q', 10, '1 h', 'w', group_batch => 2)), h AS (INSERT INTO taken (job, job_id, token) SELECT payload #>> ARRAY[]::text[], job_id, token FROM d) SELECT payload FROM d ORDER BY 1; }
+step batch2
+{
+	WITH d AS MATERIALIZED (SELECT * FROM jobq.dequeue('q', 10, '1 h', 'w', group_batch => 2)),
+		h AS (INSERT INTO taken (job, job_id, token)
+			SELECT payload #>> ARRAY[]::text[], job_id, token FROM d)
+	SELECT payload FROM d ORDER BY 1;
+}
 step done2     { SELECT done('a1'); }
 step donea2    { SELECT done('a2'); }
 step doneb2    { SELECT done('b1'); }
@@ -68,7 +99,11 @@ step hold      { SELECT pg_advisory_lock(hashtext('backlog-locked')) IS NOT NULL
 step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 step wait      { SELECT take(wait => '30 s'); }
 # a ticket that rests for a moment is back, or gone
-step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND (state = 'wait' AND wake_at < now() + interval '1 min'))$$); }
+step rested
+{
+	CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.groups
+		WHERE queue = 'q' AND (state = 'wait' AND wake_at < now() + interval '1 min'))$$);
+}
 step lockb4    { BEGIN; SELECT FROM jobq_internal.job WHERE payload = '"b1"' FOR UPDATE; }
 step commit4   { COMMIT; }
 step dead      { SELECT payload, reason FROM jobq.dead_letters WHERE queue = 'q'; }
@@ -76,7 +111,8 @@ step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q
 step line      { SELECT * FROM in_line; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# The group's ticket locked: it is passed over, who enqueues does not notice, others are served. (When it comes back is a matter of the rescan.)
+# The group's ticket locked: it is passed over, who enqueues does not notice, others are served.
+# (When it comes back is a matter of the rescan.)
 permutation begin1 ticket1 ten2 a3 rollback1 line verify
 permutation begin1 ticket1 pause2 rollback1 ten2 rested groups verify
 permutation begin1 ticket1 pause2 resume2 rollback1 wait groups verify
@@ -113,7 +149,8 @@ permutation take2 hold kill3 skip2 go groups line dead verify
 permutation take2 hold kill3 a3 go groups line dead verify
 permutation take2 begin2 kill2 retry1 commit2 groups dead verify
 
-# A queue dropped beside grouped work: who enqueues hears of it at the commit; a new queue of that name has nothing of it.
+# A queue dropped beside grouped work: who enqueues hears of it at the commit; a new queue of that
+# name has nothing of it.
 permutation begin2 a3 drop1 commit2 again1 groups verify
 permutation begin2 a3 begin1 drop1 commit2 rollback1 line verify
 permutation hold a4 drop1(*) go again1 groups verify

@@ -7,7 +7,11 @@ session admin
 step cancel   { BEGIN; SELECT jobq.cancel(job_id) FROM sent; }
 step commit   { COMMIT; }
 step enqueue  { SELECT jobq.enqueue('q', '2', group_key => 'g') > 0 AS enqueued; }
-step tickets  { SELECT count(*) FROM jobq_internal.ready r JOIN jobq_internal.queue q ON q.id = r.queue_id WHERE q.name = 'q'; }
+step tickets
+{
+	SELECT count(*) FROM jobq_internal.ready r JOIN jobq_internal.queue q ON q.id = r.queue_id
+	WHERE q.name = 'q';
+}
 step verify   { SELECT * FROM jobq.verify(); }
 
 session worker

@@ -18,7 +18,15 @@ step begin1    { BEGIN; }
 step assert1   { SELECT jobq.assert_lease(job_id, token) FROM taken WHERE n = 1; }
 step done1     { SELECT done('a1'); }
 step late1     { SELECT s.status FROM taken h, jobq.complete_many(ARRAY[h.job_id], ARRAY[h.token]) s WHERE n = 1; }
-step many1     { SELECT h.job, s.status FROM (SELECT array_agg(job_id ORDER BY n DESC) AS ids, array_agg(token ORDER BY n DESC) AS tokens FROM taken WHERE n <= 2) a, jobq.complete_many(ids, tokens) s JOIN taken h USING (job_id) WHERE h.n <= 2 ORDER BY 1; }
+step many1
+{
+	SELECT h.job, s.status
+	FROM (SELECT array_agg(job_id ORDER BY n DESC) AS ids, array_agg(token ORDER BY n DESC) AS tokens
+				FROM taken WHERE n <= 2) a,
+			jobq.complete_many(ids, tokens) s
+		JOIN taken h USING (job_id)
+	WHERE h.n <= 2 ORDER BY 1;
+}
 step fail1     { SELECT failed('a1'); }
 step extend1   { SELECT s.status FROM taken h, jobq.extend_many(ARRAY[h.job_id], ARRAY[h.token], '1 h') s WHERE n = 1; }
 step commit1   { COMMIT; }
@@ -37,7 +45,13 @@ step a4        { SELECT put('a4'); }
 step fail3     { SELECT failed('a1'); }
 step done3     { SELECT done('a1'); }
 step release3  { SELECT released('a1'); }
-step all3      { SELECT s.status FROM (SELECT array_agg(job_id ORDER BY n) AS ids, array_agg(token ORDER BY n) AS tokens FROM taken WHERE n <= 2) a, jobq.complete_many(ids, tokens) s; }
+step all3
+{
+	SELECT s.status
+	FROM (SELECT array_agg(job_id ORDER BY n) AS ids, array_agg(token ORDER BY n) AS tokens
+			FROM taken WHERE n <= 2) a,
+		jobq.complete_many(ids, tokens) s;
+}
 teardown       { RESET jobq.debug_point; }
 
 session s4
@@ -55,14 +69,29 @@ step take5     { SELECT take(2, 2); }
 step wait5     { SELECT take(2, 2, wait => '30 s'); }
 step done5     { SELECT done('a1'); }
 step done25    { SELECT done('a2'); }
-step all5      { SELECT h.job, s.status FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM taken WHERE n <= 2) a, jobq.complete_many(ids, tokens) s JOIN taken h USING (job_id) WHERE h.n <= 2 ORDER BY 1; }
+step all5
+{
+	SELECT h.job, s.status
+	FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM taken WHERE n <= 2) a,
+			jobq.complete_many(ids, tokens) s
+		JOIN taken h USING (job_id)
+	WHERE h.n <= 2 ORDER BY 1;
+}
 step fail5     { SELECT failed('a1'); }
 step release5  { SELECT released('a1'); }
 step cancel5   { SELECT jobq.cancel(id('a1')); }
 step a5        { SELECT put('a5'); }
-step tokens    { SELECT count(DISTINCT token), bool_and(grows) AS grow FROM (SELECT token, token >= lag(token, 1, 0::bigint) OVER (ORDER BY n) AS grows FROM taken) t; }
+step tokens
+{
+	SELECT count(DISTINCT token), bool_and(grows) AS grow
+	FROM (SELECT token, token >= lag(token, 1, 0::bigint) OVER (ORDER BY n) AS grows FROM taken) t;
+}
 step commit5   { COMMIT; }
-step counts    { SELECT ready, active, completed_total, failed_total, expired_leases_total FROM jobq.queues WHERE queue = 'q'; }
+step counts
+{
+	SELECT ready, active, completed_total, failed_total, expired_leases_total
+	FROM jobq.queues WHERE queue = 'q';
+}
 step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q' ORDER BY 1; }
 step line      { SELECT * FROM in_line; }
 step verify    { SELECT * FROM jobq.verify(); }

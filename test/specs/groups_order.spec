@@ -1,4 +1,5 @@
-# Producers: the order of a group is that of the commits; nobody waits for an open transaction, and no two for each other.
+# Producers: the order of a group is that of the commits; nobody waits for an open transaction, and
+# no two for each other.
 
 # The letter of a job is its group: a2 comes after a1 in group a. Groups of one claim are told by their letters.
 setup
@@ -16,7 +17,12 @@ step serial1   { BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT count(*) FROM jobq.j
 step a1        { SELECT put('a1'); }
 step a3        { SELECT put('a3'); }
 step ab1       { SELECT put('a1 b1 a2'); }
-step many1     { SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg('m' || n) FROM generate_series(1, 2000) n), group_keys => (SELECT array_agg('m' || n) FROM generate_series(1, 2000) n)); }
+step many1
+{
+	SELECT count(*)
+	FROM jobq.enqueue_many('q', (SELECT jsonb_agg('m' || n) FROM generate_series(1, 2000) n),
+		group_keys => (SELECT array_agg('m' || n) FROM generate_series(1, 2000) n));
+}
 step save1     { SAVEPOINT s; }
 step undo1     { ROLLBACK TO s; }
 step keep1     { RELEASE s; }
@@ -32,7 +38,12 @@ step repeat2   { BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1 AS snapshot; }
 step a2        { SELECT put('a2'); }
 step a4        { SELECT put('a4'); }
 step ba2       { SELECT put('b3 a3 b4'); }
-step many2     { SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg('m' || n + 2000 ORDER BY n DESC) FROM generate_series(1, 2000) n), group_keys => (SELECT array_agg('m' || n ORDER BY n DESC) FROM generate_series(1, 2000) n)); }
+step many2
+{
+	SELECT count(*) FROM jobq.enqueue_many('q',
+		(SELECT jsonb_agg('m' || n + 2000 ORDER BY n DESC) FROM generate_series(1, 2000) n),
+		group_keys => (SELECT array_agg('m' || n ORDER BY n DESC) FROM generate_series(1, 2000) n));
+}
 step other2    { SELECT jobq.enqueue('other', group_key => 'a') > 0 AS job; }
 step commit2   { COMMIT; }
 step rollback2 { ROLLBACK; }
@@ -42,7 +53,12 @@ setup          { SET jobq.debug_point = 'backlog-locked'; }
 step begin3    { BEGIN; }
 step repeat3   { BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1 AS snapshot; }
 step ab3       { SELECT put('a5 b5'); }
-step many3     { SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 5000) n), group_keys => (SELECT array_agg('m' || n) FROM generate_series(1, 5000) n)); }
+step many3
+{
+	SELECT count(*)
+	FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 5000) n),
+		group_keys => (SELECT array_agg('m' || n) FROM generate_series(1, 5000) n));
+}
 step commit3   { COMMIT; }
 teardown       { RESET jobq.debug_point; }
 
@@ -59,7 +75,16 @@ step take      { SELECT take(); }
 step all       { SELECT take(10, 10); }
 step donea2    { SELECT done('a2'); }
 step count     { SELECT count(*), count(DISTINCT group_key) FROM jobq.jobs WHERE queue = 'q'; }
-step orders    { SELECT count(*) FILTER (WHERE jobs IN ('early late', 'late early')) AS groups, count(DISTINCT jobs) AS orders FROM (SELECT group_id, string_agg(CASE WHEN (payload #>> ARRAY[]::text[]) = group_key THEN 'early' ELSE 'late' END, ' ' ORDER BY group_seq) AS jobs FROM jobq_internal.group_backlog n JOIN jobq_internal.job j ON j.id = n.job_id GROUP BY 1) g; }
+step orders
+{
+	SELECT count(*) FILTER (WHERE jobs IN ('early late', 'late early')) AS groups,
+		count(DISTINCT jobs) AS orders
+	FROM (SELECT group_id, string_agg(
+			CASE WHEN (payload #>> ARRAY[]::text[]) = group_key THEN 'early' ELSE 'late' END, ' '
+			ORDER BY group_seq) AS jobs
+		FROM jobq_internal.group_backlog n JOIN jobq_internal.job j ON j.id = n.job_id
+		GROUP BY 1) g;
+}
 step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q' ORDER BY 1; }
 step line      { SELECT * FROM in_line; }
 step verify    { SELECT * FROM jobq.verify(); }

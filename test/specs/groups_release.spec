@@ -1,4 +1,5 @@
-# A job joins its group at the moment at which another one leaves it: whoever commits last, the group continues, and its jobs in their order.
+# A job joins its group at the moment at which another one leaves it: whoever commits last, the
+# group continues, and its jobs in their order.
 
 # The letter of a job is its group: a2 comes after a1 in group a. Groups of one claim are told by their letters.
 setup
@@ -27,7 +28,12 @@ step retry2    { SELECT failed('a1', '0'); }
 step release2  { SELECT released('a1'); }
 step cancel2   { SELECT jobq.cancel(id('a1')); }
 step put2      { SELECT put('a3'); }
-step next2     { SELECT count(*) FROM (SELECT * FROM taken ORDER BY n DESC LIMIT 1) h, jobq.complete_and_dequeue(h.job_id, h.token, 'q'); }
+step next2
+{
+	SELECT count(*)
+	FROM (SELECT * FROM taken ORDER BY n DESC LIMIT 1) h,
+		jobq.complete_and_dequeue(h.job_id, h.token, 'q');
+}
 step commit2   { COMMIT; }
 step rollback2 { ROLLBACK; }
 
@@ -55,7 +61,11 @@ step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 session s6
 step soon      { SELECT jobq.enqueue('q', '"a6"', group_key => 'a', delay => '1 ms') > 0 AS job; }
 # the delayed job is in line
-step joined    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.jobs WHERE queue = 'q' AND state = 'delayed')$$); }
+step joined
+{
+	CALL becomes_true(
+		$$SELECT NOT EXISTS (SELECT FROM jobq.jobs WHERE queue = 'q' AND state = 'delayed')$$);
+}
 step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.delayed)$$); }
 step take      { SELECT take(); }
 step wait      { SELECT take(wait => '1 min'); }

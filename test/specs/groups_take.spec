@@ -69,16 +69,30 @@ teardown       { RESET jobq.debug_point; }
 session s6
 step twenty    { SELECT put('c1 d1 e1 f1 g1 h1 i1 j1 k1 l1 m1 n1 o1 p1 q1 r1 s1 t1'); }
 step every     { SELECT take(100); }
-step elsewhere { SELECT jobq.create_queue('r'); SELECT count(*) FROM jobq.enqueue_many('r', '[1, 2]', group_keys => ARRAY['a', 'a']); }
+step elsewhere
+{
+	SELECT jobq.create_queue('r');
+	SELECT count(*) FROM jobq.enqueue_many('r', '[1, 2]', group_keys => ARRAY['a', 'a']);
+}
 step there     { SELECT payload, group_key FROM jobq.dequeue('r', 10); }
 step hold      { SELECT pg_advisory_lock(hashtext('group-took')) IS NOT NULL AS held; }
 step holdclaim { SELECT pg_advisory_lock(hashtext('claim-took')) IS NOT NULL AS held; }
 step holdline  { SELECT pg_advisory_lock(hashtext('backlog-locked')) IS NOT NULL AS held; }
 step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 step free      { SELECT jobq.enqueue('q', '"f1"', priority => 1) > 0 AS job; }
-step tokens    { SELECT count(DISTINCT token), bool_and(grows) AS grow FROM (SELECT token, token >= lag(token, 1, 0::bigint) OVER (PARTITION BY left(job, 1) ORDER BY n) AS grows FROM taken) t; }
+step tokens
+{
+	SELECT count(DISTINCT token), bool_and(grows) AS grow
+	FROM (SELECT token,
+			token >= lag(token, 1, 0::bigint) OVER (PARTITION BY left(job, 1) ORDER BY n) AS grows
+		FROM taken) t;
+}
 # a ticket that rests for a moment is back
-step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND state = 'wait' AND wake_at < now() + interval '1 min')$$); }
+step rested
+{
+	CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.groups
+		WHERE queue = 'q' AND state = 'wait' AND wake_at < now() + interval '1 min')$$);
+}
 step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q' ORDER BY 1; }
 step line      { SELECT * FROM in_line; }
 step verify    { SELECT * FROM jobq.verify(); }
@@ -95,7 +109,8 @@ permutation elsewhere begin1 take1 there commit1 groups verify
 permutation elsewhere hold take3 there go groups verify
 permutation elsewhere begin1 take1 pause2 there rollback1 groups verify
 
-# The group moved on between the claim's look and its grasp: it gets the job that is the first now, or none, with a newer token.
+# The group moved on between the claim's look and its grasp: it gets the job that is the first now,
+# or none, with a newer token.
 permutation b2 holdclaim both4 take2 doneb2 go groups tokens line take2 verify
 permutation b2 holdclaim both4 take2 giveb2 go groups tokens line take2 verify
 permutation b2 holdclaim both4 take2 failb2 go groups tokens line take2 verify

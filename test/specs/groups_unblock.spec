@@ -1,4 +1,5 @@
-# What a group waits for is locked by hand or by another administrator: a call that ends the wait blocks, or takes effect when the lock is gone.
+# What a group waits for is locked by hand or by another administrator: a call that ends the wait
+# blocks, or takes effect when the lock is gone.
 
 # The letter of a job is its group: a2 comes after a1 in group a. Groups of one claim are told by their letters.
 setup
@@ -12,8 +13,18 @@ teardown { CALL clean_up(); DROP VIEW in_line; }
 
 session s1
 step begin1    { BEGIN; }
-step wait1     { SELECT count(*) FROM (SELECT FROM jobq_internal.delayed r JOIN jobq_internal.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
-step held1     { SELECT count(*) FROM (SELECT FROM jobq_internal.blocked_group r JOIN jobq_internal.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
+step wait1
+{
+	SELECT count(*)
+	FROM (SELECT FROM jobq_internal.delayed r JOIN jobq_internal.job_group g ON g.id = r.group_id
+		WHERE group_key = 'a' FOR UPDATE OF r) t;
+}
+step held1
+{
+	SELECT count(*) FROM (
+		SELECT FROM jobq_internal.blocked_group r JOIN jobq_internal.job_group g ON g.id = r.group_id
+		WHERE group_key = 'a' FOR UPDATE OF r) t;
+}
 step skip1     { SELECT jobq.unblock_group('q', 'a', 'skip'); }
 step retry1    { SELECT jobq.unblock_group('q', 'a', 'retry'); }
 step redrive1  { SELECT jobq.redrive('q'); }
@@ -35,13 +46,18 @@ step cancel2   { SELECT jobq.cancel(id('a1')); }
 
 session s4
 # the group does not wait any more, nor is it held
-step moved     { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND group_key = 'a' AND state IN ('wait', 'blocked'))$$); }
+step moved
+{
+	CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.groups
+		WHERE queue = 'q' AND group_key = 'a' AND state IN ('wait', 'blocked'))$$);
+}
 step dead      { SELECT payload, reason FROM jobq.dead_letters WHERE queue = 'q'; }
 step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q' ORDER BY 1; }
 step line      { SELECT * FROM in_line; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# The first job is cancelled, or the pause ended, while the group's resting ticket is locked: it continues when the lock is gone.
+# The first job is cancelled, or the pause ended, while the group's resting ticket is locked: it
+# continues when the lock is gone.
 permutation take2 fail2 begin1 wait1 cancel2 rollback1 moved groups line verify
 permutation pause2 begin1 held1 a3 ten2 resume2 rollback1 moved groups verify
 

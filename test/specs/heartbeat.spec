@@ -1,6 +1,10 @@
 # Heartbeats beside the other functions, and leases that are held on to.
 
-setup { SELECT jobq.create_queue('q', lease => '10 min', backoff => 'fixed', backoff_base => '1 h'); CREATE TABLE hand (n int PRIMARY KEY, job_id bigint, token bigint); }
+setup
+{
+	SELECT jobq.create_queue('q', lease => '10 min', backoff => 'fixed', backoff_base => '1 h');
+	CREATE TABLE hand (n int PRIMARY KEY, job_id bigint, token bigint);
+}
 setup { SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2]'); }
 setup { INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('q', 2); }
 teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; DELETE FROM jobq_internal.resource_fence; }
@@ -8,7 +12,12 @@ teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; DELETE F
 session s1
 step begin1    { BEGIN; }
 step one1      { SELECT s.status FROM hand, jobq.complete_many(ARRAY[job_id], ARRAY[token]) s WHERE n = 1; }
-step all1      { SELECT s.status FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM hand) a, jobq.complete_many(ids, tokens) s; }
+step all1
+{
+	SELECT s.status
+	FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM hand) a,
+		jobq.complete_many(ids, tokens) s;
+}
 step fail1     { SELECT s.status FROM hand, jobq.fail_many(ARRAY[job_id], ARRAY[token], 'x') s WHERE n = 1; }
 step assert1   { SELECT jobq.assert_lease(job_id, token) FROM hand WHERE n = 1; }
 step progress1 { SELECT jobq.progress(job_id, token, '50') FROM hand WHERE n = 1; }
@@ -20,7 +29,15 @@ step rollback1 { ROLLBACK; }
 
 session s2
 step begin2    { BEGIN; }
-step extend2   { SELECT h.n, s.status FROM (SELECT array_agg(job_id ORDER BY n) AS ids, array_agg(token ORDER BY n) AS tokens FROM hand) a, jobq.extend_many(ids, tokens, '2 h') s JOIN hand h USING (job_id) ORDER BY 1; }
+step extend2
+{
+	SELECT h.n, s.status
+	FROM (SELECT array_agg(job_id ORDER BY n) AS ids, array_agg(token ORDER BY n) AS tokens
+				FROM hand) a,
+			jobq.extend_many(ids, tokens, '2 h') s
+		JOIN hand h USING (job_id)
+	ORDER BY 1;
+}
 step progress2 { SELECT jobq.progress(job_id, token, '20') FROM hand WHERE n = 2; }
 step save2     { SAVEPOINT s; }
 step lock2     { SELECT count(*) FROM (SELECT FROM jobq_internal.lease FOR UPDATE) l; }
@@ -31,7 +48,12 @@ step rollback2 { ROLLBACK; }
 
 session s3
 setup          { SET jobq.debug_point = 'lease-found'; }
-step all3      { SELECT s.status FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM hand) a, jobq.complete_many(ids, tokens) s; }
+step all3
+{
+	SELECT s.status
+	FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM hand) a,
+		jobq.complete_many(ids, tokens) s;
+}
 step one3      { SELECT s.status FROM hand, jobq.complete_many(ARRAY[job_id], ARRAY[token]) s WHERE n = 1; }
 step fail3     { SELECT s.status FROM hand, jobq.fail_many(ARRAY[job_id], ARRAY[token], 'x') s WHERE n = 1; }
 
@@ -44,7 +66,12 @@ step hold      { SELECT pg_advisory_lock(hashtext('lease-found')) IS NOT NULL AS
 step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 step fence4    { SELECT jobq.fence('r', 11); }
 step stale4    { SELECT jobq.fence('r', 9); }
-step jobs      { SELECT payload, state, attempt, progress, lease_expires_at > now() + interval '110 min' AS extended FROM jobq.jobs WHERE queue = 'q' ORDER BY job_id; }
+step jobs
+{
+	SELECT payload, state, attempt, progress,
+		lease_expires_at > now() + interval '110 min' AS extended
+	FROM jobq.jobs WHERE queue = 'q' ORDER BY job_id;
+}
 step leases    { SELECT count(*) FROM jobq_internal.lease; }
 step verify    { SELECT * FROM jobq.verify(); }
 
@@ -59,11 +86,13 @@ permutation begin1 progress1 extend2 commit1 jobs verify
 permutation begin1 lock1 extend2 jobs commit1 jobs verify
 permutation begin1 all1 extend2 jobs rollback1 jobs verify
 
-# Whoever completes beside a heartbeat that is not committed yet holds its new row, too: nobody else ends the job meanwhile.
+# Whoever completes beside a heartbeat that is not committed yet holds its new row, too: nobody else
+# ends the job meanwhile.
 permutation begin2 extend2 begin1 one1 commit2 fail5 commit1 jobs5 verify
 permutation begin2 extend2 begin1 one1 commit2 fail5 rollback1 jobs5 verify
 
-# One transaction extends the lease and then fails a job. The older versions of the row still list the job, but nobody completes it.
+# One transaction extends the lease and then fails a job. The older versions of the row still list
+# the job, but nobody completes it.
 permutation begin2 extend2 save2 fail2 one1 commit2 jobs5 verify
 permutation begin2 extend2 save2 fail2 one1 extend2 rollback2 jobs5 verify
 

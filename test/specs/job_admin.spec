@@ -6,8 +6,17 @@ teardown { CALL clean_up(); DROP TABLE ids; }
 
 session s1
 step begin1      { BEGIN; }
-step take1       { WITH d AS (SELECT * FROM jobq.dequeue('q')), t AS (INSERT INTO taken SELECT job_id, token FROM d) SELECT payload FROM d; }
-step takeall1    { WITH d AS (SELECT * FROM jobq.dequeue('q', 3)), t AS (INSERT INTO taken SELECT job_id, token FROM d) SELECT payload FROM d; }
+step take1
+{
+	WITH d AS (SELECT * FROM jobq.dequeue('q')), t AS (INSERT INTO taken SELECT job_id, token FROM d)
+	SELECT payload FROM d;
+}
+step takeall1
+{
+	WITH d AS (SELECT * FROM jobq.dequeue('q', 3)),
+		t AS (INSERT INTO taken SELECT job_id, token FROM d)
+	SELECT payload FROM d;
+}
 step done1       { SELECT jobq.complete(job_id, token) FROM taken; }
 step fail1       { SELECT jobq.fail(job_id, token) FROM taken ORDER BY job_id; }
 step release1    { SELECT jobq.release(job_id, token) FROM taken; }

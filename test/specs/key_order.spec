@@ -2,21 +2,48 @@
 # The session "gate" stops the producer between the keys k and m.
 
 setup { SELECT jobq.create_queue('q', lease => '1 h'); CREATE TABLE hand (ids bigint[], tokens bigint[]); }
-teardown { SELECT count(jobq.drop_queue(name, force => true)) FROM jobq_internal.queue WHERE name = 'q'; DROP TABLE hand; }
+teardown
+{
+	SELECT count(jobq.drop_queue(name, force => true)) FROM jobq_internal.queue WHERE name = 'q';
+	DROP TABLE hand;
+}
 
 session producer
 step begin    { BEGIN; }
-step replace  { SELECT status FROM jobq.enqueue_many('q', '[1, 2, 3]', unique_keys => ARRAY['k', 'l', 'm'], on_conflict => 'replace'); }
+step replace
+{
+	SELECT status FROM jobq.enqueue_many('q', '[1, 2, 3]',
+		unique_keys => ARRAY['k', 'l', 'm'], on_conflict => 'replace');
+}
 step keep     { SELECT status FROM jobq.enqueue_many('q', '[1, 2, 3]', unique_keys => ARRAY['k', 'l', 'm']); }
-step with_a   { SELECT status FROM jobq.enqueue_many('q', '[1, 2, 3, 4]', unique_keys => ARRAY['a', 'a', 'k', 'l'], on_conflict => 'replace'); }
-step spawn    { SELECT cardinality(jobq.spawn(job_id, token, 's', (SELECT jsonb_agg(jsonb_build_object('unique_key', k)) FROM unnest(ARRAY['m', 'l', 'k']) k))) FROM jobq.dequeue('q'); }
+step with_a
+{
+	SELECT status FROM jobq.enqueue_many('q', '[1, 2, 3, 4]',
+		unique_keys => ARRAY['a', 'a', 'k', 'l'], on_conflict => 'replace');
+}
+step spawn
+{
+	SELECT cardinality(jobq.spawn(job_id, token, 's',
+		(SELECT jsonb_agg(jsonb_build_object('unique_key', k)) FROM unnest(ARRAY['m', 'l', 'k']) k)))
+	FROM jobq.dequeue('q');
+}
 step commit   { COMMIT; }
 
 # Its notices have ids of jobs. These vary, because the scheduler takes numbers from the same source.
 session worker
 setup         { SET client_min_messages = warning; }
-step plain    { INSERT INTO hand SELECT array_agg(job_id) FROM jobq.enqueue_many('q', '[0, 0, 0]', unique_keys => ARRAY[NULL, 'm', 'k']); }
-step grouped  { INSERT INTO hand SELECT array_agg(job_id) FROM jobq.enqueue_many('q', '[0, 0, 0]', unique_keys => ARRAY[NULL, 'm', 'k'], group_keys => ARRAY['g', 'g', 'g']); }
+step plain
+{
+	INSERT INTO hand
+		SELECT array_agg(job_id)
+		FROM jobq.enqueue_many('q', '[0, 0, 0]', unique_keys => ARRAY[NULL, 'm', 'k']);
+}
+step grouped
+{
+	INSERT INTO hand
+		SELECT array_agg(job_id) FROM jobq.enqueue_many('q', '[0, 0, 0]',
+			unique_keys => ARRAY[NULL, 'm', 'k'], group_keys => ARRAY['g', 'g', 'g']);
+}
 step take     { UPDATE hand SET tokens = ARRAY(SELECT token FROM jobq.dequeue('q', 3, group_batch => 3)); }
 step take_one { UPDATE hand SET tokens = tokens || (SELECT token FROM jobq.dequeue('q')); }
 step cancel   { SELECT jobq.cancel(unnest(ids)) FROM hand; }

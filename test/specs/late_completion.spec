@@ -1,13 +1,26 @@
 # A worker completes its job after the lease has expired, while others take it, change it or redrive it.
 
-setup { SELECT jobq.create_queue('q', max_attempts => 2), jobq.create_queue('d', max_attempts => 1); CREATE TABLE hand (queue text, job_id bigint, token bigint); }
+setup
+{
+	SELECT jobq.create_queue('q', max_attempts => 2), jobq.create_queue('d', max_attempts => 1);
+	CREATE TABLE hand (queue text, job_id bigint, token bigint);
+}
 setup { SELECT count(jobq.enqueue(q)) FROM unnest(ARRAY['q', 'd']) q; }
 # grouped jobs: the first one blocks its group when it dies
-setup { SELECT count(*) FROM jobq.enqueue_many('d', '["first", "second"]', group_keys => ARRAY['g', 'g'], priority => 2000); }
+setup
+{
+	SELECT count(*) FROM jobq.enqueue_many('d', '["first", "second"]',
+		group_keys => ARRAY['g', 'g'], priority => 2000);
+}
 setup { INSERT INTO hand SELECT 'q', job_id, token FROM jobq.dequeue('q', lease => '1 ms'); }
 setup { INSERT INTO hand SELECT coalesce(group_key, 'd'), job_id, token FROM jobq.dequeue('d', 2, lease => '1 ms'); }
 setup { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.lease)$$); }
-teardown { SELECT jobq.test_clock('0'); SELECT jobq.drop_queue('q', force => true), jobq.drop_queue('d', force => true); DROP TABLE hand; }
+teardown
+{
+	SELECT jobq.test_clock('0');
+	SELECT jobq.drop_queue('q', force => true), jobq.drop_queue('d', force => true);
+	DROP TABLE hand;
+}
 
 # the late worker
 session s1
@@ -44,7 +57,11 @@ step go        { COMMIT; }
 
 session s3
 step ended     { SELECT jobq.test_clock('2 min') > now() AS later; }
-step ending    { CALL becomes_true($$SELECT EXISTS (SELECT FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'relation' AND NOT granted AND backend_type <> 'client backend')$$); }
+step ending
+{
+	CALL becomes_true($$SELECT EXISTS (SELECT FROM pg_locks JOIN pg_stat_activity USING (pid)
+		WHERE locktype = 'relation' AND NOT granted AND backend_type <> 'client backend')$$);
+}
 step jobs      { SELECT queue, payload, state, attempt FROM jobq.jobs ORDER BY job_id; }
 step verify    { SELECT * FROM jobq.verify(); }
 

@@ -8,7 +8,12 @@ setup
 	BEGIN EXECUTE format('SELECT jobq.%s FROM hand', call); RETURN 'ok';
 	EXCEPTION WHEN SQLSTATE 'JQ001' THEN RETURN 'lost'; END $$;
 }
-teardown { SELECT count(jobq.drop_queue(name, force => true)) FROM jobq_internal.queue WHERE name = 'q'; DROP TABLE hand; DROP FUNCTION act; }
+teardown
+{
+	SELECT count(jobq.drop_queue(name, force => true)) FROM jobq_internal.queue WHERE name = 'q';
+	DROP TABLE hand;
+	DROP FUNCTION act;
+}
 
 session worker
 setup          { SET client_min_messages = warning; }
@@ -33,13 +38,28 @@ step replace1  { SELECT jobq.enqueue('q', '2', unique_key => 'k', on_conflict =>
 step complete1 { SELECT jobq.complete(job_id, token) FROM hand; }
 step fail1     { SELECT jobq.fail(job_id, token) FROM hand; }
 step log1      { SELECT jobq.log(job_id, token, '[2]') FROM hand; }
-step block1    { DO $$ BEGIN PERFORM jobq.step(job_id, token, 'a') FROM hand; PERFORM jobq.complete(job_id, token) FROM hand; END $$; }
+step block1
+{
+	DO $$
+		BEGIN
+			PERFORM jobq.step(job_id, token, 'a') FROM hand;
+			PERFORM jobq.complete(job_id, token) FROM hand;
+		END $$;
+}
 step beat1     { SELECT count(*) FROM jobq_internal.lease l, jobq.extend_many(l.job_ids, ARRAY[l.token]); }
 step commit1   { COMMIT; }
 
 session other
 step begin2    { BEGIN; }
-step step2     { DO $$ BEGIN PERFORM jobq.step(job_id, token, 'b') FROM hand; EXCEPTION WHEN SQLSTATE 'JQ001' THEN RAISE NOTICE 'lost'; END $$; }
+step step2
+{
+	DO $$
+		BEGIN
+			PERFORM jobq.step(job_id, token, 'b') FROM hand;
+		EXCEPTION WHEN SQLSTATE 'JQ001' THEN
+			RAISE NOTICE 'lost';
+		END $$;
+}
 step release2  { SELECT s.status FROM hand, jobq.release_many(ARRAY[job_id], ARRAY[token]) s; }
 step progress2 { SELECT jobq.progress(job_id, token, '20') FROM hand; }
 step cancel2   { SELECT jobq.cancel(job_id) FROM hand; }
@@ -62,16 +82,28 @@ step commit2   { COMMIT; }
 
 session operator
 step drop      { SELECT jobq.drop_queue('q', force => true); }
-step extend3   { SELECT s.status FROM hand, jobq.extend_many(ARRAY[(SELECT max(id) FROM jobq_internal.job)], ARRAY[token]) s; }
+step extend3
+{
+	SELECT s.status
+	FROM hand, jobq.extend_many(ARRAY[(SELECT max(id) FROM jobq_internal.job)], ARRAY[token]) s;
+}
 step patient3  { SET deadlock_timeout = '1 min'; }
 step cancel3   { SELECT jobq.cancel(job_id) FROM hand; }
 step release3  { SELECT s.status FROM hand, jobq.release_many(ARRAY[job_id], ARRAY[token]) s; }
 step expire3   { SELECT jobq.end_leases(''); }
 step deadline  { SELECT jobq.test_clock('190 min') > now() AS later; }
-step ended     { DO $$ BEGIN WHILE EXISTS (SELECT FROM jobq_internal.lease) LOOP PERFORM pg_sleep(0.01); END LOOP; END $$; SELECT error, is_free FROM jobq_internal.failure; }
+step ended
+{
+	DO $$ BEGIN WHILE EXISTS (SELECT FROM jobq_internal.lease) LOOP PERFORM pg_sleep(0.01); END LOOP; END $$;
+	SELECT error, is_free FROM jobq_internal.failure;
+}
 step shared    { SELECT value > 0 AS counted FROM jobq.metric_values() WHERE name = 'jobq_multixacts_total'; }
 step lines     { SELECT l.line_no, l.line FROM hand, jobq.job_log(job_id) l; }
-step result    { SELECT payload, state, progress FROM jobq.jobs WHERE queue = 'q' ORDER BY job_id; SELECT * FROM jobq.verify(); }
+step result
+{
+	SELECT payload, state, progress FROM jobq.jobs WHERE queue = 'q' ORDER BY job_id;
+	SELECT * FROM jobq.verify();
+}
 
 # A wait that has timed out keeps no sender waiting, but it waits for one that came in time.
 permutation plain take begin1 timeout1 begin2 cancel2 signal2 fail1 commit2 commit1 result

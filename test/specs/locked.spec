@@ -11,16 +11,44 @@ step share1    { SELECT count(*) FROM (SELECT 1 FROM jobq_internal.ready ORDER B
 step job1      { SELECT count(*) FROM (SELECT 1 FROM jobq_internal.job ORDER BY id LIMIT 1 FOR UPDATE) j; }
 step lease1    { SELECT count(*) FROM (SELECT 1 FROM jobq_internal.lease FOR UPDATE) l; }
 step delete1   { DELETE FROM jobq_internal.job WHERE payload = '1'; }
-step erase1    { WITH j AS (DELETE FROM jobq_internal.job WHERE payload = '1' RETURNING id) DELETE FROM jobq_internal.ready WHERE seq IN (SELECT id FROM j); }
+step erase1
+{
+	WITH j AS (DELETE FROM jobq_internal.job WHERE payload = '1' RETURNING id)
+	DELETE FROM jobq_internal.ready WHERE seq IN (SELECT id FROM j);
+}
 step commit1   { COMMIT; }
 step rollback1 { ROLLBACK; }
 
 session s2
-step take2     { WITH d AS (SELECT * FROM jobq.dequeue('q', 2)), t AS (INSERT INTO hand SELECT payload::int, job_id, token FROM d) SELECT payload FROM d; }
-step take1     { WITH d AS (SELECT * FROM jobq.dequeue('q', 1)), t AS (INSERT INTO hand SELECT payload::int, job_id, token FROM d) SELECT payload FROM d; }
+step take2
+{
+	WITH d AS (SELECT * FROM jobq.dequeue('q', 2)),
+		t AS (INSERT INTO hand SELECT payload::int, job_id, token FROM d)
+	SELECT payload FROM d;
+}
+step take1
+{
+	WITH d AS (SELECT * FROM jobq.dequeue('q', 1)),
+		t AS (INSERT INTO hand SELECT payload::int, job_id, token FROM d)
+	SELECT payload FROM d;
+}
 step extend2   { SELECT h.n, s.status FROM hand h, jobq.extend_many(ARRAY[job_id], ARRAY[token]) s ORDER BY 1; }
-step done2     { SELECT h.n, s.status FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM hand) a, jobq.complete_many(ids, tokens) s JOIN hand h USING (job_id) ORDER BY 1; }
-step fail2     { SELECT h.n, s.status FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM hand) a, jobq.fail_many(ids, tokens, 'x', '1 h') s JOIN hand h USING (job_id) ORDER BY 1; }
+step done2
+{
+	SELECT h.n, s.status
+	FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM hand) a,
+			jobq.complete_many(ids, tokens) s
+		JOIN hand h USING (job_id)
+	ORDER BY 1;
+}
+step fail2
+{
+	SELECT h.n, s.status
+	FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM hand) a,
+			jobq.fail_many(ids, tokens, 'x', '1 h') s
+		JOIN hand h USING (job_id)
+	ORDER BY 1;
+}
 step enqueue2  { SELECT jobq.enqueue('q', '4') > 0 AS job; }
 
 session s3

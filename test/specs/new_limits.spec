@@ -20,7 +20,10 @@ step rollback   { ROLLBACK; }
 session admin
 step limit      { SELECT jobq.alter_queue('a', concurrency => 1); }
 step join       { SELECT jobq.alter_queue('a', limit_name => 'api', rate_limit => 1000000); }
-step leave      { BEGIN; SELECT jobq.alter_queue('a', reset => ARRAY['limit_name']); SELECT jobq.enqueue('a') > 0 AS put; }
+step leave
+{
+	BEGIN; SELECT jobq.alter_queue('a', reset => ARRAY['limit_name']); SELECT jobq.enqueue('a') > 0 AS put;
+}
 step drop       { SELECT jobq.drop_queue('a', force => true); }
 step stay       { ROLLBACK; }
 

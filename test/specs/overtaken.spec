@@ -7,7 +7,12 @@ setup
 	SELECT jobq.enqueue('q', group_key => 'g', unique_key => 'k');
 	DO $$ BEGIN PERFORM jobq.enqueue('q', group_key => 'g'); END $$;
 }
-setup    { CREATE TABLE hand AS SELECT min(job_id) AS job_id, max(job_id) AS behind, token FROM jobq.dequeue('q', 2, group_batch => 2) GROUP BY token; }
+setup
+{
+	CREATE TABLE hand AS
+		SELECT min(job_id) AS job_id, max(job_id) AS behind, token
+		FROM jobq.dequeue('q', 2, group_batch => 2) GROUP BY token;
+}
 teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; }
 
 session handler
@@ -17,7 +22,11 @@ step complete { SELECT jobq.complete(job_id, token) FROM hand; COMMIT; }
 
 session producer
 setup         { BEGIN; }
-step replace  { SELECT jobq.enqueue('q', '2', group_key => 'g', unique_key => 'k', on_conflict => 'replace') > 0 AS put; }
+step replace
+{
+	SELECT jobq.enqueue('q', '2', group_key => 'g', unique_key => 'k', on_conflict => 'replace')
+		> 0 AS put;
+}
 step undo     { ROLLBACK; }
 
 session heartbeat

@@ -1,10 +1,12 @@
-# An administrator's own indexes on jobq's tables. Their functions run queries, also before a commit, and a conflict of unique keys that
-# was rolled back is not taken for one that still exists.
+# An administrator's own indexes on jobq's tables. Their functions run queries, also before a
+# commit, and a conflict of unique keys that was rolled back is not taken for one that still exists.
 
 setup
 {
 	CREATE TABLE known (n bigint);
-	CREATE FUNCTION f(bigint) RETURNS bigint LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN (SELECT count(*) FROM public.known); END';
+	CREATE FUNCTION f(bigint)
+		RETURNS bigint
+			LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN (SELECT count(*) FROM public.known); END';
 	CREATE INDEX own_job ON jobq_internal.job (public.f(id));
 	CREATE INDEX own_backlog ON jobq_internal.group_backlog (public.f(job_id));
 	CREATE INDEX own_ready ON jobq_internal.ready (public.f(job_id));

@@ -48,7 +48,8 @@ permutation begin1 all1 all2 rollback1 all2 groups verify
 # A lease that ends beside a claim: the claim's commit finds the places that the claim did not see.
 permutation all2 begin1 one1 done2 commit1 all2 groups verify
 permutation one1 one1 begin1 all1 done2 commit1 all2 groups verify
-# A producer has the lock, because it adds a priority. The ticket and the receipts go to the scheduler, which wakes a worker.
+# A producer has the lock, because it adds a priority. The ticket and the receipts go to the
+# scheduler, which wakes a worker.
 permutation hold join3 all1 done2 deferred verify go settled wait2 groups verify
 # A more urgent job joins while a claim has the ticket. Its group gets its priority all the same.
 permutation begin1 one1 urgent2 commit1 urgent all2 verify

@@ -1,8 +1,19 @@
 # Enqueues and completions at higher isolation levels, and beside changes of the queue.
 
-setup { SELECT jobq.create_queue('q'), jobq.create_queue('r'); CREATE TABLE hand (job_id bigint, token bigint); CREATE SEQUENCE the_job MINVALUE 0; CREATE SEQUENCE the_token MINVALUE 0; }
+setup
+{
+	SELECT jobq.create_queue('q'), jobq.create_queue('r');
+	CREATE TABLE hand (job_id bigint, token bigint);
+	CREATE SEQUENCE the_job MINVALUE 0;
+	CREATE SEQUENCE the_token MINVALUE 0;
+}
 setup { SELECT jobq.enqueue('q', '1') > 0 AS job; }
-teardown { SELECT jobq.drop_queue(name, force => true) FROM jobq_internal.queue ORDER BY name; DROP TABLE hand; DROP SEQUENCE the_job, the_token; }
+teardown
+{
+	SELECT jobq.drop_queue(name, force => true) FROM jobq_internal.queue ORDER BY name;
+	DROP TABLE hand;
+	DROP SEQUENCE the_job, the_token;
+}
 
 session s1
 step begin1    { BEGIN; }
@@ -11,13 +22,25 @@ step serial1   { BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT 1 AS snapshot; }
 step enqueue1  { SELECT jobq.enqueue('r', '2') > 0 AS job; }
 step many1     { SELECT ord, status FROM jobq.enqueue_many('r', '[3, 4]'); }
 step done1     { SELECT jobq.complete(job_id, token) FROM hand; }
-step told1     { SELECT s.status FROM the_job j, the_token t, jobq.complete_many(ARRAY[j.last_value], ARRAY[t.last_value]) s; }
-step take1     { WITH d AS (SELECT * FROM jobq.dequeue('q')), t AS (INSERT INTO hand SELECT job_id, token FROM d) SELECT payload FROM d; }
+step told1
+{
+	SELECT s.status
+	FROM the_job j, the_token t, jobq.complete_many(ARRAY[j.last_value], ARRAY[t.last_value]) s;
+}
+step take1
+{
+	WITH d AS (SELECT * FROM jobq.dequeue('q')), t AS (INSERT INTO hand SELECT job_id, token FROM d)
+	SELECT payload FROM d;
+}
 step commit1   { COMMIT; }
 
 session s2
 step begin2    { BEGIN; }
-step take2     { WITH d AS (SELECT * FROM jobq.dequeue('q')), t AS (INSERT INTO hand SELECT job_id, token FROM d) SELECT payload FROM d; }
+step take2
+{
+	WITH d AS (SELECT * FROM jobq.dequeue('q')), t AS (INSERT INTO hand SELECT job_id, token FROM d)
+	SELECT payload FROM d;
+}
 step taker2    { SELECT payload FROM jobq.dequeue('r', 10); }
 step tell2     { SELECT setval('the_job', job_id) > 0 AND setval('the_token', token) > 0 AS told FROM hand; }
 step enqueue2  { SELECT jobq.enqueue('r', '5') > 0 AS job; }
@@ -41,7 +64,8 @@ permutation repeat1 enqueue2 enqueue1 many1 taker2 commit1 taker2 verify
 permutation serial1 enqueue2 enqueue1 taker2 commit1 taker2 verify
 permutation take1 repeat1 enqueue2 done1 commit1 jobs verify
 permutation take1 serial1 enqueue2 taker2 done1 commit1 jobs verify
-# a job that was taken after the snapshot was made is completed all the same (the token reaches the session by a sequence)
+# a job that was taken after the snapshot was made is completed all the same (the token reaches the
+# session by a sequence)
 permutation repeat1 take2 tell2 told1 commit1 jobs verify
 permutation repeat1 take2 tell2 done2 told1 commit1 jobs verify
 

@@ -9,8 +9,16 @@ step begin1    { BEGIN; }
 step create1   { SELECT jobq.create_queue('new', max_attempts => 1); }
 step route1    { SELECT jobq.alter_queue('b', dead_letter_queue => 'c'); }
 step enqueue1  { SELECT jobq.enqueue('b') > 0 AS job; }
-step take1     { WITH d AS (SELECT * FROM jobq.dequeue('a')), t AS (INSERT INTO taken SELECT job_id, token FROM d) SELECT payload FROM d; }
-step done1     { SELECT status FROM jobq.complete_many(ARRAY(SELECT job_id FROM taken), ARRAY(SELECT token FROM taken)); }
+step take1
+{
+	WITH d AS (SELECT * FROM jobq.dequeue('a')), t AS (INSERT INTO taken SELECT job_id, token FROM d)
+	SELECT payload FROM d;
+}
+step done1
+{
+	SELECT status
+	FROM jobq.complete_many(ARRAY(SELECT job_id FROM taken), ARRAY(SELECT token FROM taken));
+}
 step commit1   { COMMIT; }
 step rollback1 { ROLLBACK; }
 
@@ -28,11 +36,16 @@ step commit2   { COMMIT; }
 step rollback2 { ROLLBACK; }
 
 session s3
-step queues    { SELECT name, max_attempts, dead_letter_queue IS NOT NULL AS routed FROM jobq_internal.queue ORDER BY name; }
+step queues
+{
+	SELECT name, max_attempts, dead_letter_queue IS NOT NULL AS routed
+	FROM jobq_internal.queue ORDER BY name;
+}
 step jobs      { SELECT queue, state, payload FROM jobq.jobs ORDER BY 1, 2, 3; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# Two make the same queue: one makes it, the other hears that it was there and gives it its setting; also with an old snapshot.
+# Two make the same queue: one makes it, the other hears that it was there and gives it its setting;
+# also with an old snapshot.
 permutation begin1 repeat2 create1 create2 commit1 commit2 queues
 permutation begin1 repeat2 create1 create2 rollback1 commit2 queues
 # A queue that changed since the snapshot was taken is changed further, not overwritten.

@@ -18,18 +18,30 @@ step store     { SELECT jobq.step(job_id, token, 'a') FROM hand WHERE old; }
 step suspend   { SELECT s.status FROM hand, jobq.suspend(job_id, token, 'go') s WHERE old; }
 step again     { SELECT s.status FROM jobq.dequeue('q', wait => '1 min') d, jobq.suspend(d.job_id, d.token, 'go') s; }
 step redrive   { SELECT jobq.redrive('q'); }
-step checked   { SELECT pg_advisory_xact_lock(hashtext('holder-active')), jobq.redrive(queue, ARRAY[j.job_id]) FROM hand, jobq.job(hand.job_id) j WHERE old AND NOT outdated; }
+step checked
+{
+	SELECT pg_advisory_xact_lock(hashtext('holder-active')), jobq.redrive(queue, ARRAY[j.job_id])
+	FROM hand, jobq.job(hand.job_id) j WHERE old AND NOT outdated;
+}
 step commit1   { COMMIT; }
 step rollback1 { ROLLBACK; }
 
 session producer
 setup          { SET jobq.debug_point = 'holder-active'; }
 step begin2    { BEGIN ISOLATION LEVEL REPEATABLE READ; }
-step replace   { SELECT jobq.enqueue('q', '"new"', unique_key => 'k', on_conflict => 'replace') = job_id AS same FROM hand WHERE old; }
+step replace
+{
+	SELECT jobq.enqueue('q', '"new"', unique_key => 'k', on_conflict => 'replace') = job_id AS same
+	FROM hand WHERE old;
+}
 step put       { SELECT jobq.enqueue('q', '"new"', unique_key => 'k') = job_id AS same FROM hand WHERE old; }
 step cancel    { SELECT jobq.cancel(job_id) FROM hand WHERE old; }
 step find      { SELECT jobq.find_job('q', 'k') = job_id AS old FROM hand WHERE old; }
-step withdraw  { SELECT jobq.enqueue('q', '"new"', unique_key => 'k', on_conflict => 'replace') > 0 AS put, jobq.cancel(jobq.find_job('q', 'k')); }
+step withdraw
+{
+	SELECT jobq.enqueue('q', '"new"', unique_key => 'k', on_conflict => 'replace') > 0 AS put,
+		jobq.cancel(jobq.find_job('q', 'k'));
+}
 step cancel_other { SELECT jobq.cancel(job_id) FROM hand WHERE NOT old; }
 step signal    { SELECT jobq.signal(job_id, 'go') FROM hand WHERE old; }
 step commit2   { COMMIT; }
@@ -42,7 +54,12 @@ step hold      { SELECT pg_advisory_lock(hashtext('holder-active')); }
 step go        { SELECT pg_advisory_unlock_all(); }
 
 session check
-step result    { SELECT payload, state, outdated, last_error FROM jobq.jobs WHERE queue = 'q' AND unique_key = 'k' ORDER BY job_id; SELECT * FROM jobq.verify(); }
+step result
+{
+	SELECT payload, state, outdated, last_error
+		FROM jobq.jobs WHERE queue = 'q' AND unique_key = 'k' ORDER BY job_id;
+	SELECT * FROM jobq.verify();
+}
 
 # The producer comes first.
 permutation begin2 replace complete commit2 result

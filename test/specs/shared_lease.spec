@@ -9,12 +9,27 @@ setup { SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3, 4]'); }
 setup { INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('q', 4) WHERE true; }
 setup
 {
-	CREATE FUNCTION done(lo int, hi int) RETURNS TABLE (n int, status text) LANGUAGE sql AS
-	$$ SELECT h.n, s.status FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM hand WHERE n BETWEEN lo AND hi) a, jobq.complete_many(ids, tokens) s JOIN hand h USING (job_id) ORDER BY 1 $$;
-	CREATE FUNCTION failed(lo int, hi int) RETURNS TABLE (n int, status text) LANGUAGE sql AS
-	$$ SELECT h.n, s.status FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM hand WHERE n BETWEEN lo AND hi) a, jobq.fail_many(ids, tokens, 'x') s JOIN hand h USING (job_id) ORDER BY 1 $$;
-	CREATE FUNCTION released(lo int, hi int) RETURNS TABLE (n int, status text) LANGUAGE sql AS
-	$$ SELECT h.n, s.status FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM hand WHERE n BETWEEN lo AND hi) a, jobq.release_many(ids, tokens, '1 h') s JOIN hand h USING (job_id) ORDER BY 1 $$;
+	CREATE FUNCTION done(lo int, hi int) RETURNS TABLE (n int, status text) LANGUAGE sql AS $$
+		SELECT h.n, s.status
+		FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens
+					FROM hand WHERE n BETWEEN lo AND hi) a,
+				jobq.complete_many(ids, tokens) s
+			JOIN hand h USING (job_id)
+		ORDER BY 1 $$;
+	CREATE FUNCTION failed(lo int, hi int) RETURNS TABLE (n int, status text) LANGUAGE sql AS $$
+		SELECT h.n, s.status
+		FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens
+					FROM hand WHERE n BETWEEN lo AND hi) a,
+				jobq.fail_many(ids, tokens, 'x') s
+			JOIN hand h USING (job_id)
+		ORDER BY 1 $$;
+	CREATE FUNCTION released(lo int, hi int) RETURNS TABLE (n int, status text) LANGUAGE sql AS $$
+		SELECT h.n, s.status
+		FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens
+					FROM hand WHERE n BETWEEN lo AND hi) a,
+				jobq.release_many(ids, tokens, '1 h') s
+			JOIN hand h USING (job_id)
+		ORDER BY 1 $$;
 }
 teardown
 {
@@ -60,11 +75,19 @@ step last4     { SELECT * FROM done(3, 4); }
 step faillast4 { SELECT * FROM failed(4, 4); }
 
 session s5
-step hold      { SELECT pg_advisory_lock(hashtext('lease-found')) IS NOT NULL AS held, pg_advisory_lock(hashtext('finish-leased')) IS NOT NULL AS held; }
+step hold
+{
+	SELECT pg_advisory_lock(hashtext('lease-found')) IS NOT NULL AS held,
+		pg_advisory_lock(hashtext('finish-leased')) IS NOT NULL AS held;
+}
 step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 step jobs      { SELECT payload, state, attempt FROM jobq.jobs WHERE queue = 'q' ORDER BY job_id; }
 step leases    { SELECT count(*) FROM jobq_internal.lease; }
-step counts    { SELECT ready, delayed, active, dead, completed_total, failed_total FROM jobq.queues WHERE queue = 'q'; }
+step counts
+{
+	SELECT ready, delayed, active, dead, completed_total, failed_total
+	FROM jobq.queues WHERE queue = 'q';
+}
 step verify    { SELECT * FROM jobq.verify(); }
 
 # Siblings complete side by side: neither waits, and what the other does stays.

@@ -5,7 +5,11 @@ setup
 	SELECT jobq.create_queue('q', lease => '1 h', backoff => 'fixed', backoff_base => '1 h'), jobq.create_queue('kids');
 	CREATE TABLE hand (n int PRIMARY KEY, job_id bigint, token bigint);
 }
-setup { SELECT count(jobq.enqueue('q', to_jsonb(n), unique_key => CASE n WHEN 12 THEN 'k' END)) FROM generate_series(1, 12) n; }
+setup
+{
+	SELECT count(jobq.enqueue('q', to_jsonb(n), unique_key => CASE n WHEN 12 THEN 'k' END))
+	FROM generate_series(1, 12) n;
+}
 setup { INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('q', 12); }
 setup
 {
@@ -15,16 +19,21 @@ setup
 		answer text;
 	BEGIN
 		FOREACH call IN ARRAY calls LOOP
-			EXECUTE (SELECT 'SELECT jobq.' || replace(replace(call, 'J', job_id || ',' || token), 'ID', job_id::text) || '::text' FROM hand WHERE n = job)
-				INTO answer;
+			EXECUTE (SELECT 'SELECT jobq.'
+					|| replace(replace(call, 'J', job_id || ',' || token), 'ID', job_id::text)
+					|| '::text'
+				FROM hand WHERE n = job) INTO answer;
 		END LOOP;
 		RETURN answer;
 	EXCEPTION WHEN SQLSTATE 'JQ001' THEN
 		RETURN 'lost';
 	END $$;
 	CREATE FUNCTION write(first int) RETURNS text LANGUAGE sql AS $$
-		SELECT string_agg(act(n, 'log(J, ''[1]'')', 'step(J, ''s'')', 'progress(J, ''1'')', 'set_cost(J, 2)', 'assert_lease(J)',
-			'spawn(J, ''kid'', jsonb_build_array(jsonb_build_object(''queue'', ''kids'')))', 'extend(J)'), ' ')
+		SELECT string_agg(act(n, 'log(J, ''[1]'')', 'step(J, ''s'')', 'progress(J, ''1'')',
+				'set_cost(J, 2)', 'assert_lease(J)',
+				'spawn(J, ''kid'', jsonb_build_array(jsonb_build_object(''queue'', ''kids'')))',
+				'extend(J)'),
+			' ')
 		FROM generate_series(first, first + 4) n $$;
 	CREATE FUNCTION finish(first int) RETURNS text LANGUAGE sql AS $$
 		SELECT concat_ws(' ', act(first, 'fail(J)'), act(first + 1, 'release(J)'), act(first + 2, 'suspend(J, ''go'')'),
@@ -57,13 +66,29 @@ step assert2   { SELECT act(1, 'assert_lease(J)'); }
 step commit2   { COMMIT; }
 
 session s3
-step others    { SELECT act(11, 'extend(J, ''2 h'')'), act(11, 'cancel(ID)'), jobq.enqueue('q', '13', unique_key => 'k', on_conflict => 'replace') > 0 AS replaced; }
+step others
+{
+	SELECT act(11, 'extend(J, ''2 h'')'), act(11, 'cancel(ID)'),
+		jobq.enqueue('q', '13', unique_key => 'k', on_conflict => 'replace') > 0 AS replaced;
+}
 step stop      { SELECT act(11, 'extend(J)'), act(11, 'fail(J)'), act(12, 'release(J)'); }
-step renew     { SELECT act(1, 'fail(J, retry => false)'), jobq.redrive('q'), act(12, 'release(J)'), jobq.enqueue('q', '13', unique_key => 'k', on_conflict => 'replace') > 0 AS replaced; }
+step renew
+{
+	SELECT act(1, 'fail(J, retry => false)'), jobq.redrive('q'), act(12, 'release(J)'),
+		jobq.enqueue('q', '13', unique_key => 'k', on_conflict => 'replace') > 0 AS replaced;
+}
 step take      { SELECT count(*) FROM jobq.dequeue('q', 12, worker => 'next'); }
-step old       { SELECT act(1, 'complete(J)'), act(1, 'extend(J)'), act(12, 'step(J, ''s'')'), (SELECT count(*) FROM jobq.list_jobs('q', 'active')) AS active; }
+step old
+{
+	SELECT act(1, 'complete(J)'), act(1, 'extend(J)'), act(12, 'step(J, ''s'')'),
+		(SELECT count(*) FROM jobq.list_jobs('q', 'active')) AS active;
+}
 step expire    { SELECT jobq.end_leases(''); }
-step jobs      { SELECT state, string_agg(payload::text, ' ' ORDER BY job_id) AS jobs FROM jobq.jobs WHERE queue = 'q' GROUP BY 1 ORDER BY 1; }
+step jobs
+{
+	SELECT state, string_agg(payload::text, ' ' ORDER BY job_id) AS jobs
+	FROM jobq.jobs WHERE queue = 'q' GROUP BY 1 ORDER BY 1;
+}
 step verify    { SELECT * FROM jobq.verify(); }
 
 # No step waits, not even the heartbeat, the cancel or the replace of a further job.

@@ -5,7 +5,9 @@ setup
 	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '0');
 	CREATE FUNCTION id() RETURNS bigint LANGUAGE sql AS $$ SELECT max(job_id) FROM taken $$;
 	CREATE FUNCTION suspended(timeout interval DEFAULT NULL) RETURNS text LANGUAGE sql AS $$
-		SELECT concat_ws(' ', s.status, s.payload) FROM (SELECT * FROM taken ORDER BY n DESC LIMIT 1) h, jobq.suspend(h.job_id, h.token, 'go', $1) s $$;
+		SELECT concat_ws(' ', s.status, s.payload)
+		FROM (SELECT * FROM taken ORDER BY n DESC LIMIT 1) h,
+			jobq.suspend(h.job_id, h.token, 'go', $1) s $$;
 }
 setup { SELECT jobq.enqueue('q', '1') > 0 AS job; }
 setup { SELECT take(); }
@@ -19,7 +21,11 @@ step fail      { SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM 
 step commit    { COMMIT; }
 step rollback  { ROLLBACK; }
 step take      { SELECT take(); }
-step state     { SELECT state, attempt, (SELECT count(*) FROM jobq_internal.step s WHERE s.job_id = id()) AS rows FROM jobq.jobs; }
+step state
+{
+	SELECT state, attempt, (SELECT count(*) FROM jobq_internal.step s WHERE s.job_id = id()) AS rows
+	FROM jobq.jobs;
+}
 step verify    { SELECT * FROM jobq.verify(); }
 
 session sender
@@ -40,7 +46,8 @@ step cancel    { SELECT jobq.cancel(id()); }
 step ocommit   { COMMIT; }
 step orollback { ROLLBACK; }
 
-# The signal comes while the job is being suspended: it waits, and then wakes the job. Or the worker never suspended it, and asks again.
+# The signal comes while the job is being suspended: it waits, and then wakes the job. Or the worker
+# never suspended it, and asks again.
 permutation begin suspend signal commit take suspend state verify
 permutation begin suspend signal rollback suspend state verify
 
@@ -48,7 +55,8 @@ permutation begin suspend signal rollback suspend state verify
 permutation sbegin signal suspend scommit state verify
 permutation sbegin signal suspend srollback state verify
 
-# Two signals are read in the order of their commits. With the same key, the second one counts only if the first one is undone.
+# Two signals are read in the order of their commits. With the same key, the second one counts only
+# if the first one is undone.
 permutation sbegin signal second scommit suspend next_wait verify
 permutation sbegin signal repeat scommit suspend next_wait verify
 permutation sbegin signal repeat srollback suspend next_wait verify

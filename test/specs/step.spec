@@ -1,12 +1,26 @@
 # Steps beside other transactions of the same job.
 
-setup { SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '0'); CREATE TABLE hand (n serial, job_id bigint, token bigint); }
+setup
+{
+	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '0');
+	CREATE TABLE hand (n serial, job_id bigint, token bigint);
+}
 setup { SELECT jobq.enqueue('q', '1') > 0 AS job; }
 teardown { SELECT jobq.test_clock('0'); SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; }
 
 session s1
-step take1     { WITH d AS (SELECT * FROM jobq.dequeue('q', lease => '1 min', worker => 'a')), t AS (INSERT INTO hand (job_id, token) SELECT job_id, token FROM d) SELECT payload, attempt, steps FROM d; }
-step long1     { WITH d AS (SELECT * FROM jobq.dequeue('q', lease => '1 h', worker => 'a')), t AS (INSERT INTO hand (job_id, token) SELECT job_id, token FROM d) SELECT payload, attempt, steps FROM d; }
+step take1
+{
+	WITH d AS (SELECT * FROM jobq.dequeue('q', lease => '1 min', worker => 'a')),
+		t AS (INSERT INTO hand (job_id, token) SELECT job_id, token FROM d)
+	SELECT payload, attempt, steps FROM d;
+}
+step long1
+{
+	WITH d AS (SELECT * FROM jobq.dequeue('q', lease => '1 h', worker => 'a')),
+		t AS (INSERT INTO hand (job_id, token) SELECT job_id, token FROM d)
+	SELECT payload, attempt, steps FROM d;
+}
 step begin1    { BEGIN; }
 step step1     { SELECT jobq.step(job_id, token, 'paid', '1') FROM hand WHERE n = 1; }
 step commit1   { COMMIT; }

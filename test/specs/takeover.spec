@@ -1,11 +1,20 @@
 # A lease ends while its holder is about to do something.
 
-setup { SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '0'); CREATE TABLE hand (n serial, job_id bigint, token bigint); }
+setup
+{
+	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '0');
+	CREATE TABLE hand (n serial, job_id bigint, token bigint);
+}
 setup { SELECT jobq.enqueue('q', '1') > 0 AS job; }
 teardown { SELECT jobq.test_clock('0'); SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; }
 
 session s1
-step take1     { WITH d AS (SELECT * FROM jobq.dequeue('q', lease => '1 min', worker => 'a')), t AS (INSERT INTO hand (job_id, token) SELECT job_id, token FROM d) SELECT payload, attempt FROM d; }
+step take1
+{
+	WITH d AS (SELECT * FROM jobq.dequeue('q', lease => '1 min', worker => 'a')),
+		t AS (INSERT INTO hand (job_id, token) SELECT job_id, token FROM d)
+	SELECT payload, attempt FROM d;
+}
 step begin1    { BEGIN; }
 step assert1   { SELECT jobq.assert_lease(job_id, token) FROM hand WHERE n = 1; }
 step late1     { SELECT jobq.complete(job_id, token) FROM hand WHERE n = 1; }
@@ -26,15 +35,33 @@ step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 step ended     { SELECT jobq.test_clock('2 min') > now() AS later; }
 # ... and somebody acts on it
 step put_back  { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq.jobs WHERE queue = 'q' AND state = 'ready')$$); }
-step take3     { WITH d AS (SELECT * FROM jobq.dequeue('q', lease => '1 h', worker => 'b')), t AS (INSERT INTO hand (job_id, token) SELECT job_id, token FROM d) SELECT payload, attempt FROM d; }
-step wait3     { WITH d AS (SELECT * FROM jobq.dequeue('q', lease => '1 h', worker => 'b', wait => '30 s')), t AS (INSERT INTO hand (job_id, token) SELECT job_id, token FROM d) SELECT payload, attempt FROM d; }
+step take3
+{
+	WITH d AS (SELECT * FROM jobq.dequeue('q', lease => '1 h', worker => 'b')),
+		t AS (INSERT INTO hand (job_id, token) SELECT job_id, token FROM d)
+	SELECT payload, attempt FROM d;
+}
+step wait3
+{
+	WITH d AS (SELECT * FROM jobq.dequeue('q', lease => '1 h', worker => 'b', wait => '30 s')),
+		t AS (INSERT INTO hand (job_id, token) SELECT job_id, token FROM d)
+	SELECT payload, attempt FROM d;
+}
 step extend3   { SELECT jobq.extend(job_id, token, '1 h') FROM hand WHERE n = 1; }
 # the lease of another job ends after that of the first
 step enqueue3  { SELECT jobq.enqueue('q', '2') > 0 AS job; }
 step short3    { SELECT payload FROM jobq.dequeue('q', lease => '1 ms'); }
 step done3     { SELECT jobq.complete(job_id, token) FROM hand WHERE n = 2; }
-step jobs      { SELECT payload, state, attempt, worker, last_error, failures -> 1 AS second_failure FROM jobq.jobs j, LATERAL (SELECT failures FROM jobq.job(j.job_id)) f WHERE queue = 'q'; }
-step counts    { SELECT ready, active, completed_total, failed_total, expired_leases_total FROM jobq.queues WHERE queue = 'q'; }
+step jobs
+{
+	SELECT payload, state, attempt, worker, last_error, failures -> 1 AS second_failure
+	FROM jobq.jobs j, LATERAL (SELECT failures FROM jobq.job(j.job_id)) f WHERE queue = 'q';
+}
+step counts
+{
+	SELECT ready, active, completed_total, failed_total, expired_leases_total
+	FROM jobq.queues WHERE queue = 'q';
+}
 step verify    { SELECT * FROM jobq.verify(); }
 
 # The first holder looked at its lease in time and is too late when it acts: the new one's is not touched.
@@ -51,6 +78,7 @@ permutation take1 begin1 late1 ended take3 commit1 jobs counts verify
 # ... unless it is rolled back
 permutation take1 begin1 late1 ended take3 rollback1 wait3 jobs counts verify
 
-# A worker extends its lease while another transaction has locked it: the lease does not end at its old time, neither then nor after that.
+# A worker extends its lease while another transaction has locked it: the lease does not end at its
+# old time, neither then nor after that.
 permutation take1 begin1 late1 extend3 ended rollback1 enqueue3 short3 put_back jobs counts verify
 permutation take1 begin1 lock1 extend3 ended commit1 enqueue3 short3 put_back late1 jobs counts verify

@@ -8,17 +8,49 @@ teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; }
 
 session s1
 step begin1    { BEGIN; }
-step all1      { SELECT h.n, s.status FROM (SELECT array_agg(job_id ORDER BY n) AS ids, array_agg(token ORDER BY n) AS tokens FROM hand) a, jobq.complete_many(ids, tokens) s JOIN hand h USING (job_id) ORDER BY 1; }
+step all1
+{
+	SELECT h.n, s.status
+	FROM (SELECT array_agg(job_id ORDER BY n) AS ids, array_agg(token ORDER BY n) AS tokens
+				FROM hand) a,
+			jobq.complete_many(ids, tokens) s
+		JOIN hand h USING (job_id)
+	ORDER BY 1;
+}
 step commit1   { COMMIT; }
 step rollback1 { ROLLBACK; }
 
 session s2
-step all2      { SELECT h.n, s.status FROM (SELECT array_agg(job_id ORDER BY n DESC) AS ids, array_agg(token ORDER BY n DESC) AS tokens FROM hand) a, jobq.complete_many(ids, tokens) s JOIN hand h USING (job_id) ORDER BY 1; }
-step one2      { SELECT h.n, s.status FROM (SELECT array_agg(job_id ORDER BY n DESC) AS ids, array_agg(token ORDER BY n DESC) AS tokens FROM hand WHERE n IN (1, 4)) a, jobq.fail_many(ids, tokens, 'x', '1 h') s JOIN hand h USING (job_id) ORDER BY 1; }
+step all2
+{
+	SELECT h.n, s.status
+	FROM (SELECT array_agg(job_id ORDER BY n DESC) AS ids, array_agg(token ORDER BY n DESC) AS tokens
+				FROM hand) a,
+			jobq.complete_many(ids, tokens) s
+		JOIN hand h USING (job_id)
+	ORDER BY 1;
+}
+step one2
+{
+	SELECT h.n, s.status
+	FROM (SELECT array_agg(job_id ORDER BY n DESC) AS ids, array_agg(token ORDER BY n DESC) AS tokens
+				FROM hand WHERE n IN (1, 4)) a,
+			jobq.fail_many(ids, tokens, 'x', '1 h') s
+		JOIN hand h USING (job_id)
+	ORDER BY 1;
+}
 
 session s3
 setup          { SET jobq.debug_point = 'lease-found'; }
-step all3      { SELECT h.n, s.status FROM (SELECT array_agg(job_id ORDER BY n DESC) AS ids, array_agg(token ORDER BY n DESC) AS tokens FROM hand) a, jobq.complete_many(ids, tokens) s JOIN hand h USING (job_id) ORDER BY 1; }
+step all3
+{
+	SELECT h.n, s.status
+	FROM (SELECT array_agg(job_id ORDER BY n DESC) AS ids, array_agg(token ORDER BY n DESC) AS tokens
+				FROM hand) a,
+			jobq.complete_many(ids, tokens) s
+		JOIN hand h USING (job_id)
+	ORDER BY 1;
+}
 
 session s4
 step hold      { SELECT pg_advisory_lock(hashtext('lease-found')) IS NOT NULL AS held; }

@@ -6,8 +6,16 @@ teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE answers; }
 session s1
 step begin1    { BEGIN; }
 step put1      { INSERT INTO answers SELECT 's1', jobq.enqueue('q', '1', unique_key => 'k'); }
-step replace1  { INSERT INTO answers SELECT 's1', jobq.enqueue('q', '11', unique_key => 'k', on_conflict => 'replace'); }
-step many1     { SELECT ord, status FROM jobq.enqueue_many('q', '["a", "b", "c"]', unique_keys => ARRAY['a', 'b', 'c']); }
+step replace1
+{
+	INSERT INTO answers
+		SELECT 's1', jobq.enqueue('q', '11', unique_key => 'k', on_conflict => 'replace');
+}
+step many1
+{
+	SELECT ord, status
+	FROM jobq.enqueue_many('q', '["a", "b", "c"]', unique_keys => ARRAY['a', 'b', 'c']);
+}
 step window1   { INSERT INTO answers SELECT 's1', jobq.enqueue('q', '1', unique_key => 'k', unique_for => '1 h'); }
 step take1     { SELECT payload FROM jobq.dequeue('q'); }
 step done1     { SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q'); }
@@ -23,8 +31,16 @@ step begin2r   { BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM ans
 step begin2s   { BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT count(*) FROM answers; }
 step put2      { INSERT INTO answers SELECT 's2', jobq.enqueue('q', '2', unique_key => 'k'); }
 step error2    { SELECT jobq.enqueue('q', '2', unique_key => 'k', on_conflict => 'error') > 0; }
-step replace2  { INSERT INTO answers SELECT 's2', jobq.enqueue('q', '22', unique_key => 'k', on_conflict => 'replace'); }
-step many2     { SELECT ord, status FROM jobq.enqueue_many('q', '["c", "b", "a"]', unique_keys => ARRAY['c', 'b', 'a']); }
+step replace2
+{
+	INSERT INTO answers
+		SELECT 's2', jobq.enqueue('q', '22', unique_key => 'k', on_conflict => 'replace');
+}
+step many2
+{
+	SELECT ord, status
+	FROM jobq.enqueue_many('q', '["c", "b", "a"]', unique_keys => ARRAY['c', 'b', 'a']);
+}
 step manyk2    { SELECT ord, status FROM jobq.enqueue_many('q', '["c", "k"]', unique_keys => ARRAY['c', 'k']); }
 step commit2   { COMMIT; }
 step rollback2 { ROLLBACK; }
@@ -32,7 +48,11 @@ step rollback2 { ROLLBACK; }
 session s3
 step take3     { SELECT payload FROM jobq.dequeue('q'); }
 step redrive3  { SELECT jobq.redrive('q'); }
-step result    { SELECT count(DISTINCT job_id) AS jobs, string_agg(who, ' ' ORDER BY who) FROM answers; SELECT payload, state FROM jobq.jobs ORDER BY job_id; }
+step result
+{
+	SELECT count(DISTINCT job_id) AS jobs, string_agg(who, ' ' ORDER BY who) FROM answers;
+	SELECT payload, state FROM jobq.jobs ORDER BY job_id;
+}
 step verify    { SELECT * FROM jobq.verify(); }
 
 # the second waits, and answers with the first one's job, or has one of its own

@@ -8,9 +8,21 @@ setup          { SET jobq.debug_point = 'key-looked-at,keys-looked-at'; }
 step put1      { SELECT jobq.enqueue('q', '"one"', unique_key => 'b') > 0 AS put; }
 step begin1r   { BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM jobq_internal.job; }
 step commit1   { COMMIT; }
-step many1     { SELECT ord, status FROM jobq.enqueue_many('q', '["a1", "b1", "c1", "none"]', unique_keys => ARRAY['a', 'b', 'c', NULL]); }
-step replace1  { SELECT ord, status FROM jobq.enqueue_many('q', '[1, 2, 3, 4, 5]', unique_keys => ARRAY[NULL, 'y', 'a', 'b', 'z'], on_conflict => 'replace'); }
-step error1    { SELECT ord, status FROM jobq.enqueue_many('q', '["a1", "b1"]', unique_keys => ARRAY['a', 'b'], on_conflict => 'error'); }
+step many1
+{
+	SELECT ord, status FROM jobq.enqueue_many('q', '["a1", "b1", "c1", "none"]',
+		unique_keys => ARRAY['a', 'b', 'c', NULL]);
+}
+step replace1
+{
+	SELECT ord, status FROM jobq.enqueue_many('q', '[1, 2, 3, 4, 5]',
+		unique_keys => ARRAY[NULL, 'y', 'a', 'b', 'z'], on_conflict => 'replace');
+}
+step error1
+{
+	SELECT ord, status FROM jobq.enqueue_many('q', '["a1", "b1"]',
+		unique_keys => ARRAY['a', 'b'], on_conflict => 'error');
+}
 teardown       { RESET jobq.debug_point; }
 
 session s2
@@ -18,7 +30,11 @@ step begin2    { BEGIN; }
 step put2      { SELECT jobq.enqueue('q', '"two"', unique_key => 'b') > 0 AS put; }
 step last2     { SELECT jobq.enqueue('q', '"two"', unique_key => 'z') > 0 AS put; }
 step window2   { SELECT jobq.enqueue('q', '"two"', unique_key => 'b', unique_for => '1 h') > 0 AS put; }
-step many2     { SELECT ord, status FROM jobq.enqueue_many('q', '["c2", "b2", "a2"]', unique_keys => ARRAY['c', 'b', 'a']); }
+step many2
+{
+	SELECT ord, status
+	FROM jobq.enqueue_many('q', '["c2", "b2", "a2"]', unique_keys => ARRAY['c', 'b', 'a']);
+}
 step done2     { SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q'); }
 step die2      { SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('q'); }
 step leave2    { SELECT jobq.cancel(job_id) FROM jobq.dequeue('q'); }

@@ -1,1 +1,4 @@
-SELECT jobq.enqueue('q', '{"to":"alice@example.com","subject":"Welcome to the service","template":"welcome","vars":{"name":"Alice","plan":"pro","url":"https://example.com/confirm/abcdef0123456789"},"attempt":1}');
+SELECT jobq.enqueue('q',
+	'{"to":"alice@example.com","subject":"Welcome to the service","template":"welcome",'
+	'"vars":{"name":"Alice","plan":"pro",'
+	'"url":"https://example.com/confirm/abcdef0123456789"},"attempt":1}');

@@ -18,7 +18,9 @@ BEGIN
 END $$;
 CREATE FUNCTION parent() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-	PERFORM jobq.await(job_id, token, jobq.spawn(job_id, token, txid_current()::text, '[{"queue": "q"}]')) FROM jobq.dequeue('parents');
+	PERFORM jobq.await(job_id, token,
+			jobq.spawn(job_id, token, txid_current()::text, '[{"queue": "q"}]'))
+		FROM jobq.dequeue('parents');
 END $$;
 
 CREATE TABLE known (kind text, list bigint[]);
@@ -56,8 +58,9 @@ DECLARE
 BEGIN
 	FOR i IN 1..20 LOOP
 		PERFORM pg_sleep(secs / 22.0), pg_stat_clear_snapshot();
-		SELECT clients + count(*) FILTER (WHERE backend_type = 'client backend'), scheduler + count(*) FILTER (WHERE backend_type ~ 'jobq')
-			INTO clients, scheduler FROM pg_stat_activity WHERE wait_event_type = 'Lock';
+		SELECT clients + count(*) FILTER (WHERE backend_type = 'client backend'),
+				scheduler + count(*) FILTER (WHERE backend_type ~ 'jobq') INTO clients, scheduler
+			FROM pg_stat_activity WHERE wait_event_type = 'Lock';
 	END LOOP;
 	RETURN format('%s sessions and %s schedulers wait for a lock', round(clients / 20, 1), round(scheduler / 20, 2));
 END $$;

@@ -1,12 +1,15 @@
--- A database for web_times.py: :jobs jobs that have not ended and a tenth as many groups, in 100 queues. The first queue has half of
--- them. For 1,000 such jobs, there are also 100 finished jobs and 50 dead letters.
+-- A database for web_times.py: :jobs jobs that have not ended and a tenth as many groups, in 100
+-- queues. The first queue has half of them. For 1,000 such jobs, there are also 100 finished jobs
+-- and 50 dead letters.
 CREATE PROCEDURE take(queue text, jobs int, what text) LANGUAGE plpgsql AS $$
 DECLARE
 	taken record;
 BEGIN
 	SELECT array_agg(d.job_id) AS ids, array_agg(d.token) AS tokens,
-			array_agg(format('%s: customer %s', (ARRAY['no stock', 'timeout after 30 s', 'cannot parse amount'])[1 + d.job_id % 3], d.job_id)) AS errors
-		INTO taken FROM jobq.dequeue(queue, jobs, lease => '2 h', worker => 'worker-' || right(queue, 2)) d;
+			array_agg(format('%s: customer %s',
+				(ARRAY['no stock', 'timeout after 30 s', 'cannot parse amount'])[1 + d.job_id % 3],
+				d.job_id)) AS errors INTO taken
+		FROM jobq.dequeue(queue, jobs, lease => '2 h', worker => 'worker-' || right(queue, 2)) d;
 	CASE what
 		WHEN 'complete' THEN PERFORM jobq.complete_many(taken.ids, taken.tokens);
 		WHEN 'die' THEN PERFORM jobq.fail_many(taken.ids, taken.tokens, errors => taken.errors);
@@ -18,7 +21,8 @@ END
 $$;
 CREATE PROCEDURE fill(queue text, thousands int) LANGUAGE plpgsql AS $$
 DECLARE
-	payloads jsonb := (SELECT jsonb_agg(jsonb_build_object('order', n, 'to', n || '@example.org')) FROM generate_series(1, 500) n);
+	payloads jsonb := (SELECT jsonb_agg(jsonb_build_object('order', n, 'to', n || '@example.org'))
+		FROM generate_series(1, 500) n);
 	keys text[];
 BEGIN
 	FOR i IN 1 .. thousands LOOP
@@ -45,11 +49,13 @@ BEGIN
 	END LOOP;
 END
 $$;
-SELECT count(jobq.create_queue(format('queue-%s', to_char(n, 'FM000')), max_attempts => 1, keep_completed => '30 days')) FROM generate_series(1, 100) n;
+SELECT count(jobq.create_queue(format('queue-%s', to_char(n, 'FM000')),
+		max_attempts => 1, keep_completed => '30 days'))
+	FROM generate_series(1, 100) n;
 SELECT count(jobq.grant_queue(queue, 'ops', '{manage}')) FROM jobq.queues;
-SELECT format('CALL fill(%L, %s)', q.queue, CASE q.queue WHEN 'queue-001' THEN greatest(1, :jobs / 1000 - 99 * s.small) ELSE s.small END)
-FROM jobq.queues q, greatest(1, :jobs / 200000) s (small) ORDER BY q.queue
-\gexec
+SELECT format('CALL fill(%L, %s)', q.queue,
+		CASE q.queue WHEN 'queue-001' THEN greatest(1, :jobs / 1000 - 99 * s.small) ELSE s.small END)
+	FROM jobq.queues q, greatest(1, :jobs / 200000) s (small) ORDER BY q.queue \gexec
 -- A workflow with 1,000 children and 200 lines in its log, 100 schedules with a run, and 300 workers.
 SELECT jobq.enqueue('queue-100', priority => -1);
 CREATE TABLE parent AS SELECT job_id, token FROM jobq.dequeue('queue-100');
@@ -60,5 +66,6 @@ CALL take('queue-100', 500, 'complete');
 CALL take('queue-100', 20, 'die');
 SELECT count(jobq.schedule(coalesce(nullif(queue, 'queue-001'), 'nightly'), '@yearly', queue)) FROM jobq.queues;
 SELECT count(jobq.run_schedule(name)) FROM jobq.schedules;
-SELECT count(jobq.report_worker(queue || '-' || n, ARRAY[queue], '{8}', 'Go 1.0.0', '1.0')) FROM jobq.queues, generate_series(1, 3) n;
+SELECT count(jobq.report_worker(queue || '-' || n, ARRAY[queue], '{8}', 'Go 1.0.0', '1.0'))
+	FROM jobq.queues, generate_series(1, 3) n;
 VACUUM ANALYZE;
