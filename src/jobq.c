@@ -9,16 +9,15 @@
 
 #include "miscadmin.h"
 
-#include "commit.h"
-#include "jobq.h"
-#include "utility.h"
 #include "admin/view_guard.h"
 #include "admin/write_guard.h"
 #include "background/launcher.h"
 #include "base/guc.h"
 #include "cache/installation.h"
+#include "commit.h"
 #include "shmem/shmem.h"
 #include "transaction/xact.h"
+#include "utility.h"
 
 PG_MODULE_MAGIC;
 

@@ -2,8 +2,6 @@
 #ifndef JOBQ_UTILITY_H
 #define JOBQ_UTILITY_H
 
-#include "jobq.h"
-
 extern void utility_init(void);
 
 #endif

@@ -26,6 +26,7 @@
 
 #include "admin/role_commands.h"
 #include "admin/schema_usage.h"
+#include "base/counters.h"
 #include "cache/extension_members.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"

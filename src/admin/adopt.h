@@ -2,8 +2,6 @@
 #ifndef JOBQ_ADOPT_H
 #define JOBQ_ADOPT_H
 
-#include "jobq.h"
-
 extern void adopt_note_copy(Oid relid);
 extern void adopt_note_subscription(void);
 extern void adopt_renew_subscriber_mark(void);

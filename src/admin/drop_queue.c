@@ -32,6 +32,7 @@
 #include "admin/queues.h"
 #include "admin/schema_usage.h"
 #include "base/args.h"
+#include "base/counters.h"
 #include "base/subtransaction.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
@@ -42,8 +43,8 @@
 #include "jobs/transition.h"
 #include "shmem/executor_slots.h"
 #include "store/store.h"
-#include "transaction/wake.h"
 #include "transaction/queue_drop.h"
+#include "transaction/wake.h"
 #include "transaction/xact.h"
 
 /*

@@ -2,8 +2,6 @@
 #ifndef JOBQ_DROP_QUEUE_H
 #define JOBQ_DROP_QUEUE_H
 
-#include "jobq.h"
-
 #include "cache/queue_cache.h"
 
 extern void drop_queue_wait(QueueInfo *queue);

@@ -2,8 +2,6 @@
 #ifndef JOBQ_FUNCTION_RENAMES_H
 #define JOBQ_FUNCTION_RENAMES_H
 
-#include "jobq.h"
-
 #include "nodes/pg_list.h"
 
 /* The functions that one statement has renamed. */

@@ -20,6 +20,7 @@
 #include "admin/queues.h"
 #include "admin/redrive.h"
 #include "base/args.h"
+#include "base/limits.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"

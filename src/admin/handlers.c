@@ -23,6 +23,7 @@
 #include "base/clock.h"
 #include "base/compat.h"
 #include "base/guc.h"
+#include "base/limits.h"
 #include "base/role_session.h"
 #include "cache/handler_cache.h"
 #include "cache/privileges.h"

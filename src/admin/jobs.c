@@ -26,6 +26,8 @@
 #include "base/args.h"
 #include "base/clock.h"
 #include "base/compat.h"
+#include "base/counters.h"
+#include "base/limits.h"
 #include "base/result.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"

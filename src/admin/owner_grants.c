@@ -22,6 +22,7 @@
 #include "admin/owner_grants.h"
 #include "admin/schema_usage.h"
 #include "base/compat.h"
+#include "base/names.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
 

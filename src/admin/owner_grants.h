@@ -2,8 +2,6 @@
 #ifndef JOBQ_OWNER_GRANTS_H
 #define JOBQ_OWNER_GRANTS_H
 
-#include "jobq.h"
-
 #include "nodes/plannodes.h"
 
 extern PlannedStmt *owner_grants_execute(PlannedStmt *planned);

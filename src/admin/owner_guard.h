@@ -2,8 +2,6 @@
 #ifndef JOBQ_OWNER_GUARD_H
 #define JOBQ_OWNER_GUARD_H
 
-#include "jobq.h"
-
 #include "nodes/parsenodes.h"
 
 extern void owner_guard_check_object(Oid catalog, Oid object);

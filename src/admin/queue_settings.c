@@ -25,6 +25,7 @@
 #include "base/clock.h"
 #include "base/compat.h"
 #include "base/event_kind.h"
+#include "base/limits.h"
 #include "cache/queue_cache.h"
 #include "jobs/backoff.h"
 

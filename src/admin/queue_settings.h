@@ -2,8 +2,7 @@
 #ifndef JOBQ_QUEUE_SETTINGS_H
 #define JOBQ_QUEUE_SETTINGS_H
 
-#include "jobq.h"
-
+#include "fmgr.h"
 #include "utils/array.h"
 
 /*

@@ -33,6 +33,7 @@
 #include "admin/schema_usage.h"
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/counters.h"
 #include "base/role_session.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"

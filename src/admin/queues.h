@@ -4,8 +4,6 @@
 #ifndef JOBQ_QUEUES_H
 #define JOBQ_QUEUES_H
 
-#include "jobq.h"
-
 #include "storage/lockdefs.h"
 
 extern void queue_lock_name(const text *name, LOCKMODE mode);

@@ -30,6 +30,8 @@
 #include "admin/queues.h"
 #include "admin/redrive.h"
 #include "base/args.h"
+#include "base/counters.h"
+#include "base/limits.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "jobs/event_buffer.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_REDRIVE_H
 #define JOBQ_REDRIVE_H
 
-#include "jobq.h"
-
 #include "cache/queue_cache.h"
 #include "store/store.h"
 

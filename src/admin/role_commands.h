@@ -2,8 +2,6 @@
 #ifndef JOBQ_ROLE_COMMANDS_H
 #define JOBQ_ROLE_COMMANDS_H
 
-#include "jobq.h"
-
 #include "nodes/nodes.h"
 
 extern bool function_may_be_used(Oid function);

@@ -21,6 +21,7 @@
 #include "admin/schedules.h"
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/limits.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"

@@ -2,12 +2,12 @@
 #ifndef JOBQ_SCHEDULES_H
 #define JOBQ_SCHEDULES_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
+#include "fmgr.h"
 
 #include "base/compat.h"
 #include "base/cron.h"
+#include "base/names.h"
 
 /*
  * How many times of a schedule the view schedule_runs shows, and for how many late or missed

@@ -2,8 +2,6 @@
 #ifndef JOBQ_SCHEMA_USAGE_H
 #define JOBQ_SCHEMA_USAGE_H
 
-#include "jobq.h"
-
 extern void grants_lock(void);
 extern void grants_unlock(void);
 extern void schema_usage_grant(const char *name);

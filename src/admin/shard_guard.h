@@ -2,8 +2,6 @@
 #ifndef JOBQ_SHARD_GUARD_H
 #define JOBQ_SHARD_GUARD_H
 
-#include "jobq.h"
-
 extern void shard_guard_check(Oid schema);
 
 #endif

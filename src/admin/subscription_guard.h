@@ -2,8 +2,6 @@
 #ifndef JOBQ_SUBSCRIPTION_GUARD_H
 #define JOBQ_SUBSCRIPTION_GUARD_H
 
-#include "jobq.h"
-
 extern void subscription_guard_check(Oid subscription);
 
 #endif

@@ -8,6 +8,7 @@
 #include "postgres.h"
 
 #include "admin/drop_queue.h"
+#include "base/counters.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_VIEW_GUARD_H
 #define JOBQ_VIEW_GUARD_H
 
-#include "jobq.h"
-
 #include "nodes/nodes.h"
 
 extern void view_guard_init(void);

@@ -25,6 +25,8 @@
 #include "admin/workers.h"
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/counters.h"
+#include "base/limits.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
 #include "store/store.h"

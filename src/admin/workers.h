@@ -2,8 +2,6 @@
 #ifndef JOBQ_WORKERS_H
 #define JOBQ_WORKERS_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 
 extern int64 worker_drain_some(text *worker, int step, TimestampTz requested);

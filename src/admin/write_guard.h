@@ -2,8 +2,6 @@
 #ifndef JOBQ_WRITE_GUARD_H
 #define JOBQ_WRITE_GUARD_H
 
-#include "jobq.h"
-
 #include "nodes/parsenodes.h"
 #include "tcop/cmdtag.h"
 

@@ -2,9 +2,8 @@
 #ifndef JOBQ_DELIVERY_H
 #define JOBQ_DELIVERY_H
 
-#include "jobq.h"
-
 #include "access/tupdesc.h"
+#include "fmgr.h"
 #include "lib/stringinfo.h"
 #include "utils/tuplestore.h"
 

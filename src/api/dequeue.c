@@ -19,6 +19,7 @@
 #include "api/take.h"
 #include "api/wait.h"
 #include "base/args.h"
+#include "base/limits.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "jobs/drained_worker.h"

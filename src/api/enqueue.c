@@ -21,6 +21,7 @@
 #include "api/enqueue.h"
 #include "api/enqueue_unique.h"
 #include "base/args.h"
+#include "base/limits.h"
 #include "cache/queue_cache.h"
 #include "store/ids_and_tokens.h"
 #include "store/store.h"

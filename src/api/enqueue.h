@@ -2,7 +2,7 @@
 #ifndef JOBQ_ENQUEUE_H
 #define JOBQ_ENQUEUE_H
 
-#include "jobq.h"
+#include "fmgr.h"
 
 extern void enqueue_init_call(FunctionCallInfo call);
 extern Datum enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens,

@@ -23,6 +23,7 @@
 #include "api/enqueue_after.h"
 #include "base/args.h"
 #include "base/debug.h"
+#include "base/limits.h"
 #include "cache/privileges.h"
 #include "jobs/dependency.h"
 #include "jobs/outcome.h"

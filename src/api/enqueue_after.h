@@ -2,7 +2,7 @@
 #ifndef JOBQ_ENQUEUE_AFTER_H
 #define JOBQ_ENQUEUE_AFTER_H
 
-#include "jobq.h"
+#include "fmgr.h"
 
 #include "cache/queue_cache.h"
 #include "store/store.h"

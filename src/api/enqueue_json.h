@@ -2,7 +2,7 @@
 #ifndef JOBQ_ENQUEUE_JSON_H
 #define JOBQ_ENQUEUE_JSON_H
 
-#include "jobq.h"
+#include "fmgr.h"
 
 #include "api/enqueue_template.h"
 

@@ -35,6 +35,7 @@
 #include "base/args.h"
 #include "base/debug.h"
 #include "base/json_size.h"
+#include "base/limits.h"
 #include "base/result.h"
 #include "base/subtransaction.h"
 #include "jobs/group_backlog.h"

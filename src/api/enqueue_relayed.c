@@ -19,6 +19,7 @@
 #include "api/enqueue_json.h"
 #include "api/once.h"
 #include "base/args.h"
+#include "base/limits.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 

@@ -2,9 +2,8 @@
 #ifndef JOBQ_ENQUEUE_TEMPLATE_H
 #define JOBQ_ENQUEUE_TEMPLATE_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
+#include "fmgr.h"
 #include "utils/jsonb.h"
 
 #include "api/enqueue_after.h"

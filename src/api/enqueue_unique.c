@@ -21,6 +21,8 @@
 #include "api/enqueue_unique.h"
 #include "base/clock.h"
 #include "base/debug.h"
+#include "base/lanes.h"
+#include "base/minmax.h"
 #include "jobs/event_buffer.h"
 #include "jobs/group_settings.h"
 #include "jobs/leaving.h"

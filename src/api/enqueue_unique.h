@@ -2,8 +2,6 @@
 #ifndef JOBQ_ENQUEUE_UNIQUE_H
 #define JOBQ_ENQUEUE_UNIQUE_H
 
-#include "jobq.h"
-
 #include "api/enqueue_template.h"
 
 typedef enum Enqueued

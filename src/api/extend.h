@@ -2,8 +2,6 @@
 #ifndef JOBQ_EXTEND_H
 #define JOBQ_EXTEND_H
 
-#include "jobq.h"
-
 #include "jobs/lease.h"
 #include "store/store_step.h"
 

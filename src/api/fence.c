@@ -14,6 +14,8 @@
 #include "utils/builtins.h"
 
 #include "base/args.h"
+#include "base/errcodes.h"
+#include "base/limits.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"

@@ -8,6 +8,7 @@
 #include "postgres.h"
 
 #include "base/args.h"
+#include "base/limits.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "store/store.h"

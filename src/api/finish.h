@@ -2,8 +2,6 @@
 #ifndef JOBQ_FINISH_H
 #define JOBQ_FINISH_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 #include "utils/jsonb.h"
 

@@ -29,7 +29,9 @@
 
 #include "api/finish_list.h"
 #include "base/clock.h"
+#include "base/counters.h"
 #include "base/debug.h"
+#include "base/limits.h"
 #include "cache/privileges.h"
 #include "cache/queue_cache.h"
 #include "jobs/event_buffer.h"

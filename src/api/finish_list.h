@@ -2,8 +2,6 @@
 #ifndef JOBQ_FINISH_LIST_H
 #define JOBQ_FINISH_LIST_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 
 #include "jobs/lease.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_LEASE_TICKETS_H
 #define JOBQ_LEASE_TICKETS_H
 
-#include "jobq.h"
-
 #include "api/delivery.h"
 #include "jobs/claim.h"
 

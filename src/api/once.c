@@ -30,6 +30,7 @@
 #include "base/args.h"
 #include "base/clock.h"
 #include "base/json_size.h"
+#include "base/limits.h"
 #include "base/result.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"

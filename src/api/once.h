@@ -2,8 +2,6 @@
 #ifndef JOBQ_ONCE_H
 #define JOBQ_ONCE_H
 
-#include "jobq.h"
-
 #include "utils/jsonb.h"
 
 #include "shmem/shmem.h"

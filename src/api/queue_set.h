@@ -2,10 +2,10 @@
 #ifndef JOBQ_QUEUE_SET_H
 #define JOBQ_QUEUE_SET_H
 
-#include "jobq.h"
-
+#include "fmgr.h"
 #include "nodes/pg_list.h"
 
+#include "base/limits.h"
 #include "cache/queue_cache.h"
 
 typedef struct QueueSet

@@ -18,6 +18,7 @@
 #include "api/queue_set.h"
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/limits.h"
 #include "base/utf8.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"

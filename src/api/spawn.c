@@ -24,6 +24,7 @@
 #include "api/extend.h"
 #include "base/args.h"
 #include "base/jsonb_push.h"
+#include "base/limits.h"
 #include "jobs/step.h"
 #include "transaction/xact.h"
 

@@ -26,6 +26,7 @@
 #include "api/finish.h"
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/limits.h"
 #include "base/result.h"
 #include "base/subtransaction.h"
 #include "cache/privileges.h"

@@ -15,6 +15,7 @@
 
 #include "api/lease_tickets.h"
 #include "api/take.h"
+#include "base/limits.h"
 #include "jobs/group_lease.h"
 #include "jobs/limit.h"
 #include "jobs/suspect.h"

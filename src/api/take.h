@@ -2,8 +2,6 @@
 #ifndef JOBQ_TAKE_H
 #define JOBQ_TAKE_H
 
-#include "jobq.h"
-
 #include "api/delivery.h"
 #include "jobs/claim.h"
 

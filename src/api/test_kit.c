@@ -23,6 +23,7 @@
 #include "base/clock.h"
 #include "base/compat.h"
 #include "base/guc.h"
+#include "base/limits.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
 #include "jobs/limit.h"

@@ -28,6 +28,8 @@
 #include "base/args.h"
 #include "base/clock.h"
 #include "base/compat.h"
+#include "base/lanes.h"
+#include "base/minmax.h"
 #include "cache/installation.h"
 #include "jobs/claim.h"
 #include "jobs/limit.h"

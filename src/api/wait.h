@@ -2,12 +2,12 @@
 #ifndef JOBQ_WAIT_H
 #define JOBQ_WAIT_H
 
-#include "jobq.h"
-
 #include "access/tupdesc.h"
 #include "datatype/timestamp.h"
+#include "fmgr.h"
 
 #include "api/queue_set.h"
+#include "base/lanes.h"
 
 #define WAIT_MAX_USECS (INT64CONST(24) * USECS_PER_HOUR)
 

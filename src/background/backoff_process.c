@@ -28,6 +28,7 @@
 #include "base/background_worker.h"
 #include "base/clock.h"
 #include "base/compat.h"
+#include "base/limits.h"
 #include "base/role_session.h"
 #include "base/utf8.h"
 #include "jobs/backoff.h"

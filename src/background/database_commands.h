@@ -2,8 +2,6 @@
 #ifndef JOBQ_DATABASE_COMMANDS_H
 #define JOBQ_DATABASE_COMMANDS_H
 
-#include "jobq.h"
-
 #include "nodes/nodes.h"
 
 extern Oid database_commands_prepare(Node *statement, bool top_level);

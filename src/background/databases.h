@@ -2,8 +2,6 @@
 #ifndef JOBQ_DATABASES_H
 #define JOBQ_DATABASES_H
 
-#include "jobq.h"
-
 #include "nodes/pg_list.h"
 
 /* How long the launcher waits before it looks at a locked database again, in microseconds. */

@@ -56,6 +56,7 @@
 #include "base/background_worker.h"
 #include "base/clock.h"
 #include "base/guc.h"
+#include "base/limits.h"
 #include "base/role_session.h"
 #include "base/utf8.h"
 

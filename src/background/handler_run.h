@@ -2,8 +2,6 @@
 #ifndef JOBQ_HANDLER_RUN_H
 #define JOBQ_HANDLER_RUN_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 #include "utils/jsonb.h"
 

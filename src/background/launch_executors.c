@@ -21,6 +21,7 @@
 #include "background/launch_executors.h"
 #include "background/worker_slots.h"
 #include "base/clock.h"
+#include "base/counters.h"
 #include "base/guc.h"
 #include "shmem/executor_share.h"
 #include "shmem/executor_slots.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_LAUNCH_EXECUTORS_H
 #define JOBQ_LAUNCH_EXECUTORS_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 
 extern TimestampTz launch_executors(void);

@@ -38,6 +38,7 @@
 #include "base/clock.h"
 #include "base/compat.h"
 #include "base/guc.h"
+#include "base/minmax.h"
 #include "shmem/executor_slots.h"
 #include "shmem/shmem.h"
 

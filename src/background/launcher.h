@@ -2,8 +2,6 @@
 #ifndef JOBQ_LAUNCHER_H
 #define JOBQ_LAUNCHER_H
 
-#include "jobq.h"
-
 extern void launcher_register(void);
 
 #endif

@@ -13,6 +13,8 @@
 #include "utils/timestamp.h"
 
 #include "background/pace.h"
+#include "base/counters.h"
+#include "base/minmax.h"
 #include "shmem/executor_slots.h"
 
 /* An executor takes as many jobs at once as it can probably run in this time. */

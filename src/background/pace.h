@@ -2,8 +2,6 @@
 #ifndef JOBQ_PACE_H
 #define JOBQ_PACE_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 
 #include "shmem/shmem.h"

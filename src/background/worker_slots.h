@@ -2,8 +2,6 @@
 #ifndef JOBQ_WORKER_SLOTS_H
 #define JOBQ_WORKER_SLOTS_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 #include "nodes/pg_list.h"
 #include "postmaster/bgworker.h"

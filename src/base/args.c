@@ -24,6 +24,8 @@
 
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/lanes.h"
+#include "base/limits.h"
 #include "base/utf8.h"
 
 /* Reports that a value which is required is null. */

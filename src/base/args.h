@@ -2,14 +2,14 @@
 #ifndef JOBQ_ARGS_H
 #define JOBQ_ARGS_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
+#include "fmgr.h"
 #include "utils/array.h"
 #include "utils/jsonb.h"
 #include "utils/jsonb.h"
 
 #include "base/compat.h"
+#include "base/lanes.h"
 
 /* What happens if the name or key of a new object is taken: the argument on_conflict. */
 typedef enum OnConflict

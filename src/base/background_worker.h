@@ -2,8 +2,6 @@
 #ifndef JOBQ_BACKGROUND_WORKER_H
 #define JOBQ_BACKGROUND_WORKER_H
 
-#include "jobq.h"
-
 #include "postmaster/bgworker.h"
 
 /*

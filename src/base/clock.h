@@ -2,8 +2,6 @@
 #ifndef JOBQ_CLOCK_H
 #define JOBQ_CLOCK_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 #include "utils/timestamp.h"
 

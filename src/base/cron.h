@@ -2,8 +2,6 @@
 #ifndef JOBQ_CRON_H
 #define JOBQ_CRON_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 #include "pgtime.h"
 

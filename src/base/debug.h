@@ -2,8 +2,6 @@
 #ifndef JOBQ_DEBUG_H
 #define JOBQ_DEBUG_H
 
-#include "jobq.h"
-
 #ifdef JOBQ_DEBUG
 extern void debug_point(const char *name);
 #define DEBUG_POINT(name) debug_point(name)

@@ -2,8 +2,6 @@
 #ifndef JOBQ_EVENT_KIND_H
 #define JOBQ_EVENT_KIND_H
 
-#include "jobq.h"
-
 #include "utils/array.h"
 
 typedef enum EventKind

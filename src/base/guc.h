@@ -2,8 +2,6 @@
 #ifndef JOBQ_GUC_H
 #define JOBQ_GUC_H
 
-#include "jobq.h"
-
 extern bool jobq_enabled;
 extern bool jobq_test;
 extern bool jobq_allow_restore;

@@ -16,6 +16,7 @@
 #include "postgres.h"
 
 #include "base/compat.h"
+#include "base/errcodes.h"
 #include "base/json_size.h"
 #include "base/json_text.h"
 #include "base/utf8.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_JSON_SIZE_H
 #define JOBQ_JSON_SIZE_H
 
-#include "jobq.h"
-
 #include "utils/jsonb.h"
 
 /* The deepest nesting of a value. Many JSON parsers refuse values that nest deeper. */

@@ -2,8 +2,6 @@
 #ifndef JOBQ_JSON_TEXT_H
 #define JOBQ_JSON_TEXT_H
 
-#include "jobq.h"
-
 #include "lib/stringinfo.h"
 #include "utils/jsonb.h"
 

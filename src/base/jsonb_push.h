@@ -2,8 +2,6 @@
 #ifndef JOBQ_JSONB_PUSH_H
 #define JOBQ_JSONB_PUSH_H
 
-#include "jobq.h"
-
 #include "base/compat.h"
 
 extern void jsonb_push(JsonbInState *state, JsonbIteratorToken token);

@@ -2,8 +2,7 @@
 #ifndef JOBQ_RESULT_H
 #define JOBQ_RESULT_H
 
-#include "jobq.h"
-
+#include "fmgr.h"
 #include "funcapi.h"
 
 /*

@@ -2,8 +2,6 @@
 #ifndef JOBQ_ROLE_REF_H
 #define JOBQ_ROLE_REF_H
 
-#include "jobq.h"
-
 /* A value of the type jobq_internal.role. It can have a short header. */
 typedef struct varlena RoleRef;
 

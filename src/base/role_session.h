@@ -2,8 +2,6 @@
 #ifndef JOBQ_ROLE_SESSION_H
 #define JOBQ_ROLE_SESSION_H
 
-#include "jobq.h"
-
 #include "base/background_worker.h"
 
 extern void role_session_connect(const BackgroundWorkerSetting *settings, int n);

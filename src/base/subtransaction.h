@@ -2,8 +2,6 @@
 #ifndef JOBQ_SUBTRANSACTION_H
 #define JOBQ_SUBTRANSACTION_H
 
-#include "jobq.h"
-
 extern bool subtransaction_run(bool (*function)(void *arg), void *arg, ErrorData **error);
 extern ErrorData *subtransaction_try(bool (*function)(void *arg), void *arg);
 

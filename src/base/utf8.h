@@ -2,8 +2,6 @@
 #ifndef JOBQ_UTF8_H
 #define JOBQ_UTF8_H
 
-#include "jobq.h"
-
 #include "lib/stringinfo.h"
 #include "mb/pg_wchar.h"
 

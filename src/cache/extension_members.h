@@ -2,8 +2,6 @@
 #ifndef JOBQ_EXTENSION_MEMBERS_H
 #define JOBQ_EXTENSION_MEMBERS_H
 
-#include "jobq.h"
-
 #include "catalog/objectaddress.h"
 
 extern Oid extension_if_complete(void);

@@ -28,6 +28,8 @@
 #include "base/args.h"
 #include "base/clock.h"
 #include "base/compat.h"
+#include "base/minmax.h"
+#include "base/names.h"
 #include "base/role_session.h"
 #include "cache/handler_cache.h"
 #include "cache/spi.h"

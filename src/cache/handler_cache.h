@@ -2,8 +2,6 @@
 #ifndef JOBQ_HANDLER_CACHE_H
 #define JOBQ_HANDLER_CACHE_H
 
-#include "jobq.h"
-
 #include "cache/queue_cache.h"
 
 #define HANDLER_ARGUMENTS_HINT \

@@ -43,6 +43,7 @@
 
 #include "base/compat.h"
 #include "base/guc.h"
+#include "base/names.h"
 #include "cache/extension_members.h"
 #include "cache/installation.h"
 #include "shmem/settings_commits.h"

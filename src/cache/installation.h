@@ -2,8 +2,6 @@
 #ifndef JOBQ_INSTALLATION_H
 #define JOBQ_INSTALLATION_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 #include "storage/lockdefs.h"
 #include "utils/relcache.h"

@@ -38,6 +38,8 @@
 #include "utils/syscache.h"
 
 #include "base/args.h"
+#include "base/limits.h"
+#include "base/names.h"
 #include "base/utf8.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"

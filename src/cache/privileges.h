@@ -11,7 +11,7 @@
 #ifndef JOBQ_PRIVILEGES_H
 #define JOBQ_PRIVILEGES_H
 
-#include "jobq.h"
+#include "fmgr.h"
 
 #include "base/compat.h"
 

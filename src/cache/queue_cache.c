@@ -26,8 +26,10 @@
 
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/counters.h"
 #include "base/event_kind.h"
 #include "base/json_size.h"
+#include "base/limits.h"
 #include "base/utf8.h"
 #include "cache/installation.h"
 #include "cache/queue_cache.h"

@@ -2,13 +2,13 @@
 #ifndef JOBQ_QUEUE_CACHE_H
 #define JOBQ_QUEUE_CACHE_H
 
-#include "jobq.h"
-
 #include <math.h>
 
 #include "utils/jsonb.h"
 
 #include "base/compat.h"
+#include "base/counters.h"
+#include "base/limits.h"
 #include "base/role_ref.h"
 #include "shmem/settings_commits.h"
 #include "shmem/shmem.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_SCHEDULE_OWNER_H
 #define JOBQ_SCHEDULE_OWNER_H
 
-#include "jobq.h"
-
 extern void schedule_check_owner(const char *owner, int32 queue_id);
 
 #endif

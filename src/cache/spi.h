@@ -2,8 +2,6 @@
 #ifndef JOBQ_SPI_H
 #define JOBQ_SPI_H
 
-#include "jobq.h"
-
 #include "executor/spi.h"
 
 #define SPI_MAX_ARGS 9

@@ -12,8 +12,6 @@
 #ifndef JOBQ_ATTEMPTS_H
 #define JOBQ_ATTEMPTS_H
 
-#include "jobq.h"
-
 #include "cache/queue_cache.h"
 #include "store/store.h"
 

@@ -26,8 +26,9 @@
 #include "utils/syscache.h"
 #include "utils/timestamp.h"
 
-#include "base/clock.h"
 #include "base/args.h"
+#include "base/clock.h"
+#include "base/limits.h"
 #include "cache/handler_cache.h"
 #include "jobs/backoff.h"
 #include "jobs/backoff_call.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_BACKOFF_H
 #define JOBQ_BACKOFF_H
 
-#include "jobq.h"
-
 #include "cache/queue_cache.h"
 
 extern int64 backoff_delay(QueueInfo *queue, int attempt, const text *error);

@@ -26,6 +26,7 @@
 
 #include "base/background_worker.h"
 #include "base/compat.h"
+#include "base/limits.h"
 #include "jobs/backoff_call.h"
 
 /* How long to wait for a free slot for background workers, and for the process and its answer. */

@@ -2,11 +2,10 @@
 #ifndef JOBQ_BACKOFF_CALL_H
 #define JOBQ_BACKOFF_CALL_H
 
-#include "jobq.h"
-
 #include "port/atomics.h"
 #include "storage/latch.h"
 
+#include "base/limits.h"
 #include "cache/queue_cache.h"
 
 /* Whose turn it is. */

@@ -2,8 +2,6 @@
 #ifndef JOBQ_CANCEL_H
 #define JOBQ_CANCEL_H
 
-#include "jobq.h"
-
 #include "jobs/transition.h"
 #include "store/store.h"
 

@@ -26,7 +26,10 @@
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
+#include "base/counters.h"
 #include "base/debug.h"
+#include "base/lanes.h"
+#include "base/limits.h"
 #include "jobs/claim.h"
 #include "jobs/due_ticket.h"
 #include "jobs/expired_lease.h"

@@ -2,8 +2,7 @@
 #ifndef JOBQ_CLAIM_H
 #define JOBQ_CLAIM_H
 
-#include "jobq.h"
-
+#include "base/lanes.h"
 #include "cache/queue_cache.h"
 #include "jobs/claim_budget.h"
 #include "store/store.h"

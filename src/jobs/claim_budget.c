@@ -14,6 +14,7 @@
 #include "executor/executor.h"
 
 #include "base/json_size.h"
+#include "base/lanes.h"
 #include "jobs/claim_budget.h"
 #include "jobs/step.h"
 #include "jobs/transition.h"

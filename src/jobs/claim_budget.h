@@ -2,8 +2,6 @@
 #ifndef JOBQ_CLAIM_BUDGET_H
 #define JOBQ_CLAIM_BUDGET_H
 
-#include "jobq.h"
-
 #include "cache/queue_cache.h"
 #include "store/store.h"
 

@@ -2,8 +2,6 @@
 #ifndef JOBQ_COOL_DOWN_H
 #define JOBQ_COOL_DOWN_H
 
-#include "jobq.h"
-
 #include "cache/queue_cache.h"
 
 #define COOL_DOWN_MAX_USECS USECS_PER_DAY

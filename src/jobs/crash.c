@@ -18,6 +18,8 @@
 
 #include "utils/builtins.h"
 
+#include "base/counters.h"
+#include "base/limits.h"
 #include "jobs/attempts.h"
 #include "jobs/crash.h"
 #include "transaction/xact.h"

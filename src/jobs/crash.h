@@ -2,8 +2,6 @@
 #ifndef JOBQ_CRASH_H
 #define JOBQ_CRASH_H
 
-#include "jobq.h"
-
 #include "cache/queue_cache.h"
 #include "jobs/transition.h"
 

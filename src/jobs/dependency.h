@@ -2,8 +2,6 @@
 #ifndef JOBQ_DEPENDENCY_H
 #define JOBQ_DEPENDENCY_H
 
-#include "jobq.h"
-
 #include "cache/queue_cache.h"
 #include "store/store.h"
 #include "transaction/note_list.h"

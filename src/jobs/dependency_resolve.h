@@ -2,8 +2,6 @@
 #ifndef JOBQ_DEPENDENCY_RESOLVE_H
 #define JOBQ_DEPENDENCY_RESOLVE_H
 
-#include "jobq.h"
-
 /* How the commit of the scheduler resolves dependents, and what it has done. */
 typedef struct SchedulerCommit
 {

@@ -15,6 +15,7 @@
 #include "miscadmin.h"
 #include "utils/timestamp.h"
 
+#include "base/limits.h"
 #include "cache/spi.h"
 #include "jobs/drained_worker.h"
 

@@ -2,8 +2,6 @@
 #ifndef JOBQ_DRAINED_WORKER_H
 #define JOBQ_DRAINED_WORKER_H
 
-#include "jobq.h"
-
 #include "shmem/shmem.h"
 
 extern bool worker_is_drained(DbSlot *db, const text *worker);

@@ -16,6 +16,9 @@
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
+#include "base/counters.h"
+#include "base/lanes.h"
+#include "base/limits.h"
 #include "jobs/due_ticket.h"
 #include "jobs/group_backlog.h"
 #include "jobs/group_recheck.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_DUE_TICKET_H
 #define JOBQ_DUE_TICKET_H
 
-#include "jobq.h"
-
 #include "cache/queue_cache.h"
 #include "store/store.h"
 

@@ -11,8 +11,6 @@
 #ifndef JOBQ_EVENT_BUFFER_H
 #define JOBQ_EVENT_BUFFER_H
 
-#include "jobq.h"
-
 #include "utils/jsonb.h"
 
 #include "base/event_kind.h"

@@ -22,7 +22,9 @@
 #include "utils/snapmgr.h"
 
 #include "base/clock.h"
+#include "base/counters.h"
 #include "base/debug.h"
+#include "base/minmax.h"
 #include "base/subtransaction.h"
 #include "jobs/crash.h"
 #include "jobs/event_buffer.h"

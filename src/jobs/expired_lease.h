@@ -2,8 +2,6 @@
 #ifndef JOBQ_EXPIRED_LEASE_H
 #define JOBQ_EXPIRED_LEASE_H
 
-#include "jobq.h"
-
 #include "cache/queue_cache.h"
 #include "store/store.h"
 

@@ -17,6 +17,7 @@
 #include "miscadmin.h"
 #include "utils/memutils.h"
 
+#include "base/lanes.h"
 #include "jobs/group_backlog.h"
 #include "jobs/group_lock.h"
 #include "jobs/group_note.h"

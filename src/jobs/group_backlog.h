@@ -2,8 +2,7 @@
 #ifndef JOBQ_GROUP_BACKLOG_H
 #define JOBQ_GROUP_BACKLOG_H
 
-#include "jobq.h"
-
+#include "base/lanes.h"
 #include "cache/queue_cache.h"
 #include "jobs/group_ticket.h"
 #include "store/store.h"

@@ -22,7 +22,9 @@
 #include "utils/memutils.h"
 
 #include "base/clock.h"
+#include "base/counters.h"
 #include "base/debug.h"
+#include "base/lanes.h"
 #include "jobs/group_commit.h"
 #include "jobs/group_hold.h"
 #include "jobs/group_lock.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_GROUP_COMMIT_H
 #define JOBQ_GROUP_COMMIT_H
 
-#include "jobq.h"
-
 extern void group_commit(bool prepare, bool is_test);
 
 #endif

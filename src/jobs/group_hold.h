@@ -2,8 +2,6 @@
 #ifndef JOBQ_GROUP_HOLD_H
 #define JOBQ_GROUP_HOLD_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 
 extern void group_hold(int32 queue_id, const text *key, TransactionId other);

@@ -23,7 +23,10 @@
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
+#include "base/counters.h"
 #include "base/debug.h"
+#include "base/lanes.h"
+#include "base/limits.h"
 #include "jobs/event_buffer.h"
 #include "jobs/group_lease.h"
 #include "jobs/group_lock.h"

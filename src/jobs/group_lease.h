@@ -2,8 +2,6 @@
 #ifndef JOBQ_GROUP_LEASE_H
 #define JOBQ_GROUP_LEASE_H
 
-#include "jobq.h"
-
 #include "cache/queue_cache.h"
 #include "jobs/claim_budget.h"
 #include "jobs/group_backlog.h"

@@ -20,6 +20,7 @@
 #include "miscadmin.h"
 #include "utils/snapmgr.h"
 
+#include "base/counters.h"
 #include "base/debug.h"
 #include "jobs/group_hold.h"
 #include "jobs/group_lock.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_GROUP_LOCK_H
 #define JOBQ_GROUP_LOCK_H
 
-#include "jobq.h"
-
 #include "storage/lockdefs.h"
 
 #include "jobs/group_ticket.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_GROUP_NOTE_H
 #define JOBQ_GROUP_NOTE_H
 
-#include "jobq.h"
-
 #include "cache/queue_cache.h"
 #include "jobs/group_ticket.h"
 #include "store/store.h"

@@ -20,6 +20,7 @@
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
+#include "base/lanes.h"
 #include "cache/spi.h"
 #include "jobs/group_backlog.h"
 #include "jobs/group_recheck.h"

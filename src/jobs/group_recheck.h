@@ -2,8 +2,6 @@
 #ifndef JOBQ_GROUP_RECHECK_H
 #define JOBQ_GROUP_RECHECK_H
 
-#include "jobq.h"
-
 #include "cache/queue_cache.h"
 #include "store/store.h"
 

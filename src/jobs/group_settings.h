@@ -2,8 +2,6 @@
 #ifndef JOBQ_GROUP_SETTINGS_H
 #define JOBQ_GROUP_SETTINGS_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 
 #include "cache/queue_cache.h"

@@ -19,6 +19,9 @@
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
+#include "base/counters.h"
+#include "base/lanes.h"
+#include "base/limits.h"
 #include "jobs/event_buffer.h"
 #include "jobs/group_ticket.h"
 #include "jobs/group_turn.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_GROUP_TICKET_H
 #define JOBQ_GROUP_TICKET_H
 
-#include "jobq.h"
-
 #include "cache/queue_cache.h"
 #include "jobs/group_settings.h"
 #include "store/store.h"

@@ -21,6 +21,7 @@
  */
 #include "postgres.h"
 
+#include "base/limits.h"
 #include "cache/installation.h"
 #include "jobs/group_turn.h"
 #include "store/ids_and_tokens.h"

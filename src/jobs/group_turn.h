@@ -2,8 +2,6 @@
 #ifndef JOBQ_GROUP_TURN_H
 #define JOBQ_GROUP_TURN_H
 
-#include "jobq.h"
-
 extern int group_turns_left(int64 seq, int weight);
 extern int64 group_turn_next(int64 seq, int left);
 extern int64 group_turn_seq(int64 next);

@@ -19,6 +19,7 @@
 #include "executor/executor.h"
 #include "utils/builtins.h"
 
+#include "base/counters.h"
 #include "cache/spi.h"
 #include "jobs/group_lease.h"
 #include "jobs/late_completion.h"

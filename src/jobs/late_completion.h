@@ -2,8 +2,6 @@
 #ifndef JOBQ_LATE_COMPLETION_H
 #define JOBQ_LATE_COMPLETION_H
 
-#include "jobq.h"
-
 #include "jobs/lease.h"
 #include "jobs/transition.h"
 

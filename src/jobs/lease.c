@@ -24,6 +24,7 @@
 
 #include "base/args.h"
 #include "base/debug.h"
+#include "base/errcodes.h"
 #include "base/json_size.h"
 #include "cache/privileges.h"
 #include "jobs/lease.h"

@@ -2,10 +2,9 @@
 #ifndef JOBQ_LEASE_H
 #define JOBQ_LEASE_H
 
-#include "jobq.h"
-
 #include "base/compat.h"
 
+#include "fmgr.h"
 #include "utils/jsonb.h"
 
 #include "cache/queue_cache.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_LEAVING_H
 #define JOBQ_LEAVING_H
 
-#include "jobq.h"
-
 #include "access/htup_details.h"
 
 #include "cache/queue_cache.h"

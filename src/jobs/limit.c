@@ -35,6 +35,7 @@
 #include "storage/lmgr.h"
 
 #include "base/clock.h"
+#include "base/counters.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
 #include "jobs/limit.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_LIMIT_H
 #define JOBQ_LIMIT_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 
 #include "base/clock.h"

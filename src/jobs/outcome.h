@@ -2,8 +2,6 @@
 #ifndef JOBQ_OUTCOME_H
 #define JOBQ_OUTCOME_H
 
-#include "jobq.h"
-
 #include "utils/jsonb.h"
 
 #include "cache/queue_cache.h"

@@ -15,6 +15,7 @@
 #include "postgres.h"
 
 #include "base/clock.h"
+#include "base/lanes.h"
 #include "jobs/group_lock.h"
 #include "jobs/group_turn.h"
 #include "jobs/parallel_claim.h"

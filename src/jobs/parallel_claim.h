@@ -2,8 +2,6 @@
 #ifndef JOBQ_PARALLEL_CLAIM_H
 #define JOBQ_PARALLEL_CLAIM_H
 
-#include "jobq.h"
-
 #include "nodes/pg_list.h"
 
 #include "jobs/group_lease.h"

@@ -16,6 +16,7 @@
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
+#include "base/counters.h"
 #include "jobs/group_lock.h"
 #include "jobs/parallel_settle.h"
 #include "store/ids_and_tokens.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_PARALLEL_SETTLE_H
 #define JOBQ_PARALLEL_SETTLE_H
 
-#include "jobq.h"
-
 #include "jobs/group_ticket.h"
 
 extern void parallel_settle(BacklogCommit *c, GroupWork *g);

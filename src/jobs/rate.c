@@ -33,6 +33,7 @@
 #include "storage/lmgr.h"
 
 #include "base/clock.h"
+#include "base/counters.h"
 #include "base/debug.h"
 #include "base/guc.h"
 #include "cache/installation.h"

@@ -2,10 +2,9 @@
 #ifndef JOBQ_RATE_H
 #define JOBQ_RATE_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 
+#include "base/counters.h"
 #include "cache/queue_cache.h"
 #include "transaction/note_list.h"
 

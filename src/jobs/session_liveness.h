@@ -2,8 +2,6 @@
 #ifndef JOBQ_SESSION_LIVENESS_H
 #define JOBQ_SESSION_LIVENESS_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 
 #include "shmem/shmem.h"

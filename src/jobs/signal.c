@@ -30,7 +30,9 @@
 
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/errcodes.h"
 #include "base/jsonb_push.h"
+#include "base/limits.h"
 #include "cache/spi.h"
 #include "jobs/lease.h"
 #include "jobs/signal.h"

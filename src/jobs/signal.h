@@ -2,8 +2,6 @@
 #ifndef JOBQ_SIGNAL_H
 #define JOBQ_SIGNAL_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 #include "utils/jsonb.h"
 #include "utils/snapshot.h"

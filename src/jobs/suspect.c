@@ -21,6 +21,7 @@
 #include "storage/lock.h"
 
 #include "base/debug.h"
+#include "base/limits.h"
 #include "jobs/suspect.h"
 #include "store/store.h"
 

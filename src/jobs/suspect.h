@@ -2,8 +2,6 @@
 #ifndef JOBQ_SUSPECT_H
 #define JOBQ_SUSPECT_H
 
-#include "jobq.h"
-
 #include "shmem/shmem.h"
 
 /* How many more suspects a claim may take. Set db and worker, and end with suspect_room_end(). */

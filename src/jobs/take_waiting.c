@@ -14,6 +14,7 @@
 
 #include "miscadmin.h"
 
+#include "base/counters.h"
 #include "jobs/group_backlog.h"
 #include "jobs/leaving.h"
 #include "jobs/take_waiting.h"

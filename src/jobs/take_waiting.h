@@ -2,8 +2,6 @@
 #ifndef JOBQ_TAKE_WAITING_H
 #define JOBQ_TAKE_WAITING_H
 
-#include "jobq.h"
-
 #include "cache/queue_cache.h"
 #include "jobs/transition.h"
 #include "store/store.h"

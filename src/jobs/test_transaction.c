@@ -16,6 +16,7 @@
 
 #include "access/xact.h"
 
+#include "base/limits.h"
 #include "jobs/dependency.h"
 #include "jobs/dependency_resolve.h"
 #include "jobs/due_ticket.h"

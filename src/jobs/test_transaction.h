@@ -2,8 +2,6 @@
 #ifndef JOBQ_TEST_TRANSACTION_H
 #define JOBQ_TEST_TRANSACTION_H
 
-#include "jobq.h"
-
 #include "cache/queue_cache.h"
 
 extern void test_transaction_settle(void);

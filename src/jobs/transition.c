@@ -20,7 +20,11 @@
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
+#include "base/counters.h"
 #include "base/jsonb_push.h"
+#include "base/lanes.h"
+#include "base/limits.h"
+#include "base/minmax.h"
 #include "base/utf8.h"
 #include "jobs/attempts.h"
 #include "jobs/backoff.h"

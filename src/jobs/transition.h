@@ -13,8 +13,6 @@
 #ifndef JOBQ_TRANSITION_H
 #define JOBQ_TRANSITION_H
 
-#include "jobq.h"
-
 #include "utils/jsonb.h"
 #include "utils/timestamp.h"
 

@@ -2,8 +2,6 @@
 #ifndef JOBQ_UNIQUE_KEY_H
 #define JOBQ_UNIQUE_KEY_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 
 #include "cache/queue_cache.h"

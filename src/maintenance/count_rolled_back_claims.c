@@ -13,6 +13,7 @@
 
 #include "base/clock.h"
 #include "base/debug.h"
+#include "base/minmax.h"
 #include "jobs/crash.h"
 #include "jobs/group_lease.h"
 #include "jobs/take_waiting.h"

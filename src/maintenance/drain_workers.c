@@ -18,6 +18,7 @@
 
 #include "admin/workers.h"
 #include "base/clock.h"
+#include "base/minmax.h"
 #include "cache/spi.h"
 #include "maintenance/task.h"
 

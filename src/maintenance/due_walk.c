@@ -15,6 +15,7 @@
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
+#include "base/minmax.h"
 #include "maintenance/due_walk.h"
 
 #define PEEK_WALK 2000         /* index entries that peek() reads at most */

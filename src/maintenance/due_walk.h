@@ -30,8 +30,6 @@
 #ifndef JOBQ_DUE_WALK_H
 #define JOBQ_DUE_WALK_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 
 #include "store/store.h"

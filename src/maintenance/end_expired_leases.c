@@ -12,6 +12,7 @@
 #include "utils/memutils.h"
 
 #include "base/clock.h"
+#include "base/minmax.h"
 #include "jobs/expired_lease.h"
 #include "jobs/session_liveness.h"
 #include "maintenance/due_walk.h"

@@ -23,6 +23,8 @@
 
 #include "base/clock.h"
 #include "base/guc.h"
+#include "base/lanes.h"
+#include "base/minmax.h"
 #include "maintenance/task.h"
 #include "shmem/claim_cursor.h"
 #include "store/store.h"

@@ -26,6 +26,7 @@
 #include "admin/schedules.h"
 #include "base/clock.h"
 #include "base/debug.h"
+#include "base/minmax.h"
 #include "base/subtransaction.h"
 #include "base/utf8.h"
 #include "cache/installation.h"

@@ -18,6 +18,7 @@
 
 #include "base/clock.h"
 #include "base/guc.h"
+#include "base/minmax.h"
 #include "jobs/due_ticket.h"
 #include "jobs/group_hold.h"
 #include "jobs/group_ticket.h"

@@ -14,6 +14,7 @@
 
 #include "utils/memutils.h"
 
+#include "base/counters.h"
 #include "base/guc.h"
 #include "cache/spi.h"
 #include "maintenance/task.h"

@@ -27,6 +27,7 @@
 #include "utils/snapmgr.h"
 
 #include "base/clock.h"
+#include "base/counters.h"
 #include "base/guc.h"
 #include "cache/queue_cache.h"
 #include "cache/spi.h"

@@ -13,6 +13,7 @@
 
 #include "utils/guc.h"
 
+#include "base/counters.h"
 #include "base/guc.h"
 #include "jobs/rate.h"
 #include "maintenance/task.h"

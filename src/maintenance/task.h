@@ -16,8 +16,6 @@
 #ifndef JOBQ_TASK_H
 #define JOBQ_TASK_H
 
-#include "jobq.h"
-
 #include <signal.h>
 
 #include "datatype/timestamp.h"

@@ -22,6 +22,8 @@
 #include "storage/lmgr.h"
 
 #include "base/clock.h"
+#include "base/counters.h"
+#include "base/minmax.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
 #include "jobs/outcome.h"

@@ -11,7 +11,9 @@
  */
 #include "postgres.h"
 
+#include "base/counters.h"
 #include "base/guc.h"
+#include "base/lanes.h"
 #include "maintenance/task.h"
 
 /* Wakes a session of each kind that waits for a queue with ready jobs. */

@@ -2,8 +2,6 @@
 #ifndef JOBQ_EXPLAIN_CODE_H
 #define JOBQ_EXPLAIN_CODE_H
 
-#include "jobq.h"
-
 #include "cache/handler_cache.h"
 #include "monitoring/reason.h"
 

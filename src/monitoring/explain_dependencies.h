@@ -2,8 +2,6 @@
 #ifndef JOBQ_EXPLAIN_DEPENDENCIES_H
 #define JOBQ_EXPLAIN_DEPENDENCIES_H
 
-#include "jobq.h"
-
 #include "monitoring/job_info.h"
 #include "monitoring/reason.h"
 

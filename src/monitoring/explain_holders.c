@@ -20,6 +20,7 @@
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
+#include "base/counters.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
 #include "monitoring/explain_holders.h"

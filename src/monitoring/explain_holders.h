@@ -2,8 +2,6 @@
 #ifndef JOBQ_EXPLAIN_HOLDERS_H
 #define JOBQ_EXPLAIN_HOLDERS_H
 
-#include "jobq.h"
-
 #include "monitoring/queue_stats.h"
 #include "monitoring/reason.h"
 

@@ -24,6 +24,8 @@
 #include "base/args.h"
 #include "base/clock.h"
 #include "base/guc.h"
+#include "base/lanes.h"
+#include "base/limits.h"
 #include "base/utf8.h"
 #include "cache/handler_cache.h"
 #include "cache/installation.h"

@@ -19,6 +19,7 @@
 #include "utils/tuplestore.h"
 
 #include "base/clock.h"
+#include "base/counters.h"
 #include "base/guc.h"
 #include "cache/handler_cache.h"
 #include "cache/installation.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_EXPLAIN_QUEUE_H
 #define JOBQ_EXPLAIN_QUEUE_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 
 #include "cache/queue_cache.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_EXPLAIN_SCHEDULES_H
 #define JOBQ_EXPLAIN_SCHEDULES_H
 
-#include "jobq.h"
-
 #include "monitoring/reason.h"
 
 extern void explain_schedules(ReasonList *list, Datum queue_ids, MemoryContext context);

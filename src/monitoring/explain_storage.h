@@ -2,8 +2,6 @@
 #ifndef JOBQ_EXPLAIN_STORAGE_H
 #define JOBQ_EXPLAIN_STORAGE_H
 
-#include "jobq.h"
-
 #include "monitoring/reason.h"
 #include "shmem/shmem.h"
 

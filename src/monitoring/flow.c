@@ -17,10 +17,11 @@
 
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/counters.h"
 #include "base/result.h"
 #include "cache/installation.h"
-#include "cache/queue_cache.h"
 #include "cache/privileges.h"
+#include "cache/queue_cache.h"
 #include "shmem/queue_flow.h"
 
 PG_FUNCTION_INFO_V1(jobq_queue_flow);

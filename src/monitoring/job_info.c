@@ -27,6 +27,8 @@
 #include "utils/tuplestore.h"
 
 #include "base/clock.h"
+#include "base/limits.h"
+#include "base/minmax.h"
 #include "base/result.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"

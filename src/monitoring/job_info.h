@@ -2,8 +2,6 @@
 #ifndef JOBQ_JOB_INFO_H
 #define JOBQ_JOB_INFO_H
 
-#include "jobq.h"
-
 #include "cache/queue_cache.h"
 #include "store/store.h"
 

@@ -16,6 +16,7 @@
 #include "utils/tuplestore.h"
 
 #include "base/clock.h"
+#include "base/minmax.h"
 #include "base/result.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"

@@ -20,6 +20,7 @@
 #include "utils/tuplestore.h"
 
 #include "base/args.h"
+#include "base/limits.h"
 #include "base/result.h"
 #include "base/subtransaction.h"
 #include "cache/installation.h"

@@ -28,6 +28,7 @@
 #include "utils/tuplestore.h"
 
 #include "base/clock.h"
+#include "base/counters.h"
 #include "base/guc.h"
 #include "base/result.h"
 #include "cache/installation.h"

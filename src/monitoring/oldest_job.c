@@ -21,6 +21,9 @@
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
+#include "base/counters.h"
+#include "base/lanes.h"
+#include "base/limits.h"
 #include "jobs/group_settings.h"
 #include "jobs/rate.h"
 #include "monitoring/oldest_job.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_OLDEST_JOB_H
 #define JOBQ_OLDEST_JOB_H
 
-#include "jobq.h"
-
 #include "monitoring/queue_stats.h"
 
 extern void oldest_job_find(QueueStats *stats, int n, TimestampTz old_enough);

@@ -10,6 +10,7 @@
 #include "executor/executor.h"
 #include "miscadmin.h"
 
+#include "base/counters.h"
 #include "monitoring/oldest_lease.h"
 
 /* Leaves only the ids of the active jobs in a lease. */

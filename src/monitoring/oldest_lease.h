@@ -2,8 +2,6 @@
 #ifndef JOBQ_OLDEST_LEASE_H
 #define JOBQ_OLDEST_LEASE_H
 
-#include "jobq.h"
-
 #include "monitoring/queue_stats.h"
 
 extern void oldest_lease_find(QueueStats *stats, int n);

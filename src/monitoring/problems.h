@@ -2,8 +2,6 @@
 #ifndef JOBQ_PROBLEMS_H
 #define JOBQ_PROBLEMS_H
 
-#include "jobq.h"
-
 #include "monitoring/queue_stats.h"
 #include "monitoring/reason.h"
 

@@ -13,6 +13,9 @@
 #include "utils/tuplestore.h"
 
 #include "base/clock.h"
+#include "base/counters.h"
+#include "base/limits.h"
+#include "base/minmax.h"
 #include "base/result.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"

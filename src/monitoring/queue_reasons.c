@@ -10,6 +10,7 @@
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
+#include "base/counters.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "monitoring/explain_code.h"

@@ -19,6 +19,7 @@
 #include "utils/snapmgr.h"
 
 #include "base/clock.h"
+#include "base/counters.h"
 #include "base/guc.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"

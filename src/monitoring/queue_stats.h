@@ -2,10 +2,9 @@
 #ifndef JOBQ_QUEUE_STATS_H
 #define JOBQ_QUEUE_STATS_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 
+#include "base/counters.h"
 #include "cache/queue_cache.h"
 #include "shmem/histogram.h"
 #include "shmem/shmem.h"

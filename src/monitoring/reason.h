@@ -2,8 +2,6 @@
 #ifndef JOBQ_REASON_H
 #define JOBQ_REASON_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 #include "fmgr.h"
 

@@ -2,8 +2,6 @@
 #ifndef JOBQ_RECENT_DEATHS_H
 #define JOBQ_RECENT_DEATHS_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 
 #include "store/store.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_CLAIM_CURSOR_H
 #define JOBQ_CLAIM_CURSOR_H
 
-#include "jobq.h"
-
 #include "shmem/shmem.h"
 
 /* A copy of one cursor for one claim, and what the claim has scanned. */

@@ -10,6 +10,7 @@
  */
 #include "postgres.h"
 
+#include "base/counters.h"
 #include "shmem/dead_alert.h"
 
 /*

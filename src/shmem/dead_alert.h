@@ -2,8 +2,6 @@
 #ifndef JOBQ_DEAD_ALERT_H
 #define JOBQ_DEAD_ALERT_H
 
-#include "jobq.h"
-
 #include "shmem/shmem.h"
 
 extern bool dead_alert_check(QueueSlot *slot, int threshold, int64 interval, int64 deaths,

@@ -25,6 +25,7 @@
 #include "utils/timestamp.h"
 
 #include "base/guc.h"
+#include "base/minmax.h"
 #include "shmem/executor_share.h"
 #include "shmem/executor_slots.h"
 

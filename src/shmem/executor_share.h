@@ -2,8 +2,6 @@
 #ifndef JOBQ_EXECUTOR_SHARE_H
 #define JOBQ_EXECUTOR_SHARE_H
 
-#include "jobq.h"
-
 #include "shmem/shmem.h"
 
 /* How much a queue needs an executor, from the least to the most. */

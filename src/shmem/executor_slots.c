@@ -22,6 +22,7 @@
 
 #include "base/compat.h"
 #include "base/guc.h"
+#include "base/minmax.h"
 #include "shmem/executor_slots.h"
 
 /* The slot of this process; NULL if it is not an executor. */

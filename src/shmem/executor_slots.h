@@ -2,8 +2,6 @@
 #ifndef JOBQ_EXECUTOR_SLOTS_H
 #define JOBQ_EXECUTOR_SLOTS_H
 
-#include "jobq.h"
-
 #include "shmem/shmem.h"
 
 /* The name of an executor as a worker, with its process id. */

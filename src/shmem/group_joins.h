@@ -2,8 +2,6 @@
 #ifndef JOBQ_GROUP_JOINS_H
 #define JOBQ_GROUP_JOINS_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 
 /* The other commits that are adding jobs to a group. */

@@ -2,8 +2,6 @@
 #ifndef JOBQ_HANGING_COMMITS_H
 #define JOBQ_HANGING_COMMITS_H
 
-#include "jobq.h"
-
 #include "shmem/shmem.h"
 
 extern void hanging_commits_list(DbSlot *db, TimestampTz now);

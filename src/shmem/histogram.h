@@ -9,8 +9,6 @@
 #ifndef JOBQ_HISTOGRAM_H
 #define JOBQ_HISTOGRAM_H
 
-#include "jobq.h"
-
 #include "port/pg_bitutils.h"
 
 #include "shmem/shmem.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_LEASE_EXTENSION_H
 #define JOBQ_LEASE_EXTENSION_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 
 typedef enum LeaseExtensionResult

@@ -10,6 +10,7 @@
  */
 #include "postgres.h"
 
+#include "base/counters.h"
 #include "shmem/histogram.h"
 #include "shmem/queue_flow.h"
 

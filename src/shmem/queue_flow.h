@@ -11,8 +11,6 @@
 #ifndef JOBQ_QUEUE_FLOW_H
 #define JOBQ_QUEUE_FLOW_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 
 #include "shmem/shmem.h"

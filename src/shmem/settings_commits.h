@@ -2,8 +2,6 @@
 #ifndef JOBQ_SETTINGS_COMMITS_H
 #define JOBQ_SETTINGS_COMMITS_H
 
-#include "jobq.h"
-
 #include "miscadmin.h"
 #include "utils/snapshot.h"
 

@@ -19,6 +19,7 @@
 
 #include "base/compat.h"
 #include "base/guc.h"
+#include "base/lanes.h"
 #include "shmem/shmem.h"
 
 /* A database can have this many queue slots as long as any are free. */

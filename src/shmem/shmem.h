@@ -23,8 +23,6 @@
 #ifndef JOBQ_SHMEM_H
 #define JOBQ_SHMEM_H
 
-#include "jobq.h"
-
 #include "access/transam.h"
 #include "datatype/timestamp.h"
 #include "port/atomics.h"
@@ -33,6 +31,9 @@
 #include "storage/lwlock.h"
 #include "storage/spin.h"
 
+#include "base/counters.h"
+#include "base/lanes.h"
+#include "base/limits.h"
 #include "shmem/wait_list.h"
 
 #define CURSOR_LOG 64

@@ -2,8 +2,6 @@
 #ifndef JOBQ_TEST_CLOCK_H
 #define JOBQ_TEST_CLOCK_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 
 #include "shmem/shmem.h"

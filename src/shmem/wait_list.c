@@ -15,6 +15,7 @@
 
 #include "port/pg_bitutils.h"
 
+#include "base/lanes.h"
 #include "shmem/wait_list.h"
 
 StaticAssertDecl(NUM_WAIT_SETS == 64, "QueueWaits.sets has a bit for each wait set");

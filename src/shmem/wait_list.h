@@ -2,11 +2,11 @@
 #ifndef JOBQ_WAIT_LIST_H
 #define JOBQ_WAIT_LIST_H
 
-#include "jobq.h"
-
 #include "port/atomics.h"
 #include "storage/condition_variable.h"
 #include "storage/lwlock.h"
+
+#include "base/lanes.h"
 
 /* Sessions that wait for the same thing. */
 typedef struct WaitList

@@ -2,8 +2,6 @@
 #ifndef JOBQ_WORKER_REPORTS_H
 #define JOBQ_WORKER_REPORTS_H
 
-#include "jobq.h"
-
 #include "shmem/shmem.h"
 
 /*

@@ -39,6 +39,7 @@
 
 #include "base/compat.h"
 #include "base/debug.h"
+#include "base/minmax.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
 #include "store/ids_and_tokens.h"

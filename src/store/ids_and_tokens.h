@@ -2,8 +2,6 @@
 #ifndef JOBQ_IDS_AND_TOKENS_H
 #define JOBQ_IDS_AND_TOKENS_H
 
-#include "jobq.h"
-
 #include "shmem/shmem.h"
 
 extern void id_allocate_many(DbSlot *db, int64 *ids, int n);

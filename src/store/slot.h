@@ -2,8 +2,6 @@
 #ifndef JOBQ_SLOT_H
 #define JOBQ_SLOT_H
 
-#include "jobq.h"
-
 #include "access/xact.h"
 #include "executor/tuptable.h"
 

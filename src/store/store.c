@@ -24,6 +24,7 @@
 #include "utils/snapmgr.h"
 
 #include "base/compat.h"
+#include "base/lanes.h"
 #include "cache/queue_cache.h"
 #include "store/store.h"
 

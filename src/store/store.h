@@ -8,8 +8,6 @@
 #ifndef JOBQ_STORE_H
 #define JOBQ_STORE_H
 
-#include "jobq.h"
-
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/relscan.h"
@@ -20,6 +18,8 @@
 #include "utils/snapshot.h"
 
 #include "base/compat.h"
+#include "base/counters.h"
+#include "base/limits.h"
 #include "cache/installation.h"
 #include "store/slot.h"
 

@@ -2,8 +2,6 @@
 #ifndef JOBQ_STORE_ARRAY_H
 #define JOBQ_STORE_ARRAY_H
 
-#include "jobq.h"
-
 #include "utils/array.h"
 
 #include "store/store.h"

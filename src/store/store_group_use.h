@@ -2,8 +2,6 @@
 #ifndef JOBQ_STORE_GROUP_USE_H
 #define JOBQ_STORE_GROUP_USE_H
 
-#include "jobq.h"
-
 #include "store/store.h"
 
 #define MAX_GROUP_HEADS 64

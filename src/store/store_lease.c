@@ -17,6 +17,7 @@
 #include "utils/rel.h"
 #include "utils/timestamp.h"
 
+#include "base/limits.h"
 #include "store/store.h"
 #include "store/store_array.h"
 

@@ -2,8 +2,6 @@
 #ifndef JOBQ_STORE_LOG_H
 #define JOBQ_STORE_LOG_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 #include "utils/jsonb.h"
 

@@ -2,8 +2,6 @@
 #ifndef JOBQ_STORE_RECENT_H
 #define JOBQ_STORE_RECENT_H
 
-#include "jobq.h"
-
 #include "store/store.h"
 
 /* Gets a row of the history, which stands for weight rows. */

@@ -2,8 +2,6 @@
 #ifndef JOBQ_STORE_SAMPLE_H
 #define JOBQ_STORE_SAMPLE_H
 
-#include "jobq.h"
-
 #include "store/store.h"
 
 typedef struct GroupSample

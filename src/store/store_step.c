@@ -37,6 +37,7 @@
 #include "base/clock.h"
 #include "base/json_size.h"
 #include "base/jsonb_push.h"
+#include "base/limits.h"
 #include "store/store.h"
 #include "store/store_log.h"
 #include "store/store_step.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_STORE_STEP_H
 #define JOBQ_STORE_STEP_H
 
-#include "jobq.h"
-
 #include "utils/jsonb.h"
 #include "utils/snapshot.h"
 

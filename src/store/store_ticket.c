@@ -14,6 +14,7 @@
 #include "utils/rel.h"
 #include "utils/timestamp.h"
 
+#include "base/lanes.h"
 #include "store/store.h"
 
 /*

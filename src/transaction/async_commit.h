@@ -2,8 +2,6 @@
 #ifndef JOBQ_ASYNC_COMMIT_H
 #define JOBQ_ASYNC_COMMIT_H
 
-#include "jobq.h"
-
 extern void async_commit_call_begin(bool first);
 extern void async_commit_call_end(bool may_be_lost);
 extern bool async_commit_would_wait(void);

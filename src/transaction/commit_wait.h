@@ -2,8 +2,6 @@
 #ifndef JOBQ_COMMIT_WAIT_H
 #define JOBQ_COMMIT_WAIT_H
 
-#include "jobq.h"
-
 #include "storage/lock.h"
 
 extern void commit_wait_limit(int timeout);

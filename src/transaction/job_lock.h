@@ -8,8 +8,6 @@
 #ifndef JOBQ_JOB_LOCK_H
 #define JOBQ_JOB_LOCK_H
 
-#include "jobq.h"
-
 #define JOB_STRIPES 256
 
 /* With their stripes, so many jobs take the default of max_locks_per_transaction. */

@@ -7,8 +7,6 @@
 #ifndef JOBQ_NOTE_LIST_H
 #define JOBQ_NOTE_LIST_H
 
-#include "jobq.h"
-
 #include "utils/memutils.h"
 
 typedef struct NoteList

@@ -2,10 +2,9 @@
 #ifndef JOBQ_NOTED_QUEUE_H
 #define JOBQ_NOTED_QUEUE_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 
+#include "base/counters.h"
 #include "cache/queue_cache.h"
 #include "shmem/histogram.h"
 #include "shmem/shmem.h"

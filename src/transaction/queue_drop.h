@@ -2,8 +2,6 @@
 #ifndef JOBQ_QUEUE_DROP_H
 #define JOBQ_QUEUE_DROP_H
 
-#include "jobq.h"
-
 #include "storage/lmgr.h"
 
 #include "cache/installation.h"

@@ -2,8 +2,6 @@
 #ifndef JOBQ_TELL_SCHEDULER_H
 #define JOBQ_TELL_SCHEDULER_H
 
-#include "jobq.h"
-
 #include "shmem/shmem.h"
 
 extern void tell_scheduler(TaskId task, TimestampTz when);

@@ -13,6 +13,7 @@
 #include "port/pg_bitutils.h"
 
 #include "base/guc.h"
+#include "base/lanes.h"
 #include "shmem/executor_slots.h"
 #include "transaction/wake.h"
 

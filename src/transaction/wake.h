@@ -2,10 +2,9 @@
 #ifndef JOBQ_WAKE_H
 #define JOBQ_WAKE_H
 
-#include "jobq.h"
-
 #include "common/hashfn.h"
 
+#include "base/lanes.h"
 #include "shmem/shmem.h"
 
 /* Numbers of tickets: for each choice, how many of them a worker with this choice takes. */

@@ -24,7 +24,9 @@
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
+#include "base/counters.h"
 #include "base/guc.h"
+#include "base/lanes.h"
 #include "shmem/claim_cursor.h"
 #include "shmem/dead_alert.h"
 #include "shmem/executor_slots.h"

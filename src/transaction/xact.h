@@ -8,10 +8,9 @@
 #ifndef JOBQ_XACT_H
 #define JOBQ_XACT_H
 
-#include "jobq.h"
-
 #include "datatype/timestamp.h"
 
+#include "base/counters.h"
 #include "cache/installation.h"
 #include "cache/queue_cache.h"
 

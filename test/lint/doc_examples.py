@@ -13,7 +13,7 @@ The first line of a fenced block says how it is checked:
 Other blocks are not checked here. The suite dev runs those of README.md and doc/dev-server.md.
 
 The script also checks the links of the pages, and the files and functions of src/ that they name.
-doc/api.md must be what doc/api.py makes, and must name every limit of src/jobq.h.
+doc/api.md must be what doc/api.py makes, and must name every limit of src/base/limits.h.
 """
 
 import functools
@@ -231,9 +231,9 @@ def check_generated():
 
 
 def check_limits(page):
-    header, text = read("src/jobq.h"), read(page).partition("\n## Limits\n")[2].partition("\n#")[0]
+    header, text = read("src/base/limits.h"), read(page).partition("\n## Limits\n")[2].partition("\n#")[0]
     limits = re.findall(r"^#define (JOBQ_(?:MAX|DEFAULT)_\w+) (\d+)\b", header, flags=re.M)
-    result(len(limits) > 5, "src/jobq.h: limits found")
+    result(len(limits) > 5, "src/base/limits.h: limits found")
     for name, value in limits:
         result(
             re.search(r"(?<!\d)(?<!\d,)%s(?!,?\d)" % "{:,}".format(int(value)), text) is not None,

@@ -136,7 +136,7 @@ subtest 'dump and restore' => sub {
 		'nothing has arrived');
 	sql('ALTER ROLE owner SET jobq.allow_restore = on');
 
-	my ($last_lane) = slurp_file('src/jobq.h') =~ /= (\d+),[^\n]*\n\s*NUM_LANES/;
+	my ($last_lane) = slurp_file('src/base/lanes.h') =~ /= (\d+),[^\n]*\n\s*NUM_LANES/;
 	is( state_as(
 			'owner',
 			'shop',
