@@ -9,15 +9,15 @@
 
 #include "miscadmin.h"
 
-#include "admin/view_guard.h"
-#include "admin/write_guard.h"
 #include "background/launcher.h"
 #include "base/guc.h"
 #include "cache/installation.h"
-#include "commit.h"
+#include "hooks/commit.h"
+#include "hooks/utility.h"
+#include "hooks/view_guard.h"
+#include "hooks/write_guard.h"
 #include "shmem/shmem.h"
 #include "transaction/xact.h"
-#include "utility.h"
 
 PG_MODULE_MAGIC;
 

@@ -154,7 +154,7 @@ installation_init(void)
 
 /*
  * Raises 55000 if a member of the extension belongs to a role that is not a superuser. That role
- * could have jobq run its code (admin/owner_guard.c).
+ * could have jobq run its code (hooks/owner_guard.c).
  */
 static void
 check_owners(void)

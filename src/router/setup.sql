@@ -9,7 +9,7 @@ AS $$
 DECLARE
 	n int := coalesce(cardinality(connections), 0);
 	known int := jobq_router.shards();
-	-- A shard knows a router by its application_name: see src/admin/shard_guard.c.
+	-- A shard knows a router by its application_name: see src/hooks/shard_guard.c.
 	options text := (
 		SELECT string_agg(format('%s p%s %L',
 			CASE WHEN i <= known THEN 'SET' WHEN known > 0 THEN 'ADD' ELSE '' END, i - 1,

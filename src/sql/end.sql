@@ -12,7 +12,7 @@ COMMENT ON FUNCTION jobq_internal.register_database IS
 -- of the application. Here it would let a role read the jobs of all queues.
 --
 -- The owner of the database administers jobq, and can dump it. So no function may do more for its
--- caller than this role may do. The owner passes these privileges on (src/admin/owner_grants.c).
+-- caller than this role may do. The owner passes these privileges on (src/hooks/owner_grants.c).
 DO $do$
 DECLARE
 	roles text := (

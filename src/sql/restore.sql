@@ -1,4 +1,4 @@
--- The checks of the rows that a restore inserts (src/admin/write_guard.c). jobq writes most rows
+-- The checks of the rows that a restore inserts (src/hooks/write_guard.c). jobq writes most rows
 -- without the executor, so these checks cost a job nothing.
 
 -- Some rows name a role with whose privileges jobq runs a function. Such a row takes effect only if

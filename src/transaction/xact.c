@@ -5,8 +5,8 @@
  *		ended.
  *
  * Before the commit, no other session can see the new rows. So a call only notes how the counters
- * change, which tickets it has made or taken, and whom to wake. src/commit.c has the notes applied
- * after the commit or the rollback. Nothing may allocate memory or fail then.
+ * change, which tickets it has made or taken, and whom to wake. src/hooks/commit.c has the notes
+ * applied after the commit or the rollback. Nothing may allocate memory or fail then.
  *
  * Each note has the number of its subtransaction. The notes of the latest subtransaction are at the
  * end of the list, so its end concerns only them.

@@ -28,7 +28,7 @@ extern bool xact_is_test;
 /* Raises 55000 if the commit has begun. */
 extern void xact_check_open(void);
 
-/* Called by src/commit.c at the end of a transaction or subtransaction. */
+/* Called by src/hooks/commit.c at the end of a transaction or subtransaction. */
 extern bool xact_dropped_extension(void);
 extern void xact_changed_limits(void);
 extern void xact_check_prepare(void);

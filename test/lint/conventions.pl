@@ -275,7 +275,7 @@ sub elog
 # occurs only once, and the README of its directory says what the file does.
 sub layers
 {
-	my @layers = (['background'], ['maintenance'], ['api', 'admin', 'monitoring'], ['jobs'], ['transaction'], ['store'],
+	my @layers = (['hooks'], ['background'], ['maintenance'], ['api', 'admin', 'monitoring'], ['jobs'], ['transaction'], ['store'],
 		['cache'], ['shmem'], ['base']);
 	my (%level, %dir_of, %uses);
 	for my $i (0 .. $#layers) { $level{$_} = $i for @{ $layers[$i] } }

@@ -17,12 +17,12 @@
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 
-#include "admin/function_renames.h"
 #include "admin/role_commands.h"
 #include "base/args.h"
 #include "cache/extension_members.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
+#include "hooks/function_renames.h"
 
 typedef struct Rename
 {

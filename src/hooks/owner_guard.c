@@ -19,8 +19,8 @@
 #include "commands/extension.h"
 #include "miscadmin.h"
 
-#include "admin/owner_guard.h"
 #include "cache/extension_members.h"
+#include "hooks/owner_guard.h"
 
 static void
 refuse(Oid owner)

@@ -22,12 +22,12 @@
 #include "utils/fmgrprotos.h"
 #include "utils/inval.h"
 
-#include "admin/write_guard.h"
 #include "base/compat.h"
 #include "base/guc.h"
 #include "cache/extension_members.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
+#include "hooks/write_guard.h"
 
 #define WRITES (ACL_INSERT | ACL_UPDATE | ACL_DELETE)
 

@@ -19,12 +19,12 @@
 #include "parser/parse_func.h"
 #include "utils/lsyscache.h"
 
-#include "admin/owner_grants.h"
 #include "admin/schema_usage.h"
 #include "base/compat.h"
 #include "base/names.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
+#include "hooks/owner_grants.h"
 
 /* Returns the privilege that the owner may pass on for a kind of object, or NULL. */
 static char *

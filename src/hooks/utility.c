@@ -18,18 +18,18 @@
 #include "utils/lsyscache.h"
 
 #include "admin/adopt.h"
-#include "admin/function_renames.h"
-#include "admin/owner_grants.h"
-#include "admin/owner_guard.h"
 #include "admin/role_commands.h"
-#include "admin/shard_guard.h"
-#include "admin/subscription_guard.h"
-#include "admin/table_guard.h"
-#include "admin/view_guard.h"
-#include "admin/write_guard.h"
 #include "background/database_commands.h"
+#include "hooks/function_renames.h"
+#include "hooks/owner_grants.h"
+#include "hooks/owner_guard.h"
+#include "hooks/shard_guard.h"
+#include "hooks/subscription_guard.h"
+#include "hooks/table_guard.h"
+#include "hooks/utility.h"
+#include "hooks/view_guard.h"
+#include "hooks/write_guard.h"
 #include "shmem/shmem.h"
-#include "utility.h"
 
 static ProcessUtility_hook_type next_hook = NULL;
 static object_access_hook_type next_access_hook = NULL;

@@ -18,9 +18,9 @@
 #include "parser/parsetree.h"
 #include "utils/lsyscache.h"
 
-#include "admin/view_guard.h"
 #include "base/compat.h"
 #include "cache/extension_members.h"
+#include "hooks/view_guard.h"
 
 /* What to call instead of each command. */
 typedef struct Advice

@@ -20,7 +20,7 @@
 #include "background/handler_run.h"
 #include "base/background_worker.h"
 #include "cache/installation.h"
-#include "commit.h"
+#include "hooks/commit.h"
 #include "jobs/backoff_call.h"
 #include "jobs/dependency.h"
 #include "jobs/dependency_resolve.h"

@@ -22,9 +22,9 @@
 #include "utils/builtins.h"
 #include "utils/syscache.h"
 
-#include "admin/subscription_guard.h"
 #include "base/compat.h"
 #include "cache/extension_members.h"
+#include "hooks/subscription_guard.h"
 
 /* Returns true if this row of pg_subscription names the publication of an outbox. */
 static bool

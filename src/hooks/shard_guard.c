@@ -20,8 +20,8 @@
 #include "utils/guc.h"
 #include "utils/varlena.h"
 
-#include "admin/shard_guard.h"
 #include "cache/extension_members.h"
+#include "hooks/shard_guard.h"
 
 /* The beginning of the application_name of a router. PgBouncer can add the host. */
 #define ROUTER "jobq_router"

@@ -18,11 +18,11 @@
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 
-#include "admin/table_guard.h"
 #include "base/compat.h"
 #include "cache/extension_members.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
+#include "hooks/table_guard.h"
 
 static int utility_depth = 0; /* number of utility statements that are running */
 
