@@ -14,7 +14,7 @@ EXTENSION = jobq
 EXTVERSION := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" jobq.control)
 MODULE_big = jobq
 
-SRCS = $(sort $(wildcard src/*.c src/*/*.c))
+SRCS = $(sort $(wildcard src/*.c src/*/*.c src/*/*/*.c))
 OBJS = $(SRCS:.c=.o)
 # The order matters: a view needs the functions that it calls.
 SQL_PARTS = $(patsubst %,src/sql/%.sql,tables testing privileges queues enqueue dequeue libraries \
@@ -71,7 +71,7 @@ all install installcheck clean:
 endif
 
 # Objects are rebuilt when a header or the build type (DEBUG, WERROR) changes.
-$(OBJS) $(SRCS:.c=.bc): $(wildcard src/*.h src/*/*.h) Makefile .build-type
+$(OBJS) $(SRCS:.c=.bc): $(wildcard src/*/*.h src/*/*/*.h) Makefile .build-type
 
 ifdef PRECOMPILE
 $(OBJS): src/base/compat.h.gch

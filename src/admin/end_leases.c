@@ -17,7 +17,7 @@
 #include "base/args.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
-#include "jobs/expired_lease.h"
+#include "jobs/claims/expired_lease.h"
 #include "transaction/xact.h"
 
 #define MAX_LEASES 1000 /* in one call */

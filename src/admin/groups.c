@@ -24,9 +24,9 @@
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
-#include "jobs/cool_down.h"
-#include "jobs/group_backlog.h"
-#include "jobs/group_lease.h"
+#include "jobs/claims/cool_down.h"
+#include "jobs/groups/group_backlog.h"
+#include "jobs/groups/group_lease.h"
 #include "transaction/queue_drop.h"
 #include "transaction/xact.h"
 

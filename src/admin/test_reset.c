@@ -12,7 +12,7 @@
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
-#include "jobs/rate.h"
+#include "jobs/claims/rate.h"
 #include "jobs/test_transaction.h"
 #include "shmem/test_clock.h"
 #include "transaction/queue_drop.h"

@@ -5,7 +5,7 @@
  *		more jobs.
  *
  * drain_worker() writes a row into jobq_internal.draining_worker. From its commit on, no dequeue
- * gives the worker a job (jobs/drained_worker.c). So the number of its leases can only fall.
+ * gives the worker a job (jobs/claims/drained_worker.c). So the number of its leases can only fall.
  *
  * At most step of its group leases are marked at a time. The worker learns of the mark at its next
  * extend(), finishes its current job and gives up the group. The scheduler then marks the next

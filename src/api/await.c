@@ -5,7 +5,8 @@
  *
  * The job becomes a dependent with the policy to run, as if it had been enqueued with after. Its
  * ticket is that of a pending job, with the flag that shows it as suspended. So the commit that
- * ends the last of the jobs makes it ready (jobs/dependencies.md), and it calls await() again.
+ * ends the last of the jobs makes it ready (jobs/workflows/dependencies.md), and it calls await()
+ * again.
  *
  *-------------------------------------------------------------------------
  */
@@ -25,10 +26,10 @@
 #include "base/args.h"
 #include "base/result.h"
 #include "cache/privileges.h"
-#include "jobs/dependency.h"
-#include "jobs/lease.h"
-#include "jobs/outcome.h"
-#include "jobs/step.h"
+#include "jobs/claims/lease.h"
+#include "jobs/workflows/dependency.h"
+#include "jobs/workflows/outcome.h"
+#include "jobs/workflows/step.h"
 #include "transaction/xact.h"
 
 PG_FUNCTION_INFO_V1(jobq_await);

@@ -22,9 +22,9 @@
 #include "base/limits.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
-#include "jobs/drained_worker.h"
-#include "jobs/lease.h"
-#include "jobs/session_liveness.h"
+#include "jobs/claims/drained_worker.h"
+#include "jobs/claims/lease.h"
+#include "jobs/claims/session_liveness.h"
 #include "transaction/xact.h"
 
 PG_FUNCTION_INFO_V1(jobq_dequeue);

@@ -22,7 +22,7 @@
 #include "base/limits.h"
 #include "cache/privileges.h"
 #include "jobs/event_buffer.h"
-#include "jobs/group_backlog.h"
+#include "jobs/groups/group_backlog.h"
 #include "jobs/take_waiting.h"
 #include "jobs/unique_key.h"
 #include "store/store.h"

@@ -24,11 +24,11 @@
 #include "base/lanes.h"
 #include "base/minmax.h"
 #include "jobs/event_buffer.h"
-#include "jobs/group_settings.h"
+#include "jobs/groups/group_settings.h"
 #include "jobs/leaving.h"
-#include "jobs/step.h"
 #include "jobs/take_waiting.h"
 #include "jobs/transition.h"
+#include "jobs/workflows/step.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 

@@ -2,7 +2,7 @@
 #ifndef JOBQ_EXTEND_H
 #define JOBQ_EXTEND_H
 
-#include "jobs/lease.h"
+#include "jobs/claims/lease.h"
 #include "store/store_step.h"
 
 extern TimestampTz extend_one(int64 job_id, int64 token, int64 lease);

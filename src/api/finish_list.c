@@ -34,13 +34,13 @@
 #include "base/limits.h"
 #include "cache/privileges.h"
 #include "cache/queue_cache.h"
+#include "jobs/claims/late_completion.h"
+#include "jobs/claims/lease.h"
 #include "jobs/event_buffer.h"
-#include "jobs/group_lease.h"
-#include "jobs/late_completion.h"
-#include "jobs/lease.h"
+#include "jobs/groups/group_lease.h"
 #include "jobs/leaving.h"
-#include "jobs/step.h"
 #include "jobs/transition.h"
+#include "jobs/workflows/step.h"
 #include "transaction/xact.h"
 
 /*

@@ -4,7 +4,7 @@
 
 #include "datatype/timestamp.h"
 
-#include "jobs/lease.h"
+#include "jobs/claims/lease.h"
 
 typedef enum FinishFunction
 {

@@ -4,7 +4,8 @@
  *		Leases the jobs whose tickets a claim has taken.
  *
  * A lease is one row with one token, for up to JOBQ_MAX_LEASE_JOBS jobs that have the same run
- * timeout. A suspect has a lease of its own, which shows that the worker holds it (jobs/suspect.c).
+ * timeout. A suspect has a lease of its own, which shows that the worker holds it
+ * (jobs/claims/suspect.c).
  *
  *-------------------------------------------------------------------------
  */
@@ -20,14 +21,14 @@
 #include "base/lanes.h"
 #include "base/limits.h"
 #include "jobs/attempts.h"
+#include "jobs/claims/late_completion.h"
+#include "jobs/claims/lease.h"
+#include "jobs/claims/session_liveness.h"
+#include "jobs/claims/suspect.h"
 #include "jobs/event_buffer.h"
-#include "jobs/group_lease.h"
-#include "jobs/late_completion.h"
-#include "jobs/lease.h"
-#include "jobs/session_liveness.h"
-#include "jobs/step.h"
-#include "jobs/suspect.h"
+#include "jobs/groups/group_lease.h"
 #include "jobs/transition.h"
+#include "jobs/workflows/step.h"
 #include "store/ids_and_tokens.h"
 #include "store/store.h"
 #include "transaction/tell_scheduler.h"

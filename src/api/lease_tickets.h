@@ -3,7 +3,7 @@
 #define JOBQ_LEASE_TICKETS_H
 
 #include "api/delivery.h"
-#include "jobs/claim.h"
+#include "jobs/claims/claim.h"
 
 extern int lease_tickets(const ClaimRequest *request, Ticket *tickets, int n, Deliveries *out);
 

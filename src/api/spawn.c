@@ -25,7 +25,7 @@
 #include "base/args.h"
 #include "base/jsonb_push.h"
 #include "base/limits.h"
-#include "jobs/step.h"
+#include "jobs/workflows/step.h"
 #include "transaction/xact.h"
 
 PG_FUNCTION_INFO_V1(jobq_spawn);

@@ -11,7 +11,7 @@
 #include "base/clock.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
-#include "jobs/cool_down.h"
+#include "jobs/claims/cool_down.h"
 #include "transaction/xact.h"
 
 PG_FUNCTION_INFO_V1(jobq_cool_down);

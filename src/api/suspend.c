@@ -7,8 +7,8 @@
  * the wait ends without a signal. So the job costs nothing while it waits. If its group waits for
  * it, the job is in the backlog, and its row there has the end of the wait.
  *
- * signal() locks the inbox of the job (jobs/signal.c), and then takes the ticket. suspend() never
- * waits for the inbox while it has the job, or the reverse: see jobs/locks.md.
+ * signal() locks the inbox of the job (jobs/workflows/signal.c), and then takes the ticket.
+ * suspend() never waits for the inbox while it has the job, or the reverse: see jobs/locks.md.
  *
  *-------------------------------------------------------------------------
  */
@@ -31,10 +31,10 @@
 #include "base/subtransaction.h"
 #include "cache/privileges.h"
 #include "jobs/event_buffer.h"
-#include "jobs/signal.h"
-#include "jobs/step.h"
 #include "jobs/take_waiting.h"
 #include "jobs/transition.h"
+#include "jobs/workflows/signal.h"
+#include "jobs/workflows/step.h"
 #include "transaction/xact.h"
 
 /* After so many microseconds, a job asks again that could not wait for the sender of a signal. */

@@ -3,8 +3,8 @@
  * take.c
  *		Takes jobs of one queue within its limits, for a worker or an executor.
  *
- * jobs/claim.c takes the tickets, and lease_tickets.c leases their jobs. This file decides how many
- * jobs a claim may take, and when it has to be repeated.
+ * jobs/claims/claim.c takes the tickets, and lease_tickets.c leases their jobs. This file decides
+ * how many jobs a claim may take, and when it has to be repeated.
  *
  *-------------------------------------------------------------------------
  */
@@ -16,9 +16,9 @@
 #include "api/lease_tickets.h"
 #include "api/take.h"
 #include "base/limits.h"
-#include "jobs/group_lease.h"
-#include "jobs/limit.h"
-#include "jobs/suspect.h"
+#include "jobs/claims/limit.h"
+#include "jobs/claims/suspect.h"
+#include "jobs/groups/group_lease.h"
 #include "jobs/test_transaction.h"
 #include "transaction/xact.h"
 

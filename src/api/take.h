@@ -3,7 +3,7 @@
 #define JOBQ_TAKE_H
 
 #include "api/delivery.h"
-#include "jobs/claim.h"
+#include "jobs/claims/claim.h"
 
 extern int take_jobs(const ClaimRequest *request, Deliveries *out);
 

@@ -26,7 +26,7 @@
 #include "base/limits.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
-#include "jobs/limit.h"
+#include "jobs/claims/limit.h"
 #include "jobs/test_transaction.h"
 #include "shmem/test_clock.h"
 #include "transaction/xact.h"

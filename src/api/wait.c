@@ -31,8 +31,8 @@
 #include "base/lanes.h"
 #include "base/minmax.h"
 #include "cache/installation.h"
-#include "jobs/claim.h"
-#include "jobs/limit.h"
+#include "jobs/claims/claim.h"
+#include "jobs/claims/limit.h"
 #include "transaction/wake.h"
 
 PG_FUNCTION_INFO_V1(jobq_wait);

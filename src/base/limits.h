@@ -28,7 +28,7 @@
  */
 #define JOBQ_NO_TIMEOUT (INT64CONST(2921575) * 86400 * 1000000)
 
-/* What follows from so many crashes of a job in a row. jobs/crash.c explains them. */
+/* What follows from so many crashes of a job in a row. jobs/claims/crash.c explains them. */
 #define JOBQ_SUSPECT_CRASHES 2 /* the job is a suspect */
 #define JOBQ_ALONE_CRASHES 3   /* it must be the only suspect of its worker */
 #define JOBQ_MAX_CRASHES 5     /* it is dead */

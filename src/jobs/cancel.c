@@ -24,10 +24,10 @@
 #include "storage/procarray.h"
 
 #include "jobs/cancel.h"
-#include "jobs/dependency.h"
-#include "jobs/group_lease.h"
+#include "jobs/groups/group_lease.h"
 #include "jobs/leaving.h"
 #include "jobs/take_waiting.h"
+#include "jobs/workflows/dependency.h"
 #include "shmem/executor_slots.h"
 #include "transaction/xact.h"
 

@@ -16,9 +16,9 @@
 
 #include "executor/executor.h"
 
-#include "jobs/dependency.h"
-#include "jobs/group_settings.h"
+#include "jobs/groups/group_settings.h"
 #include "jobs/leaving.h"
+#include "jobs/workflows/dependency.h"
 
 /*
  * Locks a job, and outdates it if it has a key. A snapshot has shown this version of its row, and

@@ -15,7 +15,7 @@
 #include "miscadmin.h"
 
 #include "base/counters.h"
-#include "jobs/group_backlog.h"
+#include "jobs/groups/group_backlog.h"
 #include "jobs/leaving.h"
 #include "jobs/take_waiting.h"
 #include "transaction/xact.h"

@@ -17,13 +17,13 @@
 #include "access/xact.h"
 
 #include "base/limits.h"
-#include "jobs/dependency.h"
-#include "jobs/dependency_resolve.h"
-#include "jobs/due_ticket.h"
-#include "jobs/expired_lease.h"
-#include "jobs/group_commit.h"
-#include "jobs/group_note.h"
+#include "jobs/claims/due_ticket.h"
+#include "jobs/claims/expired_lease.h"
+#include "jobs/groups/group_commit.h"
+#include "jobs/groups/group_note.h"
 #include "jobs/test_transaction.h"
+#include "jobs/workflows/dependency.h"
+#include "jobs/workflows/dependency_resolve.h"
 #include "transaction/xact.h"
 
 /* Notes that were set aside. */

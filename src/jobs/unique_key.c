@@ -21,7 +21,7 @@
 
 #include "base/clock.h"
 #include "jobs/cancel.h"
-#include "jobs/group_lease.h"
+#include "jobs/groups/group_lease.h"
 #include "jobs/leaving.h"
 #include "jobs/unique_key.h"
 #include "transaction/tell_scheduler.h"

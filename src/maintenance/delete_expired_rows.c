@@ -16,7 +16,7 @@
 
 #include "base/clock.h"
 #include "cache/spi.h"
-#include "jobs/outcome.h"
+#include "jobs/workflows/outcome.h"
 #include "maintenance/task.h"
 
 #define DELETE_DELAY (60 * USECS_PER_SEC) /* after the first row has expired */

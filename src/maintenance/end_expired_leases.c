@@ -13,8 +13,8 @@
 
 #include "base/clock.h"
 #include "base/minmax.h"
-#include "jobs/expired_lease.h"
-#include "jobs/session_liveness.h"
+#include "jobs/claims/expired_lease.h"
+#include "jobs/claims/session_liveness.h"
 #include "maintenance/due_walk.h"
 #include "maintenance/task.h"
 #include "store/store.h"

@@ -3,11 +3,11 @@
  * recheck_dependencies.c
  *		Checks pending jobs whose dependencies may have ended.
  *
- * Usually the commit that ends a dependency resolves its dependents (jobs/dependency_resolve.c).
- * This task does the rest: dependents whose ticket another transaction had locked then,
- * dependencies that ended in a prepared transaction, and jobs of a restored database. It runs when
- * a commit asks for it, and once after a start. The task only notes the jobs to check. The code
- * that runs before each commit then checks them.
+ * Usually the commit that ends a dependency resolves its dependents
+ * (jobs/workflows/dependency_resolve.c). This task does the rest: dependents whose ticket another
+ * transaction had locked then, dependencies that ended in a prepared transaction, and jobs of a
+ * restored database. It runs when a commit asks for it, and once after a start. The task only notes
+ * the jobs to check. The code that runs before each commit then checks them.
  *
  *-------------------------------------------------------------------------
  */
@@ -20,8 +20,8 @@
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
-#include "jobs/dependency.h"
-#include "jobs/outcome.h"
+#include "jobs/workflows/dependency.h"
+#include "jobs/workflows/outcome.h"
 #include "maintenance/task.h"
 #include "store/store.h"
 

@@ -31,7 +31,7 @@
 #include "base/guc.h"
 #include "cache/queue_cache.h"
 #include "cache/spi.h"
-#include "jobs/dependency.h"
+#include "jobs/workflows/dependency.h"
 #include "maintenance/task.h"
 #include "shmem/dead_alert.h"
 #include "transaction/tell_scheduler.h"

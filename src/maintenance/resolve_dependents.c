@@ -4,8 +4,8 @@
  *		Resolves the dependents that commits have left in jobq_internal.unresolved.
  *
  * The task only turns the oldest rows into notes. Its commit then does the work, with the limits of
- * any other commit (jobs/dependency_resolve.c). What is left gets new rows at the end, so a job
- * with very many dependents takes turns with the others.
+ * any other commit (jobs/workflows/dependency_resolve.c). What is left gets new rows at the end, so
+ * a job with very many dependents takes turns with the others.
  *
  * The commit does not wait for locks, so a job that another commit has locked gets a new row, too.
  * But if commits that name a job overlap all the time, only a transaction that waits gets its lock.
@@ -24,8 +24,8 @@
 #include "utils/timestamp.h"
 
 #include "cache/spi.h"
-#include "jobs/dependency.h"
-#include "jobs/dependency_resolve.h"
+#include "jobs/workflows/dependency.h"
+#include "jobs/workflows/dependency_resolve.h"
 #include "maintenance/task.h"
 
 #define RESOLVE_ROWS 500       /* rows in one transaction */

@@ -4,8 +4,8 @@
  *		Tidies the rows that say how far the queues have used their rate limits.
  *
  * Claims insert rows into jobq_internal.queue_rate, with times a little later than the true ones
- * (jobs/rate.c). This task keeps one row for each rate. When the scheduler is terminated, the row
- * gets the true time, so that only a crash costs a queue the margin.
+ * (jobs/claims/rate.c). This task keeps one row for each rate. When the scheduler is terminated,
+ * the row gets the true time, so that only a crash costs a queue the margin.
  *
  *-------------------------------------------------------------------------
  */
@@ -15,7 +15,7 @@
 
 #include "base/counters.h"
 #include "base/guc.h"
-#include "jobs/rate.h"
+#include "jobs/claims/rate.h"
 #include "maintenance/task.h"
 
 /* Returns true if the rows of a rate must be replaced. With is_last, no job starts any more. */

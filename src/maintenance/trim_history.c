@@ -26,7 +26,7 @@
 #include "base/minmax.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
-#include "jobs/outcome.h"
+#include "jobs/workflows/outcome.h"
 #include "maintenance/task.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"

@@ -21,7 +21,7 @@
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
-#include "jobs/dependency.h"
+#include "jobs/workflows/dependency.h"
 #include "monitoring/job_info.h"
 
 PG_FUNCTION_INFO_V1(jobq_batch);

@@ -20,7 +20,7 @@
 #include "base/result.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
-#include "jobs/lease.h"
+#include "jobs/claims/lease.h"
 #include "shmem/lease_extension.h"
 #include "shmem/worker_reports.h"
 

@@ -24,8 +24,8 @@
 #include "base/counters.h"
 #include "base/lanes.h"
 #include "base/limits.h"
-#include "jobs/group_settings.h"
-#include "jobs/rate.h"
+#include "jobs/claims/rate.h"
+#include "jobs/groups/group_settings.h"
 #include "monitoring/oldest_job.h"
 #include "shmem/claim_cursor.h"
 #include "store/store.h"
@@ -210,7 +210,8 @@ search_groups(HeadSearch *search)
 /*
  * Finds the first visible ticket with a sequence number from lo to hi, and updates the statistics
  * of the queue. start is the start of the claim cursor. If it is negative, the distance from it is
- * not measured: only tickets of groups with turns left have negative numbers (jobs/group_turn.c).
+ * not measured: only tickets of groups with turns left have negative numbers
+ * (jobs/groups/group_turn.c).
  */
 static void
 search_range(HeadSearch *search, int lane, int priority, int64 lo, int64 hi, int64 start)

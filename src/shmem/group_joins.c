@@ -4,8 +4,8 @@
  *		What the commits that share a group know of each other.
  *
  * A commit announces the groups to which it adds jobs, and its first place, until it is over.
- * jobs/group_commits.md says who relies on that. This is no hint, but a restart of the server loses
- * nothing, because it also ends the commits.
+ * jobs/groups/group_commits.md says who relies on that. This is no hint, but a restart of the
+ * server loses nothing, because it also ends the commits.
  *
  * A commit can have any number of groups, so they are in a Bloom filter (Bloom, 1970). A false
  * match only keeps the newest jobs of a group waiting for this commit. With 200 groups in the

@@ -197,12 +197,12 @@ typedef struct QueueSlot
 	/*
 	 * watched shows whether other jobs may depend on jobs of this queue. ending counts the commits
 	 * that end jobs of this queue and rely on no other transaction naming them.
-	 * jobs/dependency.c explains the protocol.
+	 * jobs/workflows/dependency.c explains the protocol.
 	 */
 	pg_atomic_uint32 watched;
 	pg_atomic_uint32 ending;
 
-	/* Whether live jobs of the queue may have rows in the table step (StepState, jobs/step.c). */
+	/* Whether live jobs of the queue may have step rows (StepState, jobs/workflows/step.c). */
 	pg_atomic_uint32 steps;
 
 	/* Counters and times, under mutex. */
@@ -238,7 +238,7 @@ typedef struct QueueSlot
 	/* Jobs that open transactions have taken, or may still take; under mutex. */
 	int64 reserved;
 
-	/* The use of the rates, under JobqShared.limit_lock. See jobs/rate.c. */
+	/* The use of the rates, under JobqShared.limit_lock. See jobs/claims/rate.c. */
 	RateUse rates[NUM_RATES];
 	bool rates_known; /* they contain the starts before the last start of the server */
 
@@ -339,7 +339,7 @@ typedef struct DbSlot
 	 */
 	pg_atomic_uint32 drains;
 
-	/* For jobs/dependency.c. */
+	/* For jobs/workflows/dependency.c. */
 	pg_atomic_uint32 watches;         /* grows when others begin to name the jobs of a queue */
 	pg_atomic_uint32 prepared_checks; /* grows when the scheduler looks for COMMIT PREPARED */
 	bool watched_without_slot;        /* a queue was watched while it had no slot */

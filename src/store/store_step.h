@@ -7,7 +7,7 @@
 
 #include "store/store.h"
 
-/* The kinds of rows that jobs/signal.c writes. */
+/* The kinds of rows that jobs/workflows/signal.c writes. */
 #define KIND_INBOX 'i'
 #define KIND_SIGNAL 'm'
 #define KIND_WAIT 'w'

@@ -11,7 +11,7 @@
  *
  * A commit locks stripes before jobs, both in ascending order, and each in a single mode. So no two
  * commits wait for each other. test/model/job_locks.pml checks the two levels, and
- * jobs/dependencies.md says which commit needs which mode.
+ * jobs/workflows/dependencies.md says which commit needs which mode.
  *
  *-------------------------------------------------------------------------
  */

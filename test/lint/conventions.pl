@@ -56,7 +56,7 @@ sub lines_of
 
 sub c_files
 {
-	return sort glob('src/*.[ch] src/*/*.[ch]');
+	return sort glob('src/*.[ch] src/*/*.[ch] src/*/*/*.[ch]');
 }
 
 # All text files of the project, whether under version control or not yet.
@@ -281,10 +281,11 @@ sub layers
 	for my $i (0 .. $#layers) { $level{$_} = $i for @{ $layers[$i] } }
 	for my $file (c_files())
 	{
-		my ($dir, $name) = $file =~ m{^src/(?:(\w+)/)?(\w+)\.[ch]$} or next;
-		$dir //= '';
-		breach("$file:1: $name is also the name of a file in src/$dir_of{$name}") if ($dir_of{$name} // $dir) ne $dir;
-		$dir_of{$name} = $dir;
+		my ($path, $name) = $file =~ m{^(.*)/(\w+)\.[ch]$} or next;
+		my $dir = (split m{/}, $path)[1] // '';
+		breach("$file:1: $name is also the name of a file in $dir_of{$name}") if ($dir_of{$name} // $path) ne $path;
+		$dir_of{$name} = $path;
+		breach("$path/README.md: does not name $name") if $dir ne '' && slurp("$path/README.md") !~ /`\Q$name\E(\.[ch])?`/;
 		breach("$file:1: $dir is in no layer of src/") unless $dir eq '' || defined $level{$dir};
 		my $n = 0;
 		for (lines_of($file))
@@ -292,11 +293,9 @@ sub layers
 			$n++;
 			breach("$file:$n: functions for SQL belong in api, admin or monitoring")
 			  if /^PG_FUNCTION_INFO_V1/ && $dir !~ /^(api|admin|monitoring)$/ && $file ne 'src/jobq.c';
-			next unless $dir ne '' && /^#include "(?:(\w+)\/)?(\w+)\.h"/;
-			my ($other, $header) = ($1 // '', $2);
-			next unless -e "src/$other/$header.h";
-			if ($other eq '') { breach("$file:$n: only jobq.h is below all layers") if $header ne 'jobq' }
-			elsif ($other eq $dir) { $uses{$name}{$header} = "$file:$n" if $header ne $name }
+			my ($included, $other, $header) = m{^#include "((\w+)/(?:\w+/)?(\w+)\.h)"} or next;
+			next unless $dir ne '' && -e "src/$included";
+			if ($other eq $dir) { $uses{$name}{$header} = "$file:$n" if $header ne $name }
 			elsif ($level{$other} <= $level{$dir}) { breach("$file:$n: $other is not below $dir") }
 		}
 	}
@@ -312,12 +311,6 @@ sub layers
 				push @path, [$next, "$at->[1] $next"] unless $seen{$next}++;
 			}
 		}
-	}
-	for my $dir (sort keys %level)
-	{
-		my $readme = -e "src/$dir/README.md" ? slurp("src/$dir/README.md") : '';
-		my %files = map { m{(\w+)\.[ch]$}; $1 => 1 } glob("src/$dir/*.[ch]");
-		for (sort keys %files) { breach("src/$dir/README.md: does not name $_") unless $readme =~ /`\Q$_\E(\.[ch])?`/ }
 	}
 }
 

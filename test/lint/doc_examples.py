@@ -287,7 +287,7 @@ def main():
         check_generated()
         check_limits("doc/api.md")
     if "doc/internals.md" in pages:
-        about_source = sorted(glob.glob("src/*/*.md"))
+        about_source = sorted(glob.glob("src/**/*.md", recursive=True))
         for page in about_source:
             check_links(page)
         check_names(["doc/internals.md"] + about_source)

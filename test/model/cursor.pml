@@ -1,6 +1,6 @@
 /*
  * The claim cursor of one lane and priority: src/shmem/claim_cursor.c, and scan_and_note() in
- * src/jobs/claim.c. Enqueues commit in any order, and announce their tickets a step later. Two
+ * src/jobs/claims/claim.c. Enqueues commit in any order, and announce their tickets a step later. Two
  * workers claim one or two tickets. A claim can be rolled back, or fail in the middle of its scan.
  *
  * Sets of sequence numbers are bit masks. The open intervals are one such set. In place of their

@@ -1,6 +1,6 @@
 /*
  * Commits that add jobs to one group at the same time, beside a worker and the scheduler.
- * src/jobs/group_commits.md has the rules, and names the variant that lacks each of them.
+ * src/jobs/groups/group_commits.md has the rules, and names the variant that lacks each of them.
  *
  * Each producer adds one job, and its commit can fail at the last moment. What a transaction writes
  * appears in the step of its commit. Only the row of the group shows earlier that it is being

@@ -13,7 +13,7 @@
  *	LASTS	no job expires after an extension that has answered "ok" for it
  *	STOPS	a job whose cancel has answered "active" does not wait again
  *
- * src/jobs/README.md has the rules, and variants.txt the option that drops each one.
+ * src/jobs/claims/README.md has the rules, and variants.txt the option that drops each one.
  */
 #define LEASE 2
 #define THIRD 2

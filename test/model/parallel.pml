@@ -3,7 +3,7 @@
  * jobs, two claims take them, workers end their leases, and the scheduler takes what is due. An
  * administrator cancels a job, or pauses and resumes the group. Workers can stop claiming, and jobs
  * can run for ever, at any moment. Claims, cancels and the scheduler can be rolled back. A commit
- * is one step. src/jobs/parallel_groups.md has the rules.
+ * is one step. src/jobs/groups/parallel_groups.md has the rules.
  *
  * A job is a bit in the backlog of its priority. The number of the bit is its group_seq.
  */

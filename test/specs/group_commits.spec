@@ -1,4 +1,4 @@
-# Commits that share a group at the same moment: see src/jobs/group_commits.md. The letter of a job is its group.
+# Commits that share a group at the same moment: see src/jobs/groups/group_commits.md. The letter of a job is its group.
 
 setup
 {

@@ -1,0 +1,156 @@
+/*-------------------------------------------------------------------------
+ *
+ * cool_down.c
+ *		Times in which no job of a queue or of a group starts.
+ *
+ * A cool-down is a row of jobq_internal.cool_down. Sessions learn of it as of a change of the
+ * settings, so claims of other queues and at other times pay nothing for it. The rows have no
+ * unique key, so that workers do not wait for each other. The latest end counts.
+ *
+ * The last row of a queue stays after its end, because the rates of the queue begin to fill only
+ * then (rate.c). The scheduler deletes those of groups.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "catalog/pg_type.h"
+#include "utils/builtins.h"
+
+#include "base/clock.h"
+#include "cache/spi.h"
+#include "jobs/claims/cool_down.h"
+#include "jobs/claims/limit.h"
+#include "jobs/groups/group_backlog.h"
+#include "jobs/groups/group_settings.h"
+#include "transaction/queue_drop.h"
+#include "transaction/tell_scheduler.h"
+#include "transaction/xact.h"
+
+/*
+ * Returns the ids of the queues to which a cool-down applies: for a group only its queue, otherwise
+ * all with the same limit_name. Needs spi_begin().
+ */
+static List *
+queues_to_cool(const QueueInfo *queue, const text *key)
+{
+	static SpiStatement sharers = {
+		.sql = "SELECT q.id FROM jobq_internal.queue q JOIN jobq_internal.queue me"
+			   " ON me.limit_name = q.limit_name WHERE me.id = $1 ORDER BY q.id DESC",
+		.result = SPI_OK_SELECT,
+		.nargs = 1,
+		.argtypes = {INT4OID}};
+	Datum id = Int32GetDatum(queue->id);
+	List *ids = NIL;
+	bool isnull;
+
+	if (key || queue->limit_group == 0)
+		return list_make1_int(queue->id);
+	for (uint64 i = spi_run(&sharers, &id, NULL); i > 0; i--)
+		ids = lappend_int(ids, DatumGetInt32(spi_value(i - 1, 1, &isnull)));
+	return ids;
+}
+
+/*
+ * Lets no job start before until, from the commit on. key names the group, or is NULL for the whole
+ * queue. Call this between xact_call_begin() and xact_call_end().
+ */
+void
+cool_down_begin(QueueInfo *queue, const text *key, TimestampTz until)
+{
+	static SpiStatement insert = {
+		.sql = "WITH shorter AS (DELETE FROM jobq_internal.cool_down WHERE ctid = ANY (ARRAY("
+			   "SELECT ctid FROM jobq_internal.cool_down WHERE queue_id = $1 AND group_key = $2"
+			   " AND until < $3 FOR UPDATE SKIP LOCKED)))"
+			   " INSERT INTO jobq_internal.cool_down SELECT $1, $2, $3 WHERE NOT EXISTS (SELECT"
+			   " FROM jobq_internal.cool_down WHERE queue_id = $1 AND group_key = $2"
+			   " AND until >= $3)",
+		.result = SPI_OK_INSERT,
+		.nargs = 3,
+		.argtypes = {INT4OID, TEXTOID, TIMESTAMPTZOID}};
+	SpiScope scope;
+	List *ids;
+
+	spi_begin(&scope);
+	ids = queues_to_cool(queue, key);
+	for (int i = 0; i < list_length(ids); i++)
+	{
+		int32 id = list_nth_int(ids, i);
+		Datum values[] = {Int32GetDatum(id), key ? PointerGetDatum(key) : CStringGetTextDatum(""),
+						  TimestampTzGetDatum(until)};
+
+		queue_drop_lock(id, ShareLock);
+		if (queue_by_id(id))
+			(void) spi_run(&insert, values, NULL);
+	}
+	spi_end(&scope);
+	xact_changed_limits();
+	if (key == NULL)
+		return;
+	backlog_recheck(queue, key);
+	tell_scheduler(TASK_TRIM_HISTORY, timestamp_add(until, USECS_PER_MINUTE));
+}
+
+/* Lets a queue that has just got a limit_name cool down with the others of that name. */
+void
+cool_down_join(QueueInfo *queue)
+{
+	TimestampTz until = 0;
+	SpiScope scope;
+	List *ids;
+
+	if (queue->limit_group == 0)
+		return;
+	spi_begin(&scope);
+	ids = queues_to_cool(queue, NULL);
+	for (int i = 0; i < list_length(ids); i++)
+	{
+		QueueInfo *other = queue_by_id(list_nth_int(ids, i));
+
+		until = Max(until, other ? other->cool_down_until : 0);
+	}
+	spi_end(&scope);
+	if (until > clock_now())
+		cool_down_begin(queue, NULL, until);
+}
+
+/* Ends what cool_down_begin() has begun with the same arguments, if anything. */
+void
+cool_down_end(QueueInfo *queue, const text *key)
+{
+	static SpiStatement delete = {
+		.sql = "DELETE FROM jobq_internal.cool_down WHERE queue_id = $1 AND group_key = $2",
+		.result = SPI_OK_DELETE,
+		.nargs = 2,
+		.argtypes = {INT4OID, TEXTOID}};
+	SpiScope scope;
+	List *ids;
+
+	spi_begin(&scope);
+	ids = queues_to_cool(queue, key);
+	for (int i = 0; i < list_length(ids); i++)
+	{
+		int32 id = list_nth_int(ids, i);
+		Datum values[] = {Int32GetDatum(id), key ? PointerGetDatum(key) : CStringGetTextDatum("")};
+		QueueInfo *cooled = spi_run(&delete, values, NULL) > 0 ? queue_by_id(id) : NULL;
+
+		if (cooled && key)
+			backlog_recheck(cooled, key);
+		else if (cooled)
+			xact_wake_all(cooled);
+	}
+	spi_end(&scope);
+}
+
+/* Returns true if the queue cools down now, or the group with this key, which can be NULL. */
+bool
+cool_down_applies(QueueInfo *queue, const text *key)
+{
+	GroupTables tables = {0};
+	GroupSettings settings = {0};
+
+	if (key && queue->group_cool_downs)
+		group_settings(&tables, queue, key, &settings);
+	group_close(&tables);
+	return limit_cools_down(queue) || settings.cool_down_until != 0;
+}

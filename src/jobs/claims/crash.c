@@ -1,0 +1,92 @@
+/*-------------------------------------------------------------------------
+ *
+ * crash.c
+ *		Counts the crashes of jobs.
+ *
+ * An attempt that ends without a result is a crash. One job can cause the crashes of all jobs of
+ * its worker, and the server cannot know which one. So a crash uses up no attempt: the attempt has
+ * its number and its row in jobq_internal.failure, but it is free (attempts.h). Instead, the
+ * job counts its crashes in a row. suspect.c keeps jobs with several crashes apart, until the one
+ * that causes them crashes alone.
+ *
+ * The caller of each function owns the job, as for transition.c. The slot of the job contains the
+ * new version of its row afterwards.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "utils/builtins.h"
+
+#include "base/counters.h"
+#include "base/limits.h"
+#include "jobs/attempts.h"
+#include "jobs/claims/crash.h"
+#include "transaction/xact.h"
+
+static const char *
+worker_name(const text *worker)
+{
+	return worker ? psprintf("\"%s\"", text_to_cstring(worker)) : "unknown";
+}
+
+/*
+ * Returns the error of a job that dies of its crashes. The first line is the same for all such
+ * jobs, so that they have the same kind of error.
+ */
+static text *
+last_error(int64 job_id, const Attempt *attempt, const text *cause)
+{
+	Snapshot snapshot = store_snapshot();
+	LastFailure before;
+	bool found = store_failure_last(snapshot, job_id, &before);
+
+	store_snapshot_done(snapshot);
+	return cstring_to_text(
+		psprintf("crashed %d times in a row, the last two as the only suspect of its worker\n"
+				 "The workers were %s and %s. The last crash: %s.",
+				 JOBQ_MAX_CRASHES, worker_name(found ? before.lease.worker : NULL),
+				 worker_name(attempt->worker), text_to_cstring(cause)));
+}
+
+/*
+ * Counts the crash of a job, and changes *failure accordingly. The caller then passes it to
+ * transition_fail() or group_lease_fail().
+ *
+ * The crash also uses an attempt if the queue's on_crash is fail, or if the job is to start only
+ * once. The job then dies only when it has none left.
+ */
+void
+crash_count(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const Attempt *attempt,
+			Failure *failure)
+{
+	int64 job_id = DatumGetInt64(slot_value(job, Anum_job_id));
+	int crashes = slot_count(job, Anum_job_crashes) + 1;
+
+	xact_count(queue, TOTAL_CRASHES, 1);
+	failure->crashed = true;
+	failure->is_free = !attempts_count_crashes(queue, job);
+	store_job_set_crashes(r->job, job, crashes, failure->is_free ? 1 : 0);
+	if (!failure->is_free || crashes < JOBQ_MAX_CRASHES)
+		return;
+	failure->retry = false;
+	failure->reason = "crashed";
+	failure->error = last_error(job_id, attempt, failure->error);
+}
+
+/*
+ * Counts a crash for a job that was behind the first unfinished one in the lease of its group. The
+ * worker may have run it without having reported the jobs before it, so it can be the cause. It
+ * returns without a failure and without an attempt. A suspect is never behind another job in a
+ * lease, so it never dies of this.
+ */
+void
+crash_count_follower(JobTables *r, QueueInfo *queue, TupleTableSlot *job)
+{
+	int crashes = slot_count(job, Anum_job_crashes);
+
+	if (crashes >= JOBQ_SUSPECT_CRASHES)
+		return;
+	xact_count(queue, TOTAL_CRASHES, 1);
+	store_job_set_crashes(r->job, job, crashes + 1, 0);
+}

@@ -1,0 +1,63 @@
+/*-------------------------------------------------------------------------
+ *
+ * drained_worker.c
+ *		Workers that get no more jobs, because drain_worker() was called for them.
+ *
+ * The mark is the row of the worker in jobq_internal.draining_worker. It holds for sessions that
+ * began before the call. So a new process that uses the old name, like a pod that was started
+ * again, gets jobs. After a restart of the server all sessions are new, and no mark holds any more.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "catalog/pg_type.h"
+#include "miscadmin.h"
+#include "utils/timestamp.h"
+
+#include "base/limits.h"
+#include "cache/spi.h"
+#include "jobs/claims/drained_worker.h"
+
+/* Looks the worker up in jobq_internal.draining_worker. */
+static bool
+is_marked(const text *worker)
+{
+	static SpiStatement find = {
+		.sql = "SELECT FROM jobq_internal.draining_worker WHERE worker = $1 AND requested >= $2",
+		.result = SPI_OK_SELECT,
+		.nargs = 2,
+		.argtypes = {TEXTOID, TIMESTAMPTZOID}};
+	Datum values[2] = {PointerGetDatum(worker), TimestampTzGetDatum(MyStartTimestamp)};
+
+	return spi_run_alone(&find, values, NULL) > 0;
+}
+
+/*
+ * Returns true if this session must not get jobs for the worker. worker can be NULL.
+ *
+ * Remembers the last answer. The counter grows after the commit that changes a mark, so an answer
+ * that is older than the commit does not last.
+ */
+bool
+worker_is_drained(DbSlot *db, const text *worker)
+{
+	static char name[JOBQ_MAX_NAME];
+	static int length = -1;
+	static uint32 known = 0;
+	static bool drained = false;
+	uint32 drains = pg_atomic_read_u32(&db->drains);
+
+	if (likely(drains == 0) || worker == NULL)
+		return false;
+	if (known != drains || length != VARSIZE_ANY_EXHDR(worker) ||
+		memcmp(name, VARDATA_ANY(worker), length) != 0)
+	{
+		length = -1; /* the search may fail */
+		drained = is_marked(worker);
+		known = drains;
+		length = VARSIZE_ANY_EXHDR(worker);
+		memcpy(name, VARDATA_ANY(worker), length);
+	}
+	return drained;
+}

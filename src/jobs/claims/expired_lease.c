@@ -1,0 +1,472 @@
+/*-------------------------------------------------------------------------
+ *
+ * expired_lease.c
+ *		Ends leases that have expired, and those of sessions that have ended.
+ *
+ * The lease row is locked first, and then the rows of its jobs, all without waiting. Only a later
+ * snapshot shows for certain which jobs of the lease have not ended. A lease is skipped if another
+ * transaction has locked it, or one of its jobs. But the jobs of a shared lease do not wait for
+ * each other: those that are not locked leave it, and its row stays.
+ *
+ * The scheduler does this for all queues (end_expired_leases.c). While no scheduler runs, a dequeue
+ * does it for its own queue.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "executor/executor.h"
+#include "miscadmin.h"
+#include "utils/builtins.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+
+#include "base/clock.h"
+#include "base/counters.h"
+#include "base/debug.h"
+#include "base/minmax.h"
+#include "base/subtransaction.h"
+#include "jobs/claims/crash.h"
+#include "jobs/claims/expired_lease.h"
+#include "jobs/claims/session_liveness.h"
+#include "jobs/event_buffer.h"
+#include "jobs/groups/group_lease.h"
+#include "jobs/leaving.h"
+#include "jobs/transition.h"
+#include "shmem/lease_extension.h"
+#include "shmem/worker_reports.h"
+#include "store/ids_and_tokens.h"
+#include "transaction/xact.h"
+
+/*
+ * While no scheduler runs, a session searches for expired leases at most once in LOOK_PAUSE
+ * microseconds, and then looks at no more than LOOK_WALK leases.
+ */
+#define LOOK_PAUSE (200 * 1000)
+#define LOOK_WALK 20000
+/* The pause after an error in this search. */
+#define FAILURE_PAUSE (10 * USECS_PER_SEC)
+
+/*
+ * Returns true if some jobs of a lease can expire without the others. In the lease of a group or of
+ * an executor, it matters which job is the first.
+ */
+static bool
+is_divisible(const Lease *row)
+{
+	return lease_is_shared(row) && row->session >= 0;
+}
+
+/*
+ * Sets row->busy to the jobs of a lease that another transaction has locked. With lock, locks the
+ * others. Returns false if some are busy, and no job can end without them.
+ */
+static bool
+find_busy(Lease *row, bool lock)
+{
+	StoreTable *table = store_open(TABLE_JOB);
+	TupleTableSlot *job = store_read_slot(table);
+	Snapshot snapshot = store_snapshot();
+	bool any = false;
+
+	row->busy = 0;
+	for (int i = 0; i < row->njobs; i++)
+	{
+		if (!store_lease_job(table, snapshot, row, i, job))
+			continue;
+		if (lock ? store_lease_lock_job(table, row, i, job, LEASE_EXCLUSIVE, false) == TM_WouldBlock
+				 : TransactionIdIsValid(store_blocker(table, &job->tts_tid, LEASE_EXCLUSIVE)))
+			row->busy |= UINT64CONST(1) << i;
+		else
+			any = true;
+	}
+	store_snapshot_done(snapshot);
+	ExecDropSingleTupleTableSlot(job);
+	store_close(table);
+	return (row->busy == 0 && !(lock && row->stays)) || (any && is_divisible(row));
+}
+
+/* Returns true if no extension keeps a lease. The caller has its row or its expiry lock. */
+static bool
+has_expired(StoreTable *lease, const Lease *row)
+{
+	TimestampTz now = clock_now(); /* before liveness_grace(), see lease_extension.c */
+	Lease newest = *row;
+
+	if (row->stays)
+	{
+		store_lease_add_uncommitted(lease, &newest);
+		/* That scan can miss a row that cancel() is updating. */
+		if (newest.lease_until > now || !store_lease_reread(lease, &newest))
+			return false;
+	}
+	return newest.lease_until <= now && liveness_grace(row) <= now;
+}
+
+/*
+ * Locks an expired lease and its jobs, as far as this is possible, and sets row->busy and
+ * row->stays. Returns TM_Ok if jobs can end, and TM_Deleted if the lease has ended.
+ */
+static TM_Result
+lock_lease(StoreTable *lease, Lease *row, bool session_ended)
+{
+	TM_Result result;
+
+	/* A lock that is of no use would keep the worker from extending or ending the lease. */
+	if (!find_busy(row, false))
+		return TM_WouldBlock;
+	result = store_lease_lock(lease, row, LEASE_EXCLUSIVE, false);
+	row->stays = result == TM_WouldBlock && is_divisible(row) &&
+				 !TransactionIdIsValid(store_blocker(lease, &row->tid, LEASE_KEY_SHARE)) &&
+				 store_expiry_try_lock(lease, row->token, ExclusiveLock);
+	if (result != TM_Ok && !row->stays)
+		return result;
+	if (!(session_ended || has_expired(lease, row)) || !find_busy(row, true))
+	{
+		if (row->stays)
+			store_expiry_unlock(lease, row->token, ExclusiveLock);
+		return TM_WouldBlock;
+	}
+	if (row->stays)
+		(void) store_lease_reread(lease, row); /* Until now, cancel() could set bits. */
+	row->stays |= row->busy != 0;
+	return TM_Ok;
+}
+
+/*
+ * Locks leases as expired_lease_lock() does. With session_ended, also locks those that have not
+ * expired.
+ */
+static int
+lock_leases(StoreTable *lease, Lease *rows, int n, bool session_ended,
+			void (*busy)(TimestampTz ends))
+{
+	int kept = 0;
+
+	for (int i = 0; i < n; i++)
+	{
+		TimestampTz ends = rows[i].lease_until;
+		TM_Result result;
+
+		DEBUG_POINT("lease-expired");
+		result = lock_lease(lease, &rows[i], session_ended);
+		if (result == TM_Ok)
+		{
+			if (rows[i].stays && busy)
+				busy(ends);
+			rows[kept++] = rows[i];
+		}
+		else if (result != TM_Deleted && busy)
+			busy(ends);
+	}
+	return kept;
+}
+
+/*
+ * Locks leases that have expired. Removes those from the list that have ended, that another
+ * transaction has locked, or that were extended meanwhile. For the last two kinds, calls busy,
+ * unless it is NULL, with the end of the lease, so that the caller can look again. Returns how many
+ * leases are left in the list.
+ */
+int
+expired_lease_lock(StoreTable *lease, Lease *rows, int n, void (*busy)(TimestampTz ends))
+{
+	return lock_leases(lease, rows, n, false, busy);
+}
+
+/* Does the same for leases whose session has ended, even if they have not expired. */
+int
+expired_lease_lock_orphans(StoreTable *lease, Lease *rows, int n, void (*busy)(TimestampTz ends))
+{
+	return lock_leases(lease, rows, n, true, busy);
+}
+
+/* Returns true if the lease has lasted until its deadline, so that it could not be extended. */
+static bool
+reached_deadline(const Lease *row)
+{
+	return row->lease_until >= row->deadline && row->deadline <= clock_now();
+}
+
+/*
+ * Returns true if the end of a lease is a crash of its jobs. It is not for an executor, where it is
+ * known which job ran. Nor is it at the deadline, if the worker was still alive shortly before,
+ * unless earlier jobs of a group have used a part of the time: had_all_time is false then.
+ */
+static bool
+is_crash(const Lease *row, bool had_all_time)
+{
+	return row->session >= 0 && !(had_all_time && row->extended_late && reached_deadline(row));
+}
+
+/*
+ * Returns the error text of an attempt whose lease has expired. If the process of an executor has
+ * ended, the handler may have caused this, so the error says so.
+ */
+static text *
+failure_text(const Lease *row, TupleTableSlot *job)
+{
+	if (row->session < 0)
+		return cstring_to_text(
+			"the process that ran the handler ended; see the server log for the reason");
+	if (!reached_deadline(row))
+		return cstring_to_text("lease expired");
+	return cstring_to_text(psprintf("timed out after %s (timeout of the %s)%s",
+									interval_text(row->deadline - row->started),
+									slot_attisnull(job, Anum_job_timeout) ? "queue" : "job",
+									row->extended_late ? "" : ", without a recent heartbeat"));
+}
+
+/*
+ * Returns how the attempt of a job has failed whose lease has expired, and counts it if it is a
+ * crash. After a crash that uses no attempt, the job runs again at once.
+ */
+static Failure
+expired_attempt(JobTables *tables, QueueInfo *queue, const Lease *row, TupleTableSlot *job,
+				const Attempt *attempt, bool crashed)
+{
+	Failure failure = {.error = failure_text(row, job),
+					   .reason = "lease_expired",
+					   .retry_in = RETRY_IN_DEFAULT,
+					   .retry = true};
+
+	if (crashed)
+		crash_count(tables, queue, job, attempt, &failure);
+	if (failure.is_free)
+		failure.retry_in = 0;
+	return failure;
+}
+
+/*
+ * Ends the jobs of a lease without a group. A leaving job is cancelled, and for the others an
+ * attempt has failed. Returns how many jobs there were.
+ *
+ * An executor runs the jobs of a lease one after the other. So only the first one that is left can
+ * have begun, and the others are returned without counting an attempt.
+ */
+static int
+end_jobs(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot snapshot, TupleTableSlot *job)
+{
+	bool crashed = is_crash(row, true);
+	int unfinished = 0;
+
+	for (int i = 0; i < row->njobs; i++)
+	{
+		Attempt attempt = transition_attempt(row, i);
+
+		if ((row->busy & (UINT64CONST(1) << i)) != 0 ||
+			!store_lease_job(tables->job, snapshot, row, i, job))
+			continue;
+		if (leaving_check(tables->job, row, i, job))
+			(void) transition_leave(tables, queue, job, &attempt,
+									crashed ? NULL : failure_text(row, job));
+		else if (row->session < 0 && unfinished > 0)
+		{
+			transition_requeue(tables, queue, job, attempt.attempt - 1, tables->now);
+			event_job(queue, EVENT_WAITING, job, attempt.attempt - 1, EVENT_NO_DELAY, NULL);
+		}
+		else
+		{
+			Failure failure = expired_attempt(tables, queue, row, job, &attempt, crashed);
+
+			attempt.expired = crashed;
+			(void) transition_fail(tables, queue, job, &attempt, &failure, NULL);
+		}
+		unfinished++;
+	}
+	return unfinished;
+}
+
+/*
+ * Ends a group lease. The first job that is left is cancelled, or its attempt has failed. The jobs
+ * after it return to the backlog. Returns how many jobs there were.
+ *
+ * Only if no jobs return, the worker can still complete the first one. It would continue with the
+ * next job otherwise, while another worker may already have it.
+ */
+static int
+end_group_lease(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot snapshot,
+				TupleTableSlot *job)
+{
+	bool crashed = is_crash(row, store_lease_job(tables->job, snapshot, row, 0, job));
+	GroupLeaseEnd e;
+	int unfinished = 0;
+	int last = row->njobs - 1;
+
+	while (last > 0 && !store_lease_job(tables->job, snapshot, row, last, job))
+		last--;
+	group_lease_end_begin(&e, tables, queue, row);
+	/* A dequeue that ends a lease may take only tickets with new numbers of this transaction. */
+	e.how.return_seq = 0;
+	for (int i = 0; i < row->njobs; i++)
+	{
+		Attempt attempt = transition_attempt(row, i);
+
+		if (!store_lease_job(tables->job, snapshot, row, i, job))
+			continue;
+		if (unfinished++ > 0)
+		{
+			if (crashed)
+				crash_count_follower(tables, queue, job);
+			group_lease_return(&e, i, job, &attempt);
+		}
+		else if (leaving_check(tables->job, row, i, job))
+		{
+			group_lease_read_key(&e, job);
+			(void) transition_leave(tables, queue, job, &attempt,
+									crashed ? NULL : failure_text(row, job));
+		}
+		else
+		{
+			Failure failure = expired_attempt(tables, queue, row, job, &attempt, crashed);
+
+			attempt.expired = crashed && i == last;
+			(void) group_lease_fail(&e, i, job, &attempt, &failure);
+		}
+	}
+	group_lease_end(&e);
+	return unfinished;
+}
+
+/* Ends a locked lease, but keeps it for its busy jobs. Returns how many jobs have left it. */
+static int
+end_lease(JobTables *tables, StoreTable *lease, Lease *row, Snapshot snapshot, TupleTableSlot *job)
+{
+	QueueInfo *queue = queue_by_id(row->queue_id);
+	int unfinished = 0;
+
+	/* Each extension counts for the question whether this is a timeout or a crash. */
+	if (row->stays)
+		store_lease_add_uncommitted(lease, row);
+	row->lease_until = max_int64(row->lease_until, lease_extension_until(row->token, NULL));
+	row->extended_late |= lease_extension_was_late(row->token);
+	if (queue && row->group_id > 0)
+		unfinished = end_group_lease(tables, queue, row, snapshot, job);
+	else if (queue)
+		unfinished = end_jobs(tables, queue, row, snapshot, job);
+	if (unfinished > 0)
+		xact_count(queue, COUNT_ACTIVE, -unfinished);
+	if (row->stays)
+		return unfinished;
+	if (unfinished > 0)
+	{
+		xact_count(queue, TOTAL_EXPIRED_LEASES, 1);
+		if (row->worker && is_crash(row, true))
+			worker_report_crash(text_to_cstring(row->worker), queue->id);
+	}
+	/* Without waiting, this would take our own lock for that of another transaction. */
+	if (store_delete(lease, &row->tid, true) != TM_Ok)
+		elog(ERROR, "lease " INT64_FORMAT " changed although it is locked", row->token);
+	return unfinished;
+}
+
+/*
+ * Ends leases that expired_lease_lock() has locked. Calls working_on, unless it is NULL, with the
+ * token of each lease before it ends the lease, and with 0 after that. Returns how many jobs the
+ * leases had.
+ */
+int64
+expired_lease_end(StoreTable *lease, Lease *rows, int n, void (*working_on)(int64 token))
+{
+	JobTables tables;
+	Snapshot snapshot;
+	TupleTableSlot *job;
+	int64 jobs = 0;
+
+	if (n == 0)
+		return 0;
+	transition_begin(&tables);
+	job = store_read_slot(tables.job);
+	snapshot = store_snapshot();
+	for (int i = 0; i < n; i++)
+	{
+		CHECK_FOR_INTERRUPTS();
+		if (working_on)
+			working_on(rows[i].token);
+		jobs += end_lease(&tables, lease, &rows[i], snapshot, job);
+		if (working_on)
+			working_on(0);
+	}
+	store_snapshot_done(snapshot);
+	ExecDropSingleTupleTableSlot(job);
+	transition_end(&tables);
+	return jobs;
+}
+
+typedef struct EndSome
+{
+	QueueInfo *queue;
+	int max;
+	TimestampTz from;
+	bool groups;
+	int ended; /* the result */
+} EndSome;
+
+/* Finds and ends expired leases of a queue. */
+static bool
+end_some(void *arg)
+{
+	EndSome *some = arg;
+	StoreTable *lease = store_open(TABLE_LEASE);
+	Snapshot snapshot = store_snapshot();
+	Lease *rows = palloc(some->max * sizeof(Lease));
+	int n = 0;
+	int looked = 0;
+	StoreScan scan;
+
+	store_lease_scan(&scan, lease, snapshot, some->from, clock_now());
+	while (n < some->max && looked++ < LOOK_WALK && store_scan_next(&scan))
+	{
+		CHECK_FOR_INTERRUPTS();
+		if (DatumGetInt32(slot_value(scan.slot, Anum_lease_queue_id)) != some->queue->id)
+			continue;
+		store_lease_read(scan.slot, &rows[n]);
+		if ((rows[n].group_id > 0 && !some->groups) || liveness_grace(&rows[n]) > clock_now())
+			continue;
+		n++;
+	}
+	store_scan_end(&scan);
+	store_snapshot_done(snapshot);
+	some->ended = expired_lease_lock(lease, rows, n, NULL);
+	expired_lease_end(lease, rows, some->ended, NULL);
+	store_close(lease);
+	pfree(rows);
+	return true;
+}
+
+/*
+ * Ends up to max expired leases of a queue, in the transaction of a dequeue while no scheduler
+ * runs. Leaves out leases of groups if groups is false. Returns how many leases it has ended.
+ *
+ * *first_seq is lowered to a number below those of the new tickets, which this transaction may
+ * take. An error is written to the server log, and does not stop the dequeue.
+ */
+int
+expired_lease_end_some(DbSlot *db, QueueInfo *queue, int max, bool groups, int64 *first_seq)
+{
+	static TimestampTz not_before = 0;
+	EndSome some = {.queue = queue, .max = max, .groups = groups};
+	TimestampTz now = clock_now();
+	TimestampTz next;
+	ErrorData *error;
+
+	SpinLockAcquire(&db->mutex);
+	next = db->tasks[TASK_END_EXPIRED_LEASES].next;
+	some.from = Min(db->lease_cursor, db->tasks[TASK_END_EXPIRED_LEASES].announced);
+	SpinLockRelease(&db->mutex);
+	if (xact_is_test)
+		some.from = DT_NOBEGIN; /* the scheduler knows nothing of this transaction's leases */
+	else if (next > now || (now < not_before && not_before - now <= FAILURE_PAUSE))
+		return 0;
+	not_before = now + LOOK_PAUSE;
+	*first_seq = min_int64(*first_seq, id_allocate(db));
+	if (!subtransaction_run(end_some, &some, &error))
+	{
+		if (error->sqlerrcode == ERRCODE_QUERY_CANCELED)
+			ReThrowError(error);
+		ereport(LOG, (errmsg("jobq could not end an expired lease: %s", error->message)));
+		not_before = now + FAILURE_PAUSE;
+		return 0;
+	}
+	return some.ended;
+}

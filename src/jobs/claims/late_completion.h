@@ -1,0 +1,11 @@
+/* late_completion.h: completes or fails jobs whose lease has expired */
+#ifndef JOBQ_LATE_COMPLETION_H
+#define JOBQ_LATE_COMPLETION_H
+
+#include "jobs/claims/lease.h"
+#include "jobs/transition.h"
+
+extern void late_completion_forget(TupleTableSlot *job);
+extern ItemStatus late_completion(JobTables *r, LeaseItem *item);
+
+#endif

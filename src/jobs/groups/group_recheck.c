@@ -1,0 +1,107 @@
+/*-------------------------------------------------------------------------
+ *
+ * group_recheck.c
+ *		Applies new settings of a queue to the groups that wait by the old ones.
+ *
+ * The commit of alter_queue() settles the groups that the call has found. But workers use the old
+ * limits until that commit is visible. So it also leaves a receipt, and the scheduler searches
+ * again. A commit that has read the old limits can end even later. So the scheduler repeats the
+ * search, with growing pauses, until all transactions from before its first search are over.
+ *
+ * The receipt has the next transaction id of that moment in leases, and the pause in attempt.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/transam.h"
+#include "catalog/pg_type.h"
+#include "utils/builtins.h"
+#include "utils/timestamp.h"
+
+#include "base/clock.h"
+#include "base/lanes.h"
+#include "cache/spi.h"
+#include "jobs/groups/group_backlog.h"
+#include "jobs/groups/group_recheck.h"
+#include "jobs/groups/group_settings.h"
+#include "jobs/groups/group_ticket.h"
+
+/* The pauses between two searches, in milliseconds. */
+#define FIRST_PAUSE 20
+#define LONGEST_PAUSE (60 * 1000)
+
+/* Calls a function for each group that waits for its rate, or that may be full or big. */
+static void
+for_affected_groups(QueueInfo *queue, void (*function)(QueueInfo *, const text *))
+{
+	static SpiStatement affected = {
+		.sql = "SELECT group_key FROM jobq_internal.group_rate WHERE queue_id = $1 AND next_at > $2"
+			   " UNION SELECT g.group_key FROM jobq_internal.job_group g"
+			   " JOIN jobq_internal.group_use u ON u.group_id = g.id"
+			   " WHERE g.queue_id = $1 AND u.heads IS NOT NULL AND (u.parked"
+			   " OR g.id IN (SELECT group_id FROM jobq_internal.lease WHERE queue_id = $1))"
+			   " UNION SELECT g.group_key FROM jobq_internal.ready r"
+			   " JOIN jobq_internal.job_group g ON g.id = r.group_id WHERE r.queue_id = $1"
+			   " AND r.lane = $3",
+		.result = SPI_OK_SELECT,
+		.nargs = 3,
+		.argtypes = {INT4OID, TIMESTAMPTZOID, INT2OID}};
+	int64 gap =
+		queue->group_rate_limit > 0 ? queue->group_rate_interval / queue->group_rate_limit : 0;
+	Datum values[] = {Int32GetDatum(queue->id),
+					  TimestampTzGetDatum(timestamp_add(clock_now(), gap)),
+					  Int16GetDatum(LANE_BULK)};
+	SpiScope scope;
+	bool isnull;
+
+	spi_begin(&scope);
+	for (uint64 i = spi_run(&affected, values, NULL); i > 0; i--)
+		function(queue, DatumGetTextPP(spi_value(i - 1, 1, &isnull)));
+	spi_end(&scope);
+}
+
+/* Has the commit settle these groups. This transaction has changed the settings. */
+void
+group_recheck_all(QueueInfo *queue)
+{
+	for_affected_groups(queue, backlog_recheck);
+}
+
+/* Has the scheduler do the same after the commit. */
+void
+group_recheck_after_commit(QueueInfo *queue)
+{
+	group_ticket_receipt(queue, ALL_GROUPS, InvalidTransactionId, clock_now());
+}
+
+/* Does what backlog_recheck() does, but the commit does not wait for the group. */
+static void
+recheck_without_waiting(QueueInfo *queue, const text *key)
+{
+	GroupTables tables = {0};
+	GroupSettings settings;
+
+	group_settings(&tables, queue, key, &settings);
+	group_rate_shorten(&tables, queue, key, &settings.rate);
+	group_close(&tables);
+	backlog_changed(queue, key, false);
+}
+
+/* Does what a receipt for ALL_GROUPS asks for, which this transaction has deleted. */
+void
+group_recheck_receipt(QueueInfo *queue, const Ticket *receipt)
+{
+	Snapshot snapshot = store_snapshot();
+	TransactionId next = ReadNextTransactionId();
+	Ticket again = *receipt;
+
+	/* After a restore, the id can be one of another server. */
+	if (!TransactionIdIsValid(again.leases) || TransactionIdFollows(again.leases, next))
+		again.leases = next;
+	again.attempt = Min(Max(2 * (int64) again.attempt, FIRST_PAUSE), LONGEST_PAUSE);
+	if (TransactionIdPrecedes(snapshot->xmin, again.leases))
+		group_ticket_delay(queue, &again, clock_now() + again.attempt * INT64CONST(1000));
+	store_snapshot_done(snapshot);
+	for_affected_groups(queue, recheck_without_waiting);
+}

@@ -1,0 +1,66 @@
+/*-------------------------------------------------------------------------
+ *
+ * group_turn.c
+ *		Turns of a group with a weight, so that it gets more jobs than the other groups.
+ *
+ * A group of weight 1 has one turn: then its ticket returns to the end of the lane. A group of
+ * weight w has w turns before that. So its round begins with the first turn, and ends when all
+ * tickets that were in the lane at the return of its own ticket have had their turn.
+ *
+ * The seq of the ticket says how many turns are left, so that no other row has to. When the ticket
+ * returns for the first time in a round, it allocates the seq for the end of the lane, as always.
+ * But as long as the group has turns left, the ticket gets a negative seq instead, which is made
+ * from that number. So it comes before all others. After the last turn, the ticket gets the number
+ * itself. If other workers have served other groups meanwhile, this place is no longer at the end
+ * of the lane. So the group gets its share however long its jobs take.
+ *
+ * No two tickets have the same seq. Otherwise dead index entries of one seq would pile up while an
+ * old snapshot keeps vacuum from removing them.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "base/limits.h"
+#include "cache/installation.h"
+#include "jobs/groups/group_turn.h"
+#include "store/ids_and_tokens.h"
+
+/* More than the turns that can be left. */
+#define TURNS JOBQ_MAX_WEIGHT
+
+/* Added to the number of a round and its turns. Ids are below 2^53, so the sum is negative. */
+#define BEFORE_ALL_SEQS (-(INT64CONST(1) << 60))
+
+/* Returns how many turns a group has left in its round. seq is that of the ticket just taken. */
+int
+group_turns_left(int64 seq, int weight)
+{
+	return seq < 0 ? Min((int) ((seq - BEFORE_ALL_SEQS) % TURNS), weight) : weight;
+}
+
+/*
+ * Returns the seq with which the ticket of a group is to return after a turn, for group_turn_seq().
+ * seq is the one that it had. left is the number of turns that are left now, less than
+ * JOBQ_MAX_WEIGHT.
+ */
+int64
+group_turn_next(int64 seq, int left)
+{
+	int64 end = seq < 0 ? (seq - BEFORE_ALL_SEQS) / TURNS : 0;
+
+	return left > 0 ? BEFORE_ALL_SEQS + end * TURNS + left : end;
+}
+
+/*
+ * Returns the seq of a ticket that returns now. next is what group_turn_next() has returned, or 0.
+ */
+int64
+group_turn_seq(int64 next)
+{
+	if (next == 0)
+		return id_allocate(installation_db());
+	if (next < BEFORE_ALL_SEQS + TURNS)
+		return next + id_allocate(installation_db()) * TURNS;
+	return next;
+}

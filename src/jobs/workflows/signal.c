@@ -1,0 +1,391 @@
+/*-------------------------------------------------------------------------
+ *
+ * signal.c
+ *		The list of signals of a job, and its waits for them.
+ *
+ * All of them are rows of jobq_internal.step. signal() only appends to the list. suspend() answers
+ * a wait: it marks a signal as read, and stores the answer under the name of the wait for later
+ * runs.
+ *
+ * One more row, the inbox, names the wait in which the job was last suspended. Both functions lock
+ * it before they decide anything, and keep the lock until their transaction ends. So a signal
+ * always sees the wait, or the wait sees the signal. The row of the job would not do as the lock,
+ * because a signal must not wait for a handler that has stored a step. test/model/wait.pml and
+ * signals.pml show that no rule here can be left out. locks.md says when suspend() does without
+ * the inbox.
+ *
+ * A transaction that ends a job deletes its rows without waiting, because a completion must not
+ * wait for the transaction of a webhook. So the rows of a signal that is on its way remain, but are
+ * never read. trim_history.c deletes them later. The rows of a dead letter stay, since redrive()
+ * can make it a job again.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/xact.h"
+#include "catalog/pg_type.h"
+#include "utils/array.h"
+#include "utils/builtins.h"
+
+#include "base/args.h"
+#include "base/clock.h"
+#include "base/errcodes.h"
+#include "base/jsonb_push.h"
+#include "base/limits.h"
+#include "cache/spi.h"
+#include "jobs/claims/lease.h"
+#include "jobs/workflows/signal.h"
+#include "jobs/workflows/step.h"
+#include "store/store_step.h"
+
+/* Reads the inbox of a job into step->read_slot. Returns false if it has none. */
+static bool
+find_inbox(StoreTable *step, Snapshot snapshot, int64 job_id)
+{
+	return store_step_row(step, snapshot, job_id, KIND_INBOX, CStringGetTextDatum(""));
+}
+
+/*
+ * Locks the signals and waits of a job until the transaction ends. Waits for another transaction
+ * that has done so.
+ */
+void
+signals_lock(QueueInfo *queue, int64 job_id)
+{
+	/* This locks a row that exists, and unlike a SELECT takes no predicate lock. */
+	static SpiStatement lock = {
+		.sql = "INSERT INTO jobq_internal.step (job_id, kind, name, token, at)"
+			   " VALUES ($1, 'i', '', 0, $2)"
+			   " ON CONFLICT (job_id, kind, name) DO UPDATE SET token = 0 WHERE false",
+		.result = SPI_OK_INSERT,
+		.nargs = 2,
+		.argtypes = {INT8OID, TIMESTAMPTZOID}};
+	Datum values[] = {Int64GetDatum(job_id), TimestampTzGetDatum(clock_now())};
+
+	steps_expect(queue);
+	(void) spi_run_alone(&lock, values, NULL);
+	CommandCounterIncrement();
+}
+
+/* Does the same, but returns false instead of waiting. */
+bool
+signals_try_lock(int64 job_id)
+{
+	StoreTable *step = store_open(TABLE_STEP);
+	Snapshot snapshot = store_snapshot();
+	bool locked;
+
+	if (find_inbox(step, snapshot, job_id))
+	{
+		ItemPointerData tid = step->read_slot->tts_tid;
+
+		locked = store_lock(step, &tid, snapshot, step->read_slot, LockTupleNoKeyExclusive,
+							false) == TM_Ok;
+	}
+	else
+	{
+		TupleTableSlot *row =
+			store_step_fill(step, job_id, KIND_INBOX, CStringGetTextDatum(""), 0, NULL);
+
+		locked = store_insert_unique(step, INDEX_STEP_PKEY, row, NULL, NULL);
+	}
+	store_snapshot_done(snapshot);
+	store_close(step);
+	CommandCounterIncrement();
+	return locked;
+}
+
+/* Returns true if a column has this value. Neither NULL nor null is equal to anything. */
+static bool
+has_text(TupleTableSlot *row, int attnum, const text *value)
+{
+	text *stored = slot_text(row, attnum);
+
+	return stored && value && same_text(stored, value);
+}
+
+/*
+ * Appends a signal to the list of a job, after signals_lock(). payload and unique_key can be NULL.
+ * Returns false if it is a duplicate. Raises JQ003 if the list is full.
+ */
+bool
+signal_append(int64 job_id, text *name, const Jsonb *payload, text *unique_key, TimestampTz now)
+{
+	StoreTable *step = store_open(TABLE_STEP);
+	Snapshot snapshot = store_snapshot();
+	bool is_new = true;
+	int64 last = 0;
+	int n = 0;
+	StoreScan scan;
+
+	store_step_scan(&scan, step, snapshot, job_id, KIND_SIGNAL);
+	while (is_new && store_scan_next(&scan))
+	{
+		n++;
+		last = pg_strtoint64(TextDatumGetCString(slot_value(scan.slot, Anum_step_name)));
+		is_new = !has_text(scan.slot, Anum_step_unique_key, unique_key) ||
+				 !has_text(scan.slot, Anum_step_signal, name);
+	}
+	store_scan_end(&scan);
+	store_snapshot_done(snapshot);
+	if (is_new && n >= JOBQ_MAX_SIGNALS)
+		ereport(ERROR,
+				(errcode(ERRCODE_JOBQ_TOO_MANY_STEPS),
+				 errmsg("job " INT64_FORMAT " has %d signals already", job_id, JOBQ_MAX_SIGNALS),
+				 errhint("Enqueue a job for each message if there are many.")));
+	if (is_new)
+	{
+		Datum number = CStringGetTextDatum(psprintf("%012lld", (long long) last + 1));
+		TupleTableSlot *row = store_step_fill(step, job_id, KIND_SIGNAL, number, 0, payload);
+
+		slot_set(row, Anum_step_at, TimestampTzGetDatum(now));
+		slot_set(row, Anum_step_signal, PointerGetDatum(name));
+		if (unique_key)
+			slot_set(row, Anum_step_unique_key, PointerGetDatum(unique_key));
+		store_insert(step, &row, 1);
+	}
+	store_close(step);
+	return is_new;
+}
+
+/* Returns true if a signal with this name, which came at this time, can answer a wait. */
+bool
+signal_answers(const SignalWait *wait, const text *name, TimestampTz came)
+{
+	for (int i = 0; i < wait->nnames && came <= wait->until; i++)
+		if (same_text(DatumGetTextPP(wait->names[i]), name))
+			return true;
+	return false;
+}
+
+/*
+ * Moves a scan of a job's signals to the oldest unread one that can answer a wait. Returns false if
+ * there is none.
+ */
+static bool
+find_unread(StoreScan *scan, const SignalWait *wait)
+{
+	while (store_scan_next(scan))
+	{
+		text *name = slot_text(scan->slot, Anum_step_signal);
+
+		if (name && slot_attisnull(scan->slot, Anum_step_wait) &&
+			signal_answers(wait, name, DatumGetTimestampTz(slot_value(scan->slot, Anum_step_at))))
+			return true;
+	}
+	return false;
+}
+
+/*
+ * Reads the times and the answer of the wait with this job and name. Its row is then in
+ * step->read_slot. Returns false if there is none.
+ */
+static bool
+read_wait(StoreTable *step, Snapshot snapshot, SignalWait *wait)
+{
+	TupleTableSlot *row;
+
+	if (!store_step_row(step, snapshot, wait->job_id, KIND_WAIT, PointerGetDatum(wait->name)))
+		return false;
+	row = step->read_slot;
+	wait->started = DatumGetTimestampTz(slot_value(row, Anum_step_started));
+	wait->until = DatumGetTimestampTz(slot_value(row, Anum_step_until));
+	if (!slot_attisnull(row, Anum_step_outcome))
+		wait->outcome = (SignalOutcome) DatumGetChar(slot_value(row, Anum_step_outcome));
+	if (!slot_attisnull(row, Anum_step_value))
+		wait->answer = DatumGetJsonbPCopy(slot_value(row, Anum_step_value));
+	return true;
+}
+
+/*
+ * Reads the wait in which a job was last suspended. Returns false if there is none, if it has its
+ * answer, or if a signal has come for it.
+ */
+bool
+signal_current_wait(Snapshot snapshot, int64 job_id, SignalWait *wait)
+{
+	StoreTable *step = store_open_read(TABLE_STEP);
+	bool open = false;
+
+	*wait = (SignalWait){.job_id = job_id};
+	if (find_inbox(step, snapshot, job_id) && !slot_attisnull(step->read_slot, Anum_step_wait))
+		wait->name = DatumGetTextPCopy(slot_value(step->read_slot, Anum_step_wait));
+	if (wait->name && read_wait(step, snapshot, wait) && wait->outcome == SIGNAL_OPEN &&
+		!slot_attisnull(step->read_slot, Anum_step_names))
+	{
+		StoreScan scan;
+
+		deconstruct_array(DatumGetArrayTypePCopy(slot_value(step->read_slot, Anum_step_names)),
+						  TEXTOID, -1, false, TYPALIGN_INT, &wait->names, NULL, &wait->nnames);
+		store_step_scan(&scan, step, snapshot, job_id, KIND_SIGNAL);
+		open = !find_unread(&scan, wait);
+		store_scan_end(&scan);
+	}
+	store_close(step);
+	return open;
+}
+
+/* Replaces a row. Raises JQ001 if it is gone, because the job has ended. */
+static void
+update_row(StoreTable *step, ItemPointerData tid, TupleTableSlot *row, int64 job_id)
+{
+	if (store_update(step, &tid, row) != TM_Ok)
+		lease_lost(job_id);
+}
+
+/* Writes the name of a wait into the row of a signal, or of the inbox. */
+static void
+mark_row(StoreTable *step, TupleTableSlot *old, const SignalWait *wait)
+{
+	TupleTableSlot *row = store_slot_copy(step, old, Natts_step);
+
+	slot_set(row, Anum_step_wait, PointerGetDatum(wait->name));
+	update_row(step, old->tts_tid, row, wait->job_id);
+}
+
+/* Makes the signal in this row the answer of a wait. */
+static void
+take_signal(StoreTable *step, TupleTableSlot *row, SignalWait *wait)
+{
+	wait->outcome = SIGNAL_CAME;
+	if (!slot_attisnull(row, Anum_step_value))
+		wait->answer = DatumGetJsonbPCopy(slot_value(row, Anum_step_value));
+	if (wait->any_of)
+	{
+		JsonbInState state = {0};
+
+		jsonb_push(&state, WJB_BEGIN_OBJECT);
+		jsonb_push_string(&state, "name", text_to_cstring(slot_text(row, Anum_step_signal)));
+		jsonb_push_json(&state, "payload", wait->answer);
+		wait->answer = jsonb_push_last(&state, WJB_END_OBJECT);
+	}
+	mark_row(step, row, wait);
+}
+
+/*
+ * Answers an open wait if this is possible. Returns when its signal came, but no time before its
+ * start.
+ */
+static TimestampTz
+try_answer(StoreTable *step, Snapshot snapshot, SignalWait *wait)
+{
+	TimestampTz came = DT_NOBEGIN;
+	StoreScan scan;
+
+	store_step_scan(&scan, step, snapshot, wait->job_id, KIND_SIGNAL);
+	if (find_unread(&scan, wait))
+	{
+		came = DatumGetTimestampTz(slot_value(scan.slot, Anum_step_at));
+		take_signal(step, scan.slot, wait);
+	}
+	else if (wait->until <= clock_now())
+		wait->outcome = SIGNAL_TIMED_OUT;
+	store_scan_end(&scan);
+	return Max(came, wait->started);
+}
+
+/* Returns a slot with the row of a wait. */
+static TupleTableSlot *
+fill_wait(StoreTable *step, const SignalWait *wait, int64 token, TimestampTz at)
+{
+	TupleTableSlot *row = store_step_fill(step, wait->job_id, KIND_WAIT,
+										  PointerGetDatum(wait->name), token, wait->answer);
+	ArrayType *names = construct_array(wait->names, wait->nnames, TEXTOID, -1, false, TYPALIGN_INT);
+
+	slot_set(row, Anum_step_at, TimestampTzGetDatum(at));
+	slot_set(row, Anum_step_started, TimestampTzGetDatum(wait->started));
+	slot_set(row, Anum_step_until, TimestampTzGetDatum(wait->until));
+	slot_set(row, Anum_step_names, PointerGetDatum(names));
+	if (wait->outcome != SIGNAL_OPEN)
+		slot_set(row, Anum_step_outcome, CharGetDatum((char) wait->outcome));
+	return row;
+}
+
+/*
+ * Begins or repeats a wait for the run with this token, and sets its outcome and answer. The times
+ * that the caller has set count only if the wait is new. The caller has locked the job. If the wait
+ * stays open, signals wake the job for it only with has_inbox. Errors: JQ001, JQ003.
+ */
+void
+signal_wait(int64 token, SignalWait *wait, bool has_inbox)
+{
+	StoreTable *step = store_open(TABLE_STEP);
+	Snapshot snapshot = store_snapshot();
+	bool exists = read_wait(step, snapshot, wait);
+	ItemPointerData tid = step->read_slot->tts_tid;
+
+	if (!exists && store_waits_count(wait->job_id) >= JOBQ_MAX_WAITS)
+		ereport(ERROR,
+				(errcode(ERRCODE_JOBQ_TOO_MANY_STEPS),
+				 errmsg("job " INT64_FORMAT " has %d waits already", wait->job_id, JOBQ_MAX_WAITS),
+				 errhint("Enqueue a new job that continues the work.")));
+	if (wait->outcome == SIGNAL_OPEN)
+	{
+		TimestampTz at = try_answer(step, snapshot, wait);
+		TupleTableSlot *row = fill_wait(step, wait, token, at);
+
+		if (exists)
+			update_row(step, tid, row, wait->job_id);
+		else
+			store_insert(step, &row, 1);
+		if (wait->outcome == SIGNAL_OPEN && has_inbox && find_inbox(step, snapshot, wait->job_id))
+			mark_row(step, step->read_slot, wait);
+		CommandCounterIncrement();
+	}
+	store_snapshot_done(snapshot);
+	store_close(step);
+}
+
+/*
+ * Reads a wait if it is stored, and returns the outcome that signal_wait() would give it now. Locks
+ * nothing.
+ */
+SignalOutcome
+signal_foresee(SignalWait *wait)
+{
+	StoreTable *step = store_open_read(TABLE_STEP);
+	Snapshot snapshot = store_snapshot();
+	SignalOutcome outcome;
+	StoreScan scan;
+
+	(void) read_wait(step, snapshot, wait);
+	outcome = wait->outcome;
+	if (outcome == SIGNAL_OPEN)
+	{
+		store_step_scan(&scan, step, snapshot, wait->job_id, KIND_SIGNAL);
+		if (find_unread(&scan, wait))
+			outcome = SIGNAL_CAME;
+		else if (wait->until <= clock_now())
+			outcome = SIGNAL_TIMED_OUT;
+		store_scan_end(&scan);
+	}
+	store_snapshot_done(snapshot);
+	store_close(step);
+	return outcome;
+}
+
+/*
+ * Notes that a dead letter is a job again. With forget_waits, deletes its waits and the signals
+ * that they have taken.
+ */
+void
+signals_redrive(QueueInfo *queue, int64 job_id, bool forget_waits)
+{
+	static SpiStatement delete = {.sql = "DELETE FROM jobq_internal.step WHERE job_id = $1"
+										 " AND (kind = 'w' OR kind = 'm' AND wait IS NOT NULL)",
+								  .result = SPI_OK_DELETE,
+								  .nargs = 1,
+								  .argtypes = {INT8OID}};
+	StoreTable *step = store_open(TABLE_STEP);
+	Snapshot snapshot = store_snapshot();
+	bool has_rows = find_inbox(step, snapshot, job_id) || store_waits_count(job_id) > 0;
+	Datum value = Int64GetDatum(job_id);
+
+	store_snapshot_done(snapshot);
+	store_close(step);
+	if (has_rows)
+		steps_expect(queue);
+	if (has_rows && forget_waits)
+		(void) spi_run_alone(&delete, &value, NULL);
+}
