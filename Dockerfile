@@ -26,10 +26,10 @@ COPY --from=build /extension /
 FROM ${GO_IMAGE} AS run
 COPY jobq.control /jobq/
 COPY clients/go /jobq/clients/go
-COPY tools/lib/go.sh /jobq/tools/lib/
-COPY tools/release /jobq/tools/release
+COPY scripts/lib/go.sh /jobq/scripts/lib/
+COPY scripts/release /jobq/scripts/release
 COPY tools/run /jobq/tools/run
-RUN bash /jobq/tools/release/jobq-run.sh /out
+RUN bash /jobq/scripts/release/jobq-run.sh /out
 
 FROM ${BASE} AS server
 LABEL org.opencontainers.image.title="PostgreSQL with jobq"

@@ -7,7 +7,7 @@
 #	make PRECOMPILE=1    reads the server's headers only once, which makes a full build quicker
 #	make format          formats the source
 #	make generate        writes doc/api.md, test/catalog.txt and src/router/generated.sql
-#	make docs            builds the manual as a site, in doc/site/_site
+#	make docs            builds the manual as a site, in doc/_site
 #	make dist            the source archive, from the last commit
 
 EXTENSION = jobq
@@ -67,7 +67,7 @@ PG_PROVE_FLAGS += -I test/lib --jobs 4
 PROVE := bash test/lib/prove.sh $(top_srcdir)/src/test/perl $(PROVE)
 else
 all install installcheck clean:
-	@echo "the server's build files (PGXS) were not found; set PG_CONFIG or run: bash test/lib/install-deps.sh demo" >&2; exit 1
+	@echo "the server's build files (PGXS) were not found; set PG_CONFIG or run: bash scripts/install-deps.sh demo" >&2; exit 1
 endif
 
 # Objects are rebuilt when a header or the build type (DEBUG, WERROR) changes.
@@ -96,17 +96,17 @@ jobq_router--$(EXTVERSION).sql: $(ROUTER_PARTS)
 	sed 's/@version@/$(EXTVERSION)/g' $^ > $@
 
 format:
-	bash test/lint/lint.sh --format
+	bash scripts/lint/lint.sh --format
 
 generate:
-	bash doc/api.sh
+	bash scripts/docs/api.sh
 	bash src/router/generate.sh
 
 docs:
-	bash doc/site/build.sh
-	@echo 'The manual is at file://$(CURDIR)/doc/site/_site/index.html'
+	bash scripts/docs/site.sh
+	@echo 'The manual is at file://$(CURDIR)/doc/_site/index.html'
 
 dist:
-	bash tools/release/source.sh .
+	bash scripts/release/source.sh .
 
 .PHONY: dist docs format generate .force

@@ -30,12 +30,12 @@ updates:
   - package-ecosystem: pip
     directories:
       - /clients/python/tests
-      - /doc/site
+      - /scripts/docs
       - /examples/demo
       - /test/celery
       - /test/django
       - /test/drivers/python
-      - /test/lib
+      - /scripts
       - /test/run
     schedule:
       interval: monthly

@@ -20,8 +20,8 @@ esac
 workers=4
 own_files=2000
 
-bash test/lib/install-deps.sh demo
-. test/lib/server.sh
+bash scripts/install-deps.sh demo
+. scripts/lib/server.sh
 . examples/demo/lib.sh
 
 # The files to hash, one path a line. Left out: what cannot be read, is larger than the short lease of the demo is good

@@ -22,7 +22,7 @@ export LC_ALL=C.UTF-8 JOBQ_CHECKOUT=$PWD
 
 # A suite is a script. Its last line is "N passed, N failed", or else its exit status is one test.
 # Status 77 means that it cannot run here. The longest suites of a set come first. The limit, in
-# minutes, only ends a suite that hangs. The packages are a set of test/lib/install-deps.sh.
+# minutes, only ends a suite that hangs. The packages are a set of scripts/install-deps.sh.
 #
 # name          set    limit  packages   script
 table='
@@ -47,7 +47,7 @@ old-server      more   15     test       test/stress/run.sh --old-server --pace 
 tools           more   15     tools      test/stress/run.sh --tools --pace 40
 fuzz            more   10     test       test/fuzz/run.sh
 workflows       more   10     test       test/stress/run.sh --workflows --jobs 300 --seconds 20
-lint            more   10     lint       test/lint/lint.sh
+lint            more   10     lint       scripts/lint/lint.sh
 django          more   30     venv       test/django/run.sh
 celery          more   10     venv       test/celery/run.sh
 bundlers        more   15     libraries  test/bundlers/run.sh
@@ -56,7 +56,7 @@ recipes         more   10     recipes    test/recipes/run.sh
 cron            more   10     test       test/cron/run.sh
 oracle          more   10     test       test/stress/run.sh --self-test
 demo-serve      more   10     serve      examples/demo/test-serve.sh
-site            more   10     dashboard  doc/site/test.sh
+site            more   10     dashboard  test/docs/site.sh
 demo-groups     more   10     demo       examples/demo/groups.sh 200
 demo-packages   more   10     demo       examples/demo/test-packages.sh
 demo-handlers   more   10     demo       examples/demo/handlers.sh 600
@@ -191,8 +191,8 @@ for word in "${@:-quick}"; do
 	arguments[$last]+=" $word"
 done
 
-bash test/lib/install-deps.sh "${packages[@]}" || { echo '0 passed, 1 failed'; exit 1; }
-. test/lib/server.sh
+bash scripts/install-deps.sh "${packages[@]}" || { echo '0 passed, 1 failed'; exit 1; }
+. scripts/lib/server.sh
 SECONDS=0
 # The tests create and delete hundreds of databases and servers, which is much faster in memory.
 if [ "$(df -Pm /dev/shm 2>/dev/null | awk 'NR == 2 { print $4 }')" -ge 8000 ] 2>/dev/null &&

@@ -21,7 +21,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: bash tools/release/source.sh out "$GITHUB_REF_NAME" "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
+      - run: bash scripts/release/source.sh out "$GITHUB_REF_NAME" "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
       - uses: actions/upload-artifact@v4
         with:
           name: source
@@ -59,7 +59,7 @@ jobs:
         with:
           name: source
       - run: unzip -q jobq-*.zip && mv jobq-*/ jobq
-      - run: bash jobq/tools/release/${{ matrix.script }}
+      - run: bash jobq/scripts/release/${{ matrix.script }}
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.name }}
@@ -80,7 +80,7 @@ jobs:
         with:
           path: out
           merge-multiple: true
-      - run: bash tools/release/publish.sh out
+      - run: bash scripts/release/publish.sh out
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}

@@ -15,8 +15,8 @@ orders=${1:-1000}
 workers=8
 declare -a names=() stopped=()
 
-bash test/lib/install-deps.sh demo
-. test/lib/server.sh
+bash scripts/install-deps.sh demo
+. scripts/lib/server.sh
 . examples/demo/lib.sh
 demo_width=62
 

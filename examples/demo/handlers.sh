@@ -14,8 +14,8 @@ cd "$(dirname "$0")/../.."
 sales=${1:-2000}
 [[ $sales =~ ^[1-9][0-9]{1,5}$ ]] || { echo "usage: handlers.sh [SALES]    10 or more" >&2; exit 2; }
 
-bash test/lib/install-deps.sh demo
-. test/lib/server.sh
+bash scripts/install-deps.sh demo
+. scripts/lib/server.sh
 . examples/demo/lib.sh
 
 demo_server max_connections=20

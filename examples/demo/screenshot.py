@@ -1,6 +1,6 @@
 """Takes the README's screenshot again. It starts the demo, and waits until the charts have data.
 
-    bash test/lib/install-deps.sh dashboard
+    bash scripts/install-deps.sh dashboard
     /usr/bin/python3 -B examples/demo/screenshot.py [MINUTES]
 
 The default is 23 minutes. The worker that dies is a problem after 3, 13, 23 and so on, and the

@@ -6,9 +6,9 @@
 set -euo pipefail
 
 cd "$(dirname "$0")/../.."
-bash test/lib/install-deps.sh serve
-. test/lib/server.sh
-. test/drivers/paths.sh
+bash scripts/install-deps.sh serve
+. scripts/lib/server.sh
+. scripts/lib/packages.sh
 . examples/demo/lib.sh
 
 # The demo has little load, and the build is much quicker without optimization.

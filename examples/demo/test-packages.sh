@@ -2,8 +2,8 @@
 # The suite demo-packages: without root, the demo prints the line that installs a missing package.
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 command -v apt-get >/dev/null || { echo 'this is not Debian'; exit 77; }
-. test/lib/server.sh
-. test/lib/checks.sh
+. scripts/lib/server.sh
+. scripts/lib/checks.sh
 
 jobq_tmp
 mkdir -m 755 "$JOBQ_TMP/bin"

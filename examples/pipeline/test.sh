@@ -5,7 +5,7 @@
 #	bash examples/pipeline/test.sh --seconds 60   demo.py instead, with these arguments
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
-. test/lib/server.sh
+. scripts/lib/server.sh
 
 jobq_start fsync=off jobq.test=on
 jobq_sql 'CREATE EXTENSION IF NOT EXISTS jobq' || exit 1

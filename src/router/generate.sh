@@ -3,8 +3,8 @@
 # With --check, only reports whether that file is up to date.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
-# shellcheck source=test/lib/server.sh
-. "$here/../../test/lib/server.sh"
+# shellcheck source=scripts/lib/server.sh
+. "$here/../../scripts/lib/server.sh"
 jobq_start fsync=off
 jobq_sql 'CREATE EXTENSION jobq'
 made=$(mktemp)

@@ -8,7 +8,7 @@
 # status is 1 if tasks run more slowly with jobq.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
-. test/lib/server.sh
+. scripts/lib/server.sh
 . test/celery/install.sh
 command -v redis-server >/dev/null || jobq_die 'redis-server is missing'
 

@@ -6,8 +6,8 @@ set -euo pipefail
 
 workers=${1:-200}
 cd "$(dirname "$0")/../.."
-bash test/lib/install-deps.sh libraries
-. test/lib/server.sh
+bash scripts/install-deps.sh libraries
+. scripts/lib/server.sh
 . test/bench/lib.sh
 
 jobq_start fsync=off max_connections=$((2 * workers + 20))

@@ -31,9 +31,9 @@ mapfile -t checkouts < <(realpath "$@")
 
 cd "$(dirname "$0")/../.."
 CASES=${CASES:-functions libraries}
-bash test/lib/install-deps.sh demo
-[[ $CASES != *libraries* ]] || bash test/lib/install-deps.sh libraries
-. test/lib/server.sh
+bash scripts/install-deps.sh demo
+[[ $CASES != *libraries* ]] || bash scripts/install-deps.sh libraries
+. scripts/lib/server.sh
 . test/bench/lib.sh
 command -v valgrind >/dev/null || jobq_die 'valgrind is missing'
 
@@ -195,7 +195,7 @@ count_libraries()
 	local python=("$JOBQ_TMP/python/python" "$BENCH/life/life.py")
 	bash "$JOBQ_SRC/test/conformance/install.sh" node "$JOBQ_TMP/node"
 	bash "$JOBQ_SRC/test/conformance/install.sh" python "$JOBQ_TMP/python"
-	(. test/drivers/paths.sh && cd "$JOBQ_SRC/clients/go" && go build -o "$JOBQ_TMP/go" "$BENCH/life/life.go")
+	(. scripts/lib/packages.sh && cd "$JOBQ_SRC/clients/go" && go build -o "$JOBQ_TMP/go" "$BENCH/life/life.go")
 
 	export PGDATABASE=postgres
 	jobq_start autovacuum=off fsync=off full_page_writes=off
@@ -226,11 +226,11 @@ count_libraries()
 	wait # valgrind still writes its file
 }
 
-# The table of one checkout, in a subshell: it is built and run by its own test/lib/server.sh.
+# The table of one checkout, in a subshell: it is built and run by its own scripts/lib/server.sh.
 count()
 (
 	unset JOBQ_BUILT
-	. "$1/test/lib/server.sh"
+	. "$1/scripts/lib/server.sh"
 	jobq_tmp
 	note "$1"
 	echo 'instructions per job|function|commit|statement'

@@ -24,10 +24,10 @@ export PEERS=${*:-graphile-worker pg-boss bullmq procrastinate pgmq river}
 
 cd "$(dirname "$0")/../.."
 out=$(realpath "${OUT:-doc}")
-bash test/lib/install-deps.sh demo
+bash scripts/install-deps.sh demo
 bash test/bench/peers/install.sh
 . test/bench/peers/paths.sh
-. test/lib/server.sh
+. scripts/lib/server.sh
 [ -e "$PEERS_DIR/python.done" ] || jobq_die "the measurements need Python's packages; see $PEERS_DIR/python.log"
 
 # The programs in Go are one, of the peers' module and the library of this checkout.

@@ -11,7 +11,7 @@
 # The speed of a shared machine changes from one second to the next. So whatever is compared takes many short turns.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
-. "$here/../lib/server.sh"
+. "$here/../../scripts/lib/server.sh"
 jobq_build
 ports=()
 # The router, and one, two and three servers behind it.

@@ -43,8 +43,8 @@ chosen=("${@:-all}")
 [ "${chosen[*]}" != all ] || chosen=("${sections[@]}")
 
 cd "$(dirname "$0")/../.."
-bash test/lib/install-deps.sh demo
-. test/lib/server.sh
+bash scripts/install-deps.sh demo
+. scripts/lib/server.sh
 . test/bench/lib.sh
 . test/bench/sections.sh
 . test/bench/group_sections.sh

@@ -6,13 +6,13 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null
 export LC_ALL=C.UTF-8
 
-bash test/lib/install-deps.sh libraries || exit 1
+bash scripts/install-deps.sh libraries || exit 1
 if ! printf '%s\n' v20.9 "$(node --version)" | sort -C -V; then
 	echo "Next.js needs Node.js 20.9, and this is $(node --version)"
 	exit 77
 fi
-. test/lib/server.sh
-. test/drivers/paths.sh
+. scripts/lib/server.sh
+. scripts/lib/packages.sh
 cache=$CLIENTS_DIR/bundlers
 
 install_packages()

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Installs Celery unless the cache has it, and sets celery_python to a Python that has it and the
-# library of this checkout. Source this file after test/lib/server.sh.
-. "$JOBQ_SRC/test/drivers/paths.sh"
+# library of this checkout. Source this file after scripts/lib/server.sh.
+. "$JOBQ_SRC/scripts/lib/packages.sh"
 
 celery_requirements=$JOBQ_SRC/test/celery/requirements.txt
 celery_python=$CLIENTS_DIR/celery/bin/python

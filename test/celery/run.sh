@@ -3,8 +3,8 @@
 # are those of pytest. The last line is "N passed, N failed".
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
-. test/lib/server.sh
-. test/lib/checks.sh
+. scripts/lib/server.sh
+. scripts/lib/checks.sh
 . test/celery/install.sh
 
 jobq_start fsync=off max_connections=200

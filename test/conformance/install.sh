@@ -7,8 +7,8 @@
 #	install.sh go DIRECTORY        `adapter`
 set -eu
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
-# shellcheck source=test/drivers/paths.sh
-. "$root/test/drivers/paths.sh"
+# shellcheck source=scripts/lib/packages.sh
+. "$root/scripts/lib/packages.sh"
 library=$1 directory=$2 cache=$CLIENTS_DIR/$1-library
 mkdir -p "$directory"
 cd "$root/clients/$library"

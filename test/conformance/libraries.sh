@@ -11,10 +11,10 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null
 export LC_ALL=C.UTF-8
 
-bash test/lib/install-deps.sh libraries || exit 1
-. test/lib/server.sh
-. test/lib/checks.sh
-. test/drivers/paths.sh
+bash scripts/install-deps.sh libraries || exit 1
+. scripts/lib/server.sh
+. scripts/lib/checks.sh
+. scripts/lib/packages.sh
 
 # tests PASSED COMMAND...: runs a test command. PASSED matches its line for a test that has passed.
 tests()

@@ -9,8 +9,8 @@
 # Before `done`, the last one prints what the logs say about crashes.
 set -u
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-# shellcheck source=test/lib/server.sh
-. "$here/../lib/server.sh"
+# shellcheck source=scripts/lib/server.sh
+. "$here/../../scripts/lib/server.sh"
 
 pooler_stop()
 {

@@ -9,8 +9,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null
 export LC_ALL=C.UTF-8 PYTHONDONTWRITEBYTECODE=1
 
-. test/lib/server.sh
-"$PYTHON" -c 'import croniter, psycopg2' 2>/dev/null || jobq_die "no python3-croniter: run test/lib/install-deps.sh test first"
+. scripts/lib/server.sh
+"$PYTHON" -c 'import croniter, psycopg2' 2>/dev/null || jobq_die "no python3-croniter: run scripts/install-deps.sh test first"
 
 jobq_start fsync=off max_connections=30 jit=off timezone=UTC
 "$PYTHON" test/cron/compare.py "$@"

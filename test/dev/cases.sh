@@ -6,9 +6,9 @@
 # shellcheck disable=SC2016 # for other shells
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
-. test/lib/server.sh
-. test/lib/checks.sh
-. test/drivers/paths.sh
+. scripts/lib/server.sh
+. scripts/lib/checks.sh
+. scripts/lib/packages.sh
 jobq_tmp
 export JOBQ_TMP_PARENT=$JOBQ_TMP/temporary
 mkdir -m 755 "$JOBQ_TMP_PARENT"

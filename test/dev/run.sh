@@ -3,8 +3,8 @@
 # then as an ordinary user. Both use a copy of the checkout that no other user can read.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
-. test/lib/server.sh
-. test/lib/checks.sh
+. scripts/lib/server.sh
+. scripts/lib/checks.sh
 jobq_tmp
 # The build is much quicker without optimization.
 export COPT='-O0 -g0 -U_FORTIFY_SOURCE' JOBQ_TMP_PARENT=$JOBQ_TMP
@@ -15,7 +15,7 @@ copy()
 	home="$JOBQ_TMP/home of $1"
 	mkdir -m 700 "$home" "$home/jobq"
 	tar -c --exclude={'*.o','*.bc','*.gch',node_modules} Makefile jobq.control README.md doc src tools \
-		clients test/{lib,dev,drivers} | tar -C "$home/jobq" -x --no-same-owner
+		clients scripts test/{dev,drivers} | tar -C "$home/jobq" -x --no-same-owner
 	chown -R "$2" "$home"
 }
 

@@ -6,9 +6,9 @@
 # machine has Python 3.11 and micromamba, the tests run once more, with Python 3.12 of conda-forge.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
-. test/lib/server.sh
-. test/lib/checks.sh
-. test/drivers/paths.sh
+. scripts/lib/server.sh
+. scripts/lib/checks.sh
+. scripts/lib/packages.sh
 
 requirements=test/django/requirements.txt
 

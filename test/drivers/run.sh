@@ -16,10 +16,10 @@ langs=("$@")
 here=$PWD/test/drivers
 workers=$PWD/examples/workers
 
-. test/lib/checks.sh
-bash test/lib/install-deps.sh drivers || exit 1
-. test/lib/server.sh
-. test/drivers/paths.sh
+. scripts/lib/checks.sh
+bash scripts/install-deps.sh drivers || exit 1
+. scripts/lib/server.sh
+. scripts/lib/packages.sh
 jdbc=$CLIENTS_DIR/jdbc/postgresql.jar
 
 out=

@@ -11,8 +11,8 @@
 # Each finding is printed with the shortest script that shows it, if one statement after another does show it.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
-. "$here/../lib/server.sh"
-"$PYTHON" -c 'import psycopg2' 2>/dev/null || jobq_die "no python3-psycopg2: run test/lib/install-deps.sh test first"
+. "$here/../../scripts/lib/server.sh"
+"$PYTHON" -c 'import psycopg2' 2>/dev/null || jobq_die "no python3-psycopg2: run scripts/install-deps.sh test first"
 
 jobq_start fsync=off jit=off restart_after_crash=on max_prepared_transactions=20 max_connections=60 deadlock_timeout=200ms \
 	autovacuum_naptime=5s 'log_line_prefix=%m [%p] %e %b %q%a '

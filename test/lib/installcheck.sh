@@ -7,7 +7,7 @@
 #	                                               default settings
 set -u
 cd "$(dirname "$0")/../.." || exit 1
-. test/lib/server.sh
+. scripts/lib/server.sh
 suite=$1
 shift
 

@@ -13,8 +13,8 @@ fi
 
 # The tests start servers, and PostgreSQL refuses to run as root. So they run as another user, in a
 # copy of this directory, which that user may not be able to read. Their logs are copied back.
-# shellcheck source=test/lib/server.sh
-. "$(dirname "$0")/server.sh"
+# shellcheck source=scripts/lib/server.sh
+. "$(dirname "$0")/../../scripts/lib/server.sh"
 jobq_tmp
 copy=$JOBQ_TMP/tree
 cp -a . "$copy"

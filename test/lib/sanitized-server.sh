@@ -9,7 +9,7 @@
 #
 # The source is Debian's package. The result stays in /var/tmp; the first call takes some 10 minutes of one processor.
 set -eu
-. "$(dirname "${BASH_SOURCE[0]}")/server.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/server.sh"
 v=$("$(jobq_pg_config)" --version | sed -E 's/^PostgreSQL ([0-9]+).*/\1/')
 prefix=/var/tmp/jobq-sanitized-server-$v
 script=$(realpath "${BASH_SOURCE[0]}")

@@ -12,7 +12,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null
 export LC_ALL=C.UTF-8
 
-. test/lib/server.sh
+. scripts/lib/server.sh
 
 jobq_start fsync=off max_connections=30 jit=off timezone=UTC jobq.max_databases=40 \
 	max_worker_processes=60

@@ -13,7 +13,7 @@ The first line of a fenced block says how it is checked:
 Other blocks are not checked here. The suite dev runs those of README.md and doc/dev-server.md.
 
 The script also checks the links of the pages, and the files and functions of src/ that they name.
-doc/api.md must be what doc/api.py makes, and must name every limit of src/base/limits.h.
+doc/api.md must be what scripts/docs/api.py makes, and must name every limit of src/base/limits.h.
 """
 
 import functools
@@ -225,7 +225,7 @@ def check_conf(block):
 
 
 def check_generated():
-    command = [sys.executable, "doc/api.py", "--check"]
+    command = [sys.executable, "scripts/docs/api.py", "--check"]
     p = subprocess.run(command, capture_output=True, text=True, timeout=TIME_LIMIT, check=False)
     result(p.returncode == 0, "doc/api.md and test/catalog.txt are current", p.stdout + p.stderr)
 

@@ -9,7 +9,7 @@
 # restarts, and the test fails.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
-bash test/lib/install-deps.sh sanitize || exit 1
+bash scripts/install-deps.sh sanitize || exit 1
 
 passed=0
 failed=0
@@ -22,7 +22,7 @@ analyze()
 	cp -a Makefile jobq.control src "$dir"
 	find "$dir" -name '*.o' -delete
 	# shellcheck disable=SC2016
-	env -u MAKEFLAGS PG_CONFIG="$(. test/lib/server.sh && jobq_pg_config)" COPT=-DUSE_ASSERT_CHECKING scan-build --status-bugs -o "$dir/reports" \
+	env -u MAKEFLAGS PG_CONFIG="$(. scripts/lib/server.sh && jobq_pg_config)" COPT=-DUSE_ASSERT_CHECKING scan-build --status-bugs -o "$dir/reports" \
 		sh -c 'make -s -C "$0" -j"$(nproc)" with_llvm=no CC="$CC" all' "$dir" >"$dir/log" 2>&1
 	rc=$?
 	if [ $rc = 0 ]; then

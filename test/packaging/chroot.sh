@@ -44,7 +44,7 @@ if [ "${JOBQ_CHROOT_INSIDE:-}" != 1 ]; then
 	exec unshare --mount --pid --fork --kill-child --propagation private bash "${BASH_SOURCE[0]}" "$@"
 fi
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
-bash test/lib/install-deps.sh chroot || exit 77
+bash scripts/install-deps.sh chroot || exit 77
 
 working_tree=
 keep=
@@ -244,14 +244,14 @@ inside()
 }
 
 if [ -n "$install" ]; then
-	inside 'apt-get -q update >/dev/null; bash test/lib/install-deps.sh test && apt-get clean' || die "the packages could not be installed"
+	inside 'apt-get -q update >/dev/null; bash scripts/install-deps.sh test && apt-get clean' || die "the packages could not be installed"
 	# Some packages make directories for sockets there.
 	find "$root/tmp" -mindepth 1 -delete
 	save_base "$base"
 fi
 
 if [ -n "$with_go" ]; then
-	bash test/lib/install-deps.sh go && cp -RL "$(go env GOROOT)" "$root/opt/go" || exit 1
+	bash scripts/install-deps.sh go && cp -RL "$(go env GOROOT)" "$root/opt/go" || exit 1
 fi
 
 failed=0

@@ -6,7 +6,7 @@
 #
 # The files stay in the directory that the argument names, if there is one.
 set -eu
-. "$(dirname "${BASH_SOURCE[0]}")/../lib/server.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/server.sh"
 ADDRESS=https://example.org/jobq
 
 keep=${1:-}
@@ -23,7 +23,7 @@ out=$work/out
 refuses()
 {
 	local said
-	! said=$(bash tools/release/source.sh "$out" "$2" $ADDRESS 2>&1) && [[ $said == *"$1"* ]] ||
+	! said=$(bash scripts/release/source.sh "$out" "$2" $ADDRESS 2>&1) && [[ $said == *"$1"* ]] ||
 		jobq_die "instead of \"$1\", source.sh says: $said"
 }
 
@@ -44,7 +44,7 @@ refuses "needs the tag v$version" v0.0.1
 echo >>README.md
 refuses 'commit your changes' "v$version"
 git checkout -q README.md
-bash tools/release/source.sh "$out" "v$version" $ADDRESS
+bash scripts/release/source.sh "$out" "v$version" $ADDRESS
 unzip -q -d "$work" "$out"/jobq-*.zip
 cd "$work/jobq-$version"
 [ "$(perl -MJSON::PP -0777 -ne 'print decode_json($_)->{resources}{homepage}' META.json)" = $ADDRESS ]
@@ -52,7 +52,7 @@ grep -q ' 03 Feb 2001 ' debian/changelog
 env -u JOBQ_BUILT -u JOBQ_SRC bash examples/demo.sh >"$work/demo.log" 2>&1 ||
 	{ cat "$work/demo.log"; jobq_die 'the demo fails in the archive'; }
 
-bash tools/release/libraries.sh "$out" >"$work/libraries.log" 2>&1 || { cat "$work/libraries.log"; exit 1; }
+bash scripts/release/libraries.sh "$out" >"$work/libraries.log" 2>&1 || { cat "$work/libraries.log"; exit 1; }
 
 echo '== npm'
 mkdir "$work/app"
@@ -81,7 +81,7 @@ echo "\$*" >>$work/gh.log
 [ "\$1" != api ] || git -C $work/clone update-ref "\${4#ref=}" "\${6#sha=}"
 END
 chmod +x "$work/venv/bin/gh"
-IMAGE_REGISTRY='' GH_REPO=owner/jobq bash "$work/clone/tools/release/publish.sh" "$out"
+IMAGE_REGISTRY='' GH_REPO=owner/jobq bash "$work/clone/scripts/release/publish.sh" "$out"
 (cd "$out" && sha256sum --check SHA256SUMS)
 grep -q "^release create v$version .* SHA256SUMS" "$work/gh.log" || jobq_die "gh got: $(cat "$work/gh.log")"
 [ "$(grep -c -e --prerelease "$work/gh.log")" = "$(grep -c -e - <<<"$version")" ] ||

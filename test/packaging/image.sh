@@ -42,8 +42,8 @@ buildah commit -q "$base" jobq-go >/dev/null
 export GO_IMAGE=localhost/jobq-go
 buildah rm "$base" >/dev/null
 
-bash "$store/jobq/tools/release/stamp.sh" https://example.org/jobq "$(date +%F)"
-bash "$store/jobq/tools/release/images.sh" "$store/out" localhost/jobq-base:17 localhost/Owner/jobq >"$store/log" 2>&1 ||
+bash "$store/jobq/scripts/release/stamp.sh" https://example.org/jobq "$(date +%F)"
+bash "$store/jobq/scripts/release/images.sh" "$store/out" localhost/jobq-base:17 localhost/Owner/jobq >"$store/log" 2>&1 ||
 	die "the images are not built: $(tail -30 "$store/log")"
 # What follows tests the files, as a user loads them.
 buildah rmi -a -f >/dev/null

@@ -39,9 +39,9 @@ chmod 755 "$work"
 mkdir "$work/jobq"
 tar -c --exclude=./.git --exclude='*.o' --exclude='*.so' --exclude='*.bc' . | tar -x --no-same-owner -C "$work/jobq"
 cd "$work"
-quiet bash jobq/tools/release/stamp.sh https://example.org/jobq "$(date +%F)"
+quiet bash jobq/scripts/release/stamp.sh https://example.org/jobq "$(date +%F)"
 # Only the release gets the Go of "chroot.sh -g". The documented installation must work without Go.
-PATH=/opt/go/bin:$PATH quiet bash jobq/tools/release/debian.sh .
+PATH=/opt/go/bin:$PATH quiet bash jobq/scripts/release/debian.sh .
 ls -- *.deb
 [ "$(dpkg-deb --field jobq-tools_*.deb Homepage)" = https://example.org/jobq ] || die 'the packages have no address'
 

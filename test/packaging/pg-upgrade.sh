@@ -15,7 +15,7 @@ fi
 
 # The Debian release with the new version does not have the old one, but the packages of both can be installed side by side.
 export DEBIAN_FRONTEND=noninteractive
-. test/lib/server.sh
+. scripts/lib/server.sh
 jobq_tmp
 get()
 {

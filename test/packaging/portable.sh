@@ -6,14 +6,14 @@
 #	bash test/packaging/portable.sh ARCHIVE BINDIR   only tries an archive with one server
 set -eu -o pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-. test/lib/server.sh
+. scripts/lib/server.sh
 
 if [ $# = 0 ]; then
 	command -v micromamba >/dev/null || { echo 'micromamba is missing'; exit 77; }
 	work=$(mktemp -d /var/tmp/jobq-portable.XXXXXX)
 	trap 'rm -rf "$work"' EXIT
 	chmod 755 "$work"
-	bash tools/release/portable.sh "$work"
+	bash scripts/release/portable.sh "$work"
 	archive=$(echo "$work"/*.tar.gz)
 	echo "${archive##*/} has $(($(stat -c %s "$archive") / 1000)) kB"
 

@@ -3,8 +3,8 @@
 # packages and a role that is no superuser. The last line is "N passed, N failed".
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
-. test/lib/server.sh
-. test/lib/checks.sh
+. scripts/lib/server.sh
+. scripts/lib/checks.sh
 . test/recipes/block.sh
 
 if ! { ruby -e 'require "rails"' && [ -e /usr/share/php/Illuminate/autoload.php ]; } 2>/dev/null; then

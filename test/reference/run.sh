@@ -3,7 +3,7 @@
 # options. The last line is "N passed, N failed".
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
-. "$here/../lib/server.sh"
+. "$here/../../scripts/lib/server.sh"
 
 jobq_start fsync=off full_page_writes=off jit=off autovacuum=off shared_buffers=16MB \
 	max_connections=10 lock_timeout=5s plan_cache_mode=force_generic_plan \

@@ -3,9 +3,9 @@
 # arguments are those of pytest. The last line is "N passed, N failed".
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
-. test/lib/server.sh
-. test/lib/checks.sh
-. test/drivers/paths.sh
+. scripts/lib/server.sh
+. scripts/lib/checks.sh
+. scripts/lib/packages.sh
 
 cache=$CLIENTS_DIR/run-targets
 export NODE_PATH=$cache-node/node_modules CLASSPATH=$cache-java/standardwebhooks.jar

@@ -23,7 +23,7 @@
 # After a violation the server's directory with the journals of all clients is kept and named.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
-. "$here/../lib/server.sh"
+. "$here/../../scripts/lib/server.sh"
 export PYTHONDONTWRITEBYTECODE=1
 
 more=() rest=()
@@ -52,7 +52,7 @@ for arg in "$@"; do
 	esac
 done
 
-"$PYTHON" -c 'import psycopg2' 2>/dev/null || jobq_die "no python3-psycopg2: run test/lib/install-deps.sh test first"
+"$PYTHON" -c 'import psycopg2' 2>/dev/null || jobq_die "no python3-psycopg2: run scripts/install-deps.sh test first"
 
 # The fault soak runs for an hour, beside whatever else the machine has to do. The caller can choose another priority with nice.
 [[ $* != *--faults* ]] || [ "$(nice)" != 0 ] || renice -n 19 -p $$ >/dev/null

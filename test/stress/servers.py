@@ -12,7 +12,7 @@ import time
 
 PORTS = (5432, 5433)
 POOLER_PORT = 6432
-POOLER_INI = os.path.join(os.path.dirname(__file__), "../lib/pooler-ini.sh")
+POOLER_INI = os.path.join(os.path.dirname(__file__), "../../scripts/lib/pooler-ini.sh")
 POOLER = next(
     (
         p

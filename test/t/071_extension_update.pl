@@ -95,7 +95,7 @@ sub start_server
 {
 	my ($name, $tree) = @_;
 	my $root = "$tmp/$name-root";
-	system_or_bail('bash', '-c', '. test/lib/server.sh && jobq_make_prefix "$0" pg_config', $root);
+	system_or_bail('bash', '-c', '. scripts/lib/server.sh && jobq_make_prefix "$0" pg_config', $root);
 	make($tree, 'install', "DESTDIR=$root");
 	$node = jobq_node($name, install => "$root$bindir/..");
 	return $root;

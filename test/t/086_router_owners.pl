@@ -15,7 +15,7 @@ need_extension('plproxy', $shard);
 # The router has a private copy of the installation, to which the test can add an update script.
 my $root = Cwd::abs_path(PostgreSQL::Test::Utils::tempdir());
 my ($bin, $share) = map { $shard->config_data($_) } '--bindir', '--sharedir';
-system_or_bail('bash', '-c', '. test/lib/server.sh && jobq_make_prefix "$0" pg_config', $root);
+system_or_bail('bash', '-c', '. scripts/lib/server.sh && jobq_make_prefix "$0" pg_config', $root);
 system_or_bail('cp', glob("$share/extension/jobq_router*"), "$root$share/extension");
 $node = jobq_node('router', preload => '', install => "$root$bin/..");
 

@@ -6,9 +6,9 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null
 export LC_ALL=C.UTF-8 CGO_ENABLED=0
 
-. test/lib/server.sh
-. test/lib/checks.sh
-. test/drivers/paths.sh
+. scripts/lib/server.sh
+. scripts/lib/checks.sh
+. scripts/lib/packages.sh
 
 jobq_start fsync=off
 cd tools/run || exit 1

@@ -5,9 +5,9 @@
 #	bash test/recipes/spring/run.sh [PAGE]   PAGE is a changed copy, to see that a fault is found
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
-. test/lib/server.sh
-. test/lib/checks.sh
-. test/drivers/paths.sh
+. scripts/lib/server.sh
+. scripts/lib/checks.sh
+. scripts/lib/packages.sh
 . test/recipes/block.sh
 
 page=${1:-doc/spring.md}

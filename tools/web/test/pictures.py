@@ -2,7 +2,7 @@
 
 LINK is what `jobq-web --print-link` has printed. A SCREEN is what follows the # in an address, such
 as queue/mail, and the default is overview. Each screen gets four pictures of its whole height, such
-as queue-mail-dark-390.png. This needs what `bash test/lib/install-deps.sh dashboard` installs.
+as queue-mail-dark-390.png. This needs what `bash scripts/install-deps.sh dashboard` installs.
 """
 
 import os

@@ -9,8 +9,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 exec </dev/null
 export LC_ALL=C.UTF-8 TZ=UTC
 
-bash test/lib/install-deps.sh dashboard || exit 1
-. test/lib/server.sh
+bash scripts/install-deps.sh dashboard || exit 1
+. scripts/lib/server.sh
 
 jobq_start fsync=off "timezone=UTC"
 cat >"$JOBQ_DATA/pg_hba.conf" <<'HBA'

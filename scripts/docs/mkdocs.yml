@@ -1,7 +1,7 @@
 # The manual as a site. `make docs` builds it, and hooks.py adds the pages and their order.
 site_name: jobq
 docs_dir: static
-site_dir: _site
+site_dir: ../../doc/_site
 hooks: [hooks.py]
 
 strict: true

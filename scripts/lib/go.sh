@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # The Go version that jobq-run and the Go tests need. Source this file.
-JOBQ_GO=$(sed -n 's/^go \([0-9]*\.[0-9]*\).*/\1/p' "$(dirname "${BASH_SOURCE[0]}")/../run/go.mod")
+JOBQ_GO=$(sed -n 's/^go \([0-9]*\.[0-9]*\).*/\1/p' "$(dirname "${BASH_SOURCE[0]}")/../../tools/run/go.mod")
 
 # Exits with installation advice unless a recent enough Go is in PATH.
 jobq_require_go()

@@ -10,8 +10,8 @@ set -u
 here=$(dirname "${BASH_SOURCE[0]}")
 sets=("${@:-demo}")
 export LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive
-# shellcheck source=tools/lib/go.sh
-. "$here/../../tools/lib/go.sh"
+# shellcheck source=scripts/lib/go.sh
+. "$here/lib/go.sh"
 
 die()
 {
@@ -253,8 +253,8 @@ list_missing()
 install_in_cache()
 {
 	local program modules=psycopg
-	# shellcheck source=test/lib/server.sh
-	. "$here/server.sh"
+	# shellcheck source=scripts/lib/server.sh
+	. "$here/lib/server.sh"
 	v=$(debian_version)
 	[ -e "$("$PG_CONFIG" --includedir-server)/postgres.h" ] ||
 		lacks "the server of $PG_CONFIG has no header files" ${v:+"postgresql-server-dev-$v"}
@@ -278,7 +278,7 @@ install_in_cache()
 	if ! { python3 -m venv "$JOBQ_CACHE/python" &&
 		"$JOBQ_CACHE/python/bin/pip" install -q -r "$here/requirements.txt"; } >&2 </dev/null; then
 		rm -rf "$JOBQ_CACHE/python"
-		die "pip could not install test/lib/requirements.txt; set PYTHON to a Python that has $modules"
+		die "pip could not install scripts/requirements.txt; set PYTHON to a Python that has $modules"
 	fi
 }
 

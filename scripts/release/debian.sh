@@ -5,7 +5,7 @@
 #
 #	debian.sh DIRECTORY
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-. tools/lib/go.sh
+. scripts/lib/go.sh
 jobq_require_go
 export DEBIAN_FRONTEND=noninteractive DEB_BUILD_PROFILES=pkg.jobq.run
 

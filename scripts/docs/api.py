@@ -22,7 +22,7 @@ from pathlib import Path
 
 import psycopg
 
-ROOT = Path(__file__).resolve().parents[1]
+ROOT = Path(__file__).resolve().parents[2]
 WIDTH = 100
 
 # Both queries return the objects in the order in which the script creates them.

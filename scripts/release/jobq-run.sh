@@ -4,7 +4,7 @@
 #
 #	jobq-run.sh DIRECTORY
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-. tools/lib/go.sh
+. scripts/lib/go.sh
 jobq_require_go
 export CGO_ENABLED=0
 

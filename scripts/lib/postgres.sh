@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Bash functions that build jobq into a private installation of PostgreSQL, and make and start a
 # cluster of it. Source this file. tools/jobq-dev uses it, and so do the tests and the demos, through
-# test/lib/server.sh. The caller sets JOBQ_BIN to the programs of the private installation.
+# scripts/lib/server.sh. The caller sets JOBQ_BIN to the programs of the private installation.
 
 # shellcheck disable=SC2034 # for the callers
 JOBQ_SRC=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
@@ -49,7 +49,7 @@ jobq_pg_config()
 			return
 		fi
 	done
-	jobq_die "no PostgreSQL server headers: run test/lib/install-deps.sh first"
+	jobq_die "no PostgreSQL server headers: run scripts/install-deps.sh first"
 }
 
 # Returns true if the compiler that has built the server of the pg_config $1 is on this machine.

@@ -3,9 +3,9 @@
 # broken link or anchor fails the build. The last line is "N passed, N failed".
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
-bash test/lib/install-deps.sh venv dashboard || exit 1
-. test/lib/server.sh
-. test/lib/checks.sh
+bash scripts/install-deps.sh venv dashboard || exit 1
+. scripts/lib/server.sh
+. scripts/lib/checks.sh
 jobq_tmp
 site=$JOBQ_TMP/site
 
@@ -20,13 +20,13 @@ refuses()
 {
 	local small=$JOBQ_TMP/small
 	mkdir -p "$small"
-	cp -r --parents doc/site/{build.sh,hooks.py,mkdocs.yml,requirements.txt,static} \
-		test/drivers/paths.sh test/lib/server.sh tools/lib/postgres.sh "$small"
-	mkdir -p "$small/tools/web"
+	cp -r --parents scripts/docs/{site.sh,hooks.py,mkdocs.yml,requirements.txt,static} \
+		scripts/lib "$small"
+	mkdir -p "$small/doc" "$small/tools/web"
 	echo '# The manual' >"$small/doc/README.md"
 	echo '# Dashboard' >"$small/tools/web/README.md"
 	printf '# jobq\n\n[a link](%s)\n' "$1" >"$small/README.md"
-	! bash "$small/doc/site/build.sh" >"$small/log" 2>&1 && grep "WARNING.*$1" "$small/log"
+	! bash "$small/scripts/docs/site.sh" >"$small/log" 2>&1 && grep "WARNING.*$1" "$small/log"
 }
 
 search_works()
@@ -48,7 +48,7 @@ finally:
 PYTHON
 }
 
-check 'the site is built' bash doc/site/build.sh --site-dir "$site"
+check 'the site is built' bash scripts/docs/site.sh --site-dir "$site"
 [ "$failed" = 0 ] || exit 1
 check 'it names no other host' names_no_other_host
 check 'its search works' search_works

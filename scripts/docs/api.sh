@@ -1,7 +1,7 @@
 #!/bin/bash
 # Writes doc/api.md and test/catalog.txt from the extension in this checkout: see api.py.
 set -eu
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
-. test/lib/server.sh
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+. scripts/lib/server.sh
 jobq_start fsync=off
-"$PYTHON" doc/api.py
+"$PYTHON" scripts/docs/api.py

@@ -13,8 +13,8 @@
 # stops the servers and removes the directory (JOBQ_KEEP=1 keeps it). A script with an EXIT trap of
 # its own calls jobq_cleanup there.
 
-# shellcheck source=tools/lib/postgres.sh
-. "$(dirname "${BASH_SOURCE[0]}")/../../tools/lib/postgres.sh"
+# shellcheck source=scripts/lib/postgres.sh
+. "$(dirname "${BASH_SOURCE[0]}")/postgres.sh"
 JOBQ_TMP=
 JOBQ_DATA=
 JOBQ_BIN=
@@ -108,7 +108,7 @@ jobq_restart()
 # Leaves the process id in DIRECTORY/pooler.pid. The caller ends the process.
 jobq_start_pooler()
 {
-	bash "$JOBQ_SRC/test/lib/pooler-ini.sh" "$@" "pidfile=$1/pooler.pid" >"$1/pooler.ini"
+	bash "$JOBQ_SRC/scripts/lib/pooler-ini.sh" "$@" "pidfile=$1/pooler.pid" >"$1/pooler.ini"
 	chown -R "$JOBQ_OS_USER" "$1"
 	as_pg env PATH="$PATH:/usr/sbin" pgbouncer -q -d "$1/pooler.ini" </dev/null >&2 ||
 		jobq_die 'PgBouncer did not start'

@@ -12,7 +12,7 @@ if [ $# -gt 1 ]; then
 	[ "$2" = "v$version" ] || die "the tag is $2, but version $version needs the tag v$version"
 	date=$(sed -nE "s/^## $version - ([0-9]{4}-[0-9]{2}-[0-9]{2})$/\1/p" CHANGELOG.md)
 	[ -n "$date" ] || die "CHANGELOG.md has no heading \"$version - YYYY-MM-DD\""
-	bash tools/release/stamp.sh "${3:-}" "$date"
+	bash scripts/release/stamp.sh "${3:-}" "$date"
 	git add -u
 fi
 git archive --prefix="jobq-$version/" -o "$out/jobq-$version.zip" "$(git write-tree)"
