@@ -28,7 +28,7 @@ files()
 	find . \( -name .git -o -name node_modules -o -name .venv -o -name 'tmp_check*' \) -prune -o -type f \( "$@" \) -print | sort
 }
 
-c_files=(src/*.c src/*/*.[ch] src/*/*/*.[ch] tools/web/*.[ch] test/bench/*.c test/stress/*.c)
+c_files=(src/*.c src/*/*.[ch] src/*/*/*.[ch] tools/web/*.[ch] bench/*.c test/stress/*.c)
 mapfile -t debug_files < <(grep -rl --include='*.c' JOBQ_DEBUG src)
 mapfile -t python_files < <(files -name '*.py')
 mapfile -t shell_files < <(files -name '*.sh' -o -path ./.ci/run -o -path './tools/jobq-*' ! -name '*.*' -o -path './debian/tests/*' ! -name control)

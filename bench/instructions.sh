@@ -1,10 +1,10 @@
 #!/bin/bash
 # Counts the instructions of the hot functions, per job. Unlike times they repeat, so this shows what a change costs on any machine.
 #
-#	bash test/bench/instructions.sh [CHECKOUT [CHECKOUT]]
-#	CASES=functions bash test/bench/instructions.sh   only the SQL functions
-#	CASES=libraries bash test/bench/instructions.sh   only the life of a job in each library
-#	CASES=groups bash test/bench/instructions.sh      ordered and parallel groups, 10,000 of each
+#	bash bench/instructions.sh [CHECKOUT [CHECKOUT]]
+#	CASES=functions bash bench/instructions.sh   only the SQL functions
+#	CASES=libraries bash bench/instructions.sh   only the life of a job in each library
+#	CASES=groups bash bench/instructions.sh      ordered and parallel groups, 10,000 of each
 #
 # Without an argument it counts this checkout; with two it also prints by how many per cent the second differs from the first.
 #
@@ -25,16 +25,16 @@ CALLS=50 # counted, of each case
 WARM=10  # calls before them that are not counted
 LIVES=20 # counted calls of a library, which take much longer
 
-[ $# -gt 0 ] || set -- "$(dirname "$0")/../.."
+[ $# -gt 0 ] || set -- "$(dirname "$0")/.."
 [ $# -le 2 ] || { echo 'usage: instructions.sh [CHECKOUT [CHECKOUT]]' >&2; exit 2; }
 mapfile -t checkouts < <(realpath "$@")
 
-cd "$(dirname "$0")/../.."
+cd "$(dirname "$0")/.."
 CASES=${CASES:-functions libraries}
 bash scripts/install-deps.sh demo
 [[ $CASES != *libraries* ]] || bash scripts/install-deps.sh libraries
 . scripts/lib/server.sh
-. test/bench/lib.sh
+. bench/lib.sh
 command -v valgrind >/dev/null || jobq_die 'valgrind is missing'
 
 # NAME|C FUNCTION|JOBS PER CALL|STATEMENT, where <n> is the number of the call. Table "taken" has a hundred leased jobs per row.

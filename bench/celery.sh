@@ -1,13 +1,13 @@
 #!/bin/bash
 # Celery's tasks that do nothing, with jobq and with Redis as the broker. It needs redis-server.
 #
-#	bash test/bench/celery.sh                5 turns each, of 10,000 tasks
-#	RUNS=3 TASKS=3000 POOLS=solo bash test/bench/celery.sh
+#	bash bench/celery.sh                5 turns each, of 10,000 tasks
+#	RUNS=3 TASKS=3000 POOLS=solo bash bench/celery.sh
 #
 # PostgreSQL waits for the disk at each commit. Redis has its defaults, so it does not. The exit
 # status is 1 if tasks run more slowly with jobq.
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 . scripts/lib/server.sh
 . test/celery/install.sh
 command -v redis-server >/dev/null || jobq_die 'redis-server is missing'
@@ -19,5 +19,5 @@ redis=$!
 trap 'kill $redis; wait $redis; jobq_cleanup' EXIT
 
 export PYTHONWARNINGS=ignore # Celery warns if it runs as root
-PYTHONPATH+=:$PWD/test/bench "$celery_python" -m celery_tasks "redis+socket://$JOBQ_TMP/redis" \
+PYTHONPATH+=:$PWD/bench "$celery_python" -m celery_tasks "redis+socket://$JOBQ_TMP/redis" \
 	$redis "$(head -n 1 "$JOBQ_DATA/postmaster.pid")"

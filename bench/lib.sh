@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Bash functions of the benchmark: databases, one measured run, pairs of runs, the table. Source it after server.sh.
 
-BENCH=$JOBQ_SRC/test/bench
+BENCH=$JOBQ_SRC/bench
 PAYLOAD=$(cat "$BENCH/baselines/payload.json")
 declare -a results=() costs=()
 short=0

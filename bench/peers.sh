@@ -1,7 +1,7 @@
 #!/bin/bash
 # Compares jobq's worker libraries with other job queues, and writes doc/comparison.md with its plots.
 #
-#	bash test/bench/peers.sh [PEER...]
+#	bash bench/peers.sh [PEER...]
 #
 # The peers, all of them when none is named: graphile-worker pg-boss bullmq procrastinate pgmq river. Each is installed by its
 # package name into a directory outside of the checkout, and runs in turns with jobq on the same private server.
@@ -22,17 +22,17 @@ set -euo pipefail
 export SECS=${SECS:-2} RUNS=${RUNS:-3} PARTS=${PARTS:-single rate groups limits snapshot delayed slow} DELAYED=${DELAYED:-1000000}
 export PEERS=${*:-graphile-worker pg-boss bullmq procrastinate pgmq river}
 
-cd "$(dirname "$0")/../.."
+cd "$(dirname "$0")/.."
 out=$(realpath "${OUT:-doc}")
 bash scripts/install-deps.sh demo
-bash test/bench/peers/install.sh
-. test/bench/peers/paths.sh
+bash bench/peers/install.sh
+. bench/peers/paths.sh
 . scripts/lib/server.sh
 [ -e "$PEERS_DIR/python.done" ] || jobq_die "the measurements need Python's packages; see $PEERS_DIR/python.log"
 
 # The programs in Go are one, of the peers' module and the library of this checkout.
 if [ -e "$PEERS_DIR/go.done" ]; then
-	cp test/bench/peers/go/*.go "$PEERS_DIR/go/"
+	cp bench/peers/go/*.go "$PEERS_DIR/go/"
 	(cd "$PEERS_DIR/go" && go mod edit -require=jobq@v0.0.0 -replace=jobq="$JOBQ_SRC/clients/go" && go build -o peers .) ||
 		jobq_die 'the programs in Go do not compile'
 fi
@@ -65,5 +65,5 @@ fi
 python=$PEERS_DIR/python/bin/python
 export PYTHONDONTWRITEBYTECODE=1 PGDATABASE=postgres
 : >"$PEERS_DIR/last-errors.log"
-"$python" test/bench/peers/measure.py "$PEERS_DIR/results.json"
-"$python" test/bench/peers/report.py "$PEERS_DIR/results.json" "$out"
+"$python" bench/peers/measure.py "$PEERS_DIR/results.json"
+"$python" bench/peers/report.py "$PEERS_DIR/results.json" "$out"

@@ -1,7 +1,7 @@
 #!/bin/bash
 # The benchmark: a private server, and jobq and its baselines in turns. doc/benchmarks.md says what each section means.
 #
-#	bash test/bench/run.sh [SECTION...]
+#	bash bench/run.sh [SECTION...]
 #
 # Sections, all of them when none is named:
 #	enqueue enqueue_many drain life one_by_one many_workers snapshot claim latency waiters one_transaction queues limits
@@ -42,14 +42,14 @@ sections=(enqueue enqueue_many drain life one_by_one many_workers snapshot claim
 chosen=("${@:-all}")
 [ "${chosen[*]}" != all ] || chosen=("${sections[@]}")
 
-cd "$(dirname "$0")/../.."
+cd "$(dirname "$0")/.."
 bash scripts/install-deps.sh demo
 . scripts/lib/server.sh
-. test/bench/lib.sh
-. test/bench/sections.sh
-. test/bench/group_sections.sh
-. test/bench/lock_sections.sh
-. test/bench/slow_sections.sh
+. bench/lib.sh
+. bench/sections.sh
+. bench/group_sections.sh
+. bench/lock_sections.sh
+. bench/slow_sections.sh
 
 for s in "${chosen[@]}"; do
 	declare -F "section_$s" >/dev/null || jobq_die "no section $s; there are: ${sections[*]}"

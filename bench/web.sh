@@ -1,8 +1,8 @@
 #!/bin/bash
 # How long each answer takes that jobq-web asks for, and what an open page costs the server.
 #
-#	bash test/bench/web.sh                100 queues, 1,000,000 jobs, 100,000 groups
-#	JOBS=200000 bash test/bench/web.sh    a fifth of the jobs and groups
+#	bash bench/web.sh                100 queues, 1,000,000 jobs, 100,000 groups
+#	JOBS=200000 bash bench/web.sh    a fifth of the jobs and groups
 #
 # Each answer is asked for in three new sessions (first), and three times more in each of them (later). As on every screen, a new
 # session begins by asking for the queues. The table has the median of the times, the worst one, and the processor time of the
@@ -10,8 +10,8 @@
 # The processor time hardly depends on what else the machine does.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
-bash "$here/../../scripts/install-deps.sh" dashboard
-. "$here/../../scripts/lib/server.sh"
+bash "$here/../scripts/install-deps.sh" dashboard
+. "$here/../scripts/lib/server.sh"
 jobq_build PRECOMPILE=1
 jobq_start fsync=off shared_buffers=2GB max_wal_size=8GB
 printf 'local all postgres trust\nlocal all all scram-sha-256\n' >"$JOBQ_DATA/pg_hba.conf"

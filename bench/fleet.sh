@@ -1,16 +1,16 @@
 #!/bin/bash
 # Counts the calls that a lightly loaded fleet of Node.js workers sends for each job.
 #
-#	bash test/bench/fleet.sh [WORKERS [JOBS_PER_SECOND [SECONDS]]]      by default 200, 20 and 60
+#	bash bench/fleet.sh [WORKERS [JOBS_PER_SECOND [SECONDS]]]      by default 200, 20 and 60
 set -euo pipefail
 
 workers=${1:-200}
-cd "$(dirname "$0")/../.."
+cd "$(dirname "$0")/.."
 bash scripts/install-deps.sh libraries
 . scripts/lib/server.sh
-. test/bench/lib.sh
+. bench/lib.sh
 
 jobq_start fsync=off max_connections=$((2 * workers + 20))
 bash test/conformance/install.sh node "$JOBQ_TMP/node"
 sql -c 'CREATE EXTENSION jobq' -c "SELECT jobq.create_queue('q')" >/dev/null
-NODE_PATH=$JOBQ_TMP/node/node_modules node test/bench/fleet.js "$workers" "${2:-20}" "${3:-60}" | table
+NODE_PATH=$JOBQ_TMP/node/node_modules node bench/fleet.js "$workers" "${2:-20}" "${3:-60}" | table

@@ -1,9 +1,9 @@
 #!/bin/bash
 # What servers and a router cost: the same jobs through a router on 1, 2 and 3 servers, and clients through a router and without it.
 #
-#	bash test/bench/router.sh             300,000 jobs each
-#	JOBS=30000 bash test/bench/router.sh
-#	PARTS=clients bash test/bench/router.sh    only one of the parts: servers clients
+#	bash bench/router.sh             300,000 jobs each
+#	JOBS=30000 bash bench/router.sh
+#	PARTS=clients bash bench/router.sh    only one of the parts: servers clients
 #
 # All servers share this machine, so the rate says nothing about several of them. Therefore it counts the processor time, the WAL and the
 # flushes of each one. The speed-up on paper is the processor time per job with one server, by that of the busiest server.
@@ -11,7 +11,7 @@
 # The speed of a shared machine changes from one second to the next. So whatever is compared takes many short turns.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
-. "$here/../../scripts/lib/server.sh"
+. "$here/../scripts/lib/server.sh"
 jobq_build
 ports=()
 # The router, and one, two and three servers behind it.

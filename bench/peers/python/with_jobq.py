@@ -7,7 +7,7 @@ import sys
 
 import psycopg
 
-sys.path.append(str(pathlib.Path(__file__).parents[4] / "clients/python/src"))
+sys.path.append(str(pathlib.Path(__file__).parents[3] / "clients/python/src"))
 import jobq  # noqa: E402
 
 URL = os.environ["PEERS_URL"]
