@@ -36,7 +36,7 @@ SPECS_WITHOUT_DEBUG = $(shell grep -L jobq.debug_point $(SPECS) </dev/null)
 ISOLATION = $(sort $(basename $(notdir $(if $(DEBUG),$(SPECS),$(SPECS_WITHOUT_DEBUG)))))
 ISOLATION_OPTS = --inputdir=test --launcher='bash test/lib/run-spec.sh "$(bindir)/psql"'
 TAP_TESTS = 1
-PROVE_TESTS = test/t/*.pl
+PROVE_TESTS = test/t/*.pl tools/test/*.pl
 
 PG_CONFIG ?= pg_config
 INCLUDEDIR_SERVER := $(shell $(PG_CONFIG) --includedir-server 2>/dev/null)

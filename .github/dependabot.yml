@@ -16,9 +16,9 @@ updates:
   - package-ecosystem: npm
     directories:
       - /clients/node
-      - /test/bundlers
+      - /clients/node/integration
       - /test/drivers/node
-      - /test/run
+      - /tools/run/integration
       - /tools/web/test
     versioning-strategy: increase-if-necessary
     schedule:
@@ -32,11 +32,11 @@ updates:
       - /clients/python/tests
       - /scripts/docs
       - /examples/demo
-      - /test/celery
-      - /test/django
+      - /clients/python/integration/celery
+      - /clients/python/integration/django
       - /test/drivers/python
       - /scripts
-      - /test/run
+      - /tools/run/integration
     schedule:
       interval: monthly
     groups:

@@ -9,7 +9,7 @@
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 . scripts/lib/server.sh
-. test/celery/install.sh
+. clients/python/integration/celery/install.sh
 command -v redis-server >/dev/null || jobq_die 'redis-server is missing'
 
 jobq_start fsync=on

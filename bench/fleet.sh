@@ -11,6 +11,6 @@ bash scripts/install-deps.sh libraries
 . bench/lib.sh
 
 jobq_start fsync=off max_connections=$((2 * workers + 20))
-bash test/conformance/install.sh node "$JOBQ_TMP/node"
+bash clients/conformance/install.sh node "$JOBQ_TMP/node"
 sql -c 'CREATE EXTENSION jobq' -c "SELECT jobq.create_queue('q')" >/dev/null
 NODE_PATH=$JOBQ_TMP/node/node_modules node bench/fleet.js "$workers" "${2:-20}" "${3:-60}" | table

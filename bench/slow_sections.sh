@@ -245,7 +245,7 @@ node_in_one_group()
 section_slow_node()
 {
 	command -v node >/dev/null || { note 'slow_node is skipped: it needs Node.js'; return; }
-	bash test/conformance/install.sh node "$WORK/node" >&2
+	bash clients/conformance/install.sh node "$WORK/node" >&2
 	flush_us=12000 jobs=$((SECS * 1000 + 2000)) clients=1 plain=$(worker_script '10, group_batch => 10' 10) \
 		pairs 'Node.js in one ordered group / SQL, group_batch 10' '>=0.9' node_in_one_group slow_baseline
 }

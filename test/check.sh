@@ -33,7 +33,7 @@ reference       quick  15     test       test/reference/run.sh
 pgtap           quick  10     test       test/lib/installcheck.sh pgtap
 docs            quick  10     test       test/lint/doc-examples.sh
 demo            quick  10     demo       examples/demo.sh
-libraries       more   45     libraries  test/conformance/libraries.sh
+libraries       more   45     libraries  clients/conformance/libraries.sh
 pg17-short      more   45     test       test/check.sh pg17 packager ISOLATION=
 tap-long        more   25     test       test/lib/installcheck.sh tap-long
 dashboard       more   20     dashboard  tools/web/test/run.sh
@@ -48,9 +48,9 @@ tools           more   15     tools      test/stress/run.sh --tools --pace 40
 fuzz            more   10     test       test/fuzz/run.sh
 workflows       more   10     test       test/stress/run.sh --workflows --jobs 300 --seconds 20
 lint            more   10     lint       scripts/lint/lint.sh
-django          more   30     venv       test/django/run.sh
-celery          more   10     venv       test/celery/run.sh
-bundlers        more   15     libraries  test/bundlers/run.sh
+django          more   30     venv       clients/python/integration/django/run.sh
+celery          more   10     venv       clients/python/integration/celery/run.sh
+bundlers        more   15     libraries  clients/node/integration/run.sh
 pipeline        more   10     venv       examples/pipeline/test.sh
 recipes         more   10     recipes    test/recipes/run.sh
 cron            more   10     test       test/cron/run.sh
@@ -60,7 +60,7 @@ site            more   10     dashboard  test/docs/site.sh
 demo-groups     more   10     demo       examples/demo/groups.sh 200
 demo-packages   more   10     demo       examples/demo/test-packages.sh
 demo-handlers   more   10     demo       examples/demo/handlers.sh 600
-dev             -      20     libraries  test/dev/run.sh
+dev             -      20     libraries  tools/test/dev.sh
 soak            -      120    test       test/stress/run.sh --jobs 100000
 groups-soak     -      60     test       test/stress/run.sh --groups --workers 48 --producers 15 --groups-count 5000 --seconds 600 --pace 300
 order-soak      -      60     test       test/stress/run.sh --order --jobs 1000000
@@ -73,11 +73,11 @@ fuzz-soak       -      25     test       test/fuzz/run.sh --seconds 600
 run             more   10     run        tools/run/test.sh
 pauses          -      15     test       test/stress/run.sh --pauses
 faults          -      75     test       test/stress/run.sh --faults
-libraries-chaos -      60     libraries  test/conformance/libraries.sh --chaos
+libraries-chaos -      60     libraries  clients/conformance/libraries.sh --chaos
 spring          -      25     spring     test/recipes/spring/run.sh
 packager        -      40     test       test/lib/installcheck.sh packager
 patroni         -      10     patroni    test/lib/installcheck.sh tap test/patroni/failover_move.pl
-run-targets     -      20     targets    test/run/run.sh
+run-targets     -      20     targets    tools/run/integration/run.sh
 sanitize        -      120    sanitize   test/lint/sanitize.sh
 pg-upgrade      -      60     chroot     test/packaging/pg-upgrade.sh
 package         -      120    chroot     test/packaging/chroot.sh -w -g test/packaging/package.sh
@@ -180,7 +180,7 @@ for word in "${@:-quick}"; do
 		sql/*.sql) choose regress ;;
 		test/specs/*.spec) choose isolation ;;
 		test/pgtap/*.sql) choose pgtap ;;
-		test/t/*.pl) choose tap ;;
+		test/t/*.pl | tools/test/*.pl) choose tap ;;
 		*) ! choose "$word" || continue ;;
 	esac
 	if [ -z "$last" ] || [[ $word == *.@(sql|spec|pl) && ! -e $word ]]; then

@@ -9,7 +9,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 
 jobq_start fsync=off jobq.test=on
 jobq_sql 'CREATE EXTENSION IF NOT EXISTS jobq' || exit 1
-bash test/conformance/install.sh python "$JOBQ_TMP/python" || exit 1
+bash clients/conformance/install.sh python "$JOBQ_TMP/python" || exit 1
 python=$JOBQ_TMP/python/python
 # The model and the database are on this machine, whatever the user's environment says.
 export no_proxy=127.0.0.1

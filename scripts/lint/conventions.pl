@@ -314,11 +314,11 @@ sub layers
 	}
 }
 
-# Lines have at most 100 columns in src/, in the Python library and in test/conformance. The other libraries have
+# Lines have at most 100 columns in src/, in the Python library and in clients/conformance. The other libraries have
 # formatters of their own. The lines of src/router/generated.sql are as long as the signatures in them.
 sub columns
 {
-	for my $file (grep { m{^src/|^test/conformance/|^clients/.*\.py$} } all_files())
+	for my $file (grep { m{^src/|^clients/conformance/|^clients/.*\.py$} } all_files())
 	{
 		next if $file eq 'src/router/generated.sql';
 		my $n = 0;
@@ -350,7 +350,7 @@ sub registries
 # A test that a document names exists: the file, and the quoted text after it, which is a comment or a subtest's name.
 sub named_tests
 {
-	my %where = (sql => 'sql/%s.sql', specs => 'test/specs/%s.spec', t => 'test/t/%s.pl', pgtap => 'test/pgtap/%s.sql');
+	my %where = (sql => 'sql/%s.sql', specs => 'test/specs/%s.spec', t => 'test/t/%s.pl', tool => 'tools/test/%s.pl', pgtap => 'test/pgtap/%s.sql');
 	my $flat = sub {
 		my ($text) = @_;
 		$text =~ s/\n\s*(--|#)\s*/ /g;
@@ -364,7 +364,7 @@ sub named_tests
 		{
 			$number++;
 			my ($file, $text);
-			while ($line =~ m{\b(sql|specs|t|pgtap)/([a-z0-9_]+)\b|"([^"]+)"}g)
+			while ($line =~ m{\b(sql|specs|t|tool|pgtap)/([a-z0-9_]+)\b|"([^"]+)"}g)
 			{
 				if (defined $1)
 				{

@@ -56,11 +56,11 @@ case $suite in
 	tap | tap-long | router)
 		# The TAP tests that need the most processor time. The longest one comes first.
 		long=(test/t/{064,010,022,030,023,031,040,065,026,033,071}_*.pl)
-		mapfile -t others < <(printf '%s\n' test/t/0[0-7]*.pl | grep -vxF "$(printf '%s\n' "${long[@]}")")
+		mapfile -t others < <(printf '%s\n' test/t/0[0-7]*.pl tools/test/{top,outbox}.pl | grep -vxF "$(printf '%s\n' "${long[@]}")")
 		[ $# -gt 0 ] || case $suite in
 			tap) set -- "${others[@]}" ;;
 			tap-long) set -- "${long[@]}" ;;
-			router) set -- test/t/08*.pl ;;
+			router) set -- test/t/08*.pl tools/test/move.pl ;;
 		esac
 		run=(installcheck DEBUG=1 REGRESS= ISOLATION= "PROVE_TESTS=$*")
 		;;
@@ -82,7 +82,7 @@ if [ "$status" != 0 ]; then
 		[ ! -s "$diffs" ] || head -200 "$diffs"
 	done
 	# The logs of a TAP test say why it has died.
-	sed -nE 's|^test/\w+/(\w+)\.pl +\(Wstat.*|\1|p' "$log" | while read -r name; do
+	sed -nE 's|^\S+/(\w+)\.pl +\(Wstat.*|\1|p' "$log" | while read -r name; do
 		tail -n 15 "$work"/tmp_check/log/*"$name"*
 	done
 fi

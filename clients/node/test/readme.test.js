@@ -1,5 +1,5 @@
 // Runs every example of the README in its order. What one example defines, the later ones can use.
-// Those with a framework are run by test/bundlers of the repository.
+// Those with a framework are run by clients/node/integration of the repository.
 'use strict';
 
 const test = require('node:test');

@@ -1,4 +1,4 @@
-"""The adapter of the conformance tests. test/conformance/README.md describes it.
+"""The adapter of the conformance tests. clients/conformance/README.md describes it.
 
 Its handlers are asynchronous. With JOBQ_THREADS in the environment, they are plain functions, which
 the worker runs in threads.

@@ -1,4 +1,4 @@
-// The adapter of the conformance tests: test/conformance/README.md says what it does.
+// The adapter of the conformance tests: clients/conformance/README.md says what it does.
 package main
 
 import (

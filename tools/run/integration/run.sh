@@ -2,16 +2,16 @@
 # Runs jobq-run against programs of other authors, which it installs in pinned versions. The
 # arguments are those of pytest. The last line is "N passed, N failed".
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
 . scripts/lib/packages.sh
 
 cache=$CLIENTS_DIR/run-targets
 export NODE_PATH=$cache-node/node_modules CLASSPATH=$cache-java/standardwebhooks.jar
-install_venv "$cache-python" test/run/requirements.txt &&
-	install_npm "$cache-node" test/run &&
-	install_jar "$CLASSPATH" test/run/java.lock || exit 1
+install_venv "$cache-python" tools/run/integration/requirements.txt &&
+	install_npm "$cache-node" tools/run/integration &&
+	install_jar "$CLASSPATH" tools/run/integration/java.lock || exit 1
 export PATH=$cache-python/bin:$PATH:/usr/sbin PYTHONPYCACHEPREFIX=$cache-python/compiled
 unset PYTHONDONTWRITEBYTECODE DATABASE_URL JOBQ_SECRET
 
@@ -21,4 +21,4 @@ mkdir "$JOBQ_TMP/bin"
 (cd tools/run && CGO_ENABLED=0 go build -o "$JOBQ_TMP/bin/jobq-run" .) || exit 1
 PATH=$JOBQ_TMP/bin:$PATH
 
-run_pytest "$cache-python/bin/python" test/run "$@"
+run_pytest "$cache-python/bin/python" tools/run/integration "$@"

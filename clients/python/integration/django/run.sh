@@ -5,12 +5,12 @@
 # Python 3.11 gets Django 5.2 with the package django-tasks, and a later one gets Django 6. If this
 # machine has Python 3.11 and micromamba, the tests run once more, with Python 3.12 of conda-forge.
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
 . scripts/lib/packages.sh
 
-requirements=test/django/requirements.txt
+requirements=clients/python/integration/django/requirements.txt
 
 # fill DIRECTORY COMMAND...: the command puts a Python into the directory, which then gets Django.
 fill()
@@ -28,13 +28,13 @@ install()
 
 manage()
 {
-	PGUSER=developer PYTHONPATH=$PWD/clients/python/src "$python" -B test/django/manage.py "$@"
+	PGUSER=developer PYTHONPATH=$PWD/clients/python/src "$python" -B clients/python/integration/django/manage.py "$@"
 }
 
 # Without -P, Python would take the extension's jobq.so in the working directory for the library.
 run_pytest()
 {
-	PGUSER=developer PYTHONPATH=$PWD/clients/python/src:$PWD/test/django "$python" -BP -m pytest \
+	PGUSER=developer PYTHONPATH=$PWD/clients/python/src:$PWD/clients/python/integration/django "$python" -BP -m pytest \
 		-q -W error -p no:cacheprovider --ds shop.settings "$@"
 }
 
@@ -56,7 +56,7 @@ jobq_sql 'CREATE ROLE developer LOGIN CREATEDB; CREATE ROLE support ROLE develop
 install django "$PYTHON" -m venv
 check 'manage.py test' manage test shop --noinput --exclude-tag slow
 check 'it leaves no database behind' nothing_is_left
-check 'pytest-django, without migrations' run_pytest --no-migrations test/django/with_pytest.py
+check 'pytest-django, without migrations' run_pytest --no-migrations clients/python/integration/django/with_pytest.py
 check 'it leaves no database behind' nothing_is_left
 test_in_parallel
 

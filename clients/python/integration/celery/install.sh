@@ -3,7 +3,7 @@
 # library of this checkout. Source this file after scripts/lib/server.sh.
 . "$JOBQ_SRC/scripts/lib/packages.sh"
 
-celery_requirements=$JOBQ_SRC/test/celery/requirements.txt
+celery_requirements=$JOBQ_SRC/clients/python/integration/celery/requirements.txt
 celery_python=$CLIENTS_DIR/celery/bin/python
 
 fill_celery()

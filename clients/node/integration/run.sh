@@ -2,7 +2,7 @@
 # Builds applications with the packed library for Node.js, by Next.js and esbuild, and runs them.
 # They are the examples in the section "In a framework" of the library's README.
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 exec </dev/null
 export LC_ALL=C.UTF-8
 
@@ -17,17 +17,17 @@ cache=$CLIENTS_DIR/bundlers
 
 install_packages()
 {
-	cp test/bundlers/{package*.json,.npmrc} "$cache/" && cd "$cache" && npm ci --no-audit --no-fund
+	cp clients/node/integration/{package*.json,.npmrc} "$cache/" && cd "$cache" && npm ci --no-audit --no-fund
 }
 
-install_once "$cache" "$(cat test/bundlers/package*.json)" install_packages || exit 1
+install_once "$cache" "$(cat clients/node/integration/package*.json)" install_packages || exit 1
 jobq_start fsync=off
 jobq_sql 'CREATE EXTENSION jobq' || exit 1
 
 # Turbopack follows no link that leaves the application, so the packages are copied.
 app=$JOBQ_TMP/app
 mkdir -p "$app/node_modules/jobq" &&
-	cp -a "$cache/node_modules" test/bundlers/{builds.test.js,mail.js,nest.ts,single.js} "$app/" &&
+	cp -a "$cache/node_modules" clients/node/integration/{builds.test.js,mail.js,nest.ts,single.js} "$app/" &&
 	tar -xf "$app/$(npm pack --silent --pack-destination "$app" ./clients/node)" \
 		--strip-components=1 -C "$app/node_modules/jobq" &&
 	cd "$app" || exit 1

@@ -1,8 +1,8 @@
 #!/bin/bash
-# The cases of run.sh, for one user. They change their checkout, and each builds on those before it.
+# The cases of dev.sh, for one user. They change their checkout, and each builds on those before it.
 #
-#	cases.sh all         also the cases that need other programs, or a second build
-#	cases.sh defaults    with the default directory, which is in HOME
+#	dev-cases.sh all         also the cases that need other programs, or a second build
+#	dev-cases.sh defaults    with the default directory, which is in HOME
 # shellcheck disable=SC2016 # for other shells
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1

@@ -1,5 +1,5 @@
 #!/bin/bash
-# The suite dev: tools/jobq-dev, and the README's first job. As root, it runs cases.sh as root and
+# The suite dev: tools/jobq-dev, and the README's first job. As root, it runs dev-cases.sh as root and
 # then as an ordinary user. Both use a copy of the checkout that no other user can read.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
@@ -15,17 +15,17 @@ copy()
 	home="$JOBQ_TMP/home of $1"
 	mkdir -m 700 "$home" "$home/jobq"
 	tar -c --exclude={'*.o','*.bc','*.gch',node_modules} Makefile jobq.control README.md doc src tools \
-		clients scripts test/{dev,drivers} | tar -C "$home/jobq" -x --no-same-owner
+		clients scripts test/drivers | tar -C "$home/jobq" -x --no-same-owner
 	chown -R "$2" "$home"
 }
 
 copy first "$(id -un)"
-JOBQ_CACHE="$JOBQ_TMP/the cache" bash "$home/jobq/test/dev/cases.sh" all | tee "$JOBQ_TMP/results"
+JOBQ_CACHE="$JOBQ_TMP/the cache" bash "$home/jobq/tools/test/dev-cases.sh" all | tee "$JOBQ_TMP/results"
 result "${PIPESTATUS[0]}" "the cases as $(id -un)" >>"$JOBQ_TMP/results"
 if [ "$(id -u)" = 0 ]; then
 	copy second "$JOBQ_OS_USER"
 	as_pg env -u XDG_STATE_HOME -u XDG_CACHE_HOME HOME="$home" PATH=/usr/bin:/bin \
-		bash "$home/jobq/test/dev/cases.sh" defaults | tee -a "$JOBQ_TMP/results"
+		bash "$home/jobq/tools/test/dev-cases.sh" defaults | tee -a "$JOBQ_TMP/results"
 	result "${PIPESTATUS[0]}" "the cases as $JOBQ_OS_USER" >>"$JOBQ_TMP/results"
 fi
 failed=$(grep -c '^not ok' "$JOBQ_TMP/results")

@@ -42,7 +42,7 @@ check_server()
 
 part_node()
 {
-	bash test/conformance/install.sh node "$JOBQ_TMP/node" && cd "$JOBQ_TMP/node" || return 1
+	bash clients/conformance/install.sh node "$JOBQ_TMP/node" && cd "$JOBQ_TMP/node" || return 1
 	NODE_OPTIONS=--test-reporter=spec tests '^ *✔ ' npm test
 	check 'npm run lint' npm run lint
 }
@@ -50,7 +50,7 @@ part_node()
 part_python()
 {
 	local python=$JOBQ_TMP/python/python
-	bash test/conformance/install.sh python "$JOBQ_TMP/python" && cd clients/python || return 1
+	bash clients/conformance/install.sh python "$JOBQ_TMP/python" && cd clients/python || return 1
 	tests '^PASSED ' "$python" -m pytest --basetemp="$JOBQ_TMP/pytest" -p no:cacheprovider \
 		-q -rpfE --tb=short --show-capture=no
 	check 'ruff format' "$python" -m ruff format --no-cache --check src tests
@@ -78,7 +78,7 @@ part_go()
 # The runner's status says whether a scenario has failed. Its lines say which one.
 scenarios()
 {
-	"$PYTHON" -B test/conformance/run.py "$@" | sed -E '/^[0-9]+ passed, /d'
+	"$PYTHON" -B clients/conformance/run.py "$@" | sed -E '/^[0-9]+ passed, /d'
 	return "${PIPESTATUS[0]}"
 }
 
