@@ -31,10 +31,10 @@ SCRIPTS = tools/jobq-top tools/jobq-move
 EXTRA_CLEAN = .build-type src/base/compat.h.gch
 
 REGRESS = $(sort $(basename $(notdir $(wildcard sql/*.sql))))
-SPECS = $(wildcard test/specs/*.spec)
+SPECS = $(wildcard test/isolation/specs/*.spec)
 SPECS_WITHOUT_DEBUG = $(shell grep -L jobq.debug_point $(SPECS) </dev/null)
 ISOLATION = $(sort $(basename $(notdir $(if $(DEBUG),$(SPECS),$(SPECS_WITHOUT_DEBUG)))))
-ISOLATION_OPTS = --inputdir=test --launcher='bash test/lib/run-spec.sh "$(bindir)/psql"'
+ISOLATION_OPTS = --inputdir=test/isolation --launcher='bash test/isolation/run-spec.sh "$(bindir)/psql"'
 TAP_TESTS = 1
 PROVE_TESTS = test/t/*.pl tools/test/*.pl
 

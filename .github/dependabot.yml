@@ -45,7 +45,7 @@ updates:
 
   - package-ecosystem: maven
     directories:
-      - /test/recipes/spring
+      - /test/docs/recipes/spring
     schedule:
       interval: monthly
     groups:

@@ -1,6 +1,6 @@
 -- Schedules: when they are due, what is enqueued, what is refused. How missed runs and changes of
 -- the clock are dealt with needs another clock: test/t/040_schedules.pl; every day of 400 in many
--- zones: test/cron.
+-- zones: test/fuzz/cron.
 \i sql/include/setup.sql
 
 SET datestyle = ISO;

@@ -6,7 +6,7 @@
 #	bash test/check.sh more                  the set "more"
 #	bash test/check.sh regress docs          suites by name, also those in no set
 #	bash test/check.sh faults --seconds 60   other words are arguments of the suite before them
-#	bash test/check.sh sql/signals.sql       files in sql, test/specs, test/pgtap and test/t
+#	bash test/check.sh sql/signals.sql       files in sql, test/isolation/specs, test/pgtap and test/t
 #	bash test/check.sh pg17 [...]            the same in a Debian root with PostgreSQL 15, 17, 18 or 19
 #
 #	PG_CONFIG=.../pg_config   the server to test; root is not needed then
@@ -31,7 +31,7 @@ isolation       quick  20     test       test/lib/installcheck.sh isolation
 regress         quick  25     test       test/lib/installcheck.sh regress
 reference       quick  15     test       test/reference/run.sh
 pgtap           quick  10     test       test/lib/installcheck.sh pgtap
-docs            quick  10     test       test/lint/doc-examples.sh
+docs            quick  10     test       test/docs/examples.sh
 demo            quick  10     demo       examples/demo.sh
 libraries       more   45     libraries  clients/conformance/libraries.sh
 pg17-short      more   45     test       test/check.sh pg17 packager ISOLATION=
@@ -52,8 +52,8 @@ django          more   30     venv       clients/python/integration/django/run.s
 celery          more   10     venv       clients/python/integration/celery/run.sh
 bundlers        more   15     libraries  clients/node/integration/run.sh
 pipeline        more   10     venv       examples/pipeline/test.sh
-recipes         more   10     recipes    test/recipes/run.sh
-cron            more   10     test       test/cron/run.sh
+recipes         more   10     recipes    test/docs/recipes/run.sh
+cron            more   10     test       test/fuzz/cron/run.sh
 oracle          more   10     test       test/stress/run.sh --self-test
 demo-serve      more   10     serve      examples/demo/test-serve.sh
 site            more   10     dashboard  test/docs/site.sh
@@ -67,18 +67,18 @@ order-soak      -      60     test       test/stress/run.sh --order --jobs 10000
 order-slow      -      30     test       test/stress/run.sh --order --jobs 50000 --flush 4
 workflows-soak  -      25     test       test/stress/run.sh --workflows
 reference-soak  -      240    test       test/reference/run.sh --seed random --faults --calls 200000
-model           -      40     model      test/model/run.sh
-model-soak      -      240    model      test/model/run.sh --soak
+model           -      40     model      test/spin/run.sh
+model-soak      -      240    model      test/spin/run.sh --soak
 fuzz-soak       -      25     test       test/fuzz/run.sh --seconds 600
 run             more   10     run        tools/run/test.sh
 pauses          -      15     test       test/stress/run.sh --pauses
 faults          -      75     test       test/stress/run.sh --faults
 libraries-chaos -      60     libraries  clients/conformance/libraries.sh --chaos
-spring          -      25     spring     test/recipes/spring/run.sh
+spring          -      25     spring     test/docs/recipes/spring/run.sh
 packager        -      40     test       test/lib/installcheck.sh packager
-patroni         -      10     patroni    test/lib/installcheck.sh tap test/patroni/failover_move.pl
+patroni         -      10     patroni    test/lib/installcheck.sh tap test/t/patroni/failover_move.pl
 run-targets     -      20     targets    tools/run/integration/run.sh
-sanitize        -      120    sanitize   test/lint/sanitize.sh
+sanitize        -      120    sanitize   test/sanitize.sh
 pg-upgrade      -      60     chroot     test/packaging/pg-upgrade.sh
 package         -      120    chroot     test/packaging/chroot.sh -w -g test/packaging/package.sh
 image           -      60     chroot     test/packaging/image.sh
@@ -178,7 +178,7 @@ last=
 for word in "${@:-quick}"; do
 	case $word in
 		sql/*.sql) choose regress ;;
-		test/specs/*.spec) choose isolation ;;
+		test/isolation/specs/*.spec) choose isolation ;;
 		test/pgtap/*.sql) choose pgtap ;;
 		test/t/*.pl | tools/test/*.pl) choose tap ;;
 		*) ! choose "$word" || continue ;;

@@ -87,7 +87,7 @@ def on_page_markdown(markdown, page, **_):
         page.meta["search"] = {"exclude": True}
     if page.file.generated_by:
         return markdown
-    # The words after the language of a block are for test/lint/doc_examples.py.
+    # The words after the language of a block are for test/docs/examples.py.
     markdown = FENCE.sub(lambda found: found[1] + LANGUAGES.get(found[2], found[2]), markdown)
     return LINK.sub(link, markdown)
 

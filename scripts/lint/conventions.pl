@@ -213,7 +213,7 @@ sub c_functions
 # Every input has its expected output, and every output its input.
 sub expected_files
 {
-	for (['sql', 'sql', 'expected'], ['test/specs', 'spec', 'test/expected'])
+	for (['sql', 'sql', 'expected'], ['test/isolation/specs', 'spec', 'test/isolation/expected'])
 	{
 		my ($dir, $ext, $expected) = @$_;
 		for my $in (sort glob("$dir/*.$ext"))
@@ -350,7 +350,7 @@ sub registries
 # A test that a document names exists: the file, and the quoted text after it, which is a comment or a subtest's name.
 sub named_tests
 {
-	my %where = (sql => 'sql/%s.sql', specs => 'test/specs/%s.spec', t => 'test/t/%s.pl', tool => 'tools/test/%s.pl', pgtap => 'test/pgtap/%s.sql');
+	my %where = (sql => 'sql/%s.sql', specs => 'test/isolation/specs/%s.spec', t => 'test/t/%s.pl', tool => 'tools/test/%s.pl', pgtap => 'test/pgtap/%s.sql');
 	my $flat = sub {
 		my ($text) = @_;
 		$text =~ s/\n\s*(--|#)\s*/ /g;

@@ -1,4 +1,4 @@
--- Functions for the isolation tests. test/lib/run-spec.sh reads this file once for each spec, after
+-- Functions for the isolation tests. test/isolation/run-spec.sh reads this file once for each spec, after
 -- setup.sql. A payload names its job, and the first letter of the name is the key of its group.
 
 -- The jobs that take() has returned, in that order.

@@ -10,7 +10,7 @@
  * conflict with another small commit.
  *
  * A commit locks stripes before jobs, both in ascending order, and each in a single mode. So no two
- * commits wait for each other. test/model/job_locks.pml checks the two levels, and
+ * commits wait for each other. test/spin/job_locks.pml checks the two levels, and
  * jobs/workflows/dependencies.md says which commit needs which mode.
  *
  *-------------------------------------------------------------------------

@@ -88,7 +88,7 @@ if [ "$status" != 0 ]; then
 fi
 if [ -n "${JOBQ_ACCEPT:-}" ]; then
 	[ "$suite" != regress ] || cp "$work"/results/*.out "$JOBQ_CHECKOUT/expected/"
-	[ "$suite" != isolation ] || cp "$work"/output_iso/results/*.out "$JOBQ_CHECKOUT/test/expected/"
+	[ "$suite" != isolation ] || cp "$work"/output_iso/results/*.out "$JOBQ_CHECKOUT/test/isolation/expected/"
 fi
 if grep -ashE -A25 'was terminated by signal|TRAP:|PANIC:|ERROR: AddressSanitizer|runtime error:' \
 	"$JOBQ_TMP/server.log" | head -100 | grep .; then

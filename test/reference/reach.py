@@ -15,7 +15,7 @@ LEFT_OUT = {
     "A background process makes the same calls, at moments that a walk cannot choose.": """
         *_handler *_handlers *_outbox drain_worker undrain_worker *(backoff_function)""",
     "Its transaction cannot commit.": "test_settle",
-    "It is about the times of a schedule, which test/cron checks.": """
+    "It is about the times of a schedule, which test/fuzz/cron checks.": """
         pause_schedule resume_schedule unschedule schedule(timezone) schedule(jitter)""",
     "It chooses among the jobs that may start, which the rules leave open.": """
         *(aging) *(isolate_above) *(groups) *(weight)""",

@@ -316,7 +316,7 @@ class OpenTransaction:
     """The calls of the second session. For the model, they all happen at their commit.
 
     That is right as long as the first session leaves their jobs and keys alone, and does not change
-    their answers. It must never wait then. test/specs has the races in which it does.
+    their answers. It must never wait then. test/isolation/specs has the races in which it does.
     """
 
     def __init__(self):

@@ -1,7 +1,7 @@
 # An update of jobq without a pause. The test replaces the library under load, restarts the server
 # and calls ALTER EXTENSION UPDATE. In between, the new library serves the old SQL objects.
 #
-# It updates from this source tree to a made-up next version (test/update), and from the latest
+# It updates from this source tree to a made-up next version (test/t/update), and from the latest
 # release if one is tagged. Each update runs in a private copy of the server's installation.
 use strict;
 use warnings;
@@ -77,13 +77,13 @@ sub next_version
 	my %text = map { $_ => slurp_file("$tree/$_") } qw(jobq.control src/sql/end.sql);
 	$text{'jobq.control'} =~ s/'\Q$old\E'/'next'/;
 	$text{'src/sql/end.sql'} =
-		slurp_file('test/update/next.sql')
+		slurp_file('test/t/update/next.sql')
 	  . $text{'src/sql/end.sql'}
 	  . "GRANT EXECUTE ON FUNCTION jobq.is_old TO PUBLIC;\n";
 	$text{$_} = "#define tuplestore_putvalues put_with_added\n" . slurp_file("$tree/$_")
 	  for qw(src/api/delivery.c src/api/once.c);
-	$text{'src/next.c'} = slurp_file('test/update/next.c');
-	$text{"src/sql/updates/jobq--$old--next.sql"} = slurp_file('test/update/update.sql');
+	$text{'src/next.c'} = slurp_file('test/t/update/next.c');
+	$text{"src/sql/updates/jobq--$old--next.sql"} = slurp_file('test/t/update/update.sql');
 	mkdir "$tree/src/sql/updates";
 	write_file("$tree/$_", $text{$_}) for keys %text;
 	make($tree);
@@ -193,7 +193,7 @@ sub old_objects_work
 
 sub catalog_is_fresh
 {
-	my $catalog = slurp_file('test/update/catalog.sql');
+	my $catalog = slurp_file('test/t/update/catalog.sql');
 	sql('ALTER EXTENSION jobq UPDATE', 'updated');
 	sql('CREATE EXTENSION jobq', 'fresh');
 	my ($fresh, $updated) = map {

@@ -17,7 +17,7 @@
  *	  slot->ending is 0. Then it looks at the job again, as do all who have looked meanwhile.
  *
  * So either the commit knows that it must keep the outcome, or the call sees that the job has
- * ended. test/model/watch.pml checks this.
+ * ended. test/spin/watch.pml checks this.
  *
  *-------------------------------------------------------------------------
  */

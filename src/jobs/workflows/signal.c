@@ -10,7 +10,7 @@
  * One more row, the inbox, names the wait in which the job was last suspended. Both functions lock
  * it before they decide anything, and keep the lock until their transaction ends. So a signal
  * always sees the wait, or the wait sees the signal. The row of the job would not do as the lock,
- * because a signal must not wait for a handler that has stored a step. test/model/wait.pml and
+ * because a signal must not wait for a handler that has stored a step. test/spin/wait.pml and
  * signals.pml show that no rule here can be left out. locks.md says when suspend() does without
  * the inbox.
  *

@@ -2,9 +2,9 @@
 # Checks the models: the design must hold, in a search that was finished, and each variant that drops a rule must be refuted, by the
 # invariant that variants.txt names. A search that does not finish, or finds something else, fails.
 #
-#	bash test/model/run.sh                     what CI runs: a minute or two, at most 1.5 GB for each of two searches at a time
-#	bash test/model/run.sh --soak              larger bounds too: half an hour, up to 8 GB
-#	bash test/model/run.sh NAME...             some variants, by shell pattern
+#	bash test/spin/run.sh                     what CI runs: a minute or two, at most 1.5 GB for each of two searches at a time
+#	bash test/spin/run.sh --soak              larger bounds too: half an hour, up to 8 GB
+#	bash test/spin/run.sh NAME...             some variants, by shell pattern
 #
 # JOBQ_KEEP=1 keeps the temporary directory: the checker's output, and for what was refuted the steps that lead there (trail.txt).
 # The last line is "N passed, N failed"; the exit status is 1 when something failed. Needs spin and gcc.

@@ -2,10 +2,10 @@
 # Compares schedule_next() with croniter, a library that reads the same expressions, over 400 days in 12 time zones.
 # The last line is "N passed, N failed".
 #
-#	test/cron/run.sh              the usual expressions
-#	test/cron/run.sh --seed 42    other random expressions
+#	test/fuzz/cron/run.sh              the usual expressions
+#	test/fuzz/cron/run.sh --seed 42    other random expressions
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 exec </dev/null
 export LC_ALL=C.UTF-8 PYTHONDONTWRITEBYTECODE=1
 
@@ -13,4 +13,4 @@ export LC_ALL=C.UTF-8 PYTHONDONTWRITEBYTECODE=1
 "$PYTHON" -c 'import croniter, psycopg2' 2>/dev/null || jobq_die "no python3-croniter: run scripts/install-deps.sh test first"
 
 jobq_start fsync=off max_connections=30 jit=off timezone=UTC
-"$PYTHON" test/cron/compare.py "$@"
+"$PYTHON" test/fuzz/cron/compare.py "$@"

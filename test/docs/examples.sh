@@ -2,11 +2,11 @@
 # Runs every example of README.md and doc/*.md, and compares the pages with the catalog. The last
 # line is "N passed, N failed".
 #
-#	bash test/lint/doc-examples.sh              all pages
-#	bash test/lint/doc-examples.sh doc/api.md   one of them
+#	bash test/docs/examples.sh              all pages
+#	bash test/docs/examples.sh doc/api.md   one of them
 #
 # The sql blocks of a page run in order, in one psql session and a new database of a private server.
-# doc_examples.py explains how a page states what a block must print.
+# examples.py explains how a page states what a block must print.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null
@@ -17,4 +17,4 @@ export LC_ALL=C.UTF-8
 jobq_start fsync=off max_connections=30 jit=off timezone=UTC jobq.max_databases=40 \
 	max_worker_processes=60
 [ $# -gt 0 ] || set -- README.md doc/*.md
-"$PYTHON" test/lint/doc_examples.py "$@"
+"$PYTHON" test/docs/examples.py "$@"

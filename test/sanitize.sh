@@ -2,13 +2,13 @@
 # Finds errors that the other suites can miss: clang's static analyzer reads the source, and then suites run with the address and the
 # undefined behaviour sanitizer on a server that has assertions.
 #
-#	test/lint/sanitize.sh                       the analyzer, regress and isolation
-#	test/lint/sanitize.sh sql/groups*.sql       only these suites or files, as for test/check.sh
+#	test/sanitize.sh                       the analyzer, regress and isolation
+#	test/sanitize.sh sql/groups*.sql       only these suites or files, as for test/check.sh
 #
 # The last line is "N passed, N failed". An error that a sanitizer finds ends the process with a report in the server's log. The server
 # restarts, and the test fails.
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 bash scripts/install-deps.sh sanitize || exit 1
 
 passed=0

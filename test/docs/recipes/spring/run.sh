@@ -2,16 +2,16 @@
 # Runs the code of doc/spring.md in a Spring Boot application with JPA, with a role that is no
 # superuser. The last line is "N passed, N failed".
 #
-#	bash test/recipes/spring/run.sh [PAGE]   PAGE is a changed copy, to see that a fault is found
+#	bash test/docs/recipes/spring/run.sh [PAGE]   PAGE is a changed copy, to see that a fault is found
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
+cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
 . scripts/lib/packages.sh
-. test/recipes/block.sh
+. test/docs/recipes/block.sh
 
 page=${1:-doc/spring.md}
-here=$PWD/test/recipes/spring
+here=$PWD/test/docs/recipes/spring
 jars=$CLIENTS_DIR/spring
 pid=
 
