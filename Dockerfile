@@ -13,8 +13,8 @@ RUN apt-get update \
 COPY Makefile jobq.control /jobq/
 COPY src /jobq/src
 COPY tools/jobq-top tools/jobq-move /jobq/tools/
-RUN make -C /jobq -j"$(nproc)" with_llvm=no all \
-	&& make -C /jobq with_llvm=no DESTDIR=/out install \
+RUN make -C /jobq -j"$(nproc)" all \
+	&& make -C /jobq DESTDIR=/out install \
 	&& mkdir -p /extension/lib /extension/share/extension \
 	&& cp /out/usr/lib/postgresql/*/lib/jobq.so /extension/lib \
 	&& cp /out/usr/share/postgresql/*/extension/* /extension/share/extension

@@ -5,6 +5,7 @@
 #	make DEBUG=1         with the debug points that some tests of races need
 #	make WERROR=1        makes warnings errors
 #	make PRECOMPILE=1    reads the server's headers only once, which makes a full build quicker
+#	make with_llvm=yes   also builds LLVM bitcode; pass it to "make install", too
 #	make format          formats the source
 #	make generate        writes doc/api.md, test/catalog.txt and src/router/generated.sql
 #	make docs            builds the manual as a site, in doc/_site
@@ -58,6 +59,11 @@ PG_CPPFLAGS += -DJOBQ_DEBUG
 endif
 ifdef PRECOMPILE
 PG_CPPFLAGS += -include src/base/compat.h
+endif
+
+# LLVM bitcode nearly doubles the build time, and only lets the JIT compiler inline small functions.
+ifneq ($(origin with_llvm),command line)
+override with_llvm = no
 endif
 
 ifneq ($(PGXS),)

@@ -23,7 +23,7 @@ analyze()
 	find "$dir" -name '*.o' -delete
 	# shellcheck disable=SC2016
 	env -u MAKEFLAGS PG_CONFIG="$(. scripts/lib/server.sh && jobq_pg_config)" COPT=-DUSE_ASSERT_CHECKING scan-build --status-bugs -o "$dir/reports" \
-		sh -c 'make -s -C "$0" -j"$(nproc)" with_llvm=no CC="$CC" all' "$dir" >"$dir/log" 2>&1
+		sh -c 'make -s -C "$0" -j"$(nproc)" CC="$CC" all' "$dir" >"$dir/log" 2>&1
 	rc=$?
 	if [ $rc = 0 ]; then
 		passed=$((passed + 1))

@@ -57,7 +57,7 @@ image_files()
 		mkdir -p "$dir/$(dirname "$file")" && cp -R "$file" "$dir/$file"
 	done
 	find "$dir" -name '*.o' -delete
-	if ! make -n -C "$dir" with_llvm=no all install >"$dir/log" 2>&1 || ! grep -q 'jobq\.so' "$dir/log"; then
+	if ! make -n -C "$dir" all install >"$dir/log" 2>&1 || ! grep -q 'jobq\.so' "$dir/log"; then
 		tail -3 "$dir/log"
 		rc=1
 	fi

@@ -15,7 +15,7 @@ PATH=$work/conda/bin:$PATH
 
 mkdir -p "$work/build" "$work/$name"/{lib,share/extension}
 tar -c --exclude='*.o' Makefile jobq.control src tools/jobq-{top,move} | tar -x -C "$work/build"
-make -s -C "$work/build" -j"$(nproc)" PG_CONFIG=pg_config with_llvm=no DESTDIR="$work/installed" install
+make -s -C "$work/build" -j"$(nproc)" PG_CONFIG=pg_config DESTDIR="$work/installed" install
 x86_64-conda-linux-gnu-strip -o "$work/$name/lib/jobq.so" "$work/build/jobq.so"
 # Otherwise the library would search a temporary directory, which any user could create.
 patchelf --remove-rpath "$work/$name/lib/jobq.so"
