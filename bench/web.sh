@@ -12,7 +12,6 @@ set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 bash "$here/../scripts/install-deps.sh" dashboard
 . "$here/../scripts/lib/server.sh"
-jobq_build PRECOMPILE=1
 jobq_start fsync=off shared_buffers=2GB max_wal_size=8GB
 printf 'local all postgres trust\nlocal all all scram-sha-256\n' >"$JOBQ_DATA/pg_hba.conf"
 as_pg pg_ctl -D "$JOBQ_DATA" reload >/dev/null

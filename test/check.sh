@@ -55,6 +55,7 @@ pipeline        more   10     venv       examples/pipeline/test.sh
 recipes         more   10     recipes    test/docs/recipes/run.sh
 cron            more   10     test       test/fuzz/cron/run.sh
 oracle          more   10     test       test/stress/run.sh --self-test
+build-cache     more   10     test       scripts/test/build-cache.sh
 demo-serve      more   10     serve      examples/demo/test-serve.sh
 site            more   10     dashboard  test/docs/site.sh
 demo-groups     more   10     demo       examples/demo/groups.sh 200
@@ -110,7 +111,7 @@ run()
 	local name=$1 log=$JOBQ_TMP/$1.log start=$SECONDS status passed failed verdict=ok
 	touch "$log"
 	# shellcheck disable=SC2086 # the script and its arguments are several words
-	timeout --kill-after=30 "${limits[$name]}m" env -C "$JOBQ_BUILT/tree" \
+	timeout --kill-after=30 "${limits[$name]}m" env -C "$JOBQ_TMP/tree" \
 		bash ${scripts[$name]} ${arguments[$name]:-} >"$log" 2>&1 &
 	local pid=$!
 	trap 'kill $pid; wait; exit 1' INT TERM HUP
@@ -204,13 +205,14 @@ touch "$JOBQ_TMP/counts"
 trap finish EXIT
 
 unset JOBQ_BUILT
-# All suites but this one need the debug points.
-export JOBQ_BUILT_DEBUG=1
-[ "${chosen[*]}" != packager ] || JOBQ_BUILT_DEBUG=
-jobq_build DEBUG="$JOBQ_BUILT_DEBUG" WERROR=1 || exit 1
+jobq_copy_checkout "$JOBQ_TMP/tree" || exit 1
 # The suites keep their files in this directory, too, so finish() removes what a killed one has left.
 export JOBQ_BUILT JOBQ_TMP_PARENT=$JOBQ_TMP
-printf 'ok    %-39s %4d s\n' "build for $(pg_config --version | cut -d ' ' -f 1,2)" $SECONDS
+# The suites share one build with debug points. Only packager needs a different one.
+if [ "${chosen[*]}" != packager ]; then
+	jobq_build WERROR=1 DEBUG=1 || exit 1
+	printf 'ok    %-39s %4d s\n' "build for $(pg_config --version | cut -d ' ' -f 1,2)" $SECONDS
+fi
 
 for name in "${chosen[@]}"; do
 	while [ "$(jobs -rp | wc -l)" -ge "${JOBQ_JOBS:-$(($(nproc) + 1))}" ]; do

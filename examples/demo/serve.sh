@@ -11,8 +11,6 @@ bash scripts/install-deps.sh serve
 . scripts/lib/packages.sh
 . examples/demo/lib.sh
 
-# The demo has little load, and the build is much quicker without optimization.
-export COPT=${COPT:--O0 -g0 -U_FORTIFY_SOURCE} PRECOMPILE=1
 demo_server max_connections=60
 # The dashboard signs in only roles whose password the server checks.
 printf 'local all %s\n' 'postgres trust' 'all scram-sha-256' >"$JOBQ_DATA/pg_hba.conf"

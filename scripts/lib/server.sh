@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Bash functions for a private server with jobq in it. Source this file. It needs no installed jobq,
-# and changes nothing outside one temporary directory.
+# and changes nothing outside one temporary directory and the build cache.
 #
 #	jobq_build [MAKE ARGUMENT...]   builds this checkout, and installs it in a private installation
 #	jobq_start work_mem=8MB ...     starts a new cluster with jobq preloaded, and sets the PG variables
@@ -13,8 +13,8 @@
 # stops the servers and removes the directory (JOBQ_KEEP=1 keeps it). A script with an EXIT trap of
 # its own calls jobq_cleanup there.
 
-# shellcheck source=scripts/lib/postgres.sh
-. "$(dirname "${BASH_SOURCE[0]}")/postgres.sh"
+# shellcheck source=scripts/lib/build.sh
+. "$(dirname "${BASH_SOURCE[0]}")/build.sh"
 JOBQ_TMP=
 JOBQ_DATA=
 JOBQ_BIN=
@@ -40,26 +40,27 @@ jobq_tmp()
 	trap 'exit 143' TERM HUP
 }
 
-# Builds a copy of the checkout in $JOBQ_BUILT/tree, and installs it in a private installation. Sets
-# JOBQ_BIN and PATH. If JOBQ_BUILT is set already, as by test/check.sh, it uses that build.
+# Creates a private installation with the jobq of this checkout. Sets JOBQ_BIN and JOBQ_BUILT to its
+# programs, and adds them to PATH. Export JOBQ_BUILT to share the installation with child scripts.
 # shellcheck disable=SC2120 # other scripts pass arguments
 jobq_build()
 {
-	local conf
 	jobq_tmp
 	[ -z "$JOBQ_BIN" ] || return 0
-	conf=$(jobq_pg_config) || exit 1
-	JOBQ_BUILT=${JOBQ_BUILT:-$JOBQ_TMP}
-	JOBQ_BIN=$JOBQ_BUILT/install$("$conf" --bindir)
+	JOBQ_BIN=${JOBQ_BUILT:-}
+	[ -n "$JOBQ_BIN" ] || jobq_install "$JOBQ_TMP/install" "$@" || return 1
+	JOBQ_BUILT=$JOBQ_BIN
 	export PATH=$JOBQ_BIN:$PATH
-	[ ! -e "$JOBQ_BUILT/tree" ] || return 0
+}
 
-	mkdir "$JOBQ_BUILT/tree"
-	# The tag leaves out the directory of a server of jobq-dev.
-	tar -C "$JOBQ_SRC" -c --exclude={./.git,'*.o','*.bc','*.so',node_modules,.venv,_site} \
-		--exclude=./{results,output_iso,tmp_check,'regression.*'} --exclude-tag-all=jobq-dev.tag . |
-		tar -C "$JOBQ_BUILT/tree" -x --no-same-owner || return 1
-	jobq_compile "$JOBQ_BUILT" "$conf" "$@"
+# Copies the checkout to the new directory $1, where the server's user can read it. Leaves out build
+# results, and the data of any jobq-dev server.
+jobq_copy_checkout()
+{
+	mkdir "$1" || return 1
+	tar -C "$JOBQ_SRC" -c --exclude={'*.'{o,bc,gch,so},.build-type,node_modules,.venv,_site} \
+		--exclude=./{.git,results,output_iso,tmp_check,'regression.*'} \
+		--exclude-tag-all=jobq-dev.tag . | tar -C "$1" -x --no-same-owner && chmod -R a+rX "$1"
 }
 
 # Starts a new cluster; the arguments are settings, name=value. fsync is on unless fsync=off is given.

@@ -36,11 +36,16 @@ pgtap()
 	return "$result"
 }
 
-[[ $suite != packager || -z ${JOBQ_BUILT_DEBUG:-} ]] || unset JOBQ_BUILT
-jobq_build WERROR=1 || exit 1
+if [ "$suite" = packager ]; then
+	# Without the precompiled header, which would hide a missing #include.
+	unset JOBQ_BUILT
+	jobq_build WERROR=1 PRECOMPILE= || exit 1
+else
+	jobq_build WERROR=1 DEBUG=1 || exit 1
+fi
 # The tests write beside their files, and other suites run at the same time.
 work=$JOBQ_TMP/work
-cp -a "$JOBQ_BUILT/tree" "$work"
+jobq_copy_checkout "$work" || exit 1
 chown -R "$JOBQ_OS_USER" "$work"
 export PG_TEST_TIMEOUT_DEFAULT=$((120 * ${JOBQ_TIMEOUT_SCALE:-1})) TMPDIR=$JOBQ_TMP
 

@@ -78,7 +78,7 @@ keeps_others_out()
 	eval "$(dev env)"
 	refuses 'password authentication failed' env PGPASSWORD=wrong psql -Xc '' &&
 		[ "$(sql 'SHOW unix_socket_directories')$(sql 'SHOW listen_addresses')" = 127.0.0.1 ] &&
-		[ -z "$(find "$dir" -mindepth 1 -perm /077)" ] &&
+		[ -z "$(find "$dir" -mindepth 1 -name install -prune -o -perm /077 -print)" ] &&
 		! grep -sqaFf "$dir/password" /proc/[0-9]*/cmdline
 }
 

@@ -1,0 +1,73 @@
+#!/bin/bash
+# Tests the build cache of scripts/lib/build.sh, with the real Makefile and one tiny file in place
+# of jobq's C code. The last line is "N passed, N failed".
+set -u
+cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+. scripts/lib/server.sh
+. scripts/lib/checks.sh
+jobq_tmp
+jobq_copy_checkout "$JOBQ_TMP/a checkout" || exit 1
+JOBQ_SRC="$JOBQ_TMP/a checkout" JOBQ_CACHE="$JOBQ_TMP/the cache" root=$JOBQ_TMP/install
+cd "$JOBQ_SRC" || exit 1
+find src -name '*.c' -delete
+echo '#define WORD "first header"' >src/base/compat.h
+echo 'const char *words = WORD ", first source";' >src/jobq.c
+
+# installs built|cached TEXT [MAKE ARGUMENT...]: the installed files come from a new build or from
+# the cache, and contain the text.
+installs()
+{
+	local how=cached
+	rm -rf "$root"
+	jobq_install "$root" "${@:3}" 2>"$JOBQ_TMP/output" || { cat "$JOBQ_TMP/output"; return 1; }
+	! grep -q '^building jobq' "$JOBQ_TMP/output" || how=built
+	echo "jobq was $how"
+	[ $how = "$1" ] && grep -rqF --include='jobq*' "$2" "$root"
+}
+
+fails_twice()
+{
+	! installs built '' && ! installs cached '' && grep 'jobq.c.*error' "$JOBQ_TMP/output"
+}
+
+# The compiler changes the checkout, as an editor might during a build.
+edit_during_build()
+{
+	printf 'sed -i s/second/third/ %q; exec cc "$@"\n' "$JOBQ_SRC/src/jobq.c" >"$JOBQ_TMP/cc"
+	installs built 'second source' CC="bash $JOBQ_TMP/cc" &&
+		installs built 'third source' CC="bash $JOBQ_TMP/cc"
+}
+
+# As in a minor update, the server changes while its path stays the same.
+updated_server()
+{
+	local bin
+	bin=$JOBQ_TMP/server$("$(jobq_pg_config)" --bindir)
+	jobq_make_prefix "$JOBQ_TMP/server" "$(jobq_pg_config)" || return 1
+	PG_CONFIG=$bin/pg_config
+	installs built source && installs cached source &&
+		echo >>"$bin/postgres" && installs built source
+}
+
+check 'the first run builds' installs built 'first header, first source'
+touch src/jobq.c && echo >>src/base/README.md
+check 'the second run does not, even after an edit of the documentation' installs cached source
+sed -i s/first/second/ src/jobq.c
+check 'an edited C file triggers a build' installs built 'second source'
+sed -i s/first/second/ src/base/compat.h
+check 'so does an edited header' installs built 'second header'
+echo '-- edited SQL' >>src/sql/end.sql
+check 'so does edited SQL' installs built 'edited SQL'
+check 'so does an argument of make' installs built source DEBUG=1
+COPT=-Dwords=renamed_words check 'so does a flag in the environment' installs built renamed_words
+check 'so does an updated server' updated_server
+check 'earlier builds stay in the cache' installs cached source
+truncate --size=-1 "$JOBQ_CACHE"/builds/*
+check 'an incomplete archive is not used' installs built source
+check 'an edit during a build triggers the next one' edit_during_build
+JOBQ_CACHE=/dev/null/cache check 'the build works without a writable cache' installs built source
+echo 'a mistake' >>src/jobq.c
+check 'a failed build shows its error, and is not cached' fails_twice
+
+echo "$passed passed, $failed failed"
+((failed == 0))
