@@ -187,7 +187,7 @@ list_missing()
 				need php-pgsql php --re pdo_pgsql
 				need nginx test -x /usr/sbin/nginx
 				;;
-			model)
+			spin)
 				need spin command -v spin
 				! offered tcc || need tcc command -v tcc
 				;;

@@ -2,12 +2,13 @@
 # Runs the tests on private servers in temporary directories. As root on Debian, it first installs
 # the packages that are missing. The last line is "N passed, N failed".
 #
-#	bash test/check.sh                       the extension: the set "quick" of the table below
+#	bash test/check.sh                       the extension: the set "quick" in test/suites.txt
 #	bash test/check.sh more                  the set "more"
-#	bash test/check.sh regress docs          suites by name, also those in no set
-#	bash test/check.sh faults --seconds 60   other words are arguments of the suite before them
-#	bash test/check.sh sql/signals.sql       files in sql, test/isolation/specs, test/pgtap and test/t
-#	bash test/check.sh pg17 [...]            the same in a Debian root with PostgreSQL 15, 17, 18 or 19
+#	bash test/check.sh regress docs          suites by name
+#	bash test/check.sh faults --seconds 60   other words are arguments of the preceding suite
+#	bash test/check.sh stress --soak         the long run of a randomized or model-checking suite
+#	bash test/check.sh sql/signals.sql       one regression, isolation, pgTAP or TAP test
+#	bash test/check.sh pg17 [...]            the same in a chroot with PostgreSQL 15, 17, 18 or 19
 #
 #	PG_CONFIG=.../pg_config   the server to test; root is not needed then
 #	JOBQ_ACCEPT=1             makes the output of regression and isolation tests the expected one
@@ -20,73 +21,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 exec </dev/null
 export LC_ALL=C.UTF-8 JOBQ_CHECKOUT=$PWD
 
-# A suite is a script. Its last line is "N passed, N failed", or else its exit status is one test.
-# Status 77 means that it cannot run here. The longest suites of a set come first. The limit, in
-# minutes, only ends a suite that hangs. The packages are a set of scripts/install-deps.sh.
-#
-# name          set    limit  packages   script
-table='
-tap             quick  25     test       test/lib/installcheck.sh tap
-isolation       quick  20     test       test/lib/installcheck.sh isolation
-regress         quick  25     test       test/lib/installcheck.sh regress
-reference       quick  15     test       test/reference/run.sh
-pgtap           quick  10     test       test/lib/installcheck.sh pgtap
-docs            quick  10     test       test/docs/examples.sh
-demo            quick  10     demo       examples/demo.sh
-libraries       more   45     libraries  clients/conformance/libraries.sh
-pg17-short      more   45     test       test/check.sh pg17 packager ISOLATION=
-tap-long        more   25     test       test/lib/installcheck.sh tap-long
-dashboard       more   20     dashboard  tools/web/test/run.sh
-router          more   15     test       test/lib/installcheck.sh router
-databases       more   15     test       test/lib/installcheck.sh tap test/t/095_many_databases.pl
-drivers         more   20     drivers    test/drivers/run.sh
-stress          more   10     test       test/stress/run.sh
-groups_stress   more   10     test       test/stress/run.sh --groups
-order           more   10     test       test/stress/run.sh --order
-old-server      more   15     test       test/stress/run.sh --old-server --pace 40
-tools           more   15     tools      test/stress/run.sh --tools --pace 40
-fuzz            more   10     test       test/fuzz/run.sh
-workflows       more   10     test       test/stress/run.sh --workflows --jobs 300 --seconds 20
-lint            more   10     lint       scripts/lint/lint.sh
-django          more   30     venv       clients/python/integration/django/run.sh
-celery          more   10     venv       clients/python/integration/celery/run.sh
-bundlers        more   15     libraries  clients/node/integration/run.sh
-pipeline        more   10     venv       examples/pipeline/test.sh
-recipes         more   10     recipes    test/docs/recipes/run.sh
-cron            more   10     test       test/fuzz/cron/run.sh
-oracle          more   10     test       test/stress/run.sh --self-test
-build-cache     more   10     test       scripts/test/build-cache.sh
-demo-serve      more   10     serve      examples/demo/test-serve.sh
-site            more   10     dashboard  test/docs/site.sh
-demo-groups     more   10     demo       examples/demo/groups.sh 200
-demo-packages   more   10     demo       examples/demo/test-packages.sh
-demo-handlers   more   10     demo       examples/demo/handlers.sh 600
-dev             -      20     libraries  tools/test/dev.sh
-soak            -      120    test       test/stress/run.sh --jobs 100000
-groups-soak     -      60     test       test/stress/run.sh --groups --workers 48 --producers 15 --groups-count 5000 --seconds 600 --pace 300
-order-soak      -      60     test       test/stress/run.sh --order --jobs 1000000
-order-slow      -      30     test       test/stress/run.sh --order --jobs 50000 --flush 4
-workflows-soak  -      25     test       test/stress/run.sh --workflows
-reference-soak  -      240    test       test/reference/run.sh --seed random --faults --calls 200000
-model           -      40     model      test/spin/run.sh
-model-soak      -      240    model      test/spin/run.sh --soak
-fuzz-soak       -      25     test       test/fuzz/run.sh --seconds 600
-run             more   10     run        tools/run/test.sh
-pauses          -      15     test       test/stress/run.sh --pauses
-faults          -      75     test       test/stress/run.sh --faults
-libraries-chaos -      60     libraries  clients/conformance/libraries.sh --chaos
-spring          -      25     spring     test/docs/recipes/spring/run.sh
-packager        -      40     test       test/lib/installcheck.sh packager
-patroni         -      10     patroni    test/lib/installcheck.sh tap test/t/patroni/failover_move.pl
-run-targets     -      20     targets    tools/run/integration/run.sh
-sanitize        -      120    sanitize   test/sanitize.sh
-pg-upgrade      -      60     chroot     test/packaging/pg-upgrade.sh
-package         -      120    chroot     test/packaging/chroot.sh -w -g test/packaging/package.sh
-image           -      60     chroot     test/packaging/image.sh
-portable        -      30     chroot     test/packaging/portable.sh
-dist            -      15     dist       test/packaging/dist.sh
-'
-
+table=$(grep '^[a-z]' test/suites.txt)
 declare -A limits scripts arguments
 chosen=() packages=(test)
 
@@ -100,7 +35,7 @@ choose()
 		[ -z "${scripts[$name]:-}" ] || continue
 		chosen+=("$name") packages+=("$needs")
 		limits[$name]=$((limit * ${JOBQ_TIMEOUT_SCALE:-1})) scripts[$name]=$script
-	done <<<"${table#?}"
+	done <<<"$table"
 	return $found
 }
 
@@ -185,11 +120,12 @@ for word in "${@:-quick}"; do
 		*) ! choose "$word" || continue ;;
 	esac
 	if [ -z "$last" ] || [[ $word == *.@(sql|spec|pl) && ! -e $word ]]; then
-		echo "error: $word is no suite and no test file. The suites are:" >&2
+		echo "error: $word is neither a suite nor a test file. The suites are:" >&2
 		cut -d ' ' -f 1 <<<"$table" | xargs | fmt >&2
 		exit 2
 	fi
 	arguments[$last]+=" $word"
+	[ "$word" != --soak ] || limits[$last]=$((240 * ${JOBQ_TIMEOUT_SCALE:-1}))
 done
 
 bash scripts/install-deps.sh "${packages[@]}" || { echo '0 passed, 1 failed'; exit 1; }

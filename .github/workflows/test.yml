@@ -42,7 +42,7 @@ jobs:
           go-version: stable
           cache: false
       - run: git config --global --add safe.directory "$PWD"
-      - run: bash test/check.sh more model
+      - run: bash test/check.sh more spin
 
   macos:
     runs-on: macos-latest

@@ -85,6 +85,7 @@ def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("--log", required=True, help="the server's log")
     parser.add_argument("--seconds", type=float, default=60)
+    parser.add_argument("--soak", dest="seconds", action="store_const", const=600)
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(10**9))
     parser.add_argument(
         "--shrink", type=float, default=40, metavar="SECONDS", help="time to shrink one finding"

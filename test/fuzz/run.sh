@@ -3,7 +3,7 @@
 # beside a DBA's maintenance. Exit status 0: nothing was found.
 #
 #	test/fuzz/run.sh                  a minute
-#	test/fuzz/run.sh --seconds 600    the long one
+#	test/fuzz/run.sh --soak           ten minutes; or choose with --seconds S
 #	test/fuzz/run.sh --seed 42        the same random decisions as another run with this seed; the timing differs
 # It finds more on a server that was configured with --enable-cassert: PG_CONFIG names its pg_config.
 #

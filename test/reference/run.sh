@@ -1,9 +1,12 @@
 #!/bin/bash
 # Compares a private server with the reference model. README.md explains it, and --help lists the
-# options. The last line is "N passed, N failed".
+# options. --soak, as the first argument, makes 200,000 calls with random seeds and faults. The last
+# line is "N passed, N failed".
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../scripts/lib/server.sh"
+
+[ "${1:-}" != --soak ] || set -- --seed random --faults --calls 200000 "${@:2}"
 
 jobq_start fsync=off full_page_writes=off jit=off autovacuum=off shared_buffers=16MB \
 	max_connections=10 lock_timeout=5s plan_cache_mode=force_generic_plan \

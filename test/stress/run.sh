@@ -3,17 +3,15 @@
 # tokens forged; at the end an oracle accounts for every job. Exit status 0: no violation.
 #
 #	test/stress/run.sh                    the short form: 15,000 jobs
-#	test/stress/run.sh --jobs 100000      the long one
+#	test/stress/run.sh --soak             the long form; also with --groups, --order and --workflows
 #	test/stress/run.sh --seed 42          the same random decisions as another run with this seed
 #	test/stress/run.sh --self-test        does the oracle find what is wrong in fabricated runs? needs no server
 #	test/stress/run.sh --groups           ordered groups: 6,000 jobs; see groups.py for its other options
-#	test/stress/run.sh --groups --workers 48 --producers 15 --groups-count 5000 --seconds 600 --pace 300
-#	                                      the long one: 64 clients
 #	test/stress/run.sh --order            the order of a few groups with 32 producers: 10,000 jobs, or --jobs N
 #	test/stress/run.sh --faults           the fault soak: an hour; --seconds 60 for a minute; see faults.py for its other options
 #	test/stress/run.sh --old-server       its load, while rows are frozen and transaction ids wrap around
 #	test/stress/run.sh --tools            its load, beside the tools of a DBA
-#	test/stress/run.sh --workflows        10,000 workflows, while a standby takes over: ten minutes; --jobs 300 --seconds 20 is short
+#	test/stress/run.sh --workflows        300 workflows, while a standby takes over
 #	test/stress/run.sh --pauses           processes pause in the middle of row locks and updates: five minutes, or --seconds S
 #	test/stress/run.sh --judge DIRECTORY  asks the oracle again about a round of it whose journals were kept
 #	also: --workers 8 --producers 3 --pace 700 --crashes 3 --hammer 20000 --seconds S --scheduler-harm auto|on|off
@@ -26,10 +24,11 @@ here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../scripts/lib/server.sh"
 export PYTHONDONTWRITEBYTECODE=1
 
-more=() rest=()
+more=() rest=() soak=
 while [ $# -gt 0 ]; do
 	case $1 in
 		--flush) more+=("commit_delay=$((${2:?--flush needs milliseconds} * 1000))" commit_siblings=0); shift ;;
+		--soak) soak=1 ;;
 		*) rest+=("$1") ;;
 	esac
 	shift
@@ -51,6 +50,15 @@ for arg in "$@"; do
 		-h | --help) sed -n '2,/^set/s/^# \{0,1\}//p' "$0"; exit 0 ;;
 	esac
 done
+
+# The caller's own options come last, so they override these.
+[ -z "$soak" ] || case $script in
+	stress.py) set -- --jobs 100000 "$@" ;;
+	groups.py) set -- --workers 48 --producers 15 --groups-count 5000 --seconds 600 --pace 300 "$@" ;;
+	order.py) set -- --jobs 1000000 "$@" ;;
+	workflows.py) set -- --jobs 10000 --seconds 600 "$@" ;;
+	*) jobq_die 'this test has no --soak; choose its duration with --seconds' ;;
+esac
 
 "$PYTHON" -c 'import psycopg2' 2>/dev/null || jobq_die "no python3-psycopg2: run scripts/install-deps.sh test first"
 
