@@ -8,6 +8,8 @@
 # installs the Python modules in the user's cache. Tests skip what else is missing then.
 set -u
 here=$(dirname "${BASH_SOURCE[0]}")
+# shellcheck source=scripts/lib/progress.sh
+. "$here/lib/progress.sh"
 sets=("${@:-demo}")
 export LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive
 # shellcheck source=scripts/lib/go.sh
@@ -276,7 +278,8 @@ install_in_cache()
 	python3 -c 'import ensurepip' 2>/dev/null || lacks 'Python has no module venv' python3-venv
 	echo "installing in $JOBQ_CACHE/python: $modules" >&2
 	if ! { python3 -m venv "$JOBQ_CACHE/python" &&
-		"$JOBQ_CACHE/python/bin/pip" install -q -r "$here/requirements.txt"; } >&2 </dev/null; then
+		with_progress 'pip install' true \
+			"$JOBQ_CACHE/python/bin/pip" install -q -r "$here/requirements.txt"; } >&2 </dev/null; then
 		rm -rf "$JOBQ_CACHE/python"
 		die "pip could not install scripts/requirements.txt; set PYTHON to a Python that has $modules"
 	fi
@@ -284,8 +287,14 @@ install_in_cache()
 
 apt_get()
 {
-	apt-get -q -y -o DPkg::Lock::Timeout=300 -o Acquire::Retries=3 -o Dpkg::Use-Pty=0 "$@" \
-		>>"$log" 2>&1 </dev/null
+	with_progress "apt-get $1" apt_status quietly "$log" apt-get -q -y -o DPkg::Lock::Timeout=300 \
+		-o Acquire::Retries=3 -o Dpkg::Use-Pty=0 -o APT::Status-Fd=3 "$@" 3>"$status_log"
+}
+
+# Prints the percentage and the activity from apt's last status line, for with_progress.
+apt_status()
+{
+	tail -n 1 "$status_log" | sed -nE 's/.*:([0-9]+)\.[0-9]+:/\1 /p'
 }
 
 # Creates a file that exists until this script ends, unless it exists already.
@@ -300,8 +309,8 @@ temporary_file()
 
 install_packages()
 {
-	log=$(mktemp)
-	temporary=("$log")
+	log=$(mktemp) status_log=$(mktemp)
+	temporary=("$log" "$status_log")
 	trap 'rm -f "${temporary[@]}"' EXIT
 	# Without these, the packages would create a cluster and start their services.
 	[ -e /usr/share/postgresql-common/createcluster.conf ] ||

@@ -23,7 +23,7 @@ export LC_ALL=C.UTF-8 JOBQ_CHECKOUT=$PWD
 
 table=$(grep '^[a-z]' test/suites.txt)
 declare -A limits scripts arguments
-chosen=() packages=(test)
+chosen=() started=() packages=(test)
 
 # Adds the suites with this name or of this set to the chosen ones. Returns false if there are none.
 choose()
@@ -39,8 +39,41 @@ choose()
 	return $found
 }
 
-# Runs a suite in the copy of the checkout, and prints its line. Writes its counts into a file. The
-# output of a single suite is shown as it comes, that of several only if they fail.
+# follow SUITE PID: prints the suite's output as it arrives, until the process exits. When several
+# suites run, prints only the first lines that report a failed test.
+follow()
+{
+	local line prefix='' filter=(cat)
+	if [ ${#chosen[@]} -gt 1 ]; then
+		prefix="FAIL  $1: "
+		filter=(grep -aE --line-buffered -m 20 '^ *not ok\b| FAILED\b|# +Failed test|^Dubious')
+	fi
+	tail -n +1 -s 0.2 -f --pid="$2" "$JOBQ_TMP/$1.log" | "${filter[@]}" | while IFS= read -r line; do
+		clear_progress
+		printf '%s\n' "$prefix$line"
+	done
+}
+
+# Prints the percentage done and the running suites, for with_progress. A suite that announces its
+# number of test files counts in part.
+progress()
+{
+	local name log total finished sum=0 running=
+	for name in "${chosen[@]}"; do
+		log=$JOBQ_TMP/$name.log
+		if [ -e "$log.report" ]; then
+			sum=$((sum + 100))
+		elif [ -e "$log" ]; then
+			total=$(sed -n '1s/^test files: //p' "$log")
+			finished=$(grep -acE ' [0-9]+ ms( |$)' "$log")
+			running+=", $name${total:+ $finished/$total}"
+			sum=$((sum + (total ? 100 * finished / total : 0)))
+		fi
+	done
+	echo "$((sum / ${#chosen[@]})) ${running#, }"
+}
+
+# Runs a suite in the copy of the checkout, prints its result, and records its counts.
 run()
 {
 	local name=$1 log=$JOBQ_TMP/$1.log start=$SECONDS status passed failed verdict=ok
@@ -50,7 +83,7 @@ run()
 		bash ${scripts[$name]} ${arguments[$name]:-} >"$log" 2>&1 &
 	local pid=$!
 	trap 'kill $pid; wait; exit 1' INT TERM HUP
-	[ ${#chosen[@]} -gt 1 ] || tail -n +1 -s 0.2 -f --pid=$pid "$log" &
+	follow "$name" $pid &
 	wait $pid
 	status=$?
 	wait
@@ -74,7 +107,21 @@ run()
 			grep -ao 'skipped: .*' "$log" | sort -u
 		fi | sed 's/^/      /'
 	} >"$log.report"
+	clear_progress
 	cat "$log.report"
+}
+
+run_all()
+{
+	local name
+	for name in "${chosen[@]}"; do
+		while [ "$(jobs -rp | wc -l)" -ge "${JOBQ_JOBS:-$(($(nproc) + 1))}" ]; do
+			wait -n
+		done
+		run "$name" &
+		started+=($!)
+	done
+	wait "${started[@]}"
 }
 
 # However this script ends, it stops the suites, and says how many tests have passed.
@@ -82,7 +129,8 @@ finish()
 {
 	local status=$? counts name
 	jobs -p | xargs -r kill 2>/dev/null
-	wait
+	[ ${#started[@]} = 0 ] || wait "${started[@]}" 2>/dev/null
+	clear_progress
 	counts=$(cat "$JOBQ_TMP/counts")
 	# A CI service may show only the end of the output, so the last lines of each failure come again.
 	[ ${#chosen[@]} = 1 ] || awk '$3 { print $1 }' <<<"$counts" | while read -r name; do
@@ -150,10 +198,4 @@ if [ "${chosen[*]}" != packager ]; then
 	printf 'ok    %-39s %4d s\n' "build for $(pg_config --version | cut -d ' ' -f 1,2)" $SECONDS
 fi
 
-for name in "${chosen[@]}"; do
-	while [ "$(jobs -rp | wc -l)" -ge "${JOBQ_JOBS:-$(($(nproc) + 1))}" ]; do
-		wait -n
-	done
-	run "$name" &
-done
-wait
+with_progress testing progress run_all

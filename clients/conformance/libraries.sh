@@ -78,7 +78,7 @@ part_go()
 # The runner's status says whether a scenario has failed. Its lines say which one.
 scenarios()
 {
-	"$PYTHON" -B clients/conformance/run.py "$@" | sed -E '/^[0-9]+ passed, /d'
+	"$PYTHON" -B clients/conformance/run.py "$@" | sed -uE '/^[0-9]+ passed, /d'
 	return "${PIPESTATUS[0]}"
 }
 
@@ -101,6 +101,8 @@ for part in "${parts[@]}"; do
 		("part_$part") || echo "not ok - $part"
 		echo "# $part has ended after $SECONDS s"
 	} >"$JOBQ_TMP/$part.out" 2>&1 &
+	# Name each failure at once. The whole output of each part follows at the end.
+	tail -n +1 -F --pid=$! "$JOBQ_TMP/$part.out" 2>/dev/null | grep --line-buffered '^not ok ' &
 done
 wait
 for part in "${parts[@]}"; do

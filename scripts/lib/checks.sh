@@ -36,7 +36,7 @@ check()
 run_pytest()
 {
 	local status log=$JOBQ_TMP/pytest.log
-	"$1" -m pytest -q -rfE --tb=short -p no:cacheprovider --basetemp="$JOBQ_TMP/pytest" "${@:2}" |
+	"$1" -m pytest -v -rfE --tb=short -p no:cacheprovider --basetemp="$JOBQ_TMP/pytest" "${@:2}" |
 		tee "$log"
 	status=${PIPESTATUS[0]}
 	passed=$(tail -n 1 "$log" | grep -oP '\d+(?= passed)')

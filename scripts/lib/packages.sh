@@ -1,6 +1,10 @@
 # shellcheck shell=bash
-# Where the tests of drivers and libraries keep their packages, and how they install them. Source
-# this file. JOBQ_CLIENTS_DIR names another place than the user's cache.
+# Installs pinned Python, npm and Maven packages into the user's cache, for the demo, the manual and
+# the tests. Source this file. Set JOBQ_CLIENTS_DIR to use another directory.
+
+# shellcheck source=scripts/lib/progress.sh
+. "$(dirname "${BASH_SOURCE[0]}")/progress.sh"
+
 CLIENTS_DIR=${JOBQ_CLIENTS_DIR:-${XDG_CACHE_HOME:-${HOME:-/var/tmp}/.cache}/jobq-clients}
 
 # Go never fetches another toolchain.
@@ -17,9 +21,9 @@ install_once()
 	exec 9>"$directory.lock"
 	flock 9
 	[ "$(cat "$directory/stamp" 2>/dev/null)" != "$stamp" ] || exit 0
-	rm -rf "$directory"
+	rm -rf "$directory" "$directory.log"
 	mkdir "$directory"
-	if ! "$@" >"$directory.log" 2>&1 </dev/null; then
+	if ! with_progress "installing ${directory##*/}" true quietly "$directory.log" "$@"; then
 		tail -15 "$directory.log" >&2
 		echo "error: could not install the packages of $directory from their registry" >&2
 		exit 1

@@ -65,19 +65,6 @@ image_files()
 	return $rc
 }
 
-# Scripts rely on the exit status of check.sh. With a make that builds nothing, a suite fails at once.
-status_of_a_failed_suite()
-{
-	local dir out status
-	dir=$(mktemp -d)
-	ln -s /bin/true "$dir/make"
-	out=$(PATH=$dir:$PATH bash test/check.sh fuzz 2>&1)
-	status=$?
-	rm -rf "$dir"
-	echo "status $status after: $out"
-	[[ $status == 1 && $out == *'fuzz has failed'* ]]
-}
-
 install_tools || { echo "error: could not install ${tools[*]} into $venv" >&2; exit 1; }
 
 if [ "${1:-}" = --format ]; then
@@ -92,7 +79,6 @@ check 'shell (shellcheck)' "$venv/bin/shellcheck" --format=gcc "${shell_files[@]
 check 'Python format (ruff)' "$venv/bin/ruff" format --check --output-format=concise "${python_files[@]}"
 check 'Python (ruff)' "$venv/bin/ruff" check --output-format=concise "${python_files[@]}"
 check 'the files of the Docker image' image_files
-check 'check.sh ends with status 1 if a suite fails' status_of_a_failed_suite
 conventions=$(perl scripts/lint/conventions.pl list) || exit 1
 for name in $conventions; do
 	check "$name" perl scripts/lint/conventions.pl "$name"

@@ -36,7 +36,7 @@ def result(ok, name, detail=""):
         passed += 1
         return
     failed += 1
-    print("not ok - " + name)
+    print("not ok - " + name, flush=True)
     for line in detail.rstrip().splitlines():
         print("    " + line)
 

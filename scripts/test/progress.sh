@@ -1,0 +1,39 @@
+#!/bin/bash
+# Tests how test/check.sh reports progress and failures, with two made-up suites. The last line is
+# "N passed, N failed".
+set -u
+cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+. scripts/lib/server.sh
+. scripts/lib/checks.sh
+jobq_tmp
+jobq_copy_checkout "$JOBQ_TMP/tree" && cd "$JOBQ_TMP/tree" || exit 1
+export OUTPUT=$JOBQ_TMP/output
+
+printf '%s\n' 'good quick 2 test good.sh' 'bad quick 2 test bad.sh' >test/suites.txt
+echo 'echo 3 passed, 0 failed' >good.sh
+# This suite keeps running until check.sh has printed the awaited text.
+cat >bad.sh <<'END'
+echo 'not ok - the example'
+until grep -qF "$AWAITED" "$OUTPUT"; do sleep 0.1; done
+echo '4 passed, 1 failed'
+exit 1
+END
+
+# shows TEXT COMMAND...: the command prints the text while the suite is running, and then fails.
+shows()
+{
+	local status
+	AWAITED=$1 TERM=xterm "${@:2}" >"$OUTPUT" 2>&1 </dev/null
+	status=$?
+	cat "$OUTPUT"
+	[[ $status == 1 && $(tail -n 1 "$OUTPUT") == '7 passed, 1 failed'* ]]
+}
+
+check 'a failure is shown at once, and the exit status is 1' \
+	shows 'FAIL  bad: not ok - the example' bash test/check.sh
+check 'a log gets progress lines' shows '...   testing, 50%' bash test/check.sh
+check 'a terminal gets a progress bar' \
+	shows 'testing [##########          ] 50%' script -qec 'bash test/check.sh' /dev/null
+
+echo "$passed passed, $failed failed"
+((failed == 0))
