@@ -148,6 +148,10 @@ list_missing()
 	for set in "${sets[@]}"; do
 		case $set in
 			dev) need_build ;;
+			quickstart)
+				need_build
+				need_module venv ensurepip
+				;;
 			go)
 				need_go
 				need ca-certificates test -e /etc/ssl/certs/ca-certificates.crt
@@ -267,6 +271,10 @@ install_in_cache()
 	done
 	[ "${sets[*]}" != dev ] || return 0
 	command -v "$PYTHON" >/dev/null || lacks "$PYTHON is missing" "${PYTHON##*/}"
+	if [ "${sets[*]}" = quickstart ]; then
+		python3 -c 'import ensurepip' 2>/dev/null || lacks 'Python has no module venv' python3-venv
+		return 0
+	fi
 	if [ "${sets[*]}" = serve ] && [ -n "$v" ]; then
 		missing=()
 		need_web_headers

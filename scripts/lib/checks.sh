@@ -32,6 +32,16 @@ check()
 	return 0
 }
 
+# becomes COMMAND...: repeats the command until it succeeds, for up to two minutes.
+becomes()
+{
+	local deadline=$((SECONDS + 120 * ${JOBQ_TIMEOUT_SCALE:-1}))
+	until "$@"; do
+		((SECONDS < deadline)) || return 1
+		sleep 0.05
+	done
+}
+
 # run_pytest PYTHON ARGUMENT...: runs pytest, prints its counts, and returns its status.
 run_pytest()
 {

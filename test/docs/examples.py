@@ -10,7 +10,8 @@ The first line of a fenced block says how it is checked:
     LANGUAGE FILE excerpt   FILE must contain these lines
     sh                runs in bash, and must succeed
     conf              lines "name = value": the setting must exist and accept the value
-Other blocks are not checked here. The suite dev runs those of README.md and doc/dev-server.md.
+Other blocks are not checked here. The suites readme and dev run those of README.md and
+doc/dev-server.md. A line "<!-- setup: STATEMENT -->" creates something that the examples assume.
 
 The script also checks the links of the pages, and the files and functions of src/ that they name.
 doc/api.md must be what scripts/docs/api.py makes, and must name every limit of src/base/limits.h.
@@ -157,6 +158,8 @@ def run_page(page):
     sql = [b for b in blocks if b.kind == "sql"]
     if sql:
         create_database(database, with_extension="CREATE EXTENSION" not in sql[0].text)
+        for statement in re.findall(r"^<!-- setup: (.*) -->$", read(page), flags=re.M):
+            connection(database).execute(statement)
         run_sql(database, sql)
         bad = rows(database, "SELECT * FROM jobq.verify()")
         result(not bad, page + ": jobq.verify() at the end", str(bad))
@@ -288,7 +291,7 @@ def main():
         check_limits("doc/api.md")
     if "doc/internals.md" in pages:
         about_source = sorted(glob.glob("src/**/*.md", recursive=True))
-        for page in about_source:
+        for page in sorted({*about_source, *glob.glob("*/README.md")} - set(pages)):
             check_links(page)
         check_names(["doc/internals.md"] + about_source)
     if "doc/README.md" in pages:

@@ -8,6 +8,7 @@ set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
+. test/lib/blocks.sh
 . scripts/lib/packages.sh
 jobq_tmp
 export JOBQ_TMP_PARENT=$JOBQ_TMP/temporary
@@ -32,15 +33,6 @@ refuses()
 	local output
 	! output=$("${@:2}" 2>"$JOBQ_TMP/error") && cat "$JOBQ_TMP/error" &&
 		[ -z "$output" ] && grep -q "$1" "$JOBQ_TMP/error"
-}
-
-becomes()
-{
-	local deadline=$((SECONDS + 120 * ${JOBQ_TIMEOUT_SCALE:-1}))
-	until "$@"; do
-		((SECONDS < deadline)) || return 1
-		sleep 0.05
-	done
 }
 
 # The server starts without a build, has its first URL, and still has its job.
@@ -220,42 +212,14 @@ with psycopg.connect(os.environ["DATABASE_URL"]) as db: db.execute("SELECT jobq.
 		[ "$(jobq-run q --until-empty -- sh -c 'echo ran >>"$0"' "$JOBQ_TMP/ran" && wc -l <"$JOBQ_TMP/ran")" = 3 ]
 }
 
-# blocks PAGE SECTION LANGUAGE: prints these blocks, without the lines that need root.
-blocks()
-{
-	awk -v section="## $2" -v fence="\`\`\`$3" '
-		/^## / { here = $0 == section }
-		/^```/ { open = !open; wanted = here && open && $1 == fence; next }
-		wanted && !/^sudo /' "$1"
-}
-
-# types PAGE SECTION...: runs the shell blocks of these sections, on a new server. The worker in
-# Python goes to the background.
+# types PAGE SECTION...: runs the shell blocks of these sections, on a new server.
 types()
 {
 	local section
 	for section in "${@:2}"; do
 		blocks "$1" "$section" shell
-	done | sed -E 's/jobq-dev (start|env|stop)/& "$@"/; s/.* first.py$/& \& echo $! >worker/' >"$JOBQ_TMP/typed"
+	done | sed -E 's/jobq-dev (start|env|stop)/& "$@"/' >"$JOBQ_TMP/typed"
 	dev stop && rm -r "$dir" && timeout 600 bash -e -o pipefail "$JOBQ_TMP/typed" "${where[@]}" </dev/null
-}
-
-completed()
-{
-	[ "$(sql "SELECT count(*) FROM jobq.jobs WHERE state = 'completed'")" = "$1" ]
-}
-
-# The worker in Python runs its own job, and then the one from SQL.
-first_job()
-{
-	local status
-	blocks README.md 'A first job' python >first.py
-	types README.md 'A first job' >"$JOBQ_TMP/output" 2>&1 &&
-		grep -F 'send_mail | completed |       1 | {"to": "bob@example.org"}' "$JOBQ_TMP/output" &&
-		becomes completed 2 && sql "$(grep '^SELECT jobq.enqueue' README.md)" && becomes completed 3
-	status=$?
-	cat "$JOBQ_TMP/output"
-	kill "$(<worker)" && return $status
 }
 
 check 'a first start can be interrupted' interrupted_first_start
@@ -289,6 +253,5 @@ if [ "$1" = all ]; then
 	check 'a changed checkout is built again' changed_checkout
 	check 'the URL works in the libraries' libraries
 	check 'the examples of the manual' types doc/dev-server.md 'A server that stays' 'A server for one command'
-	check "the README's first job" first_job
 fi
 ((failed == 0))

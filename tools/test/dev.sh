@@ -1,5 +1,5 @@
 #!/bin/bash
-# The suite dev: tools/jobq-dev, and the README's first job. As root, it runs dev-cases.sh as root and
+# The suite dev: tools/jobq-dev. As root, it runs dev-cases.sh as root and
 # then as an ordinary user. Both use a copy of the checkout that no other user can read.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
@@ -15,7 +15,7 @@ copy()
 	home="$JOBQ_TMP/home of $1"
 	mkdir -m 700 "$home" "$home/jobq"
 	tar -c --exclude={'*.o','*.bc','*.gch',node_modules} Makefile jobq.control README.md doc src tools \
-		clients scripts test/drivers | tar -C "$home/jobq" -x --no-same-owner
+		clients scripts test/{lib,drivers} | tar -C "$home/jobq" -x --no-same-owner
 	chown -R "$2" "$home"
 }
 

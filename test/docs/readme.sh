@@ -1,0 +1,61 @@
+#!/bin/bash
+# Follows the README's quick start as it is printed, and then runs the programs at the top of the
+# README. The last line is "N passed, N failed".
+set -u
+cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+. scripts/lib/server.sh
+. scripts/lib/checks.sh
+. test/lib/blocks.sh
+jobq_tmp
+jobq_copy_checkout "$JOBQ_TMP/tree" && cd "$JOBQ_TMP/tree" || exit 1
+server=$JOBQ_TMP/server
+export PYTHONUNBUFFERED=1 COPT='-O0 -g0 -U_FORTIFY_SOURCE' # for a quicker build
+trap 'tools/jobq-dev stop --dir "$server"; jobq_cleanup' EXIT
+
+# until_welcome COMMAND...: runs a worker until it has greeted the user, and then presses Ctrl-C.
+until_welcome()
+{
+	local log=$JOBQ_TMP/worker.log status=0
+	: >"$log"
+	env --default-signal=INT "$@" >>"$log" 2>&1 &
+	becomes grep -qx 'Welcome, ada@example.org' "$log" || status=1
+	kill -INT $! && wait $! || status=1
+	cat "$log"
+	return $status
+}
+
+# The only changes are a temporary directory for the server, and Ctrl-C for the worker.
+quick_start()
+{
+	export -f until_welcome becomes
+	export JOBQ_TMP
+	blocks README.md 'Quick start' shell |
+		sed -E "s#jobq-dev (env|stop)#& --dir $server#; s/^python -m jobq/until_welcome &/" >typed
+	bash -e typed </dev/null >output 2>&1 || { tail -n 40 output; return 1; }
+	diff <(grep -E 'igned up|^Welcome|^ send_welcome' output | tr -s ' ') - <<-'END'
+		Signed up, and enqueued the job.
+		Already signed up, so the job was rolled back.
+		 send_welcome | ready | {"email": "ada@example.org"}
+		Welcome, ada@example.org
+		 send_welcome | completed | 1
+	END
+}
+
+# program LANGUAGE INTERPRETER FILE: the README's program adds a user, and runs the job.
+program()
+{
+	blocks README.md jobq "$1" >"$3"
+	psql -Xqc 'TRUNCATE users' && until_welcome "$2" "$3" &&
+		[ "$(psql -XAtc 'TABLE users')" = ada@example.org ]
+}
+
+check 'the quick start' quick_start
+eval "$(tools/jobq-dev env --dir "$server")" || exit 1
+check 'the Python program' program python .venv/bin/python welcome.py
+
+bash clients/conformance/install.sh node "$PWD/app/node_modules/jobq" || exit 1
+ln -s jobq/node_modules/postgres app/node_modules/
+check 'the Node.js program' program js node app/welcome.mjs
+
+echo "$passed passed, $failed failed"
+((failed == 0))

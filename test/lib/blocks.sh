@@ -1,0 +1,12 @@
+# shellcheck shell=bash
+# Lets a test run the examples of a Markdown page. Source this file.
+
+# blocks PAGE HEADING LANGUAGE: prints the code blocks in this language, from the heading up to the
+# next heading of any level.
+blocks()
+{
+	awk -v heading="$2" -v fence="\`\`\`$3" '
+		!open && sub(/^#+ /, "") { here = $0 == heading }
+		/^```/ { open = !open; wanted = here && open && $1 == fence; next }
+		wanted' "$1"
+}
