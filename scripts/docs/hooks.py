@@ -15,6 +15,7 @@ ROOT = Path(__file__).resolve().parents[2]
 INDEX = "doc/README.md"
 LINK = re.compile(r"(?<=\]\()[^)#:\s]+(?=[)#])")  # the path of a link that has no scheme
 FENCE = re.compile(r"^( *```)(\w+).*$", re.M)
+ALERT = re.compile(r"^> \[!(\w+)\]\n((?:>.*\n)+)", re.M)  # GitHub's form of an admonition
 LANGUAGES = {"signature": "sql", "conf": "ini"}
 UNUSED = re.compile(r"/lunr/|\.map$")  # of the theme: search in other languages, and source maps
 IMAGES = (".png", ".svg")
@@ -44,6 +45,10 @@ def source_page(path):
     else:
         body = f"``````text\n{read(path)}``````"
     return f"# {path}\n\n{body}\n"
+
+
+def admonition(alert):
+    return f"!!! {alert[1].lower()}\n" + re.sub(r"^> ?", "    ", alert[2], flags=re.M)
 
 
 def on_config(config):
@@ -89,7 +94,7 @@ def on_page_markdown(markdown, page, **_):
         return markdown
     # The words after the language of a block are for test/docs/examples.py.
     markdown = FENCE.sub(lambda found: found[1] + LANGUAGES.get(found[2], found[2]), markdown)
-    return LINK.sub(link, markdown)
+    return LINK.sub(link, ALERT.sub(admonition, markdown))
 
 
 def on_post_build(config):

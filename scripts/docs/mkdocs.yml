@@ -37,6 +37,7 @@ plugins:
   - offline
 
 markdown_extensions:
+  - admonition
   - pymdownx.highlight
   - pymdownx.superfences
   - toc:
