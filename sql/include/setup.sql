@@ -4,10 +4,26 @@
 SET client_min_messages = warning;
 DROP DATABASE IF EXISTS regress_jobq WITH (FORCE);
 SELECT format('DROP ROLE %I', rolname) FROM pg_roles WHERE rolname LIKE 'regress\_jobq\_%' \gexec
-CREATE DATABASE regress_jobq TEMPLATE template0 ENCODING 'UTF8' LOCALE 'C' LOCALE_PROVIDER libc;
+
+-- Copying a database is much faster than CREATE EXTENSION, so the first test makes a template. It
+-- records that in pg_regress's own database, which is new in each run.
+SELECT to_regclass('template_is_ready') IS NULL AS needs_template, current_database() AS main \gset
+\if :needs_template
+	DROP DATABASE IF EXISTS regress_jobq_template WITH (FORCE);
+	CREATE DATABASE regress_jobq_template
+		TEMPLATE template0 ENCODING 'UTF8' LOCALE 'C' LOCALE_PROVIDER libc;
+	\connect regress_jobq_template
+	CREATE EXTENSION jobq;
+	\ir common.sql
+	\connect :main
+	CREATE TABLE template_is_ready ();
+\endif
+
+CREATE DATABASE regress_jobq TEMPLATE regress_jobq_template;
 ALTER DATABASE regress_jobq SET lc_messages = 'C';
 ALTER DATABASE regress_jobq SET jobq.test = on;
 \connect regress_jobq
-CREATE EXTENSION jobq;
-\ir common.sql
+-- Repeat the two steps of CREATE EXTENSION that depend on the database, so that it is not a copy.
+UPDATE jobq_internal.identity SET db_oid = oid FROM pg_database WHERE datname = current_database();
+SELECT jobq_internal.register_database() \gset
 \set ECHO all

@@ -52,9 +52,5 @@ CREATE PROCEDURE clean_up() LANGUAGE sql AS $$
 	TRUNCATE taken RESTART IDENTITY;
 $$;
 
--- Each permutation ends with verify(), whose long statement takes ten times longer to plan than to
--- run. PL/pgSQL plans the same statement only once in a session.
-SELECT format($$CREATE OR REPLACE FUNCTION jobq.verify() RETURNS TABLE (rule text, detail text)
-		LANGUAGE plpgsql STABLE SET enable_nestloop = off SET jit = off AS %L$$,
-	replace(pg_get_function_sqlbody('jobq.verify'::regproc), 'BEGIN ATOMIC', 'BEGIN RETURN QUERY'))
-\gexec
+-- Each permutation ends with verify().
+\ir cached_verify.sql

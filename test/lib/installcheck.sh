@@ -72,7 +72,8 @@ case $suite in
 esac
 case $suite in
 	packager) jobq_start ;;
-	regress | isolation | pgtap) jobq_start fsync=off max_prepared_transactions=10 ;;
+	# JIT takes up to half a second for each query on the views. The packager suite leaves it on.
+	regress | isolation | pgtap) jobq_start fsync=off jit=off max_prepared_transactions=10 ;;
 esac
 
 log=$JOBQ_TMP/log

@@ -5,6 +5,7 @@ SET client_min_messages = warning;
 CREATE EXTENSION IF NOT EXISTS pgtap;
 SET search_path = public, pg_catalog;
 SET timezone = 'America/St_Johns';
+\ir ../../sql/include/cached_verify.sql
 SELECT * FROM no_plan();
 
 CREATE TEMP TABLE rule_seen (rule text);
