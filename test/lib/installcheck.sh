@@ -49,26 +49,31 @@ jobq_copy_checkout "$work" || exit 1
 chown -R "$JOBQ_OS_USER" "$work"
 export PG_TEST_TIMEOUT_DEFAULT=$((120 * ${JOBQ_TIMEOUT_SCALE:-1})) TMPDIR=$JOBQ_TMP
 
+# The TAP tests that add load, scale or variants to a feature that the quick set already covers.
+long=(test/t/{064,063,078,010,022,030,023,031,040,065,026,033,071}_*.pl
+	test/t/{073,016,025,079,027,072,069,074,036,068,034}_*.pl)
+mapfile -t quick < <(printf '%s\n' tools/test/{outbox,top}.pl test/t/0[0-7]*.pl |
+	grep -vxF "$(printf '%s\n' "${long[@]}")")
+
+[ $# -gt 0 ] || case $suite in
+	regress) set -- sql/*.sql ;;
+	isolation) set -- test/isolation/specs/*.spec ;;
+	pgtap) set -- test/pgtap/*.sql ;;
+	tap) set -- "${quick[@]}" ;;
+	tap-long) set -- "${long[@]}" ;;
+	router) set -- tools/test/move.pl test/t/08*.pl ;;
+esac
+[ "$suite" = packager ] || echo "test files: $#" # check.sh computes the progress from this
+
 case $suite in
-	regress) run=(installcheck DEBUG=1 ISOLATION= TAP_TESTS= ${1:+"REGRESS=$(names "$@")"}) ;;
-	isolation) run=(installcheck DEBUG=1 REGRESS= TAP_TESTS= ${1:+"ISOLATION=$(names "$@")"}) ;;
+	regress) run=(installcheck DEBUG=1 ISOLATION= TAP_TESTS= "REGRESS=$(names "$@")") ;;
+	isolation) run=(installcheck DEBUG=1 REGRESS= TAP_TESTS= "ISOLATION=$(names "$@")") ;;
 	packager) run=(installcheck PROVE_TESTS=test/t/000_smoke.pl "$@") ;;
 	pgtap)
 		[ -e "$(pg_config --sharedir)/extension/pgtap.control" ] || { echo 'needs pgTAP'; exit 77; }
-		[ $# -gt 0 ] || set -- test/pgtap/*.sql
 		run=(pgtap "$@")
 		;;
-	tap | tap-long | router)
-		# The TAP tests that need the most processor time. The longest one comes first.
-		long=(test/t/{064,010,022,030,023,031,040,065,026,033,071}_*.pl)
-		mapfile -t others < <(printf '%s\n' test/t/0[0-7]*.pl tools/test/{top,outbox}.pl | grep -vxF "$(printf '%s\n' "${long[@]}")")
-		[ $# -gt 0 ] || case $suite in
-			tap) set -- "${others[@]}" ;;
-			tap-long) set -- "${long[@]}" ;;
-			router) set -- test/t/08*.pl tools/test/move.pl ;;
-		esac
-		run=(installcheck DEBUG=1 REGRESS= ISOLATION= "PROVE_TESTS=$*")
-		;;
+	tap | tap-long | router) run=(installcheck DEBUG=1 REGRESS= ISOLATION= "PROVE_TESTS=$*") ;;
 esac
 case $suite in
 	packager) jobq_start ;;
