@@ -1,5 +1,5 @@
 #!/bin/bash
-# Builds the Debian packages of this checkout, installs and uses them as the README says, runs
+# Builds the Debian packages of this checkout, installs and uses them as the manual says, runs
 # debian/tests, and removes them again. It changes the machine, so run it in a new Debian root:
 #
 #	bash test/check.sh package
@@ -9,6 +9,8 @@
 # shellcheck disable=SC2016 # it writes scripts, whose variables are theirs
 set -eu
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+. scripts/lib/checks.sh
+. test/lib/blocks.sh
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8 PGOPTIONS='-c client_min_messages=warning'
 
 step()
@@ -27,7 +29,7 @@ quiet()
 	"$@" >/var/tmp/package.log 2>&1 || { tail -40 /var/tmp/package.log >&2; die "$*"; }
 }
 
-# A Debian root shares the ports of its machine, and the README's commands use the usual one.
+# A Debian root shares the ports of its machine, and the manual's commands use the usual one.
 ! (: </dev/tcp/127.0.0.1/5432) 2>/dev/null || die 'another server listens on port 5432'
 
 step 'build'
@@ -45,7 +47,7 @@ PATH=/opt/go/bin:$PATH quiet bash jobq/scripts/release/debian.sh .
 ls -- *.deb
 [ "$(dpkg-deb --field jobq-tools_*.deb Homepage)" = https://example.org/jobq ] || die 'the packages have no address'
 
-step "the README's first job"
+step 'the installation, and a first job'
 package=$(basename "$(ls postgresql-*-jobq_*.deb)")
 version=${package#postgresql-}
 version=${version%%-*}
@@ -53,27 +55,11 @@ as_postgres()
 {
 	setpriv --reuid=postgres --regid=postgres --init-groups env HOME=/var/lib/postgresql "$@"
 }
-# Waits until a command succeeds.
-becomes()
-{
-	local deadline=$((SECONDS + 120 * ${JOBQ_TIMEOUT_SCALE:-1}))
-	until "$@"; do
-		[ $SECONDS -lt $deadline ] || return 1
-		sleep 0.2
-	done
-}
-# Prints the blocks of a section of the README that have a language, or that have none.
-readme()
-{
-	awk -v section="## $1" -v fence="\`\`\`${2:-}" '
-		/^## / { here = $0 == section }
-		/^```/ { open = !open; wanted = here && open && $1 == fence; next }
-		wanted' jobq/README.md
-}
-# A new user follows the README. Only the version of PostgreSQL is that of this Debian release.
-readme Install | sed "s/\b17\b/$version/g" >install.sh
-readme 'A first job' shell | sed -n '/^psql <</,/^jobq-run /p' >first_job.sh
-readme 'A first job' python >first_job.py
+# A new user follows the manual, with this Debian release's version of PostgreSQL, and then runs the
+# examples at the top of the README.
+blocks jobq/doc/operations.md 'Debian and Ubuntu' shell | sed "s/\b17\b/$version/g" >install.sh
+blocks jobq/README.md jobq sql >first_job.sql
+blocks jobq/README.md jobq python >first_job.py
 # As on a user's machine, the server starts when it is installed.
 echo 'APT::Install-Recommends "false";' >/etc/apt/apt.conf.d/90user
 if [ ! -d /run/systemd/system ]; then
@@ -82,13 +68,15 @@ if [ ! -d /run/systemd/system ]; then
 fi
 start=$SECONDS
 quiet env -C jobq bash -e ../install.sh </dev/null
-quiet bash -e first_job.sh </dev/null
+quiet psql -Xv ON_ERROR_STOP=1 -c 'CREATE TABLE users (email text)' -f first_job.sql
+quiet apt-get install -y ./jobq-run_*.deb
+quiet jobq-run email --until-empty -- cat </dev/null
 completed()
 {
 	[ "$(psql -XAtc "SELECT count(*) FROM jobq.jobs WHERE state = 'completed'")" = "$1" ]
 }
 completed 1 || die 'the job in SQL is not completed'
-echo "from the installation to the first completed job: $((SECONDS - start)) s"
+echo "from the build to the first completed job: $((SECONDS - start)) s"
 
 quiet python3 -m venv venv
 (cd jobq && quiet ../venv/bin/pip install --no-cache-dir './clients/python[binary]')
@@ -112,7 +100,7 @@ libraries=$(as_postgres psql -XAtc 'SHOW shared_preload_libraries')
 [ "$libraries" = 'auto_explain, pg_stat_statements, jobq' ] || die "the server loads $libraries"
 
 step 'the tools'
-quiet apt-get install -y ./jobq-run_*.deb ./jobq-tools_*.deb ./jobq-web_*.deb
+quiet apt-get install -y ./jobq-tools_*.deb ./jobq-web_*.deb
 ! ldd /usr/bin/jobq-run &>/dev/null || die 'jobq-run is not static'
 quiet jobq-run --version
 # It shows a round, and continues until it is stopped.
