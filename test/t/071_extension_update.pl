@@ -54,18 +54,13 @@ sub copy_tree
 	return $to;
 }
 
-# Builds a source tree with the options of its last build. Further arguments are passed to make.
+# Builds a source tree, without optimization to save time. Further arguments are passed to make.
 sub make
 {
 	my ($tree, @arguments) = @_;
-	my $built = -e "$tree/.build-type" ? slurp_file("$tree/.build-type") : '';
-	my @options = $built =~ /(\w+=\S*)/g;
-	# Objects for another server are of no use. With another PG_CONFIG, make builds them again.
-	my ($config) = $built =~ /(\S+)$/;
-	$config = 'pg_config' unless $config && (output_of($config, '--bindir') // '') eq $bindir;
+	my @options = ("CC=$compiler", 'PRECOMPILE=1', 'COPT=-O0 -g0 -U_FORTIFY_SOURCE');
 	delete local @ENV{qw(MAKEFLAGS MAKELEVEL)};
-	system_or_bail('make', '-C', $tree, "PG_CONFIG=$config", "CC=$compiler", 'with_llvm=no',
-		@options, @arguments);
+	system_or_bail('make', '-j2', '-C', $tree, 'PG_CONFIG=pg_config', @options, @arguments);
 }
 
 # Turns a copy of a source tree into the next version, as a developer would.
@@ -95,7 +90,8 @@ sub start_server
 {
 	my ($name, $tree) = @_;
 	my $root = "$tmp/$name-root";
-	system_or_bail('bash', '-c', '. scripts/lib/server.sh && jobq_make_prefix "$0" pg_config', $root);
+	system_or_bail('bash', '-c', '. scripts/lib/server.sh && jobq_make_prefix "$0" pg_config',
+		$root);
 	make($tree, 'install', "DESTDIR=$root");
 	$node = jobq_node($name, install => "$root$bindir/..");
 	return $root;
