@@ -6,7 +6,7 @@ set -euo pipefail
 
 workers=${1:-200}
 cd "$(dirname "$0")/.."
-bash scripts/install-deps.sh libraries
+bash scripts/install-deps.sh node
 . scripts/lib/server.sh
 . bench/lib.sh
 

@@ -167,6 +167,7 @@ list_missing()
 				;;
 			lint)
 				need cppcheck command -v cppcheck
+				need perltidy command -v perltidy
 				need_module venv ensurepip
 				;;
 			venv) need_module venv ensurepip ;;
@@ -203,11 +204,13 @@ list_missing()
 				need libpq-dev test -e /usr/include/postgresql/libpq-fe.h
 				;&
 			libraries)
+				need_go
+				;&
+			node)
 				need_tests
 				need_module venv ensurepip
 				need nodejs command -v node
 				need npm command -v npm
-				need_go
 				;;
 			dist)
 				need_server

@@ -201,7 +201,8 @@ DECLARE
 BEGIN
 	IF batch IS NOT NULL THEN
 		RAISE EXCEPTION 'an outbox has no batches'
-			USING ERRCODE = 'feature_not_supported', HINT = 'Use after, or enqueue the jobs on the server that has jobq.';
+			USING ERRCODE = 'feature_not_supported',
+				HINT = 'Use after, or enqueue the jobs on the server that has jobq.';
 	END IF;
 	IF on_conflict = 'skip' THEN
 		RAISE EXCEPTION 'an outbox cannot tell whether a unique key is taken'
@@ -289,10 +290,12 @@ DECLARE
 BEGIN
 	IF current_setting('wal_level') <> 'logical' THEN
 		RAISE EXCEPTION 'the outbox needs logical replication' USING ERRCODE = 'object_not_in_prerequisite_state',
-			HINT = 'Set wal_level = logical (on RDS and Cloud SQL, the parameter of the provider), and restart the server.';
+			HINT = 'Set wal_level = logical (on RDS and Cloud SQL, the parameter of the provider), '
+				'and restart the server.';
 	END IF;
 	IF current_setting('transaction_isolation') <> 'read committed' THEN
-		RAISE EXCEPTION 'publish_outbox() needs the isolation level READ COMMITTED' USING ERRCODE = 'invalid_transaction_state';
+		RAISE EXCEPTION 'publish_outbox() needs the isolation level READ COMMITTED'
+			USING ERRCODE = 'invalid_transaction_state';
 	END IF;
 	IF name NOT LIKE 'jobq\_outbox%' THEN
 		RAISE EXCEPTION 'the name must begin with jobq_outbox' USING ERRCODE = 'invalid_parameter_value';

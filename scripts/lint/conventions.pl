@@ -22,8 +22,7 @@ my %checks = (
 	'registries' => \&registries,
 	'fixes' => \&fixes,
 	'events' => \&events,
-	'interface' => \&interface,
-);
+	'interface' => \&interface,);
 
 my $check = shift // 'list';
 if ($check eq 'list')
@@ -64,12 +63,14 @@ sub all_files
 {
 	my @files;
 	my @dirs = ('.');
+	my $ignored = qr/^(\.|\.\.|\.git|\.build-type|\.venv|\.\w+_cache|__pycache__|_site|node_modules
+		|vendor|results|tmp_check|output_iso|regression\.\w+|jobq(_router)?--[\d.]+(-rc\d+)?\.sql)$/x;
 	while (my $dir = shift @dirs)
 	{
 		opendir my $dh, $dir or next;
 		for my $name (sort readdir $dh)
 		{
-			next if $name =~ /^(\.|\.\.|\.git|\.build-type|\.venv|\.\w+_cache|results|tmp_check|output_iso|regression\.\w+|jobq(_router)?--[\d.]+(-rc\d+)?\.sql|__pycache__|_site|node_modules|vendor)$/;
+			next if $name =~ $ignored;
 			my $path = $dir eq '.' ? $name : "$dir/$name";
 			if (-l $path) { next }
 			elsif (-d $path) { push @dirs, $path }
@@ -97,14 +98,16 @@ sub version_ifs
 # Min() and Max() evaluate an argument twice, and a clock or shared memory can change in between.
 sub double_calls
 {
-	my $pure = qr/(?:sizeof|lengthof|list_length|str\w+|hash_\w+|timestamp_add|rate_usecs|to_unix)\(/;
+	my $pure =
+	  qr/(?:sizeof|lengthof|list_length|str\w+|hash_\w+|timestamp_add|rate_usecs|to_unix)\(/;
 	for my $file (c_files())
 	{
 		my $code = slurp($file);
 		while ($code =~ /\bM(?:in|ax)(\((?:[^()]++|(?1))*\))/g)
 		{
 			my $arguments = $1;
-			breach("$file: use min_int64() or max_int64() for $arguments") if $arguments =~ /\b(?!$pure)[a-z]\w*\(/;
+			breach("$file: use min_int64() or max_int64() for $arguments")
+			  if $arguments =~ /\b(?!$pure)[a-z]\w*\(/;
 		}
 	}
 }
@@ -129,7 +132,10 @@ sub sizes
 				my $length = $i - $start + 1;
 				if ($start && $lines[$i] eq '}')
 				{
-					if ($length > 100) { breach("$file:$start: $name() has $length lines (at most 100)") }
+					if ($length > 100)
+					{
+						breach("$file:$start: $name() has $length lines (at most 100)");
+					}
 					elsif ($length > 80) { print "note: $file:$start: $name() has $length lines\n" }
 				}
 				$start = 0;
@@ -141,7 +147,8 @@ sub sizes
 # Words for unfinished work. Spelled in halves, for this file is searched too.
 sub words
 {
-	my $words = join '|', map { join '', @$_ } ['TO', 'DO'], ['FIX', 'ME'], ['X', 'XX'], ['HA', 'CK:'];
+	my $words = join '|', map { join '', @$_ } [ 'TO', 'DO' ], [ 'FIX', 'ME' ], [ 'X', 'XX' ],
+	  [ 'HA', 'CK:' ];
 	for my $file (all_files())
 	{
 		my $n = 0;
@@ -167,7 +174,8 @@ sub whitespace
 		{
 			$n++;
 			breach("$file:$n: space at the end of the line") if /[ \t]$/ && $file !~ /\.md$/;
-			breach("$file:$n: indented with spaces") if /^ {4}/ && $file =~ m{^(src/.*\.[ch]|src/sql/.*\.sql)$};
+			breach("$file:$n: indented with spaces")
+			  if /^ {4}/ && $file =~ m{^(src/.*\.[ch]|src/sql/.*\.sql)$};
 		}
 	}
 }
@@ -180,14 +188,16 @@ sub security_definer
 		my $text = slurp($file);
 		my $at = 0;
 		$text =~ s/--[^\n]*//g;
-		while ($text =~ /CREATE\s+(?:OR\s+REPLACE\s+)?(?:FUNCTION|PROCEDURE)\s+([\w.]+)(.*?);\s*(?=\n|\z)/gsi)
+		while ($text =~
+			/CREATE\s+(?:OR\s+REPLACE\s+)?(?:FUNCTION|PROCEDURE)\s+([\w.]+)(.*?);\s*(?=\n|\z)/gsi)
 		{
 			my ($name, $rest) = ($1, $2);
 			# The attributes may stand before or after the body; take both.
 			my $tail = substr($text, pos($text), 4000);
 			if (($rest =~ tr/$//) % 4 && $tail =~ /^(.*?\$\w*\$[^;]*);/s) { $rest .= $1 }
 			next unless $rest =~ /SECURITY\s+DEFINER/i;
-			breach("$file: $name is SECURITY DEFINER without SET search_path") unless $rest =~ /SET\s+search_path/i;
+			breach("$file: $name is SECURITY DEFINER without SET search_path")
+			  unless $rest =~ /SET\s+search_path/i;
 		}
 	}
 }
@@ -213,7 +223,8 @@ sub c_functions
 # Every input has its expected output, and every output its input.
 sub expected_files
 {
-	for (['sql', 'sql', 'expected'], ['test/isolation/specs', 'spec', 'test/isolation/expected'])
+	for ([ 'sql', 'sql', 'expected' ],
+		[ 'test/isolation/specs', 'spec', 'test/isolation/expected' ])
 	{
 		my ($dir, $ext, $expected) = @$_;
 		for my $in (sort glob("$dir/*.$ext"))
@@ -233,7 +244,8 @@ sub expected_files
 # One version, wherever it is written. Debian and Python have their own spellings of a candidate.
 sub versions
 {
-	my ($version) = slurp('jobq.control') =~ /^default_version\s*=\s*'([^']+)'/m or die "jobq.control: no default_version\n";
+	my ($version) = slurp('jobq.control') =~ /^default_version\s*=\s*'([^']+)'/m
+	  or die "jobq.control: no default_version\n";
 	my %others = (
 		'src/router/jobq_router.control' => qr/^default_version = '([^']+)'/m,
 		'debian/changelog' => qr/\Ajobq \(([^)]+)/,
@@ -244,19 +256,22 @@ sub versions
 		'clients/python/pyproject.toml' => qr/^version = "([^"]+)"/m,
 		'clients/python/src/jobq/_worker/report.py' => qr/^LIBRARY_VERSION = "([^"]+)"/m,
 		'clients/go/report.go' => qr/libraryVersion = "([^"]+)"/,
-		'META.json' => qr/^\t+"version": "([^"]+)"/m,
-	);
-	my %spelled = ('debian/changelog' => $version =~ s/-/~/r, 'clients/python/pyproject.toml' => $version =~ s/-//r);
+		'META.json' => qr/^\t+"version": "([^"]+)"/m,);
+	my %spelled = (
+		'debian/changelog' => $version =~ s/-/~/r,
+		'clients/python/pyproject.toml' => $version =~ s/-//r);
 	for my $file (sort keys %others)
 	{
 		my $wanted = $spelled{$file} // $version;
 		my @found = slurp($file) =~ /$others{$file}/g;
-		breach("$file: version $_, but jobq.control asks for $wanted") for grep { $_ ne $wanted } @found ? @found : 'none';
+		breach("$file: version $_, but jobq.control asks for $wanted")
+		  for grep { $_ ne $wanted } @found ? @found : 'none';
 	}
 	require JSON::PP;
 	my $meta = eval { JSON::PP::decode_json(slurp('META.json')) } or return breach("META.json: $@");
 	my $status = $version =~ /-/ ? 'testing' : 'stable';
-	breach("META.json: the release_status of $version is $status") if $meta->{release_status} ne $status;
+	breach("META.json: the release_status of $version is $status")
+	  if $meta->{release_status} ne $status;
 }
 
 # elog(ERROR) is for what cannot happen: shown as a number, to be looked at when it grows.
@@ -270,29 +285,34 @@ sub elog
 	print "note: $n elog(ERROR) in src\n";
 }
 
-# The directories of src/ form layers, listed here from top to bottom. api, admin and monitoring share a layer. An include
-# names a directory. That is either in a lower layer, or it is the file's own and the includes form no cycle. A file's name
-# occurs only once, and the README of its directory says what the file does.
+# The directories of src/ form layers, listed here from top to bottom; subdirectories belong to
+# their parent's layer. A file may include headers of a lower layer, or of its own layer as long as
+# there is no cycle. Each file has a unique name, and is listed in the README of its directory.
 sub layers
 {
-	my @layers = (['hooks'], ['background'], ['maintenance'], ['api', 'admin', 'monitoring'], ['jobs'], ['transaction'], ['store'],
-		['cache'], ['shmem'], ['base']);
+	my @layers = (
+		['hooks'], ['background'], ['maintenance'], [ 'api', 'admin', 'monitoring' ],
+		['jobs'], ['transaction'], ['store'], ['cache'], ['shmem'], ['base']);
 	my (%level, %dir_of, %uses);
 	for my $i (0 .. $#layers) { $level{$_} = $i for @{ $layers[$i] } }
 	for my $file (c_files())
 	{
 		my ($path, $name) = $file =~ m{^(.*)/(\w+)\.[ch]$} or next;
 		my $dir = (split m{/}, $path)[1] // '';
-		breach("$file:1: $name is also the name of a file in $dir_of{$name}") if ($dir_of{$name} // $path) ne $path;
+		breach("$file:1: $name is also the name of a file in $dir_of{$name}")
+		  if ($dir_of{$name} // $path) ne $path;
 		$dir_of{$name} = $path;
-		breach("$path/README.md: does not name $name") if $dir ne '' && slurp("$path/README.md") !~ /`\Q$name\E(\.[ch])?`/;
+		breach("$path/README.md: does not name $name")
+		  if $dir ne '' && slurp("$path/README.md") !~ /`\Q$name\E(\.[ch])?`/;
 		breach("$file:1: $dir is in no layer of src/") unless $dir eq '' || defined $level{$dir};
 		my $n = 0;
 		for (lines_of($file))
 		{
 			$n++;
 			breach("$file:$n: functions for SQL belong in api, admin or monitoring")
-			  if /^PG_FUNCTION_INFO_V1/ && $dir !~ /^(api|admin|monitoring)$/ && $file ne 'src/jobq.c';
+			  if /^PG_FUNCTION_INFO_V1/
+			  && $dir !~ /^(api|admin|monitoring)$/
+			  && $file ne 'src/jobq.c';
 			my ($included, $other, $header) = m{^#include "((\w+)/(?:\w+/)?(\w+)\.h)"} or next;
 			next unless $dir ne '' && -e "src/$included";
 			if ($other eq $dir) { $uses{$name}{$header} = "$file:$n" if $header ne $name }
@@ -301,32 +321,37 @@ sub layers
 	}
 	for my $start (sort keys %uses)
 	{
-		my @path = ([$start, $start]);
+		my @path = ([ $start, $start ]);
 		my %seen;
 		while (my $at = shift @path)
 		{
 			for my $next (sort keys %{ $uses{ $at->[0] } // {} })
 			{
 				breach("$uses{$at->[0]}{$next}: a cycle: $at->[1] $next") if $next eq $start;
-				push @path, [$next, "$at->[1] $next"] unless $seen{$next}++;
+				push @path, [ $next, "$at->[1] $next" ] unless $seen{$next}++;
 			}
 		}
 	}
 }
 
-# Lines have at most 100 columns in src/, in the Python library and in clients/conformance. The other libraries have
-# formatters of their own. The lines of src/router/generated.sql are as long as the signatures in them.
+# Lines have at most 100 columns in src/, in the Python library and in clients/conformance. The
+# other libraries have their own formatters. SQL and Perl elsewhere may have 120 columns, which
+# leaves room for the statements in tests. generated.sql has lines as long as its signatures.
 sub columns
 {
-	for my $file (grep { m{^src/|^clients/conformance/|^clients/.*\.py$} } all_files())
+	for my $file (all_files())
 	{
+		my $strict = $file =~ m{^src/|^clients/conformance/|^clients/.*\.py$};
+		my $limit = $strict ? 100 : 120;
+		next unless $strict || $file =~ /\.(sql|spec|pl|pm)$/;
 		next if $file eq 'src/router/generated.sql';
 		my $n = 0;
 		for my $line (lines_of($file))
 		{
 			$n++;
 			1 while $line =~ s/^([^\t]*)\t/$1 . ' ' x (4 - length($1) % 4)/e;
-			breach("$file:$n: " . length($line) . ' columns') if length($line) > 100 && $line !~ /^\|/;
+			breach("$file:$n: " . length($line) . ' columns')
+			  if length($line) > $limit && $line !~ /^\|/;
 		}
 	}
 }
@@ -334,15 +359,18 @@ sub columns
 # Where packages come from is the user's setting. Lock files name them by checksum only. Spelled in halves, as above.
 sub registries
 {
-	my $hosts = join '|', map { join '\.', @$_ } ['npmjs', 'org'], ['yarnpkg', 'com'], ['pypi', 'org'], ['pythonhosted', 'org'],
-	  ['proxy\.golang', 'org'], ['sum\.golang', 'org'], ['maven', 'org'], ['maven\.apache', 'org'];
+	my $hosts = join '|', map { join '\.', @$_ } [ 'npmjs', 'org' ], [ 'yarnpkg', 'com' ],
+	  [ 'pypi', 'org' ], [ 'pythonhosted', 'org' ],
+	  [ 'proxy\.golang', 'org' ], [ 'sum\.golang', 'org' ], [ 'maven', 'org' ],
+	  [ 'maven\.apache', 'org' ];
 	for my $file (all_files())
 	{
 		my $n = 0;
 		for (lines_of($file))
 		{
 			$n++;
-			breach("$file:$n: names the package registry $1") if /\b($hosts)\b/ && !/org\.apache\.maven/;
+			breach("$file:$n: names the package registry $1")
+			  if /\b($hosts)\b/ && !/org\.apache\.maven/;
 		}
 	}
 }
@@ -350,7 +378,12 @@ sub registries
 # A test that a document names exists: the file, and the quoted text after it, which is a comment or a subtest's name.
 sub named_tests
 {
-	my %where = (sql => 'sql/%s.sql', specs => 'test/isolation/specs/%s.spec', t => 'test/t/%s.pl', tool => 'tools/test/%s.pl', pgtap => 'test/pgtap/%s.sql');
+	my %where = (
+		sql => 'sql/%s.sql',
+		specs => 'test/isolation/specs/%s.spec',
+		t => 'test/t/%s.pl',
+		tool => 'tools/test/%s.pl',
+		pgtap => 'test/pgtap/%s.sql');
 	my $flat = sub {
 		my ($text) = @_;
 		$text =~ s/\n\s*(--|#)\s*/ /g;
@@ -394,7 +427,8 @@ sub fixes
 			for my $function ($1 =~ /"(\w+)"/g)
 			{
 				$found++;
-				breach("tools/web/page/fixes.js: has no case for $function(), which $file names") unless $fixes =~ /\bcase '$function':/;
+				breach("tools/web/page/fixes.js: has no case for $function(), which $file names")
+				  unless $fixes =~ /\bcase '$function':/;
 			}
 		}
 	}
@@ -410,13 +444,15 @@ sub events
 		'clients/node/src/subscribe.js' => qr/const ALL = (.*?);/s,
 		'clients/python/src/jobq/_producer/subscribe.py' => qr/\n_ALL = (.*?)\n\)/s,
 		'src/sql/restore.sql' => qr/events <@ '(.*?)'/s);
-	my $chosen = sub { join ' ', sort grep { !/^(all|dead_alert|lost)$/ } @_ };
+	my $chosen = sub {
+		join ' ', sort grep { !/^(all|dead_alert|lost)$/ } @_;
+	};
 	my $events = $chosen->(slurp('src/base/event_kind.c') =~ /\[EVENT_\w+\] = "(\w+)"/g);
 	for my $file (sort keys %lists)
 	{
 		my ($list) = slurp($file) =~ $lists{$file};
 		breach("$file: does not list the events of src/base/event_kind.c: $events")
-			unless $list && $chosen->($list =~ /\w+/g) eq $events;
+		  unless $list && $chosen->($list =~ /\w+/g) eq $events;
 	}
 }
 
@@ -432,7 +468,8 @@ sub interface
 	for (sort keys %most)
 	{
 		print "note: $count{$_} public $_\n";
-		breach("src/sql: has $count{$_} public $_, but at most $most{$_} are allowed") if $count{$_} > $most{$_};
+		breach("src/sql: has $count{$_} public $_, but at most $most{$_} are allowed")
+		  if $count{$_} > $most{$_};
 		breach("src/sql: this check finds no public $_") if $count{$_} == 0;
 	}
 }

@@ -2,7 +2,7 @@
 # Checks format and conventions, and runs the static analyzers. The last line is "N passed, N failed".
 #
 #	lint.sh             all checks
-#	lint.sh --format    formats the C and Python files instead
+#	lint.sh --format    formats the C, Perl and Python files instead
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 export RUFF_NO_CACHE=true
@@ -31,11 +31,23 @@ files()
 c_files=(src/*.c src/*/*.[ch] src/*/*/*.[ch] tools/web/*.[ch] bench/*.c test/stress/*.c)
 mapfile -t debug_files < <(grep -rl --include='*.c' JOBQ_DEBUG src)
 mapfile -t python_files < <(files -name '*.py')
+mapfile -t perl_files < <(files -name '*.p[lm]')
 mapfile -t shell_files < <(files -name '*.sh' -o -path ./.ci/run -o -path './tools/jobq-*' ! -name '*.*' -o -path './debian/tests/*' ! -name control)
 
 c_format()
 {
 	"$venv/bin/clang-format" --dry-run --Werror "${c_files[@]}" || { echo 'to format: make format'; return 1; }
+}
+
+# perl_format OPTION...: runs perltidy on each file. Other versions than Debian 12's format
+# differently, so they are not used.
+perl_format()
+{
+	if [[ $(perltidy --version 2>/dev/null) != *v20220613* ]]; then
+		echo 'note: skipped: formatting Perl needs perltidy 20220613'
+		return
+	fi
+	printf '%s\n' "${perl_files[@]}" | xargs -n 1 -P "$(nproc)" perltidy --standard-error-output "$@"
 }
 
 analyze()
@@ -68,7 +80,8 @@ image_files()
 install_tools || { echo "error: could not install ${tools[*]} into $venv" >&2; exit 1; }
 
 if [ "${1:-}" = --format ]; then
-	"$venv/bin/clang-format" -i "${c_files[@]}" && "$venv/bin/ruff" format "${python_files[@]}"
+	"$venv/bin/clang-format" -i "${c_files[@]}" && "$venv/bin/ruff" format "${python_files[@]}" &&
+		perl_format --backup-and-modify-in-place --backup-file-extension=/
 	exit
 fi
 
@@ -76,6 +89,7 @@ check 'C format (clang-format)' c_format
 check 'C (cppcheck)' analyze src
 check 'C (cppcheck, -DJOBQ_DEBUG)' analyze -DJOBQ_DEBUG "${debug_files[@]}"
 check 'shell (shellcheck)' "$venv/bin/shellcheck" --format=gcc "${shell_files[@]}"
+check 'Perl format (perltidy)' perl_format --assert-tidy --outfile=/dev/null
 check 'Python format (ruff)' "$venv/bin/ruff" format --check --output-format=concise "${python_files[@]}"
 check 'Python (ruff)' "$venv/bin/ruff" check --output-format=concise "${python_files[@]}"
 check 'the files of the Docker image' image_files

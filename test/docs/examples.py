@@ -234,7 +234,10 @@ def check_generated():
 
 
 def check_limits(page):
-    header, text = read("src/base/limits.h"), read(page).partition("\n## Limits\n")[2].partition("\n#")[0]
+    header, text = (
+        read("src/base/limits.h"),
+        read(page).partition("\n## Limits\n")[2].partition("\n#")[0],
+    )
     limits = re.findall(r"^#define (JOBQ_(?:MAX|DEFAULT)_\w+) (\d+)\b", header, flags=re.M)
     result(len(limits) > 5, "src/base/limits.h: limits found")
     for name, value in limits:

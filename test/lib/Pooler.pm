@@ -66,7 +66,8 @@ sub small_pool
 	my $dir = PostgreSQL::Test::Utils::tempdir_short();
 	my $port = PostgreSQL::Test::Cluster::get_free_port();
 	my $target = sprintf 'host=%s port=%d user=%s', $server->host, $server->port, $user;
-	IPC::Run::run([ 'bash', 'scripts/lib/pooler-ini.sh', $dir, $port, $target, 'default_pool_size=2' ],
+	IPC::Run::run(
+		[ 'bash', 'scripts/lib/pooler-ini.sh', $dir, $port, $target, 'default_pool_size=2' ],
 		'>', "$dir/pgbouncer.ini")
 	  or die 'no configuration for PgBouncer';
 	start($dir, $port);

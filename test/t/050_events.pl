@@ -87,7 +87,8 @@ subtest 'listeners get every event, many in one message' => sub {
 
 subtest 'what a message says' => sub {
 	my $l = listener('q');
-	sql(q{SELECT jobq.enqueue('q', '"secret"', name => E'a "b" \\\\ \t', group_key => 'größe', max_attempts => 2) \gset
+	sql(q{SELECT jobq.enqueue('q', '"secret"', name => E'a "b" \\\\ \t', group_key => 'größe',
+			max_attempts => 2) \gset
 		SELECT jobq.fail(job_id, token, E'line 1\nline 2') FROM jobq.dequeue('q')});
 	received($l, 4, 'events of a failure');
 	my %e = map { $_->{event} => $_ } @{ $l->{events} };

@@ -6,7 +6,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 exec </dev/null
 export LC_ALL=C.UTF-8
 
-bash scripts/install-deps.sh libraries || exit 1
+bash scripts/install-deps.sh node || exit 1
 if ! printf '%s\n' v20.9 "$(node --version)" | sort -C -V; then
 	echo "Next.js needs Node.js 20.9, and this is $(node --version)"
 	exit 77
