@@ -47,8 +47,9 @@ func sourceOf(database any) (source configFunc, err error) {
 func copyFrom(ctx context.Context, source configFunc) (*pgx.ConnConfig, error) {
 	config, err := source(ctx)
 	switch {
-	case err != nil && strings.Contains(err.Error(), "failed to parse as URL"):
-		// That error can quote the password, or a part of it.
+	case err != nil && (strings.Contains(err.Error(), "failed to parse as URL") ||
+		strings.Contains(err.Error(), "invalid port")):
+		// These errors can quote the password, or a part of it.
 		return nil, errors.New("the URL is malformed: check its port, and percent-encode its password")
 	case err != nil:
 		return nil, err

@@ -408,9 +408,11 @@ func reportToSentry(ctx context.Context, job *jobq.Job, next jobq.Next) error {
 // recorder is a transport of Sentry that sends nothing.
 type recorder struct{ events chan *sentry.Event }
 
-func (recorder) Configure(sentry.ClientOptions)  {}
-func (recorder) Flush(time.Duration) bool        { return true }
-func (r recorder) SendEvent(event *sentry.Event) { r.events <- event }
+func (recorder) Configure(sentry.ClientOptions)        {}
+func (recorder) Flush(time.Duration) bool              { return true }
+func (recorder) FlushWithContext(context.Context) bool { return true }
+func (recorder) Close()                                {}
+func (r recorder) SendEvent(event *sentry.Event)       { r.events <- event }
 
 func TestReadmeMiddleware(t *testing.T) {
 	queues(t, "mail")
