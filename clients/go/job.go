@@ -128,8 +128,8 @@ func (j *Job) sendProgress() {
 // from outside is an error, except for a step in another goroutine, which then runs beside this one.
 //
 // Step returns an error if the result can never be stored, for example because it is too large or
-// cannot be encoded as JSON and decoded again. The job then becomes a dead letter without a retry,
-// whatever the handler returns.
+// cannot be encoded as JSON. The job then becomes a dead letter without a retry, whatever the
+// handler returns.
 func Step[T any](ctx context.Context, job *Job, name string, do func(context.Context) (T, error)) (T, error) {
 	return onceByName(ctx, job, name, func(name string) (T, error) { return runStep(ctx, job, name, do) })
 }
@@ -164,17 +164,14 @@ func runStep[T any](ctx context.Context, job *Job, name string,
 	return result, err
 }
 
-// encodeStep returns a step's result as JSON, and checks that a later attempt could decode it.
+// encodeStep returns a step's result as JSON. A panic in a MarshalJSON method becomes an error.
 func encodeStep[T any](result T) (value []byte, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = panicked(p)
 		}
 	}()
-	if value, err = json.Marshal(result); err != nil {
-		return nil, err
-	}
-	return value, json.Unmarshal(value, new(T))
+	return json.Marshal(result)
 }
 
 // isPermanent reports whether the server will always refuse a step: because of invalid data, a

@@ -22,18 +22,10 @@ type panicsInJSON struct{}
 
 func (panicsInJSON) MarshalJSON() ([]byte, error) { panic("no JSON") }
 
-// chargeBadly runs a step whose result cannot be encoded or decoded, and ignores the error.
+// chargeBadly runs a step whose result cannot be encoded, and ignores the error.
 func chargeBadly(ctx context.Context, kind string, job *jobq.Job) (any, error) {
-	type receipt struct {
-		Value any
-		Err   error
-	}
-	_, _ = jobq.Step(ctx, job, "charge", func(context.Context) (receipt, error) {
-		return map[string]receipt{
-			"nan":         {Value: math.NaN()},
-			"panic":       {Value: panicsInJSON{}},
-			"undecodable": {Err: errRollback},
-		}[kind], nil
+	_, _ = jobq.Step(ctx, job, "charge", func(context.Context) (any, error) {
+		return map[string]any{"nan": math.NaN(), "panic": panicsInJSON{}, "func": func() {}}[kind], nil
 	})
 	return nil, nil
 }
@@ -48,7 +40,7 @@ func TestAStepWithAnUnserializableResultIsNotRetried(t *testing.T) {
 			return chargeBadly(ctx, kind, job)
 		})
 	for _, pay := range []jobq.Definition[string]{plain, inTx} {
-		_, err := pay.EnqueueMany(ctx, pool, []string{"nan", "panic", "undecodable"})
+		_, err := pay.EnqueueMany(ctx, pool, []string{"nan", "panic", "func"})
 		equal(t, "the enqueue error", err, nil)
 	}
 	defer start(t, w)()

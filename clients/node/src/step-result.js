@@ -25,8 +25,8 @@ function unserializable(error) {
 
 // The error stays on the run, so it decides the job's outcome even if the handler catches it.
 function unstorable(run, name, cause) {
-	const problem = `step "${name}" ran, but its result cannot be stored`;
-	return (run.stepError ??= new Error(`${problem}, so the job is not retried`, { cause }));
+	const text = `step "${name}" ran, but its result cannot be stored, so the job is not retried`;
+	return (run.stepError ??= new Error(`${text}: ${cause?.message}`, { cause }));
 }
 
 // Calls store() with the result's JSON text. Returns the result as later attempts will see it.

@@ -73,9 +73,20 @@ def test_a_shutdown_does_not_release_the_job_of_such_a_step(db, queue, jobs):
         assert_not_retried(jobs)
 
 
+def test_an_async_step_in_a_plain_handler_is_not_reported_as_run(queue):
+    async def charge(): ...
+
+    @jobq.job(queue=queue)
+    def pay(_, job):
+        job.step("charge", charge)
+
+    with pytest.raises(TypeError, match="must be an async def"):
+        pay.perform(None)
+
+
 def test_the_test_helpers_report_such_a_step(db, queue, jobs):
     pay = jobq.job(queue=queue)(plain)
-    with pytest.raises(RuntimeError, match=MESSAGE):
+    with pytest.raises(RuntimeError, match=f"{MESSAGE}.*not retried: .*object"):
         pay.perform("object")
     with db.transaction(force_rollback=True):
         pay.enqueue(db, "object")

@@ -146,6 +146,9 @@ class Job:
         if name not in steps:
             with self._used.inside(name):
                 value = function()
+            if inspect.iscoroutine(value):
+                value.close()
+                raise TypeError(f'step "{name}" is async, so its handler must be an async def')
             with self._storing(steps, name, value) as text:
                 self._answer(self._store(name, text))
         self._used.finish(name)
@@ -171,19 +174,19 @@ class Job:
             text = _text.to_json(value)
             stored = json.loads(text)
         except Exception as error:
-            raise self._unstorable(name) from error
+            raise self._unstorable(name, error) from error
         try:
             yield text
         except Exception as error:
             if (sqlstate(error) or "").startswith(_PERMANENT):
-                raise self._unstorable(name) from error
+                raise self._unstorable(name, error) from error
             raise
         steps[name] = stored
 
-    def _unstorable(self, name: str) -> Exception:
+    def _unstorable(self, name: str, cause: Exception) -> Exception:
         """The error stays on the run, so it decides the outcome even if the handler catches it."""
         self._run.step_error = RuntimeError(
-            f'step "{name}" ran, but its result cannot be stored, so the job is not retried'
+            f'step "{name}" ran, but its result cannot be stored, so the job is not retried: {cause}'
         )
         return self._run.step_error
 
