@@ -226,11 +226,12 @@ count_libraries()
 	wait # valgrind still writes its file
 }
 
-# The table of one checkout, in a subshell: it is built and run by its own scripts/lib/server.sh.
+# The table of one checkout, in a subshell with its own server.
 count()
 (
 	unset JOBQ_BUILT
-	. "$1/scripts/lib/server.sh"
+	. scripts/lib/server.sh
+	JOBQ_SRC=$1
 	jobq_tmp
 	note "$1"
 	echo 'instructions per job|function|commit|statement'
