@@ -8,7 +8,8 @@ CREATE FUNCTION public.queue_rows() RETURNS SETOF jobq_internal.queue LANGUAGE p
 ALTER EXTENSION jobq ADD FUNCTION public.queue_rows;
 
 SELECT format($$CREATE OR REPLACE FUNCTION jobq.verify() RETURNS TABLE (rule text, detail text)
-		LANGUAGE plpgsql STABLE SET enable_nestloop = off SET jit = off AS %L$$,
+		LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+		SET enable_nestloop = off SET jit = off AS %L$$,
 	replace(replace(pg_get_function_sqlbody('jobq.verify'::regproc),
 		'BEGIN ATOMIC', 'BEGIN RETURN QUERY'),
 		'jobq_internal.queue ', 'public.queue_rows() '))

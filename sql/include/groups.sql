@@ -49,8 +49,8 @@ BEGIN
 END
 $$;
 -- A job's id.
-CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE sql AS
-	$$SELECT job_id FROM jobq.jobs WHERE payload = to_jsonb($1)$$;
+CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE plpgsql AS -- which keeps the plan
+	$$BEGIN RETURN (SELECT job_id FROM jobq.jobs WHERE payload = to_jsonb($1) LIMIT 1); END$$;
 -- Groups and jobs without what differs from run to run.
 CREATE VIEW groups AS
 	SELECT queue, group_key, state, jobs, worker,

@@ -23,7 +23,5 @@ CREATE DATABASE regress_jobq TEMPLATE regress_jobq_template;
 ALTER DATABASE regress_jobq SET lc_messages = 'C';
 ALTER DATABASE regress_jobq SET jobq.test = on;
 \connect regress_jobq
--- Repeat the two steps of CREATE EXTENSION that depend on the database, so that it is not a copy.
-UPDATE jobq_internal.identity SET db_oid = oid FROM pg_database WHERE datname = current_database();
-SELECT jobq_internal.register_database() \gset
+\ir new_identity.sql
 \set ECHO all

@@ -31,8 +31,8 @@ CREATE FUNCTION failed(job text, retry_in interval DEFAULT NULL) RETURNS text LA
 CREATE FUNCTION released(job text) RETURNS text LANGUAGE sql AS
 	$$SELECT status FROM held($1) h, jobq.release_many(ARRAY[h.job_id], ARRAY[h.token])$$;
 
-CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE sql AS
-	$$SELECT job_id FROM jobq.jobs WHERE payload = to_jsonb($1)$$;
+CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE plpgsql AS -- which keeps the plan
+	$$BEGIN RETURN (SELECT job_id FROM jobq.jobs WHERE payload = to_jsonb($1) LIMIT 1); END$$;
 -- Every job with its state, in the order of their ids.
 CREATE FUNCTION states() RETURNS text LANGUAGE sql AS
 	$$SELECT string_agg(payload #>> '{}' || ' ' || state, ', ' ORDER BY job_id) FROM jobq.jobs$$;

@@ -102,10 +102,20 @@ def rows(database, query):
     return connection(database).execute(query).fetchall()
 
 
+@functools.cache
+def template():
+    """A database with the extension. Copying it is much faster than CREATE EXTENSION."""
+    connection("postgres").execute("CREATE DATABASE with_jobq")
+    with psycopg.connect(dbname="with_jobq") as db:
+        db.execute("CREATE EXTENSION jobq")
+    return "with_jobq"
+
+
 def create_database(database, with_extension=True):
-    connection("postgres").execute("CREATE DATABASE " + database)
+    source = template() if with_extension else "template1"
+    connection("postgres").execute(f"CREATE DATABASE {database} TEMPLATE {source}")
     if with_extension:
-        connection(database).execute("CREATE EXTENSION jobq")
+        connection(database).execute(read("sql/include/new_identity.sql"))
 
 
 def read(path):
