@@ -38,7 +38,7 @@ analyze()
 
 if [ $# = 0 ]; then
 	analyze
-	set -- regress isolation
+	set -- regress isolation sql-long
 fi
 
 # Each call of a function has a stack frame of its own, because the server measures how deep its stack is. The server frees much memory only

@@ -25,7 +25,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # the update test starts from the latest tag
-      - run: bash test/check.sh quick tap-long
+      - run: bash test/check.sh quick tap-long sql-long
 
   more:
     runs-on: ubuntu-latest

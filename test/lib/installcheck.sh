@@ -2,7 +2,7 @@
 # The suites of test/check.sh that "make installcheck" or prove runs, on a private server. The last
 # line is "N passed, N failed".
 #
-#	installcheck.sh regress|isolation|pgtap|tap|tap-long|router [FILE...]
+#	installcheck.sh regress|isolation|sql-long|pgtap|tap|tap-long|router [FILE...]
 #	installcheck.sh packager [MAKE ARGUMENT...]    a build without debug points, on a server with
 #	                                               default settings
 set -u
@@ -18,10 +18,29 @@ installcheck()
 		PROVE_FLAGS=--timer "$@"
 }
 
-# Prints the names of the tests in these files.
+# Prints those of the given files that belong to the quick set.
+quick()
+{
+	printf '%s\n' "$@" | grep -vxFf test/long.txt
+}
+
+default_files()
+{
+	case $suite in
+		regress) quick sql/*.sql ;;
+		isolation) quick test/isolation/specs/*.spec ;;
+		pgtap) printf '%s\n' test/pgtap/*.sql ;;
+		tap) quick tools/test/{outbox,top}.pl test/t/0[0-7]*.pl ;;
+		sql-long) grep -E '\.(sql|spec)$' test/long.txt ;;
+		tap-long) grep '\.pl$' test/long.txt ;;
+		router) printf '%s\n' tools/test/move.pl test/t/08*.pl ;;
+	esac
+}
+
+# Prints the names of the chosen tests whose files have the extension $1.
 names()
 {
-	printf '%s\n' "$@" | sed 's|.*/||; s|\..*||' | xargs
+	printf '%s\n' "${files[@]}" | sed -n "s|.*/\(.*\)\.$1$|\1|p" | xargs
 }
 
 # Each file gets a database of its own.
@@ -29,7 +48,7 @@ pgtap()
 {
 	local file db result=0
 	for file in "$@"; do
-		db=$(names "$file")
+		db=$(basename "$file" .sql)
 		createdb "$db" && PGDATABASE=$db jobq_sql 'CREATE EXTENSION pgtap; CREATE EXTENSION jobq' &&
 			prove --timer --failures --exec "psql -XAtq -v ON_ERROR_STOP=1 -d $db -f" "$file" || result=1
 	done
@@ -49,36 +68,29 @@ jobq_copy_checkout "$work" || exit 1
 chown -R "$JOBQ_OS_USER" "$work"
 export PG_TEST_TIMEOUT_DEFAULT=$((120 * ${JOBQ_TIMEOUT_SCALE:-1})) TMPDIR=$JOBQ_TMP
 
-# The TAP tests that add load, scale or variants to a feature that the quick set already covers.
-long=(test/t/{064,063,078,010,022,030,023,031,040,065,026,033,071}_*.pl
-	test/t/{073,016,025,079,027,072,069,074,036,068,034}_*.pl)
-mapfile -t quick < <(printf '%s\n' tools/test/{outbox,top}.pl test/t/0[0-7]*.pl |
-	grep -vxF "$(printf '%s\n' "${long[@]}")")
-
-[ $# -gt 0 ] || case $suite in
-	regress) set -- sql/*.sql ;;
-	isolation) set -- test/isolation/specs/*.spec ;;
-	pgtap) set -- test/pgtap/*.sql ;;
-	tap) set -- "${quick[@]}" ;;
-	tap-long) set -- "${long[@]}" ;;
-	router) set -- tools/test/move.pl test/t/08*.pl ;;
-esac
-[ "$suite" = packager ] || echo "test files: $#" # check.sh computes the progress from this
+files=("$@")
+[ $# -gt 0 ] || mapfile -t files < <(default_files)
+[ "$suite" = packager ] || echo "test files: ${#files[@]}" # check.sh computes the progress from this
 
 case $suite in
-	regress) run=(installcheck DEBUG=1 ISOLATION= TAP_TESTS= "REGRESS=$(names "$@")") ;;
-	isolation) run=(installcheck DEBUG=1 REGRESS= TAP_TESTS= "ISOLATION=$(names "$@")") ;;
+	regress | isolation | sql-long)
+		run=(installcheck DEBUG=1 TAP_TESTS= "REGRESS=$(names sql)" "ISOLATION=$(names spec)")
+		;;
 	packager) run=(installcheck PROVE_TESTS=test/t/000_smoke.pl "$@") ;;
 	pgtap)
 		[ -e "$(pg_config --sharedir)/extension/pgtap.control" ] || { echo 'needs pgTAP'; exit 77; }
-		run=(pgtap "$@")
+		run=(pgtap "${files[@]}")
 		;;
-	tap | tap-long | router) run=(installcheck DEBUG=1 REGRESS= ISOLATION= "PROVE_TESTS=$*") ;;
+	tap | tap-long | router)
+		run=(installcheck DEBUG=1 REGRESS= ISOLATION= "PROVE_TESTS=${files[*]}")
+		;;
 esac
 case $suite in
 	packager) jobq_start ;;
 	# JIT takes up to half a second for each query on the views. The packager suite leaves it on.
-	regress | isolation | pgtap) jobq_start fsync=off jit=off max_prepared_transactions=10 ;;
+	regress | isolation | sql-long | pgtap)
+		jobq_start fsync=off jit=off max_prepared_transactions=10
+		;;
 esac
 
 log=$JOBQ_TMP/log
@@ -98,8 +110,9 @@ if [ "$status" != 0 ]; then
 	done
 fi
 if [ -n "${JOBQ_ACCEPT:-}" ]; then
-	[ "$suite" != regress ] || cp "$work"/results/*.out "$JOBQ_CHECKOUT/expected/"
-	[ "$suite" != isolation ] || cp "$work"/output_iso/results/*.out "$JOBQ_CHECKOUT/test/isolation/expected/"
+	[ ! -d "$work/results" ] || cp "$work"/results/*.out "$JOBQ_CHECKOUT/expected/"
+	[ ! -d "$work/output_iso" ] ||
+		cp "$work"/output_iso/results/*.out "$JOBQ_CHECKOUT/test/isolation/expected/"
 fi
 if grep -ashE -A25 'was terminated by signal|TRAP:|PANIC:|ERROR: AddressSanitizer|runtime error:' \
 	"$JOBQ_TMP/server.log" | head -100 | grep .; then
