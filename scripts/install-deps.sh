@@ -10,7 +10,7 @@ set -u
 here=$(dirname "${BASH_SOURCE[0]}")
 # shellcheck source=scripts/lib/progress.sh
 . "$here/lib/progress.sh"
-sets=("${@:-demo}")
+mapfile -t sets < <(printf '%s\n' "${@:-demo}" | sort -u)
 export LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive
 # shellcheck source=scripts/lib/go.sh
 . "$here/lib/go.sh"
