@@ -193,8 +193,8 @@ count_libraries()
 	local small=$BENCH/baselines/payload.json large=$JOBQ_TMP/large.json calls=$((WARM + LIVES))
 	local node=(env "NODE_PATH=$JOBQ_TMP/node/node_modules" node "$BENCH/life/life.js" "$JOBQ_TMP/node")
 	local python=("$JOBQ_TMP/python/python" "$BENCH/life/life.py")
-	bash "$JOBQ_SRC/clients/conformance/install.sh" node "$JOBQ_TMP/node"
-	bash "$JOBQ_SRC/clients/conformance/install.sh" python "$JOBQ_TMP/python"
+	bash "$JOBQ_SRC"/*/conformance/install.sh node "$JOBQ_TMP/node"
+	bash "$JOBQ_SRC"/*/conformance/install.sh python "$JOBQ_TMP/python"
 	(. scripts/lib/packages.sh && cd "$JOBQ_SRC/clients/go" && go build -o "$JOBQ_TMP/go" "$BENCH/life/life.go")
 
 	export PGDATABASE=postgres
