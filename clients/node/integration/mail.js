@@ -1,4 +1,6 @@
 // The job of all applications. Its payload is stored sealed, and it ends only after a SIGTERM.
+'use strict';
+
 const { once } = require('events');
 const { setTimeout: sleep } = require('timers/promises');
 const { defineJob, Snooze } = require('jobq');

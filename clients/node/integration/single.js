@@ -1,4 +1,6 @@
 // A program that is the worker and its child process, so that one bundle is enough.
+'use strict';
+
 const { Worker, inProcess, serveHandler } = require('jobq');
 const { sendMail, deliver } = require('./mail');
 
