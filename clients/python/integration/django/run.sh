@@ -10,7 +10,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
 . scripts/lib/checks.sh
 . scripts/lib/packages.sh
 
-requirements=clients/python/integration/django/requirements.txt
+project=clients/python/integration/django
+requirements=$project/requirements.txt
 
 # fill DIRECTORY COMMAND...: the command puts a Python into the directory, which then gets Django.
 fill()
@@ -28,13 +29,13 @@ install()
 
 manage()
 {
-	PGUSER=developer PYTHONPATH=$PWD/clients/python/src "$python" -B clients/python/integration/django/manage.py "$@"
+	PGUSER=developer PYTHONPATH=$PWD/clients/python/src "$python" -B $project/manage.py "$@"
 }
 
 # Without -P, Python would take the extension's jobq.so in the working directory for the library.
 run_pytest()
 {
-	PGUSER=developer PYTHONPATH=$PWD/clients/python/src:$PWD/clients/python/integration/django "$python" -BP -m pytest \
+	PGUSER=developer PYTHONPATH=$PWD/clients/python/src:$PWD/$project "$python" -BP -m pytest \
 		-q -W error -p no:cacheprovider --ds shop.settings "$@"
 }
 
@@ -56,7 +57,7 @@ jobq_sql 'CREATE ROLE developer LOGIN CREATEDB; CREATE ROLE support ROLE develop
 install django "$PYTHON" -m venv
 check 'manage.py test' manage test shop --noinput --exclude-tag slow
 check 'it leaves no database behind' nothing_is_left
-check 'pytest-django, without migrations' run_pytest --no-migrations clients/python/integration/django/with_pytest.py
+check 'pytest-django, without migrations' run_pytest --no-migrations $project/with_pytest.py
 check 'it leaves no database behind' nothing_is_left
 test_in_parallel
 
