@@ -186,7 +186,8 @@ class Job:
     def _unstorable(self, name: str, cause: Exception) -> Exception:
         """The error stays on the run, so it decides the outcome even if the handler catches it."""
         self._run.step_error = RuntimeError(
-            f'step "{name}" ran, but its result cannot be stored, so the job is not retried: {cause}'
+            f'step "{name}" ran, but its result cannot be stored, '
+            f"so the job is not retried: {cause}"
         )
         return self._run.step_error
 
