@@ -8,6 +8,7 @@ SELECT round(extract(epoch FROM oldest_ready_age) / 3600) AS age,
 	(SELECT string_agg(concat_ws(' ', kind, key), ', ') FROM jobq.problems()) AS problems
 FROM jobq.queues;
 SELECT jobq.create_queue('q', lease => '1 day');
+CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 SELECT count(jobq.enqueue('q', group_key => 'acme')) FROM generate_series(1, 10);
 SELECT jobq.test_clock('1 h') > now();
 

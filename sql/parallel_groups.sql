@@ -28,6 +28,7 @@ SELECT * FROM tenants;
 SELECT group_key, state, jobs, active, concurrency FROM jobq._list_groups('q', 'full')
 UNION ALL SELECT group_key, state, jobs, active, concurrency FROM jobq._list_groups('q', 'leased');
 SELECT explained('a3');
+CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 SELECT kind, key, substring(message FROM 'in group.*') FROM jobq.problems('0');
 SELECT unnest(regexp_matches(jobq.metrics(), '^jobq_queue_groups_\w+{.*} [1-9]', 'gn'));
 SELECT done('a2');

@@ -43,6 +43,7 @@ SELECT left(p.error, 11), jobq._error_kind(p.error) = d.error_kind AS same_kind,
 
 -- A group is the cause only while it holds the job back. One that a worker could take is not.
 SELECT jobq.create_queue('ordered'), jobq.create_queue('parallel', group_concurrency => 1);
+CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 SELECT count(jobq.enqueue(q, group_key => 'acme')) FROM unnest('{ordered,parallel}'::text[]) q, generate_series(1, 3);
 CREATE VIEW cause AS
 	SELECT queue, kind, key FROM jobq.problems('1 hour')

@@ -68,6 +68,7 @@ SELECT count(jobq.enqueue(q, group_key => 'g'))
 	FROM unnest('{rated ordered,rated parallel,cooling}'::text[]) q, generate_series(1, 3);
 SELECT count(*) FROM unnest('{rated ordered,rated parallel,cooling}'::text[]) q, jobq.dequeue(q, lease => '1 day');
 SELECT jobq.cool_down('cooling', '1 day', group_key => 'g') IS NOT NULL AS cools;
+CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 SELECT queue, kind, key, masked(message) FROM jobq.problems('0') WHERE queue ~ '^(rated|cooling)' ORDER BY 1, 2;
 SELECT message FROM why('rated parallel') WHERE kind = 'backlog';
 
