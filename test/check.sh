@@ -21,6 +21,9 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 exec </dev/null
 export LC_ALL=C.UTF-8 JOBQ_CHECKOUT=$PWD
 
+PASSED_TEST='^ok |\.\.\.* ok '
+FAILED_TEST='^ *not ok\b| FAILED\b|# +Failed test|^Dubious'
+
 table=$(grep '^[a-z]' test/suites.txt)
 declare -A limits scripts arguments
 chosen=() started=() packages=(test)
@@ -46,7 +49,7 @@ follow()
 	local line prefix='' filter=(cat)
 	if [ ${#chosen[@]} -gt 1 ]; then
 		prefix="FAIL  $1: "
-		filter=(grep -aE --line-buffered -m 20 '^ *not ok\b| FAILED\b|# +Failed test|^Dubious')
+		filter=(grep -aE --line-buffered -m 20 "$FAILED_TEST")
 	fi
 	tail -n +1 -s 0.2 -f --pid="$2" "$JOBQ_TMP/$1.log" | "${filter[@]}" | while IFS= read -r line; do
 		clear_progress
@@ -101,7 +104,7 @@ run()
 	{
 		printf '%-4s  %-15s %5d passed, %d failed  %4d s\n' $verdict "$name" "$passed" "$failed" $((SECONDS - start))
 		if [ ${#chosen[@]} -gt 1 ] && [ $verdict = FAIL ]; then
-			grep -avE '^ok |\.\.\.* ok ' "$log" | awk 'NR <= 250 { print; next } { rest[NR] = $0 }
+			grep -avE "$PASSED_TEST" "$log" | awk 'NR <= 250 { print; next } { rest[NR] = $0 }
 				END { for (n = 251; n <= NR; n++) if (n > NR - 50 || rest[n] ~ /^ *not ok /) print rest[n] }'
 		elif [ ${#chosen[@]} -gt 1 ]; then
 			grep -ao 'skipped: .*' "$log" | sort -u
@@ -124,6 +127,16 @@ run_all()
 	wait "${started[@]}"
 }
 
+# Prints the first failed tests in a log with their diagnostics, or else the end of the log.
+failures()
+{
+	if grep -qaE "$FAILED_TEST" "$1"; then
+		grep -avE "$PASSED_TEST" "$1" | grep -aE -A 15 "$FAILED_TEST" | head -n 30
+	else
+		tail -n 8 "$1"
+	fi
+}
+
 # However this script ends, it stops the suites, and says how many tests have passed.
 finish()
 {
@@ -132,10 +145,10 @@ finish()
 	[ ${#started[@]} = 0 ] || wait "${started[@]}" 2>/dev/null
 	clear_progress
 	counts=$(cat "$JOBQ_TMP/counts")
-	# A CI service may show only the end of the output, so the last lines of each failure come again.
+	# A CI service may show only the end of the output, so repeat the gist of each failure.
 	[ ${#chosen[@]} = 1 ] || awk '$3 { print $1 }' <<<"$counts" | while read -r name; do
-		printf '\nThe end of %s:\n' "$name"
-		tail -n 8 "$JOBQ_TMP/$name.log" | cut -c 1-400 | sed 's/^/      /'
+		printf '\nFailures in %s:\n' "$name"
+		failures "$JOBQ_TMP/$name.log" | cut -c 1-200 | sed 's/^/      /'
 	done
 	# A stress test that has failed keeps its journals, which are in this directory.
 	! grep -qs '^kept: ' "$JOBQ_TMP"/*.log || JOBQ_KEEP=1

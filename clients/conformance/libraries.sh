@@ -24,6 +24,7 @@ tests()
 		grep -E "$1" <<<"$output" | sed -E "s/$1/ok - /"
 	else
 		echo "not ok - ${*:2}"
+		grep -E '^ *(✖|FAILED|ERROR|--- FAIL:) ' <<<"$output" | sort -u | sed 's/^/# /'
 		grep -vE "$1|^=== " <<<"$output" | tail -150 | sed 's/^/# /'
 	fi
 }
