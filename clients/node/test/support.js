@@ -3,6 +3,7 @@
 'use strict';
 
 const net = require('net');
+const { randomInt } = require('crypto');
 const { once } = require('events');
 const { before, after } = require('node:test');
 const assert = require('node:assert/strict');
@@ -92,12 +93,20 @@ async function verify() {
 	assert.deepEqual(await sql('SELECT * FROM jobq.verify()'), []);
 }
 
+// Returns a port on which nothing listens. It lies below the ephemeral ports, which the kernel may
+// give to another socket before the caller has bound it.
 async function freePort() {
-	const server = net.createServer().listen(0);
-	await once(server, 'listening');
-	const { port } = server.address();
-	server.close();
-	return port;
+	for (;;) {
+		const port = randomInt(10000, 32768);
+		const probe = net.connect(port, '127.0.0.1');
+		try {
+			await once(probe, 'connect');
+		} catch {
+			return port;
+		} finally {
+			probe.destroy();
+		}
+	}
 }
 
 // A logger that adds its messages to the array.
