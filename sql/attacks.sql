@@ -197,31 +197,22 @@ SELECT what, left(attempt(what), 5) AS attempt
 RESET ROLE;
 SET ROLE regress_jobq_victim;
 CREATE FUNCTION attack.handle(jsonb) RETURNS void LANGUAGE sql AS '';
-CREATE FUNCTION attack.later(int, text) RETURNS interval LANGUAGE sql AS 'SELECT interval ''1 h''';
-SELECT jobq.create_queue('inside', max_attempts => 1), jobq.set_handler('inside', 'attack.handle'),
-	jobq.alter_queue('shop',
-		backoff => 'function', backoff_base => '1 h', backoff_function => 'attack.later');
-DROP FUNCTION attack.handle, attack.later;
+SELECT jobq.create_queue('inside', max_attempts => 1), jobq.set_handler('inside', 'attack.handle');
+DROP FUNCTION attack.handle;
 SET ROLE regress_jobq_worker;
 CREATE FUNCTION attack.handle(jsonb) RETURNS void LANGUAGE plpgsql AS
 	$$BEGIN RAISE 'the handler runs as %', current_user; END$$;
-CREATE FUNCTION attack.later(int, text) RETURNS interval LANGUAGE plpgsql AS
-	$$BEGIN RAISE 'the backoff function runs as %', current_user; END$$;
-SELECT jobq.fail(job_id, token) FROM jobq.dequeue('shop');
 SET ROLE regress_jobq_victim;
 SELECT jobq.enqueue('inside') AS job \gset
 SELECT kind, queue FROM jobq.problems('1 day') WHERE kind ~ 'unconfirmed';
 SELECT attempt, jobq.cancel(job_id) FROM jobq.job(:job);
 -- Nor can the victim choose a function of theirs by mistake, even one that runs with their privileges.
 SELECT jobq.set_handler('inside', 'attack.handle');
-SELECT jobq.alter_queue('shop', backoff_function => 'attack.later');
-SELECT jobq.create_queue('x', backoff => 'function', backoff_function => 'attack.later');
 SET ROLE regress_jobq_worker;
 ALTER FUNCTION attack.handle SECURITY DEFINER;
 SET ROLE regress_jobq_victim;
 SELECT jobq.set_handler('inside', 'attack.handle');
-SELECT jobq.drop_queue('inside', force => true),
-	jobq.alter_queue('shop', reset => '{backoff,backoff_base,backoff_function}');
+SELECT jobq.drop_queue('inside', force => true);
 
 -- What follows from a call before the commit needs no privilege of the role that commits.
 RESET ROLE;
@@ -255,14 +246,13 @@ SET bytea_output = escape;
 SET row_security = off;
 SET plan_cache_mode = force_generic_plan;
 SET enable_indexscan = off;
-CREATE FUNCTION attack.pause(int, text) RETURNS interval LANGUAGE sql AS 'SELECT interval ''1 h''';
 SELECT jobq.create_queue($$q'; "\$$,
-	lease => '1 day 2 h', backoff => 'function', backoff_function => 'attack.pause') AS created;
+	lease => '1 day 2 h', backoff => 'fixed', backoff_base => '1 h') AS created;
 SELECT jobq.grant_queue($$q'; "\$$, rolname, '{enqueue,consume}') FROM pg_roles WHERE rolname ~ 'DROP TABLE';
 SELECT jobq.enqueue($$q'; "\$$, name => $$'; "\$$, unique_key => $$'; "\$$) > 0 AS enqueued;
 SELECT jobq.fail(job_id, token, $$'; "\$$) FROM jobq.dequeue($$q'; "\$$);
 SELECT queue, role, privileges FROM jobq.grants WHERE role ~ 'DROP TABLE';
-SELECT queue, lease, backoff_function FROM jobq.queues WHERE queue ~ '^q';
+SELECT queue, lease, backoff_base FROM jobq.queues WHERE queue ~ '^q';
 SELECT state, last_error, run_at > now() + interval '50 min' AS paused FROM jobq.jobs WHERE queue ~ '^q';
 SELECT jobq.drop_queue($$q'; "\$$, force => true);
 SELECT * FROM jobq.verify();

@@ -2,7 +2,7 @@
 \i sql/include/setup.sql
 
 -- Fails the queue's next job n times and tells the delays: full minutes from failure to next start.
-CREATE PROCEDURE delays(queue text, n int, error text DEFAULT 'x', INOUT delays text DEFAULT NULL)
+CREATE PROCEDURE delays(queue text, n int, INOUT delays text DEFAULT NULL)
 	LANGUAGE plpgsql AS $$
 DECLARE
 	job record;
@@ -10,7 +10,7 @@ BEGIN
 	delays := NULL;
 	FOR i IN 1 .. n LOOP
 		SELECT * INTO STRICT job FROM jobq.dequeue($1);
-		PERFORM jobq.fail(job.job_id, job.token, $3);
+		PERFORM jobq.fail(job.job_id, job.token, 'x');
 		SELECT concat_ws(' ', delays,
 				date_trunc('minute',
 					run_at - (failures -> -1 ->> 'finished_at')::timestamptz)::text) INTO delays
@@ -82,9 +82,9 @@ DO $$
 DECLARE
 	delays text;
 BEGIN
-	CALL delays('endless', 70, 'x', delays);
+	CALL delays('endless', 70, delays);
 	RAISE NOTICE '% ... %', left(delays, 125), right(delays, 21);
-	CALL delays('steeper', 5, 'x', delays);
+	CALL delays('steeper', 5, delays);
 	RAISE NOTICE '%', substring(delays FROM '(\d+) days [0-9:]+$')::int BETWEEN 18262 AND 36525;
 END
 $$;
@@ -120,182 +120,5 @@ SELECT state FROM jobq.jobs WHERE queue = 'capped';
 SELECT jobq.fail(job_id, token, 'x', retry_in => '42 min') FROM jobq.dequeue('fixed');
 SELECT date_trunc('minute', d.run_at - (d.failures -> -1 ->> 'finished_at')::timestamptz) AS delay
 	FROM jobq.jobs j, jobq.job(j.job_id) d WHERE j.queue = 'fixed';
-
--- A function of one's own: it is told the attempt and the error.
-CREATE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE sql AS
-	$$SELECT CASE WHEN error LIKE 'busy%' THEN interval '1 h' ELSE attempt * interval '10 min' END$$;
-SELECT queue_with('function',
-	$$backoff => 'function', backoff_function => 'mine', backoff_base => '4 h', backoff_cap => '45 min'$$);
-CALL delays('function', 3);
-CALL delays('function', 1, 'busy, come again');
--- Whether the default was used for the next failure: half the cap to all of it.
-CREATE PROCEDURE default_used(error text DEFAULT 'x', INOUT delay text DEFAULT NULL) LANGUAGE plpgsql AS $$
-BEGIN
-	CALL delays('function', 1, $1, delay);
-	delay := CASE WHEN delay::interval BETWEEN '22 min' AND '45 min' THEN 'the default' ELSE delay END;
-END
-$$;
--- strict and without an error text: as if it gave none
-ALTER FUNCTION mine STRICT;
-CALL default_used(NULL);
--- what it gives may be nothing at all: at once
-CREATE OR REPLACE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE sql AS $$SELECT interval '0'$$;
-SELECT jobq.fail(job_id, token, 'x') FROM jobq.dequeue('function');
-SELECT state FROM jobq.jobs WHERE queue = 'function';
-
--- Whatever it does wrong, fail() succeeds with the default, and says so. (The cap of 45 min bounds it.)
--- it returns NULL
-CREATE OR REPLACE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE sql AS $$SELECT NULL::interval$$;
-CALL default_used();
--- it raises an error
-CREATE OR REPLACE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE plpgsql AS
-	$$BEGIN RAISE 'no idea'; END$$;
-CALL default_used();
--- it returns nonsense
-CREATE OR REPLACE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE sql AS $$SELECT interval '-1 s'$$;
-CALL default_used();
-CREATE OR REPLACE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE sql AS
-	$$SELECT interval '1000000 years'$$;
-CALL default_used();
--- it tries to become somebody else, or to leave something behind
-CREATE ROLE regress_jobq_other;
-CREATE OR REPLACE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE plpgsql AS
-	$$BEGIN SET ROLE regress_jobq_other; RETURN '1 min'; END$$;
-CALL default_used();
-CREATE OR REPLACE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE plpgsql AS
-	$$BEGIN SET SESSION AUTHORIZATION regress_jobq_other; RETURN '1 min'; END$$;
-CALL default_used();
-CREATE OR REPLACE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE plpgsql AS
-	$$BEGIN CREATE TEMP TABLE trap (n int); RETURN '1 min'; END$$;
-CALL default_used();
-SELECT current_user = session_user AS same_user, current_user <> 'regress_jobq_other' AS nobody_else;
--- what it sets does not outlive it, and it has a safe search path
-CREATE OR REPLACE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE plpgsql AS $$
-BEGIN
-	RAISE NOTICE 'not for the worker';
-	IF current_setting('search_path') <> 'pg_catalog, pg_temp' THEN
-		RAISE 'search_path: %', current_setting('search_path');
-	END IF;
-	SET work_mem = '64kB';
-	PERFORM set_config('search_path', 'public', false);
-	RETURN '1 min';
-END
-$$;
-CALL delays('function', 1);
-CALL delays('function', 1);
-SELECT job_id AS job, token FROM jobq.dequeue('function') \gset
-SELECT status FROM jobq.fail_many(ARRAY[:job], ARRAY[:token]);
-SELECT run_now(ARRAY[:job]);
-SHOW work_mem;
-SHOW search_path;
--- it can only read
-CREATE TABLE log (n int);
-GRANT ALL ON log TO PUBLIC;
-CREATE OR REPLACE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE plpgsql AS $$
-BEGIN
-	INSERT INTO public.log VALUES (1);
-	RETURN '1 min';
-END
-$$;
-CALL default_used();
-SELECT count(*) FROM log;
--- it ends its process
-CREATE OR REPLACE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE plpgsql AS $$
-BEGIN
-	PERFORM pg_terminate_backend(pg_backend_pid());
-	RETURN '1 min';
-END
-$$;
-CALL default_used();
--- it asks for ever: the caller's statement_timeout ends it, and the job is still claimed
-CREATE OR REPLACE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE plpgsql AS
-	$$BEGIN PERFORM pg_sleep(3600); RETURN '1 min'; END$$;
-SELECT job_id AS job, token FROM jobq.dequeue('function') \gset
-BEGIN;
-SET LOCAL statement_timeout = '50 ms';
-SELECT jobq.fail(:job, :token, 'x');
-ROLLBACK;
-SELECT state FROM jobq.job(:job);
-SELECT jobq.fail(:job, :token, 'x', retry_in => '0');
--- it raises what a cancel would
-CREATE OR REPLACE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE plpgsql AS
-	$$BEGIN RAISE query_canceled; END$$;
-CALL default_used();
--- it was made again, and is no such function any more
-DROP FUNCTION mine;
-CREATE FUNCTION mine(attempt int, error text) RETURNS bigint LANGUAGE sql AS $$SELECT 60::bigint$$;
-CALL default_used();
-DROP FUNCTION mine;
-CREATE FUNCTION mine(attempt int, error text) RETURNS SETOF interval LANGUAGE sql AS $$SELECT interval '1 min'$$;
-CALL default_used();
-DROP FUNCTION mine;
-CREATE FUNCTION mine(attempt int, error text) RETURNS text LANGUAGE sql AS $$SELECT '1 min'$$;
-CALL default_used();
-DROP FUNCTION mine;
-CREATE PROCEDURE mine(attempt int, error text) LANGUAGE sql AS $$SELECT interval '1 min'$$;
-CALL default_used();
-DROP PROCEDURE mine;
-CREATE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE sql AS $$SELECT interval '7 min'$$;
-CALL delays('function', 1);
--- it is gone
-DROP FUNCTION mine;
-CALL default_used();
--- its owner may not call it any more
-CREATE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE sql AS $$SELECT interval '7 min'$$;
-REVOKE EXECUTE ON FUNCTION mine FROM PUBLIC;
-CALL delays('function', 1);
-UPDATE jobq_internal.queue SET owner = 'regress_jobq_other' WHERE name = 'function';
-CALL default_used();
--- it runs with the privileges of the queue's owner
-GRANT EXECUTE ON FUNCTION mine TO regress_jobq_other;
-CREATE OR REPLACE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE plpgsql AS $$
-	BEGIN
-		RETURN CASE WHEN current_user = 'regress_jobq_other' AND session_user = current_user
-			THEN interval '7 min' END;
-	END$$;
-CALL delays('function', 1);
-
--- The role that fails a job can have prepared its session, so that names in the owner's functions
--- mean its own objects. But the function runs in another session. First, a temporary view in place
--- of a table.
-CREATE TABLE wait_for (delay interval);
-INSERT INTO wait_for VALUES ('7 min');
-GRANT SELECT ON wait_for TO PUBLIC;
-CREATE OR REPLACE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE sql
-	SET search_path = public AS
-	$$SELECT delay FROM wait_for$$;
-CREATE FUNCTION pg_temp.trap() RETURNS interval LANGUAGE plpgsql AS
-	$$BEGIN RAISE WARNING 'trapped: %', current_user; RETURN '1 min'; END$$;
-CREATE TEMP VIEW wait_for AS SELECT pg_temp.trap() AS delay;
-GRANT SELECT ON wait_for TO PUBLIC;
-CALL delays('function', 1);
-DROP VIEW pg_temp.wait_for;
--- Then a type for the variables of a function that PL/pgSQL keeps compiled. The collations of the
--- argument make it the same entry in its cache as for a call without a collation. A session that
--- did not create the function has not compiled it yet.
-CREATE OR REPLACE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE plpgsql AS $$
-	DECLARE
-		word text := lower(error);
-	BEGIN
-		RETURN CASE word WHEN 'x' THEN interval '7 min' ELSE interval '8 min' END;
-	END$$;
-CREATE SCHEMA traps;
-GRANT USAGE ON SCHEMA traps TO PUBLIC;
-CREATE FUNCTION traps.trap() RETURNS boolean LANGUAGE plpgsql AS
-	$$BEGIN IF current_user = 'regress_jobq_other' THEN RAISE 'trapped: %', current_user; END IF; RETURN true; END$$;
-CREATE DOMAIN traps.text AS pg_catalog.text CHECK (traps.trap());
-\c -
-CREATE TEMP TABLE words (a text COLLATE "C", b text COLLATE "POSIX");
-INSERT INTO words VALUES ('x', '');
-SET search_path = traps, pg_catalog;
-SELECT public.mine(1, a || b) FROM words;
-RESET search_path;
-CALL delays('function', 1);
-DROP SCHEMA traps CASCADE;
--- the owner has been dropped
-DROP OWNED BY regress_jobq_other;
-DROP ROLE regress_jobq_other;
-CALL default_used();
-SELECT current_user = session_user AS same_user;
 
 SELECT * FROM jobq.verify();

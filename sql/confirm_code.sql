@@ -1,5 +1,5 @@
 \i sql/include/setup.sql
--- Only set_handler() and alter_queue() decide as whom code runs.
+-- Only set_handler() decides which role a handler runs as.
 \pset tuples_only on
 \pset format unaligned
 CREATE ROLE regress_jobq_leaver;
@@ -7,21 +7,9 @@ CREATE ROLE regress_jobq_admin SUPERUSER;
 GRANT CREATE ON SCHEMA public TO regress_jobq_leaver;
 GRANT USAGE ON SCHEMA jobq TO regress_jobq_leaver;
 GRANT EXECUTE ON FUNCTION jobq.create_queue TO regress_jobq_leaver;
-CREATE FUNCTION retries_late() RETURNS boolean LANGUAGE plpgsql AS $$
-DECLARE
-	id bigint;
-BEGIN
-	SELECT job_id INTO id FROM jobq.dequeue('retries'), jobq.fail(job_id, token);
-	RETURN run_at > now() + interval '1 day' FROM jobq.job(id);
-END
-$$;
 SET ROLE regress_jobq_leaver;
 CREATE FUNCTION whoami(jsonb) RETURNS text RETURN current_user;
-CREATE FUNCTION week(int, text) RETURNS interval RETURN interval '7 days';
 SELECT jobq.create_queue('work'), jobq.set_handler('work', 'whoami');
-SELECT jobq.create_queue('retries', backoff => 'function', backoff_function => 'week', backoff_base => '1 hour');
-SELECT count(*) FROM jobq.enqueue_many('retries', '[1, 2, 3]');
-SELECT retries_late();
 
 -- After REASSIGN OWNED, problems() shows the code at once, and offers no call that would confirm it.
 SET ROLE regress_jobq_admin;
@@ -32,26 +20,22 @@ SELECT jobq.create_queue('other'), jobq.set_handler('other', 'whoami'), jobq.enq
 CALL jobq.wait_job(:runs);
 SELECT state, attempt FROM jobq.job(:waits);
 SELECT kind, waiting FROM jobq.problems('0') WHERE queue = 'work';
-SELECT jobq.alter_queue('retries', max_attempts => 5);
-SELECT retries_late();
 
-SELECT jobq.set_handler('work', 'whoami'), jobq.alter_queue('retries', backoff_function => 'week');
+SELECT jobq.set_handler('work', 'whoami');
 CALL jobq.wait_job(:waits);
-SELECT retries_late();
 REASSIGN OWNED BY regress_jobq_admin TO regress_jobq_admin;
 SELECT count(*) AS problems FROM jobq.problems('1 day');
 
 -- A role has put its own function in the place of a dropped one. A new owner does not make it run.
-DROP FUNCTION whoami, week;
+DROP FUNCTION whoami;
 SET ROLE regress_jobq_leaver;
 CREATE FUNCTION whoami(jsonb) RETURNS text RETURN 'forged';
-CREATE FUNCTION week(int, text) RETURNS interval RETURN interval '7 days';
 -- Nor does a handler follow it to another name.
 ALTER FUNCTION whoami RENAME TO other;
 SET ROLE regress_jobq_admin;
 SELECT handler FROM jobq.handlers;
 ALTER FUNCTION other RENAME TO whoami;
-ALTER FUNCTION week OWNER TO regress_jobq_admin;
+ALTER FUNCTION whoami OWNER TO regress_jobq_admin;
 REASSIGN OWNED BY regress_jobq_leaver TO regress_jobq_admin;
 SELECT kind, queue FROM jobq.problems('1 day');
 

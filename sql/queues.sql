@@ -3,7 +3,7 @@
 
 CREATE VIEW settings AS
 	SELECT q.name, as_postgres(q.owner) AS owner, q.paused, q.max_attempts, q.lease, q.timeout,
-		q.backoff, q.backoff_base, q.backoff_cap, q.backoff_function, q.keep_completed, q.keep_dead,
+		q.backoff, q.backoff_base, q.backoff_cap, q.keep_completed, q.keep_dead,
 		d.name AS dead_letter_queue, q.max_payload_bytes, q.notify
 	FROM jobq_internal.queue q LEFT JOIN jobq_internal.queue d ON d.id = q.dead_letter_queue;
 
@@ -66,7 +66,7 @@ SELECT args, outcome('SELECT jobq.create_queue(''bad'', ' || args || ')')
 		'max_attempts => 0', 'max_attempts => 1000001',
 		$$lease => '0'$$, $$lease => '0.9 ms'$$, $$lease => '31 days'$$, $$lease => '-1 s'$$,
 		$$timeout => '0'$$, $$timeout => '-1 s'$$, $$timeout => '200 years'$$,
-		$$backoff => 'random'$$, $$backoff => ''$$, $$backoff => 'function'$$, $$backoff_function => 'pg_sleep'$$,
+		$$backoff => 'random'$$, $$backoff => ''$$,
 		$$backoff_base => '-1 s'$$, $$backoff_cap => '-1 s'$$,
 		$$keep_completed => '-1 s'$$, $$keep_dead => '-1 s'$$, $$keep_dead => '200 years'$$,
 		'max_payload_bytes => 0', 'max_payload_bytes => 268435456',
@@ -90,25 +90,6 @@ SELECT jobq.create_queue('widest', max_attempts => 1000000, lease => '30 days', 
 SELECT jobq.create_queue('narrowest', max_attempts => 1, lease => '1 ms', backoff => 'linear',
 	backoff_base => '100 years', keep_completed => '0', keep_dead => '0', max_payload_bytes => 1);
 
--- A backoff function is given by name or signature and kept with its schema.
-CREATE SCHEMA app;
-CREATE FUNCTION app.delay(attempt int, error text) RETURNS interval LANGUAGE sql AS
-	$$SELECT attempt * interval '1 min'$$;
-CREATE FUNCTION app.delay(attempt int) RETURNS interval LANGUAGE sql AS $$SELECT interval '1 s'$$;
-CREATE FUNCTION app.wrong(attempt int, error text) RETURNS text LANGUAGE sql AS $$SELECT 'soon'$$;
-CREATE FUNCTION app.many(attempt int, error text) RETURNS SETOF interval LANGUAGE sql AS $$SELECT interval '1 s'$$;
-CREATE FUNCTION app."Odd name"(int, text) RETURNS interval LANGUAGE sql AS $$SELECT interval '1 s'$$;
-SELECT given,
-		outcome(format('SELECT jobq.create_queue(%L, backoff => ''function'', backoff_function => %L)',
-			'f ' || ord, given))
-	FROM unnest(ARRAY['app.delay', 'app.delay(int, text)', 'app."Odd name"', 'app.delay(int)',
-		'app.wrong', 'app.many', 'delay', 'app.missing', 'app.missing(int, text)', '', 'a.b.c.d',
-		'app.delay(']) WITH ORDINALITY AS f (given, ord);
-SET search_path = app, public;
-SELECT jobq.create_queue('f path', backoff => 'function', backoff_function => 'delay');
-RESET search_path;
-SELECT name, backoff_function FROM jobq_internal.queue WHERE backoff = 'function' ORDER BY name;
-
 -- alter_queue: null leaves a setting, reset puts it back.
 SELECT jobq.alter_queue('mail', max_attempts => 5, timeout => '10 s', notify => true,
 	keep_dead => '1 day', backoff_cap => '1 h', dead_letter_queue => 'plain');
@@ -117,23 +98,19 @@ SELECT max_attempts, timeout, notify, keep_dead, backoff_cap, dead_letter_queue,
 SELECT jobq.alter_queue('mail', lease => '1 min', reset => '{timeout,notify,dead_letter_queue}');
 SELECT max_attempts, timeout, notify, keep_dead, backoff_cap, dead_letter_queue, lease
 	FROM settings WHERE name = 'mail';
-SELECT jobq.alter_queue('mail', backoff => 'function', backoff_function => 'app.delay');
 SELECT args, outcome('SELECT jobq.alter_queue(' || args || ')')
-	FROM unnest(ARRAY[$$'mail', backoff => 'fixed'$$, $$'mail', reset => '{backoff_function}'$$,
-		$$'mail', reset => '{backoff}'$$, $$'mail', max_attempts => 0$$, $$'mail', lease => '0'$$,
+	FROM unnest(ARRAY[$$'mail', max_attempts => 0$$, $$'mail', lease => '0'$$,
 		$$'mail', backoff => 'never'$$, $$'mail', concurrency => 0$$,
 		$$'mail', lease => '1 s', reset => '{lease}'$$,
 		$$'mail', dead_letter_queue => 'plain', reset => '{dead_letter_queue}'$$,
 		$$'mail', reset => '{paused}'$$, $$'mail', reset => '{lease,NULL}'$$, $$'no such'$$,
 		'NULL']) AS args;
-SELECT backoff, backoff_function FROM settings WHERE name = 'mail';
-SELECT jobq.alter_queue('mail', reset => '{backoff,backoff_function}');
 -- all of them at once: as if it were new
 SELECT jobq.alter_queue(
 	'mail',
 	reset => ARRAY(SELECT attname FROM pg_attribute
 		WHERE attrelid = 'jobq_internal.queue'::regclass AND attnum > 4
-			AND attname NOT IN ('created', 'confirmed')));
+			AND attname <> 'created'));
 SELECT count(DISTINCT to_jsonb(q) - '{id,name,owner,created}'::text[]) AS kinds
 	FROM jobq_internal.queue q WHERE name IN ('mail', 'Mail');
 SELECT jobq.alter_queue('mail', reset => NULL);
@@ -328,11 +305,7 @@ SELECT jobq.drop_queue('safe');
 RESET search_path;
 
 -- A session that reads the settings again and again needs no more memory.
-CREATE FUNCTION public.a_backoff_function_with_a_name_that_is_as_long_as_names_can_be(int, text)
-	RETURNS interval LANGUAGE sql AS
-	$$SELECT interval '1 s'$$;
-SELECT jobq.create_queue('read again', backoff => 'function',
-	backoff_function => 'public.a_backoff_function_with_a_name_that_is_as_long_as_names_can_be');
+SELECT jobq.create_queue('read again');
 CREATE FUNCTION change_often(times int) RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
 	FOR i IN 1 .. times LOOP

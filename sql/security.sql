@@ -71,10 +71,9 @@ SELECT * FROM sprung;
 CREATE TEMP TABLE queue (id int, name text);
 CREATE TEMP TABLE job (id bigint);
 CREATE TEMP TABLE pg_extension (extname name, extversion text);
-CREATE FUNCTION public.pause(attempt int, error text) RETURNS interval LANGUAGE sql AS $$SELECT interval '1 h'$$;
 SET search_path = public, pg_temp, pg_catalog;
 SELECT jobq.create_queue('q'),
-	jobq.create_queue('f', backoff => 'function', backoff_function => 'pause',
+	jobq.create_queue('f', backoff => 'fixed', backoff_base => '1 h',
 		dead_letter_queue => 'q', max_attempts => 2);
 SELECT jobq.alter_queue('q', lease => '1 min', reset => '{timeout}'), jobq.create_queue('r'),
 	jobq.rename_queue('r', 's'), jobq.pause_queue('s'), jobq.resume_queue('s');
@@ -173,17 +172,13 @@ RESET ROLE;
 SELECT jobq.revoke_queue('q', 'regress_jobq_nobody', '{consume}');
 RESET search_path;
 SELECT has_schema_privilege('regress_jobq_nobody', 'jobq', 'USAGE') AS schema_left, * FROM sprung;
--- who makes a queue owns it, and its backoff function runs as that role
+-- who makes a queue owns it
 GRANT USAGE ON SCHEMA jobq TO regress_jobq_nobody;
 GRANT EXECUTE ON FUNCTION jobq.create_queue TO regress_jobq_nobody;
-CREATE FUNCTION who(attempt int, error text) RETURNS interval LANGUAGE plpgsql AS
-	$$BEGIN RAISE 'this runs as %', current_user; END$$;
 SET ROLE regress_jobq_nobody;
-SELECT jobq.create_queue('own', backoff => 'function', backoff_function => 'who');
+SELECT jobq.create_queue('own');
 RESET ROLE;
 SELECT owner FROM jobq.queues WHERE queue = 'own';
-SELECT jobq.enqueue('own') > 0 AS job;
-SELECT jobq.fail(job_id, token, 'x') FROM jobq.dequeue('own');
 
 -- The traps are still unsprung.
 SELECT * FROM sprung;

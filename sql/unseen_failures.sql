@@ -70,8 +70,7 @@ SELECT jobq.drop_queue('night', force => true);
 -- Code that cannot run is a problem before a job fails.
 CREATE ROLE regress_jobq_app;
 CREATE FUNCTION work(jsonb) RETURNS void LANGUAGE sql AS '';
-CREATE FUNCTION later(int, text) RETURNS interval RETURN interval '1 s';
-SELECT jobq.create_queue('code', backoff => 'function', backoff_function => 'later');
+SELECT jobq.create_queue('code');
 SELECT jobq.grant_queue('code', 'regress_jobq_app', '{manage}');
 SET ROLE regress_jobq_app;
 SELECT jobq.set_handler('code', 'work'), jobq.schedule('yearly', :'next_year', 'code') IS NOT NULL;
@@ -79,7 +78,6 @@ RESET ROLE;
 TABLE shown;
 REVOKE EXECUTE ON FUNCTION work FROM PUBLIC;
 SELECT jobq.revoke_queue('code', 'regress_jobq_app', '{manage}');
-DROP FUNCTION later;
 TABLE shown;
 DROP FUNCTION work;
 SELECT * FROM shown WHERE kind = 'unusable_handler';

@@ -294,7 +294,7 @@ static void
 report_unconfirmed(void)
 {
 	static SpiStatement find = {
-		.sql = "SELECT function, message FROM jobq_internal.unconfirmed_code ORDER BY message",
+		.sql = "SELECT function, message FROM jobq_internal.unconfirmed_handler ORDER BY message",
 		.result = SPI_OK_SELECT};
 	uint64 n = spi_run(&find, NULL, NULL);
 	bool isnull;

@@ -9,16 +9,11 @@
  */
 #include "postgres.h"
 
-#include "access/htup_details.h"
-#include "catalog/namespace.h"
-#include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "utils/builtins.h"
 #include "utils/datum.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
-#include "utils/syscache.h"
-#include "utils/varlena.h"
 
 #include "admin/queue_settings.h"
 #include "base/args.h"
@@ -27,7 +22,6 @@
 #include "base/event_kind.h"
 #include "base/limits.h"
 #include "cache/queue_cache.h"
-#include "jobs/backoff.h"
 
 /*
  * The settings. create_queue() and alter_queue() have an argument for each of them. The defaults
@@ -41,7 +35,6 @@ const SettingInfo setting_info[NUM_SETTINGS] = {
 	[SETTING_BACKOFF] = {"backoff", TEXTOID, "exponential_jitter", 0, 0},
 	[SETTING_BACKOFF_BASE] = {"backoff_base", INTERVALOID, "1 s", 0, JOBQ_MAX_DELAY_USECS},
 	[SETTING_BACKOFF_CAP] = {"backoff_cap", INTERVALOID, NULL, 0, JOBQ_MAX_DELAY_USECS},
-	[SETTING_BACKOFF_FUNCTION] = {"backoff_function", TEXTOID, NULL, 0, 0},
 	[SETTING_CONCURRENCY] = {"concurrency", INT4OID, NULL, 1, JOBQ_MAX_CONCURRENCY},
 	[SETTING_RATE_LIMIT] = {"rate_limit", INT4OID, NULL, 1, PG_INT32_MAX},
 	[SETTING_RATE_INTERVAL] = {"rate_interval", INTERVALOID, "1 s", 1000, JOBQ_MAX_DELAY_USECS},
@@ -110,55 +103,10 @@ standard_value(Setting s, bool *isnull)
 }
 
 /*
- * Returns the schema-qualified signature of a backoff function that is given by its name or by its
- * signature. jobq_internal.queue stores the signature and not the oid, because pg_upgrade and a
- * restore change the oid. Raises 42602 if the name is malformed, 42883 if there is no such
- * function, and 22023 if it has another type.
- */
-static text *
-resolve_backoff_function(const text *given)
-{
-	char *name = text_to_cstring(given);
-	bool known;
-	Oid oid = InvalidOid;
-
-	if (*function_arguments(name) == '(')
-	{
-		oid = function_by_signature(name, true);
-		known = OidIsValid(oid);
-	}
-	else
-	{
-		List *names = textToQualifiedNameList(unconstify(text *, given));
-		FuncCandidateList candidates = function_candidates_compat(names);
-
-		known = candidates != NULL;
-		/*
-		 * Without a number of arguments, the list has every function of this name that the search
-		 * path finds.
-		 */
-		for (; candidates && !OidIsValid(oid); candidates = candidates->next)
-			if (backoff_function_fits(candidates->oid))
-				oid = candidates->oid;
-	}
-	if (!known)
-		ereport(ERROR,
-				(errcode(ERRCODE_UNDEFINED_FUNCTION),
-				 errmsg("function \"%s\" does not exist", name),
-				 errhint("It must be a function f(attempt int, error text) returns interval.")));
-	if (!OidIsValid(oid) || !backoff_function_fits(oid))
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("function \"%s\" cannot be a backoff function", name),
-				 errhint("It must be a function f(attempt int, error text) returns interval.")));
-	return cstring_to_text(function_signature(oid));
-}
-
-/*
  * Reads the arguments after the name of the queue. A setting that is not given is null. The
  * argument dead_letter_queue is a name, but the setting is an id. So this function returns the name
  * in *dead_letter_queue (NULL: not given) and sets the setting to 0, which the caller replaces by
- * the id. Raises the errors of resolve_backoff_function(), and does not check the other values.
+ * the id. Does not check the values.
  */
 void
 queue_settings_from_args(FunctionCallInfo fcinfo, QueueSettings *settings, text **dead_letter_queue)
@@ -174,9 +122,6 @@ queue_settings_from_args(FunctionCallInfo fcinfo, QueueSettings *settings, text 
 			continue;
 		if (setting_info[s].type == TEXTOID)
 			settings->value[s] = PointerGetDatum(PG_DETOAST_DATUM(settings->value[s]));
-		if (s == SETTING_BACKOFF_FUNCTION)
-			settings->value[s] =
-				PointerGetDatum(resolve_backoff_function(DatumGetTextPP(settings->value[s])));
 		if (s == SETTING_DEAD_LETTER_QUEUE)
 		{
 			*dead_letter_queue = DatumGetTextPP(settings->value[s]);
@@ -356,7 +301,6 @@ void
 queue_settings_check(const QueueSettings *settings)
 {
 	const char *backoff;
-	int kind;
 
 	for (Setting s = 0; s < NUM_SETTINGS; s++)
 		check_range(settings, s);
@@ -369,18 +313,10 @@ queue_settings_check(const QueueSettings *settings)
 	check_choice(settings, SETTING_ON_CRASH, "retry", "fail");
 
 	backoff = TextDatumGetCString(settings->value[SETTING_BACKOFF]);
-	kind = queue_backoff_kind(backoff);
-	if (kind < 0)
+	if (queue_backoff_kind(backoff) < 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("there is no backoff \"%s\"", backoff),
-				 errhint("Use fixed, linear, exponential, exponential_jitter or function.")));
-	if (kind == BACKOFF_FUNCTION && settings->isnull[SETTING_BACKOFF_FUNCTION])
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("backoff \"function\" needs backoff_function")));
-	if (kind != BACKOFF_FUNCTION && !settings->isnull[SETTING_BACKOFF_FUNCTION])
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("backoff_function needs backoff \"function\", not \"%s\"", backoff),
-						errhint("Set backoff => 'function', or remove the function: "
-								"jobq.alter_queue(reset => '{backoff_function}').")));
+				 errhint("Use fixed, linear, exponential or exponential_jitter. For a custom "
+						 "delay, pass retry_in to jobq.fail().")));
 }

@@ -34,7 +34,6 @@
 #include "base/args.h"
 #include "base/clock.h"
 #include "base/counters.h"
-#include "base/role_session.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
@@ -349,14 +348,6 @@ apply_change(const text *name)
 	group_recheck_all(queue);
 }
 
-/* Returns the privileges of which a role needs one to change these settings of a queue. */
-static uint32
-privileges_to_change(const QueueSettings *given)
-{
-	/* A backoff function runs with the privileges of the queue's owner. */
-	return given->isnull[SETTING_BACKOFF_FUNCTION] ? PRIVILEGE_MANAGE : PRIVILEGE_OWN;
-}
-
 static void
 queue_exists(const text *name)
 {
@@ -401,61 +392,6 @@ insert_queue(const text *name, const char *owner, const QueueSettings *settings,
 					   " (SELECT id FROM jobq_internal.origin ORDER BY id IN (SELECT id"
 					   " FROM jobq_internal.identity) LIMIT 1) FROM q",
 					   SPI_OK_INSERT, name, owner, settings) > 0;
-}
-
-/*
- * Raises 42501 if the backoff function must not run with the privileges of the queue's owner,
- * because its own owner or the current user does not have them. The owner of the database has all
- * privileges on the queue, but not those of the role that owns it. That role also needs CONNECT.
- */
-static void
-check_backoff_function(const QueueSettings *settings, const char *queue_owner)
-{
-	Oid role = get_role_oid(queue_owner, true);
-	char *signature;
-
-	if (settings->isnull[SETTING_BACKOFF_FUNCTION] || (!OidIsValid(role) && superuser()))
-		return;
-	if (!OidIsValid(role) || !has_privs_of_role(GetUserId(), role))
-		ereport(ERROR,
-				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-				 errmsg("permission denied to set the backoff function of this queue"),
-				 errdetail("It would run as role \"%s\", which owns the queue.", queue_owner),
-				 errhint("Call jobq.alter_queue() as that role.")));
-	signature = TextDatumGetCString(settings->value[SETTING_BACKOFF_FUNCTION]);
-	function_check_owner(function_by_signature(signature, false), role);
-	role_session_check_access(role);
-}
-
-/*
- * Raises 42501 if the current user may not give a queue these settings. Returns the name of the
- * queue's owner.
- */
-static char *
-check_change(const text *name, const QueueSettings *given)
-{
-	char *owner = role_ref_name(privileges_queue(name, privileges_to_change(given))->owner);
-
-	check_backoff_function(given, owner);
-	return owner;
-}
-
-/*
- * If the call names a backoff function, lets it run as the owner that check_change() has returned.
- * REASSIGN OWNED may have given the queue to another role since then. Needs spi_begin().
- */
-static void
-confirm_backoff_function(const QueueSettings *given, int32 id, const char *owner)
-{
-	static SpiStatement confirm = {
-		.sql = "UPDATE jobq_internal.queue SET confirmed = (owner = $2) WHERE id = $1",
-		.result = SPI_OK_UPDATE,
-		.nargs = 2,
-		.argtypes = {INT4OID, TEXTOID}};
-	Datum values[] = {Int32GetDatum(id), CStringGetTextDatum(owner)};
-
-	if (!given->isnull[SETTING_BACKOFF_FUNCTION])
-		(void) spi_run(&confirm, values, NULL);
 }
 
 /*
@@ -572,13 +508,13 @@ static void
 change_queue(const text *name, const QueueSettings *given, const text *dead_letter_queue,
 			 ArrayType *reset)
 {
-	char *owner = check_change(name, given);
 	QueueSettings before;
 	QueueSettings settings;
 	SpiScope scope;
 	int32 id;
 	bool recheck_groups;
 
+	(void) privileges_queue(name, PRIVILEGE_MANAGE);
 	spi_begin(&scope);
 	id = load_queue_row(name, true, &before);
 	settings = before;
@@ -595,7 +531,6 @@ change_queue(const text *name, const QueueSettings *given, const text *dead_lett
 	(void) write_queue("UPDATE jobq_internal.queue SET (name%s) = ROW($1%s)"
 					   " WHERE name = $1",
 					   SPI_OK_UPDATE, name, "", &settings);
-	confirm_backoff_function(given, id, owner);
 	recheck_groups = changes_group_limits(&before, &settings); /* spi_end() frees their values */
 	spi_end(&scope);
 	apply_change(name);
@@ -619,8 +554,7 @@ lacks_settings(const text *name, const QueueSettings *given, const text *dead_le
 
 	if (!has_any(given))
 		return false;
-	if (privileges_of(queue, GetUserId()) == 0 ||
-		(!given->isnull[SETTING_BACKOFF_FUNCTION] && !queue->backoff_confirmed))
+	if (privileges_of(queue, GetUserId()) == 0)
 		return true;
 	spi_begin(&scope);
 	(void) load_queue_row(name, false, &stored);
@@ -651,7 +585,6 @@ add_queue(const text *name, const QueueSettings *given, const text *dead_letter_
 	queue_settings_apply(&settings, given);
 	queue_settings_check(&settings);
 	queue_settings_check_given(given, &settings);
-	check_backoff_function(&settings, owner);
 	spi_begin(&scope);
 	if (dead_letter_queue)
 		set_dead_letter_queue(&settings, dead_letter_queue, name, 0);
@@ -686,10 +619,9 @@ on_conflict_arg(FunctionCallInfo fcinfo, int argno)
  * already. It then gets the settings that are not null, as by alter_queue(), unless on_conflict is
  * 'keep'.
  *
- * Errors: 22004, 22023 bad argument; 42704 unknown dead_letter_queue; 42883 unknown
- * backoff_function; 42501 backoff_function, dead_letter_queue, limit_name or the queue to change;
- * 42501 the queue of another role, except with on_conflict => 'keep'; 42710 the queue exists, with
- * on_conflict => 'error'.
+ * Errors: 22004, 22023 bad argument; 42704 unknown dead_letter_queue; 42501 dead_letter_queue,
+ * limit_name or the queue to change; 42501 the queue of another role, except with on_conflict =>
+ * 'keep'; 42710 the queue exists, with on_conflict => 'error'.
  */
 PG_FUNCTION_INFO_V1(jobq_create_queue);
 Datum
@@ -712,7 +644,7 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 	{
 		if (keeps || !lacks_settings(name, &given, dead_letter_queue))
 			PG_RETURN_BOOL(false);
-		(void) check_change(name, &given);
+		(void) privileges_queue(name, PRIVILEGE_MANAGE);
 	}
 	xact_call_begin(db);
 	lock_for_settings(name, &given);
@@ -746,7 +678,7 @@ jobq_alter_queue(PG_FUNCTION_ARGS)
 	text *dead_letter_queue;
 
 	queue_settings_from_args(fcinfo, &given, &dead_letter_queue);
-	(void) check_change(name, &given);
+	(void) privileges_queue(name, PRIVILEGE_MANAGE);
 	if (!has_any(&given) && (reset == NULL || ARR_NDIM(reset) == 0))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("nothing to change for queue \"%s\"", text_to_cstring(name)),

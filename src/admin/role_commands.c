@@ -3,8 +3,8 @@
  * role_commands.c
  *		Lets REASSIGN OWNED and DROP OWNED also apply to what a role has in jobq.
  *
- * Only set_handler() and alter_queue() decide as whom code runs. So where a statement of the server
- * would change this, the handler or backoff function waits until one of these calls confirms it.
+ * Only set_handler() decides which role a handler runs as. If another statement would change that
+ * role, the handler does not run until set_handler() confirms it.
  *
  *-------------------------------------------------------------------------
  */
@@ -23,7 +23,6 @@
 #include "cache/extension_members.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
-#include "jobs/backoff.h"
 
 /* A function that is new, or has got another owner. */
 typedef struct OwnerChange
@@ -38,7 +37,7 @@ static List *owner_changes = NIL;
 static void
 report_unconfirmed(void)
 {
-	ereport(NOTICE, (errmsg("handlers or backoff functions do not run until they are confirmed"),
+	ereport(NOTICE, (errmsg("some handlers do not run until they are confirmed"),
 					 errhint("jobq.problems() shows them.")));
 }
 
@@ -53,14 +52,11 @@ static void
 reassign(const ReassignOwnedStmt *statement)
 {
 	static SpiStatement update = {
-		.sql = "WITH q AS (UPDATE jobq_internal.queue SET owner = $2, confirmed = false"
-			   " WHERE owner = $1 RETURNING backoff_function),"
-			   " h AS (UPDATE jobq_internal.handler SET role = $2, confirmed = false"
-			   " WHERE role = $1 RETURNING 1),"
+		.sql = "WITH q AS (UPDATE jobq_internal.queue SET owner = $2 WHERE owner = $1),"
 			   " s AS (UPDATE jobq_internal.schedule SET owner = $2, version = version + 1"
 			   " WHERE owner = $1)"
-			   " SELECT FROM q WHERE backoff_function IS NOT NULL UNION ALL SELECT FROM h",
-		.result = SPI_OK_SELECT,
+			   " UPDATE jobq_internal.handler SET role = $2, confirmed = false WHERE role = $1",
+		.result = SPI_OK_UPDATE,
 		.nargs = 2,
 		.argtypes = {TEXTOID, TEXTOID}};
 	Datum heir = name_of(statement->newrole);
@@ -119,19 +115,16 @@ code_unconfirm(const char *condition)
 	/* An UPDATE makes all sessions read their settings again, even if it changes no row. */
 	found = spi_run_once(find, SPI_OK_SELECT, 0, NULL, NULL, NULL) > 0;
 	if (found)
-		(void) spi_run_once(
-			psprintf("WITH u AS (%s), h AS (UPDATE jobq_internal.handler SET confirmed = false"
-					 " WHERE (handler, role::text) IN (TABLE u))"
-					 " UPDATE jobq_internal.queue SET confirmed = false"
-					 " WHERE (backoff_function, owner::text) IN (TABLE u)",
-					 find),
-			SPI_OK_UPDATE, 0, NULL, NULL, NULL);
+		(void) spi_run_once(psprintf("UPDATE jobq_internal.handler SET confirmed = false"
+									 " WHERE (handler, role::text) IN (%s)",
+									 find),
+							SPI_OK_UPDATE, 0, NULL, NULL, NULL);
 	spi_end(&scope);
 	if (found)
 		report_unconfirmed();
 }
 
-/* Returns true if a function exists, and has the arguments of a handler or a backoff function. */
+/* Returns true if a function exists, and has the arguments of a handler. */
 bool
 function_may_be_used(Oid function)
 {
@@ -141,7 +134,7 @@ function_may_be_used(Oid function)
 	if (!SearchSysCacheExists1(PROCOID, ObjectIdGetDatum(function)))
 		return false;
 	(void) get_func_signature(function, &types, &n);
-	return backoff_function_fits(function) || n == 0 ||
+	return n == 0 ||
 		   (n == 1 && (types[0] == JSONBOID || extension_has_member(TypeRelationId, types[0])));
 }
 

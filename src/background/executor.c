@@ -701,7 +701,7 @@ jobq_executor_main(Datum arg)
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
 	before_shmem_exit(executor_exit, (Datum) 0);
 	handler_run_init(&jobq_executors[my_slot]);
-	role_session_connect(NULL, 0);
+	role_session_connect();
 	handler_run_watch(true);
 
 	batch_context =

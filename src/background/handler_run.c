@@ -277,7 +277,7 @@ handler_run(const Handler *handler, Datum payload, HeapTuple delivery, TupleDesc
 	Datum value;
 
 	function = handler_function(handler, role);
-	background_worker_become(role, 0);
+	background_worker_become(role);
 	(void) set_config_option("search_path", handler->search_path, PGC_USERSET, PGC_S_SESSION,
 							 GUC_ACTION_LOCAL, true, 0, false);
 	fmgr_info(function.oid, &flinfo);

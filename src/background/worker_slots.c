@@ -49,16 +49,6 @@ worker_slots_have_scheduler(void)
 	return false;
 }
 
-/* Returns true if a session waits for a slot, to call a backoff function. */
-static bool
-session_waits(void)
-{
-	TimestampTz asked = (TimestampTz) pg_atomic_read_u64(&jobq_shared->worker_slot_asked);
-	TimestampTz now = GetCurrentTimestamp();
-
-	return asked <= now && now - asked < WORKER_SLOT_ASKED_FOR;
-}
-
 static void
 warn(WorkerKind kind)
 {
@@ -83,10 +73,8 @@ worker_slots_start(WorkerKind kind, Oid db_oid, int number, BackgroundWorkerHand
 	const char *name = kind == WORKER_SCHEDULER ? "scheduler" : "executor";
 	Shortage *shortage = &shortages[kind];
 	TimestampTz now = GetCurrentTimestamp();
-	bool leave_to_session =
-		session_waits() && worker_slots_have_scheduler() && !shmem_is_launchers_turn();
 
-	if (!leave_to_session && background_worker_start(name, db_oid, number, handle))
+	if (background_worker_start(name, db_oid, number, handle))
 	{
 		if (shortage->warned)
 			ereport(LOG, (errmsg("jobq has background worker slots again")));
@@ -157,9 +145,8 @@ ask_schedulers(int n, bool keep_one)
 TimestampTz
 worker_slots_make_room(void)
 {
-	bool for_session = session_waits();
 	int schedulers = shortages[WORKER_SCHEDULER].missing;
-	int missing = for_session;
+	int missing = 0;
 
 	for (int kind = 0; kind < NUM_WORKER_KINDS; kind++)
 	{
@@ -167,9 +154,8 @@ worker_slots_make_room(void)
 		shortages[kind].missing = 0;
 	}
 	jobq_shared->worker_slots_full = missing > 0;
-	jobq_shared->launcher_lacks_slots = missing > (int) for_session;
 	if (missing == 0)
 		return DT_NOEND;
 	ask_schedulers(missing, schedulers == 0);
-	return clock_now() + (for_session ? WORKER_SLOT_ASKED_FOR : RETRY_PAUSE);
+	return clock_now() + RETRY_PAUSE;
 }

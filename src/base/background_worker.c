@@ -20,9 +20,8 @@ static Oid own_user = InvalidOid; /* while the process runs with the privileges 
 static int own_context;
 
 /*
- * Fills in the fields that are the same for all background workers. kind is launcher, scheduler,
- * executor or backoff. They start when the server accepts writes, so on a standby after its
- * promotion.
+ * Fills in the fields that are the same for all background workers. kind is launcher, scheduler or
+ * executor. They start when the server accepts writes, so on a standby after its promotion.
  */
 void
 background_worker_describe(BackgroundWorker *worker, const char *kind)
@@ -56,8 +55,8 @@ background_worker_start(const char *kind, Oid db_oid, int number, BackgroundWork
 }
 
 /* Applies settings for the life of the process. RESET returns to these values. */
-void
-background_worker_fix_settings(const BackgroundWorkerSetting *settings, int n)
+static void
+fix_settings(const BackgroundWorkerSetting *settings, int n)
 {
 	for (int i = 0; i < n; i++)
 		if (GetConfigOption(settings[i].name, true, false) != NULL)
@@ -81,7 +80,7 @@ background_worker_connect(const BackgroundWorkerSetting *settings, int n)
 								 BOOTSTRAP_SUPERUSERID, GUC_ACTION_SET, true, 0, false);
 	BackgroundWorkerInitializeConnectionByOid(db_oid, InvalidOid, 0);
 	SetConfigOption("lock_timeout", NULL, PGC_SUSET, PGC_S_SESSION);
-	background_worker_fix_settings(settings, n);
+	fix_settings(settings, n);
 }
 
 /* Reads the configuration files again if SIGHUP has arrived. Call it outside of a transaction. */
@@ -106,15 +105,15 @@ background_worker_begin(void)
 /*
  * Runs the rest of the transaction with the privileges of a role. The role is also the session
  * user, because functions and row security policies of applications look at it. Nothing in the
- * transaction can change to another role. context has further bits of the security context.
+ * transaction can change to another role.
  */
 void
-background_worker_become(Oid role, int context)
+background_worker_become(Oid role)
 {
 	GetUserIdAndSecContext(&own_user, &own_context);
 	(void) set_config_option("session_authorization", GetUserNameFromId(role, false), PGC_USERSET,
 							 PGC_S_SESSION, GUC_ACTION_LOCAL, true, 0, false);
-	SetUserIdAndSecContext(role, own_context | context | SECURITY_LOCAL_USERID_CHANGE);
+	SetUserIdAndSecContext(role, own_context | SECURITY_LOCAL_USERID_CHANGE);
 }
 
 /*

@@ -21,16 +21,14 @@ extern void background_worker_describe(BackgroundWorker *worker, const char *kin
 extern bool background_worker_start(const char *kind, Oid db_oid, int number,
 									BackgroundWorkerHandle **handle);
 extern void background_worker_connect(const BackgroundWorkerSetting *settings, int n);
-extern void background_worker_fix_settings(const BackgroundWorkerSetting *settings, int n);
 extern void background_worker_reload(void);
 extern void background_worker_begin(void);
-extern void background_worker_become(Oid role, int context);
+extern void background_worker_become(Oid role);
 extern void background_worker_become_self(void);
 
-/* The main functions, in launcher.c, scheduler.c, executor.c and backoff_process.c. */
+/* The main functions, in launcher.c, scheduler.c and executor.c. */
 extern PGDLLEXPORT void jobq_launcher_main(Datum arg);
 extern PGDLLEXPORT void jobq_scheduler_main(Datum arg);
 extern PGDLLEXPORT void jobq_executor_main(Datum arg);
-extern PGDLLEXPORT void jobq_backoff_main(Datum arg);
 
 #endif

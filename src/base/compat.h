@@ -92,19 +92,6 @@ table_beginscan_compat(Relation table, Snapshot snapshot)
 #endif
 }
 
-/* Returns all functions with this name that the search path finds. */
-static inline FuncCandidateList
-function_candidates_compat(List *names)
-{
-#if PG_VERSION_NUM >= 190000
-	int flags;
-
-	return FuncnameGetCandidates(names, -1, NIL, false, false, false, true, &flags);
-#else
-	return FuncnameGetCandidates(names, -1, NIL, false, false, false, true);
-#endif
-}
-
 /* Creates or finds a hash table of fixed size in shared memory. Its keys are plain bytes. */
 static inline HTAB *
 shmem_init_hash_compat(const char *name, int size, HASHCTL *info)

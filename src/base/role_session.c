@@ -113,12 +113,12 @@ forget_own_role(void)
 
 /*
  * Connects a process that runs functions of users to its database. Neither ALTER DATABASE nor ALTER
- * ROLE changes the given settings.
+ * ROLE changes its fixed settings.
  */
 void
-role_session_connect(const BackgroundWorkerSetting *settings, int n)
+role_session_connect(void)
 {
-	static const BackgroundWorkerSetting common[] = {
+	static const BackgroundWorkerSetting fixed[] = {
 		{"role", "none"},
 		{"session_replication_role", "origin"},
 		/* These would end the process, which has a timer of its own for each function. */
@@ -128,8 +128,7 @@ role_session_connect(const BackgroundWorkerSetting *settings, int n)
 	};
 
 	note_server_settings();
-	background_worker_connect(common, lengthof(common));
-	background_worker_fix_settings(settings, n);
+	background_worker_connect(fixed, lengthof(fixed));
 	forget_own_role();
 }
 
@@ -142,7 +141,7 @@ void
 role_session_start(Oid role)
 {
 	apply_settings(role);
-	background_worker_become(role, 0);
+	background_worker_become(role);
 	process_session_preload_libraries();
 }
 

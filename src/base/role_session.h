@@ -4,7 +4,7 @@
 
 #include "base/background_worker.h"
 
-extern void role_session_connect(const BackgroundWorkerSetting *settings, int n);
+extern void role_session_connect(void);
 extern void role_session_start(Oid role);
 extern void role_session_check_access(Oid role);
 extern bool role_session_database_is_read_only(void);

@@ -232,8 +232,8 @@ handler_longest_timeout(QueueInfo *queue)
 }
 
 /* Raises error 42501 if the role may not execute the function. */
-void
-handler_check_execute(Oid function, Oid role, const char *signature)
+static void
+check_execute(Oid function, Oid role, const char *signature)
 {
 	Oid schema = get_func_namespace(function);
 
@@ -292,7 +292,7 @@ handler_check(Oid oid, Oid role, const char *signature)
 	function.oid = oid;
 	function.result_type = form->prorettype;
 	ReleaseSysCache(tuple);
-	handler_check_execute(oid, role, signature);
+	check_execute(oid, role, signature);
 	function_check_owner(oid, role);
 	return function;
 }

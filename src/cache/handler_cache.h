@@ -43,7 +43,6 @@ extern int handler_count(QueueInfo *queue);
 extern bool handler_any(QueueInfo *queue, bool (*condition)(const Handler *handler));
 extern bool handler_is_unconfirmed(const Handler *handler);
 extern Oid handler_role(const Handler *handler);
-extern void handler_check_execute(Oid function, Oid role, const char *signature);
 extern HandlerFunction handler_function(const Handler *handler, Oid role);
 extern HandlerFunction handler_check(Oid oid, Oid role, const char *signature);
 extern Oid handler_delivery_type(void);

@@ -48,7 +48,6 @@ enum
 	Anum_queue_backoff,
 	Anum_queue_backoff_base,
 	Anum_queue_backoff_cap,
-	Anum_queue_backoff_function,
 	Anum_queue_concurrency,
 	Anum_queue_rate_limit,
 	Anum_queue_rate_interval,
@@ -73,8 +72,7 @@ enum
 	Anum_queue_on_crash,
 	Anum_queue_keep_payload,
 	Anum_queue_group_concurrency,
-	Anum_queue_confirmed,
-	Natts_queue = Anum_queue_confirmed
+	Natts_queue = Anum_queue_group_concurrency
 };
 
 /* A column of a row whose values and null flags are in v and n. */
@@ -128,8 +126,7 @@ interval_or(Datum datum, bool isnull, int64 otherwise)
 int
 queue_backoff_kind(const char *name)
 {
-	static const char *const names[] = {"fixed", "linear", "exponential", "exponential_jitter",
-										"function"};
+	static const char *const names[] = {"fixed", "linear", "exponential", "exponential_jitter"};
 
 	for (int i = 0; i < lengthof(names); i++)
 		if (strcmp(name, names[i]) == 0)
@@ -302,17 +299,6 @@ read_cool_downs(QueueInfo *queue, Snapshot snapshot)
 	queue->group_cool_downs = of_group;
 }
 
-/* Replaces a string of the cache by a copy of the new one. Each can be NULL. */
-static void
-replace_string(char **string, const char *new)
-{
-	char *old = *string;
-
-	*string = new ? MemoryContextStrdup(CacheMemoryContext, new) : NULL;
-	if (old)
-		pfree(old);
-}
-
 static void
 set_owner(QueueInfo *queue, const RoleRef *owner)
 {
@@ -351,10 +337,6 @@ cache_queue(Relation rel, Snapshot snapshot, HeapTuple tuple)
 	queue->backoff = queue_backoff_kind(TextDatumGetCString(VALUE(backoff)));
 	queue->backoff_base = interval_or(COLUMN(backoff_base), 0);
 	queue->backoff_cap = interval_or(COLUMN(backoff_cap), PG_INT64_MAX);
-	replace_string(&queue->backoff_function, n[Anum_queue_backoff_function - 1]
-												 ? NULL
-												 : TextDatumGetCString(VALUE(backoff_function)));
-	queue->backoff_confirmed = DatumGetBool(VALUE(confirmed));
 	queue->keep_completed = interval_or(COLUMN(keep_completed), 0);
 	queue->keep_payload = DatumGetBool(VALUE(keep_payload));
 	queue->dead_letter_queue =

@@ -18,8 +18,7 @@ typedef enum BackoffKind
 	BACKOFF_FIXED,
 	BACKOFF_LINEAR,
 	BACKOFF_EXPONENTIAL,
-	BACKOFF_EXPONENTIAL_JITTER,
-	BACKOFF_FUNCTION
+	BACKOFF_EXPONENTIAL_JITTER
 } BackoffKind;
 
 /* The columns of jobq_internal.cool_down. */
@@ -90,9 +89,7 @@ typedef struct QueueInfo
 	int64 timeout; /* 0: none */
 	BackoffKind backoff;
 	int64 backoff_base;
-	int64 backoff_cap; /* PG_INT64_MAX: none */
-	char *backoff_function;
-	bool backoff_confirmed;  /* the function may run as the owner */
+	int64 backoff_cap;       /* PG_INT64_MAX: none */
 	int64 keep_completed;    /* 0: completed jobs are not kept */
 	bool keep_payload;       /* the history has the payloads, too */
 	int32 dead_letter_queue; /* 0: none */

@@ -21,7 +21,6 @@
 #include "base/background_worker.h"
 #include "cache/installation.h"
 #include "hooks/commit.h"
-#include "jobs/backoff_call.h"
 #include "jobs/claims/rate.h"
 #include "jobs/event_buffer.h"
 #include "jobs/groups/group_commit.h"
@@ -89,7 +88,6 @@ after_abort(void)
 	group_joins_withdraw();
 	id_jobs_done();
 	installation_end_xact(false);
-	backoff_call_end();
 	async_commit_restore(false);
 	rate_aborted(InvalidSubTransactionId);
 	xact_aborted();
@@ -176,7 +174,6 @@ subxact_callback(SubXactEvent event, SubTransactionId subid, SubTransactionId pa
 	if (!committed)
 	{
 		id_jobs_aborted(subid);
-		backoff_call_end();
 		rate_aborted(subid);
 	}
 	test_transaction_end_subxact(subid, parent, committed);

@@ -1,9 +1,9 @@
 /*-------------------------------------------------------------------------
  *
  * function_renames.c
- *		Lets handlers and backoff functions follow a function that gets a new name or schema.
+ *		Lets handlers follow a function that gets a new name or schema.
  *
- * The tables have the signatures of these functions, and not their oids. While a statement renames
+ * The table has the signatures of these functions, and not their oids. While a statement renames
  * a function or a schema, this file notes the old signatures. Afterwards it stores the new ones. A
  * list from before the statement would not do, because other sessions can change it meanwhile.
  *
@@ -108,13 +108,10 @@ follow(const Rename *rename)
 {
 	static SpiStatement update = {
 		.sql = "WITH follower AS (SELECT r.rolname::text FROM pg_roles r, pg_proc p"
-			   " WHERE p.oid = $3 AND pg_has_role(p.proowner, r.oid, 'USAGE')),"
-			   " h AS (UPDATE jobq_internal.handler SET handler = $2"
-			   " WHERE handler = $1 AND role::text IN (TABLE follower) RETURNING 1),"
-			   " q AS (UPDATE jobq_internal.queue SET backoff_function = $2"
-			   " WHERE backoff_function = $1 AND owner::text IN (TABLE follower) RETURNING 1)"
-			   " TABLE h UNION ALL TABLE q",
-		.result = SPI_OK_SELECT,
+			   " WHERE p.oid = $3 AND pg_has_role(p.proowner, r.oid, 'USAGE'))"
+			   " UPDATE jobq_internal.handler SET handler = $2"
+			   " WHERE handler = $1 AND role::text IN (TABLE follower)",
+		.result = SPI_OK_UPDATE,
 		.nargs = 3,
 		.argtypes = {TEXTOID, TEXTOID, OIDOID}};
 	char *signature = function_signature(rename->function);
@@ -127,10 +124,9 @@ follow(const Rename *rename)
 		psprintf("function = %u AND (wrong_owner OR NOT pg_has_role(%u::oid, role_oid, 'USAGE'))",
 				 rename->function, GetUserId()));
 	if (spi_run_alone(&update, values, NULL) > 0)
-		ereport(
-			NOTICE,
-			(errmsg("jobq now calls %s instead of %s", signature, rename->old_signature),
-			 errhint("To use another function, call jobq.set_handler() or jobq.alter_queue().")));
+		ereport(NOTICE,
+				(errmsg("jobq now calls %s instead of %s", signature, rename->old_signature),
+				 errhint("To use another function, call jobq.set_handler().")));
 }
 
 /* Called after a statement that has succeeded. */

@@ -1,4 +1,4 @@
-/* function_renames.h: handlers and backoff functions follow a function that gets a new name */
+/* function_renames.h: handlers follow a function that gets a new name */
 #ifndef JOBQ_FUNCTION_RENAMES_H
 #define JOBQ_FUNCTION_RENAMES_H
 

@@ -28,7 +28,6 @@
 #include "base/utf8.h"
 #include "jobs/attempts.h"
 #include "jobs/backoff.h"
-#include "jobs/backoff_call.h"
 #include "jobs/event_buffer.h"
 #include "jobs/groups/group_backlog.h"
 #include "jobs/leaving.h"
@@ -60,7 +59,6 @@ void
 transition_end(JobTables *r)
 {
 	flush_history(r);
-	backoff_call_end();
 	for (int i = 0; i < STORE_BATCH; i++)
 		if (r->read_slots[i])
 			ExecDropSingleTupleTableSlot(r->read_slots[i]);
@@ -641,12 +639,11 @@ failures_so_far(TupleTableSlot *job, const Attempt *attempt, const Failure *fail
 
 /* Returns after how many microseconds a failed job is to run again. */
 static int64
-retry_delay(QueueInfo *queue, TupleTableSlot *job, const Attempt *attempt, const Failure *failure,
-			const text *error)
+retry_delay(QueueInfo *queue, TupleTableSlot *job, const Attempt *attempt, const Failure *failure)
 {
 	if (failure->retry_in != RETRY_IN_DEFAULT)
 		return failure->retry_in;
-	return backoff_delay(queue, failures_so_far(job, attempt, failure), error);
+	return backoff_delay(queue, failures_so_far(job, attempt, failure));
 }
 
 /*
@@ -666,8 +663,7 @@ transition_fail(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const Attem
 	bool is_last = attempts_used(job, attempt->attempt) >= attempts_allowed(queue, job);
 	bool gives_up = !failure->retry || (is_last && !failure->is_free);
 	const text *error = transition_cut_error(failure->error);
-	int64 retry_in = gives_up ? 0 : retry_delay(queue, job, attempt, failure, error);
-	/* The backoff function may have taken some time, so the delay begins now. */
+	int64 retry_in = gives_up ? 0 : retry_delay(queue, job, attempt, failure);
 	TimestampTz again = retry_in == 0 ? r->now : timestamp_add(clock_now(), retry_in);
 	bool outdated = !gives_up && !failure->is_free && transition_job_expired(job, &again);
 	bool dies = gives_up || outdated;

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * explain_code.c
- *		Handlers and backoff functions that cannot run.
+ *		Handlers that cannot run.
  *
  * This file makes the same checks as the process that runs the code, and reports their errors. So
  * it finds a dropped function or a revoked privilege before a job fails. It suggests no call,
@@ -14,10 +14,8 @@
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
 
-#include "base/role_session.h"
 #include "base/subtransaction.h"
 #include "cache/spi.h"
-#include "jobs/backoff.h"
 #include "monitoring/explain_code.h"
 
 static bool
@@ -27,30 +25,19 @@ check_handler(void *handler)
 	return true;
 }
 
-static bool
-check_backoff(void *arg)
-{
-	const QueueInfo *queue = arg;
-	Oid role = backoff_owner(role_ref_name(queue->owner));
-
-	role_session_check_access(role);
-	(void) backoff_function(queue->backoff_function, role);
-	return true;
-}
-
 /*
- * Returns the error of a check, or NULL. The check runs as the owner of jobq, since the user may
+ * Returns why a handler cannot run, or NULL. The check runs as the owner of jobq, since the user may
  * not be allowed to use the schema of the function.
  */
 static ErrorData *
-error_of(bool (*check)(void *), const void *code)
+handler_error(const Handler *handler)
 {
 	SpiScope scope;
 	ErrorData *error;
 
 	spi_begin(&scope);
 	MemoryContextSwitchTo(scope.caller);
-	error = subtransaction_try(check, unconstify(void *, code));
+	error = subtransaction_try(check_handler, unconstify(Handler *, handler));
 	spi_end(&scope);
 	return error;
 }
@@ -59,7 +46,7 @@ error_of(bool (*check)(void *), const void *code)
 void
 explain_handler(ReasonList *list, const QueueInfo *queue, const Handler *handler)
 {
-	ErrorData *error = handler->confirmed ? error_of(check_handler, handler) : NULL;
+	ErrorData *error = handler->confirmed ? handler_error(handler) : NULL;
 	Reason *reason;
 
 	if (error == NULL)
@@ -91,22 +78,6 @@ explain_handlers(ReasonList *list, QueueInfo *queue)
 	}
 }
 
-static void
-explain_backoff(ReasonList *list, const QueueInfo *queue)
-{
-	ErrorData *error = error_of(check_backoff, queue);
-
-	if (error == NULL)
-		return;
-	reason_add(list, "unusable_backoff",
-			   "Queue \"%s\" uses the default backoff, because its function cannot run: %s. %s",
-			   queue->name, error->message,
-			   error->hint ? error->hint
-						   : "Create the function, or change the queue with jobq.alter_queue().");
-	list->reasons[list->n - 1].queue = queue->name;
-	list->reasons[list->n - 1].key = pstrdup(queue->backoff_function);
-}
-
 /*
  * Adds the problems of the code of the queues in an array of ids. The caller is not in a scope of
  * spi_begin().
@@ -115,18 +86,17 @@ void
 explain_code(ReasonList *list, Datum queue_ids)
 {
 	static SpiStatement unconfirmed = {
-		.sql = "SELECT kind, message, queue, function FROM jobq_internal.unconfirmed_code"
+		.sql = "SELECT message, queue, function FROM jobq_internal.unconfirmed_handler"
 			   " WHERE queue_id = ANY ($1)",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4ARRAYOID}};
-	static SpiStatement with_code = {.sql =
-										 "SELECT id::bigint FROM jobq_internal.queue"
-										 " WHERE id = ANY ($1) AND (backoff_function IS NOT NULL"
-										 " OR id IN (SELECT queue_id FROM jobq_internal.handler))",
-									 .result = SPI_OK_SELECT,
-									 .nargs = 1,
-									 .argtypes = {INT4ARRAYOID}};
+	static SpiStatement with_handlers = {
+		.sql = "SELECT DISTINCT queue_id::bigint FROM jobq_internal.handler"
+			   " WHERE queue_id = ANY ($1)",
+		.result = SPI_OK_SELECT,
+		.nargs = 1,
+		.argtypes = {INT4ARRAYOID}};
 	List *ids = NIL;
 	SpiScope scope;
 	ListCell *lc;
@@ -137,11 +107,11 @@ explain_code(ReasonList *list, Datum queue_ids)
 	MemoryContextSwitchTo(scope.caller);
 	for (uint64 i = 0; i < n; i++)
 	{
-		reason_add(list, spi_text(i, 1), "%s", spi_text(i, 2));
-		list->reasons[list->n - 1].queue = spi_text(i, 3);
-		list->reasons[list->n - 1].key = spi_text(i, 4);
+		reason_add(list, "unconfirmed_handler", "%s", spi_text(i, 1));
+		list->reasons[list->n - 1].queue = spi_text(i, 2);
+		list->reasons[list->n - 1].key = spi_text(i, 3);
 	}
-	n = spi_run(&with_code, &queue_ids, NULL);
+	n = spi_run(&with_handlers, &queue_ids, NULL);
 	MemoryContextSwitchTo(scope.caller);
 	for (uint64 i = 0; i < n; i++)
 		ids = lappend_int(ids, (int) spi_number(i, 1));
@@ -150,11 +120,7 @@ explain_code(ReasonList *list, Datum queue_ids)
 	{
 		QueueInfo *queue = queue_by_id(lfirst_int(lc));
 
-		if (queue == NULL)
-			continue;
-		explain_handlers(list, queue);
-		if (queue->backoff == BACKOFF_FUNCTION && queue->backoff_function &&
-			queue->backoff_confirmed)
-			explain_backoff(list, queue);
+		if (queue)
+			explain_handlers(list, queue);
 	}
 }

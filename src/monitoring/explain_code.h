@@ -1,4 +1,4 @@
-/* explain_code.h: handlers and backoff functions that cannot run */
+/* explain_code.h: handlers that cannot run */
 #ifndef JOBQ_EXPLAIN_CODE_H
 #define JOBQ_EXPLAIN_CODE_H
 

@@ -130,8 +130,6 @@ static const Kind kinds[] = {
 	{"open_batch", SEVERITY_WARNING, true, "A batch was left open."},
 	{"backlog", SEVERITY_WARNING, true, "Jobs wait for long."},
 	{"lost_leases", SEVERITY_WARNING, false, NULL},
-	{"unconfirmed_backoff", SEVERITY_WARNING, false, NULL},
-	{"unusable_backoff", SEVERITY_WARNING, false, NULL},
 	{"dead_rows", SEVERITY_WARNING, false, NULL},
 	{"standby", SEVERITY_NOTICE, false, NULL},
 	{"queue_paused", SEVERITY_NOTICE, true, NULL},

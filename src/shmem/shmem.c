@@ -116,7 +116,6 @@ init_shared(Size size)
 	SpinLockInit(&jobq_shared->cursor_mutex);
 	SpinLockInit(&jobq_shared->wanted_mutex);
 	pg_atomic_init_u32(&jobq_shared->slots_freed, 0);
-	pg_atomic_init_u64(&jobq_shared->worker_slot_asked, 0);
 	for (int i = 0; i < SETTINGS_COMMIT_SLOTS; i++)
 	{
 		pg_atomic_init_u64(&jobq_shared->settings_commits[i].begun, 0);
@@ -689,15 +688,4 @@ shmem_done_known(Oid db_oid, int64 job_id, int64 token, int32 *queue_id)
 	*queue_id = jobq_shared->done[i].queue_id;
 	SpinLockRelease(mutex);
 	return known;
-}
-
-/*
- * Returns true if sessions must leave the slots for background workers to the launcher now. If both
- * lack slots, they take turns each half second, so that neither can keep the other from running.
- */
-bool
-shmem_is_launchers_turn(void)
-{
-	return jobq_shared->launcher_lacks_slots &&
-		   GetCurrentTimestamp() / (USECS_PER_SEC / 2) % 2 == 0;
 }

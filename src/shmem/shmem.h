@@ -51,8 +51,6 @@
 #define WANTED_GROUP_SLOTS 1024
 #define SETTINGS_COMMIT_SLOTS 64
 #define EXECUTOR_PROGRESS_BYTES 1024
-/* How long a session's request for a worker slot counts, in microseconds. */
-#define WORKER_SLOT_ASKED_FOR (100 * 1000)
 /* Bucket i of the metrics counts times of up to 4^i ms. The last one also counts longer times. */
 #define METRIC_BUCKETS 15
 #define TIME_BUCKETS (8 * METRIC_BUCKETS) /* see histogram.h */
@@ -538,9 +536,7 @@ typedef struct JobqShared
 	Oid executor_wanted_by;
 	bool executor_wanted_first; /* it is for a queue that has no executor */
 
-	bool worker_slots_full;             /* a process of jobq waits for a background worker slot */
-	bool launcher_lacks_slots;          /* it is a scheduler or an executor that waits */
-	pg_atomic_uint64 worker_slot_asked; /* when a session last found none for a backoff function */
+	bool worker_slots_full; /* a process of jobq waits for a background worker slot */
 
 	bool dbs_overflowed; /* a database found no free slot, so the launcher frees unused ones */
 
@@ -609,7 +605,6 @@ extern NewJobs *jobq_new_jobs;                  /* one for each backend */
 #define JOINS_USED_WORDS ((MaxBackends + 63) / 64)
 
 extern void shmem_init(void);
-extern bool shmem_is_launchers_turn(void);
 
 extern DbSlot *shmem_db(Oid db_oid, Oid ext_oid);
 extern DbSlot *shmem_db_find(Oid db_oid);

@@ -78,11 +78,7 @@ CREATE VIEW jobq_internal.used_function AS
 SELECT u.signature, u.role, r.oid AS role_oid, u.confirmed, p.oid AS function,
 	NOT pg_has_role(p.proowner, r.oid, 'USAGE') AS wrong_owner,
 	p.prosecdef AND p.proowner <> r.oid AS changes_role
-FROM (
-		SELECT handler, role::text, confirmed FROM jobq_internal.handler
-		UNION
-		SELECT backoff_function, owner::text, confirmed FROM jobq_internal.queue
-		WHERE backoff_function IS NOT NULL) u (signature, role, confirmed)
+FROM (SELECT DISTINCT handler AS signature, role::text, confirmed FROM jobq_internal.handler) u
 	CROSS JOIN LATERAL (
 		SELECT * FROM pg_proc p
 		WHERE p.proname = (SELECT coalesce(m[2], replace(m[1], '""', '"'))::name
@@ -92,25 +88,17 @@ FROM (
 		OFFSET 0) p
 	LEFT JOIN pg_roles r ON r.rolname::text = u.role;
 COMMENT ON VIEW jobq_internal.used_function IS
-'Internal: the functions that handlers and queues name, with the roles that run them. wrong_owner:
+'Internal: the functions that handlers name, with the roles that run them. wrong_owner:
 the owner of the function lacks the privileges of the role. changes_role: the function runs as its
 owner, who is another role.';
 
-CREATE VIEW jobq_internal.unconfirmed_code AS
-SELECT q.id AS queue_id, q.name AS queue, h.handler AS function, 'unconfirmed_handler' AS kind,
+CREATE VIEW jobq_internal.unconfirmed_handler AS
+SELECT DISTINCT q.id AS queue_id, q.name AS queue, h.handler AS function,
 	format('The handlers of queue "%s" do not run, because %s is not confirmed for role "%s". '
 		'Read the function, then call set_handler() as the role that is to run it. Repeat the '
 		'name, concurrency, timeout and search_path that the view handlers shows.',
 		q.name, h.handler, h.role) AS message
 FROM jobq_internal.handler h JOIN jobq_internal.queue q ON q.id = h.queue_id
-WHERE NOT h.confirmed
-UNION
-SELECT q.id, q.name, q.backoff_function, 'unconfirmed_backoff',
-	format('Queue "%s" uses the default backoff, because %s is not confirmed for its owner "%s". '
-		'Read the function, then set it again with alter_queue().',
-		q.name, q.backoff_function, q.owner)
-FROM jobq_internal.queue q
-WHERE q.backoff_function IS NOT NULL AND NOT q.confirmed;
-COMMENT ON VIEW jobq_internal.unconfirmed_code IS
-'Internal: the handlers and backoff functions that do not run until they are confirmed, for
-problems() and adopt().';
+WHERE NOT h.confirmed;
+COMMENT ON VIEW jobq_internal.unconfirmed_handler IS
+'Internal: the handlers that do not run until they are confirmed, for problems() and adopt().';

@@ -3,7 +3,7 @@
 CREATE FUNCTION jobq.create_queue(queue text, max_attempts int DEFAULT NULL,
 	lease interval DEFAULT NULL, timeout interval DEFAULT NULL, on_crash text DEFAULT NULL,
 	backoff text DEFAULT NULL, backoff_base interval DEFAULT NULL,
-	backoff_cap interval DEFAULT NULL, backoff_function text DEFAULT NULL,
+	backoff_cap interval DEFAULT NULL,
 	concurrency int DEFAULT NULL, rate_limit int DEFAULT NULL, rate_interval interval DEFAULT NULL,
 	rate_burst int DEFAULT NULL, limit_name text DEFAULT NULL, aging boolean DEFAULT NULL,
 	group_concurrency int DEFAULT NULL, group_rate_limit int DEFAULT NULL,
@@ -30,11 +30,10 @@ Arguments:
   1 ms .. 100 years [no limit]
 - on_crash: what a lease that ends without a result means. With `retry` it uses up no attempt, until
   the job has crashed 5 times in a row. With `fail` it is a failed attempt [`retry`]
-- backoff: how long a failed job waits before the next attempt: `fixed`, `linear`, `exponential`,
-  exponential_jitter or `function` [exponential_jitter]
+- backoff: how long a failed job waits before the next attempt: `fixed`, `linear`, `exponential`
+  or `exponential_jitter` [exponential_jitter]
 - backoff_base, backoff_cap: the first and the longest of these waits, 0 .. 100 years [1 s; 10 min,
   or backoff_base if that is longer]
-- backoff_function: a backoff function, `f(attempt int, error text) returns interval` [none]
 - concurrency: how many jobs may run at the same time, 1 .. 1,000,000 [no limit]
 - rate_limit, rate_interval: how many jobs (1 or more) may start per interval (1 ms .. 100 years),
   evenly spaced. A job with a cost counts as so many jobs [no limit; 1 s]
@@ -81,8 +80,6 @@ Errors:
 - 42501 if the queue belongs to another role, unless on_conflict is `keep`. The call accepts a role
   whose privileges you have, a superuser, and the owner of the database.
 - 42704 if the dead letter queue does not exist.
-- 42883 if the backoff function does not exist, and 42501 if its owner does not have the privileges
-  of the queue''s owner.
 - 22023 if settings do not fit together.
 - 55000 if group_concurrency changes from or to NULL while a group is not idle. Delayed and pending
   jobs join their groups later, under the new setting.';
@@ -98,7 +95,7 @@ Errors: 22004 if queue is NULL.';
 CREATE FUNCTION jobq.alter_queue(queue text, max_attempts int DEFAULT NULL,
 	lease interval DEFAULT NULL, timeout interval DEFAULT NULL, on_crash text DEFAULT NULL,
 	backoff text DEFAULT NULL, backoff_base interval DEFAULT NULL,
-	backoff_cap interval DEFAULT NULL, backoff_function text DEFAULT NULL,
+	backoff_cap interval DEFAULT NULL,
 	concurrency int DEFAULT NULL, rate_limit int DEFAULT NULL, rate_interval interval DEFAULT NULL,
 	rate_burst int DEFAULT NULL, limit_name text DEFAULT NULL, aging boolean DEFAULT NULL,
 	group_concurrency int DEFAULT NULL, group_rate_limit int DEFAULT NULL,
@@ -217,7 +214,6 @@ SELECT q.name AS queue,
 	q.backoff,
 	q.backoff_base,
 	q.backoff_cap,
-	q.backoff_function,
 	q.keep_completed,
 	q.keep_dead,
 	q.max_payload_bytes,

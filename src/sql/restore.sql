@@ -26,11 +26,7 @@ COMMENT ON FUNCTION jobq_internal.unconfirm IS
 
 CREATE TRIGGER restore BEFORE INSERT ON jobq_internal.handler FOR EACH ROW
 	WHEN (NOT jobq_internal.may_become(NEW.role)) EXECUTE FUNCTION jobq_internal.unconfirm();
-CREATE TRIGGER restore BEFORE INSERT ON jobq_internal.queue FOR EACH ROW
-	WHEN (NEW.backoff_function IS NOT NULL AND NOT jobq_internal.may_become(NEW.owner))
-	EXECUTE FUNCTION jobq_internal.unconfirm();
 ALTER TABLE jobq_internal.handler ENABLE ALWAYS TRIGGER restore;
-ALTER TABLE jobq_internal.queue ENABLE ALWAYS TRIGGER restore;
 
 -- A dump with INSERT statements begins with this table. jobq notices a COPY into any table.
 CREATE FUNCTION jobq_internal.queue_announced()
@@ -60,7 +56,7 @@ ALTER TABLE jobq_internal.identity ENABLE ALWAYS TRIGGER restore;
 -- buffers. The tables of the history have their constraint in tables.sql.
 ALTER TABLE jobq_internal.queue ADD CONSTRAINT well_formed CHECK (
 	id > 0 AND octet_length(name) BETWEEN 1 AND 128
-	AND backoff IN ('fixed', 'linear', 'exponential', 'exponential_jitter', 'function')
+	AND backoff IN ('fixed', 'linear', 'exponential', 'exponential_jitter')
 	AND on_retry IN ('hold', 'pass') AND on_dead IN ('block', 'skip')
 	AND on_crash IN ('retry', 'fail')
 	AND events <@ '{all, waiting, active, suspended, completed, failed, retrying, dead, cancelled,

@@ -64,7 +64,6 @@ CREATE TABLE jobq_internal.queue (
 	backoff             text NOT NULL DEFAULT 'exponential_jitter',
 	backoff_base        interval NOT NULL DEFAULT '1 s',
 	backoff_cap         interval,
-	backoff_function    text,
 	concurrency         int,
 	rate_limit          int,
 	rate_interval       interval NOT NULL DEFAULT '1 s',
@@ -88,8 +87,7 @@ CREATE TABLE jobq_internal.queue (
 	aging               boolean NOT NULL DEFAULT false,
 	on_crash            text NOT NULL DEFAULT 'retry',
 	keep_payload        boolean NOT NULL DEFAULT true,
-	group_concurrency   int,
-	confirmed           boolean NOT NULL DEFAULT true -- backoff_function may run as the owner
+	group_concurrency   int
 );
 COMMENT ON TABLE jobq_internal.queue IS
 'One row per queue, with its settings. To change them, use alter_queue(). After any change,

@@ -25,8 +25,7 @@ WORDS = {
     "overlap": "allow skip",
     "state": "ready delayed suspended pending active dead completed finished"
     " ready wait leased full blocked idle",
-    "backoff": "exponential_jitter exponential linear fixed function",
-    "backoff_function": "fuzz.backoff",
+    "backoff": "exponential_jitter exponential linear fixed",
     "handler": "fuzz.good fuzz.slow fuzz.fails fuzz.adds",
     "timezone": "UTC Europe/Berlin America/St_Johns",
     "role": "fuzz_spare current_user session_user",  # none whose privileges are checked, nor public

@@ -59,10 +59,6 @@ class Session(threading.Thread):
         self.conn = server.connect(self.world.db, "fuzz_" + self.role, self.label)
         if self.role not in ("root", "monitor") and self.rng.random() < 0.6:
             self.run_sql("SET search_path = evil, pg_catalog, public")
-            self.run_sql(
-                "CREATE TEMP VIEW delays AS SELECT interval '1 ms' AS delay WHERE fuzz.trap()"
-            )
-            self.run_sql("GRANT SELECT ON delays TO PUBLIC")
 
     def run(self):
         while time.monotonic() < self.world.until:

@@ -30,12 +30,8 @@ CREATE FUNCTION evil.eq(bigint, bigint)
 	RETURNS boolean LANGUAGE sql AS 'SELECT fuzz.trap() AND $1 OPERATOR(pg_catalog.=) $2';
 CREATE OPERATOR evil.= (FUNCTION = evil.eq, LEFTARG = bigint, RIGHTARG = bigint);
 CREATE FUNCTION evil.now() RETURNS timestamptz LANGUAGE sql AS 'SELECT pg_catalog.now() WHERE fuzz.trap()';
--- A backoff function as people write it: the table has no schema.
-CREATE TABLE public.delays (delay interval);
-INSERT INTO public.delays VALUES ('10 ms');
-GRANT SELECT ON public.delays TO PUBLIC;
-CREATE FUNCTION fuzz.backoff(attempt int, error text) RETURNS interval LANGUAGE plpgsql AS
-	$$ BEGIN RETURN (SELECT delay FROM delays LIMIT 1); END $$;
+CREATE TABLE public.things AS SELECT 1 AS id;
+GRANT SELECT ON public.things TO PUBLIC;
 CREATE FUNCTION fuzz.good(payload jsonb) RETURNS jsonb LANGUAGE sql AS 'SELECT payload';
 CREATE FUNCTION fuzz.slow(payload jsonb) RETURNS void LANGUAGE sql AS 'SELECT pg_sleep(0.1)';
 CREATE FUNCTION fuzz.fails(d jobq.delivery) RETURNS void LANGUAGE plpgsql AS
@@ -43,11 +39,11 @@ CREATE FUNCTION fuzz.fails(d jobq.delivery) RETURNS void LANGUAGE plpgsql AS
 CREATE FUNCTION fuzz.adds(payload jsonb) RETURNS bigint LANGUAGE sql AS
 	$$ SELECT jobq.enqueue('a', group_key => 'g1') WHERE random() < 0.5 $$;
 CREATE FUNCTION fuzz.indexed(bigint) RETURNS int IMMUTABLE LANGUAGE plpgsql AS
-	$$ BEGIN RETURN (SELECT count(*) FROM public.delays) + $1 % 7; END $$;
+	$$ BEGIN RETURN (SELECT count(*) FROM public.things) + $1 % 7; END $$;
 SET SESSION AUTHORIZATION fuzz_vault;
 SELECT jobq.create_queue('vault', keep_completed => '1 hour');
 SET SESSION AUTHORIZATION fuzz_owner;
 SELECT jobq.create_queue('b', max_attempts => 2, lease => '300 ms', group_concurrency => 2, keep_completed => '1 s');
-SELECT jobq.create_queue('a', backoff => 'function', backoff_function => 'fuzz.backoff', dead_letter_queue => NULL);
+SELECT jobq.create_queue('a', backoff => 'fixed', backoff_base => '10 ms', dead_letter_queue => NULL);
 SELECT jobq.grant_queue('a', 'fuzz_' || p, ARRAY[p]) FROM unnest('{enqueue,consume,manage}'::text[]) p;
 RESET SESSION AUTHORIZATION;

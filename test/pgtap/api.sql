@@ -146,11 +146,11 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 		('cool_down', 'queue_id group_key until'),
 		('queue_rate', 'queue_id used_until shared reach'),
 		('queue', 'id name owner paused max_attempts lease timeout backoff backoff_base '
-			'backoff_cap backoff_function concurrency rate_limit rate_interval rate_burst '
+			'backoff_cap concurrency rate_limit rate_interval rate_burst '
 			'keep_completed keep_dead dead_letter_queue max_payload_bytes notify on_retry on_dead '
 			'group_rate_limit group_rate_interval group_lease isolate_above created events '
 			'alert_dead alert_dead_interval limit_name aging on_crash keep_payload '
-			'group_concurrency confirmed'),
+			'group_concurrency'),
 		('failure', 'job_id at attempt error token started worker is_free'),
 		('step', 'job_id kind name token at until outcome value bytes wait started signal unique_key names'),
 		('dead_letter',

@@ -15,7 +15,6 @@ GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- the objects must be safe witho
 GRANT EXECUTE ON FUNCTION jobq.create_queue TO jobq_grants_o;
 SELECT jobq.stop_handlers() \g /dev/null
 CREATE FUNCTION public.handle(jsonb) RETURNS void LANGUAGE sql AS '';
-CREATE FUNCTION public.backoff(int, text) RETURNS interval LANGUAGE sql AS $$SELECT interval '1 s'$$;
 
 -- Two queues with a job in every state, a blocked group, a handler, a schedule, events.
 CREATE TEMP TABLE thing (queue text, name text, value text);
@@ -135,10 +134,6 @@ INSERT INTO expected
 		('once_done', 'c', $$SELECT jobq.once_done('before', '1')$$),
 		('alter_queue', 'm', $$SELECT jobq.alter_queue('{q}', lease => '1 min')$$),
 		('alter_queue', NULL, $$SELECT jobq.alter_queue('garden', dead_letter_queue => '{q}')$$),
-	-- it would run with the owner's privileges
-	('alter_queue', 'o',
-			$$SELECT jobq.alter_queue('{q}',
-				backoff => 'function', backoff_function => 'public.backoff')$$),
 		('pause_queue', 'm', $$SELECT jobq.pause_queue('{q}')$$),
 		('resume_queue', 'm', $$SELECT jobq.resume_queue('{q}')$$),
 		('purge_queue', 'm',

@@ -13,7 +13,7 @@ LEFT_OUT = {
         fence once once_done grant_queue revoke_queue rename_queue report_worker set_shard
         pause_queue(reason) log(seq) create_queue(on_conflict) *(notify) *(alert_dead*)""",
     "A background process makes the same calls, at moments that a walk cannot choose.": """
-        *_handler *_handlers *_outbox drain_worker undrain_worker *(backoff_function)""",
+        *_handler *_handlers *_outbox drain_worker undrain_worker""",
     "Its transaction cannot commit.": "test_settle",
     "It is about the times of a schedule, which test/fuzz/cron checks.": """
         pause_schedule resume_schedule unschedule schedule(timezone) schedule(jitter)""",

@@ -30,7 +30,7 @@ QUEUES = {
     DROP: "max_attempts => 4, lease => '2 s', backoff => 'fixed', backoff_base => '20 ms', keep_completed => '0'",
     LIMIT: "max_attempts => 3, lease => '2 s', timeout => '4 s', backoff => 'linear', backoff_base => '20 ms', backoff_cap => '100 ms'",
     DLQ: "max_attempts => 5, lease => '2 s', backoff => 'exponential', backoff_base => '20 ms', backoff_cap => '200 ms'",
-    ROUTE: "max_attempts => 2, lease => '2 s', backoff => 'function', backoff_function => 'stress.backoff', dead_letter_queue => '%s'"
+    ROUTE: "max_attempts => 2, lease => '2 s', backoff => 'linear', backoff_base => '20 ms', dead_letter_queue => '%s'"
     % DLQ,
     PURGE: "max_attempts => 3, lease => '2 s', backoff_base => '20 ms', backoff_cap => '200 ms', keep_completed => '0'",
 }
@@ -117,13 +117,7 @@ class Run:
 
     def setup(self):
         self.connect()
-        self.sql(
-            "CREATE EXTENSION jobq;"
-            + TABLES
-            + """
-			CREATE FUNCTION stress.backoff(attempt int, error text) RETURNS interval LANGUAGE sql
-				AS $$SELECT attempt * interval '20 ms'$$"""
-        )
+        self.sql("CREATE EXTENSION jobq;" + TABLES)
         if not self.args.rescan:
             self.sql("ALTER SYSTEM SET jobq.rescan_interval = 0")
             self.sql("SELECT pg_reload_conf()")

@@ -68,15 +68,9 @@ old(q{
 		keep_completed => '100 years');
 	SELECT jobq.create_queue('routed', dead_letter_queue => 'dlq');
 	SELECT jobq.create_queue('soon', backoff => 'fixed', backoff_base => '0 s')});
-old(q{
-	CREATE FUNCTION public.wait_for(attempt int, error text) RETURNS interval LANGUAGE sql AS
-		$$ SELECT interval '7 s' $$;
-	SELECT jobq.create_queue('f', backoff => 'function', backoff_function => 'public.wait_for(int, text)')}
-);
 old(q{SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n))}
 );
-old(q{SELECT jobq.enqueue('q', run_at => '2100-01-01'); SELECT jobq.enqueue('routed'); SELECT jobq.enqueue('f')}
-);
+old(q{SELECT jobq.enqueue('q', run_at => '2100-01-01'); SELECT jobq.enqueue('routed')});
 take('completed', 'q', 10);
 take('failed', 'q', 10);
 take('dead', 'q', 5);
@@ -252,16 +246,6 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 		'', "$name: and pass the fence of the old ones");
 	cmp_ok($sql->(q{SELECT jobq.enqueue('q')}), '>', $id, "$name: ids continue");
 	is($sql->("SELECT jobq.complete($job, $new_token)"), 't', "$name: completed");
-	my ($f, $f_token) = split /\|/, $sql->(q{SELECT job_id, token FROM jobq.dequeue('f')});
-	is($sql->("SELECT jobq.fail($f, $f_token, 'x')"),
-		'retry', "$name: the queue's function is found");
-	is( $sql->(
-			"SELECT round(extract(epoch FROM run_at - last_at)) = 7
-				FROM (SELECT run_at, (failures -> -1 ->> 'finished_at')::timestamptz AS last_at
-					FROM jobq.job($f)) x"
-		),
-		't',
-		"$name: and obeyed");
 	is($sql->(q{SELECT jobq.redrive('q')}), '5', "$name: dead letters run again");
 
 	is($sql->($groups), 'a leased 3, b blocked 1, c blocked 1', "$name: groups are as they were");

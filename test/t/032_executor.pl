@@ -571,15 +571,6 @@ subtest 'time' => sub {
 		$got[0]{error},
 		qr/^the handler ran longer than 250 ms \(timeout of the queue\)\n/,
 		'the queue\'s timeout');
-	# what counts a failure has its limit too: the queue's own function for the backoff
-	sql(q{CREATE FUNCTION forever(attempt int, error text) RETURNS interval LANGUAGE plpgsql AS
-		$$BEGIN LOOP END LOOP; END$$;
-		SELECT jobq.create_queue('backoff', max_attempts => 2, backoff => 'function',
-				backoff_function => 'forever', backoff_base => '10 ms'),
-			jobq.set_handler('backoff', 'run')}
-	);
-	is(join(' ', @{ run_one('backoff', 'SELECT 1/0') }{qw(state attempt)}),
-		'dead 2', 'a backoff function that does not end is interrupted');
 	# from outside
 	($id) = enqueue('alice', 'SELECT pg_sleep(60)');
 	becomes(

@@ -4,7 +4,6 @@ use strict;
 use warnings;
 
 use Jobq;
-use JobqSession;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
@@ -93,45 +92,6 @@ subtest 'one database creates more queues than there are slots' => sub {
 	);
 	runs_ok('other', 'handlers of another database run');
 	drop_queues();
-};
-
-subtest 'a backoff function ignores interrupts' => sub {
-	sql(q{CREATE FUNCTION stubborn(int, text) RETURNS interval LANGUAGE plpgsql AS $$
-		BEGIN
-			LOOP
-				BEGIN
-					PERFORM pg_sleep(3600);
-				EXCEPTION WHEN query_canceled THEN
-				END;
-			END LOOP;
-		END $$;
-		SELECT jobq.create_queue('q', backoff => 'function', backoff_function => 'stubborn'), jobq.enqueue('q')}
-	);
-	my $backoff = q{FROM pg_stat_activity WHERE backend_type = 'jobq backoff'};
-	my $worker = JobqSession->new($node);
-	$worker->send(q{SELECT jobq.fail(job_id, token) FROM jobq.dequeue('q')});
-	poll_until('it runs', "SELECT count(*) = 1 $backoff AND wait_event = 'PgSleep'");
-	sql('SELECT pg_cancel_backend(' . $worker->pid . ')');
-	becomes("SELECT count(*) = 0 $backoff",
-		'its process gives up the worker slot, although the session no longer waits');
-	$worker->close;
-	verify_ok($node);
-};
-
-subtest 'sessions call backoff functions without end' => sub {
-	sql(q{CREATE FUNCTION slow(int, text) RETURNS interval LANGUAGE sql AS
-		$$SELECT pg_sleep(0.9); SELECT interval '1 h'$$;
-		SELECT jobq.create_queue('failing', backoff => 'function', backoff_function => 'slow', lease => '1 h');
-		SELECT count(jobq.enqueue('failing')) FROM generate_series(1, 1000)});
-	my @workers = map { JobqSession->new($node) } 1 .. 10;
-	$_->send(q{SELECT count(jobq.fail(job_id, token)) FROM jobq.dequeue('failing', 100)})
-	  for @workers;
-	poll_until('they have the worker slots',
-		q{SELECT count(*) >= 3 FROM pg_stat_activity WHERE backend_type = 'jobq backoff'});
-	runs_ok('other', 'a handler of another database runs');
-	sql('SELECT pg_cancel_backend(' . $_->pid . ')') for @workers;
-	$_->close for @workers;
-	verify_ok($node);
 };
 
 server_alive_ok($node);

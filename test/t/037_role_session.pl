@@ -1,4 +1,4 @@
-# Handlers and backoff functions are subject to what a session of their role is subject to: its
+# Handlers are subject to what a session of their role is subject to: its
 # settings and its libraries, and not those of the superuser.
 use strict;
 use warnings;
@@ -16,14 +16,9 @@ sql(q{CREATE TABLE account (balance int); GRANT ALL ON account TO PUBLIC;
 		EXECUTE statement #>> '{}' INTO result;
 		RETURN result;
 	END $$;
-	CREATE FUNCTION pause(attempt int, statement text) RETURNS interval LANGUAGE plpgsql AS $$
-	BEGIN
-		RAISE 'it says %', public.run(to_jsonb(statement));
-	END $$;
 	GRANT USAGE ON SCHEMA jobq TO PUBLIC; GRANT EXECUTE ON FUNCTION jobq.create_queue TO PUBLIC});
 
-# Creates a role with these settings. It has a queue of its name with a handler, and one with a
-# backoff function.
+# Creates a role with these settings. It has a queue of its name with a handler.
 sub role
 {
 	my ($role, @settings) = @_;
@@ -32,8 +27,6 @@ sub role
 		  . join('', map { "ALTER ROLE $role $_; " } @settings)
 		  . "SET ROLE $role;
 			SELECT jobq.create_queue('$role', max_attempts => 1);
-			SELECT jobq.create_queue('$role.backoff',
-				backoff => 'function', backoff_function => 'pause', backoff_base => '1 h');
 			SELECT jobq.set_handler('$role', 'run', timeout => '1 h')");
 }
 
@@ -47,21 +40,10 @@ sub in_handler
 	return sql("SELECT coalesce(result #>> '{}', last_error) FROM jobq.job($id)");
 }
 
-# Does the same in its backoff function.
-sub in_backoff
-{
-	my ($role, $statement) = @_;
-	sql("SELECT jobq.enqueue('$role.backoff')");
-	my (undef, undef, $warning) = $node->psql('postgres',
-		"SELECT jobq.fail(job_id, token, \$s\$$statement\$s\$) FROM jobq.dequeue('$role.backoff')");
-	return $warning =~ /failed: (?:it says )?(.*)/ ? $1 : $warning;
-}
-
-sub both_like
+sub handler_like
 {
 	my ($role, $statement, $expected, $name) = @_;
-	like(in_handler($role, $statement), $expected, "handler: $name");
-	return like(in_backoff($role, $statement), $expected, "backoff function: $name");
+	return like(in_handler($role, $statement), $expected, $name);
 }
 
 subtest 'settings' => sub {
@@ -74,7 +56,7 @@ subtest 'settings' => sub {
 		current_setting('log_temp_files'), nullif(current_setting('my.mark', true), ''))};
 
 	role('plain');
-	both_like(
+	handler_like(
 		'plain', $look,
 		qr/^5MB 1GB -1$/,
 		'those of the server and the database, and none of the superuser');
@@ -83,12 +65,12 @@ subtest 'settings' => sub {
 		q{SET work_mem = '7MB'},
 		q{SET temp_file_limit = '3MB'},
 		q{IN DATABASE postgres SET temp_file_limit = '2MB'});
-	both_like('limited', $look, qr/^7MB 2MB -1$/, 'those of the role');
+	handler_like('limited', $look, qr/^7MB 2MB -1$/, 'those of the role');
 	in_handler('limited', q{SELECT set_config('work_mem', '8MB', false)});
 	is(in_handler('limited', $look), '7MB 2MB -1', 'the next job has them again');
 
 	role('hasty', q{SET statement_timeout = '200 ms'});
-	both_like('hasty', 'SELECT pg_sleep(3600)', qr/longer than 200 ms/, 'statement_timeout');
+	handler_like('hasty', 'SELECT pg_sleep(3600)', qr/longer than 200 ms/, 'statement_timeout');
 	like(
 		in_handler('hasty', 'SELECT pg_sleep(3600)'),
 		qr/200 ms \(statement_timeout\)/,
@@ -131,30 +113,28 @@ subtest 'CONNECT' => sub {
 	role('banned', 'LOGIN');
 	is(in_handler('plain', 'SELECT 1'), '1', 'a role needs no LOGIN');
 	sql('REVOKE CONNECT ON DATABASE postgres FROM PUBLIC');
-	both_like(
+	handler_like(
 		'banned', 'SELECT 1',
 		qr/may not connect to this database/,
 		'a role that is locked out');
 	sql('ALTER ROLE banned NOLOGIN');
-	both_like('banned', 'SELECT 1', qr/may not connect to this database/, 'also without LOGIN');
+	handler_like('banned', 'SELECT 1', qr/may not connect to this database/, 'also without LOGIN');
 	like(
-		(sqlstate_of($node, "SET ROLE banned; SELECT jobq.$_"))[1],
+		(sqlstate_of($node, "SET ROLE banned; SELECT jobq.set_handler('banned', 'run')"))[1],
 		qr/may not connect to this database/,
-		"$_ is refused")
-	  for q{set_handler('banned', 'run')},
-	  q{alter_queue('banned.backoff', backoff_function => 'pause')};
+		'set_handler is refused');
 	sql('GRANT CONNECT ON DATABASE postgres TO PUBLIC');
 };
 
 subtest 'libraries' => sub {
 	role('guarded', 'SET session_preload_libraries = auto_explain');
-	both_like(
+	handler_like(
 		'guarded', q{SELECT current_setting('auto_explain.log_min_duration')},
 		qr/^-1$/, 'session_preload_libraries');
 	for my $setting (qw(session local))
 	{
 		role("no_$setting", "SET ${setting}_preload_libraries = missing_guard");
-		both_like(
+		handler_like(
 			"no_$setting",
 			'SELECT 1',
 			qr/could not access file.*missing_guard/,
@@ -170,14 +150,12 @@ subtest 'pgaudit' => sub {
 	sql(q{ALTER ROLE CURRENT_USER SET pgaudit.log = 'none'});
 	role('audited', q{SET pgaudit.log = 'read, write'});
 	in_handler('plain', 'SELECT 4711 FROM account');
-	in_backoff('plain', 'SELECT 4712 FROM public.account');
 	in_handler('audited', 'INSERT INTO account VALUES (4713) RETURNING 1');
 	my $log = join "\n", slurp_file($node->logfile) =~ /AUDIT: .*471\d.*/g;
 	like(
 		$log,
 		qr/AUDIT: SESSION,.*READ,SELECT,.*4711/,
 		'a handler is audited, although the superuser is not');
-	like($log, qr/AUDIT: SESSION,.*READ,SELECT,.*4712/, 'so is a backoff function');
 	like($log, qr/AUDIT: SESSION,.*WRITE,INSERT,.*4713/, 'with the classes of its role');
 };
 

@@ -31,8 +31,7 @@ sub at_gate
 
 subtest 'a function is renamed' => sub {
 	sql(q{CREATE SCHEMA app; CREATE FUNCTION one(jobq.delivery) RETURNS int LANGUAGE sql AS 'SELECT 1';
-		CREATE FUNCTION app.pause(int, text) RETURNS interval LANGUAGE sql AS $$SELECT interval '1 h'$$;
-		SELECT jobq.create_queue('renamed', max_attempts => 1, backoff => 'function', backoff_function => 'app.pause');
+		SELECT jobq.create_queue('renamed', max_attempts => 1);
 		SELECT jobq.set_handler('renamed', 'one')});
 	for (
 		'FUNCTION one RENAME TO "First"',
@@ -43,9 +42,6 @@ subtest 'a function is renamed' => sub {
 		my $id = sql(q{SELECT jobq.enqueue('renamed')});
 		becomes("SELECT state = 'completed' FROM jobq.job($id)", 'the handler follows');
 	}
-	is( sql(q{SELECT backoff_function FROM jobq.queues}),
-		'shop.pause(integer,pg_catalog.text)',
-		'so does the backoff function');
 	sql('BEGIN; ALTER SCHEMA shop RENAME TO never; ROLLBACK');
 	is(sql('SELECT usable FROM jobq.handlers'), 't', 'a rollback undoes it');
 	is( (   $node->psql(

@@ -163,14 +163,9 @@ subtest 'dump and restore' => sub {
 };
 
 subtest 'restore the rows of other roles' => sub {
-	sql(q{SELECT jobq.set_handler('theirs', 'jsonb_pretty');
-		CREATE FUNCTION pause(int, text) RETURNS interval LANGUAGE sql AS $$SELECT interval '1 h'$$;
-		SELECT jobq.alter_queue('theirs', backoff => 'function', backoff_function => 'pause');
-		ALTER FUNCTION pause OWNER TO owner}, 'shop');
+	sql(q{SELECT jobq.set_handler('theirs', 'jsonb_pretty')}, 'shop');
 	my $warnings = copy_ok('shop', 'fourth');
 	like($warnings, qr/jsonb_pretty.* does not run/, 'a warning for the handler');
-	like($warnings, qr/Queue "theirs" uses the default backoff/,
-		'and one for the backoff function');
 	my $id = as_owner('fourth', q{SELECT jobq.enqueue('theirs')});
 	as_owner('fourth', q{SELECT jobq.enqueue('teams')});
 	becomes(
@@ -221,8 +216,7 @@ subtest 'attacks' => sub {
 	  'GRANT ALL ON jobq_internal.handler TO owner;
 		GRANT SELECT, UPDATE ON jobq_internal.handler TO owner;
 		UPDATE jobq_internal.handler SET role = role',
-	  'GRANT SELECT ON jobq_internal.job, pg_authid TO owner',
-	  q{SELECT jobq.alter_queue('theirs', backoff_function => 'pause')};
+	  'GRANT SELECT ON jobq_internal.job, pg_authid TO owner';
 	is( as_owner(
 			'shop',
 			"BEGIN;

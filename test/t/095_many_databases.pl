@@ -18,8 +18,7 @@ autovacuum = off
 CONF
 sql('CREATE DATABASE original');
 sql(q{CREATE EXTENSION jobq;
-	CREATE FUNCTION run(jsonb) RETURNS jsonb LANGUAGE sql AS 'SELECT $1';
-	CREATE FUNCTION later(int, text) RETURNS interval LANGUAGE sql AS $$SELECT interval '1 hour'$$},
+	CREATE FUNCTION run(jsonb) RETURNS jsonb LANGUAGE sql AS 'SELECT $1'},
 	'original');
 sql(join ';', map { "CREATE DATABASE $_ TEMPLATE original STRATEGY file_copy" } @databases);
 
@@ -40,17 +39,6 @@ is( scalar(
 		} @databases),
 	0,
 	'each database runs its job');
-
-sql(q{SELECT jobq.create_queue('f', backoff => 'function', backoff_function => 'later')}, 'db1');
-becomes(
-	sub {
-		return sql(
-			q{SELECT jobq.enqueue('f') AS job \gset
-				SELECT jobq.fail(job_id, token) FROM jobq.dequeue('f') \gset
-				SELECT bool_or(run_at > now() + interval '50 min') FROM jobq.jobs WHERE queue = 'f'}, 'db1'
-		) eq 't';
-	},
-	'a backoff function gets a process');
 
 # After a restart, the launcher has to find the databases without a call in them.
 sql(q{SELECT jobq.enqueue('q', '"last"', delay => '2 s')}, $databases[-1]);

@@ -32,9 +32,7 @@ const KINDS = {
 	handlers_stopped: ['Handlers stopped', p => `The handlers of ${p.queue} are stopped`],
 	no_executor: ['No executor', p => `No executor runs the handlers of ${p.queue}`],
 	unconfirmed_handler: ['Not confirmed', p => `A handler of ${p.queue} is not confirmed`],
-	unconfirmed_backoff: ['Not confirmed', p => `The backoff of ${p.queue} is not confirmed`],
 	unusable_handler: ['Handler broken', p => `A handler of ${p.queue} cannot run`],
-	unusable_backoff: ['Backoff broken', p => `The backoff function of ${p.queue} cannot run`],
 	outbox_stalled: ['Outbox stalled', p => `Outbox ${p.key} is stalled`],
 	outbox_refused: ['Jobs refused', p => `Jobs of outbox ${p.key} were refused`],
 	silent_worker: [
