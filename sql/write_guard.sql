@@ -8,7 +8,6 @@ CREATE ROLE regress_jobq_writer IN ROLE pg_write_all_data, pg_read_all_data;
 ALTER DATABASE regress_jobq OWNER TO regress_jobq_owner;
 GRANT USAGE ON SCHEMA jobq, jobq_internal TO regress_jobq_granted;
 GRANT ALL ON ALL TABLES IN SCHEMA jobq, jobq_internal TO regress_jobq_granted;
-GRANT ALL ON ALL SEQUENCES IN SCHEMA jobq, jobq_internal TO regress_jobq_granted;
 CREATE VIEW of_superuser AS TABLE jobq_internal.pause;
 GRANT ALL ON of_superuser TO PUBLIC;
 SELECT jobq.create_queue('q'), jobq.enqueue('q') > 0;
@@ -17,52 +16,41 @@ CREATE VIEW writes AS
 	SELECT format(form, c.oid::regclass, a.attname) AS statement
 	FROM pg_class c
 		JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = 1,
-			unnest(CASE c.relkind
-				WHEN 'S' THEN ARRAY['SELECT setval(%L, 1)', 'SELECT setval(%L, 1, true)']
-				ELSE ARRAY[
-					'INSERT INTO %s DEFAULT VALUES', 'UPDATE %s SET %I = NULL', 'DELETE FROM %s',
-					'TRUNCATE %s', $$COPY %s FROM '/dev/null'$$, 'SELECT FROM %s FOR UPDATE',
-					'WITH d AS (DELETE FROM %s) SELECT', 'EXPLAIN ANALYZE DELETE FROM %s',
-					'MERGE INTO %s USING (SELECT) s ON true WHEN MATCHED THEN DELETE'] END) form
-	WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND c.relkind IN ('r', 'S')
+		unnest(ARRAY[
+			'INSERT INTO %s DEFAULT VALUES', 'INSERT INTO %s DEFAULT VALUES ON CONFLICT DO NOTHING',
+			'UPDATE %s SET %I = NULL', 'DELETE FROM %s', 'TRUNCATE %s', $$COPY %s FROM '/dev/null'$$,
+			'WITH d AS (DELETE FROM %s) SELECT', 'EXPLAIN ANALYZE DELETE FROM %s',
+			'MERGE INTO %s USING (SELECT) s ON true WHEN MATCHED THEN DELETE']) form
+	WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND c.relkind = 'r'
 	UNION ALL VALUES ('DELETE FROM of_superuser');
 CREATE VIEW answers AS
-	SELECT DISTINCT regexp_replace(outcome(statement), 'to jobq\w*\.\w+', 'to T')
+	SELECT DISTINCT regexp_replace(outcome(statement), '(write to|for table) [\w.]+', '\1 T')
 	FROM writes ORDER BY 1;
 GRANT SELECT ON answers TO PUBLIC;
 SET ROLE regress_jobq_owner;
 TABLE answers;
-SELECT outcome('SET jobq.allow_restore = on');
-RESET ROLE;
-
--- The setting is only for the owner of the database.
-SET jobq.allow_restore = on;
 SET ROLE regress_jobq_granted;
 TABLE answers;
+RESET ROLE;
+SET session_replication_role = replica;
 SET ROLE regress_jobq_writer;
 TABLE answers;
+RESET ROLE;
+RESET session_replication_role;
 
--- It allows what a dump does, and nothing else.
-SET ROLE regress_jobq_owner;
-PREPARE restore AS INSERT INTO jobq_internal.resource_fence VALUES (current_user, 1, now()) ON CONFLICT DO NOTHING;
-EXECUTE restore;
-COPY jobq_internal.resource_fence FROM stdin;
-copied	2	2000-01-01
-\.
-SELECT pg_catalog.setval('jobq_internal.queue_id_seq', 7, true);
-SELECT resource, last_value FROM jobq_internal.resource_fence, jobq_internal.queue_id_seq ORDER BY 1;
-SELECT left(outcome(statement), 5) FROM unnest(
-	ARRAY['DELETE FROM jobq_internal.resource_fence',
-		'INSERT INTO jobq_internal.resource_fence TABLE jobq_internal.resource_fence
-			ON CONFLICT (resource) DO UPDATE SET token = 0',
-		'INSERT INTO jobq_internal.resource_fence SELECT rolpassword, 1, now() FROM pg_authid',
-		$$COPY jobq_internal.resource_fence FROM PROGRAM 'true'$$]) statement;
+-- Not even a role with the TRIGGER privilege can get rid of the guard.
+SET ROLE regress_jobq_granted;
+SELECT split_part(outcome(statement), ' | ', 1) FROM unnest(ARRAY[
+	'CREATE OR REPLACE TRIGGER write_guard BEFORE UPDATE ON jobq_internal.handler
+		FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()',
+	'ALTER TABLE jobq_internal.handler DISABLE TRIGGER write_guard',
+	'DROP TRIGGER write_guard ON jobq_internal.handler',
+	'DROP FUNCTION jobq_internal.write_guard CASCADE']) statement;
 RESET ROLE;
-RESET jobq.allow_restore;
-SELECT jobq.adopt();
-SET ROLE regress_jobq_owner;
-SELECT left(outcome('EXECUTE restore'), 5);
-RESET ROLE;
+
+-- No public view passes a write on to a table, not even for a superuser.
+SELECT relname FROM pg_class
+	WHERE relnamespace = 'jobq'::regnamespace AND relkind = 'v' AND pg_relation_is_updatable(oid, true) <> 0;
 
 -- No user can insert an unknown code, and each column of codes has a constraint.
 PREPARE dead_in_history AS

@@ -14,7 +14,6 @@
 #include "cache/installation.h"
 #include "hooks/commit.h"
 #include "hooks/utility.h"
-#include "hooks/view_guard.h"
 #include "hooks/write_guard.h"
 #include "shmem/shmem.h"
 #include "transaction/xact.h"
@@ -23,6 +22,7 @@ PG_MODULE_MAGIC;
 
 PG_FUNCTION_INFO_V1(jobq_register_database);
 PG_FUNCTION_INFO_V1(jobq_settings_changed);
+PG_FUNCTION_INFO_V1(jobq_write_guard);
 
 void _PG_init(void);
 
@@ -40,8 +40,6 @@ _PG_init(void)
 	shmem_init();
 	installation_init();
 	commit_init();
-	view_guard_init();
-	write_guard_init();
 	utility_init();
 	if (!IsBinaryUpgrade)
 		launcher_register();
@@ -66,5 +64,14 @@ jobq_settings_changed(PG_FUNCTION_ARGS)
 {
 	if (installation_extension_oid(true) != InvalidOid)
 		installation_settings_changed();
+	PG_RETURN_POINTER(NULL);
+}
+
+/* Trigger function of every table: raises 42501 unless the user is a superuser. */
+Datum
+jobq_write_guard(PG_FUNCTION_ARGS)
+{
+	if (CALLED_AS_TRIGGER(fcinfo))
+		write_guard_check((TriggerData *) fcinfo->context);
 	PG_RETURN_POINTER(NULL);
 }

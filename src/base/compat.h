@@ -74,13 +74,6 @@ index_beginscan_compat(Relation heap, Relation index, Snapshot snapshot, int nke
 #endif
 }
 
-/* The last argument of post_parse_analyze_hook. */
-#if PG_VERSION_NUM >= 190000
-#define JumbleStateCompat const JumbleState
-#else
-#define JumbleStateCompat JumbleState
-#endif
-
 /* Begins a scan of all rows of a table. */
 static inline TableScanDesc
 table_beginscan_compat(Relation table, Snapshot snapshot)
@@ -255,20 +248,6 @@ function_aclcheck_compat(Oid function, Oid role)
 	return object_aclcheck(ProcedureRelationId, function, role, ACL_EXECUTE);
 #else
 	return pg_proc_aclcheck(function, role, ACL_EXECUTE);
-#endif
-}
-
-/* Returns where a plan has the privileges that it needs on a relation, or NULL if it has none. */
-static inline AclMode *
-required_privileges_compat(PlannedStmt *plan, RangeTblEntry *entry)
-{
-#if PG_VERSION_NUM >= 160000
-	if (entry->perminfoindex == 0)
-		return NULL;
-	return &list_nth_node(RTEPermissionInfo, plan->permInfos, entry->perminfoindex - 1)
-				->requiredPerms;
-#else
-	return entry->rtekind == RTE_RELATION ? &entry->requiredPerms : NULL;
 #endif
 }
 

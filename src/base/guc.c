@@ -15,7 +15,6 @@
 
 bool jobq_enabled = true;
 bool jobq_test = false;
-bool jobq_allow_restore = false;
 int jobq_max_databases = 256;
 int jobq_max_queues = 1024;
 int jobq_max_cursors = 4096;
@@ -66,11 +65,6 @@ guc_init(void)
 		"run jobs without adopt(). Set it with ALTER DATABASE, or for a whole server for "
 		"development. Never set it in production, or for a single session.",
 		&jobq_test, false, PGC_SUSET, 0, NULL, NULL, NULL);
-	DefineCustomBoolVariable("jobq.allow_restore",
-							 "Allows the owner of a database to restore the tables of jobq.",
-							 "Set it only for a role that you trust, because a forged dump can "
-							 "crash the server.",
-							 &jobq_allow_restore, false, PGC_SUSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("jobq.max_databases",
 							"Number of databases of this server that can have the extension.",
 							"In further databases, jobq raises 53400.", &jobq_max_databases, 256, 1,

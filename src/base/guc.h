@@ -4,7 +4,6 @@
 
 extern bool jobq_enabled;
 extern bool jobq_test;
-extern bool jobq_allow_restore;
 extern int jobq_max_databases;
 extern int jobq_max_queues;
 extern int jobq_max_cursors;

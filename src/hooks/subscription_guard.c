@@ -3,8 +3,8 @@
  * subscription_guard.c
  *		Checks which tables a subscription writes.
  *
- * Replication writes without the executor, so write_guard.c does not see it. A subscription applies
- * the changes of those tables that the publication had when the subscription was created or
+ * Replicated rows fire no statement-level triggers, so they bypass write_guard.c. A subscription
+ * applies changes only to the tables that the publication had when the subscription was created or
  * refreshed. So it is enough to look at it whenever it changes.
  *
  *-------------------------------------------------------------------------

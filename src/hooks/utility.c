@@ -7,7 +7,6 @@
  */
 #include "postgres.h"
 
-#include "access/xlog.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_proc.h"
@@ -15,7 +14,6 @@
 #include "commands/extension.h"
 #include "miscadmin.h"
 #include "tcop/utility.h"
-#include "utils/lsyscache.h"
 
 #include "admin/adopt.h"
 #include "admin/role_commands.h"
@@ -27,7 +25,6 @@
 #include "hooks/subscription_guard.h"
 #include "hooks/table_guard.h"
 #include "hooks/utility.h"
-#include "hooks/view_guard.h"
 #include "hooks/write_guard.h"
 #include "shmem/shmem.h"
 
@@ -47,25 +44,15 @@ needs_bootstrap_superuser(void)
 		   CurrentExtensionObject == get_extension_oid("jobq", true);
 }
 
-/*
- * Returns the table into which a statement copies rows, or InvalidOid. Replaces the statement by
- * one that names the schema. Otherwise the server could find a table of jobq in place of the one
- * that the guard has seen, after another session has dropped or renamed it.
- */
+/* Returns the table that a COPY FROM statement names, or InvalidOid. Takes no lock. */
 static Oid
-copy_target(PlannedStmt **planned)
+copy_target(const Node *statement)
 {
-	CopyStmt *copy = (CopyStmt *) (*planned)->utilityStmt;
-	Oid relid;
+	const CopyStmt *copy = (const CopyStmt *) statement;
 
-	if (!IsA(copy, CopyStmt) || !copy->is_from || RecoveryInProgress())
+	if (!IsA(statement, CopyStmt) || !copy->is_from)
 		return InvalidOid;
-	relid = RangeVarGetRelid(copy->relation, RowExclusiveLock, false);
-	view_guard_check(relid, CMD_INSERT);
-	*planned = copyObjectImpl(*planned);
-	castNode(CopyStmt, (*planned)->utilityStmt)->relation->schemaname =
-		get_namespace_name_or_temp(get_rel_namespace(relid));
-	return relid;
+	return RangeVarGetRelid(copy->relation, NoLock, true);
 }
 
 /* Lets the server execute a statement, unless the guard of the tables refuses it. */
@@ -120,13 +107,13 @@ process_utility(PlannedStmt *planned, const char *sql, bool read_only_tree,
 	planned = owner_grants_execute(planned);
 	if (planned == NULL)
 		return;
-	copied = copy_target(&planned);
+	copied = copy_target(planned->utilityStmt);
+	if (OidIsValid(copied))
+		write_guard_check_copy(copied);
 	dropped = database_commands_prepare(planned->utilityStmt, context == PROCESS_UTILITY_TOPLEVEL);
 	if (tag == T_AlterSubscriptionStmt || tag == T_DropSubscriptionStmt)
 		adopt_renew_subscriber_mark();
-	if (!OidIsValid(copied) ||
-		!write_guard_copy((CopyStmt *) planned->utilityStmt, copied, completion))
-		execute(planned, sql, read_only_tree, context, params, environment, dest, completion);
+	execute(planned, sql, read_only_tree, context, params, environment, dest, completion);
 
 	/* A statement that can end its transaction, such as CALL, may have been freed by now. */
 	if (tag == T_AlterExtensionContentsStmt)
@@ -159,8 +146,6 @@ object_access(ObjectAccessType access, Oid catalog, Oid object, int column, void
 	}
 	if (access == OAT_POST_ALTER)
 		function_renames_note(catalog, object);
-	if (access == OAT_TRUNCATE)
-		(void) write_guard_check(object, ACL_TRUNCATE);
 	/* The flag is false while the server computes the search path. */
 	if (access == OAT_NAMESPACE_SEARCH &&
 		((ObjectAccessNamespaceSearch *) arg)->ereport_on_violation)

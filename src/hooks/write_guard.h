@@ -2,11 +2,9 @@
 #ifndef JOBQ_WRITE_GUARD_H
 #define JOBQ_WRITE_GUARD_H
 
-#include "nodes/parsenodes.h"
-#include "tcop/cmdtag.h"
+#include "commands/trigger.h"
 
-extern void write_guard_init(void);
-extern bool write_guard_check(Oid relid, AclMode privileges);
-extern bool write_guard_copy(const CopyStmt *copy, Oid relid, QueryCompletion *completion);
+extern void write_guard_check(const TriggerData *trigger);
+extern void write_guard_check_copy(Oid relid);
 
 #endif

@@ -26,8 +26,8 @@ check_handler(void *handler)
 }
 
 /*
- * Returns why a handler cannot run, or NULL. The check runs as the owner of jobq, since the user may
- * not be allowed to use the schema of the function.
+ * Returns why a handler cannot run, or NULL. The check runs as the owner of jobq, since the user
+ * may not be allowed to use the function's schema.
  */
 static ErrorData *
 handler_error(const Handler *handler)

@@ -304,24 +304,3 @@ SELECT format(E'CREATE VIEW @extschema@.%1$I AS\nSELECT %2$s FROM jobq_router.%1
 		WHEN 'status' THEN ' GROUP BY v.queue ORDER BY v.queue'
 		WHEN 'workers' THEN ' GROUP BY v.worker, v.queue' ELSE '' END)
 FROM v GROUP BY name ORDER BY name;
-
--- A write to a view gets the error that it gets in jobq, which names the function to call.
-CREATE FUNCTION pg_temp.error_of(statement text, OUT message text, OUT hint text)
-	LANGUAGE plpgsql
-AS $$
-BEGIN
-	EXECUTE statement;
-EXCEPTION WHEN object_not_in_prerequisite_state THEN
-	GET STACKED DIAGNOSTICS message = MESSAGE_TEXT, hint = PG_EXCEPTION_HINT;
-END
-$$;
-
-SELECT replace(format(E'CREATE RULE no_%s AS ON %s TO jobq.%I DO INSTEAD\n'
-	'\tSELECT FROM jobq_router.refuse_write(%L, %L);',
-	lower(command), command, name, message, hint), 'jobq.', '@extschema@.')
-FROM v,
-	(VALUES ('INSERT', 'INTO jobq.%I DEFAULT VALUES'), ('UPDATE', 'jobq.%I SET %I = NULL'),
-		('DELETE', 'FROM jobq.%I')) c (command, rest),
-	pg_temp.error_of(command || ' ' || format(rest, name, v.column))
-WHERE n = 1
-ORDER BY name, command;

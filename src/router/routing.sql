@@ -273,16 +273,6 @@ CREATE FUNCTION jobq_router.fix(at int, fix text) RETURNS text
 		THEN regexp_replace(fix, 'jobq', '@extschema@')
 		ELSE '-- On shard ' || at::text || ': ' || ltrim(fix, '- ') END;
 
--- The rules of the views call this. It is IMMUTABLE so that the planner runs it, which is before
--- the server finds that a role has no privilege to write the view.
-CREATE FUNCTION jobq_router.refuse_write(message text, hint text) RETURNS boolean
-	LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-	RAISE object_not_in_prerequisite_state USING MESSAGE = message, HINT = hint;
-END
-$$;
-
 CREATE FUNCTION jobq_router.refuse(name text) RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$

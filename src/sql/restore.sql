@@ -1,18 +1,28 @@
--- The checks of the rows that a restore inserts (src/hooks/write_guard.c). jobq writes most rows
--- without the executor, so these checks cost a job nothing.
+-- The checks on SQL statements that write jobq's tables, such as those of a restore. jobq writes
+-- most rows without the executor, so these checks cost a job nothing.
 
--- Some rows name a role with whose privileges jobq runs a function. Such a row takes effect only if
--- the role exists, and the user could become it. The dump is still restored, and adopt() says what
--- is left to confirm.
-CREATE FUNCTION jobq_internal.may_become(role text) RETURNS boolean LANGUAGE sql STABLE
-RETURN EXISTS (
-	SELECT FROM pg_roles r
-	WHERE r.rolname::text = role AND pg_has_role(r.oid,
-		CASE WHEN current_setting('server_version_num')::int >= 160000
-			THEN 'SET' ELSE 'MEMBER' END));
-COMMENT ON FUNCTION jobq_internal.may_become IS
-'Internal: returns whether the role exists, and the current user can become it.';
+CREATE FUNCTION jobq_internal.write_guard()
+	RETURNS trigger LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_write_guard';
+COMMENT ON FUNCTION jobq_internal.write_guard IS
+'Internal: the trigger that lets only superusers write the tables of jobq.';
 
+-- ALWAYS keeps a role that may set session_replication_role from bypassing the trigger.
+DO $do$
+DECLARE
+	guarded regclass;
+BEGIN
+	FOR guarded IN SELECT oid FROM pg_class
+		WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind = 'r'
+	LOOP
+		EXECUTE format('CREATE TRIGGER write_guard BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE
+			ON %s FOR EACH STATEMENT EXECUTE FUNCTION jobq_internal.write_guard()', guarded);
+		EXECUTE format('ALTER TABLE %s ENABLE ALWAYS TRIGGER write_guard', guarded);
+	END LOOP;
+END
+$do$;
+
+-- If a restored handler's role does not exist, a role that later gets this name must not run the
+-- handler. The dump is still restored, and adopt() lists the handlers to confirm.
 CREATE FUNCTION jobq_internal.unconfirm() RETURNS trigger
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -25,7 +35,8 @@ COMMENT ON FUNCTION jobq_internal.unconfirm IS
 'Internal: the trigger that keeps restored code from running as another role.';
 
 CREATE TRIGGER restore BEFORE INSERT ON jobq_internal.handler FOR EACH ROW
-	WHEN (NOT jobq_internal.may_become(NEW.role)) EXECUTE FUNCTION jobq_internal.unconfirm();
+	WHEN (to_regrole(quote_ident(NEW.role::text)) IS NULL)
+	EXECUTE FUNCTION jobq_internal.unconfirm();
 ALTER TABLE jobq_internal.handler ENABLE ALWAYS TRIGGER restore;
 
 -- A dump with INSERT statements begins with this table. jobq notices a COPY into any table.

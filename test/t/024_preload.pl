@@ -26,8 +26,8 @@ my $before = sql($states);
 
 # Written in SQL alone, or about their argument alone: they need no library, so they work, or say
 # why not. (fence() guards data in databases that run no jobs.)
-my %plain = map { $_ => 1 }
-  qw(may_become clock discard_outbox _error_kind outboxes retry_outbox schedule_next);
+my %plain =
+  map { $_ => 1 } qw(clock discard_outbox _error_kind outboxes retry_outbox schedule_next);
 
 sub all_refused
 {

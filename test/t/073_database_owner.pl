@@ -1,5 +1,5 @@
-# The owner of a database, who is no superuser, installs, administers, dumps and restores jobq, and
-# gains no other role by that.
+# The owner of a database, who is no superuser, installs, administers and dumps jobq, and gains no
+# other role by that.
 use strict;
 use warnings;
 
@@ -9,8 +9,8 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 $node = jobq_node('main', extension => 0, conf => "log_statement = none\n");
-sql(q{CREATE ROLE owner LOGIN CREATEDB; CREATE ROLE team LOGIN; CREATE ROLE app LOGIN; GRANT team TO owner;
-	GRANT SET ON PARAMETER session_replication_role TO owner});
+sql(q{CREATE ROLE owner LOGIN CREATEDB; CREATE ROLE team LOGIN; CREATE ROLE app LOGIN; GRANT team TO owner}
+);
 my $super = sql('SELECT current_user');
 my $dump = PostgreSQL::Test::Utils::tempdir() . '/dump';
 my @login = ('-h', $node->host, '-p', $node->port, '-U', 'owner');
@@ -30,14 +30,16 @@ sub state_as
 	return $state;
 }
 
-# Dumps a database and restores it into a new one, both as the owner. Returns the warnings of adopt().
+# The owner dumps a database, a superuser restores it into a new one, and the owner adopts that.
+# Returns the warnings of adopt().
 sub copy_ok
 {
 	my ($from, $to, @options) = @_;
 
 	as_owner('postgres', "CREATE DATABASE $to");
 	command_ok([ 'pg_dump', @login, @options, '-Fc', '-f', $dump, $from ], "the owner dumps $from");
-	command_ok([ 'pg_restore', @login, '-j', 2, '-d', $to, $dump ], "and restores it as $to");
+	$node->command_ok([ 'pg_restore', '-j', 2, '-d', $to, $dump ],
+		"a superuser restores it as $to");
 	my (undef, undef, $warnings) =
 	  $node->psql($to, 'SELECT jobq.adopt()', extra_params => [ '-U', 'owner' ]);
 	return $warnings;
@@ -127,19 +129,36 @@ subtest 'dump and restore' => sub {
 		'the owner needs nothing for a dump');
 	command_fails_like(
 		[ 'pg_restore', @login, '-d', 'refused', $dump ],
-		qr/permission denied to write to jobq_internal\.job\b.*allow_restore/s,
-		'but a superuser must allow a restore');
+		qr/permission denied to write to jobq_internal\.job\b.*as a superuser.*--exclude-table-data/s,
+		'but cannot restore it, and learns what to do');
 	is( sql('SELECT (SELECT count(*) FROM jobq_internal.job), is_called
 			FROM jobq_internal.job_block_seq',
 			'refused'),
 		'0|f',
 		'nothing has arrived');
-	sql('ALTER ROLE owner SET jobq.allow_restore = on');
+
+	as_owner('shop', 'CREATE TABLE orders AS SELECT 1 AS id');
+	for ([ '--schema-only', 0 ], [ '--exclude-table-data=jobq*.*', 1 ])
+	{
+		my ($option, $orders) = @$_;
+		as_owner('postgres', 'CREATE DATABASE partial');
+		command_ok([ 'pg_dump', @login, $option, '-Fc', '-f', $dump, 'shop' ],
+			"a dump with $option");
+		command_ok([ 'pg_restore', @login, '-d', 'partial', $dump ],
+			'needs no superuser to restore');
+		is(as_owner('partial', 'SELECT count(*) FROM orders'), $orders, "the application's rows");
+		is( as_owner(
+				'partial', q{SELECT jobq.create_queue('mail'), jobq.enqueue('mail') > 0;
+				SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mail', 10)}),
+			"t|t\nt",
+			'jobq is empty, and works without adopt()');
+		verify_ok($node, undef, 'partial');
+		as_owner('postgres', 'DROP DATABASE partial');
+	}
 
 	my ($last_lane) = slurp_file('src/base/lanes.h') =~ /= (\d+),[^\n]*\n\s*NUM_LANES/;
 	is( state_as(
-			'owner',
-			'shop',
+			$super, 'shop',
 			"BEGIN;
 				INSERT INTO jobq_internal.ready (seq, queue_id, attempt, lane, priority)
 					VALUES (1, 1, 0, $last_lane, 0)"
@@ -157,13 +176,15 @@ subtest 'dump and restore' => sub {
 		'f', 'revoke_queue removes them');
 	becomes(
 		q{SELECT result = '"team"' FROM jobq.jobs WHERE queue = 'teams'},
-		'the handler of a role that it can become runs',
+		'a handler keeps its role',
 		db => 'third');
 	verify_ok($node, undef, 'third');
 };
 
-subtest 'restore the rows of other roles' => sub {
-	sql(q{SELECT jobq.set_handler('theirs', 'jsonb_pretty')}, 'shop');
+subtest 'restore a handler whose role is missing' => sub {
+	sql(q{CREATE ROLE gone SUPERUSER; SET ROLE gone;
+		SELECT jobq.set_handler('theirs', 'jsonb_pretty');
+		RESET ROLE; DROP ROLE gone}, 'shop');
 	my $warnings = copy_ok('shop', 'fourth');
 	like($warnings, qr/jsonb_pretty.* does not run/, 'a warning for the handler');
 	my $id = as_owner('fourth', q{SELECT jobq.enqueue('theirs')});
@@ -206,7 +227,7 @@ subtest 'attacks' => sub {
 		VALUES (1, 'x', 'pg_catalog.jsonb_pretty(jsonb)', '$super', '', 1, '1 s')";
 
 	is(state_as('owner', 'shop', $_), '42501', $_)
-	  for "UPDATE jobq_internal.handler SET role = '$super'",
+	  for $handler, "UPDATE jobq_internal.handler SET role = '$super'",
 	  "UPDATE jobq_internal.queue SET owner = '$super'", 'DELETE FROM jobq_internal.identity',
 	  'CREATE TRIGGER t BEFORE INSERT ON jobq_internal.queue EXECUTE FUNCTION jobq_internal.settings_changed()',
 	  'CREATE INDEX ON jobq_internal.job (name)', 'ALTER FUNCTION jobq.enqueue SECURITY DEFINER',
@@ -217,17 +238,7 @@ subtest 'attacks' => sub {
 		GRANT SELECT, UPDATE ON jobq_internal.handler TO owner;
 		UPDATE jobq_internal.handler SET role = role',
 	  'GRANT SELECT ON jobq_internal.job, pg_authid TO owner';
-	is( as_owner(
-			'shop',
-			"BEGIN;
-				SET client_min_messages = error;
-				SET session_replication_role = replica;
-				$handler RETURNING confirmed;
-				ROLLBACK"
-		),
-		'f',
-		'session_replication_role does not help');
-	is(state_as('owner', 'shop', $_), '23514', 'a row that would lead outside of an array')
+	is(state_as($super, 'shop', $_), '23514', 'a row that would lead outside of an array')
 	  for
 	  'INSERT INTO jobq_internal.ready (seq, queue_id, attempt, lane, priority) VALUES (1, 1, 0, 32767, 0)',
 	  q{INSERT INTO jobq_internal.lease (token, started, lease_until, cancel, queue_id, job_ids,

@@ -175,12 +175,7 @@ sql(q{SELECT jobq.grant_queue('mail', 'clerk', '{consume}')});
 is(sql(q{SET SESSION AUTHORIZATION clerk; SELECT queue FROM jobq.queues}),
 	'mail', 'a role sees its queues in the views');
 
-like(
-	(   sqlstate_of(
-			$router, "SET SESSION AUTHORIZATION $_; DELETE FROM jobq.queues WHERE queue = 'mail'")
-	)[1],
-	qr/55000.*HINT:  Call jobq\.drop_queue\(\)/s,
-	"a write to a view names the function, for $_") for 'clerk', 'DEFAULT';
+is((sqlstate_of($router, 'DELETE FROM jobq.queues'))[0], '55000', 'the views are read-only');
 
 # A fix runs on the router, though only one shard has its queue.
 sql(q{SELECT jobq.create_queue('it''s', lease => '1 day'), jobq.enqueue('it''s')});
