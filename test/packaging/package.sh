@@ -103,6 +103,9 @@ step 'the tools'
 quiet apt-get install -y ./jobq-tools_*.deb ./jobq-web_*.deb
 ! ldd /usr/bin/jobq-run &>/dev/null || die 'jobq-run is not static'
 quiet jobq-run --version
+unit=$(dpkg -L jobq-run | grep '/jobq-run@\.service$') || die 'jobq-run has no systemd unit'
+grep -q '^ExecStart=/usr/bin/jobq-run ' "$unit" || die "the unit has $(grep ExecStart "$unit")"
+! command -v systemd-analyze >/dev/null || systemd-analyze verify "$unit"
 # It shows a round, and continues until it is stopped.
 setpriv --reuid=postgres --regid=postgres --init-groups jobq-top -v clear=0 >jobq-top.log 2>&1 &
 top=$!
