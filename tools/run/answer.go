@@ -25,6 +25,9 @@ func readAnswer(response *http.Response) ([]byte, error) {
 	if code/100 == 2 {
 		return readSuccess(status, response)
 	}
+	if location := locationOf(response); code/100 == 3 && location != "" {
+		status += " (Location: " + location + ")"
+	}
 	var excerpt []byte
 	if code != http.StatusSwitchingProtocols { // no context would end the reading of that body
 		excerpt, _ = io.ReadAll(io.LimitReader(response.Body, maxExcerpt))
@@ -39,6 +42,16 @@ func readAnswer(response *http.Response) ([]byte, error) {
 		}
 	}
 	return nil, errors.New(why)
+}
+
+// locationOf returns the Location header for an error message. If the request has a query string,
+// the location's is hidden, because it often repeats the request's, which may contain an API key.
+func locationOf(response *http.Response) string {
+	location := response.Header.Get("Location")
+	if base, _, found := strings.Cut(location, "?"); found && response.Request.URL.RawQuery != "" {
+		location = base + "?..."
+	}
+	return storable(first([]byte(location), maxExcerpt))
 }
 
 // readSuccess reads the whole body, because the application works until its end, and can still fail.

@@ -77,6 +77,21 @@ func TestOutcomesOfRequests(t *testing.T) {
 	}
 }
 
+func TestRedirectShowsItsLocation(t *testing.T) {
+	f := setUp(t, "")
+	server := f.serve(func(w http.ResponseWriter, r *http.Request) {
+		http.Redirect(w, r, "/login?next="+r.RequestURI, http.StatusFound)
+	})
+	for path, want := range map[string]string{
+		"/jobs":            "/login?next=/jobs",
+		"/jobs?key=secret": "/login?...",
+	} {
+		id := f.enqueue("{}", "")
+		f.drain("--url", server.URL+path)
+		f.equal(path, outcome(id), "delayed 1 HTTP 302 Found (Location: "+want+")")
+	}
+}
+
 func TestRetryAfter(t *testing.T) {
 	f := setUp(t, "")
 	for value, want := range map[string]string{
