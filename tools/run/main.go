@@ -43,10 +43,8 @@ type settings struct {
 }
 
 func main() {
-	roles := map[string]func(){reaperName: standReaper, guardName: guard, sentinelName: standSentinel}
-	if role := roles[os.Args[0]]; role != nil {
-		_ = os.WriteFile("/proc/self/comm", []byte(os.Args[0]), 0) // ps and pkill would see "exe"
-		role()
+	if os.Args[0] == supervisorName {
+		supervise(os.Args[1], os.Args[2:])
 		return
 	}
 	s, err := parse(os.Args[1:])
@@ -67,6 +65,8 @@ func parse(args []string) (s settings, err error) {
 	address := flags.String("url", "", "send each job to this `URL` as a POST")
 	headers := flags.StringArray("header", nil, "add this `'Name: value'` to each request")
 	insecure := flags.Bool("insecure", false, "allow signed requests by plain http to another host")
+	copyOutput := flags.Bool("copy-output", false,
+		"copy the command's stdout and stderr to jobq-run's own")
 	jobs := flags.Int("jobs", 0, "run `N` jobs of each queue at a time (10 for a URL, 1 for a command)")
 	untilEmpty := flags.Bool("until-empty", false, "exit when no job is ready")
 	maxJobs := flags.Int("max-jobs", 0, "exit after `N` jobs")
@@ -98,13 +98,15 @@ func parse(args []string) (s settings, err error) {
 		err = errors.New("--jobs and --max-jobs must be 1 or more")
 	case !(*stopAfter >= 0 && *stopAfter <= 1e9):
 		err = errors.New("--stop-after must be between 0 and 1000000000 seconds")
+	case len(command) == 0 && *copyOutput:
+		err = errors.New("--copy-output needs a command")
 	case len(command) == 0:
 		slots = 10
 		s.target, err = newEndpoint(*address, *headers, *insecure)
 	case len(*headers) > 0 || *insecure:
 		err = errors.New("--header and --insecure need --url")
 	default:
-		s.target = newProgram(command)
+		s.target = &program{args: command, copyOutput: *copyOutput}
 	}
 	if *jobs > 0 {
 		slots = *jobs
@@ -133,15 +135,14 @@ func work(s settings) error {
 	worker := jobq.NewWorker(os.Getenv("DATABASE_URL"), s.queues, s.options...)
 	// A closed standard error must not end the worker. A command would inherit signal.Ignore.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
-	// The kernel reaps what starts the reaper, and each orphan if this is the init of a container.
-	// No command inherits that, because its guard has a handler again.
+	// Let the kernel reap supervisors, and also orphans if this is PID 1 in a container. Commands
+	// do not inherit this setting, because the supervisor's Go runtime installs a handler again.
 	signal.Ignore(syscall.SIGCHLD)
 	if !signal.Ignored(syscall.SIGHUP) { // as it is after nohup
 		hangUp := make(chan os.Signal, 1)
 		signal.Notify(hangUp, syscall.SIGHUP)
 		go func() { <-hangUp; worker.Stop() }()
 	}
-	reserveThreads(8)
 	r := &runner{worker: worker, target: s.target}
 	for queue := range s.queues {
 		jobq.Handle(worker, jobq.Define[json.RawMessage]("*", queue), r.handle)
@@ -158,9 +159,6 @@ func work(s settings) error {
 			return fmt.Errorf("--health: %w", err)
 		}
 		go (&http.Server{Handler: worker, ReadTimeout: 10 * time.Second}).Serve(listener)
-	}
-	if p, isProgram := s.target.(*program); isProgram {
-		defer p.close()
 	}
 	return worker.RunUntilSignal()
 }
@@ -193,6 +191,25 @@ func (logger) print(level, message string) {
 	if written == nil || isClosed(written) {
 		written = make(chan struct{})
 		go func(done chan struct{}) { defer close(done); log.Println(level, line.String()) }(written)
-		waitFor(time.Second, written, nil)
+		closesWithin(time.Second, written)
+	}
+}
+
+// closesWithin waits until c is closed, and returns false if the limit passes first.
+func closesWithin(limit time.Duration, c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	case <-time.After(limit):
+		return false
+	}
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
 	}
 }

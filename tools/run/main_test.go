@@ -38,9 +38,6 @@ func TestMain(m *testing.M) {
 				*setting = value
 			}
 		}
-		if delay, err := time.ParseDuration(os.Getenv("JOBQ_RUN_SLOW_GUARD")); err == nil && os.Args[0] == guardName {
-			time.Sleep(delay)
-		}
 		main()
 		return
 	}
@@ -140,7 +137,12 @@ func (f *fixture) command(args ...string) *exec.Cmd {
 
 // start starts a worker for the queue, which logs to the file "log".
 func (f *fixture) start(args ...string) *exec.Cmd {
-	worker, log := f.command(append([]string{f.queue}, args...)...), must(os.Create(filepath.Join(f.dir, "log")))
+	return f.launch(f.command(append([]string{f.queue}, args...)...))
+}
+
+// launch is start for a worker that the test has prepared itself.
+func (f *fixture) launch(worker *exec.Cmd) *exec.Cmd {
+	log := must(os.Create(filepath.Join(f.dir, "log")))
 	defer log.Close()
 	worker.Stderr = log
 	must(0, worker.Start())
@@ -179,6 +181,7 @@ func TestCommandLine(t *testing.T) {
 		{"", "q --jobs 0 -- true", "1 or more"},
 		{"", "q --stop-after NaN -- true", "--stop-after must"},
 		{"", "q --header A:b -- true", "need --url"},
+		{"", "q --copy-output --url http://h", "needs a command"},
 		{"", "q q* -- true", "overlap"},
 		{"", "q --health 99999 -- true", "--health"},
 		{"", "q --url http://u:hush@h:port", "valid URL"},

@@ -29,10 +29,10 @@ type (
 	away       struct{ error }
 	unanswered struct{ error } // the connection has broken, before or after the target got the job
 
-	// terminated says that another program has sent a signal, perhaps to stop the whole service.
-	terminated struct {
+	// signaled means that a signal killed the command. During shutdown, the job is released.
+	signaled struct {
 		error
-		stopWithin time.Duration // how much later such a stop may reach the worker
+		stopWithin time.Duration // how long to wait for the worker's shutdown to begin
 	}
 )
 
@@ -50,7 +50,7 @@ type runner struct {
 
 func (r *runner) handle(ctx context.Context, _ json.RawMessage, job *jobq.Job) (any, error) {
 	output, err := r.target.run(ctx, job, r.factsOf(job))
-	var signalled terminated
+	var killed signaled
 	switch {
 	case errors.As(err, &away{}):
 		r.pauseUntilBack(err)
@@ -60,8 +60,8 @@ func (r *runner) handle(ctx context.Context, _ json.RawMessage, job *jobq.Job) (
 		if reason := r.target.probe(); reason != nil {
 			r.pauseUntilBack(reason)
 		}
-	case errors.As(err, &signalled) && r.stopsSoon(ctx, signalled.stopWithin):
-		// To stop a service, systemd signals all of its processes.
+	case errors.As(err, &killed) && r.stopsSoon(ctx, killed.stopWithin):
+		// By default, systemd stops a service by signaling all of its processes.
 		return nil, jobq.Snooze(0, err.Error())
 	}
 	return resultOf(output), err

@@ -1,0 +1,161 @@
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+	"unicode/utf8"
+
+	"jobq"
+)
+
+const (
+	maxLogLine    = 4 << 10  // bytes in a job log line; longer lines are split
+	maxCopiedLine = 32 << 10 // bytes of a line that --copy-output writes in one piece
+	maxPipeSize   = 1 << 20  // bytes that a pipe can buffer under Linux's default limit
+)
+
+// stream sends a command's stdout or stderr to the job log, and keeps its beginning and its end.
+type stream struct {
+	job    *jobq.Job
+	copyTo io.Writer // also receives the output
+
+	reader, writer *os.File      // a pipe, to which the command writes
+	done           chan struct{} // closed when all output has been read
+
+	mu     sync.Mutex
+	held   bool // the output is kept out of the job log, because it may become the result
+	output capture
+}
+
+// open creates the pipe and starts reading. If open succeeds, the caller must call close.
+func (s *stream) open() (err error) {
+	if s.reader, s.writer, err = os.Pipe(); err != nil {
+		return err
+	}
+	s.done = make(chan struct{})
+	go s.readLines()
+	return nil
+}
+
+// close waits for the remaining output after the command has exited. It returns ctx's error if the
+// job is aborted while copyTo is blocked, in which case the output is incomplete.
+func (s *stream) close(ctx context.Context) error {
+	s.writer.Close()
+	// A daemon that the command started can hold the pipe open forever.
+	_ = s.reader.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
+	select {
+	case <-s.done:
+	case <-ctx.Done():
+		if !closesWithin(time.Second, s.done) {
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// readLines works line by line, so that concurrent jobs do not mix their lines in copyTo.
+func (s *stream) readLines() {
+	defer close(s.done)
+	defer s.reader.Close()
+	lines := bufio.NewScanner(&drainingReader{pipe: s.reader})
+	lines.Split(scanLine)
+	unterminated := false
+	for lines.Scan() {
+		line := lines.Bytes()
+		s.add(line)
+		_, _ = s.copyTo.Write(line)
+		unterminated = line[len(line)-1] != '\n'
+	}
+	if unterminated {
+		_, _ = io.WriteString(s.copyTo, "\n")
+	}
+}
+
+func (s *stream) add(line []byte) {
+	if len(s.output.head)+len(line) > maxResult {
+		s.stopHolding()
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_, _ = s.output.Write(line)
+	if !s.held {
+		s.log(line)
+	}
+}
+
+// stopHolding sends the held output, and all later output, to the job log.
+func (s *stream) stopHolding() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.held {
+		s.held = false
+		for line := range bytes.Lines(s.output.head) {
+			s.log(line)
+		}
+	}
+}
+
+func (s *stream) log(line []byte) {
+	line = bytes.TrimRight(line, "\r\n")
+	for len(line) > maxLogLine {
+		cut := runeBoundary(line, maxLogLine)
+		_ = s.job.Log(storable(line[:cut]))
+		line = line[cut:]
+	}
+	_ = s.job.Log(storable(line))
+}
+
+// scanLine is a bufio.SplitFunc that keeps the newline, and returns very long lines in pieces.
+func scanLine(data []byte, atEOF bool) (int, []byte, error) {
+	size := bytes.IndexByte(data, '\n') + 1
+	switch {
+	case size > 0:
+	case len(data) > maxCopiedLine:
+		size = runeBoundary(data, maxCopiedLine)
+	case atEOF && len(data) > 0:
+		size = len(data)
+	default:
+		return 0, nil, nil
+	}
+	return size, data[:size], nil
+}
+
+// runeBoundary returns the offset of the UTF-8 character that contains text[i].
+func runeBoundary(text []byte, i int) int {
+	for lowest := i - utf8.UTFMax; i > lowest && !utf8.RuneStart(text[i]); {
+		i--
+	}
+	return i
+}
+
+// drainingReader reads a non-blocking pipe. Once the read deadline passes, it returns what is still
+// buffered in the pipe and then EOF. A plain read would drop that data, and so truncate the result
+// whenever the worker falls behind.
+type drainingReader struct {
+	pipe *os.File
+	rest io.Reader
+}
+
+func (r *drainingReader) Read(p []byte) (int, error) {
+	if r.rest == nil {
+		n, err := r.pipe.Read(p)
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
+			return n, err
+		}
+		raw, err := r.pipe.SyscallConn()
+		if err != nil {
+			return 0, err
+		}
+		buffer := make([]byte, maxPipeSize)
+		_ = raw.Control(func(fd uintptr) { n, _ = syscall.Read(int(fd), buffer) })
+		r.rest = bytes.NewReader(buffer[:max(n, 0)])
+	}
+	return r.rest.Read(p)
+}
