@@ -71,17 +71,6 @@ func (j *Job) Reason() string {
 // job has no timeout.
 func (j *Job) Deadline() (time.Time, bool) { return j.deadline, !j.deadline.IsZero() }
 
-// LeaseExpiresAt returns when the lease ends unless the worker extends it, by the clock of this
-// machine. It is for work in another process, which would go on if the worker were stopped. It is
-// far in the future if the attempt has ended its job by SQL, and zero in Perform.
-func (j *Job) LeaseExpiresAt() time.Time {
-	if j.w != nil {
-		j.w.mu.Lock()
-		defer j.w.mu.Unlock()
-	}
-	return j.until
-}
-
 // Header writes a header of the job into value, a pointer. It returns false if there is none.
 func (j *Job) Header(name string, value any) bool {
 	headers := map[string]json.RawMessage{}

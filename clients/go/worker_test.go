@@ -248,23 +248,6 @@ func TestDeadline(t *testing.T) {
 	untilValue(t, `completed 1 "none"`, state, name)
 }
 
-func TestLeaseExpiresAt(t *testing.T) {
-	name := queue(t, ", lease => '6 s'")
-	kind := jobq.Define[int]("lease", name)
-	w := worker(t, jobq.Queues{name: 1})
-	jobq.Handle(w, kind, func(ctx context.Context, _ int, job *jobq.Job) (any, error) {
-		first := job.LeaseExpiresAt()
-		for job.LeaseExpiresAt().Equal(first) && ctx.Err() == nil {
-			time.Sleep(10 * time.Millisecond)
-		}
-		left := time.Until(job.LeaseExpiresAt())
-		return job.LeaseExpiresAt().After(first) && left > 0 && left <= 6*time.Second, nil
-	})
-	start(t, w)
-	_, _ = kind.Enqueue(ctx, pool, 0)
-	untilValue(t, "completed 1 true", state, name)
-}
-
 func TestStopWaitsForHandlers(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("sleep", name)
