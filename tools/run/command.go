@@ -93,6 +93,9 @@ func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte,
 		err = signaled{error: errors.New(supervisorName + " died, so the command was killed")}
 	case end.Status.ExitStatus() != 0:
 		err = failureOf(end.Status, stdout.output.tail, stderr.output.tail)
+	case len(stdout.output.head) > maxResult:
+		logger{}.Info(fmt.Sprint(job, " has no result, because its stdout exceeds 64 kB.",
+			" The output is in the job log, and ends with: ", stdout.output.lastLine()))
 	default:
 		return stdout.output.head, nil
 	}

@@ -24,6 +24,12 @@ func (c *capture) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
+// lastLine returns up to 200 bytes from the end of the last line that is not blank.
+func (c *capture) lastLine() string {
+	text := last(bytes.TrimSpace(c.tail), 200)
+	return storable(text[bytes.LastIndexByte(text, '\n')+1:])
+}
+
 func first(p []byte, n int) []byte {
 	if len(p) > n {
 		return p[:n]

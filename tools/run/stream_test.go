@@ -37,6 +37,7 @@ func TestOutputThatIsNotTheResultIsLogged(t *testing.T) {
 			f.drain(shell...)
 			f.equal("outcome", outcome(id), c.outcome)
 			f.equal("job log", jobLog(id), c.log)
+			f.equal("notice", strings.Contains(f.read("log"), "ends with: 20000"), name == "large")
 		})
 	}
 }
