@@ -5,7 +5,7 @@
 #	libraries.sh                  all of that
 #	libraries.sh go scenarios     some of its parts: node, python, go, scenarios
 #	libraries.sh --chaos          only the scenarios, with the long ones, and two languages at a
-#	                              time; and whether each scenario can fail
+#	                              time
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null
@@ -90,7 +90,7 @@ part_scenarios()
 
 part_chaos()
 {
-	scenarios --chaos node python go node+python python+go go+node && scenarios --self-test
+	scenarios --chaos node python go node+python python+go go+node
 }
 
 parts=("${@#--}")

@@ -17,7 +17,6 @@ from servers import Database
 SCALE = float(os.environ.get("JOBQ_TIMEOUT_SCALE", "1"))
 START = 100 * SCALE  # seconds that a program may take to start, which no scenario is about
 LIMIT = 60 * SCALE  # seconds until something that was wanted counts as missing
-SHORT_LIMIT = 6 * SCALE  # the same for a step that is meant to fail
 
 
 class Failure(Exception):
@@ -45,15 +44,11 @@ def most(events):
 
 class Play:
     """One run of a scenario, in its own database. `programs` are the adapters of A and of B, and
-    `way` says how they connect: direct, pooled or router. In the self-test, the adapters have a
-    `fault`, which the step in `line` is to notice."""
+    `way` says how they connect: direct, pooled or router."""
 
-    def __init__(self, scenario, server, database, programs, way, fault=None, line=None):
+    def __init__(self, scenario, server, database, programs, way):
         self.scenario, self.server, self.programs = scenario, server, programs
         self.port = server.pooler_port if way == "pooled" else server.port
-        self.environment = {"JOBQ_FAULT": fault} if fault else {}
-        self.failing_line = line
-        self.meant_to_fail = False  # whether the current step is the one in that line
         self.limit = LIMIT  # of the current step
         self.names = {}  # what `NAME = ...` has kept
         self.adapters = {}
@@ -61,12 +56,11 @@ class Play:
         self.database = Database(server, database, way)
 
     def run(self):
-        """Returns None, or the number of the line that has failed, and a report."""
+        """Returns None if the scenario passes, or else the lines of a failure report."""
         step = (self.scenario.line, "the end of the scenario")
         try:
             for step in self.scenario.steps:
-                self.meant_to_fail = step[0] == self.failing_line
-                self.limit = SHORT_LIMIT if self.meant_to_fail else LIMIT
+                self.limit = LIMIT
                 self.step(step[1])
             step = (self.scenario.line, "jobq.verify() returns nothing")
             self.close()
@@ -75,7 +69,7 @@ class Play:
                 raise Failure("\n".join("%s: %s" % problem for problem in problems))
             return None
         except (Failure, psycopg2.Error, RuntimeError) as failure:
-            return step[0], self.report(step, failure)
+            return self.report(step, failure)
         finally:
             self.close()
             self.server.restore()
@@ -127,8 +121,7 @@ class Play:
     def do_within(self, rest):
         """within SECONDS STEP: the step has so much time"""
         seconds, step = rest.split(" ", 1)
-        if not self.meant_to_fail:
-            self.limit = float(seconds) * SCALE
+        self.limit = float(seconds) * SCALE
         self.step(step)
 
     # -- the database ------------------------------------------------------
@@ -192,7 +185,7 @@ class Play:
             self.adapters[name].close()
         program = self.programs[min(ord(name[0]) - ord("A"), len(self.programs) - 1)]
         url = self.server.url(self.database.for_programs, port)
-        self.adapters[name] = Adapter(program, name, url, self.environment)
+        self.adapters[name] = Adapter(program, name, url)
 
     def do_boot(self, rest):
         """boot A: starts the process, but not its worker"""

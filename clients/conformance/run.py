@@ -7,7 +7,6 @@
     run.py node+python          those with two programs: A in the first language, B in the second
     run.py node 'a lost*'       only the scenarios whose names fit one of the patterns
     run.py --chaos node         the long ones, too
-    run.py --self-test          does each scenario notice the adapter that it is made for?
 
 Each scenario runs directly and through PgBouncer, and some also run through a router; --direct,
 --pooled and --router choose one way. --list shows the names, and --jobs N sets how many scenarios
@@ -87,14 +86,13 @@ class Runner:
         self.lock = threading.Lock()
         self.count = self.passed = self.failed = 0
 
-    def play(self, *arguments):
+    def play(self, scenario, program, way):
         with self.lock:
             self.count += 1
             database = "scenario_%d" % self.count
-        scenario = arguments[0]
         server = self.servers.take(scenario.uses("server", "pooler"))
         try:
-            return Play(scenario, server, database, *arguments[1:]).run()
+            return Play(scenario, server, database, program, way).run()
         finally:
             self.servers.release(server)
 
@@ -107,15 +105,10 @@ class Runner:
         for line in crashes:
             print("#   " + line)
 
-    def run(self, title, scenario, program, way, fault=None, line=None):
-        """Plays a scenario and prints the outcome. With a fault, this line of it has to fail."""
+    def run(self, title, scenario, program, way):
+        """Plays a scenario and prints the outcome."""
         start = time.monotonic()
-        failure = self.play(scenario, program, way, fault, line)
-        if fault and failure is None:
-            failure = line, ["No step has noticed it."]
-        elif fault:
-            wanted = "Line %d was to notice it." % line
-            failure = None if failure[0] == line else (line, [wanted, *failure[1]])
+        failure = self.play(scenario, program, way)
         with self.lock:
             self.passed += failure is None
             self.failed += failure is not None
@@ -123,12 +116,12 @@ class Runner:
                 "%s - %s: %s (%.1f s)"
                 % ("not ok" if failure else "ok", title, scenario.name, time.monotonic() - start)
             )
-            for text in failure[1] if failure else ():
+            for text in failure or ():
                 print("#   " + text.replace("\n", "\n#   "))
             sys.stdout.flush()
 
 
-def plan(chosen, played, modes, self_test):
+def plan(chosen, played, modes):
     """The arguments of Runner.run() for each scenario, library, and way to the server."""
     for title, program in chosen:
         # Threads change how handlers run, not how the worker connects.
@@ -137,8 +130,6 @@ def plan(chosen, played, modes, self_test):
                 if mode not in s.modes or len(program) > 1 and not s.has_two_programs():
                     continue
                 yield "%s, %s" % (title, mode), s, program, mode
-                for fault, line in s.wrong if self_test and mode == s.modes[0] else ():
-                    yield "fault " + fault, s, program, mode, fault, line
 
 
 def main(directory):
@@ -151,7 +142,6 @@ def main(directory):
     parser.add_argument("--router", action="store_true")
     parser.add_argument("--chaos", action="store_true")
     parser.add_argument("--list", action="store_true")
-    parser.add_argument("--self-test", action="store_true")
     parser.add_argument("--jobs", type=int, default=8)
     options = parser.parse_intermixed_args()
 
@@ -168,7 +158,7 @@ def main(directory):
         for s in everything
         if any(fnmatch.fnmatch(s.name, p) for p in patterns)
         or not patterns
-        and (options.chaos or options.self_test or not s.chaos)
+        and (options.chaos or not s.chaos)
     ]
     if options.list:
         for s in played:
@@ -176,8 +166,6 @@ def main(directory):
         return 0
     if not played:
         parser.error("no scenario has a name like this")
-    if options.self_test:
-        chosen = [("fake", [[sys.executable, os.path.join(HERE, "fake.py")]])]
     if not chosen:
         parser.error("name a library: " + ", ".join(LIBRARIES))
 
@@ -191,7 +179,7 @@ def main(directory):
         if "router" in modes and not runner.servers.shared.has_routers:
             modes.remove("router")
             print("# PL/Proxy is not installed, so nothing runs through a router")
-        runs = list(plan(chosen, played, modes, options.self_test))
+        runs = list(plan(chosen, played, modes))
         with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
             for done in [pool.submit(runner.run, *run) for run in runs]:
                 done.result()

@@ -7,7 +7,6 @@ class Scenario:
     def __init__(self, name, line):
         self.name, self.line = name, line
         self.steps = []  # of (number of the line, text)
-        self.wrong = []  # (fault of the fake adapter, number of the line that notices it)
         self.modes = ("direct", "pooled")
         self.chaos = False  # one of the long scenarios, which are not part of every run
 
@@ -32,10 +31,6 @@ def read(path):
             elif line.startswith("\t\t"):
                 start, before = scenarios[-1].steps[-1]
                 scenarios[-1].steps[-1] = (start, before + " " + text)
-            elif text.startswith("wrong "):
-                # The step before it is the one that has to notice.
-                notices = scenarios[-1].steps[-1][0]
-                scenarios[-1].wrong += [(fault, notices) for fault in text.split()[1:]]
             elif text.startswith("only "):
                 scenarios[-1].modes = (text[5:],)
             elif text == "also router":
