@@ -7,11 +7,11 @@ const { HAS_STEP, AWAIT, runMany } = require('./children');
 const { apart } = require('./context');
 const { pack, unpack } = require('./error-copy');
 const { finished } = require('./finished');
+const { Lifeline } = require('./lifeline');
 const { lineText, checkCost } = require('./notes');
 const { runStep, onceByName } = require('./step-names');
 const { stepText } = require('./step-result');
 const { suspend } = require('./waits');
-const { startWatchdog } = require('./watchdog');
 
 // The first argument of such a process.
 const AS_CHILD = 'jobq-handler';
@@ -75,7 +75,7 @@ class Server {
 	#calls = new Map(); // that wait for their answer, by number
 	#lastNumber = 0;
 	#controller = null; // of the job that runs
-	#isBusy = false;
+	#lifeline = new Lifeline();
 
 	constructor(handler) {
 		this.#handler = handler;
@@ -90,7 +90,8 @@ class Server {
 	// The worker has ended. A job is killed with all that it has started. An idle process ends as a
 	// program does, and tells what its jobs have left in its group.
 	#leave() {
-		if (process.platform !== 'win32') process.kill(0, this.#isBusy ? 'SIGKILL' : 'SIGTERM');
+		const signal = this.#lifeline.isBusy ? 'SIGKILL' : 'SIGTERM';
+		if (process.platform !== 'win32') process.kill(0, signal);
 		process.exit();
 	}
 
@@ -125,13 +126,13 @@ class Server {
 		const handler = this.#handler;
 		let result;
 		try {
-			this.#isBusy = true;
+			this.#lifeline.isBusy = true;
 			result = await finished(handler(payload, job));
 		} catch (error) {
 			this.#send({ job: job.id, error: pack(error) });
 			return;
 		} finally {
-			this.#isBusy = false;
+			this.#lifeline.isBusy = false;
 		}
 		try {
 			this.#send({ job: job.id, result: plain(result) });
@@ -148,7 +149,6 @@ function serveHandler(handler) {
 	if (!isChild()) return false;
 	// A service manager may send these to all processes. The worker decides when a handler ends.
 	process.on('SIGTERM', () => {}).on('SIGINT', () => {});
-	startWatchdog();
 	new Server(handler).start();
 	return true;
 }

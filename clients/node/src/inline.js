@@ -1,7 +1,7 @@
 // Runs jobs one after the other on the connection of a test, inside its transaction.
 'use strict';
 
-const { emptyContext } = require('./context');
+const { inBaseContext } = require('./context');
 const { rowsOf, arrayText } = require('./database');
 const { errorText, fit } = require('./error-text');
 const { finished } = require('./finished');
@@ -35,12 +35,10 @@ const SET_CLOCK = `SELECT jobq.test_clock(
 class Inline {
 	errors = [];
 	#db;
-	#inEmptyContext;
 	#definitions = new Handlers();
 
-	constructor(db, definitions, inEmptyContext) {
+	constructor(db, definitions) {
 		this.#db = db;
-		this.#inEmptyContext = inEmptyContext;
 		for (const definition of definitions) this.#definitions.add(definition);
 	}
 
@@ -86,9 +84,7 @@ class Inline {
 		await this.ask('SAVEPOINT jobq_job');
 		let result;
 		try {
-			result = await this.#inEmptyContext(() =>
-				insideJobMiddleware(aroundJob, run, job, work),
-			);
+			result = await inBaseContext(() => insideJobMiddleware(aroundJob, run, job, work));
 			if (run.stepError) throw run.stepError;
 		} catch (error) {
 			await (handler.tx && !(error instanceof LeaseEnded) ? undo() : release().catch(undo));
@@ -115,7 +111,7 @@ class Inline {
 
 // Returns the errors of the handlers.
 async function runInline(db, definitions, queues, ahead = 0) {
-	const inline = new Inline(db, definitions, await emptyContext());
+	const inline = new Inline(db, definitions);
 	await inline.ask('SAVEPOINT jobq_job').catch((cause) => {
 		throw new TypeError('runAll needs a URL, or a connection in a transaction', { cause });
 	});

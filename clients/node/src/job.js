@@ -10,7 +10,6 @@ const { LeaseEnded } = require('./outcomes');
 const { runStep, onceByName } = require('./step-names');
 const { storeStep } = require('./step-result');
 const { suspendArguments, suspend } = require('./waits');
-const { TIME_LEFT } = require('./watchdog');
 
 const STEP = `SELECT jobq.step($1::text::bigint, $2::text::bigint, $3::text,
 	$4::text::jsonb)::text AS status`;
@@ -145,10 +144,6 @@ class Job {
 			if (run.reason !== null) run.controller.abort(run.reason);
 		}
 		return run.controller.signal;
-	}
-
-	[TIME_LEFT]() {
-		return this.#run.timeLeft();
 	}
 
 	progress(value) {

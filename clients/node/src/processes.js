@@ -13,9 +13,9 @@ const { AS_CHILD } = require('./child');
 const { HAS_STEP, AWAIT } = require('./children');
 const { pack, unpack } = require('./error-copy');
 const json = require('./json');
+const { STDIO, LIFELINE } = require('./lifeline');
 const { Snooze } = require('./outcomes');
 const { unserializable } = require('./step-result');
-const { STDIO, Watchdog } = require('./watchdog');
 
 const KILL_AFTER = 2000; // what a handler has after its abort; less than a stopping worker waits
 const LONGEST_IDLE = 60000;
@@ -66,7 +66,6 @@ class Child {
 	#file;
 	#followsStopped;
 	#process;
-	#watchdog;
 	#server = null; // the id in its messages, once it has called serveHandler()
 	#startTimer;
 	#onStarted = null;
@@ -84,7 +83,8 @@ class Child {
 			.on('message', (message) => this.#hear(message))
 			.on('error', (error) => this.#ended(error))
 			.on('exit', (status, signal) => this.#exited(status, signal));
-		this.#watchdog = new Watchdog(this.#process);
+		// The pipe must not keep the worker alive. A process that failed to spawn has no pipes.
+		this.#process.stdio?.[LIFELINE]?.on('error', () => {}).unref?.();
 		const late = () => this.#neverServed(`has run for ${LONGEST_START / 1000} s`);
 		this.#startTimer = setTimeout(late, LONGEST_START).unref();
 		if (starting.size === 0) process.on('exit', killStarting);
@@ -130,7 +130,6 @@ class Child {
 		try {
 			this.#keepProgramAlive(true);
 			this.#job = job;
-			this.#watchdog.watch(job);
 			return await new Promise((resolve, reject) => {
 				this.#settle = { resolve, reject };
 				const { id, token, name, queue, attempt, maxAttempts, groupKey, headers } = job;
@@ -141,7 +140,6 @@ class Child {
 		} finally {
 			job.signal.removeEventListener('abort', abort);
 			clearTimeout(timer);
-			this.#watchdog.rest();
 			this.#job = this.#settle = null;
 			this.#keepProgramAlive(false);
 		}

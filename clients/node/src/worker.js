@@ -10,7 +10,7 @@ const { Connection } = require('./connection');
 const { isChild } = require('./child');
 const { alone } = require('./chunk');
 const { Claims } = require('./claims');
-const { emptyContext } = require('./context');
+const { inBaseContext } = require('./context');
 const { Handlers } = require('./handlers');
 const { Report } = require('./report');
 const { Results } = require('./results');
@@ -59,7 +59,7 @@ class Worker {
 	#runner;
 	#aroundJob;
 	#ended = null; // while run() is under way, a promise of its end
-	#inOwnContext = null; // calls a function in the context of the worker, while it works
+	#working = false;
 	#stopping = false;
 	#givenEnd = null; // the earliest end of a grace time that stop() was given
 	#aborted = false;
@@ -191,7 +191,7 @@ class Worker {
 					'if (!serveHandler(handler)) worker.runUntilSignal()',
 			);
 		}
-		const running = emptyContext().then((inside) => inside(() => this.#run(inside)));
+		const running = inBaseContext(() => this.#run());
 		this.#ended = running.catch(() => {});
 		try {
 			await running;
@@ -211,7 +211,7 @@ class Worker {
 		}
 	}
 
-	async #run(inOwnContext) {
+	async #run() {
 		if (this.#stopping) return;
 		this.#options.name ??= newName();
 		const slotsOf = (queue) => this.#queues.find((slots) => slots.matches(queue));
@@ -221,13 +221,13 @@ class Worker {
 		warnOfSmallPools(uses, this.#log);
 		const endHealth = await serveHealth(this.#options.health, () => this.health());
 		try {
-			if (!this.#stopping) await this.#work(inOwnContext);
+			if (!this.#stopping) await this.#work();
 		} finally {
 			endHealth();
 		}
 	}
 
-	async #work(inOwnContext) {
+	async #work() {
 		const runner = this.#runner;
 		const connections = [
 			new Connection(this.#database, 'claims', this.#log),
@@ -263,11 +263,11 @@ class Worker {
 		});
 		this.#lastTick = performance.now();
 		this.#ticker = setInterval(() => this.#tick(), TICK);
-		this.#inOwnContext = inOwnContext;
+		this.#working = true;
 		try {
 			await Promise.race([left, this.#checkServer().then(() => claims.run())]);
 		} finally {
-			this.#inOwnContext = null;
+			this.#working = false;
 			clearInterval(this.#ticker);
 			clearTimeout(this.#hurry);
 			claims.close();
@@ -319,8 +319,8 @@ class Worker {
 
 	#stopWithin(grace) {
 		this.#stopping = true;
-		if (this.#aborted) return;
-		this.#inOwnContext?.(() => {
+		if (this.#aborted || !this.#working) return;
+		inBaseContext(() => {
 			this.#runner.stopping = true;
 			this.#claims.claiming = false;
 			this.#runner.releaseWaiting(this.#queues);

@@ -34,7 +34,7 @@ function isAlive(pid) {
 	}
 }
 
-// A process whose parent is frozen or dead can stay a zombie, which is alive for kill().
+// A process whose parent is dead can stay a zombie, which is alive for kill().
 function isRunning(pid) {
 	try {
 		return !fs.readFileSync(`/proc/${pid}/stat`, 'utf8').includes(') Z ');
@@ -194,28 +194,25 @@ test('a process that is still starting ends with its worker', async (t) => {
 	await execFile(process.execPath, [worker], { timeout: 60000 }).child.stdout.toArray();
 });
 
-for (const how of ['SIGKILL', 'SIGSTOP']) {
-	test(`a process that blocks ends if its worker gets ${how}`, async (t) => {
-		const name = await queue(t, "lease => '3 s'");
-		const file = program(
-			t,
-			`if (!jobq.serveHandler((_, job) => { job.progress(process.pid); for (;;); })) {
-				new jobq.Worker(${JSON.stringify(url)}, { queues: { '${name}': 1 } })
-					.handle(jobq.defineJob('hog', { queue: '${name}' }), jobq.inProcess(__filename))
-					.run();
-			}`,
-		);
-		const worker = spawn(process.execPath, [file], { stdio: 'inherit' });
-		t.after(() => worker.kill('SIGKILL'));
-		const id = await defineJob('hog', { queue: name }).enqueue(db, {});
-		await until('extensions', () => column("lease_expires_at > started_at + '7 s'", id));
-		const child = await column('progress', id);
-		assert.equal(await column('attempt', id), 1);
-		assert.ok(isRunning(child));
-		worker.kill(how);
-		await until('the end of the child', () => !isRunning(child));
-	});
-}
+test('a child in a busy loop exits when its worker is killed', async (t) => {
+	const name = await queue(t);
+	const file = program(
+		t,
+		`if (!jobq.serveHandler((_, job) => { job.progress(process.pid); for (;;); })) {
+			new jobq.Worker(${JSON.stringify(url)}, { queues: { '${name}': 1 } })
+				.handle(jobq.defineJob('hog', { queue: '${name}' }), jobq.inProcess(__filename))
+				.run();
+		}`,
+	);
+	const worker = spawn(process.execPath, [file], { stdio: 'inherit' });
+	t.after(() => worker.kill('SIGKILL'));
+	const id = await defineJob('hog', { queue: name }).enqueue(db, {});
+	await until('the handler runs', () => column('progress', id));
+	const child = await column('progress', id);
+	assert.ok(isRunning(child));
+	worker.kill('SIGKILL');
+	await until('the end of the child', () => !isRunning(child));
+});
 
 test('an idle process exits after its worker, and ends what its jobs have left', async (t) => {
 	const file = program(
