@@ -18,10 +18,11 @@ def fits(wanted, value):
 
 
 class Adapter:
-    def __init__(self, program, name, url):
+    def __init__(self, program, name, url, environment):
         self.name = name
         self.errors = tempfile.TemporaryFile()
-        environment = dict(os.environ, JOBQ_URL=url, JOBQ_WORKER=name, PGSSLMODE="disable")
+        environment = dict(os.environ, **environment)
+        environment.update(JOBQ_URL=url, JOBQ_WORKER=name, PGSSLMODE="disable")
         self.process = subprocess.Popen(
             program,
             env=environment,

@@ -51,6 +51,7 @@ class Play:
         self.port = server.pooler_port if way == "pooled" else server.port
         self.limit = LIMIT  # of the current step
         self.names = {}  # what `NAME = ...` has kept
+        self.environment = {}
         self.adapters = {}
         self.proxies = {}
         self.database = Database(server, database, way)
@@ -185,7 +186,12 @@ class Play:
             self.adapters[name].close()
         program = self.programs[min(ord(name[0]) - ord("A"), len(self.programs) - 1)]
         url = self.server.url(self.database.for_programs, port)
-        self.adapters[name] = Adapter(program, name, url)
+        self.adapters[name] = Adapter(program, name, url, self.environment)
+
+    def do_env(self, rest):
+        """env NAME VALUE: sets an environment variable for the programs that start later"""
+        name, value = rest.split()
+        self.environment[name] = value
 
     def do_boot(self, rest):
         """boot A: starts the process, but not its worker"""

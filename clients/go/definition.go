@@ -20,6 +20,7 @@ type Definition[T any] struct {
 	options     []Option
 	keys        map[string]func(T) string // by the names of their SQL arguments
 	cost        func(T) int
+	backoff     BackoffFunc
 
 	aroundEnqueue []EnqueueMiddleware
 	aroundJob     []JobMiddleware

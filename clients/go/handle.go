@@ -57,7 +57,11 @@ func Handle[T any](w *Worker, definition Definition[T], fn func(ctx context.Cont
 		}
 		return w.encode(job, value), nil
 	}
-	w.handlers.add(definition.queue, definition.name, &handler{run, slices.Concat(w.around, definition.aroundJob)})
+	w.handlers.add(definition.queue, definition.name, &handler{
+		run:     run,
+		around:  slices.Concat(w.around, definition.aroundJob),
+		backoff: definition.backoff,
+	})
 }
 
 // serves tells whether the worker takes jobs of this queue.

@@ -9,8 +9,9 @@ import (
 
 // handler runs the jobs of one definition.
 type handler struct {
-	run    func(ctx context.Context, job *Job) ([]byte, error) // returns the result as JSON, or nil
-	around []JobMiddleware                                     // the worker's, then the definition's
+	run     func(ctx context.Context, job *Job) ([]byte, error) // returns the result as JSON, or nil
+	around  []JobMiddleware                                     // the worker's, then the definition's
+	backoff BackoffFunc                                         // or nil
 }
 
 // handlers chooses the handler of a job, as doc/concepts.md says under "Dead letters".

@@ -1,6 +1,7 @@
 package jobq
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -152,7 +153,8 @@ func (in *inline) run(job *Job) {
 		if !deliberate && in.failed == nil {
 			in.failed = &HandlerError{fmt.Sprintf("%v has failed: %v", job, err), err}
 		}
+		delay := cmp.Or(wish.delay, job.retryIn)
 		in.ask("SELECT jobq.fail($1, $2, $3, nullif($4, '')::interval, retry => $5)::text",
-			job.ID, job.Token, errorText(err), wish.delay, !wish.final && job.stepError() == nil)
+			job.ID, job.Token, errorText(err), delay, !wish.final && job.stepError() == nil)
 	}
 }

@@ -22,6 +22,7 @@ type Job struct {
 	names                   atomic.Pointer[runNames] // nil until the first step or wait
 	unstored                atomic.Pointer[error]    // see stepError
 	waits                   atomic.Bool              // a call that can suspend the job is under way
+	retryIn                 string                   // see backoffDelay; set when the handler fails
 	signals                 []Signals                // only in Perform
 	performer               *Worker                  // only in Perform: it has the handlers of children
 

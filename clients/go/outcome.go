@@ -58,7 +58,7 @@ func (o outcome) coolDownOf(job *Job) *op {
 }
 
 // RetryIn is an error for a handler to return: the attempt has failed by err, and the next one
-// starts after d, whatever the backoff of the queue.
+// starts after d, overriding any backoff.
 func RetryIn(d time.Duration, err error) error {
 	if err == nil {
 		err = errors.New("the handler asked for another attempt")

@@ -92,7 +92,7 @@ func (q *queue) measure(took time.Duration) {
 }
 
 // call calls the handler, and makes an error of a panic. It also sets the error if it does not
-// return, because the handler has called runtime.Goexit.
+// return, because the handler has called runtime.Goexit. After a failure, it sets job.retryIn.
 func (w *Worker) call(job *Job, result *[]byte, err *error) {
 	returned := false
 	defer func() {
@@ -105,6 +105,9 @@ func (w *Worker) call(job *Job, result *[]byte, err *error) {
 		}
 		if stepErr := job.stepError(); stepErr != nil && *err != errCommitted {
 			*result, *err = nil, stepErr
+		}
+		if *err != nil && job.w != nil {
+			job.retryIn = w.backoffDelay(job, *err)
 		}
 	}()
 	if h := w.handlers.of(job); len(h.around) > 0 && job.w != nil {
@@ -180,7 +183,7 @@ func (w *Worker) end(job *Job, result []byte, err error) *Job {
 	case job.reason == "cancelled":
 		last.text = "cancelled"
 	case job.reason == "timeout":
-		last.text = "timed out (timeout of the job or its queue)"
+		last.text, last.delay = "timed out (timeout of the job or its queue)", job.retryIn
 		w.logFailure(job, "err", context.DeadlineExceeded)
 	case job.reason != "":
 		last.action = release
@@ -191,7 +194,7 @@ func (w *Worker) end(job *Job, result []byte, err error) *Job {
 			job.log(w.log.Warn, `is left to other workers: no handler for jobs named "`+job.Name+`"`)
 		}
 	default:
-		last.text = errorText(err)
+		last.text, last.delay = errorText(err), job.retryIn
 		w.logFailure(job, "err", err)
 	}
 	if last.action == release && w.paused != "" {

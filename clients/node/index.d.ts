@@ -143,6 +143,17 @@ export interface DefineOptions<Payload> extends Pick<
 	 * schema.
 	 */
 	parse?: (payload: any) => Payload;
+	/**
+	 * Chooses the delay before a failed job is retried. It gets the number of the failed attempt,
+	 * starting at 1, and the thrown value, or an Error named 'TimeoutError' after a timeout. It
+	 * returns milliseconds or an interval such as '5 min', or nothing to use the queue's backoff.
+	 * If it throws or returns an invalid delay, the worker logs that and uses the queue's backoff.
+	 *
+	 * It must not be async, and is not called for RetryIn, Snooze, Discard or an expired lease.
+	 * With inProcess(), the error is a plain Error with the original's string, number and boolean
+	 * properties, so check its name or code instead of using instanceof.
+	 */
+	backoff?: (attempt: number, error: any) => Interval | null | undefined;
 	/** Runs around each enqueue, batch, schedule and child. The first is the outermost. */
 	aroundEnqueue?: readonly EnqueueMiddleware[];
 	/** Runs around each job, inside the middleware of the worker. perform() runs none. */
@@ -312,8 +323,7 @@ export interface QueueOptions {
 	maxAttempts?: number;
 	lease?: Interval;
 	timeout?: Interval;
-	backoff?: 'fixed' | 'linear' | 'exponential' | 'exponential_jitter' | 'function';
-	backoffFunction?: string;
+	backoff?: 'fixed' | 'linear' | 'exponential' | 'exponential_jitter';
 	backoffBase?: Interval;
 	backoffCap?: Interval;
 	concurrency?: number;

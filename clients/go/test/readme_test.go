@@ -185,6 +185,24 @@ func TestReadmeRunJobs(t *testing.T) {
 	untilValue(t, `{"of": 2, "page": 2}`, "SELECT progress::text FROM jobq.jobs WHERE queue = 'reports' AND state = 'completed'")
 }
 
+var SyncContact = jobq.Define[string]("sync_contact", "mail").
+	WithBackoff(func(attempt int, err error) (time.Duration, bool) {
+		return time.Duration(attempt) * 10 * time.Minute, errors.Is(err, errBusy)
+	})
+
+func TestReadmeBackoff(t *testing.T) {
+	queues(t, "mail")
+	w := worker(t, jobq.Queues{"mail": 1})
+	jobq.Handle(w, SyncContact, func(context.Context, string, *jobq.Job) (any, error) {
+		return nil, errBusy
+	})
+	start(t, w)
+	id, err := SyncContact.Enqueue(ctx, pool, "ada")
+	equal(t, "error", err, nil)
+	const waits = "SELECT (run_at - now() BETWEEN '8 min' AND '11 min')::text FROM jobq.job($1)"
+	untilValue(t, "true", waits, id)
+}
+
 func serve(server *http.Server, worker *jobq.Worker) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()

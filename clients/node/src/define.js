@@ -1,6 +1,7 @@
 // Job definitions, and everything that adds jobs in the transactions of the user.
 'use strict';
 
+const { checkBackoff } = require('./backoff');
 const { AS_CHILDREN } = require('./children');
 const { createQueue } = require('./client');
 const { rowsOf } = require('./database');
@@ -17,7 +18,7 @@ const OF_PAYLOAD = ['groupKey', 'uniqueKey', 'cost'];
 const FOR_SCHEDULES = ['priority', 'maxAttempts', 'timeout', 'expiresIn', 'groupKey', 'cost'];
 const FOR_UNIQUE_KEYS = ['onConflict', 'uniqueFor', 'maxDelay'];
 const DEFAULTS = [...FOR_SCHEDULES, 'delay', 'uniqueKey', ...FOR_UNIQUE_KEYS];
-const OPTIONS = ['queue', 'parse', 'aroundEnqueue', 'aroundJob', ...DEFAULTS].join(', ');
+const OPTIONS = ['queue', 'parse', 'backoff', 'aroundEnqueue', 'aroundJob', ...DEFAULTS].join(', ');
 
 const FIRST_ARGUMENTS = '$1::text, $2::text::jsonb, $3::text';
 
@@ -48,7 +49,7 @@ class Definition {
 	#defaults = {};
 	#aroundEnqueue;
 
-	constructor(name, { queue, parse, aroundEnqueue, aroundJob, ...options }) {
+	constructor(name, { queue, parse, backoff, aroundEnqueue, aroundJob, ...options }) {
 		for (const [option, value] of Object.entries(options)) {
 			if (!DEFAULTS.includes(option)) refuseUnknown({ [option]: value }, OPTIONS);
 			if (value == null) continue;
@@ -66,9 +67,11 @@ class Definition {
 				`the job "${name}" needs a queue: defineJob("${name}", { queue: "mail" })`,
 			);
 		}
+		checkBackoff(backoff, name);
 		this.name = name;
 		this.queue = queue;
 		this.parse = parse;
+		this.backoff = backoff;
 		this.aroundJob = middlewareOf(aroundJob, 'aroundJob');
 		this.#aroundEnqueue = middlewareOf(aroundEnqueue, 'aroundEnqueue');
 	}

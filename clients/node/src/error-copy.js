@@ -12,7 +12,9 @@ const MAX_DEPTH = 10; // causes can form a circle
 
 function pack(error, depth = 0) {
 	if (typeof error?.stack !== 'string') return typeof error === 'string' ? error : inspect(error);
-	const names = MEMBERS.filter((name) => ['string', 'number'].includes(typeof error[name]));
+	const isCopied = (name) => ['string', 'number', 'boolean'].includes(typeof error[name]);
+	// A backoff function may need the application's own properties, such as retryAfter.
+	const names = [...MEMBERS, ...Object.keys(error)].filter(isCopied);
 	const inner = depth < MAX_DEPTH ? [error.cause, error.errors].flat().filter(Boolean) : [];
 	return {
 		kind: CLASSES.findIndex((kind) => error instanceof kind),

@@ -1,13 +1,15 @@
 // Runs jobs one after the other on the connection of a test, inside its transaction.
 'use strict';
 
+const { retryDelay, logRefusedDelay } = require('./backoff');
 const { inBaseContext } = require('./context');
-const { rowsOf, arrayText } = require('./database');
+const { rowsOf, arrayText, sqlstate } = require('./database');
 const { errorText, fit } = require('./error-text');
 const { finished } = require('./finished');
 const { Handlers } = require('./handlers');
 const { Job, Run } = require('./job');
 const json = require('./json');
+const { Log } = require('./log');
 const { insideJobMiddleware } = require('./middleware');
 const { writeWith } = require('./notes');
 const { Snooze, Discard, RetryIn, LeaseEnded, checkedOutcome } = require('./outcomes');
@@ -35,6 +37,7 @@ const SET_CLOCK = `SELECT jobq.test_clock(
 class Inline {
 	errors = [];
 	#db;
+	#log = new Log();
 	#definitions = new Handlers();
 
 	constructor(db, definitions) {
@@ -43,9 +46,13 @@ class Inline {
 	}
 
 	async call(run, text, values) {
-		await writeWith(run, (...call) => this.call(run, ...call));
+		await this.#writeNotes(run);
 		const rows = await rowsOf(this.#db, text, [run.id, run.token, ...values]);
 		return rows.map((row) => [row.status, row.payload]);
+	}
+
+	#writeNotes(run) {
+		return writeWith(run, (...call) => this.call(run, ...call));
 	}
 
 	progress() {}
@@ -102,10 +109,26 @@ class Inline {
 			await this.call(run, RELEASE, [error.delay, error.reason ? fit([error.reason]) : null]);
 		} else if (!(error instanceof LeaseEnded)) {
 			if (!(error instanceof RetryIn || error instanceof Discard)) this.errors.push(error);
-			const delay = error instanceof RetryIn ? error.delay : null;
-			const retry = !(error instanceof Discard || run.stepError);
-			await this.call(run, FAIL, [errorText(error), delay, `${retry}`]);
+			await this.#fail(run, error);
 		}
+	}
+
+	// Like a worker, falls back to the queue's backoff if the server refuses the delay.
+	async #fail(run, error) {
+		const retry = !(error instanceof Discard || run.stepError);
+		const delay = retry ? retryDelay(this.#definitions.of(run), run, error, this.#log) : null;
+		const send = (retryIn) => this.call(run, FAIL, [errorText(error), retryIn, `${retry}`]);
+		await this.#writeNotes(run); // so that the rollback keeps them
+		await this.ask('SAVEPOINT jobq_fail');
+		try {
+			await send(delay);
+		} catch (refusal) {
+			if (delay === null || !/^22/.test(sqlstate(refusal))) throw refusal;
+			logRefusedDelay(run, refusal, this.#log);
+			await this.ask('ROLLBACK TO jobq_fail');
+			await send(null);
+		}
+		await this.ask('RELEASE jobq_fail');
 	}
 }
 

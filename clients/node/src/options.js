@@ -59,7 +59,7 @@ const QUEUE = optionsOf({
 		...['groupRateInterval', 'keepCompleted', 'keepDead', 'alertDeadInterval'],
 	],
 	text: [
-		...['backoff', 'backoffFunction', 'deadLetterQueue', 'limitName'],
+		...['backoff', 'deadLetterQueue', 'limitName'],
 		...['onRetry', 'onDead', 'onCrash', 'onConflict'],
 	],
 	boolean: ['notify', 'aging', 'keepPayload'],

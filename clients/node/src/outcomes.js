@@ -63,8 +63,7 @@ class Discard extends errorOfKind('Discard') {
 	}
 }
 
-// The attempt has failed. The next one begins after the delay, whatever the backoff of the queue
-// says.
+// The attempt has failed. The next one begins after the delay, which overrides any backoff.
 class RetryIn extends errorOfKind('RetryIn') {
 	constructor(delay, error = 'the handler asked for another attempt', ...more) {
 		super(...because(error));

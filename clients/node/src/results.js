@@ -4,6 +4,7 @@
 'use strict';
 
 const { setImmediate } = require('timers');
+const { logRefusedDelay } = require('./backoff');
 const json = require('./json');
 const { sleep } = require('./connection');
 const { Notes } = require('./notes');
@@ -44,12 +45,15 @@ function refused(error) {
 
 // Takes from a failure what the server may have objected to: characters that the encoding of the
 // database lacks, or else a delay that is none. Returns false if there is nothing left to take.
-function repairFailure(item, error) {
+function repairFailure(item, error, log) {
 	if (!/^22/.test(error.code)) return false;
 	const ascii = item.error.replace(/[^\0-\x7f]/gu, (c) => `\\u{${c.codePointAt().toString(16)}}`);
 	if (ascii !== item.error) item.error = fit([ascii]);
 	else if (item.retryIn === null) return false;
-	else Object.assign(item, { error: fit([reasonOf(error), ascii]), retryIn: null });
+	else {
+		logRefusedDelay(item.run, error, log);
+		Object.assign(item, { error: fit([reasonOf(error), ascii]), retryIn: null });
+	}
 	return true;
 }
 
@@ -180,7 +184,8 @@ class Results {
 	#fail(items, wait) {
 		const column = (some, name) => arrayText(some.map((item) => item[name]));
 		const values = (some) => ['error', 'retryIn', 'retry'].map((name) => column(some, name));
-		return this.#report(items, wait, FAIL, values, repairFailure);
+		const repair = (item, error) => repairFailure(item, error, this.#log);
+		return this.#report(items, wait, FAIL, values, repair);
 	}
 
 	// Leaves item.coolDown as it is if the cool-down has to be tried again.

@@ -3,6 +3,7 @@
 
 const { AsyncResource } = require('async_hooks');
 const { setImmediate, setTimeout, clearTimeout } = require('timers');
+const { retryDelay } = require('./backoff');
 const { Chunk } = require('./chunk');
 const { finished } = require('./finished');
 const { Job } = require('./job');
@@ -220,9 +221,12 @@ class Runner {
 			if (run.over) return;
 			run.abort('timeout');
 			run.over = true;
-			this.#logFailure(run, 'timed out', { err: new Error(`${run} has timed out`) });
-			const fail = () =>
-				run.stepError ? this.#reportStepError(run) : this.results.fail(run, TIMED_OUT);
+			const err = Object.assign(new Error(`${run} has timed out`), { name: 'TimeoutError' });
+			this.#logFailure(run, 'timed out', { err });
+			const fail = () => {
+				if (run.stepError) this.#reportStepError(run);
+				else this.results.fail(run, TIMED_OUT, { retryIn: this.#retryDelay(run, err) });
+			};
 			if (run.locked) run.onUnlocked = fail;
 			else fail();
 		}, left);
@@ -304,10 +308,14 @@ class Runner {
 			const deliberate = error instanceof RetryIn || error instanceof Discard;
 			this.#logFailure(run, text, deliberate ? {} : { err: error });
 			this.results.fail(run, text, {
-				retryIn: error instanceof RetryIn ? error.delay : null,
+				retryIn: this.#retryDelay(run, error),
 				retry: !(error instanceof Discard),
 			});
 		}
+	}
+
+	#retryDelay(run, error) {
+		return retryDelay(this.definitionOf(run), run, error, this.#log);
 	}
 
 	#logFailure(run, text, fields) {

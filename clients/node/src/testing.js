@@ -55,7 +55,9 @@ async function runAll(database, definitions, { ahead, ignoreErrors = false, ...u
 async function runInWorker(database, definitions, queues, ahead) {
 	const errors = [];
 	const warn = (fields) => 'err' in fields && errors.push(fields.err);
-	const logger = { info() {}, warn, error() {} };
+	// Exceptions that runAll() does not throw, such as a backoff function's, are printed.
+	const error = (fields, message) => 'err' in fields && new Log().write('error', message, fields);
+	const logger = { info() {}, warn, error };
 	const worker = new Worker(database, {
 		queues: Object.fromEntries(queues.map((queue) => [queue, 10])),
 		name: 'runAll',

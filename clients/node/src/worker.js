@@ -160,7 +160,7 @@ class Worker {
 	}
 
 	#add(definition, handler) {
-		const { name, queue, parse } = definition;
+		const { name, queue, parse, backoff } = definition;
 		if (!this.#queues.some((slots) => slots.matches(queue))) {
 			this.#log.write(
 				'warn',
@@ -176,7 +176,7 @@ class Worker {
 			);
 		}
 		const aroundJob = [...this.#aroundJob, ...definition.aroundJob];
-		this.#definitions.add({ name, queue, parse, handler, aroundJob });
+		this.#definitions.add({ name, queue, parse, backoff, handler, aroundJob });
 		definition.handler = handler; // for tests; another worker can have another one
 		return this;
 	}

@@ -26,7 +26,19 @@ const camel = (options = {}) =>
 		]),
 	);
 
-const define = (name, options) => jobq.defineJob(name, { ...options, ...middleware.definition });
+function backoff(attempt, error) {
+	if (error.message === 'no delay') return null;
+	if (error.message === 'throw') throw new Error('broken backoff');
+	if (error.message === 'negative') return -1000;
+	return error.name === 'TimeoutError' ? '5 hours' : attempt * 3600000;
+}
+
+const define = (name, options) =>
+	jobq.defineJob(name, {
+		backoff: process.env.JOBQ_BACKOFF && backoff,
+		...options,
+		...middleware.definition,
+	});
 
 class Undone extends Error {}
 

@@ -41,6 +41,28 @@ test('a wrong value is refused with the name of its option', async () => {
 	await assert.rejects(cancel(db, undefined), /the id of a job must be/);
 });
 
+test('backoff must be a synchronous function', () => {
+	for (const backoff of ['fixed', 0, { type: 'exponential' }, async () => 1000]) {
+		assert.throws(() => defineJob('job', { queue: 'q', backoff }), /backoff of "job" must be/);
+	}
+});
+
+test("an invalid backoff result is logged, and the queue's backoff applies", async (t) => {
+	const results = [NaN, -1, 1e30, '30', 'soon', {}, false];
+	const backoffs = [...results.map((one) => () => one), () => Promise.reject(new Error('late'))];
+	const backoff = (_, error) => backoffs[error.message]();
+	const job = defineJob('job', { queue: await queue(t), backoff });
+	new Worker(url, { queues: { [job.queue]: 1 } }).handle(job, (n, { attempt }) => {
+		if (attempt === 1) throw new Error(n);
+	});
+	const printed = t.mock.method(console, 'error', () => {}).mock;
+	const ids = await job.enqueueMany(db, [...backoffs.keys()]);
+	await runAll(url, [job], { ignoreErrors: true });
+	for (const id of ids) assert.equal((await getJob(db, id)).state, 'completed');
+	const logged = printed.calls.filter((call) => /the queue's backoff/.test(call.arguments[0]));
+	assert.equal(logged.length, backoffs.length);
+});
+
 test('perform refuses wrong options and wrong waits', async () => {
 	const perform = (work, options) => handled('q', (_, job) => work(job)).perform(1, options);
 	await assert.rejects(perform(String, { signal: { paid: 1 } }), /go into signals/);

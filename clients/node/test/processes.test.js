@@ -72,6 +72,23 @@ test('a handler in a process has all of its job, and harms no other', async (t) 
 	await verify();
 });
 
+test("backoff gets the properties of a child's error, and applies to a crash", async (t) => {
+	const file = program(
+		t,
+		`jobq.serveHandler((crashes) => {
+			if (crashes) process.exit(3);
+			throw Object.assign(new Error('busy'), { retryAfter: '2 hours' });
+		});`,
+	);
+	const backoff = (_, error) => error.retryAfter ?? '1 hour';
+	const job = defineJob('apart', { queue: await queue(t), backoff });
+	new Worker(url, { queues: { [job.queue]: 1 } }).handle(job, inProcess(file));
+	const ids = await job.enqueueMany(db, [true, false]);
+	await runAll(url, [job], { ignoreErrors: true });
+	const hours = (id) => column('(extract(epoch FROM run_at - now()) / 3600)::int', id);
+	assert.deepEqual(await Promise.all(ids.map(hours)), [1, 2]);
+});
+
 test('a payload that would lose its class on the way to the process is refused', async () => {
 	const parse = (to) => ({ at: new Date(), to: [new (class Address {})(), to] });
 	const job = defineJob('apart', { queue: 'any', parse });

@@ -151,6 +151,18 @@ test('the README', async (t) => {
 	);
 	await empty();
 
+	await play(next('Write a handler'), scope);
+	scope.worker.handle(scope.syncContact, () => {
+		throw Object.assign(new Error('unavailable'), { status: 503 });
+	});
+	const contact = await scope.syncContact.enqueue(pool, {});
+	await untilJobs([contact], 'delayed');
+	assert.deepEqual(
+		await sql("SELECT run_at > now() + '8 min' AS later FROM jobq.job($1)", [contact]),
+		[{ later: true }],
+	);
+	await empty();
+
 	await play(next('Commit the work together with the job'), scope);
 	await untilJobs([await scope.charge.enqueue(pool, { id: 1, amount: 30 })], 'completed');
 	assert.deepEqual(await sql('SELECT * FROM "Ledger"'), [{ id: 1, amount: 30 }]);

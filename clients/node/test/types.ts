@@ -20,6 +20,11 @@ const parsed = defineJob('parsed', {
 	queue: 'mail',
 	parse: (payload) => ({ size: String(payload).length }),
 });
+defineJob('retried', { queue: 'mail', backoff: (n, error) => (error.code ? n * 1000 : undefined) });
+// @ts-expect-error built-in strategies belong to the queue
+defineJob('retried', { queue: 'mail', backoff: 'fixed' });
+// @ts-expect-error backoff is synchronous
+defineJob('retried', { queue: 'mail', backoff: async () => 1000 });
 // @ts-expect-error a job needs a queue
 defineJob<Mail>('send_mail', {});
 

@@ -206,7 +206,20 @@ async def play(actions: list[dict[str, Any]], job: jobq.Job, db: Any = None) -> 
     return result
 
 
-@jobq.job(queue="unused", name="do")
+def backoff(attempt: int, error: BaseException) -> str | None:
+    if str(error) == "no delay":
+        return None
+    if str(error) == "throw":
+        raise RuntimeError("broken backoff")
+    if str(error) == "negative":
+        return "-1 s"
+    return "5 hours" if isinstance(error, TimeoutError) else f"{attempt} hours"
+
+
+BACKOFF = backoff if "JOBQ_BACKOFF" in os.environ else None
+
+
+@jobq.job(queue="unused", name="do", backoff=BACKOFF)
 @maybe_plain
 async def do(actions: list[dict[str, Any]], job: jobq.Job) -> Any:
     return await play(actions, job)
@@ -224,7 +237,7 @@ def plain_transaction() -> Any:
         yield db
 
 
-@jobq.job(queue="unused", tx=plain_transaction if THREADS else transaction)
+@jobq.job(queue="unused", tx=plain_transaction if THREADS else transaction, backoff=BACKOFF)
 @maybe_plain
 async def tx(actions: list[dict[str, Any]], job: jobq.Job, db: Any) -> Any:
     return await play(actions, job, db)
@@ -323,7 +336,7 @@ def new_worker(command: dict[str, Any]) -> jobq.Worker:
         jobs.append(jobq.job(queue=own, name=name)(lambda payload, *, own=own: own))
     if "chunk" in options:
         size, wait = options.pop("chunk")
-        jobs.append(jobq.job_many(queue="q", size=size, wait=wait / 1000)(many))
+        jobs.append(jobq.job_many(queue="q", size=size, wait=wait / 1000, backoff=BACKOFF)(many))
     if is_sealed(JOBS["do"]):
         options["around_job"] = [watch]
     urls = options.pop("urls", None)
@@ -348,7 +361,11 @@ def use_client(db: Any, call: str, job: str | None = None, **members: Any) -> An
 def run_in_transaction(db: Any, command: dict[str, Any]) -> list[str]:
     jobs = {
         name: jobq.job(
-            queue=command["queue"], name=name, tx=job.tx, **(SEALING if is_sealed(job) else {})
+            queue=command["queue"],
+            name=name,
+            tx=job.tx,
+            backoff=BACKOFF,
+            **(SEALING if is_sealed(job) else {}),
         )(job.function)
         for name, job in JOBS.items()
     }

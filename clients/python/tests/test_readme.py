@@ -82,6 +82,9 @@ def test_the_examples(db, tmp_path, monkeypatch, capsys):
         until(lambda: mail.column("state", "name = 'send_sms'") == ["delayed", "delayed", "dead"])
         until(lambda: mail.column("progress", "name = 'newsletter'") == [{"sent": 1}])
     assert next(names["alerts"]()) == "send_sms is dead: no number"
+    names["sync_contact"].enqueue(db, "ada")
+    with working(names["sync_contact"]):
+        until(lambda: mail.column("run_at > now() + '8 min'", "name = 'sync_contact'") == [True])
     answer = names["complete"].enqueue(db, "Why?")
     names["index"].enqueue_many(db, ["one", ""])
     with working(names["complete"], names["index"], **reporting):

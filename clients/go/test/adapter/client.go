@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -30,10 +31,27 @@ var sealing atomic.Bool
 // define makes a definition, which has middleware after that command.
 func define[T any](name, queue string) jobq.Definition[T] {
 	kind := jobq.Define[T](name, queue)
+	if os.Getenv("JOBQ_BACKOFF") != "" {
+		kind = kind.WithBackoff(backoff)
+	}
 	if sealing.Load() {
 		return kind.WithAroundEnqueue(seal).WithAroundJob(unseal)
 	}
 	return kind
+}
+
+func backoff(attempt int, err error) (time.Duration, bool) {
+	switch {
+	case err.Error() == "no delay":
+		return 0, false
+	case err.Error() == "throw":
+		panic("broken backoff")
+	case err.Error() == "negative":
+		return -time.Second, true
+	case errors.Is(err, context.DeadlineExceeded):
+		return 5 * time.Hour, true
+	}
+	return time.Duration(attempt) * time.Hour, true
 }
 
 func seal(ctx context.Context, jobs []*jobq.NewJob, next jobq.Next) error {

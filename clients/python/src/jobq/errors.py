@@ -44,7 +44,7 @@ class Snooze(Exception):
 
 
 class RetryIn(Exception):
-    """Fails the attempt, and says when the next one begins, in place of the queue's backoff.
+    """Fails the attempt, and says when the next one begins, overriding any backoff.
 
     With the delay None, the backoff applies, and only the text of the error is the caller's.
     """

@@ -109,7 +109,6 @@ class QueueOptions(TypedDict, total=False):
     keep_dead: Interval
     dead_letter_queue: str
     max_payload_bytes: int
-    backoff_function: str
     group_rate_limit: int
     group_rate_interval: Interval
     group_lease: Interval

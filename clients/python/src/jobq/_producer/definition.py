@@ -35,7 +35,7 @@ from .producer import (
     many_ids,
     one_id,
 )
-from .run import BaseDefinition, Many, Run, Signals, WithoutServer
+from .run import Backoff, BaseDefinition, Many, Run, Signals, WithoutServer
 
 P = TypeVar("P")
 T = TypeVar("T")
@@ -89,6 +89,7 @@ class Definition(BaseDefinition[P]):
         tx: Callable[[], Any] | None = None,
         parse: Callable[[Any], P] | None = None,
         *,
+        backoff: Backoff | None = None,
         around_enqueue: Sequence[EnqueueMiddleware] = (),
         around_job: Sequence[JobMiddleware] = (),
         **options: Unpack[DefaultOptions],
@@ -100,6 +101,12 @@ class Definition(BaseDefinition[P]):
         self.queue = queue
         self.name = name or function.__name__
         self.tx = tx
+        if backoff is not None and (not callable(backoff) or inspect.iscoroutinefunction(backoff)):
+            raise TypeError(
+                f"backoff of {self.name}() must be a synchronous function"
+                f" (attempt, error) -> delay, not {backoff!r}"
+            )
+        self.backoff = backoff
         self.around_enqueue = middleware.managers(around_enqueue)
         self.around_job = middleware.managers(around_job)
         self.codec = Codec(function, parse)
@@ -364,6 +371,7 @@ def job(
     name: str | None = None,
     tx: Callable[[], Any] | None = None,
     parse: Callable[[Any], Any] | None = None,
+    backoff: Backoff | None = None,
     around_enqueue: Sequence[EnqueueMiddleware] = (),
     around_job: Sequence[JobMiddleware] = (),
     **options: Unpack[DefaultOptions],
@@ -377,6 +385,13 @@ def job(
     function also gets the connection, and what it writes is committed with the job's completion.
 
     `parse` makes the first argument from the JSON value, in place of the annotation.
+
+    `backoff(attempt, error)` chooses the delay before a failed job is retried. It gets the number
+    of the failed attempt, starting at 1, and the exception, which is a `TimeoutError` after a
+    timeout. It returns a `timedelta`, an interval such as "5 min", or None to use the queue's
+    backoff. If it raises or returns an invalid delay, the worker logs that and uses the queue's
+    backoff. It is not called for `RetryIn` with a delay, `Snooze`, `Discard` or an expired lease.
+    Passing anything but a synchronous function raises `TypeError`.
 
     `around_enqueue` and `around_job` are lists of middleware, whose first is the outermost. One of
     the former gets a `NewJob` for each payload, and the statement runs at its `yield`. One of the
@@ -395,6 +410,7 @@ def job(
             name,
             tx,
             parse,
+            backoff=backoff,
             around_enqueue=around_enqueue,
             around_job=around_job,
             **options,
@@ -416,6 +432,7 @@ def job_many(
     wait: float,
     name: str | None = None,
     parse: Callable[[Any], Any] | None = None,
+    backoff: Backoff | None = None,
     around_enqueue: Sequence[EnqueueMiddleware] = (),
     around_job: Sequence[JobMiddleware] = (),
     **options: Unpack[DefaultOptions],
@@ -440,6 +457,7 @@ def job_many(
             name or function.__name__,
             None,
             parse,
+            backoff=backoff,
             around_enqueue=around_enqueue,
             around_job=around_job,
             **options,

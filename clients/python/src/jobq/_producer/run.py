@@ -25,6 +25,7 @@ from .outcome import Outcome
 P = TypeVar("P")
 Reason = Literal["cancelled", "lost", "timeout", "stop"]
 Answer = concurrent.futures.Future[Rows] | Awaitable[Rows]  # the latter only for an async def
+Backoff = Callable[[int, BaseException], _text.Interval | None]
 Signals = Mapping[str, Any] | Iterable[tuple[str, Any]]
 
 _log = logging.getLogger("jobq")
@@ -50,6 +51,7 @@ class BaseDefinition(abc.ABC, Generic[P]):
     is_async: bool
     tx: Callable[[], Any] | None
     around_job: tuple[Callable[[Any], contextlib.AbstractContextManager[Any]], ...]
+    backoff: Backoff | None
     many: Many | None  # if its jobs are handled in chunks
     queue_options: QueueOptions  # for a queue that an enqueue creates
     # For the adapters of frameworks, in the thread of a handler that is no async def: what runs

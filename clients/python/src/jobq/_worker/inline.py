@@ -22,7 +22,9 @@ from .._producer.handlers import Definitions, Handlers
 from .._producer.outcome import COMMITTED, COOL_DOWN, Complete, Fail, Outcome
 from .._producer.run import Run
 from .._text import Interval
+from ..errors import sqlstate
 from . import django_orm, notes, runner
+from .backoff import log_refused_delay
 
 _JOB = "$1::bigint, $2::bigint"
 _CLAIM = (
@@ -195,10 +197,27 @@ class _Inline:
         if isinstance(outcome, Complete):
             self._ask(f"SELECT jobq.complete({_JOB}, $3::jsonb)::text", *job, outcome.result)
         elif isinstance(outcome, Fail):
-            sql = f"SELECT jobq.fail({_JOB}, $3, $4::interval, retry => $5::boolean)::text"
-            self._ask(sql, *job, outcome.error, outcome.retry_in, str(outcome.retry))
+            self._fail(run, outcome)
         else:
             if outcome.cool_down is not None:
                 self._ask(COOL_DOWN, *outcome.cool_down, outcome.delay)
             sql = f"SELECT jobq.release({_JOB}, $3::interval, $4)::text"
             self._ask(sql, *job, outcome.delay, outcome.reason)
+
+    def _fail(self, run: Run, failure: Fail) -> None:
+        """Like a worker, falls back to the queue's backoff if the server refuses the delay."""
+        sql = f"SELECT jobq.fail({_JOB}, $3, retry => $4::boolean, retry_in => $5::interval)::text"
+        values = str(run.id), run.token, failure.error, str(failure.retry)
+        if self._in_transaction:
+            self._ask("SAVEPOINT jobq_fail")
+        try:
+            self._ask(sql, *values, failure.retry_in)
+        except Exception as error:
+            if failure.retry_in is None or not (sqlstate(error) or "").startswith("22"):
+                raise
+            log_refused_delay(run, error)
+            if self._in_transaction:
+                self._ask("ROLLBACK TO jobq_fail")
+            self._ask(sql, *values, None)
+        if self._in_transaction:
+            self._ask("RELEASE jobq_fail")

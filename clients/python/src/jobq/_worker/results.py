@@ -21,6 +21,7 @@ from .._producer.error_text import fit
 from .._producer.outcome import COOL_DOWN, Complete, Fail, Release
 from .._producer.run import Run
 from ..errors import ServerError
+from .backoff import log_refused_delay
 from .notes import Note, Notes, take_all
 from .postponed import FIRST_TRY, LOCKED, NO_WAIT, Postponed, lease_of, limited
 
@@ -284,6 +285,7 @@ class Results(threading.Thread):
             text = outcome.error.encode("ascii", "backslashreplace").decode()
             run.outcome = outcome._replace(error=fit([text]))
         elif bad_data and type(outcome) is Fail and outcome.retry_in is not None:
+            log_refused_delay(run, error)
             run.outcome = Fail(fit([str(error), outcome.error]))
         elif bad_data and type(outcome) is Release and outcome.reason is not None:
             run.outcome = outcome._replace(reason=None)

@@ -29,6 +29,7 @@ from .._producer.outcome import (
 from .._producer.run import Run
 from ..errors import Discard, RetryIn, Snooze, sqlstate, ungrouped
 from . import django_orm
+from .backoff import retry_delay
 from .transaction import AlreadyDone, Transaction
 
 # The transaction can succeed if it is tried again: serialization, deadlock, lock not available.
@@ -332,5 +333,4 @@ def _failed(run: Run, error: BaseException, text: str | None = None) -> Fail:
         text.partition("\n")[0],
         exc_info=None if isinstance(error, RetryIn | Discard) else error,
     )
-    retry_in = error.delay if isinstance(error, RetryIn) else None
-    return Fail(text, retry_in, retry=not isinstance(error, Discard))
+    return Fail(text, retry_delay(run, error), retry=not isinstance(error, Discard))

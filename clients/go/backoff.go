@@ -1,0 +1,52 @@
+package jobq
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+const maxRetryDelay = 36525 * 24 * time.Hour // 100 years, the limit of jobq.fail
+
+// BackoffFunc chooses the delay before a failed job is retried. It gets the number of the failed
+// attempt, starting at 1, and the handler's error, or context.DeadlineExceeded after a timeout.
+// It returns false to use the queue's backoff. If it panics, or the delay is negative or over 100
+// years, the worker logs that and uses the queue's backoff. It must be safe for concurrent use.
+type BackoffFunc func(attempt int, err error) (delay time.Duration, ok bool)
+
+// WithBackoff returns the definition with a custom retry strategy. The function is not called when
+// a handler returns RetryIn, Snooze or Discard. A job whose lease expires uses the queue's backoff.
+func (d Definition[T]) WithBackoff(backoff BackoffFunc) Definition[T] {
+	d.backoff = backoff
+	return d
+}
+
+// backoffDelay returns the interval that the job's backoff function chooses for the handler's
+// error, or "" if it chooses none or does not apply. The caller must not have locked the worker,
+// because this runs application code.
+func (w *Worker) backoffDelay(job *Job, err error) string {
+	backoff := w.handlers.of(job).backoff
+	if backoff == nil || !job.fails(err) || job.stepError() != nil || errors.As(err, &outcome{}) {
+		return ""
+	}
+	if job.Reason() == "timeout" {
+		err = context.DeadlineExceeded
+	}
+	defer func() {
+		if p := recover(); p != nil {
+			job.log(w.log.Error, "uses the queue's backoff: its backoff function failed",
+				"err", panicked(p))
+		}
+	}()
+	delay, ok := backoff(job.Attempt, err)
+	if !ok {
+		return ""
+	}
+	if delay < 0 || delay > maxRetryDelay {
+		job.log(w.log.Error, "uses the queue's backoff: its retry delay is invalid",
+			"err", fmt.Errorf("%v is not between 0 and 100 years", delay))
+		return ""
+	}
+	return interval(delay)
+}
