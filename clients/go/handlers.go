@@ -10,7 +10,7 @@ import (
 // handler runs the jobs of one definition.
 type handler struct {
 	run     func(ctx context.Context, job *Job) ([]byte, error) // returns the result as JSON, or nil
-	around  []JobMiddleware                                     // the worker's, then the definition's
+	around  []JobMiddleware                                     // the worker's come first
 	backoff BackoffFunc                                         // or nil
 }
 

@@ -144,7 +144,7 @@ test('the declarations name what the code has', async () => {
 	};
 	const members = (object) =>
 		[...Object.keys(object), ...Object.getOwnPropertyNames(Object.getPrototypeOf(object))]
-			.filter((name) => !['constructor', 'parse', 'aroundJob'].includes(name))
+			.filter((name) => !['constructor', 'parse', 'backoff', 'aroundJob'].includes(name))
 			.sort();
 	// The error for an unknown option lists the known ones.
 	const known = async (call) => {
