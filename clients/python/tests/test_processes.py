@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import pathlib
-import signal
 import subprocess
 import sys
 
@@ -125,8 +124,7 @@ if __name__ == "__main__":
     assert "starts another worker" in jobs.column("last_error")[0]
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
-def test_the_processes_end_if_their_worker_is_killed_or_frozen(db, queue, jobs, tmp_path, number):
+def test_the_processes_end_if_their_worker_is_killed(db, queue, jobs, tmp_path):
     db.execute("SELECT jobq.alter_queue(%s, lease => '3 s')", (queue,))
     (tmp_path / "hogs.py").write_text(
         f"import ctypes, jobq, os\n\n@jobq.job(queue='{queue}')\ndef hog(payload, job):\n"
@@ -139,7 +137,7 @@ def test_the_processes_end_if_their_worker_is_killed_or_frozen(db, queue, jobs, 
             (child,) = until(lambda: jobs.column("progress", "progress IS NOT NULL"))
             until(lambda: jobs.column("attempt", "lease_expires_at > started_at + '7 s'"))
             assert not has_ended(child)
-            worker.send_signal(number)
+            worker.kill()
             until(lambda: has_ended(child))
         finally:
             worker.kill()

@@ -33,12 +33,10 @@ from .._producer.run import Run
 from . import child
 from .imports import Imports
 from .runner import of_error
-from .watchdog import Watchdog
 
 KILL_AFTER = 2.0  # seconds that a handler has after its abort; less than a stopping worker waits
 EXIT_WITHIN = 3.0  # seconds that an idle child has for the functions of atexit
 LOOK_AGAIN = 0.05  # seconds
-FEED_EVERY = 0.2  # seconds
 
 _PROGRAM = (
     "import sys; sys.path[:] = sys.argv[3:];"
@@ -63,7 +61,6 @@ class _Process:
                 pass_fds=files,
                 process_group=0,
             )
-        self.watchdog = Watchdog(self._process.pid)
         self.is_idle = False
         self.retires = False  # it has grown too large
         self.dismissed = threading.Event()  # it gets no more jobs
@@ -97,7 +94,6 @@ class _Process:
             with contextlib.suppress(subprocess.TimeoutExpired):
                 self._process.wait(EXIT_WITHIN)
         self.kill()
-        self.watchdog.close()
         self._lifeline.close()
 
     def answer(self, number: int, call: concurrent.futures.Future[Rows]) -> None:
@@ -108,8 +104,6 @@ class _Process:
     def supervise(self, run: Run) -> Outcome | None:
         """Lets the process run the job. Raises `EOFError` if it ends, or is to be killed."""
         fields = {name: getattr(run, name) for name in child.FIELDS}
-        fed = time.monotonic()
-        self.watchdog.feed(run.limit() - fed)
         self.send(
             "run",
             (run.definition.queue, run.definition.name),
@@ -117,9 +111,6 @@ class _Process:
         )
         kill_at = None
         while True:
-            if time.monotonic() > fed + FEED_EVERY:
-                fed = time.monotonic()
-                self.watchdog.feed(0 if run.reason else run.limit() - fed)
             if run.reason is not None and kill_at is None:
                 self.send("abort", run.reason, run.gone)
                 kill_at = time.monotonic() + KILL_AFTER
@@ -248,7 +239,6 @@ class Processes:
             )
         except Exception as error:  # such as a payload that nests too deep for pickle
             outcome = of_error(run, error)
-        process.watchdog.feed()
         if process.is_idle and not process.retires:
             self._idle.put(process)
         else:
@@ -262,7 +252,7 @@ class Processes:
                 process = self._idle.get_nowait()
                 process.is_idle = False
                 # The pipe has something if the child has ended, or talks out of turn.
-                if not process.pipe.poll() and not process.watchdog.has_ended():
+                if not process.pipe.poll():
                     return process
                 self._replace(process)
         return None
