@@ -20,7 +20,6 @@ import jobq
 path = contextvars.ContextVar("path", default="")
 path.set("import ")
 local = threading.local()
-local.tenant = "of the import"
 
 
 def outer(job):
@@ -53,27 +52,22 @@ def in_transaction(payload, job, tx):
     return tx.execute("SELECT 7").fetchone()[0]
 
 
-@jobq.job(queue="unused")
-def switch(tenant):
-    """Returns the tenant that it has found, and its thread."""
-    found = None
-    if tenant:
-        found, local.tenant = getattr(local, "tenant", None), tenant
-    return [found, threading.get_native_id()]
+def _use_thread():
+    """Returns how many jobs this thread has run, and what the previous one left in the context."""
+    local.jobs = getattr(local, "jobs", 0) + 1
+    inherited = path.get()
+    path.set("previous job")
+    return [local.jobs, inherited]
 
 
 @jobq.job(queue="unused")
-async def borrow(tenant):
-    """Returns what it has found in the threads of the default executor."""
+def in_thread(payload):
+    return _use_thread()
 
-    def enter():
-        found = [getattr(local, "tenant", None), path.get()]
-        local.tenant = tenant
-        path.set(tenant)
-        return found
 
-    loop = asyncio.get_running_loop()
-    return [await asyncio.to_thread(enter), await loop.run_in_executor(None, enter)]
+@jobq.job(queue="unused")
+async def in_executor(payload):
+    return await asyncio.to_thread(_use_thread)
 
 
 async def _leave():

@@ -394,8 +394,7 @@ def test_a_worker_closes_the_persistent_connections_of_django(db, queue, jobs, m
     connect.enqueue(db, 1)
     with working(connect):
         assert jobs.states() == ["completed"]
-        assert not opened[0].closed
-    until(lambda: opened[0].closed)
+        until(lambda: opened[0].closed)
 
 
 def test_async_jobs_get_over_a_broken_connection_of_django(db, queue, jobs):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
 import contextlib
 import functools
 import os
@@ -13,7 +12,6 @@ import subprocess
 import sys
 import threading
 
-import child_jobs
 import psycopg_pool
 import pytest
 import sqlalchemy
@@ -122,35 +120,43 @@ worker.run()
     assert [db.execute(sql, (id,)).fetchone() for id in jobs.column("job_id")] == [(True,)] * 2
 
 
-@pytest.mark.parametrize("processes", [None, 1])
-def test_a_thread_gets_no_job_after_one_that_has_used_a_local(db, queue, jobs, processes):
+@pytest.mark.parametrize(
+    ("name", "processes"),
+    [
+        ("in_thread", None),
+        ("in_thread", 1),
+        ("in_executor", None),
+        ("in_executor", 1),
+        ("in_chunk", None),
+    ],
+)
+def test_jobs_reuse_threads_but_not_contexts(db, queue, jobs, name, processes):
     """The worker has a process of its own, because other tests have set up Django in this one."""
     program = f"""
-import jobq, child_jobs
-options = dict(queues={{"{queue}": 1}}, max_jobs=4, processes={processes})
-jobq.Worker(jobs=[child_jobs.switch], **options).run()
+import jobq
+from child_jobs import in_executor, in_thread
+
+@jobq.job_many(queue="unused", size=1, wait=0)
+def in_chunk(payloads):
+    return [in_thread.function(payload) for payload in payloads]
+
+jobq.Worker(jobs=[{name}], queues={{"{queue}": 1}}, max_jobs=20, processes={processes}).run()
 """
-    child_jobs.switch.enqueue_many(db, [None, "acme", "other", None], queue=queue, group_key="g")
+    db.execute("SELECT jobq.enqueue(%s, name => %s) FROM generate_series(1, 20)", (queue, name))
     here = pathlib.Path(__file__).parent
-    subprocess.run([sys.executable, "-c", program], check=True, timeout=60, cwd=here)
-    tenants, threads = zip(*jobs.column("result"), strict=True)
-    assert tenants == (None,) * 4
-    assert len(set(threads)) == (4 if processes else 3)
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=120, cwd=here)
+    jobs_in_thread, inherited = zip(*jobs.column("result"), strict=True)
+    assert max(jobs_in_thread) > 1
+    assert inherited == ("",) * 20
 
 
-@pytest.mark.parametrize("processes", [None, 1])
-def test_a_job_borrows_only_new_threads(db, queue, jobs, processes):
-    async def application():
-        loop = asyncio.get_running_loop()
-        loop.set_default_executor(concurrent.futures.ThreadPoolExecutor(1))
-        await asyncio.to_thread(setattr, child_jobs.local, "tenant", "of a request")
-        options = {"queues": {queue: 1}, "max_jobs": 2, "processes": processes}
-        await jobq.Worker(jobs=[child_jobs.borrow], **options).serve()
-        return await asyncio.to_thread(getattr, child_jobs.local, "tenant")
-
-    child_jobs.borrow.enqueue_many(db, ["acme", "other"], queue=queue)
-    assert asyncio.run(application()) == "of a request"
-    assert jobs.column("result") == [[[None, ""]] * 2] * 2
+def test_handler_threads_exit_after_the_worker(db, queue):
+    together = threading.Barrier(3, timeout=60)
+    job = jobq.job(queue=queue)(lambda payload: together.wait())
+    job.enqueue_many(db, [1, 2, 3])
+    before = set(threading.enumerate())
+    jobq.Worker(jobs=[job], max_jobs=3).run()
+    until(lambda: before.issuperset(threading.enumerate()))
 
 
 def transactions_of_four_connections():

@@ -2,7 +2,6 @@
 
 import pytest
 from django.core.management import call_command
-from django.db import connection
 from jobq.django.testing import run_tasks
 from shop.tasks import confirm, query
 
@@ -16,8 +15,7 @@ def test_confirm():
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_worker_with_persistent_connections(monkeypatch):
-    monkeypatch.setitem(connection.settings_dict, "CONN_MAX_AGE", 600)
+def test_a_worker():
     result = query.enqueue("SELECT 1")
     call_command("jobq_worker", "--until-empty")
     result.refresh()

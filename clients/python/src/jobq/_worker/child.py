@@ -76,7 +76,7 @@ def _end_with_worker(lifeline: int) -> None:
 class _Child:
     """Runs the jobs that the worker sends, and stands in for the server meanwhile.
 
-    Each `def` runs in a new thread. One more thread has the event loop, and one hears the worker.
+    One thread runs the `def` handlers, one runs the event loop, and one listens to the worker.
     """
 
     def __init__(self, pipe: Connection, definitions: Definitions, max_memory: int | None) -> None:
@@ -90,20 +90,20 @@ class _Child:
         self._numbers = itertools.count()
         self._current: Run | None = None
         self._loop = asyncio.new_event_loop()
-        threads.lend_new_threads(self._loop)
 
     def serve(self) -> None:
         threading.Thread(target=runner.run_forever, args=[self._loop], daemon=True).start()
         threading.Thread(target=self._listen, daemon=True).start()
-        sessions = django_orm.Sessions()
+        # Handlers stay out of the main thread, as they do without child processes.
+        threads.call_in_new_thread(self._run_jobs)
+
+    def _run_jobs(self) -> None:
         while (run := self._runs.get()) is not None:
-            perform = functools.partial(sessions.run, self._perform, run)
-            outcome = threads.start(perform, threads.context_of_jobs(sessions.run)).result()
+            outcome = django_orm.call_isolated(functools.partial(self._perform, run))
             _flush()
             too_large = self._max_memory is not None and resident_bytes() > self._max_memory
             self._current = None
             self._send("end", outcome, outcome is COMMITTED, run.gone, too_large)
-        sessions.close()
 
     def _perform(self, run: Run) -> Outcome | None:
         async def in_loop() -> Outcome | None:

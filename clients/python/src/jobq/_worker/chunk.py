@@ -8,6 +8,7 @@ is called, and each job ends with its part of the answer. slots.py gathers the j
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import contextlib
 import contextvars
 import functools
@@ -29,14 +30,14 @@ def runs_alone(run: Run) -> bool:
 class Chunk:
     """The jobs that share one slot. Once they run, only the event loop uses it."""
 
-    def __init__(self, first: Run, context: contextvars.Context) -> None:
+    def __init__(self, first: Run, pool: threads.ThreadPool) -> None:
         assert first.definition.many is not None
         self.many = first.definition.many
         self.definition = first.definition
         self.room = 1 if runs_alone(first) else self.many.size
         self.runs: list[Run] = []
         self.heads: list[Run] = []  # the first job of each lease of a group, and all other jobs
-        self._context = context.copy()  # for the call: that of one job is not for the others
+        self._pool = pool
         self._joined: dict[Run, tuple[Any, Job, asyncio.Future[Any]]] = {}
         self._awaited: set[Run] = set()  # neither joined nor ended
         self._call: asyncio.Task[None] | None = None
@@ -77,7 +78,8 @@ class Chunk:
         if run in self._awaited:
             self._awaited.remove(run)
             if not self._awaited:
-                asyncio.get_running_loop().call_soon(self._begin_call, context=self._context)
+                context = contextvars.Context()  # the call must not inherit one job's context
+                asyncio.get_running_loop().call_soon(self._begin_call, context=context)
 
     def _begin_call(self) -> None:
         for run in self.runs:  # a job does not run before an earlier one of its group
@@ -97,7 +99,7 @@ class Chunk:
                 async with django_orm.own_thread():
                     answer = await many.call(self.many, payloads, jobs)
             else:
-                answer = await _in_thread(lambda: many.call(self.many, payloads, jobs))
+                answer = await _in_thread(self._pool, lambda: many.call(self.many, payloads, jobs))
                 if inspect.isawaitable(answer):
                     async with django_orm.own_thread():
                         answer = await answer
@@ -117,16 +119,18 @@ class Chunk:
             future.set_result(functools.partial(part, position))
 
 
-async def _in_thread(function: Callable[[], Any]) -> Any:
-    """Calls a function in a daemon thread. A thread cannot be cancelled, so this waits for it."""
+async def _in_thread(pool: threads.ThreadPool, function: Callable[[], Any]) -> Any:
+    """Calls a function in the pool. A thread cannot be cancelled, so this waits for it."""
 
     def call() -> tuple[Any, BaseException | None]:
         try:
-            return threads.caller_of_job.get()(function), None
+            return function(), None
         except BaseException as error:
             return None, error
 
-    ended = asyncio.wrap_future(threads.start(call, contextvars.copy_context()))
+    future: concurrent.futures.Future[Any] = concurrent.futures.Future()
+    pool.submit(lambda: future.set_result(django_orm.call_isolated(call)))
+    ended = asyncio.wrap_future(future)
     while not ended.done():
         with contextlib.suppress(asyncio.CancelledError):
             await asyncio.shield(ended)

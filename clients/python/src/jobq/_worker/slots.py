@@ -3,7 +3,7 @@
 A slot is what the application calls concurrency: one running handler of a queue. Jobs with an
 `async def` run in the event loop, the others in threads. Both kinds end here, in any thread, and
 whoever ends a job takes the next one of its queue. So a job without `await` needs no event loop.
-Each job begins in an empty context, and in a thread that has nothing of another job.
+Each job begins in an empty context. Threads are reused, except under Django.
 
 The first job of a chunk takes a slot, and later jobs join it there until the chunk is full.
 """
@@ -12,9 +12,10 @@ from __future__ import annotations
 
 import asyncio
 import collections
+import contextvars
+import functools
 import logging
 import math
-import queue
 import sys
 import threading
 import time
@@ -103,17 +104,12 @@ class Slots:
         self._alarm = float("inf")  # when to look at the deadlines and leases
         self._timer: asyncio.TimerHandle | None = None
         self._lock = threading.Lock()
-        self._inbox: queue.SimpleQueue[Run | None] = queue.SimpleQueue()
         self._chunk_tasks: set[asyncio.Task[None]] = set()  # the event loop does not keep them
-        self._sessions = django_orm.Sessions()
-        self._context = threads.context_of_jobs(self._sessions.run)
-        self._threads = 0
-        self._idle_threads = 0
+        self._threads = threads.ThreadPool()
 
     def open(self, loop: asyncio.AbstractEventLoop, results: Results) -> None:
         self.loop, self.results, self._serving = loop, results, asyncio.current_task(loop)
         results.on_end, results.on_cool_down = self.forget, self.cooled
-        threads.lend_new_threads(loop)
 
     def change_limit(self, by: int) -> None:
         """Notes that a child process has become ready, or is no longer there."""
@@ -192,7 +188,7 @@ class Slots:
                 run.task = task
                 await self._run_task(run)
 
-        task = self.loop.create_task(wait_and_run(), context=self._context.copy())
+        task = self.loop.create_task(wait_and_run(), context=contextvars.Context())
         return spare
 
     async def _run_task(self, run: Run) -> None:
@@ -216,48 +212,21 @@ class Slots:
             return
         if run.definition.is_async:
             assert self.loop is not None
-            run.task = self.loop.create_task(self._run_task(run), context=self._context.copy())
+            run.task = self.loop.create_task(self._run_task(run), context=contextvars.Context())
         else:
             self._start_in_thread(run)
 
     def _start_in_thread(self, run: Run) -> None:
-        with self._lock:
-            spare = self._idle_threads > 0
-            if spare:
-                self._idle_threads -= 1
-            else:
-                self._threads += 1
-        self._inbox.put(run)
-        if not spare:
-            # A daemon, so that a handler that never returns does not keep the process alive.
-            threading.Thread(target=self._run_thread, name="jobq handler", daemon=True).start()
+        self._threads.submit(functools.partial(self._run_in_thread, run))
 
-    def _run_thread(self) -> None:
-        """Runs jobs until the worker ends, or until one may have left something in this thread."""
-        has_locals = threads.watch_locals()
-        run = self._inbox.get()
-        while run is not None:
+    def _run_in_thread(self, run: Run | None) -> None:
+        """Runs the job, and then each synchronous job that takes over its slot."""
+        while run is not None and not run.definition.is_async:
             run.started = time.monotonic()
-            context = self._context.copy()
-            if django_orm.in_use():
-                continues, used = context.run(self._sessions.run, self._perform, run), True
-            else:
-                continues, used = context.run(self._perform, run), has_locals() > 0
-                if used:
-                    django_orm.close()  # the job can have been the first to use Django
+            continues = django_orm.call_isolated(functools.partial(self._perform, run))
             run = self._end(run, continues)
-            if run is not None and (used or run.definition.is_async):
-                self._begin([run])
-                run = None
-            if run is None:
-                with self._lock:
-                    if used:
-                        self._threads -= 1
-                        break
-                    self._idle_threads += 1
-                run = self._inbox.get()
-        # It keeps the locals of this thread alive, and a traceback among them can keep this frame.
-        del has_locals
+        if run is not None:
+            self._begin([run])
 
     def _perform(self, run: Run) -> bool:
         """Runs the handler in this thread. Returns what `_pass_on` returns."""
@@ -293,7 +262,7 @@ class Slots:
 
     def _open_chunk(self, first: Run) -> None:
         """Begins a chunk in the slot of its first job, with the jobs that wait."""
-        slots, chunk = self.queues[first.worker_queue], Chunk(first, self._context)
+        slots, chunk = self.queues[first.worker_queue], Chunk(first, self._threads)
         slots.chunk_size = chunk.many.size
         for _ in range(len(slots.waiting)):
             run = slots.waiting.popleft()
@@ -334,7 +303,7 @@ class Slots:
 
     def _start_chunk(self, chunk: Chunk) -> None:
         assert self.loop is not None
-        task = self.loop.create_task(self._run_chunk(chunk), context=self._context.copy())
+        task = self.loop.create_task(self._run_chunk(chunk), context=contextvars.Context())
         self._chunk_tasks.add(task)
         task.add_done_callback(self._chunk_tasks.discard)
 
@@ -496,6 +465,4 @@ class Slots:
         return [run for run in list(self.claimed) if run.started and run.outcome is None]
 
     def end_threads(self) -> None:
-        for _ in range(self._threads):
-            self._inbox.put(None)
-        self._sessions.close()
+        self._threads.close()
