@@ -1,7 +1,6 @@
 package jobq
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -10,13 +9,15 @@ import (
 const maxRetryDelay = 36525 * 24 * time.Hour // 100 years, the limit of jobq.fail
 
 // BackoffFunc chooses the delay before a failed job is retried. It gets the number of the failed
-// attempt, starting at 1, and the handler's error, or context.DeadlineExceeded after a timeout.
+// attempt, starting at 1, and the handler's error.
+//
 // It returns false to use the queue's backoff. If it panics, or the delay is negative or over 100
 // years, the worker logs that and uses the queue's backoff. It must be safe for concurrent use.
 type BackoffFunc func(attempt int, err error) (delay time.Duration, ok bool)
 
 // WithBackoff returns the definition with a custom retry strategy. The function is not called when
-// a handler returns RetryIn, Snooze or Discard. A job whose lease expires uses the queue's backoff.
+// a handler returns RetryIn, Snooze or Discard. Timeouts and expired leases use the queue's
+// backoff.
 func (d Definition[T]) WithBackoff(backoff BackoffFunc) Definition[T] {
 	d.backoff = backoff
 	return d
@@ -31,7 +32,7 @@ func (w *Worker) backoffDelay(job *Job, err error) string {
 		return ""
 	}
 	if job.Reason() == "timeout" {
-		err = context.DeadlineExceeded
+		return "" // the server expires the lease at the deadline, with the queue's backoff
 	}
 	defer func() {
 		if p := recover(); p != nil {

@@ -183,7 +183,7 @@ func (w *Worker) end(job *Job, result []byte, err error) *Job {
 	case job.reason == "cancelled":
 		last.text = "cancelled"
 	case job.reason == "timeout":
-		last.text, last.delay = "timed out (timeout of the job or its queue)", job.retryIn
+		last.text = "timed out (timeout of the job or its queue)"
 		w.logFailure(job, "err", context.DeadlineExceeded)
 	case job.reason != "":
 		last.action = release

@@ -145,11 +145,13 @@ export interface DefineOptions<Payload> extends Pick<
 	parse?: (payload: any) => Payload;
 	/**
 	 * Chooses the delay before a failed job is retried. It gets the number of the failed attempt,
-	 * starting at 1, and the thrown value, or an Error named 'TimeoutError' after a timeout. It
-	 * returns milliseconds or an interval such as '5 min', or nothing to use the queue's backoff.
-	 * If it throws or returns an invalid delay, the worker logs that and uses the queue's backoff.
+	 * starting at 1, and the thrown value. It returns milliseconds or an interval such as '5 min',
+	 * or nothing to use the queue's backoff. If it throws or returns an invalid delay, the worker
+	 * logs that and uses the queue's backoff.
 	 *
-	 * It must not be async, and is not called for RetryIn, Snooze, Discard or an expired lease.
+	 * It must not be async, and is not called for RetryIn, Snooze, Discard, a timeout or an expired
+	 * lease.
+	 *
 	 * With inProcess(), the error is a plain Error with the original's string, number and boolean
 	 * properties, so check its name or code instead of using instanceof.
 	 */

@@ -221,12 +221,9 @@ class Runner {
 			if (run.over) return;
 			run.abort('timeout');
 			run.over = true;
-			const err = Object.assign(new Error(`${run} has timed out`), { name: 'TimeoutError' });
-			this.#logFailure(run, 'timed out', { err });
-			const fail = () => {
-				if (run.stepError) this.#reportStepError(run);
-				else this.results.fail(run, TIMED_OUT, { retryIn: this.#retryDelay(run, err) });
-			};
+			this.#logFailure(run, 'timed out', { err: new Error(`${run} has timed out`) });
+			const fail = () =>
+				run.stepError ? this.#reportStepError(run) : this.results.fail(run, TIMED_OUT);
 			if (run.locked) run.onUnlocked = fail;
 			else fail();
 		}, left);
@@ -308,14 +305,10 @@ class Runner {
 			const deliberate = error instanceof RetryIn || error instanceof Discard;
 			this.#logFailure(run, text, deliberate ? {} : { err: error });
 			this.results.fail(run, text, {
-				retryIn: this.#retryDelay(run, error),
+				retryIn: retryDelay(this.definitionOf(run), run, error, this.#log),
 				retry: !(error instanceof Discard),
 			});
 		}
-	}
-
-	#retryDelay(run, error) {
-		return retryDelay(this.definitionOf(run), run, error, this.#log);
 	}
 
 	#logFailure(run, text, fields) {

@@ -30,7 +30,7 @@ function backoff(attempt, error) {
 	if (error.message === 'no delay') return null;
 	if (error.message === 'throw') throw new Error('broken backoff');
 	if (error.message === 'negative') return -1000;
-	return error.name === 'TimeoutError' ? '5 hours' : attempt * 3600000;
+	return attempt * 3600000;
 }
 
 const define = (name, options) =>

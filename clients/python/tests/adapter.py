@@ -213,7 +213,7 @@ def backoff(attempt: int, error: BaseException) -> str | None:
         raise RuntimeError("broken backoff")
     if str(error) == "negative":
         return "-1 s"
-    return "5 hours" if isinstance(error, TimeoutError) else f"{attempt} hours"
+    return f"{attempt} hours"
 
 
 BACKOFF = backoff if "JOBQ_BACKOFF" in os.environ else None

@@ -48,8 +48,6 @@ func backoff(attempt int, err error) (time.Duration, bool) {
 		panic("broken backoff")
 	case err.Error() == "negative":
 		return -time.Second, true
-	case errors.Is(err, context.DeadlineExceeded):
-		return 5 * time.Hour, true
 	}
 	return time.Duration(attempt) * time.Hour, true
 }

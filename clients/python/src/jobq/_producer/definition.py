@@ -387,10 +387,10 @@ def job(
     `parse` makes the first argument from the JSON value, in place of the annotation.
 
     `backoff(attempt, error)` chooses the delay before a failed job is retried. It gets the number
-    of the failed attempt, starting at 1, and the exception, which is a `TimeoutError` after a
-    timeout. It returns a `timedelta`, an interval such as "5 min", or None to use the queue's
-    backoff. If it raises or returns an invalid delay, the worker logs that and uses the queue's
-    backoff. It is not called for `RetryIn` with a delay, `Snooze`, `Discard` or an expired lease.
+    of the failed attempt, starting at 1, and the exception. It returns a `timedelta`, an interval
+    such as "5 min", or None to use the queue's backoff. If it raises or returns an invalid delay,
+    the worker logs that and uses the queue's backoff. It is not called for `RetryIn` with a delay,
+    `Snooze`, `Discard`, a timeout or an expired lease.
     Passing anything but a synchronous function raises `TypeError`.
 
     `around_enqueue` and `around_job` are lists of middleware, whose first is the outermost. One of

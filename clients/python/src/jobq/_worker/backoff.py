@@ -19,6 +19,8 @@ def retry_delay(run: Run, error: BaseException) -> str | None:
     backoff = run.definition.backoff
     if backoff is None or isinstance(error, Discard) or run.step_error is not None:
         return None
+    if run.reason == "timeout":
+        return None  # the server expires the lease at the deadline, with the queue's backoff
     try:
         delay = backoff(run.attempt, error)
         return None if delay is None else _text.interval(delay)
