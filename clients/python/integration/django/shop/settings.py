@@ -36,7 +36,7 @@ TEMPLATES = [
 INSTALLED_APPS += ["jobq.django"]
 TASKS = {"default": {"BACKEND": "jobq.django.Backend"}}
 
-DATABASES["default"].setdefault("OPTIONS", {})["pool"] = {"max_size": 10}
+DATABASES["default"].setdefault("OPTIONS", {})["pool"] = {"min_size": 1, "max_size": 10}
 DATABASES["default"] |= {"CONN_MAX_AGE": 0, "CONN_HEALTH_CHECKS": True}
 
 TASKS["default"] |= {"QUEUES": ["default", "billing"], "OPTIONS": {"keep_completed": "7 days"}}

@@ -122,3 +122,8 @@ def write_status(task_result, **details):
 
 
 signals.task_finished.connect(write_status)
+
+
+@task
+async def query_in_executor(sql):
+    return await asyncio.to_thread(query.call, sql)

@@ -27,6 +27,7 @@ from shop.tasks import (
     enter_tenant,
     find_tenant,
     query,
+    query_in_executor,
     query_in_loop,
     takes_sigterm,
 )
@@ -210,6 +211,12 @@ class PoolOfOneConnection(TransactionTestCase):
         for job in every_kind_of_job(use):
             run_jobs(job, True, False)
         self.assertEqual(pids, [query.call(PID)] * 8)
+
+    def test_an_async_task_returns_the_connections_of_its_executor(self):
+        results = [query_in_executor.enqueue(PID) for _ in range(2)]
+        connection.close()
+        work("--queue=default=1")
+        self.assertEqual([reloaded(one).status for one in results], ["SUCCESSFUL"] * 2)
 
     def test_a_broken_connection_is_replaced(self):
         before, killed, after = answers(PID, "SELECT pg_terminate_backend(pg_backend_pid())", PID)

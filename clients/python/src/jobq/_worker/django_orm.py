@@ -14,7 +14,8 @@ import functools
 import os
 import sys
 from collections.abc import AsyncIterator, Callable
-from typing import TypeVar
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import Any, TypeVar
 
 from . import threads
 
@@ -62,6 +63,16 @@ def _call_and_close(function: Callable[[], T]) -> T:
         return function()
     finally:
         _close()
+
+
+class ClosingExecutor(ThreadPoolExecutor):
+    """Closes the thread's connections after each call, for an event loop that serves one job.
+
+    Such a loop's threads exit with the job, and the pool would lose their connections for good.
+    """
+
+    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        return super().submit(_call_and_close, functools.partial(fn, *args, **kwargs))
 
 
 @contextlib.asynccontextmanager

@@ -79,6 +79,8 @@ def handler_of(backend: Backend, release_unknown: bool = False) -> Definition[An
 
 
 async def _awaited(work: Awaitable[Any]) -> Any:
+    """Awaits a task in the event loop that was created for it, and closes its connections."""
+    asyncio.get_running_loop().set_default_executor(django_orm.ClosingExecutor())
     try:
         return await work
     finally:
