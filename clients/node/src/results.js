@@ -52,7 +52,7 @@ function repairFailure(item, error, log) {
 	else if (item.retryIn === null) return false;
 	else {
 		logRefusedDelay(item.run, error, log);
-		Object.assign(item, { error: fit([reasonOf(error), ascii]), retryIn: null });
+		item.retryIn = null;
 	}
 	return true;
 }

@@ -286,7 +286,7 @@ class Results(threading.Thread):
             run.outcome = outcome._replace(error=fit([text]))
         elif bad_data and type(outcome) is Fail and outcome.retry_in is not None:
             log_refused_delay(run, error)
-            run.outcome = Fail(fit([str(error), outcome.error]))
+            run.outcome = outcome._replace(retry_in=None)
         elif bad_data and type(outcome) is Release and outcome.reason is not None:
             run.outcome = outcome._replace(reason=None)
         elif bad_data and type(outcome) is Release:
