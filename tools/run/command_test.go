@@ -243,11 +243,9 @@ func TestPayloadIsCompleteAtTheStart(t *testing.T) {
 }
 
 // freeze stops processes.
-func (f *fixture) freeze(pids ...int) {
-	for _, pid := range pids {
-		must(0, syscall.Kill(pid, syscall.SIGSTOP))
-		f.await("stopped", func() string { return procFile(pid, "status") })
-	}
+func (f *fixture) freeze(pid int) {
+	must(0, syscall.Kill(pid, syscall.SIGSTOP))
+	f.await("stopped", func() string { return procFile(pid, "status") })
 }
 
 func TestJobsShareNoFiles(t *testing.T) {

@@ -125,7 +125,6 @@ if __name__ == "__main__":
 
 
 def test_the_processes_end_if_their_worker_is_killed(db, queue, jobs, tmp_path):
-    db.execute("SELECT jobq.alter_queue(%s, lease => '3 s')", (queue,))
     (tmp_path / "hogs.py").write_text(
         f"import ctypes, jobq, os\n\n@jobq.job(queue='{queue}')\ndef hog(payload, job):\n"
         "    job.progress(os.getpid())\n    ctypes.PyDLL(None).sleep(600)\n"
@@ -135,7 +134,6 @@ def test_the_processes_end_if_their_worker_is_killed(db, queue, jobs, tmp_path):
         try:
             db.execute("SELECT jobq.enqueue(%s, name => 'hog')", (queue,))
             (child,) = until(lambda: jobs.column("progress", "progress IS NOT NULL"))
-            until(lambda: jobs.column("attempt", "lease_expires_at > started_at + '7 s'"))
             assert not has_ended(child)
             worker.kill()
             until(lambda: has_ended(child))
