@@ -42,7 +42,9 @@ func (c *connection) hasEndedBySQL(job *Job) bool {
 	// A signal may have woken the job since, or its queue keeps no history. It looks the same if
 	// the server has lost the claim in a failover, so the lease must have been beyond doubt.
 	c.w.mu.Lock()
-	sure := time.Now().Before(job.until) && c.w.connectedAt.Before(job.claimed)
+	now := time.Now()
+	timedOut := !job.deadline.IsZero() && !now.Before(job.deadline)
+	sure := !timedOut && now.Before(job.until) && c.w.connectedAt.Before(job.claimed)
 	c.w.mu.Unlock()
 	switch state {
 	case "":

@@ -417,6 +417,8 @@ func (w *Worker) told(o *op, a answer) {
 		return
 	case a.err != nil:
 		o.job.log(w.log.Error, "has ended, but the server refuses to store that: "+reasonOf(a.err))
+	case a.status == "lost" && o.action == fail && o.job.reason == "timeout":
+		// The server has recorded the timeout itself.
 	case a.status == "lost" || a.status == "out_of_order":
 		w.health.Lost++
 		o.job.log(w.log.Warn, "has lost its lease, so its end does not count")

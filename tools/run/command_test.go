@@ -391,6 +391,14 @@ func TestTimeoutOfACommand(t *testing.T) {
 	f.awaitOutcome(id, "delayed 1")
 }
 
+func TestTimeoutIsNotLoggedAsALostLease(t *testing.T) {
+	f := setUp(t, ", timeout => '5 s', lease => '1 min'")
+	f.enqueue("{}", "")
+	f.drain("--", "sleep", "100")
+	f.equal("timeout", strings.Contains(f.read("log"), "timed out"), true)
+	f.equal("lost lease", strings.Contains(f.read("log"), "has lost its lease"), false)
+}
+
 func TestCommandThatCannotBeStarted(t *testing.T) {
 	f := setUp(t, "")
 	id := f.enqueue("{}", "")

@@ -263,6 +263,8 @@ class Results(threading.Thread):
                 leases.add(run.token)
             elif status == "out_of_order" and run.token in leases:
                 again.append(run)
+            elif status == "lost" and run.reason == "timeout" and type(run.outcome) is Fail:
+                pass  # the server has recorded the timeout itself
             elif status in ("lost", "out_of_order"):
                 self.lose(run)
             elif status == "dead":
