@@ -164,6 +164,17 @@ SELECT * FROM q;
 SELECT reason FROM jobq.dead_letters;
 SELECT outcome($$SELECT jobq.alter_queue('q', on_crash => 'ignore')$$);
 
+-- With on_crash => 'retry', even a job with one attempt runs again, until its fifth crash or its first failure.
+CALL anew();
+SELECT jobq.alter_queue('q', on_crash => 'retry', max_attempts => 1), jobq.enqueue('q', '"crashes"') > 0 AS job;
+CALL crash('q', 4);
+SELECT * FROM q;
+CALL crash('q');
+SELECT jobq.enqueue('q', '"fails"', group_key => 'g') > 0 AS job;
+CALL crash('q');
+SELECT attempt, max_attempts, jobq.fail(job_id, token) FROM jobq.dequeue('q');
+SELECT payload, reason FROM jobq.dead_letters ORDER BY 1;
+
 -- A worker holds at most 32 suspects over all queues, each in a lease of its own, and any number of other jobs.
 CALL anew();
 SELECT jobq.create_queue('r', lease => '1 h'), fill('q', 40, 0), fill('r', 40, 0, groups => 40);

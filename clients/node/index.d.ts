@@ -350,7 +350,7 @@ export interface QueueOptions {
 	alertDead?: number;
 	alertDeadInterval?: Interval;
 	onRetry?: 'hold' | 'pass';
-	onCrash?: 'retry' | 'fail';
+	onCrash?: 'auto' | 'retry' | 'fail';
 	onDead?: 'block' | 'skip';
 	onConflict?: 'keep' | 'error';
 }

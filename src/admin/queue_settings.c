@@ -31,7 +31,7 @@ const SettingInfo setting_info[NUM_SETTINGS] = {
 	[SETTING_MAX_ATTEMPTS] = {"max_attempts", INT4OID, "25", 1, JOBQ_MAX_ATTEMPTS},
 	[SETTING_LEASE] = {"lease", INTERVALOID, "30 s", 1000, JOBQ_MAX_LEASE_USECS},
 	[SETTING_TIMEOUT] = {"timeout", INTERVALOID, NULL, 1000, JOBQ_MAX_DELAY_USECS},
-	[SETTING_ON_CRASH] = {"on_crash", TEXTOID, "retry", 0, 0},
+	[SETTING_ON_CRASH] = {"on_crash", TEXTOID, "auto", 0, 0},
 	[SETTING_BACKOFF] = {"backoff", TEXTOID, "exponential_jitter", 0, 0},
 	[SETTING_BACKOFF_BASE] = {"backoff_base", INTERVALOID, "1 s", 0, JOBQ_MAX_DELAY_USECS},
 	[SETTING_BACKOFF_CAP] = {"backoff_cap", INTERVALOID, NULL, 0, JOBQ_MAX_DELAY_USECS},
@@ -300,6 +300,7 @@ check_limits(const QueueSettings *settings)
 void
 queue_settings_check(const QueueSettings *settings)
 {
+	const char *on_crash;
 	const char *backoff;
 
 	for (Setting s = 0; s < NUM_SETTINGS; s++)
@@ -310,7 +311,12 @@ queue_settings_check(const QueueSettings *settings)
 	check_events(settings);
 	check_choice(settings, SETTING_ON_RETRY, "hold", "pass");
 	check_choice(settings, SETTING_ON_DEAD, "block", "skip");
-	check_choice(settings, SETTING_ON_CRASH, "retry", "fail");
+
+	on_crash = TextDatumGetCString(settings->value[SETTING_ON_CRASH]);
+	if (queue_on_crash(on_crash) < 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("invalid on_crash \"%s\"", on_crash), errhint("Use auto, retry or fail.")));
 
 	backoff = TextDatumGetCString(settings->value[SETTING_BACKOFF]);
 	if (queue_backoff_kind(backoff) < 0)

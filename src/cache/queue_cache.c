@@ -134,6 +134,18 @@ queue_backoff_kind(const char *name)
 	return -1;
 }
 
+/* Returns the OnCrash with this name, or -1 if there is none. */
+int
+queue_on_crash(const char *name)
+{
+	static const char *const names[] = {"auto", "retry", "fail"};
+
+	for (int i = 0; i < lengthof(names); i++)
+		if (strcmp(name, names[i]) == 0)
+			return i;
+	return -1;
+}
+
 static inline bool
 slot_belongs_to(const QueueSlot *slot, int32 queue_id)
 {
@@ -363,7 +375,7 @@ cache_queue(Relation rel, Snapshot snapshot, HeapTuple tuple)
 	queue->limit_group =
 		n[Anum_queue_limit_name - 1] ? 0 : limit_group(DatumGetTextPP(VALUE(limit_name)));
 	queue->aging = DatumGetBool(VALUE(aging));
-	queue->fail_on_crash = strcmp(TextDatumGetCString(VALUE(on_crash)), "fail") == 0;
+	queue->on_crash = queue_on_crash(TextDatumGetCString(VALUE(on_crash)));
 	queue->group_settings = installation_has_row(TABLE_GROUP_SETTING, id);
 	read_cool_downs(queue, snapshot);
 	queue->slots_freed = pg_atomic_read_u32(&jobq_shared->slots_freed);

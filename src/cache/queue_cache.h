@@ -21,6 +21,14 @@ typedef enum BackoffKind
 	BACKOFF_EXPONENTIAL_JITTER
 } BackoffKind;
 
+/* Whether a crash is a failed attempt. */
+typedef enum OnCrash
+{
+	ON_CRASH_AUTO,  /* only for a job with a single attempt */
+	ON_CRASH_RETRY, /* never */
+	ON_CRASH_FAIL   /* always */
+} OnCrash;
+
 /* The columns of jobq_internal.cool_down. */
 enum
 {
@@ -94,7 +102,7 @@ typedef struct QueueInfo
 	bool keep_payload;       /* the history has the payloads, too */
 	int32 dead_letter_queue; /* 0: none */
 	int32 max_payload_bytes;
-	bool fail_on_crash; /* a crash is a failed attempt like any other */
+	OnCrash on_crash;
 
 	/* groups */
 	int32 group_concurrency; /* leases that a group can have; 0: the groups are ordered */
@@ -177,6 +185,7 @@ extern QueueInfo *queue_by_id(int32 id);
 extern bool queue_begin_claim(QueueInfo *queue);
 extern int queue_ids(MemoryContext context, int32 **ids);
 extern int queue_backoff_kind(const char *name);
+extern int queue_on_crash(const char *name);
 extern void queue_check_json(const QueueInfo *queue, const Jsonb *json, const char *what);
 
 #endif

@@ -48,7 +48,9 @@ attempts_last(const QueueInfo *queue, TupleTableSlot *job, int32 attempt)
 static inline bool
 attempts_count_crashes(const QueueInfo *queue, TupleTableSlot *job)
 {
-	return queue->fail_on_crash || attempts_allowed(queue, job) == 1;
+	if (queue->on_crash == ON_CRASH_AUTO)
+		return attempts_allowed(queue, job) == 1;
+	return queue->on_crash == ON_CRASH_FAIL;
 }
 
 #endif

@@ -28,8 +28,9 @@ Arguments:
 - lease: how long a worker has to finish a job or extend its lease, 1 ms .. 30 days [30 s]
 - timeout: the longest run of one attempt, however often the worker extends the lease,
   1 ms .. 100 years [no limit]
-- on_crash: what a lease that ends without a result means. With `retry` it uses up no attempt, until
-  the job has crashed 5 times in a row. With `fail` it is a failed attempt [`retry`]
+- on_crash: what happens when a lease expires without a result. With `retry`, the job runs again
+  without using an attempt, until it has crashed 5 times in a row. With `fail`, the attempt fails.
+  `auto` means `fail` if max_attempts is 1, and otherwise `retry` [`auto`]
 - backoff: how long a failed job waits before the next attempt: `fixed`, `linear`, `exponential`
   or `exponential_jitter` [exponential_jitter]
 - backoff_base, backoff_cap: the first and the longest of these waits, 0 .. 100 years [1 s; 10 min,

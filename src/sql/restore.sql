@@ -69,7 +69,7 @@ ALTER TABLE jobq_internal.queue ADD CONSTRAINT well_formed CHECK (
 	id > 0 AND octet_length(name) BETWEEN 1 AND 128
 	AND backoff IN ('fixed', 'linear', 'exponential', 'exponential_jitter')
 	AND on_retry IN ('hold', 'pass') AND on_dead IN ('block', 'skip')
-	AND on_crash IN ('retry', 'fail')
+	AND on_crash IN ('auto', 'retry', 'fail')
 	AND events <@ '{all, waiting, active, suspended, completed, failed, retrying, dead, cancelled,
 		expired, deleted, group_blocked, group_unblocked, dead_alert}');
 ALTER TABLE jobq_internal.queue_acl ADD CONSTRAINT well_formed CHECK (

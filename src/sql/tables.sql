@@ -85,7 +85,7 @@ CREATE TABLE jobq_internal.queue (
 	alert_dead_interval interval,
 	limit_name          text COLLATE "C",
 	aging               boolean NOT NULL DEFAULT false,
-	on_crash            text NOT NULL DEFAULT 'retry',
+	on_crash            text NOT NULL DEFAULT 'auto',
 	keep_payload        boolean NOT NULL DEFAULT true,
 	group_concurrency   int
 );

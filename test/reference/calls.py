@@ -115,7 +115,7 @@ class Dice:
             max_attempts=self.maybe(None, percent * 1.6, 1, 2, 2, 3, 4),
             timeout=self.maybe("timeouts", percent, 10, 20),
             backoff_cap=self.maybe("settings", percent / 2, 20, 40),
-            on_crash=self.maybe("crashes", percent / 2, "fail", "fail", "retry"),
+            on_crash=self.maybe("crashes", percent / 2, "fail", "fail", "retry", "auto"),
             concurrency=self.maybe("limits", percent, 1, 2, 3),
             dead_letter_queue=self.maybe("dead_letter_queue", percent * 1.6, "other"),
         )

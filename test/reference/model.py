@@ -48,7 +48,7 @@ class Queue:
     dead_letter_queue: str | None = None
     on_retry: str = "hold"
     on_dead: str = "block"
-    on_crash: str = "retry"
+    on_crash: str = "auto"
     concurrency: int | None = None
     group_concurrency: int | None = None
     rate_limit: int | None = None
@@ -379,8 +379,9 @@ class Model:
     def crash(self, job, by_rollbacks=False):
         """Rules 5 and 17."""
         job.crashes, job.error = job.crashes + 1, None
-        job.crash_was_failure = (
-            self.setting(job, "max_attempts") == 1 or self.setting(job, "on_crash") == "fail"
+        on_crash = self.setting(job, "on_crash")
+        job.crash_was_failure = on_crash == "fail" or (
+            on_crash == "auto" and self.setting(job, "max_attempts") == 1
         )
         if job.crash_was_failure:
             self.failure(job)

@@ -53,8 +53,8 @@ last_error(int64 job_id, const Attempt *attempt, const text *cause)
  * Counts the crash of a job, and changes *failure accordingly. The caller then passes it to
  * transition_fail() or group_lease_fail().
  *
- * The crash also uses an attempt if the queue's on_crash is fail, or if the job is to start only
- * once. The job then dies only when it has none left.
+ * Depending on the queue's on_crash, the crash also uses an attempt. The job then dies only when it
+ * has none left.
  */
 void
 crash_count(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const Attempt *attempt,
