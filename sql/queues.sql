@@ -90,6 +90,17 @@ SELECT jobq.create_queue('widest', max_attempts => 1000000, lease => '30 days', 
 SELECT jobq.create_queue('narrowest', max_attempts => 1, lease => '1 ms', backoff => 'linear',
 	backoff_base => '100 years', keep_completed => '0', keep_dead => '0', max_payload_bytes => 1);
 
+-- create_queue can remove a setting, too. If nothing changes, it writes nothing.
+SELECT jobq.create_queue('declared', concurrency => 2, max_attempts => 3, reset => '{rate_limit}');
+SELECT jobq.create_queue('declared', on_conflict => 'keep', reset => '{max_attempts}');
+SELECT jobq.create_queue('declared', reset => '{concurrency}');
+SELECT concurrency, max_attempts FROM jobq.queues WHERE queue = 'declared';
+SELECT jobq.create_queue('declared', reset => '{concurrency,lease,backoff}'), pg_current_xact_id_if_assigned();
+SELECT outcome(format('SELECT jobq.create_queue(%L, %s)', queue, args))
+	FROM unnest('{declared,undeclared}'::text[]) queue,
+		unnest(ARRAY[$$reset => '{paused}'$$, $$max_attempts => 3, reset => '{max_attempts}'$$]) args;
+SELECT jobq.drop_queue('declared');
+
 -- alter_queue: null leaves a setting, reset puts it back.
 SELECT jobq.alter_queue('mail', max_attempts => 5, timeout => '10 s', notify => true,
 	keep_dead => '1 day', backoff_cap => '1 h', dead_letter_queue => 'plain');

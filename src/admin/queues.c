@@ -544,25 +544,29 @@ change_queue(const text *name, const QueueSettings *given, const text *dead_lett
  * cannot see the queue must not learn its settings by trying, so it then lacks all of them.
  */
 static bool
-lacks_settings(const text *name, const QueueSettings *given, const text *dead_letter_queue)
+lacks_settings(const text *name, const QueueSettings *given, const text *dead_letter_queue,
+			   ArrayType *reset)
 {
-	QueueInfo *queue = queue_by_name(name);
-	QueueSettings wanted = *given;
+	QueueSettings wanted;
 	QueueSettings stored;
 	SpiScope scope;
 	bool lacks = false;
 
-	if (!has_any(given))
+	if (!has_any(given) && reset == NULL)
 		return false;
-	if (privileges_of(queue, GetUserId()) == 0)
+	if (privileges_of(queue_by_name(name), GetUserId()) == 0)
 		return true;
 	spi_begin(&scope);
 	(void) load_queue_row(name, false, &stored);
+	wanted = stored;
+	queue_settings_apply(&wanted, given);
+	if (reset)
+		queue_settings_reset(&wanted, given, reset);
 	if (dead_letter_queue)
 		wanted.value[SETTING_DEAD_LETTER_QUEUE] =
 			Int32GetDatum(queue_id_by_name(dead_letter_queue));
 	for (Setting s = 0; s < NUM_SETTINGS && !lacks; s++)
-		lacks = !wanted.isnull[s] && !queue_settings_agree(&wanted, &stored, s);
+		lacks = !queue_settings_agree(&wanted, &stored, s);
 	if (!lacks)
 		queue_settings_check_given(given, &stored);
 	spi_end(&scope);
@@ -574,7 +578,8 @@ lacks_settings(const text *name, const QueueSettings *given, const text *dead_le
  * exists after all. The caller has called check_route() and lock_for_settings().
  */
 static bool
-add_queue(const text *name, const QueueSettings *given, const text *dead_letter_queue)
+add_queue(const text *name, const QueueSettings *given, const text *dead_letter_queue,
+		  ArrayType *reset)
 {
 	char *owner = GetUserNameFromId(GetUserId(), false);
 	QueueSettings settings;
@@ -583,6 +588,8 @@ add_queue(const text *name, const QueueSettings *given, const text *dead_letter_
 
 	queue_settings_defaults(&settings);
 	queue_settings_apply(&settings, given);
+	if (reset)
+		queue_settings_reset(&settings, given, reset); /* only checks the names */
 	queue_settings_check(&settings);
 	queue_settings_check_given(given, &settings);
 	spi_begin(&scope);
@@ -593,6 +600,15 @@ add_queue(const text *name, const QueueSettings *given, const text *dead_letter_
 	if (made && !settings.isnull[SETTING_LIMIT_NAME])
 		apply_change(name);
 	return made;
+}
+
+/* Reads the names of the settings to reset. Returns NULL if there are none. */
+static ArrayType *
+reset_arg(FunctionCallInfo fcinfo, int argno)
+{
+	ArrayType *names = PG_ARGISNULL(argno) ? NULL : PG_GETARG_ARRAYTYPE_P(argno);
+
+	return names && ARR_NDIM(names) > 0 ? names : NULL;
 }
 
 /* Reads on_conflict of create_queue(). null replaces the settings that the call names. */
@@ -615,9 +631,8 @@ on_conflict_arg(FunctionCallInfo fcinfo, int argno)
 }
 
 /*
- * create_queue(queue, settings, on_conflict): creates a queue. Returns false if the queue exists
- * already. It then gets the settings that are not null, as by alter_queue(), unless on_conflict is
- * 'keep'.
+ * create_queue(queue, settings, on_conflict, reset): creates a queue. Returns false if the queue
+ * exists already. It is then changed as by alter_queue(), unless on_conflict is 'keep'.
  *
  * Errors: 22004, 22023 bad argument; 42704 unknown dead_letter_queue; 42501 dead_letter_queue,
  * limit_name or the queue to change; 42501 the queue of another role, except with on_conflict =>
@@ -630,6 +645,7 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 	DbSlot *db = call_check("create_queue", CALL_WRITES);
 	text *name = text_arg(fcinfo, 0);
 	OnConflict on_conflict = on_conflict_arg(fcinfo, NUM_SETTINGS + 1);
+	ArrayType *reset = reset_arg(fcinfo, NUM_SETTINGS + 2);
 	bool keeps = on_conflict == CONFLICT_KEEP;
 	QueueSettings given;
 	text *dead_letter_queue;
@@ -642,19 +658,19 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 	/* Applications call this in their transactions, so it takes no lock if nothing changes. */
 	if (on_conflict != CONFLICT_ERROR && name_is_taken(name, keeps))
 	{
-		if (keeps || !lacks_settings(name, &given, dead_letter_queue))
+		if (keeps || !lacks_settings(name, &given, dead_letter_queue, reset))
 			PG_RETURN_BOOL(false);
 		(void) privileges_queue(name, PRIVILEGE_MANAGE);
 	}
 	xact_call_begin(db);
 	lock_for_settings(name, &given);
-	made = !name_is_taken(name, keeps) && add_queue(name, &given, dead_letter_queue);
+	made = !name_is_taken(name, keeps) && add_queue(name, &given, dead_letter_queue, reset);
 	if (made)
 		xact_created_queue(queue_by_name(name));
 	if (!made && on_conflict == CONFLICT_ERROR)
 		queue_exists(name);
-	if (!made && !keeps && lacks_settings(name, &given, dead_letter_queue))
-		change_queue(name, &given, dead_letter_queue, NULL);
+	if (!made && !keeps && lacks_settings(name, &given, dead_letter_queue, reset))
+		change_queue(name, &given, dead_letter_queue, reset);
 	xact_call_end(false);
 	PG_RETURN_BOOL(made);
 }
@@ -672,14 +688,13 @@ jobq_alter_queue(PG_FUNCTION_ARGS)
 {
 	DbSlot *db = call_check("alter_queue", CALL_WRITES);
 	text *name = name_arg(fcinfo, 0, "queue");
-	ArrayType *reset =
-		PG_ARGISNULL(NUM_SETTINGS + 1) ? NULL : PG_GETARG_ARRAYTYPE_P(NUM_SETTINGS + 1);
+	ArrayType *reset = reset_arg(fcinfo, NUM_SETTINGS + 1);
 	QueueSettings given;
 	text *dead_letter_queue;
 
 	queue_settings_from_args(fcinfo, &given, &dead_letter_queue);
 	(void) privileges_queue(name, PRIVILEGE_MANAGE);
-	if (!has_any(&given) && (reset == NULL || ARR_NDIM(reset) == 0))
+	if (!has_any(&given) && reset == NULL)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("nothing to change for queue \"%s\"", text_to_cstring(name)),
 						errhint("NULL leaves a setting as it is. To remove a limit, use for "

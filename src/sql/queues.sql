@@ -13,7 +13,7 @@ CREATE FUNCTION jobq.create_queue(queue text, max_attempts int DEFAULT NULL,
 	keep_payload boolean DEFAULT NULL, keep_dead interval DEFAULT NULL,
 	dead_letter_queue text DEFAULT NULL, notify boolean DEFAULT NULL, events text[] DEFAULT NULL,
 	alert_dead int DEFAULT NULL, alert_dead_interval interval DEFAULT NULL,
-	on_conflict text DEFAULT NULL)
+	on_conflict text DEFAULT NULL, reset text[] DEFAULT '{}')
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_create_queue';
 COMMENT ON FUNCTION jobq.create_queue IS
 'Creates a queue. Returns true, or false if the queue already exists.
@@ -73,6 +73,7 @@ Arguments:
   more) or, with an interval (1 ms .. 100 years), when this many jobs died within it [no alert]
 - on_conflict: what happens to an existing queue. With NULL, it gets the settings that the call
   gives, and keeps all others. With `keep`, it keeps its settings, and `error` raises 42710
+- reset: the names of settings to put back to their defaults, for example to remove a limit
 
 A change of an existing queue needs the privileges of alter_queue(). A call that changes nothing
 takes no lock.

@@ -411,7 +411,7 @@ def alter_queue(d):
         a |= d.group_policies(30)
     if not a:
         reset = d.pick("max_attempts", "timeout", "concurrency", "dead_letter_queue")
-        return "alter_queue", {"queue": "q", "reset": [reset]}
+        a = {"reset": [reset]}
     return d.pick("alter_queue", "create_queue"), {"queue": "q"} | a
 
 

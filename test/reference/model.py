@@ -526,16 +526,16 @@ class Model:
 
     # Queues, groups and schedules
 
-    def create_queue(self, queue, **settings):
+    def create_queue(self, queue, reset=(), **settings):
+        settings |= {setting: getattr(Queue, setting) for setting in reset}
         is_new = queue not in self.queues
         self.queues[queue] = replace(self.queues.get(queue, Queue()), **settings)
         if "group_concurrency" in settings:  # rule 2
             self.changed.update(job.group for job in self.jobs.values() if job.group)
         return is_new
 
-    def alter_queue(self, queue, reset=(), **settings):
-        defaults = {setting: getattr(Queue, setting) for setting in reset}
-        self.create_queue(queue, **settings, **defaults)
+    def alter_queue(self, queue, **settings):
+        self.create_queue(queue, **settings)
 
     def change_gate(self, queue, group_key):
         self.changed.add((queue, group_key))
