@@ -22,6 +22,8 @@ SELECT cardinality(e) AS elements, e[3] AS name, e[4] AS payload, e[5] AS attemp
 	e[9] AS queue, e[10] AS group_key, e[11] AS headers, e[12] AS steps,
 	('[' || array_to_string(e, ',') || ']')::jsonb = jobs::jsonb -> n::int AS as_parsed
 FROM claimed, cut(jobs) ORDER BY n;
+SELECT bool_and(e[13]::int = j.priority AND e[14]::bigint = extract(epoch FROM j.enqueued_at) * 1e6) AS as_stored
+	FROM claimed, cut(jobs), jobq.job(trim(e[1], '"')::bigint) j;
 CREATE TABLE taken AS
 	SELECT n, (e[1]::jsonb #>> '{}')::bigint AS id, (e[2]::jsonb #>> '{}')::bigint AS token FROM claimed, cut(jobs);
 CREATE FUNCTION complete(positions int[], results jsonb DEFAULT NULL) RETURNS text LANGUAGE sql AS

@@ -25,6 +25,8 @@
 #include "base/json_text.h"
 #include "base/result.h"
 
+#define UNIX_EPOCH ((UNIX_EPOCH_JDATE - POSTGRES_EPOCH_JDATE) * USECS_PER_DAY)
+
 /* Lets the jobs become the rows that the SQL function returns. */
 void
 deliveries_begin_rows(Deliveries *out, FunctionCallInfo fcinfo)
@@ -78,12 +80,16 @@ append_column(StringInfo json, int column, Datum value, TimestampTz now)
 			break;
 		case DELIVERY_ATTEMPT:
 		case DELIVERY_MAX_ATTEMPTS:
+		case DELIVERY_PRIORITY:
 			append_integer(json, DatumGetInt32(value));
 			break;
 		case DELIVERY_LEASE_UNTIL:
 		case DELIVERY_DEADLINE:
 			/* The clock of the worker may differ, so it gets the milliseconds that are left. */
 			append_integer(json, (DatumGetTimestampTz(value) - now + 500) / 1000);
+			break;
+		case DELIVERY_ENQUEUED_AT:
+			append_integer(json, DatumGetTimestampTz(value) - UNIX_EPOCH);
 			break;
 		case DELIVERY_NAME:
 		case DELIVERY_GROUP_KEY:
@@ -118,10 +124,11 @@ append_elapsed(StringInfo json)
 static void
 append_job(StringInfo json, const Datum *values, const bool *nulls)
 {
-	static const int columns[] = {DELIVERY_JOB_ID,      DELIVERY_TOKEN,    DELIVERY_NAME,
-								  DELIVERY_PAYLOAD,     DELIVERY_ATTEMPT,  DELIVERY_MAX_ATTEMPTS,
-								  DELIVERY_LEASE_UNTIL, DELIVERY_DEADLINE, DELIVERY_QUEUE,
-								  DELIVERY_GROUP_KEY,   DELIVERY_HEADERS,  DELIVERY_STEPS};
+	static const int columns[] = {DELIVERY_JOB_ID,      DELIVERY_TOKEN,      DELIVERY_NAME,
+								  DELIVERY_PAYLOAD,     DELIVERY_ATTEMPT,    DELIVERY_MAX_ATTEMPTS,
+								  DELIVERY_LEASE_UNTIL, DELIVERY_DEADLINE,   DELIVERY_QUEUE,
+								  DELIVERY_GROUP_KEY,   DELIVERY_HEADERS,    DELIVERY_STEPS,
+								  DELIVERY_PRIORITY,    DELIVERY_ENQUEUED_AT};
 	TimestampTz now;
 
 	if (json->len == VARHDRSZ)

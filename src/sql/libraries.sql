@@ -26,8 +26,9 @@ COMMENT ON FUNCTION jobq._dequeue_any IS
 Returns NULL if there is no job, and otherwise a JSON array. It has the milliseconds from the start
 of the statement to its first job, and then this array for each job: job_id and token as strings,
 name, payload, attempt, max_attempts, the milliseconds until lease_expires_at and until deadline_at,
-queue, group_key, headers, steps. A line feed comes before each job, and a tab after the comma
-between two elements of a job. These characters occur nowhere else.';
+queue, group_key, headers, steps, priority, and enqueued_at in microseconds since 1970. A line feed
+comes before each job, and a tab after the comma between two elements of a job. These characters
+occur nowhere else.';
 
 CREATE FUNCTION jobq._complete_many(job_ids bigint[], tokens bigint[], results jsonb,
 		lock_timeout int)

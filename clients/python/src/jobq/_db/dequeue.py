@@ -27,7 +27,8 @@ _EXTENSION = (
 )
 
 # The id and the token as texts, name, payload, attempt, max_attempts, the milliseconds until the
-# lease ends and until the deadline, queue, group_key, headers and steps.
+# lease ends and until the deadline, queue, group_key, headers, steps, priority, and enqueued_at in
+# microseconds since 1970.
 Claimed = list[Any]
 
 # Unlike json.loads, it searches no white space around the value. PostgreSQL writes none there.

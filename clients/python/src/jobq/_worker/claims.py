@@ -392,7 +392,7 @@ class Claims(threading.Thread):
         shortest = 30.0
         for (
             job_id, token, name, payload, attempt, max_attempts,
-            lease, deadline, queue, group_key, headers, steps,
+            lease, deadline, queue, group_key, headers, steps, _, _,
         ) in claimed:  # fmt: skip
             run = Run(int(job_id), token, name, queue, payload, attempt, max_attempts)
             run.lease = lease / 1000

@@ -305,7 +305,7 @@ class Receiver:
             job_id, token, name, payload, attempt, most, lease, _, queue, group_key, *more = row
             one = Delivery(int(job_id), token, name, queue, payload, attempt, most)
             one.group_key, one.lease, one.claimed = group_key, lease / 1000, self._claimed
-            one.add(*more)
+            one.add(*more[:2])
             one.lease_end = taken + one.lease
             self._next_heartbeat = min(self._next_heartbeat, taken + min(10, one.lease / 3))
             self._claimed.add(one)
