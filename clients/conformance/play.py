@@ -107,6 +107,10 @@ class Play:
             if not fits(json.loads(rest[3:]), self.names[kind]):
                 raise Failure("%s is %s" % (kind, json.dumps(self.names[kind])))
             return
+        if rest.startswith("mentions ") and kind in self.names:
+            if rest.removeprefix("mentions ") not in self.names[kind]["message"]:
+                raise Failure("%s is %s" % (kind, json.dumps(self.names[kind])))
+            return
         act = getattr(self, "do_" + kind, None)
         if act is None:
             raise Failure("there is no step of this kind")
