@@ -117,7 +117,7 @@ func (d Definition[T]) asChildren(ctx context.Context, payloads []T, options []O
 			elements[i] = each[i].describe(job.Headers)
 			elements[i]["queue"], elements[i]["payload"] = d.queue, job.Payload
 		}
-		text, err := json.Marshal(elements)
+		text, err := marshalStorable("children", elements)
 		if err != nil {
 			return fmt.Errorf("jobq: the children cannot be written as JSON: %w", err)
 		}

@@ -26,7 +26,8 @@ func HandleMany[T any](w *Worker, definition Definition[T], size int, wait time.
 	if size < 1 {
 		panic("jobq: the size of a chunk must be 1 or more")
 	}
-	m := &many{size: size, wait: wait, call: func(ctx context.Context, members []*member) {
+	m := &many{queue: definition.queue, size: size, wait: wait}
+	m.call = func(ctx context.Context, members []*member) {
 		payloads, jobs := make([]T, len(members)), make([]*Job, len(members))
 		for i, one := range members {
 			payloads[i], jobs[i] = *one.payload.(*T), one.job
@@ -42,7 +43,7 @@ func HandleMany[T any](w *Worker, definition Definition[T], size int, wait time.
 				one.outcome = outcomes[i]
 			}
 		}
-	}}
+	}
 	Handle(w, definition, func(ctx context.Context, payload T, job *Job) (any, error) {
 		one := job.member
 		if one == nil { // in the helpers for tests, the job is a chunk by itself
@@ -56,19 +57,29 @@ func HandleMany[T any](w *Worker, definition Definition[T], size int, wait time.
 		}
 		return one.outcome, nil
 	})
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	w.many[w.handlers.byQueue[definition.queue][definition.name]] = m
-	for _, q := range w.queues {
-		if q.matches(definition.queue) {
-			q.chunkSize = max(q.chunkSize, size)
+	w.setChunkSizes()
+}
+
+// setChunkSizes gives each queue the size of its largest chunks. The caller has locked the worker.
+func (w *Worker) setChunkSizes() {
+	for _, m := range w.many {
+		for _, q := range w.queues {
+			if matches(q.name, m.queue) {
+				q.chunkSize = max(q.chunkSize, m.size)
+			}
 		}
 	}
 }
 
 // many says how the jobs of a definition are handled in chunks.
 type many struct {
-	size int
-	wait time.Duration
-	call func(context.Context, []*member) // sets their outcomes
+	queue string
+	size  int
+	wait  time.Duration
+	call  func(context.Context, []*member) // sets their outcomes
 }
 
 // manyOf returns how this job is handled in chunks, or nil.

@@ -23,7 +23,7 @@ const (
 // queue is what the worker knows about one of its queues.
 type queue struct {
 	name     string
-	slots    int
+	slots    int           // 0 once SetQueues has removed the queue
 	prefetch int           // the most claimed jobs that may wait for a slot
 	running  int           // slots that are in use
 	ready    []*Job        // claimed jobs that wait for a slot
@@ -41,7 +41,7 @@ type queue struct {
 
 // room returns how many more jobs the slots can take than wait for them.
 func (q *queue) room() int {
-	room := (q.slots-q.running)*max(q.chunkSize, 1) - len(q.ready)
+	room := max(q.slots-q.running, 0)*max(q.chunkSize, 1) - len(q.ready)
 	for c := range q.gathering {
 		room += c.room
 	}
@@ -94,7 +94,7 @@ func (r *request) queueOf(name string) (pattern *queue) {
 		if q.name == name {
 			return q
 		}
-		if pattern == nil && q.matches(name) {
+		if pattern == nil && matches(q.name, name) {
 			pattern = q
 		}
 	}
@@ -172,11 +172,19 @@ func (w *Worker) claimJobs() {
 		// After trouble, the answer shall soon show whether it is over.
 		looked = looked || w.claims.pause > 0
 		w.mu.Lock()
+		if w.queuesChanged {
+			w.queuesChanged, reported, idle, woken = false, time.Time{}, false, false
+			clear(empty)
+			w.mu.Unlock()
+			continue
+		}
+		queueCount := len(w.queues)
 		jobless := w.claimed.next == &w.claimed
 		if jobless {
 			w.nextHeartbeat = time.Time{}
 		}
 		if !w.allowClaim(jobless) && jobless && !w.stopping {
+			w.stopReason = w.limits.reason
 			w.stop()
 		}
 		mayEnd := jobless && w.limits.untilEmpty
@@ -223,12 +231,12 @@ func (w *Worker) claimJobs() {
 		case r == nil:
 			w.sleep(wait)
 			continue
-		case idle && r.wait == time.Minute && !looked && !w.router:
+		case idle && r.wait == time.Minute && !looked && !w.router && !w.claims.setsIsolation:
 			woken, err = w.waitForJob(r, wait)
 			idle = !woken && err == nil
 		default:
 			wait = min(min(wait, r.wait), claimWait)
-			if len(w.queues) > maxQueues {
+			if queueCount > maxQueues {
 				wait = min(wait, 100*time.Millisecond) // the other queues have their turn, too
 			}
 			if w.limits.untilEmpty {
@@ -265,7 +273,7 @@ func (w *Worker) claimJobs() {
 			if len(empty) > 0 {
 				empty = map[*queue]bool{}
 			}
-		} else if len(empty) == len(w.queues) {
+		} else if len(empty) == queueCount {
 			w.endIfEmpty()
 		} else if w.poll {
 			w.sleep(time.Second)
@@ -284,14 +292,15 @@ func (w *Worker) sleep(limit time.Duration) {
 	}
 }
 
-// endClaim waits until no claim is under way. At a router or pooler, that takes up to a second.
-// It does not wait for a server that has stopped answering.
-func (w *Worker) endClaim() {
+// interruptWhile interrupts the current claim until isObsolete, which runs with the worker locked,
+// returns false. At a router or pooler, a claim takes up to a second to return by itself.
+// interruptWhile does not wait for a server that has stopped answering.
+func (w *Worker) interruptWhile(isObsolete func() bool) {
 	for tries := 0; tries < 100; tries++ {
 		w.mu.Lock()
-		claiming := w.claiming
+		obsolete := isObsolete()
 		w.mu.Unlock()
-		if !claiming || !w.claims.interrupt() {
+		if !obsolete || !w.claims.interrupt() {
 			return
 		}
 		within(w.over, 20*time.Millisecond, nil)
@@ -337,14 +346,11 @@ func (w *Worker) accept(jobs []*Job) {
 		}
 		q.fed = job.claimed
 		q.ready = append(q.ready, job)
-		if !w.stopping && q.running < q.slots {
-			q.running++
-			w.slots.Add(1)
-			select {
-			case w.spare <- q:
-			default:
-				go w.serveSlots(q)
-			}
+		w.startSlot(q)
+	}
+	for _, job := range jobs {
+		if job.q.slots == 0 { // the queue was removed during the claim
+			w.releaseWaiting(job.q)
 		}
 	}
 	for i := 0; i < len(w.queues) && len(w.many) > 0; i++ {

@@ -28,6 +28,7 @@ type connection struct {
 
 	sent           time.Time         // when the last statement went out
 	pooled         bool              // each transaction may get another session
+	setsIsolation  bool              // the default level is above READ COMMITTED
 	sessionChanges bool              // an error has revealed a pooler that looks like a server
 	prepared       map[string]string // the names of the statements that the session keeps
 }
@@ -69,15 +70,14 @@ func (c *connection) rows(limit time.Duration, sql string, args []arg, row func(
 	for i, a := range args {
 		values[i], formats[i] = a.value, a.format
 	}
-	r, err := c.send(ctx, sql, values, formats)
-	if err == nil {
-		for r.NextRow() {
-			if row != nil {
-				row(r.Values())
-			}
-		}
-		_, err = r.Close()
+	if row == nil {
+		row = func([][]byte) {}
 	}
+	run := c.runAlone
+	if c.setsIsolation {
+		run = c.runReadCommitted
+	}
+	err := run(ctx, sql, values, formats, row)
 	if err == nil {
 		c.works()
 		return nil
@@ -92,6 +92,44 @@ func (c *connection) rows(limit time.Duration, sql string, args []arg, row func(
 		return c.failed(err)
 	}
 	return err
+}
+
+// runAlone runs a statement in autocommit mode.
+func (c *connection) runAlone(
+	ctx context.Context, sql string, values [][]byte, formats []int16, row func([][]byte),
+) error {
+	r, err := c.send(ctx, sql, values, formats)
+	if err != nil {
+		return err
+	}
+	for r.NextRow() {
+		row(r.Values())
+	}
+	_, err = r.Close()
+	return err
+}
+
+// runReadCommitted runs a statement in a READ COMMITTED transaction, in one round trip. Unlike SET,
+// this cannot leak to a pooler's other clients.
+func (c *connection) runReadCommitted(
+	ctx context.Context, sql string, values [][]byte, formats []int16, row func([][]byte),
+) error {
+	var batch pgconn.Batch
+	batch.ExecParams("BEGIN ISOLATION LEVEL READ COMMITTED", nil, nil, nil, nil)
+	batch.ExecParams(sql, values, nil, formats, []int16{1})
+	batch.ExecParams("COMMIT", nil, nil, nil, nil)
+	c.sent = time.Now()
+	results, err := c.pg.ExecBatch(ctx, &batch).ReadAll()
+	if err != nil {
+		if c.pg.Exec(ctx, "ROLLBACK").Close() != nil {
+			_ = c.pg.Close(ctx)
+		}
+		return err
+	}
+	for _, values := range results[1].Rows {
+		row(values)
+	}
+	return nil
 }
 
 // send begins a statement. It prepares those that are sent for each job, because the server needs
@@ -114,16 +152,17 @@ func (c *connection) send(ctx context.Context, sql string, values [][]byte,
 	return c.pg.ExecPrepared(ctx, c.prepared[sql], values, formats, []int16{1}), nil
 }
 
-// isPooled returns true if a pooler has accepted the connection. Most poolers tell their clients a
-// process id of their own making.
-func (c *connection) isPooled(pg *pgconn.PgConn) (bool, error) {
-	if c.sessionChanges {
-		return true, nil
-	}
+// inspect returns whether a pooler has accepted the connection, and the default isolation level.
+// Most poolers tell their clients a process id of their own making.
+func (c *connection) inspect(pg *pgconn.PgConn) (pooled bool, isolation string, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
 	defer cancel()
-	r := pg.ExecParams(ctx, "SELECT pg_backend_pid()", nil, nil, nil, []int16{1}).Read()
-	return r.Err == nil && number(r.Rows[0][0]) != int64(pg.PID()), r.Err
+	const query = "SELECT pg_backend_pid(), current_setting('default_transaction_isolation')"
+	r := pg.ExecParams(ctx, query, nil, nil, nil, []int16{1}).Read()
+	if r.Err != nil {
+		return false, "", r.Err
+	}
+	return c.sessionChanges || number(r.Rows[0][0]) != int64(pg.PID()), string(r.Rows[0][1]), nil
 }
 
 // beginLiveness ties the group leases of the next claims to this session. Those of an earlier session
@@ -198,7 +237,7 @@ func (c *connection) connect() error {
 	if err != nil {
 		return c.failed(err)
 	}
-	pooled, err := c.isPooled(pg)
+	pooled, isolation, err := c.inspect(pg)
 	if err == nil && c.w.liveness && c == &c.w.claims {
 		err = c.beginLiveness(pg, pooled)
 	}
@@ -207,6 +246,7 @@ func (c *connection) connect() error {
 		return c.failed(err)
 	}
 	c.prepared = map[string]string{}
+	c.setsIsolation = isolation == "repeatable read" || isolation == "serializable"
 	if c == &c.w.claims {
 		c.w.mu.Lock()
 		c.w.connectedAt = time.Now()

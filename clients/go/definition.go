@@ -7,9 +7,7 @@ package jobq
 import (
 	"bytes"
 	"context"
-	"database/sql"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"strconv"
 )
@@ -150,7 +148,7 @@ func Signal(ctx context.Context, db DB, job int64, name string, payload any,
 	if len(a.named)+len(a.headers) > 0 {
 		return "", fmt.Errorf("jobq: the only option for the signal %q is UniqueKey", name)
 	}
-	value, err := json.Marshal(payload)
+	value, err := marshalStorable("payload", payload)
 	if err == nil {
 		const query = "SELECT jobq.signal($1, $2, $3::text::jsonb, $4)"
 		err = db.QueryRow(ctx, query, job, name, string(value), key).Scan(&status)
@@ -242,7 +240,7 @@ func (a *arguments) enqueue(ctx context.Context, db DB, queue string, job NewJob
 	members := a.describe(job.Headers)
 	query, values := "SELECT jobq._enqueue($1, $2, $3, NULL)", []any{queue, string(job.Payload), members["name"]}
 	if delete(members, "name"); len(members) > 0 {
-		text, err := json.Marshal(members)
+		text, err := marshalStorable("", members)
 		if err != nil {
 			return 0, fmt.Errorf("jobq: the headers cannot be written as JSON: %w", err)
 		}
@@ -276,19 +274,19 @@ func (a *arguments) send(ctx context.Context, db DB, answer any, queue string, j
 		}
 	}
 	var allHeaders any = headers[0]
-	selected := "SELECT coalesce(%s, 0)"
+	selected := "coalesce(%s, 0)"
 	if a.function == "schedule" {
-		selected = "SELECT %s::text"
+		selected = "%s::text"
 	}
 	if a.many > 0 {
 		allHeaders = headers
 		a.add("payloads", "jsonb", "["+string(bytes.Join(payloads, []byte(",")))+"]")
-		selected = "SELECT (SELECT json_agg(job_id ORDER BY ord)::text FROM %s)"
+		selected = "(SELECT json_agg(job_id ORDER BY ord)::text FROM %s)"
 	} else {
 		a.add("payload", "jsonb", string(payloads[0]))
 	}
 	if hasHeaders {
-		text, err := json.Marshal(allHeaders)
+		text, err := marshalStorable("headers", allHeaders)
 		if err != nil {
 			return fmt.Errorf("jobq: the headers cannot be written as JSON: %w", err)
 		}
@@ -296,14 +294,5 @@ func (a *arguments) send(ctx context.Context, db DB, answer any, queue string, j
 	}
 	a.add("queue", "text", queue)
 	call, values := a.call()
-	query := fmt.Sprintf(selected, call)
-	guarded := fmt.Sprintf("%s WHERE NOT jobq._can_create_queue($%d::text)", query, len(values)+1)
-	err = db.QueryRow(ctx, guarded, append(values, queue)...).Scan(answer)
-	if errors.Is(err, sql.ErrNoRows) {
-		if _, err = CreateQueue(ctx, db, queue, OnConflict("keep")); err != nil {
-			return err
-		}
-		err = db.QueryRow(ctx, query, values...).Scan(answer)
-	}
-	return withHint(err)
+	return creatingQueue(ctx, db, queue, answer, fmt.Sprintf(selected, call), values...)
 }

@@ -75,6 +75,7 @@ func (w *Worker) readJobs(r *request, answer []byte) []*Job {
 		}
 		job.Queue, job.GroupKey = v.text(before.Queue), v.text(before.GroupKey)
 		job.headers, job.steps = bytes.Clone(v.next()), bytes.Clone(v.next())
+		job.Priority, job.EnqueuedAt = int(v.number()), time.UnixMicro(v.number())
 
 		if job.w, job.q = w, before.q; job.Queue != before.Queue {
 			job.q = r.queueOf(job.Queue)

@@ -64,16 +64,6 @@ func Handle[T any](w *Worker, definition Definition[T], fn func(ctx context.Cont
 	})
 }
 
-// serves tells whether the worker takes jobs of this queue.
-func (w *Worker) serves(queue string) bool {
-	for _, q := range w.queues {
-		if q.matches(queue) {
-			return true
-		}
-	}
-	return false
-}
-
 // HandleTx lets the worker run the jobs of this definition with fn, each in a transaction of its
 // own. What fn writes there is committed together with the completion of the job, or not at all.
 // The pool is a *pgxpool.Pool, or anything else that begins transactions of pgx. Run warns if a

@@ -12,7 +12,7 @@ import (
 
 // Health is what a worker tells about itself.
 type Health struct {
-	Healthy   bool     `json:"healthy"`  // false while the worker cannot work
+	Healthy   bool     `json:"healthy"`  // false while the worker cannot work, and after Run
 	Problems  []string `json:"problems"` // what keeps it from working, wholly or in part
 	Worker    string   `json:"worker"`   // its name
 	Connected bool     `json:"connected"`
@@ -41,7 +41,9 @@ func (w *Worker) Health() Health {
 	connected := w.claims.connected()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.err != nil {
+	if w.exited != "" {
+		problems = append(problems, w.exited)
+	} else if w.err != nil {
 		problems = append(problems, w.err.Error())
 	} else if len(problems) == 0 && !w.checked {
 		problems = append(problems, "the worker has not connected yet")
@@ -54,6 +56,10 @@ func (w *Worker) Health() Health {
 	if !w.lastClaim.IsZero() {
 		seconds := float64(time.Since(w.lastClaim).Milliseconds()) / 1000
 		h.LastClaimSeconds = &seconds
+	}
+	h.Healthy = usable && len(w.queues) == 0
+	for _, q := range w.removed {
+		h.Running += q.running
 	}
 	for _, q := range w.queues {
 		h.Running += q.running

@@ -20,10 +20,7 @@ func (w *Worker) RunAllIn(ctx context.Context, tx DB, ahead time.Duration) error
 	// Another worker has the same handlers, so that this one keeps no trace of the jobs.
 	in := &inline{ctx: ctx, db: tx, w: NewWorker("", nil, Log(w.log))}
 	in.w.handlers = w.handlers
-	names := []string{}
-	for _, q := range w.queues {
-		names = append(names, q.name)
-	}
+	names, _ := w.queueList()
 	queues, _ := json.Marshal(names)
 	if in.ask("SAVEPOINT jobq_job"); in.err != nil {
 		return fmt.Errorf("jobq: RunAllIn needs a transaction: %w", in.err)
@@ -111,6 +108,7 @@ func (in *inline) claim(queues string) *Job {
 	return &Job{
 		ID: row.ID, Token: row.Token, Queue: row.Queue, Name: row.Name, GroupKey: row.GroupKey,
 		Attempt: row.Attempt, MaxAttempts: row.MaxAttempts,
+		Priority: row.Priority, EnqueuedAt: row.EnqueuedAt,
 		payload: row.Payload, headers: row.Headers, steps: row.Steps, w: in.w, ctx: valueless{in.ctx}, db: in.db,
 	}
 }

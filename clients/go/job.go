@@ -17,6 +17,8 @@ type Job struct {
 	GroupKey    string
 	Attempt     int // the number of this attempt, from 1 on
 	MaxAttempts int
+	Priority    int       // smaller numbers start first
+	EnqueuedAt  time.Time // by the server's clock; retries do not change it
 
 	payload, headers, steps []byte                   // JSON, or nil
 	names                   atomic.Pointer[runNames] // nil until the first step or wait

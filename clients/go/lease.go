@@ -5,7 +5,7 @@ import "time"
 // watch plans when to extend the lease of a claimed job, and when to look whether its time is over.
 // The caller has locked the worker.
 func (w *Worker) watch(job *Job) {
-	pause := min(job.lease/3, 10*time.Second)
+	pause := min(job.lease/3, w.heartbeatInterval)
 	due := job.until.Add(pause - job.lease)
 	if w.nextHeartbeat.IsZero() || due.Before(w.nextHeartbeat) {
 		w.nextHeartbeat = due

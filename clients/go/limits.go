@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"runtime"
-	"strings"
 	"time"
 )
 
@@ -27,6 +26,7 @@ type limits struct {
 	maxMemory  int64 // 0: no limit
 	taken      int   // jobs that were claimed, and have a handler
 	reached    bool
+	reason     string // which limit was reached
 }
 
 // allowClaim tells whether the worker is within its limits. The caller has locked the worker.
@@ -51,7 +51,7 @@ func (w *Worker) count(job *Job, n int) {
 }
 
 func (w *Worker) reach(why string) {
-	w.limits.reached = true
+	w.limits.reached, w.limits.reason = true, why
 	w.log.Info("the worker takes no more jobs: " + why)
 }
 
@@ -71,7 +71,8 @@ func residentBytes() int64 {
 // Jobs that only wait for a rate limit keep it running.
 func (w *Worker) endIfEmpty() {
 	heldBack := false
-	names := texts(len(w.queues), func(i int) []byte { return []byte(w.queues[i].name) })
+	queues, _ := w.queueList()
+	names := texts(len(queues), func(i int) []byte { return []byte(queues[i]) })
 	err := w.claims.rows(5*time.Second, "SELECT 1 FROM jobq._held_back($1::text[])",
 		[]arg{names}, func([][]byte) { heldBack = true })
 	if err != nil || heldBack {
@@ -90,10 +91,4 @@ func (w *Worker) endIfRefused() {
 			w.stop()
 		}
 	}
-}
-
-// matches tells whether the name of a queue is this one, or begins like this pattern.
-func (q *queue) matches(name string) bool {
-	prefix := strings.TrimSuffix(q.name, "*")
-	return name == q.name || prefix != q.name && strings.HasPrefix(name, prefix)
 }

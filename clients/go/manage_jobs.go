@@ -6,8 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
-	"strings"
 	"time"
 )
 
@@ -48,14 +46,10 @@ func (j *JobInfo) Ended() bool {
 
 // GetJob returns a job in any state, or ErrNotFound.
 func GetJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
-	var text string
-	err := db.QueryRow(ctx, "SELECT to_json(j)::text FROM jobq.job($1) j", id).Scan(&text)
+	job := &JobInfo{}
+	err := db.QueryRow(ctx, "SELECT to_json(j)::text FROM jobq.job($1) j", id).Scan(jsonInto{job})
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil, ErrNotFound
-	}
-	job := &JobInfo{}
-	if err == nil {
-		err = json.Unmarshal([]byte(text), job)
 	}
 	if err != nil {
 		return nil, err
@@ -65,7 +59,7 @@ func GetJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 
 // FindJob returns the id of the waiting, active or dead job with this unique key, or ErrNotFound.
 func FindJob(ctx context.Context, db DB, queue, uniqueKey string) (id int64, err error) {
-	err = db.QueryRow(ctx, "SELECT coalesce(jobq.find_job($1, $2), 0)", queue, uniqueKey).Scan(&id)
+	_, err = ifQueueExists(ctx, db, queue, &id, "coalesce(jobq.find_job($1, $2), 0)", queue, uniqueKey)
 	if err == nil && id == 0 {
 		err = ErrNotFound
 	}
@@ -107,124 +101,58 @@ func WaitJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 	}
 }
 
-// JobCounts has the number of jobs of a queue in each state, as the view jobq.queues counts them.
-type JobCounts struct {
-	Ready     int64 `json:"ready"`
-	Delayed   int64 `json:"delayed"`
-	Suspended int64 `json:"suspended"`
-	Pending   int64 `json:"pending"`
-	Active    int64 `json:"active"`
-	Dead      int64 `json:"dead"`
+// JobChanges are the changes for AlterJob. A field with its zero value changes nothing.
+type JobChanges struct {
+	Payload     any       // encoded like the payload of Enqueue, but without middleware
+	Priority    *int      // smaller numbers start first
+	RunAt       time.Time // a time in the past means now
+	MaxAttempts int
 }
 
-// CountJobs counts the jobs of a queue without reading them. It is an error if there is no such
-// queue.
-func CountJobs(ctx context.Context, db DB, queue string) (c JobCounts, err error) {
-	err = db.QueryRow(ctx, `SELECT ready, delayed, suspended, pending, active, dead
-		FROM jobq.queues WHERE queue = $1`,
-		queue).Scan(&c.Ready, &c.Delayed, &c.Suspended, &c.Pending, &c.Active, &c.Dead)
-	return c, ofQueueRow(queue, err)
-}
-
-// ofQueueRow explains the error of a query for one row of the view jobq.queues.
-func ofQueueRow(queue string, err error) error {
-	if errors.Is(err, sql.ErrNoRows) {
-		return fmt.Errorf("jobq: queue %q does not exist, or this role has no privilege on it", queue)
+// AlterJob changes a waiting or dead job. The server returns an error if the job is running or
+// finished (SQLSTATE 55000), does not exist (42704), or if there is nothing to change (22023).
+func AlterJob(ctx context.Context, db DB, id int64, changes JobChanges) error {
+	a := newArguments("alter_job")
+	a.add("job_id", "bigint", fmt.Sprint(id))
+	if changes.Payload != nil {
+		payload, err := writePayload(changes.Payload)
+		if err != nil {
+			return err
+		}
+		a.add("payload", "jsonb", string(payload))
 	}
-	return withHint(err)
-}
-
-// CreateQueue creates a queue. It returns false if the queue exists. Without OnConflict, that queue
-// gets the given settings, and keeps all others. Beside those of queues, it takes the options
-// MaxAttempts, Timeout and GroupLease.
-func CreateQueue(ctx context.Context, db DB, name string, options ...Option) (created bool, err error) {
-	a, err := collect("create_queue", 0, options)
-	if err != nil {
-		return false, err
+	if changes.Priority != nil {
+		Priority(*changes.Priority)(a)
 	}
-	a.add("queue", "text", name)
+	if !changes.RunAt.IsZero() {
+		RunAt(changes.RunAt)(a)
+	}
+	if changes.MaxAttempts != 0 {
+		MaxAttempts(changes.MaxAttempts)(a)
+	}
 	call, values := a.call()
-	err = db.QueryRow(ctx, "SELECT "+call, values...).Scan(&created)
-	return created, withHint(err)
+	return execute(ctx, db, call, values...)
 }
 
-// PauseQueue keeps workers from taking jobs of the queue. Running jobs continue. The reason can be
-// empty.
-func PauseQueue(ctx context.Context, db DB, name, reason string) error {
-	var nothing *string
-	return db.QueryRow(ctx, "SELECT jobq.pause_queue($1, nullif($2, ''))::text", name, reason).Scan(&nothing)
+// DeleteJobs deletes waiting, dead and finished jobs. It returns one status per id: "ok",
+// "not_found", or "active" for a running job, which is not deleted.
+func DeleteJobs(ctx context.Context, db DB, ids []int64) (statuses []string, err error) {
+	const query = `SELECT coalesce(json_agg(status), '[]')::text
+		FROM jobq.delete_jobs($1::text::bigint[])`
+	err = db.QueryRow(ctx, query, numbers(ids)).Scan(jsonInto{&statuses})
+	return statuses, withHint(err)
 }
 
-// ResumeQueue lets workers take jobs of a paused queue again.
-func ResumeQueue(ctx context.Context, db DB, name string) error {
-	var nothing *string
-	return db.QueryRow(ctx, "SELECT jobq.resume_queue($1)::text", name).Scan(&nothing)
+// Explanation is one fact about a job, such as the reason why it is waiting.
+type Explanation struct {
+	Kind    string // for programs, such as "queue_paused"
+	Message string // for people
+	Fix     string // a SQL statement that helps, or ""
 }
 
-// Lease is the time in which a worker of the queue must finish a job or extend its lease.
-func Lease(d time.Duration) Option { return ofQueue("lease", "interval", interval(d)) }
-
-// Backoff says how the waits between attempts grow in the queue: "fixed", "linear", "exponential"
-// or "exponential_jitter".
-func Backoff(kind string) Option { return ofQueue("backoff", "text", kind) }
-
-// BackoffBase is the first wait between attempts in the queue.
-func BackoffBase(d time.Duration) Option { return ofQueue("backoff_base", "interval", interval(d)) }
-
-// BackoffCap is the longest wait between attempts in the queue.
-func BackoffCap(d time.Duration) Option { return ofQueue("backoff_cap", "interval", interval(d)) }
-
-// Concurrency limits how many jobs of the queue run at a time, in all workers together.
-func Concurrency(n int) Option { return ofQueue("concurrency", "int", fmt.Sprint(n)) }
-
-// GroupConcurrency limits how many jobs of each GroupKey run at a time, in all workers together. The
-// keys take turns. Without it, the jobs of a key run one after the other, in their order.
-func GroupConcurrency(n int) Option { return ofQueue("group_concurrency", "int", fmt.Sprint(n)) }
-
-// RateLimit limits how many jobs of the queue start in each RateInterval.
-func RateLimit(n int) Option { return ofQueue("rate_limit", "int", fmt.Sprint(n)) }
-
-// RateInterval is the interval of RateLimit. The default is a second.
-func RateInterval(d time.Duration) Option { return ofQueue("rate_interval", "interval", interval(d)) }
-
-// RateBurst is how much of RateLimit can be used at once after a pause.
-func RateBurst(n int) Option { return ofQueue("rate_burst", "int", fmt.Sprint(n)) }
-
-// KeepCompleted is how long the queue keeps finished jobs.
-func KeepCompleted(d time.Duration) Option { return ofQueue("keep_completed", "interval", interval(d)) }
-
-// KeepDead is how long the queue keeps dead letters.
-func KeepDead(d time.Duration) Option { return ofQueue("keep_dead", "interval", interval(d)) }
-
-// DeadLetterQueue gets a new job for each job of the queue that dies.
-func DeadLetterQueue(name string) Option { return ofQueue("dead_letter_queue", "text", name) }
-
-// MaxPayloadBytes limits the size of payloads, headers and results in the queue.
-func MaxPayloadBytes(n int) Option { return ofQueue("max_payload_bytes", "int", fmt.Sprint(n)) }
-
-// OnDead says what a group of the queue does after one of its jobs has died: "block" or "skip".
-func OnDead(policy string) Option { return ofQueue("on_dead", "text", policy) }
-
-// Setting gives CreateQueue any argument of the SQL function jobq.create_queue by its name, such as
-// Setting("group_rate_limit", 10).
-func Setting[T string | int | bool | time.Duration | []string](name string, value T) Option {
-	if !settingName.MatchString(name) {
-		return func(a *arguments) { a.err = fmt.Errorf("jobq: %q is not the name of a setting", name) }
-	}
-	kind, text := "text", fmt.Sprint(value)
-	switch v := any(value).(type) {
-	case int:
-		kind = "int"
-	case bool:
-		kind = "boolean"
-	case time.Duration:
-		kind, text = "interval", interval(v)
-	case []string:
-		kind, text = "text[]", "{"+strings.Join(v, ",")+"}"
-	}
-	return ofQueue(name, kind, text)
+// ExplainJob describes a job's state and why it is not running.
+func ExplainJob(ctx context.Context, db DB, id int64) (explanations []Explanation, err error) {
+	const query = "SELECT coalesce(json_agg(e), '[]')::text FROM jobq.explain_job($1) e"
+	err = db.QueryRow(ctx, query, id).Scan(jsonInto{&explanations})
+	return explanations, withHint(err)
 }
-
-var settingName = regexp.MustCompile("^[a-z]+(_[a-z]+)*$")
-
-func ofQueue(name, kind, value string) Option { return only("create_queue", name, kind, value) }

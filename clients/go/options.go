@@ -23,6 +23,8 @@ func Delay(d time.Duration) Option { return start("delay", "interval", interval(
 // RunAt starts the job at this time.
 func RunAt(t time.Time) Option { return start("run_at", "timestamptz", t.Format(time.RFC3339Nano)) }
 
+const defaultPriority = 1000
+
 // Priority lets jobs with smaller numbers start first. The default is 1000.
 func Priority(n int) Option { return set("priority", "int", fmt.Sprint(n)) }
 
@@ -111,15 +113,21 @@ type arguments struct {
 	many     int // the number of jobs of enqueue_many, else 0
 	named    map[string]argument
 	headers  map[string]any
+	reset    []string // see Reset
 	err      error
 }
 
 // argument is a value, and the SQL expression for it, in which %s stands for its placeholder.
 type argument struct{ expression, value string }
 
+func newArguments(function string) *arguments {
+	return &arguments{function: function, named: map[string]argument{}, headers: map[string]any{}}
+}
+
 // collect applies the options for a call of the SQL function.
 func collect(function string, many int, lists ...[]Option) (*arguments, error) {
-	a := &arguments{function: function, many: many, named: map[string]argument{}, headers: map[string]any{}}
+	a := newArguments(function)
+	a.many = many
 	for _, options := range lists {
 		for _, option := range options {
 			option(a)
@@ -218,6 +226,9 @@ func setKeys(name string, keys []string) Option {
 func numbers[N int | int64](list []N) string {
 	return "{" + strings.Trim(strings.ReplaceAll(fmt.Sprint(list), " ", ","), "[]") + "}"
 }
+
+// words returns an array literal of keywords, which the server validates.
+func words(list []string) string { return "{" + strings.Join(list, ",") + "}" }
 
 func interval(d time.Duration) string { return fmt.Sprintf("%d us", d.Microseconds()) }
 

@@ -3,7 +3,6 @@ package jobq
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"reflect"
 	"regexp"
@@ -12,11 +11,9 @@ import (
 
 // writePayload returns the JSON of a payload, or an error if the handler would get something else.
 func writePayload[T any](payload T) (json.RawMessage, error) {
-	text, err := json.Marshal(payload)
+	text, err := marshalStorable("payload", payload)
 	switch {
 	case err != nil:
-	case hasReplacement(text):
-		err = errors.New("a string is not valid UTF-8: use []byte")
 	case string(text) == "{}" && hasOnlyUnexported(payload):
 		err = fmt.Errorf("%T has no exported field", payload)
 	case hasLongNumber(text):
@@ -64,12 +61,6 @@ func hasLongNumber(text []byte) bool {
 		}
 	}
 	return false
-}
-
-// hasReplacement finds the escape that encoding/json writes for a byte that is not UTF-8.
-func hasReplacement(text []byte) bool {
-	escape := []byte(`\ufffd`)
-	return bytes.Contains(text, escape) && bytes.Contains(bytes.ReplaceAll(text, []byte(`\\`), nil), escape)
 }
 
 func hasOnlyUnexported(payload any) bool {

@@ -1,6 +1,7 @@
 package jobq
 
 import (
+	"encoding/json"
 	"strings"
 	"testing"
 )
@@ -10,6 +11,10 @@ func TestAPayloadThatWouldChangeIsRefused(t *testing.T) {
 	for why, payload := range map[string]any{
 		"cannot hold 9007199254740993": map[string]any{"id": int64(9007199254740993)},
 		"not valid UTF-8":              []string{"a\xffb"},
+		"payload.To[1] contains a NUL": struct{ To []string }{[]string{`\u0000`, "\x00"}},
+		"payload[0] has a key that":    []any{map[string]int{"\x00": 1}},
+		"payload.cut is not valid":     map[string]string{"cut": "😀"[:2]},
+		"payload[1] is not valid":      json.RawMessage(`["\ud83d\uDE00", "\uD83D"]`),
 		"no exported field":            hidden{"ada"},
 	} {
 		if _, err := writePayload(payload); err == nil || !strings.Contains(err.Error(), why) {

@@ -5,6 +5,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -17,8 +18,8 @@ const poolRemedy = "give the pool more connections than its queues have slots, "
 
 // txPool is a pool of the application, from which handlers get their transactions.
 type txPool struct {
-	from   any // a *pgxpool.Pool or a *sql.DB; nil for any other, whose size is not known
-	queues map[*queue]bool
+	from   any      // a *pgxpool.Pool or a *sql.DB; nil for any other, whose size is not known
+	queues []string // of the definitions whose handlers use it
 
 	mu   sync.Mutex
 	uses map[*Job]poolUse
@@ -33,8 +34,7 @@ type poolUse struct {
 	has   bool
 }
 
-// usePool notes that a handler for the jobs of this queue uses the pool. If that is none of the
-// worker's queues, the handler gets its jobs by their name, from any queue.
+// usePool notes that a handler for the jobs of this queue uses the pool.
 func (w *Worker) usePool(from any, queueName string) (p *txPool) {
 	switch from.(type) {
 	case *pgxpool.Pool, *sql.DB:
@@ -47,14 +47,10 @@ func (w *Worker) usePool(from any, queueName string) (p *txPool) {
 		}
 	}
 	if p == nil {
-		p = &txPool{from: from, queues: map[*queue]bool{}, uses: map[*Job]poolUse{}}
+		p = &txPool{from: from, uses: map[*Job]poolUse{}}
 		w.pools = append(w.pools, p)
 	}
-	for _, q := range w.queues {
-		if q.matches(queueName) || !w.serves(queueName) {
-			p.queues[q] = true
-		}
-	}
+	p.queues = append(p.queues, queueName)
 	return p
 }
 
@@ -109,10 +105,16 @@ func (w *Worker) lostPool(job *Job, err error) error {
 
 // checkPoolSizes warns of each pool that has fewer connections than its queues have slots.
 func (w *Worker) checkPoolSizes() {
+	names, concurrency := w.queueList()
 	for _, p := range w.pools {
+		// A handler whose queue the worker does not serve gets its jobs by name, from any queue.
+		fromAny := slices.ContainsFunc(p.queues, func(queue string) bool { return !w.serves(queue) })
 		slots := 0
-		for q := range p.queues {
-			slots += q.slots
+		for i, name := range names {
+			usesPool := func(queue string) bool { return matches(name, queue) }
+			if fromAny || slices.ContainsFunc(p.queues, usesPool) {
+				slots += concurrency[i]
+			}
 		}
 		if _, limit := p.connections(); limit > 0 && slots > limit {
 			w.log.Warn(fmt.Sprintf("the handlers of a pool with %d connections have %d slots, "+

@@ -2,7 +2,6 @@ package jobq
 
 import (
 	"fmt"
-	"strings"
 	"time"
 )
 
@@ -21,14 +20,11 @@ func Version(version string) WorkerOption { return func(w *Worker) { w.version =
 // report tells the view jobq.workers that the worker is alive, or that it has stopped. Only
 // claimJobs calls it. It ignores errors, because the next claim finds out what is wrong.
 func (w *Worker) report(started time.Time, stopped bool, limit time.Duration) {
-	slots := make([]string, len(w.queues))
-	for i, q := range w.queues {
-		slots[i] = fmt.Sprint(q.slots)
-	}
+	names, slots := w.queueList()
 	_ = w.claims.rows(limit, "SELECT FROM jobq.report_worker($1, $2, $3, $4, $5, $6, $7)", []arg{
 		text(w.name),
-		texts(len(w.queues), func(i int) []byte { return []byte(w.queues[i].name) }),
-		text("{" + strings.Join(slots, ",") + "}"),
+		texts(len(names), func(i int) []byte { return []byte(names[i]) }),
+		text(numbers(slots)),
 		text("Go " + libraryVersion),
 		text(w.version),
 		text(interval(time.Since(started))),

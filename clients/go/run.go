@@ -16,6 +16,24 @@ var (
 	errCommitted = errors.New("the job has ended in the transaction of its handler")
 )
 
+// startSlot starts one more slot for the queue's claimed jobs, if its concurrency allows that. The
+// caller has locked the worker.
+func (w *Worker) startSlot(q *queue) {
+	if w.stopping || q.running >= q.slots {
+		return
+	}
+	q.running++
+	w.slots.Add(1)
+	select {
+	case w.spare <- q:
+	default:
+		go w.serveSlots(q)
+	}
+}
+
+// keepsSlot reports whether a slot may start another job. The caller has locked the worker.
+func (w *Worker) keepsSlot(q *queue) bool { return !w.stopping && q.running <= q.slots }
+
 // serveSlots is a goroutine that runs one slot after the other, beginning with one of q. A new
 // goroutine would have to grow its stack before the handler begins. There are hardly more of them
 // than the worker has slots.
@@ -35,7 +53,7 @@ func (w *Worker) runJobs(q *queue) {
 	defer w.slots.Done()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for len(q.ready) > 0 && !w.stopping {
+	for len(q.ready) > 0 && w.keepsSlot(q) {
 		job := q.ready[0]
 		q.ready[0], q.ready = nil, q.ready[1:]
 		w.capacityFreed(q)
@@ -208,7 +226,8 @@ func (w *Worker) end(job *Job, result []byte, err error) *Job {
 		w.send(last)
 	}
 	if next != nil && !job.lost && (err == nil || err == errCommitted) {
-		if !w.stopping && !job.drain && next.mayFollow() || next.begun { // in a chunk, it has run
+		// In a chunk, the next job has run already.
+		if w.keepsSlot(job.q) && !job.drain && next.mayFollow() || next.begun {
 			return next
 		}
 		if !job.drain {

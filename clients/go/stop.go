@@ -27,7 +27,7 @@ func (w *Worker) RunUntilSignal() error {
 	go func() {
 		var interrupted time.Time
 		for s := range signals {
-			w.Stop()
+			w.stopBecause("signal: " + s.String())
 			switch {
 			case s != os.Interrupt:
 			case interrupted.IsZero():
@@ -46,10 +46,27 @@ func (w *Worker) RunUntilSignal() error {
 // A grace time counts from this call and replaces that time, so Stop(0) ends the contexts now. Of
 // several given times, the earliest end holds. A call without one never changes a stop that is under
 // way. Any goroutine can call Stop at any time, also before Run, which then returns at once.
-func (w *Worker) Stop(grace ...time.Duration) {
+func (w *Worker) Stop(grace ...time.Duration) { w.stopBecause("Stop was called", grace...) }
+
+func (w *Worker) stopBecause(reason string, grace ...time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if !w.stopping {
+		w.stopReason = reason
+	}
 	w.stop(grace...)
+}
+
+// noteExit logs why Run returns, and makes the worker unhealthy. Without that, a worker inside a
+// web server could exit unnoticed.
+func (w *Worker) noteExit(err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if err != nil {
+		w.stopReason = err.Error()
+	}
+	w.exited = "the worker has exited: " + w.stopReason
+	w.log.Info(w.exited, "worker", w.name)
 }
 
 // stop is Stop for a caller that has locked the worker.
@@ -90,7 +107,7 @@ func (w *Worker) withinGrace(done <-chan struct{}) bool {
 func (w *Worker) finish(claims, results <-chan struct{}) error {
 	// The last claim can take longer than the grace time.
 	released := spawn(func() {
-		w.endClaim()
+		w.interruptWhile(func() bool { return w.claiming })
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		for _, q := range w.queues {

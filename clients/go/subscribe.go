@@ -2,7 +2,9 @@ package jobq
 
 import (
 	"context"
+	"database/sql"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -73,8 +75,10 @@ func checkReported(ctx context.Context, db DB, queue string, events []string) er
 	var alerts bool
 	err := db.QueryRow(ctx, `SELECT coalesce(array_to_string(events, ' '), ''), alert_dead IS NOT NULL,
 		quote_literal(queue) FROM jobq.queues WHERE queue = $1`, queue).Scan(&setting, &alerts, &literal)
-	if err != nil {
-		return ofQueueRow(queue, err)
+	if errors.Is(err, sql.ErrNoRows) {
+		return invisibleQueue(queue)
+	} else if err != nil {
+		return withHint(err)
 	}
 	refuse := func(what, remedy string) error {
 		return fmt.Errorf("jobq: queue %q does not report %s: call jobq.alter_queue(%s, %s)",

@@ -28,7 +28,11 @@ func Perform[T any](ctx context.Context, w *Worker, definition Definition[T], pa
 	if w.handlers.byName[definition.name] == nil {
 		return nil, errNoHandler(definition.name)
 	}
-	job := &Job{Queue: definition.queue, Name: definition.name, Attempt: 1, MaxAttempts: 1, payload: value, ctx: ctx, signals: signals, performer: w}
+	job := &Job{
+		Queue: definition.queue, Name: definition.name, Attempt: 1, MaxAttempts: 1,
+		Priority: defaultPriority, EnqueuedAt: time.Now(),
+		payload: value, ctx: ctx, signals: signals, performer: w,
+	}
 	var result []byte
 	w.call(job, &result, &err)
 	return result, err
@@ -96,10 +100,10 @@ func (f firstError) Warn(message string, args ...any) {
 // At the end, it returns the first error of a handler as a *HandlerError, unless that is RetryIn or
 // Discard. A test of retries ignores this error.
 func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
-	queues, names := Queues{}, []string{}
-	for _, q := range w.queues {
-		queues[q.name] = q.slots
-		names = append(names, q.name)
+	names, slots := w.queueList()
+	queues := Queues{}
+	for i, name := range names {
+		queues[name] = slots[i]
 	}
 	config, err := w.config(ctx)
 	if err != nil {

@@ -12,15 +12,12 @@ import (
 	"time"
 )
 
-// Queues says from which queues a worker takes jobs, and how many of each queue it runs at a time.
-// A name that ends with * stands for all queues that begin like it, also for those created later.
-type Queues map[string]int
-
 // Worker takes jobs and runs them with its handlers. It holds two connections, whatever the number
 // of its queues and jobs. It is also an http.Handler that tells its health.
 type Worker struct {
 	source     configFunc
 	badSource  error // what is wrong with the first argument of NewWorker
+	badQueues  error // and with the second
 	name       string
 	version    string
 	stopAfter  time.Duration
@@ -44,6 +41,8 @@ type Worker struct {
 	over       chan struct{}      // closed when the connections shall end
 	slots      sync.WaitGroup     // the goroutines that run handlers
 
+	heartbeatInterval time.Duration
+
 	// Only sendResults uses these three.
 	postponed map[leaseKey]*tries
 	patientAt time.Time // no try of a postponed op waits for a lock before then
@@ -51,6 +50,10 @@ type Worker struct {
 
 	mu            sync.Mutex
 	queues        []*queue
+	removed       []*queue   // by SetQueues; their jobs may still be running
+	queuesChanged bool       // claimJobs has not noticed the last SetQueues yet
+	stopReason    string     // why stopping was set
+	exited        string     // the problem to report once Run has returned
 	turn          int        // the queue that the next claim begins with
 	claimed       Job        // the head of the ring of all claimed jobs
 	out           []*op      // what is to be sent to the server
@@ -89,6 +92,12 @@ func Name(name string) WorkerOption { return func(w *Worker) { w.name = name } }
 // The default is 25 s. Stop can give another time.
 func StopAfter(d time.Duration) WorkerOption { return func(w *Worker) { w.stopAfter = d } }
 
+// HeartbeatInterval is how often the worker extends its leases, which is also when it learns of
+// cancellations. The default is 10 s. The worker never waits longer than a third of a lease.
+func HeartbeatInterval(d time.Duration) WorkerOption {
+	return func(w *Worker) { w.heartbeatInterval = d }
+}
+
 // Poll asks for jobs once a second instead of waiting for them. It is for a pooler that has fewer
 // server connections than there are workers.
 func Poll() WorkerOption { return func(w *Worker) { w.poll = true } }
@@ -119,7 +128,7 @@ func NewWorker[D Database](database D, queues Queues, options ...WorkerOption) *
 		handlers: newHandlers(), unknown: map[string]bool{}, wake: make(chan struct{}, 1),
 		soft: make(chan struct{}), over: make(chan struct{}), grace: grace{changed: make(chan struct{}, 1)},
 		spare: make(chan *queue), limits: limits{maxJobs: math.MaxInt},
-		version: os.Getenv("JOBQ_APP_VERSION"),
+		version: os.Getenv("JOBQ_APP_VERSION"), heartbeatInterval: 10 * time.Second,
 	}
 	w.news = sync.NewCond(&w.mu)
 	w.claims.w, w.results.w = w, w
@@ -132,9 +141,7 @@ func NewWorker[D Database](database D, queues Queues, options ...WorkerOption) *
 	if w.name == "" {
 		w.name = defaultName()
 	}
-	for name, slots := range queues {
-		w.queues = append(w.queues, &queue{name: name, slots: slots, prefetch: w.prefetch})
-	}
+	w.badQueues = w.SetQueues(queues)
 	return w
 }
 
@@ -148,15 +155,11 @@ func defaultName() string {
 
 // checkOptions returns an error if the worker cannot run with the arguments of NewWorker.
 func (w *Worker) checkOptions() error {
-	for _, q := range w.queues {
-		if q.slots < 1 {
-			return fmt.Errorf("jobq: queue %q has %d jobs at a time: give it at least 1", q.name, q.slots)
-		}
-		for _, other := range w.queues {
-			if other != q && q.matches(other.name) {
-				return fmt.Errorf("jobq: the queues %q and %q overlap", q.name, other.name)
-			}
-		}
+	if w.badQueues != nil {
+		return w.badQueues
+	}
+	if w.heartbeatInterval <= 0 {
+		return errors.New("jobq: HeartbeatInterval must be positive")
 	}
 	if w.limits.maxJobs < 1 {
 		return errors.New("jobq: MaxJobs must be 1 or more")
@@ -176,33 +179,29 @@ func (w *Worker) checkOptions() error {
 // Run runs jobs until ctx ends or Stop is called, and returns nil when that stop is complete. It
 // takes no signals, and no handler sees the values of ctx. It continues when the server is away. It
 // returns an error only if it cannot begin at all, or if it is stuck (ErrStuck).
-func (w *Worker) Run(ctx context.Context) error {
-	if err := w.checkOptions(); err != nil {
-		return err
-	}
-	if ctx.Err() != nil {
-		w.Stop()
-	}
+func (w *Worker) Run(ctx context.Context) (err error) {
 	w.mu.Lock()
-	again, stopped := w.ran, w.stopping
+	again := w.ran
 	w.ran = true
 	w.mu.Unlock()
 	if again {
 		return errors.New("jobq: a worker runs only once: make a new one")
 	}
-	if stopped {
-		return nil
+	defer func() { w.noteExit(err) }()
+	if err := w.checkOptions(); err != nil {
+		return err
 	}
+	onCancel := func() { w.stopBecause(context.Cause(ctx).Error()) }
+	if ctx.Err() != nil {
+		onCancel()
+	}
+	select {
+	case <-w.soft:
+		return nil
+	default:
+	}
+	defer context.AfterFunc(ctx, onCancel)()
 	w.checkPoolSizes()
-	ended := make(chan struct{})
-	defer close(ended)
-	go func() {
-		select {
-		case <-ctx.Done():
-			w.Stop()
-		case <-ended:
-		}
-	}()
 	began := make(chan error, 1)
 	go func() { began <- w.begin() }()
 	select {

@@ -71,6 +71,8 @@ func parse(args []string) (s settings, err error) {
 	untilEmpty := flags.Bool("until-empty", false, "exit when no job is ready")
 	maxJobs := flags.Int("max-jobs", 0, "exit after `N` jobs")
 	stopAfter := flags.Float64("stop-after", 25, "give running jobs so many `SECONDS` after SIGTERM")
+	heartbeat := flags.Float64("heartbeat-interval", 10,
+		"extend leases and check for cancellations every `SECONDS`")
 	flags.StringVar(&s.health, "health", "", "answer health checks at this `[HOST:]PORT`")
 	poll := flags.Bool("poll", false, "ask for jobs once a second instead of waiting")
 	version := flags.Bool("version", false, "print the version")
@@ -98,6 +100,8 @@ func parse(args []string) (s settings, err error) {
 		err = errors.New("--jobs and --max-jobs must be 1 or more")
 	case !(*stopAfter >= 0 && *stopAfter <= 1e9):
 		err = errors.New("--stop-after must be between 0 and 1000000000 seconds")
+	case !(*heartbeat > 0 && *heartbeat <= 1e9):
+		err = errors.New("--heartbeat-interval must be a positive number of seconds")
 	case len(command) == 0 && *copyOutput:
 		err = errors.New("--copy-output needs a command")
 	case len(command) == 0:
@@ -117,6 +121,7 @@ func parse(args []string) (s settings, err error) {
 	}
 	s.options = []jobq.WorkerOption{
 		jobq.EndsBySQL(), jobq.Log(logger{}), jobq.StopAfter(time.Duration(*stopAfter * float64(time.Second))),
+		jobq.HeartbeatInterval(time.Duration(*heartbeat * float64(time.Second))),
 	}
 	if *untilEmpty {
 		s.options = append(s.options, jobq.UntilEmpty())

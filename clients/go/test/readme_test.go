@@ -72,7 +72,7 @@ func TestReadmeFirstJob(t *testing.T) {
 	}
 	var out strings.Builder
 	first := exec.Command(program)
-	first.Stdout, first.Stderr = &out, &out
+	first.Stdout, first.Stderr = &out, os.Stderr
 	if err := first.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -411,6 +411,30 @@ func TestReadmeClient(t *testing.T) {
 	job, err = jobq.WaitJob(ctx, db, id) // when it has ended, or when ctx ends
 	equal(t, "answers", []any{counts.Delayed, retried, status, job.State, job.GroupKey, err}, "[1 true cancelled cancelled bob <nil>]")
 	t.Log("another test may have created the queue:", !created)
+}
+
+func printDeadJobs(db jobq.DB) error {
+	for job, err := range jobq.ListJobs(ctx, db, "mail", jobq.JobFilter{State: "dead"}) {
+		if err != nil {
+			return err
+		}
+		fmt.Println(job.ID, job.LastError)
+	}
+	return nil
+}
+
+func TestReadmeManageQueues(t *testing.T) {
+	queues(t, "mail")
+	db := pool
+	run(t, "SELECT jobq.alter_queue('mail', rate_limit => 5), jobq.enqueue('mail')",
+		"SELECT jobq.fail(job_id, token, 'bounced', retry => false) FROM jobq.dequeue('mail')")
+	equal(t, "error", printDeadJobs(db), nil)
+	info, err := jobq.GetQueue(ctx, db, "mail") // info.Dead, info.Paused, info.RateLimit and so on
+	retried, err := jobq.RetryDeadJobs(ctx, db, "mail", jobq.Limit(100))
+	purged, err := jobq.PurgeQueue(ctx, db, "mail", jobq.States("ready", "delayed"))
+	_, err = jobq.CreateQueue(ctx, db, "mail", jobq.Reset("rate_limit")) // removes the limit
+	equal(t, "answers", []any{info.RateLimit, retried, purged, err}, "[5 1 1 <nil>]")
+	equal(t, "limit", value(t, "SELECT rate_limit FROM jobq.queues WHERE queue = 'mail'"), "<nil>")
 }
 
 func reportToSentry(ctx context.Context, job *jobq.Job, next jobq.Next) error {

@@ -124,6 +124,8 @@ func useClient(db jobq.DB, c command) (any, error) {
 		limited, cancel := context.WithTimeout(ctx, time.Duration(c.Timeout)*time.Millisecond)
 		defer cancel()
 		job, err = jobq.WaitJob(limited, db, id)
+	default:
+		return manage(db, c, id)
 	}
 	if errors.Is(err, jobq.ErrNotFound) {
 		return nil, nil
@@ -142,8 +144,9 @@ func runInTransaction(db jobq.DB, c command) (states []string, err error) {
 	jobq.Handle(w, define[payload]("do", c.Queue), func(ctx context.Context, p payload, job *jobq.Job) (any, error) {
 		return play(ctx, p, job, nil)
 	})
-	ids := make([]int64, len(c.Jobs))
-	for i, one := range c.Jobs {
+	jobs := convert[[]command](c.Jobs)
+	ids := make([]int64, len(jobs))
+	for i, one := range jobs {
 		kind := define[json.RawMessage](*one.Name, c.Queue)
 		if ids[i], err = kind.Enqueue(ctx, db, one.Payload, options(one.Options)...); err != nil {
 			return nil, err

@@ -251,7 +251,10 @@ func play(ctx context.Context, actions payload, job *jobq.Job, tx pgx.Tx) (resul
 	if job.GroupKey != "" {
 		group = job.GroupKey
 	}
-	tell(object{"event": "started", "job": id, "attempt": job.Attempt, "name": job.Name, "group": group})
+	tell(object{
+		"event": "started", "job": id, "attempt": job.Attempt, "name": job.Name, "group": group,
+		"priority": job.Priority, "enqueued_at": job.EnqueuedAt.UnixMilli(),
+	})
 	var once sync.Once
 	aborted := func() {
 		if reason := job.Reason(); reason != "" {
@@ -334,7 +337,7 @@ type command struct {
 	Call, Key, Ahead string
 	Timeout          int
 	After            int64
-	Jobs             []command
+	Jobs             json.RawMessage // commands for run_all, ids for delete_jobs
 	Events           []string
 	Grace            *int
 	Wait             *bool
@@ -344,7 +347,17 @@ func options(given map[string]any) (list []jobq.Option) {
 	for name, value := range given {
 		text := fmt.Sprint(value)
 		number, _ := value.(float64)
+		if value == nil {
+			list = append(list, jobq.Reset(name))
+			continue
+		}
 		switch name {
+		case "rate_limit":
+			list = append(list, jobq.RateLimit(int(number)))
+		case "max_jobs":
+			list = append(list, jobq.Limit(int(number)))
+		case "states":
+			list = append(list, jobq.States(convert[[]string](value)...))
 		case "delay":
 			list = append(list, jobq.Delay(interval(text)))
 		case "priority":
@@ -471,6 +484,8 @@ func execute(c command) (result any, err error) {
 		return nil, nil
 	case "start":
 		return nil, startWorker(c)
+	case "set_queues":
+		return nil, worker.SetQueues(c.Queues)
 	case "health":
 		return worker.Health(), nil
 	case "stop":
@@ -511,6 +526,9 @@ func startWorker(c command) error {
 	}
 	if ms, ok := c.Options["stuck_after"].(float64); ok {
 		list = append(list, jobq.StuckAfter(time.Duration(ms)*time.Millisecond))
+	}
+	if ms, ok := c.Options["heartbeat_interval"].(float64); ok {
+		list = append(list, jobq.HeartbeatInterval(time.Duration(ms)*time.Millisecond))
 	}
 	if jobs, ok := c.Options["prefetch"].(float64); ok {
 		list = append(list, jobq.Prefetch(int(jobs)))
@@ -582,7 +600,7 @@ func startWorker(c command) error {
 	}()
 	go func() {
 		must(run())
-		tell(object{"event": "exit"})
+		tell(object{"event": "exit", "healthy": worker.Health().Healthy})
 		close(ended)
 		time.Sleep(50 * time.Millisecond) // the answer to "stop"
 		os.Exit(0)

@@ -1,0 +1,99 @@
+package jobq_test
+
+// The conformance scenarios cover the management calls. These tests cover what is specific to Go.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"jobq"
+)
+
+func TestQueueSettingsHasAllSettings(t *testing.T) {
+	var names []string
+	for _, field := range reflect.VisibleFields(reflect.TypeFor[jobq.QueueSettings]()) {
+		names = append(names, field.Tag.Get("json"))
+	}
+	slices.Sort(names)
+	equal(t, "settings", strings.Join(names, " "), value(t, `
+		SELECT string_agg(a, ' ' ORDER BY a COLLATE "C") FROM pg_proc, unnest(proargnames) a
+		WHERE oid = 'jobq.alter_queue'::regproc AND a NOT IN ('queue', 'reset')`))
+}
+
+func TestGetQueueReadsDurationsThroughDatabaseSQL(t *testing.T) {
+	name := queue(t, `, timeout => '1500 ms', backoff_cap => '1 h', group_lease => '1 min',
+		alert_dead => 1, alert_dead_interval => '1 day', keep_dead => '100 years'`)
+	db := stdlib.OpenDBFromPool(pool)
+	defer db.Close()
+	info, err := jobq.GetQueue(ctx, jobq.SQL(db), name)
+	equal(t, "error", err, nil)
+	equal(t, "durations", []any{info.Timeout, info.AlertDeadInterval}, "[1.5s 24h0m0s]")
+}
+
+func TestAnEmptyListSelectsNoJobs(t *testing.T) {
+	name := queue(t, "")
+	value(t, "SELECT count(jobq.enqueue($1)) FROM generate_series(1, 2)", name)
+	value(t, "SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue($1)", name)
+	retried, err1 := jobq.RetryDeadJobs(ctx, pool, name, jobq.JobIDs())
+	purged, err2 := jobq.PurgeQueue(ctx, pool, name, jobq.States())
+	statuses, err3 := jobq.DeleteJobs(ctx, pool, nil)
+	equal(t, "results", []any{retried, purged, statuses}, "[0 0 []]")
+	equal(t, "errors", errors.Join(err1, err2, err3), nil)
+}
+
+func TestListSchedulesReadsAllPages(t *testing.T) {
+	name := queue(t, "")
+	value(t, `SELECT count(jobq.schedule('page ' || n, '0 0 29 2 *', $1, timeout => '1 min'))
+		FROM generate_series(1000, 1500) n`, name)
+	next := 1000
+	for schedule, err := range jobq.ListSchedules(ctx, pool, name) {
+		equal(t, "error", err, nil)
+		equal(t, "name", schedule.Name, fmt.Sprint("page ", next))
+		equal(t, "timeout", schedule.Timeout, time.Minute)
+		next++
+	}
+	equal(t, "end", next, 1501)
+}
+
+func TestRunningJobsCountAgainstANewConcurrency(t *testing.T) {
+	name := queue(t, "")
+	kind, finish := jobq.Define[int]("wait", name), make(chan struct{})
+	w := worker(t, jobq.Queues{name: 3})
+	jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) {
+		running := w.Health().Running
+		<-finish
+		return running, nil
+	})
+	start(t, w)
+	_, _ = kind.EnqueueMany(ctx, pool, []int{1, 1, 1})
+	until(t, "three jobs run", func() bool { return w.Health().Running == 3 })
+	const slots = "SELECT max(slots) FROM jobq.workers WHERE queue = $1"
+	equal(t, "error", w.SetQueues(nil), nil)
+	untilValue(t, "<nil>", slots, name)
+	equal(t, "error", w.SetQueues(jobq.Queues{name: 1}), nil)
+	untilValue(t, "1", slots, name)
+	equal(t, "running", w.Health().Running, 3)
+	_, _ = kind.EnqueueMany(ctx, pool, []int{2, 2, 2})
+	close(finish)
+	untilValue(t, "111",
+		"SELECT string_agg(result::text, '') FROM jobq.jobs WHERE queue = $1 AND payload = '2'", name)
+}
+
+func TestAWorkerSaysWhyItHasExited(t *testing.T) {
+	log := logged(t)
+	w := worker(t, jobq.Queues{queue(t, ""): 1}, jobq.Log(log))
+	limited, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+	defer cancel()
+	equal(t, "error", w.Run(limited), nil)
+	const why = "the worker has exited: context deadline exceeded"
+	equal(t, "logged", log.has(why), true)
+	equal(t, "reported", slices.Contains(w.Health().Problems, why), true)
+}

@@ -1,0 +1,95 @@
+package jobq
+
+// Helpers for the calls that run on the application's connection.
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"strings"
+)
+
+// jsonInto is a scan target that decodes a text column as JSON. Queries return lists this way,
+// because DB can read only one row. NULL leaves the target unchanged.
+type jsonInto struct{ target any }
+
+func (j jsonInto) Scan(value any) error {
+	var text sql.NullString
+	if err := text.Scan(value); err != nil || !text.Valid {
+		return err
+	}
+	return json.Unmarshal([]byte(text.String), j.target)
+}
+
+// rowAsJSON returns a SQL expression for the row v as a JSON object, with the named interval
+// columns in nanoseconds, as time.Duration needs them.
+func rowAsJSON(intervals ...string) string {
+	pairs := make([]string, len(intervals))
+	for i, column := range intervals {
+		pairs[i] = fmt.Sprintf("'%s', (extract(epoch FROM v.%[1]s) * 1e9)::bigint", column)
+	}
+	return "to_jsonb(v) || jsonb_build_object(" + strings.Join(pairs, ", ") + ")"
+}
+
+// execute runs a call of a SQL function, and discards its result.
+func execute(ctx context.Context, db DB, call string, values ...any) error {
+	return withHint(db.QueryRow(ctx, "SELECT "+call+"::text", values...).Scan(new(*string)))
+}
+
+// ifQueueExists evaluates a SQL expression and scans its value into result, unless result is nil.
+// If the queue is missing and the role may create it, ifQueueExists returns false instead, without
+// a server error that would abort the application's transaction. For other roles, the expression
+// always runs, so that they cannot tell a missing queue from a hidden one.
+func ifQueueExists(
+	ctx context.Context, db DB, queue string, result any, expression string, values ...any,
+) (bool, error) {
+	if result == nil {
+		expression, result = expression+"::text", new(*string)
+	}
+	const guarded = "SELECT %s WHERE NOT jobq._can_create_queue($%d::text)"
+	query := fmt.Sprintf(guarded, expression, len(values)+1)
+	err := db.QueryRow(ctx, query, append(values, queue)...).Scan(result)
+	if errors.Is(err, sql.ErrNoRows) {
+		return false, nil
+	}
+	return err == nil, withHint(err)
+}
+
+// creatingQueue is like ifQueueExists, but creates a missing queue first.
+func creatingQueue(
+	ctx context.Context, db DB, queue string, result any, expression string, values ...any,
+) error {
+	for {
+		exists, err := ifQueueExists(ctx, db, queue, result, expression, values...)
+		if exists || err != nil {
+			return err
+		}
+		if _, err := CreateQueue(ctx, db, queue, OnConflict("keep")); err != nil {
+			return err
+		}
+	}
+}
+
+// paged iterates over the pages that fetch returns. The first and the last cursor are "".
+func paged[T any](fetch func(cursor string) ([]*T, string, error)) iter.Seq2[*T, error] {
+	return func(yield func(*T, error) bool) {
+		for cursor := ""; ; {
+			page, next, err := fetch(cursor)
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			for _, item := range page {
+				if !yield(item, nil) {
+					return
+				}
+			}
+			if cursor = next; cursor == "" {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,125 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"strconv"
+	"strings"
+
+	"jobq"
+)
+
+// convert changes a value's type by way of JSON.
+func convert[T any](value any) (converted T) {
+	text, err := json.Marshal(value)
+	must(err)
+	must(json.Unmarshal(text, &converted))
+	return converted
+}
+
+// fieldsOf fills a struct from options with SQL names.
+func fieldsOf[T any](options object) T {
+	fields := object{}
+	for name, value := range options {
+		fields[strings.ReplaceAll(name, "_", "")] = value
+	}
+	return convert[T](fields)
+}
+
+func queueSummary(q *jobq.QueueInfo) any {
+	if q == nil {
+		return nil
+	}
+	var rateLimit any
+	if q.RateLimit != 0 {
+		rateLimit = q.RateLimit
+	}
+	return object{
+		"name": q.Name, "paused": q.Paused, "ready": q.Ready, "max_attempts": q.MaxAttempts,
+		"rate_limit": rateLimit, "lease": q.Lease.Milliseconds(), "has_oldest": q.OldestReadyAge > 0,
+	}
+}
+
+// manage runs the management calls of the command "client".
+func manage(db jobq.DB, c command, id int64) (any, error) {
+	switch c.Call {
+	case "get_queue":
+		queue, err := jobq.GetQueue(ctx, db, c.Queue)
+		return queueSummary(queue), err
+	case "purge_queue":
+		return jobq.PurgeQueue(ctx, db, c.Queue, options(c.Options)...)
+	case "retry_dead_jobs":
+		return jobq.RetryDeadJobs(ctx, db, c.Queue, options(c.Options)...)
+	case "drop_queue":
+		return jobq.DropQueue(ctx, db, c.Queue, c.Options["force"] == true)
+	case "pause_group":
+		return nil, jobq.PauseGroup(ctx, db, c.Queue, c.Key)
+	case "resume_group":
+		return nil, jobq.ResumeGroup(ctx, db, c.Queue, c.Key)
+	case "unblock_group":
+		return nil, jobq.UnblockGroup(ctx, db, c.Queue, c.Key, "retry")
+	case "unschedule":
+		return jobq.Unschedule(ctx, db, c.Key)
+	case "alter_job":
+		return nil, jobq.AlterJob(ctx, db, id, fieldsOf[jobq.JobChanges](c.Options))
+	case "delete_jobs":
+		var ids []int64
+		for _, text := range convert[[]string](c.Jobs) {
+			id, err := strconv.ParseInt(text, 10, 64)
+			must(err)
+			ids = append(ids, id)
+		}
+		return jobq.DeleteJobs(ctx, db, ids)
+	}
+	return summarize(db, c, id)
+}
+
+// summarize runs the management calls that return lists.
+func summarize(db jobq.DB, c command, id int64) ([]any, error) {
+	list := []any{}
+	switch c.Call {
+	case "list_queues":
+		queues, err := jobq.ListQueues(ctx, db)
+		for _, queue := range queues {
+			list = append(list, queueSummary(&queue))
+		}
+		return list, err
+	case "explain_job":
+		explanations, err := jobq.ExplainJob(ctx, db, id)
+		for _, explanation := range explanations {
+			if explanation.Fix != "" {
+				list = append(list, explanation.Kind)
+			}
+		}
+		return list, err
+	case "list_schedules":
+		for s, err := range jobq.ListSchedules(ctx, db, c.Queue) {
+			if err != nil {
+				return nil, err
+			}
+			list = append(list,
+				object{"name": s.Name, "queue": s.Queue, "cron": s.Cron, "payload": s.Payload})
+		}
+		return list, nil
+	case "list_jobs":
+		for job, err := range jobq.ListJobs(ctx, db, c.Queue, fieldsOf[jobq.JobFilter](c.Options)) {
+			if err != nil {
+				return nil, err
+			}
+			list = append(list, job.Payload)
+		}
+		return list, nil
+	case "list_jobs_page":
+		for filter, cursor := fieldsOf[jobq.JobFilter](c.Options), ""; ; {
+			jobs, next, err := jobq.ListJobsPage(ctx, db, c.Queue, filter, cursor)
+			payloads := []any{}
+			for _, job := range jobs {
+				payloads = append(payloads, job.Payload)
+			}
+			if list, cursor = append(list, payloads), next; cursor == "" {
+				return list, err
+			}
+		}
+	}
+	return nil, errors.New("unknown call " + c.Call)
+}
