@@ -79,11 +79,29 @@ export async function signOut() {
 	who = null;
 }
 
+// Celery's control and event queues carry far more messages than there are tasks. These lists leave
+// them out, unless the user has switched them on or the call names the queue.
+const CELERY_INTERNAL = /^celery\.bindings$|^celeryev\.|\.pidbox$/;
+const FILTERED = ['queues', 'flow', 'job_stats', 'problems', 'workers'];
+
+export let showsInternalQueues = false;
+
+export const internalQueues = () => [...queues.keys()].filter(queue => CELERY_INTERNAL.test(queue));
+
+export function toggleInternalQueues() {
+	showsInternalQueues = !showsInternalQueues;
+	kept.clear();
+}
+
 // Calls a function that reads. Each screen gets its rows from here, with their secrets hidden.
 export async function call(name, values = {}) {
 	const answer = await post(name, JSON.stringify(values));
-	if (name === 'queues') queues = new Map(answer.rows.map(q => [q.queue, q]));
-	return { ...answer, rows: answer.rows.map(masked) };
+	let { rows } = answer;
+	if (name === 'queues') queues = new Map(rows.map(q => [q.queue, q]));
+	if (!showsInternalQueues && FILTERED.includes(name)) {
+		rows = rows.filter(({ queue }) => queue === values.queue || !CELERY_INTERNAL.test(queue));
+	}
+	return { ...answer, rows: rows.map(masked) };
 }
 
 // Calls a function that changes something, and returns its result. When a connection breaks,

@@ -39,14 +39,15 @@ function where() {
 // Asks for the data of a screen, and for what the menu counts and most screens show. A new
 // connection must first load the queues, so that answer comes before the larger ones.
 async function load(screen, words) {
-	const queues = await call('queues');
+	const opened = screen === queue ? { queue: words[0] } : {};
+	const queues = await call('queues', opened);
 	// A screen can need a right on the queues that it shows: on the chosen one, or else on all.
 	const chosen = queues.rows.find(q => q.queue === valuesOf(words[0]).queue);
 	const shown = chosen ? [chosen] : queues.rows;
 	const hidden = shown.filter(q => screen.right && !q[screen.right]);
 	const refused = screen.right && hidden.length === shown.length;
 	const [problems, own] = await Promise.all([
-		call('problems'),
+		call('problems', opened),
 		refused ? {} : screen.load(...words),
 	]);
 	// In a test database, the clock of jobq can be ahead.

@@ -2,7 +2,7 @@
 
 import { viewButton, withheld } from './actions.js';
 import { queueAddress } from './addresses.js';
-import { callSeldom } from './api.js';
+import { callSeldom, internalQueues, showsInternalQueues, toggleInternalQueues } from './api.js';
 import { h } from './dom.js';
 import {
 	backlogChart,
@@ -253,6 +253,21 @@ function queueTable(data) {
 	);
 }
 
+function internalQueuesButton() {
+	const { length } = internalQueues();
+	return (
+		length > 0 &&
+		viewButton(
+			`${showsInternalQueues ? 'Hide' : 'Show'} ${count(length, 'internal Celery queue')}`,
+			refresh => {
+				toggleInternalQueues();
+				refresh();
+			},
+			'plain push',
+		)
+	);
+}
+
 export const noQueues = () =>
 	empty(
 		'ready',
@@ -297,7 +312,11 @@ export default {
 			charts(data),
 			slower(data),
 			panel(
-				{ heading: 'Queues', about: queues.length > 0 && `sparklines show ${rangeName()}` },
+				{
+					heading: 'Queues',
+					about: queues.length > 0 && `sparklines show ${rangeName()}`,
+					aside: internalQueuesButton(),
+				},
 				queues.length > 0 ? queueTable(data) : noQueues(),
 			),
 			names.length > 0 && namePanel(names, readable),

@@ -11,6 +11,7 @@ const SECRET = [
 	'cookie|session$|session ?id|phpsessid',
 	'(api|access|app|auth|encryption|license|master|private|secret|session|signing|ssh) ?key',
 	'credit ?card|card ?number|cvc|cvv|ssn',
+	'(kw)?argsrepr', // Celery's headers that repeat a task's arguments in Python syntax
 ];
 
 // A key that ends in one of these words only says something about a secret, as token_count does.

@@ -107,6 +107,46 @@ def test_pause_and_resume(web):
     assert web.sql("SELECT paused FROM jobq.queues") == [(False,)]
 
 
+def test_internal_celery_queues_are_hidden(web):
+    for queue in "celery", "celery.bindings", "celeryev.1f", "celery@a.celery.pidbox":
+        web.queue(queue)
+        web.sql("SELECT jobq.enqueue(%s)", queue)
+    web.sql("SELECT jobq.report_worker('celery@a', '{celery,celery@a.celery.pidbox}')")
+    web.sql("SELECT jobq.report_worker('flower', '{celeryev.1f}')")
+    page = open_page(web, screen="queue/celeryev.1f")
+    page.get("button", "Pause")
+    for screen, expected in ("workers", "celery@a"), ("overview", "1 worker"):
+        page.show(web.url, screen)
+        page.sees(expected)
+        assert not re.search("pidbox|celeryev|bindings|flower", page.text()), page.text()
+    page.press("Show 3 internal Celery queues")
+    page.get("row", "celeryev.1f")
+    page.press("Hide 3 internal Celery queues")
+    page.gone("row", "celeryev.1f")
+
+
+def test_long_names_leave_room_for_all_columns(web):
+    queues = [f"{'monthly_reports_' * 5}{n}" for n in range(3)]
+    worker = f"celery@{'reporting-' * 6}"
+    for queue in queues:
+        web.queue(queue, ", max_attempts => 1, events => '{all}'")
+        web.sql("SELECT jobq.enqueue(%s, name => %s, group_key => 'a')", queue, queue)
+        web.sql("SELECT jobq.fail(job_id, token, 'no data') FROM jobq.dequeue(%s)", queue)
+        web.sql("SELECT jobq.schedule(%s, '30 2 29 2 *', %s)", queue, queue)
+    web.sql("SELECT jobq.report_worker(%s, %s::text[])", worker, queues)
+    page = open_page(web)
+    for screen in "overview", "workers", "dead", "groups", "schedules", "events":
+        page.show(web.url, screen)
+        page.get("row", "monthly_reports_")
+        for width in 1360, 1100:
+            page.look(width, "light")
+            tables = page.driver.find_elements("css selector", ".scroll")
+            assert all(page.in_view(table) for table in tables), (screen, width)
+    page.show(web.url, f"queue/{queues[0]}/all")
+    job_name = page.get("row", "no data").find_element("css selector", ".name")
+    assert job_name.size["width"] > 150, "the error and the payload have squeezed the name"
+
+
 def test_numbers_change_by_themselves(web):
     web.queue("mail")
     page = open_page(web)
@@ -623,6 +663,7 @@ def test_secrets_are_hidden(web):
 def test_what_counts_as_a_secret(web):
     """No part of a secret is shown, wherever its text is cut off."""
     keys = "api_key apiKey X-API-Key APIKey Authorization Set-Cookie PGPASSWORD password2 sessionId"
+    keys += " argsrepr kwargsrepr"
     texts = [
         "postgres://ann:ZZ@db/shop",
         "redis://:1ZZ@cache:6379 and amqp://a:Z/Z@b",
