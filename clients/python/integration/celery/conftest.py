@@ -34,6 +34,10 @@ def until(condition):
     return value
 
 
+def pytest_configure(config):
+    config.addinivalue_line("markers", "versions: also runs with the oldest supported Celery")
+
+
 def pytest_sessionstart(session):
     """Makes the module `shop` of the examples of the page, before the tests import it."""
     as_superuser("CREATE ROLE shop LOGIN", "postgres")
@@ -57,9 +61,9 @@ def start(tmp_path_factory):
     directory = tmp_path_factory.mktemp("processes")
     started = []
 
-    def start(*arguments, **environment):
+    def start(*arguments, app="tasks", **environment):
         process = subprocess.Popen(
-            [sys.executable, "-m", "celery", "--quiet", "-A", "tasks", *arguments],
+            [sys.executable, "-m", "celery", "--quiet", "-A", app, *arguments],
             cwd=directory,
             env=os.environ | environment,
             start_new_session=True,

@@ -7,7 +7,7 @@ import time
 import jobq.celery
 import psycopg
 from celery import chord
-from celery.exceptions import Reject
+from celery.exceptions import Ignore, Reject
 from kombu import Exchange, Queue
 from kombu.common import Broadcast
 from shop import app
@@ -64,6 +64,36 @@ def hold(self, name):
 @app.task(bind=True)
 def header(self, name):
     return repr(self.request.headers[name])
+
+
+@app.task
+def echo(*args, **kwargs):
+    return ascii((args, kwargs))
+
+
+@app.task
+def hang():
+    time.sleep(3600)
+
+
+@app.task
+def ignore():
+    raise Ignore
+
+
+@app.task(reject_on_worker_lost=False)
+def crash():
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+@app.task(reject_on_worker_lost=False, on_success=lambda *_: crash())
+def crash_after_success():
+    pass
+
+
+@app.task(acks_on_failure_or_timeout=False, acks_on_failure=False)
+def fail_unacknowledged():
+    fail()
 
 
 @app.task

@@ -1,12 +1,15 @@
 """Celery with jobq as its broker. Most tests share one worker with two child processes."""
 
+import concurrent.futures
 import datetime
 import os
 import signal
 import subprocess
 import sys
 import types
+from unittest import mock
 
+import celery
 import jobq.celery
 import kombu
 import psycopg
@@ -71,11 +74,12 @@ def queues():
 # Tasks
 
 
+@pytest.mark.versions
 def test_a_task_is_a_job():
     result = shop.confirm.delay("ada@example.org")
     assert value(result) == "confirmed to ada@example.org"
     becomes(result, "completed")
-    assert jobs(result, "queue, name") == [("celery", "shop.confirm")]
+    assert jobs(result, "queue, name, worker") == [("celery", "shop.confirm", MAIN)]
     settings = sql("SELECT on_dead, keep_completed FROM jobq.queues WHERE queue = 'celery'")
     assert settings == [("skip", datetime.timedelta(hours=1))]
 
@@ -87,17 +91,95 @@ def test_headers_and_large_messages_arrive_unchanged():
     assert value(tasks.total.delay([1] * 300_000)) == 300_000
 
 
+@pytest.mark.versions
+def test_arguments_are_stored_as_json_unless_jsonb_would_alter_them():
+    plain = [
+        [{"longer": 1, "a": {"z": 1, "y": 2}}, {"a": 1, "longer": 2}, {"text": "1"}, {}],
+        [1.0, 1e22, 1.5e300, 5e-324, 10**40, True, None, "\\u0000 1e+22 é 😀"],
+        [datetime.date(2030, 1, 2), b"\xff"],
+    ]
+    altered = ["a\0b", {"\0": 1}, "\ud83d", float("nan"), float("-inf"), -0.0]
+    for stored_as, arguments in ("array", plain), ("string", altered):
+        for sent in arguments:
+            result = tasks.echo.delay(sent, zebra=1, ant=2)
+            assert value(result) == tasks.echo(sent, zebra=1, ant=2)
+            assert jobs(result, "jsonb_typeof(payload->'body')") == [(stored_as,)]
+    assert value(tasks.add.apply_async([1, 2], compression="zlib")) == 3
+
+
+def test_a_task_receives_edited_arguments():
+    sql("SELECT jobq.pause_queue('celery')")
+    result = tasks.echo.delay({"a": 1}, zebra=1, gone=2, ant=3)
+    body = '[[[1], 2], {"ant": 4, "b": 5, "zebra": 1}, {}]'
+    jobs(result, f"jobq.alter_job(job_id, payload => jsonb_set(payload, '{{body}}', '{body}'))")
+    sql("SELECT jobq.resume_queue('celery')")
+    assert value(result) == tasks.echo([1], 2, zebra=1, ant=4, b=5)
+
+
+@pytest.mark.versions
 def test_canvas():
     flow = chain(tasks.add.s(1, 1), chord([tasks.add.s(n) for n in range(3)], tasks.total.s()))
     assert value(flow.delay()) == 9
 
 
+@pytest.mark.versions
 def test_a_failed_task_is_a_dead_letter_with_its_error():
     result = tasks.fail.delay()
     becomes(result, "dead")
     [(error, attempt)] = jobs(result, "last_error, attempt")
     assert error.startswith("KeyError: 'no luck'\n") and "tasks.py" in error
     assert (attempt, result.state) == (1, "FAILURE")
+
+
+@pytest.mark.versions
+@pytest.mark.parametrize(
+    ("task", "options", "state", "error"),
+    [
+        ("fail_unacknowledged", {}, "dead", "KeyError"),
+        ("hang", {"time_limit": 0.1}, "dead", "TimeLimitExceeded"),
+        ("crash", {}, "dead", "WorkerLostError"),
+        ("echo", {"headers": {"compression": "application/x-gzip"}}, "dead", "decompressing"),
+        ("echo", {"expires": 0.000001}, "cancelled", ""),
+        ("ignore", {}, "completed", ""),
+    ],
+)
+def test_the_job_state_follows_the_task(task, options, state, error):
+    result = getattr(tasks, task).apply_async(**options)
+    becomes(result, state)
+    assert error in str(jobs(result, "last_error"))
+
+
+@pytest.mark.skipif(celery.VERSION < (5, 7), reason="Celery 5.6 treats this as a failure")
+def test_a_crash_after_the_result_is_stored_completes_the_job():
+    becomes(tasks.crash_after_success.delay(), "completed")
+
+
+def test_an_undecodable_task_is_a_dead_letter():
+    headers = {"task": "tasks.echo", "id": "undecodable"}
+    with kombu.Connection(URL) as connection:
+        connection.Producer().publish(
+            "[", "celery", content_type="application/json", headers=headers
+        )
+    becomes(app.AsyncResult("undecodable"), "dead")
+
+
+@pytest.mark.versions
+def test_a_terminated_task_is_cancelled():
+    result = tasks.hold.delay("terminated")
+    until(lambda: marks("terminated"))
+    result.revoke(terminate=True)
+    becomes(result, "cancelled")
+
+
+@pytest.mark.versions
+def test_time_limits_under_gevent_in_an_application_that_does_not_import_jobq(start):
+    worker = worker_of(start, "unmodified", "-P", "gevent", app="unmodified")
+    for task, attempts in ("hang", 1), ("hang_unacknowledged", 5):
+        result = app.send_task(f"unmodified.{task}", queue="unmodified")
+        becomes(result, "dead")
+        columns = "attempt, worker, last_error ~ 'TimeLimitExceeded'"
+        assert jobs(result, columns) == [(attempts, "unmodified@test", True)]
+    kill(worker)
 
 
 def test_the_report_of_a_death_does_not_run_the_task():
@@ -111,6 +193,7 @@ def test_the_report_of_a_death_does_not_run_the_task():
 
 
 @pytest.mark.parametrize("how", ["rejected", "killed"])
+@pytest.mark.versions
 def test_a_requeued_task_is_redelivered(how):
     assert value(tasks.unlucky.delay(how)) == "redelivered"
 
@@ -154,8 +237,10 @@ def test_beat(start):
     kill(beat)
 
 
-def test_a_worker_mingles():
-    signals.worker_init.send(None)
+@pytest.mark.versions
+def test_a_worker_mingles(monkeypatch):
+    monkeypatch.setattr("jobq.celery._requests._node_names", {})
+    signals.worker_init.send(mock.Mock(hostname="mingler@test"))
     assert Mingle(types.SimpleNamespace(app=app)).enabled
 
 
@@ -175,6 +260,7 @@ def test_the_settings_of_other_brokers_are_refused():
         connect(broker_use_ssl={"ssl_ca_certs": "ca.pem"})
 
 
+@pytest.mark.versions
 def test_the_options_of_kombu_work():
     retries = []
     options = {"max_retries": 2, "interval_start": 0, "interval_step": 0, "polling_interval": 1}
@@ -227,8 +313,11 @@ def test_a_session_of_sqlalchemy_sends_a_first_task_with_a_countdown():
 
 
 @pytest.mark.parametrize("how", ["retry", "replace", "chord"])
+@pytest.mark.versions
 def test_what_continues_a_task_is_not_rolled_back(how):
-    assert value(tasks.continued.delay(how)) == 3
+    result = tasks.continued.delay(how)
+    assert value(result) == 3
+    until(lambda: set(jobs(result)) == {("completed",)})
 
 
 def test_django_joins_its_transaction_in_the_database_of_the_broker():
@@ -343,6 +432,7 @@ def test_a_task_outlives_its_lease_and_returns_after_a_kill(start):
     assert "long@test.celery.pidbox" not in queues() and "celery" in queues()
 
 
+@pytest.mark.versions
 def test_a_cold_shutdown_returns_tasks_at_once_and_a_warm_one_waits(start):
     running = tasks.hold.apply_async(["stop"], queue="stop")
     prefetched = tasks.add.apply_async([1, 2], queue="stop")
@@ -433,6 +523,7 @@ def test_a_late_answer_delivers_no_job_whose_lease_has_ended(monkeypatch):
 
 
 @pytest.mark.parametrize("pool", ["prefork", "threads"])
+@pytest.mark.versions
 def test_a_prefetched_task_does_not_start_after_its_lease(start, pool):
     """When prefork has replaced a child, it lets more tasks wait in its buffer."""
     queue = f"frozen-{pool}"
@@ -517,6 +608,20 @@ def test_inspect_leaves_no_queue_and_shows_no_password():
     assert "password=s@cret" in connection.transport.url and "host=a,b" in connection.transport.url
 
 
+@pytest.mark.versions
+def test_inspect_leaves_no_connection_open():
+    def names():
+        return {name for (name,) in sql("SELECT application_name FROM pg_stat_activity")}
+
+    monitor = Celery(broker=f"{URL}?application_name=monitor", set_as_current=False)
+    inspect = monitor.control.inspect([MAIN], LIMIT)
+    with concurrent.futures.ThreadPoolExecutor() as threads:
+        for _ in range(2):  # the second round has to reconnect
+            assert all(threads.map(lambda _: inspect.ping(), range(3)))
+            until(lambda: "monitor" not in names())
+    assert {"jobq celery messages", "jobq celery claims", "jobq celery results"} <= names()
+
+
 def test_topics_and_broadcasts():
     tasks.mark.apply_async(["routed topic"], exchange="logs", routing_key="error.disk")
     tasks.mark.apply_async(["routed broadcast"], queue="everybody")
@@ -525,6 +630,7 @@ def test_topics_and_broadcasts():
         tasks.mark.apply_async(["routed nowhere"], exchange="logs", routing_key="info.disk")
 
 
+@pytest.mark.versions
 def test_events():
     seen = []
     with app.connection_for_read() as connection:
@@ -623,6 +729,7 @@ def test_roles_with_the_least_privileges(start):
     worker = worker_of(start, "least", "-P", "threads", "--without-heartbeat", **environment)
     assert value(result) == 3
     becomes(result, "completed")
+    becomes(tasks.echo.apply_async(queue="least", expires=0.000001), "dead")  # it may not cancel
     kill(worker)
 
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from amqp.protocol import queue_declare_ok_t
 from kombu import serialization
-from kombu.exceptions import ChannelError
+from kombu.exceptions import ChannelError, DecodeError
 from kombu.transport import base, virtual
 from kombu.utils.functional import maybe_list
 from kombu.utils.uuid import uuid
@@ -21,14 +21,15 @@ from .._db import drivers
 from .._db.connection import Connection, Lost
 from .._db.dequeue import PROBE
 from .._producer.client import QueueOptions, add_queue
+from .._producer.error_text import fit, headline
 from .._producer.handlers import reports_death
-from .._producer.outcome import WITHOUT_HANDLER, Fail
+from .._producer.outcome import DONE, WITHOUT_HANDLER, Fail
 from .._producer.producer import enqueue_statement
 from ..errors import ServerError
-from . import _bindings, _messages
+from . import _bindings, _json_body, _messages
 from ._bindings import Binding
 from ._messages import Message
-from ._requests import Delivery
+from ._requests import Delivery, node_name
 from ._transaction import connection_for_task
 
 if TYPE_CHECKING:
@@ -66,6 +67,32 @@ def _ignoring(*sqlstates: str) -> Iterator[None]:
     except ServerError as error:
         if error.sqlstate not in sqlstates:
             raise
+
+
+def _undecodable(error: BaseException) -> Fail:
+    return Fail(fit([headline(error)]), retry=False)
+
+
+class _Received(virtual.Message):
+    """Records decoding errors, because Celery acknowledges a message that it cannot decode."""
+
+    delivery: Delivery
+
+    def decode(self) -> Any:
+        try:
+            return super().decode()
+        except DecodeError as error:
+            self.delivery.task_outcome = _undecodable(error)
+            raise
+
+
+def _control_command(message: Message, exchange: str) -> Any:
+    """The remote control command in an outgoing message, or an empty dict."""
+    is_control = exchange and exchange.endswith(".pidbox") and not exchange.startswith("reply.")
+    if not is_control or message["headers"].get("compression"):
+        return {}
+    kind, encoding = message["content-type"], message["content-encoding"]
+    return serialization.loads(message["body"], kind, encoding, accept={kind})
 
 
 class Channel(virtual.Channel):
@@ -198,13 +225,30 @@ class Channel(virtual.Channel):
     # Publishing
 
     def basic_publish(self, message: Message, exchange: str, routing_key: str, **_: Any) -> None:
-        if exchange and exchange.endswith(".pidbox") and not exchange.startswith("reply."):
-            self._cancel_revoked(message)
+        command = _control_command(message, exchange)
+        if command.get("method") == "revoke" and not command.get("destination"):
+            # Workers remember a revoke only until they restart, and a job can wait much longer.
+            self._run(_messages.revoke(maybe_list(command["arguments"]["task_id"]) or []))
+        self._publish(message, exchange, routing_key)
+        if "reply_to" in command:
+            self.connection.session.disconnect()  # see after_reply_message_received
+
+    def after_reply_message_received(self, queue: str) -> None:
+        """Drops the reply queue of a remote control command, and disconnects until the next use.
+
+        Monitors such as Flower send many commands in parallel, and kombu's pools would keep a
+        connection open for each of them.
+        """
+        super().after_reply_message_received(queue)
+        self.connection.session.disconnect()
+
+    def _publish(self, message: Message, exchange: str, routing_key: str) -> None:
         properties = message["properties"]
-        message["body"], encoding = self.encode_body(message["body"], self.body_encoding)
-        properties["body_encoding"] = encoding
-        properties["delivery_info"].update(exchange=exchange, routing_key=routing_key)
         is_task = "task" in message["headers"]
+        if not (is_task and _json_body.encode(message)):
+            message["body"], encoding = self.encode_body(message["body"], self.body_encoding)
+            properties["body_encoding"] = encoding
+        properties["delivery_info"].update(exchange=exchange, routing_key=routing_key)
         targets = self._route(exchange, routing_key) if exchange else [Binding(routing_key)]
         if is_task and not targets and self.typeof(exchange).type != "fanout":
             raise ChannelError(
@@ -250,15 +294,6 @@ class Channel(virtual.Channel):
         with _ignoring("42704"):
             drivers.run(self.connection.session, sql, values, len)
 
-    def _cancel_revoked(self, message: Message) -> None:
-        """Workers remember a revoke only until they restart, and a job can wait much longer."""
-        kind, encoding = message["content-type"], message["content-encoding"]
-        if message["headers"].get("compression"):
-            return
-        command = serialization.loads(message["body"], kind, encoding, accept={kind})
-        if command.get("method") == "revoke" and not command.get("destination"):
-            self._run(_messages.revoke(maybe_list(command["arguments"]["task_id"]) or []))
-
     # Consuming
 
     def _started_receiver(self) -> Receiver:
@@ -268,7 +303,8 @@ class Channel(virtual.Channel):
             transport = self.connection
             renew = functools.partial(self._renew, transport)
             results, wake = transport.started_results(), transport.alarm().ring
-            self._receiver = Receiver(transport.url, transport.worker, results, wake, renew)
+            worker = node_name() or transport.worker
+            self._receiver = Receiver(transport.url, worker, results, wake, renew)
         return self._receiver
 
     def _consumers_changed(self) -> None:
@@ -325,14 +361,17 @@ class Channel(virtual.Channel):
             raw = _messages.from_payload(delivery.payload)
             raw["properties"]["delivery_tag"] = tag
             raw["properties"]["delivery_info"]["redelivered"] = delivery.attempt > 1
-            message = self.Message(raw, channel=self)
+            message = _Received(raw, channel=self)
         except Exception as error:
             failure = Fail(f"The payload is no message of Celery: {error!r}", retry=False)
             self._started_receiver().settle(tag, lambda _: failure)
             return None
         message.delivery = delivery
+        if message.errors:  # decompression has failed
+            delivery.task_outcome = _undecodable(message.errors[0][1])
         if delivery.name == _messages.NOTICE:
             delivery.revoke()
+            delivery.task_outcome = DONE
         if no_ack:
             self.basic_ack(tag)
         return message

@@ -16,13 +16,14 @@ from .._producer.client import QueueOptions
 from .._producer.definition import send
 from .._producer.payload import pack, unpack
 from .._producer.producer import one_id
+from . import _json_body
 
 Message = dict[str, Any]
 
 GROUP_HEADER = "jobq_group"
 NOTICE = "celery.revoked"  # the name of a job that tells a worker of a revoked task
 _FOUND_AT_MOST = 10  # keys, by one call of jobq._search
-_PARTS = ("headers", "properties")  # their values can be anything; the body is base64
+_PARTS = ("headers", "properties")  # their values can be anything
 
 _SEARCH = """
 SELECT prefix, string_agg(job_id::text, ' ')
@@ -58,6 +59,7 @@ def from_payload(payload: Any) -> Message:
         for name, value in values.items():
             if type(value) is dict:
                 values[name] = unpack(value, kombu_json.loads)
+    _json_body.decode(payload)
     return payload  # type: ignore[no-any-return]
 
 

@@ -17,26 +17,32 @@ from collections.abc import Callable, Iterable, Sequence
 
 from .. import _text
 from .._db import dequeue
-from .._db.connection import Connection
+from .._db.connection import Connection, Rows
 from .._db.dequeue import CLAIM_WAIT, Claimed
 from .._producer.outcome import Outcome, Release
 from .._producer.run import Run
 from .._worker.claims import MAX_JOBS, WINDOW, extend_leases
+from .._worker.postponed import limited
 from .._worker.report import Report
-from .._worker.results import Results
+from .._worker.results import Message, Results
 from .._worker.slots import MAX_WAIT, PREFETCH_TIME
+from ..errors import ServerError
 from . import _threads
 from ._bindings import RENEW_AFTER
-from ._requests import Delivery
+from ._requests import REVOKED, Delivery
+from ._session import named
 
 NO_LIMIT = 100  # jobs that are claimed at a time for a consumer without a prefetch count
+
+_CANCEL = "SELECT count(jobq.cancel(id)) FROM unnest($1::bigint[]) id"
 
 
 class Acknowledgements(Results):
     """The thread that tells the server how the jobs of all channels have ended."""
 
     def __init__(self, url: str) -> None:
-        super().__init__(url)
+        super().__init__(named(url, "results"))
+        self._disconnect = False
         self.on_end = _forget
         self._inbox = _threads.simple_queue()
         self.put = self._inbox.put
@@ -47,6 +53,27 @@ class Acknowledgements(Results):
         """Only a task is worth a warning. The queue of a reply is often dropped before its end."""
         if run.name is not None:
             super().lose(run)
+
+    def disconnect(self) -> None:
+        """Asks the thread to close its connection. The next acknowledgement reconnects."""
+        self._disconnect = True
+        self._inbox.put("news")
+
+    def _take(self) -> list[Message]:
+        if self._disconnect:
+            self._disconnect = False
+            self.connection.close()
+        return super()._take()
+
+    def _fail(self, runs: list[Run], wait: int) -> Rows:
+        """Cancels the jobs of revoked tasks first. Without that privilege, they end up dead."""
+        if revoked := [run.id for run in runs if run.outcome is REVOKED]:
+            try:
+                self.connection.query(limited(_CANCEL, wait), _text.array(revoked), timeout=30)
+            except ServerError as error:
+                if error.sqlstate != "42501":
+                    raise
+        return super()._fail(runs, wait)
 
 
 def _forget(runs: Sequence[Run]) -> None:
@@ -63,11 +90,11 @@ class Receiver:
         self,
         url: str,
         worker: str,
-        results: Results,
+        results: Acknowledgements,
         wake: Callable[[], None],
         renew: Callable[[Connection], None],
     ) -> None:
-        self._connection = Connection(url, "claims")
+        self._connection = Connection(named(url, "claims"), "claims")
         self._worker = worker
         self._report = Report(worker, "Celery")
         self._results = results
@@ -254,7 +281,8 @@ class Receiver:
             self._call = object() if wanted > 0 else None
         pause = max(0, min(pause, self._next_heartbeat - now))
         if wanted <= 0:
-            self._wants_turn.wait(pause)
+            if not self._wants_turn.wait(pause):
+                self._disconnect_if_unused()
             return
         if len(queues) > WINDOW:  # the other queues are not seen meanwhile
             self._window = (self._window + WINDOW) % len(queues)
@@ -274,6 +302,12 @@ class Receiver:
             self._release([one for one in jobs if one.queue not in self._queues])
         if jobs:
             self._wake()
+
+    def _disconnect_if_unused(self) -> None:
+        """A channel can stay in kombu's pool long after its last consumer was cancelled."""
+        if self._connection.connected and not self._queues and not self._claimed:
+            self._connection.close()
+            self._results.disconnect()
 
     @functools.cached_property
     def _at_router(self) -> bool:

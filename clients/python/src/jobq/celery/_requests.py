@@ -8,30 +8,35 @@ from __future__ import annotations
 
 import functools
 import logging
+import os
 import time
-from collections.abc import Callable
 from typing import Any
 
 from billiard.einfo import ExceptionWithTraceback
 from celery import signals
-from celery.exceptions import TaskRevokedError
+from celery.exceptions import Ignore, Retry, TaskRevokedError, Terminated, TimeLimitExceeded
 from kombu.asynchronous import get_event_loop
 
 from .._producer.error_text import fit, headline
 from .._producer.outcome import DONE, Fail, Outcome, Release
 from .._producer.run import Run
 
+REVOKED = Fail("Celery has revoked the task, or the task has expired.", retry=False)
+
+_WRAPPED = ("execute_using_pool", "on_accepted", "on_success", "on_failure", "on_timeout")
+_node_names: dict[int, str] = {}  # by process id, so that a pool process does not inherit the name
+
 
 class Delivery(Run):
     """A job whose message is with a consumer, or waits for one."""
 
-    __slots__ = ("claimed", "error", "request")
+    __slots__ = ("claimed", "request", "task_outcome")
 
     def __init__(self, *columns: Any) -> None:
         super().__init__(*columns)
         self.claimed: set[Delivery]  # the jobs whose leases are extended together with this one
         self.request: Any = None  # Celery's record of the task
-        self.error: str | None = None  # what the task has raised
+        self.task_outcome: Outcome | None = None  # set when the task succeeds or fails
 
     def has_expired(self) -> bool:
         """Whether another worker may have the job by now."""
@@ -47,14 +52,29 @@ class Delivery(Run):
             self.log(logging.INFO, "is cancelled, but it is no task that Celery can revoke")
 
     def acknowledged(self) -> Outcome:
-        ran = self.request is not None and self.request.time_start
-        return Fail("cancelled") if self.reason == "cancelled" and not ran else DONE
+        """Celery also acknowledges failed and revoked tasks, so this does not imply success."""
+        if self.task_outcome is not None:
+            return self.task_outcome
+        if self.request is None:
+            return REVOKED if self._was_revoked_on_arrival() else DONE
+        acknowledged_early = self.request.time_start and not self.request.task.acks_late
+        return DONE if acknowledged_early else REVOKED
+
+    def _was_revoked_on_arrival(self) -> bool:
+        """Celery discards such a task without sending the signal task_received."""
+        if self.name is None:  # not a task
+            return self.reason == "cancelled"
+        from celery.worker import state
+
+        return self.payload["headers"].get("id") in state.revoked
 
     def rejected(self, requeue: bool) -> Outcome:
         """A requeue counts as an attempt. Otherwise the message would lack `redelivered`."""
         if self.reason == "stop":
             return Release()
-        return Fail(self.error or "The consumer has rejected the message.", "0", retry=requeue)
+        if isinstance(self.task_outcome, Fail):
+            return Fail(self.task_outcome.error, "0", retry=requeue)
+        return Fail("The consumer has rejected the message.", "0", retry=requeue)
 
     def abandoned(self) -> Outcome:
         """The channel is closed. A task that was only prefetched loses no attempt by that."""
@@ -65,14 +85,24 @@ class Delivery(Run):
     def forget_request(self) -> None:
         """Ends the cycles of references, which would keep the garbage collector busy."""
         if self.request is not None:
-            for method in "execute_using_pool", "on_accepted", "on_failure":
+            for method in _WRAPPED:
                 vars(self.request).pop(method, None)
             self.request = None
 
 
 def connect_signals() -> None:
     signals.worker_init.connect(_enable_mingle)
+    signals.worker_init.connect(_note_node_name)
     signals.task_received.connect(_follow)
+
+
+def node_name() -> str | None:
+    """The name of the Celery worker in this process, such as celery@host, if there is one."""
+    return _node_names.get(os.getpid())
+
+
+def _note_node_name(sender: Any, **details: Any) -> None:
+    _node_names[os.getpid()] = sender.hostname
 
 
 def _enable_mingle(**details: Any) -> None:
@@ -89,8 +119,10 @@ def _follow(request: Any, **details: Any) -> None:
     delivery.request = request
     request.execute_using_pool = functools.partial(_execute, delivery, request)
     if request.task.acks_late:
-        # The signal task_failure is sent in the child process, which does not have the job.
-        request.on_failure = functools.partial(_note_failure, delivery, request.on_failure)
+        # Celery sends task_success and task_failure in the child process, which has no job.
+        request.on_success = functools.partial(_on_success, delivery, request)
+        request.on_failure = functools.partial(_on_failure, delivery, request)
+        request.on_timeout = functools.partial(_on_timeout, delivery, request)
     elif delivery.group_key is not None:
         request.message.channel.connection.warn_once(
             f"task {request.task_name} has a group, but Celery acknowledges it before it runs. So"
@@ -140,10 +172,42 @@ def _give_back_if_expired(delivery: Delivery, request: Any) -> bool:
     return expired
 
 
-def _note_failure(
-    delivery: Delivery, on_failure: Callable[..., Any], info: Any, *args: Any, **kwargs: Any
-) -> Any:
+def _on_success(delivery: Delivery, request: Any, result: Any, **kwargs: Any) -> Any:
+    """The pool calls this for failed tasks, too. Celery passes those on to `on_failure`."""
+    failed, _, _ = result
+    if not failed and not request.acknowledged:
+        delivery.task_outcome = DONE
+    return type(request).on_success(request, result, **kwargs)
+
+
+def _on_failure(delivery: Delivery, request: Any, info: Any, *args: Any, **kwargs: Any) -> Any:
     error = info.exception
     error = error.exc if isinstance(error, ExceptionWithTraceback) else error
-    delivery.error = fit([headline(error), str(info.traceback)])
-    return on_failure(info, *args, **kwargs)
+    if isinstance(error, Retry | Ignore):
+        delivery.task_outcome = DONE
+    elif not request.acknowledged and not isinstance(error, Terminated):  # else it was revoked
+        delivery.task_outcome = Fail(fit([headline(error), str(info.traceback)]), retry=False)
+        request.send_event = functools.partial(_send_event, delivery, request)
+    try:
+        return type(request).on_failure(request, info, *args, **kwargs)
+    finally:
+        vars(request).pop("send_event", None)
+
+
+def _send_event(delivery: Delivery, request: Any, event: str, **fields: Any) -> None:
+    """After losing a child process, Celery 5.7 may find a stored result, or send a retry.
+
+    Only the event reveals that. It comes before the event loop delivers the acknowledgement.
+    """
+    if event in ("task-succeeded", "task-retried"):
+        delivery.task_outcome = DONE
+    type(request).send_event(request, event, **fields)
+
+
+def _on_timeout(delivery: Delivery, request: Any, soft: bool, timeout: float) -> None:
+    """The gevent pool reports a hard time limit only here, without calling `on_failure`."""
+    if not soft and not request.acknowledged:
+        delivery.task_outcome = Fail(headline(TimeLimitExceeded(timeout)), retry=False)
+    type(request).on_timeout(request, soft, timeout)
+    if not soft and not request.acknowledged:  # Celery 5.6 would leave the job active forever
+        request.reject(requeue=True)

@@ -5,15 +5,22 @@ from __future__ import annotations
 import os
 import threading
 
+from psycopg.conninfo import make_conninfo
+
 from .._db.connection import Connection, Lost, Rows
 from ..errors import ServerError
+
+
+def named(url: str, purpose: str) -> str:
+    """Adds a default application_name, which the URL and PGAPPNAME can override."""
+    return make_conninfo(url, fallback_application_name=f"jobq celery {purpose}")
 
 
 class Session(Connection):
     """Raises `Lost` for all that another try can cure, so that kombu's retry policy applies."""
 
     def __init__(self, url: str) -> None:
-        super().__init__(url, "messages")
+        super().__init__(named(url, "messages"), "messages")
         self._pid = os.getpid()
         self._lock = threading.RLock()
         # Whether a database of Django, by its alias and its name, is the one of this session.
@@ -23,6 +30,12 @@ class Session(Connection):
     def inherited(self) -> bool:
         """Whether this process is a fork of the one that has opened the connection."""
         return self._pid != os.getpid()
+
+    def disconnect(self) -> None:
+        """Closes the connection once no thread is using it. The next query reconnects."""
+        if not self.inherited:
+            with self._lock:
+                self.close()
 
     def query(self, sql: str, *values: str | None, timeout: float = 30) -> Rows:
         if self.inherited:
