@@ -171,6 +171,11 @@ list_missing()
 				need_module venv ensurepip
 				;;
 			venv) need_module venv ensurepip ;;
+			airflow)
+				need_module venv ensurepip
+				need curl command -v curl
+				need procps command -v pgrep
+				;;
 			recipes)
 				for gem in railties activejob activerecord pg; do
 					need "ruby-$gem" gem list --installed --exact "$gem"
