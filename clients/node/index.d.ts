@@ -152,7 +152,7 @@ export interface DefineOptions<Payload> extends Pick<
 	 * It must not be async, and is not called for RetryIn, Snooze, Discard, a timeout or an expired
 	 * lease.
 	 *
-	 * With inProcess(), the error is a plain Error with the original's string, number and boolean
+	 * With inSubprocess(), the error is a plain Error with the original's string, number and boolean
 	 * properties, so check its name or code instead of using instanceof.
 	 */
 	backoff?: (attempt: number, error: any) => Interval | null | undefined;
@@ -590,10 +590,10 @@ export class Worker {
  * file is a path or a file URL. The process is killed if the handler ignores an abort for 2
  * seconds. The payload arrives as a structured clone. The option tx does not work with it.
  */
-export function inProcess(file: string | { href: string }): (payload: any, job: Job) => unknown;
+export function inSubprocess(file: string | { href: string }): (payload: any, job: Job) => unknown;
 
 /**
- * In a process that inProcess() has started, runs the jobs with this handler, and returns true. In
+ * In a process that inSubprocess() has started, runs the jobs with this handler, and returns true. In
  * any other process it does nothing, and returns false.
  */
 export function serveHandler<Payload = any>(

@@ -7,7 +7,7 @@ const { follow } = require('./src/follow');
 const { subscribe } = require('./src/subscribe');
 const { Worker } = require('./src/worker');
 const { ChildFailed, Snooze, Discard, RetryIn, Stuck } = require('./src/outcomes');
-const { inProcess } = require('./src/processes');
+const { inSubprocess } = require('./src/processes');
 const { serveHandler } = require('./src/child');
 const { enqueued, runAll } = require('./src/testing');
 
@@ -27,7 +27,7 @@ module.exports = {
 	pauseQueue,
 	resumeQueue,
 	Worker,
-	inProcess,
+	inSubprocess,
 	serveHandler,
 	ChildFailed,
 	Snooze,

@@ -1,10 +1,10 @@
 // A program that is the worker and its child process, so that one bundle is enough.
 'use strict';
 
-const { Worker, inProcess, serveHandler } = require('jobq');
+const { Worker, inSubprocess, serveHandler } = require('jobq');
 const { sendMail, deliver } = require('./mail');
 
 if (!serveHandler(deliver)) {
 	const worker = new Worker(process.env.DATABASE_URL, { queues: { mail: 1 } });
-	worker.handle(sendMail, inProcess(process.argv[1])).runUntilSignal();
+	worker.handle(sendMail, inSubprocess(process.argv[1])).runUntilSignal();
 }

@@ -142,7 +142,7 @@ class Server {
 	}
 }
 
-// In a process that inProcess() has started, runs the jobs with the handler, and returns true. In
+// In a process that inSubprocess() has started, runs the jobs with the handler, and returns true. In
 // any other process it does nothing, and returns false.
 function serveHandler(handler) {
 	if (typeof handler !== 'function') throw new TypeError('serveHandler needs a function');

@@ -311,16 +311,16 @@ class Pool {
 
 // Returns a handler that starts the file as a child process, where it calls serveHandler(). There
 // is one process for each running job, and it serves later jobs, too.
-function inProcess(module) {
+function inSubprocess(module) {
 	const file = /^file:/.test(module) ? fileURLToPath(module) : path.resolve(module);
 	accessSync(file);
 	const pool = new Pool(file);
 	const handler = async (payload, job, tx) => {
-		if (tx !== undefined) throw new TypeError('inProcess() does not work with the option tx');
+		if (tx !== undefined) throw new TypeError('inSubprocess() does not work with the option tx');
 		return pool.run(payload, job);
 	};
 	handler[WITH_PROCESS] = (...args) => pool.withProcess(...args);
 	return handler;
 }
 
-module.exports = { inProcess, WITH_PROCESS, NOT_BEGUN };
+module.exports = { inSubprocess, WITH_PROCESS, NOT_BEGUN };

@@ -187,7 +187,7 @@ class Worker {
 		if (isChild()) {
 			// Its jobs would start further processes, without end.
 			throw new Error(
-				'a process of inProcess() cannot run a worker: write ' +
+				'a process of inSubprocess() cannot run a worker: write ' +
 					'if (!serveHandler(handler)) worker.runUntilSignal()',
 			);
 		}

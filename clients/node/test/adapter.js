@@ -306,7 +306,7 @@ const commands = {
 			const [size, wait] = chunk;
 			worker.handleMany(define('many', { queue: 'q' }), { size, wait }, handleChunk);
 		}
-		const apart = processes && jobq.inProcess(module.filename);
+		const apart = processes && jobq.inSubprocess(module.filename);
 		worker.handle(define('do', { queue: 'any' }), apart || handler);
 		worker.handle(define('tx', { queue: 'any' }), { tx: pool }, handler);
 		worker.handle(define('strict', { queue: 'any', parse: strict }), handler);

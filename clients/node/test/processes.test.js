@@ -8,7 +8,7 @@ const os = require('os');
 const path = require('path');
 const { spawn } = require('child_process');
 const execFile = require('util').promisify(require('child_process').execFile);
-const { defineJob, Worker, inProcess, runAll, signal } = require('..');
+const { defineJob, Worker, inSubprocess, runAll, signal } = require('..');
 const { WITH_PROCESS, NOT_BEGUN } = require('../src/processes');
 const { url, sql, queue, until, untilJobs, verify, quiet } = require('./support');
 
@@ -46,7 +46,7 @@ function isRunning(pid) {
 test('a handler in a process has all of its job, and harms no other', async (t) => {
 	const job = defineJob('apart', { queue: await queue(t, 'max_attempts => 1') });
 	const worker = new Worker(url, { queues: { [job.queue]: 2 }, logger: quiet });
-	const running = worker.handle(job, inProcess(require.resolve('./in-process'))).run();
+	const running = worker.handle(job, inSubprocess(require.resolve('./in-subprocess'))).run();
 	t.after(() => worker.stop());
 
 	const [crash, discard, steps, ...others] = await job.enqueueMany(db, [
@@ -59,7 +59,7 @@ test('a handler in a process has all of its job, and harms no other', async (t) 
 	await untilJobs([crash, discard], 'dead');
 	assert.deepEqual(await column('result', steps), [true, 30]);
 	assert.match(await column('last_error', crash), /has ended by signal SIGKILL/);
-	assert.match(await column('last_error', discard), /^no stock\n.*in-process\.js.*sold out/s);
+	assert.match(await column('last_error', discard), /^no stock\n.*in-subprocess\.js.*sold out/s);
 
 	const endless = await job.enqueueMany(db, ['spin', 'polite']);
 	const pids = () => Promise.all(endless.map((id) => column('progress', id)));
@@ -82,7 +82,7 @@ test("backoff gets the properties of a child's error, and applies to a crash", a
 	);
 	const backoff = (_, error) => error.retryAfter ?? '1 hour';
 	const job = defineJob('apart', { queue: await queue(t), backoff });
-	new Worker(url, { queues: { [job.queue]: 1 } }).handle(job, inProcess(file));
+	new Worker(url, { queues: { [job.queue]: 1 } }).handle(job, inSubprocess(file));
 	const ids = await job.enqueueMany(db, [true, false]);
 	await runAll(url, [job], { ignoreErrors: true });
 	const hours = (id) => column('(extract(epoch FROM run_at - now()) / 3600)::int', id);
@@ -93,7 +93,7 @@ test('a payload that would lose its class on the way to the process is refused',
 	const parse = (to) => ({ at: new Date(), to: [new (class Address {})(), to] });
 	const job = defineJob('apart', { queue: 'any', parse });
 	const worker = new Worker(url, { queues: { any: 1 }, logger: quiet });
-	worker.handle(job, inProcess(require.resolve('./in-process')));
+	worker.handle(job, inSubprocess(require.resolve('./in-subprocess')));
 	await assert.rejects(job.perform('ada'), /an instance of Address cannot go/);
 });
 
@@ -107,7 +107,7 @@ test('a start that fails once fails only one job', async (t) => {
 	const job = defineJob('apart', { queue: await queue(t, 'max_attempts => 1') });
 	const [first, second] = await job.enqueueMany(db, [1, 2]);
 	const worker = new Worker(url, { queues: { [job.queue]: 1 }, untilEmpty: true, logger: quiet });
-	await worker.handle(job, inProcess(file)).run();
+	await worker.handle(job, inSubprocess(file)).run();
 	assert.match(await column('last_error', first), /status 3 without calling serveHandler/);
 	assert.equal(await column('state', second), 'completed');
 	await verify();
@@ -136,7 +136,7 @@ test('the start of a process uses up neither the timeout nor the limits', async 
 	const aroundJob = [(one, next) => (seen.push(one.payload), next())];
 	const limits = { maxJobs: 2, untilEmpty: true };
 	const options = { queues: { [job.queue]: 1 }, ...limits, aroundJob, logger: quiet };
-	const running = new Worker(url, options).handle(job, inProcess(file)).run();
+	const running = new Worker(url, options).handle(job, inSubprocess(file)).run();
 	const starts = new Set([null]);
 	const start = () => column('started_at::text', ids[0]);
 	await until('it is taken again', async () => starts.add(await start()).size > 2);
@@ -151,7 +151,7 @@ test('runAll waits for a slow start, because a release would use up a rate', asy
 	const { file, read, go } = slowProgram(t);
 	const settings = "rate_limit => 1, rate_interval => '1 hour', timeout => '100 s'";
 	const job = defineJob('apart', { queue: await queue(t, settings) });
-	new Worker(url, { queues: { [job.queue]: 1 } }).handle(job, inProcess(file));
+	new Worker(url, { queues: { [job.queue]: 1 } }).handle(job, inSubprocess(file));
 	await job.enqueue(db, 1);
 	const timers = t.mock.method(globalThis, 'setTimeout').mock;
 	const running = runAll(url, [job]);
@@ -166,7 +166,7 @@ test('runAll waits for a slow start, because a release would use up a rate', asy
 
 test('a process whose start has outlasted a job stays, however seldom jobs come', async (t) => {
 	const { file, read, go } = slowProgram(t, 'jobq.serveHandler(() => process.pid)');
-	const handler = inProcess(file);
+	const handler = inSubprocess(file);
 	const job = { signal: new AbortController().signal };
 	const timers = t.mock.method(globalThis, 'setTimeout').mock;
 	assert.equal(await handler[WITH_PROCESS](0, job.signal), NOT_BEGUN);
@@ -179,7 +179,7 @@ test('a process whose start has outlasted a job stays, however seldom jobs come'
 
 test('after a start has failed without a job, the next job waits for the error', async (t) => {
 	const { file, read, go } = slowProgram(t, 'process.exit(3)');
-	const handler = inProcess(file);
+	const handler = inSubprocess(file);
 	const job = { signal: new AbortController().signal };
 	const impatient = () => handler[WITH_PROCESS](0, job.signal, (run) => run(undefined, job));
 	assert.equal(await impatient(), NOT_BEGUN);
@@ -189,7 +189,7 @@ test('after a start has failed without a job, the next job waits for the error',
 });
 
 test('a process that ends before it gets its next job is replaced', async (t) => {
-	const handler = inProcess(program(t, 'jobq.serveHandler(() => process.pid);'));
+	const handler = inSubprocess(program(t, 'jobq.serveHandler(() => process.pid);'));
 	const job = { signal: new AbortController().signal };
 	const first = await handler(undefined, job);
 	const second = await handler[WITH_PROCESS](0, job.signal, async (run) => {
@@ -204,7 +204,7 @@ test('a process that is still starting ends with its worker', async (t) => {
 	const { file } = slowProgram(t);
 	const worker = program(
 		t,
-		`const handler = jobq.inProcess(${JSON.stringify(file)});
+		`const handler = jobq.inSubprocess(${JSON.stringify(file)});
 		handler[Symbol.for('jobq.withProcess')](0, new AbortController().signal);`,
 	);
 	// This returns when no process has the standard output any more.
@@ -217,7 +217,7 @@ test('a child in a busy loop exits when its worker is killed', async (t) => {
 		t,
 		`if (!jobq.serveHandler((_, job) => { job.progress(process.pid); for (;;); })) {
 			new jobq.Worker(${JSON.stringify(url)}, { queues: { '${name}': 1 } })
-				.handle(jobq.defineJob('hog', { queue: '${name}' }), jobq.inProcess(__filename))
+				.handle(jobq.defineJob('hog', { queue: '${name}' }), jobq.inSubprocess(__filename))
 				.run();
 		}`,
 	);
@@ -243,7 +243,7 @@ test('an idle process exits after its worker, and ends what its jobs have left',
 		};
 		if (!jobq.serveHandler(handler)) {
 			const { signal } = new AbortController();
-			jobq.inProcess(__filename)(null, { id: '1', payload: null, signal });
+			jobq.inSubprocess(__filename)(null, { id: '1', payload: null, signal });
 		}`,
 	);
 	// This returns when no process has the standard output any more.
@@ -263,7 +263,7 @@ test('a job that is aborted during the start of its process never begins', async
 
 function jobIn(file) {
 	const job = defineJob('apart', { queue: 'any' });
-	new Worker(url, { queues: { any: 1 } }).handle(job, inProcess(file));
+	new Worker(url, { queues: { any: 1 } }).handle(job, inSubprocess(file));
 	return job;
 }
 
@@ -305,7 +305,7 @@ test('one file can be worker and child, which gets loaders, but no debugger', as
 		t,
 		`if (!jobq.serveHandler(() => process.execArgv.join(' '))) {
 			const job = jobq.defineJob('apart', { queue: 'any' });
-			new jobq.Worker('', { queues: { any: 1 } }).handle(job, jobq.inProcess(__filename));
+			new jobq.Worker('', { queues: { any: 1 } }).handle(job, jobq.inSubprocess(__filename));
 			job.perform({}).then(console.log);
 		}`,
 	);

@@ -281,7 +281,7 @@ test('the README', async (t) => {
 	await play(next('Run a worker'), scope);
 	assert.deepEqual(scope.resize.parse({ width: '7' }), { width: 7 });
 
-	const child = jobq.inProcess(install(t, next('Handlers in child processes')));
+	const child = jobq.inSubprocess(install(t, next('Handlers in child processes')));
 	new Worker(url, { queues: { images: 1 } }).handle(scope.resize, child);
 	assert.deepEqual(await scope.resize.perform({ width: '8' }), { height: 4 });
 

@@ -4,7 +4,7 @@
 const test = require('node:test');
 const assert = require('node:assert/strict');
 const { Pool } = require('pg');
-const { defineJob, Worker, inProcess, runAll } = require('..');
+const { defineJob, Worker, inSubprocess, runAll } = require('..');
 const { url, sql, queue, untilJobs, quiet } = require('./support');
 const { KINDS, handler } = require('./unstorable-steps');
 
@@ -25,7 +25,7 @@ for (const where of ['a worker', 'a transaction', 'a child process']) {
 		const worker = new Worker(url, { queues: { [job.queue]: 1 }, logger: quiet });
 		if (where === 'a worker') worker.handle(job, handler);
 		else if (where === 'a transaction') worker.handle(job, { tx: pool }, handler);
-		else worker.handle(job, inProcess(require.resolve('./unstorable-steps')));
+		else worker.handle(job, inSubprocess(require.resolve('./unstorable-steps')));
 		const running = worker.run();
 		try {
 			const ids = await job.enqueueMany({ query: sql }, KINDS);

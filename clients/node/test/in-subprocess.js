@@ -1,4 +1,4 @@
-// A program for the tests of inProcess(). Its payload says what it does.
+// A program for the tests of inSubprocess(). Its payload says what it does.
 'use strict';
 
 const { setTimeout: sleep } = require('timers/promises');
