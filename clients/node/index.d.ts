@@ -13,28 +13,28 @@ export type Connection =
 	| { raw(text: string, values: any[]): any }
 	| { executeQuery(query: any): any };
 
-/** The arguments of jobq.enqueue(). */
+/** The arguments of jobq.enqueue(). Null turns off an option of the job's definition. */
 export interface EnqueueOptions {
 	/** Jobs with a smaller number start first; the default is 1000. */
-	priority?: number;
-	delay?: Interval;
+	priority?: number | null;
+	delay?: Interval | null;
 	runAt?: Date | string;
 	/**
 	 * Jobs with the same key run one after the other, in the order of their commits, unless the
 	 * queue has a groupConcurrency.
 	 */
-	groupKey?: string;
+	groupKey?: string | null;
 	/** Only one job of the queue can have this key at a time. */
-	uniqueKey?: string;
+	uniqueKey?: string | null;
 	onConflict?: 'keep' | 'replace' | 'error';
-	uniqueFor?: Interval;
+	uniqueFor?: Interval | null;
 	/** With 'replace': the longest wait of the job since its first enqueue. */
-	maxDelay?: Interval;
-	maxAttempts?: number;
+	maxDelay?: Interval | null;
+	maxAttempts?: number | null;
 	/** The longest run of one attempt. */
-	timeout?: Interval;
+	timeout?: Interval | null;
 	/** The job expires if it still waits after this time. */
-	expiresIn?: Interval;
+	expiresIn?: Interval | null;
 	headers?: Record<string, unknown>;
 	/** The job starts when all of these have completed. */
 	after?: string[];
@@ -43,7 +43,7 @@ export interface EnqueueOptions {
 	batch?: string;
 	groupLease?: Interval;
 	/** What the job takes from the rate limits of its queue and group. The default is 1. */
-	cost?: number;
+	cost?: number | null;
 }
 
 /** The options of job.run() and job.runMany(), which apply to each child. */
@@ -79,6 +79,10 @@ export interface ScheduleOptions extends Pick<
 
 /** What a handler gets from perform(), instead of a job of the database. */
 export interface PerformOptions<Tx = any> {
+	/** The default is 1000. */
+	priority?: number;
+	/** The default is now. */
+	enqueuedAt?: Date;
 	attempt?: number;
 	maxAttempts?: number;
 	headers?: Record<string, unknown> | null;
@@ -91,8 +95,8 @@ export interface PerformOptions<Tx = any> {
 	tx?: Tx;
 }
 
-/** A kind of job: its name, its queue, and the type of its payload. */
-export interface Definition<Payload = any> {
+/** A kind of job: its name, its queue, and the types of its payload and result. */
+export interface Definition<Payload = any, Result = unknown> {
 	readonly name: string;
 	readonly queue: string;
 	/** Adds a job in the transaction of the connection, and returns its id. */
@@ -118,7 +122,7 @@ export interface Definition<Payload = any> {
 		options?: ScheduleOptions,
 	): Promise<void>;
 	/** Runs the handler without a database, and returns its result. */
-	perform(payload: Payload, options?: PerformOptions): Promise<unknown>;
+	perform(payload: Payload, options?: PerformOptions): Promise<Result>;
 }
 
 /** The options of enqueue apply to each job of the definition, unless the call gives its own. */
@@ -152,8 +156,8 @@ export interface DefineOptions<Payload> extends Pick<
 	 * It must not be async, and is not called for RetryIn, Snooze, Discard, a timeout or an expired
 	 * lease.
 	 *
-	 * With inSubprocess(), the error is a plain Error with the original's string, number and boolean
-	 * properties, so check its name or code instead of using instanceof.
+	 * With inSubprocess(), the error is a plain Error with the original's string, number and
+	 * boolean properties, so check its name or code instead of using instanceof.
 	 */
 	backoff?: (attempt: number, error: any) => Interval | null | undefined;
 	/** Runs around each enqueue, batch, schedule and child. The first is the outermost. */
@@ -162,11 +166,16 @@ export interface DefineOptions<Payload> extends Pick<
 	aroundJob?: readonly JobMiddleware[];
 }
 
-/** A handler for the name '*' gets the jobs that have no other one. */
-export function defineJob<Payload = any>(
+/**
+ * Defines a kind of job. A handler for the name '*' gets the jobs that have no other one.
+ *
+ * Result is what the handler must return, and what job.run() gives to a parent. Results are stored
+ * as JSON, so declare a timestamp as a string, not as a Date.
+ */
+export function defineJob<Payload = any, Result = unknown>(
 	name: string,
 	options: DefineOptions<Payload>,
-): Definition<Payload>;
+): Definition<Payload, Result>;
 
 /**
  * Closes a batch: its job starts when all members have completed. Returns false if it was closed
@@ -224,6 +233,44 @@ export interface JobInfo {
 /** Returns null if the job never existed or is no longer kept. */
 export function getJob(db: Connection, id: string): Promise<JobInfo | null>;
 
+/** A job must match all filters that are given. */
+export interface ListJobsOptions {
+	/** 'finished' means completed, cancelled or expired. The default is 'all'. */
+	state?: keyof JobCounts | 'completed' | 'cancelled' | 'expired' | 'finished' | 'all';
+	name?: string;
+	groupKey?: string;
+	/** A JSON value that the payload contains, as with PostgreSQL's @> operator. */
+	has?: unknown;
+	/** Text within any string or number of the payload, ignoring case. */
+	hasText?: string;
+	/** An error kind from the view jobq.dead_letters. Requires the state 'dead'. */
+	errorKind?: string;
+	/** Jobs per page, from 1 to 1000. The default is 100. */
+	pageSize?: number;
+	/** Continues after a page that listJobsPage() returned for the same queue and state. */
+	cursor?: string | null;
+}
+
+/**
+ * Yields a queue's jobs in the order of jobq.list_jobs(), fetching pages as needed. A job that
+ * changes its state meanwhile can be missed or appear twice. Requires the read privilege.
+ */
+export function listJobs(
+	db: Connection,
+	queue: string,
+	options?: ListJobsOptions,
+): AsyncGenerator<JobInfo, void>;
+
+/**
+ * Returns one page of listJobs(), and the cursor for the next page, or null at the end. Only the
+ * last page can be short or empty.
+ */
+export function listJobsPage(
+	db: Connection,
+	queue: string,
+	options?: ListJobsOptions,
+): Promise<{ jobs: JobInfo[]; cursor: string | null }>;
+
 /** Returns the id of the waiting, active or dead job with this unique key. */
 export function findJob(db: Connection, queue: string, uniqueKey: string): Promise<string | null>;
 
@@ -245,6 +292,51 @@ export function waitJob(
 	id: string,
 	options?: { timeout?: number },
 ): Promise<JobInfo | null>;
+
+export interface RetryDeadJobsOptions {
+	/** Retries only these jobs. An empty array matches none. */
+	jobIds?: readonly string[];
+	/** Retries only jobs with this error kind, as the view jobq.dead_letters shows it. */
+	errorKind?: string;
+	/** The default and maximum is 1,000,000. */
+	maxJobs?: number;
+	/** With false, workflows start again at their first step. The default is true. */
+	keepSteps?: boolean;
+}
+
+/** Makes dead jobs ready with fresh attempts, and returns how many. Null options are an error. */
+export function retryDeadJobs(
+	db: Connection,
+	queue: string,
+	options?: RetryDeadJobsOptions,
+): Promise<number>;
+
+/** Deletes jobs and their history, except active jobs. Returns each id's status, in order. */
+export function deleteJobs(
+	db: Connection,
+	ids: readonly string[],
+): Promise<('ok' | 'active' | 'not_found')[]>;
+
+/**
+ * Changes a waiting or dead job. The payload is stored as given, without middleware. Fails with
+ * SQLSTATE 42704 if the job does not exist, and with 55000 if it is active or finished.
+ */
+export function alterJob(
+	db: Connection,
+	id: string,
+	changes: { payload?: unknown; priority?: number; runAt?: Date | string; maxAttempts?: number },
+): Promise<void>;
+
+export interface Reason {
+	/** An identifier for programs, such as 'queue_paused'. */
+	kind: string;
+	message: string;
+	/** An SQL statement that would help, if there is one. */
+	fix: string | null;
+}
+
+/** Explains why a job is not running, or which worker runs it. */
+export function explainJob(db: Connection, id: string): Promise<Reason[]>;
 
 export interface LogLine {
 	lineNo: number;
@@ -317,41 +409,47 @@ export type JobCounts = Record<
 	number
 >;
 
-/** Returns how many jobs of the queue are in each state. It is an error if there is no queue. */
+/** Returns how many jobs of the queue are in each state. Throws like getQueue(). */
 export function countJobs(db: Connection, queue: string): Promise<JobCounts>;
 
-/** Arguments of jobq.create_queue(). */
-export interface QueueOptions {
-	maxAttempts?: number;
-	lease?: Interval;
-	timeout?: Interval;
-	backoff?: 'fixed' | 'linear' | 'exponential' | 'exponential_jitter';
-	backoffBase?: Interval;
-	backoffCap?: Interval;
-	concurrency?: number;
-	rateLimit?: number;
-	rateInterval?: Interval;
-	rateBurst?: number;
-	keepCompleted?: Interval;
-	keepDead?: Interval;
-	deadLetterQueue?: string;
-	maxPayloadBytes?: number;
+/** A queue's settings, as described for jobq.create_queue(). Durations are in milliseconds. */
+export interface QueueSettings<Duration = number> {
+	maxAttempts: number;
+	lease: Duration;
+	timeout: Duration | null;
+	backoff: 'fixed' | 'linear' | 'exponential' | 'exponential_jitter';
+	backoffBase: Duration;
+	backoffCap: Duration;
+	concurrency: number | null;
+	rateLimit: number | null;
+	rateInterval: Duration | null;
+	rateBurst: number | null;
+	keepCompleted: Duration;
+	keepDead: Duration;
+	deadLetterQueue: string | null;
+	maxPayloadBytes: number;
 	/** How many jobs of each `groupKey` run at a time. Without it, they run in their order. */
-	groupConcurrency?: number;
-	groupRateLimit?: number;
-	groupRateInterval?: Interval;
-	groupLease?: Interval;
-	isolateAbove?: number;
-	limitName?: string;
-	aging?: boolean;
-	notify?: boolean;
-	keepPayload?: boolean;
-	events?: string[];
-	alertDead?: number;
-	alertDeadInterval?: Interval;
-	onRetry?: 'hold' | 'pass';
-	onCrash?: 'auto' | 'retry' | 'fail';
-	onDead?: 'block' | 'skip';
+	groupConcurrency: number | null;
+	groupRateLimit: number | null;
+	groupRateInterval: Duration | null;
+	groupLease: Duration | null;
+	isolateAbove: number | null;
+	limitName: string | null;
+	aging: boolean;
+	notify: boolean;
+	keepPayload: boolean;
+	events: string[] | null;
+	alertDead: number | null;
+	alertDeadInterval: Duration | null;
+	onRetry: 'hold' | 'pass';
+	onCrash: 'auto' | 'retry' | 'fail';
+	onDead: 'block' | 'skip';
+}
+
+type Resettable<Settings> = { [Name in keyof Settings]?: Settings[Name] | null };
+
+/** The settings to change. Null resets a setting to its default, and undefined keeps it. */
+export interface QueueOptions extends Resettable<QueueSettings<Interval>> {
 	onConflict?: 'keep' | 'error';
 }
 
@@ -361,10 +459,102 @@ export interface QueueOptions {
  */
 export function createQueue(db: Connection, name: string, options?: QueueOptions): Promise<boolean>;
 
-/** Keeps workers from taking jobs of the queue. Running jobs continue. */
+export interface QueueInfo {
+	name: string;
+	paused: boolean;
+	pauseReason: string | null;
+	counts: JobCounts;
+	/** How long the oldest ready job has waited, in milliseconds, rounded down to seconds. */
+	oldestReadyAge: number | null;
+	/** Can be passed to createQueue(). */
+	settings: QueueSettings;
+}
+
+/**
+ * Returns a queue's counts and settings, or null if it does not exist yet. Throws an error with the
+ * code 42704 if the role can neither see the queue nor create it.
+ */
+export function getQueue(db: Connection, name: string): Promise<QueueInfo | null>;
+
+/** Returns all queues that the role can see, sorted by name. */
+export function listQueues(db: Connection): Promise<QueueInfo[]>;
+
+/** Keeps workers from taking the queue's jobs. Running jobs continue. Creates an unused queue. */
 export function pauseQueue(db: Connection, name: string, reason?: string): Promise<void>;
 
+/** Lets workers take the queue's jobs again, and ends its cool-down. */
 export function resumeQueue(db: Connection, name: string): Promise<void>;
+
+export interface PurgeOptions {
+	/** The default is ready and delayed. 'completed' includes cancelled and expired jobs. */
+	states?: readonly (Exclude<keyof JobCounts, 'active'> | 'completed' | 'lost')[];
+	/** The default is no limit. */
+	maxJobs?: number;
+}
+
+/** Deletes a queue's jobs by state, and returns how many. Null options are an error. */
+export function purgeQueue(db: Connection, name: string, options?: PurgeOptions): Promise<number>;
+
+/**
+ * Removes a queue and its history, and returns whether it existed. Without force, it fails with
+ * SQLSTATE 55006 if the queue has unfinished or dead jobs, and with 2BP01 if it has schedules.
+ */
+export function dropQueue(
+	db: Connection,
+	name: string,
+	options?: { force?: boolean },
+): Promise<boolean>;
+
+/** Keeps workers from taking a group's jobs. Running jobs continue. Creates an unused queue. */
+export function pauseGroup(db: Connection, queue: string, key: string): Promise<void>;
+
+/** Lets workers take a group's jobs again, and ends its cool-down. */
+export function resumeGroup(db: Connection, queue: string, key: string): Promise<void>;
+
+/**
+ * Lets a group continue that a dead job blocks, by retrying that job (the default) or skipping it.
+ * Fails with SQLSTATE 55000 if the group is not blocked.
+ */
+export function unblockGroup(
+	db: Connection,
+	queue: string,
+	key: string,
+	options?: { head?: 'retry' | 'skip' },
+): Promise<void>;
+
+/** A schedule, as in the view jobq.schedules. Durations are in milliseconds. */
+export interface ScheduleInfo {
+	name: string;
+	queue: string;
+	cron: string;
+	timezone: string;
+	state: 'active' | 'disabled' | 'finished' | 'broken';
+	paused: boolean;
+	missed: 'skip' | 'last' | 'all';
+	overlap: 'allow' | 'skip';
+	jobName: string | null;
+	payload: any;
+	headers: Record<string, unknown> | null;
+	priority: number | null;
+	maxAttempts: number | null;
+	groupKey: string | null;
+	cost: number | null;
+	timeout: number | null;
+	expiresIn: number | null;
+	jitter: number | null;
+	nextRunAt: Date | null;
+	lastRunAt: Date | null;
+	lastJobId: string | null;
+}
+
+/** Yields the schedules that the role can read, sorted by name, fetching pages as needed. */
+export function listSchedules(
+	db: Connection,
+	options?: { queue?: string },
+): AsyncGenerator<ScheduleInfo, void>;
+
+/** Removes a schedule, and returns whether it existed. Jobs that it has enqueued stay. */
+export function unschedule(db: Connection, name: string): Promise<boolean>;
 
 /** A job that is about to be enqueued. A middleware can change its payload and its headers. */
 export interface NewJob {
@@ -398,6 +588,10 @@ export interface Job {
 	/** The number of this attempt, beginning with 1. */
 	readonly attempt: number;
 	readonly maxAttempts: number;
+	/** Jobs with a smaller number start first. */
+	readonly priority: number;
+	/** When the job was enqueued, by the server's clock. */
+	readonly enqueuedAt: Date;
 	readonly groupKey: string | null;
 	readonly headers: Record<string, unknown> | null;
 	/** The fencing token, for jobq.fence() and jobq.assert_lease(). */
@@ -428,23 +622,23 @@ export interface Job {
 		options: { anyOf: readonly Name[]; timeout?: Interval; runAt?: Date | string },
 	): Promise<{ name: Name; payload: any } | null>;
 	/** Runs another job as a child of this one, and returns its result. See runMany(). */
-	run<Payload>(
+	run<Payload, Result>(
 		step: string,
-		child: Definition<Payload>,
+		child: Definition<Payload, Result>,
 		payload: Payload,
 		options?: ChildOptions,
-	): Promise<any>;
+	): Promise<Result>;
 	/**
 	 * Runs a child for each payload, in parallel, and returns their results in the same order. The
 	 * children are enqueued once, as the step with this name, and are cancelled with this job. It
 	 * waits as in suspend(). Throws ChildFailed when all have ended, unless all have completed.
 	 */
-	runMany<Payload>(
+	runMany<Payload, Result>(
 		step: string,
-		child: Definition<Payload>,
+		child: Definition<Payload, Result>,
 		payloads: Payload[],
 		options?: ChildOptions,
-	): Promise<any[]>;
+	): Promise<Result[]>;
 }
 
 /**
@@ -485,6 +679,11 @@ export interface WorkerOptions {
 	 */
 	stuckAfter?: number;
 	/**
+	 * Milliseconds between heartbeats, which renew leases and deliver cancellations. The default is
+	 * 10000. The worker never waits longer than a third of a lease.
+	 */
+	heartbeatInterval?: number;
+	/**
 	 * If jobs are quick, up to so many of each queue are claimed before a slot is free; the default
 	 * is 1000.
 	 */
@@ -523,7 +722,7 @@ export type Logger = Record<
 export type Database = string | object | undefined | (() => string | object | Promise<unknown>);
 
 export interface Health {
-	/** False while the worker cannot work. */
+	/** False while the worker cannot work, and after it has exited. */
 	healthy: boolean;
 	/** What keeps it from working, wholly or in part. */
 	problems: string[];
@@ -541,37 +740,52 @@ export interface Health {
 	unknown: string[];
 }
 
+/** Like NoInfer<T>, which needs TypeScript 5.4. A handler must not widen the declared result. */
+type Declared<T> = [T][T extends unknown ? 0 : never];
+
+/** What a function returns that may be async. */
+type Awaitable<T> = T | PromiseLike<T>;
+
+/** A result or error for each job of a chunk. Optional unless the definition requires a result. */
+type ChunkResults<Result> = (Result | Error)[] | (undefined extends Result ? void : never);
+
 export class Worker {
 	/** It connects when run() is called. */
 	constructor(database: Database, options: WorkerOptions);
-	handle<Payload>(
-		job: Definition<Payload>,
-		handler: (payload: Payload, job: Job) => unknown,
+	handle<Payload, Result = unknown>(
+		job: Definition<Payload, Result>,
+		handler: (payload: Payload, job: Job) => Awaitable<Declared<Result>>,
 	): this;
 	/**
 	 * With tx, what the handler writes commits together with the completion of its job, or not at
 	 * all.
 	 */
-	handle<Payload, Tx = any>(
-		job: Definition<Payload>,
+	handle<Payload, Tx = any, Result = unknown>(
+		job: Definition<Payload, Result>,
 		options: { tx: Begin },
-		handler: (payload: Payload, job: Job, tx: Tx) => unknown,
+		handler: (payload: Payload, job: Job, tx: Tx) => Awaitable<Declared<Result>>,
 	): this;
 	/** The same with a pool of pg. */
-	handle<Payload, Tx>(
-		job: Definition<Payload>,
+	handle<Payload, Tx, Result = unknown>(
+		job: Definition<Payload, Result>,
 		options: { tx: Pool<Tx> },
-		handler: (payload: Payload, job: Job, tx: Tx) => unknown,
+		handler: (payload: Payload, job: Job, tx: Tx) => Awaitable<Declared<Result>>,
 	): this;
 	/**
 	 * Runs the jobs in chunks of up to `size`, which are gathered for at most `wait` milliseconds.
 	 * The handler returns nothing, or the result or the error of each job.
 	 */
-	handleMany<Payload>(
-		job: Definition<Payload>,
+	handleMany<Payload, Result = unknown>(
+		job: Definition<Payload, Result>,
 		options: { size: number; wait: number },
-		handler: (payloads: Payload[], jobs: Job[]) => void | unknown[] | Promise<void | unknown[]>,
+		handler: (payloads: Payload[], jobs: Job[]) => Awaitable<ChunkResults<Declared<Result>>>,
 	): this;
+	/**
+	 * Replaces all queues and their concurrency, before or during run(). Running jobs finish, and
+	 * with {} the worker idles. Throws and changes nothing if a concurrency is not a positive
+	 * integer, or if patterns overlap.
+	 */
+	setQueues(queues: Record<string, number>): void;
 	/** Works until stop() or a limit. It takes no signal. */
 	run(): Promise<void>;
 	/** The same, but SIGTERM and SIGINT call stop(), and a second SIGINT calls stop(0). */
@@ -590,14 +804,14 @@ export class Worker {
  * file is a path or a file URL. The process is killed if the handler ignores an abort for 2
  * seconds. The payload arrives as a structured clone. The option tx does not work with it.
  */
-export function inSubprocess(file: string | { href: string }): (payload: any, job: Job) => unknown;
+export function inSubprocess(file: string | { href: string }): (payload: any, job: Job) => any;
 
 /**
- * In a process that inSubprocess() has started, runs the jobs with this handler, and returns true. In
- * any other process it does nothing, and returns false.
+ * In a process that inSubprocess() has started, runs the jobs with this handler, and returns true.
+ * In any other process it does nothing, and returns false.
  */
-export function serveHandler<Payload = any>(
-	handler: (payload: Payload, job: Job) => unknown,
+export function serveHandler<Payload = any, Result = unknown>(
+	handler: (payload: Payload, job: Job) => Awaitable<Result>,
 ): boolean;
 
 /**
@@ -655,3 +869,6 @@ export function runAll(
 	jobs: Definition[],
 	options?: { ahead?: Interval; ignoreErrors?: boolean },
 ): Promise<void>;
+
+// Keeps the helper types above private.
+export {};

@@ -1,8 +1,12 @@
 'use strict';
 
 const { defineJob, closeBatch, signal } = require('./src/define');
-const { getJob, findJob, cancel, retry, waitJob } = require('./src/client');
-const { createQueue, pauseQueue, resumeQueue, countJobs } = require('./src/client');
+const { getJob, listJobs, listJobsPage, findJob, waitJob, explainJob } = require('./src/jobs');
+const { cancel, retry, retryDeadJobs, alterJob, deleteJobs } = require('./src/jobs');
+const { countJobs, getQueue, listQueues } = require('./src/queues');
+const { createQueue, pauseQueue, resumeQueue, purgeQueue, dropQueue } = require('./src/queues');
+const { pauseGroup, resumeGroup, unblockGroup } = require('./src/groups');
+const { listSchedules, unschedule } = require('./src/schedules');
 const { follow } = require('./src/follow');
 const { subscribe } = require('./src/subscribe');
 const { Worker } = require('./src/worker');
@@ -16,16 +20,31 @@ module.exports = {
 	closeBatch,
 	signal,
 	getJob,
+	listJobs,
+	listJobsPage,
 	findJob,
 	cancel,
 	retry,
+	retryDeadJobs,
+	alterJob,
+	deleteJobs,
+	explainJob,
 	waitJob,
 	follow,
 	subscribe,
 	countJobs,
+	getQueue,
+	listQueues,
 	createQueue,
 	pauseQueue,
 	resumeQueue,
+	purgeQueue,
+	dropQueue,
+	pauseGroup,
+	resumeGroup,
+	unblockGroup,
+	listSchedules,
+	unschedule,
 	Worker,
 	inSubprocess,
 	serveHandler,

@@ -21,6 +21,8 @@ is the one of DATABASE_URL, or of the PG variables of the environment.
   --name NAME              the name of the worker in the views of jobq
   --health PORT            answer health checks here
   --stop-after SECONDS     what jobs have after SIGTERM (25)
+  --heartbeat-interval SECONDS
+                           how often to renew leases and check for cancellations (10)
   --prefetch N             claim at most so many jobs ahead (1000)
   --groups big|small       take only the jobs of big groups, or only the others
   --session-liveness       free the groups of this worker as soon as its connection ends
@@ -41,6 +43,10 @@ function number(text, pattern = /^[1-9]\d*$/) {
 	return text && Number(text);
 }
 
+function milliseconds(seconds) {
+	return seconds === undefined ? undefined : number(seconds, /^\d+(\.\d+)?$/) * 1000;
+}
+
 function bytes(text) {
 	const size = /^([1-9]\d*) ?([kMG]B)?$/.exec(text) ?? refuse(`"${text}" is no size like 500MB`);
 	return size[1] * 1024 ** [undefined, 'kB', 'MB', 'GB'].indexOf(size[2]);
@@ -58,6 +64,7 @@ function readArguments() {
 		name: string,
 		health: string,
 		'stop-after': string,
+		'heartbeat-interval': string,
 		prefetch: string,
 		groups: string,
 		'session-liveness': { type: 'boolean' },
@@ -132,11 +139,11 @@ async function main() {
 	const { values, positionals } = readArguments();
 	if (values.help) return console.log(USAGE);
 	if (positionals.length === 0) refuse('name a module with the handlers');
-	const stopAfter = number(values['stop-after'], /^\d+(\.\d+)?$/);
 	const options = {
 		name: values.name,
 		health: number(values.health),
-		stopAfter: stopAfter && stopAfter * 1000,
+		stopAfter: milliseconds(values['stop-after']),
+		heartbeatInterval: milliseconds(values['heartbeat-interval']),
 		prefetch: number(values.prefetch, /^\d+$/),
 		groups: values.groups,
 		sessionLiveness: values['session-liveness'],

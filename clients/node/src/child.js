@@ -142,8 +142,8 @@ class Server {
 	}
 }
 
-// In a process that inSubprocess() has started, runs the jobs with the handler, and returns true. In
-// any other process it does nothing, and returns false.
+// In a process that inSubprocess() has started, runs the jobs with the handler, and returns true.
+// In any other process it does nothing, and returns false.
 function serveHandler(handler) {
 	if (typeof handler !== 'function') throw new TypeError('serveHandler needs a function');
 	if (!isChild()) return false;

@@ -15,7 +15,6 @@ const MAX_QUEUES = 64; // of one call
 const MAX_JOBS = 1000;
 const WAIT = 1000;
 const LONG_WAIT = 30000;
-const LONGEST_RENEWAL = 10000;
 const GRACE = 5000;
 const SMALL_CLAIM = 32; // jobs; a larger one costs little for each of them
 const GATHER = 1; // the pause after a small claim
@@ -42,7 +41,7 @@ class Claims {
 	#name;
 	#report;
 	#queues;
-	#byName;
+	#heartbeatInterval;
 	#longestWait;
 	#groups;
 	#mayClaim;
@@ -55,18 +54,18 @@ class Claims {
 	#turn = 0;
 	#nextHeartbeat = Infinity;
 	#isIdle = false; // the last claim has found nothing, although it has waited for long
-	#waitsLong = false;
+	#waitsFor = null; // during a long wait, the value that #queues had when it began
 	#wake = null;
 	#changed = false; // since the loop has last looked
 
 	// finish(error) stops the worker, which then throws the error if there is one.
-	constructor(connection, { name, report, queues, longestWait, groups, log, limits, ...calls }) {
-		const { mayClaim, received, lost, handles, finish } = calls;
+	constructor(connection, { name, report, queues, longestWait, groups, log, limits, ...rest }) {
+		const { heartbeatInterval, mayClaim, received, lost, handles, finish } = rest;
 		this.#connection = connection;
 		this.#name = name;
 		this.#report = report;
 		this.#queues = queues;
-		this.#byName = new Map(queues.map((slots) => [slots.name, slots]));
+		this.#heartbeatInterval = heartbeatInterval;
 		this.#longestWait = longestWait;
 		this.#groups = groups;
 		this.#mayClaim = mayClaim;
@@ -122,8 +121,20 @@ class Claims {
 	changed() {
 		this.#changed = true;
 		this.#wake?.();
-		// The long wait takes no jobs, so nothing is lost with its connection.
-		if (!this.claiming && this.#waitsLong) this.#connection.cut();
+		this.cutObsoleteWait();
+	}
+
+	setQueues(queues) {
+		this.#queues = queues;
+		this.#report.setQueues(queues);
+		this.changed();
+	}
+
+	// Interrupts a long wait if the worker is stopping or has other queues now. That wait takes no
+	// jobs, so nothing is lost with its connection. Has no effect while the wait is connecting.
+	cutObsoleteWait() {
+		if (this.#waitsFor === null) return;
+		if (!this.claiming || this.#waitsFor !== this.#queues) this.#connection.cut();
 	}
 
 	// Claims as many jobs as the queues have capacity for. Returns false if they have none.
@@ -155,7 +166,9 @@ class Claims {
 		else if (wait === WAIT && this.#isIdle && !(await this.#longWait(some))) return true;
 		const asked = some.reduce((sum, slots) => sum + slots.capacity, 0);
 		const found = await this.#ask(some, wait);
-		this.#isIdle = found === 0 && wait === WAIT && !this.atRouter;
+		// jobq.wait() works neither at a router nor in a transaction block.
+		const canWaitLong = !this.atRouter && !this.#connection.setsIsolation;
+		this.#isIdle = found === 0 && wait === WAIT && canWaitLong;
 		if (found === 0 && wait === 0) await this.#rest(performance.now());
 		// If several jobs have come since the last claim, and none is left, each call would bring
 		// only a few. A short pause saves the worker and the server most of these calls.
@@ -165,17 +178,18 @@ class Claims {
 
 	// No job of this worker can enqueue another one now, so empty queues are its end.
 	async #claimOrEnd() {
-		const open = this.#queues.filter((slots) => slots.capacity > 0);
+		const queues = this.#queues;
+		const open = queues.filter((slots) => slots.capacity > 0);
 		for (let first = 0; first < open.length; first += MAX_QUEUES) {
 			const found = await this.#ask(open.slice(first, first + MAX_QUEUES), 0);
-			if (found > 0 || this.claimed.size > 0) return true;
+			if (found > 0 || this.claimed.size > 0 || queues !== this.#queues) return true;
 		}
 		const refused = open.find((slots) => slots.problem);
 		if (refused) this.#finish(new Error(refused.problem));
 		if (refused || open.length < this.#queues.length) return false;
 		const names = arrayText(open.map((slots) => slots.name));
 		if ((await this.#connection.query(HELD_BACK, [names], GRACE)).length > 0) await sleep(100);
-		else this.#limits.reach('its queues are empty');
+		else if (queues === this.#queues) this.#limits.reach('its queues are empty');
 		return true;
 	}
 
@@ -183,20 +197,20 @@ class Claims {
 	async #longWait(some) {
 		// Other clients of a pooler may be waiting for the session.
 		const wait = this.#connection.pooled ? WAIT : LONG_WAIT;
-		this.#waitsLong = true;
+		this.#waitsFor = this.#queues;
 		try {
 			const [[queue]] = await this.#connection.query(
 				'CALL jobq.wait($1, $2, $3, NULL)',
 				[arrayText(some.map((slots) => slots.name)), `${wait} ms`, this.#groups],
 				wait + GRACE,
 			);
-			return queue !== null && this.claiming;
+			return queue !== null && this.claiming && this.#waitsFor === this.#queues;
 		} catch (error) {
 			this.#isIdle = false; // the next claim finds out what is wrong, and with which queue
 			if (error.disconnected || error.code === '57014') throw error;
 			return false;
 		} finally {
-			this.#waitsLong = false;
+			this.#waitsFor = null;
 		}
 	}
 
@@ -247,7 +261,9 @@ class Claims {
 	// One refused queue, for example a dropped one, must not keep the others from being served.
 	async #findRefused(some, error) {
 		if (some.length > 1) {
-			for (const slots of some) if (this.#limits.jobsLeft > 0) await this.#ask([slots], 0);
+			for (const slots of some) {
+				if (this.#limits.jobsLeft > 0 && slots.capacity > 0) await this.#ask([slots], 0);
+			}
 			return;
 		}
 		const [slots] = some;
@@ -268,7 +284,9 @@ class Claims {
 		let last = null;
 		for (const row of rows) {
 			const run = new Run(row, taken);
-			run.queue = some.length === 1 ? some[0] : this.#slotsOf(run.queueName);
+			if (some.length === 1) run.queue = some[0];
+			else if (last?.queueName === run.queueName) run.queue = last.queue;
+			else run.queue = some.find((slots) => slots.matches(run.queueName));
 			if (this.#handles(run)) this.#limits.taken++;
 			this.claimed.add(run);
 			if (last !== null && run.groupKey !== null && last.token === run.token) {
@@ -283,12 +301,8 @@ class Claims {
 		return runs;
 	}
 
-	#slotsOf(queue) {
-		return this.#byName.get(queue) ?? this.#queues.find((slots) => slots.matches(queue));
-	}
-
 	#renewal(run) {
-		return Math.min(run.lease / 3, LONGEST_RENEWAL);
+		return Math.min(run.lease / 3, this.#heartbeatInterval);
 	}
 
 	async #renew(now) {
@@ -298,12 +312,13 @@ class Claims {
 			[`{${runs.map((run) => run.id).join()}}`, `{${runs.map((run) => run.token).join()}}`],
 			GRACE,
 		);
-		let next = LONGEST_RENEWAL;
+		// Counting from the response leaves time for claims, however short the interval is.
+		let next = performance.now() + this.#heartbeatInterval;
 		for (const run of runs) {
 			run.expires = now + run.lease;
-			next = Math.min(next, this.#renewal(run));
+			next = Math.min(next, now + run.lease / 3);
 		}
-		this.#nextHeartbeat = now + next;
+		this.#nextHeartbeat = next;
 		for (const [ord, status] of rows) {
 			const run = runs[ord - 1];
 			if (status === 'drain') run.draining = true;

@@ -24,7 +24,8 @@ const SESSION_FAULTS = /^(08|0A000|25006|3F000|42883|55000|57P)/;
 // A prepared statement is missing, or exists already. So there is a pooler after all.
 const OTHER_SESSION = /^(26000|42P05)$/;
 
-const SESSION = "SELECT current_setting('transaction_read_only'), pg_backend_pid()";
+const SESSION = `SELECT current_setting('transaction_read_only'), pg_backend_pid(),
+	current_setting('default_transaction_isolation') IN ('repeatable read', 'serializable')`;
 const SESSION_LIVENESS = 'SET jobq.session_liveness = on';
 
 // The statements for each job. The server needs longer to parse and plan them than to run them.
@@ -61,6 +62,9 @@ class Connection {
 	problem = null; // why calls fail, until one succeeds
 	sent = 0; // when the last statement went out
 	pooled = false; // each transaction may get another session
+	// The default isolation level is above READ COMMITTED, so each statement sets the level for its
+	// own transaction. A session-wide SET would leak to a pooler's other clients.
+	setsIsolation = false;
 	sessionLiveness = false; // the groups of each new session are free as soon as it ends
 	#sessionChanges = false; // an error has revealed a pooler that looks like a server
 	#prepared = new Map(); // the statements that the session keeps, by their text
@@ -107,6 +111,7 @@ class Connection {
 		}, deadline);
 		try {
 			const statement = this.#statement(text);
+			statement.setsIsolation = this.setsIsolation;
 			this.sent = performance.now();
 			const result = await ask(client, statement, values, read);
 			statement.isPrepared = true;
@@ -121,6 +126,8 @@ class Connection {
 					this.failed(late ? `the server has not answered for ${deadline} ms` : error);
 				}
 				this.#drop(client);
+			} else if (this.setsIsolation) {
+				await client.query('ROLLBACK').catch(() => this.#drop(client));
 			}
 			throw error;
 		} finally {
@@ -197,7 +204,8 @@ class Connection {
 		client.on('error', () => this.#drop(client)).on('end', () => this.#drop(client));
 		const begin = async () => {
 			await client.connect();
-			const [readOnly, pid] = await ask(client, { text: SESSION }, [], (rows) => rows[0]);
+			const row = await ask(client, { text: SESSION }, [], (rows) => rows[0]);
+			const [readOnly, pid, strict] = row;
 			// Most poolers tell their clients a process id of their own making. pg has it only
 			// under this undocumented name. The test "a direct connection prepares the frequent
 			// statements" notices a change.
@@ -207,7 +215,7 @@ class Connection {
 				if (pooled) this.#log.write('warn', 'session liveness is off behind a pooler');
 				else await ask(client, { text: SESSION_LIVENESS }, [], () => {});
 			}
-			return { readOnly: readOnly === 'on' && !mayBeReadOnly, pooled };
+			return { readOnly: readOnly === 'on' && !mayBeReadOnly, pooled, strict };
 		};
 		try {
 			const limit = config.connectionTimeoutMillis || CONNECT_TIMEOUT;
@@ -217,6 +225,7 @@ class Connection {
 				throw new Error(`the server at ${client.host}, port ${client.port} ${why}`);
 			}
 			this.pooled = session.pooled;
+			this.setsIsolation = session.strict === 't';
 		} catch (error) {
 			client.destroySocket();
 			throw error;

@@ -60,6 +60,11 @@ async function rowsOf(db, text, values) {
 	return Array.isArray(result) ? result : result.rows;
 }
 
+// Returns the column "value" of the first row, or null.
+async function valueOf(db, text, values) {
+	return (await rowsOf(db, text, values))[0]?.value ?? null;
+}
+
 // An array as PostgreSQL reads it.
 function arrayText(values) {
 	const quoted = (value) => `"${String(value).replace(/[\\"]/g, '\\$&')}"`;
@@ -81,4 +86,4 @@ function sqlstate(error) {
 	return /^[0-9A-Z]{5}$/.test(error?.code) ? error.code : undefined;
 }
 
-module.exports = { isConnection, isPostgresJs, rowsOf, arrayText, sqlstate };
+module.exports = { isConnection, isPostgresJs, rowsOf, valueOf, arrayText, sqlstate };

@@ -3,12 +3,12 @@
 
 const { checkBackoff } = require('./backoff');
 const { AS_CHILDREN } = require('./children');
-const { createQueue } = require('./client');
 const { rowsOf } = require('./database');
 const json = require('./json');
 const { middlewareOf, inside } = require('./middleware');
 const { ENQUEUE, SCHEDULE, argumentsOf, describeJob, callWith } = require('./options');
 const { perform } = require('./perform');
+const { createQueue, inQueue } = require('./queues');
 const tracing = require('./tracing');
 const { refuseUnknown, integer, jobId, text: asText } = require('./values');
 const { signalName } = require('./waits');
@@ -22,14 +22,10 @@ const OPTIONS = ['queue', 'parse', 'backoff', 'aroundEnqueue', 'aroundJob', ...D
 
 const FIRST_ARGUMENTS = '$1::text, $2::text::jsonb, $3::text';
 
-// Runs a statement whose first value is the name of a queue, and creates the queue if it is missing
-// and the role may. An error of the server would abort the transaction of the application.
-async function inQueue(db, text, values, order = '') {
-	const guarded = `${text} WHERE NOT jobq._can_create_queue($1::text)${order}`;
-	const rows = await rowsOf(db, guarded, values);
-	if (rows.length > 0) return rows;
-	await createQueue(db, values[0], { onConflict: 'keep' });
-	return rowsOf(db, text + order, values);
+// Returns the payloads' JSON texts, or throws if PostgreSQL cannot store one of them.
+function storablePayloads(texts) {
+	if (texts.length === 1) return [json.storable(texts[0], 'payload')];
+	return texts.map((text, i) => json.storable(text, `payloads[${i}]`));
 }
 
 // Adds one job by the call that costs the server least. That returns NULL where inQueue() finds no
@@ -85,7 +81,7 @@ class Definition {
 		);
 	}
 
-	// Adds the options of the definition to those of a call, which take precedence.
+	// Adds the options of the definition to those of a call, which take precedence even if null.
 	#withDefaults(options, payloads, many) {
 		const all = { ...options };
 		if (!many && OF_PAYLOAD.some((option) => all[`${option}s`] != null)) {
@@ -98,12 +94,13 @@ class Definition {
 		}
 		for (const [option, value] of Object.entries(this.#defaults)) {
 			if (option === 'delay' && all.runAt != null) continue;
+			if (all[option] === null || (many && all[`${option}s`] === null)) continue;
 			if (!OF_PAYLOAD.includes(option)) all[option] ??= value;
 			else if (many) all[`${option}s`] ??= payloads.map((one) => this.#of(option, one));
 			else all[option] ??= this.#of(option, payloads[0]);
 		}
-		// The function of the definition may say that this job is not unique.
-		if (!many && this.#defaults.uniqueKey && all.uniqueKey == null) {
+		// The call or the definition's function may say that this job is not unique.
+		if (this.#defaults.uniqueKey && (all.uniqueKey ?? all.uniqueKeys) == null) {
 			for (const option of FOR_UNIQUE_KEYS) delete all[option];
 		}
 		return all;
@@ -112,7 +109,7 @@ class Definition {
 	// Calls send(texts, headers) with an element for each payload, inside the middleware.
 	#send(payloads, headers, send, scheduled = false) {
 		const texts = payloads.map((payload) => json.payloadText(this, payload));
-		if (this.#aroundEnqueue.length === 0) return send(texts, headers);
+		if (this.#aroundEnqueue.length === 0) return send(storablePayloads(texts), headers);
 		const jobs = texts.map((text, i) => ({
 			name: this.name,
 			queue: this.queue,
@@ -127,7 +124,7 @@ class Definition {
 				throw new TypeError('a middleware has changed the list of jobs: set job.payload');
 			}
 			return send(
-				jobs.map((job) => json.payloadText(this, job.payload)),
+				storablePayloads(jobs.map((job) => json.payloadText(this, job.payload))),
 				jobs.map((job) => (Object.keys(job.headers).length > 0 ? job.headers : null)),
 			);
 		});
@@ -239,7 +236,7 @@ async function signal(db, job, name, payload = true, options = {}) {
 	const { uniqueKey = null, ...unknown } = options;
 	refuseUnknown(unknown, 'uniqueKey');
 	const key = uniqueKey === null ? null : asText(uniqueKey, 'uniqueKey');
-	const text = json.payloadText({ parse: true }, payload ?? true);
+	const text = json.storable(json.payloadText({ parse: true }, payload ?? true), 'payload');
 	const rows = await rowsOf(
 		db,
 		'SELECT jobq.signal($1::text::bigint, $2::text, $3::text::jsonb, $4::text) AS answer',

@@ -46,6 +46,8 @@ class Run {
 		this.groupKey = row[9];
 		this.headers = row[10];
 		this.steps = row[11];
+		this.priority = row[12];
+		this.enqueuedAt = row[13]; // microseconds since 1970
 		this.stepError = null; // set if a step ran, but its result can never be stored
 		this.queue = null; // its Slots, whose name can be a pattern
 		this.expires = taken + this.lease; // by the clock of this process
@@ -121,6 +123,14 @@ class Job {
 		this.maxAttempts = run.maxAttempts;
 		this.groupKey = run.groupKey;
 		this.headers = run.headers;
+	}
+
+	get priority() {
+		return this.#run.priority;
+	}
+
+	get enqueuedAt() {
+		return new Date(Math.floor(this.#run.enqueuedAt / 1000));
 	}
 
 	get payload() {

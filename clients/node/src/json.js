@@ -12,6 +12,8 @@ const LONG_INTEGER = /(?:^|[\s,:[])-?\d{16}/;
 const ESCAPE_QUOTE_OR_NUMBER = /\\.|"|-?\d[\d.e+-]*/g;
 const BIGINT = `bigint ${randomUUID()} `; // begins a string that stands for a bigint
 const QUOTED_BIGINT = new RegExp(`"${BIGINT}(-?\\d+)"`, 'g');
+// How JSON.stringify() writes a NUL or a lone surrogate. A literal backslash can match, too.
+const SUSPECT_ESCAPE = /\\u(?:0000|d[89a-f])/;
 
 const hasLongInteger = (text) => MANY_DIGITS.test(text) && LONG_INTEGER.test(text);
 const isLarge = (token) => Math.abs(Number(token)) > Number.MAX_SAFE_INTEGER;
@@ -104,4 +106,29 @@ function payloadText(definition, payload = {}) {
 	);
 }
 
-module.exports = { parse, stringify, stringifyWith, payloadText };
+// Throws a TypeError if a string or key in the JSON value has a character that jsonb rejects.
+function checkCharacters(value, path) {
+	if (typeof value === 'string') {
+		const [found] = /[\0\p{Surrogate}]/u.exec(value) ?? [];
+		if (found === undefined) return;
+		const what = found === '\0' ? 'a NUL character' : 'a lone surrogate (half an emoji)';
+		throw new TypeError(`${path} contains ${what}, which PostgreSQL cannot store`);
+	}
+	if (Array.isArray(value)) {
+		value.forEach((element, i) => checkCharacters(element, `${path}[${i}]`));
+	} else if (typeof value === 'object' && value !== null) {
+		for (const [key, member] of Object.entries(value)) {
+			checkCharacters(key, `the key ${JSON.stringify(key)} in ${path}`);
+			checkCharacters(member, `${path}.${key}`);
+		}
+	}
+}
+
+// Returns the JSON text if PostgreSQL can store it. Otherwise throws a TypeError with the field's
+// path, starting at name. The server's error would name no field and abort the transaction.
+function storable(text, name) {
+	if (SUSPECT_ESCAPE.test(text)) checkCharacters(JSON.parse(text), name);
+	return text;
+}
+
+module.exports = { parse, stringify, stringifyWith, payloadText, storable };

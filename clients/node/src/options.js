@@ -1,8 +1,13 @@
 // The options of calls, and how they become arguments of SQL functions.
 'use strict';
 
-const { stringify } = require('./json');
-const { refuseUnknown, text, integer, boolean, interval, time, arrayOf } = require('./values');
+const { stringify, storable } = require('./json');
+const { refuse, refuseUnknown } = require('./values');
+const { text, integer, boolean, interval, time, arrayOf } = require('./values');
+
+function jsonb(value, option) {
+	return storable(stringify(value) ?? refuse(value, option, 'a JSON value'), option);
+}
 
 // How a value of each type of SQL becomes text.
 const TO_TEXT = {
@@ -12,7 +17,7 @@ const TO_TEXT = {
 	boolean,
 	interval,
 	timestamptz: time,
-	jsonb: stringify,
+	jsonb,
 	'text[]': arrayOf(text),
 	'int[]': arrayOf(integer),
 	'bigint[]': arrayOf(integer),
@@ -68,18 +73,34 @@ const QUEUE = optionsOf({
 
 // Returns the options that are given, each as [the name of the SQL argument, its type, its text].
 function argumentsOf(options, known) {
-	const given = Object.entries(options).filter(([, value]) => value != null);
-	return given.map(([option, value]) => {
+	const given = Object.entries(options).filter(([, value]) => value !== undefined);
+	return given.flatMap(([option, value]) => {
 		if (!Object.hasOwn(known, option)) {
 			refuseUnknown({ [option]: value }, Object.keys(known).join(', '));
 		}
 		const [name, type] = known[option];
-		return [name, type, TO_TEXT[type](value, option)];
+		return value === null ? [] : [[name, type, TO_TEXT[type](value, option)]];
 	});
+}
+
+function checkObject(options) {
+	if (typeof options !== 'object' || options === null || Symbol.iterator in options) {
+		refuse(options, 'options', 'an object');
+	}
+}
+
+// Throws unless the options are an object without null values. For calls in which an ignored option
+// would affect more jobs than intended, or keep a value that the caller meant to clear.
+function refuseNull(options) {
+	checkObject(options);
+	for (const [option, value] of Object.entries(options)) {
+		if (value === null) throw new TypeError(`${option} cannot be null: omit it instead`);
+	}
 }
 
 // Appends the options that are given to the arguments of a call, as "name => $n".
 function callWith(args, values, options, known) {
+	checkObject(options);
 	let call = args;
 	for (const [name, type, value] of argumentsOf(options, known)) {
 		values.push(value);
@@ -94,7 +115,18 @@ function describeJob({ headers, ...options }) {
 	// Half of a surrogate pair is replaced, as drivers do it. The server would refuse its escape.
 	const member = ([name, , value]) => [name, Buffer.from(value).toString()];
 	const given = argumentsOf(options, ENQUEUE).map(member);
-	return Object.fromEntries(headers == null ? given : [...given, ['headers', headers]]);
+	if (headers == null) return Object.fromEntries(given);
+	jsonb(headers, 'headers'); // validates them
+	return { ...Object.fromEntries(given), headers };
 }
 
-module.exports = { ENQUEUE, SCHEDULE, QUEUE, argumentsOf, describeJob, callWith };
+module.exports = {
+	ENQUEUE,
+	SCHEDULE,
+	QUEUE,
+	optionsOf,
+	argumentsOf,
+	refuseNull,
+	describeJob,
+	callWith,
+};

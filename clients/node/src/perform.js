@@ -26,6 +26,8 @@ class TestJob {
 		{
 			attempt = 1,
 			maxAttempts = 25,
+			priority = 1000,
+			enqueuedAt = new Date(),
 			headers = null,
 			steps = {},
 			signals = {},
@@ -34,7 +36,10 @@ class TestJob {
 			...unknown
 		},
 	) {
-		refuseUnknown(unknown, 'attempt, maxAttempts, headers, steps, signals, signal, tx');
+		refuseUnknown(
+			unknown,
+			'attempt, maxAttempts, priority, enqueuedAt, headers, steps, signals, signal, tx',
+		);
 		if (typeof signal?.aborted !== 'boolean') {
 			refuse(signal, 'signal', 'an AbortSignal (payloads for suspend go into signals)');
 		}
@@ -45,6 +50,8 @@ class TestJob {
 			queue: definition.queue,
 			attempt,
 			maxAttempts,
+			priority,
+			enqueuedAt,
 			groupKey: null,
 			headers,
 			signal,
@@ -127,7 +134,7 @@ function handlerOf(definition) {
 
 async function perform(definition, payload, options = {}) {
 	const handler = handlerOf(definition);
-	const sent = json.parse(json.payloadText(definition, payload));
+	const sent = json.parse(json.storable(json.payloadText(definition, payload), 'payload'));
 	const value = definition.parse ? definition.parse(sent) : sent;
 	const tx = options.tx ?? (handler.tx && new Proxy(missingTx, { get: missingTx }));
 	return finished(handler.run(value, new TestJob(definition, options), tx));

@@ -133,8 +133,9 @@ class Child {
 			return await new Promise((resolve, reject) => {
 				this.#settle = { resolve, reject };
 				const { id, token, name, queue, attempt, maxAttempts, groupKey, headers } = job;
+				const { priority, enqueuedAt } = job;
 				const fields = { id, token, name, queue, attempt, maxAttempts, groupKey, headers };
-				this.#send({ run: fields, payload });
+				this.#send({ run: { ...fields, priority, enqueuedAt }, payload });
 				job.signal.addEventListener('abort', abort);
 			});
 		} finally {
@@ -316,7 +317,7 @@ function inSubprocess(module) {
 	accessSync(file);
 	const pool = new Pool(file);
 	const handler = async (payload, job, tx) => {
-		if (tx !== undefined) throw new TypeError('inSubprocess() does not work with the option tx');
+		if (tx !== undefined) throw new TypeError('inSubprocess() does not support the option tx');
 		return pool.run(payload, job);
 	};
 	handler[WITH_PROCESS] = (...args) => pool.withProcess(...args);

@@ -14,31 +14,46 @@ const REPORT = `SELECT FROM jobq.report_worker($1::text, $2::text::text[], $3::t
 
 class Report {
 	#connection;
-	#values;
+	#name;
+	#queues;
+	#version;
+	#changed = false; // the queues have changed since the last report
 	#started = performance.now();
 	#last = -Infinity;
 
 	constructor(connection, name, queues, version) {
 		this.#connection = connection;
-		this.#values = [
-			name,
-			arrayText(queues.map((slots) => slots.name)),
-			`{${queues.map((slots) => slots.limit).join()}}`,
-			`Node.js ${LIBRARY_VERSION}`,
-			version || null,
-		];
+		this.#name = name;
+		this.#queues = queues;
+		this.#version = version || null;
+	}
+
+	setQueues(queues) {
+		this.#queues = queues;
+		this.#changed = true;
 	}
 
 	// During trouble there is no report, because its success would count as the end of the trouble.
+	// A worker without queues is the exception: it has no claim that would reconnect.
 	isDue(now) {
-		return now - this.#last >= EVERY && this.#connection.problem === null;
+		if (!this.#changed && now - this.#last < EVERY) return false;
+		return this.#connection.problem === null || this.#queues.length === 0;
 	}
 
 	// Never throws: the next claim finds out what is wrong.
 	async send(stopped = false) {
 		this.#last = performance.now();
+		this.#changed = false;
 		const uptime = `${Math.round((this.#last - this.#started) / 1000)} s`;
-		const values = [...this.#values, uptime, String(stopped)];
+		const values = [
+			this.#name,
+			arrayText(this.#queues.map((slots) => slots.name)),
+			`{${this.#queues.map((slots) => slots.limit).join()}}`,
+			`Node.js ${LIBRARY_VERSION}`,
+			this.#version,
+			uptime,
+			String(stopped),
+		];
 		await this.#connection.query(REPORT, values, ANSWER_WITHIN).catch(() => {});
 	}
 

@@ -65,13 +65,21 @@ class Runner {
 		this.releaseWaiting([...queues].filter((slots) => slots.stale));
 		const start = () => {
 			for (const slots of queues) {
-				if (this.stopping || slots.cooling > 0) this.releaseWaiting([slots]);
+				if (this.stopping || slots.closed) this.releaseWaiting([slots]);
 				else this.#fill(slots);
 			}
 		};
 		// With more jobs, the server shall work on the next claim meanwhile.
 		if (runs.length <= FEW) start();
 		else setImmediate(start);
+	}
+
+	// Applies new concurrency limits to the jobs that are claimed but have not started.
+	resized(queues) {
+		for (const slots of queues) {
+			if (slots.closed) this.releaseWaiting([slots]);
+			else this.#fill(slots);
+		}
 	}
 
 	// Releases the jobs that would start beside a handler that has timed out, and is not stuck.
@@ -260,7 +268,7 @@ class Runner {
 
 	// Whether the next job of the same group lease may start, after this one has completed.
 	#mayContinue({ draining, queue, next }) {
-		if (draining || this.stopping || queue.cooling > 0) return false;
+		if (draining || this.stopping || queue.closed || queue.busy > queue.limit) return false;
 		return performance.now() <= next.followBy;
 	}
 
@@ -381,7 +389,7 @@ class Runner {
 	releaseWaiting(queues) {
 		for (const slots of queues) {
 			for (const run of slots.takeAll()) this.#release(run);
-			if (!this.stopping && slots.cooling === 0) continue;
+			if (!this.stopping && !slots.closed) continue;
 			for (const chunk of slots.gathering) {
 				clearTimeout(chunk.timer);
 				for (const [run] of chunk.leases) this.#release(run);

@@ -10,13 +10,31 @@ const SHORTEST_WAIT = 20;
 const covers = (name, queue) =>
 	name === queue || (name.endsWith('*') && queue.startsWith(name.slice(0, -1)));
 
+// Validates a worker's queues, and returns a map from each name or pattern to its concurrency.
+function limitsOf(queues) {
+	if (typeof queues !== 'object' || queues === null || Symbol.iterator in queues) {
+		throw new TypeError('a worker needs queues with their concurrency, such as { mail: 10 }');
+	}
+	const names = Object.keys(queues);
+	for (const [name, limit] of Object.entries(queues)) {
+		if (!Number.isInteger(limit) || limit < 1) {
+			throw new RangeError(
+				`queue "${name}": the number of jobs at a time must be 1 or more, not ${limit}`,
+			);
+		}
+		const other = name.endsWith('*') && names.find((one) => one !== name && covers(name, one));
+		if (other) throw new TypeError(`the queues "${name}" and "${other}" overlap`);
+	}
+	return new Map(Object.entries(queues));
+}
+
 class Slots {
 	busy = 0;
 	chunkSize = 1; // how many jobs one slot can take
 	gathering = new Set(); // chunks that have a slot, and wait for more jobs
 	cooling = 0; // cool-downs of the queue that the server does not have yet
 	stale = false; // one has begun since the last claim was sent, so its jobs must not start
-	#limit;
+	limit; // the concurrency, or 0 once the queue has been removed from the worker
 	#maxPrefetch;
 	#ready = []; // claimed jobs that have no slot yet; of a group lease, only the first
 	#first = 0;
@@ -28,27 +46,20 @@ class Slots {
 	lastStart = 0;
 
 	constructor(name, limit, maxPrefetch) {
-		if (!Number.isInteger(maxPrefetch) || maxPrefetch < 0) {
-			throw new RangeError(`prefetch must be 0 or more, not ${maxPrefetch}`);
-		}
-		if (!Number.isInteger(limit) || limit < 1) {
-			throw new RangeError(
-				`queue "${name}": the number of jobs at a time must be 1 or more, not ${limit}`,
-			);
-		}
 		this.name = name;
-		this.#limit = limit;
+		this.limit = limit;
 		this.#maxPrefetch = maxPrefetch;
 		this.retryAt = 0; // the queue has refused a claim and is left alone until then
 		this.problem = null; // why it has refused
 	}
 
-	get limit() {
-		return this.#limit;
-	}
-
 	matches(queue) {
 		return covers(this.name, queue);
+	}
+
+	// True while no job may start: during a cool-down, or after the queue has been removed.
+	get closed() {
+		return this.cooling > 0 || this.limit === 0;
 	}
 
 	get waiting() {
@@ -65,10 +76,10 @@ class Slots {
 
 	// How many jobs to claim now. A free slot can always take a whole group lease.
 	get capacity() {
-		if (this.cooling > 0) return 0;
-		let room = (this.#limit - this.busy) * this.chunkSize;
+		if (this.closed) return 0;
+		let room = (this.limit - this.busy) * this.chunkSize;
 		for (const chunk of this.gathering) room += chunk.room;
-		const least = this.busy < this.#limit ? this.groupBatch : 0;
+		const least = this.busy < this.limit ? this.groupBatch : 0;
 		return Math.max(room + this.prefetch - this.waiting, least);
 	}
 
@@ -82,7 +93,7 @@ class Slots {
 	// When one of the busy slots will probably be free, in milliseconds from now. Jobs that run
 	// longer than usual are expected to run as long again.
 	nextFree(now) {
-		return Math.max(this.#runTime / this.#limit, now - this.lastStart, SHORTEST_WAIT);
+		return Math.max(this.#runTime / this.limit, now - this.lastStart, SHORTEST_WAIT);
 	}
 
 	add(run, size, now) {
@@ -93,7 +104,7 @@ class Slots {
 
 	// The next job that gets a slot, or undefined.
 	take(now) {
-		if (this.busy >= this.#limit || this.#first === this.#ready.length) return undefined;
+		if (this.busy >= this.limit || this.#first === this.#ready.length) return undefined;
 		const run = this.#ready[this.#first++];
 		// Under load, the array is never used up.
 		if (this.#first * 2 >= this.#ready.length) {
@@ -133,4 +144,4 @@ class Slots {
 	}
 }
 
-module.exports = { Slots, MAX_BYTES, covers };
+module.exports = { Slots, MAX_BYTES, covers, limitsOf };

@@ -7,18 +7,27 @@
 // The test "a direct connection prepares the frequent statements" notices a change.
 'use strict';
 
+// Sends a command without parameters, and does not wait for the response.
+function pipeline(connection, text) {
+	connection.parse({ text });
+	connection.bind({});
+	connection.execute({});
+}
+
 class Statement {
 	#text;
 	#name;
 	#isPrepared;
+	#setsIsolation;
 	#values;
 	#rows = [];
 
 	// callback(error, rows) is called after the commit. pg replaces it for its query_timeout.
-	constructor({ text, name = '', isPrepared = false }, values, callback) {
+	constructor({ text, name = '', isPrepared = false, setsIsolation = false }, values, callback) {
 		this.#text = text;
 		this.#name = name;
 		this.#isPrepared = isPrepared;
+		this.#setsIsolation = setsIsolation;
 		this.#values = values.map((value) => (value == null ? null : String(value)));
 		this.callback = callback;
 	}
@@ -26,6 +35,7 @@ class Statement {
 	submit(connection) {
 		connection.stream.cork();
 		try {
+			if (this.#setsIsolation) pipeline(connection, 'BEGIN ISOLATION LEVEL READ COMMITTED');
 			if (!this.#isPrepared) {
 				// After an error, the name can be taken or not.
 				if (this.#name) connection.close({ type: 'S', name: this.#name });
@@ -33,6 +43,7 @@ class Statement {
 			}
 			connection.bind({ statement: this.#name, values: this.#values });
 			connection.execute({});
+			if (this.#setsIsolation) pipeline(connection, 'COMMIT');
 			connection.sync();
 		} finally {
 			connection.stream.uncork();
@@ -56,7 +67,8 @@ class Statement {
 }
 
 // Runs a statement, and returns what read(rows) returns. The statement is { text }, or else
-// { text, name, isPrepared } if the session is to keep it.
+// { text, name, isPrepared } if the session is to keep it. With setsIsolation, it runs in an
+// explicit READ COMMITTED transaction, which the caller must roll back after an error.
 function ask(client, statement, values, read) {
 	return new Promise((resolve, reject) => {
 		const answered = (refusal, rows) => {

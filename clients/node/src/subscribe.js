@@ -19,9 +19,11 @@ const REQUESTS = `unnest($1::text::text[], $2::text::bigint[])
 
 // After position 0 the first row is "lost", so there is a position even if there is no event.
 const START = `SELECT array_to_json(q.events)::text AS events, q.alert_dead::text AS alert,
-	coalesce(e.max, f.start_after)::text AS position, e.count::text AS count
+	coalesce(e.max, f.start_after)::text AS position, e.count::text AS count,
+	jobq._can_create_queue(f.queue)::text AS unused
 	FROM ${REQUESTS} LEFT JOIN jobq.queues q USING (queue), LATERAL (
-		SELECT max(position), count(*) FROM jobq.events(f.start_after, f.queue, ${MAX_EVENTS})) e
+		SELECT max(position), count(*) FROM jobq.events(f.start_after, f.queue, ${MAX_EVENTS})
+		WHERE NOT jobq._can_create_queue(f.queue)) e
 	ORDER BY f.n`;
 
 const READ = `SELECT (SELECT json_agg(json_build_array(e, e.job_id::text,
@@ -31,7 +33,7 @@ const READ = `SELECT (SELECT json_agg(json_build_array(e, e.job_id::text,
 	ORDER BY f.n`;
 
 // Throws unless the queue reports the wanted events, or any event if none is named.
-function checkReported(queue, wanted, { events, alert }) {
+function checkReported(queue, wanted, { events, alert, unused }) {
 	const chosen = JSON.parse(events ?? '[]');
 	const reported = [...(chosen.includes('all') ? ALL : chosen), ...(alert ? ['dead_alert'] : [])];
 	const missing = (wanted ?? []).filter((name) => name !== 'lost' && !reported.includes(name));
@@ -42,7 +44,7 @@ function checkReported(queue, wanted, { events, alert }) {
 	if (missing.includes('dead_alert')) settings.push('alert_dead => 1');
 	throw new Error(
 		`queue "${queue}" does not report ${missing.join(', ') || 'any event'}: ` +
-			`call jobq.alter_queue(${settings.join(', ')})`,
+			`call jobq.${unused === 'true' ? 'create' : 'alter'}_queue(${settings.join(', ')})`,
 	);
 }
 

@@ -80,9 +80,20 @@ async function runInWorker(database, definitions, queues, ahead) {
 	return errors;
 }
 
+// jobq.wait_idle() needs READ COMMITTED but cannot run in a transaction block, so the level has to
+// be set for the session. That is safe only if no other client will get the session.
+async function useReadCommitted(connection) {
+	if (connection.pooled) {
+		throw new Error('runAll needs a direct connection unless READ COMMITTED is the default');
+	}
+	await connection.query("SET default_transaction_isolation = 'read committed'", [], LONGEST);
+	connection.setsIsolation = false;
+}
+
 async function waitIdle(connection, worker, queues, ahead) {
 	const first = async (text, values) => (await connection.query(text, values, LONGEST))[0][0];
 	await connection.query(CREATE, [arrayText(queues)], LONGEST);
+	if (connection.setsIsolation) await useReadCommitted(connection);
 	const until = ahead ? await first(UNTIL, [interval(ahead, 'ahead')]) : null;
 	for (const limit = performance.now() + LONGEST; ; ) {
 		const idle = await first(WAIT, [arrayText(queues), until]);

@@ -20,7 +20,9 @@ function refuseUnknown(options, known) {
 }
 
 function text(value, option) {
-	if (typeof value === 'string') return value;
+	if (typeof value === 'string') {
+		return value.includes('\0') ? refuse(value, option, 'free of NUL characters') : value;
+	}
 	if (Number.isFinite(value) || typeof value === 'bigint') return String(value);
 	return refuse(value, option, 'a string or a number');
 }
@@ -56,6 +58,9 @@ function time(value, option) {
 	return value?.toJSON?.() ?? refuse(value, option, 'a Date or a string');
 }
 
+// The reverse of time(), for a nullable timestamp in the server's JSON.
+const dateOf = (value) => value && new Date(value);
+
 // Returns the function for an array whose elements are null or as element() wants them.
 const arrayOf = (element) => (values, option) => {
 	if (!Array.isArray(values)) refuse(values, option, 'an array');
@@ -73,5 +78,6 @@ module.exports = {
 	boolean,
 	interval,
 	time,
+	dateOf,
 	arrayOf,
 };

@@ -4,7 +4,7 @@
 const { randomBytes } = require('crypto');
 const os = require('os');
 // No part of a worker depends on the global timers, which the test of an application can fake.
-const { setTimeout, clearTimeout, setInterval, clearInterval } = require('timers');
+const { setImmediate, setTimeout, clearTimeout, setInterval, clearInterval } = require('timers');
 const { isConnection } = require('./database');
 const { Connection } = require('./connection');
 const { isChild } = require('./child');
@@ -15,7 +15,7 @@ const { Handlers } = require('./handlers');
 const { Report } = require('./report');
 const { Results } = require('./results');
 const { Runner, LONGEST_TIMER } = require('./runner');
-const { Slots } = require('./slots');
+const { Slots, limitsOf } = require('./slots');
 const { serveHealth } = require('./health');
 const { Limits } = require('./limits');
 const { Log } = require('./log');
@@ -27,13 +27,14 @@ const { refuse, refuseUnknown } = require('./values');
 
 const OPTIONS =
 	'queues, name, health, stopAfter, stuckAfter, prefetch, poll, aroundJob, logger, untilEmpty, ' +
-	'maxJobs, maxMemory, version, groups, sessionLiveness';
+	'maxJobs, maxMemory, version, groups, sessionLiveness, heartbeatInterval';
 // An option for runAll(): the longest wait of a claim, so that its worker stops sooner.
 const LONGEST_WAIT = Symbol('longestWait');
 // Another one, for the Runner. A release would use up a start of a rate, which a test counts.
 const PART_FOR_START = Symbol('partForStart');
 const STOP_AFTER = 25000;
 const STUCK_AFTER = 10000;
+const HEARTBEAT_INTERVAL = 10000;
 const STOP_GRACE = 3000; // what handlers have after the abort signal
 const TICK = 100;
 const BLOCKED = 3000;
@@ -51,7 +52,8 @@ class Worker {
 	#options;
 	#claiming; // the options for claims
 	#definitions = new Handlers();
-	#queues;
+	#queues = []; // the Slots of the current queues; replaced, never modified
+	#slotsByName = new Map(); // includes removed queues that may still have running jobs
 	#log;
 	#limits;
 	#connections = [];
@@ -65,6 +67,7 @@ class Worker {
 	#aborted = false;
 	#checked = false; // the server has answered that it has jobq
 	#error = null; // why the worker has stopped by itself
+	#exit = null; // why run() has returned or thrown
 	#hurry = null;
 	#leave = null;
 	#ticker = null;
@@ -80,6 +83,7 @@ class Worker {
 			health,
 			stopAfter = STOP_AFTER,
 			stuckAfter = STUCK_AFTER,
+			heartbeatInterval = HEARTBEAT_INTERVAL,
 			prefetch = 1000,
 			poll = false,
 			[LONGEST_WAIT]: longestWait = poll ? 0 : Infinity,
@@ -101,33 +105,53 @@ class Worker {
 					'client, not a pool or a connection',
 			);
 		}
-		if (!queues || Object.keys(queues).length === 0) {
-			throw new TypeError(
-				'a worker needs queues, with the number of jobs at a time: ' +
-					'new Worker(url, { queues: { mail: 10 } })',
-			);
+		if (!Number.isInteger(prefetch) || prefetch < 0) {
+			throw new RangeError(`prefetch must be 0 or more, not ${prefetch}`);
+		}
+		if (!Number.isFinite(heartbeatInterval) || heartbeatInterval < 1) {
+			refuse(heartbeatInterval, 'heartbeatInterval', 'a number of milliseconds, 1 or more');
 		}
 		if (![stopAfter, stuckAfter].every((ms) => typeof ms === 'number' && ms >= 0)) {
 			throw new RangeError('stopAfter and stuckAfter are numbers of milliseconds, 0 or more');
 		}
 		if (![null, 'big', 'small'].includes(groups)) refuse(groups, 'groups', "'big' or 'small'");
-		this.#claiming = { longestWait, groups, sessionLiveness };
+		this.#claiming = { longestWait, groups, sessionLiveness, heartbeatInterval };
 		this.#database = database;
-		this.#options = { name, version, health, stopAfter, stuckAfter };
+		this.#options = { name, version, health, stopAfter, stuckAfter, prefetch };
 		this.#aroundJob = middlewareOf(aroundJob, 'aroundJob');
-		this.#queues = Object.entries(queues).map((entry) => new Slots(...entry, prefetch));
-		for (const slots of this.#queues) {
-			const other = this.#queues.find((one) => one !== slots && slots.matches(one.name));
-			if (other) {
-				throw new TypeError(`the queues "${slots.name}" and "${other.name}" overlap`);
-			}
-		}
+		this.setQueues(queues);
 		this.#log = new Log(logger);
 		this.#limits = new Limits({ untilEmpty, maxJobs, maxMemory }, this.#log);
 		this.#runner = new Runner(this.#definitions, this.#log, stuckAfter, (error) =>
 			this.#giveUp(error),
 		);
 		if (partForStart !== undefined) this.#runner.partForStart = partForStart;
+	}
+
+	// Replaces the queues and their concurrency. A queue keeps its Slots while it has running jobs,
+	// so those still count if it is removed and added again.
+	setQueues(queues) {
+		const limits = limitsOf(queues);
+		const previous = this.#queues;
+		const isKept = (slots) => slots.limit === limits.get(slots.name);
+		if (limits.size === previous.length && previous.every(isKept)) return;
+		for (const [name, slots] of this.#slotsByName) {
+			slots.limit = limits.get(name) ?? 0;
+			if (slots.limit === 0 && slots.busy === 0) this.#slotsByName.delete(name);
+		}
+		for (const [name, limit] of limits) {
+			if (this.#slotsByName.has(name)) continue;
+			this.#slotsByName.set(name, new Slots(name, limit, this.#options.prefetch));
+		}
+		this.#queues = [...limits.keys()].map((name) => this.#slotsByName.get(name));
+		this.#sizeChunks();
+		if (!this.#working) return;
+		this.#checkPools();
+		inBaseContext(() => {
+			this.#claims.setQueues(this.#queues);
+			// The caller may be a handler that the runner is just starting.
+			setImmediate(() => this.#runner.resized(previous));
+		});
 	}
 
 	// Runs the jobs of this definition with the function. With the option tx, its writes commit
@@ -152,16 +176,31 @@ class Worker {
 			throw new RangeError('a chunk needs a size of 1 or more, and a wait in milliseconds');
 		}
 		this.#add(definition, { run: alone(run), many: { run, size, wait } });
-		for (const slots of this.#queues) {
-			if (!slots.matches(definition.queue)) continue;
-			slots.chunkSize = Math.max(slots.chunkSize, size);
-		}
+		this.#sizeChunks();
 		return this;
+	}
+
+	#slotsOf(queue) {
+		return this.#queues.find((slots) => slots.matches(queue));
+	}
+
+	#sizeChunks() {
+		for (const { queue, handler } of this.#definitions.all) {
+			const slots = handler.many && this.#slotsOf(queue);
+			if (slots) slots.chunkSize = Math.max(slots.chunkSize, handler.many.size);
+		}
+	}
+
+	#checkPools() {
+		const uses = this.#definitions.all
+			.filter(({ queue }) => this.#slotsOf(queue))
+			.map(({ handler, queue }) => [handler.tx, this.#slotsOf(queue)]);
+		warnOfSmallPools(uses, this.#log);
 	}
 
 	#add(definition, handler) {
 		const { name, queue, parse, backoff } = definition;
-		if (!this.#queues.some((slots) => slots.matches(queue))) {
+		if (this.#queues.length > 0 && !this.#slotsOf(queue)) {
 			this.#log.write(
 				'warn',
 				`"${definition.name}" has a handler, but its queue "${definition.queue}" is not ` +
@@ -191,14 +230,14 @@ class Worker {
 					'if (!serveHandler(handler)) worker.runUntilSignal()',
 			);
 		}
-		const running = inBaseContext(() => this.#run());
+		this.#exit = null;
+		const running = inBaseContext(() => this.#runAndReport());
 		this.#ended = running.catch(() => {});
 		try {
 			await running;
 		} finally {
 			this.#ended = null;
 		}
-		if (this.#error !== null) throw this.#error;
 	}
 
 	// The same, but SIGTERM and SIGINT call stop(), and a second SIGINT calls stop(0).
@@ -211,14 +250,26 @@ class Worker {
 		}
 	}
 
+	// Runs the worker, and then records why it has stopped, for health() and in the log.
+	async #runAndReport() {
+		const report = (level, reason) => {
+			this.#exit = `the worker has stopped: ${reason}`;
+			this.#log.write(level, this.#exit, { worker: this.#options.name });
+		};
+		try {
+			await this.#run();
+			if (this.#error !== null) throw this.#error;
+		} catch (error) {
+			report('error', error.message);
+			throw error;
+		}
+		report('info', this.#limits.reached ?? 'a shutdown was requested');
+	}
+
 	async #run() {
 		if (this.#stopping) return;
 		this.#options.name ??= newName();
-		const slotsOf = (queue) => this.#queues.find((slots) => slots.matches(queue));
-		const uses = this.#definitions.all
-			.filter(({ queue }) => slotsOf(queue))
-			.map(({ handler, queue }) => [handler.tx, slotsOf(queue)]);
-		warnOfSmallPools(uses, this.#log);
+		this.#checkPools();
 		const endHealth = await serveHealth(this.#options.health, () => this.health());
 		try {
 			if (!this.#stopping) await this.#work();
@@ -236,7 +287,7 @@ class Worker {
 		const results = new Results(connections[1], this.#log, (run) => runner.settled(run));
 		const { name, version } = this.#options;
 		const report = new Report(connections[0], name, this.#queues, version);
-		const { longestWait, groups, sessionLiveness } = this.#claiming;
+		const { longestWait, groups, sessionLiveness, heartbeatInterval } = this.#claiming;
 		connections[0].sessionLiveness = sessionLiveness;
 		const claims = new Claims(connections[0], {
 			name,
@@ -244,6 +295,7 @@ class Worker {
 			queues: this.#queues,
 			longestWait,
 			groups,
+			heartbeatInterval,
 			mayClaim: () => results.unsent < MAX_UNSENT,
 			log: this.#log,
 			received: (runs, size, now) => runner.receive(runs, size, now),
@@ -357,6 +409,7 @@ class Worker {
 		if (now - this.#pausedAt > PAUSE) this.#claims.expire(now);
 		this.#runner.releaseOverdue(this.#queues, now);
 		this.#watchSlots(now);
+		this.#claims.cutObsoleteWait();
 		if (!this.#runner.stopping) return;
 		this.#claims.changed();
 		if (this.#claims.claimed.size === 0 && !this.#connections[0].connected) this.#leave();
@@ -381,13 +434,15 @@ class Worker {
 
 	health() {
 		const { running, stuck, lost, unknown } = this.#runner;
-		const causes = [this.#error?.message, ...this.#connections.map((one) => one.problem)];
+		const stopped = this.#exit ?? this.#error?.message;
+		const causes = [stopped, ...this.#connections.map((one) => one.problem)];
 		const fatal = causes.filter(Boolean);
 		if (fatal.length === 0 && !this.#checked) fatal.push('the worker has not connected yet');
 		const refused = this.#queues.map((slots) => slots.problem).filter(Boolean);
+		const allRefused = refused.length > 0 && refused.length === this.#queues.length;
 		const lastClaim = this.#claims?.lastClaim ?? null;
 		return {
-			healthy: fatal.length === 0 && refused.length < this.#queues.length,
+			healthy: fatal.length === 0 && !allRefused,
 			problems: [...fatal, ...refused, ...[...stuck].map((run) => `${run} is stuck`)],
 			worker: this.#options.name ?? null,
 			connected: this.#connections.length > 0 && this.#connections[0].connected,

@@ -150,6 +150,8 @@ async function handler(list, job, tx) {
 		attempt: job.attempt,
 		name: job.name,
 		group: job.groupKey,
+		priority: job.priority,
+		enqueued_at: job.enqueuedAt.getTime(),
 	});
 	job.signal.addEventListener('abort', () =>
 		tell({ event: 'aborted', job: job.id, reason: job.signal.reason }),
@@ -240,10 +242,50 @@ function addMiddleware() {
 	middleware.definition = { aroundEnqueue: [seal], aroundJob: [unseal] };
 }
 
-async function useClient(db, { call, job, queue, key, options, timeout }) {
-	const last = key ?? (timeout ? { timeout } : options && camel(options));
+async function collect(iterator) {
+	const items = [];
+	for await (const item of iterator) items.push(item);
+	return items;
+}
+
+const payloadsOf = (jobs) => jobs.map((job) => job.payload);
+
+const summarize = (info) =>
+	info && {
+		name: info.name,
+		paused: info.paused,
+		ready: info.counts.ready,
+		max_attempts: info.settings.maxAttempts,
+		rate_limit: info.settings.rateLimit,
+		lease: info.settings.lease,
+		has_oldest: info.oldestReadyAge !== null,
+	};
+
+// The client calls that return a summary.
+const summarized = {
+	listJobs: async (...args) => payloadsOf(await collect(jobq.listJobs(...args))),
+	listJobsPage: async (db, queue, options) => {
+		const pages = [];
+		let cursor = null;
+		do {
+			const page = await jobq.listJobsPage(db, queue, { ...options, cursor });
+			pages.push(payloadsOf(page.jobs));
+			cursor = page.cursor;
+		} while (cursor !== null);
+		return pages;
+	},
+	getQueue: async (db, queue) => summarize(await jobq.getQueue(db, queue)),
+	listQueues: async (db) => (await jobq.listQueues(db)).map(summarize),
+	explainJob: async (db, id) =>
+		(await jobq.explainJob(db, id)).filter(({ fix }) => fix).map(({ kind }) => kind),
+	listSchedules: (db, queue) => collect(jobq.listSchedules(db, { queue })),
+};
+
+async function useClient(db, { call, job, jobs, queue, key, options, timeout }) {
+	const last = timeout ? { timeout } : options && camel(options);
+	const args = [job, jobs, queue, key, last].filter((arg) => arg !== undefined);
 	const [name] = Object.keys(camel({ [call]: true }));
-	const value = await jobq[name](db, job ?? queue, last);
+	const value = await (summarized[name] ?? jobq[name])(db, ...args);
 	return value?.state ? { ...value, payload: null, last_error: value.lastError } : value;
 }
 
@@ -287,6 +329,7 @@ const commands = {
 	follow: (c) => void follow(c),
 	subscribe,
 	middleware: addMiddleware,
+	set_queues: ({ queues }) => worker.setQueues(queues),
 	health: () => worker.health(),
 	start: ({ queues, options: { urls, also, declare = [], chunk, processes, ...options } }) => {
 		const { embedded, ...given } = camel(options);
@@ -312,7 +355,7 @@ const commands = {
 		worker.handle(define('strict', { queue: 'any', parse: strict }), handler);
 		if (embedded) process.on('SIGTERM', () => worker.stop());
 		const running = mark.run('start', () => worker[embedded ? 'run' : 'runUntilSignal']());
-		worker.done = running.then(() => tell({ event: 'exit' }));
+		worker.done = running.then(() => tell({ event: 'exit', healthy: worker.health().healthy }));
 		worker.done.then(
 			() => process.exit(0),
 			(error) => {

@@ -4,9 +4,11 @@
 
 const test = require('node:test');
 const assert = require('node:assert/strict');
-const { defineJob, closeBatch, signal, enqueued, Worker } = require('..');
+const jobq = require('..');
 const drivers = require('./drivers');
 const { url, sql, queue, verify, untilJobs, quiet } = require('./support');
+
+const { defineJob, closeBatch, signal, enqueued, Worker } = jobq;
 
 for (const [name, connect] of Object.entries(drivers)) {
 	test(name, async (t) => {
@@ -94,6 +96,32 @@ for (const [name, connect] of Object.entries(drivers)) {
 			const repeated = () => signal(driver.db, ids[0], 'paid', 1, { uniqueKey: 'k' });
 			assert.deepEqual([await repeated(), await repeated()], ['kept', 'duplicate']);
 			assert.equal(await signal(driver.db, '1', 'paid'), 'not_found');
+		});
+
+		await t.test('the management calls', async () => {
+			const { db } = driver;
+			const job = defineJob(`managed by ${name}`, { queue: name });
+			assert.equal(await jobq.getQueue(db, name), null);
+			await jobq.unblockGroup(db, name, 'g', { head: 'skip' });
+			await jobq.pauseGroup(db, name, 'g');
+			await jobq.resumeGroup(db, name, 'g');
+			await jobq.pauseQueue(db, name, 'why?');
+			const queues = await jobq.listQueues(db);
+			assert.equal(queues.find((one) => one.name === name).pauseReason, 'why?');
+			const [id] = await job.enqueueMany(db, [1, 2]);
+			await jobq.alterJob(db, id, { payload: { n: 3 } });
+			assert.deepEqual(await jobq.listJobsPage(db, name, { has: { n: 3 } }), {
+				jobs: [await jobq.getJob(db, id)],
+				cursor: null,
+			});
+			assert.ok((await jobq.explainJob(db, id)).some(({ kind }) => kind === 'queue_paused'));
+			assert.equal(await jobq.retryDeadJobs(db, name, { jobIds: [id] }), 0);
+			assert.deepEqual(await jobq.deleteJobs(db, ['1', id]), ['not_found', 'ok']);
+			assert.equal(await jobq.purgeQueue(db, name), 1);
+			await job.schedule(db, '0 0 29 2 *', {}, { jitter: '1 s' });
+			assert.equal((await jobq.listSchedules(db, { queue: name }).next()).value.jitter, 1000);
+			assert.equal(await jobq.unschedule(db, job.name), true);
+			assert.equal(await jobq.dropQueue(db, name), true);
 		});
 
 		await t.test('a handler in a transaction of this kind', async () => {

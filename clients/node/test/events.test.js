@@ -31,6 +31,17 @@ test('a subscriber learns of a loss before its first event', async (t) => {
 	assert.equal((await events.next()).value.event, 'lost');
 });
 
+test('dropping a queue fails only its own subscription', async (t) => {
+	const name = await queue(t, "events => '{all}'");
+	await sql("SELECT jobq.create_queue('dropped', events => '{all}')");
+	const subscriptions = await Promise.all([name, name, 'dropped'].map((q) => subscribe(db, q)));
+	await sql("SELECT jobq.drop_queue('dropped'), jobq.enqueue($1, '1')", [name]);
+	// The last two share a query.
+	const [, kept, dropped] = await Promise.allSettled(subscriptions.map((one) => one.next()));
+	assert.equal(kept.value.value.event, 'waiting');
+	assert.equal(dropped.reason.code, '42704');
+});
+
 test('a subscription that is refused says why, and fails no other', async (t) => {
 	const name = await queue(t, "events => '{dead}'");
 	const [, missing, unreported, misspelt, right] = await Promise.allSettled([
@@ -40,7 +51,7 @@ test('a subscription that is refused says why, and fails no other', async (t) =>
 		subscribe(db, name, { events: ['death'] }),
 		subscribe(db, name, { signal: globalThis.AbortSignal.abort() }),
 	]);
-	assert.equal(missing.reason.code, '42704');
+	assert.match(missing.reason.message, /create_queue\('missing', events => '{all}'/);
 	const hint = /alter_queue\('queue .*', events => '{dead,completed}'/;
 	assert.match(unreported.reason.message, hint);
 	assert.match(misspelt.reason.message, /some of waiting, active/);

@@ -106,7 +106,7 @@ test('createQueue has all settings, and changes only those that it names', async
 	const all = await sql(`SELECT unnest(proargnames[2:]) || ' ' ||
 		unnest((proargtypes::regtype[])[1:]) AS one FROM pg_proc WHERE proname = 'create_queue'`);
 	assert.deepEqual(
-		Object.values(QUEUE).map((option) => option.join(' ')).sort(),
+		[...Object.values(QUEUE).map((option) => option.join(' ')), 'reset text[]'].sort(),
 		all.map(({ one }) => one.replace(/integer$/, 'int')).sort(),
 	);
 	const name = await queue(t, "lease => '1 min', aging => true");

@@ -44,7 +44,7 @@ test('the packed library has a command, and works in a bundle of ES modules', as
 	);
 	const command = path.join('node_modules', 'jobq', require('../package.json').bin.jobq);
 	assert.equal((await node(command, 'jobs.mjs', '--max-jobs', '2')).stdout, '1\n2\n');
-	const small = ['--max-memory', '1MB', '--queue', `${name}=1`];
+	const small = ['--max-memory', '1MB', '--heartbeat-interval', '0.5', '--queue', `${name}=1`];
 	assert.equal((await node(command, 'jobs.mjs', ...small)).stdout, '3\n');
 	await assert.rejects(node(command, 'jobs.mjs', '--max-jobs', 'x'), { code: 2 });
 
@@ -167,6 +167,9 @@ test('the declarations name what the code has', async () => {
 		DefineOptions: (options) => jobq.defineJob('any', options),
 		WorkerOptions: (options) => new jobq.Worker(url, options),
 		ScheduleOptions: (options) => job.schedule(db, '', {}, options),
+		ListJobsOptions: (options) => jobq.listJobsPage(db, 'any', options),
+		PurgeOptions: (options) => jobq.purgeQueue(db, 'any', options),
+		RetryDeadJobsOptions: (options) => jobq.retryDeadJobs(db, 'any', options),
 		QueueOptions: (options) => jobq.createQueue(db, 'any', options),
 	})) {
 		assert.deepEqual(declared(name), await known(call));

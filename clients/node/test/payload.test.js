@@ -107,3 +107,19 @@ test('a job never gets the handler of another worker or of another queue', async
 	assert.equal((await jobq.getJob(db, id)).result, 'own');
 	await verify();
 });
+
+test('a NUL or a lone surrogate is refused with its path before anything is sent', async () => {
+	const unused = { query: () => assert.fail('a statement was sent') };
+	const job = jobq.defineJob('any', { queue: 'any' });
+	for (const text of ['a\0', '\\\0', '😀'[0], '😀'[1]]) {
+		const bad = { users: ['😀', '\\u0000', text] };
+		const inPayload = /payload\.users\[2\] contains/;
+		await assert.rejects(job.enqueue(unused, bad), inPayload);
+		await assert.rejects(job.schedule(unused, '@daily', bad), inPayload);
+		await assert.rejects(jobq.signal(unused, '1', 'paid', bad), inPayload);
+		await assert.rejects(jobq.alterJob(unused, '1', { payload: bad }), inPayload);
+		await assert.rejects(job.enqueueMany(unused, [1, bad]), /payloads\[1\]\.users\[2\]/);
+		await assert.rejects(job.enqueue(unused, 1, { headers: bad }), /headers\.users\[2\]/);
+		await assert.rejects(job.enqueue(unused, [{ [text]: 1 }]), /the key .* in payload\[0\]/);
+	}
+});

@@ -55,8 +55,8 @@ function install(t, code) {
 // The first example is a program, and is run as one.
 async function firstProgram(file, signal) {
 	const program = spawn(process.execPath, [file], {
-		env: { ...process.env, DATABASE_URL: url },
-		stdio: ['ignore', 'pipe', 'inherit'],
+		env: { ...process.env, DATABASE_URL: url, PGAPPNAME: 'first program' },
+		stdio: ['ignore', 'pipe', 'ignore'],
 	});
 	const ended = new Promise((resolve) => {
 		program.on('exit', resolve);
@@ -66,6 +66,11 @@ async function firstProgram(file, signal) {
 		said += text;
 	});
 	await until('the job has run', () => said === 'a mail to ada@example.org\n');
+	// As in a restart of the server, which the program must survive.
+	await sql(`SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity
+		WHERE application_name = 'first program'`);
+	await sql(`SELECT jobq.enqueue('mail', '{"to": "bob"}', 'send_mail')`);
+	await until('the next job has run', () => said.endsWith('a mail to bob\n'));
 	program.kill(signal);
 	assert.equal(await ended, 0);
 }
@@ -226,11 +231,14 @@ test('the README', async (t) => {
 		(await sql("SELECT job_name FROM jobq.schedules WHERE name = 'report'"))[0].job_name,
 		'report',
 	);
-	await sql("SELECT jobq.unschedule('report')");
 	await empty();
 
 	await play(next('Look at jobs and queues'), scope);
 	assert.equal(scope.ended.state, 'cancelled');
+	await play(next('Look at jobs and queues'), scope);
+	assert.deepEqual([scope.first.jobs[0].priority, scope.second.jobs[0].priority], [1, 1000]);
+	await play(next('Look at jobs and queues'), scope);
+	assert.deepEqual(await sql('SELECT name FROM jobq.schedules'), []);
 
 	const events = [];
 	const send = async (envelope) => events.push(envelope[1][0][1]);

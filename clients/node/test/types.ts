@@ -7,6 +7,7 @@ import { Kysely, Transaction } from 'kysely';
 import { DataSource, EntityManager } from 'typeorm';
 import { PrismaClient, Prisma } from '@prisma/client';
 import { closeBatch, Connection, defineJob, enqueued, runAll, signal, Snooze, Worker } from '..';
+import { inSubprocess } from '..';
 
 interface Mail {
 	to: string;
@@ -68,6 +69,29 @@ export async function connections(
 	// @ts-expect-error a string is no connection
 	await send.enqueue('postgres://', { to: 'ada' });
 	return [answer, waiting];
+}
+
+export function results(worker: Worker, pool: Pool) {
+	const price = defineJob<string, number>('price', { queue: 'mail' });
+	const chunk = { size: 10, wait: 0 };
+	worker.handle(price, async (item, job) => {
+		const prices: number[] = await job.runMany('many', price, [item]);
+		// @ts-expect-error the result is a number
+		(await job.run('one', price, item)).length;
+		// @ts-expect-error an undeclared result is unknown
+		(await job.run('mail', send, { to: 'ada' })).length;
+		return prices[0] + (await price.perform(item));
+	});
+	worker.handle(price, inSubprocess('price.js'));
+	worker.handle(price, { tx: pool }, (item) => item.length);
+	worker.handleMany(price, chunk, async (items) => items.map((one) => one.length || new Error()));
+	worker.handleMany(send, chunk, async () => {});
+	// @ts-expect-error a handler cannot widen the result
+	worker.handle(price, (item) => item.length || null);
+	// @ts-expect-error the result is a number
+	worker.handle(price, { tx: pool }, async (item) => item);
+	// @ts-expect-error each job needs a result
+	worker.handleMany(price, chunk, () => {});
 }
 
 export function handlers(
