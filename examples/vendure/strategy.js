@@ -1,0 +1,164 @@
+// Vendure's InspectableJobQueueStrategy on jobq. Each Vendure queue is a jobq queue with the prefix
+// "vendure.", so other applications can share the database.
+'use strict';
+
+const { Job } = require('@vendure/core');
+const jobq = require('jobq');
+const { Pool } = require('pg');
+
+const PREFIX = 'vendure.';
+// Vendure's names for jobq's states. All other jobs are PENDING or RETRYING.
+const STATES = {
+	active: 'RUNNING',
+	completed: 'COMPLETED',
+	dead: 'FAILED',
+	cancelled: 'CANCELLED',
+	expired: 'CANCELLED',
+};
+
+// The admin job list spans all queues, and needs an offset and a total. listJobs() has neither.
+const FIND_MANY = `WITH matching AS (
+		SELECT job_id, enqueued_at FROM jobq.jobs
+		WHERE starts_with(queue, $1)
+			AND ($2::text IS NULL OR queue = $1 || $2)
+			AND ($3::text IS NULL OR $3 = coalesce($4::jsonb ->> state,
+				CASE WHEN attempt > 0 THEN 'RETRYING' ELSE 'PENDING' END))
+			AND ($5::boolean IS NULL OR $5 = (finished_at IS NOT NULL)))
+	SELECT (SELECT count(*)::int FROM matching) AS total,
+		ARRAY(SELECT job_id FROM matching ORDER BY enqueued_at DESC, job_id DESC
+			OFFSET $6 LIMIT $7) AS ids`;
+
+const definitionOf = (queueName) => jobq.defineJob(queueName, { queue: PREFIX + queueName });
+
+function toVendureJob(info) {
+	return new Job({
+		id: info.id,
+		queueName: info.name,
+		data: info.payload,
+		state: STATES[info.state] ?? (info.attempt > 0 ? 'RETRYING' : 'PENDING'),
+		attempts: info.attempt,
+		retries: (info.maxAttempts ?? 1) - 1,
+		progress: info.state === 'completed' ? 100 : info.progress,
+		result: info.result,
+		error: info.lastError,
+		createdAt: info.enqueuedAt,
+		startedAt: info.startedAt,
+		settledAt: info.finishedAt,
+	});
+}
+
+class JobqStrategy {
+	#url;
+	#concurrency;
+	#lease;
+	#pool;
+	#worker = null;
+	#processors = new Map(); // Vendure's function for each started queue
+
+	// concurrency applies to each queue. A crashed worker's jobs run again after the lease.
+	constructor({ url, concurrency = 1, lease = '30 s' } = {}) {
+		this.#url = url;
+		this.#concurrency = concurrency;
+		this.#lease = lease;
+	}
+
+	init() {
+		this.#pool = new Pool({ connectionString: this.#url }).on('error', console.error);
+	}
+
+	async destroy() {
+		await this.#pool.end();
+	}
+
+	async add({ queueName, data, retries }) {
+		// Vendure expects Dates and entities to arrive as plain JSON, and jobq would refuse them.
+		const payload = JSON.parse(JSON.stringify(data ?? null));
+		const options = { maxAttempts: retries + 1 };
+		const id = await definitionOf(queueName).enqueue(this.#pool, payload, options);
+		return new Job({ id, queueName, data, retries });
+	}
+
+	async start(queueName, processor) {
+		// Most Vendure jobs have one attempt, and must still run again after a crash.
+		const settings = { onCrash: 'retry', lease: this.#lease };
+		await jobq.createQueue(this.#pool, PREFIX + queueName, settings);
+		if (this.#worker === null) {
+			this.#worker = new jobq.Worker(this.#url, { queues: {}, heartbeatInterval: 1000 });
+			// If the worker fails, the unhandled rejection makes the process exit.
+			void this.#worker.run();
+		}
+		this.#processors.set(queueName, processor);
+		this.#updateQueues();
+		this.#worker.handle(definitionOf(queueName), this.#handle);
+	}
+
+	// Stopping the last queue waits for the running jobs of all queues.
+	async stop(queueName) {
+		if (!this.#processors.delete(queueName)) return;
+		this.#updateQueues();
+		if (this.#processors.size > 0) return;
+		const worker = this.#worker;
+		this.#worker = null;
+		await worker.stop();
+	}
+
+	#updateQueues() {
+		const queues = {};
+		for (const name of this.#processors.keys()) queues[PREFIX + name] = this.#concurrency;
+		this.#worker.setQueues(queues);
+	}
+
+	#handle = async (data, job) => {
+		const vendureJob = new Job({
+			id: job.id,
+			queueName: job.name,
+			data,
+			attempts: job.attempt - 1,
+			retries: job.maxAttempts - 1,
+			createdAt: job.enqueuedAt,
+		});
+		vendureJob.start();
+		vendureJob.on('progress', () => job.progress(vendureJob.progress));
+		job.signal.addEventListener('abort', () => vendureJob.cancel());
+		const result = await this.#processors.get(job.name)(vendureJob);
+		job.signal.throwIfAborted(); // a cancelled processor may return with its work half done
+		return result;
+	};
+
+	async findOne(id) {
+		const info = await jobq.getJob(this.#pool, String(id));
+		return info?.queue.startsWith(PREFIX) ? toVendureJob(info) : undefined;
+	}
+
+	async findManyById(ids) {
+		return (await Promise.all(ids.map((id) => this.findOne(id)))).filter(Boolean);
+	}
+
+	async findMany({ skip = 0, take = 10, filter } = {}) {
+		const { queueName, state, isSettled } = filter ?? {};
+		const values = [PREFIX, queueName?.eq, state?.eq, STATES, isSettled?.eq, skip, take];
+		const [{ total, ids }] = (await this.#pool.query(FIND_MANY, values)).rows;
+		return { items: await this.findManyById(ids), totalItems: total };
+	}
+
+	async cancelJob(id) {
+		if (await this.findOne(id)) await jobq.cancel(this.#pool, String(id));
+		return this.findOne(id);
+	}
+
+	async removeSettledJobs(queueNames = [], olderThan) {
+		const ids = [];
+		for (const { name } of await jobq.listQueues(this.#pool)) {
+			if (!name.startsWith(PREFIX)) continue;
+			if (queueNames.length > 0 && !queueNames.includes(name.slice(PREFIX.length))) continue;
+			for (const state of ['finished', 'dead']) {
+				for await (const job of jobq.listJobs(this.#pool, name, { state })) {
+					if (!olderThan || job.finishedAt < olderThan) ids.push(job.id);
+				}
+			}
+		}
+		return (await jobq.deleteJobs(this.#pool, ids)).filter((status) => status === 'ok').length;
+	}
+}
+
+module.exports = { JobqStrategy };
