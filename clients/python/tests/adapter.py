@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import contextvars
 import ctypes
+import datetime
 import functools
 import inspect
 import json
@@ -33,6 +34,7 @@ from jobq.testing import enqueued, run_all
 URL = os.environ["JOBQ_URL"]
 NAME = os.environ["JOBQ_WORKER"]
 THREADS = "JOBQ_THREADS" in os.environ
+MILLISECOND = datetime.timedelta(milliseconds=1)
 output = threading.Lock()
 mark: contextvars.ContextVar[str | None] = contextvars.ContextVar("mark", default=None)
 workers: list[jobq.Worker] = []
@@ -351,7 +353,37 @@ def use_client(db: Any, call: str, job: str | None = None, **members: Any) -> An
     options = members.get("options", {})
     if "timeout" in members:
         options = {"timeout": members["timeout"] / 1000}
+    if "jobs" in members:
+        given = [[int(job_id) for job_id in members["jobs"]]]
     value = getattr(jobq, call)(db, *given, **options)
+    if call == "list_jobs_page":
+        pages = [value]
+        while pages[-1].cursor is not None:
+            pages.append(jobq.list_jobs_page(db, *given, **options, cursor=pages[-1].cursor))
+        return [[job.payload for job in page.jobs] for page in pages]
+    return summary(call, value)
+
+
+def summary(call: str, value: Any) -> Any:
+    if call == "list_jobs":
+        return [job.payload for job in value]
+    if call == "list_queues":
+        return [summary("get_queue", info) for info in value]
+    if call == "explain_job":
+        return [reason.kind for reason in value if reason.fix]
+    if call == "list_schedules":
+        names = ("name", "queue", "cron", "payload")
+        return [{name: getattr(schedule, name) for name in names} for schedule in value]
+    if isinstance(value, jobq.QueueInfo):
+        return {
+            "name": value.name,
+            "paused": value.paused,
+            "ready": value.counts["ready"],
+            "max_attempts": value.settings["max_attempts"],
+            "rate_limit": value.settings["rate_limit"],
+            "lease": value.settings["lease"] // MILLISECOND,
+            "has_oldest": value.oldest_ready_age is not None,
+        }
     if isinstance(value, jobq.JobInfo):
         names = ("queue", "name", "state", "ended", "attempt", "result", "last_error")
         return {"id": str(value.id), **{name: getattr(value, name) for name in names}}

@@ -16,7 +16,7 @@ import pytest
 from conftest import working
 
 import jobq
-from jobq._producer import client, producer
+from jobq._producer import producer
 
 NOW = datetime.datetime(2026, 1, 2, 3, 4, tzinfo=datetime.UTC)
 
@@ -224,7 +224,7 @@ def test_the_client_and_middleware_with_an_asynchronous_connection(queue):
         ("enqueue", producer.Options),
         ("enqueue_many", producer.ManyOptions),
         ("schedule", producer.ScheduleOptions),
-        ("create_queue", client.QueueOptions),
+        ("create_queue", jobq.QueueOptions),
     ],
 )
 def test_each_option_is_cast_to_the_type_of_its_argument(db, queue, function, options):

@@ -10,8 +10,8 @@ import pytest
 from conftest import working
 
 import jobq
-from jobq._producer.client import QueueOptions
 from jobq._producer.producer import type_of
+from jobq._producer.queues import QueueOptions
 from jobq._producer.run import Run, WithoutServer
 from jobq.testing import run_all
 

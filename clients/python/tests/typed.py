@@ -34,6 +34,18 @@ async def produce_async(db: psycopg.AsyncConnection, session: AsyncSession) -> N
     assert_type(await send_mail.enqueue_many(session, [Mail("ada")]), list[int])
 
 
+async def manage(db: psycopg.Connection, session: AsyncSession) -> None:
+    assert_type(jobq.get_job(db, 1), jobq.JobInfo | None)
+    assert_type(await jobq.get_job(session, 1), jobq.JobInfo | None)
+    assert_type(jobq.purge_queue(db, "mail"), int)
+    assert_type(await jobq.pause_queue(session, "mail"), None)
+    assert_type(await jobq.list_queues(session), list[jobq.QueueInfo])
+    assert_type(next(jobq.list_jobs(db, "mail")), jobq.JobInfo)
+    assert_type(await anext(jobq.list_schedules(session)), jobq.ScheduleInfo)
+    jobq.create_queue(db, "mail", rate_limit=None)
+    jobq.retry_dead_jobs(db, "mail", job_ids=None)  # type: ignore[call-overload]
+
+
 def work() -> None:
     assert_type(jobq.Worker(jobs=[send_mail], groups="big").health()["healthy"], Any)
     jobq.Worker(jobs=[send_mail], groups="large")  # type: ignore[arg-type]

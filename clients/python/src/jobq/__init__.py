@@ -2,25 +2,43 @@
 
 import typing
 
-from ._producer.client import (
-    Failure,
-    JobCounts,
-    JobInfo,
-    cancel,
-    count_jobs,
-    create_queue,
-    find_job,
-    get_job,
-    pause_queue,
-    resume_queue,
-    retry,
-    wait_job,
-)
 from ._producer.definition import Definition, job, job_many
 from ._producer.follow import LogLine, follow
+from ._producer.groups import pause_group, resume_group, unblock_group
 from ._producer.job import Job
+from ._producer.jobs import (
+    Explanation,
+    Failure,
+    JobInfo,
+    JobPage,
+    alter_job,
+    cancel,
+    delete_jobs,
+    explain_job,
+    find_job,
+    get_job,
+    list_jobs,
+    list_jobs_page,
+    retry,
+    retry_dead_jobs,
+    wait_job,
+)
 from ._producer.middleware import EnqueueMiddleware, JobMiddleware, NewJob
 from ._producer.producer import close_batch, signal
+from ._producer.queues import (
+    JobCounts,
+    QueueInfo,
+    QueueOptions,
+    count_jobs,
+    create_queue,
+    drop_queue,
+    get_queue,
+    list_queues,
+    pause_queue,
+    purge_queue,
+    resume_queue,
+)
+from ._producer.schedules import ScheduleInfo, list_schedules, unschedule
 from ._producer.subscribe import Event, Subscription, subscribe
 from .errors import Child, ChildFailed, Discard, RetryIn, ServerError, Snooze, Stuck
 
@@ -47,32 +65,52 @@ __all__ = [
     "Discard",
     "EnqueueMiddleware",
     "Event",
+    "Explanation",
     "Failure",
     "Job",
     "JobCounts",
     "JobInfo",
     "JobMiddleware",
+    "JobPage",
     "LogLine",
     "NewJob",
+    "QueueInfo",
+    "QueueOptions",
     "RetryIn",
+    "ScheduleInfo",
     "ServerError",
     "Snooze",
     "Stuck",
     "Subscription",
     "Worker",
+    "alter_job",
     "cancel",
     "close_batch",
     "count_jobs",
     "create_queue",
+    "delete_jobs",
+    "drop_queue",
+    "explain_job",
     "find_job",
     "follow",
     "get_job",
+    "get_queue",
     "job",
     "job_many",
+    "list_jobs",
+    "list_jobs_page",
+    "list_queues",
+    "list_schedules",
+    "pause_group",
     "pause_queue",
+    "purge_queue",
+    "resume_group",
     "resume_queue",
     "retry",
+    "retry_dead_jobs",
     "signal",
     "subscribe",
+    "unblock_group",
+    "unschedule",
     "wait_job",
 ]

@@ -15,7 +15,7 @@ from .._db.drivers import Rows, Steps
 from .._text import Unreadable
 from . import many as _many
 from . import middleware
-from .client import QueueOptions, add_queue
+from .calls import IF_USED
 from .job import Job
 from .middleware import EnqueueMiddleware, JobMiddleware, NewJob
 from .payload import Codec, parameters_of
@@ -35,6 +35,7 @@ from .producer import (
     many_ids,
     one_id,
 )
+from .queues import QueueOptions, add_queue
 from .run import Backoff, BaseDefinition, Many, Run, Signals, WithoutServer
 
 P = TypeVar("P")
@@ -351,8 +352,7 @@ def send(
     call, values = call_of(function, queue, f"[{','.join(texts)}]" if many else texts[0], options)
     sql = f"SELECT job_id::text FROM {call}" if many else f"SELECT {call}::text"
     order = " ORDER BY ord" if many else ""
-    # An error for a missing queue would abort the transaction of the application.
-    rows = yield f"{sql} WHERE NOT jobq._can_create_queue({{}}){order}", [*values, queue]
+    rows = yield f"{sql} {IF_USED}{order}", [*values, queue]
     if not rows:
         yield from add_queue(queue, **queue_options)
         rows = yield sql + order, values

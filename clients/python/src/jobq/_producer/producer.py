@@ -112,24 +112,25 @@ class Options(ChildOptions, total=False):
     batch: int
 
 
-# The options that are no text, by their types in SQL.
+# The SQL types of the options and columns that are not text.
 _BY_TYPE = {
     "interval": (
         *("delay", "timeout", "expires_in", "unique_for", "max_delay", "group_lease", "jitter"),
         *("lease", "backoff_base", "backoff_cap", "rate_interval", "keep_completed", "keep_dead"),
-        *("group_rate_interval", "alert_dead_interval"),
+        *("group_rate_interval", "alert_dead_interval", "oldest_ready_age"),
     ),
     "int": (
         *("priority", "cost", "max_attempts", "concurrency", "group_concurrency", "rate_limit"),
         *("rate_burst", "group_rate_limit", "max_payload_bytes", "isolate_above", "alert_dead"),
+        "max_jobs",
     ),
-    "boolean": ("enabled", "notify", "aging", "keep_payload"),
+    "boolean": ("enabled", "notify", "aging", "keep_payload", "keep_steps", "force"),
     "timestamptz": ("run_at",),
-    "jsonb": ("headers",),
+    "jsonb": ("headers", "payload", "has"),
     "bigint": ("batch",),
     "int[]": ("costs",),
-    "bigint[]": ("after",),
-    "text[]": ("group_keys", "unique_keys", "events"),
+    "bigint[]": ("after", "job_ids"),
+    "text[]": ("group_keys", "unique_keys", "events", "states", "reset"),
 }
 _TYPES = {name: kind for kind, names in _BY_TYPE.items() for name in names}
 
@@ -161,7 +162,8 @@ def as_text(name: str, value: Any, kind: str) -> str:
         if isinstance(value, Interval):
             return _text.interval(value)
     elif kind == "timestamptz":
-        return _text.timestamp(value)
+        if isinstance(value, Time):
+            return _text.timestamp(value)
     elif isinstance(value, bool):
         return str(value)
     raise TypeError(f"{name} must be {_WANTED.get(kind, 'a list')}, not {value!r}")
@@ -172,6 +174,7 @@ _WANTED = {
     "int": "an integer",
     "bigint": "an integer",
     "interval": "a text such as '5 min', or a timedelta",
+    "timestamptz": "a datetime or a str",
     "boolean": "True or False",
 }
 
@@ -192,8 +195,12 @@ def _mark(option: str) -> str:
 
 
 def arguments(options: Mapping[str, Any]) -> tuple[str, list[str | None]]:
+    """Like `named_arguments`, but omits the options that are None."""
+    return named_arguments({name: value for name, value in options.items() if value is not None})
+
+
+def named_arguments(given: Mapping[str, Any]) -> tuple[str, list[str | None]]:
     """The named arguments of a call, as SQL with `{}` for each value, and the values."""
-    given = {name: value for name, value in options.items() if value is not None}
     sql = "".join(f", {name} => {_mark(name)}" for name in given)
     return sql, [as_text(name, value, type_of(name)) for name, value in given.items()]
 

@@ -19,8 +19,8 @@ from typing import Any, Generic, Literal, NamedTuple, Protocol, TypeVar
 from .. import _text
 from .._db.connection import Rows
 from .._text import Unreadable
-from .client import QueueOptions
 from .outcome import Outcome
+from .queues import QueueOptions
 
 P = TypeVar("P")
 Reason = Literal["cancelled", "lost", "timeout", "stop"]

@@ -18,9 +18,9 @@ from .._db import drivers
 from .._db.connection import Rows
 from .._text import Interval
 from ..errors import Child, ChildFailed
-from .client import add_queue
 from .names import Names
 from .producer import Time
+from .queues import add_queue
 from .run import Answer, BaseDefinition, Run, WithoutServer
 
 T = TypeVar("T")

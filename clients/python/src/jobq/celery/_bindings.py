@@ -15,9 +15,9 @@ from collections.abc import Iterable
 
 from .. import _text
 from .._db.drivers import Steps
-from .._producer.client import QueueOptions, add_queue
 from .._producer.definition import send
 from .._producer.producer import one_id
+from .._producer.queues import QueueOptions, add_queue
 
 QUEUE = "celery.bindings"
 SHORTEST_LIFE = 60.0  # seconds

@@ -20,11 +20,11 @@ from .. import _text
 from .._db import drivers
 from .._db.connection import Connection, Lost
 from .._db.dequeue import PROBE
-from .._producer.client import QueueOptions, add_queue
 from .._producer.error_text import fit, headline
 from .._producer.handlers import reports_death
 from .._producer.outcome import DONE, WITHOUT_HANDLER, Fail
 from .._producer.producer import enqueue_statement
+from .._producer.queues import QueueOptions, add_queue
 from ..errors import ServerError
 from . import _bindings, _json_body, _messages
 from ._bindings import Binding

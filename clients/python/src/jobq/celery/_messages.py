@@ -12,10 +12,10 @@ from kombu.utils import json as kombu_json
 
 from .. import _text
 from .._db.drivers import Steps
-from .._producer.client import QueueOptions
 from .._producer.definition import send
 from .._producer.payload import pack, unpack
 from .._producer.producer import one_id
+from .._producer.queues import QueueOptions
 from . import _json_body
 
 Message = dict[str, Any]

@@ -5,8 +5,8 @@ from __future__ import annotations
 import select
 from typing import Any
 
-from .._producer.client import QueueOptions
 from .._producer.producer import check_names
+from .._producer.queues import QueueOptions
 
 _OWN = ("queue_settings", "low_priority_first")
 # kombu reads these for each transport. It also copies the retry policy of a message to the options.

@@ -20,7 +20,7 @@ from kombu.transport import virtual
 from psycopg.conninfo import make_conninfo
 
 from .._db.connection import Lost
-from .._producer.client import QueueOptions
+from .._producer.queues import QueueOptions
 from ..errors import ServerError
 from . import _options, _threads
 from ._channel import CLOSE_TIME, Channel, Temporary

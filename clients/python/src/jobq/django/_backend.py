@@ -19,9 +19,10 @@ from django.utils.module_loading import import_string
 
 from .._producer import middleware as _middleware
 from .._producer import payload as _payload
-from .._producer.client import JobInfo, QueueOptions, get_job
 from .._producer.definition import Definition
+from .._producer.jobs import JobInfo, get_job
 from .._producer.producer import Key
+from .._producer.queues import QueueOptions
 from .._text import Interval
 from . import _interface, _stored
 from ._interface import TaskResult, TaskResultStatus, normalize_json

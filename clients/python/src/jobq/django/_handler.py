@@ -19,9 +19,9 @@ from psycopg.pq import Conninfo
 
 from .._db.drivers import numbered
 from .._producer import payload as _payload
-from .._producer.client import JOB, read_job
 from .._producer.definition import Definition
 from .._producer.job import Job
+from .._producer.jobs import JOB, read_job
 from .._producer.outcome import NoHandler
 from .._producer.run import Run
 from .._worker import django_orm

@@ -13,7 +13,7 @@ from django.template.response import TemplateResponse
 from django.urls import path
 
 from .._producer import payload
-from .._producer.client import get_job
+from .._producer.jobs import get_job
 from ._backend import Backend
 from ._interface import task_backends
 from .models import Job

@@ -10,7 +10,7 @@ from django.db import DatabaseError, connections, transaction
 from django.db.models.signals import post_migrate
 
 from .._db import drivers
-from .._producer.client import add_queue, create_queue
+from .._producer.queues import add_queue, create_queue
 from ._backend import Backend, backends_of
 
 
