@@ -9,7 +9,6 @@ import json
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Any, Concatenate, Protocol, TypeVar, Unpack, overload
 
-from .. import _text
 from .._db import drivers
 from .._db.drivers import Rows, Steps
 from .._text import Unreadable
@@ -18,7 +17,7 @@ from . import middleware
 from .calls import IF_USED
 from .job import Job
 from .middleware import EnqueueMiddleware, JobMiddleware, NewJob
-from .payload import Codec, parameters_of
+from .payload import Codec, parameters_of, to_jsonb
 from .pools import Pool
 from .producer import (
     AsyncConnection,
@@ -150,7 +149,8 @@ class Definition(BaseDefinition[P]):
     ) -> Steps[T]:
         """Checks a call of the SQL function at once, and returns the steps that make it."""
         check_names(function, _KINDS.get(function, Options), options)
-        texts = [self.codec.write(payload) for payload in payloads]
+        path = "payloads[{}]" if function == "enqueue_many" else "payload"
+        texts = [self.codec.write(payload, path.format(n)) for n, payload in enumerate(payloads)]
         if function == "enqueue_many" and (key := options.pop("group_key", None)) is not None:
             if options.get("group_keys") is not None:
                 raise TypeError("give group_key or group_keys, not both")
@@ -170,7 +170,7 @@ class Definition(BaseDefinition[P]):
 
         def in_middleware() -> Steps[T]:
             with middleware.around_statement(self.around_enqueue, jobs):
-                texts = [_text.to_json(job.payload) for job in jobs]
+                texts = [to_jsonb(job.payload, path.format(n)) for n, job in enumerate(jobs)]
                 headers = [job.headers for job in jobs]
                 steps = send(function, queue, self.queue_options, texts, headers, given, read)
                 return (yield from steps)
@@ -191,7 +191,7 @@ class Definition(BaseDefinition[P]):
         ]
         given = [self._with_defaults("enqueue", [payload], options) for payload in payloads]
         with middleware.around_statement(self.around_enqueue if in_middleware else (), jobs):
-            yield _text.to_json(
+            yield to_jsonb(
                 [
                     {
                         **describe(own),
@@ -201,7 +201,8 @@ class Definition(BaseDefinition[P]):
                         "headers": job.headers or None,
                     }
                     for job, own in zip(jobs, given, strict=True)
-                ]
+                ],
+                "children",
             )
 
     def _with_defaults(

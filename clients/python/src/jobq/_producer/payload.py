@@ -25,11 +25,35 @@ from .. import _text
 # PostgreSQL's jsonb has no NUL, and no half of a surrogate pair. The first alternatives skip the
 # escapes that are fine.
 _ESCAPES = re.compile(r"\\\\|\\ud[89ab]..\\ud[c-f]..|(\\u0000|\\ud[89a-f]..)")
+_UNSTORABLE = re.compile(r"[\0\ud800-\udfff]")
 
 
 def storable(text: str) -> bool:
     """Whether PostgreSQL takes this JSON text as jsonb."""
     return "\\u" not in text or not any(_ESCAPES.findall(text))
+
+
+def to_jsonb(value: object, name: str) -> str:
+    """Returns JSON text that PostgreSQL can store, or raises ValueError with a path from `name`."""
+    text = _text.to_json(value)
+    if not storable(text):
+        _check_strings(json.loads(text), name)
+    return text
+
+
+def _check_strings(value: object, path: str) -> None:
+    if isinstance(value, str):
+        if found := _UNSTORABLE.search(value):
+            what = "a NUL character" if found[0] == "\0" else "a lone surrogate"
+            raise ValueError(f"{path} contains {what}, which PostgreSQL cannot store")
+    elif isinstance(value, dict):
+        for key, item in value.items():
+            member = f".{key}" if str(key).isidentifier() else f"[{json.dumps(str(key))}]"
+            _check_strings(key, f"the key of {path}{member}")
+            _check_strings(item, path + member)
+    elif isinstance(value, list | tuple | set | frozenset):
+        for index, item in enumerate(value):
+            _check_strings(item, f"{path}[{index}]")
 
 
 def pack(value: Any, dumps: Callable[[Any], str] = json.dumps) -> Any:
@@ -144,19 +168,22 @@ class Codec:
             return self._parse
         return lambda value: self._adapter.validate_json(json.dumps(value))
 
-    def write(self, payload: Any) -> str:
+    def write(self, payload: Any, name: str = "payload") -> str:
         """Returns the JSON text. Raises TypeError or ValueError if the payload would not arrive.
 
         What `parse` makes of a payload is the application's matter, so that is not compared.
         """
         if self._adapter is None:
-            text = _text.to_json(payload)
+            text = to_jsonb(payload, name)
             arrives = payload if self._parse else _text.from_json(text)
         else:
-            written = self._adapter.dump_json(
-                payload, by_alias=True, round_trip=True, warnings=False
-            )
-            text = _text.to_json(json.loads(written))
+            options = {"by_alias": True, "round_trip": True, "warnings": False}
+            try:
+                written = self._adapter.dump_json(payload, **options)
+            except ValueError:  # pydantic refuses a lone surrogate without saying where it is
+                _check_strings(self._adapter.dump_python(payload, **options), name)
+                raise
+            text = to_jsonb(json.loads(written), name)
             arrives = self._adapter.validate_json(text)
         if not _same(payload, arrives):
             raise TypeError(
@@ -164,6 +191,4 @@ class Codec:
                 f" {reprlib.repr(arrives)}: annotate the first parameter of the function with the"
                 " exact type of the payload, or pass only dicts, lists, strings and numbers"
             )
-        if not storable(text):
-            raise ValueError("PostgreSQL cannot store a string with a NUL or a lone surrogate")
         return text

@@ -11,6 +11,7 @@ from typing import Any, Protocol, TypedDict, overload
 from .. import _text
 from .._db import drivers
 from .._text import Interval
+from .payload import to_jsonb
 
 Time = datetime.datetime | str
 Key = str | int | uuid.UUID
@@ -145,7 +146,7 @@ def as_text(name: str, value: Any, kind: str) -> str:
     An error of the server would abort the transaction, and `str` makes a text of anything.
     """
     if kind == "jsonb":
-        return _text.to_json(value)
+        return to_jsonb(value, name)
     if kind.endswith("[]"):
         if isinstance(value, Iterable) and not isinstance(value, str):
             each = f"each of {name}"
@@ -235,7 +236,8 @@ def enqueue_statement(
     if not members:
         return "SELECT jobq._enqueue({}, {}, {}, NULL)", values
     # A key is written without escapes, which a database in SQL_ASCII cannot read.
-    parts = [f'"headers":{_text.to_json(members.pop("headers"))}'] if "headers" in members else []
+    headers = members.pop("headers", None)
+    parts = [f'"headers":{to_jsonb(headers, "headers")}'] if headers is not None else []
     parts += [f'"{name}":{json.dumps(text, ensure_ascii=False)}' for name, text in members.items()]
     return "SELECT jobq._enqueue({}, {}, {}, {})", [*values, "{" + ",".join(parts) + "}"]
 
@@ -284,7 +286,7 @@ def signal(
     job = None if job_id is None else as_text("job_id", job_id, "bigint")
     name = as_text("name", name, "text")
     key = None if unique_key is None else as_text("unique_key", unique_key, "text")
-    values = [job, name, _text.to_json(True if payload is None else payload), key]
+    values = [job, name, to_jsonb(True if payload is None else payload, "payload"), key]
     sql = "SELECT jobq.signal(CAST({} AS text)::bigint, {}, CAST({} AS text)::jsonb, {})"
     return drivers.run(db, sql, values, lambda rows: str(rows[0][0]))
 

@@ -1,0 +1,42 @@
+"""Strings that jsonb cannot store are refused before the connection is used."""
+
+import dataclasses
+import re
+
+import pytest
+
+import jobq
+
+
+@dataclasses.dataclass
+class User:
+    tags: list[str]
+    links: dict[str, str]
+
+
+@jobq.job(queue="unused")
+def plain(payload): ...
+
+
+@jobq.job(queue="unused")
+def typed(user: User): ...
+
+
+CALLS = {
+    "payload.user[1]": lambda bad: plain.enqueue(None, {"user": ["😀", bad]}),
+    'the key of payload["a': lambda bad: plain.enqueue(None, {bad: 1}),
+    "payload.tags[0]": lambda bad: typed.enqueue(None, User([bad], {})),
+    "the key of payload.links": lambda bad: typed.enqueue(None, User([], {bad: ""})),
+    'payloads[1]["a b"]': lambda bad: plain.enqueue_many(None, [1, {"a b": bad}]),
+    "headers.trace": lambda bad: plain.enqueue(None, 1, headers={"trace": bad}),
+    "payload.report": lambda bad: plain.schedule(None, "@daily", {"report": bad}),
+    "payload.tags[1]": lambda bad: jobq.signal(None, 1, "paid", User(["", bad], {})),
+    "payload.fixed": lambda bad: jobq.alter_job(None, 1, payload={"fixed": bad}),
+}
+
+
+@pytest.mark.parametrize("path", CALLS)
+def test_the_error_names_the_field(path):
+    for bad in ("a\0", "a\ud83d", "a\ude00"):
+        with pytest.raises(ValueError, match=re.escape(path)):
+            CALLS[path](bad)
