@@ -18,8 +18,8 @@ from typing import Any, TypeVar
 
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
-from psycopg.pq import ConnStatus, DiagnosticField, ExecStatus
-from psycopg.pq.abc import PGresult
+from psycopg.pq import ConnStatus, DiagnosticField, ExecStatus, TransactionStatus
+from psycopg.pq.abc import PGconn, PGresult
 
 from .. import _text
 from ..errors import ServerError
@@ -32,6 +32,7 @@ Rows = list[tuple[str | None, ...]]
 
 _BROKEN = int(ConnStatus.BAD)
 _REFUSED = int(ExecStatus.FATAL_ERROR)
+_SYNCED = int(ExecStatus.PIPELINE_SYNC)
 _TEXTS = (
     DiagnosticField.MESSAGE_PRIMARY,
     DiagnosticField.MESSAGE_DETAIL,
@@ -62,6 +63,8 @@ _VARIABLES = {
 # The statements for each job. The server needs longer to parse and plan them than to run them.
 _FREQUENT = ("SELECT jobq._", "CALL ")
 
+_SESSION = b"SELECT pg_backend_pid(), current_setting('default_transaction_isolation')"
+
 FIRST_PAUSE = 0.05  # seconds
 LONGEST_PAUSE = 0.5
 
@@ -87,6 +90,18 @@ def _parse(text: str) -> dict[str, Any]:
         ) from None
 
 
+def _send_read_committed(pg: PGconn, send: Callable[..., None], *arguments: object) -> None:
+    """Sends a statement in its own READ COMMITTED transaction, in one round trip.
+
+    Claims need this level, and a SET would leak to the other clients of a pooler.
+    """
+    pg.enter_pipeline_mode()
+    pg.send_query_params(b"BEGIN ISOLATION LEVEL READ COMMITTED", None)
+    send(*arguments)
+    pg.send_query_params(b"COMMIT", None)
+    pg.pipeline_sync()
+
+
 class Connection:
     def __init__(self, url: Url, role: str) -> None:
         self._url = url
@@ -100,6 +115,7 @@ class Connection:
         self.sent = 0.0  # when the last statement went out
         self.problem: str | None = None  # why calls fail, until one succeeds
         self.pooled = False  # each transaction may get another session
+        self.overrides_isolation = False  # the session's default is above READ COMMITTED
         self.session_liveness = False  # the groups of each new session are free as soon as it ends
         self._session_changes = False  # an error has revealed a pooler that looks like a server
         self._prepared: dict[str, bytes] = {}  # the names of the statements that the session keeps
@@ -124,8 +140,9 @@ class Connection:
         self._socket = connection.fileno()
         self._prepared = {}
         try:
-            self._begin(5, connection.pgconn.send_query, b"SELECT pg_backend_pid()")
-            pid = self._await(self._read)[0][0]
+            self._begin(5, connection.pgconn.send_query, _SESSION)
+            pid, isolation = self._await(self._read)[0]
+            self.overrides_isolation = isolation in ("repeatable read", "serializable")
             # Most poolers tell their clients a process id of their own making.
             self.pooled = self._session_changes or pid != str(connection.pgconn.backend_pid)
             if self.session_liveness and self.pooled:  # its other clients would get the setting
@@ -168,16 +185,24 @@ class Connection:
         """Begins a statement. Raises `Lost`, or `ServerError` if it cannot be prepared."""
         pg = (self._connection or self._connect()).pgconn
         encoded = [None if v is None else v.encode(errors="replace") for v in values]
+        send: Callable[..., None]
         if self.pooled or not sql.startswith(_FREQUENT):
-            self._begin(timeout, pg.send_query_params, sql.encode(), encoded)
-            return
-        if sql not in self._prepared:
-            # The name depends on the text, so that it means the same in each session.
-            name = f"jobq_{hashlib.sha256(sql.encode()).hexdigest()[:16]}".encode()
-            self._begin(min(timeout, 5), pg.send_prepare, name, sql.encode())
-            self._await(self._read)
-            self._prepared[sql] = name
-        self._begin(timeout, pg.send_query_prepared, self._prepared[sql], encoded)
+            send, statement = pg.send_query_params, sql.encode()
+        else:
+            send = pg.send_query_prepared
+            statement = self._prepared.get(sql) or self._prepare(pg, sql, timeout)
+        if self.overrides_isolation:
+            self._begin(timeout, _send_read_committed, pg, send, statement, encoded)
+        else:
+            self._begin(timeout, send, statement, encoded)
+
+    def _prepare(self, pg: PGconn, sql: str, timeout: float) -> bytes:
+        # The name depends on the text, so that it means the same in each session.
+        name = f"jobq_{hashlib.sha256(sql.encode()).hexdigest()[:16]}".encode()
+        self._begin(min(timeout, 5), pg.send_prepare, name, sql.encode())
+        self._await(self._read)
+        self._prepared[sql] = name
+        return name
 
     def _begin(self, timeout: float, send: Callable[..., None], *arguments: object) -> None:
         assert self._connection is not None
@@ -228,8 +253,19 @@ class Connection:
                 if pg.is_busy():
                     return None
                 if (result := pg.get_result()) is None:
-                    break
-                self._note(result)
+                    # In a pipeline, None only separates the statements.
+                    if (
+                        not (self.overrides_isolation and pg.pipeline_status)
+                        or pg.status == _BROKEN
+                    ):
+                        break
+                elif result.status == _SYNCED:
+                    pg.exit_pipeline_mode()
+                else:
+                    self._note(result)
+            if self._refused is not None and pg.transaction_status == TransactionStatus.INERROR:
+                pg.send_query(b"ROLLBACK")  # the error has skipped the pipeline's COMMIT
+                return None
         except psycopg.Error as error:
             raise self._lost(error) from None
         if pg.status == _BROKEN:

@@ -62,7 +62,13 @@ def _value(text: str) -> Any:
 def wait(
     connection: Connection, queues: Iterable[str], seconds: float, groups: str | None = None
 ) -> bool:
-    """Returns whether a queue probably has a job. Unlike a claim, it waits without a snapshot."""
+    """Returns whether a queue probably has a job. Unlike a claim, it waits without a snapshot.
+
+    The procedure cannot run in an explicit transaction. On a connection that needs those, this
+    returns True immediately, so that the caller waits in its claim instead.
+    """
+    if connection.overrides_isolation:
+        return True
     if connection.pooled:  # other clients may be waiting for the session
         seconds = min(seconds, CLAIM_WAIT)
     call = _text.array(queues), f"{seconds:.3f} s", groups

@@ -1,0 +1,34 @@
+"""The library's own connections when the default isolation level is above READ COMMITTED."""
+
+import pytest
+
+import jobq
+from jobq._db import dequeue
+from jobq._db.connection import Connection, Lost
+from jobq.testing import run_all
+
+URL = "options=-cdefault_transaction_isolation=serializable"
+LEVELS = "SELECT current_setting('transaction_isolation'), current_setting($1)"
+
+
+def test_statements_use_read_committed_even_after_errors(queue):
+    connection = Connection(URL, "tests")
+    for failing, error in [
+        ("SELECT 1 / 0", jobq.ServerError),
+        ("SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(60)", Lost),
+    ]:
+        with pytest.raises(error):
+            connection.query(failing, timeout=60)
+        levels = connection.query(LEVELS, "default_transaction_isolation", timeout=60)
+        assert levels == [("read committed", "serializable")]
+    assert dequeue.wait(connection, [queue], 1)
+    connection.close()
+
+
+def test_run_all_with_a_url(db, queue, jobs):
+    @jobq.job(queue=queue)
+    def send(payload): ...
+
+    send.enqueue(db, 1)
+    run_all(URL, [send])
+    assert jobs.column("state") == ["completed"]
