@@ -212,7 +212,7 @@ class Connection:
         try:
             send(*arguments)
             while pg.flush():
-                self.wait(select.POLLIN | select.POLLOUT)
+                self.wait(or_writable=True)
                 pg.consume_input()
         except psycopg.Error as error:
             raise self._lost(error) from None
@@ -226,14 +226,14 @@ class Connection:
         return self._socket
 
     def readable(self, seconds: float) -> bool:
-        return self._ready(select.POLLIN, seconds)
+        return self._ready(seconds)
 
     def overdue(self) -> bool:
         return time.monotonic() >= self._end
 
-    def wait(self, events: int = select.POLLIN) -> None:
+    def wait(self, or_writable: bool = False) -> None:
         """Waits until the server has sent something. Raises `Lost` if that is overdue."""
-        if not self._ready(events, self._end - time.monotonic()):
+        if not self._ready(self._end - time.monotonic(), or_writable):
             raise self._lost("the server has not answered in time")
 
     def receive(self) -> Rows | None:
@@ -288,9 +288,13 @@ class Connection:
             cells = [result.get_value(row, column) for column in range(result.nfields)]
             self._rows.append(tuple([None if cell is None else cell.decode() for cell in cells]))
 
-    def _ready(self, events: int, seconds: float) -> bool:
+    def _ready(self, seconds: float, or_writable: bool = False) -> bool:
+        # Windows has no poll. Elsewhere, select fails for file descriptors above 1023.
+        if not hasattr(select, "poll"):
+            sockets = [self._socket]
+            return any(select.select(sockets, sockets if or_writable else [], [], max(0, seconds)))
         poll = select.poll()
-        poll.register(self._socket, events)
+        poll.register(self._socket, select.POLLIN | (select.POLLOUT if or_writable else 0))
         return bool(poll.poll(max(0, seconds) * 1000))
 
     def _lost(self, why: object) -> Lost:

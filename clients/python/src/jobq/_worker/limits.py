@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import resource
 import sys
 
 log = logging.getLogger("jobq")
@@ -11,6 +10,8 @@ log = logging.getLogger("jobq")
 
 def resident_bytes() -> int:
     """The memory of this process. Without /proc it is the most that the process has had."""
+    import resource  # Windows lacks it, but must be able to import jobq.testing
+
     try:
         with open("/proc/self/statm") as numbers:
             return int(numbers.read().split()[1]) * resource.getpagesize()

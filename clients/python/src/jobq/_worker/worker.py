@@ -11,6 +11,7 @@ import math
 import os
 import signal
 import socket
+import sys
 import threading
 import time
 import types
@@ -252,6 +253,8 @@ class Worker:
         To cancel its task, however often, is the same as `stop()`. It raises CancelledError when
         the worker has ended.
         """
+        if sys.platform == "win32":
+            raise RuntimeError("jobq workers do not run on Windows: use WSL or a Linux container")
         refuse_in_child()
         require_real_threads()
         if self._slots.stopping:

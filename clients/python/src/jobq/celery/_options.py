@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import select
+import sys
 from typing import Any
 
 from .._producer.producer import check_names
@@ -45,5 +46,5 @@ def check(client: Any) -> None:
             "jobq does not use broker_use_ssl. Put sslmode=verify-full and the other options of"
             " libpq in the URL."
         )
-    if not hasattr(select, "poll"):
+    if not hasattr(select, "poll") and sys.platform != "win32":  # Windows can still send tasks
         raise RuntimeError("jobq needs select.poll, which eventlet removes. Use gevent instead.")
