@@ -34,6 +34,7 @@ from jobq.testing import enqueued, run_all
 URL = os.environ["JOBQ_URL"]
 NAME = os.environ["JOBQ_WORKER"]
 THREADS = "JOBQ_THREADS" in os.environ
+EPOCH = datetime.datetime.fromtimestamp(0, datetime.UTC)
 MILLISECOND = datetime.timedelta(milliseconds=1)
 output = threading.Lock()
 mark: contextvars.ContextVar[str | None] = contextvars.ContextVar("mark", default=None)
@@ -194,7 +195,15 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
 
 
 async def play(actions: list[dict[str, Any]], job: jobq.Job, db: Any = None) -> Any:
-    tell(event="started", job=str(job.id), attempt=job.attempt, name=job.name, group=job.group_key)
+    tell(
+        event="started",
+        job=str(job.id),
+        attempt=job.attempt,
+        name=job.name,
+        group=job.group_key,
+        priority=job.priority,
+        enqueued_at=(job.enqueued_at - EPOCH) // MILLISECOND,
+    )
     how = "raised"
     result = None
     try:

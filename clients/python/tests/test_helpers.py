@@ -250,3 +250,16 @@ jobq.__main__.run_command(jobq.Worker(jobs=[hang], queues={{"{queue}": 1}}, stuc
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, timeout=60)
     assert ended.returncode == 1
     assert b"Stuck: all slots" in ended.stderr
+
+
+def test_the_helpers_provide_priority_and_enqueue_time(db, queue):
+    @jobq.job(queue=queue, priority=7)
+    def describe(payload, job):
+        return [job.priority, job.enqueued_at.timestamp()]
+
+    priority, enqueued_at = describe.perform(None)
+    assert priority == 7 and enqueued_at > 0
+    job_id = describe.enqueue(db, None, priority=0)
+    run_all(db, [describe])
+    job = jobq.get_job(db, job_id)
+    assert job.result == [0, job.enqueued_at.timestamp()]

@@ -6,6 +6,7 @@ import contextlib
 import copy
 import inspect
 import json
+import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Any, Concatenate, Protocol, TypeVar, Unpack, overload
 
@@ -315,6 +316,8 @@ class Definition(BaseDefinition[P]):
         """
         run = Run(0, "0", self.name, self.queue, json.loads(self.codec.write(payload)))
         run.definition = self
+        run.priority = self._defaults.get("priority", run.priority)
+        run.enqueued_at = time.time_ns() // 1000
         run.server = WithoutServer(signals or {}, tx)
         value = self.function(*self.arguments(run, _NoConnection() if tx is None else tx))
         run.awaits = inspect.isawaitable(value)

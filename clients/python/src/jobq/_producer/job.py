@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextlib
+import datetime
 import inspect
 import json
 import operator
@@ -26,6 +27,7 @@ from .waits import Wait
 
 P = TypeVar("P")
 
+_EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 _first_name = threading.Lock()
 # Invalid data, a PostgreSQL limit, too many steps, or results that are too large.
 _PERMANENT = ("22", "54", "JQ003", "JQ004")
@@ -77,6 +79,16 @@ class Job:
     @property
     def max_attempts(self) -> int:
         return self._run.max_attempts
+
+    @property
+    def priority(self) -> int:
+        """The job's priority. A smaller number starts first, and the default is 1000."""
+        return self._run.priority
+
+    @property
+    def enqueued_at(self) -> datetime.datetime:
+        """When the job was enqueued, in UTC. Retries do not change it."""
+        return _EPOCH + datetime.timedelta(microseconds=self._run.enqueued_at)
 
     @property
     def headers(self) -> Mapping[str, Any]:

@@ -28,6 +28,8 @@ Answer = concurrent.futures.Future[Rows] | Awaitable[Rows]  # the latter only fo
 Backoff = Callable[[int, BaseException], _text.Interval | None]
 Signals = Mapping[str, Any] | Iterable[tuple[str, Any]]
 
+DEFAULT_PRIORITY = 1000  # a smaller number starts first
+
 _log = logging.getLogger("jobq")
 _first_note = threading.Lock()
 _MAX_LINES = 100_000  # of a job, that wait to be sent; like the server, it keeps the newest
@@ -145,7 +147,7 @@ class WithoutServer:
 
 
 class Run:
-    """One attempt of a job. All times are those of the monotonic clock."""
+    """One attempt of a job. Times are on the monotonic clock unless noted."""
 
     __slots__ = (
         "aborted",
@@ -156,6 +158,7 @@ class Run:
         "deadline",
         "definition",
         "ending",
+        "enqueued_at",
         "follow_by",
         "follows",
         "gone",
@@ -173,6 +176,7 @@ class Run:
         "notes_postponed",
         "outcome",
         "payload",
+        "priority",
         "queue",
         "reason",
         "seq",
@@ -206,6 +210,8 @@ class Run:
         payload: Any,
         attempt: int = 1,
         max_attempts: int = 1,
+        priority: int = DEFAULT_PRIORITY,
+        enqueued_at: int = 0,
     ) -> None:
         self.id = job_id
         self.name = name
@@ -213,6 +219,8 @@ class Run:
         self.payload = payload
         self.attempt = attempt
         self.max_attempts = max_attempts
+        self.priority = priority
+        self.enqueued_at = enqueued_at  # microseconds since 1970, by the server's clock
         self.headers: Mapping[str, Any] = _NO_HEADERS
         self.group_key: str | None = None
         self.reason: Reason | None = None  # why the job is to stop, or None

@@ -33,7 +33,7 @@ from .limits import resident_bytes
 # What a child needs to know of a run. The first seven are the arguments of Run.
 FIELDS = (
     *("id", "token", "name", "queue", "payload", "attempt", "max_attempts"),
-    *("group_key", "steps", "follows"),
+    *("group_key", "steps", "follows", "priority", "enqueued_at"),
 )
 
 

@@ -392,9 +392,19 @@ class Claims(threading.Thread):
         shortest = 30.0
         for (
             job_id, token, name, payload, attempt, max_attempts,
-            lease, deadline, queue, group_key, headers, steps, _, _,
+            lease, deadline, queue, group_key, headers, steps, priority, enqueued_at,
         ) in claimed:  # fmt: skip
-            run = Run(int(job_id), token, name, queue, payload, attempt, max_attempts)
+            run = Run(
+                int(job_id),
+                token,
+                name,
+                queue,
+                payload,
+                attempt,
+                max_attempts,
+                priority,
+                enqueued_at,
+            )
             run.lease = lease / 1000
             run.lease_end = taken + run.lease
             if run.lease < shortest:

@@ -7,6 +7,7 @@ import concurrent.futures
 import contextlib
 import contextvars
 import copy
+import datetime
 import functools
 import json
 import math
@@ -135,8 +136,10 @@ class _Inline:
         ran = False
         while text := self._ask(_CLAIM, _text.array(queues)):
             job = json.loads(text)
-            columns = ("name", "queue", "payload", "attempt", "max_attempts")
+            columns = ("name", "queue", "payload", "attempt", "max_attempts", "priority")
             run = Run(job["job_id"], str(job["token"]), *(job[name] for name in columns))
+            enqueued_at = datetime.datetime.fromisoformat(job["enqueued_at"])
+            run.enqueued_at = round(enqueued_at.timestamp() * 1_000_000)
             run.add(job["headers"], job["steps"])
             run.group_key, run.server = job["group_key"], self
             definition = self._handlers.of(run)

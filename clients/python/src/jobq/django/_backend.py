@@ -23,11 +23,11 @@ from .._producer.definition import Definition
 from .._producer.jobs import JobInfo, get_job
 from .._producer.producer import Key
 from .._producer.queues import QueueOptions
+from .._producer.run import DEFAULT_PRIORITY
 from .._text import Interval
 from . import _interface, _stored
 from ._interface import TaskResult, TaskResultStatus, normalize_json
 
-USUAL_PRIORITY = 1000  # in jobq, where a smaller number starts first
 # Django does not retry, and its users do not expect that a failed task stops others.
 QUEUE_DEFAULTS = {"max_attempts": 1, "on_dead": "skip"}
 MIDDLEWARE = ("around_job", "around_enqueue")
@@ -119,7 +119,7 @@ class Backend(_interface.BaseTaskBackend):
         # A job forgets its run_at when it starts.
         times = {"enqueued_at": now, "run_after": task.run_after}
         options: dict[str, Any] = {
-            "priority": USUAL_PRIORITY - int(task.priority),
+            "priority": DEFAULT_PRIORITY - int(task.priority),
             "run_at": task.run_after,
             "headers": {"django": {name: at.isoformat() for name, at in times.items() if at}},
             "max_attempts": getattr(task, "max_attempts", None),
@@ -183,7 +183,7 @@ class Backend(_interface.BaseTaskBackend):
         call = _payload.unpack(payload)
         call = call if isinstance(call, dict) else {}
         times = (job.headers or {}).get("django", {})
-        priority = USUAL_PRIORITY - (USUAL_PRIORITY if job.priority is None else job.priority)
+        priority = DEFAULT_PRIORITY - (DEFAULT_PRIORITY if job.priority is None else job.priority)
         attempts = [(failure.worker, failure.started_at) for failure in job.failures]
         if job.state in ("active", "completed"):
             attempts.append((job.worker, job.started_at))
