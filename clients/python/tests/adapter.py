@@ -338,7 +338,7 @@ def job_named(name: str | None) -> Any:
 
 def new_worker(command: dict[str, Any]) -> jobq.Worker:
     options = command.get("options") or {}
-    for option in {"stop_after", "stuck_after"} & options.keys():
+    for option in {"stop_after", "stuck_after", "heartbeat_interval"} & options.keys():
         options[option] /= 1000
     jobs = list(JOBS.values())
     if "also" in options:
@@ -490,6 +490,8 @@ def perform(command: dict[str, Any]) -> Any:
     if cmd == "middleware":
         JOBS.update(do=sealed_do, tx=sealed_tx)
         return None
+    if cmd == "set_queues":
+        return workers[-1].set_queues(command["queues"])
     if cmd == "health":
         return workers[-1].health()
     raise ValueError(f"no command {cmd}")
@@ -555,7 +557,7 @@ def main() -> None:
         os._exit(1)
     for command in stops:
         tell(id=command, result=None)
-    tell(event="exit")
+    tell(event="exit", healthy=workers[-1].health()["healthy"])
     os._exit(0)
 
 

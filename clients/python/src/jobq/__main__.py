@@ -59,6 +59,12 @@ def add_worker_arguments(parser: argparse.ArgumentParser) -> None:
     add("--name", type=_name, help="the name of the worker in the views of jobq")
     add("--health", type=int, metavar="PORT", help="answer health checks here")
     add("--stop-after", type=float, metavar="SECONDS", help="what jobs have after SIGTERM (25)")
+    add(
+        "--heartbeat-interval",
+        type=float,
+        metavar="SECONDS",
+        help="how often to extend leases and check for cancellations (default: 10)",
+    )
     add("--processes", type=_positive, metavar="N", help="run handlers in so many child processes")
     add("--prefetch", type=int, metavar="N", help="claim at most so many jobs ahead (1000)")
     add("--groups", choices=["big", "small"], help="take only jobs of big groups, or the others")
@@ -71,7 +77,7 @@ def add_worker_arguments(parser: argparse.ArgumentParser) -> None:
 
 def worker_options(parsed: Mapping[str, Any]) -> dict[str, Any]:
     """The arguments of `Worker` that the command line has given."""
-    names = ["name", "health", "stop_after", "processes", "prefetch"]
+    names = ["name", "health", "stop_after", "heartbeat_interval", "processes", "prefetch"]
     names += ["until_empty", "max_jobs", "max_memory", "groups", "session_liveness", "poll"]
     options = {name: parsed[name] for name in names if parsed[name] is not None}
     return {**options, "queues": dict(parsed["queue"] or ()) or None}

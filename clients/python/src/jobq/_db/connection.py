@@ -161,7 +161,7 @@ class Connection:
                 connection.close()
 
     def cancel(self) -> None:
-        """Ends the running call with an error, from another thread.
+        """Ends the running call with an error. Any thread can call it.
 
         Does nothing behind a pooler. No wait is longer than a second there, and a request to cancel
         can crash PgBouncer before version 1.21.

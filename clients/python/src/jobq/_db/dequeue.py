@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from .. import _text
@@ -14,6 +14,7 @@ from .connection import Connection
 MAX_BYTES = 4_000_000  # of one claim, and of the jobs of a queue that wait for a slot
 CLAIM_WAIT = 1.0  # seconds that a claim waits for a job at most. After that, the worker is idle
 IDLE_WAIT = 30.0  # seconds that an idle worker waits with one call
+LOOK_AGAIN = 0.25  # seconds between checks whether that call is still wanted
 
 # Gets the queues, max_jobs, worker, wait, max_each, group_batch_each and groups of _dequeue_any.
 # Behind a pooler, the server parses and plans each call, so it is as short as possible.
@@ -60,19 +61,30 @@ def _value(text: str) -> Any:
 
 
 def wait(
-    connection: Connection, queues: Iterable[str], seconds: float, groups: str | None = None
+    connection: Connection,
+    queues: Iterable[str],
+    seconds: float,
+    groups: str | None = None,
+    obsolete: Callable[[], bool] | None = None,
 ) -> bool:
     """Returns whether a queue probably has a job. Unlike a claim, it waits without a snapshot.
 
     The procedure cannot run in an explicit transaction. On a connection that needs those, this
     returns True immediately, so that the caller waits in its claim instead.
+
+    Once `obsolete` returns True, the call is cancelled, which raises `ServerError` 57014.
     """
     if connection.overrides_isolation:
         return True
     if connection.pooled:  # other clients may be waiting for the session
         seconds = min(seconds, CLAIM_WAIT)
     call = _text.array(queues), f"{seconds:.3f} s", groups
-    rows = connection.query(_WAIT, *call, timeout=seconds + 5)
+    connection.send(_WAIT, *call, timeout=seconds + 5)
+    while (rows := connection.receive()) is None:
+        if obsolete is None or connection.overdue():
+            connection.wait()
+        elif not connection.readable(LOOK_AGAIN) and obsolete():
+            connection.cancel()
     return rows[0][0] is not None
 
 

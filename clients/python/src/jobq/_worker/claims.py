@@ -7,6 +7,7 @@ in time even if a handler blocks the event loop, or if a commit on the other con
 from __future__ import annotations
 
 import logging
+import math
 import random
 import threading
 import time
@@ -54,6 +55,7 @@ class ClaimOptions(NamedTuple):
     poll: bool
     groups: str | None
     session_liveness: bool
+    heartbeat_interval: float
 
 
 def extend_leases(
@@ -94,11 +96,13 @@ class Claims(threading.Thread):
         self._next_watch = 0.0  # when to look for handlers that are stuck
         self._worker = worker
         self._report = report
-        self._slots_by_queue = {name: queue.limit for name, queue in slots.queues.items()}
+        self._queues: dict[str, Queue] = {}  # the active queues when this turn began
+        self._slots_by_queue: dict[str, int] = {}
         self._handlers = Handlers(definitions)
         self._all_async = all(definition.is_async for definition in definitions.values())
         self._slots = slots
         self._results = results
+        self._heartbeat_interval = options.heartbeat_interval
         self._poll = options.poll
         self._groups = options.groups
         self._limits = limits
@@ -139,6 +143,7 @@ class Claims(threading.Thread):
                     self._check_extension()
                     self.checked = True
                 self._watch(time.monotonic())
+                self._update_queues()
                 self._report.send_if_due(self.connection, self._slots_by_queue)
                 self._turn()
             except Unusable as error:
@@ -162,6 +167,20 @@ class Claims(threading.Thread):
                 f"session liveness does not work behind a {between}, whose sessions do not end with"
                 " the worker: connect directly, or turn it off"
             )
+
+    def _queues_changed(self) -> bool:
+        return self._queues is not self._slots.active
+
+    def _update_queues(self) -> None:
+        """Picks up the effect of `Worker.set_queues`."""
+        self._slots.forget_removed_queues()
+        if self._queues_changed():
+            self._queues = self._slots.active
+            self._slots_by_queue = {name: q.limit for name, q in self._queues.items()}
+            self._ended = {q: q.ended for q in self._queues.values()}
+            self._idle = False
+        if not self._queues and self.connection.problem is not None:
+            self.connection.query("SELECT", timeout=5)  # no claim would notice the recovery
 
     def _watch(self, now: float) -> None:
         """Ends the worker if a queue has no slot left that works."""
@@ -205,7 +224,7 @@ class Claims(threading.Thread):
             return
         queues = self._queues_with_capacity(now)
         if not queues:
-            limit = MAX_WAIT if any(q.waiting for q in self._slots.queues.values()) else 1
+            limit = MAX_WAIT if any(q.waiting for q in self._queues.values()) else 1
             self._slots.wants_jobs.wait(max(0.0, min(self._next_heartbeat - now, limit)))
             return
         self.claiming = True
@@ -227,7 +246,7 @@ class Claims(threading.Thread):
         """Lets as many jobs wait as the handlers end in a moment. For slow jobs that is none."""
         if now - self._measured < PREFETCH_TIME:
             return
-        for slots in self._slots.queues.values():
+        for slots in self._queues.values():
             limit = min(slots.max_prefetch, MAX_BYTES / self._bytes)
             ended = slots.ended - self._ended.get(slots, 0)
             slots.prefetch = int(min(limit, ended * PREFETCH_TIME / (now - self._measured)))
@@ -239,7 +258,7 @@ class Claims(threading.Thread):
     def _queues_with_capacity(self, now: float) -> list[Queue]:
         if self._slots.stopping or self._slots.room() < 1:
             return []
-        return [q for q in self._slots.queues.values() if q.has_capacity() and q.retry_at <= now]
+        return [q for q in self._queues.values() if q.has_capacity() and q.retry_at <= now]
 
     def _in_trouble(self, queues: list[Queue]) -> bool:
         """Then a claim does not wait, so that its answer soon shows whether the trouble is over."""
@@ -261,9 +280,9 @@ class Claims(threading.Thread):
             return 0.1 if self._empty_windows * WINDOW >= len(queues) else 0
         longest = 0.05 if self._limits.until_empty else CLAIM_WAIT
         wait_timeout = min(longest, self._next_heartbeat - now)
-        for q in self._slots.queues.values():
+        for q in self._queues.values():
             if not q.has_capacity():  # it is not in this claim, but soon has a free slot
-                wait_timeout = min(wait_timeout, max(0.01, q.run_time / q.limit))
+                wait_timeout = min(wait_timeout, max(0.01, q.run_time / max(1, q.limit)))
             elif q.waiting:
                 wait_timeout = min(wait_timeout, MAX_WAIT)
         return max(0, wait_timeout)
@@ -275,12 +294,12 @@ class Claims(threading.Thread):
             self._claim(queues[first : first + WINDOW], 0, now)
             if self._answer[1]:
                 return
-        names = _text.array(self._slots.queues)
-        if refused := [q.problem for q in self._slots.queues.values() if q.problem]:
+        names = _text.array(self._queues)
+        if refused := [q.problem for q in self._queues.values() if q.problem]:
             self._finish(Unusable(refused[0]))
         elif self.connection.query(_HELD_BACK, names, timeout=5):
             time.sleep(0.1)
-        elif len(queues) == len(self._slots.queues):
+        elif len(queues) == len(self._queues) and not self._queues_changed():
             self._limits.reach("its queues are empty")
 
     def _claim(self, queues: list[Queue], wait_timeout: float, now: float) -> None:
@@ -345,18 +364,20 @@ class Claims(threading.Thread):
 
     def _wait_long(self, queues: list[Queue]) -> None:
         """Waits as an idle worker, and claims the job at once if one comes."""
-        seconds = RETRY_QUEUE if len(queues) < len(self._slots.queues) else IDLE_WAIT
+        seconds = RETRY_QUEUE if len(queues) < len(self._queues) else IDLE_WAIT
         self._idle = False  # after an error, a claim comes first
         names = [q.name for q in queues]
         self.waits_long = True
         try:
-            self._idle = not dequeue.wait(self.connection, names, seconds, self._groups)
+            self._idle = not dequeue.wait(
+                self.connection, names, seconds, self._groups, self._queues_changed
+            )
         except ServerError as error:
             self._find_refused(queues, error, time.monotonic())
             return
         finally:
             self.waits_long = False
-        if not self._idle and not self._slots.stopping:
+        if not (self._idle or self._slots.stopping or self._queues_changed()):
             now = time.monotonic()
             self._claim(queues, self._wait_timeout(queues, now), now)
 
@@ -389,7 +410,7 @@ class Claims(threading.Thread):
         """Makes the runs of a claim. Of a group lease it returns the first one, with the others."""
         heads: list[Run] = []
         last: dict[str, Run] = {}  # of each group lease
-        shortest = 30.0
+        shortest = math.inf
         for (
             job_id, token, name, payload, attempt, max_attempts,
             lease, deadline, queue, group_key, headers, steps, priority, enqueued_at,
@@ -410,7 +431,7 @@ class Claims(threading.Thread):
             if run.lease < shortest:
                 shortest = run.lease
             run.server = self._results
-            run.worker_queue = queue if queue in self._slots.queues else self._slots.matching(queue)
+            run.worker_queue = queue if queue in self._slots.active else self._slots.matching(queue)
             if deadline is not None:
                 run.deadline = taken + deadline / 1000
                 # The jobs of a lease share the deadline. Later, this one would lack too much time.
@@ -433,8 +454,10 @@ class Claims(threading.Thread):
                 heads.append(run)
             self._slots.claimed.add(run)
         self._many = len(claimed) > FEW_JOBS
-        self._next_heartbeat = min(self._next_heartbeat, taken + shortest / 3)
-        self._first_end = min(self._first_end, taken + shortest)
+        if claimed:
+            interval = min(self._heartbeat_interval, shortest / 3)
+            self._next_heartbeat = min(self._next_heartbeat, taken + interval)
+            self._first_end = min(self._first_end, taken + shortest)
         if later := [run for run in heads if run.attempt > 1 or run.group_key is not None]:
             self._hold_back(later, time.monotonic())
         return heads
@@ -475,7 +498,7 @@ class Claims(threading.Thread):
             return
         statuses = extend_leases(self.connection, runs, now, self._time_for_answer(0))
         shortest = min(run.lease for run in runs)
-        self._next_heartbeat = now + min(10, shortest / 3)
+        self._next_heartbeat = now + min(self._heartbeat_interval, shortest / 3)
         self._first_end = now + shortest
         for run, status in statuses:
             if status == "lost":

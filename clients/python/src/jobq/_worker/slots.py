@@ -41,7 +41,7 @@ class Queue:
 
     def __init__(self, name: str, limit: int, max_prefetch: int) -> None:
         self.name = name
-        self.limit = limit
+        self.limit = limit  # 0 once the queue has been removed from the worker
         self.max_prefetch = max_prefetch
         self.running = 0
         self.waiting: collections.deque[Run] = collections.deque()
@@ -86,12 +86,11 @@ class Queue:
 class Slots:
     results: Results  # from `open` on
 
-    def __init__(self, queues: dict[str, int], max_prefetch: int) -> None:
-        for pattern in (name for name in queues if name.endswith("*")):
-            for other in queues:
-                if other != pattern and other.startswith(pattern[:-1]):
-                    raise ValueError(f"the queues {pattern} and {other} overlap: give only one")
-        self.queues = {name: Queue(name, limit, max_prefetch) for name, limit in queues.items()}
+    def __init__(self, max_prefetch: int) -> None:
+        # Both dicts are replaced, never changed, so other threads can read them without the lock.
+        self.active: dict[str, Queue] = {}  # the queues to claim from
+        self.queues: dict[str, Queue] = {}  # those, then removed ones that may still have jobs
+        self._max_prefetch = max_prefetch
         self.limit: int | None = None  # of the running jobs of all queues together
         self.limit_since = -math.inf
         self.in_thread = runner.in_thread
@@ -111,6 +110,37 @@ class Slots:
         self.loop, self.results, self._serving = loop, results, asyncio.current_task(loop)
         results.on_end, results.on_cool_down = self.forget, self.cooled
 
+    def set_queues(self, limits: dict[str, int], chunk_sizes: dict[str, int]) -> None:
+        """Replaces the active queues, and releases the prefetched jobs of those that change."""
+        for pattern in (name for name in limits if name.endswith("*")):
+            for other in limits:
+                if other != pattern and other.startswith(pattern[:-1]):
+                    raise ValueError(f"the queues {pattern} and {other} overlap: give only one")
+        with self._lock:
+            active = {}
+            for name, limit in limits.items():
+                if name in self.queues:
+                    active[name] = self.queues[name]
+                else:
+                    active[name] = Queue(name, limit, self._max_prefetch)
+                    active[name].chunk_size = chunk_sizes.get(name, 1)
+            changed = [q for q in self.queues.values() if q.limit != limits.get(q.name, 0)]
+            for slots in changed:
+                slots.limit = limits.get(slots.name, 0)
+            self.queues = active | self.queues
+            self.active = active
+        for slots in changed:
+            self._release_queue(slots)
+        self.wants_jobs.set()
+
+    def forget_removed_queues(self) -> None:
+        """Drops the removed queues whose jobs have finished. No claim may be under way."""
+        if len(self.queues) > len(self.active):
+            with self._lock:
+                self.queues = {
+                    name: q for name, q in self.queues.items() if q.limit or q.running or q.cooling
+                }
+
     def change_limit(self, by: int) -> None:
         """Notes that a child process has become ready, or is no longer there."""
         with self._lock:
@@ -118,9 +148,12 @@ class Slots:
         self.wants_jobs.set()
 
     def matching(self, name: str) -> str:
-        """The pattern that matches the name of a queue."""
-        patterns = (q for q in self.queues.values() if q.name.endswith("*"))
-        return next(q.name for q in patterns if name.startswith(q.name[:-1]))
+        """The name or pattern that a queue's jobs count against, preferring an active one."""
+        return next(
+            key
+            for key in self.queues
+            if key == name or (key.endswith("*") and name.startswith(key[:-1]))
+        )
 
     def room(self) -> int:
         """How many more jobs the limit for all queues allows."""
@@ -136,8 +169,8 @@ class Slots:
         with self._lock:
             for run in runs:
                 slots = self.queues[run.worker_queue]
-                if run.outcome is not None or slots.cooling or slots.stale:  # it must not start
-                    self._drop(run, release=True)
+                if run.outcome is not None or slots.cooling or slots.stale or not slots.limit:
+                    self._drop(run, release=True)  # it must not start
                 elif slots.gathering and self._join_chunk(run):
                     pass
                 elif slots.running >= slots.limit or self.stopping:
@@ -284,9 +317,9 @@ class Slots:
         return False
 
     def _close_chunk(self, chunk: Chunk) -> None:
-        gathering = self.queues[chunk.runs[0].worker_queue].gathering
-        if chunk in gathering:
-            gathering.remove(chunk)
+        slots = self.queues.get(chunk.runs[0].worker_queue)
+        if slots is not None and chunk in slots.gathering:
+            slots.gathering.remove(chunk)
             self._in_loop(self._start_chunk, chunk)
 
     def _limit_gathering(self, chunk: Chunk) -> None:
@@ -332,11 +365,17 @@ class Slots:
     def _end(self, run: Run, continues: bool) -> Run | None:
         """Returns the job that gets the slot. `continues` is the answer of `_pass_on`."""
         follower = run.successor
-        late = follower is not None and time.monotonic() > follower.follow_by
-        if follower and (self.stopping or late or not continues or follower.outcome is not None):
+        if follower is not None and not (continues and self._may_follow(follower)):
             self._drop(follower, release=continues)
             follower = None
         return self._leave_slot(run, follower)
+
+    def _may_follow(self, run: Run) -> bool:
+        """Whether the next job of a group lease can take over its predecessor's slot."""
+        slots = self.queues[run.worker_queue]
+        if self.stopping or slots.running > slots.limit:
+            return False
+        return run.outcome is None and time.monotonic() <= run.follow_by
 
     def _pass_on(self, run: Run) -> bool:
         """Has the outcome sent. Returns whether the next job of the same lease may run."""
@@ -363,7 +402,8 @@ class Slots:
         now, slots = time.monotonic(), self.queues[run.worker_queue]
         with self._lock:
             slots.count(now - run.started)
-            if follower is None and slots.waiting and not self.stopping:
+            keeps_slot = slots.running <= slots.limit and not self.stopping
+            if follower is None and slots.waiting and keeps_slot:
                 follower = slots.waiting.popleft()
             if follower is None:
                 slots.running -= 1
@@ -383,8 +423,9 @@ class Slots:
     def cooled(self, runs: Sequence[Run]) -> None:
         """The cool-downs of these jobs no longer keep the worker from claiming."""
         for run in runs:
-            if run in (cooling := self.queues[run.worker_queue].cooling):
-                cooling.remove(run)
+            slots = self.queues.get(run.worker_queue)
+            if slots is not None and run in slots.cooling:
+                slots.cooling.remove(run)
                 self.wants_jobs.set()
 
     def _drop(self, run: Run | None, release: bool) -> None:
@@ -459,7 +500,7 @@ class Slots:
             run.log(logging.ERROR, "is stuck: its handler ignores the abort (%s)", run.reason)
         self.stuck = stuck
         counts = collections.Counter(self.queues[run.worker_queue] for run in stuck)
-        return next((slots for slots, count in counts.items() if count >= slots.limit), None)
+        return next((slots for slots, count in counts.items() if count >= slots.limit > 0), None)
 
     def running(self) -> list[Run]:
         return [run for run in list(self.claimed) if run.started and run.outcome is None]

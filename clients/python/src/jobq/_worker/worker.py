@@ -23,7 +23,7 @@ from .._db.connection import Url
 from .._producer.definition import Definition
 from .._producer.handlers import Definitions
 from .._producer.middleware import JobMiddleware, managers
-from .._producer.pools import Pools, pool_of
+from .._producer.pools import CONCURRENCY, Pools, pool_of
 from ..errors import Snooze
 from . import runner, signals
 from .claims import ClaimOptions, Claims
@@ -78,6 +78,9 @@ class Worker:
     A handler that still runs `stuck_after` seconds after its abort is stuck. If all slots of a
     queue are stuck, the worker stops, and `run` raises `jobq.Stuck`.
 
+    The worker extends its leases and learns of cancellations every `heartbeat_interval` seconds, or
+    after a third of the shortest lease if that is sooner.
+
     The view `jobq.workers` shows `version`, that of the application. The default is the value of
     the environment variable JOBQ_APP_VERSION.
 
@@ -105,6 +108,7 @@ class Worker:
         health: int | None = None,
         stop_after: float = 25,
         stuck_after: float = 10,
+        heartbeat_interval: float = 10,
         prefetch: int = 1000,
         processes: int | None = None,
         poll: bool = False,
@@ -121,9 +125,8 @@ class Worker:
             raise ValueError("prefetch must be 0 or more, and processes 1 or more")
         if groups not in (None, "big", "small"):
             raise ValueError(f'groups is "big" or "small", not {groups!r}')
-        queues = queues or dict.fromkeys(definition.queue for definition in found.values())
-        if not all(n is None or (isinstance(n, int) and n >= 1) for n in queues.values()):
-            raise ValueError("each queue needs a concurrency of 1 or more, as an int")
+        if not (isinstance(heartbeat_interval, int | float) and heartbeat_interval > 0):
+            raise ValueError("heartbeat_interval must be a number of seconds greater than 0")
         if not all(isinstance(s, int | float) and s >= 0 for s in (stop_after, stuck_after)):
             raise ValueError("stop_after and stuck_after are numbers of seconds, 0 or more")
         self.name = name
@@ -134,16 +137,14 @@ class Worker:
         self._stuck_after = stuck_after
         self._processes: Processes | None = None
         if processes is None:
-            self._pools = Pools(
-                ((d.queue, d.pool or pool_of(d.tx)) for d in found.values()), queues
-            )
-            self._slots = Slots(self._pools.slots(), prefetch)
+            self._handler_pools = [(d.queue, d.pool or pool_of(d.tx)) for d in found.values()]
+            self._slots = Slots(prefetch)
             found = {key: one.inside(around_job) for key, one in found.items()}
             for one in found.values():
                 self._mind_pool(one)
         else:
-            self._pools = Pools((), queues)  # each child has its own, and one job at a time
-            self._slots = Slots(self._pools.slots(processes), 0)
+            self._handler_pools = []  # each child has its own, and one job at a time
+            self._slots = Slots(0)
             modules = [source for source in sources if isinstance(source, types.ModuleType)]
             self._processes = Processes(
                 processes,
@@ -155,17 +156,17 @@ class Worker:
             )
             found = self._processes.stand_ins
             self._slots.limit, self._slots.in_thread = 0, self._processes.run
-        for one in found.values():
-            if one.many is not None and one.queue in self._slots.queues:
-                self._slots.queues[one.queue].chunk_size = one.many.size
+        self._default_concurrency = processes or CONCURRENCY
+        self._chunk_sizes = {d.queue: d.many.size for d in found.values() if d.many is not None}
+        self._limits = Limits(until_empty, max_jobs, max_memory)
         # The threads are made at the start, because a fork of the process can come before it.
         self._new_claims = functools.partial(
             Claims,
             definitions=found,
             slots=self._slots,
-            options=ClaimOptions(poll, groups, session_liveness),
+            options=ClaimOptions(poll, groups, session_liveness, heartbeat_interval),
             stuck_after=stuck_after,
-            limits=Limits(until_empty, max_jobs, max_memory),
+            limits=self._limits,
             finish=self._finish,
         )
         self._claims: Claims | None = None
@@ -175,6 +176,31 @@ class Worker:
         self._given_ends: list[float] = []
         self._cancelled: asyncio.CancelledError | None = None
         self._error: Exception | None = None
+        self._exit_reason: str | None = None
+        self.set_queues(
+            dict.fromkeys(d.queue for d in found.values()) if queues is None else queues
+        )
+
+    def set_queues(self, queues: Mapping[str, int | None]) -> None:
+        """Replaces all of the worker's queues and their concurrency, as in the constructor.
+
+        Any thread can call it, before or during `run`. Running jobs finish, and count against the
+        new concurrency. The worker claims from new queues within about a second, and idles if there
+        are none. Invalid queues raise TypeError or ValueError, and change nothing.
+        """
+        if not isinstance(queues, Mapping) or not all(isinstance(name, str) for name in queues):
+            raise TypeError('queues must map names to their concurrency, such as {"mail": 10}')
+        if not all(n is None or (isinstance(n, int) and n >= 1) for n in queues.values()):
+            raise ValueError("each queue needs a concurrency of 1 or more, as an int")
+        pools = Pools(self._handler_pools, dict(queues))
+        self._slots.set_queues(pools.slots(self._default_concurrency), self._chunk_sizes)
+        self._pools = pools
+        if self._claims is not None:
+            self._warn_of_small_pools()
+
+    def _warn_of_small_pools(self) -> None:
+        for warning in self._pools.warnings():
+            log.warning("%s", warning, extra={"worker": self.name})
 
     def run_until_signal(self) -> None:
         """Like `run`, but SIGTERM and SIGINT call `stop()`, and a second SIGINT calls `stop(0)`.
@@ -258,25 +284,35 @@ class Worker:
         refuse_in_child()
         require_real_threads()
         if self._slots.stopping:
+            if self._loop is None:
+                self._exit_reason = "it was asked to stop before it started"
             return
         if self._loop is not None:
             raise RuntimeError("this worker has been started before: make another one")
         self._loop = asyncio.get_running_loop()
         name = self.name or f"{socket.gethostname()}-{os.getpid()}-{uuid.uuid4().hex[:4]}"
         self.name = name
+        try:
+            await self._work(name, self._loop)
+        except Exception as failure:
+            self._error = failure
+        finally:
+            requested = "its task was cancelled" if self._cancelled else "it was asked to stop"
+            self._exit_reason = str(self._error or self._limits.reached or requested)
+            log.info("worker %s has exited: %s", name, self._exit_reason, extra={"worker": name})
+        if error := self._error or self._cancelled:
+            raise error
+
+    async def _work(self, name: str, loop: asyncio.AbstractEventLoop) -> None:
         health = await serve_health(self._health_port, self.health)
         with contextlib.closing(health) if health else contextlib.nullcontext():
             # Tracing libraries can pass the current span on to a new thread.
-            claims = contextvars.Context().run(self._start, name, self._loop)
+            claims = contextvars.Context().run(self._start, name, loop)
             log.info("worker %s has started", name, extra={"worker": name})
-            for warning in self._pools.warnings():
-                log.warning("%s", warning, extra={"worker": name})
+            self._warn_of_small_pools()
             if not self._slots.stopping:
                 await self._outlast_cancel(self._stopped.wait())
             await self._end(claims, self._slots.results)
-        log.info("worker %s has ended", name, extra={"worker": name})
-        if error := self._error or self._cancelled:
-            raise error
 
     def _start(self, name: str, loop: asyncio.AbstractEventLoop) -> Claims:
         results = Results(self._url)
@@ -384,14 +420,17 @@ class Worker:
         connections = [claims.connection, self._slots.results.connection] if claims else []
         causes = [self._error, *(connection.problem for connection in connections)]
         fatal = [str(cause) for cause in causes if cause]
+        if self._exit_reason is not None:
+            fatal = [f"the worker has exited: {self._exit_reason}"]
         if not fatal and not (claims and claims.checked):
             fatal.append("the worker has not connected yet")
         without_child = time.monotonic() - self._slots.limit_since if self._slots.limit == 0 else 0
         if without_child > self._stuck_after:
             fatal.append("no child process has finished its imports")
-        refused = [problem for q in self._slots.queues.values() if (problem := q.problem)]
+        queues = self._slots.active
+        refused = [problem for q in queues.values() if (problem := q.problem)]
         return {
-            "healthy": not fatal and len(refused) < len(self._slots.queues),
+            "healthy": not fatal and (not queues or len(refused) < len(queues)),
             "problems": fatal + refused + [f"{run!r} is stuck" for run in self._slots.stuck],
             "worker": self.name,
             "connected": claims is not None and claims.connection.connected,
