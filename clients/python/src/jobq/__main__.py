@@ -6,10 +6,9 @@ The server is the one of DATABASE_URL, or of the PG variables of the environment
 from __future__ import annotations
 
 import argparse
-import functools
 import importlib
-import logging
 import os
+import pkgutil
 import re
 import signal
 import sys
@@ -17,6 +16,7 @@ import threading
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from ._worker.logs import show_logs
 from ._worker.worker import STOP_GRACE, Worker
 from .errors import Stuck
 
@@ -83,13 +83,19 @@ def worker_options(parsed: Mapping[str, Any]) -> dict[str, Any]:
     return {**options, "queues": dict(parsed["queue"] or ()) or None}
 
 
-def run_command(worker: Worker, prepare_child: Callable[[], None]) -> None:
+def run_command(
+    worker: Worker,
+    *,
+    before_imports: Callable[[], None] | None = None,
+    after_imports: Callable[[], None] | None = None,
+) -> None:
     """Runs the worker of a command, which owns its process.
 
-    Each child process calls `prepare_child` first, so that function must be one for pickle.
+    Each child process calls the two functions around its imports, so they must be picklable.
     """
     if worker._processes is not None:
-        worker._processes.imports.prepare = prepare_child
+        worker._processes.imports.before = before_imports
+        worker._processes.imports.after = after_imports
     if threading.current_thread() is not threading.main_thread():  # as call_command can be
         return worker.run()
     try:
@@ -106,16 +112,22 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m jobq", description=__doc__)
     parser.add_argument("modules", nargs="+", metavar="MODULE")
     add_worker_arguments(parser)
+    parser.add_argument(
+        "--around-job",
+        action="append",
+        default=[],
+        metavar="MODULE:FUNCTION",
+        help="run this middleware around every job; repeat it for more, outermost first",
+    )
     parsed = parser.parse_args()
-    line = "%(asctime)s %(levelname)s %(message)s"
-    show_logs = functools.partial(logging.basicConfig, level=logging.INFO, format=line)
-    show_logs()
     sys.path.insert(0, "")
     modules = [importlib.import_module(name) for name in parsed.modules]
+    around_job = [pkgutil.resolve_name(name) for name in parsed.around_job]
+    show_logs()
     url = os.environ.get("DATABASE_URL", "")
-    worker = Worker(url, jobs=modules, **worker_options(vars(parsed)))
+    worker = Worker(url, jobs=modules, around_job=around_job, **worker_options(vars(parsed)))
     signal.signal(signal.SIGTERM, lambda *_: worker.stop())  # one can still come after its end
-    run_command(worker, show_logs)
+    run_command(worker, after_imports=show_logs)
 
 
 if __name__ == "__main__":

@@ -31,8 +31,9 @@ class Imports:
         definitions: Definitions,
         around_job: Iterable[JobMiddleware],
     ) -> None:
-        # For the commands: a function that a child calls before it imports the jobs.
-        self.prepare: Callable[[], None] | None = None
+        # For the commands: functions that a child calls before and after it imports the jobs.
+        self.before: Callable[[], None] | None = None
+        self.after: Callable[[], None] | None = None
         main = sys.modules["__main__"]
         self._main_name: str | None = getattr(main.__spec__, "name", None)
         self._main_path: str | None = getattr(main, "__file__", None)
@@ -50,11 +51,13 @@ class Imports:
         os.environ[NO_WORKER] = "all"
         try:
             self._import_main()
-            if self.prepare is not None:
-                self.prepare()
+            if self.before is not None:
+                self.before()
             for name in self._modules:
                 importlib.import_module(name)
             around = [pickle.loads(middleware) for middleware in self._around_job]
+            if self.after is not None:
+                self.after()
             return {key: pickle.loads(one)().inside(around) for key, one in self._origins.items()}
         finally:
             os.environ[NO_WORKER] = str(os.getpid())

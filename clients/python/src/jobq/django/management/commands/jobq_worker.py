@@ -126,4 +126,4 @@ class Command(BaseCommand):
             handler.origin = functools.partial(_handler_of_child, backend.alias, release_unknown)
             kind = ReloadingWorker if parsed["reload"] else Worker
             worker = kind(lambda: url_of(backend.database), jobs=[handler], **options)
-            run_command(worker, prepare_child)
+            run_command(worker, before_imports=prepare_child)

@@ -1,0 +1,40 @@
+"""Logging and middleware of `python -m jobq`."""
+
+import subprocess
+import sys
+
+import pytest
+
+APP = """
+import logging, sys, jobq
+
+{setup}
+
+def announce(job):
+    logging.getLogger("shop").info("priority %d", job.priority)
+    yield
+
+@jobq.job(queue="{queue}")
+def work(payload): ...
+"""
+
+
+def run_worker(folder, queue, setup, *options):
+    (folder / "app.py").write_text(APP.format(setup=setup, queue=queue))
+    command = [sys.executable, "-m", "jobq", "app", "--until-empty", *options]
+    return subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=120)
+
+
+@pytest.mark.parametrize("options", [["--heartbeat-interval", "0.5"], ["--processes", "1"]])
+def test_the_application_provides_logging_and_middleware(db, queue, tmp_path, options):
+    db.execute("SELECT jobq.enqueue(%s, name => 'work', priority => 7)", [queue])
+    setup = "logging.basicConfig(level='INFO', stream=sys.stdout, format='APP %(message)s')"
+    worker = run_worker(tmp_path, queue, setup, "--around-job", "app:announce", *options)
+    assert worker.stderr == ""
+    assert "APP worker " in worker.stdout
+    assert "APP priority 7" in worker.stdout
+
+
+def test_without_a_log_handler_the_command_prints_why_it_exits(queue, tmp_path):
+    setup = "import logging.config; logging.config.dictConfig({'version': 1})"
+    assert "has exited: its queues are empty" in run_worker(tmp_path, queue, setup).stderr
