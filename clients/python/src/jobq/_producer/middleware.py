@@ -63,17 +63,20 @@ def _inside(
 ) -> Iterator[None]:
     """An error of the block is raised whatever the middleware does, unless it raises another."""
     raised = None
-    with contextlib.ExitStack() as stack:
-        for middleware in added:
-            stack.enter_context(middleware(argument))
-        try:
-            yield
-        except BaseException as error:
-            raised = error
-            if fails(error):
-                raise
-    if raised is not None:
-        raise raised
+    try:
+        with contextlib.ExitStack() as stack:
+            for middleware in added:
+                stack.enter_context(middleware(argument))
+            try:
+                yield
+            except BaseException as error:
+                raised = error
+                if fails(error):
+                    raise
+        if raised is not None:
+            raise raised
+    finally:
+        del raised  # a cycle through its traceback would keep the handler's locals alive
 
 
 @contextlib.contextmanager
@@ -91,8 +94,8 @@ def around_run(run: Run) -> Iterator[None]:
             if run.reason != "timeout":
                 raise
             # The handler's error only tells of the abort, but its stack shows where it was.
-            timeout = TimeoutError(f"{run.name} has timed out")
-            raise timeout.with_traceback(error.__traceback__) from None
+            message = f"{run.name} has timed out"
+            raise TimeoutError(message).with_traceback(error.__traceback__) from None
 
 
 @contextlib.contextmanager

@@ -187,6 +187,7 @@ class Run:
         "successor",
         "suspended",
         "task",
+        "task_error",
         "token",
         "transaction",
         "worker_queue",
@@ -229,6 +230,7 @@ class Run:
         self.token = token
         self.steps: dict[str, Any] | None = None
         self.step_error: Exception | None = None  # a step ran, but its result can never be stored
+        self.task_error: BaseException | None = None  # kept by a framework adapter for `after`
         self.lease = 0.0  # its length in seconds
         self.lease_end = float("inf")
         self.deadline: float | None = None
@@ -287,6 +289,22 @@ class Run:
         """Raises `step_error` again, in case the handler has caught it."""
         if self.step_error is not None:
             raise self.step_error
+
+    def drop_errors(self) -> None:
+        """Frees a failed handler's locals, once its outcome has been reported.
+
+        Tracebacks hold those locals in reference cycles, some of them inside asgiref, and the
+        garbage collector may not run for many jobs.
+        """
+        errors = [self.task_error]
+        self.task_error = self.step_error = None
+        while errors:
+            error = errors.pop()
+            if error is not None and error.__traceback__ is not None:
+                error.__traceback__ = None
+                errors += [error.__cause__, error.__context__]
+                if isinstance(error, BaseExceptionGroup):
+                    errors += error.exceptions
 
     def limit(self) -> float:
         """When the handler has to stop: at its deadline, or when a lease that it needs ends."""

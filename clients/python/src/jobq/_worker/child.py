@@ -101,6 +101,8 @@ class _Child:
     def _run_jobs(self) -> None:
         while (run := self._runs.get()) is not None:
             outcome = django_orm.call_isolated(functools.partial(self._perform, run))
+            run.payload = None
+            run.drop_errors()
             _flush()
             too_large = self._max_memory is not None and resident_bytes() > self._max_memory
             self._current = None

@@ -395,7 +395,10 @@ class Slots:
         if run.definition.after is not None:
             run.definition.after(run)
         run.payload = None  # the outcome may have to wait for the server
-        return type(outcome) is Complete and not run.gone
+        if type(outcome) is not Complete:
+            run.drop_errors()
+            return False
+        return not run.gone
 
     def _leave_slot(self, run: Run, follower: Run | None) -> Run | None:
         """Gives the slot to the follower or a job that waits. Returns it if it is to be started."""

@@ -105,7 +105,6 @@ class _Attempt:
     def __init__(self, backend: Backend, run: Run) -> None:
         self._backend = backend
         self._run = run
-        self._error: BaseException | None = None
         try:
             self._task = import_task(run.name)
         except Exception as error:
@@ -119,6 +118,14 @@ class _Attempt:
         definition.describe = self._describe
         return definition
 
+    @property
+    def _error(self) -> BaseException | None:
+        """The exception with which the task has failed, if any."""
+        if self._run.task_error is None:
+            return None
+        error = ungrouped(self._run.task_error)
+        return None if isinstance(error, Snooze | asyncio.CancelledError) else error
+
     def _describe(self, error: BaseException) -> str | None:
         return _stored.error_text(error) if error is self._error else None
 
@@ -130,7 +137,7 @@ class _Attempt:
         return self._backend.result_of(job, self._run.payload)
 
     def _call(self, payload: Any, job: Job) -> Any:
-        self._error = None  # an atomic task runs again after a conflict
+        self._run.task_error = None  # an atomic task runs again after a conflict
         try:
             result = self._result()
             signals.task_started.send(type(self._backend), task_result=result)
@@ -139,11 +146,8 @@ class _Attempt:
             if inspect.isawaitable(value):  # an async def under an ordinary decorator
                 value = async_to_sync(_awaited)(value)
             return self._pack(value)
-        except BaseException as raised:
-            error = ungrouped(raised)
-            if isinstance(error, Snooze | asyncio.CancelledError):
-                raise
-            self._error = error
+        except BaseException as error:
+            self._run.task_error = error
             raise
 
     def _pack(self, value: Any) -> Any:

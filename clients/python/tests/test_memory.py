@@ -1,0 +1,50 @@
+"""A failed handler's locals are freed without the garbage collector."""
+
+import contextlib
+import gc
+import logging
+import weakref
+
+import pytest
+from conftest import until, working
+
+import jobq
+
+
+class Data:
+    pass
+
+
+def passes(job):
+    yield
+
+
+def swallows(job):
+    with contextlib.suppress(ValueError):
+        yield
+
+
+@pytest.mark.parametrize("middleware", [[], [passes], [swallows]])
+def test_failed_handlers_free_their_locals(db, queue, jobs, middleware, monkeypatch, request):
+    alive = weakref.WeakSet()
+
+    @jobq.job(queue=queue, max_attempts=1)
+    def fail(in_step, job):
+        data = Data()
+        alive.add(data)
+        if in_step:
+            job.step("unstorable", lambda: float("nan"))
+        raise ValueError("no")
+
+    @jobq.job(queue=queue, max_attempts=1)
+    async def fail_async(payload, job):
+        fail(False, job)
+
+    monkeypatch.setattr(logging.getLogger("jobq"), "disabled", True)  # pytest keeps log records
+    gc.disable()
+    request.addfinalizer(gc.enable)
+    fail.enqueue_many(db, [False, True])
+    fail_async.enqueue(db, None)
+    with working(fail, fail_async, around_job=middleware):
+        assert jobs.states() == ["dead"] * 3
+        until(lambda: not alive)
