@@ -68,6 +68,7 @@ def test_create_queue_has_all_settings_and_changes_only_those_that_it_names(db, 
         " FROM pg_proc WHERE proname = 'create_queue'"
     )
     settings = {name: kind.replace("integer", "int") for name, kind in db.execute(sql)}
+    del settings["reset"]  # the library derives it from the options that are None
     assert {name: type_of(name) for name in QueueOptions.__annotations__} == settings
     jobq.create_queue(db, queue, aging=True, events=["dead"])
     sql = "SELECT backoff, aging, events FROM jobq.queues WHERE queue = %s"

@@ -168,6 +168,18 @@ class Codec:
             return self._parse
         return lambda value: self._adapter.validate_json(json.dumps(value))
 
+    def _dump(self, payload: Any, name: str) -> bytes:
+        """pydantic refuses a lone surrogate without saying where it is, or replaces it in a key."""
+        options = {"by_alias": True, "round_trip": True, "warnings": False}
+        try:
+            written: bytes = self._adapter.dump_json(payload, **options)
+        except ValueError:
+            _check_strings(self._adapter.dump_python(payload, **options), name)
+            raise
+        if "\N{REPLACEMENT CHARACTER}".encode() in written:
+            _check_strings(self._adapter.dump_python(payload, **options), name)
+        return written
+
     def write(self, payload: Any, name: str = "payload") -> str:
         """Returns the JSON text. Raises TypeError or ValueError if the payload would not arrive.
 
@@ -177,13 +189,7 @@ class Codec:
             text = to_jsonb(payload, name)
             arrives = payload if self._parse else _text.from_json(text)
         else:
-            options = {"by_alias": True, "round_trip": True, "warnings": False}
-            try:
-                written = self._adapter.dump_json(payload, **options)
-            except ValueError:  # pydantic refuses a lone surrogate without saying where it is
-                _check_strings(self._adapter.dump_python(payload, **options), name)
-                raise
-            text = to_jsonb(json.loads(written), name)
+            text = to_jsonb(json.loads(self._dump(payload, name)), name)
             arrives = self._adapter.validate_json(text)
         if not _same(payload, arrives):
             raise TypeError(
