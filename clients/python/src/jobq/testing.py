@@ -169,9 +169,21 @@ def _run_in_worker(url: Url, found: Definitions, queues: list[str], ahead: Inter
         _wait_idle(db, worker, queues, ahead)
 
 
+def _use_read_committed(db: psycopg.Connection[Any]) -> None:
+    """jobq.wait_idle needs this level, but cannot run in a transaction block that would set it."""
+    sql = "SELECT pg_backend_pid(), current_setting('default_transaction_isolation')"
+    pid, isolation = db.execute(sql).fetchall()[0]
+    if isolation == "read committed":
+        return
+    if pid != db.info.backend_pid:  # a pooler would pass the setting on to its other clients
+        raise RuntimeError("run_all needs a direct connection unless READ COMMITTED is the default")
+    db.execute("SET default_transaction_isolation = 'read committed'")
+
+
 def _wait_idle(
     db: psycopg.Connection[Any], worker: Worker, queues: list[str], ahead: Interval | None
 ) -> None:
+    _use_read_committed(db)
     db.execute(_CREATE, [queues])
     sql = "SELECT (jobq.clock() + %s::text::interval)::text"
     (until,) = db.execute(sql, [None if ahead is None else _text.interval(ahead)]).fetchall()[0]
