@@ -244,7 +244,7 @@ import concurrent.futures, jobq.__main__, time
 def hang(payload):
     concurrent.futures.ThreadPoolExecutor().submit(time.sleep, 600).result()
 
-jobq.__main__.run_command(jobq.Worker(jobs=[hang], queues={{"{queue}": 1}}, stuck_after=0), print)
+jobq.__main__.run_command(jobq.Worker(jobs=[hang], queues={{"{queue}": 1}}, stuck_after=0))
 """
     db.execute("SELECT jobq.enqueue(%s, name => 'hang', timeout => '1 s')", (queue,))
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, timeout=60)

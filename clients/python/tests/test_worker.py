@@ -50,6 +50,7 @@ def test_a_job_shows_only_what_a_handler_needs(db, queue, jobs):
     def look(payload, job):
         public = {name: getattr(job, name) for name in dir(job) if not name.startswith("_")}
         assert public.pop("token") > 0
+        assert public.pop("enqueued_at").tzinfo is not None
         return {name: "method" if callable(value) else value for name, value in public.items()}
 
     job_id = look.enqueue(db, [1], max_attempts=7, headers={"a": "b"}, group_key="g")
@@ -62,6 +63,7 @@ def test_a_job_shows_only_what_a_handler_needs(db, queue, jobs):
         "payload": [1],
         "attempt": 1,
         "max_attempts": 7,
+        "priority": 1000,
         "headers": {"a": "b"},
         "group_key": "g",
         "reason": None,
