@@ -17,7 +17,7 @@ type JobFilter struct {
 	Has       any    // the payload contains this JSON value, as with PostgreSQL's @> operator
 	HasText   string // a string or number in the payload contains this text, ignoring case
 	ErrorKind string // an error_kind of the view jobq.dead_letters; needs the State "dead"
-	PageSize  int    // jobs per page, up to 1000; the default is 50
+	PageSize  int    // jobs per page, up to 1000; the default is 100
 }
 
 // ListJobs iterates over a queue's jobs, one state after the other: waiting jobs roughly in the
@@ -41,7 +41,7 @@ func ListJobsPage(
 	}
 	a.add("queue", "text", queue)
 	// The server limits how many jobs one call examines, so filling a page can take several.
-	for size := cmp.Or(filter.PageSize, 50); ; {
+	for size := cmp.Or(filter.PageSize, 100); ; {
 		a.add("max_jobs", "int", fmt.Sprint(size-len(jobs)))
 		if cursor != "" {
 			a.add("start_after", "text", cursor)

@@ -18,5 +18,6 @@ func ResumeGroup(ctx context.Context, db DB, queue, key string) error {
 // runs again first. With "skip", it stays dead. The server returns SQLSTATE 55000 if the group is
 // not blocked.
 func UnblockGroup(ctx context.Context, db DB, queue, key, head string) error {
-	return execute(ctx, db, "jobq.unblock_group($1, $2, $3)", queue, key, head)
+	_, err := ifQueueExists(ctx, db, queue, nil, "jobq.unblock_group($1, $2, $3)", queue, key, head)
+	return err
 }

@@ -83,6 +83,13 @@ func Retry(ctx context.Context, db DB, id int64) (retried bool, err error) {
 	return retried, err
 }
 
+// Rerun enqueues a copy of a completed, cancelled or expired job, and returns the new id. The
+// server refuses any other job, and one that had dependencies or whose payload was not kept.
+func Rerun(ctx context.Context, db DB, id int64) (newID int64, err error) {
+	err = db.QueryRow(ctx, "SELECT jobq.rerun($1)", id).Scan(&newID)
+	return newID, withHint(err)
+}
+
 // WaitJob returns the job when it has ended, or ErrNotFound, or the error of the context. A job
 // cannot start before the transaction that has enqueued it commits.
 //
@@ -131,7 +138,7 @@ func AlterJob(ctx context.Context, db DB, id int64, changes JobChanges) error {
 		MaxAttempts(changes.MaxAttempts)(a)
 	}
 	call, values := a.call()
-	return execute(ctx, db, call, values...)
+	return withHint(db.QueryRow(ctx, "SELECT "+call+"::text", values...).Scan(new(*string)))
 }
 
 // DeleteJobs deletes waiting, dead and finished jobs. It returns one status per id: "ok",

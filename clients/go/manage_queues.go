@@ -58,6 +58,7 @@ type QueueInfo struct {
 	Paused         bool          `json:"paused"`
 	PauseReason    string        `json:"pause_reason"`
 	OldestReadyAge time.Duration `json:"oldest_ready_age"` // whole seconds; zero if none is ready
+	CompletedTotal int64         `json:"completed_total"`  // since PostgreSQL started
 	JobCounts
 	QueueSettings
 }

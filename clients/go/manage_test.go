@@ -87,6 +87,16 @@ func TestRunningJobsCountAgainstANewConcurrency(t *testing.T) {
 		"SELECT string_agg(result::text, '') FROM jobq.jobs WHERE queue = $1 AND payload = '2'", name)
 }
 
+func TestRunAllWhereTheDefaultIsSerializable(t *testing.T) {
+	name := queue(t, "")
+	kind := jobq.Define[int]("echo", name)
+	w := jobq.NewWorker("default_transaction_isolation=serializable", jobq.Queues{name: 1})
+	jobq.Handle(w, kind, func(_ context.Context, n int, _ *jobq.Job) (any, error) { return n, nil })
+	id, _ := kind.Enqueue(ctx, pool, 7)
+	equal(t, "error", w.RunAll(ctx, 0), nil)
+	equal(t, "state", value(t, "SELECT state FROM jobq.job($1)", id), "completed")
+}
+
 func TestAWorkerSaysWhyItHasExited(t *testing.T) {
 	log := logged(t)
 	w := worker(t, jobq.Queues{queue(t, ""): 1}, jobq.Log(log))

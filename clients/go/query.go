@@ -34,11 +34,6 @@ func rowAsJSON(intervals ...string) string {
 	return "to_jsonb(v) || jsonb_build_object(" + strings.Join(pairs, ", ") + ")"
 }
 
-// execute runs a call of a SQL function, and discards its result.
-func execute(ctx context.Context, db DB, call string, values ...any) error {
-	return withHint(db.QueryRow(ctx, "SELECT "+call+"::text", values...).Scan(new(*string)))
-}
-
 // ifQueueExists evaluates a SQL expression and scans its value into result, unless result is nil.
 // If the queue is missing and the role may create it, ifQueueExists returns false instead, without
 // a server error that would abort the application's transaction. For other roles, the expression

@@ -115,6 +115,13 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 		return err
 	}
 	defer func() { _ = conn.Close(context.Background()) }()
+	// jobq.wait_idle needs READ COMMITTED, and cannot run inside BEGIN. The condition keeps the
+	// setting from leaking through a pooler, which reports another process id.
+	const isolate = `SELECT set_config('default_transaction_isolation', 'read committed', false)
+		WHERE pg_backend_pid() = $1::bigint`
+	if _, err := conn.Exec(ctx, isolate, int64(conn.PgConn().PID())); err != nil {
+		return err
+	}
 
 	// A worker runs only once, so another one with the same handlers does it.
 	log := firstError{w.log, make(chan error, 1)}

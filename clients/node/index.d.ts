@@ -284,6 +284,12 @@ export function cancel(
 export function retry(db: Connection, id: string): Promise<boolean>;
 
 /**
+ * Enqueues a copy of a completed, cancelled or expired job, and returns the new id. The server
+ * refuses any other job, and one that had dependencies or whose payload was not kept.
+ */
+export function rerun(db: Connection, id: string): Promise<string>;
+
+/**
  * Returns the job when it has ended, or null if there is none. After the timeout, by default 30000
  * milliseconds, it throws an error with the name TimeoutError.
  */
@@ -464,6 +470,8 @@ export interface QueueInfo {
 	paused: boolean;
 	pauseReason: string | null;
 	counts: JobCounts;
+	/** How many jobs have completed since PostgreSQL started. */
+	completedTotal: number;
 	/** How long the oldest ready job has waited, in milliseconds, rounded down to seconds. */
 	oldestReadyAge: number | null;
 	/** Can be passed to createQueue(). */

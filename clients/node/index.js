@@ -2,7 +2,7 @@
 
 const { defineJob, closeBatch, signal } = require('./src/define');
 const { getJob, listJobs, listJobsPage, findJob, waitJob, explainJob } = require('./src/jobs');
-const { cancel, retry, retryDeadJobs, alterJob, deleteJobs } = require('./src/jobs');
+const { cancel, retry, rerun, retryDeadJobs, alterJob, deleteJobs } = require('./src/jobs');
 const { countJobs, getQueue, listQueues } = require('./src/queues');
 const { createQueue, pauseQueue, resumeQueue, purgeQueue, dropQueue } = require('./src/queues');
 const { pauseGroup, resumeGroup, unblockGroup } = require('./src/groups');
@@ -25,6 +25,7 @@ module.exports = {
 	findJob,
 	cancel,
 	retry,
+	rerun,
 	retryDeadJobs,
 	alterJob,
 	deleteJobs,

@@ -114,6 +114,10 @@ async function retry(db, id) {
 	return (await valueOf(db, RETRY, [jobId(id)])) === 'ok';
 }
 
+async function rerun(db, id) {
+	return valueOf(db, 'SELECT jobq.rerun($1::text::bigint)::text AS value', [jobId(id)]);
+}
+
 // It asks up to twice a second. The procedure jobq.wait_job cannot run in a transaction, and would
 // occupy a connection of the pool.
 async function waitJob(db, id, { timeout = 30000, ...unknown } = {}) {
@@ -172,6 +176,7 @@ module.exports = {
 	findJob,
 	cancel,
 	retry,
+	rerun,
 	waitJob,
 	retryDeadJobs,
 	deleteJobs,

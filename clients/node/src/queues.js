@@ -28,6 +28,7 @@ function settingMember(option) {
 const COUNTS = `json_build_object(${STATES.map((state) => `'${state}', q.${state}`).join()})`;
 const INFO = `json_build_object('name', q.queue, 'paused', q.paused, 'pauseReason', q.pause_reason,
 	'counts', ${COUNTS}, 'oldestReadyAge', ${milliseconds('q.oldest_ready_age')},
+	'completedTotal', q.completed_total,
 	'settings', json_build_object(${SETTINGS.map(settingMember).join()}))`;
 
 // Returns the value of a JSON expression for one queue, or null if the queue is unused.

@@ -255,6 +255,7 @@ const summarize = (info) =>
 		name: info.name,
 		paused: info.paused,
 		ready: info.counts.ready,
+		completed_total: info.completedTotal,
 		max_attempts: info.settings.maxAttempts,
 		rate_limit: info.settings.rateLimit,
 		lease: info.settings.lease,

@@ -388,6 +388,7 @@ def summary(call: str, value: Any) -> Any:
             "name": value.name,
             "paused": value.paused,
             "ready": value.counts["ready"],
+            "completed_total": value.completed_total,
             "max_attempts": value.settings["max_attempts"],
             "rate_limit": value.settings["rate_limit"],
             "lease": value.settings["lease"] // MILLISECOND,

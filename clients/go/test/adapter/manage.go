@@ -37,6 +37,7 @@ func queueSummary(q *jobq.QueueInfo) any {
 	return object{
 		"name": q.Name, "paused": q.Paused, "ready": q.Ready, "max_attempts": q.MaxAttempts,
 		"rate_limit": rateLimit, "lease": q.Lease.Milliseconds(), "has_oldest": q.OldestReadyAge > 0,
+		"completed_total": q.CompletedTotal,
 	}
 }
 
@@ -58,6 +59,8 @@ func manage(db jobq.DB, c command, id int64) (any, error) {
 		return nil, jobq.ResumeGroup(ctx, db, c.Queue, c.Key)
 	case "unblock_group":
 		return nil, jobq.UnblockGroup(ctx, db, c.Queue, c.Key, "retry")
+	case "rerun":
+		return jobq.Rerun(ctx, db, id)
 	case "unschedule":
 		return jobq.Unschedule(ctx, db, c.Key)
 	case "alter_job":

@@ -198,7 +198,7 @@ def list_jobs_page(
     has: object = None,
     has_text: str | None = None,
     error_kind: str | None = None,
-    page_size: int = 50,
+    page_size: int = 100,
     cursor: str | None = None,
 ) -> JobPage | Awaitable[JobPage]:
     """Returns one page of `list_jobs`. Only the last page has fewer than `page_size` jobs.
@@ -298,6 +298,16 @@ def retry(db: object, job_id: int) -> bool | Awaitable[bool]:
         " WHERE state IN ('dead', 'delayed')"
     )
     return drivers.run(db, sql, [_id(job_id)], lambda rows: bool(rows) and rows[0][0] == "ok")
+
+
+@sync_or_async
+def rerun(db: object, job_id: int) -> int | Awaitable[int]:
+    """Enqueues a copy of a completed, cancelled or expired job, and returns the new id.
+
+    The server refuses any other job, and one that had dependencies or whose payload was not kept.
+    """
+    sql = f"SELECT jobq.rerun({_ID})::text"
+    return drivers.run(db, sql, [_id(job_id)], lambda rows: int(rows[0][0]))
 
 
 @sync_or_async

@@ -85,19 +85,29 @@ class QueueInfo:
 
     `oldest_ready_age` has whole seconds, and is None if no job is ready. `settings` can be passed
     to `create_queue`: durations are timedeltas, and a limit that is not set is None.
+    `completed_total` counts the jobs that have completed since PostgreSQL started.
     """
 
     name: str
     paused: bool
     pause_reason: str | None
     counts: JobCounts
+    completed_total: int
     oldest_ready_age: datetime.timedelta | None
     settings: QueueOptions
 
 
 _STATES = list(JobCounts.__annotations__)
 _SETTINGS = [name for name in QueueOptions.__annotations__ if name != "on_conflict"]
-_COLUMNS = ["queue", "paused", "pause_reason", "oldest_ready_age", *_STATES, *_SETTINGS]
+_COLUMNS = [
+    "queue",
+    "paused",
+    "pause_reason",
+    "oldest_ready_age",
+    "completed_total",
+    *_STATES,
+    *_SETTINGS,
+]
 
 
 def _select(columns: list[str]) -> str:
