@@ -99,6 +99,9 @@ SELECT jobq.create_queue('declared', reset => '{concurrency,lease,backoff}'), pg
 SELECT outcome(format('SELECT jobq.create_queue(%L, %s)', queue, args))
 	FROM unnest('{declared,undeclared}'::text[]) queue,
 		unnest(ARRAY[$$reset => '{paused}'$$, $$max_attempts => 3, reset => '{max_attempts}'$$]) args;
+SELECT jobq.create_queue('declared', rate_limit => 5, rate_burst => 3, alert_dead => 1, alert_dead_interval => '1 h');
+SELECT jobq.create_queue('declared', reset => '{rate_limit,alert_dead}');
+SELECT num_nulls(rate_limit, rate_burst, alert_dead, alert_dead_interval) FROM jobq.queues WHERE queue = 'declared';
 SELECT jobq.drop_queue('declared');
 
 -- alter_queue: null leaves a setting, reset puts it back.

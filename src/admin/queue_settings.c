@@ -176,6 +176,11 @@ queue_settings_reset(QueueSettings *settings, const QueueSettings *given, ArrayT
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 							errmsg("setting \"%s\" is both given and reset", name)));
 		settings->value[s] = standard_value(s, &settings->isnull[s]);
+		/* A setting that cannot exist without this one goes with it. */
+		if (s == SETTING_RATE_LIMIT && given->isnull[SETTING_RATE_BURST])
+			settings->isnull[SETTING_RATE_BURST] = true;
+		if (s == SETTING_ALERT_DEAD && given->isnull[SETTING_ALERT_DEAD_INTERVAL])
+			settings->isnull[SETTING_ALERT_DEAD_INTERVAL] = true;
 	}
 }
 

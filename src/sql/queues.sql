@@ -73,7 +73,8 @@ Arguments:
   more) or, with an interval (1 ms .. 100 years), when this many jobs died within it [no alert]
 - on_conflict: what happens to an existing queue. With NULL, it gets the settings that the call
   gives, and keeps all others. With `keep`, it keeps its settings, and `error` raises 42710
-- reset: the names of settings to put back to their defaults, for example to remove a limit
+- reset: the names of settings to put back to their defaults, for example to remove a limit.
+  Resetting rate_limit also resets rate_burst, and alert_dead also resets alert_dead_interval
 
 A change of an existing queue needs the privileges of alter_queue(). A call that changes nothing
 takes no lock.
