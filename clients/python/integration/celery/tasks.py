@@ -6,8 +6,9 @@ import time
 
 import jobq.celery
 import psycopg
-from celery import chord
+from celery import chord, signals
 from celery.exceptions import Ignore, Reject
+from celery.worker.request import Request
 from kombu import Exchange, Queue
 from kombu.common import Broadcast
 from shop import app
@@ -120,3 +121,24 @@ def continued(self, how):
         if how == "retry":
             raise self.retry(countdown=0.01)
         raise self.replace(chord([add.s(1, 2)], total.s()) if how == "chord" else add.s(1, 2))
+
+
+@app.task
+def shut_down_cold():
+    signal.raise_signal(signal.SIGQUIT)
+
+
+def acknowledge_at_once(task, app, consumer):
+    """A strategy that, like celery-batches, never sends its requests to the pool."""
+
+    def handle(message, *_, **__):
+        request = Request(message, app=app, task=task)
+        signals.task_received.send(sender=consumer, request=request)
+        message.ack()
+
+    return handle
+
+
+@app.task(Strategy="tasks:acknowledge_at_once")
+def self_acknowledging():
+    pass

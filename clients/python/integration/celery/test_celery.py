@@ -316,7 +316,11 @@ def test_a_session_of_sqlalchemy_sends_a_first_task_with_a_countdown():
 @pytest.mark.versions
 def test_what_continues_a_task_is_not_rolled_back(how):
     result = tasks.continued.delay(how)
-    assert value(result) == 3
+    if how == "retry":
+        # In Celery's database backend, a late RETRY state can overwrite the final result.
+        until(lambda: len(jobs(result)) == 3)
+    else:
+        assert value(result) == 3
     until(lambda: set(jobs(result)) == {("completed",)})
 
 
@@ -449,6 +453,20 @@ def test_a_cold_shutdown_returns_tasks_at_once_and_a_warm_one_waits(start):
     tasks.mark("stop go")
     assert worker.wait(LIMIT) == 0
     assert jobs(running) == [("completed",)]
+
+
+@pytest.mark.versions
+def test_a_task_that_gevent_kills_at_shutdown_is_not_completed(start):
+    running = tasks.hold.apply_async(["killed greenlet"], queue="greenlets")
+    worker = worker_of(start, "greenlets", "-P", "gevent", "-c", "2")
+    until(lambda: marks("killed greenlet"))
+    tasks.shut_down_cold.apply_async(queue="greenlets")
+    worker.wait(LIMIT)
+    assert jobs(running) == [("ready",)]
+
+
+def test_a_task_with_its_own_strategy_is_completed():
+    becomes(tasks.self_acknowledging.delay(), "completed")
 
 
 def test_leases_are_extended_while_a_greenlet_blocks():

@@ -30,12 +30,13 @@ _node_names: dict[int, str] = {}  # by process id, so that a pool process does n
 class Delivery(Run):
     """A job whose message is with a consumer, or waits for one."""
 
-    __slots__ = ("claimed", "request", "task_outcome")
+    __slots__ = ("claimed", "dispatched", "request", "task_outcome")
 
     def __init__(self, *columns: Any) -> None:
         super().__init__(*columns)
         self.claimed: set[Delivery]  # the jobs whose leases are extended together with this one
         self.request: Any = None  # Celery's record of the task
+        self.dispatched = False  # sent to the pool; celery-batches, for one, runs tasks by itself
         self.task_outcome: Outcome | None = None  # set when the task succeeds or fails
 
     def has_expired(self) -> bool:
@@ -55,13 +56,13 @@ class Delivery(Run):
         """Celery also acknowledges failed and revoked tasks, so this does not imply success."""
         if self.task_outcome is not None:
             return self.task_outcome
-        if self.request is None:
-            return REVOKED if self._was_revoked_on_arrival() else DONE
+        if self.request is None or not self.dispatched:
+            return REVOKED if self._is_revoked() else DONE
         acknowledged_early = self.request.time_start and not self.request.task.acks_late
         return DONE if acknowledged_early else REVOKED
 
-    def _was_revoked_on_arrival(self) -> bool:
-        """Celery discards such a task without sending the signal task_received."""
+    def _is_revoked(self) -> bool:
+        """Whether the worker has a record that this task was revoked or has expired."""
         if self.name is None:  # not a task
             return self.reason == "cancelled"
         from celery.worker import state
@@ -136,6 +137,7 @@ def _execute(delivery: Delivery, request: Any, pool: Any) -> None:
     With prefork, it waits in a buffer that the event loop writes to the children. The other pools
     run it in this process, and call `on_accepted` just before.
     """
+    delivery.dispatched = True
     if not pool.uses_semaphore:
         request.on_accepted = functools.partial(_accept, delivery, request)
     job = type(request).execute_using_pool(request, pool)
@@ -174,7 +176,10 @@ def _give_back_if_expired(delivery: Delivery, request: Any) -> bool:
 
 def _on_success(delivery: Delivery, request: Any, result: Any, **kwargs: Any) -> Any:
     """The pool calls this for failed tasks, too. Celery passes those on to `on_failure`."""
-    failed, _, _ = result
+    failed, _, runtime = result
+    if failed is False and runtime is None:
+        # The gevent pool reports a killed task this way, for example in a cold shutdown.
+        return request.reject(requeue=True)
     if not failed and not request.acknowledged:
         delivery.task_outcome = DONE
     return type(request).on_success(request, result, **kwargs)
