@@ -186,7 +186,7 @@ func (w *Worker) runChunk(first *Job, m *many) {
 	var members []*member
 	start := time.Now()
 	for _, lease := range c.leases {
-		if w.stopping || q.cooling > 0 {
+		if w.stopping || q.cooling > 0 || q.slots == 0 {
 			w.abort(lease[0], "stop")
 		}
 		w.abortIfExpired(lease[0], start)

@@ -152,6 +152,7 @@ func (w *Worker) claimJobs() {
 	looked := false            // it is time for a claim that does not wait
 	idle := false              // a claim has waited in vain, and no job has come since
 	woken := false             // the wait of the idle worker has just ended because of a job
+	queueCount := 0
 	started, reported := time.Now(), time.Time{}
 	for {
 		if within(w.over, 0, nil) {
@@ -164,7 +165,9 @@ func (w *Worker) claimJobs() {
 			continue
 		}
 		// During trouble there is no report, because its success would count as the end of it.
-		if time.Since(reported) >= reportEvery && w.claims.pause == 0 && !woken {
+		// Without queues, however, there is no claim that could end it.
+		mayReport := w.claims.pause == 0 || queueCount == 0
+		if time.Since(reported) >= reportEvery && mayReport && !woken {
 			reported = time.Now()
 			w.report(started, false, 5*time.Second)
 			continue
@@ -178,7 +181,7 @@ func (w *Worker) claimJobs() {
 			w.mu.Unlock()
 			continue
 		}
-		queueCount := len(w.queues)
+		queueCount = len(w.queues)
 		jobless := w.claimed.next == &w.claimed
 		if jobless {
 			w.nextHeartbeat = time.Time{}
@@ -227,6 +230,9 @@ func (w *Worker) claimJobs() {
 		switch {
 		case wait <= 0:
 			w.extendLeases()
+			continue
+		case r == nil && mayEnd && queueCount == 0 && !w.limits.reached:
+			w.reach("it has no queues")
 			continue
 		case r == nil:
 			w.sleep(wait)

@@ -81,7 +81,7 @@ func (w *Worker) readJobs(r *request, answer []byte) []*Job {
 			job.q = r.queueOf(job.Queue)
 		}
 		job.ctx, job.cancel = context.WithCancel(context.Background())
-		job.claimed, job.until = now, taken.Add(job.lease)
+		job.claimed, job.confirmed, job.until = now, now, taken.Add(job.lease)
 		jobs[i], before, fresh = job, job, fresh[1:]
 	}
 	return jobs

@@ -45,6 +45,7 @@ type Job struct {
 	locked         bool      // that transaction has locked the job, so notes would wait for it
 	ending         bool      // it ends the job, so even progress would wait
 	claimed        time.Time
+	confirmed      time.Time     // when the response to its claim or latest heartbeat arrived
 	lease          time.Duration // its length
 	until          time.Time     // its end, by the clock of this machine
 	deadline       time.Time     // the end of its run time, or zero

@@ -5,8 +5,11 @@ import "time"
 // watch plans when to extend the lease of a claimed job, and when to look whether its time is over.
 // The caller has locked the worker.
 func (w *Worker) watch(job *Job) {
-	pause := min(job.lease/3, w.heartbeatInterval)
-	due := job.until.Add(pause - job.lease)
+	due := job.until.Add(job.lease/3 - job.lease)
+	// The interval counts from the server's response, so that slow heartbeats leave time for claims.
+	if soon := job.confirmed.Add(w.heartbeatInterval); soon.Before(due) {
+		due = soon
+	}
 	if w.nextHeartbeat.IsZero() || due.Before(w.nextHeartbeat) {
 		w.nextHeartbeat = due
 	}
@@ -165,7 +168,7 @@ func (w *Worker) extendLeases() {
 		if status == "cancel" {
 			w.abort(job, "cancelled")
 		}
-		job.until = now.Add(job.lease)
+		job.until, job.confirmed = now.Add(job.lease), time.Now()
 		w.watch(job)
 	}
 }

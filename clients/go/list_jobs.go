@@ -16,14 +16,16 @@ type JobFilter struct {
 	GroupKey  string
 	Has       any    // the payload contains this JSON value, as with PostgreSQL's @> operator
 	HasText   string // a string or number in the payload contains this text, ignoring case
-	ErrorKind string // an error_kind of the view jobq.dead_letters; needs the State "dead"
+	ErrorKind string // as in JobInfo; needs the State "dead"
 	PageSize  int    // jobs per page, up to 1000; the default is 100
 }
 
 // ListJobs iterates over a queue's jobs, one state after the other: waiting jobs roughly in the
 // order in which they will run, and dead and finished jobs newest first. It fetches one page at a
-// time, so a job that changes its state meanwhile can be missed or appear twice. It stops after the
-// first error. A queue that nothing has created yet has no jobs, if the role may create queues.
+// time, so a job that changes its state, priority or start time meanwhile can be missed or repeated.
+// Collect the jobs before you alter them. It stops after the first error.
+//
+// A queue that nothing has created yet has no jobs, if the role may create queues.
 func ListJobs(ctx context.Context, db DB, queue string, filter JobFilter) iter.Seq2[*JobInfo, error] {
 	return paged(func(cursor string) ([]*JobInfo, string, error) {
 		return ListJobsPage(ctx, db, queue, filter, cursor)
@@ -51,7 +53,7 @@ func ListJobsPage(
 			Next string
 		}
 		call, values := a.call()
-		query := "(SELECT json_agg(j)::text FROM " + call + " j)"
+		query := "(SELECT json_agg(j)::text FROM " + jobRows(call) + ")"
 		if _, err := ifQueueExists(ctx, db, queue, jsonInto{&rows}, query, values...); err != nil {
 			return nil, "", err
 		}

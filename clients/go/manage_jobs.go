@@ -24,6 +24,7 @@ type JobInfo struct {
 	GroupKey                   string `json:"group_key"`
 	UniqueKey                  string `json:"unique_key"`
 	LastError                  string `json:"last_error"`
+	ErrorKind                  string `json:"error_kind"` // groups dead jobs by their error
 	Failures                   []Failure
 	EnqueuedAt                 time.Time `json:"enqueued_at"`
 	StartedAt                  time.Time `json:"started_at"`
@@ -44,10 +45,17 @@ func (j *JobInfo) Ended() bool {
 	return j.State == "completed" || j.State == "dead" || j.State == "cancelled" || j.State == "expired"
 }
 
+// jobRows returns a FROM item named j with the columns of JobInfo, for a call that returns jobs.
+func jobRows(call string) string {
+	return `(SELECT *, CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind
+		FROM ` + call + ") j"
+}
+
 // GetJob returns a job in any state, or ErrNotFound.
 func GetJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 	job := &JobInfo{}
-	err := db.QueryRow(ctx, "SELECT to_json(j)::text FROM jobq.job($1) j", id).Scan(jsonInto{job})
+	query := "SELECT to_json(j)::text FROM " + jobRows("jobq.job($1)")
+	err := db.QueryRow(ctx, query, id).Scan(jsonInto{job})
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil, ErrNotFound
 	}

@@ -19,7 +19,7 @@ type JobCounts struct {
 }
 
 // QueueSettings are the arguments of the SQL function jobq.create_queue, whose reference describes
-// them. A setting without a value, such as an absent limit, is zero.
+// them. A setting without a value, such as an absent limit or the default BackoffCap, is zero.
 type QueueSettings struct {
 	MaxAttempts       int           `json:"max_attempts"`
 	Lease             time.Duration `json:"lease"`
@@ -145,7 +145,7 @@ func Limit(jobs int) Option { return set("max_jobs", "int", fmt.Sprint(jobs)) }
 // JobIDs restricts RetryDeadJobs to these jobs. No id selects no job.
 func JobIDs(ids ...int64) Option { return set("job_ids", "bigint[]", numbers(ids)) }
 
-// ErrorKind restricts RetryDeadJobs to one error_kind of the view jobq.dead_letters.
+// ErrorKind restricts RetryDeadJobs to the jobs with this JobInfo.ErrorKind.
 func ErrorKind(kind string) Option { return set("error_kind", "text", kind) }
 
 // KeepSteps says whether RetryDeadJobs keeps completed workflow steps. The default is true.

@@ -97,6 +97,14 @@ func TestRunAllWhereTheDefaultIsSerializable(t *testing.T) {
 	equal(t, "state", value(t, "SELECT state FROM jobq.job($1)", id), "completed")
 }
 
+func TestUntilEmptyWithoutQueues(t *testing.T) {
+	w := worker(t, nil, jobq.UntilEmpty())
+	limited, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	equal(t, "error", w.Run(limited), nil)
+	equal(t, "problems", w.Health().Problems, "[the worker has exited: it has no queues]")
+}
+
 func TestAWorkerSaysWhyItHasExited(t *testing.T) {
 	log := logged(t)
 	w := worker(t, jobq.Queues{queue(t, ""): 1}, jobq.Log(log))

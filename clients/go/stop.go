@@ -62,11 +62,12 @@ func (w *Worker) stopBecause(reason string, grace ...time.Duration) {
 func (w *Worker) noteExit(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	log := w.log.Info
 	if err != nil {
-		w.stopReason = err.Error()
+		w.stopReason, log = err.Error(), w.log.Error
 	}
 	w.exited = "the worker has exited: " + w.stopReason
-	w.log.Info(w.exited, "worker", w.name)
+	log(w.exited, "worker", w.name)
 }
 
 // stop is Stop for a caller that has locked the worker.

@@ -158,8 +158,8 @@ func (w *Worker) checkOptions() error {
 	if w.badQueues != nil {
 		return w.badQueues
 	}
-	if w.heartbeatInterval <= 0 {
-		return errors.New("jobq: HeartbeatInterval must be positive")
+	if w.heartbeatInterval < time.Millisecond {
+		return errors.New("jobq: HeartbeatInterval must be at least a millisecond")
 	}
 	if w.limits.maxJobs < 1 {
 		return errors.New("jobq: MaxJobs must be 1 or more")

@@ -41,6 +41,10 @@ func (w *Worker) SetQueues(queues Queues) error {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	differs := func(q *queue) bool { return queues[q.name] != q.slots }
+	if len(queues) == len(w.queues) && !slices.ContainsFunc(w.queues, differs) {
+		return nil
+	}
 	// A queue keeps its record, so that its running jobs count against the new limit.
 	known := map[string]*queue{}
 	for _, q := range slices.Concat(w.queues, w.removed) {

@@ -223,6 +223,8 @@ export interface JobInfo {
 	progress: any;
 	result: any;
 	lastError: string | null;
+	/** Groups dead jobs by their error, for the errorKind filters. Null unless the job is dead. */
+	errorKind: string | null;
 	failures: Failure[];
 	enqueuedAt: Date;
 	runAt: Date | null;
@@ -243,7 +245,7 @@ export interface ListJobsOptions {
 	has?: unknown;
 	/** Text within any string or number of the payload, ignoring case. */
 	hasText?: string;
-	/** An error kind from the view jobq.dead_letters. Requires the state 'dead'. */
+	/** A job's errorKind. Requires the state 'dead'. */
 	errorKind?: string;
 	/** Jobs per page, from 1 to 1000. The default is 100. */
 	pageSize?: number;
@@ -253,7 +255,8 @@ export interface ListJobsOptions {
 
 /**
  * Yields a queue's jobs in the order of jobq.list_jobs(), fetching pages as needed. A job that
- * changes its state meanwhile can be missed or appear twice. Requires the read privilege.
+ * changes its state, priority or start time meanwhile can be missed or repeated, so collect the
+ * jobs before you alter them. Requires the read privilege.
  */
 export function listJobs(
 	db: Connection,
@@ -333,7 +336,7 @@ export function alterJob(
 	changes: { payload?: unknown; priority?: number; runAt?: Date | string; maxAttempts?: number },
 ): Promise<void>;
 
-export interface Reason {
+export interface Explanation {
 	/** An identifier for programs, such as 'queue_paused'. */
 	kind: string;
 	message: string;
@@ -342,7 +345,7 @@ export interface Reason {
 }
 
 /** Explains why a job is not running, or which worker runs it. */
-export function explainJob(db: Connection, id: string): Promise<Reason[]>;
+export function explainJob(db: Connection, id: string): Promise<Explanation[]>;
 
 export interface LogLine {
 	lineNo: number;
@@ -425,7 +428,8 @@ export interface QueueSettings<Duration = number> {
 	timeout: Duration | null;
 	backoff: 'fixed' | 'linear' | 'exponential' | 'exponential_jitter';
 	backoffBase: Duration;
-	backoffCap: Duration;
+	/** Null means the default: 10 minutes, or backoffBase if that is longer. */
+	backoffCap: Duration | null;
 	concurrency: number | null;
 	rateLimit: number | null;
 	rateInterval: Duration | null;

@@ -100,8 +100,8 @@ func parse(args []string) (s settings, err error) {
 		err = errors.New("--jobs and --max-jobs must be 1 or more")
 	case !(*stopAfter >= 0 && *stopAfter <= 1e9):
 		err = errors.New("--stop-after must be between 0 and 1000000000 seconds")
-	case !(*heartbeat > 0 && *heartbeat <= 1e9):
-		err = errors.New("--heartbeat-interval must be a positive number of seconds")
+	case !(*heartbeat >= 0.001 && *heartbeat <= 1e9):
+		err = errors.New("--heartbeat-interval must be at least 0.001 seconds")
 	case len(command) == 0 && *copyOutput:
 		err = errors.New("--copy-output needs a command")
 	case len(command) == 0:

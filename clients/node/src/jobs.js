@@ -4,7 +4,7 @@
 const { setTimeout: sleep } = require('timers/promises');
 const { rowsOf, valueOf } = require('./database');
 const { parse, payloadText, storable } = require('./json');
-const { optionsOf, callWith, refuseNull } = require('./options');
+const { optionsOf, callWith, refuseNull, checkObject } = require('./options');
 const { UNLESS_UNUSED } = require('./queues');
 const { refuse, refuseUnknown, arrayOf, dateOf, jobId, text: asText } = require('./values');
 
@@ -52,6 +52,7 @@ function jobOf(row) {
 		progress: row.progress,
 		result: row.result,
 		lastError: row.last_error,
+		errorKind: row.error_kind,
 		failures: (row.failures ?? []).map(({ started_at, finished_at, ...failure }) => ({
 			...failure,
 			startedAt: dateOf(started_at),
@@ -64,8 +65,13 @@ function jobOf(row) {
 	};
 }
 
+// Returns a query with one JSON text for each job that the call returns.
+const selectJobs = (call) => `SELECT to_json(j)::text AS value FROM (
+	SELECT *, CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind
+	FROM ${call}) j`;
+
 async function getJob(db, id) {
-	const sql = 'SELECT to_json(j)::text AS value FROM jobq.job($1::text::bigint) j';
+	const sql = selectJobs('jobq.job($1::text::bigint)');
 	const text = await valueOf(db, sql, [jobId(id)]);
 	return text === null ? null : jobOf(parse(text));
 }
@@ -73,18 +79,18 @@ async function getJob(db, id) {
 // One call of jobq.list_jobs() examines a limited number of jobs, so filling a page can take
 // several calls. The last row of a call may carry only the cursor.
 async function listJobsPage(db, queue, options = {}) {
+	checkObject(options);
 	const pageSize = options.pageSize ?? PAGE_SIZE;
 	if (!(Number.isInteger(pageSize) && pageSize >= 1 && pageSize <= MAX_PAGE_SIZE)) {
 		refuse(pageSize, 'pageSize', `an integer from 1 to ${MAX_PAGE_SIZE}`);
 	}
 	const jobs = [];
-	let { cursor } = options;
+	let cursor = options.cursor || null;
 	do {
 		const values = [asText(queue, 'queue')];
 		const rest = { ...options, cursor, pageSize: pageSize - jobs.length };
 		const args = callWith('$1::text', values, rest, LIST);
-		const sql = `SELECT to_json(j)::text AS value FROM jobq.list_jobs(${args}) j
-			${UNLESS_UNUSED}`;
+		const sql = `${selectJobs(`jobq.list_jobs(${args})`)} ${UNLESS_UNUSED}`;
 		const rows = (await rowsOf(db, sql, values)).map((row) => parse(row.value));
 		jobs.push(...rows.filter((row) => row.job_id !== null).map(jobOf));
 		cursor = rows.at(-1)?.next ?? null;
@@ -93,6 +99,7 @@ async function listJobsPage(db, queue, options = {}) {
 }
 
 async function* listJobs(db, queue, options = {}) {
+	checkObject(options);
 	let { cursor } = options;
 	do {
 		const page = await listJobsPage(db, queue, { ...options, cursor });

@@ -126,6 +126,7 @@ module.exports = {
 	QUEUE,
 	optionsOf,
 	argumentsOf,
+	checkObject,
 	refuseNull,
 	describeJob,
 	callWith,

@@ -18,8 +18,9 @@ function limitsOf(queues) {
 	const names = Object.keys(queues);
 	for (const [name, limit] of Object.entries(queues)) {
 		if (!Number.isInteger(limit) || limit < 1) {
+			const given = typeof limit === 'string' ? `the string "${limit}"` : limit;
 			throw new RangeError(
-				`queue "${name}": the number of jobs at a time must be 1 or more, not ${limit}`,
+				`queue "${name}": the number of jobs at a time must be 1 or more, not ${given}`,
 			);
 		}
 		const other = name.endsWith('*') && names.find((one) => one !== name && covers(name, one));

@@ -287,7 +287,8 @@ async function useClient(db, { call, job, jobs, queue, key, options, timeout }) 
 	const args = [job, jobs, queue, key, last].filter((arg) => arg !== undefined);
 	const [name] = Object.keys(camel({ [call]: true }));
 	const value = await (summarized[name] ?? jobq[name])(db, ...args);
-	return value?.state ? { ...value, payload: null, last_error: value.lastError } : value;
+	if (!value?.state) return value;
+	return { ...value, payload: null, last_error: value.lastError, error_kind: value.errorKind };
 }
 
 async function runInTransaction(tx, { queue, jobs, ahead }) {

@@ -395,7 +395,7 @@ def summary(call: str, value: Any) -> Any:
             "has_oldest": value.oldest_ready_age is not None,
         }
     if isinstance(value, jobq.JobInfo):
-        names = ("queue", "name", "state", "ended", "attempt", "result", "last_error")
+        names = ("queue", "name", "state", "ended", "attempt", "result", "last_error", "error_kind")
         return {"id": str(value.id), **{name: getattr(value, name) for name in names}}
     return str(value) if call == "find_job" and value else value
 

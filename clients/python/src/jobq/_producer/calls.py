@@ -9,24 +9,11 @@ from __future__ import annotations
 import datetime
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
-from typing import (
-    Any,
-    Concatenate,
-    ParamSpec,
-    Protocol,
-    TypeVar,
-    cast,
-    overload,
-)
+from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, cast, overload
 
 from .._db import drivers
 from .._db.drivers import Steps
-from .producer import (
-    AsyncConnection,
-    as_text,
-    named_arguments,
-    type_of,
-)
+from .producer import AsyncConnection, as_text, named_arguments, type_of
 
 A = ParamSpec("A")
 T = TypeVar("T")

@@ -3,19 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable
-from typing import (
-    Literal,
-)
+from typing import Literal
 
 from .._db import drivers
-from .calls import (
-    call_if_used,
-    sync_or_async,
-)
-from .producer import (
-    Key,
-    as_text,
-)
+from .calls import call_if_used, sync_or_async
+from .producer import Key, as_text
 from .queues import create_and_call
 
 

@@ -7,9 +7,7 @@ import datetime
 import json
 import time
 from collections.abc import AsyncIterator, Awaitable, Iterable, Iterator
-from typing import (
-    Any,
-)
+from typing import Any
 
 from .._db import drivers
 from .._db.drivers import Rows, Steps
@@ -24,18 +22,17 @@ from .calls import (
     sync_or_async,
     sync_or_async_iterator,
 )
-from .producer import (
-    Key,
-    Time,
-    arguments,
-    as_text,
-)
+from .producer import Key, Time, arguments, as_text
 
 MAX_PAGE = 1000  # jobs in one call of jobq.list_jobs
 MAX_REDRIVE = 1_000_000  # jobs in one call of jobq.redrive
 
 _ID = "CAST({} AS text)::bigint"
-JOB = f"SELECT to_json(j)::text FROM jobq.job({_ID}) j"
+_SELECT_JOBS = (
+    "SELECT to_json(j)::text FROM (SELECT *,"
+    " CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind FROM {call}) j"
+)
+JOB = _SELECT_JOBS.format(call=f"jobq.job({_ID})")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -68,6 +65,7 @@ class JobInfo:
     progress: Any
     result: Any
     last_error: str | None
+    error_kind: str | None  # groups dead jobs by their error, for the `error_kind` filters
     failures: list[Failure]
     enqueued_at: datetime.datetime
     run_at: datetime.datetime | None
@@ -170,9 +168,10 @@ def list_jobs(
     - `name`, `group_key`: the job's name or group
     - `has`: a JSON value that the payload contains, such as `{"user": 7}`
     - `has_text`: text in any string or number of the payload, ignoring case
-    - `error_kind`: the kind of error, as in the view `jobq.dead_letters`; needs `state="dead"`
+    - `error_kind`: a dead job's `error_kind`; needs `state="dead"`
 
-    The list is not a snapshot: a job that changes state meanwhile can be missed or appear twice.
+    The list is not a snapshot: a job whose state, priority or start time changes meanwhile can be
+    missed or repeated, so collect the jobs before you alter them.
     """
     pages = _JobPages(
         queue,
@@ -237,9 +236,11 @@ class _JobPages:
         """Fills a page. That can take several calls, because the server limits each one's scan."""
         jobs: list[JobInfo] = []
         while (missing := self._size - len(jobs)) > 0:
-            paging, values = arguments({"start_after": cursor, "max_jobs": min(missing, MAX_PAGE)})
+            paging, values = arguments(
+                {"start_after": cursor or None, "max_jobs": min(missing, MAX_PAGE)}
+            )
             call = f"jobq.list_jobs({{}}{self._filters}{paging})"
-            sql = f"SELECT to_json(j)::text FROM {call} j {IF_USED}"
+            sql = f"{_SELECT_JOBS.format(call=call)} {IF_USED}"
             texts = yield sql, [self._queue, *self._values, *values, self._queue]
             rows = [json.loads(text) for (text,) in texts]
             jobs += [_job_info(row) for row in rows if row["job_id"] is not None]

@@ -5,12 +5,7 @@ from __future__ import annotations
 import dataclasses
 import datetime
 from collections.abc import Awaitable, Iterable
-from typing import (
-    Any,
-    TypedDict,
-    Unpack,
-    cast,
-)
+from typing import Any, TypedDict, Unpack, cast
 
 from .._db import drivers
 from .._db.drivers import Steps
@@ -26,11 +21,7 @@ from .calls import (
     select_list,
     sync_or_async,
 )
-from .producer import (
-    arguments,
-    as_text,
-    check_names,
-)
+from .producer import arguments, as_text, check_names
 
 
 class JobCounts(TypedDict):

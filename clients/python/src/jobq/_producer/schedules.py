@@ -5,23 +5,12 @@ from __future__ import annotations
 import dataclasses
 import datetime
 from collections.abc import AsyncIterator, Awaitable, Iterator
-from typing import (
-    Any,
-)
+from typing import Any
 
 from .._db import drivers
 from .._db.drivers import Steps
-from .calls import (
-    from_row,
-    iterate,
-    read_row,
-    select_list,
-    sync_or_async,
-    sync_or_async_iterator,
-)
-from .producer import (
-    as_text,
-)
+from .calls import from_row, iterate, read_row, select_list, sync_or_async, sync_or_async_iterator
+from .producer import as_text
 
 PAGE = 1000  # schedules in one query
 
