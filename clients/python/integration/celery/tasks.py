@@ -1,5 +1,6 @@
 """The application of the tests: that of doc/celery.md, with more tasks. They write to `marks`."""
 
+import asyncio
 import os
 import signal
 import time
@@ -126,6 +127,11 @@ def continued(self, how):
 @app.task
 def shut_down_cold():
     signal.raise_signal(signal.SIGQUIT)
+
+
+@app.task(reject_on_worker_lost=False)
+def abort():
+    raise asyncio.CancelledError
 
 
 def acknowledge_at_once(task, app, consumer):

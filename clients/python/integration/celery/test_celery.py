@@ -456,10 +456,16 @@ def test_a_cold_shutdown_returns_tasks_at_once_and_a_warm_one_waits(start):
 
 
 @pytest.mark.versions
-def test_a_task_that_gevent_kills_at_shutdown_is_not_completed(start):
+def test_tasks_that_are_interrupted_under_gevent_are_not_completed(start):
     running = tasks.hold.apply_async(["killed greenlet"], queue="greenlets")
     worker = worker_of(start, "greenlets", "-P", "gevent", "-c", "2")
     until(lambda: marks("killed greenlet"))
+    becomes(tasks.abort.apply_async(queue="greenlets"), "dead")
+    revoked = tasks.hold.apply_async(["revoked greenlet"], queue="greenlets")
+    until(lambda: marks("revoked greenlet"))
+    app.control.revoke(revoked.id, terminate=True, destination=["greenlets@test"])
+    becomes(revoked, "cancelled")
+    assert jobs(revoked, "attempt") == [(1,)]
     tasks.shut_down_cold.apply_async(queue="greenlets")
     worker.wait(LIMIT)
     assert jobs(running) == [("ready",)]

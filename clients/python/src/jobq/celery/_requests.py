@@ -12,7 +12,7 @@ import os
 import time
 from typing import Any
 
-from billiard.einfo import ExceptionWithTraceback
+from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
 from celery import signals
 from celery.exceptions import Ignore, Retry, TaskRevokedError, Terminated, TimeLimitExceeded
 from kombu.asynchronous import get_event_loop
@@ -176,10 +176,13 @@ def _give_back_if_expired(delivery: Delivery, request: Any) -> bool:
 
 def _on_success(delivery: Delivery, request: Any, result: Any, **kwargs: Any) -> Any:
     """The pool calls this for failed tasks, too. Celery passes those on to `on_failure`."""
+    if isinstance(result, ExceptionInfo):  # outside prefork, a task has raised a BaseException
+        return request.on_failure(result)
     failed, _, runtime = result
     if failed is False and runtime is None:
-        # The gevent pool reports a killed task this way, for example in a cold shutdown.
-        return request.reject(requeue=True)
+        # The gevent pool reports a killed task this way. After a revoke, Celery acknowledges it
+        # separately. In a cold shutdown, closing the channel returns it to the queue.
+        return None
     if not failed and not request.acknowledged:
         delivery.task_outcome = DONE
     return type(request).on_success(request, result, **kwargs)
