@@ -116,13 +116,17 @@ run()
 
 run_all()
 {
-	local name
+	local name slots
 	for name in "${chosen[@]}"; do
-		while [ "$(jobs -rp | wc -l)" -ge "${JOBQ_JOBS:-$(($(nproc) + 1))}" ]; do
+		slots=${JOBQ_JOBS:-$(($(nproc) + 1))}
+		# These suites fill the machine by themselves, and their leases expire if they must share it.
+		[[ $name != libraries* ]] || slots=1
+		while [ "$(jobs -rp | wc -l)" -ge "$slots" ]; do
 			wait -n
 		done
 		run "$name" &
 		started+=($!)
+		[ "$slots" != 1 ] || wait $!
 	done
 	wait "${started[@]}"
 }

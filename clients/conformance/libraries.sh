@@ -20,7 +20,7 @@ bash scripts/install-deps.sh libraries || exit 1
 tests()
 {
 	local output
-	if output=$(timeout --kill-after=5 900 "${@:2}" 2>&1) && grep -qE "$1" <<<"$output"; then
+	if output=$(timeout --kill-after=5 30m "${@:2}" 2>&1) && grep -qE "$1" <<<"$output"; then
 		grep -E "$1" <<<"$output" | sed -E "s/$1/ok - /"
 	else
 		echo "not ok - ${*:2}"

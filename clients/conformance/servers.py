@@ -61,7 +61,7 @@ class Server:
             user="postgres",
             dbname=database,
             password=self.password,
-            connect_timeout=10,
+            connect_timeout=60,
             options="-c statement_timeout=60s",
         )
         connection.autocommit = True
