@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -66,15 +67,17 @@ func TestListSchedulesReadsAllPages(t *testing.T) {
 func TestRunningJobsCountAgainstANewConcurrency(t *testing.T) {
 	name := queue(t, "")
 	kind, finish := jobq.Define[int]("wait", name), make(chan struct{})
+	var started atomic.Int32
 	w := worker(t, jobq.Queues{name: 3})
 	jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) {
 		running := w.Health().Running
+		started.Add(1)
 		<-finish
 		return running, nil
 	})
 	start(t, w)
 	_, _ = kind.EnqueueMany(ctx, pool, []int{1, 1, 1})
-	until(t, "three jobs run", func() bool { return w.Health().Running == 3 })
+	until(t, "three jobs run", func() bool { return started.Load() == 3 })
 	const slots = "SELECT max(slots) FROM jobq.workers WHERE queue = $1"
 	equal(t, "error", w.SetQueues(nil), nil)
 	untilValue(t, "<nil>", slots, name)
