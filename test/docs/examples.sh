@@ -14,7 +14,8 @@ export LC_ALL=C.UTF-8
 
 . scripts/lib/server.sh
 
-jobq_start fsync=off max_connections=30 jit=off timezone=UTC jobq.max_databases=40 \
+# The runner keeps a connection for each page, and the examples open more.
+jobq_start fsync=off max_connections=100 jit=off timezone=UTC jobq.max_databases=40 \
 	max_worker_processes=60
 [ $# -gt 0 ] || set -- README.md doc/*.md
 "$PYTHON" test/docs/examples.py "$@"
