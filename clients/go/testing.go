@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -132,7 +133,7 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 	defer func() { runner.Stop(); <-ended }()
 
 	const create = `SELECT jobq.create_queue(q, on_conflict => 'keep')
-		FROM unnest($1::text[]) q WHERE jobq._can_create_queue(q)`
+		FROM unnest($1::text[]) q WHERE q NOT LIKE '%*' AND jobq._can_create_queue(q)`
 	if _, err := conn.Exec(ctx, create, names); err != nil {
 		return withHint(err)
 	}
@@ -144,8 +145,7 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 		}
 	}
 	for idle, limit := false, time.Now().Add(time.Minute); !idle; {
-		const wait = "CALL jobq.wait_idle($1, '200 ms', stop_at => $2)"
-		if err := conn.QueryRow(ctx, wait, names, until).Scan(&idle); err != nil {
+		if idle, err = waitIdle(ctx, conn, names, until); err != nil {
 			return withHint(err)
 		}
 		health := runner.Health()
@@ -162,4 +162,23 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 	default:
 	}
 	return err
+}
+
+// waitIdle waits briefly, and reports whether the queues are idle. Names can be patterns.
+func waitIdle(ctx context.Context, db DB, names []string, until *time.Time) (idle bool, err error) {
+	const expand = `SELECT ARRAY(
+		SELECT name FROM unnest($1::text[]) name WHERE name NOT LIKE '%*'
+		UNION SELECT queue FROM jobq.status, unnest($1::text[]) pattern
+		WHERE pattern LIKE '%*' AND starts_with(queue, left(pattern, -1)) ORDER BY 1)`
+	const wait = "CALL jobq.wait_idle($1, '200 ms', stop_at => $2)"
+	var before, after []string
+	if err := db.QueryRow(ctx, expand, names).Scan(&before); err != nil {
+		return false, err
+	}
+	if err := db.QueryRow(ctx, wait, before, until).Scan(&idle); err != nil {
+		return false, err
+	}
+	// A handler may have created another matching queue in the meantime.
+	err = db.QueryRow(ctx, expand, names).Scan(&after)
+	return idle && slices.Equal(before, after), err
 }
