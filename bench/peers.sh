@@ -1,5 +1,5 @@
 #!/bin/bash
-# Compares jobq's worker libraries with other job queues, and writes doc/comparison.md with its plots.
+# Compares jobq's worker libraries with other job queues, and writes doc/internals/comparison.md with its plots.
 #
 #	bash bench/peers.sh [PEER...]
 #

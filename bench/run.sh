@@ -1,5 +1,5 @@
 #!/bin/bash
-# The benchmark: a private server, and jobq and its baselines in turns. doc/benchmarks.md says what each section means.
+# The benchmark: a private server, and jobq and its baselines in turns. doc/internals/benchmarks.md says what each section means.
 #
 #	bash bench/run.sh [SECTION...]
 #

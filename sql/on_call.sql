@@ -1,4 +1,4 @@
--- Six faults, found and repaired with the statements of doc/administrators.md: the view status,
+-- Six faults, found and repaired with the statements of doc/operations/psql.md: the view status,
 -- problems(), and one statement for each fault.
 \i sql/include/setup.sql
 \set ECHO none

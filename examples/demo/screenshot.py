@@ -14,7 +14,7 @@ from pathlib import Path
 from test_serve import read_access, running_demo
 
 ROOT = Path(__file__).resolve().parents[2]
-PICTURE = ROOT / "doc/dashboard.png"
+PICTURE = ROOT / "doc/images/dashboard.png"
 sys.path.append(str(ROOT / "tools/web/test"))
 
 

@@ -390,7 +390,7 @@ sub named_tests
 		$text =~ s/\s+/ /g;
 		return lc $text;
 	};
-	for my $document ('test/CASES.md', 'doc/guarantees.md')
+	for my $document ('test/CASES.md', 'doc/reference/guarantees.md')
 	{
 		my $number = 0;
 		for my $line (lines_of($document))

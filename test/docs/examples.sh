@@ -1,21 +1,33 @@
 #!/bin/bash
-# Runs every example of README.md and doc/*.md, and compares the pages with the catalog. The last
-# line is "N passed, N failed".
+# Runs the manual's code examples on a private server, as README.md in this directory describes.
+# The last line is "N passed, N failed".
 #
-#	bash test/docs/examples.sh              all pages
-#	bash test/docs/examples.sh doc/api.md   one of them
-#
-# The sql blocks of a page run in order, in one psql session and a new database of a private server.
-# examples.py explains how a page states what a block must print.
-set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+#	bash test/docs/examples.sh [--only js|python|go|sql] [PAGE]...
+set -eu
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 exec </dev/null
 export LC_ALL=C.UTF-8
 
 . scripts/lib/server.sh
-
-# The runner keeps a connection for each page, and the examples open more.
-jobq_start fsync=off max_connections=100 jit=off timezone=UTC jobq.max_databases=40 \
+. scripts/lib/packages.sh
+. scripts/lib/go.sh
+jobq_require_go
+jobq_start fsync=off max_connections=200 jit=off timezone=UTC jobq.max_databases=40 \
 	max_worker_processes=60
-[ $# -gt 0 ] || set -- README.md doc/*.md
-"$PYTHON" test/docs/examples.py "$@"
+
+export EXAMPLES_DIR=$JOBQ_TMP/examples
+cp -r test/docs/prelude "$EXAMPLES_DIR"
+
+bash clients/conformance/install.sh node "$EXAMPLES_DIR/node_modules/jobq"
+ln -s "$CLIENTS_DIR"/node-library/node_modules/* "$EXAMPLES_DIR/node_modules/"
+mkdir "$EXAMPLES_DIR/node_modules/.bin"
+ln -s ../jobq/bin/jobq.js "$EXAMPLES_DIR/node_modules/.bin/jobq"
+
+bash clients/conformance/install.sh python "$EXAMPLES_DIR/bin"
+cp test/docs/prelude/prelude.py "$EXAMPLES_DIR/bin/site/"
+
+export GOFLAGS="$GOFLAGS -ldflags=-s"
+go mod edit -replace="jobq=$PWD/clients/go" "$EXAMPLES_DIR/go.mod"
+
+export PATH=$EXAMPLES_DIR/bin:$CLIENTS_DIR/node-library/node_modules/.bin:$PWD/tools:$PATH
+PYTHONUNBUFFERED=1 "$PYTHON" -B test/docs/examples.py "$@"

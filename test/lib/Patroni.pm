@@ -1,4 +1,4 @@
-# Patroni clusters on 127.0.0.1, with etcd and with the HAProxy that doc/sharding.md shows.
+# Patroni clusters on 127.0.0.1, with etcd and with the HAProxy that doc/operations/sharding.md shows.
 package Patroni;
 
 use strict;
@@ -16,11 +16,11 @@ our @EXPORT = qw(documented patroni_cluster patroni_file start_member kill_membe
 my $dir = PostgreSQL::Test::Utils::tempdir_short();
 my ($etcd, @members, %api, %running);
 
-# Returns what the pattern captures in doc/sharding.md.
+# Returns what the pattern captures in doc/operations/sharding.md.
 sub documented
 {
 	my ($pattern) = @_;
-	slurp_file('doc/sharding.md') =~ $pattern or die "doc/sharding.md does not match $pattern";
+	slurp_file('doc/operations/sharding.md') =~ $pattern or die "doc/operations/sharding.md does not match $pattern";
 	return $1;
 }
 

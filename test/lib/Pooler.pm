@@ -1,4 +1,4 @@
-# PgBouncers for the TAP tests. Those of routers have the settings that doc/sharding.md shows.
+# PgBouncers for the TAP tests. Those of routers have the settings that doc/operations/sharding.md shows.
 package Pooler;
 
 use strict;
@@ -81,7 +81,7 @@ sub pooler
 	my @node = @_;
 	my $dir = PostgreSQL::Test::Utils::tempdir_short();
 	my $port = PostgreSQL::Test::Cluster::get_free_port();
-	my ($ini) = slurp_file('doc/sharding.md') =~ /^ *```ini\n(.*?)^ *```$/ms;
+	my ($ini) = slurp_file('doc/operations/sharding.md') =~ /^ *```ini\n(.*?)^ *```$/ms;
 	my ($rest) = $ini =~ /dbname=p0(.*)/;
 	my $lines = join '',
 	  map { "p$_ = host=" . $node[$_]->host . ' port=' . $node[$_]->port . " dbname=p$_$rest\n" }

@@ -57,7 +57,7 @@ as_postgres()
 }
 # A new user follows the manual, with this Debian release's version of PostgreSQL, and then runs the
 # examples at the top of the README.
-blocks jobq/doc/operations.md 'Debian and Ubuntu' shell | sed "s/\b17\b/$version/g" >install.sh
+blocks jobq/doc/operations/installation.md 'Debian and Ubuntu' shell | sed "s/\b17\b/$version/g" >install.sh
 blocks jobq/README.md jobq sql >first_job.sql
 blocks jobq/README.md jobq python >first_job.py
 # As on a user's machine, the server starts when it is installed.

@@ -34,7 +34,7 @@ jobq_tmp
 JOBQ_BIN=$2 # so that jobq_start builds nothing
 mkdir "$JOBQ_TMP/jobq"
 tar -xf "$1" -C "$JOBQ_TMP/jobq" --strip-components=1
-mapfile -t settings < <(sed -nE "s|^(\w+_path) = '(.*)/opt/jobq(.*)'$|\1=\2$JOBQ_TMP/jobq\3|p" doc/operations.md)
+mapfile -t settings < <(sed -nE "s|^(\w+_path) = '(.*)/opt/jobq(.*)'$|\1=\2$JOBQ_TMP/jobq\3|p" doc/operations/installation.md)
 jobq_start fsync=off "${settings[@]}"
 [ -z "$(find "$("$2/pg_config" --pkglibdir)" "$("$2/pg_config" --sharedir)" -name 'jobq*')" ] ||
 	jobq_die 'this server has a jobq of its own'

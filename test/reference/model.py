@@ -1,4 +1,4 @@
-"""The rules of a job (doc/rules.md) as a program.
+"""The rules of a job (doc/internals/specification.md) as a program.
 
 A public method of Model with the name of a SQL function takes the same arguments, and returns the
 same answer. It raises Refused, before it has changed anything, if the function must fail. Where the

@@ -176,7 +176,7 @@ class FaultRun(GroupRun):
         return False
 
     def take_over(self, **fields):
-        """The primary's machine is lost. As doc/operations.md says, the standby continues by itself; adopt() changes nothing."""
+        """The primary's machine is lost. As doc/operations/installation.md says, the standby continues by itself; adopt() changes nothing."""
         t = time.monotonic()
         self.servers.stop(self.servers.primary, "immediate")
         down = time.monotonic()
@@ -507,7 +507,7 @@ class Soak:
         return self.failed == 0
 
     def figures(self):
-        """In the form in which doc/guarantees.md has them."""
+        """In the form in which doc/reference/guarantees.md has them."""
         print("\ncalls: %s" % ", ".join("%s %d" % c for c in self.calls.most_common()))
         print(
             "violations: %s\n"

@@ -138,7 +138,7 @@ poll_until('counters are exact again', 'SELECT bool_and(exact) FROM jobq.queues'
 verify_ok($node, 'verify at the end');
 server_alive_ok($node);
 
-# The steps of "Remove jobq" in doc/operations.md leave nothing behind.
+# The steps of "Remove jobq" in doc/operations/installation.md leave nothing behind.
 sql(q{CREATE ROLE web; SELECT jobq.grant_queue('q', 'web', '{enqueue}'); CREATE VIEW mine AS TABLE jobq.queues;
 	CREATE FUNCTION handle(job jobq.delivery) RETURNS void LANGUAGE sql AS 'SELECT';
 	SELECT jobq.set_handler('q', 'handle'), jobq.schedule('s', '@hourly', 'q'), jobq.enqueue('q')});

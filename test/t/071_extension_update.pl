@@ -244,7 +244,7 @@ sub next_version_works
 		'f', 'a role with a queue can call the new function');
 }
 
-# What doc/compatibility.md says. The made-up version adds to once(), jobq.delivery and schedule_runs.
+# What doc/reference/platforms.md says. The made-up version adds to once(), jobq.delivery and schedule_runs.
 sub objects_of_users_work
 {
 	sql(q{

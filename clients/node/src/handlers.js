@@ -1,4 +1,4 @@
-// Chooses the handler of a job, as doc/concepts.md says under "Dead letters".
+// Chooses the handler of a job, as doc/get-started/concepts.md says under "Dead letters".
 'use strict';
 
 // A redriven job has an origin, too, but that is the job itself.

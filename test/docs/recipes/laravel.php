@@ -1,5 +1,5 @@
 <?php
-// A Laravel application with the driver of doc/laravel.md. It enqueues jobs, or is artisan.
+// A Laravel application with the driver of doc/frameworks/laravel.md. It enqueues jobs, or is artisan.
 require 'Illuminate/autoload.php';
 
 use Illuminate\Contracts;

@@ -1,4 +1,4 @@
-# A Rails application with the adapter of doc/rails.md. It enqueues jobs, or runs the worker.
+# A Rails application with the adapter of doc/frameworks/rails.md. It enqueues jobs, or runs the worker.
 require "rails"
 require "active_record/railtie"
 require "active_job/railtie"

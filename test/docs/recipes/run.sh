@@ -1,5 +1,5 @@
 #!/bin/bash
-# Runs the code of doc/rails.md and doc/laravel.md in a small application each, with Debian's
+# Runs the code of doc/frameworks/rails.md and doc/frameworks/laravel.md in a small application each, with Debian's
 # packages and a role that is no superuser. The last line is "N passed, N failed".
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
@@ -78,17 +78,17 @@ export RECIPE=$JOBQ_TMP/recipe
 mkdir "$RECIPE"
 
 new_database rails
-block doc/rails.md 1 >"$RECIPE/jobq_adapter.rb"
-block doc/rails.md 2 >"$RECIPE/jobq_worker.rb"
+block doc/frameworks/rails.md 1 >"$RECIPE/jobq_adapter.rb"
+block doc/frameworks/rails.md 2 >"$RECIPE/jobq_worker.rb"
 check 'Rails: jobs are enqueued' ruby test/docs/recipes/rails.rb enqueue
 jobq_sql "SELECT jobq.alter_queue('default', lease => '3 s')" >/dev/null
 check_jobs Rails ruby test/docs/recipes/rails.rb work default other graveyard
 check 'Rails: a smaller priority starts first' marked rank 'rank-a rank-b rank-c'
 
 new_database laravel
-block doc/laravel.md 1 >"$RECIPE/JobqQueue.php"
-{ echo '<?php' && block doc/laravel.md 2; } >"$RECIPE/boot.php"
-{ echo '<?php return [' && block doc/laravel.md 3 && echo '];'; } >"$RECIPE/connections.php"
+block doc/frameworks/laravel.md 1 >"$RECIPE/JobqQueue.php"
+{ echo '<?php' && block doc/frameworks/laravel.md 2; } >"$RECIPE/boot.php"
+{ echo '<?php return [' && block doc/frameworks/laravel.md 3 && echo '];'; } >"$RECIPE/connections.php"
 check 'Laravel: jobs are enqueued' php test/docs/recipes/laravel.php enqueue
 check_jobs Laravel php test/docs/recipes/laravel.php queue:work --sleep=1 --queue=default,graveyard
 

@@ -1,4 +1,4 @@
-# Shards run under Patroni, behind HAProxy and PgBouncer, as doc/sharding.md describes. Under
+# Shards run under Patroni, behind HAProxy and PgBouncer, as doc/operations/sharding.md describes. Under
 # load, the leader is killed. Then every second shard moves to a standby cluster.
 use strict;
 use warnings;

@@ -1,4 +1,4 @@
-"""What doc/run.md promises, with programs of other authors as the targets of jobq-run."""
+"""What doc/guides/jobq-run.md promises, with programs of other authors as the targets of jobq-run."""
 
 import base64
 import contextlib
@@ -157,8 +157,8 @@ def test_httpbin_answer_above_64_kb_is_no_result(queue, httpbin):
 
 
 def manual(language):
-    """Returns the first block of code in this language of doc/run.md."""
-    page = (TARGETS.parents[3] / "doc/run.md").read_text()
+    """Returns the first block of code in this language of doc/guides/jobq-run.md."""
+    page = (TARGETS.parents[3] / "doc/guides/jobq-run.md").read_text()
     return re.search(f"^```{language}\n(.*?)^```", page, re.MULTILINE | re.DOTALL)[1]
 
 

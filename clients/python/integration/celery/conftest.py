@@ -44,7 +44,7 @@ def pytest_sessionstart(session):
     as_superuser("CREATE DATABASE shop OWNER shop", "postgres")
     sql("CREATE EXTENSION jobq; CREATE TABLE orders (address text)")
     sql("CREATE TABLE marks (id serial, mark text)")
-    page = (HERE.parents[3] / "doc/celery.md").read_text()
+    page = (HERE.parents[3] / "doc/frameworks/celery.md").read_text()
     code = "\n".join(re.findall(r"```python\n(.*?)```", page, re.S))
     directory = pathlib.Path(os.environ["JOBQ_TMP"]) / "application"
     directory.mkdir()

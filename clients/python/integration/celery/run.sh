@@ -1,5 +1,5 @@
 #!/bin/bash
-# Runs Celery with jobq as its broker: real workers, and the examples of doc/celery.md. The
+# Runs Celery with jobq as its broker: real workers, and the examples of doc/frameworks/celery.md. The
 # arguments are those of pytest. The last line is "N passed, N failed".
 #
 # With --oldest as the first argument, it uses the Celery of requirements-oldest.txt.

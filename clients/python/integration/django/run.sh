@@ -1,6 +1,6 @@
 #!/bin/bash
 # Runs the tests of a small Django project as a developer would: with a role that has CREATEDB and is
-# no superuser, on a server as doc/testing.md describes it. The last line is "N passed, N failed".
+# no superuser, on a server as doc/guides/testing.md describes it. The last line is "N passed, N failed".
 #
 # Python 3.11 gets Django 5.2 with the package django-tasks, and a later one gets Django 6. If this
 # machine has Python 3.11 and micromamba, the tests run once more, with Python 3.12 of conda-forge.

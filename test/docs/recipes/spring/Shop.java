@@ -1,4 +1,4 @@
-// The application of run.sh, which appends the example of doc/spring.md to this file.
+// The application of run.sh, which appends the example of doc/frameworks/spring-boot.md to this file.
 package com.example.shop;
 
 import com.example.shop.JobqWorker.Handler;

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Runs the code of doc/spring.md in a Spring Boot application with JPA, with a role that is no
+# Runs the code of doc/frameworks/spring-boot.md in a Spring Boot application with JPA, with a role that is no
 # superuser. The last line is "N passed, N failed".
 #
 #	bash test/docs/recipes/spring/run.sh [PAGE]   PAGE is a changed copy, to see that a fault is found
@@ -10,7 +10,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
 . scripts/lib/packages.sh
 . test/docs/recipes/block.sh
 
-page=${1:-doc/spring.md}
+page=${1:-doc/frameworks/spring-boot.md}
 here=$PWD/test/docs/recipes/spring
 jars=$CLIENTS_DIR/spring
 pid=

@@ -1,4 +1,4 @@
-"""The tasks of the project. The first two are the examples of doc/django.md."""
+"""The tasks of the project. The first two are the examples of doc/frameworks/django.md."""
 
 import asyncio
 import contextvars

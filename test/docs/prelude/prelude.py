@@ -1,0 +1,19 @@
+"""What the manual's Python examples can use without defining it."""
+
+import os
+import time
+
+import psycopg
+
+url = os.environ["DATABASE_URL"]
+db = psycopg.connect(url, autocommit=True)
+
+
+def expect(query: str, want: str | int) -> None:
+    """Waits until the query returns the wanted value. Several rows are joined with commas."""
+    for _ in range(300):
+        [(got,)] = db.execute(f"SELECT array_to_string(ARRAY({query})::text[], ',')")
+        if got == str(want):
+            return
+        time.sleep(0.05)
+    raise AssertionError(f"{query}: got {got!r}, want {want!r}")
