@@ -18,9 +18,9 @@ const { sendMail } = require('./mail');
 const pool = new Pool({ allowExitOnIdle: true });
 const env = { ...process.env, NEXT_TELEMETRY_DISABLED: '1', NEXT_MANUAL_SIG_HANDLE: 'true' };
 
-// An example that begins with the name of a file becomes that file.
-const readme = fs.readFileSync('node_modules/jobq/README.md', 'utf8');
-for (const [, code, file] of readme.matchAll(/^```\w+\n(\/\/ (\S+)\n.*?)^```$/gms)) {
+// Save each of this suite's examples under the file name in its opening comment.
+const manual = fs.readFileSync('manual.md', 'utf8');
+for (const [, code, file] of manual.matchAll(/^```\w+ suite=bundlers\n(\/\/ (\S+)\n.*?)^```$/gms)) {
 	fs.mkdirSync(path.dirname(file), { recursive: true });
 	fs.writeFileSync(file, code);
 }
@@ -75,7 +75,7 @@ test('esbuild, as CommonJS', async (t) => {
 });
 
 test('esbuild, as an ES module', async (t) => {
-	const banner = { js: /--banner:js="(.*)"/.exec(readme)[1] };
+	const banner = { js: /--banner:js="([^"]*)"/.exec(manual)[1] };
 	await deploy(t, [await bundle('single.js', '../single.mjs', { format: 'esm', banner })]);
 });
 

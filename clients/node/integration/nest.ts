@@ -1,10 +1,10 @@
-// An application of NestJS around the provider of the README.
+// A NestJS application that uses the provider from doc/frameworks/nestjs.md.
 import 'reflect-metadata';
 import { Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { JobsService } from './jobs.service';
 
-// This hook is where the README closes the pools, so no job may run by then.
+// The manual says to close pools in this hook, so all jobs must have finished by then.
 class Pools {
 	onApplicationShutdown() {
 		process.exit(0);

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Builds applications with the packed library for Node.js, by Next.js and esbuild, and runs them.
-# They are the examples in the section "In a framework" of the library's README.
+# The code comes from the manual's pages on Next.js, NestJS and deploying workers.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 exec </dev/null
@@ -30,6 +30,7 @@ mkdir -p "$app/node_modules/jobq" &&
 	cp -a "$cache/node_modules" clients/node/integration/{builds.test.js,mail.js,nest.ts,single.js} "$app/" &&
 	tar -xf "$app/$(npm pack --silent --pack-destination "$app" ./clients/node)" \
 		--strip-components=1 -C "$app/node_modules/jobq" &&
+	cat doc/frameworks/{nextjs,nestjs}.md doc/operations/deploying-workers.md >"$app/manual.md" &&
 	cd "$app" || exit 1
 node --test --test-reporter=tap builds.test.js | tee "$JOBQ_TMP/tap"
 status=${PIPESTATUS[0]}

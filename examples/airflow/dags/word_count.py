@@ -37,4 +37,4 @@ with DAG(
     is_paused_upon_creation=False,
     default_args={"retries": 3, "retry_delay": datetime.timedelta(seconds=1)},
 ):
-    write_report(count_words.expand(page=["celery.md", "concepts.md"]))
+    write_report(count_words.expand(page=["frameworks/celery.md", "get-started/concepts.md"]))

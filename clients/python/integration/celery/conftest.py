@@ -45,7 +45,7 @@ def pytest_sessionstart(session):
     sql("CREATE EXTENSION jobq; CREATE TABLE orders (address text)")
     sql("CREATE TABLE marks (id serial, mark text)")
     page = (HERE.parents[3] / "doc/frameworks/celery.md").read_text()
-    code = "\n".join(re.findall(r"```python\n(.*?)```", page, re.S))
+    code = "\n".join(re.findall(r"```python suite=celery\n(.*?)```", page, re.S))
     directory = pathlib.Path(os.environ["JOBQ_TMP"]) / "application"
     directory.mkdir()
     (directory / "shop.py").write_text(code.replace("@db.example.org", "@"))

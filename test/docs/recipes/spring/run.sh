@@ -102,9 +102,9 @@ jobq_tmp
 trap 'kill_application; jobq_cleanup' EXIT
 app=$JOBQ_TMP/shop
 mkdir "$app"
-block "$page" 2 >"$app/Jobq.java"
-block "$page" 3 >"$app/JobqWorker.java"
-{ cat "$here/Shop.java" && block "$page" 4; } >"$app/Shop.java"
+block "$page" 3 >"$app/Jobq.java"
+block "$page" 4 >"$app/JobqWorker.java"
+{ cat "$here/Shop.java" && block "$page" 2; } >"$app/Shop.java"
 javac -J-XX:TieredStopAtLevel=1 -Xlint:all,-path,-classfile -Werror -parameters -proc:none \
 	-cp "$jars/*" -d "$app/classes" "$app"/*.java "$here/Setups.java" || exit 1
 

@@ -329,6 +329,6 @@ class Setup(SimpleTestCase):
     def test_the_examples_of_the_manual_are_in_this_project(self):
         manual = (HERE.parents[4] / "doc/frameworks/django.md").read_text()
         project = "".join(path.read_text() for path in HERE.parent.rglob("*.py"))
-        for example in re.findall(r"^```python\n(.*?)^```", manual, re.S | re.M):
+        for example in re.findall(r"^```python suite=django\n(.*?)^```", manual, re.S | re.M):
             for part in example.split("\n\n\n"):
                 self.assertTrue(part in project or textwrap.indent(part, "    ") in project, part)
