@@ -4,7 +4,7 @@
 #	docker compose exec postgres psql -U postgres demo
 #	docker compose down --volumes   removes it, with its data
 #
-# This is no setup for production. tools/web/README.md says how to run the dashboard there.
+# Don't use this in production. To run the dashboard there, see doc/operations/monitoring.md.
 name: jobq-demo
 
 services:

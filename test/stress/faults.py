@@ -176,7 +176,8 @@ class FaultRun(GroupRun):
         return False
 
     def take_over(self, **fields):
-        """The primary's machine is lost. As doc/operations/installation.md says, the standby continues by itself; adopt() changes nothing."""
+        """The primary's machine is lost. The standby continues by itself, and adopt() changes
+        nothing, as doc/operations/backups-and-upgrades.md says."""
         t = time.monotonic()
         self.servers.stop(self.servers.primary, "immediate")
         down = time.monotonic()

@@ -1,7 +1,7 @@
 """Faults that come from the life of a server: it gets old, and a DBA runs the usual tools on it.
 
 Each function gets the run of faults.py, and raises Wrong if the server or a tool does not do what
-doc/operations/installation.md says. The oracle then shows that no job has suffered.
+doc/operations/psql.md says. The oracle then shows that no job has suffered.
 """
 
 import os

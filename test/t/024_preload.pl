@@ -138,7 +138,7 @@ poll_until('counters are exact again', 'SELECT bool_and(exact) FROM jobq.queues'
 verify_ok($node, 'verify at the end');
 server_alive_ok($node);
 
-# The steps of "Remove jobq" in doc/operations/installation.md leave nothing behind.
+# The steps of "Uninstall jobq" in doc/operations/installation.md leave nothing behind.
 sql(q{CREATE ROLE web; SELECT jobq.grant_queue('q', 'web', '{enqueue}'); CREATE VIEW mine AS TABLE jobq.queues;
 	CREATE FUNCTION handle(job jobq.delivery) RETURNS void LANGUAGE sql AS 'SELECT';
 	SELECT jobq.set_handler('q', 'handle'), jobq.schedule('s', '@hourly', 'q'), jobq.enqueue('q')});
@@ -175,10 +175,10 @@ sub megabytes
 	return $size;
 }
 my $needed = megabytes('jobq') - megabytes('');
-for my $page (qw(administrators operations))
+for my $page (qw(installation sizing-and-retention))
 {
-	my ($said) = slurp_file("$FindBin::RealBin/../../doc/$page.md") =~
-	  /(?:needs about|default settings this is) (\d+) MB/;
+	my ($said) = slurp_file("$FindBin::RealBin/../../doc/operations/$page.md") =~
+	  /needs about (\d+) MB/;
 	cmp_ok(abs($said - $needed),
 		'<=', 2, "$page.md says $said MB of shared memory, and it is $needed MB");
 }

@@ -121,7 +121,7 @@ sql(q{SELECT jobq.create_queue(q) FROM unnest('{documents,documents.model,mail,b
 );
 advance_clock('133 s');
 
-my ($page) = slurp_file('doc/operations/psql.md') =~ /^## What to look at$(.*?)^## Routine/ms;
+my ($page) = slurp_file('doc/operations/psql.md') =~ /^## Check queue status$(.*?)^## Stop all/ms;
 my $job = sql(q{SELECT max(job_id) FROM jobq.jobs WHERE queue = 'webhooks'});
 my @queries = grep { defined } $page =~ /^```sql\n(.*?)^```|`(SELECT [^`]*)`/msg;
 my $screens = psql('postgres', join '', map { s/4711/$job/r . (/\n\z/ ? '' : ";\n") } @queries);
