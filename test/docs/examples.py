@@ -82,6 +82,8 @@ def is_runnable(block):
         report(options["suite"] in SUITES, block, "there is no such suite")
     elif "untested" in options:
         pass
+    elif block.page == Path("README.md") and block.language == "sh":
+        pass  # These commands start the demo and the test suites themselves.
     elif "\\gset" in block.code and not block.hidden and "guides" in block.page.parts:
         report(False, block, "SQL in a guide must work in any client")
     elif "title" in options or block.language in ("sh", *TABS.values()):

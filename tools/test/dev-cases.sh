@@ -252,6 +252,7 @@ if [ "$1" = all ]; then
 	check 'a dump takes the data to a new server' takes_data_along
 	check 'a changed checkout is built again' changed_checkout
 	check 'the URL works in the libraries' libraries
-	check 'the examples of the manual' types doc/get-started/local-development.md 'A server that stays' 'A server for one command'
+	check 'the examples of the manual' types doc/get-started/local-development.md \
+		'Start a development server' 'Run tests against a temporary server'
 fi
 ((failed == 0))
