@@ -203,7 +203,7 @@ func TestCommandLine(t *testing.T) {
 
 func TestScriptOfTheManual(t *testing.T) {
 	f := setUp(t, "")
-	_, script, _ := strings.Cut(string(must(os.ReadFile("../../doc/guides/jobq-run.md"))), "```shell\n")
+	_, script, _ := strings.Cut(string(must(os.ReadFile("../../doc/guides/jobq-run.md"))), "```sh suite=run\n")
 	script, _, _ = strings.Cut(script, "```")
 	f.write("count.sh", script)
 	id, next := f.enqueue(`"one two three"`, ""), f.enqueue("1", "")

@@ -159,7 +159,7 @@ def test_httpbin_answer_above_64_kb_is_no_result(queue, httpbin):
 def manual(language):
     """Returns the first block of code in this language of doc/guides/jobq-run.md."""
     page = (TARGETS.parents[3] / "doc/guides/jobq-run.md").read_text()
-    return re.search(f"^```{language}\n(.*?)^```", page, re.MULTILINE | re.DOTALL)[1]
+    return re.search(rf"^```{language}\b.*?\n(.*?)^```", page, re.MULTILINE | re.DOTALL)[1]
 
 
 @pytest.fixture
