@@ -5,6 +5,7 @@ updates:
   - package-ecosystem: gomod
     directories:
       - /clients/go/test
+      - /test/docs/prelude
       - /test/drivers/go
       - /tools/run
     schedule:
@@ -17,6 +18,7 @@ updates:
     directories:
       - /clients/node
       - /clients/node/integration
+      - /scripts/docs
       - /test/drivers/node
       - /tools/run/integration
       - /tools/web/test

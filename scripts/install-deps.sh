@@ -225,6 +225,11 @@ list_missing()
 				need npm command -v npm
 				need_go
 				;;
+			site)
+				need_module venv ensurepip
+				need npm command -v npm
+				need golang-go command -v go
+				;;
 			run)
 				need_server
 				need_go

@@ -84,3 +84,32 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
+
+  # This runs after publish, which attaches every artifact that exists by then to the release.
+  manual:
+    needs: publish
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: bash scripts/docs/site.sh
+      - uses: actions/upload-pages-artifact@v4
+        with:
+          path: doc/_site
+
+  # In the repository's settings, Pages must use GitHub Actions as its source, and the github-pages
+  # environment must allow the tags v*.
+  pages:
+    needs: manual
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    environment: github-pages
+    permissions:
+      pages: write
+      id-token: write
+    steps:
+      - uses: actions/deploy-pages@v4

@@ -18,7 +18,7 @@ import psycopg
 
 # How many documents each tenant keeps in the pipeline. The first one would crowd out the others.
 TENANTS = {"acme": 8, "globex": 2, "initech": 2}
-MANUAL = sorted(pathlib.Path(__file__).resolve().parents[2].glob("doc/[b-z]*.md"))
+MANUAL = sorted(pathlib.Path(__file__).resolve().parents[2].glob("doc/guides/*.md"))
 REVIEW_SECONDS = 15  # a visitor of the page can decide in this time
 WARM_UP = 5  # seconds that are not measured, so that the burst at the start does not count
 

@@ -20,8 +20,8 @@ LIMIT = 60 * int(os.environ.get("JOBQ_TIMEOUT_SCALE", "1"))  # seconds
 
 
 def document(tenant, pages):
-    words = (MANUAL / "api.md").read_text(encoding="utf-8").split()
-    return Text(tenant, "api.md", " ".join(words[: pages * pipeline.PAGE_WORDS]))
+    words = " ".join(p.read_text("utf-8") for p in sorted(MANUAL.glob("guides/*.md"))).split()
+    return Text(tenant, "guides", " ".join(words[: pages * pipeline.PAGE_WORDS]))
 
 
 def until(condition):

@@ -1,47 +1,58 @@
-# The manual as a site. `make docs` builds it, and hooks.py adds the pages and their order.
+# Zensical's settings for the manual. stage.py fills the directory "pages" and adds the navigation.
 site_name: jobq
-docs_dir: static
-site_dir: ../../doc/_site
-hooks: [hooks.py]
-
+docs_dir: pages
+site_dir: site
 strict: true
-validation:
-  links:
-    not_found: warn
-    anchors: warn
-    absolute_links: warn
-    unrecognized_links: warn
 
 theme:
-  name: material
-  font: false # the fonts would come from another host
-  favicon: tools/web/page/icon.svg
-  icon:
-    logo: material/format-align-left
+  font: false # web fonts would come from another host
+  favicon: assets/icon.svg
+  logo: assets/icon.svg
   palette:
     - media: "(prefers-color-scheme: light)"
-      primary: white
+      scheme: default
     - media: "(prefers-color-scheme: dark)"
       scheme: slate
-      primary: black
-  features: [content.code.copy, navigation.footer, navigation.sections, search.highlight]
-extra_css: [site.css]
+  features: [content.code.copy, content.tabs.link, navigation.footer, navigation.tabs, toc.follow]
+extra_css: [assets/site.css]
 extra:
   generator: false
-  # The plugin offline takes a script from another host, unless one here has "iframe-worker" in its name.
-  polyfills: [instead-of-iframe-worker.js]
+  polyfills: [assets/iframe-worker.js] # lets the search work without a web server
 
 plugins:
-  - search:
-      separator: '[\s\-,:!=\[\]()"`/]+|\.(?!\d)'
+  - search
   - offline
+  - callouts
+  - mkdocstrings:
+      handlers:
+        python:
+          paths: [python]
+          options:
+            filters: ["!^_"]
+            inherited_members: true
+            merge_init_into_class: true
+            separate_signature: true
+            show_overloads: false
+            show_root_heading: true
+            show_signature_annotations: true
+            show_source: false
 
 markdown_extensions:
   - admonition
+  - attr_list
+  - pymdownx.escapeall
   - pymdownx.highlight
-  - pymdownx.superfences
+  - pymdownx.tasklist
+  - pymdownx.tabbed:
+      alternate_style: true
+  - pymdownx.superfences:
+      preserve_tabs: true
+      custom_fences:
+        - name: mermaid
+          class: mermaid
+          format: !!python/name:pymdownx.superfences.fence_code_format
   - toc:
       permalink: true
       toc_depth: 3
-      # The anchors are those that the pages have on a Git host.
+      # Use the same anchors as GitHub.
       slugify: !!python/object/apply:pymdownx.slugs.slugify { kwds: { case: lower } }

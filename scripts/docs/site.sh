@@ -1,15 +1,42 @@
 #!/bin/bash
 # Builds the manual as a site, and fails if a link or an anchor is broken. `make docs` runs this.
-# It installs MkDocs in the user's cache. The site needs no web server and no network.
+# It needs Python, Node.js and Go, and installs Zensical and TypeDoc in the user's cache. The site
+# works without a web server or a network.
 #
-#	bash scripts/docs/site.sh [OPTION of mkdocs build]...    by default into doc/_site
+#	bash scripts/docs/site.sh [NEW_DIRECTORY]    the default replaces doc/_site
 set -eu
+site=${1:+$(realpath -m "$1")}
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . scripts/lib/server.sh
 . scripts/lib/packages.sh
 
-"$PYTHON" -c 'import ensurepip' 2>/dev/null || bash scripts/install-deps.sh venv
-install_venv "$CLIENTS_DIR/mkdocs" scripts/docs/requirements.txt
-# Python keeps its compiled files with the packages, and none in the checkout.
-PYTHONPYCACHEPREFIX=$CLIENTS_DIR/mkdocs/compiled NO_MKDOCS_2_WARNING=1 \
-	"$CLIENTS_DIR/mkdocs/bin/mkdocs" build --config-file scripts/docs/mkdocs.yml "$@"
+bash scripts/install-deps.sh site
+install_venv "$CLIENTS_DIR/zensical" scripts/docs/requirements.txt
+install_npm "$CLIENTS_DIR/typedoc" scripts/docs
+modules=$CLIENTS_DIR/typedoc/node_modules
+export PATH=$CLIENTS_DIR/zensical/bin:$modules/.bin:$PATH
+export PYTHONPYCACHEPREFIX=$CLIENTS_DIR/zensical/compiled
+
+jobq_tmp
+stage=$JOBQ_TMP/stage
+mkdir -p "$stage/pages/assets"
+cp scripts/docs/site.css tools/web/page/icon.svg "$stage/pages/assets/"
+cp "$modules/@mermaid-js/tiny/dist/mermaid.tiny.js" "$stage/pages/assets/mermaid.js"
+cp "$modules/iframe-worker/shim/index.js" "$stage/pages/assets/iframe-worker.js"
+
+# The three library references.
+ln -s "$modules" "$stage/"
+cp clients/node/index.d.ts scripts/docs/typedoc.json "$stage/"
+echo '{"compilerOptions": {"module": "nodenext", "strict": true, "skipLibCheck": true},
+	"files": ["index.d.ts"]}' >"$stage/tsconfig.json"
+env -C "$stage" typedoc
+cp -r clients/python/src "$stage/python"
+printf '::: jobq%s\n\n' '' .testing .tracing .django .django.testing .celery >"$stage/python.md"
+go run scripts/docs/godoc.go clients/go >"$stage/go.md"
+
+python scripts/docs/stage.py "$stage"
+env -C "$stage" zensical build
+cp -r "$stage/markdown/." "$stage/site/" # llms.txt and the pages that it links to
+
+[ -n "$site" ] || rm -rf "${site:=doc/_site}"
+mv -T "$stage/site" "$site"
