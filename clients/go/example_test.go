@@ -2,14 +2,28 @@ package jobq_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
+	"net/http/httptest"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"jobq"
 )
+
+// check and must keep the examples short. An application would handle the error.
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+	return value
+}
 
 // A program enqueues a job in its own transaction, and a worker runs it. Here pool is a
 // *pgxpool.Pool, and the PG variables name the database.
@@ -18,9 +32,6 @@ func Example() {
 	sendMail := jobq.Define[Mail]("send_mail", "mail")
 
 	err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(ctx, "SELECT jobq.create_queue('mail')"); err != nil {
-			return err
-		}
 		_, err := sendMail.Enqueue(ctx, tx, Mail{To: "ada@example.org"}, jobq.Priority(10))
 		return err
 	})
@@ -92,4 +103,257 @@ func ExampleRunMany() {
 	// Output:
 	// "[3 4] declined", <nil>
 	// , child 0 (price) is dead: no such item
+}
+
+// A unique key deduplicates jobs while the first one is waiting or running.
+func ExampleUniqueKey() {
+	reindex := jobq.Define[int]("reindex", "products")
+	first := must(reindex.Enqueue(ctx, pool, 7, jobq.UniqueKey("product-7")))
+	second := must(reindex.Enqueue(ctx, pool, 7, jobq.UniqueKey("product-7")))
+	fmt.Println("same job:", first == second)
+	// Output: same job: true
+}
+
+// A delayed job can be cancelled before it starts.
+func ExampleCancel() {
+	remind := jobq.Define[string]("remind", "reminders")
+	id := must(remind.Enqueue(ctx, pool, "ada", jobq.Delay(time.Hour)))
+	fmt.Println(must(jobq.GetJob(ctx, pool, id)).State)
+	fmt.Println(must(jobq.Cancel(ctx, pool, id)))
+	// Output:
+	// delayed
+	// cancelled
+}
+
+// This schedule enqueues a job at 2:30 on weekdays.
+func ExampleDefinition_Schedule() {
+	digest := jobq.Define[string]("digest", "digests")
+	check(digest.Schedule(ctx, pool, "30 2 * * mon-fri", "daily", jobq.Timezone("Europe/Berlin")))
+	for schedule, err := range jobq.ListSchedules(ctx, pool, "digests") {
+		check(err)
+		fmt.Println(schedule.Name, schedule.Timezone)
+	}
+	must(jobq.Unschedule(ctx, pool, "digest"))
+	// Output: digest Europe/Berlin
+}
+
+// Concurrency and rate limits apply across all workers.
+func ExampleCreateQueue() {
+	must(jobq.CreateQueue(ctx, pool, "api",
+		jobq.Concurrency(5), jobq.RateLimit(100), jobq.RateInterval(time.Minute)))
+	info := must(jobq.GetQueue(ctx, pool, "api"))
+	fmt.Println(info.Concurrency, "at a time,", info.RateLimit, "per", info.RateInterval)
+	// Output: 5 at a time, 100 per 1m0s
+}
+
+// Jobs in a FIFO group run in order, even if the worker has free slots.
+func ExampleGroupKey() {
+	apply := jobq.Define[string]("apply", "accounts")
+	worker := jobq.NewWorker("", jobq.Queues{"accounts": 10})
+	jobq.Handle(worker, apply, func(ctx context.Context, change string, job *jobq.Job) (any, error) {
+		fmt.Println(change)
+		return nil, nil
+	})
+	changes := []string{"open", "deposit", "close"}
+	must(apply.EnqueueMany(ctx, pool, changes, jobq.GroupKey("account-7")))
+	check(worker.RunAll(ctx, 0))
+	// Output:
+	// open
+	// deposit
+	// close
+}
+
+// A batch's callback job runs after all members have completed.
+func ExampleDefinition_OpenBatch() {
+	render := jobq.Define[string]("render", "books")
+	worker := jobq.NewWorker("", jobq.Queues{"books": 1})
+	jobq.Handle(worker, render, func(ctx context.Context, part string, job *jobq.Job) (any, error) {
+		fmt.Println(part)
+		return nil, nil
+	})
+	batch := must(render.OpenBatch(ctx, pool, "table of contents"))
+	must(render.EnqueueMany(ctx, pool, []string{"chapter", "chapter"}, jobq.Batch(batch)))
+	must(jobq.CloseBatch(ctx, pool, batch))
+	check(worker.RunAll(ctx, 0))
+	// Output:
+	// chapter
+	// chapter
+	// table of contents
+}
+
+// A test can run retries without waiting for them, in a transaction that it rolls back.
+func ExampleWorker_RunAllIn() {
+	notify := jobq.Define[string]("notify", "webhooks")
+	worker := jobq.NewWorker("", jobq.Queues{"webhooks": 1})
+	jobq.Handle(worker, notify, func(ctx context.Context, url string, job *jobq.Job) (any, error) {
+		fmt.Println("attempt", job.Attempt)
+		return nil, jobq.RetryIn(time.Hour, errors.New("service unavailable"))
+	})
+	tx := must(pool.Begin(ctx))
+	defer tx.Rollback(ctx)
+	id := must(notify.Enqueue(ctx, tx, "/orders", jobq.MaxAttempts(2)))
+	check(worker.RunAllIn(ctx, tx, 24*time.Hour))
+	fmt.Println(must(jobq.GetJob(ctx, tx, id)).State)
+	// Output:
+	// attempt 1
+	// attempt 2
+	// dead
+}
+
+// Dead jobs are kept, so you can inspect and retry them.
+func ExampleRetryDeadJobs() {
+	invite := jobq.Define[string]("invite", "invitations")
+	worker := jobq.NewWorker("", jobq.Queues{"invitations": 1})
+	jobq.Handle(worker, invite, func(ctx context.Context, to string, job *jobq.Job) (any, error) {
+		return nil, jobq.Discard("no such address")
+	})
+	must(invite.Enqueue(ctx, pool, "nobody@example.org"))
+	check(worker.RunAll(ctx, 0))
+	for job, err := range jobq.ListJobs(ctx, pool, "invitations", jobq.JobFilter{State: "dead"}) {
+		check(err)
+		fmt.Println(job.LastError)
+	}
+	fmt.Println("retried:", must(jobq.RetryDeadJobs(ctx, pool, "invitations")))
+	// Output:
+	// no such address
+	// retried: 1
+}
+
+// The insert commits together with the job's completion.
+func ExampleHandleTx() {
+	must(pool.Exec(ctx, "CREATE TABLE payments (cents int)"))
+	charge := jobq.Define[int]("charge", "payments")
+	worker := jobq.NewWorker("", jobq.Queues{"payments": 2})
+	jobq.HandleTx(worker, charge, pool,
+		func(ctx context.Context, cents int, job *jobq.Job, tx pgx.Tx) (any, error) {
+			_, err := tx.Exec(ctx, "INSERT INTO payments VALUES ($1)", cents)
+			return nil, err
+		})
+	must(charge.Enqueue(ctx, pool, 3000))
+	check(worker.RunAll(ctx, 0))
+	var total int
+	check(pool.QueryRow(ctx, "SELECT sum(cents) FROM payments").Scan(&total))
+	fmt.Println(total)
+	// Output: 3000
+}
+
+// A bulk handler returns a result or an error for each job.
+func ExampleHandleMany() {
+	index := jobq.Define[string]("index", "search")
+	worker := jobq.NewWorker("", jobq.Queues{"search": 1})
+	jobq.HandleMany(worker, index, 500, 50*time.Millisecond,
+		func(ctx context.Context, texts []string, jobs []*jobq.Job) ([]any, error) {
+			outcomes := make([]any, len(texts))
+			for i, text := range texts {
+				if text == "" {
+					outcomes[i] = jobq.Discard("empty document")
+				}
+			}
+			return outcomes, nil
+		})
+	ids := must(index.EnqueueMany(ctx, pool, []string{"tea", ""}))
+	check(worker.RunAll(ctx, 0))
+	for _, id := range ids {
+		fmt.Println(must(jobq.WaitJob(ctx, pool, id)).State)
+	}
+	// Output:
+	// completed
+	// dead
+}
+
+// The handler runs again when the signal arrives, but skips its completed step.
+func ExampleStep() {
+	ship := jobq.Define[string]("ship", "shipping")
+	worker := jobq.NewWorker("", jobq.Queues{"shipping": 1})
+	jobq.Handle(worker, ship, func(ctx context.Context, item string, job *jobq.Job) (any, error) {
+		shelf, err := jobq.Step(ctx, job, "reserve", func(context.Context) (int, error) {
+			fmt.Println("reserving", item)
+			return 12, nil
+		})
+		if err != nil {
+			return nil, err
+		}
+		if paid, err := job.Suspend(ctx, "paid", 72*time.Hour, nil); !paid {
+			return nil, err
+		}
+		fmt.Println("shipping from shelf", shelf)
+		return nil, nil
+	})
+	id := must(ship.Enqueue(ctx, pool, "tea"))
+	check(worker.RunAll(ctx, 0))
+	fmt.Println(must(jobq.Signal(ctx, pool, id, "paid", true)))
+	check(worker.RunAll(ctx, 0))
+	// Output:
+	// reserving tea
+	// woken
+	// shipping from shelf 12
+}
+
+// Follow reads the job log, while the job runs or afterward.
+func ExampleFollow() {
+	export := jobq.Define[string]("export", "exports")
+	worker := jobq.NewWorker("", jobq.Queues{"exports": 1})
+	jobq.Handle(worker, export, func(ctx context.Context, table string, job *jobq.Job) (any, error) {
+		return nil, job.Log("exporting " + table)
+	})
+	id := must(export.Enqueue(ctx, pool, "orders"))
+	check(worker.RunAll(ctx, 0))
+	check(jobq.Follow(ctx, pool, id, 0, func(line jobq.LogLine) error {
+		_, err := fmt.Printf("%d: %s\n", line.LineNo, line.Line)
+		return err
+	}))
+	// Output: 1: "exporting orders"
+}
+
+// A queue only publishes the events that you enable.
+func ExampleSubscribe() {
+	must(jobq.CreateQueue(ctx, pool, "uploads", jobq.Setting("events", []string{"all"})))
+	events := must(jobq.Subscribe(ctx, pool, "uploads", "waiting"))
+	must(jobq.Define[string]("scan", "uploads").Enqueue(ctx, pool, "report.pdf"))
+	event := must(events.Next(ctx))
+	fmt.Println(event.Name, "is", event.Event)
+	// Output: scan is waiting
+}
+
+// Middleware sees each failed attempt, including panics.
+func ExampleAroundJob() {
+	report := func(ctx context.Context, job *jobq.Job, next jobq.Next) error {
+		err := next(ctx)
+		if err != nil {
+			fmt.Println(job.Name, "failed")
+		}
+		return err
+	}
+	label := jobq.Define[string]("label", "labels", jobq.MaxAttempts(1))
+	worker := jobq.NewWorker("", jobq.Queues{"labels": 1},
+		jobq.AroundJob(report), jobq.UntilEmpty())
+	jobq.Handle(worker, label, func(context.Context, string, *jobq.Job) (any, error) {
+		panic("out of paper")
+	})
+	must(label.Enqueue(ctx, pool, "fragile"))
+	check(worker.Run(ctx))
+	// Output: label failed
+}
+
+// A worker is its own health endpoint. Mount it with http.Handle("/health/", worker).
+func ExampleWorker_ServeHTTP() {
+	worker := jobq.NewWorker("", jobq.Queues{"probes": 1}, jobq.UntilEmpty())
+	status := func(path string) int {
+		response := httptest.NewRecorder()
+		worker.ServeHTTP(response, httptest.NewRequest("GET", path, nil))
+		return response.Code
+	}
+	probe := jobq.Define[string]("probe", "probes")
+	jobq.Handle(worker, probe, func(_ context.Context, path string, _ *jobq.Job) (any, error) {
+		fmt.Println("running:", status(path))
+		return nil, nil
+	})
+	must(probe.Enqueue(ctx, pool, "/health/"))
+	check(worker.Run(ctx))
+	fmt.Println("stopped:", status("/health/"))
+	fmt.Println("liveness:", status("/health/live"))
+	// Output:
+	// running: 200
+	// stopped: 503
+	// liveness: 200
 }

@@ -1,9 +1,11 @@
-"""Logging and middleware of `python -m jobq`."""
+"""Workers as standalone programs: `python -m jobq` and `run_until_signal`."""
 
+import signal
 import subprocess
 import sys
 
 import pytest
+from conftest import until
 
 APP = """
 import logging, sys, jobq
@@ -38,3 +40,18 @@ def test_the_application_provides_logging_and_middleware(db, queue, tmp_path, op
 def test_without_a_log_handler_the_command_prints_why_it_exits(queue, tmp_path):
     setup = "import logging.config; logging.config.dictConfig({'version': 1})"
     assert "has exited: its queues are empty" in run_worker(tmp_path, queue, setup).stderr
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_a_worker_program_exits_cleanly_on_a_signal(db, queue, jobs, number):
+    db.execute("SELECT jobq.enqueue(%s, name => 'work')", [queue])
+    source = APP.format(setup="", queue=queue) + (
+        "jobq.Worker('postgresql+psycopg://', jobs=[work]).run_until_signal()"  # a SQLAlchemy URL
+    )
+    with subprocess.Popen([sys.executable, "-c", source]) as program:
+        try:
+            until(lambda: jobs.column("state") == ["completed"])
+            program.send_signal(number)
+            assert program.wait(60) == 0
+        finally:
+            program.kill()
