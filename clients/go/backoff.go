@@ -15,9 +15,9 @@ const maxRetryDelay = 36525 * 24 * time.Hour // 100 years, the limit of jobq.fai
 // years, the worker logs that and uses the queue's backoff. It must be safe for concurrent use.
 type BackoffFunc func(attempt int, err error) (delay time.Duration, ok bool)
 
-// WithBackoff returns the definition with a custom retry strategy. The function is not called when
-// a handler returns RetryIn, Snooze or Discard. Timeouts and expired leases use the queue's
-// backoff.
+// WithBackoff returns a copy of the definition with a custom retry strategy. The function is not
+// called when a handler returns [RetryIn], [Snooze] or [Discard]. Timeouts and expired leases use
+// the queue's backoff.
 func (d Definition[T]) WithBackoff(backoff BackoffFunc) Definition[T] {
 	d.backoff = backoff
 	return d

@@ -2,11 +2,11 @@ package jobq
 
 import "time"
 
-// EndsBySQL is for handlers that pass the id and the token of their job to other code, which may
-// complete or suspend the job with SQL. The worker does not take that for a lost lease: it logs no
-// warning, lets the handler run to its end or its timeout, and ignores what the handler returns.
+// EndsBySQL is for handlers that pass the job's ID and token to other code, which completes or
+// suspends the job in SQL. The worker does not treat that as a lost lease: it logs no warning, lets
+// the handler run until it returns or times out, and ignores its result.
 //
-// The option includes Prefetch(0), so that no two jobs of a group share a token.
+// It implies Prefetch(0), so that jobs in a group never share a token.
 func EndsBySQL() WorkerOption { return func(w *Worker) { w.endsBySQL, w.prefetch = true, 0 } }
 
 // endedBySQL is the status of a job whose own attempt has ended its lease.

@@ -8,20 +8,27 @@ import (
 	"strings"
 )
 
-// Child says how a child has ended.
+// Child is a child job's outcome, as listed in [ChildFailed].
 type Child struct {
-	ID     int64
-	State  string // "completed", "dead", "cancelled", "expired" or "deleted"
+	// The job ID.
+	ID int64
+	// One of "completed", "dead", "cancelled", "expired" or "deleted".
+	State string
+	// The handler's return value, if the job has completed.
 	Result json.RawMessage
-	Error  string // of a dead child
+	// The error message, if the child is dead.
+	Error string
 }
 
-// ChildFailed is the error of Run and RunMany if a child has ended without completing.
+// ChildFailed is returned by [Run] and [RunMany] when a child job finishes without completing.
 type ChildFailed struct {
-	Name     string
-	Children []Child // one for each payload
+	// The child jobs' name.
+	Name string
+	// Every child's outcome in payload order, including the results of those that completed.
+	Children []Child
 }
 
+// Error describes the first child that did not complete.
 func (e *ChildFailed) Error() string {
 	var failed []Child
 	for _, child := range e.Children {
@@ -39,7 +46,7 @@ func (e *ChildFailed) Error() string {
 	return text
 }
 
-// Run runs another job as a child of this one, and returns its result. See RunMany.
+// Run runs one child job and waits for its result. See [RunMany] for details.
 func Run[R, T any](ctx context.Context, job *Job, step string, child Definition[T], payload T,
 	options ...Option) (result R, err error) {
 	results, err := RunMany[R](ctx, job, step, child, []T{payload}, options...)
@@ -49,11 +56,15 @@ func Run[R, T any](ctx context.Context, job *Job, step string, child Definition[
 	return result, err
 }
 
-// RunMany runs a child for each payload, in parallel, and returns their results in the same order.
-// The children are enqueued once, as the step with this name, and are cancelled with this job.
+// RunMany runs one child job per payload in parallel, and waits for all of them.
 //
-// While they run, it returns ErrSuspended, as Job.Suspend does. When all have ended, the error is a
-// *ChildFailed unless all have completed. The results of the others are returned all the same.
+// The children are enqueued only once, as a named step, and are cancelled if the parent is. While
+// they run, RunMany returns [ErrSuspended], as [Job.Suspend] does. The handler then runs again from
+// the top.
+//
+// It returns the children's results in payload order. It returns an error if any child did not
+// complete, once all have finished. That error is a [*ChildFailed], and the other children's
+// results are still returned.
 func RunMany[R, T any](ctx context.Context, job *Job, step string, child Definition[T], payloads []T,
 	options ...Option) ([]R, error) {
 	children, err := onceByName(ctx, job, step, func(step string) ([]Child, error) {

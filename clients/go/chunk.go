@@ -17,10 +17,19 @@ var (
 	errLeftOut    = fmt.Errorf("an earlier job of the group has failed: %w", ErrLost)
 )
 
-// HandleMany lets the worker run the jobs of this definition in chunks of up to size jobs, which it
-// gathers for at most wait. A chunk takes one slot. fn returns nil if all jobs have completed, or
-// the result or the error of each job. If it returns an error, all have failed. Its context ends
-// when those of all its jobs have.
+// HandleMany registers a bulk handler, which processes a chunk of jobs in one call.
+//
+// The worker collects up to size jobs, for at most wait. Return nil to complete all jobs, or a
+// slice with one result or error per job. If the handler returns an error, all jobs fail.
+//
+//   - A chunk occupies one worker slot, but queue limits count every job.
+//   - A job that has failed before runs alone on its third attempt and on its final attempt. One
+//     bad payload therefore cannot kill the other jobs, unless they have only one attempt.
+//   - Jobs in a FIFO group arrive in order. Those after a failed job return to the group.
+//   - A job's timeout includes the time spent filling the chunk. The context is only cancelled once
+//     all jobs are aborted.
+//   - Middleware runs around each job.
+//   - Transactions and suspending are not supported.
 func HandleMany[T any](w *Worker, definition Definition[T], size int, wait time.Duration,
 	fn func(ctx context.Context, payloads []T, jobs []*Job) ([]any, error)) {
 	if size < 1 {

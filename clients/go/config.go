@@ -12,14 +12,15 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Database says where a worker connects to. It is one of these:
+// Database tells a worker where to connect. It is one of:
 //
-//   - A connection URL, or a list such as "host=db user=app". Variables such as PGHOST apply.
-//   - A configuration from pgx.ParseConfig, which can have a tls.Config, a dialer and the hooks of
-//     pgconn. That of a pool is pool.Config().ConnConfig. The worker does not change it, and does not
-//     call its Tracer.
-//   - A function that returns a configuration before each attempt to connect, for credentials that
-//     change. Two goroutines can call it at the same time.
+//   - A URL, or a string such as "host=db user=app". Environment variables such as PGHOST supply
+//     missing values, so "" works too.
+//   - A configuration from pgx.ParseConfig or pool.Config().ConnConfig, with its TLS settings,
+//     dialer and pgconn hooks. The worker does not modify it, and calls neither its Tracer nor pool
+//     hooks such as BeforeConnect.
+//   - A function that returns a configuration before each connection attempt, for rotating
+//     credentials. It must be safe for concurrent use.
 type Database interface {
 	string | *pgx.ConnConfig | func(context.Context) (*pgx.ConnConfig, error)
 }

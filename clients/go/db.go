@@ -8,14 +8,14 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// DB is where a producer enqueues: a connection, a pool or a transaction. Those of pgx are one as
-// they are. SQL makes one of those of database/sql.
+// DB is your application's connection, pool or transaction. The pgx types implement it directly.
+// Wrap database/sql types with [SQL].
 type DB interface {
 	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
 }
 
-// SQL makes a DB of a *sql.Tx, *sql.DB or *sql.Conn, or of a type that embeds one, such as those of
-// sqlx and bun. For GORM, pass tx.Statement.ConnPool.
+// SQL adapts a *sql.Tx, *sql.DB or *sql.Conn to [DB]. It also accepts the sqlx and bun equivalents.
+// For GORM, pass tx.Statement.ConnPool.
 func SQL(db interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }) DB {

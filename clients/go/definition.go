@@ -1,7 +1,3 @@
-// Package jobq enqueues jobs into jobq, the job queue inside PostgreSQL, and runs them.
-//
-// A producer needs a Definition and its own connection or transaction. A Worker takes the jobs of
-// its queues and calls the handlers that Handle and HandleTx have given it.
 package jobq
 
 import (
@@ -12,7 +8,10 @@ import (
 	"strconv"
 )
 
-// Definition is a kind of job: its name, the queue of its jobs, and the type of their payload.
+// Definition describes a kind of job: its name, queue, payload type and default options. Create one
+// with [Define].
+//
+// Share it between the code that enqueues jobs and the workers that run them.
 type Definition[T any] struct {
 	name, queue string
 	options     []Option
@@ -24,26 +23,29 @@ type Definition[T any] struct {
 	aroundJob     []JobMiddleware
 }
 
-// Define returns the kind of job that has this name. The payload is T as encoding/json writes it.
-// Jobs that were enqueued without a name have the name "". A handler for the name "*" gets the jobs
-// that have no other one. The options apply to each enqueue that does not give its own.
+// Define declares a kind of job whose payload is a T, encoded with encoding/json. The options are
+// defaults for every enqueue. It does not access the database, so you can use it in a package-level
+// variable.
+//
+// A handler for the name "*" receives the queue's jobs that have no other handler. Use
+// json.RawMessage as T to accept any payload. Jobs enqueued without a name have the name "".
 func Define[T any](name, queue string, options ...Option) Definition[T] {
 	return Definition[T]{name: name, queue: queue, options: options}
 }
 
-// WithGroupKey returns the definition with a function that gives each job its group key, or none by
-// "".
+// WithGroupKey returns a copy of the definition that computes each job's [GroupKey] from its
+// payload. An empty key means no group.
 func (d Definition[T]) WithGroupKey(key func(T) string) Definition[T] {
 	return d.withKey("group_key", key)
 }
 
-// WithUniqueKey returns the definition with a function that gives each job its unique key, or none
-// by "".
+// WithUniqueKey returns a copy of the definition that computes each job's [UniqueKey] from its
+// payload. An empty key means no deduplication.
 func (d Definition[T]) WithUniqueKey(key func(T) string) Definition[T] {
 	return d.withKey("unique_key", key)
 }
 
-// WithCost returns the definition with a function that gives each job its cost.
+// WithCost returns a copy of the definition that computes each job's [Cost] from its payload.
 func (d Definition[T]) WithCost(cost func(T) int) Definition[T] {
 	d.cost = cost
 	return d
@@ -58,15 +60,27 @@ func (d Definition[T]) withKey(name string, key func(T) string) Definition[T] {
 	return d
 }
 
-// Enqueue adds a job in the transaction of db and returns its id. If another job has the same
-// unique key, it returns the id of that job.
+// Enqueue adds a job to the queue.
+//
+// If db is in a transaction, the job commits or rolls back with it. It requires the enqueue
+// privilege. The first enqueue creates the queue, if your role may create queues.
+//
+// The payload is encoded with encoding/json, so only exported fields are stored. Enqueue rejects
+// invalid UTF-8, and integers that would lose precision in a field of type any.
+//
+// It returns the job ID. For a duplicate unique key, this is the existing job's ID, or 0 with
+// OnConflict("skip").
 func (d Definition[T]) Enqueue(ctx context.Context, db DB, payload T, options ...Option) (id int64, err error) {
 	err = d.call(ctx, db, &id, "enqueue", []T{payload}, options)
 	return id, err
 }
 
-// EnqueueMany adds one job for each payload and returns their ids in the same order. It adds all
-// jobs or none.
+// EnqueueMany adds one job per payload, atomically.
+//
+// This is much faster than enqueueing in a loop. The transaction and payload rules of
+// [Definition.Enqueue] apply.
+//
+// It returns the job IDs in payload order. A skipped duplicate has the ID 0.
 func (d Definition[T]) EnqueueMany(ctx context.Context, db DB, payloads []T, options ...Option) ([]int64, error) {
 	if len(payloads) == 0 {
 		return nil, nil
@@ -81,15 +95,19 @@ func (d Definition[T]) EnqueueMany(ctx context.Context, db DB, payloads []T, opt
 	return ids, err
 }
 
-// OpenBatch adds the job that runs when all members of a batch have completed. Its id is also the
-// id of the batch, for the option Batch and for CloseBatch.
+// OpenBatch opens a batch, with this job as the callback.
+//
+// Enqueue the members with the [Batch] option, and then call [CloseBatch]. The callback job starts
+// once the batch is closed and all members have completed.
+//
+// It returns the batch ID, which is also the callback job's ID.
 func (d Definition[T]) OpenBatch(ctx context.Context, db DB, payload T, options ...Option) (batch int64, err error) {
 	err = d.call(ctx, db, &batch, "open_batch", []T{payload}, options)
 	return batch, err
 }
 
-// CloseBatch says that the batch has all its members. Its own job runs as soon as they have
-// completed. It returns false if the batch was closed before.
+// CloseBatch closes a batch, so that its callback job starts once all members have completed. It
+// returns true, or false if the batch was already closed.
 func CloseBatch(ctx context.Context, db DB, batch int64) (closed bool, err error) {
 	err = db.QueryRow(ctx, "SELECT jobq.close_batch($1)", batch).Scan(&closed)
 	return closed, withHint(err)
@@ -100,9 +118,14 @@ var forSchedules = map[string]bool{
 	"cost": true,
 }
 
-// Schedule enqueues a job with this payload at the times of a cron expression, such as "30 2 * *
-// mon-fri". The schedule has the name of the definition, unless the option ScheduleName gives
-// another one, and replaces an earlier schedule of that name.
+// Schedule creates or updates a cron schedule that enqueues this job.
+//
+// It is safe to call on every application start, because it replaces the schedule with the same
+// name. The name defaults to the job name: see [ScheduleName]. The expression has five fields, as
+// in "30 2 * * mon-fri", or a form such as "@hourly" or "every 30 seconds". Scheduled jobs have no
+// delay or unique key. Runs missed during downtime are skipped unless you set [Missed].
+//
+// It requires the manage privilege. An invalid expression or time zone fails with SQLSTATE 22023.
 func (d Definition[T]) Schedule(ctx context.Context, db DB, cron string, payload T, options ...Option) error {
 	own, _ := collect("enqueue", 0, d.defaults([]T{payload}, false))
 	for name := range own.named {
@@ -116,9 +139,9 @@ func (d Definition[T]) Schedule(ctx context.Context, db DB, cron string, payload
 	return d.call(ctx, db, &next, "schedule", []T{payload}, options)
 }
 
-// Enqueued returns the payloads of the jobs of this definition that have not ended, in the order in
-// which they were enqueued. It is for tests, and sees what the transaction of db has enqueued. No
-// middleware runs, so it reads the payloads as they are stored.
+// Enqueued returns the payloads of this definition's unfinished jobs in enqueue order, for test
+// assertions. It includes uncommitted jobs in db's transaction. Payloads are returned as stored,
+// without running middleware.
 func (d Definition[T]) Enqueued(ctx context.Context, db DB) (payloads []T, err error) {
 	var answer string
 	err = db.QueryRow(ctx, `SELECT coalesce(json_agg(payload ORDER BY job_id), '[]')::text FROM jobq.jobs
@@ -131,9 +154,15 @@ func (d Definition[T]) Enqueued(ctx context.Context, db DB) (payloads []T, err e
 	return payloads, err
 }
 
-// Signal sends a message to a job that waits for it with Job.Suspend, or will do so. The answer is
-// "woken" if the job was waiting for it, else "kept"; "duplicate" if it has a signal with this name
-// and UniqueKey, which is the only option; or "not_found". Give a key if the call may be repeated.
+// Signal sends a signal to a job, which receives it in [Job.Suspend].
+//
+// A signal that arrives early is kept until the job waits for it. It requires the manage privilege,
+// or enqueue if your role enqueued the job. The only option is [UniqueKey], which deduplicates
+// signals with the same name. Use it if the sender may retry, as webhooks do.
+//
+// It returns "woken" if the job was waiting for the signal, "kept" if it was stored for later (also
+// for a dead job), "duplicate" for a repeated unique key, or "not_found" if the job has finished or
+// does not exist.
 func Signal(ctx context.Context, db DB, job int64, name string, payload any,
 	options ...Option) (status string, err error) {
 	a, err := collect("signal", 0, options)

@@ -16,13 +16,18 @@ const (
 	pageSize       = 1000                   // lines of a job, or events, in one answer
 )
 
-// LogLine is a line of the log of a job.
+// LogLine is a line in the job log, as delivered by [Follow].
 type LogLine struct {
-	LineNo  int64 `json:"line_no"`
+	// The line number. Pass it as startAfter to resume after this line.
+	LineNo int64 `json:"line_no"`
+	// The attempt number, starting at 1.
 	Attempt int
-	Run     int // rises whenever the job begins again, also without a new attempt
-	At      time.Time
-	Line    json.RawMessage // what the handler has passed to Job.Log
+	// A counter that increases whenever the handler restarts, even within the same attempt.
+	Run int
+	// When the line was logged.
+	At time.Time
+	// The value that the handler logged.
+	Line json.RawMessage
 }
 
 type logPage struct {
@@ -43,9 +48,11 @@ var followers = struct {
 	waiting map[DB][]logRequest
 }{waiting: map[DB][]logRequest{}}
 
-// Follow calls fn for each line of a job's log whose number is above startAfter, until the job has
-// ended, the context has ended, or fn returns an error. It returns nil at once if there is no such
-// job. db is a pool. All followers with the same one share a query, ten times a second.
+// Follow streams the job log until the job finishes.
+//
+// It calls fn for each line numbered above startAfter, and returns early if ctx is cancelled or fn
+// returns an error. Pass a pool as db. All followers on the same pool share one query, which runs
+// ten times a second. If the job does not exist, the stream is empty.
 func Follow(ctx context.Context, db DB, id, startAfter int64, fn func(LogLine) error) error {
 	if startAfter < 0 {
 		// It would fail the query of all followers.

@@ -38,9 +38,18 @@ func hasEnded(ctx context.Context, db DB) bool {
 	return closed(ctx, err) || sqlState(err) == "25P01"
 }
 
-// Handle lets the worker run the jobs of this definition with fn. What fn returns is the result of
-// the job. If it returns an error, the attempt has failed. Handle panics if the worker already has
-// a handler for jobs of this name in this queue.
+// Handle registers the handler for a job definition.
+//
+// The handler's return value is stored as the job's result. If the handler returns an error, the
+// attempt fails, and the job is retried with backoff until it runs out of attempts. To choose
+// another outcome, return [Snooze], [RetryIn] or [Discard]. A job can run more than once, for
+// example after a crash, so make the handler idempotent.
+//
+// A panic also fails the attempt. Pass ctx to anything that can block: it is cancelled when the
+// handler should stop, and [Job.Reason] says why.
+//
+// Call Handle before [Worker.Run]. It panics if the worker already has a handler for this name and
+// queue.
 func Handle[T any](w *Worker, definition Definition[T], fn func(ctx context.Context, payload T, job *Job) (any, error)) {
 	if !w.serves(definition.queue) {
 		w.log.Warn(fmt.Sprintf("%q has a handler, but its queue %q is not among the queues of this worker",
@@ -64,10 +73,17 @@ func Handle[T any](w *Worker, definition Definition[T], fn func(ctx context.Cont
 	})
 }
 
-// HandleTx lets the worker run the jobs of this definition with fn, each in a transaction of its
-// own. What fn writes there is committed together with the completion of the job, or not at all.
-// The pool is a *pgxpool.Pool, or anything else that begins transactions of pgx. Run warns if a
-// *pgxpool.Pool has fewer connections than the queues that use it have slots.
+// HandleTx registers a transactional handler. Its writes through tx commit together with the job's
+// completion, so they happen exactly once. Effects outside the database can still repeat.
+//
+// Return nil to commit, or an error to roll back. Never commit or roll back yourself, even with
+// defer. Calling tx.Commit only returns an error. If the handler returns that error or ends the
+// transaction, the job is marked dead so that no write is repeated.
+//
+// The pool is usually a *pgxpool.Pool, and its role needs the consume privilege. Each running
+// handler holds a connection, so make the pool larger than the concurrency of the queues that use
+// it. The worker warns at startup if it is smaller. Handlers that take a second connection from the
+// same pool can block each other forever. Closing the pool stops the worker with an error.
 func HandleTx[T any](w *Worker, definition Definition[T], pool interface {
 	Begin(context.Context) (pgx.Tx, error)
 }, fn func(ctx context.Context, payload T, job *Job, tx pgx.Tx) (any, error)) {
@@ -76,7 +92,7 @@ func HandleTx[T any](w *Worker, definition Definition[T], pool interface {
 	}, fn)
 }
 
-// HandleSQL is HandleTx for database/sql.
+// HandleSQL is like [HandleTx], but for database/sql.
 func HandleSQL[T any](w *Worker, definition Definition[T], db *sql.DB,
 	fn func(ctx context.Context, payload T, job *Job, tx *sql.Tx) (any, error)) {
 	handleIn(w, definition, db, func(ctx context.Context, run func(*sql.Tx, DB) error) error {
@@ -92,8 +108,13 @@ func HandleSQL[T any](w *Worker, definition Definition[T], db *sql.DB,
 	}, fn)
 }
 
-// HandleIn is HandleTx for any library. The function begin opens a transaction, calls run with it,
-// and commits if run returns nil, else rolls back.
+// HandleIn is like [HandleTx], but for any database library, such as GORM. The begin function must
+// open a transaction and call run, passing that transaction both as your own type and as a [DB]. It
+// must commit if run returns nil, and otherwise roll back.
+//
+// Open the transaction with the context you are given, and limit its duration with [Timeout]. If
+// your own deadline expires, database/sql rolls back. The worker cannot distinguish that from a
+// commit by the handler, and marks the job dead.
 func HandleIn[T, Tx any](w *Worker, definition Definition[T], begin func(ctx context.Context, run func(Tx, DB) error) error,
 	fn func(ctx context.Context, payload T, job *Job, tx Tx) (any, error)) {
 	handleIn(w, definition, nil, begin, fn)

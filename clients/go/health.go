@@ -10,27 +10,35 @@ import (
 	"time"
 )
 
-// Health is what a worker tells about itself.
+// Health is a snapshot of a worker's health, as served by its health check.
 type Health struct {
-	Healthy   bool     `json:"healthy"`  // false while the worker cannot work, and after Run
-	Problems  []string `json:"problems"` // what keeps it from working, wholly or in part
-	Worker    string   `json:"worker"`   // its name
-	Connected bool     `json:"connected"`
-	Running   int      `json:"running"`  // jobs whose handlers run
-	Stopping  bool     `json:"stopping"` // it takes no more jobs
-	Lost      int      `json:"lost"`     // leases that ended before their jobs
-	Unknown   []string `json:"unknown"`  // names of jobs that have no handler
+	// Whether the worker can process jobs. It is false after the worker has exited.
+	Healthy bool `json:"healthy"`
+	// Descriptions of anything that prevents some or all jobs from running.
+	Problems []string `json:"problems"`
+	// The worker's name.
+	Worker string `json:"worker"`
+	// Whether the worker is connected to the database.
+	Connected bool `json:"connected"`
+	// The number of running handlers.
+	Running int `json:"running"`
+	// Whether a graceful shutdown has begun.
+	Stopping bool `json:"stopping"`
+	// The number of leases lost before their jobs finished.
+	Lost int `json:"lost"`
+	// The job names that the worker received but has no handler for.
+	Unknown []string `json:"unknown"`
 
-	// How long ago the server has answered a claim, or nil.
+	// Seconds since the server last responded to a request for jobs, or nil if it has not yet.
 	LastClaimSeconds *float64 `json:"last_claim_seconds"`
 }
 
-// ErrStuck is in the error of Run if the worker has stopped by itself, because handlers that ignore
-// the end of their context had all slots of a queue. They still run, so let the process end and be
-// restarted.
+// ErrStuck is wrapped in the error from [Worker.Run] when handlers that ignored their context's
+// cancellation filled all of a queue's slots. They are still running, so exit the process and let
+// your supervisor restart it.
 var ErrStuck = errors.New("stuck")
 
-// Health returns whether the worker can work, and what keeps it from that.
+// Health returns the worker's current health, without querying the database.
 func (w *Worker) Health() Health {
 	problems := []string{}
 	for _, c := range []*connection{&w.claims, &w.results} {
@@ -87,9 +95,9 @@ func (w *Worker) Health() Health {
 	return h
 }
 
-// ServeHTTP answers with the health of the worker as JSON, and with status 503 if it is not
-// healthy. A restart does not bring a database back, so a path that ends with /live always has the
-// status 200.
+// ServeHTTP responds with the worker's [Health] as JSON, with status 200 if it is healthy and 503
+// otherwise. Paths ending in /live always get 200. Use one for liveness probes, because restarting
+// a worker does not fix a database outage.
 func (w *Worker) ServeHTTP(response http.ResponseWriter, request *http.Request) {
 	h := w.Health()
 	response.Header().Set("Content-Type", "application/json")

@@ -13,9 +13,12 @@ import (
 const nextDue = `SELECT coalesce(jobq._next_start(ARRAY(SELECT jsonb_array_elements_text($1::text::jsonb)),
 	$2::text::timestamptz, $3::text::timestamptz), $3::text::timestamptz)::text`
 
-// RunAllIn is RunAll inside the transaction of a test, which can then only be rolled back. The jobs
-// run one after the other, and schedules do not fire. A handler of HandleTx or HandleSQL gets this
-// transaction. One of HandleIn must begin its own inside of it, as GORM does with a savepoint.
+// RunAllIn is like [Worker.RunAll], but runs inside your test's transaction, which you must then
+// roll back. It always requires a test database.
+//
+// Jobs run one at a time, even for bulk handlers, and schedules do not fire. [HandleTx] and
+// [HandleSQL] handlers receive this transaction. A [HandleIn] handler must nest its own transaction
+// inside it, as GORM does with a savepoint.
 func (w *Worker) RunAllIn(ctx context.Context, tx DB, ahead time.Duration) error {
 	// Another worker has the same handlers, so that this one keeps no trace of the jobs.
 	in := &inline{ctx: ctx, db: tx, w: NewWorker("", nil, Log(w.log))}

@@ -10,15 +10,27 @@ import (
 	"time"
 )
 
-// Job is one attempt to run a job. Its methods may be called from several goroutines.
+// Job is a running job, as passed to handlers and middleware. Its methods are safe for concurrent
+// use.
 type Job struct {
-	ID, Token   int64 // the arguments of jobq.fence, jobq.assert_lease and so on
-	Queue, Name string
-	GroupKey    string
-	Attempt     int // the number of this attempt, from 1 on
+	// The job ID. It stays the same across attempts, so you can use it as an idempotency key.
+	ID int64
+	// The fencing token for this lease, for the SQL functions jobq.fence and jobq.assert_lease.
+	Token int64
+	// The queue name.
+	Queue string
+	// The job name, which selects the handler.
+	Name string
+	// The job's group key, if any.
+	GroupKey string
+	// The attempt number, starting at 1.
+	Attempt int
+	// The maximum number of attempts, including the first.
 	MaxAttempts int
-	Priority    int       // smaller numbers start first
-	EnqueuedAt  time.Time // by the server's clock; retries do not change it
+	// The job's priority. Lower numbers start first.
+	Priority int
+	// When the job was enqueued, by the server's clock. Retries do not change it.
+	EnqueuedAt time.Time
 
 	payload, headers, steps []byte                   // JSON, or nil
 	names                   atomic.Pointer[runNames] // nil until the first step or wait
@@ -60,8 +72,13 @@ type Job struct {
 	db             DB            // the transaction of a handler that has one
 }
 
-// Reason says why the context of the handler has ended: "cancelled", "lost" (another worker can
-// have the job), "timeout" or "stop" (the worker stops). It is "" as long as the context lasts.
+// Reason reports why the handler's context was cancelled, or "" if it is still live:
+//
+//   - "cancelled": cancellation was requested. The job is cancelled unless the handler completes
+//     it.
+//   - "timeout": the attempt exceeded its time limit, and has already failed.
+//   - "lost": the lease was lost, and another worker may have the job. The result is ignored.
+//   - "stop": the shutdown grace period is over. The job runs again without using an attempt.
 func (j *Job) Reason() string {
 	if j.w == nil {
 		return ""
@@ -71,22 +88,25 @@ func (j *Job) Reason() string {
 	return j.reason
 }
 
-// Deadline returns when the attempt times out, by the clock of this machine. It returns false if the
-// job has no timeout.
+// Deadline returns when the attempt times out, by the local clock, or false if the job has no
+// timeout.
 func (j *Job) Deadline() (time.Time, bool) { return j.deadline, !j.deadline.IsZero() }
 
-// Header writes a header of the job into value, a pointer. It returns false if there is none.
+// Header decodes the named header into value, which must be a pointer. It returns false if the
+// header is missing.
 func (j *Job) Header(name string, value any) bool {
 	headers := map[string]json.RawMessage{}
 	_ = json.Unmarshal(j.headers, &headers)
 	return headers[name] != nil && json.Unmarshal(headers[name], value) == nil
 }
 
-// Headers returns all headers of the job as a JSON object, as the server prints it.
+// Headers returns all headers as a raw JSON object.
 func (j *Job) Headers() json.RawMessage { return either(j.headers, []byte("{}")) }
 
-// Progress stores how far the job is, for the view jobq.jobs. It returns at once. Of several values
-// within a second, the last one is stored.
+// Progress reports the job's progress as any JSON value, for [GetJob] and the dashboard.
+//
+// It returns immediately, so call it as often as you like. The worker stores the latest value at
+// most once a second. It returns an error if the value cannot be encoded.
 func (j *Job) Progress(value any) error {
 	text, err := json.Marshal(value)
 	if err != nil || j.w == nil {
@@ -114,15 +134,19 @@ func (j *Job) sendProgress() {
 	}
 }
 
-// Step returns the result of do, which runs once for each job: later attempts get the stored
-// result. Each step of a job has a name of its own. Within HandleTx, the result is committed
-// together with what the handler writes. If the worker dies before the result is stored, do runs
-// again. Steps, waits and children inside of do must get its context, which names the step. One
-// from outside is an error, except for a step in another goroutine, which then runs beside this one.
+// Step runs a workflow step and saves its result, so that later runs of the job skip it.
 //
-// Step returns an error if the result can never be stored, for example because it is too large or
-// cannot be encoded as JSON. The job then becomes a dead letter without a retry, whatever the
-// handler returns.
+// If the worker crashes before the result is saved, the step runs again. Use the job ID and step
+// name as an idempotency key for external services. In a transactional handler, steps commit or
+// roll back with the transaction.
+//
+// Names must be unique within the job, so include an index in loops. Nested steps, waits and child
+// jobs must use the context passed to do. Using an outer context is an error, except for a step in
+// another goroutine, which then runs as a sibling.
+//
+// It returns the result, which is stored as JSON, so later runs only get exported fields. It
+// returns an error if the result is too large or cannot be serialized. The job is then marked dead
+// without a retry, even if the handler ignores the error.
 func Step[T any](ctx context.Context, job *Job, name string, do func(context.Context) (T, error)) (T, error) {
 	return onceByName(ctx, job, name, func(name string) (T, error) { return runStep(ctx, job, name, do) })
 }
@@ -200,18 +224,25 @@ func (j *Job) stored(step string) (result json.RawMessage, ok bool) {
 	return result, ok
 }
 
-// Suspend waits for the next signal of this name that Signal sends, or for at most timeout if that
-// is not 0. While there is no signal, it ends the lease and returns ErrSuspended. The handler
-// returns that error at once. When the signal has come, the handler runs again from its start, and
-// Suspend writes the payload of the signal into value, a pointer, and returns true. After the
-// timeout it returns false.
+// Suspend waits for the next signal with this name, without occupying a worker.
+//
+// If no signal has arrived, Suspend returns [ErrSuspended], which the handler must return
+// immediately. When the signal arrives, the handler runs again from the top, so put earlier side
+// effects in steps. This includes a transactional handler's writes, because suspending commits its
+// transaction.
+//
+// Each call consumes one signal. A job can wait for only one thing at a time. By default, later
+// jobs in the same FIFO group wait too.
+//
+// It returns true after decoding the signal's payload into value, which is a pointer or nil, and
+// false on timeout. A timeout of 0 waits indefinitely.
 func (j *Job) Suspend(ctx context.Context, name string, timeout time.Duration, value any) (bool, error) {
 	first, err := j.SuspendAny(ctx, name, []string{name}, timeout, value)
 	return first != "", err
 }
 
-// SuspendAny is Suspend for the first of several signals, and returns its name, or "" after the
-// timeout. The argument wait is only the name of the wait.
+// SuspendAny is like [Job.Suspend], but waits for whichever of several signals arrives first. It
+// returns that signal's name, or "" on timeout. The wait argument only labels the wait.
 func (j *Job) SuspendAny(ctx context.Context, wait string, names []string, timeout time.Duration,
 	value any) (string, error) {
 	if j.w == nil {

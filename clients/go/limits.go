@@ -8,14 +8,16 @@ import (
 	"time"
 )
 
-// UntilEmpty lets Run return when no job is ready, and the worker's own jobs have ended.
+// UntilEmpty stops the worker once no job is ready and its running jobs have finished. Off by
+// default.
 func UntilEmpty() WorkerOption { return func(w *Worker) { w.limits.untilEmpty = true } }
 
-// MaxJobs lets Run return when the worker has taken so many jobs, and they have ended. A job that
-// is released or snoozed during a Pause does not count.
+// MaxJobs stops the worker after it has claimed and finished this many jobs. The default is no
+// limit. Jobs released or snoozed during [Worker.Pause] do not count.
 func MaxJobs(n int) WorkerOption { return func(w *Worker) { w.limits.maxJobs = n } }
 
-// MaxMemory lets Run return when the process uses more bytes than this, and the jobs have ended.
+// MaxMemory stops the worker once the process uses more than this many bytes. Running jobs finish
+// first. The default is no limit.
 func MaxMemory(bytes int64) WorkerOption { return func(w *Worker) { w.limits.maxMemory = bytes } }
 
 // limits let a worker end by itself. Only the goroutine of the claims uses them, except for

@@ -7,33 +7,44 @@ import (
 	"iter"
 )
 
-// JobFilter selects the jobs for ListJobs and ListJobsPage. The zero value selects all jobs.
+// JobFilter is a set of filters for [ListJobs] and [ListJobsPage]. A job must match all of them.
+// The zero value matches every job.
 type JobFilter struct {
-	// State is "ready", "delayed", "suspended", "pending", "active", "dead", "completed",
-	// "cancelled", "expired", or "finished" for the last three.
-	State     string
-	Name      string
-	GroupKey  string
-	Has       any    // the payload contains this JSON value, as with PostgreSQL's @> operator
-	HasText   string // a string or number in the payload contains this text, ignoring case
-	ErrorKind string // as in JobInfo; needs the State "dead"
-	PageSize  int    // jobs per page, up to 1000; the default is 100
+	// Only jobs in this state: "ready", "delayed", "suspended", "pending", "active", "dead",
+	// "completed", "cancelled", "expired", or "finished" for the last three. Defaults to all
+	// states.
+	State string
+	// Only jobs with this name.
+	Name string
+	// Only jobs in this group.
+	GroupKey string
+	// Only jobs whose payload contains this JSON value, as with PostgreSQL's @> operator.
+	Has any
+	// Only jobs with this text in a string or number of the payload, ignoring case.
+	HasText string
+	// Only jobs with this error kind. Requires the state "dead".
+	ErrorKind string
+	// Jobs per page, from 1 to 1000. Defaults to 100.
+	PageSize int
 }
 
-// ListJobs iterates over a queue's jobs, one state after the other: waiting jobs roughly in the
-// order in which they will run, and dead and finished jobs newest first. It fetches one page at a
-// time, so a job that changes its state, priority or start time meanwhile can be missed or repeated.
-// Collect the jobs before you alter them. It stops after the first error.
+// ListJobs iterates over a queue's jobs, fetching pages as needed.
 //
-// A queue that nothing has created yet has no jobs, if the role may create queues.
+// Jobs are listed state by state: waiting jobs roughly in the order in which they will run, and
+// dead and finished jobs newest first. It requires the read privilege. Iteration stops after the
+// first error.
+//
+// The list is not a snapshot. A job whose state, priority or start time changes can be missed or
+// repeated, so collect the jobs before you alter them.
 func ListJobs(ctx context.Context, db DB, queue string, filter JobFilter) iter.Seq2[*JobInfo, error] {
 	return paged(func(cursor string) ([]*JobInfo, string, error) {
 		return ListJobsPage(ctx, db, queue, filter, cursor)
 	})
 }
 
-// ListJobsPage returns one page of ListJobs, for example for a web page. Pass "" as the first
-// cursor, and then the returned one with the same filter. After the last page, next is "".
+// ListJobsPage fetches one page of [ListJobs], for pagination in an API or web page. Pass "" as the
+// first cursor, and then the returned cursor with the same filter. It returns the jobs and the next
+// cursor, which is "" after the last page. Only the last page can be short or empty.
 func ListJobsPage(
 	ctx context.Context, db DB, queue string, filter JobFilter, cursor string,
 ) (jobs []*JobInfo, next string, err error) {

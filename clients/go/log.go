@@ -8,19 +8,19 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Logger gets what a worker has to say. A *slog.Logger is one. The args are names and values in
-// turn. A message about a job has job_id, job_name, queue and attempt, and err if its handler has
-// failed.
+// Logger receives the worker's log messages. A [*log/slog.Logger] implements it, and args are
+// alternating keys and values. Messages about a job have the fields job_id, job_name, queue and
+// attempt, plus err if the handler failed.
 type Logger interface {
 	Info(message string, args ...any)
 	Warn(message string, args ...any)
 	Error(message string, args ...any)
 }
 
-// Log gives the worker a logger. The default is slog.Default().
+// Log sets the worker's logger. The default is slog.Default().
 func Log(logger Logger) WorkerOption { return func(w *Worker) { w.log = logger } }
 
-// String names the job as the log does.
+// String identifies the job as it appears in the worker's log.
 func (j *Job) String() string { return fmt.Sprintf("job %d (%s)", j.ID, j.Name) }
 
 // log logs a sentence about the job, which begins with that job. level is a method of the Logger.

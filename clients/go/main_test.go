@@ -1,5 +1,5 @@
-// What all tests use: a database on the server of the PG variables, queues and workers. The tests
-// that need an ORM are in test/, a module of its own, which has a link to this file.
+// Shared test fixtures: a database on the server named by the PG variables, queues and workers.
+// Tests that need an ORM live in the separate module test/, which symlinks this file.
 
 package jobq_test
 

@@ -2,21 +2,26 @@ package jobq
 
 import "context"
 
-// PauseGroup keeps workers from taking the jobs with this group key. Running jobs continue. The
-// group need not have jobs yet. Like Enqueue, it creates a missing queue if the role may.
+// PauseGroup stops all workers from claiming a group's jobs until [ResumeGroup].
+//
+// Running jobs continue. The group does not need to have jobs yet. A missing queue is created, if
+// your role may create queues.
 func PauseGroup(ctx context.Context, db DB, queue, key string) error {
 	return creatingQueue(ctx, db, queue, nil, "jobq.pause_group($1, $2)", queue, key)
 }
 
-// ResumeGroup ends a group's pause or cool-down. A group that a dead job blocks stays blocked.
+// ResumeGroup lets workers claim a paused group's jobs again, and clears its cool-down.
+//
+// If a dead job is blocking the group, use [UnblockGroup].
 func ResumeGroup(ctx context.Context, db DB, queue, key string) error {
 	_, err := ifQueueExists(ctx, db, queue, nil, "jobq.resume_group($1, $2)", queue, key)
 	return err
 }
 
-// UnblockGroup lets a FIFO group continue after its first job has died. With head "retry", that job
-// runs again first. With "skip", it stays dead. The server returns SQLSTATE 55000 if the group is
-// not blocked.
+// UnblockGroup restarts a FIFO group that is blocked by a dead job.
+//
+// Pass "retry" as head to run the dead job again first, or "skip" to leave it dead and continue.
+// The call fails with SQLSTATE 55000 if the group is not blocked.
 func UnblockGroup(ctx context.Context, db DB, queue, key, head string) error {
 	_, err := ifQueueExists(ctx, db, queue, nil, "jobq.unblock_group($1, $2, $3)", queue, key, head)
 	return err

@@ -9,38 +9,73 @@ import (
 	"time"
 )
 
-// ErrNotFound means that a job never existed, or is no longer kept.
+// ErrNotFound means that the job never existed or has been deleted from the history.
 var ErrNotFound = errors.New("jobq: there is no such job")
 
-// JobInfo is a job as the server has it. The fields are columns of the SQL function jobq.job, and
-// have their zero value for NULL.
+// JobInfo is a snapshot of a job, as returned by [GetJob] and [ListJobs]. Unset fields have their
+// zero value.
 type JobInfo struct {
-	ID                         int64 `json:"job_id"`
-	Queue, Name, State, Worker string
-	Payload, Headers           json.RawMessage
-	Progress, Result           json.RawMessage
-	Priority, Attempt          int
-	MaxAttempts                int    `json:"max_attempts"`
-	GroupKey                   string `json:"group_key"`
-	UniqueKey                  string `json:"unique_key"`
-	LastError                  string `json:"last_error"`
-	ErrorKind                  string `json:"error_kind"` // groups dead jobs by their error
-	Failures                   []Failure
-	EnqueuedAt                 time.Time `json:"enqueued_at"`
-	StartedAt                  time.Time `json:"started_at"`
-	FinishedAt                 time.Time `json:"finished_at"`
-	RunAt                      time.Time `json:"run_at"`
+	// The job ID.
+	ID int64 `json:"job_id"`
+	// The queue name.
+	Queue string
+	// The job name, which selects the handler.
+	Name string
+	// One of "ready", "delayed", "suspended", "pending", "active", "completed", "dead", "cancelled"
+	// or "expired".
+	State string
+	// The name of the worker that took the job.
+	Worker string
+	// The job's input. Unset for a finished job if its queue does not keep payloads.
+	Payload json.RawMessage
+	// The metadata that was enqueued with the job.
+	Headers json.RawMessage
+	// The latest progress value that the handler reported.
+	Progress json.RawMessage
+	// The handler's return value, if the job has completed.
+	Result json.RawMessage
+	// The job's priority. Lower numbers start first.
+	Priority int
+	// The number of attempts so far, including a running one.
+	Attempt int
+	// The maximum number of attempts, including the first.
+	MaxAttempts int `json:"max_attempts"`
+	// The job's group key, if any.
+	GroupKey string `json:"group_key"`
+	// The job's deduplication key, if any.
+	UniqueKey string `json:"unique_key"`
+	// The most recent error message, if any.
+	LastError string `json:"last_error"`
+	// The error with its variable parts removed, for grouping and filtering. Only set for dead
+	// jobs.
+	ErrorKind string `json:"error_kind"`
+	// The job's failed attempts.
+	Failures []Failure
+	// When the job was enqueued, by the server's clock. Retries do not change it.
+	EnqueuedAt time.Time `json:"enqueued_at"`
+	// When the current or last attempt started. Unset while the job is waiting.
+	StartedAt time.Time `json:"started_at"`
+	// When the job finished, if it has.
+	FinishedAt time.Time `json:"finished_at"`
+	// When a delayed job is due, or a suspended job's wait times out.
+	RunAt time.Time `json:"run_at"`
 }
 
-// Failure is a failed attempt of a job.
+// Failure is a record of one failed attempt.
 type Failure struct {
-	Attempt       int
-	Error, Worker string
-	StartedAt     time.Time `json:"started_at"`
-	FinishedAt    time.Time `json:"finished_at"`
+	// The attempt number, starting at 1.
+	Attempt int
+	// The error message, if any.
+	Error string
+	// The name of the worker that took the job.
+	Worker string
+	// When the attempt started, if known.
+	StartedAt time.Time `json:"started_at"`
+	// When the attempt failed.
+	FinishedAt time.Time `json:"finished_at"`
 }
 
-// Ended tells whether the job is completed, dead, cancelled or expired.
+// Ended reports whether the job is completed, dead, cancelled or expired.
 func (j *JobInfo) Ended() bool {
 	return j.State == "completed" || j.State == "dead" || j.State == "cancelled" || j.State == "expired"
 }
@@ -51,7 +86,8 @@ func jobRows(call string) string {
 		FROM ` + call + ") j"
 }
 
-// GetJob returns a job in any state, or ErrNotFound.
+// GetJob fetches a job's state, progress, result and errors. It returns the job, or [ErrNotFound]
+// if it never existed or has been deleted from the history.
 func GetJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 	job := &JobInfo{}
 	query := "SELECT to_json(j)::text FROM " + jobRows("jobq.job($1)")
@@ -65,7 +101,8 @@ func GetJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 	return job, nil
 }
 
-// FindJob returns the id of the waiting, active or dead job with this unique key, or ErrNotFound.
+// FindJob looks up a waiting, active or dead job by its unique key. It returns the job ID, or
+// [ErrNotFound] if there is no such job.
 func FindJob(ctx context.Context, db DB, queue, uniqueKey string) (id int64, err error) {
 	_, err = ifQueueExists(ctx, db, queue, &id, "coalesce(jobq.find_job($1, $2), 0)", queue, uniqueKey)
 	if err == nil && id == 0 {
@@ -74,14 +111,21 @@ func FindJob(ctx context.Context, db DB, queue, uniqueKey string) (id int64, err
 	return id, err
 }
 
-// Cancel cancels a waiting job, or asks a running one to stop. The answer is "cancelled",
-// "active", "finished" or "not_found".
+// Cancel cancels a waiting job, or asks a running job to stop.
+//
+// A running handler is notified at the next heartbeat, within 10 seconds by default, and may still
+// complete. Child jobs and batch members are cancelled too. It requires the manage privilege, or
+// enqueue if your role enqueued the job.
+//
+// It returns "cancelled" if the job was waiting, "active" if it was asked to stop, "finished" if it
+// had already finished, or "not_found".
 func Cancel(ctx context.Context, db DB, id int64) (status string, err error) {
 	err = db.QueryRow(ctx, "SELECT jobq.cancel($1)", id).Scan(&status)
 	return status, err
 }
 
-// Retry makes a dead letter or a delayed job ready. It returns false for any other job.
+// Retry makes a dead or delayed job ready to run now. For a completed job, use [Rerun]. It returns
+// whether the job was made ready. This is false for jobs in any other state.
 func Retry(ctx context.Context, db DB, id int64) (retried bool, err error) {
 	err = db.QueryRow(ctx, `SELECT (SELECT status = 'ok' FROM jobq.run_now(ARRAY[j.job_id]))
 		FROM jobq.job($1) j WHERE state IN ('dead', 'delayed')`, id).Scan(&retried)
@@ -91,18 +135,23 @@ func Retry(ctx context.Context, db DB, id int64) (retried bool, err error) {
 	return retried, err
 }
 
-// Rerun enqueues a copy of a completed, cancelled or expired job, and returns the new id. The
-// server refuses any other job, and one that had dependencies or whose payload was not kept.
+// Rerun enqueues a copy of a completed, cancelled or expired job.
+//
+// The call fails if the job is in another state, had dependencies, or no longer has its payload.
+//
+// It returns the new job's ID.
 func Rerun(ctx context.Context, db DB, id int64) (newID int64, err error) {
 	err = db.QueryRow(ctx, "SELECT jobq.rerun($1)", id).Scan(&newID)
 	return newID, withHint(err)
 }
 
-// WaitJob returns the job when it has ended, or ErrNotFound, or the error of the context. A job
-// cannot start before the transaction that has enqueued it commits.
+// WaitJob waits until a job is completed, dead, cancelled or expired.
 //
-// It asks up to twice a second. The procedure jobq.wait_job cannot run in a transaction, and would
-// occupy a connection of the pool.
+// Commit the transaction that enqueued the job first, or the job cannot start. This function polls
+// the database. A failed job is returned normally, so check its state.
+//
+// It returns the job, or [ErrNotFound] if it does not exist. It returns an error if ctx is
+// cancelled or its deadline passes first.
 func WaitJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 	for pause := 10 * time.Millisecond; ; pause = min(2*pause, 500*time.Millisecond) {
 		// A driver closes its connection if the context ends during a statement.
@@ -116,16 +165,22 @@ func WaitJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 	}
 }
 
-// JobChanges are the changes for AlterJob. A field with its zero value changes nothing.
+// JobChanges holds the new values for [AlterJob]. Fields with their zero value are left unchanged.
 type JobChanges struct {
-	Payload     any       // encoded like the payload of Enqueue, but without middleware
-	Priority    *int      // smaller numbers start first
-	RunAt       time.Time // a time in the past means now
+	// The new payload. It is stored without running middleware.
+	Payload any
+	// The new priority. Lower numbers start first.
+	Priority *int
+	// The new start time. A past time means now.
+	RunAt time.Time
+	// The new attempt limit.
 	MaxAttempts int
 }
 
-// AlterJob changes a waiting or dead job. The server returns an error if the job is running or
-// finished (SQLSTATE 55000), does not exist (42704), or if there is nothing to change (22023).
+// AlterJob changes a waiting or dead job. A dead job stays dead.
+//
+// Pass at least one change. The call fails with SQLSTATE 42704 if the job does not exist, or 55000
+// if it is running or finished.
 func AlterJob(ctx context.Context, db DB, id int64, changes JobChanges) error {
 	a := newArguments("alter_job")
 	a.add("job_id", "bigint", fmt.Sprint(id))
@@ -149,8 +204,9 @@ func AlterJob(ctx context.Context, db DB, id int64, changes JobChanges) error {
 	return withHint(db.QueryRow(ctx, "SELECT "+call+"::text", values...).Scan(new(*string)))
 }
 
-// DeleteJobs deletes waiting, dead and finished jobs. It returns one status per id: "ok",
-// "not_found", or "active" for a running job, which is not deleted.
+// DeleteJobs permanently deletes waiting, dead or finished jobs, including their history. It
+// returns one status per ID, in order: "ok", "not_found", or "active" for a running job, which is
+// not deleted.
 func DeleteJobs(ctx context.Context, db DB, ids []int64) (statuses []string, err error) {
 	const query = `SELECT coalesce(json_agg(status), '[]')::text
 		FROM jobq.delete_jobs($1::text::bigint[])`
@@ -158,14 +214,18 @@ func DeleteJobs(ctx context.Context, db DB, ids []int64) (statuses []string, err
 	return statuses, withHint(err)
 }
 
-// Explanation is one fact about a job, such as the reason why it is waiting.
+// Explanation is a finding from [ExplainJob], such as the reason why a job is waiting.
 type Explanation struct {
-	Kind    string // for programs, such as "queue_paused"
-	Message string // for people
-	Fix     string // a SQL statement that helps, or ""
+	// A machine-readable identifier, such as "queue_paused".
+	Kind string
+	// A human-readable description.
+	Message string
+	// A SQL statement that would help, if there is one.
+	Fix string
 }
 
-// ExplainJob describes a job's state and why it is not running.
+// ExplainJob explains why a job is not running, or which worker is running it. It returns a list of
+// findings, each with a suggested fix if there is one.
 func ExplainJob(ctx context.Context, db DB, id int64) (explanations []Explanation, err error) {
 	const query = "SELECT coalesce(json_agg(e), '[]')::text FROM jobq.explain_job($1) e"
 	err = db.QueryRow(ctx, query, id).Scan(jsonInto{&explanations})

@@ -8,57 +8,118 @@ import (
 	"time"
 )
 
-// JobCounts has the number of a queue's jobs in each state, as the view jobq.queues counts them.
+// JobCounts holds the number of jobs in each state, for one queue.
 type JobCounts struct {
-	Ready     int64 `json:"ready"`
-	Delayed   int64 `json:"delayed"`
+	// Jobs waiting for a worker, or for their turn in a group.
+	Ready int64 `json:"ready"`
+	// Jobs waiting for their start time or next retry.
+	Delayed int64 `json:"delayed"`
+	// Jobs waiting for a signal or for child jobs.
 	Suspended int64 `json:"suspended"`
-	Pending   int64 `json:"pending"`
-	Active    int64 `json:"active"`
-	Dead      int64 `json:"dead"`
+	// Jobs waiting for dependencies or batch members.
+	Pending int64 `json:"pending"`
+	// Jobs that a worker has claimed.
+	Active int64 `json:"active"`
+	// Jobs that have failed permanently.
+	Dead int64 `json:"dead"`
 }
 
-// QueueSettings are the arguments of the SQL function jobq.create_queue, whose reference describes
-// them. A setting without a value, such as an absent limit or the default BackoffCap, is zero.
+// QueueSettings is a queue's configuration. Unset values, such as an absent limit or the default
+// BackoffCap, are zero. Change settings with [CreateQueue].
 type QueueSettings struct {
-	MaxAttempts       int           `json:"max_attempts"`
-	Lease             time.Duration `json:"lease"`
-	Timeout           time.Duration `json:"timeout"`
-	OnCrash           string        `json:"on_crash"`
-	Backoff           string        `json:"backoff"`
-	BackoffBase       time.Duration `json:"backoff_base"`
-	BackoffCap        time.Duration `json:"backoff_cap"`
-	Concurrency       int           `json:"concurrency"`
-	RateLimit         int           `json:"rate_limit"`
-	RateInterval      time.Duration `json:"rate_interval"`
-	RateBurst         int           `json:"rate_burst"`
-	LimitName         string        `json:"limit_name"`
-	Aging             bool          `json:"aging"`
-	GroupConcurrency  int           `json:"group_concurrency"`
-	GroupRateLimit    int           `json:"group_rate_limit"`
+	// The maximum number of attempts per job, including the first. Completing a workflow step
+	// resets the count. Defaults to 25.
+	MaxAttempts int `json:"max_attempts"`
+	// How long a job stays assigned to a worker without a heartbeat. This determines how soon a
+	// crashed worker's jobs run again, not how long a job may run. Defaults to 30 seconds.
+	Lease time.Duration `json:"lease"`
+	// The time limit for each attempt, regardless of heartbeats. Defaults to no limit.
+	Timeout time.Duration `json:"timeout"`
+	// Whether a worker crash uses up an attempt. With "fail", it does. With "retry", it does not,
+	// but five crashes in a row mark the job dead. The default, "auto", means "fail" for jobs
+	// limited to one attempt, and otherwise "retry".
+	OnCrash string `json:"on_crash"`
+	// How the queue's retry delay grows: "fixed", "linear", "exponential" or "exponential_jitter"
+	// (the default).
+	Backoff string `json:"backoff"`
+	// The queue's first retry delay. Defaults to 1 second.
+	BackoffBase time.Duration `json:"backoff_base"`
+	// The queue's longest retry delay. Defaults to 10 minutes, or BackoffBase if that is longer.
+	BackoffCap time.Duration `json:"backoff_cap"`
+	// How many of the queue's jobs may run at once across all workers. Defaults to no limit.
+	Concurrency int `json:"concurrency"`
+	// How many jobs may start per RateInterval across all workers. Starts are evenly spaced and
+	// weighted by job cost. Defaults to no limit.
+	RateLimit int `json:"rate_limit"`
+	// The period for RateLimit. Defaults to 1 second.
+	RateInterval time.Duration `json:"rate_interval"`
+	// How many jobs may start at once after an idle period. Defaults to what the rate limit allows
+	// in 20 milliseconds, and at least 1.
+	RateBurst int `json:"rate_burst"`
+	// The name under which several queues share their concurrency and rate limits. Requires
+	// Concurrency or RateLimit. By default, limits are not shared.
+	LimitName string `json:"limit_name"`
+	// Whether to protect low-priority jobs from starvation: one claim in eight then serves the
+	// priority whose next job is the oldest. Defaults to false.
+	Aging bool `json:"aging"`
+	// How many jobs per group may run at once across all workers. This turns the queue's FIFO
+	// groups into parallel groups, which do not preserve order. Unset by default.
+	GroupConcurrency int `json:"group_concurrency"`
+	// How many jobs per group may start per GroupRateInterval. Defaults to no limit.
+	GroupRateLimit int `json:"group_rate_limit"`
+	// The period for GroupRateLimit. Defaults to 1 second.
 	GroupRateInterval time.Duration `json:"group_rate_interval"`
-	GroupLease        time.Duration `json:"group_lease"`
-	IsolateAbove      int           `json:"isolate_above"`
-	OnRetry           string        `json:"on_retry"`
-	OnDead            string        `json:"on_dead"`
-	MaxPayloadBytes   int           `json:"max_payload_bytes"`
-	KeepCompleted     time.Duration `json:"keep_completed"`
-	KeepPayload       bool          `json:"keep_payload"`
-	KeepDead          time.Duration `json:"keep_dead"`
-	DeadLetterQueue   string        `json:"dead_letter_queue"`
-	Notify            bool          `json:"notify"`
-	Events            []string      `json:"events"`
-	AlertDead         int           `json:"alert_dead"`
+	// The lease duration for jobs in groups. Defaults to Lease.
+	GroupLease time.Duration `json:"group_lease"`
+	// The backlog size above which a group counts as big and is scheduled separately, so that it
+	// does not delay other groups. Unset by default.
+	IsolateAbove int `json:"isolate_above"`
+	// What a FIFO group does while a job waits for its retry: "hold" (the default) preserves the
+	// order, and "pass" lets later jobs run.
+	OnRetry string `json:"on_retry"`
+	// What a FIFO group does when a job dies: "block" (the default) waits for UnblockGroup, and
+	// "skip" continues with the next job.
+	OnDead string `json:"on_dead"`
+	// The size limit in bytes for each payload, set of headers, result, progress value and signal.
+	// Defaults to 262,144 (256 KiB).
+	MaxPayloadBytes int `json:"max_payload_bytes"`
+	// How long the queue keeps completed, cancelled and expired jobs. Zero keeps none, and 100
+	// years keeps them forever. Defaults to 1 day.
+	KeepCompleted time.Duration `json:"keep_completed"`
+	// Whether finished jobs keep their payloads, which Rerun needs. Dead jobs always do. Defaults
+	// to true.
+	KeepPayload bool `json:"keep_payload"`
+	// How long the queue keeps dead jobs before deleting them. A job that blocks a FIFO group is
+	// not deleted. Defaults to 30 days.
+	KeepDead time.Duration `json:"keep_dead"`
+	// The queue that receives a new job whenever a job dies. It must exist, and needs its own
+	// handler. Defaults to none.
+	DeadLetterQueue string `json:"dead_letter_queue"`
+	// Whether to send a PostgreSQL NOTIFY on the channel jobq_<queue> when there is work. This
+	// library's workers do not need it. Defaults to false.
+	Notify bool `json:"notify"`
+	// The names of the events that the queue publishes for Subscribe. Include "all" for every
+	// event. Defaults to none.
+	Events []string `json:"events"`
+	// The number of dead jobs that triggers an alert. Defaults to no alert.
+	AlertDead int `json:"alert_dead"`
+	// The time window for AlertDead. By default, all of the queue's dead jobs count.
 	AlertDeadInterval time.Duration `json:"alert_dead_interval"`
 }
 
-// QueueInfo is a queue with its job counts and settings.
+// QueueInfo is a snapshot of a queue's state, job counts and settings.
 type QueueInfo struct {
-	Name           string        `json:"queue"`
-	Paused         bool          `json:"paused"`
-	PauseReason    string        `json:"pause_reason"`
-	OldestReadyAge time.Duration `json:"oldest_ready_age"` // whole seconds; zero if none is ready
-	CompletedTotal int64         `json:"completed_total"`  // since PostgreSQL started
+	// The queue name.
+	Name string `json:"queue"`
+	// Whether the queue is paused.
+	Paused bool `json:"paused"`
+	// The reason given to PauseQueue, if any.
+	PauseReason string `json:"pause_reason"`
+	// How long the oldest ready job has waited, rounded down to whole seconds. Zero if no job is
+	// ready.
+	OldestReadyAge time.Duration `json:"oldest_ready_age"`
+	// The number of jobs completed since PostgreSQL started.
+	CompletedTotal int64 `json:"completed_total"`
 	JobCounts
 	QueueSettings
 }
@@ -67,14 +128,16 @@ var queueAsJSON = rowAsJSON("oldest_ready_age", "lease", "timeout", "backoff_bas
 	"rate_interval", "group_rate_interval", "group_lease", "keep_completed", "keep_dead",
 	"alert_dead_interval")
 
-// GetQueue returns a queue, or nil if nothing has created it yet. A role that may not create queues
-// gets an error instead of nil, as it does for a queue on which it has no privilege.
+// GetQueue fetches a queue's state, job counts and settings. It returns the queue, or nil if it
+// does not exist yet. It returns an error if your role can neither see the queue nor create it
+// (SQLSTATE 42704).
 func GetQueue(ctx context.Context, db DB, name string) (*QueueInfo, error) {
 	return queueRow[QueueInfo](ctx, db, name, queueAsJSON)
 }
 
-// CountJobs counts a queue's jobs without reading them. The counts are zero if nothing has created
-// the queue yet. The errors are those of GetQueue.
+// CountJobs counts a queue's jobs by state. It returns the counts, which are all 0 if the queue
+// does not exist yet. It returns an error if your role can neither see the queue nor create it
+// (SQLSTATE 42704).
 func CountJobs(ctx context.Context, db DB, queue string) (JobCounts, error) {
 	counts, err := queueRow[JobCounts](ctx, db, queue,
 		"SELECT to_json(c) FROM (SELECT ready, delayed, suspended, pending, active, dead) c")
@@ -95,7 +158,7 @@ func invisibleQueue(name string) error {
 	return fmt.Errorf("jobq: queue %q does not exist, or this role has no privilege on it", name)
 }
 
-// ListQueues returns the queues on which the role has a privilege, sorted by name.
+// ListQueues returns all queues on which your role has a privilege, sorted by name.
 func ListQueues(ctx context.Context, db DB) (queues []QueueInfo, err error) {
 	query := `SELECT coalesce(json_agg(` + queueAsJSON + ` ORDER BY queue COLLATE "C"), '[]')::text
 		FROM jobq.queues v`
@@ -103,9 +166,17 @@ func ListQueues(ctx context.Context, db DB) (queues []QueueInfo, err error) {
 	return queues, withHint(err)
 }
 
-// CreateQueue creates a queue. It returns false if the queue exists. Without OnConflict, that queue
-// gets the given settings, and keeps all others; use Reset to remove one. Besides the queue
-// options, it takes MaxAttempts, Timeout and GroupLease.
+// CreateQueue creates a queue, or updates its settings.
+//
+// It is safe to call on every application start. For an existing queue, only the settings you pass
+// change, and they also apply to jobs already in the queue. Incompatible settings fail with
+// SQLSTATE 22023.
+//
+// It accepts queue options such as [Concurrency] and [RateLimit], as well as [MaxAttempts],
+// [Timeout], [GroupLease] and [OnConflict]. Use [Setting] for any other setting, and [Reset] to
+// restore a default.
+//
+// It returns true if the queue was created, or false if it already existed.
 func CreateQueue(ctx context.Context, db DB, name string, options ...Option) (created bool, err error) {
 	a, err := collect("create_queue", 0, options)
 	if err != nil {
@@ -117,49 +188,66 @@ func CreateQueue(ctx context.Context, db DB, name string, options ...Option) (cr
 	return created, withHint(err)
 }
 
-// PauseQueue keeps workers from taking the queue's jobs. Running jobs continue. The reason can be
-// empty. Like Enqueue, it creates a missing queue if the role may.
+// PauseQueue stops all workers from claiming a queue's jobs until [ResumeQueue].
+//
+// Running jobs continue, and you can still enqueue. A missing queue is created, if your role may
+// create queues. The reason is a note for operators, and may be empty.
 func PauseQueue(ctx context.Context, db DB, name, reason string) error {
 	return creatingQueue(ctx, db, name, nil, "jobq.pause_queue($1, nullif($2, ''))", name, reason)
 }
 
-// ResumeQueue lets workers take jobs of a paused queue again.
+// ResumeQueue lets workers claim a paused queue's jobs again, and clears its cool-down.
 func ResumeQueue(ctx context.Context, db DB, name string) error {
 	_, err := ifQueueExists(ctx, db, name, nil, "jobq.resume_queue($1)", name)
 	return err
 }
 
-// DropQueue removes a queue and its history, and returns whether the queue existed. If the queue
-// has unfinished jobs, dead jobs or schedules, force deletes them, and otherwise the call fails.
+// DropQueue permanently deletes a queue and its history.
+//
+// With force, it also deletes unfinished jobs, dead jobs and schedules. Otherwise the call fails if
+// the queue has such jobs (SQLSTATE 55006) or schedules (2BP01).
+//
+// It returns whether the queue existed.
 func DropQueue(ctx context.Context, db DB, name string, force bool) (existed bool, err error) {
 	return ifQueueExists(ctx, db, name, nil, "jobq.drop_queue($1, $2)", name, force)
 }
 
-// States selects the jobs that PurgeQueue deletes: "ready", "delayed", "suspended", "pending",
-// "dead", or "completed", which includes cancelled and expired jobs. No state selects no job.
+// States sets the states to purge: "ready", "delayed", "suspended", "pending", "dead" or
+// "completed", which includes cancelled and expired jobs. The default is ready and delayed. An
+// empty list matches no jobs.
 func States(states ...string) Option { return only("purge_queue", "states", "text[]", words(states)) }
 
-// Limit is the maximum number of jobs for PurgeQueue or RetryDeadJobs. It must be at least 1.
+// Limit sets the maximum number of jobs to purge or retry, and must be at least 1. [PurgeQueue]
+// defaults to no limit. For [RetryDeadJobs], the default and maximum is 1,000,000.
 func Limit(jobs int) Option { return set("max_jobs", "int", fmt.Sprint(jobs)) }
 
-// JobIDs restricts RetryDeadJobs to these jobs. No id selects no job.
+// JobIDs restricts [RetryDeadJobs] to these jobs. An empty list matches none.
 func JobIDs(ids ...int64) Option { return set("job_ids", "bigint[]", numbers(ids)) }
 
-// ErrorKind restricts RetryDeadJobs to the jobs with this JobInfo.ErrorKind.
+// ErrorKind restricts [RetryDeadJobs] to jobs with this error kind, as found in [JobInfo].
 func ErrorKind(kind string) Option { return set("error_kind", "text", kind) }
 
-// KeepSteps says whether RetryDeadJobs keeps completed workflow steps. The default is true.
+// KeepSteps sets whether [RetryDeadJobs] keeps completed workflow steps. With false, every step
+// runs again. The default is true.
 func KeepSteps(keep bool) Option { return set("keep_steps", "boolean", fmt.Sprint(keep)) }
 
-// PurgeQueue deletes a queue's ready and delayed jobs, and returns their number. It never deletes
-// running jobs. Its options are States and Limit.
+// PurgeQueue permanently deletes a queue's jobs by state: by default, all ready and delayed jobs.
+//
+// Running jobs, and jobs locked by another transaction, are skipped. The options are [States] and
+// [Limit].
+//
+// It returns the number of jobs deleted.
 func PurgeQueue(ctx context.Context, db DB, queue string, options ...Option) (int64, error) {
 	return changeJobs(ctx, db, "purge_queue", queue, options)
 }
 
-// RetryDeadJobs makes a queue's dead jobs ready again with all their attempts, and returns their
-// number. Its options are JobIDs, ErrorKind, KeepSteps and Limit, whose default and maximum is one
-// million. It calls the SQL function jobq.redrive, whose reference lists the jobs that it skips.
+// RetryDeadJobs retries a queue's dead jobs with a fresh set of attempts.
+//
+// Jobs keep their IDs and failure history. Jobs that are locked, or whose unique key is in use, are
+// skipped: see the SQL function jobq.redrive. The options are [JobIDs], [ErrorKind], [KeepSteps]
+// and [Limit].
+//
+// It returns the number of jobs retried.
 func RetryDeadJobs(ctx context.Context, db DB, queue string, options ...Option) (int64, error) {
 	return changeJobs(ctx, db, "redrive", queue, []Option{Limit(1_000_000)}, options)
 }

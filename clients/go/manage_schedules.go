@@ -9,24 +9,56 @@ import (
 
 const schedulePageSize = 500
 
-// ScheduleInfo is a cron schedule. The fields are columns of the view jobq.schedules, and have
-// their zero value for NULL.
+// ScheduleInfo is a cron schedule, as returned by [ListSchedules]. Unset fields have their zero
+// value.
 type ScheduleInfo struct {
-	Name, Queue, Cron, Timezone string
-	State, Missed, Overlap      string
-	Paused                      bool
-	Payload, Headers            json.RawMessage
-	Priority, Cost              int
-	Jitter, Timeout             time.Duration
-	ExpiresIn                   time.Duration `json:"expires_in"`
-	JobName                     string        `json:"job_name"`
-	GroupKey                    string        `json:"group_key"`
-	MaxAttempts                 int           `json:"max_attempts"`
-	NextRunAt                   time.Time     `json:"next_run_at"`
-	LastRunAt                   time.Time     `json:"last_run_at"`
-	LastJobID                   int64         `json:"last_job_id"`
-	LastOutcome                 string        `json:"last_outcome"`
-	LastError                   string        `json:"last_error"`
+	// The schedule's name.
+	Name string
+	// The queue name.
+	Queue string
+	// The cron expression.
+	Cron string
+	// The time zone of the cron expression.
+	Timezone string
+	// One of "active", "disabled" (paused or not enabled), "finished" (its only run has passed) or
+	// "broken" (its time zone or expression is no longer valid).
+	State string
+	// The policy for runs missed during downtime: "skip", "last" or "all".
+	Missed string
+	// The policy while the previous job is unfinished: "allow" or "skip".
+	Overlap string
+	// Whether the schedule is paused.
+	Paused bool
+	// Each job's payload.
+	Payload json.RawMessage
+	// Each job's headers.
+	Headers json.RawMessage
+	// The job's priority. Lower numbers start first.
+	Priority int
+	// Each job's rate limit cost.
+	Cost int
+	// The maximum random delay for each job.
+	Jitter time.Duration
+	// The time limit for each attempt.
+	Timeout time.Duration
+	// Each job's time to live.
+	ExpiresIn time.Duration `json:"expires_in"`
+	// The job name, which selects the handler.
+	JobName string `json:"job_name"`
+	// The job's group key, if any.
+	GroupKey string `json:"group_key"`
+	// The maximum number of attempts, including the first.
+	MaxAttempts int `json:"max_attempts"`
+	// When the schedule fires next, if ever.
+	NextRunAt time.Time `json:"next_run_at"`
+	// When the schedule last fired, if ever.
+	LastRunAt time.Time `json:"last_run_at"`
+	// The ID of the most recently enqueued job.
+	LastJobID int64 `json:"last_job_id"`
+	// The outcome of the latest run: "enqueued", "skipped", "missed" or "failed".
+	LastOutcome string `json:"last_outcome"`
+	// Why the schedule is broken or failed to enqueue a job.
+	LastError string `json:"last_error"`
 }
 
 var schedulePage = `SELECT json_agg(` + rowAsJSON("jitter", "timeout", "expires_in") +
@@ -34,8 +66,8 @@ var schedulePage = `SELECT json_agg(` + rowAsJSON("jitter", "timeout", "expires_
 	FROM (SELECT * FROM jobq.schedules WHERE name > $1 AND $2 IN ('', queue)
 		ORDER BY name LIMIT $3) v`
 
-// ListSchedules iterates over a queue's schedules, sorted by name. If queue is "", it lists all
-// that the role can read. It fetches one page at a time, and stops after the first error.
+// ListSchedules iterates over the schedules that your role can read, sorted by name. Pass "" as
+// queue to include all queues. It fetches pages as needed, and stops after the first error.
 func ListSchedules(ctx context.Context, db DB, queue string) iter.Seq2[*ScheduleInfo, error] {
 	return paged(func(after string) (page []*ScheduleInfo, next string, err error) {
 		err = db.QueryRow(ctx, schedulePage, after, queue, schedulePageSize).Scan(jsonInto{&page})
@@ -46,8 +78,8 @@ func ListSchedules(ctx context.Context, db DB, queue string) iter.Seq2[*Schedule
 	})
 }
 
-// Unschedule removes a schedule, but not the jobs that it has enqueued. It returns false if the
-// role can read no schedule with this name.
+// Unschedule deletes a schedule. Jobs that it has already enqueued remain. It returns whether a
+// schedule with this name existed and was visible to your role.
 func Unschedule(ctx context.Context, db DB, name string) (removed bool, err error) {
 	err = db.QueryRow(ctx, "SELECT jobq.unschedule($1)", name).Scan(&removed)
 	return removed, withHint(err)

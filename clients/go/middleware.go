@@ -7,43 +7,52 @@ import (
 	"slices"
 )
 
-// NewJob is a job that is about to be enqueued. A middleware can change Payload and Headers.
+// NewJob is a job that is about to be enqueued, as seen by enqueue middleware.
 type NewJob struct {
-	Name, Queue string
-	Payload     json.RawMessage
-	Headers     map[string]any
-	Scheduled   bool // it stands for all future jobs of a schedule
+	// The job name, which selects the handler.
+	Name string
+	// The queue name.
+	Queue string
+	// The payload to store. Middleware can replace it, for example to encrypt it.
+	Payload json.RawMessage
+	// The headers to store. Middleware can change them.
+	Headers map[string]any
+	// Whether this is a schedule's template. If so, all of its future jobs get this payload and
+	// these headers.
+	Scheduled bool
 }
 
-// Next runs what a middleware is around, with the context that it gets.
+// Next continues a middleware chain with the given context.
 type Next func(context.Context) error
 
-// JobMiddleware runs around a handler, and gives it its context.
+// JobMiddleware wraps a handler, for example to report errors or set up a per-job context.
 //
-// It calls next once, which returns the error or panic of the handler if the attempt has failed. It
-// can call Job.SetPayload before that, and can return an error of its own. It cannot turn a failure
-// into a success.
+// Call next once. It returns an error if the attempt fails, including after a panic, but not when
+// the job is snoozed, suspended, cancelled or interrupted by a shutdown. Middleware can replace the
+// payload or fail the attempt, but cannot turn a failure into a success.
 type JobMiddleware = func(ctx context.Context, job *Job, next Next) error
 
-// EnqueueMiddleware runs around a call that enqueues or schedules. There is a job for each payload,
-// and next runs the statement.
+// EnqueueMiddleware wraps an enqueue or schedule call, and can change payloads and headers.
+//
+// It receives one NewJob per payload, and calls next to store them. If you encrypt payloads here,
+// note that keys, steps, signals and results are still stored unencrypted.
 type EnqueueMiddleware = func(ctx context.Context, jobs []*NewJob, next Next) error
 
-// AroundJob runs the middleware around each handler of the worker, and outside of the middleware of
-// its definition. The first is the outermost.
+// AroundJob adds middleware around every handler, outside the definition's own middleware. The
+// first is the outermost.
 func AroundJob(middleware ...JobMiddleware) WorkerOption {
 	return func(w *Worker) { w.around = slices.Concat(w.around, middleware) }
 }
 
-// WithAroundJob returns the definition with more middleware around its handler. The first is the
-// outermost.
+// WithAroundJob returns a copy of the definition with added middleware around its handler, inside
+// the worker's middleware. The first is the outermost.
 func (d Definition[T]) WithAroundJob(middleware ...JobMiddleware) Definition[T] {
 	d.aroundJob = slices.Concat(d.aroundJob, middleware)
 	return d
 }
 
-// WithAroundEnqueue returns the definition with more middleware around each call that adds its
-// jobs, also as children, batches or schedules. The first is the outermost.
+// WithAroundEnqueue returns a copy of the definition with added middleware around every enqueue,
+// including batches, schedules and child jobs. The first is the outermost.
 func (d Definition[T]) WithAroundEnqueue(middleware ...EnqueueMiddleware) Definition[T] {
 	d.aroundEnqueue = slices.Concat(d.aroundEnqueue, middleware)
 	return d
@@ -107,8 +116,9 @@ func (j *Job) fails(err error) bool {
 	return reason == "" || reason == "timeout"
 }
 
-// Payload returns the payload as JSON, as the server prints it.
+// Payload returns the raw JSON payload, as formatted by the server.
 func (j *Job) Payload() json.RawMessage { return j.payload }
 
-// SetPayload replaces the payload that the handler gets. A middleware calls it before next.
+// SetPayload replaces the payload that the handler receives, for example to decrypt it. Middleware
+// must call it before next.
 func (j *Job) SetPayload(payload json.RawMessage) { j.payload = payload }

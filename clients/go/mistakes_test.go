@@ -1,4 +1,4 @@
-// A mistake of the caller gives an error that names it, and nothing is left undone in silence.
+// Misusing the API must produce a clear error, never a silent no-op.
 
 package jobq_test
 

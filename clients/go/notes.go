@@ -35,9 +35,11 @@ type notes struct {
 	due     bool // a timer and collectNotes will send them
 }
 
-// Log appends a line to the log of the job, where Follow finds it. It returns at once. An error
-// becomes its text. If more than 100,000 lines or 8 MB wait for the server, the worker drops the
-// oldest, and logs that.
+// Log appends a JSON value to the job log, which you can stream with [Follow].
+//
+// An error is logged as text. The call returns immediately, and lines are sent in the background.
+// If more than 100,000 lines or 8 MB are waiting to be sent, the worker drops the oldest and logs
+// that. Log returns an error if the value cannot be encoded.
 func (j *Job) Log(value any) error {
 	if err, ok := value.(error); ok {
 		value = errorText(err)
@@ -63,7 +65,10 @@ func (j *Job) addLine(text []byte) {
 	}
 }
 
-// SetCost tells the rate limits the true cost of this attempt. It returns at once.
+// SetCost reports this attempt's actual cost, such as the API tokens it used.
+//
+// The cost must be a non-negative 32-bit integer, and replaces the estimate counted against the
+// rate limits. It is sent in the background.
 func (j *Job) SetCost(cost int) error {
 	if cost < 0 || cost > math.MaxInt32 {
 		return fmt.Errorf("jobq: the cost %d is out of range", cost)

@@ -13,75 +13,100 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Option is an optional argument of Define, Enqueue and its sisters, or CreateQueue. It has the name
-// and the meaning of the argument of the SQL function. A later option replaces an earlier one.
+// Option configures a job, schedule, queue or management call. Most options correspond to the SQL
+// argument of the same name. Later options override earlier ones, and a call's options override
+// those given to [Define].
 type Option func(*arguments)
 
-// Delay starts the job this much later.
+// Delay sets how long to wait before the job can start. The default is no delay. It cannot be
+// combined with [RunAt].
 func Delay(d time.Duration) Option { return start("delay", "interval", interval(d)) }
 
-// RunAt starts the job at this time.
+// RunAt sets the earliest time at which the job can start. A past time means now. It cannot be
+// combined with [Delay].
 func RunAt(t time.Time) Option { return start("run_at", "timestamptz", t.Format(time.RFC3339Nano)) }
 
 const defaultPriority = 1000
 
-// Priority lets jobs with smaller numbers start first. The default is 1000.
+// Priority sets the job's priority, from -32768 to 32767. Lower numbers start first. The default is
+// 1000.
 func Priority(n int) Option { return set("priority", "int", fmt.Sprint(n)) }
 
-// GroupKey runs all jobs of this key one after the other, in the order of their commits, unless
-// the queue has a GroupConcurrency.
+// GroupKey sets the job's group, up to 256 bytes. Within a queue, jobs with the same key run one at
+// a time in commit order (a FIFO group), unless the queue sets [GroupConcurrency]. The default is
+// no group.
 func GroupKey(key string) Option { return setEach("group_key", "text", key) }
 
-// GroupKeys gives each job of EnqueueMany a group key of its own, or none by "".
+// GroupKeys sets the group key of each job in [Definition.EnqueueMany], in payload order. Use ""
+// for a job without a group.
 func GroupKeys(keys ...string) Option { return setKeys("group_keys", keys) }
 
-// UniqueKey allows only one job of the queue to have this key at a time.
+// UniqueKey sets the key that deduplicates jobs, up to 256 bytes. While a job is waiting or
+// running, no other job with its key is added to the queue. See [OnConflict].
 func UniqueKey(key string) Option { return setEach("unique_key", "text", key) }
 
-// UniqueKeys gives each job of EnqueueMany a unique key of its own, or none by "".
+// UniqueKeys sets the unique key of each job in [Definition.EnqueueMany], in payload order. Use ""
+// for a job without a key.
 func UniqueKeys(keys ...string) Option { return setKeys("unique_keys", keys) }
 
-// UniqueFor keeps the unique key for at least this time.
+// UniqueFor sets how long the unique key stays reserved after the enqueue, even if the job finishes
+// sooner. Use it to throttle jobs. It requires a unique key.
 func UniqueFor(d time.Duration) Option { return set("unique_for", "interval", interval(d)) }
 
-// MaxDelay is the longest wait of a job with OnConflict("replace") since its first enqueue.
+// MaxDelay sets the longest time that repeated "replace" enqueues can postpone a job, counted from
+// its first enqueue. Use it to bound debouncing. The default is no limit.
 func MaxDelay(d time.Duration) Option { return set("max_delay", "interval", interval(d)) }
 
-// OnConflict says what to do if another job has the unique key, or another schedule the name:
-// "keep", "replace" or "error". A job can also have "skip": then its id is 0 if it is left out.
+// OnConflict sets what happens if the unique key is taken:
+//
+//   - "keep" (the default) returns the existing job's ID.
+//   - "replace" updates the waiting job's content and start time. If that job is running or has
+//     begun a workflow, a new job is added instead.
+//   - "error" fails with SQLSTATE 42710.
+//   - "skip" adds nothing, and returns 0 as the ID.
+//
+// For [Definition.Schedule] and [CreateQueue], "keep" leaves an existing schedule or queue
+// unchanged, and "error" fails. By default, both calls update it.
 func OnConflict(policy string) Option { return set("on_conflict", "text", policy) }
 
-// MaxAttempts overrides the setting of the queue.
+// MaxAttempts sets the maximum number of attempts, including the first. Completing a workflow step
+// resets the count. A job defaults to its queue's setting, which is 25 unless changed.
 func MaxAttempts(n int) Option { return set("max_attempts", "int", fmt.Sprint(n)) }
 
-// Timeout limits the run time of one attempt.
+// Timeout sets the time limit for each attempt, after which the attempt fails. A job defaults to
+// its queue's setting, which is no limit unless changed.
 func Timeout(d time.Duration) Option { return set("timeout", "interval", interval(d)) }
 
-// ExpiresIn ends the job if it still waits after this time.
+// ExpiresIn sets the job's time to live (TTL): it expires if it is still waiting after this time.
+// It must be longer than any delay. By default, jobs do not expire.
 func ExpiresIn(d time.Duration) Option { return set("expires_in", "interval", interval(d)) }
 
-// After lets the job wait until these jobs have completed.
+// After sets the IDs of the jobs that this job depends on, from any queue. It stays pending until
+// all of them have completed.
 func After(jobs ...int64) Option {
 	return set("after", "bigint[]", numbers(jobs))
 }
 
-// AfterDead says what happens if one of the jobs of After ends without completing: "wait",
-// "cancel" or "run".
+// AfterDead sets what happens if a dependency finishes without completing: "wait" (the default)
+// leaves this job pending, "cancel" cancels it, and "run" treats the dependency as completed.
 func AfterDead(policy string) Option { return set("after_dead", "text", policy) }
 
-// Batch makes the job a member of a batch that OpenBatch has opened.
+// Batch sets the batch to add the job to, using the ID from [Definition.OpenBatch].
 func Batch(batch int64) Option { return set("batch", "bigint", fmt.Sprint(batch)) }
 
-// GroupLease is the length of the lease on the group if it begins with this job.
+// GroupLease sets the lease duration for the job's group, when the lease starts with this job. The
+// default is the group's or queue's setting. With [CreateQueue], it sets that queue setting.
 func GroupLease(d time.Duration) Option { return set("group_lease", "interval", interval(d)) }
 
-// Cost is what the job takes from the rate limits of its queue and group. The default is 1.
+// Cost sets how much each attempt counts against the queue's and group's rate limits. The default
+// is 1.
 func Cost(n int) Option { return setEach("cost", "int", fmt.Sprint(n)) }
 
-// Costs gives each job of EnqueueMany a cost of its own.
+// Costs sets the cost of each job in [Definition.EnqueueMany], in payload order.
 func Costs(costs ...int) Option { return set("costs", "int[]", numbers(costs)) }
 
-// Headers gives the worker data beside the payload: Job.Header reads it.
+// Headers sets the job's metadata, such as a trace or tenant ID, stored as a JSON object. Handlers
+// read it with [Job.Header].
 func Headers(headers map[string]any) Option {
 	return func(a *arguments) {
 		for name, value := range headers {
@@ -90,20 +115,23 @@ func Headers(headers map[string]any) Option {
 	}
 }
 
-// ScheduleName is the name of a schedule.
+// ScheduleName sets the schedule's name. The default is the job name.
 func ScheduleName(name string) Option { return only("schedule", "name", "text", name) }
 
-// Timezone is the time zone of a schedule, such as "Europe/Berlin". The default is UTC.
+// Timezone sets the time zone of the cron expression, such as "Europe/Berlin". The default is UTC.
 func Timezone(name string) Option { return only("schedule", "timezone", "text", name) }
 
-// Missed says what a schedule does about times at which no scheduler was running: "skip", "last"
-// or "all".
+// Missed sets what a schedule does about runs missed during downtime: "skip" (the default) drops
+// them, "last" enqueues one job, and "all" enqueues one per run, up to the latest 100.
 func Missed(policy string) Option { return only("schedule", "missed", "text", policy) }
 
-// Overlap says what a schedule does while its previous job is not finished: "allow" or "skip".
+// Overlap sets what a schedule does while its previous job is unfinished: "allow" (the default)
+// enqueues another, and "skip" skips the run. Skipping cannot be combined with catching up on "all"
+// missed runs.
 func Overlap(policy string) Option { return only("schedule", "overlap", "text", policy) }
 
-// Jitter delays each job of a schedule by a part of this time.
+// Jitter sets the maximum random delay added to each scheduled job, to spread the load. The default
+// is none.
 func Jitter(d time.Duration) Option { return only("schedule", "jitter", "interval", interval(d)) }
 
 // arguments collects the arguments of one call. Every value goes to the server as text, so no

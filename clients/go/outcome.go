@@ -17,15 +17,16 @@ type outcome struct {
 
 func (o outcome) Unwrap() error { return o.error }
 
-// Snooze is an error for a handler to return: the job runs again after d, and this attempt is not
-// counted. Meanwhile, jobq.explain_job shows the reason.
+// Snooze returns an error that a handler can return to run the job again after d, without using an
+// attempt. [ExplainJob] shows the optional reason while the job waits.
 func Snooze(d time.Duration, reason ...string) error { return snooze(d, "", reason) }
 
-// CoolDownQueue is Snooze, and no other job of the queue starts for d either.
+// CoolDownQueue is like [Snooze], but also keeps the queue's other jobs from starting for d, up to
+// one day. Use it after an HTTP 429 response.
 func CoolDownQueue(d time.Duration, reason ...string) error { return snooze(d, "queue", reason) }
 
-// CoolDownGroup is Snooze, and no other job of the job's group starts for d either. For a job
-// without a group key, it fails the attempt.
+// CoolDownGroup is like [CoolDownQueue], but only affects the job's group. If the job has no group
+// key, the attempt fails.
 func CoolDownGroup(d time.Duration, reason ...string) error { return snooze(d, "group", reason) }
 
 func snooze(d time.Duration, cools string, reason []string) error {
@@ -57,8 +58,8 @@ func (o outcome) coolDownOf(job *Job) *op {
 	return nil
 }
 
-// RetryIn is an error for a handler to return: the attempt has failed by err, and the next one
-// starts after d, overriding any backoff.
+// RetryIn returns an error that a handler can return to fail the attempt with err and retry after
+// d, overriding any backoff. If this was the last attempt, the job is marked dead.
 func RetryIn(d time.Duration, err error) error {
 	if err == nil {
 		err = errors.New("the handler asked for another attempt")
@@ -66,16 +67,18 @@ func RetryIn(d time.Duration, err error) error {
 	return outcome{error: err, action: fail, delay: interval(d)}
 }
 
-// Discard is an error for a handler to return: the job has failed and is not tried again.
+// Discard returns an error that a handler can return to mark the job dead, skipping any remaining
+// attempts. The reason is stored as the job's error.
 func Discard(reason string) error {
 	return outcome{error: errors.New(reason), action: fail, final: true}
 }
 
-// ErrSuspended is what Job.Suspend returns while there is no signal, and RunMany while the children
-// run. The handler returns it, too.
+// ErrSuspended means that the job must wait for a signal or child jobs. When [Job.Suspend], [Run]
+// or [RunMany] returns it, return it from the handler immediately.
 var ErrSuspended = errors.New("the job is suspended: return this error")
 
-// ErrLost is what the methods of Job return when another worker has got the job.
+// ErrLost means that the job's lease was lost, and another worker may be running it. Return it from
+// the handler.
 var ErrLost = errors.New("the lease of the job is lost")
 
 // outcomeOf returns the outcome that the error of a handler asks for, or else a plain failure.

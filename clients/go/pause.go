@@ -1,9 +1,11 @@
 package jobq
 
-// Pause lets this worker take no jobs until Resume, for example while a service that its handlers
-// need is away. It releases the jobs that no handler has begun, and the others continue. Other
-// workers are not affected. Meanwhile the worker is not healthy, and has the reason among its
-// problems. A further call only changes the reason. Any goroutine can call Pause, also before Run.
+// Pause stops this worker from claiming jobs until [Worker.Resume], for example while a downstream
+// service is unavailable. Running jobs continue, prefetched jobs are released, and other workers
+// are unaffected.
+//
+// A paused worker reports itself unhealthy with the given reason. Calling Pause again updates the
+// reason. You can call it from any goroutine, even before [Worker.Run].
 func (w *Worker) Pause(reason string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -17,7 +19,7 @@ func (w *Worker) Pause(reason string) {
 	}
 }
 
-// Resume ends a Pause. Without one, it does nothing.
+// Resume undoes [Worker.Pause]. It does nothing if the worker is not paused.
 func (w *Worker) Resume() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -6,52 +6,63 @@ import (
 	"time"
 )
 
-// Lease is the time in which a worker of the queue must finish a job or extend its lease.
+// Lease sets how long a job stays assigned to a worker without a heartbeat. This determines how
+// soon a crashed worker's jobs run again, not how long a job may run. The default is 30 seconds.
 func Lease(d time.Duration) Option { return ofQueue("lease", "interval", interval(d)) }
 
-// Backoff says how the waits between attempts grow in the queue: "fixed", "linear", "exponential"
-// or "exponential_jitter".
+// Backoff sets how the queue's retry delay grows: "fixed", "linear", "exponential" or
+// "exponential_jitter" (the default).
 func Backoff(kind string) Option { return ofQueue("backoff", "text", kind) }
 
-// BackoffBase is the first wait between attempts in the queue.
+// BackoffBase sets the queue's first retry delay. The default is 1 second.
 func BackoffBase(d time.Duration) Option { return ofQueue("backoff_base", "interval", interval(d)) }
 
-// BackoffCap is the longest wait between attempts in the queue.
+// BackoffCap sets the queue's longest retry delay. The default is 10 minutes, or [BackoffBase] if
+// that is longer.
 func BackoffCap(d time.Duration) Option { return ofQueue("backoff_cap", "interval", interval(d)) }
 
-// Concurrency limits how many jobs of the queue run at a time, in all workers together.
+// Concurrency sets how many of the queue's jobs may run at once across all workers. The default is
+// no limit.
 func Concurrency(n int) Option { return ofQueue("concurrency", "int", fmt.Sprint(n)) }
 
-// GroupConcurrency limits how many jobs of each GroupKey run at a time, in all workers together. The
-// keys take turns. Without it, the jobs of a key run one after the other, in their order.
+// GroupConcurrency sets how many jobs per group may run at once across all workers. This turns the
+// queue's FIFO groups into parallel groups, which do not preserve order. Unset by default.
 func GroupConcurrency(n int) Option { return ofQueue("group_concurrency", "int", fmt.Sprint(n)) }
 
-// RateLimit limits how many jobs of the queue start in each RateInterval.
+// RateLimit sets how many jobs may start per [RateInterval] across all workers. Starts are evenly
+// spaced and weighted by job cost. The default is no limit.
 func RateLimit(n int) Option { return ofQueue("rate_limit", "int", fmt.Sprint(n)) }
 
-// RateInterval is the interval of RateLimit. The default is a second.
+// RateInterval sets the period for [RateLimit]. The default is 1 second.
 func RateInterval(d time.Duration) Option { return ofQueue("rate_interval", "interval", interval(d)) }
 
-// RateBurst is how much of RateLimit can be used at once after a pause.
+// RateBurst sets how many jobs may start at once after an idle period. The default is what the rate
+// limit allows in 20 milliseconds, and at least 1.
 func RateBurst(n int) Option { return ofQueue("rate_burst", "int", fmt.Sprint(n)) }
 
-// KeepCompleted is how long the queue keeps finished jobs.
+// KeepCompleted sets how long the queue keeps completed, cancelled and expired jobs. Zero keeps
+// none, and 100 years keeps them forever. The default is 1 day.
 func KeepCompleted(d time.Duration) Option { return ofQueue("keep_completed", "interval", interval(d)) }
 
-// KeepDead is how long the queue keeps dead letters.
+// KeepDead sets how long the queue keeps dead jobs before deleting them. A job that blocks a FIFO
+// group is not deleted. The default is 30 days.
 func KeepDead(d time.Duration) Option { return ofQueue("keep_dead", "interval", interval(d)) }
 
-// DeadLetterQueue gets a new job for each job of the queue that dies.
+// DeadLetterQueue sets the queue that receives a new job whenever a job dies. It must exist, and
+// needs its own handler. The default is none.
 func DeadLetterQueue(name string) Option { return ofQueue("dead_letter_queue", "text", name) }
 
-// MaxPayloadBytes limits the size of payloads, headers and results in the queue.
+// MaxPayloadBytes sets the size limit in bytes for each payload, set of headers, result, progress
+// value and signal. The default is 262,144 (256 KiB).
 func MaxPayloadBytes(n int) Option { return ofQueue("max_payload_bytes", "int", fmt.Sprint(n)) }
 
-// OnDead says what a group of the queue does after one of its jobs has died: "block" or "skip".
+// OnDead sets what a FIFO group does when a job dies: "block" (the default) waits for
+// [UnblockGroup], and "skip" continues with the next job.
 func OnDead(policy string) Option { return ofQueue("on_dead", "text", policy) }
 
-// OnCrash says whether a worker's crash uses up an attempt: "retry" (never), "fail" (always), or
-// the default, "auto" (only for jobs with one attempt, which then become dead).
+// OnCrash sets whether a worker crash uses up an attempt. With "fail", it does. With "retry", it
+// does not, but five crashes in a row mark the job dead. The default, "auto", means "fail" for jobs
+// limited to one attempt, and otherwise "retry".
 func OnCrash(policy string) Option { return ofQueue("on_crash", "text", policy) }
 
 // Reset makes CreateQueue restore the defaults of these settings, given by their SQL names. For
@@ -63,8 +74,8 @@ func Reset(settings ...string) Option {
 	}
 }
 
-// Setting gives CreateQueue any argument of the SQL function jobq.create_queue by its name, such as
-// Setting("group_rate_limit", 10).
+// Setting passes any queue setting to [CreateQueue] by its SQL name, as in
+// Setting("group_rate_limit", 10). The JSON tags in [QueueSettings] list the names.
 func Setting[T string | int | bool | time.Duration | []string](name string, value T) Option {
 	if !settingName.MatchString(name) {
 		return func(a *arguments) { a.err = fmt.Errorf("jobq: %q is not the name of a setting", name) }

@@ -13,8 +13,8 @@ const (
 // LibraryVersion returns the version of this library.
 func LibraryVersion() string { return libraryVersion }
 
-// Version is the version of the application, for the view jobq.workers. The default is the value of
-// the environment variable JOBQ_APP_VERSION.
+// Version sets the application version shown in the jobq.workers view. The default is the
+// JOBQ_APP_VERSION environment variable.
 func Version(version string) WorkerOption { return func(w *Worker) { w.version = version } }
 
 // report tells the view jobq.workers that the worker is alive, or that it has stopped. Only

@@ -18,8 +18,10 @@ type grace struct {
 	changed chan struct{} // wakes withinGrace
 }
 
-// RunUntilSignal is Run for a program that is only a worker. SIGTERM and SIGINT call Stop(), and a
-// second SIGINT calls Stop(0). It takes these signals only until it returns.
+// RunUntilSignal runs the worker, and shuts it down gracefully on SIGTERM or SIGINT (Ctrl+C).
+//
+// A second SIGINT aborts running jobs immediately. It stops handling these signals when it returns.
+// Otherwise it behaves like [Worker.Run].
 func (w *Worker) RunUntilSignal() error {
 	signals := make(chan os.Signal, 8)
 	signal.Notify(signals, syscall.SIGTERM, os.Interrupt)
@@ -40,12 +42,15 @@ func (w *Worker) RunUntilSignal() error {
 	return w.Run(context.Background())
 }
 
-// Stop begins the end of Run, and returns at once. The worker takes no more jobs, releases those
-// that no handler has begun, and ends the contexts of the others after the time StopAfter.
+// Stop starts a graceful shutdown and returns immediately.
 //
-// A grace time counts from this call and replaces that time, so Stop(0) ends the contexts now. Of
-// several given times, the earliest end holds. A call without one never changes a stop that is under
-// way. Any goroutine can call Stop at any time, also before Run, which then returns at once.
+// The worker stops claiming jobs and gives running handlers a grace period. It then aborts them,
+// and their jobs return to the queue without using an attempt. You can call Stop from any
+// goroutine, even before [Worker.Run]. Wait for Run to return before you exit.
+//
+// The optional grace argument overrides [StopAfter] and counts from this call, so Stop(0) aborts
+// handlers immediately. If you pass grace in several calls, the earliest deadline wins. A repeated
+// call without it has no effect.
 func (w *Worker) Stop(grace ...time.Duration) { w.stopBecause("Stop was called", grace...) }
 
 func (w *Worker) stopBecause(reason string, grace ...time.Duration) {

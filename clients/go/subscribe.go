@@ -14,24 +14,43 @@ import (
 const allEvents = "waiting active suspended completed failed retrying dead cancelled expired " +
 	"deleted group_blocked group_unblocked"
 
-// Event is something that has happened in a queue. The fields are the columns of the SQL function
-// jobq.events, and have their zero value for NULL.
+// Event is a queue event from [Subscribe]. Fields that do not apply to the event are zero.
 type Event struct {
-	Position           int64
-	At                 time.Time
-	Event              string // such as "completed", "retrying", "dead" or "lost"
-	Queue, Name, Error string
-	JobID              int64 `json:"job_id"`
-	Attempt            int
-	MaxAttempts        int    `json:"max_attempts"`
-	GroupKey           string `json:"group_key"`
-	Delay, Duration    time.Duration
-	Count              int64
-	Result             json.RawMessage
+	// The event's position in the stream. Later events have higher positions.
+	Position int64
+	// When the change was committed.
+	At time.Time
+	// The event name, such as "completed", "retrying", "dead" or "lost".
+	Event string
+	// The queue name.
+	Queue string
+	// The job name, truncated to 120 bytes.
+	Name string
+	// The error of a "failed", "retrying" or "dead" event, truncated to 192 bytes.
+	Error string
+	// The job ID.
+	JobID int64 `json:"job_id"`
+	// The job's attempt count.
+	Attempt int
+	// The maximum number of attempts, including the first.
+	MaxAttempts int `json:"max_attempts"`
+	// The job's group key, truncated to 127 bytes.
+	GroupKey string `json:"group_key"`
+	// The time until the job can start, or until a suspended job's wait times out.
+	Delay time.Duration
+	// How long the attempt ran.
+	Duration time.Duration
+	// For "lost", the most events that may be missing, if known. For "dead_alert", the number of
+	// dead jobs.
+	Count int64
+	// The job's result, for a "completed" event.
+	Result json.RawMessage
 }
 
-// Subscription reads the events of a queue, for one goroutine at a time. It holds nothing between
-// two calls of Next, so it need not be closed.
+// Subscription is a stream of queue events from [Subscribe].
+//
+// Use it from one goroutine at a time. It holds no resources between calls, so you do not need to
+// close it.
 type Subscription struct {
 	db       DB
 	queue    string
@@ -41,9 +60,14 @@ type Subscription struct {
 	askAt    time.Time // when the next query is due
 }
 
-// Subscribe begins to read these events of a queue, or all that it reports. Next gets each one that
-// commits after Subscribe has returned, or else the event "lost". It is an error if the queue does
-// not report one of the events, or reports none. db is a pool.
+// Subscribe subscribes to a queue's events, starting now.
+//
+// Enable them first with the queue's events setting. The call fails if the queue publishes no
+// events, or not the ones you ask for. Name no events to receive all that it publishes. Pass a pool
+// as db.
+//
+// Subscriptions work behind a pooler and survive server restarts, but events are not durable. If a
+// restart or a slow reader causes a gap, you receive a "lost" event regardless of your filter.
 func Subscribe(ctx context.Context, db DB, queue string, events ...string) (*Subscription, error) {
 	if err := checkReported(ctx, db, queue, events); err != nil {
 		return nil, err
@@ -109,9 +133,9 @@ func checkReported(ctx context.Context, db DB, queue string, events []string) er
 
 func hasWord(words, word string) bool { return strings.Contains(" "+words+" ", " "+word+" ") }
 
-// Next waits for the next event, and asks the server ten times a second meanwhile. It returns an
-// error if the context ends, the queue is dropped, or the server is away for 30 seconds. A later
-// call continues at the same place.
+// Next waits for the next event, polling ten times a second. It returns an error if ctx is
+// cancelled, the queue is dropped, or the server is unreachable for 30 seconds. You can call it
+// again to resume from the same position.
 func (s *Subscription) Next(ctx context.Context) (Event, error) {
 	for ctx.Err() == nil {
 		for len(s.unread) > 0 {

@@ -12,15 +12,18 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Signals has the payloads that Job.Suspend gets in Perform, by the names of the signals. Each one
-// answers one wait. With nil, the time of each wait for it is over. Several Signals come one after
-// the other, so a name can repeat.
+// Signals maps signal names to payloads for [Perform]. Each payload satisfies one [Job.Suspend]
+// call, and nil makes waits for that name time out. To send the same name repeatedly, pass several
+// maps.
 type Signals map[string]any
 
-// Perform runs the handler of this definition with a payload and returns its result as JSON. It is
-// for tests, and needs no database, unless the handler uses one. Each call is a first attempt, and
-// all steps run. Job.Suspend returns ErrSuspended if the signals do not have its name. Children are
-// performed, too. No middleware runs, and the handler gets ctx itself.
+// Perform calls a registered handler directly and returns its result as JSON, for unit tests. The
+// worker does not need to run, and no database is needed. A transactional handler still uses its
+// pool, and its writes are committed.
+//
+// Each call is a first attempt that runs all steps and child jobs. Middleware is skipped, and the
+// handler receives ctx itself. [Job.Suspend] returns [ErrSuspended] unless signals has an entry for
+// it.
 func Perform[T any](ctx context.Context, w *Worker, definition Definition[T], payload T, signals ...Signals) (json.RawMessage, error) {
 	value, err := writePayload(payload)
 	if err != nil {
@@ -66,15 +69,16 @@ func (j *Job) takeSignal(names []string, value any) (string, error) {
 	return "", end
 }
 
-// HandlerError is what RunAll returns if a handler has failed.
+// HandlerError wraps the first handler error in [Worker.RunAll] or [Worker.RunAllIn].
 type HandlerError struct {
 	message string
 	err     error
 }
 
+// Error names the failed job and its error.
 func (e *HandlerError) Error() string { return e.message }
 
-// Unwrap returns the error of the handler.
+// Unwrap returns the handler's original error.
 func (e *HandlerError) Unwrap() error { return e.err }
 
 // firstError is a Logger that keeps the first error of a handler.
@@ -93,13 +97,17 @@ func (f firstError) Warn(message string, args ...any) {
 	f.Logger.Warn(message, args...)
 }
 
-// RunAll runs the jobs of the worker's queues until none is left, with those that these jobs
-// enqueue. It is for tests. With ahead, it also moves the clock of jobq forward by this time, and
-// runs what becomes due: delayed jobs, retries, schedules and jobs that wait for a rate limit, each
-// at its time. This needs a database that is marked as a test.
+// RunAll runs all ready jobs in the worker's queues, including the jobs that they enqueue, for
+// integration tests.
 //
-// At the end, it returns the first error of a handler as a *HandlerError, unless that is RetryIn or
-// Discard. A test of retries ignores this error.
+// With a nonzero ahead, it also advances jobq's clock, and runs delayed jobs, retries, schedules
+// and rate-limited jobs as they become due. This requires a test database (ALTER DATABASE ... SET
+// jobq.test = on). The clock stays ahead, so reset it between tests with SELECT
+// jobq.test_clock('0').
+//
+// It returns the first handler error as a [*HandlerError], not counting [RetryIn] and [Discard].
+// Ignore that error when you test retries. It also fails if jobs are still running after 60
+// seconds.
 func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 	names, slots := w.queueList()
 	queues := Queues{}

@@ -12,8 +12,13 @@ import (
 	"time"
 )
 
-// Worker takes jobs and runs them with its handlers. It holds two connections, whatever the number
-// of its queues and jobs. It is also an http.Handler that tells its health.
+// Worker claims jobs from queues and runs their handlers.
+//
+// A worker uses two database connections, however many queues and jobs it has, and works through
+// PgBouncer in transaction mode. It renews leases automatically. If it crashes, its jobs run again
+// when their leases expire, after 30 seconds by default.
+//
+// Create one with [NewWorker]. It is also an http.Handler that serves a health check.
 type Worker struct {
 	source     configFunc
 	badSource  error // what is wrong with the first argument of NewWorker
@@ -81,45 +86,49 @@ type Worker struct {
 	health        Health
 }
 
-// WorkerOption is an optional argument of NewWorker.
+// WorkerOption configures a worker. Pass it to [NewWorker].
 type WorkerOption func(*Worker)
 
-// Name is the name of the worker in the views of jobq. The default has the host, the process id
-// and a random part.
+// Name sets the worker's name in the jobq.workers view. The default is the host name, process ID
+// and a random suffix.
 func Name(name string) WorkerOption { return func(w *Worker) { w.name = name } }
 
-// StopAfter is the time that running handlers have after a stop, before their context ends.
-// The default is 25 s. Stop can give another time.
+// StopAfter sets the shutdown grace period. Handlers still running after it are aborted. The
+// default is 25 seconds.
 func StopAfter(d time.Duration) WorkerOption { return func(w *Worker) { w.stopAfter = d } }
 
-// HeartbeatInterval is how often the worker extends its leases, which is also when it learns of
-// cancellations. The default is 10 s. The worker never waits longer than a third of a lease.
+// HeartbeatInterval sets the time between heartbeats. Heartbeats renew leases and deliver
+// cancellations. The default is 10 seconds, and is capped at a third of the lease.
 func HeartbeatInterval(d time.Duration) WorkerOption {
 	return func(w *Worker) { w.heartbeatInterval = d }
 }
 
-// Poll asks for jobs once a second instead of waiting for them. It is for a pooler that has fewer
-// server connections than there are workers.
+// Poll checks for jobs once a second instead of waiting on the server. Use it behind a pooler with
+// few server connections, because each waiting worker occupies one. Off by default.
 func Poll() WorkerOption { return func(w *Worker) { w.poll = true } }
 
-// StuckAfter is the time after which a handler that ignores the end of its context is stuck. The
-// default is 10 s. If all slots of a queue are stuck, the worker stops, and Run returns ErrStuck.
-// After the same time, Health and the log tell that jobs wait for a connection of their pool.
+// StuckAfter sets how long a handler may keep running after being aborted before it counts as
+// stuck. If stuck handlers fill all of a queue's slots, the worker stops with [ErrStuck]. The
+// default is 10 seconds. The log and [Worker.Health] also report jobs that wait this long for a
+// pool connection.
 func StuckAfter(d time.Duration) WorkerOption { return func(w *Worker) { w.stuckAfter = d } }
 
-// Prefetch is how many jobs of each queue are claimed at most before a slot is free, if jobs are
-// quick. The default is 1000.
+// Prefetch sets the maximum number of jobs per queue to claim before a slot is free. The worker
+// only prefetches when jobs are quick. The default is 1000, and 0 disables prefetching.
 func Prefetch(jobs int) WorkerOption { return func(w *Worker) { w.prefetch = jobs } }
 
-// Groups lets the worker take only the jobs of "big" groups, which have more waiting jobs than the
-// setting isolate_above of their queue, or only the other jobs: "small".
+// Groups restricts the worker to "big" groups, whose backlog exceeds the queue's isolate_above
+// setting, or to all other jobs with "small". By default, it runs both.
 func Groups(which string) WorkerOption { return func(w *Worker) { w.groups = text(which) } }
 
-// SessionLiveness lets other workers take over the groups of this one as soon as its connection
-// closes, instead of when their leases end. Behind a pooler or a router, Run returns an error.
+// SessionLiveness lets other workers take over this worker's groups as soon as its connection
+// closes, without waiting for leases to expire. Behind a pooler or router, running the worker fails
+// with an error. Off by default.
 func SessionLiveness() WorkerOption { return func(w *Worker) { w.liveness = true } }
 
-// NewWorker makes a worker for the jobs of these queues. It connects when it runs.
+// NewWorker creates a worker for the given queues. Register handlers with [Handle], and then call
+// [Worker.Run] or [Worker.RunUntilSignal] to connect and process jobs. The database role needs the
+// consume privilege on the queues.
 func NewWorker[D Database](database D, queues Queues, options ...WorkerOption) *Worker {
 	w := &Worker{
 		log:       slog.Default(),
@@ -176,9 +185,16 @@ func (w *Worker) checkOptions() error {
 	return nil
 }
 
-// Run runs jobs until ctx ends or Stop is called, and returns nil when that stop is complete. It
-// takes no signals, and no handler sees the values of ctx. It continues when the server is away. It
-// returns an error only if it cannot begin at all, or if it is stuck (ErrStuck).
+// Run processes jobs until ctx is cancelled, you call [Worker.Stop], or the worker reaches a limit
+// such as [MaxJobs].
+//
+// It returns nil after the graceful shutdown, so close your pools only then. It reconnects after
+// database outages, and installs no signal handlers. Handlers do not inherit the values of ctx:
+// provide them through [AroundJob].
+//
+// It returns an error if the worker cannot start (for example, the URL is invalid or jobq is not
+// installed), if a transactional handler's pool is closed, or if stuck handlers fill all of a
+// queue's slots ([ErrStuck]).
 func (w *Worker) Run(ctx context.Context) (err error) {
 	w.mu.Lock()
 	again := w.ran

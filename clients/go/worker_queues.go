@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Queues says from which queues a worker takes jobs, and how many of each queue it runs at a time.
-// A name that ends with * stands for all queues that begin like it, also for those created later.
+// Queues maps each queue name to the number of jobs that a worker runs concurrently. A trailing *,
+// as in "email*", matches all queues with that prefix, including ones created later.
 type Queues map[string]int
 
 func (queues Queues) check() error {
@@ -30,11 +30,13 @@ func matches(pattern, name string) bool {
 	return name == pattern || isPattern && strings.HasPrefix(name, prefix)
 }
 
-// SetQueues replaces the worker's queues and their concurrency, and returns at once. Running jobs
-// finish, even if their queue is removed or is now over its limit. With no queues, the worker
-// idles. Any goroutine can call SetQueues, but all handlers must be registered before Run.
+// SetQueues replaces the worker's queues and their concurrency, even while it is running.
 //
-// It returns an error, and changes nothing, if a concurrency is below 1 or two names overlap.
+// Running jobs finish, and count against the new concurrency. With no queues, the worker idles. You
+// can call it from any goroutine, but must register all handlers before [Worker.Run].
+//
+// It returns an error if a concurrency is below 1 or patterns overlap. Nothing changes in that
+// case.
 func (w *Worker) SetQueues(queues Queues) error {
 	if err := queues.check(); err != nil {
 		return err

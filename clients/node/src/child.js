@@ -1,4 +1,4 @@
-// The side of a process that processes.js has started: it runs the jobs that the worker sends.
+// The child process side of processes.js: runs the jobs that the worker sends.
 'use strict';
 
 const json = require('./json');

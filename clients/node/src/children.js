@@ -1,4 +1,4 @@
-// job.run() and job.runMany(), for the job of a worker, of another process and of perform().
+// Implements job.run() and job.runMany() for workers, child processes and perform().
 'use strict';
 
 const { ChildFailed, LeaseEnded } = require('./outcomes');

@@ -1,8 +1,8 @@
-// Chunks: one call of a function handles several jobs.
+// Runs bulk handlers, which process a chunk of jobs in one call.
 //
-// Each job of a chunk goes through the middleware and the parsing of its payload by itself. Then it
-// waits in join(). When all jobs have come so far or have ended, the function is called, and each
-// job ends with its part of the answer. The function sees the context of none of its jobs.
+// Each job passes through middleware and payload parsing separately, and then waits in join(). Once
+// every job has arrived or failed, the handler is called, and each job receives its own result. The
+// handler does not inherit any job's async context.
 'use strict';
 
 const { AsyncResource } = require('async_hooks');

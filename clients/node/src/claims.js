@@ -1,6 +1,7 @@
-// The first connection of the worker: it claims jobs, waits for them, and renews their leases. None
-// of these calls waits for a disk or for another transaction, so that the leases are renewed in
-// time whatever the results have to wait for.
+// The worker's first connection, which claims jobs, waits for new ones and renews leases.
+//
+// These calls never wait for the disk or another transaction, so leases are renewed on time even
+// when reporting results is slow.
 'use strict';
 
 const { setTimeout, clearTimeout } = require('timers');

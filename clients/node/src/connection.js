@@ -1,5 +1,4 @@
-// A connection of the worker that comes back by itself. It runs one statement at a time, in the
-// order of the calls.
+// A worker connection that reconnects automatically, and runs statements one at a time in order.
 'use strict';
 
 const { createHash } = require('crypto');

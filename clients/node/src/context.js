@@ -1,5 +1,5 @@
-// Keeps the stores of AsyncLocalStorage apart: no job sees those of the code that has started the
-// worker, nor those of another job.
+// Isolates AsyncLocalStorage, so that jobs do not inherit stores from each other or from the code
+// that started the worker.
 'use strict';
 
 const { AsyncResource } = require('async_hooks');

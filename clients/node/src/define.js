@@ -1,4 +1,4 @@
-// Job definitions, and everything that adds jobs in the transactions of the user.
+// Job definitions, and the calls that enqueue jobs in the application's transaction.
 'use strict';
 
 const { checkBackoff } = require('./backoff');

@@ -1,4 +1,5 @@
-// A job completes only if its work has ended. But a handler can return before that.
+// Awaits promises nested in a result and rejects generators, so that a job cannot complete before
+// its work is done.
 'use strict';
 
 const { isGeneratorObject } = require('util').types;

@@ -1,4 +1,4 @@
-// Chooses the handler of a job, as doc/get-started/concepts.md says under "Dead letters".
+// Selects a job's handler by queue and name, including catch-all and dead-letter handlers.
 'use strict';
 
 // A redriven job has an origin, too, but that is the job itself.

@@ -1,5 +1,7 @@
-// The health endpoint. Its status is 503 while the worker cannot work. A restart does not bring a
-// database back, so the path /live has the status 200 as long as the event loop turns.
+// The HTTP health check. It runs in the worker's event loop, so a blocked loop fails it.
+//
+// The status is 503 while the worker is unhealthy. /live always returns 200, because restarting the
+// worker does not fix a database outage.
 'use strict';
 
 const http = require('http');

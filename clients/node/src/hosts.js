@@ -1,5 +1,4 @@
-// Where a worker connects to. Unlike libpq, pg knows neither lists of hosts nor
-// target_session_attrs.
+// Adds multi-host URLs and target_session_attrs, which libpq supports but pg does not.
 'use strict';
 
 const { URLSearchParams } = require('url');

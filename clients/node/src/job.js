@@ -1,5 +1,4 @@
-// One job that the worker has claimed: what its handler sees of it, and what the worker knows about
-// it.
+// A claimed job: the public object that handlers receive, and the worker's private state.
 'use strict';
 
 const { HAS_STEP, AWAIT, runMany } = require('./children');

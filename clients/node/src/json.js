@@ -1,7 +1,7 @@
-// JSON in both directions. A payload arrives as it was sent, or it is refused.
+// Encodes and decodes JSON, rejecting payloads that would not survive the round trip.
 //
-// An integer that a number cannot hold exactly is a bigint. So that a large number does not come
-// back as one, it is written with a fraction, which PostgreSQL keeps.
+// Integers that a number cannot hold exactly are decoded as bigint. Large numbers are therefore
+// written with a fraction, which PostgreSQL preserves, so that they come back as numbers.
 'use strict';
 
 const { randomUUID } = require('crypto');

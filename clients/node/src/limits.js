@@ -1,5 +1,4 @@
-// What lets a worker end by itself: empty queues, a number of jobs, or its memory. A worker at a
-// limit lets its jobs end, and stops.
+// Stops a worker when its queues are empty, or it reaches its job or memory limit.
 'use strict';
 
 class Limits {

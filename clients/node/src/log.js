@@ -1,4 +1,4 @@
-// Passes what the worker has to say to the logger of the application, as a message with fields.
+// Sends the worker's structured log messages to the application's logger.
 'use strict';
 
 const { errorText } = require('./error-text');

@@ -1,6 +1,6 @@
-// The lines and costs that running jobs have for the server. One call carries those of all jobs.
-// Each call for a job has a number, so the server ignores lines that it has got before a connection
-// broke.
+// Sends the log lines and costs of all running jobs to the server in one call.
+//
+// Each job's updates have sequence numbers, so the server can ignore duplicates after a reconnect.
 'use strict';
 
 const { setTimeout } = require('timers');

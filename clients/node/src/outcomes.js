@@ -1,4 +1,4 @@
-// What a handler throws to end its job in another way than by success or by an ordinary failure.
+// The errors that a handler throws to choose its job's outcome, such as Snooze and Discard.
 'use strict';
 
 const { isError, refuse, refuseUnknown, interval } = require('./values');

@@ -1,4 +1,4 @@
-// The pools that handlers have as their option tx. Each running job holds one of their connections.
+// Tracks the pools of transactional handlers. Each running job holds one connection.
 'use strict';
 
 // The number of connections of a pool of pg. It is unknown for a function that runs a transaction.

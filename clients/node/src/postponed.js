@@ -1,5 +1,6 @@
-// The results and notes that wait because another transaction has locked their job. All jobs of a
-// worker share one connection, so no call on it waits long for a lock.
+// Defers updates to jobs that another transaction has locked.
+//
+// All of a worker's jobs share one connection for updates, so no call may wait long for a lock.
 'use strict';
 
 const { setTimeout } = require('timers');

@@ -1,7 +1,7 @@
-// Runs a handler in child processes, one job at a time in each. child.js is their side.
+// Runs handlers in child processes (see child.js), one job at a time in each.
 //
-// The worker keeps the connections and the leases. So a handler can block its event loop or crash
-// without harm to other jobs, and the worker can kill one that ignores its abort.
+// The worker keeps the connections and leases. A handler can therefore block its event loop or
+// crash without affecting other jobs, and can be killed if it ignores an abort.
 'use strict';
 
 const { fork } = require('child_process');

@@ -1,6 +1,7 @@
-// Sends what has become of the jobs, on the second connection of the worker. One call is under way
-// at a time. What ends meanwhile goes with the next call, so that calls grow with the load and a
-// single job never waits.
+// The worker's second connection, which reports job outcomes.
+//
+// Only one call is in flight at a time, and outcomes that arrive meanwhile join the next call. An
+// idle worker therefore reports immediately, and a busy one reports in bulk.
 'use strict';
 
 const { setImmediate } = require('timers');

@@ -1,4 +1,4 @@
-// Polls for follow() and subscribe(). All who ask one pool the same question share a query.
+// Polls for follow() and subscribe(), combining all readers of a pool into shared queries.
 'use strict';
 
 const { setTimeout: sleep } = require('timers/promises');

@@ -1,4 +1,4 @@
-// The slots of one queue: how many jobs run at a time, and how many more are worth claiming.
+// Tracks a queue's concurrency slots, and decides how many more jobs to claim.
 'use strict';
 
 const PREFETCH_MS = 20; // jobs are claimed that will start within this time

@@ -1,10 +1,9 @@
-// One statement of the worker, as an object that pg can run. It asks for no description of the
-// columns, and leaves the values as the text that the server has sent. So pg has less to do between
-// the answer to a claim and the start of the handler.
+// A lightweight pg query object. It skips column descriptions and leaves values as text, which
+// reduces the latency between claiming a job and starting its handler. With ordinary queries, a
+// worker with small claims uses 40% more CPU.
 //
-// pg documents submit(), but not the methods that it calls with the answer, which pg-cursor has,
-// too. With an ordinary query, a worker with small claims needs 40 % more time of the processor.
-// The test "a direct connection prepares the frequent statements" notices a change.
+// pg documents submit(), but not the response callbacks, which pg-cursor also relies on. The test
+// "a direct connection prepares the frequent statements" detects changes to them.
 'use strict';
 
 // Sends a command without parameters, and does not wait for the response.

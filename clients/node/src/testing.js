@@ -1,5 +1,4 @@
-// For the tests of an application: which jobs were enqueued, what their handlers do, and what
-// happens in the next days.
+// Test helpers that inspect enqueued jobs, run them, and advance jobq's clock.
 'use strict';
 
 const { isConnection, rowsOf, arrayText } = require('./database');

@@ -1,5 +1,4 @@
-// Connects the trace of the producer with the one of the handler, if the application uses
-// OpenTelemetry.
+// Links each job's trace to the trace that enqueued it, if the application uses OpenTelemetry.
 'use strict';
 
 const { isError } = require('./values');

@@ -1,6 +1,6 @@
-// Checks what a caller has passed, and makes text of it for the server. Each function takes the
-// value and the name of its option, and throws a TypeError with that name. An error of the server
-// would abort the transaction of the application, and String() makes a text of anything.
+// Validates arguments and converts them to text for the server. Each function throws a TypeError
+// that names the invalid option. Validation happens here because a server error would abort the
+// application's transaction, and String() accepts anything.
 'use strict';
 
 const { inspect, types } = require('util');

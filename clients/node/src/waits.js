@@ -1,4 +1,4 @@
-// The rules for the waits of a job, in a worker, in another process and in perform().
+// Enforces the rules for suspending a job, in workers, child processes and perform().
 'use strict';
 
 const { setImmediate: nextTurn } = require('timers/promises');

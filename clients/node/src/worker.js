@@ -1,4 +1,4 @@
-// What a program sees of a worker: its options, its handlers, and how it stops.
+// The public Worker class: options, handler registration and shutdown.
 'use strict';
 
 const { randomBytes } = require('crypto');

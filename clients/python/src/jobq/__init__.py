@@ -1,4 +1,14 @@
-"""Workers and producers for jobq, the job queue inside PostgreSQL."""
+"""Enqueue and run jobs with jobq, the job queue inside PostgreSQL.
+
+Define a job with the `job` decorator, enqueue it with `Definition.enqueue`, and run it with a
+`Worker` or `python -m jobq`.
+
+Functions with a `db` parameter run on your connection and in its transaction. Pass a psycopg 3 or
+asyncpg connection, a SQLAlchemy or SQLModel session or connection, or `django.db.connection`. With
+an async connection, await the result. Database errors are raised as your driver's exceptions.
+
+An `Interval` is a `timedelta` or a PostgreSQL interval such as `"5 minutes"`.
+"""
 
 import typing
 

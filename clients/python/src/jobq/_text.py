@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 Interval = str | datetime.timedelta
+"""A duration: a `timedelta`, or a PostgreSQL interval such as `"5 minutes"`."""
 
 
 class Unreadable(Exception):

@@ -1,4 +1,4 @@
-"""What a handler raises to say how its job continues, and what the library raises itself."""
+"""Exceptions that handlers raise to choose a job's outcome, and those that the library raises."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ _UNITS = {"weeks", "days", "hours", "minutes", "seconds", "milliseconds", "micro
 
 
 class Snooze(Exception):
-    """Releases the job for some time. The attempt is not counted.
+    """Raise this from a handler to run the job later, without using an attempt.
 
-    `raise jobq.Snooze("5 min")` or `raise jobq.Snooze(minutes=5)`
-
-    While the job waits, the SQL function `explain_job` shows the `reason`.
-
-    With `cool_down`, no other job of the "queue", or of the job's "group", starts in this time
-    either, for at most a day. That is for a service that says "too many requests".
+    Args:
+        delay: How long to wait: a `timedelta`, or an interval such as `"5 min"`.
+        reason: Shown by `explain_job` while the job waits.
+        cool_down: Also keeps other jobs in the `"queue"` or `"group"` from starting during the
+            delay, for at most a day. Use it after an HTTP 429 response.
+        **parts: `timedelta` arguments to use instead of `delay`, such as `minutes=5`.
     """
 
     def __init__(
@@ -44,9 +44,13 @@ class Snooze(Exception):
 
 
 class RetryIn(Exception):
-    """Fails the attempt, and says when the next one begins, overriding any backoff.
+    """Raise this from a handler to fail the attempt and choose the retry delay.
 
-    With the delay None, the backoff applies, and only the text of the error is the caller's.
+    It overrides any backoff. If this was the last attempt, the job is marked dead.
+
+    Args:
+        delay: A `timedelta`, an interval such as `"5 min"`, or `None` to use the backoff.
+        error: The message or exception to store as the attempt's error.
     """
 
     def __init__(self, delay: Interval | None, error: object = "") -> None:
@@ -57,22 +61,31 @@ class RetryIn(Exception):
 
 
 class Discard(Exception):
-    """Fails the job for good: it becomes a dead letter, whatever attempts it has left."""
+    """Raise this from a handler to mark the job dead, skipping any remaining attempts.
+
+    The message is stored as the job's error. Like `RetryIn` and `Snooze`, it also works inside an
+    `asyncio.TaskGroup`, unless another task raises an ordinary error.
+    """
 
 
 class Child(NamedTuple):
-    """How a child has ended. `state` is completed, dead, cancelled, expired or deleted."""
+    """A child job's outcome, as listed in `ChildFailed`."""
 
     id: int
+    """The job ID."""
     state: str
+    """One of `"completed"`, `"dead"`, `"cancelled"`, `"expired"` or `"deleted"`."""
     result: Any
+    """The handler's return value, if the job has completed."""
     error: str | None
+    """The error message, if the child is dead."""
 
 
 class ChildFailed(Exception):
-    """Raised by `job.run` and `job.run_many` if a child has ended without completing.
+    """Raised by `job.run` and `job.run_many` when a child job finishes without completing.
 
-    `children` has a `Child` for each payload, so also the results of those that have completed.
+    Attributes:
+        children: A `Child` for each payload, in order, including those that completed.
     """
 
     def __init__(self, name: str, children: list[Child]) -> None:
@@ -99,10 +112,10 @@ def ungrouped(error: BaseException) -> BaseException:
 
 
 class Stuck(RuntimeError):
-    """The worker has ended, because handlers that ignore their abort had all slots of a queue.
+    """The worker stopped because handlers that ignored an abort filled all of a queue's slots.
 
-    They still run. End the process, so that it is restarted. If handlers use the threads of an
-    executor, that needs `os._exit`, because Python waits for these threads at its exit.
+    Those handlers are still running, so exit the process and let your supervisor restart it. If
+    they use executor threads, exit with `os._exit`, because Python would wait for those threads.
     """
 
 
@@ -111,7 +124,14 @@ TRANSIENT = ("53", "57", "40001", "40P01", "55P03")
 
 
 class ServerError(Exception):
-    """PostgreSQL has refused a request of the library."""
+    """PostgreSQL rejected a request from the library.
+
+    Statements that fail on your own connection raise your driver's exceptions instead.
+
+    Attributes:
+        sqlstate: The five-character SQLSTATE code.
+        transient: Whether trying again may succeed, as after a deadlock or server shutdown.
+    """
 
     def __init__(self, sqlstate: str, message: str) -> None:
         self.sqlstate = sqlstate

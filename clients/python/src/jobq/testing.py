@@ -1,4 +1,4 @@
-"""Helpers for the tests of an application."""
+"""Test helpers that inspect enqueued jobs, run them, and advance jobq's clock."""
 
 from __future__ import annotations
 
@@ -44,9 +44,15 @@ def enqueued(  # type: ignore[overload-overlap]
 @overload
 def enqueued(db: object, job: Definition[P], queue: str | None = None) -> list[P]: ...
 def enqueued(db: object, job: Definition[P], queue: str | None = None) -> Any:
-    """The payloads of the jobs that wait, in the order in which they were enqueued.
+    """Returns the payloads of a definition's waiting jobs, for test assertions.
 
-    A transaction also sees the jobs that it has enqueued itself, before it commits.
+    It includes uncommitted jobs in your transaction. Payloads are returned in enqueue order and as
+    stored, without running middleware.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        job: The job definition.
+        queue: The queue to inspect. Defaults to the definition's queue.
     """
 
     def read(rows: drivers.Rows) -> list[P]:
@@ -71,18 +77,32 @@ def run_all(
 def run_all(
     db: Any, jobs: Jobs, ahead: Interval | None = None, *, ignore_errors: bool = False
 ) -> Any:
-    """Runs all jobs that are ready, and those that they enqueue, and returns when none is left.
+    """Runs all ready jobs, including the jobs that they enqueue, for integration tests.
 
-    With `ahead`, it also moves the clock of jobq forward by this time, and runs what becomes due:
-    delayed jobs, retries, schedules and jobs that wait for a rate limit, each at its time. This
-    needs a database that is marked as a test: `ALTER DATABASE .. SET jobq.test = on`.
+    With `ahead`, it also advances jobq's clock, and runs delayed jobs, retries, schedules and
+    rate-limited jobs as they become due. This requires a test database
+    (`ALTER DATABASE ... SET jobq.test = on`). The clock stays ahead, so reset it between tests with
+    `SELECT jobq.test_clock('0')`.
 
-    At the end, it raises the first error of a handler, unless that is `RetryIn` or `Discard`. A
-    test of retries passes `ignore_errors`.
+    Given a URL, it starts a temporary worker. Given a connection, it runs jobs one at a time inside
+    your transaction, which you must then roll back. That also requires a test database.
+    Transactional handlers then receive your connection, bulk handlers get one job per call, and
+    schedules do not fire.
 
-    `db` is a URL for a worker, or the connection of the test. On a connection, the jobs run one
-    after the other, in its transaction, which can then only be rolled back. A job with `tx` gets
-    this connection, and schedules do not fire. With a URL, an async test uses `run_all_async`.
+    The definitions' middleware runs too. On a connection, sync handlers run in the test's thread,
+    except under Django.
+
+    Args:
+        db: A URL or your test's connection. Await the call for an async connection. In an async
+            test with a URL, use `run_all_async`.
+        jobs: The job definitions to run, or modules that contain them.
+        ahead: How far to advance jobq's clock, such as `"2 days"`. By default, the clock does not
+            move.
+        ignore_errors: Do not raise handler errors. Use this to test retries.
+
+    Raises:
+        Exception: If a handler failed, other than with `RetryIn` or `Discard`. The first such error
+            is raised after all jobs have run.
     """
     found = find_jobs(jobs)
     queues = sorted({one.queue for one in found.values()})
@@ -104,9 +124,16 @@ def run_all(
 async def run_all_async(
     url: Url, jobs: Jobs, ahead: Interval | None = None, *, ignore_errors: bool = False
 ) -> None:
-    """`run_all` with a URL, whose worker runs in the event loop of the test.
+    """Like `run_all` with a URL, but runs the worker in your test's event loop.
 
-    So the jobs can use connections and clients that belong to this loop.
+    Handlers can therefore use async connections and clients that the test created.
+
+    Args:
+        url: A PostgreSQL connection URL, or a function that returns one, as for `Worker`.
+        jobs: The job definitions to run, or modules that contain them.
+        ahead: How far to advance jobq's clock, such as `"2 days"`. By default, the clock does not
+            move.
+        ignore_errors: Do not raise handler errors. Use this to test retries.
     """
     found = find_jobs(jobs)
     queues = sorted({one.queue for one in found.values()})

@@ -1,4 +1,7 @@
-"""Middleware that connects jobs with the spans of OpenTelemetry. It needs `opentelemetry-api`."""
+"""OpenTelemetry middleware. Requires the `opentelemetry-api` package.
+
+Pass `around_enqueue=[tracing.around_enqueue]` and `around_job=[tracing.around_job]` to `jobq.job`.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,13 @@ from ._producer.middleware import NewJob
 
 
 def around_enqueue(jobs: list[NewJob]) -> Iterator[None]:
-    """Adds the current trace to the headers. A schedule outlives it, and gets none."""
+    """Enqueue middleware that stores the current trace context in each job's headers.
+
+    Schedules are skipped, because they outlive the trace.
+
+    Args:
+        jobs: The jobs being enqueued.
+    """
     carrier: dict[str, str] = {}
     propagate.inject(carrier)
     for job in jobs:
@@ -21,7 +30,7 @@ def around_enqueue(jobs: list[NewJob]) -> Iterator[None]:
 
 
 def around_job(job: Job) -> Iterator[None]:
-    """Runs the job in a span of its own, linked to the span in which it was enqueued."""
+    """Job middleware that runs the handler in a new span, linked to the span that enqueued it."""
     producer = trace.get_current_span(propagate.extract(job.headers)).get_span_context()
     with trace.get_tracer("jobq").start_as_current_span(
         f"{job.name} process",

@@ -1,7 +1,7 @@
-"""One connection of the worker. It speaks to libpq directly: text goes out, text comes back.
+"""A worker connection that calls libpq directly, with text parameters and results.
 
-That costs a fraction of a cursor, and lets every call have a deadline: psycopg itself would wait
-for ever for the answer of a server whose network has gone.
+This is much cheaper than a cursor, and gives every call a deadline. psycopg would wait forever for
+a response after a network failure.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ T = TypeVar("T")
 log = logging.getLogger("jobq")
 
 Url = str | Callable[[], str]
+"""A PostgreSQL connection URL or string, or a function that returns one for each connection."""
 Rows = list[tuple[str | None, ...]]
 
 _BROKEN = int(ConnStatus.BAD)

@@ -1,4 +1,4 @@
-"""The statements that claim jobs and wait for them, and the answer to a claim."""
+"""Builds the statements that claim and wait for jobs, and parses their results."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Polls for `follow` and `subscribe`. All who ask one database share a connection and a query."""
+"""Polls for follow() and subscribe(), combining all readers of a database into shared queries."""
 
 from __future__ import annotations
 

@@ -80,7 +80,10 @@ class _NoConnection:
 
 
 class Definition(BaseDefinition[P]):
-    """A job: what to enqueue, and how to run it."""
+    """A job definition, created by the `job` or `job_many` decorator.
+
+    Share it between the code that enqueues jobs and the workers that run them.
+    """
 
     def __init__(
         self,
@@ -129,13 +132,14 @@ class Definition(BaseDefinition[P]):
         self.__wrapped__ = function
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        """Calls the decorated function directly, without enqueueing a job."""
         return self.__wrapped__(*args, **kwargs)
 
     def __repr__(self) -> str:
         return f"<job {self.name} of queue {self.queue}>"
 
     def inside(self, around_job: Sequence[JobMiddleware]) -> Definition[P]:
-        """A copy for a worker, whose middleware is outside of that of the definition."""
+        """Internal: returns a copy that is wrapped in a worker's middleware."""
         wrapped = copy.copy(self)
         wrapped.around_job = middleware.managers(around_job) + self.around_job
         return wrapped
@@ -182,7 +186,7 @@ class Definition(BaseDefinition[P]):
     def as_children(
         self, payloads: list[P], options: dict[str, Any], in_middleware: bool = True
     ) -> Iterator[str]:
-        """Gives the argument `jobs` of `jobq.spawn`. For `job.run_many`."""
+        """Internal: builds the `jobs` argument of `jobq.spawn` for `job.run_many`."""
         check_names("run_many", ChildOptions, options)
         queue = options.get("queue", self.queue)
         headers = options.get("headers") or {}
@@ -241,10 +245,26 @@ class Definition(BaseDefinition[P]):
     @overload
     def enqueue(self, db: object, payload: P, **options: Unpack[Options]) -> int: ...
     def enqueue(self, db: object, payload: P, **options: Any) -> Any:
-        """Enqueues the job in the transaction of `db`, and returns its id.
+        """Adds a job to the queue.
 
-        The options are the arguments of the SQL function `jobq.enqueue`. The id is 0 if
-        `on_conflict="skip"` has left the job out.
+        If `db` is in a transaction, the job commits or rolls back with it. Requires the `enqueue`
+        privilege. The first enqueue creates the queue, if your role may create queues.
+
+        The payload must survive a round trip through JSON, or it is rejected. See `job` for the
+        supported types.
+
+        Args:
+            db: The connection or session to use. With an async connection, await the result.
+            payload: The job's input, stored as JSON.
+            **options: Overrides the definition's options. See `Options` for `delay`, `priority`,
+                `unique_key` and the others.
+
+        Returns:
+            The job ID. For a duplicate unique key, this is the existing job's ID, or 0 with
+                `on_conflict="skip"`.
+
+        Raises:
+            ValueError: If the payload contains a NUL character or lone surrogate.
         """
         steps = self._add("enqueue", [payload], options, one_id, name=self.name)
         return drivers.run_steps(db, steps)
@@ -258,7 +278,19 @@ class Definition(BaseDefinition[P]):
         self, db: object, payloads: Iterable[P], **options: Unpack[ManyOptions]
     ) -> list[int]: ...
     def enqueue_many(self, db: object, payloads: Iterable[P], **options: Any) -> Any:
-        """Enqueues one job for each payload, all or none, and returns their ids."""
+        """Adds one job per payload, atomically.
+
+        This is much faster than enqueueing in a loop. The transaction and payload rules of
+        `enqueue` apply.
+
+        Args:
+            db: The connection or session to use. With an async connection, await the result.
+            payloads: One payload per job.
+            **options: Options for all jobs, or lists with one value per job. See `ManyOptions`.
+
+        Returns:
+            The job IDs in payload order. A skipped duplicate has the ID 0.
+        """
         steps = self._add("enqueue_many", list(payloads), options, many_ids, name=self.name)
         return drivers.run_steps(db, steps)
 
@@ -269,9 +301,18 @@ class Definition(BaseDefinition[P]):
     @overload
     def open_batch(self, db: object, payload: P, **options: Unpack[Options]) -> int: ...
     def open_batch(self, db: object, payload: P, **options: Any) -> Any:
-        """Enqueues the job so that it runs after the members of a batch, and returns the batch.
+        """Opens a batch, with this job as the callback.
 
-        Enqueue the members with the option `batch`, then call `jobq.close_batch`.
+        Enqueue the members with the `batch` option, and then call `close_batch`. The callback job
+        starts once the batch is closed and all members have completed.
+
+        Args:
+            db: The connection or session to use. With an async connection, await the result.
+            payload: The job's input, stored as JSON.
+            **options: Enqueue options for the callback job.
+
+        Returns:
+            The batch ID, which is also the callback job's ID.
         """
         steps = self._add("open_batch", [payload], options, one_id, name=self.name)
         return drivers.run_steps(db, steps)
@@ -297,22 +338,42 @@ class Definition(BaseDefinition[P]):
     def schedule(
         self, db: object, cron: str, payload: P, name: str | None = None, **options: Any
     ) -> Any:
-        """Enqueues the job at the times that `cron` gives, until `jobq.unschedule` is called.
+        """Creates or updates a cron schedule that enqueues this job.
 
-        `name` is the name of the schedule; a job with one schedule needs none. Calling this at
-        each start of the application is fine.
+        It is safe to call on every application start, because it replaces the schedule with the
+        same name. Scheduled jobs have no delay or unique key. Runs missed during downtime are
+        skipped unless you set `missed`.
+
+        Requires the `manage` privilege. An invalid expression or time zone fails with SQLSTATE
+        22023.
+
+        Args:
+            db: The connection or session to use. With an async connection, await the result.
+            cron: Five cron fields, as in `"30 2 * * mon-fri"`, or a form such as
+                `"every 30 seconds"`.
+            payload: The job's input, stored as JSON.
+            name: The schedule's name. Defaults to the job name.
+            **options: The time zone, which defaults to UTC, and other `ScheduleOptions`.
         """
         fixed = {"name": name or self.name, "cron": cron, "job_name": self.name}
         steps = self._add("schedule", [payload], options, lambda rows: None, **fixed)
         return drivers.run_steps(db, steps)
 
     def perform(self, payload: P, tx: object = None, signals: Signals | None = None) -> Any:
-        """Runs the function without a database, for tests. Await it if the function is async.
+        """Calls the handler without a database, for unit tests.
 
-        The payload goes through JSON, as it does in real life. `tx` is the connection for a job
-        with a transaction, and `signals` has the payloads that `job.suspend` returns, each one
-        once: a dict, or pairs of a name and a payload, in which a name can repeat.
-        Children are performed, too, one after the other.
+        Await the result if the handler is async. The payload makes a round trip through JSON, as in
+        production. Child jobs run one at a time, middleware is skipped, and handler errors
+        propagate to the caller.
+
+        Args:
+            payload: The job's input, stored as JSON.
+            tx: The transaction to pass to a transactional handler.
+            signals: Signal payloads by name, or a list of name and payload pairs if a name repeats.
+                Each satisfies one `job.suspend()` call, and any other wait times out.
+
+        Returns:
+            The handler's result.
         """
         run = Run(0, "0", self.name, self.queue, json.loads(self.codec.write(payload)))
         run.definition = self
@@ -324,7 +385,7 @@ class Definition(BaseDefinition[P]):
         return value
 
     def arguments(self, run: Run, db: object = None) -> tuple[Any, ...]:
-        """What the function is called with."""
+        """Internal: builds the handler's arguments."""
         payload = run.payload
         if type(payload) is Unreadable:
             raise payload
@@ -380,31 +441,50 @@ def job(
     around_job: Sequence[JobMiddleware] = (),
     **options: Unpack[DefaultOptions],
 ) -> Decorator:
-    """Makes a function a job.
+    """Turns a function into a job definition, with the function as its handler.
 
-    An `async def` runs in the event loop of the worker, a `def` in a thread. The function gets the
-    payload, as the type that its first parameter is annotated with, and the `jobq.Job`.
+    The handler takes the payload and, optionally, the `Job`. An `async def` runs in the worker's
+    event loop, and a `def` in a thread. An exception fails the attempt. Jobs can run more than
+    once, so make the handler idempotent or use `tx`.
 
-    `tx` returns a context manager that begins a transaction, such as `engine.begin`. Then the
-    function also gets the connection, and what it writes is committed with the job's completion.
+    Without a type annotation, the payload must consist of JSON types. With one, it can be anything
+    that pydantic reads back from JSON, such as a dataclass or `datetime`. The return value becomes
+    the job's result. If it is too large or not serializable, the job completes without it and the
+    worker logs that. With `tx`, a result that the server rejects fails the attempt.
 
-    `parse` makes the first argument from the JSON value, in place of the annotation.
+    In a transactional handler, return to commit and raise to roll back. Never do either yourself.
+    With psycopg and Django, `commit()` raises. With SQLAlchemy and asyncpg, the job is marked dead,
+    because a retry could repeat its writes. A raw `COMMIT` statement is only detected with asyncpg.
 
-    `backoff(attempt, error)` chooses the delay before a failed job is retried. It gets the number
-    of the failed attempt, starting at 1, and the exception. It returns a `timedelta`, an interval
-    such as "5 min", or None to use the queue's backoff. If it raises or returns an invalid delay,
-    the worker logs that and uses the queue's backoff. It is not called for `RetryIn` with a delay,
-    `Snooze`, `Discard`, a timeout or an expired lease.
-    Passing anything but a synchronous function raises `TypeError`.
+    Args:
+        queue: The queue name. The first enqueue creates the queue, if your role may create queues.
+        name: The job name. Defaults to the function's name, so pass the old name if you rename a
+            function while jobs are waiting. `"*"` defines a catch-all handler for jobs that have no
+            other handler, including unnamed jobs.
+        tx: Makes the handler transactional: it gets the connection as its third argument, and its
+            writes commit together with the job's completion. Pass a function that returns a context
+            manager, such as `engine.begin`, `Session.begin`, `transaction.atomic` or a psycopg
+            pool's `connection`. An async handler needs an async one. The role needs the `consume`
+            privilege. The pool's size, not counting `max_overflow`, sets the default concurrency.
+        parse: Validates and converts the stored JSON before the handler receives it, instead of
+            using the type annotation. An error fails only that job.
+        backoff: A synchronous function `(attempt, error)` that chooses the retry delay. Attempts
+            start at 1. Return a `timedelta`, an interval such as `"5 min"`, or `None` for the
+            queue's backoff. If it raises or returns an invalid delay, the worker logs that and uses
+            the queue's backoff. It is not called for `RetryIn` with a delay, `Snooze`, `Discard`, a
+            timeout or an expired lease.
+        around_enqueue: Middleware around every enqueue, including batches, schedules and child
+            jobs. The first is the outermost.
+        around_job: Middleware around the handler, inside the worker's middleware. The first is the
+            outermost. `perform` skips it.
+        **options: Default options for every enqueue: see `DefaultOptions`. Here, `group_key`,
+            `unique_key` and `cost` are functions of the payload.
 
-    `around_enqueue` and `around_job` are lists of middleware, whose first is the outermost. One of
-    the former gets a `NewJob` for each payload, and the statement runs at its `yield`. One of the
-    latter gets the `Job`, and its `yield` runs the function and raises the error of a failure.
+    Returns:
+        A decorator that returns a `Definition`.
 
-    With the `name` "*", the function handles the jobs of all names that have no other function.
-
-    The other options apply to each enqueue that does not give its own. `group_key`, `unique_key`
-    and `cost` are functions of the payload here.
+    Raises:
+        TypeError: If an option is invalid, or the function is a generator or has extra parameters.
     """
 
     def define(function: Callable[Concatenate[P, ...], Any]) -> Definition[P]:
@@ -441,12 +521,43 @@ def job_many(
     around_job: Sequence[JobMiddleware] = (),
     **options: Unpack[DefaultOptions],
 ) -> ManyDecorator:
-    """Makes a function a job that workers handle in chunks. Otherwise the same as `job`.
+    """Defines a bulk handler, which processes a chunk of jobs in one call.
 
-    A worker gathers jobs until it has `size` of them, or the first has waited for `wait` seconds.
-    The function gets a list of payloads and, if it has a second parameter, the list of their jobs.
-    It returns None if all have completed, or a list with the result or the exception of each job.
-    If it raises an error, all jobs fail.
+    The function takes a list of payloads and, optionally, a list of jobs. Return `None` to complete
+    all jobs, or a list with one result or error per job. If the handler raises, all jobs fail.
+
+    - A chunk occupies one worker slot, but queue limits count every job.
+    - A job that has failed before runs alone on its third attempt and on its final attempt. One bad
+      payload therefore cannot kill the other jobs, unless they have only one attempt.
+    - Jobs in a FIFO group arrive in order. Those after a failed job return to the group.
+    - A job's timeout includes the time spent filling the chunk. The handler is only aborted once
+      all of its jobs are.
+    - Middleware runs around each job, but its context variables do not reach the handler.
+    - `tx`, `suspend` and `processes` are not supported.
+
+    Args:
+        queue: The queue name. The first enqueue creates the queue, if your role may create queues.
+        size: The maximum number of jobs per chunk.
+        wait: How long to wait for a chunk to fill, in seconds.
+        name: The job name. Defaults to the function's name, so pass the old name if you rename a
+            function while jobs are waiting. `"*"` defines a catch-all handler for jobs that have no
+            other handler, including unnamed jobs.
+        parse: Validates and converts the stored JSON before the handler receives it, instead of
+            using the type annotation. An error fails only that job.
+        backoff: A synchronous function `(attempt, error)` that chooses the retry delay. Attempts
+            start at 1. Return a `timedelta`, an interval such as `"5 min"`, or `None` for the
+            queue's backoff. If it raises or returns an invalid delay, the worker logs that and uses
+            the queue's backoff. It is not called for `RetryIn` with a delay, `Snooze`, `Discard`, a
+            timeout or an expired lease.
+        around_enqueue: Middleware around every enqueue, including batches, schedules and child
+            jobs. The first is the outermost.
+        around_job: Middleware around the handler, inside the worker's middleware. The first is the
+            outermost. `perform` skips it.
+        **options: Default options for every enqueue: see `DefaultOptions`. Here, `group_key`,
+            `unique_key` and `cost` are functions of the payload.
+
+    Returns:
+        A decorator that returns a `Definition`.
     """
     if not (isinstance(size, int) and size >= 1 and isinstance(wait, int | float) and wait >= 0):
         raise ValueError("size must be 1 or more, and wait a number of seconds")

@@ -29,13 +29,18 @@ _ENDED = (None, "completed", "dead", "cancelled", "expired")
 
 @dataclasses.dataclass(frozen=True)
 class LogLine:
-    """A line of the log of a job. `line` is the value that the handler has passed to `job.log`."""
+    """A line in the job log, as delivered by `follow`."""
 
     line_no: int
+    """The line number. Pass it as `start_after` to resume after this line."""
     attempt: int
+    """The attempt number, starting at 1."""
     at: datetime.datetime
+    """When the line was logged."""
     line: Any
-    run: int  # rises whenever the job begins again, also without a new attempt
+    """The value that the handler logged."""
+    run: int
+    """A counter that increases whenever the handler restarts, even within the same attempt."""
 
 
 def _number(name: str, value: int) -> int:
@@ -74,12 +79,18 @@ class Follower:
 
 
 def follow(url: Url, job_id: int, start_after: int = 0) -> Follower:
-    """Yields the lines of a job's log with numbers above `start_after`, until the job has ended.
+    """Streams the job log until the job finishes.
 
-    Use it with `for` or with `async for`. It ends at once if there is no such job. It raises an
-    error if the server is away for 30 seconds.
+    Iterate with `for` or `async for`. Iteration raises an error if the server is unreachable for 30
+    seconds. All followers with the same URL share one connection and query, which runs ten times a
+    second. If the job does not exist, the stream is empty.
 
-    `url` is as for a `Worker`. All followers with the same one share a connection, on which they
-    ask ten times a second.
+    Args:
+        url: A PostgreSQL connection URL, or a function that returns one, as for `Worker`.
+        job_id: The job ID.
+        start_after: The last line number that you have already seen. Defaults to 0.
+
+    Returns:
+        An iterable of `LogLine` objects.
     """
     return Follower(url, job_id, start_after)

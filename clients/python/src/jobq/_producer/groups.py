@@ -13,9 +13,15 @@ from .queues import create_and_call
 
 @sync_or_async
 def pause_group(db: object, queue: str, group_key: Key) -> Awaitable[None] | None:
-    """Stops workers from claiming the group's jobs. Running jobs continue.
+    """Stops all workers from claiming a group's jobs until `resume_group`.
 
-    The group need not have jobs yet, and an unused queue is created.
+    Running jobs continue. The group does not need to have jobs yet. A missing queue is created, if
+    your role may create queues.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        queue: The queue name.
+        group_key: The group key.
     """
     key = as_text("group_key", group_key, "text")
     return drivers.run_steps(db, create_and_call("pause_group", queue, group_key=key))
@@ -23,7 +29,15 @@ def pause_group(db: object, queue: str, group_key: Key) -> Awaitable[None] | Non
 
 @sync_or_async
 def resume_group(db: object, queue: str, group_key: Key) -> Awaitable[None] | None:
-    """Lets workers claim a paused group's jobs again, and ends the group's cool-down."""
+    """Lets workers claim a paused group's jobs again, and clears its cool-down.
+
+    If a dead job is blocking the group, use `unblock_group`.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        queue: The queue name.
+        group_key: The group key.
+    """
     return call_if_used(db, "resume_group", queue, lambda result: None, group_key=group_key)
 
 
@@ -31,10 +45,16 @@ def resume_group(db: object, queue: str, group_key: Key) -> Awaitable[None] | No
 def unblock_group(
     db: object, queue: str, group_key: Key, *, head: Literal["retry", "skip"] = "retry"
 ) -> Awaitable[None] | None:
-    """Lets a group continue that a dead job is blocking.
+    """Restarts a FIFO group that is blocked by a dead job.
 
-    With `head="retry"`, the dead job runs again first. With "skip", it stays dead. The server
-    refuses if the group is not blocked.
+    The call fails with SQLSTATE 55000 if the group is not blocked.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        queue: The queue name.
+        group_key: The group key.
+        head: `"retry"` (the default) runs the dead job again first. `"skip"` leaves it dead and
+            continues with the next job.
     """
     return call_if_used(
         db, "unblock_group", queue, lambda result: None, group_key=group_key, head=head

@@ -34,7 +34,7 @@ _PERMANENT = ("22", "54", "JQ003", "JQ004")
 
 
 class Job:
-    """A running job. Handlers get it as their second argument."""
+    """A running job, as passed to handlers and middleware."""
 
     __slots__ = ("_names", "_run", "_waits")
 
@@ -48,24 +48,32 @@ class Job:
 
     @property
     def id(self) -> int:
+        """The job ID.
+
+        It stays the same across attempts, so you can use it as an idempotency key.
+        """
         return self._run.id
 
     @property
     def token(self) -> int:
-        """The token of the lease, for SQL functions such as `jobq.fence`."""
+        """The fencing token for this lease, for the SQL functions `jobq.fence` and
+        `jobq.assert_lease`.
+        """
         return int(self._run.token)
 
     @property
     def name(self) -> str | None:
+        """The job name, which selects the handler."""
         return self._run.name
 
     @property
     def queue(self) -> str:
+        """The queue name."""
         return self._run.queue
 
     @property
     def payload(self) -> Any:
-        """The payload as JSON values. A middleware can replace it before the handler runs."""
+        """The payload as JSON values. Middleware can replace it before the handler runs."""
         return self._run.payload
 
     @payload.setter
@@ -74,39 +82,55 @@ class Job:
 
     @property
     def attempt(self) -> int:
+        """The attempt number, starting at 1."""
         return self._run.attempt
 
     @property
     def max_attempts(self) -> int:
+        """The maximum number of attempts, including the first."""
         return self._run.max_attempts
 
     @property
     def priority(self) -> int:
-        """The job's priority. A smaller number starts first, and the default is 1000."""
+        """The job's priority. Lower numbers start first."""
         return self._run.priority
 
     @property
     def enqueued_at(self) -> datetime.datetime:
-        """When the job was enqueued, in UTC. Retries do not change it."""
+        """When the job was enqueued, by the server's clock. Retries do not change it."""
         return _EPOCH + datetime.timedelta(microseconds=self._run.enqueued_at)
 
     @property
     def headers(self) -> Mapping[str, Any]:
+        """The metadata that was enqueued with the job."""
         return self._run.headers
 
     @property
     def group_key(self) -> str | None:
+        """The job's group key, if any."""
         return self._run.group_key
 
     @property
     def reason(self) -> Reason | None:
-        """Why the job is to stop, or None."""
+        """Why the handler should stop, or `None` while it may continue.
+
+        - `"cancelled"`: cancellation was requested. The job is cancelled unless the handler
+          completes it.
+        - `"timeout"`: the attempt exceeded its time limit, and has already failed.
+        - `"lost"`: the lease was lost, and another worker may have the job. The result is ignored.
+        - `"stop"`: the shutdown grace period is over. The job runs again without using an attempt.
+        """
         return self._run.reason
 
     def check(self) -> None:
-        """Raises `asyncio.CancelledError` if the job is to stop. For handlers that run in a thread.
+        """Stops a synchronous handler if the job has been aborted.
 
-        An `async def` gets the error by itself, where it awaits something. `reason` says why.
+        Threads cannot be interrupted, so call this regularly in long loops. Otherwise the handler
+        keeps running after a timeout or cancellation, possibly alongside its own retry. An
+        `async def` handler is cancelled automatically at an `await`.
+
+        Raises:
+            asyncio.CancelledError: If the handler should stop. `reason` says why.
         """
         run = self._run
         if run.reason is None and time.monotonic() > run.lease_end:
@@ -115,39 +139,54 @@ class Job:
             raise asyncio.CancelledError(run.reason)
 
     def progress(self, value: object) -> None:
-        """Stores how far the job is. The last value wins; the server gets one a second at most."""
+        """Reports the job's progress as any JSON value, for `get_job` and the dashboard.
+
+        It returns immediately, so call it as often as you like. The worker stores the latest value
+        at most once a second.
+        """
         self._run.latest_progress = _text.to_json(value)
         self._run.server.report(self._run)
 
     def log(self, line: object) -> None:
-        """Adds a line to the log of the job, for `jobq.follow`. A line is any JSON value.
+        """Appends a JSON value to the job log, which you can stream with `follow`.
 
-        An exception becomes its text.
-
-        Returns at once. The worker sends the lines ten times a second, and before the result.
+        An error is logged as text. The call returns immediately, and lines are sent in the
+        background.
         """
         if isinstance(line, BaseException):
             line = error_text(line)
         self._run.note([_text.to_json(line)], None)
 
     def set_cost(self, cost: int) -> None:
-        """Says what this attempt has really cost, so that the rate of the queue is corrected.
+        """Reports this attempt's actual cost, such as the API tokens it used.
 
-        Returns at once. The worker sends the cost like a line of the log.
+        The cost must be a non-negative 32-bit integer, and replaces the estimate counted against
+        the rate limits. It is sent in the background.
         """
         if not 0 <= operator.index(cost) < 2**31:
             raise ValueError(f"a cost must be between 0 and {2**31 - 1}, not {cost}")
         self._run.note([], int(cost))
 
     def step(self, name: str, function: Callable[[], Any]) -> Any:
-        """Runs a part of the job only once, also if the job runs again.
+        """Runs a workflow step and saves its result, so that later runs of the job skip it.
 
-        Calls `function` and stores what it returns. Later attempts get that without the call. The
-        result is what JSON makes of it. Await `step` in an `async def`.
+        If the worker crashes before the result is saved, the step runs again. Use the job ID and
+        step name as an idempotency key for external services. In a transactional handler, steps
+        commit or roll back with the transaction.
 
-        Raises `RuntimeError` if the result can never be stored, for example because it has no JSON
-        form or is too large. The job then becomes a dead letter without a retry, even if the
-        handler catches the error.
+        Await this call in an `async def`. To nest a step in a new thread, start the thread with
+        `contextvars.copy_context().run`.
+
+        Args:
+            name: A name that is unique within the job. In a loop, include the index.
+            function: Does the work. It takes no arguments.
+
+        Returns:
+            The result, which is stored as JSON, so a dataclass becomes a `dict`.
+
+        Raises:
+            RuntimeError: If the result is too large or cannot be serialized. The job is then marked
+                dead without a retry, even if the handler catches the error.
         """
         self._run.check_steps()
         name = self._used.full(name)
@@ -231,16 +270,25 @@ class Job:
         run_at: Time | None = None,
         any_of: Iterable[str] | None = None,
     ) -> Any:
-        """Waits for the next signal of this name that `jobq.signal` sends, and returns its payload.
+        """Waits for the next signal with this name, without occupying a worker.
 
-        Returns None if the timeout is over before that. While the job waits, it takes no slot and
-        no connection: the handler ends here, and runs again from its start when the signal has
-        come. So do what comes before in `step`. Await `suspend` in an `async def`.
+        If no signal has arrived, the handler exits here. When the signal arrives, the handler runs
+        again from the top, so put earlier side effects in steps. This includes a transactional
+        handler's writes, because suspending commits its transaction.
 
-        With `run_at` in place of `timeout`, it waits until that time.
+        Each call consumes one signal. A job can wait for only one thing at a time, so do not
+        combine waits with `asyncio.gather`. By default, later jobs in the same FIFO group wait too.
+        Await this call in an `async def`.
 
-        With `any_of`, it waits for the first of these signals, and `name` is only that of the wait.
-        It then returns `{"name": .., "payload": ..}`.
+        Args:
+            name: The signal name. With `any_of`, it only labels the wait.
+            timeout: How long to wait. Defaults to no limit.
+            run_at: A deadline to use instead of `timeout`.
+            any_of: Several signal names, to wait for whichever arrives first.
+
+        Returns:
+            The signal's payload, `True` if it has none, or `None` on timeout. With `any_of`, a
+                signal is returned as a dict with `name` and `payload`.
         """
         if not isinstance(name, str):
             raise TypeError(f"the name must be a str, not {name!r}: several go into any_of")
@@ -253,7 +301,17 @@ class Job:
     def run(
         self, step: str, child: BaseDefinition[P], payload: P, **options: Unpack[ChildOptions]
     ) -> Any:
-        """Runs another job as a child of this one, and returns its result. See `run_many`."""
+        """Runs one child job and waits for its result. See `run_many` for details.
+
+        Args:
+            step: A step name, unique within this job.
+            child: The child job's definition.
+            payload: The job's input, stored as JSON.
+            **options: Enqueue options for the child. See `ChildOptions`.
+
+        Raises:
+            ChildFailed: If the child did not complete.
+        """
         step = self._used.full(step)
         wait = waits.for_child(self._run, step, child, payload, dict(options))
         return self._wait("run", self._as_step(step, wait))
@@ -265,11 +323,23 @@ class Job:
         payloads: Iterable[P],
         **options: Unpack[ChildOptions],
     ) -> Any:
-        """Runs a child for each payload, in parallel, and returns their results in the same order.
+        """Runs one child job per payload in parallel, and waits for all of them.
 
-        The children are enqueued once, as the step with this name, and are cancelled with this job.
-        It waits for them as in `suspend`. Raises `ChildFailed` when all have ended, unless all have
-        completed. Await `run_many` in an `async def`.
+        The children are enqueued only once, as a named step, and are cancelled if the parent is.
+        While they run, the parent is suspended as in `suspend`. The handler then runs again from
+        the top. Await this call in an `async def`.
+
+        Args:
+            step: A step name, unique within this job.
+            child: The child job's definition.
+            payloads: One payload per job.
+            **options: Enqueue options for every child. See `ChildOptions`.
+
+        Returns:
+            The children's results in payload order.
+
+        Raises:
+            ChildFailed: If any child did not complete, once all have finished.
         """
         step = self._used.full(step)
         wait = waits.for_children(self._run, step, child, list(payloads), dict(options))

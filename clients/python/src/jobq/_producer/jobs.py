@@ -37,61 +37,98 @@ JOB = _SELECT_JOBS.format(call=f"jobq.job({_ID})")
 
 @dataclasses.dataclass(frozen=True)
 class Failure:
-    """An attempt that has failed."""
+    """A record of one failed attempt."""
 
     attempt: int
+    """The attempt number, starting at 1."""
     error: str | None
+    """The error message, if any."""
     worker: str | None
+    """The name of the worker that took the job."""
     started_at: datetime.datetime | None
+    """When the attempt started, if known."""
     finished_at: datetime.datetime
+    """When the attempt failed."""
 
 
 @dataclasses.dataclass(frozen=True)
 class JobInfo:
-    """A job as the server has it. The fields are columns of the SQL function `jobq.job`."""
+    """A snapshot of a job, as returned by `get_job` and `list_jobs`."""
 
     id: int
+    """The job ID."""
     queue: str
+    """The queue name."""
     name: str | None
+    """The job name, which selects the handler."""
     state: str
+    """One of `"ready"`, `"delayed"`, `"suspended"`, `"pending"`, `"active"`, `"completed"`,
+    `"dead"`, `"cancelled"` or `"expired"`.
+    """
     payload: Any
+    """The job's input. Unset for a finished job if its queue does not keep payloads."""
     headers: dict[str, Any] | None
+    """The metadata that was enqueued with the job."""
     priority: int | None
+    """The job's priority. Lower numbers start first."""
     group_key: str | None
+    """The job's group key, if any."""
     unique_key: str | None
+    """The job's deduplication key, if any."""
     attempt: int
+    """The number of attempts so far, including a running one."""
     max_attempts: int | None
+    """The maximum number of attempts, including the first."""
     worker: str | None
+    """The name of the worker that took the job."""
     progress: Any
+    """The latest progress value that the handler reported."""
     result: Any
+    """The handler's return value, if the job has completed."""
     last_error: str | None
-    error_kind: str | None  # groups dead jobs by their error, for the `error_kind` filters
+    """The most recent error message, if any."""
+    error_kind: str | None
+    """The error with its variable parts removed, for grouping and filtering.
+
+    Only set for dead jobs.
+    """
     failures: list[Failure]
+    """The job's failed attempts."""
     enqueued_at: datetime.datetime
+    """When the job was enqueued, by the server's clock. Retries do not change it."""
     run_at: datetime.datetime | None
+    """When a delayed job is due, or a suspended job's wait times out."""
     started_at: datetime.datetime | None
+    """When the current or last attempt started. Unset while the job is waiting."""
     finished_at: datetime.datetime | None
+    """When the job finished, if it has."""
 
     @property
     def ended(self) -> bool:
+        """Whether the job is completed, dead, cancelled or expired."""
         return self.state in ("completed", "dead", "cancelled", "expired")
 
 
 @dataclasses.dataclass(frozen=True)
 class JobPage:
-    """A page of jobs. `cursor` leads to the next page, and is None at the end of the list."""
+    """One page of results from `list_jobs_page`."""
 
     jobs: list[JobInfo]
+    """The jobs on this page."""
     cursor: str | None
+    """The cursor for the next page, or `None` after the last page."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Explanation:
-    """One reason for a job's state: a keyword, a sentence, and a SQL statement if one can help."""
+    """A finding from `explain_job`, such as the reason why a job is waiting."""
 
     kind: str
+    """A machine-readable identifier, such as `"queue_paused"`."""
     message: str
+    """A human-readable description."""
     fix: str | None
+    """A SQL statement that would help, if there is one."""
 
 
 def read_job(rows: Rows) -> JobInfo | None:
@@ -109,13 +146,30 @@ def _id(job_id: int) -> str:
 
 @sync_or_async
 def get_job(db: object, job_id: int) -> JobInfo | Awaitable[JobInfo | None] | None:
-    """Returns the job, or None if it never existed or is no longer kept."""
+    """Fetches a job's state, progress, result and errors.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        job_id: The job ID.
+
+    Returns:
+        The job, or `None` if it never existed or has been deleted from the history.
+    """
     return drivers.run(db, JOB, [_id(job_id)], read_job)
 
 
 @sync_or_async
 def find_job(db: object, queue: str, unique_key: Key) -> int | Awaitable[int | None] | None:
-    """Returns the id of the waiting, active or dead job with this unique key, or None."""
+    """Looks up a waiting, active or dead job by its unique key.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        queue: The queue name.
+        unique_key: The key that the job was enqueued with.
+
+    Returns:
+        The job ID, or `None` if there is no such job.
+    """
     return call_if_used(
         db, "find_job", queue, lambda found: int(found) if found else None, unique_key=unique_key
     )
@@ -125,10 +179,21 @@ def find_job(db: object, queue: str, unique_key: Key) -> int | Awaitable[int | N
 def wait_job(
     db: object, job_id: int, timeout: float = 30
 ) -> JobInfo | Awaitable[JobInfo | None] | None:
-    """Returns the job when it has ended, or None if there is none.
+    """Waits until a job is completed, dead, cancelled or expired.
 
-    Raises TimeoutError after `timeout` seconds. It asks up to twice a second, because the procedure
-    `jobq.wait_job` cannot run in a transaction, which most drivers begin by themselves.
+    Commit the transaction that enqueued the job first, or the job cannot start. This function polls
+    the database. A failed job is returned normally, so check its state.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        job_id: The job ID.
+        timeout: How long to wait, in seconds.
+
+    Returns:
+        The job, or `None` if it does not exist.
+
+    Raises:
+        TimeoutError: If the timeout passes first.
     """
     return drivers.run_steps(db, _wait(job_id, timeout))
 
@@ -159,19 +224,26 @@ def list_jobs(
     error_kind: str | None = None,
     page_size: int = 100,
 ) -> Iterator[JobInfo] | AsyncIterator[JobInfo]:
-    """Iterates over a queue's jobs, fetching `page_size` at a time.
+    """Iterates over a queue's jobs, fetching pages as needed.
 
-    Use `async for` with an asynchronous connection. A job must match every filter:
+    Jobs are listed state by state: waiting jobs roughly in the order in which they will run, and
+    dead and finished jobs newest first. Requires the `read` privilege.
 
-    - `state`: "ready", "delayed", "suspended", "pending", "active", "dead", "completed",
-      "cancelled", "expired", "finished" (the last three together) or "all"
-    - `name`, `group_key`: the job's name or group
-    - `has`: a JSON value that the payload contains, such as `{"user": 7}`
-    - `has_text`: text in any string or number of the payload, ignoring case
-    - `error_kind`: a dead job's `error_kind`; needs `state="dead"`
+    The list is not a snapshot. A job whose state, priority or start time changes can be missed or
+    repeated, so collect the jobs before you alter them.
 
-    The list is not a snapshot: a job whose state, priority or start time changes meanwhile can be
-    missed or repeated, so collect the jobs before you alter them.
+    Args:
+        db: The connection or session to use. With an async connection, iterate with `async for`.
+        queue: The queue name.
+        state: Only jobs in this state: `"ready"`, `"delayed"`, `"suspended"`, `"pending"`,
+            `"active"`, `"dead"`, `"completed"`, `"cancelled"`, `"expired"`, or `"finished"` for the
+            last three. Defaults to all states.
+        name: Only jobs with this name.
+        group_key: Only jobs in this group.
+        has: Only jobs whose payload contains this JSON value, as with PostgreSQL's `@>` operator.
+        has_text: Only jobs with this text in a string or number of the payload, ignoring case.
+        error_kind: Only jobs with this error kind. Requires the state `"dead"`.
+        page_size: Jobs per page, from 1 to 1000. Defaults to 100.
     """
     pages = _JobPages(
         queue,
@@ -200,9 +272,26 @@ def list_jobs_page(
     page_size: int = 100,
     cursor: str | None = None,
 ) -> JobPage | Awaitable[JobPage]:
-    """Returns one page of `list_jobs`. Only the last page has fewer than `page_size` jobs.
+    """Fetches one page of `list_jobs`, for pagination in an API or web page.
 
-    For the next page, pass the returned `cursor` with the same queue and filters.
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        queue: The queue name.
+        state: Only jobs in this state: `"ready"`, `"delayed"`, `"suspended"`, `"pending"`,
+            `"active"`, `"dead"`, `"completed"`, `"cancelled"`, `"expired"`, or `"finished"` for the
+            last three. Defaults to all states.
+        name: Only jobs with this name.
+        group_key: Only jobs in this group.
+        has: Only jobs whose payload contains this JSON value, as with PostgreSQL's `@>` operator.
+        has_text: Only jobs with this text in a string or number of the payload, ignoring case.
+        error_kind: Only jobs with this error kind. Requires the state `"dead"`.
+        page_size: Jobs per page, from 1 to 1000. Defaults to 100.
+        cursor: The cursor from the previous page, for the same queue and filters. Omit it for the
+            first page.
+
+    Returns:
+        The jobs and the next cursor, which is `None` after the last page. Only the last page can be
+            short or empty.
     """
     pages = _JobPages(
         queue,
@@ -252,7 +341,15 @@ class _JobPages:
 
 @sync_or_async
 def explain_job(db: object, job_id: int) -> list[Explanation] | Awaitable[list[Explanation]]:
-    """Explains why a job is not running, or which worker is running it."""
+    """Explains why a job is not running, or which worker is running it.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        job_id: The job ID.
+
+    Returns:
+        A list of findings, each with a suggested fix if there is one.
+    """
     sql = f"SELECT kind, message, fix FROM jobq.explain_job({_ID})"
     return drivers.run(db, sql, [_id(job_id)], lambda rows: [Explanation(*row) for row in rows])
 
@@ -267,10 +364,22 @@ def alter_job(
     run_at: Time | Unset = UNSET,
     max_attempts: int | Unset = UNSET,
 ) -> Awaitable[None] | None:
-    """Changes the given values of a waiting or dead job. A dead job stays dead.
+    """Changes a waiting or dead job. A dead job stays dead.
 
-    `payload` is stored as JSON without passing through middleware, and None is JSON's null. For the
-    other options, None raises TypeError. The server refuses a missing, active or finished job.
+    Pass at least one change. The call fails with SQLSTATE 42704 if the job does not exist, or 55000
+    if it is running or finished.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        job_id: The job ID.
+        payload: The new payload. It is stored without running middleware. `None` stores a JSON
+            null.
+        priority: The new priority. Lower numbers start first.
+        run_at: The new start time. A past time means now.
+        max_attempts: The new attempt limit.
+
+    Raises:
+        TypeError: If there is nothing to change, or a value other than `payload` is `None`.
     """
     named, values = given_arguments(
         payload=payload, priority=priority, run_at=run_at, max_attempts=max_attempts
@@ -283,9 +392,19 @@ def alter_job(
 
 @sync_or_async
 def cancel(db: object, job_id: int) -> str | Awaitable[str]:
-    """Cancels a waiting job, or asks a running one to stop.
+    """Cancels a waiting job, or asks a running job to stop.
 
-    Returns "cancelled", "active", "finished" or "not_found".
+    A running handler is notified at the next heartbeat, within 10 seconds by default, and may still
+    complete. Child jobs and batch members are cancelled too. Requires the `manage` privilege, or
+    `enqueue` if your role enqueued the job.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        job_id: The job ID.
+
+    Returns:
+        `"cancelled"` if the job was waiting, `"active"` if it was asked to stop, `"finished"` if it
+            had already finished, or `"not_found"`.
     """
     sql = f"SELECT jobq.cancel({_ID})"
     return drivers.run(db, sql, [_id(job_id)], lambda rows: str(rows[0][0]))
@@ -293,7 +412,15 @@ def cancel(db: object, job_id: int) -> str | Awaitable[str]:
 
 @sync_or_async
 def retry(db: object, job_id: int) -> bool | Awaitable[bool]:
-    """Makes a dead letter or a delayed job ready. Returns False for any other job."""
+    """Makes a dead or delayed job ready to run now. For a completed job, use `rerun`.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        job_id: The job ID.
+
+    Returns:
+        Whether the job was made ready. This is `False` for jobs in any other state.
+    """
     sql = (
         f"SELECT (SELECT status FROM jobq.run_now(ARRAY[j.job_id])) FROM jobq.job({_ID}) j"
         " WHERE state IN ('dead', 'delayed')"
@@ -303,9 +430,16 @@ def retry(db: object, job_id: int) -> bool | Awaitable[bool]:
 
 @sync_or_async
 def rerun(db: object, job_id: int) -> int | Awaitable[int]:
-    """Enqueues a copy of a completed, cancelled or expired job, and returns the new id.
+    """Enqueues a copy of a completed, cancelled or expired job.
 
-    The server refuses any other job, and one that had dependencies or whose payload was not kept.
+    The call fails if the job is in another state, had dependencies, or no longer has its payload.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        job_id: The job ID.
+
+    Returns:
+        The new job's ID.
     """
     sql = f"SELECT jobq.rerun({_ID})::text"
     return drivers.run(db, sql, [_id(job_id)], lambda rows: int(rows[0][0]))
@@ -321,10 +455,22 @@ def retry_dead_jobs(
     max_jobs: int = MAX_REDRIVE,
     keep_steps: bool = True,
 ) -> int | Awaitable[int]:
-    """Makes up to `max_jobs` dead jobs ready with all their attempts, and returns how many.
+    """Retries a queue's dead jobs with a fresh set of attempts.
 
-    `job_ids` and `error_kind` narrow the selection. An empty list selects nothing, and None raises
-    TypeError. With `keep_steps=False`, workflows restart at their first step.
+    Jobs keep their IDs and failure history. Jobs that are locked, or whose unique key is in use,
+    are skipped: see the SQL function `jobq.redrive`. Passing `None` as an option is an error.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        queue: The queue name.
+        job_ids: Retry only these jobs. An empty list matches none.
+        error_kind: Retry only jobs with this `error_kind`, as found in `JobInfo`.
+        max_jobs: The maximum number of jobs to retry. The default and upper limit is 1,000,000.
+        keep_steps: Whether workflows keep their completed steps. With `False`, every step runs
+            again. Defaults to `True`.
+
+    Returns:
+        The number of jobs retried.
     """
     return call_if_used(
         db,
@@ -340,10 +486,15 @@ def retry_dead_jobs(
 
 @sync_or_async
 def delete_jobs(db: object, job_ids: Iterable[int]) -> list[str] | Awaitable[list[str]]:
-    """Deletes waiting, dead or finished jobs without leaving them in the history.
+    """Permanently deletes waiting, dead or finished jobs, including their history.
 
-    Returns a status for each id, in order: "ok", "not_found", or "active" for a running job, which
-    is not deleted.
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        job_ids: The job IDs.
+
+    Returns:
+        One status per ID, in order. Each is `"ok"`, `"not_found"`, or `"active"` for a running job,
+            which is not deleted.
     """
     sql = "SELECT status FROM jobq.delete_jobs(CAST({} AS text)::bigint[])"
     ids = as_text("job_ids", job_ids, "bigint[]")

@@ -1,4 +1,4 @@
-"""Calls the function of `job_many`, and gives each job its part of the answer."""
+"""Calls a bulk handler and distributes its results to the individual jobs."""
 
 from __future__ import annotations
 

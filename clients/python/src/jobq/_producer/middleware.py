@@ -22,17 +22,40 @@ Around = Iterator[None] | Manager
 
 @dataclasses.dataclass
 class NewJob:
-    """A job that is about to be enqueued. A middleware can change `payload` and `headers`."""
+    """A job that is about to be enqueued, as seen by enqueue middleware."""
 
     name: str
+    """The job name, which selects the handler."""
     queue: str
-    payload: Any  # as JSON values
+    """The queue name."""
+    payload: Any
+    """The payload to store as JSON values. Middleware can replace it, for example to encrypt it."""
     headers: dict[str, Any]
-    scheduled: bool = False  # then each job of the schedule gets this payload and these headers
+    """The headers to store. Middleware can change them."""
+    scheduled: bool = False
+    """Whether this is a schedule's template.
+
+    If so, all of its future jobs get this payload and these headers.
+    """
 
 
 JobMiddleware = Callable[[Job], Around]
+"""Wraps a handler, for example to report errors or set up a per-job context.
+
+Write a generator function that takes the `Job` and yields once, or return a context manager. Both
+work for sync and async handlers. The `yield` raises if the attempt fails (`TimeoutError` if a
+timeout interrupted the handler), but not when the job is snoozed, suspended, cancelled or
+interrupted by a shutdown. Middleware can replace the payload or fail the attempt, but cannot turn a
+failure into a success.
+
+Each job starts with empty context variables, so set the ones you need here.
+"""
 EnqueueMiddleware = Callable[[list[NewJob]], Around]
+"""Wraps an enqueue or schedule call, and can change payloads and headers.
+
+It receives one `NewJob` per payload, and yields once to store them. If you encrypt payloads here,
+note that keys, steps, signals and results are still stored unencrypted.
+"""
 Managers = tuple[Callable[[Any], Manager], ...]
 
 

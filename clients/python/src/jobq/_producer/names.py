@@ -1,7 +1,7 @@
-"""The names under which the server stores the steps and waits of a run.
+"""Builds the names under which the server stores a job's steps and waits.
 
-Each run of a job must come to the same names, although it skips the functions of finished steps. So
-what such a function does has the name of its step before its own: "round 1/vote".
+Names must be the same on every run, even though completed steps are skipped. Anything nested in a
+step is therefore prefixed with that step's name, as in "round 1/vote".
 """
 
 from __future__ import annotations

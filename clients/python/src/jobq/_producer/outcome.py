@@ -1,4 +1,4 @@
-"""How the run of a handler ended, and what the server is told of it."""
+"""Represents a handler's outcome, as reported to the server."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""Payloads as JSON, in both directions: a payload arrives as it was sent, or it is refused.
+"""Encodes and decodes payloads, rejecting those that would not survive the round trip.
 
-pydantic writes and reads what the annotation of a handler describes. JSON's own types need none of
-that, so a program that uses only those never imports it.
+pydantic converts annotated types. It is never imported if all payloads are plain JSON types.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Fits the slots of a worker to the pools from which its handlers take their transactions.
+"""Matches a worker's concurrency to the pools that its transactional handlers use.
 
-With more slots than connections, jobs wait for the pool, and fail when it times out.
+With more slots than connections, jobs would wait for the pool and fail when it times out.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Statements of producers. Each runs in the caller's transaction, on the caller's connection."""
+"""Enqueue options and statements, which run on the caller's connection and in its transaction."""
 
 from __future__ import annotations
 
@@ -14,7 +14,9 @@ from .._text import Interval
 from .payload import to_jsonb
 
 Time = datetime.datetime | str
+"""A point in time: a `datetime`, or a string that PostgreSQL accepts as a timestamp."""
 Key = str | int | uuid.UUID
+"""A group key or unique key. It is stored as text."""
 
 
 class AsyncConnection(Protocol):
@@ -24,93 +26,307 @@ class AsyncConnection(Protocol):
 
 
 class ScheduleOptions(TypedDict, total=False):
-    """The options of `schedule`, which are the arguments of the SQL function."""
+    """Options for a cron schedule and the jobs that it enqueues."""
 
     queue: str
+    """The queue to use instead of the definition's queue."""
     timezone: str
+    """The time zone of the cron expression, such as `"Europe/Berlin"`. Defaults to UTC."""
     missed: str
+    """What a schedule does about runs missed during downtime: `"skip"` (the default) drops them,
+    `"last"` enqueues one job, and `"all"` enqueues one per run, up to the latest 100.
+    """
     overlap: str
+    """What a schedule does while its previous job is unfinished: `"allow"` (the default) enqueues
+    another, and `"skip"` skips the run.
+
+    Skipping cannot be combined with catching up on `"all"` missed runs.
+    """
     priority: int
+    """The job's priority, from -32768 to 32767. Lower numbers start first. Defaults to 1000."""
     max_attempts: int
+    """The maximum number of attempts, including the first.
+
+    Completing a workflow step resets the count. A job defaults to its queue's setting, which is 25
+    unless changed.
+    """
     group_key: Key
+    """The job's group, up to 256 bytes.
+
+    Within a queue, jobs with the same key run one at a time in commit order (a FIFO group), unless
+    the queue sets `group_concurrency`. Defaults to no group.
+    """
     timeout: Interval
+    """The time limit for each attempt, after which the attempt fails.
+
+    A job defaults to its queue's setting, which is no limit unless changed.
+    """
     expires_in: Interval
+    """The job's time to live (TTL): it expires if it is still waiting after this time.
+
+    Must be longer than any delay. By default, jobs do not expire.
+    """
     headers: Mapping[str, Any]
+    """The job's metadata, such as a trace or tenant ID, stored as a JSON object.
+
+    Handlers read it from `job.headers`.
+    """
     jitter: Interval
+    """The maximum random delay added to each scheduled job, to spread the load.
+
+    Defaults to none.
+    """
     cost: int
+    """How much each attempt counts against the queue's and group's rate limits. Defaults to 1."""
     enabled: bool
+    """Whether the schedule enqueues jobs.
+
+    Defaults to `True`. Enabling a schedule does not resume it if it is paused.
+    """
     on_conflict: str
+    """What happens if a schedule with this name exists: `"replace"` (the default) updates it,
+    `"keep"` leaves it unchanged, and `"error"` fails with SQLSTATE 42710.
+    """
 
 
 class DefaultOptions(TypedDict, total=False):
-    """The options that `@jobq.job` gives to each job. Those of a call take precedence.
+    """Options for a job definition.
 
-    The two keys and the cost are functions of the payload.
+    Enqueue options set here are defaults that a call can override.
     """
 
     priority: int
+    """The job's priority, from -32768 to 32767. Lower numbers start first. Defaults to 1000."""
     delay: Interval
+    """How long to wait before the job can start.
+
+    Defaults to no delay. Cannot be combined with `run_at`.
+    """
     max_attempts: int
+    """The maximum number of attempts, including the first.
+
+    Completing a workflow step resets the count. A job defaults to its queue's setting, which is 25
+    unless changed.
+    """
     timeout: Interval
+    """The time limit for each attempt, after which the attempt fails.
+
+    A job defaults to its queue's setting, which is no limit unless changed.
+    """
     expires_in: Interval
+    """The job's time to live (TTL): it expires if it is still waiting after this time.
+
+    Must be longer than any delay. By default, jobs do not expire.
+    """
     group_key: Callable[[Any], Key | None]
+    """Computes the job's group key from its payload. Return `None` for no group."""
     unique_key: Callable[[Any], Key | None]
+    """Computes the job's deduplication key from its payload. Return `None` for no key."""
     on_conflict: str
+    """What happens if the unique key is taken:
+
+    - `"keep"` (the default) returns the existing job's ID.
+    - `"replace"` updates the waiting job's content and start time. If that job is running or has
+      begun a workflow, a new job is added instead.
+    - `"error"` fails with SQLSTATE 42710.
+    - `"skip"` adds nothing, and returns 0 as the ID.
+    """
     unique_for: Interval
+    """How long the unique key stays reserved after the enqueue, even if the job finishes sooner.
+
+    Use it to throttle jobs. Requires a unique key.
+    """
     max_delay: Interval
+    """The longest time that repeated `"replace"` enqueues can postpone a job, counted from its
+    first enqueue.
+
+    Use it to bound debouncing. Defaults to no limit.
+    """
     cost: Callable[[Any], int | None]
+    """Computes the job's rate limit cost from its payload. Return `None` for the default of 1."""
 
 
 class ManyOptions(TypedDict, total=False):
-    """The options of `enqueue_many`, which are the arguments of the SQL function."""
+    """Options for `enqueue_many`.
+
+    They apply to all jobs, except those with one value per payload.
+    """
 
     queue: str
+    """The queue to use instead of the definition's queue."""
     priority: int
+    """The job's priority, from -32768 to 32767. Lower numbers start first. Defaults to 1000."""
     delay: Interval
+    """How long to wait before the job can start.
+
+    Defaults to no delay. Cannot be combined with `run_at`.
+    """
     run_at: Time
-    group_key: Key  # for all jobs
+    """The earliest time at which the job can start.
+
+    A past time means now. Cannot be combined with `delay`.
+    """
+    group_key: Key
+    """The job's group, up to 256 bytes.
+
+    Within a queue, jobs with the same key run one at a time in commit order (a FIFO group), unless
+    the queue sets `group_concurrency`. Defaults to no group.
+    """
     group_keys: Sequence[Key | None]
+    """The group key of each job, in payload order. Use `None` for a job without a group."""
     unique_keys: Sequence[Key | None]
+    """The unique key of each job, in payload order. Use `None` for a job without a key."""
     max_attempts: int
+    """The maximum number of attempts, including the first.
+
+    Completing a workflow step resets the count. A job defaults to its queue's setting, which is 25
+    unless changed.
+    """
     timeout: Interval
+    """The time limit for each attempt, after which the attempt fails.
+
+    A job defaults to its queue's setting, which is no limit unless changed.
+    """
     expires_in: Interval
+    """The job's time to live (TTL): it expires if it is still waiting after this time.
+
+    Must be longer than any delay. By default, jobs do not expire.
+    """
     headers: Sequence[Mapping[str, Any] | None]
+    """The headers of each job, in payload order."""
     on_conflict: str
+    """What happens if the unique key is taken:
+
+    - `"keep"` (the default) returns the existing job's ID.
+    - `"replace"` updates the waiting job's content and start time. If that job is running or has
+      begun a workflow, a new job is added instead.
+    - `"error"` fails with SQLSTATE 42710.
+    - `"skip"` adds nothing, and returns 0 as the ID.
+    """
     unique_for: Interval
+    """How long the unique key stays reserved after the enqueue, even if the job finishes sooner.
+
+    Use it to throttle jobs. Requires a unique key.
+    """
     max_delay: Interval
+    """The longest time that repeated `"replace"` enqueues can postpone a job, counted from its
+    first enqueue.
+
+    Use it to bound debouncing. Defaults to no limit.
+    """
     after: Iterable[int]
+    """The IDs of the jobs that this job depends on, from any queue.
+
+    It stays pending until all of them have completed.
+    """
     after_dead: str
+    """What happens if a dependency finishes without completing: `"wait"` (the default) leaves this
+    job pending, `"cancel"` cancels it, and `"run"` treats the dependency as completed.
+    """
     batch: int
+    """The batch to add the job to, using the ID from `open_batch`."""
     group_lease: Interval
+    """The lease duration for the job's group, when the lease starts with this job.
+
+    Defaults to the group's or queue's setting.
+    """
     costs: Sequence[int | None]
+    """The cost of each job, in payload order."""
 
 
 class ChildOptions(TypedDict, total=False):
-    """The options of `job.run` and `job.run_many`, which apply to each child."""
+    """Options for `job.run()` and `job.run_many()`. They apply to every child job."""
 
     queue: str
+    """The queue to use instead of the definition's queue."""
     priority: int
+    """The job's priority, from -32768 to 32767. Lower numbers start first. Defaults to 1000."""
     delay: Interval
+    """How long to wait before the job can start.
+
+    Defaults to no delay. Cannot be combined with `run_at`.
+    """
     run_at: Time
+    """The earliest time at which the job can start.
+
+    A past time means now. Cannot be combined with `delay`.
+    """
     group_key: Key
+    """The job's group, up to 256 bytes.
+
+    Within a queue, jobs with the same key run one at a time in commit order (a FIFO group), unless
+    the queue sets `group_concurrency`. Defaults to no group.
+    """
     max_attempts: int
+    """The maximum number of attempts, including the first.
+
+    Completing a workflow step resets the count. A job defaults to its queue's setting, which is 25
+    unless changed.
+    """
     timeout: Interval
+    """The time limit for each attempt, after which the attempt fails.
+
+    A job defaults to its queue's setting, which is no limit unless changed.
+    """
     expires_in: Interval
+    """The job's time to live (TTL): it expires if it is still waiting after this time.
+
+    Must be longer than any delay. By default, jobs do not expire.
+    """
     headers: Mapping[str, Any]
+    """The job's metadata, such as a trace or tenant ID, stored as a JSON object.
+
+    Handlers read it from `job.headers`.
+    """
     group_lease: Interval
+    """The lease duration for the job's group, when the lease starts with this job.
+
+    Defaults to the group's or queue's setting.
+    """
     cost: int
+    """How much each attempt counts against the queue's and group's rate limits. Defaults to 1."""
     unique_key: Key
+    """The key that deduplicates jobs, up to 256 bytes.
+
+    While a job is waiting or running, no other job with its key is added to the queue. See
+    `on_conflict`.
+    """
     on_conflict: str
+    """What happens if the unique key is taken:
+
+    - `"keep"` (the default) returns the existing job's ID.
+    - `"replace"` updates the waiting job's content and start time. If that job is running or has
+      begun a workflow, a new job is added instead.
+    - `"error"` fails with SQLSTATE 42710.
+    - `"skip"` adds nothing, and returns 0 as the ID.
+    """
     unique_for: Interval
+    """How long the unique key stays reserved after the enqueue, even if the job finishes sooner.
+
+    Use it to throttle jobs. Requires a unique key.
+    """
 
 
 class Options(ChildOptions, total=False):
-    """The options of `enqueue` and `open_batch`, which are the arguments of the SQL function."""
+    """Options for `enqueue` and `open_batch`. They override the definition's defaults."""
 
     max_delay: Interval
+    """The longest time that repeated `"replace"` enqueues can postpone a job, counted from its
+    first enqueue.
+
+    Use it to bound debouncing. Defaults to no limit.
+    """
     after: Iterable[int]
+    """The IDs of the jobs that this job depends on, from any queue.
+
+    It stays pending until all of them have completed.
+    """
     after_dead: str
+    """What happens if a dependency finishes without completing: `"wait"` (the default) leaves this
+    job pending, `"cancel"` cancels it, and `"run"` treats the dependency as completed.
+    """
     batch: int
+    """The batch to add the job to, using the ID from `open_batch`."""
 
 
 # The SQL types of the options and columns that are not text.
@@ -276,12 +492,23 @@ def signal(
     *,
     unique_key: Key | None = None,
 ) -> Any:
-    """Sends a message to a job that waits for it in `job.suspend`, or will do so.
+    """Sends a signal to a job, which receives it in `job.suspend`.
 
-    Returns "woken" if the job was waiting for it, else "kept"; "duplicate" if it has a signal with
-    this name and `unique_key`; or "not_found". Give a key if the call may be repeated.
+    A signal that arrives early is kept until the job waits for it. Requires the `manage` privilege,
+    or `enqueue` if your role enqueued the job.
 
-    A signal without a payload has the payload True, as `suspend` returns None only at a timeout.
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        job_id: The job ID.
+        name: The signal name.
+        payload: Any JSON value. Without one, the job receives `True`.
+        unique_key: Deduplicates signals with this name. Set it if the sender may retry, as webhooks
+            do.
+
+    Returns:
+        `"woken"` if the job was waiting for the signal, `"kept"` if it was stored for later (also
+            for a dead job), `"duplicate"` for a repeated unique key, or `"not_found"` if the job
+            has finished or does not exist.
     """
     job = None if job_id is None else as_text("job_id", job_id, "bigint")
     name = as_text("name", name, "text")
@@ -298,9 +525,14 @@ def close_batch(  # type: ignore[overload-overlap]
 @overload
 def close_batch(db: object, batch: int) -> bool: ...
 def close_batch(db: object, batch: int) -> Any:
-    """Closes a batch: its job runs as soon as all members have completed.
+    """Closes a batch, so that its callback job starts once all members have completed.
 
-    Returns False if the batch was closed before.
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        batch: The ID from `open_batch`.
+
+    Returns:
+        `True`, or `False` if the batch was already closed.
     """
     sql = "SELECT jobq.close_batch(CAST({} AS text)::bigint)::text"
     values = [as_text("batch", batch, "bigint")]

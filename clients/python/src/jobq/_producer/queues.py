@@ -25,67 +25,181 @@ from .producer import arguments, as_text, check_names
 
 
 class JobCounts(TypedDict):
-    """How many jobs of a queue are in each state."""
+    """Holds the number of jobs in each state, for one queue."""
 
     ready: int
+    """Jobs waiting for a worker, or for their turn in a group."""
     delayed: int
+    """Jobs waiting for their start time or next retry."""
     suspended: int
+    """Jobs waiting for a signal or for child jobs."""
     pending: int
+    """Jobs waiting for dependencies or batch members."""
     active: int
+    """Jobs that a worker has claimed."""
     dead: int
+    """Jobs that have failed permanently."""
 
 
 class QueueOptions(TypedDict, total=False):
-    """The options of `create_queue`, which are arguments of the SQL function."""
+    """Settings for `create_queue`.
+
+    Omit a setting to keep it, or pass `None` to restore its default.
+    """
 
     max_attempts: int | None
+    """The maximum number of attempts per job, including the first.
+
+    Completing a workflow step resets the count. Defaults to 25.
+    """
     lease: Interval | None
+    """How long a job stays assigned to a worker without a heartbeat.
+
+    This determines how soon a crashed worker's jobs run again, not how long a job may run. Defaults
+    to 30 seconds.
+    """
     timeout: Interval | None
+    """The time limit for each attempt, regardless of heartbeats. Defaults to no limit."""
     backoff: str | None
+    """How the queue's retry delay grows: `"fixed"`, `"linear"`, `"exponential"` or
+    `"exponential_jitter"` (the default).
+    """
     backoff_base: Interval | None
+    """The queue's first retry delay. Defaults to 1 second."""
     backoff_cap: Interval | None
+    """The queue's longest retry delay.
+
+    Defaults to 10 minutes, or `backoff_base` if that is longer.
+    """
     concurrency: int | None
+    """How many of the queue's jobs may run at once across all workers. Defaults to no limit."""
     group_concurrency: int | None
+    """How many jobs per group may run at once across all workers.
+
+    This turns the queue's FIFO groups into parallel groups, which do not preserve order. Unset by
+    default.
+    """
     rate_limit: int | None
+    """How many jobs may start per `rate_interval` across all workers.
+
+    Starts are evenly spaced and weighted by job cost. Defaults to no limit.
+    """
     rate_interval: Interval | None
+    """The period for `rate_limit`. Defaults to 1 second."""
     rate_burst: int | None
+    """How many jobs may start at once after an idle period.
+
+    Defaults to what the rate limit allows in 20 milliseconds, and at least 1.
+    """
     keep_completed: Interval | None
+    """How long the queue keeps completed, cancelled and expired jobs.
+
+    Zero keeps none, and 100 years keeps them forever. Defaults to 1 day.
+    """
     keep_dead: Interval | None
+    """How long the queue keeps dead jobs before deleting them.
+
+    A job that blocks a FIFO group is not deleted. Defaults to 30 days.
+    """
     dead_letter_queue: str | None
+    """The queue that receives a new job whenever a job dies.
+
+    It must exist, and needs its own handler. Defaults to none.
+    """
     max_payload_bytes: int | None
+    """The size limit in bytes for each payload, set of headers, result, progress value and signal.
+
+    Defaults to 262,144 (256 KiB).
+    """
     group_rate_limit: int | None
+    """How many jobs per group may start per `group_rate_interval`. Defaults to no limit."""
     group_rate_interval: Interval | None
+    """The period for `group_rate_limit`. Defaults to 1 second."""
     group_lease: Interval | None
+    """The lease duration for jobs in groups. Defaults to `lease`."""
     isolate_above: int | None
+    """The backlog size above which a group counts as big and is scheduled separately, so that it
+    does not delay other groups.
+
+    Unset by default.
+    """
     limit_name: str | None
+    """The name under which several queues share their concurrency and rate limits.
+
+    Requires `concurrency` or `rate_limit`. By default, limits are not shared.
+    """
     aging: bool | None
+    """Whether to protect low-priority jobs from starvation: one claim in eight then serves the
+    priority whose next job is the oldest.
+
+    Defaults to `False`.
+    """
     notify: bool | None
+    """Whether to send a PostgreSQL NOTIFY on the channel `jobq_<queue>` when there is work.
+
+    This library's workers do not need it. Defaults to `False`.
+    """
     keep_payload: bool | None
+    """Whether finished jobs keep their payloads, which `rerun` needs.
+
+    Dead jobs always do. Defaults to `True`.
+    """
     events: list[str] | None
+    """The names of the events that the queue publishes for `subscribe`.
+
+    Include `"all"` for every event. Defaults to none.
+    """
     alert_dead: int | None
+    """The number of dead jobs that triggers an alert. Defaults to no alert."""
     alert_dead_interval: Interval | None
+    """The time window for `alert_dead`. By default, all of the queue's dead jobs count."""
     on_retry: str | None
+    """What a FIFO group does while a job waits for its retry: `"hold"` (the default) preserves the
+    order, and `"pass"` lets later jobs run.
+    """
     on_crash: str | None
+    """Whether a worker crash uses up an attempt.
+
+    With `"fail"`, it does. With `"retry"`, it does not, but five crashes in a row mark the job
+    dead. The default, `"auto"`, means `"fail"` for jobs limited to one attempt, and otherwise
+    `"retry"`.
+    """
     on_dead: str | None
+    """What a FIFO group does when a job dies: `"block"` (the default) waits for `unblock_group`,
+    and `"skip"` continues with the next job.
+    """
     on_conflict: str | None
+    """What happens if the queue exists: `"keep"` leaves it unchanged, and `"error"` fails with
+    SQLSTATE 42710.
+
+    By default, the settings you pass are updated.
+    """
 
 
 @dataclasses.dataclass(frozen=True)
 class QueueInfo:
-    """A queue's state and settings.
-
-    `oldest_ready_age` has whole seconds, and is None if no job is ready. `settings` can be passed
-    to `create_queue`: durations are timedeltas, and a limit that is not set is None.
-    `completed_total` counts the jobs that have completed since PostgreSQL started.
-    """
+    """A snapshot of a queue's state, job counts and settings."""
 
     name: str
+    """The queue name."""
     paused: bool
+    """Whether the queue is paused."""
     pause_reason: str | None
+    """The reason given to `pause_queue`, if any."""
     counts: JobCounts
+    """The number of jobs in each state."""
     completed_total: int
+    """The number of jobs completed since PostgreSQL started."""
     oldest_ready_age: datetime.timedelta | None
+    """How long the oldest ready job has waited, rounded down to whole seconds.
+
+    `None` if no job is ready.
+    """
     settings: QueueOptions
+    """The queue's settings, which you can pass to `create_queue`.
+
+    Durations are `timedelta` objects, and an unset limit is `None`.
+    """
 
 
 _STATES = list(JobCounts.__annotations__)
@@ -127,9 +241,17 @@ def _read_queue(queue: str, columns: list[str]) -> Steps[dict[str, Any] | None]:
 
 @sync_or_async
 def get_queue(db: object, name: str) -> QueueInfo | Awaitable[QueueInfo | None] | None:
-    """Returns the queue's state and settings, or None if it has not been created yet.
+    """Fetches a queue's state, job counts and settings.
 
-    Raises `ServerError` if the role can neither see the queue nor create it.
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        name: The queue name.
+
+    Returns:
+        The queue, or `None` if it does not exist yet.
+
+    Raises:
+        ServerError: If your role can neither see the queue nor create it (SQLSTATE 42704).
     """
 
     def steps() -> Steps[QueueInfo | None]:
@@ -141,16 +263,28 @@ def get_queue(db: object, name: str) -> QueueInfo | Awaitable[QueueInfo | None] 
 
 @sync_or_async
 def list_queues(db: object) -> list[QueueInfo] | Awaitable[list[QueueInfo]]:
-    """Returns all queues on which the role has a privilege, sorted by name."""
+    """Returns all queues on which your role has a privilege, sorted by name.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+    """
     sql = f'{_select(_COLUMNS)} ORDER BY queue COLLATE "C"'
     return drivers.run(db, sql, [], lambda rows: [_queue_info(read_row(row)) for (row,) in rows])
 
 
 @sync_or_async
 def count_jobs(db: object, queue: str) -> JobCounts | Awaitable[JobCounts]:
-    """Returns how many jobs are in each state. All counts of an unused queue are 0.
+    """Counts a queue's jobs by state.
 
-    Raises `ServerError` if the role can neither see the queue nor create it.
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        queue: The queue name.
+
+    Returns:
+        The counts, which are all 0 if the queue does not exist yet.
+
+    Raises:
+        ServerError: If your role can neither see the queue nor create it (SQLSTATE 42704).
     """
 
     def steps() -> Steps[JobCounts]:
@@ -187,27 +321,47 @@ def create_and_call(function: str, queue: str, **options: object) -> Steps[None]
 
 @sync_or_async
 def create_queue(db: object, name: str, **options: Unpack[QueueOptions]) -> bool | Awaitable[bool]:
-    """Creates a queue with the settings in `QueueOptions`. Returns False if it already exists.
+    """Creates a queue, or updates its settings.
 
-    An existing queue gets the given settings and keeps all others, unless `on_conflict` is "keep"
-    or "error". None resets a setting to its default, so `rate_limit=None` removes the rate limit.
-    Durations are timedeltas or intervals such as "5 min".
+    It is safe to call on every application start. For an existing queue, only the settings you pass
+    change, and they also apply to jobs already in the queue. Incompatible settings fail with
+    SQLSTATE 22023.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        name: The queue name, up to 128 bytes. It is case-sensitive, and cannot end with `*`.
+        **options: The settings in `QueueOptions`. `None` restores a default, so `rate_limit=None`
+            removes the rate limit.
+
+    Returns:
+        `True` if the queue was created, or `False` if it already existed.
     """
     return drivers.run_steps(db, _create_queue(name, **options))
 
 
 @sync_or_async
 def pause_queue(db: object, name: str, reason: str | None = None) -> Awaitable[None] | None:
-    """Stops workers from claiming the queue's jobs. Running jobs continue.
+    """Stops all workers from claiming a queue's jobs until `resume_queue`.
 
-    An unused queue is created, so that it can be paused before its first job.
+    Running jobs continue, and you can still enqueue. A missing queue is created, if your role may
+    create queues.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        name: The queue name.
+        reason: A note for operators, which `get_queue` returns.
     """
     return drivers.run_steps(db, create_and_call("pause_queue", name, reason=reason))
 
 
 @sync_or_async
 def resume_queue(db: object, name: str) -> Awaitable[None] | None:
-    """Lets workers claim a paused queue's jobs again."""
+    """Lets workers claim a paused queue's jobs again, and clears its cool-down.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        name: The queue name.
+    """
     return call_if_used(db, "resume_queue", name, lambda result: None)
 
 
@@ -219,10 +373,21 @@ def purge_queue(
     states: Iterable[str] = ("ready", "delayed"),
     max_jobs: int | Unset = UNSET,
 ) -> int | Awaitable[int]:
-    """Deletes all jobs in the given states, or at most `max_jobs`, and returns how many.
+    """Permanently deletes a queue's jobs by state: by default, all ready and delayed jobs.
 
-    The states are "ready", "delayed", "suspended", "pending", "dead", "lost" and "completed", which
-    includes cancelled and expired jobs. Jobs that another transaction has locked are skipped.
+    Running jobs, and jobs locked by another transaction, are skipped. Passing `None` as an option
+    is an error.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        queue: The queue name.
+        states: The states to purge: `"ready"`, `"delayed"`, `"suspended"`, `"pending"`, `"dead"`,
+            `"lost"` (records of lost jobs) or `"completed"`, which includes cancelled and expired
+            jobs. Defaults to ready and delayed. An empty list matches no jobs.
+        max_jobs: The maximum number of jobs to delete. Defaults to no limit.
+
+    Returns:
+        The number of jobs deleted.
     """
     return call_if_used(
         db, "purge_queue", queue, lambda count: int(count or 0), states=states, max_jobs=max_jobs
@@ -231,9 +396,17 @@ def purge_queue(
 
 @sync_or_async
 def drop_queue(db: object, name: str, *, force: bool = False) -> bool | Awaitable[bool]:
-    """Removes a queue and its history. Returns whether it existed.
+    """Permanently deletes a queue and its history.
 
-    The server refuses if the queue has waiting, active or dead jobs, or a schedule. With `force`,
-    it deletes those too.
+    With `force`, it also deletes unfinished jobs, dead jobs and schedules. Otherwise the call fails
+    if the queue has such jobs (SQLSTATE 55006) or schedules (2BP01).
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        name: The queue name.
+        force: Whether to delete a queue that is still in use. Defaults to `False`.
+
+    Returns:
+        Whether the queue existed.
     """
     return call_if_used(db, "drop_queue", name, lambda result: result is not None, force=force)

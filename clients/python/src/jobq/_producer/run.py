@@ -1,6 +1,6 @@
-"""The record of a job that runs. Handlers see only the `Job` of job.py.
+"""The internal state of a running job. Handlers only see the `Job` in job.py.
 
-It lies below the worker, because `Job` and `perform` need it, too.
+It lives outside the worker package because `Job` and `perform` need it too.
 """
 
 from __future__ import annotations

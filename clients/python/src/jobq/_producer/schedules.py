@@ -17,39 +17,65 @@ PAGE = 1000  # schedules in one query
 
 @dataclasses.dataclass(frozen=True)
 class ScheduleInfo:
-    """A schedule. The fields are columns of the view `jobq.schedules`."""
+    """A cron schedule, as returned by `list_schedules`."""
 
     name: str
+    """The schedule's name."""
     queue: str
+    """The queue name."""
     cron: str
+    """The cron expression."""
     timezone: str
+    """The time zone of the cron expression."""
     state: str
+    """One of `"active"`, `"disabled"` (paused or not enabled), `"finished"` (its only run has
+    passed) or `"broken"` (its time zone or expression is no longer valid).
+    """
     paused: bool
+    """Whether the schedule is paused."""
     missed: str
+    """The policy for runs missed during downtime: `"skip"`, `"last"` or `"all"`."""
     overlap: str
+    """The policy while the previous job is unfinished: `"allow"` or `"skip"`."""
     jitter: datetime.timedelta | None
+    """The maximum random delay for each job."""
     job_name: str | None
+    """The job name, which selects the handler."""
     payload: Any
+    """Each job's payload."""
     headers: dict[str, Any] | None
+    """Each job's headers."""
     priority: int | None
+    """The job's priority. Lower numbers start first."""
     max_attempts: int | None
+    """The maximum number of attempts, including the first."""
     group_key: str | None
+    """The job's group key, if any."""
     timeout: datetime.timedelta | None
+    """The time limit for each attempt."""
     expires_in: datetime.timedelta | None
+    """Each job's time to live."""
     cost: int | None
+    """Each job's rate limit cost."""
     next_run_at: datetime.datetime | None
+    """When the schedule fires next, if ever."""
     last_run_at: datetime.datetime | None
+    """When the schedule last fired, if ever."""
     last_job_id: int | None
+    """The ID of the most recently enqueued job."""
     last_error: str | None
+    """Why the schedule is broken or failed to enqueue a job."""
 
 
 @sync_or_async_iterator
 def list_schedules(
     db: object, queue: str | None = None
 ) -> Iterator[ScheduleInfo] | AsyncIterator[ScheduleInfo]:
-    """Iterates over the schedules that the role can read, or those of one queue, sorted by name.
+    """Iterates over the schedules that your role can read, sorted by name.
 
-    Use `async for` with an asynchronous connection.
+    Args:
+        db: The connection or session to use. With an async connection, iterate with `async for`.
+        queue: Only list this queue's schedules. Defaults to all queues.
     """
     values = [] if queue is None else [as_text("queue", queue, "text")]
     in_queue = "" if queue is None else "AND queue = {}"
@@ -69,6 +95,14 @@ def list_schedules(
 
 @sync_or_async
 def unschedule(db: object, name: str) -> bool | Awaitable[bool]:
-    """Removes a schedule, and returns whether it existed. Jobs that it has enqueued remain."""
+    """Deletes a schedule. Jobs that it has already enqueued remain.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        name: The schedule's name, which is the job name unless you chose another.
+
+    Returns:
+        Whether a schedule with this name existed and was visible to your role.
+    """
     sql = "SELECT jobq.unschedule({})::text"
     return drivers.run(db, sql, [as_text("name", name, "text")], lambda rows: rows[0][0] == "true")

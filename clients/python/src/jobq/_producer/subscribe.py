@@ -44,26 +44,46 @@ ORDER BY f.n
 
 @dataclasses.dataclass(frozen=True)
 class Event:
-    """What has happened in a queue. The fields are the columns of the SQL function `events`."""
+    """A queue event from `subscribe`. Fields that do not apply to the event are `None`."""
 
     position: int
+    """The event's position in the stream. Later events have higher positions."""
     at: datetime.datetime
+    """When the change was committed."""
     queue: str | None
+    """The queue name."""
     event: str
+    """The event name, such as `"completed"`, `"retrying"`, `"dead"` or `"lost"`."""
     job_id: int | None
+    """The job ID."""
     name: str | None
+    """The job name, truncated to 120 bytes."""
     attempt: int | None
+    """The job's attempt count."""
     max_attempts: int | None
+    """The maximum number of attempts, including the first."""
     delay: datetime.timedelta | None
+    """The time until the job can start, or until a suspended job's wait times out."""
     group_key: str | None
+    """The job's group key, truncated to 127 bytes."""
     error: str | None
+    """The error of a `"failed"`, `"retrying"` or `"dead"` event, truncated to 192 bytes."""
     count: int | None
+    """For `"lost"`, the most events that may be missing, if known.
+
+    For `"dead_alert"`, the number of dead jobs.
+    """
     duration: datetime.timedelta | None
+    """How long the attempt ran."""
     result: Any
+    """The job's result, for a `"completed"` event."""
 
 
 class Subscription:
-    """The events of a queue, for `for` or `async for`. A second loop continues after the first."""
+    """A stream of queue events from `subscribe`.
+
+    Iterate with `for` or `async for`. A second loop resumes where the first one stopped.
+    """
 
     def __init__(self, url: Url, queue: str, position: int, wanted: Collection[str] | None) -> None:
         self._url = url
@@ -109,13 +129,22 @@ def _check_reported(queue: str, wanted: Collection[str], chosen: list[str], aler
 
 
 def subscribe(url: Url, queue: str, *, events: Collection[str] | None = None) -> Subscription:
-    """Returns the events of a queue that commit from now on, for `for` or `async for`.
+    """Subscribes to a queue's events, starting now.
 
-    `events` are the wanted ones; the default is all that the queue reports. It is an error if the
-    queue does not report them. The event "lost", which says that some are missing, always comes.
+    Enable them first with the queue's `events` setting. The call fails if the queue publishes no
+    events, or not the ones you ask for. It blocks until the server responds, so use
+    `asyncio.to_thread` in an event loop. It shares the connection that `follow` uses.
 
-    The call waits for an answer of the server, so an event loop runs it with `asyncio.to_thread`.
-    `url` and the errors are as for `follow`, whose connection it shares.
+    Subscriptions work behind a pooler and survive server restarts, but events are not durable. If a
+    restart or a slow reader causes a gap, you receive a `"lost"` event regardless of your filter.
+
+    Args:
+        url: A PostgreSQL connection URL, or a function that returns one, as for `Worker`.
+        queue: The queue name.
+        events: The events to receive. Defaults to all that the queue publishes.
+
+    Returns:
+        A stream of `Event` objects, for `for` or `async for`.
     """
     wanted = None if events is None else tuple(events)
     if wanted is not None and not (wanted and all(name in _KNOWN for name in wanted)):

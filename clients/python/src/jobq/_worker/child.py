@@ -1,7 +1,7 @@
-"""What runs in a child process of processes.py.
+"""The child process side of processes.py: runs the jobs that the worker sends.
 
-It has a process group of its own, and ignores SIGTERM and SIGINT. Only the worker decides when a
-handler ends. If the worker dies, the whole group is killed.
+The child has its own process group and ignores SIGTERM and SIGINT, so only the worker decides when
+a handler stops. If the worker dies, the whole group is killed.
 """
 
 from __future__ import annotations

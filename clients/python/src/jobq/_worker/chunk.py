@@ -1,8 +1,8 @@
-"""Chunks: one call of a function handles several jobs.
+"""Runs bulk handlers, which process a chunk of jobs in one call.
 
-Each job of a chunk runs as a task of its own, through the middleware and the parsing of its
-payload. Then it waits in `Chunk.join`. When all jobs have come so far or have ended, the function
-is called, and each job ends with its part of the answer. slots.py gathers the jobs.
+Each job passes through middleware and payload parsing separately, and then waits in `Chunk.join`.
+Once every job has arrived or failed, the handler is called, and each job receives its own result.
+slots.py collects the jobs.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The first connection of the worker: claims jobs, waits for them, and extends their leases.
+"""The worker's first connection, which claims jobs, waits for new ones and renews leases.
 
-Its statements hardly ever wait for the disk, and it has a thread of its own. So a lease is extended
-in time even if a handler blocks the event loop, or if a commit on the other connection is slow.
+It has its own thread and rarely waits for the disk, so leases are renewed on time even if a handler
+blocks the event loop or the other connection commits slowly.
 """
 
 from __future__ import annotations

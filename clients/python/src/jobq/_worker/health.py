@@ -1,7 +1,7 @@
-"""The health endpoint. The event loop of the worker answers, so a loop that stands still does not.
+"""The HTTP health check. It runs in the worker's event loop, so a blocked loop fails it.
 
-The status is 503 while the worker cannot work. A restart does not bring a database back, so the
-path /live always has the status 200.
+The status is 503 while the worker is unhealthy. /live always returns 200, because restarting the
+worker does not fix a database outage.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Runs jobs one after the other on the connection of a test, inside its transaction."""
+"""Runs jobs one at a time inside a test's transaction."""
 
 from __future__ import annotations
 

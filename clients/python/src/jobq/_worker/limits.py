@@ -1,4 +1,4 @@
-"""What lets a worker end by itself: empty queues, a number of jobs, or its memory."""
+"""Stops a worker when its queues are empty, or it reaches its job or memory limit."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Lets the event loop read the answer to a claim that waits for a job.
+"""Lets the event loop read the response to a blocking claim directly.
 
-The handler begins sooner if the answer wakes the event loop itself, and not a thread that then
-wakes the event loop. But the lease of the job must be kept even if the event loop is blocked. So
-the thread of the claims looks from time to time, and takes over if an answer is lying there.
+Waking the loop directly is faster than going through the claims thread. The job's lease must be
+renewed even if the loop is blocked, so that thread checks periodically and takes over any unread
+response.
 
 On two idle cores, this cut the median time from enqueue to start by 18%, from 1.16 to 0.96 ms.
 """

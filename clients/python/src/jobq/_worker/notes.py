@@ -1,7 +1,6 @@
-"""The lines and costs that running jobs have for the server. One call carries those of all jobs.
+"""Sends the log lines and costs of all running jobs to the server in one call.
 
-Each call for a job has a number, so the server ignores lines that it has got before a connection
-broke.
+Each job's updates have sequence numbers, so the server can ignore duplicates after a reconnect.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Keeps the worker out of a process whose threads are greenlets."""
+"""Refuses to run a worker in a process whose threads are monkey-patched into greenlets."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The results, notes and calls that wait because another transaction has locked their job.
+"""Defers updates to jobs that another transaction has locked.
 
-All jobs of a worker share one connection, so no call on it waits long for a lock.
+All of a worker's jobs share one connection for updates, so no call may wait long for a lock.
 """
 
 from __future__ import annotations

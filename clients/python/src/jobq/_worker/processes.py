@@ -1,10 +1,10 @@
-"""Runs handlers in child processes, one job at a time in each. child.py is their side.
+"""Runs handlers in child processes (see child.py), one job at a time in each.
 
-The worker keeps the connections and the leases. So a handler can keep the GIL or crash without
-harm to other jobs, and the worker can kill one that ignores its abort.
+The worker keeps the connections and leases. A handler can therefore hold the GIL or crash without
+affecting other jobs, and can be killed if it ignores an abort.
 
-A child is a new interpreter that imports the application, so it shares nothing with the worker.
-That takes time, which must not count against a job. So a slot exists only while a child is ready.
+Each child is a fresh interpreter that imports the application. A slot only opens once its child is
+ready, so that startup time does not count against a job.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a worker tells the view jobq.workers about itself, so that it is also seen without a job."""
+"""Reports the worker's status to the jobq.workers view, so that idle workers are visible too."""
 
 from __future__ import annotations
 

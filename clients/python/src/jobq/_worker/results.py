@@ -1,7 +1,7 @@
-"""The second connection of the worker: tells the server how jobs have ended.
+"""The worker's second connection, which reports job outcomes.
 
-One call is under way at a time, and what ends meanwhile goes with the next. So without load a
-result is sent at once, and under load each call carries more of them.
+Only one call is in flight at a time, and outcomes that arrive meanwhile join the next call. An idle
+worker therefore reports immediately, and a busy one reports in bulk.
 """
 
 from __future__ import annotations

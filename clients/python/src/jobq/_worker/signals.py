@@ -1,4 +1,4 @@
-"""What SIGTERM and SIGINT mean for a worker, if the program has asked for them to stop it."""
+"""Turns SIGTERM and SIGINT into a worker shutdown, when the program opts in."""
 
 from __future__ import annotations
 

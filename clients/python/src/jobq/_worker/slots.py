@@ -1,11 +1,10 @@
-"""Which jobs run now, and which wait in the worker for a free slot.
+"""Tracks running jobs, and prefetched jobs that are waiting for a slot.
 
-A slot is what the application calls concurrency: one running handler of a queue. Jobs with an
-`async def` run in the event loop, the others in threads. Both kinds end here, in any thread, and
-whoever ends a job takes the next one of its queue. So a job without `await` needs no event loop.
-Each job begins in an empty context. Threads are reused, except under Django.
+A slot is one unit of a queue's concurrency. Async handlers run in the event loop, and others in
+threads. Whichever thread finishes a job takes the queue's next job, so synchronous handlers do not
+need the event loop. Each job starts in an empty context. Threads are reused, except under Django.
 
-The first job of a chunk takes a slot, and later jobs join it there until the chunk is full.
+A chunk's first job takes a slot, and later jobs share that slot until the chunk is full.
 """
 
 from __future__ import annotations

@@ -58,42 +58,62 @@ def find_jobs(sources: Iterable[types.ModuleType | Definition[Any]]) -> Definiti
 
 
 class Worker:
-    """Runs the jobs of some queues until it is stopped.
+    """Claims jobs from queues and runs their handlers.
 
-    `url` is a connection URL or string of PostgreSQL; empty: the PG variables of the environment.
-    It can be a function that returns one, which is called before each attempt to connect.
-    `jobs` are the modules with the jobs, or the jobs themselves. `queues` says how many jobs of
-    each queue run at a time; the default is each queue that the jobs name. A name that ends with *
-    stands for all queues that begin like it, also for those that are created later. Without a
-    number, or with None, a queue has ten slots, or its share of the pool that `tx` uses.
+    A worker uses two database connections, however many queues and jobs it has, and works through
+    PgBouncer in transaction mode. It renews leases automatically. If it crashes, its jobs run again
+    when their leases expire, after 30 seconds by default.
 
-    `around_job` is a list of middleware for all jobs, outside of that of their definitions.
+    Its role needs the `consume` privilege, and it logs to the `jobq` logger. On Windows, workers
+    need WSL or a Linux container.
 
-    Without a `name`, the worker gets one when it starts.
+    Args:
+        url: A PostgreSQL or SQLAlchemy URL, or a function that returns one before each connection
+            attempt. By default, `PGHOST` and the other PostgreSQL environment variables apply.
+        jobs: The job definitions to run, or modules that contain them.
+        queues: Maps each queue name to the number of jobs that this worker runs concurrently. A
+            trailing `*`, as in `"email*"`, matches all queues with that prefix, including ones
+            created later. Defaults to the queues named by `jobs`. A concurrency of `None` means 10,
+            the number of `processes`, or the queue's share of the pool that `tx` uses.
+        around_job: Middleware around every handler, outside the definition's own middleware. The
+            first is the outermost.
+        name: The worker's name in the `jobq.workers` view. Defaults to the host name, process ID
+            and a random suffix.
+        version: The application version shown in the `jobq.workers` view. Defaults to the
+            `JOBQ_APP_VERSION` environment variable.
+        health: The port for an HTTP health check, which responds with 503 while the worker is
+            unhealthy. The path `/live` always responds with 200. It listens on all network
+            interfaces, without authentication. Off by default.
+        stop_after: The shutdown grace period in seconds. Handlers still running after it are
+            aborted. Defaults to 25.
+        stuck_after: How long a handler may keep running after being aborted before it counts as
+            stuck, in seconds. If stuck handlers fill all of a queue's slots, the worker stops with
+            `Stuck`. Defaults to 10.
+        heartbeat_interval: The time between heartbeats in seconds. Heartbeats renew leases and
+            deliver cancellations. Defaults to 10, and is capped at a third of the lease.
+        prefetch: The maximum number of jobs per queue to claim before a slot is free. The worker
+            only prefetches when jobs are quick. Defaults to 1000, and 0 disables prefetching.
+        processes: Runs handlers in this many child processes, one job at a time in each. A child is
+            killed if it ignores an abort for 2 seconds, which makes timeouts a hard limit, and is
+            replaced when it exceeds `max_memory`. Each child imports your main module, jobs and
+            middleware. Define them and configure logging at module level, and start the worker
+            under `if __name__ == "__main__":`.
+        poll: Checks for jobs once a second instead of waiting on the server. Use it behind a pooler
+            with few server connections, because each waiting worker occupies one. Off by default.
+        groups: Restricts the worker to `"big"` groups, whose backlog exceeds the queue's
+            `isolate_above` setting, or to all other jobs with `"small"`. By default, it runs both.
+        session_liveness: Lets other workers take over this worker's groups as soon as its
+            connection closes, without waiting for leases to expire. Behind a pooler or router,
+            running the worker fails with an error. Off by default.
+        until_empty: Stops the worker once no job is ready and its running jobs have finished. Off
+            by default.
+        max_jobs: Stops the worker after it has claimed and finished this many jobs. Defaults to no
+            limit.
+        max_memory: Stops the worker once the process uses more than this many bytes. Running jobs
+            finish first. Defaults to no limit.
 
-    The worker ends by itself, once its jobs have ended: with `until_empty` when no job is ready,
-    with `max_jobs` when it has taken so many, and with `max_memory` when the process uses more
-    bytes than that.
-
-    A handler that still runs `stuck_after` seconds after its abort is stuck. If all slots of a
-    queue are stuck, the worker stops, and `run` raises `jobq.Stuck`.
-
-    The worker extends its leases and learns of cancellations every `heartbeat_interval` seconds, or
-    after a third of the shortest lease if that is sooner.
-
-    The view `jobq.workers` shows `version`, that of the application. The default is the value of
-    the environment variable JOBQ_APP_VERSION.
-
-    If jobs are quick, up to `prefetch` of each queue are claimed before a slot is free. With
-    `poll`, the worker asks for jobs once a second instead of waiting for them.
-
-    With `groups`, it takes only the jobs of groups above the `isolate_above` of their queue, or
-    only the others. With `session_liveness`, other workers get its groups as soon as its connection
-    ends. Behind a pooler or a router, that is an error.
-
-    With `processes`, handlers run in so many child processes, one job at a time in each. A process
-    is killed if its handler ignores an abort for 2 seconds, and replaced above `max_memory`.
-    It imports the main module, the jobs and the middleware, as with `multiprocessing`.
+    Raises:
+        ValueError: If an option is out of range.
     """
 
     def __init__(
@@ -182,11 +202,18 @@ class Worker:
         )
 
     def set_queues(self, queues: Mapping[str, int | None]) -> None:
-        """Replaces all of the worker's queues and their concurrency, as in the constructor.
+        """Replaces the worker's queues and their concurrency, even while it is running.
 
-        Any thread can call it, before or during `run`. Running jobs finish, and count against the
-        new concurrency. The worker claims from new queues within about a second, and idles if there
-        are none. Invalid queues raise TypeError or ValueError, and change nothing.
+        Running jobs finish, and count against the new concurrency. With no queues, the worker
+        idles. You can call this from any thread.
+
+        Args:
+            queues: The complete new set of queue names or patterns, with their concurrency.
+
+        Raises:
+            ValueError: If a concurrency is below 1 or patterns overlap. Nothing changes in that
+                case.
+            TypeError: If `queues` has the wrong type.
         """
         if not isinstance(queues, Mapping) or not all(isinstance(name, str) for name in queues):
             raise TypeError('queues must map names to their concurrency, such as {"mail": 10}')
@@ -203,18 +230,24 @@ class Worker:
             log.warning("%s", warning, extra={"worker": self.name})
 
     def run_until_signal(self) -> None:
-        """Like `run`, but SIGTERM and SIGINT call `stop()`, and a second SIGINT calls `stop(0)`.
+        """Runs the worker, and shuts it down gracefully on SIGTERM or SIGINT (Ctrl+C).
 
-        It needs the main thread, and gives the signals back at its end.
+        A second SIGINT aborts running jobs immediately. Call it from the main thread. It restores
+        the previous signal handlers when it returns. Otherwise it behaves like `run`.
         """
         with signals.taken(signals.Interrupts(self.stop).handle):
             self.run()
 
     def run(self) -> None:
-        """Runs until `stop()`, and touches no signal.
+        """Processes jobs until you call `stop()` or the worker reaches a limit such as `max_jobs`.
 
-        If a signal raises an error here, such as KeyboardInterrupt, the worker stops in order, and
-        the error is raised after that. A second KeyboardInterrupt aborts the running jobs.
+        It returns after the graceful shutdown, so close your pools only then. It reconnects after
+        database outages, and installs no signal handlers. An exception such as `KeyboardInterrupt`
+        starts a graceful shutdown and is raised afterward. A second `KeyboardInterrupt` aborts
+        running jobs.
+
+        Raises:
+            Stuck: If stuck handlers fill all of a queue's slots.
         """
         errors: list[BaseException] = []
         ended = threading.Event()
@@ -252,13 +285,18 @@ class Worker:
             loop.run_until_complete(loop.shutdown_asyncgens())
 
     def stop(self, grace: float | None = None) -> None:
-        """Lets the worker end, and returns at once. Any thread and a signal handler can call it.
+        """Starts a graceful shutdown and returns immediately.
 
-        The worker claims no more jobs, and gives the running ones `stop_after` seconds. Then it
-        aborts them, and the server gives them to another worker. A further call changes nothing.
+        The worker stops claiming jobs and gives running handlers a grace period. It then aborts
+        them, and their jobs return to the queue without using an attempt. You can call this from
+        any thread or a signal handler.
 
-        `grace` replaces `stop_after`, and counts from this call. Of several, the earliest end
-        holds. So `stop(0)` aborts the running jobs now.
+        If you pass `grace` in several calls, the earliest deadline wins. A repeated call without it
+        has no effect.
+
+        Args:
+            grace: The grace period in seconds from now. Defaults to `stop_after`. Pass 0 to abort
+                immediately.
         """
         # A signal can come at any moment, also while this thread has a lock. So the event loop does
         # the rest.
@@ -274,10 +312,15 @@ class Worker:
                 self._loop.call_soon_threadsafe(self._stopped.set)
 
     async def serve(self) -> None:
-        """Runs until `stop()` in an event loop that the application has, and touches no signal.
+        """Runs the worker in your application's event loop until you call `stop()`.
 
-        To cancel its task, however often, is the same as `stop()`. It raises CancelledError when
-        the worker has ended.
+        It installs no signal handlers, so it suits a FastAPI lifespan. Cancelling its task also
+        starts a graceful shutdown. Always await the task before you close your pools or leave the
+        loop. Otherwise `asyncio.run` interrupts running async handlers, and their jobs run again.
+
+        Raises:
+            asyncio.CancelledError: After the shutdown, if the task was cancelled.
+            Stuck: If stuck handlers fill all of a queue's slots.
         """
         if sys.platform == "win32":
             raise RuntimeError("jobq workers do not run on Windows: use WSL or a Linux container")
@@ -414,7 +457,20 @@ class Worker:
         self.stop()
 
     def health(self) -> dict[str, Any]:
-        """Whether the worker can work, and what keeps it from that: `healthy` and `problems`."""
+        """Returns the worker's current health, without querying the database.
+
+        The result has these keys:
+
+        - `healthy`: whether the worker can process jobs.
+        - `problems`: a list of anything that prevents some or all jobs from running.
+        - `worker`: the worker's name.
+        - `connected`: whether it is connected to the database.
+        - `stopping`: whether a graceful shutdown has begun.
+        - `running`: the number of running handlers.
+        - `last_claim_seconds`: seconds since the server responded to a request for jobs, or `None`.
+        - `lost`: the number of leases lost before their jobs finished.
+        - `unknown`: job names for which it has no handler.
+        """
         claims = self._claims
         claim = claims.last_claim if claims else None
         connections = [claims.connection, self._slots.results.connection] if claims else []

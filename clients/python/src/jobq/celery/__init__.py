@@ -1,4 +1,4 @@
-"""jobq as the broker of Celery. Importing this module makes `broker_url = "jobq://.."` work."""
+"""A Celery broker backed by jobq. Import this module to enable `jobq://` broker URLs."""
 
 from kombu.transport import TRANSPORT_ALIASES
 

@@ -1,9 +1,9 @@
-"""The bindings of queues to exchanges, and the end of temporary queues.
+"""Stores exchange bindings and cleans up temporary queues.
 
-All processes must know the bindings. Each is a delayed job in the queue `celery.bindings`, so they
-need no table and no migration. A binding is valid until its job is due. The consumers of a
-temporary queue postpone its bindings again and again, and clear away those of others that are due.
-One binding of each temporary queue has the exchange without a name, and the queue ends with it.
+Each binding is a delayed job in the `celery.bindings` queue, so all processes can see it without a
+table or migration. A binding expires when its job becomes due. A temporary queue's consumers keep
+postponing its bindings, and delete other queues' expired bindings. A temporary queue is dropped
+when its binding to the unnamed exchange expires.
 """
 
 from __future__ import annotations

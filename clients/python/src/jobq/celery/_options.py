@@ -1,4 +1,4 @@
-"""Refuses the settings of other brokers, so that none is ignored without a word."""
+"""Rejects options meant for other brokers instead of silently ignoring them."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What the transport must know of Celery's worker, and kombu's interface does not tell.
+"""Hooks into Celery's worker for information that kombu's interface does not provide.
 
-Celery has no setting or signal for some things, so this module changes its objects: the set of
-revoked tasks, the transports that can mingle, methods of a request, and the buffer of prefork.
+Where Celery has no setting or signal, this module patches its objects: the revoked task set, the
+transports that can mingle, request methods, and the prefork buffer.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The connection on which a transport declares and publishes, for callers that wait for it."""
+"""The blocking connection that a transport uses to declare queues and publish messages."""
 
 from __future__ import annotations
 

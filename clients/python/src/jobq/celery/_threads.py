@@ -1,9 +1,9 @@
-"""Threads of the operating system, and what they share with others, whatever gevent has patched.
+"""Provides real OS threads and synchronization, even after gevent's monkey-patching.
 
-gevent turns threads into greenlets, and one task that does not yield stops them all. The leases
-must be extended even then. So claims and results have real threads, and never wait for a lock or a
-queue of gevent. Their sleeps and sockets can stay patched, because gevent gives each real thread
-an event loop of its own. All is looked up when it is needed, because a program can patch late.
+Under gevent, a task that does not yield blocks all greenlets, but leases must still be renewed.
+Claims and results therefore use real threads, and never wait on a gevent lock or queue. Sleeps and
+sockets can stay patched, because gevent gives each real thread its own event loop. Lookups are lazy
+because a program may patch late.
 """
 
 from __future__ import annotations

@@ -26,11 +26,17 @@ _chosen: contextvars.ContextVar[Any] = contextvars.ContextVar("jobq.celery.using
 
 @contextlib.contextmanager
 def using(db: object) -> Iterator[None]:
-    """Lets the tasks that the block sends join the transaction of `db`.
+    """Makes the Celery tasks sent in a `with` block commit or roll back with your transaction.
 
-    `db` is a connection of psycopg or Django, or a connection or session of SQLAlchemy. With None,
-    the tasks are sent at once, also in a transaction of Django. Raises TypeError for an
-    asynchronous connection.
+    Wait for a task's result only after the commit. `self.retry()` and `self.replace()` never join a
+    transaction. Inside Django's `atomic` on the broker's database, tasks join automatically.
+
+    Args:
+        db: A psycopg or Django connection, or a SQLAlchemy connection or session. `None` sends
+            tasks immediately, even inside `atomic`.
+
+    Raises:
+        TypeError: If the connection is async. With an `AsyncSession`, use `run_sync`.
     """
     if drivers.is_async(db):
         raise TypeError(

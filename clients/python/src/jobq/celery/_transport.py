@@ -90,7 +90,17 @@ def _conninfo(client: Any) -> str:
 
 
 class Transport(virtual.Transport):
-    """Its options are `queue_settings`, those of `create_queue`, and `low_priority_first`."""
+    """The Celery broker transport for `jobq://` URLs.
+
+    It accepts these `broker_transport_options`:
+
+    - `queue_settings`: `jobq.create_queue` settings for new queues. The defaults are
+      `max_attempts=5`, `on_dead="skip"` and payloads of up to 128 MB.
+    - `low_priority_first`: whether priority 0 starts first, as with Redis. By default, higher
+      numbers start first, as with RabbitMQ.
+
+    Celery calls this class's methods. Applications only configure it.
+    """
 
     Channel = Channel
     can_parse_url = True

@@ -1,4 +1,4 @@
-"""jobq as a backend of Django's tasks. doc/frameworks/django.md in the repository of jobq describes it."""
+"""A backend for Django's Tasks framework. Use `jobq.django.Backend` in the `TASKS` setting."""
 
 from ._backend import Backend, Task
 from ._stored import JobError

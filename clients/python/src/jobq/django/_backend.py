@@ -35,13 +35,29 @@ MIDDLEWARE = ("around_job", "around_enqueue")
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
 class Task(_interface.Task):
-    """A task with the further arguments of `@task`. The keys are functions of its arguments."""
+    """A Django task with jobq's extra options, which you pass to `@task`."""
 
     max_attempts: int | None = None
+    """The maximum number of attempts, including the first. Defaults to the queue's setting."""
     timeout: Interval | None = None
+    """The time limit for each attempt, such as `"10 min"`.
+
+    Only a worker with `--processes` can interrupt the task. Otherwise the attempt fails, but the
+    task keeps running.
+    """
     group_key: Callable[..., Key | None] | None = None
+    """Computes a FIFO group key from the task's arguments. Tasks with the same key run in order."""
     unique_key: Callable[..., Key | None] | None = None
+    """Computes a deduplication key from the task's arguments.
+
+    While a task with this key is waiting or running, `enqueue` returns that task's result object.
+    """
     atomic: bool = False
+    """Whether the task's writes commit together with its completion, so that they happen exactly
+    once.
+
+    After a deadlock or serialization failure, it immediately runs again, up to three times.
+    """
 
 
 def import_task(path: str | None) -> _interface.Task:
@@ -67,10 +83,12 @@ def _status(job: JobInfo) -> TaskResultStatus:
 
 
 class Backend(_interface.BaseTaskBackend):
-    """The backend for the setting TASKS.
+    """The jobq backend for Django's `TASKS` setting. Its `OPTIONS` are:
 
-    OPTIONS has `database`, an alias of DATABASES, the lists `around_job` and `around_enqueue` with
-    dotted paths of middleware, and options of `jobq.create_queue`.
+    - `database`: an alias in `DATABASES`. Defaults to `"default"`.
+    - `around_job` and `around_enqueue`: lists of dotted paths to middleware.
+    - Any setting of `jobq.create_queue`. New queues default to `max_attempts=1` and
+      `on_dead="skip"`.
     """
 
     task_class = Task
@@ -87,9 +105,9 @@ class Backend(_interface.BaseTaskBackend):
         self.new_queue_options: Any = {**QUEUE_DEFAULTS, **self.queue_options}
 
     def middleware(self, option: str) -> list[Any]:
-        """Imports the functions of an option of MIDDLEWARE, or raises ImproperlyConfigured.
+        """Internal: imports an option's middleware, or raises `ImproperlyConfigured`.
 
-        That happens late, because their modules may define tasks, which need the backend.
+        The import is deferred because those modules may define tasks, which need the backend.
         """
         name, paths = f"{option} of TASKS[{self.alias!r}]", self._middleware[option]
         if not isinstance(paths, list | tuple) or not all(isinstance(one, str) for one in paths):
@@ -104,6 +122,7 @@ class Backend(_interface.BaseTaskBackend):
         return functions
 
     def validate_task(self, task: Task) -> None:
+        """Raises `InvalidTask` if Django rejects the task, or one of its keys is not a function."""
         super().validate_task(task)
         for name in ("group_key", "unique_key"):
             key = getattr(task, name, None)
@@ -111,7 +130,7 @@ class Backend(_interface.BaseTaskBackend):
                 raise _interface.InvalidTask(f"{name} must be a function of the task's arguments.")
 
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
-        """Adds a job in the current transaction of the database."""
+        """Enqueues the task in the current database transaction, and returns its `TaskResult`."""
         self.validate_task(task)
         self._warn_of_other_transaction(task)
         now = timezone.now()
@@ -169,6 +188,14 @@ class Backend(_interface.BaseTaskBackend):
             )
 
     def get_result(self, result_id: str) -> TaskResult:
+        """Returns a task's current `TaskResult`.
+
+        Args:
+            result_id: The job ID as a string.
+
+        Raises:
+            TaskResultDoesNotExist: If the job does not exist, or its task cannot be imported.
+        """
         is_id = re.fullmatch(r"[1-9][0-9]{0,18}", str(result_id)) and int(result_id) < 2**63
         job = get_job(connections[self.database], int(result_id)) if is_id else None
         try:
@@ -179,7 +206,7 @@ class Backend(_interface.BaseTaskBackend):
         raise _interface.TaskResultDoesNotExist(result_id)
 
     def result_of(self, job: JobInfo, payload: Any) -> TaskResult:
-        """Raises the errors of `import_task`."""
+        """Internal: converts a job to a `TaskResult`. Raises the same errors as `import_task`."""
         call = _payload.unpack(payload)
         call = call if isinstance(call, dict) else {}
         times = (job.headers or {}).get("django", {})
@@ -214,6 +241,7 @@ class Backend(_interface.BaseTaskBackend):
         return result
 
     def check(self, **kwargs: Any) -> Iterator[checks.CheckMessage]:
+        """Reports configuration problems to Django's system check framework."""
         yield from super().check(**kwargs)
         name = f"TASKS[{self.alias!r}]"
         if not apps.is_installed("jobq.django"):

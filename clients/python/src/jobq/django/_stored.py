@@ -12,7 +12,7 @@ _HEAD = re.compile(r"(\w+(?:\.[\w<>]+)+): .*\n")
 
 
 class JobError(Exception):
-    """The class of a failure that the task has not raised, such as a timeout or a crash."""
+    """The exception class in a task result for external failures, such as a timeout or crash."""
 
 
 def error_text(error: BaseException) -> str:

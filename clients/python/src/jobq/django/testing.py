@@ -1,4 +1,7 @@
-"""Functions for tests, with unittest or pytest. The database must be marked as a test for jobq."""
+"""Helpers for testing Django tasks with unittest or pytest.
+
+They require a test database, in which the `jobq.test` setting is on.
+"""
 
 from __future__ import annotations
 
@@ -14,12 +17,15 @@ __all__ = ["reset_tasks", "run_tasks"]
 
 
 def run_tasks(ahead: Interval | None = None, *, backend: str = "default") -> None:
-    """Runs all tasks that are ready, and those that they enqueue, one after the other.
+    """Runs all ready tasks one at a time, including the tasks that they enqueue.
 
-    As in a worker, each task has a thread of its own. But it uses the connections of the test, and
-    so its transaction. The error of a task is in its result.
+    Each task gets its own thread, as in a worker, but shares the test's connections and
+    transaction. A task's error is stored in its result instead of being raised.
 
-    With `ahead`, it moves the clock of jobq forward by this time, and runs what becomes due.
+    Args:
+        ahead: How far to advance jobq's clock, such as `"2 days"`. By default, the clock does not
+            move.
+        backend: The backend's alias in the `TASKS` setting.
     """
     chosen = task_backends[backend]
     handlers = {("*", "*"): handler_of(chosen)}
@@ -27,9 +33,12 @@ def run_tasks(ahead: Interval | None = None, *, backend: str = "default") -> Non
 
 
 def reset_tasks(*, backend: str = "default") -> None:
-    """Deletes all jobs in the database of the backend, and sets the clock of jobq back.
+    """Deletes all jobs in the backend's database, and resets jobq's clock.
 
-    Django's flush after a test does the same, except with `available_apps` or
+    Django's flush after a test does this for you, unless the test uses `available_apps` or
     `serialized_rollback`.
+
+    Args:
+        backend: The backend's alias in the `TASKS` setting.
     """
     reset(connections[task_backends[backend].database])
