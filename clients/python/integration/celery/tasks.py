@@ -1,4 +1,4 @@
-"""The application of the tests: that of doc/frameworks/celery.md, with more tasks. They write to `marks`."""
+"""The test app: doc/frameworks/celery.md plus extra tasks, which write to `marks`."""
 
 import asyncio
 import os
