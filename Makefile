@@ -7,7 +7,7 @@
 #	make PRECOMPILE=1    reads the server's headers only once, which makes a full build quicker
 #	make with_llvm=yes   also builds LLVM bitcode; pass it to "make install", too
 #	make format          formats the source
-#	make generate        writes doc/api.md, test/catalog.txt and src/router/generated.sql
+#	make generate        writes doc/reference/sql, test/catalog.txt and src/router/generated.sql
 #	make docs            builds the manual as a site, in doc/_site
 #	make dist            the source archive, from the last commit
 

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Writes doc/api.md and test/catalog.txt from the extension in this checkout: see api.py.
+# Writes doc/reference/sql and test/catalog.txt from the extension in this checkout: see api.py.
 set -eu
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . scripts/lib/server.sh

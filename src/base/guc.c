@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * guc.c
- *		The settings jobq.*. The table in doc/api.md is made from their descriptions.
+ *		The jobq.* settings. Their descriptions also appear in doc/reference/sql/settings.md.
  *
  *-------------------------------------------------------------------------
  */
@@ -54,90 +54,87 @@ void
 guc_init(void)
 {
 	DefineCustomBoolVariable(
-		"jobq.enabled", "Allows workers to take jobs, and the background workers to run.",
-		"If it is off, the server refuses dequeue() and wait(), and jobs of other databases "
-		"wait there. Turn it off before the first start of a physical copy of a server that "
-		"must not run the jobs of the original.",
+		"jobq.enabled", "Allows jobs to be dequeued and jobq's background processes to run.",
+		"When off, dequeue() and wait() raise an error, and outbox jobs stay in their source "
+		"databases. Turn it off before first starting a physical copy of a server that must not "
+		"run the original's jobs.",
 		&jobq_enabled, true, PGC_SIGHUP, 0, NULL, NULL, NULL);
 	DefineCustomBoolVariable(
-		"jobq.test", "Marks databases as tests, in which the functions for tests work.",
-		"There, test_clock() can move the time, test_reset() can delete all jobs, and clones "
-		"run jobs without adopt(). Set it with ALTER DATABASE, or for a whole server for "
-		"development. Never set it in production, or for a single session.",
+		"jobq.test", "Enables the testing functions.",
+		"In a test database, test_clock() can move the clock, test_reset() can delete all jobs, "
+		"and clones run jobs without adopt(). Set it with ALTER DATABASE, or server-wide in "
+		"development. Never set it in production or for a single session.",
 		&jobq_test, false, PGC_SUSET, 0, NULL, NULL, NULL);
-	DefineCustomIntVariable("jobq.max_databases",
-							"Number of databases of this server that can have the extension.",
-							"In further databases, jobq raises 53400.", &jobq_max_databases, 256, 1,
+	DefineCustomIntVariable("jobq.max_databases", "Maximum number of databases that can use jobq.",
+							"Additional databases get error 53400.", &jobq_max_databases, 256, 1,
 							4096, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable(
 		"jobq.max_queues",
-		"Number of queues, over all databases, with counters and claim cursors in shared memory.",
-		"Further queues work, but more slowly: the views count their jobs in the tables, "
-		"waiting workers find new or due jobs up to a second late, handlers do not run, and "
-		"dequeue() raises 53400 if there is a rate limit. The last eighth of this number is "
-		"kept for databases with up to 8 queues.",
+		"Maximum number of queues tracked in shared memory, across all databases.",
+		"Additional queues work with restrictions: views count table rows, waiting workers "
+		"notice jobs up to a second late, in-database handlers do not run, and dequeue() raises "
+		"53400 if the queue has a rate limit. The last eighth is reserved for databases with "
+		"up to 8 queues.",
 		&jobq_max_queues, 1024, 1, 1000000, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable(
-		"jobq.max_cursors", "Number of claim cursors, over all databases.",
-		"Each queue needs one for each lane and priority in use. Without a cursor, a dequeue() "
-		"of this priority scans its index from the beginning. A queue leaves at least as many "
-		"cursors free as it has.",
+		"jobq.max_cursors", "Maximum number of cached dequeue positions, across all databases.",
+		"A queue needs one per priority for each category of work in use, such as new, requeued "
+		"or grouped jobs. Without one, dequeue() scans that priority's index from the start. A "
+		"queue always leaves at least as many free as it uses.",
 		&jobq_max_cursors, 4096, 16, 4000000, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable(
-		"jobq.max_workers", "Number of workers, over all databases, whose reports are kept.",
-		"Further workers work, but the view workers shows them only while they have jobs. A "
-		"role leaves at least as many places free as it has.",
+		"jobq.max_workers", "Maximum number of worker reports stored, across all databases.",
+		"Additional workers run normally, but appear in the workers view only while they hold "
+		"jobs. A role always leaves at least as many entries free as it uses.",
 		&jobq_max_workers, 2048, 0, 100000, PGC_POSTMASTER, 0, NULL, NULL, NULL);
-	DefineCustomIntVariable("jobq.event_buffer",
-							"Number of events, over all databases, that are kept for late readers.",
-							"Each takes about 1,400 bytes of shared memory.", &jobq_event_buffer,
-							4096, 64, 4000000, PGC_POSTMASTER, 0, NULL, NULL, NULL);
+	DefineCustomIntVariable(
+		"jobq.event_buffer", "Number of recent events retained, across all databases.",
+		"Each event uses about 1,400 bytes of shared memory.", &jobq_event_buffer, 4096, 64,
+		4000000, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomBoolVariable(
-		"jobq.async_dequeue",
-		"Lets a transaction that only takes jobs or extends leases commit "
-		"without waiting for the disk.",
-		"This applies if it only takes jobs for their first attempt, extends leases or stores "
-		"progress. If the server fails, it can undo such a transaction. Its jobs are then ready "
-		"again.",
+		"jobq.async_dequeue", "Commits dequeues and heartbeats without waiting for a disk flush.",
+		"Applies to transactions that only dequeue first attempts, extend leases or report "
+		"progress. A server crash can undo such a transaction, making its jobs ready again.",
 		&jobq_async_dequeue, true, PGC_USERSET, 0, NULL, NULL, NULL);
-	DefineCustomIntVariable("jobq.rescan_interval",
-							"Shortest time between two scans for lost tickets.",
-							"0 turns the scans off.", &jobq_rescan_interval, 60, 0, 86400,
-							PGC_SIGHUP, GUC_UNIT_S, NULL, NULL, NULL);
+	DefineCustomIntVariable(
+		"jobq.rescan_interval",
+		"Minimum interval between scans for jobs that dequeuing has overlooked.",
+		"0 disables the scans.", &jobq_rescan_interval, 60, 0, 86400, PGC_SIGHUP, GUC_UNIT_S, NULL,
+		NULL, NULL);
 	DefineCustomIntVariable(
 		"jobq.commit_timeout",
-		"Longest time that a COMMIT waits for other commits with the same "
-		"groups or dependencies.",
-		"Then it fails with 55P03, and the transaction is rolled back. 0 means no limit. "
-		"lock_timeout always applies, and statement_timeout never applies to COMMIT.",
+		"Maximum time COMMIT waits for other commits on the same groups or dependencies.",
+		"On timeout, the transaction rolls back with error 55P03. 0 disables the limit. "
+		"lock_timeout always applies to COMMIT, but statement_timeout never does.",
 		&jobq_commit_timeout, 10000, 0, INT_MAX, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomBoolVariable(
 		"jobq.session_liveness",
-		"Lets other workers take over the groups of this session when it ends.",
-		"Use it only for workers with their own connection, never behind a pooler.",
+		"Lets other workers take over this session's groups when it disconnects.",
+		"Use it only on dedicated connections, never behind a connection pooler.",
 		&jobq_session_liveness, false, PGC_USERSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("jobq.scheduler_idle_timeout",
-							"Time without work after which the scheduler of a database exits.",
-							"It starts again when there is work.", &jobq_scheduler_idle_timeout, 10,
-							1, 86400, PGC_SIGHUP, GUC_UNIT_S, NULL, NULL, NULL);
-	DefineCustomIntVariable("jobq.max_executors",
-							"Number of processes, over all databases, that run handlers.",
-							"Each uses one of max_worker_processes. With 0, no handler runs.",
-							&jobq_max_executors, 4, 0, 1024, PGC_POSTMASTER, 0, NULL, NULL, NULL);
-	DefineCustomIntVariable("jobq.executor_idle_timeout",
-							"Time without a job after which a process that runs handlers exits.",
-							NULL, &jobq_executor_idle_timeout, 10, 1, 86400, PGC_SIGHUP, GUC_UNIT_S,
-							NULL, NULL, NULL);
+							"Idle time after which a database's scheduler process exits.",
+							"It restarts automatically when needed.", &jobq_scheduler_idle_timeout,
+							10, 1, 86400, PGC_SIGHUP, GUC_UNIT_S, NULL, NULL, NULL);
 	DefineCustomIntVariable(
-		"jobq.stop_timeout", "Time that a handler has to finish when its process must end.",
-		"This applies when the process is terminated or the server stops. Then jobq interrupts "
-		"the handler. Its job is ready again, and no attempt is counted.",
+		"jobq.max_executors",
+		"Maximum number of processes running in-database handlers, across all databases.",
+		"Each counts against max_worker_processes. 0 disables in-database handlers.",
+		&jobq_max_executors, 4, 0, 1024, PGC_POSTMASTER, 0, NULL, NULL, NULL);
+	DefineCustomIntVariable(
+		"jobq.executor_idle_timeout", "Idle time after which an in-database handler process exits.",
+		NULL, &jobq_executor_idle_timeout, 10, 1, 86400, PGC_SIGHUP, GUC_UNIT_S, NULL, NULL, NULL);
+	DefineCustomIntVariable(
+		"jobq.stop_timeout", "Shutdown grace period for in-database handlers.",
+		"Applies when the process is terminated or the server stops. A handler that takes "
+		"longer is interrupted, and its job is requeued without using an attempt.",
 		&jobq_stop_timeout, 3000, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable(
 		"jobq.preempt_after",
-		"Time after which a handler can be interrupted for a queue that gets no executor.",
-		"Its job is ready again, and no attempt is counted. 0 means never.", &jobq_preempt_after,
-		10000, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
+		"Run time after which an in-database handler can be preempted for a starved queue.",
+		"The interrupted job is requeued without using an attempt, freeing its executor for a "
+		"queue that has none. 0 disables preemption.",
+		&jobq_preempt_after, 10000, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
 #ifdef JOBQ_DEBUG
 	debug_settings();
 #endif

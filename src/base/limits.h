@@ -2,7 +2,7 @@
 #ifndef JOBQ_LIMITS_H
 #define JOBQ_LIMITS_H
 
-/* The section "Limits" in doc/api.md lists these. */
+/* Keep doc/reference/sql/limits.md in sync, through its template in scripts/docs/sql. */
 #define JOBQ_MAX_QUEUE_NAME 128 /* bytes */
 #define JOBQ_MAX_NAME 256       /* bytes of a job name, worker name or key */
 #define JOBQ_MAX_LEASE_JOBS 64  /* jobs in a lease, which has 64 bits for cancel() */

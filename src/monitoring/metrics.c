@@ -4,7 +4,7 @@
  *		Metrics for monitoring systems, as text and as rows.
  *
  * Two lists below define all metrics. jobq.metrics() writes them in the text format of Prometheus.
- * metric_values() returns the same values as rows, for queries. doc/api.md shows their help texts.
+ * metric_values() returns the same values as rows, for queries. The manual lists their help texts.
  *
  * The values come from shared memory, from the first ticket of each queue and priority, from the
  * oldest leases, and from the server's list of transactions. So the cost does not depend on the
@@ -84,47 +84,43 @@ static const Metric of_database[NUM_DB_METRICS] = {
 		{"enabled", METRIC_GAUGE,
 		 "1 if jobs can start on this server: jobq.enabled is on and it is not a standby."},
 	[DB_ADOPTED] = {"adopted", METRIC_GAUGE,
-					"0 if this database is a copy that was not adopted, so its jobs do not run."},
+					"0 if this database is a copy that needs adopt() before jobs can run."},
 	[DB_STOPPED] = {"handlers_stopped", METRIC_GAUGE,
-					"1 if stop_handlers() has stopped the handlers."},
-	[DB_SCHEDULER] =
-		{"scheduler_running", METRIC_GAUGE,
-		 "1 if the scheduler of this database runs. It exits when it has nothing to do."},
-	[DB_EXECUTORS] = {"executors", METRIC_GAUGE, "Processes that run handlers of this database."},
+					"1 if in-database handlers were stopped with stop_handlers()."},
+	[DB_SCHEDULER] = {"scheduler_running", METRIC_GAUGE,
+					  "1 if this database's scheduler is running. It exits when idle."},
+	[DB_EXECUTORS] = {"executors", METRIC_GAUGE,
+					  "Processes running in-database handlers in this database."},
 	[DB_EXECUTORS_FREE] = {"executors_free", METRIC_GAUGE,
-						   "Executors that the server can still start."},
+						   "Additional executor processes the server can start."},
 	[DB_EXECUTORS_MAX] = {"executors_max", METRIC_GAUGE,
-						  "The setting jobq.max_executors, which limits the whole server."},
-	[DB_QUEUES] = {"queues", METRIC_GAUGE, "Queues of this database."},
+						  "Server-wide executor limit, jobq.max_executors."},
+	[DB_QUEUES] = {"queues", METRIC_GAUGE, "Number of queues in this database."},
 	[DB_HORIZON_SECONDS] =
 		{"horizon_age_seconds", METRIC_GAUGE,
-		 "Age of the oldest transaction that keeps VACUUM from removing dead rows, including "
-		 "prepared transactions."},
+		 "Age of the oldest transaction holding back VACUUM, including prepared transactions."},
 	[DB_HORIZON_TRANSACTIONS] =
 		{"horizon_age_transactions", METRIC_GAUGE,
-		 "Transactions since the oldest one that keeps dead rows, including replication slots "
-		 "and standbys."},
+		 "How far VACUUM is held back, in transactions, including by replication slots and "
+		 "standbys."},
 	[DB_MULTIXACTS] =
 		{"multixacts_total", METRIC_COUNTER,
-		 "MultiXacts that jobq has used: one for each lock on a job or a lease that another open "
-		 "transaction shares, such as progress() beside the transaction of a handler."},
+		 "MultiXacts used by jobq: one per job or lease lock shared with another open "
+		 "transaction, such as progress() during a transactional handler."},
 	[DB_MULTIXACT_AGE] =
 		{"multixact_age", METRIC_GAUGE,
-		 "MultiXacts of the server since the oldest one that this database keeps. At "
-		 "autovacuum_multixact_freeze_max_age, the server vacuums all tables."},
+		 "Age of this database's oldest MultiXact. At autovacuum_multixact_freeze_max_age, the "
+		 "server vacuums all tables."},
 	[DB_TOTALS_START] = {"totals_start_time_seconds", METRIC_GAUGE,
-						 "Unix time at which all totals began at 0."},
+						 "Unix time when the counters were last reset."},
 	[DB_SCHEDULES_BEHIND] =
 		{"schedules_behind", METRIC_GAUGE,
-		 "Schedules that are broken or overdue, or whose run has failed or not happened. "
-		 "problems() names them."},
-	[DB_OUTBOXES] = {"outboxes", METRIC_GAUGE, "Other databases whose jobs this one receives."},
-	[DB_OUTBOXES_CONNECTED] =
-		{"outboxes_connected", METRIC_GAUGE,
-		 "Other databases that send jobs to this one, and are connected now."},
-	[DB_OUTBOX_REFUSED] =
-		{"outbox_refused", METRIC_GAUGE,
-		 "Jobs of other databases that wait for retry_outbox() or discard_outbox()."},
+		 "Schedules that are broken or overdue, or whose run failed or did not happen. See "
+		 "problems() for details."},
+	[DB_OUTBOXES] = {"outboxes", METRIC_GAUGE, "Outboxes this database receives jobs from."},
+	[DB_OUTBOXES_CONNECTED] = {"outboxes_connected", METRIC_GAUGE, "Outboxes currently connected."},
+	[DB_OUTBOX_REFUSED] = {"outbox_refused", METRIC_GAUGE,
+						   "Rejected outbox jobs awaiting retry_outbox() or discard_outbox()."},
 };
 
 /* The metrics of each queue, histograms last. */
@@ -172,71 +168,70 @@ enum
 static const Metric of_queue[NUM_QUEUE_METRICS] = {
 	[QUEUE_PAUSED] = {"paused", METRIC_GAUGE, "1 if the queue is paused."},
 	[QUEUE_COOL_DOWN] = {"cool_down_seconds", METRIC_GAUGE,
-						 "How much longer cool_down() lets no job of the queue start."},
+						 "Time remaining in the queue's cool_down()."},
 	[QUEUE_EXACT] =
 		{"exact", METRIC_GAUGE,
-		 "1 if the counts are in shared memory; 0 if this call had to count the rows, as it does "
-		 "soon after a restart."},
+		 "1 if job counts came from shared memory; 0 if table rows had to be counted, as happens "
+		 "just after a restart."},
 	[QUEUE_READY] =
 		{"ready", METRIC_GAUGE,
-		 "Jobs that are ready, including the backlogs of groups, except a first job that is "
-		 "delayed or suspended."},
-	[QUEUE_DELAYED] = {"delayed", METRIC_GAUGE,
-					   "Jobs that wait for their start time or for a retry."},
+		 "Ready jobs, including group backlogs. Excludes a group's first job if it is delayed or "
+		 "suspended."},
+	[QUEUE_DELAYED] = {"delayed", METRIC_GAUGE, "Jobs waiting for their start time or a retry."},
 	[QUEUE_SUSPENDED] = {"suspended", METRIC_GAUGE,
-						 "Jobs that have started and wait for a signal, a time or other jobs."},
-	[QUEUE_PENDING] = {"pending", METRIC_GAUGE, "Jobs that wait for other jobs, and open batches."},
-	[QUEUE_ACTIVE] = {"active", METRIC_GAUGE, "Jobs that a worker has taken."},
-	[QUEUE_DEAD] = {"dead", METRIC_GAUGE, "Dead letters."},
+						 "Started jobs waiting for a signal, a timer or other jobs."},
+	[QUEUE_PENDING] = {"pending", METRIC_GAUGE, "Jobs waiting for dependencies, and open batches."},
+	[QUEUE_ACTIVE] = {"active", METRIC_GAUGE, "Jobs leased to a worker."},
+	[QUEUE_DEAD] = {"dead", METRIC_GAUGE, "Dead jobs currently retained."},
 	[QUEUE_SUSPECTS] =
 		{"suspects", METRIC_GAUGE,
-		 "Ready suspects: they have crashed repeatedly, and wait for a worker with room for them."},
+		 "Ready jobs that have crashed repeatedly and are waiting for a worker that can accept a "
+		 "suspected poison job."},
 	[QUEUE_OLDEST_READY] =
 		{"oldest_ready_age_seconds", METRIC_GAUGE,
-		 "How long the oldest ready job has waited for a worker; 0 if none is ready."},
+		 "Queue latency: how long the oldest ready job has been waiting; 0 if none is ready."},
 	[QUEUE_OLDEST_ACTIVE] =
 		{"oldest_active_age_seconds", METRIC_GAUGE,
 		 "How long the oldest active job has been running; 0 if none is active."},
 	[QUEUE_GROUPS_READY] = {"groups_ready", METRIC_GAUGE,
 							"Groups whose next job is ready for a worker."},
 	[QUEUE_GROUPS_WAITING] = {"groups_waiting", METRIC_GAUGE,
-							  "Groups that wait for a retry, a delay or their rate limit."},
+							  "Groups waiting for a retry, delay or rate limit."},
 	[QUEUE_GROUPS_LEASED] = {"groups_leased", METRIC_GAUGE, "Groups that are leased to a worker."},
-	[QUEUE_GROUPS_MIGRATING] =
-		{"groups_migrating", METRIC_GAUGE,
-		 "Leased groups that drain_worker() has asked their worker to release."},
+	[QUEUE_GROUPS_MIGRATING] = {"groups_migrating", METRIC_GAUGE,
+								"Leased groups being handed over by drain_worker()."},
 	[QUEUE_GROUPS_BLOCKED] = {"groups_blocked", METRIC_GAUGE,
 							  "Groups that are paused or blocked by a dead job."},
-	[QUEUE_WAITERS] = {"waiters", METRIC_GAUGE, "Sessions that wait for a job."},
-	[QUEUE_EXECUTORS] = {"executors", METRIC_GAUGE, "Executors that run jobs of the queue."},
+	[QUEUE_WAITERS] = {"waiters", METRIC_GAUGE, "Sessions waiting for a job."},
+	[QUEUE_EXECUTORS] = {"executors", METRIC_GAUGE, "Executors running this queue's jobs."},
 	[QUEUE_DEAD_ALERT] = {"dead_alert", METRIC_GAUGE,
-						  "1 if the queue has too many dead letters, according to alert_dead."},
+						  "1 if dead jobs have reached the alert_dead threshold."},
 	[QUEUE_CURSOR_DISTANCE] =
 		{"cursor_distance", METRIC_GAUGE,
-		 "Sequence numbers between the place where a claim starts to scan and the first ticket."},
+		 "Gap, in sequence numbers, between where a dequeue starts scanning and the first ready "
+		 "job or group."},
 	[QUEUE_CURSOR_INTERVALS] = {"cursor_intervals", METRIC_GAUGE,
-								"Intervals that a claim scans before that place."},
+								"Earlier index ranges that each dequeue must also scan."},
 	[QUEUE_ENQUEUED] = {"enqueued_total", METRIC_COUNTER, "Jobs enqueued."},
 	[QUEUE_COMPLETED] = {"completed_total", METRIC_COUNTER, "Jobs completed."},
 	[QUEUE_FAILED] = {"failed_total", METRIC_COUNTER, "Failed attempts, including expired leases."},
-	[QUEUE_RETRIED] = {"retried_total", METRIC_COUNTER,
-					   "Failed attempts after which the job runs again."},
-	[QUEUE_DIED] = {"dead_total", METRIC_COUNTER, "Jobs that became dead letters."},
+	[QUEUE_RETRIED] = {"retried_total", METRIC_COUNTER, "Failed attempts that led to a retry."},
+	[QUEUE_DIED] = {"dead_total", METRIC_COUNTER, "Jobs marked dead."},
 	[QUEUE_CANCELLED] = {"cancelled_total", METRIC_COUNTER, "Jobs cancelled."},
 	[QUEUE_EXPIRED] = {"expired_total", METRIC_COUNTER,
-					   "Jobs that expired because they waited longer than their time to live."},
+					   "Jobs whose TTL expired while they were waiting."},
 	[QUEUE_EXPIRED_LEASES] = {"expired_leases_total", METRIC_COUNTER,
-							  "Leases that expired before their jobs ended."},
+							  "Leases that expired with unfinished jobs."},
 	[QUEUE_CRASHES] = {"crashes_total", METRIC_COUNTER,
-					   "Jobs that a worker has lost without a result."},
+					   "Times a worker lost a job without reporting an outcome."},
 	[QUEUE_CLAIMS] = {"claims_total", METRIC_COUNTER,
-					  "Searches for jobs by dequeue, including those that found none."},
+					  "Dequeue scans, including those that found no job."},
 	[QUEUE_CLAIM_BUFFERS] = {"claim_buffers_total", METRIC_COUNTER,
-							 "Pages that these searches read, from cache or disk."},
+							 "Pages read by dequeue scans, from cache or disk."},
 	[QUEUE_WAIT] = {"wait_seconds", METRIC_HISTOGRAM,
-					"Time from when a job could start to its first start."},
+					"Time from a job becoming available to its first start."},
 	[QUEUE_RUN] = {"run_seconds", METRIC_HISTOGRAM,
-				   "Time from the start of the last attempt to the completion of the job."},
+				   "Duration of each completed job's final attempt."},
 };
 
 /* Where the values go. One of the two is NULL. */

@@ -147,5 +147,4 @@ ALTER EVENT TRIGGER jobq_router_owners ENABLE ALWAYS;
 
 -- This is a command on a schema, so the trigger also checks all that the schemas had before.
 COMMENT ON SCHEMA jobq_router IS
-'set_shards(), check(), place() and relay() are for administrators. The other objects are
-internal.';
+'Administrators call set_shards(), check(), place() and relay(). Everything else is internal.';

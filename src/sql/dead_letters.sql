@@ -4,7 +4,7 @@ CREATE VIEW jobq_internal.dead_letter_kind AS
 SELECT d.*, jobq._error_kind(coalesce(d.last_error, d.reason)) COLLATE "C" AS kind
 FROM jobq_internal.dead_letter d;
 COMMENT ON VIEW jobq_internal.dead_letter_kind IS
-'Internal: the dead letters with the kinds of their errors, as an index has them.';
+'Internal: dead jobs with their error kinds, computed the same way as in the index.';
 
 CREATE VIEW jobq.dead_letters WITH (security_barrier) AS
 SELECT d.id AS job_id,
@@ -29,26 +29,27 @@ FROM jobq_internal.dead_letter_kind d
 	LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
 WHERE jobq_internal.may_read(d.queue_id);
 COMMENT ON VIEW jobq.dead_letters IS
-'Shows the dead letters: the whole job, and why it died. `attempt`, started_at, `worker` and
-last_error are those of the last attempt. The other columns without a description are as enqueued.';
+'Lists dead jobs with their full content and the reason they failed. `attempt`, started_at, `worker`
+and last_error describe the last attempt. Other columns not described here hold the values passed to
+enqueue().';
 COMMENT ON COLUMN jobq.dead_letters.reason IS
-'- max_attempts: It has used all its attempts.
-- expired: It would have expired before its next attempt.
-- rejected: Its worker has called fail() with `retry => false`.
-- crashed: It has crashed five times in a row.
-- lease_expired: The last attempt timed out, or crashed where this uses up an attempt.
-- claim_rolled_back: The same, for a crash in which the transactions that took the job were rolled
-  back three times in a row.';
+'- max_attempts: The job ran out of attempts.
+- expired: The job would have expired before its next attempt.
+- rejected: The worker called fail() with `retry => false`.
+- crashed: The job crashed five times in a row.
+- lease_expired: The last attempt timed out, or it crashed and on_crash counts that as a failure.
+- claim_rolled_back: Like lease_expired, but the crash consisted of three dequeue transactions in a
+  row rolling back.';
 COMMENT ON COLUMN jobq.dead_letters.outdated IS
-'True if the job is outdated, so that redrive() runs it only by its id.';
+'True if the job is outdated, in which case redrive() retries it only when you pass its ID.';
 COMMENT ON COLUMN jobq.dead_letters.failures IS
-'All failed attempts as a JSON array, as job() returns them.';
+'JSON array of all failed attempts, in the same format as in job().';
 COMMENT ON COLUMN jobq.dead_letters.error_kind IS
-'What last_error has in common with the errors of other jobs: the first line, with a question mark
-in place of each word that has a digit or an `@`. So `no stock for order 17` becomes `no stock for
-order ?`. The code of an error stays, as in `HTTP 503`, `exit status 2` and `429 Too Many
-Requests`.';
-COMMENT ON COLUMN jobq.dead_letters.finished_at IS 'When the job became a dead letter.';
+'Normalized form of last_error, for grouping similar failures: the first line, with every word that
+contains a digit or `@` replaced by a question mark. For example, `no stock for order 17` becomes
+`no stock for order ?`. Error codes are preserved, as in `HTTP 503`, `exit status 2` and
+`429 Too Many Requests`.';
+COMMENT ON COLUMN jobq.dead_letters.finished_at IS 'When the job was marked dead.';
 
 CREATE FUNCTION jobq._list_errors(queue text, start_after text DEFAULT NULL, max_errors int
 	DEFAULT 50)
@@ -57,36 +58,39 @@ CREATE FUNCTION jobq._list_errors(queue text, start_after text DEFAULT NULL, max
 		next text)
 	LANGUAGE C STABLE ROWS 10 AS 'MODULE_PATHNAME', 'jobq_list_errors';
 COMMENT ON FUNCTION jobq._list_errors IS
-'Internal: returns the kinds of errors of the dead letters of a queue, in alphabetical order: how
-many jobs died of each, the first and the last time, and the job that died last, with its error.
-1,000 jobs or more count as 1,000. outdated says how many of the counted jobs redrive() takes only
-by their ids.
-- start_after: next of the last row of the page before; NULL: the first page
-- max_errors: size of a page, at most 1,000
-next is not NULL in the last row if there may be more. The last row can have next alone.';
+'Internal: summarizes a queue''s dead jobs by error kind, in alphabetical order. Each row has the
+job count (capped at 1,000), the first and last failure times, and the latest job and its error.
+outdated is the number of counted jobs that redrive() retries only by ID.
+- start_after: The previous page''s last `next` value, or NULL for the first page.
+- max_errors: Page size, up to 1,000.
+
+If there may be more rows, the last row has `next` set, and possibly nothing else.';
 
 CREATE FUNCTION jobq.redrive(queue text, job_ids bigint[] DEFAULT '[0:0]={0}',
 	error_kind text DEFAULT '@any', max_jobs int DEFAULT NULL, keep_steps boolean DEFAULT true)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_redrive';
 COMMENT ON FUNCTION jobq.redrive IS
-'Turns dead letters of a queue into ready jobs again, and returns how many. Repeat the call until it
-returns 0.
+'Retries a queue''s dead jobs and returns how many it made ready. To work through a large number,
+repeat the call until it returns 0.
 
 Arguments:
-- job_ids: the dead letters to redrive. The default is a marker for the oldest ones that are not
-  outdated. NULL or empty: none
-- error_kind: only the dead letters with this kind of error, as the view dead_letters has it. With
-  job_ids, a job must match both. Without, those that died first come first. The default is a marker
-  for all kinds. NULL: none
-- max_jobs: at most this many, 1 .. 1,000,000. NULL: all of job_ids, or else 1,000
-- keep_steps: false: the jobs begin again at their first step. They lose their steps, their waits,
-  and the signals that these have taken
+- job_ids: Dead jobs to retry. If omitted, the oldest jobs that are not outdated. NULL or an empty
+  array selects nothing.
+- error_kind: Retries only jobs with this error_kind in the dead_letters view. With job_ids, a job
+  must match both; otherwise jobs are selected in the order they died. If omitted, any error
+  matches. NULL selects nothing.
+- max_jobs: Maximum number of jobs, 1 to 1,000,000. Default: all of job_ids if given, otherwise
+  1,000.
+- keep_steps: Pass false to restart workflows from the beginning. This discards their steps, their
+  waits and the signals those waits consumed.
 
-- The jobs keep their ids and their earlier failures, and have all their attempts again and no
-  crashes. Their header jobq_origin says where they died.
-- They do not expire any more, even if they were enqueued with expires_in.
-- A job of an ordered group joins the end of the backlog. If the dead letter blocks its group, the
-  job returns to its old place, and the group continues.
-- The call skips dead letters that another transaction has locked, and with a warning those whose
-  unique key is busy. It also skips those that another transaction has outdated after the snapshot
-  of the statement.';
+Each job keeps its ID and failure history, gets a full set of attempts, and has its crash count
+reset. It no longer expires, even if it was enqueued with expires_in. The jobq_origin header records
+where it died.
+
+In a FIFO group, the job joins the back of the group. If it was blocking the group, it returns to
+its original position instead and the group resumes.
+
+The call skips jobs that another transaction has locked, or has made outdated since the statement
+took its snapshot. It also skips a job, with a warning, if its unique key belongs to another job
+that is waiting, active or blocking a group.';

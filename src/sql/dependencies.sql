@@ -3,8 +3,8 @@
 CREATE FUNCTION jobq_internal.is_ending(job_id bigint)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_is_ending';
 COMMENT ON FUNCTION jobq_internal.is_ending IS
-'Internal: returns whether the current transaction has ended this job, other than by deleting it.
-The jobs that have named it learn of that at the commit. For the views.';
+'Internal: tells the views whether the current transaction has finished this job (deleting it does
+not count). Dependent jobs are not updated until commit.';
 
 -- A job that was known when it was named, and now is neither live nor has an outcome, was deleted
 -- by hand, or with its queue. An unknown job stays so, because no privilege on it was checked.
@@ -30,7 +30,7 @@ FROM jobq_internal.member m
 		ORDER BY o.state = 'c' DESC, o.ended DESC
 		LIMIT 1) o ON true;
 COMMENT ON VIEW jobq_internal.member_full IS
-'The rows of jobq_internal.member with the state of each job, for the view dependencies, batch() and
+'Adds each job''s state to jobq_internal.member. Used by the dependencies view, batch() and
 members().';
 
 -- If dependency.ended is in upper case, the job stays pending, because on_job may be redriven. It
@@ -72,44 +72,47 @@ FROM (
 	LEFT JOIN jobq_internal.queue q ON q.id = u.queue_id
 WHERE jobq_internal.may_read(u.queue_id);
 COMMENT ON VIEW jobq.dependencies IS
-'Shows the dependencies and children of each live job, and the jobs that it has awaited, one row per
-pair. A query by job_id or on_job reads only a few index pages. A user sees the rows of the waiting
-jobs that the user can read.';
-COMMENT ON COLUMN jobq.dependencies.queue IS 'The queue of the job that waits, which is job_id.';
+'Lists each unfinished job''s dependencies, child jobs and awaited jobs, one row per pair. You see a
+row if you can read the waiting job. Lookups by job_id or on_job use an index.';
+COMMENT ON COLUMN jobq.dependencies.queue IS 'Queue of the waiting job, job_id.';
 COMMENT ON COLUMN jobq.dependencies.on_job IS
-'The job that it waits for, in any queue. While a batch is open, its callback waits for itself.';
+'The job being waited for, which can be in any queue. An open batch appears as a callback waiting
+for itself.';
 COMMENT ON COLUMN jobq.dependencies.state IS
-'`waiting` while on_job is live; `open` for a batch that close_batch() has not closed; or how on_job
-ended: `completed`, `dead`, `cancelled`, `expired` or `deleted` (also if its queue was dropped). It
-is `unknown` for a job that was no longer kept when it was named. A death that has ended the wait is
-shown even after a redrive of on_job, until the job that waited starts anew (rule 20).';
+'`waiting` while on_job is unfinished, or `open` until close_batch() closes the batch. Afterward,
+the outcome of on_job: `completed`, `dead`, `cancelled`, `expired` or `deleted` (including when its
+queue was dropped). If on_job had already left the history when the dependency was added, the
+outcome is `unknown`. Once a dead dependency has resolved the wait, it shows as `dead` even after a
+redrive, until the waiting job starts over.';
 COMMENT ON COLUMN jobq.dependencies.waits IS
-'True while on_job keeps the job pending or suspended.';
+'True while this dependency keeps the job pending or suspended.';
 COMMENT ON COLUMN jobq.dependencies.result IS
-'Result of on_job if it has completed, whatever keep_completed says. NULL if the user may not read
-on_job.';
+'Result of on_job once it completes, regardless of keep_completed. NULL if you cannot read on_job.';
 
 CREATE FUNCTION jobq.batch(batch bigint)
 	RETURNS TABLE (open boolean, total bigint, waiting bigint, completed bigint, dead bigint,
 		cancelled bigint)
 	LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_batch';
 COMMENT ON FUNCTION jobq.batch IS
-'Returns whether a batch is open, and counts its members. `waiting` are those that have not ended,
-and `cancelled` includes expired and deleted ones. The call reads all members. It works as long as
-the callback is live, a dead letter or in the history.
+'Returns a batch''s member counts and whether it is still open. `waiting` counts unfinished members,
+and `cancelled` includes expired and deleted members.
 
-Errors: 42704 if the batch does not exist, or if you may not read its callback.';
+The call reads every member. It works for as long as the callback job exists, including as a dead
+job or in the history.
+
+Errors: 42704 if the batch does not exist or you cannot read its callback.';
 
 CREATE FUNCTION jobq.members(batch bigint, start_after bigint DEFAULT 0, max_jobs int DEFAULT NULL)
 	RETURNS TABLE (job_id bigint, name text, state text, result jsonb, error text,
 		finished_at timestamptz)
 	LANGUAGE C STABLE ROWS 100 AS 'MODULE_PATHNAME', 'jobq_members';
 COMMENT ON FUNCTION jobq.members IS
-'Returns the members of a batch in the order of their ids, by default all. For pages, give max_jobs
-(1 or more), and pass the last id as start_after. The members are kept as long as the callback.
+'Lists a batch''s members in job ID order. By default it returns all of them. To paginate, set
+max_jobs (at least 1) and pass the last job ID as start_after. Members are retained as long as the
+callback job.
 
-`state` is `waiting`, `completed`, `dead`, `cancelled`, `expired` or `deleted`, and `error` is that
-of a dead member. finished_at is when it ended. All but job_id and `state` are NULL if you may not
-read the member.
+`state` is `waiting`, `completed`, `dead`, `cancelled`, `expired` or `deleted`. finished_at is when
+the member finished, and `error` is set for dead members. If you cannot read a member, only job_id
+and `state` are filled in.
 
-Errors: those of batch().';
+Errors: same as batch().';

@@ -10,59 +10,61 @@ CREATE FUNCTION jobq.enqueue(queue text, payload jsonb DEFAULT '{}', name text D
 	batch bigint DEFAULT NULL)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue';
 COMMENT ON FUNCTION jobq.enqueue IS
-'Adds a job to a queue and returns its id. If another job has the same unique key, on_conflict says
-what happens. Workers can take the job after the transaction has committed.
+'Adds a job to a queue and returns its job ID. Workers see the job once your transaction commits.
 
 Arguments:
-- payload: any JSON value up to the queue''s max_payload_bytes, with at most 1,000 levels; not NULL
-- name: the kind of job, for views and handlers; 1 .. 256 bytes
-- priority: -32768 .. 32767; jobs with a smaller number start first; NULL: 1000
-- delay, run_at: the earliest start, as an interval from now (0 .. 100 years) or as a time; give
-  only one of them; a past time means now
-- expires_in: the job expires if it still waits after this time; longer than `delay`,
-  1 ms .. 100 years
-- max_attempts, timeout: override the settings of the queue for this job; NULL: the queue''s
-- cost: what each attempt counts against the rate limits; 0 or more, NULL: 1
-- headers: a JSON object that the worker gets beside the payload
-- group_key: the group of the job, 1 .. 256 bytes; jobs of a group run one at a time, in the order
-  of their commits; NULL: no group
-- group_lease: how long a lease on the job''s group lasts if it begins with this job,
-  1 ms .. 30 days; NULL: as the group or the queue sets it
-- unique_key: a unique key, which only one job of the queue can have at a time; 1 .. 256 bytes
-- unique_for: the unique key is reserved for this long after the enqueue; 1 ms .. 100 years
-- on_conflict: what to do if another job has the unique key: `keep` returns its id; `skip` returns
-  NULL; `error` raises 42710; `replace` puts the new content and start in place of the old, if that
-  job waits and has begun no workflow. Otherwise `replace` adds a new job, and the old one does not
-  start again
-- max_delay: with `replace`: the job starts at most so long after it was first enqueued, however
-  often it is delayed again, unless it waits for a reservation; 0 .. 100 years
-- after: ids of up to 1,000,000 jobs; the new job is pending until all of them have completed
-- after_dead: what happens if one of these jobs ends without completing: with `wait` the new job
-  stays pending, with `cancel` it is cancelled, with `run` that dependency counts as completed
-- batch: the id of a batch that the job becomes a member of
+- payload: Any JSON value, up to the queue''s max_payload_bytes and 1,000 levels deep. Must not be
+  NULL.
+- name: Job type, used to select a handler and shown in views, 1 to 256 bytes.
+- priority: Lower numbers start first, -32768 to 32767. Default: 1000.
+- delay, run_at: Earliest start, as either an interval from now (0 to 100 years) or a timestamp, but
+  not both. A time in the past means now.
+- expires_in: TTL, 1 ms to 100 years. The job expires if it is still waiting after this long. Must
+  be longer than `delay`.
+- max_attempts, timeout: Override the queue''s settings for this job.
+- cost: How much each attempt counts against rate limits, 0 or greater. Default: 1.
+- headers: JSON object of metadata, delivered with the payload.
+- group_key: Puts the job in a group, 1 to 256 bytes. Jobs in a FIFO group run one at a time, in
+  commit order. Default: no group.
+- group_lease: Duration of a group lease that starts with this job, 1 ms to 30 days. Default: the
+  group''s or queue''s setting.
+- unique_key: Key for deduplication, 1 to 256 bytes. Only one job in the queue can have the key at a
+  time.
+- unique_for: Keeps the unique key reserved for this long after enqueueing, 1 ms to 100 years.
+- on_conflict: What to do if the unique key is taken. `keep` returns the existing job''s ID, `skip`
+  returns NULL, and `error` raises 42710. `replace` updates the existing job''s content and start
+  time, provided it is waiting and has not begun a workflow. Otherwise, `replace` adds a new job and
+  the old job never starts again.
+- max_delay: Limits debouncing with `replace`, 0 to 100 years. The job is due at most this long
+  after it was first enqueued, however often it is postponed, unless it is waiting for a unique_for
+  period to pass.
+- after: Up to 1,000,000 job IDs. The job stays `pending` until all these dependencies complete.
+- after_dead: What to do if a dependency finishes without completing. `wait` leaves the job pending,
+  `cancel` cancels it, and `run` treats the dependency as completed.
+- batch: ID of a batch to add the job to, from open_batch().
 
-If another transaction has locked the unique key, the call waits for it.
+If another transaction has locked the unique key, the call waits for that transaction.
 
 Errors:
-- JQ004 if the payload or the headers are too large.
-- 42710 if the unique key is taken and on_conflict is `error`. With `batch` also for `keep`, if the
-  job that has the key is no member.
-- 42704 if the batch does not exist, or if `after` names a job that is no longer kept and after_dead
-  is not `run`. Also if another transaction has enqueued that job and is still open.
-- 42501 if `after` names a job of a queue on which the caller has no privilege.
-- 22023 if `after` contains an id that was never allocated, if a member would wait for its own
-  batch, if `replace` is combined with `after` or `batch`, or if the job would expire before it
-  starts.
-- 22023 if `replace`, `skip` or unique_for is given without a unique key.
+- JQ004 if the payload or headers are too large.
+- 42710 if the unique key is taken and on_conflict is `error`. With `batch`, `keep` also raises this
+  error if the existing job is not in the batch.
+- 42704 if the batch does not exist, if a dependency has left the history and after_dead is not
+  `run`, or if another transaction enqueued a dependency and has not committed.
+- 42501 if you have no privilege on a dependency''s queue.
+- 22023 if `after` contains an ID that was never issued, if a member would depend on its own batch,
+  or if the job would expire before it starts.
+- 22023 if you combine `replace` with `after` or `batch`, or use `replace`, `skip` or unique_for
+  without a unique key.
 - 22004 if `after` contains NULL.
-- 55000 if the batch does not accept members any more. This can also happen at COMMIT.
-- PREPARE TRANSACTION can raise 0A000 after a call with group_key, `after` or `batch`.';
+- 55000 if the batch no longer accepts members. COMMIT can raise this error too.
+- 0A000 may be raised by PREPARE TRANSACTION if you used group_key, `after` or `batch`.';
 
 CREATE FUNCTION jobq._enqueue_json(queue text, payload jsonb, options jsonb)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue_json';
 COMMENT ON FUNCTION jobq._enqueue_json IS
-'Internal: enqueue for schedules, the outbox and the router. options is NULL, or a JSON object with
-further arguments of enqueue.';
+'Internal: enqueue() for schedules, the outbox and the router. options is an optional JSON object of
+additional enqueue() arguments.';
 
 CREATE FUNCTION jobq.enqueue_many(queue text, payloads jsonb, name text DEFAULT NULL,
 	priority int DEFAULT NULL, delay interval DEFAULT NULL, run_at timestamptz DEFAULT NULL,
@@ -75,23 +77,23 @@ CREATE FUNCTION jobq.enqueue_many(queue text, payloads jsonb, name text DEFAULT 
 	RETURNS TABLE (ord int, job_id bigint, status text)
 	LANGUAGE C ROWS 1000 AS 'MODULE_PATHNAME', 'jobq_enqueue_many';
 COMMENT ON FUNCTION jobq.enqueue_many IS
-'Adds one job for each element of `payloads`, and returns one row for each element. `payloads` is a
-JSON array of up to 1,000,000 elements. The jobs are enqueued in the order of the array.
+'Enqueues up to 1,000,000 jobs in one call. Each element of the JSON array `payloads` becomes a job,
+in array order.
 
-`headers`, group_keys, unique_keys and `costs` are NULL or have one element per job; one that is
-null leaves that job without. All other arguments apply to every job and work as in enqueue(). The
-number of jobs times the number of ids in `after` can be at most 1,000,000.
+`headers`, group_keys, unique_keys and `costs` are optional arrays with one element per job. A null
+element leaves that option unset. The other arguments apply to every job and work as in enqueue().
+The number of jobs multiplied by the number of IDs in `after` must not exceed 1,000,000.
 
-`ord` is the position in `payloads`, starting at 1. `status` says what happened to the element.
+Returns one row per element, where `ord` is its position in `payloads`, starting at 1.
 
 Status:
-- inserted: The job was added; job_id is its id
-- duplicate: Another job or element has the unique key; job_id is the id of that job, or NULL with
-  `skip`
-- replaced: Another job has the key, and now has the new content
+- inserted: A new job was added as job_id.
+- duplicate: An existing job or another element has the unique key. job_id identifies that job, or
+  is NULL with `skip`.
+- replaced: The existing job with this key was updated.
 
-Errors: as in enqueue(). One bad element fails the whole call, and the message names its position.
-22023 also if `payloads` is not an array, or if the arrays differ in length.';
+Errors: 22023 if `payloads` is not an array or the array lengths differ; any error from enqueue().
+One invalid element fails the whole call, and the message gives its position.';
 
 CREATE FUNCTION jobq.open_batch(queue text, payload jsonb DEFAULT '{}', name text DEFAULT NULL,
 	priority int DEFAULT NULL, delay interval DEFAULT NULL, run_at timestamptz DEFAULT NULL,
@@ -103,30 +105,29 @@ CREATE FUNCTION jobq.open_batch(queue text, payload jsonb DEFAULT '{}', name tex
 	batch bigint DEFAULT NULL)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_open_batch';
 COMMENT ON FUNCTION jobq.open_batch IS
-'Opens a batch: adds its callback, and returns the id of this job, which is also the id of the
-batch. The callback is a job that stays pending until the batch is closed and all members have
-completed. Jobs become members by enqueue() with `batch`, in any queue. A member can add more
-members.
+'Opens a batch by enqueueing its callback job. Returns the callback''s job ID, which is also the
+batch ID. The callback stays `pending` until you call close_batch() and all members have completed.
 
-The arguments are those of enqueue(), with these differences:
-- on_conflict is `error`, `skip` or `keep`. With the last two, a call that finds the unique key
-  taken opens no batch.
-- `after` names further jobs that the callback waits for.
-- after_dead applies to the members and to the jobs in `after`.
-- `batch` makes the callback itself a member of another batch.
+To add a member, pass the ID as `batch` to enqueue(). Members can be in any queue, and can add
+further members.
 
-Errors: as in enqueue().';
+The arguments describe the callback and work as in enqueue(), except that:
+- on_conflict must be `error`, `skip` or `keep`. With `skip` or `keep`, no batch is opened if the
+  unique key is taken.
+- `after` lists jobs to wait for in addition to the members.
+- after_dead applies to both the members and the jobs in `after`.
+- `batch` nests this batch by making its callback a member of another batch.
+
+Errors: same as enqueue().';
 
 CREATE FUNCTION jobq.close_batch(batch bigint)
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_close_batch';
 COMMENT ON FUNCTION jobq.close_batch IS
-'Closes a batch. You can still add members while the callback is pending. The callback becomes ready
-when all members have completed; if no member is unfinished, this happens at once. The call requires
-the `enqueue` privilege on the queue of the callback.
+'Closes a batch, so that its callback becomes ready as soon as all members have completed. If they
+already have, it becomes ready right away. You can still add members while the callback is pending.
 
-The result is true if this call closed the batch. It is false if the batch was already closed, or if
-its callback does not wait any more. If another transaction is just closing the batch, the call
-waits for it.
+Returns true, or false if the batch was already closed or its callback is no longer waiting. If
+another transaction is closing the same batch, the call waits for it.
 
-Errors: 42704 if the batch does not exist, or if the caller lacks the `enqueue` privilege on the
-callback''s queue.';
+Errors: 42704 if the batch does not exist or you lack the `enqueue` privilege on the callback''s
+queue.';

@@ -5,51 +5,49 @@ CREATE FUNCTION jobq.alter_group(queue text, group_key text, weight int DEFAULT 
 	concurrency int DEFAULT NULL, reset text[] DEFAULT '{}')
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_alter_group';
 COMMENT ON FUNCTION jobq.alter_group IS
-'Changes settings of one group. NULL leaves a setting as it is. `reset` names the settings for which
-the group uses those of the queue again. The settings stay when the group has no jobs.
+'Overrides queue settings for one group. NULL leaves a setting unchanged. Overrides persist even
+when the group has no jobs.
 
-Settings:
-- weight: how many turns the group gets while every other group gets one, 1 .. 64; a turn is up to
-  group_batch jobs
-- lease: overrides the queue''s group_lease, 1 ms .. 30 days
-- rate_limit, rate_interval: override the queue''s group_rate_limit (1 or more) and
-  group_rate_interval (1 ms .. 100 years). With a rate limit, a worker takes one job at a time
-- concurrency: overrides the queue''s group_concurrency, 1 .. 1,000,000; a lower one stops no job
+Arguments:
+- weight: Number of turns the group gets per round, 1 to 64, where an ordinary group gets one. Each
+  turn delivers up to group_batch jobs.
+- lease: Overrides group_lease, 1 ms to 30 days.
+- rate_limit, rate_interval: Override group_rate_limit (at least 1) and group_rate_interval (1 ms to
+  100 years). A rate-limited group''s jobs are dequeued one at a time.
+- concurrency: Overrides group_concurrency, 1 to 1,000,000. Lowering it does not stop running jobs.
+- reset: Names of settings that should follow the queue again.
 
-Errors: 22023 if a setting is unknown, or both given and reset, or if an ordered group is given a
-`concurrency`.';
+Errors: 22023 if a setting is unknown or is both set and reset, or if you set `concurrency` on a
+FIFO group.';
 
 CREATE FUNCTION jobq.pause_group(queue text, group_key text)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_pause_group';
 COMMENT ON FUNCTION jobq.pause_group IS
-'Stops workers from taking jobs of a group until resume_group(). It applies to every dequeue() that
-begins after the pause has committed. An active job continues, and no job changes.
+'Pauses a group until you call resume_group(). The pause applies to every dequeue() that starts
+after you commit. Running jobs continue, and no job is modified.
 
-The group need not have jobs, and pausing it twice is not an error. problems() and explain_job() say
-who has paused a group.';
+You can pause a group that is empty or already paused. problems() and explain_job() show who paused
+it.';
 
 CREATE FUNCTION jobq.resume_group(queue text, group_key text)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_resume_group';
 COMMENT ON FUNCTION jobq.resume_group IS
-'Lets workers take jobs of a paused group again. Resuming a group that is not paused is not an
-error. The call also ends a cool-down of the group, and clears the debt that a job with a cost above
-1 has left in its rate.
+'Resumes a paused group. It also lifts the group''s cool-down, and clears any rate limit debt left
+by a job with a cost above 1. It is not an error if the group is not paused.
 
-The group still waits for a delayed or suspended first job, and keeps to its rate limit. If a dead
-letter blocks it, it stays blocked.';
+The group still obeys its rate limit, and still waits if its first job is delayed or suspended. A
+group blocked by a dead job stays blocked until you call unblock_group().';
 
 CREATE FUNCTION jobq.unblock_group(queue text, group_key text, head text DEFAULT 'retry')
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_unblock_group';
 COMMENT ON FUNCTION jobq.unblock_group IS
-'Lets a group continue that is blocked by a dead letter.
+'Unblocks a FIFO group that is blocked by a dead job. If the group is also paused, it stays paused.
 
-With `head => ''retry''`, the dead letter returns to its old place as a job with all its attempts.
-With `head => ''skip''`, the group continues without it, and it stays a dead letter.
+`head => ''retry''` puts the dead job back in its original position with a full set of attempts.
+`head => ''skip''` leaves it dead and moves on to the next job.
 
-Errors: 55000 if the group is not blocked. With `retry`, also 55000 if the dead letter no longer
-exists, if another job has its unique key, or if another transaction is changing it.
-
-If the group is paused as well, it stays paused.';
+Errors: 55000 if the group is not blocked. `retry` also raises 55000 if the dead job no longer
+exists, another job has its unique key, or another transaction is changing it.';
 
 -- The table that contains the ticket of a group determines its state. Idle groups have no row in
 -- job_group, so those with settings come from group_setting.
@@ -151,7 +149,7 @@ FROM jobq_internal.queue q
 WHERE NOT EXISTS (SELECT FROM jobq_internal.job_group g
 	WHERE g.queue_id = s.queue_id AND g.group_key = s.group_key);
 COMMENT ON VIEW jobq_internal.group_full IS
-'Internal: every group, for the view groups and _list_groups(). These count its backlog.';
+'Internal: all groups, without backlog counts, which the groups view and _list_groups() add.';
 
 CREATE VIEW jobq.groups WITH (security_barrier) AS
 SELECT u.queue, u.group_key, u.state,
@@ -164,49 +162,48 @@ SELECT u.queue, u.group_key, u.state,
 FROM jobq_internal.group_full u
 WHERE jobq_internal.may_read(u.queue_id);
 COMMENT ON VIEW jobq.groups IS
-'Shows one row per group that has waiting or active jobs, has settings, or is blocked or paused. A
-query by `queue` and group_key reads a few index pages and the leases. A query without them reads
-all groups.
+'Lists groups that have waiting or active jobs, have their own settings, or are blocked or paused.
+Filtering by `queue` and group_key reads only a few index pages and the current leases. Without that
+filter, a query reads every group.
 
-`weight`, `lease`, rate_limit, rate_interval and `concurrency` show what applies to the group,
-whether alter_group() or the queue sets it.';
+`weight`, `lease`, rate_limit, rate_interval and `concurrency` are the effective values, whether
+they come from alter_group() or from the queue.';
 COMMENT ON COLUMN jobq.groups.state IS
-'- idle: It has no jobs.
-- ready: A worker can take its next job.
-- wait: It waits until wake_at: for its first job, which is delayed or suspended, or for its rate or
-  a cool-down.
-- leased: A worker has it. A parallel group runs jobs and has room for more, but none waits.
-- migrating: A worker has it, and is asked to release it.
-- full: A parallel group runs as many jobs as it may.
-- blocked: A dead letter blocks it, or it is paused.';
+'- idle: The group has no jobs.
+- ready: The next job is available to workers.
+- wait: Waiting until wake_at, because of a rate limit, a cool-down, or a delayed or suspended first
+  job.
+- leased: A worker holds the group. For a parallel group, jobs are running below the concurrency
+  limit and none is waiting.
+- migrating: The worker holding the group has been asked to release it.
+- full: A parallel group is at its concurrency limit.
+- blocked: Paused, or blocked by a dead job.';
 COMMENT ON COLUMN jobq.groups.concurrency IS
-'How many leases a parallel group can have. NULL if the group is ordered.';
+'Maximum number of concurrent leases for a parallel group. NULL for a FIFO group.';
 COMMENT ON COLUMN jobq.groups.active IS
-'How many leases the group has. The jobs of one lease run one after the other.';
+'Current number of leases. Jobs within a lease run sequentially.';
 COMMENT ON COLUMN jobq.groups.jobs IS
-'The jobs in the backlog, plus the unfinished jobs of the lease. Jobs without a place do not count.
-The view computes this only if the query uses the column.';
+'Number of jobs in the backlog, plus unfinished leased jobs. Excludes jobs that have yet to join the
+backlog, such as those enqueued with a delay. Computed only if your query uses this column.';
 COMMENT ON COLUMN jobq.groups.worker IS
-'The worker that has the lease of an ordered group. `token` and lease_expires_at belong to this
-lease.';
-COMMENT ON COLUMN jobq.groups.wake_at IS 'When a group in the state `wait` can continue.';
+'Worker holding a FIFO group''s lease. `token` and lease_expires_at describe the same lease.';
+COMMENT ON COLUMN jobq.groups.wake_at IS 'When a group in the `wait` state can continue.';
 COMMENT ON COLUMN jobq.groups.head_job_id IS
-'The job that the others of the group wait for: the dead job that blocks the group, the job that
-runs, or the first one in the backlog.';
+'The job at the head of the group: the dead job blocking it, the running job, or the first job in
+the backlog.';
 COMMENT ON COLUMN jobq.groups.wait_began_at IS
-'Since when they wait for it: when the group was blocked or paused, when the lease began, or when
-the job began to wait for its next attempt. NULL if a worker can take the job.';
+'When the group started waiting for its head job: the start of the block, pause, lease or retry
+backoff. NULL if the job is available to workers.';
 COMMENT ON COLUMN jobq.groups.turn IS
-'The position of a group in the state `ready`. Workers take the groups of a queue in the order of
-`priority` and `turn`.';
+'A ready group''s position in line. Groups in a queue are served in order of `priority`, then
+`turn`.';
 COMMENT ON COLUMN jobq.groups.weight IS
-'How many turns the group gets while every other group gets one.';
-COMMENT ON COLUMN jobq.groups.lease IS
-'How long a lease on the group lasts if the worker does not say it.';
+'Number of turns the group gets per round, where an ordinary group gets one.';
+COMMENT ON COLUMN jobq.groups.lease IS 'Lease duration used when the worker does not specify one.';
 COMMENT ON COLUMN jobq.groups.blocked_reason IS
-'`dead job N: reason` if the group waits for unblock_group(), `paused` if it waits for
-resume_group(), or both. A group that was paused while a worker has it stays `leased`, and already
-shows `paused`.';
+'`dead job N: reason` if the group needs unblock_group(), `paused` if it needs resume_group(), or
+both. A group paused while a worker holds it shows `paused` here while its state is still
+`leased`.';
 
 -- For the view biggest_groups: the groups that fill two pages of the index, which are less than 500
 -- jobs.
@@ -214,9 +211,9 @@ CREATE FUNCTION jobq_internal.long_backlogs()
 	RETURNS TABLE (queue_id int, group_id bigint, pages bigint)
 	LANGUAGE C STABLE ROWS 1000 AS 'MODULE_PATHNAME', 'jobq_long_backlogs';
 COMMENT ON FUNCTION jobq_internal.long_backlogs IS
-'Internal: returns the groups that begin a page of the index of group_backlog, and how many pages
-they begin, for the view biggest_groups. All groups with a long backlog are among them.
-Errors: 55000 if the extension has changed.';
+'Internal: finds candidates for the biggest_groups view. Returns the groups that appear first on a
+group_backlog index page, and the number of such pages. This includes every group with a long
+backlog. Errors: 55000 if the extension has changed.';
 
 -- The longest backlogs, without counting all of them. long_backlogs() finds each group that fills
 -- two pages of the index, which are less than 500 jobs. Among shorter backlogs, the view compares
@@ -260,10 +257,9 @@ FROM jobq_internal.queue q
 	) d
 WHERE jobq_internal.may_read(q.id);
 COMMENT ON VIEW jobq.biggest_groups IS
-'Shows up to 100 groups of each queue with the longest backlogs, with the columns of the view
-groups. A query with a condition on `queue` takes milliseconds, even if there are 400,000 groups. It
-finds every group with more than 500 jobs. If the longest backlogs are shorter than that, it may
-miss some of them.';
+'Lists the groups with the longest backlogs, up to 100 per queue, with the same columns as the
+groups view. Filtered by `queue`, a query takes milliseconds even with 400,000 groups. It reliably
+finds groups with more than 500 jobs, but may miss smaller groups.';
 
 CREATE FUNCTION jobq._list_groups(queue text, state text DEFAULT NULL, start_after text
 	DEFAULT NULL,
@@ -274,11 +270,12 @@ CREATE FUNCTION jobq._list_groups(queue text, state text DEFAULT NULL, start_aft
 		rate_limit int, rate_interval interval, concurrency int, active int, next text)
 	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_groups';
 COMMENT ON FUNCTION jobq._list_groups IS
-'Internal: returns the groups of a queue page by page, with the columns of the view groups and next.
-A backlog of 1,000 jobs or more counts as 1,000.
-- state: NULL: groups that have jobs, by their key; blocked: those that have waited longest first;
-  ready, wait, leased, migrating, full; idle: groups that have settings and no jobs
-- start_after: next of the last row of the page before; NULL: the first page
-- begins: only groups whose keys begin with this text
-- max_groups: size of a page, at most 1,000
-next is not NULL in the last row if there may be more groups. The last row can have next alone.';
+'Internal: returns one page of a queue''s groups, with the groups view''s columns plus `next`.
+Backlog counts are capped at 1,000.
+- state: ready, wait, leased, migrating, full, blocked (longest wait first) or idle (settings but no
+  jobs). NULL lists all groups with jobs, by key.
+- start_after: The previous page''s last `next` value, or NULL for the first page.
+- begins: Group key prefix to match.
+- max_groups: Page size, up to 1,000.
+
+If there may be more groups, the last row has `next` set, and possibly nothing else.';

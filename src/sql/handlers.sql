@@ -4,52 +4,51 @@ CREATE FUNCTION jobq.set_handler(queue text, handler text, name text DEFAULT '*'
 	concurrency int DEFAULT 1, timeout interval DEFAULT NULL)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_set_handler';
 COMMENT ON FUNCTION jobq.set_handler IS
-'Runs the jobs of a queue with a function in this database. The function runs as the current role,
-with the current search_path.
+'Registers a database function as a queue''s handler, replacing any existing handler for the same
+`name`. The function will run as your current role, with your current search_path.
 
 Arguments:
-- handler: a function, by name or signature; it takes no argument, or `jsonb` (the payload), or
-  jobq.delivery (the job)
-- name: the handler runs the jobs of this name; `*`: all jobs without a handler of their own
-- concurrency: how many jobs it may run at the same time, 1 .. 1,024
-- timeout: the longest run of a job that has no `timeout` of its own, 1 ms .. 30 days; NULL: that
-  of the queue, or 30 s if it has none
-
-If there is already a handler for this `name`, the new one replaces it. If `concurrency` is greater
-than jobq.max_executors, a notice says so.
+- handler: Function name or signature. The function takes no arguments, the payload as `jsonb`, or
+  the whole job as jobq.delivery.
+- name: Job name to handle. `*` matches every job that has no handler of its own.
+- concurrency: Maximum number of concurrent jobs, 1 to 1,024. You receive a NOTICE if it exceeds
+  jobq.max_executors.
+- timeout: Time limit for jobs that do not set their own, 1 ms to 30 days. Default: the queue''s
+  timeout, or 30 seconds if it has none.
 
 Errors:
-- 42883 if the function does not exist or has other arguments.
-- 42725 if several functions of that name fit.
-- 42809 if it is a procedure, an aggregate or a window function.
-- 42P13 if it does not return void or a single value.
-- 42501 if the role may not execute it, or if the owner of the function does not have the privileges
-  of the role.
+- 42883 if no function with that name and suitable arguments exists.
+- 42725 if the name is ambiguous.
+- 42809 if it names a procedure, aggregate or window function.
+- 42P13 if the function returns anything other than void or a single value.
+- 42501 if your role cannot execute the function, or the function''s owner lacks your role''s
+  privileges.
 - 22004 if `name` is NULL.';
 
 CREATE FUNCTION jobq.drop_handler(queue text, name text DEFAULT '*')
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_drop_handler';
 COMMENT ON FUNCTION jobq.drop_handler IS
-'Removes a handler. It returns false if there was none.
+'Unregisters an in-database handler. Returns false if there was no such handler.
 
-A job that the handler is running continues. The other jobs wait, or fail if the queue still has
-handlers for other names.';
+Running jobs continue. The handler''s remaining jobs stay in the queue, but fail if the queue still
+has handlers for other job names.';
 
 CREATE FUNCTION jobq.stop_handlers(timeout interval DEFAULT '30 s')
 	RETURNS int LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_stop_handlers';
 COMMENT ON FUNCTION jobq.stop_handlers IS
-'Stops all handlers in this database until start_handlers(), even if the server restarts. It does
-not affect workers outside the database. It returns the number of processes that are still running.
+'Stops all in-database handlers in this database until you call start_handlers(), even across server
+restarts. External workers are not affected. Returns the number of executor processes still running.
 
-Running jobs have `timeout` (0 .. 30 days) to finish. After that they are interrupted and returned
-to their queues, and no attempt is counted. The call takes effect immediately, not at COMMIT.
+Running jobs get a grace period of `timeout` (0 to 30 days), after which they are interrupted and
+requeued without using an attempt. The call takes effect immediately, without waiting for COMMIT.
 
-Errors: 0A000 if a handler calls it.';
+Errors: 0A000 if called from an in-database handler.';
 
 CREATE FUNCTION jobq.start_handlers()
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_start_handlers';
 COMMENT ON FUNCTION jobq.start_handlers IS
-'Lets the handlers of this database run again after COMMIT. It returns true if they were stopped.';
+'Restarts this database''s in-database handlers when you commit. Returns true if they had been
+stopped.';
 
 CREATE VIEW jobq.handlers WITH (security_barrier) AS
 	SELECT q.name AS queue, h.name, h.handler, h.role::text, h.concurrency, h.timeout,
@@ -64,13 +63,15 @@ CREATE VIEW jobq.handlers WITH (security_barrier) AS
 	FROM jobq_internal.handler h JOIN jobq_internal.queue q ON q.id = h.queue_id
 	WHERE jobq_internal.may_read(q.id);
 COMMENT ON VIEW jobq.handlers IS
-'Shows the functions that set_handler() has assigned to queues, with the arguments of that call. A
-function runs as `role`, with search_path.';
-COMMENT ON COLUMN jobq.handlers.name IS 'The name of the jobs. `*` stands for all other jobs.';
-COMMENT ON COLUMN jobq.handlers.timeout IS 'NULL: that of the queue, or 30 s if it has none.';
+'Lists in-database handlers with the arguments passed to set_handler(). Each function runs with the
+`role` and search_path shown.';
+COMMENT ON COLUMN jobq.handlers.name IS
+'Job name handled. `*` matches every job that has no handler of its own.';
+COMMENT ON COLUMN jobq.handlers.timeout IS
+'If NULL, the queue''s timeout applies, or 30 seconds if it has none.';
 COMMENT ON COLUMN jobq.handlers.usable IS
-'False if the function or the role does not exist any more, or if the handler must be confirmed
-after a restore or a change of owner.';
+'False if the function or role no longer exists, or if the handler needs to be confirmed after a
+restore or ownership change.';
 
 -- to_regprocedure() would fail for a restored signature that is malformed. The pattern takes the
 -- name of the function, with or without quotes, so that the search can use an index.
@@ -88,9 +89,9 @@ FROM (SELECT DISTINCT handler AS signature, role::text, confirmed FROM jobq_inte
 		OFFSET 0) p
 	LEFT JOIN pg_roles r ON r.rolname::text = u.role;
 COMMENT ON VIEW jobq_internal.used_function IS
-'Internal: the functions that handlers name, with the roles that run them. wrong_owner:
-the owner of the function lacks the privileges of the role. changes_role: the function runs as its
-owner, who is another role.';
+'Internal: handler functions and the roles that run them.
+- wrong_owner: The function''s owner lacks the role''s privileges.
+- changes_role: The function is SECURITY DEFINER and owned by a different role.';
 
 CREATE VIEW jobq_internal.unconfirmed_handler AS
 SELECT DISTINCT q.id AS queue_id, q.name AS queue, h.handler AS function,
@@ -101,4 +102,4 @@ SELECT DISTINCT q.id AS queue_id, q.name AS queue, h.handler AS function,
 FROM jobq_internal.handler h JOIN jobq_internal.queue q ON q.id = h.queue_id
 WHERE NOT h.confirmed;
 COMMENT ON VIEW jobq_internal.unconfirmed_handler IS
-'Internal: the handlers that do not run until they are confirmed, for problems() and adopt().';
+'Internal: handlers that need confirmation before they can run. Used by problems() and adopt().';

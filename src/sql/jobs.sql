@@ -3,125 +3,128 @@
 CREATE FUNCTION jobq.cancel(job_id bigint)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_cancel';
 COMMENT ON FUNCTION jobq.cancel IS
-'Cancels a waiting job, or asks the worker of an active job to stop. The commit also cancels its
-children, or the members of its batch, and theirs.
+'Cancels a waiting job, or asks the worker to stop a running job. At commit, cancellation cascades
+to its child jobs or batch members, recursively.
 
 Result:
-- cancelled: The job was waiting, and will never start
-- active: Its worker learns of the request at its next extend(). The job is cancelled when the
-  attempt ends, unless the worker completes it. A handler is interrupted at COMMIT
-- finished: The job has already ended. A dead letter becomes outdated, and blocks no group any more
-- not_found: There is no such job, or job_id is NULL
+- cancelled: The job was waiting and will not run.
+- active: The job is running, and its worker finds out at the next extend(). Unless the worker
+  completes it, the job is cancelled when the attempt finishes. An in-database handler is
+  interrupted at COMMIT.
+- finished: The job had already finished. A dead job becomes outdated and stops blocking its group.
+- not_found: The job does not exist, or job_id is NULL.
 
-If another transaction has locked the job, the call waits for it. To cancel a job by its unique key,
-use find_job(). A role with `enqueue` can cancel the jobs that it has enqueued, a role with `manage`
-all jobs of the queue.';
+The `enqueue` privilege lets a role cancel its own jobs, and `manage` lets it cancel any job in the
+queue. To cancel by unique key, use find_job(). If another transaction has locked the job, the call
+waits.';
 
 CREATE FUNCTION jobq.alter_job(job_id bigint, payload jsonb DEFAULT NULL, priority int DEFAULT NULL,
 	run_at timestamptz DEFAULT NULL, max_attempts int DEFAULT NULL)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_alter_job';
 COMMENT ON FUNCTION jobq.alter_job IS
-'Changes a job that waits, or a dead letter. NULL leaves a value as it is.
+'Updates a waiting or dead job. NULL leaves a value unchanged. Always use this function rather than
+an UPDATE on jobq''s tables. If another transaction has locked the job, the call waits.
 
-Errors: 42704 if the job does not exist; 55000 if it is active or finished, or if you give run_at
-for a dead letter; 42501 if you can read the job but have no `manage` on its queue; JQ004 if the
-payload is too large; 22023 if a value is out of range or all are NULL, or if the job would expire
-before run_at.
+The job keeps its dependencies and attempt count, and keeps its position unless you set run_at.
+After a priority change, it is ordered as if it had been enqueued with that priority. For a waiting
+job, max_attempts works as in enqueue(); a job that has already used that many attempts gets one
+more.
 
-- max_attempts of a waiting job means the same as in enqueue(). If the job has used that many, its
-  next attempt is the last one.
-- The job keeps its dependencies and its count of attempts, and without run_at its place. With a new
-  priority, it has the place that it would have if it had always had this priority.
-- A dead letter stays one, and continues to block its group. redrive() and unblock_group() then run
-  it with the new values.
-- If another transaction has locked the job, the call waits for it. Do not change rows of jobq''s
-  tables with UPDATE instead.
+A dead job stays dead, and keeps blocking its group. The new values apply when you retry it with
+redrive() or unblock_group().
 
-run_at gives a waiting job another start time. A time in the past means now.
-- The job gives up its place among the ready jobs, and gets a new one when it is due.
-- A suspended job is woken. It is delayed until run_at, and keeps the signals that come. Its wait
-  is not over, and it repeats it then. A notice says so.
-- A pending job stays pending. It does not start before run_at, even if its dependencies complete
-  earlier.
-- A job of an ordered group keeps its place in the backlog, unless the new start is in the future.
-  Then it leaves the backlog, and joins it at the end when it is due.';
+Setting run_at reschedules a waiting job, and a time in the past means now:
+- A ready job loses its position and rejoins the queue when it is due.
+- A suspended job becomes delayed until run_at, and keeps any signals that arrive. When it runs, it
+  repeats the unfinished wait. A NOTICE points this out.
+- A pending job stays pending, and does not start before run_at even if its dependencies complete
+  sooner.
+- A job in a FIFO group keeps its position unless run_at is in the future, in which case it joins
+  the back of the group when it is due.
+
+Errors:
+- 42704 if the job does not exist.
+- 55000 if the job is active or finished, or if you set run_at on a dead job.
+- 42501 if you can read the job but lack `manage` on its queue.
+- JQ004 if the payload is too large.
+- 22023 if a value is out of range, all values are NULL, or the job would expire before run_at.';
 
 CREATE FUNCTION jobq.run_now(job_ids bigint[])
 	RETURNS TABLE (job_id bigint, status text)
 	LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_run_now';
 COMMENT ON FUNCTION jobq.run_now IS
-'Makes the delayed, suspended and pending jobs among job_ids (up to 1,000,000) ready, and redrives
-the dead letters among them.
+'Makes delayed, suspended, pending and dead jobs ready immediately. job_ids can hold up to 1,000,000
+IDs from any queues you manage.
 
-It returns one row for each id, in the order given. An id that is given twice has the same status in
-both rows.
+Pending jobs stop waiting for their dependencies. Dead jobs are retried as if you had passed their
+IDs to redrive(), even if they are outdated. Grouped jobs keep their position, and group rate limits
+still apply.
+
+Returns one row per ID, in input order. A repeated ID gets the same status each time.
 
 Status:
-- ok: The call has woken or redriven the job
-- replayed: The job was suspended. It runs, but its wait is not over, so the same code suspends it
-  again. To end a wait for a signal, call signal()
-- pending: The job has lost its dependencies, but waits until an outdated job with its key has ended
-- ready, active, finished: The job is in this state, and stays as it is
-- locked: Another transaction has locked or just changed the job. Repeat the call
-- key_taken: The job stays dead, because its unique key is busy
-- not_found: There is no such job that you can see, or the id is NULL
+- ok: The job was woken or redriven.
+- replayed: The job was suspended. It will run, but the same code will suspend it again because the
+  wait is unresolved. If it is waiting for a signal, call signal() instead.
+- pending: The dependencies were removed, but the job must wait for an outdated job with the same
+  unique key to finish.
+- ready, active, finished: The job is already in this state and was not changed.
+- locked: Another transaction has locked or just changed the job. Try again.
+- key_taken: The job stays dead because another job is using its unique key.
+- not_found: The job does not exist or is not visible to you, or the ID is NULL.
 
-A pending job no longer waits for its dependencies. A job keeps its place in its group, which still
-keeps to its rate limit.
-
-For a dead letter, the call does what redrive() does with its id. So it also runs one that is
-outdated. The jobs can belong to any queues that you manage.
-
-Errors: 42501 if you can read a job but have no `manage` on its queue.';
+Errors: 42501 if you can read a job but lack `manage` on its queue.';
 
 CREATE FUNCTION jobq.rerun(job_id bigint, payload jsonb DEFAULT NULL)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_rerun';
 COMMENT ON FUNCTION jobq.rerun IS
-'Enqueues a copy of a job that was completed, was cancelled or has expired, and returns the id of
-the copy. The copy has the same queue, name, group, unique key and headers, and the same payload
-unless you pass one. It has the priority, max_attempts, `timeout`, group_lease and cost that the job
-was given. It starts at once, begins at its first step, and belongs to no batch. For a dead letter,
-use redrive().
+'Enqueues a copy of a completed, cancelled or expired job and returns the new job ID. To retry a
+dead job, use redrive().
 
-Errors: 42704 if the job does not exist or is no longer kept; 55000 if it is live or a dead letter,
-if it had dependencies or a batch of its own, or if its payload was not kept; 42710 if another job
-has its unique key; those of enqueue().';
+The copy inherits the queue, name, group, unique key, headers, priority, max_attempts, `timeout`,
+group_lease and original cost. It also inherits the payload unless you pass a new one. It has no
+delay, no saved steps and no batch.
+
+Errors:
+- 42704 if the job does not exist or has left the history.
+- 55000 if the job is unfinished or dead, had dependencies or its own batch, or its payload was not
+  retained.
+- 42710 if another job has its unique key.
+- Any error from enqueue().';
 
 CREATE FUNCTION jobq.delete_jobs(job_ids bigint[])
 	RETURNS TABLE (job_id bigint, status text)
 	LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_delete_jobs';
 COMMENT ON FUNCTION jobq.delete_jobs IS
-'Deletes the jobs among job_ids (up to 1,000,000) that are waiting, finished or dead letters. It
-leaves nothing of them in the history. It returns one row for each id, as run_now() does. The status
-is `ok`, not_found, or `active` for a job that it has not deleted for this reason.
+'Permanently deletes up to 1,000,000 waiting, finished or dead jobs, leaving no history. Deleting a
+dead job that blocks a group unblocks the group.
 
-If another transaction has locked a job, the call waits. If it deletes a dead letter that blocks a
-group, the group continues.
+Like run_now(), it returns one row per ID. The status is `ok`, not_found, or `active` for a running
+job, which is not deleted. If another transaction has locked a job, the call waits.
 
-Errors: those of run_now().';
+Errors: same as run_now().';
 
 -- A job joins the backlog of its group at commit. Until then it has no ticket, and this function
 -- returns its id, in the transaction that has enqueued it.
 CREATE FUNCTION jobq_internal.joining()
 	RETURNS SETOF bigint LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_joining';
 COMMENT ON FUNCTION jobq_internal.joining IS
-'Internal: returns the ids of jobs that this transaction has added to a group. They join the backlog
-of the group at COMMIT. For the view jobs.';
+'Internal: returns the IDs of jobs that will join a group backlog when this transaction commits.
+Used by the jobs view.';
 
 -- If another transaction has locked the row of a lease, extend() notes the new end in shared
 -- memory.
 CREATE FUNCTION jobq_internal.lease_end(token bigint, lease_until timestamptz)
 	RETURNS timestamptz LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_lease_end';
 COMMENT ON FUNCTION jobq_internal.lease_end IS
-'Internal: returns the end of a lease, given the lease_until of its row. The end is later if the
-lease was extended while another transaction had locked the row. For the views.';
+'Internal: returns a lease''s effective expiry, for the views. This is later than the row''s
+lease_until if the lease was extended while another transaction had the row locked.';
 
 -- Returns the progress that a handler has stored in its own transaction, which is still open.
 CREATE FUNCTION jobq_internal.handler_progress(job_id bigint, token bigint)
 	RETURNS jsonb LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_handler_progress';
 COMMENT ON FUNCTION jobq_internal.handler_progress IS
-'Internal: returns the progress that a running handler has stored for its job, before its
-transaction commits. For the view jobs.';
+'Internal: returns a running in-database handler''s uncommitted progress. Used by the jobs view.';
 
 -- All jobs with all their data, for the view jobs. The function job() returns the same for one job
 -- (src/monitoring/job_info.c). A query by job_id uses an index in each part, except for the leases,
@@ -254,8 +257,7 @@ FROM (
 ) u
 	LEFT JOIN jobq_internal.queue q ON q.id = u.queue_id;
 COMMENT ON VIEW jobq_internal.job_full IS
-'Every job with all its data, for the other views. The function job() returns the same for one
-job.';
+'All data for every job, as the basis for other views. job() is the single-job equivalent.';
 
 CREATE VIEW jobq.jobs WITH (security_barrier) AS
 SELECT j.job_id, j.queue, j.state, j.name, j.group_key, j.attempt, j.max_attempts,
@@ -266,48 +268,48 @@ SELECT j.job_id, j.queue, j.state, j.name, j.group_key, j.attempt, j.max_attempt
 FROM jobq_internal.job_full j
 WHERE jobq_internal.may_read(j.queue_id, j.enqueued_by);
 COMMENT ON VIEW jobq.jobs IS
-'Shows every job: waiting, active, finished or dead. A role that may only enqueue sees the jobs that
-it has enqueued. A query by job_id reads only a few index pages. To count jobs, use the view queues.
+'Lists jobs in every state, including finished and dead jobs. A role with only the `enqueue`
+privilege sees its own jobs. Lookups by job_id use an index. For job counts, use the queues view.
 
-The columns without a description are as enqueued.';
-COMMENT ON COLUMN jobq.jobs.queue IS 'NULL if the queue was dropped.';
+Columns not described here hold the values passed to enqueue().';
+COMMENT ON COLUMN jobq.jobs.queue IS 'Queue name, or NULL if the queue was dropped.';
 COMMENT ON COLUMN jobq.jobs.state IS
-'`ready`, `delayed`, `suspended` (has started, and waits for a signal or for its children),
-`pending` (waits for other jobs before it starts), `active`, `completed`, `cancelled`, `expired` or
-`dead`.';
+'`ready`, `delayed`, `suspended` (started, now waiting for a signal or child jobs), `pending` (not
+started, waiting for dependencies), `active`, `completed`, `cancelled`, `expired` or `dead`.';
 COMMENT ON COLUMN jobq.jobs.attempt IS
-'Number of attempts so far, including the running one. Released attempts do not count.';
+'Attempts so far, including the current attempt but excluding released attempts.';
 COMMENT ON COLUMN jobq.jobs.max_attempts IS
-'The number of the attempt in which a failure makes the job dead. By rule 5, this is its
-max_attempts, or that of its queue, plus the attempts that have crashed or came before its latest
-new step.';
+'The attempt number at which a failure marks the job dead. This is the job''s or queue''s
+max_attempts, plus any attempts that crashed or preceded the latest new workflow step.';
 COMMENT ON COLUMN jobq.jobs.crashes IS
-'How often in a row a worker has lost the job without a result. With 2 the job is a suspect, and
-with 5 it is dead.';
+'Number of consecutive times a worker lost the job without reporting an outcome. At 2 it is a
+suspected poison job, and at 5 it is marked dead.';
 COMMENT ON COLUMN jobq.jobs.cost IS
-'What each attempt counts against the rate limits. For a finished job, what its last attempt has
-passed to set_cost(), if it has called it.';
+'How much each attempt counts against rate limits. For a finished job, the value its last attempt
+passed to set_cost(), if any.';
 COMMENT ON COLUMN jobq.jobs.outdated IS
-'The job is active or dead, and must not start again: it was cancelled, has lost its unique key to
-another job, or would have expired. A dead one runs again only if you redrive it by its id.';
+'True for an active or dead job that must not start again, because it was cancelled, lost its unique
+key to another job, or would have expired. You can still retry an outdated dead job by passing its
+ID to redrive().';
 COMMENT ON COLUMN jobq.jobs.run_at IS
-'When a delayed job is due, or the wait of a suspended job times out. For a pending job, its
-earliest start, if it has one.';
-COMMENT ON COLUMN jobq.jobs.lease_expires_at IS 'End of an active job''s lease.';
-COMMENT ON COLUMN jobq.jobs.last_error IS 'Error of the latest failed attempt.';
+'When a delayed job is due or a suspended job''s wait times out. For a pending job, the earliest
+start time, if set.';
+COMMENT ON COLUMN jobq.jobs.lease_expires_at IS 'When an active job''s lease expires.';
+COMMENT ON COLUMN jobq.jobs.last_error IS 'Error message from the most recent failed attempt.';
 COMMENT ON COLUMN jobq.jobs.started_at IS
-'Start of the running or last attempt. NULL while the job waits.';
+'When the current or last attempt started. NULL while the job is waiting.';
 COMMENT ON COLUMN jobq.jobs.unique_key IS
-'As enqueued. A finished or replaced job still shows its key, but another job can have it now.';
+'The key passed to enqueue(). A finished or replaced job still shows it, even if another job now
+uses the key.';
 COMMENT ON COLUMN jobq.jobs.group_seq IS
-'The place of the job in its group: the jobs of a group run in the order of this number. NULL for
-jobs without a group, and for those that are not in the backlog yet or have ended.';
+'Position within the group, whose jobs run in ascending order. NULL if the job has no group, has not
+joined the backlog yet, or has finished.';
 COMMENT ON COLUMN jobq.jobs.expires_at IS
-'When the job expires if it still waits then. NULL if it never expires, or has ended.';
-COMMENT ON COLUMN jobq.jobs.worker IS 'The worker of an active or finished job.';
-COMMENT ON COLUMN jobq.jobs.progress IS 'What this worker has passed to progress().';
-COMMENT ON COLUMN jobq.jobs.finished_at IS 'When the job ended or became a dead letter.';
-COMMENT ON COLUMN jobq.jobs.result IS 'The result of a completed job.';
+'When the job will expire if it is still waiting. NULL if it has no TTL or has finished.';
+COMMENT ON COLUMN jobq.jobs.worker IS 'Worker that is running or finished the job.';
+COMMENT ON COLUMN jobq.jobs.progress IS 'Latest value that the worker passed to progress().';
+COMMENT ON COLUMN jobq.jobs.finished_at IS 'When the job finished or was marked dead.';
+COMMENT ON COLUMN jobq.jobs.result IS 'Result stored when the job completed.';
 
 -- job() does not use the view job_full: to plan a query on this view takes far longer than to read
 -- the tables.
@@ -320,39 +322,46 @@ CREATE FUNCTION jobq.job(job_id bigint)
 		group_seq bigint, crashes int, cost int, outdated boolean)
 	LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_job';
 COMMENT ON FUNCTION jobq.job IS
-'Returns one job, whatever its state. It returns no row if the job never existed or is no longer
-kept, or if job_id is NULL. While a job lives that has waited for it, a completed job is kept at
-least with `queue`, `state`, finished_at and `result`.
+'Looks up a job by ID, in any state. Returns no row if the job never existed or has left the
+history, or if job_id is NULL.
 
-The columns are those of the view jobs, and two more. `failures` is a JSON array of the failed
-attempts, each with `attempt`, started_at, finished_at, `worker` and `error`. Attempts from before a
-redrive() have the numbers 0, -1 and so on. deadline_at is the time at which the running attempt
-reaches its `timeout`.';
+The result has the columns of the jobs view, plus two more.
+
+Columns:
+- failures: JSON array of failed attempts, each with `attempt`, started_at, finished_at, `worker`
+  and `error`. Attempts before a redrive() are numbered 0, -1 and so on.
+- deadline_at: When the running attempt will time out.
+
+A completed job''s `queue`, `state`, finished_at and `result` remain available as long as a job that
+waited for it is unfinished.';
 
 CREATE FUNCTION jobq.job_log(job_id bigint, start_after bigint DEFAULT 0, max_lines int
 	DEFAULT 1000)
 	RETURNS TABLE (line_no bigint, attempt int, at timestamptz, line jsonb, run int)
 	LANGUAGE C STABLE ROWS 100 AS 'MODULE_PATHNAME', 'jobq_job_log';
 COMMENT ON FUNCTION jobq.job_log IS
-'Returns up to max_lines (at most 100,000) lines of a job''s log whose numbers are above
-start_after, in their order. The first line of a job has 1, and the numbers continue in later
-attempts. A gap shows that old lines were deleted.
+'Reads a job''s log in order. Returns up to max_lines lines (at most 100,000) with line numbers
+greater than start_after.
 
-The log is kept as long as the job. The call returns no row if job() returns none. `run` rises
-whenever the job begins again, also without a new attempt: after a release, a redrive or a wait.';
+Line numbers start at 1 and continue across attempts, so a gap means that old lines were discarded.
+`run` increases every time the job starts, including after a release, redrive or wait, when the
+attempt number may not.
+
+The log is retained as long as the job. If job() returns no row, neither does this function.';
 
 CREATE FUNCTION jobq.find_job(queue text, unique_key text)
 	RETURNS bigint LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_find_job';
 COMMENT ON FUNCTION jobq.find_job IS
-'Returns the id of the job that holds this unique key, which can be dead. If there is none, it
-returns the outdated job that is still active, or else NULL. The call takes the same time with any
-number of jobs. Any privilege on the queue is enough.
+'Returns the ID of the job that has a unique key, which may be a dead job. If there is none, it
+returns an outdated job with that key that is still running, or else NULL. Any privilege on the
+queue is sufficient, and lookup time does not depend on the number of jobs.
 
-Like the functions that change jobs, it sees each commit until now under any isolation level, and
-the earlier calls of its own statement. A view in the same statement may not show that job yet.
+You can pass the result straight to other functions. Given NULL, cancel() returns not_found, job()
+returns no row, run_now() and delete_jobs() do nothing, and alter_job() raises 42704.
 
-You can pass the result to the other functions. For NULL, cancel() returns not_found, job() returns
-no row, run_now() and delete_jobs() change nothing, and alter_job() raises 42704.';
+Like the functions that modify jobs, it sees the latest committed data at any isolation level, plus
+earlier calls in the same statement. It can therefore find a job that a view in that statement does
+not show yet.';
 
 CREATE FUNCTION jobq.list_jobs(queue text, state text DEFAULT 'all', start_after text DEFAULT NULL,
 	name text DEFAULT NULL, group_key text DEFAULT NULL, has jsonb DEFAULT NULL,
@@ -365,56 +374,57 @@ CREATE FUNCTION jobq.list_jobs(queue text, state text DEFAULT 'all', start_after
 		group_seq bigint, crashes int, cost int, outdated boolean, next text)
 	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_jobs';
 COMMENT ON FUNCTION jobq.list_jobs IS
-'Returns the jobs of a queue, page by page, with the columns of job() and one more. It costs the
-same for ten jobs as for ten million, and for the last page as for the first. But it must pass
-the jobs that have left the state while an old snapshot exists.
+'Searches a queue''s jobs, one page at a time. Returns the columns of job(), plus a pagination
+cursor, `next`.
 
-The order of the jobs depends on `state`:
-- ready: by priority: jobs that wait again, then new ones; then those in groups, by key
-- delayed: by start time
-- suspended: by the end of their wait; then those for which their groups wait
-- pending: by id
-- active: lease by lease, the oldest first
-- dead: the last one that died first
-- completed, cancelled, expired, finished: the highest id first. `finished` stands for all three
-- all: one state after the other, in this order
+Arguments:
+- name, group_key: Match jobs with this name or in this group.
+- has: Matches payloads that contain this JSON value, like the `@>` operator.
+- has_text: Case-insensitive substring, up to 1,000 bytes, to find in the payload''s strings and
+  numbers at any depth. Object keys are not searched.
+- error_kind: Matches the error_kind shown in the dead_letters view. Requires the state `dead`.
+- max_jobs: Page size, 1 to 1,000.
+- start_after: The `next` value from the previous page''s last row, which is set whenever there may
+  be more jobs. Using it with a different queue or state is an error.
 
-- `name` and group_key return only jobs with this name or in this group, and `has` only jobs whose
-  payload contains this value, as the operator `@>` does.
-- has_text returns only jobs whose payload has this text (up to 1,000 bytes) within a string or a
-  number, at any depth, in upper or lower case. Keys do not count.
-- error_kind returns only dead letters with this kind of error. It needs the state `dead`.
-- max_jobs is the size of a page, from 1 to 1,000.
-- `next` is not null in the last row if there may be more jobs. Pass it to the next call as
-  start_after. It is an error to pass it to a call for another queue or state.
-- A call looks at 20,000 jobs, and with has_text at about 10 MB of payloads. If these contain fewer
-  than max_jobs that match, the last row can have no job. It then only has `next`, and in
-  enqueued_at when the last of them was enqueued.
+`state` selects the jobs and determines their order:
+- ready: By priority, with requeued jobs before new jobs, followed by grouped jobs by key.
+- delayed: By start time.
+- suspended: By wait timeout, followed by jobs that are holding up their groups.
+- pending: By job ID.
+- active: Oldest lease first.
+- dead: Most recently failed first.
+- completed, cancelled, expired, finished: Highest job ID first. `finished` covers the other three.
+- all: Each of the above in turn.
 
-Errors: 42501 without the privilege to read the queue, 22023 for an invalid argument.';
+One call examines up to 20,000 jobs, or about 10 MB of payloads with has_text. If that does not fill
+the page, the last row may contain no job, only `next` and the enqueued_at of the last job examined.
+
+Query time does not depend on the queue''s size or the page number. However, while an old snapshot
+is open, the call has to skip over jobs that have since changed state.
+
+Errors: 42501 if you cannot read the queue; 22023 if an argument is invalid.';
 
 CREATE FUNCTION jobq._search(word text)
 	RETURNS TABLE (kind text, queue text, key text, job_id bigint)
 	LANGUAGE C STABLE ROWS 10 AS 'MODULE_PATHNAME', 'jobq_search';
 COMMENT ON FUNCTION jobq._search IS
-'Internal: returns what a word can mean: the job with this id, queues whose names contain the word,
-and unique keys, groups and workers whose names begin with it. kind is job, queue, unique_key, group
-or worker. Finds at most 10 of each kind, among live jobs, groups that have jobs, and workers that
-run one.';
+'Internal: searches for a word as a job ID, a queue name substring, or a prefix of a unique key,
+group key or worker name. Returns up to 10 matches per kind: job, queue, unique_key, group or
+worker. Covers unfinished jobs, nonempty groups and busy workers.';
 
 CREATE PROCEDURE jobq.wait_job(job_id bigint, timeout interval DEFAULT '30 s',
 	INOUT state text DEFAULT NULL, INOUT result jsonb DEFAULT NULL)
 	LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_wait_job';
 COMMENT ON PROCEDURE jobq.wait_job IS
-'Waits until a job has ended, for at most `timeout` (0 .. 24 hours).
+'Blocks until a job finishes or `timeout` (0 to 24 hours) elapses, and returns the job''s state.
+While waiting, it holds no snapshot, transaction ID or lock.
 
 State:
-- completed: The job has completed; `result` is its result
-- cancelled, expired, dead: The job has ended in this state
-- ready, delayed, suspended, pending, active: The job has not ended within `timeout`
-- NULL: The job never existed or was deleted, it had ended before the call and is no longer kept,
-  you may not read it, or job_id is NULL
+- completed: The job succeeded, and `result` holds its result.
+- cancelled, expired, dead: The job finished without completing.
+- ready, delayed, suspended, pending, active: The timeout elapsed first.
+- NULL: The job never existed, was deleted, had already left the history or is not visible to you,
+  or job_id is NULL.
 
-Errors: 25001 in a transaction block or a function, 0A000 and 55000 as in dequeue().
-
-While it waits, the call holds no snapshot, no transaction id and no lock.';
+Errors: 25001 inside a transaction block or function; 0A000 and 55000 as for dequeue().';

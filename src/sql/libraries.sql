@@ -8,46 +8,50 @@
 CREATE FUNCTION jobq._enqueue(queue text, payload text, name text, options text)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue_text';
 COMMENT ON FUNCTION jobq._enqueue IS
-'Internal: enqueue for the libraries. options is NULL, or a JSON object with further arguments of
-enqueue. All values are texts, so that no driver converts them. The id is 0 if on_conflict skip has
-left the job out. If _can_create_queue(queue) is true, enqueues nothing and returns NULL.';
+'Internal: enqueue() for the client libraries. options is an optional JSON object of additional
+enqueue() arguments. All values are text, so that drivers do not convert them. Returns ID 0 for a
+skipped duplicate. If _can_create_queue(queue) is true, returns NULL without enqueueing.';
 
 CREATE FUNCTION jobq._dequeue_any(queues text[], max_jobs int, lease interval, worker text,
 	wait interval, group_batch int, groups text, max_each int[], max_bytes int,
 	group_batch_each int[])
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_dequeue_any_json';
 COMMENT ON FUNCTION jobq._dequeue_any IS
-'Internal: dequeue_any for the libraries, with three more arguments:
-- max_each: for each element of queues, how many jobs to take at most; 0 = none now, NULL = as many
-  as max_jobs allows
-- max_bytes: take no further job once the payloads, headers and steps have so many bytes as text, 1
-  or more; NULL = no limit. A small job may count with up to max_bytes / max_jobs
-- group_batch_each: for each element of queues, its group_batch; NULL = group_batch
-Returns NULL if there is no job, and otherwise a JSON array. It has the milliseconds from the start
-of the statement to its first job, and then this array for each job: job_id and token as strings,
-name, payload, attempt, max_attempts, the milliseconds until lease_expires_at and until deadline_at,
-queue, group_key, headers, steps, priority, and enqueued_at in microseconds since 1970. A line feed
-comes before each job, and a tab after the comma between two elements of a job. These characters
-occur nowhere else.';
+'Internal: dequeue_any() for the client libraries, with three extra arguments:
+- max_each: Job limit for each element of queues. 0 means none for now, and NULL means up to
+  max_jobs.
+- max_bytes: Stops once payloads, headers and steps total this many bytes as text (at least 1, or
+  NULL for no limit). A small job may be counted as up to max_bytes / max_jobs.
+- group_batch_each: Overrides group_batch for each element of queues, unless NULL.
+
+Returns NULL if there are no jobs, and otherwise a JSON array. Its first element is the time in
+milliseconds from statement start to the first job. Each further element is an array describing a
+job: job_id and token as strings, name, payload, attempt, max_attempts, milliseconds until
+lease_expires_at, milliseconds until deadline_at, queue, group_key, headers, steps, priority, and
+enqueued_at in Unix microseconds.
+
+A newline precedes each job, and a tab follows each comma between its fields. Neither character
+appears anywhere else.';
 
 CREATE FUNCTION jobq._complete_many(job_ids bigint[], tokens bigint[], results jsonb,
 		lock_timeout int)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_complete_many_json';
 COMMENT ON FUNCTION jobq._complete_many IS
-'Internal: complete_many for the libraries. Returns NULL if each status is ok, and otherwise a JSON
-array with [position, status] for each other job. The first position is 1. Raises 55P03 if the call
-or the commit waits longer than lock_timeout milliseconds for a lock. NULL leaves that to the
-setting.';
+'Internal: complete_many() for the client libraries. Returns NULL if every status is ok, and
+otherwise a JSON array of [position, status] for the exceptions, counting from 1. Raises 55P03 if
+the call or its commit waits more than lock_timeout milliseconds for a lock. NULL uses the
+session''s setting.';
 
 CREATE FUNCTION jobq._held_back(queues text[])
 	RETURNS TABLE (queue text) LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_held_back';
 COMMENT ON FUNCTION jobq._held_back IS
-'Internal: the queues in which a rate limit can be holding back ready jobs. A worker that is to end
-when its queues are empty goes on while there is one. queues has any number of names and patterns,
-as in dequeue_any. A queue does not count if it is missing, or the user may not take its jobs.';
+'Internal: returns the queues where a rate limit may be holding back ready jobs, so that a worker
+running until its queues are empty does not exit early. queues holds any number of names and
+patterns, as for dequeue_any(). Ignores queues that do not exist or that the user cannot consume
+from.';
 
 CREATE FUNCTION jobq._result_fits(queue text, result jsonb)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_result_fits';
 COMMENT ON FUNCTION jobq._result_fits IS
-'Internal: whether complete would accept this result for a job of the queue. NULL if the queue is
-missing, or the user may not take its jobs. Django must know this before a task counts as done.';
+'Internal: returns whether complete() would accept this result, which Django needs to know before it
+reports success. NULL if the queue does not exist or the user cannot consume from it.';

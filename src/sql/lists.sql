@@ -13,16 +13,17 @@
 CREATE FUNCTION jobq_internal.place(part int, key text, at timestamptz, a bigint, b bigint)
 	RETURNS text LANGUAGE C IMMUTABLE AS 'MODULE_PATHNAME', 'jobq_place';
 COMMENT ON FUNCTION jobq_internal.place IS
-'Internal: returns the place of a row in a list as text. The other arguments are the values by which
-this part of the list is ordered, or NULL. A place has at or a, not both.';
+'Internal: encodes a row''s position in a list as a text cursor. The arguments after the part are
+its sort keys, or NULL. A cursor uses either `at` or `a`, never both.';
 
 CREATE FUNCTION jobq_internal.parts_left(parts bigint[], list text, start_after text)
 	RETURNS TABLE (part int, key text, at timestamptz, a bigint, b bigint)
 	LANGUAGE C IMMUTABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_parts_left';
 COMMENT ON FUNCTION jobq_internal.parts_left IS
-'Internal: returns those of the ascending parts of a list that do not end before start_after, which
-is NULL, or the name of the list and a result of place(). The part that contains this place has its
-values, the others NULL. Errors: 22023 if start_after is not valid, or belongs to another list.';
+'Internal: returns the parts of a list, given in ascending order, that remain to be read from
+start_after. start_after is NULL, or the list name plus a place() cursor. Sort keys are set for the
+part containing the cursor, and NULL for the rest. Errors: 22023 if start_after is invalid or
+belongs to another list.';
 
 CREATE FUNCTION jobq_internal.job_page(of_queue int, in_state text, start_after text,
 	with_name text, in_group text, has jsonb, has_text text, of_kind text, max_jobs int)
@@ -161,7 +162,7 @@ WHERE w.listed OR w.looked = 20000
 LIMIT max_jobs;
 END;
 COMMENT ON FUNCTION jobq_internal.job_page IS
-'Internal: finds the jobs of one page of list_jobs(). token is that of an active job.';
+'Internal: finds the jobs for one list_jobs() page. token is set for active jobs.';
 
 CREATE FUNCTION jobq_internal.group_page(of_queue int, in_state text, start_after text,
 	begins text, max_groups int)
@@ -357,5 +358,5 @@ GROUP BY l.worker
 LIMIT 10);
 END;
 COMMENT ON FUNCTION jobq_internal.search_rows IS
-'Internal: finds the queues, unique keys, groups and workers for _search(). seen and readable are
-the ids of the queues that its caller may see, and of those whose jobs it may read.';
+'Internal: finds queues, unique keys, groups and workers for _search(). seen lists the queue IDs
+visible to the caller, and readable those whose jobs the caller can read.';

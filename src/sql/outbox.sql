@@ -12,7 +12,7 @@ CREATE TABLE jobq_internal.outbox_sender (
 );
 SELECT pg_catalog.pg_extension_config_dump('jobq_internal.outbox_sender', '');
 COMMENT ON TABLE jobq_internal.outbox_sender IS
-'One row per subscription that receive_outbox() has made, with the role that enqueues its jobs.';
+'Subscriptions created by receive_outbox(), each with the role that enqueues its jobs.';
 
 CREATE TABLE jobq.outbox (
 	source      uuid NOT NULL,
@@ -38,13 +38,16 @@ CREATE INDEX outbox_window ON jobq.outbox (hashtext(options ->> 'unique_key'), e
 	WHERE error IS NULL AND options IS NOT NULL;
 SELECT pg_catalog.pg_extension_config_dump('jobq.outbox', '');
 COMMENT ON TABLE jobq.outbox IS
-'Has the jobs that have come from other databases. `source` is the database, `id` the number that it
-has given to the job, and job_id the job here. A database that is restored from a backup gives the
-same numbers again, so enqueued_at belongs to the key. `sender` is the subscription by which the job
-has come.
+'Records jobs received from other databases. Rows without an error are deleted after 30 days.
 
-If a job was refused, `error` says why, and its payload is kept for retry_outbox(). Rows without an
-error are deleted after 30 days. A job that has reserved its key by unique_for keeps these two
+Columns:
+- source, id, enqueued_at: The sending database, the ID it assigned and the enqueue time. All three
+  are needed to identify a job, because a database restored from a backup reuses IDs.
+- job_id: The job''s ID in this database.
+- sender: The subscription that delivered the job.
+- error: Why the job was rejected, if it was. Its payload is kept for retry_outbox().
+
+If a job reserved its key with unique_for, the row also retains its unique_key and unique_for
 options.';
 
 -- Raises 23000 if a job would overtake a refused one with the same group or unique key.
@@ -75,7 +78,7 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION jobq_internal.check_received_order IS
-'Internal: refuses a job that would overtake a refused one with the same group or unique key.';
+'Internal: rejects a job that would overtake a rejected job with the same group or unique key.';
 
 -- Enqueues a job as the application has asked for it, and returns its row as it is to be stored.
 -- The times count from the call of the application. So does unique_for, however late or close
@@ -164,7 +167,7 @@ EXCEPTION WHEN OTHERS THEN
 END
 $$;
 COMMENT ON FUNCTION jobq_internal.enqueue_received IS
-'Internal: enqueues a job that has come from another database, and returns its changed row.';
+'Internal: enqueues a job received from another database and returns its updated row.';
 
 -- Runs in the transaction in which the server notes how much it has received. So each job is
 -- enqueued once. publish_outbox() sends rows again, and those known are left out.
@@ -217,8 +220,8 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION jobq_internal.receive_job IS
-'Internal: the trigger that enqueues what arrives in the table outbox, and refuses all other changes
-of senders.';
+'Internal: trigger that enqueues rows arriving in jobq.outbox and rejects any other change by a
+sender.';
 
 CREATE TRIGGER receive_job BEFORE INSERT ON jobq.outbox
 	FOR EACH ROW EXECUTE FUNCTION jobq_internal.receive_job();
@@ -254,9 +257,8 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION jobq.retry_outbox IS
-'Enqueues the jobs of other databases that were refused when they arrived, and returns how many.
-Those that are refused again stay in the table outbox, each with a warning. The call needs a
-superuser.';
+'Tries again to enqueue rejected outbox jobs, and returns how many succeeded. Jobs that are rejected
+again stay in jobq.outbox, each with a warning. Requires a superuser.';
 
 CREATE FUNCTION jobq.discard_outbox(source uuid, ids bigint[]) RETURNS bigint
 	LANGUAGE sql SET search_path = pg_catalog, pg_temp
@@ -268,8 +270,8 @@ WITH discarded AS (
 SELECT count(*) FROM discarded
 $$;
 COMMENT ON FUNCTION jobq.discard_outbox IS
-'Discards the refused jobs with these values of `source` and `id` in the table outbox, and returns
-how many. It leaves out jobs that were not refused. The call needs a superuser.';
+'Discards rejected jobs, identified by their `source` and `id` in jobq.outbox, and returns how many
+it discarded. Jobs that were not rejected are ignored. Requires a superuser.';
 
 CREATE FUNCTION jobq.receive_outbox(connection text, role text, name text DEFAULT 'jobq_outbox')
 	RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
@@ -310,19 +312,22 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION jobq.receive_outbox IS
-'Begins to enqueue the jobs that an application on a managed database writes to its outbox. The call
-needs a superuser.
+'Subscribes to the outbox of another database, such as one on managed PostgreSQL, and enqueues its
+jobs here. Requires a superuser.
 
 Arguments:
-- connection: how to reach that database, as in CREATE SUBSCRIPTION
-- role: enqueues the jobs here, so they reach only the queues on which it has the privilege
-  `enqueue`
-- name: that of the subscription here and of the replication slot there. It begins with jobq_outbox
+- connection: Connection string for the source database, as in CREATE SUBSCRIPTION.
+- role: Local role that enqueues the jobs. They can reach only queues on which it has the `enqueue`
+  privilege.
+- name: Name for both the subscription and the source''s replication slot. Must start with
+  jobq_outbox.
 
-Then call publish_outbox() there. Call both again, in this order, if the slot was lost, or if the
-other database has moved or was restored. No job is lost or enqueued twice by that.
+Next, call publish_outbox() in the source database. Repeat both calls, in that order, if the
+replication slot is lost or the source is moved or restored. Doing so neither loses nor duplicates
+jobs.
 
-Errors: 42501 if the publication there has other tables, 42704 if the role does not exist.';
+Errors: 42501 if the source''s publication includes other tables; 42704 if the role does not
+exist.';
 
 CREATE FUNCTION jobq_internal.outboxes()
 	RETURNS TABLE (name text, role text, enabled boolean, connected boolean, errors bigint,
@@ -345,5 +350,5 @@ FROM pg_subscription s
 WHERE s.subpublications @> '{jobq_outbox}';
 END;
 COMMENT ON FUNCTION jobq_internal.outboxes IS
-'Internal: returns the subscriptions of outboxes. started is when the process of one has started,
-and busy_since when this process began the transaction that it applies now.';
+'Internal: lists outbox subscriptions. started is when the apply process started, and busy_since is
+when it began its current transaction.';

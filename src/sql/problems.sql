@@ -17,37 +17,36 @@ SELECT NULL, age(s.xmin), NOT s.active, format('the replication slot %L', s.slot
 	'Let its standby catch up, or drop the slot.'
 FROM pg_get_replication_slots() s WHERE s.xmin IS NOT NULL;
 COMMENT ON VIEW jobq_internal.horizon IS
-'Internal: what keeps vacuum from removing the dead rows of this database, for problems() and the
-metrics. age is in transactions. A slot or a standby has no time. holder is NULL for autovacuum.';
+'Internal: lists what is holding back VACUUM in this database, for problems() and the metrics. age
+is in transactions. Replication slots and standbys have no timestamp, and holder is NULL for
+autovacuum.';
 
 CREATE FUNCTION jobq.explain_job(job_id bigint)
 	RETURNS TABLE (kind text, message text, fix text, fix_function text, fix_arguments jsonb)
 	LANGUAGE C STABLE ROWS 5 AS 'MODULE_PATHNAME', 'jobq_explain_job';
 COMMENT ON FUNCTION jobq.explain_job IS
-'Explains why a job is not running, or which worker runs it. The result has a row for each sentence.
-`kind` is a word for programs, and `message` is the sentence. If a statement can help, it is in
-`fix`, as in problems(). NULL for job_id returns no row.
+'Explains why a job is not running, or tells you which worker is running it. Each row has a
+machine-readable `kind`, a one-sentence `message` and, where possible, an SQL `fix` as in
+problems(). Returns no rows if job_id is NULL.
 
-The reasons it can give are:
-- The job is delayed, waits for its next attempt, or waits for other jobs. It says which of these
-  will not complete.
-- A worker has released the job, and said why.
-- The queue or the group is paused. It also says who has paused it, when and why.
-- Other jobs of the group are before it, or the group waits for its rate limit or is blocked by a
-  dead letter.
-- The queue has reached a limit.
-- A silent worker or a hung job holds the slots of the queue, or the group.
-- The handler does not exist or is stopped, or no process is free to run it or can start.
-- Transactions that took the job were rolled back, or another transaction has locked it.
-- The database is a copy that was not adopted, or jobq.enabled is off.';
+It detects:
+- Delays, retry backoff and dependencies, including those that will never complete.
+- A worker that released the job and gave a reason.
+- A paused queue or group, including who paused it, when and why.
+- Earlier jobs in the group, a group rate limit, or a dead job blocking the group.
+- A queue that has reached a limit.
+- An unresponsive worker or hung job occupying the group or the queue''s concurrency slots.
+- An in-database handler that is missing, is stopped, or cannot get or start an executor process.
+- Dequeue transactions that rolled back, or a transaction that has locked the job.
+- A database copy that has not been adopted, or jobq.enabled being off.';
 
 CREATE FUNCTION jobq.explain_queue(queue text)
 	RETURNS TABLE (kind text, message text, fix text, fix_function text, fix_arguments jsonb)
 	LANGUAGE C ROWS 3 AS 'MODULE_PATHNAME', 'jobq_explain_queue';
 COMMENT ON FUNCTION jobq.explain_queue IS
-'Explains what keeps the ready jobs of a queue from starting, in rows like those of explain_job().
-If the jobs all wait for the limits of their groups and you have `read`, it names the group of the
-oldest one. The last rows show when a worker last asked for jobs, and how many jobs there are.';
+'Explains why a queue''s ready jobs are not starting, in the same format as explain_job(). If group
+limits are holding back every job and you have `read`, it names the oldest job''s group. The final
+rows give the job counts and when a worker last polled.';
 
 CREATE FUNCTION jobq.problems(min_wait interval DEFAULT '1 min')
 	RETURNS TABLE (kind text, queue text, severity text, message text, fix text, key text,
@@ -55,32 +54,33 @@ CREATE FUNCTION jobq.problems(min_wait interval DEFAULT '1 min')
 		fix_function text, fix_arguments jsonb)
 	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_problems';
 COMMENT ON FUNCTION jobq.problems IS
-'Returns what keeps jobs from running, with a row for each cause and the worst first: paused queues
-with jobs, queues without workers, blocked groups, dead jobs, silent workers, and more. The page
-about monitoring has the list. A failure stays until a person has dealt with it, or a later run has
-succeeded.
+'Lists what needs attention, most severe first. Examples include paused queues with waiting jobs,
+queues without workers, blocked groups, dead jobs and unresponsive workers; see the monitoring
+guide. There is one row per cause. A failure stays listed until someone deals with it or a later run
+succeeds.
+
+Limits and missing workers are reported once the queue''s oldest ready job has waited for min_wait
+(0 to 100 years).
 
 Columns:
-- kind: a word for programs
-- queue: NULL for a problem of the whole database
-- severity: `critical`, `warning` or `notice`
-- message: what the problem is, in one line. Control characters of names and errors are escaped
-- fix: the statement that fixes it, or NULL. It is safe to run, whatever the names in it are. If a
-  person must decide, it is a comment, which does nothing until you remove the two dashes
-- key: the group, worker, schedule, outbox or job that the problem is about
-- jobs: how many jobs wait or have died because of it. The counts end at 100 dead jobs of a queue,
-  and at 1,000 jobs of a group
-- waiting: how many jobs wait because of it, also in other queues
-- began_at: when it began, as far as this is known
-- job_id, error: the dead, failing or hung job that it is about, or the last one, and the first line
-  of its error, up to 1,000 bytes. `error` is NULL if the jobs died of various errors
-- fix_function, fix_arguments: for a program that shows a button, the function that `fix` calls, and
-  its arguments by name. NULL if it calls no function of jobq
+- kind: Machine-readable problem type.
+- queue: Affected queue, or NULL for a database-wide problem.
+- severity: `critical`, `warning` or `notice`.
+- message: One-line description. Control characters in names and errors are escaped.
+- fix: SQL that fixes the problem, with all names safely quoted, or NULL. A fix that needs your
+  judgment is commented out; remove the two dashes to run it.
+- key: Affected group, worker, schedule, outbox or job.
+- jobs: Number of jobs waiting or dead as a result, capped at 100 dead jobs per queue and 1,000 jobs
+  per group.
+- waiting: Number of jobs held up, including in other queues.
+- began_at: When the problem started, as far as is known.
+- job_id, error: The dead, failing or hung job (the latest, if there are several) and the first line
+  of its error, up to 1,000 bytes. `error` is NULL if the jobs died of different errors.
+- fix_function, fix_arguments: The function that `fix` calls and its named arguments, for use in a
+  UI. NULL if `fix` does not call a jobq function.
 
-A limit or missing workers count as a problem when the oldest ready job of the queue has waited for
-min_wait (0 .. 100 years). You see only the queues whose jobs you can read. A member of pg_monitor
-gets the problems of all queues, but without keys, errors and fixes that name jobs. The time of a
-call does not depend on the number of jobs.';
+You see only queues whose jobs you can read. Members of pg_monitor see all queues, but without keys,
+errors or fixes that identify jobs. Query time does not depend on the number of jobs.';
 
 -- The view reads what problems() has found, so the two cannot disagree. It has few columns, so that
 -- it fits into 120 characters with a name of 40.
@@ -112,13 +112,13 @@ FROM jobq.queues q
 		GROUP BY w.queue) w ON w.queue = q.queue
 ORDER BY q.queue;
 COMMENT ON VIEW jobq.status IS
-'Shows how each queue is doing, in a row that fits on a screen. `ready`, `active`, `dead` and
-oldest_ready_age are those of the view queues. For a role that can only enqueue, `condition` and
-`workers` are NULL.';
+'Summarizes each queue''s health in one short row. `ready`, `active`, `dead` and oldest_ready_age
+come from the queues view. If you have only the `enqueue` privilege, `condition` and `workers` are
+NULL.';
 COMMENT ON COLUMN jobq.status.condition IS
-'The `kind` of the worst row of problems() that is about this queue, or that stops all queues. If
-there is none, it is `ok`, or `paused` for a paused queue in which no job is ready. It is `waiting`
-if a job has been ready for a minute, and problems() has the cause under another queue.';
+'The `kind` of the most severe problems() row that concerns this queue or stops all queues.
+Otherwise `ok`, or `paused` for a paused queue with no ready jobs. `waiting` means that a job has
+been ready for a minute and problems() lists the cause under another queue.';
 COMMENT ON COLUMN jobq.status.workers IS
-'How many workers of the queue the view workers shows, without the silent ones. An executor counts
-only while it has a job of this queue.';
+'Number of this queue''s workers in the workers view, excluding silent workers. An executor counts
+only while it runs one of the queue''s jobs.';

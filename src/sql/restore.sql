@@ -4,7 +4,7 @@
 CREATE FUNCTION jobq_internal.write_guard()
 	RETURNS trigger LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_write_guard';
 COMMENT ON FUNCTION jobq_internal.write_guard IS
-'Internal: the trigger that lets only superusers write the tables of jobq.';
+'Internal: trigger that restricts direct writes to jobq''s tables to superusers.';
 
 -- ALWAYS keeps a role that may set session_replication_role from bypassing the trigger.
 DO $do$
@@ -32,7 +32,7 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION jobq_internal.unconfirm IS
-'Internal: the trigger that keeps restored code from running as another role.';
+'Internal: trigger that prevents restored code from running as another role.';
 
 CREATE TRIGGER restore BEFORE INSERT ON jobq_internal.handler FOR EACH ROW
 	WHEN (to_regrole(quote_ident(NEW.role::text)) IS NULL)
@@ -43,7 +43,7 @@ ALTER TABLE jobq_internal.handler ENABLE ALWAYS TRIGGER restore;
 CREATE FUNCTION jobq_internal.queue_announced()
 	RETURNS trigger LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_queue_announced';
 COMMENT ON FUNCTION jobq_internal.queue_announced IS
-'Internal: the trigger that notices the beginning of a restore.';
+'Internal: trigger that detects the start of a restore.';
 CREATE TRIGGER restore AFTER INSERT ON jobq_internal.announced_queue
 	FOR EACH ROW EXECUTE FUNCTION jobq_internal.queue_announced();
 ALTER TABLE jobq_internal.announced_queue ENABLE ALWAYS TRIGGER restore;
@@ -58,7 +58,7 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION jobq_internal.skip_row IS
-'Internal: the trigger that keeps logical replication from copying the identity of a database.';
+'Internal: trigger that prevents logical replication from copying the database identity.';
 CREATE TRIGGER restore BEFORE INSERT ON jobq_internal.identity FOR EACH ROW
 	WHEN (pg_replication_origin_session_is_setup()) EXECUTE FUNCTION jobq_internal.skip_row();
 ALTER TABLE jobq_internal.identity ENABLE ALWAYS TRIGGER restore;

@@ -8,85 +8,83 @@ CREATE FUNCTION jobq.schedule(name text, cron text, queue text, payload jsonb DE
 	headers jsonb DEFAULT NULL, group_key text DEFAULT NULL)
 	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_schedule';
 COMMENT ON FUNCTION jobq.schedule IS
-'Creates a schedule, which enqueues a job at the times given by `cron`. It returns the first of
-these times, or NULL if there is none: the schedule is not `enabled`, or its only time has passed.
+'Creates or updates a schedule that enqueues jobs automatically. Returns the next run time, or NULL
+if the schedule is disabled or its only run time has passed.
 
 Arguments:
-- name: the name of the schedule, 1 .. 256 bytes
-- cron: a cron expression: five fields, or for example `@hourly`, `every 30 seconds` or `at
-  2027-01-01 10:00`
-- timezone: the zone in which it is read: a name that PostgreSQL knows, or an offset such as
-  `+03:00`
-- queue, payload: the job, as for enqueue(); `payload` cannot be NULL
-- missed: what to do about times at which the server was down or jobq was off: `skip` them, enqueue
-  one job for the `last`, or one for each of `all` (at most the latest 100)
-- overlap: whether to `allow` a new job while an earlier one is not finished, or to `skip` it.
-  `skip` cannot be combined with `missed => ''all''`
-- jitter: each job is delayed by a random time of up to this length, 0 .. 30 days; expires_in counts
-  from then
-- enabled: false: keep the schedule, but enqueue nothing. It counts only when its value changes, and
-  never ends a pause
-- on_conflict: what to do if a schedule of that name exists: `replace` gives it the new settings;
-  `keep` leaves it as it is, and the call returns NULL; `error` raises 42710
-- job_name, priority, expires_in, max_attempts, timeout, cost, headers, group_key: the options of
-  the job, as for enqueue()
+- name: Schedule name, 1 to 256 bytes.
+- cron: A five-field cron expression, or a form such as `@hourly`, `every 30 seconds` or
+  `at 2027-01-01 10:00`.
+- timezone: Time zone for the expression, as a PostgreSQL zone name or an offset such as `+03:00`.
+- queue, payload: As for enqueue(). `payload` must not be NULL.
+- missed: How to catch up on runs missed while the server was down or jobq was disabled. `skip`
+  drops them, `last` enqueues the most recent, and `all` enqueues up to the latest 100.
+- overlap: Whether to `allow` or `skip` a run while an earlier job is unfinished. `skip` cannot be
+  combined with `missed => ''all''`.
+- jitter: Maximum random delay added to each job, 0 to 30 days. expires_in counts from the end of
+  that delay.
+- enabled: Pass false to keep the schedule without enqueueing jobs. It takes effect only when the
+  value changes, and never undoes pause_schedule().
+- on_conflict: What to do if the name exists. `replace` updates the schedule, `keep` leaves it
+  unchanged and returns NULL, and `error` raises 42710.
+- job_name, priority, expires_in, max_attempts, timeout, cost, headers, group_key: Job options, as
+  for enqueue().
 
-The headers of each job also get `schedule` and scheduled_at. If an existing schedule gets new
-settings, but `cron` and `timezone` have not changed, it keeps its next time.
+Each job also receives the headers `schedule` and scheduled_at. Updating a schedule preserves its
+next run time unless `cron` or `timezone` changes.
 
-Errors: 22023 if the expression, the time zone or a policy is not valid, or if the only time is in
-the past. JQ004 if the payload is too large. 42501 if the name belongs to a schedule that the role
-may not change.';
+Errors: 22023 if the expression, time zone or a policy is invalid, or a one-time schedule is in the
+past; JQ004 if the payload is too large; 42501 if the name belongs to a schedule you cannot
+change.';
 
 CREATE FUNCTION jobq.unschedule(name text)
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_unschedule';
 COMMENT ON FUNCTION jobq.unschedule IS
-'Removes a schedule and its history. Jobs that it has enqueued stay. It returns false if there is no
-schedule of that name, or none that the role can read.
+'Deletes a schedule and its run history, but not the jobs it already enqueued. Returns false if the
+schedule does not exist or you cannot read it.
 
-Errors: 42501 if the role can read the schedule but has no `manage` privilege on its queue.';
+Errors: 42501 if you can read the schedule but lack `manage` on its queue.';
 
 -- STABLE and not IMMUTABLE, because the rules of time zones can change.
 CREATE FUNCTION jobq.schedule_next(cron text, timezone text DEFAULT 'UTC',
 	start_after timestamptz DEFAULT now(), n int DEFAULT 5)
 	RETURNS SETOF timestamptz LANGUAGE C STABLE ROWS 5 AS 'MODULE_PATHNAME', 'jobq_schedule_next';
 COMMENT ON FUNCTION jobq.schedule_next IS
-'Returns the next `n` (1 .. 100,000) times of a `cron` expression later than start_after. If there
-are fewer, it returns fewer rows. It changes nothing, and also works on a standby.';
+'Previews a cron expression by returning up to `n` (1 to 100,000) run times after start_after. It is
+read-only and works on a standby.';
 
 -- Unlike schedule(), the next three functions do not change the owner of the schedule.
 CREATE FUNCTION jobq.run_schedule(name text)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_run_schedule';
 COMMENT ON FUNCTION jobq.run_schedule IS
-'Enqueues the job of a schedule now, and returns its id. This also works while the schedule is
-paused. The next time of the schedule stays the same. The view schedule_runs shows who has called
-it.
+'Enqueues a schedule''s job immediately, even if the schedule is paused, and returns the job ID. The
+next run time is unaffected. The schedule_runs view records who triggered the run.
 
-Errors: 42704 if there is no schedule of that name that the caller can read, 42501 without `manage`
-on its queue, 55006 if `overlap` is `skip` and one of its jobs has not finished.';
+Errors: 42704 if the schedule does not exist or you cannot read it; 42501 if you lack `manage` on
+its queue; 55006 if `overlap` is `skip` and an earlier job is unfinished.';
 
 CREATE FUNCTION jobq.pause_schedule(name text)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_pause_schedule';
 COMMENT ON FUNCTION jobq.pause_schedule IS
-'Pauses a schedule until resume_schedule(). It enqueues no jobs, and has the state `disabled`. The
-view schedule_runs shows who has paused and resumed it.
+'Stops a schedule from enqueueing jobs until you call resume_schedule(). Its state becomes
+`disabled`, and the schedule_runs view records who paused and resumed it.
 
-The schedule keeps its owner. With schedule(), the caller would become the owner, and the schedule
-would need the caller''s privileges at each of its times.
+Pausing preserves the schedule''s owner. Disabling it with schedule() would make you the owner, so
+that every later run would depend on your privileges.
 
-Errors: 42704 and 42501 as in run_schedule().';
+Errors: 42704 and 42501 as for run_schedule().';
 
 CREATE FUNCTION jobq.resume_schedule(name text)
 	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_resume_schedule';
 COMMENT ON FUNCTION jobq.resume_schedule IS
-'Ends the pause of a schedule, and returns its next time, or NULL if there is none. Times during the
-pause do not count as missed. But a single time that has passed in the pause still gets its job. The
-schedule keeps its owner.
+'Resumes a paused schedule without changing its owner. Returns the next run time, or NULL if there
+is none. Runs that fell within the pause are not treated as missed, but a one-time schedule still
+enqueues its job.
 
-The call also fixes a schedule with the state `broken`, if its time zone is known again. Otherwise
-it fails with 22023, and only schedule() with another time zone helps.
+It also repairs a `broken` schedule whose time zone is recognized again.
 
-Errors: 42704 and 42501 as in run_schedule().';
+Errors: 22023 if the time zone is still unknown, in which case call schedule() with a different
+zone; 42704 and 42501 as for run_schedule().';
 
 CREATE VIEW jobq_internal.last_outcome AS
 SELECT DISTINCT ON (o.job_id) o.job_id AS negated_id, o.queue_id, o.ended,
@@ -98,8 +96,8 @@ FROM jobq_internal.outcome o LEFT JOIN jobq_internal.job j ON j.id = -o.job_id
 WHERE jobq_internal.may_read(o.queue_id)
 ORDER BY o.job_id, o.state = 'c' DESC, o.ended DESC, o.state = 'd';
 COMMENT ON VIEW jobq_internal.last_outcome IS
-'Internal: how the job of a run has ended, also after it has left the history. state is NULL while a
-job that has died is live again. dismissed: a user has cancelled or deleted the dead letter.';
+'Internal: the outcome of a scheduled job, even after it leaves the history. state is NULL while a
+dead job is being retried. dismissed means that a user cancelled or deleted the dead job.';
 
 CREATE VIEW jobq.schedules WITH (security_barrier) AS
 SELECT s.name,
@@ -139,26 +137,26 @@ FROM jobq_internal.schedule s
 	LEFT JOIN jobq_internal.queue q ON q.id = s.queue_id
 WHERE jobq_internal.may_read(s.queue_id);
 COMMENT ON VIEW jobq.schedules IS
-'Shows the schedules, with their next time and the outcome of the last one. `owner` is the role that
-made the schedule, and created_at and changed_at say when it was created and changed. The other
-columns without a description are as given to schedule().';
+'Lists schedules with their next run time and latest outcome. `owner` is the role that defined the
+schedule, and created_at and changed_at record its creation and last update. Other columns not
+described here hold the values passed to schedule().';
 COMMENT ON COLUMN jobq.schedules.state IS
-'- active: It enqueues jobs.
-- disabled: It is paused, or not enabled.
-- finished: Its only time has passed.
-- broken: Its time zone or expression is no longer valid, and last_error says why.';
-COMMENT ON COLUMN jobq.schedules.paused IS 'Whether pause_schedule() has disabled the schedule.';
+'- active: Enqueueing jobs.
+- disabled: Paused or not enabled.
+- finished: A one-time schedule whose time has passed.
+- broken: The time zone or expression is no longer valid. See last_error.';
+COMMENT ON COLUMN jobq.schedules.paused IS 'True if paused with pause_schedule().';
 COMMENT ON COLUMN jobq.schedules.last_run_at IS
-'The latest time that the scheduler has processed, whatever the outcome.';
-COMMENT ON COLUMN jobq.schedules.last_job_id IS 'The last job that was enqueued.';
+'Most recent run time processed, regardless of outcome.';
+COMMENT ON COLUMN jobq.schedules.last_job_id IS 'ID of the most recently enqueued job.';
 COMMENT ON COLUMN jobq.schedules.last_job_state IS
-'The state of that job, as in schedule_runs.';
-COMMENT ON COLUMN jobq.schedules.last_job_error IS 'The error of which that job has died.';
+'State of the most recent job, as in the schedule_runs view.';
+COMMENT ON COLUMN jobq.schedules.last_job_error IS 'Error message if the most recent job died.';
 COMMENT ON COLUMN jobq.schedules.last_outcome IS
-'`enqueued`, `skipped`, `missed` or `failed`, as in the view schedule_runs.';
+'`enqueued`, `skipped`, `missed` or `failed`, as in the schedule_runs view.';
 COMMENT ON COLUMN jobq.schedules.last_error IS
-'Why the schedule could not enqueue its job. NULL after it has succeeded again.';
-COMMENT ON COLUMN jobq.schedules.next_run_at IS 'When the schedule enqueues its next job.';
+'Why the schedule failed to enqueue a job. Cleared by the next success.';
+COMMENT ON COLUMN jobq.schedules.next_run_at IS 'When the next job will be enqueued.';
 
 CREATE VIEW jobq.schedule_runs WITH (security_barrier) AS
 SELECT r.schedule, r.instant AS scheduled_at, r.outcome, r.job_id, r.at, r.detail,
@@ -168,23 +166,22 @@ SELECT r.schedule, r.instant AS scheduled_at, r.outcome, r.job_id, r.at, r.detai
 FROM jobq_internal.schedule_run r
 	JOIN jobq_internal.schedule s ON s.name = r.schedule
 WHERE jobq_internal.may_read(s.queue_id);
-COMMENT ON VIEW jobq.schedule_runs IS
-'Shows the latest 100 times of each schedule, and what happened at each of them.';
-COMMENT ON COLUMN jobq.schedule_runs.scheduled_at IS 'When the time was due.';
-COMMENT ON COLUMN jobq.schedule_runs.at IS 'When the scheduler processed it.';
+COMMENT ON VIEW jobq.schedule_runs IS 'Lists each schedule''s latest 100 runs and their outcomes.';
+COMMENT ON COLUMN jobq.schedule_runs.scheduled_at IS 'When the run was due.';
+COMMENT ON COLUMN jobq.schedule_runs.at IS 'When the run was processed.';
 COMMENT ON COLUMN jobq.schedule_runs.outcome IS
-'- enqueued: The schedule has enqueued the job job_id.
-- skipped: An earlier job was not finished.
-- missed: jobq was not running, and the setting `missed` does not ask for this job.
-- failed: The job could not be enqueued.
-- paused, resumed: A role has called pause_schedule() or resume_schedule().';
+'- enqueued: A job was enqueued as job_id.
+- skipped: An earlier job was still unfinished.
+- missed: jobq was not running, and the `missed` policy dropped this run.
+- failed: Enqueueing the job failed.
+- paused, resumed: Someone called pause_schedule() or resume_schedule().';
 COMMENT ON COLUMN jobq.schedule_runs.job_state IS
-'The state of the job, as in the view jobs, or deleted if it was deleted before its end. It stays
-when the job has left the history or the dead letters. NULL if there is no job.';
-COMMENT ON COLUMN jobq.schedule_runs.job_error IS 'The error of which the job has died.';
+'The job''s state as in the jobs view, or `deleted` if it was deleted before finishing. It remains
+available after the job''s retention period. NULL if the run has no job.';
+COMMENT ON COLUMN jobq.schedule_runs.job_error IS 'Error message if the job died.';
 COMMENT ON COLUMN jobq.schedule_runs.detail IS
-'If failed, the error. If skipped, the job that was not finished. If missed, since when all times
-were missed. If a user has paused, resumed or run the schedule, the role of that user.';
+'The error for a failed run, the unfinished job for a skipped run, or the start of the gap for
+missed runs. For a manual pause, resume or run, the role that made the call.';
 
 -- A run that was missed, or whose job has died or expired, counts until a later job has completed.
 -- A run by hand or a redrive makes up for it at once. A later job that was cancelled or deleted
@@ -223,5 +220,5 @@ FROM jobq_internal.schedule s
 		LIMIT 1) p
 WHERE s.enabled OR s.paused AND s.declared_enabled;
 COMMENT ON VIEW jobq_internal.schedule_problem IS
-'One row per schedule that is paused, or of which a run has not happened or not succeeded, for
-problems() and the metrics.';
+'Schedules that are paused, or whose run failed or did not happen. Used by problems() and the
+metrics.';

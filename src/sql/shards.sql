@@ -37,15 +37,15 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION jobq.set_shard IS
-'Makes this database the shard with the given `number`, 0 .. 255. The ids of its jobs say so from
-then on. Call it once, before the first job or group. Only a superuser can do this.
+'Assigns this database a shard `number` from 0 to 255, which is encoded in its job IDs from then on.
+Call it once, before creating any job or group. Requires a superuser.
 
-Errors: 55000 if the database has had jobs as another shard, 22023 if `number` is out of range or
-NULL.';
+Errors: 55000 if the database has had jobs under a different shard number; 22023 if `number` is NULL
+or out of range.';
 
 CREATE FUNCTION jobq._enqueue_relayed(key text, queue text, payload jsonb, options jsonb)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue_relayed';
 COMMENT ON FUNCTION jobq._enqueue_relayed IS
-'Internal: enqueues a job that a relay brings from another database. key names the job there, and a
-role that repeats its call within three days gets the same id again. options is as in _enqueue_json,
-without after and batch.';
+'Internal: enqueues a job relayed from another database. key identifies the source job, and
+repeating the call as the same role within three days returns the same ID. options is as for
+_enqueue_json(), excluding after and batch.';

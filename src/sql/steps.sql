@@ -4,125 +4,134 @@ CREATE FUNCTION jobq.step(job_id bigint, token bigint, name text, result jsonb D
 	on_conflict text DEFAULT 'keep')
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_step';
 COMMENT ON FUNCTION jobq.step IS
-'Stores that a step of a running job is done, with its result. If the job runs again, dequeue()
-returns the results of all its steps in the column `steps`, so that the job resumes after them.
+'Saves a completed workflow step and its result. If the job runs again, dequeue() returns the saved
+results in `steps`, so that the handler can skip that work. Database writes in the same transaction
+as step() take effect exactly once.
 
-If you call step() in the transaction that writes the effects of the step, they happen exactly once.
+Returns true if this call stored the result.
 
 Arguments:
-- name: 1 .. 256 bytes; a job can have 1,000 steps
-- result: what later steps need; all results of a job may be 16 times as large as max_payload_bytes,
-  and have at most 128 MB
-- on_conflict: if the job has a step of this name: `keep` leaves it as it is, `replace` gives it the
-  new result, `error` raises 42710
+- name: Step name, 1 to 256 bytes. A job can have up to 1,000 steps.
+- result: Value that later steps need. A job''s step results can total 16 times max_payload_bytes,
+  up to 128 MB.
+- on_conflict: What to do if the step exists. `keep` leaves it unchanged, `replace` overwrites its
+  result, and `error` raises 42710.
 
-It returns true if this call has stored the result.
+Saving a step with a new name restores the job''s attempts and resets its backoff. Steps survive
+failed attempts, expired leases and releases, and dead jobs keep them too. Once the job finishes,
+the history retains step names and times, but not results.
 
-- A step with a new name gives the job its used attempts back, and its backoff starts again.
-- Steps stay when an attempt fails, when the lease expires, and when the job is released or dead.
-- When the job ends, its history keeps the names and times of the steps, but not the results.
-
-Errors: JQ001 if the lease is lost, JQ003 if the job has 1,000 steps, JQ004 if the results are too
-large, 42710 as above.';
+Errors: JQ001 if the lease was lost; JQ003 if the job already has 1,000 steps; JQ004 if the results
+are too large; 42710 as described above.';
 
 CREATE FUNCTION jobq.suspend(job_id bigint, token bigint, name text, timeout interval DEFAULT NULL,
 	run_at timestamptz DEFAULT NULL, any_of text[] DEFAULT NULL)
 	RETURNS TABLE (status text, payload jsonb)
 	LANGUAGE C ROWS 1 AS 'MODULE_PATHNAME', 'jobq_suspend';
 COMMENT ON FUNCTION jobq.suspend IS
-'Lets a running job wait for a message, without a worker. It ends the lease until a client calls
-signal() for the job with the same `name`, or until the time is over. Then the job runs again, with
-its steps. The attempt is not counted.
+'Suspends a running job until a signal arrives or a timer fires. The job gives up its lease without
+using an attempt, and later runs again with its saved steps. To wake it, call signal() with the same
+`name`.
 
 Arguments:
-- name: the name of the wait, and without any_of also that of its signal, 1 .. 256 bytes
-- timeout, run_at: how long it waits, or until when; both NULL: without end. The first call for a
-  name decides
-- any_of: 1 .. 16 names: the job waits for the first of these signals, and `name` is only that of
-  the wait. `payload` is then `{"name": .., "payload": ..}`
+- name: Identifies this wait and, unless you use any_of, the signal to wait for, 1 to 256 bytes.
+- timeout, run_at: How long to wait, or until when. Only the first call with this name sets the
+  deadline. Default: wait indefinitely.
+- any_of: Waits for the first of 1 to 16 signal names. The returned `payload` is then
+  `{"name": ..., "payload": ...}`.
 
 Status:
-- suspended: the lease has ended: stop working on the job
-- signal: the wait has taken the oldest unread signal, with this `payload`: continue with this lease
-- timeout: the time is over: continue with this lease. A later signal is kept for another wait
-- cancelled: the job was outdated by cancel() or `replace`, and has ended now: stop
+- suspended: The lease was released. Stop working on the job.
+- signal: The oldest unread signal was consumed and is returned in `payload`. Continue with the same
+  lease.
+- timeout: The deadline has passed. Continue with the same lease. A signal that arrives later is
+  saved for another wait.
+- cancelled: The job was cancelled or replaced, and is now finished. Stop working on it.
 
-- Each later call with the same name gets the same answer, so give each wait of a loop a name of its
-  own.
-- If the job belongs to an ordered group, the group waits, too. With `on_retry => ''pass''`, its
-  next jobs run meanwhile.
-- run_now() runs the job before its time. It then asks again, and is suspended until the same time.
-- expires_in also ends a job that is suspended.
-- If another transaction is just sending a signal to the job, the call waits for it. But if its own
-  transaction has written something, such as a step, that could deadlock. Then the signal counts as
-  not yet sent, and `suspended` means that the job is delayed for 100 ms, and then asks again.
+Once a wait is resolved, calls with the same name return the same answer, so use a different name
+for each loop iteration.
 
-Errors: those of release(); JQ003 above 2,000 waits; 22023 if an argument is not valid. Above READ
-COMMITTED, 40001 if another transaction sends a signal at the same time.';
+A suspended job holds up its FIFO group unless on_retry is `pass`, and can still expire through
+expires_in. If run_now() wakes it early, it suspends again with the original deadline.
+
+If another transaction is signaling the job, the call waits for it, unless your transaction has
+already written something, such as a step. To avoid a deadlock, the signal is then treated as not
+yet sent, and `suspended` means that the job will run and check again in 100 ms.
+
+Errors: JQ003 beyond 2,000 waits; 22023 if an argument is invalid; 40001 above READ COMMITTED if a
+signal is sent concurrently; any error from release().';
 
 CREATE FUNCTION jobq.signal(job_id bigint, name text, payload jsonb DEFAULT NULL,
 	unique_key text DEFAULT NULL)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_signal';
 COMMENT ON FUNCTION jobq.signal IS
-'Appends a message to the signals of a job. Each signal answers one wait of suspend(), as rule 21
-says. Give a unique_key of 1 .. 256 bytes if the call may be repeated, as by a webhook or after a
-lost connection.
+'Sends a signal to a job. Each signal resolves one suspend() wait. If the call might be repeated,
+for example by a webhook or after a lost connection, pass a unique_key (1 to 256 bytes) to
+deduplicate it.
 
 Result:
-- woken: the job was suspended until a signal of this name, and runs again
-- kept: the job does not wait for it now, and keeps it until it does
-- duplicate: the job has a signal with this name and unique_key, read or not
-- not_found: there is no such live job or dead letter, or you may not cancel it
+- woken: The job was waiting for this signal and will resume.
+- kept: The signal is saved until the job waits for it.
+- duplicate: The job already received a signal with this name and unique_key, whether or not it has
+  read it.
+- not_found: No unfinished or dead job has this ID, or you lack permission.
 
-A sender that does not know the id of the job uses its unique key, with find_job(). The roles that
-may cancel a job may also send it signals: a role with `manage`, and the role that has enqueued the
-job.
+As with cancel(), you need `manage` on the queue or must be the role that enqueued the job. If you
+know only the job''s unique key, use find_job().
 
-A signal is part of your transaction. Until it ends, other signals and new waits of the job wait.
+Signals are transactional. Until you commit or roll back, other signals and new waits for the same
+job are blocked.
 
-Errors: JQ003 above 1,000 signals; JQ004 if `payload` is too large. Above READ COMMITTED, 40001 if
-another transaction signals or suspends the job at the same time.';
+Errors: JQ003 beyond 1,000 signals; JQ004 if `payload` is too large; 40001 above READ COMMITTED if
+another transaction signals or suspends the job concurrently.';
 
 CREATE FUNCTION jobq.spawn(job_id bigint, token bigint, step text, jobs jsonb)
 	RETURNS bigint[] LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_spawn';
 COMMENT ON FUNCTION jobq.spawn IS
-'Enqueues children of a running job, stores their ids as a step, and returns the ids. If the job has
-this step already, it only returns the ids. So no retry or crash enqueues a child twice.
+'Enqueues child jobs for a running job and returns their IDs. The IDs are saved as a step, so after
+a retry or crash the call returns the same IDs without enqueueing anything twice.
 
-`jobs` is a JSON array of up to 10,000 objects. Their keys are arguments of enqueue(), such as
-`queue`, `payload`, `name`, group_key and `delay`. Without `queue`, the child is in the queue of the
-job. A child cannot have `after`, after_dead or `batch`.
+`jobs` is a JSON array of up to 10,000 objects whose keys are enqueue() arguments, such as `queue`,
+`payload`, `name`, group_key and `delay`. `queue` defaults to the parent''s queue. `after`,
+after_dead and `batch` are not allowed, and on_conflict cannot be `skip` or `replace`.
 
-If another child of the job has the unique_key of an element, spawn() returns the id of that child,
-unless on_conflict is `error`. It cannot be `skip` or `replace`. If any other job has the key, the
-call raises 42710, as enqueue() does for a member of a batch. It does not wait for keys: if
-another transaction has locked one, it raises 55P03, and you can try again.
+If a sibling already has an element''s unique_key, that sibling''s ID is returned, unless
+on_conflict is `error`.
 
-The children are the members of a batch that has the id of the job. So batch() counts them,
-members() lists them, and cancel() of the job reaches them.
+The children form a batch whose ID is the parent''s job ID, so you can count them with batch() and
+list them with members(). Calling cancel() on the parent cancels them too.
 
-Errors: those of step() and of enqueue(); 22023 if an element is no object or has another key; 42710
-if the job has a step of this name that is no list of ids.';
+Errors:
+- 22023 if an element is not an object or has an unsupported key.
+- 42710 if a job other than a sibling has the unique key, or if a step with this name exists and is
+  not a list of IDs.
+- 55P03 if another transaction has locked a unique key. The call does not wait, so try again.
+- Any error from step() or enqueue().';
 
 CREATE FUNCTION jobq.await(job_id bigint, token bigint, job_ids bigint[])
 	RETURNS TABLE (status text, job_id bigint, state text, result jsonb, error text)
 	LANGUAGE C ROWS 10 AS 'MODULE_PATHNAME', 'jobq_await';
 COMMENT ON FUNCTION jobq.await IS
-'Lets a running job wait for other jobs, usually for its children. It ends the lease until all of
-them have ended in any way. Then the job runs again, with its steps. The attempt is not counted.
+'Suspends a running job until other jobs, usually its children, have all finished with any outcome.
+The job gives up its lease without using an attempt, and later runs again with its saved steps.
 
 Status:
-- suspended: the only row. The lease has ended: stop working on the job
-- ended: one row for each element of job_ids, in their order: continue with this lease
-- cancelled: the only row. The job was outdated by cancel() or `replace`, and has ended now: stop
+- suspended: Returned as a single row. The lease was released, so stop working on the job.
+- ended: Returned for each element of job_ids, in order. Continue with the same lease.
+- cancelled: Returned as a single row. The job was cancelled or replaced and is now finished, so
+  stop working on it.
 
-`state` is `completed` with the `result`, `dead` with the `error`, `cancelled`, `expired` or
-`deleted`. It is `unknown` for a job that is no child and was no longer kept at the first call. The
-results are kept as long as the job that has waited.
+Each awaited job''s `state` is `completed` (with `result`), `dead` (with `error`), `cancelled`,
+`expired` or `deleted`. It is `unknown` if the job is not a child and had already left the history
+at the first call. Results are retained as long as the awaiting job.
 
-Errors: those of release(); 22004 if an id is NULL; 22023 if there was never such a job, or if it
-waits for this one; 42704 if its enqueue has not committed; 42501 if you may not read it; 0A000 if
-the job belongs to an ordered group and on_retry is `hold`.';
+Errors:
+- 22004 if an ID is NULL.
+- 22023 if an awaited job never existed or is itself waiting for this job.
+- 42704 if an awaited job has not been committed yet.
+- 42501 if you cannot read an awaited job.
+- 0A000 if this job is in a FIFO group and on_retry is `hold`.
+- Any error from release().';
 
 CREATE VIEW jobq.steps WITH (security_barrier) AS
 SELECT s.job_id, q.name AS queue, s.name, s.at, s.value AS result
@@ -131,9 +140,8 @@ FROM jobq_internal.step s
 	LEFT JOIN jobq_internal.queue q ON q.id = j.queue_id
 WHERE s.kind = 's' AND jobq_internal.may_read(j.queue_id, j.enqueued_by);
 COMMENT ON VIEW jobq.steps IS
-'Shows the finished steps of live jobs, with the `name` and the `result` that were passed to
-step().';
-COMMENT ON COLUMN jobq.steps.at IS 'When the result was stored.';
+'Lists the saved steps of unfinished jobs, with the `name` and `result` passed to step().';
+COMMENT ON COLUMN jobq.steps.at IS 'When the result was saved.';
 
 CREATE VIEW jobq.signals WITH (security_barrier) AS
 SELECT s.job_id, q.name AS queue, s.name, s.status, s.at, s.until AS timeout_at, s.payload,
@@ -161,18 +169,18 @@ FROM (
 	LEFT JOIN jobq_internal.queue q ON q.id = j.queue_id
 WHERE jobq_internal.may_read(j.queue_id, j.enqueued_by);
 COMMENT ON VIEW jobq.signals IS
-'Shows one row for each signal that a live job or a dead letter has received, and one for each name
-of a wait for which no signal has come. `name` is as passed to suspend() or signal(). `payload` and
-unique_key are what signal() has sent.';
+'Lists the signals received by unfinished and dead jobs, plus a row for each awaited name whose
+signal has not arrived. `name` is the name passed to suspend() or signal(). `payload` and unique_key
+come from signal().';
 COMMENT ON COLUMN jobq.signals.status IS
-'- waiting: The job has asked for the signal.
-- signal: The signal has come.
-- timeout: The wait is over without it.';
+'- waiting: The job is waiting for the signal.
+- signal: The signal has arrived.
+- timeout: The wait finished without this signal.';
 COMMENT ON COLUMN jobq.signals.at IS 'When the status last changed.';
 COMMENT ON COLUMN jobq.signals.timeout_at IS
-'When the wait ends without a signal. NULL if it has no timeout, and for a signal that has come.';
+'When the wait times out. NULL if there is no timeout or the signal has arrived.';
 COMMENT ON COLUMN jobq.signals.wait IS
-'The name of the wait. For a signal that has come, NULL until a wait has read it.';
+'Name of the suspend() wait. NULL for a signal that has not been consumed yet.';
 
 -- The steps and waits of a job are rows of jobq_internal.step. When it ends, they move into its
 -- dead letter or into the history (store_steps_take). No row says when a run began that ended in a
@@ -255,20 +263,20 @@ SELECT * FROM (
 ORDER BY t.attempt, t.kind <> 'attempt', t.started, t.ended;
 END;
 COMMENT ON FUNCTION jobq_internal.timeline_rows IS
-'Internal: reads the timeline of a job, for _timeline().';
+'Internal: reads a job''s timeline for _timeline().';
 
 CREATE FUNCTION jobq._timeline(job_id bigint)
 	RETURNS TABLE (kind text, name text, attempt int, started_at timestamptz,
 		finished_at timestamptz, state text, worker text, error text, result jsonb)
 	LANGUAGE C STABLE ROWS 10 AS 'MODULE_PATHNAME', 'jobq_timeline';
 COMMENT ON FUNCTION jobq._timeline IS
-'Internal: returns what a job has done and when, also after it has ended: each attempt, followed by
-its steps and its waits for signals. No row means that the job has not started, or is not known.
-- kind: attempt, step, wait, or signal for one that no wait has read
-- name: of the step, the wait or the signal
-- started_at, finished_at: a step begins with its run, or when the step before it ends. finished_at
-  is NULL while an attempt or a wait lasts
-- state: of an attempt, failed or the state of the job; of a step, completed; of a wait, as the
-  status in the view signals; of a signal, kept
-- worker, error: of an attempt
-- result: of a step, or the payload of a signal. The history does not keep them';
+'Internal: returns a job''s timeline, even after it finishes: each attempt, followed by its steps
+and signal waits. Returns no rows if the job is unknown or has not started.
+- kind: attempt, step, wait, or signal for an unread signal.
+- name: Step, wait or signal name.
+- started_at, finished_at: A step starts when its run starts or the previous step finishes.
+  finished_at is NULL for an attempt or wait in progress.
+- state: For an attempt, failed or the job''s state. For a step, completed. For a wait, its status
+  in the signals view. For a signal, kept.
+- worker, error: Set for attempts.
+- result: Step result or signal payload. Not retained in the history.';

@@ -18,11 +18,10 @@ EXCEPTION WHEN dependent_objects_still_exist THEN
 END
 $do$;
 CREATE SCHEMA jobq;
-COMMENT ON SCHEMA jobq IS 'The functions and views of the job queue.';
+COMMENT ON SCHEMA jobq IS 'Public functions and views of the jobq job queue.';
 CREATE SCHEMA jobq_internal;
 COMMENT ON SCHEMA jobq_internal IS
-'The tables of the job queue, and the views and functions that only jobq itself uses. Any version
-may change them.';
+'jobq''s tables and private views and functions. They can change in any release.';
 
 -- The tables. The table that contains the ticket of a job determines the state of the job: ready,
 -- delayed, or lease for an active job. The row in jobq_internal.job stays the same.
@@ -32,22 +31,22 @@ may change them.';
 CREATE FUNCTION jobq._error_kind(error text)
 	RETURNS text LANGUAGE C IMMUTABLE AS 'MODULE_PATHNAME', 'jobq_error_kind';
 COMMENT ON FUNCTION jobq._error_kind IS
-'Internal: returns what the errors of many jobs have in common: the first line, with a question mark
-in place of each word that has a digit or an @. The code of an error stays, as in HTTP 503.';
+'Internal: normalizes an error message for grouping. Returns the first line, replacing each word
+that contains a digit or @ with a question mark. Error codes such as HTTP 503 are preserved.';
 
 -- The tables refer to roles by this type (src/base/role_ref.c). Statements use a value as its text.
 -- The cast to bytea lends it the operators that indexes and logical replication need.
 CREATE TYPE jobq_internal.role;
 CREATE FUNCTION jobq_internal.role_in(cstring)
 	RETURNS jobq_internal.role LANGUAGE C STABLE STRICT AS 'MODULE_PATHNAME', 'jobq_role_in';
-COMMENT ON FUNCTION jobq_internal.role_in IS 'Internal: the input function of the type role.';
+COMMENT ON FUNCTION jobq_internal.role_in IS 'Internal: input function for the role type.';
 CREATE FUNCTION jobq_internal.role_out(jobq_internal.role)
 	RETURNS cstring LANGUAGE C STABLE STRICT AS 'MODULE_PATHNAME', 'jobq_role_out';
-COMMENT ON FUNCTION jobq_internal.role_out IS 'Internal: the output function of the type role.';
+COMMENT ON FUNCTION jobq_internal.role_out IS 'Internal: output function for the role type.';
 CREATE TYPE jobq_internal.role (INPUT = jobq_internal.role_in, OUTPUT = jobq_internal.role_out,
 	LIKE = bytea);
 COMMENT ON TYPE jobq_internal.role IS
-'A role, which may be renamed. Like regrole, but also accepts the name of a role that is missing.';
+'A role reference that survives renaming. Unlike regrole, it accepts roles that do not exist.';
 CREATE CAST (jobq_internal.role AS text) WITH INOUT AS IMPLICIT;
 CREATE CAST (text AS jobq_internal.role) WITH INOUT AS ASSIGNMENT;
 CREATE CAST (jobq_internal.role AS bytea) WITHOUT FUNCTION AS IMPLICIT;
@@ -90,8 +89,8 @@ CREATE TABLE jobq_internal.queue (
 	group_concurrency   int
 );
 COMMENT ON TABLE jobq_internal.queue IS
-'One row per queue, with its settings. To change them, use alter_queue(). After any change,
-all sessions read them again.';
+'Queues and their settings. Change them with alter_queue(). All sessions reload them after a
+change.';
 
 CREATE TABLE jobq_internal.pause (
 	queue_id  int NOT NULL,
@@ -102,8 +101,7 @@ CREATE TABLE jobq_internal.pause (
 	PRIMARY KEY (queue_id, group_key)
 );
 COMMENT ON TABLE jobq_internal.pause IS
-'One row per paused queue or group: who has paused it, when and why. For a queue, group_key is
-empty.';
+'Who paused each queue or group, when and why. group_key is empty for a queue.';
 
 CREATE TABLE jobq_internal.queue_acl (
 	queue_id   int NOT NULL,
@@ -113,8 +111,8 @@ CREATE TABLE jobq_internal.queue_acl (
 	PRIMARY KEY (queue_id, role)
 );
 COMMENT ON TABLE jobq_internal.queue_acl IS
-'One row per queue and role that grant_queue() was called for. The role public stands for all roles.
-Rows of roles that do not exist have no effect.';
+'Privileges from grant_queue(), per queue and role. public means all roles. Rows for nonexistent
+roles are ignored.';
 
 -- Job ids and the numbers of tickets come in blocks. A value of this sequence stands for the 256
 -- numbers from value * 256 on.
@@ -158,22 +156,28 @@ CREATE INDEX job_expires ON jobq_internal.job (expires, id) WHERE expires IS NOT
 CREATE INDEX job_leaving ON jobq_internal.job (queue_id, unique_key)
 	WHERE unique_key IS NOT NULL AND outdated;
 COMMENT ON TABLE jobq_internal.job IS
-'One row per live job. enqueue writes it, and it is deleted when the job ends. outdated: the job
-has a unique key, and is active but must not start again. cancel_requested: cancel() was called for
-the active job, and its lease does not show it. awaited: the job has called await(). In these three,
-NULL means false. left_token: the job is not active in a lease with this token or a smaller one.
-after_dead: NULL if the job has never waited for others; otherwise what
-happens if a dependency ends without completing: w wait, c cancel, r run. run_at: the earliest start
-of a job that is pending, or has the column returned. enqueued_by: the role that has enqueued the
-job, if it does not manage the queue. group_lease: how long a lease on its group lasts that begins
-with this job. batch: the batch of which the job is a member. returned: the worker that has released
-the job, and why, if it said so. This is out of date if the ticket of the job has another time than
-run_at. crashes: how often the job has crashed in a row. free_attempts: how many attempts have
-crashed, or came before its latest new step. In both, NULL means 0. replaces: it was enqueued with
-on_conflict replace, which a relay passes on. cost: what each attempt pays to the rates; NULL means
-1. max_attempts, timeout: NULL means that of the queue. dependent: true if it was enqueued with
-after or by open_batch, else NULL. no_handler: the worker in returned had no handler for the job.
-was_dead: true if it has been a dead letter, else NULL.';
+'Unfinished jobs. A row is inserted by enqueue() and deleted when the job finishes. In the flags and
+counters below, NULL means false or 0.
+- outdated: The job is active and has a unique key, but must not start again.
+- cancel_requested: The active job was cancelled, and its lease does not record that.
+- awaited: The job has called await().
+- left_token: The job is no longer active in any lease with this token or a lower one.
+- after_dead: Action when a dependency finishes without completing: w wait, c cancel, r run. NULL if
+  the job never waited for others.
+- run_at: Earliest start, for a pending job or one with `returned` set.
+- enqueued_by: Role that enqueued the job, unless it manages the queue.
+- group_lease: Duration of a group lease that starts with this job.
+- batch: Batch that the job belongs to.
+- returned: Worker that released the job and its reason, if given. Stale if the time on the job''s
+  ticket differs from run_at.
+- no_handler: That worker had no handler for the job.
+- crashes: Consecutive crashes.
+- free_attempts: Attempts that crashed or preceded the latest new step.
+- replaces: Enqueued with on_conflict replace, which a relay forwards.
+- cost: Rate limit cost per attempt. NULL means 1.
+- max_attempts, timeout: NULL means the queue''s setting.
+- dependent: Enqueued with `after` or by open_batch().
+- was_dead: The job has been dead before.';
 
 CREATE TABLE jobq_internal.ready (
 	seq            bigint NOT NULL,
@@ -194,12 +198,14 @@ CREATE INDEX ready_job ON jobq_internal.ready (job_id) WHERE lane <> 1;
 -- Tickets have no key. Without this, a logical subscriber would keep each ticket for ever.
 ALTER TABLE jobq_internal.ready REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.ready IS
-'One row per ticket that workers can take, of a job or of a group. lane: 0 returned jobs, 1 new
-jobs, 2 groups, 3 groups with a long backlog, 4 suspects, 5 groups that begin with a suspect. The
-seq of a new job is its id. All other tickets get a new seq from the same numbers. The ticket of a
-group has the id of the group in job_id and in group_id. It has a negative seq while the group has
-turns left because of its weight. leases: how many leases a parallel group has had; NULL means 0.
-bytes: the payload and the headers of a small new job are not larger, as text.';
+'Tickets available for dequeuing. A ticket is the queue entry for one job or one group.
+- lane: 0 requeued jobs, 1 new jobs, 2 groups, 3 groups with a long backlog, 4 suspected poison
+  jobs, 5 groups headed by such a job.
+- seq: The job ID for a new job, and otherwise a fresh number from the same sequence. Negative while
+  a weighted group has turns left.
+- job_id, group_id: Both hold the group ID in a group''s ticket.
+- leases: Number of leases a parallel group has had. NULL means 0.
+- bytes: For a small new job, an upper bound on the text size of its payload and headers.';
 
 CREATE TABLE jobq_internal.delayed (
 	visible_at     timestamptz NOT NULL,
@@ -217,14 +223,18 @@ CREATE INDEX delayed_due ON jobq_internal.delayed (queue_id, visible_at, job_id)
 CREATE INDEX delayed_job ON jobq_internal.delayed (job_id);
 ALTER TABLE jobq_internal.delayed REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.delayed IS
-'One row per ticket that workers cannot take before visible_at. It belongs to a delayed job, to a
-job that waits for its next attempt, or to a group that waits (job_id and group_id are then the id
-of the group). infinity: the job is pending. group_id 0: the job joins the backlog of its group when
-it is due. suspended: the job waits for a signal, and visible_at is the end of this wait, or the
-year 9999 if it has none. With infinity, the job has called await(). NULL means false. leases: as in
-jobq_internal.ready. A row with a group_id and another job_id is no ticket, but a receipt: so many
-leases of this parallel group have ended. A receipt without leases only has the scheduler look at
-the group. The highest group_id stands for all groups of the queue.';
+'Tickets that become available at visible_at: delayed jobs, jobs awaiting a retry, and waiting
+groups.
+- visible_at: infinity for a pending job.
+- job_id, group_id: Both hold the group ID in a group''s ticket. group_id 0 marks a job that joins
+  its group''s backlog when due.
+- suspended: The job is waiting for a signal until visible_at (the year 9999 if there is no
+  timeout), or is in await() if visible_at is infinity. NULL means false.
+- leases: As in jobq_internal.ready.
+
+A row with a group ID and a different job_id is a receipt instead of a ticket. It records that
+`leases` leases of a parallel group have finished. Without `leases`, it only asks the scheduler to
+check the group. The highest group_id means all groups in the queue.';
 
 CREATE TABLE jobq_internal.lease (
 	token         bigint NOT NULL,
@@ -254,16 +264,19 @@ ALTER TABLE jobq_internal.lease ADD PRIMARY KEY USING INDEX lease_pkey;
 CREATE INDEX lease_until ON jobq_internal.lease (lease_until);
 CREATE INDEX lease_holder ON jobq_internal.lease (holder, lease_until) WHERE holder IS NOT NULL;
 COMMENT ON TABLE jobq_internal.lease IS
-'One row per lease, on up to 64 jobs of one dequeue call, or on the next jobs of one group in the
-order of group_seqs. A job in job_ids is active as long as its row in jobq_internal.job exists, and
-has no left_token that is as great as the token. Bit n of cancel is set if cancel() was called for
-the n-th job, and that has no unique key. return_seq: the seq with which the ticket of the group
-returns; NULL: a new one. length: how long a lease on a group lasts from an extend on, in
-microseconds. For other jobs, how long the lease lasted when its worker last extended it. NULL: as
-the queue sets it. draining: the worker must release the group. drain_told: extend() has told the
-worker so; NULL means no. extended_late: the lease was extended up to its deadline in the second
-half of its time, so its end is a timeout and not a crash. The lease of a suspect has only this job,
-with its crashes, and in holder a hash of the worker and its role.';
+'Leases. Each covers up to 64 jobs from one dequeue call, or a group''s next jobs in group_seqs
+order. A job in job_ids is active while its jobq_internal.job row exists with no left_token at or
+above the lease''s token.
+- cancel: Bit n is set if the nth job was cancelled and has no unique key.
+- return_seq: The seq for the group''s ticket when it is requeued. NULL means a new seq.
+- length: In microseconds, how long an extension lasts for a group lease, or the duration at the
+  last extension for other leases. NULL means the queue''s setting.
+- draining: The worker must release the group.
+- drain_told: extend() has passed that request on. NULL means false.
+- extended_late: The lease was extended to its deadline during its second half, so expiry counts as
+  a timeout rather than a crash.
+- crashes, holder: For a suspected poison job, which is leased alone, its crash count and a hash of
+  the worker name and role.';
 
 CREATE TABLE jobq_internal.unique_window (
 	queue_id   int NOT NULL,
@@ -277,8 +290,8 @@ CREATE UNIQUE INDEX unique_window_pkey
 ALTER TABLE jobq_internal.unique_window ADD PRIMARY KEY USING INDEX unique_window_pkey;
 CREATE INDEX unique_window_until ON jobq_internal.unique_window (until);
 COMMENT ON TABLE jobq_internal.unique_window IS
-'One row per reservation of a unique key by unique_for. A key has at most two: one that has begun,
-and one that begins at its end.';
+'Unique key reservations made by unique_for. A key has at most two: the current reservation and the
+one that follows it.';
 
 -- Jobs that wait for other jobs. The ticket of such a job is in jobq_internal.delayed, due at
 -- infinity, until no dependency keeps it pending.
@@ -295,12 +308,12 @@ CREATE INDEX dependency_on ON jobq_internal.dependency (on_job, job_id);
 ALTER TABLE jobq_internal.dependency
 	ALTER job_id SET (n_distinct = -0.1), ALTER on_job SET (n_distinct = -0.1);
 COMMENT ON TABLE jobq_internal.dependency IS
-'One row per job (job_id) and dependency (on_job). The row of an open batch on itself keeps its
-callback pending. A row is deleted when its dependency completes. ended is set if the dependency
-ended in another way: d dead, x cancelled, e expired, r deleted. Upper case: the job stays
-pending, because the dependency may be redriven. Lower case: it does not wait for it any more. since
-is a number from the ids of jobs that says how old the row is, if job_id does not: see
-jobq_internal.outcome.';
+'Outstanding dependencies of job_id on on_job. A row is deleted when on_job completes. An open batch
+depends on itself, which keeps its callback pending.
+- ended: Any other outcome: d dead, x cancelled, e expired, r deleted. Uppercase means that the job
+  stays pending in case of a redrive, and lowercase that it has stopped waiting.
+- since: A number from the job ID sequence that dates the row when job_id does not. See
+  jobq_internal.outcome.';
 
 -- A commit resolves a limited number of dependents, and leaves the rest to the scheduler.
 CREATE TABLE jobq_internal.unresolved (
@@ -313,12 +326,13 @@ CREATE TABLE jobq_internal.unresolved (
 CREATE INDEX unresolved_seq ON jobq_internal.unresolved (cancels, seq);
 ALTER TABLE jobq_internal.unresolved REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.unresolved IS
-'One row per job whose rows in jobq_internal.dependency may be out of date. The scheduler takes them
-in the order of seq. With from_job, the job may have ended, and its dependents from this id on do
-not know that yet. Without it, the job itself is a dependent, and may have nothing left to wait for.
-With cancels, the scheduler has yet to cancel the members of the job from the id from_job on, or
-without from_job the job itself. since is then the seq of the first row of this cancellation.
-A row that has since without cancels is about a cancelled batch that may have got more members.';
+'The scheduler''s work list of jobs whose dependency rows may be stale, processed in seq order.
+- from_job: If set, the job may have finished, and dependents from this ID onward have not been
+  updated. If NULL, the job is itself a dependent that may be done waiting.
+- cancels: The job''s members from from_job onward still need cancelling, or the job itself does if
+  from_job is NULL.
+- since: With cancels, the seq of the cancellation''s first row. Otherwise it marks a cancelled
+  batch that may have gained members.';
 
 -- A row of jobq_internal.dependency is deleted as soon as possible, because commits search these
 -- rows. What a dependent learns about its dependencies comes from the next two tables. No commit
@@ -339,11 +353,11 @@ CREATE INDEX member_check_at ON jobq_internal.member (check_at);
 ALTER TABLE jobq_internal.member
 	ALTER batch SET (n_distinct = -0.1), ALTER job_id SET (n_distinct = -0.1);
 COMMENT ON TABLE jobq_internal.member IS
-'One row per member of a batch. With in_after, the job is no member, but the job batch was enqueued
-after it or has awaited it. child is true if the job has its content from spawn(), and unknown if
-it was no longer kept when it was named. A row is kept while the job batch is live, a dead letter or
-in the history. That of a member is also kept while the job batch is a member itself, so that a
-cancellation reaches it.';
+'Batch membership. A row is kept while the job in `batch` is unfinished, dead or in the history. A
+member''s row is also kept while that job is itself a member, so that cancellation can cascade.
+- in_after: Not a true member. The job in `batch` depends on this job or has awaited it.
+- child: The job''s content came from spawn().
+- unknown: The job had already left the history when it was referenced.';
 
 CREATE TABLE jobq_internal.outcome (
 	job_id      bigint NOT NULL,
@@ -361,15 +375,18 @@ CREATE INDEX outcome_job ON jobq_internal.outcome (job_id);
 CREATE INDEX outcome_check_at ON jobq_internal.outcome (check_at);
 ALTER TABLE jobq_internal.outcome REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.outcome IS
-'How a job has ended, for an hour, and then while jobq_internal.member or jobq_internal.schedule_run
-names it. check_at is -infinity until the scheduler has seen a row that commits late.
-state: c completed, x cancelled, e expired, d dead, r deleted. A job can have several rows, as after
-a redrive. Then its completion counts, or else the latest end. revived is a number from the ids of
-jobs. It says when a dead job was redriven or completed, if some dependents did not know of its
-death yet, an open transaction may have added some, or a cancellation was unfinished. The death
-counts for the older rows of jobq_internal.dependency and jobq_internal.unresolved.
-The row for a run has the id with a minus sign, and revived 1 if a user has cancelled or deleted the
-dead letter.';
+'Job outcomes, kept for an hour and then for as long as jobq_internal.member or
+jobq_internal.schedule_run references them. A job can have several rows, for example after a
+redrive. A completion takes precedence, and otherwise the latest row does.
+- check_at: -infinity for a late-committing row until the scheduler has seen it.
+- state: c completed, x cancelled, e expired, d dead, r deleted.
+- revived: When a dead job was redriven or completed, as a number from the job ID sequence. Set if
+  some dependents had not yet seen it die, an open transaction might have added dependents, or a
+  cancellation was in progress. Older rows in jobq_internal.dependency and jobq_internal.unresolved
+  still treat the job as dead.
+
+A schedule run''s row uses the negated ID, with revived set to 1 if a user cancelled or deleted the
+dead job.';
 
 -- Groups. A group has a row in job_group while it has a ticket, which is in ready, delayed,
 -- blocked_group or lease. An idle group has neither. Its jobs wait in group_backlog in the order of
@@ -385,8 +402,8 @@ CREATE UNIQUE INDEX job_group_pkey ON jobq_internal.job_group (id);
 ALTER TABLE jobq_internal.job_group ADD PRIMARY KEY USING INDEX job_group_pkey;
 CREATE INDEX job_group_key ON jobq_internal.job_group (queue_id, group_key, id);
 COMMENT ON TABLE jobq_internal.job_group IS
-'One row per group that has jobs in its backlog or in a lease, or is blocked. A group that was idle
-gets a new, higher id.';
+'Groups that are blocked, or have backlogged or leased jobs. A group gets a new, higher ID after
+being idle.';
 
 -- Each time a job returns to the backlog, it gets a new row with its old group_seq and a higher
 -- version. The index has the newest version first. So a search for the first job reads one entry,
@@ -409,11 +426,12 @@ CREATE INDEX group_backlog_order ON jobq_internal.group_backlog (group_id, group
 CREATE INDEX group_backlog_job ON jobq_internal.group_backlog (job_id);
 ALTER TABLE jobq_internal.group_backlog REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.group_backlog IS
-'One row per job that waits in the backlog of its group, in the order of group_seq. A job gets its
-group_seq at commit and keeps it. In a parallel group, the bits above the lowest 45 stand for its
-priority. crashes is that of the job; NULL means 0. So is timeout, in microseconds. not_before: the
-job is delayed, or suspended if that is true, until the scheduler finds it due. NULL in both: it is
-ready. Only the first job of an ordered group can wait in this way.';
+'Jobs waiting in their groups, in group_seq order.
+- group_seq: Assigned once, at commit. In a parallel group, the bits above the lowest 45 encode the
+  priority.
+- crashes, timeout: Copied from the job, with timeout in microseconds. NULL crashes means 0.
+- not_before, suspended: The job is delayed or suspended until the scheduler finds it due. Both are
+  NULL for a ready job. Only the first job in a FIFO group can wait this way.';
 
 CREATE TABLE jobq_internal.blocked_group (
 	group_id       bigint NOT NULL,
@@ -429,8 +447,7 @@ CREATE UNIQUE INDEX blocked_group_pkey ON jobq_internal.blocked_group (group_id)
 ALTER TABLE jobq_internal.blocked_group ADD PRIMARY KEY USING INDEX blocked_group_pkey;
 CREATE INDEX blocked_group_since ON jobq_internal.blocked_group (queue_id, since, group_id);
 COMMENT ON TABLE jobq_internal.blocked_group IS
-'One row per ticket of a group that workers cannot take, because the group is paused or a dead job
-blocks it.';
+'Tickets for groups that are paused or blocked by a dead job.';
 
 -- Each change writes a new row with a higher version, for the same reason as in group_backlog.
 CREATE TABLE jobq_internal.group_use (
@@ -446,11 +463,12 @@ CREATE TABLE jobq_internal.group_use (
 CREATE INDEX group_use_version ON jobq_internal.group_use (group_id, version DESC);
 ALTER TABLE jobq_internal.group_use REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.group_use IS
-'One row per parallel group that has a row in job_group. started: how many leases it has had, unless
-its ticket is in ready or delayed and knows of more. ended: how many of them have ended, without the
-receipts in delayed. parked: this row stands for the ticket, because the group has no job or no room
-for one. heads: for each priority that may have waiting jobs, a group_seq that none of them is
-before. partial: there were too many priorities, so heads has only the first one.';
+'Concurrency accounting for each parallel group in job_group.
+- started: Leases started, unless the group''s ticket in ready or delayed has a higher count.
+- ended: Leases finished, excluding receipts still in delayed.
+- parked: This row replaces the ticket, because the group is empty or at its limit.
+- heads: A lower bound on group_seq for each priority that may have waiting jobs.
+- partial: There were too many priorities, so heads holds only the first.';
 
 CREATE TABLE jobq_internal.group_setting (
 	queue_id      int NOT NULL,
@@ -464,7 +482,7 @@ CREATE TABLE jobq_internal.group_setting (
 	PRIMARY KEY (queue_id, group_key)
 );
 COMMENT ON TABLE jobq_internal.group_setting IS
-'Settings of single groups, also of idle ones. NULL means the setting of the queue.';
+'Per-group overrides, including for idle groups. NULL means the queue''s setting.';
 
 -- The key is not unique. The transaction that has taken the ticket of the group inserts a new row
 -- and deletes the old one. If there are two, the later time counts.
@@ -477,7 +495,7 @@ CREATE TABLE jobq_internal.group_rate (
 CREATE INDEX group_rate_key ON jobq_internal.group_rate (queue_id, group_key, next_at);
 ALTER TABLE jobq_internal.group_rate REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.group_rate IS
-'When a group with a rate limit can start its next job. cost is that of its last job; NULL is 1.';
+'When each rate-limited group can start its next job. cost is the last job''s cost; NULL means 1.';
 
 CREATE TABLE jobq_internal.cool_down (
 	queue_id  int NOT NULL,
@@ -487,8 +505,8 @@ CREATE TABLE jobq_internal.cool_down (
 CREATE INDEX cool_down_key ON jobq_internal.cool_down (queue_id, group_key, until);
 ALTER TABLE jobq_internal.cool_down REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.cool_down IS
-'Until when cool_down() lets no job of a queue or group start. For a queue, group_key is empty. If
-there are several rows, the latest time counts.';
+'Expiry times set by cool_down(). group_key is empty for a queue. If several rows apply, the latest
+wins.';
 
 -- A queue can have several rows, because workers only add rows. The latest time counts.
 CREATE TABLE jobq_internal.queue_rate (
@@ -499,9 +517,9 @@ CREATE TABLE jobq_internal.queue_rate (
 );
 ALTER TABLE jobq_internal.queue_rate REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.queue_rate IS
-'Up to which time the starts of jobs have used the rate limit of a queue, or the one that it shares
-by its limit_name. Only read after a start of the server. A time is ignored if it is further ahead
-than a cost of reach can move it, as after the clock was set back.';
+'The time up to which each queue''s own or shared (limit_name) rate limit has been consumed. Read
+only after server startup. A time is ignored if it is further ahead than a job costing `reach` could
+have pushed it, as happens when the clock is set back.';
 
 CREATE TABLE jobq_internal.draining_worker (
 	worker    text COLLATE "C" PRIMARY KEY,
@@ -510,8 +528,8 @@ CREATE TABLE jobq_internal.draining_worker (
 	requested timestamptz NOT NULL
 );
 COMMENT ON TABLE jobq_internal.draining_worker IS
-'One row per worker for which drain_worker() was called. Sessions that began before requested get no
-jobs under this name. pause is NULL as soon as the worker has no group left to release.';
+'Workers passed to drain_worker(). Sessions opened before `requested` get no jobs under this worker
+name. pause becomes NULL once the worker has no groups left to release.';
 
 CREATE TABLE jobq_internal.failure (
 	job_id  bigint NOT NULL,
@@ -526,10 +544,11 @@ CREATE TABLE jobq_internal.failure (
 CREATE INDEX failure_job ON jobq_internal.failure (job_id, attempt);
 ALTER TABLE jobq_internal.failure REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.failure IS
-'One row per failed attempt of a live job. When the job ends, they move into its history or dead
-letter. attempt is 0 or less for attempts from before a redrive. token is that of a lease that has
-expired. Its worker can still end the job until the job is taken again. is_free: it was a crash that
-has used no attempt.';
+'Failed attempts of unfinished jobs. They move to the history or dead_letter row when the job
+finishes.
+- attempt: 0 or negative for attempts before a redrive.
+- token: Set for an expired lease, whose worker can still finish the job until it is dequeued again.
+- is_free: The failure was a crash that did not use an attempt.';
 
 -- A row is updated in place, so pages keep some space for new versions of their rows.
 CREATE TABLE jobq_internal.step (
@@ -551,13 +570,17 @@ CREATE TABLE jobq_internal.step (
 CREATE UNIQUE INDEX step_pkey ON jobq_internal.step (job_id, kind, name);
 ALTER TABLE jobq_internal.step ADD PRIMARY KEY USING INDEX step_pkey;
 COMMENT ON TABLE jobq_internal.step IS
-'What the workers of a live job have stored for it. kind p: the progress of the attempt with this
-token, with an empty name; s: a finished step with its result;
-m: a signal, named by its number in the list. wait is the wait that has read it.
-w: a wait for one of names, with its deadline. outcome s: value is its answer; t: it has timed out.
-i: the inbox, which is the lock for both. wait is the wait in which the job was last suspended.
-c: the cost of the attempt with this token; l: lines of the log, named by the number of the last.
-The rows are deleted when the job ends. A dead letter keeps its rows of the kinds i, m and w.';
+'Data that workers store for unfinished jobs. Rows are deleted when the job finishes, except that a
+dead job keeps kinds i, m and w. The kinds are:
+- p: Progress for the attempt with this token. The name is empty.
+- s: A completed step and its result.
+- m: A signal, named by its sequence number. `wait` is the wait that consumed it.
+- w: A wait for any of `names`, with its deadline. outcome is s if `value` holds the answer, or t
+  after a timeout.
+- i: The inbox, which serves as the lock for signals and waits. `wait` is where the job last
+  suspended.
+- c: Cost of the attempt with this token.
+- l: Log lines, named by the last line number.';
 
 CREATE TABLE jobq_internal.dead_letter (
 	id               bigint NOT NULL,
@@ -605,9 +628,9 @@ CREATE INDEX dead_letter_key ON jobq_internal.dead_letter (queue_id, unique_key)
 CREATE INDEX dead_letter_open ON jobq_internal.dead_letter (queue_id, died)
 	WHERE NOT outdated OR reason = 'expired';
 COMMENT ON TABLE jobq_internal.dead_letter IS
-'One row per dead letter: the whole job, and why it died. Kept until it is redriven or deleted, or
-until keep_dead has passed. started and worker are those of the last attempt. token is set if its
-lease has expired. Its worker can still end the job.';
+'Dead jobs with their full content and failure reason, kept until they are redriven or deleted or
+keep_dead elapses. started and worker describe the last attempt. token is set if that attempt''s
+lease expired, in which case its worker can still finish the job.';
 
 -- Finished jobs are in 32 tables, by the period in which they expire (src/store/store_history.c).
 -- When a period is over, TRUNCATE empties its table. Jobs that are kept for more than 35 days are
@@ -674,7 +697,7 @@ CREATE TABLE jobq_internal.history_expiry (
 );
 ALTER TABLE jobq_internal.history_expiry REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.history_expiry IS
-'When all jobs in the history table with the number part have expired.';
+'For each history table (part), the time by which all its jobs will have expired.';
 
 CREATE TABLE jobq_internal.lost_job (
 	job_id   bigint NOT NULL,
@@ -683,8 +706,8 @@ CREATE TABLE jobq_internal.lost_job (
 );
 ALTER TABLE jobq_internal.lost_job REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.lost_job IS
-'One row per job of which jobq has found only the ticket, because a user or a tool has deleted the
-row in jobq_internal.job. problems() and verify() report it until purge_queue() deletes it.';
+'Jobs whose ticket was found after a user or tool deleted their jobq_internal.job row. problems()
+and verify() report them until purge_queue() clears them.';
 
 -- All history tables as one. part is the number of the table; 32 stands for history_far.
 DO $do$
@@ -698,7 +721,7 @@ BEGIN
 END
 $do$;
 COMMENT ON VIEW jobq_internal.history IS
-'All history tables as one, for the other views. part is the number of the table; 32 stands for
+'The union of all history tables, for other views. part is the table number, or 32 for
 history_far.';
 
 -- A dump contains origin, but not identity. Where the two differ, the database is a copy, which
@@ -711,8 +734,8 @@ ALTER TABLE jobq_internal.identity REPLICA IDENTITY FULL;
 INSERT INTO jobq_internal.identity SELECT pg_catalog.gen_random_uuid(), d.oid
 	FROM pg_catalog.pg_database d WHERE d.datname = pg_catalog.current_database();
 COMMENT ON TABLE jobq_internal.identity IS
-'One row: a random id, and the oid of the database that it was made for, or 0 in a logical
-subscriber. Not part of a dump.';
+'A single row with a random ID and the OID of the database it was generated for (0 on a logical
+subscriber). Excluded from dumps.';
 
 CREATE TABLE jobq_internal.origin (
 	id          uuid NOT NULL,
@@ -721,8 +744,8 @@ CREATE TABLE jobq_internal.origin (
 );
 ALTER TABLE jobq_internal.origin REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.origin IS
-'One row after the first queue was created: a copy of identity.id, which a dump contains. A logical
-subscriber learns from the floors how far ids and tokens have come.';
+'A copy of identity.id that is included in dumps, written when the first queue is created. The floor
+columns tell a logical subscriber how far job IDs and tokens have advanced.';
 
 -- Rows of jobq_internal.queue can conflict with those that a database already has, and pg_restore
 -- continues after such an error. This table has no unique key, so its rows always arrive. They also
@@ -734,8 +757,8 @@ CREATE TABLE jobq_internal.announced_queue (
 );
 ALTER TABLE jobq_internal.announced_queue REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.announced_queue IS
-'One row per queue, by which adopt() sees whether all queues of a dump have arrived, and whether
-the database had others before. origin is the id in jobq_internal.origin.';
+'One row per queue, which lets adopt() check that a dump''s queues were all restored, and whether
+the database already had others. origin is the ID in jobq_internal.origin.';
 
 -- The parts of tokens, which src/store/ids_and_tokens.c explains. They are sequences, because a
 -- rollback does not undo a change of a sequence.
@@ -763,8 +786,8 @@ CREATE TABLE jobq_internal.once_record (
 );
 CREATE INDEX once_record_expires ON jobq_internal.once_record (expires);
 COMMENT ON TABLE jobq_internal.once_record IS
-'One row per key of once(), until expires. done and result are set by once_done(), and role is
-empty. A row with a role stands for a job that a relay has enqueued as this role.';
+'Keys claimed by once(), kept until `expires`. once_done() sets done and result. role is empty,
+except in rows that record a job enqueued by a relay as that role.';
 
 -- Handlers: functions in this database that run the jobs of a queue. The table contains the names
 -- of functions, not their oids, so that a dump can be restored before these exist.
@@ -780,9 +803,9 @@ CREATE TABLE jobq_internal.handler (
 	PRIMARY KEY (queue_id, name)
 );
 COMMENT ON TABLE jobq_internal.handler IS
-'One row per queue and job name that has a handler. The name * stands for all jobs without a handler
-of their own name, and for jobs without a name. confirmed is false if set_handler() has yet to
-confirm the role, after a restore or a change of owner. The handlers of such a queue do not run.';
+'In-database handlers, per queue and job name. * matches unnamed jobs and jobs with no handler of
+their own. After a restore or ownership change, confirmed is false and the queue''s handlers do not
+run until set_handler() confirms the role.';
 
 -- Not part of a dump, so a restored database runs its handlers when it has been adopted.
 CREATE TABLE jobq_internal.handlers_stopped (
@@ -790,7 +813,7 @@ CREATE TABLE jobq_internal.handlers_stopped (
 	only_one boolean PRIMARY KEY DEFAULT true CHECK (only_one)
 );
 COMMENT ON TABLE jobq_internal.handlers_stopped IS
-'Has a row while stop_handlers() has stopped the handlers of this database.';
+'Contains a row while stop_handlers() is in effect.';
 
 -- Each run replaces the row by one with a higher version. So a search for (name, version) reads one
 -- index entry, even if an old snapshot keeps vacuum from removing the dead ones. schedule() makes
@@ -824,11 +847,13 @@ CREATE TABLE jobq_internal.schedule (
 CREATE INDEX schedule_due ON jobq_internal.schedule (next_run) WHERE next_run IS NOT NULL;
 CREATE INDEX schedule_queue ON jobq_internal.schedule (queue_id);
 COMMENT ON TABLE jobq_internal.schedule IS
-'One row per schedule: its settings, its next time and its latest time. next_run is NULL if the
-schedule is disabled, finished or broken. enabled follows from declared_enabled, which schedule()
-has set, and from pause_schedule() and resume_schedule(). earlier_jobs: jobs that were live when
-overlap became skip or the queue changed, and so lack the unique key of the schedule. options: the
-other arguments of enqueue() for its jobs.';
+'Schedules with their settings and their next and latest run times.
+- next_run: NULL if the schedule is disabled, finished or broken.
+- enabled: Combines declared_enabled, set by schedule(), with pause_schedule() and
+  resume_schedule().
+- earlier_jobs: Jobs that lack the schedule''s unique key, because they were unfinished when overlap
+  became skip or the queue changed.
+- options: Additional enqueue() arguments.';
 
 CREATE TABLE jobq_internal.schedule_run (
 	schedule text COLLATE "C" NOT NULL,
@@ -841,8 +866,7 @@ CREATE TABLE jobq_internal.schedule_run (
 );
 CREATE INDEX schedule_run_job ON jobq_internal.schedule_run (job_id);
 COMMENT ON TABLE jobq_internal.schedule_run IS
-'The latest 100 times of each schedule, and what happened at each of them. The scheduler never runs
-a time again that has a row here.';
+'Each schedule''s latest 100 runs and their outcomes. A run time recorded here is never run again.';
 
 DO $do$
 DECLARE
@@ -875,8 +899,7 @@ $do$;
 CREATE FUNCTION jobq_internal.settings_changed()
 	RETURNS trigger LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_settings_changed';
 COMMENT ON FUNCTION jobq_internal.settings_changed IS
-'Internal: the trigger that makes every session read the settings again when a change to them
-commits.';
+'Internal: trigger that makes all sessions reload the settings when a change commits.';
 
 DO $do$
 DECLARE
@@ -910,8 +933,7 @@ ALTER TABLE jobq_internal.handler ENABLE ALWAYS TRIGGER settings_changed;
 CREATE FUNCTION jobq_internal.handlers_changed()
 	RETURNS trigger LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_handlers_changed';
 COMMENT ON FUNCTION jobq_internal.handlers_changed() IS
-'Internal: the trigger that makes the scheduler read the handlers again when a change to them
-commits.';
+'Internal: trigger that makes the scheduler reload the handlers when a change commits.';
 
 DO $do$
 DECLARE

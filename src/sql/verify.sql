@@ -809,9 +809,9 @@ BEGIN ATOMIC
 		AND age(c.next_xid) = 0;
 END;
 COMMENT ON FUNCTION jobq.verify IS
-'Checks all stored data for damage, and returns one row per problem. `rule` is the rule that is
-broken, and `detail` says where. No rows means that all is well.
+'Checks jobq''s data for corruption. Returns one row per inconsistency, where `rule` names the
+failed check and `detail` locates the problem. A healthy database returns no rows.
 
-The call reads all tables of jobq in one snapshot, so it can run while jobs run. It compares the
-counters only if it is the first statement of its transaction and no other transaction writes in the
-meantime. If your transaction has changed a group, commit it first.';
+It reads all jobq tables in one snapshot, so it is safe to call while jobs are running. Counters are
+checked only if this is the transaction''s first statement and no other transaction writes
+meanwhile. If your transaction has changed a group, commit before calling it.';

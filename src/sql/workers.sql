@@ -5,67 +5,71 @@ CREATE FUNCTION jobq.report_worker(worker text, queues text[], slots int[] DEFAU
 	stopped boolean DEFAULT false)
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_report_worker';
 COMMENT ON FUNCTION jobq.report_worker IS
-'Tells the view workers that a worker is alive, also if it has no job. The libraries do this for
-you. A worker of your own calls it every 10 to 30 seconds. The result is true if the view shows the
-worker now.
+'Registers a worker in the workers view, even while it is idle. The client libraries do this
+automatically; a custom worker should call it every 10 to 30 seconds. Returns true if the view now
+shows the worker.
 
 Arguments:
-- worker: the name that it gives to dequeue()
-- queues: up to 10,000 names and patterns, as in dequeue_any(). The view shows 128 queues of a
-  worker, and leaves out those that do not exist or whose jobs you may not take
-- slots: for each of these names, how many jobs the worker runs at a time
-- library, version: its library, and the version of its application; cut to 64 bytes
-- uptime: how long it has been running
-- stopped: true in its last call, which removes the worker from the view
+- worker: The name that the worker passes to dequeue().
+- queues: Up to 10,000 names and patterns, as for dequeue_any(). The view shows up to 128 queues per
+  worker, omitting any that do not exist or that you cannot consume from.
+- slots: The worker''s concurrency for each element of `queues`.
+- library, version: Client library and application version, each truncated to 64 bytes.
+- uptime: How long the worker has been running.
+- stopped: Pass true at shutdown to remove the worker from the view.
 
-The report is kept in shared memory for an hour, or longer if the worker still has leases and there
-is room. A rollback does not undo it. Only the same role can change it. The setting jobq.max_workers
-limits the number of reports.
+Reports stay in shared memory for an hour, or longer if the worker holds leases and space allows.
+jobq.max_workers limits how many are stored. A report survives a rollback, and only the same role
+can update it.
 
-Errors: 22023 if the arrays differ in length, 22004 if `stopped` is NULL.';
+Errors: 22023 if the array lengths differ; 22004 if `stopped` is NULL.';
 
 CREATE FUNCTION jobq.drain_worker(worker text, step int DEFAULT 5, pause interval DEFAULT '1 s')
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_drain_worker';
 COMMENT ON FUNCTION jobq.drain_worker IS
-'Gives a worker no more jobs, and asks it to release its groups step by step. Returns how many group
-leases it still has. Repeat the call until it returns 0. Until then, each call continues the same
-drain.
+'Stops giving a worker new jobs and gradually moves its groups to other workers. Returns the number
+of group leases it still holds. Poll until that reaches 0; until then, repeated calls continue the
+same drain.
 
-The call marks `step` (1 .. 10,000) of these leases; the view groups shows them as `migrating`.
-After every `pause` (1 ms .. 30 days) the scheduler marks more, so that at most `step` are marked at
-a time. It continues until the worker has none left.
+Arguments:
+- step: Maximum number of leases being handed over at once, 1 to 10,000. They appear as `migrating`
+  in the groups view.
+- pause: Interval at which jobq starts handing over more leases until none remain, 1 ms to 30 days.
 
-The worker gets `drain` from extend(). When it then completes its current job, the lease ends, and
-other workers can take the group. No attempt is counted for the remaining jobs. A worker that never
-calls extend() first finishes all jobs of its lease. Jobs without a group are not taken away.
+The worker receives `drain` from extend(). Once it completes its current job, the group becomes
+available to other workers, and the remaining jobs do not use an attempt. A worker that never calls
+extend() finishes its whole lease first. Ungrouped jobs stay with the worker.
 
-From the commit on, dequeue() returns no jobs to this worker, and a NOTICE says why. Only a
-dequeue() that is already taking jobs at that moment still returns them. If the worker is waiting in
-dequeue(), the call returns. Later calls wait as long as their argument `wait` says.
+After you commit, dequeue() gives this worker a NOTICE and no jobs, unless the call was already
+taking jobs at that moment. A dequeue() that is blocked returns, and later calls block for their
+full `wait` time.
 
-The worker gets jobs again after undrain_worker(), or in a session that began after the drain. So a
-new process can use the old name.';
+The drain lasts until undrain_worker(), but does not apply to sessions opened after it began, so a
+new process can reuse the worker name.';
 
 CREATE FUNCTION jobq.undrain_worker(worker text)
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_undrain_worker';
 COMMENT ON FUNCTION jobq.undrain_worker IS
-'Lets a worker get jobs again after drain_worker(). It keeps the groups that it was not yet asked to
-release. The result is false if the worker was not drained.';
+'Reverses drain_worker(), so that the worker receives jobs again and keeps any groups it has not yet
+been asked to release. Returns false if the worker was not being drained.';
 
 CREATE FUNCTION jobq.end_leases(worker text, queue text DEFAULT '*')
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_end_leases';
 COMMENT ON FUNCTION jobq.end_leases IS
-'Ends the leases of a worker as if they had expired, so that other workers can take its jobs. Use it
-for a worker that has stopped responding while its leases last for hours. The result is the number
-of its jobs. For each of them this is a crash.
+'Expires a worker''s leases immediately, so that other workers can take its jobs. Use it when a
+worker with long leases stops responding. Returns the number of jobs affected, each of which records
+a crash.
 
-- `worker => ''''` means all workers that gave no name.
-- `queue => ''*''` means all queues on which the caller has `manage`.
-- A worker that is alive after all can still complete a job, until another worker takes it.
-- The call ends at most 1,000 leases. It leaves out those of handlers, and those that another
-  transaction has locked, because their jobs are about to end.
+Arguments:
+- worker: Worker name. An empty string selects all unnamed workers.
+- queue: Queue name. `*` selects every queue on which you have `manage`.
 
-Errors: 42501 without `manage` on `queue`.';
+If the worker turns out to be alive, it can still complete a job until another worker dequeues it.
+
+One call expires up to 1,000 leases. It skips in-database handlers, and also leases locked by
+another transaction, whose jobs are about to finish.
+
+Errors: 42501 if you lack `manage` on the queue.';
 
 -- Returns the leases that the current user can see, and the number of live jobs of each.
 CREATE FUNCTION jobq_internal.lease_counts(silent boolean)
@@ -73,17 +77,17 @@ CREATE FUNCTION jobq_internal.lease_counts(silent boolean)
 		draining boolean, jobs int, last_heartbeat timestamptz)
 	LANGUAGE C STABLE ROWS 20 AS 'MODULE_PATHNAME', 'jobq_lease_counts';
 COMMENT ON FUNCTION jobq_internal.lease_counts(boolean) IS
-'Internal: returns the leases of the queues whose jobs the current user can read, the number of
-unfinished jobs in each, and the last heartbeat of its worker. silent: only leases whose workers
-have sent no heartbeat for long. For the view workers and for problems().';
+'Internal: returns leases in queues the current user can read, each with its unfinished job count
+and last heartbeat. silent restricts the result to unresponsive workers. Used by the workers view
+and problems().';
 
 CREATE FUNCTION jobq_internal.reported_workers()
 	RETURNS TABLE (queue_id int, worker text, slots int, total_slots int, library text,
 		version text, started timestamptz, last_heartbeat timestamptz, silent_after interval)
 	LANGUAGE C STABLE ROWS 20 AS 'MODULE_PATHNAME', 'jobq_reported_workers';
 COMMENT ON FUNCTION jobq_internal.reported_workers IS
-'Internal: returns the reports of workers, and the executors, for each queue whose jobs the current
-user can read. For the view workers.';
+'Internal: returns worker reports and executors for queues the current user can read. Used by the
+workers view.';
 
 -- Two roles can report the same name for a queue. The later report counts. A worker that does not
 -- report itself may extend a long lease seldom, so only problems() can tell whether it is silent.
@@ -129,34 +133,32 @@ FROM l
 	LEFT JOIN (SELECT worker AS name, requested FROM jobq_internal.draining_worker) d
 		ON d.name = worker;
 COMMENT ON VIEW jobq.workers IS
-'Shows one row per worker and queue: the workers that have leases, those that have called
-report_worker() in the last hour, and the executors.
+'Lists workers, with one row per worker and queue. It includes workers that hold leases, workers
+that called report_worker() in the last hour, and the executors that run in-database handlers.
 
-`slots`, total_slots, `library`, `version` and started_at are NULL unless the worker has reported
-them.';
+`slots`, total_slots, `library`, `version` and started_at are NULL unless the worker reports them.';
 COMMENT ON COLUMN jobq.workers.worker IS
-'The name given to dequeue(). NULL stands for all workers without a name.';
-COMMENT ON COLUMN jobq.workers.lease_expires_at IS 'End of the lease that ends first.';
-COMMENT ON COLUMN jobq.workers.expired IS
-'Leases that have expired but whose jobs have not been returned yet.';
-COMMENT ON COLUMN jobq.workers.draining IS 'Leases on groups that the worker is asked to release.';
+'Name passed to dequeue(). Unnamed workers are combined under NULL.';
+COMMENT ON COLUMN jobq.workers.lease_expires_at IS 'Earliest expiry among the worker''s leases.';
+COMMENT ON COLUMN jobq.workers.expired IS 'Expired leases whose jobs have not been requeued yet.';
+COMMENT ON COLUMN jobq.workers.draining IS
+'Group leases that the worker has been asked to release.';
 COMMENT ON COLUMN jobq.workers.last_heartbeat_at IS
-'When the worker last reported itself, or took or extended a lease. For an executor, this is now.
-NULL if the leases do not show it: if a worker asks for another length than the group has, or its
-run timeout is near.';
+'Time of the worker''s last report, dequeue or lease extension. Always the current time for an
+executor. NULL if it cannot be inferred from the leases, which happens when the worker overrides the
+group''s lease duration or a job is close to its timeout.';
 COMMENT ON COLUMN jobq.workers.state IS
-'- busy: It has jobs of this queue.
-- idle: It has none.
-- draining: drain_worker() keeps it from getting jobs.
-- silent: It has reported itself before, but has sent no heartbeat for 45 seconds, or for 15 seconds
-  if it has let a lease expire.';
+'- busy: Holds jobs from this queue.
+- idle: Holds no jobs from this queue.
+- draining: Receives no new jobs because of drain_worker().
+- silent: Has reported before, but has sent no heartbeat for 45 seconds, or 15 seconds if one of its
+  leases has expired.';
 COMMENT ON COLUMN jobq.workers.slots IS
-'How many jobs of this queue it can run at a time. The queues of a pattern share their slots.';
-COMMENT ON COLUMN jobq.workers.total_slots IS 'The slots of all its queues together.';
-COMMENT ON COLUMN jobq.workers.version IS 'The version of its application.';
-COMMENT ON COLUMN jobq.workers.leases IS
-'The number of its leases. A lease counts as long as one of its jobs is unfinished.';
+'The worker''s concurrency for this queue. Queues matched by one pattern share their slots.';
+COMMENT ON COLUMN jobq.workers.total_slots IS 'The worker''s concurrency across all its queues.';
+COMMENT ON COLUMN jobq.workers.version IS 'Application version.';
+COMMENT ON COLUMN jobq.workers.leases IS 'Number of leases with at least one unfinished job.';
 COMMENT ON COLUMN jobq.workers.jobs IS
-'The unfinished jobs in them. This includes prefetched jobs, so it can be above `slots`.';
+'Number of unfinished leased jobs. It includes prefetched jobs, so it can exceed `slots`.';
 COMMENT ON COLUMN jobq.workers.oldest_started_at IS 'When the oldest lease started.';
-COMMENT ON COLUMN jobq.workers.started_at IS 'When the worker was started.';
+COMMENT ON COLUMN jobq.workers.started_at IS 'When the worker started.';

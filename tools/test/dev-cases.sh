@@ -194,7 +194,7 @@ takes_data_along()
 
 changed_checkout()
 {
-	dev stop && sed -i 's/Marks databases as tests/Changed/' src/base/guc.c && dev start &&
+	dev stop && sed -i 's/Enables the testing functions/Changed/' src/base/guc.c && dev start &&
 		[[ $(sql "SELECT short_desc FROM pg_settings WHERE name = 'jobq.test'") == Changed* ]] &&
 		[ "$(sql 'SELECT count(*) FROM jobq.jobs')" = 1 ]
 }
