@@ -279,7 +279,8 @@ subtest 'an old snapshot' => sub {
 	sql(q{SELECT jobq.enqueue('old', expires_in => '1 ms')});
 	becomes(q{SELECT expired_total = 10001 FROM jobq.queues WHERE queue = 'old'},
 		'one more, behind ten thousand dead entries');
-	# Another key each time costs the same; the same one, what doc/guides/deduplication.md says.
+	# Fresh keys have a constant cost. For a reused key, see "Cost of reusing a unique key" in
+	# doc/internals/specification.md.
 	sql(q{DO $$ BEGIN FOR i IN 1 .. 500 LOOP PERFORM jobq.enqueue('old', unique_key => 'same');
 		PERFORM jobq.complete(job_id, token) FROM jobq.dequeue('old');
 		COMMIT;

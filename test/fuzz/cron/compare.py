@@ -1,7 +1,8 @@
 """Compares schedule_next() with croniter. Called by run.sh.
 
-The calendar is croniter's: it is asked for wall clock times without a zone, since its own way through a change of the clock is
-another than ours. What becomes of a wall clock time in a zone is worked out here, with Python's zoneinfo, as doc/guides/cron.md says:
+croniter handles clock changes differently from jobq, so it supplies only wall clock times without
+a zone. This script maps them to a zone with zoneinfo, following "Daylight saving time and clock
+changes" in doc/internals/specification.md:
 
         fixed hours    once: at its first occurrence, or, where the clock jumps over it, at the moment of the jump
         in a series    the same, and at its second occurrence, too
