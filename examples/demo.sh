@@ -58,7 +58,7 @@ kill_victim()
 	local n=$((${victim#worker-} - 1))
 	{ kill -KILL -- "-${pids[n]}" && wait "${pids[n]}"; } 2>/dev/null || true
 	unset "pids[$n]"
-	echo "          kill -9 of $victim, in the middle of a job"
+	echo "          killed $victim with SIGKILL in the middle of a job"
 }
 
 demo_server max_connections=20
@@ -96,7 +96,7 @@ SQL
 once=$(jobq_sql 'SELECT count(*) FROM demo_jobs WHERE fail_first = 1')
 always=$(jobq_sql 'SELECT count(*) FROM demo_jobs WHERE fail_first > 1')
 
-say "$workers workers; $once jobs are to fail once, $always always"
+say "$workers workers; $once jobs will fail once, and $always will fail every attempt"
 printf '%8s %8s %8s %8s %8s %10s %8s\n' second ready delayed active dead completed retried
 start=$EPOCHREALTIME
 for ((n = 0; n < workers; n++)); do
@@ -159,22 +159,22 @@ held="SELECT count(*) FROM jobq.jobs WHERE job_id IN (
 
 say 'result'
 line 'jobs' "$total"
-line 'done' "$completed" "$((total - always))"
-line '  of them with the hash that sha256sum finds' "$right" "$((total - always))"
+line 'completed' "$completed" "$((total - always))"
+line '  with the correct hash' "$right" "$((total - always))"
 line 'retried after a failure or a lost lease' "$retried"
-line '  jobs that failed once and are done' "$(jobq_sql "SELECT count(*) FROM demo_jobs d JOIN jobq.jobs j USING (job_id)
+line '  failed once, then completed' "$(jobq_sql "SELECT count(*) FROM demo_jobs d JOIN jobq.jobs j USING (job_id)
 	WHERE d.fail_first = 1 AND j.state = 'completed' AND j.attempt > 1")" "$once"
 line 'dead' "$dead" "$always"
-line '  of them meant to be, after three failures' "$(jobq_sql "SELECT count(*) FROM jobq.jobs j
+line '  as intended, after three failures' "$(jobq_sql "SELECT count(*) FROM jobq.jobs j
 	WHERE state = 'dead' AND 3 = (
 		SELECT count(*) FROM failures f WHERE f.job_id = j.job_id AND error ~ 'on purpose')")" "$always"
 line 'claimed by the killed worker' "$(jobq_sql "$held")"
-line '  of them ended' "$(jobq_sql "$held AND state IN ('completed', 'dead')")" "$(jobq_sql "$held")"
-line '  the one that hung, with one attempt more' \
+line '  recovered and finished' "$(jobq_sql "$held AND state IN ('completed', 'dead')")" "$(jobq_sql "$held")"
+line '  hung job that got an extra attempt' \
 	"$(jobq_sql "$held AND payload ? 'hang' AND attempt > 3 AND worker <> '$victim'")" 1
 line 'lost' "$lost" 0
 line 'workers that stopped cleanly' "$stopped_cleanly" "$((workers - 1))"
-line 'rows of jobq.verify()' "$(jobq_sql 'SELECT count(*) FROM jobq.verify()')" 0
-line 'seconds to the last hash' "$seconds"
-line 'jobs per second (a new sha256sum for each)' "$(awk -v n="$completed" -v s="$seconds" 'BEGIN { printf "%d", n / s }')"
+line 'problems found by jobq.verify()' "$(jobq_sql 'SELECT count(*) FROM jobq.verify()')" 0
+line 'elapsed seconds' "$seconds"
+line 'jobs per second (one process per job)' "$(awk -v n="$completed" -v s="$seconds" 'BEGIN { printf "%d", n / s }')"
 demo_verdict

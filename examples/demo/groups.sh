@@ -124,11 +124,11 @@ jobq_sql "
 	CREATE TABLE lost_job (how text, worker text, token bigint, order_id int, step text);
 	INSERT INTO shop_order SELECT generate_series(1, $orders)"
 
-say "$orders orders, a group each; two of four steps, to begin with"
+say "$orders orders, one FIFO group each; enqueueing the first two of four steps"
 enqueue create
 enqueue pay
 
-say "$workers workers, up to 4 jobs of a group at a time, lease 1 s; the other steps meanwhile"
+say "$workers workers, claiming up to 4 jobs per group with a 1 s lease; enqueueing the rest"
 # The slow steps last until one worker was killed and one was stopped, however fast the others are.
 export HOLD=$JOBQ_TMP/hold
 touch "$HOLD"
@@ -193,35 +193,35 @@ pids=()
 
 say 'result'
 line 'orders' "$orders"
-line '  with all four steps, each once, in their order' "$(jobq_sql "SELECT count(*) FROM shop_order
+line '  with all four steps, exactly once and in order' "$(jobq_sql "SELECT count(*) FROM shop_order
 	WHERE steps = '{create,pay,ship,close}'")" "$orders"
 line 'steps' "$((orders * 4))"
 line '  lost' "$(jobq_sql "SELECT count(*) FROM shop_order, unnest('{create,pay,ship,close}'::text[]) s
 	WHERE s <> ALL (steps)")" 0
 line '  done twice' "$(jobq_sql "SELECT count(*) FROM (SELECT FROM shop_order, unnest(steps) s GROUP BY id, s HAVING count(*) > 1) t")" 0
-line '  begun before an earlier step of the order was done' "$(jobq_sql "SELECT count(*) FROM (
+line '  started before the previous step completed' "$(jobq_sql "SELECT count(*) FROM (
 	SELECT place < max(place) OVER (PARTITION BY order_id ORDER BY n) OR
 		place > 1 + max(place) OVER (PARTITION BY order_id ORDER BY n ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS wrong
 	FROM (SELECT *, array_position('{create,pay,ship,close}', step) AS place FROM step_begun) b) t WHERE wrong")" 0
-line '  begun more than once: that is what at least once means' "$(jobq_sql "SELECT count(*) FROM (
+line '  started more than once (at-least-once delivery)' "$(jobq_sql "SELECT count(*) FROM (
 	SELECT FROM step_begun GROUP BY order_id, step HAVING count(*) > 1) t")"
-line 'orders whose tokens ever fell' "$(jobq_sql "SELECT count(DISTINCT id) FROM (
+line 'orders whose fencing token ever decreased' "$(jobq_sql "SELECT count(DISTINCT id) FROM (
 	SELECT id, t < lag(t) OVER (PARTITION BY id ORDER BY i) AS fell FROM shop_order, unnest(tokens) WITH ORDINALITY u (t, i)) w WHERE fell")" 0
 line 'workers killed (kill -9) with claimed jobs' "$kills"
-line 'workers stopped with claimed jobs, past their lease, and woken' "$stalls"
+line 'workers frozen until their leases expired' "$stalls"
 line '  at least one of each' "$((kills > 0 && stalls > 0))" 1
 line 'jobs that they had claimed' "$(jobq_sql 'SELECT count(*) FROM lost_job')"
-line '  done under a later token' "$(jobq_sql 'SELECT count(*) FROM lost_job l JOIN shop_order o ON o.id = l.order_id
+line '  completed with a newer fencing token' "$(jobq_sql 'SELECT count(*) FROM lost_job l JOIN shop_order o ON o.id = l.order_id
 	WHERE o.tokens[array_position(o.steps, l.step)] > l.token')" "$(jobq_sql 'SELECT count(*) FROM lost_job')"
-line 'leases of the stopped' "$(jobq_sql "SELECT count(DISTINCT token) FROM lost_job WHERE how = 'stalled'")"
-line '  told by JQ001: a step, or its result, was refused' "$(told JQ001)"
-line '  told by "lost", when they renewed it' "$(told lost)"
-line '  not told' "$(jobq_sql "$unanswered")" 0
-line 'dead letters, blocked groups' "$(jobq_sql "SELECT (SELECT count(*) FROM jobq.dead_letters) +
+line 'leases lost by frozen workers' "$(jobq_sql "SELECT count(DISTINCT token) FROM lost_job WHERE how = 'stalled'")"
+line '  detected when a write was rejected (JQ001)' "$(told JQ001)"
+line '  detected by a heartbeat' "$(told lost)"
+line '  undetected' "$(jobq_sql "$unanswered")" 0
+line 'dead jobs and blocked groups' "$(jobq_sql "SELECT (SELECT count(*) FROM jobq.dead_letters) +
 	(SELECT count(*) FROM jobq.groups WHERE state = 'blocked')")" 0
-line 'rows that groups left behind' "$(jobq_sql 'SELECT count(*) FROM jobq.groups')" 0
+line 'leftover group rows' "$(jobq_sql 'SELECT count(*) FROM jobq.groups')" 0
 line 'workers that stopped cleanly' "$stopped_cleanly" "$workers"
-line 'rows of jobq.verify()' "$(jobq_sql 'SELECT count(*) FROM jobq.verify()')" 0
+line 'problems found by jobq.verify()' "$(jobq_sql 'SELECT count(*) FROM jobq.verify()')" 0
 line 'seconds' "$(awk -v t="$took" 'BEGIN { printf "%.1f", t / 1e6 }')"
 line 'jobs per second, 10 to 20 ms of work in each' "$((orders * 4 * 1000000 / took))"
 demo_verdict

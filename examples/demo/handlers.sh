@@ -60,8 +60,8 @@ jobq_sql "
 	SELECT jobq.set_handler('rollup', 'roll_up');
 	SELECT FROM jobq.schedule('roll up', 'every 1 seconds', 'rollup', missed => 'all')"
 
-say "$sales sales by a client that knows nothing of jobs; one in 200 is wrong, one in 50 is rolled back"
-echo '   what psql hears of the events retrying and dead:'
+say "$sales sales enqueued by a trigger; one in 200 is invalid, one in 50 is rolled back"
+echo '   "retrying" and "dead" events, as psql receives them:'
 # A session that listens. psql tells of notifications after each statement.
 setsid bash -c '{ echo "LISTEN jobqevents_sales;"; while sleep 0.3; do echo "SELECT;"; done; } | psql -X -q -A -t 2>&1 |
 	sed -u -n "s/^Asynchronous notification .\([^ ]*\). with payload .\(.*\). received.*/          \1  \2/; s/^\(.\{150\}\).*/\1 .../; /jobqevents/p"' &
@@ -105,7 +105,7 @@ while :; do
 		terminated=$(jobq_sql "SELECT pid FROM (
 			SELECT pid FROM pg_stat_activity WHERE backend_type = 'jobq executor' LIMIT 1) p
 			WHERE pg_terminate_backend(pid)")
-		[ -z "$terminated" ] || echo "          one of the processes that run handlers is terminated"
+		[ -z "$terminated" ] || echo "          terminated one executor process"
 	fi
 	if ! kill -0 "${pids[0]}" 2>/dev/null &&
 		[ "$(jobq_sql "SELECT count(*) $unfinished AND queue = 'sales'")" = 0 ] && ((rollups >= 4)); then
@@ -127,17 +127,17 @@ wait_until "SELECT count(*) = 0 $unfinished"
 say 'result'
 wrong=$(jobq_sql 'SELECT count(*) FROM sale WHERE amount < 0')
 line 'sales committed' "$(jobq_sql 'SELECT count(*) FROM sale')" "$((sales - sales / 50))"
-line '  counted, each once' "$(jobq_sql 'SELECT count(*) FROM (SELECT FROM counted GROUP BY sale HAVING count(*) = 1) c')" \
+line '  counted exactly once' "$(jobq_sql 'SELECT count(*) FROM (SELECT FROM counted GROUP BY sale HAVING count(*) = 1) c')" \
 	"$((sales - sales / 50 - wrong))"
 line '  counted twice' "$(jobq_sql 'SELECT count(*) FROM (SELECT FROM counted GROUP BY sale HAVING count(*) > 1) c')" 0
-line '  of wrong ones, with two attempts, nothing is left' "$(jobq_sql 'SELECT count(*) FROM counted JOIN sale ON id = sale WHERE amount < 0')" 0
+line '  writes left behind by failed attempts' "$(jobq_sql 'SELECT count(*) FROM counted JOIN sale ON id = sale WHERE amount < 0')" 0
 line 'totals that differ from the sales' "$(jobq_sql 'SELECT count(*) FROM (
 	SELECT customer, count(*), sum(amount) FROM sale WHERE amount >= 0 GROUP BY 1 EXCEPT SELECT * FROM total) d')" 0
-line 'dead letters' "$(jobq_sql 'SELECT count(*) FROM jobq.dead_letters')" "$wrong"
-line 'processes that counted' "$(jobq_sql 'SELECT count(DISTINCT pid) FROM counted')"
+line 'dead jobs' "$(jobq_sql 'SELECT count(*) FROM jobq.dead_letters')" "$wrong"
+line 'executor processes used' "$(jobq_sql 'SELECT count(DISTINCT pid) FROM counted')"
 line 'roll-ups' "$(jobq_sql 'SELECT count(*) FROM rollup')"
-line '  seconds without one' "$(jobq_sql "SELECT count(*) FROM (
+line '  gaps in the schedule' "$(jobq_sql "SELECT count(*) FROM (
 	SELECT scheduled_at - lag(scheduled_at) OVER (ORDER BY scheduled_at) AS gap FROM rollup) g WHERE gap <> '1 s'")" 0
-line 'the client ended with' "$client" 0
-line 'rows of jobq.verify()' "$(jobq_sql 'SELECT count(*) FROM jobq.verify()')" 0
+line 'client exit status' "$client" 0
+line 'problems found by jobq.verify()' "$(jobq_sql 'SELECT count(*) FROM jobq.verify()')" 0
 demo_verdict

@@ -24,13 +24,15 @@ import (
 	"jobq"
 )
 
-const usage = `Runs a command or calls a URL for each job of these queues.
+const usage = `Runs a command or calls a URL for each job in the given queues.
 
   jobq-run QUEUE... [OPTION...] -- COMMAND [ARGUMENT...]
   jobq-run QUEUE... [OPTION...] --url URL
 
-A QUEUE can end with *. The database is that of DATABASE_URL, or of PGHOST, PGUSER and so on.
-With JOBQ_SECRET, requests are signed.
+A QUEUE can end with *. Connects using DATABASE_URL or the PG* environment variables.
+Set JOBQ_SECRET to sign HTTP requests.
+
+Example: jobq-run thumbnails --jobs 4 -- ./resize.sh
 
 `
 
@@ -64,19 +66,20 @@ func parse(args []string) (s settings, err error) {
 	flags.SortFlags = false
 	address := flags.String("url", "", "send each job to this `URL` as a POST")
 	headers := flags.StringArray("header", nil, "add this `'Name: value'` to each request")
-	insecure := flags.Bool("insecure", false, "allow signed requests by plain http to another host")
+	insecure := flags.Bool("insecure", false, "allow signed requests to another host over plain HTTP")
 	copyOutput := flags.Bool("copy-output", false,
 		"copy the command's stdout and stderr to jobq-run's own")
-	jobs := flags.Int("jobs", 0, "run `N` jobs of each queue at a time (10 for a URL, 1 for a command)")
+	jobs := flags.Int("jobs", 0,
+		"run up to `N` concurrent jobs per queue (default 10 for a URL, 1 for a command)")
 	untilEmpty := flags.Bool("until-empty", false, "exit when no job is ready")
 	maxJobs := flags.Int("max-jobs", 0, "exit after `N` jobs")
-	stopAfter := flags.Float64("stop-after", 25, "give running jobs so many `SECONDS` after SIGTERM")
+	stopAfter := flags.Float64("stop-after", 25, "shutdown grace period in `SECONDS`")
 	heartbeat := flags.Float64("heartbeat-interval", 10,
 		"extend leases and check for cancellations every `SECONDS`")
-	flags.StringVar(&s.health, "health", "", "answer health checks at this `[HOST:]PORT`")
-	poll := flags.Bool("poll", false, "ask for jobs once a second instead of waiting")
+	flags.StringVar(&s.health, "health", "", "serve HTTP health checks on `[HOST:]PORT`")
+	poll := flags.Bool("poll", false, "poll once a second instead of waiting on the server")
 	version := flags.Bool("version", false, "print the version")
-	help := flags.BoolP("help", "h", false, "print this text")
+	help := flags.BoolP("help", "h", false, "show this help")
 	if err := flags.Parse(args); err != nil {
 		return s, err
 	}

@@ -11,25 +11,27 @@ const { covers } = require('../src/slots');
 
 const USAGE = `usage: jobq [OPTION ..] MODULE ..
 
-Runs a worker. The default export of each module is a function that gets the worker, and calls its
-method handle(). A module can also export aroundJob, an array of middleware for all jobs. The server
-is the one of DATABASE_URL, or of the PG variables of the environment.
+Runs a worker. Each module's default export is a function that receives the worker and registers
+handlers with handle(). A module can also export aroundJob, an array of middleware for all jobs.
+Connects using DATABASE_URL or the PG* environment variables.
 
-  -q, --queue NAME[=JOBS]  work on this queue, on so many jobs at a time (10, or its share of the
-                           pool in the option tx); NAME can end with *;
-                           the default is the queues of the handlers
-  --name NAME              the name of the worker in the views of jobq
-  --health PORT            answer health checks here
-  --stop-after SECONDS     what jobs have after SIGTERM (25)
+  -q, --queue NAME[=JOBS]  queue and its concurrency; repeatable, and NAME can end with *
+                           (default: the handlers' queues, each with 10 jobs or its share of
+                           the tx pool)
+  --name NAME              worker name shown in the dashboard and views
+  --health PORT            serve HTTP health checks on this port
+  --stop-after SECONDS     shutdown grace period (default: 25)
   --heartbeat-interval SECONDS
-                           how often to renew leases and check for cancellations (10)
-  --prefetch N             claim at most so many jobs ahead (1000)
-  --groups big|small       take only the jobs of big groups, or only the others
-  --session-liveness       free the groups of this worker as soon as its connection ends
-  --poll                   ask for jobs once a second instead of waiting for them
+                           how often to renew leases and check for cancellations (default: 10)
+  --prefetch N             maximum jobs to claim in advance (default: 1000)
+  --groups big|small       run only jobs in big groups, or only the rest
+  --session-liveness       release this worker's groups as soon as it disconnects
+  --poll                   poll once a second instead of waiting on the server
   --until-empty            exit when no job is ready
-  --max-jobs N             exit after so many jobs
-  --max-memory SIZE        exit above this memory, such as 500MB`;
+  --max-jobs N             exit after N jobs
+  --max-memory SIZE        exit when memory usage exceeds SIZE, such as 500MB
+
+Example: jobq --queue email=20 --health 8080 handlers.js`;
 const CONCURRENCY = 10;
 const PARENT = process.ppid;
 

@@ -11,9 +11,9 @@ const AT_A_TIME = 1000; // jobs that one call changes
 let hiding = 0;
 
 // Why a function has had no effect, if its result is 0, false or not_found.
-const CHANGED = 'The jobs have changed meanwhile, or are locked.';
+const CHANGED = 'The jobs have since changed, or are locked.';
 const NO_EFFECT = {
-	cancel: 'The jobs have ended meanwhile.',
+	cancel: 'The jobs have already finished.',
 	close_batch: 'The batch was already closed.',
 	delete_jobs: 'The jobs are active, or are gone.',
 	end_leases: 'The worker no longer has the jobs, or a transaction has locked them.',

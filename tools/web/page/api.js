@@ -36,7 +36,7 @@ async function post(name, body, headers = {}) {
 		});
 		answer = await response.json();
 	} catch {
-		throw new Refusal(0, { message: 'jobq-web does not answer.' });
+		throw new Refusal(0, { message: 'jobq-web is not responding.' });
 	}
 	const took = Number(/dur=([\d.]+)/.exec(response.headers.get('Server-Timing'))?.[1] ?? 0);
 	spent += took;
@@ -116,7 +116,7 @@ export async function change(name, values) {
 			})
 		).result;
 	} catch (error) {
-		if (error.status === 0) error.message += ' It is not known whether this was done.';
+		if (error.status === 0) error.message += ' The change may or may not have been applied.';
 		throw error;
 	}
 }

@@ -199,7 +199,7 @@ async function refresh() {
 			!missing
 				? error
 				: {
-						message: `The database ${who.database} has no jobq.`,
+						message: `The database ${who.database} does not have jobq installed.`,
 						hint:
 							'Call CREATE EXTENSION jobq there, ' +
 							'or start jobq-web with another dbname in --connect.',
@@ -301,7 +301,7 @@ async function start() {
 				why = [error.message, error.hint].join(' ');
 			});
 		} else {
-			why = 'This link is not complete. Copy all of it, or sign in with a password.';
+			why = 'This link is incomplete. Copy all of it, or sign in with a password.';
 		}
 	}
 	resume().then(enter, () => showSignIn(why));

@@ -35,9 +35,9 @@ export function childrenReason(job, children) {
 			queues.set(c.queue, [...(queues.get(c.queue) ?? []), id]);
 	const are = dead === 1 ? 'is' : 'are';
 	const first = held
-		? `This job waits for ${count(live + dead, 'child job')}, ` +
+		? `This job is waiting for ${count(live + dead, 'child job')}, ` +
 			`and ${number(dead)} of them ${are} dead.`
-		: `This job waits for ${count(live, 'child job')}` +
+		: `This job is waiting for ${count(live, 'child job')}` +
 			`${dead > 0 ? `, and ${number(dead)} more ${are} dead` : ''}.`;
 	const rest = held
 		? 'It cannot start until they are retried.'

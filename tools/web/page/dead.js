@@ -107,7 +107,7 @@ export default {
 					: empty(
 							'completed',
 							`No dead letters${hidden.length > 0 ? ' in the other queues' : ''}.`,
-							'A job comes here when its last attempt has failed.',
+							'Jobs appear here after their last attempt fails.',
 						),
 				errors.length > 0 &&
 					h(

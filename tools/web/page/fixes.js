@@ -18,7 +18,7 @@ export const ABOUT = {
 		'A waiting job will never run, and the worker of an active one is asked to stop. ' +
 		'Children are cancelled, too.',
 	delete:
-		'Nothing of a deleted job is left. A group that it blocks continues without it, and jobs ' +
+		'Deleting a job is permanent. A group that it blocks continues without it, and jobs ' +
 		'that depend on it do not get its result.',
 	run_now:
 		'A job then no longer waits for its start time or for other jobs, and its batch is ' +
@@ -70,9 +70,9 @@ export function fixButton(p, style) {
 		});
 	switch (call) {
 		case 'resume_queue':
-			return make(`Resume ${queue}`, `Jobs of ${queue} can start again.`);
+			return make(`Resume ${queue}`, `Jobs in ${queue} can start again.`);
 		case 'resume_group':
-			return make(`Resume ${key}`, `Jobs of group ${key} can start again.`);
+			return make(`Resume ${key}`, `Jobs in group ${key} can start again.`);
 		case 'run_now':
 			return make('Run now', runsNow, {
 				ask: `Run ${count(idsOf(values).length, 'job')} now?`,
@@ -83,7 +83,7 @@ export function fixButton(p, style) {
 		case 'resume_schedule':
 			return make(`Resume ${key}`, scheduleResumed(key));
 		case 'start_handlers':
-			return make('Start handlers', 'The handlers run again.');
+			return make('Start handlers', 'The handlers have restarted.');
 		case 'redrive': {
 			const jobs = idsOf(values).length;
 			if (jobs > 0) return retry(`Retry ${count(jobs, 'job')}`, retried);
@@ -125,7 +125,7 @@ export function fixButton(p, style) {
 			const limit = Object.entries(JSON.parse(values));
 			const [argument, value] = limit.find(([name]) => name !== 'queue');
 			const label =
-				{ concurrency: 'Jobs at the same time', rate_limit: 'Jobs per interval' }[
+				{ concurrency: 'Concurrent jobs', rate_limit: 'Jobs per interval' }[
 					argument
 				] ?? argument;
 			return make('Raise limit', `${queue} has a new limit.`, {
@@ -139,12 +139,12 @@ export function fixButton(p, style) {
 			const { name } = JSON.parse(values);
 			const done = answer =>
 				answer === 'woken'
-					? 'The job has the signal.'
-					: 'The job does not wait for it now, and keeps it for its next wait.';
+					? 'The signal was delivered.'
+					: 'The signal is saved until the job waits for it.';
 			return make(`Send ${name}`, done, {
 				values: { job_id, name },
 				ask: `Send the signal ${name} to job ${job_id}`,
-				about: 'The job then continues with it. A signal cannot be taken back.',
+				about: 'The job resumes with this signal. This cannot be undone.',
 				yes: 'Send',
 				inputs: [{ label: 'Payload', hint: 'JSON, optional', name: 'payload', rows: 4 }],
 			});
@@ -154,7 +154,7 @@ export function fixButton(p, style) {
 				style: 'danger',
 				icon: 'trash',
 				ask: `Delete the records of the lost jobs of ${queue}?`,
-				about: 'Their ids are then gone.',
+				about: 'Their job IDs will be lost.',
 			});
 		case 'close_batch':
 			return make('Close batch', 'The batch is closed.', {

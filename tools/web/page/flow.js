@@ -116,7 +116,7 @@ function chart(heading, about, f, options) {
 
 export function throughputChart(flows, mark) {
 	const values = name => total(flows, f => rates(f, name));
-	return chart('Throughput', 'jobs per minute, the newest so far', flows[0], {
+	return chart('Throughput', 'jobs per minute, latest is partial', flows[0], {
 		format: rounded,
 		tick: short,
 		mark,

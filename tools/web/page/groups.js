@@ -173,7 +173,7 @@ function buttons(g) {
 				call: 'resume_group',
 				done: isBlocked(g)
 					? `Group ${group_key} is no longer paused, but its dead job still blocks it.`
-					: `Jobs of group ${group_key} can start again.`,
+					: `Jobs in group ${group_key} can start again.`,
 			}),
 		!isPaused(g) &&
 			!isBlocked(g) &&
@@ -187,7 +187,7 @@ function buttons(g) {
 			call: 'alter_group',
 			ask: `Limits of group ${group_key}`,
 			yes: 'Save',
-			about: 'With an empty field, the group has the setting of its queue.',
+			about: 'Leave a field empty to use the queue setting.',
 			done: `Group ${group_key} is changed.`,
 			inputs: [
 				{
@@ -201,7 +201,7 @@ function buttons(g) {
 				...(g.concurrency
 					? [
 							{
-								label: 'Jobs at the same time',
+								label: 'Concurrent jobs',
 								name: 'concurrency',
 								value: g.concurrency,
 								type: 'number',

@@ -115,7 +115,7 @@ function buttons(job, { at, reasons, children }) {
 				about: 'This enqueues a copy, which begins at its first step.',
 				inputs:
 					who.payloads && job.payload === null
-						? [{ ...payloadInput(job), hint: 'JSON. It was not kept' }]
+						? [{ ...payloadInput(job), hint: 'JSON. The original was not kept' }]
 						: null,
 			}),
 		STARTABLE.includes(now) &&
@@ -136,7 +136,7 @@ function buttons(job, { at, reasons, children }) {
 				about:
 					now === 'suspended'
 						? 'The job continues when its wait ends, so only its priority can change.'
-						: job.group_key && 'With a later start, it loses its place in its group.',
+						: job.group_key && 'If you delay it, it loses its position in its group.',
 				yes: 'Save',
 				done: 'The job is rescheduled.',
 				inputs: [
@@ -333,7 +333,7 @@ function errorPanels(job, timeline) {
 		const [first, ...lines] = error.split(/(?<=\n)/);
 		return panel(
 			{
-				heading: ['Error', 'Earlier error', 'Still earlier error'][i],
+				heading: ['Error', 'Earlier error', 'Older error'][i],
 				about: `${which}, at ${clock(attempts.at(-1).finished_at)}`,
 				aside: copyButton(error),
 			},

@@ -70,7 +70,7 @@ export function namePanel(names, queues) {
 	const sampled = sum(names, n => n.sampled);
 	const estimated = names.some(n => !n.exact) ? `, estimated from ${count(sampled, 'job')}` : '';
 	const missing = noHistory(queues);
-	const lack = 'The figures by name and by group need it.';
+	const lack = 'Statistics by name and group require history.';
 	return panel(
 		{
 			heading: 'By job name',
@@ -92,6 +92,6 @@ export function namePanel(names, queues) {
 				]
 			: missing
 				? empty('notice', missing, lack)
-				: empty('ready', 'No job has ended or failed in this time.'),
+				: empty('ready', 'No jobs finished or failed in this period.'),
 	);
 }

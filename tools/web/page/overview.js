@@ -126,7 +126,7 @@ function slower({ at, names }) {
 }
 
 const MARKS = {
-	dead_jobs: p => `${p.queue} jobs start to die`,
+	dead_jobs: p => `${p.queue} jobs start dying`,
 	silent_worker: p => `${p.key ?? 'a worker'} goes silent`,
 	queue_paused: p => `${p.queue} is paused`,
 	group_blocked: p => `${p.key ?? 'a group'} is blocked`,
@@ -218,7 +218,7 @@ function queueTable(data) {
 				},
 			},
 			{
-				head: 'Completed lately',
+				head: 'Recently completed',
 				hide: true,
 				class: 'tight optional',
 				cell: curve(
@@ -271,8 +271,8 @@ function internalQueuesButton() {
 export const noQueues = () =>
 	empty(
 		'ready',
-		'There is no queue that you may see.',
-		'Ask for the privilege read on one, or make one with ',
+		'No queues are visible to your role.',
+		'Ask for the read privilege, or create a queue with ',
 		code("SELECT jobq.create_queue('mail')"),
 		'.',
 	);

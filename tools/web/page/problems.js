@@ -14,7 +14,7 @@ const PAUSED = /" was paused by (.*?) at [-\d]+ [-+:.\d]+?(?:: (.*?))?\.(?: \d+ 
 // The message for a role that may not read the queue.
 const SUMMARY = /^(?<what>[^."]+)\. (?<why>The details need the privilege read .*)/s;
 
-const worker = p => (p.key ? `Worker ${p.key}` : 'A worker without a name');
+const worker = p => (p.key ? `Worker ${p.key}` : 'An unnamed worker');
 const deaths = p =>
 	p.jobs === 1 ? '' : p.error_kind ? ' of the same error' : ' of various errors';
 
@@ -25,7 +25,7 @@ const groupsAre = p =>
 // For each kind: the status of a queue that has such a problem, and the title of the problem.
 const KINDS = {
 	lost_jobs: ['Jobs lost', p => `${p.queue} has lost ${count(p.jobs, 'job')}`],
-	damage: ['Damaged', () => 'The tables of jobq are damaged'],
+	damage: ['Damaged', () => 'The jobq tables are damaged'],
 	disabled: ['Disabled', () => 'jobq is disabled'],
 	not_adopted: ['Copy', () => 'This database is a copy'],
 	standby: ['Standby', () => 'This server is a standby'],
@@ -39,15 +39,15 @@ const KINDS = {
 		'Worker silent',
 		p => `${worker(p)} is silent and holds ${count(p.jobs, 'job')} of ${p.queue}`,
 	],
-	no_worker: ['No worker', p => `No worker takes the jobs of ${p.queue}`],
+	no_worker: ['No worker', p => `No worker is processing ${p.queue}`],
 	no_handler: [
 		'No handler',
 		p => `No worker of ${p.queue} can run ${p.key ?? 'jobs without a name'}`,
 	],
 	group_blocked: ['Group blocked', p => `${groupsAre(p)} blocked by a dead job`],
-	hung_job: ['Job hangs', p => `A job of ${p.queue} seems to hang`],
-	retrying_jobs: ['Retrying', p => `Jobs of ${p.queue} fail repeatedly`],
-	dependency_cycle: ['Jobs stuck', p => `Jobs in ${p.queue} wait for each other`],
+	hung_job: ['Job hung', p => `A job in ${p.queue} appears hung`],
+	retrying_jobs: ['Retrying', p => `Jobs in ${p.queue} fail repeatedly`],
+	dependency_cycle: ['Jobs stuck', p => `Jobs in ${p.queue} are waiting for each other`],
 	open_batch: ['Batch open', p => `Batch ${p.key} in ${p.queue} was left open`],
 	dead_jobs: ['Dead letters', p => `${count(p.jobs, 'job')} in ${p.queue} died${deaths(p)}`],
 	broken_schedule: ['Schedule broken', p => `Schedule ${p.key} is broken`],
@@ -58,18 +58,18 @@ const KINDS = {
 	late_schedule: ['Schedule late', p => `Schedule ${p.key} is overdue`],
 	missed_schedule: ['Run missed', p => `Schedule ${p.key} has missed a run`],
 	skipped_schedule: ['Run skipped', p => `Schedule ${p.key} has skipped a run`],
-	stuck_jobs: ['Jobs stuck', p => `Jobs in ${p.queue} wait for a job that will not complete`],
+	stuck_jobs: ['Jobs stuck', p => `Jobs in ${p.queue} depend on a job that will not complete`],
 	backlog: ['Behind', p => `${p.queue} is falling behind`],
-	lost_leases: ['Leases expire', p => `Leases of ${p.queue} keep expiring`],
+	lost_leases: ['Leases expiring', p => `Leases in ${p.queue} keep expiring`],
 	queue_paused: ['Paused', p => `Queue ${p.queue} is paused`],
 	group_paused: ['Group paused', p => `${groupsAre(p)} paused`],
 	cool_down: ['Cooling down', p => `${p.queue} is cooling down`],
 	group_cool_down: ['Group cooling down', p => `Group ${p.key} in ${p.queue} is cooling down`],
 	rate_limit: ['At rate limit', p => `${p.queue} is at its rate limit`],
-	concurrency: ['At limit', p => `All slots of ${p.queue} are in use`],
+	concurrency: ['At limit', p => `All slots in ${p.queue} are in use`],
 	handler_concurrency: ['At limit', p => `The handlers of ${p.queue} are at their limit`],
 	overdue_history: ['History overdue', () => 'Old history cannot be deleted'],
-	dead_rows: ['Vacuum behind', p => `Vacuum does not clean ${p.key}`],
+	dead_rows: ['Vacuum behind', p => `Vacuum is not cleaning ${p.key}`],
 	bloated_index: ['Index bloated', p => `Index ${p.key} is bloated`],
 };
 

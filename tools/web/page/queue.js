@@ -42,7 +42,7 @@ export function pauseButton({ queue, paused }, bare) {
 			...action,
 			call: 'resume_queue',
 			icon: 'play',
-			done: `Jobs of ${queue} can start again.`,
+			done: `Jobs in ${queue} can start again.`,
 		});
 	}
 	return button(bare ? `Pause ${queue}` : 'Pause', {
@@ -113,7 +113,7 @@ function limitsButton(q) {
 		done: `${q.queue} has new limits.`,
 		inputs: [
 			{
-				label: 'Jobs at the same time',
+				label: 'Concurrent jobs',
 				name: 'concurrency',
 				value: q.concurrency,
 				type: 'number',
@@ -123,7 +123,7 @@ function limitsButton(q) {
 			...(q.group_concurrency
 				? [
 						{
-							label: 'Jobs of each group at the same time',
+							label: 'Concurrency per group',
 							name: 'group_concurrency',
 							value: q.group_concurrency,
 							type: 'number',
@@ -151,7 +151,7 @@ function purgeButton(q, state) {
 			style: 'danger',
 			icon: 'trash',
 			ask: `Delete ${jobs} of ${q.queue}?`,
-			about: `The filters do not count. ${ABOUT.delete}`,
+			about: `Filters are ignored. ${ABOUT.delete}`,
 			yes: `Delete ${jobs}`,
 			done: n => `Deleted ${count(n, 'job')}.`,
 		})
@@ -193,12 +193,12 @@ function whyJobsWait(q, { problems, reasons, groups, groupsAge, workers }) {
 		);
 	}
 	if (rows.length === 0 && !q.reads && q.group_concurrency && q.ready > 0)
-		return reason('notice', 'The ready jobs wait for workers, or for the limit of a group.');
+		return reason('notice', 'Ready jobs are waiting for workers or a group limit.');
 	return rows.length > 0
 		? rows
 		: reason(
 				'completed',
-				q.ready > 0 ? 'No limit holds the ready jobs back.' : 'No job waits for a worker.',
+				q.ready > 0 ? 'No limit is holding back ready jobs.' : 'No jobs need a worker.',
 				q.ready > 0 && 'They start as workers become free.',
 			);
 }
@@ -248,7 +248,7 @@ function groupTile({ groups, moreGroups, groupsAge }) {
 function workerTile(q, all, up) {
 	if (!q.watches) return tile('Workers', '–', '', 'Your role may not see them');
 	return all.length === 0
-		? tile('Workers', '0', 'are known', 'None has a job or has reported itself')
+		? tile('Workers', '0', 'are known', 'No active or registered workers')
 		: tile(
 				'Workers',
 				number(up.length),

@@ -185,7 +185,7 @@ export default {
 					: empty(
 							'delayed',
 							chosen ? 'There is no such schedule.' : 'No schedules.',
-							'Make one with ',
+							'Create one with ',
 							code("SELECT jobq.schedule('digest', '0 7 * * *', 'mail')"),
 							'.',
 						),

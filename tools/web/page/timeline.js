@@ -288,7 +288,7 @@ export function timelinePanel(job, { at, timeline, children }) {
 			empty(
 				'ready',
 				job.finished_at
-					? 'No attempt of this job is known.'
+					? 'No attempts are recorded for this job.'
 					: 'This job has not started yet.',
 			),
 		);

@@ -155,7 +155,7 @@ function buttons(w) {
 				? button('Resume', {
 						...action,
 						call: 'undrain_worker',
-						done: `${w.worker} gets jobs again.`,
+						done: `${w.worker} is taking jobs again.`,
 					})
 				: button('Drain', {
 						...action,
@@ -163,9 +163,9 @@ function buttons(w) {
 						ask: `Drain ${w.worker}?`,
 						about:
 							'It finishes its jobs, ' +
-							'and gets no more of any queue until it is resumed or restarted.',
+							'and takes no new ones until it is resumed or restarted.',
 						done: groups =>
-							`${w.worker} gets no more jobs.` +
+							`${w.worker} is taking no new jobs.` +
 							(groups > 0
 								? ` It gives up ${count(groups, 'group')} step by step.`
 								: ''),
@@ -291,7 +291,7 @@ export default {
 					: empty(
 							'ready',
 							'No worker is running.',
-							'Workers of the libraries appear here when they start. ' +
+							'Library workers appear here when they start. ' +
 								'Others appear while they have jobs.',
 						),
 				rows[0]?.more && h('footer', null, 'There are more workers than this list shows.'),

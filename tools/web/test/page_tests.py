@@ -247,12 +247,12 @@ def test_the_server_stops_amid_a_change(web):
         web.connection.close()
         restart_server()
     web.reconnect()
-    page.sees("It is not known whether this was done.")
+    page.sees("The change may or may not have been applied.")
     page.fill("Role", "ops")
     page.fill("Password", "secret")
     page.press("Sign in")
     page.gone("button", "Sign in")
-    page.sees("It is not known whether this was done.")
+    page.sees("The change may or may not have been applied.")
     assert web.sql("SELECT ready FROM jobq.queues") == [(1,)]
     assert web.log().count("function=run_schedule") == 1, web.log()
 
@@ -278,11 +278,11 @@ def test_problems_are_fixed_from_the_first_screen(web):
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 9)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 5)")
     web.sql("UPDATE jobq_internal.job SET created = created - interval '1 hour'")
-    page.press("Raise limit", page.get("row", "All slots of video"))
+    page.press("Raise limit", page.get("row", "All slots in video"))
     page.press("Save")
     page.gone("dialog", "")
-    page.press("Raise limit", page.get("row", "All slots of video"))
-    page.fill("Jobs at the same time", "20")
+    page.press("Raise limit", page.get("row", "All slots in video"))
+    page.fill("Concurrent jobs", "20")
     page.press("Save")
     page.sees("video has a new limit.")
     assert web.sql("SELECT concurrency FROM jobq.queues WHERE queue = 'video'") == [(20,)]
@@ -334,7 +334,7 @@ def test_start_the_handlers(web):
     web.sql("GRANT EXECUTE ON FUNCTION jobq.start_handlers TO ops")
     page = open_page(web)
     page.press("Start handlers")
-    page.sees("The handlers run again.")
+    page.sees("The handlers have restarted.")
     until(lambda: web.sql("SELECT state FROM jobq.jobs") == [("completed",)], "no handler runs")
 
 
@@ -391,7 +391,7 @@ def test_fix_a_problem_by_keyboard_alone(web):
     assert web.sql("SELECT concurrency FROM jobq.queues") == [(2,)]
     page.keys(Keys.ENTER)
     page.get("dialog")
-    assert "Jobs at the same time" in page.focused()
+    assert "Concurrent jobs" in page.focused()
     page.keys("20", Keys.ENTER)
     page.sees("video has a new limit.")
     assert web.sql("SELECT concurrency FROM jobq.queues") == [(20,)]
@@ -891,7 +891,7 @@ def test_groups(web):
     page.sees("Group order-2 is paused.")
     assert web.sql("SELECT group_key FROM jobq.groups WHERE state = 'blocked'") == [("order-2",)]
     page.press("Resume order-2", page.get("row", "Group order-2 in orders is paused"))
-    page.sees("Jobs of group order-2 can start again.")
+    page.sees("Jobs in group order-2 can start again.")
     assert web.sql("SELECT DISTINCT state FROM jobq.groups") == [("ready",)]
 
 
@@ -932,7 +932,7 @@ def test_change_the_limits_of_a_queue(web):
     page = open_page(web, screen="queue/mail")
     page.sees("0 of 5 slots")
     page.press("Edit limits")
-    page.fill("Jobs at the same time", "")
+    page.fill("Concurrent jobs", "")
     page.fill("Jobs per interval", "100")
     page.fill("Interval", "1 min")
     page.press("Save")
@@ -999,12 +999,12 @@ def test_drain_a_silent_worker(web):
     page.get("alert", grant)
     web.sql(grant)
     page.confirm("Drain", page.get("row", "Silent"))
-    page.sees("w2 gets no more jobs.")
+    page.sees("w2 is taking no new jobs.")
     assert web.sql("SELECT count(*) FROM jobq.dequeue('video', worker => 'w2')") == [(0,)]
     web.sql("GRANT EXECUTE ON FUNCTION jobq.undrain_worker TO ops")
     web.sql("SELECT jobq.drain_worker('w1')")
     page.press("Resume", page.get("row", "Draining"))
-    page.sees("w1 gets jobs again.")
+    page.sees("w1 is taking jobs again.")
 
 
 def test_change_a_group(web):
@@ -1046,7 +1046,7 @@ def test_send_a_signal_and_reschedule(web):
     page.press("Send paid")
     page.fill("Payload", '{"euro": 12345678901234567890}')
     page.press("Send", page.get("dialog"))
-    page.sees("The job has the signal.")
+    page.sees("The signal was delivered.")
     assert web.sql("SELECT name, payload::text FROM jobq.signals") == [
         ("paid", '{"euro": 12345678901234567890}')
     ]
@@ -1205,7 +1205,9 @@ def test_a_database_without_jobq(web):
     web.sql("DROP EXTENSION jobq CASCADE")
     page = open_browser()
     page.sign_in(web.url, "ops")
-    page.get("alert", f"The database {web.database} has no jobq. Call CREATE EXTENSION")
+    page.get(
+        "alert", f"The database {web.database} does not have jobq installed. Call CREATE EXTENSION"
+    )
     web.sql("CREATE EXTENSION jobq")
     web.queue("mail")
     page.get("row", "mail")
@@ -1306,7 +1308,7 @@ def test_the_link_on_the_terminal(web):
         page.open(link[0])
         page.sees("This link was used already")
         page.open(link[0][:-64])
-        page.sees("This link is not complete.")
+        page.sees("This link is incomplete.")
         page.get("button", "Sign in")
         process.terminate()
     os.close(ours)
@@ -1351,7 +1353,7 @@ def test_the_browser_sends_a_change_again(web):
         page.sign_in(web.url, "ops")
         page.show(web.url, "schedules")
         page.confirm("Run now")
-        page.sees("It is not known whether this was done.")
+        page.sees("The change may or may not have been applied.")
         assert BreakingProxy.changes == 2
         assert web.sql("SELECT ready FROM jobq.queues") == [(1,)]
         page.driver.get("about:blank")
@@ -1511,7 +1513,7 @@ def test_six_faults_are_repaired_from_the_first_screen(web):
     repair("video-1 is silent and holds 4 jobs", "Requeue 4 jobs", page.confirm)
     repair("ann in orders is blocked", "Retry 1 job", page.press)
     repair("schedule nightly did not complete", "Retry 1 job", page.press)
-    repair("reports seems to hang", "Requeue", page.confirm)
+    repair("reports appears hung", "Requeue", page.confirm)
     repair("Queue mail is paused", "Resume mail", page.press)
     row = page.get("row", "A handler of cleanup cannot run")
     assert "set_handler" in row.text, row.text
@@ -1550,7 +1552,7 @@ def each_screen(web, page, minutes):
     yield "dialog"
     page.press("Cancel", page.get("dialog"))
     web.stop()
-    page.get("alert", "jobq-web does not answer.")
+    page.get("alert", "jobq-web is not responding.")
     yield "no-answer"
 
 

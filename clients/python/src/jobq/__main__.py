@@ -1,6 +1,6 @@
-"""`python -m jobq MODULE ..` runs a worker for the jobs of these modules.
+"""Runs a worker for the jobs defined in the given modules.
 
-The server is the one of DATABASE_URL, or of the PG variables of the environment.
+Connects using DATABASE_URL or the PG* environment variables.
 """
 
 from __future__ import annotations
@@ -54,25 +54,25 @@ def add_worker_arguments(parser: argparse.ArgumentParser) -> None:
         action="append",
         type=_queue,
         metavar="NAME[=JOBS]",
-        help="work on this queue, on so many jobs at a time (10); NAME can end with *",
+        help="queue and its concurrency (default: 10); repeatable, and NAME can end with *",
     )
-    add("--name", type=_name, help="the name of the worker in the views of jobq")
-    add("--health", type=int, metavar="PORT", help="answer health checks here")
-    add("--stop-after", type=float, metavar="SECONDS", help="what jobs have after SIGTERM (25)")
+    add("--name", type=_name, help="worker name shown in the dashboard and views")
+    add("--health", type=int, metavar="PORT", help="serve HTTP health checks on this port")
+    add("--stop-after", type=float, metavar="SECONDS", help="shutdown grace period (default: 25)")
     add(
         "--heartbeat-interval",
         type=float,
         metavar="SECONDS",
         help="how often to extend leases and check for cancellations (default: 10)",
     )
-    add("--processes", type=_positive, metavar="N", help="run handlers in so many child processes")
-    add("--prefetch", type=int, metavar="N", help="claim at most so many jobs ahead (1000)")
-    add("--groups", choices=["big", "small"], help="take only jobs of big groups, or the others")
-    add("--session-liveness", action="store_true", help="free its groups when its connection ends")
-    add("--poll", action="store_true", help="ask for jobs once a second instead of waiting")
+    add("--processes", type=_positive, metavar="N", help="run handlers in N child processes")
+    add("--prefetch", type=int, metavar="N", help="maximum jobs to prefetch (default: 1000)")
+    add("--groups", choices=["big", "small"], help="run only jobs in big groups, or only the rest")
+    add("--session-liveness", action="store_true", help="release groups on disconnect")
+    add("--poll", action="store_true", help="poll once a second instead of waiting on the server")
     add("--until-empty", action="store_true", help="exit when no job is ready")
-    add("--max-jobs", type=_positive, metavar="N", help="exit after so many jobs")
-    add("--max-memory", type=_bytes, metavar="SIZE", help="exit above this memory, such as 500MB")
+    add("--max-jobs", type=_positive, metavar="N", help="exit after N jobs")
+    add("--max-memory", type=_bytes, metavar="SIZE", help="exit if memory exceeds SIZE, e.g. 500MB")
 
 
 def worker_options(parsed: Mapping[str, Any]) -> dict[str, Any]:
@@ -109,8 +109,12 @@ def run_command(
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="python -m jobq", description=__doc__)
-    parser.add_argument("modules", nargs="+", metavar="MODULE")
+    parser = argparse.ArgumentParser(
+        prog="python -m jobq",
+        description=__doc__,
+        epilog="Example: python -m jobq --queue email=20 myapp.jobs",
+    )
+    parser.add_argument("modules", nargs="+", metavar="MODULE", help="module that defines jobs")
     add_worker_arguments(parser)
     parser.add_argument(
         "--around-job",

@@ -94,14 +94,17 @@ def _smallest_pool() -> Pool | None:
 
 
 class Command(BaseCommand):
-    help = "Runs tasks. By default it takes them from all queues of the backend."
+    help = (
+        "Runs a task worker, by default for all of the backend's queues. "
+        "Example: manage.py jobq_worker --queue email=20"
+    )
 
     def add_arguments(self, parser: argparse.ArgumentParser) -> None:
         add_worker_arguments(parser)
         add = parser.add_argument
-        add("--backend", type=_backend, default="default", help="an alias of the setting TASKS")
-        add("--exclude", action="append", metavar="NAME", help="do not work on this queue")
-        add("--reload", action="store_true", help="start again when code changes, for development")
+        add("--backend", type=_backend, default="default", help="TASKS alias (default: 'default')")
+        add("--exclude", action="append", metavar="NAME", help="skip this queue; repeatable")
+        add("--reload", action="store_true", help="restart when code changes, for development")
 
     def handle(self, *args: Any, **parsed: Any) -> None:
         backend = task_backends[parsed["backend"]]
