@@ -14,7 +14,7 @@ type handler struct {
 	backoff BackoffFunc                                         // or nil
 }
 
-// handlers chooses the handler of a job, as doc/get-started/concepts.md says under "Dead letters".
+// handlers selects a job's handler. See "How a handler is chosen" in doc/reference/workers.md.
 type handlers struct {
 	byQueue map[string]map[string]*handler
 	byName  map[string]*handler // the first one of each name

@@ -1,4 +1,4 @@
-// Selects a job's handler by queue and name, including catch-all and dead-letter handlers.
+// Selects a job's handler. See "How a handler is chosen" in doc/reference/workers.md.
 'use strict';
 
 // A redriven job has an origin, too, but that is the job itself.
