@@ -1,5 +1,6 @@
 #!/bin/bash
-# Compares jobq's worker libraries with other job queues, and writes doc/internals/comparison.md with its plots.
+# Compares jobq's worker libraries with other job queues, and writes doc/internals/comparison.md
+# with its plots.
 #
 #	bash bench/peers.sh [PEER...]
 #
@@ -16,14 +17,14 @@
 #	DELAYED=1000000
 #	             delayed jobs in the part "delayed", at most
 #	PEERS_DIR    where the peers are installed; by default in the user's cache
-#	OUT=doc      where the page and its plots are written
+#	OUT=DIR      output directory for the page and its plots (default: doc/internals)
 set -euo pipefail
 
 export SECS=${SECS:-2} RUNS=${RUNS:-3} PARTS=${PARTS:-single rate groups limits snapshot delayed slow} DELAYED=${DELAYED:-1000000}
 export PEERS=${*:-graphile-worker pg-boss bullmq procrastinate pgmq river}
 
 cd "$(dirname "$0")/.."
-out=$(realpath "${OUT:-doc}")
+out=$(realpath "${OUT:-doc/internals}")
 bash scripts/install-deps.sh demo
 bash bench/peers/install.sh
 . bench/peers/paths.sh
