@@ -172,12 +172,15 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 	return err
 }
 
-// waitIdle waits briefly, and reports whether the queues are idle. Names can be patterns.
+// waitIdle waits briefly, and reports whether the queues are idle. Names can be patterns,
+// which skip dead-letter queues, as they do in jobq.dequeue_any.
 func waitIdle(ctx context.Context, db DB, names []string, until *time.Time) (idle bool, err error) {
 	const expand = `SELECT ARRAY(
 		SELECT name FROM unnest($1::text[]) name WHERE name NOT LIKE '%*'
-		UNION SELECT queue FROM jobq.status, unnest($1::text[]) pattern
-		WHERE pattern LIKE '%*' AND starts_with(queue, left(pattern, -1)) ORDER BY 1)`
+		UNION SELECT queue FROM jobq.queues q, unnest($1::text[]) pattern
+		WHERE pattern LIKE '%*' AND starts_with(queue, left(pattern, -1))
+			AND NOT EXISTS (SELECT FROM jobq.queues WHERE dead_letter_queue = q.queue)
+		ORDER BY 1)`
 	const wait = "CALL jobq.wait_idle($1, '200 ms', stop_at => $2)"
 	var before, after []string
 	if err := db.QueryRow(ctx, expand, names).Scan(&before); err != nil {

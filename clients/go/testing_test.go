@@ -28,6 +28,9 @@ func TestRunAllWithAQueuePattern(t *testing.T) {
 			return nil, nil
 		})
 		equal(t, "error without a matching queue", runAll(w, time.Hour), nil)
+		// The pattern doesn't cover a dead-letter queue, so RunAll must not wait for this job.
+		must(jobq.Define[string]("first", t.Name()+".z").Enqueue(ctx, db, "dead letter"))
+		must(jobq.CreateQueue(ctx, db, t.Name()+".a", jobq.DeadLetterQueue(t.Name()+".z")))
 		must(first.Enqueue(ctx, db, "due", jobq.Delay(12*time.Hour)))
 		must(first.Enqueue(ctx, db, "too late", jobq.Delay(72*time.Hour)))
 		equal(t, "error", runAll(w, 48*time.Hour), nil)
@@ -39,7 +42,7 @@ func TestRunAllWithAQueuePattern(t *testing.T) {
 	}
 	t.Run("worker", func(t *testing.T) {
 		defer run(t, "SELECT jobq.test_clock('0')", `SELECT jobq.drop_queue(queue, force => true)
-			FROM jobq.queues WHERE starts_with(queue, '`+t.Name()+"')")
+			FROM jobq.queues WHERE starts_with(queue, '`+t.Name()+"') ORDER BY queue")
 		play(t, pool, func(w *jobq.Worker, d time.Duration) error { return w.RunAll(ctx, d) })
 	})
 	t.Run("transaction", func(t *testing.T) {

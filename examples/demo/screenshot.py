@@ -1,40 +1,51 @@
-"""Takes the README's screenshot again. It starts the demo, and waits until the charts have data.
+"""Retakes the dashboard screenshots in doc/images, after the demo has run long enough for charts.
 
     bash scripts/install-deps.sh dashboard
     /usr/bin/python3 -B examples/demo/screenshot.py [MINUTES]
 
-The default is 23 minutes. The worker that dies is a problem after 3, 13, 23 and so on, and the
-mails are known to be slower from 11 minutes on.
+The default is 23 minutes. The overview reports a dead worker after 3, 13, 23 minutes and so on, and
+slow emails after 11.
 """
 
 import sys
 import time
 from pathlib import Path
 
-from test_serve import read_access, running_demo
+from test_serve import Dashboard, read_access, running_demo
 
 ROOT = Path(__file__).resolve().parents[2]
-PICTURE = ROOT / "doc/images/dashboard.png"
 sys.path.append(str(ROOT / "tools/web/test"))
 
 
-def take_picture(address, password):
+def save(page, name, width, height):
+    path = ROOT / "doc/images" / f"{name}.png"
+    page.look(width, "light", height)
+    page.driver.execute_script("document.documentElement.style.overflow = 'hidden'")
+    page.picture(str(path))
+    if path.stat().st_size >= 200_000:
+        sys.exit(f"{path} is larger than 200 kB")
+
+
+def take_pictures(address, password):
     from browser import Browser
 
+    api = Dashboard(address, "sign-in", f"demo\n{password}")
+    dead = api.shows("a dead job", "problems", lambda row: row["kind"] == "dead_jobs")
     page = Browser()
     try:
         page.sign_in(address, "demo", password)
         page.show(address, "overview")
-        page.look(1360, "light")
-        # The picture ends below the table of the queues.
         queues = page.driver.find_element("css selector", "[data-key=Queues]").rect
-        page.look(1360, "light", round(queues["y"] + queues["height"]) + 15)
-        page.driver.execute_script("document.documentElement.style.overflow = 'hidden'")
-        page.picture(str(PICTURE))
+        save(page, "dashboard", 1360, round(queues["y"] + queues["height"]) + 15)
+        for name, screen, height in [
+            ("job", f"job/{dead['job_id']}", 640),
+            ("dead-jobs", "dead", 420),
+            ("schedules", "schedules", 360),
+        ]:
+            page.show(address, screen)
+            save(page, f"dashboard-{name}", 1100, height)
     finally:
         page.close()
-    if PICTURE.stat().st_size >= 200_000:
-        sys.exit(f"{PICTURE} has more than 200 kB")
 
 
 if __name__ == "__main__":
@@ -42,4 +53,4 @@ if __name__ == "__main__":
     with running_demo() as demo:
         address, _, password = read_access(demo)
         time.sleep(60 * minutes)
-        take_picture(address, password)
+        take_pictures(address, password)

@@ -28,7 +28,7 @@ plugins:
         python:
           paths: [python]
           options:
-            filters: ["!^_"]
+            filters: ["!^_", "!^(inside|as_children|arguments|result_of|Transport)$"]
             inherited_members: true
             merge_init_into_class: true
             separate_signature: true

@@ -31,7 +31,8 @@ echo '{"compilerOptions": {"module": "nodenext", "strict": true, "skipLibCheck":
 	"files": ["index.d.ts"]}' >"$stage/tsconfig.json"
 env -C "$stage" typedoc
 cp -r clients/python/src "$stage/python"
-printf '::: jobq%s\n\n' '' .testing .tracing .django .django.testing .celery >"$stage/python.md"
+printf '::: jobq%s\n\n' '' .testing .tracing .django .django.testing .celery \
+	._producer.producer.{,Child,Many,Default,Schedule}Options >"$stage/python.md"
 go run scripts/docs/godoc.go clients/go >"$stage/go.md"
 
 python scripts/docs/stage.py "$stage"

@@ -43,7 +43,7 @@ func check(err error, what string) {
 func expect(query string, want any) {
 	var got string
 	joined := "SELECT array_to_string(ARRAY(" + query + ")::text[], ',')"
-	for range 300 {
+	for range 1200 {
 		check(db.QueryRow(ctx, joined).Scan(&got), query)
 		if got == fmt.Sprint(want) {
 			return

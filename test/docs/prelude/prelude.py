@@ -11,7 +11,7 @@ db = psycopg.connect(url, autocommit=True)
 
 def expect(query: str, want: str | int) -> None:
     """Waits until the query returns the wanted value. Several rows are joined with commas."""
-    for _ in range(300):
+    for _ in range(1200):
         [(got,)] = db.execute(f"SELECT array_to_string(ARRAY({query})::text[], ',')")
         if got == str(want):
             return

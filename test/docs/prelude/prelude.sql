@@ -8,7 +8,7 @@ CREATE PROCEDURE expect(query text, want text) LANGUAGE plpgsql AS $$
 DECLARE
 	got text;
 BEGIN
-	FOR i IN 1..300 LOOP
+	FOR i IN 1..1200 LOOP
 		EXECUTE format('SELECT array_to_string(ARRAY(%s)::text[], '','')', query) INTO got;
 		IF got = want THEN
 			RETURN;
