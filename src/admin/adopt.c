@@ -3,13 +3,13 @@
  * adopt.c
  *		jobq.adopt(): lets a copy of a database run its jobs.
  *
- * Until then, no job runs in the copy, because the jobs belong to the original. The copy also
- * contains the leases that workers of the original had. adopt() ends them. Their jobs are ready
- * again, or end if cancel() was called for them, and no attempt is counted. The old tokens are
- * worthless in the copy, because its own tokens are of a new generation.
+ * No job runs in a copy until it is adopted, because the jobs belong to the original. The copy also
+ * contains the leases of the original's workers, which adopt() revokes without counting an attempt.
+ * Their jobs become ready again, unless cancel() was called for them, in which case they finish.
+ * The old fencing tokens are invalid in the copy, which starts a new token generation.
  *
- * A logical subscriber is a copy that still changes. Like a standby, it refuses all changes of its
- * own, because the original would not know of them.
+ * A logical subscriber is a copy that is still receiving changes. Like a standby, it rejects local
+ * changes, because the original would never see them.
  *
  *-------------------------------------------------------------------------
  */

@@ -11,8 +11,8 @@
  * of it, from just before its commit until it has ended. If a drop is already under way, the
  * transaction waits for it, and raises an error if the queue is gone.
  *
- * Such a transaction may have locked a job. So the drop waits for locked rows before it begins. If
- * it meets a lock afterwards, it gives up all that it has, and begins again.
+ * Such a transaction may also have locked a job, so the drop waits for row locks before it starts.
+ * If it runs into another lock later, it releases everything and starts over.
  *
  *-------------------------------------------------------------------------
  */

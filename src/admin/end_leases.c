@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * end_leases.c
- *		jobq.end_leases(): takes the jobs of a worker back that has stopped without a word.
+ *		jobq.end_leases(): reclaims the jobs of a worker that has stopped responding.
  *
- * Its leases end in the same way as if they had expired. So a worker that is alive after all loses
- * no result: it can still complete a job until another worker takes it.
+ * The leases are treated as expired. If the worker turns out to be alive, its results are not lost:
+ * it can still complete a job until another worker claims that job.
  *
  *-------------------------------------------------------------------------
  */

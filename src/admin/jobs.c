@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * jobs.c
- *		cancel, alter_job, run_now and delete_jobs: functions for jobs by their ids.
+ *		cancel, alter_job, run_now and delete_jobs: managing jobs by ID.
  *
  * The transaction that deletes the ticket of a waiting job owns the job. If another transaction has
  * locked the ticket, run_now skips the job. The others wait for that transaction, and then search

@@ -3,8 +3,8 @@
  * schedule_define.c
  *		jobq.schedule(): creates a schedule, or changes its settings.
  *
- * Applications call it at each start, often in the transaction of a migration. So a call that
- * changes nothing writes and locks nothing, and no call undoes what an operator has switched with
+ * Applications call it on every startup, often inside a migration's transaction. A call that
+ * changes nothing therefore takes no locks and writes nothing, and no call overrides an operator's
  * pause_schedule() or resume_schedule().
  *
  *-------------------------------------------------------------------------

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * test_reset.c
- *		jobq.test_reset(): gives the next test of an application a database without jobs.
+ *		jobq.test_reset(): removes all jobs between an application's tests.
  *
  *-------------------------------------------------------------------------
  */

@@ -3,10 +3,9 @@
  * await.c
  *		jobq.await(): a running job waits for other jobs, usually for its children.
  *
- * The job becomes a dependent with the policy to run, as if it had been enqueued with after. Its
- * ticket is that of a pending job, with the flag that shows it as suspended. So the commit that
- * ends the last of the jobs makes it ready (jobs/workflows/dependencies.md), and it calls await()
- * again.
+ * The job becomes a dependent, as if it had been enqueued with "after" and the policy "run". It
+ * gets a pending ticket that is flagged as suspended. The commit that finishes the last awaited job
+ * makes it ready (jobs/workflows/dependencies.md), and its handler then calls await() again.
  *
  *-------------------------------------------------------------------------
  */

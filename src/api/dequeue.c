@@ -3,8 +3,8 @@
  * dequeue.c
  *		jobq.dequeue(), jobq.complete_and_dequeue(), jobq.dequeue_any() and jobq._dequeue_any().
  *
- * All of them take jobs of a set of queues, and wait if there is none. The set of the first two has
- * one name, which is never a pattern. take.c takes the jobs of each queue.
+ * Each function claims jobs from a set of queues, and waits if none are available. The first two
+ * accept a single queue name and no patterns. take.c does the claiming for each queue.
  *
  *-------------------------------------------------------------------------
  */

@@ -8,9 +8,9 @@
  * names and types come from the catalog, so a new argument of enqueue() works for all of them. Each
  * lists only the arguments that it refuses.
  *
- * A string means the same as a literal in this session. So code that stores an object, or sends it
- * to another server, writes intervals with IntervalStyle postgres, as pg_dump does. Every session
- * reads that form in the same way, and also the form in which JSON has times.
+ * Strings are parsed like SQL literals, using the session's settings. Code that stores an object or
+ * sends it to another server must therefore write intervals with IntervalStyle postgres, as pg_dump
+ * does. That format, like JSON's timestamp format, means the same in every session.
  *
  *-------------------------------------------------------------------------
  */

@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * enqueue_relayed.c
- *		jobq._enqueue_relayed(): enqueues on a shard the job that a relay brings, once.
+ *		jobq._enqueue_relayed(): enqueues a relayed job on a shard exactly once.
  *
- * A relay repeats its call if it does not know the outcome. So the shard keeps the key of each job,
- * with the id that the job has got. A role that could write such a key would make the job vanish.
- * So the keys belong to the role that calls, and once() cannot reach them.
+ * A relay retries a call whose outcome is unknown, so the shard records each job's key and assigned
+ * ID. Anyone who could forge such a key could make the job vanish. The keys are therefore private
+ * to the calling role, and out of reach of once().
  *
  *-------------------------------------------------------------------------
  */

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * enqueue_template.c
- *		Reads the arguments that all functions of producers have, and makes rows and tickets of
+ *		Parses the arguments shared by all enqueue functions, and builds job rows and tickets from
  *		them.
  *
  *-------------------------------------------------------------------------

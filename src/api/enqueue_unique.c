@@ -3,10 +3,11 @@
  * enqueue_unique.c
  *		Enqueues a job that has a unique key.
  *
- * With on_conflict => 'replace', a waiting holder gets the new content. Its failed attempts are
- * forgotten, because they were attempts with the old content. Each other holder loses the key to a
- * new job: an active one is leaving from then on, and a dead one is outdated. A waiting one that
- * has begun a workflow is cancelled, because its steps and waits belong to the old content.
+ * With on_conflict => 'replace', a waiting job that holds the key is updated in place. Its failed
+ * attempts are discarded, because they applied to the old content. In every other case the key
+ * moves to a new job: an active holder is marked as leaving, and a dead one as outdated. A waiting
+ * holder that has started a workflow is canceled, because its steps and waits belong to the old
+ * content.
  *
  *-------------------------------------------------------------------------
  */

@@ -1,7 +1,8 @@
 /*-------------------------------------------------------------------------
  *
  * extend.c
- *		The functions that need a lease and keep it, such as extend, progress, log and step.
+ *		Functions that a worker calls while it keeps its lease, such as extend, progress, log and
+ *		step.
  *
  *-------------------------------------------------------------------------
  */

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * fence.c
- *		jobq.fence(): refuses a token that is lower than one which a resource has seen.
+ *		jobq.fence(): rejects a fencing token if the resource has already seen a higher one.
  *
  * Two callers with the same resource run one after the other, because the first one locks the row
  * until it commits. A call with the highest token so far writes nothing.

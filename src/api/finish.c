@@ -1,8 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * finish.c
- *		The functions that end the work on jobs: complete, fail, nack, release, and their _many
- *		forms.
+ *		Functions that finish an attempt: complete, fail, nack, release, and their _many forms.
  *
  * The functions for one job pass a list of one to finish_list(), and raise an error where the
  * others return a status.

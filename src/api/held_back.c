@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * held_back.c
- *		_held_back(), for a worker that is to end when its queues are empty.
+ *		_held_back(), used by workers that exit once their queues are empty.
  *
  *-------------------------------------------------------------------------
  */

@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * once.c
- *		jobq.once() and once_done(): remember by a key what was done already.
+ *		jobq.once() and once_done(): idempotency keys, which record work that is already done.
  *
- * The unique index decides which transaction is the first: the one that inserts the record of a
- * key, or that renews an expired one. Other transactions with the same key wait until it ends. Then
- * they see its record, or they are the first if it was rolled back.
+ * The unique index picks the winner: the transaction that inserts the key's record, or renews an
+ * expired one. Other transactions with the same key wait for the winner. If it commits they see its
+ * record, and if it rolls back one of them takes over.
  *
  * All callers of once() share their keys. A relay has keys that belong to its role
  * (enqueue_relayed.c).

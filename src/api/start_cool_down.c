@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * start_cool_down.c
- *		jobq.cool_down(): a service has asked a worker to come back later.
+ *		jobq.cool_down(): holds back jobs after an external service has asked a worker to back off.
  *
  *-------------------------------------------------------------------------
  */

@@ -3,9 +3,9 @@
  * wait.c
  *		CALL jobq.wait(), and how sessions wait.
  *
- * A session adds itself to the waiters before it looks for a job. So it does not miss the wake-up
- * for a job that comes after the look. COMMIT PREPARED wakes no session, so each one also looks
- * again from time to time.
+ * A session registers as a waiter before it checks for jobs, so it cannot miss the wake-up for a
+ * job that arrives just after the check. COMMIT PREPARED wakes nobody, so waiters also poll
+ * periodically.
  *
  *-------------------------------------------------------------------------
  */

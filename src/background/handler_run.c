@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * handler_run.c
- *		One run of a handler, within its privileges and its time.
+ *		Runs an in-database handler once, enforcing its privileges and timeout.
  *
  * Privileges: the session user of the process is a superuser. During a run, the current user is the
  * role of the handler. SECURITY_LOCAL_USERID_CHANGE prevents the handler from changing it with SET

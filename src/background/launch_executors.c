@@ -7,8 +7,8 @@
  * and how many executors its handlers allow (maintenance/read_handlers.c). An executor chooses its
  * queue itself, and exits when it has had nothing to do for a while.
  *
- * A free slot goes to the database with the fewest executors. If none is free, the launcher asks
- * other executors for one, by the rules in shmem/executor_share.c.
+ * A free slot goes to the database with the fewest executors. If no slot is free, the launcher asks
+ * running executors to give one up, following the rules in shmem/executor_share.c.
  *
  *-------------------------------------------------------------------------
  */

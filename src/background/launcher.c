@@ -13,8 +13,8 @@
  * database is due again, or until one of its schedulers has ended. If more databases need one than
  * the server has worker slots, they take turns (worker_slots.c).
  *
- * The launcher counts each start of a scheduler as a failure, and the scheduler sets the count back
- * when it works. So a scheduler that cannot run is started less and less often.
+ * The launcher counts every scheduler start as a failure, and a healthy scheduler resets the count.
+ * A scheduler that keeps failing is therefore restarted with increasing backoff.
  *
  *-------------------------------------------------------------------------
  */

@@ -1,9 +1,9 @@
 /*-------------------------------------------------------------------------
  *
  * pace.c
- *		How fast the jobs of a queue run, and how many of them an executor takes at once.
+ *		Measures how fast a queue's jobs run, to decide how many an executor claims at once.
  *
- * This is what this process has measured. Another one may know other numbers.
+ * The measurements are per process, so executors may disagree.
  *
  *-------------------------------------------------------------------------
  */

@@ -7,8 +7,8 @@
  * when the launcher finds no free slot, it asks the schedulers that have run longest to exit. They
  * come back when their next task is due, after the databases that have waited longer.
  *
- * An executor can keep its slot for as long as a handler runs. So one starts only while a scheduler
- * runs, whose slot then remains for the schedulers.
+ * An executor can occupy its slot for as long as a handler runs. Executors therefore start only
+ * while a scheduler is running, which leaves at least that slot for schedulers.
  *
  * Only the launcher calls these functions.
  *

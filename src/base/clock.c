@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * clock.c
- *		The clock, and arithmetic that returns the nearest possible value instead of failing.
+ *		The clock, and time arithmetic that saturates instead of overflowing.
  *
  * Times are in microseconds. As when PostgreSQL compares intervals, a month has 30 days and a day
  * has 24 hours.

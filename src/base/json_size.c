@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * json_size.c
- *		The limits of JSON values, which hold for their text, too.
+ *		Enforces the limits on JSON values, in both their jsonb and text forms.
  *
  * Clients get a value as text, which can be much longer than the jsonb. The number 1e131071 takes
  * 12 bytes and has 131,072 digits. So the size of a value is that of its jsonb or that of its text,

@@ -3,9 +3,9 @@
  * json_text.c
  *		Writes the text of JSON values.
  *
- * The text is that of jsonb_out(). But that function copies each string and then appends it byte by
- * byte, which took half of the time of a claim of many jobs, or of a large one. This file reads the
- * format of jsonb on disk, as json_size.c does.
+ * The output matches jsonb_out(). That function copies each string and then appends it byte by
+ * byte, which accounted for half the time of a claim with many jobs or a large payload. This file
+ * reads jsonb's on-disk format directly, as json_size.c does.
  *
  *-------------------------------------------------------------------------
  */

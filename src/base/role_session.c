@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * role_session.c
- *		Makes a background worker that runs the functions of a role like a session of that role.
+ *		Sets up a background worker to behave like a session of the role whose functions it runs.
  *
- * Administrators guard and audit sessions with settings for the role, and with libraries that each
- * session loads. The server gives a background worker none of these libraries, and the settings of
- * the superuser as which it connects. It cannot connect as the role, which may have no LOGIN.
+ * Administrators restrict and audit sessions through per-role settings and session libraries. A
+ * background worker loads none of those libraries, and gets the settings of the superuser it
+ * connects as. It cannot simply connect as the role, which may lack LOGIN.
  *
  * So the process first undoes the settings of the superuser. When it knows its role, it applies the
  * settings of that role and loads the libraries, in the order in which a session does.

@@ -1,12 +1,12 @@
 /*-------------------------------------------------------------------------
  *
  * utf8.c
- *		Keeps texts readable for clients that use UTF-8.
+ *		Ensures that stored text can be sent to UTF-8 clients.
  *
- * A database in SQL_ASCII takes any byte, and some other encodings have characters that Unicode
- * lacks. The server could not send a job with such a text to a worker, and the whole claim would
- * fail, with all other jobs in it. So the call that brings the text fails instead. Only the text of
- * an error is escaped, because a worker must always be able to fail its job.
+ * A SQL_ASCII database accepts any byte, and some other encodings have characters that Unicode
+ * lacks. One job containing such text would fail an entire claim, including the other jobs in it.
+ * The text is therefore rejected on input. Error messages are escaped instead, because a worker
+ * must always be able to fail its job.
  *
  *-------------------------------------------------------------------------
  */

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * queue_cache.c
- *		The settings of queues, as this session remembers them.
+ *		The per-session cache of queue settings.
  *
  * A queue is read from jobq_internal.queue when it is first needed, and again after
  * installation_changes has changed. Its QueueInfo stays at the same address as long as the session

@@ -1,15 +1,15 @@
 /*-------------------------------------------------------------------------
  *
  * spi.c
- *		Runs SQL statements, for work that is not frequent.
+ *		Runs SQL statements through SPI, for infrequent work.
  *
  * Between spi_begin() and spi_end(), the session acts as the owner of jobq's tables, so a role
  * needs no privileges on them. It finds functions, operators and types only in pg_catalog. After an
  * error, the end of the transaction or subtransaction restores the user and the options, and closes
  * the SPI connection.
  *
- * The statements read few rows, but the planner does not know this. To compile one can take a
- * hundred times as long as to run it, so the server does not.
+ * JIT compilation is disabled. The planner cannot tell that these statements read few rows, and
+ * compiling one can take a hundred times as long as running it.
  *
  * A statement sees everything that was committed before it began, whatever the isolation level.
  * Callers rely on locks, not on an old snapshot. Only spi_read() keeps the snapshot of its caller.

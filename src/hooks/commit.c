@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * commit.c
- *		Does what follows from the calls in a transaction, when the transaction ends.
+ *		Runs a transaction's deferred work at commit or rollback.
  *
- * A call changes its own rows at once. But it only notes what follows from that for other jobs, for
- * other sessions and for shared memory. The functions that this file calls carry out the notes.
- * transaction/README.md has the reasons for their order.
+ * A jobq call changes its own rows immediately, but only records notes about its effects on other
+ * jobs, other sessions and shared memory. The functions called from this file apply those notes.
+ * transaction/README.md explains their order.
  *
  * Before the commit, they can write rows. If one of them raises an error, the transaction is rolled
  * back. After a commit or a rollback, none of them may allocate memory or fail, because an error

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * function_renames.c
- *		Lets handlers follow a function that gets a new name or schema.
+ *		Updates registered handlers when their function is renamed or moved to another schema.
  *
  * The table has the signatures of these functions, and not their oids. While a statement renames
  * a function or a schema, this file notes the old signatures. Afterwards it stores the new ones. A

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * owner_guard.c
- *		Lets only a superuser change what jobq's names mean.
+ *		Prevents non-superusers from replacing or overloading jobq's objects.
  *
  * jobq runs its own SQL as a superuser, and finds the objects by their names. The owner of one of
  * them could replace it by other code. A role that adds a function to the schema could overload

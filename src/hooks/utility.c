@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * utility.c
- *		What jobq adds to the utility statements of the server.
+ *		jobq's hook for utility statements.
  *
  *-------------------------------------------------------------------------
  */

@@ -1,11 +1,12 @@
 /*-------------------------------------------------------------------------
  *
  * attempts.h
- *		How many attempts a job has.
+ *		Attempt accounting.
  *
- * The number of an attempt keeps counting, so that each failure has one of its own. But some
- * attempts are free: those that have crashed, and all before the one that has stored the latest new
- * step. Users see them added to max_attempts, so max_attempts - attempt is the number of retries.
+ * The attempt number keeps increasing, so that every failure has its own number. Some attempts are
+ * free, meaning that they do not count toward the limit: crashed attempts, and all attempts before
+ * the one that last stored a new step. The max_attempts that users see includes the free attempts,
+ * so max_attempts - attempt is the number of retries left.
  *
  *-------------------------------------------------------------------------
  */

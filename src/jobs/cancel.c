@@ -3,15 +3,16 @@
  * cancel.c
  *		Cancels active and dead jobs, and the members and children of cancelled jobs.
  *
- * The commit that cancels a job also cancels its members (dependency_resolve.c). But a job can have
- * any number of them, and a commit waits for none. So it writes a row into jobq_internal.unresolved
- * for each member that is locked, and one that says where it has reached its limit. The scheduler
- * continues in the same way, in small transactions. The rows are the whole state, so a crash loses
- * nothing.
+ * The commit that cancels a job also cancels its members (dependency_resolve.c). However, there can
+ * be any number of members, and the commit never waits for one. It writes a
+ * jobq_internal.unresolved row for each locked member, and another to record where it hit its work
+ * limit. The scheduler picks up from there in small transactions. These rows hold all the state, so
+ * a crash loses nothing.
  *
- * A cancellation does not change a dead member, so it must spare one that was redriven after it
- * began. Its rows and notes carry this moment to all levels as "since", a number from the ids of
- * jobs. outcome_revive() takes such a number for the redrive.
+ * Cancellation does not affect dead members, so it must also spare a member that was redriven after
+ * the cancellation began. That starting point, "since", is a number drawn from the job IDs, and the
+ * rows and notes pass it down to every level. outcome_revive() draws a comparable number for the
+ * redrive.
  *
  *-------------------------------------------------------------------------
  */

@@ -1,12 +1,14 @@
 /*-------------------------------------------------------------------------
  *
  * leaving.c
- *		Active jobs that must not start again, and the jobs that wait for their end.
+ *		Leaving jobs, which are active but must not start again, and the jobs waiting for them to
+ *		finish.
  *
- * A leaving job with a unique key has the flag outdated in its row, which moves it from the index
- * of holders to that of leaving jobs. A job without a key can only be cancelled. That is a bit in
- * its lease or a flag in its row, whichever cancel() can lock at once. It tries the lease first, so
- * that it holds up no step of the job, unless the lease has other jobs, too.
+ * A leaving job with a unique key has the "outdated" flag set, which moves it from the index of key
+ * holders to the index of leaving jobs. A job without a key becomes leaving only through
+ * cancellation. cancel() records that in the lease or in the job row, whichever it can lock without
+ * waiting. It tries the lease first, to avoid blocking the job's steps, unless other jobs share the
+ * lease.
  *
  * keys.md in this directory has the rules, with the reason for each one.
  *

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * take_waiting.c
- *		Takes a job from where it waits: in ready, in delayed, or in the backlog of its group.
+ *		Removes a waiting job from the ready table, the delayed table or its group's backlog.
  *
  * The caller passes the job's row and the snapshot that has shown it. The same snapshot shows a
  * live job in exactly one place. Each later step of the job deletes the row there. So if this

@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * test_transaction.c
- *		Lets a test run the jobs of its own transaction, which it rolls back in the end.
+ *		Lets a test enqueue and run jobs inside one transaction that it later rolls back.
  *
- * Jobs join their groups, and dependents become ready, only just before a commit. To settle a
- * transaction is to do this work early. It breaks the protocols of groups and dependencies, which
- * need one turn for each transaction. So a transaction that was settled cannot commit.
+ * Normally, jobs join their groups and dependents become ready just before commit. "Settling" a
+ * transaction does that work early. The group and dependency protocols assume that it happens once
+ * per transaction, so a settled transaction is not allowed to commit.
  *
  * A settlement sets aside the notes that it has carried out. If a savepoint undoes its rows, the
  * notes come back, because those from before the savepoint must be carried out again.

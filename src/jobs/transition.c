@@ -1,9 +1,9 @@
 /*-------------------------------------------------------------------------
  *
  * transition.c
- *		The change of a job that ends, becomes a dead letter, or goes back to wait.
+ *		State transitions: a job finishes, becomes a dead letter, or goes back to waiting.
  *
- * transition.h says what the caller must have done before.
+ * See transition.h for the preconditions.
  *
  *-------------------------------------------------------------------------
  */

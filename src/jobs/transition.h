@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * transition.h
- *		The change of a job that ends, becomes a dead letter, or goes back to wait.
+ *		State transitions: a job finishes, becomes a dead letter, or goes back to waiting.
  *
  * The caller of these functions must own the job: its transaction has deleted the job's ticket, or
  * has locked the job in its lease. A completion needs no lock, because it deletes the row. The

@@ -1,8 +1,8 @@
 /*-------------------------------------------------------------------------
  *
  * delete_expired_rows.c
- *		Deletes records of once() that have expired, unique keys that are reserved without a job,
- *		and what was kept for jobs that have waited for others.
+ *		Deletes expired once() records, unique key reservations that have no job, and leftover
+ *		dependency data.
  *
  * No session waits for this task, because a session that needs such a key replaces the row. So the
  * task waits until it can delete many rows together.

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * expire_jobs.c
- *		Ends jobs that have waited longer than their time to live.
+ *		Expires jobs that are still waiting when their TTL runs out.
  *
  * If a job is active when its time to live ends, it keeps running. The cursor of the walk
  * (due_walk.h) passes it. If the job goes back to wait, the transition announces its time to the

@@ -1,10 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * log_deaths.c
- *		Writes a line to the log of the server for each queue in which jobs have died.
+ *		Writes a server log line for each queue in which jobs have died.
  *
- * Commits count the deaths in the slot of the queue. The task pauses after it has written, so a
- * flood of deaths makes few lines. A line has no error, because that can quote the payload.
+ * Commits count dead jobs in the queue's slot. The task pauses after logging, so a flood of
+ * failures produces only a few lines. Error messages are left out, because they can quote the
+ * payload.
  *
  *-------------------------------------------------------------------------
  */

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * save_rates.c
- *		Tidies the rows that say how far the queues have used their rate limits.
+ *		Compacts the rows that persist each queue's rate limit usage.
  *
  * Claims insert rows into jobq_internal.queue_rate, with times a little later than the true ones
  * (jobs/claims/rate.c). This task keeps one row for each rate. When the scheduler is terminated,

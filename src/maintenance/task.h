@@ -1,8 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * task.h
- *		The tasks of the scheduler: work in a database that does not wait for a
- *		call.
+ *		Scheduler tasks: the background work of a database.
  *
  * A task runs when another process has announced work for it (tell_scheduler()), at the time that
  * its last run has set, or when its own due() says so. All this is in shared memory and needs no

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * batches.c
- *		jobq.batch() and jobq.members(): how far a batch has come, and how its members have ended.
+ *		jobq.batch() and jobq.members(): a batch's progress and its members' outcomes.
  *
  * There is no counter, because members would wait for each other's commits. Both functions read the
  * view member_full, with one snapshot.

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * explain_code.c
- *		Handlers that cannot run.
+ *		Diagnoses in-database handlers that cannot run.
  *
  * This file makes the same checks as the process that runs the code, and reports their errors. So
  * it finds a dropped function or a revoked privilege before a job fails. It suggests no call,

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * explain_holders.c
- *		Silent workers and hung jobs, and the jobs that wait because of them.
+ *		Diagnoses unresponsive workers, hung jobs, and the jobs that they block.
  *
  * Both hold on to the slots of a limit, or to a group. A higher limit would only hide this. So
  * problems(), explain_queue() and explain_job() all ask holders_cause() before they blame a limit.

@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * explain_outboxes.c
- *		The part of problems() about outboxes: those that stand still, and jobs that were refused.
+ *		Outbox checks for problems(): stalled outboxes and rejected jobs.
  *
- * When the process of a subscription fails, the server starts it again, and it meets the same row.
- * If it fails at once, it is hardly ever connected. If it takes long to fail, it is nearly always
- * connected, but then it is young and in the middle of a transaction.
+ * When a subscription's worker fails, the server restarts it and it hits the same row again. A
+ * worker that fails quickly is hardly ever connected. One that fails slowly is almost always
+ * connected, but has started recently and is in the middle of a transaction.
  *
  *-------------------------------------------------------------------------
  */

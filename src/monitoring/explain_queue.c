@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * explain_queue.c
- *		Why the jobs of a queue wait, whatever group or name they have.
+ *		Explains queue-wide reasons for waiting, which apply regardless of a job's group or name.
  *
  * Each function adds the sentences about one subject, if they apply. explain_job(),
  * explain_queue() and problems() call them.

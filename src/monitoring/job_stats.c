@@ -4,10 +4,10 @@
  *		jobq._job_stats(): how many jobs have ended lately and how long they ran, by name, group or
  *		worker.
  *
- * Counters for each name would cost every completion time, and there is no limit to the number of
- * names. So the numbers come from the history, the dead letters and the failures of live jobs, when
- * a user asks for them. A job takes its failures along from one of these to the next. A call reads
- * a limited number of rows. If there are more, the result is an estimate, and says so.
+ * Per-name counters would slow down every completion, and the number of names is unbounded. The
+ * statistics are therefore computed on demand from the history, the dead letters and the failures
+ * of live jobs. A job's failures move with it between these tables. Each call reads a limited
+ * number of rows, and marks its result as an estimate if there are more.
  *
  *-------------------------------------------------------------------------
  */

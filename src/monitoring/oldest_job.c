@@ -3,11 +3,11 @@
  * oldest_job.c
  *		Finds the job of a queue that has waited longest for a worker.
  *
- * Among jobs without a group, it has the first ticket of a lane and priority. The ticket of a group
- * says little, because it goes to the end of its lane after each turn, and a leased group has none.
- * So this file also looks at the groups themselves. Jobs and groups draw their numbers from the
- * same source, and no job has joined a group before the group got its id. So only groups whose id
- * is below the smallest group_seq found so far can have an older job.
+ * For ungrouped jobs, the oldest has the first ticket of some lane and priority. A group's ticket
+ * says little about age, because it moves to the back of its lane after each turn, and a leased
+ * group has no ticket. The groups themselves must therefore be searched too. Jobs and groups draw
+ * their numbers from the same source, and a group gets its ID before any job joins it. Only groups
+ * with an ID below the smallest group_seq found so far can contain an older job.
  *
  *-------------------------------------------------------------------------
  */

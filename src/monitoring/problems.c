@@ -7,9 +7,9 @@
  * memory and from the first ticket of each queue. The others come from a few statements, each of
  * which reads a limited number of rows. So the cost does not depend on the number of jobs.
  *
- * A problem that only follows from another one gets no row. Its jobs count as waiting for the
- * cause. A failure that needs a person does not go away with time. Only retrying_jobs and
- * lost_leases have a window of time, because their jobs either succeed later or die.
+ * A problem that is only a symptom of another gets no row, and its jobs are attributed to the root
+ * cause. Failures that need human attention never age out. Only retrying_jobs and lost_leases use a
+ * time window, because their jobs eventually succeed or die.
  *
  *-------------------------------------------------------------------------
  */

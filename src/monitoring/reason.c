@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * reason.c
- *		Sentences that explain why jobs wait, each with the statement that changes it.
+ *		Builds the sentences that explain why jobs are waiting, each with a suggested fix.
  *
  * The SQL functions return the sentences as rows. The column fix is a statement for a person, and
  * from fix_function and fix_arguments a program can make a button for the same call.

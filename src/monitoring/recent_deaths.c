@@ -3,7 +3,7 @@
  * recent_deaths.c
  *		Finds the latest dead letters of a queue, and sorts them by their errors, for problems().
  *
- * Jobs that were cancelled or replaced after their death need no person, and are not in the index.
+ * Dead jobs that have since been canceled or replaced need no attention, and are not in the index.
  *
  *-------------------------------------------------------------------------
  */

@@ -1,4 +1,4 @@
--- The bodies of the functions that need more than one call of a shard, or have to find theirs.
+-- Bodies of the router functions that make several shard calls, or must look up their shard.
 -- generate.sql gives them the names, arguments and results of jobq's functions.
 
 INSERT INTO body VALUES ('enqueue', 'plproxy', $body$

@@ -1,4 +1,4 @@
--- The functions of administrators, and the relay.
+-- The router's administration functions, and the relay.
 
 -- Sets the addresses of the shards: a connection string for each one, in the order of their
 -- numbers. Each role connects under its own name. Can be repeated, for example when a shard has

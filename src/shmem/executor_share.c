@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * executor_share.c
- *		How databases and queues share the executors, so that none of them can keep all.
+ *		Shares executors among databases and queues, so that none can monopolize them.
  *
  * Three rules apply, from the mildest to the hardest:
  * - A queue leaves the last free executor to queues that have none (see capacity_for()).
@@ -10,10 +10,10 @@
  * - If a queue has no executor, and all that could make way are in long runs, one run is
  *   interrupted. This is called preemption. Its job is ready again, and no attempt is counted.
  *
- * Preemption wastes work, so it hits the youngest run among those of the greatest user, and never
- * the only run. So the oldest runs always come to an end. For a while after that, the preempted
- * queue neither takes the last free executor nor preempts others. Otherwise two queues with long
- * jobs would interrupt each other again and again.
+ * Preemption wastes work, so it picks the heaviest user's most recent run, and never the only run.
+ * The oldest runs therefore always finish. For a while afterward, the preempted queue neither takes
+ * the last free executor nor preempts others. Otherwise, two queues with long jobs would keep
+ * interrupting each other.
  *
  * JobqShared.executor_lock protects all that the rules look at.
  *

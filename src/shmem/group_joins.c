@@ -1,11 +1,12 @@
 /*-------------------------------------------------------------------------
  *
  * group_joins.c
- *		What the commits that share a group know of each other.
+ *		Lets concurrent commits see which groups the others are adding jobs to.
  *
- * A commit announces the groups to which it adds jobs, and its first place, until it is over.
- * jobs/groups/group_commits.md says who relies on that. This is no hint, but a restart of the
- * server loses nothing, because it also ends the commits.
+ * While a commit is in progress, it publishes the groups it adds jobs to and its first backlog
+ * position. jobs/groups/group_commits.md explains who relies on this. The data is needed for
+ * correctness, unlike a hint, but a server restart can safely discard it because no commit is in
+ * progress afterward.
  *
  * A commit can have any number of groups, so they are in a Bloom filter (Bloom, 1970). A false
  * match only keeps the newest jobs of a group waiting for this commit. With 200 groups in the

@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * hanging_commits.c
- *		Finds out whether a commit hangs, as it does without its synchronous standby.
+ *		Detects commits that hang, for example while the synchronous standby is down.
  *
- * Others see the rows of such a commit much later than it has written them, and it cannot write
- * any more by then. So the commits for which this matters are listed here while they run.
+ * Such a commit's rows become visible long after they were written, when it is too late for the
+ * commit to write anything else. Commits for which this matters register here while they run.
  *
  *-------------------------------------------------------------------------
  */

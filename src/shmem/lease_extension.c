@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * lease_extension.c
- *		The ends of leases whose rows were locked when extend() was called.
+ *		Holds the new expiry times of leases whose rows were locked when extend() was called.
  *
  * A worker can complete a job in a long transaction, and send heartbeats over another connection.
  * The transaction has then deleted or locked the row of the lease, so extend() cannot write the new

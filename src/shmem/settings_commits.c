@@ -1,12 +1,13 @@
 /*-------------------------------------------------------------------------
  *
  * settings_commits.c
- *		The commits that are changing settings.
+ *		Tracks in-progress commits that change queue settings.
  *
- * A session caches the settings of queues, but a claim finds jobs with later snapshots. It must not
- * start a job by settings that are older than the job. Accepting invalidations would not be enough,
- * because a commit is visible before it sends them. So it is listed here from before it is visible
- * until it has sent them. A commit that hangs is not visible, and holds up no claim.
+ * A session caches queue settings, but its claims use newer snapshots, and must not start a job
+ * under settings that are older than the job. Processing invalidations is not enough, because a
+ * commit becomes visible before it sends them. The commit is therefore listed here from before it
+ * becomes visible until its invalidations are sent. A hanging commit is not visible yet, so it
+ * blocks no claims.
  *
  *-------------------------------------------------------------------------
  */

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * test_clock.c
- *		The clock of a database that is marked as a test, which jobq.test_clock() sets forward.
+ *		The clock of a test database, which jobq.test_clock() advances.
  *
  * DbSlot.clock_ahead says how far the clock is ahead of the server's. All sessions of the database
  * and its scheduler must use the same clock. A session that is ahead of the others would end their

@@ -1,13 +1,13 @@
 /*-------------------------------------------------------------------------
  *
  * wait_list.c
- *		Lists of sessions that wait for a job to take, or for the end of a job.
+ *		Lists of sessions that are waiting for a job to become available or to finish.
  *
- * A session adds itself to the number of waiters before it looks whether it has to wait. So a
- * process that wakes the sessions after a change reads 0 only if no session has missed the change.
+ * A session increments the waiter count before it checks whether it needs to wait. If a process
+ * makes a change and then reads a count of 0, no session can have missed that change.
  *
- * Each list that has a new job to take is woken for it, because a session in one list may already
- * have another job. A session that finds nothing keeps waiting.
+ * A new job wakes every list that could take it, because a session in one list may already have
+ * found another job. A session that finds nothing keeps waiting.
  *
  *-------------------------------------------------------------------------
  */

@@ -1,4 +1,4 @@
--- The functions of workers.
+-- Functions that workers call.
 
 CREATE TYPE jobq.delivery AS (
 	job_id           bigint,

@@ -1,4 +1,4 @@
--- The functions of producers, including those for batches.
+-- Functions that enqueue jobs and manage batches.
 
 CREATE FUNCTION jobq.enqueue(queue text, payload jsonb DEFAULT '{}', name text DEFAULT NULL,
 	priority int DEFAULT NULL, delay interval DEFAULT NULL, run_at timestamptz DEFAULT NULL,

@@ -1,9 +1,9 @@
 -- The functions that the libraries call, most of them for each job.
 --
--- The libraries prepare no statements behind a pooler, or on a connection of the application. The
--- server then needs much longer to parse and plan a query with default arguments, casts and many
--- columns than to run it. So the functions for each job have no defaults, and return one text. Each
--- runs the code of the function whose name it has, and needs the same privilege.
+-- The libraries do not prepare statements behind a pooler or on an application's connection.
+-- Parsing and planning a query with default arguments, casts and many columns then takes much
+-- longer than running it. The per-job functions therefore have no defaults and return a single text
+-- value. Each shares its code and required privilege with the public function it is named after.
 
 CREATE FUNCTION jobq._enqueue(queue text, payload text, name text, options text)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue_text';

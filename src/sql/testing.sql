@@ -1,4 +1,4 @@
--- The functions for the tests of applications.
+-- Helper functions for application tests.
 
 -- The time of jobq's clock. Views use it, so that they agree with test_clock().
 CREATE FUNCTION jobq.clock()

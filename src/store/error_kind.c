@@ -1,9 +1,9 @@
 /*-------------------------------------------------------------------------
  *
  * error_kind.c
- *		What the errors of many jobs have in common.
+ *		Reduces an error to its kind, so that similar errors can be grouped.
  *
- * An index of jobq_internal.dead_letter contains the result. So a change of this file needs a
+ * The result is stored in an index on jobq_internal.dead_letter, so changing the logic requires a
  * REINDEX.
  *
  *-------------------------------------------------------------------------

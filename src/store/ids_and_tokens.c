@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * ids_and_tokens.c
- *		Allocates ids of jobs, numbers of tickets, and tokens. None of them is ever used twice.
+ *		Allocates job IDs, ticket numbers and fencing tokens. None is ever reused.
  *
  * Numbers come in blocks from sequences, which a rollback does not undo. The block is in shared
  * memory, and sessions take its numbers in order. If two sessions allocate a block at the same
@@ -21,9 +21,9 @@
  * generation. So the ids of a promoted standby are greater than all before, too. They stay below
  * 2^45 for 8000 promotions. The bits above are the number of the shard (set_shard()).
  *
- * Blocks of ids are too small to flush each of them. So the server flushes only one of
- * UNFLUSHED_BLOCKS, and skips as many after each start, because a crash may have undone them. An id
- * must not come again even if its transaction was lost: its client may ask whether the job exists.
+ * ID blocks are too small to flush individually. The server flushes one in every UNFLUSHED_BLOCKS,
+ * and skips that many at startup in case a crash lost them. An ID must not be reused even if its
+ * transaction was lost, because the client may ask whether the job exists.
  *
  *-------------------------------------------------------------------------
  */

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * store.h
- *		The rows of jobq's tables: what the other layers know of them.
+ *		The interface through which other layers read and write jobq's rows.
  *
  *-------------------------------------------------------------------------
  */

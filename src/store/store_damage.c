@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * store_damage.c
- *		Reports rows that do not fit together, because a user or a tool has changed them.
+ *		Reports rows that a user or tool has left inconsistent.
  *
  * A call that meets damage either fails or continues without the job. In both cases the damage is
  * in the log of the server, and problems() shows it.

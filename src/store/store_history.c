@@ -3,9 +3,9 @@
  * store_history.c
  *		Decides which history table a finished job goes to.
  *
- * The tables form rings. Each table of a ring takes the jobs that expire in one period, and is then
- * emptied as a whole. A job goes to a ring whose periods are not longer than its retention, or to
- * that of hours. So it stays for at most twice its retention, or for one hour more.
+ * The tables form rings. Each table holds the jobs that expire in one period, and is then
+ * truncated. A job goes to a ring whose period is no longer than its retention, or else to the
+ * hourly ring. It is therefore kept for at most twice its retention, or one extra hour.
  *
  * Before a transaction writes to a table, it makes sure that jobq_internal.history_expiry has the
  * end of the period for it. So the scheduler knows when a table has expired without reading it,

@@ -1,8 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * store_outcome.c
- *		What is kept for jobs that wait for others: the rows of jobq_internal.member and
- *		jobq_internal.outcome.
+ *		Data kept for dependent jobs: the rows of jobq_internal.member and jobq_internal.outcome.
  *
  *-------------------------------------------------------------------------
  */

@@ -8,9 +8,9 @@
  * the disk. If the position in the WAL has moved since the last call, the user's own statements
  * have written something.
  *
- * A library that was loaded before jobq gets its turn in a commit after this decision, and can
- * still write. Citus then records that its distributed transaction commits, which a crash must not
- * undo. In such a case, the commit waits afterwards.
+ * A library loaded before jobq runs its commit callback after this decision, and may still write.
+ * Citus, for example, records the commit of its distributed transaction there, which must survive a
+ * crash. In that case, the flush is awaited after the commit.
  *
  *-------------------------------------------------------------------------
  */

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * job_lock.c
- *		The locks by which commits agree on dependencies.
+ *		Job locks, which coordinate the commits that resolve dependencies.
  *
  * A commit holds these locks while it waits for the disk, so commits of unrelated jobs should not
  * meet. But the server's lock table has no room for all jobs of a large commit. So there are two

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * job_lock.h
- *		The locks by which commits agree on dependencies.
+ *		Job locks, which coordinate the commits that resolve dependencies.
  *
  *-------------------------------------------------------------------------
  */

@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * queue_drop.c
- *		Dropping a queue against commits that bring jobs into it.
+ *		Serializes dropping a queue with commits that add jobs to it.
  *
- * A job that was enqueued beside the drop of its queue would belong to no
- * queue. So one of the two transactions waits for the other.
+ * A job enqueued while its queue is being dropped would be orphaned, so one of the two transactions
+ * waits for the other.
  *
  *-------------------------------------------------------------------------
  */

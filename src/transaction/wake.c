@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * wake.c
- *		Wakes sessions that wait for jobs to take, or for the end of a job.
+ *		Wakes sessions that are waiting for a job to become available or to finish.
  *
  * These functions are called after a commit or a rollback. So they do not allocate memory and
  * cannot fail.

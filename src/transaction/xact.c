@@ -1,15 +1,14 @@
 /*-------------------------------------------------------------------------
  *
  * xact.c
- *		Notes what a transaction changes in shared memory, and applies it when the transaction has
- *		ended.
+ *		Records a transaction's shared memory changes, and applies them after commit or rollback.
  *
  * Before the commit, no other session can see the new rows. So a call only notes how the counters
  * change, which tickets it has made or taken, and whom to wake. src/hooks/commit.c has the notes
  * applied after the commit or the rollback. Nothing may allocate memory or fail then.
  *
- * Each note has the number of its subtransaction. The notes of the latest subtransaction are at the
- * end of the list, so its end concerns only them.
+ * Each note is tagged with its subtransaction. The latest subtransaction's notes are at the tail of
+ * the list, so only the tail needs processing when it commits or aborts.
  *
  *-------------------------------------------------------------------------
  */

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * xact.h
- *		What the calls of a transaction note for shared memory.
+ *		Shared memory changes that are deferred until the transaction ends.
  *
  *-------------------------------------------------------------------------
  */

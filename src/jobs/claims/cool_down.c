@@ -1,14 +1,14 @@
 /*-------------------------------------------------------------------------
  *
  * cool_down.c
- *		Times in which no job of a queue or of a group starts.
+ *		Cool-downs: periods during which a queue or group starts no jobs.
  *
- * A cool-down is a row of jobq_internal.cool_down. Sessions learn of it as of a change of the
- * settings, so claims of other queues and at other times pay nothing for it. The rows have no
- * unique key, so that workers do not wait for each other. The latest end counts.
+ * A cool-down is a row in jobq_internal.cool_down. It reaches sessions the same way as a settings
+ * change, so it adds no cost to claims on other queues or at other times. The table has no unique
+ * key, so workers never block each other. The latest end time wins.
  *
- * The last row of a queue stays after its end, because the rates of the queue begin to fill only
- * then (rate.c). The scheduler deletes those of groups.
+ * A queue's last row is kept after it expires, because the queue's rate limits only start to refill
+ * from that time (rate.c). The scheduler deletes expired group rows.
  *
  *-------------------------------------------------------------------------
  */

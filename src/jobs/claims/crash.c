@@ -3,11 +3,11 @@
  * crash.c
  *		Counts the crashes of jobs.
  *
- * An attempt that ends without a result is a crash. One job can cause the crashes of all jobs of
- * its worker, and the server cannot know which one. So a crash uses up no attempt: the attempt has
- * its number and its row in jobq_internal.failure, but it is free (attempts.h). Instead, the
- * job counts its crashes in a row. suspect.c keeps jobs with several crashes apart, until the one
- * that causes them crashes alone.
+ * A crash is an attempt that reports no result. One poison job can crash every job on its worker,
+ * and the server cannot tell which job was to blame. A crashed attempt therefore gets a number and
+ * a jobq_internal.failure row, but does not count toward the limit (attempts.h). Instead, each job
+ * counts its consecutive crashes. suspect.c separates jobs that crash repeatedly, until the culprit
+ * crashes alone.
  *
  * The caller of each function owns the job, as for transition.c. The slot of the job contains the
  * new version of its row afterwards.

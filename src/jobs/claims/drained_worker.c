@@ -3,9 +3,9 @@
  * drained_worker.c
  *		Workers that get no more jobs, because drain_worker() was called for them.
  *
- * The mark is the row of the worker in jobq_internal.draining_worker. It holds for sessions that
- * began before the call. So a new process that uses the old name, like a pod that was started
- * again, gets jobs. After a restart of the server all sessions are new, and no mark holds any more.
+ * A row in jobq_internal.draining_worker marks the worker as drained. The mark applies only to
+ * sessions that started before the call, so a new process with the same name, such as a restarted
+ * pod, does get jobs. After a server restart every session is new, so no mark applies.
  *
  *-------------------------------------------------------------------------
  */

@@ -1,19 +1,19 @@
 /*-------------------------------------------------------------------------
  *
  * rate.c
- *		Limits the cost of the jobs of a queue that start in an interval.
+ *		Rate limits: caps the total cost of the jobs that a queue starts per interval.
  *
- * This is the generic cell rate algorithm. Each start moves the time RateUse.at by the cost of the
- * job, times the gap of the rate. A job starts if this time is less than the burst ahead of the
- * clock, and pays in full, even into debt. So cheap jobs cannot starve an expensive one. The
- * debt has a bound (rate_bounded()), and resume_queue() clears it.
+ * This is the generic cell rate algorithm. Starting a job advances the timestamp RateUse.at by the
+ * job's cost times the rate's gap. A job may start while that timestamp is less than one burst
+ * ahead of the clock. It is charged in full even if that creates a debt, so cheap jobs cannot
+ * starve an expensive one. rate_bounded() caps the debt, and resume_queue() clears it.
  *
  * A claim learns the cost of a job only when it has taken it. So the claims of a rate take turns:
  * each holds a lock while it looks for jobs, but not until its commit. Otherwise each of them could
  * overdraw the rate by a job.
  *
- * Queues with the same limit_name also share a rate. A job needs room in both and pays to both.
- * Each slot has a copy of the shared time.
+ * Queues with the same limit_name also share a rate limit. A job must fit within both its queue's
+ * limit and the shared one, and counts against both. Each slot has a copy of the shared timestamp.
  *
  * Shared memory is lost when the server stops, so jobq_internal.queue_rate has a time that is never
  * earlier than the true one. A claim that passes this time inserts a later one, and its commit

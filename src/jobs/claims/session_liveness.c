@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * session_liveness.c
- *		Finds out whether the worker that has a lease can still be there.
+ *		Detects whether the session that holds a lease may still be alive.
  *
  * With the setting jobq.session_liveness, a session allocates a key, stores it in its slot in
  * shared memory, and writes it into its leases of groups. When the process ends, it clears the
@@ -10,8 +10,8 @@
  * clears all of them. An advisory lock would be less reliable, because a session can release it by
  * mistake.
  *
- * A lease from before the server was started or promoted says nothing about the sessions of today.
- * It lasts until it expires, and a little longer, so that its worker can connect again and extend
+ * Session keys mean nothing for a lease taken before the last server start or promotion. Such a
+ * lease lasts until it expires, plus a grace period in which its worker can reconnect and extend
  * it.
  *
  *-------------------------------------------------------------------------

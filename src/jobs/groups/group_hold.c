@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * group_hold.c
- *		The groups to which the scheduler cannot add jobs for now.
+ *		Tracks the groups that the scheduler temporarily cannot add jobs to.
  *
  * A producer waits for a commit that creates or closes its group. The scheduler must not, because
  * that commit can hang. It leaves the jobs in jobq_internal.delayed, with the times at which they

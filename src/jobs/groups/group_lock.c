@@ -3,9 +3,9 @@
  * group_lock.c
  *		The locks that a commit takes for a group.
  *
- * The lock of a group is that of its row in jobq_internal.job_group. So no two groups share a lock,
- * and the server's table of locks does not limit their number. A commit that only adds jobs does
- * not take it.
+ * A group is locked through its row in jobq_internal.job_group, so groups never share a lock and
+ * the server's lock table does not limit their number. A commit that only adds jobs skips this
+ * lock.
  *
  * The guard of a group is an advisory lock on the hash of its key. A transaction has one guard at a
  * time, for a moment, and waits for no other transaction meanwhile.

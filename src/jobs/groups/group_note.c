@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * group_note.c
- *		Keeps the notes of a transaction about groups, for group_backlog.c.
+ *		Stores a transaction's notes about pending group changes, for group_backlog.c.
  *
  *-------------------------------------------------------------------------
  */

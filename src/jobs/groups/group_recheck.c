@@ -1,14 +1,15 @@
 /*-------------------------------------------------------------------------
  *
  * group_recheck.c
- *		Applies new settings of a queue to the groups that wait by the old ones.
+ *		Applies a queue's new settings to groups that are still waiting under the old settings.
  *
  * The commit of alter_queue() settles the groups that the call has found. But workers use the old
  * limits until that commit is visible. So it also leaves a receipt, and the scheduler searches
  * again. A commit that has read the old limits can end even later. So the scheduler repeats the
  * search, with growing pauses, until all transactions from before its first search are over.
  *
- * The receipt has the next transaction id of that moment in leases, and the pause in attempt.
+ * The receipt reuses two columns: "leases" holds the next transaction ID as of the first search,
+ * and "attempt" holds the pause.
  *
  *-------------------------------------------------------------------------
  */

@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * group_settings.c
- *		The settings and the rate limit of a group.
+ *		Per-group settings and rate limits.
  *
- * All three belong to the group key. So they also exist for a group that has no jobs, and therefore
- * no row in jobq_internal.job_group.
+ * These are stored by group key, so they exist even for a group that has no jobs, and therefore no
+ * row in jobq_internal.job_group.
  *
  *-------------------------------------------------------------------------
  */

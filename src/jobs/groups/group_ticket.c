@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * group_ticket.c
- *		Writes the jobs and the ticket of a group to where they belong.
+ *		Writes a group's jobs and ticket to the appropriate tables.
  *
  * group_commit() calls these functions just before a commit. The transaction has locked
  * the group. It also owns the ticket of the group, or it has created the group. So no other

@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * group_turn.c
- *		Turns of a group with a weight, so that it gets more jobs than the other groups.
+ *		Weighted round robin: a group with a higher weight gets more turns.
  *
- * A group of weight 1 has one turn: then its ticket returns to the end of the lane. A group of
- * weight w has w turns before that. So its round begins with the first turn, and ends when all
- * tickets that were in the lane at the return of its own ticket have had their turn.
+ * A group of weight w gets w turns before its ticket moves to the back of the lane. Its round
+ * starts with the first turn, and lasts until every ticket that was in the lane when its own ticket
+ * returned has had a turn.
  *
  * The seq of the ticket says how many turns are left, so that no other row has to. When the ticket
  * returns for the first time in a round, it allocates the seq for the end of the lane, as always.

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * parallel_claim.c
- *		Takes jobs of parallel groups, in turns.
+ *		Claims jobs from parallel groups in round-robin order.
  *
  * The ticket of a parallel group does not go into a lease. If the group has another job and room
  * for it, the claim holds the ticket. When the claim finds no other ticket of that priority, the

@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * outcome.c
- *		Keeps how jobs have ended, for the jobs that wait for them and for schedules.
+ *		Records job outcomes for dependent jobs and schedules.
  *
- * The history and the dead letters forget a job after a time that knows nothing of its dependents.
- * So the outcome of a dependency is also written to jobq_internal.outcome:
+ * History and dead letters expire regardless of whether a job still has dependents, so a
+ * dependency's outcome is also written to jobq_internal.outcome:
  *
  *	- for a member of a batch, or a job that has been dead before, by the call that ends it
  *	- for another job, by the commit that ends it, if it is named or may have uncommitted dependents
@@ -19,10 +19,11 @@
  * rows of an open transaction, so a long one looks at its jobs again before it commits. And it
  * deletes neither these rows nor the history while a commit hangs, and for an hour after that.
  *
- * The call that ends the job of a schedule also writes a row, which is kept while schedule_run
- * names the job. So the call needs no lock on the schedule. It knows such a job by its header
- * scheduled_at. A producer can set that, too, but no run has the id of its job. The row has no
- * result, and the id with a minus sign, so that no dependent finds a job that was to be forgotten.
+ * Finishing a scheduled job also writes a row, which avoids locking the schedule. The row is kept
+ * for as long as schedule_run references the job. Scheduled jobs are recognized by their
+ * scheduled_at header. A producer can set that header too, but no run will reference its job. The
+ * row omits the result and negates the ID, so that dependents cannot find a job that should have
+ * been forgotten.
  *
  *-------------------------------------------------------------------------
  */

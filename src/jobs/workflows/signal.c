@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * signal.c
- *		The list of signals of a job, and its waits for them.
+ *		Stores the signals sent to a job, and matches them to the job's waits.
  *
  * All of them are rows of jobq_internal.step. signal() only appends to the list. suspend() answers
  * a wait: it marks a signal as read, and stores the answer under the name of the wait for later
