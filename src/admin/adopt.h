@@ -1,4 +1,4 @@
-/* adopt.h: notices that a database becomes a copy */
+/* adopt.h: detects that a database has become a copy */
 #ifndef JOBQ_ADOPT_H
 #define JOBQ_ADOPT_H
 

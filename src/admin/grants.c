@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * grants.c
- *		grant_queue and revoke_queue, and which rows the views show.
+ *		grant_queue and revoke_queue, and row visibility in the views.
  *
  * A grant is a row of jobq_internal.queue_acl with the role (role_ref.h). The role also gets USAGE
  * on the schema (schema_usage.c).

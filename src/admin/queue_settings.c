@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * queue_settings.c
- *		The settings of queues: their list, their defaults and their checks.
+ *		Queue settings, with their defaults and validation.
  *
  * create_queue() and alter_queue() take their arguments from this list, and use the same checks.
  *

@@ -1,4 +1,4 @@
-/* queue_settings.h: the settings of queues: their list, their defaults and their checks */
+/* queue_settings.h: queue settings, with their defaults and validation */
 #ifndef JOBQ_QUEUE_SETTINGS_H
 #define JOBQ_QUEUE_SETTINGS_H
 

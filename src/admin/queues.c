@@ -3,11 +3,11 @@
  * queues.c
  *		create_queue, alter_queue, rename_queue, pause_queue and resume_queue.
  *
- * A function that changes a queue locks the name of the queue until its transaction ends, and reads
- * the queue with a snapshot that it takes after that. So it works the same at every isolation
- * level. A function that changes where dead letters go, or that drops a queue, also locks all of
- * these routes. Otherwise two transactions could each add half of a loop. A call that names a
- * limit_name takes the same lock, or two roles could each find the name unused.
+ * A function that changes a queue locks the queue's name for the rest of the transaction, and then
+ * reads the queue with a fresh snapshot, so it behaves the same at every isolation level. Changing
+ * a dead-letter route or dropping a queue also locks all dead-letter routes. Otherwise, two
+ * transactions could each add half of a cycle. A call that passes limit_name takes the same lock,
+ * so that two roles cannot both find the name unused.
  *
  * Triggers on jobq_internal.queue inform other sessions of a change.
  *

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * role_commands.c
- *		Lets REASSIGN OWNED and DROP OWNED also apply to what a role has in jobq.
+ *		Extends REASSIGN OWNED and DROP OWNED to a role's jobq objects and privileges.
  *
  * Only set_handler() decides which role a handler runs as. If another statement would change that
  * role, the handler does not run until set_handler() confirms it.

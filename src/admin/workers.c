@@ -7,8 +7,8 @@
  * drain_worker() writes a row into jobq_internal.draining_worker. From its commit on, no dequeue
  * gives the worker a job (jobs/claims/drained_worker.c). So the number of its leases can only fall.
  *
- * At most step of its group leases are marked at a time. The worker learns of the mark at its next
- * extend(), finishes its current job and gives up the group. The scheduler then marks the next
+ * At most "step" of the worker's group leases are marked at a time. The worker sees the mark at its
+ * next extend(), finishes its current job and releases the group. The scheduler then marks the next
  * leases (drain_workers.c), until the worker has none left.
  *
  *-------------------------------------------------------------------------

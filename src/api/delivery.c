@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * delivery.c
- *		Makes the result of a claim: a row for each job, or one JSON text for the libraries.
+ *		Builds a claim's result: one row per job, or a single JSON string for the client libraries.
  *
  * The text is an array with a time and then one array for each job, as the comment of
  * jobq._dequeue_any() says. A line feed comes before each job, and a tab after the comma between

@@ -9,11 +9,11 @@
  * another transaction has taken one of the keys since the lookup, the call rolls back the
  * subtransaction and starts again.
  *
- * A key whose job must be locked is enqueued by itself during the lookup, and so are all keys
- * before it. So the call never waits for a key while it has a later one.
+ * If a key's existing job must be locked, that key and all earlier keys are enqueued individually
+ * during the lookup. The call therefore never waits for one key while holding a later one.
  *
- * enqueue() uses a speculative insertion instead, which leaves no trace if it fails. For each of
- * many rows, this would take twice as long.
+ * enqueue() uses speculative insertion instead, which leaves no trace if it fails. Doing that for
+ * every row here would take twice as long.
  *
  *-------------------------------------------------------------------------
  */

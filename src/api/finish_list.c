@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * finish_list.c
- *		Completes, fails or releases the jobs of leases.
+ *		Completes, fails or releases leased jobs.
  *
  * Each function gets a list of pairs of job id and token. The functions for one job pass a list of
  * one. All do these steps:

@@ -1,4 +1,4 @@
-/* finish_list.h: ends the work on the jobs of leases */
+/* finish_list.h: completes, fails or releases leased jobs */
 #ifndef JOBQ_FINISH_LIST_H
 #define JOBQ_FINISH_LIST_H
 

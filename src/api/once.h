@@ -1,4 +1,4 @@
-/* once.h: remembers by a key what was done already */
+/* once.h: idempotency keys, which record work that is already done */
 #ifndef JOBQ_ONCE_H
 #define JOBQ_ONCE_H
 

@@ -3,9 +3,9 @@
  * queue_set.c
  *		Finds the queues for the names and patterns of dequeue_any() and wait().
  *
- * A pattern is a prefix with an asterisk. It matches the queues from which the user may take jobs.
- * It leaves out dead letter queues and queues with handlers, because their jobs are not meant for
- * any worker. A queue that several elements match belongs to the most specific one.
+ * A pattern is a prefix followed by an asterisk, and matches only queues that the user may dequeue
+ * from. It skips dead-letter queues and queues with in-database handlers, whose jobs are not meant
+ * for arbitrary workers. If several entries match a queue, the most specific one wins.
  *
  *-------------------------------------------------------------------------
  */

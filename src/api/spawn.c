@@ -3,8 +3,8 @@
  * spawn.c
  *		jobq.spawn(): a running job enqueues its children, once.
  *
- * A child is a member of a batch whose id is that of its parent. The ids of the children are a step
- * of the parent, which the same call stores. So a later run finds either both or neither.
+ * Children are members of a batch that has the parent's ID. The same call stores the children's IDs
+ * as a step of the parent, so a later run finds either both the children and the step, or neither.
  *
  * The row of the parent stays locked until the transaction ends. A second call with the same token
  * waits for the first one, and a transaction that cancels the parent sees all of its children.

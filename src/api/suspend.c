@@ -3,9 +3,9 @@
  * suspend.c
  *		suspend() and signal(): a job waits for a message, and another session sends it.
  *
- * A suspended job has no lease. Its ticket is in jobq_internal.delayed, has a flag, and is due when
- * the wait ends without a signal. So the job costs nothing while it waits. If its group waits for
- * it, the job is in the backlog, and its row there has the end of the wait.
+ * A suspended job holds no lease and costs nothing while it waits. It has a flagged ticket in
+ * jobq_internal.delayed, which is due when the wait times out. If the job's group is waiting for
+ * it, the job is in the backlog instead, and its backlog row holds the deadline.
  *
  * signal() locks the inbox of the job (jobs/workflows/signal.c), and then takes the ticket.
  * suspend() never waits for the inbox while it has the job, or the reverse: see jobs/locks.md.

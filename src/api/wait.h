@@ -1,4 +1,4 @@
-/* wait.h: how a session waits for a job to take, or for the end of a job */
+/* wait.h: waiting for a job to become available or to finish */
 #ifndef JOBQ_WAIT_H
 #define JOBQ_WAIT_H
 

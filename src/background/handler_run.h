@@ -1,4 +1,4 @@
-/* handler_run.h: one run of a handler, within its privileges and its time */
+/* handler_run.h: runs an in-database handler once, enforcing its privileges and timeout */
 #ifndef JOBQ_HANDLER_RUN_H
 #define JOBQ_HANDLER_RUN_H
 

@@ -1,4 +1,4 @@
-/* json_size.h: the limits of JSON values, which hold for their text, too */
+/* json_size.h: limits on JSON values, in both their jsonb and text forms */
 #ifndef JOBQ_JSON_SIZE_H
 #define JOBQ_JSON_SIZE_H
 

@@ -3,10 +3,10 @@
  * role_ref.c
  *		The type jobq_internal.role, by which the tables refer to roles.
  *
- * A value contains the oid of a role, so it follows a role that is renamed, and never means another
- * role that gets its name. Its text is the name, so a dump can be restored on any server. This is
- * what regrole does, too. But regrole refuses the name of a role that does not exist, and so a
- * restore would lose whole tables. This type keeps such a name, and looks it up each time.
+ * A value stores the role's OID, so it survives a rename and never refers to another role that
+ * reuses the name. Its text form is the name, so a dump can be restored on any server. regrole does
+ * the same, but rejects unknown role names, which would make a restore lose whole tables. This type
+ * keeps an unknown name, and looks it up on each use.
  *
  * A value with an oid begins with a zero byte, which no name can have.
  *

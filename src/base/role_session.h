@@ -1,4 +1,4 @@
-/* role_session.h: makes a background worker like a session of a role */
+/* role_session.h: sets up a background worker to behave like a session of a given role */
 #ifndef JOBQ_ROLE_SESSION_H
 #define JOBQ_ROLE_SESSION_H
 

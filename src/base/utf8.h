@@ -1,4 +1,4 @@
-/* utf8.h: keeps texts readable for clients that use UTF-8 */
+/* utf8.h: ensures that stored text can be sent to UTF-8 clients */
 #ifndef JOBQ_UTF8_H
 #define JOBQ_UTF8_H
 

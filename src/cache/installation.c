@@ -4,10 +4,9 @@
  *		What this session knows about the installation: the oids of the tables, the version of the
  *		extension and the identity of the database.
  *
- * The session caches all of it until a relcache invalidation arrives. An invalidation of any table
- * of jobq makes the oids stale. One of jobq_internal.queue or jobq_internal.origin, which their
- * triggers send, also makes the identity stale. The next function that needs stale data reads it
- * again.
+ * The session caches all of this until a relcache invalidation arrives. Invalidating any jobq table
+ * makes the OIDs stale. Invalidating jobq_internal.queue or jobq_internal.origin, as their triggers
+ * do, also makes the identity stale. Stale data is reloaded on next use.
  *
  * The Makefile defines two macros for this file alone. JOBQ_VERSION is the version of the library.
  * JOBQ_OLD_VERSION is the one before it, whose SQL objects the library also serves, or "".

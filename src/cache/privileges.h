@@ -3,8 +3,8 @@
  * privileges.h
  *		The privileges of roles on queues.
  *
- * Functions that SQL calls check the privileges. The functions that they call do not, because the
- * scheduler and the executors use them, too.
+ * Privileges are checked in the SQL-callable functions. The internal functions below them do not
+ * check, because the scheduler and the executors use those too.
  *
  *-------------------------------------------------------------------------
  */

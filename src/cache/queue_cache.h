@@ -1,4 +1,4 @@
-/* queue_cache.h: the settings of queues, as this session remembers them */
+/* queue_cache.h: the per-session cache of queue settings */
 #ifndef JOBQ_QUEUE_CACHE_H
 #define JOBQ_QUEUE_CACHE_H
 

@@ -1,4 +1,4 @@
-/* function_renames.h: handlers follow a function that gets a new name */
+/* function_renames.h: updates registered handlers when their function is renamed */
 #ifndef JOBQ_FUNCTION_RENAMES_H
 #define JOBQ_FUNCTION_RENAMES_H
 

@@ -1,4 +1,4 @@
-/* owner_guard.h: lets only a superuser change what jobq's names mean */
+/* owner_guard.h: prevents non-superusers from replacing or overloading jobq's objects */
 #ifndef JOBQ_OWNER_GUARD_H
 #define JOBQ_OWNER_GUARD_H
 

@@ -1,4 +1,4 @@
-/* leaving.h: active jobs that must not start again, and the jobs that wait for their end */
+/* leaving.h: active jobs that must not start again, and the jobs waiting for them to finish */
 #ifndef JOBQ_LEAVING_H
 #define JOBQ_LEAVING_H
 

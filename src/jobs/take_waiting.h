@@ -1,4 +1,4 @@
-/* take_waiting.h: takes a job from where it waits */
+/* take_waiting.h: removes a waiting job from ready, delayed or its group's backlog */
 #ifndef JOBQ_TAKE_WAITING_H
 #define JOBQ_TAKE_WAITING_H
 

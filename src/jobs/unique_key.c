@@ -3,10 +3,10 @@
  * unique_key.c
  *		Finds the holder of a unique key, and passes the key on to another job.
  *
- * A unique index has the holders that are live. A transaction that has inserted or deleted the
- * entry of a key there is the only one that can give the key a dead holder, a leaving job or a
- * reservation. These are the traces of the key. So a transaction that takes a key reads its traces,
- * inserts its entry, and checks that the traces are still the same.
+ * Live key holders are in a unique index. A key can also have "traces": a dead holder, a leaving
+ * job or a reservation. Only a transaction that has inserted or deleted the key's index entry can
+ * create a trace. To take a key, a transaction therefore reads the traces, inserts its index entry,
+ * and checks that the traces have not changed.
  *
  * An enqueue that finds its key taken writes and locks nothing. keys.md in this directory has the
  * rules, with the reason for each one.

@@ -3,12 +3,12 @@
  * due_walk.h
  *		Finds the rows that are due, in an index that is ordered by time.
  *
- * The scheduler reads a limited number of index entries in each transaction. Several transactions
- * that together read everything that is due are a pass.
+ * The scheduler reads a limited number of index entries per transaction. A "pass" is a series of
+ * transactions that together read everything that is due.
  *
- * Shared memory has three times for each index, or for each queue in the index of delayed tickets.
- * Nothing is due before the cursor. The announced time is the earliest one that commits have added
- * since the last walk. The third is the time of the next walk.
+ * Shared memory holds three timestamps per index (per queue, for delayed tickets): the cursor,
+ * before which nothing is due; the announced time, which is the earliest due time committed since
+ * the last walk; and the time of the next walk.
  *
  * A commit can add a row before the cursor, or during a walk. The walk finds it by the announced
  * time. The task takes this time out of shared memory before it takes its snapshot. So if the

@@ -10,8 +10,8 @@
  * the ticket itself. So the task looks again a second later, and announces the tickets that are
  * still there.
  *
- * A search begins only if there was activity since the last one. It takes at most a hundredth of
- * the time.
+ * A search starts only if there has been activity since the last one. The task spends at most 1% of
+ * elapsed time searching.
  *
  *-------------------------------------------------------------------------
  */

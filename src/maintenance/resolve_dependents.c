@@ -7,10 +7,10 @@
  * any other commit (jobs/workflows/dependency_resolve.c). What is left gets new rows at the end, so
  * a job with very many dependents takes turns with the others.
  *
- * The commit does not wait for locks, so a job that another commit has locked gets a new row, too.
- * But if commits that name a job overlap all the time, only a transaction that waits gets its lock.
- * So the task then also takes a single row, and waits briefly. If the time runs out, a commit may
- * hang, and the task does not wait again for ten times as long.
+ * The commit does not wait for locks, so a job locked by another commit also gets a new row. But if
+ * commits that reference a job overlap continuously, waiting is the only way to get its lock. In
+ * that case, the task also takes a single row and waits briefly. A timeout suggests a hanging
+ * commit, so the task avoids waiting again for ten times that long.
  *
  *-------------------------------------------------------------------------
  */

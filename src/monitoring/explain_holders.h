@@ -1,4 +1,4 @@
-/* explain_holders.h: silent workers and hung jobs, and the jobs that wait because of them */
+/* explain_holders.h: diagnoses unresponsive workers, hung jobs, and the jobs that they block */
 #ifndef JOBQ_EXPLAIN_HOLDERS_H
 #define JOBQ_EXPLAIN_HOLDERS_H
 

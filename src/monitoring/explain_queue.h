@@ -1,4 +1,4 @@
-/* explain_queue.h: why the jobs of a queue wait, whatever group or name they have */
+/* explain_queue.h: explains queue-wide reasons why jobs are waiting */
 #ifndef JOBQ_EXPLAIN_QUEUE_H
 #define JOBQ_EXPLAIN_QUEUE_H
 

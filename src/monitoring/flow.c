@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * flow.c
- *		jobq._queue_flow(): what each queue has done in the last minutes or hours.
+ *		jobq._queue_flow(): each queue's activity over recent minutes or hours.
  *
  *-------------------------------------------------------------------------
  */

@@ -1,4 +1,4 @@
-/* reason.h: sentences that explain why jobs wait, each with the statement that changes it */
+/* reason.h: sentences that explain why jobs are waiting, each with a suggested fix */
 #ifndef JOBQ_REASON_H
 #define JOBQ_REASON_H
 

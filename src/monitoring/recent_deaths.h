@@ -1,4 +1,4 @@
-/* recent_deaths.h: the latest dead letters of a queue, by their errors */
+/* recent_deaths.h: a queue's most recent dead letters, by error */
 #ifndef JOBQ_RECENT_DEATHS_H
 #define JOBQ_RECENT_DEATHS_H
 

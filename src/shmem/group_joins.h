@@ -1,4 +1,4 @@
-/* group_joins.h: what the commits that share a group know of each other */
+/* group_joins.h: lets concurrent commits see which groups the others are adding jobs to */
 #ifndef JOBQ_GROUP_JOINS_H
 #define JOBQ_GROUP_JOINS_H
 

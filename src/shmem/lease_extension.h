@@ -1,4 +1,4 @@
-/* lease_extension.h: the ends of leases whose rows were locked when extend() was called */
+/* lease_extension.h: new expiry times of leases whose rows were locked during extend() */
 #ifndef JOBQ_LEASE_EXTENSION_H
 #define JOBQ_LEASE_EXTENSION_H
 

@@ -3,8 +3,9 @@
  * shmem.h
  *		The structures that jobq keeps in shared memory.
  *
- * All but JoinSlot is a hint: jobq can rebuild it from the tables at any time. A lost hint costs
- * time, but never a job. README.md in this directory has the rules that all hints follow.
+ * Everything except JoinSlot is a hint, which jobq can rebuild from the tables at any time. Losing
+ * a hint costs time, but never loses a job. See README.md in this directory for the rules that
+ * hints follow.
  *
  * Take locks in this order, and hold as few of them as possible:
  *		JobqShared.lock				LWLock: slots of databases and queues, and their hash table

@@ -1,4 +1,4 @@
-/* wait_list.h: lists of sessions that wait for a job to take, or for the end of a job */
+/* wait_list.h: lists of sessions waiting for a job to become available or to finish */
 #ifndef JOBQ_WAIT_LIST_H
 #define JOBQ_WAIT_LIST_H
 

@@ -1,4 +1,4 @@
-/* ids_and_tokens.h: allocates ids of jobs, numbers of tickets, and tokens */
+/* ids_and_tokens.h: allocates job IDs, ticket numbers and fencing tokens */
 #ifndef JOBQ_IDS_AND_TOKENS_H
 #define JOBQ_IDS_AND_TOKENS_H
 

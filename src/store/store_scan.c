@@ -3,10 +3,11 @@
  * store_scan.c
  *		Reads rows: by an index, by their address, or the whole table.
  *
- * In a SERIALIZABLE transaction, the server notes each row and index page that is read with an MVCC
- * snapshot. Two transactions that only end different jobs would then seem to depend on each other,
- * and one would fail. jobq keeps its tables consistent with locks, and needs none of this. So there
- * a scan reads all versions of the rows, which leaves no notes, and applies the snapshot itself.
+ * In a SERIALIZABLE transaction, the server takes a predicate lock on each row and index page read
+ * with an MVCC snapshot. Two transactions finishing unrelated jobs would then appear to conflict,
+ * and one would fail. jobq does not need this protection, because its own locks keep its tables
+ * consistent. Under SERIALIZABLE, a scan therefore reads all row versions, which takes no predicate
+ * locks, and checks visibility itself.
  *
  *-------------------------------------------------------------------------
  */

@@ -1,4 +1,4 @@
-/* queue_drop.h: dropping a queue against commits that bring jobs into it */
+/* queue_drop.h: serializes dropping a queue with commits that add jobs to it */
 #ifndef JOBQ_QUEUE_DROP_H
 #define JOBQ_QUEUE_DROP_H
 

@@ -1,4 +1,4 @@
-/* wake.h: wakes sessions that wait for jobs to take, or for the end of a job */
+/* wake.h: wakes sessions waiting for a job to become available or to finish */
 #ifndef JOBQ_WAKE_H
 #define JOBQ_WAKE_H
 

@@ -1,4 +1,4 @@
-/* cool_down.h: times in which no job of a queue or of a group starts */
+/* cool_down.h: periods during which a queue or group starts no jobs */
 #ifndef JOBQ_COOL_DOWN_H
 #define JOBQ_COOL_DOWN_H
 

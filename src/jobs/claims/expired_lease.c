@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * expired_lease.c
- *		Ends leases that have expired, and those of sessions that have ended.
+ *		Cleans up leases that have expired or whose session has exited.
  *
  * The lease row is locked first, and then the rows of its jobs, all without waiting. Only a later
  * snapshot shows for certain which jobs of the lease have not ended. A lease is skipped if another

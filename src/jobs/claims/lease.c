@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * lease.c
- *		Finds and locks the leases that tokens name, and deletes them with their last job.
+ *		Finds and locks leases by token, and deletes a lease along with its last job.
  *
  * If one of these rules is broken, a job can be lost or run twice:
  * - A call that changes a job checks under the lock on the job's row that it is still in the lease.

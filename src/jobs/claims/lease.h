@@ -1,4 +1,4 @@
-/* lease.h: finds and locks the leases that tokens name, and deletes them with their last job */
+/* lease.h: finds and locks leases by token, and deletes a lease along with its last job */
 #ifndef JOBQ_LEASE_H
 #define JOBQ_LEASE_H
 

@@ -3,11 +3,11 @@
  * limit.c
  *		Limits how many jobs of a queue run at the same time, and says when the next may start.
  *
- * The jobs that count are those in leases. Their number is the sum of two numbers in
- * the queue's slot. The first is the number of active jobs, which a commit changes when it is
- * visible. The second, reserved, counts what open transactions have taken or may still take: a
- * transaction reserves jobs before it looks for them. When the transaction ends, both numbers
- * change under one mutex, so the sum is never too small.
+ * Only leased jobs count, and their number is the sum of two counters in the queue's slot. The
+ * first counts active jobs, and is updated once a commit is visible. The second, "reserved", counts
+ * the jobs that open transactions have claimed or may still claim: a transaction reserves capacity
+ * before it looks for jobs. At transaction end, both counters change under one mutex, so their sum
+ * never undercounts.
  *
  * A claim also reserves in a queue without a limit, because the queue can get one before the claim
  * commits. It reserves before it takes its snapshot. So either the claims under the new limit see

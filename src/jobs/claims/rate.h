@@ -1,4 +1,4 @@
-/* rate.h: limits the cost of the jobs of a queue that start in an interval */
+/* rate.h: caps the total cost of the jobs that a queue starts per interval */
 #ifndef JOBQ_RATE_H
 #define JOBQ_RATE_H
 

@@ -1,4 +1,4 @@
-/* session_liveness.h: finds out whether the worker that has a lease can still be there */
+/* session_liveness.h: detects whether the session that holds a lease may still be alive */
 #ifndef JOBQ_SESSION_LIVENESS_H
 #define JOBQ_SESSION_LIVENESS_H
 

@@ -1,4 +1,4 @@
-/* suspect.h: how many jobs that have crashed repeatedly a worker may hold */
+/* suspect.h: limits how many repeatedly crashing jobs a worker may hold */
 #ifndef JOBQ_SUSPECT_H
 #define JOBQ_SUSPECT_H
 

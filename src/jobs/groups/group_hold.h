@@ -1,4 +1,4 @@
-/* group_hold.h: the groups to which the scheduler cannot add jobs for now */
+/* group_hold.h: groups that the scheduler temporarily cannot add jobs to */
 #ifndef JOBQ_GROUP_HOLD_H
 #define JOBQ_GROUP_HOLD_H
 

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * group_lease.c
- *		Leases the next jobs of a group, and returns those that did not end.
+ *		Leases a group's next jobs, and puts unfinished jobs back.
  *
  * A worker takes the jobs of a group in three steps:
  *

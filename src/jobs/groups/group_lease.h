@@ -1,4 +1,4 @@
-/* group_lease.h: leases the next jobs of a group, and returns those that did not end */
+/* group_lease.h: leases a group's next jobs, and puts unfinished jobs back */
 #ifndef JOBQ_GROUP_LEASE_H
 #define JOBQ_GROUP_LEASE_H
 

@@ -1,4 +1,4 @@
-/* group_recheck.h: applies new settings of a queue to the groups that wait by the old ones */
+/* group_recheck.h: applies new queue settings to groups still waiting under the old settings */
 #ifndef JOBQ_GROUP_RECHECK_H
 #define JOBQ_GROUP_RECHECK_H
 

@@ -1,4 +1,4 @@
-/* group_ticket.h: writes the jobs and the ticket of a group to where they belong */
+/* group_ticket.h: writes a group's jobs and ticket to the appropriate tables */
 #ifndef JOBQ_GROUP_TICKET_H
 #define JOBQ_GROUP_TICKET_H
 

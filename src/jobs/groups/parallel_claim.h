@@ -1,4 +1,4 @@
-/* parallel_claim.h: takes jobs of parallel groups, in turns */
+/* parallel_claim.h: claims jobs from parallel groups in round-robin order */
 #ifndef JOBQ_PARALLEL_CLAIM_H
 #define JOBQ_PARALLEL_CLAIM_H
 

@@ -1,4 +1,4 @@
-/* outcome.h: keeps how jobs have ended, for the jobs that wait for them */
+/* outcome.h: records job outcomes for dependent jobs */
 #ifndef JOBQ_OUTCOME_H
 #define JOBQ_OUTCOME_H
 

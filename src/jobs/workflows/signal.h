@@ -1,4 +1,4 @@
-/* signal.h: the list of signals of a job, and its waits for them */
+/* signal.h: stores the signals sent to a job, and matches them to the job's waits */
 #ifndef JOBQ_SIGNAL_H
 #define JOBQ_SIGNAL_H
 
