@@ -1,7 +1,7 @@
 """The application and the measurement of celery.sh.
 
-Each turn fills a queue, starts a worker, and measures from a task near the start of the queue to the
-last one. The processor time is that of the worker with its children, and of the broker.
+Each round fills a queue, starts a worker, and measures from a task near the front of the
+queue to the last task. CPU time covers the worker, its children and the broker.
 """
 
 import os

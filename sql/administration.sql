@@ -1,5 +1,5 @@
 \i sql/include/setup.sql
--- What administrators and their tools do in the database, without thinking of jobq.
+-- Routine database administration, by people and tools that are unaware of jobq.
 
 -- Default privileges for the objects of the application do not open those of jobq.
 CREATE ROLE regress_jobq_app;

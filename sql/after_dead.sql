@@ -1,5 +1,5 @@
--- Jobs that wait for others: what happens when one of those does not complete (after_dead), or when
--- the waiting job is withdrawn itself.
+-- Dependencies: what happens when a dependency does not complete (after_dead), or the dependent job
+-- is itself withdrawn.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 \i sql/include/dependencies.sql

@@ -1,5 +1,5 @@
--- Batches: jobs that belong together, and one that runs when all of them have ended: open_batch,
--- enqueue's batch, close_batch.
+-- Batches: a set of jobs, plus one job that runs after they have all finished. Covers open_batch,
+-- enqueue's batch argument, and close_batch.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 \i sql/include/dependencies.sql

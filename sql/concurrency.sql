@@ -1,4 +1,4 @@
--- Limits of a queue: how many jobs run at a time, how many start, and that old ones of low priority get their turn.
+-- Concurrency limits, rate limits, and priority aging.
 \i sql/include/setup.sql
 CREATE TABLE hand (queue text, job_id bigint, token bigint);
 CREATE FUNCTION take(queue text, max_jobs int DEFAULT 100, wait interval DEFAULT '0') RETURNS bigint LANGUAGE sql AS $$

@@ -1,4 +1,4 @@
--- Costs: rates count what jobs cost, and set_cost corrects it.
+-- Job costs count against rate limits, and set_cost corrects a job's cost.
 \i sql/include/setup.sql
 \set ECHO none
 \i sql/include/rates.sql

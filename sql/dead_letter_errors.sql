@@ -1,5 +1,4 @@
--- Dead letters by kind of error: what errors have in common, how many jobs died of each, and how
--- those of one kind run again.
+-- Dead letters by error kind: grouping similar errors, counting them, and redriving one kind.
 \i sql/include/setup.sql
 \pset null -
 SET client_min_messages = warning;

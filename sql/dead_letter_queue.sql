@@ -1,4 +1,5 @@
--- A dead job stays in its queue. The dead letter queue gets a new job, whose end changes nothing for the dead one.
+-- A dead job stays in its queue. The dead-letter queue gets a new job, whose outcome does not
+-- affect the dead job.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 \i sql/include/dependencies.sql

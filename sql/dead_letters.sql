@@ -1,4 +1,4 @@
--- Dead letters: what is kept of them, and how they come back.
+-- Dead letters: what is stored, and how they are redriven.
 \i sql/include/setup.sql
 
 -- Takes the next job as often as it can be tried, failing each time.

@@ -1,4 +1,4 @@
--- Jobs that wait for others: after.
+-- Job dependencies: the "after" argument.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 \i sql/include/dependencies.sql

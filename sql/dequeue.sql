@@ -1,4 +1,4 @@
--- dequeue: what a worker gets, and how long it has it.
+-- dequeue: what it returns, and how long the lease lasts.
 \i sql/include/setup.sql
 
 SELECT jobq.create_queue('work');

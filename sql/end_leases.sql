@@ -1,4 +1,4 @@
--- The jobs of a worker that has stopped without a word go to other workers, long before its leases expire.
+-- end_leases() hands an unresponsive worker's jobs to other workers, long before its leases expire.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 \pset null -

@@ -1,4 +1,4 @@
--- enqueue and enqueue_many: what a producer can say, and what it is told.
+-- enqueue and enqueue_many: arguments, results and errors.
 \i sql/include/setup.sql
 
 -- A table-valued call as text: its rows.

@@ -1,4 +1,4 @@
--- extend, progress, assert_lease, fence: how a worker keeps what it has.
+-- extend, progress, assert_lease and fence: keeping and checking a lease.
 \i sql/include/setup.sql
 
 SELECT jobq.create_queue('work', lease => '10 min');

@@ -1,4 +1,4 @@
--- complete, fail, release and their kin: how a worker ends its hold on a job.
+-- Finishing an attempt with complete, fail, release and related functions.
 \i sql/include/setup.sql
 
 -- The same, without the hints: for the many ways to hear of a lost lease.

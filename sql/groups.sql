@@ -1,4 +1,4 @@
--- Ordered groups: one job at a time in the order of the commits, groups beside each other.
+-- FIFO groups: each group runs one job at a time in commit order, and groups run concurrently.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 

@@ -1,4 +1,4 @@
--- Functions for a group: pause, alter, and hand over; and about jobs that are in its backlog.
+-- Group administration: pausing, altering and handing over a group, and managing its backlog.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 CREATE VIEW settings AS SELECT q.name AS queue, s.group_key, s.weight, s.lease, s.rate_limit, s.rate_interval, s.paused

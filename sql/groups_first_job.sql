@@ -1,4 +1,5 @@
--- The first job of an ordered group can wait at its place. The group has no wait of its own for it.
+-- The first job of a FIFO group can wait without losing its position. The wait belongs to the job,
+-- not to the group.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 \pset format unaligned

@@ -1,4 +1,4 @@
--- The number of a shard is in the high bits of ids. It must not reach priorities or turns.
+-- The high bits of an ID hold the shard number, which must not affect priorities or group turns.
 \i sql/include/setup.sql
 SELECT jobq.set_shard(255);
 SELECT jobq.create_queue('ordered'), jobq.create_queue('parallel', group_concurrency => 5);

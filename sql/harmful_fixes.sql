@@ -1,4 +1,4 @@
--- A fix that can do harm is a comment, and no queue hides the worst problem of another one.
+-- Potentially harmful fixes are commented out, and no queue hides another queue's worst problem.
 \i sql/include/setup.sql
 \set ECHO none
 \i sql/include/rates.sql

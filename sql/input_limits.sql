@@ -1,4 +1,5 @@
--- Limits, and input that means no good: refused with a clear error, or kept as it is; never anything in between.
+-- Input limits and hostile input: a value is either rejected with a clear error or stored
+-- unchanged.
 \i sql/include/setup.sql
 
 -- Only what matters of a long outcome.

@@ -1,4 +1,4 @@
--- The groups of a queue, page by page: by key, or in one state. What it shows of them is what the view groups shows.
+-- Paging through a queue's groups, by key or by state. The results must match the groups view.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 \pset null -

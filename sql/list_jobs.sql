@@ -1,4 +1,4 @@
--- The jobs of a queue, page by page: in each state, with filters, and only for who may read them.
+-- Paging through a queue's jobs: states, filters, and read privileges.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 \pset null -

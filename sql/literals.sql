@@ -1,6 +1,6 @@
--- Every call with plain literals and with parameters as drivers bind them: it resolves, and to the
--- one function there is. A parameter without a declared type takes what the function has; one
--- declared text, varchar or json needs a cast where jsonb or interval is wanted.
+-- Every call resolves unambiguously, both with plain literals and with parameters as drivers bind
+-- them. An untyped parameter takes the argument's type. One declared as text, varchar or json needs
+-- a cast where jsonb or interval is expected.
 \i sql/include/setup.sql
 
 -- The functions, by literals.

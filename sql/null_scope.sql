@@ -1,4 +1,4 @@
--- A NULL, as from a query that has found nothing, never makes a call change everything.
+-- A NULL argument, such as from a query that found no rows, never makes a call change everything.
 \i sql/include/setup.sql
 \pset tuples_only on
 \pset format unaligned

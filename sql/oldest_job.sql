@@ -1,5 +1,5 @@
 \i sql/include/setup.sql
--- The age of the oldest ready job sees each job that waits for a worker.
+-- The oldest ready job's age takes into account every job that is waiting for a worker.
 \pset tuples_only on
 \pset format unaligned
 CREATE VIEW hours AS

@@ -1,4 +1,4 @@
--- Idempotency records: once() tells who is the first to do something, once_done() keeps what came of it.
+-- Idempotency records: once() identifies the first caller, and once_done() stores the result.
 \i sql/include/setup.sql
 \pset null -
 

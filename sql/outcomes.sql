@@ -1,4 +1,5 @@
--- No job runs as if a failed one had completed, and results stay while a job lives that has waited for them.
+-- A failed dependency is never mistaken for a completed one, and results are kept while a dependent
+-- job is live.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 \i sql/include/dependencies.sql

@@ -1,5 +1,5 @@
 \i sql/include/setup.sql
--- Only a superuser can change what jobq's names mean.
+-- Only a superuser can replace or overload jobq's objects.
 \pset tuples_only on
 \pset format unaligned
 CREATE ROLE regress_jobq_app;

@@ -1,4 +1,4 @@
--- progress: what a worker says of its job while the job runs.
+-- progress: reporting a running job's progress.
 \i sql/include/setup.sql
 
 -- The WAL that a statement writes, in bytes. Three tries, because the first change of a page after

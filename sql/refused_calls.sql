@@ -1,5 +1,5 @@
 \i sql/include/setup.sql
--- A call that cannot do what its caller means fails, or says what it has left undone.
+-- A call that cannot do what was asked either fails or reports what it skipped.
 \pset tuples_only on
 \pset format unaligned
 SELECT jobq.create_queue('q', max_attempts => 1, max_payload_bytes => 100);

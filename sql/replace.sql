@@ -1,5 +1,6 @@
 \i sql/include/setup.sql
--- After on_conflict => 'replace', a job with this content or a later one runs.
+-- After on_conflict => 'replace', a job runs with the new content, or with content that replaced it
+-- later.
 \pset tuples_only on
 \pset format unaligned
 SELECT jobq.create_queue('q', lease => '1 day');

@@ -1,4 +1,4 @@
--- rerun copies what the producer of a job has given, or refuses the job.
+-- rerun copies a job's original enqueue arguments, or refuses to rerun the job.
 \i sql/include/setup.sql
 \pset tuples_only on
 \pset format unaligned

@@ -1,5 +1,5 @@
 \i sql/include/setup.sql
--- What a role has in jobq follows the role, and not its name.
+-- jobq tracks roles by identity, not by name.
 \pset tuples_only on
 \pset format unaligned
 CREATE ROLE regress_jobq_old;

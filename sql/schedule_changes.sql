@@ -1,4 +1,4 @@
--- A schedule runs now, stops and continues, and keeps its owner.
+-- Triggering, pausing and resuming a schedule, and preserving its owner.
 \i sql/include/setup.sql
 \pset null -
 SET client_min_messages = warning;

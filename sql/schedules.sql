@@ -1,6 +1,5 @@
--- Schedules: when they are due, what is enqueued, what is refused. How missed runs and changes of
--- the clock are dealt with needs another clock: test/t/040_schedules.pl; every day of 400 in many
--- zones: test/fuzz/cron.
+-- Schedules: due times, the jobs they enqueue, and invalid input. test/t/040_schedules.pl covers
+-- missed runs and clock changes, and test/fuzz/cron checks 400 days in many time zones.
 \i sql/include/setup.sql
 
 SET datestyle = ISO;

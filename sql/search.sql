@@ -1,4 +1,4 @@
--- What a word can mean: an id, a queue, a unique key, a group or a worker.
+-- Search: a term can match an ID, a queue, a unique key, a group or a worker.
 \i sql/include/setup.sql
 \pset null -
 SET client_min_messages = warning;

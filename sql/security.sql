@@ -1,4 +1,4 @@
--- Who may do what, and that nobody's functions run in place of the server's.
+-- Privileges, and protection against user functions that shadow built-in ones.
 \i sql/include/setup.sql
 DROP EXTENSION jobq;
 DROP FUNCTION outcome;

@@ -1,5 +1,6 @@
 \i sql/include/setup.sql
--- Queues with one limit_name share the highest of their rates, and each keeps to its own.
+-- Queues with the same limit_name share the highest of their rate limits, and each also obeys its
+-- own.
 \pset tuples_only on
 \pset format unaligned
 CREATE FUNCTION starts(queue text) RETURNS bigint LANGUAGE sql AS $$

@@ -1,5 +1,5 @@
 \i sql/include/setup.sql
--- What jobq cannot honour on its tables is refused. Damage that it meets is reported.
+-- Unsupported changes to jobq's tables are rejected, and damaged rows are reported.
 SELECT jobq.create_queue('q');
 CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS
 	$$BEGIN RAISE NOTICE '% %', TG_OP, TG_TABLE_NAME; RETURN NULL; END$$;

@@ -1,4 +1,4 @@
--- Transactions: what a producer or a worker does counts when it commits, and not at all when it does not.
+-- Transactions: producer and worker calls take effect on commit, and not at all on rollback.
 \i sql/include/setup.sql
 
 CREATE VIEW counts AS

@@ -1,4 +1,5 @@
--- Time to live: expires_in. A job that still waits when it is over is expired; one that runs continues.
+-- TTL (expires_in): a job that is still waiting at its deadline expires, but a running job
+-- continues.
 \i sql/include/setup.sql
 
 \pset null -

@@ -1,4 +1,5 @@
--- Unique keys: at most one job of a queue has a key, until it is finished; a duplicate is that job.
+-- Unique keys: at most one unfinished job per queue has a given key. Enqueuing a duplicate returns
+-- that job.
 \i sql/include/setup.sql
 
 \pset null -

@@ -1,4 +1,4 @@
-"""The programs of a peer: those that work and those that produce, and what all of them cost."""
+"""Runs a peer's worker and producer processes, and measures their resource usage."""
 
 import os
 import pathlib

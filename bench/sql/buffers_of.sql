@@ -1,4 +1,4 @@
--- Buffers that a statement touches, all of them: what C code reads counts as well.
+-- Counts all the buffers that a statement touches, including those read by C code.
 CREATE FUNCTION buffers_of(statement text) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
 	plan json;

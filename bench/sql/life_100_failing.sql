@@ -1,4 +1,4 @@
--- Every twentieth job fails its first attempt, so 105 are taken for 100 that come.
+-- Every twentieth job fails its first attempt, so 105 jobs are dequeued for every 100 enqueued.
 SELECT count(*) FROM jobq.enqueue_many('q', (SELECT list FROM payloads WHERE n = 100));
 SELECT coalesce(array_agg(job_id) FILTER (WHERE NOT bad), '{}') AS ids,
 		coalesce(array_agg(token) FILTER (WHERE NOT bad), '{}') AS tokens,

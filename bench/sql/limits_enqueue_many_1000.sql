@@ -1,5 +1,5 @@
--- :unique as in limits_enqueue_1.sql. The keys are made in any case, so that this is no part of the
--- difference. Two priorities, so that aging has something to decide.
+-- :unique is as in limits_enqueue_1.sql. Keys are generated either way, so that generating them
+-- does not skew the comparison. Two priorities are used to exercise aging.
 \set k random(1, 1000000000000)
 \set p random(1, 2)
 WITH keys AS MATERIALIZED (SELECT ARRAY(

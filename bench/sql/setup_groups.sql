@@ -1,4 +1,4 @@
--- Jobs of many groups, :jobs in all, in :groups groups by turns, in one queue of the name :queue.
+-- Fills the queue :queue with :jobs jobs, spread round-robin over :groups groups.
 SELECT jobq.create_queue(:'queue', keep_completed => '0');
 SELECT count(*) FROM jobq.enqueue_many(:'queue',
 	(SELECT jsonb_agg(list -> 0) FROM payloads, generate_series(1, :jobs) WHERE n = 100),

@@ -1,4 +1,4 @@
-"""One process of a library's adapter: commands to it, answers and events from it."""
+"""Runs a library's adapter process: sends commands, and reads responses and events."""
 
 import json
 import os

@@ -1,4 +1,5 @@
-"""Random statements on all that can be called or read in the schemas of jobq, with plausible arguments by name and hostile ones by type."""
+"""Generates random statements for everything callable or readable in jobq's schemas. Plausible
+arguments are chosen by name, and hostile ones by type."""
 
 QUEUES = "aaabbc"
 MARKS = {

@@ -1,4 +1,4 @@
-"""Looks at the server from outside: its log, statements that do not end, the privileges of roles, and what verify() says."""
+"""Monitors the server: its log, hung statements, role privileges, and verify()."""
 
 import contextlib
 import re

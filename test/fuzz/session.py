@@ -1,4 +1,4 @@
-"""A client: one role that runs random statements on one connection after another, and looks at every answer."""
+"""A client that runs random statements as one role, reconnects, and checks each response."""
 
 import os
 import random

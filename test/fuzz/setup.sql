@@ -1,4 +1,4 @@
--- What every round begins with, in a database of its own. The roles belong to the server and are made once.
+-- Sets up each round's database. Roles are cluster-wide, so they are created only once.
 DO $$ DECLARE r text; BEGIN
 	FOREACH r IN ARRAY '{root,owner,enqueue,consume,manage,monitor,nobody,vault,spare}'::text[] LOOP
 		IF to_regrole('fuzz_' || r) IS NULL THEN

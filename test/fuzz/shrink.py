@@ -1,4 +1,4 @@
-"""Reduces the history of a finding to a short script that shows it, run one statement after another in a new database."""
+"""Shrinks a finding's history to a short script that reproduces it serially in a new database."""
 
 import re
 import time

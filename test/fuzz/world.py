@@ -1,4 +1,4 @@
-"""One database of a round: what its sessions share, what they did in which order, and what was found."""
+"""A round's database: the state that its sessions share, their history, and the findings."""
 
 import collections
 import re

@@ -1,4 +1,4 @@
-# Every function of jobq as a call, out of the catalog: a new one is tested without being named.
+# Builds a call to every jobq function from the catalog, so new functions are tested automatically.
 package JobqCalls;
 
 use strict;

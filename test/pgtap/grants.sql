@@ -1,6 +1,6 @@
--- What each privilege allows. Every kind of role calls the functions and reads the views: on a
--- queue that it has a privilege on, on one that it has none on, and on one that does not exist. The
--- last two must look the same. t/075_strangers.pl has the roles without queues.
+-- What each privilege allows. Every kind of role calls the functions and reads the views for three
+-- queues: one it has a privilege on, one it has none on, and one that does not exist. The last two
+-- must be indistinguishable. t/075_strangers.pl covers roles without queues.
 \set QUIET on
 SET client_min_messages = warning;
 CREATE EXTENSION IF NOT EXISTS pgtap;

@@ -1,5 +1,5 @@
--- verify() names every broken rule: a healthy state is made by hand, one thing in it is broken,
--- verify() is asked, all is undone.
+-- verify() reports every broken invariant. Each case builds a healthy state, breaks one thing,
+-- calls verify(), and rolls back.
 \set QUIET on
 SET client_min_messages = warning;
 CREATE EXTENSION IF NOT EXISTS pgtap;

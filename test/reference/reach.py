@@ -1,4 +1,4 @@
-"""What the walks have reached: the functions and options of jobq, and the table of states."""
+"""Coverage of the random walks: jobq's functions, their options, and the state table."""
 
 from fnmatch import fnmatch
 

@@ -1,4 +1,4 @@
-"""Gives the calls of the machine to a real server, and writes them down as a script for psql."""
+"""Runs the state machine's calls on a real server, and records them as a psql script."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""The SQL functions that are only other ways to call those of the model."""
+"""SQL functions that are just alternative forms of the modeled functions."""
 
 from model import Model, Refused
 

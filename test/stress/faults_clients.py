@@ -1,5 +1,5 @@
-"""Clients of the fault soak: as groups_clients.py, and besides jobs without a group, with limits, unique keys and dependencies, and jobs that
-run in the database. One worker in four goes through the pooler.
+"""Clients for the fault soak. They extend groups_clients.py with ungrouped jobs, limits, unique
+keys, dependencies and in-database handlers. One worker in four uses the pooler.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""Faults that come from the life of a server: it gets old, and a DBA runs the usual tools on it.
+"""Faults from routine operation: the server ages, and a DBA runs the usual tools.
 
 Each function gets the run of faults.py, and raises Wrong if the server or a tool does not do what
 doc/operations/psql.md says. The oracle then shows that no job has suffered.

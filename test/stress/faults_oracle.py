@@ -1,4 +1,4 @@
-"""The oracle for the fault soak: what groups_oracle.py asks, over restarts and failovers, and besides
+"""The fault soak's oracle. It applies groups_oracle.py across restarts and failovers, and adds:
 
 branch			what a standby had not received is missing after its promotion, all of it, and nothing else
 unique			of the jobs with one unique key, one lives at a time

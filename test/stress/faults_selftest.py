@@ -1,4 +1,4 @@
-"""Does the oracle of the fault soak see? As selftest.py, which runs these cases too."""
+"""Checks that the fault soak's oracle detects violations. selftest.py also runs these cases."""
 
 from collections import defaultdict
 

@@ -1,10 +1,12 @@
-"""The oracle for groups: what oracle.py asks of every queue, and the order of each group besides.
+"""The group oracle: everything that oracle.py checks, plus the order within each group.
 
-A group is replayed from what the clients were told. Its leases stand in the order of their tokens. Jobs that were put in without a delay
-have an exact place: the commit timestamp of their transaction, then the order of the calls. Only commits that overlap can have either
-order (rule 12; order.py checks those). A job may start only when nobody before it is left, where "left" is judged in favour of the queue: a call whose fate nobody
-knows may have taken a job away. Jobs that joined at a moment that nobody saw (delayed, rescheduled, passed) have no exact place; for them
-only the rule holds that released jobs come first.
+Each group is replayed from the responses that clients received, with leases in token order. A
+job enqueued without a delay has an exact position, given by its commit timestamp and then by
+call order. Only overlapping commits may appear in either order (rule 12, checked by
+order.py). A job may start only when no earlier job remains. The queue gets the benefit of the
+doubt: a call with an unknown outcome may have removed a job. Jobs that joined at an
+unobserved time (delayed, rescheduled, passed) have no exact position, and are checked only
+against the rule that released jobs come first.
 """
 
 import json

@@ -1,5 +1,5 @@
-"""Does the oracle for groups see? As selftest.py, which runs these cases too: a good run, and one with one thing more for every way of
-breaking what is promised of groups.
+"""Checks that the group oracle detects violations, using one correct run and a variant that
+breaks each group guarantee. selftest.py also runs these cases.
 """
 
 from groups_oracle import GroupOracle, GroupState

@@ -1,4 +1,4 @@
-"""Producers: every way of putting jobs in, and of not putting them in after all."""
+"""Producers that exercise every way to enqueue a job, or to abandon the enqueue."""
 
 import time
 

@@ -1,5 +1,6 @@
-"""Does the oracle see? Each case fabricates the journals and the final state of a run, a good one plus one thing that a correct
-queue never does, and names the rules that must be broken. The good run alone must break none.
+"""Checks that the oracle detects violations. Each case fabricates the journals and final state
+of a correct run, adds one fault, and lists the rules that must fail. The correct run on its
+own must pass.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""Workers: every way of taking jobs and of ending them, in time, late, twice, or with a token that is not theirs."""
+"""Workers that claim and finish jobs in every way: on time, late, twice, or with a wrong token."""
 
 import time
 

@@ -1,5 +1,5 @@
-# What the scheduler does at its time: due jobs, expired leases, rolled back claims, trimming,
-# recounts, searches for lost tickets, and NOTIFY.
+# The scheduler's timed tasks: due jobs, expired leases, rolled-back claims, trimming, recounts,
+# searches for lost tickets, and NOTIFY.
 use strict;
 use warnings;
 

@@ -1,5 +1,5 @@
-# The processes of jobq are no obstacle to the commands that need a database for themselves. A role
-# that may not run such a command cannot use it to disturb them.
+# jobq's processes do not block commands that need exclusive access to a database. A role that may
+# not run such a command cannot use it to disrupt them.
 use strict;
 use warnings;
 

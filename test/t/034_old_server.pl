@@ -1,5 +1,5 @@
-# Rows that are older than what the server remembers: they are frozen, their part of pg_xact is gone,
-# and their transaction ids come again. And values in TOAST tables that outlive their rows.
+# Very old rows: they are frozen, their part of pg_xact is gone, and their transaction IDs are
+# reused. Also covers TOAST values that outlive their rows.
 use strict;
 use warnings;
 

@@ -1,5 +1,5 @@
-# No database, role or queue keeps the handlers of the others from running, although it was there
-# first and its handlers never end.
+# No database, role or queue can starve other handlers, even if it started first and its own
+# handlers never return.
 use strict;
 use warnings;
 

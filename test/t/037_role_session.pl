@@ -1,5 +1,4 @@
-# Handlers are subject to what a session of their role is subject to: its
-# settings and its libraries, and not those of the superuser.
+# Handlers run with their role's settings and session libraries, not the superuser's.
 use strict;
 use warnings;
 

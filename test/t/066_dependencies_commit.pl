@@ -1,6 +1,6 @@
-# A commit that completes a job is in progress when a session starts to enqueue jobs that depend on
-# jobs of the queue. A session that names this job sees that it has ended. And a commit that hangs
-# with the locks of jobs does not hold up the scheduler, nor lose the end of a job.
+# A job's completion is still committing when another session starts to enqueue dependents on its
+# queue. A session that references the job must see it as finished. Also, a commit that hangs while
+# holding job locks neither blocks the scheduler nor loses a job's outcome.
 use strict;
 use warnings;
 

@@ -1,5 +1,5 @@
-# test_clock() and wait_idle(): the clock of a test database, for sessions, the scheduler and the
-# launcher, beside a database with the server's clock.
+# test_clock() and wait_idle(): sessions, the scheduler and the launcher follow a test database's
+# clock, while another database uses the real clock.
 use strict;
 use warnings;
 

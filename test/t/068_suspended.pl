@@ -1,4 +1,5 @@
-# A claim reads as many pages beside many suspended jobs as without them. JOBQ_SUSPENDED=1000000 tries it with so many.
+# Suspended jobs do not increase the number of pages that a claim reads. Set JOBQ_SUSPENDED=1000000
+# to test with a million of them.
 use strict;
 use warnings;
 

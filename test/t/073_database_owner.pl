@@ -1,5 +1,5 @@
-# The owner of a database, who is no superuser, installs, administers and dumps jobq, and gains no
-# other role by that.
+# A non-superuser database owner can install, administer and dump jobq, without gaining another
+# role's privileges.
 use strict;
 use warnings;
 

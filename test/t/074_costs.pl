@@ -1,5 +1,5 @@
-# Twenty workers at a rate with random costs, through crashes and restarts: no interval has more
-# than the rate, the burst and one job. Debts, cool-downs and logs also outlast them.
+# Twenty workers run jobs with random costs under a rate limit, through crashes and restarts. No
+# interval exceeds the rate plus the burst plus one job. Debts, cool-downs and logs also survive.
 use strict;
 use warnings;
 

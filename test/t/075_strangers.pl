@@ -1,6 +1,6 @@
-# Every function and view of the extension, called by roles that may change nothing. No row changes,
-# and no lock stays. Only a reader gets content. A stranger gets the same answers as without the
-# queue, so it learns no id, time or count.
+# Roles without write privileges call every function and view. No row changes, no lock remains, and
+# only readers see content. A role with no privileges gets the same responses as if the queue did
+# not exist, so it learns no IDs, times or counts.
 use strict;
 use warnings;
 

@@ -1,5 +1,5 @@
-# Child jobs through a dump and a crash, and how long the ends of jobs are kept.
-# JOBQ_CHILDREN=100000 tries the cancellation with so many.
+# Child jobs across a dump and a crash, and how long job outcomes are kept. Set JOBQ_CHILDREN=100000
+# to test cancellation with that many children.
 use strict;
 use warnings;
 

@@ -1,5 +1,5 @@
-# The owner of an application's database sends what it likes by its outbox. It can enqueue to the
-# queues of its role, and can stop only its own jobs. The three databases stand for three servers.
+# A hostile owner of an application database sends arbitrary data through its outbox. It can enqueue
+# to its role's queues, and can stall only its own jobs. Three databases stand in for three servers.
 use strict;
 use warnings;
 

@@ -1,5 +1,5 @@
-# Databases with jobq on several servers, and a router with PL/Proxy before them: each function finds
-# the shard, a spread queue keeps its groups in order, and what cannot hold is refused.
+# A PL/Proxy router in front of several jobq servers: each function finds its shard, a spread queue
+# keeps its groups in order, and calls whose guarantees cannot hold are rejected.
 use strict;
 use warnings;
 

@@ -1,6 +1,6 @@
-# The regression tests of the functions give the same rows and SQLSTATEs through a router as on one
-# database. The shards are on three servers, and two of them have routers. Left out are blocks of
-# transactions, which do not reach as far as another server, and statements that look into jobq's own tables.
+# The regression tests return the same rows and SQLSTATEs through a router as on a single database.
+# The shards are on three servers, two of which have routers. The test skips transaction blocks,
+# which do not span servers, and statements that read jobq's internal tables.
 use strict;
 use warnings;
 

@@ -1,4 +1,5 @@
-// One process of the comparison: peers PEER VARIANT setup|produce|work. README.md describes what it says and hears.
+// One process of the comparison: peers PEER VARIANT setup|produce|work. README.md describes its
+// input and output.
 package main
 
 import (

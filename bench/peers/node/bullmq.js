@@ -1,5 +1,6 @@
-// BullMQ on Redis, and on PostgreSQL if PEERS_BULLMQ says so. Tuned as its pages on production, concurrency and PostgreSQL
-// advise: many jobs at a time, a pool of that size, and few finished jobs kept.
+// BullMQ on Redis, or on PostgreSQL if PEERS_BULLMQ selects it. Tuned as its production,
+// concurrency and PostgreSQL guides advise: high concurrency, a pool to match, and few finished
+// jobs kept.
 'use strict';
 
 const { Pool } = require('pg');

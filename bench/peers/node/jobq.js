@@ -1,4 +1,4 @@
-// jobq by its library clients/node, with default options.
+// jobq through its Node.js library, with default options.
 'use strict';
 
 const { Client } = require('pg');

@@ -1,4 +1,5 @@
-// One process of the comparison: node main.js PEER VARIANT setup|produce|work. README.md describes what it says and hears.
+// One process of the comparison: node main.js PEER VARIANT setup|produce|work. README.md describes
+// its input and output.
 'use strict';
 
 const { readFileSync } = require('node:fs');

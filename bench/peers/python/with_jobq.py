@@ -1,4 +1,4 @@
-"""jobq by its library clients/python, with default options."""
+"""jobq through its Python library, with default options."""
 
 import contextlib
 import os

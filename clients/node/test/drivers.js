@@ -1,6 +1,6 @@
-// The drivers and ORMs that jobs can be enqueued with. Each entry connects, and returns
-// begin(work), which runs the function in a transaction in the way of that library: it commits,
-// unless the function throws. begin is also what the option tx of a handler takes.
+// The drivers and ORMs that can enqueue jobs. Each entry connects and returns begin(work), which
+// runs work in that library's own kind of transaction and commits unless it throws. begin is also a
+// valid value for a handler's tx option.
 'use strict';
 
 async function pg(url) {

@@ -1,4 +1,4 @@
-// The helpers for the tests of an application, tracing, and import.
+// Application test helpers, tracing, and importing the library.
 'use strict';
 
 const test = require('node:test');

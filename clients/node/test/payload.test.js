@@ -1,4 +1,4 @@
-// A payload arrives as it was sent, or it is refused. And what only JavaScript's middleware can do.
+// Payloads arrive unchanged or are rejected. Also covers JavaScript-only middleware features.
 'use strict';
 
 const test = require('node:test');

@@ -1,4 +1,4 @@
-// What a worker asks for, with a clock that the tests move.
+// How many jobs a worker requests, tested with a fake clock.
 'use strict';
 
 const assert = require('node:assert/strict');

@@ -1,5 +1,5 @@
-// What the tests share: a database for each file, a queue for each test, and waiting with a limit.
-// The server is the one of the PG variables.
+// Shared fixtures: a database per file, a queue per test, and waiting with a timeout. The PG
+// environment variables select the server.
 'use strict';
 
 const net = require('net');

@@ -1,4 +1,4 @@
-// What a worker does, as far as the conformance scenarios do not tell it for all languages.
+// Worker behavior that the cross-language conformance scenarios do not cover.
 'use strict';
 
 const test = require('node:test');

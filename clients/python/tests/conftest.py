@@ -1,6 +1,6 @@
 """What all tests use: a database, a queue of their own, a worker in a thread, and `until`.
 
-The server is the one of the PG variables. After each test, `verify()` must find nothing.
+The PG environment variables select the server. `verify()` must pass after each test.
 """
 
 from __future__ import annotations

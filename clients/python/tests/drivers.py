@@ -1,4 +1,4 @@
-"""A transaction of each driver and ORM that jobq takes, as an application would write it.
+"""Opens a transaction with each supported driver and ORM, as an application would.
 
 Each imports its library itself, so that a process which uses only one of them starts quickly.
 """

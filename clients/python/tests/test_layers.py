@@ -1,4 +1,4 @@
-"""What a program loads. import-linter checks the layers themselves, by pyproject.toml."""
+"""Which modules get imported. import-linter checks the layers (see pyproject.toml)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A mistake of the caller raises an error that names it, and nothing is left undone in silence."""
+"""Misusing the API raises a descriptive error instead of failing silently."""
 
 from __future__ import annotations
 

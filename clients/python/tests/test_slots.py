@@ -1,4 +1,4 @@
-"""What a worker asks for when few jobs have ended lately, as between slow commits."""
+"""How many jobs a worker requests when few finished recently, as between slow commits."""
 
 from jobq._worker.slots import Queue
 

@@ -1,4 +1,4 @@
-# A cancellation that is left to the scheduler spares what a redrive has started since.
+# A cancellation deferred to the scheduler spares jobs that were redriven in the meantime.
 
 # The batch outer has the member inner. This has the dead member job, which has the child old.
 setup

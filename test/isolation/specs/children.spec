@@ -1,4 +1,4 @@
-# spawn() and await() beside the ends of children, cancel() and locks.
+# spawn() and await() racing with finishing children, cancel() and locks.
 
 setup
 {

@@ -1,5 +1,6 @@
-# Jobs that wait for others, beside whoever ends those others, names them, or has locked the waiting
-# job. Nobody waits for anybody's open transaction; the last one to commit lets go.
+# Dependent jobs racing with sessions that finish their dependencies, reference them, or lock the
+# dependent. No session waits for another's open transaction, and the last to commit releases the
+# job.
 
 # a and b are taken, each for itself; wait, cancel and run wait for both, each by the policy of its
 # name, and below waits for cancel.

@@ -1,5 +1,5 @@
-# The first job ever that waits for one of a queue, named while that one ends: until then no end
-# looks for anybody. (t/064 stops a commit where nobody sees it wait.)
+# A queue gets its first dependent just as the dependency finishes. Until then, finishing a job does
+# not look for dependents. (t/064 stops a commit at a point where its wait is not visible.)
 
 setup { CREATE EXTENSION IF NOT EXISTS jobq; }
 setup { SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other'); }

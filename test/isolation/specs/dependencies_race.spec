@@ -1,5 +1,5 @@
-# Commits that resolve waiting jobs, stopped between their first look and their locks (looked), or
-# holding the locks (locked).
+# Commits that resolve dependents, paused after their first read but before locking ("looked"), or
+# while holding the locks ("locked").
 
 # a and b are taken, each for itself; wait, cancel and run wait for both, below for cancel.
 setup { SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other'); }

@@ -1,4 +1,4 @@
-# A queue is dropped while another transaction enqueues a job that waits for jobs of it.
+# A queue is dropped while another transaction enqueues a job that depends on jobs in that queue.
 
 setup { SELECT jobq.create_queue('old'), jobq.create_queue('q'); }
 setup { CREATE TABLE ids AS SELECT array_agg(job_id) AS ids FROM jobq.enqueue_many('old', '[1, 2]'); }

@@ -1,4 +1,4 @@
-# Rows of a group locked by hand, and calls of administrators beside each other and beside workers.
+# Manually locked group rows, and administrative calls racing with each other and with workers.
 
 # The letter of a job is its group: a2 comes after a1 in group a. Groups of one claim are told by their letters.
 setup

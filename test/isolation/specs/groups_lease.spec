@@ -1,4 +1,5 @@
-# A lease of a group ends, while its holder acts, is held up, or comes too late; and others want the group.
+# A group's lease expires while its worker is acting, blocked or late, and other workers want the
+# group.
 
 # The letter of a job is its group: a2 comes after a1 in group a. Groups of one claim are told by their letters.
 setup

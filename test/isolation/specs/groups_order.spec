@@ -1,5 +1,4 @@
-# Producers: the order of a group is that of the commits; nobody waits for an open transaction, and
-# no two for each other.
+# A group's jobs are ordered by commit. Producers neither wait for open transactions nor deadlock.
 
 # The letter of a job is its group: a2 comes after a1 in group a. Groups of one claim are told by their letters.
 setup

@@ -1,5 +1,5 @@
-# A job joins its group at the moment at which another one leaves it: whoever commits last, the
-# group continues, and its jobs in their order.
+# One job joins a group just as another leaves. Whichever commits last, the group keeps running in
+# order.
 
 # The letter of a job is its group: a2 comes after a1 in group a. Groups of one claim are told by their letters.
 setup

@@ -1,4 +1,4 @@
-# A claim beside whoever has locked the same group, its first job or its settings.
+# A claim racing with a session that has locked the same group, its first job or its settings.
 
 # The letter of a job is its group: a2 comes after a1 in group a. Groups of one claim are told by their letters.
 setup

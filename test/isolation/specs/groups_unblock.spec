@@ -1,5 +1,5 @@
-# What a group waits for is locked by hand or by another administrator: a call that ends the wait
-# blocks, or takes effect when the lock is gone.
+# The row that a group is waiting on is locked, manually or by another administrator. A call that
+# would unblock the group either waits, or takes effect once the lock is released.
 
 # The letter of a job is its group: a2 comes after a1 in group a. Groups of one claim are told by their letters.
 setup

@@ -1,4 +1,4 @@
-# Heartbeats beside the other functions, and leases that are held on to.
+# Heartbeats racing with other calls, and leases that are kept locked.
 
 setup
 {

@@ -1,4 +1,4 @@
-# Rows that somebody holds or deletes by hand: what can continue continues, and nothing hangs.
+# Manually locked or deleted rows: unaffected work continues, and nothing hangs.
 
 setup { SELECT jobq.create_queue('q'); CREATE TABLE hand (n int, job_id bigint, token bigint); }
 setup { SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3]'); }

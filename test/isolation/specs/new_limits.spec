@@ -1,4 +1,4 @@
-# A limit of concurrency counts the claims that began before it, and only committed settings say
+# A new concurrency limit counts claims already in progress, and only committed settings determine
 # which queues share it.
 
 setup

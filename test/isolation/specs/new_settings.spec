@@ -1,4 +1,4 @@
-# A dequeue starts no job by settings that are older than the job.
+# A dequeue never starts a job under settings that are older than the job.
 
 setup
 {

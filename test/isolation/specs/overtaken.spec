@@ -1,5 +1,5 @@
-# A producer locks a job just after its handler has found it free. The handler then looks again, and
-# does not take the job from under a heartbeat that has got the lease of the group meanwhile.
+# A producer locks a job just after its handler saw it unlocked. The handler checks again, and does
+# not take the job away from a heartbeat that has since acquired the group's lease.
 
 setup
 {

@@ -1,5 +1,5 @@
-# An administrator's own indexes on jobq's tables. Their functions run queries, also before a
-# commit, and a conflict of unique keys that was rolled back is not taken for one that still exists.
+# User-created indexes on jobq's tables. Their functions can run queries, even during pre-commit,
+# and a rolled-back unique key conflict is not mistaken for a current one.
 
 setup
 {

@@ -1,4 +1,4 @@
-# Claims and the ends of leases never wait for the lock of a parallel group, and nothing is lost by that.
+# Claiming jobs and ending leases never wait for a parallel group's lock, yet nothing is lost.
 
 setup
 {

@@ -1,4 +1,4 @@
-# Enqueues and completions at higher isolation levels, and beside changes of the queue.
+# Enqueuing and completing jobs at higher isolation levels, and during changes to the queue.
 
 setup
 {

@@ -1,4 +1,4 @@
-# Claims of a queue with a rate beside each other, and beside cool-downs.
+# Claims on a rate-limited queue, racing with each other and with cool-downs.
 setup
 {
 	SELECT jobq.create_queue('q', rate_limit => 1, rate_interval => '1 day', rate_burst => 10), jobq.create_queue('g');

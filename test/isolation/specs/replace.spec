@@ -1,5 +1,5 @@
-# replace and cancel against each end of an attempt. The old content never starts again, and the new
-# one is not left pending. Two jobs share the lease.
+# replace and cancel racing with each way that an attempt can finish. The old content never runs
+# again, and the new content is not left pending. Two jobs share the lease.
 
 setup { SELECT jobq.create_queue('q', lease => '1 h'); }
 setup { SELECT count(*) FROM jobq.enqueue_many('q', '["old", "other"]', unique_keys => ARRAY['k', NULL]); }

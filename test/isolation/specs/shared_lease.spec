@@ -1,4 +1,4 @@
-# Jobs that were taken together and end apart, in several sessions at once.
+# Jobs claimed under one lease are finished separately by concurrent sessions.
 
 setup
 {

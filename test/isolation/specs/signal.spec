@@ -1,4 +1,4 @@
-# suspend() and signal() beside each other, and beside others that want the job.
+# suspend() and signal() racing with each other, and with other calls on the same job.
 
 setup
 {

@@ -1,4 +1,4 @@
-# Steps beside other transactions of the same job.
+# Steps racing with other transactions on the same job.
 
 setup
 {

@@ -1,4 +1,4 @@
-# Two workers complete two leases, each naming them in another order.
+# Two workers complete the same two leases in opposite orders.
 
 setup { SELECT jobq.create_queue('q'); CREATE TABLE hand (n int PRIMARY KEY, job_id bigint, token bigint); }
 setup { SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3, 4]'); }

@@ -1,4 +1,4 @@
-# A key that another transaction takes between the look at it and the writing of the job.
+# Another transaction takes a unique key between the key lookup and the job's insertion.
 
 setup { SELECT jobq.create_queue('q'); }
 teardown { SELECT jobq.drop_queue('q', force => true); }

@@ -1,4 +1,4 @@
-# wait() does not call a job ready that two transactions have locked.
+# wait() does not report a job as ready while two transactions have it locked.
 
 setup { SELECT jobq.create_queue('q'); }
 setup { SELECT jobq.enqueue('q') > 0 AS put; }

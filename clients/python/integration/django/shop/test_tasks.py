@@ -1,4 +1,4 @@
-"""The backend for tasks, its worker, its functions for tests and its pages in the admin site."""
+"""The Django task backend, with its worker, test helpers and admin pages."""
 
 import datetime
 import io
