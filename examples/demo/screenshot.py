@@ -38,9 +38,9 @@ def take_pictures(address, password):
         queues = page.driver.find_element("css selector", "[data-key=Queues]").rect
         save(page, "dashboard", 1360, round(queues["y"] + queues["height"]) + 15)
         for name, screen, height in [
-            ("job", f"job/{dead['job_id']}", 640),
-            ("dead-jobs", "dead", 420),
-            ("schedules", "schedules", 360),
+            ("job", f"job/{dead['job_id']}", 460),
+            ("dead-jobs", "dead", 320),
+            ("schedules", "schedules", 240),
         ]:
             page.show(address, screen)
             save(page, f"dashboard-{name}", 1100, height)

@@ -16,6 +16,8 @@ STAGE = Path(sys.argv[1])
 INDEX = Path("doc/README.md")
 IMAGES = (".png", ".svg")
 LEXERS = {"signature": "sql", "conf": "ini"}
+# The search can't weight pages, so the three libraries' API names would push the guides down.
+UNSEARCHED = re.compile(r"repository/|reference/(node|python|go)\.md")
 
 FENCE = re.compile(r"^( *`{3,})(.*)\n((?:.*\n)*?)\1$", re.M)
 # Matches code too, so that a Go call such as Define[Email](name) isn't taken for a link.
@@ -77,7 +79,7 @@ def for_zensical(place, text):
     text = TAB.sub(lambda tab: f'=== "{tab[1]}"\n' + textwrap.indent(tab[2], "    "), text)
     if "```mermaid" in text:  # without this script, the theme would load it from another host
         text += f'\n<script src="{os.path.relpath("assets/mermaid.js", place.parent)}"></script>\n'
-    if place.parts[0] == "repository":
+    if UNSEARCHED.match(str(place)):
         text = "---\nsearch:\n  exclude: true\n---\n" + text
     return text
 
@@ -109,7 +111,7 @@ def main():
             write("pages" / place, for_zensical(place, text))
     write("markdown/llms.txt", read_page(INDEX, []))
 
-    sections = re.findall(r"^## (.*)\n([^#]*)", INDEX.read_text(), re.M)
+    sections = re.findall(r"^## (.*)\n((?:(?!## ).*\n)*)", INDEX.read_text(), re.M)
     nav = [{"Home": "README.md"}, *({title: navigation(INDEX, text)} for title, text in sections)]
     write("mkdocs.yml", Path("scripts/docs/mkdocs.yml").read_text() + f"nav: {json.dumps(nav)}\n")
 

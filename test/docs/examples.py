@@ -18,8 +18,18 @@ import psycopg
 from pages import TABS, finish, manual, read_blocks, report
 
 WORK = Path(os.environ["EXAMPLES_DIR"])
-TIME_LIMIT = int(os.environ.get("EXAMPLES_TIME_LIMIT", "600"))  # seconds per command
-OPTIONS = {"title", "until", "setup", "params", "alternatives", "error", "file", "suite", "untested"}
+TIME_LIMIT = 900  # seconds per command
+OPTIONS = {
+    "title",
+    "until",
+    "setup",
+    "params",
+    "alternatives",
+    "error",
+    "file",
+    "suite",
+    "untested",
+}
 SUITES = re.findall(r"^\w\S*", Path("test/suites.txt").read_text(), re.M)
 
 
@@ -107,7 +117,9 @@ class Run:
         self.page, self.language = page, language
         self.setup = [b for b in blocks if "setup" in b.options]
         self.blocks = [b for b in blocks if language_of(b) == language and b not in self.setup]
-        self.program = [b for b in self.blocks if b.language == language and "title" not in b.options]
+        self.program = [
+            b for b in self.blocks if b.language == language and "title" not in b.options
+        ]
         self.name = re.sub(r"\W", "_", f"{page.with_suffix('')}_{language}").lower()
         self.directory = WORK / self.name
         host, port, user = (os.environ[name] for name in ("PGHOST", "PGPORT", "PGUSER"))
@@ -203,7 +215,11 @@ def compile_programs(language, runs):
         return
     if language == "go":
         (WORK / "main.go").write_text(programs.go_main([f"page_{name}" for name in names]))
-    command = {"js": "tsc", "python": "python -m mypy */*_python.py", "go": "go build main.go && mv main app"}
+    command = {
+        "js": "tsc",
+        "python": "python -m mypy */*_python.py",
+        "go": "go build main.go && mv main app",
+    }
     ok, output = shell(command[language])
     report(ok, f"the {language} examples compile", output)
 

@@ -7,6 +7,8 @@ PRELUDE = Path(__file__).parent / "prelude"
 GO_IMPORTS = """bytes context database/sql encoding/json errors fmt io log log/slog net/http os
     os/signal slices strconv strings sync syscall testing time jobq github.com/jackc/pgx/v5
     github.com/jackc/pgx/v5/pgxpool""".split()
+# An unindented line of code, plus the lines that continue it.
+GO_STATEMENT = re.compile(r"^(?!//)\S.*\n(?:\n|(?:[\t )}`]|//|case |default:).*\n)*", re.M)
 
 
 def aligned(first_line, blocks, opening=""):
@@ -39,8 +41,7 @@ def go(blocks):
     imports, declarations, body, exported = [], [], [], set()
     for block in blocks:
         body.append("{")
-        # A statement is an unindented line, plus the lines that continue it.
-        for match in re.finditer(r"^\w.*\n(?:(?:\n|[\t )}`].*\n|case .*\n|default:.*\n))*", block.code, re.M):
+        for match in GO_STATEMENT.finditer(block.code):
             line = block.line + 1 + block.code.count("\n", 0, match.start())
             statement = f"//line /{block.page}:{line}\n{match[0]}"
             variable = re.match(r"var ([A-Z]\w*|\()", match[0])

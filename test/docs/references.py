@@ -57,7 +57,7 @@ def check_links(texts):
     for path, text in texts.items():
         # The links in a template are relative to the page that is generated from it.
         if path.suffix == ".md" and path != Path("bench/peers/page.md"):
-            for link in re.findall(r"\]\(([^)]+)\)", re.sub("`[^`]*`", "", prose(text))):
+            for link in re.findall(r"\]\((?!https?:)([^)]+)\)", re.sub("`[^`]*`", "", prose(text))):
                 target, _, anchor = link.partition("#")
                 ok = exists(path.parent / (target or path.name), anchor)
                 report(ok, f"{path}: link to {link}")
