@@ -209,7 +209,7 @@ class Run:
 
 
 def compile_programs(language, runs):
-    """Compiles or type-checks all programs in a language at once."""
+    """Compiles or type-checks all programs in a language."""
     names = [run.name for run in runs if run.language == language and run.program]
     if not names:
         return
@@ -217,7 +217,8 @@ def compile_programs(language, runs):
         (WORK / "main.go").write_text(programs.go_main([f"page_{name}" for name in names]))
     command = {
         "js": "tsc",
-        "python": "python -m mypy */*_python.py",
+        # One page at a time, because pages may have modules with the same name.
+        "python": "ls */*_python.py | xargs -n 1 python -m mypy --no-error-summary",
         "go": "go build main.go && mv main app",
     }
     ok, output = shell(command[language])
