@@ -1,4 +1,4 @@
-// jobq-run is a worker that runs a command or calls a URL for each job. doc/guides/jobq-run.md describes it.
+// jobq-run is a worker that runs a command or calls a URL for each job. See doc/guides/jobq-run.md.
 //
 // The library has the leases, the connections and the stop. This program adds two targets, in
 // command.go and request.go, and in runner.go what they have in common.
