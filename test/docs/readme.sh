@@ -1,13 +1,14 @@
 #!/bin/bash
-# Follows the README's quick start as it is printed, and then runs the programs at the top of the
-# README. The last line is "N passed, N failed".
+# Follows the README's quick start as it is printed, runs the programs at the top of the README, and
+# follows the manual's installation steps. The last line is "N passed, N failed".
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
+. scripts/lib/packages.sh
 . test/lib/blocks.sh
 jobq_tmp
-jobq_copy_checkout "$JOBQ_TMP/tree" && cd "$JOBQ_TMP/tree" || exit 1
+jobq_copy_checkout "$JOBQ_TMP/jobq" && cd "$JOBQ_TMP/jobq" || exit 1
 server=$JOBQ_TMP/server
 export PYTHONUNBUFFERED=1 COPT='-O0 -g0 -U_FORTIFY_SOURCE' # for a quicker build
 trap 'tools/jobq-dev stop --dir "$server"; jobq_cleanup' EXIT
@@ -49,6 +50,16 @@ program()
 		[ "$(psql -XAtc 'TABLE users')" = ada@example.org ]
 }
 
+# installs PAGE: runs the page's setup commands next to the checkout, and loads each library.
+installs()
+{
+	{
+		sed -n '/^```sh suite=readme$/,/^```$/{/^```/!p}' "$1" | sed "s#jobq-dev env#& --dir $server#"
+		echo "node -e \"import('jobq')\" && python -c 'import jobq' && go list -deps jobq"
+	} >typed
+	env -C .. bash -e jobq/typed </dev/null
+}
+
 check 'the quick start' quick_start
 eval "$(tools/jobq-dev env --dir "$server")" || exit 1
 check 'the Python program' program python .venv/bin/python welcome.py
@@ -56,6 +67,10 @@ check 'the Python program' program python .venv/bin/python welcome.py
 bash clients/conformance/install.sh node "$PWD/app/node_modules/jobq" || exit 1
 ln -s jobq/node_modules/postgres app/node_modules/
 check 'the Node.js program' program js node app/welcome.mjs
+
+for page in doc/get-started/{quick-start,tutorial}.md; do
+	check "the installation steps in $page" installs "$page"
+done
 
 echo "$passed passed, $failed failed"
 ((failed == 0))
