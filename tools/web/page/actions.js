@@ -15,11 +15,11 @@ const CHANGED = 'The jobs have since changed, or are locked.';
 const NO_EFFECT = {
 	cancel: 'The jobs have already finished.',
 	close_batch: 'The batch was already closed.',
-	delete_jobs: 'The jobs are active, or are gone.',
-	end_leases: 'The worker no longer has the jobs, or a transaction has locked them.',
+	delete_jobs: 'The jobs are active or no longer exist.',
+	end_leases: 'The worker no longer holds the jobs, or a transaction has locked them.',
 	purge_queue: CHANGED,
-	redrive: 'Other jobs have the unique keys, or the jobs have changed meanwhile or are locked.',
-	run_now: `${CHANGED} A job also has to wait for a rate limit, or for one with its unique key.`,
+	redrive: 'The jobs have since changed or are locked, or their unique keys are already in use.',
+	run_now: `${CHANGED} Rate limits and unique key conflicts can also keep a job waiting.`,
 	signal: 'The job has ended.',
 	start_handlers: 'The handlers were not stopped.',
 	undrain_worker: 'The worker was not drained.',
@@ -101,8 +101,8 @@ export function withheld(what, queues) {
 		h(
 			'section',
 			{ class: 'panel', 'data-key': 'withheld' },
-			reason('notice', `Your role may not see the ${what} of ${listed(names)}.`, [
-				'The owner of a queue can change that: ',
+			reason('notice', `Your role cannot view ${what} for ${listed(names)}.`, [
+				'The queue owner can grant access: ',
 				code(grantOn(names[0])),
 			]),
 		)
@@ -245,7 +245,7 @@ export async function press(action, refresh) {
 		const privilege = needs[action.call];
 		say(
 			'',
-			`You need the privilege ${privilege} on ${action.queue}. Its owner can grant it: ` +
+			`You need the ${privilege} privilege on ${action.queue}. Its owner can grant it: ` +
 				`${grantOn(action.queue, privilege)}`,
 		);
 		return;

@@ -15,13 +15,13 @@ export const idsOf = values => values.match(/"job_ids": \[([\d, ]*)\]/)?.[1].spl
 // What the questions say about the calls for jobs.
 export const ABOUT = {
 	cancel:
-		'A waiting job will never run, and the worker of an active one is asked to stop. ' +
-		'Children are cancelled, too.',
+		'A waiting job will never run. If a job is active, its worker is asked to stop it. ' +
+		'Child jobs are also cancelled.',
 	delete:
-		'Deleting a job is permanent. A group that it blocks continues without it, and jobs ' +
-		'that depend on it do not get its result.',
+		'Deleting a job is permanent. Any group it blocks will continue without it, and jobs ' +
+		'that depend on it will not receive its result.',
 	run_now:
-		'A job then no longer waits for its start time or for other jobs, and its batch is ' +
+		'Each job will stop waiting for its start time or other jobs, and its batch will be ' +
 		'closed. This cannot be undone.',
 };
 
@@ -30,7 +30,7 @@ export const runsNow = n => `${count(n, 'job')} can run now.`;
 // The parts of an action that runs or resumes a schedule.
 export const scheduleRun = name => ({
 	ask: `Run ${name} now?`,
-	about: 'This enqueues one more job, which can start at once. The next run keeps its time.',
+	about: 'This enqueues an extra job that can start immediately. The schedule is unchanged.',
 	done: enqueued,
 });
 export const scheduleResumed = name => next =>
@@ -42,12 +42,12 @@ export function skipButton(queue, group_key, style) {
 		queue,
 		values: { queue, group_key, head: 'skip' },
 		style,
-		ask: `Skip the dead job of group ${group_key}?`,
+		ask: `Skip the dead job in group ${group_key}?`,
 		about:
-			'The later jobs of the group then run without it, and this cannot be undone. It stays ' +
-			'a dead letter. If you retry it later, it runs after them.',
+			'Later jobs in the group will run without it, and this cannot be undone. The skipped ' +
+			'job remains a dead letter. If you retry it, it will run after those jobs.',
 		no: 'Keep the order',
-		done: `Group ${group_key} is no longer blocked. The job stays a dead letter.`,
+		done: `Group ${group_key} is no longer blocked. The job remains a dead letter.`,
 	});
 }
 
@@ -65,8 +65,8 @@ export function fixButton(p, style) {
 			values: { queue, reason: 'a handler cannot run' },
 			ask: `Pause ${queue}?`,
 			about:
-				'Its jobs then wait, and use up no attempts. The dashboard cannot repair the ' +
-				'handler. Do that in SQL, and then resume the queue.',
+				'Jobs will wait without using up attempts. The dashboard cannot repair the ' +
+				'handler. Fix it in SQL, then resume the queue.',
 		});
 	switch (call) {
 		case 'resume_queue':
@@ -91,7 +91,7 @@ export function fixButton(p, style) {
 			return make('Retry all with this error', retried, {
 				values: { queue, error_kind },
 				total: max_jobs,
-				ask: `Retry all dead jobs of ${queue} with this error?`,
+				ask: `Retry all dead jobs in ${queue} with this error?`,
 				about: p.needs_decision
 					? sentence(p.message)
 					: 'There can be many more than are counted here.',
@@ -107,8 +107,8 @@ export function fixButton(p, style) {
 			return make(`Requeue ${held}`, retried, {
 				ask: `Requeue ${held} of ${key ?? 'workers without a name'}?`,
 				about:
-					'Other workers can then take them. If this worker still runs, ' +
-					'its work on them is lost.',
+					'Other workers can then claim these jobs. If this worker is still running, ' +
+					'its work on them will be lost.',
 			});
 		}
 		case 'cancel': {
@@ -130,7 +130,7 @@ export function fixButton(p, style) {
 				] ?? argument;
 			return make('Raise limit', `${queue} has a new limit.`, {
 				values: { queue },
-				ask: `Raise the limit of ${queue}`,
+				ask: `Raise the limit for ${queue}`,
 				yes: 'Save',
 				inputs: [{ label, name: argument, value, type: 'number', min: 1 }],
 			});
@@ -153,7 +153,7 @@ export function fixButton(p, style) {
 			return make('Delete records', n => `Deleted ${count(n, 'record')}.`, {
 				style: 'danger',
 				icon: 'trash',
-				ask: `Delete the records of the lost jobs of ${queue}?`,
+				ask: `Delete the records of lost jobs in ${queue}?`,
 				about: 'Their job IDs will be lost.',
 			});
 		case 'close_batch':

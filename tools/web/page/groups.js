@@ -192,7 +192,7 @@ function buttons(g) {
 			inputs: [
 				{
 					label: 'Weight',
-					hint: 'turns for each turn of another group',
+					hint: 'share of turns relative to other groups',
 					name: 'weight',
 					value: g.weight,
 					type: 'number',

@@ -177,7 +177,7 @@ function buttons(job, { at, reasons, children }) {
 					about: ABOUT.cancel,
 					no: 'Keep it',
 					done:
-						now === 'active' ? 'The worker is asked to stop.' : 'The job is cancelled.',
+						now === 'active' ? 'Cancellation requested.' : 'The job is cancelled.',
 				})
 			: button('Delete', {
 					...action,
@@ -452,7 +452,7 @@ export default {
 					empty(
 						'search',
 						'There is no such job.',
-						'It was deleted, is no longer kept, or you lack the privilege read.',
+						'It was deleted or is no longer retained, or you lack the read privilege.',
 					),
 				),
 			];

@@ -1116,7 +1116,7 @@ def test_each_role_sees_what_it_may(web):
         for screen, content in screens.items():
             page.show(web.url, screen)
             text, allowed = page.text(), screen in roles.get(role, [])
-            names_grant = f"'{role}', '{{read}}')" in text or "lack the privilege read" in text
+            names_grant = f"'{role}', '{{read}}')" in text or "lack the read privilege" in text
             assert (content in text, names_grant) == (allowed, not allowed), (role, screen)
             assert not re.search("null|undefined|NaN|No dead|Nothing needs|No sched", text)
             if role in ("watcher", "app"):
@@ -1134,7 +1134,7 @@ def test_a_role_with_other_privileges_on_each_queue(web):
     web.sql("SELECT jobq.grant_queue('mail', 'reader', '{read}')")
     web.sql("SELECT jobq.grant_queue('orders', 'reader', '{enqueue}')")
     page = open_page(web, "reader")
-    page.sees("may not see the problems of orders.")
+    page.sees("cannot view problems for orders.")
     assert not page.all("button", "Resume mail")
     page.show(web.url, "dead")
     page.sees("No dead letters in the other queues.")
@@ -1384,7 +1384,7 @@ def test_enqueue_a_job_and_run_it_again(web):
     web.queue("mail", enqueue=None)
     page = open_page(web, screen="queue/mail")
     page.press("Enqueue")
-    page.get("alert", "You need the privilege enqueue on mail")
+    page.get("alert", "You need the enqueue privilege on mail")
     web.sql("SELECT jobq.grant_queue('mail', 'ops', '{enqueue}')")
     page.gone("disabled", "Enqueue")
     page.press("Enqueue")
