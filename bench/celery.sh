@@ -1,11 +1,11 @@
 #!/bin/bash
-# Celery's tasks that do nothing, with jobq and with Redis as the broker. It needs redis-server.
+# Compares jobq and Redis as Celery brokers, using no-op tasks. Requires redis-server.
 #
 #	bash bench/celery.sh                5 turns each, of 10,000 tasks
 #	RUNS=3 TASKS=3000 POOLS=solo bash bench/celery.sh
 #
-# PostgreSQL waits for the disk at each commit. Redis has its defaults, so it does not. The exit
-# status is 1 if tasks run more slowly with jobq.
+# PostgreSQL waits for a disk flush on every commit; Redis, with its default settings, does not.
+# Exits with status 1 if tasks run more slowly with jobq.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 . scripts/lib/server.sh

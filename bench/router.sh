@@ -1,14 +1,17 @@
 #!/bin/bash
-# What servers and a router cost: the same jobs through a router on 1, 2 and 3 servers, and clients through a router and without it.
+# Measures server and router overhead. Runs the same jobs through a router on 1, 2 and 3 servers,
+# and compares clients with and without a router.
 #
 #	bash bench/router.sh             300,000 jobs each
 #	JOBS=30000 bash bench/router.sh
 #	PARTS=clients bash bench/router.sh    only one of the parts: servers clients
 #
-# All servers share this machine, so the rate says nothing about several of them. Therefore it counts the processor time, the WAL and the
-# flushes of each one. The speed-up on paper is the processor time per job with one server, by that of the busiest server.
+# All servers share this machine, so throughput says nothing about scaling. Instead, the script
+# measures each server's CPU time, WAL and flushes. The theoretical speedup is the CPU time per job
+# with one server, divided by the busiest server's CPU time per job.
 #
-# The speed of a shared machine changes from one second to the next. So whatever is compared takes many short turns.
+# A shared machine's speed varies from second to second, so each comparison alternates between many
+# short runs.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../scripts/lib/server.sh"

@@ -1,13 +1,13 @@
 #!/bin/bash
-# How long each answer takes that jobq-web asks for, and what an open page costs the server.
+# Measures the latency of each jobq-web query and the server load caused by an open page.
 #
 #	bash bench/web.sh                100 queues, 1,000,000 jobs, 100,000 groups
 #	JOBS=200000 bash bench/web.sh    a fifth of the jobs and groups
 #
-# Each answer is asked for in three new sessions (first), and three times more in each of them (later). As on every screen, a new
-# session begins by asking for the queues. The table has the median of the times, the worst one, and the processor time of the
-# server (work). jobq-web measures the times, from the statement to its result.
-# The processor time hardly depends on what else the machine does.
+# Each query runs in three new sessions (first), then three more times in each session (later). As
+# on every screen, a new session starts by fetching the queues. The table shows median latency,
+# worst latency and server CPU time (work). jobq-web measures latency from statement to result. CPU
+# time is largely unaffected by other load on the machine.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 bash "$here/../scripts/install-deps.sh" dashboard

@@ -1,7 +1,8 @@
 #!/bin/bash
-# Installs the peers of the comparison by package name, in their newest versions that run here, into $PEERS_DIR.
-# What is there already stays, so a later run compares the same versions; remove the directory to get newer ones.
-# A peer that cannot be installed is named in $PEERS_DIR/missing, with the reason; the others are compared without it.
+# Installs the other queues in the comparison into $PEERS_DIR by package name, using the newest
+# versions that run here. Existing installations are kept so that later runs compare the same
+# versions; remove the directory to upgrade. If a queue cannot be installed, its name and the reason
+# are written to $PEERS_DIR/missing and the comparison runs without it.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")" || exit 1
 . ./paths.sh

@@ -1,12 +1,12 @@
 #!/bin/bash
-# A private server and a PgBouncer in front of it, for run.py, until the standard input ends. The
-# first line of its output is `up`, with the port of the server, the port of PgBouncer, their
-# password, the directory with the built extension, and 1 if PL/Proxy is installed, else 0. After
-# that, it answers each line of its input with `done`:
+# Runs a private server behind PgBouncer for run.py until stdin is closed. The first output line is
+# `up`, followed by the server port, the PgBouncer port, their password, the directory containing
+# the built extension, and 1 if PL/Proxy is installed or 0 if not. The script then reads one command
+# per line and responds to each with `done`:
 #
 #	stop fast|immediate    start    pooler stop    pooler start    crashes
 #
-# Before `done`, the last one prints what the logs say about crashes.
+# `crashes` prints any crash reports from the logs before `done`.
 set -u
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=scripts/lib/server.sh

@@ -1,6 +1,6 @@
 #!/bin/bash
-# The demo that stays: a temporary server, the dashboard, and the application of application.py. It
-# prints a link that signs you in. Ctrl-C ends the processes and removes their files.
+# The long-running demo. Starts a temporary server, the dashboard and application.py, and prints a
+# sign-in link. Ctrl-C stops the processes and removes their files.
 #
 #	bash examples/demo.sh --serve
 set -euo pipefail

@@ -1,6 +1,6 @@
 #!/bin/bash
-# Builds the static program jobq-run for the Debian package and the image. The file "licenses"
-# beside it has those of the modules in it.
+# Builds the static jobq-run binary for the Debian package and the image. The "licenses" file next
+# to the binary contains the licenses of its modules.
 #
 #	jobq-run.sh DIRECTORY
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"

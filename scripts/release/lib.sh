@@ -1,7 +1,7 @@
 # shellcheck shell=bash
-# What the scripts of a release share. Each makes its files from the tree in which it lies, and
-# writes them into the directory that its first argument names. Source this file: it sets "out",
-# "version" and a temporary directory "work", and changes to the root of the tree.
+# Shared code for the release scripts. Each script builds from the source tree that contains it and
+# writes to the directory given as its first argument. Source this file to set "out", "version" and
+# "work" (a temporary directory) and change to the root of the tree.
 # shellcheck disable=SC2034 # the variables are for those scripts
 set -eu -o pipefail
 

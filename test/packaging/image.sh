@@ -1,6 +1,7 @@
 #!/bin/bash
-# Builds the images of a release on a local base, since it may have no access to a registry of images. Runs a job in the one, and
-# looks at the files of the other. As root, on Debian, with buildah; nothing is left behind.
+# Builds the release images from a local base image, since an image registry may be unreachable.
+# Runs a job in one image and inspects the files in the other. Run it as root on Debian with buildah
+# installed. It cleans up after itself.
 #
 #	bash test/packaging/image.sh
 set -eu

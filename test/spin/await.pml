@@ -1,13 +1,15 @@
 /*
- * A running job calls await() for a child, which ends at any moment. With LEFT, the job has waited for this child before and was
- * woken by run_now(), whose commit has left the deletion of its row in jobq_internal.dependency to the scheduler.
+ * A running job calls await() on a child that can finish at any time. With LEFT, the job has
+ * already waited for this child and was woken by run_now(), whose commit left the job's
+ * jobq_internal.dependency row for the scheduler to delete.
  *
- * dependencies.pml has the rounds and stripes of a commit. Here one lock stands for the stripes.
+ * dependencies.pml models a commit's rounds and stripes. Here, one lock represents the stripes.
  *
- * The rules, each with the option that drops it:
- *	- the commit of await looks at the child again, with the stripe (NO_SECOND_LOOK)
- *	- await writes the row itself; one from spawn would be gone after run_now() or a redrive (ROW_FROM_SPAWN)
- *	- the rows of a job that has stopped waiting are not deleted if it waits again (LEFT_NOT_CHECKED)
+ * Rules, with the option that disables each one:
+ *	- At commit, await rechecks the child while holding the stripe (NO_SECOND_LOOK).
+ *	- await writes the row itself, because a row written by spawn would be gone after run_now()
+ *	  or a redrive (ROW_FROM_SPAWN).
+ *	- If a job stops waiting and then waits again, its rows are not deleted (LEFT_NOT_CHECKED).
  */
 
 /* place of the parent */

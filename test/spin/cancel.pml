@@ -1,16 +1,18 @@
 /*
- * The cancellation of a parent reaches its child and its grandchild. Job 0 spawns job 1, which may spawn job 2. Each of them can end by
- * itself, and other transactions lock them. The scheduler can crash between any two steps.
+ * Cancellation propagates from a parent to its child and grandchild. Job 0 spawns job 1, which may
+ * spawn job 2. Each job can finish on its own or be locked by other transactions. The scheduler can
+ * crash between any two steps.
  *
- *	- locked[i] says who has locked the row or the ticket of job i.
- *	- members[i] and itself[i] are the committed rows of jobq_internal.unresolved with cancels, with and without from_job.
+ *	- locked[i] records who has locked job i's row or ticket.
+ *	- members[i] and itself[i] are the committed jobq_internal.unresolved rows with cancels set,
+ *	  with and without from_job respectively.
  *
- * The rules, each with the option that drops it:
- *	- spawn keeps the parent locked until its commit (SPAWN_DOES_NOT_LOCK), and a job that is cancelled looks for children only after it
- *	  has the lock (LOOKS_FIRST)
- *	- the scheduler deletes a row in the commit that does its work (DELETES_EARLY)
- *	- a member that is locked gets a row of its own (FORGETS_LOCKED)
- *	- the scheduler also looks for the children of a member that has ended (STOPS_AT_ENDED)
+ * Rules, with the option that disables each one:
+ *	- spawn keeps the parent locked until commit (SPAWN_DOES_NOT_LOCK), and cancellation locks a
+ *	  job before looking for its children (LOOKS_FIRST).
+ *	- The scheduler deletes a row in the same commit that processes it (DELETES_EARLY).
+ *	- A locked member gets its own row (FORGETS_LOCKED).
+ *	- The scheduler also looks for children of finished members (STOPS_AT_ENDED).
  */
 #define N 3
 

@@ -1,11 +1,12 @@
 /*
- * What a commit waits for, and in which order. Finisher ends a job that others may wait for, and enqueues to a queue that is about to be
- * dropped. Dropper has that queue's lock from its call on. It may start to wait for a job of Finisher's queue then, and at its own commit
- * it takes the stripe that Finisher wants.
+ * Models the order of waits during a commit. Finisher finishes a job that may have dependents, and
+ * enqueues to a queue that is about to be dropped. Dropper holds that queue's lock from the time of
+ * its call. It may then start waiting for a job in Finisher's queue, and at commit it takes the
+ * stripe that Finisher needs.
  *
- *	- the lock of a queue is waited for first, when nothing is counted and no stripe is held: its holder may wait for both.
- *
- * Variants: COUNTS_FIRST, STRIPE_FIRST each drop a half of it.
+ * A commit must wait for the queue lock first, before it is counted or holds a stripe, because the
+ * lock holder may wait for both. The variants COUNTS_FIRST and STRIPE_FIRST each disable half of
+ * this rule.
  */
 byte queue, stripe, ending;
 

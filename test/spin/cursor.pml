@@ -1,19 +1,20 @@
 /*
- * The claim cursor of one lane and priority: src/shmem/claim_cursor.c, and scan_and_note() in
- * src/jobs/claims/claim.c. Enqueues commit in any order, and announce their tickets a step later. Two
- * workers claim one or two tickets. A claim can be rolled back, or fail in the middle of its scan.
+ * Models the claim cursor for one lane and priority: see src/shmem/claim_cursor.c, and
+ * scan_and_note() in src/jobs/claims/claim.c. Enqueues commit in any order and announce their
+ * tickets one step later. Two workers claim one or two tickets. A claim can roll back or fail
+ * mid-scan.
  *
- * Sets of sequence numbers are bit masks. The open intervals are one such set. In place of their
- * ids, known[w] has the numbers whose intervals are still those that worker w has copied.
+ * Sets of sequence numbers, including the open intervals, are bit masks. Instead of interval ids,
+ * known[w] holds the numbers whose intervals are still the ones that worker w copied.
  *
- *	LOST     each free ticket is where claims search, or is about to be announced
- *	EMPTY    a claim that is not full has left no ticket that was free all the time
- *	STUCK    only a running claim has a reserved range
- *	BEYOND   the start of the cursor is not far beyond the tickets that exist
- *	ORDER    a claim that runs alone takes the first tickets
+ *	LOST     Every free ticket is where claims search, or is about to be announced.
+ *	EMPTY    A claim that is not full has not missed a ticket that was free throughout.
+ *	STUCK    Only a running claim has a reserved range.
+ *	BEYOND   The cursor does not start far beyond the existing tickets.
+ *	ORDER    A claim that runs alone takes the first tickets.
  *
- * Options: N tickets, CLAIMS claims in all, TROUBLE rollbacks, errors and merges of intervals.
- * Each variant drops one rule; variants.txt has them.
+ * Options: N is the number of tickets, CLAIMS the total number of claims, and TROUBLE the number of
+ * rollbacks, errors and interval merges. Each variant in variants.txt disables one rule.
  */
 #ifndef N
 #define N 2

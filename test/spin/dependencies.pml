@@ -1,22 +1,33 @@
 /*
- * Jobs that wait for others, and how they are resolved, at READ COMMITTED: the pre-commit of a few transactions, one step per action on the
- * database.
+ * Models dependency resolution at READ COMMITTED. A few transactions run their pre-commit phase,
+ * with one step per database operation.
  *
- *	- Jobs: D1 and D2 end. W waits for D1, for both, or is a batch. V waits for D1, or for W. JOBS_OF tells which share a stripe.
- *	- A row says that one job waits for another: there = it is committed, rdel = who has deleted it and rins = who has inserted it, or
- *	  what replaces it, in a transaction that is still open. marked: the other one did not complete, and is still waited for.
- *	- A ticket of W or V is what has been committed about it, wst; tdel = who has locked the ticket, tnew = what becomes of it; ver
- *	  tells two tickets of a job apart.
- *	- A stripe stands for the lock of a job (job_locks.pml). Its holders are in checking, and by their mode also in shared (they end the
- *	  job) or in naming (they add a dependent). An exclusive holder is in all three.
- *	- A snapshot is a copy: sr = rows, st = tickets and their versions, live and dead = jobs.
- *	- A commit makes all of a transaction visible in one step. What follows it are steps of their own: it is counted out and asks for a
- *	  sweep, and its stripes are released.
+ *	- Jobs D1 and D2 finish. W waits for D1, waits for both, or is a batch. V waits for D1 or W.
+ *	  JOBS_OF defines which jobs share a stripe.
+ *	- A row records that one job waits for another. "there" means it is committed. rdel is the
+ *	  open transaction that deleted it, and rins the open transaction that inserted it or its
+ *	  replacement. "marked" means the dependency did not complete and is still being waited for.
+ *	- The ticket of W or V is the job's committed state, wst. tdel records who has locked the
+ *	  ticket, tnew is its next state, and ver distinguishes two tickets for the same job.
+ *	- A stripe represents a job lock (job_locks.pml). Its holders are in "checking" and,
+ *	  depending on lock mode, also in "shared" (finishing the job) or "naming" (adding a
+ *	  dependent). An exclusive holder is in all three.
+ *	- A snapshot is a copy of the rows (sr), the tickets and their versions (st), and the jobs
+ *	  (live and dead).
+ *	- A commit makes the whole transaction visible in one step. In separate, later steps, the
+ *	  transaction stops being counted and requests a sweep, and its stripes are released.
  *
- * Who takes part: FIN (T1, T2), ADD (T1, and W and V come to wait for D1), BATCH (W is a batch with the member D1; another may come),
- * POLICY (W and V are cancelled when all that they wait for has ended, and not all has completed), DEAD (W comes to wait for a dead D1, which is redriven and
- * completes). LOCKED: a transaction has locked W's ticket. SWEEP: the scheduler sweeps when it is asked to; without it nobody does. Variants,
- * each of which drops one rule: see variants.txt. README.md tells which function each step is.
+ * These options select the participants:
+ *	- FIN: T1 and T2.
+ *	- ADD: T1, while W and V start waiting for D1.
+ *	- BATCH: W is a batch containing D1. Another member may be added.
+ *	- POLICY: W and V are cancelled once all their dependencies have finished, unless all of
+ *	  them completed.
+ *	- DEAD: W starts waiting for a dead D1, which is redriven and completes.
+ *	- LOCKED: a transaction has locked W's ticket.
+ *	- SWEEP: the scheduler sweeps on request. Without this option, no sweeps run.
+ *
+ * Each variant in variants.txt disables one rule. README.md maps the steps to functions.
  */
 #ifndef AB		/* transactions that are rolled back */
 #define AB 1

@@ -1,23 +1,29 @@
 /*
- * One group: its backlog, its ticket, its lock, at READ COMMITTED.
+ * Models one group's backlog, ticket and lock at READ COMMITTED.
  *
- * Each step is one action on the database that no other can cut in two; anything may happen between two steps. What a transaction
- * inserts is seen by nobody before its commit, so rows are written in the step of the commit. What it deletes or locks stops others at
- * once, so that is a step of its own, and so is every snapshot.
+ * Each step is an atomic database operation, and anything can happen between steps. Inserts are
+ * invisible until commit, so rows are written in the commit step. Deletes and locks block other
+ * transactions immediately, so each is a separate step, as is every snapshot.
  *
- *	- A ticket is a row in a slot: tk_del = who has deleted it in a transaction that is still open, tk_ex = who has locked it
- *	  exclusively, tk_ks = who holds a key-share lock (bits).
- *	- A row of the backlog is a job's: live = it is there, ldel = who has deleted it in an open transaction.
- *	- A snapshot is a copy: cand = the ticket it shows, sees = the rows of the backlog. A ticket that is gone turns into GONE in every copy,
- *	  a row that is gone into a bit of gone: rows are deleted by address, and that address has no row any more.
- *	- A commit makes all of a transaction visible in one step. The group lock is released in a later one.
- *	- jst is what has been committed about a job; ord its place; rank the order of the commits that brought it to the group.
- *	- A worker acts on what it knows: mine = the jobs that it will continue with, because no answer has told it otherwise and its lease, as
- *	  far as it can know, has not ended.
+ *	- A ticket is a row in a slot. tk_del is the open transaction that deleted it, tk_ex its
+ *	  exclusive lock holder, and tk_ks a bit mask of its key-share lock holders.
+ *	- Each backlog row belongs to a job. "live" means the row exists, and ldel is the open
+ *	  transaction that deleted it.
+ *	- A snapshot is a copy of the visible ticket (cand) and backlog rows (sees). In every copy,
+ *	  a removed ticket becomes GONE and a removed row becomes a bit in "gone", because rows are
+ *	  deleted by address and that address no longer holds a row.
+ *	- A commit makes the whole transaction visible in one step. A later step releases the group
+ *	  lock.
+ *	- jst is a job's committed state, ord its position, and rank the order of the commits that
+ *	  added it to the group.
+ *	- A worker acts on its own knowledge. "mine" holds the jobs it will keep running because no
+ *	  response has told it otherwise and, as far as it can tell, its lease is still valid.
  *
- * Features: PER_LEASE (jobs of a lease), CANCEL, PAUSE, PASS (on_retry), SKIPDEAD (on_dead), LATE (a completion after the lease has expired),
- * SUSPEND (each release suspends its job without a timeout; not together with LATE).
- * Variants, each of which drops one rule: see variants.txt. README.md tells which function each step is.
+ * Features: PER_LEASE (jobs per lease), CANCEL, PAUSE, PASS (on_retry), SKIPDEAD (on_dead), LATE
+ * (completion after the lease expires) and SUSPEND (every release suspends its job without a
+ * timeout; cannot be combined with LATE).
+ *
+ * Each variant in variants.txt disables one rule. README.md maps the steps to functions.
  */
 #ifndef NJ		/* jobs */
 #define NJ 2

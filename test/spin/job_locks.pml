@@ -1,14 +1,17 @@
 /*
- * The two levels of the locks on jobs (job_lock.c). Each of two commits wants two jobs of one stripe, in any modes. A small commit
- * announces itself on the stripe and locks the jobs. A large one locks only the stripe. Commits whose modes conflict on a job must
- * exclude each other, as the other models assume.
+ * Models two-level job locking (job_lock.c). Two commits each need two jobs in the same stripe, in
+ * any lock modes. A small commit takes an intention lock on the stripe and locks the jobs, while a
+ * large commit locks only the stripe. Commits with conflicting modes on a job must be mutually
+ * exclusive, as the other models assume.
  *
- * The rules, each with the option that drops it:
- *	- a small commit locks the stripe, too (NO_INTENTION)
- *	- if it names or resolves a job, this lock conflicts with all large commits (WEAK_INTENTION)
- *	- a large commit that names a job locks the stripe exclusively (LARGE_NAMER_SHARES)
- *	- a large commit that only checks a job locks the stripe like one that ends it (LARGE_ONLY_CHECKS)
- *	- jobs are locked in the order of their ids (UNSORTED)
+ * Rules, with the option that disables each one:
+ *	- A small commit also locks the stripe (NO_INTENTION).
+ *	- If it names or resolves a job, its stripe lock conflicts with all large commits
+ *	  (WEAK_INTENTION).
+ *	- A large commit that names a job locks the stripe exclusively (LARGE_NAMER_SHARES).
+ *	- A large commit that only checks a job locks the stripe as if it were finishing the job
+ *	  (LARGE_ONLY_CHECKS).
+ *	- Jobs are locked in id order (UNSORTED).
  */
 #define CHECK 1
 #define END 3

@@ -1,14 +1,15 @@
 /*
- * Commits that add jobs to one group at the same time, beside a worker and the scheduler.
- * src/jobs/groups/group_commits.md has the rules, and names the variant that lacks each of them.
+ * Models concurrent commits that add jobs to one group while a worker and the scheduler run. See
+ * src/jobs/groups/group_commits.md for the rules and the variant that disables each one.
  *
- * Each producer adds one job, and its commit can fail at the last moment. What a transaction writes
- * appears in the step of its commit. Only the row of the group shows earlier that it is being
- * created, that it is locked, and that it is closed.
+ * Each producer adds one job, and its commit can fail at the last moment. Writes become visible in
+ * the commit step. The only exception is the group row: other transactions can tell earlier that it
+ * is being created, is locked or is closed.
  *
- * Features: PARALLEL (two priorities, and room for all jobs), WAKE (a job of an ordered group is
- * suspended at its place, and a transaction that does not wait for the group wakes it; a producer
- * can also replace the waiting jobs).
+ * Features:
+ *	- PARALLEL: there are two priorities, and capacity for all jobs.
+ *	- WAKE: a job in an ordered group is suspended in its position, then woken by a transaction
+ *	  that does not wait for the group. A producer can also replace the waiting jobs.
  */
 #ifndef JOBS
 #define JOBS 2

@@ -1,19 +1,20 @@
 /*
- * Two jobs share a lease. Each has a session with a transaction, which may first store a step, assert the lease or extend it, and then may
- * complete the job or let it leave (fail, release, suspend). A third transaction is a second session of job 0, or with CANCEL cancels job 0.
- * The scheduler can end the lease at any moment.
+ * Two jobs share a lease. Each has a session whose transaction may first store a step, assert the
+ * lease or extend it, and may then complete the job or take it out of the lease (fail, release,
+ * suspend). A third transaction is a second session for job 0 or, with CANCEL, cancels job 0. The
+ * scheduler can expire the lease at any time.
  *
- *	- held[row].by[p] is the lock that transaction p has on a row. The rows are the two jobs and the lease.
- *	- state[j] is what the row of the job says, and ends[j] how often its run has been ended.
+ *	- held[row].by[p] is transaction p's lock on a row. The rows are the two jobs and the lease.
+ *	- state[j] is the state in the job row, and ends[j] counts how many times its run was ended.
  *
- * What must hold:
- *	ALONE	no transaction waits for that of another job
- *	ONCE	a run ends once
- *	KEPT	a job stays in its lease until a transaction that has checked its token is over
- *	LASTS	no job expires after an extension that has answered "ok" for it
- *	STOPS	a job whose cancel has answered "active" does not wait again
+ * Invariants:
+ *	ALONE   No transaction waits for another job's transaction.
+ *	ONCE    A run ends only once.
+ *	KEPT    A job stays in its lease until any transaction that checked its token has finished.
+ *	LASTS   No job expires after a lease extension has returned "ok" for it.
+ *	STOPS   A job never waits again after cancel has returned "active" for it.
  *
- * src/jobs/claims/README.md has the rules, and variants.txt the option that drops each one.
+ * See src/jobs/claims/README.md for the rules, and variants.txt for the option that disables each.
  */
 #define LEASE 2
 #define THIRD 2

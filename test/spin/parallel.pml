@@ -1,11 +1,11 @@
 /*
- * One parallel group with a limit and two priorities, of which 0 is the urgent one. Producers add
- * jobs, two claims take them, workers end their leases, and the scheduler takes what is due. An
- * administrator cancels a job, or pauses and resumes the group. Workers can stop claiming, and jobs
- * can run for ever, at any moment. Claims, cancels and the scheduler can be rolled back. A commit
- * is one step. src/jobs/groups/parallel_groups.md has the rules.
+ * Models one parallel group with a limit and two priorities, where 0 is urgent. Producers add jobs,
+ * two claims take them, workers end their leases, and the scheduler picks up whatever is due. An
+ * administrator cancels a job, or pauses and resumes the group. At any point, workers may stop
+ * claiming and jobs may keep running forever. Claims, cancellations and scheduler transactions can
+ * roll back. A commit is one step. See src/jobs/groups/parallel_groups.md for the rules.
  *
- * A job is a bit in the backlog of its priority. The number of the bit is its group_seq.
+ * Each job is a bit in its priority's backlog, and the bit number is its group_seq.
  */
 #ifndef LIMIT
 #define LIMIT 2

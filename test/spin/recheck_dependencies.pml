@@ -1,11 +1,14 @@
 /*
- * The scheduler's sweep: it looks at some jobs in each transaction, and is asked to come again when a ticket was locked. W is
- * one of the first jobs, and others come after it. Holder locks W's ticket and releases it; Finisher ends what W waits for.
+ * Models the scheduler's sweep, which checks a few jobs per transaction. Another sweep is requested
+ * when a ticket was locked. W is among the first jobs, with others after it. Holder locks and
+ * releases W's ticket, and Finisher finishes W's dependency.
  *
- *	- what is asked for is taken before the first look, and what comes after that leads to another sweep, whichever jobs this one is at;
- *	- a ticket that is busy leads to another sweep, in whichever transaction it was found to be so.
+ *	- The sweep consumes pending requests before its first check. Any later request triggers
+ *	  another sweep, no matter how far the current sweep has progressed.
+ *	- A busy ticket triggers another sweep, no matter which transaction found it busy.
  *
- * Variants: TAKES_LATE, FORGETS each drop one of them; FORGETS_BETWEEN drops the first for what comes between two transactions.
+ * The variants TAKES_LATE and FORGETS each disable one rule. FORGETS_BETWEEN disables the first
+ * rule for requests that arrive between two transactions.
  */
 #define LAST 1			/* transactions of a sweep, from 0 */
 

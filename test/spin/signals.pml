@@ -1,17 +1,23 @@
 /*
- * A job waits twice for a signal. Three transactions send one, two of them with the same unique key. Two workers run the job, since a
- * lease can expire while its worker continues. wait.pml has the leases and tickets in detail; this model has the rows.
+ * A job waits for a signal twice. Three transactions each send a signal, two with the same unique
+ * key. Two workers run the job, because a lease can expire while its worker keeps running. This
+ * model covers the rows; wait.pml covers leases and tickets in detail.
  *
- *	- list[] has the keys of the committed signals, and read[] says which of them a wait has taken. answer[] is that of each wait.
- *	- key is the transaction that has locked the inbox, and job the one that has locked the job. A commit makes all changes of a
- *	  transaction visible in one step.
- *	- With TIME, the first wait has a deadline. late[] says which signals have come after it.
+ *	- list[] holds the keys of committed signals, read[] marks those consumed by a wait, and
+ *	  answer[] holds each wait's result.
+ *	- "key" is the transaction holding the inbox lock, and "job" the transaction holding the job
+ *	  lock. A commit makes the whole transaction visible in one step.
+ *	- With TIME, the first wait has a deadline, and late[] marks the signals that arrived after
+ *	  it.
  *
- * The rules, each with the option that drops it:
- *	- suspend locks the job. Unless it has foreseen an answer, it then tries the inbox before it reads the list (SUSPEND_LOOKS)
- *	- signal looks for a duplicate after it has locked the inbox (DUPLICATE_FIRST), and reads the clock then (CLOCK_FIRST)
- *	- suspend marks the signal as read (NOT_MARKED), and stores the answer for later runs (NOT_STORED)
- *	- it takes no signal that came after the deadline (LATE_TAKEN)
+ * Rules, with the option that disables each one:
+ *	- suspend locks the job. Unless it has anticipated a result, it then tries to lock the inbox
+ *	  before reading the list (SUSPEND_LOOKS).
+ *	- signal locks the inbox before it checks for a duplicate (DUPLICATE_FIRST) and reads the
+ *	  clock (CLOCK_FIRST).
+ *	- suspend marks the signal as read (NOT_MARKED) and stores the result for later runs
+ *	  (NOT_STORED).
+ *	- suspend never consumes a signal that arrived after the deadline (LATE_TAKEN).
  */
 /* answer; 1 to 3 are the places in the list */
 #define OPEN 0

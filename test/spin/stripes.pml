@@ -1,9 +1,10 @@
 /*
- * Stripes: two transactions, each of which needs the groups or stripes 0 and 1 in an order of its own, and one row (a lease, a row of
- * the backlog) that both want. The holder of a stripe waits only for a higher one, because rows were locked at the call.
+ * Models stripe lock ordering. Two transactions need groups or stripes 0 and 1, each in its own
+ * order, and compete for one row (a lease or a backlog row). Because rows are locked at call time,
+ * a transaction holding a stripe only ever waits for a higher stripe.
  *
- * Variants: BY_CALL takes the stripes in the order of the calls; AT_CALL takes the first stripe when its group is touched; ROW_LAST waits
- * for the row under the stripes.
+ * Variants: BY_CALL locks stripes in call order, AT_CALL locks the first stripe as soon as its
+ * group is touched, and ROW_LAST waits for the row while holding the stripes.
  */
 byte stripe[2], row;
 

@@ -1,11 +1,15 @@
 /*
- * Suspects: one worker with two connections takes jobs, and dies whenever it runs job 0, the culprit. All its jobs then crash. The other
- * jobs complete at any moment. The worker has room for 2 suspects here, and not for 32.
+ * Models suspected poison jobs. One worker claims jobs over two connections and dies whenever it
+ * runs job 0, the culprit, crashing all its jobs. The other jobs can complete at any time. In this
+ * model, the worker has room for 2 suspects instead of 32.
  *
- *	- a claim locks the worker before it counts the suspects in its leases, and keeps the lock until its commit;
- *	- a job with ALONE crashes is the only suspect of its worker, and one with DEAD crashes is dead.
+ *	- A claim locks the worker before counting the suspects in its leases, and holds the lock
+ *	  until commit.
+ *	- After ALONE crashes, a job must be its worker's only suspect. After DEAD crashes, it is
+ *	  dead.
  *
- * Variants: NO_LOCK, COUNTS_FIRST and UNLOCKS_EARLY each break the first rule, NEVER_ALONE drops the second.
+ * The variants NO_LOCK, COUNTS_FIRST and UNLOCKS_EARLY each break the first rule. NEVER_ALONE
+ * disables the second.
  */
 #define NJ 4
 #define SPACE 2

@@ -1,14 +1,19 @@
 /*
- * The limits of a commit. Ender completes a job that leaves no history. Dependent 0 and perhaps 1 wait for it, and Adder adds dependent 2.
- * A commit resolves one dependent, or none if it has reached a limit before, and leaves the rest in jobq_internal.unresolved.
+ * Models per-commit limits. Ender completes a job that leaves no history. Dependent 0 and possibly
+ * dependent 1 wait for that job, and Adder adds dependent 2. A commit resolves one dependent, or
+ * none if it has already reached a limit, and leaves the rest in jobq_internal.unresolved.
  *
- *	- the scheduler locks the stripe of the job before it searches, because a commit that has left the job to it has locked none;
- *	- it locks exclusively, because it stands in for a commit that has ended the job, or for one that has named it;
- *	- a commit that stops in the middle writes where it has stopped;
- *	- the commit that ends the job keeps its outcome;
- *	- the scheduler writes the row again if it does not get a lock, also in a later round, when it has changed rows.
+ *	- The scheduler locks the job's stripe before searching, because the commit that deferred
+ *	  the job to it locked no stripe.
+ *	- The lock is exclusive, because the scheduler acts for a commit that either finished the
+ *	  job or named it.
+ *	- A commit that stops partway records where it stopped.
+ *	- The commit that finishes the job stores its outcome.
+ *	- The scheduler writes the row back if it cannot get a lock, even in a later round when it
+ *	  has already changed rows.
  *
- * Variants: NO_STRIPE, ONLY_NAMES, ONLY_ENDS, FORGETS_REST, NO_OUTCOME and FORGETS_REFUSED each drop one of them.
+ * The variants NO_STRIPE, ONLY_NAMES, ONLY_ENDS, FORGETS_REST, NO_OUTCOME and FORGETS_REFUSED each
+ * disable one rule.
  */
 #define N 3
 

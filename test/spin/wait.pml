@@ -1,22 +1,29 @@
 /*
- * A job suspends itself until a signal comes or a time has passed. One transaction sends the signal. The job runs under a lease that may
- * expire while its worker continues, it is woken by hand once, and transactions are rolled back.
+ * A job suspends itself until a signal arrives or a timeout expires. One transaction sends the
+ * signal. The job's lease may expire while its worker keeps running, the job is woken manually
+ * once, and transactions can roll back.
  *
- *	- row stands for the committed rows of the wait and its signal: whether the job waits, and what the answer is or will be. signals.pml
- *	  has them in detail. Whoever inserts or locks the inbox keeps key until its transaction ends; inserting it waits for whoever is
- *	  inserting or deleting it. A signal after the deadline is only kept for later waits, so here it changes nothing.
- *	- place says where the job's ticket is; held is the transaction that has locked it. lease counts the leases so far.
- *	- A commit makes all changes of a transaction visible in one step.
+ *	- "row" represents the committed wait and signal rows: whether the job is waiting, and what
+ *	  the result is or will be. signals.pml models them in detail. A transaction that inserts or
+ *	  locks the inbox holds "key" until it ends, and an inbox insert waits for any concurrent
+ *	  insert or delete. A signal after the deadline is only kept for later waits, so it has no
+ *	  effect here.
+ *	- "place" is the location of the job's ticket, "held" is the transaction that has locked it,
+ *	  and "lease" counts the leases so far.
+ *	- A commit makes the whole transaction visible in one step.
  *
- * The rules, each with the option that drops it:
- *	- suspend locks the job first, checks its lease then, and keeps the lock (NOT_FENCED)
- *	- it suspends the job only if it has the inbox until its commit (SUSPEND_LOOKS), and signal locks the inbox, too (SIGNAL_LOOKS)
- *	- it only tries the inbox, because the sender may also want the job (SUSPEND_WAITS)
- *	- signal waits for a ticket that another transaction has locked (PASSES_OVER), and looks again afterwards (LOOKS_ONCE)
- *	- signal looks whether the job lives after it has the inbox (JOB_FIRST)
- *	- before a timeout, suspend waits until the inbox is free (TIMES_OUT_AT_ONCE). A transaction that has written before does not, and
- *	  can then miss a signal that is not committed yet
- *	- whoever ends a job does not wait for its rows (ENDER_WAITS)
+ * Rules, with the option that disables each one:
+ *	- suspend locks the job, then checks its lease, and keeps the lock (NOT_FENCED).
+ *	- suspend only suspends the job if it holds the inbox lock until commit (SUSPEND_LOOKS), and
+ *	  signal also locks the inbox (SIGNAL_LOOKS).
+ *	- suspend tries the inbox lock without blocking, because the sender may also need the job
+ *	  (SUSPEND_WAITS).
+ *	- signal waits for a ticket locked by another transaction (PASSES_OVER), then rechecks
+ *	  (LOOKS_ONCE).
+ *	- signal locks the inbox before checking whether the job is live (JOB_FIRST).
+ *	- Before timing out, suspend waits until the inbox is free (TIMES_OUT_AT_ONCE). A
+ *	  transaction that has already written does not wait, so it can miss an uncommitted signal.
+ *	- A transaction that finishes a job does not wait for the job's rows (ENDER_WAITS).
  */
 #ifndef RB		/* transactions that are rolled back */
 #define RB 1

@@ -1,13 +1,15 @@
 /*
- * The wake-ups of a queue: two jobs come one after the other, two waiters sleep. A wake-up is for one waiter.
- * One of three things may go wrong once: a waiter that took the ticket dies, or one that sleeps, woken or not, goes away (its wait is
- * over, it is cancelled).
+ * Models queue wake-ups. Two jobs arrive in sequence while two waiters sleep, and each wake-up goes
+ * to one waiter. One of three faults may occur, once: a waiter dies after taking the ticket, or a
+ * sleeping waiter leaves (times out or is cancelled), either with or without having been woken.
  *
- *	- a waiter registers before it looks, so what comes after its look wakes it;
- *	- a transaction wakes a waiter after a commit that made tickets, and after a rollback that released some;
- *	- a waiter that was woken and leaves without a ticket wakes the next.
+ *	- A waiter registers before checking the queue, so anything that arrives after the check
+ *	  wakes it.
+ *	- A transaction wakes a waiter after a commit that created tickets or a rollback that
+ *	  released tickets.
+ *	- A woken waiter that leaves without a ticket wakes the next waiter.
  *
- * Variants: LOOK_FIRST, COMMIT_ONLY, KEEPS_WAKEUP each drop one of them.
+ * The variants LOOK_FIRST, COMMIT_ONLY and KEEPS_WAKEUP each disable one rule.
  */
 #define NOBODY 9
 

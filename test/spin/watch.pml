@@ -1,12 +1,14 @@
 /*
- * A job without a history ends while others name it in after, in a queue that was not watched before (dependency.c). Each of them must
- * either be refused, or find the end at its commit. dependencies.pml has what the commit does with it.
+ * A job with no history finishes in a previously unwatched queue while others name it in "after"
+ * (dependency.c). Each of them must either be rejected or discover at commit that the job has
+ * finished. dependencies.pml models what the commit does next.
  *
- *	- Ender ends the job. It keeps the outcome only if the job may be named.
- *	- Own gives another job of the queue a dependent in the transaction that has enqueued it.
- *	- A Namer looks at the job, watches the queue, and commits at any later time.
+ *	- Ender finishes the job, and stores the outcome only if the job may be named.
+ *	- Own enqueues another job in the queue and gives it a dependent in the same transaction.
+ *	- A Namer checks the job, watches the queue, and commits at any later time.
  *
- * Variants: LOOKS_ONCE, ONLY_FIRST_LOOKS_AGAIN, OWN_NOT_COUNTED, KEEPS_ONLY_AT_YES, COUNTS_WATCH_LATE.
+ * Variants: LOOKS_ONCE, ONLY_FIRST_LOOKS_AGAIN, OWN_NOT_COUNTED, KEEPS_ONLY_AT_YES,
+ * COUNTS_WATCH_LATE.
  */
 #define NOT 1
 #define OWN 2
