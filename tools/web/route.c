@@ -158,7 +158,7 @@ commit(PGconn *conn, Answer answer)
 	PQclear(result);
 	return answer_error(
 		503, "08007",
-		"The connection to the database ended. It is not known whether this was done.",
+		"The connection to the database ended. The change may or may not have been applied.",
 		"Sign in again and look.");
 }
 
