@@ -355,8 +355,8 @@ call(struct MHD_Connection *connection, const char *name, Request *request)
 	else if (key && session_has_seen(session, key))
 		sent = send_answer(connection,
 						   answer_error(503, "08007",
-										"The connection to jobq-web broke. It is not known "
-										"whether this was done.",
+										"The connection to jobq-web broke. The change may or "
+										"may not have been applied.",
 										"Look before you try again."));
 	else
 		sent = send_answer(connection, route_call(session, name, request->body));
