@@ -54,6 +54,7 @@ program()
 installs()
 {
 	{
+		# shellcheck disable=SC2016 # the backticks are Markdown
 		sed -n '/^```sh suite=readme$/,/^```$/{/^```/!p}' "$1" | sed "s#jobq-dev env#& --dir $server#"
 		echo "node -e \"import('jobq')\" && python -c 'import jobq' && go list -deps jobq"
 	} >typed
