@@ -20,7 +20,8 @@ my ($etcd, @members, %api, %running);
 sub documented
 {
 	my ($pattern) = @_;
-	slurp_file('doc/operations/sharding.md') =~ $pattern or die "doc/operations/sharding.md does not match $pattern";
+	slurp_file('doc/operations/sharding.md') =~ $pattern
+	  or die "doc/operations/sharding.md does not match $pattern";
 	return $1;
 }
 

@@ -81,7 +81,8 @@ sub pooler
 	my @node = @_;
 	my $dir = PostgreSQL::Test::Utils::tempdir_short();
 	my $port = PostgreSQL::Test::Cluster::get_free_port();
-	my ($ini) = slurp_file('doc/operations/sharding.md') =~ /^ *```ini suite=router\n(.*?)^ *```$/ms;
+	my ($ini) =
+	  slurp_file('doc/operations/sharding.md') =~ /^ *```ini suite=router\n(.*?)^ *```$/ms;
 	my ($rest) = $ini =~ /dbname=p0(.*)/;
 	my $lines = join '',
 	  map { "p$_ = host=" . $node[$_]->host . ' port=' . $node[$_]->port . " dbname=p$_$rest\n" }

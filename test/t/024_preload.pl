@@ -177,8 +177,8 @@ sub megabytes
 my $needed = megabytes('jobq') - megabytes('');
 for my $page (qw(installation sizing-and-retention))
 {
-	my ($said) = slurp_file("$FindBin::RealBin/../../doc/operations/$page.md") =~
-	  /needs about (\d+) MB/;
+	my ($said) =
+	  slurp_file("$FindBin::RealBin/../../doc/operations/$page.md") =~ /needs about (\d+) MB/;
 	cmp_ok(abs($said - $needed),
 		'<=', 2, "$page.md says $said MB of shared memory, and it is $needed MB");
 }
