@@ -90,7 +90,7 @@ SELECT what, attempt(what) FROM unnest(ARRAY[
 	'SELECT count(*) FROM jobq.events(queue => ''vault'')',
 	'SELECT count(*) FROM jobq.events() e WHERE e::text ~ ''secret''',
 	'SELECT count(*) FROM jobq_internal.lease_counts(false)',
-	'SELECT count(*) FROM jobq_internal.queue_counts()',
+	'SELECT count(*) FROM generate_series(1, 99) i, jobq_internal.queue_counts(i)',
 	'SELECT count(*) FROM pg_stats WHERE schemaname ~ ''^jobq''',
 	'SELECT count(last_value) FROM pg_sequences WHERE schemaname ~ ''^jobq''',
 	'SELECT nextval(''jobq_internal.token_block_seq'')',

@@ -125,15 +125,14 @@ SELECT count(*) >= 0 AS harmless
 		jobq_internal.queue q, jobq.list_jobs(q.name, s, format('jobs/%s/%s/', q.id, s) || a)
 	WHERE q.name = 'work';
 
--- A page that ends among the jobs of another queue tells no id or time of them.
+-- The finished jobs of another queue don't use up a page.
 SELECT jobq.create_queue('small'), jobq.create_queue('large'), jobq.enqueue('small') AS own \gset
 SELECT count(*) FROM generate_series(1, 22) n, jobq.enqueue_many('large', to_jsonb(array_fill(n, '{1000}')));
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('small');
 SELECT 'SELECT FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM jobq.dequeue(''large'', 1000)) d,
 	jobq.complete_many(ids, tokens);' AS finish \gset
 SELECT outcome(repeat(:'finish', 22));
-SELECT p.enqueued_at, split_part(p.next, ',', 2)::bigint % 1024 AS rest, n.job_id = :own AS continues
-FROM jobq.list_jobs('small', 'finished') p, jobq.list_jobs('small', 'finished', p.next) n WHERE n.job_id IS NOT NULL;
+SELECT job_id = :own AS found, next FROM jobq.list_jobs('small', 'finished');
 
 -- Who may not read the queue gets no list of it.
 CREATE ROLE regress_jobq_reader;

@@ -84,14 +84,14 @@ end_leases(void)
 	StoreTable *table = store_open(TABLE_LEASE);
 	TupleTableSlot *slot = store_read_slot(table);
 	Snapshot snapshot = store_snapshot();
-	StoreHeapScan *scan = store_heap_begin(table, snapshot);
+	StoreFullScan *scan = store_full_scan_begin(table, snapshot);
 	Lease *lease = palloc(sizeof(Lease));
 	TupleTableSlot *job;
 	JobTables tables;
 
 	transition_begin(&tables);
 	job = store_read_slot(tables.job);
-	while (store_heap_next(scan, slot))
+	while (store_full_scan_next(scan, slot))
 	{
 		CHECK_FOR_INTERRUPTS();
 		store_lease_read(slot, lease);
@@ -99,7 +99,7 @@ end_leases(void)
 			store_delete(table, &lease->tid, true) == TM_Ok)
 			requeue_jobs(&tables, job, lease);
 	}
-	store_heap_end(scan);
+	store_full_scan_end(scan);
 	transition_end(&tables);
 	ExecDropSingleTupleTableSlot(job);
 	ExecDropSingleTupleTableSlot(slot);

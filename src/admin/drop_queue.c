@@ -18,7 +18,6 @@
  */
 #include "postgres.h"
 
-#include "access/stratnum.h"
 #include "access/xact.h"
 #include "catalog/pg_type.h"
 #include "lib/stringinfo.h"
@@ -26,7 +25,6 @@
 #include "storage/proc.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
-#include "utils/fmgroids.h"
 
 #include "admin/drop_queue.h"
 #include "admin/queues.h"
@@ -42,7 +40,7 @@
 #include "jobs/workflows/dependency.h"
 #include "jobs/workflows/outcome.h"
 #include "shmem/executor_slots.h"
-#include "store/store.h"
+#include "store/store_queue.h"
 #include "transaction/queue_drop.h"
 #include "transaction/wake.h"
 #include "transaction/xact.h"
@@ -95,7 +93,7 @@ refuse_if_in_use(const text *name, int32 id)
 			   " OR EXISTS (SELECT FROM b WHERE suspended),"
 			   " EXISTS (SELECT 1 FROM jobq_internal.delayed"
 			   " WHERE queue_id = $1 AND visible_at = 'infinity' AND suspended IS NOT TRUE),"
-			   " EXISTS (SELECT 1 FROM jobq_internal.lease l"
+			   " EXISTS (SELECT 1 FROM jobq_internal.live_lease l"
 			   " JOIN jobq_internal.job j ON j.id = ANY (l.job_ids)"
 			   " AND (j.left_token >= l.token) IS NOT TRUE WHERE l.queue_id = $1),"
 			   " EXISTS (SELECT 1 FROM jobq_internal.dead_letter WHERE queue_id = $1)",
@@ -108,6 +106,7 @@ refuse_if_in_use(const text *name, int32 id)
 	StringInfoData has;
 	bool isnull;
 
+	spi_use_indexes();
 	spi_run(&look, &value, NULL);
 	initStringInfo(&has);
 	for (int i = 0; i < lengthof(states); i++)
@@ -203,31 +202,6 @@ delete_grants(int32 id)
 		delete_from("queue_acl", id);
 }
 
-/* Returns the number of the column queue_id in one of the tables that drop_queue() empties. */
-static int
-queue_column(JobqTable which)
-{
-	switch (which)
-	{
-		case TABLE_JOB:
-			return Anum_job_queue_id;
-		case TABLE_DEAD_LETTER:
-			return Anum_dead_letter_queue_id;
-		case TABLE_READY:
-			return Anum_ready_queue_id;
-		case TABLE_DELAYED:
-			return Anum_delayed_queue_id;
-		case TABLE_LEASE:
-			return Anum_lease_queue_id;
-		case TABLE_BLOCKED_GROUP:
-			return Anum_blocked_group_queue_id;
-		case TABLE_LOST_JOB:
-			return Anum_lost_job_queue_id;
-		default:
-			return Anum_history_queue_id;
-	}
-}
-
 /*
  * Locks the jobs of the lease in the slot, because its worker can end them without the lease. Also
  * accepts a lease that is damaged. Needs spi_begin().
@@ -247,27 +221,23 @@ lock_jobs_of(TupleTableSlot *lease)
 }
 
 /*
- * Deletes the rows of a queue that the snapshot shows in a table, which is read as a whole. With
- * wait = true, waits for transactions that have locked a row, otherwise skips these rows. Returns
- * the number of rows, without the skipped ones, and ends when it has deleted max.
+ * Deletes the rows of a queue that the snapshot shows in a table. With wait = true, waits for
+ * transactions that have locked a row, otherwise skips these rows. Returns the number of rows,
+ * without the skipped ones, and ends when it has deleted max.
  */
 static int64
 delete_visible(JobqTable which, int32 id, Snapshot snapshot, bool wait, int64 max)
 {
-	int column = queue_column(which);
 	StoreTable *table = store_open(which);
-	TupleTableSlot *slot = store_read_slot(table);
-	StoreHeapScan *scan = store_heap_begin(table, snapshot);
+	QueueScan scan;
 	int64 n = 0;
 
-	while (n < max && store_heap_next(scan, slot))
+	store_queue_scan(&scan, table, snapshot, id);
+	while (n < max && store_queue_next(&scan))
 	{
-		bool taken;
+		TupleTableSlot *slot = scan.slot;
+		bool taken = store_take(table, &slot->tts_tid, snapshot);
 
-		CHECK_FOR_INTERRUPTS();
-		if (DatumGetInt32(slot_value(slot, column)) != id)
-			continue;
-		taken = store_take(table, &slot->tts_tid, snapshot);
 		n += taken || wait;
 		if (!taken && wait)
 			taken = store_delete(table, &slot->tts_tid, true) == TM_Ok;
@@ -276,36 +246,55 @@ delete_visible(JobqTable which, int32 id, Snapshot snapshot, bool wait, int64 ma
 		if (which == TABLE_LEASE)
 			lock_jobs_of(slot);
 	}
-	store_heap_end(scan);
-	ExecDropSingleTupleTableSlot(slot);
+	store_queue_end(&scan);
 	store_close(table);
 	return n;
 }
 
-/* Adds the other transactions that have locked a row of a queue in a table to a list. */
+/* If another transaction has locked a row, adds it to a list. */
+static List *
+add_locker(List *lockers, StoreTable *table, TupleTableSlot *row)
+{
+	TransactionId xid = store_blocker(table, &row->tts_tid, LEASE_EXCLUSIVE);
+
+	return TransactionIdIsValid(xid) ? list_append_unique_oid(lockers, xid) : lockers;
+}
+
+/* Does the same for all of a queue's rows in a table. */
 static List *
 add_lockers(List *lockers, JobqTable which, int32 id)
 {
-	int column = queue_column(which);
 	StoreTable *table = store_open_read(which);
-	TupleTableSlot *slot = store_read_slot(table);
 	Snapshot snapshot = store_snapshot();
-	StoreHeapScan *scan = store_heap_begin(table, snapshot);
+	QueueScan scan;
 
-	while (store_heap_next(scan, slot))
-	{
-		TransactionId xid;
-
-		CHECK_FOR_INTERRUPTS();
-		if (DatumGetInt32(slot_value(slot, column)) != id)
-			continue;
-		xid = store_blocker(table, &slot->tts_tid, LEASE_EXCLUSIVE);
-		if (TransactionIdIsValid(xid))
-			lockers = list_append_unique_oid(lockers, xid);
-	}
-	store_heap_end(scan);
+	store_queue_scan(&scan, table, snapshot, id);
+	while (store_queue_next(&scan))
+		lockers = add_locker(lockers, table, scan.slot);
+	store_queue_end(&scan);
 	store_snapshot_done(snapshot);
-	ExecDropSingleTupleTableSlot(slot);
+	store_close(table);
+	return lockers;
+}
+
+/* Does the same for jobq_internal.job, which cannot be scanned by queue. */
+static List *
+add_job_lockers(List *lockers, int32 id)
+{
+	StoreTable *table = store_open_read(TABLE_JOB);
+	Snapshot snapshot = store_snapshot();
+	ArrayBuildState *jobs = store_ids_begin();
+
+	store_make_read_slot(table);
+	store_queue_jobs(snapshot, id, INT_MAX, jobs);
+	for (int i = 0; i < jobs->nelems; i++)
+	{
+		CHECK_FOR_INTERRUPTS();
+		if (store_job_fetch(table, snapshot, DatumGetInt64(jobs->dvalues[i]), NULL,
+							table->read_slot))
+			lockers = add_locker(lockers, table, table->read_slot);
+	}
+	store_snapshot_done(snapshot);
 	store_close(table);
 	return lockers;
 }
@@ -318,7 +307,7 @@ void
 drop_queue_wait(QueueInfo *queue)
 {
 	int32 id = queue->id;
-	List *lockers = add_lockers(add_lockers(NIL, TABLE_LEASE, id), TABLE_JOB, id);
+	List *lockers = add_job_lockers(add_lockers(NIL, TABLE_LEASE, id), id);
 	ListCell *lc;
 
 	if (lockers != NIL)
@@ -341,13 +330,11 @@ delete_backlogs(int32 id, Snapshot snapshot)
 {
 	StoreTable *job_group = store_open(TABLE_JOB_GROUP);
 	StoreTable *backlog = store_open(TABLE_GROUP_BACKLOG);
-	ScanKeyData key;
-	StoreScan groups;
+	QueueScan groups;
 	int64 n = 0;
 
-	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(id));
-	store_scan_begin(&groups, job_group, INDEX_JOB_GROUP_KEY, snapshot, &key, 1);
-	while (store_scan_next(&groups))
+	store_queue_scan(&groups, job_group, snapshot, id);
+	while (store_queue_next(&groups))
 	{
 		StoreScan rows;
 
@@ -360,7 +347,7 @@ delete_backlogs(int32 id, Snapshot snapshot)
 		}
 		store_scan_end(&rows);
 	}
-	store_scan_end(&groups);
+	store_queue_end(&groups);
 	store_close(backlog);
 	store_close(job_group);
 	return n;
@@ -369,10 +356,10 @@ delete_backlogs(int32 id, Snapshot snapshot)
 /*
  * Deletes the tickets, leases and backlogs of a queue. A transaction for which this one waits may
  * move a job from one table to another. So this repeats until a single snapshot shows no row in any
- * of them.
+ * of them. Adds the jobs' IDs to the list.
  */
 static void
-delete_tickets(int32 id)
+delete_tickets(int32 id, ArrayBuildState *jobs)
 {
 	int64 n;
 
@@ -382,6 +369,7 @@ delete_tickets(int32 id)
 
 		CommandCounterIncrement();
 		snapshot = store_snapshot();
+		store_queue_jobs(snapshot, id, INT_MAX, jobs);
 		n = delete_visible(TABLE_READY, id, snapshot, true, PG_INT64_MAX) +
 			delete_visible(TABLE_DELAYED, id, snapshot, true, PG_INT64_MAX) +
 			delete_visible(TABLE_LEASE, id, snapshot, true, PG_INT64_MAX) +
@@ -389,6 +377,76 @@ delete_tickets(int32 id)
 		n += delete_backlogs(id, snapshot);
 		store_snapshot_done(snapshot);
 	} while (n > 0);
+}
+
+/*
+ * Deletes a queue's unfinished jobs, given the IDs from delete_tickets(), and what is stored for
+ * its unfinished and dead jobs. Needs spi_begin().
+ */
+static void
+delete_job_rows(QueueInfo *queue, ArrayBuildState *ids)
+{
+	static SpiStatement find = {
+		.sql = "SELECT id, after_dead IS NOT NULL, was_dead IS TRUE FROM jobq_internal.job"
+			   " WHERE id = ANY ($2 || ARRAY(SELECT jobq_internal.joining())) AND queue_id = $1",
+		.result = SPI_OK_SELECT,
+		.nargs = 2,
+		.argtypes = {INT4OID, INT8ARRAYOID},
+		.generic = true};
+	static SpiStatement delete = {
+		.sql = "WITH f AS (DELETE FROM jobq_internal.failure WHERE job_id = ANY ($2)),"
+			   " s AS (DELETE FROM jobq_internal.step WHERE job_id = ANY"
+			   " ($2 || ARRAY(SELECT id FROM jobq_internal.dead_letter WHERE queue_id = $1)))"
+			   " DELETE FROM jobq_internal.job WHERE id = ANY ($2)",
+		.result = SPI_OK_DELETE,
+		.nargs = 2,
+		.argtypes = {INT4OID, INT8ARRAYOID},
+		.generic = true};
+	Datum values[] = {Int32GetDatum(queue->id), makeArrayResult(ids, CurrentMemoryContext)};
+	ArrayBuildState *found = store_ids_begin();
+	bool isnull;
+
+	/*
+	 * Jobs of other queues may wait for these jobs, and these jobs for others. Until the commit,
+	 * other transactions can still add such dependencies. So note all jobs, and let the commit find
+	 * them.
+	 */
+	for (uint64 i = spi_run(&find, values, NULL); i > 0; i--)
+	{
+		int64 job_id = spi_number(i - 1, 1);
+
+		store_ids_add(found, Int64GetDatum(job_id));
+		outcome_note_deleted(queue, job_id, DatumGetBool(spi_value(i - 1, 3, &isnull)));
+		if (DatumGetBool(spi_value(i - 1, 2, &isnull)))
+			dependency_note(DEPENDENCY_LEFT, job_id, 0);
+	}
+	values[1] = makeArrayResult(found, CurrentMemoryContext);
+	(void) spi_run(&delete, values, NULL);
+}
+
+/* Deletes a queue's groups. Needs spi_begin(). */
+static void
+delete_groups(int32 id)
+{
+	static SpiStatement groups = {
+		.sql = "WITH g AS (DELETE FROM jobq_internal.job_group WHERE queue_id = $1 RETURNING id)"
+			   " SELECT ARRAY(TABLE g)",
+		.result = SPI_OK_SELECT,
+		.nargs = 1,
+		.argtypes = {INT4OID}};
+	static SpiStatement uses = {.sql =
+									"DELETE FROM jobq_internal.group_use WHERE group_id = ANY ($1)",
+								.result = SPI_OK_DELETE,
+								.nargs = 1,
+								.argtypes = {INT8ARRAYOID},
+								.generic = true};
+	Datum value = Int32GetDatum(id);
+	bool isnull;
+
+	(void) spi_run(&groups, &value, NULL);
+	value = spi_value(0, 1, &isnull);
+	/* A separate statement, to see the rows of commits that the first one has waited for. */
+	(void) spi_run(&uses, &value, NULL);
 }
 
 /*
@@ -400,51 +458,16 @@ void
 drop_queue_jobs(QueueInfo *queue)
 {
 	int32 id = queue->id;
-	static SpiStatement failures = {
-		.sql = "DELETE FROM jobq_internal.failure f USING jobq_internal.job j WHERE j.id = f.job_id"
-			   " AND j.queue_id = $1",
-		.result = SPI_OK_DELETE,
-		.nargs = 1,
-		.argtypes = {INT4OID}};
-	static SpiStatement steps = {
-		.sql = "DELETE FROM jobq_internal.step WHERE job_id IN (SELECT id FROM jobq_internal.job"
-			   " WHERE queue_id = $1"
-			   " UNION ALL SELECT id FROM jobq_internal.dead_letter WHERE queue_id = $1)",
-		.result = SPI_OK_DELETE,
-		.nargs = 1,
-		.argtypes = {INT4OID}};
-	static SpiStatement jobs = {
-		.sql = "SELECT id, after_dead IS NOT NULL, was_dead IS TRUE FROM jobq_internal.job"
-			   " WHERE queue_id = $1",
-		.result = SPI_OK_SELECT,
-		.nargs = 1,
-		.argtypes = {INT4OID}};
-	Datum value = Int32GetDatum(id);
-	bool isnull;
+	ArrayBuildState *jobs = store_ids_begin();
 
-	delete_tickets(id);
-	/*
-	 * Jobs of other queues may wait for these jobs, and these jobs for others. Until the commit,
-	 * other transactions can still add such dependencies. So note all jobs, and let the commit find
-	 * them.
-	 */
-	for (uint64 i = spi_run(&jobs, &value, NULL); i > 0; i--)
-	{
-		int64 job_id = DatumGetInt64(spi_value(i - 1, 1, &isnull));
-
-		outcome_note_deleted(queue, job_id, DatumGetBool(spi_value(i - 1, 3, &isnull)));
-		if (DatumGetBool(spi_value(i - 1, 2, &isnull)))
-			dependency_note(DEPENDENCY_LEFT, job_id, 0);
-	}
-	spi_run(&failures, &value, NULL);
-	spi_run(&steps, &value, NULL);
-	delete_from("job_group", id);
-	delete_tickets(id); /* A commit that had locked a group may have left a receipt. */
-	delete_from("group_use", id);
+	spi_use_indexes();
+	delete_tickets(id, jobs);
+	delete_groups(id);
+	delete_tickets(id, jobs); /* A commit that had locked a group may have left a receipt. */
+	delete_job_rows(queue, jobs);
 	delete_from("group_rate", id);
 	delete_from("cool_down", id);
 	delete_from("unique_window", id);
-	delete_from("job", id);
 	delete_from("dead_letter", id);
 	delete_from("lost_job", id);
 	CommandCounterIncrement();
@@ -666,21 +689,17 @@ purge_waiting(QueueInfo *queue, JobqCounter state, int64 max)
 	Ticket *tickets = palloc(STORE_BATCH * sizeof(Ticket));
 	TupleTableSlot *slot;
 	JobTables tables;
-	ScanKeyData key;
-	StoreScan scan;
+	QueueScan scan;
 	int n = 0;
 	int64 deleted = 0;
 
 	transition_begin(&tables);
 	slot = store_read_slot(tables.job);
-	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue->id));
-	store_scan_begin(&scan, table, which == TABLE_READY ? INDEX_READY_SCAN : INDEX_DELAYED_DUE,
-					 snapshot, &key, 1);
-	while (deleted + n < max && store_scan_next(&scan))
+	store_queue_scan(&scan, table, snapshot, queue->id);
+	while (deleted + n < max && store_queue_next(&scan))
 	{
 		Ticket *ticket = &tickets[n];
 
-		CHECK_FOR_INTERRUPTS();
 		store_ticket_read(which, scan.slot, ticket);
 		if (ticket_counter(which, ticket) != state)
 			continue;
@@ -695,7 +714,7 @@ purge_waiting(QueueInfo *queue, JobqCounter state, int64 max)
 			n = 0;
 		}
 	}
-	store_scan_end(&scan);
+	store_queue_end(&scan);
 	deleted += delete_jobs_of(&tables, queue, slot, tickets, n);
 	ExecDropSingleTupleTableSlot(slot);
 	transition_end(&tables);
@@ -749,19 +768,17 @@ purge_backlogs(QueueInfo *queue, JobqCounter state, int64 max)
 	StoreTable *backlog = store_open(TABLE_GROUP_BACKLOG);
 	Snapshot snapshot = store_snapshot();
 	JobTables tables;
-	ScanKeyData key;
-	StoreScan scan;
+	QueueScan scan;
 	int64 deleted = 0;
 
 	transition_begin(&tables);
-	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue->id));
-	store_scan_begin(&scan, job_group, INDEX_JOB_GROUP_KEY, snapshot, &key, 1);
-	while (deleted < max && store_scan_next(&scan))
+	store_queue_scan(&scan, job_group, snapshot, queue->id);
+	while (deleted < max && store_queue_next(&scan))
 		deleted += purge_backlog(queue, backlog, &tables, snapshot,
 								 DatumGetInt64(slot_value(scan.slot, Anum_job_group_id)),
 								 DatumGetTextPP(slot_value(scan.slot, Anum_job_group_group_key)),
 								 state, max - deleted);
-	store_scan_end(&scan);
+	store_queue_end(&scan);
 	transition_end(&tables);
 	store_snapshot_done(snapshot);
 	store_close(backlog);
@@ -804,20 +821,17 @@ purge_dead(QueueInfo *queue, int64 max)
 {
 	StoreTable *table = store_open(TABLE_DEAD_LETTER);
 	Snapshot snapshot = store_snapshot();
-	ScanKeyData key;
-	StoreScan scan;
+	QueueScan scan;
 	BlockedGroup blocked;
 	Datum key_datum;
 	bool isnull;
 	int64 deleted = 0;
 
-	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue->id));
-	store_scan_begin(&scan, table, INDEX_DEAD_LETTER_QUEUE_ID, snapshot, &key, 1);
-	while (deleted < max && store_scan_next(&scan))
+	store_queue_scan(&scan, table, snapshot, queue->id);
+	while (deleted < max && store_queue_next(&scan))
 	{
 		ItemPointerData tid = scan.slot->tts_tid;
 
-		CHECK_FOR_INTERRUPTS();
 		if (!store_take(table, &tid, snapshot))
 			continue;
 		deleted++;
@@ -829,7 +843,7 @@ purge_dead(QueueInfo *queue, int64 max)
 									   DatumGetInt64(slot_value(scan.slot, Anum_dead_letter_id)),
 									   &blocked);
 	}
-	store_scan_end(&scan);
+	store_queue_end(&scan);
 	store_snapshot_done(snapshot);
 	store_close(table);
 	xact_count(queue, COUNT_DEAD, -deleted);

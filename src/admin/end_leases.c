@@ -56,7 +56,7 @@ jobq_end_leases(PG_FUNCTION_ARGS)
 	StoreTable *lease;
 	TupleTableSlot *slot;
 	Snapshot snapshot;
-	StoreHeapScan *scan;
+	StoreFullScan *scan;
 	int64 jobs;
 	int n = 0;
 
@@ -69,8 +69,8 @@ jobq_end_leases(PG_FUNCTION_ARGS)
 	lease = store_open(TABLE_LEASE);
 	slot = store_read_slot(lease);
 	snapshot = store_snapshot();
-	scan = store_heap_begin(lease, snapshot);
-	while (n < MAX_LEASES && store_heap_next(scan, slot))
+	scan = store_full_scan_begin(lease, snapshot);
+	while (n < MAX_LEASES && store_full_scan_next(scan, slot))
 	{
 		CHECK_FOR_INTERRUPTS();
 		if (!is_wanted(slot, worker, queue))
@@ -78,7 +78,7 @@ jobq_end_leases(PG_FUNCTION_ARGS)
 		store_lease_read(slot, &rows[n]);
 		n += expired_lease_lock_orphans(lease, &rows[n], 1, NULL);
 	}
-	store_heap_end(scan);
+	store_full_scan_end(scan);
 	store_snapshot_done(snapshot);
 	ExecDropSingleTupleTableSlot(slot);
 	jobs = expired_lease_end(lease, rows, n, NULL);

@@ -64,10 +64,10 @@ holds_group(const Lease *row)
 
 /* Reads the next lease of a worker on an ordered group that began no later than until. */
 static bool
-next_lease(StoreHeapScan *scan, TupleTableSlot *slot, const text *worker, TimestampTz until,
+next_lease(StoreFullScan *scan, TupleTableSlot *slot, const text *worker, TimestampTz until,
 		   Lease *row)
 {
-	while (store_heap_next(scan, slot))
+	while (store_full_scan_next(scan, slot))
 	{
 		CHECK_FOR_INTERRUPTS();
 		store_lease_read(slot, row);
@@ -100,7 +100,7 @@ mark_leases(const text *worker, int step, TimestampTz until)
 	for (int pass = 0; pass < 2; pass++)
 	{
 		Snapshot snapshot = store_snapshot();
-		StoreHeapScan *scan = store_heap_begin(lease, snapshot);
+		StoreFullScan *scan = store_full_scan_begin(lease, snapshot);
 
 		while ((pass == 0 || marked < step) && next_lease(scan, slot, worker, until, row))
 		{
@@ -112,7 +112,7 @@ mark_leases(const text *worker, int step, TimestampTz until)
 			else if (!row->draining)
 				marked += set_draining(lease, row, true);
 		}
-		store_heap_end(scan);
+		store_full_scan_end(scan);
 		store_snapshot_done(snapshot);
 	}
 	ExecDropSingleTupleTableSlot(slot);
@@ -157,13 +157,13 @@ unmark_leases(const text *worker)
 	StoreTable *lease = store_open(TABLE_LEASE);
 	TupleTableSlot *slot = store_read_slot(lease);
 	Snapshot snapshot = store_snapshot();
-	StoreHeapScan *scan = store_heap_begin(lease, snapshot);
+	StoreFullScan *scan = store_full_scan_begin(lease, snapshot);
 	Lease *row = palloc(sizeof(Lease));
 
 	while (next_lease(scan, slot, worker, DT_NOEND, row))
 		if (row->draining && !row->drain_told)
 			(void) set_draining(lease, row, false);
-	store_heap_end(scan);
+	store_full_scan_end(scan);
 	store_snapshot_done(snapshot);
 	ExecDropSingleTupleTableSlot(slot);
 	store_close(lease);

@@ -48,13 +48,13 @@ enum
  * Checks the lease. Raises 0A000 if the group of the job would wait with it. It does so also if the
  * jobs have ended already, because the error must not depend on how fast they are.
  *
- * Locks the job, so that a second call with the same token waits for this one.
+ * Locks the job, so that a second call with the same token waits for this one. Returns its queue.
  */
-static void
+static QueueInfo *
 check_waiter(int64 job_id, int64 token)
 {
 	LeaseItem item = {.job_id = job_id, .token = token};
-	const QueueInfo *queue;
+	QueueInfo *queue;
 	const Lease *lease;
 	LeaseList list;
 
@@ -71,6 +71,7 @@ check_waiter(int64 job_id, int64 token)
 				 errhint("Enqueue it without group_key, or into a queue with on_retry => 'pass' or "
 						 "group_concurrency.")));
 	lease_close(&list);
+	return queue;
 }
 
 /* Notes that a job has begun a workflow, so that it gets no new content. Its row is locked. */
@@ -185,6 +186,7 @@ jobq_await(PG_FUNCTION_ARGS)
 	int64 token = token_arg(fcinfo, 1);
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	Snapshot snapshot;
+	QueueInfo *queue;
 	After after;
 	int64 *ids;
 	int n;
@@ -196,7 +198,7 @@ jobq_await(PG_FUNCTION_ARGS)
 	ids = arg_id_set(fcinfo, 2, "job_ids", &n);
 	result_begin(fcinfo);
 	xact_call_begin(db);
-	check_waiter(job_id, token);
+	queue = check_waiter(job_id, token);
 	for (;;)
 	{
 		uint32 watches = dependency_watches();
@@ -213,12 +215,12 @@ jobq_await(PG_FUNCTION_ARGS)
 		ids = arg_bigints(fcinfo, 2, "job_ids", 0, &n);
 		return_outcomes(rsinfo, snapshot, job_id, ids, n);
 		note_awaited(job_id);
-		enqueue_after_attach(&after, NULL, &job_id, 1);
+		enqueue_after_attach(&after, queue, &job_id, 1);
 	}
 	else if (finish_suspend_one(job_id, token, DT_NOEND))
 	{
 		dependency_delete_rows(job_id);
-		enqueue_after_attach(&after, NULL, &job_id, 1);
+		enqueue_after_attach(&after, queue, &job_id, 1);
 		return_status(rsinfo, "suspended");
 	}
 	else

@@ -54,18 +54,18 @@ enqueue_init_call(FunctionCallInfo call)
 }
 
 /*
- * Does the work of enqueue() and, with opens, of open_batch(). The job is a child of the job
- * parent, unless this is 0.
+ * Does the work of enqueue() and, with opens, of open_batch(). child_of is NULL, or describes the
+ * new job's parent.
  */
 Datum
-enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens, int64 parent)
+enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens, const After *child_of)
 {
 	JobTemplate t;
 	JobInput input = {0};
 
 	enqueue_read(fcinfo, function_name, opens, &t);
-	if (parent != 0)
-		t.after = (After){.given = true, .children = true, .batch = parent};
+	if (child_of)
+		t.after = *child_of;
 	input.group_key = arg_text(fcinfo, ARG_GROUP_KEY, "group_key", JOBQ_MAX_NAME);
 	input.unique_key = arg_text(fcinfo, ARG_UNIQUE_KEY, "unique_key", JOBQ_MAX_NAME);
 	input.cost = fcinfo->args[ARG_COST];
@@ -100,7 +100,7 @@ enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens, int6
 Datum
 jobq_enqueue(PG_FUNCTION_ARGS)
 {
-	return enqueue_one(fcinfo, "enqueue", false, 0);
+	return enqueue_one(fcinfo, "enqueue", false, NULL);
 }
 
 /*
@@ -111,5 +111,5 @@ jobq_enqueue(PG_FUNCTION_ARGS)
 Datum
 jobq_open_batch(PG_FUNCTION_ARGS)
 {
-	return enqueue_one(fcinfo, "open_batch", true, 0);
+	return enqueue_one(fcinfo, "open_batch", true, NULL);
 }

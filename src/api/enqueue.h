@@ -4,8 +4,10 @@
 
 #include "fmgr.h"
 
+#include "api/enqueue_after.h"
+
 extern void enqueue_init_call(FunctionCallInfo call);
 extern Datum enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens,
-						 int64 parent);
+						 const After *child_of);
 
 #endif

@@ -324,7 +324,8 @@ read_batch(FunctionCallInfo fcinfo, int argno, Look *look, After *a)
 	if (PG_ARGISNULL(argno))
 		return;
 	a->batch = PG_GETARG_INT64(argno);
-	if (!is_pending(look, a->batch, batch_queue(look, a->batch)))
+	a->batch_queue_id = batch_queue(look, a->batch);
+	if (!is_pending(look, a->batch, a->batch_queue_id))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("batch " INT64_FORMAT " does not wait for members any more", a->batch),
@@ -520,7 +521,7 @@ next_row(Rows *rows)
 
 /* Writes the rows that keep the new jobs, and their batch, pending. */
 static void
-write_dependencies(const After *a, const int64 *ids, int n)
+write_dependencies(const After *a, int32 queue_id, const int64 *ids, int n)
 {
 	Rows rows = {.table = store_open(TABLE_DEPENDENCY)};
 
@@ -531,14 +532,15 @@ write_dependencies(const After *a, const int64 *ids, int n)
 		{
 			TupleTableSlot *row = next_row(&rows);
 
-			store_dependency_fill(row, ids[i], a->on_jobs[k], a->ends[k], false);
+			store_dependency_fill(row, queue_id, ids[i], a->on_jobs[k], a->ends[k], false);
 			if (a->since != 0)
 				slot_set(row, Anum_dependency_since, Int64GetDatum(a->since));
 		}
 		if (a->opens)
-			store_dependency_fill(next_row(&rows), ids[i], ids[i], OUTCOME_NONE, true);
+			store_dependency_fill(next_row(&rows), queue_id, ids[i], ids[i], OUTCOME_NONE, true);
 		if (a->batch != 0)
-			store_dependency_fill(next_row(&rows), a->batch, ids[i], OUTCOME_NONE, true);
+			store_dependency_fill(next_row(&rows), a->batch_queue_id, a->batch, ids[i],
+								  OUTCOME_NONE, true);
 	}
 	flush_rows(&rows);
 	store_close(rows.table);
@@ -546,7 +548,7 @@ write_dependencies(const After *a, const int64 *ids, int n)
 
 /* Writes the rows that keep the outcomes for the new jobs, and for their batch. */
 static void
-write_members(const After *a, const int64 *ids, int n)
+write_members(const After *a, int32 queue_id, const int64 *ids, int n)
 {
 	Rows rows = {.table = store_open(TABLE_MEMBER)};
 	TimestampTz check_at = outcome_check_at(TASK_DELETE_UNUSED_MEMBERS);
@@ -558,7 +560,7 @@ write_members(const After *a, const int64 *ids, int n)
 		{
 			TupleTableSlot *row = next_row(&rows);
 
-			store_member_fill(row, ids[i], a->named[k], true, check_at);
+			store_member_fill(row, queue_id, ids[i], a->named[k], true, check_at);
 			if (a->unknown[k])
 				slot_set(row, Anum_member_unknown, BoolGetDatum(true));
 		}
@@ -566,7 +568,7 @@ write_members(const After *a, const int64 *ids, int n)
 		{
 			TupleTableSlot *row = next_row(&rows);
 
-			store_member_fill(row, a->batch, ids[i], false, check_at);
+			store_member_fill(row, a->batch_queue_id, a->batch, ids[i], false, check_at);
 			if (a->children)
 				slot_set(row, Anum_member_child, BoolGetDatum(true));
 		}
@@ -577,8 +579,7 @@ write_members(const After *a, const int64 *ids, int n)
 
 /*
  * Writes what the new jobs wait for, and that their batch waits for them. The caller has inserted
- * the rows of the jobs. queue is theirs; it can be NULL if they join no batch. Raises 22023 if
- * there would be too many dependencies.
+ * the rows of the jobs. queue is theirs. Raises 22023 if there would be too many dependencies.
  */
 void
 enqueue_after_attach(const After *a, QueueInfo *queue, const int64 *ids, int n)
@@ -594,10 +595,10 @@ enqueue_after_attach(const After *a, QueueInfo *queue, const int64 *ids, int n)
 						errmsg("%d jobs cannot wait for %d others each", n, each),
 						errhint("Let them wait for one job, which waits for the others.")));
 	if (a->nnamed > 0 || a->batch != 0)
-		write_members(a, ids, n);
+		write_members(a, queue->id, ids, n);
 	if (a->children)
 		return;
-	write_dependencies(a, ids, n);
+	write_dependencies(a, queue->id, ids, n);
 	for (int i = 0; i < n; i++)
 		first = Min(first, ids[i]);
 	for (int k = 0; k < a->n; k++)
@@ -608,7 +609,7 @@ enqueue_after_attach(const After *a, QueueInfo *queue, const int64 *ids, int n)
 	}
 	for (int i = 0; i < n && a->n > 0 && open == 0; i++)
 		dependency_note(DEPENDENCY_CHECK, ids[i], 0);
-	if (a->batch != 0 && queue != NULL)
+	if (a->batch != 0)
 		dependency_watch(queue, false);
 	/* No other transaction can end a batch whose row this one has written. */
 	if (a->batch != 0 && !a->own_batch)

@@ -15,14 +15,15 @@ typedef struct After
 	bool given;     /* after, batch or opens was given */
 	bool dependent; /* the producer has named dependencies, even completed ones, or opens */
 	AfterDead policy;
-	int nnamed;      /* number of jobs in after */
-	int64 *named;    /* their ids, in ascending order */
-	bool *unknown;   /* it is no longer kept */
-	int n;           /* number of jobs in after that are kept, and have not completed */
-	int64 *on_jobs;  /* their ids */
-	Outcome *ends;   /* how it has ended, if the policy does not wait for it any more */
-	bool *own;       /* this transaction has enqueued it, so no other one can have ended it */
-	int64 batch;     /* the jobs become members of this batch; 0: none */
+	int nnamed;     /* number of jobs in after */
+	int64 *named;   /* their ids, in ascending order */
+	bool *unknown;  /* it is no longer kept */
+	int n;          /* number of jobs in after that are kept, and have not completed */
+	int64 *on_jobs; /* their ids */
+	Outcome *ends;  /* how it has ended, if the policy does not wait for it any more */
+	bool *own;      /* this transaction has enqueued it, so no other one can have ended it */
+	int64 batch;    /* the jobs become members of this batch; 0: none */
+	int32 batch_queue_id;
 	bool children;   /* batch is their parent, which does not wait for them before its await() */
 	bool own_batch;  /* this transaction has written the row of its callback */
 	int64 since;     /* for await(), as in Dependency; 0 for new jobs, whose ids say this */

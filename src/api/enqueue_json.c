@@ -177,7 +177,7 @@ enqueue_with_options(FunctionCallInfo call, Jsonb *options, uint64 refused)
 	if (options)
 		enqueue_json_read(call, &options->root, "options",
 						  refused | ARG_BIT(ARG_QUEUE) | ARG_BIT(ARG_PAYLOAD));
-	return enqueue_one(call, "enqueue", false, 0);
+	return enqueue_one(call, "enqueue", false, NULL);
 }
 
 static Jsonb *

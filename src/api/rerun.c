@@ -149,7 +149,7 @@ jobq_rerun(PG_FUNCTION_ARGS)
 				 errmsg("the payload of job " INT64_FORMAT " was not kept", PG_GETARG_INT64(0)),
 				 errdetail("Its queue has keep_payload false."),
 				 errhint("Pass the payload as the second argument.")));
-	new_id = enqueue_one(call, "rerun", false, 0);
+	new_id = enqueue_one(call, "rerun", false, NULL);
 	store_ended_close(&search);
 	return new_id;
 }

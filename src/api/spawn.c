@@ -36,7 +36,7 @@ PG_FUNCTION_INFO_V1(jobq_spawn);
 /* What the call works with. */
 typedef struct Spawn
 {
-	int64 parent;
+	After parent;
 	Datum queue; /* the name of the parent's queue */
 	int element; /* the number of the element that is being read, from 1 */
 } Spawn;
@@ -68,7 +68,7 @@ enqueue_child(const Spawn *s, JsonbValue *element)
 	if (call->args[ARG_PAYLOAD].isnull)
 		call->args[ARG_PAYLOAD] =
 			(NullableDatum){.value = DirectFunctionCall1(jsonb_in, CStringGetDatum("{}"))};
-	return DatumGetInt64(enqueue_one(call, "spawn", false, s->parent));
+	return DatumGetInt64(enqueue_one(call, "spawn", false, &s->parent));
 }
 
 static void
@@ -147,7 +147,7 @@ jobq_spawn(PG_FUNCTION_ARGS)
 	DbSlot *db = call_check("spawn", CALL_USES_TOKEN);
 	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = token_arg(fcinfo, 1)};
 	text *step = arg_text(fcinfo, 2, "step", JOBQ_MAX_NAME);
-	Spawn s = {.parent = item.job_id};
+	Spawn s = {.parent = {.given = true, .children = true, .batch = item.job_id}};
 	LeaseList list;
 	QueueInfo *queue;
 	Lease *lease;
@@ -169,6 +169,7 @@ jobq_spawn(PG_FUNCTION_ARGS)
 		lease_lost(item.job_id);
 	if (!store_step_find(item.job_id, step, &ids))
 	{
+		s.parent.batch_queue_id = queue->id;
 		s.queue = CStringGetTextDatum(queue->name);
 		ids = enqueue_children(&s, jobs);
 		xact_call_begin(db); /* Each child was a call of its own. */

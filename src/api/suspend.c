@@ -129,6 +129,7 @@ queue_of_job(int64 job_id)
 typedef struct Suspension
 {
 	SignalWait *wait;
+	int32 queue_id;
 	int64 token;
 	SignalOutcome foreseen;
 	bool may_wait; /* for the inbox: the transaction had locked no row before the call */
@@ -171,7 +172,7 @@ try_suspend(void *arg)
 		if (!has_inbox && s->may_wait)
 			return false;
 	}
-	signal_wait(s->token, s->wait, has_inbox);
+	signal_wait(s->queue_id, s->token, s->wait, has_inbox);
 	if (s->wait->outcome == SIGNAL_OPEN)
 		s->cancelled = has_inbox ? !finish_suspend_one(job_id, s->token, s->wait->until)
 								 : !finish_delay_one(job_id, s->token, ASK_AGAIN);
@@ -193,12 +194,14 @@ wait_for_inbox(void *arg)
 static bool
 answer_or_suspend(SignalWait *wait, int64 token)
 {
+	QueueInfo *queue = queue_of_job(wait->job_id);
 	Suspension s = {.wait = wait,
+					.queue_id = queue->id,
 					.token = token,
 					.may_wait = !TransactionIdIsValid(GetTopTransactionIdIfAny())};
 	ErrorData *error = NULL;
 
-	steps_expect(queue_of_job(wait->job_id));
+	steps_expect(queue);
 	for (;;)
 	{
 		CHECK_FOR_INTERRUPTS();
@@ -398,7 +401,7 @@ send_signal(Target *t, text *name, const Jsonb *payload, text *unique_key)
 	snapshot = store_snapshot();
 	awaited = signal_current_wait(snapshot, t->job_id, &wait) && signal_answers(&wait, name, now);
 	store_snapshot_done(snapshot);
-	if (!signal_append(t->job_id, name, payload, unique_key, now))
+	if (!signal_append(t->queue->id, t->job_id, name, payload, unique_key, now))
 		return "duplicate";
 	return awaited && wake_target(t) ? "woken" : "kept";
 }

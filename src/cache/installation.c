@@ -61,7 +61,7 @@ static const TableName table_names[TABLE_HISTORY] = {
 	[TABLE_DELAYED] = {"delayed", {"delayed_due", "delayed_job"}},
 	[TABLE_LEASE] = {"lease", {"lease_pkey", "lease_until", "lease_holder"}},
 	[TABLE_FAILURE] = {"failure", {"failure_job"}},
-	[TABLE_STEP] = {"step", {"step_pkey"}},
+	[TABLE_STEP] = {"step", {"step_pkey", "step_queue"}},
 	[TABLE_DEAD_LETTER] = {"dead_letter",
 						   {"dead_letter_pkey", "dead_letter_queue_id", "dead_letter_died",
 							"dead_letter_error", "dead_letter_key", "dead_letter_open"}},
@@ -76,9 +76,9 @@ static const TableName table_names[TABLE_HISTORY] = {
 	[TABLE_COOL_DOWN] = {"cool_down", {"cool_down_key"}},
 	[TABLE_UNIQUE_WINDOW] = {"unique_window", {"unique_window_pkey", "unique_window_until"}},
 	[TABLE_QUEUE_ACL] = {"queue_acl", {"queue_acl_pkey"}},
-	[TABLE_DEPENDENCY] = {"dependency", {"dependency_pkey", "dependency_on"}},
+	[TABLE_DEPENDENCY] = {"dependency", {"dependency_pkey", "dependency_on", "dependency_queue"}},
 	[TABLE_UNRESOLVED] = {"unresolved", {"unresolved_seq"}},
-	[TABLE_MEMBER] = {"member", {"member_pkey", "member_job", "member_check_at"}},
+	[TABLE_MEMBER] = {"member", {"member_pkey", "member_job", "member_check_at", "member_queue"}},
 	[TABLE_OUTCOME] = {"outcome", {"outcome_job", "outcome_check_at"}},
 	[TABLE_ONCE_RECORD] = {"once_record", {"once_record_pkey", "once_record_expires"}},
 	[TABLE_LOST_JOB] = {"lost_job", {NULL}},
@@ -301,11 +301,11 @@ table_name(JobqTable table, char *name)
 static char *
 index_name(JobqTable table, int n, char *name)
 {
-	static const char *const suffixes[] = {"_id", "_expiry"};
+	static const char *const suffixes[] = {"_id", "_queue", "_expiry"};
 
 	if (table < TABLE_HISTORY && table_names[table].indexes[n] != NULL)
 		strlcpy(name, table_names[table].indexes[n], NAMEDATALEN);
-	else if (table >= TABLE_HISTORY && n < (table == TABLE_HISTORY_FAR ? 2 : 1))
+	else if (table >= TABLE_HISTORY && n < (table == TABLE_HISTORY_FAR ? 3 : 2))
 		strlcat(table_name(table, name), suffixes[n], NAMEDATALEN);
 	else
 		return NULL;

@@ -29,6 +29,7 @@ typedef struct SpiScope
 extern Oid spi_owner(void);
 extern void spi_begin(SpiScope *scope);
 extern void spi_set_option(const char *name, const char *value);
+extern void spi_use_indexes(void);
 extern void spi_end(SpiScope *scope);
 extern uint64 spi_run(SpiStatement *statement, Datum *values, const char *nulls);
 extern uint64 spi_read(SpiStatement *statement, Datum *values, const char *nulls);

@@ -146,10 +146,10 @@ lock_orphans(StoreTable *lease, Lease *rows)
 {
 	TupleTableSlot *slot = store_read_slot(lease);
 	Snapshot snapshot = store_snapshot();
-	StoreHeapScan *scan = store_heap_begin(lease, snapshot);
+	StoreFullScan *scan = store_full_scan_begin(lease, snapshot);
 	int n = 0;
 
-	while (n < EXPIRE_LEASES && store_heap_next(scan, slot))
+	while (n < EXPIRE_LEASES && store_full_scan_next(scan, slot))
 	{
 		TimestampTz until;
 		bool isnull;
@@ -166,7 +166,7 @@ lock_orphans(StoreTable *lease, Lease *rows)
 		else
 			n += expired_lease_lock_orphans(lease, &rows[n], 1, leave_orphan);
 	}
-	store_heap_end(scan);
+	store_full_scan_end(scan);
 	store_snapshot_done(snapshot);
 	ExecDropSingleTupleTableSlot(slot);
 	return n;

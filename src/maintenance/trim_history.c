@@ -404,6 +404,7 @@ trim_dead(void)
 			continue;
 		}
 		spi_begin(&scope);
+		spi_use_indexes();
 		deleted = delete_batch(&delete_dead, queues[i].id, timestamp_add(now, -queues[i].keep));
 		spi_end(&scope);
 		queue = queue_by_id(queues[i].id);

@@ -190,7 +190,7 @@ find_hung(Holders *holders, const QueueStats *stats)
 			   " SELECT l.worker, l.started, j.id, j.jobs, cardinality(l.job_ids)::bigint,"
 			   " coalesce(u.seconds * 1e6, -1)::bigint,"
 			   " (l.session < 0 IS TRUE)::int::bigint, (isfinite(l.deadline) IS TRUE)::int::bigint"
-			   " FROM (SELECT * FROM jobq_internal.lease WHERE queue_id = $2 AND started <= $3"
+			   " FROM (SELECT * FROM jobq_internal.live_lease WHERE queue_id = $2 AND started <= $3"
 			   " ORDER BY started, token LIMIT 1000) l"
 			   " CROSS JOIN LATERAL (SELECT DISTINCT ON (j.part) j.id, j.name,"
 			   " count(*) OVER (PARTITION BY j.part) AS jobs"
@@ -300,7 +300,7 @@ static bool
 holds_group(const Reason *holder, const QueueInfo *queue, const char *group_key)
 {
 	static SpiStatement find = {
-		.sql = "SELECT FROM jobq_internal.lease l CROSS JOIN unnest(l.job_ids) i"
+		.sql = "SELECT FROM jobq_internal.live_lease l CROSS JOIN unnest(l.job_ids) i"
 			   " WHERE l.queue_id = $1 AND coalesce(l.worker, '') = $3 AND $4 IN (0, i)"
 			   " AND EXISTS (SELECT FROM jobq_internal.job j WHERE j.id = i AND j.group_key = $2"
 			   " AND (j.left_token >= l.token) IS NOT TRUE OFFSET 0) LIMIT 1",

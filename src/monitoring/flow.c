@@ -78,9 +78,9 @@ make_arrays(const FlowStep *steps, int n, int first, Datum *arrays)
 }
 
 /*
- * _queue_flow(hours): returns a row for each queue that the current user may see, with an array for
- * each number. The arrays have an element for each of the last 60 minutes, or 48 hours. Elements
- * from before the start of the server are null.
+ * _queue_flow(hours, only_queue): returns a row for each queue that the current user may see, with
+ * an array for each number. The arrays have an element for each of the last 60 minutes, or 48
+ * hours. Elements from before the start of the server are null.
  *
  * Errors: 22004.
  */
@@ -108,7 +108,17 @@ jobq_queue_flow(PG_FUNCTION_ARGS)
 	result_begin(fcinfo);
 	if (rsinfo->setDesc->natts != FLOW_COLUMNS)
 		elog(ERROR, "_queue_flow() must return %d columns", FLOW_COLUMNS);
-	queues = queue_ids(CurrentMemoryContext, &ids);
+	if (PG_ARGISNULL(1))
+		queues = queue_ids(CurrentMemoryContext, &ids);
+	else
+	{
+		QueueInfo *queue = queue_find(PG_GETARG_TEXT_PP(1));
+
+		if (queue == NULL)
+			return (Datum) 0;
+		ids = &queue->id;
+		queues = 1;
+	}
 	for (int q = 0; q < queues; q++)
 	{
 		QueueInfo *queue = queue_by_id(ids[q]);

@@ -19,6 +19,7 @@
 #include "catalog/pg_type.h"
 #include "executor/executor.h"
 #include "funcapi.h"
+#include "lib/qunique.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
@@ -33,6 +34,7 @@
 #include "base/result.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
+#include "store/store_queue.h"
 #include "store/store_recent.h"
 
 PG_FUNCTION_INFO_V1(jobq_job_stats);
@@ -40,7 +42,8 @@ PG_FUNCTION_INFO_V1(jobq_job_stats);
 #define HISTORY_PAGES 150
 #define DEAD_LETTERS 2500 /* of all queues together */
 #define FAILURES 5000     /* of live jobs */
-#define STEPS 30          /* into which the period is divided */
+#define SHORT_BACKLOG 2000
+#define STEPS 30 /* into which the period is divided */
 
 /* The columns of _job_stats(). */
 enum
@@ -207,38 +210,87 @@ add_dead(Collection *c, StoreTable *dead, int32 queue_id, int limit)
 	store_walk_end(&walk);
 }
 
-/* Adds the failures of live jobs, but looks only at those of the newest jobs. */
+/* Adds a live job's failure, if it lies in the period and belongs to the requested queue. */
+static void
+add_failure(Collection *c, StoreTable *jobs, TupleTableSlot *failure)
+{
+	TupleTableSlot *job = jobs->read_slot;
+	int32 queue_id;
+	text *key;
+
+	CHECK_FOR_INTERRUPTS();
+	if (DatumGetTimestampTz(slot_value(failure, Anum_failure_at)) < c->since ||
+		!store_job_fetch(jobs, GetActiveSnapshot(),
+						 DatumGetInt64(slot_value(failure, Anum_failure_job_id)), NULL, job))
+		return;
+	queue_id = DatumGetInt32(slot_value(job, Anum_job_queue_id));
+	key = c->per->live ? slot_text(job, c->per->live) : slot_text(failure, Anum_failure_worker);
+	if (c->queue_id == 0 || queue_id == c->queue_id)
+		add_job(c, queue_id, key)->failures = 1;
+}
+
+/*
+ * Adds the failures that match the scan keys, newest job first, but examines at most limit. Returns
+ * the number examined.
+ */
+static int
+add_failures(Collection *c, StoreTable *jobs, StoreTable *failures, ScanKey keys, int nkeys,
+			 int limit)
+{
+	StoreWalk walk;
+	bool visible;
+
+	store_walk_begin(&walk, failures, INDEX_FAILURE_JOB, GetActiveSnapshot(), keys, nkeys);
+	while (walk.walked < limit && store_walk_back(&walk, &visible))
+		if (visible)
+			add_failure(c, jobs, walk.slot);
+	store_walk_end(&walk);
+	return walk.walked;
+}
+
+static int
+compare_ids(const void *a, const void *b)
+{
+	int64 x = DatumGetInt64(*(const Datum *) a);
+	int64 y = DatumGetInt64(*(const Datum *) b);
+
+	return (x > y) - (x < y);
+}
+
+/*
+ * Adds the failures of live jobs. For one queue with a short backlog, this looks up each job.
+ * Otherwise it examines the newest jobs' failures, whatever their queue.
+ */
 static void
 add_live(Collection *c)
 {
 	StoreTable *jobs = store_open_read(TABLE_JOB);
 	StoreTable *failures = store_open_read(TABLE_FAILURE);
-	TupleTableSlot *job = store_read_slot(jobs);
+	ArrayBuildState *ids = store_ids_begin();
 	int first = c->n;
-	StoreWalk walk;
-	bool visible;
+	int left = FAILURES;
 
-	store_walk_begin(&walk, failures, INDEX_FAILURE_JOB, GetActiveSnapshot(), NULL, 0);
-	while (walk.walked < FAILURES && store_walk_back(&walk, &visible))
+	store_make_read_slot(jobs);
+	if (c->queue_id != 0)
+		store_queue_jobs(GetActiveSnapshot(), c->queue_id, SHORT_BACKLOG, ids);
+	if (c->queue_id != 0 && ids->nelems < SHORT_BACKLOG)
 	{
-		int32 queue_id;
-		text *key;
+		int n;
 
-		CHECK_FOR_INTERRUPTS();
-		if (!visible || DatumGetTimestampTz(slot_value(walk.slot, Anum_failure_at)) < c->since ||
-			!store_job_fetch(jobs, GetActiveSnapshot(),
-							 DatumGetInt64(slot_value(walk.slot, Anum_failure_job_id)), NULL, job))
-			continue;
-		queue_id = DatumGetInt32(slot_value(job, Anum_job_queue_id));
-		key =
-			c->per->live ? slot_text(job, c->per->live) : slot_text(walk.slot, Anum_failure_worker);
-		if (c->queue_id == 0 || queue_id == c->queue_id)
-			add_job(c, queue_id, key)->failures = 1;
+		qsort(ids->dvalues, ids->nelems, sizeof(Datum), compare_ids);
+		n = qunique(ids->dvalues, ids->nelems, sizeof(Datum), compare_ids);
+		while (n > 0 && left > 0)
+		{
+			ScanKeyData key;
+
+			ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT8EQ, ids->dvalues[--n]);
+			left -= add_failures(c, jobs, failures, &key, 1, left);
+		}
 	}
+	else
+		left -= add_failures(c, jobs, failures, NULL, 0, left);
 	for (int i = first; i < c->n; i++)
-		c->jobs[i].exact = walk.walked < FAILURES;
-	store_walk_end(&walk);
-	ExecDropSingleTupleTableSlot(job);
+		c->jobs[i].exact = left > 0;
 	store_close(failures);
 	store_close(jobs);
 }
@@ -256,7 +308,7 @@ collect(Collection *c)
 		add_dead(c, dead, ids[i], Max(DEAD_LETTERS / n, 20));
 	store_close(dead);
 	add_live(c);
-	store_recent_visit(GetActiveSnapshot(), c->since, HISTORY_PAGES, add_finished, c);
+	store_recent_visit(GetActiveSnapshot(), c->queue_id, c->since, HISTORY_PAGES, add_finished, c);
 }
 
 /* Compares the rows of the result to which two jobs belong. */

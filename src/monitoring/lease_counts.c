@@ -162,7 +162,7 @@ jobq_lease_counts(PG_FUNCTION_ARGS)
 	StoreTable *job;
 	TupleTableSlot *lease_slot;
 	TupleTableSlot *job_slot;
-	StoreHeapScan *scan;
+	StoreFullScan *scan;
 
 	result_begin(fcinfo);
 	if (rsinfo->setDesc->natts != LEASE_COLUMNS)
@@ -173,8 +173,8 @@ jobq_lease_counts(PG_FUNCTION_ARGS)
 	job = store_open_read(TABLE_JOB);
 	lease_slot = store_read_slot(lease);
 	job_slot = store_read_slot(job);
-	scan = store_heap_begin(lease, snapshot);
-	while (store_heap_next(scan, lease_slot))
+	scan = store_full_scan_begin(lease, snapshot);
+	while (store_full_scan_next(scan, lease_slot))
 	{
 		Datum values[LEASE_COLUMNS];
 		bool nulls[LEASE_COLUMNS] = {false};
@@ -202,7 +202,7 @@ jobq_lease_counts(PG_FUNCTION_ARGS)
 		nulls[6] = TIMESTAMP_IS_NOEND(heartbeat);
 		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	}
-	store_heap_end(scan);
+	store_full_scan_end(scan);
 	ExecDropSingleTupleTableSlot(job_slot);
 	ExecDropSingleTupleTableSlot(lease_slot);
 	store_close(job);

@@ -102,13 +102,14 @@ begin_page(FunctionCallInfo fcinfo, const char *function_name, SpiStatement *sta
 static bool
 read_rows(void *arg)
 {
-	static const char *const other_plans[] = {"enable_seqscan", "enable_bitmapscan", "enable_sort",
-											  "enable_incremental_sort", "enable_mergejoin"};
+	static const char *const other_plans[] = {"enable_sort", "enable_incremental_sort",
+											  "enable_mergejoin"};
 	ListCall *call = arg;
 	SpiScope scope;
 	uint64 n;
 
 	spi_begin(&scope);
+	spi_use_indexes();
 	for (int i = 0; i < lengthof(other_plans); i++)
 		spi_set_option(other_plans[i], "off");
 	call->statement->generic = true;

@@ -970,6 +970,7 @@ problems_explain_group(ReasonList *list, QueueStats *stats)
 
 	keep_watched(&search);
 	spi_begin(&search.scope);
+	spi_use_indexes();
 	search_groups(&search);
 	if (search.cool_downs)
 		search_cool_downs(&search);
@@ -1009,17 +1010,18 @@ put_problem(ReturnSetInfo *rsinfo, const Reason *problem)
 }
 
 /*
- * problems(min_wait): returns what keeps jobs from running in the queues that the current user may
- * watch. If a queue has reached a limit or has no worker, this is a problem when its oldest
- * job has waited for min_wait.
+ * problems(min_wait, queue): returns what keeps jobs from running in one queue, or in all that the
+ * current user may watch. If a queue has reached a limit or has no worker, this is a problem when
+ * its oldest job has waited for min_wait.
  *
- * Errors: 22004; 22023 min_wait is negative or too long.
+ * Errors: 22004; 22023 min_wait is negative or too long; 42501, 42704 queue.
  */
 Datum
 jobq_problems(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	Search search = {.db = call_check("problems", CALL_READS)};
+	bool all_queues = PG_ARGISNULL(1);
 
 	arg_not_null(fcinfo, 0, "min_wait");
 	search.min_wait = arg_interval(fcinfo, 0, "min_wait", 0, 0, JOBQ_MAX_DELAY_USECS);
@@ -1027,7 +1029,15 @@ jobq_problems(PG_FUNCTION_ARGS)
 	result_begin(fcinfo);
 	if (rsinfo->setDesc->natts != PROBLEM_COLUMNS)
 		elog(ERROR, "problems() must return %d columns", PROBLEM_COLUMNS);
-	search.stats = queue_stats_collect(search.db, &search.n);
+	if (all_queues)
+		search.stats = queue_stats_collect(search.db, &search.n);
+	else
+	{
+		search.n = 1;
+		search.stats = palloc(sizeof(QueueStats));
+		queue_stats_counts(search.db, privileges_queue_arg(fcinfo, 1, PRIVILEGES_WATCH),
+						   search.stats);
+	}
 	keep_watched(&search);
 	if (search.n == 0)
 		return (Datum) 0;
@@ -1035,8 +1045,10 @@ jobq_problems(PG_FUNCTION_ARGS)
 	oldest_lease_find(search.stats, search.n);
 	search.workers = worker_reports_read(search.db, &search.nworkers);
 	explain_server(&search.list);
-	explain_outboxes(&search.list, search.stats, search.n, search.min_wait);
+	if (all_queues)
+		explain_outboxes(&search.list, search.stats, search.n, search.min_wait);
 	spi_begin(&search.scope);
+	spi_use_indexes();
 	search_groups(&search);
 	search_more_groups(&search);
 	if (search.cool_downs)
@@ -1060,7 +1072,8 @@ jobq_problems(PG_FUNCTION_ARGS)
 		search_lost_leases(&search, search.stats[i].queue);
 	}
 	add_holders(&search);
-	explain_storage(&search.list, search.db, search.min_wait);
+	if (all_queues)
+		explain_storage(&search.list, search.db, search.min_wait);
 	sort_problems(&search.list);
 	for (int i = 0; i < search.list.n; i++)
 		put_problem(rsinfo, &search.list.reasons[i]);

@@ -26,7 +26,7 @@ PG_FUNCTION_INFO_V1(jobq_queue_counts);
 PG_FUNCTION_INFO_V1(jobq_oldest_ready_age);
 
 /* Columns of queue_counts(). */
-#define COUNTS_COLUMNS 20
+#define COUNTS_COLUMNS 19
 
 static void
 put_row(ReturnSetInfo *rsinfo, QueueStats *stats, TimestampTz totals_since)
@@ -38,7 +38,6 @@ put_row(ReturnSetInfo *rsinfo, QueueStats *stats, TimestampTz totals_since)
 	bool nulls[COUNTS_COLUMNS] = {false};
 	int n = 0;
 
-	values[n++] = Int32GetDatum(stats->queue->id);
 	for (int i = 0; i < lengthof(states); i++)
 		values[n++] = Int64GetDatum(stats->counts[states[i]]);
 	for (int i = TOTAL_ENQUEUED; i <= TOTAL_CRASHES; i++)
@@ -51,7 +50,7 @@ put_row(ReturnSetInfo *rsinfo, QueueStats *stats, TimestampTz totals_since)
 }
 
 /*
- * queue_counts(): returns a row for each queue that the current user may see: its id, the number
+ * queue_counts(queue_id): returns one row if the current user may see the queue, with the number
  * of jobs in each state, the totals, and when the next delayed job is due. exact shows whether the
  * counters come from shared memory. The totals count from totals_since.
  */
@@ -60,16 +59,17 @@ jobq_queue_counts(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	DbSlot *db = call_check("queue_counts", CALL_READS);
-	QueueStats *stats;
-	int n;
+	QueueInfo *queue = PG_ARGISNULL(0) ? NULL : queue_by_id(PG_GETARG_INT32(0));
+	QueueStats stats;
 
 	result_begin(fcinfo);
 	if (rsinfo->setDesc->natts != COUNTS_COLUMNS)
 		elog(ERROR, "queue_counts() must return %d columns", COUNTS_COLUMNS);
-	stats = queue_stats_collect(db, &n);
-	for (int i = 0; i < n; i++)
-		put_row(rsinfo, &stats[i], db->totals_since);
-	pfree(stats);
+	if (queue && privileges_has(queue, PRIVILEGES_SEE))
+	{
+		queue_stats_counts(db, queue, &stats);
+		put_row(rsinfo, &stats, db->totals_since);
+	}
 	return (Datum) 0;
 }
 

@@ -69,7 +69,7 @@ complete(QueueStats *stats)
 			" (SELECT count(*) FROM jobq_internal.delayed WHERE queue_id = $1"
 			" AND coalesce(group_id, 0) = 0 AND visible_at < 'infinity' AND suspended IS NOT TRUE)"
 			" + b.waiting - b.suspended,"
-			" (SELECT count(*) FROM jobq_internal.lease l"
+			" (SELECT count(*) FROM jobq_internal.live_lease l"
 			" CROSS JOIN LATERAL unnest(l.job_ids) u(id)"
 			" JOIN jobq_internal.job j ON j.id = u.id AND (j.left_token >= l.token) IS NOT TRUE"
 			" WHERE l.queue_id = $1),"
@@ -77,10 +77,11 @@ complete(QueueStats *stats)
 			" (SELECT count(*) FROM jobq_internal.job_group WHERE queue_id = $1),"
 			" (SELECT count(*) FROM jobq_internal.ready WHERE queue_id = $1 AND lane IN (2, 3, 5)),"
 			" (SELECT CASE WHEN q.group_concurrency IS NULL"
-			" THEN (SELECT count(*) FROM jobq_internal.lease WHERE queue_id = $1 AND group_id > 0)"
-			" ELSE (SELECT count(*) FROM jobq_internal.group_use"
-			" WHERE queue_id = $1 AND parked) END FROM jobq_internal.queue q WHERE q.id = $1),"
-			" (SELECT count(*) FROM jobq_internal.lease WHERE queue_id = $1 AND group_id > 0"
+			" THEN (SELECT count(*) FROM jobq_internal.live_lease WHERE queue_id = $1 AND group_id > 0)"
+			" ELSE (SELECT count(*) FROM jobq_internal.job_group g"
+			" JOIN jobq_internal.group_use u ON u.group_id = g.id"
+			" WHERE g.queue_id = $1 AND u.parked) END FROM jobq_internal.queue q WHERE q.id = $1),"
+			" (SELECT count(*) FROM jobq_internal.live_lease WHERE queue_id = $1 AND group_id > 0"
 			" AND draining), (SELECT count(*) FROM jobq_internal.blocked_group"
 			" WHERE queue_id = $1), (SELECT count(*) FROM jobq_internal.delayed"
 			" WHERE queue_id = $1 AND visible_at = 'infinity' AND suspended IS NOT TRUE),"
@@ -128,6 +129,10 @@ queue_stats_counts(DbSlot *db, QueueInfo *queue, QueueStats *stats)
 {
 	queue_stats_slot(db, queue, stats);
 	complete(stats);
+	/* The scheduler counts the jobs and makes the counters exact. */
+	if (!stats->exact && queue->slot && jobq_enabled && !RecoveryInProgress() &&
+		installation_is_adopted())
+		shmem_wake_scheduler(db);
 }
 
 /*
@@ -142,7 +147,6 @@ queue_stats_collect(DbSlot *db, int *n)
 	int queues = queue_ids(CurrentMemoryContext, &ids);
 	QueueStats *stats =
 		MemoryContextAllocHuge(CurrentMemoryContext, Max(queues, 1) * sizeof(QueueStats));
-	bool all_exact = true;
 
 	*n = 0;
 	for (int i = 0; i < queues; i++)
@@ -152,13 +156,7 @@ queue_stats_collect(DbSlot *db, int *n)
 		CHECK_FOR_INTERRUPTS();
 		if (queue == NULL || !privileges_has(queue, PRIVILEGES_SEE))
 			continue;
-		queue_stats_slot(db, queue, &stats[*n]);
-		all_exact &= stats[*n].exact || queue->slot == NULL;
-		complete(&stats[*n]);
-		(*n)++;
+		queue_stats_counts(db, queue, &stats[(*n)++]);
 	}
-	/* The scheduler counts the jobs and makes the counters exact. */
-	if (!all_exact && jobq_enabled && !RecoveryInProgress() && installation_is_adopted())
-		shmem_wake_scheduler(db);
 	return stats;
 }

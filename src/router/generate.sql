@@ -151,18 +151,37 @@ END$body$, name, concat_ws(', ', 'i', passed));
 INSERT INTO body
 SELECT name, 'plpgsql', pg_temp.of_reachable(name, passed) FROM f WHERE route = 'reachable';
 
-INSERT INTO body
-SELECT name, 'plpgsql', CASE name
-	WHEN 'problems' THEN pg_temp.of_reachable(name, passed,
-		'RETURN QUERY SELECT ' || columns || ' FROM jobq_router.%I(%s) x;')
-	ELSE format(E'BEGIN\n\tRETURN QUERY SELECT %s FROM %s i, jobq_router.%I(i, $1) x;\nEND',
-		columns, CASE name WHEN 'explain_job' THEN 'jobq_router.of_id($1)'
-			ELSE 'jobq_router.of_whole_queue($1)' END, name) END
+CREATE TEMP VIEW reasons AS
+SELECT f.*, c.columns
 FROM f,
 	LATERAL (SELECT string_agg(CASE a WHEN 'fix' THEN 'jobq_router.fix(i, x.fix)'
 			ELSE 'x.' || quote_ident(a) END, ', ' ORDER BY i) AS columns
 		FROM unnest(argument_names[n + 1:]) WITH ORDINALITY u(a, i)) c
 WHERE route = 'reasons';
+
+INSERT INTO body
+SELECT name, 'plpgsql',
+	format(E'BEGIN\n\tRETURN QUERY SELECT %s FROM %s i, jobq_router.%I(i, $1) x;\nEND',
+		columns, CASE name WHEN 'explain_job' THEN 'jobq_router.of_id($1)'
+			ELSE 'jobq_router.of_whole_queue($1)' END, name)
+FROM reasons WHERE name <> 'problems';
+
+-- problems() has both an argument and a column named queue, which PL/pgSQL does not allow. So it is
+-- a SQL function, and the loop over all shards is separate.
+SELECT format(E'CREATE FUNCTION jobq_router.all_problems(min_wait interval) RETURNS %s\n'
+	'\tLANGUAGE plpgsql SET search_path = pg_catalog, pg_temp\nAS $$\n%s\n$$;',
+	result, pg_temp.of_reachable(name, '$1, NULL',
+		'RETURN QUERY SELECT ' || columns || ' FROM jobq_router.%I(%s) x;'))
+FROM reasons WHERE name = 'problems';
+
+INSERT INTO body
+SELECT name, 'sql', format($body$
+SELECT * FROM jobq_router.all_problems($1) WHERE $2 IS NULL
+UNION ALL
+SELECT %s FROM jobq_router.of_whole_queue($2) i, jobq_router.problems(i, $1, $2) x
+WHERE $2 IS NOT NULL
+$body$, columns)
+FROM reasons WHERE name = 'problems';
 
 INSERT INTO body
 SELECT name, 'plpgsql', pg_temp.of_reachable(name, passed,

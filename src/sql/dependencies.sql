@@ -18,7 +18,7 @@ SELECT m.batch, m.job_id, m.in_after,
 		WHEN o.state IS NULL AND jobq_internal.is_ending(m.job_id) THEN 'waiting'
 		ELSE CASE o.state WHEN 'c' THEN 'completed' WHEN 'd' THEN 'dead' WHEN 'x' THEN 'cancelled'
 			WHEN 'e' THEN 'expired' ELSE 'deleted' END END AS state,
-	o.result, o.error, o.ended
+	o.result, o.error, o.ended, m.queue_id AS batch_queue_id
 FROM jobq_internal.member m
 	LEFT JOIN LATERAL (
 		SELECT j.queue_id, j.enqueued_by, j.name FROM jobq_internal.job j
@@ -37,10 +37,11 @@ members().';
 -- can then end again before the row learns of that. The second part has the jobs without such a
 -- row, which is deleted when on_job completes, and when the job that has waited starts anew.
 CREATE VIEW jobq.dependencies WITH (security_barrier) AS
-SELECT u.job_id, q.name AS queue, u.on_job, u.state, u.waits, u.result
+SELECT u.job_id, u.queue, u.on_job, u.state, u.waits, u.result
 FROM (
 	SELECT d.job_id,
 		j.queue_id,
+		q.name AS queue,
 		d.on_job,
 		CASE
 			WHEN d.on_job = d.job_id THEN 'open'
@@ -61,15 +62,16 @@ FROM (
 		NULL::jsonb AS result
 	FROM jobq_internal.dependency d
 		JOIN jobq_internal.job j ON j.id = d.job_id
+		LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
 	UNION ALL
-	SELECT m.batch, j.queue_id, m.job_id, m.state, false,
+	SELECT m.batch, j.queue_id, q.name, m.job_id, m.state, false,
 		CASE WHEN jobq_internal.may_read(m.queue_id, m.enqueued_by) THEN m.result END
 	FROM jobq_internal.member_full m
 		JOIN jobq_internal.job j ON j.id = m.batch
+		LEFT JOIN jobq_internal.queue q ON q.id = m.batch_queue_id
 	WHERE NOT EXISTS (
 		SELECT FROM jobq_internal.dependency d WHERE d.job_id = m.batch AND d.on_job = m.job_id)
 ) u
-	LEFT JOIN jobq_internal.queue q ON q.id = u.queue_id
 WHERE jobq_internal.may_read(u.queue_id);
 COMMENT ON VIEW jobq.dependencies IS
 'Lists each unfinished job''s dependencies, child jobs and awaited jobs, one row per pair. You see a

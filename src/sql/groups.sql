@@ -126,7 +126,7 @@ FROM jobq_internal.queue q
 		OFFSET 0) s ON true
 	LEFT JOIN LATERAL (SELECT ((SELECT jsonb_object_agg(x.group_id, x.tokens::text)
 			FROM (SELECT x.group_id, array_agg(x.token) AS tokens
-				FROM jobq_internal.lease x
+				FROM jobq_internal.live_lease x
 				WHERE x.group_id IS NOT NULL
 				GROUP BY x.group_id) x) ->> g.id::text)::bigint[] AS tokens
 		WHERE q.group_concurrency IS NOT NULL OR num_nonnulls(r.seq, h.group_id, d.group_id) = 0
@@ -231,6 +231,9 @@ FROM jobq_internal.queue q
 				FROM (SELECT b.group_id
 						FROM jobq_internal.long_backlogs() b
 						WHERE b.queue_id = q.id
+							-- Only needed if the second half of the UNION misses some groups.
+							AND EXISTS (SELECT FROM jobq_internal.job_group g
+								WHERE g.queue_id = q.id OFFSET 500)
 						ORDER BY b.pages DESC
 						LIMIT 500) b
 					CROSS JOIN LATERAL (SELECT * FROM jobq_internal.job_group g

@@ -129,10 +129,13 @@ COMMENT ON FUNCTION jobq_internal.handler_progress IS
 -- All jobs with all their data, for the view jobs. The function job() returns the same for one job
 -- (src/monitoring/job_info.c). A query by job_id uses an index in each part, except for the leases,
 -- which are few. A query that does not use the column failures does not read the failures.
+--
+-- Each part joins the queue itself, to a table with an index by queue. The planner can push a
+-- filter on the queue name down into a UNION ALL, but not a join.
 CREATE VIEW jobq_internal.job_full AS
-SELECT u.job_id, q.name AS queue, u.state, u.name, u.priority, u.group_key, u.attempt,
+SELECT u.job_id, u.queue, u.state, u.name, u.priority, u.group_key, u.attempt,
 	-- as in src/jobs/attempts.h; the history has the result already
-	greatest(coalesce(u.max_attempts, q.max_attempts) + coalesce(u.free_attempts, 0),
+	greatest(coalesce(u.max_attempts, u.queue_attempts) + coalesce(u.free_attempts, 0),
 		CASE WHEN u.finished IS NULL THEN u.attempt + (u.state <> 'active')::int END)
 		AS max_attempts,
 	u.run_at, u.lease_until, u.worker, u.progress, u.last_error, u.created,
@@ -152,11 +155,13 @@ FROM (
 		NULL::timestamptz AS finished, j.payload, j.headers, NULL::jsonb AS result,
 		'[]'::jsonb AS failures, NULL::timestamptz AS deadline, NULL::text AS reason,
 		false AS outdated, j.unique_key, j.expires, j.enqueued_by,
-		NULL::bigint AS group_seq, j.crashes, j.cost
+		NULL::bigint AS group_seq, j.crashes, j.cost,
+		q.name AS queue, q.max_attempts AS queue_attempts
 	FROM jobq_internal.job j
 		JOIN jobq_internal.ready r ON r.queue_id = j.queue_id AND r.lane = 1
 			AND r.priority = j.priority
 			AND r.seq = j.id
+		LEFT JOIN jobq_internal.queue q ON q.id = r.queue_id
 	UNION ALL
 	-- returned jobs and suspects
 	SELECT j.id, j.queue_id, 'ready', j.name, j.priority::int, j.group_key, r.attempt,
@@ -164,9 +169,11 @@ FROM (
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
 			LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
-		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost,
+		q.name, q.max_attempts
 	FROM jobq_internal.job j
 		JOIN jobq_internal.ready r ON r.job_id = j.id AND r.lane IN (0, 4)
+		LEFT JOIN jobq_internal.queue q ON q.id = r.queue_id
 	UNION ALL
 	-- in the backlog of a group, whatever the group waits for
 	SELECT j.id, j.queue_id, s.state, j.name, j.priority::int, j.group_key, n.attempt,
@@ -175,12 +182,15 @@ FROM (
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
 			LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
-		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, n.group_seq, j.crashes, j.cost
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, n.group_seq, j.crashes, j.cost,
+		q.name, q.max_attempts
 	FROM jobq_internal.job j
 		JOIN jobq_internal.group_backlog n ON n.job_id = j.id
 		JOIN (VALUES ('ready'::text), ('delayed'), ('suspended')) s (state)
 			ON s.state = CASE WHEN n.not_before IS NULL THEN 'ready'
 				WHEN n.suspended THEN 'suspended' ELSE 'delayed' END
+		LEFT JOIN jobq_internal.job_group g ON g.id = n.group_id
+		LEFT JOIN jobq_internal.queue q ON q.id = g.queue_id
 	UNION ALL
 	-- about to join a backlog at commit; each counted attempt has left a failure
 	SELECT j.id, j.queue_id, 'ready', j.name, j.priority::int, j.group_key,
@@ -189,9 +199,11 @@ FROM (
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
 			LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
-		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost,
+		q.name, q.max_attempts
 	FROM jobq_internal.joining() g (job_id)
 		JOIN jobq_internal.job j ON j.id = g.job_id
+		LEFT JOIN jobq_internal.queue q ON q.id = j.queue_id
 	UNION ALL
 	SELECT j.id, j.queue_id, s.state, j.name, j.priority::int, j.group_key, d.attempt,
 		j.max_attempts, j.free_attempts,
@@ -200,9 +212,11 @@ FROM (
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
 			LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
-		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost,
+		q.name, q.max_attempts
 	FROM jobq_internal.job j
 		JOIN jobq_internal.delayed d ON d.job_id = j.id
+		LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
 		JOIN (VALUES (false, 'delayed'::text), (true, 'suspended')) s (suspended, state)
 			ON s.suspended = coalesce(d.suspended, false)
 	WHERE d.visible_at < 'infinity' OR d.suspended
@@ -213,9 +227,11 @@ FROM (
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
 			LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
-		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost,
+		q.name, q.max_attempts
 	FROM jobq_internal.job j
 		JOIN jobq_internal.delayed d ON d.job_id = j.id
+		LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
 	WHERE d.visible_at = 'infinity' AND d.suspended IS NOT TRUE
 	UNION ALL
 	-- a lease also lists the jobs that have ended, or have left it
@@ -233,29 +249,34 @@ FROM (
 		l.cancel >> (array_position(l.job_ids, j.id) - 1) & 1 = 1
 			OR j.outdated IS TRUE OR j.cancel_requested IS TRUE,
 		j.unique_key, j.expires, j.enqueued_by,
-		l.group_seqs[array_position(l.job_ids, j.id)], j.crashes, j.cost
-	FROM jobq_internal.lease l
+		l.group_seqs[array_position(l.job_ids, j.id)], j.crashes, j.cost,
+		q.name, q.max_attempts
+	FROM jobq_internal.live_lease l
 		-- In this form, the planner cannot use the token to search the leases once for each job.
 		JOIN jobq_internal.job j ON j.id = ANY (l.job_ids) AND (j.left_token >= l.token) IS NOT TRUE
+		LEFT JOIN jobq_internal.queue q ON q.id = l.queue_id
 	UNION ALL
 	-- a join, so that a query for another state does not read the history
 	SELECT h.id, h.queue_id, s.state, h.name, h.priority::int, h.group_key, h.attempt,
 		h.max_attempts, 0, NULL, NULL, h.worker, h.progress,
 		h.failures -> -1 ->> 'error', h.created, h.started, h.finished, h.payload, h.headers,
 		h.result, h.failures, NULL, NULL, false, h.unique_key, NULL,
-		h.enqueued_by, NULL, h.crashes, h.cost
+		h.enqueued_by, NULL, h.crashes, h.cost,
+		q.name, q.max_attempts
 	FROM jobq_internal.history h
 		JOIN (VALUES ('c'::"char", 'completed'::text), ('x', 'cancelled'), ('e', 'expired'))
 			s (code, state) ON s.code = h.state
+		LEFT JOIN jobq_internal.queue q ON q.id = h.queue_id
 	UNION ALL
 	SELECT d.id, d.queue_id, 'dead', d.name, d.priority::int, d.group_key, d.attempt,
 		d.max_attempts, d.free_attempts, NULL, NULL, d.worker, NULL,
 		d.last_error, d.created, d.started, d.died, d.payload, d.headers,
 		NULL, d.failures, NULL, d.reason, d.outdated, d.unique_key, NULL,
-		d.enqueued_by, NULL, d.crashes, d.cost
+		d.enqueued_by, NULL, d.crashes, d.cost,
+		q.name, q.max_attempts
 	FROM jobq_internal.dead_letter d
-) u
-	LEFT JOIN jobq_internal.queue q ON q.id = u.queue_id;
+		LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
+) u;
 COMMENT ON VIEW jobq_internal.job_full IS
 'All data for every job, as the basis for other views. job() is the single-job equivalent.';
 
@@ -269,7 +290,8 @@ FROM jobq_internal.job_full j
 WHERE jobq_internal.may_read(j.queue_id, j.enqueued_by);
 COMMENT ON VIEW jobq.jobs IS
 'Lists jobs in every state, including finished and dead jobs. A role with only the `enqueue`
-privilege sees its own jobs. Lookups by job_id use an index. For job counts, use the queues view.
+privilege sees its own jobs. Filter by job_id or `queue` with `=` or IN, and the query reads only
+those jobs. A filter on `state` narrows it further. For job counts, use the queues view.
 
 Columns not described here hold the values passed to enqueue().';
 COMMENT ON COLUMN jobq.jobs.queue IS 'Queue name, or NULL if the queue was dropped.';

@@ -132,21 +132,18 @@ WITH walk AS (
 				AND (d.died, d.id) < (coalesce(p.at, 'infinity'), coalesce(p.b, 0))
 			ORDER BY d.died DESC, d.id DESC)
 			UNION ALL
-			-- Finished. The history has the jobs of all queues, and a place must not tell the id or
-			-- the time of a job in another queue. So such an id is rounded up, but not beyond a job
-			-- that the call has already looked at.
-			SELECT NULL, NULL,
-				min(CASE h.queue_id WHEN of_queue THEN h.id ELSE (h.id | 1023) + 1 END) OVER seen,
-				NULL, NULL,
-				CASE WHEN h.queue_id = of_queue AND h.state = CASE in_state
+			-- finished
+			(SELECT NULL, NULL, h.id, NULL, NULL,
+				CASE WHEN h.state = CASE in_state
 						WHEN 'completed' THEN 'c' WHEN 'cancelled' THEN 'x' WHEN 'expired' THEN 'e'
 						ELSE h.state END
 					THEN h.id END,
-				min(h.created) FILTER (WHERE h.queue_id = of_queue) OVER seen,
-				h.name, h.group_key, h.payload
+				h.created, h.name, h.group_key, h.payload
 			FROM jobq_internal.history h
-			WHERE p.part = 10 AND h.id < coalesce(p.a, 9223372036854775807)
-			WINDOW seen AS (ORDER BY h.id DESC ROWS UNBOUNDED PRECEDING)
+			-- Not queue_id = of_queue, because the planner could then pick the index on id alone.
+			WHERE p.part = 10 AND h.queue_id >= of_queue
+				AND (h.queue_id, h.id) < (of_queue, coalesce(p.a, 9223372036854775807))
+			ORDER BY h.queue_id DESC, h.id DESC)
 		) w
 		-- In a search for text, each 500 bytes of a payload count as one more row.
 		LEFT JOIN LATERAL (SELECT generate_series(0, octet_length(w.payload::text) / 500)

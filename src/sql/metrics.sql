@@ -18,7 +18,7 @@ bucket. Otherwise `le` is NULL.
 Any role can call it and sees the queues on which it has a privilege. Database-wide rows require
 permission to call metrics().';
 
-CREATE FUNCTION jobq._queue_flow(hours boolean DEFAULT false)
+CREATE FUNCTION jobq._queue_flow(hours boolean DEFAULT false, only_queue text DEFAULT NULL)
 	RETURNS TABLE (queue text, began_at timestamptz, enqueued bigint[], completed bigint[],
 		failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[],
 		wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])
@@ -26,7 +26,7 @@ CREATE FUNCTION jobq._queue_flow(hours boolean DEFAULT false)
 COMMENT ON FUNCTION jobq._queue_flow IS
 'Internal: returns time series for each queue, covering the last 60 minutes, or 48 hours with hours
 => true. Each array has one element per minute or hour, oldest first. The first interval starts at
-began_at, and the last is still in progress.
+began_at, and the last is still in progress. only_queue filters the result by name.
 - enqueued, completed, failed, dead, expired_leases: Counts per interval, as defined in the queues
   view.
 - ready: Ready jobs at the end of the interval.

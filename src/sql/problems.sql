@@ -48,7 +48,7 @@ COMMENT ON FUNCTION jobq.explain_queue IS
 limits are holding back every job and you have `read`, it names the oldest job''s group. The final
 rows give the job counts and when a worker last polled.';
 
-CREATE FUNCTION jobq.problems(min_wait interval DEFAULT '1 min')
+CREATE FUNCTION jobq.problems(min_wait interval DEFAULT '1 min', queue text DEFAULT NULL)
 	RETURNS TABLE (kind text, queue text, severity text, message text, fix text, key text,
 		jobs bigint, waiting bigint, began_at timestamptz, job_id bigint, error text,
 		fix_function text, fix_arguments jsonb)
@@ -60,7 +60,8 @@ guide. There is one row per cause. A failure stays listed until someone deals wi
 succeeds.
 
 Limits and missing workers are reported once the queue''s oldest ready job has waited for min_wait
-(0 to 100 years).
+(0 to 100 years). Pass `queue` to check only that queue and the conditions that stop all queues,
+which is faster than filtering the result.
 
 Columns:
 - kind: Machine-readable problem type.
@@ -80,7 +81,9 @@ Columns:
   UI. NULL if `fix` does not call a jobq function.
 
 You see only queues whose jobs you can read. Members of pg_monitor see all queues, but without keys,
-errors or fixes that identify jobs. Query time does not depend on the number of jobs.';
+errors or fixes that identify jobs. Query time depends on the number of queues, not jobs.
+
+Errors: 42704 if `queue` does not exist; 42501 if you cannot read it.';
 
 -- The view reads what problems() has found, so the two cannot disagree. It has few columns, so that
 -- it fits into 120 characters with a name of 40.
@@ -114,7 +117,7 @@ ORDER BY q.queue;
 COMMENT ON VIEW jobq.status IS
 'Summarizes each queue''s health in one short row. `ready`, `active`, `dead` and oldest_ready_age
 come from the queues view. If you have only the `enqueue` privilege, `condition` and `workers` are
-NULL.';
+NULL. Every query on this view checks all queues; to check one, pass it to problems().';
 COMMENT ON COLUMN jobq.status.condition IS
 'The `kind` of the most severe problems() row that concerns this queue or stops all queues.
 Otherwise `ok`, or `paused` for a paused queue with no ready jobs. `waiting` means that a job has

@@ -169,15 +169,15 @@ group.
 Errors: 22023 if a state is unknown or `active`, or max_jobs is less than 1; 22004 if max_jobs or a
 state is NULL.';
 
--- Returns the counts of all queues from shared memory. Counts the rows of the tables only if these
+-- Returns the counts of one queue from shared memory. Counts the rows of the tables only if these
 -- are not known, as after a start of the server.
-CREATE FUNCTION jobq_internal.queue_counts()
-	RETURNS TABLE (queue_id int, ready bigint, delayed bigint, suspended bigint, pending bigint,
+CREATE FUNCTION jobq_internal.queue_counts(queue_id int)
+	RETURNS TABLE (ready bigint, delayed bigint, suspended bigint, pending bigint,
 		active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint,
 		failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint,
 		expired_leases_total bigint, expired_total bigint, crashes_total bigint,
 		next_due timestamptz, exact boolean, totals_since timestamptz)
-	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_queue_counts';
+	LANGUAGE C ROWS 1 AS 'MODULE_PATHNAME', 'jobq_queue_counts';
 COMMENT ON FUNCTION jobq_internal.queue_counts IS
 'Internal: returns counts and totals for the queues view. After startup, exact is false and the call
 counts table rows until the scheduler has initialized the counters. totals_since is when the totals
@@ -250,7 +250,7 @@ SELECT q.name AS queue,
 		WHERE w.queue_id = q.id AND w.group_key = '' AND w.until > jobq.clock())
 		AS cool_down_ends_at
 FROM jobq_internal.queue q
-	LEFT JOIN jobq_internal.queue_counts() c ON c.queue_id = q.id
+	LEFT JOIN jobq_internal.queue_counts(q.id) c ON true
 	LEFT JOIN jobq_internal.queue d ON d.id = q.dead_letter_queue
 	LEFT JOIN jobq_internal.pause p ON p.queue_id = q.id AND p.group_key = '' AND q.paused
 WHERE jobq_internal.may_see(q.id);

@@ -137,25 +137,28 @@ CREATE VIEW jobq.steps WITH (security_barrier) AS
 SELECT s.job_id, q.name AS queue, s.name, s.at, s.value AS result
 FROM jobq_internal.step s
 	JOIN jobq_internal.job j ON j.id = s.job_id
-	LEFT JOIN jobq_internal.queue q ON q.id = j.queue_id
+	LEFT JOIN jobq_internal.queue q ON q.id = s.queue_id
 WHERE s.kind = 's' AND jobq_internal.may_read(j.queue_id, j.enqueued_by);
 COMMENT ON VIEW jobq.steps IS
 'Lists the saved steps of unfinished jobs, with the `name` and `result` passed to step().';
 COMMENT ON COLUMN jobq.steps.at IS 'When the result was saved.';
 
 CREATE VIEW jobq.signals WITH (security_barrier) AS
-SELECT s.job_id, q.name AS queue, s.name, s.status, s.at, s.until AS timeout_at, s.payload,
+SELECT s.job_id, s.queue, s.name, s.status, s.at, s.until AS timeout_at, s.payload,
 	s.unique_key, s.wait
 FROM (
 	SELECT m.job_id, m.signal AS name, 'signal'::text AS status, m.at, NULL::timestamptz AS until,
-		m.value AS payload, m.unique_key, m.wait
+		m.value AS payload, m.unique_key, m.wait, q.name AS queue
 	FROM jobq_internal.step m
+		LEFT JOIN jobq_internal.queue q ON q.id = m.queue_id
 	WHERE m.kind = 'm'
 	UNION ALL
 	SELECT w.job_id, n.name, CASE WHEN t.timed_out THEN 'timeout' ELSE 'waiting' END,
 		CASE WHEN t.timed_out THEN w.until ELSE w.started END, nullif(w.until, '9999-01-01Z'), NULL,
-		NULL, w.name
-	FROM jobq_internal.step w, unnest(w.names) n (name),
+		NULL, w.name, q.name
+	FROM jobq_internal.step w
+		LEFT JOIN jobq_internal.queue q ON q.id = w.queue_id,
+		unnest(w.names) n (name),
 		LATERAL (SELECT coalesce(w.outcome = 't', w.until <= (SELECT jobq.clock()))) t (timed_out)
 	WHERE w.kind = 'w' AND coalesce(w.outcome = 't', NOT EXISTS (
 		SELECT FROM jobq_internal.step m
@@ -166,7 +169,6 @@ FROM (
 		UNION ALL
 		SELECT d.id, d.queue_id, d.enqueued_by FROM jobq_internal.dead_letter d) j
 			ON j.id = s.job_id
-	LEFT JOIN jobq_internal.queue q ON q.id = j.queue_id
 WHERE jobq_internal.may_read(j.queue_id, j.enqueued_by);
 COMMENT ON VIEW jobq.signals IS
 'Lists the signals received by unfinished and dead jobs, plus a row for each awaited name whose

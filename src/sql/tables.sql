@@ -278,6 +278,11 @@ above the lease''s token.
 - crashes, holder: For a suspected poison job, which is leased alone, its crash count and a hash of
   the worker name and role.';
 
+CREATE VIEW jobq_internal.live_lease AS SELECT * FROM jobq_internal.lease WHERE token > 0;
+COMMENT ON VIEW jobq_internal.live_lease IS
+'Internal: all leases. The condition is always true, but lets the planner read them through the
+primary key. On a busy server, the table itself is mostly dead rows and free space.';
+
 CREATE TABLE jobq_internal.unique_window (
 	queue_id   int NOT NULL,
 	unique_key text COLLATE "C" NOT NULL,
@@ -296,14 +301,16 @@ one that follows it.';
 -- Jobs that wait for other jobs. The ticket of such a job is in jobq_internal.delayed, due at
 -- infinity, until no dependency keeps it pending.
 CREATE TABLE jobq_internal.dependency (
-	job_id bigint NOT NULL,
-	on_job bigint NOT NULL,
-	ended  "char",
-	since  bigint
+	job_id   bigint NOT NULL,
+	on_job   bigint NOT NULL,
+	ended    "char",
+	since    bigint,
+	queue_id int -- job_id's queue, only for filtering the dependencies view
 );
 CREATE UNIQUE INDEX dependency_pkey ON jobq_internal.dependency (job_id, on_job);
 ALTER TABLE jobq_internal.dependency ADD PRIMARY KEY USING INDEX dependency_pkey;
 CREATE INDEX dependency_on ON jobq_internal.dependency (on_job, job_id);
+CREATE INDEX dependency_queue ON jobq_internal.dependency (queue_id);
 -- After one large batch or fan-out, the planner would expect that each id has that many rows.
 ALTER TABLE jobq_internal.dependency
 	ALTER job_id SET (n_distinct = -0.1), ALTER on_job SET (n_distinct = -0.1);
@@ -344,12 +351,14 @@ CREATE TABLE jobq_internal.member (
 	check_at timestamptz NOT NULL,
 	in_after boolean NOT NULL,
 	child    boolean,
-	unknown  boolean
+	unknown  boolean,
+	queue_id int -- batch's queue, only for filtering the dependencies view
 );
 CREATE UNIQUE INDEX member_pkey ON jobq_internal.member (batch, job_id);
 ALTER TABLE jobq_internal.member ADD PRIMARY KEY USING INDEX member_pkey;
 CREATE INDEX member_job ON jobq_internal.member (job_id);
 CREATE INDEX member_check_at ON jobq_internal.member (check_at);
+CREATE INDEX member_queue ON jobq_internal.member (queue_id);
 ALTER TABLE jobq_internal.member
 	ALTER batch SET (n_distinct = -0.1), ALTER job_id SET (n_distinct = -0.1);
 COMMENT ON TABLE jobq_internal.member IS
@@ -565,10 +574,12 @@ CREATE TABLE jobq_internal.step (
 	started    timestamptz, -- of the run that has stored a step, or of a wait
 	signal     text COLLATE "C",
 	unique_key text COLLATE "C",
-	names      text[] COLLATE "C"
+	names      text[] COLLATE "C",
+	queue_id   int -- set for kinds s, m and w, only for filtering the steps and signals views
 ) WITH (fillfactor = 70);
 CREATE UNIQUE INDEX step_pkey ON jobq_internal.step (job_id, kind, name);
 ALTER TABLE jobq_internal.step ADD PRIMARY KEY USING INDEX step_pkey;
+CREATE INDEX step_queue ON jobq_internal.step (queue_id, kind) WHERE queue_id IS NOT NULL;
 COMMENT ON TABLE jobq_internal.step IS
 'Data that workers store for unfinished jobs. Rows are deleted when the job finishes, except that a
 dead job keeps kinds i, m and w. The kinds are:
@@ -679,6 +690,8 @@ BEGIN
 				CONSTRAINT well_formed CHECK (state IN ('c', 'x', 'e'))
 			)$ddl$, part);
 		EXECUTE pg_catalog.format('CREATE INDEX %I ON jobq_internal.%I (id)', part || '_id', part);
+		EXECUTE pg_catalog.format('CREATE INDEX %I ON jobq_internal.%I (queue_id, id)',
+			part || '_queue', part);
 		-- a publication of all tables needs this to delete rows of a table without a key
 		EXECUTE pg_catalog.format('ALTER TABLE jobq_internal.%I REPLICA IDENTITY FULL', part);
 		EXECUTE pg_catalog.format('COMMENT ON TABLE jobq_internal.%I IS %L', part,
@@ -893,6 +906,25 @@ BEGIN
 	END LOOP;
 END
 $do$;
+
+-- Queries name a queue, so the planner never sees its ID and assumes a queue of average size. If
+-- one queue has most of the rows, it would scan the whole table for any queue. Telling it that
+-- queues and groups are small makes it use the indexes, which cost in proportion to the real size.
+DO $do$
+DECLARE
+	obj regclass;
+BEGIN
+	FOR obj IN SELECT c.oid FROM pg_catalog.pg_class c
+		WHERE c.relnamespace = 'jobq_internal'::regnamespace
+			AND (c.relname ~ '^history_([0-9]+|far)$' OR c.relname IN ('ready', 'delayed',
+				'dead_letter', 'job_group', 'blocked_group', 'group_setting', 'step', 'dependency',
+				'member'))
+	LOOP
+		EXECUTE pg_catalog.format('ALTER TABLE %s ALTER queue_id SET (n_distinct = -0.1)', obj);
+	END LOOP;
+END
+$do$;
+ALTER TABLE jobq_internal.group_backlog ALTER group_id SET (n_distinct = -0.5);
 
 -- Any change of these tables makes all sessions read the settings again when it commits, and this
 -- session when it is rolled back.

@@ -185,7 +185,8 @@ BEGIN ATOMIC
 	),
 	-- queue_counts() is in the select list, so that it runs after quiet
 	counts AS MATERIALIZED (
-		SELECT jobq_internal.queue_counts() AS c, q.next_xid FROM quiet q
+		SELECT q.id AS queue_id, jobq_internal.queue_counts(q.id) AS c, quiet.next_xid
+		FROM quiet, jobq_internal.queue q
 	)
 
 	-- A live job has exactly one state. Before the commit that adds it to a backlog, it has none.
@@ -802,7 +803,7 @@ BEGIN ATOMIC
 		t.queue_id, t.ready, t.delayed, t.suspended, t.pending, t.active, t.dead,
 		(c.c).ready, (c.c).delayed, (c.c).suspended, (c.c).pending, (c.c).active, (c.c).dead)
 	FROM counts c
-		JOIN true_counts t ON t.queue_id = (c.c).queue_id
+		JOIN true_counts t ON t.queue_id = c.queue_id
 	WHERE (c.c).exact
 		AND ((c.c).ready, (c.c).delayed, (c.c).suspended, (c.c).pending, (c.c).active, (c.c).dead)
 			IS DISTINCT FROM (t.ready, t.delayed, t.suspended, t.pending, t.active, t.dead)

@@ -139,8 +139,10 @@ store_open_once(StoreTable **t, JobqTable which)
 Relation
 store_index(StoreTable *t, int n)
 {
+	LOCKMODE mode = t->release == AccessShareLock ? AccessShareLock : RowExclusiveLock;
+
 	if (t->indexes[n] == NULL)
-		t->indexes[n] = index_open(installation_index_oid(t->which, n), RowExclusiveLock);
+		t->indexes[n] = index_open(installation_index_oid(t->which, n), mode);
 	return t->indexes[n];
 }
 
@@ -231,6 +233,8 @@ index_wants(StoreTable *t, int n, TupleTableSlot *slot)
 			   strcmp(text_to_cstring(slot_text(slot, Anum_dead_letter_reason)), "expired") == 0;
 	if (t->which == TABLE_JOB && n == INDEX_JOB_EXPIRES)
 		return !slot->tts_isnull[Anum_job_expires - 1];
+	if (t->which == TABLE_STEP && n == INDEX_STEP_QUEUE)
+		return !slot->tts_isnull[Anum_step_queue_id - 1];
 	if (t->which == TABLE_LEASE && n == INDEX_LEASE_HOLDER)
 		return !slot->tts_isnull[Anum_lease_holder - 1];
 	if (t->which == TABLE_READY && n == INDEX_READY_JOB)

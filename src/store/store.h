@@ -63,7 +63,8 @@ enum
 	Anum_dependency_on_job,
 	Anum_dependency_ended,
 	Anum_dependency_since,
-	Natts_dependency = Anum_dependency_since
+	Anum_dependency_queue_id,
+	Natts_dependency = Anum_dependency_queue_id
 };
 enum
 {
@@ -82,7 +83,8 @@ enum
 	Anum_member_in_after,
 	Anum_member_child,
 	Anum_member_unknown,
-	Natts_member = Anum_member_unknown
+	Anum_member_queue_id,
+	Natts_member = Anum_member_queue_id
 };
 enum
 {
@@ -278,7 +280,8 @@ enum
 	Anum_step_signal,
 	Anum_step_unique_key,
 	Anum_step_names,
-	Natts_step = Anum_step_names
+	Anum_step_queue_id,
+	Natts_step = Anum_step_queue_id
 };
 enum
 {
@@ -368,6 +371,7 @@ enum
 	INDEX_LEASE_HOLDER,
 	INDEX_FAILURE_JOB = 0,
 	INDEX_STEP_PKEY = 0,
+	INDEX_STEP_QUEUE,
 	INDEX_DEAD_LETTER_PKEY = 0,
 	INDEX_DEAD_LETTER_QUEUE_ID,
 	INDEX_DEAD_LETTER_DIED,
@@ -375,6 +379,7 @@ enum
 	INDEX_DEAD_LETTER_KEY,
 	INDEX_DEAD_LETTER_OPEN,
 	INDEX_HISTORY_ID = 0,
+	INDEX_HISTORY_QUEUE,
 	INDEX_QUEUE_PKEY = 0,
 	INDEX_QUEUE_NAME,
 	INDEX_JOB_GROUP_PKEY = 0,
@@ -453,7 +458,7 @@ typedef struct StoreScan
 } StoreScan;
 
 /* A scan of a whole table. */
-typedef struct StoreHeapScan StoreHeapScan;
+typedef struct StoreFullScan StoreFullScan;
 
 /* store.c */
 extern StoreTable *store_open(JobqTable which);
@@ -493,9 +498,9 @@ extern bool store_scan_next(StoreScan *scan);
 extern bool store_scan_back(StoreScan *scan);
 extern bool store_entry_fetch(IndexScanDesc desc, Snapshot filter, TupleTableSlot *slot);
 extern void store_scan_end(StoreScan *scan);
-extern StoreHeapScan *store_heap_begin(StoreTable *t, Snapshot snapshot);
-extern bool store_heap_next(StoreHeapScan *scan, TupleTableSlot *slot);
-extern void store_heap_end(StoreHeapScan *scan);
+extern StoreFullScan *store_full_scan_begin(StoreTable *t, Snapshot snapshot);
+extern bool store_full_scan_next(StoreFullScan *scan, TupleTableSlot *slot);
+extern void store_full_scan_end(StoreFullScan *scan);
 extern bool store_fetch(StoreTable *t, int index, Snapshot snapshot, int64 id,
 						TupleTableSlot *slot);
 extern int64 store_highest_id(JobqTable which, int index);
@@ -906,6 +911,7 @@ typedef struct Dependency
 {
 	ItemPointerData tid;
 	int64 job_id;       /* the dependent */
+	int32 queue_id;     /* the dependent's queue */
 	int64 on_job;       /* the dependency; job_id itself: the batch is open */
 	Outcome outcome;    /* of on_job, if it has ended without completing */
 	bool keeps_pending; /* also after such an end, because on_job may be redriven */
@@ -913,8 +919,8 @@ typedef struct Dependency
 } Dependency;
 
 /* store_dependency.c */
-extern void store_dependency_fill(TupleTableSlot *slot, int64 job_id, int64 on_job, Outcome outcome,
-								  bool keeps_pending);
+extern void store_dependency_fill(TupleTableSlot *slot, int32 queue_id, int64 job_id, int64 on_job,
+								  Outcome outcome, bool keeps_pending);
 extern void store_dependency_read(TupleTableSlot *slot, Dependency *row);
 extern void store_dependencies_of(StoreScan *scan, StoreTable *dependency, Snapshot snapshot,
 								  int64 job_id);
@@ -1012,8 +1018,8 @@ typedef struct MemberRow
 /* store_outcome.c */
 extern bool store_members_exist(void);
 extern bool store_member_find(Snapshot snapshot, int64 batch, int64 job_id, MemberRow *row);
-extern void store_member_fill(TupleTableSlot *slot, int64 batch, int64 job_id, bool in_after,
-							  TimestampTz check_at);
+extern void store_member_fill(TupleTableSlot *slot, int32 queue_id, int64 batch, int64 job_id,
+							  bool in_after, TimestampTz check_at);
 extern void store_members_scan(StoreScan *scan, StoreTable *member, Snapshot snapshot, int64 batch,
 							   int64 from_job);
 extern bool store_is_member(Snapshot snapshot, int64 batch, int64 job_id);

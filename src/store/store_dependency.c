@@ -24,11 +24,12 @@
  * the row keeps the dependent pending all the same.
  */
 void
-store_dependency_fill(TupleTableSlot *slot, int64 job_id, int64 on_job, Outcome outcome,
-					  bool keeps_pending)
+store_dependency_fill(TupleTableSlot *slot, int32 queue_id, int64 job_id, int64 on_job,
+					  Outcome outcome, bool keeps_pending)
 {
 	char letter = DatumGetChar(store_outcome_letter(outcome));
 
+	slot_set(slot, Anum_dependency_queue_id, Int32GetDatum(queue_id));
 	slot_set(slot, Anum_dependency_job_id, Int64GetDatum(job_id));
 	slot_set(slot, Anum_dependency_on_job, Int64GetDatum(on_job));
 	if (outcome != OUTCOME_NONE)
@@ -44,6 +45,7 @@ store_dependency_read(TupleTableSlot *slot, Dependency *row)
 
 	row->tid = slot->tts_tid;
 	row->job_id = DatumGetInt64(slot_value(slot, Anum_dependency_job_id));
+	row->queue_id = DatumGetInt32(slot_value(slot, Anum_dependency_queue_id));
 	row->on_job = DatumGetInt64(slot_value(slot, Anum_dependency_on_job));
 	row->outcome = isnull ? OUTCOME_NONE : store_outcome_read(ended);
 	row->keeps_pending = isnull || DatumGetChar(ended) < 'a';

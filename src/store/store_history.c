@@ -60,10 +60,10 @@ note_expiry(StoreTable *history, TimestampTz end, TimestampTz *trim_at)
 	StoreTable *table = store_open(TABLE_HISTORY_EXPIRY);
 	TupleTableSlot *row = store_read_slot(table);
 	Snapshot snapshot = store_snapshot();
-	StoreHeapScan *scan = store_heap_begin(table, snapshot);
+	StoreFullScan *scan = store_full_scan_begin(table, snapshot);
 	TimestampTz latest = DT_NOBEGIN;
 
-	while (store_heap_next(scan, row))
+	while (store_full_scan_next(scan, row))
 	{
 		TimestampTz expiry = DatumGetTimestampTz(slot_value(row, Anum_history_expiry_expiry));
 
@@ -73,7 +73,7 @@ note_expiry(StoreTable *history, TimestampTz end, TimestampTz *trim_at)
 		seen[part].file = slot_is_mine(row) ? InvalidOid : history->rel->rd_rel->relfilenode;
 		seen[part].expiry = expiry;
 	}
-	store_heap_end(scan);
+	store_full_scan_end(scan);
 	store_snapshot_done(snapshot);
 	ExecDropSingleTupleTableSlot(row);
 	if (latest < end)

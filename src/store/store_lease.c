@@ -152,17 +152,17 @@ store_lease_find(StoreTable *lease, Snapshot snapshot, int64 token, Lease *row)
 	return found;
 }
 
-/* Finds the lease of a job, and the position of the job in it. Reads the whole table. */
+/* Finds the lease of a job, and the position of the job in it. Reads all leases. */
 bool
 store_lease_of_job(StoreTable *lease, Snapshot snapshot, TupleTableSlot *job, Lease *row,
 				   int *position)
 {
 	int64 job_id = DatumGetInt64(slot_value(job, Anum_job_id));
 	TupleTableSlot *slot = store_read_slot(lease);
-	StoreHeapScan *scan = store_heap_begin(lease, snapshot);
+	StoreFullScan *scan = store_full_scan_begin(lease, snapshot);
 	bool found = false;
 
-	while (!found && store_heap_next(scan, slot))
+	while (!found && store_full_scan_next(scan, slot))
 	{
 		int64 ids[JOBQ_MAX_LEASE_JOBS];
 		int n = flat_elements(slot_value(slot, Anum_lease_job_ids), ids, sizeof(int64));
@@ -176,20 +176,20 @@ store_lease_of_job(StoreTable *lease, Snapshot snapshot, TupleTableSlot *job, Le
 		if (found)
 			store_lease_read(slot, row);
 	}
-	store_heap_end(scan);
+	store_full_scan_end(scan);
 	ExecDropSingleTupleTableSlot(slot);
 	return found;
 }
 
-/* Finds the lease of a group. Reads the whole table. */
+/* Finds the lease of a group. Reads all leases. */
 bool
 store_lease_of_group(StoreTable *lease, Snapshot snapshot, int64 group_id, Lease *row)
 {
 	TupleTableSlot *slot = store_read_slot(lease);
-	StoreHeapScan *scan = store_heap_begin(lease, snapshot);
+	StoreFullScan *scan = store_full_scan_begin(lease, snapshot);
 	bool found = false;
 
-	while (!found && store_heap_next(scan, slot))
+	while (!found && store_full_scan_next(scan, slot))
 	{
 		bool isnull;
 		Datum datum = slot_datum(slot, Anum_lease_group_id, &isnull);
@@ -198,7 +198,7 @@ store_lease_of_group(StoreTable *lease, Snapshot snapshot, int64 group_id, Lease
 		if (found)
 			store_lease_read(slot, row);
 	}
-	store_heap_end(scan);
+	store_full_scan_end(scan);
 	ExecDropSingleTupleTableSlot(slot);
 	return found;
 }

@@ -29,9 +29,10 @@ store_members_exist(void)
 
 /* Fills an empty slot of store_slot(member, ..). */
 void
-store_member_fill(TupleTableSlot *slot, int64 batch, int64 job_id, bool in_after,
+store_member_fill(TupleTableSlot *slot, int32 queue_id, int64 batch, int64 job_id, bool in_after,
 				  TimestampTz check_at)
 {
+	slot_set(slot, Anum_member_queue_id, Int32GetDatum(queue_id));
 	slot_set(slot, Anum_member_batch, Int64GetDatum(batch));
 	slot_set(slot, Anum_member_job_id, Int64GetDatum(job_id));
 	slot_set(slot, Anum_member_check_at, TimestampTzGetDatum(check_at));

@@ -8,6 +8,9 @@
  * search finds the first page of interest. If too many pages follow, the sample takes pages at even
  * distances. So it covers the whole time, and its cost does not depend on the number of jobs.
  *
+ * A sample could miss a quiet queue altogether. So when one queue is requested, tables in which it
+ * has few jobs are read through the index by queue instead.
+ *
  * Vacuum lets new rows fill the gaps in old pages. The search can miss these few rows, so it is
  * only used if there are too many pages to read them all. history_far has no order at all.
  *
@@ -21,7 +24,11 @@
 #include "utils/rel.h"
 #include "utils/timestamp.h"
 
+#include "store/store_queue.h"
 #include "store/store_recent.h"
+
+/* The most jobs of one queue that are read from a table through its index. */
+#define FEW_JOBS 2000
 
 /* A table of the history, and the pages of it that can have recent rows. */
 typedef struct Part
@@ -105,13 +112,28 @@ pages_of_each(const Part *parts, int max_pages)
 	return each;
 }
 
+/* Returns true if a table has at most FEW_JOBS jobs of a queue. Reads only the index. */
+static bool
+has_few_jobs(const Part *part, Snapshot snapshot, int32 queue_id)
+{
+	QueueScan scan;
+	int n = 0;
+
+	store_queue_scan(&scan, part->table, snapshot, queue_id);
+	while (n <= FEW_JOBS && index_getnext_tid(scan.index.desc, ForwardScanDirection))
+		n++;
+	store_queue_end(&scan);
+	return n <= FEW_JOBS;
+}
+
 /*
- * Calls visit() for the jobs of all queues that have finished at or after since. Reads about
- * max_pages pages. If there are more, visit() gets a sample, and a weight above 1.
+ * Calls visit() for the jobs that have finished at or after since. Reads about max_pages pages. If
+ * there are more, visit() gets a sample, and a weight above 1. Unless queue_id is 0, the jobs of
+ * other queues may be left out.
  */
 void
-store_recent_visit(Snapshot snapshot, TimestampTz since, int max_pages, RecentVisitor visit,
-				   void *arg)
+store_recent_visit(Snapshot snapshot, int32 queue_id, TimestampTz since, int max_pages,
+				   RecentVisitor visit, void *arg)
 {
 	Part parts[HISTORY_RING + 1];
 	int64 size = 0;
@@ -123,6 +145,17 @@ store_recent_visit(Snapshot snapshot, TimestampTz since, int max_pages, RecentVi
 
 		store_make_read_slot(table);
 		parts[i] = (Part){table, 0, RelationGetNumberOfBlocks(table->rel)};
+		if (queue_id != 0 && parts[i].end > 0 && has_few_jobs(&parts[i], snapshot, queue_id))
+		{
+			QueueScan scan;
+
+			store_queue_scan(&scan, table, snapshot, queue_id);
+			while (store_queue_next(&scan))
+				if (finished(&parts[i]) >= since)
+					visit(scan.slot, 1, arg);
+			store_queue_end(&scan);
+			parts[i].end = 0;
+		}
 		size += parts[i].end;
 	}
 	for (int i = 0; i < HISTORY_RING && size > max_pages; i++)

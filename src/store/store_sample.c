@@ -99,7 +99,7 @@ thin_out(GroupSample *sample, int n)
 int
 store_backlog_sample(StoreTable *backlog, GroupSample **sample)
 {
-	Relation index = backlog->indexes[INDEX_GROUP_BACKLOG_ORDER];
+	Relation index = store_index(backlog, INDEX_GROUP_BACKLOG_ORDER);
 	PGAlignedBlock page;
 	BlockNumber block = first_page(index, page.data);
 	int capacity = 1024;

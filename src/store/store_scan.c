@@ -241,35 +241,52 @@ store_read_slot(StoreTable *t)
 	return table_slot_create(t->rel, NULL);
 }
 
-struct StoreHeapScan
+struct StoreFullScan
 {
-	TableScanDesc desc;
+	TableScanDesc heap; /* one of these two is NULL */
+	IndexScanDesc index;
 	Snapshot filter;
 };
 
-/* Starts a scan of the whole table, which store_heap_end() ends. */
-StoreHeapScan *
-store_heap_begin(StoreTable *t, Snapshot snapshot)
+/*
+ * Starts a scan of all rows in a table, which store_full_scan_end() ends.
+ *
+ * Leases are read through their primary key. On a busy server, a few live leases are spread over
+ * thousands of pages of dead rows and free space, which an index scan skips.
+ */
+StoreFullScan *
+store_full_scan_begin(StoreTable *t, Snapshot snapshot)
 {
-	StoreHeapScan *scan = palloc(sizeof(StoreHeapScan));
+	StoreFullScan *scan = palloc0(sizeof(StoreFullScan));
 
 	scan->filter = own_filter(&snapshot);
-	scan->desc = table_beginscan_compat(t->rel, snapshot);
+	if (t->which == TABLE_LEASE)
+	{
+		scan->index = index_beginscan_compat(t->rel, store_index(t, INDEX_LEASE_PKEY), snapshot, 0);
+		index_rescan(scan->index, NULL, 0, NULL, 0);
+	}
+	else
+		scan->heap = table_beginscan_compat(t->rel, snapshot);
 	return scan;
 }
 
 bool
-store_heap_next(StoreHeapScan *scan, TupleTableSlot *slot)
+store_full_scan_next(StoreFullScan *scan, TupleTableSlot *slot)
 {
-	while (table_scan_getnextslot(scan->desc, ForwardScanDirection, slot))
-		if (passes(scan->desc->rs_rd, slot, scan->filter))
+	if (scan->index)
+		return next_visible(scan->index, scan->filter, ForwardScanDirection, slot);
+	while (table_scan_getnextslot(scan->heap, ForwardScanDirection, slot))
+		if (passes(scan->heap->rs_rd, slot, scan->filter))
 			return true;
 	return false;
 }
 
 void
-store_heap_end(StoreHeapScan *scan)
+store_full_scan_end(StoreFullScan *scan)
 {
-	table_endscan(scan->desc);
+	if (scan->index)
+		index_endscan(scan->index);
+	else
+		table_endscan(scan->heap);
 	pfree(scan);
 }

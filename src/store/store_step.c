@@ -67,9 +67,9 @@ store_steps_exist(int32 queue_id, int64 ended)
 		TupleTableSlot *step_slot = store_read_slot(step);
 		TupleTableSlot *job_slot = store_read_slot(job);
 		Snapshot snapshot = store_snapshot();
-		StoreHeapScan *scan = store_heap_begin(step, SnapshotAny);
+		StoreFullScan *scan = store_full_scan_begin(step, SnapshotAny);
 
-		while (!found && store_heap_next(scan, step_slot))
+		while (!found && store_full_scan_next(scan, step_slot))
 		{
 			int64 id = DatumGetInt64(slot_value(step_slot, Anum_step_job_id));
 
@@ -78,7 +78,7 @@ store_steps_exist(int32 queue_id, int64 ended)
 				id == ended || (store_job_fetch(job, snapshot, id, NULL, job_slot) &&
 								DatumGetInt32(slot_value(job_slot, Anum_job_queue_id)) == queue_id);
 		}
-		store_heap_end(scan);
+		store_full_scan_end(scan);
 		store_snapshot_done(snapshot);
 		ExecDropSingleTupleTableSlot(job_slot);
 		ExecDropSingleTupleTableSlot(step_slot);
@@ -310,20 +310,21 @@ check_step_limits(StoreTable *step, Snapshot snapshot, int64 job_id, bool adds, 
 /*
  * Stores a finished step. If the job has one of this name, leaves it as it is, or with replace
  * gives it the new result. All results of the job may have max_bytes together. The caller has
- * locked the row of the job, as for store_cost_replace(). started is when its run began.
+ * locked the row of the job, as for store_cost_replace().
  */
 StepWrite
-store_step_write(int64 job_id, int64 token, TimestampTz started, text *name, const Jsonb *value,
-				 bool replace, int64 max_bytes)
+store_step_write(const Lease *lease, int64 job_id, text *name, const Jsonb *value, bool replace,
+				 int64 max_bytes)
 {
 	StoreTable *step = store_open(TABLE_STEP);
 	TupleTableSlot *slot =
-		store_step_fill(step, job_id, KIND_STEP, PointerGetDatum(name), token, value);
+		store_step_fill(step, job_id, KIND_STEP, PointerGetDatum(name), lease->token, value);
 	int64 size = value ? json_size(value) : 0;
 	bool again;
 	StepWrite result;
 
-	slot_set(slot, Anum_step_started, TimestampTzGetDatum(started));
+	slot_set(slot, Anum_step_started, TimestampTzGetDatum(lease->started));
+	slot_set(slot, Anum_step_queue_id, Int32GetDatum(lease->queue_id));
 	do
 	{
 		Snapshot snapshot = store_snapshot();
@@ -513,7 +514,7 @@ restore_time(TupleTableSlot *slot, int attnum, JsonbContainer *object, const cha
 
 /* Inserts one of the steps that store_steps_take() has returned. Ignores one of another form. */
 static void
-restore_step(StoreTable *step, int64 job_id, JsonbValue *name, JsonbValue *value)
+restore_step(StoreTable *step, int32 queue_id, int64 job_id, JsonbValue *name, JsonbValue *value)
 {
 	JsonbContainer *object = value->val.binary.data;
 	TupleTableSlot *slot;
@@ -531,6 +532,7 @@ restore_step(StoreTable *step, int64 job_id, JsonbValue *name, JsonbValue *value
 		PointerGetDatum(cstring_to_text_with_len(name->val.string.val, name->val.string.len)),
 		DatumGetInt64(DirectFunctionCall1(numeric_int8, NumericGetDatum(token->val.numeric))),
 		result ? JsonbValueToJsonb(result) : NULL);
+	slot_set(slot, Anum_step_queue_id, Int32GetDatum(queue_id));
 	restore_time(slot, Anum_step_started, object, "started");
 	restore_time(slot, Anum_step_at, object, "at");
 	store_insert(step, &slot, 1);
@@ -538,7 +540,7 @@ restore_step(StoreTable *step, int64 job_id, JsonbValue *name, JsonbValue *value
 
 /* Inserts the steps that store_steps_take() has returned with STEPS_KEEP_ALL. */
 void
-store_steps_restore(int64 job_id, Jsonb *steps)
+store_steps_restore(int32 queue_id, int64 job_id, Jsonb *steps)
 {
 	StoreTable *step = store_open(TABLE_STEP);
 	JsonbIterator *it = JsonbIteratorInit(&steps->root);
@@ -548,7 +550,7 @@ store_steps_restore(int64 job_id, Jsonb *steps)
 
 	while ((token = JsonbIteratorNext(&it, &name, true)) != WJB_DONE)
 		if (token == WJB_KEY && JsonbIteratorNext(&it, &value, true) == WJB_VALUE)
-			restore_step(step, job_id, &name, &value);
+			restore_step(step, queue_id, job_id, &name, &value);
 	store_close(step);
 }
 

@@ -49,12 +49,12 @@ extern void store_progress_wait(int64 job_id);
 extern bool store_progress_write(int64 job_id, int64 token, const Jsonb *value, bool wait);
 extern Datum store_progress_read(Snapshot snapshot, int64 job_id, int64 token, bool *isnull);
 extern int32 store_cost_replace(int64 job_id, int64 token, int32 cost, int32 otherwise);
-extern StepWrite store_step_write(int64 job_id, int64 token, TimestampTz started, text *name,
-								  const Jsonb *value, bool replace, int64 max_bytes);
+extern StepWrite store_step_write(const Lease *lease, int64 job_id, text *name, const Jsonb *value,
+								  bool replace, int64 max_bytes);
 extern bool store_step_find(int64 job_id, text *name, Jsonb **value);
 extern Datum store_steps_read(int64 job_id, bool *isnull);
 extern void store_steps_take(int64 job_id, int64 token, StepsKept kept, StepRemains *remains);
-extern void store_steps_restore(int64 job_id, Jsonb *steps);
+extern void store_steps_restore(int32 queue_id, int64 job_id, Jsonb *steps);
 extern bool store_step_row(StoreTable *step, Snapshot snapshot, int64 job_id, char kind,
 						   Datum name);
 extern TupleTableSlot *store_step_fill(StoreTable *step, int64 job_id, char kind, Datum name,

@@ -29,8 +29,7 @@
 
 /*
  * Opens a table for scans, also during recovery. AccessShareLock is held until store_close(). The
- * result lives in the current memory context. Opens the indexes, too, because a scan would lock
- * them for writing.
+ * result lives in the current memory context.
  */
 StoreTable *
 store_open_read(JobqTable which)
@@ -42,11 +41,7 @@ store_open_read(JobqTable which)
 	t->nblocks = InvalidBlockNumber;
 	t->release = AccessShareLock;
 	while (t->nindexes < MAX_INDEXES && OidIsValid(installation_index_oid(which, t->nindexes)))
-	{
-		t->indexes[t->nindexes] =
-			index_open(installation_index_oid(which, t->nindexes), AccessShareLock);
 		t->nindexes++;
-	}
 	return t;
 }
 

@@ -216,7 +216,7 @@ INSERT INTO expected
 			$$SELECT value FROM jobq.metric_values() WHERE name = 'jobq_queue_ready' AND queue = '{q}'$$),
 		('oldest_ready_age', 'ecmr', $$SELECT jobq_internal.oldest_ready_age({id})$$),
 		('queue_counts', 'ecmr',
-			$$SELECT ready FROM jobq_internal.queue_counts() WHERE queue_id = {id}$$),
+			$$SELECT ready FROM jobq_internal.queue_counts({id})$$),
 		('rename_queue', 'o', $$SELECT jobq.rename_queue('{q}', 'renamed')$$),
 		('drop_queue', 'o', $$SELECT jobq.drop_queue('{q}', force => true)$$),
 		('grant_queue', 'o', $$SELECT jobq.grant_queue('{q}', 'jobq_grants_n', '{enqueue}')$$),

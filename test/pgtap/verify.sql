@@ -568,7 +568,7 @@ CREATE TEMP TABLE reported (detail text);
 CREATE FUNCTION pg_temp.until_exact() RETURNS boolean LANGUAGE plpgsql AS $fn$
 BEGIN
 	FOR i IN 1 .. 200 LOOP
-		IF (SELECT bool_and(exact) FROM jobq_internal.queue_counts()) THEN
+		IF (SELECT bool_and(exact) FROM jobq.queues) THEN
 			RETURN true;
 		END IF;
 		PERFORM pg_sleep(0.05);

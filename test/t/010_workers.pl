@@ -338,8 +338,7 @@ subtest 'hostile settings' => sub {
 			$hostile->("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)") eq 't';
 		},
 		'a lease expires under hostile settings');
-	becomes(
-		sub { $hostile->(q{SELECT exact AND ready = 1 FROM jobq_internal.queue_counts()}) eq 't' },
+	becomes(sub { $hostile->(q{SELECT exact AND ready = 1 FROM jobq.queues}) eq 't' },
 		'counters are exact');
 	is( join("\n", log_lines($offset, qr/jobq scheduler.*ERROR|jobq maintenance|hostile function/)),
 		'',
@@ -380,8 +379,7 @@ subtest 'more queues than slots' => sub {
 		sql("SELECT jobq.enqueue('q$i', delay => '200 ms'), jobq.enqueue('q$i')");
 	}
 	becomes(q{SELECT count(*) = 8 FROM jobq_internal.ready}, 'due jobs of all queues become ready');
-	is(sql(q{SELECT string_agg(ready::text, ',') FROM jobq_internal.queue_counts()}),
-		'2,2,2,2', 'and are counted');
+	is(sql(q{SELECT string_agg(ready::text, ',') FROM jobq.queues}), '2,2,2,2', 'and are counted');
 	is(sql("SELECT count(*) FROM jobq.dequeue('q$_', 9, lease => '200 ms')"),
 		'2', "queue $_ gives out its jobs")
 	  for 1 .. 4;
@@ -456,10 +454,8 @@ subtest 'standby and promotion' => sub {
 			'postgres', q{SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE 'jobq%'}),
 		'0',
 		'no worker in recovery');
-	is( $standby->safe_psql(
-			'postgres', q{SELECT ready, delayed, active, exact FROM jobq_internal.queue_counts()}),
-		'0|1|1|f',
-		'a standby counts the tables');
+	is($standby->safe_psql('postgres', q{SELECT ready, delayed, active, exact FROM jobq.queues}),
+		'0|1|1|f', 'a standby counts the tables');
 	my ($state) = sqlstate_of($standby, q{SELECT * FROM jobq.dequeue('q')});
 	is($state, '25006', 'and gives out nothing');
 	$primary->safe_psql('postgres',

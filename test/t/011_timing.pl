@@ -55,7 +55,7 @@ subtest 'due jobs and expired leases act within milliseconds' => sub {
 			SELECT job_id, lease_expires_at FROM jobq.dequeue('q', lease => '150 ms')},
 		'an expired lease comes back in time');
 	is( sql(q{SELECT expired_leases_total, retried_total, failed_total
-			FROM jobq_internal.queue_counts()}
+			FROM jobq.queues}
 		),
 		"$n|$n|$n",
 		'each counted once');
@@ -78,12 +78,11 @@ subtest 'many due at once' => sub {
 	sql(q{SELECT count(*) FROM jobq.enqueue_many('many',
 		(SELECT jsonb_agg(g) FROM generate_series(1, 3000) g), run_at => now() + interval '1 hour')}
 	);
-	is(sql(q{SELECT delayed FROM jobq_internal.queue_counts() WHERE delayed > 0}),
-		'3000', 'counted as delayed');
+	is(sql(q{SELECT delayed FROM jobq.queues WHERE delayed > 0}), '3000', 'counted as delayed');
 	advance_clock('1 hour');
 	becomes(
 		q{SELECT ready = 3000 AND delayed = 0
-			FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id
+			FROM jobq_internal.queue q, jobq_internal.queue_counts(q.id) c
 			WHERE q.name = 'many'},
 		'3,000 jobs of one moment become ready');
 	is( sql(q{SELECT bool_and(job_id > before)
@@ -138,7 +137,7 @@ subtest 'a lease in use is not ended, an abandoned one is' => sub {
 	becomes(q{SELECT count(*) = 3 FROM jobq_internal.dead_letter WHERE reason = 'lease_expired'},
 		'after the last attempt they are dead letters');
 	is( sql(q{SELECT active, dead, dead_total
-			FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id
+			FROM jobq_internal.queue q, jobq_internal.queue_counts(q.id) c
 			WHERE name = 'busy'}
 		),
 		'0|3|3',
@@ -200,7 +199,7 @@ subtest 'claims that are rolled back' => sub {
 		'claim rolled back 3 times in a row',
 		'and says why');
 	is( sql(q{SELECT ready, delayed, retried_total
-			FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id
+			FROM jobq_internal.queue q, jobq_internal.queue_counts(q.id) c
 			WHERE name = 'back'}
 		),
 		'0|1|1',
@@ -218,14 +217,13 @@ subtest 'counters after a crash' => sub {
 		SELECT count(*) FROM jobq.dequeue('counted', 2, lease => '1 hour')}
 	);
 	my $counts = q{SELECT ready, delayed, active, dead
-		FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id
+		FROM jobq_internal.queue q, jobq_internal.queue_counts(q.id) c
 		WHERE name = 'counted'};
 	is(sql($counts), '2|3|2|1', 'before');
 	$node->stop('immediate');
 	$node->start;
 	is(sql($counts), '2|3|2|1', 'right after the start, counted or not');
-	becomes(q{SELECT bool_and(exact) FROM jobq_internal.queue_counts()},
-		'the scheduler makes them exact');
+	becomes(q{SELECT bool_and(exact) FROM jobq.queues}, 'the scheduler makes them exact');
 	is(sql($counts), '2|3|2|1', 'the same');
 	# The crash has turned the clock back, so this transaction moves it past the jobs.
 	is( sql(q{BEGIN;
@@ -241,7 +239,7 @@ subtest 'counters after a crash' => sub {
 						WHERE r.queue_id = q.id)
 					AND next_due = (
 						SELECT min(visible_at) FROM jobq_internal.delayed d WHERE d.queue_id = q.id)
-				FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id
+				FROM jobq_internal.queue q, jobq_internal.queue_counts(q.id) c
 				WHERE name = 'counted'}
 		),
 		't',
@@ -251,7 +249,7 @@ subtest 'counters after a crash' => sub {
 	$open->query(q{BEGIN; SELECT jobq.enqueue('counted') FROM generate_series(1, 10)});
 	sql(q{SELECT jobq.create_queue('another')});
 	becomes(
-		q{SELECT bool_and(exact) FROM jobq_internal.queue_counts()},
+		q{SELECT bool_and(exact) FROM jobq.queues},
 		'counting does not wait for an open transaction');
 	$open->query('COMMIT');
 	is(sql($counts), '12|3|2|1', 'and its commit is counted');
@@ -278,7 +276,7 @@ subtest 'prepared transactions' => sub {
 	is($got, 2, 'once each');
 	becomes(
 		q{SELECT exact AND ready = 0 AND delayed = 0 AND active = 3
-			FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id
+			FROM jobq_internal.queue q, jobq_internal.queue_counts(q.id) c
 			WHERE name = 'two_phase'},
 		'and the counters are exact again');
 };
@@ -330,7 +328,7 @@ subtest 'history and dead letters are trimmed' => sub {
 			WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'kept')},
 		'an old dead letter is deleted, a younger one stays');
 	is( sql(q{SELECT dead
-			FROM jobq_internal.queue_counts() c JOIN jobq_internal.queue q ON q.id = c.queue_id
+			FROM jobq_internal.queue q, jobq_internal.queue_counts(q.id) c
 			WHERE name = 'kept'}
 		),
 		'1',

@@ -253,8 +253,8 @@ subtest 'queues that come and go, with few slots' => sub {
 		my ($queue, $name) = @_;
 		sql("SELECT jobq.create_queue('$queue')");
 		becomes(
-			"SELECT c.exact FROM jobq_internal.queue q, jobq_internal.queue_counts() c
-				WHERE c.queue_id = q.id AND q.name = '$queue'",
+			"SELECT c.exact FROM jobq_internal.queue q, jobq_internal.queue_counts(q.id) c
+				WHERE q.name = '$queue'",
 			$name);
 		# its waiters are woken, its delayed jobs are promoted
 		$session->send("SELECT payload FROM jobq.dequeue('$queue', wait => '1 hour')");
@@ -308,8 +308,8 @@ subtest 'queues that come and go, with few slots' => sub {
 	);
 	sql(q{SELECT jobq.create_queue('other')});
 	becomes(
-		q{SELECT c.exact FROM jobq_internal.queue q, jobq_internal.queue_counts() c
-			WHERE c.queue_id = q.id AND q.name = 'other'},
+		q{SELECT c.exact FROM jobq_internal.queue q, jobq_internal.queue_counts(q.id) c
+			WHERE q.name = 'other'},
 		'a recount beside a queue being made');
 	$session->query('COMMIT');
 	becomes(

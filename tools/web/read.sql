@@ -7,6 +7,8 @@
 -- error is then known only by its hash. An unknown hash stands for the kind '0', which no error
 -- has. The page also names a kind by its hash if the error has a secret.
 --
+-- The statements run with generic plans, so an optional filter needs a UNION ALL to use an index.
+--
 -- page/secrets.js finds the content of jobs by the names of the columns.
 
 --- me none
@@ -43,9 +45,8 @@ SELECT f.queue, f.began_at, s.step, f.enqueued, f.completed, f.failed, f.ready,
 	CASE WHEN $1::jsonb ? 'queue' THEN f.run_p95 END AS run_p95,
 	least(extract(epoch FROM jobq.clock() - f.began_at) / s.step - cardinality(f.ready) + 1, 1)::real
 		AS elapsed
-FROM jobq._queue_flow(($1::jsonb -> 'hours') IS NOT DISTINCT FROM 'true') f,
+FROM jobq._queue_flow(($1::jsonb -> 'hours') IS NOT DISTINCT FROM 'true', $1::jsonb ->> 'queue') f,
 	(SELECT CASE $1::jsonb -> 'hours' WHEN 'true' THEN 3600 ELSE 60 END) s (step)
-WHERE f.queue = coalesce($1::jsonb ->> 'queue', f.queue)
 ORDER BY f.queue
 LIMIT 1000
 
@@ -309,9 +310,10 @@ SELECT q.queue, e.jobs, e.outdated, e.first_finished_at, e.last_finished_at,
 	count(*) OVER () > 200 OR bool_or(e.next IS NOT NULL) OVER () AS more
 FROM (
 		SELECT q.queue, greatest(50, 1000 / count(*) OVER ())::int AS share
-		FROM jobq.queues q
-		WHERE q.dead > 0 AND q.queue = coalesce($1::jsonb ->> 'queue', q.queue)
-			AND q.privileges && '{read,consume,manage}'
+		FROM (SELECT queue, dead, privileges FROM jobq.queues WHERE queue = $1::jsonb ->> 'queue'
+			UNION ALL
+			SELECT queue, dead, privileges FROM jobq.queues WHERE $1::jsonb ->> 'queue' IS NULL) q
+		WHERE q.dead > 0 AND q.privileges && '{read,consume,manage}'
 		OFFSET 0
 	) q
 	CROSS JOIN LATERAL jobq._list_errors(q.queue, max_errors => q.share) e
@@ -324,9 +326,10 @@ SELECT q.queue, g.group_key, g.state, g.jobs, g.worker, g.blocked_reason,
 	g.concurrency, g.active, g.next
 FROM (
 		SELECT q.queue
-		FROM jobq.queues q
-		WHERE q.queue = coalesce($1::jsonb ->> 'queue', q.queue)
-			AND q.privileges && '{read,consume,manage}'
+		FROM (SELECT queue, privileges FROM jobq.queues WHERE queue = $1::jsonb ->> 'queue'
+			UNION ALL
+			SELECT queue, privileges FROM jobq.queues WHERE $1::jsonb ->> 'queue' IS NULL) q
+		WHERE q.privileges && '{read,consume,manage}'
 		ORDER BY q.queue
 	) q
 	CROSS JOIN LATERAL jobq._list_groups(q.queue, $1::jsonb ->> 'state', $1::jsonb ->> 'start_after',

@@ -41,7 +41,7 @@ for_affected_groups(QueueInfo *queue, void (*function)(QueueInfo *, const text *
 			   " UNION SELECT g.group_key FROM jobq_internal.job_group g"
 			   " JOIN jobq_internal.group_use u ON u.group_id = g.id"
 			   " WHERE g.queue_id = $1 AND u.heads IS NOT NULL AND (u.parked"
-			   " OR g.id IN (SELECT group_id FROM jobq_internal.lease WHERE queue_id = $1))"
+			   " OR g.id IN (SELECT group_id FROM jobq_internal.live_lease WHERE queue_id = $1))"
 			   " UNION SELECT g.group_key FROM jobq_internal.ready r"
 			   " JOIN jobq_internal.job_group g ON g.id = r.group_id WHERE r.queue_id = $1"
 			   " AND r.lane = $3",

@@ -629,7 +629,7 @@ replace_row(Resolution *res, const Dependency *row, Outcome outcome, bool keeps_
 	if (!delete_row(res, row))
 		return;
 	slot = store_slot(res->dependency, 0);
-	store_dependency_fill(slot, row->job_id, row->on_job, outcome, keeps_pending);
+	store_dependency_fill(slot, row->queue_id, row->job_id, row->on_job, outcome, keeps_pending);
 	store_insert(res->dependency, &slot, 1);
 }
 

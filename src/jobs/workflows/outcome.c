@@ -379,7 +379,7 @@ outcome_skip_past_deaths(int64 job_id, int64 from_job)
 				store_delete(dependency, &row.tid, false) != TM_Ok)
 				continue;
 			slot = store_slot(dependency, 0);
-			store_dependency_fill(slot, row.job_id, job_id, OUTCOME_NONE, true);
+			store_dependency_fill(slot, row.queue_id, row.job_id, job_id, OUTCOME_NONE, true);
 			slot_set(slot, Anum_dependency_since, Int64GetDatum(revived));
 			store_insert(dependency, &slot, 1);
 		}

@@ -110,7 +110,8 @@ has_text(TupleTableSlot *row, int attnum, const text *value)
  * Returns false if it is a duplicate. Raises JQ003 if the list is full.
  */
 bool
-signal_append(int64 job_id, text *name, const Jsonb *payload, text *unique_key, TimestampTz now)
+signal_append(int32 queue_id, int64 job_id, text *name, const Jsonb *payload, text *unique_key,
+			  TimestampTz now)
 {
 	StoreTable *step = store_open(TABLE_STEP);
 	Snapshot snapshot = store_snapshot();
@@ -140,6 +141,7 @@ signal_append(int64 job_id, text *name, const Jsonb *payload, text *unique_key, 
 		TupleTableSlot *row = store_step_fill(step, job_id, KIND_SIGNAL, number, 0, payload);
 
 		slot_set(row, Anum_step_at, TimestampTzGetDatum(now));
+		slot_set(row, Anum_step_queue_id, Int32GetDatum(queue_id));
 		slot_set(row, Anum_step_signal, PointerGetDatum(name));
 		if (unique_key)
 			slot_set(row, Anum_step_unique_key, PointerGetDatum(unique_key));
@@ -308,7 +310,7 @@ fill_wait(StoreTable *step, const SignalWait *wait, int64 token, TimestampTz at)
  * stays open, signals wake the job for it only with has_inbox. Errors: JQ001, JQ003.
  */
 void
-signal_wait(int64 token, SignalWait *wait, bool has_inbox)
+signal_wait(int32 queue_id, int64 token, SignalWait *wait, bool has_inbox)
 {
 	StoreTable *step = store_open(TABLE_STEP);
 	Snapshot snapshot = store_snapshot();
@@ -325,6 +327,7 @@ signal_wait(int64 token, SignalWait *wait, bool has_inbox)
 		TimestampTz at = try_answer(step, snapshot, wait);
 		TupleTableSlot *row = fill_wait(step, wait, token, at);
 
+		slot_set(row, Anum_step_queue_id, Int32GetDatum(queue_id));
 		if (exists)
 			update_row(step, tid, row, wait->job_id);
 		else

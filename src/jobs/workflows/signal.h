@@ -32,12 +32,12 @@ typedef struct SignalWait
 
 extern void signals_lock(QueueInfo *queue, int64 job_id);
 extern bool signals_try_lock(int64 job_id);
-extern bool signal_append(int64 job_id, text *name, const Jsonb *payload, text *unique_key,
-						  TimestampTz now);
+extern bool signal_append(int32 queue_id, int64 job_id, text *name, const Jsonb *payload,
+						  text *unique_key, TimestampTz now);
 extern bool signal_answers(const SignalWait *wait, const text *name, TimestampTz came);
 extern bool signal_current_wait(Snapshot snapshot, int64 job_id, SignalWait *wait);
 extern SignalOutcome signal_foresee(SignalWait *wait);
-extern void signal_wait(int64 token, SignalWait *wait, bool has_inbox);
+extern void signal_wait(int32 queue_id, int64 token, SignalWait *wait, bool has_inbox);
 extern void signals_redrive(QueueInfo *queue, int64 job_id, bool forget_waits);
 
 #endif

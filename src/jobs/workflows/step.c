@@ -402,8 +402,8 @@ step_write(QueueInfo *queue, const Lease *lease, int position, text *name, const
 	steps_expect(queue);
 	if (!step_lock_job(lease, position, LEASE_NO_KEY))
 		return STEP_NO_JOB;
-	written = store_step_write(lease->job_ids[position], lease->token, lease->started, name, result,
-							   replace, steps_max_bytes(queue));
+	written = store_step_write(lease, lease->job_ids[position], name, result, replace,
+							   steps_max_bytes(queue));
 	if (written == STEP_ADDED || written == STEP_CHANGED)
 		note_progress(lease, position, written == STEP_ADDED);
 	return written;
@@ -451,7 +451,7 @@ void
 steps_restore(QueueInfo *queue, int64 job_id, Datum steps)
 {
 	steps_expect(queue);
-	store_steps_restore(job_id, DatumGetJsonbP(steps));
+	store_steps_restore(queue->id, job_id, DatumGetJsonbP(steps));
 }
 
 /* Does the same for its log. */

@@ -1,0 +1,162 @@
+/*-------------------------------------------------------------------------
+ *
+ * store_queue.c
+ *		Finds the rows that belong to one queue, without reading other queues' jobs.
+ *
+ * Most tables have an index that starts with the queue ID. jobq_internal.job has none, because
+ * every enqueue would pay for it, so a queue's jobs are found through their tickets. All leases
+ * are read: their number depends on the workers, not on the backlog or the history.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/stratnum.h"
+#include "catalog/pg_type.h"
+#include "miscadmin.h"
+#include "utils/fmgroids.h"
+
+#include "store/store_queue.h"
+
+/* Returns the number of a table's index by queue. */
+static int
+index_by_queue(JobqTable which)
+{
+	switch (which)
+	{
+		case TABLE_READY:
+			return INDEX_READY_SCAN;
+		case TABLE_DELAYED:
+			return INDEX_DELAYED_DUE;
+		case TABLE_JOB_GROUP:
+			return INDEX_JOB_GROUP_KEY;
+		case TABLE_BLOCKED_GROUP:
+			return INDEX_BLOCKED_GROUP_SINCE;
+		case TABLE_DEAD_LETTER:
+			return INDEX_DEAD_LETTER_QUEUE_ID;
+		default:
+			if (which < TABLE_HISTORY)
+				elog(ERROR, "table %d cannot be scanned by queue", (int) which);
+			return INDEX_HISTORY_QUEUE;
+	}
+}
+
+/* Starts a scan of a queue's rows. store_queue_end() ends it. */
+void
+store_queue_scan(QueueScan *scan, StoreTable *t, Snapshot snapshot, int32 queue_id)
+{
+	ScanKeyData key;
+
+	store_make_read_slot(t);
+	*scan = (QueueScan){.slot = t->read_slot, .queue_id = queue_id};
+	if (t->which == TABLE_LEASE || t->which == TABLE_LOST_JOB)
+	{
+		scan->full = store_full_scan_begin(t, snapshot);
+		scan->queue_column = t->which == TABLE_LEASE ? Anum_lease_queue_id : Anum_lost_job_queue_id;
+		return;
+	}
+	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
+	store_scan_begin(&scan->index, t, index_by_queue(t->which), snapshot, &key, 1);
+}
+
+/* Reads the next visible row into scan->slot, or returns false. Checks for interrupts. */
+bool
+store_queue_next(QueueScan *scan)
+{
+	CHECK_FOR_INTERRUPTS();
+	if (scan->full == NULL)
+		return store_scan_next(&scan->index);
+	while (store_full_scan_next(scan->full, scan->slot))
+		if (DatumGetInt32(slot_value(scan->slot, scan->queue_column)) == scan->queue_id)
+			return true;
+	return false;
+}
+
+void
+store_queue_end(QueueScan *scan)
+{
+	if (scan->full)
+		store_full_scan_end(scan->full);
+	else
+		store_scan_end(&scan->index);
+}
+
+/* Returns an empty list of job IDs in the current memory context. */
+ArrayBuildState *
+store_ids_begin(void)
+{
+	return initArrayResult(INT8OID, CurrentMemoryContext, false);
+}
+
+void
+store_ids_add(ArrayBuildState *ids, Datum id)
+{
+	(void) accumArrayResult(ids, id, false, INT8OID, ids->mcontext);
+}
+
+/* Adds the jobs that a lease lists. Unlike store_lease_read(), this accepts a damaged lease. */
+static void
+add_leased_jobs(TupleTableSlot *lease, ArrayBuildState *ids)
+{
+	ArrayIterator jobs =
+		array_create_iterator(DatumGetArrayTypeP(slot_value(lease, Anum_lease_job_ids)), 0, NULL);
+	Datum id;
+	bool isnull;
+
+	while (array_iterate(jobs, &id, &isnull))
+		if (!isnull)
+			store_ids_add(ids, id);
+	array_free_iterator(jobs);
+}
+
+static void
+add_backlog(StoreTable *backlog, Snapshot snapshot, TupleTableSlot *group, int max,
+			ArrayBuildState *ids)
+{
+	StoreScan scan;
+
+	store_backlog_scan(&scan, backlog, snapshot,
+					   DatumGetInt64(slot_value(group, Anum_job_group_id)), PG_INT64_MIN);
+	while (ids->nelems < max && store_scan_next(&scan))
+		store_ids_add(ids, slot_value(scan.slot, Anum_group_backlog_job_id));
+	store_scan_end(&scan);
+}
+
+/*
+ * Appends the IDs of a queue's unfinished jobs to a list, stopping once it has max or more.
+ *
+ * The list can also get duplicates and finished jobs, because a lease still lists the jobs that
+ * have left it. It does not get jobs that will join their group when this transaction commits.
+ */
+void
+store_queue_jobs(Snapshot snapshot, int32 queue_id, int max, ArrayBuildState *ids)
+{
+	static const JobqTable tables[] = {TABLE_READY, TABLE_DELAYED, TABLE_LEASE, TABLE_JOB_GROUP};
+	StoreTable *backlog = store_open_read(TABLE_GROUP_BACKLOG);
+
+	for (int i = 0; i < lengthof(tables); i++)
+	{
+		StoreTable *t = store_open_read(tables[i]);
+		QueueScan scan;
+
+		store_queue_scan(&scan, t, snapshot, queue_id);
+		while (ids->nelems < max && store_queue_next(&scan))
+		{
+			if (t->which == TABLE_LEASE)
+				add_leased_jobs(scan.slot, ids);
+			else if (t->which == TABLE_JOB_GROUP)
+				add_backlog(backlog, snapshot, scan.slot, max, ids);
+			else
+			{
+				Ticket ticket;
+
+				store_ticket_read(t->which, scan.slot, &ticket);
+				if (ticket.group_id <= 0)
+					store_ids_add(ids, Int64GetDatum(ticket.job_id));
+			}
+		}
+		store_queue_end(&scan);
+		store_close(t);
+	}
+	store_close(backlog);
+}

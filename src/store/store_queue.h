@@ -1,0 +1,26 @@
+/* store_queue.h: finds the rows that belong to one queue */
+#ifndef JOBQ_STORE_QUEUE_H
+#define JOBQ_STORE_QUEUE_H
+
+#include "utils/array.h"
+
+#include "store/store.h"
+
+/* A scan of one queue's rows in a table. Each step overwrites the slot. */
+typedef struct QueueScan
+{
+	TupleTableSlot *slot;
+	StoreScan index;
+	StoreFullScan *full; /* used instead of index if the table has no index by queue */
+	int queue_column;    /* for the full scan */
+	int32 queue_id;
+} QueueScan;
+
+extern void store_queue_scan(QueueScan *scan, StoreTable *t, Snapshot snapshot, int32 queue_id);
+extern bool store_queue_next(QueueScan *scan);
+extern void store_queue_end(QueueScan *scan);
+extern ArrayBuildState *store_ids_begin(void);
+extern void store_ids_add(ArrayBuildState *ids, Datum id);
+extern void store_queue_jobs(Snapshot snapshot, int32 queue_id, int max, ArrayBuildState *ids);
+
+#endif
