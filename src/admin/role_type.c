@@ -1,29 +1,39 @@
 /*-------------------------------------------------------------------------
  *
  * role_type.c
- *		The input and output functions of the type jobq_internal.role (base/role_ref.c).
+ *		The I/O functions of the type jobq_internal.role (base/role_ref.c).
+ *
+ * Both the text and the binary format are the role's name. On another server, its OID could belong
+ * to a different role.
  *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
+#include "libpq/pqformat.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
 
 #include "base/role_ref.h"
 
-/* The input function. Raises 42622 for a text that is too long for the name of a role. */
-PG_FUNCTION_INFO_V1(jobq_role_in);
-Datum
-jobq_role_in(PG_FUNCTION_ARGS)
+/* Returns the value for a role name. Raises 42622 if the name is too long. */
+static RoleRef *
+from_name(const char *name)
 {
-	const char *name = PG_GETARG_CSTRING(0);
 	Oid role;
 
 	if (strlen(name) >= NAMEDATALEN)
 		ereport(ERROR, (errcode(ERRCODE_NAME_TOO_LONG), errmsg("the name of a role is too long")));
 	role = get_role_oid(name, true);
-	PG_RETURN_POINTER(OidIsValid(role) ? role_ref_make(role) : cstring_to_text(name));
+	return OidIsValid(role) ? role_ref_make(role) : cstring_to_text(name);
+}
+
+/* The input function. */
+PG_FUNCTION_INFO_V1(jobq_role_in);
+Datum
+jobq_role_in(PG_FUNCTION_ARGS)
+{
+	PG_RETURN_POINTER(from_name(PG_GETARG_CSTRING(0)));
 }
 
 /* The output function. */
@@ -32,4 +42,28 @@ Datum
 jobq_role_out(PG_FUNCTION_ARGS)
 {
 	PG_RETURN_CSTRING(role_ref_name(PG_GETARG_VARLENA_PP(0)));
+}
+
+/* The binary input function. The encoding check rejects zero bytes, and thus a forged OID. */
+PG_FUNCTION_INFO_V1(jobq_role_recv);
+Datum
+jobq_role_recv(PG_FUNCTION_ARGS)
+{
+	StringInfo message = (StringInfo) PG_GETARG_POINTER(0);
+	int length;
+
+	PG_RETURN_POINTER(from_name(pq_getmsgtext(message, message->len - message->cursor, &length)));
+}
+
+/* The binary output function. */
+PG_FUNCTION_INFO_V1(jobq_role_send);
+Datum
+jobq_role_send(PG_FUNCTION_ARGS)
+{
+	const char *name = role_ref_name(PG_GETARG_VARLENA_PP(0));
+	StringInfoData message;
+
+	pq_begintypsend(&message);
+	pq_sendtext(&message, name, (int) strlen(name));
+	PG_RETURN_BYTEA_P(pq_endtypsend(&message));
 }

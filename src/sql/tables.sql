@@ -43,8 +43,15 @@ COMMENT ON FUNCTION jobq_internal.role_in IS 'Internal: input function for the r
 CREATE FUNCTION jobq_internal.role_out(jobq_internal.role)
 	RETURNS cstring LANGUAGE C STABLE STRICT AS 'MODULE_PATHNAME', 'jobq_role_out';
 COMMENT ON FUNCTION jobq_internal.role_out IS 'Internal: output function for the role type.';
+CREATE FUNCTION jobq_internal.role_recv(internal)
+	RETURNS jobq_internal.role LANGUAGE C STABLE STRICT AS 'MODULE_PATHNAME', 'jobq_role_recv';
+COMMENT ON FUNCTION jobq_internal.role_recv IS 'Internal: binary input function for the role type.';
+CREATE FUNCTION jobq_internal.role_send(jobq_internal.role)
+	RETURNS bytea LANGUAGE C STABLE STRICT AS 'MODULE_PATHNAME', 'jobq_role_send';
+COMMENT ON FUNCTION jobq_internal.role_send IS
+'Internal: binary output function for the role type.';
 CREATE TYPE jobq_internal.role (INPUT = jobq_internal.role_in, OUTPUT = jobq_internal.role_out,
-	LIKE = bytea);
+	RECEIVE = jobq_internal.role_recv, SEND = jobq_internal.role_send, LIKE = bytea);
 COMMENT ON TYPE jobq_internal.role IS
 'A role reference that survives renaming. Unlike regrole, it accepts roles that do not exist.';
 CREATE CAST (jobq_internal.role AS text) WITH INOUT AS IMPLICIT;

@@ -227,7 +227,8 @@ FUNCTIONS = """SELECT p.oid, p.proname, p.prokind, array_agg(a.name ORDER BY a.o
 FROM pg_proc p LEFT JOIN LATERAL (
 	SELECT n.ord, n.type, p.proargnames[n.ord] AS name FROM unnest(coalesce(p.proallargtypes, p.proargtypes::oid[])) WITH ORDINALITY n (type, ord)
 	WHERE coalesce(p.proargmodes[n.ord], 'i') IN ('i', 'b', 'v')) a ON true
-WHERE p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND p.prokind IN ('f', 'p') GROUP BY p.oid ORDER BY p.oid"""
+WHERE p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND p.prokind IN ('f', 'p')
+	AND 'internal'::regtype <> ALL (p.proargtypes) GROUP BY p.oid ORDER BY p.oid"""
 RELATIONS = "SELECT oid::regclass::text FROM pg_class WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind IN ('r', 'v', 'm', 'S', 'p') ORDER BY oid"
 
 # What keeps the other calls going is called more often; what stops them, less.

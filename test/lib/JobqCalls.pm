@@ -37,8 +37,8 @@ sub jobq_calls
 		FROM pg_proc p
 		WHERE p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
 			AND p.prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype)
-			AND NOT p.proargtypes::oid[] && ARRAY['jobq.outbox'::regtype, 'cstring'::regtype]::oid[]
-			AND p.prorettype <> 'cstring'::regtype
+			AND 'jobq.outbox'::regtype <> ALL (p.proargtypes)
+			AND p.proname <> ALL ('{role_in,role_out,role_recv,role_send}')
 			AND p.proname <> ALL ('{error_page,group_page,job_page,parts_left,place,search_rows}')
 		ORDER BY p.proname});
 	my @calls;

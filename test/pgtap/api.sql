@@ -49,7 +49,8 @@ SELECT is_empty($$SELECT object, name
 		WHERE type = 'timestamptz'::regtype AND name !~ '(^|_)at$|^start_after$'$$,
 	'the name of each time ends in at, except for a position in a list');
 SELECT is_empty($$SELECT name FROM routine WHERE proparallel <> 'u'$$, 'all are parallel unsafe');
-SELECT is_empty($$SELECT name FROM routine WHERE proisstrict AND name NOT IN ('role_in', 'role_out')$$,
+SELECT is_empty($$SELECT name FROM routine WHERE proisstrict
+	AND name NOT IN ('role_in', 'role_out', 'role_recv', 'role_send')$$,
 	'only those of a type are strict: a NULL is answered by the function');
 SELECT results_eq($$SELECT name FROM routine WHERE prosecdef ORDER BY 1$$, $$VALUES ('verify')$$,
 	'these run with their owner''s privileges');

@@ -287,7 +287,7 @@ $there->(
 );
 $there->(q{CREATE SUBSCRIPTION sub CONNECTION $$}
 	  . $node->connstr('postgres')
-	  . q{$$ PUBLICATION everything WITH (enabled = false)});
+	  . q{$$ PUBLICATION everything WITH (enabled = false, binary = true)});
 is((sqlstate_of($other, q{SELECT jobq.create_queue('early')}))[0],
 	'55000', 'a subscriber is read-only before any row has come');
 my $identity = $there->('TABLE jobq_internal.identity');

@@ -159,6 +159,7 @@ for (
 				ORDER BY n)
 			FROM generate_series(1, p.pronargs - p.pronargdefaults) n)
 	FROM pg_proc p WHERE p.oid IN (TABLE member)
+		AND 'internal'::regtype <> ALL (p.proargtypes) -- SQL cannot call these
 	UNION ALL SELECT c.oid::regclass::text, 'view', NULL
 		FROM pg_class c WHERE c.relkind = 'v' AND c.oid IN (TABLE member)}
 	))
@@ -173,6 +174,7 @@ is_deeply([ grep { !$statements{s/.*\.//r} } sort keys %is_exception ],
 # The server does not call a strict function with NULL.
 $statements{role_in} = [q{SELECT jobq_internal.role_in('r')}];
 $statements{role_out} = [q{SELECT jobq_internal.role_out('r')}];
+$statements{role_send} = [q{SELECT jobq_internal.role_send('r')}];
 
 my $session = JobqSession->new($node);
 
