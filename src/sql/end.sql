@@ -104,4 +104,19 @@ BEGIN
 END
 $do$;
 
+-- Creating the extension gives a role no access to it. This is only a warning, because the role may
+-- be installing jobq for the database owner.
+DO $do$
+DECLARE
+	creator regrole := (SELECT extowner FROM pg_extension WHERE extname = 'jobq');
+BEGIN
+	IF NOT pg_has_role(creator, 'pg_database_owner', 'USAGE') THEN
+		RAISE WARNING 'role % cannot use jobq yet, because it does not own the database', creator
+			USING HINT = format('Run migrations as the database owner, or have the owner run: '
+				'GRANT USAGE ON SCHEMA jobq TO %1$s; '
+				'GRANT EXECUTE ON FUNCTION jobq.create_queue TO %1$s;', creator);
+	END IF;
+END
+$do$;
+
 SELECT jobq_internal.register_database();
