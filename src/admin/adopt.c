@@ -384,6 +384,7 @@ jobq_adopt(PG_FUNCTION_ARGS)
 		schema_usage_grant(NULL); /* pg_restore --no-privileges has left it out */
 		report_unconfirmed();
 		spi_end(&scope);
+		tell_scheduler(TASK_SYNC_ROLE_DEPENDENCIES, DT_NOBEGIN);
 		xact_register_database(installation_extension_oid(false));
 	}
 	tell_scheduler(TASK_RECOUNT_JOBS, DT_NOBEGIN);

@@ -28,6 +28,7 @@
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 
+#include "admin/orphans.h"
 #include "admin/queue_settings.h"
 #include "admin/queues.h"
 #include "admin/schema_usage.h"
@@ -458,8 +459,14 @@ name_is_taken(const text *name, bool any_owner)
 	if (queue == NULL || any_owner)
 		return queue != NULL;
 	owner = role_ref_oid(queue->owner);
-	if (!has_privs_of_role(GetUserId(), owner) &&
-		!(OidIsValid(owner) && has_privs_of_role(owner, ROLE_PG_DATABASE_OWNER)))
+	if (!OidIsValid(owner) && !privileges_has_all())
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+			 errmsg("queue \"%s\" belongs to a role that no longer exists", text_to_cstring(name)),
+			 errhint("The database owner can take it over by calling jobq.create_queue().")));
+	if (OidIsValid(owner) && !has_privs_of_role(GetUserId(), owner) &&
+		!has_privs_of_role(owner, ROLE_PG_DATABASE_OWNER))
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("queue \"%s\" belongs to another role", text_to_cstring(name)),
 						errdetail("That role can read and change all jobs of the queue."),
@@ -632,7 +639,8 @@ on_conflict_arg(FunctionCallInfo fcinfo, int argno)
 
 /*
  * create_queue(queue, settings, on_conflict, reset): creates a queue. Returns false if the queue
- * exists already. It is then changed as by alter_queue(), unless on_conflict is 'keep'.
+ * exists already. Unless on_conflict is 'keep', it is then changed as by alter_queue(), and taken
+ * over if it is orphaned.
  *
  * Errors: 22004, 22023 bad argument; 42704 unknown dead_letter_queue; 42501 dead_letter_queue,
  * limit_name or the queue to change; 42501 the queue of another role, except with on_conflict =>
@@ -658,7 +666,8 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 	/* Applications call this in their transactions, so it takes no lock if nothing changes. */
 	if (on_conflict != CONFLICT_ERROR && name_is_taken(name, keeps))
 	{
-		if (keeps || !lacks_settings(name, &given, dead_letter_queue, reset))
+		if (keeps || (!orphan_can_take_over(name) &&
+					  !lacks_settings(name, &given, dead_letter_queue, reset)))
 			PG_RETURN_BOOL(false);
 		(void) privileges_queue(name, PRIVILEGE_MANAGE);
 	}
@@ -669,6 +678,8 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 		xact_created_queue(queue_by_name(name));
 	if (!made && on_conflict == CONFLICT_ERROR)
 		queue_exists(name);
+	if (!keeps && orphan_can_take_over(name))
+		orphan_take_over(name);
 	if (!made && !keeps && lacks_settings(name, &given, dead_letter_queue, reset))
 		change_queue(name, &given, dead_letter_queue, reset);
 	xact_call_end(false);

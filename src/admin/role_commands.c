@@ -11,6 +11,7 @@
 #include "postgres.h"
 
 #include "access/xact.h"
+#include "catalog/pg_extension.h"
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
 #include "utils/acl.h"
@@ -19,6 +20,7 @@
 #include "utils/memutils.h"
 
 #include "admin/role_commands.h"
+#include "admin/role_dependencies.h"
 #include "admin/schema_usage.h"
 #include "cache/extension_members.h"
 #include "cache/installation.h"
@@ -161,6 +163,33 @@ follow_owner(const OwnerChange *change)
 		code_unconfirm(psprintf("function = %u AND wrong_owner", change->function));
 }
 
+/*
+ * Called before the server executes DROP OWNED. Raises 2BP01 if one of the roles owns the extension
+ * and there are queues, because the statement would drop them with all their jobs.
+ */
+void
+role_commands_prepare_drop(const DropOwnedStmt *statement)
+{
+	Oid schema;
+	Oid owner = object_owner(ExtensionRelationId, extension_if_complete(), &schema);
+	ListCell *lc;
+
+	if (!OidIsValid(owner) || XactReadOnly || IsInParallelMode())
+		return;
+	foreach (lc, statement->roles)
+	{
+		if (get_rolespec_oid(lfirst(lc), false) == owner && has_privs_of_role(GetUserId(), owner) &&
+			installation_is_complete() && installation_has_row(TABLE_QUEUE, 0))
+			ereport(ERROR,
+					(errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
+					 errmsg("DROP OWNED would delete all jobq queues and jobs"),
+					 errdetail("Role \"%s\" owns the extension.", GetUserNameFromId(owner, false)),
+					 errhint("Run REASSIGN OWNED first to keep them, or DROP EXTENSION jobq "
+							 "to delete them.")));
+	}
+	role_dependencies_drop(statement);
+}
+
 /* Revokes the privileges of some roles on all queues. Their own queues stay, with their jobs. */
 static void
 revoke_all(const DropOwnedStmt *statement)
@@ -182,6 +211,12 @@ revoke_all(const DropOwnedStmt *statement)
 		if (spi_run(&revoke, &name, NULL) > 0)
 			schema_usage_revoke(TextDatumGetCString(name), 0);
 		spi_end(&scope);
+		if (role_owns_anything(get_rolespec_oid(lfirst(lc), false)))
+			ereport(WARNING,
+					(errmsg("role \"%s\" still owns jobq queues, schedules or handlers",
+							TextDatumGetCString(name)),
+					 errhint("Use REASSIGN OWNED before you drop the role, or its schedules and "
+							 "handlers will stop working.")));
 	}
 }
 

@@ -34,6 +34,7 @@ static const SchedulerTask *const tasks[NUM_TASKS] = {
 	[TASK_DRAIN_WORKERS] = &drain_workers,
 	[TASK_COUNT_ROLLED_BACK_CLAIMS] = &count_rolled_back_claims,
 	[TASK_READ_HANDLERS] = &read_handlers,
+	[TASK_SYNC_ROLE_DEPENDENCIES] = &sync_role_dependencies,
 	[TASK_NOTIFY_LISTENERS] = &notify_listeners,
 	[TASK_WAKE_NEXT_WAITER] = &wake_next_waiter,
 	[TASK_CANCEL_MEMBERS] = &cancel_members,

@@ -113,6 +113,8 @@ process_utility(PlannedStmt *planned, const char *sql, bool read_only_tree,
 	dropped = database_commands_prepare(planned->utilityStmt, context == PROCESS_UTILITY_TOPLEVEL);
 	if (tag == T_AlterSubscriptionStmt || tag == T_DropSubscriptionStmt)
 		adopt_renew_subscriber_mark();
+	if (tag == T_DropOwnedStmt)
+		role_commands_prepare_drop((DropOwnedStmt *) planned->utilityStmt);
 	execute(planned, sql, read_only_tree, context, params, environment, dest, completion);
 
 	/* A statement that can end its transaction, such as CALL, may have been freed by now. */

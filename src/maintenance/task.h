@@ -106,6 +106,7 @@ extern const SchedulerTask recount_jobs;
 extern const SchedulerTask resolve_dependents;
 extern const SchedulerTask save_rates;
 extern const SchedulerTask read_handlers;
+extern const SchedulerTask sync_role_dependencies;
 extern const SchedulerTask trim_history;
 extern const SchedulerTask wake_next_waiter;
 

@@ -61,3 +61,20 @@ COMMENT ON VIEW jobq.grants IS
 see only your own grants and grants to `public`.';
 COMMENT ON COLUMN jobq.grants.grantor IS 'Role that granted the privileges.';
 COMMENT ON COLUMN jobq.grants.usable IS 'False if the role has been dropped.';
+
+CREATE FUNCTION jobq_internal.owner_changed()
+	RETURNS trigger LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_owner_changed';
+COMMENT ON FUNCTION jobq_internal.owner_changed IS
+'Internal: trigger that makes DROP ROLE fail for the owner of a queue, schedule or handler.';
+
+CREATE TRIGGER owner_changed AFTER INSERT OR UPDATE OF owner OR DELETE ON jobq_internal.queue
+	FOR EACH ROW EXECUTE FUNCTION jobq_internal.owner_changed();
+ALTER TABLE jobq_internal.queue ENABLE ALWAYS TRIGGER owner_changed;
+
+CREATE TRIGGER owner_changed AFTER INSERT OR UPDATE OF owner OR DELETE ON jobq_internal.schedule
+	FOR EACH ROW EXECUTE FUNCTION jobq_internal.owner_changed();
+ALTER TABLE jobq_internal.schedule ENABLE ALWAYS TRIGGER owner_changed;
+
+CREATE TRIGGER owner_changed AFTER INSERT OR UPDATE OF role OR DELETE ON jobq_internal.handler
+	FOR EACH ROW EXECUTE FUNCTION jobq_internal.owner_changed();
+ALTER TABLE jobq_internal.handler ENABLE ALWAYS TRIGGER owner_changed;

@@ -80,6 +80,10 @@ Arguments:
 Updating an existing queue requires the same privileges as alter_queue(). A call that changes
 nothing takes no lock.
 
+If the queue''s owner no longer exists, a call by the database owner or a superuser without
+on_conflict takes over the queue and its orphaned schedules. Orphaned in-database handlers then need
+to be confirmed with set_handler().
+
 Errors:
 - 42501 if another role owns the queue, unless on_conflict is `keep` or that role is a superuser,
   the database owner or a role whose privileges you have.

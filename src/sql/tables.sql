@@ -875,6 +875,9 @@ COMMENT ON TABLE jobq_internal.schedule IS
   became skip or the queue changed.
 - options: Additional enqueue() arguments.';
 
+-- Finds out whether a role still owns a schedule (src/admin/role_dependencies.c).
+CREATE INDEX schedule_role ON jobq_internal.schedule (owner);
+
 CREATE TABLE jobq_internal.schedule_run (
 	schedule text COLLATE "C" NOT NULL,
 	instant  timestamptz NOT NULL,

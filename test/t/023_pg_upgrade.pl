@@ -123,6 +123,7 @@ old(q{SELECT jobq.create_queue('narrow', concurrency => 1, lease => '1 hour');
 	SELECT jobq.enqueue('narrow') FROM generate_series(1, 2)}
 );
 take('the only one', 'narrow');
+old(q{CREATE ROLE maker SUPERUSER; SET ROLE maker; SELECT jobq.create_queue('made')});
 old(q{CREATE ROLE producer; SELECT jobq.grant_queue('routed', 'producer', '{enqueue}')});
 old(q{SELECT jobq.create_queue('paused'); SELECT jobq.enqueue('paused'); SELECT jobq.pause_queue('paused')}
 );
@@ -226,6 +227,10 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 	poll_until(
 		"$name: the schedule continues by itself",
 		"SELECT max(instant) > '$tick' FROM jobq_internal.schedule_run",
+		node => $new);
+	poll_until(
+		"$name: a queue's owner still cannot be dropped",
+		q{SELECT count(*) = 1 FROM pg_shdepend WHERE refobjid = 'maker'::regrole},
 		node => $new);
 	poll_until(
 		"$name: the scheduler finds what was due",

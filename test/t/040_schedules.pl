@@ -256,6 +256,7 @@ sql(q{SELECT jobq.schedule('b-' || n, '* * * * *', 'q')
 # as an upgrade of the zones, or a manual change, would do it
 sql(q{UPDATE jobq_internal.schedule SET timezone = 'Gone/Zone' WHERE name = 'b-zone';
 	UPDATE jobq_internal.schedule SET queue_id = 99999 WHERE name = 'b-queue';
+	DROP OWNED BY gone;
 	DROP ROLE gone}
 );
 my $holder = JobqSession->new($node);

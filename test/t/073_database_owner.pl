@@ -72,6 +72,22 @@ subtest 'install' => sub {
 		'and Rails would write this again');
 };
 
+subtest 'install as another role' => sub {
+	sql('CREATE ROLE "Migrator"');
+	as_owner('postgres', 'CREATE DATABASE lent; GRANT CREATE ON DATABASE lent TO "Migrator"');
+	my (undef, undef, $warning) = $node->psql('lent', 'SET ROLE "Migrator"; CREATE EXTENSION jobq');
+	like($warning, qr/WARNING:  role "Migrator" cannot use jobq yet/, 'it gets a warning');
+	as_owner('lent', $warning =~ /(GRANT .*)/);
+	is(sql(q{SET ROLE "Migrator"; SELECT jobq.create_queue('q')}, 'lent'),
+		't', 'with the grants that it needs');
+	is(state_as($super, 'lent', 'DROP OWNED BY "Migrator" CASCADE'),
+		'2BP01', 'DROP OWNED cannot drop the queues with the extension');
+	sql('REASSIGN OWNED BY "Migrator" TO owner; DROP OWNED BY "Migrator"; DROP ROLE "Migrator"',
+		'lent');
+	is(sql('SELECT owner FROM jobq.queues', 'lent'), 'owner', 'REASSIGN OWNED keeps them');
+	sql('DROP DATABASE lent');
+};
+
 subtest 'administer' => sub {
 	sql(q{CREATE FUNCTION who(jsonb) RETURNS text LANGUAGE sql AS 'SELECT current_user';
 		ALTER FUNCTION who OWNER TO owner;
@@ -184,7 +200,7 @@ subtest 'dump and restore' => sub {
 subtest 'restore a handler whose role is missing' => sub {
 	sql(q{CREATE ROLE gone SUPERUSER; SET ROLE gone;
 		SELECT jobq.set_handler('theirs', 'jsonb_pretty');
-		RESET ROLE; DROP ROLE gone}, 'shop');
+		RESET ROLE; DROP OWNED BY gone; DROP ROLE gone}, 'shop');
 	my $warnings = copy_ok('shop', 'fourth');
 	like($warnings, qr/jsonb_pretty.* does not run/, 'a warning for the handler');
 	my $id = as_owner('fourth', q{SELECT jobq.enqueue('theirs')});

@@ -1,0 +1,322 @@
+/*-------------------------------------------------------------------------
+ *
+ * role_dependencies.c
+ *		Makes DROP ROLE fail for a role that owns a queue, schedule or handler.
+ *
+ * PostgreSQL refuses to drop a role that appears in an ACL, in any database. So a role that owns
+ * rows in one of these tables is granted USAGE on the table's row type. This privilege suits the
+ * purpose for two reasons. PUBLIC already has it, so it allows nothing new. And pg_dump omits the
+ * ACLs of row types, so a dump can still be restored on a server that lacks the role.
+ *
+ * A trigger on each table grants and revokes the privilege. Only one transaction at a time can
+ * change an ACL, and one role's migration must not wait for another's. If the ACL is locked, the
+ * trigger therefore leaves the change to the scheduler. The scheduler also compares the ACLs with
+ * the tables after adopt() and at server start, which covers restores and pg_upgrade.
+ *
+ * This only guards against accidents. A role can still be dropped after DROP OWNED, so all other
+ * code must cope with owners that no longer exist.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/htup_details.h"
+#include "access/transam.h"
+#include "access/xact.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_type.h"
+#include "commands/extension.h"
+#include "commands/trigger.h"
+#include "miscadmin.h"
+#include "storage/lock.h"
+#include "tcop/tcopprot.h"
+#include "utils/acl.h"
+#include "utils/builtins.h"
+#include "utils/inval.h"
+#include "utils/lsyscache.h"
+#include "utils/rel.h"
+#include "utils/syscache.h"
+
+#include "admin/role_dependencies.h"
+#include "base/names.h"
+#include "base/role_ref.h"
+#include "cache/extension_members.h"
+#include "cache/installation.h"
+#include "cache/spi.h"
+#include "transaction/tell_scheduler.h"
+#include "transaction/xact.h"
+
+/*
+ * Maximum number of sync_role() calls per transaction. Each grant uses an entry in the lock table,
+ * and each search for a role's rows has to skip those that the transaction has deleted.
+ */
+#define MAX_SYNCS 50
+
+/* The objsubid of the lock on a row type's ACL. PostgreSQL's own locks on types use 0. */
+#define LOCK_ACL 1
+
+/* A table whose rows belong to roles. */
+typedef struct OwnedTable
+{
+	const char *name;
+	const char *column;
+} OwnedTable;
+
+static const OwnedTable tables[] = {{"queue", "owner"}, {"schedule", "owner"}, {"handler", "role"}};
+
+static Oid
+row_type(const OwnedTable *table)
+{
+	return get_rel_type_id(
+		get_relname_relid(table->name, get_namespace_oid(JOBQ_INTERNAL_SCHEMA, true)));
+}
+
+/* Returns false for InvalidOid, and for the roles that initdb creates. */
+static bool
+is_droppable(Oid role)
+{
+	return role >= FirstNormalObjectId;
+}
+
+/* Returns the roles that have a dependency for a table. */
+static List *
+recorded_roles(const OwnedTable *table)
+{
+	HeapTuple tuple = SearchSysCache1(TYPEOID, ObjectIdGetDatum(row_type(table)));
+	List *roles = NIL;
+	Datum value;
+	bool isnull;
+
+	if (!HeapTupleIsValid(tuple))
+		return NIL;
+	value = SysCacheGetAttr(TYPEOID, tuple, Anum_pg_type_typacl, &isnull);
+	if (!isnull)
+	{
+		Acl *acl = DatumGetAclP(value);
+
+		for (int i = 0; i < ACL_NUM(acl); i++)
+			if (is_droppable(ACL_DAT(acl)[i].ai_grantee))
+				roles = lappend_oid(roles, ACL_DAT(acl)[i].ai_grantee);
+	}
+	ReleaseSysCache(tuple);
+	return roles;
+}
+
+static bool
+is_recorded(const OwnedTable *table, Oid role)
+{
+	return list_member_oid(recorded_roles(table), role);
+}
+
+/*
+ * Adds or removes a role's dependency, and locks the ACL until the transaction ends. Without wait,
+ * returns false if another transaction holds that lock. Fires no event triggers, which would run as
+ * a superuser.
+ */
+static bool
+set_recorded(const OwnedTable *table, Oid role, bool recorded, bool wait)
+{
+	Oid type = row_type(table);
+	char *sql = psprintf("%s USAGE ON TYPE jobq_internal.%s %s %s", recorded ? "GRANT" : "REVOKE",
+						 table->name, recorded ? "TO" : "FROM",
+						 quote_identifier(GetUserNameFromId(role, false)));
+	LOCKTAG tag;
+	Oid schema;
+	Oid user;
+	int security;
+
+	SET_LOCKTAG_OBJECT(tag, MyDatabaseId, TypeRelationId, type, LOCK_ACL);
+	if (LockAcquire(&tag, ExclusiveLock, false, !wait) == LOCKACQUIRE_NOT_AVAIL)
+		return false;
+	AcceptInvalidationMessages();
+	if (row_type(table) != type)
+		return true; /* the extension was dropped meanwhile */
+
+	/* After an error, the end of the transaction or subtransaction restores the user. */
+	GetUserIdAndSecContext(&user, &security);
+	SetUserIdAndSecContext(object_owner(TypeRelationId, type, &schema),
+						   security | SECURITY_LOCAL_USERID_CHANGE);
+	ExecuteGrantStmt(castNode(GrantStmt, linitial_node(RawStmt, pg_parse_query(sql))->stmt));
+	SetUserIdAndSecContext(user, security);
+	CommandCounterIncrement();
+	return true;
+}
+
+/* Returns true if a role owns rows in a table, whether they store its OID or its name. */
+static bool
+owns_rows(const OwnedTable *table, Oid role)
+{
+	Oid types[] = {BYTEAOID, BYTEAOID};
+	Datum values[] = {PointerGetDatum(role_ref_make(role)),
+					  CStringGetTextDatum(GetUserNameFromId(role, false))};
+	SpiScope scope;
+	bool found;
+
+	spi_begin(&scope);
+	/* Only a plain index scan is sure to stop early. */
+	spi_set_option("enable_seqscan", "off");
+	spi_set_option("enable_bitmapscan", "off");
+	found =
+		spi_run_once(psprintf("SELECT FROM jobq_internal.%s WHERE %s::bytea IN ($1, $2) LIMIT 1",
+							  table->name, table->column),
+					 SPI_OK_SELECT, 2, types, values, NULL) > 0;
+	spi_end(&scope);
+	return found;
+}
+
+/* Returns true if a role owns a queue, schedule or handler. */
+bool
+role_owns_anything(Oid role)
+{
+	for (int i = 0; i < (int) lengthof(tables); i++)
+		if (owns_rows(&tables[i], role))
+			return true;
+	return false;
+}
+
+/* Gives a role a dependency if it owns rows in a table, and otherwise removes it. Never waits. */
+static SyncResult
+sync_role(const OwnedTable *table, Oid role)
+{
+	static TransactionId counted_xid = InvalidTransactionId;
+	static int count = 0;
+	bool owns;
+
+	if (counted_xid != GetTopTransactionId())
+	{
+		counted_xid = GetTopTransactionId();
+		count = 0;
+	}
+	if (count == MAX_SYNCS)
+		return SYNC_MORE;
+	count++;
+	owns = owns_rows(table, role);
+	if (owns != is_recorded(table, role) && !set_recorded(table, role, owns, false))
+		return SYNC_LOCKED;
+	return SYNC_DONE;
+}
+
+/* Returns the roles whose dependency for a table is missing or obsolete. */
+static List *
+roles_out_of_sync(const OwnedTable *table)
+{
+	List *recorded = recorded_roles(table);
+	List *owners = NIL;
+	SpiScope scope;
+	bool isnull;
+	uint64 n;
+
+	spi_begin(&scope);
+	n = spi_run_once(
+		psprintf("SELECT DISTINCT %s::bytea FROM jobq_internal.%s", table->column, table->name),
+		SPI_OK_SELECT, 0, NULL, NULL, NULL);
+	MemoryContextSwitchTo(scope.caller);
+	for (uint64 i = 0; i < n; i++)
+	{
+		Oid role = role_ref_oid(PG_DETOAST_DATUM_PACKED(spi_value(i, 1, &isnull)));
+
+		if (is_droppable(role))
+			owners = lappend_oid(owners, role);
+	}
+	spi_end(&scope);
+	return list_concat(list_difference_oid(owners, recorded),
+					   list_difference_oid(recorded, owners));
+}
+
+/* Brings the dependencies of all roles up to date, as far as one transaction can. Never waits. */
+SyncResult
+role_dependencies_sync(void)
+{
+	bool locked = false;
+
+	for (int i = 0; i < (int) lengthof(tables); i++)
+	{
+		List *roles = roles_out_of_sync(&tables[i]);
+		SyncResult result = SYNC_DONE;
+
+		for (int r = 0; r < list_length(roles) && result == SYNC_DONE; r++)
+			result = sync_role(&tables[i], list_nth_oid(roles, r));
+		if (result == SYNC_MORE)
+			return SYNC_MORE;
+		locked |= result == SYNC_LOCKED;
+	}
+	return locked ? SYNC_LOCKED : SYNC_DONE;
+}
+
+/*
+ * Removes the dependencies of the roles in a DROP OWNED, before the server executes it. The server
+ * would do this without our lock, and only for a superuser. If it rejects the statement, this is
+ * rolled back too. The caller has checked that the extension exists.
+ */
+void
+role_dependencies_drop(const DropOwnedStmt *statement)
+{
+	ListCell *lc;
+
+	for (int i = 0; i < (int) lengthof(tables); i++)
+	{
+		foreach (lc, statement->roles)
+		{
+			Oid role = get_rolespec_oid(lfirst(lc), false);
+
+			if (has_privs_of_role(GetUserId(), role) && is_recorded(&tables[i], role))
+				(void) set_recorded(&tables[i], role, false, true);
+		}
+	}
+}
+
+/* Calls sync_role() for the trigger, or leaves that to the scheduler. */
+static void
+sync_or_defer(const OwnedTable *table, Oid role)
+{
+	xact_call_begin(installation_db());
+	/* In another extension's script, a grant would become one of the type's initial privileges. */
+	if (creating_extension || sync_role(table, role) != SYNC_DONE)
+		tell_scheduler(TASK_SYNC_ROLE_DEPENDENCIES, DT_NOBEGIN);
+	xact_call_end(false);
+}
+
+/* Returns the owner of a trigger's row, or InvalidOid if that role does not exist. */
+static Oid
+row_owner(const OwnedTable *table, const TriggerData *trigger, HeapTuple row)
+{
+	TupleDesc desc = RelationGetDescr(trigger->tg_relation);
+	bool isnull;
+	Datum value = heap_getattr(row, SPI_fnumber(desc, table->column), desc, &isnull);
+
+	return isnull ? InvalidOid : role_ref_oid(PG_DETOAST_DATUM_PACKED(value));
+}
+
+static void
+follow_row(const OwnedTable *table, const TriggerData *trigger)
+{
+	Oid old_owner = InvalidOid;
+	Oid new_owner = InvalidOid;
+
+	if (TRIGGER_FIRED_BY_INSERT(trigger->tg_event))
+		new_owner = row_owner(table, trigger, trigger->tg_trigtuple);
+	else
+		old_owner = row_owner(table, trigger, trigger->tg_trigtuple);
+	if (TRIGGER_FIRED_BY_UPDATE(trigger->tg_event))
+		new_owner = row_owner(table, trigger, trigger->tg_newtuple);
+
+	if (is_droppable(new_owner) && !is_recorded(table, new_owner))
+		sync_or_defer(table, new_owner);
+	if (is_droppable(old_owner) && old_owner != new_owner && is_recorded(table, old_owner))
+		sync_or_defer(table, old_owner);
+}
+
+/* The tables' row trigger. Does nothing if a user attaches it to another table. */
+PG_FUNCTION_INFO_V1(jobq_owner_changed);
+Datum
+jobq_owner_changed(PG_FUNCTION_ARGS)
+{
+	const TriggerData *trigger = (const TriggerData *) fcinfo->context;
+
+	if (CALLED_AS_TRIGGER(fcinfo) && TRIGGER_FIRED_FOR_ROW(trigger->tg_event) && jobq_shared &&
+		OidIsValid(installation_extension_oid(true)))
+		for (int i = 0; i < (int) lengthof(tables); i++)
+			if (trigger->tg_relation->rd_rel->reltype == row_type(&tables[i]))
+				follow_row(&tables[i], trigger);
+	PG_RETURN_POINTER(NULL);
+}
