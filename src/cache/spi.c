@@ -124,8 +124,9 @@ kept_plan(SpiStatement *statement)
 {
 	if (statement->plan == NULL)
 	{
+		bool generic = statement->generic || statement->indexed;
 		SPIPlanPtr plan = SPI_prepare_cursor(statement->sql, statement->nargs, statement->argtypes,
-											 statement->generic ? CURSOR_OPT_GENERIC_PLAN : 0);
+											 generic ? CURSOR_OPT_GENERIC_PLAN : 0);
 
 		if (plan == NULL || SPI_keepplan(plan) != 0)
 			elog(ERROR, "could not prepare (%s): %s", SPI_result_code_string(SPI_result),
@@ -144,7 +145,23 @@ kept_plan(SpiStatement *statement)
 uint64
 spi_run(SpiStatement *statement, Datum *values, const char *nulls)
 {
-	return run_plan(kept_plan(statement), statement->sql, statement->result, values, nulls);
+	int nestlevel = 0;
+	uint64 processed;
+
+	/*
+	 * A plan that was made for a small table would keep reading all of it after it has grown,
+	 * including the dead rows that an old snapshot protects.
+	 */
+	if (statement->indexed)
+	{
+		nestlevel = NewGUCNestLevel();
+		spi_set_option("enable_seqscan", "off");
+		spi_set_option("enable_bitmapscan", "off");
+	}
+	processed = run_plan(kept_plan(statement), statement->sql, statement->result, values, nulls);
+	if (statement->indexed)
+		AtEOXact_GUC(true, nestlevel);
+	return processed;
 }
 
 /* Does the same for a SELECT, but with the active snapshot, as a stable function must. */

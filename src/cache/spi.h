@@ -4,7 +4,7 @@
 
 #include "executor/spi.h"
 
-#define SPI_MAX_ARGS 9
+#define SPI_MAX_ARGS 22
 
 /* A statement whose plan the session keeps. Declare it static. */
 typedef struct SpiStatement
@@ -13,7 +13,8 @@ typedef struct SpiStatement
 	int result; /* the SPI_OK_... code that SPI must return */
 	int nargs;
 	Oid argtypes[SPI_MAX_ARGS];
-	bool generic;    /* plan it once, not for each of the first values */
+	bool generic; /* plan it once, not for each of the first values */
+	bool indexed; /* for spi_run(): plan it once, with index scans, whatever the statistics say */
 	SPIPlanPtr plan; /* NULL: not used yet */
 } SpiStatement;
 
