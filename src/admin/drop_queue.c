@@ -136,8 +136,9 @@ static void
 refuse_if_scheduled(const text *name, int32 id)
 {
 	static SpiStatement find = {
-		.sql = "SELECT name, count(*) OVER () FROM jobq_internal.schedule WHERE queue_id = $1"
-			   " ORDER BY name",
+		.sql = "SELECT min(name), count(*) FROM jobq_internal.schedule WHERE queue_id = $1"
+			   " HAVING count(*) > 0",
+		.indexed = true,
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
@@ -164,13 +165,26 @@ refuse_if_scheduled(const text *name, int32 id)
 static void
 delete_schedules(int32 id)
 {
-	static SpiStatement runs = {.sql = "DELETE FROM jobq_internal.schedule_run r"
-									   " WHERE NOT EXISTS (SELECT 1 FROM jobq_internal.schedule s"
-									   " WHERE s.name = r.schedule)",
-								.result = SPI_OK_DELETE};
+	static SpiStatement schedules = {
+		.sql = "WITH s AS (DELETE FROM jobq_internal.schedule WHERE queue_id = $1 RETURNING name)"
+			   " SELECT ARRAY(TABLE s)",
+		.result = SPI_OK_SELECT,
+		.indexed = true,
+		.nargs = 1,
+		.argtypes = {INT4OID}};
+	/* A separate statement also sees the runs of a scheduler that the first one has waited for. */
+	static SpiStatement runs = {
+		.sql = "DELETE FROM jobq_internal.schedule_run WHERE schedule = ANY ($1)",
+		.result = SPI_OK_DELETE,
+		.indexed = true,
+		.nargs = 1,
+		.argtypes = {TEXTARRAYOID}};
+	Datum value = Int32GetDatum(id);
+	bool isnull;
 
-	delete_from("schedule", id);
-	spi_run(&runs, NULL, NULL);
+	(void) spi_run(&schedules, &value, NULL);
+	value = spi_value(0, 1, &isnull);
+	(void) spi_run(&runs, &value, NULL);
 }
 
 /*

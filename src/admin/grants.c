@@ -195,6 +195,7 @@ report_schedules(const GrantArgs *args, Datum *values)
 	static SpiStatement look = {
 		.sql = "SELECT count(*) FROM jobq_internal.schedule"
 			   " WHERE queue_id = $1 AND owner = $2 AND enabled AND NOT finished",
+		.indexed = true,
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4OID, TEXTOID}};

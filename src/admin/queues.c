@@ -732,6 +732,13 @@ jobq_rename_queue(PG_FUNCTION_ARGS)
 								  .result = SPI_OK_UPDATE,
 								  .nargs = 2,
 								  .argtypes = {TEXTOID, TEXTOID}};
+	static SpiStatement rename_in_schedules = {
+		.sql = "UPDATE jobq_internal.schedule SET queue = $2, version = version + 1"
+			   " WHERE queue = $1",
+		.result = SPI_OK_UPDATE,
+		.indexed = true,
+		.nargs = 2,
+		.argtypes = {TEXTOID, TEXTOID}};
 	DbSlot *db = call_check("rename_queue", CALL_WRITES);
 	text *name = name_arg(fcinfo, 0, "queue");
 	text *new_name = text_arg(fcinfo, 1);
@@ -759,6 +766,7 @@ jobq_rename_queue(PG_FUNCTION_ARGS)
 							   text_to_cstring(name), text_to_cstring(new_name))));
 	values[0] = PointerGetDatum(name);
 	values[1] = PointerGetDatum(new_name);
+	spi_run(&rename_in_schedules, values, NULL);
 	spi_run(&rename, values, NULL);
 	spi_end(&scope);
 	xact_call_end(false);

@@ -69,6 +69,7 @@ enum
 	"$1, $2, $3, $4, $5, $6, $7, $8, $9, $10,"                                                  \
 	" jsonb_build_object('name', $11, 'priority', $12, 'expires_in', $13, 'max_attempts', $14," \
 	" 'timeout', $15, 'cost', $16, 'headers', $17, 'group_key', $18)"
+#define UNIQUE_KEY SCHEDULE_KEY("$1")
 
 /* A call of schedule(). */
 typedef struct Definition
@@ -91,20 +92,26 @@ typedef struct OldSchedule
 	int64 version;
 } OldSchedule;
 
-/* Runs a statement with the values of the call. Needs spi_begin(). */
-static uint64
-run(Definition *d, const char *sql, int result)
-{
-	static Oid types[NUM_VALUES] = {TEXTOID,        TEXTOID,  INT4OID,     JSONBOID, TEXTOID,
-									TEXTOID,        TEXTOID,  INTERVALOID, BOOLOID,  TEXTOID,
-									TEXTOID,        INT4OID,  INTERVALOID, INT4OID,  INTERVALOID,
-									INT4OID,        JSONBOID, TEXTOID,     BOOLOID,  TIMESTAMPTZOID,
-									TIMESTAMPTZOID, INT8OID};
+/* A statement whose parameters are the values of the call. */
+#define STATEMENT(text, code)                                                                \
+	{                                                                                        \
+		.sql = (text), .result = (code), .indexed = true, .nargs = NUM_VALUES, .argtypes = { \
+			VALUE_TYPES                                                                      \
+		}                                                                                    \
+	}
+#define VALUE_TYPES                                                                                \
+	TEXTOID, TEXTOID, INT4OID, JSONBOID, TEXTOID, TEXTOID, TEXTOID, INTERVALOID, BOOLOID, TEXTOID, \
+		TEXTOID, INT4OID, INTERVALOID, INT4OID, INTERVALOID, INT4OID, JSONBOID, TEXTOID, BOOLOID,  \
+		TIMESTAMPTZOID, TIMESTAMPTZOID, INT8OID
 
+/* Runs such a statement. Needs spi_begin(). */
+static uint64
+run(Definition *d, SpiStatement *statement)
+{
 	/* Other sessions read the options, and all of them read this style in the same way. */
 	(void) set_config_option("IntervalStyle", "postgres", PGC_USERSET, PGC_S_SESSION,
 							 GUC_ACTION_SAVE, true, 0, false);
-	return spi_run_once(sql, result, NUM_VALUES, types, d->values, d->nulls);
+	return spi_run(statement, d->values, d->nulls);
 }
 
 static void
@@ -191,23 +198,26 @@ read_definition(FunctionCallInfo fcinfo, Definition *d)
 	check_job(fcinfo, queue);
 }
 
+/* The argument enabled counts only when it changes, and never ends a pause. */
+#define FIND_OLD                                                                       \
+	"SELECT (" COLUMNS ") IS NOT DISTINCT FROM (" PARAMETERS ")"                       \
+	" AND (next_run IS NOT NULL OR finished OR NOT enabled),"                          \
+	" NOT paused AND CASE declared_enabled WHEN $9 THEN enabled ELSE $9 END,"          \
+	" enabled AND cron = $2 AND timezone = $5 AND (next_run IS NOT NULL OR finished)," \
+	" coalesce(next_run, 'infinity'), coalesce(last_run, '-infinity'), version"        \
+	" FROM jobq_internal.schedule WHERE name = $1 ORDER BY version DESC LIMIT 1"
+
 /*
  * Reads the schedule that has the name already, and returns false if there is none. With lock,
- * locks its row.
+ * locks the name and the row.
  *
  * Raises 42501 if the current user does not manage it, and 42710 if on_conflict is 'error'.
  */
 static bool
 find_old(Definition *d, bool lock, OldSchedule *old)
 {
-	/* The argument enabled counts only when it changes, and never ends a pause. */
-	static const char sql[] =
-		"SELECT (" COLUMNS ") IS NOT DISTINCT FROM (" PARAMETERS ")"
-		" AND (next_run IS NOT NULL OR finished OR NOT enabled),"
-		" NOT paused AND CASE declared_enabled WHEN $9 THEN enabled ELSE $9 END,"
-		" enabled AND cron = $2 AND timezone = $5 AND (next_run IS NOT NULL OR finished),"
-		" coalesce(next_run, 'infinity'), coalesce(last_run, '-infinity'), version"
-		" FROM jobq_internal.schedule WHERE name = $1 ORDER BY version DESC LIMIT 1";
+	static SpiStatement find = STATEMENT(FIND_OLD, SPI_OK_SELECT);
+	static SpiStatement find_locked = STATEMENT(FIND_OLD " FOR UPDATE", SPI_OK_SELECT);
 	Datum name = d->values[ARG_NAME];
 	SpiScope scope;
 	bool isnull;
@@ -217,10 +227,12 @@ find_old(Definition *d, bool lock, OldSchedule *old)
 						 .next_run = DT_NOEND,
 						 .last_run = DT_NOBEGIN};
 	spi_begin(&scope);
+	if (lock)
+		schedule_lock(name);
 	if ((schedule_privileges(name, scope.userid, PRIVILEGE_MANAGE) & PRIVILEGE_MANAGE) == 0)
 		schedule_denied(name, "Another queue, which you do not manage, has a schedule of this "
 							  "name. Choose another name.");
-	exists = run(d, lock ? psprintf("%s FOR UPDATE", sql) : sql, SPI_OK_SELECT) > 0;
+	exists = run(d, lock ? &find_locked : &find) > 0;
 	if (exists)
 	{
 		old->unchanged = DatumGetBool(spi_value(0, 1, &isnull));
@@ -273,10 +285,39 @@ plan(const Definition *d, const OldSchedule *old)
  * or of the queue lack it, so the row lists them. Dead letters get it, and are outdated, so that
  * the key has one holder. Those that block a group stay as they are: the group keeps the jobs
  * apart.
+ *
+ * The jobs are found through the schedule's runs and its key. All jobs are searched only if one has
+ * outlived its run.
  */
 static void
 write_schedule(Definition *d, const OldSchedule *old, TimestampTz next)
 {
+	static SpiStatement upsert = STATEMENT(
+		"INSERT INTO jobq_internal.schedule AS s"
+		" (" COLUMNS ", enabled, next_run, finished, created, changed, version, queue)"
+		" VALUES (" PARAMETERS ", $19, nullif($20, 'infinity'), $19 AND $20 = 'infinity',"
+		" $21, $21, $22, (SELECT name FROM jobq_internal.queue WHERE id = $3))"
+		" ON CONFLICT (name, version) DO UPDATE SET (" COLUMNS ") = (" PARAMETERS "),"
+		" enabled = $19, next_run = excluded.next_run, finished = excluded.finished,"
+		" queue = excluded.queue, changed = $21, version = s.version + 1, last_error = NULL,"
+		" earlier_jobs = CASE WHEN $7 = 'skip' AND (s.overlap, s.queue_id) <> ($7, $3)"
+		" THEN ARRAY(SELECT j.id FROM jobq_internal.job j WHERE j.id = ANY (s.earlier_jobs"
+		" || ARRAY(SELECT r.job_id FROM jobq_internal.schedule_run r WHERE r.schedule = $1))"
+		" UNION SELECT j.id FROM jobq_internal.job j WHERE j.queue_id = s.queue_id"
+		" AND j.unique_key = " UNIQUE_KEY " AND j.outdated IS NOT TRUE"
+		" UNION SELECT j.id FROM jobq_internal.job j WHERE s.has_old_jobs"
+		" AND j.queue_id = s.queue_id AND j.headers ->> 'schedule' = $1)"
+		" ELSE s.earlier_jobs END",
+		SPI_OK_INSERT);
+	/* "+ 0" rules out the indexes that would read all of the queue's dead letters. */
+	static SpiStatement outdate =
+		STATEMENT("UPDATE jobq_internal.dead_letter d SET outdated = true, token = NULL,"
+				  " unique_key = " UNIQUE_KEY " WHERE $7 = 'skip' AND queue_id + 0 = $3"
+				  " AND unique_key IS NULL AND headers -> 'schedule' = to_jsonb($1)"
+				  " AND jsonb_hash(headers -> 'schedule') = jsonb_hash(to_jsonb($1))"
+				  " AND NOT EXISTS (SELECT FROM jobq_internal.blocked_group b"
+				  " WHERE b.queue_id = $3 AND b.dead_job = d.id OFFSET 0)",
+				  SPI_OK_UPDATE);
 	SpiScope scope;
 
 	set_value(d, VALUE_ENABLED, BoolGetDatum(old->enabled));
@@ -284,28 +325,8 @@ write_schedule(Definition *d, const OldSchedule *old, TimestampTz next)
 	set_value(d, VALUE_NOW, TimestampTzGetDatum(clock_now()));
 	set_value(d, VALUE_VERSION, Int64GetDatum(old->version));
 	spi_begin(&scope);
-	(void) run(d,
-			   "INSERT INTO jobq_internal.schedule AS s"
-			   " (" COLUMNS ", enabled, next_run, finished, created, changed, version)"
-			   " VALUES (" PARAMETERS ", $19, nullif($20, 'infinity'), $19 AND $20 = 'infinity',"
-			   " $21, $21, $22)"
-			   " ON CONFLICT (name, version) DO UPDATE SET (" COLUMNS ") = (" PARAMETERS "),"
-			   " enabled = $19, next_run = excluded.next_run, finished = excluded.finished,"
-			   " changed = $21, version = s.version + 1, last_error = NULL,"
-			   " earlier_jobs = CASE WHEN $7 = 'skip' AND (s.overlap, s.queue_id) <> ($7, $3)"
-			   " THEN ARRAY(SELECT j.id FROM jobq_internal.job j WHERE j.id = ANY (s.earlier_jobs)"
-			   " OR j.queue_id = s.queue_id AND j.headers ->> 'schedule' = $1)"
-			   " ELSE s.earlier_jobs END",
-			   SPI_OK_INSERT);
-	(void) run(
-		d,
-		"UPDATE jobq_internal.dead_letter d SET outdated = true, token = NULL, unique_key = k.key"
-		" FROM (SELECT " SCHEDULE_KEY(
-			"$1") ") k (key) WHERE $7 = 'skip' AND queue_id = $3"
-				  " AND unique_key IS NULL AND headers ->> 'schedule' = $1"
-				  " AND NOT EXISTS (SELECT FROM jobq_internal.blocked_group b"
-				  " WHERE b.dead_job = d.id)",
-		SPI_OK_UPDATE);
+	(void) run(d, &upsert);
+	(void) run(d, &outdate);
 	spi_end(&scope);
 	if (!TIMESTAMP_IS_NOEND(next))
 		tell_scheduler(TASK_FIRE_SCHEDULES, next);
@@ -339,7 +360,6 @@ jobq_schedule(PG_FUNCTION_ARGS)
 		xact_call_begin(db);
 		queue_lock_name(PG_GETARG_TEXT_PP(ARG_QUEUE), ShareLock); /* so that it is not dropped */
 		read_definition(fcinfo, &d); /* the name may belong to another queue by now */
-		schedule_lock(PG_GETARG_TEXT_PP(ARG_NAME));
 		next = DT_NOEND;
 		if (!find_old(&d, true, &old) || d.on_conflict == CONFLICT_REPLACE)
 		{

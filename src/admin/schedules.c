@@ -12,11 +12,9 @@
 #include "postgres.h"
 
 #include "catalog/pg_type.h"
-#include "common/hashfn.h"
 #include "common/pg_prng.h"
 #include "funcapi.h"
 #include "miscadmin.h"
-#include "storage/lmgr.h"
 #include "utils/builtins.h"
 #include "utils/timestamp.h"
 #include "utils/tuplestore.h"
@@ -36,8 +34,6 @@
 
 #define MAX_CRON 1024
 #define MAX_PREVIEW 100000
-/* The value of objsubid in locks on names of schedules. queues.c and queue_drop.h use others. */
-#define LOCK_SCHEDULE 7
 
 /*
  * Sets *next to the time when a schedule is due next. It is later than now, and later than
@@ -57,14 +53,31 @@ schedule_plan(const CronExpr *expr, pg_tz *tz, TimestampTz now, TimestampTz last
 /*
  * Locks the name of a schedule until the transaction ends, so that no other call of schedule() or
  * unschedule() changes it meanwhile. The scheduler does not take this lock, only that of the row.
+ * Needs spi_begin().
+ *
+ * A unique index makes other inserts of the name wait for this transaction, even after the row is
+ * deleted. Unlike a heavyweight lock, this uses no shared memory, so a transaction can lock any
+ * number of names.
  */
 void
-schedule_lock(const text *name)
+schedule_lock(Datum name)
 {
-	LockDatabaseObject(
-		installation_table_oid(TABLE_QUEUE),
-		hash_bytes((const unsigned char *) VARDATA_ANY(name), VARSIZE_ANY_EXHDR(name)),
-		LOCK_SCHEDULE, ExclusiveLock);
+	static SpiStatement insert = {
+		.sql = "INSERT INTO jobq_internal.schedule_lock VALUES ($1) RETURNING ctid",
+		.result = SPI_OK_INSERT_RETURNING,
+		.nargs = 1,
+		.argtypes = {TEXTOID}};
+	static SpiStatement remove = {.sql = "DELETE FROM jobq_internal.schedule_lock WHERE ctid = $1",
+								  .result = SPI_OK_DELETE,
+								  .indexed = true,
+								  .nargs = 1,
+								  .argtypes = {TIDOID}};
+	bool isnull;
+	Datum tid;
+
+	(void) spi_run(&insert, &name, NULL);
+	tid = spi_value(0, 1, &isnull);
+	(void) spi_run(&remove, &tid, NULL);
 }
 
 /*
@@ -93,6 +106,7 @@ schedule_privileges(Datum name, Oid role, uint32 missing)
 	static SpiStatement look = {.sql = "SELECT queue_id FROM jobq_internal.schedule"
 									   " WHERE name = $1",
 								.result = SPI_OK_SELECT,
+								.indexed = true,
 								.nargs = 1,
 								.argtypes = {TEXTOID}};
 	bool isnull;
@@ -132,7 +146,7 @@ lock_if_managed(Datum name, Oid role)
 {
 	if (!manages(name, role))
 		return false;
-	schedule_lock(DatumGetTextPP(name));
+	schedule_lock(name);
 	return manages(name, role); /* the name may belong to another schedule by now */
 }
 
@@ -148,11 +162,13 @@ jobq_unschedule(PG_FUNCTION_ARGS)
 {
 	static SpiStatement forget = {.sql = "DELETE FROM jobq_internal.schedule WHERE name = $1",
 								  .result = SPI_OK_DELETE,
+								  .indexed = true,
 								  .nargs = 1,
 								  .argtypes = {TEXTOID}};
 	static SpiStatement forget_runs = {.sql = "DELETE FROM jobq_internal.schedule_run"
 											  " WHERE schedule = $1",
 									   .result = SPI_OK_DELETE,
+									   .indexed = true,
 									   .nargs = 1,
 									   .argtypes = {TEXTOID}};
 	DbSlot *db = call_check("unschedule", CALL_WRITES);
@@ -201,6 +217,7 @@ begin_change(FunctionCallInfo fcinfo, DbSlot *db, SpiScope *scope, LockedSchedul
 			   " FROM jobq_internal.schedule WHERE name = $1 ORDER BY version DESC LIMIT 1"
 			   " FOR UPDATE",
 		.result = SPI_OK_SELECT,
+		.indexed = true,
 		.nargs = 1,
 		.argtypes = {TEXTOID}};
 	bool isnull;
@@ -226,19 +243,40 @@ begin_change(FunctionCallInfo fcinfo, DbSlot *db, SpiScope *scope, LockedSchedul
 }
 
 /*
- * Records in schedule_run what the current user has done with a schedule, and deletes the oldest
- * row if there are 100. job_id is 0 if there is no job. Needs spi_begin().
+ * Deletes the runs of a schedule beyond the latest 100, after the caller has added some. It stops
+ * after that many, because a search for more would read all dead rows. The caller has locked the
+ * schedule, whose row has this version, and has called spi_begin().
+ */
+void
+schedule_trim_runs(Datum name, int64 version, int added)
+{
+	static SpiStatement trim = {
+		.sql = "WITH old AS (DELETE FROM jobq_internal.schedule_run WHERE ctid = ANY (ARRAY("
+			   "SELECT ctid FROM jobq_internal.schedule_run WHERE schedule = $1"
+			   " ORDER BY instant DESC OFFSET 100 LIMIT $3)) RETURNING job_id)"
+			   " UPDATE jobq_internal.schedule SET has_old_jobs = true"
+			   " WHERE name = $1 AND version = $2 AND NOT has_old_jobs AND EXISTS (SELECT FROM old"
+			   " WHERE (SELECT true FROM jobq_internal.job WHERE id = old.job_id)"
+			   " OR (SELECT true FROM jobq_internal.dead_letter WHERE id = old.job_id))",
+		.result = SPI_OK_UPDATE,
+		.indexed = true,
+		.nargs = 3,
+		.argtypes = {TEXTOID, INT8OID, INT4OID}};
+	Datum values[] = {name, Int64GetDatum(version), Int32GetDatum(added)};
+
+	(void) spi_run(&trim, values, NULL);
+}
+
+/*
+ * Records in schedule_run what the current user has done with a schedule, after the caller has
+ * written the next version of its row. job_id is 0 if there is no job. Needs spi_begin().
  */
 static void
 note_change(const LockedSchedule *s, const SpiScope *scope, TimestampTz now, const char *outcome,
 			int64 job_id)
 {
 	static SpiStatement note = {
-		.sql = "WITH old AS (DELETE FROM jobq_internal.schedule_run WHERE schedule = $1"
-			   " AND instant = ANY (ARRAY("
-			   "SELECT r.instant FROM jobq_internal.schedule_run r WHERE r.schedule = $1"
-			   " ORDER BY r.instant DESC OFFSET 99)))"
-			   " INSERT INTO jobq_internal.schedule_run (schedule, instant, outcome, at, job_id,"
+		.sql = "INSERT INTO jobq_internal.schedule_run (schedule, instant, outcome, at, job_id,"
 			   " detail) VALUES ($1, $2, $3, $2, nullif($4, 0), $5)",
 		.result = SPI_OK_INSERT,
 		.nargs = 5,
@@ -249,6 +287,7 @@ note_change(const LockedSchedule *s, const SpiScope *scope, TimestampTz now, con
 		CStringGetTextDatum(psprintf("%s by %s", job_id == 0 ? outcome : "run", role))};
 
 	(void) spi_run(&note, values, NULL);
+	schedule_trim_runs(s->name, s->version + 1, 1);
 }
 
 /* The unique key of the jobs of the schedule s, if they must not overlap. */
@@ -269,6 +308,7 @@ schedule_overlaps(Datum name, int64 version, int64 *job_id)
 			   " FROM jobq_internal.schedule s WHERE s.name = $1 AND s.version = $2"
 			   " AND s.overlap = 'skip'",
 		.result = SPI_OK_SELECT,
+		.indexed = true,
 		.nargs = 2,
 		.argtypes = {TEXTOID, INT8OID}};
 	Datum values[] = {name, Int64GetDatum(version)};
@@ -307,10 +347,12 @@ schedule_enqueue(Datum name, int64 version, TimestampTz instant, bool jitter)
 			   " 'unique_key', " UNIQUE_KEY ", 'on_conflict', 'error',"
 			   " 'headers', coalesce(nullif(s.options -> 'headers', 'null'), '{}')"
 			   " || jsonb_build_object('schedule', s.name, 'scheduled_at', $3)))"
-			   " FROM jobq_internal.schedule s JOIN jobq_internal.queue q ON q.id = s.queue_id,"
+			   " FROM jobq_internal.schedule s,"
+			   " LATERAL (SELECT name FROM jobq_internal.queue WHERE id = s.queue_id LIMIT 1) q,"
 			   " LATERAL (SELECT coalesce(s.jitter * $4, '0') AS delay) d"
 			   " WHERE s.name = $1 AND s.version = $2",
 		.result = SPI_OK_SELECT,
+		.indexed = true,
 		.nargs = 4,
 		.argtypes = {TEXTOID, INT8OID, TIMESTAMPTZOID, FLOAT8OID}};
 	Datum values[] = {name, Int64GetDatum(version), TimestampTzGetDatum(instant),
@@ -337,6 +379,7 @@ jobq_run_schedule(PG_FUNCTION_ARGS)
 			   " last_error = CASE WHEN $3 THEN last_error END, version = version + 1"
 			   " WHERE name = $1",
 		.result = SPI_OK_UPDATE,
+		.indexed = true,
 		.nargs = 3,
 		.argtypes = {TEXTOID, INT8OID, BOOLOID}};
 	DbSlot *db = call_check("run_schedule", CALL_WRITES);
@@ -380,6 +423,7 @@ enable_schedule(const LockedSchedule *s, const SpiScope *scope, bool enabled, Ti
 			   " last_error = CASE WHEN last_outcome = 'enqueued' THEN NULL ELSE last_error END"
 			   " WHERE name = $1",
 		.result = SPI_OK_UPDATE,
+		.indexed = true,
 		.nargs = 4,
 		.argtypes = {TEXTOID, BOOLOID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
 	TimestampTz now = clock_now();

@@ -34,7 +34,8 @@ extern bool schedule_plan(const CronExpr *expr, pg_tz *tz, TimestampTz now, Time
 extern bool schedule_overlaps(Datum name, int64 version, int64 *job_id);
 extern int64 schedule_enqueue(Datum name, int64 version, TimestampTz instant, bool jitter);
 
-extern void schedule_lock(const text *name);
+extern void schedule_trim_runs(Datum name, int64 version, int added);
+extern void schedule_lock(Datum name);
 extern void schedule_cron_args(FunctionCallInfo fcinfo, int cron_arg, int timezone_arg,
 							   CronExpr *expr, pg_tz **tz);
 extern uint32 schedule_privileges(Datum name, Oid role, uint32 missing);

@@ -404,6 +404,8 @@ scheduler_due(DbSlot *db, bool set_back)
 {
 	TimestampTz due = DT_NOEND;
 
+	if (set_back)
+		shmem_set_replanned(db, 0);
 	SpinLockAcquire(&db->mutex);
 	if (OidIsValid(db->db_oid) && db->scheduler_pid == 0)
 	{

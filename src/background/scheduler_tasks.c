@@ -167,6 +167,7 @@ watch_clock(TaskRun *task)
 	task->db->next_rescan = DT_NOBEGIN;
 	SpinLockRelease(&task->db->mutex);
 	task_run_all(task);
+	shmem_tell_scheduler(task->db, TASK_FIRE_SCHEDULES, DT_NOBEGIN);
 }
 
 /* Returns when a task runs next. */

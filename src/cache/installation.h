@@ -13,7 +13,7 @@
 #define HISTORY_RING 32
 
 /* The most indexes that jobq has on a table. */
-#define MAX_INDEXES 6
+#define MAX_INDEXES 7
 
 typedef enum JobqTable
 {

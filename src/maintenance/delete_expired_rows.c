@@ -54,11 +54,12 @@ static Kind windows = {
 /*
  * A statement for a table with the column check_at. until is an expression about a row r: when to
  * look at it again, or null if it is not needed any more. The statement returns a row for each one.
+ * also_set has further assignments for a renewed row t.
  */
-#define DELETE_OR_RENEW(table, until)                                                             \
+#define DELETE_OR_RENEW(table, until, also_set)                                                   \
 	"WITH due AS MATERIALIZED (SELECT r.tid, " until " AS until FROM (SELECT ctid AS tid, *"      \
 	" FROM " table " WHERE check_at <= $1 ORDER BY check_at LIMIT $2 FOR UPDATE SKIP LOCKED) r)," \
-	" renewed AS (UPDATE " table " t SET check_at = due.until FROM due"                           \
+	" renewed AS (UPDATE " table " t SET check_at = due.until" also_set " FROM due"               \
 	" WHERE t.ctid = ANY (ARRAY(SELECT tid FROM due WHERE until IS NOT NULL))"                    \
 	" AND t.ctid = due.tid),"                                                                     \
 	" deleted AS (DELETE FROM " table                                                             \
@@ -87,7 +88,8 @@ static Kind members = {
 				   " ELSE (SELECT least(h.expiry, $1 + interval '720 h')"
 				   " FROM jobq_internal.history h"
 				   " WHERE h.id = up.id AND h.expiry > $1 LIMIT 1) END AS until"
-				   " FROM up OFFSET 0) k WHERE k.until IS NOT NULL LIMIT 1)"),
+				   " FROM up OFFSET 0) k WHERE k.until IS NOT NULL LIMIT 1)",
+				   ""),
 			   .result = SPI_OK_SELECT,
 			   .nargs = 2,
 			   .argtypes = {TIMESTAMPTZOID, INT4OID}},
@@ -97,6 +99,9 @@ static Kind members = {
 /*
  * The hour of a row of a long or prepared transaction begins here. A row also stays as long as a
  * death of its job, which would otherwise count as the end.
+ *
+ * Each schedule keeps up to 100 rows, so those without an error text are checked less often as they
+ * age. A run that died or expired leaves the outcome_bad_run index once a later job has completed.
  */
 static Kind outcomes = {
 	.remove = {.sql = DELETE_OR_RENEW(
@@ -104,10 +109,17 @@ static Kind outcomes = {
 				   "coalesce(CASE r.check_at WHEN '-infinity' THEN $1 + interval '1 h' END,"
 				   " (SELECT greatest(m.check_at, $1) + interval '2 min'"
 				   " FROM jobq_internal.member m WHERE m.job_id = r.job_id LIMIT 1),"
-				   " (SELECT $1 + interval '24 h' FROM jobq_internal.schedule_run s"
-				   " WHERE s.job_id = -r.job_id LIMIT 1),"
+				   " (SELECT $1 + greatest(interval '24 h',"
+				   " CASE WHEN r.error IS NULL THEN ($1 - r.ended) / 2 END)"
+				   " FROM jobq_internal.schedule_run s WHERE s.job_id = -r.job_id LIMIT 1),"
 				   " (SELECT max(o.check_at) FROM jobq_internal.outcome o"
-				   " WHERE o.job_id = r.job_id AND o.state = 'd' AND o.check_at > $1))"),
+				   " WHERE o.job_id = r.job_id AND o.state = 'd' AND o.check_at > $1))",
+				   ", revived = coalesce(t.revived, (SELECT 1 FROM jobq_internal.schedule_run s,"
+				   " LATERAL (SELECT FROM jobq_internal.schedule_run later"
+				   " WHERE later.schedule = s.schedule AND later.instant >= s.instant"
+				   " AND EXISTS (SELECT FROM jobq_internal.outcome o WHERE o.job_id = -later.job_id"
+				   " AND o.state = 'c' AND o.queue_id = t.queue_id OFFSET 0) LIMIT 1) completed"
+				   " WHERE t.state IN ('d', 'e') AND s.job_id = -t.job_id LIMIT 1))"),
 			   .result = SPI_OK_SELECT,
 			   .nargs = 2,
 			   .argtypes = {TIMESTAMPTZOID, INT4OID}},

@@ -26,6 +26,7 @@
 #include "admin/schedules.h"
 #include "base/clock.h"
 #include "base/debug.h"
+#include "base/limits.h"
 #include "base/minmax.h"
 #include "base/subtransaction.h"
 #include "base/utf8.h"
@@ -38,9 +39,10 @@
 #define FIRE_JOBS 1000     /* jobs in one transaction */
 #define BUSY_FIRST (20 * 1000)
 #define BUSY_LONGEST USECS_PER_SEC
+#define REPLAN_INTERVAL USECS_PER_HOUR
 #define MAX_ERROR 1000 /* an error message is cut to so many bytes */
 
-/* The statements below contain these numbers. */
+/* The statements below and schedule_trim_runs() contain these numbers. */
 StaticAssertDecl(SCHEDULE_RUNS_KEPT == 100 && FIRE_SCHEDULES == 100,
 				 "statements of fire_schedules.c and their limits");
 
@@ -67,29 +69,25 @@ typedef struct Due
 	bool has_following;
 	TimestampTz following; /* the next time after this run */
 	const char *outcome;   /* of the last time in schedule_run */
+	bool has_missed;       /* this run has recorded a missed time */
 	int njobs;             /* number of jobs enqueued */
 	int nruns;             /* number of new rows in schedule_run */
 } Due;
 
-static bool all_replanned = false; /* this process has called replan_all() */
-static int64 locked_pause = 0;     /* before locked schedules are tried again */
-/*
- * No schedule has an earlier next time, unless a commit has announced one. The index entries of
- * earlier times are dead.
- */
-static TimestampTz searched = DT_NOBEGIN;
-
-/*
- * Begins a scope whose statements use the indexes. The table is small, so the planner would read
- * all of it, together with every dead version of its rows that an old snapshot protects.
- */
-static void
-begin_statements(SpiScope *scope)
+/* A position in the schedule_due index. */
+typedef struct Position
 {
-	spi_begin(scope);
-	(void) set_config_option("enable_seqscan", "off", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE,
-							 true, 0, false);
-}
+	TimestampTz next_run;
+	char name[JOBQ_MAX_NAME + 1];
+} Position;
+
+static bool has_run = false;   /* in this process */
+static int64 locked_pause = 0; /* before locked schedules are tried again */
+/*
+ * No schedule comes before this position, unless a commit has announced one. The earlier index
+ * entries are dead. The name matters when many schedules are due at the same time.
+ */
+static Position searched = {.next_run = DT_NOBEGIN};
 
 /*
  * Returns DT_NOBEGIN until the task has run once in this process, because the clock or the time
@@ -98,7 +96,7 @@ begin_statements(SpiScope *scope)
 static TimestampTz
 due(TaskRun *task)
 {
-	return all_replanned ? DT_NOEND : DT_NOBEGIN;
+	return has_run ? DT_NOEND : DT_NOBEGIN;
 }
 
 /*
@@ -175,19 +173,14 @@ set_next_run(Due *d, const char *error)
 			"UPDATE jobq_internal.schedule SET next_run = $2, last_run = $3,"
 			" last_job = coalesce($4, last_job), last_outcome = coalesce($5, last_outcome),"
 			" last_error = CASE WHEN $5 = 'enqueued' THEN NULL ELSE coalesce($6, last_error) END,"
+			" has_missed = $9 OR has_missed AND NOT EXISTS (SELECT FROM jobq_internal.outcome o"
+			" WHERE last_outcome = 'enqueued' AND o.job_id = -last_job AND o.state = 'c' OFFSET 0),"
 			" finished = $2 IS NULL AND $7, version = $8 + 1 WHERE name = $1 AND version = $8",
 		.result = SPI_OK_UPDATE,
-		.nargs = 8,
+		.indexed = true,
+		.nargs = 9,
 		.argtypes = {TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID, INT8OID, TEXTOID, TEXTOID, BOOLOID,
-					 INT8OID}};
-	static SpiStatement trim = {.sql =
-									"DELETE FROM jobq_internal.schedule_run"
-									" WHERE schedule = $1 AND instant = ANY (ARRAY(SELECT r.instant"
-									" FROM jobq_internal.schedule_run r WHERE r.schedule = $1"
-									" ORDER BY r.instant DESC OFFSET 100 LIMIT $2))",
-								.result = SPI_OK_DELETE,
-								.nargs = 2,
-								.argtypes = {TEXTOID, INT4OID}};
+					 INT8OID, BOOLOID}};
 	Datum values[] = {PointerGetDatum(d->name),
 					  TimestampTzGetDatum(d->following),
 					  TimestampTzGetDatum(d->instant),
@@ -195,7 +188,8 @@ set_next_run(Due *d, const char *error)
 					  d->outcome ? CStringGetTextDatum(d->outcome) : (Datum) 0,
 					  error ? CStringGetTextDatum(error) : (Datum) 0,
 					  BoolGetDatum(d->planned),
-					  Int64GetDatum(d->version)};
+					  Int64GetDatum(d->version),
+					  BoolGetDatum(d->has_missed)};
 	char nulls[] = {' ',
 					d->has_following ? ' ' : 'n',
 					' ',
@@ -203,12 +197,11 @@ set_next_run(Due *d, const char *error)
 					d->outcome ? ' ' : 'n',
 					error ? ' ' : 'n',
 					' ',
+					' ',
 					' '};
 
 	(void) spi_run(&move, values, nulls);
-	/* Each new row makes one old row superfluous. A search for more would read all dead rows. */
-	values[1] = Int32GetDatum(d->nruns);
-	(void) spi_run(&trim, values, NULL);
+	schedule_trim_runs(values[0], d->version + 1, d->nruns);
 }
 
 /*
@@ -221,6 +214,7 @@ fire_instant(Due *d, TimestampTz instant)
 	static SpiStatement look = {
 		.sql = "SELECT FROM jobq_internal.schedule_run WHERE schedule = $1 AND instant = $2",
 		.result = SPI_OK_SELECT,
+		.indexed = true,
 		.nargs = 2,
 		.argtypes = {TEXTOID, TIMESTAMPTZOID}};
 	Datum values[] = {PointerGetDatum(d->name), TimestampTzGetDatum(instant)};
@@ -247,6 +241,7 @@ fire_instant(Due *d, TimestampTz instant)
 static void
 note_missed(Due *d, TimestampTz latest)
 {
+	d->has_missed = true;
 	note_run(d, latest, "missed", 0,
 			 latest == d->next_run
 				 ? NULL
@@ -300,7 +295,7 @@ fire(void *arg)
 
 	schedule_check_owner(d->owner, d->queue_id);
 	first = first_to_fire(d, &expr, instants, n);
-	begin_statements(&scope);
+	spi_begin(&scope);
 	if (first > 0)
 		note_missed(d, instants[first - 1]);
 	for (int i = first; i < n; i++)
@@ -336,7 +331,7 @@ note_failure(Due *d, ErrorData *error)
 									 : errdetail("The schedule is broken, and has no next time."),
 						  errhint("The view jobq.schedule_runs shows its latest runs."
 								  " Call jobq.schedule() to change its settings.")));
-	begin_statements(&scope);
+	spi_begin(&scope);
 	note_run(d, d->instant, "failed", 0, text);
 	set_next_run(d, text);
 	spi_end(&scope);
@@ -360,25 +355,33 @@ replan(void *arg)
 /*
  * Sets the next time of each schedule that waits longer than it should, because the clock was set
  * back or the rules of its time zone have changed. Does the same for a schedule without a next
- * time, whose time zone may have been unknown before.
+ * time, whose time zone may have been unknown before. Without `all`, checks only the latter.
  */
 static void
-replan_all(void)
+replan_schedules(bool all)
 {
-	static SpiStatement find = {.sql = "SELECT " COLUMNS " FROM jobq_internal.schedule"
-									   " WHERE enabled AND NOT finished",
-								.result = SPI_OK_SELECT};
+	static SpiStatement find_all = {.sql = "SELECT " COLUMNS " FROM jobq_internal.schedule"
+										   " WHERE enabled AND NOT finished",
+									.result = SPI_OK_SELECT};
+	static SpiStatement find_broken = {
+		.sql = "SELECT " COLUMNS " FROM jobq_internal.schedule"
+			   " WHERE enabled AND NOT paused AND NOT finished AND next_run IS NULL",
+		.result = SPI_OK_SELECT,
+		.indexed = true};
 	static SpiStatement move = {
 		.sql = "UPDATE jobq_internal.schedule SET next_run = $3, version = version + 1,"
+			   " has_old_jobs = has_old_jobs OR (last_run > $4) IS TRUE,"
 			   " last_run = CASE WHEN last_run <= $4 THEN last_run END WHERE name = $1"
 			   " AND version = (SELECT s.version FROM jobq_internal.schedule s WHERE s.name = $1"
 			   " AND s.version = $2 FOR UPDATE SKIP LOCKED)",
 		.result = SPI_OK_UPDATE,
+		.indexed = true,
 		.nargs = 4,
 		.argtypes = {TEXTOID, INT8OID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
 	static SpiStatement forget = {
 		.sql = "DELETE FROM jobq_internal.schedule_run WHERE schedule = $1 AND instant > $2",
 		.result = SPI_OK_DELETE,
+		.indexed = true,
 		.nargs = 2,
 		.argtypes = {TEXTOID, TIMESTAMPTZOID}};
 	MemoryContext context = CurrentMemoryContext;
@@ -387,7 +390,7 @@ replan_all(void)
 	int n;
 
 	spi_begin(&scope);
-	n = (int) spi_run(&find, NULL, NULL);
+	n = (int) spi_run(all ? &find_all : &find_broken, NULL, NULL);
 	rows = read_rows(n, context);
 	spi_end(&scope);
 	for (int i = 0; i < n; i++)
@@ -402,7 +405,7 @@ replan_all(void)
 			(d->has_next && d->next_run <= d->following))
 			continue;
 		values[2] = TimestampTzGetDatum(d->following);
-		begin_statements(&scope);
+		spi_begin(&scope);
 		/* Forget the times that were processed while the clock was wrong: they come again. */
 		if (spi_run(&move, values, NULL) > 0 && d->last_run > limit)
 		{
@@ -414,37 +417,37 @@ replan_all(void)
 }
 
 /*
- * Processes schedules that are due, and sets *fired if there were any. No schedule has a next time
- * before `from`. Sets *first to the earliest next time that is left, and returns when the task must
- * run again.
+ * Processes the due schedules from *from on, and sets *fired if there were any. Advances *from to
+ * the first schedule that is left, and returns when the task must run again.
  */
 static TimestampTz
-fire_due(TimestampTz from, bool *fired, TimestampTz *first)
+fire_due(Position *from, bool *fired)
 {
-	static SpiStatement find = {.sql = "SELECT " COLUMNS
-									   " FROM jobq_internal.schedule WHERE next_run >= $1"
-									   " AND next_run <= $2"
+	static SpiStatement find = {.sql = "SELECT " COLUMNS " FROM jobq_internal.schedule"
+									   " WHERE (next_run, name) >= ($1, $2) AND next_run <= $3"
 									   " ORDER BY next_run, name LIMIT 100 FOR UPDATE SKIP LOCKED",
 								.result = SPI_OK_SELECT,
+								.indexed = true,
+								.nargs = 3,
+								.argtypes = {TIMESTAMPTZOID, TEXTOID, TIMESTAMPTZOID}};
+	static SpiStatement next = {.sql =
+									"SELECT next_run, name FROM jobq_internal.schedule"
+									" WHERE (next_run, name) >= ($1, $2) AND next_run IS NOT NULL"
+									" ORDER BY next_run, name LIMIT 1",
+								.result = SPI_OK_SELECT,
+								.indexed = true,
 								.nargs = 2,
-								.argtypes = {TIMESTAMPTZOID, TIMESTAMPTZOID}};
-	static SpiStatement next = {
-		.sql = "SELECT next_run FROM jobq_internal.schedule WHERE next_run >= $1"
-			   " ORDER BY next_run LIMIT 1",
-		.result = SPI_OK_SELECT,
-		.nargs = 1,
-		.argtypes = {TIMESTAMPTZOID}};
+								.argtypes = {TIMESTAMPTZOID, TEXTOID}};
 	MemoryContext context = CurrentMemoryContext;
 	TimestampTz now = clock_now();
-	Datum values[] = {TimestampTzGetDatum(from), TimestampTzGetDatum(now)};
+	Datum values[] = {TimestampTzGetDatum(from->next_run), CStringGetTextDatum(from->name),
+					  TimestampTzGetDatum(now)};
 	SpiScope scope;
 	Due *rows;
-	bool isnull;
-	TimestampTz at = DT_NOEND;
 	int njobs = 0;
 	int n;
 
-	begin_statements(&scope);
+	spi_begin(&scope);
 	n = (int) spi_run(&find, values, NULL);
 	rows = read_rows(n, context);
 	spi_end(&scope);
@@ -459,47 +462,68 @@ fire_due(TimestampTz from, bool *fired, TimestampTz *first)
 		njobs += rows[i].njobs;
 	}
 	*fired = n > 0;
-	begin_statements(&scope);
+	spi_begin(&scope);
+	*from = (Position){.next_run = DT_NOEND};
 	if (spi_run(&next, values, NULL) > 0)
-		at = DatumGetTimestampTz(spi_value(0, 1, &isnull));
+	{
+		from->next_run = spi_number(0, 1);
+		strlcpy(from->name, spi_text(0, 2), sizeof(from->name));
+	}
 	spi_end(&scope);
-	*first = at;
 	/* Other transactions have locked all schedules that are due. */
-	if (n == 0 && at <= now)
+	if (n == 0 && from->next_run <= now)
 	{
 		locked_pause = locked_pause == 0 ? BUSY_FIRST : Min(locked_pause * 2, BUSY_LONGEST);
 		return now + locked_pause;
 	}
 	locked_pause = 0;
-	return at;
+	return from->next_run;
+}
+
+/*
+ * Returns true if a new scheduler process can trust the next times of the schedules. An idle
+ * scheduler exits and restarts often, and must not read all schedules each time.
+ */
+static bool
+recently_replanned(DbSlot *db)
+{
+	TimestampTz now = clock_now();
+	TimestampTz at;
+
+	SpinLockAcquire(&db->mutex);
+	at = db->replanned_at;
+	SpinLockRelease(&db->mutex);
+	return at > db->adopted_at && at > now - REPLAN_INTERVAL && at <= now;
 }
 
 /*
  * Processes the schedules that are due. After a start, and when a commit requests an immediate run,
- * also checks the next times of all schedules.
+ * also checks their next times.
  */
 static void
 run(TaskRun *task)
 {
-	TimestampTz from = Min(searched, task->announced);
-	TimestampTz first;
+	bool replan_all =
+		TIMESTAMP_IS_NOBEGIN(task->announced) || (!has_run && !recently_replanned(task->db));
+	Position from = searched;
 	bool fired;
 
 	if (!task_begin(task))
 		return;
-	if (!all_replanned || TIMESTAMP_IS_NOBEGIN(task->announced))
-	{
-		replan_all();
-		from = DT_NOBEGIN;
-	}
-	task->next = fire_due(from, &fired, &first);
+	if (task->announced <= from.next_run)
+		from = (Position){.next_run = task->announced};
+	if (replan_all || !has_run)
+		replan_schedules(replan_all);
+	task->next = fire_due(&from, &fired);
 	if (fired)
 		(void) set_config_option("synchronous_commit", "local", PGC_USERSET, PGC_S_SESSION,
 								 GUC_ACTION_LOCAL, true, 0, false);
 	DEBUG_POINT("schedule-fired");
 	task_end(task);
-	all_replanned = true;
-	searched = first;
+	has_run = true;
+	searched = from;
+	if (replan_all)
+		shmem_set_replanned(task->db, clock_now());
 }
 
 const SchedulerTask fire_schedules = {.name = "fire schedules", .run = run, .due = due};

@@ -117,13 +117,14 @@ task_put_back(TaskRun *task)
 
 /*
  * Makes every task run once, after a change that commits do not announce to the scheduler.
- * Recounting the jobs is left out, as the counters do not depend on it.
+ * Recounting the jobs is left out, as the counters do not depend on it. So is firing schedules,
+ * which would read all of them.
  */
 void
 task_run_all(TaskRun *task)
 {
 	for (int i = 0; i < NUM_TASKS; i++)
-		if (i != TASK_RECOUNT_JOBS)
+		if (i != TASK_RECOUNT_JOBS && i != TASK_FIRE_SCHEDULES)
 			shmem_tell_scheduler(task->db, i, DT_NOBEGIN);
 }
 

@@ -40,6 +40,7 @@ typedef struct Owner
 {
 	char *role;
 	int32 queue_id;
+	bytea *stored; /* the role, as the schedule_queue index has it */
 } Owner;
 
 static bool
@@ -51,49 +52,74 @@ check_owner(void *arg)
 	return true;
 }
 
+/* Reports up to `limit` schedules of an owner that has failed its check. Returns how many. */
+static int
+explain_owner(ReasonList *list, const Owner *owner, const ErrorData *error, int limit)
+{
+	static SpiStatement find = {
+		.sql = "SELECT name FROM (SELECT name, next_run FROM jobq_internal.schedule"
+			   " WHERE queue_id = $1 AND owner::bytea = $2 OFFSET 0) s"
+			   " WHERE next_run IS NOT NULL ORDER BY name LIMIT $3",
+		.result = SPI_OK_SELECT,
+		.indexed = true,
+		.nargs = 3,
+		.argtypes = {INT4OID, BYTEAOID, INT4OID}};
+	MemoryContext context = CurrentMemoryContext;
+	Datum values[] = {Int32GetDatum(owner->queue_id), PointerGetDatum(owner->stored),
+					  Int32GetDatum(limit)};
+	int n = (int) spi_run(&find, values, NULL);
+	QueueInfo *queue = queue_by_id(owner->queue_id);
+
+	MemoryContextSwitchTo(context);
+	for (int i = 0; queue && i < n; i++)
+	{
+		char *name = spi_text(i, 1);
+
+		reason_add(list, "unusable_schedule", "Schedule \"%s\" cannot enqueue its jobs: %s. %s",
+				   name, error->message, error->hint);
+		list->reasons[list->n - 1].queue = queue->name;
+		list->reasons[list->n - 1].key = name;
+	}
+	return n;
+}
+
 /* Finds the schedules whose next run will fail, because their roles are gone or may not enqueue. */
 static void
 explain_owners(ReasonList *list, Datum queue_ids, MemoryContext context)
 {
+	/* Skips through the index, reading one entry for each owner in a queue. */
 	static SpiStatement find = {
-		.sql = "SELECT s.owner::text, s.queue_id::bigint, s.name FROM jobq_internal.schedule s"
-			   " WHERE s.queue_id = ANY ($1) AND s.next_run IS NOT NULL ORDER BY 2, 1, 3",
+		.sql = "WITH RECURSIVE o (queue_id, stored, role) AS ("
+			   "SELECT unnest($1), bytea '', NULL::text UNION ALL SELECT s.* FROM o, LATERAL ("
+			   "SELECT queue_id, owner::bytea, owner::text FROM jobq_internal.schedule"
+			   " WHERE queue_id = o.queue_id AND owner::bytea > o.stored ORDER BY 2 LIMIT 1) s)"
+			   " SELECT role, queue_id::bigint, stored FROM o WHERE role IS NOT NULL ORDER BY 2, 1",
 		.result = SPI_OK_SELECT,
+		.indexed = true,
 		.nargs = 1,
 		.argtypes = {INT4ARRAYOID}};
 	uint64 n = spi_run(&find, &queue_ids, NULL);
 	int limit = list->n + MAX_UNUSABLE;
 	int32 reported = 0;
-	ErrorData *error = NULL;
 	Owner *owners;
-	char **names;
+	bool isnull;
 
 	/* The check can run statements of its own, so all rows are read before. */
 	MemoryContextSwitchTo(context);
 	owners = palloc((n + 1) * sizeof(Owner));
-	names = palloc((n + 1) * sizeof(char *));
+	for (uint64 i = 0; i < n; i++)
+		owners[i] = (Owner){spi_text(i, 1), (int32) spi_number(i, 2),
+							DatumGetByteaPCopy(spi_value(i, 3, &isnull))};
 	for (uint64 i = 0; i < n; i++)
 	{
-		owners[i] = (Owner){spi_text(i, 1), (int32) spi_number(i, 2)};
-		names[i] = spi_text(i, 3);
-	}
-	for (uint64 i = 0; i < n; i++)
-	{
-		QueueInfo *queue = queue_by_id(owners[i].queue_id);
+		ErrorData *error;
 
 		CHECK_FOR_INTERRUPTS();
 		if (list->n >= limit && owners[i].queue_id == reported)
 			continue;
-		if (i == 0 || owners[i].queue_id != owners[i - 1].queue_id ||
-			strcmp(owners[i].role, owners[i - 1].role) != 0)
-			error = subtransaction_try(check_owner, &owners[i]);
-		if (error == NULL || queue == NULL)
-			continue;
-		reason_add(list, "unusable_schedule", "Schedule \"%s\" cannot enqueue its jobs: %s. %s",
-				   names[i], error->message, error->hint);
-		list->reasons[list->n - 1].queue = queue->name;
-		list->reasons[list->n - 1].key = names[i];
-		reported = queue->id;
+		error = subtransaction_try(check_owner, &owners[i]);
+		if (error && explain_owner(list, &owners[i], error, Max(limit - list->n, 1)) > 0)
+			reported = owners[i].queue_id;
 	}
 }
 
@@ -197,15 +223,15 @@ void
 explain_schedules(ReasonList *list, Datum queue_ids, MemoryContext context)
 {
 	static SpiStatement find = {
-		.sql = "SELECT q.name, s.name, s.kind, s.since, left(s.detail, 1000), s.job_id,"
+		.sql = "SELECT s.queue, s.name, s.kind, s.since, left(s.detail, 1000), s.job_id,"
 			   " (SELECT d.id FROM jobq_internal.dead_letter d WHERE d.id = s.job_id"
 			   " AND NOT d.outdated),"
 			   " (SELECT j.id FROM jobq_internal.job j WHERE j.id = s.last_job)"
-			   " FROM jobq_internal.schedule_problem s JOIN jobq_internal.queue q"
-			   " ON q.id = s.queue_id WHERE s.queue_id = ANY ($1)"
+			   " FROM jobq_internal.schedule_problem s WHERE s.queue_id = ANY ($1)"
 		/* In the order of the alphabet, the worst kinds come first. */
 		EACH_QUEUE_FIRST("s.queue_id", "s.kind, s.since") " LIMIT " LISTED,
 		.result = SPI_OK_SELECT,
+		.indexed = true,
 		.nargs = 1,
 		.argtypes = {INT4ARRAYOID}};
 	int first = list->n;

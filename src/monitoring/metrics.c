@@ -269,12 +269,15 @@ read_horizon(double *values)
 		.sql = "SELECT greatest(extract(epoch FROM clock_timestamp() - min(h.since)), 0)::float8,"
 			   " max(h.age)::float8,"
 			   " EXISTS (SELECT FROM jobq_internal.handlers_stopped),"
-			   " (SELECT mxid_age(datminmxid) FROM pg_database WHERE oid = $1),"
-			   " (SELECT count(*) FROM jobq_internal.schedule_problem WHERE kind <> 'paused')"
+			   " (SELECT mxid_age(datminmxid) FROM pg_database WHERE oid = $1)"
 			   " FROM jobq_internal.horizon h",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {OIDOID}};
+	static SpiStatement behind = {
+		.sql = "SELECT count(*) FROM jobq_internal.schedule_problem WHERE kind <> 'paused'",
+		.result = SPI_OK_SELECT,
+		.indexed = true};
 	Datum db_oid = ObjectIdGetDatum(MyDatabaseId);
 	SpiScope scope;
 	bool isnull;
@@ -288,7 +291,8 @@ read_horizon(double *values)
 	values[DB_HORIZON_TRANSACTIONS] = isnull ? 0 : DatumGetFloat8(datum);
 	values[DB_STOPPED] = DatumGetBool(spi_value(0, 3, &isnull));
 	values[DB_MULTIXACT_AGE] = DatumGetInt32(spi_value(0, 4, &isnull));
-	values[DB_SCHEDULES_BEHIND] = (double) DatumGetInt64(spi_value(0, 5, &isnull));
+	(void) spi_run(&behind, NULL, NULL);
+	values[DB_SCHEDULES_BEHIND] = (double) spi_number(0, 1);
 	spi_end(&scope);
 }
 

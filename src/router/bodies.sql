@@ -337,7 +337,7 @@ BEGIN
 	due := jobq_router.schedule(p, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14,
 		$15, $16, $17, $18);
 	IF old <> p AND jobq_router.has_schedule(old, $1) THEN
-		IF EXISTS (SELECT FROM jobq_router.schedules(old) s WHERE s.name = $1 AND s.paused) THEN
+		IF jobq_router.is_paused_schedule(old, $1) THEN
 			PERFORM jobq_router.pause_schedule(p, $1);
 			due := NULL;
 		END IF;

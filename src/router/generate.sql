@@ -320,6 +320,7 @@ SELECT format(E'CREATE VIEW @extschema@.%1$I AS\nSELECT %2$s FROM jobq_router.%1
 			ELSE 'min(v.%1$I) AS %1$I' END, v.column), ', ' ORDER BY n)
 		ELSE 'DISTINCT v.*' END,
 	CASE name WHEN 'queues' THEN ' GROUP BY v.queue'
+		WHEN 'schedules' THEN ' ORDER BY v.name'
 		WHEN 'status' THEN ' GROUP BY v.queue ORDER BY v.queue'
 		WHEN 'workers' THEN ' GROUP BY v.worker, v.queue' ELSE '' END)
 FROM v GROUP BY name ORDER BY name;

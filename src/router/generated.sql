@@ -1236,7 +1236,7 @@ BEGIN
 	due := jobq_router.schedule(p, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14,
 		$15, $16, $17, $18);
 	IF old <> p AND jobq_router.has_schedule(old, $1) THEN
-		IF EXISTS (SELECT FROM jobq_router.schedules(old) s WHERE s.name = $1 AND s.paused) THEN
+		IF jobq_router.is_paused_schedule(old, $1) THEN
 			PERFORM jobq_router.pause_schedule(p, $1);
 			due := NULL;
 		END IF;
@@ -1501,10 +1501,10 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_router.schedule_runs(at int) RETURNS TABLE (schedule text, scheduled_at timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text, job_state text, job_error text)
+CREATE FUNCTION jobq_router.schedule_runs(at int) RETURNS TABLE (schedule text, scheduled_at timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text, job_state text, job_error text, queue text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.schedule, v.scheduled_at, v.outcome, v.job_id, v.at, v.detail, v.job_state, v.job_error FROM jobq.schedule_runs v; $$;
-CREATE FUNCTION jobq_router.schedule_runs() RETURNS TABLE (schedule text, scheduled_at timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text, job_state text, job_error text)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.schedule, v.scheduled_at, v.outcome, v.job_id, v.at, v.detail, v.job_state, v.job_error, v.queue FROM jobq.schedule_runs v; $$;
+CREATE FUNCTION jobq_router.schedule_runs() RETURNS TABLE (schedule text, scheduled_at timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text, job_state text, job_error text, queue text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -1609,7 +1609,7 @@ CREATE VIEW @extschema@.schedule_runs AS
 SELECT DISTINCT v.* FROM jobq_router.schedule_runs() v;
 GRANT SELECT ON @extschema@.schedule_runs TO PUBLIC;
 CREATE VIEW @extschema@.schedules AS
-SELECT DISTINCT v.* FROM jobq_router.schedules() v;
+SELECT DISTINCT v.* FROM jobq_router.schedules() v ORDER BY v.name;
 GRANT SELECT ON @extschema@.schedules TO PUBLIC;
 CREATE VIEW @extschema@.status AS
 SELECT v.queue, (array_agg(v.condition ORDER BY array_position(ARRAY(SELECT p.kind FROM @extschema@.problems() p ORDER BY array_position('{critical,warning,notice}', p.severity), p.kind), v.condition), v.condition = 'ok'))[1] AS condition, sum(v.ready)::bigint AS ready, sum(v.active)::bigint AS active, sum(v.dead)::bigint AS dead, max(v.oldest_ready_age) AS oldest_ready_age, max(v.workers) AS workers FROM jobq_router.status() v GROUP BY v.queue ORDER BY v.queue;

@@ -188,6 +188,13 @@ AS $$ CLUSTER 'jobq'; RUN ON $1;
 	SELECT EXISTS (SELECT FROM jobq.schedules s WHERE s.name OPERATOR(pg_catalog.=) $2);
 $$;
 
+CREATE FUNCTION jobq_router.is_paused_schedule(at int, schedule text) RETURNS boolean
+	LANGUAGE plproxy
+AS $$ CLUSTER 'jobq'; RUN ON $1;
+	SELECT EXISTS (SELECT FROM jobq.schedules s
+		WHERE s.name OPERATOR(pg_catalog.=) $2 AND s.paused);
+$$;
+
 -- The shard that has a schedule. If none has, one that the role may ask. Fails if one does not
 -- answer and may have it.
 CREATE FUNCTION jobq_router.of_schedule(schedule text) RETURNS int

@@ -472,6 +472,7 @@ db_slot_reset(DbSlot *db, Oid db_oid, Oid ext_oid)
 	db->rescan_activity = db->activity;
 	db->next_rescan = DT_NOBEGIN;
 	db->adopted_at = 0;
+	db->replanned_at = 0;
 	db->totals_since = GetCurrentTimestamp();
 	db->last_damage = 0;
 	db->watched_without_slot = false;
@@ -688,4 +689,16 @@ shmem_done_known(Oid db_oid, int64 job_id, int64 token, int32 *queue_id)
 	*queue_id = jobq_shared->done[i].queue_id;
 	SpinLockRelease(mutex);
 	return known;
+}
+
+/*
+ * Records when the scheduler checked the next times of all schedules. Pass 0 after a clock change,
+ * so that the next scheduler process checks them again.
+ */
+void
+shmem_set_replanned(DbSlot *db, TimestampTz at)
+{
+	SpinLockAcquire(&db->mutex);
+	db->replanned_at = at;
+	SpinLockRelease(&db->mutex);
 }

@@ -324,8 +324,9 @@ typedef struct DbSlot
 	uint64 rescan_activity;    /* value of activity when the last rescan began */
 	TimestampTz next_rescan;   /* the earliest time for it */
 	TimestampTz totals_since;
-	TimestampTz adopted_at;  /* when the extension was created or adopted; 0: before the start */
-	TimestampTz last_damage; /* when a call last failed because of damaged rows; 0: never */
+	TimestampTz adopted_at;   /* when the extension was created or adopted; 0: before the start */
+	TimestampTz replanned_at; /* see shmem_set_replanned() */
+	TimestampTz last_damage;  /* when a call last failed because of damaged rows; 0: never */
 
 	pg_atomic_uint64 multixacts; /* locks on leases and jobs that another transaction shared */
 
@@ -618,6 +619,7 @@ extern void shmem_queue_free(Oid db_oid, int32 queue_id);
 extern int32 shmem_cursor_alloc(QueueSlot *slot);
 
 extern bool shmem_recount_sees(DbSlot *db, FullTransactionId full);
+extern void shmem_set_replanned(DbSlot *db, TimestampTz at);
 extern void shmem_wake_scheduler(DbSlot *db);
 extern void shmem_tell_scheduler(DbSlot *db, TaskId task, TimestampTz when);
 extern void shmem_wake_launcher(void);

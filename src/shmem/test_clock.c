@@ -71,6 +71,7 @@ test_clock_set(int64 ahead, bool local)
 	}
 	pg_atomic_write_u64(&slot->clock_ahead, (uint64) ahead);
 	pg_atomic_fetch_add_u32(&slot->clock_changes, 1);
+	shmem_set_replanned(slot, 0);
 	/* The scheduler and all waiting sessions must look at the clock again. */
 	for (int i = 0; i < jobq_max_queues; i++)
 		if (jobq_queues[i].db_oid == MyDatabaseId)

@@ -97,11 +97,32 @@ WHERE jobq_internal.may_read(o.queue_id)
 ORDER BY o.job_id, o.state = 'c' DESC, o.ended DESC, o.state = 'd';
 COMMENT ON VIEW jobq_internal.last_outcome IS
 'Internal: the outcome of a scheduled job, even after it leaves the history. state is NULL while a
-dead job is being retried. dismissed means that a user cancelled or deleted the dead job.';
+dead job is being retried. dismissed means that a user cancelled or deleted the dead job, or that a
+later job completed.';
 
-CREATE VIEW jobq.schedules WITH (security_barrier) AS
+-- ORDER BY and LIMIT cannot cross a security barrier. The barrier is therefore in these two views,
+-- and the public views look up jobs above it, only for the rows that a query returns.
+--
+-- nullif() tells the planner that nearly all rows pass, so that it prefers an index to sorting. The
+-- subquery keeps the view from being updatable.
+CREATE VIEW jobq_internal.readable_schedule WITH (security_barrier) AS
+SELECT * FROM (TABLE jobq_internal.schedule) s
+WHERE nullif(jobq_internal.may_read(s.queue_id), false) IS NOT NULL
+ORDER BY s.name;
+COMMENT ON VIEW jobq_internal.readable_schedule IS
+'Internal: the schedules that the current user can read, sorted by name.';
+
+CREATE VIEW jobq_internal.readable_run WITH (security_barrier) AS
+SELECT r.*, s.queue
+FROM jobq_internal.schedule_run r
+	JOIN jobq_internal.schedule s ON s.name = r.schedule
+WHERE jobq_internal.may_read(s.queue_id);
+COMMENT ON VIEW jobq_internal.readable_run IS
+'Internal: the schedule runs that the current user can read.';
+
+CREATE VIEW jobq.schedules AS
 SELECT s.name,
-	q.name AS queue,
+	s.queue,
 	s.cron,
 	s.timezone,
 	CASE WHEN NOT s.enabled THEN 'disabled'
@@ -133,13 +154,14 @@ SELECT s.name,
 	nullif(s.options -> 'headers', 'null') AS headers,
 	s.jitter,
 	(s.options ->> 'cost')::int AS cost
-FROM jobq_internal.schedule s
-	LEFT JOIN jobq_internal.queue q ON q.id = s.queue_id
-WHERE jobq_internal.may_read(s.queue_id);
+FROM jobq_internal.readable_schedule s;
 COMMENT ON VIEW jobq.schedules IS
 'Lists schedules with their next run time and latest outcome. `owner` is the role that defined the
 schedule, and created_at and changed_at record its creation and last update. Other columns not
-described here hold the values passed to schedule().';
+described here hold the values passed to schedule().
+
+Rows are sorted by name. To page through many schedules, use `WHERE name > ... LIMIT n` without an
+`ORDER BY`, which reads only that page.';
 COMMENT ON COLUMN jobq.schedules.state IS
 '- active: Enqueueing jobs.
 - disabled: Paused or not enabled.
@@ -158,16 +180,16 @@ COMMENT ON COLUMN jobq.schedules.last_error IS
 'Why the schedule failed to enqueue a job. Cleared by the next success.';
 COMMENT ON COLUMN jobq.schedules.next_run_at IS 'When the next job will be enqueued.';
 
-CREATE VIEW jobq.schedule_runs WITH (security_barrier) AS
+CREATE VIEW jobq.schedule_runs AS
 SELECT r.schedule, r.instant AS scheduled_at, r.outcome, r.job_id, r.at, r.detail,
 	coalesce((SELECT o.state FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id),
 		(SELECT j.state FROM jobq.job(r.job_id) j)) AS job_state,
-	(SELECT o.error FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id) AS job_error
-FROM jobq_internal.schedule_run r
-	JOIN jobq_internal.schedule s ON s.name = r.schedule
-WHERE jobq_internal.may_read(s.queue_id);
+	(SELECT o.error FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id) AS job_error,
+	r.queue
+FROM jobq_internal.readable_run r;
 COMMENT ON VIEW jobq.schedule_runs IS 'Lists each schedule''s latest 100 runs and their outcomes.';
 COMMENT ON COLUMN jobq.schedule_runs.scheduled_at IS 'When the run was due.';
+COMMENT ON COLUMN jobq.schedule_runs.queue IS 'The schedule''s current queue.';
 COMMENT ON COLUMN jobq.schedule_runs.at IS 'When the run was processed.';
 COMMENT ON COLUMN jobq.schedule_runs.outcome IS
 '- enqueued: A job was enqueued as job_id.
@@ -186,9 +208,27 @@ missed runs. For a manual pause, resume or run, the role that made the call.';
 -- A run that was missed, or whose job has died or expired, counts until a later job has completed.
 -- A run by hand or a redrive makes up for it at once. A later job that was cancelled or deleted
 -- does not. Nor does a dead letter count that a user has cancelled or deleted.
+--
+-- Three indexes supply the schedules that may have a problem, so healthy ones are never read.
 CREATE VIEW jobq_internal.schedule_problem AS
-SELECT s.name, s.queue_id, p.kind, p.since, p.detail, p.job_id, s.last_job
-FROM jobq_internal.schedule s
+SELECT s.name, s.queue_id, coalesce(s.queue, '') AS queue,
+	p.kind, p.since, p.detail, p.job_id, s.last_job
+FROM (
+		SELECT * FROM jobq_internal.schedule WHERE ctid = ANY (ARRAY(
+			SELECT ctid FROM jobq_internal.schedule
+			WHERE paused OR enabled AND (has_missed OR last_outcome <> 'enqueued'
+				OR next_run IS NULL AND NOT finished)
+			UNION ALL
+			SELECT ctid FROM jobq_internal.schedule
+			WHERE next_run < (SELECT jobq.clock() - interval '1 min')
+			UNION ALL
+			SELECT (SELECT s.ctid FROM jobq_internal.schedule s WHERE s.name = (
+				SELECT r.schedule FROM jobq_internal.schedule_run r
+				WHERE r.job_id = -o.job_id LIMIT 1))
+			FROM (
+				SELECT job_id FROM jobq_internal.outcome
+				WHERE job_id < 0 AND state IN ('d', 'e') AND revived IS NULL ORDER BY ended) o))
+		OFFSET 0) s
 	CROSS JOIN LATERAL (
 		SELECT 'paused' AS kind, s.changed AS since, NULL AS detail, NULL::bigint AS job_id
 		WHERE s.paused

@@ -389,6 +389,9 @@ CREATE TABLE jobq_internal.outcome (
 );
 CREATE INDEX outcome_job ON jobq_internal.outcome (job_id);
 CREATE INDEX outcome_check_at ON jobq_internal.outcome (check_at);
+-- Scheduled jobs that died or expired, for the schedule_problem view.
+CREATE INDEX outcome_bad_run ON jobq_internal.outcome (ended)
+	WHERE job_id < 0 AND state IN ('d', 'e') AND revived IS NULL;
 ALTER TABLE jobq_internal.outcome REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.outcome IS
 'Job outcomes, kept for an hour and then for as long as jobq_internal.member or
@@ -402,7 +405,7 @@ redrive. A completion takes precedence, and otherwise the latest row does.
   still treat the job as dead.
 
 A schedule run''s row uses the negated ID, with revived set to 1 if a user cancelled or deleted the
-dead job.';
+dead job, or once the scheduler has seen that a later job of the schedule completed.';
 
 -- Groups. A group has a row in job_group while it has a ticket, which is in ready, delayed,
 -- blocked_group or lease. An idle group has neither. Its jobs wait in group_backlog in the order of
@@ -645,6 +648,9 @@ CREATE INDEX dead_letter_key ON jobq_internal.dead_letter (queue_id, unique_key)
 -- Those that need a person, for problems().
 CREATE INDEX dead_letter_open ON jobq_internal.dead_letter (queue_id, died)
 	WHERE NOT outdated OR reason = 'expired';
+-- For schedule(). The header is hashed because a producer can make it too long for an index.
+CREATE INDEX dead_letter_schedule ON jobq_internal.dead_letter (jsonb_hash(headers -> 'schedule'))
+	WHERE headers -> 'schedule' IS NOT NULL;
 COMMENT ON TABLE jobq_internal.dead_letter IS
 'Dead jobs with their full content and failure reason, kept until they are redriven or deleted or
 keep_dead elapses. started and worker describe the last attempt. token is set if that attempt''s
@@ -862,10 +868,20 @@ CREATE TABLE jobq_internal.schedule (
 	paused           boolean NOT NULL DEFAULT false,
 	jitter           interval,
 	earlier_jobs     bigint[],
+	queue            text COLLATE "C",
+	has_missed       boolean NOT NULL DEFAULT false,
+	has_old_jobs     boolean NOT NULL DEFAULT false,
 	PRIMARY KEY (name, version)
 );
-CREATE INDEX schedule_due ON jobq_internal.schedule (next_run) WHERE next_run IS NOT NULL;
-CREATE INDEX schedule_queue ON jobq_internal.schedule (queue_id);
+CREATE INDEX schedule_due ON jobq_internal.schedule (next_run, name) WHERE next_run IS NOT NULL;
+CREATE INDEX schedule_queue ON jobq_internal.schedule (queue_id, owner bytea_ops);
+-- Every row has a queue. The predicate keeps a lookup by name alone from scanning this index, which
+-- looks as cheap as the primary key while the table is small.
+CREATE INDEX schedule_list ON jobq_internal.schedule (queue, name) WHERE queue IS NOT NULL;
+-- The schedule_problem view repeats this predicate.
+CREATE INDEX schedule_trouble ON jobq_internal.schedule (paused)
+	WHERE paused OR enabled AND (has_missed OR last_outcome <> 'enqueued'
+		OR next_run IS NULL AND NOT finished);
 COMMENT ON TABLE jobq_internal.schedule IS
 'Schedules with their settings and their next and latest run times.
 - next_run: NULL if the schedule is disabled, finished or broken.
@@ -873,7 +889,16 @@ COMMENT ON TABLE jobq_internal.schedule IS
   resume_schedule().
 - earlier_jobs: Jobs that lack the schedule''s unique key, because they were unfinished when overlap
   became skip or the queue changed.
-- options: Additional enqueue() arguments.';
+- options: Additional enqueue() arguments.
+- queue: A copy of the queue''s name, so that the views can filter and sort with one index.
+- has_missed: A run was missed, and the scheduler has not yet seen a later job complete.
+- has_old_jobs: A job was unfinished or dead when its run was deleted from schedule_run.';
+
+CREATE TABLE jobq_internal.schedule_lock (
+	name text COLLATE "C" PRIMARY KEY
+);
+COMMENT ON TABLE jobq_internal.schedule_lock IS
+'Always empty. A transaction locks a schedule name by inserting and deleting it.';
 
 -- Finds out whether a role still owns a schedule (src/admin/role_dependencies.c).
 CREATE INDEX schedule_role ON jobq_internal.schedule (owner);

@@ -15,6 +15,7 @@
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/index.h"
+#include "catalog/pg_type.h"
 #include "executor/executor.h"
 #include "nodes/makefuncs.h"
 #include "storage/lmgr.h"
@@ -218,6 +219,21 @@ store_slot_copy(StoreTable *t, TupleTableSlot *row, int natts)
 	return slot;
 }
 
+/* Returns the "schedule" header of a dead letter, or NULL. */
+static Jsonb *
+schedule_header(TupleTableSlot *dead)
+{
+	bool isnull;
+	Datum datum = slot_datum(dead, Anum_dead_letter_headers, &isnull);
+	Jsonb *headers = isnull ? NULL : DatumGetJsonbP(datum);
+	JsonbValue value;
+
+	if (headers == NULL || !JB_ROOT_IS_OBJECT(headers) ||
+		!getKeyJsonValueFromContainer(&headers->root, "schedule", strlen("schedule"), &value))
+		return NULL;
+	return JsonbValueToJsonb(&value);
+}
+
 /* Returns false if the row does not match the predicate of a partial index. */
 static bool
 index_wants(StoreTable *t, int n, TupleTableSlot *slot)
@@ -231,6 +247,16 @@ index_wants(StoreTable *t, int n, TupleTableSlot *slot)
 	if (t->which == TABLE_DEAD_LETTER && n == INDEX_DEAD_LETTER_OPEN)
 		return !slot_flag(slot, Anum_dead_letter_outdated) ||
 			   strcmp(text_to_cstring(slot_text(slot, Anum_dead_letter_reason)), "expired") == 0;
+	if (t->which == TABLE_DEAD_LETTER && n == INDEX_DEAD_LETTER_SCHEDULE)
+		return schedule_header(slot) != NULL;
+	if (t->which == TABLE_OUTCOME && n == INDEX_OUTCOME_BAD_RUN)
+	{
+		Outcome outcome = store_outcome_read(slot_value(slot, Anum_outcome_state));
+
+		return DatumGetInt64(slot_value(slot, Anum_outcome_job_id)) < 0 &&
+			   (outcome == OUTCOME_DEAD || outcome == OUTCOME_EXPIRED) &&
+			   slot_attisnull(slot, Anum_outcome_revived);
+	}
 	if (t->which == TABLE_JOB && n == INDEX_JOB_EXPIRES)
 		return !slot->tts_isnull[Anum_job_expires - 1];
 	if (t->which == TABLE_STEP && n == INDEX_STEP_QUEUE)
@@ -254,8 +280,11 @@ index_columns(Relation index, TupleTableSlot *slot, Datum *values, bool *isnull)
 
 		if (unlikely(attnum == 0))
 		{
-			/* The only expression in an index is the kind of error of a dead letter. */
-			values[i] = PointerGetDatum(store_error_kind(store_dead_error(slot)));
+			/* Only dead_letter_schedule and dead_letter_error have an expression. */
+			if (index->rd_opcintype[i] == INT4OID)
+				values[i] = DirectFunctionCall1(jsonb_hash, JsonbPGetDatum(schedule_header(slot)));
+			else
+				values[i] = PointerGetDatum(store_error_kind(store_dead_error(slot)));
 			isnull[i] = false;
 			continue;
 		}

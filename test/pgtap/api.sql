@@ -98,7 +98,8 @@ SELECT is_empty($$SELECT relname FROM pg_class
 -- pg_dump
 SELECT results_eq($$SELECT c.relname::text COLLATE "default" FROM pg_class c
 		WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
-			AND c.relkind IN ('r', 'S') AND c.relname NOT IN ('identity', 'handlers_stopped')
+			AND c.relkind IN ('r', 'S')
+			AND c.relname NOT IN ('identity', 'handlers_stopped', 'schedule_lock')
 		ORDER BY 1$$,
 	$$SELECT c.relname::text COLLATE "default"
 		FROM pg_extension e, unnest(e.extconfig) x, pg_class c
