@@ -61,16 +61,24 @@ type ScheduleInfo struct {
 	LastError string `json:"last_error"`
 }
 
-var schedulePage = `SELECT json_agg(` + rowAsJSON("jitter", "timeout", "expires_in") +
-	` ORDER BY name)::text
-	FROM (SELECT * FROM jobq.schedules WHERE name > $1 AND $2 IN ('', queue)
-		ORDER BY name LIMIT $3) v`
+// schedulePage returns the query for one page of a queue's schedules, or of all schedules.
+func schedulePage(queue string) string {
+	filter := "queue = $2"
+	if queue == "" {
+		filter = "$2 = ''"
+	}
+	// The view is sorted by name. An ORDER BY beside the LIMIT could read all schedules.
+	return `SELECT json_agg(` + rowAsJSON("jitter", "timeout", "expires_in") +
+		` ORDER BY name)::text
+		FROM (SELECT * FROM jobq.schedules WHERE name > $1 AND ` + filter + ` LIMIT $3) v`
+}
 
 // ListSchedules iterates over the schedules that your role can read, sorted by name. Pass "" as
 // queue to include all queues. It fetches pages as needed, and stops after the first error.
 func ListSchedules(ctx context.Context, db DB, queue string) iter.Seq2[*ScheduleInfo, error] {
+	query := schedulePage(queue)
 	return paged(func(after string) (page []*ScheduleInfo, next string, err error) {
-		err = db.QueryRow(ctx, schedulePage, after, queue, schedulePageSize).Scan(jsonInto{&page})
+		err = db.QueryRow(ctx, query, after, queue, schedulePageSize).Scan(jsonInto{&page})
 		if len(page) == schedulePageSize {
 			next = page[len(page)-1].Name
 		}

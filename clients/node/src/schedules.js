@@ -6,6 +6,7 @@ const { parse } = require('./json');
 const { refuseUnknown, text, dateOf } = require('./values');
 
 const PAGE_SIZE = 1000;
+// The view is sorted by name. An ORDER BY beside the LIMIT could read all schedules.
 const PAGE = `SELECT to_json(s)::text AS value FROM (
 	SELECT name, queue, cron, timezone, state, paused, missed, overlap, job_name AS "jobName",
 		payload, headers, priority, max_attempts AS "maxAttempts", group_key AS "groupKey", cost,
@@ -15,7 +16,7 @@ const PAGE = `SELECT to_json(s)::text AS value FROM (
 		next_run_at AS "nextRunAt", last_run_at AS "lastRunAt", last_job_id::text AS "lastJobId"
 	FROM jobq.schedules
 	WHERE name > $1::text AND ($2::text IS NULL OR queue = $2::text)
-	ORDER BY name LIMIT ${PAGE_SIZE}) s
+	LIMIT ${PAGE_SIZE}) s
 	ORDER BY s.name`;
 
 function scheduleOf({ value }) {

@@ -79,9 +79,10 @@ def list_schedules(
     """
     values = [] if queue is None else [as_text("queue", queue, "text")]
     in_queue = "" if queue is None else "AND queue = {}"
+    # The view is sorted by name. An ORDER BY beside the LIMIT could read all schedules.
     sql = (
         f"SELECT to_json(s)::text FROM (SELECT {select_list(ScheduleInfo.__annotations__)}"
-        f" FROM jobq.schedules WHERE name > {{}} {in_queue} ORDER BY name LIMIT {PAGE}) s"
+        f" FROM jobq.schedules WHERE name > {{}} {in_queue} LIMIT {PAGE}) s"
         " ORDER BY name"
     )
 
