@@ -232,7 +232,6 @@ FROM jobq._search($1::jsonb ->> 'word') s
 UNION ALL
 (SELECT 'schedule', s.queue, s.name, NULL FROM jobq.schedules s
 WHERE strpos(lower(s.name COLLATE "default"), lower($1::jsonb ->> 'word')) > 0
-ORDER BY s.name
 LIMIT 10)
 UNION ALL
 (SELECT 'name', s.queue, s.key, NULL FROM jobq._job_stats(period => '48 hours') s
@@ -242,30 +241,41 @@ LIMIT 10)
 
 --- schedules read
 -- Each run looks up its job. So the more schedules there are, the fewer runs of each are read.
+-- The plan is generic, so each filter has its own branch. The view is sorted by name, and the row
+-- after the 100th shows that there is another page. Only as a subquery does coalesce() pass the
+-- view's security barrier.
+WITH shown AS NOT MATERIALIZED (
+	SELECT s.name, s.queue, s.cron, s.timezone, s.state, s.next_run_at, s.last_error,
+		s.last_job_error
+	FROM jobq.schedules s
+	WHERE s.name > (SELECT coalesce($1::jsonb ->> 'start_after', ''))
+		AND nullif(strpos(lower(s.name COLLATE "default"),
+			(SELECT lower(coalesce($1::jsonb ->> 'contains', '')))), 0) IS NOT NULL
+)
 SELECT s.name, s.queue, s.cron, s.timezone, s.state, s.next_run_at, r.runs,
 	CASE WHEN s.last_error IS NOT NULL THEN left(s.last_error, 300)
 		WHEN r.runs -> -1 ->> 'job_state' = 'dead'
 			AND current_setting('jobq_web.payloads') = 'shown'
 		THEN left(split_part(s.last_job_error, E'\n', 1), 300) END AS error
 FROM (
-		SELECT s.name, s.queue, s.cron, s.timezone, s.state, s.next_run_at, s.last_error,
-			s.last_job_error, greatest(1, least(10, 200 / count(*) OVER ())) AS share
-		FROM jobq.schedules s
-		WHERE s.name = coalesce($1::jsonb ->> 'name', s.name)
-		ORDER BY s.name
-		LIMIT 1000
+		SELECT s.*, greatest(1, least(10, 200 / count(*) OVER ())) AS share
+		FROM (
+			SELECT * FROM shown s WHERE s.name = $1::jsonb ->> 'name'
+			UNION ALL
+			(SELECT * FROM shown s
+			WHERE $1::jsonb ->> 'queue' IS NOT NULL AND s.queue = $1::jsonb ->> 'queue' LIMIT 101)
+			UNION ALL
+			(SELECT * FROM shown s
+			WHERE coalesce($1::jsonb ->> 'name', $1::jsonb ->> 'queue') IS NULL LIMIT 101)) s
 	) s
 	CROSS JOIN LATERAL (
 		SELECT json_agg(r ORDER BY r.scheduled_at) AS runs
 		FROM (
-			SELECT r.scheduled_at, r.outcome, r.job_id::text AS id,
-				(SELECT j.job_state FROM jobq.schedule_runs j
-					WHERE j.schedule = s.name AND j.scheduled_at = r.scheduled_at) AS job_state
-			FROM (
-				SELECT r.scheduled_at, r.outcome, r.job_id FROM jobq.schedule_runs r
-				WHERE r.schedule = s.name AND r.outcome NOT IN ('paused', 'resumed')
-				ORDER BY r.scheduled_at DESC
-				LIMIT s.share) r) r
+			SELECT r.scheduled_at, r.outcome, r.job_id::text AS id, r.job_state
+			FROM jobq.schedule_runs r
+			WHERE r.schedule = s.name AND r.outcome NOT IN ('paused', 'resumed')
+			ORDER BY r.scheduled_at DESC
+			LIMIT s.share) r
 	) r
 ORDER BY s.name
 

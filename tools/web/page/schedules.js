@@ -2,7 +2,7 @@
 // them.
 
 import { button } from './actions.js';
-import { queueAddress } from './addresses.js';
+import { chooseQueue, only, queueAddress, valuesOf } from './addresses.js';
 import { call } from './api.js';
 import { h } from './dom.js';
 import { scheduleResumed, scheduleRun } from './fixes.js';
@@ -14,6 +14,7 @@ import {
 	crumb,
 	empty,
 	faint,
+	field,
 	jobLink,
 	joined,
 	name,
@@ -25,6 +26,12 @@ import {
 	table,
 	title,
 } from './parts.js';
+import { problemList } from './problems.js';
+
+const PAGE_SIZE = 100; // the schedules statement returns one more row if there is another page
+const MOST_PROBLEMS = 5;
+// The address is #schedules/NAME for one schedule, and #schedules//FILTERS for the list.
+const LIST = 'schedules/';
 
 // For a time at which no job was enqueued: the tone and the words.
 const OUTCOMES = {
@@ -154,17 +161,69 @@ function runTable(runs) {
 	);
 }
 
+function pageLinks(values, nextAfter) {
+	const link = (text, start_after, style) =>
+		h('a', { class: style, href: only(LIST, { ...values, start_after }) }, text);
+	return (
+		(values.start_after || nextAfter) &&
+		h(
+			'footer',
+			null,
+			values.start_after && link('First page', null, 'button'),
+			nextAfter && link('Next', nextAfter, 'button push'),
+		)
+	);
+}
+
+// With several pages, a failing schedule may not be on the current one.
+function problemPanel(data, queue) {
+	const problems = data.problems.filter(
+		p =>
+			p.kind.endsWith('_schedule') &&
+			p.severity !== 'notice' &&
+			p.queue === (queue ?? p.queue),
+	);
+	return (
+		problems.length > 0 &&
+		panel(
+			{
+				heading: 'Needs attention',
+				about: problems.length > MOST_PROBLEMS && `the ${MOST_PROBLEMS} worst`,
+			},
+			problemList(problems.slice(0, MOST_PROBLEMS), data),
+		)
+	);
+}
+
+function noSchedules(chosen, query) {
+	if (query) return empty('search', 'No schedule matches.');
+	return empty(
+		'delayed',
+		chosen ? 'There is no such schedule.' : 'No schedules.',
+		'Create one with ',
+		code("SELECT jobq.schedule('digest', '0 7 * * *', 'mail')"),
+		'.',
+	);
+}
+
 export default {
 	title: 'Schedules',
 	right: 'reads',
-	async load(name) {
-		const [schedules, runs] = await Promise.all([
-			call('schedules', { name }),
+	async load(name, query) {
+		const [{ rows }, runs] = await Promise.all([
+			call('schedules', name ? { name } : valuesOf(query)),
 			name ? call('schedule_runs', { name }) : null,
 		]);
-		return { rows: schedules.rows, runs: runs?.rows };
+		return {
+			rows: rows.slice(0, PAGE_SIZE),
+			nextAfter: rows.length > PAGE_SIZE && rows[PAGE_SIZE - 1].name,
+			runs: runs?.rows,
+		};
 	},
-	draw({ at, rows, runs }, chosen) {
+	draw(data, chosen, query) {
+		const { at, rows, nextAfter, runs, queues } = data;
+		const values = valuesOf(query);
+		const paged = Boolean(nextAfter || values.start_after);
 		const bad = rows.filter(s => s.runs && isBad(s.runs.at(-1)));
 		return [
 			chosen
@@ -173,22 +232,25 @@ export default {
 						at,
 						'Schedules',
 						joined(
-							count(rows.length, 'schedule'),
+							count(rows.length, 'schedule') + (paged ? ' on this page' : ''),
 							bad.length > 0 && `${bad.length} with a bad last run`,
 						),
 					),
+			paged && problemPanel(data, values.queue),
 			h(
 				'section',
 				{ class: 'panel', 'data-key': 'schedules' },
+				!chosen &&
+					chooseQueue(
+						LIST,
+						queues.filter(q => q.reads),
+						values.queue,
+						field('Name contains', { name: 'contains', value: values.contains }),
+					),
 				rows.length > 0
 					? scheduleTable([...new Set([...bad, ...rows])], at)
-					: empty(
-							'delayed',
-							chosen ? 'There is no such schedule.' : 'No schedules.',
-							'Create one with ',
-							code("SELECT jobq.schedule('digest', '0 7 * * *', 'mail')"),
-							'.',
-						),
+					: noSchedules(chosen, query),
+				pageLinks(values, nextAfter),
 			),
 			runs &&
 				rows.length > 0 &&

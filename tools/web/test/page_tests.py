@@ -910,6 +910,24 @@ def test_schedules(web):
     assert web.sql("SELECT state, owner FROM jobq.schedules") == [("active", "postgres")]
 
 
+def test_page_and_search_schedules(web):
+    web.queue("mail")
+    web.queue("reports")
+    web.sql("""SELECT jobq.schedule('user-' || i, '30 2 29 2 *', 'mail')
+               FROM generate_series(100, 202) i""")
+    web.sql("SELECT jobq.schedule('yearly', '30 2 29 2 *', 'reports')")
+    web.sql("UPDATE jobq_internal.schedule SET last_outcome = 'failed' WHERE name = 'yearly'")
+    page = open_page(web, screen="schedules")
+    page.sees("100 schedules on this page")
+    page.sees("Schedule yearly could not enqueue its job")
+    page.driver.find_element("link text", "Next").click()
+    page.sees("4 schedules on this page")
+    page.fill("Name contains", "R-20\n")
+    page.sees("3 schedules")
+    page.show(web.url, "schedules//queue%3Dreports")
+    page.sees("1 schedule")
+
+
 def test_past_runs_of_a_schedule(web):
     web.queue("mail")
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
