@@ -27,6 +27,7 @@
 #include "jobs/claims/limit.h"
 #include "jobs/claims/rate.h"
 #include "monitoring/explain_queue.h"
+#include "monitoring/explain_settings.h"
 #include "shmem/executor_share.h"
 #include "shmem/executor_slots.h"
 
@@ -232,7 +233,8 @@ explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)
 
 /*
  * Reports if no worker has asked for jobs of the queue for some time, in microseconds, and none has
- * a job. Workers whose jobs take long come back later.
+ * a job. Workers whose jobs take long come back later. If the database is read-only, reports that
+ * as the cause instead.
  */
 void
 explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 after)
@@ -248,6 +250,8 @@ explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 after)
 	active = slot->exact ? slot->counts[COUNT_ACTIVE] : 0;
 	SpinLockRelease(&slot->mutex);
 	if (active > 0 || clock_now() - Max(last, db->totals_since) <= after)
+		return;
+	if (explain_read_only(list, queue))
 		return;
 	if (last > 0)
 		reason_add(list, "no_worker", "No worker has asked for jobs of queue \"%s\" since %s.",

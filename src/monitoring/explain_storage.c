@@ -166,8 +166,9 @@ explain_index(ReasonList *list, Oid oid)
 		Datum size = DirectFunctionCall1(pg_size_pretty, Int64GetDatum(bytes));
 
 		reason_add(list, "bloated_index",
-				   "The index %s takes %s for %.0f entries. REINDEX frees the space.", name,
-				   TextDatumGetCString(size), index->reltuples);
+				   "The index %s takes %s for %.0f entries. REINDEX frees the space,"
+				   " and must be run by a superuser.",
+				   name, TextDatumGetCString(size), index->reltuples);
 		reason_fix_by_command(list, psprintf("REINDEX INDEX CONCURRENTLY %s;", name));
 		list->reasons[list->n - 1].key = name;
 	}

@@ -38,6 +38,7 @@
 #include "monitoring/explain_outboxes.h"
 #include "monitoring/explain_queue.h"
 #include "monitoring/explain_schedules.h"
+#include "monitoring/explain_settings.h"
 #include "monitoring/explain_storage.h"
 #include "monitoring/oldest_job.h"
 #include "monitoring/oldest_lease.h"
@@ -112,6 +113,7 @@ static const Kind kinds[] = {
 	{"unusable_handler", SEVERITY_CRITICAL, false, NULL},
 	{"outbox_stalled", SEVERITY_CRITICAL, true, NULL},
 	{"outbox_refused", SEVERITY_CRITICAL, true, NULL},
+	{"read_only", SEVERITY_CRITICAL, true, NULL},
 	{"silent_worker", SEVERITY_CRITICAL, false, NULL},
 	{"no_worker", SEVERITY_CRITICAL, true, NULL},
 	{"no_handler", SEVERITY_CRITICAL, true, "Workers have no handler for some jobs."},
@@ -131,6 +133,7 @@ static const Kind kinds[] = {
 	{"backlog", SEVERITY_WARNING, true, "Jobs wait for long."},
 	{"lost_leases", SEVERITY_WARNING, false, NULL},
 	{"dead_rows", SEVERITY_WARNING, false, NULL},
+	{"max_queues", SEVERITY_WARNING, false, NULL},
 	{"standby", SEVERITY_NOTICE, false, NULL},
 	{"queue_paused", SEVERITY_NOTICE, true, NULL},
 	{"group_paused", SEVERITY_NOTICE, true, "A group is paused."},
@@ -1046,7 +1049,10 @@ jobq_problems(PG_FUNCTION_ARGS)
 	search.workers = worker_reports_read(search.db, &search.nworkers);
 	explain_server(&search.list);
 	if (all_queues)
+	{
+		explain_max_queues(&search.list);
 		explain_outboxes(&search.list, search.stats, search.n, search.min_wait);
+	}
 	spi_begin(&search.scope);
 	spi_use_indexes();
 	search_groups(&search);

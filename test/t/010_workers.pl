@@ -376,6 +376,9 @@ subtest 'more queues than slots' => sub {
 	for my $i (1 .. 4)
 	{
 		sql("SELECT jobq.create_queue('q$i')");
+		is( sql(q{SELECT count(*) FROM jobq.problems() WHERE kind = 'max_queues'}),
+			$i < 2 ? 0 : 1,
+			"$i queues: problems() warns before a queue lacks a slot");
 		sql("SELECT jobq.enqueue('q$i', delay => '200 ms'), jobq.enqueue('q$i')");
 	}
 	becomes(q{SELECT count(*) = 8 FROM jobq_internal.ready}, 'due jobs of all queues become ready');

@@ -87,6 +87,7 @@ subtest 'settings' => sub {
 subtest 'a read-only database' => sub {
 	my $insert = 'INSERT INTO account VALUES (1) RETURNING 1';
 	local $ENV{PGOPTIONS} = '-c default_transaction_read_only=off';
+	my $diagnosis = q{SELECT kind FROM jobq.problems('0') WHERE queue = 'plain' AND waiting > 0};
 
 	role('writer', q{SET default_transaction_read_only = off});
 	for my $scope ('SYSTEM', 'DATABASE postgres')
@@ -97,6 +98,7 @@ subtest 'a read-only database' => sub {
 		my $id = sql("SELECT jobq.enqueue('plain', to_jsonb('$insert'::text))");
 		$node->wait_for_log(qr/runs no handlers in database "postgres" while it is read-only/,
 			$offset);
+		is(sql($diagnosis), 'read_only', "$scope: problems() names the cause");
 		is(in_handler('writer', $insert), '1',
 			"$scope: a role with a setting of its own can write");
 		sql("ALTER $scope RESET default_transaction_read_only");
@@ -106,6 +108,13 @@ subtest 'a read-only database' => sub {
 		is(sql("SELECT state, attempt FROM jobq.job($id)"),
 			'completed|1', "$scope: the job of another role has waited");
 	}
+};
+
+subtest 'a read-only session' => sub {
+	sql(q{SELECT jobq.create_queue('idle'), jobq.enqueue('idle')});
+	local $ENV{PGOPTIONS} = '-c default_transaction_read_only=on';
+	is($node->safe_psql('postgres', q{SELECT kind FROM jobq.problems('0') WHERE queue = 'idle'}),
+		'no_worker', 'is not mistaken for a read-only database');
 };
 
 subtest 'CONNECT' => sub {

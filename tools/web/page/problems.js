@@ -39,6 +39,7 @@ const KINDS = {
 		'Worker silent',
 		p => `${worker(p)} is silent and holds ${count(p.jobs, 'job')} of ${p.queue}`,
 	],
+	read_only: ['Read-only', p => `${p.queue} is stalled because the database is read-only`],
 	no_worker: ['No worker', p => `No worker is processing ${p.queue}`],
 	no_handler: [
 		'No handler',
@@ -68,6 +69,7 @@ const KINDS = {
 	rate_limit: ['At rate limit', p => `${p.queue} is at its rate limit`],
 	concurrency: ['At limit', p => `All slots in ${p.queue} are in use`],
 	handler_concurrency: ['At limit', p => `The handlers of ${p.queue} are at their limit`],
+	max_queues: ['Many queues', () => 'The server is running out of room for queues'],
 	overdue_history: ['History overdue', () => 'Old history cannot be deleted'],
 	dead_rows: ['Vacuum behind', p => `Vacuum is not cleaning ${p.key}`],
 	bloated_index: ['Index bloated', p => `Index ${p.key} is bloated`],

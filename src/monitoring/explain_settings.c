@@ -1,0 +1,117 @@
+/*-------------------------------------------------------------------------
+ *
+ * explain_settings.c
+ *		Reports server settings that get in the way of jobs.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "catalog/pg_type.h"
+#include "miscadmin.h"
+#include "utils/builtins.h"
+
+#include "base/compat.h"
+#include "base/guc.h"
+#include "cache/spi.h"
+#include "monitoring/explain_settings.h"
+
+#define READ_ONLY "default_transaction_read_only"
+
+/* Returns true if RESET would give this session the server's value of a setting. */
+static bool
+resets_to_server_value(const char *name)
+{
+	int n;
+	struct config_generic **variables = guc_variables_compat(&n);
+
+	for (int i = 0; i < n; i++)
+		if (strcmp(variables[i]->name, name) == 0)
+			return variables[i]->reset_source <= PGC_S_ARGV;
+	return false;
+}
+
+/*
+ * Returns true if a new session in this database is read-only, unless its role says otherwise. The
+ * caller's own value is no guide: monitoring tools turn it on, and administrators turn it off.
+ */
+static bool
+database_is_read_only(void)
+{
+	static SpiStatement of_database = {
+		.sql = "SELECT o.option_value FROM pg_db_role_setting s, pg_options_to_table(s.setconfig) o"
+			   " WHERE s.setrole = 0 AND s.setdatabase IN (0, $1)"
+			   " AND o.option_name = '" READ_ONLY "' ORDER BY s.setdatabase DESC",
+		.result = SPI_OK_SELECT,
+		.nargs = 1,
+		.argtypes = {OIDOID}};
+	static SpiStatement of_server = {.sql =
+										 "SELECT setting FROM pg_file_settings"
+										 " WHERE lower(name) = '" READ_ONLY "' ORDER BY seqno DESC",
+									 .result = SPI_OK_SELECT};
+	Datum database = ObjectIdGetDatum(MyDatabaseId);
+	const char *value;
+	bool read_only = false;
+	SpiScope scope;
+
+	spi_begin(&scope);
+	if (spi_run(&of_database, &database, NULL) > 0)
+		value = spi_text(0, 1);
+	else if (resets_to_server_value(READ_ONLY))
+		value = GetConfigOptionResetString(READ_ONLY);
+	else
+		value = spi_run(&of_server, NULL, NULL) > 0 ? spi_text(0, 1) : "off";
+	(void) parse_bool(value, &read_only);
+	spi_end(&scope);
+	return read_only;
+}
+
+/* Does the same, but reuses the answer if the list has it for another queue. */
+static bool
+is_read_only(const ReasonList *list)
+{
+	for (int i = list->n - 1; i >= 0; i--)
+	{
+		if (strcmp(list->reasons[i].kind, "read_only") == 0)
+			return true;
+		if (strcmp(list->reasons[i].kind, "no_worker") == 0)
+			return false;
+	}
+	return database_is_read_only();
+}
+
+/*
+ * If the database is read-only, reports this as the reason why no worker takes a queue's jobs, and
+ * returns true. It is no problem for other queues, whose workers may override the setting.
+ */
+bool
+explain_read_only(ReasonList *list, const QueueInfo *queue)
+{
+	if (!is_read_only(list))
+		return false;
+	reason_add(list, "read_only",
+			   "Workers cannot take jobs from queue \"%s\", because the database is read-only."
+			   " Turn " READ_ONLY " off, and then reconnect them.",
+			   queue->name);
+	return true;
+}
+
+/*
+ * Warns when three quarters of the queue slots are in use. That leaves time to plan a restart,
+ * given that a database with many queues cannot use the last eighth (shmem.c).
+ */
+void
+explain_max_queues(ReasonList *list)
+{
+	int used = 0;
+
+	for (int i = 0; i < jobq_max_queues; i++)
+		used += OidIsValid(jobq_queues[i].db_oid);
+	if (used * 4 >= jobq_max_queues * 3)
+		reason_add(list, "max_queues",
+				   "The server uses %d of its %d queue slots, and reserves the last eighth for"
+				   " databases with few queues. Queues without a slot are slower, and cannot use"
+				   " rate limits or in-database handlers. Drop unused queues, or raise"
+				   " jobq.max_queues and restart the server.",
+				   used, jobq_max_queues);
+}
