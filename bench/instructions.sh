@@ -5,6 +5,7 @@
 #	CASES=functions bash bench/instructions.sh   only the SQL functions
 #	CASES=libraries bash bench/instructions.sh   only the life of a job in each library
 #	CASES=groups bash bench/instructions.sh      ordered and parallel groups, 10,000 of each
+#	CASES=first bash bench/instructions.sh       only the first statement on a new connection
 #
 # Without an argument it counts this checkout; with two it also prints by how many per cent the second differs from the first.
 #
@@ -30,7 +31,7 @@ LIVES=20 # counted calls of a library, which take much longer
 mapfile -t checkouts < <(realpath "$@")
 
 cd "$(dirname "$0")/.."
-CASES=${CASES:-functions libraries}
+CASES=${CASES:-functions libraries first}
 bash scripts/install-deps.sh demo
 [[ $CASES != *libraries* ]] || bash scripts/install-deps.sh libraries
 . scripts/lib/server.sh
@@ -188,6 +189,58 @@ pooled()
 	kill "$pid"
 }
 
+# From now on, each session writes its counts to life.PID, with a part for each statement.
+restart_under_valgrind()
+{
+	local data=$JOBQ_DATA
+	jobq_stop
+	JOBQ_DATA=$data
+	as_pg valgrind --tool=callgrind --callgrind-out-file="$JOBQ_TMP/life.%p" --compress-strings=no --dump-line=no --combine-dumps=yes \
+		--dump-before=ReadyForQuery "$JOBQ_BIN/postgres" -D "$data" >"$JOBQ_TMP/valgrind.log" 2>&1 &
+	until pg_isready -q; do
+		kill -0 $! 2>/dev/null || { tail -5 "$JOBQ_TMP/valgrind.log" >&2; jobq_die 'the server did not start'; }
+		sleep 1
+	done
+}
+
+# first NAME DATABASE ROLE STATEMENT: prints what the statement costs as the first one on a connection. Only the second of two
+# connections counts, because the first one fills the shared caches.
+first()
+{
+	local pid
+	sql -d "$2" -U "$3" -c "$4" >/dev/null
+	pid=$(sql -d "$2" -U "$3" -c "$4" -c 'SELECT pg_backend_pid()' | tail -n 1)
+	awk -v name="$1" '
+		/^desc: Trigger: / { part++ }
+		part != 2 { next }
+		/^summary: / { all = $2 }
+		/^cfn=/ { callee = substr($0, 5); sub(/^jobq_enqueue.*/, "enqueue", callee) }
+		/^calls=/ { getline; inside[callee] += $NF }
+		END { printf "first %s|%d|%d|%d\n", name, inside["enqueue"], inside["CommitTransactionCommand"], all }' "$JOBQ_TMP/life.$pid"
+}
+
+count_first()
+{
+	local n library="SELECT jobq._enqueue('q1', '{}', 'n', NULL)"
+	export PGDATABASE=postgres
+	jobq_start autovacuum=off fsync=off full_page_writes=off
+	sql -c 'CREATE ROLE app LOGIN' -c 'CREATE TABLE t (id bigserial PRIMARY KEY, payload jsonb)'
+	for n in 1 500; do
+		sql -c "CREATE DATABASE queues_$n"
+		sql -d queues_$n -c 'CREATE EXTENSION jobq' -c "SELECT jobq.create_queue('q' || n) FROM generate_series(1, $n) n" \
+			-c "SELECT jobq.grant_queue('q1', 'app', '{enqueue}')" >/dev/null
+	done
+	restart_under_valgrind
+	first 'INSERT' postgres postgres "INSERT INTO t (payload) VALUES ('{}') RETURNING id"
+	first 'library enqueue' queues_1 postgres "$library"
+	first 'library enqueue, 500 queues' queues_500 postgres "$library"
+	first 'library enqueue, ordinary role' queues_1 app "$library"
+	first 'SQL enqueue' queues_1 postgres "SELECT jobq.enqueue('q1', '{}')"
+	first 'SQL enqueue, ordinary role' queues_1 app "SELECT jobq.enqueue('q1', '{}')"
+	jobq_stop
+	wait # valgrind still writes its file
+}
+
 count_libraries()
 {
 	local small=$BENCH/baselines/payload.json large=$JOBQ_TMP/large.json calls=$((WARM + LIVES))
@@ -199,18 +252,10 @@ count_libraries()
 
 	export PGDATABASE=postgres
 	jobq_start autovacuum=off fsync=off full_page_writes=off
-	data=$JOBQ_DATA
 	sql -c 'CREATE EXTENSION jobq' -c "SELECT jobq.create_queue('q')" >/dev/null
 	sql -f "$BENCH/life/large_payload.sql" >"$large"
 	sql -f "$BENCH/life/large_text.sql" >"$large.text"
-	jobq_stop
-	JOBQ_DATA=$data
-	as_pg valgrind --tool=callgrind --callgrind-out-file="$JOBQ_TMP/life.%p" --compress-strings=no --dump-line=no --combine-dumps=yes \
-		--dump-before=ReadyForQuery "$JOBQ_BIN/postgres" -D "$data" >"$JOBQ_TMP/valgrind.log" 2>&1 &
-	until pg_isready -q; do
-		kill -0 $! 2>/dev/null || { tail -5 "$JOBQ_TMP/valgrind.log" >&2; jobq_die 'the server did not start'; }
-		sleep 1
-	done
+	restart_under_valgrind
 
 	life 'Node.js' 1 pooled "${node[@]}" "$small" $calls 1
 	life 'Python' 1 pooled "${python[@]}" "$small" $calls
@@ -235,8 +280,9 @@ count()
 	jobq_tmp
 	note "$1"
 	echo 'instructions per job|function|commit|statement'
-	[ "$CASES" = libraries ] || count_functions
+	[[ $CASES != *functions* && $CASES != groups ]] || count_functions
 	[[ $CASES != *libraries* ]] || count_libraries
+	[[ $CASES != *first* ]] || count_first
 )
 
 jobq_tmp
@@ -250,6 +296,6 @@ if [ $# = 2 ]; then
 	awk -F'|' '
 		NR == 1 { print "difference in per cent|function|commit|statement" }
 		/^instructions/ { next }
-		$1 in own { printf "%s|%+.2f|%+.2f|%+.2f\n", $1, 100 * ($2 / own[$1] - 1), 100 * ($3 / commit[$1] - 1), 100 * ($4 / all[$1] - 1); next }
+		$1 in own { printf "%s|%+.2f|%+.2f|%+.2f\n", $1, own[$1] ? 100 * ($2 / own[$1] - 1) : 0, 100 * ($3 / commit[$1] - 1), 100 * ($4 / all[$1] - 1); next }
 		{ own[$1] = $2; commit[$1] = $3; all[$1] = $4 }' "$JOBQ_TMP/tables" | table
 fi

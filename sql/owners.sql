@@ -70,6 +70,38 @@ SELECT outcome('SELECT jobq.start_handlers()');
 REASSIGN OWNED BY regress_jobq_admin TO :"bootstrap";
 SELECT jobq.enqueue('q') > 0;
 
+-- A new session does not look up the members if an earlier one has done so.
+\connect
+SELECT jobq.enqueue('q') > 0;
+\connect
+SELECT jobq.enqueue('q') > 0, pg_stat_get_xact_numscans('pg_proc_oid_index'::regclass) < 30;
+-- It still notices when the owner of an altered or added member loses SUPERUSER in another database.
+ALTER ROLE regress_jobq_admin SUPERUSER;
+ALTER FUNCTION jobq.fence OWNER TO regress_jobq_admin;
+\connect
+SELECT jobq.enqueue('q') > 0;
+\connect :main
+ALTER ROLE regress_jobq_admin NOSUPERUSER;
+\connect regress_jobq
+SELECT left(outcome($$SELECT jobq.enqueue('q')$$), 5);
+-- A repair that is rolled back does not count.
+BEGIN;
+ALTER FUNCTION jobq.fence OWNER TO :"bootstrap";
+SELECT jobq.enqueue('q') > 0;
+ROLLBACK;
+\connect
+SELECT left(outcome($$SELECT jobq.enqueue('q')$$), 5);
+ALTER FUNCTION jobq.fence OWNER TO :"bootstrap";
+ALTER ROLE regress_jobq_admin SUPERUSER;
+CREATE SCHEMA added AUTHORIZATION regress_jobq_admin;
+\connect
+SELECT jobq.enqueue('q') > 0;
+ALTER EXTENSION jobq ADD SCHEMA added;
+ALTER ROLE regress_jobq_admin NOSUPERUSER;
+\connect
+SELECT left(outcome($$SELECT jobq.enqueue('q')$$), 5);
+ALTER EXTENSION jobq DROP SCHEMA added;
+
 -- The extension itself can belong to any role, and maintenance works as usual.
 REASSIGN OWNED BY regress_jobq_app TO regress_jobq_admin;
 SET ROLE regress_jobq_admin;

@@ -12,6 +12,7 @@
 
 #include "access/table.h"
 #include "catalog/dependency.h"
+#include "catalog/pg_authid.h"
 #include "catalog/pg_depend.h"
 #include "commands/extension.h"
 #include "utils/fmgroids.h"
@@ -88,10 +89,11 @@ object_owner(Oid catalog, Oid object, Oid *schema)
 
 /*
  * Returns a role that owns a member of the extension and is not a superuser, and sets *member to
- * that object. Returns InvalidOid if superusers own all members.
+ * that object. Returns InvalidOid if superusers own all members. In that case, *only_bootstrap says
+ * whether the bootstrap superuser is the only owner.
  */
 Oid
-extension_ordinary_owner(Oid extension, ObjectAddress *member)
+extension_ordinary_owner(Oid extension, ObjectAddress *member, bool *only_bootstrap)
 {
 	Relation rel = table_open(DependRelationId, AccessShareLock);
 	Oid owner = InvalidOid;
@@ -99,6 +101,7 @@ extension_ordinary_owner(Oid extension, ObjectAddress *member)
 	SysScanDesc scan;
 	HeapTuple tuple;
 
+	*only_bootstrap = true;
 	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ,
 				ObjectIdGetDatum(ExtensionRelationId));
 	ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ,
@@ -113,6 +116,8 @@ extension_ordinary_owner(Oid extension, ObjectAddress *member)
 			continue;
 		ObjectAddressSet(*member, row->classid, row->objid);
 		owner = object_owner(row->classid, row->objid, &schema);
+		if (OidIsValid(owner) && owner != BOOTSTRAP_SUPERUSERID)
+			*only_bootstrap = false;
 		if (superuser_arg(owner))
 			owner = InvalidOid;
 	}

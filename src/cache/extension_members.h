@@ -8,6 +8,6 @@ extern Oid extension_if_complete(void);
 extern bool extension_has_member(Oid catalog, Oid object);
 extern char *relation_full_name(Oid relid);
 extern Oid object_owner(Oid catalog, Oid object, Oid *schema);
-extern Oid extension_ordinary_owner(Oid extension, ObjectAddress *member);
+extern Oid extension_ordinary_owner(Oid extension, ObjectAddress *member, bool *only_bootstrap);
 
 #endif

@@ -26,6 +26,7 @@
 #include "commands/extension.h"
 #include "miscadmin.h"
 #include "pgstat.h"
+#include "storage/bufmgr.h"
 #include "storage/lmgr.h"
 #include "storage/lock.h"
 #include "storage/sinval.h"
@@ -45,6 +46,7 @@
 #include "base/names.h"
 #include "cache/extension_members.h"
 #include "cache/installation.h"
+#include "cache/owner_check.h"
 #include "shmem/settings_commits.h"
 #include "shmem/test_clock.h"
 
@@ -152,24 +154,13 @@ installation_init(void)
 	CacheRegisterSyscacheCallback(AUTHOID, role_invalidated, (Datum) 0);
 }
 
-/*
- * Raises 55000 if a member of the extension belongs to a role that is not a superuser. That role
- * could have jobq run its code (hooks/owner_guard.c).
- */
+/* Calls owner_check(), and remembers its success until a role changes. */
 static void
 check_owners(void)
 {
 	uint32 changes = role_changes; /* from before the catalog is read */
-	ObjectAddress member;
-	Oid owner = extension_ordinary_owner(extension_oid, &member);
 
-	if (OidIsValid(owner))
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("%s belongs to role \"%s\", which is not a superuser",
-						getObjectDescription(&member, false), GetUserNameFromId(owner, false)),
-				 errdetail("jobq works only while superusers own all of its objects."),
-				 errhint("Give them to a superuser with ALTER .. OWNER TO or REASSIGN OWNED.")));
+	owner_check(extension_oid);
 	if (changes == role_changes)
 		owners_checked = extension_oid;
 }
@@ -584,7 +575,8 @@ installation_has_row(JobqTable table, int32 queue_id)
 {
 	Relation rel = installation_open(table, AccessShareLock);
 	Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
-	bool indexed = queue_id != 0;
+	/* Opening an index is costly for a new session, and many tables are empty. */
+	bool indexed = queue_id != 0 && RelationGetNumberOfBlocks(rel) > 0;
 	ScanKeyData key;
 	SysScanDesc scan;
 	bool found;

@@ -16,6 +16,7 @@
 #include "access/table.h"
 #include "common/hashfn.h"
 #include "miscadmin.h"
+#include "storage/bufmgr.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/hsearch.h"
@@ -284,6 +285,7 @@ static void
 read_cool_downs(QueueInfo *queue, Snapshot snapshot)
 {
 	Relation rel = installation_open(TABLE_COOL_DOWN, AccessShareLock);
+	bool indexed = RelationGetNumberOfBlocks(rel) > 0; /* as in installation_has_row() */
 	TimestampTz until = 0;
 	bool of_group = false;
 	SysScanDesc scan;
@@ -292,8 +294,9 @@ read_cool_downs(QueueInfo *queue, Snapshot snapshot)
 
 	ScanKeyInit(&key, Anum_cool_down_queue_id, BTEqualStrategyNumber, F_INT4EQ,
 				Int32GetDatum(queue->id));
-	scan = systable_beginscan(rel, installation_index_oid(TABLE_COOL_DOWN, 0), true, snapshot, 1,
-							  &key);
+	scan =
+		systable_beginscan(rel, indexed ? installation_index_oid(TABLE_COOL_DOWN, 0) : InvalidOid,
+						   indexed, snapshot, 1, &key);
 	while (!of_group && HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
 		TupleDesc desc = RelationGetDescr(rel);

@@ -8,7 +8,7 @@
  * one. So all members of the extension, and all objects in its schemas, belong to superusers.
  *
  * The guard looks at an object after it has changed, so the kind of statement does not matter. An
- * owner can also lose SUPERUSER later, which cache/installation.c notices.
+ * owner can also lose SUPERUSER later, which cache/owner_check.c notices.
  *
  *-------------------------------------------------------------------------
  */
@@ -20,6 +20,7 @@
 #include "miscadmin.h"
 
 #include "cache/extension_members.h"
+#include "cache/owner_check.h"
 #include "hooks/owner_guard.h"
 
 static void
@@ -45,6 +46,8 @@ owner_guard_check_object(Oid catalog, Oid object)
 	if (!OidIsValid(extension_if_complete()))
 		return;
 	owner = object_owner(catalog, object, &schema);
+	if (superuser_arg(owner) && extension_has_member(catalog, object))
+		owner_check_invalidate(extension_if_complete());
 	/* The script of a trusted extension runs as a superuser, but its user chooses the schema. */
 	if (creating_extension && superuser_arg(owner))
 		owner = GetOuterUserId();
@@ -62,6 +65,7 @@ void
 owner_guard_check_members(const AlterExtensionContentsStmt *statement)
 {
 	ObjectAddress member;
+	bool only_bootstrap;
 	Oid owner;
 
 	if (strcmp(statement->extname, "jobq") != 0 || !OidIsValid(extension_if_complete()))
@@ -70,8 +74,9 @@ owner_guard_check_members(const AlterExtensionContentsStmt *statement)
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("permission denied to change the members of extension \"jobq\""),
 						errhint("Only a superuser can do this.")));
+	owner_check_invalidate(extension_if_complete());
 	CommandCounterIncrement();
-	owner = extension_ordinary_owner(extension_if_complete(), &member);
+	owner = extension_ordinary_owner(extension_if_complete(), &member, &only_bootstrap);
 	if (OidIsValid(owner))
 		refuse(owner);
 }

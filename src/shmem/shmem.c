@@ -455,6 +455,7 @@ db_slot_reset(DbSlot *db, Oid db_oid, Oid ext_oid)
 	}
 	db->db_oid = db_oid;
 	db->ext_oid = ext_oid;
+	db->bootstrap_owns = InvalidOid;
 	db->ids.next = db->ids.limit = 0;
 	db->tokens.next = db->tokens.limit = 0;
 	db->last_safe_block = 0;

@@ -363,7 +363,8 @@ typedef struct DbSlot
 	int executor_failures;       /* number of executors that failed in a row */
 	TimestampTz last_daily_trim; /* only for trim_history.c; 0: not since the server started */
 	TimestampTz last_executor_start; /* only for the launcher */
-	int last_queue; /* index of the queue slot whose jobs an executor has taken last */
+	int last_queue;     /* index of the queue slot whose jobs an executor has taken last */
+	Oid bootstrap_owns; /* only for cache/owner_check.c, under JobqShared.lock */
 
 	/*
 	 * The snapshot of the last recount, under count_lock. The counters already contain the changes

@@ -1,0 +1,19 @@
+# A session that checks the owners while another one is changing an owner must not record its
+# finding for new sessions. Each of s2 and s3 makes its first jobq call here.
+
+setup { CREATE ROLE regress_jobq_admin SUPERUSER; }
+setup { SELECT jobq.create_queue('q'); }
+teardown { DROP ROLE regress_jobq_admin; }
+
+session s1
+step give1    { BEGIN; ALTER FUNCTION jobq.fence OWNER TO regress_jobq_admin; }
+step demote1  { ALTER ROLE regress_jobq_admin NOSUPERUSER; COMMIT; }
+step repair1  { ALTER FUNCTION jobq.fence OWNER TO CURRENT_USER; }
+
+session s2
+step enqueue2 { SELECT jobq.enqueue('q') > 0 AS enqueued; }
+
+session s3
+step enqueue3 { SELECT jobq.enqueue('q') > 0 AS enqueued; }
+
+permutation give1 enqueue2 demote1 enqueue3 repair1 enqueue3
