@@ -57,6 +57,7 @@ TABLE shown;
 SELECT jobq.unschedule('nightly');
 
 -- Cancelled dead letters hide no others. A job that waits for one that is not listed has its own row.
+SELECT jobq.alter_queue('night', reset => '{keep_dead}');
 SELECT jobq.enqueue('night') AS job \gset
 SELECT jobq.enqueue('night', after => ARRAY[:job]) > 0;
 SELECT jobq.fail(job_id, token, 'first') FROM jobq.dequeue('night');

@@ -38,6 +38,7 @@
 #include "jobs/groups/group_lease.h"
 #include "jobs/transition.h"
 #include "jobs/workflows/dependency.h"
+#include "jobs/workflows/erase.h"
 #include "jobs/workflows/outcome.h"
 #include "shmem/executor_slots.h"
 #include "store/store_queue.h"
@@ -257,6 +258,10 @@ delete_visible(JobqTable which, int32 id, Snapshot snapshot, bool wait, int64 ma
 			taken = store_delete(table, &slot->tts_tid, true) == TM_Ok;
 		if (taken && which >= TABLE_HISTORY)
 			outcome_keep_deleted(slot);
+		if (taken && which == TABLE_LOST_JOB)
+			store_failures_delete(DatumGetInt64(slot_value(slot, Anum_lost_job_job_id)));
+		if (taken && (which >= TABLE_HISTORY || which == TABLE_LOST_JOB))
+			erase_note(DatumGetInt64(slot_value(slot, 1))); /* the job's ID in both */
 		if (which == TABLE_LEASE)
 			lock_jobs_of(slot);
 	}
@@ -394,8 +399,8 @@ delete_tickets(int32 id, ArrayBuildState *jobs)
 }
 
 /*
- * Deletes a queue's unfinished jobs, given the IDs from delete_tickets(), and what is stored for
- * its unfinished and dead jobs. Needs spi_begin().
+ * Deletes a queue's unfinished jobs, given the IDs from delete_tickets(), and its dead jobs.
+ * Needs spi_begin(). erase_noted_jobs() must follow.
  */
 static void
 delete_job_rows(QueueInfo *queue, ArrayBuildState *ids)
@@ -411,11 +416,16 @@ delete_job_rows(QueueInfo *queue, ArrayBuildState *ids)
 		.sql = "WITH f AS (DELETE FROM jobq_internal.failure WHERE job_id = ANY ($2)),"
 			   " s AS (DELETE FROM jobq_internal.step WHERE job_id = ANY"
 			   " ($2 || ARRAY(SELECT id FROM jobq_internal.dead_letter WHERE queue_id = $1)))"
-			   " DELETE FROM jobq_internal.job WHERE id = ANY ($2)",
-		.result = SPI_OK_DELETE,
+			   " DELETE FROM jobq_internal.job WHERE id = ANY ($2) RETURNING id",
+		.result = SPI_OK_DELETE_RETURNING,
 		.nargs = 2,
 		.argtypes = {INT4OID, INT8ARRAYOID},
 		.generic = true};
+	static SpiStatement delete_dead = {
+		.sql = "DELETE FROM jobq_internal.dead_letter WHERE queue_id = $1 RETURNING id",
+		.result = SPI_OK_DELETE_RETURNING,
+		.nargs = 1,
+		.argtypes = {INT4OID}};
 	Datum values[] = {Int32GetDatum(queue->id), makeArrayResult(ids, CurrentMemoryContext)};
 	ArrayBuildState *found = store_ids_begin();
 	bool isnull;
@@ -435,7 +445,10 @@ delete_job_rows(QueueInfo *queue, ArrayBuildState *ids)
 			dependency_note(DEPENDENCY_LEFT, job_id, 0);
 	}
 	values[1] = makeArrayResult(found, CurrentMemoryContext);
-	(void) spi_run(&delete, values, NULL);
+	for (uint64 i = spi_run(&delete, values, NULL); i > 0; i--)
+		erase_note(spi_number(i - 1, 1));
+	for (uint64 i = spi_run(&delete_dead, values, NULL); i > 0; i--)
+		erase_note(spi_number(i - 1, 1));
 }
 
 /* Deletes a queue's groups. Needs spi_begin(). */
@@ -482,7 +495,6 @@ drop_queue_jobs(QueueInfo *queue)
 	delete_from("group_rate", id);
 	delete_from("cool_down", id);
 	delete_from("unique_window", id);
-	delete_from("dead_letter", id);
 	delete_from("lost_job", id);
 	CommandCounterIncrement();
 	for (JobqTable which = TABLE_HISTORY; which <= TABLE_HISTORY_FAR; which++)
@@ -492,6 +504,7 @@ drop_queue_jobs(QueueInfo *queue)
 		(void) delete_visible(which, id, snapshot, true, PG_INT64_MAX);
 		store_snapshot_done(snapshot);
 	}
+	erase_noted_jobs();
 	wake_ended_jobs = PG_UINT64_MAX;
 }
 
@@ -850,6 +863,7 @@ purge_dead(QueueInfo *queue, int64 max)
 			continue;
 		deleted++;
 		outcome_dismiss(scan.slot);
+		erase_note(DatumGetInt64(slot_value(scan.slot, Anum_dead_letter_id)));
 		key_datum = slot_datum(scan.slot, Anum_dead_letter_group_key, &isnull);
 		/* If the dead letter blocks its group, the group continues. */
 		if (!isnull)
@@ -920,6 +934,7 @@ jobq_purge_queue(PG_FUNCTION_ARGS)
 		left -= purge_table(queue, which, left);
 	if (states.lost)
 		left -= purge_table(queue, TABLE_LOST_JOB, left);
+	erase_noted_jobs();
 	xact_call_end(false);
 	PG_RETURN_INT64(max - left);
 }

@@ -40,6 +40,7 @@
 #include "jobs/transition.h"
 #include "jobs/unique_key.h"
 #include "jobs/workflows/dependency.h"
+#include "jobs/workflows/erase.h"
 #include "jobs/workflows/outcome.h"
 #include "store/store.h"
 #include "transaction/xact.h"
@@ -157,6 +158,7 @@ delete_ended(Work *w, int64 id)
 
 	if (store_delete(t, &tid, true) != TM_Ok)
 		return false;
+	erase_note(id);
 	if (!dead)
 		outcome_keep_deleted(job->row);
 	else if (queue)
@@ -724,6 +726,7 @@ jobq_delete_jobs(PG_FUNCTION_ARGS)
 		statuses[i] = delete_job(&w, ids[i]);
 	}
 	work_end(&w);
+	erase_noted_jobs();
 	xact_call_end(false);
 	return status_rows(fcinfo, ids, statuses, n);
 }

@@ -183,7 +183,7 @@ static void
 watch_job(After *a, int64 id, QueueInfo *queue, const OutcomeSearch *found)
 {
 	if (!found->mine)
-		outcome_note_named(id);
+		outcome_note_named(id, found->queue_id);
 	if (queue && (found->outcome == OUTCOME_NONE || found->outcome == OUTCOME_DEAD))
 		dependency_watch(queue, !found->mine);
 	else if (found->outcome == OUTCOME_NONE && !may_be_live(id))

@@ -28,6 +28,7 @@
 #include "jobs/test_transaction.h"
 #include "jobs/workflows/dependency.h"
 #include "jobs/workflows/dependency_resolve.h"
+#include "jobs/workflows/erase.h"
 #include "jobs/workflows/outcome.h"
 #include "jobs/workflows/step.h"
 #include "shmem/executor_slots.h"
@@ -104,6 +105,7 @@ forget_notes(void)
 	hanging_commits_unlist();
 	dependency_forget();
 	note_list_empty(&named_jobs);
+	note_list_empty(&erase_notes);
 	group_note_forget_all();
 	note_list_empty(&rate_notes);
 	executor_slot_allow_starts();
@@ -181,6 +183,7 @@ subxact_callback(SubXactEvent event, SubTransactionId subid, SubTransactionId pa
 	event_end_subxact(subid, parent, committed);
 	note_list_end_subxact(&dependency_notes, subid, parent, committed);
 	note_list_end_subxact(&named_jobs, subid, parent, committed);
+	note_list_end_subxact(&erase_notes, subid, parent, committed);
 	note_list_end_subxact(&rate_notes, subid, parent, committed);
 	group_note_end_subxact(subid, parent, committed);
 }

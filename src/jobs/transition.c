@@ -33,6 +33,7 @@
 #include "jobs/leaving.h"
 #include "jobs/transition.h"
 #include "jobs/workflows/dependency.h"
+#include "jobs/workflows/erase.h"
 #include "jobs/workflows/outcome.h"
 #include "jobs/workflows/step.h"
 #include "store/ids_and_tokens.h"
@@ -380,12 +381,16 @@ transition_complete_dead(JobTables *r, QueueInfo *queue, TupleTableSlot *dead,
 		slot_copy(history, Anum_history_log, dead, Anum_dead_letter_log);
 		flush_history(r); /* the slots are used again */
 	}
+	/* Delete the dead letter's signals. steps_take() only knows about those of live jobs. */
+	CommandCounterIncrement();
+	store_steps_take(DatumGetInt64(slot_value(job, Anum_job_id)), 0, STEPS_FORGET,
+					 &(StepRemains){0});
 	note_end(r, queue, job, OUTCOME_COMPLETED, attempt);
 }
 
 /*
  * Deletes a job with its failed attempts, and keeps no history. Its unique key is free at once.
- * Returns false if the job's row was gone.
+ * Returns false if the job's row was gone. erase_noted_jobs() must follow.
  */
 bool
 transition_delete(JobTables *r, QueueInfo *queue, TupleTableSlot *job)
@@ -401,6 +406,7 @@ transition_delete(JobTables *r, QueueInfo *queue, TupleTableSlot *job)
 							 slot_text(job, Anum_job_unique_key), job_id, false);
 	event_job(queue, EVENT_DELETED, job, -1, EVENT_NO_DELAY, NULL);
 	outcome_note(queue, job, r->now, OUTCOME_DELETED, NULL, NULL);
+	erase_note(job_id);
 	wake_note_job(job_id);
 	return true;
 }

@@ -96,30 +96,50 @@ static Kind members = {
 	.find = {.sql = "SELECT check_at FROM jobq_internal.member ORDER BY check_at LIMIT 1",
 			 .result = SPI_OK_SELECT}};
 
+/* Clears the result and error of an outcome t, unless they are still needed. */
+#define ERASE_UNUSED                                                                \
+	", (result, error) = (SELECT t.result, t.error"                                 \
+	" WHERE num_nonnulls(t.result, t.error) = 0 OR t.check_at = '-infinity'"        \
+	" OR (SELECT true FROM jobq_internal.member m WHERE m.job_id = t.job_id"        \
+	" AND ((SELECT true FROM jobq_internal.job WHERE id = m.batch)"                 \
+	" OR (SELECT true FROM jobq_internal.dead_letter WHERE id = m.batch)) LIMIT 1)" \
+	" OR (SELECT true FROM jobq_internal.job WHERE id = abs(t.job_id))"             \
+	" OR (SELECT true FROM jobq_internal.dead_letter WHERE id = abs(t.job_id))"     \
+	" OR (SELECT true FROM jobq_internal.history WHERE id = abs(t.job_id) LIMIT 1))"
+
+/* Takes a dead or expired run t out of the outcome_bad_run index once a later job has completed. */
+#define DISMISS_SUPERSEDED                                                            \
+	", revived = coalesce(t.revived, (SELECT 1 FROM jobq_internal.schedule_run s,"    \
+	" LATERAL (SELECT FROM jobq_internal.schedule_run later"                          \
+	" WHERE later.schedule = s.schedule AND later.instant >= s.instant"               \
+	" AND EXISTS (SELECT FROM jobq_internal.outcome o WHERE o.job_id = -later.job_id" \
+	" AND o.state = 'c' AND o.queue_id = t.queue_id OFFSET 0) LIMIT 1) completed"     \
+	" WHERE t.state IN ('d', 'e') AND s.job_id = -t.job_id LIMIT 1))"
+
 /*
  * The hour of a row of a long or prepared transaction begins here. A row also stays as long as a
  * death of its job, which would otherwise count as the end.
  *
  * Each schedule keeps up to 100 rows, so those without an error text are checked less often as they
- * age. A run that died or expired leaves the outcome_bad_run index once a later job has completed.
+ * age.
+ *
+ * A renewed row keeps its result or error only while the job exists or a dependent can still run,
+ * as in erase.c. Such a row is checked daily. Open transactions do not rely on a row that is due.
  */
 static Kind outcomes = {
 	.remove = {.sql = DELETE_OR_RENEW(
 				   "jobq_internal.outcome",
 				   "coalesce(CASE r.check_at WHEN '-infinity' THEN $1 + interval '1 h' END,"
-				   " (SELECT greatest(m.check_at, $1) + interval '2 min'"
+				   " (SELECT least(greatest(m.check_at, $1) + interval '2 min',"
+				   " CASE WHEN num_nonnulls(r.result, r.error) > 0 THEN $1 + interval '24 h' END)"
 				   " FROM jobq_internal.member m WHERE m.job_id = r.job_id LIMIT 1),"
 				   " (SELECT $1 + greatest(interval '24 h',"
 				   " CASE WHEN r.error IS NULL THEN ($1 - r.ended) / 2 END)"
 				   " FROM jobq_internal.schedule_run s WHERE s.job_id = -r.job_id LIMIT 1),"
-				   " (SELECT max(o.check_at) FROM jobq_internal.outcome o"
+				   " (SELECT max(least(o.check_at, $1 + interval '24 h'))"
+				   " FROM jobq_internal.outcome o"
 				   " WHERE o.job_id = r.job_id AND o.state = 'd' AND o.check_at > $1))",
-				   ", revived = coalesce(t.revived, (SELECT 1 FROM jobq_internal.schedule_run s,"
-				   " LATERAL (SELECT FROM jobq_internal.schedule_run later"
-				   " WHERE later.schedule = s.schedule AND later.instant >= s.instant"
-				   " AND EXISTS (SELECT FROM jobq_internal.outcome o WHERE o.job_id = -later.job_id"
-				   " AND o.state = 'c' AND o.queue_id = t.queue_id OFFSET 0) LIMIT 1) completed"
-				   " WHERE t.state IN ('d', 'e') AND s.job_id = -t.job_id LIMIT 1))"),
+				   ERASE_UNUSED DISMISS_SUPERSEDED),
 			   .result = SPI_OK_SELECT,
 			   .nargs = 2,
 			   .argtypes = {TIMESTAMPTZOID, INT4OID}},

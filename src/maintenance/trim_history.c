@@ -26,6 +26,7 @@
 #include "base/minmax.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
+#include "jobs/workflows/erase.h"
 #include "jobs/workflows/outcome.h"
 #include "maintenance/task.h"
 #include "store/ids_and_tokens.h"
@@ -172,7 +173,11 @@ delete_batch(SpiStatement *statement, int32 queue_id, TimestampTz before)
 	values[2] = Int32GetDatum(queue_id);
 	n = spi_run(statement, values, NULL);
 	for (uint64 i = 0; i < n; i++)
+	{
 		deleted_to = max_int64(deleted_to, DatumGetTimestampTz(spi_value(i, 1, &isnull)));
+		erase_note(spi_number(i, 2));
+	}
+	erase_noted_jobs();
 	return n;
 }
 
@@ -189,6 +194,13 @@ lock_to_delete(JobqTable which)
 	return false;
 }
 
+/* Does the same for a table of jobs, and the tables that erase_noted_jobs() changes. */
+static bool
+lock_to_delete_jobs(JobqTable which)
+{
+	return lock_to_delete(which) && lock_to_delete(TABLE_STEP) && lock_to_delete(TABLE_OUTCOME);
+}
+
 /*
  * Deletes expired rows from history_far, which has the jobs whose history is kept for longer than
  * the rings cover.
@@ -199,7 +211,7 @@ trim_far(void)
 	static SpiStatement delete_far = {
 		.sql = "DELETE FROM jobq_internal.history_far WHERE ctid = ANY (ARRAY("
 			   "SELECT ctid FROM jobq_internal.history_far WHERE expiry < $1 AND expiry >= $2"
-			   " ORDER BY expiry LIMIT 1000 FOR UPDATE SKIP LOCKED)) RETURNING expiry",
+			   " ORDER BY expiry LIMIT 1000 FOR UPDATE SKIP LOCKED)) RETURNING expiry, id",
 		.result = SPI_OK_DELETE_RETURNING,
 		.nargs = 2,
 		.argtypes = {TIMESTAMPTZOID, TIMESTAMPTZOID}};
@@ -210,7 +222,7 @@ trim_far(void)
 	SpiScope scope;
 	bool isnull;
 
-	if (!lock_to_delete(TABLE_HISTORY_FAR))
+	if (!lock_to_delete_jobs(TABLE_HISTORY_FAR))
 	{
 		stage = STAGE_RATES;
 		return;
@@ -273,8 +285,7 @@ trim_rates(void)
  * tables. db remembers when it was done, since a scheduler may run only for seconds.
  *
  * - Signals of jobs that are neither live nor dead letters. Usually a job's end deletes its
- *   signals. But it leaves those that another transaction has locked, and the end of a dead letter
- *   leaves them all.
+ *   signals. But it leaves those that another transaction has locked.
  * - Jobs of other databases that have become jobs here. Until then, their rows are needed if the
  *   other database sends them again, and to find the jobs that others name with after.
  *
@@ -377,7 +388,7 @@ trim_dead(void)
 			   " WHERE ctid = ANY (ARRAY(SELECT ctid FROM jobq_internal.dead_letter"
 			   " WHERE queue_id = $3 AND died < $1 AND died >= $2 AND " NOT_BLOCKING
 			   " ORDER BY died LIMIT 1000 FOR UPDATE SKIP LOCKED))"
-			   " RETURNING died",
+			   " RETURNING died, id",
 		.result = SPI_OK_DELETE_RETURNING,
 		.nargs = 3,
 		.argtypes = {TIMESTAMPTZOID, TIMESTAMPTZOID, INT4OID}};
@@ -386,7 +397,7 @@ trim_dead(void)
 	TimestampTz now = clock_now();
 	bool more = false;
 
-	if (!lock_to_delete(TABLE_DEAD_LETTER))
+	if (!lock_to_delete_jobs(TABLE_DEAD_LETTER))
 	{
 		end_pass();
 		return;

@@ -27,7 +27,7 @@ FROM jobq_internal.member m
 	LEFT JOIN LATERAL (
 		SELECT o.* FROM jobq_internal.outcome o
 		WHERE o.job_id = m.job_id AND j.queue_id IS NULL AND m.unknown IS NULL
-		ORDER BY o.state = 'c' DESC, o.ended DESC
+		ORDER BY o.state = 'c' DESC, o.result IS NULL, o.ended DESC, o.error IS NULL
 		LIMIT 1) o ON true;
 COMMENT ON VIEW jobq_internal.member_full IS
 'Adds each job''s state to jobq_internal.member. Used by the dependencies view, batch() and
@@ -111,7 +111,8 @@ CREATE FUNCTION jobq.members(batch bigint, start_after bigint DEFAULT 0, max_job
 COMMENT ON FUNCTION jobq.members IS
 'Lists a batch''s members in job ID order. By default it returns all of them. To paginate, set
 max_jobs (at least 1) and pass the last job ID as start_after. Members are retained as long as the
-callback job.
+callback job. Once the callback has finished, members that have been deleted or have left the
+history lose their result and error.
 
 `state` is `waiting`, `completed`, `dead`, `cancelled`, `expired` or `deleted`. finished_at is when
 the member finished, and `error` is set for dead members. If you cannot read a member, only job_id

@@ -97,7 +97,8 @@ CREATE FUNCTION jobq.delete_jobs(job_ids bigint[])
 	LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_delete_jobs';
 COMMENT ON FUNCTION jobq.delete_jobs IS
 'Permanently deletes up to 1,000,000 waiting, finished or dead jobs, leaving no history. Deleting a
-dead job that blocks a group unblocks the group.
+dead job that blocks a group unblocks the group. A job''s signals, errors and result are deleted
+with it, but an unfinished or dead job that depends on it can still read the result or last error.
 
 Like run_now(), it returns one row per ID. The status is `ok`, not_found, or `active` for a running
 job, which is not deleted. If another transaction has locked a job, the call waits.

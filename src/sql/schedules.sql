@@ -200,7 +200,8 @@ COMMENT ON COLUMN jobq.schedule_runs.outcome IS
 COMMENT ON COLUMN jobq.schedule_runs.job_state IS
 'The job''s state as in the jobs view, or `deleted` if it was deleted before finishing. It remains
 available after the job''s retention period. NULL if the run has no job.';
-COMMENT ON COLUMN jobq.schedule_runs.job_error IS 'Error message if the job died.';
+COMMENT ON COLUMN jobq.schedule_runs.job_error IS
+'Error message if the job died. NULL once the dead job has been deleted.';
 COMMENT ON COLUMN jobq.schedule_runs.detail IS
 'The error for a failed run, the unfinished job for a skipped run, or the start of the gap for
 missed runs. For a manual pause, resume or run, the role that made the call.';

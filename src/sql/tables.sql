@@ -399,6 +399,7 @@ jobq_internal.schedule_run references them. A job can have several rows, for exa
 redrive. A completion takes precedence, and otherwise the latest row does.
 - check_at: -infinity for a late-committing row until the scheduler has seen it.
 - state: c completed, x cancelled, e expired, d dead, r deleted.
+- result, error: Cleared once the job is deleted and has no live or dead dependent.
 - revived: When a dead job was redriven or completed, as a number from the job ID sequence. Set if
   some dependents had not yet seen it die, an open transaction might have added dependents, or a
   cancellation was in progress. Older rows in jobq_internal.dependency and jobq_internal.unresolved

@@ -198,6 +198,13 @@ store_outcome_insert(StoreTable *outcome, const OutcomeRow *row)
 	store_insert(outcome, &slot, 1);
 }
 
+/* Returns a value of variable length without detoasting it, or NULL. */
+static void *
+peek_pointer(TupleTableSlot *slot, int attnum)
+{
+	return slot_attisnull(slot, attnum) ? NULL : DatumGetPointer(slot_value(slot, attnum));
+}
+
 /* Returns a copy of a value of variable length, or NULL. */
 static void *
 copy_pointer(TupleTableSlot *slot, int attnum)
@@ -210,6 +217,7 @@ copy_pointer(TupleTableSlot *slot, int attnum)
 
 /*
  * Returns true if a counts rather than b: a completion, else the later end, else the longer kept.
+ * Among copies of the same outcome, one that has not been erased comes first.
  */
 static bool
 counts_before(const OutcomeRow *a, const OutcomeRow *b)
@@ -217,6 +225,10 @@ counts_before(const OutcomeRow *a, const OutcomeRow *b)
 	/* cppcheck-suppress ctuuninitvar ; it does not see that b is only read after it was found */
 	if ((a->outcome == OUTCOME_COMPLETED) != (b->outcome == OUTCOME_COMPLETED))
 		return a->outcome == OUTCOME_COMPLETED;
+	if ((a->result != NULL) != (b->result != NULL))
+		return a->result != NULL;
+	if (a->ended == b->ended && (a->error != NULL) != (b->error != NULL))
+		return a->error != NULL;
 	return a->ended != b->ended ? a->ended > b->ended : a->check_at > b->check_at;
 }
 
@@ -234,12 +246,14 @@ store_outcome_find(Snapshot snapshot, int64 job_id, OutcomeRow *row)
 	store_scan_id(&scan, outcome, INDEX_OUTCOME_JOB, snapshot, job_id);
 	while (job_id > 0 && store_scan_next(&scan))
 	{
-		OutcomeRow next = {
-			.job_id = job_id,
-			.ended = DatumGetTimestampTz(slot_value(scan.slot, Anum_outcome_ended)),
-			.check_at = DatumGetTimestampTz(slot_value(scan.slot, Anum_outcome_check_at)),
-			.queue_id = DatumGetInt32(slot_value(scan.slot, Anum_outcome_queue_id)),
-			.outcome = store_outcome_read(slot_value(scan.slot, Anum_outcome_state))};
+		OutcomeRow next = {.job_id = job_id,
+						   .ended = DatumGetTimestampTz(slot_value(scan.slot, Anum_outcome_ended)),
+						   .check_at =
+							   DatumGetTimestampTz(slot_value(scan.slot, Anum_outcome_check_at)),
+						   .queue_id = DatumGetInt32(slot_value(scan.slot, Anum_outcome_queue_id)),
+						   .outcome = store_outcome_read(slot_value(scan.slot, Anum_outcome_state)),
+						   .result = peek_pointer(scan.slot, Anum_outcome_result),
+						   .error = peek_pointer(scan.slot, Anum_outcome_error)};
 
 		CHECK_FOR_INTERRUPTS();
 		if (next.outcome == OUTCOME_NONE || (found && !counts_before(&next, row)))

@@ -333,6 +333,11 @@ class Model:
             self.reservations[key] = [r for r in self.reservations[key] if r.job != job.id]
         job.deleted, job.place = True, None
         self.tell_dependents(job)
+        # Rule 20: only a dependent that can still run keeps a deleted job's result.
+        needed = {i for each in self.having(*WAITING, "active", "dead") for i in each.named}
+        for i in ({job.id} | job.named) - needed:
+            if self.jobs[i].deleted:
+                self.jobs[i].result = None
 
     def outdate(self, job):
         self.touch(job)

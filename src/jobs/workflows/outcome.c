@@ -25,12 +25,15 @@
  * row omits the result and negates the ID, so that dependents cannot find a job that should have
  * been forgotten.
  *
+ * When a job is deleted, erase.c clears the result and error in its rows.
+ *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
 #include "executor/executor.h"
 #include "miscadmin.h"
+#include "storage/lock.h"
 #include "utils/memutils.h"
 
 #include "base/clock.h"
@@ -443,6 +446,13 @@ find_ended(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
 							  : row_of_history(search->ended.row);
 
 		copy |= last.outcome != row.outcome;
+		/* A transaction that is deleting the job may have erased the kept row. */
+		if (kept && !store_can_lock(search->ended.tables[search->ended.table],
+									&search->ended.row->tts_tid, LEASE_KEY_SHARE))
+		{
+			copy = true;
+			last.ended = Max(last.ended, row.ended); /* the latest end counts */
+		}
 		row = last;
 	}
 	else if (!kept)
@@ -477,13 +487,39 @@ outcome_find(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
 	return true;
 }
 
+/*
+ * Returns the lock that marks a transaction as having named a job in this queue. It is only ever
+ * taken in share mode, so nobody waits for it.
+ */
+static LOCKTAG
+naming_tag(int32 queue_id)
+{
+	LOCKTAG tag;
+
+	SET_LOCKTAG_OBJECT(tag, MyDatabaseId, installation_table_oid(TABLE_OUTCOME), (Oid) queue_id, 0);
+	return tag;
+}
+
+/* Returns true if another open or prepared transaction has named a job in this queue. */
+bool
+outcome_has_uncommitted_dependents(int32 queue_id)
+{
+	LOCKTAG tag = naming_tag(queue_id);
+	int holders;
+
+	pfree(GetLockConflicts(&tag, ExclusiveLock, &holders));
+	return holders > 0;
+}
+
 /* Notes that this transaction has named a job, and needs its outcome to be known at the commit. */
 void
-outcome_note_named(int64 job_id)
+outcome_note_named(int64 job_id, int32 queue_id)
 {
+	LOCKTAG tag = naming_tag(queue_id);
 	NamedJob *job = note_list_add(&named_jobs);
 
 	*job = (NamedJob){.subid = GetCurrentSubTransactionId(), .id = job_id, .at = clock_now()};
+	(void) LockAcquire(&tag, ShareLock, false, false);
 }
 
 /*

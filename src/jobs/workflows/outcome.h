@@ -56,7 +56,8 @@ extern void outcome_keep_deleted(TupleTableSlot *history);
 extern bool outcome_find(OutcomeSearch *search, Snapshot snapshot, int64 job_id);
 extern void outcome_revive(QueueInfo *queue, TupleTableSlot *dead);
 extern void outcome_skip_past_deaths(int64 job_id, int64 from_job);
-extern void outcome_note_named(int64 job_id);
+extern void outcome_note_named(int64 job_id, int32 queue_id);
+extern bool outcome_has_uncommitted_dependents(int32 queue_id);
 extern void outcome_renew_named(bool prepare);
 extern void outcome_close(OutcomeSearch *search);
 
