@@ -42,7 +42,8 @@ def dashboard(jobs):
         for state in "all ready delayed suspended pending active dead finished cancelled".split():
             yield "list_jobs", {"queue": queue, "state": state}
         yield "list_jobs", {"queue": queue, "state": "all", "has_text": "nobody"}
-        yield "flow explain_queue workers events errors groups biggest_groups", {"queue": queue}
+        yield "flow explain_queue workers events errors", {"queue": queue}
+        yield "groups biggest_groups schedules", {"queue": queue}
         yield "groups", {"queue": queue, "state": "blocked"}
         yield "job_stats", {"queue": queue, "per": "name", "period": 3600}
         yield "pause_queue resume_queue redrive enqueue", {"queue": queue}
@@ -68,6 +69,7 @@ def dashboard(jobs):
         ("groups", {"state": "blocked"}),
         ("groups", {"begins": "nobody"}),
         ("job_stats", {"per": "name", "period": 3600}),
+        ("schedules", {"contains": "nobody"}),
         ("search", {"word": "nobody"}),
         ("drain_worker undrain_worker", {"worker": "busy-worker"}),
     ]
@@ -149,7 +151,7 @@ def views(jobs):
     small = [
         f"SELECT * FROM jobq.{view} WHERE queue = '{SMALL}'"
         for view in "jobs dead_letters groups biggest_groups steps signals dependencies queues"
-        " schedules workers handlers grants".split()
+        " schedules schedule_runs workers handlers grants".split()
     ]
     small += [f"SELECT * FROM jobq.jobs WHERE queue = '{SMALL}' AND state = '{s}'" for s in jobs]
     small += [

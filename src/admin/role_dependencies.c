@@ -153,9 +153,7 @@ owns_rows(const OwnedTable *table, Oid role)
 	bool found;
 
 	spi_begin(&scope);
-	/* Only a plain index scan is sure to stop early. */
-	spi_set_option("enable_seqscan", "off");
-	spi_set_option("enable_bitmapscan", "off");
+	spi_use_indexes();
 	found =
 		spi_run_once(psprintf("SELECT FROM jobq_internal.%s WHERE %s::bytea IN ($1, $2) LIMIT 1",
 							  table->name, table->column),

@@ -148,15 +148,10 @@ spi_run(SpiStatement *statement, Datum *values, const char *nulls)
 	int nestlevel = 0;
 	uint64 processed;
 
-	/*
-	 * A plan that was made for a small table would keep reading all of it after it has grown,
-	 * including the dead rows that an old snapshot protects.
-	 */
 	if (statement->indexed)
 	{
 		nestlevel = NewGUCNestLevel();
-		spi_set_option("enable_seqscan", "off");
-		spi_set_option("enable_bitmapscan", "off");
+		spi_use_indexes();
 	}
 	processed = run_plan(kept_plan(statement), statement->sql, statement->result, values, nulls);
 	if (statement->indexed)

@@ -13,8 +13,8 @@ typedef struct SpiStatement
 	int result; /* the SPI_OK_... code that SPI must return */
 	int nargs;
 	Oid argtypes[SPI_MAX_ARGS];
-	bool generic; /* plan it once, not for each of the first values */
-	bool indexed; /* for spi_run(): plan it once, with index scans, whatever the statistics say */
+	bool generic;    /* plan it once, not for each of the first values */
+	bool indexed;    /* for spi_run(): plan it once, under spi_use_indexes() */
 	SPIPlanPtr plan; /* NULL: not used yet */
 } SpiStatement;
 

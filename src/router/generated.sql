@@ -24,9 +24,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue FROM jobq._held_back($2) x; $$;
 CREATE FUNCTION jobq_router._job_stats(at int, queue text, per text, period interval) RETURNS TABLE(queue text, key text, completed bigint, failed bigint, dead bigint, cost double precision, run_seconds double precision, run_p50 double precision, run_p95 double precision, run_trend double precision[], sampled bigint, exact boolean)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.key, x.completed, x.failed, x.dead, x.cost, x.run_seconds, x.run_p50, x.run_p95, x.run_trend, x.sampled, x.exact FROM jobq._job_stats($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_router._queue_flow(at int, hours boolean) RETURNS TABLE(queue text, began_at timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])
+CREATE FUNCTION jobq_router._queue_flow(at int, hours boolean, only_queue text) RETURNS TABLE(queue text, began_at timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.began_at, x.enqueued, x.completed, x.failed, x.dead, x.expired_leases, x.ready, x.wait_p50, x.wait_p95, x.run_p50, x.run_p95 FROM jobq._queue_flow($2) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.began_at, x.enqueued, x.completed, x.failed, x.dead, x.expired_leases, x.ready, x.wait_p50, x.wait_p95, x.run_p50, x.run_p95 FROM jobq._queue_flow($2, $3) x; $$;
 CREATE FUNCTION jobq_router._result_fits(at int, queue text, result jsonb) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._result_fits($2, $3) x; $$;
@@ -108,9 +108,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.pause_queue($2, $3) x; $$;
 CREATE FUNCTION jobq_router.pause_schedule(at int, name text) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.pause_schedule($2) x; $$;
-CREATE FUNCTION jobq_router.problems(at int, min_wait interval) RETURNS TABLE(kind text, queue text, severity text, message text, fix text, key text, jobs bigint, waiting bigint, began_at timestamp with time zone, job_id bigint, error text, fix_function text, fix_arguments jsonb)
+CREATE FUNCTION jobq_router.problems(at int, min_wait interval, queue text) RETURNS TABLE(kind text, queue text, severity text, message text, fix text, key text, jobs bigint, waiting bigint, began_at timestamp with time zone, job_id bigint, error text, fix_function text, fix_arguments jsonb)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.queue, x.severity, x.message, x.fix, x.key, x.jobs, x.waiting, x.began_at, x.job_id, x.error, x.fix_function, x.fix_arguments FROM jobq.problems($2) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.queue, x.severity, x.message, x.fix, x.key, x.jobs, x.waiting, x.began_at, x.job_id, x.error, x.fix_function, x.fix_arguments FROM jobq.problems($2, $3) x; $$;
 CREATE FUNCTION jobq_router.purge_queue(at int, queue text, states text[], max_jobs integer) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.purge_queue($2, $3, $4) x; $$;
@@ -162,6 +162,26 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.undrain_worker($2) x; $$;
 CREATE FUNCTION jobq_router.unschedule(at int, name text) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.unschedule($2) x; $$;
+CREATE FUNCTION jobq_router.all_problems(min_wait interval) RETURNS TABLE(kind text, queue text, severity text, message text, fix text, key text, jobs bigint, waiting bigint, began_at timestamp with time zone, job_id bigint, error text, fix_function text, fix_arguments jsonb)
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+#variable_conflict use_column
+DECLARE
+	answered boolean := false;
+BEGIN
+	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
+		BEGIN
+			RETURN QUERY SELECT x.kind, x.queue, x.severity, x.message, jobq_router.fix(i, x.fix), x.key, x.jobs, x.waiting, x.began_at, x.job_id, x.error, x.fix_function, x.fix_arguments FROM jobq_router.problems(i, $1, NULL) x;
+			answered := true;
+		EXCEPTION WHEN OTHERS THEN
+			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
+				OR NOT answered AND i = jobq_router.shards() - 1 THEN
+				RAISE;
+			END IF;
+		END;
+	END LOOP;
+END
+$$;
 CREATE FUNCTION @extschema@._can_create_queue(queue text)
 	RETURNS boolean
 	LANGUAGE sql
@@ -337,7 +357,7 @@ CREATE FUNCTION @extschema@._list_groups(queue text, state text DEFAULT NULL::te
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq._list_groups;
 $$;
-CREATE FUNCTION @extschema@._queue_flow(hours boolean DEFAULT false)
+CREATE FUNCTION @extschema@._queue_flow(hours boolean DEFAULT false, only_queue text DEFAULT NULL::text)
 	RETURNS TABLE(queue text, began_at timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -347,7 +367,7 @@ DECLARE
 BEGIN
 	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
 		BEGIN
-			RETURN QUERY SELECT * FROM jobq_router._queue_flow(i, $1);
+			RETURN QUERY SELECT * FROM jobq_router._queue_flow(i, $1, $2);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
 			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
@@ -993,26 +1013,14 @@ CREATE FUNCTION @extschema@.pause_schedule(name text)
 AS $$
 SELECT jobq_router.pause_schedule(jobq_router.of_schedule($1), $1)
 $$;
-CREATE FUNCTION @extschema@.problems(min_wait interval DEFAULT '00:01:00'::interval)
+CREATE FUNCTION @extschema@.problems(min_wait interval DEFAULT '00:01:00'::interval, queue text DEFAULT NULL::text)
 	RETURNS TABLE(kind text, queue text, severity text, message text, fix text, key text, jobs bigint, waiting bigint, began_at timestamp with time zone, job_id bigint, error text, fix_function text, fix_arguments jsonb)
-	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+	LANGUAGE sql
 AS $$
-#variable_conflict use_column
-DECLARE
-	answered boolean := false;
-BEGIN
-	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
-		BEGIN
-			RETURN QUERY SELECT x.kind, x.queue, x.severity, x.message, jobq_router.fix(i, x.fix), x.key, x.jobs, x.waiting, x.began_at, x.job_id, x.error, x.fix_function, x.fix_arguments FROM jobq_router.problems(i, $1) x;
-			answered := true;
-		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
-				OR NOT answered AND i = jobq_router.shards() - 1 THEN
-				RAISE;
-			END IF;
-		END;
-	END LOOP;
-END
+SELECT * FROM jobq_router.all_problems($1) WHERE $2 IS NULL
+UNION ALL
+SELECT x.kind, x.queue, x.severity, x.message, jobq_router.fix(i, x.fix), x.key, x.jobs, x.waiting, x.began_at, x.job_id, x.error, x.fix_function, x.fix_arguments FROM jobq_router.of_whole_queue($2) i, jobq_router.problems(i, $1, $2) x
+WHERE $2 IS NOT NULL
 $$;
 CREATE FUNCTION @extschema@.progress(job_id bigint, token bigint, value jsonb)
 	RETURNS void
