@@ -41,7 +41,8 @@ install_node()
 install_python()
 {
 	"${PYTHON:-python3}" -m venv --clear "$PEERS_DIR/python"
-	"$PEERS_DIR/python/bin/pip" install --no-input 'psycopg[binary,pool]' procrastinate pgmq matplotlib
+	"$PEERS_DIR/python/bin/pip" install --no-input 'psycopg[binary,pool]' procrastinate pgmq matplotlib \
+		pydantic django 'django-tasks; python_version < "3.12"'
 }
 
 # River needs a new Go. jobq's own library is taken from the checkout, see go_build.
@@ -70,6 +71,6 @@ install_redis()
 }
 
 part node 'graphile-worker pg-boss bullmq' install_node
-part python 'procrastinate pgmq' install_python
+part python 'procrastinate pgmq django' install_python
 part go river install_go
 part redis bullmq-on-redis install_redis

@@ -1,16 +1,22 @@
-"""Measures the peers and jobq in turns, and writes what it has found to a JSON file. peers.sh starts it."""
+"""Measures jobq and its peers in turns. peers.sh runs it as: measure.py RESULTS.
+
+The JSON file RESULTS is updated after every measurement, and holds everything that report.py needs.
+Measurements that are already in the file are skipped.
+"""
 
 import json
 import os
 import pathlib
 import random
+import signal
 import statistics
 import subprocess
 import sys
 import time
 
+import machine
 import psycopg
-from process import Failed, Fleet, Program, cpu_seconds
+from process import COMMANDS, PEERS_DIR, Failed, Fleet, Program, cpu_seconds
 
 RUNS = int(os.environ["RUNS"])
 SECONDS = float(os.environ["SECS"])
@@ -18,7 +24,8 @@ MILLION = int(os.environ["DELAYED"])
 GROUPS = 10_000
 WAITING = 20_000  # the producer pauses while so many jobs wait
 BATCH = 1000
-FILL_SECONDS = 30  # so long, at most, the producer adds delayed jobs
+FILL_SECONDS = 15  # time limit for enqueueing the delayed jobs
+TIMEOUT = 180  # seconds, for one measurement including its setup
 PRODUCERS = 8  # that enqueue one by one
 IN_A_ROW = 50  # jobs that such a producer enqueues for each command
 FEW_WAITING = 1000  # they pause while so many jobs wait
@@ -28,7 +35,9 @@ SLOW_PRODUCERS = 16
 FLOODERS = 12  # so many of them enqueue to the busy key
 PARTS = os.environ["PARTS"].split()
 
-# The language, the peer, the name in the tables, its variants beside default and tuned, and the server if not PostgreSQL.
+APPENDFSYNC = {"BullMQ on Redis": "everysec", "BullMQ on Redis (fsync always)": "always"}
+
+# The language, the peer, its name in the tables, and the variants of its settings.
 PEERS = [
     ("node", "jobq", "jobq", ["default", "limits"]),
     ("node", "graphile-worker", "Graphile Worker", ["default", "tuned", "groups"]),
@@ -39,10 +48,13 @@ PEERS = [
         ["default", "tuned", "groups", "limits", "polling", "groups, polling"],
     ),
     ("node", "bullmq", "BullMQ on Redis", ["default", "tuned"]),
+    ("node", "bullmq", "BullMQ on Redis (fsync always)", ["default", "tuned"]),
     ("node", "bullmq", "BullMQ on PostgreSQL", ["default", "tuned"]),
+    ("node", "insert", "Bare INSERT", ["default"]),
     ("python", "jobq", "jobq", ["default"]),
     ("python", "procrastinate", "Procrastinate", ["default", "tuned", "groups"]),
     ("python", "pgmq", "pgmq", ["default", "tuned", "groups", "groups, round robin"]),
+    ("python", "django", "Django", ["default", "pooled"]),
     ("go", "jobq", "jobq", ["default"]),
     ("go", "river", "River", ["default", "tuned"]),
 ]
@@ -57,8 +69,10 @@ class Peer:
 
     def __init__(self, language, peer, name, variant):
         self.language, self.peer, self.name, self.variant = language, peer, name, variant
-        self.redis = name == "BullMQ on Redis"
-        self.results = {"language": language, "name": name, "variant": variant}
+        self.redis = name in APPENDFSYNC
+        self.has_worker = peer != "insert"
+        self.run = 0
+        self.results = {"language": language, "name": name, "variant": variant, "outcomes": {}}
         self.environment = {
             "NODE_PATH": os.environ["PEERS_DIR"] + "/node/node_modules",
             "PYTHONDONTWRITEBYTECODE": "1",
@@ -81,7 +95,8 @@ class Peer:
     def prepare(self, slow=False):
         """An empty database, or an empty Redis, with what the peer creates in it."""
         if self.redis:
-            subprocess.run([*REDIS_CLI, "flushall"], check=True, stdout=subprocess.DEVNULL)
+            for command in ["flushall"], ["config", "set", "appendfsync", APPENDFSYNC[self.name]]:
+                subprocess.run([*REDIS_CLI, *command], check=True, stdout=subprocess.DEVNULL)
         with psycopg.connect("dbname=postgres", autocommit=True) as db:
             db.execute("DROP DATABASE IF EXISTS compare WITH (FORCE)")
             db.execute("CREATE DATABASE compare")
@@ -90,9 +105,12 @@ class Peer:
                 db.execute("ALTER DATABASE compare SET commit_siblings = 0")
             db.execute("CHECKPOINT")
         program = Program(self.language, self.peer, self.variant, "setup", self.environment)
-        output, _ = program.process.communicate(timeout=60)
+        try:
+            output, _ = program.process.communicate()
+        finally:
+            program.end()
         if program.process.returncode != 0:
-            raise Failed(f"{program.name} has failed; see {program.log.name}")
+            raise Failed(f"{program.name} failed")
         self.results.update(json.loads(output))
 
     def analyze(self):
@@ -106,10 +124,13 @@ class Peer:
         return cpu_seconds(pid, children=True)
 
     def start(self, producers=1):
-        return Fleet(self.language, self.peer, self.variant, self.environment, producers)
+        workers = 1 if self.has_worker else 0
+        return Fleet(self.language, self.peer, self.variant, self.environment, producers, workers)
 
     def keep(self, part, **numbers):
-        self.results.setdefault(part, []).append(numbers)
+        """Records the current run's numbers, replacing any from a failed attempt."""
+        others = [one for one in self.results.get(part, []) if one["run"] != self.run]
+        self.results[part] = [*others, {"run": self.run, **numbers}]
         note(
             f"{part}: {self.title()}: {', '.join(f'{k} {v:.4g}' for k, v in numbers.items() if not isinstance(v, list))}"
         )
@@ -133,8 +154,8 @@ def produce_for(fleet, seconds, groups=0, each_second=None):
 
 def warm_up(peer, fleet, groups=0):
     """Until the queue is full: what a slow worker costs shall not include 20,000 jobs that only the producer has seen."""
-    end = time.monotonic() + 4
-    produce_for(fleet, 1, groups)
+    end = time.monotonic() + 2 * SECONDS
+    produce_for(fleet, SECONDS / 2, groups)
     while fleet.next - fleet.done <= WAITING - 2 * BATCH and time.monotonic() < end:
         produce_for(fleet, 0.1, groups)
     peer.analyze()
@@ -147,6 +168,8 @@ def measure(peer, fleet, produce):
         "producer": lambda: sum(cpu_seconds(one.process.pid) for one in fleet.producers),
         "server": peer.server_seconds,
     }
+    if not peer.has_worker:
+        del watched["worker"]
     before = {who: read() for who, read in watched.items()}
     done, start = fleet.done, time.monotonic()
     produce()
@@ -191,9 +214,7 @@ def drain(fleet, rate):
         time.sleep(0.1)
         fleet.listen(0)
         if fleet.done != fleet.added:
-            raise Failed(
-                f"{fleet.workers[0].name}: {fleet.added} jobs were added, but {fleet.done} ran"
-            )
+            raise Failed(f"{fleet.added} jobs were enqueued, but {fleet.done} ran")
 
 
 def latency(peer, fleet):
@@ -202,7 +223,7 @@ def latency(peer, fleet):
     begin = (
         time.monotonic() + 0.5
     )  # at first, the worker may still connect or compile, so that does not count
-    end = begin + 2 * SECONDS
+    end = begin + SECONDS
     while time.monotonic() < end or len(waits) < 3:
         fleet.next += 1
         n = fleet.next
@@ -235,15 +256,17 @@ def part_single(peer):
     """Jobs that are enqueued one by one: as many as one worker can do, then a steady load."""
     peer.prepare()
     with peer.start(PRODUCERS) as fleet:
-        produce_one_by_one(fleet, 2.5 * SECONDS)  # each of the producers has its own JIT compiler
+        # Node.js needs a longer warm-up, because each producer runs its own JIT compiler.
+        produce_one_by_one(fleet, (2.5 if peer.language == "node" else 0.5) * SECONDS)
         peer.analyze()
         result = measure(peer, fleet, lambda: produce_one_by_one(fleet, SECONDS))
         peer.keep("single", **result)
         if result["rate"] < STEADY_RATE / STEADY_WORKERS:
             return
-        fleet.start("work", STEADY_WORKERS - 1)
+        if peer.has_worker:
+            fleet.start("work", STEADY_WORKERS - 1)
         fleet.until(lambda: not fleet.busy and fleet.done >= fleet.added, 30)
-        produce_steadily(fleet, 1)
+        produce_steadily(fleet, SECONDS / 2)
         result = measure(peer, fleet, lambda: produce_steadily(fleet, 2 * SECONDS))
         # The time of a queue that falls behind is that of other jobs than those that it has done.
         if result["rate"] > 0.8 * STEADY_RATE:
@@ -254,10 +277,21 @@ def part_rate(peer):
     """An idle queue, then as many jobs as the worker can do."""
     peer.prepare()
     with peer.start() as fleet:
-        latency(peer, fleet)
+        if peer.has_worker:
+            latency(peer, fleet)
         result = measure_rate(peer, fleet)
         peer.keep("rate", **result)
         drain(fleet, result["rate"])
+
+
+def part_django(peer):
+    """One Django worker with a backlog of tasks that each run one query."""
+    peer.prepare()
+    with peer.start() as fleet:
+        fleet.add(BATCH)
+        fleet.until(lambda: fleet.done > 0, 60)
+        warm_up(peer, fleet)
+        peer.keep("django", **measure(peer, fleet, lambda: produce_for(fleet, 2 * SECONDS)))
 
 
 def part_snapshot(peer):
@@ -268,7 +302,7 @@ def part_snapshot(peer):
         old.execute("SELECT 1")
         seconds = []
         warm_up(peer, fleet)
-        produce_for(fleet, 6 * SECONDS, each_second=seconds)
+        produce_for(fleet, max(1.5, 6 * SECONDS), each_second=seconds)
         old.execute("SELECT 1")
     tail = max(1, int(SECONDS))
     peer.keep(
@@ -337,7 +371,7 @@ def part_slow(peer, keys=0):
                 floods = keys and producer in fleet.producers[:FLOODERS]
                 fleet.add(4, 1 if floods else keys, "each", producer)
             fleet.listen(end - now)
-        busy = fleet.workers[0].of_first_group
+        busy = sum(worker.of_first_group for worker in fleet.workers)
         return {"enqueued": fleet.added, "busy": busy, "rate": fleet.done - busy}
 
     peer.prepare(slow=True)
@@ -349,47 +383,126 @@ def part_slow(peer, keys=0):
     peer.keep("slow_keys" if keys else "slow", **rates)
 
 
-def main():
+def part_slow_keys(peer):
+    part_slow(peer, keys=100)
+
+
+def select(peers):
+    """Returns the requested peers that are installed, and jobq in each of their languages."""
     wanted = os.environ["PEERS"].split()
-    peers = [
-        Peer(language, peer, name, variant)
-        for language, peer, name, variants in PEERS
-        for variant in variants
-        if peer == "jobq" or peer in wanted or name in wanted
+    languages = {peer.language for peer in peers if peer.peer in wanted}
+    return [
+        peer
+        for peer in peers
+        if peer.peer in ("jobq", *wanted) and peer.language in languages and peer.is_installed()
     ]
-    peers = [peer for peer in peers if peer.is_installed()]
-    languages = {peer.language for peer in peers if peer.peer != "jobq"}
-    peers = [peer for peer in peers if peer.language in languages]
-    fast = [
-        peer for peer in peers if peer.variant == ("default" if peer.peer == "jobq" else "tuned")
-    ]
+
+
+def plan(peers, run):
+    """Returns the measurements for one run, as pairs of a function and a peer."""
+    django = [p for p in peers if p.peer == "django"]
+    insert = [p for p in peers if p.peer == "insert"]
+    queues = [p for p in peers if p not in django + insert]
 
     def having(*variants):
-        return [peer for peer in peers if peer.variant in variants]
+        return [p for p in queues if p.variant in variants]
 
+    jobq = [p for p in having("default") if p.peer == "jobq"]
+    fast = jobq + having("tuned")
     # By default River polls less often, which is cheaper under a steady load.
-    single = [peer for peer in peers if peer in fast or peer.peer == "river"]
-    keyed = [p for p in fast if p.peer == "jobq" and p.language != "go"]
-    keyed += [p for p in peers if p.variant.startswith("groups")]
-    plan = [
-        ("single", part_single, single, RUNS),
-        ("rate", part_rate, having("default", "tuned"), RUNS),
-        ("groups", part_groups, [p for p in fast if p.peer == "jobq"] + having("groups"), RUNS),
-        ("limits", part_limits, having("limits"), RUNS),
-        ("snapshot", part_snapshot, [peer for peer in fast if not peer.redis], 1),
-        ("delayed", part_delayed, fast, 1),
-        ("slow", part_slow, [p for p in single if not p.redis] + having("polling"), 1),
-        ("slow", lambda peer: part_slow(peer, keys=100), keyed, 1),
+    single = fast + [p for p in having("default") if p.peer == "river"] + insert
+    # Default settings are only worth repeating where they can have the best latency.
+    defaults = [p for p in having("default") if p not in jobq]
+    defaults = [p for p in defaults if run == 1 or p.redis or p.peer == "graphile-worker"]
+    keyed = [p for p in jobq if p.language != "go"]
+    keyed += [p for p in queues if p.variant.startswith("groups")]
+    parts = [
+        ("single", part_single, single),
+        ("rate", part_rate, fast + defaults + insert),
+        ("groups", part_groups, jobq + having("groups")),
+        ("limits", part_limits, having("limits")),
+        ("django", part_django, django),
     ]
-    for name, part, those, runs in plan:
-        for _ in range(runs if name in PARTS else 0):
-            for peer in those:
-                try:
-                    part(peer)
-                except (Failed, subprocess.TimeoutExpired) as error:
-                    note(f"{name}: {peer.title()}: {error}")
-                    peer.results.setdefault("errors", []).append(f"{name}: {error}")
-    pathlib.Path(sys.argv[1]).write_text(json.dumps([peer.results for peer in peers], indent=1))
+    if run == 1:
+        parts += [
+            ("snapshot", part_snapshot, [p for p in fast if not p.redis]),
+            ("delayed", part_delayed, [p for p in fast if APPENDFSYNC.get(p.name) != "always"]),
+            ("slow", part_slow, [p for p in single if not p.redis] + having("polling")),
+            ("slow", part_slow_keys, keyed),
+        ]
+    # Queues are compared within a language, so each language's measurements run back to back.
+    steps = [(part, peer) for name, part, those in parts if name in PARTS for peer in those]
+    return sorted(steps, key=lambda step: list(COMMANDS).index(step[1].language))
+
+
+def time_out(*_):
+    raise Failed(f"timed out after {TIMEOUT} seconds")
+
+
+def attempt(part, peer, run):
+    """Runs a measurement unless it has already succeeded. A failure is recorded, not raised."""
+    name = f"{part.__name__.removeprefix('part_')}, run {run}"
+    outcomes = peer.results["outcomes"]
+    if outcomes.get(name) == "ok":
+        return
+    peer.run = run
+    signal.signal(signal.SIGALRM, time_out)
+    signal.alarm(TIMEOUT)
+    try:
+        part(peer)
+        outcomes[name] = "ok"
+    except Exception as error:
+        note(f"FAILED: {name}: {peer.title()}: {error!r}; see {PEERS_DIR}/last-errors.log")
+        outcomes[name] = str(error)
+    finally:
+        signal.alarm(0)
+
+
+def load(path):
+    """Returns the saved results, or empty results for a new comparison."""
+    options = {"SECS": SECONDS, "DELAYED": MILLION}
+    if path.exists():
+        saved = json.loads(path.read_text())
+        if saved["options"] != options:
+            sys.exit(f"error: to resume, use the same options as before: {saved['options']}")
+        return saved
+    return {
+        "date": time.strftime("%Y-%m-%d", time.gmtime()),
+        "hardware": machine.hardware(),
+        "software": machine.software(),
+        "options": options,
+        "fill_seconds": FILL_SECONDS,
+        "peers": {},
+    }
+
+
+def save(path, results):
+    """Replaces the file atomically, so that an interruption cannot destroy earlier results."""
+    temporary = path.with_suffix(".tmp")
+    temporary.write_text(json.dumps(results, indent=1))
+    temporary.replace(path)
+
+
+def main():
+    path = pathlib.Path(sys.argv[1])
+    results = load(path)
+    results["not_installed"] = (PEERS_DIR / "missing").read_text().splitlines()
+    peers = [Peer(*names, variant) for *names, variants in PEERS for variant in variants]
+    for peer in peers:
+        peer.results = results["peers"].setdefault(peer.title(), peer.results)
+
+    steps = [(*step, run) for run in range(1, RUNS + 1) for step in plan(select(peers), run)]
+    if not steps:
+        sys.exit("error: nothing to measure; check PARTS and the peers' names")
+    start = time.monotonic()
+    for finished, (part, peer, run) in enumerate(steps):
+        minutes = (time.monotonic() - start) / 60
+        note(f"{finished} of {len(steps)} measurements done in {minutes:.1f} minutes")
+        if run > 1 and minutes > float(os.environ["MINUTES"]):
+            note("reached the time limit; use --resume to run the remaining measurements")
+            break
+        attempt(part, peer, run)
+        save(path, results)
 
 
 main()

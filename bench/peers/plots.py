@@ -4,12 +4,13 @@ import io
 import re
 
 import matplotlib as mpl
+from figures import figure_of, number
 
 mpl.use("svg")
 import matplotlib.pyplot as plt  # noqa: E402
 
 GREY = "#808890"
-OURS, TUNED, DEFAULT = "#2f9e6e", "#4c8ed9", "#9db4cc"
+OURS, TUNED, DEFAULT, LIMIT = "#2f9e6e", "#4c8ed9", "#9db4cc", "#c4c8cc"
 LINES = ["#d9822b", "#4c8ed9", "#b667c9", "#c95f5f", "#8a8f3c", "#3fa7b5"]
 TITLES = {"node": "Node.js", "python": "Python", "go": "Go"}
 
@@ -35,6 +36,8 @@ mpl.rcParams.update(
 def colour(one):
     if one["name"] == "jobq":
         return OURS
+    if one["name"] == "Bare INSERT":
+        return LIMIT
     return TUNED if one["variant"] == "tuned" else DEFAULT
 
 
@@ -67,25 +70,30 @@ def name_rows(axis, rows, label):
     axis.tick_params(axis="y", length=0)
 
 
-def draw_rate(done, part, out, label, median):
+def draw_rate(done, part, out, label):
     rows = rows_of(done, part)
     figure, axis = plt.subplots(figsize=(8, 0.5 + 0.26 * len(rows)))
     for place, one in rows:
-        rate = median(one, part, "rate")
-        axis.barh(place, rate, color=colour(one), height=0.8)
-        axis.text(rate, place, f" {rate:,.0f}", va="center", fontsize=9)
+        rate = figure_of(one, part, "rate")
+        axis.barh(place, rate.median, color=colour(one), height=0.8)
+        if rate.repeated:
+            axis.plot([rate.low, rate.high], [place, place], "|-", color="#586068", linewidth=1)
+        end = rate.high if rate.repeated else rate.median
+        axis.text(end, place, f" {number(rate.median)}", va="center", fontsize=9)
     name_rows(axis, rows, label)
     axis.xaxis.set_major_formatter(lambda value, _: f"{value:,.0f}")
     axis.margins(x=0.12)
     return save(figure, out, part)
 
 
-def draw_latency(done, out, label, median):
+def draw_latency(done, out, label):
     """A line from the median to the 99th percentile."""
     rows = rows_of(done, "latency")
     figure, axis = plt.subplots(figsize=(8, 0.7 + 0.26 * len(rows)))
     for place, one in rows:
-        middle, high = (max(median(one, "latency", name), 0.01) for name in ("p50", "p99"))
+        middle, high = (
+            max(figure_of(one, "latency", name).median, 0.01) for name in ("p50", "p99")
+        )
         axis.plot(
             [middle, high], [place, place], color=colour(one), linewidth=3, solid_capstyle="round"
         )
@@ -93,7 +101,7 @@ def draw_latency(done, out, label, median):
     name_rows(axis, rows, label)
     axis.set_xscale("log")
     axis.xaxis.set_major_formatter(lambda value, _: f"{value:g}")
-    axis.set_xlabel("ms to start after enqueue has returned, median to 99th percentile")
+    axis.set_xlabel("ms from enqueue returning to job start (p50 to p99)")
     axis.grid(axis="x", color=GREY, alpha=0.25)
     return save(figure, out, "latency")
 
@@ -126,13 +134,13 @@ def draw_snapshot(done, out):
     return save(figure, out, "snapshot")
 
 
-def draw(done, out, label, median):
+def draw(done, out, label):
     plots = {}
     for part in "single", "rate":
         if any(part in one for one in done):
-            plots[f"{part}_plot"] = draw_rate(done, part, out, label, median)
+            plots[f"{part}_plot"] = draw_rate(done, part, out, label)
     if any("latency" in one for one in done):
-        plots["latency_plot"] = draw_latency(done, out, label, median)
+        plots["latency_plot"] = draw_latency(done, out, label)
     if any("snapshot" in one for one in done):
         plots["snapshot_plot"] = draw_snapshot(done, out)
     return plots

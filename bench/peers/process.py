@@ -1,5 +1,6 @@
 """Runs a peer's worker and producer processes, and measures their resource usage."""
 
+import contextlib
 import os
 import pathlib
 import selectors
@@ -60,7 +61,7 @@ class Program:
         """What has come by now. Call it when there is something to read."""
         data = os.read(self.process.stdout.fileno(), 1 << 16)
         if not data:
-            raise Failed(f"{self.name} has ended; see {self.log.name}")
+            raise Failed(f"{self.name} exited unexpectedly")
         *lines, self.rest = (self.rest + data).split(b"\n")
         return [line.decode().split() for line in lines]
 
@@ -68,7 +69,8 @@ class Program:
         if self.process.poll() is None:
             self.process.send_signal(signal.SIGKILL)
         self.process.wait()
-        self.process.stdin.close()
+        with contextlib.suppress(BrokenPipeError):
+            self.process.stdin.close()
         self.process.stdout.close()
         self.log.close()
 
@@ -76,7 +78,7 @@ class Program:
 class Fleet:
     """Workers and producers of one peer. What they have said so far is in the counters."""
 
-    def __init__(self, language, peer, variant, environment, producers=1):
+    def __init__(self, language, peer, variant, environment, producers, workers):
         self.settings = language, peer, variant
         self.environment = environment
         self.added = self.next = 0
@@ -84,9 +86,9 @@ class Fleet:
         self.selector = selectors.DefaultSelector()
         self.workers, self.producers = [], []
         try:
-            self.start("work", 1)
+            self.start("work", workers)
             self.start("produce", producers)
-        except Failed:
+        except BaseException:
             self.__exit__()
             raise
 
@@ -101,7 +103,8 @@ class Fleet:
 
     @property
     def done(self):
-        return sum(worker.done for worker in self.workers)
+        """The number of jobs run. Without workers, a job is done as soon as it is enqueued."""
+        return sum(worker.done for worker in self.workers) if self.workers else self.added
 
     @property
     def busy(self):
@@ -131,7 +134,7 @@ class Fleet:
         end = time.monotonic() + seconds
         while not true():
             if time.monotonic() > end:
-                raise Failed(f"{self.workers[0].name}: no progress in {seconds} s")
+                raise Failed(f"timed out after {seconds} seconds")
             self.listen(end - time.monotonic())
 
     def add(self, count, groups=0, command="add", producer=None):

@@ -1,174 +1,204 @@
-"""Writes the page of the comparison, and its plots, from the results of measure.py: report.py RESULTS DIRECTORY."""
+"""Generates the comparison page and its plots from saved results: report.py RESULTS DIRECTORY.
+
+Also prints the summary table, for the project's README.
+"""
 
 import json
-import os
 import pathlib
-import platform
 import re
-import statistics
-import subprocess
 import sys
 import textwrap
 
 import plots
+from figures import ASSUMED_SPREAD, figure_of, number
 
 HERE = pathlib.Path(__file__).parent
 LANGUAGES = {"node": "Node.js", "python": "Python", "go": "Go"}
+INSERT = "Bare INSERT"
+
+# Each part's table, as column headings and the values that they show.
+COSTS = {
+    "Jobs/s": "rate",
+    "Worker CPU": "worker",
+    "Producer CPU": "producer",
+    "Server CPU": "server",
+}
+TABLES = {
+    "single": COSTS,
+    "steady": COSTS,
+    "rate": COSTS,
+    "latency": {"Enqueue call": "call", "p50": "p50", "p99": "p99", "Call + p50": "total"},
+    "snapshot": {"At the start": "first", "At the end": "last"},
+    "delayed": {"Delayed jobs": "delayed", "Enqueued/s": "filled", "Jobs/s": "rate"},
+    "groups": {"Jobs/s": "rate", "Server CPU": "server"},
+    "limits": {"10 keys": "few", "10,000 keys": "many"},
+    "slow": {"Enqueued/s": "enqueued", "Jobs/s": "rate"},
+    "slow_keys": {"Enqueued/s": "enqueued", "Busy key": "busy", "Other keys": "rate"},
+    "django": {"Tasks/s": "rate", "Worker CPU": "worker", "Server CPU": "server"},
+}
+LOWER_IS_BETTER = {"worker", "producer", "server", "call", "p50", "p99", "total"}
+
+# The values that are compared with jobq's, and what the verdicts call them.
+CPU = {"worker": "worker CPU", "producer": "producer CPU", "server": "server CPU"}
+COMPARED = {
+    "single": ("Single jobs", {"rate": "throughput", **CPU}),
+    "steady": ("Steady load", CPU),
+    "rate": ("Bulk enqueueing", {"rate": "throughput", **CPU}),
+    "latency": (
+        "Latency",
+        {"call": "enqueue time", "p50": "p50", "p99": "p99", "total": "total latency"},
+    ),
+    "snapshot": ("Long transactions", {"first": "initial throughput", "last": "final throughput"}),
+    "delayed": ("Delayed jobs", {"filled": "enqueue rate", "rate": "throughput"}),
+    "groups": ("FIFO groups", {"rate": "throughput", "server": "server CPU"}),
+    "limits": (
+        "Per-key limits",
+        {"few": "throughput with 10 keys", "many": "throughput with 10,000 keys"},
+    ),
+    "slow": ("Slow commits", {"enqueued": "enqueue rate", "rate": "throughput"}),
+    "slow_keys": (
+        "Slow commits with keys",
+        {"enqueued": "enqueue rate", "busy": "busy-key throughput", "rate": "other-key throughput"},
+    ),
+}
+
+SUMMARY_QUEUES = ["jobq", "Graphile Worker", "pg-boss", "BullMQ on Redis"]
+SUMMARY_ROWS = [
+    ("Jobs per second, enqueued one by one", "single", "rate", ""),
+    ("Jobs per second, enqueued 1,000 at a time", "rate", "rate", ""),
+    ("The same, in 10,000 ordered groups", "groups", "rate", ""),
+    ("Server CPU time per job, at 400 jobs per second", "steady", "server", " µs"),
+    ("Latency from calling `enqueue` to job start, in an idle queue", "latency", "total", " ms"),
+]
 
 
-def number(value):
-    """Three digits are all that such a measurement can tell."""
-    if value >= 100:
-        digits = 10 ** max(0, len(str(int(value))) - 3)
-        return f"{round(value / digits) * digits:,}"
-    return f"{value:.1f}" if value >= 10 else f"{value:.2f}"
+def label(peer):
+    if peer["name"] in ("jobq", INSERT):
+        return peer["name"]
+    return f"{peer['name']}, {peer['variant']}"
 
 
-def median(results, part, name):
-    values = [run[name] for run in results.get(part, []) if name in run]
-    return statistics.median(values) if values else None
+def series(words):
+    """Joins words as in "a, b and c"."""
+    return " and ".join(filter(None, [", ".join(words[:-1]), *words[-1:]]))
 
 
-def cell(value):
-    return "" if value is None else number(value)
-
-
-def label(results, variants=True):
-    if results["name"] == "jobq" or not variants:
-        return results["name"]
-    return f"{results['name']}, {results['variant']}"
-
-
-def table(head, rows):
+def table(head, rows, align="---:"):
     lines = [
         f"| {' | '.join(line)} |".replace("|  |", "| |").replace("|  |", "| |")
         for line in [head, *rows]
     ]
-    return "\n".join([lines[0], "|---" + "|---:" * (len(head) - 1) + "|", *lines[1:]])
+    return "\n".join([lines[0], "|---" + f"|{align}" * (len(head) - 1) + "|", *lines[1:]])
 
 
-def by_language(results, part, columns, variants=True):
-    """One table: a row for each program that took part, under the name of its language."""
-    rows = []
+def best(figures, name):
+    choose = min if name in LOWER_IS_BETTER else max
+    return choose(filter(None, figures), key=lambda figure: figure.median, default=None)
+
+
+def best_variant(peers, queue, language, part, name):
+    variants = [one for one in peers if (one["name"], one["language"]) == (queue, language)]
+    return best((figure_of(one, part, name) for one in variants), name)
+
+
+def verdict(peers, peer, part, name):
+    """Compares a peer with jobq in its language: "win", "tie", "loss", or None if not comparable."""
+    ours = best_variant(peers, "jobq", peer["language"], part, name)
+    theirs = figure_of(peer, part, name)
+    if not ours or not theirs or peer["name"] == "jobq" or name not in COMPARED[part][1]:
+        return None
+    if theirs.ties(ours):
+        return "tie"
+    return "win" if best([ours, theirs], name) is theirs else "loss"
+
+
+def part_table(peers, part):
+    """Returns a table with one row per peer, grouped by language."""
+
+    def cell(peer, name):
+        tie = " *tie*" if verdict(peers, peer, part, name) == "tie" else ""
+        return f"{figure_of(peer, part, name) or ''}{tie}"
+
+    columns, rows = TABLES[part], []
     for language, title in LANGUAGES.items():
-        those = [one for one in results if one["language"] == language and part in one]
+        those = [one for one in peers if one["language"] == language and part in one]
         if those:
             rows.append([f"**{title}**", *[""] * len(columns)])
-            rows += [
-                [label(one, variants), *(cell(read(one)) for read in columns.values())]
-                for one in those
-            ]
+            rows += [[label(one), *(cell(one, name) for name in columns.values())] for one in those]
     return table(["", *columns], rows)
 
 
-def column(part, name):
-    return lambda one: median(one, part, name)
-
-
-def cost_table(results, part):
-    """The jobs per second of a part, and the processor times per job."""
-    costs = {who: column(part, who) for who in ("worker", "producer", "server")}
-    return by_language(results, part, {"jobs/s": column(part, "rate"), **costs})
-
-
-# What can be better in a peer: the part, the number, whether more is better, and how the page says it.
-MERITS = [
-    ("single", "rate", True, "runs more single jobs per second"),
-    ("single", "server", False, "needs less of the server's time for single jobs"),
-    ("single", "worker", False, "needs less of the worker's time for single jobs"),
-    ("single", "producer", False, "needs less of the producers' time for single jobs"),
-    ("steady", "server", False, "needs less of the server's time under a steady load"),
-    ("steady", "worker", False, "needs less of the workers' time under a steady load"),
-    ("steady", "producer", False, "needs less of the producers' time under a steady load"),
-    ("rate", "rate", True, "runs more jobs per second in batches"),
-    ("rate", "worker", False, "needs less of the worker's time for batches"),
-    ("rate", "producer", False, "needs less of the producer's time for batches"),
-    ("rate", "server", False, "needs less of the server's time for batches"),
-    ("latency", "call", False, "enqueues a single job faster"),
-    ("latency", "total", False, "starts a job sooner, if the enqueue call counts"),
-    ("latency", "p50", False, "starts a job of an idle queue sooner (p50)"),
-    ("latency", "p99", False, "starts a job of an idle queue sooner (p99)"),
-    ("delayed", "rate", True, "runs more jobs beside delayed ones"),
-    ("delayed", "filled", True, "enqueues delayed jobs faster"),
-    ("groups", "rate", True, "runs more jobs of ordered groups"),
-    ("limits", "few", True, "runs more jobs with a limit on few keys"),
-    ("limits", "many", True, "runs more jobs with a limit on many keys"),
-]
-SLOW_MERITS = [
-    ("slow", "enqueued", True, "enqueues more jobs without keys"),
-    ("slow", "rate", True, "runs more jobs without keys"),
-    ("slow_keys", "enqueued", True, "enqueues more jobs with keys"),
-    ("slow_keys", "busy", True, "runs more jobs of the busy key"),
-    ("slow_keys", "rate", True, "runs more jobs of the other keys"),
-]
-
-
-def better(results, candidates, where):
-    """The measurements in which a peer has beaten jobq's library of the same language."""
-    lines = []
-    for one in results:
-        merits = []
-        for part, name, more, words in candidates:
-            ours = next(
-                (
-                    other
-                    for other in results
-                    if (other["name"], other["language"]) == ("jobq", one["language"])
-                    and part in other
-                ),
-                one,
+def verdicts(peers):
+    """Lists the measurements in which another queue beat jobq or tied with it."""
+    rows = []
+    for part, (title, names) in COMPARED.items():
+        for peer in peers:
+            wins, ties = (
+                [words for name, words in names.items() if verdict(peers, peer, part, name) == kind]
+                for kind in ("win", "tie")
             )
-            theirs, own = median(one, part, name), median(ours, part, name)
-            if (
-                one is not ours
-                and None not in (theirs, own)
-                and (theirs > own if more else theirs < own)
-            ):
-                merits.append(words)
-        if merits:
-            lines.append(f"- {label(one)}: {'; '.join(merits)}")
-    if not lines:
-        return f"{where}, no other queue had a better number than jobq's library of its language."
-    return (
-        f"{where}, these had better numbers than jobq's library of their language:\n\n"
-        + "\n".join(lines)
+            if (wins or ties) and peer["name"] != INSERT:
+                rows.append([title, label(peer), ", ".join(wins), ", ".join(ties)])
+    if not rows:
+        return "No other queue beat jobq or tied with it in these tests."
+    return "These queues beat or tied with jobq's library for the same language:\n\n" + table(
+        ["Test", "Queue", "Beats jobq on", "Ties on"], rows, align="---"
     )
 
 
-# The sections of the page that are about one part of the measurements.
-SECTIONS = {
-    "Jobs one by one": "single",
-    "A steady load": "steady",
-    "Jobs in batches": "rate",
-    "An idle queue": "latency",
-    "An old snapshot": "snapshot",
-    "A million delayed jobs": "delayed",
-    "Ordered groups": "groups",
-    "Limits per key": "limits",
-    "Slow commits": "slow",
-}
+def summary(peers):
+    """Returns the README's table. The best result in a row is bold, as are any that tie with it."""
+    rows = []
+    for title, part, name, unit in SUMMARY_ROWS:
+        figures = [best_variant(peers, queue, "node", part, name) for queue in SUMMARY_QUEUES]
+        winners = [one for one in figures if one and one.ties(best(figures, name))]
+        row = [title]
+        for queue, figure in zip(SUMMARY_QUEUES, figures, strict=True):
+            if not figure:
+                row.append("Pro only" if (queue, part) == ("BullMQ on Redis", "groups") else "")
+            elif figure in winners:
+                row.append(f"**{number(figure.median)}{unit}**" + " (tie)" * (len(winners) > 1))
+            else:
+                row.append(number(figure.median) + unit)
+        rows.append(row)
+    return table(["Node.js client", *SUMMARY_QUEUES], rows)
 
 
-def link_and_section(title):
-    """The patterns of a section's line in the table of contents, and of the section itself."""
-    return rf"(?m:^- \[{title}\].*\n)", rf"(?ms:^## {title}\n.*?(?=^## ))"
+def leave_out(page, peers):
+    """Removes each section whose first table has no results."""
+
+    def keep(section):
+        found = re.search(r"\{(\w+)_table\}", section)
+        return not found or any(found[1] in one for one in peers)
+
+    return "".join(filter(keep, re.split(r"(?m)^(?=## )", page)))
 
 
-def leave_out(page, done):
-    """Removes the sections whose part was not measured, and the links to them."""
-    for title, part in SECTIONS.items():
-        if not any(part in one for one in done):
-            page = re.sub("|".join(link_and_section(title)), "", page)
-    return page
+def contents(page):
+    titles = re.findall(r"(?m)^## (.*)", page)
+    return "\n".join(f"- [{title}](#{title.lower().replace(' ', '-')})" for title in titles)
 
 
-def replace_section(old, new, title, following):
-    """Puts one section of the new page and its link into the old page, before the following one."""
-    for own, next_one in zip(link_and_section(title), link_and_section(following), strict=True):
-        old = re.sub(own, "", old)
-        place = re.search(next_one, old).start()
-        old = old[:place] + re.search(own, new)[0] + old[place:]
-    return old
+def repetitions(peers):
+    runs = {len(one.get(part, [])) for one in peers for part in TABLES} - {0, 1}
+    if not runs:
+        return "Each measurement ran only once."
+    return (
+        f"The tables show the median of {' or '.join(map(str, sorted(runs)))} runs, "
+        "with the lowest and highest results in parentheses."
+    )
+
+
+def failures(peers, not_installed):
+    lines = not_installed + [
+        f"{label(one)} ({LANGUAGES[one['language']]}, {name}): {outcome}"
+        for one in peers
+        for name, outcome in one["outcomes"].items()
+        if outcome != "ok"
+    ]
+    if not lines:
+        return ""
+    return "These installations or measurements failed:\n\n- " + "\n- ".join(lines)
 
 
 def settings(results):
@@ -184,11 +214,11 @@ def settings(results):
                     f"`{text}`" if text != "{}" else "none",
                 ]
             )
-    return table(["", "", "version", "settings"], rows).replace("---:", "---")
+    return table(["Language", "Queue", "Version", "Settings"], rows, align="---")
 
 
 def reflow(page):
-    """Fills the lines of paragraphs and lists again, since what was put into them has made some too long."""
+    """Wraps paragraphs and lists at 100 columns after the placeholders have been filled in."""
     blocks = page.strip().split("\n\n")
     for i, block in enumerate(blocks):
         if not block.startswith(("|", "#", "!", "```")):
@@ -206,140 +236,34 @@ def reflow(page):
     return "\n\n".join(block for block in blocks if block) + "\n"
 
 
-def output_of(*command):
-    return subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
-
-
-def machine():
-    model = re.search(
-        r"^model name\s*: (.*)$", pathlib.Path("/proc/cpuinfo").read_text(), re.MULTILINE
-    )
-    memory = (
-        int(re.search(r"MemTotal:\s*(\d+)", pathlib.Path("/proc/meminfo").read_text())[1]) / 1024**2
-    )
-    cores = f"{os.cpu_count()} processor cores" + (f" ({model[1].strip()})" if model else "")
-    return (
-        f"{cores} and {memory:.0f} GB of memory, and runs Linux {platform.release().split('-')[0]}"
-    )
-
-
 def main():
     results = json.loads(pathlib.Path(sys.argv[1]).read_text())
     out = pathlib.Path(sys.argv[2])
-    done = [one for one in results if set(one) & {*SECTIONS.values(), "slow_keys"}]
-    runs = max((len(one.get(part, [])) for one in done for part in ("single", "rate")), default=0)
-    missing = (pathlib.Path(os.environ["PEERS_DIR"]) / "missing").read_text().splitlines()
-    missing += [f"{label(one)}, {error}" for one in results for error in one.get("errors", [])]
-    node = (
-        output_of(os.environ["PEERS_DIR"] + "/new-node/node_modules/node/bin/node", "--version")
-        if "node" in {one["language"] for one in done}
-        else ""
-    )
-    servers = [
-        output_of(
-            "psql",
-            "-XAtc",
-            "SELECT 'PostgreSQL ' || split_part(current_setting('server_version'), ' ', 1)",
-        )
-    ]
-    if os.environ["REDIS_CLI"]:
-        info = output_of(*os.environ["REDIS_CLI"].split(), "info", "server")
-        servers.append("Redis " + re.search(r"redis_version:(\S+)", info)[1])
-    languages = [f"Node.js {node[1:]}"] if node else []
-    languages.append("Python " + output_of(sys.executable, "--version").split()[1])
-    if any(one["language"] == "go" for one in done):
-        languages.append("Go " + output_of("go", "env", "GOVERSION")[2:])
-
-    day = output_of("date", "-u", "+%Y-%m-%d")
-    groups = {
-        "jobs/s": column("groups", "rate"),
-        "best run": lambda one: max(run["rate"] for run in one["groups"]),
-        "server": column("groups", "server"),
-    }
-    page = leave_out((HERE / "page.md").read_text(), done)
-    versions = {one["name"]: one["version"] for one in done if one["name"] != "jobq"}
-    versions = [f"{name} {version.split(',')[0]}" for name, version in versions.items()]
-    only_slow = os.environ["PARTS"].split() == ["slow"] and (out / "comparison.md").exists()
-    if only_slow and missing:
-        sys.exit("The page is unchanged, because these are missing:\n" + "\n".join(missing))
+    peers = list(results["peers"].values())
+    page = leave_out((HERE / "page.md").read_text(), peers)
+    seconds = results["options"]["SECS"]
     texts = {
-        "about": f"The numbers below are of {day}, with {', '.join(servers + languages)}.",
-        "single_table": cost_table(done, "single"),
-        "steady_table": cost_table(done, "steady"),
-        "rate_table": cost_table(done, "rate"),
-        "latency_table": by_language(
-            done,
-            "latency",
-            {
-                "call": column("latency", "call"),
-                "p50": column("latency", "p50"),
-                "p99": column("latency", "p99"),
-                "call + p50": column("latency", "total"),
-            },
-        ),
-        "snapshot_table": by_language(
-            done,
-            "snapshot",
-            {"at first": column("snapshot", "first"), "at the end": column("snapshot", "last")},
-            variants=False,
-        ),
-        "snapshot_seconds": str(
-            max((len(run["seconds"]) for one in done for run in one.get("snapshot", [])), default=0)
-        ),
-        "delayed_table": by_language(
-            done,
-            "delayed",
-            {
-                "delayed jobs": column("delayed", "delayed"),
-                "enqueued/s": column("delayed", "filled"),
-                "jobs/s": column("delayed", "rate"),
-                "without them": column("rate", "rate"),
-            },
-            variants=False,
-        ),
-        "delayed": f"{int(os.environ['DELAYED']):,}",
-        "groups_table": by_language(done, "groups", groups, variants=False),
-        "limits_table": by_language(
-            done,
-            "limits",
-            {"10 keys": column("limits", "few"), "10,000 keys": column("limits", "many")},
-            variants=False,
-        ),
-        "slow_table": by_language(
-            done,
-            "slow",
-            {"enqueued/s": column("slow", "enqueued"), "jobs/s": column("slow", "rate")},
-        ),
-        "slow_keys_table": by_language(
-            done,
-            "slow_keys",
-            {
-                "enqueued/s": column("slow_keys", "enqueued"),
-                "busy key": column("slow_keys", "busy"),
-                "other keys": column("slow_keys", "rate"),
-            },
-        ),
-        "slow_seconds": f"{3 * float(os.environ['SECS']):g}",
-        "slow_better": better(done, SLOW_MERITS, "With slow commits"),
-        "slow_about": f"This section is of {day}, with {', '.join(servers[:1] + versions)}. Its machine has {machine()}."
-        if only_slow
-        else "",
-        "better": better(done, MERITS, "With fast commits"),
-        "machine": machine(),
-        "seconds": f"{float(os.environ['SECS']):g}",
-        "runs": f"Rates and latencies are medians of {runs} runs." if runs > 1 else "",
-        "settings_table": settings(done),
-        "missing": "These could not be installed or measured on this machine:\n\n"
-        + "\n".join(f"- {line}" for line in missing)
-        if missing
-        else "",
-        **plots.draw(done, out, label, median),
+        "date": results["date"],
+        "hardware": results["hardware"],
+        "software": series(results["software"]),
+        "seconds": f"{seconds:g}",
+        "slow_seconds": f"{3 * seconds:g}",
+        "snapshot_seconds": f"{6 * seconds:g}",
+        "fill_seconds": str(results["fill_seconds"]),
+        "delayed": f"{results['options']['DELAYED']:,}",
+        "assumed_spread": f"{ASSUMED_SPREAD:.0%}",
+        "repetitions": repetitions(peers),
+        "contents": contents(page),
+        "summary": summary(peers),
+        "verdicts": verdicts(peers),
+        "settings": settings(peers),
+        "failures": failures(peers, results["not_installed"]),
+        **{f"{part}_table": part_table(peers, part) for part in TABLES},
+        **plots.draw(peers, out, label),
     }
     page = reflow(re.sub(r"\{(\w+)\}", lambda found: texts[found[1]], page))
-    path = out / "comparison.md"
-    if only_slow:
-        page = replace_section(path.read_text(), page, "Slow commits", "What others do better")
-    path.write_text(page)
+    (out / "comparison.md").write_text(page)
+    print(f"{texts['summary']}\n\n{texts['failures']}".strip())
 
 
 main()

@@ -145,7 +145,7 @@ func main() {
 	case "setup":
 		settings, err := p.setup(ctx, variant)
 		check(err)
-		about := map[string]any{"version": "of this checkout", "settings": settings}
+		about := map[string]any{"version": "this checkout", "settings": settings}
 		if name == "river" {
 			about["version"] = strings.TrimPrefix(version("github.com/riverqueue/river"), "v")
 		}

@@ -7,7 +7,7 @@ const { defineJob, Worker } = require('../../../clients/node');
 const url = process.env.PEERS_URL;
 const job = defineJob('compare', { queue: 'q' });
 
-exports.version = 'of this checkout';
+exports.version = 'this checkout';
 
 exports.setup = async (variant) => {
 	const settings = variant === 'limits' ? { groupConcurrency: 3 } : {};

@@ -11,7 +11,7 @@ sys.path.append(str(pathlib.Path(__file__).parents[3] / "clients/python/src"))
 import jobq  # noqa: E402
 
 URL = os.environ["PEERS_URL"]
-version = "of this checkout"
+version = "this checkout"
 
 
 def setup(variant):
