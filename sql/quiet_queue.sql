@@ -27,6 +27,8 @@ END
 $$;
 CALL fill('quiet', 1);
 CALL fill('busy', 2000);
+SELECT count(jobq.schedule('s' || n, '@yearly', 'busy')), count(jobq.pause_schedule('s' || n))
+	FROM generate_series(1, 600) n;
 SELECT cardinality(add('quiet', 1));
 SELECT count(*) FROM jobq.dequeue('quiet', lease => '1 h');
 
@@ -48,7 +50,7 @@ $$;
 CREATE TABLE calls AS SELECT unnest(ARRAY[
 	$$count(j) FROM jobq.jobs j WHERE queue = 'quiet'$$,
 	$$count(*) FROM jobq.jobs WHERE queue = 'quiet' AND state IN ('ready', 'completed')$$,
-	$$count(*) FROM jobq.jobs WHERE queue IN ('quiet', 'unused')$$,
+	$$count(*) FROM jobq.jobs WHERE queue IN ('quiet', 'unused') AND state = 'completed'$$,
 	$$count(*) FROM jobq.dead_letters WHERE queue = 'quiet'$$,
 	$$count(g) FROM jobq.groups g WHERE queue = 'quiet'$$,
 	$$count(*) FROM jobq.biggest_groups WHERE queue = 'quiet'$$,
@@ -71,6 +73,11 @@ DO $$BEGIN
 		WHERE relnamespace = 'jobq_internal'::regnamespace AND relkind = 'r');
 END$$;
 SELECT * FROM calls, try(call) WHERE too_many IS NOT NULL;
+
+-- Naming the busy queue is cheap too, if the query is about a few of its jobs.
+SELECT max(job_id) AS id FROM jobq.jobs WHERE queue = 'busy' \gset
+SELECT t.* FROM unnest(ARRAY['job_id = ' || :id, $$state = 'active'$$]) filter,
+	try($$count(*) FROM jobq.jobs WHERE queue = 'busy' AND $$ || filter) t;
 
 -- Finished leases leave empty pages behind, which the search for live leases skips.
 DO $$BEGIN

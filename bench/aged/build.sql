@@ -1,6 +1,6 @@
 -- Builds an installation through jobq's public functions. Each unit of :scale adds 50,000 finished,
 -- 10,000 waiting and 1,000 dead jobs, 1,000 groups, 1,000 schedules, 100 workflows and 5 queues.
--- The queue "busy" gets 90% of the jobs.
+-- The queue "busy" gets 90% of the jobs, and 5% of the schedules are paused.
 --
 -- Two things are the same at every scale: the number of running jobs, and the small queue "email",
 -- whose jobs are scattered among the others.
@@ -56,6 +56,8 @@ BEGIN
 		SELECT format('customer-%s-%s', round, n / 3) FROM generate_series(0, 30 * units - 1) n));
 	PERFORM jobq.schedule(format('digest-%s-%s-%s', queue, round, n), '@yearly', queue)
 		FROM generate_series(1, 10 * units) n;
+	PERFORM jobq.run_schedule(name), jobq.pause_schedule(name)
+		FROM generate_series(1, units / 2) n, format('digest-%s-%s-%s', queue, round, n) name;
 	COMMIT;
 END
 $$;

@@ -165,7 +165,8 @@ def views(jobs):
         "SELECT jobq.metrics()",
         "SELECT count(*) FROM jobq.jobs WHERE state = 'active'",
         f"SELECT state, count(*) FROM jobq.jobs WHERE queue = '{BUSY}' GROUP BY 1",
-        "SELECT queue, state, count(*) FROM jobq.jobs GROUP BY 1, 2",
+        f"SELECT * FROM jobq.jobs WHERE queue = '{BUSY}' AND state = 'dead' LIMIT 10",
+        f"SELECT * FROM jobq.jobs WHERE queue = '{BUSY}' AND job_id = {jobs['ready'] + 10000}",
     ]
     for sql in small + large:
         yield Call("SQL", sql, sql in small, query(sql))

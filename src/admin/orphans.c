@@ -51,7 +51,7 @@ orphan_take_over(const text *name)
 
 	CommandCounterIncrement();
 	ereport(
-		NOTICE,
+		WARNING,
 		(errmsg("taking over queue \"%s\", whose owner no longer exists", text_to_cstring(name)),
 		 unconfirmed ? errdetail("Its handlers will not run until you confirm them with "
 								 "jobq.set_handler().")

@@ -107,13 +107,17 @@ static Kind members = {
 	" OR (SELECT true FROM jobq_internal.dead_letter WHERE id = abs(t.job_id))"     \
 	" OR (SELECT true FROM jobq_internal.history WHERE id = abs(t.job_id) LIMIT 1))"
 
-/* Takes a dead or expired run t out of the outcome_bad_run index once a later job has completed. */
+/*
+ * Takes a dead or expired run t out of the outcome_bad_run index once a later job has completed,
+ * died or expired. problems() reports only the latest of these.
+ */
 #define DISMISS_SUPERSEDED                                                            \
 	", revived = coalesce(t.revived, (SELECT 1 FROM jobq_internal.schedule_run s,"    \
 	" LATERAL (SELECT FROM jobq_internal.schedule_run later"                          \
 	" WHERE later.schedule = s.schedule AND later.instant >= s.instant"               \
 	" AND EXISTS (SELECT FROM jobq_internal.outcome o WHERE o.job_id = -later.job_id" \
-	" AND o.state = 'c' AND o.queue_id = t.queue_id OFFSET 0) LIMIT 1) completed"     \
+	" AND (o.state = 'c' OR o.state IN ('d', 'e') AND later.instant > s.instant)"     \
+	" AND o.queue_id = t.queue_id OFFSET 0) LIMIT 1) superseded"                      \
 	" WHERE t.state IN ('d', 'e') AND s.job_id = -t.job_id LIMIT 1))"
 
 /*

@@ -164,7 +164,7 @@ explain_dead_run(ReasonList *list, uint64 row, const char *schedule, const char 
 	problem->error = error;
 }
 
-/* Adds the sentence for a row of the view schedule_problem. */
+/* Adds the sentence for a row of schedule_problems(). */
 static void
 explain_run(ReasonList *list, uint64 row, const char *name)
 {
@@ -227,7 +227,7 @@ explain_schedules(ReasonList *list, Datum queue_ids, MemoryContext context)
 			   " (SELECT d.id FROM jobq_internal.dead_letter d WHERE d.id = s.job_id"
 			   " AND NOT d.outdated),"
 			   " (SELECT j.id FROM jobq_internal.job j WHERE j.id = s.last_job)"
-			   " FROM jobq_internal.schedule_problem s WHERE s.queue_id = ANY ($1)"
+			   " FROM jobq_internal.schedule_problems($1) s"
 		/* In the order of the alphabet, the worst kinds come first. */
 		EACH_QUEUE_FIRST("s.queue_id", "s.kind, s.since") " LIMIT " LISTED,
 		.result = SPI_OK_SELECT,

@@ -275,7 +275,8 @@ read_horizon(double *values)
 		.nargs = 1,
 		.argtypes = {OIDOID}};
 	static SpiStatement behind = {
-		.sql = "SELECT count(*) FROM jobq_internal.schedule_problem WHERE kind <> 'paused'",
+		.sql = "SELECT count(*) FROM (SELECT array_agg(id) FROM jobq_internal.queue) q (ids),"
+			   " jobq_internal.schedule_problems(q.ids) WHERE kind <> 'paused'",
 		.result = SPI_OK_SELECT,
 		.indexed = true};
 	Datum db_oid = ObjectIdGetDatum(MyDatabaseId);

@@ -132,7 +132,9 @@ COMMENT ON FUNCTION jobq_internal.handler_progress IS
 -- which are few. A query that does not use the column failures does not read the failures.
 --
 -- Each part joins the queue itself, to a table with an index by queue. The planner can push a
--- filter on the queue name down into a UNION ALL, but not a join.
+-- filter on the queue name down into a UNION ALL, but not a join. A part with several states joins
+-- a UNION ALL of constants. Unlike with CASE or VALUES, the planner then drops the whole part when
+-- a query asks for other states.
 CREATE VIEW jobq_internal.job_full AS
 SELECT u.job_id, u.queue, u.state, u.name, u.priority, u.group_key, u.attempt,
 	-- as in src/jobs/attempts.h; the history has the result already
@@ -187,8 +189,8 @@ FROM (
 		q.name, q.max_attempts
 	FROM jobq_internal.job j
 		JOIN jobq_internal.group_backlog n ON n.job_id = j.id
-		JOIN (VALUES ('ready'::text), ('delayed'), ('suspended')) s (state)
-			ON s.state = CASE WHEN n.not_before IS NULL THEN 'ready'
+		JOIN (SELECT text 'ready' UNION ALL SELECT text 'delayed' UNION ALL SELECT text 'suspended')
+			s (state) ON s.state = CASE WHEN n.not_before IS NULL THEN 'ready'
 				WHEN n.suspended THEN 'suspended' ELSE 'delayed' END
 		LEFT JOIN jobq_internal.job_group g ON g.id = n.group_id
 		LEFT JOIN jobq_internal.queue q ON q.id = g.queue_id
@@ -218,8 +220,8 @@ FROM (
 	FROM jobq_internal.job j
 		JOIN jobq_internal.delayed d ON d.job_id = j.id
 		LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
-		JOIN (VALUES (false, 'delayed'::text), (true, 'suspended')) s (suspended, state)
-			ON s.suspended = coalesce(d.suspended, false)
+		JOIN (SELECT false, text 'delayed' UNION ALL SELECT true, text 'suspended')
+			s (suspended, state) ON s.suspended = coalesce(d.suspended, false)
 	WHERE d.visible_at < 'infinity' OR d.suspended
 	UNION ALL
 	-- separate from the delayed jobs, so that a query for one state does not read the other
@@ -257,7 +259,6 @@ FROM (
 		JOIN jobq_internal.job j ON j.id = ANY (l.job_ids) AND (j.left_token >= l.token) IS NOT TRUE
 		LEFT JOIN jobq_internal.queue q ON q.id = l.queue_id
 	UNION ALL
-	-- a join, so that a query for another state does not read the history
 	SELECT h.id, h.queue_id, s.state, h.name, h.priority::int, h.group_key, h.attempt,
 		h.max_attempts, 0, NULL, NULL, h.worker, h.progress,
 		h.failures -> -1 ->> 'error', h.created, h.started, h.finished, h.payload, h.headers,
@@ -265,7 +266,8 @@ FROM (
 		h.enqueued_by, NULL, h.crashes, h.cost,
 		q.name, q.max_attempts
 	FROM jobq_internal.history h
-		JOIN (VALUES ('c'::"char", 'completed'::text), ('x', 'cancelled'), ('e', 'expired'))
+		JOIN (SELECT "char" 'c', text 'completed' UNION ALL SELECT "char" 'x', text 'cancelled'
+			UNION ALL SELECT "char" 'e', text 'expired')
 			s (code, state) ON s.code = h.state
 		LEFT JOIN jobq_internal.queue q ON q.id = h.queue_id
 	UNION ALL
@@ -291,8 +293,11 @@ FROM jobq_internal.job_full j
 WHERE jobq_internal.may_read(j.queue_id, j.enqueued_by);
 COMMENT ON VIEW jobq.jobs IS
 'Lists jobs in every state, including finished and dead jobs. A role with only the `enqueue`
-privilege sees its own jobs. Filter by job_id or `queue` with `=` or IN, and the query reads only
-those jobs. A filter on `state` narrows it further. For job counts, use the queues view.
+privilege sees its own jobs. For job counts, use the queues view.
+
+Compare either job_id or `queue` with a value or a list of values, and the query reads only those
+jobs. A filter on `state` narrows it further. A join, LIKE or `IN (SELECT ...)` reads every job, so
+use job() in a lateral join or `= ANY (ARRAY(SELECT ...))` instead.
 
 Columns not described here hold the values passed to enqueue().';
 COMMENT ON COLUMN jobq.jobs.queue IS 'Queue name, or NULL if the queue was dropped.';

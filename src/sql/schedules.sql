@@ -98,7 +98,7 @@ ORDER BY o.job_id, o.state = 'c' DESC, o.ended DESC, o.state = 'd';
 COMMENT ON VIEW jobq_internal.last_outcome IS
 'Internal: the outcome of a scheduled job, even after it leaves the history. state is NULL while a
 dead job is being retried. dismissed means that a user cancelled or deleted the dead job, or that a
-later job completed.';
+later run superseded it.';
 
 -- ORDER BY and LIMIT cannot cross a security barrier. The barrier is therefore in these two views,
 -- and the public views look up jobs above it, only for the rows that a query returns.
@@ -211,14 +211,20 @@ missed runs. For a manual pause, resume or run, the role that made the call.';
 -- does not. Nor does a dead letter count that a user has cancelled or deleted.
 --
 -- Three indexes supply the schedules that may have a problem, so healthy ones are never read.
-CREATE VIEW jobq_internal.schedule_problem AS
+-- ORDER BY steers the planner to the two partial indexes when it has no statistics.
+CREATE FUNCTION jobq_internal.schedule_problems(queue_ids int[])
+	RETURNS TABLE (name text, queue_id int, queue text, kind text, since timestamptz, detail text,
+		job_id bigint, last_job bigint)
+	LANGUAGE sql STABLE
+BEGIN ATOMIC
 SELECT s.name, s.queue_id, coalesce(s.queue, '') AS queue,
 	p.kind, p.since, p.detail, p.job_id, s.last_job
 FROM (
 		SELECT * FROM jobq_internal.schedule WHERE ctid = ANY (ARRAY(
-			SELECT ctid FROM jobq_internal.schedule
-			WHERE paused OR enabled AND (has_missed OR last_outcome <> 'enqueued'
-				OR next_run IS NULL AND NOT finished)
+			(SELECT ctid FROM jobq_internal.schedule
+			WHERE queue_id = ANY (queue_ids) AND (paused OR enabled AND (has_missed
+				OR last_outcome <> 'enqueued' OR next_run IS NULL AND NOT finished))
+			ORDER BY queue_id, paused)
 			UNION ALL
 			SELECT ctid FROM jobq_internal.schedule
 			WHERE next_run < (SELECT jobq.clock() - interval '1 min')
@@ -228,7 +234,9 @@ FROM (
 				WHERE r.job_id = -o.job_id LIMIT 1))
 			FROM (
 				SELECT job_id FROM jobq_internal.outcome
-				WHERE job_id < 0 AND state IN ('d', 'e') AND revived IS NULL ORDER BY ended) o))
+				WHERE queue_id = ANY (queue_ids)
+					AND -job_id > 0 AND state IN ('d', 'e') AND revived IS NULL
+				ORDER BY queue_id) o))
 		OFFSET 0) s
 	CROSS JOIN LATERAL (
 		SELECT 'paused' AS kind, s.changed AS since, NULL AS detail, NULL::bigint AS job_id
@@ -259,7 +267,8 @@ FROM (
 		SELECT 'skipped', r.instant, r.detail, NULL FROM jobq_internal.schedule_run r
 		WHERE s.last_outcome = 'skipped' AND r.schedule = s.name AND r.instant = s.last_run
 		LIMIT 1) p
-WHERE s.enabled OR s.paused AND s.declared_enabled;
-COMMENT ON VIEW jobq_internal.schedule_problem IS
-'Schedules that are paused, or whose run failed or did not happen. Used by problems() and the
-metrics.';
+WHERE s.queue_id = ANY (queue_ids) AND (s.enabled OR s.paused AND s.declared_enabled);
+END;
+COMMENT ON FUNCTION jobq_internal.schedule_problems IS
+'Internal: returns the schedules in these queues that are paused, or whose run failed or did not
+happen. Used by problems() and the metrics.';

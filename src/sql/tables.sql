@@ -389,9 +389,10 @@ CREATE TABLE jobq_internal.outcome (
 );
 CREATE INDEX outcome_job ON jobq_internal.outcome (job_id);
 CREATE INDEX outcome_check_at ON jobq_internal.outcome (check_at);
--- Scheduled jobs that died or expired, for the schedule_problem view.
-CREATE INDEX outcome_bad_run ON jobq_internal.outcome (ended)
-	WHERE job_id < 0 AND state IN ('d', 'e') AND revived IS NULL;
+-- Scheduled jobs that died or expired, for schedule_problems(). With job_id < 0 as the condition,
+-- the planner could pick outcome_job instead, and read every scheduled job.
+CREATE INDEX outcome_bad_run ON jobq_internal.outcome (queue_id)
+	WHERE -job_id > 0 AND state IN ('d', 'e') AND revived IS NULL;
 ALTER TABLE jobq_internal.outcome REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.outcome IS
 'Job outcomes, kept for an hour and then for as long as jobq_internal.member or
@@ -406,7 +407,7 @@ redrive. A completion takes precedence, and otherwise the latest row does.
   still treat the job as dead.
 
 A schedule run''s row uses the negated ID, with revived set to 1 if a user cancelled or deleted the
-dead job, or once the scheduler has seen that a later job of the schedule completed.';
+dead job, or once the scheduler has seen that a later run of the schedule supersedes it.';
 
 -- Groups. A group has a row in job_group while it has a ticket, which is in ready, delayed,
 -- blocked_group or lease. An idle group has neither. Its jobs wait in group_backlog in the order of
@@ -879,8 +880,8 @@ CREATE INDEX schedule_queue ON jobq_internal.schedule (queue_id, owner bytea_ops
 -- Every row has a queue. The predicate keeps a lookup by name alone from scanning this index, which
 -- looks as cheap as the primary key while the table is small.
 CREATE INDEX schedule_list ON jobq_internal.schedule (queue, name) WHERE queue IS NOT NULL;
--- The schedule_problem view repeats this predicate.
-CREATE INDEX schedule_trouble ON jobq_internal.schedule (paused)
+-- schedule_problems() repeats this predicate.
+CREATE INDEX schedule_trouble ON jobq_internal.schedule (queue_id, paused)
 	WHERE paused OR enabled AND (has_missed OR last_outcome <> 'enqueued'
 		OR next_run IS NULL AND NOT finished);
 COMMENT ON TABLE jobq_internal.schedule IS
@@ -901,8 +902,6 @@ CREATE TABLE jobq_internal.schedule_lock (
 COMMENT ON TABLE jobq_internal.schedule_lock IS
 'Always empty. A transaction locks a schedule name by inserting and deleting it.';
 
--- Finds out whether a role still owns a schedule (src/admin/role_dependencies.c).
-CREATE INDEX schedule_role ON jobq_internal.schedule (owner);
 
 CREATE TABLE jobq_internal.schedule_run (
 	schedule text COLLATE "C" NOT NULL,
@@ -953,13 +952,14 @@ BEGIN
 	FOR obj IN SELECT c.oid FROM pg_catalog.pg_class c
 		WHERE c.relnamespace = 'jobq_internal'::regnamespace
 			AND (c.relname ~ '^history_([0-9]+|far)$' OR c.relname IN ('ready', 'delayed',
-				'dead_letter', 'job_group', 'blocked_group', 'group_setting', 'step', 'dependency',
-				'member'))
+				'dead_letter', 'blocked_group', 'group_setting', 'step', 'dependency', 'member'))
 	LOOP
 		EXECUTE pg_catalog.format('ALTER TABLE %s ALTER queue_id SET (n_distinct = -0.1)', obj);
 	END LOOP;
 END
 $do$;
+-- With fewer groups per queue, reading them all would look cheaper than finding a job by its ID.
+ALTER TABLE jobq_internal.job_group ALTER queue_id SET (n_distinct = -0.02);
 ALTER TABLE jobq_internal.group_backlog ALTER group_id SET (n_distinct = -0.5);
 
 -- Any change of these tables makes all sessions read the settings again when it commits, and this

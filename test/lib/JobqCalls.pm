@@ -38,7 +38,7 @@ sub jobq_calls
 		WHERE p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
 			AND p.prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype)
 			AND 'jobq.outbox'::regtype <> ALL (p.proargtypes)
-			AND p.proname <> ALL ('{role_in,role_out,role_recv,role_send}')
+			AND p.proname <> ALL ('{role_in,role_out,role_recv,role_send,schedule_problems}')
 			AND p.proname <> ALL ('{error_page,group_page,job_page,parts_left,place,search_rows}')
 		ORDER BY p.proname});
 	my @calls;

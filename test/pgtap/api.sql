@@ -125,9 +125,9 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 			'payload headers outdated cancel_requested after_dead run_at enqueued_by group_lease '
 			'batch returned crashes free_attempts replaces cost dependent awaited left_token '
 			'no_handler was_dead'),
-		('dependency', 'job_id on_job ended since'),
+		('dependency', 'job_id on_job ended since queue_id'),
 		('unresolved', 'seq job_id from_job cancels since'),
-		('member', 'batch job_id check_at in_after child unknown'),
+		('member', 'batch job_id check_at in_after child unknown queue_id'),
 		('outcome', 'job_id ended check_at queue_id state enqueued_by name result error revived'),
 		('unique_window', 'queue_id unique_key job_id until since'),
 		('ready', 'seq job_id queue_id attempt lane priority job_tid group_id from_group_seq since leases bytes'),
@@ -154,7 +154,7 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 			'alert_dead alert_dead_interval limit_name aging on_crash keep_payload '
 			'group_concurrency'),
 		('failure', 'job_id at attempt error token started worker is_free'),
-		('step', 'job_id kind name token at until outcome value bytes wait started signal unique_key names'),
+		('step', 'job_id kind name token at until outcome value bytes wait started signal unique_key names queue_id'),
 		('dead_letter',
 			'id created died queue_id attempt max_attempts priority timeout expires reason '
 			'last_error name group_key unique_key payload headers failures outdated enqueued_by '

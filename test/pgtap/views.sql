@@ -11,7 +11,7 @@ CREATE FUNCTION pg_temp.explanation(job_id bigint) RETURNS text LANGUAGE sql STA
 	FROM jobq.explain_job(job_id) WITH ORDINALITY
 $$;
 
--- whichever plan the statistics suggest, a lookup by id can use an index everywhere but in lease
+-- whichever plan the statistics suggest, a lookup by id can use an index everywhere
 CREATE FUNCTION pg_temp.scanned(query text) RETURNS text LANGUAGE plpgsql AS $fn$
 DECLARE
 	line text;
@@ -24,9 +24,9 @@ BEGIN
 	RETURN array_to_string(names, ' ');
 END
 $fn$;
-SELECT is(pg_temp.scanned('SELECT * FROM jobq.jobs WHERE job_id = 42'), 'lease', 'a lookup by job_id scans lease only');
+SELECT is(pg_temp.scanned('SELECT * FROM jobq.jobs WHERE job_id = 42'), '', 'a lookup by job_id scans no table');
 SELECT is(pg_temp.scanned('SELECT * FROM jobq.groups WHERE queue = ''q'' AND group_key = ''k'''),
-	'lease', 'so does one of a group by its key');
+	'', 'nor does one of a group by its key');
 
 -- One queue per state; nothing here waits, so nothing moves by itself.
 SELECT jobq.create_queue(q, max_attempts => 3, backoff => 'fixed', backoff_base => '1 hour',
