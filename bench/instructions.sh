@@ -54,9 +54,13 @@ cases=(
 	"key: enqueue|jobq_enqueue|1|SELECT jobq.enqueue('keyed', '$PAYLOAD', unique_key => 'k<n>')"
 	"key: dequeue|jobq_dequeue|1|INSERT INTO taken SELECT -100 - <n>, ARRAY[job_id], ARRAY[token] FROM jobq.dequeue('keyed')"
 	"key: complete|jobq_complete|1|SELECT jobq.complete(ids[1], tokens[1]) FROM taken WHERE n = -100 - <n>"
+	"history: enqueue_many, 100|jobq_enqueue_many|100|SELECT count(*) FROM jobq.enqueue_many('kept', (SELECT list FROM payloads WHERE n = 100))"
+	"history: dequeue, 100|jobq_dequeue|100|INSERT INTO taken SELECT -200 - <n>, array_agg(job_id), array_agg(token) FROM jobq.dequeue('kept', 100)"
+	"history: complete_many, 100|jobq_complete_many|100|SELECT count(*) FROM taken, jobq.complete_many(ids, tokens) WHERE n = -200 - <n>"
 )
 
-setup=(-c "SELECT jobq.create_queue('large', lease => '1 day')") # unlike q, it keeps a history
+# Unlike q, these two keep a history.
+setup=(-c "SELECT jobq.create_queue(q, lease => '1 day') FROM unnest('{kept,large}'::text[]) q")
 setup+=(-c "SELECT jobq.create_queue('keyed', lease => '1 day', keep_completed => '0')")
 if [ "$CASES" = groups ]; then
 	cases=()
