@@ -9,9 +9,10 @@ use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
+# Only a running scheduler saves the exact rates at shutdown, so it must not exit when it is idle.
 $node = jobq_node('limits',
-	conf =>
-	  "max_connections = 120\nautovacuum = off\nfull_page_writes = off\nlog_statement = none\n");
+	conf => "max_connections = 120\nautovacuum = off\nfull_page_writes = off\n"
+	  . "log_statement = none\njobq.scheduler_idle_timeout = 1d\n");
 
 sql(q{
 	CREATE TABLE sample (n bigint);
