@@ -8,6 +8,7 @@ import sys
 import time
 
 import psycopg
+
 from calls import all_calls
 
 MAX_RATIO = 3

@@ -56,9 +56,9 @@ spi_set_option(const char *name, const char *value)
 }
 
 /*
- * Makes the scope's statements use plain index scans. Use it where a LIMIT or a key should bound the
- * work: the statistics understate a large queue (see tables.sql), and a kept plan may date from a
- * time when the tables were small.
+ * Makes the scope's statements use plain index scans. Use it where a LIMIT or a key should bound
+ * the work: the statistics understate a large queue (see tables.sql), and a kept plan may date from
+ * a time when the tables were small.
  */
 void
 spi_use_indexes(void)
