@@ -87,7 +87,8 @@ subtest 'settings' => sub {
 subtest 'a read-only database' => sub {
 	my $insert = 'INSERT INTO account VALUES (1) RETURNING 1';
 	local $ENV{PGOPTIONS} = '-c default_transaction_read_only=off';
-	my $diagnosis = q{SELECT kind FROM jobq.problems('0') WHERE queue = 'plain' AND waiting > 0};
+	my $diagnosis = q{SELECT array_agg(kind) = '{read_only}'
+		FROM jobq.problems('0') WHERE queue = 'plain' AND waiting > 0};
 
 	role('writer', q{SET default_transaction_read_only = off});
 	for my $scope ('SYSTEM', 'DATABASE postgres')
@@ -98,7 +99,7 @@ subtest 'a read-only database' => sub {
 		my $id = sql("SELECT jobq.enqueue('plain', to_jsonb('$insert'::text))");
 		$node->wait_for_log(qr/runs no handlers in database "postgres" while it is read-only/,
 			$offset);
-		is(sql($diagnosis), 'read_only', "$scope: problems() names the cause");
+		becomes($diagnosis, "$scope: problems() names the cause");
 		is(in_handler('writer', $insert), '1',
 			"$scope: a role with a setting of its own can write");
 		sql("ALTER $scope RESET default_transaction_read_only");
