@@ -43,6 +43,7 @@ mkdir -p "$out"
 
 bash scripts/install-deps.sh demo
 bash bench/peers/install.sh
+. bench/peers/paths.sh # again, because Redis's library directory exists only after installation
 . scripts/lib/server.sh
 [ -e "$PEERS_DIR/python.done" ] || jobq_die "the measurements need Python's packages; see $PEERS_DIR/python.log"
 
