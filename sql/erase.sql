@@ -57,6 +57,19 @@ SELECT jobq.test_clock('32 days') > now();
 CALL becomes_true('SELECT EXISTS (SELECT FROM jobq_internal.dead_letter)');
 SELECT jobq.complete(:job_id, :token), traces();
 
+-- Someone has deleted the job's row by hand, so the job is lost.
+SELECT jobq.enqueue('q') AS job \gset
+SELECT jobq.signal(:job, 'address', '"secret"');
+SELECT jobq.fail(job_id, token, 'secret', retry_in => '0') FROM jobq.dequeue('q');
+DELETE FROM jobq_internal.job WHERE id = :job;
+SET client_min_messages = error;
+SELECT count(*), traces() FROM jobq.dequeue('q');
+SET client_min_messages = warning;
+BEGIN;
+SELECT jobq.drop_queue('q', force => true), traces();
+ROLLBACK;
+SELECT jobq.purge_queue('q', '{lost}'), traces();
+
 -- A live or dead dependent keeps the result, until it is deleted too.
 SELECT jobq.enqueue('q') AS job \gset
 SELECT jobq.enqueue('next', after => ARRAY[:job]) AS dead \gset

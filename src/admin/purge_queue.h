@@ -1,0 +1,10 @@
+/* purge_queue.h: deletes a queue's finished or lost jobs */
+#ifndef JOBQ_PURGE_QUEUE_H
+#define JOBQ_PURGE_QUEUE_H
+
+#include "cache/installation.h"
+#include "cache/queue_cache.h"
+
+extern int64 purge_table(QueueInfo *queue, JobqTable which, bool wait, int64 max);
+
+#endif
