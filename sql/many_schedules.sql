@@ -72,6 +72,15 @@ SELECT jobq.complete(job_id, token) FROM jobq.dequeue('tiny');
 SELECT jobq.test_clock(jobq.clock() - now() + '2 h') IS NOT NULL;
 CALL becomes_true('SELECT count(revived) = 1 FROM jobq_internal.outcome');
 SELECT count(*) FROM jobq.problems() WHERE kind = 'dead_schedule';
+-- When a schedule's jobs keep dying, monitoring reads and reports only the latest.
+SELECT jobq.schedule('z', '@yearly', 'tiny', enabled => true) IS NOT NULL;
+SELECT jobq.run_schedule('z') IS NOT NULL;
+SELECT jobq.fail(job_id, token, 'no') FROM jobq.dequeue('tiny');
+SELECT jobq.run_schedule('z') AS latest \gset
+SELECT jobq.fail(job_id, token, 'no') FROM jobq.dequeue('tiny');
+SELECT jobq.test_clock(jobq.clock() - now() + '2 h') IS NOT NULL;
+CALL becomes_true('SELECT count(revived) = 2 FROM jobq_internal.outcome');
+SELECT job_id = :latest AS latest FROM jobq.problems(queue => 'tiny') WHERE kind = 'dead_schedule';
 
 SELECT reads_few('schedule_run', $$SELECT jobq.drop_queue('tiny', force => true)$$);
 SELECT count(*) FROM jobq_internal.schedule_run WHERE schedule = 'z';
