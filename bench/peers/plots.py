@@ -79,7 +79,14 @@ def draw_rate(done, part, out, label):
         if rate.repeated:
             axis.plot([rate.low, rate.high], [place, place], "|-", color="#586068", linewidth=1)
         end = rate.high if rate.repeated else rate.median
-        axis.text(end, place, f" {number(rate.median)}", va="center", fontsize=9)
+        axis.annotate(
+            number(rate.median),
+            (end, place),
+            (4, 0),
+            textcoords="offset points",
+            va="center",
+            fontsize=9,
+        )
     name_rows(axis, rows, label)
     axis.xaxis.set_major_formatter(lambda value, _: f"{value:,.0f}")
     axis.margins(x=0.12)
