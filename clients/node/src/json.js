@@ -8,7 +8,9 @@ const { randomUUID } = require('crypto');
 
 // Written out, the 16 digits let the search skip most characters. With \d{16} it looks at each.
 const MANY_DIGITS = new RegExp('\\d'.repeat(16));
-const LONG_INTEGER = /(?:^|[\s,:[])-?\d{16}/;
+// At least 9e15, just below Number.MAX_SAFE_INTEGER. Timestamps in microseconds also have 16
+// digits, and must not send every claim through the slower path.
+const LONG_INTEGER = /(?:^|[\s,:[])-?(?:9\d{15}|\d{17})/;
 const ESCAPE_QUOTE_OR_NUMBER = /\\.|"|-?\d[\d.e+-]*/g;
 const BIGINT = `bigint ${randomUUID()} `; // begins a string that stands for a bigint
 const QUOTED_BIGINT = new RegExp(`"${BIGINT}(-?\\d+)"`, 'g');
