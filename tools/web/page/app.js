@@ -42,7 +42,8 @@ async function load(screen, words) {
 	const opened = screen === queue ? { queue: words[0] } : {};
 	const queues = await call('queues', opened);
 	// A screen can need a right on the queues that it shows: on the chosen one, or else on all.
-	const chosen = queues.rows.find(q => q.queue === valuesOf(words[0]).queue);
+	const filters = valuesOf(words[0] || words[1]); // the schedule list begins with an empty name
+	const chosen = queues.rows.find(q => q.queue === filters.queue);
 	const shown = chosen ? [chosen] : queues.rows;
 	const hidden = shown.filter(q => screen.right && !q[screen.right]);
 	const refused = screen.right && hidden.length === shown.length;
