@@ -18,7 +18,7 @@ SMALL, BUSY = "email", "busy"
 class Call:
     source: str
     label: str
-    small: bool  # it concerns only the small queue
+    small: bool  # it concerns only the small queue, or a few jobs
     run: Callable  # takes a connection
     setup: str | None = None  # SQL to run first, which is not measured
 
@@ -148,6 +148,8 @@ def guides(jobs):
 
 def views(jobs):
     """Yields other queries that an administrator is likely to type."""
+    ids = tuple(range(1000, 1020))
+    by_ids = f"SELECT * FROM jobq.jobs WHERE queue = '{BUSY}' AND job_id IN {ids}"
     small = [
         f"SELECT * FROM jobq.{view} WHERE queue = '{SMALL}'"
         for view in "jobs dead_letters groups biggest_groups steps signals dependencies queues"
@@ -158,6 +160,7 @@ def views(jobs):
         f"SELECT count(*) FROM jobq.jobs WHERE queue IN ('{SMALL}', 'other')",
         f"SELECT * FROM jobq.jobs WHERE queue = '{SMALL}' ORDER BY job_id DESC LIMIT 10",
         f"SELECT * FROM jobq.jobs WHERE job_id = {jobs['completed']}",
+        f"{by_ids} AND state = 'completed'",
         f"SELECT jobq.rename_queue('{SMALL}', 'other')",
         f"SELECT jobq.alter_queue('{SMALL}', keep_completed => '1 hour', keep_dead => '1 day')",
     ]
@@ -167,6 +170,7 @@ def views(jobs):
         f"SELECT state, count(*) FROM jobq.jobs WHERE queue = '{BUSY}' GROUP BY 1",
         f"SELECT * FROM jobq.jobs WHERE queue = '{BUSY}' AND state = 'dead' LIMIT 10",
         f"SELECT * FROM jobq.jobs WHERE queue = '{BUSY}' AND job_id = {jobs['ready'] + 10000}",
+        by_ids,
     ]
     for sql in small + large:
         yield Call("SQL", sql, sql in small, query(sql))

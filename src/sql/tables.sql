@@ -945,16 +945,22 @@ $do$;
 -- Queries name a queue, so the planner never sees its ID and assumes a queue of average size. If
 -- one queue has most of the rows, it would scan the whole table for any queue. Telling it that
 -- queues and groups are small makes it use the indexes, which cost in proportion to the real size.
+--
+-- In most tables, a queue is assumed to have ten rows. In the largest, the estimate grows with the
+-- table. Otherwise, reading a huge queue would look cheaper than finding a list of jobs by ID.
 DO $do$
 DECLARE
 	obj regclass;
+	n_distinct real;
 BEGIN
-	FOR obj IN SELECT c.oid FROM pg_catalog.pg_class c
+	FOR obj, n_distinct IN SELECT c.oid, s.n_distinct FROM pg_catalog.pg_class c
+		JOIN (VALUES ('history_([0-9]+|far)|ready|delayed', 5000),
+			('dead_letter|blocked_group|group_setting|step|dependency|member', -0.1))
+			s (pattern, n_distinct) ON c.relname SIMILAR TO s.pattern
 		WHERE c.relnamespace = 'jobq_internal'::regnamespace
-			AND (c.relname ~ '^history_([0-9]+|far)$' OR c.relname IN ('ready', 'delayed',
-				'dead_letter', 'blocked_group', 'group_setting', 'step', 'dependency', 'member'))
 	LOOP
-		EXECUTE pg_catalog.format('ALTER TABLE %s ALTER queue_id SET (n_distinct = -0.1)', obj);
+		EXECUTE pg_catalog.format('ALTER TABLE %s ALTER queue_id SET (n_distinct = %s)',
+			obj, n_distinct);
 	END LOOP;
 END
 $do$;
