@@ -2,8 +2,6 @@
 
 import statistics
 
-ASSUMED_SPREAD = 0.1  # in both directions, for a result with only one run
-
 
 def number(value):
     """Formats a value with three significant digits at most."""
@@ -18,14 +16,16 @@ class Figure:
     def __init__(self, values):
         self.repeated = len(values) > 1
         self.median = statistics.median(values)
-        margin = 0 if self.repeated else ASSUMED_SPREAD * self.median
-        self.low, self.high = min(values) - margin, max(values) + margin
+        self.low, self.high = min(values), max(values)
 
     def ties(self, other):
         return self.low <= other.high and other.low <= self.high
 
+    def range(self):
+        return f"{number(self.low)}-{number(self.high)}"
+
     def __str__(self):
-        spread = f" ({number(self.low)}-{number(self.high)})" if self.repeated else ""
+        spread = f" ({self.range()})" if self.repeated else ""
         return number(self.median) + spread
 
 

@@ -54,7 +54,7 @@ PEERS = [
     ("python", "jobq", "jobq", ["default"]),
     ("python", "procrastinate", "Procrastinate", ["default", "tuned", "groups"]),
     ("python", "pgmq", "pgmq", ["default", "tuned", "groups", "groups, round robin"]),
-    ("python", "django", "Django", ["default", "pooled"]),
+    ("python", "django", "jobq with Django", ["default", "pooled"]),
     ("go", "jobq", "jobq", ["default"]),
     ("go", "river", "River", ["default", "tuned"]),
 ]
@@ -280,8 +280,8 @@ def part_rate(peer):
         if peer.has_worker:
             latency(peer, fleet)
         result = measure_rate(peer, fleet)
-        peer.keep("rate", **result)
         drain(fleet, result["rate"])
+        peer.keep("rate", **result)
 
 
 def part_django(peer):
@@ -380,6 +380,8 @@ def part_slow(peer, keys=0):
         peer.analyze()
         before, after = produce(0.2), produce(3 * SECONDS)
     rates = {name: (after[name] - before[name]) / (3 * SECONDS) for name in after}
+    if not peer.has_worker:
+        del rates["rate"]
     peer.keep("slow_keys" if keys else "slow", **rates)
 
 
@@ -410,7 +412,8 @@ def plan(peers, run):
     jobq = [p for p in having("default") if p.peer == "jobq"]
     fast = jobq + having("tuned")
     # By default River polls less often, which is cheaper under a steady load.
-    single = fast + [p for p in having("default") if p.peer == "river"] + insert
+    polling = having("polling") + [p for p in having("default") if p.peer == "river"]
+    single = fast + polling + insert
     # Default settings are only worth repeating where they can have the best latency.
     defaults = [p for p in having("default") if p not in jobq]
     defaults = [p for p in defaults if run == 1 or p.redis or p.peer == "graphile-worker"]
@@ -427,7 +430,7 @@ def plan(peers, run):
         parts += [
             ("snapshot", part_snapshot, [p for p in fast if not p.redis]),
             ("delayed", part_delayed, [p for p in fast if APPENDFSYNC.get(p.name) != "always"]),
-            ("slow", part_slow, [p for p in single if not p.redis] + having("polling")),
+            ("slow", part_slow, [p for p in single if not p.redis]),
             ("slow", part_slow_keys, keyed),
         ]
     # Queues are compared within a language, so each language's measurements run back to back.

@@ -10,7 +10,7 @@ import sys
 import textwrap
 
 import plots
-from figures import ASSUMED_SPREAD, figure_of, number
+from figures import figure_of, number
 
 HERE = pathlib.Path(__file__).parent
 LANGUAGES = {"node": "Node.js", "python": "Python", "go": "Go"}
@@ -157,7 +157,8 @@ def summary(peers):
             if not figure:
                 row.append("Pro only" if (queue, part) == ("BullMQ on Redis", "groups") else "")
             elif figure in winners:
-                row.append(f"**{number(figure.median)}{unit}**" + " (tie)" * (len(winners) > 1))
+                tie = f" (tie: {figure.range()})" if len(winners) > 1 else ""
+                row.append(f"**{number(figure.median)}{unit}**{tie}")
             else:
                 row.append(number(figure.median) + unit)
         rows.append(row)
@@ -251,7 +252,6 @@ def main():
         "snapshot_seconds": f"{6 * seconds:g}",
         "fill_seconds": str(results["fill_seconds"]),
         "delayed": f"{results['options']['DELAYED']:,}",
-        "assumed_spread": f"{ASSUMED_SPREAD:.0%}",
         "repetitions": repetitions(peers),
         "contents": contents(page),
         "summary": summary(peers),

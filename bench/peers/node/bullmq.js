@@ -1,6 +1,6 @@
 // BullMQ on Redis, or on PostgreSQL if PEERS_BULLMQ selects it. Tuned as its production,
-// concurrency and PostgreSQL guides advise: high concurrency, a pool to match, and few finished
-// jobs kept.
+// concurrency and PostgreSQL guides advise: high concurrency, a pool to match, and no finished
+// jobs kept. (On PostgreSQL, keeping a fixed number made concurrent completions deadlock.)
 'use strict';
 
 const { Pool } = require('pg');
@@ -10,7 +10,7 @@ const onPostgres = process.env.PEERS_BULLMQ === 'postgres';
 const CONCURRENCY = 50;
 const settings = {
 	default: { worker: {}, jobs: {}, pool: {} },
-	tuned: { worker: { concurrency: CONCURRENCY }, jobs: { removeOnComplete: 1000 }, pool: onPostgres ? { max: CONCURRENCY } : {} },
+	tuned: { worker: { concurrency: CONCURRENCY }, jobs: { removeOnComplete: true }, pool: onPostgres ? { max: CONCURRENCY } : {} },
 };
 
 const connection = (variant) =>

@@ -10,7 +10,7 @@ const settings = {
 	tuned: { boss: { useListenNotify: true }, queue: { notify: true }, work: batches },
 	groups: { boss: { useListenNotify: true }, queue: { notify: true, policy: 'key_strict_fifo' }, work: batches },
 	limits: { boss: { useListenNotify: true }, queue: { notify: true }, work: { ...batches, groupConcurrency: 3 } },
-	// Commits that notify cannot share a flush, so these are for slow commits.
+	// Commits that notify cannot share a flush, so these are for jobs enqueued one by one.
 	polling: { boss: {}, queue: {}, work: batches },
 	'groups, polling': { boss: {}, queue: { policy: 'key_strict_fifo' }, work: batches },
 };
