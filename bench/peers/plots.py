@@ -89,6 +89,7 @@ def draw_rate(done, part, out, label):
         )
     name_rows(axis, rows, label)
     axis.xaxis.set_major_formatter(lambda value, _: f"{value:,.0f}")
+    axis.locator_params(axis="x", nbins=5)
     axis.margins(x=0.12)
     return save(figure, out, part)
 
