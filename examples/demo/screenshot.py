@@ -40,7 +40,7 @@ def take_pictures(address, password):
         for name, screen, height in [
             ("job", f"job/{dead['job_id']}", 460),
             ("dead-jobs", "dead", 320),
-            ("schedules", "schedules", 240),
+            ("schedules", "schedules", 290),
         ]:
             page.show(address, screen)
             save(page, f"dashboard-{name}", 1100, height)
