@@ -292,7 +292,7 @@ class Claims {
 			this.claimed.add(run);
 			if (last !== null && run.groupKey !== null && last.token === run.token) {
 				last.next = run;
-				run.previous = last;
+				run.follows = true;
 			} else {
 				runs.push(run);
 			}

@@ -16,9 +16,13 @@ const LONGEST_PAUSE = 500;
 const CONNECT_TIMEOUT = 5000; // for each host
 const CLOSE_GRACE = 1000; // what the server has to answer the end of the connection
 
-// These errors are about the session or its server, not about the statement: it is read-only, has
-// another isolation level, or has no jobq that works. A new connection may reach a better one.
-const SESSION_FAULTS = /^(08|0A000|25006|3F000|42883|55000|57P)/;
+// These errors are about the session or its server, not about the statement: it is read-only, or
+// has no working jobq. A new connection may reach a better one.
+const SESSION_FAULTS = /^(08|25006|3F000|42883|55000|57P)/;
+
+// These calls raise 0A000 if the session has the wrong isolation level. From any other call, that
+// code means that the request is unsupported.
+const NEEDS_READ_COMMITTED = /jobq\.(_dequeue_any|wait)\(/;
 
 // A prepared statement is missing, or exists already. So there is a pooler after all.
 const OTHER_SESSION = /^(26000|42P05)$/;
@@ -36,7 +40,8 @@ const sleep = (ms) =>
 	});
 
 // True for errors after which the connection is useless.
-function brokeConnection(error) {
+function brokeConnection(error, text) {
+	if (error.code === '0A000') return NEEDS_READ_COMMITTED.test(text);
 	return (
 		!error.severity || /^(FATAL|PANIC)$/.test(error.severity) || SESSION_FAULTS.test(error.code)
 	);
@@ -119,7 +124,7 @@ class Connection {
 		} catch (error) {
 			const otherSession = OTHER_SESSION.test(error.code);
 			this.#sessionChanges ||= otherSession;
-			if (late || otherSession || brokeConnection(error)) {
+			if (late || otherSession || brokeConnection(error, text)) {
 				error.disconnected = true;
 				if (client !== this.#cut) {
 					this.failed(late ? `the server has not answered for ${deadline} ms` : error);

@@ -11,10 +11,9 @@ const { Job, Run } = require('./job');
 const json = require('./json');
 const { Log } = require('./log');
 const { insideJobMiddleware } = require('./middleware');
-const { writeWith } = require('./notes');
+const { statementOf, coolDownOf } = require('./operations');
 const { Snooze, Discard, RetryIn, LeaseEnded, checkedOutcome } = require('./outcomes');
 const { handlerOf } = require('./perform');
-const { COOL_DOWN, coolDownOf } = require('./results');
 const { interval } = require('./values');
 
 const JOB = '$1::text::bigint, $2::text::bigint';
@@ -45,17 +44,19 @@ class Inline {
 		for (const definition of definitions) this.#definitions.add(definition);
 	}
 
-	async call(run, text, values) {
+	async call(operation) {
+		await this.#writeNotes(operation.run);
+		return (await rowsOf(this.#db, ...statementOf([operation])))[0];
+	}
+
+	async #finish(run, text, values) {
 		await this.#writeNotes(run);
-		const rows = await rowsOf(this.#db, text, [run.id, run.token, ...values]);
-		return rows.map((row) => [row.status, row.payload]);
+		await this.ask(text, run.id, run.token, ...values);
 	}
 
-	#writeNotes(run) {
-		return writeWith(run, (...call) => this.call(run, ...call));
+	async #writeNotes(run) {
+		for (const note of run.notes?.takeLog() ?? []) await this.call(note);
 	}
-
-	progress() {}
 
 	noted() {}
 
@@ -76,7 +77,7 @@ class Inline {
 			else unknown.push(run);
 			ran ||= definition !== undefined;
 		}
-		for (const run of unknown) await this.call(run, PUT_OFF, [end]);
+		for (const run of unknown) await this.#finish(run, PUT_OFF, [end]);
 		return ran;
 	}
 
@@ -99,14 +100,15 @@ class Inline {
 			return;
 		}
 		await release().catch(undo);
-		await this.call(run, COMPLETE, [json.stringify(result) ?? null]);
+		await this.#finish(run, COMPLETE, [json.stringify(result) ?? null]);
 	}
 
 	async #report(run, error) {
 		if (error instanceof Snooze) {
 			const coolDown = coolDownOf(run, error);
-			if (coolDown) await this.ask(COOL_DOWN, ...coolDown);
-			await this.call(run, RELEASE, [error.delay, error.reason ? fit([error.reason]) : null]);
+			if (coolDown) await this.call(coolDown);
+			const reason = error.reason ? fit([error.reason]) : null;
+			await this.#finish(run, RELEASE, [error.delay, reason]);
 		} else if (!(error instanceof LeaseEnded)) {
 			if (!(error instanceof RetryIn || error instanceof Discard)) this.errors.push(error);
 			await this.#fail(run, error);
@@ -117,7 +119,7 @@ class Inline {
 	async #fail(run, error) {
 		const retry = !(error instanceof Discard || run.stepError);
 		const delay = retry ? retryDelay(this.#definitions.of(run), run, error, this.#log) : null;
-		const send = (retryIn) => this.call(run, FAIL, [errorText(error), retryIn, `${retry}`]);
+		const send = (retryIn) => this.#finish(run, FAIL, [errorText(error), retryIn, `${retry}`]);
 		await this.#writeNotes(run); // so that the rollback keeps them
 		await this.ask('SAVEPOINT jobq_fail');
 		try {

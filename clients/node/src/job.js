@@ -4,28 +4,11 @@
 const { HAS_STEP, AWAIT, runMany } = require('./children');
 const { apart } = require('./context');
 const json = require('./json');
-const { lineText, addLine, checkCost } = require('./notes');
+const { NoteBuffer, lineText, checkCost } = require('./notes');
 const { LeaseEnded } = require('./outcomes');
 const { runStep, onceByName } = require('./step-names');
 const { storeStep } = require('./step-result');
 const { suspendArguments, suspend } = require('./waits');
-
-const STEP = `SELECT jobq.step($1::text::bigint, $2::text::bigint, $3::text,
-	$4::text::jsonb)::text AS status`;
-const SUSPEND = `SELECT status, payload::text
-	FROM jobq.suspend($1::text::bigint, $2::text::bigint, $3::text,
-		timeout => $4::text::interval, run_at => $5::text::timestamptz,
-		any_of => $6::text::text[])`;
-// The status is null if the queue of the children has to be created first.
-const CHILDREN = `SELECT * FROM (
-	SELECT min(status) AS status, json_agg(json_build_object('id', job_id::text, 'state', state,
-		'result', result, 'error', error) ORDER BY n)::text AS payload
-	FROM jobq.await($1::text::bigint, $2::text::bigint,
-			jobq.spawn($1::text::bigint, $2::text::bigint, $3::text, $4::text::jsonb))
-		WITH ORDINALITY a (status, job_id, state, result, error, n)
-	WHERE NOT jobq._can_create_queue($5::text)) children`;
-const CREATE_QUEUE = `SELECT jobq.create_queue($3::text, on_conflict => 'keep')::text AS status
-	FROM (VALUES ($1::text, $2::text)) unused`;
 
 // What the worker keeps for each claimed job.
 class Run {
@@ -52,7 +35,7 @@ class Run {
 		this.expires = taken + this.lease; // by the clock of this process
 		this.started = 0;
 		this.next = null; // the next job of the same group lease
-		this.previous = null;
+		this.follows = false; // it is not the first job of its group lease
 		this.reason = null; // why the handler was asked to stop
 		this.abortedAt = Infinity;
 		this.over = false; // nothing that the handler still does counts
@@ -61,17 +44,11 @@ class Run {
 		this.locked = false; // by the handler's transaction: calls of the worker would wait for it
 		this.onUnlocked = null;
 		this.ending = false; // that transaction ends the job, so even progress would wait
-		this.progressing = null; // the latest call that stores its progress
-		this.lines = null; // JSON texts for its log that have not been sent
-		this.cost = null;
-		this.notesPostponed = false; // its lines and its cost have met a lock
-		this.seq = 0; // of the latest call with lines
+		this.notes = null; // a NoteBuffer, once the handler needs one
 		this.holdsBack = null; // after its timeout, the id of the group's next job
 		this.chunk = null;
 		this.controller = null;
 		this.timer = null;
-		this.isSettled = false;
-		this.onSettled = null;
 	}
 
 	toString() {
@@ -81,21 +58,6 @@ class Run {
 	// The milliseconds until the lease or the timeout ends.
 	timeLeft() {
 		return Math.min(this.expires, this.deadline) - performance.now();
-	}
-
-	// Returns when the server knows how the job has ended. Jobs of one group lease have to end in
-	// their order.
-	async settled() {
-		if (!this.isSettled) {
-			await new Promise((resolve) => {
-				this.onSettled = resolve;
-			});
-		}
-	}
-
-	settle() {
-		this.isSettled = true;
-		this.onSettled?.();
 	}
 
 	// Asks the handler to stop.
@@ -156,22 +118,32 @@ class Job {
 	}
 
 	progress(value) {
-		this.#results.progress(this.#run, value);
+		this.#note((notes) => {
+			notes.progress = { value };
+		});
 	}
 
 	log(...values) {
-		const run = this.#run;
 		const text = lineText(values);
-		if (run.over || run.ended) return;
-		addLine(run, text);
-		this.#results.noted(run);
+		this.#note((notes) => notes.addLine(text));
 	}
 
 	setCost(cost) {
 		checkCost(cost);
-		if (this.#run.over || this.#run.ended) return;
-		this.#run.cost = cost;
-		this.#results.noted(this.#run);
+		this.#note((notes) => {
+			notes.cost = cost;
+		});
+	}
+
+	#note(change) {
+		const run = this.#run;
+		if (run.over || run.ended) return;
+		change((run.notes ??= new NoteBuffer(run)));
+		this.#results.noted(run);
+	}
+
+	#call(action, columns) {
+		return this.#results.call({ action, run: this.#run, ...columns });
 	}
 
 	// Runs the function once, and stores what it has returned. Later attempts get that without
@@ -183,7 +155,7 @@ class Job {
 	async #step(name, run) {
 		if (this[HAS_STEP](name)) return this.#run.steps[name];
 		const result = await runStep(this, name, run);
-		const store = (text) => this.#results.call(this.#run, STEP, [name, text]);
+		const store = (value) => this.#call('step', { name, value });
 		return storeStep(this.#run, name, result, store);
 	}
 
@@ -197,9 +169,9 @@ class Job {
 	// ends the handler. With anyOf, it returns { name, payload } of the first of these signals.
 	async suspend(name, options) {
 		return suspend(this, name, options, async (...wait) => {
-			const [status, answer] = await this.#wait(SUSPEND, suspendArguments(...wait));
+			const { status, payload } = await this.#wait('suspend', suspendArguments(...wait));
 			if (status === 'timeout') return null;
-			const sent = json.parse(answer);
+			const sent = json.parse(payload);
 			return { name: sent.name, payload: sent.payload ?? true };
 		});
 	}
@@ -213,24 +185,23 @@ class Job {
 	}
 
 	async [AWAIT](step, jobs, queue) {
-		const send = () => this.#wait(CHILDREN, [step, jobs, queue]);
-		let [status, children] = await send();
-		if (status === null) {
-			await this.#results.call(this.#run, CREATE_QUEUE, [queue]);
-			[status, children] = await send();
+		const send = () => this.#wait('await', { name: step, jobs, queue });
+		let response = await send();
+		if (response.status === null) {
+			await this.#call('createQueue', { queue });
+			response = await send();
 		}
-		return status === null ? [] : json.parse(children);
+		return response.status === null ? [] : json.parse(response.payload);
 	}
 
-	// Runs a statement that can suspend the job, and returns its row. Ends the handler if it has.
-	async #wait(text, values) {
+	// Like #call(), but for an operation that can suspend the job. Throws LeaseEnded if it does.
+	async #wait(action, columns) {
 		if (this.#run.chunk) throw new TypeError('a job of a chunk cannot wait');
-		await this.#run.previous?.settled();
 		if (this.#run.stepError) throw this.#run.stepError; // resuming would repeat the step
-		const [row] = await this.#results.call(this.#run, text, values);
-		if (row[0] !== 'suspended' && row[0] !== 'cancelled') return row;
+		const response = await this.#call(action, columns);
+		if (response.status !== 'suspended' && response.status !== 'cancelled') return response;
 		this.#results.suspended(this.#run);
-		throw new LeaseEnded(row[0]);
+		throw new LeaseEnded(response.status);
 	}
 }
 

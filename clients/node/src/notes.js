@@ -1,32 +1,20 @@
-// Sends the log lines and costs of all running jobs to the server in one call.
+// Buffers a job's notes: its log lines, cost and progress, which handlers don't wait for.
 //
-// Each job's updates have sequence numbers, so the server can ignore duplicates after a reconnect.
+// Notes become operations periodically, and before any other operation of their job. During an
+// outage they stay in the buffer, whose size is limited.
 'use strict';
 
-const { setTimeout } = require('timers');
+const { setTimeout, clearTimeout } = require('timers');
 const { inspect, types } = require('util');
 const json = require('./json');
-const { arrayText } = require('./database');
 const { errorText, reasonOf } = require('./error-text');
-const { LOCKED, FIRST_TRY, NO_WAIT } = require('./postponed');
 const { isError } = require('./values');
 
-const PAUSE = 100; // between two calls, unless a job ends
-const MAX_TEXT = 100000; // characters of a job's lines in one call
-const MAX_LINES = 100000; // of a job, that wait to be sent
-
-const STORE = `CASE WHEN lines IS NOT NULL THEN jobq.log(job, token, lines::jsonb, seq)::text END
-		AS status,
-	CASE WHEN cost IS NOT NULL THEN jobq.set_cost(job, token, cost)::text END AS payload`;
-const WRITE = `SELECT ${STORE}
-	FROM unnest($1::text::bigint[], $2::text::bigint[], $3::text::text[], $4::text::int[],
-		$5::text::int[]) x (job, token, lines, seq, cost)`;
-const WRITE_ONE = `SELECT ${STORE} FROM (VALUES ($1::text::bigint, $2::text::bigint, $3::text,
-	NULL::int, $4::text::int)) x (job, token, lines, seq, cost)`;
-
-const hasNotes = (run) => run.lines?.length > 0 || run.cost !== null;
-const linesText = (lines) => (lines.length > 0 ? `[${lines.join()}]` : null);
-const numbered = (run, lines, cost) => ({ run, lines, cost, seq: ++run.seq });
+const INTERVAL = 100; // between periodic sends
+const PROGRESS_INTERVAL = 1000; // between a job's progress updates
+const MAX_LINES = 100000; // buffered per job
+const MAX_NOTE = 100000; // characters of log lines per operation
+const MAX_BATCH = 1000000; // and per statement
 
 // JSON would make {} of these.
 function readable(value) {
@@ -43,135 +31,140 @@ function lineText(values) {
 	return json.stringifyWith(values[0], readable) ?? 'null';
 }
 
-// The server keeps the newest lines of a job, and so does a worker that cannot send them.
-function addLine(run, text) {
-	if ((run.lines ??= []).push(text) > MAX_LINES) run.lines.splice(0, MAX_LINES / 10);
-}
-
 function checkCost(cost) {
 	if (!Number.isInteger(cost) || cost < 0 || cost >= 2 ** 31) {
 		throw new RangeError(`a cost must be an integer of 0 or more, not ${cost}`);
 	}
 }
 
-// Removes the first lines from a run, and its cost.
-function take(run, maxText = MAX_TEXT) {
-	const lines = run.lines ?? [];
-	let count = 0;
-	for (let size = 0; count < lines.length && size < maxText; ) size += lines[count++].length;
-	const note = numbered(run, lines.splice(0, count), run.cost);
-	run.cost = null;
-	return note;
+// seq is the number of the last line, which lets the server ignore a resend after a reconnect.
+function note(run, lines, seq) {
+	return { action: 'note', run, lines, value: `[${lines.join()}]`, seq };
 }
 
-// Stores what a run has with call(text, values), which uses the transaction of the handler.
-async function writeWith(run, call) {
-	if (!hasNotes(run)) return;
-	const { lines, cost } = take(run, Infinity);
-	await call(WRITE_ONE, [linesText(lines), cost === null ? null : String(cost)]);
+// Bisects a rejected note. Returns no operations if it is a single line or a cost.
+function splitNote({ run, lines = [], seq }) {
+	if (lines.length < 2) return [];
+	const [first, second] = [lines.slice(0, lines.length >> 1), lines.slice(lines.length >> 1)];
+	return [note(run, first, seq - second.length), note(run, second, seq)];
 }
 
-class Notes {
-	#query;
-	#postponed;
-	#log;
-	#runs = new Set(); // that may have something to send
-	#sent = null; // a promise of the end of the latest call, while there is one
-	#timer = null;
-
-	// query(text, values, wait) repeats a statement until the server has answered it.
-	constructor(query, postponed, log) {
-		this.#query = query;
-		this.#postponed = postponed;
-		this.#log = log;
-	}
-
-	get busy() {
-		return this.#runs.size > 0 || this.#sent !== null;
-	}
-
-	noted(run) {
-		this.#runs.add(run);
-		if (this.#timer === null) this.#timer = setTimeout(() => this.#repeat(), 0);
-	}
-
-	async #repeat() {
-		await this.send([...this.#runs]);
-		this.#timer = setTimeout(() => {
-			if (this.#runs.size > 0) this.#repeat();
-			else this.#timer = null;
-		}, PAUSE).unref();
-	}
-
-	// Returns when the server has what these runs have now, or when that is postponed.
-	async send(runs, wait = FIRST_TRY) {
-		const sent = Promise.resolve(this.#sent).then(() => this.#sendNow(runs, wait));
-		this.#sent = sent;
-		await sent;
-		if (this.#sent === sent) this.#sent = null;
-	}
-
-	// Tries the postponed notes of these runs again.
-	resend(runs, wait) {
-		for (const run of runs) run.notesPostponed = false;
-		return this.send(runs, wait);
-	}
-
-	async #sendNow(runs, wait) {
-		const open = runs.filter(
-			(run) => !run.locked && !run.notesPostponed && this.#runs.delete(run) && hasNotes(run),
-		);
-		let left = new Map(open.map((run) => [run, run.lines?.length ?? 0]));
-		while (left.size > 0) {
-			const notes = [...left.keys()].map((run) => take(run));
-			await this.#write(notes, wait);
-			const rest = notes.map((note) => [note.run, left.get(note.run) - note.lines.length]);
-			const hasMore = ([run, n]) => n > 0 && !run.notesPostponed && hasNotes(run);
-			left = new Map(rest.filter(hasMore));
+// Cuts a list into consecutive slices, each of which ends once its size reaches the limit.
+function slices(items, sizeOf, limit) {
+	const result = [];
+	let size = limit;
+	for (const item of items) {
+		if (size >= limit) {
+			result.push([]);
+			size = 0;
 		}
+		result.at(-1).push(item);
+		size += sizeOf(item);
+	}
+	return result;
+}
+
+// A statement needs several times its size in memory.
+const inSmallBatches = (notes) => slices(notes, ({ value }) => value?.length ?? 0, MAX_BATCH);
+
+// One job's unsent notes.
+class NoteBuffer {
+	lines = []; // as JSON text
+	cost = null;
+	progress = null; // { value }, serialized only if it is sent
+	progressDue = 0; // the earliest time for the next periodic update
+	#run;
+	#seq = 0; // the number of lines taken so far
+
+	constructor(run) {
+		this.#run = run;
 	}
 
-	// If the server refuses the notes, halves them to find the culprit.
-	async #write(notes, wait = FIRST_TRY) {
-		const columns = [
-			(note) => note.run.id,
-			(note) => note.run.token,
-			(note) => linesText(note.lines),
-			(note) => note.seq,
-			(note) => note.cost,
-		];
+	get isEmpty() {
+		return this.lines.length === 0 && this.cost === null && this.progress === null;
+	}
+
+	// Like the server, keeps the newest lines.
+	addLine(text) {
+		if (this.lines.push(text) > MAX_LINES) this.lines.splice(0, MAX_LINES / 10);
+	}
+
+	// Removes the lines and the cost, and returns them as operations.
+	takeLog() {
+		const parts = slices(this.lines.splice(0), (line) => line.length, MAX_NOTE);
+		const notes = parts.map((part) => note(this.#run, part, (this.#seq += part.length)));
+		if (this.cost !== null) notes.push({ action: 'note', run: this.#run, cost: this.cost });
+		this.cost = null;
+		return notes;
+	}
+
+	// Like takeLog(), but for the progress.
+	takeProgress(log) {
+		if (this.progress === null) return [];
+		const { value } = this.progress;
+		this.progress = null;
+		this.progressDue = performance.now() + PROGRESS_INTERVAL;
 		try {
-			const values = columns.map((column) => arrayText(notes.map(column)));
-			await this.#query(WRITE, values, wait);
+			return [{ action: 'progress', run: this.#run, value: json.stringify(value) }];
 		} catch (error) {
-			if (error.disconnected) return; // the worker has ended
-			if (notes.length === 1) await this.#refused(notes[0], error);
-			else {
-				const next = error.code === LOCKED ? NO_WAIT : wait;
-				await this.#write(notes.slice(0, notes.length >> 1), next);
-				await this.#write(notes.slice(notes.length >> 1), next);
-			}
-		}
-	}
-
-	async #refused({ run, lines, cost }, error) {
-		if (error.code === 'JQ001') return; // the renewal or the result tells of the lost lease
-		if (error.code === LOCKED) {
-			// They stay with the run, where the transaction of its handler can take them.
-			run.lines = [...lines, ...(run.lines ?? [])];
-			run.cost ??= cost;
-			run.notesPostponed = true;
-			this.noted(run);
-			this.#postponed.add({ action: 'note', run });
-		} else if (lines.length + (cost === null ? 0 : 1) > 1) {
-			const half = Math.max(1, lines.length >> 1);
-			await this.#write([numbered(run, lines.slice(0, half), null)]);
-			await this.#write([numbered(run, lines.slice(half), cost)]);
-		} else {
-			const what = lines.length > 0 ? 'a part of its log' : 'its cost';
-			this.#log.job('error', run, `could not store ${what}: ${reasonOf(error)}`);
+			log.job('info', this.#run, `could not store its progress: ${reasonOf(error)}`);
+			return [];
 		}
 	}
 }
 
-module.exports = { Notes, lineText, addLine, checkCost, writeWith };
+// Tracks the jobs that have buffered notes, and decides when to send them.
+class Notes {
+	isDue = false;
+	#runs = new Set();
+	#log;
+	#onDue;
+	#timer = null; // runs for INTERVAL after each periodic send
+
+	// onDue() is called when it is time for takeDue().
+	constructor(log, onDue) {
+		this.#log = log;
+		this.#onDue = onDue;
+	}
+
+	add(run) {
+		this.#runs.add(run);
+		if (this.#timer === null) this.#becomeDue();
+	}
+
+	#becomeDue() {
+		this.#timer = null;
+		this.isDue = this.#runs.size > 0;
+		if (this.isDue) this.#onDue();
+	}
+
+	// Returns the job's notes as operations, except those that would wait for its own transaction.
+	take(run, withProgress) {
+		const { notes } = run;
+		if (notes === null) return [];
+		const operations = run.locked ? [] : notes.takeLog();
+		if (withProgress && !run.ending && !run.over) {
+			operations.push(...notes.takeProgress(this.#log));
+		}
+		if (notes.isEmpty || run.over || run.ended) this.#runs.delete(run);
+		return operations;
+	}
+
+	// Returns the operations of the periodic send, if that is due. Skips postponed jobs.
+	takeDue(isPostponed) {
+		if (!this.isDue) return [];
+		this.isDue = false;
+		this.#timer = setTimeout(() => this.#becomeDue(), INTERVAL).unref();
+		const now = performance.now();
+		return [...this.#runs]
+			.filter((run) => !isPostponed(run))
+			.flatMap((run) => this.take(run, now >= run.notes.progressDue));
+	}
+
+	close() {
+		clearTimeout(this.#timer);
+		this.#runs.clear();
+	}
+}
+
+module.exports = { Notes, NoteBuffer, lineText, checkCost, splitNote, inSmallBatches };

@@ -5,27 +5,12 @@
 
 const { setTimeout } = require('timers');
 
-const LOCKED = '55P03';
 const FIRST_WAIT = 250; // for a lock, when something is sent for the first time
 const NO_WAIT = 1;
 const FIRST_TRY = 0; // leaves the choice to lockTimeout()
 
-// Returns the statement with a lock timeout. The server evaluates the condition first.
-const limited = (text, wait) => `SELECT * FROM (${text}) limited
-	WHERE (SELECT set_config('lock_timeout', '${wait}', true)) <> ''`;
-
 // The same for all jobs whose results must keep their order.
 const leaseOf = (run) => (run.groupKey === null ? run.id : `${run.token} ${run.groupKey}`);
-
-// Counts the tries of something that is postponed.
-class Tries {
-	round = 1;
-	patientRound = 1;
-
-	get pause() {
-		return Math.min(100 * this.round, 1000);
-	}
-}
 
 class Postponed {
 	#leases = new Map();
@@ -45,52 +30,57 @@ class Postponed {
 		return performance.now() - this.lockedAt < 1000 ? NO_WAIT : FIRST_WAIT;
 	}
 
-	add(item) {
-		const key = leaseOf(item.run);
+	get isEmpty() {
+		return this.#leases.size === 0;
+	}
+
+	// Whether any operation of the job's lease is postponed.
+	has(run) {
+		return this.#leases.get(leaseOf(run))?.operations.length > 0;
+	}
+
+	add(operation) {
+		const key = leaseOf(operation.run);
 		if (!this.#leases.has(key)) {
-			this.#leases.set(key, { key, items: [], tries: new Tries() });
+			this.#leases.set(key, { key, operations: [], round: 1, patientRound: 1 });
 			this.#plan(this.#leases.get(key));
 		}
-		this.#leases.get(key).items.push(item);
+		this.#leases.get(key).operations.push(operation);
 	}
 
 	#plan(lease) {
-		setTimeout(() => this.#onDue(lease), lease.tries.pause).unref();
+		setTimeout(() => this.#onDue(lease), Math.min(100 * lease.round, 1000)).unref();
 	}
 
-	// Postpones the items that come after postponed ones of their lease, and returns the others.
-	without(items) {
-		if (this.#leases.size === 0) return items;
-		return items.filter((item) => {
-			const follows = this.#leases.get(leaseOf(item.run))?.items.length > 0;
-			if (follows) this.add(item);
-			return !follows;
-		});
+	// Removes the job's postponed log lines and costs, and returns those operations.
+	takeNotes(run) {
+		const lease = this.#leases.get(leaseOf(run));
+		if (lease === undefined) return [];
+		const isNote = (operation) => operation.run === run && operation.action === 'note';
+		const notes = lease.operations.filter(isNote);
+		lease.operations = lease.operations.filter((operation) => !isNote(operation));
+		return notes;
 	}
 
-	// Passes the items of a lease to send(items, wait), which can postpone them again.
+	// Passes a lease's operations to send(operations, wait), which can postpone them again.
+	//
+	// Most tries don't wait for the lock. But a stream of short transactions can keep a job locked
+	// continuously, so tries 1, 2, 4 and so on do wait. However many jobs are locked, those tries
+	// take at most a fifth of the connection's time.
 	async resend(lease, send) {
-		await this.retry(lease.tries, (wait) => send(lease.items.splice(0), wait));
-		if (lease.items.length > 0) this.#plan(lease);
-		else this.#leases.delete(lease.key);
-	}
-
-	// Calls send(wait). Most tries do not wait for a lock. But short transactions can keep a job
-	// locked all the time, so the rounds 1, 2, 4 and so on are patient. However many jobs are
-	// locked, patient tries take at most a fifth of the time.
-	async retry(tries, send) {
-		const round = tries.round++;
+		const operations = lease.operations.splice(0);
+		const round = lease.round++;
 		const start = performance.now();
-		if (round < tries.patientRound || start < this.#patientAt) return send(NO_WAIT);
-		tries.patientRound = 2 * round;
-		this.#patientAt = Infinity;
-		const wait = Math.min(125 * round, 5000);
-		try {
-			return await send(wait);
-		} finally {
+		if (round < lease.patientRound || start < this.#patientAt) await send(operations, NO_WAIT);
+		else {
+			lease.patientRound = 2 * round;
+			const wait = Math.min(125 * round, 5000);
+			await send(operations, wait);
 			this.#patientAt = start + 5 * Math.min(performance.now() - start, wait);
 		}
+		if (lease.operations.length > 0) this.#plan(lease);
+		else this.#leases.delete(lease.key);
 	}
 }
 
-module.exports = { Postponed, Tries, limited, LOCKED, FIRST_TRY, NO_WAIT };
+module.exports = { Postponed, FIRST_TRY, NO_WAIT };

@@ -1,95 +1,70 @@
-// The worker's second connection, which reports job outcomes.
+// The worker's second connection, which sends outcomes and every other write for its jobs.
 //
-// Only one call is in flight at a time, and outcomes that arrive meanwhile join the next call. An
-// idle worker therefore reports immediately, and a busy one reports in bulk.
+// Operations wait in one queue. Each round takes all of them, and sends one statement per action.
+// An idle worker therefore writes immediately, and a busy one in large batches. If a statement
+// fails because of one job, the batch is bisected so that the other jobs are unaffected.
 'use strict';
 
 const { setImmediate } = require('timers');
 const { logRefusedDelay } = require('./backoff');
 const json = require('./json');
 const { sleep } = require('./connection');
-const { Notes } = require('./notes');
-const { LeaseEnded } = require('./outcomes');
-const { Postponed, Tries, limited, LOCKED, FIRST_TRY, NO_WAIT } = require('./postponed');
+const { inBaseContext } = require('./context');
 const { arrayText } = require('./database');
 const { fit, reasonOf } = require('./error-text');
+const { faultOf, UNAVAILABLE, LOCKED, INTERRUPTED, REJECTED } = require('./faults');
+const { Notes, splitNote, inSmallBatches } = require('./notes');
+const { ACTIONS, OUTCOMES, sendBatch } = require('./operations');
+const { LeaseEnded } = require('./outcomes');
+const { Postponed, FIRST_TRY, NO_WAIT } = require('./postponed');
 
 const DEADLINE = 30000;
-const PROGRESS_PAUSE = 1000;
-const PROGRESS_WAIT = 100; // for a lock: a transaction of the handler may have ended the job
-const UNKNOWN_GAP = 1; // between the returns of jobs without a handler, lest they occupy the worker
+const MAX_LAG = 1000; // claims stop while an operation has been waiting longer than this
+const MAX_UNSENT = 10000; // and above this many outcomes, including postponed ones
+const MAX_INTERRUPTIONS = 5; // per operation; outcomes are retried without limit
+const PROGRESS_WAIT = 100; // lock timeout: the handler's transaction may be finishing the job
+const UNKNOWN_GAP = 1; // spaces out jobs without a handler, so that they don't swamp the worker
 
-// These statements return the jobs that need attention as a JSON array of [position, status], or
-// NULL if there is none.
-const COMPLETE = 'SELECT jobq._complete_many($1, $2, $3, $4)';
-const STATUSES = 'SELECT json_agg(json_build_array(e.ord, e.status) ORDER BY e.ord)';
-const ANSWERS = 'WITH ORDINALITY AS e (job_id, status, ord)';
-const FAIL = `${STATUSES}
-	FROM jobq.fail_many($1, $2, NULL, NULL, $3, $4, $5) ${ANSWERS}
-	WHERE e.status IN ('lost', 'out_of_order', 'dead', 'blocked')`;
-const RELEASE = `${STATUSES}
-	FROM jobq.release_many($1, $2, $3::text::interval, $4, $5) ${ANSWERS}
-	WHERE e.status IN ('lost', 'out_of_order')`;
+const NO_ROW = [];
+
 const RELEASE_RUNNING = `SELECT set_config('lock_timeout', $5::text, true), (SELECT count(*)::text
 	FROM unnest($1::text::bigint[], $2::text::bigint[], $3::text::interval[]) x (job, token, delay),
 		jobq.release_many(ARRAY[job], ARRAY[token], delay, $4::text))`;
-const COOL_DOWN = `SELECT jobq.cool_down($1::text, least($2::text::interval, '1 day'),
-	$3::text)::text`;
-const PROGRESS = 'SELECT jobq.progress($1::text::bigint, $2::text::bigint, $3::text::jsonb)::text';
 
-// True if the server will refuse the same call again, because of its data or of the privileges of
-// the role. Errors of PL/Proxy mean that a router does not reach a shard.
-function refused(error) {
-	if (error.disconnected || /^PL\/Proxy/.test(error.message)) return false;
-	return /^(22|42|54|JQ|P0|XX)/.test(error.code);
-}
-
-// Takes from a failure what the server may have objected to: characters that the encoding of the
-// database lacks, or else a delay that is none. Returns false if there is nothing left to take.
-function repairFailure(item, error, log) {
-	if (!/^22/.test(error.code)) return false;
-	const ascii = item.error.replace(/[^\0-\x7f]/gu, (c) => `\\u{${c.codePointAt().toString(16)}}`);
-	if (ascii !== item.error) item.error = fit([ascii]);
-	else if (item.retryIn === null) return false;
-	else {
-		logRefusedDelay(item.run, error, log);
-		item.retryIn = null;
-	}
-	return true;
-}
-
-// The arguments of COOL_DOWN for a job that has snoozed, or null.
-function coolDownOf(run, { delay, coolDown }) {
-	if (!coolDown) return null;
-	return [run.queueName, delay, coolDown === 'group' ? run.groupKey : ''];
-}
+const toAscii = (text) =>
+	text.replace(/[^\0-\x7f]/gu, (character) => `\\u{${character.codePointAt().toString(16)}}`);
 
 class Results {
 	#connection;
 	#log;
-	#settled;
-	#notes;
-	#items = []; // results that have not been tried yet
-	#due = []; // postponed leases whose pause is over
+	#runner;
+	#queue = []; // the operations for the next round
+	#queuedAt = Infinity; // when the oldest of them was added
+	#roundQueuedAt = Infinity; // the same for the round in progress
+	#unsent = 0; // outcomes that the server has not acknowledged
+	#due = []; // postponed leases that are ready for another try
 	#postponed = new Postponed((lease) => {
 		this.#due.push(lease);
 		this.#wake();
 	});
-	#progress = new Map();
-	#progressTimer = null;
-	#last = Promise.resolve(); // the end of the latest call
+	#notes;
 	#sending = false;
 	#closed = false;
 	#unknownDue = 0; // when the last job without a handler comes back
-	unsent = 0;
 
-	// settled(run) is called when the server knows how the job has ended, or when it will never
-	// know.
-	constructor(connection, log, settled) {
+	// Calls runner.settled(run) once an outcome is recorded or given up, and runner.caughtUp() when
+	// isBehind may have become false.
+	constructor(connection, log, runner) {
 		this.#connection = connection;
 		this.#log = log;
-		this.#settled = settled;
-		this.#notes = new Notes((...call) => this.#query(...call), this.#postponed, log);
+		this.#runner = runner;
+		this.#notes = new Notes(log, () => this.#wake());
+	}
+
+	// Whether the worker must stop claiming. Every unrecorded job would run again after a crash.
+	get isBehind() {
+		const oldest = Math.min(this.#queuedAt, this.#roundQueuedAt);
+		return performance.now() - oldest > MAX_LAG || this.#unsent > MAX_UNSENT;
 	}
 
 	// The work is done, so a result without a JSON form is no reason to do it again.
@@ -103,136 +78,286 @@ class Results {
 	}
 
 	complete(run, value) {
-		this.#add({ action: 'complete', run, result: this.encode(run, value) ?? 'null' });
+		this.#addOutcome({ action: 'complete', run, result: this.encode(run, value) });
 	}
 
 	fail(run, error, { retryIn = null, retry = true } = {}) {
-		this.#add({ action: 'fail', run, error, retryIn, retry });
+		this.#addOutcome({ action: 'fail', run, error, retryIn, retry });
 	}
 
-	// coolDown has the arguments of a cool-down that comes before the release.
+	// coolDown is an operation from coolDownOf(), or null.
 	release(run, delay, reason, coolDown = null) {
-		if (coolDown?.[2] === '') {
+		if (coolDown) this.#add(coolDown);
+		if (coolDown?.groupKey === '') {
 			run.queue.cooling++;
 			run.queue.stale = true;
 		}
-		this.#add({ action: 'release', run, delay, reason, coolDown });
+		this.#addOutcome({ action: 'release', run, delay, reason });
 	}
 
-	// Releases a job for which the worker has no handler.
+	// Releases a job for which the worker has no handler. The server adds a delay of its own.
 	releaseUnknown(run) {
-		this.#add({ action: 'release', run, unknown: true });
+		const now = performance.now();
+		this.#unknownDue = Math.max(this.#unknownDue, now) + UNKNOWN_GAP;
+		const delay = `${Math.round(this.#unknownDue - now)} ms`;
+		this.#addOutcome({ action: 'releaseUnknown', run, delay });
 	}
 
-	#add(item) {
-		this.#items.push(item);
-		this.unsent++;
+	// Sends an operation for a running handler. Returns its { status, payload } once it has
+	// committed. Throws LeaseEnded if the lease is lost, and otherwise the server's error.
+	async call(operation) {
+		const { action, run } = operation;
+		if (run.over) throw new LeaseEnded(run.reason);
+		this.#addNotes(run, { withProgress: action !== 'step' });
+		try {
+			return await this.#request(operation);
+		} catch (error) {
+			if (error.code !== 'JQ001') throw error;
+			run.over = true;
+			run.abort('lost');
+			throw new LeaseEnded('lost');
+		}
+	}
+
+	// Waits until the server has all earlier operations of the job's lease.
+	flush(run) {
+		return this.#request({ action: 'flush', run });
+	}
+
+	// Sends the job's notes before its handler's transaction locks it. The handler may have locked
+	// it already, for example by replacing its own key, so this returns the notes that were
+	// postponed. The transaction has to write those itself.
+	handOver(run) {
+		this.#addNotes(run, { withProgress: true });
+		return this.#request({ action: 'handOver', run });
+	}
+
+	// The job waits for a signal, so there is nothing to send about this attempt.
+	suspended(run) {
+		run.over = true;
+	}
+
+	// The run has buffered a log line, a cost or a progress value.
+	noted(run) {
+		this.#notes.add(run);
+	}
+
+	#request(operation) {
+		return new Promise((resolve, reject) => {
+			this.#add({ ...operation, reply: { resolve, reject } });
+		});
+	}
+
+	#addOutcome(operation) {
+		if (operation.run.notes) this.#addNotes(operation.run, { withProgress: true });
+		this.#unsent++;
+		this.#add(operation);
+	}
+
+	#addNotes(run, { withProgress }) {
+		for (const operation of this.#notes.take(run, withProgress)) this.#add(operation);
+	}
+
+	#add(operation) {
+		if (this.#queue.push(operation) > 1) return;
+		this.#queuedAt = performance.now();
 		this.#wake();
 	}
 
 	#wake() {
 		if (this.#sending) return;
 		this.#sending = true;
-		// Jobs that end in the same turn of the event loop go together.
-		setImmediate(() => this.#send());
+		// Operations from the same turn of the event loop share a round.
+		inBaseContext(() => setImmediate(() => this.#round()));
 	}
 
-	async #send() {
-		while (this.#items.length > 0 || this.#due.length > 0) {
-			const items = this.#items;
-			this.#items = [];
-			if (this.#progress.size > 0 || this.#notes.busy) {
-				const ended = items.map((item) => item.run);
-				await this.sendNotes(ended);
-				await this.#writeProgress(ended.filter((run) => this.#progress.has(run)));
-			}
-			await this.#tell(items, FIRST_TRY);
-			const lease = this.#due.shift();
-			if (lease) await this.#postponed.resend(lease, (some, wait) => this.#tell(some, wait));
-		}
+	async #round() {
+		for (const note of this.#notes.takeDue((run) => this.#postponed.has(run))) this.#add(note);
+		const operations = this.#queue;
+		this.#queue = [];
+		this.#roundQueuedAt = this.#queuedAt;
+		this.#queuedAt = Infinity;
+		await this.#sendAll(operations, FIRST_TRY);
+		if (this.isBehind) this.#runner.caughtUp();
+		this.#roundQueuedAt = Infinity;
+
+		const lease = this.#due.shift();
+		if (lease) await this.#postponed.resend(lease, (some, wait) => this.#sendAll(some, wait));
 		this.#sending = false;
+		if (this.#queue.length > 0 || this.#due.length > 0 || this.#notes.isDue) this.#wake();
 	}
 
-	// Notes need the lease, so they go first. A failure or a release ends the lease of a group, so
-	// what has completed before goes next.
 	// wait is the lock timeout in milliseconds, or FIRST_TRY.
-	async #tell(items, wait) {
-		const [notes, completed, failed, released] = ['note', 'complete', 'fail', 'release'].map(
-			(action) => items.filter((item) => item.action === action),
-		);
-		const noted = notes.map((item) => item.run);
-		if (noted.length > 0) await this.#notes.resend(noted, wait);
-		if (completed.length > 0) await this.#complete(completed, wait);
-		if (failed.length > 0) await this.#fail(failed, wait);
-		if (released.length > 0) await this.#release(released, wait);
+	async #sendAll(operations, wait) {
+		const byAction = {};
+		for (const operation of operations) (byAction[operation.action] ??= []).push(operation);
+		for (const action of Object.keys(ACTIONS)) {
+			const batch = byAction[action];
+			if (batch === undefined) continue;
+			if (action === 'handOver') {
+				for (const { run, reply } of batch) reply.resolve(this.#postponed.takeNotes(run));
+			} else if (action === 'note') {
+				for (const some of inSmallBatches(batch)) await this.#send(some, wait);
+			} else await this.#send(batch, wait);
+		}
 	}
 
-	#complete(items, wait) {
-		const values = (some) => [
-			some.some((item) => item.result !== 'null')
-				? `[${some.map((item) => item.result).join()}]`
-				: null,
-		];
-		const withoutResult = (item, error) => {
-			if (item.result === 'null') return false;
-			this.#log.job('error', item.run, `is completed without its result: ${reasonOf(error)}`);
-			item.result = 'null';
-			return true;
-		};
-		return this.#report(items, wait, COMPLETE, values, withoutResult);
-	}
-
-	#fail(items, wait) {
-		const column = (some, name) => arrayText(some.map((item) => item[name]));
-		const values = (some) => ['error', 'retryIn', 'retry'].map((name) => column(some, name));
-		const repair = (item, error) => repairFailure(item, error, this.#log);
-		return this.#report(items, wait, FAIL, values, repair);
-	}
-
-	// Leaves item.coolDown as it is if the cool-down has to be tried again.
-	async #coolDown(item, wait) {
-		const { run, coolDown } = item;
+	// Sends operations that have the same action, until each is finished or postponed.
+	async #send(operations, wait) {
+		const batch = this.#sendable(operations);
+		if (batch.length === 0) return;
+		let rows;
 		try {
-			await this.#query(COOL_DOWN, coolDown, wait);
+			rows = batch[0].action === 'flush' ? [] : await this.#query(batch, wait);
 		} catch (error) {
-			if (this.#isLocked(error)) return;
-			this.#log.job('error', run, `could not begin its cool-down: ${reasonOf(error)}`);
+			await this.#recover(batch, error, wait);
+			return;
 		}
-		if (coolDown[2] === '') run.queue.cooling--;
-		item.coolDown = null;
+		const rowAt = new Map(rows.map((row) => [row[0] - 1, row]));
+		const again = []; // jobs whose results were too large, and later jobs of their groups
+		batch.forEach((operation, position) => {
+			const row = rowAt.get(position) ?? NO_ROW;
+			if (row[1] === 'result_too_large') {
+				this.#dropResult(operation, 'it is larger than max_payload_bytes of the queue');
+				again.push(operation);
+			} else if (row[1] === 'out_of_order' && again.length > 0) again.push(operation);
+			else this.#succeeded(operation, row[1], row[2]);
+		});
+		if (again.length > 0) await this.#send(again, wait);
 	}
 
-	async #release(items, wait) {
-		for (const item of items) if (item.coolDown) await this.#coolDown(item, wait);
-		const alike = new Map();
-		for (const item of items) {
-			if (item.coolDown) {
-				this.#postponed.add(item);
-				continue;
+	// Returns the operations that can be sent now. The others must stay behind a postponed
+	// operation of their lease, so they are postponed too.
+	#sendable(operations) {
+		const { action } = operations[0];
+		if (this.#postponed.isEmpty || action === 'progress' || action === 'coolDown') {
+			return operations;
+		}
+		const sendable = [];
+		for (const operation of operations) {
+			if (this.#postponed.has(operation.run)) this.#postpone(operation);
+			else sendable.push(operation);
+		}
+		return sendable;
+	}
+
+	#postpone(operation) {
+		const { run, reply } = operation;
+		if (reply && run.over) reply.reject(new LeaseEnded(run.reason));
+		else this.#postponed.add(operation);
+	}
+
+	// Runs the batch's statement, and retries it while the server is unavailable.
+	async #query(batch, wait) {
+		const query = (text, values) => this.#connection.query(text, values, DEADLINE);
+		const longest = batch[0].action === 'progress' ? PROGRESS_WAIT : Infinity;
+		for (;;) {
+			try {
+				const lockTimeout = Math.min(this.#postponed.lockTimeout(wait), longest);
+				return await sendBatch(query, batch, lockTimeout);
+			} catch (error) {
+				if (faultOf(error) !== UNAVAILABLE || this.#closed) throw error;
+				if (!error.disconnected) await sleep(this.#connection.failed(error));
 			}
-			const key = JSON.stringify([item.delay, item.reason, item.unknown]);
-			if (!alike.has(key)) alike.set(key, []);
-			alike.get(key).push(item);
-		}
-		const values = ([item]) => [item.delay, item.reason, 'false'];
-		const repairRelease = (item, error) => {
-			if (!/^22/.test(error.code)) return false;
-			if (item.reason !== null) item.reason = null;
-			else item.instead = () => this.fail(item.run, fit([reasonOf(error)]));
-			return !item.instead;
-		};
-		const paced = (some) => [this.#pace(some), null, 'true'];
-		for (const some of alike.values()) {
-			if (some[0].unknown) await this.#report(some, wait, RELEASE, paced);
-			else await this.#report(some, wait, RELEASE, values, repairRelease);
 		}
 	}
 
-	// The delay of these jobs without a handler. The server adds its own.
-	#pace(items) {
-		const now = performance.now();
-		this.#unknownDue = Math.max(this.#unknownDue, now) + items.length * UNKNOWN_GAP;
-		return `${Math.round(this.#unknownDue - now)} ms`;
+	// Bisects a failed batch. The operation at fault is then postponed, repaired or given up.
+	async #recover(batch, error, wait) {
+		if (this.#closed) {
+			for (const operation of batch) this.#failed(operation, error);
+			return;
+		}
+		this.#connection.problem = null; // the server has responded
+		const fault = faultOf(error);
+		if (fault === LOCKED) this.#postponed.lockedAt = performance.now();
+		if (batch.length > 1) {
+			const half = batch.length >> 1;
+			await this.#send(batch.slice(0, half), fault === LOCKED ? NO_WAIT : wait);
+			await this.#send(batch.slice(half), fault === LOCKED ? NO_WAIT : wait);
+			return;
+		}
+		const [operation] = batch;
+		if (this.#shouldRetry(operation, fault)) {
+			this.#postpone(operation);
+			return;
+		}
+		const replacements = fault === REJECTED ? this.#repair(operation, error) : [];
+		if (replacements.length === 0) this.#failed(operation, error);
+		for (const replacement of replacements) await this.#send([replacement], wait);
+	}
+
+	#shouldRetry(operation, fault) {
+		if (operation.action === 'progress') return false;
+		if (fault !== INTERRUPTED) return fault === LOCKED;
+		operation.interruptions = (operation.interruptions ?? 0) + 1;
+		return OUTCOMES.has(operation.action) || operation.interruptions < MAX_INTERRUPTIONS;
+	}
+
+	// Returns operations to send in place of a rejected one, without the part that the server may
+	// have objected to. Returns none if there is nothing left to remove.
+	#repair(operation, error) {
+		const { action, run } = operation;
+		const isBadData = /^22/.test(error.code);
+		if (action === 'note' && error.code !== 'JQ001') return splitNote(operation);
+		if (action === 'complete' && operation.result !== null) {
+			this.#dropResult(operation, reasonOf(error));
+			return [operation];
+		}
+		if (action === 'fail' && isBadData) {
+			// The database's encoding may lack a character.
+			const ascii = toAscii(operation.error);
+			if (ascii !== operation.error) return [{ ...operation, error: fit([ascii]) }];
+			if (operation.retryIn === null) return [];
+			logRefusedDelay(run, error, this.#log);
+			return [{ ...operation, retryIn: null }];
+		}
+		if (action === 'release' && isBadData) {
+			if (operation.reason !== null) return [{ ...operation, reason: null }];
+			const text = fit([reasonOf(error)]);
+			return [{ action: 'fail', run, error: text, retryIn: null, retry: true }];
+		}
+		return [];
+	}
+
+	#dropResult(operation, reason) {
+		this.#log.job('error', operation.run, `is completed without its result: ${reason}`);
+		operation.result = null;
+	}
+
+	// The server has run the operation.
+	#succeeded(operation, status, payload) {
+		const { run, reply } = operation;
+		if (reply) reply.resolve({ status, payload });
+		else if (status === 'dead' || status === 'blocked') {
+			const waits = status === 'blocked' ? `, and group ${run.groupKey} waits` : '';
+			this.#log.job('error', run, `has become a dead letter${waits}`);
+		} else if ((status === 'lost' || status === 'out_of_order') && !run.over) {
+			this.#log.job('warn', run, 'has lost its lease, so its end does not count');
+		}
+		this.#finished(operation);
+	}
+
+	// The operation will never succeed. A lost lease is reported by the heartbeat or the outcome.
+	#failed(operation, error) {
+		const { action, run, reply } = operation;
+		const log = (level, text) => this.#log.job(level, run, `${text}: ${reasonOf(error)}`);
+		if (reply) reply.reject(error);
+		else if (OUTCOMES.has(action)) log('error', 'finished, but its outcome was not recorded');
+		else if (action === 'coolDown') log('error', 'could not begin its cool-down');
+		else if (error.code !== 'JQ001' && !this.#closed) {
+			if (action === 'progress') log('info', 'could not store its progress');
+			else if (operation.lines) log('error', 'could not store a part of its log');
+			else log('error', 'could not store its cost');
+		}
+		this.#finished(operation);
+	}
+
+	#finished({ action, run, groupKey }) {
+		if (OUTCOMES.has(action)) {
+			if (this.#unsent-- > MAX_UNSENT) this.#runner.caughtUp();
+			this.#runner.settled(run);
+		} else if (action === 'coolDown' && groupKey === '') run.queue.cooling--;
 	}
 
 	// Releases jobs whose handlers do not stop, so that the end of the worker is no crash. Each
@@ -256,177 +381,11 @@ class Results {
 		}
 	}
 
-	// Sends one call for all items. If the server refuses it, each half is sent alone, until the
-	// culprit is found. The function repair then changes the culprit so that it can be sent again,
-	// or returns false. It can also give the culprit a function instead, which ends it otherwise.
-	// A culprit that is locked is postponed.
-	async #report(all, wait, text, values, repair = () => false) {
-		const items = this.#postponed.without(all);
-		if (items.length === 0) return;
-		const ids = `{${items.map((item) => item.run.id).join()}}`;
-		const tokens = `{${items.map((item) => item.run.token).join()}}`;
-		let statuses = null;
-		try {
-			[[statuses]] = await this.#query(text, [ids, tokens, ...values(items)], wait);
-		} catch (error) {
-			const locked = this.#isLocked(error);
-			if (items.length > 1 && !this.#closed) {
-				const half = items.length >> 1;
-				for (const some of [items.slice(0, half), items.slice(half)]) {
-					await this.#report(some, locked ? NO_WAIT : wait, text, values, repair);
-				}
-				return;
-			}
-			if (locked) {
-				this.#postponed.add(items[0]);
-				return;
-			}
-			if (repair(items[0], error)) {
-				await this.#report(items, wait, text, values, repair);
-				return;
-			}
-			if (items[0].instead) {
-				this.unsent--;
-				items[0].instead();
-				return;
-			}
-			const refusal = `has ended, but the server refuses to store that: ${reasonOf(error)}`;
-			this.#log.job('error', items[0].run, refusal);
-		}
-		const again = new Set(); // repaired ones, and later jobs of their groups
-		for (const [ord, status] of JSON.parse(statuses) ?? []) {
-			const item = items[ord - 1];
-			if (
-				status === 'result_too_large'
-					? repair(item, 'it is larger than max_payload_bytes of the queue')
-					: status === 'out_of_order' && again.size > 0
-			) {
-				again.add(item);
-			} else if (status === 'dead' || status === 'blocked') {
-				const waits = status === 'blocked' ? `, and group ${item.run.groupKey} waits` : '';
-				this.#log.job('error', item.run, `has become a dead letter${waits}`);
-			} else if (status !== 'already' && !item.run.over) {
-				this.#log.job('warn', item.run, 'has lost its lease, so its end does not count');
-			}
-		}
-		if (again.size > 0) await this.#report([...again], wait, text, values, repair);
-		for (const item of items) {
-			if (again.has(item)) continue;
-			this.unsent--;
-			this.#settled(item.run);
-		}
-	}
-
-	// Whether a call has met a lock, and is to be tried again later.
-	#isLocked(error) {
-		return error.code === LOCKED && !this.#closed;
-	}
-
-	// Repeats a call until the server has answered it, refuses it, or has not got a lock in time.
-	async #query(text, values, wait) {
-		for (;;) {
-			try {
-				return await this.#try(text, values, wait);
-			} catch (error) {
-				const isFinal = refused(error) || error.code === LOCKED;
-				if (isFinal) this.#connection.problem = null; // the server has answered
-				if (isFinal || this.#closed) throw error;
-				if (!error.disconnected) await sleep(this.#connection.failed(error));
-			}
-		}
-	}
-
-	// Chooses the lock timeout when the earlier calls have ended, for they may meet a lock.
-	#try(text, values, wait) {
-		const result = this.#last.then(() => {
-			const timeout = this.#postponed.lockTimeout(wait);
-			return text === COMPLETE
-				? this.#connection.query(text, [...values, timeout], DEADLINE)
-				: this.#connection.query(limited(text, timeout), values, DEADLINE);
-		});
-		this.#last = result.catch((error) => {
-			if (error.code === LOCKED) this.#postponed.lockedAt = performance.now();
-		});
-		return result;
-	}
-
-	// A call of a running handler. It ends the handler if the lease is lost.
-	async call(run, text, values) {
-		if (run.over) throw new LeaseEnded(run.reason);
-		const send = (wait) => this.#query(text, [run.id, run.token, ...values], wait);
-		for (let tries = null; ; ) {
-			// The call can end the lease, after which the server takes no lines.
-			if (this.#notes.busy) await this.sendNotes([run]);
-			try {
-				if (!run.notesPostponed) {
-					return await (tries ? this.#postponed.retry(tries, send) : send(FIRST_TRY));
-				}
-			} catch (error) {
-				if (error.code === 'JQ001') break;
-				if (!this.#isLocked(error)) throw error;
-			}
-			tries ??= new Tries();
-			await sleep(tries.pause);
-			if (run.over) throw new LeaseEnded(run.reason);
-		}
-		run.over = true;
-		run.abort('lost');
-		throw new LeaseEnded('lost');
-	}
-
-	// The job waits for a signal, so there is nothing to send about this attempt.
-	suspended(run) {
-		run.over = true;
-	}
-
-	// The run has new lines or a new cost.
-	noted(run) {
-		this.#notes.noted(run);
-	}
-
-	async sendNotes(runs) {
-		if (this.#notes.busy) await this.#notes.send(runs);
-	}
-
-	// Only the last value of each second is written, and the last one before the end of the job.
-	progress(run, value) {
-		this.#progress.set(run, value);
-		this.#progressTimer ??= setTimeout(() => this.#repeatProgress(), 0);
-	}
-
-	async #repeatProgress() {
-		await this.#writeProgress([...this.#progress.keys()]);
-		this.#progressTimer = setTimeout(() => {
-			if (this.#progress.size > 0) this.#repeatProgress();
-			else this.#progressTimer = null;
-		}, PROGRESS_PAUSE);
-		this.#progressTimer.unref();
-	}
-
-	async #writeProgress(runs) {
-		const values = runs.map((run) => this.#progress.get(run));
-		for (const run of runs) this.#progress.delete(run);
-		for (const [n, run] of runs.entries()) {
-			if (run.over || run.ending) continue;
-			try {
-				const value = json.stringify(values[n]);
-				const call = this.#query(PROGRESS, [run.id, run.token, value], PROGRESS_WAIT);
-				run.progressing = call.catch(() => {});
-				await call;
-			} catch (error) {
-				// The job may just have committed. If its lease is lost, the heartbeat will tell.
-				if (error.code !== 'JQ001') {
-					this.#log.job('info', run, `could not store its progress: ${reasonOf(error)}`);
-				}
-			}
-		}
-	}
-
 	// Gives up what could not be sent.
 	close() {
 		this.#closed = true;
-		clearTimeout(this.#progressTimer);
+		this.#notes.close();
 	}
 }
 
-module.exports = { Results, COOL_DOWN, coolDownOf };
+module.exports = { Results };

@@ -8,8 +8,8 @@ const { Chunk } = require('./chunk');
 const { finished } = require('./finished');
 const { Job } = require('./job');
 const { insideJobMiddleware } = require('./middleware');
+const { coolDownOf } = require('./operations');
 const { WITH_PROCESS, NOT_BEGUN } = require('./processes');
-const { coolDownOf } = require('./results');
 const { ClosedPool, runInTransaction } = require('./transaction');
 const { traced } = require('./tracing');
 const { errorText, fit } = require('./error-text');
@@ -207,7 +207,7 @@ class Runner {
 	}
 
 	async #callInTransaction(run, handler, value) {
-		await run.previous?.settled();
+		if (run.follows) await this.results.flush(run); // a group's jobs must complete in order
 		try {
 			await runInTransaction(handler.tx, run, this.results, (tx, transaction) => {
 				this.#checkMayBegin(run);
@@ -345,8 +345,11 @@ class Runner {
 	// The server knows how the job has ended.
 	settled(run) {
 		this.claims.claimed.delete(run);
-		run.settle();
 		if (this.stopping || this.claims.claimed.size === 0) this.claims.changed();
+	}
+
+	caughtUp() {
+		this.claims.changed();
 	}
 
 	// Another worker has the job, or can have it. Nothing that its handler still does counts.

@@ -4,7 +4,7 @@
 const { setInterval, clearInterval } = require('timers');
 const { setImmediate: nextTurn } = require('timers/promises');
 const { isPostgresJs, rowsOf, sqlstate } = require('./database');
-const { writeWith } = require('./notes');
+const { statementOf } = require('./operations');
 const { Discard, LeaseEnded } = require('./outcomes');
 
 // The mark ends with the transaction. SET takes no snapshot, so the handler can still choose its
@@ -99,36 +99,40 @@ class Transaction {
 		this.#revoke?.();
 	}
 
-	progress(run, value) {
-		this.#results.progress(run, value);
-	}
-
 	noted(run) {
 		this.#results.noted(run);
 	}
 
-	// The statement has the column status, and may have payload.
-	async call(run, text, values) {
-		// Lines outlast a rollback, unless the transaction has locked the job before them.
-		if (!run.locked) {
-			await this.#results.sendNotes([run]);
-			// A statement of the handler may have locked it, such as a replace of its own key. The
-			// worker stops trying now, and a try that is under way gives its lines back.
-			if (this.#open) run.locked = true;
-			await this.#results.sendNotes([run]);
+	async call(operation) {
+		await this.#lockJob(operation.run, { isLast: operation.action !== 'step' });
+		return this.#ask(operation.run, ...statementOf([operation]));
+	}
+
+	// Stores the job's notes ahead of a statement that locks the job. Until the first such
+	// statement, the worker sends them, so they survive a rollback. Later lines become part of the
+	// transaction. isLast means that the statement may give up the lease.
+	async #lockJob(run, { isLast }) {
+		this.#checkOpen(run);
+		const hasUnsent = run.notes && (!run.locked || (isLast && run.notes.progress));
+		const postponed = hasUnsent ? this.#results.handOver(run) : [];
+		run.locked = true;
+		if (run.notes === null) return;
+		for (const note of [...(await postponed), ...run.notes.takeLog()]) {
+			// Concurrent steps can write out of order, and a transaction never resends.
+			await this.#ask(run, ...statementOf([{ ...note, seq: null }]));
 		}
-		await writeWith(run, (...call) => this.#ask(run, ...call));
-		return this.#ask(run, text, values);
+	}
+
+	// A step can outlive its handler. The connection then belongs to another transaction.
+	#checkOpen(run) {
+		if (!this.#open || run.over) throw new LeaseEnded(run.reason ?? 'the handler has ended');
 	}
 
 	async #ask(run, text, values) {
-		if (this.#open) run.locked = true;
-		await run.progressing;
-		// A step can outlive its handler. The connection then belongs to another transaction.
-		if (!this.#open || run.over) throw new LeaseEnded(run.reason ?? 'the handler has ended');
-		const [row] = await rowsOf(this.#db, `${text} ${GUARD}`, [run.id, run.token, ...values]);
+		this.#checkOpen(run);
+		const [row] = await rowsOf(this.#db, `${text} ${GUARD}`, values);
 		if (!row) throw new Error(AT_ROUTER);
-		return [[row.status, row.payload]];
+		return row;
 	}
 
 	suspended(run) {
@@ -142,8 +146,9 @@ class Transaction {
 		try {
 			const value = await handler(this.#db, this);
 			if (run.stepError) throw run.stepError;
+			await this.#lockJob(run, { isLast: true });
 			run.ending = true;
-			await this.call(run, COMPLETE, [this.#results.encode(run, value)]);
+			await this.#ask(run, COMPLETE, [run.id, run.token, this.#results.encode(run, value)]);
 			this.#open = false;
 			return true;
 		} catch (error) {

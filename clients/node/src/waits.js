@@ -12,17 +12,17 @@ function signalName(name) {
 	return text(name, 'the name of a signal');
 }
 
-// Returns the arguments of jobq.suspend() after the token, as texts.
+// Returns the columns of a suspend operation.
 function suspendArguments(name, options = {}) {
 	if (typeof options !== 'object') refuse(options, 'the options of suspend', 'an object');
 	const { timeout = null, runAt = null, anyOf = null, ...unknown } = options;
 	refuseUnknown(unknown, 'timeout, runAt, anyOf');
-	return [
-		signalName(name),
-		timeout === null ? null : interval(timeout, 'timeout'),
-		runAt === null ? null : time(runAt, 'runAt'),
-		anyOf === null ? null : arrayOf(text)(anyOf, 'anyOf'),
-	];
+	return {
+		name: signalName(name),
+		timeout: timeout === null ? null : interval(timeout, 'timeout'),
+		runAt: runAt === null ? null : time(runAt, 'runAt'),
+		anyOf: anyOf === null ? null : arrayOf(text)(anyOf, 'anyOf'),
+	};
 }
 
 // Returns the result of wait(). Throws if the job has another wait at the same time, because the
@@ -49,7 +49,7 @@ async function onlyWait(job, wait) {
 // Does job.suspend(). ask() gets the name of the wait and options with anyOf. It returns
 // { name, payload } of the signal, or null at the timeout.
 async function suspend(job, name, options = {}, ask) {
-	const [signal] = suspendArguments(name, options);
+	const signal = suspendArguments(name, options).name;
 	const anyOf = options.anyOf ?? [signal];
 	const wait = (full) => ask(full, { ...options, anyOf });
 	const sent = await onlyWait(job, () => nextWait(job, signal, wait));

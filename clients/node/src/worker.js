@@ -39,7 +39,6 @@ const STOP_GRACE = 3000; // what handlers have after the abort signal
 const TICK = 100;
 const BLOCKED = 3000;
 const PAUSE = 2000;
-const MAX_UNSENT = 10000;
 
 // A router has the functions of jobq from the extension jobq_router.
 const EXTENSION = `SELECT extname FROM pg_extension
@@ -284,7 +283,7 @@ class Worker {
 			new Connection(this.#database, 'claims', this.#log),
 			new Connection(this.#database, 'results', this.#log),
 		];
-		const results = new Results(connections[1], this.#log, (run) => runner.settled(run));
+		const results = new Results(connections[1], this.#log, runner);
 		const { name, version } = this.#options;
 		const report = new Report(connections[0], name, this.#queues, version);
 		const { longestWait, groups, sessionLiveness, heartbeatInterval } = this.#claiming;
@@ -296,7 +295,7 @@ class Worker {
 			longestWait,
 			groups,
 			heartbeatInterval,
-			mayClaim: () => results.unsent < MAX_UNSENT,
+			mayClaim: () => !results.isBehind,
 			log: this.#log,
 			received: (runs, size, now) => runner.receive(runs, size, now),
 			lost: (run) => runner.lose(run),

@@ -5,7 +5,7 @@ const test = require('node:test');
 const assert = require('node:assert/strict');
 const { Client } = require('pg');
 const { defineJob, Worker, Snooze, RetryIn, cancel, createQueue, getJob, runAll } = require('..');
-const { addLine, lineText } = require('../src/notes');
+const { NoteBuffer, lineText } = require('../src/notes');
 const { QUEUE } = require('../src/options');
 const { url, sql, queue, verify, quiet } = require('./support');
 
@@ -92,9 +92,9 @@ test('two waits at a time fail the job, as does the cool-down of no group', asyn
 
 test('a log has the texts of errors, and a worker keeps only its newest lines', () => {
 	assert.match(JSON.parse(lineText([{ why: new Error('x') }])).why, /^Error: x/);
-	const run = { lines: null };
-	for (let i = 1; i <= 200000; i++) addLine(run, i);
-	assert.ok(run.lines.length <= 100000 && run.lines.at(-1) === 200000);
+	const notes = new NoteBuffer({});
+	for (let i = 1; i <= 200000; i++) notes.addLine(i);
+	assert.ok(notes.lines.length <= 100000 && notes.lines.at(-1) === 200000);
 });
 
 test('enqueue refuses the options of enqueueMany', async () => {

@@ -10,6 +10,7 @@ const { defineJob, Worker, signal, Discard, runAll, getJob } = require('..');
 const { Connection } = require('../src/connection');
 const { errorText } = require('../src/error-text');
 const { hostsOf } = require('../src/hosts');
+const { Job, Run } = require('../src/job');
 const { Results } = require('../src/results');
 const { url, sql, queue, until, untilJobs, freePort, verify, loggerInto } = require('./support');
 
@@ -225,31 +226,32 @@ test('steps, a signal and progress', async (t) => {
 test('progress that arrives after the commit of its job is no lost lease', async (t) => {
 	const late = Object.assign(new Error('lost'), { code: 'JQ001', severity: 'ERROR' });
 	const query = t.mock.fn(() => Promise.reject(late));
-	const results = new Results({ query }, assert.fail, assert.fail);
+	const results = new Results({ query }, { job: assert.fail }, {});
 	t.after(() => results.close());
-	const run = { id: '1', token: '1', over: false, abort: t.mock.fn() };
-	results.progress(run, 1);
-	await until('the progress is sent', () => query.mock.callCount() > 0);
-	await run.progressing;
-	assert.equal(run.abort.mock.callCount(), 0);
+	const run = new Run(['1', '1'], 0);
+	new Job(run, results).progress(1);
+	await results.flush(run);
+	assert.equal(query.mock.callCount(), 1);
+	assert.equal(run.reason, null);
 });
 
-test('the progress of a job is written before its own end, not that of others', async (t) => {
+test('throttled progress is written before its own outcome, but not for others', async (t) => {
 	const calls = [];
 	const query = async (text) => calls.push(/jobq\.(\w+)/.exec(text)[1]) && [[null]];
-	const ended = [];
-	const results = new Results({ query }, assert.fail, (run) => ended.push(run));
-	const [slow, quick] = ['1', '2'].map((id) => ({ id, token: id, over: false }));
-	// The clock stands still, so that no second is over.
-	t.mock.method(globalThis, 'setTimeout', () => ({}));
-	results.progress(slow, 1);
+	const results = new Results({ query }, { job: assert.fail }, { settled() {} });
+	t.after(() => results.close());
+	const [slow, quick] = ['1', '2'].map((id) => new Run([id, id], 0));
+	t.mock.method(performance, 'now', () => 0); // the throttle never expires
+	const job = new Job(slow, results);
+	job.progress(1);
+	await results.flush(slow);
+	job.progress(2);
 	results.complete(quick);
-	while (ended.length < 1) await setImmediate();
-	assert.deepEqual(calls, ['_complete_many']);
-	results.progress(slow, 2);
+	await results.flush(quick);
+	assert.deepEqual(calls.splice(0), ['progress', '_complete_many']);
 	results.complete(slow);
-	while (ended.length < 2) await setImmediate();
-	assert.deepEqual(calls, ['_complete_many', 'progress', '_complete_many']);
+	await results.flush(slow);
+	assert.deepEqual(calls, ['progress', '_complete_many']);
 });
 
 test('an idle worker claims once, and then only waits', async (t) => {
