@@ -59,7 +59,8 @@ def test_a_worker_keeps_only_the_newest_lines():
     run = Run(1, "1", "job", "queue", None)
     run.server = WithoutServer({}, None)
     run.note(map(str, range(100_001)), None)
-    assert (run.lines[0], run.lines[-1]) == ("1", "100000")
+    lines, _ = run.notes.take_log()
+    assert (lines[0], lines[-1]) == ("1", "100000")
 
 
 def test_create_queue_has_all_settings_and_changes_only_those_that_it_names(db, queue):

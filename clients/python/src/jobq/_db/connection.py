@@ -40,9 +40,13 @@ _TEXTS = (
     DiagnosticField.MESSAGE_HINT,
 )
 
-# These errors are about the session or its server, not about the statement: it is read-only, has
-# another isolation level, or has no jobq that works. A new connection may reach a better one.
-_SESSION_FAULTS = ("08", "0A000", "25006", "3F000", "42883", "55000", "57P")
+# These errors are about the session or its server, not about the statement: it is read-only, or has
+# no working jobq. A new connection may reach a better one.
+_SESSION_FAULTS = ("08", "25006", "3F000", "42883", "55000", "57P")
+
+# These calls raise 0A000 if the session has the wrong isolation level. From any other call, that
+# code means that the request is unsupported.
+_NEEDS_READ_COMMITTED = ("jobq._dequeue_any(", "jobq.wait(")
 
 # A prepared statement is missing, or exists already. So there is a pooler after all.
 _OTHER_SESSION = ("26000", "42P05")
@@ -109,6 +113,7 @@ class Connection:
         self._role = role
         self._connection: psycopg.Connection | None = None
         self._socket = -1
+        self._sql = ""  # the running statement
         self._end = 0.0  # when the answer to the running statement is overdue
         self._rows: Rows = []  # what has come of that answer
         self._refused: ServerError | None = None
@@ -185,6 +190,7 @@ class Connection:
     def send(self, sql: str, *values: str | None, timeout: float) -> None:
         """Begins a statement. Raises `Lost`, or `ServerError` if it cannot be prepared."""
         pg = (self._connection or self._connect()).pgconn
+        self._sql = sql
         encoded = [None if v is None else v.encode(errors="replace") for v in values]
         send: Callable[..., None]
         if self.pooled or not sql.startswith(_FREQUENT):
@@ -273,11 +279,16 @@ class Connection:
             raise self._lost(self._refused or "the connection has broken")
         if self._refused is not None:
             self._session_changes |= self._refused.sqlstate in _OTHER_SESSION
-            if self._refused.sqlstate.startswith(_SESSION_FAULTS + _OTHER_SESSION):
+            if self._is_session_fault(self._refused.sqlstate):
                 raise self._lost(self._refused)
             raise self._refused
         rows, self._rows = self._rows, []
         return rows
+
+    def _is_session_fault(self, state: str) -> bool:
+        if state == "0A000":
+            return any(call in self._sql for call in _NEEDS_READ_COMMITTED)
+        return state.startswith(_SESSION_FAULTS + _OTHER_SESSION)
 
     def _note(self, result: PGresult) -> None:
         if result.status == _REFUSED:

@@ -19,6 +19,7 @@ from .._db.connection import Rows
 from .._text import Interval
 from ..errors import ChildFailed, ServerError, sqlstate
 from . import waits
+from .actions import Action
 from .error_text import error_text
 from .names import Names
 from .producer import ChildOptions, Time
@@ -144,8 +145,7 @@ class Job:
         It returns immediately, so call it as often as you like. The worker stores the latest value
         at most once a second.
         """
-        self._run.latest_progress = _text.to_json(value)
-        self._run.server.report(self._run)
+        self._run.note(progress=_text.to_json(value))
 
     def log(self, line: object) -> None:
         """Appends a JSON value to the job log, which you can stream with `follow`.
@@ -155,7 +155,7 @@ class Job:
         """
         if isinstance(line, BaseException):
             line = error_text(line)
-        self._run.note([_text.to_json(line)], None)
+        self._run.note(lines=[_text.to_json(line)])
 
     def set_cost(self, cost: int) -> None:
         """Reports this attempt's actual cost, such as the API tokens it used.
@@ -165,7 +165,7 @@ class Job:
         """
         if not 0 <= operator.index(cost) < 2**31:
             raise ValueError(f"a cost must be between 0 and {2**31 - 1}, not {cost}")
-        self._run.note([], int(cost))
+        self._run.note(cost=int(cost))
 
     def step(self, name: str, function: Callable[[], Any]) -> Any:
         """Runs a workflow step and saves its result, so that later runs of the job skip it.
@@ -201,7 +201,7 @@ class Job:
                 value.close()
                 raise TypeError(f'step "{name}" is async, so its handler must be an async def')
             with self._storing(steps, name, value) as text:
-                self._answer(self._store(name, text))
+                self._answer(self._run.call(Action.STEP, name, text))
         self._used.finish(name)
         return steps[name]
 
@@ -214,7 +214,7 @@ class Job:
                 if inspect.isawaitable(value):
                     value = await value
             with self._storing(steps, name, value) as text:
-                await self._answer_async(self._store(name, text))
+                await self._answer_async(self._run.call(Action.STEP, name, text))
         self._used.finish(name)
         return steps[name]
 
@@ -257,10 +257,6 @@ class Job:
             raise
         self._used.finish(name)
         return result
-
-    def _store(self, name: str, text: str) -> Answer:
-        sql = "SELECT jobq.step($1::text::bigint, $2::text::bigint, $3, $4::text::jsonb)::text"
-        return self._run.call(sql, str(self.id), self._run.token, name, text)
 
     def suspend(
         self,

@@ -22,9 +22,6 @@ class Release(NamedTuple):
     cool_down: tuple[str, str | None] | None = None  # the queue and the group that wait as long
 
 
-COOL_DOWN = "SELECT jobq.cool_down($1, least($3::text::interval, '1 day'), $2)::text"
-
-
 class NoHandler(Exception):
     """Raised by the adapter of a framework that finds no code for a job."""
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import abc
 import asyncio
-import collections
 import concurrent.futures
 import contextlib
 import logging
@@ -19,6 +18,8 @@ from typing import Any, Generic, Literal, NamedTuple, Protocol, TypeVar
 from .. import _text
 from .._db.connection import Rows
 from .._text import Unreadable
+from .actions import Action
+from .note_buffer import NoteBuffer
 from .outcome import Outcome
 from .queues import QueueOptions
 
@@ -32,7 +33,6 @@ DEFAULT_PRIORITY = 1000  # a smaller number starts first
 
 _log = logging.getLogger("jobq")
 _first_note = threading.Lock()
-_MAX_LINES = 100_000  # of a job, that wait to be sent; like the server, it keeps the newest
 _NO_HEADERS: Mapping[str, Any] = types.MappingProxyType({})
 
 
@@ -92,21 +92,11 @@ class SharedCall(Protocol):
 class Server(Protocol):
     """What a running job needs of the worker: the connection for results."""
 
-    def call(self, sql: str, *values: str | None) -> concurrent.futures.Future[Rows]: ...
+    def call(self, run: Run, action: Action, *values: Any) -> concurrent.futures.Future[Rows]:
+        """Sends an operation, after the job's notes. The future gets its rows after the commit."""
 
-    def report(self, run: Run) -> None: ...
-
-    def note(self, run: Run) -> None:
-        """The run has new lines or a new cost."""
-
-    def flush(self, run: Run) -> concurrent.futures.Future[Rows]:
-        """Is done when the server has the lines, the cost, and earlier results of the lease."""
-
-    def hand_over(self, run: Run) -> concurrent.futures.Future[Rows]:
-        """Like `flush`, but returns what a lock on the job keeps back: see `notes.take_all`.
-
-        From then on, the worker sends no notes until the handler has ended.
-        """
+    def noted(self, run: Run) -> None:
+        """The job has buffered a log line, a cost or a progress value."""
 
     def lose(self, run: Run) -> None: ...
 
@@ -128,20 +118,12 @@ class WithoutServer:
                 return payload if any_of is None else {"name": sent, "payload": payload}
         return None
 
-    def call(self, sql: str, *values: str | None) -> concurrent.futures.Future[Rows]:
+    def call(self, run: Run, action: Action, *values: Any) -> concurrent.futures.Future[Rows]:
         answer: concurrent.futures.Future[Rows] = concurrent.futures.Future()
         answer.set_result([])
         return answer
 
-    def report(self, run: Run) -> None: ...
-
-    def note(self, run: Run) -> None: ...
-
-    def flush(self, run: Run) -> concurrent.futures.Future[Rows]:
-        return self.call("")
-
-    def hand_over(self, run: Run) -> concurrent.futures.Future[Rows]:
-        return self.call("")
+    def noted(self, run: Run) -> None: ...
 
     def lose(self, run: Run) -> None: ...
 
@@ -154,7 +136,6 @@ class Run:
         "attempt",
         "awaits",
         "chunk",
-        "costs",
         "deadline",
         "definition",
         "ending",
@@ -167,19 +148,16 @@ class Run:
         "headers",
         "holds_back",
         "id",
-        "latest_progress",
         "lease",
         "lease_end",
-        "lines",
         "max_attempts",
         "name",
-        "notes_postponed",
+        "notes",
         "outcome",
         "payload",
         "priority",
         "queue",
         "reason",
-        "seq",
         "server",
         "started",
         "step_error",
@@ -197,10 +175,6 @@ class Run:
     worker_queue: str  # the name or the pattern by which the worker has its queue
     server: Server
     suspended: bool  # with tx: a wait has ended the lease, if the transaction commits
-    # These exist once `lines` is not None. Few jobs need them.
-    costs: collections.deque[int]
-    seq: int  # the number of the last call with its lines
-    notes_postponed: bool  # its lines and its cost have met a lock
 
     def __init__(
         self,
@@ -241,10 +215,9 @@ class Run:
         self.gone = False  # the lease has ended, so the server expects no result
         self.follows = False  # another job of the same group lease
         self.successor: Run | None = None  # the next job of the same group lease
-        self.latest_progress: str | None = None
-        self.lines: collections.deque[str] | None = None  # for its log, as JSON, not yet sent
+        self.notes: NoteBuffer | None = None  # few jobs need one
         self.chunk: SharedCall | None = None
-        self.transaction: Callable[..., Answer] | None = None  # with tx: sends a statement in it
+        self.transaction: Callable[..., Answer] | None = None  # with tx: sends operations in it
         self.handed_over = False  # that transaction locks the job, and stores its notes
         self.ending = False  # it ends the job, so progress would wait for its commit
         self.holds_back: int | None = None  # after its timeout, the id of the group's next job
@@ -270,20 +243,20 @@ class Run:
         self.headers = headers if type(headers) is dict else _NO_HEADERS
         self.steps = steps if type(steps) is dict else None
 
-    def call(self, sql: str, *values: str | None) -> Answer:
-        """Sends a statement of the handler, in its transaction if it has one."""
-        return (self.transaction or self.server.call)(sql, *values)
+    def call(self, action: Action, *values: str | None) -> Answer:
+        """Sends an operation for the handler, in its transaction if it has one."""
+        if self.transaction is not None:
+            return self.transaction(action, *values)
+        return self.server.call(self, action, *values)
 
-    def note(self, lines: Iterable[str], cost: int | None) -> None:
-        """Has the worker send lines for the log of the job, or its cost."""
+    def note(
+        self, lines: Iterable[str] = (), cost: int | None = None, progress: str | None = None
+    ) -> None:
+        """Buffers log lines, a cost or a progress value for the worker to send."""
         with _first_note:
-            if self.lines is None:
-                self.costs, self.seq, self.notes_postponed = collections.deque(), 0, False
-                self.lines = collections.deque(maxlen=_MAX_LINES)
-        self.lines.extend(lines)
-        if cost is not None:
-            self.costs.append(cost)
-        self.server.note(self)
+            self.notes = self.notes or NoteBuffer()
+        self.notes.add(lines, cost, progress)
+        self.server.noted(self)
 
     def check_steps(self) -> None:
         """Raises `step_error` again, in case the handler has caught it."""

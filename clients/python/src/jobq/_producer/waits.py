@@ -18,6 +18,7 @@ from .._db import drivers
 from .._db.connection import Rows
 from .._text import Interval
 from ..errors import Child, ChildFailed
+from .actions import Action
 from .names import Names
 from .producer import Time
 from .queues import add_queue
@@ -25,26 +26,6 @@ from .run import Answer, BaseDefinition, Run, WithoutServer
 
 T = TypeVar("T")
 Wait = Generator[Answer, Rows, T]
-
-_JOB = "$1::text::bigint, $2::text::bigint"
-_SUSPEND = (
-    f"SELECT status, payload::text FROM jobq.suspend({_JOB}, $3, timeout => $4::text::interval,"
-    " run_at => $5::text::timestamptz, any_of => $6::text::text[])"
-)
-# The status is null if the queue of the children has to be created first.
-_AWAIT = (
-    "SELECT min(status), json_agg(json_build_array(job_id, state, result, error) ORDER BY n)::text"
-    f" FROM jobq.await({_JOB}, jobq.spawn({_JOB}, $3, $4::text::jsonb))"
-    " WITH ORDINALITY a (status, job_id, state, result, error, n)"
-    " WHERE NOT jobq._can_create_queue($5)"
-)
-
-
-def _call(run: Run, sql: str, *values: str | None) -> Wait[Rows]:
-    """Runs a statement that can end the lease, after which the server takes no lines."""
-    if run.transaction is None and (run.lines is not None or run.follows):
-        yield run.server.flush(run)
-    return (yield run.call(sql, str(run.id), run.token, *values))
 
 
 def _end_if_suspended(run: Run, status: str | None) -> None:
@@ -70,7 +51,7 @@ def for_signal(
     limit = None if timeout is None else _text.interval(timeout)
     end = None if run_at is None else _text.timestamp(run_at)
     names = _text.array([name] if any_of is None else any_of)
-    ((status, text),) = yield from _call(run, _SUSPEND, wait, limit, end, names)
+    ((_, status, text),) = yield run.call(Action.SUSPEND, wait, limit, end, names)
     _end_if_suspended(run, status)
     used.answered.add(wait)
     if text is None:  # the time is over
@@ -108,13 +89,13 @@ def for_children(
 def _await(
     run: Run, step: str, jobs: str, child: BaseDefinition[Any], queue: str
 ) -> Wait[tuple[str | None, ...]]:
-    (row,) = yield from _call(run, _AWAIT, step, jobs, queue)
-    if row[0] is None:
+    ((_, status, children),) = yield run.call(Action.AWAIT, step, jobs, queue)
+    if status is None:
         statement = next(add_queue(queue, **child.queue_options))
         assert isinstance(statement, tuple)
-        yield run.call(drivers.numbered(statement[0], "$#"), *statement[1])
-        (row,) = yield from _call(run, _AWAIT, step, jobs, queue)
-    return row
+        yield run.call(Action.QUERY, drivers.numbered(statement[0], "$#"), *statement[1])
+        ((_, status, children),) = yield run.call(Action.AWAIT, step, jobs, queue)
+    return status, children
 
 
 def _results(child: BaseDefinition[Any], children: list[Child]) -> list[Any]:

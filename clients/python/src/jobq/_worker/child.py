@@ -11,7 +11,6 @@ import concurrent.futures
 import contextlib
 import functools
 import itertools
-import math
 import os
 import queue
 import signal
@@ -22,12 +21,13 @@ from multiprocessing.connection import Connection
 from typing import Any
 
 from .._db.connection import Rows
+from .._producer.actions import Action
 from .._producer.error_text import headline
 from .._producer.handlers import Definitions
 from .._producer.outcome import COMMITTED, Outcome
 from .._producer.run import Run
 from ..errors import ServerError
-from . import django_orm, notes, runner, signals, threads
+from . import django_orm, runner, signals, threads
 from .limits import resident_bytes
 
 # What a child needs to know of a run. The first seven are the arguments of Run.
@@ -149,31 +149,17 @@ class _Child:
 
     # The methods of Server. A thread of a handler can call them after the end of its job.
 
-    def call(self, sql: str, *values: str | None) -> concurrent.futures.Future[Rows]:
-        return self._ask("call", sql, values)
-
-    def _ask(self, kind: str, *arguments: Any) -> concurrent.futures.Future[Rows]:
+    def call(self, run: Run, action: Action, *values: Any) -> concurrent.futures.Future[Rows]:
         number = next(self._numbers)
         answer = self._calls[number] = concurrent.futures.Future()
         answer.set_running_or_notify_cancel()
-        self._send(kind, number, *arguments)
+        self._send("call", number, (run.id, run.token), action, values)
         return answer
 
-    def report(self, run: Run) -> None:
-        if run is self._current:
-            self._send("progress", run.latest_progress)
-
-    def note(self, run: Run) -> None:
+    def noted(self, run: Run) -> None:
         with self._noting:  # so that lines of two threads stay in their order
-            note = notes.take(run, math.inf)
-            if run is self._current:
-                self._send("note", note.lines, note.cost)
-
-    def flush(self, run: Run) -> concurrent.futures.Future[Rows]:
-        return self._ask("flush")
-
-    def hand_over(self, run: Run) -> concurrent.futures.Future[Rows]:
-        return self._ask("hand over")
+            if run is self._current and run.notes is not None:
+                self._send("note", *run.notes.take_log(), run.notes.take_progress())
 
     def lose(self, run: Run) -> None:
         if run is self._current:

@@ -33,7 +33,6 @@ log = logging.getLogger("jobq")
 WINDOW = 64  # dequeue_any takes no more queues than that
 FEW_JOBS = 50
 MAX_JOBS = 1000
-MAX_UNSENT = 10_000  # results
 MAX_UNKNOWN = 100  # names of jobs without a handler that are logged
 RETRY_QUEUE = 1.0  # seconds until a queue that the server has refused is tried again
 AT_ONCE = 0.002  # seconds: a small claim that takes longer is probably waiting for a job
@@ -212,11 +211,11 @@ class Claims(threading.Thread):
                 log.warning("claims: %s; the leases are extended again in 1 s", error)
                 now = time.monotonic()
                 self._next_heartbeat = now + 1
-        if self._results.unsent() > MAX_UNSENT:
-            time.sleep(0.01)
-            return
         self._slots.wants_jobs.clear()
         self._measure(now)
+        if self._results.is_behind():
+            time.sleep(0.01)
+            return
         if not self._limits.allow_claim():
             if not self._slots.claimed and not self._slots.stopping:
                 self._finish(None)

@@ -10,7 +10,6 @@ import copy
 import datetime
 import functools
 import json
-import math
 import threading
 import time
 from collections.abc import Iterator
@@ -19,13 +18,16 @@ from typing import Any
 from .. import _text
 from .._db import drivers
 from .._db.connection import Rows
+from .._producer.actions import Action, statement_of
 from .._producer.handlers import Definitions, Handlers
-from .._producer.outcome import COMMITTED, COOL_DOWN, Complete, Fail, Outcome
+from .._producer.outcome import COMMITTED, Complete, Fail, Outcome
 from .._producer.run import Run
 from .._text import Interval
 from ..errors import sqlstate
 from . import django_orm, notes, runner
 from .backoff import log_refused_delay
+
+_Statement = tuple[str, list[str | None]]
 
 _JOB = "$1::bigint, $2::bigint"
 _CLAIM = (
@@ -78,31 +80,43 @@ class _Inline:
 
     # What a running job needs of the worker
 
-    def call(self, sql: str, *values: str | None) -> concurrent.futures.Future[Rows]:
-        sql, ordered = drivers.unnumbered(sql, values)
-        rows: Any = drivers.run(self._db, sql, ordered, lambda rows: [tuple(r) for r in rows])
+    def call(self, run: Run, action: Action, *values: Any) -> concurrent.futures.Future[Rows]:
+        if action is Action.HAND_OVER:
+            answer: concurrent.futures.Future[Rows] = concurrent.futures.Future()
+            answer.set_result([note.values for note in notes.take_log(run)])
+            return answer
+        statements = []
+        if action in (Action.SUSPEND, Action.AWAIT):  # these can give up the lease
+            statements = self._take_notes(run)
+        statements.append(statement_of(action, [(run.id, run.token, *values)]))
+        return self._execute(statements)
+
+    def noted(self, run: Run) -> None: ...
+
+    def lose(self, run: Run) -> None: ...
+
+    def _take_notes(self, run: Run) -> list[_Statement]:
+        taken = notes.take_log(run) + notes.take_progress(run)
+        return [statement_of(op.action, [(run.id, run.token, *op.values)]) for op in taken]
+
+    def _execute(self, statements: list[_Statement]) -> concurrent.futures.Future[Rows]:
+        """Runs the statements in order. The future gets the rows of the last one."""
+
+        def steps() -> drivers.Steps[Rows]:
+            rows = []
+            for sql, values in statements:
+                rows = yield drivers.unnumbered(sql, values)
+            return [tuple(row) for row in rows]
+
+        rows: Any = drivers.run_steps(self._db, steps())
         if asyncio.iscoroutine(rows):
             return asyncio.run_coroutine_threadsafe(rows, self._loop)
         answer: concurrent.futures.Future[Rows] = concurrent.futures.Future()
         answer.set_result(rows)
         return answer
 
-    def report(self, run: Run) -> None: ...
-
-    def note(self, run: Run) -> None: ...
-
-    def flush(self, run: Run) -> concurrent.futures.Future[Rows]:
-        return self.call(notes.WRITE, *notes.arguments([notes.take(run, math.inf)]))
-
-    def hand_over(self, run: Run) -> concurrent.futures.Future[Rows]:
-        answer: concurrent.futures.Future[Rows] = concurrent.futures.Future()
-        answer.set_result(notes.take_all(run))
-        return answer
-
-    def lose(self, run: Run) -> None: ...
-
     def _ask(self, sql: str, *values: str | None) -> str | None:
-        rows = self.call(sql, *values).result()
+        rows = self._execute([(sql, list(values))]).result()
         return rows[0][0] if rows else None
 
     # The loop
@@ -193,17 +207,15 @@ class _Inline:
         if outcome is None or outcome is COMMITTED:
             return
         job = str(run.id), run.token
-        if run.lines is not None:
-            self.flush(run).result()
-        if run.latest_progress is not None:
-            self._ask(f"SELECT jobq.progress({_JOB}, $3::jsonb)::text", *job, run.latest_progress)
+        if unsent := self._take_notes(run):
+            self._execute(unsent).result()
         if isinstance(outcome, Complete):
             self._ask(f"SELECT jobq.complete({_JOB}, $3::jsonb)::text", *job, outcome.result)
         elif isinstance(outcome, Fail):
             self._fail(run, outcome)
         else:
             if outcome.cool_down is not None:
-                self._ask(COOL_DOWN, *outcome.cool_down, outcome.delay)
+                self.call(run, Action.COOL_DOWN, *outcome.cool_down, outcome.delay).result()
             sql = f"SELECT jobq.release({_JOB}, $3::interval, $4)::text"
             self._ask(sql, *job, outcome.delay, outcome.reason)
 

@@ -5,26 +5,17 @@ All of a worker's jobs share one connection for updates, so no call may wait lon
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Hashable
-from typing import Generic, TypeVar
 
+from .._producer.actions import Action
 from .._producer.run import Run
+from .operations import Operation
 
-T = TypeVar("T")
-
-LOCKED = "55P03"
 FIRST_WAIT = 250  # milliseconds for a lock, when something is sent for the first time
 NO_WAIT = 1
 FIRST_TRY = 0  # leaves the choice to `lock_timeout`
-
-
-def limited(sql: str, wait: int) -> str:
-    """The statement with a lock timeout. The server evaluates the condition first."""
-    return (
-        f"SELECT * FROM ({sql}) limited"
-        f" WHERE (SELECT set_config('lock_timeout', '{wait}', true)) <> ''"
-    )
 
 
 def lease_of(run: Run) -> Hashable:
@@ -32,11 +23,11 @@ def lease_of(run: Run) -> Hashable:
     return run.id if run.group_key is None else (run.token, run.group_key)
 
 
-class Tries(Generic[T]):
+class Tries:
     """What is postponed under one key, and when to try it again."""
 
     def __init__(self) -> None:
-        self.items: list[T] = []
+        self.operations: list[Operation] = []
         self.round = self.patient_round = 1
         self.plan()
 
@@ -44,13 +35,13 @@ class Tries(Generic[T]):
         self.due = time.monotonic() + min(0.1 * self.round, 1)
 
 
-class Postponed(Generic[T]):
+class Postponed:
     """Belongs to the thread of the results. Other threads only read `count`."""
 
     def __init__(self) -> None:
         self.count = 0
         self.locked_at = float("-inf")  # when a call has last met a lock
-        self._leases: dict[Hashable, Tries[T]] = {}
+        self._leases: dict[Hashable, Tries] = {}
         self._patient_at = 0.0
 
     def lock_timeout(self, wait: int) -> int:
@@ -63,19 +54,34 @@ class Postponed(Generic[T]):
             return wait
         return NO_WAIT if time.monotonic() - self.locked_at < 1 else FIRST_WAIT
 
-    def add(self, key: Hashable, item: T) -> None:
-        self._leases.setdefault(key, Tries()).items.append(item)
+    def add(self, operation: Operation) -> None:
+        self._leases.setdefault(lease_of(operation.run), Tries()).operations.append(operation)
         self.count += 1
 
-    def has(self, key: Hashable) -> bool:
-        return key in self._leases and bool(self._leases[key].items)
+    def has(self, run: Run) -> bool:
+        """Whether any operation of the job's lease is postponed."""
+        tries = self._leases.get(lease_of(run))
+        return tries is not None and bool(tries.operations)
+
+    def take_notes(self, run: Run) -> list[Operation]:
+        """Removes the job's postponed log lines and costs, and returns those operations."""
+        if (tries := self._leases.get(lease_of(run))) is None:
+            return []
+        notes = [op for op in tries.operations if op.run is run and op.action is Action.NOTE]
+        tries.operations = [op for op in tries.operations if op not in notes]
+        self.count -= len(notes)
+        if not tries.operations:
+            del self._leases[lease_of(run)]
+        return notes
 
     def pause(self) -> float:
-        """Seconds until `resend` has something to do, provided that something is postponed."""
+        """The seconds until `resend` has something to do."""
+        if not self._leases:
+            return math.inf
         return max(min(tries.due for tries in self._leases.values()) - time.monotonic(), 0)
 
-    def resend(self, send: Callable[[list[T], int], object]) -> None:
-        """Passes the items of one lease that is due to `send`, which can postpone them again.
+    def resend(self, send: Callable[[list[Operation], int], object]) -> None:
+        """Passes one due lease's operations to `send`, which can postpone them again.
 
         Most tries do not wait for a lock. But short transactions can keep a job locked all the
         time, so the rounds 1, 2, 4 and so on are patient. However many jobs are locked, patient
@@ -85,16 +91,16 @@ class Postponed(Generic[T]):
         start = time.monotonic()
         if start < tries.due:
             return
-        items, tries.items = tries.items, []
-        self.count -= len(items)
+        operations, tries.operations = tries.operations, []
+        self.count -= len(operations)
         if tries.round < tries.patient_round or start < self._patient_at:
-            send(items, NO_WAIT)
+            send(operations, NO_WAIT)
         else:
             tries.patient_round = 2 * tries.round
             wait = min(125 * tries.round, 5000)
-            send(items, wait)
+            send(operations, wait)
             self._patient_at = start + 5 * min(time.monotonic() - start, wait / 1000)
         tries.round += 1
         tries.plan()
-        if not tries.items:
+        if not tries.operations:
             del self._leases[key]

@@ -118,20 +118,13 @@ class _Process:
                 run.log(logging.ERROR, "is killed: its handler ignores the abort (%s)", run.reason)
                 raise EOFError
             match self.receive():
-                case ("call", number, sql, values):
-                    call = run.server.call(sql, *values)
+                case ("call", number, job, action, values) if job == (run.id, run.token):
+                    call = run.server.call(run, action, *values)
                     call.add_done_callback(functools.partial(self.answer, number))
-                case ("flush", number):
-                    call = run.server.flush(run)
-                    call.add_done_callback(functools.partial(self.answer, number))
-                case ("hand over", number):
-                    call = run.server.hand_over(run)
-                    call.add_done_callback(functools.partial(self.answer, number))
-                case ("progress", text):
-                    run.latest_progress = text
-                    run.server.report(run)
-                case ("note", lines, cost):
-                    run.note(lines, cost)
+                case ("call", number, *_):  # from a thread that has outlived an earlier job
+                    self.send("answer", number, None, ("JQ001", "the job has already finished"))
+                case ("note", lines, cost, progress):
+                    run.note(lines, cost, progress)
                 case ("lose",):
                     run.lose()
                 case ("end", outcome, committed, gone, retires):

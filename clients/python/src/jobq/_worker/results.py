@@ -1,48 +1,46 @@
-"""The worker's second connection, which reports job outcomes.
+"""The worker's second connection, which sends outcomes and every other write for its jobs.
 
-Only one call is in flight at a time, and outcomes that arrive meanwhile join the next call. An idle
-worker therefore reports immediately, and a busy one reports in bulk.
+Operations wait in one queue. Each round takes all of them, and sends one statement per action. An
+idle worker therefore writes immediately, and a busy one in large batches. If a statement fails
+because of one job, the batch is bisected so that the other jobs are unaffected.
 """
 
 from __future__ import annotations
 
+import collections
 import concurrent.futures
-import json
 import logging
+import math
 import queue
 import threading
 import time
 from collections.abc import Callable, Sequence
-from typing import Literal
+from typing import Any
 
 from .. import _text
 from .._db.connection import Connection, Lost, Rows, Url
+from .._producer.actions import Action
 from .._producer.error_text import fit
-from .._producer.outcome import COOL_DOWN, Complete, Fail, Release
+from .._producer.outcome import Complete, Fail, Release
 from .._producer.run import Run
-from ..errors import ServerError
+from ..errors import ServerError, sqlstate
 from .backoff import log_refused_delay
-from .notes import Note, Notes, take_all
-from .postponed import FIRST_TRY, LOCKED, NO_WAIT, Postponed, lease_of, limited
+from .faults import Fault, fault_of
+from .notes import Notes, in_small_batches, split_note, take_log
+from .operations import DEADLINE, OUTCOMES, Operation, send_batch
+from .postponed import FIRST_TRY, NO_WAIT, Postponed
 
 log = logging.getLogger("jobq")
 
-# A statement that ends jobs returns null if all are "ok". Otherwise it returns, as JSON, the
-# position from 1 and the status of each other one.
-_COMPLETE = "SELECT jobq._complete_many($1, $2, $3, $4)"
-_NOT_OK = (
-    "SELECT json_agg(json_build_array(n, status))"
-    " FROM jobq.{} WITH ORDINALITY r (job_id, status, n) WHERE status <> 'ok'"
-)
-_FAIL = _NOT_OK.format("fail_many($1, $2, errors => $3, retry_ins => $4, retries => $5)")
-_RELEASE = _NOT_OK.format("release_many($1, $2, $3, $4, false)")
-_RELEASE_UNKNOWN = _NOT_OK.format("release_many($1, $2, $3, no_handler => true)")
-UNKNOWN_GAP = 0.001  # seconds between the returns of such jobs, or they would keep the worker busy
-# A transaction of the handler may have ended the job. Then progress is not worth waiting for.
-_PROGRESS = (
-    "SELECT set_config('lock_timeout', '100ms', true),"
-    " jobq.progress($1::text::bigint, $2::text::bigint, $3::text::jsonb)::text"
-)
+MAX_LAG = 1.0  # seconds: claims stop while an operation has been waiting longer than this
+MAX_UNSENT = 10_000  # and above this many operations, including postponed ones
+MAX_INTERRUPTIONS = 5  # per operation; outcomes are retried without limit
+PROGRESS_WAIT = 100  # lock timeout in ms: the handler's transaction may be finishing the job
+UNKNOWN_GAP = 0.001  # seconds between jobs without a handler, so that they don't swamp the worker
+
+# These actions can overtake the postponed operations of their lease.
+_UNORDERED = (Action.PROGRESS, Action.COOL_DOWN, Action.QUERY)
+
 _RELEASE_RUNNING = (
     "SELECT set_config('lock_timeout', $5, true), (SELECT count(*)"
     " FROM unnest($1::bigint[], $2::bigint[], $3::interval[]) x (job, token, delay),"
@@ -50,81 +48,85 @@ _RELEASE_RUNNING = (
 )
 
 
-class Call:
-    """A statement of a handler that waits for the answer, such as a step."""
-
-    def __init__(self, sql: str, values: tuple[str | None, ...]) -> None:
-        self.sql = sql
-        self.values = values
-        self.notes_of: Run | None = None  # the answer is what this run could not send
-        self.after: Run | None = None  # the results of this run's lease go first
-        self.answer: concurrent.futures.Future[Rows] = concurrent.futures.Future()
-        # Otherwise a task that is cancelled would cancel the future, which then refuses the answer.
-        self.answer.set_running_or_notify_cancel()
-
-
-Message = Run | Note | Call | Literal["news", "end"]
-
-
 class Results(threading.Thread):
     def __init__(self, url: Url) -> None:
         super().__init__(name="jobq results", daemon=True)
         self.connection = Connection(url, "results")
+        # Called once the jobs' outcomes, or their cool-downs, are recorded or given up.
         self.on_end: Callable[[Sequence[Run]], None] = lambda runs: None
         self.on_cool_down: Callable[[Sequence[Run]], None] = lambda runs: None
         self.lost = 0  # jobs whose lease ended before they did
-        self._inbox: queue.SimpleQueue[Message] = queue.SimpleQueue()
-        self.put: Callable[[Run], None] = self._inbox.put  # takes a job that has its outcome
-        self._progress: dict[Run, float] = {}  # when the next value may be sent
-        self._postponed: Postponed[Run | Note | Call] = Postponed()
-        self._notes = Notes(self._ask, lambda note: self._postponed.add(lease_of(note.run), note))
-        self._kept: set[Run] = set()  # the runs that the current round has postponed
+        # The operations for the next round. None only wakes the thread.
+        self._queue: queue.SimpleQueue[Operation | None] = queue.SimpleQueue()
+        self._queued_at: float | None = None  # when the oldest of them was added
+        self._round_queued_at: float | None = None  # the same for the round in progress
+        self._postponed = Postponed()
+        self._notes = Notes()
+        self._closing = False
         self._hurry = threading.Event()
         self._unknown_due = 0.0  # when the last job without a handler comes back
         self._running: list[Run] = []  # jobs whose handlers have not stopped at the end
 
-    def call(self, sql: str, *values: str | None) -> concurrent.futures.Future[Rows]:
-        call = Call(sql, values)
-        self._inbox.put(call)
-        return call.answer
+    def is_behind(self) -> bool:
+        """Whether the worker must stop claiming. Unrecorded jobs would run again after a crash."""
+        oldest = self._round_queued_at or self._queued_at
+        if oldest is not None and time.monotonic() - oldest > MAX_LAG:
+            return True
+        return self._queue.qsize() + self._postponed.count > MAX_UNSENT
 
-    def report(self, run: Run) -> None:
-        """Notes that a job has new progress."""
-        if run not in self._progress:
-            self._progress[run] = 0
-            self._inbox.put("news")
+    def put(self, run: Run) -> None:
+        """Queues the job's outcome."""
+        outcome = run.outcome
+        if type(outcome) is Complete:
+            self._add(Operation(Action.COMPLETE, run, outcome))
+        elif type(outcome) is Fail:
+            self._add(Operation(Action.FAIL, run, outcome))
+        else:
+            assert type(outcome) is Release
+            self._release(run, outcome)
 
-    def note(self, run: Run) -> None:
+    def _release(self, run: Run, outcome: Release) -> None:
+        if outcome.cool_down is not None:
+            self._add(Operation(Action.COOL_DOWN, run, (*outcome.cool_down, outcome.delay)))
+        if outcome.unknown:
+            now = time.monotonic()
+            due = self._unknown_due = max(self._unknown_due, now) + UNKNOWN_GAP
+            self._add(Operation(Action.RELEASE_UNKNOWN, run, (f"{due - now:.3f} s",)))
+        else:
+            self._add(Operation(Action.RELEASE, run, (outcome.delay, outcome.reason)))
+
+    def call(self, run: Run, action: Action, *values: Any) -> concurrent.futures.Future[Rows]:
+        operation = Operation(action, run, values)
+        reply = operation.reply = concurrent.futures.Future()
+        # Otherwise cancelling the handler's task would also cancel the future.
+        reply.set_running_or_notify_cancel()
+        self._add(operation)
+        return reply
+
+    def _add(self, operation: Operation) -> None:
+        # This needs no lock: the time is set before the put, and `_take` clears it after its gets,
+        # so an empty queue never keeps a stale time.
+        if self._queued_at is None:
+            self._queued_at = time.monotonic()
+        self._queue.put(operation)
+
+    def noted(self, run: Run) -> None:
         if run not in self._notes.runs:
             self._notes.runs.add(run)
-            self._inbox.put("news")
-
-    def flush(self, run: Run) -> concurrent.futures.Future[Rows]:
-        call = Call("SELECT 1", ())  # all notes go before a call
-        call.after = run
-        self._inbox.put(call)
-        return call.answer
-
-    def hand_over(self, run: Run) -> concurrent.futures.Future[Rows]:
-        call = Call("", ())
-        call.notes_of = run
-        self._inbox.put(call)
-        return call.answer
+            self._queue.put(None)
 
     def lose(self, run: Run) -> None:
         """Notes that another worker has the job, or can have it."""
         self.lost += 1
         run.log(logging.WARNING, "has lost its lease, so its end does not count")
 
-    def unsent(self) -> int:
-        return self._inbox.qsize() + self._postponed.count
-
     def close(self, running: list[Run]) -> None:
         """Ends the thread when all is sent, and these jobs are released although they still run."""
         for run in running:
             run.gone = True
         self._running = running
-        self._inbox.put("end")
+        self._closing = True
+        self._queue.put(None)
 
     def abandon(self) -> None:
         """Ends the thread even if the server does not answer."""
@@ -133,137 +135,132 @@ class Results(threading.Thread):
     # The thread
 
     def run(self) -> None:
-        closing = False
-        while not closing or (self._postponed.count and not self._hurry.is_set()):
-            ends = self._send(self._take(), FIRST_TRY)
-            if self._postponed.count:
-                self._postponed.resend(self._send)
-            if self._progress:
-                self._send_progress()
-            if ends and self._running:
-                self._release_running(self._running, "1s")
-            closing |= ends
+        while not self._closing or not self._queue.empty():
+            self._round()
+        if self._running:
+            self._send_all([note for run in self._running for note in take_log(run)], FIRST_TRY)
+            self._release_running(self._running, "1s")
+        while self._postponed.count and not self._hurry.is_set():
+            self._round()
         self.connection.close()
 
-    def _send(self, messages: Sequence[Message], wait: int) -> bool:
-        """One round, with a lock timeout or FIRST_TRY. Returns whether "end" has come."""
-        runs = [run for run in messages if isinstance(run, Run)]
-        others = messages if len(runs) < len(messages) else []  # most rounds have only runs
-        try:
-            if self._notes.runs:
-                self._send_notes(runs, others, wait)
-            self._tell(runs, wait)
-        except Exception:
-            log.exception("the end of %d jobs was not sent; their leases will tell", len(runs))
-        self.on_end([run for run in runs if run not in self._kept] if self._kept else runs)
-        self._kept.clear()
-        for call in others:
-            if isinstance(call, Call):
-                self._answer(call, wait)
-        return "end" in others
-
-    def _take(self) -> list[Message]:
-        """What has come since the last call; waits if there is nothing."""
-        pause = self._notes.pause() if self._notes.runs else 0.25 if self._progress else None
+    def _round(self) -> None:
+        operations = self._take()
+        for op in [op for op in operations if op.run.notes is not None]:
+            operations += self._notes.take(op.run, with_progress=op.action is not Action.STEP)
+        if self._notes.runs:
+            operations += self._notes.take_due(self._postponed.has)
+        self._send_all(operations, FIRST_TRY)
+        self._round_queued_at = None
         if self._postponed.count:
-            pause = min(self._postponed.pause(), 1 if pause is None else pause)
+            self._postponed.resend(self._send_all)
+
+    def _take(self) -> list[Operation]:
+        """Empties the queue. Waits if there is nothing to do."""
+        pause = min(self._notes.pause(), self._postponed.pause())
         try:
-            first = self._inbox.get(timeout=pause)
+            taken = [self._queue.get(timeout=None if pause == math.inf else pause)]
         except queue.Empty:
             return []
-        return [first] + [self._inbox.get() for _ in range(min(self._inbox.qsize(), 10_000))]
+        taken += [self._queue.get() for _ in range(self._queue.qsize())]
+        self._round_queued_at, self._queued_at = self._queued_at or time.monotonic(), None
+        return list(filter(None, taken))
 
-    def _send_notes(self, ended: list[Run], messages: Sequence[Message], wait: int) -> None:
-        """A result ends the lease, and so can a call. The notes need it, so they go first."""
-        self._notes.resend([note.run for note in messages if isinstance(note, Note)], wait)
-        if "end" in messages or any(isinstance(message, Call) for message in messages):
-            self._notes.send(self._notes.runs.copy())
-        else:
-            self._notes.send(self._notes.runs.intersection(ended))
-            self._notes.send_if_due()
-
-    def _tell(self, runs: list[Run], wait: int) -> None:
-        # A failure ends the lease of a group, so what has completed before goes first.
-        completed = [run for run in runs if type(run.outcome) is Complete]
-        for run in completed:
-            if run.latest_progress is not None:
-                self._store_progress(run)
-        if completed:
-            self._deliver(completed, self._complete, wait)
-        if len(completed) == len(runs):
-            return
-        if failed := [run for run in runs if type(run.outcome) is Fail]:
-            self._deliver(failed, self._fail, wait)
-        released: dict[Release, list[Run]] = {}
-        for run in runs:
-            if type(run.outcome) is Release:
-                released.setdefault(run.outcome, []).append(run)
-        for outcome, some in released.items():
-            if outcome.cool_down is not None:  # first, or other workers would get the released jobs
-                self._cool_down(some, outcome, wait)
-        for some in released.values():
-            if some[0] not in self._kept:
-                self._deliver(some, self._release, wait)
-
-    def _cool_down(self, runs: list[Run], outcome: Release, wait: int) -> None:
-        assert outcome.cool_down is not None
-        try:
-            self._ask(COOL_DOWN, (*outcome.cool_down, outcome.delay), wait)
-        except (Lost, ServerError) as error:
-            if isinstance(error, ServerError) and error.sqlstate == LOCKED:
-                for run in runs:
-                    self._postpone(run)
-                return
-            runs[0].log(logging.ERROR, "could not begin its cool-down: %s", error)
-        finally:
-            self.on_cool_down(runs)
-        for run in runs:
-            run.outcome = outcome._replace(cool_down=None)  # the release may be postponed
-
-    def _postpone(self, run: Run) -> None:
-        self._postponed.add(lease_of(run), run)
-        self._kept.add(run)
-
-    def _without_postponed(self, runs: list[Run]) -> list[Run]:
-        """Postpones the runs that come after postponed ones of their lease. Returns the others."""
-        for run in runs:
-            if self._postponed.has(lease_of(run)):
-                self._postpone(run)
-        return [run for run in runs if run not in self._kept]
-
-    def _deliver(self, runs: list[Run], send: Callable[[list[Run], int], Rows], wait: int) -> None:
-        """Sends results. If the server refuses them, halves them to find the culprit."""
-        if self._postponed.count and not (runs := self._without_postponed(runs)):
-            return
-        try:
-            not_ok = self._insist(lambda: send(runs, self._postponed.lock_timeout(wait)))[0][0]
-        except ServerError as error:
-            if self._hurry.is_set():
-                return
-            locked = error.sqlstate == LOCKED
-            if len(runs) > 1:
-                for some in runs[: len(runs) // 2], runs[len(runs) // 2 :]:
-                    self._deliver(some, send, NO_WAIT if locked else wait)
-            elif locked:
-                self._postpone(runs[0])
+    def _send_all(self, operations: list[Operation], wait: int) -> None:
+        """`wait` is the lock timeout in milliseconds, or FIRST_TRY."""
+        by_action = collections.defaultdict(list)
+        for operation in operations:
+            by_action[operation.action].append(operation)
+        for action, batch in sorted(by_action.items()):
+            if action is Action.HAND_OVER:
+                for operation in batch:
+                    self._hand_over(operation)
+            elif action is Action.QUERY:
+                for operation in batch:
+                    self._send([operation], wait)
+            elif action is Action.NOTE:
+                for some in in_small_batches(batch):
+                    self._send(some, wait)
             else:
-                self._refused(runs[0], error, wait)
+                self._send(batch, wait)
+
+    def _hand_over(self, operation: Operation) -> None:
+        run = operation.run
+        run.handed_over = True
+        notes = self._postponed.take_notes(run) + take_log(run)
+        assert operation.reply is not None
+        operation.reply.set_result([note.values for note in notes])
+
+    def _send(self, operations: list[Operation], wait: int) -> None:
+        """Sends operations that have the same action, until each is finished or postponed."""
+        if not (batch := self._sendable(operations)):
             return
-        except Lost:  # given up at the end of the worker; the lease will tell
+        try:
+            rows = self._query(batch, wait)
+        except Exception as error:
+            self._recover(batch, error, wait)
             return
-        if not_ok is None:
-            return
-        again = []  # without results that are too large; later jobs of their group come with them
-        leases = set()
-        for position, status in json.loads(not_ok):
-            run = runs[position - 1]
+        if batch[0].action not in OUTCOMES:
+            self._reply(batch, rows)
+        elif again := self._check_outcomes(batch, rows):
+            self._send(again, wait)
+            batch = list(set(batch).difference(again))
+        self._finished(operations[0].action, batch)
+
+    def _sendable(self, operations: list[Operation]) -> list[Operation]:
+        """Returns the operations that can be sent now.
+
+        The others must stay behind a postponed operation of their lease, so they are postponed too.
+        """
+        if not self._postponed.count or operations[0].action in _UNORDERED:
+            return operations
+        sendable: list[Operation] = []
+        for operation in operations:
+            if self._postponed.has(operation.run):
+                self._postponed.add(operation)
+            else:
+                sendable.append(operation)
+        return sendable
+
+    def _query(self, batch: list[Operation], wait: int) -> Rows:
+        """Runs the batch's statement, and retries it while the server is unavailable."""
+        while True:
+            lock_timeout = self._postponed.lock_timeout(wait)
+            if batch[0].action is Action.PROGRESS:
+                lock_timeout = min(lock_timeout, PROGRESS_WAIT)
+            try:
+                return self._execute(batch, lock_timeout)
+            except (Lost, ServerError) as error:
+                if fault_of(error) is not Fault.UNAVAILABLE:
+                    raise
+                if self._hurry.wait(self.connection.failed(error)):
+                    raise
+
+    def _execute(self, batch: list[Operation], lock_timeout: int) -> Rows:
+        return send_batch(self.connection, batch, lock_timeout)
+
+    def _reply(self, batch: list[Operation], rows: Rows) -> None:
+        """Gives each waiting handler its rows."""
+        own = {1: rows} if len(batch) == 1 else {int(row[0] or 0): [row] for row in rows}
+        for position, operation in enumerate(batch, 1):
+            if operation.reply is not None:
+                operation.reply.set_result(own.get(position, []))
+
+    def _check_outcomes(self, batch: list[Operation], rows: Rows) -> list[Operation]:
+        """Logs unusual statuses, and returns the outcomes to send again.
+
+        Those are the jobs whose results were too large, and the later jobs of their groups.
+        """
+        again = []
+        for position, status, _ in rows:
+            operation = batch[int(position or 0) - 1]
+            run = operation.run
             if status == "result_too_large":
-                self._drop_result(run, "it is larger than the queue's max_payload_bytes")
-                again.append(run)
-                leases.add(run.token)
-            elif status == "out_of_order" and run.token in leases:
-                again.append(run)
-            elif status == "lost" and run.reason == "timeout" and type(run.outcome) is Fail:
+                self._drop_result(operation, "it is larger than the queue's max_payload_bytes")
+                again.append(operation)
+            elif status == "out_of_order" and again:
+                again.append(operation)
+            elif status == "lost" and run.reason == "timeout" and operation.action is Action.FAIL:
                 pass  # the server has recorded the timeout itself
             elif status in ("lost", "out_of_order"):
                 self.lose(run)
@@ -273,84 +270,92 @@ class Results(threading.Thread):
                 run.log(
                     logging.ERROR, "has become a dead letter, and group %s waits", run.group_key
                 )
-        if again:
-            self._deliver(again, send, wait)
+        return again
 
-    def _refused(self, run: Run, error: ServerError, wait: int) -> None:
-        """Sends the outcome again without what the server may have objected to."""
-        outcome = run.outcome
-        bad_data = error.sqlstate.startswith("22")
-        if type(outcome) is Complete and outcome.result is not None:
-            self._drop_result(run, str(error))
-        elif bad_data and type(outcome) is Fail and not outcome.error.isascii():
-            # The encoding of the database may lack a character.
-            text = outcome.error.encode("ascii", "backslashreplace").decode()
-            run.outcome = outcome._replace(error=fit([text]))
-        elif bad_data and type(outcome) is Fail and outcome.retry_in is not None:
-            log_refused_delay(run, error)
-            run.outcome = outcome._replace(retry_in=None)
-        elif bad_data and type(outcome) is Release and outcome.reason is not None:
-            run.outcome = outcome._replace(reason=None)
-        elif bad_data and type(outcome) is Release:
-            run.outcome = Fail(fit([str(error)]))
-        else:
-            run.log(logging.ERROR, "has ended, but the server refuses to store that: %s", error)
+    def _recover(self, batch: list[Operation], error: Exception, wait: int) -> None:
+        """Bisects a failed batch. The operation at fault is postponed, repaired or given up."""
+        if self._hurry.is_set():
+            for operation in batch:
+                self._failed(operation, error)
             return
-        self._tell([run], wait)
+        self.connection.problem = None  # the server has responded
+        fault = fault_of(error)
+        if fault is Fault.LOCKED:
+            self._postponed.locked_at = time.monotonic()
+        if len(batch) > 1:
+            for half in batch[: len(batch) // 2], batch[len(batch) // 2 :]:
+                self._send(half, NO_WAIT if fault is Fault.LOCKED else wait)
+        elif self._should_retry(batch[0], fault):
+            self._postponed.add(batch[0])
+        elif fault is Fault.REJECTED and (replacements := self._repair(batch[0], error)):
+            for replacement in replacements:
+                self._send([replacement], wait)
+        else:
+            self._failed(batch[0], error)
 
-    def _drop_result(self, run: Run, why: str) -> None:
-        run.log(logging.ERROR, "is completed without its result: %s", why)
-        run.outcome = Complete(None)
+    def _should_retry(self, operation: Operation, fault: Fault) -> bool:
+        if operation.action in OUTCOMES:
+            return fault is not Fault.REJECTED
+        if operation.action is Action.PROGRESS or operation.run.gone:
+            return False
+        if fault is Fault.INTERRUPTED:
+            operation.interruptions += 1
+            return operation.interruptions < MAX_INTERRUPTIONS
+        return fault is Fault.LOCKED
 
-    def _insist(self, call: Callable[[], Rows]) -> Rows:
-        """Repeats the call if the server is away, but not if a job is locked."""
+    def _repair(self, operation: Operation, error: Exception) -> list[Operation]:
+        """Returns operations to send in place of a rejected one, or none.
 
-        def once() -> Rows:
-            try:
-                return call()
-            except ServerError as error:
-                if error.sqlstate == LOCKED:
-                    error.transient = False
-                    self._postponed.locked_at = time.monotonic()
-                raise
+        They lack the part that the server may have objected to.
+        """
+        action, run, state = operation.action, operation.run, sqlstate(error) or ""
+        if action is Action.NOTE and state != "JQ001":
+            return split_note(operation)
+        if action is Action.COMPLETE and operation.values[0] is not None:
+            self._drop_result(operation, str(error))
+            return [operation]
+        if action is Action.FAIL and state.startswith("22"):
+            failure = Fail(*operation.values)
+            if not failure.error.isascii():  # the database's encoding may lack a character
+                text = failure.error.encode("ascii", "backslashreplace").decode()
+                return [Operation(action, run, failure._replace(error=fit([text])))]
+            if failure.retry_in is not None:
+                log_refused_delay(run, error)
+                return [Operation(action, run, failure._replace(retry_in=None))]
+        if action is Action.RELEASE and state.startswith("22"):
+            delay, reason = operation.values
+            if reason is not None:
+                return [Operation(action, run, (delay, None))]
+            return [Operation(Action.FAIL, run, Fail(fit([str(error)])))]
+        return []
 
-        return self.connection.insist(once, lambda seconds: not self._hurry.wait(seconds))
+    def _drop_result(self, operation: Operation, reason: str) -> None:
+        operation.run.log(logging.ERROR, "is completed without its result: %s", reason)
+        operation.values = (None,)
 
-    def _ask(self, sql: str, values: Sequence[str | None], wait: int) -> Rows:
-        sql = limited(sql, self._postponed.lock_timeout(wait))
-        return self._insist(lambda: self.connection.query(sql, *values, timeout=30))
+    def _failed(self, operation: Operation, error: Exception) -> None:
+        """The operation will never succeed."""
+        action, run = operation.action, operation.run
+        if operation.reply is not None:
+            operation.reply.set_exception(error)
+        elif action in OUTCOMES:
+            run.log(logging.ERROR, "finished, but its outcome was not recorded: %s", error)
+        elif action is Action.COOL_DOWN:
+            run.log(logging.ERROR, "could not begin its cool-down: %s", error)
+        elif sqlstate(error) == "JQ001" or run.gone or self._hurry.is_set():
+            pass  # the heartbeat or the outcome reports this
+        elif action is Action.PROGRESS:
+            run.log(logging.INFO, "could not store its progress: %s", error)
+        else:
+            what = "a part of its log" if operation.lines else "its cost"
+            run.log(logging.ERROR, "could not store %s: %s", what, error)
+        self._finished(action, [operation])
 
-    def _query(self, sql: str, runs: list[Run], *values: str | None) -> Rows:
-        ids = "{" + ",".join([str(run.id) for run in runs]) + "}"
-        tokens = "{" + ",".join([run.token for run in runs]) + "}"
-        return self.connection.query(sql, ids, tokens, *values, timeout=30)
-
-    def _complete(self, runs: list[Run], wait: int) -> Rows:
-        results = [run.outcome.result for run in runs]  # type: ignore[union-attr]
-        text = None
-        if any(results):
-            text = "[" + ",".join([result or "null" for result in results]) + "]"
-        return self._query(_COMPLETE, runs, text, str(wait))
-
-    def _fail(self, runs: list[Run], wait: int) -> Rows:
-        outcomes = [run.outcome for run in runs if type(run.outcome) is Fail]
-        return self._query(
-            limited(_FAIL, wait),
-            runs,
-            _text.array(outcome.error for outcome in outcomes),
-            _text.array(outcome.retry_in for outcome in outcomes),
-            _text.array(outcome.retry for outcome in outcomes),
-        )
-
-    def _release(self, runs: list[Run], wait: int) -> Rows:
-        outcome = runs[0].outcome
-        assert type(outcome) is Release
-        if not outcome.unknown:
-            return self._query(limited(_RELEASE, wait), runs, outcome.delay, outcome.reason)
-        now = time.monotonic()
-        self._unknown_due = max(self._unknown_due, now) + len(runs) * UNKNOWN_GAP
-        delay = f"{self._unknown_due - now:.3f} s"
-        return self._query(limited(_RELEASE_UNKNOWN, wait), runs, delay)
+    def _finished(self, action: Action, batch: list[Operation]) -> None:
+        if action in OUTCOMES:
+            self.on_end([operation.run for operation in batch])
+        elif action is Action.COOL_DOWN:
+            self.on_cool_down([operation.run for operation in batch])
 
     def _release_running(self, runs: list[Run], lock_timeout: str) -> None:
         """Releases jobs whose handlers do not stop, so that the end of the worker is no crash.
@@ -358,50 +363,16 @@ class Results(threading.Thread):
         Each waits for the length of its lease, so that it does not start beside its old run. If
         the transaction of a handler has locked its lease, the others are released one by one.
         """
+        jobs = _text.array(run.id for run in runs), _text.array(run.token for run in runs)
         delays = _text.array(f"{run.lease:.3f} s" for run in runs)
         reason = "The worker has stopped, but the handler has not."
         try:
-            self._query(_RELEASE_RUNNING, runs, delays, reason, lock_timeout)
+            self.connection.query(
+                _RELEASE_RUNNING, *jobs, delays, reason, lock_timeout, timeout=DEADLINE
+            )
         except (Lost, ServerError) as error:
             if isinstance(error, ServerError) and len(runs) > 1:
                 for run in runs:
                     self._release_running([run], "1ms")
             else:
                 log.error("%d jobs are left to their leases: %s", len(runs), error)
-
-    def _answer(self, call: Call, wait: int) -> None:
-        if (run := call.notes_of) is not None:
-            if run.latest_progress is not None:
-                self._store_progress(run)
-            run.handed_over = True
-            call.answer.set_result(take_all(run))
-            return
-        if call.after is not None and self._postponed.has(lease := lease_of(call.after)):
-            self._postponed.add(lease, call)
-            return
-        try:
-            rows = self._ask(call.sql, call.values, wait)
-        except Exception as error:
-            if isinstance(error, ServerError) and error.sqlstate == LOCKED:
-                self._postponed.add(call, call)
-            else:
-                call.answer.set_exception(error)
-        else:
-            call.answer.set_result(rows)
-
-    def _send_progress(self) -> None:
-        now = time.monotonic()
-        for run, due in list(self._progress.items()):
-            value = run.latest_progress
-            if run.outcome is not None or run.gone or (value is None and due <= now):
-                del self._progress[run]
-            elif due <= now and not run.ending:
-                self._progress[run] = now + 1
-                self._store_progress(run)
-
-    def _store_progress(self, run: Run) -> None:
-        value, run.latest_progress = run.latest_progress, None
-        try:
-            self.connection.query(_PROGRESS, str(run.id), run.token, value, timeout=30)
-        except (Lost, ServerError) as error:
-            run.log(logging.INFO, "could not store its progress: %s", error)

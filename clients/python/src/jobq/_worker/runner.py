@@ -15,6 +15,7 @@ from typing import Any
 from .. import _text
 from .._db import drivers
 from .._producer import middleware
+from .._producer.actions import Action
 from .._producer.error_text import error_text, fit, stack
 from .._producer.outcome import (
     COMMITTED,
@@ -226,7 +227,7 @@ def _in_transaction(run: Run) -> Outcome:
     definition = run.definition
     assert definition.tx is not None
     if run.follows:  # the result of the job before comes first
-        run.server.flush(run).result()
+        run.server.call(run, Action.FLUSH).result()
     for tries in range(4):
         own, db, value = Transaction(run), None, None
         try:
@@ -253,7 +254,7 @@ async def _in_transaction_async(run: Run) -> Outcome:
     definition = run.definition
     assert definition.tx is not None
     if run.follows:
-        await asyncio.wrap_future(run.server.flush(run))
+        await asyncio.wrap_future(run.server.call(run, Action.FLUSH))
     for tries in range(4):
         own, db, value = Transaction(run), None, None
         try:

@@ -419,8 +419,6 @@ class Slots:
     def forget(self, runs: Sequence[Run]) -> None:
         """The server knows how these jobs have ended."""
         self.claimed.difference_update(runs)
-        if any(slots.cooling for slots in self.queues.values()):
-            self.cooled(runs)
 
     def cooled(self, runs: Sequence[Run]) -> None:
         """The cool-downs of these jobs no longer keep the worker from claiming."""

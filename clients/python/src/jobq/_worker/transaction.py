@@ -9,14 +9,16 @@ import asyncio
 import concurrent.futures
 import contextlib
 import inspect
+import logging
 from collections.abc import Iterator
 from typing import Any
 
 from .._db import drivers
 from .._db.connection import Rows
 from .._db.drivers import Steps
+from .._producer.actions import Action, statement_of
 from .._producer.run import Answer, Run
-from . import notes
+from ..errors import sqlstate
 
 # A router has no tables. It would commit each call at once.
 _HAS_TABLES = "to_regnamespace('jobq_internal') IS NOT NULL"
@@ -63,27 +65,32 @@ class Transaction:
             self._handler_runs = False
             run.steps = steps  # another try runs the new ones again
 
-    def call(self, sql: str, *values: str | None) -> Answer:
+    def call(self, action: Action, *values: str | None) -> Answer:
         """Takes the place of the worker's `call`."""
         if not self._handler_runs:  # the connection may belong to another transaction by now
             raise RuntimeError("a step or a wait has outlived the transaction of its job")
-        return self._send(self._call(sql, values), hand_over=True)
+        return self._send(self._call(action, values), hand_over=True)
 
     def end(self, result: str | None) -> Any:
         """Completes the job, unless it is suspended."""
         self._run.ending = True
-        has_notes = self._run.lines is not None and not self._run.suspended
+        has_notes = self._run.notes is not None and not self._run.suspended
         return self._send(self._end(result), hand_over=has_notes)
 
     def restore_notes(self) -> list[concurrent.futures.Future[Rows]]:
         """Has the worker store the lines again that a rollback has removed."""
-        return [self._run.server.call(notes.WRITE, *values) for values in self._notes]
+        return [self._run.server.call(self._run, Action.NOTE, *values) for values in self._notes]
 
-    def _call(self, sql: str, values: tuple[str | None, ...]) -> Steps[Rows]:
+    def _statement(
+        self, action: Action, values: tuple[str | None, ...]
+    ) -> tuple[str, list[str | None]]:
+        return drivers.unnumbered(*statement_of(action, [(self._run.id, self._run.token, *values)]))
+
+    def _call(self, action: Action, values: tuple[str | None, ...]) -> Steps[Rows]:
         if not self._has_called and not (yield f"SELECT 1 WHERE {_HAS_TABLES}", ()):
             raise RuntimeError(_AT_ROUTER)
         self._has_called = True
-        rows = yield drivers.unnumbered(sql, values)
+        rows = yield self._statement(action, values)
         return [tuple(row) for row in rows]
 
     def _end(self, result: str | None) -> Steps[Rows]:
@@ -101,21 +108,33 @@ class Transaction:
         return []
 
     def _after_notes(self, unsent: Rows, steps: Steps[Rows]) -> Steps[Rows]:
+        """Writes the notes that the worker has handed over. A rejected one fails no job."""
         self._notes += unsent
-        yield from notes.write_in_transaction(self._run, unsent)
+        for values in unsent:
+            yield "SAVEPOINT jobq_notes", ()
+            try:
+                yield self._statement(Action.NOTE, values)
+            except Exception as error:
+                if not (sqlstate(error) or "").startswith(("22", "54", "JQ004")):
+                    raise
+                yield "ROLLBACK TO jobq_notes", ()
+                self._run.log(logging.ERROR, "could not store a part of its log: %s", error)
+            yield "RELEASE jobq_notes", ()
         return (yield from steps)
+
+    def _hand_over(self) -> concurrent.futures.Future[Rows]:
+        return self._run.server.call(self._run, Action.HAND_OVER)
 
     def _send(self, steps: Steps[Rows], hand_over: bool) -> Answer:
         if self._run.definition.is_async:
             return self._send_async(steps, hand_over)
-        unsent = self._run.server.hand_over(self._run).result() if hand_over else []
+        unsent = self._hand_over().result() if hand_over else []
         answer: concurrent.futures.Future[Any] = concurrent.futures.Future()
         answer.set_result(drivers.run_steps(self._db, self._after_notes(unsent, steps)))
         return answer
 
     async def _send_async(self, steps: Steps[Rows], hand_over: bool) -> Rows:
-        run = self._run
         async with self._turn:
-            unsent = await asyncio.wrap_future(run.server.hand_over(run)) if hand_over else []
+            unsent = await asyncio.wrap_future(self._hand_over()) if hand_over else []
             rows = drivers.run_steps(self._db, self._after_notes(unsent, steps))
             return await rows if inspect.isawaitable(rows) else rows

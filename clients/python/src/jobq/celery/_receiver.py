@@ -22,9 +22,9 @@ from .._db.dequeue import CLAIM_WAIT, Claimed
 from .._producer.outcome import Outcome, Release
 from .._producer.run import Run
 from .._worker.claims import MAX_JOBS, WINDOW, extend_leases
-from .._worker.postponed import limited
+from .._worker.operations import Operation, limited
 from .._worker.report import Report
-from .._worker.results import Message, Results
+from .._worker.results import Results
 from .._worker.slots import MAX_WAIT, PREFETCH_TIME
 from ..errors import ServerError
 from . import _threads
@@ -44,8 +44,7 @@ class Acknowledgements(Results):
         super().__init__(named(url, "results"))
         self._disconnect = False
         self.on_end = _forget
-        self._inbox = _threads.simple_queue()
-        self.put = self._inbox.put
+        self._queue = _threads.simple_queue()
         self._hurry = _threads.Event()  # type: ignore[assignment]
         self.thread = _threads.start("jobq results", self.run)
 
@@ -57,23 +56,25 @@ class Acknowledgements(Results):
     def disconnect(self) -> None:
         """Asks the thread to close its connection. The next acknowledgement reconnects."""
         self._disconnect = True
-        self._inbox.put("news")
+        self._queue.put(None)
 
-    def _take(self) -> list[Message]:
+    def _take(self) -> list[Operation]:
         if self._disconnect:
             self._disconnect = False
             self.connection.close()
         return super()._take()
 
-    def _fail(self, runs: list[Run], wait: int) -> Rows:
+    def _execute(self, batch: list[Operation], lock_timeout: int) -> Rows:
         """Cancels the jobs of revoked tasks first. Without that privilege, they end up dead."""
-        if revoked := [run.id for run in runs if run.outcome is REVOKED]:
+        if revoked := [op.run.id for op in batch if op.run.outcome is REVOKED]:
             try:
-                self.connection.query(limited(_CANCEL, wait), _text.array(revoked), timeout=30)
+                self.connection.query(
+                    limited(_CANCEL, lock_timeout), _text.array(revoked), timeout=30
+                )
             except ServerError as error:
                 if error.sqlstate != "42501":
                     raise
-        return super()._fail(runs, wait)
+        return super()._execute(batch, lock_timeout)
 
 
 def _forget(runs: Sequence[Run]) -> None:
@@ -277,6 +278,8 @@ class Receiver:
             wanted, queues = self._wanted(), sorted(self._queues)
             surplus = self._waiting and (self._extra or len(self._waiting) > self._free())
             pause = PREFETCH_TIME if surplus else CLAIM_WAIT
+            if self._results.is_behind():
+                wanted, pause = 0, PREFETCH_TIME
             self._idle &= not self._claimed
             self._call = object() if wanted > 0 else None
         pause = max(0, min(pause, self._next_heartbeat - now))

@@ -17,8 +17,10 @@ from django.db import connections, transaction
 from psycopg.conninfo import make_conninfo
 from psycopg.pq import Conninfo
 
+from .._db.connection import Rows
 from .._db.drivers import numbered
 from .._producer import payload as _payload
+from .._producer.actions import Action
 from .._producer.definition import Definition
 from .._producer.job import Job
 from .._producer.jobs import JOB, read_job
@@ -129,9 +131,12 @@ class _Attempt:
     def _describe(self, error: BaseException) -> str | None:
         return _stored.error_text(error) if error is self._error else None
 
+    def _query(self, sql: str, *values: str) -> Rows:
+        return self._run.server.call(self._run, Action.QUERY, sql, *values).result()
+
     def _result(self) -> TaskResult:
         """The worker sends this statement after the outcome of the job, if there is one."""
-        job = read_job(self._run.server.call(numbered(JOB, "$#"), str(self._run.id)).result())
+        job = read_job(self._query(numbered(JOB, "$#"), str(self._run.id)))
         if job is None:
             raise Discard("the job is no longer kept")
         return self._backend.result_of(job, self._run.payload)
@@ -158,7 +163,7 @@ class _Attempt:
             raise TypeError(f"the return value is not JSON serializable: {error}") from error
         text = json.dumps(packed)
         if len(text) > SURELY_FITS:
-            fits = self._run.server.call(_FITS, self._run.queue, text).result()
+            fits = self._query(_FITS, self._run.queue, text)
             if fits and fits[0][0] == "false":
                 raise ValueError("the return value is larger than the queue's max_payload_bytes")
         return packed

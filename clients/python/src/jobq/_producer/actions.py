@@ -1,0 +1,96 @@
+"""The kinds of writes that a worker makes for its jobs, and the statement for a batch of each.
+
+A handler's transaction uses the same statements, with a batch of one.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from .. import _text
+
+
+class Action(enum.IntEnum):
+    """Each round sends the actions in this order. The comments list an operation's values.
+
+    Whatever needs the lease comes before anything that gives it up. Completions come first among
+    the latter, because the others release the rest of a group lease.
+    """
+
+    NOTE = enum.auto()  # log lines as a JSON array, the number of the last line, cost
+    PROGRESS = enum.auto()  # value
+    STEP = enum.auto()  # name, result
+    COMPLETE = enum.auto()  # result
+    SUSPEND = enum.auto()  # name, timeout, run_at, any_of
+    AWAIT = enum.auto()  # step name, children, their queue
+    FAIL = enum.auto()  # error, retry_in, retry
+    COOL_DOWN = enum.auto()  # queue, group key, delay; before other workers get the released jobs
+    RELEASE = enum.auto()  # delay, reason
+    RELEASE_UNKNOWN = enum.auto()  # delay; for a job that has no handler
+    # Sends nothing, but waits until the server has all earlier operations of the job's lease.
+    FLUSH = enum.auto()
+    # Sends the job's notes before its handler's transaction locks it. The response has the values
+    # of any notes that the transaction must write itself, because it holds the lock already.
+    HAND_OVER = enum.auto()
+    QUERY = enum.auto()  # any statement, followed by its parameters; never batched
+
+
+def _batch(**columns: str) -> str:
+    """A FROM item that unnests the job IDs, the tokens and these columns, with their position n."""
+    columns = {"job": "bigint", "token": "bigint", **columns}
+    arrays = (f"${i}::text::{kind}[]" for i, kind in enumerate(columns.values(), 1))
+    return f"unnest({', '.join(arrays)}) WITH ORDINALITY x ({', '.join(columns)}, n)"
+
+
+# Each statement returns rows of position, status and payload. An outcome that needs no attention
+# may have no row.
+_STATEMENTS = {
+    Action.NOTE: f"""SELECT n::text,
+        CASE WHEN lines IS NOT NULL THEN jobq.log(job, token, lines, seq)::text END,
+        CASE WHEN cost IS NOT NULL THEN jobq.set_cost(job, token, cost)::text END
+        FROM {_batch(lines="jsonb", seq="int", cost="int")}""",
+    Action.PROGRESS: f"""SELECT n::text, jobq.progress(job, token, value)::text, NULL
+        FROM {_batch(value="jsonb")}""",
+    Action.STEP: f"""SELECT n::text, jobq.step(job, token, name, value)::text, NULL
+        FROM {_batch(name="text", value="jsonb")}""",
+    Action.SUSPEND: f"""SELECT n::text, status, payload::text
+        FROM {_batch(name="text", timeout="interval", run_at="timestamptz", any_of="text")},
+            jobq.suspend(job, token, name, timeout, run_at, any_of::text[])""",
+    # The status is null if the children's queue has to be created first.
+    Action.AWAIT: f"""SELECT n::text, status, payload
+        FROM {_batch(name="text", jobs="jsonb", queue="text")}, LATERAL (
+            SELECT min(status) AS status,
+                json_agg(json_build_array(job_id, state, result, error) ORDER BY i)::text AS payload
+            FROM jobq.await(job, token, jobq.spawn(job, token, name, jobs))
+                WITH ORDINALITY a (status, job_id, state, result, error, i)
+            WHERE NOT jobq._can_create_queue(queue)) children""",
+    Action.FAIL: """SELECT n, status, NULL
+        FROM jobq.fail_many($1, $2, errors => $3, retry_ins => $4, retries => $5)
+            WITH ORDINALITY r (job_id, status, n)
+        WHERE status IN ('lost', 'out_of_order', 'dead', 'blocked')""",
+    Action.COOL_DOWN: f"""SELECT n::text,
+        jobq.cool_down(queue, least(delay, '1 day'), group_key)::text, NULL
+        FROM {_batch(queue="text", group_key="text", delay="interval")}""",
+    Action.RELEASE: f"""SELECT n::text, status, NULL
+        FROM {_batch(delay="interval", reason="text")},
+            jobq.release_many(ARRAY[job], ARRAY[token], delay, reason)
+        WHERE status <> 'ok'""",
+    # All jobs get the last one's delay.
+    Action.RELEASE_UNKNOWN: """SELECT n, status, NULL
+        FROM jobq.release_many($1, $2, ($3::interval[])[cardinality($3::interval[])],
+            no_handler => true) WITH ORDINALITY r (job_id, status, n)
+        WHERE status <> 'ok'""",
+}
+
+
+def statement_of(action: Action, rows: Iterable[Sequence[Any]]) -> tuple[str, list[str | None]]:
+    """Returns a batch's statement and parameters. Each row has a job ID, a token and the values.
+
+    COMPLETE, FLUSH and HAND_OVER have no such statement.
+    """
+    if action is Action.QUERY:
+        ((_, _, sql, *parameters),) = rows
+        return sql, parameters
+    return _STATEMENTS[action], [_text.array(column) for column in zip(*rows, strict=True)]
