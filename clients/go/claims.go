@@ -14,7 +14,6 @@ const (
 	maxWait     = 200 * time.Millisecond // of a claimed job for a slot, before it is released
 	maxPrefetch = 1000                   // claimed jobs that wait for a slot, unless the option Prefetch says otherwise
 	maxBytes    = 4000000                // of one claim, and of the jobs of a queue that wait for a slot
-	maxUnsent   = 10000                  // results; above that, the worker takes no jobs
 	maxQueues   = 64                     // in one call of dequeue_any
 	claimWait   = time.Second            // of a claim for a job; after that, the worker is idle
 	idleWait    = 30 * time.Second       // of an idle worker in one call
@@ -104,7 +103,7 @@ func (r *request) queueOf(name string) (pattern *queue) {
 // nextRequest returns what to ask for now, or nil if there is capacity for nothing. The queues take
 // turns to be the first. The caller has locked the worker.
 func (w *Worker) nextRequest(now time.Time) *request {
-	if w.stopping || w.paused != "" || w.limits.reached || w.unsent > maxUnsent {
+	if w.stopping || w.paused != "" || w.limits.reached || w.isBehind(now) {
 		return nil
 	}
 	most := w.prefetch

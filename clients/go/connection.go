@@ -45,9 +45,20 @@ var (
 		"whose sessions outlast the worker: connect directly to the server, or leave the option out")
 )
 
-// These errors are about the session or its server, not about the statement: it is read-only, has
-// another isolation level, or has no jobq that works. A new connection may reach a better one.
-var sessionFault = regexp.MustCompile("^(08|0A000|25006|3F000|42883|55000|57P)")
+// These errors are about the session or its server, not about the statement: it is read-only, or has
+// no working jobq. A new connection may reach a better one.
+var sessionFaults = regexp.MustCompile("^(08|25006|3F000|42883|55000|57P)")
+
+// These calls raise 0A000 if the session has the wrong isolation level. From any other call, that
+// code means that the request is unsupported.
+var needsReadCommitted = regexp.MustCompile(`jobq\.(_dequeue_any|wait)\(`)
+
+func isSessionFault(state, sql string) bool {
+	if state == "0A000" {
+		return needsReadCommitted.MatchString(sql)
+	}
+	return sessionFaults.MatchString(state)
+}
 
 // A prepared statement is missing, or exists already. So there is a pooler after all.
 var otherSession = regexp.MustCompile("^(26000|42P05)$")
@@ -87,7 +98,7 @@ func (c *connection) rows(limit time.Duration, sql string, args []arg, row func(
 	}
 	changed := otherSession.MatchString(sqlState(err))
 	c.sessionChanges = c.sessionChanges || changed
-	if changed || c.pg.IsClosed() || sessionFault.MatchString(sqlState(err)) {
+	if changed || c.pg.IsClosed() || isSessionFault(sqlState(err), sql) {
 		c.close()
 		return c.failed(err)
 	}

@@ -136,7 +136,7 @@ func (in *inline) run(job *Job) {
 		in.ask("RELEASE jobq_job")
 	}
 	if !ended && in.err == nil {
-		in.err = job.writeNotes(in.ctx, in.db)
+		in.err = job.writeNotes(in.ctx, in.db, false)
 	}
 	wish, deliberate := outcomeOf(err)
 	switch {

@@ -65,8 +65,6 @@ type Job struct {
 	follower       *Job          // the next job of the same group lease
 	holdsBack      int64         // after its timeout, the id of the group's next job
 	last           op            // what becomes of the job
-	progress       []byte        // the latest value, if it has not been sent
-	progressed     time.Time     // when one was sent
 	notes          *notes        // nil if it has had none
 	member         *member       // if it runs in a chunk
 	db             DB            // the transaction of a handler that has one
@@ -109,29 +107,10 @@ func (j *Job) Headers() json.RawMessage { return either(j.headers, []byte("{}"))
 // most once a second. It returns an error if the value cannot be encoded.
 func (j *Job) Progress(value any) error {
 	text, err := json.Marshal(value)
-	if err != nil || j.w == nil {
-		return err
+	if err == nil {
+		j.note(func() { j.notes.progress = text })
 	}
-	j.w.mu.Lock()
-	defer j.w.mu.Unlock()
-	if j.progress == nil {
-		time.AfterFunc(time.Until(j.progressed.Add(time.Second)), func() {
-			j.w.mu.Lock()
-			defer j.w.mu.Unlock()
-			j.sendProgress()
-		})
-	}
-	j.progress = text
-	return nil
-}
-
-// sendProgress sends the latest value, if there is a new one that the server can store now. The
-// caller has locked the worker.
-func (j *Job) sendProgress() {
-	if j.progress != nil && !j.ending && !j.lost {
-		j.w.send(&op{job: j, action: progress, value: j.progress})
-		j.progress, j.progressed = nil, time.Now()
-	}
+	return err
 }
 
 // Step runs a workflow step and saves its result, so that later runs of the job skip it.
@@ -316,7 +295,7 @@ func (j *Job) lock(locked bool) {
 		j.w.mu.Lock()
 		defer j.w.mu.Unlock()
 		j.locked = locked
-		j.sendNotes()
+		j.sendNotes(false)
 	}
 }
 
@@ -326,7 +305,6 @@ func (j *Job) setEnding(ending bool) {
 		j.w.mu.Lock()
 		defer j.w.mu.Unlock()
 		j.ending = ending
-		j.sendProgress()
 	}
 }
 
@@ -363,9 +341,11 @@ func (j *Job) ask(ctx context.Context, db DB, request *op, query string,
 		}
 		defer j.waits.Store(false)
 	}
+	// A call that may give up the lease is the last chance to store the progress.
+	withProgress := request == nil || request.action != step
 	switch {
 	case db != nil:
-		if err = j.writeNotes(ctx, db); err != nil {
+		if err = j.writeNotes(ctx, db, withProgress); err != nil {
 			break
 		}
 		j.lock(true)
@@ -380,7 +360,7 @@ func (j *Job) ask(ctx context.Context, db DB, request *op, query string,
 	default:
 		request.job, request.reply = j, make(chan answer, 1)
 		j.w.mu.Lock()
-		j.sendNotes()
+		j.sendNotes(withProgress)
 		j.w.send(request)
 		j.w.mu.Unlock()
 		select {

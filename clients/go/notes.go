@@ -17,6 +17,8 @@ const (
 	maxLineBytes = 8000000                // of these lines together
 )
 
+const progressInterval = time.Second // between a job's progress updates
+
 // The lines of a job that has ended count towards maxUnsent, as one result for so many bytes. Else
 // a slot could go on with ever more jobs whose lines wait.
 const bytesPerResult = 100
@@ -25,7 +27,7 @@ const bytesPerResult = 100
 const storeNotes = `CASE WHEN lines IS NOT NULL THEN jobq.log(j, t, lines::jsonb, seq::int)::text END,
 	CASE WHEN cost IS NOT NULL THEN jobq.set_cost(j, t, cost::int)::text END`
 
-// notes are the lines and the cost that a job has for the server.
+// notes buffers a job's log lines, cost and progress, which handlers don't wait for.
 type notes struct {
 	lines   [][]byte
 	size    int  // their bytes
@@ -33,6 +35,9 @@ type notes struct {
 	cost    string
 	taken   int  // the number of lines before these
 	due     bool // a timer and collectNotes will send them
+
+	progress    []byte    // the latest value, if it has not been sent
+	progressDue time.Time // the earliest time for the next periodic update
 }
 
 // Log appends a JSON value to the job log, which you can stream with [Follow].
@@ -77,7 +82,7 @@ func (j *Job) SetCost(cost int) error {
 	return nil
 }
 
-// note changes the notes. The timers of all jobs end at the same times, so one call carries many.
+// note changes the job's notes, and has them sent in the background.
 func (j *Job) note(change func()) {
 	if j.w == nil {
 		return
@@ -91,6 +96,12 @@ func (j *Job) note(change func()) {
 		j.notes = &notes{}
 	}
 	change()
+	j.scheduleNotes()
+}
+
+// scheduleNotes adds the job to the next periodic send. All jobs' timers fire together, so that
+// their notes share a statement. The caller has locked the worker.
+func (j *Job) scheduleNotes() {
 	if j.notes.due || j.q == nil { // RunAllIn has no queues
 		return
 	}
@@ -112,9 +123,12 @@ func (w *Worker) collectNotes() {
 	for _, j := range due {
 		if w.hasPostponedNotes(j) {
 			w.noting = append(w.noting, j)
-		} else {
-			j.notes.due = false
-			j.sendNotes()
+			continue
+		}
+		j.notes.due = false
+		j.sendNotes(!j.ending && time.Now().After(j.notes.progressDue))
+		if j.notes.progress != nil && !j.ended && !j.lost {
+			j.scheduleNotes()
 		}
 	}
 }
@@ -141,10 +155,18 @@ func (j *Job) takeNotes(maxBytes int) *op {
 	return o
 }
 
-// sendNotes sends what the job has, if the server can store it now. The caller has locked the
-// worker.
-func (j *Job) sendNotes() {
-	for !j.locked && !j.lost && j.q != nil {
+// sendNotes queues the job's notes, except those that would wait for its own transaction. The caller
+// has locked the worker.
+func (j *Job) sendNotes(withProgress bool) {
+	n := j.notes
+	if n == nil || j.lost || j.q == nil {
+		return
+	}
+	if withProgress && n.progress != nil {
+		j.w.send(&op{job: j, action: progress, value: n.progress})
+		n.progress, n.progressDue = nil, time.Now().Add(progressInterval)
+	}
+	for !j.locked {
 		o := j.takeNotes(maxNote)
 		if o == nil {
 			return
@@ -155,11 +177,11 @@ func (j *Job) sendNotes() {
 
 // writeNotes stores the notes before a call in the transaction db. They outlast its rollback, unless
 // it has locked the job before them.
-func (j *Job) writeNotes(ctx context.Context, db DB) error {
+func (j *Job) writeNotes(ctx context.Context, db DB, withProgress bool) error {
 	j.w.mu.Lock()
-	apart := j.notes != nil && !j.locked && j.q != nil
+	apart := j.notes != nil && j.q != nil && (!j.locked || withProgress && j.notes.progress != nil)
 	if apart {
-		j.sendNotes()
+		j.sendNotes(withProgress)
 		j.locked = true
 	}
 	j.w.mu.Unlock()
@@ -240,7 +262,7 @@ func (w *Worker) handOver(j *Job) {
 func (w *Worker) noteRefused(o *op, err error) {
 	switch {
 	case sqlState(err) == "JQ001": // the heartbeat or the result tells of the lost lease
-	case len(o.lines) > 1 || len(o.lines) == 1 && o.text != "":
+	case faultOf(err) == faultRejected && (len(o.lines) > 1 || len(o.lines) == 1 && o.text != ""):
 		half := max(len(o.lines)/2, 1)
 		first := &op{job: o.job, action: note, lines: o.lines[:half], seq: o.seq - len(o.lines) + half}
 		w.tell([]*op{first}, noWait)

@@ -1,55 +1,31 @@
 package jobq
 
 import (
-	"bytes"
-	"encoding/json"
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
 	"time"
 )
 
-// action is what the worker tells the server about a job, in the order in which one round sends it.
-// A handler can end without waiting for the answer to its step or wait, so these come before a
-// failure or a release. A wait comes after the completions of the earlier jobs of its group lease.
-type action int
-
 const (
-	note action = iota // lines of the log, and the cost
-	progress
-	step
-	complete
-	suspend
-	await
-	createQueue // for children
-	fail
-	coolDown
-	release
-	releaseUnknown // of a job for which the worker has no handler
-	flush          // asks for nothing but the answer that everything before it was sent
-	nothing        // is never sent
+	maxLag           = time.Second // claims stop while an operation has been waiting longer than this
+	maxUnsent        = 10000       // and above this many operations, including postponed ones
+	maxInterruptions = 5           // per operation; outcomes are retried without limit
 )
 
-// op is one thing to tell the server about a job.
-type op struct {
-	job    *Job
-	action action
-	text   string // an error or a reason, or the name of a step or signal, a cost, or a group key
-	value  []byte // JSON, or nil
-	delay  string // an interval, or ""
-	queue  string // of children, or of a cool-down
-	lines  [][]byte
-	extra  int         // for how many further results it counts while it waits
-	seq    int         // the number of the last line, so that the server ignores what it has got before
-	final  bool        // fail: there is no further try; flush: the job gets its postponed notes back
-	reply  chan answer // if a handler waits for the answer
-	warn   func()      // logs a failure, if that is still to do
+// isBehind reports whether the worker must stop claiming. Every unrecorded job would run again after
+// a crash. The caller has locked the worker.
+func (w *Worker) isBehind(now time.Time) bool {
+	oldest := cmp.Or(w.roundQueuedAt, w.queuedAt)
+	return !oldest.IsZero() && now.Sub(oldest) > maxLag || w.unsent > maxUnsent
 }
 
 // send passes something to the goroutine that talks to the server. The caller has locked the
 // worker.
 func (w *Worker) send(o *op) {
 	if len(w.out) == 0 {
+		w.queuedAt = time.Now()
 		w.news.Signal()
 	}
 	w.out = append(w.out, o)
@@ -66,7 +42,7 @@ func (w *Worker) sendResults() {
 			w.mu.Unlock()
 			return
 		}
-		w.unsent = 0
+		w.unsent, w.roundQueuedAt = 0, time.Time{}
 		for _, t := range w.postponed {
 			w.unsent += len(t.ops)
 		}
@@ -81,9 +57,13 @@ func (w *Worker) sendResults() {
 		}
 		out, due := w.out, w.due[:min(len(w.due), 1)]
 		w.out, w.due = nil, w.due[len(due):]
+		w.roundQueuedAt, w.queuedAt = w.queuedAt, time.Time{}
 		w.mu.Unlock()
 		w.tellAll(out, firstTry)
 		if len(due) > 0 {
+			w.mu.Lock()
+			w.roundQueuedAt = time.Time{} // postponed operations don't count as lag
+			w.mu.Unlock()
 			w.resend(due[0])
 		} else if len(out) == 0 {
 			w.releaseRunning(w.giveUpRunning(), "1s")
@@ -160,138 +140,8 @@ func (w *Worker) releaseRunning(jobs []*Job, lockTimeout string) {
 	}
 }
 
-// calls has the statement of each action, and what it gets beside the jobs and their tokens. Each
-// row of an answer has the number of the job in the call, a status, and for suspend and await a value.
-// Only a completion has another answer, which readNotOK reads.
-var calls = [...]struct{ sql, args string }{
-	note: {`SELECT n, ` + storeNotes + `
-		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[], $5::text[])
-			WITH ORDINALITY x(j, t, lines, seq, cost, n)`, "lst"},
-	// A transaction of the handler may have ended the job. Then progress is not worth waiting for.
-	progress: {`SELECT n, set_config('lock_timeout', '100ms', true), jobq.progress(j, t, v::jsonb)::text
-		FROM unnest($1::bigint[], $2::bigint[], $3::text[]) WITH ORDINALITY x(j, t, v, n)`, "v"},
-	complete: {`SELECT jobq._complete_many($1, $2, $3, $4)`, "rw"},
-	fail: {`SELECT n, status, NULL
-		FROM jobq.fail_many($1, $2, errors => $3, retry_ins => $4::text[]::interval[],
-			retries => $5::text[]::boolean[]) WITH ORDINALITY r(j, status, n)
-		WHERE status IN ('lost', 'out_of_order', 'dead', 'blocked')`, "tdf"},
-	coolDown: {`SELECT n, jobq.cool_down(q, least(d::interval, '1 day'), coalesce(group_key, ''))::text, NULL
-		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[], $5::text[])
-			WITH ORDINALITY x(j, t, q, d, group_key, n)`, "qdt"},
-	release: {`SELECT n, status, NULL
-		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[])
-			WITH ORDINALITY x(j, t, why, d, n),
-		LATERAL jobq.release_many(ARRAY[j], ARRAY[t], coalesce(d, '0')::interval, why, false)
-		WHERE status <> 'ok'`, "td"},
-	releaseUnknown: {`SELECT n, status, NULL
-		FROM jobq.release_many($1, $2, ($3::text[])[1]::interval, no_handler => true)
-			WITH ORDINALITY r(j, status, n)
-		WHERE status <> 'ok'`, "d"},
-	step: {`SELECT n, jobq.step(j, t, name, v::jsonb)::text, NULL
-		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[])
-			WITH ORDINALITY x(j, t, name, v, n)`, "tv"},
-	suspend: {`SELECT n, status, payload::text
-		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[], $5::text[])
-			WITH ORDINALITY x(j, t, name, d, names, n), ` + suspendJob, "tdv"},
-	await: {`SELECT n, status, children
-		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[], $5::text[])
-			WITH ORDINALITY x(j, t, step, jobs, q, n), ` + awaitChildren, "tvq"},
-	createQueue: {`SELECT n, jobq.create_queue(q, on_conflict => 'keep')::text, NULL
-		FROM unnest($1::bigint[], $2::bigint[], $3::text[]) WITH ORDINALITY x(j, t, q, n)`, "q"},
-}
-
-// ask sends ops of one action in one call.
-func (w *Worker) ask(ops []*op, wait time.Duration) (answers map[int]answer, err error) {
-	answers = map[int]answer{}
-	if ops[0].action == flush {
-		return answers, nil
-	}
-	column := func(value func(o *op) string) arg {
-		return texts(len(ops), func(i int) []byte {
-			if v := value(ops[i]); v != "" {
-				return []byte(v)
-			}
-			return nil
-		})
-	}
-	call := calls[ops[0].action]
-	args := []arg{
-		ids(len(ops), func(i int) int64 { return ops[i].job.ID }),
-		ids(len(ops), func(i int) int64 { return ops[i].job.Token }),
-	}
-	for _, a := range call.args {
-		switch a {
-		case 't':
-			args = append(args, column(func(o *op) string { return o.text }))
-		case 'v':
-			args = append(args, column(func(o *op) string { return string(o.value) }))
-		case 'l':
-			args = append(args, column((*op).linesText))
-		case 's':
-			args = append(args, column(func(o *op) string { return strconv.Itoa(o.seq) }))
-		case 'q':
-			args = append(args, column(func(o *op) string { return o.queue }))
-		case 'd':
-			args = append(args, column(func(o *op) string { return o.delay }))
-		case 'f':
-			args = append(args, column(func(o *op) string { return map[bool]string{true: "false"}[o.final] }))
-		case 'r':
-			args = append(args, results(ops))
-		case 'w':
-			args = append(args, arg{value: strconv.AppendInt(nil, wait.Milliseconds(), 10)})
-		}
-	}
-	if a := ops[0].action; a != progress && a != complete {
-		call.sql = limited(call.sql, wait)
-	}
-	err = w.results.rows(30*time.Second, call.sql, args, func(row [][]byte) {
-		if ops[0].action != complete {
-			answers[int(number(row[0]))-1] = answer{status: string(row[1]), value: bytes.Clone(row[2])}
-		} else if row[0] != nil {
-			readNotOK(row[0], answers)
-		}
-	})
-	return answers, err
-}
-
-// readNotOK reads a JSON array with the number and the status of each job that was not completed.
-func readNotOK(list []byte, answers map[int]answer) {
-	var pairs []json.RawMessage
-	_ = json.Unmarshal(list, &pairs)
-	for _, pair := range pairs {
-		n, status := 0, ""
-		_ = json.Unmarshal(pair, &[]any{&n, &status})
-		answers[n-1] = answer{status: status}
-	}
-}
-
-// results makes a JSON array with the result of each job, or NULL if no job has one.
-func results(ops []*op) arg {
-	var list []byte
-	for i, o := range ops {
-		if o.value != nil && list == nil {
-			list = []byte("[" + strings.Repeat("null,", i))
-		}
-		if list != nil {
-			list = append(append(list, either(o.value, []byte("null"))...), ',')
-		}
-	}
-	if list != nil {
-		list[len(list)-1] = ']'
-	}
-	return arg{value: list}
-}
-
-func either(a, b []byte) []byte {
-	if a != nil {
-		return a
-	}
-	return b
-}
-
-// tell sends ops of one action until the server has answered. If it refuses them because of what
-// one of them contains, it gets them in halves, until that one is alone. One that is locked
-// is postponed.
+// tell sends operations that have the same action, until each is finished or postponed. It retries
+// while the server is unavailable, and gives up only when the worker exits.
 func (w *Worker) tell(ops []*op, wait time.Duration) {
 	for _, o := range ops {
 		if o.action == flush && o.final {
@@ -303,52 +153,60 @@ func (w *Worker) tell(ops []*op, wait time.Duration) {
 	}
 	for len(ops) > 0 {
 		answers, err := w.ask(ops, w.lockTimeout(wait))
-		state := sqlState(err)
-		locked := state == "55P03"
-		if locked {
-			w.lockedAt = time.Now()
-		}
 		switch {
 		case err == nil:
 			w.results.findEndedBySQL(answers, func(i int) *Job { return ops[i].job })
 			ops = w.toldAll(ops, answers)
-		case state == "" || !locked && strings.Contains("08 25 40 53 55 57 58", state[:2]) ||
-			strings.Contains(err.Error(), ": PL/Proxy function"):
-			// The connection or the server has a problem, not the data. Or a router does not reach
-			// a shard.
-			if state != "" {
-				_ = w.results.failed(err)
-			}
-			if err == errStopped || state != "" && !w.results.rest() {
+		case err == errStopped:
+			return
+		case faultOf(err) != faultUnavailable:
+			w.recoverBatch(ops, err, wait)
+			return
+		case sqlState(err) != "": // after any other error, reconnecting includes the backoff
+			if _ = w.results.failed(err); !w.results.rest() {
 				return
 			}
-		case len(ops) > 1:
-			if locked {
-				wait = noWait
-			}
-			w.tell(ops[:len(ops)/2], wait)
-			w.tell(ops[len(ops)/2:], wait)
-			return
-		case locked && ops[0].action != progress:
-			w.results.works()
-			w.postpone(ops[0])
-			return
-		case ops[0].action == note:
-			w.results.works()
-			w.noteRefused(ops[0], err)
-			return
-		case ops[0].action == complete && ops[0].value != nil:
-			ops[0].job.log(w.log.Error, "is completed without its result: "+reasonOf(err))
-			ops[0].value = nil
-		case state[:2] == "22" && ops[0].repair(err):
-		default:
-			w.results.works()
-			w.mu.Lock()
-			w.told(ops[0], answer{status: "lost", err: err})
-			w.mu.Unlock()
-			return
 		}
 	}
+}
+
+// recoverBatch bisects a failed batch. The operation at fault is then postponed, repaired or given up.
+func (w *Worker) recoverBatch(ops []*op, err error, wait time.Duration) {
+	w.results.works()
+	fault := faultOf(err)
+	if fault == faultLocked {
+		w.lockedAt, wait = time.Now(), noWait
+	}
+	switch o := ops[0]; {
+	case len(ops) > 1:
+		w.tell(ops[:len(ops)/2], wait)
+		w.tell(ops[len(ops)/2:], wait)
+	case o.shouldRetry(fault):
+		w.postpone(o)
+	case o.action == note:
+		w.noteRefused(o, err)
+	case o.action == complete && o.value != nil:
+		o.job.log(w.log.Error, "is completed without its result: "+reasonOf(err))
+		o.value = nil
+		w.tell(ops, wait)
+	case strings.HasPrefix(sqlState(err), "22") && o.repair(err):
+		w.tell(ops, wait)
+	default:
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.told(o, answer{status: "lost", err: err})
+	}
+}
+
+func (o *op) shouldRetry(f fault) bool {
+	if o.action == progress {
+		return false
+	}
+	if f != faultInterrupted {
+		return f == faultLocked
+	}
+	o.interruptions++
+	return o.action.isOutcome() || o.interruptions < maxInterruptions
 }
 
 // repair takes from a failure or a release what the server may have objected to: characters that
@@ -416,7 +274,7 @@ func (w *Worker) told(o *op, a answer) {
 		}
 		return
 	case a.err != nil:
-		o.job.log(w.log.Error, "has ended, but the server refuses to store that: "+reasonOf(a.err))
+		o.job.log(w.log.Error, "finished, but its outcome was not recorded: "+reasonOf(a.err))
 	case a.status == "lost" && o.action == fail && o.job.reason == "timeout":
 		// The server has recorded the timeout itself.
 	case a.status == "lost" || a.status == "out_of_order":

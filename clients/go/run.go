@@ -173,8 +173,7 @@ func panicked(p any) error { return errors.New(fit(fmt.Sprint("panic: ", p), str
 func (w *Worker) end(job *Job, result []byte, err error) *Job {
 	job.ended, job.payload = true, nil // the outcome may have to wait for the server
 	job.cancel()
-	job.sendNotes()
-	job.sendProgress()
+	job.sendNotes(true)
 	next, last := job.follower, &job.last
 	last.job, last.action = job, fail
 	wish, deliberate := outcomeOf(err)

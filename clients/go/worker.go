@@ -62,6 +62,8 @@ type Worker struct {
 	turn          int        // the queue that the next claim begins with
 	claimed       Job        // the head of the ring of all claimed jobs
 	out           []*op      // what is to be sent to the server
+	queuedAt      time.Time  // when the oldest operation in out was added, or zero
+	roundQueuedAt time.Time  // the same for the round in progress
 	due           []leaseKey // postponed leases whose pause is over
 	unsent        int        // how many results wait, are being sent, or are postponed
 	news          *sync.Cond // out or due has changed, or last was set
