@@ -285,7 +285,8 @@ func (c *chunk) callFunction(joined []*member) {
 // has locked the worker.
 func (j *Job) isStuck(chunks map[*chunk]bool) (stuck, hasSlot bool) {
 	late := func(job *Job) bool {
-		return job.reason != "" && job.reason != "stop" && time.Since(job.aborted) >= j.w.stuckAfter
+		return job.reason != "" && job.reason != "stop" && !job.presumedLost &&
+			time.Since(job.aborted) >= j.w.stuckAfter
 	}
 	if j.member == nil {
 		return late(j), true

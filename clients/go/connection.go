@@ -19,12 +19,13 @@ import (
 // necessary. It works behind PgBouncer in transaction mode, because it sets nothing and prepares
 // no statements there.
 type connection struct {
-	w       *Worker
-	role    string        // says in the log what the connection is for
-	pause   time.Duration // before the next attempt
-	mutex   sync.Mutex    // protects pg, pooled and problem against other goroutines
-	pg      *pgconn.PgConn
-	problem string // why calls fail, until one succeeds
+	w        *Worker
+	role     string        // says in the log what the connection is for
+	pause    time.Duration // before the next attempt
+	mutex    sync.Mutex    // protects pg, pooled, problem and failedAt against other goroutines
+	pg       *pgconn.PgConn
+	problem  string    // why calls fail, until one succeeds
+	failedAt time.Time // when a call last failed for such a reason
 
 	sent           time.Time         // when the last statement went out
 	pooled         bool              // each transaction may get another session
@@ -216,7 +217,16 @@ func (c *connection) setProblem(problem string) (changed bool) {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	changed, c.problem = c.problem != problem, problem
+	if problem != "" {
+		c.failedAt = time.Now()
+	}
 	return changed
+}
+
+func (c *connection) failedWithin(d time.Duration) bool {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	return time.Since(c.failedAt) < d
 }
 
 // trouble returns why calls fail, or "".

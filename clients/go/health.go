@@ -111,6 +111,10 @@ func (w *Worker) ServeHTTP(response http.ResponseWriter, request *http.Request) 
 // that works. No stop waits for such handlers.
 func (w *Worker) watchSlots() {
 	for !within(w.over, 250*time.Millisecond, nil) {
+		w.watchPools()
+		if w.claims.failedWithin(w.stuckAfter) || w.results.failedWithin(w.stuckAfter) {
+			continue // during an outage, handlers may just be waiting for the database
+		}
 		w.mu.Lock()
 		stuck, others, chunks := map[*queue]int{}, 0, map[*chunk]bool{}
 		for job := w.claimed.next; job != &w.claimed; job = job.next {
@@ -139,6 +143,5 @@ func (w *Worker) watchSlots() {
 			w.stop(0)
 		}
 		w.mu.Unlock()
-		w.watchPools()
 	}
 }

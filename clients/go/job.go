@@ -47,6 +47,7 @@ type Job struct {
 	cancel         context.CancelFunc
 	reason         string    // why the context has ended
 	aborted        time.Time // when it has ended
+	presumedLost   bool      // only the local lease timer has aborted the handler
 	stuck          bool      // the handler still runs long after that
 	ended          bool      // the handler has returned
 	begun          bool      // its handler was called
@@ -75,7 +76,8 @@ type Job struct {
 //   - "cancelled": cancellation was requested. The job is cancelled unless the handler completes
 //     it.
 //   - "timeout": the attempt exceeded its time limit, and has already failed.
-//   - "lost": the lease was lost, and another worker may have the job. The result is ignored.
+//   - "lost": the lease was lost or could not be renewed, so another worker may have the job. If the
+//     lease turns out to be valid, a result completes the job, and an error releases it.
 //   - "stop": the shutdown grace period is over. The job runs again without using an attempt.
 func (j *Job) Reason() string {
 	if j.w == nil {

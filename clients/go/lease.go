@@ -2,6 +2,8 @@ package jobq
 
 import "time"
 
+const notRenewed = "its lease could not be renewed in time"
+
 // watch plans when to extend the lease of a claimed job, and when to look whether its time is over.
 // The caller has locked the worker.
 func (w *Worker) watch(job *Job) {
@@ -14,10 +16,10 @@ func (w *Worker) watch(job *Job) {
 		w.nextHeartbeat = due
 	}
 	end := job.until
-	if !job.deadline.IsZero() && job.deadline.Before(end) {
+	if job.presumedLost || !job.deadline.IsZero() && job.deadline.Before(end) {
 		end = job.deadline
 	}
-	if w.alarmAt.IsZero() || end.Before(w.alarmAt) {
+	if !end.IsZero() && (w.alarmAt.IsZero() || end.Before(w.alarmAt)) {
 		w.alarmAt = end
 		if w.alarm != nil {
 			w.alarm.Stop()
@@ -89,24 +91,39 @@ func (w *Worker) checkTimes() {
 	w.alarmAt = time.Time{}
 	for job := w.claimed.next; job != &w.claimed; job = job.next {
 		switch {
-		case job.reason != "" || job.ended:
+		case !job.canAbort():
 		case !job.deadline.IsZero() && !now.Before(job.deadline):
 			w.abort(job, "timeout")
-		case !now.Before(job.until):
-			w.abort(job, "lost")
+		case !now.Before(job.until) && !job.presumedLost:
+			w.presumeLost(job)
+			w.watch(job)
 		default:
 			w.watch(job)
 		}
 	}
 }
 
+// presumeLost aborts a handler because its lease could not be renewed in time. The lease may still be
+// valid, as it is after a server restart, so heartbeats continue and the outcome is still sent. The
+// caller has locked the worker.
+func (w *Worker) presumeLost(job *Job) {
+	w.abort(job, "lost")
+	job.presumedLost = job.reason == "lost" && !job.lost
+	if job.presumedLost && job.begun {
+		job.log(w.log.Warn, "was aborted because "+notRenewed)
+	}
+}
+
+// canAbort reports whether abort would set the job's reason. Any reason replaces a presumed loss.
+func (j *Job) canAbort() bool { return (j.reason == "" || j.presumedLost) && !j.ended }
+
 // abort ends the context of a handler. The caller has locked the worker.
 func (w *Worker) abort(job *Job, reason string) {
-	if job.reason == "" && !job.ended {
+	if job.canAbort() {
 		if reason == "lost" && !job.deadline.IsZero() && !time.Now().Before(job.deadline) {
 			reason = "timeout" // and the server has noticed it first
 		}
-		job.reason, job.aborted = reason, time.Now()
+		job.reason, job.aborted, job.presumedLost = reason, time.Now(), false
 		job.cancel()
 	}
 }

@@ -202,6 +202,8 @@ func (w *Worker) end(job *Job, result []byte, err error) *Job {
 	case job.reason == "timeout":
 		last.text = "timed out (timeout of the job or its queue)"
 		w.logFailure(job, "err", context.DeadlineExceeded)
+	case job.presumedLost:
+		last.action, last.text = release, notRenewed
 	case job.reason != "":
 		last.action = release
 	case err == errNotBegun:

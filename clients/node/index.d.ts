@@ -1228,7 +1228,8 @@ export type EnqueueMiddleware = (jobs: NewJob[], next: () => Promise<void>) => u
  * - `'cancelled'`: cancellation was requested. The job is cancelled unless the handler completes
  *   it.
  * - `'timeout'`: the attempt exceeded its time limit, and has already failed.
- * - `'lost'`: the lease was lost, and another worker may have the job. The result is ignored.
+ * - `'lost'`: the lease was lost or could not be renewed, so another worker may have the job. If
+ *   the lease turns out to be valid, returning completes the job, and throwing releases it.
  * - `'stop'`: the shutdown grace period is over. The job runs again without using an attempt.
  */
 export type StopReason = 'cancelled' | 'lost' | 'timeout' | 'stop';

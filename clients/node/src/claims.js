@@ -334,11 +334,6 @@ class Claims {
 		this.claimed.clear();
 		this.changed();
 	}
-
-	// Gives up the leases that have run out while the server did not answer.
-	expire(now) {
-		for (const run of this.claimed) if (!run.ended && now > run.expires) this.#lost(run);
-	}
 }
 
 module.exports = { Claims };

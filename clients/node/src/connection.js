@@ -64,6 +64,7 @@ function newClient({ stream = () => new Socket(), ...config }) {
 
 class Connection {
 	problem = null; // why calls fail, until one succeeds
+	failedAt = -Infinity; // when a call last failed for such a reason
 	sent = 0; // when the last statement went out
 	pooled = false; // each transaction may get another session
 	// The default isolation level is above READ COMMITTED, so each statement sets the level for its
@@ -161,6 +162,7 @@ class Connection {
 		const problem = `the connection for ${this.#role} does not work: ${reasonOf(error)}`;
 		if (problem !== this.problem && !this.#closed) this.#log.write('warn', problem);
 		this.problem = problem;
+		this.failedAt = performance.now();
 		this.#pause = Math.min(Math.max(this.#pause * 2, FIRST_PAUSE), LONGEST_PAUSE);
 		return this.#pause;
 	}

@@ -37,6 +37,7 @@ class Run {
 		this.next = null; // the next job of the same group lease
 		this.follows = false; // it is not the first job of its group lease
 		this.reason = null; // why the handler was asked to stop
+		this.presumedLost = false; // only the local lease timer has aborted the handler
 		this.abortedAt = Infinity;
 		this.over = false; // nothing that the handler still does counts
 		this.ended = false; // the handler has returned
@@ -62,10 +63,18 @@ class Run {
 
 	// Asks the handler to stop.
 	abort(reason) {
-		if (this.reason !== null) return;
+		if (this.reason !== null && !this.presumedLost) return;
+		this.presumedLost = false;
 		this.reason = reason;
 		this.abortedAt = performance.now();
 		if (this.controller) apart(() => this.controller.abort(reason));
+	}
+
+	// Aborts the handler because the lease could not be renewed in time. The lease may still be
+	// valid, as it is after a server restart, so heartbeats continue and the outcome is still sent.
+	presumeLost() {
+		this.abort('lost');
+		this.presumedLost = true;
 	}
 }
 

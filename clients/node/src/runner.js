@@ -16,6 +16,7 @@ const { errorText, fit } = require('./error-text');
 const { Snooze, Discard, RetryIn, checkedOutcome } = require('./outcomes');
 
 const TIMED_OUT = 'timed out (timeout of the job or its queue)';
+const NOT_RENEWED = 'its lease could not be renewed in time';
 const FEW = 16; // so few jobs start before the next claim is sent
 const MAX_WAIT = 200; // claimed jobs are released if no slot has become free within this time
 const MAX_UNKNOWN = 100; // names of jobs without a handler that are logged
@@ -308,6 +309,8 @@ class Runner {
 			this.results.fail(run, 'cancelled');
 		} else if (run.reason === 'stop') {
 			this.results.release(run, '0', 'the worker has stopped');
+		} else if (run.presumedLost) {
+			this.results.release(run, '0', NOT_RENEWED);
 		} else {
 			const text = errorText(error);
 			const deliberate = error instanceof RetryIn || error instanceof Discard;
@@ -352,7 +355,17 @@ class Runner {
 		this.claims.changed();
 	}
 
-	// Another worker has the job, or can have it. Nothing that its handler still does counts.
+	// Aborts the handlers whose leases have run out by the local clock.
+	expire(now) {
+		for (const run of this.running) {
+			if (now <= run.expires || now >= run.deadline) continue;
+			if (run.reason !== null || run.over) continue;
+			this.#log.job('warn', run, `was aborted because ${NOT_RENEWED}`);
+			run.presumeLost();
+		}
+	}
+
+	// The server has reported that the lease is lost, so the handler's outcome will be ignored.
 	lose(run) {
 		this.claims.claimed.delete(run);
 		if (run.over) return;
@@ -413,7 +426,8 @@ class Runner {
 	findStuck(before) {
 		let full;
 		const counts = new Map();
-		const isStuck = (run) => run.abortedAt <= before && run.reason !== 'stop';
+		const isStuck = (run) =>
+			run.abortedAt <= before && run.reason !== 'stop' && !run.presumedLost;
 		const chunks = new Map(); // whether all jobs of each are
 		for (const run of this.running) {
 			if (!isStuck(run)) continue;

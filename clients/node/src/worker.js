@@ -405,7 +405,7 @@ class Worker {
 		}
 		// After a pause of the process, the server first gets time to tell which leases are lost.
 		if (late > 5 * TICK) this.#pausedAt = now;
-		if (now - this.#pausedAt > PAUSE) this.#claims.expire(now);
+		if (now - this.#pausedAt > PAUSE) this.#runner.expire(now);
 		this.#runner.releaseOverdue(this.#queues, now);
 		this.#watchSlots(now);
 		this.#claims.cutObsoleteWait();
@@ -426,7 +426,10 @@ class Worker {
 	// Ends the worker if a queue has no slot left that works. No stop waits for stuck handlers.
 	#watchSlots(now) {
 		const { running, stuck } = this.#runner;
-		const queue = this.#runner.findStuck(now - this.#options.stuckAfter);
+		const before = now - this.#options.stuckAfter;
+		// During an outage, handlers may just be waiting for the database.
+		const isOutage = this.#connections.some(({ failedAt }) => failedAt > before);
+		const queue = isOutage ? undefined : this.#runner.findStuck(before);
 		if (queue !== undefined) this.#giveUp(new Stuck(queue.name));
 		if (this.#stopping && stuck.size > 0 && stuck.size === running.size) this.stop(0);
 	}

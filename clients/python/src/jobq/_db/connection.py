@@ -120,6 +120,7 @@ class Connection:
         self._pause = 0.0
         self.sent = 0.0  # when the last statement went out
         self.problem: str | None = None  # why calls fail, until one succeeds
+        self.failed_at = float("-inf")  # when a call last failed for such a reason
         self.pooled = False  # each transaction may get another session
         self.overrides_isolation = False  # the session's default is above READ COMMITTED
         self.session_liveness = False  # the groups of each new session are free as soon as it ends
@@ -318,7 +319,7 @@ class Connection:
         problem = f"the connection for {self._role} does not work: {error}"
         if problem != self.problem:
             log.warning("%s", problem, exc_info=not isinstance(error, Lost | ServerError))
-        self.problem = problem
+        self.problem, self.failed_at = problem, time.monotonic()
         self._pause = min(max(self._pause * 2, FIRST_PAUSE), LONGEST_PAUSE)
         return self._pause * random.uniform(0.5, 1)
 

@@ -118,7 +118,8 @@ class Job:
         - `"cancelled"`: cancellation was requested. The job is cancelled unless the handler
           completes it.
         - `"timeout"`: the attempt exceeded its time limit, and has already failed.
-        - `"lost"`: the lease was lost, and another worker may have the job. The result is ignored.
+        - `"lost"`: the lease was lost or could not be renewed, so another worker may have the job.
+          If the lease turns out to be valid, returning completes the job, and raising releases it.
         - `"stop"`: the shutdown grace period is over. The job runs again without using an attempt.
         """
         return self._run.reason
@@ -135,7 +136,7 @@ class Job:
         """
         run = self._run
         if run.reason is None and time.monotonic() > run.lease_end:
-            run.lose()
+            run.presume_lost()
         if run.reason is not None:
             raise asyncio.CancelledError(run.reason)
 

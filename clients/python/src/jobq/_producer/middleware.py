@@ -107,7 +107,7 @@ def around_run(run: Run) -> Iterator[None]:
     """To snooze, to suspend, to be cancelled and to be stopped are no failures."""
 
     def fails(error: BaseException) -> bool:
-        interrupted = run.gone or run.reason in ("stop", "cancelled")
+        interrupted = run.gone or run.reason is not None
         return run.reason == "timeout" or not (interrupted or isinstance(ungrouped(error), Snooze))
 
     with _inside(run.definition.around_job, Job(run), fails):

@@ -28,5 +28,6 @@ class NoHandler(Exception):
 
 Outcome = Complete | Fail | Release
 WITHOUT_HANDLER = Release(unknown=True)  # a newer version of the worker may have one
+NOT_RENEWED = Release(reason="its lease could not be renewed in time")
 DONE = Complete(None)
 COMMITTED = Complete(None)  # by the transaction of the handler, so the server knows it

@@ -20,7 +20,7 @@ from .._db.connection import Rows
 from .._text import Unreadable
 from .actions import Action
 from .note_buffer import NoteBuffer
-from .outcome import Outcome
+from .outcome import NOT_RENEWED, Outcome
 from .queues import QueueOptions
 
 P = TypeVar("P")
@@ -281,7 +281,7 @@ class Run:
 
     def limit(self) -> float:
         """When the handler has to stop: at its deadline, or when a lease that it needs ends."""
-        end = float("inf") if self.gone else self.lease_end
+        end = float("inf") if self.gone or self.reason == "lost" else self.lease_end
         return end if self.deadline is None else min(end, self.deadline)
 
     def may_start(self, now: float) -> bool:
@@ -291,9 +291,23 @@ class Run:
             self.reason = "stop"
         return self.reason is None
 
+    @property
+    def presumed_lost(self) -> bool:
+        """Whether only the local lease timer has aborted the handler."""
+        return self.reason == "lost" and not self.gone
+
+    def presume_lost(self) -> None:
+        """Records an abort because the lease could not be renewed in time.
+
+        The lease may still be valid, as it is after a server restart, so heartbeats continue and
+        the outcome is still sent.
+        """
+        self.reason = "lost"
+        self.log(logging.WARNING, "was aborted because %s", NOT_RENEWED.reason)
+
     def lose(self) -> None:
-        """Notes that the handler has found its lease ended."""
-        self.gone = True
-        if self.reason is None:  # else the worker has noticed it before, or it is a timeout
+        """Records that the server has rejected one of the handler's calls for a lost lease."""
+        if self.reason is None or self.presumed_lost:  # any other abort has been logged already
             self.reason = "lost"
             self.server.lose(self)
+        self.gone = True

@@ -186,6 +186,9 @@ class Claims(threading.Thread):
         if now < self._next_watch:
             return
         self._next_watch = now + 0.5
+        failed_at = max(self.connection.failed_at, self._results.connection.failed_at)
+        if now - failed_at < self._stuck_after:
+            return  # during an outage, handlers may just be waiting for the database
         queue = self._slots.find_stuck(now, self._stuck_after)
         if queue is not None and not self._slots.stopping:
             self._finish(Stuck(f'all slots of queue "{queue.name}" are stuck'))

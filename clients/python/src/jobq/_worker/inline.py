@@ -103,7 +103,7 @@ class _Inline:
         """Runs the statements in order. The future gets the rows of the last one."""
 
         def steps() -> drivers.Steps[Rows]:
-            rows = []
+            rows: drivers.Rows = []
             for sql, values in statements:
                 rows = yield drivers.unnumbered(sql, values)
             return [tuple(row) for row in rows]

@@ -20,6 +20,7 @@ from .._producer.error_text import error_text, fit, stack
 from .._producer.outcome import (
     COMMITTED,
     DONE,
+    NOT_RENEWED,
     WITHOUT_HANDLER,
     Complete,
     Fail,
@@ -171,7 +172,7 @@ def _call_with(run: Run, db: Any) -> Any:
 
 def _result(run: Run, value: object) -> str | None:
     run.check_steps()
-    if run.reason is not None:
+    if run.reason is not None and not run.presumed_lost:
         raise asyncio.CancelledError(run.reason)
     if _is_unfinished(value):
         raise TypeError(
@@ -307,6 +308,8 @@ def of_error(run: Run, error: BaseException) -> Outcome | None:
         return _failed(run, run.step_error)._replace(retry=False)
     if run.reason == "stop":
         return Release()
+    if run.presumed_lost:
+        return NOT_RENEWED
     if run.reason == "cancelled":
         return Fail("cancelled")
     error = ungrouped(error)

@@ -285,9 +285,11 @@ class Slots:
         for run in self.running():
             if run.deadline is not None and run.deadline <= now:
                 self.abort(run, "timeout")
-            elif run.limit() <= now:
-                self.abort(run, "lost")
-            else:
+                continue
+            if run.reason is None and run.limit() <= now:
+                run.presume_lost()
+                self._interrupt(run)
+            if run.limit() > now:
                 self._set_alarm(run.limit())
 
     # Chunks. The caller of the first three methods has the lock.
@@ -380,7 +382,8 @@ class Slots:
         """Has the outcome sent. Returns whether the next job of the same lease may run."""
         outcome = run.outcome
         if outcome is None and run.reason is not None and not run.gone:
-            outcome = run.outcome = Release() if run.reason == "stop" else Fail(run.reason)
+            is_blameless = run.reason in ("stop", "lost")
+            outcome = run.outcome = Release() if is_blameless else Fail(run.reason)
         if outcome is None or outcome is COMMITTED or run.gone:
             self.claimed.discard(run)
         elif type(outcome) is Release and outcome.cool_down is not None:
@@ -441,15 +444,19 @@ class Slots:
 
     def abort(self, run: Run, reason: Reason) -> None:
         """Asks the handler of a job to stop. The slot is free when it has returned."""
-        if run.reason is not None or run.outcome is not None:
+        if (run.reason is not None and not run.presumed_lost) or run.outcome is not None:
             return
         run.gone = reason == "lost"
         if run.gone and run.deadline is not None and time.monotonic() >= run.deadline:
             reason = "timeout"  # and the server has noticed it first
             run.log(logging.WARNING, "has timed out")
-        run.reason = reason
+        was_interrupted, run.reason = run.reason is not None, reason
         if reason == "lost":
             self.results.lose(run)
+        if not was_interrupted:  # a second cancellation would interrupt the handler's cleanup
+            self._interrupt(run)
+
+    def _interrupt(self, run: Run) -> None:
         if run.task is not None:
             self._in_loop(self._cancel, run)
         elif run.chunk is not None:
@@ -486,7 +493,11 @@ class Slots:
 
     def find_stuck(self, now: float, stuck_after: float) -> Queue | None:
         """Logs handlers that ignore their abort. Returns a queue whose slots they all have."""
-        aborted = [run for run in self.running() if run.reason not in (None, "stop")]
+        aborted = [
+            run
+            for run in self.running()
+            if run.reason not in (None, "stop") and not run.presumed_lost
+        ]
         # A chunk counts once, and continues as long as one of its jobs does.
         aborted = [
             run
