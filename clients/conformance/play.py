@@ -182,7 +182,7 @@ class Play:
 
     def boot(self, name):
         port = self.port
-        if self.scenario.uses("cut", "lose", "stall", "hold", "withhold", "cancels"):
+        if self.scenario.uses("cut", "lose", "stall", "hold", "withhold", "cancels", "statements"):
             if name not in self.proxies:
                 self.proxies[name] = Proxy(int(self.port))
             port = self.proxies[name].port
@@ -421,13 +421,19 @@ class Play:
         """cancels A: how many cancel requests it has sent"""
         return self.proxies[rest].cancels
 
+    def do_statements(self, rest):
+        """statements A TEXT: how many statements with this text it has run"""
+        name, text = rest.split(" ", 1)
+        return sum(text.encode() in statement for statement in self.proxies[name].statements)
+
     def do_hold(self, rest):
         """hold A: its new connections get no answer"""
         self.proxies[rest].holding = True
 
     def do_withhold(self, rest):
-        """withhold A TEXT: an answer with this text does not reach it yet"""
+        """withhold A TEXT: holds back each response that has this text, or whose statement has"""
         name, text = rest.split(" ", 1)
+        self.proxies[name].delivering.clear()
         self.proxies[name].withheld = text.encode()
 
     def do_deliver(self, rest):

@@ -81,8 +81,9 @@ class Link:
                 self.purpose = "claims"
             elif b"complete_many" in self.statement or b"fail_many" in self.statement:
                 self.purpose = "results"
-        if kind in (b"E", b"Q") and self.proxy.is_to_lose(self.statement):
-            self.losing = True
+        if kind in (b"E", b"Q"):
+            self.proxy.statements.append(self.statement)
+            self.losing |= self.proxy.is_to_lose(self.statement)
 
     def answers(self):
         messages = Messages(typed=True)
@@ -90,7 +91,7 @@ class Link:
             if self.plain:
                 self.client.sendall(data[:1])
                 self.plain, data = self.plain - 1, data[1:]
-            if self.proxy.withheld and self.proxy.withheld in data:
+            if self.proxy.withheld and self.proxy.withheld in self.statement + data:
                 self.proxy.delivering.wait()
             if not self.losing:
                 self.client.sendall(data)
@@ -116,7 +117,8 @@ class Proxy:
         self.changed = threading.Condition()
         self.text = None  # of the statement whose answer is to get lost
         self.lost = False
-        self.withheld = None  # an answer with this text waits for the event
+        self.withheld = None  # a response waits for `delivering` if it or its statement has this
+        self.statements = []  # all that the worker has run
         self.delivering = threading.Event()
         self.cancels = 0  # cancel requests that have passed
         self.holding = self.closed = False
