@@ -6,6 +6,7 @@ import signal
 import subprocess
 import tempfile
 import threading
+import time
 
 
 def fits(wanted, value):
@@ -32,6 +33,7 @@ class Adapter:
             stderr=self.errors,
         )
         self.messages = []  # every line, in order
+        self.times = []  # when each line arrived
         self.used = set()  # places of the events that a step has already found
         self.changed = threading.Condition()
         self.ended = False
@@ -45,6 +47,7 @@ class Adapter:
             except ValueError:
                 message = {"event": "no JSON", "line": line.decode(errors="replace")}
             with self.changed:
+                self.times.append(time.time())
                 self.messages.append(message)
                 self.changed.notify_all()
         with self.changed:

@@ -5,7 +5,7 @@
 #	libraries.sh                  all of that
 #	libraries.sh go scenarios     some of its parts: node, python, go, scenarios
 #	libraries.sh --chaos          only the scenarios, with the long ones, and two languages at a
-#	                              time
+#	                              time; then the repeat counts
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null
@@ -77,20 +77,22 @@ part_go()
 }
 
 # The runner's status says whether a scenario has failed. Its lines say which one.
-scenarios()
+runner()
 {
-	"$PYTHON" -B clients/conformance/run.py "$@" | sed -uE '/^[0-9]+ passed, /d'
+	"$PYTHON" -B "clients/conformance/$1" "${@:2}" | sed -uE '/^[0-9]+ passed, /d'
 	return "${PIPESTATUS[0]}"
 }
 
 part_scenarios()
 {
-	scenarios node python go threads
+	runner run.py node python go threads
 }
 
 part_chaos()
 {
-	scenarios --chaos node python go node+python python+go go+node
+	local status=0
+	runner run.py --chaos node python go node+python python+go go+node || status=1
+	runner repeats.py node python go threads && return $status
 }
 
 parts=("${@#--}")

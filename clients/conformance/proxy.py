@@ -111,6 +111,8 @@ class Link:
 
 
 class Proxy:
+    link_class = Link
+
     def __init__(self, target):
         self.target = target
         self.links = set()
@@ -137,7 +139,7 @@ class Proxy:
                 self.held.append(client)
                 continue
             try:
-                link = Link(self, client)
+                link = self.link_class(self, client)
             except OSError:
                 client.close()  # The server is away.
                 continue

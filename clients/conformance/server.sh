@@ -4,9 +4,12 @@
 # the built extension, and 1 if PL/Proxy is installed or 0 if not. The script then reads one command
 # per line and responds to each with `done`:
 #
-#	stop fast|immediate    start    pooler stop    pooler start    crashes
+#	stop fast|immediate    start    pooler stop    pooler start    crashes    disk fill|free
 #
 # `crashes` prints any crash reports from the logs before `done`.
+#
+# With --slow-disk, a WAL flush takes 3 ms. If the script can mount file systems, it also puts the
+# scenarios' databases on a small disk, which the `disk` commands require.
 set -u
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=scripts/lib/server.sh
@@ -27,6 +30,13 @@ pooler_start()
 		default_pool_size=8 server_round_robin=1
 }
 
+# mount_disk NAME SIZE: mounts a tmpfs in the temporary directory.
+mount_disk()
+{
+	mkdir "$JOBQ_TMP/$1" &&
+		mount -t tmpfs -o "size=$2,mode=700,uid=$(id -u "$JOBQ_OS_USER")" jobq "$JOBQ_TMP/$1"
+}
+
 cleanup()
 {
 	pooler_stop
@@ -42,18 +52,30 @@ for x in s: x.bind(("127.0.0.1", 0))
 print(*[x.getsockname()[1] for x in s])')
 password=$(od -An -N16 -tx1 /dev/urandom | tr -d ' \n')
 
+flush=(fsync=off) tablespace=pg_default
+if [ "${1:-}" = --slow-disk ]; then
+	# commit_delay has no effect without fsync. On a tmpfs, the fsync itself adds no time.
+	flush=(fsync=on commit_delay=3000 commit_siblings=0)
+	if mount_disk cluster 2g && mount_disk small 150m; then
+		JOBQ_DISK=$JOBQ_TMP/cluster tablespace=small
+	fi
+fi
+
 # Each scenario has a database of its own, so there are many at a time.
-jobq_start fsync=off max_connections=300 max_worker_processes=100 jobq.max_databases=64
+jobq_start "${flush[@]}" max_connections=300 max_worker_processes=100 jobq.max_databases=64
 jobq_sql "ALTER ROLE postgres PASSWORD '$password'" || exit 1
 jobq_sql "CREATE ROLE app LOGIN PASSWORD '$password'" || exit 1
 printf 'local all all trust\nhost all all 127.0.0.1/32 scram-sha-256\n' >"$JOBQ_DATA/pg_hba.conf"
 printf "listen_addresses = '127.0.0.1'\nport = %s\n" "$port" >>"$JOBQ_DATA/postgresql.conf"
 export PGPORT=$port
 jobq_restart fast
+if [ $tablespace = small ]; then
+	jobq_sql "CREATE TABLESPACE small LOCATION '$JOBQ_TMP/small'" || exit 1
+fi
 
 # Each scenario gets a copy of this database. It cannot be copied while a session, such as jobq's
 # scheduler, is connected to it.
-jobq_sql 'CREATE DATABASE scenario' || exit 1
+jobq_sql "CREATE DATABASE scenario TABLESPACE $tablespace" || exit 1
 PGDATABASE=scenario jobq_sql 'CREATE EXTENSION jobq;
 	GRANT ALL ON SCHEMA public TO app;
 	ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO app;
@@ -92,6 +114,8 @@ while read -r command; do
 		start) jobq_up ;;
 		'pooler stop') pooler_stop ;;
 		'pooler start') pooler_start ;;
+		'disk fill') head -c 150M /dev/zero >"$JOBQ_TMP/small/filler" 2>/dev/null ;;
+		'disk free') rm "$JOBQ_TMP/small/filler" ;;
 		*) jobq_die "unknown command: $command" ;;
 	esac >&2
 	echo 'done'

@@ -1,5 +1,6 @@
 """The servers of the scenarios. server.sh runs each one, and ends when this process does."""
 
+import contextlib
 import os
 import subprocess
 import threading
@@ -13,10 +14,10 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 class Server:
     """A PostgreSQL server with jobq, and a PgBouncer in front of it."""
 
-    def __init__(self, built=None):
+    def __init__(self, built=None, slow_disk=False):
         env = dict(os.environ, JOBQ_BUILT=built) if built else None
         self.process = subprocess.Popen(
-            ["bash", os.path.join(HERE, "server.sh")],
+            ["bash", os.path.join(HERE, "server.sh"), *(["--slow-disk"] if slow_disk else [])],
             env=env,
             text=True,
             stdin=subprocess.PIPE,
@@ -33,10 +34,29 @@ class Server:
         """Stops or starts the server or the pooler, and returns when that is done."""
         which = "pooler " if command.startswith("pooler") else ""
         (self.stopped.discard if command.endswith("start") else self.stopped.add)(which + "start")
+        self.send(command)
+
+    def send(self, command):
         self.process.stdin.write(command + "\n")
         self.process.stdin.flush()
         if self.process.stdout.readline() != "done\n":
             raise RuntimeError("the server could not do this: " + command)
+
+    def has_small_disk(self):
+        """Returns whether full_disk() is available, which takes slow_disk and root."""
+        with contextlib.closing(self.connect("postgres")) as connection:
+            cursor = connection.cursor()
+            cursor.execute("SELECT FROM pg_tablespace WHERE spcname = 'small'")
+            return cursor.rowcount > 0
+
+    @contextlib.contextmanager
+    def full_disk(self):
+        """Keeps the scenarios' tables and indexes from growing. The WAL is on another disk."""
+        self.send("disk fill")
+        try:
+            yield
+        finally:
+            self.send("disk free")
 
     def crashes(self):
         """What the logs of the server and of PgBouncer say about crashes."""
