@@ -278,6 +278,7 @@ BEGIN
 	CREATE VIEW jobq_router.options WITH (security_barrier) AS
 	SELECT j.id, i.id AS source,
 		(SELECT q.name FROM jobq_internal.queue q WHERE q.id = j.queue_id) AS queue,
+		CASE WHEN jobq_internal.may_read(j.queue_id, j.enqueued_by) THEN
 		(SELECT jsonb_object_agg(c.key, c.value)
 			FROM jsonb_each(to_jsonb(j) - '{payload,run_at,after_dead,batch}'::text[]) c, pg_proc p
 			WHERE p.proname = 'enqueue' AND p.pronamespace = 'jobq'::regnamespace
@@ -288,7 +289,8 @@ BEGIN
 			'on_conflict', CASE WHEN j.replaces THEN 'replace' END,
 			'unique_for', (SELECT w.until - statement_timestamp() FROM jobq_internal.unique_window w
 				WHERE (w.queue_id, w.unique_key, w.job_id) = (j.queue_id, j.unique_key, j.id)
-					AND w.until > statement_timestamp() + '1 ms')) AS options
+					AND w.until > statement_timestamp() + '1 ms'))
+		END AS options
 	FROM jobq_internal.job j LEFT JOIN (SELECT id FROM jobq_internal.identity LIMIT 1) i ON true
 	WHERE jobq_internal.may_read(j.queue_id, j.enqueued_by);
 	GRANT SELECT ON jobq_router.options TO PUBLIC;

@@ -285,8 +285,14 @@ COMMENT ON VIEW jobq_internal.job_full IS
 
 CREATE VIEW jobq.jobs WITH (security_barrier) AS
 SELECT j.job_id, j.queue, j.state, j.name, j.group_key, j.attempt, j.max_attempts,
-	j.created AS enqueued_at, j.last_error, j.payload, j.worker, j.run_at, j.started AS started_at,
-	j.finished AS finished_at, j.result, j.progress, j.priority, j.headers,
+	j.created AS enqueued_at,
+	CASE WHEN jobq_internal.may_read(j.queue_id, j.enqueued_by) THEN j.last_error END AS last_error,
+	CASE WHEN jobq_internal.may_read(j.queue_id, j.enqueued_by) THEN j.payload END AS payload,
+	j.worker, j.run_at, j.started AS started_at, j.finished AS finished_at,
+	CASE WHEN jobq_internal.may_read(j.queue_id, j.enqueued_by) THEN j.result END AS result,
+	CASE WHEN jobq_internal.may_read(j.queue_id, j.enqueued_by) THEN j.progress END AS progress,
+	j.priority,
+	CASE WHEN jobq_internal.may_read(j.queue_id, j.enqueued_by) THEN j.headers END AS headers,
 	j.lease_until AS lease_expires_at, j.unique_key, j.expires AS expires_at, j.group_seq,
 	j.crashes, j.cost, j.outdated
 FROM jobq_internal.job_full j

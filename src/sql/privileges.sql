@@ -29,7 +29,7 @@ on any queue also loses USAGE on the schema.';
 
 -- The views read with the privileges of their owner. These functions limit them to what the current
 -- user has privileges on. With enqueued_by, may_read() is also true for the jobs that this user
--- has enqueued.
+-- has enqueued. Views repeat the check around each confidential column; README.md explains why.
 CREATE FUNCTION jobq_internal.may_read(queue_id int, enqueued_by jobq_internal.role DEFAULT NULL)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_may_read';
 COMMENT ON FUNCTION jobq_internal.may_read IS

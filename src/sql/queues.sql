@@ -249,7 +249,7 @@ SELECT q.name AS queue,
 	jobq_internal.queue_privileges(q.id) AS privileges,
 	p.since AS paused_at,
 	p.paused_by,
-	p.reason AS pause_reason,
+	CASE WHEN jobq_internal.may_see(q.id) THEN p.reason END AS pause_reason,
 	(SELECT max(w.until) FROM jobq_internal.cool_down w
 		WHERE w.queue_id = q.id AND w.group_key = '' AND w.until > jobq.clock())
 		AS cool_down_ends_at

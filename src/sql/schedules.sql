@@ -113,7 +113,7 @@ COMMENT ON VIEW jobq_internal.readable_schedule IS
 'Internal: the schedules that the current user can read, sorted by name.';
 
 CREATE VIEW jobq_internal.readable_run WITH (security_barrier) AS
-SELECT r.*, s.queue
+SELECT r.*, s.queue, s.queue_id
 FROM jobq_internal.schedule_run r
 	JOIN jobq_internal.schedule s ON s.name = r.schedule
 WHERE jobq_internal.may_read(s.queue_id);
@@ -137,13 +137,13 @@ SELECT s.name,
 		AS last_job_error,
 	s.last_job AS last_job_id,
 	s.last_outcome,
-	s.last_error,
+	CASE WHEN jobq_internal.may_read(s.queue_id) THEN s.last_error END AS last_error,
 	s.missed,
 	s.overlap,
 	(s.options ->> 'name') COLLATE "C" AS job_name,
 	(s.options ->> 'priority')::int AS priority,
 	(s.options ->> 'max_attempts')::int AS max_attempts,
-	s.payload,
+	CASE WHEN jobq_internal.may_read(s.queue_id) THEN s.payload END AS payload,
 	s.owner::text,
 	s.created AS created_at,
 	s.changed AS changed_at,
@@ -151,7 +151,8 @@ SELECT s.name,
 	(s.options ->> 'group_key') COLLATE "C" AS group_key,
 	(s.options ->> 'timeout')::interval AS timeout,
 	(s.options ->> 'expires_in')::interval AS expires_in,
-	nullif(s.options -> 'headers', 'null') AS headers,
+	CASE WHEN jobq_internal.may_read(s.queue_id) THEN nullif(s.options -> 'headers', 'null') END
+		AS headers,
 	s.jitter,
 	(s.options ->> 'cost')::int AS cost
 FROM jobq_internal.readable_schedule s;
@@ -181,7 +182,8 @@ COMMENT ON COLUMN jobq.schedules.last_error IS
 COMMENT ON COLUMN jobq.schedules.next_run_at IS 'When the next job will be enqueued.';
 
 CREATE VIEW jobq.schedule_runs AS
-SELECT r.schedule, r.instant AS scheduled_at, r.outcome, r.job_id, r.at, r.detail,
+SELECT r.schedule, r.instant AS scheduled_at, r.outcome, r.job_id, r.at,
+	CASE WHEN jobq_internal.may_read(r.queue_id) THEN r.detail END AS detail,
 	coalesce((SELECT o.state FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id),
 		(SELECT j.state FROM jobq.job(r.job_id) j)) AS job_state,
 	(SELECT o.error FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id) AS job_error,

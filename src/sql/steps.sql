@@ -134,7 +134,8 @@ Errors:
 - Any error from release().';
 
 CREATE VIEW jobq.steps WITH (security_barrier) AS
-SELECT s.job_id, q.name AS queue, s.name, s.at, s.value AS result
+SELECT s.job_id, q.name AS queue, s.name, s.at,
+	CASE WHEN jobq_internal.may_read(j.queue_id, j.enqueued_by) THEN s.value END AS result
 FROM jobq_internal.step s
 	JOIN jobq_internal.job j ON j.id = s.job_id
 	LEFT JOIN jobq_internal.queue q ON q.id = s.queue_id
@@ -144,7 +145,8 @@ COMMENT ON VIEW jobq.steps IS
 COMMENT ON COLUMN jobq.steps.at IS 'When the result was saved.';
 
 CREATE VIEW jobq.signals WITH (security_barrier) AS
-SELECT s.job_id, s.queue, s.name, s.status, s.at, s.until AS timeout_at, s.payload,
+SELECT s.job_id, s.queue, s.name, s.status, s.at, s.until AS timeout_at,
+	CASE WHEN jobq_internal.may_read(j.queue_id, j.enqueued_by) THEN s.payload END AS payload,
 	s.unique_key, s.wait
 FROM (
 	SELECT m.job_id, m.signal AS name, 'signal'::text AS status, m.at, NULL::timestamptz AS until,
