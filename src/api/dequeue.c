@@ -201,6 +201,7 @@ jobq_dequeue(PG_FUNCTION_ARGS)
 	begin_call(&d, fcinfo, 1);
 	deliveries_begin_rows(&d.out, fcinfo);
 	take_or_wait(&d);
+	xact_delivered();
 	return (Datum) 0;
 }
 
@@ -230,6 +231,7 @@ jobq_complete_and_dequeue(PG_FUNCTION_ARGS)
 		CommandCounterIncrement();
 	}
 	take_or_wait(&d);
+	xact_delivered();
 	return (Datum) 0;
 }
 
@@ -249,6 +251,7 @@ jobq_dequeue_any(PG_FUNCTION_ARGS)
 	begin_call(&d, fcinfo, 1);
 	deliveries_begin_rows(&d.out, fcinfo);
 	take_or_wait(&d);
+	xact_delivered();
 	return (Datum) 0;
 }
 
@@ -306,6 +309,7 @@ jobq_dequeue_any_json(PG_FUNCTION_ARGS)
 	deliveries_begin_json(&d.out);
 	take_or_wait(&d);
 	jobs = deliveries_end_json(&d.out);
+	xact_delivered();
 	if (jobs == NULL)
 		PG_RETURN_NULL();
 	PG_RETURN_TEXT_P(jobs);

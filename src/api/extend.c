@@ -241,6 +241,23 @@ note_late_heartbeat(Lease *row, TimestampTz until, TimestampTz now)
 	return true;
 }
 
+/* Writes an extended lease. If the disk is full, starts a grace period and rethrows the error. */
+static void
+write_extension(StoreTable *leases, Lease *row)
+{
+	PG_TRY();
+	{
+		(void) store_lease_update(leases, row);
+	}
+	PG_CATCH();
+	{
+		if (geterrcode() == ERRCODE_DISK_FULL)
+			liveness_disk_full(xact_db());
+		PG_RE_THROW();
+	}
+	PG_END_TRY();
+}
+
 /*
  * Tries once to extend a lease that was found. Returns TM_Ok if its items have their status,
  * TM_Updated if the row has changed, TM_Deleted if the lease is lost, and TM_WouldBlock if it is
@@ -275,7 +292,7 @@ try_extend(StoreTable *leases, TokenItems *t, StoreTable *job, int64 lease, bool
 	if (t->lease.group_id == 0 && t->lease.session == 0)
 		t->lease.length = until - now;
 	if (locked)
-		(void) store_lease_update(leases, &t->lease);
+		write_extension(leases, &t->lease);
 	tell_scheduler(TASK_END_EXPIRED_LEASES, until);
 	return TM_Ok;
 }

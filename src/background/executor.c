@@ -9,7 +9,8 @@
  * effect, or neither does. If a run fails, another transaction counts the failed attempt.
  *
  * If that fails too, the process exits. The scheduler then finds its leases by their key and ends
- * them. Only the first unfinished job of each lease counts an attempt.
+ * them. Only the first unfinished job of each lease counts an attempt. A full disk is the
+ * exception: the executor keeps its leases and retries its own writes until there is space.
  *
  * An executor runs the handlers of one role only (handler_run.c). When jobs of other roles wait, it
  * exits, and the launcher starts a new process for them.
@@ -55,6 +56,7 @@
 #include "cache/handler_cache.h"
 #include "jobs/claims/cool_down.h"
 #include "jobs/claims/limit.h"
+#include "jobs/claims/session_liveness.h"
 #include "shmem/executor_share.h"
 #include "shmem/executor_slots.h"
 #include "shmem/test_clock.h"
@@ -66,6 +68,8 @@
 /* Pause before the next try, while another session changes or drops the extension. */
 #define PAUSE_MS 200
 #define HANDLER_WAIT_MS 1000
+/* Delay before retrying a write that failed because the disk is full. */
+#define DISK_FULL_DELAY_MS 1000
 /* Pause before the next executor starts, while the database is read-only. */
 #define READ_ONLY_PAUSE USECS_PER_SEC
 /* As long as an executor has jobs of its role, it works at least this long before it exits. */
@@ -85,6 +89,7 @@ typedef struct Delivery
 	TimeLimit limit; /* how long the run may take; the lease lasts longer */
 	bool recheck;    /* some time has passed since the claim, so check the lease before the run */
 	bool skipped;    /* the job must not run here and now, for example because it is cancelled */
+	bool returned;   /* the handler has returned without an error */
 	bool done;       /* nothing is left to do for this job */
 } Delivery;
 
@@ -166,6 +171,27 @@ sleep_for(long ms)
 	QueryCancelPending = false; /* the cancel was meant for a handler that has ended */
 	CHECK_FOR_INTERRUPTS();
 	background_worker_reload();
+}
+
+/*
+ * Call this in PG_CATCH. If the error is a full disk, logs it, aborts the transaction, sleeps, and
+ * returns true so that the caller can retry. Returns false and leaves the error alone if it has
+ * another cause, or if the process must exit.
+ */
+static bool
+wait_if_disk_full(void)
+{
+	if (geterrcode() != ERRCODE_DISK_FULL || handler_run_stopping())
+		return false;
+	HOLD_INTERRUPTS();
+	EmitErrorReport();
+	AbortOutOfAnyTransaction();
+	MemoryContextSwitchTo(batch_context);
+	FlushErrorState();
+	RESUME_INTERRUPTS();
+	liveness_disk_full(db);
+	sleep_for(DISK_FULL_DELAY_MS);
+	return true;
 }
 
 /*
@@ -300,7 +326,6 @@ end_attempt(Delivery *d, const text *error)
 {
 	InstallationLock lock;
 
-	d->done = true;
 	while ((lock = begin(error ? "record a failed attempt" : "release a job")) ==
 		   INSTALLATION_BLOCKED)
 		sleep_for(PAUSE_MS);
@@ -317,35 +342,45 @@ end_attempt(Delivery *d, const text *error)
 
 /*
  * Calls end_attempt() and catches its errors. If the lease is lost, there is nothing left to do.
- * After any other error the process exits.
+ * Retries while the disk is full. After any other error the process exits.
  */
 static void
 end_attempt_safely(Delivery *d, const text *error)
 {
-	volatile bool lost = false;
 	MemoryContext context = CurrentMemoryContext;
 
-	PG_TRY();
+	do
 	{
-		end_attempt(d, error);
-	}
-	PG_CATCH();
-	{
-		MemoryContextSwitchTo(context);
-		lost = geterrcode() == ERRCODE_JOBQ_LEASE_LOST;
-		if (!lost)
-			EmitErrorReport();
-		AbortOutOfAnyTransaction();
-		FlushErrorState();
-		if (!lost)
+		d->done = true;
+		PG_TRY();
 		{
-			ereport(LOG, (errmsg("jobq executor could not %s job " INT64_FORMAT,
-								 error ? "record a failed attempt of" : "release", d->job_id),
-						  errdetail("It exits, and the scheduler ends its leases.")));
-			proc_exit(1);
+			end_attempt(d, error);
 		}
-	}
-	PG_END_TRY();
+		PG_CATCH();
+		{
+			MemoryContextSwitchTo(context);
+			if (wait_if_disk_full())
+				d->done = false;
+			else
+			{
+				bool lost = geterrcode() == ERRCODE_JOBQ_LEASE_LOST;
+
+				if (!lost)
+					EmitErrorReport();
+				AbortOutOfAnyTransaction();
+				FlushErrorState();
+				if (!lost)
+				{
+					ereport(LOG,
+							(errmsg("jobq executor could not %s job " INT64_FORMAT,
+									error ? "record a failed attempt of" : "release", d->job_id),
+							 errdetail("It exits, and the scheduler ends its leases.")));
+					proc_exit(1);
+				}
+			}
+		}
+		PG_END_TRY();
+	} while (!d->done);
 	MemoryContextSwitchTo(context);
 }
 
@@ -354,7 +389,7 @@ end_attempt_safely(Delivery *d, const text *error)
  * the job is checked again before it runs.
  */
 static void
-extend_lease(Delivery *d)
+try_extend_lease(Delivery *d)
 {
 	TimestampTz until = DatumGetTimestampTz(d->values[DELIVERY_LEASE_UNTIL]);
 	TimestampTz now = clock_now();
@@ -371,6 +406,28 @@ extend_lease(Delivery *d)
 		d->recheck = true;
 	else
 		d->values[DELIVERY_LEASE_UNTIL] = TimestampTzGetDatum(until);
+}
+
+/* Like try_extend_lease(), but retries while the disk is full. */
+static void
+extend_lease(Delivery *d)
+{
+	volatile bool done = false;
+
+	while (!done)
+	{
+		PG_TRY();
+		{
+			try_extend_lease(d);
+			done = true;
+		}
+		PG_CATCH();
+		{
+			if (!wait_if_disk_full())
+				PG_RE_THROW();
+		}
+		PG_END_TRY();
+	}
 }
 
 /*
@@ -487,6 +544,7 @@ run_and_end(Delivery *d, QueueSlot *slot)
 	result = handler_run(handler, d->values[DELIVERY_PAYLOAD],
 						 heap_form_tuple(delivery_desc, d->values, d->nulls), delivery_desc,
 						 d->limit.usecs, &refused);
+	d->returned = true;
 	if (!xact_ended_here(d->job_id, d->token))
 	{
 		if (refused && !xact_cancelled_here(d->job_id))
@@ -511,6 +569,7 @@ run_job(Delivery *d, QueueSlot *slot)
 {
 	volatile HandlerInterrupt why = HANDLER_RAN;
 	volatile InstallationLock lock = INSTALLATION_LOCKED;
+	volatile bool disk_full = false;
 	text *volatile error = NULL;
 
 	PG_TRY();
@@ -528,8 +587,13 @@ run_job(Delivery *d, QueueSlot *slot)
 		AbortOutOfAnyTransaction();
 		MemoryContextSwitchTo(batch_context);
 		why = handler_run_end();
+		if (why == HANDLER_RAN && handler_run_hit_shutdown(edata))
+			why = HANDLER_STOPPED;
+		/* The handler's own errors always count, because it may be what fills the disk. */
+		disk_full = d->returned && edata->sqlerrcode == ERRCODE_DISK_FULL;
 		error = handler_run_error(edata, why, d->limit);
-		ereport(DEBUG1, (errmsg("job " INT64_FORMAT " failed: %s", d->job_id, edata->message)));
+		ereport(disk_full ? LOG : DEBUG1,
+				(errmsg("job " INT64_FORMAT " failed: %s", d->job_id, edata->message)));
 		FreeErrorData(edata);
 		RESUME_INTERRUPTS();
 	}
@@ -544,7 +608,9 @@ run_job(Delivery *d, QueueSlot *slot)
 	if (lock != INSTALLATION_LOCKED)
 		proc_exit(0); /* the extension was dropped, and its jobs with it */
 	d->done = true;
-	if (d->skipped || why == HANDLER_STOPPED || why == HANDLER_CANCELLED)
+	if (disk_full)
+		sleep_for(DISK_FULL_DELAY_MS);
+	if (d->skipped || disk_full || why == HANDLER_STOPPED || why == HANDLER_CANCELLED)
 		end_attempt_safely(d, NULL);
 	else if (error)
 		end_attempt_safely(d, error);

@@ -325,6 +325,16 @@ handler_run_end(void)
 }
 
 /*
+ * Returns true if a server shutdown caused a handler's error. A shutdown terminates the handler's
+ * parallel workers immediately, without waiting for jobq.stop_timeout.
+ */
+bool
+handler_run_hit_shutdown(const ErrorData *error)
+{
+	return terminated && !by_handler && error->sqlerrcode == ERRCODE_ADMIN_SHUTDOWN;
+}
+
+/*
  * Appends a label and a text to an error message. If the text has bytes that are invalid in the
  * database encoding, writes them and all later non-ASCII bytes as \x and two hex digits.
  */

@@ -27,6 +27,7 @@ extern bool handler_run_start_session(const Handler *handler);
 extern Jsonb *handler_run(const Handler *handler, Datum payload, HeapTuple delivery, TupleDesc desc,
 						  int64 timeout, bool *refused);
 extern HandlerInterrupt handler_run_end(void);
+extern bool handler_run_hit_shutdown(const ErrorData *error);
 extern text *handler_run_error(const ErrorData *error, HandlerInterrupt why, TimeLimit limit);
 extern void handler_run_reset(void);
 

@@ -54,4 +54,21 @@ debug_point(const char *name)
 	PG_END_TRY();
 	LockRelease(&tag, ShareLock, true);
 }
+
+/*
+ * Simulates a full disk. Raises 53100 if jobq.debug_point contains "disk-full" and another session
+ * holds the advisory lock whose key is the table's OID.
+ */
+void
+debug_disk_full(Oid table)
+{
+	LOCKTAG tag;
+
+	if (jobq_debug_point == NULL || strstr(jobq_debug_point, "disk-full") == NULL)
+		return;
+	SET_LOCKTAG_ADVISORY(tag, MyDatabaseId, 0, table, 1);
+	if (LockAcquire(&tag, ShareLock, true, true) == LOCKACQUIRE_NOT_AVAIL)
+		ereport(ERROR, (errcode(ERRCODE_DISK_FULL), errmsg("simulated full disk")));
+	LockRelease(&tag, ShareLock, true);
+}
 #endif

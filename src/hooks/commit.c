@@ -128,6 +128,7 @@ carry_out_notes(XactEvent event)
 	switch (event)
 	{
 		case XACT_EVENT_PRE_COMMIT:
+			xact_committing();
 			write_what_follows(false);
 			async_commit_choose();
 			event_reserve();

@@ -129,6 +129,7 @@ init_shared(Size size)
 	{
 		SpinLockInit(&jobq_dbs[i].mutex);
 		pg_atomic_init_u64(&jobq_dbs[i].multixacts, 0);
+		pg_atomic_init_u64(&jobq_dbs[i].disk_full_at, 0);
 		pg_atomic_init_u64(&jobq_dbs[i].clock_ahead, 0);
 		pg_atomic_init_u32(&jobq_dbs[i].clock_changes, 0);
 		LWLockInitialize(&jobq_dbs[i].count_lock, tranche);
@@ -479,6 +480,7 @@ db_slot_reset(DbSlot *db, Oid db_oid, Oid ext_oid)
 	db->watched_without_slot = false;
 	pg_atomic_write_u64(&db->last_hang, 0);
 	pg_atomic_write_u64(&db->multixacts, 0);
+	pg_atomic_write_u64(&db->disk_full_at, 0);
 	pg_atomic_write_u64(&db->clock_ahead, 0);
 	SpinLockRelease(&db->mutex);
 	/* new events must have greater positions than those from before a restart */

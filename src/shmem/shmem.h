@@ -328,7 +328,8 @@ typedef struct DbSlot
 	TimestampTz replanned_at; /* see shmem_set_replanned() */
 	TimestampTz last_damage;  /* when a call last failed because of damaged rows; 0: never */
 
-	pg_atomic_uint64 multixacts; /* locks on leases and jobs that another transaction shared */
+	pg_atomic_uint64 disk_full_at; /* set by liveness_disk_full(); 0: never */
+	pg_atomic_uint64 multixacts;   /* locks on leases and jobs that another transaction shared */
 
 	/* How far the clock of a test database is ahead, in microseconds; see test_clock.c. */
 	pg_atomic_uint64 clock_ahead;

@@ -25,6 +25,7 @@
 #include "utils/snapmgr.h"
 
 #include "base/compat.h"
+#include "base/debug.h"
 #include "base/lanes.h"
 #include "cache/queue_cache.h"
 #include "store/store.h"
@@ -395,6 +396,7 @@ store_insert(StoreTable *t, TupleTableSlot **slots, int n)
 	for (int i = 0; i < n; i++)
 		if (TTS_EMPTY(slots[i]))
 			ExecStoreVirtualTuple(slots[i]);
+	DEBUG_DISK_FULL(RelationGetRelid(t->rel));
 	if (n == 1)
 		table_tuple_insert(t->rel, slots[0], cid, 0, NULL);
 	else
@@ -577,6 +579,7 @@ store_update(StoreTable *t, ItemPointer tid, TupleTableSlot *slot)
 
 	if (TTS_EMPTY(slot))
 		ExecStoreVirtualTuple(slot);
+	DEBUG_DISK_FULL(RelationGetRelid(t->rel));
 	result = table_tuple_update_compat(t->rel, tid, slot, GetCurrentCommandId(true), &new_entries);
 	/*
 	 * A lease keeps its token. To check that the token is unique, each extension would read all

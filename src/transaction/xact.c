@@ -76,6 +76,10 @@ NoteList xact_queues = {NULL, sizeof(NotedQueue), 0, 0};
 static NoteList ranges = {NULL, sizeof(NotedRange), 0, 0};
 static NoteList jobs = {NULL, sizeof(NotedJob), 0, 0};
 
+/* The claims among the first ndelivered entries of jobs have been returned by a dequeue. */
+static int ndelivered = 0;
+static bool autocommitting = false; /* the commit has begun, outside a transaction block */
+
 #define RANGE(i) (&((NotedRange *) ranges.items)[i])
 #define JOB(i) (&((NotedJob *) jobs.items)[i])
 
@@ -354,8 +358,8 @@ xact_took_ready(QueueInfo *queue, int lane, int priority, int64 seq)
 }
 
 /*
- * Notes that this transaction has claimed a job. A rollback counts one more rolled back claim of
- * the job, and a commit forgets them. The rollback of a test is no crash, so it counts none.
+ * Records that this transaction has claimed a job. A commit resets the job's rollback count. A
+ * rollback increments it, but only after xact_delivered(), and never in a test transaction.
  */
 void
 xact_claimed(QueueInfo *queue, int64 job_id)
@@ -363,6 +367,18 @@ xact_claimed(QueueInfo *queue, int64 job_id)
 	if (likely(!xact_is_test))
 		note_job(queue->id, JOB_CLAIMED, job_id, 0);
 	dequeued = true;
+}
+
+/*
+ * Records that a dequeue is returning the jobs that it claimed. Until then no worker has seen them,
+ * so they cannot be the cause of a rollback. An executor never calls this, because it commits its
+ * claim before running a handler.
+ */
+void
+xact_delivered(void)
+{
+	CHECK_FOR_INTERRUPTS(); /* a pending cancellation would discard the result */
+	ndelivered = jobs.n;
 }
 
 /* Notes a new ticket in delayed, so that the scheduler looks for it when it is due. */
@@ -637,7 +653,7 @@ apply_all(void)
 
 /*
  * After a rollback, for the notes from these positions on: announces the tickets that were taken,
- * and counts the rolled back claims.
+ * and counts the rollback against the jobs that were delivered.
  */
 static void
 undo_claims(int first_range, int first_job)
@@ -646,9 +662,10 @@ undo_claims(int first_range, int first_job)
 		if (RANGE(i)->took)
 			announce_range(RANGE(i));
 	/* When the scheduler finds the first job of a group's lease, it must find the others, too. */
-	for (int i = jobs.n - 1; i >= first_job; i--)
+	for (int i = ndelivered - 1; i >= first_job; i--)
 		if (JOB(i)->action == JOB_CLAIMED)
 			shmem_rollback_add(MyDatabaseId, JOB(i)->queue_id, JOB(i)->job_id, db);
+	ndelivered = Min(ndelivered, first_job);
 }
 
 /* Subtracts what this transaction still has reserved of a limit, and wakes sessions for it. */
@@ -696,7 +713,8 @@ forget_all(void)
 	xact_used = false;
 	used_ext = InvalidOid;
 	tell_scheduler_forget();
-	dequeued = changed_limits = false;
+	ndelivered = 0;
+	dequeued = changed_limits = autocommitting = false;
 	register_ext = InvalidOid;
 }
 
@@ -752,6 +770,13 @@ xact_prepared(void)
 	forget_all();
 }
 
+/* Called when the commit begins, after deferred triggers and before jobq's deferred writes. */
+void
+xact_committing(void)
+{
+	autocommitting = !IsTransactionBlock();
+}
+
 /* After a commit: applies the notes to shared memory, and forgets them. Cannot fail. */
 void
 xact_committed(void)
@@ -764,6 +789,14 @@ xact_committed(void)
 void
 xact_aborted(void)
 {
+	/*
+	 * A dequeue defers some group writes until commit. If they fail in autocommit mode, the client
+	 * gets an error instead of the jobs. Claims still count if the statement went on to finish a
+	 * job, because then the statement itself was the worker.
+	 */
+	if (autocommitting && ndelivered == jobs.n)
+		while (ndelivered > 0 && JOB(ndelivered - 1)->action == JOB_CLAIMED)
+			ndelivered--;
 	if (db)
 		undo_claims(0, 0);
 	leave_slots(0);

@@ -27,6 +27,8 @@
 #include "base/clock.h"
 #include "base/compat.h"
 #include "base/guc.h"
+#include "base/minmax.h"
+#include "cache/installation.h"
 #include "jobs/claims/session_liveness.h"
 #include "shmem/executor_slots.h"
 #include "shmem/lease_extension.h"
@@ -149,17 +151,31 @@ liveness_has_ended(const Lease *lease)
 }
 
 /*
- * Returns the time until which this lease is not ended although it has expired, or DT_NOBEGIN if it
- * is ended at once. It lasts longer if it was extended while its row was locked, or if it is from
- * before the start. An executor has ended with the server, so its leases have no grace.
+ * Records that a full disk has kept a live worker from writing to its lease. Missing heartbeats
+ * prove nothing then, so all of the database's leases get the same grace period as after a restart.
+ * Touches only shared memory, so it is safe during error recovery.
+ */
+void
+liveness_disk_full(DbSlot *db)
+{
+	pg_atomic_write_u64(&db->disk_full_at, (uint64) clock_now());
+}
+
+/*
+ * Returns the time before which an expired lease must not be reclaimed, or DT_NOBEGIN. A lease gets
+ * extra time if it was extended while its row was locked, or if it predates a full disk or a server
+ * start. Executors exit with the server, so a start gives their leases no extra time.
  */
 TimestampTz
 liveness_grace(const Lease *lease)
 {
 	TimestampTz until = lease_extension_until(lease->token, NULL);
-	TimestampTz since = running_since();
+	TimestampTz outage = (TimestampTz) pg_atomic_read_u64(&installation_db()->disk_full_at);
+	int64 grace = Min(lease->lease_until - lease->started, START_GRACE);
 
-	if (lease->session < 0 || !predates_start(lease))
-		return until;
-	return Max(until, timestamp_add(since, Min(lease->lease_until - lease->started, START_GRACE)));
+	if (outage != 0 && lease->started <= outage)
+		until = max_int64(until, timestamp_add(outage, grace));
+	if (lease->session >= 0 && predates_start(lease))
+		until = max_int64(until, timestamp_add(running_since(), grace));
+	return until;
 }

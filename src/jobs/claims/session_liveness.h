@@ -10,6 +10,7 @@
 extern void liveness_watch_client(void);
 extern int64 liveness_key(DbSlot *db);
 extern bool liveness_has_ended(const Lease *lease);
+extern void liveness_disk_full(DbSlot *db);
 extern TimestampTz liveness_grace(const Lease *lease);
 
 #endif
