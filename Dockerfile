@@ -39,6 +39,9 @@ COPY --from=run /out/licenses /usr/local/share/doc/jobq-run/
 # jobq-run needs the certificates for https, and the official image has none.
 COPY --from=run /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 # The entrypoint of the official image makes the configuration of a new cluster from this file, and runs the script there.
-RUN echo "shared_preload_libraries = 'jobq'" >>/usr/share/postgresql/postgresql.conf.sample \
+# The TCP settings close a vanished worker's session within a minute, which unlocks its jobs.
+RUN printf '%s\n' "shared_preload_libraries = 'jobq'" \
+		'tcp_keepalives_idle = 30' 'tcp_keepalives_interval = 10' 'tcp_keepalives_count = 3' \
+		'tcp_user_timeout = 60000' >>/usr/share/postgresql/postgresql.conf.sample \
 	&& mkdir -p /docker-entrypoint-initdb.d \
 	&& echo 'CREATE EXTENSION jobq;' >/docker-entrypoint-initdb.d/jobq.sql

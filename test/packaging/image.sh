@@ -57,6 +57,7 @@ done
 
 c=$(buildah from "localhost/owner/jobq:$version-pg17")
 [[ $(buildah run "$c" -- jobq-run --version) == *"$version"* ]] || die 'jobq-run does not start'
+buildah run "$c" -- grep -q '^tcp_keepalives_idle' /usr/share/postgresql/postgresql.conf.sample || die 'TCP keepalives are not configured'
 # shellcheck disable=SC2016 # the variables are those of the inner shell
 state=$(buildah run "$c" -- setpriv --reuid=postgres --regid=postgres --init-groups env HOME=/tmp bash -ec '
 	initdb -D /tmp/data >/dev/null
