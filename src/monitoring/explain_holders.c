@@ -9,14 +9,20 @@
  * A worker extends the lease of a handler that hangs. So only a timeout ends that job, and that
  * can be hours away.
  *
+ * end_leases() cannot reclaim a job that an open transaction has locked, so such jobs are
+ * attributed to the transaction instead of the worker.
+ *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
+#include "access/subtrans.h"
+#include "access/xlog.h"
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
+#include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
@@ -24,12 +30,16 @@
 #include "cache/privileges.h"
 #include "cache/spi.h"
 #include "monitoring/explain_holders.h"
+#include "monitoring/explain_locks.h"
 #include "monitoring/oldest_job.h"
 #include "monitoring/oldest_lease.h"
 #include "shmem/queue_flow.h"
 
 /* No job counts as hung before so many minutes, and no queue as stalled. */
 #define HUNG_MINUTES 10
+
+/* A transaction younger than this is probably just finishing its job, so it is not reported. */
+#define BRIEF_LOCK USECS_PER_SEC
 
 /* Finds workers that have jobs, and have sent no heartbeat for long. */
 static void
@@ -280,9 +290,176 @@ note_harm(Holders *holders)
 	}
 }
 
+/* The jobs in one queue that one transaction has kept locked for too long. */
+typedef struct LockedJobs
+{
+	TransactionId xid; /* top-level transaction */
+	QueueInfo *queue;
+	const char *worker; /* the first job's worker, or NULL */
+	int64 first_job;
+	TimestampTz since; /* when the first job was claimed */
+	int jobs;
+	bool abandoned; /* no heartbeats are arriving for any of the jobs */
+	List *holders;  /* for each job that a holder also counts, that holder's position */
+} LockedJobs;
+
+/* Adds a lease's job to the entry for its locker in *locks, and returns that entry. */
+static LockedJobs *
+count_locked(List **locks, TransactionId xid, QueueInfo *queue, const Lease *lease, int position)
+{
+	LockedJobs *locked;
+	ListCell *lc;
+
+	xid = SubTransGetTopmostTransaction(xid);
+	foreach (lc, *locks)
+	{
+		locked = lfirst(lc);
+		if (locked->xid == xid && locked->queue == queue)
+		{
+			locked->jobs++;
+			return locked;
+		}
+	}
+	locked = palloc(sizeof(LockedJobs));
+	*locked = (LockedJobs){.xid = xid,
+						   .queue = queue,
+						   .worker = lease->worker ? text_to_cstring(lease->worker) : NULL,
+						   .first_job = lease->job_ids[position],
+						   .since = lease->started,
+						   .jobs = 1,
+						   .abandoned = true};
+	*locks = lappend(*locks, locked);
+	return locked;
+}
+
 /*
- * Finds the silent workers and hung jobs of n queues, for which oldest_job_find() and
- * oldest_lease_find() have been called. The caller is not in a scope of spi_begin().
+ * Adds a lease's locked jobs to *locks if the lease has expired or its worker is silent. A hung job
+ * that still gets heartbeats remains a hung_job, but with a fix that works despite the lock.
+ */
+static void
+check_lease_locks(Holders *holders, List **locks, QueueInfo *queue, const Lease *lease,
+				  Snapshot snapshot)
+{
+	int at = find_holder(holders, queue, lease->worker ? text_to_cstring(lease->worker) : "");
+	Reason *holder = at >= 0 ? &holders->list.reasons[at] : NULL;
+	/* If end_leases() would be harmful, some leases under this worker name are healthy. */
+	bool counted = holder && (holder->harm == NULL || lease->started <= holder->since);
+	bool silent = counted && holder->job_id == 0;
+	bool overdue = lease_is_overdue(lease, holders->now);
+
+	for (int i = 0; i < lease->njobs && (overdue || counted); i++)
+	{
+		TransactionId xid = locker_of_active_job(lease, i, snapshot);
+
+		if (!TransactionIdIsValid(xid))
+			continue;
+		if (overdue || silent)
+		{
+			LockedJobs *locked = count_locked(locks, xid, queue, lease, i);
+
+			locked->abandoned &= overdue || holder->harm == NULL;
+			if (counted)
+				locked->holders = lappend_int(locked->holders, at);
+		}
+		else if (holder->job_id == lease->job_ids[i])
+			(void) explain_locker(holder, xid, holders->now - BRIEF_LOCK, false);
+	}
+}
+
+/*
+ * Returns a list of LockedJobs. The scan uses a dirty snapshot, because it must also find leases
+ * whose dequeue was never committed. A worker may legitimately run a job in its dequeue
+ * transaction, without heartbeats, so those leases count only after HUNG_MINUTES.
+ */
+static List *
+find_locks(Holders *holders)
+{
+	StoreTable *leases = store_open_read(TABLE_LEASE);
+	Snapshot snapshot = store_snapshot();
+	List *locks = NIL;
+	SnapshotData dirty;
+	StoreFullScan *scan;
+	TupleTableSlot *slot = store_read_slot(leases);
+
+	InitDirtySnapshot(dirty);
+	scan = store_full_scan_begin(leases, &dirty);
+	while (store_full_scan_next(scan, slot))
+	{
+		TransactionId writer = dirty.xmin;
+		QueueInfo *queue = NULL;
+		Lease lease;
+		Lease committed;
+
+		CHECK_FOR_INTERRUPTS();
+		store_lease_read(slot, &lease);
+		if (lease.lease_until > holders->now && holders->list.n == 0)
+			continue;
+		for (int i = 0; i < holders->n && queue == NULL; i++)
+			if (holders->stats[i].queue->id == lease.queue_id)
+				queue = holders->stats[i].queue;
+		if (queue == NULL)
+			continue;
+		if (!TransactionIdIsValid(writer))
+			check_lease_locks(holders, &locks, queue, &lease, snapshot);
+		else if (lease.lease_until <= holders->now &&
+				 lease.started <= holders->now - HUNG_MINUTES * USECS_PER_MINUTE &&
+				 !store_lease_find(leases, snapshot, lease.token, &committed))
+			for (int i = 0; i < lease.njobs; i++)
+				count_locked(&locks, writer, queue, &lease, i)->abandoned = false;
+	}
+	store_full_scan_end(scan);
+	ExecDropSingleTupleTableSlot(slot);
+	store_snapshot_done(snapshot);
+	store_close(leases);
+	return locks;
+}
+
+/* Reports a transaction's locked jobs, and subtracts them from the holders that counted them. */
+static void
+add_locked(Holders *holders, const LockedJobs *locked)
+{
+	Reason problem = {
+		.kind = "locked_jobs",
+		.message = psprintf("An open transaction has locked %d overdue job%s in queue \"%s\".",
+							locked->jobs, locked->jobs == 1 ? "" : "s", locked->queue->name),
+		.queue = locked->queue->name,
+		.key = locked->worker,
+		.jobs = locked->jobs,
+		.since = locked->since,
+		.job_id = privileges_has(locked->queue, PRIVILEGES_READ) ? locked->first_job : 0};
+	ListCell *lc;
+
+	if (!explain_locker(&problem, locked->xid, holders->now - BRIEF_LOCK, locked->abandoned))
+		return;
+	reason_append(&holders->list, &problem);
+	holders->jobs = lappend_int(holders->jobs, locked->jobs);
+	foreach (lc, locked->holders)
+		lfirst_int(list_nth_cell(holders->jobs, lfirst_int(lc)))--;
+}
+
+/* Reports abandoned transactions, and removes the holders whose jobs are all locked by them. */
+static void
+find_locked(Holders *holders)
+{
+	ReasonList *list = &holders->list;
+	List *locks = find_locks(holders);
+	ListCell *lc;
+
+	foreach (lc, locks)
+		add_locked(holders, lfirst(lc));
+	for (int i = list->n - 1; i >= 0; i--)
+	{
+		if (list_nth_int(holders->jobs, i) > 0)
+			continue;
+		holders->jobs = list_delete_nth_cell(holders->jobs, i);
+		list->n--;
+		memmove(&list->reasons[i], &list->reasons[i + 1], (list->n - i) * sizeof(Reason));
+	}
+}
+
+/*
+ * Finds the silent workers, hung jobs and abandoned transactions of n queues. Call
+ * oldest_job_find() and oldest_lease_find() first. Do not call this inside spi_begin().
  */
 void
 holders_find(Holders *holders, const QueueStats *stats, int n, TimestampTz now)
@@ -293,6 +470,8 @@ holders_find(Holders *holders, const QueueStats *stats, int n, TimestampTz now)
 		find_hung(holders, &stats[i]);
 	if (holders->list.n > 0)
 		note_harm(holders);
+	if (!RecoveryInProgress())
+		find_locked(holders);
 }
 
 /* Returns true if a silent worker has a job of a group, or if a hung job belongs to it. */

@@ -5,7 +5,7 @@
 #include "monitoring/queue_stats.h"
 #include "monitoring/reason.h"
 
-/* The silent workers and hung jobs of some queues. */
+/* The silent workers, hung jobs and abandoned transactions of some queues. */
 typedef struct Holders
 {
 	const QueueStats *stats; /* of these queues */

@@ -37,6 +37,7 @@
 #include "monitoring/explain_code.h"
 #include "monitoring/explain_dependencies.h"
 #include "monitoring/explain_holders.h"
+#include "monitoring/explain_locks.h"
 #include "monitoring/explain_queue.h"
 #include "monitoring/job_info.h"
 #include "monitoring/reason.h"
@@ -666,8 +667,26 @@ say_claims(Explain *e)
 		say(e, "rolled_back", "The last %d transactions that took this job were rolled back.%s",
 			rollbacks,
 			rollbacks >= ROLLBACK_LIMIT ? " The scheduler will count this as a crash." : "");
-	if (e->job->locked)
-		say(e, "locked", "Another transaction has locked this job and has not ended yet.");
+	if (TransactionIdIsValid(e->job->locker))
+	{
+		say(e, "locked", "An open transaction has locked this job.");
+		(void) explain_locker(&e->list.reasons[e->list.n - 1], e->job->locker, DT_NOEND, false);
+	}
+}
+
+/* Identifies the transaction that has locked an active job, if there is one. */
+static void
+say_active_lock(Explain *e)
+{
+	const Lease *lease = &e->job->lease;
+	TransactionId xid = locker_of_active_job(lease, e->job->position, e->snapshot);
+	Reason reason = {
+		.kind = "locked",
+		.message = "An open transaction has locked this job, so no other worker can take it over."};
+
+	if (TransactionIdIsValid(xid) &&
+		explain_locker(&reason, xid, DT_NOEND, lease_is_overdue(lease, e->now)))
+		reason_append(&e->list, &reason);
 }
 
 /* If the queue has handlers, explains why they cannot run the job. */
@@ -738,6 +757,8 @@ explain(int64 job_id, ReasonList *list)
 	say_state(&e, grouped ? g : NULL);
 	say_signals(&e);
 	say_details(&e);
+	if (e.job->location == JOB_IN_LEASE)
+		say_active_lock(&e);
 	say_crashes(&e);
 	say_expiry_and_key(&e);
 	if (grouped)

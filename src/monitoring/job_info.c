@@ -162,7 +162,7 @@ find_ticket(JobInfo *info, Snapshot snapshot, JobqTable which)
 
 	if (found)
 	{
-		info->locked = store_is_locked(t, snapshot, &info->ticket.tid);
+		info->locker = store_blocker(t, &info->ticket.tid, LEASE_EXCLUSIVE);
 		set_value(info, JOB_ATTEMPT, Int32GetDatum(info->ticket.attempt));
 	}
 	store_close(t);
@@ -178,7 +178,7 @@ find_in_backlog(JobInfo *info, Snapshot snapshot)
 
 	if (found)
 	{
-		info->locked = store_is_locked(backlog, snapshot, &info->row.tid);
+		info->locker = store_blocker(backlog, &info->row.tid, LEASE_EXCLUSIVE);
 		set_value(info, JOB_ATTEMPT, Int32GetDatum(info->row.attempt));
 		set_value(info, JOB_GROUP_SEQ, Int64GetDatum(info->row.group_seq));
 	}

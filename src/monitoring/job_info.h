@@ -69,7 +69,7 @@ typedef struct JobInfo
 	TupleTableSlot *slot; /* the job's row, or NULL; the values point into it */
 	Ticket ticket;        /* if it is ready, delayed or pending */
 	BacklogRow row;       /* if it is in the backlog of its group */
-	bool locked;          /* another transaction has locked its ticket or its row in the backlog */
+	TransactionId locker; /* another transaction that has locked its ticket or backlog row */
 	Lease lease;          /* if it is active */
 	int position;         /* of the job in the lease */
 	const char *reason;   /* why it is dead */

@@ -114,6 +114,7 @@ static const Kind kinds[] = {
 	{"outbox_stalled", SEVERITY_CRITICAL, true, NULL},
 	{"outbox_refused", SEVERITY_CRITICAL, true, NULL},
 	{"read_only", SEVERITY_CRITICAL, true, NULL},
+	{"locked_jobs", SEVERITY_CRITICAL, false, NULL},
 	{"silent_worker", SEVERITY_CRITICAL, false, NULL},
 	{"no_worker", SEVERITY_CRITICAL, true, NULL},
 	{"no_handler", SEVERITY_CRITICAL, true, "Workers have no handler for some jobs."},

@@ -263,6 +263,17 @@ append_literal(StringInfo out, const char *string)
 	pfree(escaped.data);
 }
 
+/* Returns a string as an SQL literal that is safe to use in a fix. */
+const char *
+reason_literal(const char *value)
+{
+	StringInfoData buf;
+
+	initStringInfo(&buf);
+	append_literal(&buf, value);
+	return finish(&buf);
+}
+
 static bool
 is_harmless(const char *function)
 {
@@ -386,6 +397,8 @@ reason_put(const Reason *reason, int natts, Datum *values, bool *nulls, int mess
 		fix = call_statement(reason->fix_function, DatumGetJsonbP(values[natts - 1]),
 							 harm != NULL || !is_harmless(reason->fix_function));
 	}
+	else if (fix && harm)
+		fix = psprintf("-- %s", fix);
 	values[message] = CStringGetTextDatum(
 		printable_message(harm ? with_sentence(reason->message, harm) : reason->message));
 	nulls[message + 1] = fix == NULL;

@@ -49,6 +49,7 @@ extern void reason_fix(ReasonList *list, const char *fix_function, const char *a
 extern void reason_fix_by_command(ReasonList *list, const char *command);
 extern const char *reason_arguments(const char *format, ...) pg_attribute_printf(1, 2);
 extern const char *reason_quote(const char *value);
+extern const char *reason_literal(const char *value);
 extern const char *reason_error(const char *line);
 extern const char *reason_time(TimestampTz t);
 extern void reason_return(FunctionCallInfo fcinfo, const ReasonList *list);

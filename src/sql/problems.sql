@@ -37,7 +37,7 @@ It detects:
 - A queue that has reached a limit.
 - An unresponsive worker or hung job occupying the group or the queue''s concurrency slots.
 - An in-database handler that is missing, is stopped, or cannot get or start an executor process.
-- Dequeue transactions that rolled back, or a transaction that has locked the job.
+- Dequeue transactions that rolled back, or the session or prepared transaction locking the job.
 - A database copy that has not been adopted, or jobq.enabled being off.';
 
 CREATE FUNCTION jobq.explain_queue(queue text)
@@ -75,8 +75,8 @@ Columns:
   per group.
 - waiting: Number of jobs held up, including in other queues.
 - began_at: When the problem started, as far as is known.
-- job_id, error: The dead, failing or hung job (the latest, if there are several) and the first line
-  of its error, up to 1,000 bytes. `error` is NULL if the jobs died of different errors.
+- job_id, error: The dead, failing, locked or hung job (the latest, if several died) and the first
+  line of its error, up to 1,000 bytes. `error` is NULL if the jobs died of different errors.
 - fix_function, fix_arguments: The function that `fix` calls and its named arguments, for use in a
   UI. NULL if `fix` does not call a jobq function.
 

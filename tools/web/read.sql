@@ -61,6 +61,7 @@ LIMIT 500
 
 --- problems read
 SELECT p.kind, p.severity, p.queue, p.key, p.jobs, p.waiting, p.began_at, p.job_id::text,
+	CASE WHEN p.fix_function IS NULL THEN p.fix END AS command,
 	p.fix_function, starts_with(p.fix, '--') AS needs_decision,
 	CASE WHEN s.shown THEN p.fix_arguments ELSE p.fix_arguments || jsonb_strip_nulls(
 		jsonb_build_object('error_kind',
@@ -134,7 +135,8 @@ FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) j
 
 --- explain_job any
 SELECT r.kind, r.message, r.fix_function, r.fix_arguments::text,
-	starts_with(r.fix, '--') AS needs_decision, r.fix_arguments ->> 'queue' AS queue
+	starts_with(r.fix, '--') AS needs_decision, r.fix_arguments ->> 'queue' AS queue,
+	CASE WHEN r.fix_function IS NULL THEN r.fix END AS command
 FROM jobq.explain_job(($1::jsonb ->> 'job_id')::bigint) r
 WHERE current_setting('jobq_web.payloads') = 'shown' OR r.kind NOT IN ('last_error', 'returned')
 

@@ -4,6 +4,7 @@
 import { button } from './actions.js';
 import { isPaused } from './api.js';
 import { count, sentence } from './format.js';
+import { code } from './parts.js';
 
 export const retried = n => `${count(n, 'job')} can run again.`;
 
@@ -50,6 +51,10 @@ export function skipButton(queue, group_key, style) {
 		done: `Group ${group_key} is no longer blocked. The job remains a dead letter.`,
 	});
 }
+
+// Shows a fix that has no button, because the dashboard only calls jobq's own functions.
+export const fixCommand = ({ command }) =>
+	command && [' To fix this, run ', code(command.replace(/^-- (?!On shard)/, ''))];
 
 // p has the columns of problems(), as far as they are known.
 export function fixButton(p, style) {

@@ -5,7 +5,7 @@ import { queueAddress } from './addresses.js';
 import { call, callIfAllowed, who } from './api.js';
 import { childPanel, childrenReason, liveChildren } from './children.js';
 import { h } from './dom.js';
-import { ABOUT, enqueued, fixButton, idsOf, skipButton } from './fixes.js';
+import { ABOUT, enqueued, fixButton, fixCommand, idsOf, skipButton } from './fixes.js';
 import {
 	clock,
 	count,
@@ -203,8 +203,8 @@ function why(job, { reasons, children }) {
 			!SHOWN_ELSEWHERE.includes(r.kind) &&
 			!(ofChildren && ['dependency', 'stuck'].includes(r.kind)),
 	);
-	const fixes = rest.filter(r => r.fix_function && !isOwn(r));
-	const facts = rest.filter(r => !r.fix_function || (isOwn(r) && r.kind !== 'dead'));
+	const fixes = rest.filter(r => r.command || (r.fix_function && !isOwn(r)));
+	const facts = rest.filter(r => !fixes.includes(r) && !(isOwn(r) && r.kind === 'dead'));
 	return [
 		ofChildren ||
 			(first &&
@@ -217,7 +217,7 @@ function why(job, { reasons, children }) {
 			reason(
 				'warning',
 				sentence(r.message),
-				null,
+				fixCommand(r),
 				actions(
 					fixButton(
 						{ ...r, queue: r.queue ?? job.queue, key: job.group_key, job_id: job.id },

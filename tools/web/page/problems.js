@@ -3,7 +3,7 @@
 import { queueAddress } from './addresses.js';
 import { lacks } from './api.js';
 import { h } from './dom.js';
-import { fixButton } from './fixes.js';
+import { fixButton, fixCommand } from './fixes.js';
 import { growth } from './flow.js';
 import { count, minute, number, secondsOf, sentence, span } from './format.js';
 import { actions, badge, code, joined } from './parts.js';
@@ -35,6 +35,7 @@ const KINDS = {
 	unusable_handler: ['Handler broken', p => `A handler of ${p.queue} cannot run`],
 	outbox_stalled: ['Outbox stalled', p => `Outbox ${p.key} is stalled`],
 	outbox_refused: ['Jobs refused', p => `Jobs of outbox ${p.key} were refused`],
+	locked_jobs: ['Jobs locked', p => `An open transaction is blocking jobs in ${p.queue}`],
 	silent_worker: [
 		'Worker silent',
 		p => `${worker(p)} is silent and holds ${count(p.jobs, 'job')} of ${p.queue}`,
@@ -137,7 +138,7 @@ export function detailOf(p, workers = []) {
 			];
 		default:
 			// The effect has a column of its own.
-			return sentence(p.message.replace(/ \d+ jobs? waits?\.$/, ''));
+			return [sentence(p.message.replace(/ \d+ jobs? waits?\.$/, '')), fixCommand(p)];
 	}
 }
 

@@ -302,6 +302,22 @@ def test_a_silent_worker_is_fixed_from_the_first_screen(web):
     until(lambda: web.sql("SELECT ready FROM jobq.queues") == [(12,)], "the jobs are not ready")
 
 
+def test_a_locked_job_shows_how_to_terminate_its_session(web):
+    web.queue("pay")
+    web.sql("SELECT jobq.enqueue('pay')")
+    [(job, token)] = web.sql("SELECT job_id, token FROM jobq.dequeue('pay', lease => '9 hours')")
+    web.sql("""UPDATE jobq_internal.lease SET started = started - interval '4 hours',
+                   lease_until = lease_until - interval '4 hours'""")
+    pid = web.connection.info.backend_pid
+    with web.connection.transaction():
+        web.sql("SELECT jobq.complete(%s, %s)", job, token)
+        for screen, title in ("overview", "is blocking jobs in pay"), (f"job/{job}", "has locked"):
+            page = open_page(web, screen=screen)
+            page.sees(title)
+            page.sees(f"PID {pid}")
+            page.sees("run SELECT pg_catalog.pg_terminate_backend")
+
+
 def test_a_blocked_group_links_to_its_dead_job(web):
     web.queue("orders", ", max_attempts => 1")
     page = open_page(web)

@@ -1,0 +1,13 @@
+/* explain_locks.h: identifies the open transaction that has locked a job */
+#ifndef JOBQ_EXPLAIN_LOCKS_H
+#define JOBQ_EXPLAIN_LOCKS_H
+
+#include "monitoring/reason.h"
+#include "store/store.h"
+
+extern TransactionId locker_of_active_job(const Lease *lease, int position, Snapshot snapshot);
+extern bool lease_is_overdue(const Lease *lease, TimestampTz now);
+extern bool explain_locker(Reason *reason, TransactionId xid, TimestampTz open_since,
+						   bool abandoned);
+
+#endif
