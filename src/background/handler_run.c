@@ -111,7 +111,10 @@ must_interrupt(TimestampTz now)
 {
 	if (terminated && now - terminated_at >= jobq_stop_timeout * INT64CONST(1000))
 		return true;
-	return my_slot->leave && now >= my_slot->interrupt_at;
+	if (!my_slot->leave)
+		return false;
+	pg_read_barrier(); /* pairs with executor_slot_request_exit() */
+	return now >= my_slot->interrupt_at;
 }
 
 /* Returns why the run must be interrupted now, or HANDLER_RAN. Called by a signal handler. */

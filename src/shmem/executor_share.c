@@ -173,8 +173,7 @@ executor_share_give_up(int slot, bool idle)
 		OidIsValid(wanted_by) && must_share(e, idle, wanted_by, jobq_shared->executor_wanted_first);
 	if (gives)
 	{
-		e->leave = true;
-		e->interrupt_at = GetCurrentTimestamp();
+		executor_slot_request_exit(e, GetCurrentTimestamp());
 		jobq_shared->executor_wanted_by = InvalidOid;
 	}
 	LWLockRelease(&jobq_shared->executor_lock);
@@ -249,8 +248,7 @@ find_victim(Oid db_oid, TimestampTz now)
 static void
 preempt(ExecutorSlot *victim, TimestampTz now, TimestampTz until)
 {
-	victim->interrupt_at = until;
-	victim->leave = true;
+	executor_slot_request_exit(victim, until);
 	SetLatch(victim->latch);
 	for (int q = 0; q < jobq_max_queues; q++)
 		if (executor_slot_works_for(victim, &jobq_queues[q]))

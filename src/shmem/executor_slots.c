@@ -107,8 +107,7 @@ executor_slot_pause(DbSlot *db, int64 length)
 	SpinLockRelease(&db->mutex);
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
 	if (!my_slot->leave)
-		my_slot->interrupt_at = now + jobq_stop_timeout * INT64CONST(1000);
-	my_slot->leave = true;
+		executor_slot_request_exit(my_slot, now + jobq_stop_timeout * INT64CONST(1000));
 	LWLockRelease(&jobq_shared->executor_lock);
 	return first;
 }
@@ -415,8 +414,7 @@ executor_slot_ask_to_leave(Oid db_oid, TimestampTz until)
 
 		if (!OidIsValid(e->db_oid) || (OidIsValid(db_oid) && e->db_oid != db_oid))
 			continue;
-		e->interrupt_at = e->leave ? Min(e->interrupt_at, until) : until;
-		e->leave = true;
+		executor_slot_request_exit(e, until);
 		if (e->latch)
 			SetLatch(e->latch);
 		n++;

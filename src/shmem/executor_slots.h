@@ -58,6 +58,19 @@ executor_slot_works_for(const ExecutorSlot *e, const QueueSlot *queue)
 	return e->queue_id == queue->queue_id && e->db_oid == queue->db_oid;
 }
 
+/*
+ * Asks an executor to exit, and to interrupt its handler at interrupt_at. If it has been asked
+ * before, the earlier time applies. The caller holds executor_lock exclusively.
+ */
+static inline void
+executor_slot_request_exit(ExecutorSlot *e, TimestampTz interrupt_at)
+{
+	if (!e->leave || interrupt_at < e->interrupt_at)
+		e->interrupt_at = interrupt_at;
+	pg_write_barrier(); /* must_interrupt() reads both fields without the lock */
+	e->leave = true;
+}
+
 /* Wakes executors after a commit has made n tickets of the queue ready. It cannot fail. */
 static inline void
 executor_slot_wake(DbSlot *db, QueueSlot *queue, int n)

@@ -303,6 +303,7 @@ queue_slot_reset(QueueSlot *slot, Oid db_oid, Oid ext_oid, int32 queue_id)
 	slot->alert_width = 0;
 	slot->event_gone = 0;
 	SpinLockRelease(&slot->mutex);
+	pg_write_barrier(); /* pairs with hold_off_drop() */
 	pg_atomic_write_u32(&slot->dropping, 0);
 	pg_atomic_write_u32(&slot->watched, 0);
 	pg_atomic_write_u32(&slot->steps, 0);

@@ -109,8 +109,15 @@ hold_off_drop(NotedQueue *p)
 	 */
 	pg_atomic_fetch_add_u32(&slot->committing, 1);
 	p->committing = true;
-	return slot->queue_id == p->queue_id && slot->db_oid == MyDatabaseId &&
-		   pg_atomic_read_u32(&slot->dropping) != DROP_RUNS;
+	if (pg_atomic_read_u32(&slot->dropping) == DROP_RUNS)
+		return false;
+
+	/*
+	 * A committed drop resets the slot's queue, then clears dropping, and only then invalidates our
+	 * cache. Reading dropping first ensures that we see either the flag or the reset queue.
+	 */
+	pg_read_barrier();
+	return slot->queue_id == p->queue_id && slot->db_oid == MyDatabaseId;
 }
 
 /* Undoes hold_off_drop() for the notes from this position on. */
@@ -207,7 +214,8 @@ queue_drop_end(DbSlot *db, int first)
 
 		if (p->dropping && p->slot->queue_id == p->queue_id && p->slot->db_oid == MyDatabaseId)
 		{
-			pg_atomic_write_u32(&p->slot->dropping, 0);
+			/* A full barrier, so a new waiter either sees the cleared flag or is woken. */
+			(void) pg_atomic_exchange_u32(&p->slot->dropping, 0);
 			wake_limited(db, p->slot, MaxBackends); /* The queue is still there. */
 		}
 		p->dropping = false;
