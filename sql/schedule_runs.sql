@@ -65,7 +65,7 @@ SELECT jobq.test_reset();
 SELECT jobq.unschedule('s');
 SELECT jobq.test_clock(date_trunc('hour', now(), 'UTC') + '70 min' - now()) > now();
 SELECT jobq.schedule('s', '@hourly', 'q', group_key => 'g', timeout => '1 min', expires_in => '1 h',
-	headers => '{"tenant": 7}', jitter => '30 days') > now();
+	headers => '{"tenant": 7}', jitter => '30 days', missed => 'all') > now();
 CALL tick('9 h 1 s');
 SELECT count(*), count(DISTINCT coalesce(d.visible_at, j.created)) AS starts, min(j.group_key),
 	min(j.timeout), min(j.headers ->> 'tenant'), min(j.headers ->> 'schedule'),

@@ -19,7 +19,8 @@
 /*
  * A missed time still gets its job if it is the latest one, and not longer ago than SCHEDULE_GRACE.
  * If the last time of a schedule is further in the future than SCHEDULE_CLOCK_ERROR, the clock was
- * wrong then, and the schedule ignores that time.
+ * wrong then, and the schedule ignores that time. A schedule that is overdue by more than that has
+ * missed its runs.
  */
 #define SCHEDULE_GRACE (60 * USECS_PER_SEC)
 #define SCHEDULE_CLOCK_ERROR (3 * USECS_PER_HOUR)

@@ -7,7 +7,11 @@
  */
 #include "postgres.h"
 
+#include "catalog/pg_type.h"
+#include "utils/timestamp.h"
+
 #include "admin/drop_queue.h"
+#include "base/clock.h"
 #include "base/counters.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
@@ -18,6 +22,46 @@
 #include "transaction/queue_drop.h"
 #include "transaction/tell_scheduler.h"
 #include "transaction/xact.h"
+
+/*
+ * Resets the clock and moves the schedules back with it, so that runs which were due only on the
+ * test clock happen again. Needs spi_begin().
+ *
+ * The scheduler would also recalculate the next runs, but by then the next test may have advanced
+ * the clock past them.
+ */
+static void
+reset_clock(DbSlot *db)
+{
+	static SpiStatement lock = {.sql =
+									"SELECT FROM jobq_internal.schedule ORDER BY name FOR UPDATE",
+								.result = SPI_OK_SELECT};
+	static SpiStatement replan = {
+		.sql = "UPDATE jobq_internal.schedule SET version = version + 1,"
+			   " next_run = least(next_run, (SELECT jobq.schedule_next(cron, timezone, $1, 1)))"
+			   " WHERE enabled AND (next_run > $1 OR finished AND last_run > $1)",
+		.result = SPI_OK_UPDATE,
+		.nargs = 1,
+		.argtypes = {TIMESTAMPTZOID}};
+	static SpiStatement forget_runs = {
+		.sql = "WITH r AS (DELETE FROM jobq_internal.schedule_run) UPDATE jobq_internal.schedule"
+			   " SET last_run = NULL, last_job = NULL, last_outcome = NULL, finished = false,"
+			   " has_missed = false, version = version + 1 WHERE last_run > $1",
+		.result = SPI_OK_UPDATE,
+		.nargs = 1,
+		.argtypes = {TIMESTAMPTZOID}};
+	Datum now;
+
+	/* Wait for a scheduler that is still firing schedules by the old clock. */
+	if (spi_run(&lock, NULL, NULL) > 0)
+		tell_scheduler(TASK_FIRE_SCHEDULES, DT_NOBEGIN);
+	test_clock_use(db);
+	test_clock_end_local();
+	test_clock_set(0, false);
+	now = TimestampTzGetDatum(clock_now());
+	(void) spi_run(&replan, &now, NULL);
+	(void) spi_run(&forget_runs, &now, NULL);
+}
 
 /*
  * Deletes the jobs of a queue. Commits into the queue wait until the transaction ends. Needs
@@ -55,12 +99,6 @@ jobq_test_reset(PG_FUNCTION_ARGS)
 			   " u AS (DELETE FROM jobq_internal.unresolved)"
 			   " DELETE FROM jobq_internal.dependency",
 		.result = SPI_OK_DELETE};
-	/* The times that have passed only on the test's clock come again. */
-	static SpiStatement rewind = {
-		.sql = "WITH r AS (DELETE FROM jobq_internal.schedule_run) UPDATE jobq_internal.schedule"
-			   " SET last_run = NULL, last_job = NULL, last_outcome = NULL, finished = false,"
-			   " version = version + 1 WHERE last_run > clock_timestamp()",
-		.result = SPI_OK_UPDATE};
 	DbSlot *db = call_check("test_reset", CALL_TESTS);
 	SpiScope scope;
 	int32 *ids;
@@ -71,14 +109,10 @@ jobq_test_reset(PG_FUNCTION_ARGS)
 						errmsg("permission denied to delete the jobs of all queues"),
 						errhint("Only a superuser or the owner of the database can do this.")));
 	xact_call_begin(db);
-	test_clock_use(db);
-	test_clock_end_local();
-	test_clock_set(0, false);
 	n = queue_ids(CurrentMemoryContext, &ids);
 	spi_begin(&scope);
 	/* This comes first, because the scheduler enqueues while it has locked a schedule. */
-	if (spi_run(&rewind, NULL, NULL) > 0)
-		tell_scheduler(TASK_FIRE_SCHEDULES, DT_NOBEGIN);
+	reset_clock(db);
 	for (int i = 0; i < n; i++)
 	{
 		QueueInfo *queue = queue_by_id(ids[i]);

@@ -250,17 +250,18 @@ note_missed(Due *d, TimestampTz latest)
 
 /*
  * Returns the position of the first of n due times that gets a job. A time is missed if the
- * database could not run jobs then. Other times are only late, however long a lock or other work
- * has held up the scheduler.
+ * database could not run jobs then. All of them are missed if the schedule is far overdue, as it is
+ * after a clock jump or when a suspended machine resumes. Other times are only late.
  */
 static int
 first_to_fire(const Due *d, const CronExpr *expr, const TimestampTz *instants, int n)
 {
 	TimestampTz running_since =
 		max_int64(jobq_shared->enabled_since, installation_db()->adopted_at);
+	bool far_overdue = d->next_run < clock_now() - SCHEDULE_CLOCK_ERROR;
 	int first = Max(n - SCHEDULE_MAX_MISSED, 0);
 
-	while (first < n && instants[first] < running_since && !d->all_missed)
+	while (first < n && (far_overdue || instants[first] < running_since) && !d->all_missed)
 		first++;
 	/* A schedule with a single time ("at") never misses it. */
 	if (!d->skip_missed || expr->kind == CRON_AT || instants[n - 1] >= clock_now() - SCHEDULE_GRACE)
@@ -456,6 +457,8 @@ fire_due(Position *from, bool *fired)
 		ErrorData *error;
 
 		CHECK_FOR_INTERRUPTS();
+		if (rows[i].next_run > clock_now())
+			continue; /* the clock was set back before we locked the row */
 		error = subtransaction_try(fire, &rows[i]);
 		if (error)
 			note_failure(&rows[i], error);

@@ -17,8 +17,9 @@ Arguments:
   `at 2027-01-01 10:00`.
 - timezone: Time zone for the expression, as a PostgreSQL zone name or an offset such as `+03:00`.
 - queue, payload: As for enqueue(). `payload` must not be NULL.
-- missed: How to catch up on runs missed while the server was down or jobq was disabled. `skip`
-  drops them, `last` enqueues the most recent, and `all` enqueues up to the latest 100.
+- missed: How to catch up on runs missed while the server was down or jobq was disabled, or when the
+  schedule is more than three hours overdue. `skip` drops them, `last` enqueues the most recent, and
+  `all` enqueues up to the latest 100.
 - overlap: Whether to `allow` or `skip` a run while an earlier job is unfinished. `skip` cannot be
   combined with `missed => ''all''`.
 - jitter: Maximum random delay added to each job, 0 to 30 days. expires_in counts from the end of
@@ -196,7 +197,8 @@ COMMENT ON COLUMN jobq.schedule_runs.at IS 'When the run was processed.';
 COMMENT ON COLUMN jobq.schedule_runs.outcome IS
 '- enqueued: A job was enqueued as job_id.
 - skipped: An earlier job was still unfinished.
-- missed: jobq was not running, and the `missed` policy dropped this run.
+- missed: jobq was not running or the schedule was more than three hours overdue, and the `missed`
+  policy dropped this run.
 - failed: Enqueueing the job failed.
 - paused, resumed: Someone called pause_schedule() or resume_schedule().';
 COMMENT ON COLUMN jobq.schedule_runs.job_state IS

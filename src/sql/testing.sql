@@ -14,6 +14,9 @@ COMMENT ON FUNCTION jobq.test_clock IS
 change is immediate and survives a rollback. With `local => true`, it affects only the current
 transaction.
 
+A schedule that becomes more than three hours overdue follows its `missed` policy. To fire every run
+along the way, use wait_idle() with stop_at.
+
 Errors: 55000 unless jobq.test is on for this database.';
 
 CREATE FUNCTION jobq.test_settle() RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_test_settle';
@@ -33,8 +36,8 @@ advance the clock to this time. queues is as for _held_back().';
 CREATE FUNCTION jobq.test_reset() RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_test_reset';
 COMMENT ON FUNCTION jobq.test_reset IS
 'Deletes all jobs, groups, unique keys, and once() and fence() records, and resets the clock.
-Queues, in-database handlers and schedules are kept with their settings. Only the database owner can
-call it.
+Queues, in-database handlers and schedules are kept with their settings, and each schedule''s next
+run moves back with the clock. Only the database owner can call it.
 
 Errors: same as test_clock().';
 
