@@ -326,6 +326,22 @@ func TestStopThatSignalsAllProcesses(t *testing.T) {
 	}
 }
 
+func TestSIGQUITStopsGracefully(t *testing.T) {
+	f := setUp(t, ", max_attempts => 1")
+	f.env = []string{"JOBQ_RUN_SIGNAL_LAG=5m"}
+	killed := f.enqueueScript(`echo $PPID >pid; exit 131`, "") // how a shell reports SIGQUIT
+	running := f.enqueueScript(`echo $PPID >supervisor; until [ -e finish ]; do sleep 0.05; done`, "")
+	worker := f.start(append([]string{"--jobs", "2", "--stop-after", "100"}, shell...)...)
+	f.awaitExit()
+	f.awaitFile("supervisor", "\n")
+	must(0, syscall.Kill(f.pid("supervisor"), syscall.SIGQUIT))
+	must(0, worker.Process.Signal(syscall.SIGQUIT))
+	f.awaitOutcome(killed, "ready 0")
+	f.write("finish", "")
+	f.equal("the worker's exit status", worker.Wait(), nil)
+	f.equal("outcome", outcome(running), "completed 1")
+}
+
 func TestStopThatReachesTheWorkerLate(t *testing.T) {
 	f := setUp(t, ", max_attempts => 1")
 	f.env = []string{"JOBQ_RUN_SIGNAL_LAG=5m"}

@@ -146,11 +146,13 @@ func work(s settings) error {
 	// Let the kernel reap supervisors, and also orphans if this is PID 1 in a container. Commands
 	// do not inherit this setting, because the supervisor's Go runtime installs a handler again.
 	signal.Ignore(syscall.SIGCHLD)
+	// RunUntilSignal handles the other stopSignals.
+	stop := make(chan os.Signal, 1)
+	signal.Notify(stop, syscall.SIGQUIT)
 	if !signal.Ignored(syscall.SIGHUP) { // as it is after nohup
-		hangUp := make(chan os.Signal, 1)
-		signal.Notify(hangUp, syscall.SIGHUP)
-		go func() { <-hangUp; worker.Stop() }()
+		signal.Notify(stop, syscall.SIGHUP)
 	}
+	go func() { <-stop; worker.Stop() }()
 	r := &runner{worker: worker, target: s.target}
 	for queue := range s.queues {
 		jobq.Handle(worker, jobq.Define[json.RawMessage]("*", queue), r.handle)

@@ -35,8 +35,9 @@ var (
 	lingering = time.Second     // for children, such as tee, to finish after the command exits
 )
 
-// stopSignals are the signals that process managers use to stop a service.
-var stopSignals = []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP}
+// stopSignals are the signals that process managers use to stop a service. Images based on
+// php:fpm or nginx use SIGQUIT. Apache's SIGWINCH is left out, because resizing a terminal sends it.
+var stopSignals = []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT}
 
 // report is what a supervisor tells the worker about its command.
 type report struct {
