@@ -1395,7 +1395,8 @@ export interface WorkerOptions {
 	maxJobs?: number;
 	/**
 	 * Stops the worker once the process uses more than this many bytes. Running jobs finish first.
-	 * Defaults to no limit.
+	 * An `inSubprocess` child that exceeds the limit is replaced after its job, while the worker
+	 * keeps running. Defaults to no limit.
 	 */
 	maxMemory?: number;
 	/**

@@ -87,8 +87,8 @@ class Server {
 		this.#send({ ready: true });
 	}
 
-	// The worker has ended. A job is killed with all that it has started. An idle process ends as a
-	// program does, and tells what its jobs have left in its group.
+	// The worker has exited, or retired this process. A job is killed with all that it has started.
+	// An idle process exits normally, and tells what its jobs have left in its group.
 	#leave() {
 		const signal = this.#lifeline.isBusy ? 'SIGKILL' : 'SIGTERM';
 		if (process.platform !== 'win32') process.kill(0, signal);
@@ -102,7 +102,7 @@ class Server {
 
 	#hear(message) {
 		if (message?.jobq !== this.#id) return;
-		if (message.run) apart(() => this.#perform(message.run, message.payload));
+		if (message.run) apart(() => this.#perform(message));
 		else if (message.abort) apart(() => this.#controller.abort(message.abort));
 		else {
 			const { resolve, reject } = this.#calls.get(message.number);
@@ -119,25 +119,29 @@ class Server {
 		});
 	}
 
-	async #perform(fields, payload) {
+	async #perform({ run: fields, payload, maxMemory }) {
 		this.#controller = new AbortController();
 		const call = (name, ...args) => this.#call(fields.id, name, args);
 		const job = jobOf(fields, this.#controller.signal, call);
 		const handler = this.#handler;
+		const finish = (outcome) => {
+			const tooLarge = maxMemory !== undefined && process.memoryUsage.rss() > maxMemory;
+			this.#send({ job: job.id, tooLarge, ...outcome });
+		};
 		let result;
 		try {
 			this.#lifeline.isBusy = true;
 			result = await finished(handler(payload, job));
 		} catch (error) {
-			this.#send({ job: job.id, error: pack(error) });
+			finish({ error: pack(error) });
 			return;
 		} finally {
 			this.#lifeline.isBusy = false;
 		}
 		try {
-			this.#send({ job: job.id, result: plain(result) });
+			finish({ result: plain(result) });
 		} catch {
-			this.#send({ job: job.id, result: undefined }); // the work is done all the same
+			finish({ result: undefined }); // the work is done all the same
 		}
 	}
 }

@@ -4,6 +4,7 @@
 const { HAS_STEP, AWAIT, runMany } = require('./children');
 const { apart } = require('./context');
 const json = require('./json');
+const { MAX_MEMORY } = require('./limits');
 const { NoteBuffer, lineText, checkCost } = require('./notes');
 const { LeaseEnded } = require('./outcomes');
 const { runStep, onceByName } = require('./step-names');
@@ -82,8 +83,10 @@ class Run {
 class Job {
 	#run;
 	#results;
+	#maxMemory;
 
-	constructor(run, results) {
+	constructor(run, results, maxMemory) {
+		this.#maxMemory = maxMemory;
 		this.#run = run;
 		this.#results = results;
 		this.id = run.id;
@@ -93,6 +96,10 @@ class Job {
 		this.maxAttempts = run.maxAttempts;
 		this.groupKey = run.groupKey;
 		this.headers = run.headers;
+	}
+
+	get [MAX_MEMORY]() {
+		return this.#maxMemory;
 	}
 
 	get priority() {

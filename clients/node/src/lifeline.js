@@ -38,4 +38,4 @@ class Lifeline {
 	}
 }
 
-module.exports = { STDIO, LIFELINE, Lifeline };
+module.exports = { STDIO, LIFELINE, EXIT_WITHIN, Lifeline };

@@ -1,6 +1,10 @@
 // Stops a worker when its queues are empty, or it reaches its job or memory limit.
 'use strict';
 
+// The job property that gives inSubprocess() the worker's maxMemory. The symbol is global, because
+// the two can come from different copies of the library.
+const MAX_MEMORY = Symbol.for('jobq.maxMemory');
+
 class Limits {
 	taken = 0; // jobs that were claimed, and have a handler
 	reached = null; // why the worker takes no more jobs
@@ -46,4 +50,4 @@ class Limits {
 	}
 }
 
-module.exports = { Limits };
+module.exports = { Limits, MAX_MEMORY };

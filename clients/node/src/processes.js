@@ -13,7 +13,8 @@ const { AS_CHILD } = require('./child');
 const { HAS_STEP, AWAIT } = require('./children');
 const { pack, unpack } = require('./error-copy');
 const json = require('./json');
-const { STDIO, LIFELINE } = require('./lifeline');
+const { STDIO, LIFELINE, EXIT_WITHIN } = require('./lifeline');
+const { MAX_MEMORY } = require('./limits');
 const { Snooze } = require('./outcomes');
 const { unserializable } = require('./step-result');
 
@@ -63,6 +64,7 @@ class Child {
 	alive = true;
 	idleTimer = null;
 	stoppedAtStart = false;
+	tooLarge = false; // it exceeded maxMemory after a job
 	#file;
 	#followsStopped;
 	#process;
@@ -135,7 +137,8 @@ class Child {
 				const { id, token, name, queue, attempt, maxAttempts, groupKey, headers } = job;
 				const { priority, enqueuedAt } = job;
 				const fields = { id, token, name, queue, attempt, maxAttempts, groupKey, headers };
-				this.#send({ run: { ...fields, priority, enqueuedAt }, payload });
+				const maxMemory = job[MAX_MEMORY];
+				this.#send({ run: { ...fields, priority, enqueuedAt }, payload, maxMemory });
 				job.signal.addEventListener('abort', abort);
 			});
 		} finally {
@@ -144,6 +147,12 @@ class Child {
 			this.#job = this.#settle = null;
 			this.#keepProgramAlive(false);
 		}
+	}
+
+	// Lets an idle process run its exit listeners, and kills it if they take too long.
+	retire() {
+		if (this.#process.connected) this.#process.disconnect();
+		setTimeout(() => this.kill(), EXIT_WITHIN).unref();
 	}
 
 	kill() {
@@ -225,6 +234,7 @@ class Child {
 		if (message.ready) this.#ready(message.jobq);
 		// A handler can still call after the end of its job.
 		if (this.#job === null || message.job !== this.#job.id) return;
+		if (message.tooLarge) this.tooLarge = true;
 		if ('result' in message) this.#settle.resolve(message.result);
 		else if ('error' in message) this.#settle.reject(unpack(message.error));
 		else {
@@ -294,7 +304,8 @@ class Pool {
 			// With such a slow start, a job that comes seldom would otherwise never run.
 			if (!child.serves && child.alive) this.#keeps = 1;
 			this.#stopped = child.stoppedAtStart;
-			if (child.alive) this.#rest(child);
+			if (child.tooLarge) child.retire();
+			else if (child.alive) this.#rest(child);
 		}
 	}
 

@@ -30,6 +30,7 @@ class Runner {
 	lost = 0;
 	stopping = false;
 	partForStart = 0.1; // the part of its time that a job waits for a child process to start
+	maxMemory; // in bytes, for each child process
 	#definitions;
 	#log;
 	#stuckAfter;
@@ -181,7 +182,7 @@ class Runner {
 	}
 
 	#call(run, { parse, handler, aroundJob }) {
-		const job = new Job(run, this.results);
+		const job = new Job(run, this.results, this.maxMemory);
 		const hasTx = Boolean(handler.tx);
 		const begin = (handle) => {
 			this.#checkMayBegin(run);

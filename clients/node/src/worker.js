@@ -124,6 +124,7 @@ class Worker {
 		this.#runner = new Runner(this.#definitions, this.#log, stuckAfter, (error) =>
 			this.#giveUp(error),
 		);
+		this.#runner.maxMemory = maxMemory;
 		if (partForStart !== undefined) this.#runner.partForStart = partForStart;
 	}
 

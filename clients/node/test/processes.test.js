@@ -89,6 +89,41 @@ test("backoff gets the properties of a child's error, and applies to a crash", a
 	assert.deepEqual(await Promise.all(ids.map(hours)), [1, 2]);
 });
 
+test('a child that exceeds maxMemory is replaced after its job', async (t) => {
+	const maxMemory = process.memoryUsage.rss() + 100e6;
+	const file = program(
+		t,
+		`const markExit = () => require('fs').writeFileSync(__filename + process.pid, '');
+		jobq.serveHandler(({ leaks, fails }) => {
+			if (leaks) globalThis.leak = Buffer.alloc(${maxMemory}, 1);
+			if (leaks) process.on('exit', markExit);
+			if (fails) throw new Error('broken');
+			return process.pid;
+		});`,
+	);
+	const job = defineJob('apart', { queue: await queue(t, 'max_attempts => 1') });
+	const worker = new Worker(url, { queues: { [job.queue]: 1 }, maxMemory, logger: quiet });
+	const handler = inSubprocess(file);
+	const running = worker.handle(job, (...args) => handler(...args)).run();
+	t.after(() => worker.stop());
+	const pidOf = async (payload) => {
+		const id = await job.enqueue(db, payload);
+		await untilJobs([id], payload.fails ? 'dead' : 'completed');
+		return column('result', id);
+	};
+
+	const first = await pidOf({});
+	assert.equal(await pidOf({ leaks: true }), first);
+	const second = await pidOf({});
+	assert.notEqual(second, first);
+	await pidOf({ leaks: true, fails: true });
+	assert.notEqual(await pidOf({}), second);
+	await until('both have exited', () => ![first, second].some(isRunning));
+	assert.ok(fs.existsSync(file + first), 'exit listeners run');
+	worker.stop();
+	await running;
+});
+
 test('a payload that would lose its class on the way to the process is refused', async () => {
 	const parse = (to) => ({ at: new Date(), to: [new (class Address {})(), to] });
 	const job = defineJob('apart', { queue: 'any', parse });
