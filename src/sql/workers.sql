@@ -10,7 +10,8 @@ automatically; a custom worker should call it every 10 to 30 seconds. Returns tr
 shows the worker.
 
 Arguments:
-- worker: The name that the worker passes to dequeue().
+- worker: The name that the worker passes to dequeue(). Give each worker its own name, because a
+  report replaces the previous one with that name.
 - queues: Up to 10,000 names and patterns, as for dequeue_any(). The view shows up to 128 queues per
   worker, omitting any that do not exist or that you cannot consume from.
 - slots: The worker''s concurrency for each element of `queues`.

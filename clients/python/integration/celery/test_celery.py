@@ -436,6 +436,27 @@ def test_a_task_outlives_its_lease_and_returns_after_a_kill(start):
     assert "long@test.celery.pidbox" not in queues() and "celery" in queues()
 
 
+@pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"])
+def test_an_idle_worker_is_listed_for_the_queues_of_all_its_channels(start, pool):
+    queue = f"listed-{pool}"
+    name = f"{queue}@test"
+    control = f"{name}.celery.pidbox"
+
+    def listed():
+        idle = "SELECT queue FROM jobq.workers WHERE worker = %s AND state = 'idle'"
+        return {queue for (queue,) in sql(idle, name)}
+
+    worker = worker_of(start, queue, "-P", pool, "--without-gossip")
+    until(lambda: listed() == {queue, control})
+    app.control.cancel_consumer(queue, destination=[name])
+    until(lambda: listed() == {control})
+    app.control.add_consumer(queue, destination=[name])
+    until(lambda: listed() == {queue, control})
+    worker.terminate()
+    assert worker.wait(LIMIT) == 0
+    assert listed() == set()
+
+
 @pytest.mark.versions
 def test_a_cold_shutdown_returns_tasks_at_once_and_a_warm_one_waits(start):
     running = tasks.hold.apply_async(["stop"], queue="stop")

@@ -23,12 +23,12 @@ from .._producer.outcome import Outcome, Release
 from .._producer.run import Run
 from .._worker.claims import MAX_JOBS, WINDOW, extend_leases
 from .._worker.operations import Operation, limited
-from .._worker.report import Report
 from .._worker.results import Results
 from .._worker.slots import MAX_WAIT, PREFETCH_TIME
 from ..errors import ServerError
 from . import _threads
 from ._bindings import RENEW_AFTER
+from ._report import shared_report
 from ._requests import REVOKED, Delivery
 from ._session import named
 
@@ -97,7 +97,7 @@ class Receiver:
     ) -> None:
         self._connection = Connection(named(url, "claims"), "claims")
         self._worker = worker
-        self._report = Report(worker, "Celery")
+        self._report = shared_report(url, worker)
         self._results = results
         self._wake = wake
         self._renew = renew
@@ -258,7 +258,7 @@ class Receiver:
                 if getattr(error, "sqlstate", "") != "57014":  # else only a wait was cancelled
                     self._next_heartbeat = 0
                     time.sleep(self._connection.failed(error))
-        self._report.send_last(self._connection)
+        self._report.remove(self._connection)
         self._connection.close()
 
     def _turn(self) -> None:
@@ -267,8 +267,7 @@ class Receiver:
         now = time.monotonic()
         if now >= self._next_heartbeat:
             self._extend(now)
-        # Celery does not tell its transport how many tasks it runs at a time.
-        self._report.send_if_due(self._connection, dict.fromkeys(self._queues))
+        self._report.update(self._connection, self._queues)
         if now >= self._next_renewal:
             self._next_renewal = now + RENEW_AFTER / 4  # if it fails, claims still get their turn
             self._renew(self._connection)
