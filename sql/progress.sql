@@ -57,6 +57,54 @@ SELECT * FROM jobq.verify();
 SELECT jobq.drop_queue('q', force => true);
 SELECT count(*) FROM jobq_internal.step;
 
+-- Progress survives every kind of wait that does not use an attempt.
+CREATE FUNCTION shown(id bigint) RETURNS text LANGUAGE sql AS $$
+	SELECT concat_ws(' ', j.state, j.progress,
+		CASE WHEN v.progress IS DISTINCT FROM j.progress THEN 'but the view differs' END)
+	FROM jobq.job(id) j, jobq.jobs v WHERE v.job_id = id
+$$;
+CREATE TABLE waits (name text, call text, group_key text, id bigint, waiting text, resumed text);
+INSERT INTO waits
+SELECT * FROM (VALUES
+		('signal', $$suspend($1, $2, 'paid')$$),
+		('sleep', $$suspend($1, $2, 'nap', '1 h')$$),
+		('child', $$await($1, $2, jobq.spawn($1, $2, 's', '[{"queue": "children"}]'))$$),
+		('snooze', $$release($1, $2, '1 h')$$),
+		('release', $$release($1, $2)$$),
+		('fail', $$fail($1, $2, 'broken', '1 h')$$)) v (name, call),
+	unnest(ARRAY[NULL, name]) group_key
+WHERE group_key IS DISTINCT FROM 'child';
+SELECT jobq.create_queue('waits', lease => '1 h'), jobq.create_queue('children');
+CREATE PROCEDURE start_waits() LANGUAGE plpgsql AS $$
+DECLARE
+	job record;
+BEGIN
+	UPDATE waits SET id = jobq.enqueue('waits', group_key => group_key);
+	COMMIT;
+	FOR job IN SELECT job_id, token, call FROM jobq.dequeue('waits', 20) JOIN waits ON id = job_id LOOP
+		PERFORM jobq.progress(job.job_id, job.token, '50');
+		EXECUTE 'SELECT jobq.' || job.call USING job.job_id, job.token;
+	END LOOP;
+END
+$$;
+CALL start_waits();
+UPDATE waits SET waiting = shown(id);
+SELECT count(*) FROM jobq.run_now(ARRAY(SELECT id FROM waits));
+CREATE TEMP TABLE resumed AS SELECT job_id, token FROM jobq.dequeue('waits', 20);
+UPDATE waits SET resumed = shown(id);
+SELECT count(jobq.complete(job_id, token)) FROM resumed;
+SELECT name, group_key IS NOT NULL AS grouped, waiting, resumed, shown(id) FROM waits ORDER BY 1, 2;
+-- The history also keeps it if the job is cancelled while it waits.
+CALL start_waits();
+SELECT count(jobq.cancel(id)) FROM waits;
+SELECT DISTINCT name, shown(id) FROM waits ORDER BY 1;
+-- Replacing a job clears it.
+SELECT jobq.enqueue('waits', unique_key => 'k') AS job \gset
+SELECT jobq.progress(job_id, token, '50'), jobq.release(job_id, token) FROM jobq.dequeue('waits');
+SELECT jobq.enqueue('waits', '2', unique_key => 'k', on_conflict => 'replace') = :job AS same_job;
+SELECT shown(:job);
+SELECT jobq.drop_queue(q, force => true) FROM unnest('{waits,children}'::text[]) q;
+
 -- A rollback undoes it.
 SELECT jobq.create_queue('q');
 SELECT jobq.enqueue('q') > 0 AS job;

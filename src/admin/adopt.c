@@ -68,6 +68,7 @@ requeue_jobs(JobTables *tables, TupleTableSlot *job, const Lease *lease)
 			continue;
 		}
 		attempt.attempt--;
+		attempt.uncounted = true;
 		if (leaving_check(tables->job, lease, i, job))
 			(void) transition_finish(tables, queue, job, OUTCOME_CANCELLED, &attempt);
 		else

@@ -142,6 +142,7 @@ replace_content(Keyed *k, Waited *waited)
 	slot_copy(row, Anum_job_dependent, k->old, Anum_job_dependent);
 	store_insert(k->tables.job, &row, 1);
 	store_failures_delete(k->input->id);
+	step_clear_progress(t.queue, k->input->id);
 	hide_from_parent(k->old, k->input->id);
 
 	waited->attempt = waited->ticket.attempt = 0;

@@ -173,6 +173,13 @@ move_failures(TupleTableSlot *to, int attnum, int64 job_id, bool any)
 		slot_set(to, attnum, failures);
 }
 
+/* Returns the number of the attempt that the job was running, or would have run next. */
+static int32
+current_attempt(const Attempt *a)
+{
+	return a->token == 0 || a->uncounted ? a->attempt + 1 : a->attempt;
+}
+
 /*
  * Prepares a row of the history, without the failed attempts. end_history() must follow. The slot
  * of the job must not change until the row is written.
@@ -230,7 +237,7 @@ begin_history(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome outco
 		slot_set(slot, Anum_history_worker, PointerGetDatum(a->worker));
 	if (a->result)
 		slot_set(slot, Anum_history_result, JsonbPGetDatum(a->result));
-	steps = steps_take(queue, job_id, a->token, STEPS_KEEP_TIMES);
+	steps = steps_take(queue, job_id, a->token, current_attempt(a), STEPS_KEEP_TIMES);
 	if (!steps.no_progress)
 		slot_set(slot, Anum_history_progress, steps.progress);
 	if (!steps.no_steps)
@@ -312,7 +319,7 @@ transition_finish(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome o
 	}
 	else
 	{
-		(void) steps_take(queue, job_id, 0, STEPS_FORGET);
+		(void) steps_take(queue, job_id, 0, 0, STEPS_FORGET);
 		if (failed)
 			store_failures_delete(job_id);
 	}
@@ -383,7 +390,7 @@ transition_complete_dead(JobTables *r, QueueInfo *queue, TupleTableSlot *dead,
 	}
 	/* Delete the dead letter's signals. steps_take() only knows about those of live jobs. */
 	CommandCounterIncrement();
-	store_steps_take(DatumGetInt64(slot_value(job, Anum_job_id)), 0, STEPS_FORGET,
+	store_steps_take(DatumGetInt64(slot_value(job, Anum_job_id)), 0, 0, STEPS_FORGET,
 					 &(StepRemains){0});
 	note_end(r, queue, job, OUTCOME_COMPLETED, attempt);
 }
@@ -399,7 +406,7 @@ transition_delete(JobTables *r, QueueInfo *queue, TupleTableSlot *job)
 
 	if (!delete_row(r, job, 0))
 		return false;
-	(void) steps_take(queue, job_id, 0, STEPS_FORGET);
+	(void) steps_take(queue, job_id, 0, 0, STEPS_FORGET);
 	store_failures_delete(job_id);
 	if (!slot_attisnull(job, Anum_job_unique_key))
 		store_windows_delete(store_open_once(&r->window, TABLE_UNIQUE_WINDOW), queue->id,
@@ -704,7 +711,7 @@ transition_fail(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const Attem
 	outcome_note(queue, job, r->now, OUTCOME_DEAD, NULL, error);
 	/* Makes the failure visible that was written above, so that it moves with the others. */
 	CommandCounterIncrement();
-	steps = steps_take(queue, job_id, 0, STEPS_KEEP_ALL);
+	steps = steps_take(queue, job_id, 0, 0, STEPS_KEEP_ALL);
 	add_dead_letter(r, queue, job, attempt->attempt, reason, error, &steps, lease, outdated);
 	xact_died(queue, job_id);
 	event_job_end(queue, EVENT_DEAD, job, attempt->attempt, run_time(r, attempt), error, NULL);

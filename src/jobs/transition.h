@@ -52,7 +52,8 @@ typedef struct Attempt
 	TimestampTz began;   /* when the handler began; 0: no handler has run the job */
 	text *worker;
 	Jsonb *result;
-	bool expired; /* it has crashed, but its token can still complete the job */
+	bool expired;   /* it has crashed, but its token can still complete the job */
+	bool uncounted; /* it has a token but does not count, so attempt is the previous number */
 } Attempt;
 
 #define RETRY_IN_DEFAULT INT64CONST(-1)

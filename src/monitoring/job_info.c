@@ -193,9 +193,6 @@ find_lease(JobInfo *info, Snapshot snapshot)
 	StoreTable *lease = store_open_read(TABLE_LEASE);
 	Lease *l = &info->lease;
 	bool found = false;
-	struct varlena *of_handler = NULL;
-	bool no_progress = false;
-	Datum progress;
 
 	if (info->token != 0 && store_lease_find(lease, snapshot, info->token, l))
 	{
@@ -220,14 +217,24 @@ find_lease(JobInfo *info, Snapshot snapshot)
 		set_value(info, JOB_WORKER, PointerGetDatum(l->worker));
 	if (l->group_id > 0)
 		set_value(info, JOB_GROUP_SEQ, Int64GetDatum(l->group_seqs[info->position]));
+	return true;
+}
+
+/* Sets a live job's progress. attempt is the one that it is running, or will run next. */
+static void
+set_progress(JobInfo *info, Snapshot snapshot, int32 attempt)
+{
+	struct varlena *of_handler = NULL;
+	bool no_progress = false;
+	Datum progress;
+
 	/* A running handler may have stored a newer value, although it has not committed. */
-	if (l->session < 0)
-		of_handler = executor_slot_progress(info->id, l->token);
+	if (info->location == JOB_IN_LEASE && info->lease.session < 0)
+		of_handler = executor_slot_progress(info->id, info->lease.token);
 	progress = of_handler ? PointerGetDatum(of_handler)
-						  : store_progress_read(snapshot, info->id, l->token, &no_progress);
+						  : store_progress_read(snapshot, info->id, attempt, &no_progress);
 	if (!no_progress)
 		set_value(info, JOB_PROGRESS, progress);
-	return true;
 }
 
 /* Sets the state of a job that waits for a signal until the given time. */
@@ -322,6 +329,7 @@ find_live(JobInfo *info, Snapshot snapshot)
 
 		if (info->location != JOB_IN_LEASE)
 			attempt++;
+		set_progress(info, snapshot, attempt);
 		set_value(info, JOB_MAX_ATTEMPTS,
 				  Int32GetDatum(attempts_last(info->queue, info->slot, attempt)));
 	}

@@ -248,8 +248,9 @@ Errors: same as complete() and dequeue().';
 CREATE FUNCTION jobq.progress(job_id bigint, token bigint, value jsonb)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_progress';
 COMMENT ON FUNCTION jobq.progress IS
-'Reports a running job''s progress. `value` appears in job() and the jobs view. It is kept in the
-history when the job completes or is cancelled, and disappears if the attempt fails.
+'Reports a running job''s progress. `value` appears in job() and the jobs view. It survives
+suspend(), await() and release(), and is kept in the history. It is cleared if the attempt fails or
+crashes, or if the job is replaced.
 
 Other sessions see the value once you commit. From an in-database handler, values up to 1 kB are
 visible immediately.

@@ -141,7 +141,13 @@ SELECT u.job_id, u.queue, u.state, u.name, u.priority, u.group_key, u.attempt,
 	greatest(coalesce(u.max_attempts, u.queue_attempts) + coalesce(u.free_attempts, 0),
 		CASE WHEN u.finished IS NULL THEN u.attempt + (u.state <> 'active')::int END)
 		AS max_attempts,
-	u.run_at, u.lease_until, u.worker, u.progress, u.last_error, u.created,
+	u.run_at, u.lease_until, u.worker,
+	-- A waiting job shows the progress of the attempt that it will resume.
+	coalesce(u.progress, (
+		SELECT p.value FROM jobq_internal.step p
+		WHERE u.finished IS NULL AND p.job_id = u.job_id AND p.kind = 'p' AND p.name = ''
+			AND p.attempt = u.attempt + (u.state <> 'active')::int)) AS progress,
+	u.last_error, u.created,
 	u.started, u.finished, u.payload, u.headers, u.result,
 	coalesce(u.failures, (
 		SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'started_at', f.started,
@@ -241,10 +247,7 @@ FROM (
 	SELECT j.id, j.queue_id, 'active', j.name, j.priority::int, j.group_key,
 		l.attempts[array_position(l.job_ids, j.id)], j.max_attempts, j.free_attempts,
 		NULL, jobq_internal.lease_end(l.token, l.lease_until), l.worker,
-		coalesce(
-			CASE WHEN l.session < 0 THEN jobq_internal.handler_progress(j.id, l.token) END,
-			(SELECT p.value FROM jobq_internal.step p
-				WHERE p.job_id = j.id AND p.kind = 'p' AND p.name = '' AND p.token = l.token)),
+		CASE WHEN l.session < 0 THEN jobq_internal.handler_progress(j.id, l.token) END,
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
 			LIMIT 1),
 		j.created, l.started, NULL, j.payload, j.headers, NULL, NULL,

@@ -587,7 +587,8 @@ CREATE TABLE jobq_internal.step (
 	signal     text COLLATE "C",
 	unique_key text COLLATE "C",
 	names      text[] COLLATE "C",
-	queue_id   int -- set for kinds s, m and w, only for filtering the steps and signals views
+	queue_id   int, -- set for kinds s, m and w, only for filtering the steps and signals views
+	attempt    int -- set for kind p
 ) WITH (fillfactor = 70);
 CREATE UNIQUE INDEX step_pkey ON jobq_internal.step (job_id, kind, name);
 ALTER TABLE jobq_internal.step ADD PRIMARY KEY USING INDEX step_pkey;
@@ -595,7 +596,7 @@ CREATE INDEX step_queue ON jobq_internal.step (queue_id, kind) WHERE queue_id IS
 COMMENT ON TABLE jobq_internal.step IS
 'Data that workers store for unfinished jobs. Rows are deleted when the job finishes, except that a
 dead job keeps kinds i, m and w. The kinds are:
-- p: Progress for the attempt with this token. The name is empty.
+- p: Progress for the attempt with this number, which can span several leases. The name is empty.
 - s: A completed step and its result.
 - m: A signal, named by its sequence number. `wait` is the wait that consumed it.
 - w: A wait for any of `names`, with its deadline. outcome is s if `value` holds the answer, or t

@@ -281,7 +281,8 @@ enum
 	Anum_step_unique_key,
 	Anum_step_names,
 	Anum_step_queue_id,
-	Natts_step = Anum_step_queue_id
+	Anum_step_attempt,
+	Natts_step = Anum_step_attempt
 };
 enum
 {

@@ -6,9 +6,10 @@
  * A finished step is a row with its name and result. It stays until the job ends.
  *
  * The progress of a job is one row, which each call of progress() updates. It belongs to the
- * attempt with its token. The row of an earlier attempt stays until the job ends or the next
- * attempt overwrites it, and is never read. So a job that returns to its queue costs nothing here.
- * The same holds for the row of set_cost(). store_log.c has the rows of the log.
+ * attempt with its number, which a suspended or released job keeps when it resumes. The row of an
+ * earlier attempt stays until the job ends or the next attempt overwrites it, and is never read. So
+ * a job that returns to its queue costs nothing here. The row of set_cost() works the same way, but
+ * is matched by token, because every start is charged. store_log.c has the rows of the log.
  *
  * While an old snapshot exists, vacuum cannot remove the old versions of a row that is updated
  * again and again. New versions usually have higher addresses, and an index has equal keys in the
@@ -136,7 +137,7 @@ store_step_fill(StoreTable *step, int64 job_id, char kind, Datum name, int64 tok
  * has locked it.
  */
 static bool
-write_of_attempt(char kind, int64 job_id, int64 token, const Jsonb *value, bool wait)
+write_of_attempt(char kind, int64 job_id, int64 token, int32 attempt, const Jsonb *value, bool wait)
 {
 	StoreTable *step = store_open(TABLE_STEP);
 	Datum name = CStringGetTextDatum(PROGRESS_NAME);
@@ -144,6 +145,8 @@ write_of_attempt(char kind, int64 job_id, int64 token, const Jsonb *value, bool 
 	Snapshot snapshot = store_snapshot();
 	bool written;
 
+	if (kind == KIND_PROGRESS)
+		slot_set(slot, Anum_step_attempt, Int32GetDatum(attempt));
 	if (store_step_row(step, snapshot, job_id, kind, name))
 	{
 		ItemPointerData tid = step->read_slot->tts_tid;
@@ -159,19 +162,29 @@ write_of_attempt(char kind, int64 job_id, int64 token, const Jsonb *value, bool 
 	return written;
 }
 
+/* Returns true if a progress row has this attempt number, or a cost row has this token. */
+static bool
+is_current(TupleTableSlot *row, char kind, int64 token, int32 attempt)
+{
+	if (kind == KIND_PROGRESS)
+		return slot_count(row, Anum_step_attempt) == attempt;
+	return DatumGetInt64(slot_value(row, Anum_step_token)) == token;
+}
+
 /*
- * Returns a copy of the value that the attempt with this token has stored with write_of_attempt(),
- * as far as the snapshot shows it. Sets *isnull if there is none.
+ * Returns a copy of the value that write_of_attempt() has stored. Sets *isnull if the snapshot
+ * shows no row that is_current() accepts.
  */
 static Datum
-read_of_attempt(char kind, Snapshot snapshot, int64 job_id, int64 token, bool *isnull)
+read_of_attempt(char kind, Snapshot snapshot, int64 job_id, int64 token, int32 attempt,
+				bool *isnull)
 {
 	StoreTable *step = store_open_read(TABLE_STEP);
 	Datum value = (Datum) 0;
 
 	*isnull = true;
 	if (store_step_row(step, snapshot, job_id, kind, CStringGetTextDatum(PROGRESS_NAME)) &&
-		DatumGetInt64(slot_value(step->read_slot, Anum_step_token)) == token)
+		is_current(step->read_slot, kind, token, attempt))
 		value = slot_datum(step->read_slot, Anum_step_value, isnull);
 	if (!*isnull)
 		value = JsonbPGetDatum(DatumGetJsonbPCopy(value));
@@ -181,9 +194,23 @@ read_of_attempt(char kind, Snapshot snapshot, int64 job_id, int64 token, bool *i
 
 /* Stores the progress of an attempt, and returns as write_of_attempt() does. */
 bool
-store_progress_write(int64 job_id, int64 token, const Jsonb *value, bool wait)
+store_progress_write(const Lease *lease, int position, const Jsonb *value, bool wait)
 {
-	return write_of_attempt(KIND_PROGRESS, job_id, token, value, wait);
+	return write_of_attempt(KIND_PROGRESS, lease->job_ids[position], lease->token,
+							lease->attempts[position], value, wait);
+}
+
+/* Deletes a waiting job's progress, if it has any. The caller has taken the job's ticket. */
+void
+store_progress_delete(int64 job_id)
+{
+	StoreTable *step = store_open(TABLE_STEP);
+	Snapshot snapshot = store_snapshot();
+
+	if (store_step_row(step, snapshot, job_id, KIND_PROGRESS, CStringGetTextDatum(PROGRESS_NAME)))
+		(void) store_delete_newest(step, step->read_slot);
+	store_snapshot_done(snapshot);
+	store_close(step);
 }
 
 /* Waits for an open transaction that has stored progress of a job. Locks nothing. */
@@ -205,9 +232,9 @@ store_progress_wait(int64 job_id)
 
 /* Returns a copy of the progress of an attempt. Sets *isnull if the snapshot shows none. */
 Datum
-store_progress_read(Snapshot snapshot, int64 job_id, int64 token, bool *isnull)
+store_progress_read(Snapshot snapshot, int64 job_id, int32 attempt, bool *isnull)
 {
-	return read_of_attempt(KIND_PROGRESS, snapshot, job_id, token, isnull);
+	return read_of_attempt(KIND_PROGRESS, snapshot, job_id, 0, attempt, isnull);
 }
 
 /*
@@ -220,10 +247,10 @@ store_cost_replace(int64 job_id, int64 token, int32 cost, int32 otherwise)
 	JsonbValue number = {.type = jbvNumeric, .val.numeric = int64_to_numeric(cost)};
 	Snapshot snapshot = store_snapshot();
 	bool isnull;
-	Datum before = read_of_attempt(KIND_COST, snapshot, job_id, token, &isnull);
+	Datum before = read_of_attempt(KIND_COST, snapshot, job_id, token, 0, &isnull);
 
 	store_snapshot_done(snapshot);
-	while (!write_of_attempt(KIND_COST, job_id, token, JsonbValueToJsonb(&number), true))
+	while (!write_of_attempt(KIND_COST, job_id, token, 0, JsonbValueToJsonb(&number), true))
 		CHECK_FOR_INTERRUPTS(); /* A user has changed the row by hand. */
 	return isnull ? otherwise : DatumGetInt32(DirectFunctionCall1(jsonb_int4, before));
 }
@@ -446,11 +473,11 @@ keep_of_attempt(StepRemains *remains, char kind, TupleTableSlot *row)
 
 /*
  * Deletes the rows of a job that ends, but a dead letter keeps its signals. This transaction has
- * deleted the row of the job. Sets *remains to the progress and the cost of the attempt with this
- * token, and to what is kept of the steps and the log.
+ * deleted the row of the job. Sets *remains to the progress of this attempt, to the cost stored
+ * under this token, and to what is kept of the steps and the log.
  */
 void
-store_steps_take(int64 job_id, int64 token, StepsKept kept, StepRemains *remains)
+store_steps_take(int64 job_id, int64 token, int32 attempt, StepsKept kept, StepRemains *remains)
 {
 	StoreTable *step = store_open(TABLE_STEP);
 	Snapshot snapshot = store_snapshot();
@@ -483,7 +510,7 @@ store_steps_take(int64 job_id, int64 token, StepsKept kept, StepRemains *remains
 			push_step(&state, scan.slot);
 		else if (kind == KIND_LOG)
 			store_log_push(&log, scan.slot);
-		else if (DatumGetInt64(slot_value(scan.slot, Anum_step_token)) == token)
+		else if (is_current(scan.slot, kind, token, attempt))
 			keep_of_attempt(remains, kind, scan.slot);
 	}
 	store_scan_end(&scan);

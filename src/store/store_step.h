@@ -46,14 +46,16 @@ typedef struct StepRemains
 
 extern bool store_steps_exist(int32 queue_id, int64 ended);
 extern void store_progress_wait(int64 job_id);
-extern bool store_progress_write(int64 job_id, int64 token, const Jsonb *value, bool wait);
-extern Datum store_progress_read(Snapshot snapshot, int64 job_id, int64 token, bool *isnull);
+extern bool store_progress_write(const Lease *lease, int position, const Jsonb *value, bool wait);
+extern Datum store_progress_read(Snapshot snapshot, int64 job_id, int32 attempt, bool *isnull);
+extern void store_progress_delete(int64 job_id);
 extern int32 store_cost_replace(int64 job_id, int64 token, int32 cost, int32 otherwise);
 extern StepWrite store_step_write(const Lease *lease, int64 job_id, text *name, const Jsonb *value,
 								  bool replace, int64 max_bytes);
 extern bool store_step_find(int64 job_id, text *name, Jsonb **value);
 extern Datum store_steps_read(int64 job_id, bool *isnull);
-extern void store_steps_take(int64 job_id, int64 token, StepsKept kept, StepRemains *remains);
+extern void store_steps_take(int64 job_id, int64 token, int32 attempt, StepsKept kept,
+							 StepRemains *remains);
 extern void store_steps_restore(int32 queue_id, int64 job_id, Jsonb *steps);
 extern bool store_step_row(StoreTable *step, Snapshot snapshot, int64 job_id, char kind,
 						   Datum name);

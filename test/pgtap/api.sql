@@ -154,7 +154,9 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 			'alert_dead alert_dead_interval limit_name aging on_crash keep_payload '
 			'group_concurrency'),
 		('failure', 'job_id at attempt error token started worker is_free'),
-		('step', 'job_id kind name token at until outcome value bytes wait started signal unique_key names queue_id'),
+		('step',
+			'job_id kind name token at until outcome value bytes wait started signal '
+			'unique_key names queue_id attempt'),
 		('dead_letter',
 			'id created died queue_id attempt max_attempts priority timeout expires reason '
 			'last_error name group_key unique_key payload headers failures outdated enqueued_by '

@@ -298,10 +298,14 @@ def extend(d):
 
 @call("variants", 3)
 def other_calls_with_a_token(d):
-    calls = {"ack": {}, "nack": {}, "assert_lease": {}}
-    calls |= {"progress": {"value": 1}, "log": {"lines": [1]}}
+    calls = {"ack": {}, "nack": {}, "assert_lease": {}, "log": {"lines": [1]}}
     function = d.pick(*calls)
     return function, d.lease() | calls[function]
+
+
+@call(None, 3)
+def progress(d):
+    return "progress", d.lease() | {"value": d.pick(1, 2)}
 
 
 @call("steps", 5)

@@ -136,6 +136,8 @@ class Job:
     crash_was_failure: bool = False
     completed_by: str | None = None
     result: object = None
+    progress: object = None
+    progress_at_crash: object = None  # for a late complete()
     place: int | None = None  # in its ordered group
     first_turn: bool = True  # it has been ready since it was made
     # Dependencies and workflows.
@@ -349,6 +351,7 @@ class Model:
         """Rules 7 and 12."""
         self.touch(job)
         job.phase, job.died = "dead", self.now
+        job.progress_at_crash = None
         if self.setting(job, "on_dead") == "skip":
             job.place = None
         self.tell_dependents(job)
@@ -366,6 +369,7 @@ class Model:
     def failure(self, job, retry_in=None, retry=True):
         """Rule 5."""
         job.used_attempts += 1
+        job.progress = None
         if job.used_attempts >= 3:
             self.third_attempts[job.queue] = self.now
         if retry_in is None:
@@ -384,6 +388,7 @@ class Model:
     def crash(self, job, by_rollbacks=False):
         """Rules 5 and 17."""
         job.crashes, job.error = job.crashes + 1, None
+        job.progress, job.progress_at_crash = None, job.progress
         on_crash = self.setting(job, "on_crash")
         job.crash_was_failure = on_crash == "fail" or (
             on_crash == "auto" and self.setting(job, "max_attempts") == 1
@@ -663,6 +668,7 @@ class Model:
             holder.place = None
         holder.first_turn &= holder.content.group_key == content.group_key
         holder.content, holder.used_attempts, holder.crashes = content, 0, 0
+        holder.progress = None
         return holder
 
     def reserve(self, job, running, length):
@@ -837,6 +843,8 @@ class Model:
             self.leave_lease(job, lease)
             lease.has_completed = True
             continues = self.is_ordered(job) and job.group not in self.changed
+        else:
+            job.progress = job.progress_at_crash  # rule 5
         job.completed_by, job.result = token, result
         self.finish(job, "completed")
         if continues:
@@ -873,7 +881,11 @@ class Model:
     def assert_lease(self, job_id, token, **_):
         self.held(job_id, token)
 
-    progress = log = assert_lease
+    log = assert_lease
+
+    def progress(self, job_id, token, value):
+        job, _ = self.held(job_id, token)
+        job.progress = value
 
     def step(self, job_id, token, name, result, on_conflict="keep"):
         """Rules 5, 17 and 20."""

@@ -15,6 +15,7 @@ COLUMNS = {
     "crashes": "coalesce(crashes, 0)",
     "outdated": "outdated",
     "result": "result",
+    "progress": "progress",
     "group_seq": "group_seq",
     "origin": "(headers -> 'jobq_origin' -> 'job_id')::bigint",
     "due_in": "CASE WHEN isfinite(run_at) THEN date_part('epoch', run_at - jobq.clock()) / 60 END",
@@ -67,6 +68,7 @@ def check_job(model, job, row, source):
     )
     same(f"in {source}, outdated of {job.id}", row.outdated, job.outdated, rule=8)
     same(f"in {source}, the result of {job.id}", row.result, job.result, rule=1)
+    same(f"in {source}, the progress of {job.id}", row.progress, job.progress, rule=5)
     if state in WAITING:
         same(f"in {source}, crashes of {job.id}", row.crashes, job.crashes, rule=17)
     if state in ("delayed", "suspended") and job.not_before < inf:

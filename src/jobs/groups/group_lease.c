@@ -616,6 +616,7 @@ group_lease_return(GroupLeaseEnd *e, int position, TupleTableSlot *job, const At
 		Attempt untouched = *attempt;
 
 		untouched.attempt--;
+		untouched.uncounted = true;
 		(void) transition_finish(e->tables, e->queue, job, OUTCOME_CANCELLED, &untouched);
 		return false;
 	}

@@ -280,8 +280,7 @@ step_write_noted_progress(void)
 
 		/* A call that has begun to write since the note counts as the later one. */
 		if (lock_job(&note->lease, note->position, LEASE_KEY_SHARE, true, NULL) == TM_Ok)
-			(void) store_progress_write(note->lease.job_ids[note->position], note->lease.token,
-										note->value, false);
+			(void) store_progress_write(&note->lease, note->position, note->value, false);
 		store_snapshot_done(snapshot);
 		CommandCounterIncrement();
 	}
@@ -339,7 +338,7 @@ step_write_progress(QueueInfo *queue, const Lease *lease, int position, const Js
 	}
 	if (result != TM_Ok)
 		return false;
-	while (!store_progress_write(job_id, lease->token, value, true))
+	while (!store_progress_write(lease, position, value, true))
 		store_progress_wait(job_id);
 	return true;
 }
@@ -409,6 +408,14 @@ step_write(QueueInfo *queue, const Lease *lease, int position, text *name, const
 	return written;
 }
 
+/* Clears the progress of a waiting job whose attempt numbers are about to start over. */
+void
+step_clear_progress(QueueInfo *queue, int64 job_id)
+{
+	if (may_have_steps(queue, job_id))
+		store_progress_delete(job_id);
+}
+
 /* Returns true if a live job has finished a step, or has called suspend(). */
 bool
 steps_or_waits_exist(QueueInfo *queue, int64 job_id)
@@ -434,15 +441,15 @@ steps_read(QueueInfo *queue, int64 job_id, bool *isnull)
 
 /*
  * Deletes what workers have stored for a job. This transaction has deleted the row of the job.
- * Returns the progress of the attempt with this token, and what is to be kept of the steps.
+ * Returns what is to be kept, as described for store_steps_take().
  */
 StepRemains
-steps_take(QueueInfo *queue, int64 job_id, int64 token, StepsKept kept)
+steps_take(QueueInfo *queue, int64 job_id, int64 token, int32 attempt, StepsKept kept)
 {
 	StepRemains remains = {.no_progress = true, .no_steps = true};
 
 	if (may_have_steps(queue, job_id))
-		store_steps_take(job_id, token, kept, &remains);
+		store_steps_take(job_id, token, attempt, kept, &remains);
 	return remains;
 }
 

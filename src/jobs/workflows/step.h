@@ -37,7 +37,9 @@ extern StepWrite step_write(QueueInfo *queue, const Lease *lease, int position, 
 extern bool step_lock_job(const Lease *lease, int position, LeaseLock lock);
 extern Datum steps_read(QueueInfo *queue, int64 job_id, bool *isnull);
 extern bool steps_or_waits_exist(QueueInfo *queue, int64 job_id);
-extern StepRemains steps_take(QueueInfo *queue, int64 job_id, int64 token, StepsKept kept);
+extern StepRemains steps_take(QueueInfo *queue, int64 job_id, int64 token, int32 attempt,
+							  StepsKept kept);
+extern void step_clear_progress(QueueInfo *queue, int64 job_id);
 extern void steps_restore(QueueInfo *queue, int64 job_id, Datum steps);
 extern void steps_restore_log(QueueInfo *queue, int64 job_id, Datum log);
 extern void steps_were_restored(void);
