@@ -49,13 +49,13 @@ type tries struct {
 	round, patientRound int
 }
 
-// postpone keeps an op for a later try, unless the worker has ended. It drops the notes of a lost
-// job, so that a stop does not wait for them.
+// postpone keeps an operation for a later try, unless the worker has exited. It drops a lost job's
+// notes and an aborted handler's suspension, which would hold up shutdown or the job's outcome.
 func (w *Worker) postpone(o *op) {
 	w.mu.Lock()
-	lost := o.job.lost
+	obsolete := o.job.lost && o.action == note || o.job.ended && (o.action == suspend || o.action == await)
 	w.mu.Unlock()
-	if lost && o.action == note {
+	if obsolete {
 		return
 	}
 	select {

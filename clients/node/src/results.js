@@ -242,8 +242,10 @@ class Results {
 	}
 
 	#postpone(operation) {
-		const { run, reply } = operation;
-		if (reply && run.over) reply.reject(new LeaseEnded(run.reason));
+		const { action, run, reply } = operation;
+		// An aborted handler's suspension would only hold up its outcome.
+		const isAbandoned = run.reason !== null && (action === 'suspend' || action === 'await');
+		if (reply && (run.over || isAbandoned)) reply.reject(new LeaseEnded(run.reason));
 		else this.#postponed.add(operation);
 	}
 

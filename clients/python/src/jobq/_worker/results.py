@@ -298,6 +298,8 @@ class Results(threading.Thread):
             return fault is not Fault.REJECTED
         if operation.action is Action.PROGRESS or operation.run.gone:
             return False
+        if operation.action in (Action.SUSPEND, Action.AWAIT) and operation.run.outcome is not None:
+            return False  # the handler was aborted, and its outcome is waiting behind this
         if fault is Fault.INTERRUPTED:
             operation.interruptions += 1
             return operation.interruptions < MAX_INTERRUPTIONS
