@@ -302,6 +302,7 @@ class Runner {
 	}
 
 	#report(run, error) {
+		const deliberate = error instanceof RetryIn || error instanceof Discard;
 		if (error instanceof Snooze) {
 			const reason = error.reason ? fit([error.reason]) : null;
 			this.results.release(run, error.delay, reason, coolDownOf(run, error));
@@ -310,11 +311,10 @@ class Runner {
 			this.results.fail(run, 'cancelled');
 		} else if (run.reason === 'stop') {
 			this.results.release(run, '0', 'the worker has stopped');
-		} else if (run.presumedLost) {
+		} else if (run.presumedLost && !deliberate) {
 			this.results.release(run, '0', NOT_RENEWED);
 		} else {
 			const text = errorText(error);
-			const deliberate = error instanceof RetryIn || error instanceof Discard;
 			this.#logFailure(run, text, deliberate ? {} : { err: error });
 			this.results.fail(run, text, {
 				retryIn: retryDelay(this.definitionOf(run), run, error, this.#log),

@@ -308,11 +308,11 @@ def of_error(run: Run, error: BaseException) -> Outcome | None:
         return _failed(run, run.step_error)._replace(retry=False)
     if run.reason == "stop":
         return Release()
-    if run.presumed_lost:
-        return NOT_RENEWED
     if run.reason == "cancelled":
         return Fail("cancelled")
     error = ungrouped(error)
+    if run.presumed_lost and not isinstance(error, Discard | RetryIn | Snooze):
+        return NOT_RENEWED
     if isinstance(error, Snooze) and error.cool_down == "group" and run.group_key is None:
         mistake = ValueError('cool_down="group" needs a job with a group_key')
         error = mistake.with_traceback(error.__traceback__)
