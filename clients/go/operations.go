@@ -72,10 +72,13 @@ var calls = [...]struct{ sql, args string }{
 	coolDown: {`SELECT n, jobq.cool_down(q, least(d::interval, '1 day'), coalesce(group_key, ''))::text, NULL
 		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[], $5::text[])
 			WITH ORDINALITY x(j, t, q, d, group_key, n)`, "qdt"},
-	release: {`SELECT n, status, NULL
-		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[])
-			WITH ORDINALITY x(j, t, why, d, n),
-		LATERAL jobq.release_many(ARRAY[j], ARRAY[t], coalesce(d, '0')::interval, why, false)
+	release: {`SELECT positions[i], status, NULL
+		FROM (SELECT why, d, array_agg(j) AS jobs, array_agg(t) AS tokens, array_agg(n) AS positions
+			FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[])
+				WITH ORDINALITY x(j, t, why, d, n)
+			GROUP BY why, d ORDER BY min(n)) alike,
+			jobq.release_many(jobs, tokens, coalesce(d, '0')::interval, why)
+				WITH ORDINALITY r(job_id, status, i)
 		WHERE status <> 'ok'`, "td"},
 	releaseUnknown: {`SELECT n, status, NULL
 		FROM jobq.release_many($1, $2, ($3::text[])[1]::interval, no_handler => true)

@@ -72,8 +72,12 @@ const ACTIONS = {
 	),
 	release: action(
 		{ delay: 'interval', reason: 'text' },
-		(batch) => `SELECT n::text, status
-			FROM ${batch}, jobq.release_many(ARRAY[job], ARRAY[token], delay, reason)`,
+		(batch) => `SELECT positions[i]::text, status
+			FROM (SELECT delay, reason, array_agg(job) AS jobs, array_agg(token) AS tokens,
+					array_agg(n) AS positions
+				FROM ${batch} GROUP BY delay, reason ORDER BY min(n)) alike,
+				jobq.release_many(jobs, tokens, delay, reason) WITH ORDINALITY r (job_id, status, i)
+			WHERE status <> 'ok'`,
 	),
 	// Releases jobs that have no handler. They all get the last one's delay.
 	releaseUnknown: {

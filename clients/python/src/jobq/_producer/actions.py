@@ -73,9 +73,12 @@ _STATEMENTS = {
     Action.COOL_DOWN: f"""SELECT n::text,
         jobq.cool_down(queue, least(delay, '1 day'), group_key)::text, NULL
         FROM {_batch(queue="text", group_key="text", delay="interval")}""",
-    Action.RELEASE: f"""SELECT n::text, status, NULL
-        FROM {_batch(delay="interval", reason="text")},
-            jobq.release_many(ARRAY[job], ARRAY[token], delay, reason)
+    Action.RELEASE: f"""SELECT positions[i]::text, status, NULL
+        FROM (SELECT delay, reason, array_agg(job) AS jobs, array_agg(token) AS tokens,
+                array_agg(n) AS positions
+            FROM {_batch(delay="interval", reason="text")}
+            GROUP BY delay, reason ORDER BY min(n)) alike,
+            jobq.release_many(jobs, tokens, delay, reason) WITH ORDINALITY r (job_id, status, i)
         WHERE status <> 'ok'""",
     # All jobs get the last one's delay.
     Action.RELEASE_UNKNOWN: """SELECT n, status, NULL
