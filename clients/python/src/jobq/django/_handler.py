@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import contextlib
 import dataclasses
 import functools
@@ -131,12 +132,12 @@ class _Attempt:
     def _describe(self, error: BaseException) -> str | None:
         return _stored.error_text(error) if error is self._error else None
 
-    def _query(self, sql: str, *values: str) -> Rows:
-        return self._run.server.call(self._run, Action.QUERY, sql, *values).result()
+    def _query(self, sql: str, *values: str) -> concurrent.futures.Future[Rows]:
+        return self._run.server.call(self._run, Action.QUERY, sql, *values)
 
     def _result(self) -> TaskResult:
         """The worker sends this statement after the outcome of the job, if there is one."""
-        job = read_job(self._query(numbered(JOB, "$#"), str(self._run.id)))
+        job = read_job(self._query(numbered(JOB, "$#"), str(self._run.id)).result())
         if job is None:
             raise Discard("the job is no longer kept")
         return self._backend.result_of(job, self._run.payload)
@@ -162,11 +163,17 @@ class _Attempt:
         except (TypeError, ValueError) as error:
             raise TypeError(f"the return value is not JSON serializable: {error}") from error
         text = json.dumps(packed)
-        if len(text) > SURELY_FITS:
-            fits = self._query(_FITS, self._run.queue, text)
-            if fits and fits[0][0] == "false":
-                raise ValueError("the return value is larger than the queue's max_payload_bytes")
+        if len(text) > SURELY_FITS and self._is_too_large(text):
+            raise ValueError("the return value is larger than the queue's max_payload_bytes")
         return packed
+
+    def _is_too_large(self, result: str) -> bool:
+        """Gives up after an abort, because a child process would be killed with its result."""
+        response = self._query(_FITS, self._run.queue, result)
+        while not concurrent.futures.wait([response], timeout=0.1).done:
+            if self._run.reason is not None:
+                return False
+        return response.result() == [("false",)]
 
     def finished(self, run: Run) -> None:
         """Sends task_finished now that the server has the outcome, unless the job runs again."""
