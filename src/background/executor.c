@@ -23,6 +23,7 @@
 
 #include "access/xact.h"
 #include "commands/dbcommands.h"
+#include "commands/trigger.h"
 #include "executor/tuptable.h"
 #include "funcapi.h"
 #include "miscadmin.h"
@@ -89,7 +90,7 @@ typedef struct Delivery
 	TimeLimit limit; /* how long the run may take; the lease lasts longer */
 	bool recheck;    /* some time has passed since the claim, so check the lease before the run */
 	bool skipped;    /* the job must not run here and now, for example because it is cancelled */
-	bool returned;   /* the handler has returned without an error */
+	bool recording;  /* jobq is recording the outcome, so an error is not the handler's */
 	bool done;       /* nothing is left to do for this job */
 } Delivery;
 
@@ -173,6 +174,20 @@ sleep_for(long ms)
 	background_worker_reload();
 }
 
+/* Sleeps for DISK_FULL_DELAY_MS even if the latch is set, unless the process must exit. */
+static void
+disk_full_backoff(void)
+{
+	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), DISK_FULL_DELAY_MS);
+	long remaining = DISK_FULL_DELAY_MS;
+
+	while (remaining > 0 && !handler_run_stopping())
+	{
+		sleep_for(remaining);
+		remaining = TimestampDifferenceMilliseconds(GetCurrentTimestamp(), end);
+	}
+}
+
 /*
  * Call this in PG_CATCH. If the error is a full disk, logs it, aborts the transaction, sleeps, and
  * returns true so that the caller can retry. Returns false and leaves the error alone if it has
@@ -190,7 +205,7 @@ wait_if_disk_full(void)
 	FlushErrorState();
 	RESUME_INTERRUPTS();
 	liveness_disk_full(db);
-	sleep_for(DISK_FULL_DELAY_MS);
+	disk_full_backoff();
 	return true;
 }
 
@@ -544,7 +559,7 @@ run_and_end(Delivery *d, QueueSlot *slot)
 	result = handler_run(handler, d->values[DELIVERY_PAYLOAD],
 						 heap_form_tuple(delivery_desc, d->values, d->nulls), delivery_desc,
 						 d->limit.usecs, &refused);
-	d->returned = true;
+	d->recording = true;
 	if (!xact_ended_here(d->job_id, d->token))
 	{
 		if (refused && !xact_cancelled_here(d->job_id))
@@ -555,6 +570,10 @@ run_and_end(Delivery *d, QueueSlot *slot)
 		finish_run(d->job_id, d->token, result, began);
 		xact_call_end(false);
 	}
+	/* Deferred triggers are the handler's work, so run them apart from the rest of the commit. */
+	d->recording = false;
+	AfterTriggerFireDeferred();
+	d->recording = true;
 	commit();
 	return INSTALLATION_LOCKED;
 }
@@ -590,7 +609,7 @@ run_job(Delivery *d, QueueSlot *slot)
 		if (why == HANDLER_RAN && handler_run_hit_shutdown(edata))
 			why = HANDLER_STOPPED;
 		/* The handler's own errors always count, because it may be what fills the disk. */
-		disk_full = d->returned && edata->sqlerrcode == ERRCODE_DISK_FULL;
+		disk_full = d->recording && edata->sqlerrcode == ERRCODE_DISK_FULL;
 		error = handler_run_error(edata, why, d->limit);
 		ereport(disk_full ? LOG : DEBUG1,
 				(errmsg("job " INT64_FORMAT " failed: %s", d->job_id, edata->message)));
@@ -609,7 +628,7 @@ run_job(Delivery *d, QueueSlot *slot)
 		proc_exit(0); /* the extension was dropped, and its jobs with it */
 	d->done = true;
 	if (disk_full)
-		sleep_for(DISK_FULL_DELAY_MS);
+		disk_full_backoff();
 	if (d->skipped || disk_full || why == HANDLER_STOPPED || why == HANDLER_CANCELLED)
 		end_attempt_safely(d, NULL);
 	else if (error)

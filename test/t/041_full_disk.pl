@@ -150,6 +150,23 @@ subtest 'in-database handlers' => sub {
 	}
 	is(outcome(enqueue_sql('DO $$BEGIN RAISE disk_full; END$$')),
 		'dead|1|0', "the handler's own error fails the attempt");
+	sql(q{CREATE TABLE audited ();
+		CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN RAISE disk_full; END$$;
+		CREATE CONSTRAINT TRIGGER audit AFTER INSERT ON audited INITIALLY DEFERRED
+			FOR EACH ROW EXECUTE FUNCTION audit()});
+	is(outcome(enqueue_sql('INSERT INTO audited DEFAULT VALUES')),
+		'dead|1|0', 'so does an error in its deferred trigger');
+};
+
+subtest 'an executor backs off while it cannot record a completion' => sub {
+	my $started = sql('CREATE SEQUENCE runs; SELECT now()');
+	fill_disk('^history');
+	my $id = enqueue_sql(q{SELECT nextval('runs')});
+	poll_until('the handler runs three times', 'SELECT last_value >= 3 FROM runs');
+	is( sql("SELECT (last_value - 1) * interval '1 s' <= clock_timestamp() - '$started' FROM runs"),
+		't', 'it runs at most once a second');
+	free_disk();
+	is(outcome($id), 'completed|1|0', 'the job completes once there is space');
 };
 
 subtest 'a restart terminates the parallel worker of a handler' => sub {
