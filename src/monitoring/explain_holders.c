@@ -474,7 +474,16 @@ holders_find(Holders *holders, const QueueStats *stats, int n, TimestampTz now)
 		find_locked(holders);
 }
 
-/* Returns true if a silent worker has a job of a group, or if a hung job belongs to it. */
+static bool
+is_hung_job(const Reason *holder)
+{
+	return strcmp(holder->kind, "hung_job") == 0;
+}
+
+/*
+ * Returns true if a holder occupies a group. A holder that stands for several jobs, such as a
+ * silent worker, is matched against all of its worker's jobs.
+ */
 static bool
 holds_group(const Reason *holder, const QueueInfo *queue, const char *group_key)
 {
@@ -488,7 +497,7 @@ holds_group(const Reason *holder, const QueueInfo *queue, const char *group_key)
 		.argtypes = {INT4OID, TEXTOID, TEXTOID, INT8OID}};
 	Datum values[] = {Int32GetDatum(queue->id), CStringGetTextDatum(group_key),
 					  CStringGetTextDatum(holder->key ? holder->key : ""),
-					  Int64GetDatum(holder->job_id)};
+					  Int64GetDatum(is_hung_job(holder) || holder->jobs == 1 ? holder->job_id : 0)};
 
 	return strcmp(holder->queue, queue->name) == 0 && spi_run_alone(&find, values, NULL) > 0;
 }
@@ -497,7 +506,7 @@ holds_group(const Reason *holder, const QueueInfo *queue, const char *group_key)
 static int64
 jobs_held(const Holders *holders, int i, const QueueStats *stats)
 {
-	if (holders->list.reasons[i].job_id != 0 && is_quiet(stats->queue, holders->now))
+	if (is_hung_job(&holders->list.reasons[i]) && is_quiet(stats->queue, holders->now))
 		return stats->counts[COUNT_ACTIVE];
 	return list_nth_int(holders->jobs, i);
 }
