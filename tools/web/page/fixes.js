@@ -53,8 +53,11 @@ export function skipButton(queue, group_key, style) {
 }
 
 // Shows a fix that has no button, because the dashboard only calls jobq's own functions.
-export const fixCommand = ({ command }) =>
-	command && [' To fix this, run ', code(command.replace(/^-- (?!On shard)/, ''))];
+export const fixCommand = ({ command, needs_decision }) =>
+	command && [
+		needs_decision ? ' If you are sure, run ' : ' To fix this, run ',
+		code(command.replace(/^-- (?!On shard)/, '')),
+	];
 
 // p has the columns of problems(), as far as they are known.
 export function fixButton(p, style) {
