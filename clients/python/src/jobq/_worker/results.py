@@ -38,6 +38,7 @@ MAX_INTERRUPTIONS = 5  # per operation; outcomes are retried without limit
 PROGRESS_WAIT = 100  # lock timeout in ms: the handler's transaction may be finishing the job
 UNKNOWN_GAP = 0.001  # seconds between jobs without a handler, so that they don't swamp the worker
 
+_ACTION_OF: dict[type, Action] = {Complete: Action.COMPLETE, Fail: Action.FAIL}
 # These actions can overtake the postponed operations of their lease.
 _UNORDERED = (Action.PROGRESS, Action.COOL_DOWN, Action.QUERY)
 
@@ -77,13 +78,11 @@ class Results(threading.Thread):
     def put(self, run: Run) -> None:
         """Queues the job's outcome."""
         outcome = run.outcome
-        if type(outcome) is Complete:
-            self._add(Operation(Action.COMPLETE, run, outcome))
-        elif type(outcome) is Fail:
-            self._add(Operation(Action.FAIL, run, outcome))
-        else:
-            assert type(outcome) is Release
+        assert outcome is not None
+        if type(outcome) is Release:
             self._release(run, outcome)
+        else:
+            self._add(Operation(_ACTION_OF[type(outcome)], run, outcome))
 
     def _release(self, run: Run, outcome: Release) -> None:
         if outcome.cool_down is not None:
