@@ -103,7 +103,7 @@ func (f firstError) Warn(message string, args ...any) {
 // With a nonzero ahead, it also advances jobq's clock, and runs delayed jobs, retries, schedules
 // and rate-limited jobs as they become due. This requires a test database (ALTER DATABASE ... SET
 // jobq.test = on). The clock stays ahead, so reset it between tests with SELECT
-// jobq.test_clock('0').
+// jobq.test_reset(), which also deletes all jobs.
 //
 // It returns the first handler error as a [*HandlerError], not counting [RetryIn] and [Discard].
 // Ignore that error when you test retries. It also fails if jobs are still running after 60

@@ -82,7 +82,7 @@ def run_all(
     With `ahead`, it also advances jobq's clock, and runs delayed jobs, retries, schedules and
     rate-limited jobs as they become due. This requires a test database
     (`ALTER DATABASE ... SET jobq.test = on`). The clock stays ahead, so reset it between tests with
-    `SELECT jobq.test_clock('0')`.
+    `SELECT jobq.test_reset()`, which also deletes all jobs.
 
     Given a URL, it starts a temporary worker. Given a connection, it runs jobs one at a time inside
     your transaction, which you must then roll back. That also requires a test database.
