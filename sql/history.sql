@@ -84,3 +84,18 @@ SELECT jobq.complete(job_id, token, to_jsonb(repeat('result', 3000))) FROM jobq.
 SELECT pg_column_compression(payload) = :'best' AS payload, pg_column_compression(result) = :'best' AS result
 FROM jobq_internal.history WHERE id = :job;
 SELECT * FROM jobq.verify();
+
+-- A lookup starts in the history table of the previous one, and wraps around to reach the others.
+CREATE VIEW history_scans AS
+	SELECT sum(idx_scan) AS n FROM pg_stat_xact_all_tables WHERE relname ~ '^history_(\d+|far)$';
+SELECT FROM jobq.create_queue('brief', keep_completed => '1 h');
+SELECT FROM jobq.create_queue('lasting', keep_completed => '20 days');
+SELECT jobq.enqueue('brief', '{}') AS brief, jobq.enqueue('lasting', '{}') AS lasting \gset
+SELECT jobq.complete(job_id, token) FROM unnest('{brief,lasting}'::text[]) q, jobq.dequeue(q);
+BEGIN;
+SELECT state FROM jobq.job(:lasting);
+SELECT n AS before FROM history_scans \gset
+SELECT state FROM jobq.job(:lasting);
+SELECT n - :before AS scans FROM history_scans;
+SELECT state FROM jobq.job(:brief);
+COMMIT;

@@ -50,6 +50,37 @@ store_outcome_name(Outcome outcome)
 	return outcomes[outcome].name;
 }
 
+/* Looks for a job in one table. If it is there, sets the fields of *search and returns true. */
+static bool
+find_in_table(EndedSearch *search, JobqTable which, Snapshot snapshot, int64 job_id)
+{
+	StoreTable *t = search->tables[which];
+	bool dead = which == TABLE_DEAD_LETTER;
+
+	if (t == NULL)
+	{
+		t = search->tables[which] = store_open_read(which);
+		store_make_read_slot(t);
+	}
+	/* Most tables of the ring are empty. */
+	if (RelationGetNumberOfBlocks(t->rel) == 0 ||
+		!store_fetch(t, dead ? INDEX_DEAD_LETTER_PKEY : INDEX_HISTORY_ID, snapshot, job_id,
+					 t->read_slot))
+		return false;
+	search->table = which;
+	search->row = t->read_slot;
+	search->queue_id = DatumGetInt32(
+		slot_value(search->row, dead ? Anum_dead_letter_queue_id : Anum_history_queue_id));
+	search->enqueued_by =
+		slot_text(search->row, dead ? Anum_dead_letter_enqueued_by : Anum_history_enqueued_by);
+	search->outcome =
+		dead ? OUTCOME_DEAD : store_outcome_read(slot_value(search->row, Anum_history_state));
+	/* Callers tell by the outcome which columns the row has. */
+	if (!dead && (search->outcome == OUTCOME_NONE || search->outcome > OUTCOME_EXPIRED))
+		store_damaged_job(job_id, "has an unknown state in the history");
+	return true;
+}
+
 /*
  * Searches for a job that has ended. Returns its outcome and sets the fields of *search, or returns
  * OUTCOME_NONE if the snapshot shows no such job: then it is live, or not known any more.
@@ -60,37 +91,27 @@ store_outcome_name(Outcome outcome)
 Outcome
 store_ended_find(EndedSearch *search, Snapshot snapshot, int64 job_id)
 {
+	/*
+	 * Most lookups are for recently finished jobs, such as a workflow's children, and those tend to
+	 * share a history table. So start with the table in which this backend last found a job.
+	 */
+	static int last_part = 0;
+	const int nparts = NUM_TABLES - TABLE_HISTORY;
+
 	search->outcome = OUTCOME_NONE;
 	search->queue_id = 0;
 	search->enqueued_by = NULL;
-	for (JobqTable which = TABLE_DEAD_LETTER; which < NUM_TABLES;
-		 which = Max(which + 1, TABLE_HISTORY))
+	if (find_in_table(search, TABLE_DEAD_LETTER, snapshot, job_id))
+		return search->outcome;
+	for (int i = 0; i < nparts; i++)
 	{
-		StoreTable *t = search->tables[which];
-		bool dead = which == TABLE_DEAD_LETTER;
+		int part = (last_part + i) % nparts;
 
-		if (t == NULL)
+		if (find_in_table(search, TABLE_HISTORY + part, snapshot, job_id))
 		{
-			t = search->tables[which] = store_open_read(which);
-			store_make_read_slot(t);
+			last_part = part;
+			break;
 		}
-		/* Most tables of the ring are empty. */
-		if (RelationGetNumberOfBlocks(t->rel) == 0 ||
-			!store_fetch(t, dead ? INDEX_DEAD_LETTER_PKEY : INDEX_HISTORY_ID, snapshot, job_id,
-						 t->read_slot))
-			continue;
-		search->table = which;
-		search->row = t->read_slot;
-		search->queue_id = DatumGetInt32(
-			slot_value(search->row, dead ? Anum_dead_letter_queue_id : Anum_history_queue_id));
-		search->enqueued_by =
-			slot_text(search->row, dead ? Anum_dead_letter_enqueued_by : Anum_history_enqueued_by);
-		search->outcome =
-			dead ? OUTCOME_DEAD : store_outcome_read(slot_value(search->row, Anum_history_state));
-		/* Callers tell by the outcome which columns the row has. */
-		if (!dead && (search->outcome == OUTCOME_NONE || search->outcome > OUTCOME_EXPIRED))
-			store_damaged_job(job_id, "has an unknown state in the history");
-		break;
 	}
 	return search->outcome;
 }
