@@ -6,9 +6,9 @@
 
 const { setTimeout, clearTimeout } = require('timers');
 const { setTimeout: sleep } = require('timers/promises');
-const json = require('./json');
 const { Run } = require('./job');
 const { arrayText } = require('./database');
+const { parseClaim } = require('./dequeue');
 const { reasonOf } = require('./error-text');
 const { MAX_BYTES } = require('./slots');
 
@@ -21,8 +21,6 @@ const SMALL_CLAIM = 32; // jobs; a larger one costs little for each of them
 const GATHER = 1; // the pause after a small claim
 const RETRY_QUEUE = 1000; // a queue that the server has refused is left alone for so long
 
-// The answer is NULL, or a JSON array with a time and then the jobs. The constructor of Run names
-// the elements of a job.
 const CLAIM = `SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5, ${MAX_BYTES}, $6)`;
 
 const RENEW = `SELECT e.ord::text, e.status
@@ -251,10 +249,10 @@ class Claims {
 		this.lastClaim = now;
 		for (const slots of some) slots.problem = null;
 		if (text === null) return 0;
-		const rows = json.parse(text);
+		const { elapsed, rows } = parseClaim(text);
 		// The answer can have waited in the network, or for a frozen process. So leases and
 		// timeouts count from when the claim was sent, plus its time in the server before the jobs.
-		const taken = Math.min(this.#connection.sent + rows.shift(), now);
+		const taken = Math.min(this.#connection.sent + elapsed, now);
 		this.#received(this.#take(rows, some, taken), text.length / rows.length, now);
 		return rows.length;
 	}

@@ -3,6 +3,7 @@
 
 const { HAS_STEP, AWAIT, runMany } = require('./children');
 const { apart } = require('./context');
+const { RawPayload } = require('./dequeue');
 const json = require('./json');
 const { MAX_MEMORY } = require('./limits');
 const { NoteBuffer, lineText, checkCost } = require('./notes');
@@ -13,12 +14,14 @@ const { suspendArguments, suspend } = require('./waits');
 
 // What the worker keeps for each claimed job.
 class Run {
+	#payload;
+
 	// The row is a job as jobq._dequeue_any() returns it. Its times are milliseconds from taken.
 	constructor(row, taken) {
 		this.id = row[0];
 		this.token = row[1];
 		this.name = row[2];
-		this.payload = row[3];
+		this.#payload = row[3];
 		this.attempt = row[4];
 		this.maxAttempts = row[5];
 		this.lease = row[6];
@@ -51,6 +54,15 @@ class Run {
 		this.chunk = null;
 		this.controller = null;
 		this.timer = null;
+	}
+
+	get payload() {
+		if (this.#payload instanceof RawPayload) this.#payload = json.parse(this.#payload.text);
+		return this.#payload;
+	}
+
+	set payload(value) {
+		this.#payload = value;
 	}
 
 	toString() {

@@ -27,6 +27,18 @@ test('large numbers keep their value and their type', async (t) => {
 	await verify();
 });
 
+test('large and small payloads arrive unchanged in one claim', async (t) => {
+	const job = jobq.defineJob('echo', { queue: await queue(t) });
+	const long = '",\t[\n'.repeat(2000);
+	const sent = [long, 1, { long, id: 2n ** 70n }, null, [long]];
+	await job.enqueueMany(db, sent);
+	await job.enqueue(db, 'small', { headers: { long: long.slice(0, 2000) } });
+	const got = [];
+	const options = { queues: { [job.queue]: 10 }, untilEmpty: true, logger: quiet };
+	await new jobq.Worker(url, options).handle(job, (payload) => void got.push(payload)).run();
+	assert.deepEqual(got, [...sent, 'small']);
+});
+
 test('a large number arrives beside a string with millions of escapes', () => {
 	const json = require('../src/json');
 	const sent = [`${'\n'.repeat(5e6)}" 9007199254740993\\`, 9007199254740993n];
