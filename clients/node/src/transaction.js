@@ -12,7 +12,8 @@ const { Discard, LeaseEnded } = require('./outcomes');
 const MARK = "SET LOCAL jobq_worker.tx = 'on'";
 const MARKED = "current_setting('jobq_worker.tx', true) = 'on'";
 // A router has no tables. It would commit each call at once.
-const GUARD = `WHERE ${MARKED} AND to_regnamespace('jobq_internal') IS NOT NULL`;
+const IS_ROUTER = "to_regnamespace('jobq_internal') IS NULL";
+const GUARD = `WHERE ${MARKED} AND NOT ${IS_ROUTER}`;
 const COMPLETE =
 	'SELECT jobq.complete($1::text::bigint, $2::text::bigint, $3::text::jsonb)::text AS status';
 const ENDED =
@@ -51,8 +52,23 @@ function connect(pool, onError) {
 	});
 }
 
-// A pool of pg has no function that runs a transaction.
-async function inPool(pool, run) {
+// Completes a job without a result, and commits, in one round trip on a pg client.
+//
+// Only an error would skip the COMMIT, so where GUARD returns no row, this passes an invalid token.
+async function completeAndCommit(client, { id, token }) {
+	const [atRouter, ended] = ['jobq: connected to a router', 'jobq: transaction already ended'];
+	const checked = `CASE WHEN ${IS_ROUTER} THEN '${atRouter}'
+		WHEN ${MARKED} THEN '${token}' ELSE '${ended}' END`;
+	try {
+		await client.query(`SELECT jobq.complete(${id}, ${checked}::bigint, NULL); COMMIT`);
+	} catch (error) {
+		if (error.message.includes(atRouter)) throw new Error(AT_ROUTER);
+		throw error.message.includes(ended) ? new Discard(ENDED) : error;
+	}
+}
+
+// Runs work(client) in a transaction on a pg pool, and ends it with commit(client).
+async function inPool(pool, work, commit) {
 	let broken;
 	const onError = (error) => {
 		broken = error;
@@ -60,9 +76,8 @@ async function inPool(pool, run) {
 	const client = await connect(pool, onError);
 	try {
 		await client.query(`BEGIN; ${MARK}`);
-		const result = await run(client);
-		await client.query('COMMIT');
-		return result;
+		await work(client);
+		await commit(client);
 	} catch (error) {
 		await client.query('ROLLBACK').catch((e) => {
 			broken = e;
@@ -140,24 +155,29 @@ class Transaction {
 		this.#suspended = true;
 	}
 
-	// Returns if the transaction is to commit: true if the job is completed, false if suspended.
-	async work(run, handler) {
+	// Throws if the transaction must roll back. Otherwise returns 'completed', 'suspended' or, if
+	// canDefer is set, possibly 'deferred', which leaves the completion to completeAndCommit().
+	async work(run, handler, { canDefer }) {
 		run.ending = false;
 		try {
 			const value = await handler(this.#db, this);
 			if (run.stepError) throw run.stepError;
 			await this.#lockJob(run, { isLast: true });
 			run.ending = true;
-			await this.#ask(run, COMPLETE, [run.id, run.token, this.#results.encode(run, value)]);
+			const result = this.#results.encode(run, value);
+			// A result needs a parameter. As a literal, it would appear in logs and traces.
+			const isDeferred = canDefer && result === null;
+			if (isDeferred) this.#checkOpen(run);
+			else await this.#ask(run, COMPLETE, [run.id, run.token, result]);
 			this.#open = false;
-			return true;
+			return isDeferred ? 'deferred' : 'completed';
 		} catch (error) {
 			this.#open = false;
 			await nextTurn(); // a driver that has lost the connection gives up by then
 			// An abandoned try never returns, for the driver would answer with a ROLLBACK.
 			if (this.#abandoned) return new Promise(() => {});
 			if (await this.#hasEnded()) throw new Discard(ENDED);
-			if (this.#suspended && error instanceof LeaseEnded) return false;
+			if (this.#suspended && error instanceof LeaseEnded) return 'suspended';
 			throw error;
 		}
 	}
@@ -174,18 +194,21 @@ class Transaction {
 // Runs the handler and completes the job in one transaction. If the lease is lost, the completion
 // undoes everything.
 async function runInTransaction(tx, run, results, handler) {
-	const begin = typeof tx === 'function' ? tx : (work) => inPool(tx, work);
+	const isPool = typeof tx !== 'function';
 	for (let tries = 1; ; tries++) {
-		let completed;
+		let status;
 		let working = null;
-		try {
-			await begin(async (db) => {
-				if (begin === tx) await rowsOf(db, MARK, []);
-				working = new Transaction(db, results);
-				completed = await working.work(run, handler).finally(() => {
-					working = null;
-				});
+		const work = async (db) => {
+			if (!isPool) await rowsOf(db, MARK, []);
+			working = new Transaction(db, results);
+			status = await working.work(run, handler, { canDefer: isPool }).finally(() => {
+				working = null;
 			});
+		};
+		const commit = (client) =>
+			status === 'deferred' ? completeAndCommit(client, run) : client.query('COMMIT');
+		try {
+			await (isPool ? inPool(tx, work, commit) : tx(work));
 		} catch (error) {
 			if (working) {
 				working.abandon();
@@ -199,8 +222,8 @@ async function runInTransaction(tx, run, results, handler) {
 			run.onUnlocked?.();
 		}
 		// Knex returns as soon as the handler calls commit() or rollback().
-		if (completed === undefined) throw new Discard(ENDED);
-		if (completed) return;
+		if (status === undefined) throw new Discard(ENDED);
+		if (status !== 'suspended') return;
 		results.suspended(run);
 		throw new LeaseEnded('suspended');
 	}

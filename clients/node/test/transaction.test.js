@@ -65,6 +65,34 @@ for (const kind of ['pool', ...Object.keys(drivers)]) {
 	});
 }
 
+test('a transaction that the handler starts after a commit is rolled back', async (t) => {
+	const { ends } = await start(t, 'pool', async (me, tx, write) => {
+		await write(1);
+		await tx.query('COMMIT; BEGIN');
+		await write(2);
+	});
+	assert.match(await ends('dead', 1, [1]), /must not commit or roll back/);
+});
+
+test('a job whose commit fails is retried', async (t) => {
+	const { ends } = await start(t, 'pool', async (me, tx, write) => {
+		await write(me.attempt);
+		if (me.attempt > 1) return;
+		await tx.query(`CREATE TEMP TABLE seat (n int UNIQUE INITIALLY DEFERRED);
+			INSERT INTO seat VALUES (1), (1)`);
+	});
+	await ends('completed', 2, [2]);
+});
+
+test('a job without a result completes and commits in one round trip', async (t) => {
+	let query;
+	const { ends } = await start(t, 'pool', (me, tx) => {
+		query = t.mock.method(tx, 'query');
+	});
+	await ends('completed', 1, []);
+	assert.equal(query.mock.callCount(), 1);
+});
+
 test('a handler that rolls back does not complete its job', async (t) => {
 	const { ends } = await start(t, 'pool', async (me, tx, write) => {
 		await write(1);
