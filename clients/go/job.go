@@ -199,9 +199,9 @@ func (j *Job) stepError() error {
 
 // stored returns the result of a step that an earlier run has finished.
 func (j *Job) stored(step string) (result json.RawMessage, ok bool) {
-	steps := map[string]json.RawMessage{}
-	_ = json.Unmarshal(j.steps, &steps)
-	result, ok = steps[step]
+	names := j.used()
+	names.parse.Do(func() { _ = json.Unmarshal(j.steps, &names.stored) })
+	result, ok = names.stored[step]
 	return result, ok
 }
 

@@ -2,6 +2,7 @@ package jobq
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"runtime"
@@ -18,6 +19,9 @@ import (
 type runNames struct {
 	steps, waits sync.Map     // those that have given this run a result
 	running      atomic.Int32 // functions of steps
+
+	stored map[string]json.RawMessage // step results from earlier runs
+	parse  sync.Once                  // fills stored
 }
 
 // place says inside of which steps something runs. It is empty for the handler itself.
