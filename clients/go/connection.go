@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"regexp"
-	"strings"
 	"sync"
 	"time"
 
@@ -144,11 +143,14 @@ func (c *connection) runReadCommitted(
 	return nil
 }
 
-// send begins a statement. It prepares those that are sent for each job, because the server needs
-// longer to parse and plan them than to run them.
+// frequent matches claims, waits and batches of operations. They are prepared, because the server
+// would often take longer to parse and plan them than to run them.
+var frequent = regexp.MustCompile(`^(SELECT jobq\._|CALL |SELECT \* FROM \()`)
+
+// send starts a statement, preparing it first if it is frequent.
 func (c *connection) send(ctx context.Context, sql string, values [][]byte,
 	formats []int16) (*pgconn.ResultReader, error) {
-	if c.pooled || !strings.HasPrefix(sql, "SELECT jobq._") && !strings.HasPrefix(sql, "CALL ") {
+	if c.pooled || !frequent.MatchString(sql) {
 		c.sent = time.Now()
 		return c.pg.ExecParams(ctx, sql, values, nil, formats, []int16{1}), nil
 	}

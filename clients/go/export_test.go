@@ -20,3 +20,19 @@ func PreparedRuns(w *Worker, between string) (runs int64, err error) {
 		nil, func(row [][]byte) { runs = number(row[0]) })
 	return runs, err
 }
+
+// GenericPlans sends eight batches with different sizes and lock timeouts in a new session, and
+// returns how many of them used a generic plan.
+func GenericPlans(w *Worker) (plans int64, err error) {
+	defer w.results.close()
+	var batch []*op
+	for len(batch) < 8 {
+		batch = append(batch, &op{action: note, job: &Job{ID: 1, Token: 1}})
+		if _, err = w.ask(batch, time.Duration(len(batch))*time.Second); err != nil {
+			return 0, err
+		}
+	}
+	err = w.results.rows(time.Minute, "SELECT generic_plans FROM pg_prepared_statements",
+		nil, func(row [][]byte) { plans = number(row[0]) })
+	return plans, err
+}

@@ -3,6 +3,7 @@ package jobq
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"strconv"
 	"strings"
 	"time"
@@ -55,27 +56,37 @@ type op struct {
 	interruptions int
 }
 
+// batchOf returns a FROM item with one row per operation, read from one array parameter per column.
+// Its columns are the job ID j, the token t, the given text columns, and the position n.
+//
+// The sub-selects hide the arrays' lengths from the planner, which would otherwise keep replanning
+// for small batches.
+func batchOf(columns ...string) string {
+	arrays := "(SELECT $1::bigint[]), (SELECT $2::bigint[])"
+	for i := range columns {
+		arrays += fmt.Sprintf(", (SELECT $%d::text[])", i+3)
+	}
+	return fmt.Sprintf("unnest(%s) WITH ORDINALITY x(j, t, %s, n)", arrays, strings.Join(columns, ", "))
+}
+
 // calls has the statement of each action, and what it gets beside the jobs and their tokens. Each
 // row of an answer has the number of the job in the call, a status, and for suspend and await a value.
 // Only a completion has another answer, which readNotOK reads.
 var calls = [...]struct{ sql, args string }{
 	note: {`SELECT n, ` + storeNotes + `
-		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[], $5::text[])
-			WITH ORDINALITY x(j, t, lines, seq, cost, n)`, "lst"},
+		FROM ` + batchOf("lines", "seq", "cost"), "lst"},
 	progress: {`SELECT n, jobq.progress(j, t, v::jsonb)::text, NULL
-		FROM unnest($1::bigint[], $2::bigint[], $3::text[]) WITH ORDINALITY x(j, t, v, n)`, "v"},
-	complete: {`SELECT jobq._complete_many($1, $2, $3, $4)`, "rw"},
+		FROM ` + batchOf("v"), "v"},
+	complete: {`SELECT jobq._complete_many($1, $2, $3, $4)`, "r"},
 	fail: {`SELECT n, status, NULL
 		FROM jobq.fail_many($1, $2, errors => $3, retry_ins => $4::text[]::interval[],
 			retries => $5::text[]::boolean[]) WITH ORDINALITY r(j, status, n)
 		WHERE status IN ('lost', 'out_of_order', 'dead', 'blocked')`, "tdf"},
 	coolDown: {`SELECT n, jobq.cool_down(q, least(d::interval, '1 day'), coalesce(group_key, ''))::text, NULL
-		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[], $5::text[])
-			WITH ORDINALITY x(j, t, q, d, group_key, n)`, "qdt"},
+		FROM ` + batchOf("q", "d", "group_key"), "qdt"},
 	release: {`SELECT positions[i], status, NULL
 		FROM (SELECT why, d, array_agg(j) AS jobs, array_agg(t) AS tokens, array_agg(n) AS positions
-			FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[])
-				WITH ORDINALITY x(j, t, why, d, n)
+			FROM ` + batchOf("why", "d") + `
 			GROUP BY why, d ORDER BY min(n)) alike,
 			jobq.release_many(jobs, tokens, coalesce(d, '0')::interval, why)
 				WITH ORDINALITY r(job_id, status, i)
@@ -85,16 +96,13 @@ var calls = [...]struct{ sql, args string }{
 			WITH ORDINALITY r(j, status, n)
 		WHERE status <> 'ok'`, "d"},
 	step: {`SELECT n, jobq.step(j, t, name, v::jsonb)::text, NULL
-		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[])
-			WITH ORDINALITY x(j, t, name, v, n)`, "tv"},
+		FROM ` + batchOf("name", "v"), "tv"},
 	suspend: {`SELECT n, status, payload::text
-		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[], $5::text[])
-			WITH ORDINALITY x(j, t, name, d, names, n), ` + suspendJob, "tdv"},
+		FROM ` + batchOf("name", "d", "names") + `, ` + suspendJob, "tdv"},
 	await: {`SELECT n, status, children
-		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[], $5::text[])
-			WITH ORDINALITY x(j, t, step, jobs, q, n), ` + awaitChildren, "tvq"},
+		FROM ` + batchOf("step", "jobs", "q") + `, ` + awaitChildren, "tvq"},
 	createQueue: {`SELECT n, jobq.create_queue(q, on_conflict => 'keep')::text, NULL
-		FROM unnest($1::bigint[], $2::bigint[], $3::text[]) WITH ORDINALITY x(j, t, q, n)`, "q"},
+		FROM ` + batchOf("q"), "q"},
 }
 
 // ask sends ops of one action in one call.
@@ -134,15 +142,16 @@ func (w *Worker) ask(ops []*op, wait time.Duration) (answers map[int]answer, err
 			args = append(args, column(func(o *op) string { return map[bool]string{true: "false"}[o.final] }))
 		case 'r':
 			args = append(args, results(ops))
-		case 'w':
-			args = append(args, arg{value: strconv.AppendInt(nil, wait.Milliseconds(), 10)})
 		}
 	}
 	if ops[0].action == progress {
 		wait = min(wait, progressWait)
 	}
+	args = append(args, text(strconv.FormatInt(wait.Milliseconds(), 10)))
 	if ops[0].action != complete {
-		call.sql = limited(call.sql, wait)
+		// The server evaluates the condition first.
+		call.sql = fmt.Sprintf(`SELECT * FROM (%s) limited
+			WHERE (SELECT set_config('lock_timeout', $%d, true)) <> ''`, call.sql, len(args))
 	}
 	err = w.results.rows(30*time.Second, call.sql, args, func(row [][]byte) {
 		if ops[0].action != complete {

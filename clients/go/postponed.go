@@ -1,9 +1,6 @@
 package jobq
 
-import (
-	"fmt"
-	"time"
-)
+import "time"
 
 // All jobs of a worker share one connection, so no call on it waits long for a lock.
 const (
@@ -22,12 +19,6 @@ func (w *Worker) lockTimeout(wait time.Duration) time.Duration {
 		return noWait
 	}
 	return firstWait
-}
-
-// limited returns the statement with a lock timeout. The server evaluates the condition first.
-func limited(sql string, wait time.Duration) string {
-	return fmt.Sprintf(`SELECT * FROM (%s) limited
-		WHERE (SELECT set_config('lock_timeout', '%d', true)) <> ''`, sql, wait.Milliseconds())
 }
 
 // leaseKey is the same for all jobs whose results must keep their order.

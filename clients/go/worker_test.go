@@ -684,6 +684,12 @@ func TestMistakesAreExplained(t *testing.T) {
 	}
 }
 
+func TestBatchesShareAGenericPlan(t *testing.T) {
+	plans, err := jobq.GenericPlans(worker(t, jobq.Queues{"any": 1}))
+	equal(t, "the error", err, nil)
+	equal(t, "the generic plans", plans, int64(3)) // PostgreSQL always starts with five custom plans
+}
+
 func TestDirectConnectionPreparesFrequentStatements(t *testing.T) {
 	w := worker(t, jobq.Queues{"any": 1})
 	for session := 0; session < 2; session++ {

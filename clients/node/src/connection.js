@@ -31,8 +31,9 @@ const SESSION = `SELECT current_setting('transaction_read_only'), pg_backend_pid
 	current_setting('default_transaction_isolation') IN ('repeatable read', 'serializable')`;
 const SESSION_LIVENESS = 'SET jobq.session_liveness = on';
 
-// The statements for each job. The server needs longer to parse and plan them than to run them.
-const FREQUENT = /^(SELECT jobq\._|CALL )/;
+// Claims, waits and batches of operations. They are prepared, because the server would often take
+// longer to parse and plan them than to run them.
+const FREQUENT = /^(SELECT jobq\._|CALL |SELECT \* FROM \()/;
 
 const sleep = (ms) =>
 	new Promise((resolve) => {

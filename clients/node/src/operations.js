@@ -10,7 +10,9 @@ const { arrayText } = require('./database');
 // The statement returns rows of n, status and payload, as text.
 function action(columns, sql) {
 	const all = { job: 'bigint', token: 'bigint', ...columns };
-	const arrays = Object.values(all).map((type, i) => `$${i + 1}::text::${type}[]`);
+	// Without the sub-selects, the planner would parse each array to estimate its length, and would
+	// keep replanning for small batches.
+	const arrays = Object.values(all).map((type, i) => `(SELECT $${i + 1}::text::${type}[])`);
 	const batch = `unnest(${arrays.join()}) WITH ORDINALITY x (${Object.keys(all).join()}, n)`;
 	return { columns: Object.keys(columns), text: sql(batch) };
 }
@@ -120,8 +122,8 @@ async function sendBatch(query, operations, lockTimeout) {
 	const [text, values] = statementOf(operations);
 	// The server evaluates the condition first.
 	const limited = `SELECT * FROM (${text}) limited
-		WHERE (SELECT set_config('lock_timeout', '${lockTimeout}', true)) <> ''`;
-	return query(limited, values);
+		WHERE (SELECT set_config('lock_timeout', $${values.length + 1}, true)) <> ''`;
+	return query(limited, [...values, lockTimeout]);
 }
 
 // Returns the cool-down that a Snooze asks for, or null.

@@ -11,6 +11,7 @@ const { Connection } = require('../src/connection');
 const { errorText } = require('../src/error-text');
 const { hostsOf } = require('../src/hosts');
 const { Job, Run } = require('../src/job');
+const { sendBatch } = require('../src/operations');
 const { Results } = require('../src/results');
 const { url, sql, queue, until, untilJobs, freePort, verify, loggerInto } = require('./support');
 
@@ -575,6 +576,18 @@ test('each way to list hosts', () => {
 	]);
 	assert.deepEqual(places('postgres://u@/db?host=a,/tmp&port=7'), ['u a 7', 'u /tmp 7']);
 	assert.deepEqual(places({ user: 'u', host: 'a,b', port: '1,2' }), ['u a 1', 'u b 2']);
+});
+
+test('batches share a generic plan, whatever their size and lock timeout', async (t) => {
+	const connection = new Connection(url, 'results', { write() {} });
+	t.after(() => connection.close());
+	const query = (text, values = []) => connection.query(text, values, 60000);
+	const operation = { action: 'note', run: { id: '1', token: '1' } };
+	for (let size = 1; size <= 8; size++) {
+		await sendBatch(query, Array(size).fill(operation), size * 1000);
+	}
+	// PostgreSQL always starts with five custom plans.
+	assert.deepEqual(await query('SELECT generic_plans FROM pg_prepared_statements'), [['3']]);
 });
 
 test('a direct connection prepares the frequent statements, also after a break', async (t) => {
