@@ -1,26 +1,29 @@
 #!/bin/bash
 # Compares jobq's worker libraries with other job queues, and writes doc/internals/comparison.md
-# with its plots.
+# with its plot.
 #
 #	bash bench/peers.sh [PEER...]            start a new comparison
 #	bash bench/peers.sh --resume [PEER...]   run only the measurements that are missing or failed
 #	bash bench/peers.sh --report             regenerate the page from the saved results
 #
-# The peers are graphile-worker, pg-boss, bullmq, insert, procrastinate, pgmq, django and river. By
-# default, all of them are measured. They are installed outside the checkout, and take turns with
-# jobq on the same temporary server.
+# The peers are graphile-worker, pg-boss, bullmq, dbos, procrastinate, pgmq, celery, dramatiq,
+# django-tasks-db, river, and bare (SQL without a queue). By default, all of them are measured. They
+# are installed outside the checkout, and take turns with jobq on the same temporary server. To
+# measure jobq alone, name it as the only peer.
 #
 # Environment:
-#	PARTS="single rate groups limits django snapshot delayed slow"
-#	RUNS=3       runs per measurement; the last three parts always run once
+#	PARTS="local cloud single rate latency groups snapshot slow"
+#	             the first two run the workloads below, and the others run no-op jobs
+#	WORKLOADS="wait insert progress steps children payload transaction query"
+#	LANGUAGES="node python django go"
+#	RUNS=3       runs of the main measurements; the others run once
+#	REPEAT=all   repeat every measurement, not only the main ones
 #	SECS=2       base duration of a measurement; some parts use a multiple
-#	MINUTES=35   stop repeating measurements after this long; raise it along with RUNS or SECS
-#	DELAYED=1000000
-#	             maximum number of delayed jobs in the part "delayed"
+#	MINUTES=30   stop repeating measurements after this long; raise it along with RUNS or SECS
 #	PEERS_DIR    where the peers are installed (default: ~/.cache/jobq-peers)
 #	RESULTS      where results are saved after each measurement (default: $PEERS_DIR/results.json);
 #	             a new comparison keeps the previous file as a numbered backup
-#	OUT=DIR      output directory for the page and its plots (default: doc/internals)
+#	OUT=DIR      output directory for the page and its plot (default: doc/internals)
 set -euo pipefail
 
 mode=new
@@ -28,9 +31,7 @@ case ${1:-} in
 	--resume | --report) mode=${1#--}; shift ;;
 	-*) echo 'usage: peers.sh [--resume | --report] [PEER...]' >&2; exit 2 ;;
 esac
-export SECS=${SECS:-2} RUNS=${RUNS:-3} MINUTES=${MINUTES:-35} DELAYED=${DELAYED:-1000000}
-export PARTS=${PARTS:-single rate groups limits django snapshot delayed slow}
-export PEERS=${*:-graphile-worker pg-boss bullmq insert procrastinate pgmq django river}
+export SECS=${SECS:-2} RUNS=${RUNS:-3} MINUTES=${MINUTES:-30} PEERS=$*
 export PYTHONDONTWRITEBYTECODE=1
 
 cd "$(dirname "$0")/.."
@@ -59,8 +60,14 @@ leave()
 	local rc=$?
 	trap '' INT TERM HUP
 	[ -z "${REDIS_PID:-}" ] || kill "$REDIS_PID" 2>/dev/null || true
+	[ -z "${PROXY_PID:-}" ] || kill "$PROXY_PID" 2>/dev/null || true
 	jobq_cleanup || true
 	exit "$rc"
+}
+
+free_port()
+{
+	"$python" -c 'import socket; print(socket.create_server(("127.0.0.1", 0)).getsockname()[1])'
 }
 
 jobq_tmp
@@ -69,16 +76,32 @@ trap leave EXIT
 	jobq_die "$JOBQ_TMP is in memory, where flushes cost nothing; set JOBQ_TMP_PARENT to a directory on disk"
 settings=(shared_buffers=2GB max_wal_size=8GB synchronous_commit=on max_connections=300)
 jobq_start "${settings[@]}"
-POSTGRES_PID=$(head -1 "$JOBQ_DATA/postmaster.pid")
-export POSTGRES_PID PEERS_SOCKET=$JOBQ_TMP/redis REDIS_PID='' REDIS_CLI=''
 
-# BullMQ recommends an append-only file and no eviction. measure.py sets appendfsync for each run.
+# The workloads connect over TCP, which other users can reach too, so both servers get a password.
+PGPASSWORD=$("$python" -c 'import secrets; print(secrets.token_hex())')
+psql -Xq <<<"ALTER ROLE postgres PASSWORD '$PGPASSWORD'"
+printf '%s\n' 'local all all trust' 'host all all 127.0.0.1/32 scram-sha-256' >"$JOBQ_DATA/pg_hba.conf"
+PGPORT=$(free_port)
+jobq_configure "$JOBQ_DATA" listen_addresses=127.0.0.1 port="$PGPORT"
+jobq_restart fast
+POSTGRES_PID=$(head -1 "$JOBQ_DATA/postmaster.pid")
+REDIS_PORT=$(free_port)
+PROXY_PORT=$(free_port)
+export PGPASSWORD POSTGRES_PID PROXY_PORT REDIS_PORT REDIS_SOCKET=$JOBQ_TMP/redis/socket REDIS_PID=''
+
+# BullMQ recommends an append-only file and no eviction. peers.py sets appendfsync for each run.
 if [ -e "$PEERS_DIR/redis.done" ]; then
-	mkdir "$PEERS_SOCKET"
-	"${redis_program[@]}" "$REDIS/bin/redis-server" --port 0 --unixsocket "$PEERS_SOCKET/redis" --dir "$PEERS_SOCKET" --save '' \
-		--appendonly yes --maxmemory-policy noeviction >"$JOBQ_TMP/redis.log" &
+	mkdir "$JOBQ_TMP/redis"
+	"${redis_program[@]}" "$REDIS/bin/redis-server" - --bind 127.0.0.1 --port "$REDIS_PORT" \
+		--unixsocket "$REDIS_SOCKET" --dir "$JOBQ_TMP/redis" --save '' --appendonly yes \
+		--maxmemory-policy noeviction <<<"requirepass $PGPASSWORD" >"$JOBQ_TMP/redis.log" &
 	REDIS_PID=$!
-	REDIS_CLI="${redis_program[*]} $REDIS/bin/redis-cli -e -s $PEERS_SOCKET/redis"
+fi
+if [ -e "$PEERS_DIR/toxiproxy.done" ]; then
+	# With one thread, the proxy takes less CPU time away from the queues.
+	GOMAXPROCS=1 "$PEERS_DIR/toxiproxy/server" -host 127.0.0.1 -port "$PROXY_PORT" \
+		>"$JOBQ_TMP/toxiproxy.log" 2>&1 &
+	PROXY_PID=$!
 fi
 
 if [ "$mode" = new ]; then

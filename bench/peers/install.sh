@@ -35,14 +35,16 @@ install_node()
 	npm install --prefix "$PEERS_DIR/new-node" --no-audit --no-fund node@latest
 	export PATH=$PEERS_DIR/new-node/node_modules/node/bin:$PATH
 	npm install --prefix "$PEERS_DIR/node" --no-audit --no-fund \
-		pg@latest ioredis@latest graphile-worker@latest pg-boss@latest bullmq@latest
+		pg@latest ioredis@latest graphile-worker@latest pg-boss@latest bullmq@latest \
+		@dbos-inc/dbos-sdk@latest
 }
 
 install_python()
 {
 	"${PYTHON:-python3}" -m venv --clear "$PEERS_DIR/python"
 	"$PEERS_DIR/python/bin/pip" install --no-input 'psycopg[binary,pool]' procrastinate pgmq matplotlib \
-		pydantic django 'django-tasks; python_version < "3.12"'
+		pydantic django 'django-tasks; python_version < "3.12"' django-tasks-db dbos \
+		'celery[redis]' 'dramatiq[redis]' hiredis
 }
 
 # River needs a new Go. jobq's own library is taken from the checkout, see go_build.
@@ -70,7 +72,14 @@ install_redis()
 	"${redis_program[@]}" "$REDIS/bin/redis-server" --version
 }
 
-part node 'graphile-worker pg-boss bullmq' install_node
-part python 'procrastinate pgmq django' install_python
+# Toxiproxy adds the cloud setting's network delay. Its version is fixed, since it is not a peer.
+install_toxiproxy()
+{
+	GOBIN=$PEERS_DIR/toxiproxy go install github.com/Shopify/toxiproxy/v2/cmd/server@v2.11.0
+}
+
+part node 'graphile-worker pg-boss bullmq dbos' install_node
+part python 'procrastinate pgmq dbos celery dramatiq django-tasks-db' install_python
 part go river install_go
-part redis bullmq-on-redis install_redis
+part redis redis install_redis
+part toxiproxy toxiproxy install_toxiproxy

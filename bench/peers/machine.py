@@ -8,6 +8,8 @@ import subprocess
 
 from process import COMMANDS, PEERS_DIR
 
+from servers import REDIS
+
 
 def hardware():
     model = re.search(r"model name\s*: (.*)", pathlib.Path("/proc/cpuinfo").read_text())
@@ -25,8 +27,9 @@ def software():
         f"Linux {platform.release().split('-')[0]}",
         f"PostgreSQL {version('postgres', '--version')}",
     ]
+    if (PEERS_DIR / "redis.done").exists():
+        found.append(f"Redis {REDIS.info()['redis_version']}")
     for part, name, command in (
-        ("redis", "Redis", [*os.environ["REDIS_CLI"].split(), "--version"]),
         ("node", "Node.js", [COMMANDS["node"][0], "--version"]),
         ("python", "Python", [COMMANDS["python"][0], "--version"]),
         ("go", "Go", ["go", "version"]),

@@ -6,6 +6,7 @@ import pathlib
 import selectors
 import signal
 import subprocess
+import sys
 import time
 
 HERE = pathlib.Path(__file__).parent
@@ -13,9 +14,14 @@ PEERS_DIR = pathlib.Path(os.environ["PEERS_DIR"])
 COMMANDS = {
     "node": [PEERS_DIR / "new-node/node_modules/node/bin/node", HERE / "node/main.js"],
     "python": [PEERS_DIR / "python/bin/python", HERE / "python/main.py"],
+    "django": [PEERS_DIR / "python/bin/python", HERE / "python/main.py"],
     "go": [PEERS_DIR / "go/peers"],
 }
 TICK = os.sysconf("SC_CLK_TCK")
+
+
+def note(*words):
+    print("#", *words, file=sys.stderr, flush=True)
 
 
 class Failed(Exception):
@@ -38,20 +44,22 @@ def cpu_seconds(pid, children=False):
 class Program:
     """One process. It says a line for each thing that has happened."""
 
-    def __init__(self, language, peer, variant, role, environment):
-        command = [*map(str, COMMANDS[language]), peer, variant, role]
-        self.name = " ".join([peer, variant, role])
+    def __init__(self, peer, role, environment):
+        arguments = [peer.module, peer.variant, role]
+        command = [*COMMANDS[peer.language], *arguments]
+        self.name = " ".join(arguments)
         self.log = open(PEERS_DIR / "last-errors.log", "a+")  # noqa: SIM115
         self.process = subprocess.Popen(
             command,
-            env={**os.environ, **environment},
+            env={**os.environ, **peer.environment, **environment},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=self.log,
+            process_group=0,
         )
         self.rest = b""
         self.busy = True  # it is not ready yet, or has not answered its last command
-        self.done = self.disorder = self.of_first_group = 0
+        self.done = self.disorder = 0
 
     def say(self, *words):
         self.process.stdin.write((" ".join(map(str, words)) + "\n").encode())
@@ -65,9 +73,13 @@ class Program:
         *lines, self.rest = (self.rest + data).split(b"\n")
         return [line.decode().split() for line in lines]
 
+    def signal(self, number):
+        """Sends a signal to the process and its children."""
+        if self.process.returncode is None:
+            os.killpg(self.process.pid, number)
+
     def end(self):
-        if self.process.poll() is None:
-            self.process.send_signal(signal.SIGKILL)
+        self.signal(signal.SIGKILL)
         self.process.wait()
         with contextlib.suppress(BrokenPipeError):
             self.process.stdin.close()
@@ -78,28 +90,23 @@ class Program:
 class Fleet:
     """Workers and producers of one peer. What they have said so far is in the counters."""
 
-    def __init__(self, language, peer, variant, environment, producers, workers):
-        self.settings = language, peer, variant
-        self.environment = environment
+    def __init__(self, peer):
+        self.peer = peer
         self.added = self.next = 0
         self.sent, self.started = {}, {}
         self.selector = selectors.DefaultSelector()
         self.workers, self.producers = [], []
-        try:
-            self.start("work", workers)
-            self.start("produce", producers)
-        except BaseException:
-            self.__exit__()
-            raise
 
-    def start(self, role, count):
-        """Starts more workers or producers, and waits until they are ready."""
+    def start(self, role, count=1, **environment):
+        """Starts more workers or producers."""
         programs = self.workers if role == "work" else self.producers
         for _ in range(count):
-            program = Program(*self.settings, role, self.environment)
+            program = Program(self.peer, role, environment)
             programs.append(program)
             self.selector.register(program.process.stdout, selectors.EVENT_READ, program)
-        self.until(lambda: not any(program.busy for program in programs), 60)
+
+    def wait_until_ready(self):
+        self.until(lambda: not any(one.busy for one in self.workers + self.producers), 60)
 
     @property
     def done(self):
@@ -119,7 +126,7 @@ class Fleet:
             program = key.data
             for word, *numbers in program.lines():
                 if word == "done":
-                    program.done, program.disorder, program.of_first_group = map(int, numbers)
+                    program.done, program.disorder = map(int, numbers)
                 elif word == "added":
                     self.added += int(numbers[0])
                     program.busy = False
@@ -137,9 +144,9 @@ class Fleet:
                 raise Failed(f"timed out after {seconds} seconds")
             self.listen(end - time.monotonic())
 
-    def add(self, count, groups=0, command="add", producer=None):
+    def add(self, count, groups=0, command="add"):
         """Has a producer enqueue jobs. One of them must be free."""
-        producer = producer or self.free_producers()[0]
+        producer = self.free_producers()[0]
         producer.busy = True
         producer.say(command, self.next + 1, count, groups)
         self.next += count

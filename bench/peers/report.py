@@ -1,4 +1,4 @@
-"""Generates the comparison page and its plots from saved results: report.py RESULTS DIRECTORY.
+"""Generates the comparison page and its plot from saved results: report.py RESULTS DIRECTORY.
 
 Also prints the summary table, for the project's README.
 """
@@ -11,12 +11,11 @@ import textwrap
 
 import plots
 from figures import figure_of, number
+from titles import BARE, LANGUAGES, SETTINGS, SUMMARY_QUEUES, SUMMARY_ROWS, WORKLOADS, label
 
 HERE = pathlib.Path(__file__).parent
-LANGUAGES = {"node": "Node.js", "python": "Python", "go": "Go"}
-INSERT = "Bare INSERT"
 
-# Each part's table, as column headings and the values that they show.
+# Each no-op part's table, as column headings and the values that they show.
 COSTS = {
     "Jobs/s": "rate",
     "Worker CPU": "worker",
@@ -29,18 +28,19 @@ TABLES = {
     "rate": COSTS,
     "latency": {"Enqueue call": "call", "p50": "p50", "p99": "p99", "Call + p50": "total"},
     "snapshot": {"At the start": "first", "At the end": "last"},
-    "delayed": {"Delayed jobs": "delayed", "Enqueued/s": "filled", "Jobs/s": "rate"},
     "groups": {"Jobs/s": "rate", "Server CPU": "server"},
-    "limits": {"10 keys": "few", "10,000 keys": "many"},
     "slow": {"Enqueued/s": "enqueued", "Jobs/s": "rate"},
-    "slow_keys": {"Enqueued/s": "enqueued", "Busy key": "busy", "Other keys": "rate"},
-    "django": {"Tasks/s": "rate", "Worker CPU": "worker", "Server CPU": "server"},
 }
 LOWER_IS_BETTER = {"worker", "producer", "server", "call", "p50", "p99", "total"}
 
 # The values that are compared with jobq's, and what the verdicts call them.
 CPU = {"worker": "worker CPU", "producer": "producer CPU", "server": "server CPU"}
 COMPARED = {
+    **{
+        f"{setting} {name}": (f"{title}, {setting}", {"rate": "throughput"})
+        for name, title in WORKLOADS.items()
+        for setting in SETTINGS
+    },
     "single": ("Single jobs", {"rate": "throughput", **CPU}),
     "steady": ("Steady load", CPU),
     "rate": ("Bulk enqueueing", {"rate": "throughput", **CPU}),
@@ -49,33 +49,9 @@ COMPARED = {
         {"call": "enqueue time", "p50": "p50", "p99": "p99", "total": "total latency"},
     ),
     "snapshot": ("Long transactions", {"first": "initial throughput", "last": "final throughput"}),
-    "delayed": ("Delayed jobs", {"filled": "enqueue rate", "rate": "throughput"}),
     "groups": ("FIFO groups", {"rate": "throughput", "server": "server CPU"}),
-    "limits": (
-        "Per-key limits",
-        {"few": "throughput with 10 keys", "many": "throughput with 10,000 keys"},
-    ),
     "slow": ("Slow commits", {"enqueued": "enqueue rate", "rate": "throughput"}),
-    "slow_keys": (
-        "Slow commits with keys",
-        {"enqueued": "enqueue rate", "busy": "busy-key throughput", "rate": "other-key throughput"},
-    ),
 }
-
-SUMMARY_QUEUES = ["jobq", "Graphile Worker", "pg-boss", "BullMQ on Redis"]
-SUMMARY_ROWS = [
-    ("Jobs per second, enqueued one by one", "single", "rate", ""),
-    ("Jobs per second, enqueued 1,000 at a time", "rate", "rate", ""),
-    ("The same, in 10,000 ordered groups", "groups", "rate", ""),
-    ("Server CPU time per job, at 400 jobs per second", "steady", "server", " µs"),
-    ("Latency from calling `enqueue` to job start, in an idle queue", "latency", "total", " ms"),
-]
-
-
-def label(peer):
-    if peer["name"] in ("jobq", INSERT):
-        return peer["name"]
-    return f"{peer['name']}, {peer['variant']}"
 
 
 def series(words):
@@ -84,6 +60,8 @@ def series(words):
 
 
 def table(head, rows, align="---:"):
+    if not rows:
+        return ""
     lines = [
         f"| {' | '.join(line)} |".replace("|  |", "| |").replace("|  |", "| |")
         for line in [head, *rows]
@@ -105,26 +83,55 @@ def verdict(peers, peer, part, name):
     """Compares a peer with jobq in its language: "win", "tie", "loss", or None if not comparable."""
     ours = best_variant(peers, "jobq", peer["language"], part, name)
     theirs = figure_of(peer, part, name)
-    if not ours or not theirs or peer["name"] == "jobq" or name not in COMPARED[part][1]:
+    if not ours or not theirs or peer["name"] in ("jobq", BARE) or name not in COMPARED[part][1]:
         return None
     if theirs.ties(ours):
         return "tie"
     return "win" if best([ours, theirs], name) is theirs else "loss"
 
 
+def cell(peers, peer, part, name="rate"):
+    tie = " *tie*" if verdict(peers, peer, part, name) == "tie" else ""
+    return f"{figure_of(peer, part, name) or ''}{tie}"
+
+
+def realistic(peers, language):
+    return [one for one in peers if (one["jobs"], one["language"]) == ("realistic", language)]
+
+
+def workload_table(peers):
+    """Returns a table with one column per peer and one row per workload, grouped by setting."""
+    rows = []
+    for setting, heading in SETTINGS.items():
+        names = [name for name in WORKLOADS if any(f"{setting} {name}" in one for one in peers)]
+        if names:
+            rows.append([f"**{heading}**", *[""] * len(peers)])
+        for name in names:
+            rows.append(
+                [WORKLOADS[name], *(cell(peers, one, f"{setting} {name}") for one in peers)]
+            )
+    return table(["Jobs/s", *(one["name"] for one in peers)], rows)
+
+
+def django_table(peers):
+    rows = [
+        [label(one), *(cell(peers, one, f"{setting} query") for setting in SETTINGS)]
+        for one in peers
+    ]
+    return table(["Tasks/s", *SETTINGS.values()], rows)
+
+
 def part_table(peers, part):
     """Returns a table with one row per peer, grouped by language."""
-
-    def cell(peer, name):
-        tie = " *tie*" if verdict(peers, peer, part, name) == "tie" else ""
-        return f"{figure_of(peer, part, name) or ''}{tie}"
-
     columns, rows = TABLES[part], []
     for language, title in LANGUAGES.items():
         those = [one for one in peers if one["language"] == language and part in one]
         if those:
             rows.append([f"**{title}**", *[""] * len(columns)])
-            rows += [[label(one), *(cell(one, name) for name in columns.values())] for one in those]
+            rows += [
+                [label(one), *(cell(peers, one, part, name) for name in columns.values())]
+                for one in those
+            ]
     return table(["", *columns], rows)
 
 
@@ -137,8 +144,9 @@ def verdicts(peers):
                 [words for name, words in names.items() if verdict(peers, peer, part, name) == kind]
                 for kind in ("win", "tie")
             )
-            if (wins or ties) and peer["name"] != INSERT:
-                rows.append([title, label(peer), ", ".join(wins), ", ".join(ties)])
+            if wins or ties:
+                queue = f"{label(peer)} ({LANGUAGES[peer['language']]})"
+                rows.append([title, queue, ", ".join(wins), ", ".join(ties)])
     if not rows:
         return "No other queue beat jobq or tied with it in these tests."
     return "These queues beat or tied with jobq's library for the same language:\n\n" + table(
@@ -165,28 +173,39 @@ def summary(peers):
     return table(["Node.js client", *SUMMARY_QUEUES], rows)
 
 
-def leave_out(page, peers):
+def leave_out(page, tables):
     """Removes each section whose first table has no results."""
 
     def keep(section):
-        found = re.search(r"\{(\w+)_table\}", section)
-        return not found or any(found[1] in one for one in peers)
+        found = re.search(r"\{(\w+_table)\}", section)
+        return not found or tables[found[1]]
 
     return "".join(filter(keep, re.split(r"(?m)^(?=## )", page)))
 
 
 def contents(page):
     titles = re.findall(r"(?m)^## (.*)", page)
-    return "\n".join(f"- [{title}](#{title.lower().replace(' ', '-')})" for title in titles)
+    return "\n".join(
+        f"- [{title}](#{title.lower().replace('.', '').replace(' ', '-')})" for title in titles
+    )
 
 
 def repetitions(peers):
-    runs = {len(one.get(part, [])) for one in peers for part in TABLES} - {0, 1}
+    runs = {len(one.get(part, [])) for one in peers for part in COMPARED} - {0, 1}
     if not runs:
         return "Each measurement ran only once."
     return (
-        f"The tables show the median of {' or '.join(map(str, sorted(runs)))} runs, "
+        f"The main results are the median of {' or '.join(map(str, sorted(runs)))} runs, "
         "with the lowest and highest results in parentheses."
+    )
+
+
+def round_trips(medians):
+    if not medians:
+        return ""
+    return (
+        f"On an idle connection, a round trip took {number(medians['cloud'])} ms, "
+        f"compared with {number(medians['local'])} ms locally."
     )
 
 
@@ -210,12 +229,13 @@ def settings(results):
             rows.append(
                 [
                     LANGUAGES[one["language"]],
+                    one["jobs"],
                     label(one),
                     one["version"],
                     f"`{text}`" if text != "{}" else "none",
                 ]
             )
-    return table(["Language", "Queue", "Version", "Settings"], rows, align="---")
+    return table(["Language", "Jobs", "Queue", "Version", "Settings"], rows, align="---")
 
 
 def reflow(page):
@@ -240,26 +260,28 @@ def reflow(page):
 def main():
     results = json.loads(pathlib.Path(sys.argv[1]).read_text())
     out = pathlib.Path(sys.argv[2])
-    peers = list(results["peers"].values())
-    page = leave_out((HERE / "page.md").read_text(), peers)
+    peers = [one for one in results["peers"].values() if one["outcomes"]]
+    tables = {f"{part}_table": part_table(peers, part) for part in TABLES}
+    for language in LANGUAGES:
+        make_table = django_table if language == "django" else workload_table
+        tables[f"{language}_table"] = make_table(realistic(peers, language))
+    page = leave_out((HERE / "page.md").read_text(), tables)
+    plots.draw(realistic(peers, "node"), out / "comparison-workloads.svg")
     seconds = results["options"]["SECS"]
     texts = {
         "date": results["date"],
         "hardware": results["hardware"],
         "software": series(results["software"]),
         "seconds": f"{seconds:g}",
-        "slow_seconds": f"{3 * seconds:g}",
         "snapshot_seconds": f"{6 * seconds:g}",
-        "fill_seconds": str(results["fill_seconds"]),
-        "delayed": f"{results['options']['DELAYED']:,}",
+        "round_trips": round_trips(results.get("round_trips")),
         "repetitions": repetitions(peers),
         "contents": contents(page),
         "summary": summary(peers),
         "verdicts": verdicts(peers),
         "settings": settings(peers),
         "failures": failures(peers, results["not_installed"]),
-        **{f"{part}_table": part_table(peers, part) for part in TABLES},
-        **plots.draw(peers, out, label),
+        **tables,
     }
     page = reflow(re.sub(r"\{(\w+)\}", lambda found: texts[found[1]], page))
     (out / "comparison.md").write_text(page)

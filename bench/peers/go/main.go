@@ -25,7 +25,7 @@ type Payload map[string]any
 
 type producer interface {
 	one(ctx context.Context, job Payload) error
-	many(ctx context.Context, jobs []Payload, delayed bool) error
+	many(ctx context.Context, jobs []Payload) error
 }
 
 type peer interface {
@@ -87,7 +87,7 @@ func produce(ctx context.Context, p producer) {
 				check(p.one(ctx, job))
 			}
 		} else {
-			check(p.many(ctx, jobs, command == "delayed"))
+			check(p.many(ctx, jobs))
 		}
 		fmt.Println("added", count)
 	}
@@ -95,14 +95,14 @@ func produce(ctx context.Context, p producer) {
 
 // The handler of all peers: it counts the jobs, and those that came too early in their group.
 func work(ctx context.Context, p peer, variant string) {
-	var done, disorder, ofFirstGroup atomic.Int64
+	var done, disorder atomic.Int64
 	var lock sync.Mutex
 	last := map[any]float64{}
 	go func() {
 		for told := int64(0); ; time.Sleep(20 * time.Millisecond) {
 			if n := done.Load(); n != told {
 				told = n
-				fmt.Println("done", n, disorder.Load(), ofFirstGroup.Load())
+				fmt.Println("done", n, disorder.Load())
 			}
 		}
 	}()
@@ -118,9 +118,6 @@ func work(ctx context.Context, p peer, variant string) {
 		}
 		done.Add(1)
 		if group := job["group"]; group != nil {
-			if group == "g0" {
-				ofFirstGroup.Add(1)
-			}
 			lock.Lock()
 			if last[group] > n {
 				disorder.Add(1)
@@ -146,7 +143,7 @@ func main() {
 		settings, err := p.setup(ctx, variant)
 		check(err)
 		about := map[string]any{"version": "this checkout", "settings": settings}
-		if name == "river" {
+		if strings.HasSuffix(name, "river") {
 			about["version"] = strings.TrimPrefix(version("github.com/riverqueue/river"), "v")
 		}
 		check(json.NewEncoder(os.Stdout).Encode(about))

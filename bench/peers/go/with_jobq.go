@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"os"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -41,11 +40,8 @@ func (p jobqProducer) one(ctx context.Context, job Payload) error {
 	return err
 }
 
-func (p jobqProducer) many(ctx context.Context, jobs []Payload, delayed bool) error {
+func (p jobqProducer) many(ctx context.Context, jobs []Payload) error {
 	var options []jobq.Option
-	if delayed {
-		options = append(options, jobq.Delay(24*time.Hour))
-	}
 	if jobs[0]["group"] != nil {
 		keys := make([]string, len(jobs))
 		for i, job := range jobs {

@@ -26,6 +26,8 @@ type riverSettings struct {
 var riverVariants = map[string]riverSettings{
 	"default": {MaxWorkers: 100},
 	"tuned":   {MaxWorkers: 2000, FetchCooldown: 2 * time.Millisecond, FetchPollInterval: 20 * time.Millisecond},
+	// With few slots, the cooldown limits throughput, so the workloads use the minimum.
+	"short cooldown": {MaxWorkers: slots, FetchCooldown: time.Millisecond, FetchPollInterval: 20 * time.Millisecond},
 }
 
 type compareArgs Payload
@@ -80,14 +82,10 @@ func (p riverProducer) one(ctx context.Context, job Payload) error {
 	return err
 }
 
-func (p riverProducer) many(ctx context.Context, jobs []Payload, delayed bool) error {
-	var options *river.InsertOpts
-	if delayed {
-		options = &river.InsertOpts{ScheduledAt: time.Now().Add(24 * time.Hour)}
-	}
+func (p riverProducer) many(ctx context.Context, jobs []Payload) error {
 	params := make([]river.InsertManyParams, len(jobs))
 	for i, job := range jobs {
-		params[i] = river.InsertManyParams{Args: compareArgs(job), InsertOpts: options}
+		params[i] = river.InsertManyParams{Args: compareArgs(job)}
 	}
 	_, err := p.client.InsertManyFast(ctx, params)
 	return err
@@ -98,8 +96,13 @@ func (withRiver) work(ctx context.Context, variant string, run func(Payload)) er
 	if err != nil {
 		return err
 	}
+	return runRiver(ctx, pool, variant, &compareWorker{run: run})
+}
+
+func runRiver(ctx context.Context, pool *pgxpool.Pool, variant string,
+	worker river.Worker[compareArgs]) error {
 	workers := river.NewWorkers()
-	river.AddWorker(workers, &compareWorker{run: run})
+	river.AddWorker(workers, worker)
 	s := riverVariants[variant]
 	client, err := river.NewClient(riverpgxv5.New(pool), &river.Config{
 		Queues:            map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: s.MaxWorkers}},

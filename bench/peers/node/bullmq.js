@@ -13,8 +13,9 @@ const settings = {
 	tuned: { worker: { concurrency: CONCURRENCY }, jobs: { removeOnComplete: true }, pool: onPostgres ? { max: CONCURRENCY } : {} },
 };
 
+const redis = { path: process.env.REDIS_SOCKET, password: process.env.PGPASSWORD };
 const connection = (variant) =>
-	onPostgres ? { connectionString: process.env.PEERS_URL, ...settings[variant].pool } : { path: process.env.PEERS_REDIS };
+	onPostgres ? { connectionString: process.env.PEERS_URL, ...settings[variant].pool } : redis;
 const backend = onPostgres ? [createPostgresBackend] : [];
 
 exports.setup = async (variant) => {
@@ -32,8 +33,7 @@ exports.producer = async (variant) => {
 	await queue.waitUntilReady();
 	return {
 		one: ({ data }) => queue.add('compare', data),
-		many: (jobs, delayed) =>
-			queue.addBulk(jobs.map(({ data }) => ({ name: 'compare', data, ...(delayed && { opts: { delay: 86400e3 } }) }))),
+		many: (jobs) => queue.addBulk(jobs.map(({ data }) => ({ name: 'compare', data }))),
 	};
 };
 

@@ -10,7 +10,7 @@ const tuned = {
 	completeJobBatchDelay: 0,
 	failJobBatchDelay: 0,
 };
-const settings = { default: {}, tuned, groups: tuned };
+const settings = { tuned, groups: tuned };
 const logger = new Logger(() => (level, message) => {
 	if (level === 'error') console.error(message);
 });
@@ -23,15 +23,13 @@ exports.setup = async (variant) => {
 
 exports.producer = async (variant) => {
 	const utils = await makeWorkerUtils(options(variant));
-	const tomorrow = new Date(Date.now() + 86400e3);
 	return {
-		one: ({ data, group }) => utils.addJob('compare', data, { queueName: group }),
-		many: (jobs, delayed) =>
+		one: ({ data }) => utils.addJob('compare', data),
+		many: (jobs) =>
 			utils.addJobs(jobs.map(({ data, group }) => ({
 				identifier: 'compare',
 				payload: data,
 				queueName: group,
-				runAt: delayed ? tomorrow : undefined,
 			}))),
 	};
 };

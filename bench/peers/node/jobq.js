@@ -9,24 +9,22 @@ const job = defineJob('compare', { queue: 'q' });
 
 exports.version = 'this checkout';
 
-exports.setup = async (variant) => {
-	const settings = variant === 'limits' ? { groupConcurrency: 3 } : {};
+exports.setup = async () => {
 	const db = new Client(url);
 	await db.connect();
 	await db.query('CREATE EXTENSION jobq');
-	await db.query("SELECT jobq.create_queue('q', group_concurrency => $1)", [settings.groupConcurrency]);
+	await db.query("SELECT jobq.create_queue('q')");
 	await db.end();
-	return { queues: { q: 10 }, ...settings };
+	return { queues: { q: 10 } };
 };
 
 exports.producer = async () => {
 	const db = new Client(url);
 	await db.connect();
 	return {
-		one: ({ data, group }) => job.enqueue(db, data, group && { groupKey: group }),
-		many: (jobs, delayed) => {
+		one: ({ data }) => job.enqueue(db, data),
+		many: (jobs) => {
 			const options = {};
-			if (delayed) options.delay = '1 day';
 			if (jobs[0].group !== undefined) options.groupKeys = jobs.map(({ group }) => group);
 			return job.enqueueMany(db, jobs.map(({ data }) => data), options);
 		},

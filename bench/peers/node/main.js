@@ -13,7 +13,8 @@ const now = () => process.hrtime.bigint();
 
 async function setup() {
 	const settings = await peer.setup(variant);
-	const version = peer.version ?? JSON.parse(readFileSync(`${process.env.NODE_PATH}/${peerName}/package.json`)).version;
+	const manifest = `${process.env.NODE_PATH}/${peer.package ?? peerName}/package.json`;
+	const version = peer.version ?? JSON.parse(readFileSync(manifest)).version;
 	say(JSON.stringify({ version, settings }));
 	process.exit(0);
 }
@@ -38,7 +39,7 @@ async function produce() {
 			for (const job of jobs(first, count, groups)) await producer.one(job);
 			say('added', count);
 		} else {
-			await producer.many(jobs(first, count, groups), command === 'delayed');
+			await producer.many(jobs(first, count, groups));
 			say('added', count);
 		}
 	}
@@ -49,18 +50,16 @@ async function work() {
 	let done = 0;
 	let told = 0;
 	let disorder = 0;
-	let ofFirstGroup = 0;
 	const last = new Map();
 	await peer.work(variant, ({ n, group, probe }) => {
 		if (probe) say('job', n, now());
 		done++;
 		if (group === undefined) return;
-		if (group === 'g0') ofFirstGroup++;
 		if (last.get(group) > n) disorder++;
 		last.set(group, n);
 	});
 	setInterval(() => {
-		if (done !== told) say('done', told = done, disorder, ofFirstGroup);
+		if (done !== told) say('done', told = done, disorder);
 	}, 20);
 	say('ready');
 	process.stdin.resume().on('end', () => process.exit(0));

@@ -6,13 +6,10 @@ const { PgBoss } = require('pg-boss');
 
 const batches = { batchSize: 1000, burstWhenBatchFull: true, pollingIntervalSeconds: 0.5 };
 const settings = {
-	default: { boss: {}, queue: {}, work: {} },
 	tuned: { boss: { useListenNotify: true }, queue: { notify: true }, work: batches },
 	groups: { boss: { useListenNotify: true }, queue: { notify: true, policy: 'key_strict_fifo' }, work: batches },
-	limits: { boss: { useListenNotify: true }, queue: { notify: true }, work: { ...batches, groupConcurrency: 3 } },
-	// Commits that notify cannot share a flush, so these are for jobs enqueued one by one.
+	// Commits that notify cannot share a flush, so this is for jobs enqueued one by one.
 	polling: { boss: {}, queue: {}, work: batches },
-	'groups, polling': { boss: {}, queue: { policy: 'key_strict_fifo' }, work: batches },
 };
 
 async function boss(variant, more) {
@@ -30,15 +27,9 @@ exports.setup = async (variant) => {
 exports.producer = async (variant) => {
 	// Only the worker looks after the queues.
 	const it = await boss(variant, { supervise: false, schedule: false, useListenNotify: false });
-	const tomorrow = new Date(Date.now() + 86400e3);
 	return {
-		one: ({ data, group }) => it.send('q', data, group && { singletonKey: group }),
-		many: (jobs, delayed) =>
-			it.insert('q', jobs.map(({ data, group }) => ({
-				data,
-				...(group !== undefined && (variant === 'limits' ? { group: { id: group } } : { singletonKey: group })),
-				...(delayed && { startAfter: tomorrow }),
-			}))),
+		one: ({ data }) => it.send('q', data),
+		many: (jobs) => it.insert('q', jobs.map(({ data, group }) => ({ data, singletonKey: group }))),
 	};
 };
 

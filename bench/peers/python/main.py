@@ -1,4 +1,4 @@
-"""One process of the comparison: main.py PEER VARIANT setup|produce|work. README.md describes what it says and hears."""
+"""One process of the comparison: main.py MODULE VARIANT setup|produce|work. README.md describes what it says and hears."""
 
 import importlib
 import json
@@ -38,7 +38,7 @@ def produce(peer, variant):
                 for job in jobs:
                     producer.one(job)
             else:
-                producer.many(jobs, command == "delayed")
+                producer.many(jobs)
             say("added", count)
 
 
@@ -46,7 +46,7 @@ class Count:
     """The handler of all peers: it counts the jobs, and those that came too early in their group."""
 
     def __init__(self):
-        self.done = self.disorder = self.of_first_group = 0
+        self.done = self.disorder = 0
         self.last = {}
 
     def run(self, job):
@@ -54,7 +54,6 @@ class Count:
             say("job", job["n"], time.monotonic_ns())
         self.done += 1
         if group := job.get("group"):
-            self.of_first_group += group == "g0"
             if self.last.get(group, 0) > job["n"]:
                 self.disorder += 1
             self.last[group] = job["n"]
@@ -65,7 +64,7 @@ class Count:
             time.sleep(0.02)
             if self.done != told:
                 told = self.done
-                say("done", told, self.disorder, self.of_first_group)
+                say("done", told, self.disorder)
 
 
 def work(peer, variant):
@@ -78,6 +77,4 @@ def work(peer, variant):
 
 if __name__ == "__main__":
     _, name, variant, role = sys.argv
-    {"setup": setup, "produce": produce, "work": work}[role](
-        importlib.import_module(f"with_{name}"), variant
-    )
+    {"setup": setup, "produce": produce, "work": work}[role](importlib.import_module(name), variant)

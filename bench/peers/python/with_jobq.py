@@ -2,13 +2,9 @@
 
 import contextlib
 import os
-import pathlib
-import sys
 
+import jobq
 import psycopg
-
-sys.path.append(str(pathlib.Path(__file__).parents[3] / "clients/python/src"))
-import jobq  # noqa: E402
 
 URL = os.environ["PEERS_URL"]
 version = "this checkout"
@@ -27,11 +23,10 @@ class Producer:
         self.job = jobq.job(queue="q", name="compare")(lambda job: None)
 
     def one(self, job):
-        options = {"group_key": job["group"]} if "group" in job else {}
-        self.job.enqueue(self.db, job, **options)
+        self.job.enqueue(self.db, job)
 
-    def many(self, jobs, delayed):
-        options = {"delay": "1 day"} if delayed else {}
+    def many(self, jobs):
+        options = {}
         if "group" in jobs[0]:
             options["group_keys"] = [job["group"] for job in jobs]
         self.job.enqueue_many(self.db, jobs, **options)

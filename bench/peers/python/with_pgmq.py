@@ -1,7 +1,7 @@
 """pgmq by its Python client. It has no worker, so the loop here is the one that its documentation shows.
 
-The default reads and deletes one message at a time. Tuned, it does so in batches, and polls more often. Its notifications
-are not used: they make batches of messages slow to send.
+It reads and deletes messages in batches, and polls often. Its notifications are not used:
+they make batches of messages slow to send.
 """
 
 import contextlib
@@ -13,13 +13,10 @@ from psycopg.rows import namedtuple_row
 
 FAST = {"qty": 1000, "poll_interval_ms": 10}
 SETTINGS = {
-    "default": {"qty": 1},
     "tuned": FAST,
     "groups": {**FAST, "function": "read_grouped_head_with_poll"},
-    "groups, round robin": {**FAST, "function": "read_grouped_rr_with_poll"},
 }
-# The client does not have the first function yet. With many groups, it is by far the fastest of those that keep order.
-# The second can read several messages of one group, which suits a busy key.
+# The client does not have this function yet. With many groups, it is by far the fastest of those that keep order.
 READ_GROUPS = (
     "SELECT msg_id, message FROM pgmq.{function}('q', 30, %(qty)s, 5, %(poll_interval_ms)s)"
 )
@@ -34,7 +31,7 @@ def setup(variant):
     pgmq.install_pgmq_from_sql(dsn=os.environ["PEERS_DSN"])
     queue = make_queue()
     queue.create_queue("q")
-    if variant.startswith("groups"):
+    if variant == "groups":
         with queue.pool.connection() as db:
             db.execute("SELECT pgmq.create_fifo_index('q')")
     queue.close()
@@ -46,12 +43,11 @@ class Producer:
         self.queue = queue
 
     def one(self, job):
-        headers = {"x-pgmq-group": job["group"]} if "group" in job else None
-        self.queue.send("q", job, headers=headers)
+        self.queue.send("q", job)
 
-    def many(self, jobs, delayed):
+    def many(self, jobs):
         headers = [{"x-pgmq-group": job["group"]} for job in jobs] if "group" in jobs[0] else None
-        self.queue.send_batch("q", jobs, headers=headers, delay=86400 if delayed else None)
+        self.queue.send_batch("q", jobs, headers=headers)
 
 
 @contextlib.contextmanager
@@ -61,7 +57,7 @@ def producer(variant):
 
 def read(queue, variant):
     settings = SETTINGS[variant]
-    if not variant.startswith("groups"):
+    if variant != "groups":
         return queue.read_with_poll("q", **settings)
     with queue.pool.connection() as db, db.cursor(row_factory=namedtuple_row) as cursor:
         return cursor.execute(READ_GROUPS.format(**settings), settings).fetchall()

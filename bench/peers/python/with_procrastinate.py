@@ -7,7 +7,6 @@ import os
 import procrastinate
 
 SETTINGS = {
-    "default": {"worker": {}, "pool": {}},
     "tuned": {"worker": {"concurrency": 30, "delete_jobs": "always"}, "pool": {"max_size": 31}},
 }
 SETTINGS["groups"] = SETTINGS["tuned"]
@@ -33,14 +32,11 @@ class Producer:
         self.app = app
 
     def one(self, job):
-        self.app.configure_task("compare", lock=job.get("group")).defer(job=job)
+        self.app.configure_task("compare").defer(job=job)
 
-    def many(self, jobs, delayed):
-        options = {"schedule_in": {"days": 1}} if delayed else {}
+    def many(self, jobs):
         if "group" not in jobs[0]:
-            self.app.configure_task("compare", **options).batch_defer(
-                *({"job": job} for job in jobs)
-            )
+            self.app.configure_task("compare").batch_defer(*({"job": job} for job in jobs))
             return
         # A batch has one lock for all its jobs, so the batch is put together as batch_defer does it, with a lock for each.
         self.app.job_manager.batch_defer_jobs(

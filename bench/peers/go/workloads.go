@@ -1,0 +1,38 @@
+package main
+
+// The code that both queues share in the realistic workloads.
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+const insertRow = "INSERT INTO rows VALUES ($1)"
+
+var (
+	workload = os.Getenv("PEERS_WORKLOAD")
+	slots, _ = strconv.Atoi(os.Getenv("PEERS_SLOTS")) // not set for no-op jobs
+)
+
+// handlerPool returns a pool with a connection for each slot.
+func handlerPool(ctx context.Context) *pgxpool.Pool {
+	pool, err := pgxpool.New(ctx, fmt.Sprint(os.Getenv("PEERS_URL"), "?pool_max_conns=", slots))
+	check(err)
+	return pool
+}
+
+// basic runs the workloads that use no queue features.
+func basic(ctx context.Context, pool *pgxpool.Pool, data Payload) (err error) {
+	switch workload {
+	case "wait":
+		time.Sleep(20 * time.Millisecond)
+	case "insert":
+		_, err = pool.Exec(ctx, insertRow, data["n"])
+	}
+	return err
+}

@@ -1,0 +1,15 @@
+// The limit for a transactional handler: its transaction, without a queue.
+'use strict';
+
+const { insert, pool, withoutQueue } = require('./common');
+
+exports.version = `pg ${require('pg/package.json').version}`;
+exports.setup = async () => ({});
+
+exports.producer = async () => withoutQueue(async (data) => {
+	const db = await pool.connect();
+	await db.query('BEGIN');
+	await insert(data, db);
+	await db.query('COMMIT');
+	db.release();
+});

@@ -1,0 +1,38 @@
+"""The names on the comparison page, and the contents of its summary."""
+
+LANGUAGES = {"node": "Node.js", "python": "Python", "django": "Django", "go": "Go"}
+SETTINGS = {"local": "Local", "cloud": "Cloud"}
+WORKLOADS = {
+    "wait": "20 ms wait",
+    "insert": "Insert",
+    "progress": "Log and progress",
+    "steps": "Three steps",
+    "children": "Ten children",
+    "payload": "25 kB payload",
+    "transaction": "Transactional insert",
+    "query": "Django task",
+}
+BARE = "Bare SQL"
+
+SUMMARY_QUEUES = ["jobq", "Graphile Worker", "pg-boss", "BullMQ on Redis"]
+SUMMARY_ROWS = [
+    (
+        "Jobs per second that log and report progress, with cloud latency",
+        "cloud progress",
+        "rate",
+        "",
+    ),
+    ("Jobs per second with three workflow steps", "local steps", "rate", ""),
+    ("Jobs per second with a 25 kB payload", "local payload", "rate", ""),
+    ("No-op jobs per second, enqueued one by one", "single", "rate", ""),
+    ("No-op jobs per second, enqueued 1,000 at a time", "rate", "rate", ""),
+    ("The same, in 10,000 ordered groups", "groups", "rate", ""),
+    ("Server CPU time per job, at 400 no-op jobs per second", "steady", "server", " µs"),
+    ("Latency from calling `enqueue` to job start, in an idle queue", "latency", "total", " ms"),
+]
+
+
+def label(peer):
+    if peer["name"] in ("jobq", BARE) and peer["variant"] == "default":
+        return peer["name"]
+    return f"{peer['name']}, {peer['variant']}"

@@ -1,0 +1,106 @@
+"""Measures how fast one worker drains a backlog of realistic jobs.
+
+Rates range from tens to tens of thousands of jobs per second, so the backlog grows in rounds until
+draining it takes long enough. The earlier rounds are the warm-up. The whole drain is timed, because
+some jobs finish in bursts: parents, for example, may all wait until the last child has run.
+"""
+
+import json
+import os
+import random
+import signal
+import time
+
+import psycopg
+from process import Failed, Fleet
+
+from servers import REDIS, addresses
+
+SECONDS = float(os.environ["SECS"])
+SLOTS = {"local": 20, "cloud": 50}
+BATCH = 500
+MAX_GROWTH = 15  # of the backlog, from one round to the next
+
+# How each queue's server counts its completed jobs, or its unfinished jobs if it keeps no others.
+COMPLETED = {
+    "jobq": """SELECT coalesce(sum(value), 0) FROM jobq.metric_values()
+        WHERE name = 'jobq_queue_completed_total' AND queue <> 'children'""",
+    "river": "SELECT count(*) FROM river_job WHERE state = 'completed'",
+    "django-tasks-db": """SELECT count(*) FROM django_tasks_database_dbtaskresult
+        WHERE status = 'SUCCESSFUL'""",
+}
+UNFINISHED = {
+    "bullmq": ["LLEN bull:q:wait", "LLEN bull:q:active", "ZCARD bull:q:failed"],
+    "celery": ["LLEN celery", "HLEN unacked"],
+    "dramatiq": ["HLEN dramatiq:default.msgs"],
+}
+
+
+def large_payload():
+    """Returns about 25 kB of JSON, with enough random text to compress like real data."""
+    token = random.Random(0).randbytes
+    rows = [
+        {"id": i, "name": f"customer {i}", "token": token(7).hex(), "tags": ["a", "b"]}
+        for i in range(335)
+    ]
+    return json.dumps({"rows": rows}, separators=(",", ":"))
+
+
+def unfinished(fleet, db):
+    """Returns the number of jobs whose completion the server has not recorded."""
+    queue = fleet.peer.queue
+    if queue in UNFINISHED:
+        return sum(REDIS.execute_command(*command.split()) for command in UNFINISHED[queue])
+    return fleet.added - db.execute(COMPLETED[queue]).fetchone()[0]
+
+
+def add(fleet, jobs):
+    fleet.add(jobs)
+    fleet.until(lambda: not fleet.busy, 60)
+
+
+def time_drain(fleet, db, jobs):
+    """Builds a backlog while the worker is stopped, and returns the seconds needed to drain it."""
+    [worker] = fleet.workers
+    worker.signal(signal.SIGSTOP)
+    for first in range(0, jobs, BATCH):
+        add(fleet, min(BATCH, jobs - first))
+    fleet.peer.analyze()
+    if not unfinished(fleet, db):
+        raise Failed("cannot find the backlog on the server")
+    start = time.monotonic()
+    worker.signal(signal.SIGCONT)
+    # Polling the server would slow it down, so that only begins when all handlers have run.
+    fleet.until(lambda: fleet.done >= fleet.added, 60)
+    while unfinished(fleet, db):
+        time.sleep(0.01)
+    return time.monotonic() - start
+
+
+def time_calls(fleet, jobs):
+    """Without a queue, the producer runs the jobs itself, and responds after the last commit."""
+    start = time.monotonic()
+    add(fleet, jobs)
+    return time.monotonic() - start
+
+
+def measure(setting, workload, peer):
+    environment = {"PEERS_WORKLOAD": workload, "PEERS_SLOTS": str(SLOTS[setting])}
+    if workload == "payload":
+        environment["PEERS_PAYLOAD"] = large_payload()
+    peer.prepare(slow=setting == "cloud", **environment)
+    with psycopg.connect(dbname="compare", autocommit=True) as db, Fleet(peer) as fleet:
+        db.execute("CREATE TABLE rows (n int)")
+        if peer.has_worker:
+            fleet.start("produce", **environment)
+        fleet.start("work" if peer.has_worker else "produce", **environment, **addresses(setting))
+        fleet.wait_until_ready()
+
+        def run(jobs):
+            return time_drain(fleet, db, jobs) if peer.has_worker else time_calls(fleet, jobs)
+
+        run(SLOTS[setting])  # opens the connections
+        jobs = 2 * SLOTS[setting]
+        while (seconds := run(jobs)) < 0.75 * SECONDS:
+            jobs = round(jobs * min(MAX_GROWTH, 1.2 * SECONDS / seconds))
+    peer.keep(f"{setting} {workload}", rate=jobs / seconds, backlog=jobs)
