@@ -37,7 +37,7 @@ BASIC = "wait insert payload"
 ALL = f"{BASIC} progress steps children transaction"
 REALISTIC = [
     ("node", "jobq", "jobq", "default", ALL),
-    ("node", "bullmq", "BullMQ on Redis", "tuned", f"{BASIC} progress steps children"),
+    ("node", "bullmq", "BullMQ on Redis", "no history", f"{BASIC} progress steps children"),
     ("node", "dbos", "DBOS", "no queue", "steps children"),
     ("node", "bare", "Bare SQL", "default", "transaction"),
     ("python", "jobq", "jobq", "default", ALL),
@@ -50,7 +50,7 @@ REALISTIC = [
     ("django", "celery", "Celery on Redis", "persistent", "query"),
     ("django", "dramatiq", "Dramatiq on Redis", "pooled", "query"),
     ("django", "dramatiq", "Dramatiq on Redis", "persistent", "query"),
-    ("django", "django-tasks-db", "django-tasks-db", "persistent", "query"),
+    ("django", "django-tasks-db", "django-tasks-db (1 slot)", "persistent", "query"),
     ("go", "jobq", "jobq", "default", ALL),
     ("go", "river", "River", "short cooldown", f"{BASIC} transaction"),
 ]

@@ -20,6 +20,7 @@ SECONDS = float(os.environ["SECS"])
 SLOTS = {"local": 20, "cloud": 50}
 BATCH = 500
 MAX_GROWTH = 15  # of the backlog, from one round to the next
+LONGER = {"river": 2.5}  # dilutes the wait of up to 250 ms for its last batch of completions
 
 # How each queue's server counts its completed jobs, or its unfinished jobs if it keeps no others.
 COMPLETED = {
@@ -101,6 +102,7 @@ def measure(setting, workload, peer):
 
         run(SLOTS[setting])  # opens the connections
         jobs = 2 * SLOTS[setting]
-        while (seconds := run(jobs)) < 0.75 * SECONDS:
-            jobs = round(jobs * min(MAX_GROWTH, 1.2 * SECONDS / seconds))
+        target = SECONDS * LONGER.get(peer.queue, 1)
+        while (seconds := run(jobs)) < 0.75 * target:
+            jobs = round(jobs * min(MAX_GROWTH, 1.2 * target / seconds))
     peer.keep(f"{setting} {workload}", rate=jobs / seconds, backlog=jobs)

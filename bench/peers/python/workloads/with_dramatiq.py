@@ -32,7 +32,8 @@ def run_worker(handler, count):
         handler(data)
         count(data)
 
-    dramatiq.Worker(broker, worker_threads=SLOTS).start()
+    # By default, an idle worker would take up to a second to notice the backlog.
+    dramatiq.Worker(broker, worker_threads=SLOTS, worker_timeout=100).start()
     threading.Event().wait()
 
 
