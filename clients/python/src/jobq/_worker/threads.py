@@ -6,28 +6,31 @@ out `ThreadPoolExecutor`, whose threads Python joins at exit.
 
 from __future__ import annotations
 
-import concurrent.futures
 import contextvars
 import queue
 import threading
 from collections.abc import Callable
-from typing import TypeVar
+from typing import Any, TypeVar, cast
 
 T = TypeVar("T")
 
 
 def call_in_new_thread(function: Callable[[], T]) -> T:
     """Calls the function in a new thread with an empty context, and waits for its result."""
-    future: concurrent.futures.Future[T] = concurrent.futures.Future()
+    # This runs for every job under Django, and a queue is much cheaper than a future.
+    done: queue.SimpleQueue[tuple[Any, BaseException | None]] = queue.SimpleQueue()
 
     def call() -> None:
         try:
-            future.set_result(function())
+            done.put((function(), None))
         except BaseException as error:
-            future.set_exception(error)
+            done.put((None, error))
 
     _start(call)
-    return future.result()
+    result, error = done.get()
+    if error is not None:
+        raise error
+    return cast("T", result)
 
 
 def _start(function: Callable[[], None]) -> None:
