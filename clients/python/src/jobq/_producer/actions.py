@@ -1,4 +1,4 @@
-"""The kinds of writes that a worker makes for its jobs, and the statement for a batch of each.
+"""The kinds of calls that a worker makes for its jobs, and the statement for a batch of each.
 
 A handler's transaction uses the same statements, with a batch of one.
 """
@@ -29,6 +29,8 @@ class Action(enum.IntEnum):
     COOL_DOWN = enum.auto()  # queue, group key, delay; before other workers get the released jobs
     RELEASE = enum.auto()  # delay, reason
     RELEASE_UNKNOWN = enum.auto()  # delay; for a job that has no handler
+    READ = enum.auto()  # fetches the job's state and attempts, which a claim does not return
+    RESULT_FITS = enum.auto()  # queue, result
     # Sends nothing, but waits until the server has all earlier operations of the job's lease.
     FLUSH = enum.auto()
     # Sends the job's notes before its handler's transaction locks it. The response has the values
@@ -85,6 +87,13 @@ _STATEMENTS = {
         FROM jobq.release_many($1, $2, ($3::interval[])[cardinality($3::interval[])],
             no_handler => true) WITH ORDINALITY r (job_id, status, n)
         WHERE status <> 'ok'""",
+    Action.READ: f"""SELECT n::text, NULL, to_json(j)::text
+        FROM {_batch()}, LATERAL (
+            SELECT job_id, queue, name, state, priority, headers, worker, failures, result,
+                enqueued_at, started_at, finished_at
+            FROM jobq.job(job)) j""",
+    Action.RESULT_FITS: f"""SELECT n::text, jobq._result_fits(queue, result)::text, NULL
+        FROM {_batch(queue="text", result="jsonb")}""",
 }
 
 

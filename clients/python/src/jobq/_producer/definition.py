@@ -117,6 +117,7 @@ class Definition(BaseDefinition[P]):
         self.is_async = inspect.iscoroutinefunction(function)
         self.places = _count_places(self.name, function, tx is not None)
         self.many = self.choose = self.after = self.not_begun = None
+        self.reads_ahead = False
         self.queue_options = {}
         self.describe = lambda error: None
         self.pool: Pool | None = None  # that each job uses, if `tx` does not tell it

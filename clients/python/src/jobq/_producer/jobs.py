@@ -32,7 +32,7 @@ _SELECT_JOBS = (
     "SELECT to_json(j)::text FROM (SELECT *,"
     " CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind FROM {call}) j"
 )
-JOB = _SELECT_JOBS.format(call=f"jobq.job({_ID})")
+_JOB = _SELECT_JOBS.format(call=f"jobq.job({_ID})")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -132,7 +132,8 @@ class Explanation:
 
 
 def read_job(rows: Rows) -> JobInfo | None:
-    return _job_info(json.loads(rows[0][0])) if rows else None
+    """Parses the job in the last column, if there is a row."""
+    return _job_info(json.loads(rows[0][-1])) if rows else None
 
 
 def _job_info(row: dict[str, Any]) -> JobInfo:
@@ -155,7 +156,7 @@ def get_job(db: object, job_id: int) -> JobInfo | Awaitable[JobInfo | None] | No
     Returns:
         The job, or `None` if it never existed or has been deleted from the history.
     """
-    return drivers.run(db, JOB, [_id(job_id)], read_job)
+    return drivers.run(db, _JOB, [_id(job_id)], read_job)
 
 
 @sync_or_async
@@ -200,7 +201,7 @@ def wait_job(
 
 def _wait(job_id: int, timeout: float) -> Steps[JobInfo | None]:
     end, pause = time.monotonic() + timeout, 0.01
-    while (job := read_job((yield JOB, [_id(job_id)]))) is not None and not job.ended:
+    while (job := read_job((yield _JOB, [_id(job_id)]))) is not None and not job.ended:
         if (left := end - time.monotonic()) <= 0:
             raise TimeoutError(
                 f"job {job_id} is still {job.state} after {timeout} s. It cannot start before the"

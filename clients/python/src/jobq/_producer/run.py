@@ -11,6 +11,7 @@ import concurrent.futures
 import contextlib
 import logging
 import threading
+import time
 import types
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any, Generic, Literal, NamedTuple, Protocol, TypeVar
@@ -44,6 +45,13 @@ class Many(NamedTuple):
     wait: float  # seconds
 
 
+class Read(NamedTuple):
+    """An Action.READ that has been queued."""
+
+    reply: concurrent.futures.Future[Rows]
+    queued_at: float
+
+
 class BaseDefinition(abc.ABC, Generic[P]):
     """What a running job needs of its own `Definition`, and of those of its children."""
 
@@ -60,6 +68,7 @@ class BaseDefinition(abc.ABC, Generic[P]):
     # the job in place of this definition, and what is called when its outcome is on its way.
     choose: Callable[[Run], BaseDefinition[Any]] | None
     after: Callable[[Run], None] | None
+    reads_ahead: bool  # the adapter needs Action.READ, so the worker sends it for a whole claim
     # What is called if `tx` gives no connection. Its error replaces that of `tx`.
     not_begun: Callable[[], None] | None
     # The text to store for an error, if the framework has a format of its own, or else None.
@@ -154,9 +163,11 @@ class Run:
         "name",
         "notes",
         "outcome",
+        "outcome_rejected",
         "payload",
         "priority",
         "queue",
+        "read_ahead",
         "reason",
         "server",
         "started",
@@ -212,6 +223,8 @@ class Run:
         self.started = 0.0  # 0: not yet
         self.task: asyncio.Task[None] | None = None
         self.outcome: Outcome | None = None  # None: it runs, or its end does not matter
+        self.outcome_rejected = False  # the server has not recorded it, or only without the result
+        self.read_ahead: Read | None = None
         self.gone = False  # the lease has ended, so the server expects no result
         self.follows = False  # another job of the same group lease
         self.successor: Run | None = None  # the next job of the same group lease
@@ -248,6 +261,10 @@ class Run:
         if self.transaction is not None:
             return self.transaction(action, *values)
         return self.server.call(self, action, *values)
+
+    def read(self) -> Read:
+        """Requests the job's state after its earlier operations, without waiting for the reply."""
+        return Read(self.server.call(self, Action.READ), time.monotonic())
 
     def note(
         self, lines: Iterable[str] = (), cost: int | None = None, progress: str | None = None

@@ -454,6 +454,8 @@ class Claims(threading.Thread):
                 last[run.token] = run
             if not run.follows:
                 heads.append(run)
+            if definition is not None and definition.reads_ahead:
+                run.read_ahead = run.read()
             self._slots.claimed.add(run)
         self._many = len(claimed) > FEW_JOBS
         if claimed:

@@ -85,6 +85,8 @@ class _Inline:
             answer: concurrent.futures.Future[Rows] = concurrent.futures.Future()
             answer.set_result([note.values for note in notes.take_log(run)])
             return answer
+        if action is Action.FLUSH:
+            return self._execute([])
         statements = []
         if action in (Action.SUSPEND, Action.AWAIT):  # these can give up the lease
             statements = self._take_notes(run)

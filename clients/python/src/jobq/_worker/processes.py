@@ -165,6 +165,7 @@ class Processes:
         self.stand_ins = {key: copy.copy(one) for key, one in definitions.items()}
         for stand_in in self.stand_ins.values():
             stand_in.is_async = False
+            stand_in.reads_ahead = False  # the reply would not reach the child
 
     def start(self) -> None:
         """The others start when the first is ready, so that a mistake is made only once."""

@@ -40,7 +40,7 @@ UNKNOWN_GAP = 0.001  # seconds between jobs without a handler, so that they don'
 
 _ACTION_OF: dict[type, Action] = {Complete: Action.COMPLETE, Fail: Action.FAIL}
 # These actions can overtake the postponed operations of their lease.
-_UNORDERED = (Action.PROGRESS, Action.COOL_DOWN, Action.QUERY)
+_UNORDERED = (Action.PROGRESS, Action.COOL_DOWN, Action.RESULT_FITS, Action.QUERY)
 
 _RELEASE_RUNNING = (
     "SELECT set_config('lock_timeout', $5, true), (SELECT count(*)"
@@ -262,6 +262,7 @@ class Results(threading.Thread):
             elif status == "lost" and run.reason == "timeout" and operation.action is Action.FAIL:
                 pass  # the server has recorded the timeout itself
             elif status in ("lost", "out_of_order"):
+                run.outcome_rejected = True
                 self.lose(run)
             elif status == "dead":
                 run.log(logging.ERROR, "has become a dead letter")
@@ -332,6 +333,7 @@ class Results(threading.Thread):
 
     def _drop_result(self, operation: Operation, reason: str) -> None:
         operation.run.log(logging.ERROR, "is completed without its result: %s", reason)
+        operation.run.outcome_rejected = True
         operation.values = (None,)
 
     def _failed(self, operation: Operation, error: Exception) -> None:
@@ -340,6 +342,7 @@ class Results(threading.Thread):
         if operation.reply is not None:
             operation.reply.set_exception(error)
         elif action in OUTCOMES:
+            run.outcome_rejected = True
             run.log(logging.ERROR, "finished, but its outcome was not recorded: %s", error)
         elif action is Action.COOL_DOWN:
             run.log(logging.ERROR, "could not begin its cool-down: %s", error)

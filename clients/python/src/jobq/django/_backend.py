@@ -217,13 +217,18 @@ class Backend(_interface.BaseTaskBackend):
         errors = [failure.error or "" for failure in job.failures]
         if job.state in ("cancelled", "expired"):
             errors.append(f"the job is {job.state}")
+        task = import_task(job.name)
+        options = {
+            "priority": max(-100, min(priority, 100)),
+            "queue_name": job.queue,
+            "run_after": _time(times.get("run_after")),
+            "backend": self.alias,
+        }
+        # In a task's new thread, `using` would create another backend to validate the copy.
+        if any(getattr(task, name) != value for name, value in options.items()):
+            task = task.using(**options)
         result = TaskResult(
-            task=import_task(job.name).using(
-                priority=max(-100, min(priority, 100)),
-                queue_name=job.queue,
-                run_after=_time(times.get("run_after")),
-                backend=self.alias,
-            ),
+            task=task,
             id=str(job.id),
             status=_status(job),
             enqueued_at=_time(times.get("enqueued_at", job.enqueued_at)),

@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextlib
+import copy
 import dataclasses
+import datetime
 import functools
 import inspect
 import json
 import logging
+import time
 from collections.abc import Awaitable
 from typing import Any
 
@@ -18,24 +21,23 @@ from django.db import connections, transaction
 from psycopg.conninfo import make_conninfo
 from psycopg.pq import Conninfo
 
-from .._db.connection import Rows
-from .._db.drivers import numbered
 from .._producer import payload as _payload
 from .._producer.actions import Action
 from .._producer.definition import Definition
 from .._producer.job import Job
-from .._producer.jobs import JOB, read_job
-from .._producer.outcome import NoHandler
-from .._producer.run import Run
+from .._producer.jobs import JobInfo, read_job
+from .._producer.outcome import COMMITTED, Complete, NoHandler
+from .._producer.run import Read, Run
 from .._worker import django_orm
 from .._worker.claims import MAX_UNKNOWN
 from ..errors import Discard, Snooze, ungrouped
 from . import _stored
 from ._backend import Backend, import_task
-from ._interface import TaskContext, TaskResult, normalize_json, signals
+from ._interface import TaskContext, normalize_json, signals
 
-_FITS = "SELECT jobq._result_fits($1, $2::text::jsonb)::text"
 SURELY_FITS = 1000  # bytes of a result
+# Each attempt gets a copy, because a new definition would inspect its function's signature.
+_TEMPLATE: Definition[Any] = Definition(lambda payload, job: None, "*", "*")
 
 
 def url_of(database: str) -> str:
@@ -78,6 +80,7 @@ def handler_of(backend: Backend, release_unknown: bool = False) -> Definition[An
 
     handler.choose = choose
     handler.after = after
+    handler.reads_ahead = True
     return handler
 
 
@@ -102,21 +105,30 @@ def _closing(task: Any) -> Any:
     return dataclasses.replace(task, func=func)
 
 
+def _job_of(read: Read) -> JobInfo:
+    job = read_job(read.reply.result())
+    if job is None:
+        raise Discard("the job is no longer kept")
+    return job
+
+
 class _Attempt:
     """One run of a task, in the thread that it has for itself."""
 
     def __init__(self, backend: Backend, run: Run) -> None:
         self._backend = backend
         self._run = run
+        self._completed: JobInfo | None = None  # the job, if the server accepts the return value
         try:
             self._task = import_task(run.name)
         except Exception as error:
             raise Discard(_stored.error_text(error)) from None
 
     def definition(self) -> Definition[Any]:
-        atomic = functools.partial(transaction.atomic, self._backend.database)
-        tx = atomic if getattr(self._task, "atomic", False) else None
-        definition: Definition[Any] = Definition(self._call, self._run.queue, self._run.name, tx)
+        definition = copy.copy(_TEMPLATE)
+        definition.function = self._call
+        if getattr(self._task, "atomic", False):
+            definition.tx = functools.partial(transaction.atomic, self._backend.database)
         definition.after = self.finished
         definition.describe = self._describe
         return definition
@@ -132,29 +144,28 @@ class _Attempt:
     def _describe(self, error: BaseException) -> str | None:
         return _stored.error_text(error) if error is self._error else None
 
-    def _query(self, sql: str, *values: str) -> concurrent.futures.Future[Rows]:
-        return self._run.server.call(self._run, Action.QUERY, sql, *values)
-
-    def _result(self) -> TaskResult:
-        """The worker sends this statement after the outcome of the job, if there is one."""
-        job = read_job(self._query(numbered(JOB, "$#"), str(self._run.id)).result())
-        if job is None:
-            raise Discard("the job is no longer kept")
-        return self._backend.result_of(job, self._run.payload)
-
     def _call(self, payload: Any, job: Job) -> Any:
         self._run.task_error = None  # an atomic task runs again after a conflict
         try:
-            result = self._result()
+            read = self._run.read_ahead or self._run.read()
+            active = _job_of(read)
+            result = self._backend.result_of(active, self._run.payload)
             signals.task_started.send(type(self._backend), task_result=result)
             context = [TaskContext(task_result=result)] if self._task.takes_context else []
             value = _closing(self._task).call(*context, *result.args, **result.kwargs)
             if inspect.isawaitable(value):  # an async def under an ordinary decorator
                 value = async_to_sync(_awaited)(value)
-            return self._pack(value)
+            packed = self._pack(value)
         except BaseException as error:
             self._run.task_error = error
             raise
+        if active.started_at is not None:
+            # The worker's own time of day could be earlier than the server's started_at.
+            now = active.started_at + datetime.timedelta(seconds=time.monotonic() - read.queued_at)
+            self._completed = dataclasses.replace(
+                active, state="completed", result=packed, finished_at=now
+            )
+        return packed
 
     def _pack(self, value: Any) -> Any:
         """Django expects a task to fail if its return value cannot be stored."""
@@ -169,16 +180,29 @@ class _Attempt:
 
     def _is_too_large(self, result: str) -> bool:
         """Gives up after an abort, because a child process would be killed with its result."""
-        response = self._query(_FITS, self._run.queue, result)
+        response = self._run.server.call(self._run, Action.RESULT_FITS, self._run.queue, result)
         while not concurrent.futures.wait([response], timeout=0.1).done:
             if self._run.reason is not None:
                 return False
-        return response.result() == [("false",)]
+        return response.result()[0][1] == "false"
+
+    def _recorded(self) -> JobInfo:
+        """Waits until the server has the outcome. Only reads the job if it may not be completed."""
+        run = self._run
+        completed, self._completed = self._completed, None  # the run and this object form a cycle
+        if completed is not None:
+            if run.outcome is COMMITTED:
+                return completed
+            if type(run.outcome) is Complete and not run.gone:
+                run.server.call(run, Action.FLUSH).result()
+                if not run.outcome_rejected:
+                    return completed
+        return _job_of(run.read())
 
     def finished(self, run: Run) -> None:
-        """Sends task_finished now that the server has the outcome, unless the job runs again."""
+        """Sends task_finished once the server has the outcome, unless the job runs again."""
         try:
-            result = self._result()
+            result = self._backend.result_of(self._recorded(), run.payload)
         except Exception as error:
             run.log(logging.WARNING, "gets no signal task_finished: %s", error)
             return

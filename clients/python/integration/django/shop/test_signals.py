@@ -1,0 +1,102 @@
+"""The task results that a worker passes to signal receivers, and the statements that they cost."""
+
+import dataclasses
+from unittest import mock
+
+import jobq
+from django.db import connection
+from django.test import TransactionTestCase
+from jobq._producer.actions import Action
+from jobq._worker import results
+
+from shop.tasks import charge, echo, misbehave, signals
+from shop.test_guest import work
+
+
+def stored(result):
+    return result.task.get_result(result.id)
+
+
+class Signals(TransactionTestCase):
+    def connect(self, signal, function):
+        def receiver(task_result, **details):
+            function(task_result)
+
+        signal.connect(receiver)
+        self.addCleanup(signal.disconnect, receiver)
+
+    def record(self, signal):
+        """Returns a list that collects each result, paired with the server's at that moment."""
+        pairs = []
+        self.connect(signal, lambda result: pairs.append((result, stored(result))))
+        return pairs
+
+    def test_receivers_get_what_the_server_has(self):
+        started, finished = self.record(signals.task_started), self.record(signals.task_finished)
+        echo.using(priority=3, queue_name="billing").enqueue({"bb": 1, "a": 2})
+        charge.enqueue("ada", 1)
+        failing = misbehave.enqueue("exit")
+        work()
+        jobq.retry(connection, int(failing.id))  # it is attempt 1 again, but has an error
+        work()
+        self.assertEqual([result.attempts for result, _ in started], [1, 1, 1, 2])
+        self.assertEqual(len(finished), 4)
+        for result, expected in started + finished:
+            for field in dataclasses.fields(result):
+                if field.name != "finished_at":
+                    self.assertEqual(getattr(result, field.name), getattr(expected, field.name))
+        for result, _ in finished:
+            self.assertLess(result.last_attempted_at, result.finished_at)
+
+    def test_a_rejected_completion_is_not_reported_as_a_success(self):
+        finished, send_batch = self.record(signals.task_finished), results.send_batch
+
+        def fail_first(db, batch, lock_timeout):
+            if batch[0].action is Action.COMPLETE:
+                run = batch[0].run
+                db.query("SELECT jobq.fail($1, $2)", str(run.id), run.token, timeout=60)
+            return send_batch(db, batch, lock_timeout)
+
+        echo.enqueue(1)
+        with mock.patch.object(results, "send_batch", fail_first):
+            work()
+        self.assertEqual([result.status for result, _ in finished], ["FAILED"])
+
+    def test_task_finished_waits_for_a_postponed_completion(self):
+        finished, send_batch = self.record(signals.task_finished), results.send_batch
+        errors = [jobq.errors.ServerError("55P03", "lock timeout")]
+
+        def locked_once(db, batch, lock_timeout):
+            if batch[0].action is Action.COMPLETE and errors:
+                raise errors.pop()
+            return send_batch(db, batch, lock_timeout)
+
+        echo.enqueue(1)
+        with mock.patch.object(results, "send_batch", locked_once):
+            work()
+        self.assertEqual([expected.status for _, expected in finished], ["SUCCESSFUL"])
+
+    def test_tasks_share_their_statements(self):
+        count, sent = 20, []
+        take, query = results.Results._take, results.Connection.query
+
+        def take_from_all_tasks(worker):
+            """Simulates a slow server, which responds once every task is waiting for it."""
+            taken = take(worker)
+            while sum(op.reply is not None for op in taken) < count and not worker._closing:
+                taken += take(worker)
+            return taken
+
+        def record(db, sql, *values, timeout):
+            sent.append(sql)
+            return query(db, sql, *values, timeout=timeout)
+
+        tasks = [echo.enqueue("x" * 2000) for _ in range(count)]
+        with (
+            mock.patch.object(results.Results, "_take", take_from_all_tasks),
+            mock.patch.object(results.Connection, "query", record),
+        ):
+            work(f"--queue=default={count}")
+        self.assertEqual({stored(task).status for task in tasks}, {"SUCCESSFUL"})
+        for call in ("jobq.job(", "jobq._result_fits(", "jobq._complete_many("):
+            self.assertEqual(sum(call in sql for sql in sent), 1, call)
