@@ -166,6 +166,13 @@ class InTransaction(RunTasks, TestCase):
         for result_id in (result.id, "no number", "9" * 19, "-1", "١"):
             self.assertRaises(TaskResultDoesNotExist, confirm.get_result, result_id)
 
+    def test_enqueue_takes_one_statement_and_creates_no_definition(self):
+        with (
+            mock.patch.object(jobq.Definition, "__init__", side_effect=AssertionError),
+            self.assertNumQueries(1),
+        ):
+            confirm.enqueue("ada")
+
     def test_a_unique_key_and_a_cancel(self):
         first, second = misbehave.enqueue("x"), misbehave.enqueue("x")
         self.assertEqual(first, second)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import dataclasses
 import datetime
 import re
@@ -17,11 +18,13 @@ from django.db import DEFAULT_DB_ALIAS, connections
 from django.utils import timezone
 from django.utils.module_loading import import_string
 
+from .._db import drivers
 from .._producer import middleware as _middleware
 from .._producer import payload as _payload
-from .._producer.definition import Definition
+from .._producer.definition import send
 from .._producer.jobs import JobInfo, get_job
-from .._producer.producer import Key
+from .._producer.middleware import NewJob
+from .._producer.producer import Key, one_id
 from .._producer.queues import QueueOptions
 from .._producer.run import DEFAULT_PRIORITY
 from .._text import Interval
@@ -137,24 +140,19 @@ class Backend(_interface.BaseTaskBackend):
         call = normalize_json({"args": args, "kwargs": kwargs})
         # A job forgets its run_at when it starts.
         times = {"enqueued_at": now, "run_after": task.run_after}
+        headers = {"django": {name: at.isoformat() for name, at in times.items() if at}}
         options: dict[str, Any] = {
+            "name": task.module_path,
             "priority": DEFAULT_PRIORITY - int(task.priority),
             "run_at": task.run_after,
-            "headers": {"django": {name: at.isoformat() for name, at in times.items() if at}},
             "max_attempts": getattr(task, "max_attempts", None),
             "timeout": getattr(task, "timeout", None),
         }
         for name in ("group_key", "unique_key"):
             if key := getattr(task, name, None):
                 options[name] = key(*args, **kwargs)
-        job: Definition[Any] = Definition(
-            lambda payload: None,
-            task.queue_name,
-            task.module_path,
-            around_enqueue=self.middleware("around_enqueue"),
-        )
-        job.queue_options = self.new_queue_options
-        job_id = job.enqueue(connections[self.database], _payload.pack(call), **options)
+        job = NewJob(task.module_path, task.queue_name, _payload.pack(call), headers)
+        job_id = drivers.run_steps(connections[self.database], self._send(job, options))
         if options.get("unique_key") is not None:  # the id can be that of an earlier job
             result = self.get_result(str(job_id))
         else:
@@ -173,6 +171,16 @@ class Backend(_interface.BaseTaskBackend):
             )
         _interface.signals.task_enqueued.send(type(self), task_result=result)
         return result
+
+    def _send(self, job: NewJob, options: dict[str, Any]) -> drivers.Steps[int]:
+        """Enqueues the job inside the middleware, and returns its ID."""
+        around, queue = _middleware.managers(self.middleware("around_enqueue")), job.queue
+        if around:  # it must not change the arguments in the caller's TaskResult
+            job.payload = copy.deepcopy(job.payload)
+        with _middleware.around_statement(around, [job]):
+            texts, headers = [_payload.to_jsonb(job.payload, "payload")], [job.headers]
+            steps = send("enqueue", queue, self.new_queue_options, texts, headers, options, one_id)
+            return (yield from steps)
 
     def _warn_of_other_transaction(self, task: Task) -> None:
         """The caller probably expects that a rollback of that transaction removes the task."""
