@@ -182,6 +182,11 @@ class Pool(TransactionTestCase):
         self.assertEqual(self.warnings_of(), [])
         self.assertEqual(self.warnings_of("--queue=default"), [])
 
+    def test_the_worker_recommends_a_pool_once(self):
+        with mock.patch.object(type(connections["default"]), "pool", None):
+            (warning,) = self.warnings_of()
+        self.assertIn("enable Django's connection pool", warning)
+
     def test_more_slots_cause_a_warning(self):
         (warning,) = self.warnings_of("--queue=default=3", "--queue=billing=2")
         self.assertRegex(warning, "5 .* 4 .*max_size")

@@ -24,6 +24,12 @@ from jobq.django._handler import handler_of, url_of
 from jobq.django._interface import signals, task_backends
 from jobq.django._reload import ReloadingWorker
 
+_NO_POOL = (
+    "every task that queries the database opens a new connection, regardless of CONN_MAX_AGE."
+    " For higher throughput, enable Django's connection pool: install psycopg[pool], set"
+    " DATABASES[%r]['OPTIONS']['pool'] = {'min_size': 1, 'max_size': 10}, and remove CONN_MAX_AGE"
+)
+
 
 def _backend(alias: str) -> str:
     try:
@@ -126,6 +132,8 @@ class Command(BaseCommand):
                     at_end.callback(db.close_pool)
             handler = handler_of(backend, release_unknown)
             handler.pool = _smallest_pool()
+            if handler.pool is None:
+                logging.getLogger("jobq").warning(_NO_POOL, backend.database)
             handler.origin = functools.partial(_handler_of_child, backend.alias, release_unknown)
             kind = ReloadingWorker if parsed["reload"] else Worker
             worker = kind(lambda: url_of(backend.database), jobs=[handler], **options)
