@@ -66,7 +66,7 @@ _VARIABLES = {
 }
 
 # The statements for each job. The server needs longer to parse and plan them than to run them.
-_FREQUENT = ("SELECT jobq._", "CALL ")
+_FREQUENT = ("SELECT jobq._", "SELECT * FROM (", "CALL ")
 
 _SESSION = b"SELECT pg_backend_pid(), current_setting('default_transaction_isolation')"
 

@@ -42,7 +42,9 @@ class Action(enum.IntEnum):
 def _batch(**columns: str) -> str:
     """A FROM item that unnests the job IDs, the tokens and these columns, with their position n."""
     columns = {"job": "bigint", "token": "bigint", **columns}
-    arrays = (f"${i}::text::{kind}[]" for i, kind in enumerate(columns.values(), 1))
+    # Without the sub-selects, the planner would parse each array to estimate its length, and would
+    # keep replanning for small batches.
+    arrays = (f"(SELECT ${i}::text::{kind}[])" for i, kind in enumerate(columns.values(), 1))
     return f"unnest({', '.join(arrays)}) WITH ORDINALITY x ({', '.join(columns)}, n)"
 
 

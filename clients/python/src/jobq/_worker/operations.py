@@ -30,12 +30,16 @@ class Operation:
         self.values = values
 
 
-def limited(sql: str, lock_timeout: int) -> str:
-    """Adds a lock timeout in milliseconds. The server evaluates the condition first."""
-    return (
+def query_batch(
+    connection: Connection, sql: str, values: Sequence[str | None], lock_timeout: int
+) -> Rows:
+    """Runs a statement with a lock timeout in milliseconds."""
+    # The server evaluates the condition first. The connection prepares statements with this prefix.
+    limited = (
         f"SELECT * FROM ({sql}) limited"
-        f" WHERE (SELECT set_config('lock_timeout', '{lock_timeout}', true)) <> ''"
+        f" WHERE (SELECT set_config('lock_timeout', ${len(values) + 1}, true)) <> ''"
     )
+    return connection.query(limited, *values, str(lock_timeout), timeout=DEADLINE)
 
 
 def send_batch(connection: Connection, batch: list[Operation], lock_timeout: int) -> Rows:
@@ -46,7 +50,7 @@ def send_batch(connection: Connection, batch: list[Operation], lock_timeout: int
     if action is Action.COMPLETE:
         return _complete(connection, batch, lock_timeout)
     sql, values = statement_of(action, [(op.run.id, op.run.token, *op.values) for op in batch])
-    return connection.query(limited(sql, lock_timeout), *values, timeout=DEADLINE)
+    return query_batch(connection, sql, values, lock_timeout)
 
 
 def _complete(connection: Connection, batch: list[Operation], lock_timeout: int) -> Rows:

@@ -22,7 +22,7 @@ from .._db.dequeue import CLAIM_WAIT, Claimed
 from .._producer.outcome import Outcome, Release
 from .._producer.run import Run
 from .._worker.claims import MAX_JOBS, WINDOW, extend_leases
-from .._worker.operations import Operation, limited
+from .._worker.operations import Operation, query_batch
 from .._worker.results import Results
 from .._worker.slots import MAX_WAIT, PREFETCH_TIME
 from ..errors import ServerError
@@ -68,9 +68,7 @@ class Acknowledgements(Results):
         """Cancels the jobs of revoked tasks first. Without that privilege, they end up dead."""
         if revoked := [op.run.id for op in batch if op.run.outcome is REVOKED]:
             try:
-                self.connection.query(
-                    limited(_CANCEL, lock_timeout), _text.array(revoked), timeout=30
-                )
+                query_batch(self.connection, _CANCEL, [_text.array(revoked)], lock_timeout)
             except ServerError as error:
                 if error.sqlstate != "42501":
                     raise
