@@ -4,10 +4,15 @@ from __future__ import annotations
 
 import contextlib
 
+import psycopg
+from conftest import working
+
+import jobq
 from jobq._db.connection import Connection
 from jobq._producer.actions import Action
 from jobq._producer.run import Run
 from jobq._worker.operations import Operation, send_batch
+from jobq._worker.results import Results
 
 
 def test_batches_reuse_one_plan_whatever_the_lock_timeout(db, queue):
@@ -20,3 +25,28 @@ def test_batches_reuse_one_plan_whatever_the_lock_timeout(db, queue):
         plans = connection.query("SELECT generic_plans FROM pg_prepared_statements", timeout=60)
     db.execute("SELECT jobq.complete(%s, %s)", [job, token])
     assert plans == [("5",)]  # PostgreSQL always tries five custom plans first
+
+
+def test_a_transactional_step_takes_one_statement_and_no_shared_round(db, queue, jobs, monkeypatch):
+    statements, queued, add = [], [], Results._add
+
+    class Cursor(psycopg.Cursor):
+        def execute(self, sql, values):
+            statements.append(sql)
+            return super().execute(sql, values)
+
+    def record(results, operation):
+        queued.append(operation.action)
+        add(results, operation)
+
+    @jobq.job(queue=queue, tx=lambda: psycopg.connect(cursor_factory=Cursor))
+    def three_steps(payload, job, tx):
+        for name in "abc":
+            job.step(name, int)
+
+    monkeypatch.setattr(Results, "_add", record)
+    three_steps.enqueue(db, None)
+    with working(three_steps):
+        assert jobs.states() == ["completed"]
+    assert len(statements) == 4  # including the completion
+    assert queued == []

@@ -99,7 +99,12 @@ class Results(threading.Thread):
         reply = operation.reply = concurrent.futures.Future()
         # Otherwise cancelling the handler's task would also cancel the future.
         reply.set_running_or_notify_cancel()
-        self._add(operation)
+        if action is Action.HAND_OVER and run.notes is None:
+            # With nothing to send, the handler need not wait for other jobs' statements.
+            run.handed_over = True
+            reply.set_result([])
+        else:
+            self._add(operation)
         return reply
 
     def _add(self, operation: Operation) -> None:

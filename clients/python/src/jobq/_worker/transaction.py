@@ -45,7 +45,6 @@ class Transaction:
         self._run = run
         self._db: Any = None
         self._handler_runs = False
-        self._has_called = False
         self._notes: Rows = []  # what the transaction has stored of the log
         self._turn = asyncio.Lock()  # steps can end at the same time
 
@@ -87,10 +86,10 @@ class Transaction:
         return drivers.unnumbered(*statement_of(action, [(self._run.id, self._run.token, *values)]))
 
     def _call(self, action: Action, values: tuple[str | None, ...]) -> Steps[Rows]:
-        if not self._has_called and not (yield f"SELECT 1 WHERE {_HAS_TABLES}", ()):
+        sql, parameters = self._statement(action, values)
+        rows = yield f"SELECT * FROM ({sql}) guarded WHERE (SELECT {_HAS_TABLES})", parameters
+        if not rows and action is not Action.QUERY:  # steps and waits always return a row
             raise RuntimeError(_AT_ROUTER)
-        self._has_called = True
-        rows = yield self._statement(action, values)
         return [tuple(row) for row in rows]
 
     def _end(self, result: str | None) -> Steps[Rows]:
