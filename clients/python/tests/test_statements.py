@@ -1,4 +1,4 @@
-"""Counts the statements and query plans that jobs need."""
+"""Checks the statements, query plans and parsing that jobs need."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import psycopg
 from conftest import working
 
 import jobq
+from jobq._db import dequeue
 from jobq._db.connection import Connection
 from jobq._producer.actions import Action
 from jobq._producer.run import Run
@@ -50,3 +51,23 @@ def test_a_transactional_step_takes_one_statement_and_no_shared_round(db, queue,
         assert jobs.states() == ["completed"]
     assert len(statements) == 4  # including the completion
     assert queued == []
+
+
+def test_a_claim_leaves_large_payloads_for_their_jobs_to_parse(db, queue, jobs, monkeypatch):
+    payloads, claimed, read = [{"text": "],\n[,\t" * 5000}, None, [1.5]], [], dequeue.read
+
+    def record(response, sent):
+        rows, taken = read(response, sent)
+        claimed.extend(rows)
+        return rows, taken
+
+    @jobq.job(queue=queue)
+    def echo(payload):
+        return payload
+
+    monkeypatch.setattr(dequeue, "read", record)
+    echo.enqueue_many(db, payloads)
+    with working(echo):
+        assert jobs.states() == ["completed"] * 3
+    assert jobs.column("result") == payloads
+    assert type(claimed[0][3]) is dequeue.RawPayload

@@ -5,13 +5,14 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Callable, Iterable
-from typing import Any
+from typing import Any, NamedTuple
 
 from .. import _text
 from .._text import Unreadable
 from .connection import Connection
 
 MAX_BYTES = 4_000_000  # of one claim, and of the jobs of a queue that wait for a slot
+LARGE_JOB = 2000  # characters; smaller jobs are faster to parse together
 CLAIM_WAIT = 1.0  # seconds that a claim waits for a job at most. After that, the worker is idle
 IDLE_WAIT = 30.0  # seconds that an idle worker waits with one call
 LOOK_AGAIN = 0.25  # seconds between checks whether that call is still wanted
@@ -31,9 +32,19 @@ _EXTENSION = (
 # lease ends and until the deadline, queue, group_key, headers, steps, priority, and enqueued_at in
 # microseconds since 1970.
 Claimed = list[Any]
+_PAYLOAD = 3  # its position
 
 # Unlike json.loads, it searches no white space around the value. PostgreSQL writes none there.
 _decode = json.JSONDecoder().raw_decode
+
+
+class RawPayload(NamedTuple):
+    """A payload that is parsed only when its job starts, so that the next claim is not delayed."""
+
+    text: str
+
+    def parse(self) -> Any:
+        return _value(self.text)
 
 
 def read(answer: str | None, sent: float) -> tuple[list[Claimed], float]:
@@ -41,19 +52,27 @@ def read(answer: str | None, sent: float) -> tuple[list[Claimed], float]:
 
     The answer can have waited in the network, or for a frozen process. So that time is when the
     claim was sent, plus what it has spent in the server before the jobs. A value that Python cannot
-    read becomes an `Unreadable`.
+    read becomes an `Unreadable`, and a payload can be a `RawPayload`.
     """
     if answer is None:
         return [], sent
-    if type(values := _value(answer)) is list:
+    # Newlines appear only before jobs, and tabs only between their fields.
+    are_small = len(answer) < LARGE_JOB * answer.count("\n")
+    if are_small and type(values := _value(answer)) is list:
         elapsed, *jobs = values
-    else:  # line feeds occur only before jobs, and tabs only between their values
-        elapsed, rest = answer[1:-2].split(",\n[", 1)
-        jobs = [[_value(text) for text in job.split(",\t")] for job in rest.split("],\n[")]
+    else:
+        first, *lines = answer.split("\n")
+        elapsed, jobs = first[1:-1], [_job(line) for line in lines]
     return jobs, min(sent + int(elapsed) / 1000, time.monotonic())
 
 
+def _job(line: str) -> Claimed:
+    fields = enumerate(line.removeprefix("[").split("\t"))
+    return [RawPayload(text) if i == _PAYLOAD else _value(text) for i, text in fields]
+
+
 def _value(text: str) -> Any:
+    """Parses the JSON value at the start of the text, and ignores any delimiters after it."""
     try:
         return _decode(text)[0]
     except (ValueError, RecursionError) as error:

@@ -18,6 +18,7 @@ from typing import Any, Generic, Literal, NamedTuple, Protocol, TypeVar
 
 from .. import _text
 from .._db.connection import Rows
+from .._db.dequeue import RawPayload
 from .._text import Unreadable
 from .actions import Action
 from .note_buffer import NoteBuffer
@@ -141,6 +142,7 @@ class Run:
     """One attempt of a job. Times are on the monotonic clock unless noted."""
 
     __slots__ = (
+        "_payload",
         "aborted",
         "attempt",
         "awaits",
@@ -164,7 +166,6 @@ class Run:
         "notes",
         "outcome",
         "outcome_rejected",
-        "payload",
         "priority",
         "queue",
         "read_ahead",
@@ -202,7 +203,7 @@ class Run:
         self.id = job_id
         self.name = name
         self.queue = queue
-        self.payload = payload
+        self._payload = payload
         self.attempt = attempt
         self.max_attempts = max_attempts
         self.priority = priority
@@ -237,6 +238,16 @@ class Run:
 
     def __repr__(self) -> str:
         return f"job {self.id} ({self.name})"
+
+    @property
+    def payload(self) -> Any:
+        if type(payload := self._payload) is RawPayload:
+            payload = self._payload = payload.parse()
+        return payload
+
+    @payload.setter
+    def payload(self, value: Any) -> None:
+        self._payload = value
 
     def log(self, level: int, message: str, *args: object, **options: Any) -> None:
         """Logs a sentence about this job, which begins with it. The record gets its fields."""
