@@ -132,7 +132,7 @@ class Command(BaseCommand):
                     at_end.callback(db.close_pool)
             handler = handler_of(backend, release_unknown)
             handler.pool = _smallest_pool()
-            if handler.pool is None:
+            if connections[backend.database] not in _with_pools():
                 logging.getLogger("jobq").warning(_NO_POOL, backend.database)
             handler.origin = functools.partial(_handler_of_child, backend.alias, release_unknown)
             kind = ReloadingWorker if parsed["reload"] else Worker
