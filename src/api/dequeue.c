@@ -167,7 +167,7 @@ take_or_wait(Dequeue *d)
 	else if (take_from_queues(d) || !waits || !wants_jobs(&d->set))
 		last_try = false;
 	else
-		last_try = !wait_for_set(&d->set, request->groups, d->wait, take_again, d);
+		last_try = !wait_for_set(&d->set, request->groups, d->wait, take_again, d, NULL);
 	if (last_try)
 	{
 		request->with_groups = true;

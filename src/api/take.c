@@ -148,6 +148,8 @@ take_within_limits(const ClaimRequest *request, Deliveries *out)
 
 	if (queue->paused || limit_cools_down(queue))
 	{
+		if (!queue->paused)
+			queue->retry_at = limit_free_at(queue);
 		claim_refused(queue);
 		return 0;
 	}
@@ -158,6 +160,7 @@ take_within_limits(const ClaimRequest *request, Deliveries *out)
 		rate_budget->max_cost = rate_begin_claim(queue);
 		if (rate_budget->max_cost == 0)
 		{
+			queue->retry_at = limit_free_at(queue);
 			claim_refused(queue);
 			return 0;
 		}
@@ -192,10 +195,13 @@ take_jobs(const ClaimRequest *request, Deliveries *out)
 {
 	if (unlikely(xact_is_test))
 		test_transaction_catch_up(request->db, request->queue);
+	request->queue->retry_at = DT_NOEND;
 	while (queue_begin_claim(request->queue))
 	{
 		int given = take_within_limits(request, out);
 
+		if (request->queue->slot)
+			queue_waits_finish_handover(&request->queue->slot->waits);
 		if (given > 0 || !request->queue->stale)
 			return given;
 		CHECK_FOR_INTERRUPTS();

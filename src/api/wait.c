@@ -5,12 +5,13 @@
  *
  * A session registers as a waiter before it checks for jobs, so it cannot miss the wake-up for a
  * job that arrives just after the check. COMMIT PREPARED wakes nobody, so waiters also poll
- * periodically.
+ * periodically. The sessions in a wait list share one timer (shmem/wait_timer.c).
  *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
+#include "access/xlog.h"
 #include "executor/spi.h"
 #include "funcapi.h"
 #include "lib/qunique.h"
@@ -28,6 +29,7 @@
 #include "base/args.h"
 #include "base/clock.h"
 #include "base/compat.h"
+#include "base/debug.h"
 #include "base/lanes.h"
 #include "base/minmax.h"
 #include "cache/installation.h"
@@ -57,20 +59,30 @@ typedef struct WaitPoint
 	WaitSet *set;       /* to which the list belongs; NULL: to none */
 	QueueInfo **queues; /* NULL: it waits for the end of a job */
 	int nqueues;
-	long longest_sleep; /* in milliseconds */
-	bool slept;         /* it may have used up a wake-up, which an error must pass on */
+	long longest_sleep;    /* in milliseconds */
+	bool slept;            /* it may have used up a wake-up, which an error must pass on */
+	bool on_duty;          /* see wait_timer_begin_check() */
+	QueueSlot *next_claim; /* the queue whose next claim hands over the timer; NULL: none */
 } WaitPoint;
 
-/* Removes the session from the waiters. It passes on a wake-up that it has not used. */
+/* Removes the session from the waiters. Passes on the timer, and any unused wake-up. */
 static void
 leave_waiters(int code, Datum arg)
 {
 	WaitPoint *point = (WaitPoint *) DatumGetPointer(arg);
 
-	condition_variable_cancel_compat(&point->list->wake);
+	/* With next_claim, watch_job() makes up for a missed wake-up. */
+	condition_variable_cancel_compat(&point->list->wake, point->next_claim != NULL);
 	/* The server takes a wake-up for used as soon as the sleep has returned. */
 	if (point->slept)
 		ConditionVariableSignal(&point->list->wake);
+	if (wait_timer_resign(&point->list->timer, point->on_duty))
+	{
+		if (point->next_claim)
+			queue_waits_defer_handover(&point->next_claim->waits);
+		else
+			wait_list_wake_successors(point->list);
+	}
 	if (point->set)
 		wait_set_leave(point->set);
 	else
@@ -89,16 +101,12 @@ wait_left(instr_time begin, int64 usecs)
 	return usecs > 0 ? (long) ((usecs + 999) / 1000) : 0;
 }
 
-/*
- * Returns after how many milliseconds the session looks at a queue again if no other process wakes
- * it.
- */
+/* Returns after how many milliseconds a queue must be checked again, even without a wake-up. */
 static long
 queue_sleep(QueueInfo *queue)
 {
 	TimestampTz now = clock_now();
 	TimestampTz due;
-	TimestampTz free;
 	long ms;
 
 	if (queue->slot == NULL)
@@ -106,13 +114,16 @@ queue_sleep(QueueInfo *queue)
 	SpinLockAcquire(&queue->slot->mutex);
 	due = queue->slot->next_due;
 	SpinLockRelease(&queue->slot->mutex);
+	/* The scheduler wakes sessions for due tickets. Without one, retry_at has the exact time. */
+	if (!TIMESTAMP_NOT_FINITE(due))
+		due += SCHEDULER_GRACE;
 	/* resume_queue() wakes this session shortly before it can see the change, so look again soon */
 	if (TIMESTAMP_IS_NOBEGIN(due) || queue->paused || limit_cools_down(queue))
 		ms = UNKNOWN_SLEEP_MS;
 	else if (due <= now)
 		ms = DUE_SLEEP_MS;
 	else
-		ms = TimestampDifferenceMilliseconds(now, due);
+		ms = wait_timer_delay(now, due);
 	/*
 	 * A claim that has reserved more than it takes returns the rest without a wake-up, and a queue
 	 * without a slot wakes no session of its limit.
@@ -121,21 +132,35 @@ queue_sleep(QueueInfo *queue)
 		ms = Min(ms, UNKNOWN_SLEEP_MS);
 	if (queue->suspects_left && !queue->paused)
 		ms = Min(ms, SUSPECT_SLEEP_MS);
-	free = limit_free_at(queue);
-	if (free > now)
-		ms = Min(ms, TimestampDifferenceMilliseconds(now, free));
-	return Max(ms, 1);
+	return min_int64(ms, wait_timer_delay(now, queue->retry_at));
 }
 
-/* Returns how long the session sleeps at most before it looks again. */
+/*
+ * After an unsuccessful check, arms the list's timer and returns how long this session may sleep.
+ *
+ * Sharing a timer requires that the sessions can take the same jobs. That does not hold for a
+ * suspect, or for a queue without a slot, which the others may not be waiting for. In those cases
+ * the session uses its own timeout, and wakes any sessions that were relying on it.
+ */
 static long
-longest_sleep(const WaitPoint *point)
+plan_sleep(WaitPoint *point)
 {
-	long ms = point->longest_sleep;
+	long ms = WAIT_FOREVER;
+	bool shares = true;
 
 	for (int i = 0; i < point->nqueues; i++)
-		ms = min_int64(ms, queue_sleep(point->queues[i]));
-	return ms;
+	{
+		QueueInfo *queue = point->queues[i];
+
+		ms = min_int64(ms, queue_sleep(queue));
+		shares &= queue->slot != NULL && (!queue->suspects_left || queue->paused);
+	}
+	if (shares)
+		ms = wait_timer_arm(&point->list->timer, ms);
+	else if (point->on_duty)
+		wait_list_wake(point->list, PG_INT32_MAX);
+	point->on_duty = false;
+	return Min(ms, point->longest_sleep);
 }
 
 /*
@@ -184,7 +209,6 @@ wait_at(WaitPoint *point, int64 usecs, WaitCheck check, void *arg)
 	MemoryContext context;
 	bool done = false;
 	instr_time begin;
-	long left;
 
 	INSTR_TIME_SET_CURRENT(begin);
 	PG_ENSURE_ERROR_CLEANUP(leave_waiters, PointerGetDatum(point));
@@ -192,11 +216,24 @@ wait_at(WaitPoint *point, int64 usecs, WaitCheck check, void *arg)
 		context = AllocSetContextCreate(old, "jobq wait", ALLOCSET_DEFAULT_SIZES);
 		MemoryContextSwitchTo(context);
 		ConditionVariablePrepareToSleep(&point->list->wake);
-		while (!(done = check(arg)) && (left = wait_left(begin, usecs)) > 0)
+		for (;;)
 		{
+			long ms;
+			long left;
+
+			point->on_duty = wait_timer_begin_check(&point->list->timer);
+			done = check(arg);
+			if (done)
+				break;
+			DEBUG_POINT("wait-checked");
+			/* Even if the wait is over, a successor may need the deadline from this check. */
+			ms = plan_sleep(point);
+			left = wait_left(begin, usecs);
+			if (left == 0)
+				break;
 			CHECK_FOR_INTERRUPTS();
 			MemoryContextReset(context);
-			sleep_at(point, min_int64(left, longest_sleep(point)));
+			sleep_at(point, Min(left, ms));
 		}
 		point->slept = false;
 	}
@@ -240,39 +277,15 @@ join_set(QueueInfo **queues, int n, bool open, GroupChoice groups)
 	return wait_set_join(waits, nwaits, groups);
 }
 
-/*
- * Waits until check() returns true. The session is woken when one of the n queues has a new job
- * that a worker with this choice takes. With open, it is also woken when a queue is created.
- */
-static bool
-wait_for_queues(QueueInfo **queues, int n, bool open, GroupChoice groups, int64 usecs,
-				WaitCheck check, void *arg)
-{
-	WaitList private_list;
-	WaitPoint point = {.queues = queues, .nqueues = n, .longest_sleep = LONG_MAX};
-
-	if (n == 1 && queues[0]->slot && !open)
-		point.list = &queues[0]->slot->waits.lists[groups];
-	else if ((point.set = join_set(queues, n, open, groups)) != NULL)
-		point.list = &point.set->list;
-	else
-	{
-		wait_list_init(&private_list);
-		point.list = &private_list;
-		point.longest_sleep = NO_SLOT_SLEEP_MS;
-	}
-	if (point.set == NULL)
-		pg_atomic_fetch_add_u32(&point.list->waiters, 1);
-	return wait_at(&point, usecs, check, arg);
-}
-
 /* A wait for the queues that belonged to a set when the wait began. */
 typedef struct SetWait
 {
 	QueueSet *set;
 	uint32 changes; /* set->changes at that time */
+	WaitPoint *point;
 	WaitCheck check;
 	void *arg;
+	QueueSlot **next_claim;
 	bool done; /* the last result of check() */
 } SetWait;
 
@@ -282,29 +295,62 @@ done_or_changed(void *arg)
 	SetWait *w = arg;
 
 	w->done = w->check(w->arg);
-	return w->done || w->set->changes != w->changes;
+	if (w->set->changes != w->changes)
+		return true;
+	if (w->done && w->next_claim)
+		w->point->next_claim = *w->next_claim;
+	return w->done;
+}
+
+/* Waits for the set's current queues, until check() returns true or the set may have changed. */
+static void
+wait_for_queues(SetWait *w, GroupChoice groups, int64 usecs)
+{
+	int n = w->set->n;
+	Size size = n * sizeof(QueueInfo *);
+	QueueInfo **queues = memcpy(palloc(size), w->set->queues, size);
+	WaitList private_list;
+	WaitPoint point = {.queues = queues, .nqueues = n, .longest_sleep = WAIT_FOREVER};
+
+	if (n == 1 && queues[0]->slot && !w->set->open)
+		point.list = &queues[0]->slot->waits.lists[groups];
+	else if ((point.set = join_set(queues, n, w->set->open, groups)) != NULL)
+		point.list = &point.set->list;
+	else
+	{
+		wait_list_init(&private_list);
+		point.list = &private_list;
+		point.longest_sleep = NO_SLOT_SLEEP_MS;
+	}
+	if (point.set == NULL)
+		pg_atomic_fetch_add_u32(&point.list->waiters, 1);
+	w->changes = w->set->changes;
+	w->point = &point;
+	(void) wait_at(&point, usecs, done_or_changed, w);
+	w->point = NULL;
+	pfree(queues);
 }
 
 /*
- * Does the same as wait_for_queues() for the queues of a set, which is resolved. check() resolves
- * it again. If the set may have other queues then, the session waits for these.
+ * Waits until check() returns true. The session is woken when a queue in the set has a new job for
+ * this choice of groups. The set must be resolved, and check() must resolve it again, so that the
+ * wait follows changes to its queues.
+ *
+ * Pass NULL for next_claim if check() claims jobs. If it only reports a job, it can set *next_claim
+ * to that queue's slot to defer the timer's handover. The caller must then call watch_job().
  */
 bool
-wait_for_set(QueueSet *set, GroupChoice groups, int64 usecs, WaitCheck check, void *arg)
+wait_for_set(QueueSet *set, GroupChoice groups, int64 usecs, WaitCheck check, void *arg,
+			 QueueSlot **next_claim)
 {
-	SetWait w = {.set = set, .check = check, .arg = arg};
+	SetWait w = {.set = set, .check = check, .arg = arg, .next_claim = next_claim};
 	int64 left = usecs;
 	instr_time begin;
 
 	INSTR_TIME_SET_CURRENT(begin);
 	do
 	{
-		Size size = set->n * sizeof(QueueInfo *);
-		QueueInfo **queues = memcpy(palloc(size), set->queues, size);
-
-		w.changes = set->changes;
-		(void) wait_for_queues(queues, set->n, set->open, groups, left, done_or_changed, &w);
-		pfree(queues);
+		wait_for_queues(&w, groups, left);
 	} while (!w.done && (left = wait_left(begin, usecs) * INT64CONST(1000)) > 0);
 	return w.done;
 }
@@ -380,9 +426,17 @@ typedef struct WantedJob
 {
 	QueueSet set;
 	GroupChoice groups;
-	bool suspects;    /* suspects count as jobs that the worker can take */
-	QueueInfo *found; /* the first queue that probably has a job */
+	bool suspects;         /* suspects count as jobs that the worker can take */
+	QueueInfo *found;      /* the first queue that probably has a job */
+	QueueSlot *next_claim; /* its slot, if a scheduler can step in for a client that never claims */
 } WantedJob;
+
+/* Returns true if the scheduler is running, or has only exited because it was idle. */
+static bool
+scheduler_available(DbSlot *db)
+{
+	return db->scheduler_latch != NULL || (!db->wanted && !RecoveryInProgress());
+}
 
 /*
  * Looks whether a dequeue of one of the queues would probably find a job. Has a snapshot of its
@@ -404,9 +458,11 @@ job_is_possible(void *arg)
 	{
 		QueueInfo *queue = wanted->set.queues[i];
 
+		queue->retry_at = DT_NOEND;
 		possible = !queue->paused && limit_is_free(queue) &&
 				   claim_possible(db, queue, wanted->groups, wanted->suspects);
 		wanted->found = queue;
+		wanted->next_claim = scheduler_available(db) ? queue->slot : NULL;
 	}
 	wanted->suspects = true;
 	PopActiveSnapshot();
@@ -467,7 +523,8 @@ jobq_wait(PG_FUNCTION_ARGS)
 	desc = wait_begin_call(fcinfo);
 	if (wait_after_drain)
 		(void) wait_unwoken(Min(timeout, USECS_PER_SEC), never, NULL);
-	timed_out = !wait_for_set(&wanted.set, wanted.groups, timeout, job_is_possible, &wanted);
+	timed_out = !wait_for_set(&wanted.set, wanted.groups, timeout, job_is_possible, &wanted,
+							  &wanted.next_claim);
 	if (!timed_out)
 		watch_job(wanted.found);
 	wait_end_call();

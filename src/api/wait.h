@@ -17,8 +17,8 @@ extern bool wait_after_drain;
 /* Returns true if the session need not wait any longer. */
 typedef bool (*WaitCheck)(void *arg);
 
-extern bool wait_for_set(QueueSet *set, GroupChoice groups, int64 usecs, WaitCheck check,
-						 void *arg);
+extern bool wait_for_set(QueueSet *set, GroupChoice groups, int64 usecs, WaitCheck check, void *arg,
+						 QueueSlot **next_claim);
 extern bool wait_unwoken(int64 usecs, WaitCheck check, void *arg);
 extern bool wait_for_job(int64 job_id, int64 usecs, WaitCheck check, void *arg);
 

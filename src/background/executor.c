@@ -50,13 +50,13 @@
 #include "base/clock.h"
 #include "base/compat.h"
 #include "base/counters.h"
+#include "base/debug.h"
 #include "base/errcodes.h"
 #include "base/guc.h"
 #include "base/minmax.h"
 #include "base/role_session.h"
 #include "cache/handler_cache.h"
 #include "jobs/claims/cool_down.h"
-#include "jobs/claims/limit.h"
 #include "jobs/claims/session_liveness.h"
 #include "shmem/executor_share.h"
 #include "shmem/executor_slots.h"
@@ -69,6 +69,8 @@
 /* Pause before the next try, while another session changes or drops the extension. */
 #define PAUSE_MS 200
 #define HANDLER_WAIT_MS 1000
+/* Longest sleep while a limit or a lock holds jobs back. */
+#define HELD_BACK_SLEEP_MS 1000
 /* Delay before retrying a write that failed because the disk is full. */
 #define DISK_FULL_DELAY_MS 1000
 /* Pause before the next executor starts, while the database is read-only. */
@@ -105,6 +107,16 @@ static MemoryContext batch_context;  /* for the jobs of one claim */
 static TupleDesc delivery_desc;
 static bool others_wait = false;         /* there are jobs that only another process can run */
 static TimestampTz try_again = DT_NOEND; /* when a rate limit or a lock may allow a claim */
+static bool on_duty = false;             /* see wait_timer_begin_check() */
+
+/* Passes the shared timer to an idle executor, before this process runs jobs or exits. */
+static void
+hand_over_timer(void)
+{
+	if (wait_timer_resign(&db->executor_timer, on_duty))
+		executor_slot_wake_successors(db);
+	on_duty = false;
+}
 
 /* Frees the slot when the process exits, and asks the scheduler to end the leases that are left. */
 static void
@@ -116,6 +128,7 @@ executor_exit(int code, Datum arg)
 	if (code != 0)
 		executor_slot_note_failure(db);
 	(void) executor_slot_free(my_slot, MyProcPid);
+	hand_over_timer();
 	if (may_have_leases)
 		shmem_tell_scheduler(db, TASK_END_LEASES_OF_ENDED_SESSIONS, DT_NOBEGIN);
 	shmem_wake_launcher();
@@ -315,13 +328,12 @@ claim_jobs(QueueSlot *slot, Delivery **deliveries)
 	xact_call_end(false);
 	if (n == 0)
 	{
-		TimestampTz free = limit_free_at(request.queue);
-
-		if (!TIMESTAMP_IS_NOBEGIN(free))
-			try_again = Min(try_again, free);
+		DEBUG_POINT("executor-claimed-nothing");
+		try_again = Min(try_again, request.queue->retry_at);
 	}
-	if (n > 0)
+	else
 	{
+		hand_over_timer();
 		*deliveries = read_deliveries(store, request.queue, request.lease, n);
 		/* Do this before the commit, because cancel() can find the lease from then on. */
 		executor_slot_begin_job(my_slot, (*deliveries)[0].job_id);
@@ -721,6 +733,7 @@ visit_queues(void)
 	bool worked = false;
 
 	try_again = DT_NOEND;
+	on_duty |= wait_timer_begin_check(&db->executor_timer);
 	for (int i = 0; i < jobq_max_queues && !handler_run_stopping(); i++)
 	{
 		QueueSlot *slot = &jobq_queues[(last + 1 + i) % jobq_max_queues];
@@ -774,6 +787,19 @@ enter_slot(void)
 	return true;
 }
 
+/* Arms the shared timer, and returns how many milliseconds to sleep, or 0 if it is time to exit. */
+static long
+plan_sleep(TimestampTz now, TimestampTz last_work)
+{
+	TimestampTz exit_at = last_work + jobq_executor_idle_timeout * USECS_PER_SEC;
+	long ms = wait_timer_arm(&db->executor_timer, wait_timer_delay(now, try_again));
+
+	on_duty = false;
+	if (TIMESTAMP_IS_NOEND(try_again))
+		return TimestampDifferenceMilliseconds(now, exit_at);
+	return Min(ms, HELD_BACK_SLEEP_MS);
+}
+
 /* The main function of an executor. arg is the index of its slot. */
 void
 jobq_executor_main(Datum arg)
@@ -800,7 +826,7 @@ jobq_executor_main(Datum arg)
 	{
 		pg_atomic_uint32 *idle = &jobq_executors[my_slot].idle;
 		TimestampTz now;
-		int64 left;
+		long ms;
 
 		others_wait = false;
 		if (visit_queues())
@@ -827,15 +853,13 @@ jobq_executor_main(Datum arg)
 		now = clock_now();
 		if (last_work > now)
 			last_work = now; /* the clock was set back */
-		left = last_work + jobq_executor_idle_timeout * USECS_PER_SEC - now;
-		if (!TIMESTAMP_IS_NOEND(try_again))
-			left = Max(Min(try_again - now, USECS_PER_SEC), 1000);
-		if (left <= 0)
+		ms = plan_sleep(now, last_work);
+		if (ms == 0)
 			break;
 		pgstat_report_activity(STATE_IDLE, NULL);
 		(void) pgstat_report_stat(true);
 		handler_run_watch(false);
-		sleep_for(left / 1000 + 1);
+		sleep_for(ms);
 		pg_atomic_write_u32(idle, 0);
 	}
 	handler_run_watch(true); /* the exit can commit, and so wait for a standby */

@@ -100,14 +100,14 @@ shmem_init_hash_compat(const char *name, int size, HASHCTL *info)
  * Stops sleeping on a condition variable and wakes another sleeper, if this one may have consumed a
  * signal. Up to version 15 the server does this itself. From 16 on it does not, and its result
  * misses a signal that came while the process slept on another variable. So one more sleeper is
- * always woken there.
+ * always woken there, unless the caller has a fallback for that rare case.
  */
 static inline void
-condition_variable_cancel_compat(ConditionVariable *cv)
+condition_variable_cancel_compat(ConditionVariable *cv, bool has_fallback)
 {
 #if PG_VERSION_NUM >= 160000
-	(void) ConditionVariableCancelSleep();
-	ConditionVariableSignal(cv);
+	if (ConditionVariableCancelSleep() || !has_fallback)
+		ConditionVariableSignal(cv);
 #else
 	(void) cv;
 	ConditionVariableCancelSleep();

@@ -134,6 +134,12 @@ typedef struct QueueInfo
 	/* The last claim of this session has left a suspect, for which its worker had no room. */
 	bool suspects_left;
 
+	/*
+	 * When this session's last claim or probe is worth repeating, because a limit opens or a ticket
+	 * becomes due. The time may have passed already. DT_NOEND: there is no such time.
+	 */
+	TimestampTz retry_at;
+
 	uint64 known_commits; /* settings_commits_ended() at the last queue_begin_claim() */
 	bool stale;           /* queue_is_stale() has returned true since then */
 

@@ -5,7 +5,7 @@
  *
  * CALL jobq.wait() only reports to its client that there is a job. The client can die before it
  * calls dequeue, or do something else. So wait() has this task run a moment later if other sessions
- * wait.
+ * wait. If the job is gone by then, the shared timer may still need a new keeper.
  *
  *-------------------------------------------------------------------------
  */
@@ -32,6 +32,8 @@ run(TaskRun *task)
 		SpinLockRelease(&slot->mutex);
 		for (int choice = 0; has_jobs && choice < NUM_GROUP_CHOICES; choice++)
 			queue_waits_wake(&slot->waits, choice, 1);
+		if (!has_jobs && task_slot_is_ours(task, slot))
+			queue_waits_finish_handover(&slot->waits);
 	}
 }
 

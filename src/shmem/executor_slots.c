@@ -368,20 +368,10 @@ executor_slot_clear_want(DbSlot *db)
 	return was;
 }
 
-/*
- * Wakes idle executors for n tickets of a queue. If too few are idle, asks the launcher to start
- * more. It cannot fail.
- */
-void
-executor_slot_wake_for(DbSlot *db, QueueSlot *queue, int n)
+/* Wakes up to n idle executors, and returns the shortfall. The caller holds executor_lock. */
+static int
+wake_idle(Oid db_oid, int n)
 {
-	Oid db_oid = db->db_oid;
-	int allowed = (int) min_int64(pg_atomic_read_u32(&queue->handlers), jobq_max_executors);
-
-	LWLockAcquire(&jobq_shared->executor_lock, LW_SHARED);
-	for (int i = 0; i < jobq_max_executors; i++)
-		allowed -= executor_slot_works_for(&jobq_executors[i], queue);
-	n = Min(n, allowed);
 	for (int i = 0; i < jobq_max_executors && n > 0; i++)
 	{
 		uint32 idle = 1;
@@ -392,6 +382,31 @@ executor_slot_wake_for(DbSlot *db, QueueSlot *queue, int n)
 		SetLatch(jobq_executors[i].latch);
 		n--;
 	}
+	return n;
+}
+
+/* If the executors' timer is vacant, wakes idle executors to take it over. Cannot fail. */
+void
+executor_slot_wake_successors(DbSlot *db)
+{
+	LWLockAcquire(&jobq_shared->executor_lock, LW_SHARED);
+	(void) wake_idle(db->db_oid, wait_timer_successors(&db->executor_timer));
+	LWLockRelease(&jobq_shared->executor_lock);
+}
+
+/*
+ * Wakes idle executors for n tickets of a queue. If too few are idle, asks the launcher to start
+ * more. It cannot fail.
+ */
+void
+executor_slot_wake_for(DbSlot *db, QueueSlot *queue, int n)
+{
+	int allowed = (int) min_int64(pg_atomic_read_u32(&queue->handlers), jobq_max_executors);
+
+	LWLockAcquire(&jobq_shared->executor_lock, LW_SHARED);
+	for (int i = 0; i < jobq_max_executors; i++)
+		allowed -= executor_slot_works_for(&jobq_executors[i], queue);
+	n = wake_idle(db->db_oid, Min(n, allowed));
 	LWLockRelease(&jobq_shared->executor_lock);
 	if (n > 0 && executor_slot_want(db))
 		shmem_wake_launcher();

@@ -46,6 +46,7 @@ extern bool executor_slot_has_key(int64 key);
 extern bool executor_slot_want(DbSlot *db);
 extern bool executor_slot_clear_want(DbSlot *db);
 extern void executor_slot_wake_all(Oid db_oid);
+extern void executor_slot_wake_successors(DbSlot *db);
 extern void executor_slot_wake_for(DbSlot *db, QueueSlot *queue, int n);
 extern int executor_slot_ask_to_leave(Oid db_oid, TimestampTz until);
 extern void executor_slot_prevent_starts(DbSlot *db);

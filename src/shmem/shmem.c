@@ -138,6 +138,7 @@ init_shared(Size size)
 		pg_atomic_init_u32(&jobq_dbs[i].prepared_checks, 0);
 		pg_atomic_init_u64(&jobq_dbs[i].last_hang, 0);
 		queue_waits_init(&jobq_dbs[i].settings_waits);
+		wait_timer_init(&jobq_dbs[i].executor_timer);
 	}
 	for (int i = 0; i < jobq_max_queues; i++)
 	{

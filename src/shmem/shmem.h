@@ -349,6 +349,7 @@ typedef struct DbSlot
 	pg_atomic_uint64 last_hang; /* when the last commit that hung was over; 0: never */
 
 	QueueWaits settings_waits; /* the sessions that also wait for queues that do not exist yet */
+	WaitTimer executor_timer;  /* shared by idle executors */
 
 	/*
 	 * Positions of events, under JobqShared.event_lock. After a restart, the first one is greater

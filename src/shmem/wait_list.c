@@ -27,6 +27,7 @@ wait_list_init(WaitList *list)
 {
 	ConditionVariableInit(&list->wake);
 	pg_atomic_init_u32(&list->waiters, 0);
+	wait_timer_init(&list->timer);
 }
 
 /* Sets up the wait sets of the server. */
@@ -53,12 +54,20 @@ wait_list_wake(WaitList *list, int n)
 			ConditionVariableSignal(&list->wake);
 }
 
+/* If the list's timer is vacant, wakes sessions to take it over. Cannot fail. */
+void
+wait_list_wake_successors(WaitList *list)
+{
+	wait_list_wake(list, wait_timer_successors(&list->timer));
+}
+
 void
 queue_waits_init(QueueWaits *waits)
 {
 	for (int choice = 0; choice < NUM_GROUP_CHOICES; choice++)
 		wait_list_init(&waits->lists[choice]);
 	pg_atomic_init_u64(&waits->sets, 0);
+	pg_atomic_init_u32(&waits->handover_deferred, 0);
 }
 
 /*
@@ -87,6 +96,52 @@ queue_waits_wake_all(QueueWaits *waits)
 {
 	for (int choice = 0; choice < NUM_GROUP_CHOICES; choice++)
 		queue_waits_wake(waits, choice, PG_INT32_MAX);
+}
+
+/* Calls visit() for each list in which sessions may be waiting for the queue. */
+static void
+visit_lists(QueueWaits *waits, void (*visit)(WaitList *list))
+{
+	if (queue_waits_count(waits) == 0)
+		return;
+	for (int choice = 0; choice < NUM_GROUP_CHOICES; choice++)
+		visit(&waits->lists[choice]);
+	pg_read_barrier(); /* as in queue_waits_wake() */
+	for (uint64 sets = pg_atomic_read_u64(&waits->sets); sets != 0; sets &= sets - 1)
+		visit(&jobq_wait_sets->sets[pg_rightmost_one_pos64(sets)].list);
+}
+
+static void
+reset_timer(WaitList *list)
+{
+	wait_timer_vacate(&list->timer);
+	wait_list_wake(list, 1);
+}
+
+/* Wakes one session per list, because a job may start earlier than expected. Cannot fail. */
+void
+queue_waits_reset_timers(QueueWaits *waits)
+{
+	visit_lists(waits, reset_timer);
+}
+
+/*
+ * Asks the queue's next claim to wake the successors for a vacant timer. CALL wait() leaves its job
+ * in the queue, so a successor that was woken right away would report the same job and resign, too.
+ */
+void
+queue_waits_defer_handover(QueueWaits *waits)
+{
+	(void) pg_atomic_exchange_u32(&waits->handover_deferred, 1);
+}
+
+/* Performs the handover that queue_waits_defer_handover() has requested, if any. Cannot fail. */
+void
+queue_waits_finish_handover(QueueWaits *waits)
+{
+	if (pg_atomic_read_u32(&waits->handover_deferred) != 0 &&
+		pg_atomic_exchange_u32(&waits->handover_deferred, 0) != 0)
+		visit_lists(waits, wait_list_wake_successors);
 }
 
 /* Returns how many sessions wait for a job of the queue. */

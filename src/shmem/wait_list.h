@@ -7,12 +7,14 @@
 #include "storage/lwlock.h"
 
 #include "base/lanes.h"
+#include "shmem/wait_timer.h"
 
 /* Sessions that wait for the same thing. */
 typedef struct WaitList
 {
 	ConditionVariable wake;
 	pg_atomic_uint32 waiters;
+	WaitTimer timer;
 } WaitList;
 
 /*
@@ -24,7 +26,8 @@ typedef struct WaitList
 typedef struct QueueWaits
 {
 	WaitList lists[NUM_GROUP_CHOICES];
-	pg_atomic_uint64 sets; /* a bit for each WaitSet that contains the queue */
+	pg_atomic_uint64 sets;              /* a bit for each WaitSet that contains the queue */
+	pg_atomic_uint32 handover_deferred; /* see queue_waits_defer_handover() */
 } QueueWaits;
 
 #define NUM_WAIT_SETS 64 /* one bit each */
@@ -53,10 +56,14 @@ extern WaitSets *jobq_wait_sets; /* in shared memory */
 
 extern void wait_list_init(WaitList *list);
 extern void wait_list_wake(WaitList *list, int n);
+extern void wait_list_wake_successors(WaitList *list);
 
 extern void queue_waits_init(QueueWaits *waits);
 extern void queue_waits_wake(QueueWaits *waits, GroupChoice choice, int n);
 extern void queue_waits_wake_all(QueueWaits *waits);
+extern void queue_waits_reset_timers(QueueWaits *waits);
+extern void queue_waits_defer_handover(QueueWaits *waits);
+extern void queue_waits_finish_handover(QueueWaits *waits);
 extern uint32 queue_waits_count(QueueWaits *waits);
 
 extern void wait_sets_init(WaitSets *sets, int tranche);

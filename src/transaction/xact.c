@@ -477,7 +477,7 @@ apply_queue(NotedQueue *p, bool seen)
 {
 	QueueSlot *slot = p->slot;
 	bool wake_scheduler = false;
-	bool wake_all = false;
+	bool due_earlier = false;
 
 	if (slot == NULL)
 	{
@@ -522,7 +522,7 @@ apply_queue(NotedQueue *p, bool seen)
 		if (p->due < slot->next_due)
 		{
 			slot->next_due = p->due;
-			wake_scheduler = wake_all = true;
+			wake_scheduler = due_earlier = true;
 		}
 		else if (TIMESTAMP_IS_NOBEGIN(slot->next_due) && !TIMESTAMP_IS_NOEND(p->due))
 			wake_scheduler = true; /* The scheduler has not looked yet. */
@@ -536,9 +536,9 @@ apply_queue(NotedQueue *p, bool seen)
 			tell_scheduler(TASK_RAISE_DEAD_ALERTS, DT_NOBEGIN);
 	}
 	SpinLockRelease(&slot->mutex);
-	/* Sessions sleep until the next due time of their queue, which has changed. */
-	if (wake_all)
-		queue_waits_wake_all(&slot->waits);
+	/* Only a scheduler advances next_due. Without one, any new ticket may be the next. */
+	if (due_earlier || (!TIMESTAMP_IS_NOEND(p->due) && db->scheduler_latch == NULL))
+		queue_waits_reset_timers(&slot->waits);
 	return wake_scheduler;
 }
 

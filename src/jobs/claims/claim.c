@@ -50,9 +50,6 @@ static const char lane_turns[16][NUM_LANES + 1] = {
 	"STRFGB", "STRGFB", "STFRGB", "STRGFB", "STRFGB", "STGRFB", "STRFGB", "STRGFB",
 	"STRFGB", "STRGFB", "STFRGB", "STRGFB", "STRFGB", "STGRFB", "STRFGB", "STBRGF"};
 
-/* If a scheduler runs, a claim leaves due tickets to it for this time, in microseconds. */
-#define SCHEDULER_GRACE (100 * INT64CONST(1000))
-
 /* The first scan of a small claim covers this many more tickets, as some may be taken already. */
 #define FIRST_LOOK_SPARE 16
 
@@ -437,7 +434,8 @@ learn_lane(Claim *claim, int lane)
 /*
  * Returns true if the claim must look for due tickets itself, because no scheduler runs or the
  * scheduler is late. Wakes a late scheduler. Sets *from to the time where the search begins. Also
- * notes the time of the claim, as it holds the mutex anyway.
+ * notes the time of the claim, as it holds the mutex anyway. Without a scheduler to wake them,
+ * waiting sessions need the next due time, so this also sets queue->retry_at.
  */
 static bool
 due_left(Claim *claim, TimestampTz *from)
@@ -455,6 +453,8 @@ due_left(Claim *claim, TimestampTz *from)
 	if (!claim->probe)
 		slot->last_claim = now;
 	SpinLockRelease(&slot->mutex);
+	if (!claim->scheduler && queue_waits_count(&slot->waits) > 0)
+		claim->queue->retry_at = due > now ? due : due_ticket_next(claim->queue, now);
 	if (due > now ||
 		(claim->scheduler && !TIMESTAMP_IS_NOBEGIN(due) && due > now - SCHEDULER_GRACE))
 		return false;

@@ -7,6 +7,9 @@
 #include "jobs/claims/claim_budget.h"
 #include "store/store.h"
 
+/* How long a claim waits for the scheduler to promote a due ticket before doing it itself. */
+#define SCHEDULER_GRACE (100 * INT64CONST(1000))
+
 /* What a dequeue asks for. */
 typedef struct ClaimRequest
 {

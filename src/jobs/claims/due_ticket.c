@@ -210,6 +210,24 @@ due_ticket_group_key(StoreTable **job, Snapshot snapshot, Ticket *ticket)
 	return key ? DatumGetTextPCopy(PointerGetDatum(key)) : NULL;
 }
 
+/* Returns the queue's first due time that is later than the given time, or DT_NOEND. */
+TimestampTz
+due_ticket_next(const QueueInfo *queue, TimestampTz after)
+{
+	StoreTable *delayed = store_open(TABLE_DELAYED);
+	Snapshot snapshot = store_snapshot();
+	Ticket ticket = {.visible_at = DT_NOEND};
+	StoreScan scan;
+
+	store_delayed_scan(&scan, delayed, snapshot, queue->id, after + 1, DT_NOEND);
+	if (store_scan_next(&scan))
+		store_ticket_read(TABLE_DELAYED, scan.slot, &ticket);
+	store_scan_end(&scan);
+	store_snapshot_done(snapshot);
+	store_close(delayed);
+	return ticket.visible_at;
+}
+
 static bool
 has_key(const List *keys, const text *key)
 {

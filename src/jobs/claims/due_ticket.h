@@ -10,5 +10,6 @@ extern int due_ticket_make_ready(DbSlot *db, QueueInfo *queue, StoreTable *ready
 extern text *due_ticket_group_key(StoreTable **job, Snapshot snapshot, Ticket *ticket);
 extern void due_ticket_make_some_ready(DbSlot *db, QueueInfo *queue, int max, TimestampTz from,
 									   bool groups, int64 *first_seq);
+extern TimestampTz due_ticket_next(const QueueInfo *queue, TimestampTz after);
 
 #endif

@@ -243,15 +243,21 @@ limit_reserve(QueueInfo *queue, int wanted)
 
 /*
  * Returns true if the limits would probably allow a job now. Reserves nothing. Needs a transaction.
+ * Sets queue->retry_at if a rate limit or a cool-down is in the way.
  */
 bool
 limit_is_free(QueueInfo *queue)
 {
 	LimitUse use;
+	TimestampTz free;
 
 	rate_load(queue);
-	if (!TIMESTAMP_IS_NOBEGIN(limit_free_at(queue)))
+	free = limit_free_at(queue);
+	if (!TIMESTAMP_IS_NOBEGIN(free))
+	{
+		queue->retry_at = free;
 		return false;
+	}
 	if (queue->concurrency == 0 || queue->slot == NULL)
 		return true;
 	use = look_at_use(queue);

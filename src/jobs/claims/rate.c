@@ -39,6 +39,7 @@
 #include "cache/installation.h"
 #include "cache/spi.h"
 #include "jobs/claims/rate.h"
+#include "shmem/executor_slots.h"
 #include "transaction/wake.h"
 #include "transaction/xact.h"
 
@@ -531,6 +532,20 @@ rate_aborted(SubTransactionId subid)
 	}
 }
 
+/* After a refund, tells the waiters of all queues that share the limit that it opens earlier. */
+static void
+reset_timers(DbSlot *db, const QueueInfo *queue)
+{
+	QueueSlot *slot;
+
+	for (int i = 0; (slot = queue_next_member(queue, &i)) != NULL;)
+	{
+		queue_waits_reset_timers(&slot->waits);
+		wait_timer_vacate(&db->executor_timer);
+		executor_slot_wake(db, slot, 1);
+	}
+}
+
 static void
 apply_note(const RateNote *note)
 {
@@ -556,9 +571,8 @@ apply_note(const RateNote *note)
 	}
 	was_used_up = !TIMESTAMP_IS_NOBEGIN(rate_free_at(queue));
 	pay(queue, note->paid, note->cost);
-	/* All waiters sleep until a time that is too late now. */
 	if (note->cost < note->paid && was_used_up)
-		wake_limited(note->db, slot, PG_INT32_MAX);
+		reset_timers(note->db, queue);
 }
 
 /* After a commit: applies the notes to shared memory. Cannot fail. */
