@@ -800,6 +800,25 @@ plan_sleep(TimestampTz now, TimestampTz last_work)
 	return Min(ms, HELD_BACK_SLEEP_MS);
 }
 
+/*
+ * Sleeps for up to ms milliseconds. While jobs are held back, a set latch alone does not end the
+ * sleep: each claim leaves an alarm from handler_run_watch() behind, which would trigger the next.
+ */
+static void
+sleep_while_idle(long ms)
+{
+	TimestampTz end = TimestampTzPlusMilliseconds(clock_now(), ms);
+
+	do
+	{
+		sleep_for(ms);
+		ms = TimestampDifferenceMilliseconds(clock_now(), end);
+		if (ms > HELD_BACK_SLEEP_MS)
+			break; /* nothing is held back, or the clock was set back */
+	} while (ms > 0 && !TIMESTAMP_IS_NOEND(try_again) && !handler_run_stopping() &&
+			 pg_atomic_read_u32(&jobq_executors[my_slot].idle) != 0);
+}
+
 /* The main function of an executor. arg is the index of its slot. */
 void
 jobq_executor_main(Datum arg)
@@ -859,7 +878,7 @@ jobq_executor_main(Datum arg)
 		pgstat_report_activity(STATE_IDLE, NULL);
 		(void) pgstat_report_stat(true);
 		handler_run_watch(false);
-		sleep_for(ms);
+		sleep_while_idle(ms);
 		pg_atomic_write_u32(idle, 0);
 	}
 	handler_run_watch(true); /* the exit can commit, and so wait for a standby */

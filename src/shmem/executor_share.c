@@ -249,7 +249,7 @@ static void
 preempt(ExecutorSlot *victim, TimestampTz now, TimestampTz until)
 {
 	executor_slot_request_exit(victim, until);
-	SetLatch(victim->latch);
+	executor_slot_rouse(victim);
 	for (int q = 0; q < jobq_max_queues; q++)
 		if (executor_slot_works_for(victim, &jobq_queues[q]))
 			jobq_queues[q].preempted_at = now;
@@ -293,7 +293,7 @@ executor_share_ask(Oid db_oid, ExecutorNeed need)
 				continue;
 			jobq_shared->executor_wanted_by = db_oid;
 			jobq_shared->executor_wanted_first = need != NEED_MORE;
-			SetLatch(e->latch); /* it may be idle */
+			executor_slot_rouse(e); /* it may be idle */
 		}
 	}
 	if (!leaving && need == NEED_FIRST && jobq_preempt_after > 0)

@@ -234,7 +234,7 @@ executor_slot_wake_all(Oid db_oid)
 		ExecutorSlot *e = &jobq_executors[i];
 
 		if (e != my_slot && e->db_oid == db_oid && e->latch)
-			SetLatch(e->latch);
+			executor_slot_rouse(e);
 	}
 	LWLockRelease(&jobq_shared->executor_lock);
 }

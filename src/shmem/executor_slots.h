@@ -72,6 +72,14 @@ executor_slot_request_exit(ExecutorSlot *e, TimestampTz interrupt_at)
 	e->leave = true;
 }
 
+/* Wakes an executor, also if it is sleeping for a limit. The caller holds executor_lock. */
+static inline void
+executor_slot_rouse(ExecutorSlot *e)
+{
+	pg_atomic_write_u32(&e->idle, 0);
+	SetLatch(e->latch);
+}
+
 /* Wakes executors after a commit has made n tickets of the queue ready. It cannot fail. */
 static inline void
 executor_slot_wake(DbSlot *db, QueueSlot *queue, int n)

@@ -5,6 +5,7 @@ use warnings;
 
 use Jobq;
 use JobqSession;
+use List::Util qw(sum);
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -141,6 +142,25 @@ subtest 'the keeper has no capacity for a suspect' => sub {
 	is($waiters[1]->result(limit => 50), $queue, 'another waiter takes it');
 };
 
+subtest 'executors' => sub {
+	new_queue(q{rate_limit => 1, rate_interval => '200 ms', rate_burst => 1});
+	my $executors = q{FROM pg_stat_activity WHERE backend_type = 'jobq executor'};
+	my $totals = sub {
+		return (
+			sum(map { wake_ups($_) } split ' ', sql("SELECT pid $executors")),
+			sql("SELECT completed_total FROM jobq.queues WHERE queue = '$queue'"));
+	};
+	sql("CREATE FUNCTION run(jsonb) RETURNS int RETURN 1;
+		SELECT jobq.set_handler('$queue', 'run', concurrency => 4)");
+	sql("SELECT jobq.enqueue('$queue') FROM generate_series(1, 1000)");
+	poll_until('all executors sleep', "SELECT count(*) = 4 $executors AND state = 'idle'");
+	my @before = $totals->();
+	poll_until('more jobs start', started($before[1] + 10));
+	my @after = $totals->();
+	cmp_ok(($after[0] - $before[0]) / ($after[1] - $before[1]), '<', 25, 'wake-ups per job');
+	sql("SELECT jobq.pause_queue('$queue'); SELECT jobq.purge_queue('$queue')");
+};
+
 subtest 'the rate opens between a rejected claim and the sleep' => sub {
 	need_debug_points();
 	my $locker = JobqSession->new($node);
@@ -167,8 +187,7 @@ subtest 'the rate opens between a rejected claim and the sleep' => sub {
 	new_queue($rate);
 	configure("jobq.debug_point = 'executor-claimed-nothing'\njobq.executor_idle_timeout = '1 h'");
 	$locker->query(q{SELECT pg_advisory_lock(hashtext('executor-claimed-nothing'))});
-	sql("CREATE FUNCTION run(jsonb) RETURNS int RETURN 1; SELECT jobq.set_handler('$queue', 'run')"
-	);
+	sql("SELECT jobq.set_handler('$queue', 'run')");
 	sql("SELECT jobq.enqueue('$queue', cost => 20), jobq.enqueue('$queue')");
 	poll_until('the first job starts', started(1));
 	$until_rate_opens->();
