@@ -112,6 +112,10 @@ take_from_queues(Dequeue *d)
 		taken += n;
 		taken_of_name += n;
 	}
+	/* CALL wait() may have reported a queue that the loop above never reached. */
+	for (int i = 0; i < d->set.n; i++)
+		if (d->set.queues[i]->slot)
+			queue_waits_finish_handover(&d->set.queues[i]->slot->waits);
 	return taken > 0 || d->expired > 0 || d->held_back;
 }
 

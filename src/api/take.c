@@ -200,8 +200,6 @@ take_jobs(const ClaimRequest *request, Deliveries *out)
 	{
 		int given = take_within_limits(request, out);
 
-		if (request->queue->slot)
-			queue_waits_finish_handover(&request->queue->slot->waits);
 		if (given > 0 || !request->queue->stale)
 			return given;
 		CHECK_FOR_INTERRUPTS();

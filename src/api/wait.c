@@ -459,6 +459,7 @@ job_is_possible(void *arg)
 		QueueInfo *queue = wanted->set.queues[i];
 
 		queue->retry_at = DT_NOEND;
+		queue->suspects_left = false;
 		possible = !queue->paused && limit_is_free(queue) &&
 				   claim_possible(db, queue, wanted->groups, wanted->suspects);
 		wanted->found = queue;

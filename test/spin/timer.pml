@@ -3,7 +3,8 @@
  * gate to open: its due time, a rate limit or a cool-down. An opening gate wakes nobody, as when no
  * scheduler runs. Each of three waiters leaves after one job. One of them may instead leave at any
  * point (it times out, dies or takes another queue's job), or be unable to take these jobs. Both
- * jobs must start.
+ * jobs must start. The model checks that they do so eventually, not how soon. It omits executors,
+ * the doubling of successors, and CALL wait's immediate handover when no scheduler can start.
  *
  * The variant in parentheses disables each rule:
  *	- A commit that adds a deadline vacates the timer and wakes one waiter (ONLY_WAKES).

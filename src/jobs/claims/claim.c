@@ -693,10 +693,11 @@ claim_tickets(const ClaimRequest *request, Ticket *tickets)
  * problems() would report a queue without workers when the pause or the limit ends.
  */
 void
-claim_refused(const QueueInfo *queue)
+claim_refused(QueueInfo *queue)
 {
 	TimestampTz now = clock_now();
 
+	queue->suspects_left = false; /* the session now waits for the same thing as all others */
 	if (queue->slot == NULL)
 		return;
 	SpinLockAcquire(&queue->slot->mutex);

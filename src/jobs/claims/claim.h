@@ -42,7 +42,7 @@ typedef struct ClaimRequest
 } ClaimRequest;
 
 extern int claim_tickets(const ClaimRequest *request, Ticket *tickets);
-extern void claim_refused(const QueueInfo *queue);
+extern void claim_refused(QueueInfo *queue);
 extern bool claim_possible(DbSlot *db, QueueInfo *queue, GroupChoice groups, bool suspects);
 
 #endif
