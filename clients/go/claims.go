@@ -11,12 +11,12 @@ import (
 const prefetchTime = 20 * time.Millisecond
 
 const (
-	maxWait     = 200 * time.Millisecond // of a claimed job for a slot, before it is released
-	maxPrefetch = 1000                   // claimed jobs that wait for a slot, unless the option Prefetch says otherwise
-	maxBytes    = 4000000                // of one claim, and of the jobs of a queue that wait for a slot
-	maxQueues   = 64                     // in one call of dequeue_any
-	claimWait   = time.Second            // of a claim for a job; after that, the worker is idle
-	idleWait    = 30 * time.Second       // of an idle worker in one call
+	maxWait          = 200 * time.Millisecond // of a claimed job for a slot, before it is released
+	maxPrefetch      = 1000                   // claimed jobs that wait for a slot, unless the option Prefetch says otherwise
+	maxPrefetchBytes = 4000000                // per queue
+	maxQueues        = 64                     // in one call of dequeue_any
+	claimWait        = time.Second            // of a claim for a job; after that, the worker is idle
+	idleWait         = 30 * time.Second       // of an idle worker in one call
 )
 
 // queue is what the worker knows about one of its queues.
@@ -54,8 +54,8 @@ func (q *queue) capacity() int {
 	prefetch := 0
 	if q.mean > 0 {
 		prefetch = min(int(prefetchTime*time.Duration(q.slots)/q.mean), q.prefetch)
-		if prefetch*q.size > maxBytes {
-			prefetch = maxBytes / q.size
+		if prefetch*q.size > maxPrefetchBytes {
+			prefetch = maxPrefetchBytes / q.size
 		}
 	}
 	capacity := q.room() + prefetch

@@ -8,6 +8,9 @@ import (
 	"time"
 )
 
+// Handlers parse their payloads in parallel, so smaller claims would gain nothing.
+const maxClaimBytes = maxPrefetchBytes
+
 // waitForJob waits until a queue of the request probably has a job, and returns false if none
 // comes. Unlike a claim, it holds no snapshot meanwhile.
 func (w *Worker) waitForJob(r *request, wait time.Duration) (found bool, err error) {
@@ -26,7 +29,7 @@ func (w *Worker) claim(r *request, wait time.Duration) (jobs []*Job, err error) 
 		"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $5, $6, $7, $8)",
 		[]arg{
 			r.names, text(strconv.Itoa(r.total)), text(w.name), text(interval(wait)), w.groups,
-			text(r.each), text(strconv.Itoa(maxBytes)), text(r.groupBatch),
+			text(r.each), text(strconv.Itoa(maxClaimBytes)), text(r.groupBatch),
 		},
 		func(row [][]byte) {
 			if row[0] != nil {

@@ -10,7 +10,6 @@ const { Run } = require('./job');
 const { arrayText } = require('./database');
 const { parseClaim } = require('./dequeue');
 const { reasonOf } = require('./error-text');
-const { MAX_BYTES } = require('./slots');
 
 const MAX_QUEUES = 64; // of one call
 const MAX_JOBS = 1000;
@@ -21,7 +20,10 @@ const SMALL_CLAIM = 32; // jobs; a larger one costs little for each of them
 const GATHER = 1; // the pause after a small claim
 const RETRY_QUEUE = 1000; // a queue that the server has refused is left alone for so long
 
-const CLAIM = `SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5, ${MAX_BYTES}, $6)`;
+// A claim is smaller than the prefetch buffer, so that the server can build the next response while
+// the worker is still parsing large payloads.
+const MAX_CLAIM_BYTES = 1e6;
+const CLAIM = `SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5, ${MAX_CLAIM_BYTES}, $6)`;
 
 const RENEW = `SELECT e.ord::text, e.status
 	FROM jobq.extend_many($1::text::bigint[], $2::text::bigint[])
@@ -52,6 +54,7 @@ class Claims {
 	#finish;
 	#turn = 0;
 	#nextHeartbeat = Infinity;
+	#wasFull = false; // the last claim reached MAX_CLAIM_BYTES
 	#isIdle = false; // the last claim has found nothing, although it has waited for long
 	#waitsFor = null; // during a long wait, the value that #queues had when it began
 	#wake = null;
@@ -171,7 +174,9 @@ class Claims {
 		if (found === 0 && wait === 0) await this.#rest(performance.now());
 		// If several jobs have come since the last claim, and none is left, each call would bring
 		// only a few. A short pause saves the worker and the server most of these calls.
-		else if (found > 1 && found < Math.min(asked, SMALL_CLAIM)) await sleep(GATHER);
+		else if (found > 1 && found < Math.min(asked, SMALL_CLAIM) && !this.#wasFull) {
+			await sleep(GATHER);
+		}
 		return true;
 	}
 
@@ -249,6 +254,7 @@ class Claims {
 		this.lastClaim = now;
 		for (const slots of some) slots.problem = null;
 		if (text === null) return 0;
+		this.#wasFull = text.length >= MAX_CLAIM_BYTES;
 		const { elapsed, rows } = parseClaim(text);
 		// The answer can have waited in the network, or for a frozen process. So leases and
 		// timeouts count from when the claim was sent, plus its time in the server before the jobs.

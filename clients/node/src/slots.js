@@ -2,7 +2,7 @@
 'use strict';
 
 const PREFETCH_MS = 20; // jobs are claimed that will start within this time
-const MAX_BYTES = 4e6; // of one claim, and of the jobs of a queue that wait for a slot
+const MAX_PREFETCH_BYTES = 4e6; // per queue
 const SAMPLE_MS = 5;
 const SHORTEST_WAIT = 20;
 
@@ -68,7 +68,7 @@ class Slots {
 	}
 
 	get #mostWaiting() {
-		return Math.min(this.#maxPrefetch, MAX_BYTES / this.#bytes);
+		return Math.min(this.#maxPrefetch, MAX_PREFETCH_BYTES / this.#bytes);
 	}
 
 	get prefetch() {
@@ -145,4 +145,4 @@ class Slots {
 	}
 }
 
-module.exports = { Slots, MAX_BYTES, covers, limitsOf };
+module.exports = { Slots, covers, limitsOf };

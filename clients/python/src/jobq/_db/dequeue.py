@@ -11,7 +11,9 @@ from .. import _text
 from .._text import Unreadable
 from .connection import Connection
 
-MAX_BYTES = 4_000_000  # of one claim, and of the jobs of a queue that wait for a slot
+# A claim is smaller than the prefetch buffer, so that the server can build the next response while
+# the worker is still parsing large payloads.
+MAX_CLAIM_BYTES = 1_000_000
 LARGE_JOB = 2000  # characters; smaller jobs are faster to parse together
 CLAIM_WAIT = 1.0  # seconds that a claim waits for a job at most. After that, the worker is idle
 IDLE_WAIT = 30.0  # seconds that an idle worker waits with one call
@@ -19,7 +21,7 @@ LOOK_AGAIN = 0.25  # seconds between checks whether that call is still wanted
 
 # Gets the queues, max_jobs, worker, wait, max_each, group_batch_each and groups of _dequeue_any.
 # Behind a pooler, the server parses and plans each call, so it is as short as possible.
-CLAIM = f"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5, {MAX_BYTES}, $6)"
+CLAIM = f"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5, {MAX_CLAIM_BYTES}, $6)"
 # Claims no job, but raises the error with which the server would refuse a claim.
 PROBE = "SELECT jobq._dequeue_any($1, 1, NULL, NULL, NULL, NULL, NULL, '{0}', NULL, NULL)"
 _WAIT = "CALL jobq.wait($1, $2, $3, NULL)"

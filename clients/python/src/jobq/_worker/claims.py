@@ -17,7 +17,7 @@ from typing import NamedTuple
 from .. import _text
 from .._db import dequeue
 from .._db.connection import Connection, Url
-from .._db.dequeue import CLAIM_WAIT, IDLE_WAIT, MAX_BYTES, PROBE, Claimed
+from .._db.dequeue import CLAIM_WAIT, IDLE_WAIT, PROBE, Claimed
 from .._producer.handlers import Definitions, Handlers
 from .._producer.outcome import WITHOUT_HANDLER, Release
 from .._producer.run import Run
@@ -32,6 +32,7 @@ log = logging.getLogger("jobq")
 
 WINDOW = 64  # dequeue_any takes no more queues than that
 FEW_JOBS = 50
+MAX_PREFETCH_BYTES = 4_000_000  # per queue
 MAX_JOBS = 1000
 MAX_UNKNOWN = 100  # names of jobs without a handler that are logged
 RETRY_QUEUE = 1.0  # seconds until a queue that the server has refused is tried again
@@ -249,7 +250,7 @@ class Claims(threading.Thread):
         if now - self._measured < PREFETCH_TIME:
             return
         for slots in self._queues.values():
-            limit = min(slots.max_prefetch, MAX_BYTES / self._bytes)
+            limit = min(slots.max_prefetch, MAX_PREFETCH_BYTES / self._bytes)
             ended = slots.ended - self._ended.get(slots, 0)
             slots.prefetch = int(min(limit, ended * PREFETCH_TIME / (now - self._measured)))
             self._ended[slots] = slots.ended
@@ -340,7 +341,7 @@ class Claims(threading.Thread):
         self._empty_windows = 0
         self._bytes = max(size / count, self._bytes + (size / count - self._bytes) / 8)
         for q in window:
-            q.prefetch = min(q.prefetch, int(MAX_BYTES / self._bytes))
+            q.prefetch = min(q.prefetch, int(MAX_PREFETCH_BYTES / self._bytes))
 
     def _await_jobs(self) -> None:
         """Returns when the claim has been answered, and its jobs are with the slots."""
