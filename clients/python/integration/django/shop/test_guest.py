@@ -186,6 +186,7 @@ class Pool(TransactionTestCase):
         with mock.patch.object(type(connections["default"]), "pool", None):
             (warning,) = self.warnings_of()
         self.assertIn("enable Django's connection pool", warning)
+        self.assertIn("CONN_HEALTH_CHECKS", warning)
 
     def test_more_slots_cause_a_warning(self):
         (warning,) = self.warnings_of("--queue=default=3", "--queue=billing=2")

@@ -26,8 +26,9 @@ from jobq.django._reload import ReloadingWorker
 
 _NO_POOL = (
     "every task that queries the database opens a new connection, regardless of CONN_MAX_AGE."
-    " For higher throughput, enable Django's connection pool: install psycopg[pool], set"
-    " DATABASES[%r]['OPTIONS']['pool'] = {'min_size': 1, 'max_size': 10}, and remove CONN_MAX_AGE"
+    " For higher throughput, enable Django's connection pool: install psycopg[pool], and in"
+    " DATABASES[%r], remove CONN_MAX_AGE and add 'CONN_HEALTH_CHECKS': True,"
+    " 'OPTIONS': {'pool': {'min_size': 1, 'max_size': 10}}"
 )
 
 
