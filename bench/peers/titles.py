@@ -16,12 +16,7 @@ BARE = "Bare SQL"
 
 SUMMARY_QUEUES = ["jobq", "Graphile Worker", "pg-boss", "BullMQ on Redis"]
 SUMMARY_ROWS = [
-    (
-        "Jobs per second that log and report progress, with cloud latency",
-        "cloud progress",
-        "rate",
-        "",
-    ),
+    ("Jobs per second that log and report progress", "local progress", "rate", ""),
     ("Jobs per second with three workflow steps", "local steps", "rate", ""),
     ("Jobs per second with a 25 kB payload", "local payload", "rate", ""),
     ("No-op jobs per second, enqueued one by one", "single", "rate", ""),
