@@ -23,7 +23,8 @@ const RETRY_QUEUE = 1000; // a queue that the server has refused is left alone f
 // A claim is smaller than the prefetch buffer, so that the server can build the next response while
 // the worker is still parsing large payloads.
 const MAX_CLAIM_BYTES = 1e6;
-const CLAIM = `SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5, ${MAX_CLAIM_BYTES}, $6)`;
+const CLAIM =
+	`SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5, ${MAX_CLAIM_BYTES}, $6)`;
 
 const RENEW = `SELECT e.ord::text, e.status
 	FROM jobq.extend_many($1::text::bigint[], $2::text::bigint[])
