@@ -127,7 +127,7 @@ class _Attempt:
     def definition(self) -> Definition[Any]:
         definition = copy.copy(_TEMPLATE)
         definition.function = self._call
-        definition.queue, definition.name = self._run.queue, self._run.name
+        definition.queue, definition.name = self._run.queue, self._task.module_path
         if getattr(self._task, "atomic", False):
             definition.tx = functools.partial(transaction.atomic, self._backend.database)
         definition.after = self.finished
