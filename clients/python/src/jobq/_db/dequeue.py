@@ -59,7 +59,8 @@ def read(answer: str | None, sent: float) -> tuple[list[Claimed], float]:
     if answer is None:
         return [], sent
     # Newlines appear only before jobs, and tabs only between their fields.
-    are_small = len(answer) < LARGE_JOB * answer.count("\n")
+    sample = answer[: 4 * LARGE_JOB]
+    are_small = len(sample) < LARGE_JOB * sample.count("\n")
     if are_small and type(values := _value(answer)) is list:
         elapsed, *jobs = values
     else:
