@@ -19,8 +19,8 @@ start()
 }
 
 jobq_build
-bash clients/conformance/install.sh node "$JOBQ_TMP/node"
-export NODE_PATH=$JOBQ_TMP/node/node_modules
+bash clients/conformance/install.sh node "$JOBQ_TMP/modules/jobq"
+export NODE_PATH=$JOBQ_TMP/modules:$JOBQ_TMP/modules/jobq/node_modules
 if [ "${1:-}" = wakeups ]; then
 	shift
 	[ $# -gt 0 ] || set -- 60 500

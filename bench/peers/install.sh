@@ -83,3 +83,8 @@ part python 'procrastinate pgmq dbos celery dramatiq django-tasks-db' install_py
 part go river install_go
 part redis redis install_redis
 part toxiproxy toxiproxy install_toxiproxy
+
+# Compile the checkout's Node.js library afresh, and let it use the same pg as the other queues.
+library=$PEERS_DIR/node/node_modules/jobq
+rm -rf "$library"
+bash ../../clients/conformance/install.sh node "$library" && rm "$library/node_modules"

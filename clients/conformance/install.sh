@@ -2,7 +2,7 @@
 # Makes a library ready for tests without writing to the checkout. It installs the pinned packages
 # into the user's cache, unless they are there. Then it puts into DIRECTORY:
 #
-#	install.sh node DIRECTORY      a copy of the library with its node_modules, and `adapter`
+#	install.sh node DIRECTORY      a built copy of the library with its node_modules, and `adapter`
 #	install.sh python DIRECTORY    `python`, which has the library and its packages, and `adapter`
 #	install.sh go DIRECTORY        `adapter`
 set -eu
@@ -22,7 +22,7 @@ program()
 
 install_node()
 {
-	cp --parents package.json package-lock.json .npmrc test/schema.prisma "$cache/" &&
+	cp --parents package*.json .npmrc test/{package.json,schema.prisma} "$cache/" &&
 		cd "$cache" && npm ci --no-audit --no-fund && npm run prisma
 }
 
@@ -30,8 +30,9 @@ case $library in
 	node)
 		install_once "$cache" "$(node --version && cat package*.json test/schema.prisma)" \
 			install_node
-		tar -c --exclude=node_modules . | tar -x -C "$directory"
+		tar -c --exclude=node_modules --exclude=./dist . | tar -x -C "$directory"
 		ln -s "$cache/node_modules" "$directory/"
+		npm run --silent --prefix "$directory" build
 		program adapter node "$directory/test/adapter.js"
 		;;
 	python)

@@ -1,6 +1,8 @@
 'use strict';
 
 const js = require('@eslint/js');
+const { defineConfig } = require('eslint/config');
+const typescript = require('typescript-eslint');
 
 const globals = [
 	'process',
@@ -20,7 +22,8 @@ const globals = [
 	'module',
 ];
 
-module.exports = [
+module.exports = defineConfig([
+	{ ignores: ['dist', 'integration/*.ts', 'test/*.ts'] },
 	js.configs.recommended,
 	{
 		languageOptions: {
@@ -42,4 +45,22 @@ module.exports = [
 			'max-len': ['error', { code: 100, tabWidth: 4 }],
 		},
 	},
-];
+	{
+		files: ['src/*.ts'],
+		extends: [typescript.configs.recommendedTypeChecked],
+		languageOptions: { sourceType: 'module', parserOptions: { projectService: true } },
+		rules: {
+			'no-use-before-define': 'off', // the compiler checks this, and knows about types
+			curly: 'off', // Prettier decides where lines break
+			// An async function without await turns an exception into a rejection.
+			'@typescript-eslint/require-await': 'off',
+			// Handlers can throw any value, and we pass it on unchanged.
+			'@typescript-eslint/only-throw-error': 'off',
+			'@typescript-eslint/prefer-promise-reject-errors': 'off',
+			'@typescript-eslint/restrict-template-expressions': [
+				'error',
+				{ allow: [{ from: 'file', name: 'Run' }] },
+			],
+		},
+	},
+]);

@@ -16,6 +16,6 @@ jobq_start fsync=off
 jobq_sql 'CREATE EXTENSION jobq' || exit 1
 
 # require('jobq') finds the library in this checkout.
-mkdir "$JOBQ_TMP/modules" && ln -s "$PWD/clients/node" "$JOBQ_TMP/modules/jobq" || exit 1
+bash clients/conformance/install.sh node "$JOBQ_TMP/modules/jobq" || exit 1
 export NODE_PATH=$JOBQ_TMP/modules:$CLIENTS_DIR/vendure/node_modules
 VENDURE_DISABLE_TELEMETRY=true node examples/vendure/demo.js

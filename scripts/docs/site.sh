@@ -26,9 +26,7 @@ cp "$modules/iframe-worker/shim/index.js" "$stage/pages/assets/iframe-worker.js"
 
 # The three library references.
 ln -s "$modules" "$stage/"
-cp clients/node/index.d.ts scripts/docs/typedoc.json "$stage/"
-echo '{"compilerOptions": {"module": "nodenext", "strict": true, "skipLibCheck": true},
-	"files": ["index.d.ts"]}' >"$stage/tsconfig.json"
+cp -r clients/node/{src,tsconfig.json} scripts/docs/typedoc.json "$stage/"
 env -C "$stage" typedoc
 cp -r clients/python/src "$stage/python"
 printf '::: jobq%s\n\n' '' .testing .tracing .django .django.testing .celery \

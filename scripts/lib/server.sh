@@ -58,7 +58,7 @@ jobq_build()
 jobq_copy_checkout()
 {
 	mkdir "$1" || return 1
-	tar -C "$JOBQ_SRC" -c --exclude={'*.'{o,bc,gch,so},.build-type,node_modules,.venv,_site} \
+	tar -C "$JOBQ_SRC" -c --exclude={'*.'{o,bc,gch,so},.build-type,node_modules,dist,.venv,_site} \
 		--exclude=./{.git,results,output_iso,tmp_check,'regression.*'} \
 		--exclude-tag-all=jobq-dev.tag . | tar -C "$1" -x --no-same-owner && chmod -R a+rX "$1"
 }

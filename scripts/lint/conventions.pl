@@ -63,7 +63,7 @@ sub all_files
 {
 	my @files;
 	my @dirs = ('.');
-	my $ignored = qr/^(\.|\.\.|\.git|\.build-type|\.venv|\.\w+_cache|__pycache__|_site|node_modules
+	my $ignored = qr/^(\.|\.\.|\.git|\.build-type|\.venv|\.\w+_cache|__pycache__|_site|node_modules|dist
 		|vendor|results|tmp_check|output_iso|regression\.\w+|jobq(_router)?--[\d.]+(-rc\d+)?\.sql)$/x;
 	while (my $dir = shift @dirs)
 	{
@@ -252,7 +252,7 @@ sub versions
 		'CHANGELOG.md' => qr/\A# Changelog\s+## (\S+)/,
 		'clients/node/package.json' => qr/"version"\s*:\s*"([^"]+)"/,
 		'clients/node/package-lock.json' => qr/"name": "jobq-client",\s*"version": "([^"]+)"/,
-		'clients/node/src/report.js' => qr/^const LIBRARY_VERSION = '([^']+)'/m,
+		'clients/node/src/report.ts' => qr/^const LIBRARY_VERSION = '([^']+)'/m,
 		'clients/python/pyproject.toml' => qr/^version = "([^"]+)"/m,
 		'clients/python/src/jobq/_worker/report.py' => qr/^LIBRARY_VERSION = "([^"]+)"/m,
 		'clients/go/report.go' => qr/libraryVersion = "([^"]+)"/,
@@ -440,8 +440,7 @@ sub events
 {
 	my %lists = (
 		'clients/go/subscribe.go' => qr/const allEvents = (.*?)\n\n/s,
-		'clients/node/index.d.ts' => qr/type EventName =(.*?);/s,
-		'clients/node/src/subscribe.js' => qr/const ALL = (.*?);/s,
+		'clients/node/src/subscribe.ts' => qr/const ALL\b.*? = (.*?) satisfies/s,
 		'clients/python/src/jobq/_producer/subscribe.py' => qr/\n_ALL = (.*?)\n\)/s,
 		'src/sql/restore.sql' => qr/events <@ '(.*?)'/s);
 	my $chosen = sub {

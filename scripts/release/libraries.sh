@@ -4,7 +4,9 @@
 #	libraries.sh DIRECTORY
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-(cd clients/node && npm pack --silent --pack-destination "$out")
+mkdir "$work/node"
+tar -ch -C clients/node --exclude=node_modules --exclude=./dist . | tar -x -C "$work/node"
+(cd "$work/node" && npm ci --no-workspaces && npm run build && npm pack --pack-destination "$out")
 
 "${PYTHON:-python3}" -m venv "$work/venv"
 "$work/venv/bin/pip" install --quiet --disable-pip-version-check flit==4.2.0

@@ -19,7 +19,7 @@ PUBLIC_SQL_NAMES = """SELECT proname FROM pg_proc WHERE pronamespace = 'jobq'::r
     UNION SELECT typname FROM pg_type WHERE typnamespace = 'jobq'::regnamespace
     UNION SELECT substr(name, 6) FROM pg_settings WHERE name LIKE 'jobq.%'"""
 LIBRARY_EXPORTS = {
-    "clients/node/index.d.ts": r"^export (?:declare )?\w+ (\w+)",
+    "clients/node/src/index.ts": r"(\w+)(?=,| })",
     "clients/python/src/jobq/__init__.py": r'"(\w+)"',
     "clients/go/*.go": r"^(?:func |type |var |\t(?=Err))([A-Z]\w*)",
 }
@@ -29,7 +29,7 @@ def read_checkout():
     """Returns the text of each source file, without build products and installed packages."""
     texts = {}
     for directory, subdirectories, names in os.walk("."):
-        skipped = re.compile(r"\.(?!github)|node_modules|_site|__pycache__|tmp_check|results")
+        skipped = re.compile(r"\.(?!github)|node_modules|dist$|_site|__pycache__|tmp_check|results")
         subdirectories[:] = [name for name in subdirectories if not skipped.match(name)]
         for path in (Path(directory, name) for name in names):
             if path.is_file() and path.suffix not in (".o", ".so", ".bc", ".gch", ".png"):

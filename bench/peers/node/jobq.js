@@ -2,7 +2,7 @@
 'use strict';
 
 const { Client } = require('pg');
-const { defineJob, Worker } = require('../../../clients/node');
+const { defineJob, Worker } = require('jobq');
 
 const url = process.env.PEERS_URL;
 const job = defineJob('compare', { queue: 'q' });

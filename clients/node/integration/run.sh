@@ -26,9 +26,10 @@ jobq_sql 'CREATE EXTENSION jobq' || exit 1
 
 # Turbopack follows no link that leaves the application, so the packages are copied.
 app=$JOBQ_TMP/app
-mkdir -p "$app/node_modules/jobq" &&
+bash clients/conformance/install.sh node "$JOBQ_TMP/library" &&
+	mkdir -p "$app/node_modules/jobq" &&
 	cp -a "$cache/node_modules" clients/node/integration/{builds.test.js,mail.js,nest.ts,single.js} "$app/" &&
-	tar -xf "$app/$(npm pack --silent --pack-destination "$app" ./clients/node)" \
+	tar -xf "$app/$(npm pack --silent --pack-destination "$app" "$JOBQ_TMP/library")" \
 		--strip-components=1 -C "$app/node_modules/jobq" &&
 	cat doc/frameworks/{nextjs,nestjs}.md doc/operations/deploying-workers.md >"$app/manual.md" &&
 	cd "$app" || exit 1

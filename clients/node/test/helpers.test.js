@@ -212,7 +212,7 @@ test('the command stops with the shell in which npx has started it', async (t) =
 	const job = `require(${library}).defineJob('a', { queue: '${name}' })`;
 	const source = `module.exports = (w) => w.handle(${job}, () => {})`;
 	fs.writeFileSync(path.join(cwd, 'jobs.js'), source);
-	const command = [process.execPath, require.resolve('../bin/jobq.js'), 'jobs.js'];
+	const command = [process.execPath, require.resolve('../dist/cli.js'), 'jobs.js'];
 	const env = { ...process.env, DATABASE_URL: url, npm_lifecycle_script: "'jobq'" };
 	const shell = spawn('sh', ['-c', '"$@"; :', 'sh', ...command], { cwd, env, detached: true });
 	let closed = false; // when the worker, too, has closed the pipes

@@ -5,8 +5,8 @@ const test = require('node:test');
 const assert = require('node:assert/strict');
 const { Client } = require('pg');
 const { defineJob, Worker, Snooze, RetryIn, cancel, createQueue, getJob, runAll } = require('..');
-const { NoteBuffer, lineText } = require('../src/notes');
-const { QUEUE } = require('../src/options');
+const { NoteBuffer, lineText } = require('../dist/notes');
+const { QUEUE } = require('../dist/options');
 const { url, sql, queue, verify, quiet } = require('./support');
 
 const db = { query: sql };

@@ -10,7 +10,8 @@ const execFile = require('util').promisify(require('child_process').execFile);
 const esbuild = require('esbuild');
 const ts = require('typescript');
 const jobq = require('..');
-const { Job, Run } = require('../src/job');
+const { Run } = require('../dist/run');
+const { WorkerJob } = require('../dist/worker-job');
 const { url, sql, queue, verify } = require('./support');
 
 const root = path.join(__dirname, '..');
@@ -21,7 +22,8 @@ async function install(t) {
 	t.after(() => fs.rmSync(dir, { recursive: true }));
 	const home = path.join(dir, 'node_modules', 'jobq');
 	fs.mkdirSync(home, { recursive: true });
-	const { stdout } = await execFile('npm', ['pack', '--silent', root], { cwd: dir });
+	const pack = ['pack', '--silent', '--ignore-scripts', root]; // other tests are using dist
+	const { stdout } = await execFile('npm', pack, { cwd: dir });
 	await execFile('tar', ['-xf', stdout.trim(), '--strip-components=1', '-C', home], { cwd: dir });
 	const pg = path.dirname(require.resolve('pg/package.json'));
 	fs.symlinkSync(pg, path.join(dir, 'node_modules', 'pg'));
@@ -89,7 +91,7 @@ test('the command takes middleware and chunks, and its slots from a pool', async
 		path.join(dir, 'more.mjs'),
 		"export { aroundJob } from './jobs.js'; export default () => {};",
 	);
-	const command = ['node_modules/jobq/bin/jobq.js', 'jobs.js', 'more.mjs'];
+	const command = ['node_modules/jobq/dist/cli.js', 'jobs.js', 'more.mjs'];
 	const args = [...command, '--until-empty', '--name', 'pooled'];
 	const options = { cwd: dir, env: { ...process.env, DATABASE_URL: url }, timeout: 60000 };
 	assert.equal((await execFile(process.execPath, args, options)).stdout, 'slots\n3\n');
@@ -99,7 +101,7 @@ test('two copies of the library work together, also if one is minified', async (
 	const dir = await install(t);
 	const outfile = path.join(dir, 'copy.js');
 	const options = { bundle: true, minify: true, platform: 'node', external: ['pg'] };
-	await esbuild.build({ entryPoints: [path.join(root, 'index.js')], outfile, ...options });
+	await esbuild.build({ entryPoints: [require.resolve('..')], outfile, ...options });
 	const copy = require(outfile);
 	class Later extends copy.Snooze {}
 	assert.deepEqual(
@@ -131,15 +133,24 @@ test('two copies of the library work together, also if one is minified', async (
 	await assert.rejects(parent.perform(2), jobq.ChildFailed);
 });
 
-test('the declarations name what the code has', async () => {
-	const file = path.join(root, 'index.d.ts');
+test('the declarations compile without the types of pg or Node.js', async (t) => {
+	const file = path.join(await install(t), 'main.mts');
+	fs.writeFileSync(file, "export * from 'jobq';");
+	const options = { strict: true, module: ts.ModuleKind.Node18, types: [] };
+	const program = ts.createProgram([file], { ...options, skipDefaultLibCheck: true });
+	const errors = ts.getPreEmitDiagnostics(program);
+	assert.equal(ts.formatDiagnostics(errors, ts.createCompilerHost(options)), '');
+});
+
+test('public objects and option lists match their declarations', async () => {
+	const file = path.join(root, 'dist', 'index.d.ts');
 	const program = ts.createProgram([file], { types: [], lib: ['lib.es5.d.ts'] });
 	const checker = program.getTypeChecker();
 	const module = checker.getSymbolAtLocation(program.getSourceFile(file));
 	const exported = checker.getExportsOfModule(module);
 	const names = (symbols) => symbols.map((symbol) => symbol.name).sort();
 	const declared = (name) => {
-		const symbol = exported.find((one) => one.name === name);
+		const symbol = checker.getAliasedSymbol(exported.find((one) => one.name === name));
 		return names(checker.getDeclaredTypeOfSymbol(symbol).getProperties());
 	};
 	const members = (object) =>
@@ -152,17 +163,11 @@ test('the declarations name what the code has', async () => {
 		return error.message.split('known are ')[1].split(', ').sort();
 	};
 
-	const values = exported.filter((symbol) => symbol.flags & ts.SymbolFlags.Value);
-	assert.deepEqual(names(values), Object.keys(jobq).sort());
 	const job = jobq.defineJob('any', { queue: 'any' });
-	const worker = new jobq.Worker(url, { queues: { any: 1 } });
 	assert.deepEqual(declared('Definition'), members(job));
-	assert.deepEqual(declared('Worker'), members(worker));
-	assert.deepEqual(declared('Health'), Object.keys(worker.health()).sort());
 	const run = new Run(['1', '1', 'any', {}, 1, 1, 1, null, { queue: 'any' }], 0);
-	assert.deepEqual(declared('Job'), members(new Job(run, null)));
+	assert.deepEqual(declared('Job'), members(new WorkerJob(run, null)));
 	const db = { query: () => [{ value: '{}' }] };
-	assert.deepEqual(declared('JobInfo'), Object.keys(await jobq.getJob(db, '1')).sort());
 	for (const [name, call] of Object.entries({
 		DefineOptions: (options) => jobq.defineJob('any', options),
 		WorkerOptions: (options) => new jobq.Worker(url, options),

@@ -9,7 +9,7 @@ const path = require('path');
 const { spawn } = require('child_process');
 const execFile = require('util').promisify(require('child_process').execFile);
 const { defineJob, Worker, inSubprocess, runAll, signal } = require('..');
-const { WITH_PROCESS, NOT_BEGUN } = require('../src/processes');
+const { WITH_PROCESS, NOT_BEGUN } = require('../dist/processes');
 const { url, sql, queue, until, untilJobs, verify, quiet } = require('./support');
 
 const db = { query: sql };

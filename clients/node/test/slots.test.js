@@ -3,7 +3,7 @@
 
 const assert = require('node:assert/strict');
 const { test } = require('node:test');
-const { Slots } = require('../src/slots');
+const { Slots } = require('../dist/slots');
 
 // Returns the size of the last of many leases of one group, each of which ends with a slow commit.
 function lastLease(slots, runTime) {

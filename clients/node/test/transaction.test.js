@@ -5,7 +5,7 @@ const test = require('node:test');
 const assert = require('node:assert/strict');
 const { once } = require('events');
 const { defineJob, enqueued, signal, Worker } = require('..');
-const { rowsOf } = require('../src/database');
+const { rowsOf } = require('../dist/database');
 const drivers = require('./drivers');
 const { url, sql, queue, until, untilJobs, quiet } = require('./support');
 

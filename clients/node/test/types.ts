@@ -1,4 +1,4 @@
-// What index.d.ts accepts and refuses. It is only compiled, with tsc --strict, and never runs.
+// Type tests for the generated declarations. This file is compiled, but never run.
 import { Client, Pool, PoolClient } from 'pg';
 import postgres from 'postgres';
 import { drizzle } from 'drizzle-orm/node-postgres';

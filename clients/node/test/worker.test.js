@@ -7,12 +7,13 @@ const { setTimeout: sleep, setImmediate } = require('timers/promises');
 const { AsyncLocalStorage } = require('async_hooks');
 const { Client, Pool } = require('pg');
 const { defineJob, Worker, signal, Discard, runAll, getJob } = require('..');
-const { Connection } = require('../src/connection');
-const { errorText } = require('../src/error-text');
-const { hostsOf } = require('../src/hosts');
-const { Job, Run } = require('../src/job');
-const { sendBatch } = require('../src/operations');
-const { Results } = require('../src/results');
+const { Connection } = require('../dist/connection');
+const { errorText } = require('../dist/error-text');
+const { hostsOf } = require('../dist/hosts');
+const { Run } = require('../dist/run');
+const { WorkerJob } = require('../dist/worker-job');
+const { sendBatch } = require('../dist/operations');
+const { Results } = require('../dist/results');
 const { url, sql, queue, until, untilJobs, freePort, verify, loggerInto } = require('./support');
 
 // Runs a worker until the test ends.
@@ -230,7 +231,7 @@ test('progress that arrives after the commit of its job is no lost lease', async
 	const results = new Results({ query }, { job: assert.fail }, {});
 	t.after(() => results.close());
 	const run = new Run(['1', '1'], 0);
-	new Job(run, results).progress(1);
+	new WorkerJob(run, results).progress(1);
 	await results.flush(run);
 	assert.equal(query.mock.callCount(), 1);
 	assert.equal(run.reason, null);
@@ -243,7 +244,7 @@ test('throttled progress is written before its own outcome, but not for others',
 	t.after(() => results.close());
 	const [slow, quick] = ['1', '2'].map((id) => new Run([id, id], 0));
 	t.mock.method(performance, 'now', () => 0); // the throttle never expires
-	const job = new Job(slow, results);
+	const job = new WorkerJob(slow, results);
 	job.progress(1);
 	await results.flush(slow);
 	job.progress(2);

@@ -1,0 +1,59 @@
+// The messages between a worker (processes.ts) and its child processes (child.ts).
+//
+// Other code can use the same channel, as node --watch does, so every message carries the child's
+// random ID in the property jobq.
+
+import type { PackedError } from './error-copy';
+import type { Job, StopReason } from './job';
+import type { Child } from './outcomes';
+import type { Signal, WaitOptions } from './waits';
+
+// The properties of a job that are copied to the child.
+export type JobFields = Pick<
+	Job,
+	| 'id'
+	| 'token'
+	| 'name'
+	| 'queue'
+	| 'attempt'
+	| 'maxAttempts'
+	| 'groupKey'
+	| 'headers'
+	| 'priority'
+	| 'enqueuedAt'
+>;
+
+// A step's result as JSON text, or the error that prevents serializing it.
+export type PackedStep = { text: string } | { error: PackedError };
+
+// The job methods that a child can call in the worker.
+export interface RemoteJob {
+	progress: (value: unknown) => void;
+	log: (value: unknown) => void;
+	setCost: (cost: number) => void;
+	suspend: (name: string, options: WaitOptions) => Promise<Signal | null>;
+	step: (name: string, result?: PackedStep) => Promise<unknown>;
+	hasStep: (name: string) => Promise<boolean>;
+	await: (step: string, jobs: string, queue: string) => Promise<Child[]>;
+}
+
+export interface RunMessage {
+	run: JobFields;
+	payload: unknown;
+	maxMemory: number | undefined;
+}
+
+export type HandlerOutcome = { result: unknown } | { error: PackedError };
+
+export type WorkerMessage =
+	| RunMessage
+	| { abort: StopReason }
+	| { number: number; value: unknown }
+	| { number: number; error: PackedError };
+
+export type ChildMessage =
+	| { ready: true }
+	| { job: string; call: keyof RemoteJob; args: unknown[]; number: number }
+	| ({ job: string; tooLarge: boolean } & HandlerOutcome);
+
+export type Tagged<Message> = Message & { jobq: string };

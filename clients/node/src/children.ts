@@ -1,0 +1,84 @@
+// Implements job.run() and job.runMany() for workers, child processes and perform().
+
+import type { Definition } from './definition';
+import type { ChildOptions } from './enqueue-options';
+import type { Job } from './job';
+import { ChildFailed, LeaseEnded, type Child } from './outcomes';
+import { onceByName } from './step-names';
+import type { Awaitable } from './types';
+import { onlyWait } from './waits';
+
+// These symbols are global, because a job and a definition can come from two copies of the library.
+//
+// The method of a definition that calls send(jobs) with the argument of jobq.spawn(), inside the
+// middleware.
+export const AS_CHILDREN = Symbol.for('jobq.asChildren');
+// The methods of a job that say whether it has a step, and that spawn children and wait for them.
+export const HAS_STEP = Symbol.for('jobq.hasStep');
+export const AWAIT = Symbol.for('jobq.await');
+
+export interface ParentJob extends Job {
+	[HAS_STEP](name: string): Awaitable<boolean>;
+	[AWAIT](step: string, jobs: string, queue: string): Promise<Child[]>;
+}
+
+export interface ChildDefinition extends Definition<unknown> {
+	[AS_CHILDREN]<T>(
+		payloads: unknown[],
+		options: ChildOptions,
+		send: (jobs: string) => Promise<T>,
+	): Promise<T>;
+}
+
+// Returns the results of children that have ended, or throws ChildFailed.
+export function resultsOf<Result>(
+	definition: Definition<unknown, Result>,
+	children: Child[],
+): Result[] {
+	if (children.some(({ state }) => state !== 'completed')) {
+		throw new ChildFailed(definition.name, children);
+	}
+	return children.map(({ result }) => result as Result);
+}
+
+export function checkChildren(
+	definition: Partial<ChildDefinition> | undefined,
+	payloads: unknown,
+): asserts definition is ChildDefinition {
+	if (!definition?.[AS_CHILDREN]) throw new TypeError('a child needs a job from defineJob()');
+	if (!Array.isArray(payloads)) throw new TypeError('runMany needs an array: await it');
+}
+
+export async function runMany<Result>(
+	job: ParentJob,
+	step: string,
+	definition: Definition<unknown, Result>,
+	payloads: unknown[],
+	options: ChildOptions = {},
+): Promise<Result[]> {
+	checkChildren(definition, payloads);
+	const wait = (full: string) =>
+		onlyWait(job, () => runChildren(job, full, definition, payloads, options));
+	return resultsOf<Result>(definition, await onceByName(job, step, wait));
+}
+
+async function runChildren(
+	job: ParentJob,
+	step: string,
+	definition: ChildDefinition,
+	payloads: unknown[],
+	options: ChildOptions,
+): Promise<Child[]> {
+	const send = (jobs: string) => job[AWAIT](step, jobs, definition.queue);
+	if (await job[HAS_STEP](step)) return send('[]');
+	if (payloads.length === 0) return [];
+	// To be suspended is no failure of the statement that the middleware is around.
+	const answer = await definition[AS_CHILDREN](payloads, options, async (jobs) => {
+		const sent = send(jobs);
+		await sent.catch((error: unknown) => {
+			if (!(error instanceof LeaseEnded)) throw error;
+		});
+		return { sent };
+	});
+	return answer.sent;
+}

@@ -1,0 +1,191 @@
+#!/usr/bin/env node
+// The command that starts a worker.
+
+import { resolve } from 'path';
+import { pathToFileURL } from 'url';
+import { parseArgs } from 'util';
+import type { Definition } from './definition';
+import type { TransactionSource } from './handlers';
+import type { JobMiddleware } from './middleware';
+import { poolsOf, type PoolUse } from './pools';
+import { covers } from './slots';
+import { Worker } from './worker';
+import type { WorkerOptions } from './worker-options';
+
+type QueueArgument = [name: string, slots: number | undefined];
+type HandleArguments = [job: Definition, options?: { tx?: TransactionSource }, handler?: unknown];
+type HandleCall = [method: 'handle' | 'handleMany', ...HandleArguments];
+
+interface HandlerModule {
+	default?: HandlerModule & ((worker: object) => unknown);
+	aroundJob?: JobMiddleware[];
+}
+
+const USAGE = `usage: jobq [OPTION ..] MODULE ..
+
+Runs a worker. Each module's default export is a function that receives the worker and registers
+handlers with handle(). A module can also export aroundJob, an array of middleware for all jobs.
+Connects using DATABASE_URL or the PG* environment variables.
+
+  -q, --queue NAME[=JOBS]  queue and its concurrency; repeatable, and NAME can end with *
+                           (default: the handlers' queues, each with 10 jobs or its share of
+                           the tx pool)
+  --name NAME              worker name shown in the dashboard and views
+  --health PORT            serve HTTP health checks on this port
+  --stop-after SECONDS     shutdown grace period (default: 25)
+  --heartbeat-interval SECONDS
+                           how often to renew leases and check for cancellations (default: 10)
+  --prefetch N             maximum jobs to claim in advance (default: 1000)
+  --groups big|small       run only jobs in big groups, or only the rest
+  --session-liveness       release this worker's groups as soon as it disconnects
+  --poll                   poll once a second instead of waiting on the server
+  --until-empty            exit when no job is ready
+  --max-jobs N             exit after N jobs
+  --max-memory SIZE        exit when memory usage exceeds SIZE, such as 500MB
+
+Example: jobq --queue email=20 --health 8080 handlers.js`;
+const CONCURRENCY = 10;
+const PARENT = process.ppid;
+
+function refuse(message: string): never {
+	console.error(`jobq: ${message}\nTry "jobq --help".`);
+	process.exit(2);
+}
+
+function number(text: string | undefined, pattern = /^[1-9]\d*$/): number | undefined {
+	if (text !== undefined && !pattern.test(text)) refuse(`"${text}" is not a valid number`);
+	return text === undefined ? undefined : Number(text);
+}
+
+function milliseconds(text: string | undefined): number | undefined {
+	const seconds = number(text, /^\d+(\.\d+)?$/);
+	return seconds && seconds * 1000;
+}
+
+function bytes(text: string): number {
+	const size = /^([1-9]\d*) ?([kMG]B)?$/.exec(text) ?? refuse(`"${text}" is no size like 500MB`);
+	return Number(size[1]) * 1024 ** [undefined, 'kB', 'MB', 'GB'].indexOf(size[2]);
+}
+
+function queue(text: string): QueueArgument {
+	const [, name = text, jobs] = /^(.*)=(.*)$/.exec(text) ?? [];
+	return [name, number(jobs)];
+}
+
+function readArguments() {
+	const string = { type: 'string' } as const;
+	const options = {
+		queue: { type: 'string', short: 'q', multiple: true },
+		name: string,
+		health: string,
+		'stop-after': string,
+		'heartbeat-interval': string,
+		prefetch: string,
+		groups: string,
+		'session-liveness': { type: 'boolean' },
+		poll: { type: 'boolean' },
+		'until-empty': { type: 'boolean' },
+		'max-jobs': string,
+		'max-memory': string,
+		help: { type: 'boolean', short: 'h' },
+	} as const;
+	try {
+		return parseArgs({ options, allowPositionals: true });
+	} catch (error) {
+		return refuse((error as Error).message);
+	}
+}
+
+// Returns the middleware of the modules, and their calls as [method, definition, ...arguments]. The
+// worker is made later, when its queues are known.
+async function load(
+	modules: string[],
+): Promise<{ aroundJob: JobMiddleware[]; calls: HandleCall[] }> {
+	const aroundJob = [];
+	const calls: HandleCall[] = [];
+	const recorder: Record<string, (...args: HandleArguments) => object> = {};
+	for (const method of ['handle', 'handleMany'] as const) {
+		recorder[method] = (...args) => {
+			calls.push([method, ...args]);
+			return recorder;
+		};
+	}
+	for (const name of modules) {
+		const exported = (await import(pathToFileURL(resolve(name)).href)) as HandlerModule;
+		const loaded = exported.default;
+		const register = loaded?.default ?? loaded; // TypeScript's output for CommonJS
+		if (typeof register !== 'function') {
+			refuse(`${name} must export a function such as (worker) => worker.handle(job, run)`);
+		}
+		aroundJob.push(exported.aroundJob ?? loaded?.aroundJob ?? []);
+		await register(recorder);
+	}
+	if (calls.length === 0) refuse('there is no job to run: no module has called handle()');
+	// Several modules can export the same middleware, which must not decrypt a payload twice.
+	return { aroundJob: [...new Set(aroundJob.flat())], calls };
+}
+
+// Takes pairs of a queue and its slots, and fills in the slots that are undefined. Queues whose
+// handlers have the same pool share its connections.
+function withDefaultSlots(queues: QueueArgument[], calls: HandleCall[]): Record<string, number> {
+	const slots = new Map(queues);
+	const uses = calls.flatMap(([, job, { tx } = {}]) =>
+		[...slots.keys()]
+			.filter((name) => covers(name, job.queue))
+			.map((name): PoolUse<string> => [tx, name]),
+	);
+	const pools = poolsOf(uses);
+	const share = (name: string) => {
+		const own = pools.filter(([, names]) => names.includes(name));
+		const shares = own.map(([size, names]) => Math.floor(size / names.length));
+		return own.length === 0 ? CONCURRENCY : Math.max(Math.min(...shares), 1);
+	};
+	return Object.fromEntries([...slots].map(([name, jobs]) => [name, jobs ?? share(name)]));
+}
+
+// npx and npm start the command in a shell, which SIGTERM ends without passing it on. The worker
+// would then run for ever, with the code of an old deployment.
+function stopWithShell(worker: Worker): void {
+	if (!/^['"]?jobq\b[^&]*$/.test(process.env.npm_lifecycle_script ?? '')) return;
+	const timer = setInterval(() => {
+		if (process.ppid === PARENT) return;
+		clearInterval(timer);
+		void worker.stop();
+	}, 200).unref();
+}
+
+async function main() {
+	const { values, positionals } = readArguments();
+	if (values.help) return console.log(USAGE);
+	if (positionals.length === 0) refuse('name a module with the handlers');
+	const options = {
+		name: values.name,
+		health: number(values.health),
+		stopAfter: milliseconds(values['stop-after']),
+		heartbeatInterval: milliseconds(values['heartbeat-interval']),
+		prefetch: number(values.prefetch, /^\d+$/),
+		groups: values.groups as WorkerOptions['groups'],
+		sessionLiveness: values['session-liveness'],
+		poll: values.poll,
+		untilEmpty: values['until-empty'],
+		maxJobs: number(values['max-jobs']),
+		maxMemory: values['max-memory'] === undefined ? undefined : bytes(values['max-memory']),
+	};
+	const given = values.queue?.map(queue);
+	const { aroundJob, calls } = await load(positionals);
+	const queues = withDefaultSlots(given ?? calls.map(([, job]) => [job.queue, undefined]), calls);
+	const worker = new Worker(process.env.DATABASE_URL, { queues, aroundJob, ...options });
+	// The arguments come from the application, and the worker validates them.
+	for (const [method, ...args] of calls) (worker[method] as (...all: unknown[]) => void)(...args);
+	stopWithShell(worker);
+	return worker.runUntilSignal();
+}
+
+// The pools and timers of the application would keep the process alive.
+main().then(
+	() => process.exit(0),
+	(error) => {
+		console.error(error);
+		process.exit(1);
+	},
+);

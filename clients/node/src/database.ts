@@ -1,0 +1,141 @@
+// Runs a statement with whatever connection, pool or transaction the user has.
+
+import type { MaybeObject } from './types';
+
+/**
+ * Your application's connection, pool or transaction.
+ *
+ * Objects from pg, postgres.js, Prisma, Drizzle, Knex, Kysely and TypeORM work directly. For
+ * another driver, pass an object whose `query(text, values)` returns the rows, or an object with
+ * `rows`. Calls take part in the connection's transaction, and database errors come from your
+ * driver.
+ */
+export type Connection =
+	| { query(text: string, values: unknown[]): unknown }
+	| { unsafe(text: string, values: never): unknown }
+	| { $queryRawUnsafe(text: string, ...values: never[]): unknown }
+	| { execute(statement: never): unknown }
+	| { raw(text: string, values: never): unknown }
+	| { executeQuery(query: never): unknown };
+
+/**
+ * Where a worker connects: a URL, which may list several hosts, or a pg client configuration.
+ *
+ * For rotating credentials, pass a function, which is called before each connection attempt. With
+ * `undefined`, the worker uses `PGHOST` and the other PostgreSQL environment variables.
+ */
+export type Database = string | object | undefined | (() => string | object | Promise<unknown>);
+
+export type SqlValue = string | null;
+
+// The members of all supported drivers.
+interface Driver {
+	$queryRawUnsafe?(text: string, ...values: SqlValue[]): unknown;
+	unsafe?(text: string, values: SqlValue[]): unknown;
+	executeQuery?(query: object): unknown;
+	withoutPlugins?(): Driver;
+	raw?(text: string, values: SqlValue[]): unknown;
+	execute?(statement: object): unknown;
+	query?(text: string, values: SqlValue[]): unknown;
+	session?: { client?: Driver };
+}
+
+// The places where drivers and ORMs keep a SQLSTATE.
+interface DriverError {
+	code?: string;
+	originalCode?: string;
+	cause?: DriverError;
+	driverError?: DriverError;
+	meta?: DriverError & { driverAdapterError?: DriverError };
+}
+
+// Knex writes parameters as question marks, in the order in which they occur.
+function withQuestionMarks(text: string, values: SqlValue[]): [string, SqlValue[]] {
+	const ordered: SqlValue[] = [];
+	const sql = text.replace(/\$(\d+)/g, (_, n: string) => {
+		ordered.push(values[Number(n) - 1]);
+		return '?';
+	});
+	return [sql, ordered];
+}
+
+// Drizzle takes every object that can turn itself into a statement. It does not document that, but
+// its template sql would have to be imported. test/drivers.test.js notices a change.
+function drizzleStatement(text: string, values: SqlValue[]): object {
+	const statement = { getSQL: () => statement, toQuery: () => ({ sql: text, params: values }) };
+	return statement;
+}
+
+function kyselyStatement(text: string, values: SqlValue[]): object {
+	const query = { kind: 'RawNode', sqlFragments: [text], parameters: [] };
+	return { sql: text, parameters: values, query, queryId: { queryId: 'jobq' } };
+}
+
+// The kinds of connections are told apart by their methods, so that no driver has to be installed.
+function send(db: Driver | undefined, text: string, values: SqlValue[]): unknown {
+	if (db && typeof db.$queryRawUnsafe === 'function') return db.$queryRawUnsafe(text, ...values);
+	if (db && typeof db.unsafe === 'function') return db.unsafe(text, values);
+	if (db && typeof db.executeQuery === 'function') {
+		// A plugin such as ParseJSONResultsPlugin would change the columns.
+		return (db.withoutPlugins?.() ?? db).executeQuery!(kyselyStatement(text, values));
+	}
+	if (db && typeof db.raw === 'function') return db.raw(...withQuestionMarks(text, values));
+	if (db && typeof db.execute === 'function') return db.execute(drizzleStatement(text, values));
+	if (db && typeof db.query === 'function') return db.query(text, values);
+	throw new TypeError(
+		'jobq cannot use this object as a connection. Pass a connection, pool or transaction of ' +
+			'pg, postgres.js, Prisma, Drizzle, Knex, Kysely or TypeORM, or an object with ' +
+			'query(text, values)',
+	);
+}
+
+// True for everything that send() takes.
+export function isConnection(db: unknown): db is Connection {
+	const methods = ['$queryRawUnsafe', 'unsafe', 'executeQuery', 'raw', 'execute', 'query'];
+	return methods.some((method) => typeof (db as MaybeObject)?.[method] === 'function');
+}
+
+// True for postgres.js, also beneath Drizzle. A transaction of Drizzle has no public name for its
+// driver. "A handler that outlives its connection" in test/transaction.test.js notices a change.
+export function isPostgresJs(db: Driver): boolean {
+	return typeof (db.session?.client ?? db).unsafe === 'function';
+}
+
+// All parameters are sent as text, and all columns must be text too, so that no driver converts
+// anything.
+export async function rowsOf<Row = { value: string }>(
+	db: Connection,
+	text: string,
+	values: SqlValue[],
+): Promise<Row[]> {
+	const result = (await send(db, text, values)) as Row[] | { rows: Row[] };
+	return Array.isArray(result) ? result : result.rows;
+}
+
+// Returns the column "value" of the first row, or null.
+export async function valueOf(db: Connection, text: string, values: SqlValue[]): Promise<SqlValue> {
+	return (await rowsOf(db, text, values))[0]?.value ?? null;
+}
+
+// An array as PostgreSQL reads it.
+export function arrayText(values: readonly unknown[]): string {
+	const quoted = (value: unknown) => `"${String(value).replace(/[\\"]/g, '\\$&')}"`;
+	return `{${values.map((value) => (value == null ? 'NULL' : quoted(value))).join()}}`;
+}
+
+// Returns an error's SQLSTATE, or '' if it has none. Prisma keeps it in undocumented properties.
+// The conflict tests in test/transaction.test.js detect changes to them.
+export function sqlstate(thrown: unknown): string {
+	const error = thrown as DriverError | undefined;
+	for (const inner of [
+		error?.meta,
+		error?.meta?.driverAdapterError?.cause,
+		error?.cause,
+		error?.driverError,
+	]) {
+		const found = inner && (inner.originalCode ?? sqlstate(inner));
+		if (found) return found;
+	}
+	const code = error?.code ?? '';
+	return /^[0-9A-Z]{5}$/.test(code) ? code : '';
+}

@@ -1,0 +1,52 @@
+// Parses the response of jobq._dequeue_any().
+
+import * as json from './json';
+
+// A claimed job. Durations are in milliseconds.
+export type ClaimRow = [
+	id: string,
+	token: string,
+	name: string,
+	payload: unknown,
+	attempt: number,
+	maxAttempts: number,
+	lease: number,
+	timeout: number | null,
+	queue: string,
+	groupKey: string | null,
+	headers: Record<string, unknown> | null,
+	steps: Record<string, unknown> | null,
+	priority: number,
+	enqueuedAt: number,
+];
+
+export type ClaimResponse = [elapsed: number, ...rows: ClaimRow[]];
+
+const PAYLOAD = 3; // position among a job's fields
+const LARGE_JOB = 2000; // characters
+
+// A payload that is parsed only when its job starts. By then, the worker has sent its next claim,
+// so parsing overlaps with the server's work.
+export class RawPayload {
+	constructor(readonly text: string) {}
+}
+
+// Returns { elapsed, rows }: the milliseconds that the server took to find the first job, and an
+// array of fields per job. Large jobs have a RawPayload. Small ones are faster to parse together.
+export function parseClaim(text: string): { elapsed: number; rows: ClaimRow[] } {
+	// Newlines appear only before jobs, and tabs only between their fields.
+	const lines = text.split('\n');
+	const payloads = new Map<number, RawPayload>();
+	for (let i = 1; i < lines.length; i++) {
+		if (lines[i].length < LARGE_JOB) continue;
+		const fields = lines[i].split('\t');
+		payloads.set(i, new RawPayload(fields[PAYLOAD].slice(0, -','.length)));
+		fields[PAYLOAD] = 'null,';
+		lines[i] = fields.join('');
+	}
+	const [elapsed, ...rows] = json.parse<ClaimResponse>(
+		payloads.size === 0 ? text : lines.join(''),
+	);
+	for (const [line, payload] of payloads) rows[line - 1][PAYLOAD] = payload;
+	return { elapsed, rows };
+}

@@ -1,0 +1,29 @@
+// Classifies the errors of a batch of operations, to decide whether and how to retry it.
+
+// An error from a worker connection. Only the server's errors have a severity.
+export interface QueryError extends Error {
+	code?: string;
+	severity?: string;
+	disconnected?: boolean; // the connection was lost or had to be closed
+}
+
+// The server can take no writes for now. Retry the same batch after a backoff.
+export const UNAVAILABLE = 'unavailable';
+// Another transaction has locked one of the jobs. Postpone that job.
+export const LOCKED = 'locked';
+// A deadlock, a statement timeout or a resource limit, for which one job or the size of the batch
+// may be responsible. A later try can succeed, but must not hold up the other jobs.
+export const INTERRUPTED = 'interrupted';
+// The server will always reject one of the operations. This is the default, so that an unforeseen
+// error cannot block the worker.
+export const REJECTED = 'rejected';
+
+export type Fault = typeof UNAVAILABLE | typeof LOCKED | typeof INTERRUPTED | typeof REJECTED;
+
+export function faultOf({ disconnected, message, code = '' }: QueryError): Fault {
+	// PL/Proxy's own errors mean that a router cannot reach a shard.
+	if (disconnected || /^PL\/Proxy/.test(message)) return UNAVAILABLE;
+	if (code === '55P03') return LOCKED;
+	if (/^(40|53200|53400|57014)/.test(code)) return INTERRUPTED;
+	return /^(53|57|58)/.test(code) ? UNAVAILABLE : REJECTED;
+}

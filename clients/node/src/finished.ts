@@ -1,0 +1,51 @@
+// Awaits promises nested in a result and rejects generators, so that a job cannot complete before
+// its work is done.
+
+import { isGeneratorObject } from 'util/types';
+import type { MaybeObject } from './types';
+
+const DEPTH = 4; // of the arrays and objects that are searched, which can form a circle
+
+export const isPromise = (value: unknown): value is PromiseLike<unknown> =>
+	typeof (value as MaybeObject)?.then === 'function';
+
+// The members of an array or a plain object. A test runner can have its own Object.prototype.
+function membersOf(value: object): unknown[] {
+	if (Array.isArray(value)) return value;
+	const prototype: unknown = Object.getPrototypeOf(value);
+	return prototype && Object.getPrototypeOf(prototype) ? [] : Object.values(value);
+}
+
+function hasWork(value: unknown, depth: number): value is object {
+	if (typeof value !== 'object' || value === null) return false;
+	if (isPromise(value) || isGeneratorObject(value)) return true;
+	return depth > 0 && membersOf(value).some((member) => hasWork(member, depth - 1));
+}
+
+function rethrow(error: unknown): unknown {
+	throw error;
+}
+
+// Takes what a handler or a step has returned, and returns its result or a promise of it. It waits
+// for promises in arrays and objects, as from items.map(async ..), and refuses a generator.
+// refuse(error) is called for a generator or a getter that throws, but not for a rejected promise.
+export function finished(value: unknown, refuse = rethrow, depth = DEPTH): unknown {
+	try {
+		if (!hasWork(value, depth)) return value;
+	} catch (error) {
+		return refuse(error);
+	}
+	if (isPromise(value)) {
+		return Promise.resolve(value).then((result) => finished(result, refuse, depth));
+	}
+	if (isGeneratorObject(value)) {
+		const message = 'the handler has returned a generator, whose code has not run';
+		return refuse(new TypeError(message));
+	}
+	const members = membersOf(value).map(async (member) => finished(member, refuse, depth - 1));
+	// After a failure, the next attempt must not begin beside the rest of this one.
+	const all = Promise.allSettled(members).then(() => Promise.all(members));
+	if (Array.isArray(value)) return all;
+	const keys = Object.keys(value);
+	return all.then((results) => Object.fromEntries(keys.map((key, i) => [key, results[i]])));
+}

@@ -1,0 +1,60 @@
+// Manages groups, on the caller's connection and in its transaction.
+
+import { rowsOf, type Connection } from './database';
+import { optionsOf, callWith } from './options';
+import { UNLESS_UNUSED, inQueue } from './queues';
+import { text } from './values';
+
+const UNBLOCK = optionsOf({ text: ['head'] });
+
+const groupValues = (queue: string, key: string) => [text(queue, 'queue'), text(key, 'groupKey')];
+
+/**
+ * Stops all workers from claiming a group's jobs until `resumeGroup`.
+ *
+ * Running jobs continue. The group does not need to have jobs yet. A missing queue is created, if
+ * your role may create queues.
+ *
+ * @param db - The connection, pool or transaction to use.
+ * @param queue - The queue name.
+ * @param key - The group key.
+ */
+export async function pauseGroup(db: Connection, queue: string, key: string): Promise<void> {
+	await inQueue(db, 'SELECT jobq.pause_group($1::text, $2::text)::text', groupValues(queue, key));
+}
+
+/**
+ * Lets workers claim a paused group's jobs again, and clears its cool-down.
+ *
+ * If a dead job is blocking the group, use `unblockGroup`.
+ *
+ * @param db - The connection, pool or transaction to use.
+ * @param queue - The queue name.
+ * @param key - The group key.
+ */
+export async function resumeGroup(db: Connection, queue: string, key: string): Promise<void> {
+	const sql = `SELECT jobq.resume_group($1::text, $2::text)::text ${UNLESS_UNUSED}`;
+	await rowsOf(db, sql, groupValues(queue, key));
+}
+
+/**
+ * Restarts a FIFO group that is blocked by a dead job.
+ *
+ * The call fails with SQLSTATE 55000 if the group is not blocked.
+ *
+ * @param db - The connection, pool or transaction to use.
+ * @param queue - The queue name.
+ * @param key - The group key.
+ * @param options.head - `'retry'` (the default) runs the dead job again first. `'skip'` leaves it
+ *   dead and continues with the next job.
+ */
+export async function unblockGroup(
+	db: Connection,
+	queue: string,
+	key: string,
+	options: { head?: 'retry' | 'skip' } = {},
+): Promise<void> {
+	const values = groupValues(queue, key);
+	const args = callWith('$1::text, $2::text', values, options, UNBLOCK);
+	await rowsOf(db, `SELECT jobq.unblock_group(${args})::text ${UNLESS_UNUSED}`, values);
+}

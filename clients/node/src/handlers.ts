@@ -1,0 +1,72 @@
+// Selects a job's handler. See "How a handler is chosen" in doc/reference/workers.md.
+
+import type { DefineOptions, Definition } from './definition';
+import type { Job } from './job';
+import type { JobMiddleware } from './middleware';
+import type { Run } from './run';
+import type { MaybeObject } from './types';
+import type { Begin, Pool } from './worker-options';
+
+export type HandlerFunction = (payload: unknown, job: Job, tx?: unknown) => unknown;
+export type BulkFunction = (payloads: unknown[], jobs: Job[]) => unknown;
+export type TransactionSource = Begin | Pool<unknown>;
+
+export interface BulkHandler {
+	run: BulkFunction;
+	size: number;
+	wait: number;
+}
+
+export interface Handler {
+	run: HandlerFunction;
+	tx?: TransactionSource;
+	many?: BulkHandler;
+}
+
+// A definition and its handler, as registered with one worker.
+export interface Registration extends Pick<DefineOptions<unknown>, 'queue' | 'parse' | 'backoff'> {
+	name: string;
+	aroundJob: JobMiddleware[];
+	handler: Handler;
+}
+
+// What defineJob() returns, including the properties that are not public.
+export type InternalDefinition = Definition<unknown> &
+	Omit<Registration, 'handler'> & { handler?: Handler };
+
+// A redriven job has an origin, too, but that is the job itself.
+function reportsDeath(run: Run): boolean {
+	const origin = run.headers?.jobq_origin as MaybeObject;
+	if (!origin) return false;
+	return String(origin.job_id) !== run.id && origin.queue !== run.queueName;
+}
+
+export class Handlers<Entry extends { name: string; queue: string } = Registration> {
+	#byQueue = new Map<string, Map<string, Entry>>();
+	#firstQueue = new Map<string, string>(); // for which each name was declared
+
+	add(definition: Entry): void {
+		const { queue, name } = definition;
+		if (!this.#byQueue.has(queue)) this.#byQueue.set(queue, new Map());
+		this.#byQueue.get(queue)!.set(name, definition);
+		if (!this.#firstQueue.has(name)) this.#firstQueue.set(name, queue);
+	}
+
+	get all() {
+		return [...this.#byQueue.values()].flatMap((byName) => [...byName.values()]);
+	}
+
+	// Without a queue, returns the first definition of this name.
+	get(name: string, queue = this.#firstQueue.get(name)): Entry | undefined {
+		return queue === undefined ? undefined : this.#byQueue.get(queue)?.get(name);
+	}
+
+	// A job that reports a death has the name of the dead job, but must not do its work.
+	of(run: Run): Entry | undefined {
+		const own = this.#byQueue.get(run.queueName);
+		const named = own?.get(run.name);
+		if (named) return named;
+		if (reportsDeath(run)) return own?.size === 1 ? [...own.values()][0] : own?.get('*');
+		return this.get(run.name) ?? own?.get('*') ?? this.get('*');
+	}
+}

@@ -1,0 +1,59 @@
+export { serveHandler } from './child';
+export type { Connection, Database } from './database';
+export { closeBatch, defineJob, signal, type SignalStatus } from './define';
+export type { DefineOptions, Definition, PerformOptions } from './definition';
+export type {
+	ChildOptions,
+	EnqueueManyOptions,
+	EnqueueOptions,
+	ScheduleOptions,
+	Skipping,
+} from './enqueue-options';
+export { follow, type LogLine } from './follow';
+export { pauseGroup, resumeGroup, unblockGroup } from './groups';
+export type { Health } from './health';
+export type { Job, StopReason } from './job';
+export type { Failure, JobInfo } from './job-info';
+export {
+	alterJob,
+	cancel,
+	deleteJobs,
+	explainJob,
+	findJob,
+	getJob,
+	listJobs,
+	listJobsPage,
+	rerun,
+	retry,
+	retryDeadJobs,
+	waitJob,
+	type CancelStatus,
+	type DeleteStatus,
+	type Explanation,
+	type ListJobsOptions,
+	type RetryDeadJobsOptions,
+} from './jobs';
+export type { Logger } from './log';
+export type { EnqueueMiddleware, JobMiddleware, NewJob } from './middleware';
+export { ChildFailed, Discard, RetryIn, Snooze, Stuck, type Child } from './outcomes';
+export { inSubprocess } from './processes';
+export type { QueueOptions, QueueSettings } from './queue-settings';
+export {
+	countJobs,
+	createQueue,
+	dropQueue,
+	getQueue,
+	listQueues,
+	pauseQueue,
+	purgeQueue,
+	resumeQueue,
+	type JobCounts,
+	type PurgeOptions,
+	type QueueInfo,
+} from './queues';
+export { listSchedules, unschedule, type ScheduleInfo } from './schedules';
+export { subscribe, type Event, type EventName } from './subscribe';
+export { enqueued, runAll } from './testing';
+export type { Interval, Unchecked } from './types';
+export { Worker } from './worker';
+export type { Begin, Pool, WorkerOptions } from './worker-options';

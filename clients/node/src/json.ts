@@ -1,0 +1,146 @@
+// Encodes and decodes JSON, rejecting payloads that would not survive the round trip.
+//
+// Integers that a number cannot hold exactly are decoded as bigint. Large numbers are therefore
+// written with a fraction, which PostgreSQL preserves, so that they come back as numbers.
+
+import { randomUUID } from 'crypto';
+
+// Where and why a value would not survive JSON.
+type Change = [path: string, what: string];
+
+// Written out, the 16 digits let the search skip most characters. With \d{16} it looks at each.
+const MANY_DIGITS = new RegExp('\\d'.repeat(16));
+// At least 9e15, just below Number.MAX_SAFE_INTEGER. Timestamps in microseconds also have 16
+// digits, and must not send every claim through the slower path.
+const LONG_INTEGER = /(?:^|[\s,:[])-?(?:9\d{15}|\d{17})/;
+const ESCAPE_QUOTE_OR_NUMBER = /\\.|"|-?\d[\d.e+-]*/g;
+const BIGINT = `bigint ${randomUUID()} `; // begins a string that stands for a bigint
+const QUOTED_BIGINT = new RegExp(`"${BIGINT}(-?\\d+)"`, 'g');
+// How JSON.stringify() writes a NUL or a lone surrogate. A literal backslash can match, too.
+const SUSPECT_ESCAPE = /\\u(?:0000|d[89a-f])/;
+
+const hasLongInteger = (text: string) => MANY_DIGITS.test(text) && LONG_INTEGER.test(text);
+const isLarge = (token: string | bigint) => Math.abs(Number(token)) > Number.MAX_SAFE_INTEGER;
+
+// Writes replace(number) in the place of each number that is too large to be exact. A pattern for
+// whole strings would overflow the stack for one with millions of escapes.
+function replaceLarge(text: string, replace: (number: string) => string): string {
+	let inString = false;
+	return text.replace(ESCAPE_QUOTE_OR_NUMBER, (token) => {
+		if (token === '"') inString = !inString;
+		return !inString && isLarge(token) ? replace(token) : token;
+	});
+}
+
+// The caller states the type that it expects. It is not checked.
+export function parse<T = unknown>(text: string): T {
+	if (!hasLongInteger(text)) return JSON.parse(text) as T;
+	const marked = replaceLarge(text, (n) => (/^-?\d+$/.test(n) ? `"${BIGINT}${n}"` : n));
+	return JSON.parse(marked, (_, value: unknown) =>
+		typeof value === 'string' && value.startsWith(BIGINT)
+			? BigInt(value.slice(BIGINT.length))
+			: value,
+	) as T;
+}
+
+function withFractions(text: string | undefined): string | undefined {
+	if (text === undefined || !(hasLongInteger(text) || text.includes('e+'))) return text;
+	return replaceLarge(text, (n) => `${BigInt(Number(n))}.0`);
+}
+
+// Writes replace(part) in the place of each part of the value.
+export function stringifyWith(
+	value: unknown,
+	replace: (part: unknown) => unknown,
+): string | undefined {
+	const mark = (_: string, part: unknown) =>
+		typeof part === 'bigint' ? `${BIGINT}${part}` : replace(part);
+	return withFractions(JSON.stringify(value, mark))?.replace(QUOTED_BIGINT, '$1');
+}
+
+// Like JSON.stringify(), returns undefined for a function or for undefined.
+export function stringify(value: Record<string, unknown>): string;
+export function stringify(value: unknown): string | undefined;
+export function stringify(value: unknown): string | undefined {
+	try {
+		return withFractions(JSON.stringify(value));
+	} catch {
+		return stringifyWith(value, (part) => part);
+	}
+}
+
+// Says what JSON would change in the value, as [path, what], or returns null. A parse function can
+// restore what has a JSON form, such as a date or an instance of a class.
+function findChange(value: unknown, parsed: boolean): Change | null {
+	switch (typeof value) {
+		case 'string':
+		case 'boolean':
+			return null;
+		case 'number':
+			return Number.isFinite(value) ? null : ['', String(value)];
+		case 'bigint':
+			return parsed || isLarge(value) ? null : ['', 'a bigint'];
+		case 'object':
+			return value === null
+				? null
+				: findChangeInside(value as Record<string, unknown>, parsed);
+		default:
+			return ['', value === undefined ? 'undefined' : `a ${typeof value}`];
+	}
+}
+
+function findChangeInside(value: Record<string, unknown>, parsed: boolean): Change | null {
+	if (typeof value.then === 'function') return ['', 'a promise: await it first'];
+	const hasForm = typeof value.toJSON === 'function';
+	if (hasForm && parsed) return null;
+	const isArray = Array.isArray(value);
+	// The test does not compare with Object.prototype, because a test runner can have its own.
+	const prototype: unknown = Object.getPrototypeOf(value);
+	const isPlain = prototype === null || Object.getPrototypeOf(prototype) === null;
+	const isRecord = Object.prototype.toString.call(value) === '[object Object]';
+	if (hasForm || !(isArray || (isRecord && (isPlain || parsed)))) {
+		return ['', `an instance of ${value.constructor?.name}`];
+	}
+	for (const key of isArray ? value.keys() : Object.keys(value)) {
+		if (value[key] === undefined && !isArray) continue; // a missing member reads the same
+		const change = findChange(value[key], parsed);
+		if (change !== null) return [`${isArray ? `[${key}]` : `.${key}`}${change[0]}`, change[1]];
+	}
+	return null;
+}
+
+// Returns the JSON text of a payload of this definition. Throws a TypeError if it would change.
+export function payloadText(definition: { parse?: unknown }, payload: unknown = {}): string {
+	const text = stringify(payload); // this also refuses a circular value
+	const change = findChange(payload, definition.parse !== undefined);
+	if (change === null) return text!;
+	throw new TypeError(
+		`payload${change[0]} would not arrive as it is, because it is ${change[1]}. Pass plain ` +
+			'JSON values, or give the job a function parse that restores the value',
+	);
+}
+
+// Throws a TypeError if a string or key in the JSON value has a character that jsonb rejects.
+function checkCharacters(value: unknown, path: string): void {
+	if (typeof value === 'string') {
+		const [found] = /[\0\p{Surrogate}]/u.exec(value) ?? [];
+		if (found === undefined) return;
+		const what = found === '\0' ? 'a NUL character' : 'a lone surrogate (half an emoji)';
+		throw new TypeError(`${path} contains ${what}, which PostgreSQL cannot store`);
+	}
+	if (Array.isArray(value)) {
+		value.forEach((element, i) => checkCharacters(element, `${path}[${i}]`));
+	} else if (typeof value === 'object' && value !== null) {
+		for (const [key, member] of Object.entries(value)) {
+			checkCharacters(key, `the key ${JSON.stringify(key)} in ${path}`);
+			checkCharacters(member, `${path}.${key}`);
+		}
+	}
+}
+
+// Returns the JSON text if PostgreSQL can store it. Otherwise throws a TypeError with the field's
+// path, starting at name. The server's error would name no field and abort the transaction.
+export function storable(text: string, name: string): string {
+	if (SUSPECT_ESCAPE.test(text)) checkCharacters(JSON.parse(text), name);
+	return text;
+}

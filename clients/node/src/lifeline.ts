@@ -1,0 +1,39 @@
+// Kills a child's process group when its worker dies, even if the handler blocks the event loop.
+//
+// The worker holds one end of a pipe and never writes to it. A thread in the child waits for the
+// operating system to close that pipe.
+
+import type { StdioOptions } from 'child_process';
+import { Worker as Thread } from 'worker_threads';
+
+export const STDIO = ['inherit', 'inherit', 'inherit', 'ipc', 'pipe'] satisfies StdioOptions;
+export const LIFELINE = STDIO.indexOf('pipe');
+export const EXIT_WITHIN = 3000; // milliseconds that an idle child gets to run its exit listeners
+
+// The thread's code is a string, because bundlers would leave a separate file behind.
+const THREAD = `
+	const { Socket } = require('net');
+	const { workerData: busy } = require('worker_threads');
+	const kill = () => process.kill(0, 'SIGKILL');
+	new Socket({ fd: ${LIFELINE}, writable: false })
+		.on('error', () => {})
+		.on('close', () => setTimeout(kill, Atomics.load(busy, 0) ? 0 : ${EXIT_WITHIN}))
+		.resume();`;
+
+// The child's end of the pipe. The process must have been started with STDIO.
+export class Lifeline {
+	#busy = new Int32Array(new SharedArrayBuffer(4));
+
+	constructor() {
+		new Thread(THREAD, { eval: true, execArgv: [], env: {}, workerData: this.#busy }).unref();
+	}
+
+	// True while a handler runs. A busy child is killed without delay.
+	get isBusy() {
+		return Atomics.load(this.#busy, 0) === 1;
+	}
+
+	set isBusy(value) {
+		Atomics.store(this.#busy, 0, Number(value));
+	}
+}

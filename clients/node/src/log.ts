@@ -1,0 +1,51 @@
+// Sends the worker's structured log messages to the application's logger.
+
+import { errorText } from './error-text';
+import type { Run } from './run';
+
+/**
+ * Receives the worker's log messages. A pino logger works directly. Messages about a job have the
+ * fields `job_id`, `job_name`, `queue` and `attempt`, plus `err` if the handler failed.
+ */
+export type Logger = Record<
+	'info' | 'warn' | 'error',
+	(fields: Record<string, unknown>, message: string) => void
+>;
+
+export type LogLevel = 'info' | 'warn' | 'error';
+export type LogFields = Record<string, unknown>;
+
+const LEVELS: LogLevel[] = ['info', 'warn', 'error'];
+
+function print({ err }: LogFields, message: string): void {
+	console.error(`jobq: ${message}${err === undefined ? '' : `\n${errorText(err)}`}`);
+}
+
+/** @internal */
+export class Log {
+	#logger;
+
+	// The methods of the logger get the fields first, as those of pino do.
+	constructor(logger: Logger = { info: print, warn: print, error: print }) {
+		if (!LEVELS.every((level) => typeof logger?.[level] === 'function')) {
+			throw new TypeError('a logger needs the methods info, warn and error(fields, message)');
+		}
+		this.#logger = logger;
+	}
+
+	write(level: LogLevel, message: string, fields: LogFields = {}): void {
+		// No job may depend on the log, and the rejection of an async logger would end the program.
+		const failed = (err: unknown) => print({ err }, `${message}; the logger has failed`);
+		try {
+			Promise.resolve(this.#logger[level](fields, message)).catch(failed);
+		} catch (error) {
+			failed(error);
+		}
+	}
+
+	// Logs a sentence about a job, which begins with that job.
+	job(level: LogLevel, run: Run, message: string, more?: LogFields): void {
+		const fields = { job_id: run.id, job_name: run.name, queue: run.queueName };
+		this.write(level, `${run} ${message}`, { ...fields, attempt: run.attempt, ...more });
+	}
+}

@@ -1,0 +1,187 @@
+// The writes that a worker makes for its jobs, and the statement that sends a batch of each kind.
+
+import { arrayText, type SqlValue } from './database';
+import type { Snooze } from './outcomes';
+import type { Run } from './run';
+import type { Parameter, Row } from './statement';
+import type { Resolvers } from './types';
+
+// The data that each action needs. JSON values and intervals are already text.
+export interface ActionData {
+	note: { lines?: string[]; value?: string; seq?: number | null; cost?: number };
+	progress: { value: string | undefined };
+	step: { name: string; value: string };
+	complete: { result: SqlValue };
+	suspend: { name: string; timeout: SqlValue; runAt: SqlValue; anyOf: SqlValue };
+	await: { name: string; jobs: string; queue: string };
+	createQueue: { queue: string };
+	fail: { error: string; retryIn: SqlValue; retry: boolean };
+	coolDown: { queue: string; delay: string; groupKey: SqlValue };
+	release: { delay: string; reason: SqlValue };
+	releaseUnknown: { delay: string };
+	flush: object;
+	handOver: object;
+}
+
+export type Action = keyof ActionData;
+
+export interface OperationBase<Name extends Action> {
+	action: Name;
+	run: Run;
+	reply?: Resolvers<unknown>; // set if a handler is waiting for the response
+	interruptions?: number;
+}
+
+// One write for one job.
+export type Operation<Names extends Action = Action> = {
+	[Name in Names]: OperationBase<Name> & ActionData[Name];
+}[Names];
+
+export interface OperationResponse {
+	status: SqlValue;
+	payload: SqlValue;
+}
+
+export type ResponseRow = [position: string | number, status: SqlValue, payload?: SqlValue];
+
+interface BatchStatement<Column> {
+	columns: Column[];
+	text: string;
+}
+
+// Defines an action whose statement has one array parameter per column, after the job IDs and
+// tokens. sql() receives a FROM item with the columns job, token, those listed, and the position n.
+// The statement returns rows of n, status and payload, as text.
+function action<Column extends string>(
+	columns: Record<Column, string>,
+	sql: (batch: string) => string,
+): BatchStatement<Column> {
+	const all = { job: 'bigint', token: 'bigint', ...columns };
+	// Without the sub-selects, the planner would parse each array to estimate its length, and would
+	// keep replanning for small batches.
+	const arrays = Object.values(all).map((type, i) => `(SELECT $${i + 1}::text::${type}[])`);
+	const batch = `unnest(${arrays.join()}) WITH ORDINALITY x (${Object.keys(all).join()}, n)`;
+	return { columns: Object.keys(columns) as Column[], text: sql(batch) };
+}
+
+// Each round sends the actions in this order. Whatever needs the lease comes before anything that
+// gives it up. Completions come first among the latter, because the others release the rest of a
+// group lease.
+export const ACTIONS = {
+	// Log lines and the cost.
+	note: action(
+		{ value: 'jsonb', seq: 'int', cost: 'int' },
+		(batch) => `SELECT n::text,
+			CASE WHEN value IS NOT NULL THEN jobq.log(job, token, value, seq)::text END AS status,
+			CASE WHEN cost IS NOT NULL THEN jobq.set_cost(job, token, cost)::text END AS payload
+			FROM ${batch}`,
+	),
+	progress: action(
+		{ value: 'jsonb' },
+		(batch) => `SELECT n::text, jobq.progress(job, token, value)::text AS status FROM ${batch}`,
+	),
+	step: action(
+		{ name: 'text', value: 'jsonb' },
+		(batch) => `SELECT n::text, jobq.step(job, token, name, value)::text AS status
+			FROM ${batch}`,
+	),
+	// Nearly every job needs this one, so it has a cheaper format. See sendBatch().
+	complete: { columns: [], text: 'SELECT jobq._complete_many($1, $2, $3, $4)' },
+	suspend: action(
+		{ name: 'text', timeout: 'interval', runAt: 'timestamptz', anyOf: 'text' },
+		(batch) => `SELECT n::text, status, payload::text
+			FROM ${batch}, jobq.suspend(job, token, name, timeout, runAt, anyOf::text[])`,
+	),
+	// The status is null if the children's queue has to be created first.
+	await: action(
+		{ name: 'text', jobs: 'jsonb', queue: 'text' },
+		(batch) => `SELECT n::text, status, payload FROM ${batch}, LATERAL (
+			SELECT min(status) AS status, json_agg(json_build_object('id', job_id::text,
+				'state', state, 'result', result, 'error', error) ORDER BY i)::text AS payload
+			FROM jobq.await(job, token, jobq.spawn(job, token, name, jobs))
+				WITH ORDINALITY a (status, job_id, state, result, error, i)
+			WHERE NOT jobq._can_create_queue(queue)) children`,
+	),
+	createQueue: action(
+		{ queue: 'text' },
+		(batch) => `SELECT n::text, jobq.create_queue(queue, on_conflict => 'keep')::text AS status
+			FROM ${batch}`,
+	),
+	fail: {
+		columns: ['error', 'retryIn', 'retry'],
+		text: `SELECT n, status FROM jobq.fail_many($1, $2, NULL, NULL, $3, $4, $5)
+			WITH ORDINALITY r (job_id, status, n)
+			WHERE status IN ('lost', 'out_of_order', 'dead', 'blocked')`,
+	},
+	// Precedes the release, so that no other worker starts the released jobs.
+	coolDown: action(
+		{ queue: 'text', delay: 'interval', groupKey: 'text' },
+		(batch) => `SELECT n::text,
+			jobq.cool_down(queue, least(delay, '1 day'), groupKey)::text AS status FROM ${batch}`,
+	),
+	release: action(
+		{ delay: 'interval', reason: 'text' },
+		(batch) => `SELECT positions[i]::text, status
+			FROM (SELECT delay, reason, array_agg(job) AS jobs, array_agg(token) AS tokens,
+					array_agg(n) AS positions
+				FROM ${batch} GROUP BY delay, reason ORDER BY min(n)) alike,
+				jobq.release_many(jobs, tokens, delay, reason) WITH ORDINALITY r (job_id, status, i)
+			WHERE status <> 'ok'`,
+	),
+	// Releases jobs that have no handler. They all get the last one's delay.
+	releaseUnknown: {
+		columns: ['delay'],
+		text: `SELECT n, status FROM jobq.release_many($1, $2,
+			($3::interval[])[cardinality($3::interval[])], no_handler => true)
+			WITH ORDINALITY r (job_id, status, n) WHERE status <> 'ok'`,
+	},
+	// These two send nothing. See Results.flush() and Results.handOver().
+	flush: null,
+	handOver: null,
+} satisfies { [Name in Action]: BatchStatement<keyof ActionData[Name]> | null };
+
+export const OUTCOMES = new Set<Action>(['complete', 'fail', 'release', 'releaseUnknown']);
+
+const jobColumns = (operations: Operation[]) => [
+	`{${operations.map(({ run }) => run.id).join()}}`,
+	`{${operations.map(({ run }) => run.token).join()}}`,
+];
+
+// Returns [text, values] for operations that have the same action, other than complete.
+export function statementOf(operations: Operation[]): [text: string, values: string[]] {
+	const { text, columns } = ACTIONS[operations[0].action]!;
+	const column = (name: string) =>
+		arrayText(operations.map((operation) => operation[name as keyof Operation]));
+	return [text, [...jobColumns(operations), ...columns.map(column)]];
+}
+
+// Sends operations that have the same action with query(text, values), in a single statement that
+// waits at most lockTimeout milliseconds for a lock. Returns rows of [position, status, payload],
+// counting from 1. An outcome that needs no attention may have no row.
+export async function sendBatch(
+	query: (text: string, values: Parameter[]) => Promise<Row[]>,
+	operations: Operation[],
+	lockTimeout: number,
+): Promise<ResponseRow[]> {
+	if (operations[0].action === 'complete') {
+		const completions = operations as Operation<'complete'>[];
+		const results = completions.some(({ result }) => result !== null)
+			? `[${completions.map(({ result }) => result ?? 'null').join()}]`
+			: null;
+		const values = [...jobColumns(operations), results, lockTimeout];
+		const [[rows]] = await query(ACTIONS.complete.text, values);
+		return JSON.parse(rows ?? '[]') as ResponseRow[];
+	}
+	const [text, values] = statementOf(operations);
+	// The server evaluates the condition first.
+	const limited = `SELECT * FROM (${text}) limited
+		WHERE (SELECT set_config('lock_timeout', $${values.length + 1}, true)) <> ''`;
+	return query(limited, [...values, lockTimeout]) as Promise<ResponseRow[]>;
+}
+
+// Returns the cool-down that a Snooze asks for, or null.
+export function coolDownOf(run: Run, { delay, coolDown }: Snooze): Operation<'coolDown'> | null {
+	if (!coolDown) return null;
+	const groupKey = coolDown === 'group' ? run.groupKey : '';
+	return { action: 'coolDown', run, queue: run.queueName, delay, groupKey };
+}

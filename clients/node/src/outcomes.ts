@@ -1,0 +1,175 @@
+// The errors that a handler throws to choose its job's outcome, such as Snooze and Discard.
+
+import type { Interval, MaybeObject, Unchecked } from './types';
+import { isError, refuse, refuseUnknown, interval } from './values';
+
+const KIND = Symbol.for('jobq.error');
+
+// Returns the base for one class of errors. A process can have several copies of this library, as
+// in the bundles of Next.js. So instanceof does not look at the prototype, but at the kind, which
+// is the same in all copies. For a subclass of the application it works as usual.
+function errorOfKind(kind: string): new (message?: string, options?: { cause?: unknown }) => Error {
+	return class Base extends Error {
+		name = kind;
+
+		get [KIND]() {
+			return kind;
+		}
+
+		static [Symbol.hasInstance](value: MaybeObject) {
+			if (Object.getPrototypeOf(this) === Base) return value?.[KIND] === kind;
+			return Function.prototype[Symbol.hasInstance].call(this, value);
+		}
+	};
+}
+
+// The arguments of Error for a reason, which can be a text or anything that was thrown.
+function because(reason: unknown): [message: string, options?: ErrorOptions] {
+	if (typeof reason !== 'object' || reason === null) return [reason as string];
+	return [(reason as Partial<Error>).message ?? 'the handler has given up', { cause: reason }];
+}
+
+interface SnoozeOptions {
+	reason?: string;
+	coolDown?: 'queue' | 'group';
+}
+
+function snoozeOptions(given: SnoozeOptions | string | Error): SnoozeOptions {
+	if (typeof given === 'string') return { reason: given };
+	return isError(given) ? { reason: given.message } : given;
+}
+
+/** Throw this from a handler to run the job later, without using an attempt. */
+export class Snooze extends errorOfKind('Snooze') {
+	/** @internal */
+	readonly reason: string | null;
+	/** @internal */
+	readonly coolDown: 'queue' | 'group' | null;
+	/** @internal */
+	readonly delay: string;
+
+	/**
+	 * Postpones this job.
+	 *
+	 * @param delay - How long to wait.
+	 * @param reason - Shown by `explainJob()` while the job waits.
+	 */
+	constructor(delay: Interval, reason?: string);
+	/**
+	 * Postpones this job, and optionally others too, as after an HTTP 429 response.
+	 *
+	 * @param delay - How long to wait.
+	 * @param options.reason - Shown by `explainJob()` while the job waits.
+	 * @param options.coolDown - Also keeps other jobs in the queue or group from starting during
+	 *   the delay, for at most a day.
+	 */
+	constructor(delay: Interval, options: { reason?: string; coolDown?: 'queue' | 'group' });
+	constructor(delay: Interval, options: SnoozeOptions | string = {}, ...more: unknown[]) {
+		const { reason = null, coolDown = null, ...unknown } = snoozeOptions(options);
+		super(reason ?? 'snoozed');
+		refuseUnknown(unknown, 'reason, coolDown');
+		if (more.length > 0) throw new TypeError('write new Snooze(delay, { reason, coolDown })');
+		if (![null, 'queue', 'group'].includes(coolDown)) {
+			refuse(coolDown, 'coolDown', "'queue' or 'group'");
+		}
+		this.reason = reason === null ? null : this.message;
+		this.coolDown = coolDown;
+		this.delay = interval(delay, 'the delay of Snooze');
+	}
+}
+
+// Returns what a handler has thrown, or a TypeError if that asks for something impossible.
+export function checkedOutcome(run: { groupKey: string | null }, error: unknown): unknown {
+	if (!(error instanceof Snooze && error.coolDown === 'group' && run.groupKey === null)) {
+		return error;
+	}
+	return new TypeError("coolDown: 'group' needs a job with a groupKey", { cause: error });
+}
+
+/** Throw this from a handler to mark the job dead, skipping any remaining attempts. */
+export class Discard extends errorOfKind('Discard') {
+	/**
+	 * Creates the error to throw.
+	 *
+	 * @param reason - Stored as the job's error.
+	 */
+	constructor(reason: string | Error) {
+		super(...because(reason));
+	}
+}
+
+/**
+ * Throw this from a handler to fail the attempt and choose the retry delay.
+ *
+ * It overrides any backoff. If this was the last attempt, the job is marked dead.
+ */
+export class RetryIn extends errorOfKind('RetryIn') {
+	/** @internal */
+	readonly delay: string;
+
+	/**
+	 * Creates the error to throw.
+	 *
+	 * @param delay - How long to wait before the next attempt.
+	 * @param error - Stored as the attempt's error.
+	 */
+	constructor(delay: Interval, error?: unknown);
+	constructor(
+		delay: Interval,
+		error: unknown = 'the handler asked for another attempt',
+		...more: unknown[]
+	) {
+		super(...because(error));
+		if (more.length > 0 || ((error as MaybeObject)?.coolDown && !isError(error))) {
+			throw new TypeError('RetryIn has no options: coolDown is an option of Snooze');
+		}
+		this.delay = interval(delay, 'the delay of RetryIn');
+	}
+}
+
+/** A child job's outcome, as listed in {@link ChildFailed}. */
+export interface Child {
+	/** The job ID. */
+	id: string;
+	/** One of `'completed'`, `'dead'`, `'cancelled'`, `'expired'` or `'deleted'`. */
+	state: 'completed' | 'dead' | 'cancelled' | 'expired' | 'deleted';
+	/** The handler's return value, if the job has completed. */
+	result: Unchecked;
+	/** The error message, if the child is dead. */
+	error: string | null;
+}
+
+/** Thrown by `job.run()` and `job.runMany()` when a child job finishes without completing. */
+export class ChildFailed extends errorOfKind('ChildFailed') {
+	/** Every child's outcome in payload order, including the results of those that completed. */
+	children: Child[];
+
+	/** @internal */
+	constructor(name: string, children: Child[]) {
+		const [first, ...others] = children.filter(({ state }) => state !== 'completed');
+		const why = first.error ? `: ${first.error.split('\n')[0]}` : '';
+		const more = others.length > 0 ? ` (and ${others.length} more)` : '';
+		super(`child ${first.id} (${name}) is ${first.state}${why}${more}`);
+		this.children = children;
+	}
+}
+
+// Ends the handler of a job whose lease has ended, because the job is suspended or belongs to
+// another worker.
+export class LeaseEnded extends errorOfKind('LeaseEnded') {
+	constructor(reason: string | null) {
+		super(`the lease has ended: ${reason}`);
+	}
+}
+
+/**
+ * The worker stopped because handlers that ignored an abort filled all of a queue's slots.
+ *
+ * Those handlers are still running, so exit the process and let your supervisor restart it.
+ */
+export class Stuck extends errorOfKind('Stuck') {
+	/** @internal */
+	constructor(queue: string) {
+		super(`all slots of queue "${queue}" are stuck`);
+	}
+}

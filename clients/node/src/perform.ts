@@ -1,0 +1,168 @@
+// Runs a handler without a database.
+
+import { resultsOf, checkChildren } from './children';
+import type { Definition, PerformOptions } from './definition';
+import type { ChildOptions } from './enqueue-options';
+import { finished } from './finished';
+import type { Handler, InternalDefinition } from './handlers';
+import type { Job } from './job';
+import * as json from './json';
+import { lineText, checkCost } from './notes';
+import { describeJob } from './options';
+import type { Child } from './outcomes';
+import { runStep, onceByName } from './step-names';
+import { storeStep } from './step-result';
+import type { Unchecked } from './types';
+import { refuse, refuseUnknown } from './values';
+import { onlyWait, suspend, type Signal, type SuspendOptions } from './waits';
+
+function missingTx() {
+	throw new TypeError('this handler needs a transaction: call perform(payload, { tx })');
+}
+
+class TestJob implements Job {
+	readonly id = '1';
+	readonly token = '1';
+	readonly groupKey = null;
+	readonly name;
+	readonly queue;
+	readonly attempt;
+	readonly maxAttempts;
+	readonly priority;
+	readonly enqueuedAt;
+	readonly headers;
+	readonly signal;
+	payload: unknown;
+	#steps;
+	#signals;
+	#unread: (readonly [name: string, payload: unknown])[];
+	#tx;
+
+	constructor(
+		definition: Definition,
+		{
+			attempt = 1,
+			maxAttempts = 25,
+			priority = 1000,
+			enqueuedAt = new Date(),
+			headers = null,
+			steps = {},
+			signals = {},
+			signal = new AbortController().signal,
+			tx,
+			...unknown
+		}: PerformOptions<unknown>,
+	) {
+		refuseUnknown(
+			unknown,
+			'attempt, maxAttempts, priority, enqueuedAt, headers, steps, signals, signal, tx',
+		);
+		if (typeof signal?.aborted !== 'boolean') {
+			refuse(signal, 'signal', 'an AbortSignal (payloads for suspend go into signals)');
+		}
+		this.name = definition.name;
+		this.queue = definition.queue;
+		this.attempt = attempt;
+		this.maxAttempts = maxAttempts;
+		this.priority = priority;
+		this.enqueuedAt = enqueuedAt;
+		this.headers = headers;
+		this.signal = signal;
+		this.#steps = { ...steps };
+		this.#signals = signals;
+		this.#unread = Symbol.iterator in signals ? [...signals] : Object.entries(signals);
+		this.#tx = tx;
+	}
+
+	progress() {}
+
+	log(...values: unknown[]): void {
+		lineText(values);
+	}
+
+	setCost(cost: number): void {
+		checkCost(cost);
+	}
+
+	async step<Result>(name: string, run: () => unknown): Promise<Result> {
+		return onceByName(this, name, (full) => this.#step(full, run)) as Promise<Result>;
+	}
+
+	async #step(name: string, run: () => unknown): Promise<unknown> {
+		if (!Object.hasOwn(this.#steps, name)) {
+			const result = await runStep(this, name, run);
+			this.#steps[name] = await storeStep({ stepError: null }, name, result, () => {});
+		}
+		return this.#steps[name];
+	}
+
+	async suspend(name: string, options?: SuspendOptions): Promise<Unchecked> {
+		return suspend(this, name, options, (_, { anyOf }) => this.#signal(anyOf));
+	}
+
+	// The signals have come in the order in which they were given.
+	#signal(anyOf: readonly string[]): Signal | null {
+		const position = this.#unread.findIndex(([name]) => anyOf.includes(name));
+		if (position < 0) return null;
+		const [[name, payload = null]] = this.#unread.splice(position, 1);
+		return { name, payload };
+	}
+
+	async run<Payload, Result>(
+		step: string,
+		child: Definition<Payload, Result>,
+		payload: Payload,
+		options?: ChildOptions,
+	): Promise<Result> {
+		return (await this.runMany(step, child, [payload], options))[0];
+	}
+
+	async runMany<Payload, Result>(
+		step: string,
+		child: Definition<Payload, Result>,
+		payloads: Payload[],
+		options: ChildOptions = {},
+	): Promise<Result[]> {
+		checkChildren(child, payloads);
+		describeJob(options); // this checks them
+		const wait = () => this.#runChildren(child, payloads);
+		return resultsOf<Result>(child, await onceByName(this, step, () => onlyWait(this, wait)));
+	}
+
+	// Performs the children one after the other, with one attempt.
+	async #runChildren(child: Definition, payloads: unknown[]): Promise<Child[]> {
+		handlerOf(child);
+		const options = { signals: this.#signals, tx: this.#tx };
+		const children: Child[] = [];
+		for (const payload of payloads) {
+			const end = await perform(child, payload, options).then(
+				(value) => ({ result: json.parse(json.stringify(value ?? null)!) }),
+				(error) => ({ state: 'dead' as const, error: String(error) }),
+			);
+			children.push({ id: '0', state: 'completed', result: null, error: null, ...end });
+		}
+		return children;
+	}
+}
+
+// The handler that a worker of the application has given to the definition.
+export function handlerOf(definition: Definition): Handler {
+	const { handler } = definition as InternalDefinition;
+	if (handler) return handler;
+	throw new Error(
+		`"${definition.name}" has no handler yet: ` +
+			'call worker.handle() in the test, on a Worker that need not run',
+	);
+}
+
+export async function perform(
+	definition: Definition & Pick<InternalDefinition, 'parse'>,
+	payload: unknown,
+	options: PerformOptions<unknown> = {},
+): Promise<unknown> {
+	const handler = handlerOf(definition);
+	const sent = json.parse(json.storable(json.payloadText(definition, payload), 'payload'));
+	const value = definition.parse ? definition.parse(sent) : sent;
+	const tx = options.tx ?? (handler.tx && new Proxy(missingTx, { get: missingTx }));
+	return finished(handler.run(value, new TestJob(definition, options), tx));
+}

@@ -1,0 +1,111 @@
+// Lists and removes schedules. They are created through a job definition, in define.ts.
+
+import { rowsOf, valueOf, type Connection } from './database';
+import { parse } from './json';
+import type { Unchecked } from './types';
+import { refuseUnknown, text, dateOf } from './values';
+
+/** A cron schedule, as returned by `listSchedules`. */
+export interface ScheduleInfo {
+	/** The schedule's name. */
+	name: string;
+	/** The queue name. */
+	queue: string;
+	/** The cron expression. */
+	cron: string;
+	/** The time zone of the cron expression. */
+	timezone: string;
+	/**
+	 * One of `'active'`, `'disabled'` (paused or not enabled), `'finished'` (its only run has
+	 * passed) or `'broken'` (its time zone or expression is no longer valid).
+	 */
+	state: 'active' | 'disabled' | 'finished' | 'broken';
+	/** Whether the schedule is paused. */
+	paused: boolean;
+	/** The policy for runs missed during downtime: `'skip'`, `'last'` or `'all'`. */
+	missed: 'skip' | 'last' | 'all';
+	/** The policy while the previous job is unfinished: `'allow'` or `'skip'`. */
+	overlap: 'allow' | 'skip';
+	/** The job name, which selects the handler. */
+	jobName: string | null;
+	/** Each job's payload. */
+	payload: Unchecked;
+	/** Each job's headers. */
+	headers: Record<string, unknown> | null;
+	/** The job's priority. Lower numbers start first. */
+	priority: number | null;
+	/** The maximum number of attempts, including the first. */
+	maxAttempts: number | null;
+	/** The job's group key, if any. */
+	groupKey: string | null;
+	/** Each job's rate limit cost. */
+	cost: number | null;
+	/** The time limit for each attempt, in milliseconds. */
+	timeout: number | null;
+	/** Each job's time to live, in milliseconds. */
+	expiresIn: number | null;
+	/** The maximum random delay for each job, in milliseconds. */
+	jitter: number | null;
+	/** When the schedule fires next, if ever. */
+	nextRunAt: Date | null;
+	/** When the schedule last fired, if ever. */
+	lastRunAt: Date | null;
+	/** The ID of the most recently enqueued job. */
+	lastJobId: string | null;
+}
+
+type ScheduleRow = Omit<ScheduleInfo, 'nextRunAt' | 'lastRunAt'> &
+	Record<'nextRunAt' | 'lastRunAt', string | null>;
+
+const PAGE_SIZE = 1000;
+// The view is sorted by name. An ORDER BY beside the LIMIT could read all schedules.
+const PAGE = `SELECT to_json(s)::text AS value FROM (
+	SELECT name, queue, cron, timezone, state, paused, missed, overlap, job_name AS "jobName",
+		payload, headers, priority, max_attempts AS "maxAttempts", group_key AS "groupKey", cost,
+		extract(epoch FROM timeout) * 1000 AS timeout,
+		extract(epoch FROM expires_in) * 1000 AS "expiresIn",
+		extract(epoch FROM jitter) * 1000 AS jitter,
+		next_run_at AS "nextRunAt", last_run_at AS "lastRunAt", last_job_id::text AS "lastJobId"
+	FROM jobq.schedules
+	WHERE name > $1::text AND ($2::text IS NULL OR queue = $2::text)
+	LIMIT ${PAGE_SIZE}) s
+	ORDER BY s.name`;
+
+function scheduleOf({ value }: { value: string }): ScheduleInfo {
+	const row = parse<ScheduleRow>(value);
+	return { ...row, nextRunAt: dateOf(row.nextRunAt), lastRunAt: dateOf(row.lastRunAt) };
+}
+
+/**
+ * Iterates over the schedules that your role can read, sorted by name.
+ *
+ * @param db - The connection, pool or transaction to use.
+ * @param options.queue - Only list this queue's schedules. Defaults to all queues.
+ */
+export async function* listSchedules(
+	db: Connection,
+	options: { queue?: string } = {},
+): AsyncGenerator<ScheduleInfo, void> {
+	const { queue, ...unknown } = options;
+	refuseUnknown(unknown, 'queue');
+	const filter = queue === undefined ? null : text(queue, 'queue');
+	let after = '';
+	for (;;) {
+		const schedules = (await rowsOf(db, PAGE, [after, filter])).map(scheduleOf);
+		after = schedules.at(-1)?.name ?? after;
+		yield* schedules;
+		if (schedules.length < PAGE_SIZE) return;
+	}
+}
+
+/**
+ * Deletes a schedule. Jobs that it has already enqueued remain.
+ *
+ * @param db - The connection, pool or transaction to use.
+ * @param name - The schedule's name, which is the job name unless you chose another.
+ * @returns Whether a schedule with this name existed and was visible to your role.
+ */
+export async function unschedule(db: Connection, name: string): Promise<boolean> {
+	const sql = 'SELECT jobq.unschedule($1::text)::text AS value';
+	return (await valueOf(db, sql, [text(name, 'name')])) === 'true';
+}

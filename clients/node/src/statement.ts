@@ -1,0 +1,114 @@
+// A lightweight pg query object. It skips column descriptions and leaves values as text, which
+// reduces the latency between claiming a job and starting its handler. With ordinary queries, a
+// worker with small claims uses 40% more CPU.
+//
+// pg documents submit(), but not the response callbacks, which pg-cursor also relies on. The test
+// "a direct connection prepares the frequent statements" detects changes to them.
+
+import type { Client, Submittable } from 'pg';
+import type { Writable } from 'stream';
+import type { SqlValue } from './database';
+
+export type Parameter = SqlValue | number;
+export type Row = SqlValue[];
+
+export interface StatementConfig {
+	text: string;
+	name?: string; // set if the session should keep it as a prepared statement
+	isPrepared?: boolean; // the session already has it
+	// Runs it in an explicit READ COMMITTED transaction. After an error, the caller must roll back.
+	setsIsolation?: boolean;
+}
+
+// The part of pg's protocol connection that we use. @types/pg requires arguments that pg ignores.
+interface Protocol {
+	stream: Writable;
+	parse(message: { text: string; name?: string }): void;
+	bind(message: { statement?: string; values?: SqlValue[] }): void;
+	execute(message: object): void;
+	close(message: { type: 'S'; name: string }): void;
+	sync(): void;
+}
+
+type Callback = (error: Error | null, rows: Row[]) => void;
+
+// Sends a command without parameters, and does not wait for the response.
+function pipeline(connection: Protocol, text: string): void {
+	connection.parse({ text });
+	connection.bind({});
+	connection.execute({});
+}
+
+class Statement implements Submittable {
+	callback: Callback; // called after the commit; pg replaces it to implement query_timeout
+	#text;
+	#name;
+	#isPrepared;
+	#setsIsolation;
+	#values;
+	#rows: Row[] = [];
+
+	constructor(config: StatementConfig, values: Parameter[], callback: Callback) {
+		const { text, name = '', isPrepared = false, setsIsolation = false } = config;
+		this.#text = text;
+		this.#name = name;
+		this.#isPrepared = isPrepared;
+		this.#setsIsolation = setsIsolation;
+		this.#values = values.map((value) => (value == null ? null : String(value)));
+		this.callback = callback;
+	}
+
+	submit(pgConnection: unknown): void {
+		const connection = pgConnection as Protocol;
+		connection.stream.cork();
+		try {
+			if (this.#setsIsolation) pipeline(connection, 'BEGIN ISOLATION LEVEL READ COMMITTED');
+			if (!this.#isPrepared) {
+				// After an error, the name can be taken or not.
+				if (this.#name) connection.close({ type: 'S', name: this.#name });
+				connection.parse({ text: this.#text, name: this.#name });
+			}
+			connection.bind({ statement: this.#name, values: this.#values });
+			connection.execute({});
+			if (this.#setsIsolation) pipeline(connection, 'COMMIT');
+			connection.sync();
+		} finally {
+			connection.stream.uncork();
+		}
+	}
+
+	handleDataRow({ fields }: { fields: Row }): void {
+		this.#rows.push(fields);
+	}
+
+	// The commit comes after this, and can still fail.
+	handleCommandComplete() {}
+
+	handleReadyForQuery() {
+		this.callback(null, this.#rows);
+	}
+
+	handleError(error: Error): void {
+		this.callback(error, []);
+	}
+}
+
+// Runs a statement, and returns what read(rows) returns.
+export function ask<T>(
+	client: Client,
+	statement: StatementConfig,
+	values: Parameter[],
+	read: (rows: Row[]) => T,
+): Promise<T> {
+	return new Promise((resolve, reject) => {
+		const answered: Callback = (refusal, rows) => {
+			try {
+				if (refusal) reject(refusal);
+				else resolve(read(rows));
+			} catch (error) {
+				reject(error);
+			}
+		};
+		client.query(new Statement(statement, values, answered));
+	});
+}

@@ -1,0 +1,52 @@
+// Stores the result of a step. If that can never succeed, the job must not be retried, because each
+// attempt would repeat the step's side effects.
+
+import { sqlstate } from './database';
+import * as json from './json';
+import type { Run } from './run';
+
+// Invalid data, a PostgreSQL limit, too many steps, or results that are too large.
+const PERMANENT = /^(22|54|JQ003|JQ004)/;
+
+export function stepText(result: unknown): string {
+	const text = json.stringify(result ?? null);
+	if (text === undefined) throw new TypeError(`this ${typeof result} has no JSON form`);
+	return text;
+}
+
+// Stands in for a result that is already known to have no JSON form, so storeStep() reports it.
+export function unserializable(error: unknown): object {
+	return {
+		toJSON() {
+			throw error;
+		},
+	};
+}
+
+// The error stays on the run, so it decides the job's outcome even if the handler catches it.
+function unstorable(run: Pick<Run, 'stepError'>, name: string, cause: unknown): Error {
+	const text = `step "${name}" ran, but its result cannot be stored, so the job is not retried`;
+	return (run.stepError ??= new Error(`${text}: ${(cause as Error)?.message}`, { cause }));
+}
+
+// Calls store() with the result's JSON text. Returns the result as later attempts will see it.
+export async function storeStep(
+	run: Pick<Run, 'stepError'>,
+	name: string,
+	result: unknown,
+	store: (text: string) => unknown,
+): Promise<unknown> {
+	let text, stored;
+	try {
+		text = stepText(result);
+		stored = json.parse(text);
+	} catch (error) {
+		throw unstorable(run, name, error);
+	}
+	try {
+		await store(text);
+	} catch (error) {
+		throw PERMANENT.test(sqlstate(error)) ? unstorable(run, name, error) : error;
+	}
+	return stored;
+}

@@ -1,0 +1,214 @@
+// Reads the events of a queue. It polls jobq.events(), because LISTEN does not work behind a
+// pooler, and would not tell what a broken connection has missed.
+
+import type { Connection, SqlValue } from './database';
+import { parse } from './json';
+import { askShared } from './shared-query';
+import type { Unchecked } from './types';
+import { refuse, refuseUnknown, text } from './values';
+
+/**
+ * The events that a queue can publish. `'failed'` is followed by `'retrying'` or `'dead'`, and
+ * `'lost'` means that the subscriber has missed events.
+ */
+export type EventName =
+	| 'waiting'
+	| 'active'
+	| 'suspended'
+	| 'completed'
+	| 'failed'
+	| 'retrying'
+	| 'dead'
+	| 'cancelled'
+	| 'expired'
+	| 'deleted'
+	| 'group_blocked'
+	| 'group_unblocked'
+	| 'dead_alert'
+	| 'lost';
+
+/** A queue event from `subscribe`. Fields that do not apply to the event are `null`. */
+export interface Event {
+	/** The event's position in the stream. Later events have higher positions. */
+	position: number;
+	/** When the change was committed. */
+	at: Date;
+	/** The queue name. */
+	queue: string | null;
+	/** The event name, such as `'completed'`, `'retrying'`, `'dead'` or `'lost'`. */
+	event: EventName;
+	/** The job ID. */
+	jobId: string | null;
+	/** The job name, truncated to 120 bytes. */
+	name: string | null;
+	/** The job's attempt count. */
+	attempt: number | null;
+	/** The maximum number of attempts, including the first. */
+	maxAttempts: number | null;
+	/**
+	 * The time until the job can start, or until a suspended job's wait times out, in milliseconds.
+	 */
+	delay: number | null;
+	/** The job's group key, truncated to 127 bytes. */
+	groupKey: string | null;
+	/** The error of a `'failed'`, `'retrying'` or `'dead'` event, truncated to 192 bytes. */
+	error: string | null;
+	/**
+	 * For `'lost'`, the most events that may be missing, if known. For `'dead_alert'`, the number
+	 * of dead jobs.
+	 */
+	count: number | null;
+	/** How long the attempt ran, in milliseconds. */
+	duration: number | null;
+	/** The job's result, for a `'completed'` event. */
+	result: Unchecked;
+}
+
+// A row of jobq.events(), as JSON.
+interface EventRow extends Pick<
+	Event,
+	'position' | 'queue' | 'event' | 'name' | 'attempt' | 'error' | 'count'
+> {
+	at: string;
+	max_attempts: number | null;
+	group_key: string | null;
+	result: unknown;
+}
+
+// The results of START and READ.
+interface StartRow {
+	events: SqlValue;
+	alert: SqlValue;
+	position: string;
+	count: string;
+	unused: string;
+}
+type ReadRow = [row: EventRow, jobId: SqlValue, delay: number | null, duration: number | null];
+
+type EventFilter = readonly EventName[] | undefined;
+
+const MAX_EVENTS = 100000; // the most that jobq.events() returns
+// What a queue with the events {all} reports.
+const ALL: string[] = [
+	'waiting',
+	'active',
+	'suspended',
+	'completed',
+	'failed',
+	'retrying',
+	'dead',
+	'cancelled',
+	'expired',
+	'deleted',
+	'group_blocked',
+	'group_unblocked',
+] satisfies EventName[];
+const KNOWN = [...ALL, 'dead_alert', 'lost'];
+
+const REQUESTS = `unnest($1::text::text[], $2::text::bigint[])
+	WITH ORDINALITY f (queue, start_after, n)`;
+
+// After position 0 the first row is "lost", so there is a position even if there is no event.
+const START = `SELECT array_to_json(q.events)::text AS events, q.alert_dead::text AS alert,
+	coalesce(e.max, f.start_after)::text AS position, e.count::text AS count,
+	jobq._can_create_queue(f.queue)::text AS unused
+	FROM ${REQUESTS} LEFT JOIN jobq.queues q USING (queue), LATERAL (
+		SELECT max(position), count(*) FROM jobq.events(f.start_after, f.queue, ${MAX_EVENTS})
+		WHERE NOT jobq._can_create_queue(f.queue)) e
+	ORDER BY f.n`;
+
+const READ = `SELECT (SELECT json_agg(json_build_array(e, e.job_id::text,
+		extract(epoch FROM e.delay) * 1000, extract(epoch FROM e.duration) * 1000))::text
+	FROM jobq.events(f.start_after, f.queue, ${MAX_EVENTS}) e) AS events
+	FROM ${REQUESTS}
+	ORDER BY f.n`;
+
+// Throws unless the queue reports the wanted events, or any event if none is named.
+function checkReported(
+	queue: string,
+	wanted: EventFilter,
+	{ events, alert, unused }: StartRow,
+): void {
+	const chosen = JSON.parse(events ?? '[]') as string[];
+	const reported = [...(chosen.includes('all') ? ALL : chosen), ...(alert ? ['dead_alert'] : [])];
+	const missing = (wanted ?? []).filter((name) => name !== 'lost' && !reported.includes(name));
+	if (missing.length === 0 && reported.length > 0) return;
+	const added = missing.length === 0 ? ['all'] : missing.filter((name) => ALL.includes(name));
+	const settings = [`'${queue.replaceAll("'", "''")}'`];
+	if (added.length > 0) settings.push(`events => '{${[...chosen, ...added].join()}}'`);
+	if (missing.includes('dead_alert')) settings.push('alert_dead => 1');
+	throw new Error(
+		`queue "${queue}" does not report ${missing.join(', ') || 'any event'}: ` +
+			`call jobq.${unused === 'true' ? 'create' : 'alter'}_queue(${settings.join(', ')})`,
+	);
+}
+
+function eventOf([row, jobId, delay, duration]: ReadRow): Event {
+	return {
+		position: row.position,
+		at: new Date(row.at),
+		queue: row.queue,
+		event: row.event,
+		jobId,
+		name: row.name,
+		attempt: row.attempt,
+		maxAttempts: row.max_attempts,
+		delay,
+		groupKey: row.group_key,
+		error: row.error,
+		count: row.count,
+		duration,
+		result: row.result,
+	};
+}
+
+async function* eventsAfter(
+	db: Connection,
+	queue: string,
+	position: string | number,
+	wanted: EventFilter,
+	signal: AbortSignal | undefined,
+): AsyncGenerator<Event, void> {
+	let last = position;
+	while (!signal?.aborted) {
+		const page = await askShared<{ events: SqlValue }>(db, READ, queue, last);
+		for (const event of parse<ReadRow[]>(page.events ?? '[]').map(eventOf)) {
+			last = event.position;
+			if (!wanted || event.event === 'lost' || wanted.includes(event.event)) yield event;
+		}
+	}
+}
+
+/**
+ * Subscribes to a queue's events, starting now.
+ *
+ * Enable them first with the queue's `events` setting. The call fails if the queue publishes no
+ * events, or not the ones you ask for. It polls like {@link follow}.
+ *
+ * Subscriptions work behind a pooler and survive server restarts, but events are not durable. If a
+ * restart or a slow reader causes a gap, you receive a `'lost'` event regardless of your filter.
+ *
+ * @param db - A pool.
+ * @param queue - The queue name.
+ * @param options.events - The events to receive. Defaults to all that the queue publishes.
+ * @param options.signal - Stops the stream when aborted.
+ */
+export async function subscribe(
+	db: Connection,
+	queue: string,
+	options: { events?: readonly EventName[]; signal?: AbortSignal } = {},
+): Promise<AsyncGenerator<Event, void>> {
+	const { events, signal, ...unknown } = options;
+	refuseUnknown(unknown, 'events, signal');
+	const isList: boolean = Array.isArray(events) && events.length > 0;
+	if (events !== undefined && !(isList && events.every((name) => KNOWN.includes(name)))) {
+		refuse(events, 'events', `an array with some of ${KNOWN.join(', ')}`);
+	}
+	const name = text(queue, 'queue');
+	let start: StartRow | undefined;
+	do {
+		start = await askShared<StartRow>(db, START, name, start?.position ?? 0);
+		checkReported(name, events, start);
+	} while (Number(start.count) === MAX_EVENTS); // the server can keep more than one call returns
+	return eventsAfter(db, name, start.position, events, signal);
+}

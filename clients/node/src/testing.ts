@@ -1,0 +1,169 @@
+// Test helpers that inspect enqueued jobs, run them, and advance jobq's clock.
+
+import { Connection as WorkerConnection } from './connection';
+import {
+	isConnection,
+	rowsOf,
+	arrayText,
+	type Connection,
+	type Database,
+	type SqlValue,
+} from './database';
+import type { Definition } from './definition';
+import type { InternalDefinition } from './handlers';
+import { runInline } from './inline';
+import * as json from './json';
+import { Log, type LogFields } from './log';
+import { handlerOf } from './perform';
+import type { Interval } from './types';
+import { refuseUnknown, interval } from './values';
+import { Worker, LONGEST_WAIT, PART_FOR_START, type InternalOptions } from './worker';
+import type { Begin } from './worker-options';
+
+const LONGEST = 60000;
+
+const CREATE = `SELECT jobq.create_queue(q, on_conflict => 'keep') FROM unnest($1::text::text[]) q
+	WHERE jobq._can_create_queue(q)`;
+const UNTIL = 'SELECT (jobq.clock() + $1::text::interval)::text';
+const WAIT = "CALL jobq.wait_idle($1::text::text[], '200 ms', stop_at => $2::text::timestamptz)";
+
+/**
+ * Returns the payloads of a definition's waiting jobs, for test assertions.
+ *
+ * It includes uncommitted jobs in your transaction. Payloads are returned as stored, without
+ * running middleware.
+ *
+ * @param db - The connection, pool or transaction to use.
+ * @param job - The job definition.
+ */
+export async function enqueued<Payload>(
+	db: Connection,
+	job: Definition<Payload>,
+): Promise<Payload[]> {
+	const rows = await rowsOf(
+		db,
+		`SELECT payload::text AS value FROM jobq.jobs
+		WHERE queue = $1::text AND name = $2::text
+			AND state IN ('ready', 'delayed', 'suspended', 'pending')
+		ORDER BY job_id`,
+		[job.queue, job.name],
+	);
+	return rows.map((row) => json.parse(row.value));
+}
+
+/**
+ * Runs all ready jobs, including the jobs that they enqueue, for integration tests.
+ *
+ * With `ahead`, it also advances jobq's clock, and runs delayed jobs, retries, schedules and
+ * rate-limited jobs as they become due. This requires a test database
+ * (`ALTER DATABASE ... SET jobq.test = on`). The clock stays ahead, so reset it between tests with
+ * `SELECT jobq.test_reset()`, which also deletes all jobs.
+ *
+ * Given a URL, it starts a temporary worker. Given a connection, it runs jobs one at a time inside
+ * your transaction, which you must then roll back. That also requires a test database.
+ * Transactional handlers then receive your connection, bulk handlers get one job per call, and
+ * schedules do not fire.
+ *
+ * The definitions' middleware runs too. Register handlers with `worker.handle()` first. That worker
+ * does not need to run.
+ *
+ * @param database - A URL or your test's connection.
+ * @param jobs - The job definitions to run.
+ * @param options.ahead - How far to advance the clock, such as `'2 days'`.
+ * @param options.ignoreErrors - Do not throw handler errors. Use this to test retries.
+ * @throws If a handler failed, other than with `RetryIn` or `Discard`. The first such error is
+ *   rethrown after all jobs have run.
+ */
+export async function runAll(
+	database: Connection | Database,
+	jobs: Definition[],
+	options: { ahead?: Interval; ignoreErrors?: boolean } = {},
+): Promise<void> {
+	const { ahead, ignoreErrors = false, ...unknown } = options;
+	refuseUnknown(unknown, 'ahead, ignoreErrors');
+	const definitions = jobs as InternalDefinition[];
+	for (const definition of definitions) {
+		const first = definitions.find(
+			({ name, queue }) => name === definition.name && queue === definition.queue,
+		);
+		if (first?.handler?.run !== definition.handler?.run) {
+			throw new TypeError(`the jobs named "${definition.name}" have different handlers`);
+		}
+	}
+	const queues = [...new Set(definitions.map((definition) => definition.queue))];
+	const errors = isConnection(database)
+		? await runInline(database, definitions, queues, ahead)
+		: await runInWorker(database, definitions, queues, ahead);
+	if (errors.length > 0 && !ignoreErrors) throw errors[0];
+}
+
+// Returns the errors of the handlers.
+async function runInWorker(
+	database: Database,
+	definitions: Definition[],
+	queues: string[],
+	ahead: Interval | undefined,
+): Promise<unknown[]> {
+	const errors: unknown[] = [];
+	const warn = (fields: LogFields) => 'err' in fields && errors.push(fields.err);
+	// Exceptions that runAll() does not throw, such as a backoff function's, are printed.
+	const error = (fields: LogFields, message: string) =>
+		'err' in fields && new Log().write('error', message, fields);
+	const logger = { info() {}, warn, error };
+	const options: InternalOptions = {
+		queues: Object.fromEntries(queues.map((queue) => [queue, 10])),
+		name: 'runAll',
+		[LONGEST_WAIT]: 20,
+		[PART_FOR_START]: Infinity,
+		logger,
+	};
+	const worker = new Worker(database, options);
+	for (const definition of definitions) {
+		const handler = handlerOf(definition);
+		worker.handle(definition, { tx: handler.tx as Begin }, handler.run);
+	}
+	const connection = new WorkerConnection(database, 'runAll', new Log(logger));
+	const running = worker.run();
+	try {
+		await Promise.race([running, waitIdle(connection, worker, queues, ahead)]);
+	} finally {
+		void worker.stop();
+		await Promise.allSettled([running, connection.close()]);
+	}
+	return errors;
+}
+
+// jobq.wait_idle() needs READ COMMITTED but cannot run in a transaction block, so the level has to
+// be set for the session. That is safe only if no other client will get the session.
+async function useReadCommitted(connection: WorkerConnection): Promise<void> {
+	if (connection.pooled) {
+		throw new Error('runAll needs a direct connection unless READ COMMITTED is the default');
+	}
+	await connection.query("SET default_transaction_isolation = 'read committed'", [], LONGEST);
+	connection.setsIsolation = false;
+}
+
+async function waitIdle(
+	connection: WorkerConnection,
+	worker: Worker,
+	queues: string[],
+	ahead: Interval | undefined,
+): Promise<void> {
+	const first = async (text: string, values: SqlValue[]) =>
+		(await connection.query(text, values, LONGEST))[0][0];
+	await connection.query(CREATE, [arrayText(queues)], LONGEST);
+	if (connection.setsIsolation) await useReadCommitted(connection);
+	const until = ahead ? await first(UNTIL, [interval(ahead, 'ahead')]) : null;
+	for (const limit = performance.now() + LONGEST; ;) {
+		const idle = await first(WAIT, [arrayText(queues), until]);
+		const { unknown, problems } = worker.health();
+		// They would come back again and again.
+		if (until && unknown.length > 0)
+			throw new Error(`no handler for jobs named ${unknown.join()}`);
+		if (idle === 't') return;
+		if (performance.now() > limit) {
+			const still = `after ${LONGEST / 1000} s, there are still jobs to run`;
+			throw new Error([still, ...problems].join('; '));
+		}
+	}
+}

@@ -1,0 +1,78 @@
+// Links each job's trace to the trace that enqueued it, if the application uses OpenTelemetry.
+
+import type * as OpenTelemetry from '@opentelemetry/api';
+import type { Job } from './job';
+import { isError } from './values';
+
+export type JobHeaders = Record<string, unknown> | null | undefined;
+
+// npm installs this optional dependency, so a bundler finds it and has nothing to warn of.
+let api: typeof OpenTelemetry | undefined;
+try {
+	// eslint-disable-next-line @typescript-eslint/no-require-imports -- an import can't be optional
+	api = require('@opentelemetry/api') as typeof OpenTelemetry;
+} catch {
+	// Without it, nothing is traced.
+}
+
+// The headers that carry the active trace; undefined if there is none.
+function carrier() {
+	if (!api || !api.trace.getActiveSpan()) return undefined;
+	const headers = {};
+	api.propagation.inject(api.context.active(), headers);
+	return headers;
+}
+
+export function inject<Options extends { headers?: JobHeaders }>(options: Options): Options {
+	const headers = carrier();
+	return headers ? { ...options, headers: { ...headers, ...options.headers } } : options;
+}
+
+export function injectMany<Options extends { headers?: JobHeaders[] }>(
+	options: Options,
+	count: number,
+): Options {
+	const headers = carrier();
+	if (!headers) return options;
+	return {
+		...options,
+		headers: Array.from({ length: count }, (_, i) => ({ ...headers, ...options.headers?.[i] })),
+	};
+}
+
+// The API is there even if the application has set up no tracing.
+function tracingIsOn({ trace }: typeof OpenTelemetry): boolean {
+	const provider: Partial<OpenTelemetry.ProxyTracerProvider> = trace.getTracerProvider();
+	return !provider.getDelegateTracer || provider.getDelegateTracer('jobq') !== undefined;
+}
+
+// Runs a handler in a span of its own, which is linked to the span that has enqueued the job.
+export function traced(job: Job, run: () => unknown): unknown {
+	if (!api || !tracingIsOn(api)) return run();
+	const sender =
+		job.headers &&
+		api.trace.getSpanContext(api.propagation.extract(api.ROOT_CONTEXT, job.headers));
+	const options = {
+		kind: api.SpanKind.CONSUMER,
+		links: sender ? [{ context: sender }] : [],
+		attributes: {
+			'messaging.system': 'jobq',
+			'messaging.destination.name': job.queue,
+			'messaging.message.id': job.id,
+			'jobq.attempt': job.attempt,
+		},
+	};
+	return api.trace
+		.getTracer('jobq')
+		.startActiveSpan(`${job.queue} ${job.name}`, options, api.ROOT_CONTEXT, async (span) => {
+			try {
+				return await run();
+			} catch (error) {
+				span.recordException(isError(error) ? error : String(error));
+				span.setStatus({ code: api.SpanStatusCode.ERROR, message: String(error) });
+				throw error;
+			} finally {
+				span.end();
+			}
+		});
+}

@@ -1,0 +1,23 @@
+// Basic types that the whole library shares.
+
+/** A duration: a number of milliseconds, or a PostgreSQL interval such as `'5 minutes'`. */
+export type Interval = string | number;
+
+/**
+ * An application value whose type jobq cannot know, such as the payload of a job that was looked up
+ * by ID. Like the result of `JSON.parse()`, it can be used without a cast.
+ */
+// eslint-disable-next-line @typescript-eslint/no-explicit-any -- only for public signatures
+export type Unchecked = any;
+
+/** A value, or a promise of that value. */
+export type Awaitable<T> = T | PromiseLike<T>;
+
+// A value that is inspected by duck typing, such as whatever a handler has thrown.
+export type MaybeObject = Record<PropertyKey, unknown> | null | undefined;
+
+// The functions that settle a promise.
+export interface Resolvers<T> {
+	resolve(value: T): void;
+	reject(error: unknown): void;
+}

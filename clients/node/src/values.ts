@@ -1,0 +1,78 @@
+// Validates arguments and converts them to text for the server. Each function throws a TypeError
+// that names the invalid option. Validation happens here because a server error would abort the
+// application's transaction, and String() accepts anything.
+
+import { inspect, types } from 'util';
+import { arrayText } from './database';
+
+// A test runner can have its own class Error, which the errors of Node.js are no instances of.
+export const isError = (value: unknown): value is Error =>
+	value instanceof Error || types.isNativeError(value);
+
+export function refuse(value: unknown, option: string, wanted: string): never {
+	throw new TypeError(`${option} must be ${wanted}, not ${inspect(value, { depth: 0 })}`);
+}
+
+// Throws if there is an option in the object. known lists the right names.
+export function refuseUnknown(options: object, known: string): void {
+	const [option] = Object.keys(options);
+	if (option !== undefined) throw new TypeError(`unknown option "${option}"; known are ${known}`);
+}
+
+export function text(value: unknown, option: string): string {
+	if (typeof value === 'string') {
+		return value.includes('\0') ? refuse(value, option, 'free of NUL characters') : value;
+	}
+	if (Number.isFinite(value) || typeof value === 'bigint') return String(value);
+	return refuse(value, option, 'a string or a number');
+}
+
+export function integer(value: unknown, option: string): string {
+	if (Number.isInteger(value) || typeof value === 'bigint') return String(value);
+	if (typeof value === 'string' && /^-?\d+$/.test(value)) return value;
+	return refuse(value, option, 'an integer');
+}
+
+// The id of a job. It can be null, which findJob() returns if there is no such job.
+export const jobId = (value: unknown) =>
+	value === null ? null : integer(value, 'the id of a job');
+
+export function boolean(value: unknown, option: string): string {
+	return typeof value === 'boolean' ? String(value) : refuse(value, option, 'true or false');
+}
+
+// A number is a number of milliseconds, a string is an interval of PostgreSQL.
+export function interval(value: unknown, option: string): string {
+	if (typeof value === 'number' && Number.isFinite(value)) return `${value} ms`;
+	if (typeof value !== 'string' || value === '') {
+		refuse(value, option, "an interval such as '30 s', or a number of ms");
+	}
+	// PostgreSQL would take such a string, for example from the environment, as seconds.
+	if (Number(value)) {
+		throw new TypeError(`${option} '${value}' has no unit: add one, or pass a number of ms`);
+	}
+	return value;
+}
+
+export function time(value: unknown, option: string): string {
+	if (typeof value === 'string') return value;
+	return (
+		(value as Partial<Date> | null)?.toJSON?.() ?? refuse(value, option, 'a Date or a string')
+	);
+}
+
+// The reverse of time(), for a nullable timestamp in the server's JSON.
+export function dateOf(value: string): Date;
+export function dateOf(value: string | null): Date | null;
+export function dateOf(value: string | null): Date | null {
+	return value ? new Date(value) : null;
+}
+
+type Converter = (value: unknown, option: string) => string | null;
+
+// Returns the function for an array whose elements are null or as element() wants them.
+export const arrayOf = (element: Converter) => (values: unknown, option: string) => {
+	if (!Array.isArray(values)) refuse(values, option, 'an array');
+	const each = `each of ${option}`;
+	return arrayText(values.map((value) => (value === null ? null : element(value, each))));
+};

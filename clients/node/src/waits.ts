@@ -1,0 +1,82 @@
+// Enforces the rules for suspending a job, in workers, child processes and perform().
+
+import { setImmediate as nextTurn } from 'timers/promises';
+import type { Job } from './job';
+import type { ActionData } from './operations';
+import { nextWait } from './step-names';
+import type { Awaitable, Interval } from './types';
+import { refuse, refuseUnknown, text, interval, time, arrayOf } from './values';
+
+export interface SuspendOptions {
+	timeout?: Interval;
+	runAt?: Date | string;
+	anyOf?: readonly string[];
+}
+
+// Internally, every wait lists its signal names.
+export type WaitOptions = SuspendOptions & { anyOf: readonly string[] };
+
+export interface Signal {
+	name: string;
+	payload: unknown;
+}
+
+const waitOf = new WeakMap<Job, { error?: TypeError }>(); // by job, while it has one
+
+export function signalName(name: unknown): string {
+	if (Array.isArray(name)) refuse(name, 'the name', 'a string (several go into anyOf)');
+	return text(name, 'the name of a signal');
+}
+
+// Returns the columns of a suspend operation.
+export function suspendArguments(
+	name: string,
+	options: SuspendOptions = {},
+): ActionData['suspend'] {
+	if (typeof options !== 'object') refuse(options, 'the options of suspend', 'an object');
+	const { timeout = null, runAt = null, anyOf = null, ...unknown } = options;
+	refuseUnknown(unknown, 'timeout, runAt, anyOf');
+	return {
+		name: signalName(name),
+		timeout: timeout === null ? null : interval(timeout, 'timeout'),
+		runAt: runAt === null ? null : time(runAt, 'runAt'),
+		anyOf: anyOf === null ? null : arrayOf(text)(anyOf, 'anyOf'),
+	};
+}
+
+// Returns the result of wait(). Throws if the job has another wait at the same time, because the
+// first one would end the handler, and nothing would wake the job for the second.
+export async function onlyWait<T>(job: Job, wait: () => Promise<T>): Promise<T> {
+	const other = waitOf.get(job);
+	if (other) {
+		other.error ??= new TypeError(
+			'a job can wait for one thing at a time: use suspend(name, { anyOf }) for the first ' +
+				'of several signals, and runMany for several children',
+		);
+		throw other.error;
+	}
+	const own: { error?: TypeError } = {};
+	waitOf.set(job, own);
+	try {
+		await nextTurn(); // once the job is suspended, no error can fail its attempt
+		if (own.error) throw own.error;
+		return await wait();
+	} finally {
+		waitOf.delete(job);
+	}
+}
+
+// Does job.suspend(). ask() gets the name of the wait and options with anyOf. It returns
+// { name, payload } of the signal, or null at the timeout.
+export async function suspend(
+	job: Job,
+	name: string,
+	options: SuspendOptions = {},
+	ask: (name: string, options: WaitOptions) => Awaitable<Signal | null>,
+): Promise<unknown> {
+	const signal = suspendArguments(name, options).name;
+	const anyOf = options.anyOf ?? [signal];
+	const wait = (full: string) => ask(full, { ...options, anyOf });
+	const sent = await onlyWait(job, () => nextWait(job, signal, wait));
+	return sent === null || options.anyOf ? sent : sent.payload;
+}

@@ -1,0 +1,176 @@
+// The Job that a handler receives in the worker's own process.
+
+import { HAS_STEP, AWAIT, runMany, type ParentJob } from './children';
+import type { Definition } from './definition';
+import type { ChildOptions } from './enqueue-options';
+import * as json from './json';
+import { MAX_MEMORY } from './limits';
+import { NoteBuffer, lineText, checkCost } from './notes';
+import type { Operation, OperationResponse } from './operations';
+import { LeaseEnded, type Child } from './outcomes';
+import type { Run } from './run';
+import { runStep, onceByName } from './step-names';
+import { storeStep } from './step-result';
+import type { Unchecked } from './types';
+import { suspendArguments, suspend, type Signal, type SuspendOptions } from './waits';
+
+// Where a job's writes go: the worker's results connection, or a handler's or test's transaction.
+export interface JobWriter {
+	call(operation: Operation): Promise<OperationResponse>;
+	noted(run: Run): void;
+	suspended(run: Run): void;
+}
+
+export class WorkerJob implements ParentJob {
+	readonly id;
+	readonly name;
+	readonly queue;
+	readonly attempt;
+	readonly maxAttempts;
+	readonly groupKey;
+	readonly headers;
+	#run;
+	#results;
+	#maxMemory;
+
+	constructor(run: Run, results: JobWriter, maxMemory?: number) {
+		this.#maxMemory = maxMemory;
+		this.#run = run;
+		this.#results = results;
+		this.id = run.id;
+		this.name = run.name;
+		this.queue = run.queueName;
+		this.attempt = run.attempt;
+		this.maxAttempts = run.maxAttempts;
+		this.groupKey = run.groupKey;
+		this.headers = run.headers;
+	}
+
+	get [MAX_MEMORY]() {
+		return this.#maxMemory;
+	}
+
+	get priority() {
+		return this.#run.priority;
+	}
+
+	get enqueuedAt() {
+		return new Date(Math.floor(this.#run.enqueuedAt / 1000));
+	}
+
+	get payload() {
+		return this.#run.payload;
+	}
+
+	// A middleware can replace the payload before the handler gets it.
+	set payload(value) {
+		this.#run.payload = value;
+	}
+
+	get token() {
+		return this.#run.token;
+	}
+
+	get signal(): AbortSignal {
+		const run = this.#run;
+		if (run.controller === null) {
+			run.controller = new AbortController();
+			if (run.reason !== null) run.controller.abort(run.reason);
+		}
+		return run.controller.signal;
+	}
+
+	progress(value: unknown): void {
+		this.#note((notes) => {
+			notes.progress = { value };
+		});
+	}
+
+	log(...values: unknown[]): void {
+		const text = lineText(values);
+		this.#note((notes) => notes.addLine(text));
+	}
+
+	setCost(cost: number): void {
+		checkCost(cost);
+		this.#note((notes) => {
+			notes.cost = cost;
+		});
+	}
+
+	#note(change: (notes: NoteBuffer) => void): void {
+		const run = this.#run;
+		if (run.over || run.ended) return;
+		change((run.notes ??= new NoteBuffer(run)));
+		this.#results.noted(run);
+	}
+
+	async step<Result>(name: string, run: () => unknown): Promise<Result> {
+		return onceByName(this, name, (full) => this.#step(full, run)) as Promise<Result>;
+	}
+
+	async #step(name: string, run: () => unknown): Promise<unknown> {
+		if (this[HAS_STEP](name)) return this.#run.steps?.[name];
+		const result = await runStep(this, name, run);
+		const store = (value: string) =>
+			this.#results.call({ action: 'step', run: this.#run, name, value });
+		return storeStep(this.#run, name, result, store);
+	}
+
+	// Every step starts with this call, including steps in a child process.
+	[HAS_STEP](name: string): boolean {
+		if (this.#run.stepError) throw this.#run.stepError;
+		return Object.hasOwn(this.#run.steps ?? {}, name);
+	}
+
+	async suspend(name: string, options?: SuspendOptions): Promise<Unchecked> {
+		return suspend(this, name, options, async (...wait) => {
+			const { status, payload } = await this.#wait({
+				action: 'suspend',
+				run: this.#run,
+				...suspendArguments(...wait),
+			});
+			if (status === 'timeout') return null;
+			const sent = json.parse<Signal>(payload!);
+			return { name: sent.name, payload: sent.payload ?? true };
+		});
+	}
+
+	async run<Payload, Result>(
+		step: string,
+		child: Definition<Payload, Result>,
+		payload: Payload,
+		options?: ChildOptions,
+	): Promise<Result> {
+		return (await runMany(this, step, child, [payload], options))[0];
+	}
+
+	async runMany<Payload, Result>(
+		step: string,
+		child: Definition<Payload, Result>,
+		payloads: Payload[],
+		options?: ChildOptions,
+	): Promise<Result[]> {
+		return runMany(this, step, child, payloads, options);
+	}
+
+	async [AWAIT](step: string, jobs: string, queue: string): Promise<Child[]> {
+		const send = () => this.#wait({ action: 'await', run: this.#run, name: step, jobs, queue });
+		let response = await send();
+		if (response.status === null) {
+			await this.#results.call({ action: 'createQueue', run: this.#run, queue });
+			response = await send();
+		}
+		return response.status === null ? [] : json.parse<Child[]>(response.payload!);
+	}
+
+	// Sends an operation that can suspend the job. Throws LeaseEnded if it does.
+	async #wait(operation: Operation<'suspend' | 'await'>): Promise<OperationResponse> {
+		if (this.#run.chunk) throw new TypeError('a job of a chunk cannot wait');
+		if (this.#run.stepError) throw this.#run.stepError; // resuming would repeat the step
+		const response = await this.#results.call(operation);
+		if (response.status !== 'suspended' && response.status !== 'cancelled') return response;
+		this.#results.suspended(this.#run);
+		throw new LeaseEnded(response.status);
+	}
+}

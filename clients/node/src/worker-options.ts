@@ -1,0 +1,98 @@
+// The public option types of a worker and its handlers.
+
+import type { Logger } from './log';
+import type { JobMiddleware } from './middleware';
+import type { Unchecked } from './types';
+
+/**
+ * Runs a callback in a transaction, and commits unless the callback throws. For example,
+ * `(run) => prisma.$transaction(run)` or `(run) => sql.begin(run)`.
+ */
+export type Begin = (run: (tx: Unchecked) => Promise<void>) => Promise<unknown>;
+
+/** The part of a pg pool that transactional handlers use. */
+export interface Pool<Tx> {
+	/** Checks out a client. */
+	connect(): Promise<Tx>;
+	/** The callback form, which lets TypeScript infer the client type. */
+	connect(callback: (error: unknown, client: Tx | undefined, done: unknown) => void): void;
+}
+
+/** Options for a {@link Worker}. */
+export interface WorkerOptions {
+	/**
+	 * Maps each queue name to the number of jobs that this worker runs concurrently. A trailing
+	 * `*`, as in `'email*'`, matches all queues with that prefix, including ones created later.
+	 */
+	queues: Record<string, number>;
+	/** Stops the worker once no job is ready and its running jobs have finished. Off by default. */
+	untilEmpty?: boolean;
+	/** Stops the worker after it has claimed and finished this many jobs. Defaults to no limit. */
+	maxJobs?: number;
+	/**
+	 * Stops the worker once the process uses more than this many bytes. Running jobs finish first.
+	 * An `inSubprocess` child that exceeds the limit is replaced after its job, while the worker
+	 * keeps running. Defaults to no limit.
+	 */
+	maxMemory?: number;
+	/**
+	 * The worker's name in the `jobq.workers` view. Defaults to the host name, process ID and a
+	 * random suffix.
+	 */
+	name?: string;
+	/**
+	 * The application version shown in the `jobq.workers` view. Defaults to the `JOBQ_APP_VERSION`
+	 * environment variable.
+	 */
+	version?: string;
+	/**
+	 * The port for an HTTP health check, which responds with 503 while the worker is unhealthy. The
+	 * path `/live` always responds with 200. It listens on all network interfaces, without
+	 * authentication. Off by default.
+	 */
+	health?: number;
+	/**
+	 * The shutdown grace period in milliseconds, or `Infinity`. Handlers still running after it are
+	 * aborted. Defaults to 25000.
+	 */
+	stopAfter?: number;
+	/**
+	 * How long a handler may keep running after being aborted before it counts as stuck, in
+	 * milliseconds. If stuck handlers fill all of a queue's slots, the worker stops with
+	 * {@link Stuck}. Defaults to 10000.
+	 */
+	stuckAfter?: number;
+	/**
+	 * The time between heartbeats in milliseconds. Heartbeats renew leases and deliver
+	 * cancellations. Defaults to 10000, and is capped at a third of the lease.
+	 */
+	heartbeatInterval?: number;
+	/**
+	 * The maximum number of jobs per queue to claim before a slot is free. The worker only
+	 * prefetches when jobs are quick. Defaults to 1000, and 0 disables prefetching.
+	 */
+	prefetch?: number;
+	/**
+	 * Middleware around every handler, outside the definition's own middleware. The first is the
+	 * outermost.
+	 */
+	aroundJob?: readonly JobMiddleware[];
+	/**
+	 * Checks for jobs once a second instead of waiting on the server. Use it behind a pooler with
+	 * few server connections, because each waiting worker occupies one. Off by default.
+	 */
+	poll?: boolean;
+	/**
+	 * Restricts the worker to `'big'` groups, whose backlog exceeds the queue's `isolateAbove`
+	 * setting, or to all other jobs with `'small'`. By default, it runs both.
+	 */
+	groups?: 'big' | 'small';
+	/**
+	 * Lets other workers take over this worker's groups as soon as its connection closes, without
+	 * waiting for leases to expire. Behind a pooler or router, running the worker fails with an
+	 * error. Off by default.
+	 */
+	sessionLiveness?: boolean;
+	/** Receives the worker's log messages. By default, they go to standard error. */
+	logger?: Logger;
+}
