@@ -4,7 +4,7 @@
 // random ID in the property jobq.
 
 import type { PackedError } from './error-copy';
-import type { Job, StopReason } from './job';
+import type { Job, AbortReason } from './job';
 import type { Child } from './outcomes';
 import type { Signal, WaitOptions } from './waits';
 
@@ -15,6 +15,7 @@ export type JobFields = Pick<
 	| 'token'
 	| 'name'
 	| 'queue'
+	| 'payload'
 	| 'attempt'
 	| 'maxAttempts'
 	| 'groupKey'
@@ -47,7 +48,7 @@ export type HandlerOutcome = { result: unknown } | { error: PackedError };
 
 export type WorkerMessage =
 	| RunMessage
-	| { abort: StopReason }
+	| { abort: AbortReason }
 	| { number: number; value: unknown }
 	| { number: number; error: PackedError };
 

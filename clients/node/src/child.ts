@@ -57,7 +57,6 @@ function packStep(result: unknown): PackedStep {
 function jobOf(fields: JobFields, signal: AbortSignal, call: RemoteCall): Job {
 	const job: ParentJob = {
 		...fields,
-		payload: undefined,
 		signal,
 		progress(value) {
 			call('progress', plain(value)).catch(() => {});

@@ -12,7 +12,7 @@ export type {
 export { follow, type LogLine } from './follow';
 export { pauseGroup, resumeGroup, unblockGroup } from './groups';
 export type { Health } from './health';
-export type { Job, StopReason } from './job';
+export type { Job, AbortReason } from './job';
 export type { Failure, JobInfo } from './job-info';
 export {
 	alterJob,

@@ -14,7 +14,7 @@ import type { Interval, Unchecked } from './types';
  *   the lease turns out to be valid, returning completes the job, and throwing releases it.
  * - `'stop'`: the shutdown grace period is over. The job runs again without using an attempt.
  */
-export type StopReason = 'cancelled' | 'lost' | 'timeout' | 'stop';
+export type AbortReason = 'cancelled' | 'lost' | 'timeout' | 'stop';
 
 /** A running job, as passed to handlers and middleware. */
 export interface Job {
@@ -44,7 +44,7 @@ export interface Job {
 	readonly token: string;
 	/**
 	 * Aborted when the handler should stop. Pass it to `fetch()` and other long-running calls. Its
-	 * `reason` is a {@link StopReason}.
+	 * `reason` is a {@link AbortReason}.
 	 */
 	readonly signal: AbortSignal;
 	/**

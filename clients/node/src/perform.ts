@@ -32,7 +32,6 @@ class TestJob implements Job {
 	readonly enqueuedAt;
 	readonly headers;
 	readonly signal;
-	payload: unknown;
 	#steps;
 	#signals;
 	#unread: (readonly [name: string, payload: unknown])[];
@@ -40,6 +39,7 @@ class TestJob implements Job {
 
 	constructor(
 		definition: Definition,
+		public payload: unknown,
 		{
 			attempt = 1,
 			maxAttempts = 25,
@@ -164,5 +164,5 @@ export async function perform(
 	const sent = json.parse(json.storable(json.payloadText(definition, payload), 'payload'));
 	const value = definition.parse ? definition.parse(sent) : sent;
 	const tx = options.tx ?? (handler.tx && new Proxy(missingTx, { get: missingTx }));
-	return finished(handler.run(value, new TestJob(definition, options), tx));
+	return finished(handler.run(value, new TestJob(definition, sent, options), tx));
 }

@@ -14,7 +14,7 @@ import type { ChildMessage, PackedStep, RemoteJob, Tagged, WorkerMessage } from 
 import { HAS_STEP, AWAIT, type ParentJob } from './children';
 import { pack, unpack } from './error-copy';
 import type { HandlerFunction } from './handlers';
-import type { Job, StopReason } from './job';
+import type { Job, AbortReason } from './job';
 import * as json from './json';
 import { STDIO, LIFELINE, EXIT_WITHIN } from './lifeline';
 import { MAX_MEMORY } from './limits';
@@ -145,7 +145,7 @@ class Child {
 		if (job.signal.aborted) throw new Error('the job was aborted before its handler began');
 		let timer: NodeJS.Timeout | undefined;
 		const abort = () => {
-			this.#send({ abort: job.signal.reason as StopReason });
+			this.#send({ abort: job.signal.reason as AbortReason });
 			timer = setTimeout(() => this.kill(), KILL_AFTER);
 		};
 		try {
@@ -157,7 +157,9 @@ class Child {
 				const { priority, enqueuedAt } = job;
 				const fields = { id, token, name, queue, attempt, maxAttempts, groupKey, headers };
 				const maxMemory = job[MAX_MEMORY];
-				this.#send({ run: { ...fields, priority, enqueuedAt }, payload, maxMemory });
+				// Without a parse function, both payloads are one object, which is copied once.
+				const run = { ...fields, priority, enqueuedAt, payload: job.payload as unknown };
+				this.#send({ run, payload, maxMemory });
 				job.signal.addEventListener('abort', abort);
 			});
 		} finally {

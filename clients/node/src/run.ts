@@ -3,7 +3,7 @@
 import type { Chunk } from './chunk';
 import { apart } from './context';
 import { RawPayload, type ClaimRow } from './dequeue';
-import type { StopReason } from './job';
+import type { AbortReason } from './job';
 import * as json from './json';
 import type { NoteBuffer } from './notes';
 import type { Slots } from './slots';
@@ -29,7 +29,7 @@ export class Run {
 	started = 0;
 	next: Run | null = null; // the next job of the same group lease
 	follows = false; // it is not the first job of its group lease
-	reason: StopReason | null = null; // why the handler was asked to stop
+	reason: AbortReason | null = null; // why the handler was asked to stop
 	presumedLost = false; // only the local lease timer has aborted the handler
 	abortedAt = Infinity;
 	over = false; // nothing that the handler still does counts
@@ -85,7 +85,7 @@ export class Run {
 	}
 
 	// Asks the handler to stop.
-	abort(reason: StopReason): void {
+	abort(reason: AbortReason): void {
 		if (this.reason !== null && !this.presumedLost) return;
 		this.presumedLost = false;
 		this.reason = reason;

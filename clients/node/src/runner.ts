@@ -8,7 +8,7 @@ import type { Claims } from './claims';
 import { errorText, fit } from './error-text';
 import { finished, isPromise } from './finished';
 import type { Handler, HandlerFunction, Handlers, Registration } from './handlers';
-import type { StopReason } from './job';
+import type { AbortReason } from './job';
 import type { Log, LogFields } from './log';
 import { insideJobMiddleware } from './middleware';
 import { coolDownOf } from './operations';
@@ -466,7 +466,7 @@ export class Runner {
 		return full;
 	}
 
-	abort(reason: StopReason): void {
+	abort(reason: AbortReason): void {
 		for (const run of this.running) run.abort(reason);
 	}
 
