@@ -3,6 +3,7 @@
 import type { Definition } from './definition';
 import type { ChildOptions } from './enqueue-options';
 import type { Job } from './job';
+import type { Jsonified } from './jsonified';
 import { ChildFailed, LeaseEnded, type Child } from './outcomes';
 import { onceByName } from './step-names';
 import type { Awaitable } from './types';
@@ -34,11 +35,11 @@ export interface ChildDefinition extends Definition<unknown> {
 export function resultsOf<Result>(
 	definition: Definition<unknown, Result>,
 	children: Child[],
-): Result[] {
+): Jsonified<Result>[] {
 	if (children.some(({ state }) => state !== 'completed')) {
 		throw new ChildFailed(definition.name, children);
 	}
-	return children.map(({ result }) => result as Result);
+	return children.map(({ result }) => result as Jsonified<Result>);
 }
 
 export function checkChildren(
@@ -55,7 +56,7 @@ export async function runMany<Result>(
 	definition: Definition<unknown, Result>,
 	payloads: unknown[],
 	options: ChildOptions = {},
-): Promise<Result[]> {
+): Promise<Jsonified<Result>[]> {
 	checkChildren(definition, payloads);
 	const wait = (full: string) =>
 		onlyWait(job, () => runChildren(job, full, definition, payloads, options));

@@ -12,8 +12,8 @@ export type {
 export { follow, type LogLine } from './follow';
 export { pauseGroup, resumeGroup, unblockGroup } from './groups';
 export type { Health } from './health';
-export type { Job, AbortReason } from './job';
-export type { Failure, JobInfo } from './job-info';
+export type { AbortReason, Job, JobAbortSignal } from './job';
+export type { Failure, JobInfo, JobState } from './job-info';
 export {
 	alterJob,
 	cancel,
@@ -33,6 +33,7 @@ export {
 	type ListJobsOptions,
 	type RetryDeadJobsOptions,
 } from './jobs';
+export type { Jsonified } from './jsonified';
 export type { Logger } from './log';
 export type { EnqueueMiddleware, JobMiddleware, NewJob } from './middleware';
 export { ChildFailed, Discard, RetryIn, Snooze, Stuck, type Child } from './outcomes';
@@ -52,7 +53,7 @@ export {
 	type QueueInfo,
 } from './queues';
 export { listSchedules, unschedule, type ScheduleInfo } from './schedules';
-export { subscribe, type Event, type EventName } from './subscribe';
+export { subscribe, type Event, type EventName, type QueueEvent } from './subscribe';
 export { enqueued, runAll } from './testing';
 export type { Interval, Unchecked } from './types';
 export { Worker } from './worker';

@@ -3,6 +3,18 @@
 import type { Unchecked } from './types';
 import { dateOf } from './values';
 
+/** A job's state. A job that has run out of attempts is `'dead'`: there is no `'failed'` state. */
+export type JobState =
+	| 'ready'
+	| 'delayed'
+	| 'suspended'
+	| 'pending'
+	| 'active'
+	| 'completed'
+	| 'dead'
+	| 'cancelled'
+	| 'expired';
+
 /** A record of one failed attempt. */
 export interface Failure {
 	/** The attempt number, starting at 1. */
@@ -25,11 +37,8 @@ export interface JobInfo {
 	queue: string;
 	/** The job name, which selects the handler. */
 	name: string | null;
-	/**
-	 * One of `'ready'`, `'delayed'`, `'suspended'`, `'pending'`, `'active'`, `'completed'`,
-	 * `'dead'`, `'cancelled'` or `'expired'`.
-	 */
-	state: string;
+	/** The job's state. */
+	state: JobState;
 	/** Whether the job is completed, dead, cancelled or expired. */
 	ended: boolean;
 	/** The job's input. Unset for a finished job if its queue does not keep payloads. */
@@ -76,7 +85,7 @@ export interface JobRow {
 	job_id: number | bigint | null;
 	queue: string;
 	name: string | null;
-	state: string;
+	state: JobState;
 	payload: unknown;
 	headers: Record<string, unknown> | null;
 	priority: number | null;
@@ -102,7 +111,7 @@ interface FailureRow extends Pick<Failure, 'attempt' | 'error' | 'worker'> {
 	finished_at: string;
 }
 
-const ENDED = ['completed', 'dead', 'cancelled', 'expired'];
+const ENDED: JobState[] = ['completed', 'dead', 'cancelled', 'expired'];
 
 export function jobOf(row: JobRow): JobInfo {
 	return {

@@ -2,6 +2,7 @@
 
 import type { Definition } from './definition';
 import type { ChildOptions } from './enqueue-options';
+import type { Jsonified } from './jsonified';
 import type { Interval, Unchecked } from './types';
 
 /**
@@ -15,6 +16,12 @@ import type { Interval, Unchecked } from './types';
  * - `'stop'`: the shutdown grace period is over. The job runs again without using an attempt.
  */
 export type AbortReason = 'cancelled' | 'lost' | 'timeout' | 'stop';
+
+/** The `AbortSignal` of a running job. */
+export interface JobAbortSignal extends AbortSignal {
+	/** Why the handler should stop, or `undefined` until the signal is aborted. */
+	readonly reason: AbortReason | undefined;
+}
 
 /** A running job, as passed to handlers and middleware. */
 export interface Job {
@@ -46,7 +53,7 @@ export interface Job {
 	 * Aborted when the handler should stop. Pass it to `fetch()` and other long-running calls. Its
 	 * `reason` is a {@link AbortReason}.
 	 */
-	readonly signal: AbortSignal;
+	readonly signal: JobAbortSignal;
 	/**
 	 * Reports the job's progress as any JSON value, for `getJob` and the dashboard.
 	 *
@@ -81,7 +88,7 @@ export interface Job {
 	 * @throws If the result is too large or cannot be serialized. The job is then marked dead
 	 *   without a retry, even if the handler catches the error.
 	 */
-	step<Result>(name: string, run: () => Result | Promise<Result>): Promise<Result>;
+	step<Result>(name: string, run: () => Result | PromiseLike<Result>): Promise<Jsonified<Result>>;
 	/**
 	 * Waits for the next signal with this name, without occupying a worker.
 	 *
@@ -130,7 +137,7 @@ export interface Job {
 		child: Definition<Payload, Result>,
 		payload: Payload,
 		options?: ChildOptions,
-	): Promise<Result>;
+	): Promise<Jsonified<Result>>;
 	/**
 	 * Runs one child job per payload in parallel, and waits for all of them.
 	 *
@@ -150,5 +157,5 @@ export interface Job {
 		child: Definition<Payload, Result>,
 		payloads: Payload[],
 		options?: ChildOptions,
-	): Promise<Result[]>;
+	): Promise<Jsonified<Result>[]>;
 }

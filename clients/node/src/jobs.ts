@@ -2,10 +2,10 @@
 
 import { setTimeout as sleep } from 'timers/promises';
 import { rowsOf, valueOf, type Connection } from './database';
-import { jobOf, selectJobs, type JobInfo, type JobRow } from './job-info';
+import { jobOf, selectJobs, type JobInfo, type JobRow, type JobState } from './job-info';
 import { parse, payloadText, storable } from './json';
 import { optionsOf, callWith, refuseNull, checkObject, type OptionTable } from './options';
-import { UNLESS_UNUSED, type JobCounts } from './queues';
+import { UNLESS_UNUSED } from './queues';
 import { refuse, refuseUnknown, arrayOf, jobId, text as asText } from './values';
 
 const PAGE_SIZE = 100;
@@ -52,7 +52,7 @@ export interface ListJobsOptions {
 	 * `'dead'`, `'completed'`, `'cancelled'`, `'expired'`, or `'finished'` for the last three.
 	 * Defaults to all states.
 	 */
-	state?: keyof JobCounts | 'completed' | 'cancelled' | 'expired' | 'finished' | 'all';
+	state?: JobState | 'finished' | 'all';
 	/** Only jobs with this name. */
 	name?: string;
 	/** Only jobs in this group. */

@@ -7,6 +7,7 @@ import { finished } from './finished';
 import type { Handler, InternalDefinition } from './handlers';
 import type { Job } from './job';
 import * as json from './json';
+import type { Jsonified } from './jsonified';
 import { lineText, checkCost } from './notes';
 import { describeJob } from './options';
 import type { Child } from './outcomes';
@@ -113,7 +114,7 @@ class TestJob implements Job {
 		child: Definition<Payload, Result>,
 		payload: Payload,
 		options?: ChildOptions,
-	): Promise<Result> {
+	): Promise<Jsonified<Result>> {
 		return (await this.runMany(step, child, [payload], options))[0];
 	}
 
@@ -122,7 +123,7 @@ class TestJob implements Job {
 		child: Definition<Payload, Result>,
 		payloads: Payload[],
 		options: ChildOptions = {},
-	): Promise<Result[]> {
+	): Promise<Jsonified<Result>[]> {
 		checkChildren(child, payloads);
 		describeJob(options); // this checks them
 		const wait = () => this.#runChildren(child, payloads);

@@ -1,5 +1,6 @@
 // The public types of a queue's settings.
 
+import type { QueueEvent } from './subscribe';
 import type { Interval } from './types';
 
 /**
@@ -104,7 +105,7 @@ export interface QueueSettings<Duration = number> {
 	 * The names of the events that the queue publishes for `subscribe`. Include `'all'` for every
 	 * event. Defaults to none.
 	 */
-	events: string[] | null;
+	events: readonly (QueueEvent | 'all')[] | null;
 	/** The number of dead jobs that triggers an alert. Defaults to no alert. */
 	alertDead: number | null;
 	/** The time window for `alertDead`. By default, all of the queue's dead jobs count. */

@@ -27,6 +27,9 @@ export type EventName =
 	| 'dead_alert'
 	| 'lost';
 
+/** The events that a queue's `events` setting can enable. */
+export type QueueEvent = Exclude<EventName, 'dead_alert' | 'lost'>;
+
 /** A queue event from `subscribe`. Fields that do not apply to the event are `null`. */
 export interface Event {
 	/** The event's position in the stream. Later events have higher positions. */
@@ -102,7 +105,7 @@ const ALL: string[] = [
 	'deleted',
 	'group_blocked',
 	'group_unblocked',
-] satisfies EventName[];
+] satisfies QueueEvent[];
 const KNOWN = [...ALL, 'dead_alert', 'lost'];
 
 const REQUESTS = `unnest($1::text::text[], $2::text::bigint[])

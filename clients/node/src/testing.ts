@@ -13,6 +13,7 @@ import type { Definition } from './definition';
 import type { InternalDefinition } from './handlers';
 import { runInline } from './inline';
 import * as json from './json';
+import type { Jsonified } from './jsonified';
 import { Log, type LogFields } from './log';
 import { handlerOf } from './perform';
 import type { Interval } from './types';
@@ -39,7 +40,7 @@ const WAIT = "CALL jobq.wait_idle($1::text::text[], '200 ms', stop_at => $2::tex
 export async function enqueued<Payload>(
 	db: Connection,
 	job: Definition<Payload>,
-): Promise<Payload[]> {
+): Promise<Jsonified<Payload>[]> {
 	const rows = await rowsOf(
 		db,
 		`SELECT payload::text AS value FROM jobq.jobs

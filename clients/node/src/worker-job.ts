@@ -4,6 +4,7 @@ import { HAS_STEP, AWAIT, runMany, type ParentJob } from './children';
 import type { Definition } from './definition';
 import type { ChildOptions } from './enqueue-options';
 import * as json from './json';
+import type { Jsonified } from './jsonified';
 import { MAX_MEMORY } from './limits';
 import { NoteBuffer, lineText, checkCost } from './notes';
 import type { Operation, OperationResponse } from './operations';
@@ -141,7 +142,7 @@ export class WorkerJob implements ParentJob {
 		child: Definition<Payload, Result>,
 		payload: Payload,
 		options?: ChildOptions,
-	): Promise<Result> {
+	): Promise<Jsonified<Result>> {
 		return (await runMany(this, step, child, [payload], options))[0];
 	}
 
@@ -150,7 +151,7 @@ export class WorkerJob implements ParentJob {
 		child: Definition<Payload, Result>,
 		payloads: Payload[],
 		options?: ChildOptions,
-	): Promise<Result[]> {
+	): Promise<Jsonified<Result>[]> {
 		return runMany(this, step, child, payloads, options);
 	}
 

@@ -7,7 +7,7 @@ import { Kysely, Transaction } from 'kysely';
 import { DataSource, EntityManager } from 'typeorm';
 import { PrismaClient, Prisma } from '@prisma/client';
 import { closeBatch, Connection, defineJob, enqueued, runAll, signal, Snooze, Worker } from '..';
-import { inSubprocess } from '..';
+import { createQueue, inSubprocess, Job, JobInfo } from '..';
 
 interface Mail {
 	to: string;
@@ -128,4 +128,41 @@ export function handlers(
 	worker.handle(send, (mail) => mail.address);
 	// @ts-expect-error a worker needs queues
 	return new Worker('postgres://', {});
+}
+
+export async function states(db: Pool, info: JobInfo, job: Job) {
+	if (info.state === 'dead' || job.signal.reason === 'timeout') return;
+	// @ts-expect-error the state is called 'dead'
+	if (info.state === 'failed') return;
+	// @ts-expect-error the reason is called 'cancelled'
+	if (job.signal.reason === 'canceled') return;
+	// @ts-expect-error there is no such event
+	await createQueue(db, 'mail', { events: ['stalled'] });
+}
+
+type Same<A, B> = 0 extends 1 & A ? false : [A, B] extends [B, A] ? true : false;
+declare function typeOf<A>(value: A): { is<B>(proof: Same<A, B>): void };
+
+interface Tree {
+	at?: Date;
+	children: Tree[];
+	json: Prisma.JsonValue;
+	prune(): void;
+}
+
+export async function storedResults(job: Job, tree: Tree, pair: [Date, 'a']) {
+	// @ts-expect-error a stored Date is a string
+	(await job.step('date', () => new Date())).getTime();
+	// @ts-expect-error a stored Map is an empty object
+	(await job.step('map', async () => new Map())).get('key');
+	typeOf(await job.step('nothing', async () => {})).is<null>(true);
+	typeOf(await job.step('pair', () => pair)).is<[string, 'a']>(true);
+	typeOf(await job.step('nested', () => [1].map(async (n) => n))).is<number[]>(true);
+	typeOf(await job.step('bigint', () => 1n)).is<number | bigint>(true);
+	const stored = await job.step('tree', () => tree);
+	typeOf(stored.children[0].at).is<string | undefined>(true);
+	typeOf<keyof typeof stored>('at').is<'at' | 'children' | 'json'>(true);
+	const now = defineJob<null, Date>('now', { queue: 'mail' });
+	typeOf(await job.runMany('children', now, [null])).is<string[]>(true);
+	return stored.json satisfies Prisma.JsonValue;
 }
