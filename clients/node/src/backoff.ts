@@ -7,6 +7,14 @@ import { Discard, RetryIn } from './outcomes';
 import type { Run } from './run';
 import { interval, refuse } from './values';
 
+interface RetryPlan {
+	retry: boolean;
+	retryIn: string | null;
+}
+
+const GIVE_UP: RetryPlan = { retry: false, retryIn: null };
+const QUEUE_BACKOFF: RetryPlan = { retry: true, retryIn: null };
+
 // Throws a TypeError unless the backoff option of the named job is absent or a plain function.
 export function checkBackoff(backoff: unknown, name: string): void {
 	if (backoff == null) return;
@@ -15,24 +23,26 @@ export function checkBackoff(backoff: unknown, name: string): void {
 	}
 }
 
-// Returns retry_in for jobq.fail(), or null for the queue's backoff. Never throws. The server
-// checks the syntax and range of the interval.
-export function retryDelay(
+// Decides how a failed job is retried. Never throws. The server validates the delay.
+export function retryPlan(
 	{ backoff }: Pick<Registration, 'backoff'>,
 	run: Run,
 	error: unknown,
 	log: Log,
-): string | null {
-	if (error instanceof RetryIn) return error.delay;
-	if (!backoff || error instanceof Discard) return null;
+): RetryPlan {
+	if (error instanceof Discard || run.stepError) return GIVE_UP;
+	if (error instanceof RetryIn) return { retry: true, retryIn: error.delay };
 	try {
-		const delay = backoff(run.attempt, error);
+		const delay = backoff?.(run.attempt, error);
+		if (delay == null) return QUEUE_BACKOFF;
+		if (delay instanceof Discard) return GIVE_UP;
 		// A promise is refused below, but its unhandled rejection would crash the worker.
 		if (types.isPromise(delay)) delay.catch(() => {});
-		return delay == null ? null : interval(delay, 'the result of backoff');
+		return { retry: true, retryIn: interval(delay, 'the result of backoff') };
 	} catch (err) {
+		if (err instanceof Discard) return GIVE_UP;
 		log.job('error', run, "uses the queue's backoff: its backoff function failed", { err });
-		return null;
+		return QUEUE_BACKOFF;
 	}
 }
 

@@ -20,6 +20,7 @@ import type { Job } from './job';
 import * as json from './json';
 import { Lifeline } from './lifeline';
 import { lineText, checkCost } from './notes';
+import type { Outcome } from './outcomes';
 import { runStep, onceByName } from './step-names';
 import { stepText } from './step-result';
 import type { Awaitable, Resolvers, Unchecked } from './types';
@@ -175,7 +176,7 @@ class Server {
  * @returns Whether this is such a child process.
  */
 export function serveHandler<Payload = Unchecked, Result = unknown>(
-	handler: (payload: Payload, job: Job) => Awaitable<Result>,
+	handler: (payload: Payload, job: Job) => Awaitable<Result | Outcome>,
 ): boolean {
 	if (typeof handler !== 'function') throw new TypeError('serveHandler needs a function');
 	if (!isChild()) return false;

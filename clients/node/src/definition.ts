@@ -8,6 +8,7 @@ import type {
 	Skipping,
 } from './enqueue-options';
 import type { EnqueueMiddleware, JobMiddleware } from './middleware';
+import type { Discard } from './outcomes';
 import type { Interval, Unchecked } from './types';
 
 /** The job that `perform()` simulates in a unit test. */
@@ -189,8 +190,9 @@ export interface DefineOptions<Payload> extends Pick<
 	/**
 	 * Chooses the delay before a failed job is retried. It gets the number of the failed attempt,
 	 * starting at 1, and the thrown value. It returns milliseconds or an interval such as '5 min',
-	 * or nothing to use the queue's backoff. If it throws or returns an invalid delay, the worker
-	 * logs that and uses the queue's backoff.
+	 * or nothing to use the queue's backoff. To give up, return or throw a `Discard`: the job is
+	 * marked dead with the handler's error. If the function throws anything else or returns an
+	 * invalid delay, the worker logs that and uses the queue's backoff.
 	 *
 	 * It must not be async, and is not called for RetryIn, Snooze, Discard, a timeout or an expired
 	 * lease.
@@ -198,7 +200,7 @@ export interface DefineOptions<Payload> extends Pick<
 	 * With inSubprocess(), the error is a plain Error with the original's string, number and
 	 * boolean properties, so check its name or code instead of using instanceof.
 	 */
-	backoff?: (attempt: number, error: Unchecked) => Interval | null | undefined;
+	backoff?: (attempt: number, error: Unchecked) => Interval | Discard | null | void;
 	/**
 	 * Middleware around every enqueue, including batches, schedules and child jobs. The first is
 	 * the outermost.

@@ -2,6 +2,7 @@
 // its work is done.
 
 import { isGeneratorObject } from 'util/types';
+import { throwIfOutcome } from './outcomes';
 import type { MaybeObject } from './types';
 
 const DEPTH = 4; // of the arrays and objects that are searched, which can form a circle
@@ -29,7 +30,10 @@ function rethrow(error: unknown): unknown {
 // Takes what a handler or a step has returned, and returns its result or a promise of it. It waits
 // for promises in arrays and objects, as from items.map(async ..), and refuses a generator.
 // refuse(error) is called for a generator or a getter that throws, but not for a rejected promise.
+//
+// A returned outcome is thrown. A nested one is not, because it can belong to one job of a chunk.
 export function finished(value: unknown, refuse = rethrow, depth = DEPTH): unknown {
+	if (depth === DEPTH) throwIfOutcome(value);
 	try {
 		if (!hasWork(value, depth)) return value;
 	} catch (error) {

@@ -36,7 +36,7 @@ export {
 export type { Jsonified } from './jsonified';
 export type { Logger } from './log';
 export type { EnqueueMiddleware, JobMiddleware, NewJob } from './middleware';
-export { ChildFailed, Discard, RetryIn, Snooze, Stuck, type Child } from './outcomes';
+export { ChildFailed, Discard, RetryIn, Snooze, Stuck, type Child, type Outcome } from './outcomes';
 export { inSubprocess } from './processes';
 export type { QueueOptions, QueueSettings } from './queue-settings';
 export {

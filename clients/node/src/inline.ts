@@ -1,6 +1,6 @@
 // Runs jobs one at a time inside a test's transaction.
 
-import { retryDelay, logRefusedDelay } from './backoff';
+import { retryPlan, logRefusedDelay } from './backoff';
 import { inBaseContext } from './context';
 import { rowsOf, arrayText, sqlstate, type Connection, type SqlValue } from './database';
 import type { ClaimResponse } from './dequeue';
@@ -119,8 +119,8 @@ class Inline implements JobWriter {
 
 	// Like a worker, falls back to the queue's backoff if the server refuses the delay.
 	async #fail(run: Run, error: unknown): Promise<void> {
-		const retry = !(error instanceof Discard || run.stepError);
-		const delay = retry ? retryDelay(this.#definitions.of(run)!, run, error, this.#log) : null;
+		const definition = this.#definitions.of(run)!;
+		const { retry, retryIn: delay } = retryPlan(definition, run, error, this.#log);
 		const send = (retryIn: SqlValue) =>
 			this.#finish(run, FAIL, [errorText(error), retryIn, `${retry}`]);
 		await this.#writeNotes(run); // so that the rollback keeps them

@@ -3,6 +3,7 @@
 import type { Definition } from './definition';
 import type { ChildOptions } from './enqueue-options';
 import type { Jsonified } from './jsonified';
+import type { Outcome } from './outcomes';
 import type { Interval, Unchecked } from './types';
 
 /**
@@ -88,7 +89,10 @@ export interface Job {
 	 * @throws If the result is too large or cannot be serialized. The job is then marked dead
 	 *   without a retry, even if the handler catches the error.
 	 */
-	step<Result>(name: string, run: () => Result | PromiseLike<Result>): Promise<Jsonified<Result>>;
+	step<Result>(
+		name: string,
+		run: () => Result,
+	): Promise<Jsonified<Exclude<Awaited<Result>, Outcome>>>;
 	/**
 	 * Waits for the next signal with this name, without occupying a worker.
 	 *

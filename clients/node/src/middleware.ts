@@ -2,7 +2,7 @@
 // outermost.
 
 import type { Job } from './job';
-import { Snooze, LeaseEnded } from './outcomes';
+import { Snooze, LeaseEnded, throwIfOutcome } from './outcomes';
 import type { Run } from './run';
 import type { Awaitable, Unchecked } from './types';
 import { refuse } from './values';
@@ -67,7 +67,7 @@ export async function inside<Argument, Result>(
 	let thrown: unknown; // by the innermost failed level, even if an outer one caught it
 	const enter = async (depth: number) => {
 		if (depth < list.length) {
-			await list[depth](argument, () => next(depth + 1));
+			throwIfOutcome(await list[depth](argument, () => next(depth + 1)));
 			return;
 		}
 		outcome = (async () => work())();

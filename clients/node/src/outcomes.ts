@@ -41,6 +41,7 @@ function snoozeOptions(given: SnoozeOptions | string | Error): SnoozeOptions {
 
 /** Throw this from a handler to run the job later, without using an attempt. */
 export class Snooze extends errorOfKind('Snooze') {
+	declare private readonly brand: never; // keeps TypeScript from accepting any Error as a Snooze
 	/** @internal */
 	readonly reason: string | null;
 	/** @internal */
@@ -88,6 +89,8 @@ export function checkedOutcome(run: { groupKey: string | null }, error: unknown)
 
 /** Throw this from a handler to mark the job dead, skipping any remaining attempts. */
 export class Discard extends errorOfKind('Discard') {
+	declare private readonly brand: never;
+
 	/**
 	 * Creates the error to throw.
 	 *
@@ -104,6 +107,7 @@ export class Discard extends errorOfKind('Discard') {
  * It overrides any backoff. If this was the last attempt, the job is marked dead.
  */
 export class RetryIn extends errorOfKind('RetryIn') {
+	declare private readonly brand: never;
 	/** @internal */
 	readonly delay: string;
 
@@ -125,6 +129,18 @@ export class RetryIn extends errorOfKind('RetryIn') {
 		}
 		this.delay = interval(delay, 'the delay of RetryIn');
 	}
+}
+
+/**
+ * Chooses what happens to a job instead of completing it. Handlers, steps and middleware can throw
+ * or return it, with the same effect.
+ */
+export type Outcome = Snooze | Discard | RetryIn;
+
+export function throwIfOutcome(value: unknown): void {
+	if (typeof value !== 'object' || !isError(value)) return;
+	if (value instanceof Snooze || value instanceof Discard || value instanceof RetryIn)
+		throw value;
 }
 
 /** A child job's outcome, as listed in {@link ChildFailed}. */

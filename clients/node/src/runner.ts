@@ -2,7 +2,7 @@
 
 import { AsyncResource } from 'async_hooks';
 import { setImmediate, setTimeout, clearTimeout } from 'timers';
-import { retryDelay } from './backoff';
+import { retryPlan } from './backoff';
 import { Chunk } from './chunk';
 import type { Claims } from './claims';
 import { errorText, fit } from './error-text';
@@ -335,10 +335,7 @@ export class Runner {
 		} else {
 			const text = errorText(error);
 			this.#logFailure(run, text, deliberate ? {} : { err: error });
-			this.results.fail(run, text, {
-				retryIn: retryDelay(this.definitionOf(run)!, run, error, this.#log),
-				retry: !(error instanceof Discard),
-			});
+			this.results.fail(run, text, retryPlan(this.definitionOf(run)!, run, error, this.#log));
 		}
 	}
 

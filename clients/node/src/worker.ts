@@ -25,7 +25,7 @@ import type { Job } from './job';
 import { Limits } from './limits';
 import { Log, type LogLevel } from './log';
 import { middlewareOf } from './middleware';
-import { Stuck } from './outcomes';
+import { Stuck, type Outcome } from './outcomes';
 import { warnOfSmallPools, type PoolUse } from './pools';
 import { Report } from './report';
 import { Results } from './results';
@@ -67,7 +67,8 @@ const newName = () => `${os.hostname()}-${process.pid}-${randomBytes(2).toString
 type Declared<T> = [T][T extends unknown ? 0 : never];
 
 /** A result or error for each job of a chunk. Optional unless the definition requires a result. */
-type ChunkResults<Result> = (Result | Error)[] | (undefined extends Result ? void : never);
+type ChunkResults<Result> =
+	(Result | Error)[] | Outcome | (undefined extends Result ? void : never);
 
 /**
  * Claims jobs from queues and runs their handlers.
@@ -203,8 +204,8 @@ export class Worker {
 	 *
 	 * The handler's return value is stored as the job's result. If the handler throws, the attempt
 	 * fails, and the job is retried with backoff until it runs out of attempts. To choose another
-	 * outcome, throw {@link Snooze}, {@link RetryIn} or {@link Discard}. A job can run more than
-	 * once, for example after a crash, so make the handler idempotent.
+	 * outcome, throw or return {@link Snooze}, {@link RetryIn} or {@link Discard}. A job can run
+	 * more than once, for example after a crash, so make the handler idempotent.
 	 *
 	 * @param job - The job definition.
 	 * @param handler - Receives the payload and the running job.
@@ -212,7 +213,7 @@ export class Worker {
 	 */
 	handle<Payload, Result = unknown>(
 		job: Definition<Payload, Result>,
-		handler: (payload: Payload, job: Job) => Awaitable<Declared<Result>>,
+		handler: (payload: Payload, job: Job) => Awaitable<Declared<Result> | Outcome>,
 	): this;
 	/**
 	 * Registers a transactional handler, whose writes commit together with the job's completion.
@@ -239,7 +240,7 @@ export class Worker {
 	handle<Payload, Tx = Unchecked, Result = unknown>(
 		job: Definition<Payload, Result>,
 		options: { tx: Begin },
-		handler: (payload: Payload, job: Job, tx: Tx) => Awaitable<Declared<Result>>,
+		handler: (payload: Payload, job: Job, tx: Tx) => Awaitable<Declared<Result> | Outcome>,
 	): this;
 	/**
 	 * Registers a transactional handler on a pg pool. The rules of the previous overload apply.
@@ -253,7 +254,7 @@ export class Worker {
 	handle<Payload, Tx, Result = unknown>(
 		job: Definition<Payload, Result>,
 		options: { tx: Pool<Tx> },
-		handler: (payload: Payload, job: Job, tx: Tx) => Awaitable<Declared<Result>>,
+		handler: (payload: Payload, job: Job, tx: Tx) => Awaitable<Declared<Result> | Outcome>,
 	): this;
 	handle(definition: Definition, options: object, run: unknown = options): this {
 		if (typeof run !== 'function') {

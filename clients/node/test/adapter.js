@@ -29,6 +29,8 @@ const camel = (options = {}) =>
 function backoff(attempt, error) {
 	if (error.message === 'no delay') return null;
 	if (error.message === 'throw') throw new Error('broken backoff');
+	if (error.message === 'give up') return new jobq.Discard('enough');
+	if (error.message === 'throw discard') throw new jobq.Discard('enough');
 	if (error.message === 'negative') return -1000;
 	return attempt * 3600000;
 }
@@ -127,6 +129,10 @@ const actions = {
 	swallow: (text, { tx }) => (tx ?? pool).query(signed(text)).catch(() => {}),
 	return: (value, context) => {
 		context.result = JSON.parse(signed(JSON.stringify(value)));
+	},
+	returned: async ([action, value], context) => {
+		context.result = await act({ [action]: value }, context).catch((outcome) => outcome);
+		return context.result;
 	},
 	bad_result: (_, context) => {
 		context.result = 'a\0b';

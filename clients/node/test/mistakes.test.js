@@ -143,3 +143,12 @@ test('runAll in a transaction runs the jobs that a rate holds back', async (t) =
 	assert.deepEqual(seen, [1, 2, 3, 4]);
 	await verify();
 });
+
+test('an outcome that middleware returns is treated as thrown', async (t) => {
+	const job = defineJob('job', { queue: await queue(t), aroundJob: [() => new Snooze('1 h')] });
+	new Worker(url, { queues: {} }).handle(job, assert.fail);
+	const id = await job.enqueue(db, {});
+	await runAll(url, [job]);
+	const { state, attempt } = await getJob(db, id);
+	assert.deepEqual([state, attempt], ['delayed', 0]);
+});

@@ -86,6 +86,12 @@ export function results(worker: Worker, pool: Pool) {
 	worker.handle(price, { tx: pool }, (item) => item.length);
 	worker.handleMany(price, chunk, async (items) => items.map((one) => one.length || new Error()));
 	worker.handleMany(send, chunk, async () => {});
+	worker.handle(price, async (item, job) =>
+		job.step('maybe', async () => item.length || new Snooze(1)),
+	);
+	worker.handle(price, (item) => item.length || new Snooze(1));
+	// @ts-expect-error an ordinary error must be thrown
+	worker.handle(price, (item) => item.length || new Error());
 	// @ts-expect-error a handler cannot widen the result
 	worker.handle(price, (item) => item.length || null);
 	// @ts-expect-error the result is a number
