@@ -21,7 +21,7 @@ import * as json from './json';
 import { Lifeline } from './lifeline';
 import { lineText, checkCost } from './notes';
 import type { Outcome } from './outcomes';
-import { runStep, onceByName } from './step-names';
+import { checkStep, runStep, onceByName } from './step-names';
 import { stepText } from './step-result';
 import type { Awaitable, Resolvers, Unchecked } from './types';
 import { suspend, type SuspendOptions } from './waits';
@@ -71,11 +71,13 @@ function jobOf(fields: JobFields, signal: AbortSignal, call: RemoteCall): Job {
 		},
 		suspend: (name: string, options?: SuspendOptions): Promise<Unchecked> =>
 			suspend(job, name, options, (...wait) => call('suspend', ...wait)),
-		step: <Result>(name: string, run: () => unknown) =>
-			onceByName(job, name, async (full) => {
+		async step<Result>(name: string, run: () => unknown) {
+			checkStep(name, run);
+			return onceByName(job, name, async (full) => {
 				if (await call('hasStep', full)) return call('step', full);
 				return call('step', full, packStep(await runStep(job, full, run)));
-			}) as Promise<Result>,
+			}) as Promise<Result>;
+		},
 		run: async (step, child, payload, options) =>
 			(await runMany(job, step, child, [payload], options))[0],
 		runMany: (...args) => runMany(job, ...args),

@@ -2,11 +2,14 @@
 
 import type { Definition } from './definition';
 import type { ChildOptions } from './enqueue-options';
+import { checkDefinition } from './handlers';
 import type { Job } from './job';
 import type { Jsonified } from './jsonified';
+import { checkObject } from './option-names';
 import { ChildFailed, LeaseEnded, type Child } from './outcomes';
 import { onceByName } from './step-names';
 import type { Awaitable } from './types';
+import { text } from './values';
 import { onlyWait } from './waits';
 
 // These symbols are global, because a job and a definition can come from two copies of the library.
@@ -43,10 +46,14 @@ export function resultsOf<Result>(
 }
 
 export function checkChildren(
-	definition: Partial<ChildDefinition> | undefined,
+	step: string,
+	definition: Definition,
 	payloads: unknown,
+	options: unknown,
 ): asserts definition is ChildDefinition {
-	if (!definition?.[AS_CHILDREN]) throw new TypeError('a child needs a job from defineJob()');
+	text(step, 'the step name');
+	checkDefinition(definition, 'the child job');
+	checkObject(options);
 	if (!Array.isArray(payloads)) throw new TypeError('runMany needs an array: await it');
 }
 
@@ -57,7 +64,7 @@ export async function runMany<Result>(
 	payloads: unknown[],
 	options: ChildOptions = {},
 ): Promise<Jsonified<Result>[]> {
-	checkChildren(definition, payloads);
+	checkChildren(step, definition, payloads, options);
 	const wait = (full: string) =>
 		onlyWait(job, () => runChildren(job, full, definition, payloads, options));
 	return resultsOf<Result>(definition, await onceByName(job, step, wait));

@@ -82,11 +82,22 @@ function send(db: Driver | undefined, text: string, values: SqlValue[]): unknown
 	if (db && typeof db.raw === 'function') return db.raw(...withQuestionMarks(text, values));
 	if (db && typeof db.execute === 'function') return db.execute(drizzleStatement(text, values));
 	if (db && typeof db.query === 'function') return db.query(text, values);
-	throw new TypeError(
-		'jobq cannot use this object as a connection. Pass a connection, pool or transaction of ' +
-			'pg, postgres.js, Prisma, Drizzle, Knex, Kysely or TypeORM, or an object with ' +
-			'query(text, values)',
-	);
+	throw notAConnection(db);
+}
+
+// The value itself is not shown, because it may be a URL with a password.
+function notAConnection(db: unknown): TypeError {
+	const hint =
+		db instanceof Promise
+			? 'Did you forget to await it?'
+			: 'It can come from pg, postgres.js, Prisma, Drizzle, Knex, Kysely or TypeORM, or be ' +
+				'an object with query(text, values).';
+	return new TypeError(`the first argument must be a connection, pool or transaction. ${hint}`);
+}
+
+// Public functions call this first. If db was left out, any other check would name the wrong cause.
+export function checkConnection(db: unknown): void {
+	if (!isConnection(db)) throw notAConnection(db);
 }
 
 // True for everything that send() takes.

@@ -2,18 +2,19 @@
 
 import { checkBackoff } from './backoff';
 import { AS_CHILDREN, type ChildDefinition } from './children';
-import { rowsOf, type Connection, type SqlValue } from './database';
+import { checkConnection, rowsOf, type Connection, type SqlValue } from './database';
 import type { DefineOptions, Definition, PerformOptions } from './definition';
 import type { ChildOptions, ScheduleOptions } from './enqueue-options';
 import type { InternalDefinition } from './handlers';
 import * as json from './json';
 import { middlewareOf, inside } from './middleware';
+import { checkObject, checkOptions, unknownOption } from './option-names';
 import { ENQUEUE, SCHEDULE, argumentsOf, describeJob, callWith } from './options';
 import { perform } from './perform';
 import { createQueue, inQueue } from './queues';
 import * as tracing from './tracing';
 import type { Unchecked } from './types';
-import { refuseUnknown, integer, jobId, text as asText } from './values';
+import { checkFunction, refuse, integer, jobId, text as asText } from './values';
 import { signalName } from './waits';
 
 // A call's options, which are validated when they are converted to SQL.
@@ -29,7 +30,7 @@ const OF_PAYLOAD = ['groupKey', 'uniqueKey', 'cost'];
 const FOR_SCHEDULES = ['priority', 'maxAttempts', 'timeout', 'expiresIn', 'groupKey', 'cost'];
 const FOR_UNIQUE_KEYS = ['onConflict', 'uniqueFor', 'maxDelay'];
 const DEFAULTS = [...FOR_SCHEDULES, 'delay', 'uniqueKey', ...FOR_UNIQUE_KEYS];
-const OPTIONS = ['queue', 'parse', 'backoff', 'aroundEnqueue', 'aroundJob', ...DEFAULTS].join(', ');
+const OPTIONS = ['queue', 'parse', 'backoff', 'aroundEnqueue', 'aroundJob', ...DEFAULTS];
 
 const FIRST_ARGUMENTS = '$1::text, $2::text::jsonb, $3::text';
 
@@ -70,9 +71,10 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 	#aroundEnqueue;
 
 	constructor(name: string, given: Partial<DefineOptions<unknown>> = {}) {
+		checkObject(given);
 		const { queue, parse, backoff, aroundEnqueue, aroundJob, ...options } = given;
 		for (const [option, value] of Object.entries(options)) {
-			if (!DEFAULTS.includes(option)) refuseUnknown({ [option]: value }, OPTIONS);
+			if (!DEFAULTS.includes(option)) throw unknownOption(option, OPTIONS);
 			if (value == null) continue;
 			if (OF_PAYLOAD.includes(option) && typeof value !== 'function') {
 				throw new TypeError(`${option} of "${name}" must be a function of the payload`);
@@ -89,6 +91,7 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 			);
 		}
 		checkBackoff(backoff, name);
+		if (parse != null) checkFunction(parse, `parse of "${name}"`);
 		this.name = name;
 		this.queue = queue;
 		this.parse = parse;
@@ -115,6 +118,9 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 		const all: CallOptions<Headers> = { ...options };
 		if (!many && OF_PAYLOAD.some((option) => all[`${option}s`] != null)) {
 			throw new TypeError('groupKeys, uniqueKeys and costs need enqueueMany');
+		}
+		if (many && (all.uniqueKey ?? all.cost) != null) {
+			throw new TypeError('enqueueMany takes uniqueKeys and costs, with a value per payload');
 		}
 		if (many && all.groupKey != null) {
 			if (all.groupKeys != null) throw new TypeError('give groupKey or groupKeys, not both');
@@ -178,6 +184,8 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 		payload: unknown,
 		given: object,
 	): Promise<string> {
+		checkConnection(db);
+		checkObject(given);
 		const options = tracing.inject(this.#withDefaults(given, [payload], false));
 		const rows = await this.#send([payload], [options.headers], ([text], [headers]) => {
 			const values = [this.queue, text, this.name];
@@ -194,6 +202,8 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 		payloads: unknown[],
 		given: { headers?: tracing.JobHeaders[] } = {},
 	): Promise<string[]> {
+		checkConnection(db);
+		checkObject(given);
 		if (!Array.isArray(payloads)) throw new TypeError('enqueueMany needs an array: await it');
 		if (payloads.length === 0) return [];
 		const each = given.headers ?? payloads;
@@ -235,6 +245,9 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 		payload: unknown,
 		given: ScheduleOptions = {},
 	): Promise<void> {
+		checkConnection(db);
+		checkObject(given);
+		if (typeof cron !== 'string') refuse(cron, 'cron', "a string such as '0 3 * * *'");
 		const lost = Object.keys(this.#defaults).find((option) => !FOR_SCHEDULES.includes(option));
 		if (lost !== undefined) {
 			throw new TypeError(
@@ -296,6 +309,7 @@ export function defineJob<Payload = Unchecked, Result = unknown>(
  * @returns `true`, or `false` if the batch was already closed.
  */
 export async function closeBatch(db: Connection, batch: string): Promise<boolean> {
+	checkConnection(db);
 	const rows = await rowsOf(db, 'SELECT jobq.close_batch($1::text::bigint)::text AS value', [
 		integer(batch, 'the id of a batch'),
 	]);
@@ -328,8 +342,9 @@ export async function signal(
 	payload: unknown = true,
 	options: { uniqueKey?: string } = {},
 ): Promise<SignalStatus> {
-	const { uniqueKey = null, ...unknown } = options;
-	refuseUnknown(unknown, 'uniqueKey');
+	checkConnection(db);
+	checkOptions(options, ['uniqueKey']);
+	const { uniqueKey = null } = options;
 	const key = uniqueKey === null ? null : asText(uniqueKey, 'uniqueKey');
 	const text = json.storable(json.payloadText({ parse: true }, payload ?? true), 'payload');
 	const rows = await rowsOf<{ answer: SignalStatus }>(

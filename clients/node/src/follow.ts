@@ -1,10 +1,11 @@
 // Follows the logs of jobs.
 
-import type { Connection, SqlValue } from './database';
+import { checkConnection, type Connection, type SqlValue } from './database';
 import { parse } from './json';
+import { checkOptions } from './option-names';
 import { askShared } from './shared-query';
 import type { Unchecked } from './types';
-import { refuseUnknown } from './values';
+import { checkSignal } from './values';
 
 /** A line in the job log, as delivered by `follow`. */
 export interface LogLine {
@@ -63,8 +64,10 @@ export async function* follow(
 	id: string,
 	options: { startAfter?: number | string; signal?: AbortSignal } = {},
 ): AsyncGenerator<LogLine, void> {
-	const { startAfter = 0, signal, ...unknown } = options;
-	refuseUnknown(unknown, 'startAfter, signal');
+	checkConnection(db);
+	checkOptions(options, ['startAfter', 'signal']);
+	const { startAfter = 0, signal } = options;
+	checkSignal(signal);
 	checked('the id of a job', id);
 	let last = checked('startAfter', startAfter);
 	while (!signal?.aborted) {

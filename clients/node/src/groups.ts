@@ -1,6 +1,6 @@
 // Manages groups, on the caller's connection and in its transaction.
 
-import { rowsOf, type Connection } from './database';
+import { checkConnection, rowsOf, type Connection } from './database';
 import { optionsOf, callWith } from './options';
 import { UNLESS_UNUSED, inQueue } from './queues';
 import { text } from './values';
@@ -20,6 +20,7 @@ const groupValues = (queue: string, key: string) => [text(queue, 'queue'), text(
  * @param key - The group key.
  */
 export async function pauseGroup(db: Connection, queue: string, key: string): Promise<void> {
+	checkConnection(db);
 	await inQueue(db, 'SELECT jobq.pause_group($1::text, $2::text)::text', groupValues(queue, key));
 }
 
@@ -33,6 +34,7 @@ export async function pauseGroup(db: Connection, queue: string, key: string): Pr
  * @param key - The group key.
  */
 export async function resumeGroup(db: Connection, queue: string, key: string): Promise<void> {
+	checkConnection(db);
 	const sql = `SELECT jobq.resume_group($1::text, $2::text)::text ${UNLESS_UNUSED}`;
 	await rowsOf(db, sql, groupValues(queue, key));
 }
@@ -54,6 +56,7 @@ export async function unblockGroup(
 	key: string,
 	options: { head?: 'retry' | 'skip' } = {},
 ): Promise<void> {
+	checkConnection(db);
 	const values = groupValues(queue, key);
 	const args = callWith('$1::text, $2::text', values, options, UNBLOCK);
 	await rowsOf(db, `SELECT jobq.unblock_group(${args})::text ${UNLESS_UNUSED}`, values);

@@ -1,10 +1,12 @@
 // Selects a job's handler. See "How a handler is chosen" in doc/reference/workers.md.
 
+import { isConnection } from './database';
 import type { DefineOptions, Definition } from './definition';
 import type { Job } from './job';
 import type { JobMiddleware } from './middleware';
 import type { Run } from './run';
 import type { MaybeObject } from './types';
+import { refuse } from './values';
 import type { Begin, Pool } from './worker-options';
 
 export type HandlerFunction = (payload: unknown, job: Job, tx?: unknown) => unknown;
@@ -33,6 +35,24 @@ export interface Registration extends Pick<DefineOptions<unknown>, 'queue' | 'pa
 // What defineJob() returns, including the properties that are not public.
 export type InternalDefinition = Definition<unknown> &
 	Omit<Registration, 'handler'> & { handler?: Handler };
+
+// Uses duck typing, because the definition can come from another copy of the library.
+export function checkDefinition(job: unknown, argument: string): asserts job is InternalDefinition {
+	const definition = job as MaybeObject;
+	if (typeof definition?.enqueue !== 'function' || !Array.isArray(definition.aroundJob)) {
+		refuse(job, argument, 'a job definition from defineJob(name, { queue })');
+	}
+}
+
+export function checkTransactionSource(tx: unknown): void {
+	// Knex and postgres.js connections are functions too.
+	const isBegin = typeof tx === 'function' && !isConnection(tx);
+	if (isBegin || typeof (tx as MaybeObject)?.connect === 'function') return;
+	throw new TypeError(
+		'tx must be a pg pool, or a function that runs its argument in a transaction, such as ' +
+			'(run) => db.transaction(run)',
+	);
+}
 
 // A redriven job has an origin, too, but that is the job itself.
 function reportsDeath(run: Run): boolean {

@@ -1,12 +1,13 @@
 // Inspects and manages jobs, on the caller's connection and in its transaction.
 
 import { setTimeout as sleep } from 'timers/promises';
-import { rowsOf, valueOf, type Connection } from './database';
+import { checkConnection, rowsOf, valueOf, type Connection } from './database';
 import { jobOf, selectJobs, type JobInfo, type JobRow, type JobState } from './job-info';
 import { parse, payloadText, storable } from './json';
-import { optionsOf, callWith, refuseNull, checkObject, type OptionTable } from './options';
+import { checkObject, checkOptions } from './option-names';
+import { optionsOf, callWith, refuseNull, type OptionTable } from './options';
 import { UNLESS_UNUSED } from './queues';
-import { refuse, refuseUnknown, arrayOf, jobId, text as asText } from './values';
+import { refuse, arrayOf, jobId, text as asText } from './values';
 
 const PAGE_SIZE = 100;
 const MAX_PAGE_SIZE = 1000;
@@ -40,6 +41,7 @@ const RETRY = `SELECT (SELECT status FROM jobq.run_now(ARRAY[j.job_id])) AS valu
  * @returns The job, or `null` if it never existed or has been deleted from the history.
  */
 export async function getJob(db: Connection, id: string): Promise<JobInfo | null> {
+	checkConnection(db);
 	const sql = selectJobs('jobq.job($1::text::bigint)');
 	const text = await valueOf(db, sql, [jobId(id)]);
 	return text === null ? null : jobOf(parse(text));
@@ -85,6 +87,7 @@ export async function listJobsPage(
 	queue: string,
 	options: ListJobsOptions = {},
 ): Promise<{ jobs: JobInfo[]; cursor: string | null }> {
+	checkConnection(db);
 	checkObject(options);
 	const pageSize = options.pageSize ?? PAGE_SIZE;
 	if (!(Number.isInteger(pageSize) && pageSize >= 1 && pageSize <= MAX_PAGE_SIZE)) {
@@ -123,6 +126,7 @@ export async function* listJobs(
 	queue: string,
 	options: ListJobsOptions = {},
 ): AsyncGenerator<JobInfo, void> {
+	checkConnection(db);
 	checkObject(options);
 	let { cursor } = options;
 	do {
@@ -145,6 +149,7 @@ export async function findJob(
 	queue: string,
 	uniqueKey: string,
 ): Promise<string | null> {
+	checkConnection(db);
 	const sql = `SELECT jobq.find_job($1::text, $2::text)::text AS value ${UNLESS_UNUSED}`;
 	return valueOf(db, sql, [asText(queue, 'queue'), asText(uniqueKey, 'uniqueKey')]);
 }
@@ -165,6 +170,7 @@ export type CancelStatus = 'cancelled' | 'active' | 'finished' | 'not_found';
  *   if it had already finished, or `'not_found'`.
  */
 export async function cancel(db: Connection, id: string): Promise<CancelStatus> {
+	checkConnection(db);
 	const sql = 'SELECT jobq.cancel($1::text::bigint) AS value';
 	return (await valueOf(db, sql, [jobId(id)])) as CancelStatus;
 }
@@ -177,6 +183,7 @@ export async function cancel(db: Connection, id: string): Promise<CancelStatus> 
  * @returns Whether the job was made ready. This is `false` for jobs in any other state.
  */
 export async function retry(db: Connection, id: string): Promise<boolean> {
+	checkConnection(db);
 	return (await valueOf(db, RETRY, [jobId(id)])) === 'ok';
 }
 
@@ -190,6 +197,7 @@ export async function retry(db: Connection, id: string): Promise<boolean> {
  * @returns The new job's ID.
  */
 export async function rerun(db: Connection, id: string): Promise<string> {
+	checkConnection(db);
 	const sql = 'SELECT jobq.rerun($1::text::bigint)::text AS value';
 	return (await rowsOf(db, sql, [jobId(id)]))[0].value;
 }
@@ -211,8 +219,9 @@ export async function waitJob(
 	id: string,
 	options: { timeout?: number } = {},
 ): Promise<JobInfo | null> {
-	const { timeout = 30000, ...unknown } = options;
-	refuseUnknown(unknown, 'timeout');
+	checkConnection(db);
+	checkOptions(options, ['timeout']);
+	const { timeout = 30000 } = options;
 	if (typeof timeout !== 'number') throw new TypeError('timeout is a number of milliseconds');
 	const end = performance.now() + timeout;
 	// The procedure jobq.wait_job cannot run in a transaction, and would occupy a connection.
@@ -261,6 +270,7 @@ export async function retryDeadJobs(
 	queue: string,
 	options: RetryDeadJobsOptions = {},
 ): Promise<number> {
+	checkConnection(db);
 	refuseNull(options);
 	const values = [asText(queue, 'queue')];
 	// Make a single call. A loop might never finish, because retried jobs can die again.
@@ -282,6 +292,7 @@ export type DeleteStatus = 'ok' | 'active' | 'not_found';
  *   which is not deleted.
  */
 export async function deleteJobs(db: Connection, ids: readonly string[]): Promise<DeleteStatus[]> {
+	checkConnection(db);
 	const sql = 'SELECT status FROM jobq.delete_jobs($1::text::bigint[])';
 	const rows = await rowsOf<{ status: DeleteStatus }>(db, sql, [arrayOf(jobId)(ids, 'ids')]);
 	return rows.map((row) => row.status);
@@ -305,8 +316,10 @@ export async function alterJob(
 	id: string,
 	changes: { payload?: unknown; priority?: number; runAt?: Date | string; maxAttempts?: number },
 ): Promise<void> {
+	checkConnection(db);
+	checkObject(changes);
 	// Unlike the other changes, the payload can be null, which is a JSON value.
-	const { payload, ...options } = changes ?? {};
+	const { payload, ...options } = changes;
 	refuseNull(options);
 	const text = payload === undefined ? null : storable(payloadText({}, payload), 'payload');
 	const values = [jobId(id), text];
@@ -332,6 +345,7 @@ export interface Explanation {
  * @returns A list of findings, each with a suggested fix if there is one.
  */
 export async function explainJob(db: Connection, id: string): Promise<Explanation[]> {
+	checkConnection(db);
 	const sql = 'SELECT kind, message, fix FROM jobq.explain_job($1::text::bigint)';
 	return [...(await rowsOf<Explanation>(db, sql, [jobId(id)]))];
 }

@@ -2,7 +2,8 @@
 
 import type { SqlValue } from './database';
 import { stringify, storable } from './json';
-import { refuse, refuseUnknown, text, integer, boolean, interval, time, arrayOf } from './values';
+import { checkObject, unknownOption } from './option-names';
+import { refuse, text, integer, boolean, interval, time, arrayOf } from './values';
 
 function jsonb(value: unknown, option: string): string {
 	return storable(stringify(value) ?? refuse(value, option, 'a JSON value'), option);
@@ -82,18 +83,10 @@ export const QUEUE = optionsOf({
 export function argumentsOf(options: object, known: OptionTable): SqlArgument[] {
 	const given = Object.entries(options).filter(([, value]) => value !== undefined);
 	return given.flatMap(([option, value]: [string, unknown]) => {
-		if (!Object.hasOwn(known, option)) {
-			refuseUnknown({ [option]: value }, Object.keys(known).join(', '));
-		}
+		if (!Object.hasOwn(known, option)) throw unknownOption(option, Object.keys(known));
 		const [name, type] = known[option];
 		return value === null ? [] : [[name, type, TO_TEXT[type](value, option)]];
 	});
-}
-
-export function checkObject(options: unknown): asserts options is object {
-	if (typeof options !== 'object' || options === null || Symbol.iterator in options) {
-		refuse(options, 'options', 'an object');
-	}
 }
 
 // Throws unless the options are an object without null values. For calls in which an ignored option

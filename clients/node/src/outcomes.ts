@@ -1,7 +1,8 @@
 // The errors that a handler throws to choose its job's outcome, such as Snooze and Discard.
 
+import { checkOptions } from './option-names';
 import type { Interval, MaybeObject, Unchecked } from './types';
-import { isError, refuse, refuseUnknown, interval } from './values';
+import { isError, refuse, interval } from './values';
 
 const KIND = Symbol.for('jobq.error');
 
@@ -36,7 +37,9 @@ interface SnoozeOptions {
 
 function snoozeOptions(given: SnoozeOptions | string | Error): SnoozeOptions {
 	if (typeof given === 'string') return { reason: given };
-	return isError(given) ? { reason: given.message } : given;
+	if (isError(given)) return { reason: given.message };
+	checkOptions(given, ['reason', 'coolDown']);
+	return given;
 }
 
 /** Throw this from a handler to run the job later, without using an attempt. */
@@ -66,9 +69,8 @@ export class Snooze extends errorOfKind('Snooze') {
 	 */
 	constructor(delay: Interval, options: { reason?: string; coolDown?: 'queue' | 'group' });
 	constructor(delay: Interval, options: SnoozeOptions | string = {}, ...more: unknown[]) {
-		const { reason = null, coolDown = null, ...unknown } = snoozeOptions(options);
+		const { reason = null, coolDown = null } = snoozeOptions(options);
 		super(reason ?? 'snoozed');
-		refuseUnknown(unknown, 'reason, coolDown');
 		if (more.length > 0) throw new TypeError('write new Snooze(delay, { reason, coolDown })');
 		if (![null, 'queue', 'group'].includes(coolDown)) {
 			refuse(coolDown, 'coolDown', "'queue' or 'group'");

@@ -9,13 +9,26 @@ import type { Job } from './job';
 import * as json from './json';
 import type { Jsonified } from './jsonified';
 import { lineText, checkCost } from './notes';
+import { checkOptions } from './option-names';
 import { describeJob } from './options';
 import type { Child } from './outcomes';
-import { runStep, onceByName } from './step-names';
+import { checkStep, runStep, onceByName } from './step-names';
 import { storeStep } from './step-result';
 import type { Unchecked } from './types';
-import { refuse, refuseUnknown } from './values';
+import { refuse } from './values';
 import { onlyWait, suspend, type Signal, type SuspendOptions } from './waits';
+
+const OPTIONS = [
+	'attempt',
+	'maxAttempts',
+	'priority',
+	'enqueuedAt',
+	'headers',
+	'steps',
+	'signals',
+	'signal',
+	'tx',
+] as const;
 
 function missingTx() {
 	throw new TypeError('this handler needs a transaction: call perform(payload, { tx })');
@@ -51,13 +64,8 @@ class TestJob implements Job {
 			signals = {},
 			signal = new AbortController().signal,
 			tx,
-			...unknown
 		}: PerformOptions<unknown>,
 	) {
-		refuseUnknown(
-			unknown,
-			'attempt, maxAttempts, priority, enqueuedAt, headers, steps, signals, signal, tx',
-		);
 		if (typeof signal?.aborted !== 'boolean') {
 			refuse(signal, 'signal', 'an AbortSignal (payloads for suspend go into signals)');
 		}
@@ -86,6 +94,7 @@ class TestJob implements Job {
 	}
 
 	async step<Result>(name: string, run: () => unknown): Promise<Result> {
+		checkStep(name, run);
 		return onceByName(this, name, (full) => this.#step(full, run)) as Promise<Result>;
 	}
 
@@ -124,7 +133,7 @@ class TestJob implements Job {
 		payloads: Payload[],
 		options: ChildOptions = {},
 	): Promise<Jsonified<Result>[]> {
-		checkChildren(child, payloads);
+		checkChildren(step, child, payloads, options);
 		describeJob(options); // this checks them
 		const wait = () => this.#runChildren(child, payloads);
 		return resultsOf<Result>(child, await onceByName(this, step, () => onlyWait(this, wait)));
@@ -161,6 +170,7 @@ export async function perform(
 	payload: unknown,
 	options: PerformOptions<unknown> = {},
 ): Promise<unknown> {
+	checkOptions(options, OPTIONS);
 	const handler = handlerOf(definition);
 	const sent = json.parse(json.storable(json.payloadText(definition, payload), 'payload'));
 	const value = definition.parse ? definition.parse(sent) : sent;

@@ -21,6 +21,7 @@ import { MAX_MEMORY } from './limits';
 import { Snooze } from './outcomes';
 import { unserializable } from './step-result';
 import type { MaybeObject, Resolvers, Unchecked } from './types';
+import { refuse } from './values';
 
 const KILL_AFTER = 2000; // what a handler has after its abort; less than a stopping worker waits
 const LONGEST_IDLE = 60000;
@@ -372,7 +373,8 @@ class Pool {
 export function inSubprocess(
 	file: string | { href: string },
 ): (payload: unknown, job: Job) => Unchecked {
-	const location = typeof file === 'string' ? file : file.href;
+	const location = typeof file === 'string' ? file : file?.href;
+	if (!location) refuse(file, 'the argument of inSubprocess()', "a module's path or file URL");
 	const resolved = /^file:/.test(location) ? fileURLToPath(location) : path.resolve(location);
 	accessSync(resolved);
 	const pool = new Pool(resolved);

@@ -3,7 +3,15 @@
 // Queues are created on demand, so a role that may create them sees an unused queue as empty. The
 // statements test for that case themselves, because a server error would abort the transaction.
 
-import { rowsOf, valueOf, arrayText, type Connection, type SqlValue } from './database';
+import {
+	checkConnection,
+	rowsOf,
+	valueOf,
+	arrayText,
+	type Connection,
+	type SqlValue,
+} from './database';
+import { checkObject } from './option-names';
 import { QUEUE, optionsOf, callWith, refuseNull } from './options';
 import type { QueueOptions, QueueSettings } from './queue-settings';
 import { text } from './values';
@@ -105,6 +113,7 @@ export async function inQueue<Row>(
  * @throws If your role can neither see the queue nor create it (SQLSTATE 42704).
  */
 export async function countJobs(db: Connection, name: string): Promise<JobCounts> {
+	checkConnection(db);
 	const counts = await readQueue<JobCounts>(db, name, COUNTS);
 	return counts ?? (Object.fromEntries(STATES.map((state) => [state, 0])) as JobCounts);
 }
@@ -118,6 +127,7 @@ export async function countJobs(db: Connection, name: string): Promise<JobCounts
  * @throws If your role can neither see the queue nor create it (SQLSTATE 42704).
  */
 export async function getQueue(db: Connection, name: string): Promise<QueueInfo | null> {
+	checkConnection(db);
 	return readQueue(db, name, INFO);
 }
 
@@ -127,6 +137,7 @@ export async function getQueue(db: Connection, name: string): Promise<QueueInfo 
  * @param db - The connection, pool or transaction to use.
  */
 export async function listQueues(db: Connection): Promise<QueueInfo[]> {
+	checkConnection(db);
 	const sql = `SELECT ${INFO}::text AS value FROM jobq.queues q ORDER BY queue COLLATE "C"`;
 	return (await rowsOf(db, sql, [])).map((row) => JSON.parse(row.value) as QueueInfo);
 }
@@ -149,6 +160,8 @@ export async function createQueue(
 	name: string,
 	options: QueueOptions = {},
 ): Promise<boolean> {
+	checkConnection(db);
+	checkObject(options);
 	const reset = SETTINGS.filter((option) => options[option as keyof QueueSettings] === null);
 	const values = [text(name, 'queue'), arrayText(reset.map((option) => QUEUE[option][0]))];
 	const args = callWith('$1::text, reset => $2::text::text[]', values, options, QUEUE);
@@ -167,6 +180,7 @@ export async function createQueue(
  * @param reason - A note for operators, which `getQueue` returns.
  */
 export async function pauseQueue(db: Connection, name: string, reason?: string): Promise<void> {
+	checkConnection(db);
 	const values = [text(name, 'queue'), reason == null ? null : text(reason, 'reason')];
 	await inQueue(db, 'SELECT jobq.pause_queue($1::text, $2::text)::text', values);
 }
@@ -178,6 +192,7 @@ export async function pauseQueue(db: Connection, name: string, reason?: string):
  * @param name - The queue name.
  */
 export async function resumeQueue(db: Connection, name: string): Promise<void> {
+	checkConnection(db);
 	const sql = `SELECT jobq.resume_queue($1::text)::text ${UNLESS_UNUSED}`;
 	await rowsOf(db, sql, [text(name, 'queue')]);
 }
@@ -209,6 +224,7 @@ export async function purgeQueue(
 	name: string,
 	options: PurgeOptions = {},
 ): Promise<number> {
+	checkConnection(db);
 	refuseNull(options);
 	const values = [text(name, 'queue')];
 	const args = callWith('$1::text', values, options, PURGE);
@@ -232,6 +248,7 @@ export async function dropQueue(
 	name: string,
 	options: { force?: boolean } = {},
 ): Promise<boolean> {
+	checkConnection(db);
 	const values = [text(name, 'queue')];
 	const args = callWith('$1::text', values, options, DROP);
 	const rows = await rowsOf(db, `SELECT jobq.drop_queue(${args})::text ${UNLESS_UNUSED}`, values);

@@ -1,9 +1,10 @@
 // Lists and removes schedules. They are created through a job definition, in define.ts.
 
-import { rowsOf, valueOf, type Connection } from './database';
+import { checkConnection, rowsOf, valueOf, type Connection } from './database';
 import { parse } from './json';
+import { checkOptions } from './option-names';
 import type { Unchecked } from './types';
-import { refuseUnknown, text, dateOf } from './values';
+import { text, dateOf } from './values';
 
 /** A cron schedule, as returned by `listSchedules`. */
 export interface ScheduleInfo {
@@ -86,8 +87,9 @@ export async function* listSchedules(
 	db: Connection,
 	options: { queue?: string } = {},
 ): AsyncGenerator<ScheduleInfo, void> {
-	const { queue, ...unknown } = options;
-	refuseUnknown(unknown, 'queue');
+	checkConnection(db);
+	checkOptions(options, ['queue']);
+	const { queue } = options;
 	const filter = queue === undefined ? null : text(queue, 'queue');
 	let after = '';
 	for (;;) {
@@ -106,6 +108,7 @@ export async function* listSchedules(
  * @returns Whether a schedule with this name existed and was visible to your role.
  */
 export async function unschedule(db: Connection, name: string): Promise<boolean> {
+	checkConnection(db);
 	const sql = 'SELECT jobq.unschedule($1::text)::text AS value';
 	return (await valueOf(db, sql, [text(name, 'name')])) === 'true';
 }

@@ -8,6 +8,7 @@ import { finished } from './finished';
 import type { Job } from './job';
 import { unserializable } from './step-result';
 import type { Awaitable } from './types';
+import { checkFunction, text } from './values';
 
 // The steps and waits that have returned a result in this run of a job.
 interface UsedNames {
@@ -26,6 +27,11 @@ function used(job: Job): UsedNames {
 function fullName(job: Job, name: string): string {
 	const running = runningStep.getStore();
 	return running?.job === job ? `${running.step}/${name}` : name;
+}
+
+export function checkStep(name: string, run: unknown): void {
+	text(name, 'the step name');
+	checkFunction(run, `the second argument of step "${name}"`);
 }
 
 // Returns the result of the function of a step.

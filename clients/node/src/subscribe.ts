@@ -1,11 +1,12 @@
 // Reads the events of a queue. It polls jobq.events(), because LISTEN does not work behind a
 // pooler, and would not tell what a broken connection has missed.
 
-import type { Connection, SqlValue } from './database';
+import { checkConnection, type Connection, type SqlValue } from './database';
 import { parse } from './json';
+import { checkOptions } from './option-names';
 import { askShared } from './shared-query';
 import type { Unchecked } from './types';
-import { refuse, refuseUnknown, text } from './values';
+import { checkSignal, refuse, text } from './values';
 
 /**
  * The events that a queue can publish. `'failed'` is followed by `'retrying'` or `'dead'`, and
@@ -201,8 +202,10 @@ export async function subscribe(
 	queue: string,
 	options: { events?: readonly EventName[]; signal?: AbortSignal } = {},
 ): Promise<AsyncGenerator<Event, void>> {
-	const { events, signal, ...unknown } = options;
-	refuseUnknown(unknown, 'events, signal');
+	checkConnection(db);
+	checkOptions(options, ['events', 'signal']);
+	const { events, signal } = options;
+	checkSignal(signal);
 	const isList: boolean = Array.isArray(events) && events.length > 0;
 	if (events !== undefined && !(isList && events.every((name) => KNOWN.includes(name)))) {
 		refuse(events, 'events', `an array with some of ${KNOWN.join(', ')}`);

@@ -2,6 +2,7 @@
 
 import { Connection as WorkerConnection } from './connection';
 import {
+	checkConnection,
 	isConnection,
 	rowsOf,
 	arrayText,
@@ -10,14 +11,15 @@ import {
 	type SqlValue,
 } from './database';
 import type { Definition } from './definition';
-import type { InternalDefinition } from './handlers';
+import { checkDefinition } from './handlers';
 import { runInline } from './inline';
 import * as json from './json';
 import type { Jsonified } from './jsonified';
 import { Log, type LogFields } from './log';
+import { checkOptions } from './option-names';
 import { handlerOf } from './perform';
 import type { Interval } from './types';
-import { refuseUnknown, interval } from './values';
+import { interval, refuse } from './values';
 import { Worker, LONGEST_WAIT, PART_FOR_START, type InternalOptions } from './worker';
 import type { Begin } from './worker-options';
 
@@ -41,6 +43,8 @@ export async function enqueued<Payload>(
 	db: Connection,
 	job: Definition<Payload>,
 ): Promise<Jsonified<Payload>[]> {
+	checkConnection(db);
+	checkDefinition(job, 'the second argument of enqueued()');
 	const rows = await rowsOf(
 		db,
 		`SELECT payload::text AS value FROM jobq.jobs
@@ -80,9 +84,13 @@ export async function runAll(
 	jobs: Definition[],
 	options: { ahead?: Interval; ignoreErrors?: boolean } = {},
 ): Promise<void> {
-	const { ahead, ignoreErrors = false, ...unknown } = options;
-	refuseUnknown(unknown, 'ahead, ignoreErrors');
-	const definitions = jobs as InternalDefinition[];
+	checkOptions(options, ['ahead', 'ignoreErrors']);
+	const { ahead, ignoreErrors = false } = options;
+	if (!Array.isArray(jobs)) refuse(jobs, 'the jobs of runAll()', 'an array of job definitions');
+	const definitions = jobs.map((job) => {
+		checkDefinition(job, 'each job of runAll()');
+		return job;
+	});
 	for (const definition of definitions) {
 		const first = definitions.find(
 			({ name, queue }) => name === definition.name && queue === definition.queue,

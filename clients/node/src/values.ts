@@ -13,10 +13,18 @@ export function refuse(value: unknown, option: string, wanted: string): never {
 	throw new TypeError(`${option} must be ${wanted}, not ${inspect(value, { depth: 0 })}`);
 }
 
-// Throws if there is an option in the object. known lists the right names.
-export function refuseUnknown(options: object, known: string): void {
-	const [option] = Object.keys(options);
-	if (option !== undefined) throw new TypeError(`unknown option "${option}"; known are ${known}`);
+export function checkFunction(value: unknown, option: string): void {
+	if (typeof value !== 'function') refuse(value, option, 'a function');
+}
+
+export function checkSignal(signal: AbortSignal | undefined): void {
+	if (signal != null && typeof signal.aborted !== 'boolean') {
+		refuse(signal, 'signal', 'an AbortSignal');
+	}
+}
+
+export function checkChoice<T>(value: T, option: string, choices: readonly T[]): void {
+	if (!choices.includes(value)) refuse(value, option, `one of ${choices.join(', ')}`);
 }
 
 export function text(value: unknown, option: string): string {

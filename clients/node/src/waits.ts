@@ -3,9 +3,10 @@
 import { setImmediate as nextTurn } from 'timers/promises';
 import type { Job } from './job';
 import type { ActionData } from './operations';
+import { checkOptions } from './option-names';
 import { nextWait } from './step-names';
 import type { Awaitable, Interval } from './types';
-import { refuse, refuseUnknown, text, interval, time, arrayOf } from './values';
+import { refuse, text, interval, time, arrayOf } from './values';
 
 export interface SuspendOptions {
 	timeout?: Interval;
@@ -33,9 +34,8 @@ export function suspendArguments(
 	name: string,
 	options: SuspendOptions = {},
 ): ActionData['suspend'] {
-	if (typeof options !== 'object') refuse(options, 'the options of suspend', 'an object');
-	const { timeout = null, runAt = null, anyOf = null, ...unknown } = options;
-	refuseUnknown(unknown, 'timeout, runAt, anyOf');
+	checkOptions(options, ['timeout', 'runAt', 'anyOf']);
+	const { timeout = null, runAt = null, anyOf = null } = options;
 	return {
 		name: signalName(name),
 		timeout: timeout === null ? null : interval(timeout, 'timeout'),

@@ -10,7 +10,7 @@ import { NoteBuffer, lineText, checkCost } from './notes';
 import type { Operation, OperationResponse } from './operations';
 import { LeaseEnded, type Child } from './outcomes';
 import type { Run } from './run';
-import { runStep, onceByName } from './step-names';
+import { checkStep, runStep, onceByName } from './step-names';
 import { storeStep } from './step-result';
 import type { Unchecked } from './types';
 import { suspendArguments, suspend, type Signal, type SuspendOptions } from './waits';
@@ -107,6 +107,7 @@ export class WorkerJob implements ParentJob {
 	}
 
 	async step<Result>(name: string, run: () => unknown): Promise<Result> {
+		checkStep(name, run);
 		return onceByName(this, name, (full) => this.#step(full, run)) as Promise<Result>;
 	}
 

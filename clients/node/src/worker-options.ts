@@ -1,8 +1,11 @@
-// The public option types of a worker and its handlers.
+// The options of a worker and its handlers, and their validation.
 
+import { isConnection, type Database } from './database';
 import type { Logger } from './log';
 import type { JobMiddleware } from './middleware';
+import { checkOptions } from './option-names';
 import type { Unchecked } from './types';
+import { boolean, checkChoice, integer, refuse, text } from './values';
 
 /**
  * Runs a callback in a transaction, and commits unless the callback throws. For example,
@@ -95,4 +98,62 @@ export interface WorkerOptions {
 	sessionLiveness?: boolean;
 	/** Receives the worker's log messages. By default, they go to standard error. */
 	logger?: Logger;
+}
+
+const OPTIONS = [
+	'queues',
+	'name',
+	'health',
+	'stopAfter',
+	'stuckAfter',
+	'prefetch',
+	'poll',
+	'aroundJob',
+	'logger',
+	'untilEmpty',
+	'maxJobs',
+	'maxMemory',
+	'version',
+	'groups',
+	'sessionLiveness',
+	'heartbeatInterval',
+] as const;
+
+// Validates the arguments of new Worker(). Queues, limits, middleware and the logger are validated
+// by their own modules.
+export function checkWorkerArguments(database: Database, options: WorkerOptions): void {
+	// pg would resolve a bare word, such as a BullMQ-style queue name, against a placeholder host.
+	const isWord = typeof database === 'string' && /^[^:/]+$/.test(database);
+	if (isWord || typeof options !== 'object') {
+		throw new TypeError(
+			'a worker needs a database URL and queues, as in ' +
+				'new Worker(url, { queues: { email: 10 } }).handle(job, handler)',
+		);
+	}
+	if (isConnection(database)) {
+		throw new TypeError(
+			'a worker opens its own connections: pass a URL or the configuration of a pg ' +
+				'client, not a pool or a connection',
+		);
+	}
+	checkOptions(options, OPTIONS);
+	const { name, version, health, groups, prefetch, heartbeatInterval: heartbeat } = options;
+	if (name != null) text(name, 'name');
+	if (version != null) text(version, 'version');
+	if (health !== undefined) integer(health, 'the health port');
+	if (groups != null) checkChoice(groups, 'groups', ['big', 'small']);
+	for (const flag of ['poll', 'untilEmpty', 'sessionLiveness'] as const) {
+		if (options[flag] != null) boolean(options[flag], flag);
+	}
+	if (prefetch !== undefined && !(Number.isInteger(prefetch) && prefetch >= 0)) {
+		throw new RangeError(`prefetch must be 0 or more, not ${prefetch}`);
+	}
+	if (heartbeat !== undefined && !(Number.isFinite(heartbeat) && heartbeat >= 1)) {
+		refuse(heartbeat, 'heartbeatInterval', 'a number of milliseconds, 1 or more');
+	}
+	for (const ms of [options.stopAfter, options.stuckAfter]) {
+		if (ms !== undefined && !(typeof ms === 'number' && ms >= 0)) {
+			throw new RangeError('stopAfter and stuckAfter are numbers of milliseconds, 0 or more');
+		}
+	}
 }

@@ -9,10 +9,12 @@ import { alone } from './chunk';
 import { Claims } from './claims';
 import { Connection } from './connection';
 import { inBaseContext } from './context';
-import { isConnection, type Database } from './database';
+import type { Database } from './database';
 import type { Definition } from './definition';
 import type { QueryError } from './faults';
 import {
+	checkDefinition,
+	checkTransactionSource,
 	Handlers,
 	type BulkFunction,
 	type Handler,
@@ -25,6 +27,7 @@ import type { Job } from './job';
 import { Limits } from './limits';
 import { Log, type LogLevel } from './log';
 import { middlewareOf } from './middleware';
+import { checkOptions } from './option-names';
 import { Stuck, type Outcome } from './outcomes';
 import { warnOfSmallPools, type PoolUse } from './pools';
 import { Report } from './report';
@@ -33,12 +36,9 @@ import { Runner, LONGEST_TIMER } from './runner';
 import { takeSignals } from './signals';
 import { Slots, limitsOf } from './slots';
 import type { Awaitable, Unchecked } from './types';
-import { refuse, refuseUnknown } from './values';
-import type { Begin, Pool, WorkerOptions } from './worker-options';
+import { checkFunction, refuse } from './values';
+import { checkWorkerArguments, type Begin, type Pool, type WorkerOptions } from './worker-options';
 
-const OPTIONS =
-	'queues, name, health, stopAfter, stuckAfter, prefetch, poll, aroundJob, logger, untilEmpty, ' +
-	'maxJobs, maxMemory, version, groups, sessionLiveness, heartbeatInterval';
 // An option for runAll(): the longest wait of a claim, so that its worker stops sooner.
 export const LONGEST_WAIT = Symbol('longestWait');
 // Another one, for the Runner. A release would use up a start of a rate, which a test counts.
@@ -114,6 +114,7 @@ export class Worker {
 	 * @param options - The queues to process, and other settings.
 	 */
 	constructor(database: Database, options: WorkerOptions) {
+		checkWorkerArguments(database, options);
 		const {
 			queues,
 			name,
@@ -133,25 +134,7 @@ export class Worker {
 			untilEmpty,
 			maxJobs,
 			maxMemory,
-			...unknown
-		} = { ...options } as InternalOptions;
-		refuseUnknown(unknown, OPTIONS);
-		if (isConnection(database)) {
-			throw new TypeError(
-				'a worker opens its own connections: pass a URL or the configuration of a pg ' +
-					'client, not a pool or a connection',
-			);
-		}
-		if (!Number.isInteger(prefetch) || prefetch < 0) {
-			throw new RangeError(`prefetch must be 0 or more, not ${prefetch}`);
-		}
-		if (!Number.isFinite(heartbeatInterval) || heartbeatInterval < 1) {
-			refuse(heartbeatInterval, 'heartbeatInterval', 'a number of milliseconds, 1 or more');
-		}
-		if (![stopAfter, stuckAfter].every((ms) => typeof ms === 'number' && ms >= 0)) {
-			throw new RangeError('stopAfter and stuckAfter are numbers of milliseconds, 0 or more');
-		}
-		if (![null, 'big', 'small'].includes(groups)) refuse(groups, 'groups', "'big' or 'small'");
+		} = options as InternalOptions;
 		this.#claiming = { longestWait, groups, sessionLiveness, heartbeatInterval };
 		this.#database = database;
 		this.#options = { name, version, health, stopAfter, stuckAfter, prefetch };
@@ -256,12 +239,14 @@ export class Worker {
 		options: { tx: Pool<Tx> },
 		handler: (payload: Payload, job: Job, tx: Tx) => Awaitable<Declared<Result> | Outcome>,
 	): this;
-	handle(definition: Definition, options: object, run: unknown = options): this {
-		if (typeof run !== 'function') {
-			throw new TypeError(`the handler of "${definition.name}" is not a function`);
-		}
-		const { tx, ...unknown }: { tx?: TransactionSource } = run === options ? {} : options;
-		refuseUnknown(unknown, 'tx');
+	handle(definition: Definition, ...args: unknown[]): this {
+		checkDefinition(definition, 'the first argument of handle()');
+		const run = args.pop();
+		checkFunction(run, `the last argument of handle(), the handler of "${definition.name}",`);
+		const [options = {}] = args as { tx?: TransactionSource }[];
+		checkOptions(options, ['tx']);
+		const { tx } = options;
+		if (tx !== undefined) checkTransactionSource(tx);
 		return this.#add(definition, { run: run as HandlerFunction, tx });
 	}
 
@@ -295,11 +280,10 @@ export class Worker {
 		options: { size: number; wait: number },
 		run: BulkFunction,
 	): this {
-		const { size, wait, ...unknown } = options;
-		refuseUnknown(unknown, 'size, wait');
-		if (typeof run !== 'function') {
-			throw new TypeError(`the handler of "${definition.name}" is not a function`);
-		}
+		checkDefinition(definition, 'the first argument of handleMany()');
+		checkOptions(options, ['size', 'wait']);
+		checkFunction(run, `the handler of "${definition.name}"`);
+		const { size, wait } = options;
 		if (!(Number.isInteger(size) && size > 0 && wait >= 0 && wait <= LONGEST_TIMER)) {
 			throw new RangeError('a chunk needs a size of 1 or more, and a wait in milliseconds');
 		}
@@ -328,8 +312,7 @@ export class Worker {
 		warnOfSmallPools(uses, this.#log);
 	}
 
-	#add(job: Definition, handler: Handler): this {
-		const definition = job as InternalDefinition;
+	#add(definition: InternalDefinition, handler: Handler): this {
 		const { name, queue, parse, backoff } = definition;
 		if (this.#queues.length > 0 && !this.#slotsOf(queue)) {
 			this.#log.write(

@@ -160,7 +160,7 @@ test('public objects and option lists match their declarations', async () => {
 	// The error for an unknown option lists the known ones.
 	const known = async (call) => {
 		const error = await (async () => call({ nonsense: 1 }))().catch((thrown) => thrown);
-		return error.message.split('known are ')[1].split(', ').sort();
+		return error.message.split('Valid options: ')[1].split(', ').sort();
 	};
 
 	const job = jobq.defineJob('any', { queue: 'any' });

@@ -381,11 +381,11 @@ test('mistakes are explained', async () => {
 	assert.throws(() => defineJob('mail'), /needs a queue/);
 	await assert.rejects(
 		defineJob('mail', { queue: 'q' }).enqueue({ query: sql }, {}, { dealy: '1 hour' }),
-		/unknown option "dealy"; known are priority, .*delay/,
+		/unknown option "dealy". Did you mean "delay"/,
 	);
 	await assert.rejects(
 		defineJob('mail', { queue: 'q' }).enqueue({}, {}),
-		/cannot use this object as a connection/,
+		/must be a connection/,
 	);
 });
 
