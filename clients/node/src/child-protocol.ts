@@ -9,20 +9,22 @@ import type { Child } from './outcomes';
 import type { Signal, WaitOptions } from './waits';
 
 // The properties of a job that are copied to the child.
-export type JobFields = Pick<
-	Job,
-	| 'id'
-	| 'token'
-	| 'name'
-	| 'queue'
-	| 'payload'
-	| 'attempt'
-	| 'maxAttempts'
-	| 'groupKey'
-	| 'headers'
-	| 'priority'
-	| 'enqueuedAt'
->;
+export const JOB_FIELDS = [
+	'id',
+	'token',
+	'name',
+	'queue',
+	'payload',
+	'checkpoint',
+	'attempt',
+	'maxAttempts',
+	'groupKey',
+	'headers',
+	'priority',
+	'enqueuedAt',
+] as const;
+
+export type JobFields = Pick<Job, (typeof JOB_FIELDS)[number]>;
 
 // A step's result as JSON text, or the error that prevents serializing it.
 export type PackedStep = { text: string } | { error: PackedError };
@@ -34,6 +36,7 @@ export interface RemoteJob {
 	setCost: (cost: number) => void;
 	suspend: (name: string, options: WaitOptions) => Promise<Signal | null>;
 	step: (name: string, result?: PackedStep) => Promise<unknown>;
+	saveCheckpoint: (text: string) => Promise<void>;
 	hasStep: (name: string) => Promise<boolean>;
 	await: (step: string, jobs: string, queue: string) => Promise<Child[]>;
 }

@@ -1,6 +1,7 @@
 // The child process side of processes.ts: runs the jobs that the worker sends.
 
 import { randomUUID } from 'crypto';
+import { checkpointText } from './checkpoint';
 import type {
 	ChildMessage,
 	HandlerOutcome,
@@ -56,7 +57,7 @@ function packStep(result: unknown): PackedStep {
 }
 
 function jobOf(fields: JobFields, signal: AbortSignal, call: RemoteCall): Job {
-	const job: ParentJob = {
+	const job: ParentJob & { checkpoint: unknown } = {
 		...fields,
 		signal,
 		progress(value) {
@@ -68,6 +69,11 @@ function jobOf(fields: JobFields, signal: AbortSignal, call: RemoteCall): Job {
 		setCost(cost) {
 			checkCost(cost);
 			call('setCost', cost).catch(() => {});
+		},
+		async saveCheckpoint(value) {
+			const text = checkpointText(value);
+			await call('saveCheckpoint', text);
+			job.checkpoint = json.parse(text);
 		},
 		suspend: (name: string, options?: SuspendOptions): Promise<Unchecked> =>
 			suspend(job, name, options, (...wait) => call('suspend', ...wait)),

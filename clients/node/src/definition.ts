@@ -32,6 +32,10 @@ export interface PerformOptions<Tx = Unchecked> {
 	 * satisfies one `job.suspend()` call, and any other wait times out.
 	 */
 	signals?: Record<string, unknown> | readonly (readonly [name: string, payload: unknown])[];
+	/** The initial value of `job.checkpoint`, as if an earlier run had saved it. */
+	checkpoint?: unknown;
+	/** Receives each checkpoint that the handler saves. */
+	onCheckpoint?: (value: unknown) => void;
 	/** The value of `job.signal`, for testing cancellation. */
 	signal?: AbortSignal;
 	/** The transaction to pass to a transactional handler. */

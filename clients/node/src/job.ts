@@ -94,6 +94,22 @@ export interface Job {
 		run: () => Result,
 	): Promise<Jsonified<Exclude<Awaited<Result>, Outcome>>>;
 	/**
+	 * The latest value passed to `saveCheckpoint()`, in this run or an earlier one, or `undefined`
+	 * if there is none. It is stored as JSON, so a `Date` becomes a string.
+	 */
+	readonly checkpoint: Unchecked;
+	/**
+	 * Overwrites the job's checkpoint, so that its next run can continue from there.
+	 *
+	 * The promise resolves once the value is stored. In a transactional handler, it commits or
+	 * rolls back with the transaction. Like a new step, a job's first checkpoint restores its
+	 * attempts. Later checkpoints do not.
+	 *
+	 * @param value - Any JSON value, such as a page number or cursor.
+	 * @throws If the value is too large or cannot be serialized. The previous checkpoint remains.
+	 */
+	saveCheckpoint(value: unknown): Promise<void>;
+	/**
 	 * Waits for the next signal with this name, without occupying a worker.
 	 *
 	 * If no signal has arrived, this throws a special error to exit the handler. Let that error

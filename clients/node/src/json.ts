@@ -71,7 +71,7 @@ export function stringify(value: unknown): string | undefined {
 
 // Says what JSON would change in the value, as [path, what], or returns null. A parse function can
 // restore what has a JSON form, such as a date or an instance of a class.
-function findChange(value: unknown, parsed: boolean): Change | null {
+export function findChange(value: unknown, parsed: boolean): Change | null {
 	switch (typeof value) {
 		case 'string':
 		case 'boolean':

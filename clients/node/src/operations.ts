@@ -1,5 +1,6 @@
 // The writes that a worker makes for its jobs, and the statement that sends a batch of each kind.
 
+import { CHECKPOINT_STEP } from './checkpoint';
 import { arrayText, type SqlValue } from './database';
 import type { Snooze } from './outcomes';
 import type { Run } from './run';
@@ -11,6 +12,7 @@ export interface ActionData {
 	note: { lines?: string[]; value?: string; seq?: number | null; cost?: number };
 	progress: { value: string | undefined };
 	step: { name: string; value: string };
+	checkpoint: { value: string };
 	complete: { result: SqlValue };
 	suspend: { name: string; timeout: SqlValue; runAt: SqlValue; anyOf: SqlValue };
 	await: { name: string; jobs: string; queue: string };
@@ -85,6 +87,12 @@ export const ACTIONS = {
 		(batch) => `SELECT n::text, jobq.step(job, token, name, value)::text AS status
 			FROM ${batch}`,
 	),
+	checkpoint: action(
+		{ value: 'jsonb' },
+		(batch) => `SELECT n::text,
+			jobq.step(job, token, '${CHECKPOINT_STEP}', value, 'replace')::text AS status
+			FROM ${batch}`,
+	),
 	// Nearly every job needs this one, so it has a cheaper format. See sendBatch().
 	complete: { columns: [], text: 'SELECT jobq._complete_many($1, $2, $3, $4)' },
 	suspend: action(
@@ -141,6 +149,9 @@ export const ACTIONS = {
 } satisfies { [Name in Action]: BatchStatement<keyof ActionData[Name]> | null };
 
 export const OUTCOMES = new Set<Action>(['complete', 'fail', 'release', 'releaseUnknown']);
+
+// Of the operations that a handler waits for, these never suspend its job.
+export const SAVES = new Set<Action>(['step', 'checkpoint']);
 
 const jobColumns = (operations: Operation[]) => [
 	`{${operations.map(({ run }) => run.id).join()}}`,

@@ -1,5 +1,6 @@
 // Runs a handler without a database.
 
+import { checkpointText } from './checkpoint';
 import { resultsOf, checkChildren } from './children';
 import type { Definition, PerformOptions } from './definition';
 import type { ChildOptions } from './enqueue-options';
@@ -27,6 +28,8 @@ const OPTIONS = [
 	'steps',
 	'signals',
 	'signal',
+	'checkpoint',
+	'onCheckpoint',
 	'tx',
 ] as const;
 
@@ -46,6 +49,8 @@ class TestJob implements Job {
 	readonly enqueuedAt;
 	readonly headers;
 	readonly signal;
+	checkpoint: unknown;
+	#onCheckpoint;
 	#steps;
 	#signals;
 	#unread: (readonly [name: string, payload: unknown])[];
@@ -61,6 +66,8 @@ class TestJob implements Job {
 			enqueuedAt = new Date(),
 			headers = null,
 			steps = {},
+			checkpoint,
+			onCheckpoint,
 			signals = {},
 			signal = new AbortController().signal,
 			tx,
@@ -77,6 +84,8 @@ class TestJob implements Job {
 		this.enqueuedAt = enqueuedAt;
 		this.headers = headers;
 		this.signal = signal;
+		if (checkpoint !== undefined) this.checkpoint = json.parse(checkpointText(checkpoint));
+		this.#onCheckpoint = onCheckpoint;
 		this.#steps = { ...steps };
 		this.#signals = signals;
 		this.#unread = Symbol.iterator in signals ? [...signals] : Object.entries(signals);
@@ -104,6 +113,11 @@ class TestJob implements Job {
 			this.#steps[name] = await storeStep({ stepError: null }, name, result, () => {});
 		}
 		return this.#steps[name];
+	}
+
+	async saveCheckpoint(value: unknown): Promise<void> {
+		this.checkpoint = json.parse(checkpointText(value));
+		this.#onCheckpoint?.(structuredClone(this.checkpoint));
 	}
 
 	async suspend(name: string, options?: SuspendOptions): Promise<Unchecked> {

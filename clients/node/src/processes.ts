@@ -10,7 +10,15 @@ import * as path from 'path';
 import { fileURLToPath } from 'url';
 import { serialize, deserialize } from 'v8';
 import { AS_CHILD } from './child';
-import type { ChildMessage, PackedStep, RemoteJob, Tagged, WorkerMessage } from './child-protocol';
+import {
+	JOB_FIELDS,
+	type ChildMessage,
+	type JobFields,
+	type PackedStep,
+	type RemoteJob,
+	type Tagged,
+	type WorkerMessage,
+} from './child-protocol';
 import { HAS_STEP, AWAIT, type ParentJob } from './children';
 import { pack, unpack } from './error-copy';
 import type { HandlerFunction } from './handlers';
@@ -50,6 +58,10 @@ function unpackStep(packed: PackedStep): unknown {
 	return 'text' in packed ? json.parse(packed.text) : unserializable(unpack(packed.error));
 }
 
+function fieldsOf(job: Job): JobFields {
+	return Object.fromEntries(JOB_FIELDS.map((name) => [name, job[name]])) as JobFields;
+}
+
 function remoteJob(job: ParentJob): RemoteJob {
 	return {
 		progress: (value) => job.progress(value),
@@ -57,6 +69,7 @@ function remoteJob(job: ParentJob): RemoteJob {
 		setCost: (cost) => job.setCost(cost),
 		suspend: (name, options) => job.suspend(name, options),
 		step: (name, packed) => job.step(name, () => unpackStep(packed!)),
+		saveCheckpoint: (text) => job.saveCheckpoint(json.parse(text)),
 		hasStep: async (name) => job[HAS_STEP](name),
 		await: (...args) => job[AWAIT](...args),
 	};
@@ -154,13 +167,8 @@ class Child {
 			this.#job = job;
 			return await new Promise((resolve, reject) => {
 				this.#settle = { resolve, reject };
-				const { id, token, name, queue, attempt, maxAttempts, groupKey, headers } = job;
-				const { priority, enqueuedAt } = job;
-				const fields = { id, token, name, queue, attempt, maxAttempts, groupKey, headers };
-				const maxMemory = job[MAX_MEMORY];
 				// Without a parse function, both payloads are one object, which is copied once.
-				const run = { ...fields, priority, enqueuedAt, payload: job.payload as unknown };
-				this.#send({ run, payload, maxMemory });
+				this.#send({ run: fieldsOf(job), payload, maxMemory: job[MAX_MEMORY] });
 				job.signal.addEventListener('abort', abort);
 			});
 		} finally {

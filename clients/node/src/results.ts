@@ -25,6 +25,7 @@ import { Notes, splitNote, inSmallBatches, type Note } from './notes';
 import {
 	ACTIONS,
 	OUTCOMES,
+	SAVES,
 	sendBatch,
 	type Action,
 	type ActionData,
@@ -142,7 +143,7 @@ export class Results implements JobWriter {
 	async call(operation: Operation): Promise<OperationResponse> {
 		const { action, run } = operation;
 		if (run.over) throw new LeaseEnded(run.reason);
-		this.#addNotes(run, { withProgress: action !== 'step' });
+		this.#addNotes(run, { withProgress: !SAVES.has(action) });
 		try {
 			return await this.#request(operation);
 		} catch (error) {

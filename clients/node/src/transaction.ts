@@ -5,7 +5,7 @@ import { setInterval, clearInterval } from 'timers';
 import { setImmediate as nextTurn } from 'timers/promises';
 import { isPostgresJs, rowsOf, sqlstate, type Connection, type SqlValue } from './database';
 import type { TransactionSource } from './handlers';
-import { statementOf, type Operation, type OperationResponse } from './operations';
+import { SAVES, statementOf, type Operation, type OperationResponse } from './operations';
 import { Discard, LeaseEnded } from './outcomes';
 import type { Results } from './results';
 import type { Run } from './run';
@@ -129,7 +129,7 @@ class Transaction implements JobWriter {
 	}
 
 	async call(operation: Operation): Promise<OperationResponse> {
-		await this.#lockJob(operation.run, { isLast: operation.action !== 'step' });
+		await this.#lockJob(operation.run, { isLast: !SAVES.has(operation.action) });
 		return this.#ask(operation.run, ...statementOf([operation]));
 	}
 

@@ -1,5 +1,6 @@
 // The Job that a handler receives in the worker's own process.
 
+import { CHECKPOINT_STEP, checkpointText } from './checkpoint';
 import { HAS_STEP, AWAIT, runMany, type ParentJob } from './children';
 import type { Definition } from './definition';
 import type { ChildOptions } from './enqueue-options';
@@ -30,6 +31,7 @@ export class WorkerJob implements ParentJob {
 	readonly maxAttempts;
 	readonly groupKey;
 	readonly headers;
+	checkpoint: unknown;
 	#run;
 	#results;
 	#maxMemory;
@@ -45,6 +47,9 @@ export class WorkerJob implements ParentJob {
 		this.maxAttempts = run.maxAttempts;
 		this.groupKey = run.groupKey;
 		this.headers = run.headers;
+		// Copy it, so that a transaction's retry does not see changes made by the failed try.
+		const saved = run.steps?.[CHECKPOINT_STEP];
+		this.checkpoint = saved && structuredClone(saved);
 	}
 
 	get [MAX_MEMORY]() {
@@ -123,6 +128,12 @@ export class WorkerJob implements ParentJob {
 	[HAS_STEP](name: string): boolean {
 		if (this.#run.stepError) throw this.#run.stepError;
 		return Object.hasOwn(this.#run.steps ?? {}, name);
+	}
+
+	async saveCheckpoint(value: unknown): Promise<void> {
+		const text = checkpointText(value);
+		await this.#results.call({ action: 'checkpoint', run: this.#run, value: text });
+		this.checkpoint = json.parse(text);
 	}
 
 	async suspend(name: string, options?: SuspendOptions): Promise<Unchecked> {

@@ -111,6 +111,10 @@ const actions = {
 		});
 		tell({ event: 'stepped', job: job.id, name, value: stored });
 	},
+	save_checkpoint: (value, { job }) =>
+		job.saveCheckpoint(typeof value === 'string' ? odd(value) : value),
+	checkpoint: (_, { job }) =>
+		tell({ event: 'checkpoint', job: job.id, value: job.checkpoint ?? null }),
 	bad_step: (name, context) => actions.step([name, 'a\0b'], context),
 	catch: ([action, value], context) => act({ [action]: value }, context).catch(() => {}),
 	in_step: ([name, action, value], context) =>
