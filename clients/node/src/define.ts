@@ -12,6 +12,7 @@ import { checkObject, checkOptions, unknownOption } from './option-names';
 import { ENQUEUE, SCHEDULE, argumentsOf, describeJob, callWith } from './options';
 import { perform } from './perform';
 import { createQueue, inQueue } from './queues';
+import { scheduleWithoutMoving } from './schedules';
 import * as tracing from './tracing';
 import type { Unchecked } from './types';
 import { checkFunction, refuse, integer, jobId, text as asText } from './values';
@@ -33,6 +34,8 @@ const DEFAULTS = [...FOR_SCHEDULES, 'delay', 'uniqueKey', ...FOR_UNIQUE_KEYS];
 const OPTIONS = ['queue', 'parse', 'backoff', 'aroundEnqueue', 'aroundJob', ...DEFAULTS];
 
 const FIRST_ARGUMENTS = '$1::text, $2::text::jsonb, $3::text';
+const SCHEDULE_ARGUMENTS =
+	'queue => $1::text, payload => $2::text::jsonb, job_name => $3::text, cron => $4::text';
 
 // Returns the payloads' JSON texts, or throws if PostgreSQL cannot store one of them.
 function storablePayloads(texts: string[]): string[] {
@@ -259,16 +262,18 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 			...this.#withDefaults(given, [payload], false),
 			name: given.name ?? this.name,
 		};
-		const send = ([text]: string[], [headers]: tracing.JobHeaders[]) => {
+		const mayMoveByAccident =
+			given.name == null && (given.onConflict ?? 'replace') === 'replace';
+		const send = async ([text]: string[], [headers]: tracing.JobHeaders[]) => {
 			const values = [this.queue, text, this.name, cron];
-			const args = callWith(
-				'queue => $1::text, payload => $2::text::jsonb, job_name => $3::text, ' +
-					'cron => $4::text',
-				values,
-				{ ...options, headers },
-				SCHEDULE,
-			);
-			return inQueue(db, `SELECT jobq.schedule(${args})::text AS next`, values);
+			const all = { ...options, headers, onConflict: undefined };
+			const args = callWith(SCHEDULE_ARGUMENTS, values, all, SCHEDULE);
+			const sql = `SELECT jobq.schedule(${args},
+				on_conflict => $${values.length + 1}::text)::text AS next`;
+			const save = async (onConflict: SqlValue) =>
+				(await inQueue<{ next: SqlValue }>(db, sql, [...values, onConflict]))[0].next;
+			if (mayMoveByAccident) await scheduleWithoutMoving(db, this, save);
+			else await save(asText(given.onConflict ?? 'replace', 'onConflict'));
 		};
 		await this.#send([payload], [options.headers], send, true);
 	}

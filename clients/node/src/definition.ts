@@ -137,6 +137,7 @@ export interface Definition<Payload = Unchecked, Result = unknown> {
 	 *   `'every 30 seconds'`.
 	 * @param payload - The job's input, stored as JSON.
 	 * @param options - The time zone, which defaults to UTC, and other `ScheduleOptions`.
+	 * @throws If you pass no `name`, and another queue has a schedule named after this job.
 	 */
 	schedule(
 		db: Connection,

@@ -113,7 +113,10 @@ export interface ScheduleOptions extends Pick<
 	EnqueueOptions,
 	'priority' | 'maxAttempts' | 'groupKey' | 'timeout' | 'expiresIn' | 'headers' | 'cost'
 > {
-	/** The schedule's name. Defaults to the job name, so set it if a job has several schedules. */
+	/**
+	 * The schedule's name, which is unique across all queues. Defaults to the job name, so set it
+	 * if a job has several schedules. To move a schedule to another queue, pass its existing name.
+	 */
 	name?: string;
 	/** The time zone of the cron expression, such as `'Europe/Berlin'`. Defaults to UTC. */
 	timezone?: string;

@@ -112,3 +112,30 @@ export async function unschedule(db: Connection, name: string): Promise<boolean>
 	const sql = 'SELECT jobq.unschedule($1::text)::text AS value';
 	return (await valueOf(db, sql, [text(name, 'name')])) === 'true';
 }
+
+// Saves a schedule that is named after its job, but throws instead of moving it from another queue.
+// save(onConflict) calls jobq.schedule(), and returns the next run time.
+export async function scheduleWithoutMoving(
+	db: Connection,
+	{ name, queue }: { name: string; queue: string },
+	save: (onConflict: 'keep' | 'replace' | 'error') => Promise<string | null>,
+): Promise<void> {
+	const sql = 'SELECT queue AS value FROM jobq.schedules WHERE name = $1::text';
+	// If a concurrent call creates the schedule first, 'keep' does nothing and we look again. The
+	// second try fails if the transaction's snapshot still cannot see that schedule.
+	for (const onConflict of ['keep', 'error'] as const) {
+		const current = await valueOf(db, sql, [name]);
+		if (current === queue) {
+			await save('replace');
+			return;
+		}
+		if (current !== null) {
+			throw new Error(
+				`schedule "${name}" already exists in queue "${current}". To schedule this job ` +
+					`in queue "${queue}" as well, give each schedule a distinct name. To move ` +
+					`the schedule, pass name "${name}".`,
+			);
+		}
+		if ((await save(onConflict)) !== null) return;
+	}
+}

@@ -333,7 +333,8 @@ const commands = {
 			await jobq.closeBatch(tx, batch);
 			return batch;
 		}),
-	schedule: (c) => within(c, (tx) => jobOf(c).schedule(tx, c.cron, c.payload)),
+	schedule: (c) =>
+		within(c, (tx) => jobOf(c).schedule(tx, c.cron, c.payload, { name: c.schedule_name })),
 	signal: (c) => within(c, (tx) => jobq.signal(tx, c.job, c.name, c.payload)),
 	enqueued: (c) => within(c, (tx) => jobq.enqueued(tx, jobOf(c))),
 	client: (c) => within(c, (tx) => useClient(tx, c)),

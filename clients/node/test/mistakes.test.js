@@ -152,3 +152,15 @@ test('an outcome that middleware returns is treated as thrown', async (t) => {
 	const { state, attempt } = await getJob(db, id);
 	assert.deepEqual([state, attempt], ['delayed', 0]);
 });
+
+test('of concurrent unnamed schedules for different queues, only one succeeds', async (t) => {
+	const queues = [await queue(t), await queue(t), await queue(t)];
+	const results = await Promise.allSettled(
+		queues.map((name) => defineJob('digest', { queue: name }).schedule(db, '@yearly', {})),
+	);
+	const [winner] = await sql("SELECT queue FROM jobq.schedules WHERE name = 'digest'");
+	for (const [i, { status, reason }] of results.entries()) {
+		if (queues[i] === winner.queue) assert.equal(status, 'fulfilled');
+		else assert.match(reason.message, /give each schedule a distinct name/);
+	}
+});
