@@ -15,7 +15,7 @@ import { createQueue, inQueue } from './queues';
 import { scheduleWithoutMoving } from './schedules';
 import * as tracing from './tracing';
 import type { Unchecked } from './types';
-import { checkFunction, refuse, integer, jobId, text as asText } from './values';
+import { checkFunction, refuse, jobId, text as asText } from './values';
 import { signalName } from './waits';
 
 // A call's options, which are validated when they are converted to SQL.
@@ -304,21 +304,6 @@ export function defineJob<Payload = Unchecked, Result = unknown>(
 		options as DefineOptions<unknown>,
 	);
 	return definition as Definition<Payload, Result>;
-}
-
-/**
- * Closes a batch, so that its callback job starts once all members have completed.
- *
- * @param db - The connection, pool or transaction to use.
- * @param batch - The ID from `openBatch`.
- * @returns `true`, or `false` if the batch was already closed.
- */
-export async function closeBatch(db: Connection, batch: string): Promise<boolean> {
-	checkConnection(db);
-	const rows = await rowsOf(db, 'SELECT jobq.close_batch($1::text::bigint)::text AS value', [
-		integer(batch, 'the id of a batch'),
-	]);
-	return rows[0].value === 'true';
 }
 
 /** What {@link signal} did. */

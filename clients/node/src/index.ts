@@ -1,6 +1,15 @@
+export { adopt } from './adopt';
+export {
+	closeBatch,
+	getBatch,
+	listBatchMembers,
+	type BatchInfo,
+	type BatchMember,
+	type MemberState,
+} from './batches';
 export { serveHandler } from './child';
 export type { Connection, Database } from './database';
-export { closeBatch, defineJob, signal, type SignalStatus } from './define';
+export { defineJob, signal, type SignalStatus } from './define';
 export type { DefineOptions, Definition, PerformOptions } from './definition';
 export type {
 	ChildOptions,
@@ -34,10 +43,12 @@ export {
 	type RetryDeadJobsOptions,
 } from './jobs';
 export type { Jsonified } from './jsonified';
+export { listWorkers, type WorkerInfo, type WorkerState } from './list-workers';
 export type { Logger } from './log';
 export type { EnqueueMiddleware, JobMiddleware, NewJob } from './middleware';
 export { ChildFailed, Discard, RetryIn, Snooze, Stuck, type Child, type Outcome } from './outcomes';
 export { inSubprocess } from './processes';
+export { queryJobs, type JobQuery, type JobQueryResult } from './query-jobs';
 export type { QueueOptions, QueueSettings } from './queue-settings';
 export {
 	countJobs,

@@ -112,6 +112,14 @@ interface FailureRow extends Pick<Failure, 'attempt' | 'error' | 'worker'> {
 }
 
 const ENDED: JobState[] = ['completed', 'dead', 'cancelled', 'expired'];
+export const JOB_STATES: JobState[] = [
+	'ready',
+	'delayed',
+	'suspended',
+	'pending',
+	'active',
+	...ENDED,
+];
 
 export function jobOf(row: JobRow): JobInfo {
 	return {
@@ -144,7 +152,10 @@ export function jobOf(row: JobRow): JobInfo {
 	};
 }
 
+// The column that a JobRow has in addition to those of jobq.job().
+export const ERROR_KIND =
+	"CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind";
+
 // Returns a query with one JSON text for each job that the call returns.
-export const selectJobs = (call: string) => `SELECT to_json(j)::text AS value FROM (
-	SELECT *, CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind
-	FROM ${call}) j`;
+export const selectJobs = (call: string) =>
+	`SELECT to_json(j)::text AS value FROM (SELECT *, ${ERROR_KIND} FROM ${call}) j`;

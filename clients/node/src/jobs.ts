@@ -139,6 +139,9 @@ export async function* listJobs(
 /**
  * Looks up a waiting, active or dead job by its unique key.
  *
+ * If there is none, it finds the finished job that still reserves the key through `uniqueFor`. That
+ * job may already have been deleted from the history.
+ *
  * @param db - The connection, pool or transaction to use.
  * @param queue - The queue name.
  * @param uniqueKey - The key that the job was enqueued with.

@@ -285,6 +285,15 @@ const summarized = {
 		} while (cursor !== null);
 		return pages;
 	},
+	queryJobs: async (db, query) => {
+		const { jobs, total } = await jobq.queryJobs(db, query);
+		return { payloads: payloadsOf(jobs), total };
+	},
+	listWorkers: async (db, queue) => {
+		const workers = await jobq.listWorkers(db, { queue });
+		return workers.map((info) => ({ ...info, total_slots: info.totalSlots }));
+	},
+	listBatchMembers: (db, batch) => collect(jobq.listBatchMembers(db, batch)),
 	getQueue: async (db, queue) => summarize(await jobq.getQueue(db, queue)),
 	listQueues: async (db) => (await jobq.listQueues(db)).map(summarize),
 	explainJob: async (db, id) =>

@@ -1,0 +1,18 @@
+import { checkConnection, rowsOf, type Connection } from './database';
+
+/**
+ * Allows a restored or cloned database to run its jobs. Until then, a copy runs none.
+ *
+ * **Never call this at application startup.** A staging copy of your production database would then
+ * run production's jobs a second time. Call it only in a deliberate restore, once the original
+ * database has stopped.
+ *
+ * Fails with SQLSTATE 42501 unless your role is a superuser or owns the database. It does not work
+ * through a router.
+ *
+ * @param db - A connection to the copy.
+ */
+export async function adopt(db: Connection): Promise<void> {
+	checkConnection(db);
+	await rowsOf(db, 'SELECT jobq.adopt()::text', []);
+}

@@ -1,0 +1,75 @@
+// Lists the workers that the server knows about.
+
+import { checkConnection, rowsOf, type Connection } from './database';
+import { parse } from './json';
+import { checkOptions } from './option-names';
+import { dateOf, text } from './values';
+
+/**
+ * What a worker is doing in a queue. A `'draining'` worker receives no new jobs. A `'silent'` one
+ * has stopped sending heartbeats, and has probably crashed.
+ */
+export type WorkerState = 'busy' | 'idle' | 'draining' | 'silent';
+
+/** One worker's activity in one queue. Values that the worker does not report are `null`. */
+export interface WorkerInfo {
+	/** The worker's name. SQL workers without a name are combined under `null`. */
+	name: string | null;
+	/** The queue name. */
+	queue: string | null;
+	/** What the worker is doing in this queue. */
+	state: WorkerState;
+	/** How many jobs it holds. This includes prefetched jobs, so it can exceed `slots`. */
+	jobs: number;
+	/** Its concurrency for this queue. Queues that match one pattern share their slots. */
+	slots: number | null;
+	/** Its concurrency across all queues. */
+	totalSlots: number | null;
+	/** The client library and its version. */
+	library: string | null;
+	/** The application version. */
+	version: string | null;
+	/** When the worker started. */
+	startedAt: Date | null;
+	/** When the server last heard from it. */
+	lastHeartbeatAt: Date | null;
+	/** When it claimed the oldest job that it still holds. */
+	oldestStartedAt: Date | null;
+}
+
+type Timestamps = 'startedAt' | 'lastHeartbeatAt' | 'oldestStartedAt';
+type WorkerRow = Omit<WorkerInfo, Timestamps> & Record<Timestamps, string | null>;
+
+const WORKERS = `SELECT to_json(w)::text AS value FROM (
+	SELECT worker AS name, queue, state, jobs, slots, total_slots AS "totalSlots", library, version,
+		started_at AS "startedAt", last_heartbeat_at AS "lastHeartbeatAt",
+		oldest_started_at AS "oldestStartedAt"
+	FROM jobq.workers WHERE $1::text IS NULL OR queue = $1::text) w
+	ORDER BY w.name, w.queue`;
+
+/**
+ * Lists the workers of the queues that your role can read, with one entry per worker and queue.
+ *
+ * A crashed worker stays in the list for an hour, with the state `'silent'`.
+ *
+ * @param db - The connection, pool or transaction to use.
+ * @param options.queue - Only list this queue's workers. Defaults to all queues.
+ * @returns The entries, sorted by worker name and queue.
+ */
+export async function listWorkers(
+	db: Connection,
+	options: { queue?: string } = {},
+): Promise<WorkerInfo[]> {
+	checkConnection(db);
+	checkOptions(options, ['queue']);
+	const queue = options.queue === undefined ? null : text(options.queue, 'queue');
+	return (await rowsOf(db, WORKERS, [queue])).map(({ value }) => {
+		const row = parse<WorkerRow>(value);
+		return {
+			...row,
+			startedAt: dateOf(row.startedAt),
+			lastHeartbeatAt: dateOf(row.lastHeartbeatAt),
+			oldestStartedAt: dateOf(row.oldestStartedAt),
+		};
+	});
+}

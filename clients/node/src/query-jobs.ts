@@ -1,0 +1,111 @@
+// Queries jobs across queues, with an offset and a total, for an application's admin page.
+
+import { arrayText, checkConnection, rowsOf, sqlstate, type Connection } from './database';
+import {
+	ERROR_KIND,
+	JOB_STATES,
+	jobOf,
+	type JobInfo,
+	type JobRow,
+	type JobState,
+} from './job-info';
+import { parse } from './json';
+import { checkOptions } from './option-names';
+import { arrayOf, boolean, checkChoice, refuse, text } from './values';
+
+/** The filters and page for {@link queryJobs}. A job must match all filters. */
+export interface JobQuery {
+	/** The queue names. Patterns are not supported. Unknown and unreadable queues have no jobs. */
+	queues: readonly string[];
+	/** Only jobs in these states. Defaults to all states. An empty list matches no jobs. */
+	states?: readonly JobState[];
+	/** Only jobs that have used an attempt (`true`), or have not (`false`). Defaults to both. */
+	attempted?: boolean;
+	/** Which jobs come first, by enqueue time. Defaults to `'newest'`. */
+	order?: 'newest' | 'oldest';
+	/** The number of jobs to skip. Defaults to 0. */
+	offset?: number;
+	/** The page size, from 0 to 1000. Defaults to 100. Pass 0 to get only the total. */
+	limit?: number;
+}
+
+/** A page of jobs from {@link queryJobs}. */
+export interface JobQueryResult {
+	/** The jobs on this page. */
+	jobs: JobInfo[];
+	/** The number of matching jobs on all pages, including finished jobs that are retained. */
+	total: number;
+}
+
+const MAX_LIMIT = 1000;
+
+// Reads payloads only for the requested page. An empty page is one row without a job.
+const statement = (direction: 'ASC' | 'DESC') => `WITH matches AS (
+		SELECT job_id, enqueued_at FROM jobq.jobs
+		WHERE queue = ANY ($1::text::text[]) AND state = ANY ($2::text::text[])
+			AND (attempt > 0) = ANY ($3::text::boolean[])),
+	page AS (
+		SELECT job_id FROM matches ORDER BY enqueued_at ${direction}, job_id ${direction}
+		OFFSET $4::text::bigint LIMIT $5::text::int)
+	SELECT total::text, to_json(j)::text AS job
+	FROM (SELECT count(*) AS total FROM matches) t
+		LEFT JOIN (SELECT j.*, ${ERROR_KIND} FROM page, jobq.job(page.job_id) j) j ON true
+	ORDER BY j.enqueued_at ${direction}, j.job_id ${direction}`;
+
+function stateText(state: unknown, option: string): string {
+	checkChoice(state, option, JOB_STATES);
+	return String(state);
+}
+
+function parametersOf(query: JobQuery): string[] {
+	const offset = query.offset ?? 0;
+	const limit = query.limit ?? 100;
+	if (!Number.isSafeInteger(offset) || offset < 0) {
+		refuse(offset, 'offset', 'an integer of 0 or more');
+	}
+	if (!Number.isInteger(limit) || limit < 0 || limit > MAX_LIMIT) {
+		refuse(limit, 'limit', `an integer from 0 to ${MAX_LIMIT}`);
+	}
+	const queues = arrayOf(text)(query.queues, 'queues');
+	const pattern = query.queues.find((name) => /\*$/.test(name));
+	if (pattern) refuse(pattern, 'each of queues', 'a full queue name, as from listQueues()');
+	const attempted = query.attempted == null ? [true, false] : [query.attempted];
+	return [
+		queues,
+		arrayOf(stateText)(query.states ?? JOB_STATES, 'states'),
+		arrayText(attempted.map((value) => boolean(value, 'attempted'))),
+		String(offset),
+		String(limit),
+	];
+}
+
+/**
+ * Fetches a page of jobs from several queues and counts all matches, as an admin page needs.
+ *
+ * The cost is proportional to the number of jobs in those queues, including retained finished jobs,
+ * and the call does not work through a router. {@link listJobsPage} has neither limitation.
+ *
+ * @param db - The connection, pool or transaction to use.
+ * @param query - The queues, filters and page.
+ * @throws `TypeError` if a state or another option is invalid.
+ */
+export async function queryJobs(db: Connection, query: JobQuery): Promise<JobQueryResult> {
+	checkConnection(db);
+	checkOptions(query, ['queues', 'states', 'attempted', 'order', 'offset', 'limit']);
+	const order = query.order ?? 'newest';
+	checkChoice(order, 'order', ['newest', 'oldest']);
+	const sql = statement(order === 'newest' ? 'DESC' : 'ASC');
+	let rows: { total: string; job: string | null }[];
+	try {
+		rows = await rowsOf(db, sql, parametersOf(query));
+	} catch (cause) {
+		if (sqlstate(cause) !== '42P01') throw cause;
+		throw new Error(
+			'queryJobs needs the jobq.jobs view, which this database does not have. It does not ' +
+				'work through a router: use listJobs, or connect to a shard.',
+			{ cause },
+		);
+	}
+	const jobs = rows.flatMap(({ job }) => (job === null ? [] : jobOf(parse<JobRow>(job))));
+	return { jobs, total: Number(rows[0].total) };
+}
