@@ -75,6 +75,7 @@ export class Connection {
 	// own transaction. A session-wide SET would leak to a pooler's other clients.
 	setsIsolation = false;
 	sessionLiveness = false; // the groups of each new session are free as soon as it ends
+	applicationName = 'jobq'; // unless the URL, the configuration or PGAPPNAME sets one
 	#sessionChanges = false; // an error has revealed a pooler that looks like a server
 	#prepared = new Map<string, StatementConfig>(); // by their text
 	#database;
@@ -222,7 +223,7 @@ export class Connection {
 
 	async #open(config: ClientConfig, mayBeReadOnly: boolean): Promise<SocketClient> {
 		if (this.#closed) throw new Error('the worker has stopped');
-		const client = newClient(config);
+		const client = newClient({ fallback_application_name: this.applicationName, ...config });
 		client.on('error', () => this.#drop(client)).on('end', () => this.#drop(client));
 		const begin = async () => {
 			await client.connect();

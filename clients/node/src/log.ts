@@ -4,8 +4,8 @@ import { errorText } from './error-text';
 import type { Run } from './run';
 
 /**
- * Receives the worker's log messages. A pino logger works directly. Messages about a job have the
- * fields `job_id`, `job_name`, `queue` and `attempt`, plus `err` if the handler failed.
+ * Receives the worker's log messages. A pino or winston logger works directly. Messages about a job
+ * have the fields `job_id`, `job_name`, `queue` and `attempt`, plus `err` if the handler failed.
  */
 export type Logger = Record<
 	'info' | 'warn' | 'error',
@@ -15,10 +15,23 @@ export type Logger = Record<
 export type LogLevel = 'info' | 'warn' | 'error';
 export type LogFields = Record<string, unknown>;
 
+type WinstonLogger = Record<LogLevel, (entry: object) => unknown>;
+
+const isWinston = (logger: object): logger is WinstonLogger => 'transports' in logger;
+
 const LEVELS: LogLevel[] = ['info', 'warn', 'error'];
 
 function print({ err }: LogFields, message: string): void {
 	console.error(`jobq: ${message}${err === undefined ? '' : `\n${errorText(err)}`}`);
+}
+
+// winston takes the message and its fields as one object, and would serialize an Error as {}.
+function adaptWinston(winston: WinstonLogger): Logger {
+	const method = (level: LogLevel) => (fields: LogFields, message: string) => {
+		const error = 'err' in fields ? { err: errorText(fields.err) } : {};
+		return winston[level]({ ...fields, ...error, message });
+	};
+	return { info: method('info'), warn: method('warn'), error: method('error') };
 }
 
 /** @internal */
@@ -30,7 +43,7 @@ export class Log {
 		if (!LEVELS.every((level) => typeof logger?.[level] === 'function')) {
 			throw new TypeError('a logger needs the methods info, warn and error(fields, message)');
 		}
-		this.#logger = logger;
+		this.#logger = isWinston(logger) ? adaptWinston(logger) : logger;
 	}
 
 	write(level: LogLevel, message: string, fields: LogFields = {}): void {

@@ -7,6 +7,7 @@ const PREFETCH_MS = 20; // jobs are claimed that will start within this time
 const MAX_PREFETCH_BYTES = 4e6; // per queue
 const SAMPLE_MS = 5;
 const SHORTEST_WAIT = 20;
+const MAX_DESCRIBED = 10;
 
 // Whether the name is that of the queue, or a pattern that stands for it.
 export const covers = (name: string, queue: string) =>
@@ -29,6 +30,15 @@ export function limitsOf(queues: Record<string, number> | undefined): Map<string
 		if (other) throw new TypeError(`the queues "${name}" and "${other}" overlap`);
 	}
 	return new Map(Object.entries(queues));
+}
+
+// Lists the first few queues with their concurrency, for the log.
+export function describeQueues(queues: Slots[]): string {
+	const parts = queues
+		.slice(0, MAX_DESCRIBED)
+		.map(({ name, limit }) => `${name} (${limit} ${limit === 1 ? 'slot' : 'slots'})`);
+	if (queues.length > MAX_DESCRIBED) parts.push(`and ${queues.length - MAX_DESCRIBED} more`);
+	return parts.join(', ') || 'none';
 }
 
 export class Slots {

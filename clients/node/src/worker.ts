@@ -34,7 +34,7 @@ import { Report } from './report';
 import { Results } from './results';
 import { Runner, LONGEST_TIMER } from './runner';
 import { takeSignals } from './signals';
-import { Slots, limitsOf } from './slots';
+import { Slots, describeQueues, limitsOf } from './slots';
 import type { Awaitable, Unchecked } from './types';
 import { checkFunction, refuse } from './values';
 import { checkWorkerArguments, type Begin, type Pool, type WorkerOptions } from './worker-options';
@@ -410,6 +410,7 @@ export class Worker {
 			new Connection(this.#database, 'claims', this.#log),
 			new Connection(this.#database, 'results', this.#log),
 		];
+		for (const connection of connections) connection.applicationName = `jobq ${name}`;
 		const results = new Results(connections[1], this.#log, runner);
 		const { version } = this.#options;
 		const report = new Report(connections[0], name, this.#queues, version);
@@ -442,6 +443,11 @@ export class Worker {
 		this.#lastTick = performance.now();
 		this.#ticker = setInterval(() => this.#tick(), TICK);
 		this.#working = true;
+		this.#log.write(
+			'info',
+			`worker "${name}" started on queues: ${describeQueues(this.#queues)}`,
+			{ worker: name, queues: this.#queues.map((slots) => slots.name) },
+		);
 		try {
 			await Promise.race([left, this.#checkServer().then(() => claims.run())]);
 		} finally {

@@ -3,6 +3,8 @@ import { Client, Pool, PoolClient } from 'pg';
 import postgres from 'postgres';
 import { drizzle } from 'drizzle-orm/node-postgres';
 import knex from 'knex';
+import pino from 'pino';
+import { createLogger } from 'winston';
 import { Kysely, Transaction } from 'kysely';
 import { DataSource, EntityManager } from 'typeorm';
 import { PrismaClient, Prisma } from '@prisma/client';
@@ -172,3 +174,6 @@ export async function storedResults(job: Job, tree: Tree, pair: [Date, 'a']) {
 	typeOf(await job.runMany('children', now, [null])).is<string[]>(true);
 	return stored.json satisfies Prisma.JsonValue;
 }
+
+for (const logger of [console, pino(), createLogger()])
+	new Worker(undefined, { queues: {}, logger });
