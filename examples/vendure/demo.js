@@ -89,6 +89,9 @@ async function main() {
 	await mutate(`login(username: "${identifier}", password: "${password}") { __typename }`);
 
 	const unwanted = await mutate('reindex { id }');
+	const pending = 'jobs(options: { take: 1, filter: { state: { eq: "PENDING" } } })';
+	assert.deepEqual((await admin(`{ ${pending} { items { id } } }`)).items, [unwanted]);
+	assert.equal(await countJobs('state: { eq: "RETRYING" }'), 0);
 	await mutate(`cancelJob(jobId: "${unwanted.id}") { id }`);
 	await until('a job is cancelled', async () => (await stateOf(unwanted)) === 'CANCELLED');
 

@@ -16,17 +16,18 @@ const STATES = {
 	expired: 'CANCELLED',
 };
 
-// The admin job list spans all queues, and needs an offset and a total. listJobs() has neither.
-const FIND_MANY = `WITH matching AS (
-		SELECT job_id, enqueued_at FROM jobq.jobs
-		WHERE starts_with(queue, $1)
-			AND ($2::text IS NULL OR queue = $1 || $2)
-			AND ($3::text IS NULL OR $3 = coalesce($4::jsonb ->> state,
-				CASE WHEN attempt > 0 THEN 'RETRYING' ELSE 'PENDING' END))
-			AND ($5::boolean IS NULL OR $5 = (finished_at IS NOT NULL)))
-	SELECT (SELECT count(*)::int FROM matching) AS total,
-		ARRAY(SELECT job_id FROM matching ORDER BY enqueued_at DESC, job_id DESC
-			OFFSET $6 LIMIT $7) AS ids`;
+const WAITING = ['ready', 'delayed', 'suspended', 'pending'];
+const UNSETTLED = [...WAITING, 'active'];
+
+// Translates Vendure's state and isSettled filters into options for queryJobs().
+function stateFilter(state, isSettled) {
+	const attempted = { PENDING: false, RETRYING: true }[state];
+	let states = [...WAITING, ...Object.keys(STATES)];
+	if (attempted !== undefined) states = WAITING;
+	else if (state != null) states = states.filter((name) => STATES[name] === state);
+	if (isSettled != null) states = states.filter((name) => UNSETTLED.includes(name) !== isSettled);
+	return { states, attempted };
+}
 
 const definitionOf = (queueName) => jobq.defineJob(queueName, { queue: PREFIX + queueName });
 
@@ -136,9 +137,20 @@ class JobqStrategy {
 
 	async findMany({ skip = 0, take = 10, filter } = {}) {
 		const { queueName, state, isSettled } = filter ?? {};
-		const values = [PREFIX, queueName?.eq, state?.eq, STATES, isSettled?.eq, skip, take];
-		const [{ total, ids }] = (await this.#pool.query(FIND_MANY, values)).rows;
-		return { items: await this.findManyById(ids), totalItems: total };
+		const { jobs, total } = await jobq.queryJobs(this.#pool, {
+			queues: await this.#queues(queueName?.eq ? [queueName.eq] : []),
+			...stateFilter(state?.eq, isSettled?.eq),
+			offset: skip,
+			limit: take,
+		});
+		return { items: jobs.map(toVendureJob), totalItems: total };
+	}
+
+	// Returns the jobq names of these Vendure queues, or of all of them if the list is empty.
+	async #queues(queueNames) {
+		if (queueNames.length > 0) return queueNames.map((name) => PREFIX + name);
+		const queues = await jobq.listQueues(this.#pool);
+		return queues.map(({ name }) => name).filter((name) => name.startsWith(PREFIX));
 	}
 
 	async cancelJob(id) {
@@ -148,9 +160,7 @@ class JobqStrategy {
 
 	async removeSettledJobs(queueNames = [], olderThan) {
 		const ids = [];
-		for (const { name } of await jobq.listQueues(this.#pool)) {
-			if (!name.startsWith(PREFIX)) continue;
-			if (queueNames.length > 0 && !queueNames.includes(name.slice(PREFIX.length))) continue;
+		for (const name of await this.#queues(queueNames)) {
 			for (const state of ['finished', 'dead']) {
 				for await (const job of jobq.listJobs(this.#pool, name, { state })) {
 					if (!olderThan || job.finishedAt < olderThan) ids.push(job.id);
