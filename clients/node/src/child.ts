@@ -73,7 +73,7 @@ function jobOf(fields: JobFields, signal: AbortSignal, call: RemoteCall): Job {
 		async saveCheckpoint(value) {
 			const text = checkpointText(value);
 			await call('saveCheckpoint', text);
-			job.checkpoint = json.parse(text);
+			job.checkpoint = json.parse<unknown>(text);
 		},
 		suspend: (name: string, options?: SuspendOptions): Promise<Unchecked> =>
 			suspend(job, name, options, (...wait) => call('suspend', ...wait)),

@@ -49,6 +49,15 @@ test('listSchedules continues after its first page', async (t) => {
 	assert.deepEqual(listed, names);
 });
 
+test('listBatchMembers continues after its first page', async (t) => {
+	const job = jobq.defineJob('any', { queue: await queue(t) });
+	const batch = await job.openBatch(db, {});
+	const ids = await job.enqueueMany(db, Array(1001).fill({}), { batch });
+	const listed = [];
+	for await (const { id } of jobq.listBatchMembers(db, batch)) listed.push(id);
+	assert.deepEqual(listed, ids);
+});
+
 test('an unused queue does not abort the transaction', async (t) => {
 	const client = new Client(url);
 	await client.connect();
