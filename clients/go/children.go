@@ -48,7 +48,7 @@ func (e *ChildFailed) Error() string {
 
 // Run runs one child job and waits for its result. See [RunMany] for details.
 func Run[R, T any](ctx context.Context, job *Job, step string, child Definition[T], payload T,
-	options ...Option) (result R, err error) {
+	options ...ChildOption) (result R, err error) {
 	results, err := RunMany[R](ctx, job, step, child, []T{payload}, options...)
 	if err == nil {
 		result = results[0]
@@ -66,7 +66,7 @@ func Run[R, T any](ctx context.Context, job *Job, step string, child Definition[
 // complete, once all have finished. That error is a [*ChildFailed], and the other children's
 // results are still returned.
 func RunMany[R, T any](ctx context.Context, job *Job, step string, child Definition[T], payloads []T,
-	options ...Option) ([]R, error) {
+	options ...ChildOption) ([]R, error) {
 	children, err := onceByName(ctx, job, step, func(step string) ([]Child, error) {
 		return child.runChildren(ctx, job, step, payloads, options)
 	})
@@ -86,7 +86,7 @@ func RunMany[R, T any](ctx context.Context, job *Job, step string, child Definit
 
 // runChildren spawns the children unless the job has this step, and returns how they have ended.
 func (d Definition[T]) runChildren(ctx context.Context, job *Job, step string, payloads []T,
-	options []Option) (children []Child, err error) {
+	options []ChildOption) (children []Child, err error) {
 	if job.w == nil {
 		return d.perform(ctx, job, payloads)
 	}
@@ -109,11 +109,11 @@ func (d Definition[T]) runChildren(ctx context.Context, job *Job, step string, p
 }
 
 // asChildren calls send with the argument jobs of jobq.spawn, inside the middleware.
-func (d Definition[T]) asChildren(ctx context.Context, payloads []T, options []Option,
+func (d Definition[T]) asChildren(ctx context.Context, payloads []T, options []ChildOption,
 	send func(context.Context, []byte) error) error {
 	each, jobs := make([]*arguments, len(payloads)), make([]*NewJob, len(payloads))
 	for i, payload := range payloads {
-		a, err := d.arguments("enqueue", []T{payload}, options)
+		a, err := d.arguments("enqueue", []T{payload}, combine(options))
 		if err != nil {
 			return err
 		}
@@ -136,8 +136,8 @@ func (d Definition[T]) asChildren(ctx context.Context, payloads []T, options []O
 	})
 }
 
-// awaitChildren is a query with the columns status and children, for the job j with the token t. The
-// status is null if the queue q has to be created first.
+// awaitChildren is a query with the columns status and children, for the job j with the token t.
+// The status is null if the queue q has to be created first.
 const awaitChildren = `LATERAL (
 	SELECT min(status) AS status, json_agg(json_build_object('ID', job_id, 'State', state,
 		'Result', result, 'Error', error) ORDER BY i)::text AS children
@@ -145,7 +145,8 @@ const awaitChildren = `LATERAL (
 		WITH ORDINALITY a(status, job_id, state, result, error, i)
 	WHERE NOT jobq._can_create_queue(q)) c`
 
-// await calls spawn and await. It creates the queue of the children if it is missing and the role may.
+// await calls spawn and await. It creates the queue of the children if it is missing and the role
+// may.
 func (j *Job) await(ctx context.Context, step string, jobs []byte, queue string) (answer, error) {
 	send := func() (answer, error) {
 		return j.ask(ctx, j.db, &op{action: await, text: step, value: jobs, queue: queue},
@@ -169,7 +170,9 @@ func (j *Job) await(ctx context.Context, step string, jobs []byte, queue string)
 }
 
 // perform runs the children of a job in Perform, one after the other, with one attempt.
-func (d Definition[T]) perform(ctx context.Context, parent *Job, payloads []T) (children []Child, err error) {
+func (d Definition[T]) perform(
+	ctx context.Context, parent *Job, payloads []T,
+) (children []Child, err error) {
 	if parent.performer.handlers.byName[d.name] == nil {
 		return nil, errNoHandler(d.name)
 	}

@@ -14,7 +14,7 @@ import (
 // Share it between the code that enqueues jobs and the workers that run them.
 type Definition[T any] struct {
 	name, queue string
-	options     []Option
+	options     []EnqueueOption
 	keys        map[string]func(T) string // by the names of their SQL arguments
 	cost        func(T) int
 	backoff     BackoffFunc
@@ -29,7 +29,7 @@ type Definition[T any] struct {
 //
 // A handler for the name "*" receives the queue's jobs that have no other handler. Use
 // json.RawMessage as T to accept any payload. Jobs enqueued without a name have the name "".
-func Define[T any](name, queue string, options ...Option) Definition[T] {
+func Define[T any](name, queue string, options ...EnqueueOption) Definition[T] {
 	return Definition[T]{name: name, queue: queue, options: options}
 }
 
@@ -70,8 +70,10 @@ func (d Definition[T]) withKey(name string, key func(T) string) Definition[T] {
 //
 // It returns the job ID. For a duplicate unique key, this is the existing job's ID, or 0 with
 // OnConflict("skip").
-func (d Definition[T]) Enqueue(ctx context.Context, db DB, payload T, options ...Option) (id int64, err error) {
-	err = d.call(ctx, db, &id, "enqueue", []T{payload}, options)
+func (d Definition[T]) Enqueue(
+	ctx context.Context, db DB, payload T, options ...EnqueueOption,
+) (id int64, err error) {
+	err = d.call(ctx, db, &id, "enqueue", []T{payload}, combine(options))
 	return id, err
 }
 
@@ -81,12 +83,14 @@ func (d Definition[T]) Enqueue(ctx context.Context, db DB, payload T, options ..
 // [Definition.Enqueue] apply.
 //
 // It returns the job IDs in payload order. A skipped duplicate has the ID 0.
-func (d Definition[T]) EnqueueMany(ctx context.Context, db DB, payloads []T, options ...Option) ([]int64, error) {
+func (d Definition[T]) EnqueueMany(
+	ctx context.Context, db DB, payloads []T, options ...EnqueueManyOption,
+) ([]int64, error) {
 	if len(payloads) == 0 {
 		return nil, nil
 	}
 	var answer string
-	err := d.call(ctx, db, &answer, "enqueue_many", payloads, options)
+	err := d.call(ctx, db, &answer, "enqueue_many", payloads, combine(options))
 	if err != nil {
 		return nil, err
 	}
@@ -101,8 +105,10 @@ func (d Definition[T]) EnqueueMany(ctx context.Context, db DB, payloads []T, opt
 // once the batch is closed and all members have completed.
 //
 // It returns the batch ID, which is also the callback job's ID.
-func (d Definition[T]) OpenBatch(ctx context.Context, db DB, payload T, options ...Option) (batch int64, err error) {
-	err = d.call(ctx, db, &batch, "open_batch", []T{payload}, options)
+func (d Definition[T]) OpenBatch(
+	ctx context.Context, db DB, payload T, options ...EnqueueOption,
+) (batch int64, err error) {
+	err = d.call(ctx, db, &batch, "open_batch", []T{payload}, combine(options))
 	return batch, err
 }
 
@@ -126,8 +132,10 @@ var forSchedules = map[string]bool{
 // delay or unique key. Runs missed during downtime are skipped unless you set [Missed].
 //
 // It requires the manage privilege. An invalid expression or time zone fails with SQLSTATE 22023.
-func (d Definition[T]) Schedule(ctx context.Context, db DB, cron string, payload T, options ...Option) error {
-	own, _ := collect("enqueue", 0, d.defaults([]T{payload}, false))
+func (d Definition[T]) Schedule(
+	ctx context.Context, db DB, cron string, payload T, options ...ScheduleOption,
+) error {
+	own, _ := collect("enqueue", 0, d.defaults([]T{payload}))
 	for name := range own.named {
 		if !forSchedules[name] {
 			return fmt.Errorf("jobq: %q has the option %s, which a schedule cannot give to its jobs: "+
@@ -135,8 +143,8 @@ func (d Definition[T]) Schedule(ctx context.Context, db DB, cron string, payload
 		}
 	}
 	var next *string
-	options = append([]Option{set("cron", "text", cron), ScheduleName(d.name)}, options...)
-	return d.call(ctx, db, &next, "schedule", []T{payload}, options)
+	options = append([]ScheduleOption{set("cron", "text", cron), ScheduleName(d.name)}, options...)
+	return d.call(ctx, db, &next, "schedule", []T{payload}, combine(options))
 }
 
 // Enqueued returns the payloads of this definition's unfinished jobs in enqueue order, for test
@@ -164,18 +172,14 @@ func (d Definition[T]) Enqueued(ctx context.Context, db DB) (payloads []T, err e
 // for a dead job), "duplicate" for a repeated unique key, or "not_found" if the job has finished or
 // does not exist.
 func Signal(ctx context.Context, db DB, job int64, name string, payload any,
-	options ...Option) (status string, err error) {
-	a, err := collect("signal", 0, options)
+	options ...SignalOption) (status string, err error) {
+	a, err := collect("signal", 0, combine(options))
 	if err != nil {
 		return "", err
 	}
 	var key *string
 	if given, ok := a.named["unique_key"]; ok {
 		key = &given.value
-		delete(a.named, "unique_key")
-	}
-	if len(a.named)+len(a.headers) > 0 {
-		return "", fmt.Errorf("jobq: the only option for the signal %q is UniqueKey", name)
 	}
 	value, err := marshalStorable("payload", payload)
 	if err == nil {
@@ -185,40 +189,45 @@ func Signal(ctx context.Context, db DB, job int64, name string, payload any,
 	return status, err
 }
 
-// defaults returns the options of the definition for these payloads.
-func (d Definition[T]) defaults(payloads []T, many bool) []Option {
-	options := d.options[:len(d.options):len(d.options)]
-	for name, key := range d.keys {
-		keys := make([]string, len(payloads))
-		for i, payload := range payloads {
-			keys[i] = key(payload)
+// defaults returns the definition's options, including those computed from the payloads.
+func (d Definition[T]) defaults(payloads []T) option {
+	return func(a *arguments) {
+		combine(d.options).apply(a)
+		for name, key := range d.keys {
+			keys := make([]string, len(payloads))
+			for i, payload := range payloads {
+				keys[i] = key(payload)
+			}
+			if a.many > 0 {
+				setKeys(name+"s", keys).apply(a)
+			} else if keys[0] != "" {
+				a.add(name, "text", keys[0])
+			}
 		}
-		if many {
-			options = append(options, setKeys(name+"s", keys))
-		} else if keys[0] != "" {
-			options = append(options, set(name, "text", keys[0]))
+		if d.cost == nil {
+			return
 		}
-	}
-	if d.cost != nil {
 		costs := make([]int, len(payloads))
 		for i, payload := range payloads {
 			costs[i] = d.cost(payload)
 		}
-		if many {
-			return append(options, Costs(costs...))
+		if a.many > 0 {
+			Costs(costs...).apply(a)
+		} else {
+			Cost(costs[0]).apply(a)
 		}
-		return append(options, Cost(costs[0]))
 	}
-	return options
 }
 
 // arguments returns those of an SQL function that adds jobs, except for the queue and the payloads.
-func (d Definition[T]) arguments(function string, payloads []T, options []Option) (*arguments, error) {
+func (d Definition[T]) arguments(
+	function string, payloads []T, options option,
+) (*arguments, error) {
 	many := 0
 	if function == "enqueue_many" {
 		many = len(payloads)
 	}
-	a, err := collect(function, many, d.defaults(payloads, many > 0), options)
+	a, err := collect(function, many, d.defaults(payloads), options)
 	if err != nil {
 		return nil, err
 	}
@@ -237,7 +246,9 @@ func (d Definition[T]) arguments(function string, payloads []T, options []Option
 }
 
 // call calls an SQL function that adds jobs, inside the middleware, and scans its answer.
-func (d Definition[T]) call(ctx context.Context, db DB, answer any, function string, payloads []T, options []Option) error {
+func (d Definition[T]) call(
+	ctx context.Context, db DB, answer any, function string, payloads []T, options option,
+) error {
 	a, err := d.arguments(function, payloads, options)
 	if err != nil {
 		return err
@@ -263,8 +274,8 @@ func (d Definition[T]) call(ctx context.Context, db DB, answer any, function str
 	return d.insideEnqueue(ctx, shown, send)
 }
 
-// enqueue adds one job by the call that costs the server least. That returns null if the queue has to
-// be created.
+// enqueue adds one job by the call that costs the server least. That returns null if the queue has
+// to be created.
 func (a *arguments) enqueue(ctx context.Context, db DB, queue string, job NewJob) (int64, error) {
 	members := a.describe(job.Headers)
 	query, values := "SELECT jobq._enqueue($1, $2, $3, NULL)", []any{queue, string(job.Payload), members["name"]}
@@ -291,7 +302,9 @@ func (a *arguments) enqueue(ctx context.Context, db DB, queue string, job NewJob
 
 // send runs the statement. It creates the queue if it is missing and the role may, without an error
 // that would abort the transaction of the application.
-func (a *arguments) send(ctx context.Context, db DB, answer any, queue string, jobs []NewJob) (err error) {
+func (a *arguments) send(
+	ctx context.Context, db DB, answer any, queue string, jobs []NewJob,
+) (err error) {
 	if a.function == "enqueue" {
 		*answer.(*int64), err = a.enqueue(ctx, db, queue, jobs[0])
 		return err

@@ -192,13 +192,13 @@ func AlterJob(ctx context.Context, db DB, id int64, changes JobChanges) error {
 		a.add("payload", "jsonb", string(payload))
 	}
 	if changes.Priority != nil {
-		Priority(*changes.Priority)(a)
+		Priority(*changes.Priority).apply(a)
 	}
 	if !changes.RunAt.IsZero() {
-		RunAt(changes.RunAt)(a)
+		RunAt(changes.RunAt).apply(a)
 	}
 	if changes.MaxAttempts != 0 {
-		MaxAttempts(changes.MaxAttempts)(a)
+		MaxAttempts(changes.MaxAttempts).apply(a)
 	}
 	call, values := a.call()
 	return withHint(db.QueryRow(ctx, "SELECT "+call+"::text", values...).Scan(new(*string)))

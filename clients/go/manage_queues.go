@@ -3,7 +3,6 @@ package jobq
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 )
@@ -177,8 +176,10 @@ func ListQueues(ctx context.Context, db DB) (queues []QueueInfo, err error) {
 // restore a default.
 //
 // It returns true if the queue was created, or false if it already existed.
-func CreateQueue(ctx context.Context, db DB, name string, options ...Option) (created bool, err error) {
-	a, err := collect("create_queue", 0, options)
+func CreateQueue(
+	ctx context.Context, db DB, name string, options ...QueueOption,
+) (created bool, err error) {
+	a, err := collect("create_queue", 0, combine(options))
 	if err != nil {
 		return false, err
 	}
@@ -215,21 +216,21 @@ func DropQueue(ctx context.Context, db DB, name string, force bool) (existed boo
 // States sets the states to purge: "ready", "delayed", "suspended", "pending", "dead" or
 // "completed", which includes cancelled and expired jobs. The default is ready and delayed. An
 // empty list matches no jobs.
-func States(states ...string) Option { return only("purge_queue", "states", "text[]", words(states)) }
+func States(states ...string) PurgeOption { return set("states", "text[]", words(states)) }
 
 // Limit sets the maximum number of jobs to purge or retry, and must be at least 1. [PurgeQueue]
 // defaults to no limit. For [RetryDeadJobs], the default and maximum is 1,000,000.
-func Limit(jobs int) Option { return set("max_jobs", "int", fmt.Sprint(jobs)) }
+func Limit(jobs int) LimitOption { return set("max_jobs", "int", fmt.Sprint(jobs)) }
 
 // JobIDs restricts [RetryDeadJobs] to these jobs. An empty list matches none.
-func JobIDs(ids ...int64) Option { return set("job_ids", "bigint[]", numbers(ids)) }
+func JobIDs(ids ...int64) RetryDeadOption { return set("job_ids", "bigint[]", numbers(ids)) }
 
 // ErrorKind restricts [RetryDeadJobs] to jobs with this error kind, as found in [JobInfo].
-func ErrorKind(kind string) Option { return set("error_kind", "text", kind) }
+func ErrorKind(kind string) RetryDeadOption { return set("error_kind", "text", kind) }
 
 // KeepSteps sets whether [RetryDeadJobs] keeps completed workflow steps. With false, every step
 // runs again. The default is true.
-func KeepSteps(keep bool) Option { return set("keep_steps", "boolean", fmt.Sprint(keep)) }
+func KeepSteps(keep bool) RetryDeadOption { return set("keep_steps", "boolean", fmt.Sprint(keep)) }
 
 // PurgeQueue permanently deletes a queue's jobs by state: by default, all ready and delayed jobs.
 //
@@ -237,8 +238,8 @@ func KeepSteps(keep bool) Option { return set("keep_steps", "boolean", fmt.Sprin
 // [Limit].
 //
 // It returns the number of jobs deleted.
-func PurgeQueue(ctx context.Context, db DB, queue string, options ...Option) (int64, error) {
-	return changeJobs(ctx, db, "purge_queue", queue, options)
+func PurgeQueue(ctx context.Context, db DB, queue string, options ...PurgeOption) (int64, error) {
+	return changeJobs(ctx, db, "purge_queue", queue, combine(options))
 }
 
 // RetryDeadJobs retries a queue's dead jobs with a fresh set of attempts.
@@ -248,20 +249,19 @@ func PurgeQueue(ctx context.Context, db DB, queue string, options ...Option) (in
 // and [Limit].
 //
 // It returns the number of jobs retried.
-func RetryDeadJobs(ctx context.Context, db DB, queue string, options ...Option) (int64, error) {
-	return changeJobs(ctx, db, "redrive", queue, []Option{Limit(1_000_000)}, options)
+func RetryDeadJobs(
+	ctx context.Context, db DB, queue string, options ...RetryDeadOption,
+) (int64, error) {
+	return changeJobs(ctx, db, "redrive", queue, Limit(1_000_000).apply, combine(options))
 }
 
 // changeJobs calls a SQL function that returns how many of the queue's jobs it has changed.
 func changeJobs(
-	ctx context.Context, db DB, function, queue string, options ...[]Option,
+	ctx context.Context, db DB, function, queue string, options ...option,
 ) (count int64, err error) {
 	a, err := collect(function, 0, options...)
 	if err != nil {
 		return 0, err
-	}
-	if len(a.headers) > 0 {
-		return 0, errors.New("jobq: the option Headers cannot select jobs")
 	}
 	a.add("queue", "text", queue)
 	call, values := a.call()

@@ -8,77 +8,84 @@ import (
 
 // Lease sets how long a job stays assigned to a worker without a heartbeat. This determines how
 // soon a crashed worker's jobs run again, not how long a job may run. The default is 30 seconds.
-func Lease(d time.Duration) Option { return ofQueue("lease", "interval", interval(d)) }
+func Lease(d time.Duration) QueueOption { return set("lease", "interval", interval(d)) }
 
 // Backoff sets how the queue's retry delay grows: "fixed", "linear", "exponential" or
 // "exponential_jitter" (the default).
-func Backoff(kind string) Option { return ofQueue("backoff", "text", kind) }
+func Backoff(kind string) QueueOption { return set("backoff", "text", kind) }
 
 // BackoffBase sets the queue's first retry delay. The default is 1 second.
-func BackoffBase(d time.Duration) Option { return ofQueue("backoff_base", "interval", interval(d)) }
+func BackoffBase(d time.Duration) QueueOption {
+	return set("backoff_base", "interval", interval(d))
+}
 
 // BackoffCap sets the queue's longest retry delay. The default is 10 minutes, or [BackoffBase] if
 // that is longer.
-func BackoffCap(d time.Duration) Option { return ofQueue("backoff_cap", "interval", interval(d)) }
+func BackoffCap(d time.Duration) QueueOption { return set("backoff_cap", "interval", interval(d)) }
 
 // Concurrency sets how many of the queue's jobs may run at once across all workers. The default is
 // no limit.
-func Concurrency(n int) Option { return ofQueue("concurrency", "int", fmt.Sprint(n)) }
+func Concurrency(n int) QueueOption { return set("concurrency", "int", fmt.Sprint(n)) }
 
 // GroupConcurrency sets how many jobs per group may run at once across all workers. This turns the
 // queue's FIFO groups into parallel groups, which do not preserve order. Unset by default.
-func GroupConcurrency(n int) Option { return ofQueue("group_concurrency", "int", fmt.Sprint(n)) }
+func GroupConcurrency(n int) QueueOption { return set("group_concurrency", "int", fmt.Sprint(n)) }
 
 // RateLimit sets how many jobs may start per [RateInterval] across all workers. Starts are evenly
 // spaced and weighted by job cost. The default is no limit.
-func RateLimit(n int) Option { return ofQueue("rate_limit", "int", fmt.Sprint(n)) }
+func RateLimit(n int) QueueOption { return set("rate_limit", "int", fmt.Sprint(n)) }
 
 // RateInterval sets the period for [RateLimit]. The default is 1 second.
-func RateInterval(d time.Duration) Option { return ofQueue("rate_interval", "interval", interval(d)) }
+func RateInterval(d time.Duration) QueueOption {
+	return set("rate_interval", "interval", interval(d))
+}
 
 // RateBurst sets how many jobs may start at once after an idle period. The default is what the rate
 // limit allows in 20 milliseconds, and at least 1.
-func RateBurst(n int) Option { return ofQueue("rate_burst", "int", fmt.Sprint(n)) }
+func RateBurst(n int) QueueOption { return set("rate_burst", "int", fmt.Sprint(n)) }
 
 // KeepCompleted sets how long the queue keeps completed, cancelled and expired jobs. Zero keeps
 // none, and 100 years keeps them forever. The default is 1 day.
-func KeepCompleted(d time.Duration) Option { return ofQueue("keep_completed", "interval", interval(d)) }
+func KeepCompleted(d time.Duration) QueueOption {
+	return set("keep_completed", "interval", interval(d))
+}
 
 // KeepDead sets how long the queue keeps dead jobs before deleting them. A job that blocks a FIFO
 // group is not deleted. The default is 30 days.
-func KeepDead(d time.Duration) Option { return ofQueue("keep_dead", "interval", interval(d)) }
+func KeepDead(d time.Duration) QueueOption { return set("keep_dead", "interval", interval(d)) }
 
 // DeadLetterQueue sets the queue that receives a new job whenever a job dies. It must exist, and
 // needs its own handler. The default is none.
-func DeadLetterQueue(name string) Option { return ofQueue("dead_letter_queue", "text", name) }
+func DeadLetterQueue(name string) QueueOption { return set("dead_letter_queue", "text", name) }
 
 // MaxPayloadBytes sets the size limit in bytes for each payload, set of headers, result, progress
 // value and signal. The default is 262,144 (256 KiB).
-func MaxPayloadBytes(n int) Option { return ofQueue("max_payload_bytes", "int", fmt.Sprint(n)) }
+func MaxPayloadBytes(n int) QueueOption { return set("max_payload_bytes", "int", fmt.Sprint(n)) }
 
 // OnDead sets what a FIFO group does when a job dies: "block" (the default) waits for
 // [UnblockGroup], and "skip" continues with the next job.
-func OnDead(policy string) Option { return ofQueue("on_dead", "text", policy) }
+func OnDead(policy string) QueueOption { return set("on_dead", "text", policy) }
 
 // OnCrash sets whether a worker crash uses up an attempt. With "fail", it does. With "retry", it
 // does not, but five crashes in a row mark the job dead. The default, "auto", means "fail" for jobs
 // limited to one attempt, and otherwise "retry".
-func OnCrash(policy string) Option { return ofQueue("on_crash", "text", policy) }
+func OnCrash(policy string) QueueOption { return set("on_crash", "text", policy) }
 
 // Reset makes CreateQueue restore the defaults of these settings, given by their SQL names. For
 // example, Reset("rate_limit") removes the rate limit. Repeated Reset options add up.
-func Reset(settings ...string) Option {
-	return func(a *arguments) {
+func Reset(settings ...string) QueueOption {
+	return option(func(a *arguments) {
 		a.reset = append(a.reset, settings...)
-		ofQueue("reset", "text[]", words(a.reset))(a)
-	}
+		a.add("reset", "text[]", words(a.reset))
+	})
 }
 
 // Setting passes any queue setting to [CreateQueue] by its SQL name, as in
 // Setting("group_rate_limit", 10). The JSON tags in [QueueSettings] list the names.
-func Setting[T string | int | bool | time.Duration | []string](name string, value T) Option {
+func Setting[T string | int | bool | time.Duration | []string](name string, value T) QueueOption {
 	if !settingName.MatchString(name) {
-		return func(a *arguments) { a.err = fmt.Errorf("jobq: %q is not the name of a setting", name) }
+		err := fmt.Errorf("jobq: %q is not the name of a setting", name)
+		return option(func(a *arguments) { a.err = err })
 	}
 	kind, text := "text", fmt.Sprint(value)
 	switch v := any(value).(type) {
@@ -91,9 +98,7 @@ func Setting[T string | int | bool | time.Duration | []string](name string, valu
 	case []string:
 		kind, text = "text[]", words(v)
 	}
-	return ofQueue(name, kind, text)
+	return set(name, kind, text)
 }
 
 var settingName = regexp.MustCompile("^[a-z]+(_[a-z]+)*$")
-
-func ofQueue(name, kind, value string) Option { return only("create_queue", name, kind, value) }

@@ -668,14 +668,12 @@ func TestRunAllWithARateLimitAndWithErrors(t *testing.T) {
 }
 
 func TestMistakesAreExplained(t *testing.T) {
-	kind := jobq.Define[int]("do", "mial")
-	_, err := kind.Enqueue(ctx, pool, 1, jobq.Timezone("UTC"))
-	equal(t, "option", err, "jobq: the option Timezone is only for Schedule")
-	_, err = jobq.Define[int]("do", "mail*").Enqueue(ctx, pool, 1)
+	_, err := jobq.Define[int]("do", "mail*").Enqueue(ctx, pool, 1)
 	var e *pgconn.PgError
 	if !errors.As(err, &e) || e.Hint == "" || !strings.Contains(err.Error(), e.Hint) {
 		t.Errorf("no hint: %v", err)
 	}
+	kind := jobq.Define[int]("do", "mial")
 	for _, name := range []string{"mail", "mial"} {
 		log := logged(t)
 		w := jobq.NewWorker("", jobq.Queues{name: 1}, jobq.Log(log))

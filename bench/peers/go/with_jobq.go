@@ -41,7 +41,7 @@ func (p jobqProducer) one(ctx context.Context, job Payload) error {
 }
 
 func (p jobqProducer) many(ctx context.Context, jobs []Payload) error {
-	var options []jobq.Option
+	var options []jobq.EnqueueManyOption
 	if jobs[0]["group"] != nil {
 		keys := make([]string, len(jobs))
 		for i, job := range jobs {

@@ -107,7 +107,8 @@ func useClient(db jobq.DB, c command) (any, error) {
 	case "retry":
 		return jobq.Retry(ctx, db, id)
 	case "create_queue":
-		return jobq.CreateQueue(ctx, db, c.Queue, options(c.Options)...)
+		return jobq.CreateQueue(ctx, db, c.Queue,
+			options[jobq.QueueOption](c.Options)...)
 	case "count_jobs":
 		return jobq.CountJobs(ctx, db, c.Queue)
 	case "pause_queue":
@@ -149,7 +150,8 @@ func runInTransaction(db jobq.DB, c command) (states []string, err error) {
 	ids := make([]int64, len(jobs))
 	for i, one := range jobs {
 		kind := define[json.RawMessage](*one.Name, c.Queue)
-		if ids[i], err = kind.Enqueue(ctx, db, one.Payload, options(one.Options)...); err != nil {
+		if ids[i], err = kind.Enqueue(ctx, db, one.Payload,
+			options[jobq.EnqueueOption](one.Options)...); err != nil {
 			return nil, err
 		}
 	}

@@ -235,9 +235,11 @@ func runChildren(ctx context.Context, job *jobq.Job, many bool, list []json.RawM
 	if many {
 		var payloads []json.RawMessage
 		must(json.Unmarshal(list[2], &payloads))
-		value, err = jobq.RunMany[any](ctx, job, step, child, payloads, options(given)...)
+		value, err = jobq.RunMany[any](ctx, job, step, child, payloads,
+			options[jobq.ChildOption](given)...)
 	} else {
-		value, err = jobq.Run[any](ctx, job, step, child, list[2], options(given)...)
+		value, err = jobq.Run[any](ctx, job, step, child, list[2],
+			options[jobq.ChildOption](given)...)
 	}
 	if err == nil {
 		tell(object{"event": "stepped", "job": fmt.Sprint(job.ID), "name": step, "value": value})
@@ -343,75 +345,6 @@ type command struct {
 	Wait             *bool
 }
 
-func options(given map[string]any) (list []jobq.Option) {
-	for name, value := range given {
-		text := fmt.Sprint(value)
-		number, _ := value.(float64)
-		if value == nil {
-			list = append(list, jobq.Reset(name))
-			continue
-		}
-		switch name {
-		case "rate_limit":
-			list = append(list, jobq.RateLimit(int(number)))
-		case "max_jobs":
-			list = append(list, jobq.Limit(int(number)))
-		case "states":
-			list = append(list, jobq.States(convert[[]string](value)...))
-		case "delay":
-			list = append(list, jobq.Delay(interval(text)))
-		case "priority":
-			list = append(list, jobq.Priority(int(number)))
-		case "cost":
-			list = append(list, jobq.Cost(int(number)))
-		case "costs":
-			costs := []int{}
-			for _, cost := range value.([]any) {
-				costs = append(costs, int(cost.(float64)))
-			}
-			list = append(list, jobq.Costs(costs...))
-		case "group_key":
-			list = append(list, jobq.GroupKey(text))
-		case "unique_key":
-			list = append(list, jobq.UniqueKey(text))
-		case "max_attempts":
-			list = append(list, jobq.MaxAttempts(int(number)))
-		case "timeout":
-			list = append(list, jobq.Timeout(interval(text)))
-		case "expires_in":
-			list = append(list, jobq.ExpiresIn(interval(text)))
-		case "lease":
-			list = append(list, jobq.Lease(interval(text)))
-		case "on_conflict":
-			list = append(list, jobq.OnConflict(text))
-		case "headers":
-			list = append(list, jobq.Headers(value.(object)))
-		case "group_keys", "unique_keys":
-			keys := []string{}
-			for _, key := range value.([]any) {
-				s, _ := key.(string)
-				keys = append(keys, s)
-			}
-			if name == "group_keys" {
-				list = append(list, jobq.GroupKeys(keys...))
-			} else {
-				list = append(list, jobq.UniqueKeys(keys...))
-			}
-		case "after":
-			ids := []int64{}
-			for _, id := range value.([]any) {
-				n, err := strconv.ParseInt(fmt.Sprint(id), 10, 64)
-				must(err)
-				ids = append(ids, n)
-			}
-			list = append(list, jobq.After(ids...))
-		default:
-			panic("unknown option " + name)
-		}
-	}
-	return list
-}
-
 func stringsOf(ids []int64) []string {
 	list := make([]string, len(ids))
 	for i, id := range ids {
@@ -435,13 +368,15 @@ func execute(c command) (result any, err error) {
 	switch c.Cmd {
 	case "enqueue":
 		do = func(db jobq.DB) error {
-			id, err := kind.Enqueue(ctx, db, c.Payload, options(c.Options)...)
+			id, err := kind.Enqueue(ctx, db, c.Payload,
+				options[jobq.EnqueueOption](c.Options)...)
 			result = fmt.Sprint(id)
 			return err
 		}
 	case "enqueue_many":
 		do = func(db jobq.DB) error {
-			ids, err := kind.EnqueueMany(ctx, db, c.Payloads, options(c.Options)...)
+			ids, err := kind.EnqueueMany(ctx, db, c.Payloads,
+				options[jobq.EnqueueManyOption](c.Options)...)
 			result = stringsOf(ids)
 			return err
 		}

@@ -48,9 +48,11 @@ func manage(db jobq.DB, c command, id int64) (any, error) {
 		queue, err := jobq.GetQueue(ctx, db, c.Queue)
 		return queueSummary(queue), err
 	case "purge_queue":
-		return jobq.PurgeQueue(ctx, db, c.Queue, options(c.Options)...)
+		return jobq.PurgeQueue(ctx, db, c.Queue,
+			options[jobq.PurgeOption](c.Options)...)
 	case "retry_dead_jobs":
-		return jobq.RetryDeadJobs(ctx, db, c.Queue, options(c.Options)...)
+		return jobq.RetryDeadJobs(ctx, db, c.Queue,
+			options[jobq.RetryDeadOption](c.Options)...)
 	case "drop_queue":
 		return jobq.DropQueue(ctx, db, c.Queue, c.Options["force"] == true)
 	case "pause_group":

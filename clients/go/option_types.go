@@ -1,0 +1,115 @@
+package jobq
+
+// Each kind of call has its own option interface, so the compiler rejects an option that the call
+// does not support. An option that suits several calls returns an interface that embeds theirs.
+
+// EnqueueOption configures a job in [Definition.Enqueue], [Definition.EnqueueMany] or
+// [Definition.OpenBatch], or sets a default in [Define]. Every [JobOption] and [ChildOption] is
+// also an EnqueueOption.
+//
+// Most options correspond to the SQL argument of the same name. Later options override earlier
+// ones, and a call's options override those given to Define.
+type EnqueueOption interface {
+	EnqueueManyOption
+	enqueueOption()
+}
+
+// EnqueueManyOption configures [Definition.EnqueueMany]. It either has one value per job, or is an
+// [EnqueueOption], which applies to all jobs.
+type EnqueueManyOption interface {
+	callOption
+	enqueueManyOption()
+}
+
+// ChildOption is an [EnqueueOption] that also works for the child jobs of [Run] and [RunMany].
+// Every [JobOption] is also a ChildOption.
+type ChildOption interface {
+	EnqueueOption
+	childOption()
+}
+
+// ScheduleOption configures [Definition.Schedule]. Every [JobOption] is also a ScheduleOption.
+type ScheduleOption interface {
+	callOption
+	scheduleOption()
+}
+
+// SignalOption configures [Signal]. The only one is [UniqueKey].
+type SignalOption interface {
+	callOption
+	signalOption()
+}
+
+// QueueOption configures [CreateQueue]. See also [JobOrQueueOption] and [GroupLease].
+type QueueOption interface {
+	callOption
+	queueOption()
+}
+
+// PurgeOption configures [PurgeQueue]. See also [Limit].
+type PurgeOption interface {
+	callOption
+	purgeOption()
+}
+
+// RetryDeadOption configures [RetryDeadJobs]. See also [Limit].
+type RetryDeadOption interface {
+	callOption
+	retryDeadOption()
+}
+
+// JobOption works in every call that defines, enqueues or schedules jobs.
+type JobOption interface {
+	ChildOption
+	ScheduleOption
+}
+
+// JobOrQueueOption is a [JobOption] that also works in [CreateQueue].
+type JobOrQueueOption interface {
+	JobOption
+	QueueOption
+}
+
+// GroupLeaseOption works for enqueued jobs, child jobs and queues.
+type GroupLeaseOption interface {
+	ChildOption
+	QueueOption
+}
+
+// UniqueKeyOption works for enqueued jobs, child jobs and signals.
+type UniqueKeyOption interface {
+	ChildOption
+	SignalOption
+}
+
+// LimitOption works in [PurgeQueue] and [RetryDeadJobs].
+type LimitOption interface {
+	PurgeOption
+	RetryDeadOption
+}
+
+// callOption sets arguments of a SQL function.
+type callOption interface{ apply(*arguments) }
+
+// option implements all of these interfaces. A constructor's return type decides where it is valid.
+type option func(*arguments)
+
+func (o option) apply(a *arguments) { o(a) }
+
+func (option) enqueueOption()     {}
+func (option) enqueueManyOption() {}
+func (option) childOption()       {}
+func (option) scheduleOption()    {}
+func (option) signalOption()      {}
+func (option) queueOption()       {}
+func (option) purgeOption()       {}
+func (option) retryDeadOption()   {}
+
+// combine returns an option that applies the given ones in order.
+func combine[O callOption](options []O) option {
+	return func(a *arguments) {
+		for _, o := range options {
+			o.apply(a)
+		}
+	}
+}
