@@ -124,7 +124,16 @@ func numbers[N int | int64](list []N) string {
 }
 
 // words returns an array literal of keywords, which the server validates.
-func words(list []string) string { return "{" + strings.Join(list, ",") + "}" }
+func words[S ~string](list []S) string { return "{" + join(list, ",") + "}" }
+
+// join is strings.Join for named string types.
+func join[S ~string](list []S, separator string) string {
+	plain := make([]string, len(list))
+	for i, s := range list {
+		plain[i] = string(s)
+	}
+	return strings.Join(plain, separator)
+}
 
 func interval(d time.Duration) string { return fmt.Sprintf("%d us", d.Microseconds()) }
 

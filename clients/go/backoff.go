@@ -31,7 +31,7 @@ func (w *Worker) backoffDelay(job *Job, err error) string {
 	if backoff == nil || !job.fails(err) || job.stepError() != nil || errors.As(err, &outcome{}) {
 		return ""
 	}
-	if job.Reason() == "timeout" {
+	if job.Reason() == AbortTimeout {
 		return "" // the server expires the lease at the deadline, with the queue's backoff
 	}
 	defer func() {

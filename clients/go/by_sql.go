@@ -23,20 +23,23 @@ func (c *connection) findEndedBySQL(answers map[int]answer, jobAt func(int) *Job
 }
 
 // hasEndedBySQL tells why the token of a job is no longer valid. The server does not say so, but
-// the number of attempts does: a crash or a timeout counts as an attempt, and a suspension does not.
+// the number of attempts does: a crash or a timeout counts as an attempt, and a suspension does
+// not.
 func (c *connection) hasEndedBySQL(job *Job) bool {
 	if c.pg == nil {
 		return false
 	}
-	state, attempt, worker := "", 0, ""
+	state, attempt, worker := JobState(""), 0, ""
 	err := c.rows(5*time.Second, "SELECT state, attempt, worker FROM jobq.job(($1::bigint[])[1])",
 		[]arg{ids(1, func(int) int64 { return job.ID })},
-		func(row [][]byte) { state, attempt, worker = string(row[0]), int(number(row[1])), string(row[2]) })
+		func(row [][]byte) {
+			state, attempt, worker = JobState(row[0]), int(number(row[1])), string(row[2])
+		})
 	if err != nil {
 		return false
 	}
-	if state == "completed" && attempt == job.Attempt && worker == c.w.name ||
-		state == "suspended" && attempt < job.Attempt {
+	if state == StateCompleted && attempt == job.Attempt && worker == c.w.name ||
+		state == StateSuspended && attempt < job.Attempt {
 		return true
 	}
 	// A signal may have woken the job since, or its queue keeps no history. It looks the same if
@@ -49,9 +52,9 @@ func (c *connection) hasEndedBySQL(job *Job) bool {
 	switch state {
 	case "":
 		return sure && c.hasQueue(job.Queue) // a forced drop_queue deletes running jobs
-	case "ready", "delayed":
+	case StateReady, StateDelayed:
 		return sure && attempt < job.Attempt
-	case "active", "completed":
+	case StateActive, StateCompleted:
 		return sure && attempt == job.Attempt
 	}
 	return false

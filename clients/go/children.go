@@ -12,8 +12,8 @@ import (
 type Child struct {
 	// The job ID.
 	ID int64
-	// One of "completed", "dead", "cancelled", "expired" or "deleted".
-	State string
+	// How the child finished. This is never MemberWaiting.
+	State MemberState
 	// The handler's return value, if the job has completed.
 	Result json.RawMessage
 	// The error message, if the child is dead.
@@ -32,7 +32,7 @@ type ChildFailed struct {
 func (e *ChildFailed) Error() string {
 	var failed []Child
 	for _, child := range e.Children {
-		if child.State != "completed" {
+		if child.State != MemberCompleted {
 			failed = append(failed, child)
 		}
 	}
@@ -75,7 +75,7 @@ func RunMany[R, T any](ctx context.Context, job *Job, step string, child Definit
 	}
 	results := make([]R, len(children))
 	for i, one := range children {
-		if one.State != "completed" {
+		if one.State != MemberCompleted {
 			err = &ChildFailed{child.name, children}
 		} else if err := json.Unmarshal(either(one.Result, []byte("null")), &results[i]); err != nil {
 			return nil, fmt.Errorf("the result of child %d: %w", one.ID, err)
@@ -159,7 +159,7 @@ func (j *Job) await(ctx context.Context, step string, jobs []byte, queue string)
 		return a, withHint(err)
 	}
 	if j.db != nil {
-		_, err = CreateQueue(ctx, j.db, queue, OnConflict("keep"))
+		_, err = CreateQueue(ctx, j.db, queue, OnConflict(ConflictKeep))
 	} else {
 		_, err = j.ask(ctx, nil, &op{action: createQueue, queue: queue}, "")
 	}
@@ -177,11 +177,11 @@ func (d Definition[T]) perform(
 		return nil, errNoHandler(d.name)
 	}
 	for _, payload := range payloads {
-		child := Child{State: "completed"}
+		child := Child{State: MemberCompleted}
 		if child.Result, err = Perform(ctx, parent.performer, d, payload, parent.signals...); errors.Is(err, ErrSuspended) {
 			return nil, err
 		} else if err != nil {
-			child = Child{State: "dead", Error: err.Error()}
+			child = Child{State: MemberDead, Error: err.Error()}
 		}
 		children = append(children, child)
 	}

@@ -130,7 +130,9 @@ func (m *member) join(payload any) {
 
 // runsAlone is true of a third attempt, and of a last one after a failure. A bad payload fails its
 // whole chunk, and must neither delay the others for long nor make dead letters of them.
-func (j *Job) runsAlone() bool { return j.Attempt == 3 || j.Attempt > 1 && j.Attempt >= j.MaxAttempts }
+func (j *Job) runsAlone() bool {
+	return j.Attempt == 3 || j.Attempt > 1 && j.Attempt >= j.MaxAttempts
+}
 
 func (c *chunk) takes(job *Job) bool {
 	return job != nil && c.room > 0 && !job.runsAlone() && job.w.manyOf(job) == c.many
@@ -164,8 +166,8 @@ func (q *queue) feedChunks() {
 	}
 }
 
-// gather makes a chunk that begins with this job. It waits for at most half of the time that the job
-// has left. The caller has locked the worker.
+// gather makes a chunk that begins with this job. It waits for at most half of the time that the
+// job has left. The caller has locked the worker.
 func (w *Worker) gather(first *Job, m *many) *chunk {
 	c := &chunk{many: m, room: m.size, full: make(chan struct{}), answered: make(chan struct{})}
 	if first.runsAlone() {
@@ -196,7 +198,7 @@ func (w *Worker) runChunk(first *Job, m *many) {
 	start := time.Now()
 	for _, lease := range c.leases {
 		if w.stopping || q.cooling > 0 || q.slots == 0 {
-			w.abort(lease[0], "stop")
+			w.abort(lease[0], AbortStop)
 		}
 		w.abortIfExpired(lease[0], start)
 		for i := 0; i < len(lease) && lease[i].reason == ""; i++ {
@@ -285,7 +287,7 @@ func (c *chunk) callFunction(joined []*member) {
 // has locked the worker.
 func (j *Job) isStuck(chunks map[*chunk]bool) (stuck, hasSlot bool) {
 	late := func(job *Job) bool {
-		return job.reason != "" && job.reason != "stop" && !job.presumedLost &&
+		return job.reason != "" && job.reason != AbortStop && !job.presumedLost &&
 			time.Since(job.aborted) >= j.w.stuckAfter
 	}
 	if j.member == nil {

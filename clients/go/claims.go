@@ -347,7 +347,7 @@ func (w *Worker) accept(jobs []*Job) {
 		}
 		q := job.q
 		if q.stale || w.paused != "" {
-			w.abort(job, "stop")
+			w.abort(job, AbortStop)
 		}
 		q.fed = job.claimed
 		q.ready = append(q.ready, job)

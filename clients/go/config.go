@@ -74,7 +74,8 @@ func (w *Worker) config(ctx context.Context) (*pgx.ConnConfig, error) {
 			params[name] = value
 		}
 	}
-	// By default the server sends text in the encoding of the database, and pgx does not convert it.
+	// By default the server sends text in the encoding of the database, and pgx does not convert
+	// it.
 	params["client_encoding"] = "UTF8"
 	config.RuntimeParams = params
 	if config.ConnectTimeout == 0 {

@@ -45,8 +45,8 @@ var (
 		"whose sessions outlast the worker: connect directly to the server, or leave the option out")
 )
 
-// These errors are about the session or its server, not about the statement: it is read-only, or has
-// no working jobq. A new connection may reach a better one.
+// These errors are about the session or its server, not about the statement: it is read-only, or
+// has no working jobq. A new connection may reach a better one.
 var sessionFaults = regexp.MustCompile("^(08|25006|3F000|42883|55000|57P)")
 
 // These calls raise 0A000 if the session has the wrong isolation level. From any other call, that
@@ -179,8 +179,8 @@ func (c *connection) inspect(pg *pgconn.PgConn) (pooled bool, isolation string, 
 	return c.sessionChanges || number(r.Rows[0][0]) != int64(pg.PID()), string(r.Rows[0][1]), nil
 }
 
-// beginLiveness ties the group leases of the next claims to this session. Those of an earlier session
-// have ended with it, so a heartbeat is due, which aborts their handlers.
+// beginLiveness ties the group leases of the next claims to this session. Those of an earlier
+// session have ended with it, so a heartbeat is due, which aborts their handlers.
 func (c *connection) beginLiveness(pg *pgconn.PgConn, pooled bool) error {
 	if pooled {
 		return errSharedSession

@@ -69,7 +69,7 @@ func (d Definition[T]) withKey(name string, key func(T) string) Definition[T] {
 // invalid UTF-8, and integers that would lose precision in a field of type any.
 //
 // It returns the job ID. For a duplicate unique key, this is the existing job's ID, or 0 with
-// OnConflict("skip").
+// [ConflictSkip].
 func (d Definition[T]) Enqueue(
 	ctx context.Context, db DB, payload T, options ...EnqueueOption,
 ) (id int64, err error) {
@@ -168,11 +168,9 @@ func (d Definition[T]) Enqueued(ctx context.Context, db DB) (payloads []T, err e
 // or enqueue if your role enqueued the job. The only option is [UniqueKey], which deduplicates
 // signals with the same name. Use it if the sender may retry, as webhooks do.
 //
-// It returns "woken" if the job was waiting for the signal, "kept" if it was stored for later (also
-// for a dead job), "duplicate" for a repeated unique key, or "not_found" if the job has finished or
-// does not exist.
+// The status tells you whether the signal woke the job or was stored for later.
 func Signal(ctx context.Context, db DB, job int64, name string, payload any,
-	options ...SignalOption) (status string, err error) {
+	options ...SignalOption) (status SignalStatus, err error) {
 	a, err := collect("signal", 0, combine(options))
 	if err != nil {
 		return "", err
@@ -294,7 +292,7 @@ func (a *arguments) enqueue(ctx context.Context, db DB, queue string, job NewJob
 		if id != nil {
 			return strconv.ParseInt(*id, 10, 64)
 		}
-		if _, err := CreateQueue(ctx, db, queue, OnConflict("keep")); err != nil {
+		if _, err := CreateQueue(ctx, db, queue, OnConflict(ConflictKeep)); err != nil {
 			return 0, err
 		}
 	}

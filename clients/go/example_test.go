@@ -209,7 +209,7 @@ func ExampleRetryDeadJobs() {
 	})
 	must(invite.Enqueue(ctx, pool, "nobody@example.org"))
 	check(worker.RunAll(ctx, 0))
-	for job, err := range jobq.ListJobs(ctx, pool, "invitations", jobq.JobFilter{State: "dead"}) {
+	for job, err := range jobq.ListJobs(ctx, pool, "invitations", jobq.JobFilter{State: jobq.StateDead}) {
 		check(err)
 		fmt.Println(job.LastError)
 	}
@@ -307,8 +307,8 @@ func ExampleFollow() {
 
 // A queue only publishes the events that you enable.
 func ExampleSubscribe() {
-	must(jobq.CreateQueue(ctx, pool, "uploads", jobq.Setting("events", []string{"all"})))
-	events := must(jobq.Subscribe(ctx, pool, "uploads", "waiting"))
+	must(jobq.CreateQueue(ctx, pool, "uploads", jobq.Events(jobq.AllEvents)))
+	events := must(jobq.Subscribe(ctx, pool, "uploads", jobq.EventWaiting))
 	must(jobq.Define[string]("scan", "uploads").Enqueue(ctx, pool, "report.pdf"))
 	event := must(events.Next(ctx))
 	fmt.Println(event.Name, "is", event.Event)

@@ -128,7 +128,7 @@ func (w *Worker) watchSlots() {
 			}
 			if !job.stuck {
 				job.stuck = true
-				job.log(w.log.Error, "is stuck: its handler ignores the abort ("+job.reason+")")
+				job.log(w.log.Error, "is stuck: its handler ignores the abort ("+string(job.reason)+")")
 			}
 			if !hasSlot {
 				continue

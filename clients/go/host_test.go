@@ -176,7 +176,7 @@ func TestAClosedPoolStopsTheWorker(t *testing.T) {
 		equal(t, "healthy", w.Health().Healthy, false)
 		for _, id := range ids {
 			job, _ := jobq.GetJob(ctx, pool, id)
-			equal(t, "the job waits", job.State == "ready" || job.State == "delayed", true)
+			equal(t, "the job waits", job.State == jobq.StateReady || job.State == jobq.StateDelayed, true)
 			_, _ = jobq.Cancel(ctx, pool, id)
 		}
 	}

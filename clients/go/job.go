@@ -45,18 +45,18 @@ type Job struct {
 	q              *queue
 	ctx            context.Context
 	cancel         context.CancelFunc
-	reason         string    // why the context has ended
-	aborted        time.Time // when it has ended
-	presumedLost   bool      // only the local lease timer has aborted the handler
-	stuck          bool      // the handler still runs long after that
-	ended          bool      // the handler has returned
-	begun          bool      // its handler was called
-	lost           bool      // the lease has ended before the handler
-	drain          bool      // no other job of the lease shall begin
-	follows        bool      // it is not the first job of its group lease
-	hasTx          bool      // its handler has begun a transaction
-	locked         bool      // that transaction has locked the job, so notes would wait for it
-	ending         bool      // it ends the job, so even progress would wait
+	reason         AbortReason // why the context has ended
+	aborted        time.Time   // when it has ended
+	presumedLost   bool        // only the local lease timer has aborted the handler
+	stuck          bool        // the handler still runs long after that
+	ended          bool        // the handler has returned
+	begun          bool        // its handler was called
+	lost           bool        // the lease has ended before the handler
+	drain          bool        // no other job of the lease shall begin
+	follows        bool        // it is not the first job of its group lease
+	hasTx          bool        // its handler has begun a transaction
+	locked         bool        // that transaction has locked the job, so notes would wait for it
+	ending         bool        // it ends the job, so even progress would wait
 	claimed        time.Time
 	confirmed      time.Time     // when the response to its claim or latest heartbeat arrived
 	lease          time.Duration // its length
@@ -71,15 +71,8 @@ type Job struct {
 	db             DB            // the transaction of a handler that has one
 }
 
-// Reason reports why the handler's context was cancelled, or "" if it is still live:
-//
-//   - "cancelled": cancellation was requested. The job is cancelled unless the handler completes
-//     it.
-//   - "timeout": the attempt exceeded its time limit, and has already failed.
-//   - "lost": the lease was lost or could not be renewed, so another worker may have the job. If the
-//     lease turns out to be valid, a result completes the job, and an error releases it.
-//   - "stop": the shutdown grace period is over. The job runs again without using an attempt.
-func (j *Job) Reason() string {
+// Reason reports why the handler's context was cancelled, or "" if it is still live.
+func (j *Job) Reason() AbortReason {
 	if j.w == nil {
 		return ""
 	}
@@ -217,7 +210,9 @@ func (j *Job) stored(step string) (result json.RawMessage, ok bool) {
 //
 // It returns true after decoding the signal's payload into value, which is a pointer or nil, and
 // false on timeout. A timeout of 0 waits indefinitely.
-func (j *Job) Suspend(ctx context.Context, name string, timeout time.Duration, value any) (bool, error) {
+func (j *Job) Suspend(
+	ctx context.Context, name string, timeout time.Duration, value any,
+) (bool, error) {
 	first, err := j.SuspendAny(ctx, name, []string{name}, timeout, value)
 	return first != "", err
 }
@@ -248,7 +243,9 @@ func (j *Job) SuspendAny(ctx context.Context, wait string, names []string, timeo
 const suspendJob = `LATERAL jobq.suspend(j, t, name, d::interval,
 	any_of => ARRAY(SELECT jsonb_array_elements_text(names::jsonb)))`
 
-func (j *Job) suspend(ctx context.Context, name string, anyOf []byte, timeout time.Duration) (answer, error) {
+func (j *Job) suspend(
+	ctx context.Context, name string, anyOf []byte, timeout time.Duration,
+) (answer, error) {
 	used := j.used()
 	name, err := used.full(ctx, name)
 	if err != nil {

@@ -8,7 +8,8 @@ const notRenewed = "its lease could not be renewed in time"
 // The caller has locked the worker.
 func (w *Worker) watch(job *Job) {
 	due := job.until.Add(job.lease/3 - job.lease)
-	// The interval counts from the server's response, so that slow heartbeats leave time for claims.
+	// The interval counts from the server's response, so that slow heartbeats leave time for
+	// claims.
 	if soon := job.confirmed.Add(w.heartbeatInterval); soon.Before(due) {
 		due = soon
 	}
@@ -33,7 +34,7 @@ func (w *Worker) watch(job *Job) {
 func (w *Worker) abortIfExpired(job *Job, now time.Time) {
 	if job.reason == "" && (!now.Before(job.until) || !job.deadline.IsZero() && !now.Before(job.deadline)) {
 		job.log(w.log.Warn, "does not start, because its lease has ended")
-		w.abort(job, "stop")
+		w.abort(job, AbortStop)
 	}
 }
 
@@ -77,7 +78,7 @@ func (w *Worker) holdBack(jobs []*Job, now time.Time) {
 			}
 			if job.ID == old.ID || job.ID == old.holdsBack {
 				job.last.delay, job.last.text = "1 s", "a handler that has timed out still runs"
-				w.abort(job, "stop")
+				w.abort(job, AbortStop)
 			}
 		}
 	}
@@ -93,7 +94,7 @@ func (w *Worker) checkTimes() {
 		switch {
 		case !job.canAbort():
 		case !job.deadline.IsZero() && !now.Before(job.deadline):
-			w.abort(job, "timeout")
+			w.abort(job, AbortTimeout)
 		case !now.Before(job.until) && !job.presumedLost:
 			w.presumeLost(job)
 			w.watch(job)
@@ -103,12 +104,12 @@ func (w *Worker) checkTimes() {
 	}
 }
 
-// presumeLost aborts a handler because its lease could not be renewed in time. The lease may still be
-// valid, as it is after a server restart, so heartbeats continue and the outcome is still sent. The
-// caller has locked the worker.
+// presumeLost aborts a handler because its lease could not be renewed in time. The lease may still
+// be valid, as it is after a server restart, so heartbeats continue and the outcome is still sent.
+// The caller has locked the worker.
 func (w *Worker) presumeLost(job *Job) {
-	w.abort(job, "lost")
-	job.presumedLost = job.reason == "lost" && !job.lost
+	w.abort(job, AbortLost)
+	job.presumedLost = job.reason == AbortLost && !job.lost
 	if job.presumedLost && job.begun {
 		job.log(w.log.Warn, "was aborted because "+notRenewed)
 	}
@@ -118,10 +119,10 @@ func (w *Worker) presumeLost(job *Job) {
 func (j *Job) canAbort() bool { return (j.reason == "" || j.presumedLost) && !j.ended }
 
 // abort ends the context of a handler. The caller has locked the worker.
-func (w *Worker) abort(job *Job, reason string) {
+func (w *Worker) abort(job *Job, reason AbortReason) {
 	if job.canAbort() {
-		if reason == "lost" && !job.deadline.IsZero() && !time.Now().Before(job.deadline) {
-			reason = "timeout" // and the server has noticed it first
+		if reason == AbortLost && !job.deadline.IsZero() && !time.Now().Before(job.deadline) {
+			reason = AbortTimeout // and the server has noticed it first
 		}
 		job.reason, job.aborted, job.presumedLost = reason, time.Now(), false
 		job.cancel()
@@ -172,7 +173,7 @@ func (w *Worker) extendLeases() {
 		if status == "lost" {
 			if !job.ended {
 				job.lost = true
-				if w.abort(job, "lost"); job.reason == "timeout" {
+				if w.abort(job, AbortLost); job.reason == AbortTimeout {
 					job.log(w.log.Warn, "has timed out")
 				} else {
 					w.health.Lost++
@@ -183,7 +184,7 @@ func (w *Worker) extendLeases() {
 		}
 		job.drain = status == "drain"
 		if status == "cancel" {
-			w.abort(job, "cancelled")
+			w.abort(job, AbortCancelled)
 		}
 		job.until, job.confirmed = now.Add(job.lease), time.Now()
 		w.watch(job)

@@ -7,13 +7,15 @@ import (
 	"iter"
 )
 
+// AnyFinishedState selects completed, cancelled and expired jobs in a [JobFilter]. It is never the
+// state of a job.
+const AnyFinishedState JobState = "finished"
+
 // JobFilter is a set of filters for [ListJobs] and [ListJobsPage]. A job must match all of them.
 // The zero value matches every job.
 type JobFilter struct {
-	// Only jobs in this state: "ready", "delayed", "suspended", "pending", "active", "dead",
-	// "completed", "cancelled", "expired", or "finished" for the last three. Defaults to all
-	// states.
-	State string
+	// Only jobs in this state, which can also be AnyFinishedState. Defaults to all states.
+	State JobState
 	// Only jobs with this name.
 	Name string
 	// Only jobs in this group.
@@ -22,7 +24,7 @@ type JobFilter struct {
 	Has any
 	// Only jobs with this text in a string or number of the payload, ignoring case.
 	HasText string
-	// Only jobs with this error kind. Requires the state "dead".
+	// Only jobs with this error kind. Requires StateDead.
 	ErrorKind string
 	// Jobs per page, from 1 to 1000. Defaults to 100.
 	PageSize int
@@ -36,7 +38,9 @@ type JobFilter struct {
 //
 // The list is not a snapshot. A job whose state, priority or start time changes can be missed or
 // repeated, so collect the jobs before you alter them.
-func ListJobs(ctx context.Context, db DB, queue string, filter JobFilter) iter.Seq2[*JobInfo, error] {
+func ListJobs(
+	ctx context.Context, db DB, queue string, filter JobFilter,
+) iter.Seq2[*JobInfo, error] {
 	return paged(func(cursor string) ([]*JobInfo, string, error) {
 		return ListJobsPage(ctx, db, queue, filter, cursor)
 	})
@@ -84,7 +88,7 @@ func ListJobsPage(
 func (f JobFilter) arguments() (*arguments, error) {
 	a := newArguments("list_jobs")
 	for name, value := range map[string]string{
-		"state": f.State, "name": f.Name, "group_key": f.GroupKey, "has_text": f.HasText,
+		"state": string(f.State), "name": f.Name, "group_key": f.GroupKey, "has_text": f.HasText,
 		"error_kind": f.ErrorKind,
 	} {
 		if value != "" {

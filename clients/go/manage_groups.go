@@ -20,9 +20,10 @@ func ResumeGroup(ctx context.Context, db DB, queue, key string) error {
 
 // UnblockGroup restarts a FIFO group that is blocked by a dead job.
 //
-// Pass "retry" as head to run the dead job again first, or "skip" to leave it dead and continue.
-// The call fails with SQLSTATE 55000 if the group is not blocked.
-func UnblockGroup(ctx context.Context, db DB, queue, key, head string) error {
-	_, err := ifQueueExists(ctx, db, queue, nil, "jobq.unblock_group($1, $2, $3)", queue, key, head)
+// Pass [UnblockRetry] as head to run the dead job again first, or [UnblockSkip] to leave it dead
+// and continue. The call fails with SQLSTATE 55000 if the group is not blocked.
+func UnblockGroup(ctx context.Context, db DB, queue, key string, head UnblockPolicy) error {
+	_, err := ifQueueExists(ctx, db, queue, nil, "jobq.unblock_group($1, $2, $3)",
+		queue, key, string(head))
 	return err
 }

@@ -21,9 +21,8 @@ type JobInfo struct {
 	Queue string
 	// The job name, which selects the handler.
 	Name string
-	// One of "ready", "delayed", "suspended", "pending", "active", "completed", "dead", "cancelled"
-	// or "expired".
-	State string
+	// The job's state.
+	State JobState
 	// The name of the worker that took the job.
 	Worker string
 	// The job's input. Unset for a finished job if its queue does not keep payloads.
@@ -77,7 +76,8 @@ type Failure struct {
 
 // Ended reports whether the job is completed, dead, cancelled or expired.
 func (j *JobInfo) Ended() bool {
-	return j.State == "completed" || j.State == "dead" || j.State == "cancelled" || j.State == "expired"
+	return j.State == StateCompleted || j.State == StateDead ||
+		j.State == StateCancelled || j.State == StateExpired
 }
 
 // jobRows returns a FROM item named j with the columns of JobInfo, for a call that returns jobs.
@@ -117,9 +117,8 @@ func FindJob(ctx context.Context, db DB, queue, uniqueKey string) (id int64, err
 // complete. Child jobs and batch members are cancelled too. It requires the manage privilege, or
 // enqueue if your role enqueued the job.
 //
-// It returns "cancelled" if the job was waiting, "active" if it was asked to stop, "finished" if it
-// had already finished, or "not_found".
-func Cancel(ctx context.Context, db DB, id int64) (status string, err error) {
+// The status tells you whether the job was waiting, running or already finished.
+func Cancel(ctx context.Context, db DB, id int64) (status CancelStatus, err error) {
 	err = db.QueryRow(ctx, "SELECT jobq.cancel($1)", id).Scan(&status)
 	return status, err
 }
@@ -204,10 +203,9 @@ func AlterJob(ctx context.Context, db DB, id int64, changes JobChanges) error {
 	return withHint(db.QueryRow(ctx, "SELECT "+call+"::text", values...).Scan(new(*string)))
 }
 
-// DeleteJobs permanently deletes waiting, dead or finished jobs, including their history. It
-// returns one status per ID, in order: "ok", "not_found", or "active" for a running job, which is
-// not deleted.
-func DeleteJobs(ctx context.Context, db DB, ids []int64) (statuses []string, err error) {
+// DeleteJobs permanently deletes waiting, dead or finished jobs, including their history. Running
+// jobs are not deleted. It returns one status per ID, in order.
+func DeleteJobs(ctx context.Context, db DB, ids []int64) (statuses []DeleteStatus, err error) {
 	const query = `SELECT coalesce(json_agg(status), '[]')::text
 		FROM jobq.delete_jobs($1::text::bigint[])`
 	err = db.QueryRow(ctx, query, numbers(ids)).Scan(jsonInto{&statuses})

@@ -34,13 +34,10 @@ type QueueSettings struct {
 	Lease time.Duration `json:"lease"`
 	// The time limit for each attempt, regardless of heartbeats. Defaults to no limit.
 	Timeout time.Duration `json:"timeout"`
-	// Whether a worker crash uses up an attempt. With "fail", it does. With "retry", it does not,
-	// but five crashes in a row mark the job dead. The default, "auto", means "fail" for jobs
-	// limited to one attempt, and otherwise "retry".
-	OnCrash string `json:"on_crash"`
-	// How the queue's retry delay grows: "fixed", "linear", "exponential" or "exponential_jitter"
-	// (the default).
-	Backoff string `json:"backoff"`
+	// Whether a worker crash uses up an attempt. Defaults to OnCrashAuto.
+	OnCrash CrashPolicy `json:"on_crash"`
+	// How the queue's retry delay grows. Defaults to BackoffExponentialJitter.
+	Backoff BackoffStrategy `json:"backoff"`
 	// The queue's first retry delay. Defaults to 1 second.
 	BackoffBase time.Duration `json:"backoff_base"`
 	// The queue's longest retry delay. Defaults to 10 minutes, or BackoffBase if that is longer.
@@ -73,12 +70,10 @@ type QueueSettings struct {
 	// The backlog size above which a group counts as big and is scheduled separately, so that it
 	// does not delay other groups. Unset by default.
 	IsolateAbove int `json:"isolate_above"`
-	// What a FIFO group does while a job waits for its retry: "hold" (the default) preserves the
-	// order, and "pass" lets later jobs run.
-	OnRetry string `json:"on_retry"`
-	// What a FIFO group does when a job dies: "block" (the default) waits for UnblockGroup, and
-	// "skip" continues with the next job.
-	OnDead string `json:"on_dead"`
+	// What a FIFO group does while a job waits for its retry. Defaults to OnRetryHold.
+	OnRetry GroupRetryPolicy `json:"on_retry"`
+	// What a FIFO group does when a job dies. Defaults to OnDeadBlock.
+	OnDead GroupDeadPolicy `json:"on_dead"`
 	// The size limit in bytes for each payload, set of headers, result, progress value and signal.
 	// Defaults to 262,144 (256 KiB).
 	MaxPayloadBytes int `json:"max_payload_bytes"`
@@ -97,9 +92,8 @@ type QueueSettings struct {
 	// Whether to send a PostgreSQL NOTIFY on the channel jobq_<queue> when there is work. This
 	// library's workers do not need it. Defaults to false.
 	Notify bool `json:"notify"`
-	// The names of the events that the queue publishes for Subscribe. Include "all" for every
-	// event. Defaults to none.
-	Events []string `json:"events"`
+	// The events that the queue publishes for Subscribe, or AllEvents. Defaults to none.
+	Events []EventName `json:"events"`
 	// The number of dead jobs that triggers an alert. Defaults to no alert.
 	AlertDead int `json:"alert_dead"`
 	// The time window for AlertDead. By default, all of the queue's dead jobs count.
@@ -213,10 +207,10 @@ func DropQueue(ctx context.Context, db DB, name string, force bool) (existed boo
 	return ifQueueExists(ctx, db, name, nil, "jobq.drop_queue($1, $2)", name, force)
 }
 
-// States sets the states to purge: "ready", "delayed", "suspended", "pending", "dead" or
-// "completed", which includes cancelled and expired jobs. The default is ready and delayed. An
-// empty list matches no jobs.
-func States(states ...string) PurgeOption { return set("states", "text[]", words(states)) }
+// States sets the states to purge: [StateReady], [StateDelayed], [StateSuspended], [StatePending],
+// [StateDead] or [StateCompleted], which includes cancelled and expired jobs. The default is ready
+// and delayed. An empty list matches no jobs.
+func States(states ...JobState) PurgeOption { return set("states", "text[]", words(states)) }
 
 // Limit sets the maximum number of jobs to purge or retry, and must be at least 1. [PurgeQueue]
 // defaults to no limit. For [RetryDeadJobs], the default and maximum is 1,000,000.

@@ -20,13 +20,12 @@ type ScheduleInfo struct {
 	Cron string
 	// The time zone of the cron expression.
 	Timezone string
-	// One of "active", "disabled" (paused or not enabled), "finished" (its only run has passed) or
-	// "broken" (its time zone or expression is no longer valid).
-	State string
-	// The policy for runs missed during downtime: "skip", "last" or "all".
-	Missed string
-	// The policy while the previous job is unfinished: "allow" or "skip".
-	Overlap string
+	// The schedule's state.
+	State ScheduleState
+	// The policy for runs missed during downtime.
+	Missed MissedPolicy
+	// The policy while the previous job is unfinished.
+	Overlap OverlapPolicy
 	// Whether the schedule is paused.
 	Paused bool
 	// Each job's payload.
@@ -55,8 +54,8 @@ type ScheduleInfo struct {
 	LastRunAt time.Time `json:"last_run_at"`
 	// The ID of the most recently enqueued job.
 	LastJobID int64 `json:"last_job_id"`
-	// The outcome of the latest run: "enqueued", "skipped", "missed" or "failed".
-	LastOutcome string `json:"last_outcome"`
+	// The outcome of the latest run, if any.
+	LastOutcome ScheduleOutcome `json:"last_outcome"`
 	// Why the schedule is broken or failed to enqueue a job.
 	LastError string `json:"last_error"`
 }

@@ -113,7 +113,7 @@ func (j *Job) fails(err error) bool {
 		return wish.action == fail
 	}
 	reason := j.Reason()
-	return reason == "" || reason == "timeout"
+	return reason == "" || reason == AbortTimeout
 }
 
 // Payload returns the raw JSON payload, as formatted by the server.

@@ -155,8 +155,8 @@ func (j *Job) takeNotes(maxBytes int) *op {
 	return o
 }
 
-// sendNotes queues the job's notes, except those that would wait for its own transaction. The caller
-// has locked the worker.
+// sendNotes queues the job's notes, except those that would wait for its own transaction. The
+// caller has locked the worker.
 func (j *Job) sendNotes(withProgress bool) {
 	n := j.notes
 	if n == nil || j.lost || j.q == nil {
@@ -175,8 +175,8 @@ func (j *Job) sendNotes(withProgress bool) {
 	}
 }
 
-// writeNotes stores the notes before a call in the transaction db. They outlast its rollback, unless
-// it has locked the job before them.
+// writeNotes stores the notes before a call in the transaction db. They outlast its rollback,
+// unless it has locked the job before them.
 func (j *Job) writeNotes(ctx context.Context, db DB, withProgress bool) error {
 	j.w.mu.Lock()
 	apart := j.notes != nil && j.q != nil && (!j.locked || withProgress && j.notes.progress != nil)

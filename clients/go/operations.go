@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// The lock timeout for progress is short, because the handler's transaction may be finishing the job.
+// The lock timeout for progress is short, because the handler's transaction may be finishing the
+// job.
 const progressWait = 100 * time.Millisecond
 
 // action is what the worker tells the server about a job, in the order in which one round sends it.
@@ -70,8 +71,8 @@ func batchOf(columns ...string) string {
 }
 
 // calls has the statement of each action, and what it gets beside the jobs and their tokens. Each
-// row of an answer has the number of the job in the call, a status, and for suspend and await a value.
-// Only a completion has another answer, which readNotOK reads.
+// row of an answer has the number of the job in the call, a status, and for suspend and await a
+// value. Only a completion has another answer, which readNotOK reads.
 var calls = [...]struct{ sql, args string }{
 	note: {`SELECT n, ` + storeNotes + `
 		FROM ` + batchOf("lines", "seq", "cost"), "lst"},

@@ -32,7 +32,7 @@ func TestAnOptionOnlyCompilesInTheCallsThatSupportIt(t *testing.T) {
 		schedule = job + "Jitter Missed Overlap ScheduleName Timezone"
 		queue    = `Backoff BackoffBase BackoffCap Concurrency DeadLetterQueue GroupConcurrency
 			GroupLease KeepCompleted KeepDead Lease MaxAttempts MaxPayloadBytes OnConflict OnCrash
-			OnDead RateBurst RateInterval RateLimit Reset Setting Timeout`
+			Events OnDead OnRetry RateBurst RateInterval RateLimit Reset Setting Timeout`
 		worker = `AroundJob EndsBySQL Groups HeartbeatInterval Log MaxJobs MaxMemory Name Poll
 			Prefetch SessionLiveness StopAfter StuckAfter UntilEmpty Version`
 	)

@@ -43,21 +43,16 @@ func UniqueKeys(keys ...string) EnqueueManyOption { return setKeys("unique_keys"
 // sooner. Use it to throttle jobs. It requires a unique key.
 func UniqueFor(d time.Duration) ChildOption { return set("unique_for", "interval", interval(d)) }
 
-// MaxDelay sets the longest time that repeated "replace" enqueues can postpone a job, counted from
-// its first enqueue. Use it to bound debouncing. The default is no limit.
+// MaxDelay sets the longest time that repeated [ConflictReplace] enqueues can postpone a job,
+// counted from its first enqueue. Use it to bound debouncing. The default is no limit.
 func MaxDelay(d time.Duration) EnqueueOption { return set("max_delay", "interval", interval(d)) }
 
-// OnConflict sets what happens if the unique key is taken:
-//
-//   - "keep" (the default) returns the existing job's ID.
-//   - "replace" updates the waiting job's content and start time. If that job is running or has
-//     begun a workflow, a new job is added instead.
-//   - "error" fails with SQLSTATE 42710.
-//   - "skip" adds nothing, and returns 0 as the ID.
-//
-// For [Definition.Schedule] and [CreateQueue], "keep" leaves an existing schedule or queue
-// unchanged, and "error" fails. By default, both calls update it.
-func OnConflict(policy string) JobOrQueueOption { return set("on_conflict", "text", policy) }
+// OnConflict sets what happens if a job's unique key is taken, or if a schedule or queue already
+// exists. The default is [ConflictKeep] for jobs, [ConflictError] for batches, and
+// [ConflictReplace] for schedules and queues.
+func OnConflict(policy ConflictPolicy) JobOrQueueOption {
+	return set("on_conflict", "text", string(policy))
+}
 
 // MaxAttempts sets the maximum number of attempts, including the first. Completing a workflow step
 // resets the count. A job defaults to its queue's setting, which is 25 unless changed.
@@ -77,9 +72,11 @@ func After(jobs ...int64) EnqueueOption {
 	return set("after", "bigint[]", numbers(jobs))
 }
 
-// AfterDead sets what happens if a dependency finishes without completing: "wait" (the default)
-// leaves this job pending, "cancel" cancels it, and "run" treats the dependency as completed.
-func AfterDead(policy string) EnqueueOption { return set("after_dead", "text", policy) }
+// AfterDead sets what happens if a dependency finishes without completing. The default is
+// [AfterDeadWait].
+func AfterDead(policy AfterDeadPolicy) EnqueueOption {
+	return set("after_dead", "text", string(policy))
+}
 
 // Batch sets the batch to add the job to, using the ID from [Definition.OpenBatch].
 func Batch(batch int64) EnqueueOption { return set("batch", "bigint", fmt.Sprint(batch)) }
@@ -109,14 +106,12 @@ func ScheduleName(name string) ScheduleOption { return set("name", "text", name)
 // Timezone sets the time zone of the cron expression, such as "Europe/Berlin". The default is UTC.
 func Timezone(name string) ScheduleOption { return set("timezone", "text", name) }
 
-// Missed sets what a schedule does about runs missed during downtime: "skip" (the default) drops
-// them, "last" enqueues one job, and "all" enqueues one per run, up to the latest 100.
-func Missed(policy string) ScheduleOption { return set("missed", "text", policy) }
+// Missed sets what a schedule does about runs missed during downtime. The default is [MissedSkip].
+func Missed(policy MissedPolicy) ScheduleOption { return set("missed", "text", string(policy)) }
 
-// Overlap sets what a schedule does while its previous job is unfinished: "allow" (the default)
-// enqueues another, and "skip" skips the run. Skipping cannot be combined with catching up on "all"
-// missed runs.
-func Overlap(policy string) ScheduleOption { return set("overlap", "text", policy) }
+// Overlap sets what a schedule does while its previous job is unfinished. The default is
+// [OverlapAllow].
+func Overlap(policy OverlapPolicy) ScheduleOption { return set("overlap", "text", string(policy)) }
 
 // Jitter sets the maximum random delay added to each scheduled job, to spread the load. The default
 // is none.

@@ -39,7 +39,8 @@ func snooze(d time.Duration, cools string, reason []string) error {
 	return outcome{error: errors.New(why), action: release, delay: interval(d), cools: cools}
 }
 
-// checkedOutcome returns the error of a handler, or another one if that asks for something impossible.
+// checkedOutcome returns the error of a handler, or another one if that asks for something
+// impossible.
 func checkedOutcome(job *Job, err error) error {
 	if wish, _ := outcomeOf(err); wish.cools == "group" && job.GroupKey == "" {
 		return errors.New("jobq: CoolDownGroup needs a job with a group key")

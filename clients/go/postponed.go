@@ -88,8 +88,8 @@ func (w *Worker) withoutPostponed(ops []*op) (others []*op) {
 }
 
 // resend tries the ops of a lease again. Most tries do not wait for a lock. But short transactions
-// can keep a job locked all the time, so the rounds 1, 2, 4 and so on are patient. However many jobs
-// are locked, patient tries take at most a fifth of the time.
+// can keep a job locked all the time, so the rounds 1, 2, 4 and so on are patient. However many
+// jobs are locked, patient tries take at most a fifth of the time.
 func (w *Worker) resend(key leaseKey) {
 	t, start := w.postponed[key], time.Now()
 	ops := t.ops

@@ -62,7 +62,7 @@ func creatingQueue(
 		if exists || err != nil {
 			return err
 		}
-		if _, err := CreateQueue(ctx, db, queue, OnConflict("keep")); err != nil {
+		if _, err := CreateQueue(ctx, db, queue, OnConflict(ConflictKeep)); err != nil {
 			return err
 		}
 	}

@@ -10,9 +10,8 @@ import (
 // soon a crashed worker's jobs run again, not how long a job may run. The default is 30 seconds.
 func Lease(d time.Duration) QueueOption { return set("lease", "interval", interval(d)) }
 
-// Backoff sets how the queue's retry delay grows: "fixed", "linear", "exponential" or
-// "exponential_jitter" (the default).
-func Backoff(kind string) QueueOption { return set("backoff", "text", kind) }
+// Backoff sets how the queue's retry delay grows. The default is [BackoffExponentialJitter].
+func Backoff(kind BackoffStrategy) QueueOption { return set("backoff", "text", string(kind)) }
 
 // BackoffBase sets the queue's first retry delay. The default is 1 second.
 func BackoffBase(d time.Duration) QueueOption {
@@ -62,14 +61,19 @@ func DeadLetterQueue(name string) QueueOption { return set("dead_letter_queue", 
 // value and signal. The default is 262,144 (256 KiB).
 func MaxPayloadBytes(n int) QueueOption { return set("max_payload_bytes", "int", fmt.Sprint(n)) }
 
-// OnDead sets what a FIFO group does when a job dies: "block" (the default) waits for
-// [UnblockGroup], and "skip" continues with the next job.
-func OnDead(policy string) QueueOption { return set("on_dead", "text", policy) }
+// Events sets the events that the queue publishes for [Subscribe]. Pass [AllEvents] for every
+// event. The default is none.
+func Events(events ...EventName) QueueOption { return set("events", "text[]", words(events)) }
 
-// OnCrash sets whether a worker crash uses up an attempt. With "fail", it does. With "retry", it
-// does not, but five crashes in a row mark the job dead. The default, "auto", means "fail" for jobs
-// limited to one attempt, and otherwise "retry".
-func OnCrash(policy string) QueueOption { return set("on_crash", "text", policy) }
+// OnRetry sets what a FIFO group does while a job waits for its retry. The default is
+// [OnRetryHold].
+func OnRetry(policy GroupRetryPolicy) QueueOption { return set("on_retry", "text", string(policy)) }
+
+// OnDead sets what a FIFO group does when a job dies. The default is [OnDeadBlock].
+func OnDead(policy GroupDeadPolicy) QueueOption { return set("on_dead", "text", string(policy)) }
+
+// OnCrash sets whether a worker crash uses up an attempt. The default is [OnCrashAuto].
+func OnCrash(policy CrashPolicy) QueueOption { return set("on_crash", "text", string(policy)) }
 
 // Reset makes CreateQueue restore the defaults of these settings, given by their SQL names. For
 // example, Reset("rate_limit") removes the rate limit. Repeated Reset options add up.

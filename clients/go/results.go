@@ -14,8 +14,8 @@ const (
 	maxInterruptions = 5           // per operation; outcomes are retried without limit
 )
 
-// isBehind reports whether the worker must stop claiming. Every unrecorded job would run again after
-// a crash. The caller has locked the worker.
+// isBehind reports whether the worker must stop claiming. Every unrecorded job would run again
+// after a crash. The caller has locked the worker.
 func (w *Worker) isBehind(now time.Time) bool {
 	oldest := cmp.Or(w.roundQueuedAt, w.queuedAt)
 	return !oldest.IsZero() && now.Sub(oldest) > maxLag || w.unsent > maxUnsent
@@ -170,7 +170,8 @@ func (w *Worker) tell(ops []*op, wait time.Duration) {
 	}
 }
 
-// recoverBatch bisects a failed batch. The operation at fault is then postponed, repaired or given up.
+// recoverBatch bisects a failed batch. The operation at fault is then postponed, repaired or given
+// up.
 func (w *Worker) recoverBatch(ops []*op, err error, wait time.Duration) {
 	w.results.works()
 	fault := faultOf(err)
@@ -234,8 +235,8 @@ func (o *op) repair(refusal error) bool {
 	return true
 }
 
-// toldAll takes the answers to one call. It returns the ops to send again at once: those whose results
-// were too large, and the later jobs of their groups.
+// toldAll takes the answers to one call. It returns the ops to send again at once: those whose
+// results were too large, and the later jobs of their groups.
 func (w *Worker) toldAll(ops []*op, answers map[int]answer) (again []*op) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -275,7 +276,7 @@ func (w *Worker) told(o *op, a answer) {
 		return
 	case a.err != nil:
 		o.job.log(w.log.Error, "finished, but its outcome was not recorded: "+reasonOf(a.err))
-	case a.status == "lost" && o.action == fail && o.job.reason == "timeout":
+	case a.status == "lost" && o.action == fail && o.job.reason == AbortTimeout:
 		// The server has recorded the timeout itself.
 	case a.status == "lost" || a.status == "out_of_order":
 		w.health.Lost++

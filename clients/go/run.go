@@ -69,7 +69,7 @@ func (w *Worker) runJobs(q *queue) {
 // has locked the worker.
 func (w *Worker) runJob(job *Job) *Job {
 	if job.q.cooling > 0 {
-		w.abort(job, "stop")
+		w.abort(job, AbortStop)
 	}
 	start := time.Now()
 	w.abortIfExpired(job, start)
@@ -166,7 +166,9 @@ func (h *handler) runInMiddleware(job *Job) (result []byte, err error) {
 	return result, err
 }
 
-func panicked(p any) error { return errors.New(fit(fmt.Sprint("panic: ", p), string(debug.Stack()))) }
+func panicked(p any) error {
+	return errors.New(fit(fmt.Sprint("panic: ", p), string(debug.Stack())))
+}
 
 // end sends what has become of a job. It returns the next job of the same group lease, if that may
 // begin. The caller has locked the worker.
@@ -197,9 +199,9 @@ func (w *Worker) end(job *Job, result []byte, err error) *Job {
 				w.releaseWaiting(job.q)
 			}
 		}
-	case job.reason == "cancelled":
+	case job.reason == AbortCancelled:
 		last.text = "cancelled"
-	case job.reason == "timeout":
+	case job.reason == AbortTimeout:
 		last.text = "timed out (timeout of the job or its queue)"
 		w.logFailure(job, "err", context.DeadlineExceeded)
 	case job.presumedLost:
@@ -232,7 +234,7 @@ func (w *Worker) end(job *Job, result []byte, err error) *Job {
 			return next
 		}
 		if !job.drain {
-			next.reason = "stop"
+			next.reason = AbortStop
 			return w.end(next, nil, errNotBegun)
 		}
 	}
@@ -260,7 +262,7 @@ func (w *Worker) releaseWaiting(q *queue) {
 	ready := q.ready
 	q.ready = nil
 	for _, job := range ready {
-		w.abort(job, "stop")
+		w.abort(job, AbortStop)
 		w.end(job, nil, errNotBegun)
 	}
 }

@@ -123,7 +123,7 @@ func (w *Worker) finish(claims, results <-chan struct{}) error {
 	if idle := spawn(w.slots.Wait); !w.withinGrace(idle) {
 		w.mu.Lock()
 		for job := w.claimed.next; job != &w.claimed; job = job.next {
-			w.abort(job, "stop")
+			w.abort(job, AbortStop)
 		}
 		w.mu.Unlock()
 		within(idle, 3*time.Second, nil)

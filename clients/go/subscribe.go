@@ -6,13 +6,46 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
 
-// allEvents is what a queue with the setting {all} reports.
-const allEvents = "waiting active suspended completed failed retrying dead cancelled expired " +
-	"deleted group_blocked group_unblocked"
+// EventName identifies a kind of [Event].
+type EventName string
+
+// The events that a queue can publish. Enable them with [Events].
+const (
+	EventWaiting        EventName = "waiting"
+	EventActive         EventName = "active"
+	EventSuspended      EventName = "suspended"
+	EventCompleted      EventName = "completed"
+	EventFailed         EventName = "failed"
+	EventRetrying       EventName = "retrying"
+	EventDead           EventName = "dead"
+	EventCancelled      EventName = "cancelled"
+	EventExpired        EventName = "expired"
+	EventDeleted        EventName = "deleted"
+	EventGroupBlocked   EventName = "group_blocked"
+	EventGroupUnblocked EventName = "group_unblocked"
+)
+
+// The events that do not depend on [Events].
+const (
+	// The queue has reached its alert_dead setting.
+	EventDeadAlert EventName = "dead_alert"
+	// The subscription may have missed events.
+	EventLost EventName = "lost"
+)
+
+// AllEvents enables every event when you pass it to [Events].
+const AllEvents EventName = "all"
+
+// queueEvents lists what AllEvents stands for.
+var queueEvents = []EventName{
+	EventWaiting, EventActive, EventSuspended, EventCompleted, EventFailed, EventRetrying,
+	EventDead, EventCancelled, EventExpired, EventDeleted, EventGroupBlocked, EventGroupUnblocked,
+}
 
 // Event is a queue event from [Subscribe]. Fields that do not apply to the event are zero.
 type Event struct {
@@ -20,8 +53,8 @@ type Event struct {
 	Position int64
 	// When the change was committed.
 	At time.Time
-	// The event name, such as "completed", "retrying", "dead" or "lost".
-	Event string
+	// The kind of event.
+	Event EventName
 	// The queue name.
 	Queue string
 	// The job name, truncated to 120 bytes.
@@ -54,27 +87,29 @@ type Event struct {
 type Subscription struct {
 	db       DB
 	queue    string
-	wanted   map[string]bool // nil: all
-	position int64           // of the last event that the server has returned
+	wanted   map[EventName]bool // nil: all
+	position int64              // of the last event that the server has returned
 	unread   []Event
 	askAt    time.Time // when the next query is due
 }
 
 // Subscribe subscribes to a queue's events, starting now.
 //
-// Enable them first with the queue's events setting. The call fails if the queue publishes no
+// Enable them first with the [Events] option. The call fails if the queue publishes no
 // events, or not the ones you ask for. Name no events to receive all that it publishes. Pass a pool
 // as db.
 //
 // Subscriptions work behind a pooler and survive server restarts, but events are not durable. If a
-// restart or a slow reader causes a gap, you receive a "lost" event regardless of your filter.
-func Subscribe(ctx context.Context, db DB, queue string, events ...string) (*Subscription, error) {
+// restart or a slow reader causes a gap, you receive [EventLost] regardless of your filter.
+func Subscribe(
+	ctx context.Context, db DB, queue string, events ...EventName,
+) (*Subscription, error) {
 	if err := checkReported(ctx, db, queue, events); err != nil {
 		return nil, err
 	}
 	s := &Subscription{db: db, queue: queue}
 	if len(events) > 0 {
-		s.wanted = map[string]bool{"lost": true}
+		s.wanted = map[EventName]bool{EventLost: true}
 		for _, event := range events {
 			s.wanted[event] = true
 		}
@@ -94,7 +129,7 @@ func Subscribe(ctx context.Context, db DB, queue string, events ...string) (*Sub
 }
 
 // checkReported returns an error if a subscriber would wait in vain.
-func checkReported(ctx context.Context, db DB, queue string, events []string) error {
+func checkReported(ctx context.Context, db DB, queue string, events []EventName) error {
 	var setting, literal string
 	var alerts bool
 	err := db.QueryRow(ctx, `SELECT coalesce(array_to_string(events, ' '), ''), alert_dead IS NOT NULL,
@@ -115,13 +150,14 @@ func checkReported(ctx context.Context, db DB, queue string, events []string) er
 	var missing []string
 	for _, event := range events {
 		switch {
-		case event == "lost" || event == "dead_alert" && alerts:
-		case event == "dead_alert":
-			return refuse(event, "alert_dead => 1")
-		case !hasWord(allEvents, event):
-			return fmt.Errorf("jobq: there is no event %q: the events are %s dead_alert", event, allEvents)
-		case !hasWord(setting, event) && !hasWord(setting, "all"):
-			missing = append(missing, event)
+		case event == EventLost || event == EventDeadAlert && alerts:
+		case event == EventDeadAlert:
+			return refuse(string(event), "alert_dead => 1")
+		case !slices.Contains(queueEvents, event):
+			return fmt.Errorf("jobq: there is no event %q: the events are %s dead_alert",
+				event, join(queueEvents, " "))
+		case !slices.Contains(listed, string(event)) && !slices.Contains(listed, string(AllEvents)):
+			missing = append(missing, string(event))
 		}
 	}
 	if missing != nil {
@@ -130,8 +166,6 @@ func checkReported(ctx context.Context, db DB, queue string, events []string) er
 	}
 	return nil
 }
-
-func hasWord(words, word string) bool { return strings.Contains(" "+words+" ", " "+word+" ") }
 
 // Next waits for the next event, polling ten times a second. It returns an error if ctx is
 // cancelled, the queue is dropped, or the server is unreachable for 30 seconds. You can call it

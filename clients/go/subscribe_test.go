@@ -13,7 +13,7 @@ func TestAnEventHasItsColumns(t *testing.T) {
 	name := queue(t, ", events => '{all}'")
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	sub, err := jobq.Subscribe(ctx, pool, name, "retrying")
+	sub, err := jobq.Subscribe(ctx, pool, name, jobq.EventRetrying)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,7 +33,7 @@ func TestASlowSubscriberLearnsOfItsLoss(t *testing.T) {
 	name := queue(t, ", events => '{waiting,dead}'")
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	sub, err := jobq.Subscribe(ctx, pool, name, "dead")
+	sub, err := jobq.Subscribe(ctx, pool, name, jobq.EventDead)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func TestASlowSubscriberLearnsOfItsLoss(t *testing.T) {
 
 func TestNoSubscriberWaitsInVain(t *testing.T) {
 	name := queue(t, ", events => '{dead}'")
-	for event, want := range map[string]string{
+	for event, want := range map[jobq.EventName]string{
 		"completed":  "jobq.alter_queue('" + name + "', events => '{dead,completed}')",
 		"dead_alert": "alert_dead => 1",
 		"complete":   `there is no event "complete"`,

@@ -24,7 +24,9 @@ type Signals map[string]any
 // Each call is a first attempt that runs all steps and child jobs. Middleware is skipped, and the
 // handler receives ctx itself. [Job.Suspend] returns [ErrSuspended] unless signals has an entry for
 // it.
-func Perform[T any](ctx context.Context, w *Worker, definition Definition[T], payload T, signals ...Signals) (json.RawMessage, error) {
+func Perform[T any](
+	ctx context.Context, w *Worker, definition Definition[T], payload T, signals ...Signals,
+) (json.RawMessage, error) {
 	value, err := writePayload(payload)
 	if err != nil {
 		return nil, err

@@ -119,9 +119,10 @@ func StuckAfter(d time.Duration) WorkerOption { return func(w *Worker) { w.stuck
 // only prefetches when jobs are quick. The default is 1000, and 0 disables prefetching.
 func Prefetch(jobs int) WorkerOption { return func(w *Worker) { w.prefetch = jobs } }
 
-// Groups restricts the worker to "big" groups, whose backlog exceeds the queue's isolate_above
-// setting, or to all other jobs with "small". By default, it runs both.
-func Groups(which string) WorkerOption { return func(w *Worker) { w.groups = text(which) } }
+// Groups restricts the worker to [GroupsBig] or [GroupsSmall]. By default, it runs both.
+func Groups(which GroupSize) WorkerOption {
+	return func(w *Worker) { w.groups = text(string(which)) }
+}
 
 // SessionLiveness lets other workers take over this worker's groups as soon as its connection
 // closes, without waiting for leases to expire. Behind a pooler or router, running the worker fails

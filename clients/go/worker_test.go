@@ -172,7 +172,7 @@ func (e events) handler(ctx context.Context, limit int, job *jobq.Job) (any, err
 	e <- "started"
 	select {
 	case <-ctx.Done():
-		e <- job.Reason()
+		e <- string(job.Reason())
 		return nil, ctx.Err()
 	case <-time.After(time.Duration(limit) * time.Millisecond):
 		return "slept", nil

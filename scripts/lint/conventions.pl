@@ -439,12 +439,12 @@ sub fixes
 sub events
 {
 	my %lists = (
-		'clients/go/subscribe.go' => qr/const allEvents = (.*?)\n\n/s,
 		'clients/node/src/subscribe.ts' => qr/const ALL\b.*? = (.*?) satisfies/s,
+		'clients/go/subscribe.go' => qr/\nconst \((.*?)\n\)/s,
 		'clients/python/src/jobq/_producer/subscribe.py' => qr/\n_ALL = (.*?)\n\)/s,
 		'src/sql/restore.sql' => qr/events <@ '(.*?)'/s);
 	my $chosen = sub {
-		join ' ', sort grep { !/^(all|dead_alert|lost)$/ } @_;
+		join ' ', sort grep { !/^(all|dead_alert|lost|Event\w+)$/ } @_;
 	};
 	my $events = $chosen->(slurp('src/base/event_kind.c') =~ /\[EVENT_\w+\] = "(\w+)"/g);
 	for my $file (sort keys %lists)

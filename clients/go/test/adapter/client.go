@@ -140,7 +140,7 @@ func useClient(db jobq.DB, c command) (any, error) {
 	}, nil
 }
 
-func runInTransaction(db jobq.DB, c command) (states []string, err error) {
+func runInTransaction(db jobq.DB, c command) (states []jobq.JobState, err error) {
 	w := jobq.NewWorker(url, jobq.Queues{c.Queue: 1})
 	jobq.HandleTx(w, define[payload]("tx", c.Queue), pool, play)
 	jobq.Handle(w, define[payload]("do", c.Queue), func(ctx context.Context, p payload, job *jobq.Job) (any, error) {

@@ -340,7 +340,7 @@ type command struct {
 	Timeout          int
 	After            int64
 	Jobs             json.RawMessage // commands for run_all, ids for delete_jobs
-	Events           []string
+	Events           []jobq.EventName
 	Grace            *int
 	Wait             *bool
 }
@@ -469,7 +469,7 @@ func startWorker(c command) error {
 		list = append(list, jobq.Prefetch(int(jobs)))
 	}
 	if which, ok := c.Options["groups"].(string); ok {
-		list = append(list, jobq.Groups(which))
+		list = append(list, jobq.Groups(jobq.GroupSize(which)))
 	}
 	if c.Options["session_liveness"] == true {
 		list = append(list, jobq.SessionLiveness())

@@ -60,7 +60,7 @@ func manage(db jobq.DB, c command, id int64) (any, error) {
 	case "resume_group":
 		return nil, jobq.ResumeGroup(ctx, db, c.Queue, c.Key)
 	case "unblock_group":
-		return nil, jobq.UnblockGroup(ctx, db, c.Queue, c.Key, "retry")
+		return nil, jobq.UnblockGroup(ctx, db, c.Queue, c.Key, jobq.UnblockRetry)
 	case "rerun":
 		return jobq.Rerun(ctx, db, id)
 	case "unschedule":

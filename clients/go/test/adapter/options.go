@@ -27,7 +27,7 @@ func option(name string, value any) any {
 	case "max_jobs":
 		return jobq.Limit(int(number))
 	case "states":
-		return jobq.States(convert[[]string](value)...)
+		return jobq.States(convert[[]jobq.JobState](value)...)
 	case "delay":
 		return jobq.Delay(interval(text))
 	case "priority":
@@ -53,7 +53,7 @@ func option(name string, value any) any {
 	case "lease":
 		return jobq.Lease(interval(text))
 	case "on_conflict":
-		return jobq.OnConflict(text)
+		return jobq.OnConflict(jobq.ConflictPolicy(text))
 	case "headers":
 		return jobq.Headers(value.(object))
 	case "group_keys", "unique_keys":
