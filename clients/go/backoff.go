@@ -24,10 +24,10 @@ func (d Definition[T]) WithBackoff(backoff BackoffFunc) Definition[T] {
 }
 
 // backoffDelay returns the interval that the job's backoff function chooses for the handler's
-// error, or "" if it chooses none or does not apply. The caller must not have locked the worker,
+// error, or "" if it chooses none or does not apply. The caller must not hold mu,
 // because this runs application code.
-func (w *Worker) backoffDelay(job *Job, err error) string {
-	backoff := w.handlers.of(job).backoff
+func (r *runner) backoffDelay(job *Job, err error) string {
+	backoff := r.handlers.of(job).backoff
 	if backoff == nil || !job.fails(err) || job.stepError() != nil || errors.As(err, &outcome{}) {
 		return ""
 	}
@@ -36,7 +36,7 @@ func (w *Worker) backoffDelay(job *Job, err error) string {
 	}
 	defer func() {
 		if p := recover(); p != nil {
-			job.log(w.log.Error, "uses the queue's backoff: its backoff function failed",
+			job.log(r.log.Error, "uses the queue's backoff: its backoff function failed",
 				"err", panicked(p))
 		}
 	}()
@@ -45,7 +45,7 @@ func (w *Worker) backoffDelay(job *Job, err error) string {
 		return ""
 	}
 	if delay < 0 || delay > maxRetryDelay {
-		job.log(w.log.Error, "uses the queue's backoff: its retry delay is invalid",
+		job.log(r.log.Error, "uses the queue's backoff: its retry delay is invalid",
 			"err", fmt.Errorf("%v is not between 0 and 100 years", delay))
 		return ""
 	}

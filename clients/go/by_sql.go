@@ -7,17 +7,14 @@ import "time"
 // the handler run until it returns or times out, and ignores its result.
 //
 // It implies Prefetch(0), so that jobs in a group never share a token.
-func EndsBySQL() WorkerOption { return func(w *Worker) { w.endsBySQL, w.prefetch = true, 0 } }
+func EndsBySQL() WorkerOption { return func(s *settings) { s.endsBySQL, s.prefetch = true, 0 } }
 
-// endedBySQL is the status of a job whose own attempt has ended its lease.
-const endedBySQL = "ended by SQL"
-
-// findEndedBySQL changes the status "lost" to endedBySQL where that is the cause. The keys of the
-// answers are the arguments for jobAt. In doubt, a lease stays lost.
-func (c *connection) findEndedBySQL(answers map[int]answer, jobAt func(int) *Job) {
-	for i, a := range answers {
-		if c.w.endsBySQL && a.status == "lost" && c.hasEndedBySQL(jobAt(i)) {
-			answers[i] = answer{status: endedBySQL}
+// findEndedBySQL changes the status "lost" to statusEndedBySQL where that is the cause. The keys of
+// the responses are the arguments for jobAt. In doubt, a lease stays lost.
+func (l *leases) findEndedBySQL(c *connection, responses map[int]response, jobAt func(int) *Job) {
+	for i, resp := range responses {
+		if l.endsBySQL && resp.status == statusLost && l.hasEndedBySQL(c, jobAt(i)) {
+			responses[i] = response{status: statusEndedBySQL}
 		}
 	}
 }
@@ -25,7 +22,7 @@ func (c *connection) findEndedBySQL(answers map[int]answer, jobAt func(int) *Job
 // hasEndedBySQL tells why the token of a job is no longer valid. The server does not say so, but
 // the number of attempts does: a crash or a timeout counts as an attempt, and a suspension does
 // not.
-func (c *connection) hasEndedBySQL(job *Job) bool {
+func (l *leases) hasEndedBySQL(c *connection, job *Job) bool {
 	if c.pg == nil {
 		return false
 	}
@@ -38,17 +35,16 @@ func (c *connection) hasEndedBySQL(job *Job) bool {
 	if err != nil {
 		return false
 	}
-	if state == StateCompleted && attempt == job.Attempt && worker == c.w.name ||
+	if state == StateCompleted && attempt == job.Attempt && worker == l.name ||
 		state == StateSuspended && attempt < job.Attempt {
 		return true
 	}
 	// A signal may have woken the job since, or its queue keeps no history. It looks the same if
 	// the server has lost the claim in a failover, so the lease must have been beyond doubt.
-	c.w.mu.Lock()
+	l.mu.Lock()
 	now := time.Now()
-	timedOut := !job.deadline.IsZero() && !now.Before(job.deadline)
-	sure := !timedOut && now.Before(job.until) && c.w.connectedAt.Before(job.claimed)
-	c.w.mu.Unlock()
+	sure := !job.isOverdue(now) && now.Before(job.expiresAt) && l.connectedAt.Before(job.claimed)
+	l.mu.Unlock()
 	switch state {
 	case "":
 		return sure && c.hasQueue(job.Queue) // a forced drop_queue deletes running jobs

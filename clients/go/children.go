@@ -65,7 +65,8 @@ func Run[R, T any](ctx context.Context, job *Job, step string, child Definition[
 // It returns the children's results in payload order. It returns an error if any child did not
 // complete, once all have finished. That error is a [*ChildFailed], and the other children's
 // results are still returned.
-func RunMany[R, T any](ctx context.Context, job *Job, step string, child Definition[T], payloads []T,
+func RunMany[R, T any](ctx context.Context, job *Job, step string, child Definition[T],
+	payloads []T,
 	options ...ChildOption) ([]R, error) {
 	children, err := onceByName(ctx, job, step, func(step string) ([]Child, error) {
 		return child.runChildren(ctx, job, step, payloads, options)
@@ -77,7 +78,8 @@ func RunMany[R, T any](ctx context.Context, job *Job, step string, child Definit
 	for i, one := range children {
 		if one.State != MemberCompleted {
 			err = &ChildFailed{child.name, children}
-		} else if err := json.Unmarshal(either(one.Result, []byte("null")), &results[i]); err != nil {
+		} else if err := json.Unmarshal(either(one.Result,
+			[]byte("null")), &results[i]); err != nil {
 			return nil, fmt.Errorf("the result of child %d: %w", one.ID, err)
 		}
 	}
@@ -87,23 +89,24 @@ func RunMany[R, T any](ctx context.Context, job *Job, step string, child Definit
 // runChildren spawns the children unless the job has this step, and returns how they have ended.
 func (d Definition[T]) runChildren(ctx context.Context, job *Job, step string, payloads []T,
 	options []ChildOption) (children []Child, err error) {
-	if job.w == nil {
+	if job.runner == nil {
 		return d.perform(ctx, job, payloads)
 	}
-	var a answer
+	var resp response
 	if _, spawned := job.stored(step); spawned {
-		a, err = job.await(ctx, step, []byte("[]"), d.queue)
+		resp, err = job.await(ctx, step, []byte("[]"), d.queue)
 	} else if len(payloads) > 0 {
-		err = d.asChildren(ctx, payloads, options, func(ctx context.Context, jobs []byte) (err error) {
-			a, err = job.await(ctx, step, jobs, d.queue)
-			return err
-		})
+		err = d.asChildren(ctx, payloads, options,
+			func(ctx context.Context, jobs []byte) (err error) {
+				resp, err = job.await(ctx, step, jobs, d.queue)
+				return err
+			})
 	}
 	if err == nil {
-		err = job.endIfSuspended(a)
+		err = job.endIfSuspended(resp)
 	}
-	if err == nil && a.status != "" {
-		err = json.Unmarshal(a.value, &children)
+	if err == nil && resp.status != "" {
+		err = json.Unmarshal(resp.value, &children)
 	}
 	return children, err
 }
@@ -147,24 +150,25 @@ const awaitChildren = `LATERAL (
 
 // await calls spawn and await. It creates the queue of the children if it is missing and the role
 // may.
-func (j *Job) await(ctx context.Context, step string, jobs []byte, queue string) (answer, error) {
-	send := func() (answer, error) {
-		return j.ask(ctx, j.db, &op{action: await, text: step, value: jobs, queue: queue},
+func (j *Job) await(ctx context.Context, step string, jobs []byte, queue string) (response, error) {
+	send := func() (response, error) {
+		return j.execute(ctx, j.db,
+			&operation{action: await, text: step, value: jobs, queue: queue},
 			`SELECT status, children
 			FROM (VALUES ($1::bigint, $2::bigint, $3::text, $4::text, $5::text)) x(j, t, step, jobs, q), `+awaitChildren,
 			step, string(jobs), queue)
 	}
-	a, err := send()
-	if err != nil || a.status != "" {
-		return a, withHint(err)
+	resp, err := send()
+	if err != nil || resp.status != "" {
+		return resp, withHint(err)
 	}
 	if j.db != nil {
 		_, err = CreateQueue(ctx, j.db, queue, OnConflict(ConflictKeep))
 	} else {
-		_, err = j.ask(ctx, nil, &op{action: createQueue, queue: queue}, "")
+		_, err = j.execute(ctx, nil, &operation{action: createQueue, queue: queue}, "")
 	}
 	if err != nil {
-		return a, err
+		return resp, err
 	}
 	return send()
 }
@@ -173,12 +177,13 @@ func (j *Job) await(ctx context.Context, step string, jobs []byte, queue string)
 func (d Definition[T]) perform(
 	ctx context.Context, parent *Job, payloads []T,
 ) (children []Child, err error) {
-	if parent.performer.handlers.byName[d.name] == nil {
+	if parent.performer.runner.handlers.byName[d.name] == nil {
 		return nil, errNoHandler(d.name)
 	}
 	for _, payload := range payloads {
 		child := Child{State: MemberCompleted}
-		if child.Result, err = Perform(ctx, parent.performer, d, payload, parent.signals...); errors.Is(err, ErrSuspended) {
+		if child.Result, err = Perform(ctx, parent.performer, d, payload,
+			parent.signals...); errors.Is(err, ErrSuspended) {
 			return nil, err
 		} else if err != nil {
 			child = Child{State: MemberDead, Error: err.Error()}

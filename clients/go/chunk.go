@@ -35,7 +35,7 @@ func HandleMany[T any](w *Worker, definition Definition[T], size int, wait time.
 	if size < 1 {
 		panic("jobq: the size of a chunk must be 1 or more")
 	}
-	m := &many{queue: definition.queue, size: size, wait: wait}
+	m := &bulkHandler{queue: definition.queue, size: size, wait: wait}
 	m.call = func(ctx context.Context, members []*member) {
 		payloads, jobs := make([]T, len(members)), make([]*Job, len(members))
 		for i, one := range members {
@@ -66,16 +66,21 @@ func HandleMany[T any](w *Worker, definition Definition[T], size int, wait time.
 		}
 		return one.outcome, nil
 	})
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.many[w.handlers.byQueue[definition.queue][definition.name]] = m
-	w.setChunkSizes()
+	w.runner.addBulk(definition.name, m)
 }
 
-// setChunkSizes gives each queue the size of its largest chunks. The caller has locked the worker.
-func (w *Worker) setChunkSizes() {
-	for _, m := range w.many {
-		for _, q := range w.queues {
+// addBulk makes a registered handler receive its jobs in chunks.
+func (r *runner) addBulk(name string, m *bulkHandler) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.bulk[r.handlers.byQueue[m.queue][name]] = m
+	r.setChunkSizes()
+}
+
+// setChunkSizes gives each queue the size of its largest chunks. The caller holds mu.
+func (r *runner) setChunkSizes() {
+	for _, m := range r.bulk {
+		for _, q := range r.slots.queues {
 			if matches(q.name, m.queue) {
 				q.chunkSize = max(q.chunkSize, m.size)
 			}
@@ -83,30 +88,30 @@ func (w *Worker) setChunkSizes() {
 	}
 }
 
-// many says how the jobs of a definition are handled in chunks.
-type many struct {
+// bulkHandler describes a handler registered with HandleMany.
+type bulkHandler struct {
 	queue string
 	size  int
 	wait  time.Duration
 	call  func(context.Context, []*member) // sets their outcomes
 }
 
-// manyOf returns how this job is handled in chunks, or nil.
-func (w *Worker) manyOf(job *Job) *many {
-	if len(w.many) == 0 {
+// bulkOf returns the job's bulk handler, or nil.
+func (r *runner) bulkOf(job *Job) *bulkHandler {
+	if len(r.bulk) == 0 {
 		return nil
 	}
-	return w.many[w.handlers.of(job)]
+	return r.bulk[r.handlers.of(job)]
 }
 
 // chunk is the jobs that share one slot.
 type chunk struct {
-	*many
-	leases   [][]*Job // the jobs of one group lease, or a single one
-	room     int
-	full     chan struct{}
-	arrived  sync.WaitGroup // the jobs have joined, or have ended before that
-	answered chan struct{}
+	*bulkHandler
+	leases    [][]*Job // the jobs of one group lease, or a single one
+	vacancies int
+	full      chan struct{}
+	arrived   sync.WaitGroup // the jobs have joined, or have ended before that
+	answered  chan struct{}
 }
 
 // member is a job of a chunk that runs.
@@ -135,23 +140,24 @@ func (j *Job) runsAlone() bool {
 }
 
 func (c *chunk) takes(job *Job) bool {
-	return job != nil && c.room > 0 && !job.runsAlone() && job.w.manyOf(job) == c.many
+	return job != nil && c.vacancies > 0 && !job.runsAlone() &&
+		job.runner.bulkOf(job) == c.bulkHandler
 }
 
 // add adds a job, and those that follow it in the lease of its group.
 func (c *chunk) add(first *Job) {
 	lease := []*Job{first}
-	c.room--
+	c.vacancies--
 	for job := first.follower; c.takes(job); job = job.follower {
 		lease = append(lease, job)
-		c.room--
+		c.vacancies--
 	}
-	if c.leases = append(c.leases, lease); c.room == 0 {
+	if c.leases = append(c.leases, lease); c.vacancies == 0 {
 		close(c.full)
 	}
 }
 
-// feedChunks gives waiting jobs to the chunks that gather. The caller has locked the worker.
+// feedChunks gives waiting jobs to the chunks that gather. The caller holds mu.
 func (q *queue) feedChunks() {
 	for c := range q.gathering {
 		var others []*Job
@@ -167,11 +173,12 @@ func (q *queue) feedChunks() {
 }
 
 // gather makes a chunk that begins with this job. It waits for at most half of the time that the
-// job has left. The caller has locked the worker.
-func (w *Worker) gather(first *Job, m *many) *chunk {
-	c := &chunk{many: m, room: m.size, full: make(chan struct{}), answered: make(chan struct{})}
+// job has left. The caller holds mu.
+func (r *runner) gather(first *Job, m *bulkHandler) *chunk {
+	c := &chunk{bulkHandler: m, vacancies: m.size, full: make(chan struct{}),
+		answered: make(chan struct{})}
 	if first.runsAlone() {
-		c.room = 1
+		c.vacancies = 1
 	}
 	c.add(first)
 	q, wait := first.q, m.wait
@@ -183,52 +190,52 @@ func (w *Worker) gather(first *Job, m *many) *chunk {
 	}
 	q.gathering[c] = true
 	q.feedChunks()
-	w.capacityFreed(q)
-	w.mu.Unlock()
-	within(c.full, wait, w.soft)
-	w.mu.Lock()
+	r.wakeup.capacityFreed(q)
+	r.mu.Unlock()
+	within(c.full, wait, r.lifecycle.stopRequested)
+	r.mu.Lock()
 	delete(q.gathering, c)
 	return c
 }
 
-// runChunk gathers a chunk and runs it. The caller has locked the worker.
-func (w *Worker) runChunk(first *Job, m *many) {
-	c, q := w.gather(first, m), first.q
+// runChunk gathers a chunk and runs it. The caller holds mu.
+func (r *runner) runChunk(first *Job, m *bulkHandler) {
+	c, q := r.gather(first, m), first.q
 	var members []*member
 	start := time.Now()
 	for _, lease := range c.leases {
-		if w.stopping || q.cooling > 0 || q.slots == 0 {
-			w.abort(lease[0], AbortStop)
+		if r.lifecycle.stopping || q.cooling > 0 || q.slots == 0 {
+			lease[0].abort(AbortStop)
 		}
-		w.abortIfExpired(lease[0], start)
+		r.leases.abortIfExpired(lease[0], start)
 		for i := 0; i < len(lease) && lease[i].reason == ""; i++ {
-			lease[i].begun, lease[i].member = true, &member{job: lease[i], chunk: c}
+			lease[i].started, lease[i].member = true, &member{job: lease[i], chunk: c}
 			members = append(members, lease[i].member)
 		}
 	}
-	w.mu.Unlock()
-	c.run(w, members)
-	w.mu.Lock()
+	r.mu.Unlock()
+	c.run(r, members)
+	r.mu.Lock()
 	q.measure(time.Since(start))
 	for _, lease := range c.leases {
 		job := lease[0]
 		for job != nil && job.member != nil {
-			job = w.end(job, job.member.result, job.member.err)
+			job = r.finish(job, job.member.result, job.member.err)
 		}
 		if job != nil && job.reason != "" {
-			w.end(job, nil, errNotBegun)
+			r.finish(job, nil, errNotStarted)
 		} else if job != nil {
 			q.ready = append(q.ready, job)
 		}
 	}
 	for _, one := range members {
-		one.job.ended = true // also those that have gone back after a failed job of their group
+		one.job.finished = true // also those that have gone back after a failed job of their group
 		one.job.cancel()
 	}
 }
 
 // run returns when all members have their result or error.
-func (c *chunk) run(w *Worker, members []*member) {
+func (c *chunk) run(r *runner, members []*member) {
 	var ended sync.WaitGroup
 	ended.Add(len(members))
 	c.arrived.Add(len(members))
@@ -236,7 +243,7 @@ func (c *chunk) run(w *Worker, members []*member) {
 		go func() {
 			defer ended.Done()
 			defer one.arrival.Do(c.arrived.Done)
-			w.call(one.job, &one.result, &one.err)
+			r.callHandler(one.job, &one.result, &one.err)
 		}()
 	}
 	c.arrived.Wait()
@@ -280,29 +287,4 @@ func (c *chunk) callFunction(joined []*member) {
 	}()
 	c.call(ctx, joined)
 	returned = true
-}
-
-// isStuck says whether the handler has ignored its abort for too long. That of a chunk is aborted
-// when all its jobs are, and only the first of them counts as having a slot. The caller
-// has locked the worker.
-func (j *Job) isStuck(chunks map[*chunk]bool) (stuck, hasSlot bool) {
-	late := func(job *Job) bool {
-		return job.reason != "" && job.reason != AbortStop && !job.presumedLost &&
-			time.Since(job.aborted) >= j.w.stuckAfter
-	}
-	if j.member == nil {
-		return late(j), true
-	}
-	c := j.member.chunk
-	if stuck, known := chunks[c]; known {
-		return stuck, false
-	}
-	stuck = true
-	for _, lease := range c.leases {
-		for _, job := range lease {
-			stuck = stuck && (job.member == nil || late(job))
-		}
-	}
-	chunks[c] = stuck
-	return stuck, true
 }

@@ -1,376 +1,306 @@
 package jobq
 
 import (
+	"context"
+	"errors"
+	"sync"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"fmt"
 	"runtime"
 	"strings"
 	"time"
 )
 
-// Jobs that will start within this time are claimed before a slot is free.
-const prefetchTime = 20 * time.Millisecond
-
 const (
-	maxWait          = 200 * time.Millisecond // of a claimed job for a slot, before it is released
-	maxPrefetch      = 1000                   // claimed jobs that wait for a slot, unless the option Prefetch says otherwise
-	maxPrefetchBytes = 4000000                // per queue
-	maxQueues        = 64                     // in one call of dequeue_any
-	claimWait        = time.Second            // of a claim for a job; after that, the worker is idle
-	idleWait         = 30 * time.Second       // of an idle worker in one call
+	maxWait   = 200 * time.Millisecond // a job that waits longer for a slot is released
+	claimWait = time.Second            // if a claim finds no job in this time, the worker is idle
+	idleWait  = 30 * time.Second       // how long an idle worker waits in one call
 )
 
-// queue is what the worker knows about one of its queues.
-type queue struct {
-	name     string
-	slots    int           // 0 once SetQueues has removed the queue
-	prefetch int           // the most claimed jobs that may wait for a slot
-	running  int           // slots that are in use
-	ready    []*Job        // claimed jobs that wait for a slot
-	mean     time.Duration // of the run time of the jobs
-	size     int           // their mean size; it rises at once, and falls slowly
-	fed      time.Time     // when the latest jobs came
-	problem  string        // why the server refuses to give jobs of this queue
-	again    time.Time     // when to ask it again
+// claims runs the worker's first connection, which claims jobs, waits for new ones and sends
+// heartbeats.
+type claims struct {
+	*settings
+	mu        *sync.Mutex
+	lifecycle *lifecycle
+	wakeup    *wakeup
+	slots     *slots
+	leases    *leases
+	limits    *limits
+	results   *results
+	runner    *runner
 
-	chunkSize int             // how many jobs one slot can take, or 0 if it takes no chunks
-	gathering map[*chunk]bool // chunks that have a slot, and wait for more jobs
-	cooling   int             // cool-downs of the queue that the server does not have yet
-	stale     bool            // one has begun since the last claim was sent, so its jobs must not start
+	conn   *connection
+	router bool // the server is a router; set before the loop starts
+
+	// Protected by mu.
+	verified      bool      // the server is known to have jobq
+	claiming      bool      // a claim or wait is in flight
+	queuesChanged bool      // the loop has not seen the latest SetQueues yet
+	lastClaim     time.Time // when the server last responded to a claim
+
+	// Only used by the loop.
+	queueCount int
+	turn       int             // rotates the queue that a claim starts with
+	skipWait   bool            // the next claim must return immediately
+	idle       bool            // a claim has timed out, and no job has arrived since
+	woken      bool            // a job has just interrupted the idle wait
+	empty      map[*queue]bool // for UntilEmpty: queues found empty since the last job
 }
 
-// room returns how many more jobs the slots can take than wait for them.
-func (q *queue) room() int {
-	room := max(q.slots-q.running, 0)*max(q.chunkSize, 1) - len(q.ready)
-	for c := range q.gathering {
-		room += c.room
-	}
-	return room
-}
-
-// capacity returns how many jobs the queue can take now. As long as claimed jobs wait for a slot,
-// it collects capacity for many, because a claim of many jobs costs little more than a claim of
-// one.
-func (q *queue) capacity() int {
-	prefetch := 0
-	if q.mean > 0 {
-		prefetch = min(int(prefetchTime*time.Duration(q.slots)/q.mean), q.prefetch)
-		if prefetch*q.size > maxPrefetchBytes {
-			prefetch = maxPrefetchBytes / q.size
-		}
-	}
-	capacity := q.room() + prefetch
-	if capacity < 0 || q.cooling > 0 || len(q.ready) > 0 && capacity < prefetch/2 {
-		return 0
-	}
-	return capacity
-}
-
-// nextFree returns how long a claim can leave out a queue that has no capacity now: half of the
-// time until a slot is likely to be free. From then on, it is so short that the slots stand idle
-// for a small part of the time that the jobs take.
-func (q *queue) nextFree(now time.Time) time.Duration {
-	since := now.Sub(q.fed)
-	wait := max((q.mean/time.Duration(q.slots)-since)/2, max(q.mean, since)/16)
-	if len(q.ready) > 0 {
-		wait = q.mean * time.Duration(len(q.ready)) / time.Duration(2*q.slots)
-	}
-	return min(max(wait, 5*time.Millisecond), time.Second)
-}
-
-// request is what one claim asks for.
-type request struct {
-	queues     []*queue
-	names      arg    // text[]
-	each       string // int[]: how many jobs of each queue
-	total      int
-	groupBatch string        // int[]: how many jobs of one group, in each queue
-	wait       time.Duration // until a queue that it leaves out may have capacity
-}
-
-// queueOf returns the queue of the request that has this name, or else the pattern for it.
-func (r *request) queueOf(name string) (pattern *queue) {
-	for _, q := range r.queues {
-		if q.name == name {
-			return q
-		}
-		if pattern == nil && matches(q.name, name) {
-			pattern = q
-		}
-	}
-	return pattern
-}
-
-// nextRequest returns what to ask for now, or nil if there is capacity for nothing. The queues take
-// turns to be the first. The caller has locked the worker.
-func (w *Worker) nextRequest(now time.Time) *request {
-	if w.stopping || w.paused != "" || w.limits.reached || w.isBehind(now) {
-		return nil
-	}
-	most := w.prefetch
-	for _, q := range w.queues {
-		most += q.room()
-	}
-	r, each, batches := &request{wait: time.Minute}, []string{}, []string{}
-	for i := 0; i < len(w.queues) && len(r.queues) < maxQueues; i++ {
-		w.turn = (w.turn + 1) % len(w.queues)
-		q := w.queues[w.turn]
-		capacity := q.capacity()
-		if capacity == 0 {
-			r.wait = min(r.wait, q.nextFree(now))
-		}
-		if capacity == 0 || now.Before(q.again) {
-			continue
-		}
-		groupBatch := 1
-		if q.mean > 0 && q.mean < prefetchTime {
-			groupBatch = int(prefetchTime / q.mean)
-		}
-		groupBatch = min(64, max(min(groupBatch, w.prefetch+1), q.chunkSize))
-		batches = append(batches, fmt.Sprint(groupBatch))
-		r.total = min(r.total+capacity, most)
-		r.queues, q.stale = append(r.queues, q), false
-		each = append(each, fmt.Sprint(capacity))
-	}
-	if len(w.queues) <= maxQueues {
-		w.turn++
-	}
-	r.total = min(min(r.total, 10000), w.limits.maxJobs-w.limits.taken)
-	if r.total < 1 {
-		return nil
-	}
-	r.names = texts(len(r.queues), func(i int) []byte { return []byte(r.queues[i].name) })
-	r.each = "{" + strings.Join(each, ",") + "}"
-	r.groupBatch = "{" + strings.Join(batches, ",") + "}"
-	return r
-}
-
-// claimJobs takes jobs, waits for them and extends leases until the worker is over.
-func (w *Worker) claimJobs() {
-	defer w.claims.close()
-	empty := map[*queue]bool{} // for UntilEmpty: where claims found nothing since the last job ended
-	looked := false            // it is time for a claim that does not wait
-	idle := false              // a claim has waited in vain, and no job has come since
-	woken := false             // the wait of the idle worker has just ended because of a job
-	queueCount := 0
-	started, reported := time.Now(), time.Time{}
+// connect opens the connection and verifies that jobq is installed. It retries while the server is
+// unavailable.
+func (c *claims) connect() error {
 	for {
-		if within(w.over, 0, nil) {
-			if w.claims.pg != nil {
-				w.report(started, true, time.Second)
-			}
-			return
+		extension := ""
+		err := c.conn.rows(5*time.Second, `SELECT extname FROM pg_extension
+			WHERE extname = 'jobq'
+				OR extname = 'jobq_router' AND extnamespace = to_regnamespace('jobq')`, nil,
+			func(row [][]byte) { extension = string(row[0]) })
+		c.router = extension == "jobq_router"
+		switch {
+		case err == nil && extension == "":
+			return errors.New("jobq: this database has no jobq: run CREATE EXTENSION jobq in it")
+		case err == errSharedSession || c.router && c.liveness:
+			return fmt.Errorf("jobq: %w", errSharedSession)
+		case err == nil || err == errStopped:
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.verified = err == nil
+			return nil
+		case sqlState(err) != "":
+			c.conn.close()
+			_ = c.conn.failed(err)
 		}
-		if w.claims.pg == nil && w.claims.connect() != nil {
-			continue
-		}
-		// During trouble there is no report, because its success would count as the end of it.
-		// Without queues, however, there is no claim that could end it.
-		mayReport := w.claims.pause == 0 || queueCount == 0
-		if time.Since(reported) >= reportEvery && mayReport && !woken {
-			reported = time.Now()
-			w.report(started, false, 5*time.Second)
-			continue
-		}
-		// After trouble, the answer shall soon show whether it is over.
-		looked = looked || w.claims.pause > 0
-		w.mu.Lock()
-		if w.queuesChanged {
-			w.queuesChanged, reported, idle, woken = false, time.Time{}, false, false
-			clear(empty)
-			w.mu.Unlock()
-			continue
-		}
-		queueCount = len(w.queues)
-		jobless := w.claimed.next == &w.claimed
-		if jobless {
-			w.nextHeartbeat = time.Time{}
-		}
-		if !w.allowClaim(jobless) && jobless && !w.stopping {
-			w.stopReason = w.limits.reason
-			w.stop()
-		}
-		mayEnd := jobless && w.limits.untilEmpty
-		if mayEnd {
-			w.endIfRefused()
-			looked = true
-		}
-		now := time.Now()
-		wait := idleWait
-		if !w.nextHeartbeat.IsZero() {
-			wait = min(wait, w.nextHeartbeat.Sub(now))
-		}
-		for _, q := range w.queues {
-			if now.Before(q.again) {
-				wait = min(wait, q.again.Sub(now))
-			} else if q.problem != "" && q.capacity() > 0 {
-				looked = true
-			}
-			if len(q.ready) > 0 {
-				if left := q.ready[0].claimed.Add(maxWait).Sub(now); left > 0 {
-					wait = min(wait, left)
-				} else {
-					// Its slots have got slower jobs than before. Other workers may be free.
-					q.mean = max(q.mean, maxWait)
-					w.releaseWaiting(q)
-				}
-			}
-		}
-		var r *request
-		if wait > 0 {
-			r = w.nextRequest(now)
-			w.asleep, w.claiming = r == nil, r != nil
-		}
-		w.mu.Unlock()
+	}
+}
 
-		var jobs []*Job
-		var err error
-		answered := false
-		woken = false
+// initSession prepares a new connection. With SessionLiveness, it ties future group leases to the
+// session. The previous session's leases are gone, so an immediate heartbeat aborts their handlers.
+func (c *claims) initSession(pg *pgconn.PgConn, pooled bool) error {
+	if c.liveness {
+		if pooled {
+			return errSharedSession
+		}
+		c.leases.requestHeartbeat()
+		ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
+		defer cancel()
+		if err := pg.Exec(ctx, "SET jobq.session_liveness = on").Close(); err != nil {
+			return err
+		}
+	}
+	c.leases.recordConnect()
+	return nil
+}
+
+// run is the claim loop. It returns when the worker exits.
+func (c *claims) run() {
+	defer c.conn.close()
+	report := &report{settings: c.settings, slots: c.slots, conn: c.conn, startedAt: time.Now()}
+	for !within(c.lifecycle.closed, 0, nil) {
+		if c.conn.pg == nil && c.conn.connect() != nil {
+			continue
+		}
+		// Don't report while claims fail, because a successful report would look like a recovery.
+		// Without queues, however, there is no claim that could show a recovery.
+		failing := c.conn.backoff > 0
+		if report.isDue() && (!failing || c.queueCount == 0) && !c.woken {
+			report.sendAlive()
+			continue
+		}
+		c.skipWait = c.skipWait || failing // detect a recovery promptly
+
+		c.mu.Lock()
+		if c.queuesChanged {
+			c.queuesChanged, c.idle, c.woken = false, false, false
+			clear(c.empty)
+			report.invalidate()
+			c.mu.Unlock()
+			continue
+		}
+		c.queueCount = len(c.slots.queues)
+		mayExit := c.checkLimits()
+		r, wait := c.plan(time.Now())
+		c.mu.Unlock()
+
+		c.woken = false
 		switch {
 		case wait <= 0:
-			w.extendLeases()
-			continue
-		case r == nil && mayEnd && queueCount == 0 && !w.limits.reached:
-			w.reach("it has no queues")
-			continue
-		case r == nil:
-			w.sleep(wait)
-			continue
-		case idle && r.wait == time.Minute && !looked && !w.router && !w.claims.setsIsolation:
-			woken, err = w.waitForJob(r, wait)
-			idle = !woken && err == nil
+			c.leases.heartbeat(c.conn)
+		case r != nil:
+			c.fetch(r, wait, mayExit)
+		case mayExit && c.queueCount == 0 && !c.limits.reached:
+			c.limits.reach("it has no queues")
 		default:
-			wait = min(min(wait, r.wait), claimWait)
-			if queueCount > maxQueues {
-				wait = min(wait, 100*time.Millisecond) // the other queues have their turn, too
-			}
-			if w.limits.untilEmpty {
-				wait = min(wait, 50*time.Millisecond)
-			}
-			if w.poll || looked {
-				wait = 0
-			}
-			jobs, err = w.claim(r, wait)
-			answered = err == nil
-			looked, idle = false, wait == claimWait && len(jobs) == 0 && err == nil
+			c.wakeup.sleep(wait)
 		}
-		w.mu.Lock()
-		w.claiming = false
-		if answered {
-			w.lastClaim = time.Now()
-		}
-		w.accept(jobs)
-		if err == nil {
-			for _, q := range r.queues {
-				q.problem = ""
-				if mayEnd {
-					empty[q] = true
-				}
-			}
-		}
-		w.mu.Unlock()
-		if len(jobs) == 1 {
-			runtime.Gosched() // its handler begins before the next claim
-		}
-		if err != nil {
-			w.refused(r, err)
-		} else if len(jobs) > 0 {
-			if len(empty) > 0 {
-				empty = map[*queue]bool{}
-			}
-		} else if len(empty) == queueCount {
-			w.endIfEmpty()
-		} else if w.poll {
-			w.sleep(time.Second)
-		}
+	}
+	if c.conn.pg != nil {
+		report.sendStopped()
 	}
 }
 
-// sleep waits until there may be capacity for jobs.
-func (w *Worker) sleep(limit time.Duration) {
-	timer := time.NewTimer(limit)
-	defer timer.Stop()
-	select {
-	case <-w.wake:
-	case <-timer.C:
-	case <-w.over:
+// checkLimits stops a worker that has reached a limit and finished its jobs. It reports whether the
+// worker should exit if its queues turn out to be empty. The caller holds mu.
+func (c *claims) checkLimits() (mayExit bool) {
+	jobless := c.leases.isEmpty()
+	if !c.limits.allowClaim(jobless) && jobless {
+		c.lifecycle.stop(c.limits.reason)
+	}
+	if !jobless || !c.untilEmpty {
+		return false
+	}
+	for _, q := range c.slots.queues {
+		// A queue whose claims are rejected would never become empty.
+		if q.problem != "" && !c.lifecycle.stopping {
+			c.lifecycle.fail(errors.New("jobq: " + q.problem))
+		}
+	}
+	c.skipWait = true
+	return true
+}
+
+// plan returns the next request, if any, and how long the loop may block. If that time is not
+// positive, a heartbeat is due. It also releases prefetched jobs that have waited too long. The
+// caller holds mu.
+func (c *claims) plan(now time.Time) (r *request, wait time.Duration) {
+	wait = idleWait
+	if due := c.leases.heartbeatDue(); !due.IsZero() {
+		wait = min(wait, due.Sub(now))
+	}
+	for _, q := range c.slots.queues {
+		if now.Before(q.retryAt) {
+			wait = min(wait, q.retryAt.Sub(now))
+		} else if q.problem != "" && q.capacity() > 0 {
+			c.skipWait = true
+		}
+		if len(q.ready) == 0 {
+			continue
+		}
+		if left := q.ready[0].claimed.Add(maxWait).Sub(now); left > 0 {
+			wait = min(wait, left)
+		} else {
+			// The jobs have become slower, and other workers may have free slots.
+			q.meanTime = max(q.meanTime, maxWait)
+			c.runner.releaseWaiting(q)
+		}
+	}
+	if wait > 0 {
+		r = c.nextRequest(now)
+		c.wakeup.asleep, c.claiming = r == nil, r != nil
+	}
+	return r, wait
+}
+
+// fetch claims jobs and passes them to the runner. An idle worker waits for a job instead.
+func (c *claims) fetch(r *request, wait time.Duration, mayExit bool) {
+	var jobs []*Job
+	var err error
+	onlyWait := c.idle && r.wait == noFullQueue && !c.skipWait && !c.router && !c.conn.setsIsolation
+	if onlyWait {
+		c.woken, err = c.waitForJob(r, wait)
+		c.idle = !c.woken && err == nil
+	} else {
+		wait = min(wait, r.wait, c.maxClaimWait())
+		jobs, err = c.claim(r, wait)
+		c.skipWait, c.idle = false, wait == claimWait && len(jobs) == 0 && err == nil
+	}
+
+	c.mu.Lock()
+	c.claiming = false
+	if err == nil && !onlyWait {
+		c.lastClaim = time.Now()
+	}
+	c.runner.accept(jobs)
+	if err == nil {
+		for _, q := range r.queues {
+			q.problem = ""
+			if mayExit {
+				c.empty[q] = true
+			}
+		}
+	}
+	c.mu.Unlock()
+
+	if len(jobs) == 1 {
+		runtime.Gosched() // let its handler start before the next claim
+	}
+	switch {
+	case err != nil:
+		c.handleRejection(r, err)
+	case len(jobs) > 0:
+		clear(c.empty)
+	case len(c.empty) == c.queueCount:
+		c.exitIfEmpty()
+	case c.poll:
+		c.wakeup.sleep(time.Second)
 	}
 }
+
+// maxClaimWait returns how long the next claim may wait in the server.
+func (c *claims) maxClaimWait() time.Duration {
+	switch {
+	case c.poll || c.skipWait:
+		return 0
+	case c.untilEmpty:
+		return 50 * time.Millisecond
+	case c.queueCount > maxQueues:
+		return 100 * time.Millisecond // the remaining queues need their turn
+	}
+	return claimWait
+}
+
+// exitIfEmpty is called when the worker has no jobs and has found all queues empty. Jobs that only
+// wait for a rate limit keep it running.
+func (c *claims) exitIfEmpty() {
+	heldBack := false
+	queues, _ := c.slots.list()
+	names := texts(len(queues), func(i int) []byte { return []byte(queues[i]) })
+	err := c.conn.rows(5*time.Second, "SELECT 1 FROM jobq._held_back($1::text[])",
+		[]arg{names}, func([][]byte) { heldBack = true })
+	if err != nil || heldBack {
+		c.wakeup.sleep(100 * time.Millisecond)
+	} else {
+		c.limits.reach("its queues are empty")
+	}
+}
+
+// queuesReplaced makes the loop pick up a new list of queues. The caller holds mu.
+func (c *claims) queuesReplaced() {
+	c.queuesChanged = true
+	c.wakeup.wake()
+	go c.interruptWhile(func() bool { return c.claiming && c.queuesChanged })
+}
+
+// interrupt cancels the claim in flight, if any, and waits for it to return.
+func (c *claims) interrupt() { c.interruptWhile(func() bool { return c.claiming }) }
 
 // interruptWhile interrupts the current claim until isObsolete, which runs with the worker locked,
 // returns false. At a router or pooler, a claim takes up to a second to return by itself.
 // interruptWhile does not wait for a server that has stopped answering.
-func (w *Worker) interruptWhile(isObsolete func() bool) {
+func (c *claims) interruptWhile(isObsolete func() bool) {
 	for tries := 0; tries < 100; tries++ {
-		w.mu.Lock()
+		c.mu.Lock()
 		obsolete := isObsolete()
-		w.mu.Unlock()
-		if !obsolete || !w.claims.interrupt() {
+		c.mu.Unlock()
+		// Never cancel at a router, because a shard may just have committed the claim.
+		if !obsolete || !c.router && !c.conn.interrupt() {
 			return
 		}
-		within(w.over, 20*time.Millisecond, nil)
+		within(c.lifecycle.closed, 20*time.Millisecond, nil)
 	}
 }
 
-// capacityFreed wakes claimJobs if it sleeps until a queue can take more jobs, and this one can.
-// The caller has locked the worker.
-func (w *Worker) capacityFreed(q *queue) {
-	if w.asleep && q.capacity() > 0 {
-		w.wakeClaims()
-	}
-}
-
-// wakeClaims ends the sleep of claimJobs. The caller has locked the worker.
-func (w *Worker) wakeClaims() {
-	w.asleep = false
-	select {
-	case w.wake <- struct{}{}:
-	default:
-	}
-}
-
-// accept gives claimed jobs to the slots of their queues. The caller has locked the worker.
-func (w *Worker) accept(jobs []*Job) {
-	if len(jobs) > 0 {
-		w.holdBack(jobs, time.Now())
-	}
-	for i, job := range jobs {
-		job.previous, job.next = w.claimed.previous, &w.claimed
-		job.previous.next, job.next.previous = job, job
-		w.watch(job)
-		size := len(job.payload) + len(job.headers) + len(job.steps)
-		job.q.size = max(size, job.q.size+(size-job.q.size)/16)
-		w.count(job, 1)
-		if i > 0 && job.GroupKey != "" && job.Token == jobs[i-1].Token {
-			jobs[i-1].follower, job.follows = job, true
-			continue
-		}
-		q := job.q
-		if q.stale || w.paused != "" {
-			w.abort(job, AbortStop)
-		}
-		q.fed = job.claimed
-		q.ready = append(q.ready, job)
-		w.startSlot(q)
-	}
-	for _, job := range jobs {
-		if job.q.slots == 0 { // the queue was removed during the claim
-			w.releaseWaiting(job.q)
-		}
-	}
-	for i := 0; i < len(w.queues) && len(w.many) > 0; i++ {
-		w.queues[i].feedChunks()
-	}
-}
-
-// refused looks which queues are the reason for an error of the server, and leaves them alone for a
-// second. The others continue.
-func (w *Worker) refused(r *request, err error) {
+// handleRejection finds the queues that caused a claim to fail, and backs off from them. The other
+// queues continue.
+func (c *claims) handleRejection(r *request, err error) {
 	state := sqlState(err)
-	if state == "57014" { // interrupt has done that
+	if state == queryCanceled { // by interruptWhile
 		return
 	}
-	if state == "" || w.claims.pg == nil {
+	if state == "" || c.conn.pg == nil {
 		return
 	}
 	// Errors of class 42 are about a queue or a privilege. If no probe gets one, its cause is gone.
@@ -378,28 +308,28 @@ func (w *Worker) refused(r *request, err error) {
 	for _, q := range r.queues {
 		problem := err
 		if len(r.queues) > 1 {
-			problem = w.probe(q)
+			problem = c.probe(q)
 		}
 		if sqlState(problem) != "" {
-			w.avoid(q, problem)
+			c.backOff(q, problem)
 			explained = true
 		}
 	}
 	if !explained {
 		for _, q := range r.queues {
-			w.avoid(q, err)
+			c.backOff(q, err)
 		}
 	}
 }
 
-// avoid asks for no jobs of the queue for a second, and logs why.
-func (w *Worker) avoid(q *queue, err error) {
+// backOff leaves the queue out of claims for a second, and logs why.
+func (c *claims) backOff(q *queue, err error) {
 	problem := fmt.Sprintf("no jobs from queue %q: %s", q.name, reasonOf(err))
-	w.mu.Lock()
-	said := q.problem == problem
-	q.problem, q.again = problem, time.Now().Add(time.Second)
-	w.mu.Unlock()
-	if !said {
-		w.log.Error(problem, "queue", q.name)
+	c.mu.Lock()
+	logged := q.problem == problem
+	q.problem, q.retryAt = problem, time.Now().Add(time.Second)
+	c.mu.Unlock()
+	if !logged {
+		c.log.Error(problem, "queue", q.name)
 	}
 }

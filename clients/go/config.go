@@ -62,12 +62,12 @@ func copyFrom(ctx context.Context, source configFunc) (*pgx.ConnConfig, error) {
 
 // config returns the configuration for one attempt to connect. It adds what a worker needs, unless
 // the application has chosen otherwise.
-func (w *Worker) config(ctx context.Context) (*pgx.ConnConfig, error) {
-	config, err := copyFrom(ctx, w.source)
+func (s *settings) config(ctx context.Context) (*pgx.ConnConfig, error) {
+	config, err := copyFrom(ctx, s.source)
 	if err != nil {
 		return nil, err
 	}
-	params := map[string]string{"application_name": w.name}
+	params := map[string]string{"application_name": s.name}
 	for name, value := range config.RuntimeParams {
 		// One URL serves a pool and the worker, but the server would refuse the pool's parameters.
 		if !strings.HasPrefix(name, "pool_") && (value != "" || name != "application_name") {

@@ -18,9 +18,12 @@ import (
 // necessary. It works behind PgBouncer in transaction mode, because it sets nothing and prepares
 // no statements there.
 type connection struct {
-	w        *Worker
-	role     string        // says in the log what the connection is for
-	pause    time.Duration // before the next attempt
+	*settings
+	role      string                                     // the connection's purpose, for the log
+	closed    <-chan struct{}                            // closed when the worker exits
+	onConnect func(pg *pgconn.PgConn, pooled bool) error // optional
+
+	backoff  time.Duration // before the next attempt
 	mutex    sync.Mutex    // protects pg, pooled, problem and failedAt against other goroutines
 	pg       *pgconn.PgConn
 	problem  string    // why calls fail, until one succeeds
@@ -33,9 +36,15 @@ type connection struct {
 	prepared       map[string]string // the names of the statements that the session keeps
 }
 
+func newConnection(s *settings, role string, closed <-chan struct{}) *connection {
+	return &connection{settings: s, role: role, closed: closed}
+}
+
+const queryCanceled = "57014" // the SQLSTATE of an interrupted statement
+
 const (
-	firstPause     = 50 * time.Millisecond
-	longestPause   = 500 * time.Millisecond
+	minBackoff     = 50 * time.Millisecond
+	maxBackoff     = 500 * time.Millisecond
 	connectTimeout = 5 * time.Second // for each host
 )
 
@@ -64,7 +73,7 @@ func isSessionFault(state, sql string) bool {
 var otherSession = regexp.MustCompile("^(26000|42P05)$")
 
 // rows runs a statement and calls row for each row of its result, whose values are in PostgreSQL's
-// binary format. If the answer does not come within the limit, it closes the connection.
+// binary format. If the response does not come within the limit, it closes the connection.
 // If the server refuses the statement, the error is a *pgconn.PgError. After all other errors it is
 // unknown whether the statement has run, and the connection is closed.
 func (c *connection) rows(limit time.Duration, sql string, args []arg, row func([][]byte)) error {
@@ -75,7 +84,7 @@ func (c *connection) rows(limit time.Duration, sql string, args []arg, row func(
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	// If the process has been stopped until the limit, the answer can be there already.
+	// If the process has been stopped until the limit, the response can be there already.
 	defer time.AfterFunc(limit, func() { time.AfterFunc(100*time.Millisecond, cancel) }).Stop()
 	values, formats := make([][]byte, len(args)), make([]int16, len(args))
 	for i, a := range args {
@@ -90,7 +99,7 @@ func (c *connection) rows(limit time.Duration, sql string, args []arg, row func(
 	}
 	err := run(ctx, sql, values, formats, row)
 	if err == nil {
-		c.works()
+		c.succeeded()
 		return nil
 	}
 	if errors.Is(err, context.Canceled) {
@@ -179,40 +188,26 @@ func (c *connection) inspect(pg *pgconn.PgConn) (pooled bool, isolation string, 
 	return c.sessionChanges || number(r.Rows[0][0]) != int64(pg.PID()), string(r.Rows[0][1]), nil
 }
 
-// beginLiveness ties the group leases of the next claims to this session. Those of an earlier
-// session have ended with it, so a heartbeat is due, which aborts their handlers.
-func (c *connection) beginLiveness(pg *pgconn.PgConn, pooled bool) error {
-	if pooled {
-		return errSharedSession
-	}
-	c.w.mu.Lock()
-	c.w.nextHeartbeat = time.Now()
-	c.w.mu.Unlock()
-	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
-	defer cancel()
-	return pg.Exec(ctx, "SET jobq.session_liveness = on").Close()
-}
-
 // failed notes why a call has failed, and logs a new reason. It returns the error without its
 // SQLSTATE, which says nothing about a statement.
 func (c *connection) failed(err error) error {
-	c.pause = min(max(2*c.pause, firstPause), longestPause)
+	c.backoff = min(max(2*c.backoff, minBackoff), maxBackoff)
 	if err != errSharedSession {
 		err = errors.New(reasonOf(err))
 	}
 	problem := fmt.Sprintf("the connection for %s does not work: %v", c.role, err)
 	if c.setProblem(problem) {
-		c.w.log.Warn(problem)
+		c.log.Warn(problem)
 	}
 	return err
 }
 
-// works notes that the server has answered.
-func (c *connection) works() {
-	if c.pause > 0 && c.setProblem("") {
-		c.w.log.Info("the connection for " + c.role + " works again")
+// succeeded records that the server has responded.
+func (c *connection) succeeded() {
+	if c.backoff > 0 && c.setProblem("") {
+		c.log.Info("the connection for " + c.role + " works again")
 	}
-	c.pause = 0
+	c.backoff = 0
 }
 
 func (c *connection) setProblem(problem string) (changed bool) {
@@ -231,28 +226,28 @@ func (c *connection) failedWithin(d time.Duration) bool {
 	return time.Since(c.failedAt) < d
 }
 
-// trouble returns why calls fail, or "".
-func (c *connection) trouble() string {
+// currentProblem returns why calls are failing, or "".
+func (c *connection) currentProblem() string {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	return c.problem
 }
 
-// rest waits for a time that grows with each failure since the last success. It returns false if
-// the worker has ended.
-func (c *connection) rest() bool {
-	return !within(c.w.over, c.pause/2+rand.N(c.pause/2+1), nil)
+// waitBackoff sleeps for a time that grows with each consecutive failure. It returns false if the
+// worker has exited.
+func (c *connection) waitBackoff() bool {
+	return !within(c.closed, c.backoff/2+rand.N(c.backoff/2+1), nil)
 }
 
-// connect tries each host once, after a rest. It gets the configuration each time, and so reads the
-// password file again. It returns an error if that fails or if the worker ends.
+// connect tries each host once, after the backoff. It gets the configuration each time, and so
+// reads the password file again. It returns an error if that fails or if the worker ends.
 func (c *connection) connect() error {
-	if !c.rest() {
+	if !c.waitBackoff() {
 		return errStopped
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	config, err := c.w.config(ctx)
+	config, err := c.config(ctx)
 	if err != nil {
 		return c.failed(err)
 	}
@@ -261,8 +256,8 @@ func (c *connection) connect() error {
 		return c.failed(err)
 	}
 	pooled, isolation, err := c.inspect(pg)
-	if err == nil && c.w.liveness && c == &c.w.claims {
-		err = c.beginLiveness(pg, pooled)
+	if err == nil && c.onConnect != nil {
+		err = c.onConnect(pg, pooled)
 	}
 	if err != nil {
 		_ = pg.Close(ctx)
@@ -270,12 +265,7 @@ func (c *connection) connect() error {
 	}
 	c.prepared = map[string]string{}
 	c.setsIsolation = isolation == "repeatable read" || isolation == "serializable"
-	if c == &c.w.claims {
-		c.w.mu.Lock()
-		c.w.connectedAt = time.Now()
-		c.w.mu.Unlock()
-	}
-	if within(c.w.over, 0, nil) {
+	if within(c.closed, 0, nil) {
 		_ = pg.Close(ctx)
 		return errStopped
 	}
@@ -303,15 +293,11 @@ func (c *connection) close() {
 	}
 }
 
-// interrupt ends the statement that the connection is waiting for. That statement, or in rare cases
-// the one after it, fails with SQLSTATE 57014. If the server cannot be reached, nothing happens.
-// The same at a router, because a shard may just have committed the claim. And behind a pooler,
-// where no wait is longer than a second: a request to cancel can crash PgBouncer before 1.21.
-// It returns false if the server has not answered in time.
+// interrupt cancels the running statement. That statement, or in rare cases the next one, fails
+// with queryCanceled. It does nothing behind a pooler, where no wait exceeds a second, because a
+// cancel request can crash PgBouncer before 1.21. It returns false if the server has not responded
+// in time.
 func (c *connection) interrupt() bool {
-	if c.w.router {
-		return true
-	}
 	c.mutex.Lock()
 	pg, pooled := c.pg, c.pooled
 	c.mutex.Unlock()

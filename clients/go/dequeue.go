@@ -13,27 +13,28 @@ const maxClaimBytes = maxPrefetchBytes
 
 // waitForJob waits until a queue of the request probably has a job, and returns false if none
 // comes. Unlike a claim, it holds no snapshot meanwhile.
-func (w *Worker) waitForJob(r *request, wait time.Duration) (found bool, err error) {
-	if w.claims.pooled { // other clients may be waiting for the session
+func (c *claims) waitForJob(r *request, wait time.Duration) (found bool, err error) {
+	if c.conn.pooled { // other clients may be waiting for the session
 		wait = min(wait, claimWait)
 	}
-	err = w.claims.rows(wait+5*time.Second, "CALL jobq.wait($1, $2, $3, NULL)",
-		[]arg{r.names, text(interval(wait)), w.groups}, func(row [][]byte) { found = row[0] != nil })
+	err = c.conn.rows(wait+5*time.Second, "CALL jobq.wait($1, $2, $3, NULL)",
+		[]arg{r.names, text(interval(wait)),
+			c.groups}, func(row [][]byte) { found = row[0] != nil })
 	return found, err
 }
 
 // claim takes jobs, or waits for the first one. The jobs of one group lease follow each other.
-func (w *Worker) claim(r *request, wait time.Duration) (jobs []*Job, err error) {
+func (c *claims) claim(r *request, wait time.Duration) (jobs []*Job, err error) {
 	// Behind a pooler, the server parses and plans each call, so it is as short as possible.
-	err = w.claims.rows(wait+5*time.Second,
+	err = c.conn.rows(wait+5*time.Second,
 		"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $5, $6, $7, $8)",
 		[]arg{
-			r.names, text(strconv.Itoa(r.total)), text(w.name), text(interval(wait)), w.groups,
+			r.names, text(strconv.Itoa(r.total)), text(c.name), text(interval(wait)), c.groups,
 			text(r.each), text(strconv.Itoa(maxClaimBytes)), text(r.groupBatch),
 		},
 		func(row [][]byte) {
 			if row[0] != nil {
-				jobs = w.readJobs(r, row[0])
+				jobs = c.readJobs(r, row[0])
 			}
 		})
 	if err != nil {
@@ -43,21 +44,22 @@ func (w *Worker) claim(r *request, wait time.Duration) (jobs []*Job, err error) 
 }
 
 // probe claims no job, but returns the error with which the server would refuse a claim.
-func (w *Worker) probe(q *queue) error {
+func (c *claims) probe(q *queue) error {
 	name := texts(1, func(int) []byte { return []byte(q.name) })
-	_, err := w.claim(&request{names: name, total: 1, each: "{0}", groupBatch: "{1}"}, 0)
+	_, err := c.claim(&request{names: name, total: 1, each: "{0}", groupBatch: "{1}"}, 0)
 	return err
 }
 
-// readJobs makes the jobs of a claim. The answer is a JSON array with a time, and then an array for
-// each job. Line feeds occur only before jobs, and tabs only between their values. So it needs no
-// parser, which would take longer than all else that the worker does for a job.
+// readJobs makes the jobs of a claim. The response is a JSON array with a time, and then an array
+// for each job. Line feeds occur only before jobs, and tabs only between their values. So it needs
+// no parser, which would take longer than all else that the worker does for a job.
 //
-// The answer can have waited in the network, or for a frozen process. So leases and timeouts count
-// from when the claim was sent, plus that time, which it has spent in the server before its jobs.
-func (w *Worker) readJobs(r *request, answer []byte) []*Job {
-	elapsed, rest, _ := bytes.Cut(answer[len("["):len(answer)-len("]]")], []byte(",\n["))
-	now, sent := time.Now(), w.claims.sent
+// The response can have waited in the network, or for a frozen process. So leases and timeouts
+// count from when the claim was sent, plus that time, which it has spent in the server before its
+// jobs.
+func (c *claims) readJobs(r *request, response []byte) []*Job {
+	elapsed, rest, _ := bytes.Cut(response[len("["):len(response)-len("]]")], []byte(",\n["))
+	now, sent := time.Now(), c.conn.sent
 	taken := sent.Add(min(time.Duration(integer(elapsed))*time.Millisecond, now.Sub(sent)))
 	lines := bytes.Split(rest, []byte("],\n["))
 	jobs := make([]*Job, len(lines))
@@ -80,11 +82,11 @@ func (w *Worker) readJobs(r *request, answer []byte) []*Job {
 		job.headers, job.steps = bytes.Clone(v.next()), bytes.Clone(v.next())
 		job.Priority, job.EnqueuedAt = int(v.number()), time.UnixMicro(v.number())
 
-		if job.w, job.q = w, before.q; job.Queue != before.Queue {
+		if job.runner, job.q = c.runner, before.q; job.Queue != before.Queue {
 			job.q = r.queueOf(job.Queue)
 		}
 		job.ctx, job.cancel = context.WithCancel(context.Background())
-		job.claimed, job.confirmed, job.until = now, now, taken.Add(job.lease)
+		job.claimed, job.confirmed, job.expiresAt = now, now, taken.Add(job.lease)
 		jobs[i], before, fresh = job, job, fresh[1:]
 	}
 	return jobs

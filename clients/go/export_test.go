@@ -5,18 +5,20 @@ import "time"
 // PreparedRuns completes no jobs twice in a new session, and returns how often the session has run
 // prepared statements. After each completion, it runs the statement between.
 func PreparedRuns(w *Worker, between string) (runs int64, err error) {
-	defer w.results.close()
+	defer w.results.conn.close()
 	none := ids(0, nil)
 	for i := 0; i < 2 && err == nil; i++ {
-		err = w.results.rows(time.Minute, "SELECT jobq._complete_many($1, $2, NULL, 1)", []arg{none, none}, nil)
+		err = w.results.conn.rows(time.Minute, "SELECT jobq._complete_many($1, $2, NULL, 1)",
+			[]arg{none, none}, nil)
 		if err == nil {
-			err = w.results.rows(time.Minute, between, nil, nil)
+			err = w.results.conn.rows(time.Minute, between, nil, nil)
 		}
 	}
 	if err != nil {
 		return 0, err
 	}
-	err = w.results.rows(time.Minute, "SELECT generic_plans + custom_plans FROM pg_prepared_statements",
+	err = w.results.conn.rows(time.Minute,
+		"SELECT generic_plans + custom_plans FROM pg_prepared_statements",
 		nil, func(row [][]byte) { runs = number(row[0]) })
 	return runs, err
 }
@@ -24,15 +26,15 @@ func PreparedRuns(w *Worker, between string) (runs int64, err error) {
 // GenericPlans sends eight batches with different sizes and lock timeouts in a new session, and
 // returns how many of them used a generic plan.
 func GenericPlans(w *Worker) (plans int64, err error) {
-	defer w.results.close()
-	var batch []*op
+	defer w.results.conn.close()
+	var batch []*operation
 	for len(batch) < 8 {
-		batch = append(batch, &op{action: note, job: &Job{ID: 1, Token: 1}})
-		if _, err = w.ask(batch, time.Duration(len(batch))*time.Second); err != nil {
+		batch = append(batch, &operation{action: note, job: &Job{ID: 1, Token: 1}})
+		if _, err = w.results.execute(batch, time.Duration(len(batch))*time.Second); err != nil {
 			return 0, err
 		}
 	}
-	err = w.results.rows(time.Minute, "SELECT generic_plans FROM pg_prepared_statements",
+	err = w.results.conn.rows(time.Minute, "SELECT generic_plans FROM pg_prepared_statements",
 		nil, func(row [][]byte) { plans = number(row[0]) })
 	return plans, err
 }

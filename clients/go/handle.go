@@ -3,7 +3,6 @@ package jobq
 import (
 	"context"
 	"database/sql"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -50,9 +49,10 @@ func hasEnded(ctx context.Context, db DB) bool {
 //
 // Call Handle before [Worker.Run]. It panics if the worker already has a handler for this name and
 // queue.
-func Handle[T any](w *Worker, definition Definition[T], fn func(ctx context.Context, payload T, job *Job) (any, error)) {
-	if !w.serves(definition.queue) {
-		w.log.Warn(fmt.Sprintf("%q has a handler, but its queue %q is not among the queues of this worker",
+func Handle[T any](w *Worker, definition Definition[T],
+	fn func(ctx context.Context, payload T, job *Job) (any, error)) {
+	if !w.slots.serves(definition.queue) {
+		w.settings.log.Warn(fmt.Sprintf("%q has a handler, but its queue %q is not among the queues of this worker",
 			definition.name, definition.queue))
 	}
 	run := func(ctx context.Context, job *Job) ([]byte, error) {
@@ -64,11 +64,11 @@ func Handle[T any](w *Worker, definition Definition[T], fn func(ctx context.Cont
 		if err != nil || value == nil {
 			return nil, err
 		}
-		return w.encode(job, value), nil
+		return w.runner.encodeResult(job, value), nil
 	}
-	w.handlers.add(definition.queue, definition.name, &handler{
+	w.runner.handlers.add(definition.queue, definition.name, &handler{
 		run:     run,
-		around:  slices.Concat(w.around, definition.aroundJob),
+		around:  slices.Concat(w.settings.around, definition.aroundJob),
 		backoff: definition.backoff,
 	})
 }
@@ -115,7 +115,8 @@ func HandleSQL[T any](w *Worker, definition Definition[T], db *sql.DB,
 // Open the transaction with the context you are given, and limit its duration with [Timeout]. If
 // your own deadline expires, database/sql rolls back. The worker cannot distinguish that from a
 // commit by the handler, and marks the job dead.
-func HandleIn[T, Tx any](w *Worker, definition Definition[T], begin func(ctx context.Context, run func(Tx, DB) error) error,
+func HandleIn[T, Tx any](w *Worker, definition Definition[T],
+	begin func(ctx context.Context, run func(Tx, DB) error) error,
 	fn func(ctx context.Context, payload T, job *Job, tx Tx) (any, error)) {
 	handleIn(w, definition, nil, begin, fn)
 }
@@ -124,7 +125,7 @@ func HandleIn[T, Tx any](w *Worker, definition Definition[T], begin func(ctx con
 func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
 	begin func(ctx context.Context, run func(Tx, DB) error) error,
 	fn func(ctx context.Context, payload T, job *Job, tx Tx) (any, error)) {
-	pool := w.usePool(from, definition.queue)
+	pool := w.pools.register(from, definition.queue)
 	once := func(ctx context.Context, payload T, job *Job) (value any, err error) {
 		defer func() {
 			if job.db = nil; err != nil {
@@ -137,12 +138,12 @@ func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
 			begin = func(_ context.Context, run func(Tx, DB) error) error { return run(tx, db) }
 		}
 		job.hasTx = true
-		pool.note(job, false)
+		pool.track(job, false)
 		defer pool.forget(job)
 		err = begin(ctx, func(tx Tx, db DB) (err error) {
 			began = true
-			pool.note(job, true)
-			if err := job.mayBegin(); err != nil {
+			pool.track(job, true)
+			if err := job.mayStart(); err != nil {
 				return err
 			}
 			job.db = db
@@ -156,23 +157,24 @@ func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
 			if suspended = errors.Is(err, ErrSuspended); suspended {
 				return nil // what the handler has written until here is committed
 			}
-			if err != nil && job.w != nil && hasEnded(ctx, db) {
+			if err != nil && job.runner != nil && hasEnded(ctx, db) {
 				return errEnded
 			}
-			if err != nil || job.w == nil {
+			if err != nil || job.runner == nil {
 				return err
 			}
 			var result *string
 			if value != nil {
-				if text := w.encode(job, value); text != nil {
+				if text := w.runner.encodeResult(job, value); text != nil {
 					result = new(string)
 					*result = string(text)
 				}
 			}
 			// A router has no tables. It would commit the completion at once.
-			a, err := job.ask(ctx, db, nil, `SELECT CASE WHEN to_regnamespace('jobq_internal') IS NOT NULL
+			resp, err := job.execute(ctx, db, nil,
+				`SELECT CASE WHEN to_regnamespace('jobq_internal') IS NOT NULL
 				THEN jobq.complete($1, $2, $3::text::jsonb)::text END, NULL`, result)
-			if err == nil && a.status == "" {
+			if err == nil && resp.status == "" {
 				err = errRouter
 			} else if closed(ctx, err) {
 				err = errEnded
@@ -180,11 +182,11 @@ func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
 			return err
 		})
 		// Code of the application may have another pool for the next job.
-		if !began && job.w != nil && pool.from != nil && isClosedPool(err) {
-			return nil, w.lostPool(job, err)
+		if !began && job.runner != nil && pool.from != nil && isClosedPool(err) {
+			return nil, w.pools.handleClosed(job, err)
 		}
 		if err == nil && suspended {
-			if err = ErrSuspended; job.w != nil {
+			if err = ErrSuspended; job.runner != nil {
 				job.leave()
 			}
 		}
@@ -193,7 +195,7 @@ func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
 	Handle(w, definition, func(ctx context.Context, payload T, job *Job) (any, error) {
 		if job.follows {
 			// The completion of the job before it has to come first.
-			if _, err := job.ask(ctx, nil, &op{action: flush}, ""); err != nil {
+			if _, err := job.execute(ctx, nil, &operation{action: flush}, ""); err != nil {
 				return nil, err
 			}
 		}
@@ -205,21 +207,10 @@ func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
 					continue
 				}
 			}
-			if err == nil && job.w != nil {
+			if err == nil && job.runner != nil {
 				err = errCommitted
 			}
 			return value, err
 		}
 	})
-}
-
-// encode writes a result as JSON. The work is done, so a result that cannot be written is no reason
-// to do it again.
-func (w *Worker) encode(job *Job, value any) []byte {
-	text, err := json.Marshal(value)
-	if err != nil {
-		job.log(w.log.Error, "is completed without its result: "+err.Error())
-		return nil
-	}
-	return text
 }

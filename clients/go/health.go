@@ -2,8 +2,6 @@ package jobq
 
 import (
 	"encoding/json"
-	"errors"
-	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -33,43 +31,41 @@ type Health struct {
 	LastClaimSeconds *float64 `json:"last_claim_seconds"`
 }
 
-// ErrStuck is wrapped in the error from [Worker.Run] when handlers that ignored their context's
-// cancellation filled all of a queue's slots. They are still running, so exit the process and let
-// your supervisor restart it.
-var ErrStuck = errors.New("stuck")
-
 // Health returns the worker's current health, without querying the database.
 func (w *Worker) Health() Health {
 	problems := []string{}
-	for _, c := range []*connection{&w.claims, &w.results} {
-		if problem := c.trouble(); problem != "" {
+	for _, c := range []*connection{w.claims.conn, w.results.conn} {
+		if problem := c.currentProblem(); problem != "" {
 			problems = append(problems, problem)
 		}
 	}
-	connected := w.claims.connected()
+	connected := w.claims.conn.connected()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.exited != "" {
-		problems = append(problems, w.exited)
-	} else if w.err != nil {
-		problems = append(problems, w.err.Error())
-	} else if len(problems) == 0 && !w.checked {
+	if w.lifecycle.exited != "" {
+		problems = append(problems, w.lifecycle.exited)
+	} else if w.lifecycle.err != nil {
+		problems = append(problems, w.lifecycle.err.Error())
+	} else if len(problems) == 0 && !w.claims.verified {
 		problems = append(problems, "the worker has not connected yet")
 	}
-	if w.paused != "" {
-		problems = append(problems, w.paused)
+	if w.lifecycle.paused != "" {
+		problems = append(problems, w.lifecycle.paused)
 	}
-	h, usable := w.health, len(problems) == 0
-	h.Worker, h.Connected, h.Stopping, h.Unknown = w.name, connected, w.stopping, []string{}
-	if !w.lastClaim.IsZero() {
-		seconds := float64(time.Since(w.lastClaim).Milliseconds()) / 1000
+	usable := len(problems) == 0
+	h := Health{
+		Worker: w.settings.name, Connected: connected, Stopping: w.lifecycle.stopping,
+		Lost: w.leases.lost, Unknown: []string{},
+	}
+	if !w.claims.lastClaim.IsZero() {
+		seconds := float64(time.Since(w.claims.lastClaim).Milliseconds()) / 1000
 		h.LastClaimSeconds = &seconds
 	}
-	h.Healthy = usable && len(w.queues) == 0
-	for _, q := range w.removed {
+	h.Healthy = usable && len(w.slots.queues) == 0
+	for _, q := range w.slots.removed {
 		h.Running += q.running
 	}
-	for _, q := range w.queues {
+	for _, q := range w.slots.queues {
 		h.Running += q.running
 		if q.problem == "" {
 			h.Healthy = usable
@@ -77,17 +73,17 @@ func (w *Worker) Health() Health {
 			problems = append(problems, q.problem)
 		}
 	}
-	for _, p := range w.pools {
+	for _, p := range w.pools.all {
 		if p.problem != "" {
 			problems = append(problems, p.problem)
 		}
 	}
-	for job := w.claimed.next; job != &w.claimed; job = job.next {
-		if job.stuck && !job.ended {
+	for job := range w.leases.all() {
+		if job.stuck && !job.finished {
 			problems = append(problems, job.String()+" is stuck")
 		}
 	}
-	for name := range w.unknown {
+	for name := range w.runner.unknown {
 		h.Unknown = append(h.Unknown, name)
 	}
 	slices.Sort(h.Unknown)
@@ -107,41 +103,14 @@ func (w *Worker) ServeHTTP(response http.ResponseWriter, request *http.Request) 
 	_ = json.NewEncoder(response).Encode(h)
 }
 
-// watchSlots logs handlers that ignore their abort, and ends the worker if a queue has no slot left
-// that works. No stop waits for such handlers.
-func (w *Worker) watchSlots() {
-	for !within(w.over, 250*time.Millisecond, nil) {
-		w.watchPools()
-		if w.claims.failedWithin(w.stuckAfter) || w.results.failedWithin(w.stuckAfter) {
-			continue // during an outage, handlers may just be waiting for the database
+// monitor checks for exhausted pools and stuck handlers until the worker exits.
+func (w *Worker) monitor() {
+	for !within(w.lifecycle.closed, 250*time.Millisecond, nil) {
+		w.pools.checkUsage()
+		// During an outage, handlers may just be waiting for the database.
+		recent := w.settings.stuckAfter
+		if !w.claims.conn.failedWithin(recent) && !w.results.conn.failedWithin(recent) {
+			w.runner.checkStuck()
 		}
-		w.mu.Lock()
-		stuck, others, chunks := map[*queue]int{}, 0, map[*chunk]bool{}
-		for job := w.claimed.next; job != &w.claimed; job = job.next {
-			if !job.begun || job.ended {
-				continue
-			}
-			isStuck, hasSlot := job.isStuck(chunks)
-			if !isStuck {
-				others++
-				continue
-			}
-			if !job.stuck {
-				job.stuck = true
-				job.log(w.log.Error, "is stuck: its handler ignores the abort ("+string(job.reason)+")")
-			}
-			if !hasSlot {
-				continue
-			}
-			if stuck[job.q]++; stuck[job.q] == job.q.slots && !w.stopping {
-				w.err = fmt.Errorf("all slots of queue %q are %w", job.Queue, ErrStuck)
-				w.log.Error("the worker stops: "+w.err.Error(), "worker", w.name)
-				w.stop()
-			}
-		}
-		if w.stopping && len(stuck) > 0 && others == 0 {
-			w.stop(0)
-		}
-		w.mu.Unlock()
 	}
 }

@@ -32,52 +32,54 @@ type Job struct {
 	// When the job was enqueued, by the server's clock. Retries do not change it.
 	EnqueuedAt time.Time
 
-	payload, headers, steps []byte                   // JSON, or nil
-	names                   atomic.Pointer[runNames] // nil until the first step or wait
-	unstored                atomic.Pointer[error]    // see stepError
-	waits                   atomic.Bool              // a call that can suspend the job is under way
-	retryIn                 string                   // see backoffDelay; set when the handler fails
-	signals                 []Signals                // only in Perform
-	performer               *Worker                  // only in Perform: it has the handlers of children
+	payload, headers, steps []byte // JSON, or nil
 
-	// The rest belongs to the worker, and its mutex protects it. In Perform, w is nil.
-	w              *Worker
-	q              *queue
-	ctx            context.Context
-	cancel         context.CancelFunc
-	reason         AbortReason // why the context has ended
-	aborted        time.Time   // when it has ended
-	presumedLost   bool        // only the local lease timer has aborted the handler
-	stuck          bool        // the handler still runs long after that
-	ended          bool        // the handler has returned
-	begun          bool        // its handler was called
-	lost           bool        // the lease has ended before the handler
-	drain          bool        // no other job of the lease shall begin
-	follows        bool        // it is not the first job of its group lease
-	hasTx          bool        // its handler has begun a transaction
-	locked         bool        // that transaction has locked the job, so notes would wait for it
-	ending         bool        // it ends the job, so even progress would wait
+	names     atomic.Pointer[runNames] // nil until the first step or wait
+	unstored  atomic.Pointer[error]    // see stepError
+	waits     atomic.Bool              // a call that can suspend the job is in progress
+	retryIn   string                   // see backoffDelay; set when the handler fails
+	signals   []Signals                // only in Perform
+	performer *Worker                  // only in Perform, for the handlers of child jobs
+
+	// The remaining fields are protected by the worker's mutex.
+	runner       *runner // nil in Perform
+	q            *queue  // nil in Perform and RunAllIn
+	ctx          context.Context
+	cancel       context.CancelFunc
+	reason       AbortReason
+	aborted      time.Time
+	presumedLost bool // only the local lease timer has aborted the handler
+	stuck        bool // the handler is still running long after its abort
+	started      bool // the handler was called
+	finished     bool // the handler has returned
+	lost         bool // the lease expired or was given up before the handler returned
+	drain        bool // no further job of the lease may start
+	follows      bool // the job is not the first of its group lease
+	hasTx        bool // the handler has begun a transaction
+	locked       bool // that transaction has locked the job, so notes would block
+	ending       bool // that transaction is finishing the job, so even progress would block
+
 	claimed        time.Time
-	confirmed      time.Time     // when the response to its claim or latest heartbeat arrived
-	lease          time.Duration // its length
-	until          time.Time     // its end, by the clock of this machine
-	deadline       time.Time     // the end of its run time, or zero
-	previous, next *Job          // in the ring of the claimed jobs
-	follower       *Job          // the next job of the same group lease
-	holdsBack      int64         // after its timeout, the id of the group's next job
-	last           op            // what becomes of the job
-	notes          *notes        // nil if it has had none
-	member         *member       // if it runs in a chunk
-	db             DB            // the transaction of a handler that has one
+	confirmed      time.Time // when the response to its claim or latest heartbeat arrived
+	lease          time.Duration
+	expiresAt      time.Time // when the lease expires, by the local clock
+	deadline       time.Time // when the attempt times out, or zero
+	previous, next *Job      // in the ring of claimed jobs
+	follower       *Job      // the next job of the same group lease
+	holdsBack      int64     // after its timeout, the ID of the group's next job
+	last           operation // records the job's outcome
+	notes          *notes    // nil until the first note
+	member         *member   // if it runs in a chunk
+	db             DB        // a transactional handler's transaction
 }
 
 // Reason reports why the handler's context was cancelled, or "" if it is still live.
 func (j *Job) Reason() AbortReason {
-	if j.w == nil {
+	if j.runner == nil {
 		return ""
 	}
-	j.w.mu.Lock()
-	defer j.w.mu.Unlock()
+	j.runner.mu.Lock()
+	defer j.runner.mu.Unlock()
 	return j.reason
 }
 
@@ -121,8 +123,10 @@ func (j *Job) Progress(value any) error {
 // It returns the result, which is stored as JSON, so later runs only get exported fields. It
 // returns an error if the result is too large or cannot be serialized. The job is then marked dead
 // without a retry, even if the handler ignores the error.
-func Step[T any](ctx context.Context, job *Job, name string, do func(context.Context) (T, error)) (T, error) {
-	return onceByName(ctx, job, name, func(name string) (T, error) { return runStep(ctx, job, name, do) })
+func Step[T any](ctx context.Context, job *Job, name string,
+	do func(context.Context) (T, error)) (T, error) {
+	return onceByName(ctx, job, name,
+		func(name string) (T, error) { return runStep(ctx, job, name, do) })
 }
 
 func runStep[T any](ctx context.Context, job *Job, name string,
@@ -146,7 +150,7 @@ func runStep[T any](ctx context.Context, job *Job, name string,
 			err = job.unstorable(name, err)
 			return
 		}
-		_, err = job.ask(ctx, db, &op{action: step, text: name, value: value},
+		_, err = job.execute(ctx, db, &operation{action: step, text: name, value: value},
 			"SELECT jobq.step($1, $2, $3, $4::text::jsonb)::text, NULL", name, string(value))
 		if isPermanent(err) {
 			err = job.unstorable(name, err)
@@ -221,19 +225,19 @@ func (j *Job) Suspend(
 // returns that signal's name, or "" on timeout. The wait argument only labels the wait.
 func (j *Job) SuspendAny(ctx context.Context, wait string, names []string, timeout time.Duration,
 	value any) (string, error) {
-	if j.w == nil {
+	if j.runner == nil {
 		return j.takeSignal(names, value)
 	}
 	anyOf, _ := json.Marshal(append([]string{}, names...))
-	a, err := j.suspend(ctx, wait, anyOf, timeout)
-	if err != nil || a.status == "timeout" {
+	resp, err := j.suspend(ctx, wait, anyOf, timeout)
+	if err != nil || resp.status == statusTimeout {
 		return "", err
 	}
 	var first struct {
 		Name    string
 		Payload json.RawMessage
 	}
-	if err = json.Unmarshal(a.value, &first); err == nil && value != nil {
+	if err = json.Unmarshal(resp.value, &first); err == nil && value != nil {
 		err = json.Unmarshal(first.Payload, value)
 	}
 	return first.Name, err
@@ -245,34 +249,34 @@ const suspendJob = `LATERAL jobq.suspend(j, t, name, d::interval,
 
 func (j *Job) suspend(
 	ctx context.Context, name string, anyOf []byte, timeout time.Duration,
-) (answer, error) {
+) (response, error) {
 	used := j.used()
 	name, err := used.full(ctx, name)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	name = used.nextWait(name)
-	request := &op{action: suspend, text: name, value: anyOf}
+	request := &operation{action: suspend, text: name, value: anyOf}
 	if timeout != 0 {
 		request.delay = interval(timeout)
 	}
-	a, err := j.ask(ctx, j.db, request, `SELECT status, payload::text
+	resp, err := j.execute(ctx, j.db, request, `SELECT status, payload::text
 		FROM (VALUES ($1::bigint, $2::bigint, $3::text, nullif($4::text, ''), $5::text))
 			x(j, t, name, d, names), `+suspendJob, name, request.delay, string(anyOf))
 	if err == nil {
-		err = j.endIfSuspended(a)
+		err = j.endIfSuspended(resp)
 	}
 	if err == nil {
 		if _, twice := used.waits.LoadOrStore(name, true); twice {
 			err = errTwoWaits
 		}
 	}
-	return a, err
+	return resp, err
 }
 
-// endIfSuspended returns ErrSuspended if the answer says that the lease has ended.
-func (j *Job) endIfSuspended(a answer) error {
-	if a.status != "suspended" && a.status != "cancelled" {
+// endIfSuspended returns ErrSuspended if the response says that the lease has ended.
+func (j *Job) endIfSuspended(resp response) error {
+	if resp.status != statusSuspended && resp.status != statusCancelled {
 		return nil
 	}
 	if j.db == nil {
@@ -283,16 +287,16 @@ func (j *Job) endIfSuspended(a answer) error {
 
 // leave notes that the job is suspended, so that nothing is left to say about this attempt.
 func (j *Job) leave() {
-	j.w.mu.Lock()
-	defer j.w.mu.Unlock()
+	j.runner.mu.Lock()
+	defer j.runner.mu.Unlock()
 	j.lost = true
 }
 
 // lock notes whether the transaction of the handler has locked the job.
 func (j *Job) lock(locked bool) {
-	if j.w != nil {
-		j.w.mu.Lock()
-		defer j.w.mu.Unlock()
+	if j.runner != nil {
+		j.runner.mu.Lock()
+		defer j.runner.mu.Unlock()
 		j.locked = locked
 		j.sendNotes(false)
 	}
@@ -300,9 +304,9 @@ func (j *Job) lock(locked bool) {
 
 // setEnding notes whether the transaction of the handler ends the job.
 func (j *Job) setEnding(ending bool) {
-	if j.w != nil {
-		j.w.mu.Lock()
-		defer j.w.mu.Unlock()
+	if j.runner != nil {
+		j.runner.mu.Lock()
+		defer j.runner.mu.Unlock()
 		j.ending = ending
 	}
 }
@@ -310,33 +314,27 @@ func (j *Job) setEnding(ending bool) {
 var errTwoWaits = errors.New("jobq: a job can wait for one thing at a time: use SuspendAny for the first " +
 	"of several signals, and RunMany for several children")
 
-type answer struct {
-	status string
-	value  []byte
-	err    error
-}
-
-// ask calls a function for the job: in the transaction of HandleTx, if there is one, else by the
-// worker's connection for results.
-func (j *Job) ask(ctx context.Context, db DB, request *op, query string,
-	args ...any) (a answer, err error) {
-	if j.w == nil {
-		return a, nil
+// execute runs query in the handler's transaction db. If db is nil, it sends request through the
+// results loop instead, and waits for the response.
+func (j *Job) execute(ctx context.Context, db DB, request *operation, query string,
+	args ...any) (resp response, err error) {
+	if j.runner == nil {
+		return resp, nil
 	}
 	if request != nil && (request.action == suspend || request.action == await) {
 		if err = j.stepError(); err != nil {
-			return a, err
+			return resp, err
 		}
 		if j.member != nil {
-			return a, errChunkWaits
+			return resp, errChunkWaits
 		}
 		if err = j.used().checkWait(ctx); err != nil {
-			return a, err
+			return resp, err
 		}
 		if !j.waits.CompareAndSwap(false, true) {
 			// If the other wait suspends the job, the error of the handler is not stored.
-			j.log(j.w.log.Error, "has two waits: "+errTwoWaits.Error())
-			return a, errTwoWaits
+			j.log(j.runner.log.Error, "has two waits: "+errTwoWaits.Error())
+			return resp, errTwoWaits
 		}
 		defer j.waits.Store(false)
 	}
@@ -349,30 +347,31 @@ func (j *Job) ask(ctx context.Context, db DB, request *op, query string,
 		}
 		j.lock(true)
 		var status, value *string
-		err = db.QueryRow(ctx, query, append([]any{j.ID, j.Token}, args...)...).Scan(&status, &value)
+		err = db.QueryRow(ctx, query, append([]any{j.ID, j.Token}, args...)...).Scan(&status,
+			&value)
 		if status != nil {
-			a.status = *status
+			resp.status = *status
 		}
 		if value != nil {
-			a.value = []byte(*value)
+			resp.value = []byte(*value)
 		}
 	default:
-		request.job, request.reply = j, make(chan answer, 1)
-		j.w.mu.Lock()
+		request.job, request.reply = j, make(chan response, 1)
+		j.runner.mu.Lock()
 		j.sendNotes(withProgress)
-		j.w.send(request)
-		j.w.mu.Unlock()
+		j.runner.results.add(request)
+		j.runner.mu.Unlock()
 		select {
-		case a = <-request.reply:
-			err = a.err
+		case resp = <-request.reply:
+			err = resp.err
 		case <-ctx.Done():
-			return a, ctx.Err()
+			return resp, ctx.Err()
 		}
 	}
 	if sqlState(err) == "JQ001" {
 		err = ErrLost
 	}
-	return a, err
+	return resp, err
 }
 
 // sqlState returns the SQLSTATE of an error of the server, whatever the driver.

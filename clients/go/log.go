@@ -18,7 +18,7 @@ type Logger interface {
 }
 
 // Log sets the worker's logger. The default is slog.Default().
-func Log(logger Logger) WorkerOption { return func(w *Worker) { w.log = logger } }
+func Log(logger Logger) WorkerOption { return func(s *settings) { s.log = logger } }
 
 // String identifies the job as it appears in the worker's log.
 func (j *Job) String() string { return fmt.Sprintf("job %d (%s)", j.ID, j.Name) }

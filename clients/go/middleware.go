@@ -41,7 +41,7 @@ type EnqueueMiddleware = func(ctx context.Context, jobs []*NewJob, next Next) er
 // AroundJob adds middleware around every handler, outside the definition's own middleware. The
 // first is the outermost.
 func AroundJob(middleware ...JobMiddleware) WorkerOption {
-	return func(w *Worker) { w.around = slices.Concat(w.around, middleware) }
+	return func(s *settings) { s.around = slices.Concat(s.around, middleware) }
 }
 
 // WithAroundJob returns a copy of the definition with added middleware around its handler, inside
@@ -109,8 +109,8 @@ func (j *Job) fails(err error) bool {
 	if err == errCommitted || errors.Is(err, ErrSuspended) || errors.Is(err, ErrLost) {
 		return false
 	}
-	if wish, deliberate := outcomeOf(err); deliberate {
-		return wish.action == fail
+	if requested, deliberate := outcomeOf(err); deliberate {
+		return requested.action == fail
 	}
 	reason := j.Reason()
 	return reason == "" || reason == AbortTimeout

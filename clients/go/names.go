@@ -74,7 +74,7 @@ func depthOfCaller() (depth int32) {
 		if strings.HasSuffix(frame.Function, ".(*runNames).inStep") {
 			depth++
 		}
-		if !more || strings.HasSuffix(frame.Function, ".(*Worker).call") {
+		if !more || strings.HasSuffix(frame.Function, ".(*runner).callHandler") {
 			return depth
 		}
 	}
@@ -113,7 +113,8 @@ func onceByName[T any](ctx context.Context, job *Job, name string,
 		}
 	}
 	if twice {
-		err = fmt.Errorf("jobq: the step %q is used twice: in a loop, put a number into its name", name)
+		err = fmt.Errorf("jobq: the step %q is used twice: in a loop, put a number into its name",
+			name)
 	}
 	return result, err
 }

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	notePause    = 100 * time.Millisecond // between two calls with lines and costs, unless a job ends
-	maxNote      = 100000                 // bytes of lines in one op
+	noteInterval = 100 * time.Millisecond // between periodic sends of lines and costs
+	maxNote      = 100000                 // bytes of lines in one operation
 	maxNoteCall  = 1000000                // bytes of lines in one call
 	maxLines     = 100000                 // of a job, that wait to be sent
 	maxLineBytes = 8000000                // of these lines together
@@ -56,7 +56,7 @@ func (j *Job) Log(value any) error {
 	return err
 }
 
-// addLine keeps the newest lines, as the server does. The caller has locked the worker.
+// addLine keeps the newest lines, as the server does. The caller holds mu.
 func (j *Job) addLine(text []byte) {
 	n := j.notes
 	n.lines, n.size = append(n.lines, text), n.size+len(text)
@@ -65,7 +65,8 @@ func (j *Job) addLine(text []byte) {
 		n.lines[0], n.lines = nil, n.lines[1:]
 		if !n.dropped {
 			n.dropped = true
-			j.log(j.w.log.Warn, "logs faster than the server takes its lines, so the oldest are dropped")
+			j.log(j.runner.log.Warn,
+				"logs faster than the server takes its lines, so the oldest are dropped")
 		}
 	}
 }
@@ -84,12 +85,12 @@ func (j *Job) SetCost(cost int) error {
 
 // note changes the job's notes, and has them sent in the background.
 func (j *Job) note(change func()) {
-	if j.w == nil {
+	if j.runner == nil {
 		return
 	}
-	j.w.mu.Lock()
-	defer j.w.mu.Unlock()
-	if j.ended || j.lost {
+	j.runner.mu.Lock()
+	defer j.runner.mu.Unlock()
+	if j.finished || j.lost {
 		return
 	}
 	if j.notes == nil {
@@ -100,42 +101,47 @@ func (j *Job) note(change func()) {
 }
 
 // scheduleNotes adds the job to the next periodic send. All jobs' timers fire together, so that
-// their notes share a statement. The caller has locked the worker.
+// their notes share a statement. The caller holds mu.
 func (j *Job) scheduleNotes() {
 	if j.notes.due || j.q == nil { // RunAllIn has no queues
 		return
 	}
 	j.notes.due = true
-	time.AfterFunc(time.Until(time.Now().Truncate(notePause).Add(notePause)), func() {
-		j.w.mu.Lock()
-		defer j.w.mu.Unlock()
-		j.w.noting = append(j.w.noting, j)
-		j.w.news.Signal()
+	time.AfterFunc(time.Until(time.Now().Truncate(noteInterval).Add(noteInterval)), func() {
+		j.runner.results.addNotesDue(j)
 	})
 }
 
-// collectNotes sends the notes that are due, unless the server has not taken earlier ones of their
-// job. Only sendResults calls it, between its rounds. So while the server does not answer, lines
-// stay with their jobs, where their size has a limit. The caller has locked the worker.
-func (w *Worker) collectNotes() {
-	due := w.noting
-	w.noting = nil
+// addNotesDue has the job's notes sent in the next round.
+func (r *results) addNotesDue(j *Job) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.notesDue = append(r.notesDue, j)
+	r.work.Signal()
+}
+
+// collectNotes queues the notes that are due, unless earlier notes of the same job are postponed.
+// It only runs between rounds, so during an outage, lines stay in their jobs' size-limited buffers.
+// The caller holds mu.
+func (r *results) collectNotes() {
+	due := r.notesDue
+	r.notesDue = nil
 	for _, j := range due {
-		if w.hasPostponedNotes(j) {
-			w.noting = append(w.noting, j)
+		if r.postponed.hasNotes(j) {
+			r.notesDue = append(r.notesDue, j)
 			continue
 		}
 		j.notes.due = false
 		j.sendNotes(!j.ending && time.Now().After(j.notes.progressDue))
-		if j.notes.progress != nil && !j.ended && !j.lost {
+		if j.notes.progress != nil && !j.finished && !j.lost {
 			j.scheduleNotes()
 		}
 	}
 }
 
 // takeNotes removes the first lines and the cost from a job. It returns nil if there is nothing.
-// The caller has locked the worker.
-func (j *Job) takeNotes(maxBytes int) *op {
+// The caller holds mu.
+func (j *Job) takeNotes(maxBytes int) *operation {
 	n, count, size := j.notes, 0, 0
 	if n == nil {
 		return nil
@@ -147,23 +153,23 @@ func (j *Job) takeNotes(maxBytes int) *op {
 		return nil
 	}
 	n.taken, n.size = n.taken+count, n.size-size
-	o := &op{job: j, action: note, lines: n.lines[:count:count], seq: n.taken, text: n.cost}
+	o := &operation{job: j, action: note, lines: n.lines[:count:count], seq: n.taken, text: n.cost}
 	n.lines, n.cost = n.lines[count:], ""
-	if j.ended {
+	if j.finished {
 		o.extra = size / bytesPerResult
 	}
 	return o
 }
 
 // sendNotes queues the job's notes, except those that would wait for its own transaction. The
-// caller has locked the worker.
+// caller holds mu.
 func (j *Job) sendNotes(withProgress bool) {
 	n := j.notes
 	if n == nil || j.lost || j.q == nil {
 		return
 	}
 	if withProgress && n.progress != nil {
-		j.w.send(&op{job: j, action: progress, value: n.progress})
+		j.runner.results.add(&operation{job: j, action: progress, value: n.progress})
 		n.progress, n.progressDue = nil, time.Now().Add(progressInterval)
 	}
 	for !j.locked {
@@ -171,28 +177,28 @@ func (j *Job) sendNotes(withProgress bool) {
 		if o == nil {
 			return
 		}
-		j.w.send(o)
+		j.runner.results.add(o)
 	}
 }
 
 // writeNotes stores the notes before a call in the transaction db. They outlast its rollback,
 // unless it has locked the job before them.
 func (j *Job) writeNotes(ctx context.Context, db DB, withProgress bool) error {
-	j.w.mu.Lock()
+	j.runner.mu.Lock()
 	apart := j.notes != nil && j.q != nil && (!j.locked || withProgress && j.notes.progress != nil)
 	if apart {
 		j.sendNotes(withProgress)
 		j.locked = true
 	}
-	j.w.mu.Unlock()
+	j.runner.mu.Unlock()
 	if apart {
-		if _, err := j.ask(ctx, nil, &op{action: flush, final: true}, ""); err != nil {
+		if _, err := j.execute(ctx, nil, &operation{action: flush, final: true}, ""); err != nil {
 			return err
 		}
 	}
-	j.w.mu.Lock()
+	j.runner.mu.Lock()
 	o := j.takeNotes(math.MaxInt)
-	j.w.mu.Unlock()
+	j.runner.mu.Unlock()
 	if o == nil {
 		return nil
 	}
@@ -201,76 +207,42 @@ func (j *Job) writeNotes(ctx context.Context, db DB, withProgress bool) error {
 		j.ID, j.Token, o.linesText(), o.text).Scan(new(*string), new(*string))
 }
 
-// tellNotes sends notes in calls of about maxNoteCall bytes, because a call needs several times its
-// size in memory.
-func (w *Worker) tellNotes(ops []*op, wait time.Duration) {
+// sendNoteBatches sends notes in calls of about maxNoteCall bytes, because a call needs several
+// times its size in memory.
+func (r *results) sendNoteBatches(ops []*operation, wait time.Duration) {
 	first, size := 0, 0
 	for i, o := range ops {
 		for _, line := range o.lines {
 			size += len(line)
 		}
 		if size >= maxNoteCall || i == len(ops)-1 {
-			w.tell(ops[first:i+1], wait)
+			r.sendBatch(ops[first:i+1], wait)
 			first, size = i+1, 0
 		}
 	}
 }
 
-func (o *op) linesText() string {
+func (o *operation) linesText() string {
 	if len(o.lines) == 0 {
 		return ""
 	}
 	return "[" + string(bytes.Join(o.lines, []byte(","))) + "]"
 }
 
-func (w *Worker) hasPostponedNotes(j *Job) bool {
-	if t := w.postponed[leaseOf(j)]; t != nil {
-		for _, o := range t.ops {
-			if o.job == j && o.action == note {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// handOver gives the postponed notes back to a job whose transaction now writes its notes. A
-// statement of the handler may have locked the job, such as a replace of its own key. After the
-// commit, the server would take no more lines.
-func (w *Worker) handOver(j *Job) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	t := w.postponed[leaseOf(j)]
-	if !j.locked || t == nil {
-		return
-	}
-	for i, n := len(t.ops)-1, j.notes; i >= 0; i-- {
-		if o := t.ops[i]; o.job == j && o.action == note {
-			n.lines = append(o.lines[:len(o.lines):len(o.lines)], n.lines...)
-			for _, line := range o.lines {
-				n.size += len(line)
-			}
-			if n.cost == "" {
-				n.cost = o.text
-			}
-			t.ops = append(t.ops[:i], t.ops[i+1:]...)
-		}
-	}
-}
-
-// noteRefused halves a note to find the culprit.
-func (w *Worker) noteRefused(o *op, err error) {
+// recoverNote bisects a rejected note to isolate the bad line or cost.
+func (r *results) recoverNote(o *operation, err error) {
 	switch {
 	case sqlState(err) == "JQ001": // the heartbeat or the result tells of the lost lease
 	case faultOf(err) == faultRejected && (len(o.lines) > 1 || len(o.lines) == 1 && o.text != ""):
 		half := max(len(o.lines)/2, 1)
-		first := &op{job: o.job, action: note, lines: o.lines[:half], seq: o.seq - len(o.lines) + half}
-		w.tell([]*op{first}, noWait)
+		first := &operation{job: o.job, action: note, lines: o.lines[:half],
+			seq: o.seq - len(o.lines) + half}
+		r.sendBatch([]*operation{first}, noWait)
 		o.lines = o.lines[half:]
-		w.tell([]*op{o}, noWait)
+		r.sendBatch([]*operation{o}, noWait)
 	case len(o.lines) > 0:
-		o.job.log(w.log.Error, "could not store a part of its log: "+reasonOf(err))
+		o.job.log(r.log.Error, "could not store a part of its log: "+reasonOf(err))
 	default:
-		o.job.log(w.log.Error, "could not store its cost: "+reasonOf(err))
+		o.job.log(r.log.Error, "could not store its cost: "+reasonOf(err))
 	}
 }

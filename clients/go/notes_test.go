@@ -19,11 +19,11 @@ func (w *warnings) Warn(string, ...any) { w.count++ }
 func TestUnsentLinesHaveALimit(t *testing.T) {
 	log := &warnings{}
 	w := NewWorker("", nil, Log(log))
-	job := &Job{w: w, q: &queue{}}
+	job := &Job{runner: w.runner, q: &queue{}}
 	isDue := func() bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		return len(w.noting)+len(w.out) > 0
+		return len(w.results.notesDue)+len(w.results.pending) > 0
 	}
 	_ = job.Log("first")
 	for !isDue() {
@@ -34,8 +34,9 @@ func TestUnsentLinesHaveALimit(t *testing.T) {
 	}
 	w.mu.Lock()
 	lines := job.notes.lines
-	if len(w.out) > 0 || len(lines) != maxLines || string(lines[maxLines-1]) != strconv.Itoa(maxLines) {
-		t.Errorf("%d calls and %d lines wait", len(w.out), len(lines))
+	if len(w.results.pending) > 0 || len(lines) != maxLines ||
+		string(lines[maxLines-1]) != strconv.Itoa(maxLines) {
+		t.Errorf("%d calls and %d lines wait", len(w.results.pending), len(lines))
 	}
 	w.mu.Unlock()
 	for n := 0; n < 10; n++ {

@@ -12,29 +12,38 @@ type outcome struct {
 	action action
 	delay  string // an interval
 	final  bool
-	cools  string // "queue", "group" or ""
+	cools  coolDownScope
 }
+
+// coolDownScope selects the other jobs that a snooze delays.
+type coolDownScope string
+
+const (
+	coolsNothing coolDownScope = ""
+	coolsQueue   coolDownScope = "queue"
+	coolsGroup   coolDownScope = "group"
+)
 
 func (o outcome) Unwrap() error { return o.error }
 
 // Snooze returns an error that a handler can return to run the job again after d, without using an
 // attempt. [ExplainJob] shows the optional reason while the job waits.
-func Snooze(d time.Duration, reason ...string) error { return snooze(d, "", reason) }
+func Snooze(d time.Duration, reason ...string) error { return snooze(d, coolsNothing, reason) }
 
 // CoolDownQueue is like [Snooze], but also keeps the queue's other jobs from starting for d, up to
 // one day. Use it after an HTTP 429 response.
-func CoolDownQueue(d time.Duration, reason ...string) error { return snooze(d, "queue", reason) }
+func CoolDownQueue(d time.Duration, reason ...string) error { return snooze(d, coolsQueue, reason) }
 
 // CoolDownGroup is like [CoolDownQueue], but only affects the job's group. If the job has no group
 // key, the attempt fails.
-func CoolDownGroup(d time.Duration, reason ...string) error { return snooze(d, "group", reason) }
+func CoolDownGroup(d time.Duration, reason ...string) error { return snooze(d, coolsGroup, reason) }
 
-func snooze(d time.Duration, cools string, reason []string) error {
+func snooze(d time.Duration, cools coolDownScope, reason []string) error {
 	why := strings.Join(reason, " ")
-	if why == "" && cools == "" {
+	if why == "" && cools == coolsNothing {
 		why = "snoozed for " + d.String()
 	} else if why == "" {
-		why = "the " + cools + " cools down for " + d.String()
+		why = "the " + string(cools) + " cools down for " + d.String()
 	}
 	return outcome{error: errors.New(why), action: release, delay: interval(d), cools: cools}
 }
@@ -42,19 +51,20 @@ func snooze(d time.Duration, cools string, reason []string) error {
 // checkedOutcome returns the error of a handler, or another one if that asks for something
 // impossible.
 func checkedOutcome(job *Job, err error) error {
-	if wish, _ := outcomeOf(err); wish.cools == "group" && job.GroupKey == "" {
+	if requested, _ := outcomeOf(err); requested.cools == coolsGroup && job.GroupKey == "" {
 		return errors.New("jobq: CoolDownGroup needs a job with a group key")
 	}
 	return err
 }
 
 // coolDownOf returns the cool-down that comes before the release of the job, or nil.
-func (o outcome) coolDownOf(job *Job) *op {
+func (o outcome) coolDownOf(job *Job) *operation {
 	switch {
-	case o.cools == "queue":
-		return &op{job: job, action: coolDown, queue: job.Queue, delay: o.delay}
-	case o.cools == "group":
-		return &op{job: job, action: coolDown, queue: job.Queue, delay: o.delay, text: job.GroupKey}
+	case o.cools == coolsQueue:
+		return &operation{job: job, action: coolDown, queue: job.Queue, delay: o.delay}
+	case o.cools == coolsGroup:
+		return &operation{job: job, action: coolDown, queue: job.Queue, delay: o.delay,
+			text: job.GroupKey}
 	}
 	return nil
 }
@@ -87,7 +97,7 @@ func outcomeOf(err error) (outcome, bool) {
 	if err == nil { // most jobs end like that, and errors.As takes memory
 		return outcome{}, false
 	}
-	wish := outcome{action: fail}
-	found := errors.As(err, &wish)
-	return wish, found
+	requested := outcome{action: fail}
+	found := errors.As(err, &requested)
+	return requested, found
 }

@@ -9,23 +9,15 @@ package jobq
 func (w *Worker) Pause(reason string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	began := w.paused == ""
-	w.paused = "the worker takes no jobs: " + reason
-	if began {
-		w.log.Warn(w.paused)
-	}
-	for _, q := range w.queues {
-		w.releaseWaiting(q)
-	}
+	w.lifecycle.pause(reason)
+	w.runner.releaseAllWaiting()
 }
 
 // Resume undoes [Worker.Pause]. It does nothing if the worker is not paused.
 func (w *Worker) Resume() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.paused != "" {
-		w.paused = ""
-		w.log.Info("the worker takes jobs again")
-		w.wakeClaims()
+	if w.lifecycle.resume() {
+		w.wakeup.wake()
 	}
 }

@@ -1,6 +1,9 @@
 package jobq
 
-import "time"
+import (
+	"sync"
+	"time"
+)
 
 // All jobs of a worker share one connection, so no call on it waits long for a lock.
 const (
@@ -9,13 +12,54 @@ const (
 	firstTry  = 0 // leaves the choice to lockTimeout
 )
 
+// postponed holds the operations of leases whose job another transaction has locked, and schedules
+// their retries. It belongs to the results loop.
+type postponed struct {
+	mu     sync.Locker
+	work   *sync.Cond // wakes the results loop
+	closed <-chan struct{}
+
+	byLease    map[leaseKey]*tries
+	due        []leaseKey // leases whose backoff has passed; protected by mu
+	blockingAt time.Time  // no retry waits for a lock before this time
+	lockedAt   time.Time  // when a call last encountered a lock
+}
+
+func newPostponed(work *sync.Cond, closed <-chan struct{}) *postponed {
+	return &postponed{mu: work.L, work: work, closed: closed, byLease: map[leaseKey]*tries{}}
+}
+
+func (p *postponed) isEmpty() bool { return len(p.byLease) == 0 }
+
+// count returns the number of postponed operations.
+func (p *postponed) count() (n int) {
+	for _, t := range p.byLease {
+		n += len(t.ops)
+	}
+	return n
+}
+
+// hasDue reports whether a lease is due for a retry. The caller holds mu.
+func (p *postponed) hasDue() bool { return len(p.due) > 0 }
+
+// nextDue removes and returns the first lease that is due for a retry. The caller holds mu.
+func (p *postponed) nextDue() (key leaseKey, ok bool) {
+	if ok = p.hasDue(); ok {
+		key, p.due = p.due[0], p.due[1:]
+	}
+	return key, ok
+}
+
+// recordLock records that a call has encountered a lock.
+func (p *postponed) recordLock() { p.lockedAt = time.Now() }
+
 // lockTimeout returns how long the next call waits for a lock. One transaction can lock many jobs,
 // so first tries do not wait for a second after a call has met a lock.
-func (w *Worker) lockTimeout(wait time.Duration) time.Duration {
+func (p *postponed) lockTimeout(wait time.Duration) time.Duration {
 	switch {
 	case wait != firstTry:
 		return wait
-	case time.Since(w.lockedAt) < time.Second:
+	case time.Since(p.lockedAt) < time.Second:
 		return noWait
 	}
 	return firstWait
@@ -36,49 +80,50 @@ func leaseOf(job *Job) leaseKey {
 
 // tries has the ops of one lease that wait because another transaction has locked their job.
 type tries struct {
-	ops                 []*op
-	round, patientRound int
+	ops                  []*operation
+	round, blockingRound int
 }
 
-// postpone keeps an operation for a later try, unless the worker has exited. It drops a lost job's
+// add keeps an operation for a later try, unless the worker has exited. It drops a lost job's
 // notes and an aborted handler's suspension, which would hold up shutdown or the job's outcome.
-func (w *Worker) postpone(o *op) {
-	w.mu.Lock()
-	obsolete := o.job.lost && o.action == note || o.job.ended && (o.action == suspend || o.action == await)
-	w.mu.Unlock()
+func (p *postponed) add(o *operation) {
+	p.mu.Lock()
+	obsolete := o.job.lost && o.action == note ||
+		o.job.finished && (o.action == suspend || o.action == await)
+	p.mu.Unlock()
 	if obsolete {
 		return
 	}
 	select {
-	case <-w.over:
+	case <-p.closed:
 		return
 	default:
 	}
 	key := leaseOf(o.job)
-	if w.postponed[key] == nil {
-		w.postponed[key] = &tries{round: 1, patientRound: 1}
-		w.plan(key)
+	if p.byLease[key] == nil {
+		p.byLease[key] = &tries{round: 1, blockingRound: 1}
+		p.scheduleRetry(key)
 	}
-	w.postponed[key].ops = append(w.postponed[key].ops, o)
+	p.byLease[key].ops = append(p.byLease[key].ops, o)
 }
 
-// plan makes a lease due after a pause.
-func (w *Worker) plan(key leaseKey) {
-	pause := min(time.Duration(w.postponed[key].round)*100*time.Millisecond, time.Second)
-	time.AfterFunc(pause, func() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.due = append(w.due, key)
-		w.news.Signal()
+// scheduleRetry makes a lease due after a backoff.
+func (p *postponed) scheduleRetry(key leaseKey) {
+	backoff := min(time.Duration(p.byLease[key].round)*100*time.Millisecond, time.Second)
+	time.AfterFunc(backoff, func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.due = append(p.due, key)
+		p.work.Signal()
 	})
 }
 
-// withoutPostponed postpones the ops that come after postponed ones of their lease, and returns the
-// others. Notes only wait for those of their own job.
-func (w *Worker) withoutPostponed(ops []*op) (others []*op) {
+// filter postpones operations that must follow postponed ones of the same lease, and returns the
+// rest. Notes only wait for notes of the same job.
+func (p *postponed) filter(ops []*operation) (others []*operation) {
 	for _, o := range ops {
-		t := w.postponed[leaseOf(o.job)]
-		if t != nil && len(t.ops) > 0 && (o.action != note || w.hasPostponedNotes(o.job)) {
+		t := p.byLease[leaseOf(o.job)]
+		if t != nil && len(t.ops) > 0 && (o.action != note || p.hasNotes(o.job)) {
 			t.ops = append(t.ops, o)
 		} else {
 			others = append(others, o)
@@ -87,24 +132,59 @@ func (w *Worker) withoutPostponed(ops []*op) (others []*op) {
 	return others
 }
 
-// resend tries the ops of a lease again. Most tries do not wait for a lock. But short transactions
-// can keep a job locked all the time, so the rounds 1, 2, 4 and so on are patient. However many
-// jobs are locked, patient tries take at most a fifth of the time.
-func (w *Worker) resend(key leaseKey) {
-	t, start := w.postponed[key], time.Now()
+// retry resends a lease's operations. Most retries do not wait for a lock. But a series of short
+// transactions can keep a job locked indefinitely, so rounds 1, 2, 4 and so on block. However many
+// jobs are locked, blocking retries use at most a fifth of the time.
+func (p *postponed) retry(key leaseKey, send func([]*operation, time.Duration)) {
+	t, start := p.byLease[key], time.Now()
 	ops := t.ops
 	t.ops = nil
-	if t.round < t.patientRound || start.Before(w.patientAt) {
-		w.tellAll(ops, noWait)
+	if t.round < t.blockingRound || start.Before(p.blockingAt) {
+		send(ops, noWait)
 	} else {
-		t.patientRound = 2 * t.round
+		t.blockingRound = 2 * t.round
 		wait := min(time.Duration(t.round)*125*time.Millisecond, 5*time.Second)
-		w.tellAll(ops, wait)
-		w.patientAt = start.Add(5 * min(time.Since(start), wait))
+		send(ops, wait)
+		p.blockingAt = start.Add(5 * min(time.Since(start), wait))
 	}
 	if t.round++; len(t.ops) > 0 {
-		w.plan(key)
+		p.scheduleRetry(key)
 	} else {
-		delete(w.postponed, key)
+		delete(p.byLease, key)
+	}
+}
+
+func (p *postponed) hasNotes(j *Job) bool {
+	if t := p.byLease[leaseOf(j)]; t != nil {
+		for _, o := range t.ops {
+			if o.job == j && o.action == note {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// returnNotes gives the postponed notes back to a job whose transaction now writes its notes. A
+// statement of the handler may have locked the job, such as a replace of its own key. After the
+// commit, the server would take no more lines.
+func (p *postponed) returnNotes(j *Job) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	t := p.byLease[leaseOf(j)]
+	if !j.locked || t == nil {
+		return
+	}
+	for i, n := len(t.ops)-1, j.notes; i >= 0; i-- {
+		if o := t.ops[i]; o.job == j && o.action == note {
+			n.lines = append(o.lines[:len(o.lines):len(o.lines)], n.lines...)
+			for _, line := range o.lines {
+				n.size += len(line)
+			}
+			if n.cost == "" {
+				n.cost = o.text
+			}
+			t.ops = append(t.ops[:i], t.ops[i+1:]...)
+		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -14,115 +15,131 @@ const (
 	maxInterruptions = 5           // per operation; outcomes are retried without limit
 )
 
+// results runs the worker's second connection, which writes outcomes, steps and all other
+// operations in batches.
+type results struct {
+	*settings
+	mu     *sync.Mutex
+	wakeup *wakeup
+	slots  *slots
+	leases *leases
+
+	// Only used by the loop.
+	conn       *connection
+	postponed  *postponed
+	unknownDue time.Time // when the last job released for lack of a handler is due again
+
+	// Protected by mu.
+	work          *sync.Cond   // signaled when the loop has something to do
+	pending       []*operation // for the next round
+	notesDue      []*Job       // jobs whose buffered notes are due
+	queuedAt      time.Time    // when the oldest pending operation was added, or zero
+	roundQueuedAt time.Time    // the same for the round in progress
+	unsent        int          // operations that are pending, in flight or postponed
+	draining      bool         // the loop returns once everything is sent
+}
+
 // isBehind reports whether the worker must stop claiming. Every unrecorded job would run again
-// after a crash. The caller has locked the worker.
-func (w *Worker) isBehind(now time.Time) bool {
-	oldest := cmp.Or(w.roundQueuedAt, w.queuedAt)
-	return !oldest.IsZero() && now.Sub(oldest) > maxLag || w.unsent > maxUnsent
+// after a crash. The caller holds mu.
+func (r *results) isBehind(now time.Time) bool {
+	oldest := cmp.Or(r.roundQueuedAt, r.queuedAt)
+	return !oldest.IsZero() && now.Sub(oldest) > maxLag || r.unsent > maxUnsent
 }
 
-// send passes something to the goroutine that talks to the server. The caller has locked the
-// worker.
-func (w *Worker) send(o *op) {
-	if len(w.out) == 0 {
-		w.queuedAt = time.Now()
-		w.news.Signal()
+// add queues an operation for the next round. The caller holds mu.
+func (r *results) add(o *operation) {
+	if len(r.pending) == 0 {
+		r.queuedAt = time.Now()
+		r.work.Signal()
 	}
-	w.out = append(w.out, o)
-	w.unsent += 1 + o.extra
+	r.pending = append(r.pending, o)
+	r.unsent += 1 + o.extra
 }
 
-// sendResults tells the server what there is to tell. What comes while one call is under way goes
-// with the next: so it is sent at once if there is little, and many at a time if there is much.
-func (w *Worker) sendResults() {
-	defer w.results.close()
+// drain makes the loop return once it has sent everything.
+func (r *results) drain() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.draining = true
+	r.work.Signal()
+}
+
+// run is the results loop. Operations that arrive during one round are sent in the next, so latency
+// is low under light load, and batches grow under heavy load.
+func (r *results) run() {
+	defer r.conn.close()
 	for released := false; ; {
-		w.mu.Lock()
-		if released && len(w.postponed)+len(w.out) == 0 {
-			w.mu.Unlock()
+		r.mu.Lock()
+		if released && r.postponed.isEmpty() && len(r.pending) == 0 {
+			r.mu.Unlock()
 			return
 		}
-		w.unsent, w.roundQueuedAt = 0, time.Time{}
-		for _, t := range w.postponed {
-			w.unsent += len(t.ops)
+		r.unsent, r.roundQueuedAt = r.postponed.count(), time.Time{}
+		for _, o := range r.pending {
+			r.unsent += 1 + o.extra
 		}
-		for _, o := range w.out {
-			w.unsent += 1 + o.extra
+		for _, q := range r.slots.queues {
+			r.wakeup.capacityFreed(q)
 		}
-		for _, q := range w.queues {
-			w.capacityFreed(q)
+		r.collectNotes()
+		for len(r.pending) == 0 && !r.postponed.hasDue() && (!r.draining || released) {
+			r.work.Wait()
+			r.collectNotes()
 		}
-		for w.collectNotes(); len(w.out)+len(w.due) == 0 && (!w.last || released); w.collectNotes() {
-			w.news.Wait()
-		}
-		out, due := w.out, w.due[:min(len(w.due), 1)]
-		w.out, w.due = nil, w.due[len(due):]
-		w.roundQueuedAt, w.queuedAt = w.queuedAt, time.Time{}
-		w.mu.Unlock()
-		w.tellAll(out, firstTry)
-		if len(due) > 0 {
-			w.mu.Lock()
-			w.roundQueuedAt = time.Time{} // postponed operations don't count as lag
-			w.mu.Unlock()
-			w.resend(due[0])
+		out := r.pending
+		r.pending = nil
+		lease, isDue := r.postponed.nextDue()
+		r.roundQueuedAt, r.queuedAt = r.queuedAt, time.Time{}
+		r.mu.Unlock()
+		r.sendAll(out, firstTry)
+		if isDue {
+			r.mu.Lock()
+			r.roundQueuedAt = time.Time{} // postponed operations don't count as lag
+			r.mu.Unlock()
+			r.postponed.retry(lease, r.sendAll)
 		} else if len(out) == 0 {
-			w.releaseRunning(w.giveUpRunning(), "1s")
+			r.releaseRunning(r.leases.abandonRunning(), "1s")
 			released = true
 		}
 	}
 }
 
-// tellAll sends ops in the order of their actions. wait is the lock timeout, or firstTry.
-func (w *Worker) tellAll(out []*op, wait time.Duration) {
-	actions := [nothing][]*op{complete: make([]*op, 0, len(out))}
+// sendAll sends ops in the order of their actions. wait is the lock timeout, or firstTry.
+func (r *results) sendAll(out []*operation, wait time.Duration) {
+	actions := [nothing][]*operation{complete: make([]*operation, 0, len(out))}
 	for _, o := range out {
 		actions[o.action] = append(actions[o.action], o)
 	}
 	for _, ops := range actions {
 		if len(ops) > 0 && ops[0].action == releaseUnknown {
-			w.tellUnknown(ops, wait)
+			r.sendUnknown(ops, wait)
 		} else if len(ops) > 0 && ops[0].action == note {
-			w.tellNotes(ops, wait)
+			r.sendNoteBatches(ops, wait)
 		} else if len(ops) > 0 {
-			w.tell(ops, wait)
+			r.sendBatch(ops, wait)
 		}
 	}
 }
 
-// tellUnknown releases jobs without a handler. They get a millisecond each to come back, lest they
-// occupy the worker.
-func (w *Worker) tellUnknown(ops []*op, wait time.Duration) {
-	delay := max(time.Until(w.unknownDue), 0) + time.Duration(len(ops))*time.Millisecond
-	w.unknownDue = time.Now().Add(delay)
+// sendUnknown releases jobs that have no handler. It delays them by a millisecond each, so that
+// they cannot keep the worker busy.
+func (r *results) sendUnknown(ops []*operation, wait time.Duration) {
+	delay := max(time.Until(r.unknownDue), 0) + time.Duration(len(ops))*time.Millisecond
+	r.unknownDue = time.Now().Add(delay)
 	for _, o := range ops {
 		o.delay = interval(delay)
 	}
-	w.tell(ops, wait)
-}
-
-// giveUpRunning returns the jobs whose handlers have not stopped when the worker ends. What these
-// still do does not count any more.
-func (w *Worker) giveUpRunning() (jobs []*Job) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for job := w.claimed.next; job != &w.claimed; job = job.next {
-		if job.begun && !job.ended && !job.lost {
-			job.lost = true
-			jobs = append(jobs, job)
-			job.log(w.log.Error, fmt.Sprintf("does not stop; it runs again in %.0f s", job.lease.Seconds()))
-		}
-	}
-	return jobs
+	r.sendBatch(ops, wait)
 }
 
 // releaseRunning releases jobs whose handlers do not stop, so that the end of the worker is no
 // crash. Each waits for the length of its lease, so that it does not start beside its old run. If
 // the transaction of a handler has locked its job, the others are released one by one.
-func (w *Worker) releaseRunning(jobs []*Job, lockTimeout string) {
+func (r *results) releaseRunning(jobs []*Job, lockTimeout string) {
 	if len(jobs) == 0 {
 		return
 	}
-	err := w.results.rows(5*time.Second, `SELECT set_config('lock_timeout', $4, true), (SELECT count(*)
+	err := r.conn.rows(5*time.Second, `SELECT set_config('lock_timeout', $4, true), (SELECT count(*)
 		FROM unnest($1::bigint[], $2::bigint[], $3::text[]) x(j, t, d), jobq.release_many(ARRAY[j],
 			ARRAY[t], d::interval, 'the worker has stopped, but the handler has not'))`,
 		[]arg{
@@ -133,37 +150,37 @@ func (w *Worker) releaseRunning(jobs []*Job, lockTimeout string) {
 		}, nil)
 	if sqlState(err) != "" && len(jobs) > 1 {
 		for i := range jobs {
-			w.releaseRunning(jobs[i:i+1], "1ms")
+			r.releaseRunning(jobs[i:i+1], "1ms")
 		}
 	} else if err != nil {
-		w.log.Error(fmt.Sprintf("%d jobs are left to their leases: %s", len(jobs), reasonOf(err)))
+		r.log.Error(fmt.Sprintf("%d jobs are left to their leases: %s", len(jobs), reasonOf(err)))
 	}
 }
 
-// tell sends operations that have the same action, until each is finished or postponed. It retries
-// while the server is unavailable, and gives up only when the worker exits.
-func (w *Worker) tell(ops []*op, wait time.Duration) {
+// sendBatch sends operations that have the same action, until each is finished or postponed. It
+// retries while the server is unavailable, and gives up only when the worker exits.
+func (r *results) sendBatch(ops []*operation, wait time.Duration) {
 	for _, o := range ops {
 		if o.action == flush && o.final {
-			w.handOver(o.job)
+			r.postponed.returnNotes(o.job)
 		}
 	}
-	if a := ops[0].action; len(w.postponed) > 0 && a != progress && a != coolDown {
-		ops = w.withoutPostponed(ops)
+	if a := ops[0].action; !r.postponed.isEmpty() && a != progress && a != coolDown {
+		ops = r.postponed.filter(ops)
 	}
 	for len(ops) > 0 {
-		answers, err := w.ask(ops, w.lockTimeout(wait))
+		responses, err := r.execute(ops, r.postponed.lockTimeout(wait))
 		switch {
 		case err == nil:
-			w.results.findEndedBySQL(answers, func(i int) *Job { return ops[i].job })
-			ops = w.toldAll(ops, answers)
+			r.leases.findEndedBySQL(r.conn, responses, func(i int) *Job { return ops[i].job })
+			ops = r.handleResponses(ops, responses)
 		case err == errStopped:
 			return
 		case faultOf(err) != faultUnavailable:
-			w.recoverBatch(ops, err, wait)
+			r.recoverBatch(ops, err, wait)
 			return
 		case sqlState(err) != "": // after any other error, reconnecting includes the backoff
-			if _ = w.results.failed(err); !w.results.rest() {
+			if _ = r.conn.failed(err); !r.conn.waitBackoff() {
 				return
 			}
 		}
@@ -172,34 +189,35 @@ func (w *Worker) tell(ops []*op, wait time.Duration) {
 
 // recoverBatch bisects a failed batch. The operation at fault is then postponed, repaired or given
 // up.
-func (w *Worker) recoverBatch(ops []*op, err error, wait time.Duration) {
-	w.results.works()
+func (r *results) recoverBatch(ops []*operation, err error, wait time.Duration) {
+	r.conn.succeeded()
 	fault := faultOf(err)
 	if fault == faultLocked {
-		w.lockedAt, wait = time.Now(), noWait
+		r.postponed.recordLock()
+		wait = noWait
 	}
 	switch o := ops[0]; {
 	case len(ops) > 1:
-		w.tell(ops[:len(ops)/2], wait)
-		w.tell(ops[len(ops)/2:], wait)
+		r.sendBatch(ops[:len(ops)/2], wait)
+		r.sendBatch(ops[len(ops)/2:], wait)
 	case o.shouldRetry(fault):
-		w.postpone(o)
+		r.postponed.add(o)
 	case o.action == note:
-		w.noteRefused(o, err)
+		r.recoverNote(o, err)
 	case o.action == complete && o.value != nil:
-		o.job.log(w.log.Error, "is completed without its result: "+reasonOf(err))
+		o.job.log(r.log.Error, "is completed without its result: "+reasonOf(err))
 		o.value = nil
-		w.tell(ops, wait)
+		r.sendBatch(ops, wait)
 	case strings.HasPrefix(sqlState(err), "22") && o.repair(err):
-		w.tell(ops, wait)
+		r.sendBatch(ops, wait)
 	default:
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.told(o, answer{status: "lost", err: err})
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.handleResponse(o, response{status: statusLost, err: err})
 	}
 }
 
-func (o *op) shouldRetry(f fault) bool {
+func (o *operation) shouldRetry(f fault) bool {
 	if o.action == progress {
 		return false
 	}
@@ -213,7 +231,7 @@ func (o *op) shouldRetry(f fault) bool {
 // repair takes from a failure or a release what the server may have objected to: characters that
 // the encoding of the database lacks, or else a delay that is out of range. It returns false if
 // there is nothing left to take.
-func (o *op) repair(refusal error) bool {
+func (o *operation) repair(rejection error) bool {
 	ascii := &strings.Builder{}
 	for _, c := range o.text {
 		if c < 128 {
@@ -228,63 +246,65 @@ func (o *op) repair(refusal error) bool {
 	case ascii.String() != o.text:
 		o.text = fit(ascii.String())
 	case o.delay != "":
-		o.action, o.text, o.delay = fail, fit(reasonOf(refusal), o.text), ""
+		o.action, o.text, o.delay = fail, fit(reasonOf(rejection), o.text), ""
 	default:
 		return false
 	}
 	return true
 }
 
-// toldAll takes the answers to one call. It returns the ops to send again at once: those whose
-// results were too large, and the later jobs of their groups.
-func (w *Worker) toldAll(ops []*op, answers map[int]answer) (again []*op) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+// handleResponses processes a batch's responses. It returns the operations to resend immediately:
+// those whose results were too large, and the later jobs of their groups.
+func (r *results) handleResponses(
+	ops []*operation, responses map[int]response,
+) (again []*operation) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	for i, o := range ops {
-		switch a := answers[i]; {
-		case a.status == "result_too_large":
-			o.job.log(w.log.Error, "is completed without its result: it is larger than max_payload_bytes")
+		switch resp := responses[i]; {
+		case resp.status == statusResultTooLarge:
+			o.job.log(r.log.Error,
+				"is completed without its result: it is larger than max_payload_bytes")
 			o.value = nil
 			again = append(again, o)
-		case a.status == "out_of_order" && len(again) > 0:
+		case resp.status == statusOutOfOrder && len(again) > 0:
 			again = append(again, o)
 		default:
-			w.told(o, a)
+			r.handleResponse(o, resp)
 		}
 	}
 	return again
 }
 
-// told takes the answer of the server to one op. The caller has locked the worker.
-func (w *Worker) told(o *op, a answer) {
-	if o.warn != nil && a.status != endedBySQL {
+// handleResponse processes the response to one operation. The caller holds mu.
+func (r *results) handleResponse(o *operation, resp response) {
+	if o.warn != nil && resp.status != statusEndedBySQL {
 		o.warn()
 	}
 	switch {
 	case o.reply != nil:
-		o.reply <- a
+		o.reply <- resp
 		return
 	case o.action <= progress:
 		return
 	case o.action == coolDown:
-		if a.err != nil {
-			o.job.log(w.log.Error, "could not begin its cool-down: "+reasonOf(a.err))
+		if resp.err != nil {
+			o.job.log(r.log.Error, "could not begin its cool-down: "+reasonOf(resp.err))
 		}
 		if o.text == "" {
 			o.job.q.cooling--
 		}
 		return
-	case a.err != nil:
-		o.job.log(w.log.Error, "finished, but its outcome was not recorded: "+reasonOf(a.err))
-	case a.status == "lost" && o.action == fail && o.job.reason == AbortTimeout:
+	case resp.err != nil:
+		o.job.log(r.log.Error, "finished, but its outcome was not recorded: "+reasonOf(resp.err))
+	case resp.status == statusLost && o.action == fail && o.job.reason == AbortTimeout:
 		// The server has recorded the timeout itself.
-	case a.status == "lost" || a.status == "out_of_order":
-		w.health.Lost++
-		o.job.log(w.log.Warn, "has lost its lease, so its end does not count")
-	case a.status == "dead":
-		o.job.log(w.log.Error, "has become a dead letter")
-	case a.status == "blocked":
-		o.job.log(w.log.Error, "has become a dead letter, and group "+o.job.GroupKey+" waits")
+	case resp.status == statusLost || resp.status == statusOutOfOrder:
+		r.leases.recordLoss(o.job)
+	case resp.status == statusDead:
+		o.job.log(r.log.Error, "has become a dead letter")
+	case resp.status == statusBlocked:
+		o.job.log(r.log.Error, "has become a dead letter, and group "+o.job.GroupKey+" waits")
 	}
-	w.forget(o.job)
+	r.leases.remove(o.job)
 }

@@ -31,7 +31,7 @@ func Perform[T any](
 	if err != nil {
 		return nil, err
 	}
-	if w.handlers.byName[definition.name] == nil {
+	if w.runner.handlers.byName[definition.name] == nil {
 		return nil, errNoHandler(definition.name)
 	}
 	job := &Job{
@@ -40,7 +40,7 @@ func Perform[T any](
 		payload: value, ctx: ctx, signals: signals, performer: w,
 	}
 	var result []byte
-	w.call(job, &result, &err)
+	w.runner.callHandler(job, &result, &err)
 	return result, err
 }
 
@@ -111,12 +111,12 @@ func (f firstError) Warn(message string, args ...any) {
 // Ignore that error when you test retries. It also fails if jobs are still running after 60
 // seconds.
 func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
-	names, slots := w.queueList()
+	names, slots := w.slots.list()
 	queues := Queues{}
 	for i, name := range names {
 		queues[name] = slots[i]
 	}
-	config, err := w.config(ctx)
+	config, err := w.settings.config(ctx)
 	if err != nil {
 		return err
 	}
@@ -135,12 +135,12 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 	}
 
 	// A worker runs only once, so another one with the same handlers does it.
-	log := firstError{w.log, make(chan error, 1)}
-	runner := NewWorker(w.source, queues, Name(w.name), Log(log))
-	runner.handlers = w.handlers
+	log := firstError{w.settings.log, make(chan error, 1)}
+	clone := NewWorker(w.settings.source, queues, Name(w.settings.name), Log(log))
+	clone.runner.handlers = w.runner.handlers
 	ended := make(chan error, 1)
-	go func() { ended <- runner.Run(ctx) }()
-	defer func() { runner.Stop(); <-ended }()
+	go func() { ended <- clone.Run(ctx) }()
+	defer func() { clone.Stop(); <-ended }()
 
 	const create = `SELECT jobq.create_queue(q, on_conflict => 'keep')
 		FROM unnest($1::text[]) q WHERE q NOT LIKE '%*' AND jobq._can_create_queue(q)`
@@ -158,9 +158,10 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 		if idle, err = waitIdle(ctx, conn, names, until); err != nil {
 			return withHint(err)
 		}
-		health := runner.Health()
+		health := clone.Health()
 		if until != nil && len(health.Unknown) > 0 { // they would come back again and again
-			return fmt.Errorf("jobq: no handler for jobs named %s", strings.Join(health.Unknown, ", "))
+			return fmt.Errorf("jobq: no handler for jobs named %s",
+				strings.Join(health.Unknown, ", "))
 		}
 		if !idle && time.Now().After(limit) {
 			still := "jobq: after 60 s, there are still jobs to run"

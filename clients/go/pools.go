@@ -16,6 +16,16 @@ import (
 const poolRemedy = "give the pool more connections than its queues have slots, " +
 	"and let handlers use their transaction instead of a second connection"
 
+// pools monitors the application's connection pools that transactional handlers use.
+type pools struct {
+	*settings
+	mu        *sync.Mutex
+	lifecycle *lifecycle
+	slots     *slots
+
+	all []*txPool
+}
+
 // txPool is a pool of the application, from which handlers get their transactions.
 type txPool struct {
 	from   any      // a *pgxpool.Pool or a *sql.DB; nil for any other, whose size is not known
@@ -24,7 +34,7 @@ type txPool struct {
 	mu   sync.Mutex
 	uses map[*Job]poolUse
 
-	fullSince time.Time // since when all connections are in use; only watchPools uses it
+	fullSince time.Time // since when all connections are in use; only checkUsage uses it
 	problem   string    // the mutex of the worker protects it
 }
 
@@ -34,21 +44,21 @@ type poolUse struct {
 	has   bool
 }
 
-// usePool notes that a handler for the jobs of this queue uses the pool.
-func (w *Worker) usePool(from any, queueName string) (p *txPool) {
+// register records that one of the queue's handlers uses the pool.
+func (ps *pools) register(from any, queueName string) (p *txPool) {
 	switch from.(type) {
 	case *pgxpool.Pool, *sql.DB:
 	default:
 		from = nil
 	}
-	for _, known := range w.pools {
+	for _, known := range ps.all {
 		if from != nil && known.from == from {
 			p = known
 		}
 	}
 	if p == nil {
 		p = &txPool{from: from, uses: map[*Job]poolUse{}}
-		w.pools = append(w.pools, p)
+		ps.all = append(ps.all, p)
 	}
 	p.queues = append(p.queues, queueName)
 	return p
@@ -68,7 +78,7 @@ func (p *txPool) connections() (inUse, limit int) {
 	return 0, 0
 }
 
-func (p *txPool) note(job *Job, hasConnection bool) {
+func (p *txPool) track(job *Job, hasConnection bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.uses[job] = poolUse{time.Now(), hasConnection}
@@ -88,27 +98,27 @@ func isClosedPool(err error) bool {
 	return errors.Is(err, puddle.ErrClosedPool) || errors.Is(err, db.Ping())
 }
 
-// lostPool stops the worker, because a closed pool never opens again, and each further job would
-// fail. It returns the outcome for the job that has found this out, which costs no attempt.
-func (w *Worker) lostPool(job *Job, err error) error {
+// handleClosed stops the worker, because a closed pool never reopens and every further job would
+// fail. It returns an outcome that releases the job without using an attempt.
+func (ps *pools) handleClosed(job *Job, err error) error {
 	err = fmt.Errorf("the pool for the jobs of queue %q is closed: "+
 		"close it only after Run has returned (%w)", job.Queue, err)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if !w.stopping {
-		w.err = err
-		w.log.Error("the worker stops: "+err.Error(), "worker", w.name)
-		w.stop()
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if !ps.lifecycle.stopping {
+		ps.log.Error("the worker stops: "+err.Error(), "worker", ps.name)
+		ps.lifecycle.fail(err)
 	}
 	return Snooze(time.Second, err.Error())
 }
 
-// checkPoolSizes warns of each pool that has fewer connections than its queues have slots.
-func (w *Worker) checkPoolSizes() {
-	names, concurrency := w.queueList()
-	for _, p := range w.pools {
+// checkSizes warns of each pool that has fewer connections than its queues have slots.
+func (ps *pools) checkSizes() {
+	names, concurrency := ps.slots.list()
+	for _, p := range ps.all {
 		// A handler whose queue the worker does not serve gets its jobs by name, from any queue.
-		fromAny := slices.ContainsFunc(p.queues, func(queue string) bool { return !w.serves(queue) })
+		fromAny := slices.ContainsFunc(p.queues,
+			func(queue string) bool { return !ps.slots.serves(queue) })
 		slots := 0
 		for i, name := range names {
 			usesPool := func(queue string) bool { return matches(name, queue) }
@@ -117,7 +127,7 @@ func (w *Worker) checkPoolSizes() {
 			}
 		}
 		if _, limit := p.connections(); limit > 0 && slots > limit {
-			w.log.Warn(fmt.Sprintf("the handlers of a pool with %d connections have %d slots, "+
+			ps.log.Warn(fmt.Sprintf("the handlers of a pool with %d connections have %d slots, "+
 				"so jobs will wait for a connection: %s", limit, slots, poolRemedy))
 		}
 	}
@@ -128,7 +138,7 @@ func (w *Worker) checkPoolSizes() {
 // The worker sees a job wait for its transaction. It cannot see a handler wait for a second
 // connection, because pools do not tell who waits. So it also reports a pool that stays full while
 // jobs keep their connections.
-func (p *txPool) examine(patience time.Duration) (problem string) {
+func (p *txPool) examine(threshold time.Duration) (problem string) {
 	now := time.Now()
 	inUse, limit := p.connections()
 	if limit == 0 || inUse < limit || p.fullSince.IsZero() {
@@ -139,7 +149,7 @@ func (p *txPool) examine(patience time.Duration) (problem string) {
 	waiting, keeping := 0, 0
 	for _, use := range p.uses {
 		switch {
-		case now.Sub(use.since) <= patience:
+		case now.Sub(use.since) <= threshold:
 		case use.has:
 			keeping++
 		default:
@@ -148,28 +158,29 @@ func (p *txPool) examine(patience time.Duration) (problem string) {
 	}
 	switch {
 	case waiting > 0:
-		problem = fmt.Sprintf("%d jobs have waited for a connection of their pool for %v", waiting, patience)
-	case keeping > 0 && now.Sub(p.fullSince) > patience:
+		problem = fmt.Sprintf("%d jobs have waited for a connection of their pool for %v", waiting,
+			threshold)
+	case keeping > 0 && now.Sub(p.fullSince) > threshold:
 		problem = fmt.Sprintf("all %d connections of a pool have been in use for %v, %d of them by jobs, "+
-			"which may be waiting for each other", limit, patience, keeping)
+			"which may be waiting for each other", limit, threshold, keeping)
 	default:
 		return ""
 	}
 	return problem + ": " + poolRemedy
 }
 
-// watchPools keeps the problems of the pools for Health, and logs when one begins and ends.
-func (w *Worker) watchPools() {
-	for _, p := range w.pools {
-		problem := p.examine(w.stuckAfter)
-		w.mu.Lock()
+// checkUsage updates each pool's health problem, and logs when one appears or clears.
+func (ps *pools) checkUsage() {
+	for _, p := range ps.all {
+		problem := p.examine(ps.stuckAfter)
+		ps.mu.Lock()
 		before := p.problem
 		p.problem = problem
-		w.mu.Unlock()
+		ps.mu.Unlock()
 		if before == "" && problem != "" {
-			w.log.Warn(problem)
+			ps.log.Warn(problem)
 		} else if before != "" && problem == "" {
-			w.log.Info("jobs get connections of their pool again")
+			ps.log.Info("jobs get connections of their pool again")
 		}
 	}
 }
