@@ -260,15 +260,15 @@ func (c *chunk) run(r *runner, members []*member) {
 		}
 	}
 	if len(joined) > 0 {
-		go c.callFunction(joined) // runtime.Goexit must not end the slot
+		go c.callFunction(r.baseCtx, joined) // runtime.Goexit must not end the slot
 	} else {
 		close(c.answered)
 	}
 	ended.Wait()
 }
 
-func (c *chunk) callFunction(joined []*member) {
-	ctx, cancel := context.WithCancel(context.Background())
+func (c *chunk) callFunction(base context.Context, joined []*member) {
+	ctx, cancel := context.WithCancel(base)
 	go func() {
 		for _, one := range joined {
 			<-one.job.ctx.Done()

@@ -85,7 +85,7 @@ func (c *claims) readJobs(r *request, response []byte) []*Job {
 		if job.runner, job.q = c.runner, before.q; job.Queue != before.Queue {
 			job.q = r.queueOf(job.Queue)
 		}
-		job.ctx, job.cancel = context.WithCancel(context.Background())
+		job.ctx, job.cancel = context.WithCancel(c.runner.baseCtx)
 		job.claimed, job.confirmed, job.expiresAt = now, now, taken.Add(job.lease)
 		jobs[i], before, fresh = job, job, fresh[1:]
 	}

@@ -76,7 +76,7 @@ func TestAStoppedWorkerDoesNotConnect(t *testing.T) {
 
 type path struct{}
 
-func TestOnlyMiddlewareGivesAJobItsContext(t *testing.T) {
+func TestMiddlewareExtendsTheContextOfRun(t *testing.T) {
 	name := queue(t, "")
 	through := func(place string) jobq.JobMiddleware {
 		return func(ctx context.Context, _ *jobq.Job, next jobq.Next) error {
@@ -101,7 +101,42 @@ func TestOnlyMiddlewareGivesAJobItsContext(t *testing.T) {
 		return errRollback
 	}), errRollback)
 	equal(t, "Run", w.Run(outer), nil)
-	equal(t, "contexts", seen, "[start abcdef abcdef]")
+	equal(t, "contexts", seen, "[start startabcdef startabcdef]")
+}
+
+func TestHandlersInheritValuesButNotCancellation(t *testing.T) {
+	name := queue(t, "")
+	w := worker(t, jobq.Queues{name: 3})
+	outer, cancel := context.WithTimeout(context.WithValue(ctx, path{}, "shop"), time.Hour)
+	defer cancel()
+	var started atomic.Int32
+	describe := func(ctx context.Context) string {
+		if started.Add(1) == 3 {
+			cancel()
+		}
+		<-outer.Done()
+		_, hasDeadline := ctx.Deadline()
+		return fmt.Sprintf("%v %v %v", ctx.Value(path{}), ctx.Err(), hasDeadline)
+	}
+	enqueued := func(job string) jobq.Definition[int] {
+		kind := jobq.Define[int](job, name)
+		must(kind.Enqueue(ctx, pool, 0))
+		return kind
+	}
+	jobq.Handle(w, enqueued("plain"), func(ctx context.Context, _ int, _ *jobq.Job) (any, error) {
+		return describe(ctx), nil
+	})
+	jobq.HandleTx(w, enqueued("tx"), pool,
+		func(ctx context.Context, _ int, _ *jobq.Job, _ pgx.Tx) (any, error) {
+			return describe(ctx), nil
+		})
+	jobq.HandleMany(w, enqueued("bulk"), 1, 0,
+		func(ctx context.Context, _ []int, _ []*jobq.Job) ([]any, error) {
+			return []any{describe(ctx)}, nil
+		})
+	check(w.Run(outer))
+	equal(t, "handlers with a live context and the value", value(t,
+		`SELECT count(*) FROM jobq.jobs WHERE queue = $1 AND result = '"shop <nil> false"'`, name), 3)
 }
 
 func TestAMiddlewareCannotReplaceAJob(t *testing.T) {

@@ -48,11 +48,6 @@ func (w *Worker) RunAllIn(ctx context.Context, tx DB, ahead time.Duration) error
 	return in.failed
 }
 
-// valueless is a context with the end of another one, but without its values.
-type valueless struct{ context.Context }
-
-func (valueless) Value(any) any { return nil }
-
 // inline takes the place of a worker's connections. After an error, it runs no more statements.
 type inline struct {
 	ctx    context.Context
@@ -114,7 +109,7 @@ func (in *inline) claim(queues string) *Job {
 		Attempt: row.Attempt, MaxAttempts: row.MaxAttempts,
 		Priority: row.Priority, EnqueuedAt: row.EnqueuedAt,
 		payload: row.Payload, headers: row.Headers, steps: row.Steps,
-		runner: in.runner, ctx: valueless{in.ctx}, db: in.db,
+		runner: in.runner, ctx: in.ctx, db: in.db,
 	}
 }
 

@@ -28,6 +28,8 @@ type runner struct {
 	limits    *limits
 	results   *results
 
+	baseCtx context.Context // the parent of all job contexts; set by Run, and never cancelled
+
 	handlers handlers
 	bulk     map[*handler]*bulkHandler
 	unknown  map[string]bool // job names that have no handler

@@ -84,8 +84,10 @@ func assemble(s *settings) *Worker {
 // such as [MaxJobs].
 //
 // It returns nil after the graceful shutdown, so close your pools only then. It reconnects after
-// database outages, and installs no signal handlers. Handlers do not inherit the values of ctx:
-// provide them through [AroundJob].
+// database outages, and installs no signal handlers.
+//
+// Handlers and middleware see the values of ctx, but not its deadline or cancellation. Cancelling
+// ctx starts a graceful shutdown, so running jobs get their grace period.
 //
 // It returns an error if the worker cannot start (for example, the URL is invalid or jobq is not
 // installed), if a transactional handler's pool is closed, or if stuck handlers fill all of a
@@ -108,6 +110,7 @@ func (w *Worker) Run(ctx context.Context) (err error) {
 	default:
 	}
 	defer context.AfterFunc(ctx, onCancel)()
+	w.runner.baseCtx = context.WithoutCancel(ctx)
 	w.pools.checkSizes()
 	connected := make(chan error, 1)
 	go func() { connected <- w.claims.connect() }()
