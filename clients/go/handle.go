@@ -41,8 +41,8 @@ func hasEnded(ctx context.Context, db DB) bool {
 //
 // The handler's return value is stored as the job's result. If the handler returns an error, the
 // attempt fails, and the job is retried with backoff until it runs out of attempts. To choose
-// another outcome, return [Snooze], [RetryIn] or [Discard]. A job can run more than once, for
-// example after a crash, so make the handler idempotent.
+// another outcome, return [Snooze], [RetryIn] or [Discard], as either the error or the result. A
+// job can run more than once, for example after a crash, so make the handler idempotent.
 //
 // A panic also fails the attempt. Pass ctx to anything that can block: it is cancelled when the
 // handler should stop, and [Job.Reason] says why.
@@ -60,7 +60,7 @@ func Handle[T any](w *Worker, definition Definition[T],
 		if err != nil {
 			return nil, fmt.Errorf("the payload does not fit: %w", err)
 		}
-		value, err := fn(ctx, payload, job)
+		value, err := liftOutcome(fn(ctx, payload, job))
 		if err != nil || value == nil {
 			return nil, err
 		}
@@ -149,7 +149,7 @@ func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
 			job.db = db
 			job.names.Store(nil) // the steps and waits of an earlier try were rolled back
 			job.setEnding(false)
-			value, err = fn(ctx, payload, job, tx)
+			value, err = liftOutcome(fn(ctx, payload, job, tx))
 			if stepErr := job.stepError(); stepErr != nil {
 				err = stepErr
 			}

@@ -142,7 +142,7 @@ func runStep[T any](ctx context.Context, job *Job, name string,
 	}
 	db := job.db // if do outlives a transaction, its step must not be stored in another one
 	job.used().inStep(ctx, name, func(inside context.Context) {
-		if result, err = do(inside); err != nil {
+		if result, err = liftOutcome(do(inside)); err != nil {
 			return
 		}
 		var value []byte

@@ -149,3 +149,11 @@ func TestPerformGivesEachSignalOfAName(t *testing.T) {
 		jobq.Signals{"vote": "a"}, jobq.Signals{"vote": "b"}, jobq.Signals{"vote": nil})
 	equal(t, "the votes", []any{string(result), err}, []any{`"ab"`, nil})
 }
+
+func TestAnOutcomeReturnedAsTheResultCountsAsTheError(t *testing.T) {
+	kind, snooze := jobq.Define[int]("do", "unused"), fmt.Errorf("busy: %w", jobq.Snooze(time.Hour))
+	w := worker(t, jobq.Queues{"unused": 1})
+	jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) { return snooze, nil })
+	_, err := jobq.Perform(ctx, w, kind, 0)
+	equal(t, "error", err, snooze)
+}

@@ -101,3 +101,13 @@ func outcomeOf(err error) (outcome, bool) {
 	found := errors.As(err, &requested)
 	return requested, found
 }
+
+// liftOutcome takes the return values of a handler or step. If the result is an outcome, as in
+// "return Snooze(d), nil", it becomes the error, so that it cannot complete the job by accident.
+func liftOutcome[T any](result T, err error) (T, error) {
+	if returned, ok := any(result).(error); ok && err == nil && errors.As(returned, &outcome{}) {
+		var none T
+		return none, returned
+	}
+	return result, err
+}

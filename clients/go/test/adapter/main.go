@@ -120,6 +120,9 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 		time.Sleep(pause)
 	case "return":
 		return json.Unmarshal([]byte(strings.ReplaceAll(string(value), "{worker}", me)), result)
+	case "returned":
+		must(json.Unmarshal(list[0], &name))
+		*result = act(ctx, job, tx, name, list[1], result)
 	case "bad_result":
 		*result = "a\x00b"
 	case "fail":
@@ -173,7 +176,11 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 	case "in_step":
 		must(json.Unmarshal(list[0], &text))
 		must(json.Unmarshal(list[1], &name))
-		_, err := jobq.Step(ctx, job, text, func(ctx context.Context) (any, error) { return nil, act(ctx, job, tx, name, list[2], result) })
+		_, err := jobq.Step(ctx, job, text, func(ctx context.Context) (any, error) {
+			var stepResult any
+			err := act(ctx, job, tx, name, list[2], &stepResult)
+			return stepResult, err
+		})
 		return err
 	case "suspend":
 		var limit *string
