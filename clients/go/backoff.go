@@ -8,12 +8,15 @@ import (
 
 const maxRetryDelay = 36525 * 24 * time.Hour // 100 years, the limit of jobq.fail
 
-// BackoffFunc chooses the delay before a failed job is retried. It gets the number of the failed
-// attempt, starting at 1, and the handler's error.
+// BackoffFunc decides when a failed job is retried. It gets the number of the failed attempt,
+// starting at 1, and the handler's error.
 //
-// It returns false to use the queue's backoff. If it panics, or the delay is negative or over 100
-// years, the worker logs that and uses the queue's backoff. It must be safe for concurrent use.
-type BackoffFunc func(attempt int, err error) (delay time.Duration, ok bool)
+// It returns [RetryIn] to choose the delay, [Discard] to give up and mark the job dead, or nil to
+// use the queue's backoff. In each case, the job stores the handler's error.
+//
+// If it panics, returns any other error, or chooses a delay that is negative or over 100 years, the
+// worker logs that and uses the queue's backoff. It must be safe for concurrent use.
+type BackoffFunc func(attempt int, err error) error
 
 // WithBackoff returns a copy of the definition with a custom retry strategy. The function is not
 // called when a handler returns [RetryIn], [Snooze] or [Discard]. Timeouts and expired leases use
@@ -23,16 +26,16 @@ func (d Definition[T]) WithBackoff(backoff BackoffFunc) Definition[T] {
 	return d
 }
 
-// backoffDelay returns the interval that the job's backoff function chooses for the handler's
-// error, or "" if it chooses none or does not apply. The caller must not hold mu,
-// because this runs application code.
-func (r *runner) backoffDelay(job *Job, err error) string {
+// chooseRetry calls the job's backoff function, if it applies to this error. It returns the delay
+// as an interval, or "" for the queue's backoff. The caller must not hold mu, because this runs
+// application code.
+func (r *runner) chooseRetry(job *Job, err error) (delay string, giveUp bool) {
 	backoff := r.handlers.of(job).backoff
 	if backoff == nil || !job.fails(err) || job.stepError() != nil || errors.As(err, &outcome{}) {
-		return ""
+		return "", false
 	}
 	if job.Reason() == AbortTimeout {
-		return "" // the server expires the lease at the deadline, with the queue's backoff
+		return "", false // the server expires the lease at the deadline, with the queue's backoff
 	}
 	defer func() {
 		if p := recover(); p != nil {
@@ -40,14 +43,18 @@ func (r *runner) backoffDelay(job *Job, err error) string {
 				"err", panicked(p))
 		}
 	}()
-	delay, ok := backoff(job.Attempt, err)
-	if !ok {
-		return ""
-	}
-	if delay < 0 || delay > maxRetryDelay {
+	choice := backoff(job.Attempt, err)
+	requested, isOutcome := outcomeOf(choice)
+	switch {
+	case choice == nil:
+	case !isOutcome || requested.action != fail:
+		job.log(r.log.Error, "uses the queue's backoff: its backoff function must return "+
+			"RetryIn, Discard or nil", "err", choice)
+	case requested.retryIn < 0 || requested.retryIn > maxRetryDelay:
 		job.log(r.log.Error, "uses the queue's backoff: its retry delay is invalid",
-			"err", fmt.Errorf("%v is not between 0 and 100 years", delay))
-		return ""
+			"err", fmt.Errorf("%v is not between 0 and 100 years", requested.retryIn))
+	default:
+		return requested.delay, requested.final
 	}
-	return interval(delay)
+	return "", false
 }

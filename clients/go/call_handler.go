@@ -9,7 +9,8 @@ import (
 )
 
 // callHandler runs the job's middleware and handler, and turns a panic into an error. The results
-// are pointers so that it can also report runtime.Goexit. After a failure, it sets job.retryIn.
+// are pointers so that it can also report runtime.Goexit. After a failure, it calls the backoff
+// function.
 func (r *runner) callHandler(job *Job, result *[]byte, err *error) {
 	returned := false
 	defer func() {
@@ -25,7 +26,7 @@ func (r *runner) callHandler(job *Job, result *[]byte, err *error) {
 			*result, *err = nil, stepErr
 		}
 		if *err != nil && job.runner != nil {
-			job.retryIn = r.backoffDelay(job, *err)
+			job.retryIn, job.giveUp = r.chooseRetry(job, *err)
 		}
 	}()
 	if h := r.handlers.of(job); len(h.around) > 0 && job.runner != nil {

@@ -357,3 +357,22 @@ func ExampleWorker_ServeHTTP() {
 	// stopped: 503
 	// liveness: 200
 }
+
+// This strategy retries once without a delay, and then gives up.
+func ExampleDefinition_WithBackoff() {
+	ping := jobq.Define[string]("ping", "pings").WithBackoff(func(attempt int, err error) error {
+		if attempt > 1 {
+			return jobq.Discard("giving up")
+		}
+		return jobq.RetryIn(0, err)
+	})
+	worker := jobq.NewWorker("", jobq.Queues{"pings": 1}, jobq.MaxJobs(2))
+	jobq.Handle(worker, ping, func(context.Context, string, *jobq.Job) (any, error) {
+		return nil, errors.New("host unreachable")
+	})
+	id := must(ping.Enqueue(ctx, pool, "printer"))
+	check(worker.Run(ctx))
+	job := must(jobq.GetJob(ctx, pool, id))
+	fmt.Println(job.State, job.Attempt, job.LastError)
+	// Output: dead 2 host unreachable
+}

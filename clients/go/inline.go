@@ -153,7 +153,8 @@ func (in *inline) run(job *Job) {
 			in.failed = &HandlerError{fmt.Sprintf("%v has failed: %v", job, err), err}
 		}
 		delay := cmp.Or(requested.delay, job.retryIn)
+		retry := !requested.final && !job.giveUp && job.stepError() == nil
 		in.query("SELECT jobq.fail($1, $2, $3, nullif($4, '')::interval, retry => $5)::text",
-			job.ID, job.Token, errorText(err), delay, !requested.final && job.stepError() == nil)
+			job.ID, job.Token, errorText(err), delay, retry)
 	}
 }

@@ -37,7 +37,8 @@ type Job struct {
 	names     atomic.Pointer[runNames] // nil until the first step or wait
 	unstored  atomic.Pointer[error]    // see stepError
 	waits     atomic.Bool              // a call that can suspend the job is in progress
-	retryIn   string                   // see backoffDelay; set when the handler fails
+	giveUp    bool                     // see chooseRetry; set when the handler fails
+	retryIn   string                   // likewise
 	signals   []Signals                // only in Perform
 	performer *Worker                  // only in Perform, for the handlers of child jobs
 

@@ -157,3 +157,19 @@ func TestAnOutcomeReturnedAsTheResultCountsAsTheError(t *testing.T) {
 	_, err := jobq.Perform(ctx, w, kind, 0)
 	equal(t, "error", err, snooze)
 }
+
+func TestABackoffFunctionCannotReturnOtherErrors(t *testing.T) {
+	name := queue(t, ", backoff => 'fixed', backoff_base => '1 hour'")
+	for _, choice := range []error{errRollback, jobq.Snooze(0)} {
+		kind := jobq.Define[int]("do", name).WithBackoff(func(int, error) error { return choice })
+		log := logged(t)
+		w := worker(t, jobq.Queues{name: 1}, jobq.UntilEmpty(), jobq.Log(log))
+		jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) {
+			return nil, errRollback
+		})
+		must(kind.Enqueue(ctx, pool, 0))
+		check(w.Run(ctx))
+		equal(t, "job", value(t, state, name), "delayed 1 rollback")
+		equal(t, "logged", log.has("must return RetryIn, Discard or nil"), true)
+	}
+}

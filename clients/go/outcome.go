@@ -9,10 +9,11 @@ import (
 // outcome is an error by which a handler says what shall become of its job.
 type outcome struct {
 	error
-	action action
-	delay  string // an interval
-	final  bool
-	cools  coolDownScope
+	action  action
+	delay   string        // an interval
+	retryIn time.Duration // the argument of RetryIn
+	final   bool
+	cools   coolDownScope
 }
 
 // coolDownScope selects the other jobs that a snooze delays.
@@ -75,7 +76,7 @@ func RetryIn(d time.Duration, err error) error {
 	if err == nil {
 		err = errors.New("the handler asked for another attempt")
 	}
-	return outcome{error: err, action: fail, delay: interval(d)}
+	return outcome{error: err, action: fail, delay: interval(d), retryIn: d}
 }
 
 // Discard returns an error that a handler can return to mark the job dead, skipping any remaining

@@ -221,7 +221,7 @@ func (r *runner) finish(job *Job, result []byte, err error) *Job {
 			job.log(r.log.Warn, `is left to other workers: no handler for jobs named "`+job.Name+`"`)
 		}
 	default:
-		last.text, last.delay = errorText(err), job.retryIn
+		last.text, last.delay, last.final = errorText(err), job.retryIn, job.giveUp
 		r.logFailure(job, "err", err)
 	}
 	if last.action == release && r.lifecycle.paused != "" {

@@ -40,16 +40,18 @@ func define[T any](name, queue string) jobq.Definition[T] {
 	return kind
 }
 
-func backoff(attempt int, err error) (time.Duration, bool) {
-	switch {
-	case err.Error() == "no delay":
-		return 0, false
-	case err.Error() == "throw":
+func backoff(attempt int, err error) error {
+	switch err.Error() {
+	case "no delay":
+		return nil
+	case "throw":
 		panic("broken backoff")
-	case err.Error() == "negative":
-		return -time.Second, true
+	case "negative":
+		return jobq.RetryIn(-time.Second, err)
+	case "give up", "throw discard":
+		return jobq.Discard("enough")
 	}
-	return time.Duration(attempt) * time.Hour, true
+	return jobq.RetryIn(time.Duration(attempt)*time.Hour, err)
 }
 
 func seal(ctx context.Context, jobs []*jobq.NewJob, next jobq.Next) error {
