@@ -180,10 +180,11 @@ func (d Definition[T]) perform(
 	if parent.performer.runner.handlers.byName[d.name] == nil {
 		return nil, errNoHandler(d.name)
 	}
+	sameSignals := performOption(func(p *performance) { p.signals = parent.signals })
 	for _, payload := range payloads {
 		child := Child{State: MemberCompleted}
-		if child.Result, err = Perform(ctx, parent.performer, d, payload,
-			parent.signals...); errors.Is(err, ErrSuspended) {
+		child.Result, err = Perform(ctx, parent.performer, d, payload, sameSignals)
+		if errors.Is(err, ErrSuspended) {
 			return nil, err
 		} else if err != nil {
 			child = Child{State: MemberDead, Error: err.Error()}

@@ -376,3 +376,24 @@ func ExampleDefinition_WithBackoff() {
 	fmt.Println(job.State, job.Attempt, job.LastError)
 	// Output: dead 2 host unreachable
 }
+
+// A long job resumes from its checkpoint. Here, Perform pretends that two pages are already done.
+func ExampleJob_SaveCheckpoint() {
+	crawl := jobq.Define[int]("crawl", "imports")
+	worker := jobq.NewWorker("", jobq.Queues{"imports": 1})
+	jobq.Handle(worker, crawl, func(ctx context.Context, pages int, job *jobq.Job) (any, error) {
+		done, _, err := jobq.Checkpoint[int](job)
+		for page := done + 1; page <= pages && err == nil; page++ {
+			fmt.Println("importing page", page)
+			err = job.SaveCheckpoint(ctx, page)
+		}
+		return nil, err
+	})
+	var last int
+	must(jobq.Perform(ctx, worker, crawl, 4, jobq.InitialCheckpoint(2), jobq.LastCheckpoint(&last)))
+	fmt.Println("checkpoint:", last)
+	// Output:
+	// importing page 3
+	// importing page 4
+	// checkpoint: 4
+}

@@ -127,7 +127,11 @@ func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
 	fn func(ctx context.Context, payload T, job *Job, tx Tx) (any, error)) {
 	pool := w.pools.register(from, definition.queue)
 	once := func(ctx context.Context, payload T, job *Job) (value any, err error) {
+		committed, checkpointBefore := false, job.checkpoint.Load()
 		defer func() {
+			if !committed {
+				job.checkpoint.Store(checkpointBefore)
+			}
 			if job.db = nil; err != nil {
 				job.lock(false)
 			}
@@ -181,6 +185,7 @@ func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
 			}
 			return err
 		})
+		committed = err == nil
 		// Code of the application may have another pool for the next job.
 		if !began && job.runner != nil && pool.from != nil && isClosedPool(err) {
 			return nil, w.pools.handleClosed(job, err)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -41,6 +42,9 @@ type Job struct {
 	retryIn   string                   // likewise
 	signals   []Signals                // only in Perform
 	performer *Worker                  // only in Perform, for the handlers of child jobs
+
+	checkpoint   atomic.Pointer[[]byte] // the latest one saved in this run, or nil
+	checkpointMu sync.Mutex             // held while saving one
 
 	// The remaining fields are protected by the worker's mutex.
 	runner       *runner // nil in Perform
@@ -340,7 +344,7 @@ func (j *Job) execute(ctx context.Context, db DB, request *operation, query stri
 		defer j.waits.Store(false)
 	}
 	// A call that may give up the lease is the last chance to store the progress.
-	withProgress := request == nil || request.action != step
+	withProgress := request == nil || request.action != step && request.action != checkpoint
 	switch {
 	case db != nil:
 		if err = j.writeNotes(ctx, db, withProgress); err != nil {

@@ -22,6 +22,7 @@ const (
 	note action = iota // lines of the log, and the cost
 	progress
 	step
+	checkpoint
 	complete
 	suspend
 	await
@@ -161,6 +162,9 @@ var calls = [...]struct {
 		WHERE status <> 'ok'`,
 		[]column{delayColumn}},
 	step: {`SELECT n, jobq.step(j, t, name, v::jsonb)::text, NULL
+		FROM ` + batchOf("name", "v"),
+		[]column{textColumn, valueColumn}},
+	checkpoint: {`SELECT n, jobq.step(j, t, name, v::jsonb, 'replace')::text, NULL
 		FROM ` + batchOf("name", "v"),
 		[]column{textColumn, valueColumn}},
 	suspend: {`SELECT n, status, payload::text

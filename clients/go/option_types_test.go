@@ -59,6 +59,8 @@ func TestAnOptionOnlyCompilesInTheCallsThatSupportIt(t *testing.T) {
 		`PurgeQueue(nil, nil, "", %s)`:     "Limit States",
 		`RetryDeadJobs(nil, nil, "", %s)`:  "ErrorKind JobIDs KeepSteps Limit",
 		`NewWorker("", nil, %s)`:           worker,
+
+		`Perform(nil, nil, Definition[int]{}, 0, %s)`: "InitialCheckpoint LastCheckpoint",
 	} {
 		for name, optionType := range optionTypes {
 			source := fmt.Sprintf(call, optionType+"(nil)")

@@ -2,7 +2,6 @@ package jobq
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,65 +10,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 )
-
-// Signals maps signal names to payloads for [Perform]. Each payload satisfies one [Job.Suspend]
-// call, and nil makes waits for that name time out. To send the same name repeatedly, pass several
-// maps.
-type Signals map[string]any
-
-// Perform calls a registered handler directly and returns its result as JSON, for unit tests. The
-// worker does not need to run, and no database is needed. A transactional handler still uses its
-// pool, and its writes are committed.
-//
-// Each call is a first attempt that runs all steps and child jobs. Middleware is skipped, and the
-// handler receives ctx itself. [Job.Suspend] returns [ErrSuspended] unless signals has an entry for
-// it.
-func Perform[T any](
-	ctx context.Context, w *Worker, definition Definition[T], payload T, signals ...Signals,
-) (json.RawMessage, error) {
-	value, err := writePayload(payload)
-	if err != nil {
-		return nil, err
-	}
-	if w.runner.handlers.byName[definition.name] == nil {
-		return nil, errNoHandler(definition.name)
-	}
-	job := &Job{
-		Queue: definition.queue, Name: definition.name, Attempt: 1, MaxAttempts: 1,
-		Priority: defaultPriority, EnqueuedAt: time.Now(),
-		payload: value, ctx: ctx, signals: signals, performer: w,
-	}
-	var result []byte
-	w.runner.callHandler(job, &result, &err)
-	return result, err
-}
-
-func errNoHandler(name string) error {
-	return errors.New("jobq: the worker has no handler for " + name)
-}
-
-// takeSignal is SuspendAny in Perform. It takes the first unread payload of one of the names. The
-// wait is over if there is none, but one of them is nil.
-func (j *Job) takeSignal(names []string, value any) (string, error) {
-	end := ErrSuspended
-	for i, some := range j.signals {
-		for _, name := range names {
-			sent, known := some[name]
-			if sent == nil {
-				if known {
-					end = nil
-				}
-			} else if _, read := j.used().waits.LoadOrStore(fmt.Sprint(i, " ", name), true); !read {
-				text, err := json.Marshal(sent)
-				if err == nil && value != nil {
-					err = json.Unmarshal(text, value)
-				}
-				return name, err
-			}
-		}
-	}
-	return "", end
-}
 
 // HandlerError wraps the first handler error in [Worker.RunAll] or [Worker.RunAllIn].
 type HandlerError struct {

@@ -168,6 +168,15 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 			tell(object{"event": "stepped", "job": fmt.Sprint(job.ID), "name": text, "value": stored})
 		}
 		return err
+	case "save_checkpoint":
+		if text != "" {
+			return job.SaveCheckpoint(ctx, text)
+		}
+		return job.SaveCheckpoint(ctx, value)
+	case "checkpoint":
+		saved, _, err := jobq.Checkpoint[any](job)
+		tell(object{"event": "checkpoint", "job": fmt.Sprint(job.ID), "value": saved})
+		return err
 	case "bad_step":
 		return act(ctx, job, tx, "step", fmt.Appendf(nil, `[%s, "a\u0000b"]`, value), result)
 	case "catch":

@@ -1,0 +1,63 @@
+package jobq
+
+import (
+	"context"
+	"fmt"
+)
+
+// checkpointStep is the step under which the server stores a job's checkpoint.
+const checkpointStep = "jobq.checkpoint"
+
+// SaveCheckpoint stores a JSON value that later runs of the job can read with [Checkpoint], such as
+// a cursor. Each call replaces the previous value, and returns once the new one is stored.
+//
+// The first checkpoint counts as a completed step, so it resets the job's attempts. Later ones do
+// not. In a transactional handler, the checkpoint commits or rolls back with the transaction. To
+// save one after the handler was aborted, pass context.WithoutCancel(ctx).
+//
+// It returns an error if the value is too large or cannot be encoded, and [ErrLost] if the lease
+// was lost. The previous checkpoint then remains.
+func (j *Job) SaveCheckpoint(ctx context.Context, value any) error {
+	text, err := encodeCheckpoint(value)
+	if err != nil {
+		return err
+	}
+	// Concurrent calls take turns, so that this run and the server agree on the latest value.
+	j.checkpointMu.Lock()
+	defer j.checkpointMu.Unlock()
+	_, err = j.execute(ctx, j.db, &operation{action: checkpoint, text: checkpointStep, value: text},
+		"SELECT jobq.step($1, $2, $3, $4::text::jsonb, 'replace')::text, NULL",
+		checkpointStep, string(text))
+	if err == nil {
+		j.checkpoint.Store(&text)
+	}
+	return withHint(err)
+}
+
+// Checkpoint returns the latest value that [Job.SaveCheckpoint] has stored in this run or an
+// earlier one, without querying the database. If there is none, it returns the zero value and
+// false. It returns an error if the stored JSON does not fit T.
+func Checkpoint[T any](job *Job) (value T, found bool, err error) {
+	text, found := job.stored(checkpointStep)
+	if saved := job.checkpoint.Load(); saved != nil {
+		text, found = *saved, true
+	}
+	if !found {
+		return value, false, nil
+	}
+	if value, err = readPayload[T](text); err != nil {
+		err = fmt.Errorf("jobq: cannot decode the checkpoint: %w", err)
+	}
+	return value, true, err
+}
+
+func encodeCheckpoint(value any) ([]byte, error) {
+	text, err := marshalStorable("value", value)
+	if string(text) == "{}" && hasOnlyUnexported(value) {
+		err = fmt.Errorf("%T has no exported field", value)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("jobq: the checkpoint is not JSON-serializable: %w", err)
+	}
+	return text, nil
+}
