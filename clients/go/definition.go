@@ -119,34 +119,6 @@ func CloseBatch(ctx context.Context, db DB, batch int64) (closed bool, err error
 	return closed, withHint(err)
 }
 
-var forSchedules = map[string]bool{
-	"priority": true, "max_attempts": true, "timeout": true, "expires_in": true, "group_key": true,
-	"cost": true,
-}
-
-// Schedule creates or updates a cron schedule that enqueues this job.
-//
-// It is safe to call on every application start, because it replaces the schedule with the same
-// name. The name defaults to the job name: see [ScheduleName]. The expression has five fields, as
-// in "30 2 * * mon-fri", or a form such as "@hourly" or "every 30 seconds". Scheduled jobs have no
-// delay or unique key. Runs missed during downtime are skipped unless you set [Missed].
-//
-// It requires the manage privilege. An invalid expression or time zone fails with SQLSTATE 22023.
-func (d Definition[T]) Schedule(
-	ctx context.Context, db DB, cron string, payload T, options ...ScheduleOption,
-) error {
-	own, _ := collect("enqueue", 0, d.defaults([]T{payload}))
-	for name := range own.named {
-		if !forSchedules[name] {
-			return fmt.Errorf("jobq: %q has the option %s, which a schedule cannot give to its jobs: "+
-				"schedule another job that enqueues this one", d.name, name)
-		}
-	}
-	var next *string
-	options = append([]ScheduleOption{set("cron", "text", cron), ScheduleName(d.name)}, options...)
-	return d.call(ctx, db, &next, "schedule", []T{payload}, combine(options))
-}
-
 // Enqueued returns the payloads of this definition's unfinished jobs in enqueue order, for test
 // assertions. It includes uncommitted jobs in db's transaction. Payloads are returned as stored,
 // without running middleware.
@@ -315,9 +287,6 @@ func (a *arguments) send(
 	}
 	var allHeaders any = headers[0]
 	selected := "coalesce(%s, 0)"
-	if a.function == "schedule" {
-		selected = "%s::text"
-	}
 	if a.many > 0 {
 		allHeaders = headers
 		a.add("payloads", "jsonb", "["+string(bytes.Join(payloads, []byte(",")))+"]")
@@ -333,6 +302,9 @@ func (a *arguments) send(
 		a.add("headers", "jsonb", string(text))
 	}
 	a.add("queue", "text", queue)
+	if a.function == "schedule" {
+		return a.schedule(ctx, db, queue)
+	}
 	call, values := a.call()
 	return creatingQueue(ctx, db, queue, answer, fmt.Sprintf(selected, call), values...)
 }

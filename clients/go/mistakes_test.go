@@ -173,3 +173,20 @@ func TestABackoffFunctionCannotReturnOtherErrors(t *testing.T) {
 		equal(t, "logged", log.has("must return RetryIn, Discard or nil"), true)
 	}
 }
+
+func TestConcurrentUnnamedSchedulesDoNotReplaceEachOther(t *testing.T) {
+	queues(t, "tenant_a", "tenant_b")
+	schedule := func(db jobq.DB, queue string) error {
+		return jobq.Define[int]("digest", queue).Schedule(ctx, db, "0 0 29 2 *", 0)
+	}
+	tx := must(pool.Begin(ctx))
+	defer tx.Rollback(ctx)
+	check(schedule(tx, "tenant_a"))
+	second := make(chan error)
+	go func() { second <- schedule(pool, "tenant_b") }()
+	untilValue(t, "1", `SELECT count(*) FROM pg_stat_activity
+		WHERE datname = current_database() AND wait_event_type = 'Lock' AND query ~ 'cron =>'`)
+	check(tx.Commit(ctx))
+	equal(t, "rejected", strings.Contains(fmt.Sprint(<-second), `exists in queue "tenant_a"`), true)
+	equal(t, "queue", value(t, "SELECT queue FROM jobq.schedules WHERE name = 'digest'"), "tenant_a")
+}

@@ -349,6 +349,7 @@ type command struct {
 	Options          map[string]any
 	Driver           string
 	End              string
+	ScheduleName     string `json:"schedule_name"`
 	Cron             string
 	Job              string
 	Queues           jobq.Queues
@@ -409,7 +410,11 @@ func execute(c command) (result any, err error) {
 			return err
 		}
 	case "schedule":
-		do = func(db jobq.DB) error { return kind.Schedule(ctx, db, c.Cron, c.Payload) }
+		var named []jobq.ScheduleOption
+		if c.ScheduleName != "" {
+			named = append(named, jobq.ScheduleName(c.ScheduleName))
+		}
+		do = func(db jobq.DB) error { return kind.Schedule(ctx, db, c.Cron, c.Payload, named...) }
 	case "signal":
 		do = func(db jobq.DB) error {
 			id, err := strconv.ParseInt(c.Job, 10, 64)
