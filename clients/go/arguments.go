@@ -123,8 +123,16 @@ func numbers[N int | int64](list []N) string {
 	return "{" + strings.Trim(strings.ReplaceAll(fmt.Sprint(list), " ", ","), "[]") + "}"
 }
 
-// words returns an array literal of keywords, which the server validates.
-func words[S ~string](list []S) string { return "{" + join(list, ",") + "}" }
+var arrayEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
+
+// textArray returns a text[] literal.
+func textArray[S ~string](list []S) string {
+	quoted := make([]string, len(list))
+	for i, s := range list {
+		quoted[i] = `"` + arrayEscaper.Replace(string(s)) + `"`
+	}
+	return "{" + strings.Join(quoted, ",") + "}"
+}
 
 // join is strings.Join for named string types.
 func join[S ~string](list []S, separator string) string {

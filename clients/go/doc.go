@@ -31,8 +31,8 @@
 //
 // # Managing queues
 //
-// [CreateQueue] configures retries, limits and retention. Inspect jobs with [GetJob], [ListJobs]
-// and [ExplainJob]. Like enqueueing, these calls run in the transaction that you pass.
+// [CreateQueue] configures retries, limits and retention. Inspect jobs with [GetJob], [ListJobs],
+// [QueryJobs] and [ExplainJob]. Like enqueueing, these calls run in the transaction that you pass.
 //
 // # Testing
 //

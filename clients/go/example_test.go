@@ -397,3 +397,59 @@ func ExampleJob_SaveCheckpoint() {
 	// importing page 4
 	// checkpoint: 4
 }
+
+// An admin page shows the newest jobs of two queues, and how many there are.
+func ExampleQueryJobs() {
+	must(jobq.Define[int]("resize", "photos").EnqueueMany(ctx, pool, []int{1, 2}))
+	must(jobq.Define[int]("transcode", "videos").Enqueue(ctx, pool, 3))
+	page := must(jobq.QueryJobs(ctx, pool, jobq.JobQuery{
+		Queues: []string{"photos", "videos"},
+		States: []jobq.JobState{jobq.StateReady, jobq.StateActive},
+		Limit:  2,
+	}))
+	for _, job := range page.Jobs {
+		fmt.Printf("%s %s\n", job.Name, job.Payload)
+	}
+	fmt.Println("total:", page.Total)
+	// Output:
+	// transcode 3
+	// resize 2
+	// total: 3
+}
+
+// You can read a batch's progress and results at any time.
+func ExampleGetBatch() {
+	square := jobq.Define[int]("square", "squares")
+	worker := jobq.NewWorker("", jobq.Queues{"squares": 1})
+	jobq.Handle(worker, square, func(ctx context.Context, n int, job *jobq.Job) (any, error) {
+		return n * n, nil
+	})
+	id := must(jobq.Define[string]("sum", "sums").OpenBatch(ctx, pool, "squares"))
+	must(square.EnqueueMany(ctx, pool, []int{2, 3}, jobq.Batch(id)))
+	check(worker.RunAll(ctx, 0))
+	batch := must(jobq.GetBatch(ctx, pool, id))
+	fmt.Println(batch.Completed, "of", batch.Total)
+	for member, err := range jobq.ListBatchMembers(ctx, pool, id) {
+		check(err)
+		fmt.Printf("%s\n", member.Result)
+	}
+	// Output:
+	// 2 of 2
+	// 4
+	// 9
+}
+
+// This handler finds its own worker in the list.
+func ExampleListWorkers() {
+	audit := jobq.Define[string]("audit", "audits")
+	worker := jobq.NewWorker("", jobq.Queues{"audits": 5}, jobq.Name("auditor"), jobq.UntilEmpty())
+	jobq.Handle(worker, audit, func(ctx context.Context, queue string, job *jobq.Job) (any, error) {
+		for _, w := range must(jobq.ListWorkers(ctx, pool, queue)) {
+			fmt.Println(w.Name, "is", w.State, "with", w.Jobs, "of", w.Slots)
+		}
+		return nil, nil
+	})
+	must(audit.Enqueue(ctx, pool, "audits"))
+	check(worker.Run(ctx))
+	// Output: auditor is busy with 1 of 5
+}

@@ -210,7 +210,7 @@ func DropQueue(ctx context.Context, db DB, name string, force bool) (existed boo
 // States sets the states to purge: [StateReady], [StateDelayed], [StateSuspended], [StatePending],
 // [StateDead] or [StateCompleted], which includes cancelled and expired jobs. The default is ready
 // and delayed. An empty list matches no jobs.
-func States(states ...JobState) PurgeOption { return set("states", "text[]", words(states)) }
+func States(states ...JobState) PurgeOption { return set("states", "text[]", textArray(states)) }
 
 // Limit sets the maximum number of jobs to purge or retry, and must be at least 1. [PurgeQueue]
 // defaults to no limit. For [RetryDeadJobs], the default and maximum is 1,000,000.

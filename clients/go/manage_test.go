@@ -118,3 +118,25 @@ func TestAWorkerSaysWhyItHasExited(t *testing.T) {
 	equal(t, "logged", log.has(why), true)
 	equal(t, "reported", slices.Contains(w.Health().Problems, why), true)
 }
+
+func TestQueryJobsQuotesQueueNames(t *testing.T) {
+	name := queue(t, "")
+	value(t, "SELECT jobq.enqueue($1)", name)
+	db := stdlib.OpenDBFromPool(pool)
+	defer db.Close()
+	for other, want := range map[string]int{name: 1, "a," + name: 0, `a","` + name: 0, `{\`: 0} {
+		page, err := jobq.QueryJobs(ctx, jobq.SQL(db), jobq.JobQuery{Queues: []string{other}})
+		equal(t, other, []any{page.Total, len(page.Jobs), err}, []any{want, want, nil})
+	}
+}
+
+func TestListBatchMembersReadsAllPages(t *testing.T) {
+	kind := jobq.Define[int]("do", queue(t, ""))
+	batch := must(kind.OpenBatch(ctx, pool, 0))
+	ids := must(kind.EnqueueMany(ctx, pool, make([]int, 1001), jobq.Batch(batch)))
+	var listed []int64
+	for member, err := range jobq.ListBatchMembers(ctx, pool, batch) {
+		listed = append(listed, must(member, err).ID)
+	}
+	equal(t, "members", listed, ids)
+}

@@ -63,7 +63,7 @@ func MaxPayloadBytes(n int) QueueOption { return set("max_payload_bytes", "int",
 
 // Events sets the events that the queue publishes for [Subscribe]. Pass [AllEvents] for every
 // event. The default is none.
-func Events(events ...EventName) QueueOption { return set("events", "text[]", words(events)) }
+func Events(events ...EventName) QueueOption { return set("events", "text[]", textArray(events)) }
 
 // OnRetry sets what a FIFO group does while a job waits for its retry. The default is
 // [OnRetryHold].
@@ -80,7 +80,7 @@ func OnCrash(policy CrashPolicy) QueueOption { return set("on_crash", "text", st
 func Reset(settings ...string) QueueOption {
 	return option(func(a *arguments) {
 		a.reset = append(a.reset, settings...)
-		a.add("reset", "text[]", words(a.reset))
+		a.add("reset", "text[]", textArray(a.reset))
 	})
 }
 
@@ -100,7 +100,7 @@ func Setting[T string | int | bool | time.Duration | []string](name string, valu
 	case time.Duration:
 		kind, text = "interval", interval(v)
 	case []string:
-		kind, text = "text[]", words(v)
+		kind, text = "text[]", textArray(v)
 	}
 	return set(name, kind, text)
 }

@@ -53,8 +53,8 @@ func (a *arguments) schedule(ctx context.Context, db DB, queue string) error {
 	if policy, ok := a.named["on_conflict"]; ok && policy.value != string(ConflictReplace) {
 		return send()
 	}
-	// Look first, so that a rejected call creates no queue. ConflictKeep then detects a concurrent call
-	// that created the schedule, and ConflictError one that our snapshot cannot see.
+	// Look first, so that a rejected call creates no queue. ConflictKeep then detects a concurrent
+	// call that created the schedule, and ConflictError one that our snapshot cannot see.
 	for _, policy := range []ConflictPolicy{ConflictKeep, ConflictError} {
 		var current string
 		const lookup = "SELECT queue FROM jobq.schedules WHERE name = $1"

@@ -26,6 +26,11 @@ const (
 	StateExpired JobState = "expired"
 )
 
+var jobStates = []JobState{
+	StateReady, StateDelayed, StateSuspended, StatePending, StateActive,
+	StateCompleted, StateDead, StateCancelled, StateExpired,
+}
+
 // MemberState is the state of a batch member or child job.
 type MemberState string
 
@@ -43,6 +48,21 @@ const (
 	MemberExpired MemberState = "expired"
 	// Deleted before it could complete.
 	MemberDeleted MemberState = "deleted"
+)
+
+// WorkerState is a worker's state for one queue, as reported by [ListWorkers].
+type WorkerState string
+
+// The worker states.
+const (
+	// Holds jobs from the queue.
+	WorkerBusy WorkerState = "busy"
+	// Holds no jobs from the queue.
+	WorkerIdle WorkerState = "idle"
+	// Receives no new jobs, because of the SQL function jobq.drain_worker.
+	WorkerDraining WorkerState = "draining"
+	// Has stopped sending heartbeats.
+	WorkerSilent WorkerState = "silent"
 )
 
 // ScheduleState is a schedule's state.

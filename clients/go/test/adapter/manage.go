@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"strconv"
 	"strings"
 
@@ -61,6 +62,28 @@ func manage(db jobq.DB, c command, id int64) (any, error) {
 		return nil, jobq.ResumeGroup(ctx, db, c.Queue, c.Key)
 	case "unblock_group":
 		return nil, jobq.UnblockGroup(ctx, db, c.Queue, c.Key, jobq.UnblockRetry)
+	case "adopt":
+		return nil, jobq.Adopt(ctx, db)
+	case "query_jobs":
+		query := fieldsOf[jobq.JobQuery](c.Options)
+		query.CountOnly = c.Options["limit"] == 0.0
+		page, err := jobq.QueryJobs(ctx, db, query)
+		payloads := []any{}
+		for _, job := range page.Jobs {
+			payloads = append(payloads, job.Payload)
+		}
+		return object{"payloads": payloads, "total": page.Total}, err
+	case "get_batch":
+		b, err := jobq.GetBatch(ctx, db, id)
+		if errors.Is(err, jobq.ErrNotFound) {
+			return nil, nil
+		} else if err != nil {
+			return nil, err
+		}
+		return object{
+			"open": b.Open, "total": b.Total, "waiting": b.Waiting, "completed": b.Completed,
+			"dead": b.Dead, "cancelled": b.Cancelled,
+		}, nil
 	case "rerun":
 		return jobq.Rerun(ctx, db, id)
 	case "unschedule":
@@ -89,6 +112,26 @@ func summarize(db jobq.DB, c command, id int64) ([]any, error) {
 			list = append(list, queueSummary(&queue))
 		}
 		return list, err
+	case "list_workers":
+		workers, err := jobq.ListWorkers(ctx, db, c.Queue)
+		for _, w := range workers {
+			list = append(list, object{
+				"name": w.Name, "queue": w.Queue, "state": w.State, "jobs": w.Jobs,
+				"slots": w.Slots, "total_slots": w.TotalSlots, "version": w.Version,
+			})
+		}
+		return list, err
+	case "list_batch_members":
+		for m, err := range jobq.ListBatchMembers(ctx, db, id) {
+			if err != nil {
+				return nil, err
+			}
+			list = append(list, object{
+				"id": fmt.Sprint(m.ID), "name": m.Name, "state": m.State, "result": m.Result,
+				"error": m.Error,
+			})
+		}
+		return list, nil
 	case "explain_job":
 		explanations, err := jobq.ExplainJob(ctx, db, id)
 		for _, explanation := range explanations {
