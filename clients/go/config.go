@@ -67,7 +67,7 @@ func (s *settings) config(ctx context.Context) (*pgx.ConnConfig, error) {
 	if err != nil {
 		return nil, err
 	}
-	params := map[string]string{"application_name": s.name}
+	params := map[string]string{"application_name": "jobq " + s.name}
 	for name, value := range config.RuntimeParams {
 		// One URL serves a pool and the worker, but the server would refuse the pool's parameters.
 		if !strings.HasPrefix(name, "pool_") && (value != "" || name != "application_name") {

@@ -1,8 +1,11 @@
 package jobq
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -19,6 +22,26 @@ type Logger interface {
 
 // Log sets the worker's logger. The default is slog.Default().
 func Log(logger Logger) WorkerOption { return func(s *settings) { s.log = logger } }
+
+const maxLoggedQueues = 10
+
+func logStartup(log Logger, worker string, queues Queues) {
+	var shown []string
+	for i, name := range slices.Sorted(maps.Keys(queues)) {
+		if i == maxLoggedQueues {
+			shown = append(shown, fmt.Sprintf("and %d more", len(queues)-i))
+			break
+		}
+		unit := "slots"
+		if queues[name] == 1 {
+			unit = "slot"
+		}
+		shown = append(shown, fmt.Sprintf("%s (%d %s)", name, queues[name], unit))
+	}
+	list := cmp.Or(strings.Join(shown, ", "), "none")
+	log.Info(fmt.Sprintf("worker %q started on queues: %s", worker, list),
+		"worker", worker, "queues", queues)
+}
 
 // String identifies the job as it appears in the worker's log.
 func (j *Job) String() string { return fmt.Sprintf("job %d (%s)", j.ID, j.Name) }

@@ -140,3 +140,16 @@ func TestListBatchMembersReadsAllPages(t *testing.T) {
 	}
 	equal(t, "members", listed, ids)
 }
+
+func TestTheStartupMessageNamesTenQueues(t *testing.T) {
+	log, patterns := logged(t), jobq.Queues{}
+	for n := range 12 {
+		patterns[fmt.Sprintf("start%02d*", n)] = n + 1
+	}
+	w := worker(t, patterns, jobq.Name("w"), jobq.Log(log), jobq.UntilEmpty())
+	check(w.RunAll(ctx, 0))
+	equal(t, "RunAll logs", log.text, "")
+	check(w.Run(ctx))
+	equal(t, "first", log.has(`worker "w" started on queues: start00* (1 slot), start01*`), true)
+	equal(t, "last", log.has("start09* (10 slots), and 2 more"), true)
+}

@@ -25,8 +25,8 @@ const (
 
 // JobQuery selects a page of jobs for [QueryJobs].
 type JobQuery struct {
-	// The queue names. An empty list matches no jobs, and neither does a queue that is missing or that
-	// your role cannot read.
+	// The queue names. An empty list matches no jobs, and neither does a queue that is missing or
+	// that your role cannot read.
 	Queues []string
 	// Only jobs in these states. Nil matches all states, but an empty list matches none.
 	States []JobState

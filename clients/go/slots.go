@@ -66,6 +66,16 @@ func (s *slots) list() (names []string, slots []int) {
 	return names, slots
 }
 
+// concurrency returns the number of slots of each queue.
+func (s *slots) concurrency() Queues {
+	names, slots := s.list()
+	queues := Queues{}
+	for i, name := range names {
+		queues[name] = slots[i]
+	}
+	return queues
+}
+
 // serves reports whether the worker claims jobs from this queue.
 func (s *slots) serves(queue string) bool {
 	names, _ := s.list()

@@ -29,6 +29,9 @@ type firstError struct {
 	found chan error
 }
 
+// Info drops the startup and exit messages, which would clutter test output.
+func (firstError) Info(string, ...any) {}
+
 func (f firstError) Warn(message string, args ...any) {
 	if n := len(args); n >= 2 && args[n-2] == "err" {
 		select {
@@ -51,11 +54,7 @@ func (f firstError) Warn(message string, args ...any) {
 // Ignore that error when you test retries. It also fails if jobs are still running after 60
 // seconds.
 func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
-	names, slots := w.slots.list()
-	queues := Queues{}
-	for i, name := range names {
-		queues[name] = slots[i]
-	}
+	names, _ := w.slots.list()
 	config, err := w.settings.config(ctx)
 	if err != nil {
 		return err
@@ -76,7 +75,7 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 
 	// A worker runs only once, so another one with the same handlers does it.
 	log := firstError{w.settings.log, make(chan error, 1)}
-	clone := NewWorker(w.settings.source, queues, Name(w.settings.name), Log(log))
+	clone := NewWorker(w.settings.source, w.slots.concurrency(), Name(w.settings.name), Log(log))
 	clone.runner.handlers = w.runner.handlers
 	ended := make(chan error, 1)
 	go func() { ended <- clone.Run(ctx) }()

@@ -125,6 +125,7 @@ func (w *Worker) Run(ctx context.Context) (err error) {
 		go func() { <-connected; w.claims.conn.close() }()
 		return nil
 	}
+	logStartup(w.settings.log, w.settings.name, w.slots.concurrency())
 	claims, results := spawn(w.claims.run), spawn(w.results.run)
 	go w.monitor()
 	<-w.lifecycle.stopRequested

@@ -57,7 +57,8 @@ func newSettings(source configFunc, options []WorkerOption) *settings {
 type WorkerOption func(*settings)
 
 // Name sets the worker's name in the jobq.workers view. The default is the host name, process ID
-// and a random suffix.
+// and a random suffix. The worker's connections have the application_name "jobq NAME", unless your
+// configuration or PGAPPNAME sets one.
 func Name(name string) WorkerOption { return func(s *settings) { s.name = name } }
 
 // StopAfter sets the shutdown grace period. Handlers still running after it are aborted. The

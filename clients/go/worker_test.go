@@ -418,7 +418,7 @@ func TestManyQueuesTwoConnections(t *testing.T) {
 		_, _ = jobq.Define[int]("do", name).EnqueueMany(ctx, pool, make([]int, 20))
 	}
 	untilValue(t, "1400", "SELECT count(*) FROM jobq.jobs WHERE queue LIKE 'many-%' AND state = 'completed'")
-	equal(t, "connections", value(t, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'many'"), 2)
+	equal(t, "connections", value(t, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'jobq many'"), 2)
 }
 
 func TestBrokenConnectionsAndQueues(t *testing.T) {
@@ -431,7 +431,7 @@ func TestBrokenConnectionsAndQueues(t *testing.T) {
 	for i := 0; i < 20; i++ {
 		_, _ = kind.EnqueueMany(ctx, pool, make([]int, 100))
 		jobs += 100
-		run(t, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'broken'")
+		run(t, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'jobq broken'")
 		time.Sleep(20 * time.Millisecond)
 	}
 	// What a claim took whose answer was lost runs again when its lease ends.
@@ -458,7 +458,7 @@ func TestFreeSlotsCancelNothing(t *testing.T) {
 	_, _ = kind.EnqueueMany(ctx, pool, make([]int, 50))
 	untilValue(t, "50", "SELECT count(*) FROM jobq.jobs WHERE queue = $1 AND state = 'completed'", name)
 	stop()
-	untilValue(t, "0", "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'cancels'")
+	untilValue(t, "0", "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'jobq cancels'")
 	after, _ := strconv.Atoi(value(t, rollbacks))
 	if after-before > 20 {
 		t.Errorf("%d statements have failed", after-before)
@@ -553,7 +553,7 @@ func TestIdleWorker(t *testing.T) {
 	w := worker(t, jobq.Queues{name: 1}, jobq.Name("long idle"))
 	jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) { return nil, nil })
 	stop := start(t, w)
-	untilValue(t, "1", "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'long idle' AND query LIKE 'CALL jobq.wait(%' AND state = 'active'")
+	untilValue(t, "1", "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'jobq long idle' AND query LIKE 'CALL jobq.wait(%' AND state = 'active'")
 	_, _ = kind.Enqueue(ctx, pool, 1)
 	untilValue(t, "3", "SELECT count(*) FROM jobq.jobs WHERE queue = $1 AND state = 'completed'", name)
 	equal(t, "it started at once", value(t, "SELECT started_at - enqueued_at < '10 s' FROM jobq.jobs WHERE queue = $1 ORDER BY job_id DESC LIMIT 1", name), true)
