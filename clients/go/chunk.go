@@ -32,6 +32,7 @@ var (
 //   - Transactions and suspending are not supported.
 func HandleMany[T any](w *Worker, definition Definition[T], size int, wait time.Duration,
 	fn func(ctx context.Context, payloads []T, jobs []*Job) ([]any, error)) {
+	checkArgument(definition.name, "handler", fn)
 	if size < 1 {
 		panic("jobq: the size of a chunk must be 1 or more")
 	}

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
@@ -47,10 +48,11 @@ func hasEnded(ctx context.Context, db DB) bool {
 // A panic also fails the attempt. Pass ctx to anything that can block: it is cancelled when the
 // handler should stop, and [Job.Reason] says why.
 //
-// Call Handle before [Worker.Run]. It panics if the worker already has a handler for this name and
-// queue.
+// Call Handle before [Worker.Run]. It panics if fn is nil, or if the worker already has a handler
+// for this name and queue.
 func Handle[T any](w *Worker, definition Definition[T],
 	fn func(ctx context.Context, payload T, job *Job) (any, error)) {
+	checkArgument(definition.name, "handler", fn)
 	if !w.slots.serves(definition.queue) {
 		w.settings.log.Warn(fmt.Sprintf("%q has a handler, but its queue %q is not among the queues of this worker",
 			definition.name, definition.queue))
@@ -87,6 +89,7 @@ func Handle[T any](w *Worker, definition Definition[T],
 func HandleTx[T any](w *Worker, definition Definition[T], pool interface {
 	Begin(context.Context) (pgx.Tx, error)
 }, fn func(ctx context.Context, payload T, job *Job, tx pgx.Tx) (any, error)) {
+	checkArgument(definition.name, "pool", pool)
 	handleIn(w, definition, pool, func(ctx context.Context, run func(pgx.Tx, DB) error) error {
 		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return run(guarded{tx}, tx) })
 	}, fn)
@@ -95,6 +98,7 @@ func HandleTx[T any](w *Worker, definition Definition[T], pool interface {
 // HandleSQL is like [HandleTx], but for database/sql.
 func HandleSQL[T any](w *Worker, definition Definition[T], db *sql.DB,
 	fn func(ctx context.Context, payload T, job *Job, tx *sql.Tx) (any, error)) {
+	checkArgument(definition.name, "database", db)
 	handleIn(w, definition, db, func(ctx context.Context, run func(*sql.Tx, DB) error) error {
 		tx, err := db.BeginTx(ctx, nil)
 		if err != nil {
@@ -118,6 +122,7 @@ func HandleSQL[T any](w *Worker, definition Definition[T], db *sql.DB,
 func HandleIn[T, Tx any](w *Worker, definition Definition[T],
 	begin func(ctx context.Context, run func(Tx, DB) error) error,
 	fn func(ctx context.Context, payload T, job *Job, tx Tx) (any, error)) {
+	checkArgument(definition.name, "begin function", begin)
 	handleIn(w, definition, nil, begin, fn)
 }
 
@@ -125,6 +130,7 @@ func HandleIn[T, Tx any](w *Worker, definition Definition[T],
 func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
 	begin func(ctx context.Context, run func(Tx, DB) error) error,
 	fn func(ctx context.Context, payload T, job *Job, tx Tx) (any, error)) {
+	checkArgument(definition.name, "handler", fn)
 	pool := w.pools.register(from, definition.queue)
 	once := func(ctx context.Context, payload T, job *Job) (value any, err error) {
 		committed, checkpointBefore := false, job.checkpoint.Load()
@@ -218,4 +224,12 @@ func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
 			return value, err
 		}
 	})
+}
+
+// checkArgument panics if a required argument is nil, which would otherwise fail every job.
+func checkArgument(jobName, argument string, value any) {
+	v := reflect.ValueOf(value)
+	if value == nil || (v.Kind() == reflect.Func || v.Kind() == reflect.Pointer) && v.IsNil() {
+		panic(fmt.Sprintf("jobq: the %s for jobs named %q is nil", argument, jobName))
+	}
 }

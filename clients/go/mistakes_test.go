@@ -190,3 +190,19 @@ func TestConcurrentUnnamedSchedulesDoNotReplaceEachOther(t *testing.T) {
 	equal(t, "rejected", strings.Contains(fmt.Sprint(<-second), `exists in queue "tenant_a"`), true)
 	equal(t, "queue", value(t, "SELECT queue FROM jobq.schedules WHERE name = 'digest'"), "tenant_a")
 }
+
+func TestRegisteringANilHandlerOrPoolPanics(t *testing.T) {
+	kind, w := jobq.Define[int]("do", "unused"), worker(t, jobq.Queues{"unused": 1})
+	panics := func(argument string, register func()) {
+		defer func() {
+			equal(t, "panic", recover(), "jobq: the "+argument+` for jobs named "do" is nil`)
+		}()
+		register()
+	}
+	panics("handler", func() { jobq.Handle(w, kind, nil) })
+	panics("handler", func() { jobq.HandleTx(w, kind, pool, nil) })
+	panics("handler", func() { jobq.HandleMany(w, kind, 1, 0, nil) })
+	panics("pool", func() { jobq.HandleTx(w, kind, nil, nil) })
+	panics("database", func() { jobq.HandleSQL(w, kind, nil, nil) })
+	panics("begin function", func() { jobq.HandleIn[int, pgx.Tx](w, kind, nil, nil) })
+}
