@@ -102,8 +102,8 @@ func GetJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 }
 
 // FindJob looks up a waiting, active or dead job by its unique key. If there is none, it finds the
-// finished job that still reserves the key through [UniqueFor]. It returns the job ID, or
-// [ErrNotFound] if there is no such job.
+// finished job that still reserves the key through [UniqueFor], which may already have been deleted
+// from the history. It returns the job ID, or [ErrNotFound] if there is no such job.
 func FindJob(ctx context.Context, db DB, queue, uniqueKey string) (id int64, err error) {
 	_, err = ifQueueExists(ctx, db, queue, &id, "coalesce(jobq.find_job($1, $2), 0)", queue, uniqueKey)
 	if err == nil && id == 0 {
