@@ -105,7 +105,8 @@ func setEach(name, kind, value string) option {
 		if a.many == 0 {
 			a.add(name, kind, value)
 		} else {
-			a.named[name+"s"] = argument{fmt.Sprintf("array_fill(%%s::text::%s, ARRAY[%d])", kind, a.many), value}
+			repeated := fmt.Sprintf("array_fill(%%s::text::%s, ARRAY[%d])", kind, a.many)
+			a.named[name+"s"] = argument{repeated, value}
 		}
 	}
 }

@@ -209,7 +209,8 @@ func ExampleRetryDeadJobs() {
 	})
 	must(invite.Enqueue(ctx, pool, "nobody@example.org"))
 	check(worker.RunAll(ctx, 0))
-	for job, err := range jobq.ListJobs(ctx, pool, "invitations", jobq.JobFilter{State: jobq.StateDead}) {
+	dead := jobq.JobFilter{State: jobq.StateDead}
+	for job, err := range jobq.ListJobs(ctx, pool, "invitations", dead) {
 		check(err)
 		fmt.Println(job.LastError)
 	}

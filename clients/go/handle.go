@@ -54,7 +54,8 @@ func Handle[T any](w *Worker, definition Definition[T],
 	fn func(ctx context.Context, payload T, job *Job) (any, error)) {
 	checkArgument(definition.name, "handler", fn)
 	if !w.slots.serves(definition.queue) {
-		w.settings.log.Warn(fmt.Sprintf("%q has a handler, but its queue %q is not among the queues of this worker",
+		w.settings.log.Warn(fmt.Sprintf(
+			"%q has a handler, but its queue %q is not among the queues of this worker",
 			definition.name, definition.queue))
 	}
 	run := func(ctx context.Context, job *Job) ([]byte, error) {

@@ -71,7 +71,8 @@ func TestAStoppedWorkerDoesNotConnect(t *testing.T) {
 	equal(t, "after Stop", w.Run(ctx), nil)
 	over, cancel := context.WithCancel(ctx)
 	cancel()
-	equal(t, "after the end of the context", jobq.NewWorker(config, jobq.Queues{"mail": 1}).Run(over), nil)
+	equal(t, "after the end of the context",
+		jobq.NewWorker(config, jobq.Queues{"mail": 1}).Run(over), nil)
 }
 
 type path struct{}
@@ -84,10 +85,12 @@ func TestMiddlewareExtendsTheContextOfRun(t *testing.T) {
 			return next(context.WithValue(ctx, path{}, before+place))
 		}
 	}
-	shared := jobq.Define[int]("do", name).WithAroundJob(through("c")).WithAroundJob(through("d"), through("e"))
+	shared := jobq.Define[int]("do", name).WithAroundJob(through("c")).WithAroundJob(through("d"),
+		through("e"))
 	kind := shared.WithAroundJob(through("f"))
 	shared.WithAroundJob(through("another kind"))
-	w := worker(t, jobq.Queues{name: 1}, jobq.UntilEmpty(), jobq.AroundJob(through("a"), through("b")))
+	w := worker(t, jobq.Queues{name: 1}, jobq.UntilEmpty(),
+		jobq.AroundJob(through("a"), through("b")))
 	var seen []any
 	jobq.Handle(w, kind, func(ctx context.Context, _ int, _ *jobq.Job) (any, error) {
 		seen = append(seen, ctx.Value(path{}))
@@ -136,7 +139,8 @@ func TestHandlersInheritValuesButNotCancellation(t *testing.T) {
 		})
 	check(w.Run(outer))
 	equal(t, "handlers with a live context and the value", value(t,
-		`SELECT count(*) FROM jobq.jobs WHERE queue = $1 AND result = '"shop <nil> false"'`, name), 3)
+		`SELECT count(*) FROM jobq.jobs WHERE queue = $1 AND result = '"shop <nil> false"'`,
+		name), 3)
 }
 
 func TestAMiddlewareCannotReplaceAJob(t *testing.T) {
@@ -144,7 +148,8 @@ func TestAMiddlewareCannotReplaceAJob(t *testing.T) {
 		jobs[0] = &jobq.NewJob{Payload: []byte(`"sealed"`)}
 		return next(ctx)
 	}
-	_, err := jobq.Define[string]("do", queue(t, "")).WithAroundEnqueue(replace).Enqueue(ctx, pool, "secret")
+	_, err := jobq.Define[string]("do", queue(t, "")).WithAroundEnqueue(replace).Enqueue(ctx, pool,
+		"secret")
 	equal(t, "refused", strings.Contains(fmt.Sprint(err), "changed the list of jobs"), true)
 }
 
@@ -156,9 +161,14 @@ func TestAWorkerTakesAConfiguration(t *testing.T) {
 		dialed.Add(1)
 		return (&net.Dialer{}).DialContext(ctx, network, address)
 	}
-	config.AfterConnect = func(context.Context, *pgconn.PgConn) error { connected.Add(1); return nil }
+	config.AfterConnect = func(context.Context,
+		*pgconn.PgConn) error {
+		connected.Add(1)
+		return nil
+	}
 	before := fmt.Sprint(config.RuntimeParams)
-	equal(t, "Run", jobq.NewWorker(config, jobq.Queues{name: 1}, jobq.UntilEmpty(), jobq.Log(logged(t))).Run(ctx), nil)
+	equal(t, "Run",
+		jobq.NewWorker(config, jobq.Queues{name: 1}, jobq.UntilEmpty(), jobq.Log(logged(t))).Run(ctx), nil)
 	equal(t, "the dialer and the hook have run", dialed.Load() > 0 && connected.Load() > 0, true)
 	equal(t, "the parameters of the caller", config.RuntimeParams, before)
 
@@ -176,14 +186,16 @@ func TestSlotsOfAllQueuesCountAgainstAPool(t *testing.T) {
 	defer db.Close()
 	for limit, warns := range map[int]bool{0: false, 4: true, 5: false} {
 		log := logged(t)
-		w := jobq.NewWorker("", jobq.Queues{"mail": 2, "sms": 3, "other": 9}, jobq.UntilEmpty(), jobq.Log(log))
+		w := jobq.NewWorker("", jobq.Queues{"mail": 2, "sms": 3, "other": 9}, jobq.UntilEmpty(),
+			jobq.Log(log))
 		for i, name := range []string{"mail", "mail", "sms"} {
 			jobq.HandleSQL(w, jobq.Define[int](fmt.Sprint(i), name), db,
 				func(context.Context, int, *jobq.Job, *sql.Tx) (any, error) { return nil, nil })
 		}
 		db.SetMaxOpenConns(limit)
 		equal(t, "Run", w.Run(ctx), nil)
-		equal(t, fmt.Sprint("a warning with ", limit), log.has(fmt.Sprint(limit, " connections have 5 slots")), warns)
+		equal(t, fmt.Sprint("a warning with ", limit),
+			log.has(fmt.Sprint(limit, " connections have 5 slots")), warns)
 	}
 }
 
@@ -211,7 +223,8 @@ func TestAClosedPoolStopsTheWorker(t *testing.T) {
 		equal(t, "healthy", w.Health().Healthy, false)
 		for _, id := range ids {
 			job, _ := jobq.GetJob(ctx, pool, id)
-			equal(t, "the job waits", job.State == jobq.StateReady || job.State == jobq.StateDelayed, true)
+			equal(t, "the job waits", job.State == jobq.StateReady ||
+				job.State == jobq.StateDelayed, true)
 			_, _ = jobq.Cancel(ctx, pool, id)
 		}
 	}
@@ -223,17 +236,20 @@ func TestAClosedPoolInAFunctionOfTheProgramOnlyFailsTheJob(t *testing.T) {
 	_ = old.Close()
 	kind := jobq.Define[int]("do", name, jobq.MaxAttempts(1))
 	w := jobq.NewWorker("", jobq.Queues{name: 1}, jobq.UntilEmpty(), jobq.Log(logged(t)))
-	jobq.HandleIn(w, kind, func(context.Context, func(*sql.Tx, jobq.DB) error) error { return old.Ping() },
+	jobq.HandleIn(w, kind,
+		func(context.Context, func(*sql.Tx, jobq.DB) error) error { return old.Ping() },
 		func(context.Context, int, *jobq.Job, *sql.Tx) (any, error) { return nil, nil })
 	_, _ = kind.EnqueueMany(ctx, pool, make([]int, 2))
 	equal(t, "Run", fmt.Sprint(w.Run(ctx)), "<nil>")
-	equal(t, "dead letters", value(t, "SELECT count(*) FROM jobq.dead_letters WHERE queue = $1", name), 2)
+	equal(t, "dead letters",
+		value(t, "SELECT count(*) FROM jobq.dead_letters WHERE queue = $1", name), 2)
 }
 
 func TestHandlersThatWaitForEachOtherAreReported(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("do", name)
-	for slots, want := range map[int]string{1: "all 1 connections of a pool", 3: "2 jobs have waited"} {
+	for slots, want := range map[int]string{1: "all 1 connections of a pool",
+		3: "2 jobs have waited"} {
 		small, err := pgxpool.New(ctx, "pool_max_conns=1")
 		if err != nil {
 			t.Fatal(err)
@@ -253,7 +269,8 @@ func TestHandlersThatWaitForEachOtherAreReported(t *testing.T) {
 		})
 		equal(t, "a warning at the start", log.has("1 connections have 3 slots"), slots == 3)
 		giveUp()
-		until(t, "the end", func() bool { return len(w.Health().Problems) == 0 && log.has("their pool again") })
+		until(t, "the end",
+			func() bool { return len(w.Health().Problems) == 0 && log.has("their pool again") })
 		stop()
 		small.Close()
 	}

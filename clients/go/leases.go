@@ -154,7 +154,8 @@ func (l *leases) holdBack(jobs []*Job, now time.Time) {
 		if old.deadline.IsZero() || !old.started || old.finished {
 			continue
 		}
-		early := min(old.deadline.Sub(old.claimed)/10, time.Second) // the server can notice it first
+		// The server can notice the timeout first.
+		early := min(old.deadline.Sub(old.claimed)/10, time.Second)
 		if late := now.Sub(old.deadline); late < -early || late >= l.stuckAfter {
 			continue
 		}

@@ -17,7 +17,8 @@ import (
 
 func TestCreateQueueChangesOnlyTheSettingsThatItNames(t *testing.T) {
 	name := queue(t, ", max_attempts => 7")
-	created, err := jobq.CreateQueue(ctx, pool, name, jobq.Setting("lease", time.Minute), jobq.Setting("aging", true),
+	created, err := jobq.CreateQueue(ctx, pool, name, jobq.Setting("lease", time.Minute),
+		jobq.Setting("aging", true),
 		jobq.Setting("events", []string{"dead"}), jobq.Setting("group_rate_limit", 5))
 	equal(t, "the answer", []any{created, err}, []any{false, nil})
 	untilValue(t, "7 00:01:00 t {dead} 5",
@@ -41,9 +42,11 @@ func TestRunAllInWaitsForARate(t *testing.T) {
 	defer tx.Rollback(ctx)
 	ids, _ := kind.EnqueueMany(ctx, tx, []int{1, 2, 3, 4})
 	err = w.RunAllIn(ctx, tx, time.Hour)
-	equal(t, "no group", strings.Contains(fmt.Sprint(err), "CoolDownGroup needs a job with a group key"), true)
+	equal(t, "no group",
+		strings.Contains(fmt.Sprint(err), "CoolDownGroup needs a job with a group key"), true)
 	var lines string
-	err = tx.QueryRow(ctx, "SELECT json_agg(line)::text FROM unnest($1::bigint[]) id, jobq.job_log(id)", ids).Scan(&lines)
+	err = tx.QueryRow(ctx,
+		"SELECT json_agg(line)::text FROM unnest($1::bigint[]) id, jobq.job_log(id)", ids).Scan(&lines)
 	equal(t, "the lines", []any{err, strings.Count(lines, "rollback")}, "[<nil> 3]")
 }
 
@@ -96,7 +99,8 @@ func TestAStepWithAnOuterContextIsRefusedUnlessItRunsInParallel(t *testing.T) {
 	w := jobq.NewWorker("", jobq.Queues{"unused": 1})
 	jobq.Handle(w, kind, func(outer context.Context, _ int, job *jobq.Job) (any, error) {
 		refused := func(ctx context.Context, name string) bool {
-			_, err := jobq.Step(ctx, job, name, func(context.Context) (int, error) { return 0, nil })
+			_, err := jobq.Step(ctx, job, name,
+				func(context.Context) (int, error) { return 0, nil })
 			return strings.Contains(fmt.Sprint(err), "pass the context")
 		}
 		return jobq.Step(outer, job, "round", func(round context.Context) ([]bool, error) {
@@ -109,7 +113,8 @@ func TestAStepWithAnOuterContextIsRefusedUnlessItRunsInParallel(t *testing.T) {
 		})
 	})
 	result, err := jobq.Perform(ctx, w, kind, 0)
-	equal(t, "the refusals", []any{string(result), err}, []any{"[false,false,true,false,true]", nil})
+	equal(t, "the refusals", []any{string(result), err},
+		[]any{"[false,false,true,false,true]", nil})
 }
 
 func TestATransactionThatIsTriedAgainComesToTheSameNames(t *testing.T) {
@@ -117,17 +122,18 @@ func TestATransactionThatIsTriedAgainComesToTheSameNames(t *testing.T) {
 	kind := jobq.Define[int]("wait", name)
 	w := worker(t, jobq.Queues{name: 1})
 	tries := 0
-	jobq.HandleTx(w, kind, pool, func(ctx context.Context, _ int, job *jobq.Job, _ pgx.Tx) (any, error) {
-		_, err := jobq.Step(ctx, job, "round", func(ctx context.Context) (bool, error) {
-			end := make(chan error) // the context names the step, in any goroutine
-			go func() { _, err := job.Suspend(ctx, "vote", 0, nil); end <- err }()
-			return true, <-end
+	jobq.HandleTx(w, kind, pool,
+		func(ctx context.Context, _ int, job *jobq.Job, _ pgx.Tx) (any, error) {
+			_, err := jobq.Step(ctx, job, "round", func(ctx context.Context) (bool, error) {
+				end := make(chan error) // the context names the step, in any goroutine
+				go func() { _, err := job.Suspend(ctx, "vote", 0, nil); end <- err }()
+				return true, <-end
+			})
+			if tries++; tries == 1 {
+				err = &pgconn.PgError{Code: "40001"}
+			}
+			return tries, err
 		})
-		if tries++; tries == 1 {
-			err = &pgconn.PgError{Code: "40001"}
-		}
-		return tries, err
-	})
 	id, _ := kind.Enqueue(ctx, pool, 1)
 	_, _ = jobq.Signal(ctx, pool, id, "vote", nil)
 	start(t, w)
@@ -188,7 +194,8 @@ func TestConcurrentUnnamedSchedulesDoNotReplaceEachOther(t *testing.T) {
 		WHERE datname = current_database() AND wait_event_type = 'Lock' AND query ~ 'cron =>'`)
 	check(tx.Commit(ctx))
 	equal(t, "rejected", strings.Contains(fmt.Sprint(<-second), `exists in queue "tenant_a"`), true)
-	equal(t, "queue", value(t, "SELECT queue FROM jobq.schedules WHERE name = 'digest'"), "tenant_a")
+	equal(t, "queue", value(t, "SELECT queue FROM jobq.schedules WHERE name = 'digest'"),
+		"tenant_a")
 }
 
 func TestRegisteringANilHandlerOrPoolPanics(t *testing.T) {

@@ -12,7 +12,8 @@ import (
 func TestOptions(t *testing.T) {
 	name := queue(t, ", max_payload_bytes => 100")
 	kind := jobq.Define[mail]("send", name)
-	first, err := kind.Enqueue(ctx, pool, mail{"a"}, jobq.RunAt(time.Now().Add(time.Hour)), jobq.UniqueKey("k"), jobq.MaxAttempts(7),
+	first, err := kind.Enqueue(ctx, pool, mail{"a"}, jobq.RunAt(time.Now().Add(time.Hour)),
+		jobq.UniqueKey("k"), jobq.MaxAttempts(7),
 		jobq.Timeout(time.Minute), jobq.ExpiresIn(2*time.Hour), jobq.UniqueFor(time.Second), jobq.GroupKey("g"), jobq.GroupLease(time.Minute))
 	if err != nil {
 		t.Fatal(err)
@@ -20,14 +21,18 @@ func TestOptions(t *testing.T) {
 	again, err := kind.Enqueue(ctx, pool, mail{"b"}, jobq.UniqueKey("k"))
 	equal(t, "the id of the job that has the key", again, first)
 	equal(t, "error", err, nil)
-	_, err = kind.Enqueue(ctx, pool, mail{"b"}, jobq.UniqueKey("k"), jobq.OnConflict(jobq.ConflictError))
+	_, err = kind.Enqueue(ctx, pool, mail{"b"}, jobq.UniqueKey("k"),
+		jobq.OnConflict(jobq.ConflictError))
 	if err == nil {
 		t.Error("on_conflict => 'error' raises none")
 	}
-	after, err := kind.Enqueue(ctx, pool, mail{"c"}, jobq.After(first, again), jobq.AfterDead(jobq.AfterDeadCancel))
+	after, err := kind.Enqueue(ctx, pool, mail{"c"}, jobq.After(first, again),
+		jobq.AfterDead(jobq.AfterDeadCancel))
 	equal(t, "error", err, nil)
-	equal(t, "state of a job that waits for another", value(t, "SELECT state FROM jobq.job($1)", after), "pending")
-	ids, err := kind.EnqueueMany(ctx, pool, []mail{{"d"}, {string(make([]byte, 200))}, {"e"}}, jobq.UniqueKeys("x", "y", "z"), jobq.Headers(map[string]any{"h": 1}))
+	equal(t, "state of a job that waits for another",
+		value(t, "SELECT state FROM jobq.job($1)", after), "pending")
+	ids, err := kind.EnqueueMany(ctx, pool, []mail{{"d"}, {string(make([]byte, 200))}, {"e"}},
+		jobq.UniqueKeys("x", "y", "z"), jobq.Headers(map[string]any{"h": 1}))
 	if err == nil {
 		t.Error("no error for a payload with NUL characters")
 	}
@@ -35,16 +40,20 @@ func TestOptions(t *testing.T) {
 	for i := range big {
 		big[i] = 'x'
 	}
-	ids, err = kind.EnqueueMany(ctx, pool, []mail{{"d"}, {string(big)}, {"e"}}, jobq.UniqueKeys("x", "y", "z"), jobq.Headers(map[string]any{"h": 1}))
-	equal(t, "the error names the payload", strings.Contains(fmt.Sprint(err), "element 2 is too large"), true)
+	ids, err = kind.EnqueueMany(ctx, pool, []mail{{"d"}, {string(big)}, {"e"}},
+		jobq.UniqueKeys("x", "y", "z"), jobq.Headers(map[string]any{"h": 1}))
+	equal(t, "the error names the payload",
+		strings.Contains(fmt.Sprint(err), "element 2 is too large"), true)
 	equal(t, "ids", ids, "[]")
-	debounced := jobq.Define[mail]("", name, jobq.OnConflict(jobq.ConflictReplace), jobq.Delay(time.Hour), jobq.MaxDelay(time.Hour)).
+	debounced := jobq.Define[mail]("", name, jobq.OnConflict(jobq.ConflictReplace),
+		jobq.Delay(time.Hour), jobq.MaxDelay(time.Hour)).
 		WithUniqueKey(func(m mail) string { return m.To })
 	for _, to := range []string{"x", ""} {
 		_, err = debounced.Enqueue(ctx, pool, mail{to}, jobq.RunAt(time.Now()))
 		equal(t, "error", err, nil)
 	}
-	skipped, err := kind.Enqueue(ctx, pool, mail{}, jobq.UniqueKey("x"), jobq.OnConflict(jobq.ConflictSkip))
+	skipped, err := kind.Enqueue(ctx, pool, mail{}, jobq.UniqueKey("x"),
+		jobq.OnConflict(jobq.ConflictSkip))
 	equal(t, "id and error of a job that is skipped", []any{skipped, err}, "[0 <nil>]")
 	_, err = jobq.Define[func()]("", name).Enqueue(ctx, pool, nil)
 	if err == nil {
@@ -66,11 +75,15 @@ func TestBatchScheduleSignal(t *testing.T) {
 		closed, err := jobq.CloseBatch(ctx, pool, batch)
 		equal(t, "CloseBatch", closed == first && err == nil, true)
 	}
-	equal(t, "members", value(t, "SELECT count(*) FROM jobq.dependencies WHERE job_id = $1", batch), 2)
+	equal(t, "members", value(t, "SELECT count(*) FROM jobq.dependencies WHERE job_id = $1", batch),
+		2)
 
-	equal(t, "Schedule", kind.Schedule(ctx, pool, "30 2 * * *", mail{"night"}, jobq.Timezone("Europe/Berlin"), jobq.Missed(jobq.MissedLast), jobq.Overlap(jobq.OverlapSkip)), nil)
-	equal(t, "Schedule", kind.Schedule(ctx, pool, "30 3 * * *", mail{"other"}, jobq.ScheduleName("other")), nil)
-	equal(t, "schedules", value(t, "SELECT string_agg(concat_ws(' ', name, job_name, cron, timezone, missed, overlap, payload ->> 'to'), '; ' ORDER BY name DESC) FROM jobq.schedules"),
+	equal(t, "Schedule",
+		kind.Schedule(ctx, pool, "30 2 * * *", mail{"night"}, jobq.Timezone("Europe/Berlin"), jobq.Missed(jobq.MissedLast), jobq.Overlap(jobq.OverlapSkip)), nil)
+	equal(t, "Schedule",
+		kind.Schedule(ctx, pool, "30 3 * * *", mail{"other"}, jobq.ScheduleName("other")), nil)
+	equal(t, "schedules",
+		value(t, "SELECT string_agg(concat_ws(' ', name, job_name, cron, timezone, missed, overlap, payload ->> 'to'), '; ' ORDER BY name DESC) FROM jobq.schedules"),
 		"send send 30 2 * * * Europe/Berlin last skip night; other send 30 3 * * * UTC skip allow other")
 	run(t, "SELECT jobq.unschedule(name) FROM jobq.schedules")
 

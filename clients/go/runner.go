@@ -218,7 +218,8 @@ func (r *runner) finish(job *Job, result []byte, err error) *Job {
 		last.action = releaseUnknown
 		if !r.unknown[job.Name] && len(r.unknown) < maxUnknown {
 			r.unknown[job.Name] = true
-			job.log(r.log.Warn, `is left to other workers: no handler for jobs named "`+job.Name+`"`)
+			job.log(r.log.Warn,
+				`is left to other workers: no handler for jobs named "`+job.Name+`"`)
 		}
 	default:
 		last.text, last.delay, last.final = errorText(err), job.retryIn, job.giveUp
