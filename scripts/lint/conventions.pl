@@ -441,7 +441,7 @@ sub events
 	my %lists = (
 		'clients/node/src/subscribe.ts' => qr/const ALL\b.*? = (.*?) satisfies/s,
 		'clients/go/subscribe.go' => qr/\nconst \((.*?)\n\)/s,
-		'clients/python/src/jobq/_producer/subscribe.py' => qr/\n_ALL = (.*?)\n\)/s,
+		'clients/python/src/jobq/_literals.py' => qr/\nQueueEvent = Literal(.*?)\n\]/s,
 		'src/sql/restore.sql' => qr/events <@ '(.*?)'/s);
 	my $chosen = sub {
 		join ' ', sort grep { !/^(all|dead_alert|lost|Event\w+)$/ } @_;

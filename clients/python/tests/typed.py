@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import dataclasses
+import datetime
+import json
 from typing import Any, assert_type
 
 import psycopg
@@ -50,3 +52,41 @@ def work() -> None:
     assert_type(jobq.Worker(jobs=[send_mail], groups="big").health()["healthy"], Any)
     jobq.Worker(jobs=[send_mail], groups="large")  # type: ignore[arg-type]
     jobq.Wroker()  # type: ignore[attr-defined]
+
+
+async def states(db: psycopg.Connection, session: AsyncSession, job: jobq.Job) -> None:
+    info = next(jobq.list_jobs(db, "mail", state="finished"))
+    assert_type(info.state, jobq.JobState)
+    assert_type(job.reason, jobq.AbortReason | None)
+    assert_type(jobq.cancel(db, 1), jobq.CancelStatus)
+    assert_type(await jobq.cancel(session, 1), jobq.CancelStatus)
+    assert_type(jobq.signal(db, 1, "paid"), jobq.SignalStatus)
+    assert_type(jobq.delete_jobs(db, [1]), list[jobq.DeleteStatus])
+    print(info.state == "failed")  # type: ignore[comparison-overlap]
+    jobq.list_jobs(db, "mail", state="failed")  # type: ignore[call-overload]
+    jobq.purge_queue(db, "mail", states=["active"])  # type: ignore[list-item]
+    jobq.create_queue(db, "mail", on_crash="skip")  # type: ignore[call-overload]
+    jobq.subscribe("", "mail", events=["stalled"])  # type: ignore[list-item]
+    send_mail.enqueue(db, Mail("ada"), on_conflict="ignore")  # type: ignore[call-overload]
+    send_mail.schedule(db, "@daily", Mail("ada"), overlap="all")  # type: ignore[call-overload]
+
+
+async def steps(job: jobq.Job) -> None:
+    async def now() -> datetime.datetime:
+        return datetime.datetime.now()
+
+    async def count() -> int:
+        return 1
+
+    async def pair() -> tuple[int, int]:
+        return 1, 2
+
+    async def mail() -> Mail:
+        return Mail("ada")
+
+    assert_type(await job.step("count", count), int)
+    assert_type(await job.step("pair", pair), list[Any])
+    assert_type(await job.step("mail", lambda: mail()), dict[str, Any])
+    (await job.step("now", now)).isoformat()  # type: ignore[attr-defined]
+    assert_type(await job.step("sync", datetime.datetime.now), Any)
+    assert_type(job.step("untyped", lambda: json.loads("1")), Any)

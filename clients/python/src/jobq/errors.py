@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime
 from typing import Any, Literal, NamedTuple
 
+from ._literals import ChildState
 from ._text import Interval, interval
 
 _UNITS = {"weeks", "days", "hours", "minutes", "seconds", "milliseconds", "microseconds"}
@@ -73,7 +74,7 @@ class Child(NamedTuple):
 
     id: int
     """The job ID."""
-    state: str
+    state: ChildState
     """One of `"completed"`, `"dead"`, `"cancelled"`, `"expired"` or `"deleted"`."""
     result: Any
     """The handler's return value, if the job has completed."""

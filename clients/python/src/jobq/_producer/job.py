@@ -6,16 +6,21 @@ import asyncio
 import concurrent.futures
 import contextlib
 import datetime
+import decimal
 import inspect
 import json
 import operator
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, NoReturn, TypeVar, Unpack
+import uuid
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Set
+from typing import Any, ClassVar, NoReturn, Protocol, TypeVar, Unpack, overload
 
 from .. import _text
 from .._db.connection import Rows
+from .._literals import (
+    AbortReason,
+)
 from .._text import Interval
 from ..errors import ChildFailed, ServerError, sqlstate
 from . import waits
@@ -23,15 +28,25 @@ from .actions import Action
 from .error_text import error_text
 from .names import Names
 from .producer import ChildOptions, Time
-from .run import Answer, BaseDefinition, Reason, Run
+from .run import Answer, BaseDefinition, Run
 from .waits import Wait
 
 P = TypeVar("P")
+T = TypeVar("T")
+_Scalar = TypeVar("_Scalar", bool, int, float, str, None)
+_StoredAsText = datetime.date | datetime.time | datetime.timedelta | decimal.Decimal | uuid.UUID
+_StoredAsList = list[Any] | tuple[Any, ...] | Set[Any]
+_AsyncFunction = Callable[[], Awaitable[T]]
+_Awaited = Coroutine[Any, Any, T]
 
 _EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 _first_name = threading.Lock()
 # Invalid data, a PostgreSQL limit, too many steps, or results that are too large.
 _PERMANENT = ("22", "54", "JQ003", "JQ004")
+
+
+class _Dataclass(Protocol):
+    __dataclass_fields__: ClassVar[dict[str, Any]]
 
 
 class Job:
@@ -112,7 +127,7 @@ class Job:
         return self._run.group_key
 
     @property
-    def reason(self) -> Reason | None:
+    def reason(self) -> AbortReason | None:
         """Why the handler should stop, or `None` while it may continue.
 
         - `"cancelled"`: cancellation was requested. The job is cancelled unless the handler
@@ -168,6 +183,17 @@ class Job:
             raise ValueError(f"a cost must be between 0 and {2**31 - 1}, not {cost}")
         self._run.note(cost=int(cost))
 
+    # A synchronous function's result is Any, because the handler decides whether it is awaited.
+    @overload
+    def step(self, name: str, function: _AsyncFunction[_Scalar]) -> _Awaited[_Scalar]: ...
+    @overload
+    def step(self, name: str, function: _AsyncFunction[_StoredAsText]) -> _Awaited[str]: ...
+    @overload
+    def step(self, name: str, function: _AsyncFunction[_StoredAsList]) -> _Awaited[list[Any]]: ...
+    @overload
+    def step(self, name: str, function: _AsyncFunction[_Dataclass]) -> _Awaited[dict[str, Any]]: ...
+    @overload
+    def step(self, name: str, function: Callable[[], object]) -> Any: ...
     def step(self, name: str, function: Callable[[], Any]) -> Any:
         """Runs a workflow step and saves its result, so that later runs of the job skip it.
 
@@ -183,7 +209,8 @@ class Job:
             function: Does the work. It takes no arguments.
 
         Returns:
-            The result, which is stored as JSON, so a dataclass becomes a `dict`.
+            The result after a round trip through JSON, even on the first run. A dataclass becomes a
+                `dict`, a tuple a `list`, and a `datetime` a `str`.
 
         Raises:
             RuntimeError: If the result is too large or cannot be serialized. The job is then marked

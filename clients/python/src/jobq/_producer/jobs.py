@@ -7,10 +7,16 @@ import datetime
 import json
 import time
 from collections.abc import AsyncIterator, Awaitable, Iterable, Iterator
-from typing import Any
+from typing import Any, overload
 
 from .._db import drivers
 from .._db.drivers import Rows, Steps
+from .._literals import (
+    CancelStatus,
+    DeleteStatus,
+    JobState,
+    ListState,
+)
 from .calls import (
     IF_USED,
     UNSET,
@@ -22,7 +28,7 @@ from .calls import (
     sync_or_async,
     sync_or_async_iterator,
 )
-from .producer import Key, Time, arguments, as_text
+from .producer import AsyncConnection, Key, Time, arguments, as_text
 
 MAX_PAGE = 1000  # jobs in one call of jobq.list_jobs
 MAX_REDRIVE = 1_000_000  # jobs in one call of jobq.redrive
@@ -61,7 +67,7 @@ class JobInfo:
     """The queue name."""
     name: str | None
     """The job name, which selects the handler."""
-    state: str
+    state: JobState
     """One of `"ready"`, `"delayed"`, `"suspended"`, `"pending"`, `"active"`, `"completed"`,
     `"dead"`, `"cancelled"` or `"expired"`.
     """
@@ -217,7 +223,7 @@ def list_jobs(
     db: object,
     queue: str,
     *,
-    state: str = "all",
+    state: ListState = "all",
     name: str | None = None,
     group_key: Key | None = None,
     has: object = None,
@@ -264,7 +270,7 @@ def list_jobs_page(
     db: object,
     queue: str,
     *,
-    state: str = "all",
+    state: ListState = "all",
     name: str | None = None,
     group_key: Key | None = None,
     has: object = None,
@@ -391,8 +397,14 @@ def alter_job(
     return drivers.run(db, sql, [_id(job_id), *values], lambda rows: None)
 
 
-@sync_or_async
-def cancel(db: object, job_id: int) -> str | Awaitable[str]:
+# With sync_or_async, mypy would widen the result to str.
+@overload
+def cancel(  # type: ignore[overload-overlap]
+    db: AsyncConnection, job_id: int
+) -> Awaitable[CancelStatus]: ...
+@overload
+def cancel(db: object, job_id: int) -> CancelStatus: ...
+def cancel(db: object, job_id: int) -> Any:
     """Cancels a waiting job, or asks a running job to stop.
 
     A running handler is notified at the next heartbeat, within 10 seconds by default, and may still
@@ -408,7 +420,7 @@ def cancel(db: object, job_id: int) -> str | Awaitable[str]:
             had already finished, or `"not_found"`.
     """
     sql = f"SELECT jobq.cancel({_ID})"
-    return drivers.run(db, sql, [_id(job_id)], lambda rows: str(rows[0][0]))
+    return drivers.run(db, sql, [_id(job_id)], lambda rows: rows[0][0])
 
 
 @sync_or_async
@@ -486,7 +498,9 @@ def retry_dead_jobs(
 
 
 @sync_or_async
-def delete_jobs(db: object, job_ids: Iterable[int]) -> list[str] | Awaitable[list[str]]:
+def delete_jobs(
+    db: object, job_ids: Iterable[int]
+) -> list[DeleteStatus] | Awaitable[list[DeleteStatus]]:
     """Permanently deletes waiting, dead or finished jobs, including their history.
 
     Args:

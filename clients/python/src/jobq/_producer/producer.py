@@ -10,6 +10,14 @@ from typing import Any, Protocol, TypedDict, overload
 
 from .. import _text
 from .._db import drivers
+from .._literals import (
+    AfterDead,
+    Missed,
+    OnConflict,
+    OnExisting,
+    Overlap,
+    SignalStatus,
+)
 from .._text import Interval
 from .payload import to_jsonb
 
@@ -32,11 +40,11 @@ class ScheduleOptions(TypedDict, total=False):
     """The queue to use instead of the definition's queue."""
     timezone: str
     """The time zone of the cron expression, such as `"Europe/Berlin"`. Defaults to UTC."""
-    missed: str
+    missed: Missed
     """What a schedule does about runs missed during downtime: `"skip"` (the default) drops them,
     `"last"` enqueues one job, and `"all"` enqueues one per run, up to the latest 100.
     """
-    overlap: str
+    overlap: Overlap
     """What a schedule does while its previous job is unfinished: `"allow"` (the default) enqueues
     another, and `"skip"` skips the run.
 
@@ -83,7 +91,7 @@ class ScheduleOptions(TypedDict, total=False):
 
     Defaults to `True`. Enabling a schedule does not resume it if it is paused.
     """
-    on_conflict: str
+    on_conflict: OnExisting
     """What happens if a schedule with this name exists: `"replace"` (the default) updates it,
     `"keep"` leaves it unchanged, and `"error"` fails with SQLSTATE 42710.
     """
@@ -122,7 +130,7 @@ class DefaultOptions(TypedDict, total=False):
     """Computes the job's group key from its payload. Return `None` for no group."""
     unique_key: Callable[[Any], Key | None]
     """Computes the job's deduplication key from its payload. Return `None` for no key."""
-    on_conflict: str
+    on_conflict: OnConflict
     """What happens if the unique key is taken:
 
     - `"keep"` (the default) returns the existing job's ID.
@@ -194,7 +202,7 @@ class ManyOptions(TypedDict, total=False):
     """
     headers: Sequence[Mapping[str, Any] | None]
     """The headers of each job, in payload order."""
-    on_conflict: str
+    on_conflict: OnConflict
     """What happens if the unique key is taken:
 
     - `"keep"` (the default) returns the existing job's ID.
@@ -219,7 +227,7 @@ class ManyOptions(TypedDict, total=False):
 
     It stays pending until all of them have completed.
     """
-    after_dead: str
+    after_dead: AfterDead
     """What happens if a dependency finishes without completing: `"wait"` (the default) leaves this
     job pending, `"cancel"` cancels it, and `"run"` treats the dependency as completed.
     """
@@ -291,7 +299,7 @@ class ChildOptions(TypedDict, total=False):
     While a job is waiting or running, no other job with its key is added to the queue. See
     `on_conflict`.
     """
-    on_conflict: str
+    on_conflict: OnConflict
     """What happens if the unique key is taken:
 
     - `"keep"` (the default) returns the existing job's ID.
@@ -321,7 +329,7 @@ class Options(ChildOptions, total=False):
 
     It stays pending until all of them have completed.
     """
-    after_dead: str
+    after_dead: AfterDead
     """What happens if a dependency finishes without completing: `"wait"` (the default) leaves this
     job pending, `"cancel"` cancels it, and `"run"` treats the dependency as completed.
     """
@@ -474,7 +482,7 @@ def signal(  # type: ignore[overload-overlap]
     payload: object = True,
     *,
     unique_key: Key | None = None,
-) -> Awaitable[str]: ...
+) -> Awaitable[SignalStatus]: ...
 @overload
 def signal(
     db: object,
@@ -483,7 +491,7 @@ def signal(
     payload: object = True,
     *,
     unique_key: Key | None = None,
-) -> str: ...
+) -> SignalStatus: ...
 def signal(
     db: object,
     job_id: int | None,

@@ -4,11 +4,20 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
-from collections.abc import Awaitable, Iterable
-from typing import Any, TypedDict, Unpack, cast
+from collections.abc import Awaitable, Iterable, Sequence
+from typing import Any, Literal, TypedDict, Unpack, cast
 
 from .._db import drivers
 from .._db.drivers import Steps
+from .._literals import (
+    BackoffStrategy,
+    OnCrash,
+    OnDead,
+    OnExisting,
+    OnRetry,
+    PurgeState,
+    QueueEvent,
+)
 from .._text import Interval
 from ..errors import ServerError
 from .calls import (
@@ -60,7 +69,7 @@ class QueueOptions(TypedDict, total=False):
     """
     timeout: Interval | None
     """The time limit for each attempt, regardless of heartbeats. Defaults to no limit."""
-    backoff: str | None
+    backoff: BackoffStrategy | None
     """How the queue's retry delay grows: `"fixed"`, `"linear"`, `"exponential"` or
     `"exponential_jitter"` (the default).
     """
@@ -144,7 +153,7 @@ class QueueOptions(TypedDict, total=False):
 
     Dead jobs always do. Defaults to `True`.
     """
-    events: list[str] | None
+    events: Sequence[Literal[QueueEvent, "all"]] | None
     """The names of the events that the queue publishes for `subscribe`.
 
     Include `"all"` for every event. Defaults to none.
@@ -153,22 +162,22 @@ class QueueOptions(TypedDict, total=False):
     """The number of dead jobs that triggers an alert. Defaults to no alert."""
     alert_dead_interval: Interval | None
     """The time window for `alert_dead`. By default, all of the queue's dead jobs count."""
-    on_retry: str | None
+    on_retry: OnRetry | None
     """What a FIFO group does while a job waits for its retry: `"hold"` (the default) preserves the
     order, and `"pass"` lets later jobs run.
     """
-    on_crash: str | None
+    on_crash: OnCrash | None
     """Whether a worker crash uses up an attempt.
 
     With `"fail"`, it does. With `"retry"`, it does not, but five crashes in a row mark the job
     dead. The default, `"auto"`, means `"fail"` for jobs limited to one attempt, and otherwise
     `"retry"`.
     """
-    on_dead: str | None
+    on_dead: OnDead | None
     """What a FIFO group does when a job dies: `"block"` (the default) waits for `unblock_group`,
     and `"skip"` continues with the next job.
     """
-    on_conflict: str | None
+    on_conflict: OnExisting | None
     """What happens if the queue exists: `"keep"` leaves it unchanged, and `"error"` fails with
     SQLSTATE 42710.
 
@@ -370,7 +379,7 @@ def purge_queue(
     db: object,
     queue: str,
     *,
-    states: Iterable[str] = ("ready", "delayed"),
+    states: Iterable[PurgeState] = ("ready", "delayed"),
     max_jobs: int | Unset = UNSET,
 ) -> int | Awaitable[int]:
     """Permanently deletes a queue's jobs by state: by default, all ready and delayed jobs.

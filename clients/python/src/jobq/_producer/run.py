@@ -14,11 +14,14 @@ import threading
 import time
 import types
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Any, Generic, Literal, NamedTuple, Protocol, TypeVar
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 from .. import _text
 from .._db.connection import Rows
 from .._db.dequeue import RawPayload
+from .._literals import (
+    AbortReason,
+)
 from .._text import Unreadable
 from .actions import Action
 from .note_buffer import NoteBuffer
@@ -26,7 +29,6 @@ from .outcome import NOT_RENEWED, Outcome
 from .queues import QueueOptions
 
 P = TypeVar("P")
-Reason = Literal["cancelled", "lost", "timeout", "stop"]
 Answer = concurrent.futures.Future[Rows] | Awaitable[Rows]  # the latter only for an async def
 Backoff = Callable[[int, BaseException], _text.Interval | None]
 Signals = Mapping[str, Any] | Iterable[tuple[str, Any]]
@@ -210,7 +212,7 @@ class Run:
         self.enqueued_at = enqueued_at  # microseconds since 1970, by the server's clock
         self.headers: Mapping[str, Any] = _NO_HEADERS
         self.group_key: str | None = None
-        self.reason: Reason | None = None  # why the job is to stop, or None
+        self.reason: AbortReason | None = None  # why the job is to stop, or None
         self.aborted = 0.0  # when the worker has first seen that the handler has not stopped yet
         self.awaits = False  # the handler is no async def, but has returned something to await
         self.token = token

@@ -9,6 +9,11 @@ from typing import Any
 
 from .._db import drivers
 from .._db.drivers import Steps
+from .._literals import (
+    Missed,
+    Overlap,
+    ScheduleState,
+)
 from .calls import from_row, iterate, read_row, select_list, sync_or_async, sync_or_async_iterator
 from .producer import as_text
 
@@ -27,15 +32,15 @@ class ScheduleInfo:
     """The cron expression."""
     timezone: str
     """The time zone of the cron expression."""
-    state: str
+    state: ScheduleState
     """One of `"active"`, `"disabled"` (paused or not enabled), `"finished"` (its only run has
     passed) or `"broken"` (its time zone or expression is no longer valid).
     """
     paused: bool
     """Whether the schedule is paused."""
-    missed: str
+    missed: Missed
     """The policy for runs missed during downtime: `"skip"`, `"last"` or `"all"`."""
-    overlap: str
+    overlap: Overlap
     """The policy while the previous job is unfinished: `"allow"` or `"skip"`."""
     jitter: datetime.timedelta | None
     """The maximum random delay for each job."""

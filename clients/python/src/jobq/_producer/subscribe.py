@@ -11,18 +11,19 @@ import dataclasses
 import datetime
 import json
 from collections.abc import AsyncIterator, Collection, Iterator
-from typing import Any
+from typing import Any, get_args
 
 from .._db.connection import Url
 from .._db.shared_query import Row, ask
+from .._literals import (
+    EventName,
+    QueueEvent,
+)
 
 MAX_EVENTS = 100_000  # the most that jobq.events returns
 # What a queue with the events {all} reports.
-_ALL = (
-    *("waiting", "active", "suspended", "completed", "failed", "retrying", "dead"),
-    *("cancelled", "expired", "deleted", "group_blocked", "group_unblocked"),
-)
-_KNOWN = (*_ALL, "dead_alert", "lost")
+_ALL = get_args(QueueEvent)
+_KNOWN = get_args(EventName)
 
 _REQUESTS = "unnest($1::text::text[], $2::text::bigint[]) WITH ORDINALITY f (queue, start_after, n)"
 
@@ -52,7 +53,7 @@ class Event:
     """When the change was committed."""
     queue: str | None
     """The queue name."""
-    event: str
+    event: EventName
     """The event name, such as `"completed"`, `"retrying"`, `"dead"` or `"lost"`."""
     job_id: int | None
     """The job ID."""
@@ -128,7 +129,7 @@ def _check_reported(queue: str, wanted: Collection[str], chosen: list[str], aler
     )
 
 
-def subscribe(url: Url, queue: str, *, events: Collection[str] | None = None) -> Subscription:
+def subscribe(url: Url, queue: str, *, events: Collection[EventName] | None = None) -> Subscription:
     """Subscribes to a queue's events, starting now.
 
     Enable them first with the queue's `events` setting. The call fails if the queue publishes no

@@ -21,8 +21,9 @@ import time
 import weakref
 from collections.abc import Iterable, Sequence
 
+from .._literals import AbortReason
 from .._producer.outcome import COMMITTED, Complete, Fail, Outcome, Release
-from .._producer.run import Reason, Run
+from .._producer.run import Run
 from . import django_orm, runner, threads
 from .chunk import Chunk
 from .results import Results
@@ -442,7 +443,7 @@ class Slots:
             self.claimed.discard(run)
             run = run.successor
 
-    def abort(self, run: Run, reason: Reason) -> None:
+    def abort(self, run: Run, reason: AbortReason) -> None:
         """Asks the handler of a job to stop. The slot is free when it has returned."""
         if (run.reason is not None and not run.presumed_lost) or run.outcome is not None:
             return
