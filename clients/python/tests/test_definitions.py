@@ -141,7 +141,7 @@ def test_parameters_as_for_celery_are_refused():
             jobq.job(queue="q")(function)
     with pytest.raises(TypeError, match="function of the payload"):
         jobq.job(queue="q", group_key="user")(lambda payload: None)
-    with pytest.raises(TypeError, match="has no option attempts"):
+    with pytest.raises(TypeError, match='unknown option "attempts"'):
         jobq.job(queue="q", attempts=3)(lambda payload: None)
 
 

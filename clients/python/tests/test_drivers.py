@@ -140,9 +140,9 @@ def test_a_misspelt_option_does_not_abort_the_transaction(db, queue, jobs):
 
     with db.transaction():
         for method in (send.enqueue, send.enqueue_many, send.open_batch):
-            with pytest.raises(TypeError, match="has no option dely; its options are queue, prior"):
+            with pytest.raises(TypeError, match='"dely". Did you mean "delay"'):
                 method(db, [1], dely="1 hour")
-        with pytest.raises(TypeError, match="schedule has no option delay"):
+        with pytest.raises(TypeError, match='schedule: unknown option "delay"'):
             send.schedule(db, "0 0 * * *", 1, delay="1 hour")
         send.enqueue(db, 1)
     assert jobs.column("payload") == [1]
@@ -152,7 +152,7 @@ def test_no_connection():
     @jobq.job(queue="q")
     def send(payload): ...
 
-    with pytest.raises(TypeError, match="str is no connection that jobq knows"):
+    with pytest.raises(TypeError, match="must be a database connection, not str"):
         send.enqueue("postgresql://", 1)
 
 

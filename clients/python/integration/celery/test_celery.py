@@ -254,7 +254,7 @@ def test_the_settings_of_other_brokers_are_refused():
     options = {"priority_steps": [0, 9], "max_retries": 1, "sep": ":"}
     with pytest.raises(TypeError, match=r"know priority_steps, sep in .* are queue_settings and"):
         connect(broker_transport_options=options)
-    with pytest.raises(TypeError, match="queue_settings has no option leese"):
+    with pytest.raises(TypeError, match='"leese". Did you mean "lease"'):
         connect(broker_transport_options={"queue_settings": {"leese": "1 s"}})
     with pytest.raises(TypeError, match="sslmode"):
         connect(broker_use_ssl={"ssl_ca_certs": "ca.pem"})

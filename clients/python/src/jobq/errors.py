@@ -5,10 +5,13 @@ from __future__ import annotations
 import datetime
 from typing import Any, Literal, NamedTuple
 
+from ._checks import (
+    check_options,
+)
 from ._literals import ChildState
 from ._text import Interval, interval
 
-_UNITS = {"weeks", "days", "hours", "minutes", "seconds", "milliseconds", "microseconds"}
+_UNITS = ("weeks", "days", "hours", "minutes", "seconds", "milliseconds", "microseconds")
 
 
 class Snooze(Exception):
@@ -32,10 +35,7 @@ class Snooze(Exception):
     ) -> None:
         if cool_down not in (None, "queue", "group"):
             raise ValueError(f'cool_down is "queue" or "group", not {cool_down!r}')
-        for option in parts.keys() - _UNITS:
-            raise TypeError(
-                f"Snooze has no option {option}; it has reason, cool_down, minutes, ..."
-            )
+        check_options("Snooze", parts, ("delay", "reason", "cool_down", *_UNITS))
         if (delay is None) == (not parts):
             raise TypeError("Snooze needs one delay, such as '5 min' or minutes=5, and not None")
         self.reason = None if reason is None else str(reason)

@@ -20,6 +20,7 @@ from ._producer.handlers import Definitions
 from ._producer.job import Job
 from ._producer.middleware import managers
 from ._producer.producer import AsyncConnection
+from ._producer.run import check_definition
 from ._text import Interval
 from ._worker.inline import run_inline
 from ._worker.worker import Worker, find_jobs
@@ -54,6 +55,7 @@ def enqueued(db: object, job: Definition[P], queue: str | None = None) -> Any:
         job: The job definition.
         queue: The queue to inspect. Defaults to the definition's queue.
     """
+    check_definition("job", job)
 
     def read(rows: drivers.Rows) -> list[P]:
         payloads = [_text.from_json(row[0]) for row in rows]

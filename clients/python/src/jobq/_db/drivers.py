@@ -71,6 +71,17 @@ def _is_sqlalchemy(db: Any) -> bool:
     return hasattr(db, "get_bind") or hasattr(db, "exec_driver_sql")
 
 
+def check(db: object) -> None:
+    """Raises TypeError unless statements can run on this object."""
+    # psycopg and Django have cursor(), as do other drivers that take %s. asyncpg has fetchrow().
+    if not (hasattr(db, "cursor") or hasattr(db, "fetchrow") or _is_sqlalchemy(db)):
+        raise TypeError(
+            f"the first argument must be a database connection, not {type(db).__name__}. Pass a"
+            " psycopg or asyncpg connection, a SQLAlchemy connection or session, or"
+            " django.db.connection"
+        )
+
+
 def _sqlalchemy_execute(db: Any, sql: str, values: Sequence[str | None]) -> Any:
     if hasattr(db, "exec"):  # a session of SQLModel, whose execute() is deprecated
         return db.exec(_sqlalchemy_text(sql), params=_named(values))
@@ -103,11 +114,7 @@ def _fetch_now(db: Any, sql: str, values: Sequence[str | None]) -> Any:
         return result.all() if result.returns_rows else []
     if isinstance(db, Connection):  # one of the library's own
         return db.query(numbered(sql, "$#"), *values, timeout=30)
-    if not hasattr(db, "cursor"):  # psycopg and Django have it, and other drivers that take %s
-        raise TypeError(
-            f"{type(db).__name__} is no connection that jobq knows. Pass a connection of psycopg or"
-            " asyncpg, a connection or session of SQLAlchemy, or django.db.connection"
-        )
+    check(db)
     with _plain_cursor(db) as cursor:
         cursor.execute(numbered(sql, "%s"), values)
         return cursor.fetchall() if cursor.description else []

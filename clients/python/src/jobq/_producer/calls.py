@@ -11,6 +11,9 @@ import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
 from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, cast, overload
 
+from .._checks import (
+    checked_options,
+)
 from .._db import drivers
 from .._db.drivers import Steps
 from .producer import AsyncConnection, as_text, named_arguments, type_of
@@ -53,15 +56,15 @@ class IteratorFunction(Protocol[A, T_co]):
 
 
 def sync_or_async(function: Callable[Concatenate[object, A], T | Awaitable[T]]) -> Function[A, T]:
-    """Returns the function unchanged. Type checkers learn that `db` decides its result type."""
-    return cast("Function[A, T]", function)
+    """Checks option names, and tells type checkers that `db` decides the result type."""
+    return cast("Function[A, T]", checked_options()(function))
 
 
 def sync_or_async_iterator(
     function: Callable[Concatenate[object, A], Iterator[T] | AsyncIterator[T]],
 ) -> IteratorFunction[A, T]:
     """Like `sync_or_async`, for a function that returns an iterator."""
-    return cast("IteratorFunction[A, T]", function)
+    return cast("IteratorFunction[A, T]", checked_options()(function))
 
 
 def given_arguments(**options: object) -> tuple[str, list[str | None]]:
@@ -85,6 +88,7 @@ def iterate(
     db: object, page: Callable[[str | None], Steps[tuple[list[T], str | None]]]
 ) -> Iterator[T] | AsyncIterator[T]:
     """Yields the items of all pages. `page` maps a cursor to its items and the next cursor."""
+    drivers.check(db)
 
     def fetch(cursor: str | None) -> Any:
         return drivers.run_steps(db, page(cursor))

@@ -10,6 +10,13 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Any, Concatenate, Protocol, TypeVar, Unpack, overload
 
+from .._checks import (
+    as_list,
+    check_function,
+    check_options,
+    check_type,
+    checked_options,
+)
 from .._db import drivers
 from .._db.drivers import Rows, Steps
 from .._text import Unreadable
@@ -29,7 +36,6 @@ from .producer import (
     ScheduleOptions,
     arguments,
     call_of,
-    check_names,
     describe,
     enqueue_statement,
     many_ids,
@@ -98,7 +104,14 @@ class Definition(BaseDefinition[P]):
         around_job: Sequence[JobMiddleware] = (),
         **options: Unpack[DefaultOptions],
     ) -> None:
-        check_names("job", DefaultOptions, options)
+        check_options("job", options, DefaultOptions.__annotations__)
+        check_function("the handler", function)
+        check_type("queue", queue, str, "a queue name")
+        check_type("name", name, str | None, "a str")
+        if tx is not None:
+            check_function("tx", tx, "a function that begins a transaction, such as engine.begin")
+        if parse is not None:
+            check_function("parse", parse)
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError("a job must not contain yield: a call of it would not run its code")
         self.function = function
@@ -154,7 +167,7 @@ class Definition(BaseDefinition[P]):
         **fixed: str,
     ) -> Steps[T]:
         """Checks a call of the SQL function at once, and returns the steps that make it."""
-        check_names(function, _KINDS.get(function, Options), options)
+        check_options(function, options, _KINDS.get(function, Options).__annotations__)
         path = "payloads[{}]" if function == "enqueue_many" else "payload"
         texts = [self.codec.write(payload, path.format(n)) for n, payload in enumerate(payloads)]
         if function == "enqueue_many" and (key := options.pop("group_key", None)) is not None:
@@ -188,7 +201,7 @@ class Definition(BaseDefinition[P]):
         self, payloads: list[P], options: dict[str, Any], in_middleware: bool = True
     ) -> Iterator[str]:
         """Internal: builds the `jobs` argument of `jobq.spawn` for `job.run_many`."""
-        check_names("run_many", ChildOptions, options)
+        check_options("run_many", options, ChildOptions.__annotations__)
         queue = options.get("queue", self.queue)
         headers = options.get("headers") or {}
         jobs = [
@@ -267,6 +280,7 @@ class Definition(BaseDefinition[P]):
         Raises:
             ValueError: If the payload contains a NUL character or lone surrogate.
         """
+        drivers.check(db)
         steps = self._add("enqueue", [payload], options, one_id, name=self.name)
         return drivers.run_steps(db, steps)
 
@@ -292,7 +306,10 @@ class Definition(BaseDefinition[P]):
         Returns:
             The job IDs in payload order. A skipped duplicate has the ID 0.
         """
-        steps = self._add("enqueue_many", list(payloads), options, many_ids, name=self.name)
+        drivers.check(db)
+        steps = self._add(
+            "enqueue_many", as_list("payloads", payloads), options, many_ids, name=self.name
+        )
         return drivers.run_steps(db, steps)
 
     @overload
@@ -315,6 +332,7 @@ class Definition(BaseDefinition[P]):
         Returns:
             The batch ID, which is also the callback job's ID.
         """
+        drivers.check(db)
         steps = self._add("open_batch", [payload], options, one_id, name=self.name)
         return drivers.run_steps(db, steps)
 
@@ -356,7 +374,9 @@ class Definition(BaseDefinition[P]):
             name: The schedule's name. Defaults to the job name.
             **options: The time zone, which defaults to UTC, and other `ScheduleOptions`.
         """
+        check_type("cron", cron, str, "a cron expression")
         fixed = {"name": name or self.name, "cron": cron, "job_name": self.name}
+        drivers.check(db)
         steps = self._add("schedule", [payload], options, lambda rows: None, **fixed)
         return drivers.run_steps(db, steps)
 
@@ -431,6 +451,7 @@ class Decorator(Protocol):
     def __call__(self, function: Callable[Concatenate[P, ...], Any]) -> Definition[P]: ...
 
 
+@checked_options(DefaultOptions)
 def job(
     *,
     queue: str,
@@ -510,6 +531,7 @@ class ManyDecorator(Protocol):
     def __call__(self, function: Callable[Concatenate[list[P], ...], Any]) -> Definition[P]: ...
 
 
+@checked_options(DefaultOptions)
 def job_many(
     *,
     queue: str,
@@ -564,6 +586,7 @@ def job_many(
         raise ValueError("size must be 1 or more, and wait a number of seconds")
 
     def define(function: Callable[Concatenate[list[P], ...], Any]) -> Definition[P]:
+        check_function("the handler", function)
         if len(parameters_of(function)) not in (1, 2):
             raise TypeError(f"{function.__name__}() must take the payloads, and can take the jobs")
         many = Many(function, size, wait)

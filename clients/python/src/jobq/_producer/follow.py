@@ -10,6 +10,9 @@ import operator
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
+from .._checks import (
+    check_url,
+)
 from .._db.connection import Url
 from .._db.shared_query import Row, ask
 
@@ -93,4 +96,5 @@ def follow(url: Url, job_id: int, start_after: int = 0) -> Follower:
     Returns:
         An iterable of `LogLine` objects.
     """
+    check_url(url)
     return Follower(url, job_id, start_after)

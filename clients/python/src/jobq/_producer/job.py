@@ -17,6 +17,10 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, 
 from typing import Any, ClassVar, NoReturn, Protocol, TypeVar, Unpack, overload
 
 from .. import _text
+from .._checks import (
+    as_list,
+    check_function,
+)
 from .._db.connection import Rows
 from .._literals import (
     AbortReason,
@@ -28,7 +32,7 @@ from .actions import Action
 from .error_text import error_text
 from .names import Names
 from .producer import ChildOptions, Time
-from .run import Answer, BaseDefinition, Run
+from .run import Answer, BaseDefinition, Run, check_definition
 from .waits import Wait
 
 P = TypeVar("P")
@@ -216,6 +220,7 @@ class Job:
             RuntimeError: If the result is too large or cannot be serialized. The job is then marked
                 dead without a retry, even if the handler catches the error.
         """
+        check_function("the second argument of step()", function)
         self._run.check_steps()
         name = self._used.full(name)
         self._used.check_unused(name)
@@ -336,6 +341,7 @@ class Job:
         Raises:
             ChildFailed: If the child did not complete.
         """
+        check_definition("child", child)
         step = self._used.full(step)
         wait = waits.for_child(self._run, step, child, payload, dict(options))
         return self._wait("run", self._as_step(step, wait))
@@ -365,8 +371,11 @@ class Job:
         Raises:
             ChildFailed: If any child did not complete, once all have finished.
         """
+        check_definition("child", child)
         step = self._used.full(step)
-        wait = waits.for_children(self._run, step, child, list(payloads), dict(options))
+        wait = waits.for_children(
+            self._run, step, child, as_list("payloads", payloads), dict(options)
+        )
         return self._wait("run_many", self._as_step(step, wait))
 
     def _wait(self, what: str, wait: Wait[Any]) -> Any:

@@ -9,6 +9,10 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Iterable, Iterator
 from typing import Any, overload
 
+from .._checks import (
+    check_choice,
+    check_type,
+)
 from .._db import drivers
 from .._db.drivers import Rows, Steps
 from .._literals import (
@@ -202,6 +206,7 @@ def wait_job(
     Raises:
         TimeoutError: If the timeout passes first.
     """
+    check_type("timeout", timeout, int | float, "a number of seconds")
     return drivers.run_steps(db, _wait(job_id, timeout))
 
 
@@ -326,6 +331,7 @@ class _JobPages:
         self._size = int(as_text("page_size", page_size, "int"))
         if self._size < 1:
             raise ValueError("page_size must be 1 or more")
+        check_choice("state", filters["state"] or "all", ListState)
         self._filters, self._values = arguments(filters)
 
     def fetch(self, cursor: str | None) -> Steps[tuple[list[JobInfo], str | None]]:

@@ -10,6 +10,8 @@ import contextlib
 import contextvars
 from collections.abc import Iterator
 
+from .._checks import check_type
+
 _step: contextvars.ContextVar[tuple[Names | None, str]] = contextvars.ContextVar(
     "jobq step", default=(None, "")
 )
@@ -22,6 +24,7 @@ class Names:
         self.answered: set[str] = set()  # the waits that have given this run an answer
 
     def full(self, name: str) -> str:
+        check_type("the step name", name, str, "a str")
         owner, step = _step.get()
         return f"{step}/{name}" if owner is self else name
 

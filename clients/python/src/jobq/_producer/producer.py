@@ -404,14 +404,6 @@ _WANTED = {
 }
 
 
-def check_names(function: str, kind: type, options: Mapping[str, Any]) -> None:
-    """Refuses a misspelt option here: an error of the server would abort the transaction."""
-    known = kind.__annotations__
-    for name in options:
-        if name not in known:
-            raise TypeError(f"{function} has no option {name}; its options are {', '.join(known)}")
-
-
 _JSON = "CAST({} AS text)::jsonb"
 
 

@@ -7,6 +7,9 @@ import datetime
 from collections.abc import Awaitable, Iterable, Sequence
 from typing import Any, Literal, TypedDict, Unpack, cast
 
+from .._checks import (
+    check_options,
+)
 from .._db import drivers
 from .._db.drivers import Steps
 from .._literals import (
@@ -30,7 +33,7 @@ from .calls import (
     select_list,
     sync_or_async,
 )
-from .producer import arguments, as_text, check_names
+from .producer import arguments, as_text
 
 
 class JobCounts(TypedDict):
@@ -304,7 +307,7 @@ def count_jobs(db: object, queue: str) -> JobCounts | Awaitable[JobCounts]:
 
 
 def _create_queue(name: str, **options: Unpack[QueueOptions]) -> Steps[bool]:
-    check_names("create_queue", QueueOptions, options)
+    check_options("create_queue", options, QueueOptions.__annotations__)
     name = as_text("queue", name, "text")
     reset = [key for key, value in options.items() if value is None and key in _SETTINGS]
     sql, values = arguments({**options, "reset": reset or None})

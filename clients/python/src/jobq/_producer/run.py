@@ -17,6 +17,9 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 from .. import _text
+from .._checks import (
+    check_type,
+)
 from .._db.connection import Rows
 from .._db.dequeue import RawPayload
 from .._literals import (
@@ -87,6 +90,10 @@ class BaseDefinition(abc.ABC, Generic[P]):
 
     @abc.abstractmethod
     def perform(self, payload: P, tx: object = None, signals: Signals | None = None) -> Any: ...
+
+
+def check_definition(name: str, value: object) -> None:
+    check_type(name, value, BaseDefinition, "a function decorated with @jobq.job")
 
 
 class SharedCall(Protocol):

@@ -13,6 +13,9 @@ import json
 from collections.abc import AsyncIterator, Collection, Iterator
 from typing import Any, get_args
 
+from .._checks import (
+    check_url,
+)
 from .._db.connection import Url
 from .._db.shared_query import Row, ask
 from .._literals import (
@@ -147,6 +150,7 @@ def subscribe(url: Url, queue: str, *, events: Collection[EventName] | None = No
     Returns:
         A stream of `Event` objects, for `for` or `async for`.
     """
+    check_url(url)
     wanted = None if events is None else tuple(events)
     if wanted is not None and not (wanted and all(name in _KNOWN for name in wanted)):
         raise ValueError(f"events must be a list with some of {', '.join(_KNOWN)}, not {events!r}")

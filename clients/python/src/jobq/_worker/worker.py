@@ -19,6 +19,12 @@ import uuid
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, Literal
 
+from .._checks import (
+    as_list,
+    check_type,
+    check_url,
+    checked_options,
+)
 from .._db.connection import Url
 from .._producer.definition import Definition
 from .._producer.handlers import Definitions
@@ -45,7 +51,9 @@ LOOK_AGAIN = 0.2  # seconds after which the main thread notices a signal that an
 def find_jobs(sources: Iterable[types.ModuleType | Definition[Any]]) -> Definitions:
     """The jobs that modules define or import."""
     found: dict[tuple[str, str], Definition[Any]] = {}
-    for source in sources:
+    for source in as_list("jobs", sources):
+        expected = "a function decorated with @jobq.job, or a module"
+        check_type("each item in jobs", source, types.ModuleType | Definition, expected)
         values = vars(source).values() if isinstance(source, types.ModuleType) else [source]
         for value in values:
             if not isinstance(value, Definition):
@@ -116,6 +124,7 @@ class Worker:
         ValueError: If an option is out of range.
     """
 
+    @checked_options()
     def __init__(
         self,
         url: Url = "",
@@ -138,7 +147,13 @@ class Worker:
         max_jobs: int | None = None,
         max_memory: int | None = None,
     ) -> None:
-        sources = list(jobs)
+        check_url(url)
+        check_type("name", name, str | None, "a str")
+        check_type("version", version, str | None, "a str")
+        check_type("health", health, int | None, "a port number")
+        check_type("prefetch", prefetch, int, "an int")
+        check_type("processes", processes, int | None, "an int")
+        sources = as_list("jobs", jobs)
         found = find_jobs(sources)
         managers(around_job)  # this checks them
         if prefetch < 0 or (processes is not None and processes < 1):

@@ -6,7 +6,9 @@ import select
 import sys
 from typing import Any
 
-from .._producer.producer import check_names
+from .._checks import (
+    check_options,
+)
 from .._producer.queues import QueueOptions
 
 _OWN = ("queue_settings", "low_priority_first")
@@ -40,7 +42,7 @@ def check(client: Any) -> None:
             f" are {' and '.join(_OWN)}, and those of the connection belong in the URL."
         )
         raise TypeError(" ".join([problem, *(_HINTS[name] for name in unknown if name in _HINTS)]))
-    check_names("queue_settings", QueueOptions, options.get("queue_settings", {}))
+    check_options("queue_settings", options.get("queue_settings", {}), QueueOptions.__annotations__)
     if client.ssl:
         raise TypeError(
             "jobq does not use broker_use_ssl. Put sslmode=verify-full and the other options of"

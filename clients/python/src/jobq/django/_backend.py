@@ -18,6 +18,9 @@ from django.db import DEFAULT_DB_ALIAS, connections
 from django.utils import timezone
 from django.utils.module_loading import import_string
 
+from .._checks import (
+    option_hint,
+)
 from .._db import drivers
 from .._producer import middleware as _middleware
 from .._producer import payload as _payload
@@ -265,7 +268,7 @@ class Backend(_interface.BaseTaskBackend):
             yield checks.Error(message, id="jobq.E002")
         known = QueueOptions.__annotations__.keys() - {"on_conflict"}
         for option in self.queue_options.keys() - known:
-            hint = f"The options are {', '.join(['database', *MIDDLEWARE, *sorted(known)])}."
+            hint = option_hint(option, ["database", *MIDDLEWARE, *sorted(known)])
             yield checks.Error(f"{name} has no option {option!r}.", hint=hint, id="jobq.E003")
         for option in MIDDLEWARE:
             try:

@@ -1,0 +1,106 @@
+"""Checks the arguments of public functions, and suggests what the caller may have meant."""
+
+from __future__ import annotations
+
+import difflib
+import functools
+import inspect
+import types
+from collections.abc import Callable, Collection, Iterable
+from typing import ParamSpec, TypeVar, get_args
+
+A = ParamSpec("A")
+T = TypeVar("T")
+
+# What BullMQ and Celery call our options, in lower case and without underscores.
+_PEER_NAMES = {
+    "max_attempts": ("attempts", "retries", "maxretries"),
+    "delay": ("countdown",),
+    "run_at": ("eta",),
+    "expires_in": ("expires", "ttl"),
+    "timeout": ("timelimit", "softtimelimit"),
+    "unique_key": ("jobid", "taskid", "deduplication", "debounce"),
+    "group_key": ("group",),
+    "backoff": ("retrybackoff", "defaultretrydelay"),
+    "backoff_cap": ("retrybackoffmax",),
+    "keep_completed": ("removeoncomplete", "resultexpires"),
+    "keep_dead": ("removeonfail",),
+    "rate_limit": ("limiter",),
+    "lease": ("lockduration", "visibilitytimeout"),
+    "timezone": ("tz",),
+    "queue": ("routingkey", "queuename"),
+    "queues": ("concurrency",),
+    "url": ("connection", "broker"),
+    "state": ("status",),
+    "states": ("status", "types"),
+}
+
+
+def check_options(function: str, given: Iterable[str], known: Collection[str]) -> None:
+    """Raises TypeError for an unknown option. A server error would abort the transaction."""
+    for name in given:
+        if name not in known:
+            raise TypeError(f'{function}: unknown option "{name}". {option_hint(name, known)}')
+
+
+def option_hint(name: str, known: Collection[str]) -> str:
+    """Suggests the option that the caller probably meant, or else lists them all."""
+    spellings = {peer: option for option in known for peer in _PEER_NAMES.get(option, ())}
+    spellings |= {option.replace("_", ""): option for option in known}
+    if close := difflib.get_close_matches(name.lower().replace("_", ""), spellings, 1, 0.75):
+        return f'Did you mean "{spellings[close[0]]}"?'
+    return f"Valid options: {', '.join(known)}"
+
+
+def checked_options(options: type | None = None) -> Callable[[Callable[A, T]], Callable[A, T]]:
+    """Applies `check_options` to a function's keywords. `options` describes its `**options`."""
+
+    def decorate(function: Callable[A, T]) -> Callable[A, T]:
+        spec = inspect.getfullargspec(function)
+        if spec.varkw and options is None:
+            return function  # it checks them itself
+        names = [*spec.args, *spec.kwonlyargs, *(options.__annotations__ if options else ())]
+        known = [name for name in names if name != "self"]
+        label = function.__qualname__.removesuffix(".__init__")
+
+        @functools.wraps(function)
+        def checked(*args: A.args, **kwargs: A.kwargs) -> T:
+            check_options(label, kwargs, known)
+            return function(*args, **kwargs)
+
+        return checked
+
+    return decorate
+
+
+def check_choice(name: str, value: object, literal: object) -> None:
+    """Raises ValueError unless the `Literal` type includes the value."""
+    if value not in get_args(literal):
+        raise ValueError(f'unknown {name} "{value}". Valid values: {", ".join(get_args(literal))}')
+
+
+def check_type(name: str, value: object, kind: type | types.UnionType, expected: str) -> None:
+    if not isinstance(value, kind):
+        raise _wrong_type(name, value, expected)
+
+
+def check_function(name: str, value: object, expected: str = "a function") -> None:
+    if not callable(value):
+        raise _wrong_type(name, value, expected)
+
+
+def check_url(url: object) -> None:
+    if not isinstance(url, str):
+        check_function("url", url, "a connection URL, or a function that returns one")
+
+
+def as_list(name: str, values: Iterable[T]) -> list[T]:
+    """Like `list`, but does not split a string into characters or a dict into keys."""
+    if isinstance(values, str | bytes | dict) or not isinstance(values, Iterable):
+        raise _wrong_type(name, values, "a list")
+    return list(values)
+
+
+def _wrong_type(name: str, value: object, expected: str) -> TypeError:
+    # The value is left out, because a misplaced argument could contain a password.
+    return TypeError(f"{name} must be {expected}, not {type(value).__name__}")
