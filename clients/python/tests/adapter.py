@@ -147,6 +147,9 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
         raise jobq.Discard(odd(value))
     elif kind == "snooze":
         raise jobq.Snooze(*value) if isinstance(value, list) else jobq.Snooze(value)
+    elif kind == "returned":
+        outcomes = {"retry_in": jobq.RetryIn, "discard": jobq.Discard, "snooze": jobq.Snooze}
+        return outcomes[value[0]](value[1])
     elif kind == "progress":
         job.progress(value)
     elif kind == "log":
@@ -217,7 +220,11 @@ async def play(actions: list[dict[str, Any]], job: jobq.Job, db: Any = None) -> 
     return result
 
 
-def backoff(attempt: int, error: BaseException) -> str | None:
+def backoff(attempt: int, error: BaseException) -> str | jobq.Discard | None:
+    if str(error) == "give up":
+        return jobq.Discard("enough")
+    if str(error) == "throw discard":
+        raise jobq.Discard("enough")
     if str(error) == "no delay":
         return None
     if str(error) == "throw":

@@ -15,7 +15,7 @@ _UNITS = ("weeks", "days", "hours", "minutes", "seconds", "milliseconds", "micro
 
 
 class Snooze(Exception):
-    """Raise this from a handler to run the job later, without using an attempt.
+    """Raise or return this from a handler to run the job later, without using an attempt.
 
     Args:
         delay: How long to wait: a `timedelta`, or an interval such as `"5 min"`.
@@ -45,7 +45,7 @@ class Snooze(Exception):
 
 
 class RetryIn(Exception):
-    """Raise this from a handler to fail the attempt and choose the retry delay.
+    """Raise or return this from a handler to fail the attempt and choose the retry delay.
 
     It overrides any backoff. If this was the last attempt, the job is marked dead.
 
@@ -62,10 +62,12 @@ class RetryIn(Exception):
 
 
 class Discard(Exception):
-    """Raise this from a handler to mark the job dead, skipping any remaining attempts.
+    """Raise or return this from a handler to mark the job dead, skipping any remaining attempts.
 
     The message is stored as the job's error. Like `RetryIn` and `Snooze`, it also works inside an
     `asyncio.TaskGroup`, unless another task raises an ordinary error.
+
+    A backoff function can return or raise it to give up. The job then keeps the handler's error.
     """
 
 
@@ -97,6 +99,15 @@ class ChildFailed(Exception):
         super().__init__(f"child {first.id} ({name}) is {first.state}{why}{more}")
 
 
+_OUTCOMES = (Discard, RetryIn, Snooze)
+
+
+def raise_if_outcome(value: object) -> None:
+    """Raises a returned `Discard`, `RetryIn` or `Snooze`. Like `raise`, it also accepts a class."""
+    if isinstance(value, _OUTCOMES) or (isinstance(value, type) and issubclass(value, _OUTCOMES)):
+        raise value
+
+
 def ungrouped(error: BaseException) -> BaseException:
     """The error that decides how a job continues, since a `TaskGroup` wraps what its tasks raise.
 
@@ -106,10 +117,9 @@ def ungrouped(error: BaseException) -> BaseException:
     if not isinstance(error, BaseExceptionGroup):
         return error
     members = [ungrouped(member) for member in error.exceptions]
-    kinds = (Discard, RetryIn, Snooze)
-    if not all(isinstance(member, kinds) for member in members):
+    if not all(isinstance(member, _OUTCOMES) for member in members):
         return error
-    return next(member for kind in kinds for member in members if isinstance(member, kind))
+    return next(member for kind in _OUTCOMES for member in members if isinstance(member, kind))
 
 
 class Stuck(RuntimeError):

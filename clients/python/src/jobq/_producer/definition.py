@@ -20,6 +20,7 @@ from .._checks import (
 from .._db import drivers
 from .._db.drivers import Rows, Steps
 from .._text import Unreadable
+from ..errors import raise_if_outcome
 from . import many as _many
 from . import middleware
 from .calls import IF_USED
@@ -385,7 +386,7 @@ class Definition(BaseDefinition[P]):
 
         Await the result if the handler is async. The payload makes a round trip through JSON, as in
         production. Child jobs run one at a time, middleware is skipped, and handler errors
-        propagate to the caller.
+        propagate to the caller. A returned `Snooze`, `RetryIn` or `Discard` is raised, too.
 
         Args:
             payload: The job's input, stored as JSON.
@@ -403,7 +404,8 @@ class Definition(BaseDefinition[P]):
         run.server = WithoutServer(signals or {}, tx)
         value = self.function(*self.arguments(run, _NoConnection() if tx is None else tx))
         run.awaits = inspect.isawaitable(value)
-        return value
+        raise_if_outcome(value)
+        return _awaited_result(value) if run.awaits else value
 
     def arguments(self, run: Run, db: object = None) -> tuple[Any, ...]:
         """Internal: builds the handler's arguments."""
@@ -413,6 +415,12 @@ class Definition(BaseDefinition[P]):
         if (convert := self.codec.convert) is not None:
             payload = convert(payload)
         return (payload,) if self.places == 1 else (payload, Job(run), db)[: self.places]
+
+
+async def _awaited_result(call: Awaitable[T]) -> T:
+    value = await call
+    raise_if_outcome(value)
+    return value
 
 
 def send(
@@ -491,10 +499,10 @@ def job(
         parse: Validates and converts the stored JSON before the handler receives it, instead of
             using the type annotation. An error fails only that job.
         backoff: A synchronous function `(attempt, error)` that chooses the retry delay. Attempts
-            start at 1. Return a `timedelta`, an interval such as `"5 min"`, or `None` for the
-            queue's backoff. If it raises or returns an invalid delay, the worker logs that and uses
-            the queue's backoff. It is not called for `RetryIn` with a delay, `Snooze`, `Discard`, a
-            timeout or an expired lease.
+            start at 1. Return a `timedelta`, an interval such as `"5 min"`, `None` for the queue's
+            backoff, or `Discard()` to give up. If it fails or returns an invalid delay, the worker
+            logs that and uses the queue's backoff. It is not called for `RetryIn` with a delay,
+            `Snooze`, `Discard`, a timeout or an expired lease.
         around_enqueue: Middleware around every enqueue, including batches, schedules and child
             jobs. The first is the outermost.
         around_job: Middleware around the handler, inside the worker's middleware. The first is the
@@ -568,10 +576,10 @@ def job_many(
         parse: Validates and converts the stored JSON before the handler receives it, instead of
             using the type annotation. An error fails only that job.
         backoff: A synchronous function `(attempt, error)` that chooses the retry delay. Attempts
-            start at 1. Return a `timedelta`, an interval such as `"5 min"`, or `None` for the
-            queue's backoff. If it raises or returns an invalid delay, the worker logs that and uses
-            the queue's backoff. It is not called for `RetryIn` with a delay, `Snooze`, `Discard`, a
-            timeout or an expired lease.
+            start at 1. Return a `timedelta`, an interval such as `"5 min"`, `None` for the queue's
+            backoff, or `Discard()` to give up. If it fails or returns an invalid delay, the worker
+            logs that and uses the queue's backoff. It is not called for `RetryIn` with a delay,
+            `Snooze`, `Discard`, a timeout or an expired lease.
         around_enqueue: Middleware around every enqueue, including batches, schedules and child
             jobs. The first is the outermost.
         around_job: Middleware around the handler, inside the worker's middleware. The first is the

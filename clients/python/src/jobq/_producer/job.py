@@ -26,7 +26,7 @@ from .._literals import (
     AbortReason,
 )
 from .._text import Interval
-from ..errors import ChildFailed, ServerError, sqlstate
+from ..errors import ChildFailed, ServerError, raise_if_outcome, sqlstate
 from . import waits
 from .actions import Action
 from .error_text import error_text
@@ -254,6 +254,7 @@ class Job:
     @contextlib.contextmanager
     def _storing(self, steps: dict[str, Any], name: str, value: object) -> Iterator[str]:
         """Yields a step's result as JSON for the block to store, and then adds it to `steps`."""
+        raise_if_outcome(value)
         try:
             text = _text.to_json(value)
             stored = json.loads(text)

@@ -6,6 +6,7 @@ import inspect
 from collections.abc import Callable
 from typing import Any
 
+from ..errors import raise_if_outcome
 from .job import Job
 from .payload import parameters_of
 from .run import Many
@@ -32,6 +33,7 @@ def part(answer: Any, position: int, count: int) -> Any:
     """Returns the result of one job, or raises its error."""
     if answer is None:
         return None
+    raise_if_outcome(answer)
     if not isinstance(answer, list | tuple) or len(answer) != count:
         raise TypeError(f"the handler of a chunk must return None or a list of {count} outcomes")
     if isinstance(answer[position], BaseException):

@@ -12,7 +12,7 @@ import inspect
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from ..errors import Snooze, ungrouped
+from ..errors import Snooze, raise_if_outcome, ungrouped
 from .job import Job
 from .run import Run
 
@@ -75,9 +75,17 @@ def managers(middleware: Sequence[Callable[[Any], Any]]) -> Managers:
 
 def _manager(middleware: Callable[[Any], Any]) -> Callable[[Any], Manager]:
     check(middleware)
-    if inspect.isgeneratorfunction(middleware):
-        return contextlib.contextmanager(middleware)
-    return middleware
+
+    @contextlib.contextmanager
+    def from_generator(argument: object) -> Iterator[None]:
+        raise_if_outcome((yield from middleware(argument)))
+
+    def from_function(argument: object) -> Manager:
+        manager: Manager = middleware(argument)
+        raise_if_outcome(manager)
+        return manager
+
+    return from_generator if inspect.isgeneratorfunction(middleware) else from_function
 
 
 @contextlib.contextmanager

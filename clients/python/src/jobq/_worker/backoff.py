@@ -1,34 +1,40 @@
-"""Chooses the delay before a failed job is retried."""
+"""Chooses whether and when a failed job is retried."""
 
 from __future__ import annotations
 
 import logging
+from typing import Any
 
 from .. import _text
+from .._producer.outcome import Fail
 from .._producer.run import Run
-from ..errors import Discard, RetryIn
+from ..errors import Discard, RetryIn, raise_if_outcome
 
 
-def retry_delay(run: Run, error: BaseException) -> str | None:
-    """Returns `retry_in` for `jobq.fail`, or None for the queue's backoff. Never raises.
+def with_backoff(run: Run, error: BaseException, text: str) -> Fail:
+    """Returns the failure to report for this error and its text. Never raises.
 
-    The server checks the syntax and range of the interval.
+    The server checks the syntax and range of the delay. Without one, it uses the queue's backoff.
     """
+    if isinstance(error, Discard) or run.step_error is not None:
+        return Fail(text, retry=False)
     if isinstance(error, RetryIn) and error.delay is not None:
-        return error.delay
+        return Fail(text, error.delay)
     backoff = run.definition.backoff
-    if backoff is None or isinstance(error, Discard) or run.step_error is not None:
-        return None
-    if run.reason == "timeout":
-        return None  # the server expires the lease at the deadline, with the queue's backoff
+    # After a timeout, the server expires the lease at the deadline, with the queue's backoff.
+    if backoff is None or run.reason == "timeout":
+        return Fail(text)
     try:
-        delay = backoff(run.attempt, error)
-        return None if delay is None else _text.interval(delay)
+        delay: Any = backoff(run.attempt, error)
+        raise_if_outcome(delay)
+        return Fail(text, None if delay is None else _text.interval(delay))
+    except Discard:
+        return Fail(text, retry=False)
     except BaseException:  # even after SystemExit, the job's failure must be reported
         run.log(
             logging.ERROR, "uses the queue's backoff: its backoff function failed", exc_info=True
         )
-        return None
+        return Fail(text)
 
 
 def log_refused_delay(run: Run, error: Exception) -> None:

@@ -29,9 +29,9 @@ from .._producer.outcome import (
     Release,
 )
 from .._producer.run import Run
-from ..errors import Discard, RetryIn, Snooze, sqlstate, ungrouped
+from ..errors import Discard, RetryIn, Snooze, raise_if_outcome, sqlstate, ungrouped
 from . import django_orm
-from .backoff import retry_delay
+from .backoff import with_backoff
 from .transaction import AlreadyDone, Transaction
 
 # The transaction can succeed if it is tried again: serialization, deadlock, lock not available.
@@ -71,8 +71,10 @@ async def call_in_loop(run: Run) -> Outcome | None:
             if definition.tx is not None:
                 return await _in_transaction_async(run)
             value = await definition.function(*definition.arguments(run))
-            if value is not None and _is_unfinished(value):
-                value = await _finish(value)
+            if value is not None:
+                if _is_unfinished(value):
+                    value = await _finish(value)
+                raise_if_outcome(value)
             run.check_steps()
         return DONE if value is None else Complete(result_text(run, value))
     except BaseException as error:
@@ -97,8 +99,10 @@ def _call_handler(run: Run, loop: asyncio.AbstractEventLoop) -> Outcome | None:
     if definition.tx is not None:
         return _in_transaction(run)
     value = definition.function(*definition.arguments(run))
-    if value is not None and _is_unfinished(value):
-        value = _finish_in(loop, run, value)
+    if value is not None:
+        if _is_unfinished(value):
+            value = _finish_in(loop, run, value)
+        raise_if_outcome(value)
     run.check_steps()
     return DONE if value is None else Complete(result_text(run, value))
 
@@ -171,6 +175,7 @@ def _call_with(run: Run, db: Any) -> Any:
 
 
 def _result(run: Run, value: object) -> str | None:
+    raise_if_outcome(value)
     run.check_steps()
     if run.reason is not None and not run.presumed_lost:
         raise asyncio.CancelledError(run.reason)
@@ -305,7 +310,7 @@ def of_error(run: Run, error: BaseException) -> Outcome | None:
     if run.gone:
         return None
     if run.step_error is not None:
-        return _failed(run, run.step_error)._replace(retry=False)
+        return _failed(run, run.step_error)
     if run.reason == "stop":
         return Release()
     if run.reason == "cancelled":
@@ -337,4 +342,4 @@ def _failed(run: Run, error: BaseException, text: str | None = None) -> Fail:
         text.partition("\n")[0],
         exc_info=None if isinstance(error, RetryIn | Discard) else error,
     )
-    return Fail(text, retry_delay(run, error), retry=not isinstance(error, Discard))
+    return with_backoff(run, error, text)

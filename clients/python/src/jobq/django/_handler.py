@@ -30,7 +30,7 @@ from .._producer.outcome import COMMITTED, Complete, NoHandler
 from .._producer.run import Read, Run
 from .._worker import django_orm
 from .._worker.claims import MAX_UNKNOWN
-from ..errors import Discard, Snooze, ungrouped
+from ..errors import Discard, Snooze, raise_if_outcome, ungrouped
 from . import _stored
 from ._backend import Backend, import_task
 from ._interface import TaskContext, normalize_json, signals
@@ -156,6 +156,7 @@ class _Attempt:
             value = _closing(self._task).call(*context, *result.args, **result.kwargs)
             if inspect.isawaitable(value):  # an async def under an ordinary decorator
                 value = async_to_sync(_awaited)(value)
+            raise_if_outcome(value)
             packed = self._pack(value)
         except BaseException as error:
             self._run.task_error = error
