@@ -164,6 +164,10 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
     elif kind == "step":
         result = await answer_of(job.step(value[0], lambda: run_step(job, *value)))
         tell(event="stepped", job=str(job.id), name=value[0], value=result)
+    elif kind == "save_checkpoint":
+        await answer_of(job.save_checkpoint(odd(value) if isinstance(value, str) else value))
+    elif kind == "checkpoint":
+        tell(event="checkpoint", job=str(job.id), value=job.checkpoint)
     elif kind == "bad_step":
         await act("step", [value, "a\0b"], job, db)
     elif kind == "catch":

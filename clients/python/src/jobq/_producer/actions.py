@@ -11,6 +11,8 @@ from typing import Any
 
 from .. import _text
 
+CHECKPOINT_STEP = "jobq.checkpoint"
+
 
 class Action(enum.IntEnum):
     """Each round sends the actions in this order. The comments list an operation's values.
@@ -22,6 +24,7 @@ class Action(enum.IntEnum):
     NOTE = enum.auto()  # log lines as a JSON array, the number of the last line, cost
     PROGRESS = enum.auto()  # value
     STEP = enum.auto()  # name, result
+    CHECKPOINT = enum.auto()  # value
     COMPLETE = enum.auto()  # result
     SUSPEND = enum.auto()  # name, timeout, run_at, any_of
     AWAIT = enum.auto()  # step name, children, their queue
@@ -59,6 +62,9 @@ _STATEMENTS = {
         FROM {_batch(value="jsonb")}""",
     Action.STEP: f"""SELECT n::text, jobq.step(job, token, name, value)::text, NULL
         FROM {_batch(name="text", value="jsonb")}""",
+    Action.CHECKPOINT: f"""SELECT n::text,
+        jobq.step(job, token, '{CHECKPOINT_STEP}', value, 'replace')::text, NULL
+        FROM {_batch(value="jsonb")}""",
     Action.SUSPEND: f"""SELECT n::text, status, payload::text
         FROM {_batch(name="text", timeout="interval", run_at="timestamptz", any_of="text")},
             jobq.suspend(job, token, name, timeout, run_at, any_of::text[])""",

@@ -23,6 +23,7 @@ from .._text import Unreadable
 from ..errors import raise_if_outcome
 from . import many as _many
 from . import middleware
+from .actions import CHECKPOINT_STEP
 from .calls import IF_USED
 from .job import Job
 from .middleware import EnqueueMiddleware, JobMiddleware, NewJob
@@ -381,7 +382,15 @@ class Definition(BaseDefinition[P]):
         steps = self._add("schedule", [payload], options, lambda rows: None, **fixed)
         return drivers.run_steps(db, steps)
 
-    def perform(self, payload: P, tx: object = None, signals: Signals | None = None) -> Any:
+    def perform(
+        self,
+        payload: P,
+        tx: object = None,
+        signals: Signals | None = None,
+        *,
+        checkpoint: object = None,
+        on_checkpoint: Callable[[Any], object] | None = None,
+    ) -> Any:
         """Calls the handler without a database, for unit tests.
 
         Await the result if the handler is async. The payload makes a round trip through JSON, as in
@@ -393,6 +402,8 @@ class Definition(BaseDefinition[P]):
             tx: The transaction to pass to a transactional handler.
             signals: Signal payloads by name, or a list of name and payload pairs if a name repeats.
                 Each satisfies one `job.suspend()` call, and any other wait times out.
+            checkpoint: The initial value of `job.checkpoint`, as if an earlier run had saved it.
+            on_checkpoint: Receives each checkpoint that the handler saves.
 
         Returns:
             The handler's result.
@@ -401,7 +412,8 @@ class Definition(BaseDefinition[P]):
         run.definition = self
         run.priority = self._defaults.get("priority", run.priority)
         run.enqueued_at = time.time_ns() // 1000
-        run.server = WithoutServer(signals or {}, tx)
+        run.server = WithoutServer(signals or {}, tx, on_checkpoint)
+        run.steps = {CHECKPOINT_STEP: json.loads(to_jsonb(checkpoint, "checkpoint"))}
         value = self.function(*self.arguments(run, _NoConnection() if tx is None else tx))
         run.awaits = inspect.isawaitable(value)
         raise_if_outcome(value)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextlib
+import copy
 import datetime
 import decimal
 import inspect
@@ -28,9 +29,10 @@ from .._literals import (
 from .._text import Interval
 from ..errors import ChildFailed, ServerError, raise_if_outcome, sqlstate
 from . import waits
-from .actions import Action
+from .actions import CHECKPOINT_STEP, Action
 from .error_text import error_text
 from .names import Names
+from .payload import to_jsonb
 from .producer import ChildOptions, Time
 from .run import Answer, BaseDefinition, Run, check_definition
 from .waits import Wait
@@ -187,6 +189,46 @@ class Job:
             raise ValueError(f"a cost must be between 0 and {2**31 - 1}, not {cost}")
         self._run.note(cost=int(cost))
 
+    @property
+    def checkpoint(self) -> Any:
+        """The latest value from `save_checkpoint`, in this run or an earlier one, or `None`.
+
+        It is a copy that has been through JSON, so a `datetime` comes back as a `str`.
+        """
+        return copy.deepcopy((self._run.steps or {}).get(CHECKPOINT_STEP))
+
+    def save_checkpoint(self, value: object) -> Any:
+        """Overwrites the job's checkpoint, so that its next run can continue from there.
+
+        It returns once the value is stored. Await this call in an `async def`. In a transactional
+        handler, the checkpoint commits or rolls back with the transaction. The first checkpoint
+        restores the job's attempts, as a new step does, but later ones do not.
+
+        Args:
+            value: Any JSON value, such as a cursor. It counts toward the size limit for steps.
+
+        Raises:
+            TypeError: If the value is not JSON-serializable.
+            ValueError: If it contains something that PostgreSQL cannot store, such as a NUL.
+            ServerError: If it is too large. A transactional handler gets its driver's error.
+        """
+        text = to_jsonb(value, "checkpoint")
+        if self._run.definition.is_async or self._run.awaits:
+            return self._save_checkpoint_async(text)
+        self._answer(self._run.call(Action.CHECKPOINT, text))
+        self._steps[CHECKPOINT_STEP] = json.loads(text)
+        return None
+
+    async def _save_checkpoint_async(self, text: str) -> None:
+        await self._answer_async(self._run.call(Action.CHECKPOINT, text))
+        self._steps[CHECKPOINT_STEP] = json.loads(text)
+
+    @property
+    def _steps(self) -> dict[str, Any]:
+        if self._run.steps is None:
+            self._run.steps = {}
+        return self._run.steps
+
     # A synchronous function's result is Any, because the handler decides whether it is awaited.
     @overload
     def step(self, name: str, function: _AsyncFunction[_Scalar]) -> _Awaited[_Scalar]: ...
@@ -224,7 +266,7 @@ class Job:
         self._run.check_steps()
         name = self._used.full(name)
         self._used.check_unused(name)
-        steps = self._run.steps = self._run.steps or {}
+        steps = self._steps
         if self._run.definition.is_async or self._run.awaits:
             return self._step_async(steps, name, function)
         if name not in steps:

@@ -124,7 +124,10 @@ class Server(Protocol):
 class WithoutServer:
     """Takes the place of the server when a test calls `perform`."""
 
-    def __init__(self, signals: Signals, db: object) -> None:
+    def __init__(
+        self, signals: Signals, db: object, on_checkpoint: Callable[[Any], object] | None
+    ) -> None:
+        self._on_checkpoint = on_checkpoint
         self.signals = list(signals.items() if isinstance(signals, Mapping) else signals)
         self._unread = self.signals.copy()
         self.db = db
@@ -139,6 +142,8 @@ class WithoutServer:
         return None
 
     def call(self, run: Run, action: Action, *values: Any) -> concurrent.futures.Future[Rows]:
+        if action is Action.CHECKPOINT and self._on_checkpoint is not None:
+            self._on_checkpoint(_text.from_json(values[0]))
         answer: concurrent.futures.Future[Rows] = concurrent.futures.Future()
         answer.set_result([])
         return answer

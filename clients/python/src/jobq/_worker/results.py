@@ -39,6 +39,7 @@ PROGRESS_WAIT = 100  # lock timeout in ms: the handler's transaction may be fini
 UNKNOWN_GAP = 0.001  # seconds between jobs without a handler, so that they don't swamp the worker
 
 _ACTION_OF: dict[type, Action] = {Complete: Action.COMPLETE, Fail: Action.FAIL}
+_STEPS = (Action.STEP, Action.CHECKPOINT)
 # These actions can overtake the postponed operations of their lease.
 _UNORDERED = (Action.PROGRESS, Action.COOL_DOWN, Action.RESULT_FITS, Action.QUERY)
 
@@ -151,7 +152,7 @@ class Results(threading.Thread):
     def _round(self) -> None:
         operations = self._take()
         for op in [op for op in operations if op.run.notes is not None]:
-            operations += self._notes.take(op.run, with_progress=op.action is not Action.STEP)
+            operations += self._notes.take(op.run, with_progress=op.action not in _STEPS)
         if self._notes.runs:
             operations += self._notes.take_due(self._postponed.has)
         self._send_all(operations, FIRST_TRY)

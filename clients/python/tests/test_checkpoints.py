@@ -1,0 +1,37 @@
+"""Checkpoints. The conformance scenarios cover what all libraries share."""
+
+import asyncio
+import datetime
+
+import pytest
+from conftest import working
+
+import jobq
+
+
+def test_perform_starts_from_a_checkpoint_and_reports_new_ones():
+    @jobq.job(queue="unused")
+    def export(payload, job):
+        job.checkpoint["page"] = 99  # only changes a copy
+        job.save_checkpoint((job.checkpoint["page"] + 1, datetime.date(2030, 1, 2)))
+        return job.checkpoint
+
+    saved = []
+    result = export.perform(1, checkpoint={"page": 4}, on_checkpoint=saved.append)
+    assert saved == [result] == [[5, "2030-01-02"]]
+
+
+def test_the_last_storable_checkpoint_wins(db, queue, jobs):
+    @jobq.job(queue=queue)
+    async def export(payload, job):
+        if job.attempt > 1:
+            return job.checkpoint
+        await asyncio.gather(*map(job.save_checkpoint, range(1500)))
+        with pytest.raises(jobq.ServerError):
+            await job.save_checkpoint("x" * 5_000_000)
+        raise OSError(f"stopped at {job.checkpoint}")
+
+    export.enqueue(db, 1)
+    with working(export):
+        assert jobs.states() == ["completed"]
+    assert jobs.column("result", "last_error ~ 'stopped at 1499'") == [1499]
