@@ -481,7 +481,8 @@ def perform(command: dict[str, Any]) -> Any:
 
         return str(transact("psycopg", URL, batch))
     if cmd == "schedule":
-        transact(driver, URL, lambda db: job.schedule(db, command["cron"], payload, queue=name))
+        given = command["cron"], payload, command.get("schedule_name")
+        transact(driver, URL, lambda db: job.schedule(db, *given, queue=name))
         return None
     if cmd == "signal":
         job_id = int(command["job"])

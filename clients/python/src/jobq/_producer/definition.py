@@ -45,6 +45,7 @@ from .producer import (
 )
 from .queues import QueueOptions, add_queue
 from .run import Backoff, BaseDefinition, Many, Run, Signals, WithoutServer
+from .schedules import schedule_in_place
 
 P = TypeVar("P")
 T = TypeVar("T")
@@ -166,7 +167,7 @@ class Definition(BaseDefinition[P]):
         payloads: list[P],
         options: dict[str, Any],
         read: Callable[[Rows], T],
-        **fixed: str,
+        **fixed: str | None,
     ) -> Steps[T]:
         """Checks a call of the SQL function at once, and returns the steps that make it."""
         check_options(function, options, _KINDS.get(function, Options).__annotations__)
@@ -373,11 +374,15 @@ class Definition(BaseDefinition[P]):
             cron: Five cron fields, as in `"30 2 * * mon-fri"`, or a form such as
                 `"every 30 seconds"`.
             payload: The job's input, stored as JSON.
-            name: The schedule's name. Defaults to the job name.
+            name: The schedule's name, which is unique across all queues. Defaults to the job name.
             **options: The time zone, which defaults to UTC, and other `ScheduleOptions`.
+
+        Raises:
+            ValueError: If you omit `name` and the schedule exists in another queue. Pass distinct
+                names to schedule the job in both queues, or the existing name to move the schedule.
         """
         check_type("cron", cron, str, "a cron expression")
-        fixed = {"name": name or self.name, "cron": cron, "job_name": self.name}
+        fixed = {"name": name or None, "cron": cron, "job_name": self.name}
         drivers.check(db)
         steps = self._add("schedule", [payload], options, lambda rows: None, **fixed)
         return drivers.run_steps(db, steps)
@@ -455,6 +460,28 @@ def send(
         while (rows := (yield statement))[0][0] is None:
             yield from add_queue(queue, **queue_options)
         return read(rows)
+    if function == "schedule" and options["name"] is None:
+        named = {**options, "name": options["job_name"]}
+
+        def define(on_conflict: str) -> Steps[Rows]:
+            given = {**named, "on_conflict": on_conflict}
+            return _call(function, queue, queue_options, texts, given)
+
+        if (policy := options.get("on_conflict") or "replace") == "replace":
+            return read((yield from schedule_in_place(named["name"], queue, define)))
+        return read((yield from define(policy)))
+    return read((yield from _call(function, queue, queue_options, texts, options)))
+
+
+def _call(
+    function: str,
+    queue: str,
+    queue_options: QueueOptions,
+    texts: list[str],
+    options: dict[str, Any],
+) -> Steps[Rows]:
+    """Calls the SQL function, and first creates the queue if it is unused."""
+    many = function == "enqueue_many"
     call, values = call_of(function, queue, f"[{','.join(texts)}]" if many else texts[0], options)
     sql = f"SELECT job_id::text FROM {call}" if many else f"SELECT {call}::text"
     order = " ORDER BY ord" if many else ""
@@ -462,7 +489,7 @@ def send(
     if not rows:
         yield from add_queue(queue, **queue_options)
         rows = yield sql + order, values
-    return read(rows)
+    return rows
 
 
 class Decorator(Protocol):

@@ -1,14 +1,14 @@
-"""Lists and removes schedules. `Definition.schedule` creates them."""
+"""Lists, updates and removes schedules. `Definition.schedule` builds their options."""
 
 from __future__ import annotations
 
 import dataclasses
 import datetime
-from collections.abc import AsyncIterator, Awaitable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import Any
 
 from .._db import drivers
-from .._db.drivers import Steps
+from .._db.drivers import Rows, Steps
 from .._literals import (
     Missed,
     Overlap,
@@ -70,6 +70,27 @@ class ScheduleInfo:
     """The ID of the most recently enqueued job."""
     last_error: str | None
     """Why the schedule is broken or failed to enqueue a job."""
+
+
+def schedule_in_place(name: str, queue: str, define: Callable[[str], Steps[Rows]]) -> Steps[Rows]:
+    """Creates or updates a schedule, but never moves it. `define` takes the conflict policy.
+
+    If a concurrent call creates the schedule first, "keep" returns NULL and the second lookup finds
+    it. "error" covers a schedule that the transaction's snapshot cannot see.
+    """
+    for on_conflict in ("keep", "error"):
+        if found := (yield "SELECT queue FROM jobq.schedules WHERE name = {}", [name]):
+            if found[0][0] != queue:
+                raise ValueError(
+                    f'schedule "{name}" already exists in queue "{found[0][0]}". To schedule this'
+                    f' job in queue "{queue}" as well, give each schedule a distinct name. To move'
+                    f' the schedule, pass name "{name}".'
+                )
+            return (yield from define("replace"))
+        rows = yield from define(on_conflict)
+        if rows[0][0] is not None:
+            break
+    return rows
 
 
 @sync_or_async_iterator
