@@ -384,9 +384,21 @@ def use_client(db: Any, call: str, job: str | None = None, **members: Any) -> An
     return summary(call, value)
 
 
+def without_times(info: Any) -> dict[str, Any]:
+    return {name: value for name, value in vars(info).items() if not name.endswith("_at")}
+
+
 def summary(call: str, value: Any) -> Any:
     if call == "list_jobs":
         return [job.payload for job in value]
+    if call == "query_jobs":
+        return {"payloads": [job.payload for job in value.jobs], "total": value.total}
+    if call == "get_batch":
+        return value and vars(value)
+    if call == "list_batch_members":
+        return [{**without_times(member), "id": str(member.id)} for member in value]
+    if call == "list_workers":
+        return [without_times(worker) for worker in value]
     if call == "list_queues":
         return [summary("get_queue", info) for info in value]
     if call == "explain_job":

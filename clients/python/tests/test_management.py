@@ -8,7 +8,7 @@ from drivers import TRANSACTIONS
 from test_drivers import run
 
 import jobq
-from jobq._producer import schedules
+from jobq._producer import batches, schedules
 
 
 def collect(items):
@@ -75,3 +75,24 @@ def test_none_and_empty_filters_never_select_all_jobs(db, queue, jobs):
             function(db, subject, **{option: None})
     jobq.alter_job(db, job_id, payload=None)
     assert jobs.column("payload::text", "state = 'dead'") == ["null"]
+
+
+@pytest.mark.parametrize("driver", TRANSACTIONS)
+def test_admin_page_calls_with_each_driver(db, queue, driver, monkeypatch):
+    @jobq.job(queue=queue)
+    def send(payload): ...
+
+    monkeypatch.setattr(batches, "PAGE", 2)
+    batch = send.open_batch(db, 0)
+    ids = send.enqueue_many(db, [1, 2, 3, 4], batch=batch)
+    sql = "SELECT job_id, token FROM jobq.dequeue(%s, worker => 'w')"
+    claimed = db.execute(sql, [queue]).fetchone()
+    (worker,) = run(driver, lambda tx: jobq.list_workers(tx, queue))
+    db.execute("SELECT jobq.fail(%s, %s, 'broken', retry => false)", claimed)
+    assert (worker.name, worker.state, worker.jobs, worker.slots) == ("w", "busy", 1, None)
+    page = run(driver, lambda tx: jobq.query_jobs(tx, [queue], order="oldest", offset=1, limit=2))
+    assert page == jobq.JobQueryResult([jobq.get_job(db, job_id) for job_id in ids[:2]], 5)
+    assert run(driver, lambda tx: jobq.get_batch(tx, batch)) == jobq.BatchInfo(True, 4, 3, 0, 1, 0)
+    members = run(driver, lambda tx: collect(jobq.list_batch_members(tx, batch)))
+    assert [member.id for member in members] == ids
+    assert members[0].finished_at >= worker.oldest_started_at

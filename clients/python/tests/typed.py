@@ -64,6 +64,7 @@ async def states(db: psycopg.Connection, session: AsyncSession, job: jobq.Job) -
     assert_type(jobq.delete_jobs(db, [1]), list[jobq.DeleteStatus])
     print(info.state == "failed")  # type: ignore[comparison-overlap]
     jobq.list_jobs(db, "mail", state="failed")  # type: ignore[call-overload]
+    jobq.query_jobs(db, ["mail"], states=["failed"])  # type: ignore[list-item]
     jobq.purge_queue(db, "mail", states=["active"])  # type: ignore[list-item]
     jobq.create_queue(db, "mail", on_crash="skip")  # type: ignore[call-overload]
     jobq.subscribe("", "mail", events=["stalled"])  # type: ignore[list-item]

@@ -37,10 +37,12 @@ from ._literals import (
     SignalStatus,
     WorkerState,
 )
+from ._producer.batches import BatchInfo, BatchMember, get_batch, list_batch_members
 from ._producer.definition import Definition, job, job_many
 from ._producer.follow import LogLine, follow
 from ._producer.groups import pause_group, resume_group, unblock_group
 from ._producer.job import Job
+from ._producer.job_query import JobQueryResult, query_jobs
 from ._producer.jobs import (
     Explanation,
     Failure,
@@ -74,8 +76,10 @@ from ._producer.queues import (
     purge_queue,
     resume_queue,
 )
+from ._producer.restore import adopt
 from ._producer.schedules import ScheduleInfo, list_schedules, unschedule
 from ._producer.subscribe import Event, Subscription, subscribe
+from ._producer.workers import WorkerInfo, list_workers
 from .errors import Child, ChildFailed, Discard, RetryIn, ServerError, Snooze, Stuck
 
 if typing.TYPE_CHECKING:
@@ -98,6 +102,8 @@ __all__ = [
     "AbortReason",
     "AfterDead",
     "BackoffStrategy",
+    "BatchInfo",
+    "BatchMember",
     "CancelStatus",
     "Child",
     "ChildFailed",
@@ -116,6 +122,7 @@ __all__ = [
     "JobMiddleware",
     "JobOrder",
     "JobPage",
+    "JobQueryResult",
     "JobState",
     "ListState",
     "LogLine",
@@ -141,7 +148,9 @@ __all__ = [
     "Stuck",
     "Subscription",
     "Worker",
+    "WorkerInfo",
     "WorkerState",
+    "adopt",
     "alter_job",
     "cancel",
     "close_batch",
@@ -152,17 +161,21 @@ __all__ = [
     "explain_job",
     "find_job",
     "follow",
+    "get_batch",
     "get_job",
     "get_queue",
     "job",
     "job_many",
+    "list_batch_members",
     "list_jobs",
     "list_jobs_page",
     "list_queues",
     "list_schedules",
+    "list_workers",
     "pause_group",
     "pause_queue",
     "purge_queue",
+    "query_jobs",
     "rerun",
     "resume_group",
     "resume_queue",

@@ -38,10 +38,8 @@ MAX_PAGE = 1000  # jobs in one call of jobq.list_jobs
 MAX_REDRIVE = 1_000_000  # jobs in one call of jobq.redrive
 
 _ID = "CAST({} AS text)::bigint"
-_SELECT_JOBS = (
-    "SELECT to_json(j)::text FROM (SELECT *,"
-    " CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind FROM {call}) j"
-)
+ERROR_KIND = "CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind"
+_SELECT_JOBS = f"SELECT to_json(j)::text FROM (SELECT *, {ERROR_KIND} FROM {{call}}) j"
 _JOB = _SELECT_JOBS.format(call=f"jobq.job({_ID})")
 
 
@@ -143,10 +141,10 @@ class Explanation:
 
 def read_job(rows: Rows) -> JobInfo | None:
     """Parses the job in the last column, if there is a row."""
-    return _job_info(json.loads(rows[0][-1])) if rows else None
+    return job_info(json.loads(rows[0][-1])) if rows else None
 
 
-def _job_info(row: dict[str, Any]) -> JobInfo:
+def job_info(row: dict[str, Any]) -> JobInfo:
     failures = [from_row(Failure, failure) for failure in row["failures"] or ()]
     return from_row(JobInfo, {**row, "id": row["job_id"], "failures": failures})
 
@@ -345,7 +343,7 @@ class _JobPages:
             sql = f"{_SELECT_JOBS.format(call=call)} {IF_USED}"
             texts = yield sql, [self._queue, *self._values, *values, self._queue]
             rows = [json.loads(text) for (text,) in texts]
-            jobs += [_job_info(row) for row in rows if row["job_id"] is not None]
+            jobs += [job_info(row) for row in rows if row["job_id"] is not None]
             cursor = rows[-1]["next"] if rows else None
             if cursor is None:
                 break

@@ -1,0 +1,100 @@
+"""Reads a batch's progress and its members' results."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import json
+from collections.abc import AsyncIterator, Awaitable, Iterator
+from typing import Any
+
+from .._db import drivers
+from .._db.drivers import Rows, Steps
+from .._literals import MemberState
+from .calls import from_row, iterate, sync_or_async, sync_or_async_iterator
+from .producer import as_text
+
+PAGE = 1000  # members in one query
+
+# Finding the callback first avoids an error for a missing batch, which would abort the transaction.
+_CALLBACK = "jobq.job(CAST({} AS text)::bigint) callback"
+
+
+@dataclasses.dataclass(frozen=True)
+class BatchInfo:
+    """A batch's member counts, as returned by `get_batch`."""
+
+    open: bool
+    """Whether the batch is still waiting for `close_batch`."""
+    total: int
+    """The number of members."""
+    waiting: int
+    """Members that have not finished, including running ones."""
+    completed: int
+    """Members that have completed."""
+    dead: int
+    """Members that have failed permanently."""
+    cancelled: int
+    """Members that were cancelled, expired or deleted."""
+
+
+@dataclasses.dataclass(frozen=True)
+class BatchMember:
+    """A job in a batch. If your role cannot read the job, only `id` and `state` are set."""
+
+    id: int
+    """The job ID."""
+    name: str | None
+    """The job name."""
+    state: MemberState
+    """How the job finished, or `"waiting"` if it has not."""
+    result: Any
+    """The handler's return value, if the job has completed."""
+    error: str | None
+    """The error message, if the job is dead."""
+    finished_at: datetime.datetime | None
+    """When the job finished, if it has."""
+
+
+@sync_or_async
+def get_batch(db: object, batch: int) -> BatchInfo | Awaitable[BatchInfo | None] | None:
+    """Counts a batch's members by state. The call reads every member.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        batch: The ID from `open_batch`, which is `job.id` in the callback.
+
+    Returns:
+        The counts, or `None` if the callback job does not exist or your role cannot read it.
+    """
+
+    def read(rows: Rows) -> BatchInfo | None:
+        return from_row(BatchInfo, json.loads(rows[0][0])) if rows else None
+
+    sql = f"SELECT to_json(b)::text FROM {_CALLBACK}, jobq.batch(callback.job_id) b"
+    return drivers.run(db, sql, [as_text("batch", batch, "bigint")], read)
+
+
+@sync_or_async_iterator
+def list_batch_members(
+    db: object, batch: int
+) -> Iterator[BatchMember] | AsyncIterator[BatchMember]:
+    """Iterates over a batch's members and their results in ID order, fetching pages as needed.
+
+    Args:
+        db: The connection or session to use. With an async connection, iterate with `async for`.
+        batch: The ID from `open_batch`, which is `job.id` in the callback. An unknown batch has no
+            members.
+    """
+    batch_id = as_text("batch", batch, "bigint")
+    sql = (
+        f"SELECT to_json(m)::text FROM {_CALLBACK},"
+        f" jobq.members(callback.job_id, CAST({{}} AS text)::bigint, {PAGE}) m (id) ORDER BY m.id"
+    )
+
+    def page(after: str | None) -> Steps[tuple[list[BatchMember], str | None]]:
+        rows = yield sql, [batch_id, after or "0"]
+        members = [from_row(BatchMember, json.loads(row)) for (row,) in rows]
+        return members, str(members[-1].id) if len(members) == PAGE else None
+
+    return iterate(db, page)
