@@ -218,7 +218,7 @@ def test_command_line(db, queue, jobs, tmp_path):
     worker.send_signal(signal.SIGTERM)
     _, log = worker.communicate(timeout=20)
     assert worker.returncode == 0
-    assert "has started" in log
+    assert "started on queues" in log
 
 
 def test_the_command_ends_by_itself(db, queue, jobs, tmp_path):

@@ -23,6 +23,7 @@ from conftest import DATABASE, free_port, until, working
 
 import jobq
 from jobq._db.connection import Connection, Lost
+from jobq.testing import run_all
 
 
 def test_both_kinds_of_handlers(db, queue, jobs):
@@ -841,3 +842,20 @@ def test_a_direct_connection_prepares_the_frequent_statements_also_after_a_break
     complete("{}")
     assert query("SELECT FROM pg_prepared_statements") == []
     connection.close()
+
+
+def test_the_startup_line_names_ten_queues_and_test_helpers_log_none(queue, caplog):
+    @jobq.job(queue=queue)
+    def send(payload): ...
+
+    def started():
+        return [record for record in caplog.records if "started on" in record.getMessage()]
+
+    caplog.set_level("INFO", "jobq")
+    run_all("", [send])
+    assert not started()
+    queues = {f"{queue}-{n:02}*": 1 for n in range(12)}
+    with working(send, queues=queues, name="w"):
+        (record,) = until(started)
+    assert record.getMessage().endswith("-09* (1 slot), and 2 more")
+    assert (record.worker, record.queues) == ("w", queues)

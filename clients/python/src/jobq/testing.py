@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import threading
 import time
 import types
@@ -36,6 +37,10 @@ _CREATE = (
     " FROM unnest(%s::text[]) q WHERE jobq._can_create_queue(q)"
 )
 _WAIT = "CALL jobq.wait_idle(%s, '200 ms', stop_at => %s::text::timestamptz)"
+
+
+class _QuietWorker(Worker):
+    _lifecycle_level = logging.DEBUG
 
 
 @overload
@@ -143,7 +148,7 @@ async def run_all_async(
         _raising_errors(found, ignore_errors) as watched,
         psycopg.connect(conninfo(url), autocommit=True) as db,
     ):
-        worker = Worker(url, jobs=watched.values())
+        worker = _QuietWorker(url, jobs=watched.values())
         serving = asyncio.create_task(worker.serve())
         try:
             await asyncio.to_thread(_wait_idle, db, worker, queues, ahead)
@@ -188,7 +193,7 @@ def _run_in_worker(url: Url, found: Definitions, queues: list[str], ahead: Inter
             "run_all(url) would run async jobs in another event loop than that of this test:"
             " use await run_all_async(url, jobs)"
         )
-    worker = Worker(url, jobs=found.values())
+    worker = _QuietWorker(url, jobs=found.values())
     thread = threading.Thread(target=worker.run, daemon=True)
     with contextlib.ExitStack() as at_end:
         db = at_end.enter_context(psycopg.connect(conninfo(url), autocommit=True))

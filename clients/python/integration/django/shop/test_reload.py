@@ -69,7 +69,7 @@ class Reload(TransactionTestCase):
     def test_a_change_waits_for_the_task_and_starts_the_worker_again(self):
         self.change_code()
         self.go.touch()
-        self.until(lambda: self.log.read_text().count("has started") == 2)
+        self.until(lambda: self.log.read_text().count("started on queues") == 2)
         later = echo.enqueue(1)
         self.until(lambda: reloaded(later).status == "SUCCESSFUL")
         os.killpg(self.worker.pid, signal.SIGINT)
@@ -83,7 +83,7 @@ class Reload(TransactionTestCase):
         self.until(lambda: "keeps its old code" in self.log.read_text())
         self.code.write_text(PROGRAM)
         os.utime(self.code, (0, time.time() + 10**6))  # later than the times of change_code
-        self.until(lambda: self.log.read_text().count("has started") == 2)
+        self.until(lambda: self.log.read_text().count("started on queues") == 2)
 
     def test_sigterm_waits_for_the_task_and_outweighs_a_change(self):
         self.change_code()

@@ -108,7 +108,8 @@ def _send_read_committed(pg: PGconn, send: Callable[..., None], *arguments: obje
 
 
 class Connection:
-    def __init__(self, url: Url, role: str) -> None:
+    def __init__(self, url: Url, role: str, worker: str | None = None) -> None:
+        self._worker = worker
         self._url = url
         self._role = role
         self._connection: psycopg.Connection | None = None
@@ -138,6 +139,8 @@ class Connection:
                 name: os.environ.get(_VARIABLES.get(name, ""), value)
                 for name, value in _DEFAULTS.items()
             }
+            if self._worker is not None:
+                options["fallback_application_name"] = f"jobq {self._worker}"
             options |= given | {"client_encoding": "utf8"}
             connection = psycopg.connect(autocommit=True, **options)
         except Exception as error:  # also of the function that returns the URL

@@ -87,7 +87,7 @@ class Claims(threading.Thread):
         finish: Callable[[Exception | None], None],
     ) -> None:
         super().__init__(name="jobq claims", daemon=True)
-        self.connection = Connection(url, "claims")
+        self.connection = Connection(url, "claims", worker)
         self.connection.session_liveness = options.session_liveness
         self.last_claim: float | None = None
         self.unknown: set[str] = set()  # names of jobs for which this worker has no handler

@@ -51,9 +51,9 @@ _RELEASE_RUNNING = (
 
 
 class Results(threading.Thread):
-    def __init__(self, url: Url) -> None:
+    def __init__(self, url: Url, worker: str | None = None) -> None:
         super().__init__(name="jobq results", daemon=True)
-        self.connection = Connection(url, "results")
+        self.connection = Connection(url, "results", worker)
         # Called once the jobs' outcomes, or their cool-downs, are recorded or given up.
         self.on_end: Callable[[Sequence[Run]], None] = lambda runs: None
         self.on_cool_down: Callable[[Sequence[Run]], None] = lambda runs: None

@@ -44,6 +44,7 @@ from .slots import Slots
 
 log = logging.getLogger("jobq")
 
+MAX_LOGGED_QUEUES = 10  # in the startup message
 STOP_GRACE = 3.0  # seconds that an aborted handler has
 LOOK_AGAIN = 0.2  # seconds after which the main thread notices a signal that another one has got
 
@@ -86,7 +87,8 @@ class Worker:
         around_job: Middleware around every handler, outside the definition's own middleware. The
             first is the outermost.
         name: The worker's name in the `jobq.workers` view. Defaults to the host name, process ID
-            and a random suffix.
+            and a random suffix. Its connections have the `application_name` `jobq NAME`, unless the
+            URL or `PGAPPNAME` sets one.
         version: The application version shown in the `jobq.workers` view. Defaults to the
             `JOBQ_APP_VERSION` environment variable.
         health: The port for an HTTP health check, which responds with 503 while the worker is
@@ -123,6 +125,8 @@ class Worker:
     Raises:
         ValueError: If an option is out of range.
     """
+
+    _lifecycle_level = logging.INFO  # for the startup and exit messages
 
     @checked_options()
     def __init__(
@@ -357,7 +361,13 @@ class Worker:
         finally:
             requested = "its task was cancelled" if self._cancelled else "it was asked to stop"
             self._exit_reason = str(self._error or self._limits.reached or requested)
-            log.info("worker %s has exited: %s", name, self._exit_reason, extra={"worker": name})
+            log.log(
+                self._lifecycle_level,
+                "worker %s has exited: %s",
+                name,
+                self._exit_reason,
+                extra={"worker": name},
+            )
         if error := self._error or self._cancelled:
             raise error
 
@@ -366,14 +376,27 @@ class Worker:
         with contextlib.closing(health) if health else contextlib.nullcontext():
             # Tracing libraries can pass the current span on to a new thread.
             claims = contextvars.Context().run(self._start, name, loop)
-            log.info("worker %s has started", name, extra={"worker": name})
+            self._log_start()
             self._warn_of_small_pools()
             if not self._slots.stopping:
                 await self._outlast_cancel(self._stopped.wait())
             await self._end(claims, self._slots.results)
 
+    def _log_start(self) -> None:
+        queues = {name: queue.limit for name, queue in self._slots.active.items()}
+        shown = [f"{name} ({n} {'slot' if n == 1 else 'slots'})" for name, n in queues.items()]
+        if len(shown) > MAX_LOGGED_QUEUES:
+            shown[MAX_LOGGED_QUEUES:] = [f"and {len(shown) - MAX_LOGGED_QUEUES} more"]
+        log.log(
+            self._lifecycle_level,
+            'worker "%s" started on queues: %s',
+            self.name,
+            ", ".join(shown) or "none",
+            extra={"worker": self.name, "queues": queues},
+        )
+
     def _start(self, name: str, loop: asyncio.AbstractEventLoop) -> Claims:
-        results = Results(self._url)
+        results = Results(self._url, name)
         self._slots.open(loop, results)
         report = Report(name, "Python", self._version)
         self._claims = self._new_claims(self._url, name, report, results=results)
