@@ -192,10 +192,20 @@ SELECT jobq.find_job('orders', 'order 7') AS of_a_cancelled_job,
 SELECT count(*) FROM jobq.job(jobq.find_job('orders', 'order 7'));
 SELECT outcome($$SELECT jobq.alter_job(jobq.find_job('orders', 'order 7'), run_at => now())$$);
 CALL jobq.wait_job(jobq.find_job('orders', 'order 7'));
--- a job that reserves its key after its end is not found by it
+-- a finished job is found while it reserves its key
 SELECT jobq.enqueue('orders', unique_key => 'b', unique_for => '1 day') AS b \gset
 SELECT jobq.cancel(jobq.find_job('orders', 'b')), jobq.enqueue('orders', unique_key => 'b') = :b AS reserved;
-SELECT jobq.find_job('orders', 'b') AS ended;
+SELECT id = :b AS found, jobq.cancel(id), jobq.signal(id, 'go'), run_now(ARRAY[id])
+	FROM jobq.find_job('orders', 'b') id;
+SELECT split_part(outcome($$SELECT jobq.alter_job(jobq.find_job('orders', 'b'), priority => 1)$$), ' ', 1) AS altered;
+SELECT jobq.enqueue('orders', after => ARRAY[jobq.find_job('orders', 'b')], after_dead => 'run') AS dependent \gset
+SELECT state, delete_jobs(ARRAY[job_id]) FROM jobq.job(:dependent);
+-- an unfinished job comes first
+SELECT jobq.enqueue('orders', unique_key => 'b', on_conflict => 'replace') AS newer \gset
+SELECT jobq.find_job('orders', 'b') = :newer AS found_newer;
+-- the reservation outlasts the history
+SELECT delete_jobs(ARRAY[:b, :newer]::bigint[]);
+SELECT jobq.find_job('orders', 'b') = :b AS found, jobq.enqueue('orders', unique_key => 'b') = :b AS reserved;
 SELECT outcome('SELECT jobq.find_job(' || args || ')')
 	FROM unnest(ARRAY[$$'nowhere', 'a'$$, $$NULL, 'a'$$, $$'orders', ''$$,
 		$$'orders', repeat('x', 257)$$]) args;

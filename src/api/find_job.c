@@ -8,6 +8,7 @@
 #include "postgres.h"
 
 #include "base/args.h"
+#include "base/clock.h"
 #include "base/limits.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
@@ -23,10 +24,21 @@ find_in(JobqTable which, int index, Snapshot snapshot, const QueueInfo *queue, c
 	return id;
 }
 
+/* Returns the job that currently reserves the key through unique_for, or 0. */
+static int64
+find_reservation(Snapshot snapshot, const QueueInfo *queue, const text *key)
+{
+	StoreTable *table = store_open_read(TABLE_UNIQUE_WINDOW);
+	int64 id = store_window_find(table, snapshot, queue->id, key, clock_now()).job_id;
+
+	store_close(table);
+	return id;
+}
+
 /*
  * find_job(queue, unique_key): returns the id of the holder of the key, or else that of its
- * leaving job, or null. An enqueue with the same key returns such an id, too, so any privilege on
- * the queue is enough.
+ * leaving job, or else that of the job that reserves the key, or null. An enqueue with the same key
+ * returns such an id, too, so any privilege on the queue is enough.
  *
  * It reads the newest state, like the calls to which its result is passed. It is declared STABLE
  * all the same, because only then can an index scan use it as a key.
@@ -53,6 +65,8 @@ jobq_find_job(PG_FUNCTION_ARGS)
 		id = find_in(TABLE_DEAD_LETTER, INDEX_DEAD_LETTER_KEY, snapshot, queue, key);
 	if (id == 0)
 		id = find_in(TABLE_JOB, INDEX_JOB_LEAVING, snapshot, queue, key);
+	if (id == 0)
+		id = find_reservation(snapshot, queue, key);
 	store_snapshot_done(snapshot);
 	if (id == 0)
 		PG_RETURN_NULL();

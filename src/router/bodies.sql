@@ -276,16 +276,29 @@ INSERT INTO body VALUES ('_job_stats', 'plproxy', $body$
 CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(coalesce(queue, '*')); TARGET jobq._job_stats;
 $body$);
 
+-- With different group keys, several shards can know a unique key. An unfinished or dead job wins.
+-- A job that the caller cannot see may be unfinished, so it beats one that is known to be finished.
 INSERT INTO body VALUES ('find_job', 'plpgsql', $body$
 DECLARE
 	p int;
-	found bigint;
+	id bigint;
+	state text;
+	best bigint;
 BEGIN
 	FOREACH p IN ARRAY jobq_router.place($1) LOOP
-		found := jobq_router.find_job(p, $1, $2);
-		EXIT WHEN found IS NOT NULL;
+		id := jobq_router.find_job(p, $1, $2);
+		CONTINUE WHEN id IS NULL;
+		IF jobq_router.spread($1) = 1 THEN
+			RETURN id;
+		END IF;
+		state := (SELECT j.state FROM @extschema@.job(id) j);
+		IF state NOT IN ('completed', 'cancelled', 'expired') THEN
+			RETURN id;
+		ELSIF best IS NULL OR state IS NULL THEN
+			best := id;
+		END IF;
 	END LOOP;
-	RETURN found;
+	RETURN best;
 END
 $body$), ('redrive', 'plpgsql', $body$
 DECLARE

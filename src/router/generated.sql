@@ -911,13 +911,24 @@ CREATE FUNCTION @extschema@.find_job(queue text, unique_key text)
 AS $$
 DECLARE
 	p int;
-	found bigint;
+	id bigint;
+	state text;
+	best bigint;
 BEGIN
 	FOREACH p IN ARRAY jobq_router.place($1) LOOP
-		found := jobq_router.find_job(p, $1, $2);
-		EXIT WHEN found IS NOT NULL;
+		id := jobq_router.find_job(p, $1, $2);
+		CONTINUE WHEN id IS NULL;
+		IF jobq_router.spread($1) = 1 THEN
+			RETURN id;
+		END IF;
+		state := (SELECT j.state FROM @extschema@.job(id) j);
+		IF state NOT IN ('completed', 'cancelled', 'expired') THEN
+			RETURN id;
+		ELSIF best IS NULL OR state IS NULL THEN
+			best := id;
+		END IF;
 	END LOOP;
-	RETURN found;
+	RETURN best;
 END
 $$;
 CREATE FUNCTION @extschema@.grant_queue(queue text, role text, privileges text[])

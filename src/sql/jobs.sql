@@ -390,11 +390,14 @@ CREATE FUNCTION jobq.find_job(queue text, unique_key text)
 	RETURNS bigint LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_find_job';
 COMMENT ON FUNCTION jobq.find_job IS
 'Returns the ID of the job that has a unique key, which may be a dead job. If there is none, it
-returns an outdated job with that key that is still running, or else NULL. Any privilege on the
-queue is sufficient, and lookup time does not depend on the number of jobs.
+returns an outdated job with that key that is still running. Failing that, it returns the finished
+job that still reserves the key through unique_for, as enqueue() does, or else NULL. Any privilege
+on the queue is sufficient, and lookup time does not depend on the number of jobs.
 
 You can pass the result straight to other functions. Given NULL, cancel() returns not_found, job()
-returns no row, run_now() and delete_jobs() do nothing, and alter_job() raises 42704.
+returns no row, run_now() and delete_jobs() do nothing, and alter_job() raises 42704. Given a
+finished job, cancel() returns `finished`, alter_job() raises 55000, and delete_jobs() deletes it
+from the history. A reservation can outlast the history, so job() may return no row for the ID.
 
 Like the functions that modify jobs, it sees the latest committed data at any isolation level, plus
 earlier calls in the same statement. It can therefore find a job that a view in that statement does

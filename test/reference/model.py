@@ -698,9 +698,10 @@ class Model:
         return self.enqueue(job.queue, unique_key=job.key, on_conflict="error", **content)
 
     def find_job(self, queue, unique_key):
-        """Rule 8."""
+        """Rules 8 and 11."""
         job = self.holder(queue, unique_key) or self.leaving(queue, unique_key)
-        return job and job.id
+        reservation = self.reservation(queue, unique_key)
+        return job.id if job else reservation and reservation.job
 
     def signal(self, job_id, name, payload, unique_key=None):
         """Rule 21."""

@@ -191,6 +191,25 @@ is( sql(q{SELECT jobq_router.fix(2, '-- SELECT jobq.adopt();')}),
 	'a fix for a shard');
 sql(q{SELECT jobq.drop_queue('it''s', force => true)});
 
+# In a spread queue, a reservation on one shard does not hide a job on another.
+sql(q{SELECT jobq.create_queue('keys/4')});
+my @groups = split /\n/, sql(
+	q{SELECT min(n) FROM generate_series(1, 100) n
+	GROUP BY jobq_router.of_key('keys/4', n::text) % 4});
+for my $pair ([ @groups[ 0, 1 ] ], [ @groups[ 1, 0 ] ])
+{
+	my $find = "SELECT jobq.find_job('keys/4', '@$pair')";
+	my $enqueue = "SELECT jobq.enqueue('keys/4', unique_key => '@$pair', unique_for => '1 day'";
+	my $finished = sql("$enqueue, group_key => '$pair->[0]')");
+	sql("SELECT jobq.cancel($finished)");
+	is(sql($find), $finished, 'find_job returns a finished job that reserves the key');
+	my $waiting = sql("$enqueue, group_key => '$pair->[1]')");
+	is(sql($find), $waiting, 'but prefers a waiting job on another shard');
+	sql("SELECT jobq.delete_jobs(ARRAY[$finished]::bigint[])");
+	is(sql($find), $waiting, 'even after the finished job has left the history');
+}
+sql(q{SELECT jobq.drop_queue('keys/4', force => true)});
+
 # Schedules are found wherever they are stored.
 for my $queue ('mail', $other)
 {

@@ -171,6 +171,9 @@ def get_job(db: object, job_id: int) -> JobInfo | Awaitable[JobInfo | None] | No
 def find_job(db: object, queue: str, unique_key: Key) -> int | Awaitable[int | None] | None:
     """Looks up a waiting, active or dead job by its unique key.
 
+    If there is none, it finds the finished job that still reserves the key through `unique_for`.
+    That job may already have been deleted from the history.
+
     Args:
         db: The connection or session to use. With an async connection, await the result.
         queue: The queue name.
