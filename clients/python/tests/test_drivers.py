@@ -140,7 +140,7 @@ def test_a_misspelt_option_does_not_abort_the_transaction(db, queue, jobs):
 
     with db.transaction():
         for method in (send.enqueue, send.enqueue_many, send.open_batch):
-            with pytest.raises(TypeError, match='"dely". Did you mean "delay"'):
+            with pytest.raises(TypeError, match=r'"dely"\. Did you mean "delay"'):
                 method(db, [1], dely="1 hour")
         with pytest.raises(TypeError, match='schedule: unknown option "delay"'):
             send.schedule(db, "0 0 * * *", 1, delay="1 hour")

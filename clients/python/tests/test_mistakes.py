@@ -19,7 +19,7 @@ from jobq.testing import run_all
 def test_snooze_refuses_what_it_would_misread_or_ignore():
     with pytest.raises(TypeError, match="not None"):
         jobq.Snooze(None, cool_down="queue")
-    with pytest.raises(TypeError, match="no option cooldown"):
+    with pytest.raises(TypeError, match='Did you mean "cool_down"'):
         jobq.Snooze("1 h", cooldown="queue")
     with pytest.raises(TypeError, match="one delay"):
         jobq.Snooze("1 h", minutes=5)
@@ -57,7 +57,7 @@ def test_wrong_waits_fail_the_job_as_does_the_cool_down_of_no_group(db, queue, j
 
 def test_a_worker_keeps_only_the_newest_lines():
     run = Run(1, "1", "job", "queue", None)
-    run.server = WithoutServer({}, None)
+    run.server = WithoutServer({}, None, None)
     run.note(map(str, range(100_001)), None)
     lines, _ = run.notes.take_log()
     assert (lines[0], lines[-1]) == ("1", "100000")

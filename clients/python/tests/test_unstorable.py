@@ -2,6 +2,7 @@
 
 import dataclasses
 import re
+import types
 
 import pytest
 
@@ -22,14 +23,15 @@ def plain(payload): ...
 def typed(user: User): ...
 
 
+UNUSED_DB = types.SimpleNamespace(cursor=None)  # fails if a statement is sent
 CALLS = {
-    "payload.user[1]": lambda bad: plain.enqueue(None, {"user": ["😀", bad]}),
-    'the key of payload["a': lambda bad: plain.enqueue(None, {bad: 1}),
-    "payload.tags[0]": lambda bad: typed.enqueue(None, User([bad], {})),
-    "the key of payload.links": lambda bad: typed.enqueue(None, User([], {bad: ""})),
-    'payloads[1]["a b"]': lambda bad: plain.enqueue_many(None, [1, {"a b": bad}]),
-    "headers.trace": lambda bad: plain.enqueue(None, 1, headers={"trace": bad}),
-    "payload.report": lambda bad: plain.schedule(None, "@daily", {"report": bad}),
+    "payload.user[1]": lambda bad: plain.enqueue(UNUSED_DB, {"user": ["😀", bad]}),
+    'the key of payload["a': lambda bad: plain.enqueue(UNUSED_DB, {bad: 1}),
+    "payload.tags[0]": lambda bad: typed.enqueue(UNUSED_DB, User([bad], {})),
+    "the key of payload.links": lambda bad: typed.enqueue(UNUSED_DB, User([], {bad: ""})),
+    'payloads[1]["a b"]': lambda bad: plain.enqueue_many(UNUSED_DB, [1, {"a b": bad}]),
+    "headers.trace": lambda bad: plain.enqueue(UNUSED_DB, 1, headers={"trace": bad}),
+    "payload.report": lambda bad: plain.schedule(UNUSED_DB, "@daily", {"report": bad}),
     "payload.tags[1]": lambda bad: jobq.signal(None, 1, "paid", User(["", bad], {})),
     "payload.fixed": lambda bad: jobq.alter_job(None, 1, payload={"fixed": bad}),
 }

@@ -62,6 +62,8 @@ def test_a_job_shows_only_what_a_handler_needs(db, queue, jobs):
         "name": "look",
         "queue": queue,
         "payload": [1],
+        "checkpoint": None,
+        "save_checkpoint": "method",
         "attempt": 1,
         "max_attempts": 7,
         "priority": 1000,

@@ -8,6 +8,7 @@ import signal
 import threading
 
 import django
+import jobq
 from asgiref.local import Local
 from django.db import connection
 from django.utils import timezone, translation
@@ -58,6 +59,8 @@ async def decorated(address):
 def misbehave(kind):
     if kind == "sql":
         connection.cursor().execute("SELECT 1 / 0")
+    if kind == "snooze":
+        return jobq.Snooze("1 hour")
     if kind == "exit":
         raise SystemExit(1)
     return "x" * 300_000 if kind == "large" else object()

@@ -126,6 +126,12 @@ class RunTasks:
         run_tasks()
         self.assertEqual(reloaded(result).return_value[1], "fr")
 
+    def test_a_returned_outcome_counts_as_raised(self):
+        result = misbehave.enqueue("snooze")
+        run_tasks()
+        job = jobq.get_job(connection, int(result.id))
+        self.assertEqual((job.state, job.attempt), ("delayed", 0))
+
     def test_a_task_that_misbehaves_fails_alone(self):
         results = [misbehave.enqueue(kind) for kind in ("sql", "exit", "large", "object")]
         ((other,),) = rows("SELECT jobq.enqueue('default', name => 'os.getpid')")
