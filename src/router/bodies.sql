@@ -339,6 +339,11 @@ DECLARE
 	old int := jobq_router.of_schedule($1);
 	due timestamptz;
 BEGIN
+	-- Without the lock, concurrent calls could each create the schedule on a different shard.
+	IF on_conflict <> 'replace' AND NOT jobq_router.has_schedule(coalesce(old, p), $1) THEN
+		PERFORM pg_advisory_xact_lock(hashtext('jobq_router.schedule'), hashtext($1));
+		old := jobq_router.of_schedule($1);
+	END IF;
 	-- The schedule may have a queue on another shard. Only replace moves it.
 	IF old <> p AND on_conflict = 'keep' AND jobq_router.has_schedule(old, $1) THEN
 		RETURN NULL;
@@ -349,7 +354,9 @@ BEGIN
 	END IF;
 	due := jobq_router.schedule(p, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14,
 		$15, $16, $17, $18);
-	IF old <> p AND jobq_router.has_schedule(old, $1) THEN
+	IF old <> p AND coalesce(on_conflict, 'replace') = 'replace'
+		AND jobq_router.has_schedule(old, $1)
+	THEN
 		IF jobq_router.is_paused_schedule(old, $1) THEN
 			PERFORM jobq_router.pause_schedule(p, $1);
 			due := NULL;

@@ -229,6 +229,24 @@ is(state_of(q{SELECT jobq.schedule('s', '0 4 * * *', 'mail', on_conflict => 'err
 	'42710', 'error');
 is(state_of(q{SELECT jobq.run_schedule('no such')}), '42704', 'an unknown schedule');
 
+# Two calls create the same schedule on different shards. The first one is held up at its shard.
+{
+	my $keep = "SELECT jobq.schedule('race', '0 0 29 2 *', '%s', on_conflict => 'keep');\n";
+	my $waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
+	my ($shard, $database) = @{ $db[$place] };
+	my $blocker = $shard->background_psql($database);
+	my @callers = map { $router->background_psql('postgres') } 1, 2;
+	$blocker->query_safe('BEGIN; ' . sprintf($keep, 'mail'));
+	$callers[0]->query_until(qr/sent/, "\\echo sent\n" . sprintf($keep, 'mail'));
+	ok($shard->poll_query_until($database, $waits, '1'), 'the first call has reached its shard');
+	$callers[1]->query_until(qr/sent/, "\\echo sent\n" . sprintf($keep, $other));
+	ok($router->poll_query_until('postgres', $waits, '1'), 'the second call waits for it');
+	$_->quit for $blocker, @callers;
+	is(sql(q{SELECT queue FROM jobq.schedules WHERE name = 'race'}),
+		'mail', 'and keeps its schedule');
+	sql(q{SELECT jobq.unschedule('race')});
+}
+
 $id = sql(q{SET datestyle = 'SQL, DMY'; SELECT jobq.enqueue('mail', run_at => '4/5/2099 12:00')});
 is(sql("SELECT run_at = '2099-05-04 12:00' FROM jobq.job($id)"),
 	't', 'a time means the same day everywhere');
