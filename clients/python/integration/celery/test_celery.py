@@ -182,6 +182,17 @@ def test_time_limits_under_gevent_in_an_application_that_does_not_import_jobq(st
     kill(worker)
 
 
+def test_a_settings_module_switches_a_packaged_application(monkeypatch):
+    monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "jobq_settings")
+    program = (
+        "import celery; app = celery.Celery();"
+        " app.config_from_object('django.conf:settings', namespace='CELERY');"
+        " app.send_task('export')"
+    )
+    subprocess.run([sys.executable, "-c", program], check=True)
+    assert sql("SELECT name FROM jobq.jobs WHERE queue = 'packaged'") == [("export",)]
+
+
 def test_the_report_of_a_death_does_not_run_the_task():
     sql("SELECT jobq.create_queue('doomed', dead_letter_queue => 'celery')")
     result = tasks.mark.apply_async(["doomed"], queue="doomed")
@@ -254,7 +265,7 @@ def test_the_settings_of_other_brokers_are_refused():
     options = {"priority_steps": [0, 9], "max_retries": 1, "sep": ":"}
     with pytest.raises(TypeError, match=r"know priority_steps, sep in .* are queue_settings and"):
         connect(broker_transport_options=options)
-    with pytest.raises(TypeError, match='"leese". Did you mean "lease"'):
+    with pytest.raises(TypeError, match=r'"leese"\. Did you mean "lease"'):
         connect(broker_transport_options={"queue_settings": {"leese": "1 s"}})
     with pytest.raises(TypeError, match="sslmode"):
         connect(broker_use_ssl={"ssl_ca_certs": "ca.pem"})
