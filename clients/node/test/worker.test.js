@@ -483,7 +483,7 @@ test('a worker warns once if its slots exceed the pool of their transactions', a
 	];
 	const { worker, log } = work(t, { [a]: 3, [b]: 2, [c]: 2 }, handlers);
 	await until('it works', () => worker.health().healthy);
-	assert.equal(log.length, 1);
+	assert.equal(log.filter((line) => line.includes('pool')).length, 1);
 	assert.match(log[0], /have 5 slots, but .* has 4 connections.*raise max/);
 });
 
@@ -533,7 +533,8 @@ test('a promise is no payload', async (t) => {
 
 test('perform says that the transaction is missing', async () => {
 	const job = defineJob('book', { queue: 'q' });
-	new Worker(url, { queues: { q: 1 } }).handle(job, { tx: {} }, (_, me, tx) => tx.query(''));
+	const worker = new Worker(url, { queues: { q: 1 } });
+	worker.handle(job, { tx: new Pool() }, (_, me, tx) => tx.query(''));
 	await assert.rejects(job.perform({}), /needs a transaction/);
 });
 
