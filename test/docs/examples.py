@@ -136,12 +136,12 @@ class Run:
         self.directory.mkdir()
         for name in ("go.mod", "go.sum"):
             shutil.copy(WORK / name, self.directory)
-        if not self.program:
+        if not self.program and self.language != "js":
             return
         for block in self.blocks:
             if "title" in block.options:
                 self.save(block)
-        if self.language == "js":
+        if self.language == "js" and self.program:
             (self.directory / "page.mts").write_text(programs.typescript(self.program))
         elif self.language == "python":
             (self.directory / f"{self.name}.py").write_text(programs.python(self.program))
@@ -216,7 +216,8 @@ def compile_programs(language, runs):
     if language == "go":
         (WORK / "main.go").write_text(programs.go_main([f"page_{name}" for name in names]))
     command = {
-        "js": "tsc",
+        # The second run also checks the files that pages save, and must not overwrite them.
+        "js": "tsc --noCheck && tsc --noEmit --checkJs",
         # One page at a time, because pages may have modules with the same name.
         "python": "ls */*_python.py | xargs -n 1 python -m mypy --no-error-summary",
         "go": "go build main.go && mv main app",

@@ -9,7 +9,7 @@ export const worker = new Worker(url, { queues: { '*': 10 } });
 
 /** Waits until the query returns the wanted value. Several rows are joined with commas. */
 export async function expect(query: string, want: string | number) {
-	let got: string;
+	let got = '';
 	for (let i = 0; i < 1200; i++) {
 		const result = await db.query(`SELECT array_to_string(ARRAY(${query})::text[], ',') AS got`);
 		got = result.rows[0].got;
