@@ -262,6 +262,12 @@ list_missing()
 				need procps command -v pgrep
 				need haproxy test -x /usr/sbin/haproxy
 				;;
+			arm64)
+				need_build
+				need gcc-aarch64-linux-gnu command -v aarch64-linux-gnu-gcc
+				need libc6-dev-arm64-cross test -e /usr/aarch64-linux-gnu/include/stdio.h
+				need qemu-user command -v qemu-aarch64
+				;;
 			chroot) need debootstrap command -v debootstrap ;;
 			*) die "there is no set of packages named $set" ;;
 		esac
