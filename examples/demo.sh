@@ -9,6 +9,10 @@
 #
 # Without FOLDER, the demo makes 2,000 files. The files of a FOLDER must not change meanwhile.
 # Nothing stays behind but the packages that were missing. Ends with status 0 when all is right.
+
+# shellcheck source=scripts/lib/platform.sh
+. "$(dirname "$0")/../scripts/lib/platform.sh"
+jobq_require_linux
 set -euo pipefail
 
 folder=$(realpath -m -- "${1:-.}")

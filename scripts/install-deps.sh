@@ -5,9 +5,13 @@
 #
 # The sets are the cases in list_missing(). As root on Debian, it installs Debian's packages, and
 # never starts a database server. With PG_CONFIG it needs no root: it checks for a compiler, and
-# installs the Python modules in the user's cache. Tests skip what else is missing then.
+# installs the Python modules in the user's cache. Tests skip what else is missing then. Systems
+# whose apt cannot provide the packages, such as Ubuntu 22.04, need PG_CONFIG.
 set -u
-here=$(dirname "${BASH_SOURCE[0]}")
+here=$(dirname "$0")
+# shellcheck source=scripts/lib/platform.sh
+. "$here/lib/platform.sh"
+jobq_require_linux
 # shellcheck source=scripts/lib/progress.sh
 . "$here/lib/progress.sh"
 mapfile -t sets < <(printf '%s\n' "${@:-demo}" | sort -u)
@@ -38,6 +42,58 @@ offered()
 	apt-cache show "$1" >/dev/null 2>&1
 }
 
+# Prints a field of the distribution's description.
+os_release()
+{
+	sed -n "s/^$1=//p" /etc/os-release 2>/dev/null | tr -d '"'
+}
+
+# Returns true if the system has apt, and is not based on a release that predates PostgreSQL 15.
+has_recent_apt()
+{
+	command -v apt-get >/dev/null &&
+		! os_release '[A-Z]*_CODENAME' | grep -qxE 'buster|bullseye|focal|jammy'
+}
+
+# cannot_install REASON: exits, and explains how to do without the distribution's packages.
+cannot_install()
+{
+	jobq_unsupported "cannot install the dependencies on $(os_release PRETTY_NAME): $1." \
+		'Install PostgreSQL 15 or later with its headers, Python 3.11 or later, gcc and make.' \
+		"Then set PG_CONFIG to that server's pg_config, and run the command again without root."
+}
+
+# Exits unless apt offers every missing package. Without package lists, it cannot tell.
+require_offered()
+{
+	local package unknown=()
+	[ -n "$(apt-get indextargets)" ] || return 0
+	for package in "${missing[@]}"; do
+		offered "$package" || unknown+=("$package")
+	done
+	[ ${#unknown[@]} = 0 ] || cannot_install "apt does not offer ${unknown[*]}"
+}
+
+is_recent_python()
+{
+	"$1" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null
+}
+
+require_python()
+{
+	is_recent_python python3 ||
+		jobq_unsupported 'this command needs Python 3.11 or later as python3 in PATH.'
+}
+
+require_pg_config()
+{
+	local version
+	command -v "$PG_CONFIG" >/dev/null || die "PG_CONFIG is $PG_CONFIG, but there is no such program"
+	version=$("$PG_CONFIG" --version)
+	[[ $version =~ [0-9]+ && ${BASH_REMATCH[0]} -ge 15 ]] ||
+		jobq_unsupported "jobq needs PostgreSQL 15 or later, but PG_CONFIG selects $version."
+}
+
 # Prints the major version of Debian's server: that of PG_CONFIG, or the newest one that has its
 # headers here, or the newest one that apt offers. Prints nothing for a server from elsewhere.
 debian_version()
@@ -54,7 +110,11 @@ debian_version()
 		! offered "postgresql-server-dev-$v" || { echo $v; return; }
 	done
 	# apt has no lists of packages yet.
-	if grep -qs '^12' /etc/debian_version; then echo 15; else echo 17; fi
+	case $(os_release '[A-Z]*_CODENAME') in
+		*bookworm*) echo 15 ;;
+		*noble*) echo 16 ;;
+		*) echo 17 ;;
+	esac
 }
 
 # need PACKAGE COMMAND...: the package is missing if the command fails.
@@ -291,6 +351,7 @@ install_in_cache()
 	[ "${sets[*]}" != dev ] || return 0
 	command -v "$PYTHON" >/dev/null || lacks "$PYTHON is missing" "${PYTHON##*/}"
 	if [ "${sets[*]}" = quickstart ]; then
+		require_python
 		python3 -c 'import ensurepip' 2>/dev/null || lacks 'Python has no module venv' python3-venv
 		return 0
 	fi
@@ -301,7 +362,8 @@ install_in_cache()
 		[ ${#missing[@]} = 0 ] || lacks "the dashboard's demo needs ${missing[*]}" "${missing[@]}"
 	fi
 	[[ ${sets[*]} == @(demo|serve) ]] || modules=psycopg,psycopg2,croniter,hypothesis
-	! "$PYTHON" -c "import $modules" 2>/dev/null || return 0
+	is_recent_python "$PYTHON" && "$PYTHON" -c "import $modules" 2>/dev/null && return 0
+	require_python
 	python3 -c 'import ensurepip' 2>/dev/null || lacks 'Python has no module venv' python3-venv
 	echo "installing in $JOBQ_CACHE/python: $modules" >&2
 	if ! { python3 -m venv "$JOBQ_CACHE/python" &&
@@ -339,14 +401,16 @@ install_packages()
 	log=$(mktemp) status_log=$(mktemp)
 	temporary=("$log" "$status_log")
 	trap 'rm -f "${temporary[@]}"' EXIT
+	# The package lists may be absent or old, and they decide which server is installed.
+	apt_get update
+	list_missing
+	require_offered
+
 	# Without these, the packages would create a cluster and start their services.
 	[ -e /usr/share/postgresql-common/createcluster.conf ] ||
 		temporary_file /etc/postgresql-common/createcluster.d/jobq.conf 'create_main_cluster = false'
 	temporary_file /usr/sbin/policy-rc.d $'#!/bin/sh\nexit 101'
 
-	# The package lists may be absent or old, and they decide which server is installed.
-	apt_get update
-	list_missing
 	echo "installing: ${missing[*]}" >&2
 	if ! apt_get install --no-install-recommends "${missing[@]}"; then
 		tail -40 "$log" >&2
@@ -356,15 +420,19 @@ install_packages()
 	[ ${#missing[@]} = 0 ] || die "still missing after the installation: ${missing[*]}"
 }
 
-[ -z "${PG_CONFIG:-}" ] || command -v "$PG_CONFIG" >/dev/null ||
-	die "PG_CONFIG is $PG_CONFIG, but there is no such program"
-if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
+[ -z "${PG_CONFIG:-}" ] || require_pg_config
+if [ "$(id -u)" = 0 ] && has_recent_apt; then
 	list_missing
 	[ ${#missing[@]} = 0 ] || install_packages
 elif [ -n "${PG_CONFIG:-}" ]; then
 	install_in_cache
+elif ! has_recent_apt; then
+	list_missing
+	[ ${#missing[@]} = 0 ] || cannot_install 'that needs Debian 12, Ubuntu 24.04 or later'
+	[ "${sets[*]}" = dev ] || require_python
 else
 	list_missing
+	require_offered
 	[ ${#missing[@]} = 0 ] || lacks "these Debian packages are missing: ${missing[*]}
 To use a server that you have, set PG_CONFIG to its pg_config." "${missing[@]}"
 fi

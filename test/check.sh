@@ -17,6 +17,9 @@
 #	JOBQ_TMP_PARENT=/tmp      where they are; by default in /dev/shm, if it has 8 GB free
 #	JOBQ_TIMEOUT_SCALE=4      multiplies the time limits, for a slow machine
 set -u
+# shellcheck source=scripts/lib/platform.sh
+. "$(dirname "$0")/../scripts/lib/platform.sh"
+jobq_require_linux
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 exec </dev/null
 export LC_ALL=C.UTF-8 JOBQ_CHECKOUT=$PWD

@@ -1,0 +1,33 @@
+# shellcheck shell=sh
+# Stops the README's commands with advice on a system where they cannot work. They source this file
+# before anything else, so it must run in any POSIX shell, including the Bash 3.2 of macOS.
+
+# jobq_unsupported LINE...: prints the problem and how to use Docker instead, and exits.
+jobq_unsupported()
+{
+	printf 'error: ' >&2
+	printf '%s\n' "$@" >&2
+	cat >&2 <<-'END'
+
+		You can use Docker instead. In the checkout, run one of these:
+
+		    docker compose up    # the demo, with the dashboard
+		    docker run --rm -it -v "$PWD:/jobq" -w /jobq debian:13    # a shell for this command
+
+		For a development server, see "Use Docker" in doc/get-started/local-development.md.
+	END
+	exit 1
+}
+
+jobq_require_linux()
+{
+	case $(uname -s) in
+		Linux) ;;
+		Darwin) jobq_unsupported 'this command needs Linux, and does not run on macOS.' ;;
+		*) jobq_unsupported "this command needs Linux, and does not run on $(uname -s)." ;;
+	esac
+	case ${BASH_VERSION:-} in
+		'' | [1-4].*) jobq_unsupported 'this command must be run with Bash 5 or later.' ;;
+	esac
+	env --chdir=/ true 2>/dev/null || jobq_unsupported 'this command needs GNU coreutils.'
+}
