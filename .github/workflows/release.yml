@@ -1,5 +1,5 @@
 # A tag vVERSION makes a release. The suites dist, package, image and portable test the same scripts:
-# see "Release" in CONTRIBUTING.md.
+# see "Release" in CONTRIBUTING.md. This workflow has never run on GitHub.
 name: release
 
 on:
@@ -29,14 +29,20 @@ jobs:
 
   # These build from the source archive, which has the address of the repository in it.
   build:
-    name: ${{ matrix.name }}
+    name: ${{ matrix.name }} for ${{ matrix.arch }}
     needs: source
-    runs-on: ubuntu-latest
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 30
     container: ${{ matrix.container }}
     strategy:
       matrix:
+        name: [libraries, portable, debian-12, debian-13, image-17, image-18]
+        arch: [amd64, arm64]
+        exclude:
+          - { name: libraries, arch: arm64 }
         include:
+          - { arch: amd64, runner: ubuntu-latest }
+          - { arch: arm64, runner: ubuntu-24.04-arm }
           - { name: libraries, script: libraries.sh out }
           - { name: portable, script: portable.sh out }
           - { name: debian-12, script: debian.sh out, container: 'debian:12' }
@@ -55,14 +61,19 @@ jobs:
           cache: false
       - if: matrix.name == 'portable'
         uses: mamba-org/setup-micromamba@v2
+      - if: startsWith(matrix.name, 'image-')
+        run: sudo apt-get update && sudo apt-get install -y buildah
       - uses: actions/download-artifact@v4
         with:
           name: source
       - run: unzip -q jobq-*.zip && mv jobq-*/ jobq
       - run: bash jobq/scripts/release/${{ matrix.script }}
+      # Architecture-independent packages come from the amd64 build.
+      - if: matrix.arch != 'amd64'
+        run: rm -f out/*_all.deb
       - uses: actions/upload-artifact@v4
         with:
-          name: ${{ matrix.name }}
+          name: ${{ matrix.name }}-${{ matrix.arch }}
           path: out
 
   publish:

@@ -1,4 +1,5 @@
-# The same commands as on a developer's machine: see CONTRIBUTING.md.
+# The same commands as on a developer's machine: see CONTRIBUTING.md. The lint suite checks this
+# workflow with actionlint, but it has never run on GitHub.
 name: test
 
 on: [push, pull_request]
@@ -8,13 +9,14 @@ permissions:
 
 jobs:
   check:
-    name: PostgreSQL ${{ matrix.version }}
-    runs-on: ubuntu-latest
-    timeout-minutes: 30
+    name: PostgreSQL ${{ matrix.version }} on ${{ matrix.runner }}
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 45
     strategy:
       fail-fast: false
       matrix:
         version: [15, 16, 17, 18]
+        runner: [ubuntu-latest, ubuntu-24.04-arm]
     container:
       image: postgres:${{ matrix.version }}
       # Some tests mount a small disk, to fill it.
@@ -26,6 +28,9 @@ jobs:
         with:
           fetch-depth: 0 # the update test starts from the latest tag
       - run: bash test/check.sh quick tap-long sql-long
+      # ARM orders memory more weakly than x86-64, and only concurrent load can expose that.
+      - if: runner.arch == 'ARM64'
+        run: bash test/check.sh stress groups-stress order workflows
 
   more:
     runs-on: ubuntu-latest

@@ -1,5 +1,6 @@
 #!/bin/bash
-# Builds the two images of the Dockerfile with buildah, and saves them as files for "docker load".
+# Builds the server and extension images for this machine's architecture with buildah, and saves
+# them as jobq-image-TAG-ARCH.tar for "docker load".
 #
 #	images.sh DIRECTORY BASE NAME
 #
@@ -8,6 +9,7 @@
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 base=$2
 name=${3,,} # that of a repository can have capital letters, and that of an image cannot
+arch=$(buildah info --format '{{.host.arch}}')
 
 for target in server extension; do
 	tag=$version-pg${base##*:}
@@ -15,6 +17,6 @@ for target in server extension; do
 	buildah build --layers --target $target --build-arg BASE="$base" --tag "$name:$tag" \
 		${GO_IMAGE:+--build-arg GO_IMAGE="$GO_IMAGE"} \
 		--label org.opencontainers.image.version="$version" .
-	rm -f "$out/jobq-image-$tag.tar"
-	buildah push --quiet "$name:$tag" "docker-archive:$out/jobq-image-$tag.tar:$name:$tag"
+	rm -f "$out/jobq-image-$tag-$arch.tar"
+	buildah push --quiet "$name:$tag" "docker-archive:$out/jobq-image-$tag-$arch.tar:$name:$tag"
 done

@@ -5,15 +5,34 @@
 #	publish.sh DIRECTORY
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
+# Pushes each image as NAME:TAG-ARCH, and then NAME:TAG as a manifest list of its architectures.
+push_images()
+{
+	local file image variant
+	local -A variants=()
+	docker login --username "$GITHUB_ACTOR" --password-stdin "$IMAGE_REGISTRY" <<<"$GH_TOKEN"
+	for file in jobq-image-*.tar; do
+		image=$(docker load --quiet --input "$file" | sed -n 's/^Loaded image: //p')
+		variant=$image-$(basename "${file##*-}" .tar)
+		docker tag "$image" "$variant"
+		docker push "$variant"
+		variants[$image]+=" $variant"
+	done
+	for image in "${!variants[@]}"; do
+		# shellcheck disable=SC2086 # one word per architecture
+		docker manifest create "$image" ${variants[$image]}
+		docker manifest push "$image"
+	done
+}
+
 commit=$(git rev-parse HEAD)
 options=(--verify-tag --title "jobq $version" --notes "CHANGELOG.md in jobq-$version.zip lists the changes.")
 [[ $version != *-* ]] || options+=(--prerelease)
 
 cd "$out"
 shopt -s nullglob
-[ -z "${IMAGE_REGISTRY:-}" ] || docker login --username "$GITHUB_ACTOR" --password-stdin "$IMAGE_REGISTRY" <<<"$GH_TOKEN"
+[ -z "${IMAGE_REGISTRY:-}" ] || push_images
 for image in jobq-image-*.tar; do
-	[ -z "${IMAGE_REGISTRY:-}" ] || docker push "$(docker load --quiet --input "$image" | sed -n 's/^Loaded image: //p')"
 	gzip "$image"
 done
 sha256sum -- * >"$work/SHA256SUMS"

@@ -80,9 +80,25 @@ cat >"$work/venv/bin/gh" <<END
 echo "\$*" >>$work/gh.log
 [ "\$1" != api ] || git -C $work/clone update-ref "\${4#ref=}" "\${6#sha=}"
 END
-chmod +x "$work/venv/bin/gh"
-IMAGE_REGISTRY='' GH_REPO=owner/jobq bash "$work/clone/scripts/release/publish.sh" "$out"
-(cd "$out" && sha256sum --check SHA256SUMS)
+# This docker logs its arguments too. Each image file contains what loading it would print.
+cat >"$work/venv/bin/docker" <<END
+#!/bin/bash
+echo "\$*" >>$work/docker.log
+[ "\$1" != load ] || cat "\$4"
+END
+chmod +x "$work"/venv/bin/{gh,docker}
+for tag in pg18{,-extension}; do
+	echo "Loaded image: jobq:$tag" | tee "$out/jobq-image-$tag"-{amd64,arm64}.tar >/dev/null
+done
+IMAGE_REGISTRY=localhost GITHUB_ACTOR=owner GH_TOKEN=secret GH_REPO=owner/jobq \
+	bash "$work/clone/scripts/release/publish.sh" "$out"
+for image in jobq:pg18{,-extension}; do
+	for call in "push $image"-{amd64,arm64} "manifest create $image $image-amd64 $image-arm64" \
+		"manifest push $image"; do
+		grep -qxF "$call" "$work/docker.log" || jobq_die "publish.sh did not run: docker $call"
+	done
+done
+(cd "$out" && sha256sum --check SHA256SUMS && rm jobq-image-* && sed -i /jobq-image-/d SHA256SUMS)
 grep -q "^release create v$version .* SHA256SUMS" "$work/gh.log" || jobq_die "gh got: $(cat "$work/gh.log")"
 [ "$(grep -c -e --prerelease "$work/gh.log")" = "$(grep -c -e - <<<"$version")" ] ||
 	jobq_die 'a candidate, and nothing else, is a prerelease'

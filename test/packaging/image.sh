@@ -50,7 +50,7 @@ bash "$store/jobq/scripts/release/images.sh" "$store/out" localhost/jobq-base:17
 buildah rmi -a -f >/dev/null
 version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" jobq.control)
 for tag in "$version"-pg17{,-extension}; do
-	buildah pull -q "docker-archive:$store/out/jobq-image-$tag.tar" >/dev/null
+	buildah pull -q "docker-archive:$store/out/jobq-image-$tag-$(dpkg --print-architecture).tar" >/dev/null
 	address=$(buildah inspect --type image --format '{{index .OCIv1.Config.Labels "org.opencontainers.image.source"}}' "localhost/owner/jobq:$tag")
 	[ "$address" = https://example.org/jobq ] || die "the image $tag has the address $address"
 done

@@ -18,7 +18,7 @@ if [ $# = 0 ]; then
 	echo "${archive##*/} has $(($(stat -c %s "$archive") / 1000)) kB"
 
 	tar -xOf "$archive" --wildcards '*/lib/jobq.so' >"$work/jobq.so"
-	needs=$(objdump -p "$work/jobq.so" | awk '/NEEDED|RPATH|RUNPATH/ && $2 !~ /^lib[cm]\.so\.6$/')
+	needs=$(objdump -p "$work/jobq.so" | awk '/NEEDED|RPATH|RUNPATH/ && $2 !~ /^(lib[cm]|ld-linux-.*)\.so\./')
 	[ -z "$needs" ] || jobq_die "the library needs more than glibc: $needs"
 	glibc=$(objdump -p "$work/jobq.so" | grep -o 'GLIBC_[0-9.]*' | sort -V | tail -n 1)
 	printf '%s\n' "$glibc" GLIBC_2.17 | sort -VC || jobq_die "the library needs $glibc"
