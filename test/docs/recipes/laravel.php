@@ -57,6 +57,7 @@ $config = [
         Illuminate\Filesystem\FilesystemServiceProvider::class,
         Illuminate\Queue\QueueServiceProvider::class,
         Foundation\Providers\ConsoleSupportServiceProvider::class,
+        Foundation\Providers\FoundationServiceProvider::class,
         Provider::class,
     ]],
     'cache' => ['default' => 'array', 'stores' => ['array' => ['driver' => 'array']]],
@@ -74,12 +75,29 @@ $app = new Foundation\Application($recipe);
 $app->singleton(Contracts\Console\Kernel::class, Foundation\Console\Kernel::class);
 $app->singleton(Contracts\Debug\ExceptionHandler::class, Foundation\Exceptions\Handler::class);
 $kernel = $app->make(Contracts\Console\Kernel::class);
-if ($argv[1] !== 'enqueue') {
+if (! in_array($argv[1], ['enqueue', 'count'])) {
     $output = new Symfony\Component\Console\Output\ConsoleOutput;
     exit($kernel->handle(new Symfony\Component\Console\Input\ArgvInput, $output));
 }
 
 $kernel->bootstrap();
+if ($argv[1] === 'count') {
+    $queue = $app['queue']->connection();
+    $counts = fn () => [$queue->size('counted'), $queue->pendingSize('counted'),
+        $queue->delayedSize('counted'), $queue->reservedSize('counted')];
+    $oldest = fn () => $queue->creationTimeOfOldestPendingJob('counted');
+    $start = time();
+    $ok = $counts() === [0, 0, 0, 0] && $oldest() === null;
+    foreach ([3600, 3600, 0, 0, 0, 0] as $delay) {
+        $queue->later($delay, new Mark('counted'), '', 'counted');
+        $ok = $ok && ($oldest() === null) === ($delay > 0);
+    }
+    DB::select("SELECT jobq.dequeue('counted', lease => '1 hour')");
+    var_dump($counts(), $oldest());
+    $ok = $ok && $counts() === [6, 3, 2, 1];
+    exit($ok && in_array($oldest(), range($start - 1, time() + 1), true) ? 0 : 1);
+}
+
 DB::beginTransaction();
 Mark::dispatch('rolled-back');
 DB::rollBack();

@@ -72,18 +72,41 @@ check_jobs()
 	[ "$failed" = 0 ] || cat "$JOBQ_TMP/$name.log"
 }
 
+# in_rails CODE: runs Ruby code in the Rails application.
+in_rails()
+{
+	timeout 60 env -C "$RECIPE" ruby -r ./config/environment -e "$1"
+}
+
+# Since Rails 7.1, "rails runner" loads a script like this.
+rejects_runner()
+{
+	in_rails 'Rails.application.executor.wrap { load "script/jobq_worker.rb" }' 2>&1 |
+		grep 'not rails runner'
+}
+
 jobq_start fsync=off
 jobq_sql 'CREATE ROLE shop LOGIN' || exit 1
 export RECIPE=$JOBQ_TMP/recipe
-mkdir "$RECIPE"
+mkdir -p "$RECIPE"/{config,script}
 
 new_database rails
 block doc/frameworks/rails.md 1 >"$RECIPE/jobq_adapter.rb"
-block doc/frameworks/rails.md 2 >"$RECIPE/jobq_worker.rb"
-check 'Rails: jobs are enqueued' ruby test/docs/recipes/rails.rb enqueue
+block doc/frameworks/rails.md 2 >"$RECIPE/script/jobq_worker.rb"
+cp test/docs/recipes/rails.rb "$RECIPE/config/environment.rb"
+# The application has no Gemfile, so the page's command runs without Bundler.
+read -ra rails_worker < <(block doc/frameworks/rails.md 3 | sed 's/^bundle exec //')
+check 'Rails: the worker refuses to start inside the executor' rejects_runner
+check 'Rails: jobs are enqueued' in_rails enqueue_jobs
 jobq_sql "SELECT jobq.alter_queue('default', lease => '3 s')" >/dev/null
-check_jobs Rails ruby test/docs/recipes/rails.rb work default other graveyard
+check_jobs Rails env -C "$RECIPE" "${rails_worker[@]}" other graveyard
 check 'Rails: a smaller priority starts first' marked rank 'rank-a rank-b rank-c'
+check 'Rails: Current is reset between jobs' marked tenant 'tenant-none tenant-none'
+in_rails Shutdown.perform_later >/dev/null
+check 'Rails: the worker exits after its current job' \
+	timeout -s KILL 60 env -C "$RECIPE" "${rails_worker[@]}" shutdown
+check 'Rails: a job can tell that its worker is stopping' \
+	marked shutdown 'shutdown-running shutdown-stopping'
 
 new_database laravel
 block doc/frameworks/laravel.md 1 >"$RECIPE/JobqQueue.php"
@@ -91,6 +114,8 @@ block doc/frameworks/laravel.md 1 >"$RECIPE/JobqQueue.php"
 { echo '<?php return [' && block doc/frameworks/laravel.md 3 && echo '];'; } >"$RECIPE/connections.php"
 check 'Laravel: jobs are enqueued' php test/docs/recipes/laravel.php enqueue
 check_jobs Laravel php test/docs/recipes/laravel.php queue:work --sleep=1 --queue=default,graveyard
+check 'Laravel: the driver counts jobs by state' php test/docs/recipes/laravel.php count
+check "Laravel: the driver matches Laravel 13's declarations" php test/docs/recipes/laravel-13.php
 
 echo "$passed passed, $failed failed"
 [ "$failed" = 0 ]
