@@ -4,6 +4,7 @@
 #	docker run -e POSTGRES_PASSWORD=secret -p 5432:5432 postgres-jobq
 #
 # Another version: --build-arg BASE=postgres:18. Only the files of the extension, as CloudNativePG mounts them: --target extension
+# The dashboard: --target dashboard. See doc/operations/docker.md.
 ARG BASE=postgres:17
 ARG GO_IMAGE=golang:1
 
@@ -22,6 +23,22 @@ RUN make -C /jobq -j"$(nproc)" all \
 FROM scratch AS extension
 LABEL org.opencontainers.image.title="the files of jobq"
 COPY --from=build /extension /
+
+FROM ${BASE} AS web
+RUN apt-get update \
+	&& apt-get install -y --no-install-recommends gcc libc6-dev make libpq-dev libmicrohttpd-dev
+COPY tools/web /web
+RUN make -C /web -B -j"$(nproc)" jobq-web
+
+FROM ${BASE} AS dashboard
+LABEL org.opencontainers.image.title="the jobq dashboard"
+# The package's name differs between Debian releases.
+RUN apt-get update \
+	&& apt-get install -y --no-install-recommends '?name(^libmicrohttpd12)' \
+	&& rm -rf /var/lib/apt/lists/*
+COPY --from=web /web/jobq-web /usr/local/bin/
+USER nobody
+ENTRYPOINT ["jobq-web"]
 
 FROM ${GO_IMAGE} AS run
 COPY jobq.control /jobq/

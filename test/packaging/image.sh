@@ -1,11 +1,12 @@
 #!/bin/bash
 # Builds the release images from a local base image, since an image registry may be unreachable.
-# Runs a job in one image and inspects the files in the other. Run it as root on Debian with buildah
-# installed. It cleans up after itself.
+# Runs a job in one image and inspects the files in the other. Then tries the setups in
+# doc/operations/docker.md. Run it as root on Debian. It cleans up after itself.
 #
 #	bash test/packaging/image.sh
 set -eu
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+. test/lib/blocks.sh
 command -v buildah >/dev/null || apt-get install -y --no-install-recommends buildah >/dev/null
 store=$(mktemp -d /var/tmp/jobq-images.XXXXXX)
 export BUILDAH_ISOLATION=chroot CONTAINERS_STORAGE_CONF=$store/storage.conf
@@ -74,3 +75,15 @@ files=$(cd "$(buildah mount "$e")" && find . -type f | sort)
 [ "$(grep -cxE './(lib/jobq.so|share/extension/jobq.control)' <<<"$files")" = 2 ] || die "the image has: $files"
 [ "$(grep -cvE '^./(lib|share/extension)/jobq' <<<"$files")" = 0 ] || die "the image has more: $files"
 echo 'ok: both images can be built, and a job runs in one of them'
+
+# One image combines the manual's additions, so that they can be tested in a single container.
+buildah tag "localhost/owner/jobq:$version-pg17" postgres-jobq
+mkdir "$store/extended"
+blocks doc/operations/docker.md 'Add pgvector or PostGIS' dockerfile >"$store/extended/Dockerfile"
+{
+	buildah build --tag extended "$store/extended" &&
+		buildah build --tag jobq-web --target dashboard --build-arg BASE=extended "$store/jobq"
+} >"$store/log" 2>&1 || die "the manual's images are not built: $(tail -30 "$store/log")"
+buildah run --user postgres "$(buildah from jobq-web)" -- \
+	bash -c "$(<test/packaging/image-setups.sh)" || die "the manual's setups do not work"
+echo 'ok: an existing cluster works with jobq, pgvector, PostGIS and the dashboard'
