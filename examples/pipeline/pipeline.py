@@ -119,7 +119,8 @@ class Web(http.server.BaseHTTPRequestHandler):
                         time.sleep(0.5)
             case ["documents", number, "log"] if number.isdecimal():
                 self.begin("text/event-stream")
-                after = int(self.headers.get("Last-Event-ID", 0))
+                last = self.headers.get("Last-Event-ID", "")
+                after = int(last) if last.isdecimal() and len(last) < 10 else 0
                 for line in jobq.follow(self.server.url, int(number), after):
                     if not self.event(line.line, f"id: {line.line_no}\n"):
                         return

@@ -115,6 +115,7 @@ def test_a_browser_uploads_follows_and_approves(db, site):
     assert question == f"Please approve this summary: {jobq.get_job(db, int(job)).result}"
     resumed = events(f"{site}/documents/{job}/log", **{"Last-Event-ID": "3"})
     assert list(resumed) == ["The summary is approved.", None]
+    assert question in list(events(f"{site}/documents/{job}/log", **{"Last-Event-ID": "x"}))
 
 
 def test_a_small_tenant_passes_a_big_one_and_no_limit_is_exceeded(db, site, service):
