@@ -20,7 +20,9 @@ extra:
   polyfills: [assets/iframe-worker.js] # lets the search work without a web server
 
 plugins:
-  - search
+  - search:
+      # Unlike the default, this keeps a name such as stuck_after in one piece.
+      separator: '[\s\-,:!=\[\]()\\"`/]+|\.(?!\d)'
   - offline
   - callouts
   - mkdocstrings:

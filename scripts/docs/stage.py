@@ -16,8 +16,6 @@ STAGE = Path(sys.argv[1])
 INDEX = Path("doc/README.md")
 IMAGES = (".png", ".svg")
 LEXERS = {"signature": "sql", "conf": "ini"}
-# The search can't weight pages, so the three libraries' API names would push the guides down.
-UNSEARCHED = re.compile(r"repository/|reference/(node|python|go)\.md")
 
 FENCE = re.compile(r"^( *`{3,})(.*)\n((?:.*\n)*?)\1$", re.M)
 # Matches code too, so that a Go call such as Define[Email](name) isn't taken for a link.
@@ -51,6 +49,17 @@ def convert_fence(fence):
     return f"{fence[1]}{info}\n{fence[3]}{fence[1]}"
 
 
+def home_page():
+    """Returns the README's pitch, code and screenshot, followed by the manual's index."""
+    readme = Path("README.md").read_text()
+    pitch = readme.partition("\n## ")[0]
+    pitch = re.sub(r"^\[.*·.*\n(?:.+\n)*", "", pitch, flags=re.M)  # the README's own navigation
+    screenshot = re.search(r"^!\[.*", readme, re.M)[0]
+    text = f"{pitch}\n{screenshot}\n".replace("](#", "](README.md#")
+    text = LINK.sub(lambda link: f"../{link[0]}" if link["path"] else link[0], text)
+    return f"{text}\n#{INDEX.read_text()}"
+
+
 def read_page(path, linked):
     """Returns what readers should see of the file, and adds the files it links to to `linked`."""
     if path.is_dir():
@@ -66,7 +75,7 @@ def read_page(path, linked):
             sys.exit(f"{path}: broken link to {match['path']}")
         return os.path.relpath(staged(linked[-1]), staged(path).parent)
 
-    text = LINK.sub(relink, path.read_text())
+    text = LINK.sub(relink, home_page() if path == INDEX else path.read_text())
     # In the library references, the generated text replaces the advice for readers of the source.
     text, _, rest = text.partition("<!-- generated: ")
     if rest:
@@ -79,7 +88,7 @@ def for_zensical(place, text):
     text = TAB.sub(lambda tab: f'=== "{tab[1]}"\n' + textwrap.indent(tab[2], "    "), text)
     if "```mermaid" in text:  # without this script, the theme would load it from another host
         text += f'\n<script src="{os.path.relpath("assets/mermaid.js", place.parent)}"></script>\n'
-    if UNSEARCHED.match(str(place)):
+    if place.is_relative_to("repository"):
         text = "---\nsearch:\n  exclude: true\n---\n" + text
     return text
 

@@ -14,6 +14,9 @@ SEARCHES = {
     "FIFO": "guides/fifo-groups.html",
     "TTL": "guides/delays-and-priorities.html",
     "autoscaling": "operations/deploying-workers.html",
+    "stuckAfter": "reference/node.html",
+    "stuck_after": "reference/python.html",
+    "StuckAfter": "reference/go.html#StuckAfter",
 }
 TOP_RESULTS = """return [...document.body.children]
     .flatMap((element) => [...(element.shadowRoot?.querySelectorAll('a') ?? [])])
@@ -29,6 +32,14 @@ def check_search(page, words, path):
 def open_search(page):
     page.driver.execute_script("document.querySelector('.md-search__button').click()")
     until(lambda: page.driver.execute_script(SEARCH_HAS_FOCUS), "the search opens")
+
+
+def check_home_page(page):
+    article = page.driver.find_element("tag name", "article")
+    assert "transactional job queue" in article.text
+    assert "send_welcome.enqueue" in article.text
+    screenshot = article.find_element("tag name", "img")
+    until(lambda: screenshot.get_property("naturalWidth"), "the screenshot loads")
 
 
 def check_linked_tabs(page):
@@ -48,6 +59,7 @@ def main():
     page = Browser()
     try:
         page.open(f"file://{SITE}/index.html")
+        check_home_page(page)
         has_search = "return [...document.body.children].some((element) => element.shadowRoot)"
         until(lambda: page.driver.execute_script(has_search), "the search has loaded")
         open_search(page)

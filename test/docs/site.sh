@@ -25,7 +25,7 @@ check 'the site is built' bash scripts/docs/site.sh "$site"
 [ "$failed" = 0 ] || exit 1
 check 'it names no other host' names_no_other_host
 check 'llms.txt links to the pages' llms_links_work
-check 'its search, tabs and diagrams work' \
+check 'its home page, search, tabs and diagrams work' \
 	env PYTHONPATH=tools/web/test /usr/bin/python3 -B test/docs/browse.py "$site"
 
 echo "$passed passed, $failed failed"
