@@ -5,9 +5,7 @@ from __future__ import annotations
 import datetime
 from typing import Any, Literal, NamedTuple
 
-from ._checks import (
-    check_options,
-)
+from ._checks import check_options
 from ._literals import ChildState
 from ._text import Interval, interval
 

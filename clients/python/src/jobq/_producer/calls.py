@@ -11,9 +11,7 @@ import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
 from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, cast, overload
 
-from .._checks import (
-    checked_options,
-)
+from .._checks import checked_options
 from .._db import drivers
 from .._db.drivers import Steps
 from .producer import AsyncConnection, as_text, named_arguments, type_of

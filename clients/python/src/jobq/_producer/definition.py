@@ -10,13 +10,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Any, Concatenate, Protocol, TypeVar, Unpack, overload
 
-from .._checks import (
-    as_list,
-    check_function,
-    check_options,
-    check_type,
-    checked_options,
-)
+from .._checks import as_list, check_function, check_options, check_type, checked_options
 from .._db import drivers
 from .._db.drivers import Rows, Steps
 from .._text import Unreadable

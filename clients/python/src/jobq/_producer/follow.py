@@ -10,9 +10,7 @@ import operator
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
-from .._checks import (
-    check_url,
-)
+from .._checks import check_url
 from .._db.connection import Url
 from .._db.shared_query import Row, ask
 

@@ -18,14 +18,9 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, 
 from typing import Any, ClassVar, NoReturn, Protocol, TypeVar, Unpack, overload
 
 from .. import _text
-from .._checks import (
-    as_list,
-    check_function,
-)
+from .._checks import as_list, check_function
 from .._db.connection import Rows
-from .._literals import (
-    AbortReason,
-)
+from .._literals import AbortReason
 from .._text import Interval
 from ..errors import ChildFailed, ServerError, raise_if_outcome, sqlstate
 from . import waits

@@ -9,18 +9,10 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Iterable, Iterator
 from typing import Any, overload
 
-from .._checks import (
-    check_choice,
-    check_type,
-)
+from .._checks import check_choice, check_type
 from .._db import drivers
 from .._db.drivers import Rows, Steps
-from .._literals import (
-    CancelStatus,
-    DeleteStatus,
-    JobState,
-    ListState,
-)
+from .._literals import CancelStatus, DeleteStatus, JobState, ListState
 from .calls import (
     IF_USED,
     UNSET,

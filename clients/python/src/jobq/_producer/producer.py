@@ -10,14 +10,7 @@ from typing import Any, Protocol, TypedDict, overload
 
 from .. import _text
 from .._db import drivers
-from .._literals import (
-    AfterDead,
-    Missed,
-    OnConflict,
-    OnExisting,
-    Overlap,
-    SignalStatus,
-)
+from .._literals import AfterDead, Missed, OnConflict, OnExisting, Overlap, SignalStatus
 from .._text import Interval
 from .payload import to_jsonb
 

@@ -7,9 +7,7 @@ import datetime
 from collections.abc import Awaitable, Iterable, Sequence
 from typing import Any, Literal, TypedDict, Unpack, cast
 
-from .._checks import (
-    check_options,
-)
+from .._checks import check_options
 from .._db import drivers
 from .._db.drivers import Steps
 from .._literals import (

@@ -17,14 +17,10 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 from .. import _text
-from .._checks import (
-    check_type,
-)
+from .._checks import check_type
 from .._db.connection import Rows
 from .._db.dequeue import RawPayload
-from .._literals import (
-    AbortReason,
-)
+from .._literals import AbortReason
 from .._text import Unreadable
 from ..errors import Discard
 from .actions import Action

@@ -9,11 +9,7 @@ from typing import Any
 
 from .._db import drivers
 from .._db.drivers import Rows, Steps
-from .._literals import (
-    Missed,
-    Overlap,
-    ScheduleState,
-)
+from .._literals import Missed, Overlap, ScheduleState
 from .calls import from_row, iterate, read_row, select_list, sync_or_async, sync_or_async_iterator
 from .producer import as_text
 

@@ -13,15 +13,10 @@ import json
 from collections.abc import AsyncIterator, Collection, Iterator
 from typing import Any, get_args
 
-from .._checks import (
-    check_url,
-)
+from .._checks import check_url
 from .._db.connection import Url
 from .._db.shared_query import Row, ask
-from .._literals import (
-    EventName,
-    QueueEvent,
-)
+from .._literals import EventName, QueueEvent
 
 MAX_EVENTS = 100_000  # the most that jobq.events returns
 # What a queue with the events {all} reports.

@@ -19,12 +19,7 @@ import uuid
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, Literal
 
-from .._checks import (
-    as_list,
-    check_type,
-    check_url,
-    checked_options,
-)
+from .._checks import as_list, check_type, check_url, checked_options
 from .._db.connection import Url
 from .._producer.definition import Definition
 from .._producer.handlers import Definitions

@@ -6,9 +6,7 @@ import select
 import sys
 from typing import Any
 
-from .._checks import (
-    check_options,
-)
+from .._checks import check_options
 from .._producer.queues import QueueOptions
 
 _OWN = ("queue_settings", "low_priority_first")

@@ -18,9 +18,7 @@ from django.db import DEFAULT_DB_ALIAS, connections
 from django.utils import timezone
 from django.utils.module_loading import import_string
 
-from .._checks import (
-    option_hint,
-)
+from .._checks import option_hint
 from .._db import drivers
 from .._producer import middleware as _middleware
 from .._producer import payload as _payload
