@@ -112,9 +112,9 @@ export async function inQueue<Row>(
  * @returns The counts, which are all 0 if the queue does not exist yet.
  * @throws If your role can neither see the queue nor create it (SQLSTATE 42704).
  */
-export async function countJobs(db: Connection, name: string): Promise<JobCounts> {
+export async function countJobs(db: Connection, queue: string): Promise<JobCounts> {
 	checkConnection(db);
-	const counts = await readQueue<JobCounts>(db, name, COUNTS);
+	const counts = await readQueue<JobCounts>(db, queue, COUNTS);
 	return counts ?? (Object.fromEntries(STATES.map((state) => [state, 0])) as JobCounts);
 }
 
