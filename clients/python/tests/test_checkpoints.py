@@ -3,6 +3,7 @@
 import asyncio
 import datetime
 
+import psycopg
 import pytest
 from conftest import working
 
@@ -12,8 +13,8 @@ import jobq
 def test_perform_starts_from_a_checkpoint_and_reports_new_ones():
     @jobq.job(queue="unused")
     def export(payload, job):
-        job.checkpoint["page"] = 99  # only changes a copy
-        job.save_checkpoint((job.checkpoint["page"] + 1, datetime.date(2030, 1, 2)))
+        job.checkpoint["page"] += 1
+        job.save_checkpoint((job.checkpoint["page"], datetime.date(2030, 1, 2)))
         return job.checkpoint
 
     saved = []
@@ -35,3 +36,23 @@ def test_the_last_storable_checkpoint_wins(db, queue, jobs):
     with working(export):
         assert jobs.states() == ["completed"]
     assert jobs.column("result", "last_error ~ 'stopped at 1499'") == [1499]
+
+
+def test_a_retried_transaction_sees_the_committed_checkpoint(db, queue, jobs):
+    seen = []
+
+    @jobq.job(queue=queue, tx=psycopg.connect)
+    def export(payload, job, tx):
+        seen.append(job.checkpoint.pop())
+        if len(seen) == 1:
+            tx.execute("DO 'BEGIN RAISE serialization_failure; END'")
+
+    export.enqueue(db, 1)
+    db.execute(
+        """SELECT jobq.step(job_id, token, 'jobq.checkpoint', '[1, 2]'),
+        jobq.release(job_id, token) FROM jobq.dequeue(%s)""",
+        [queue],
+    )
+    with working(export):
+        assert jobs.states() == ["completed"]
+    assert seen == [2, 2]

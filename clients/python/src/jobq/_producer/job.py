@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextlib
-import copy
 import datetime
 import decimal
 import inspect
@@ -188,9 +187,9 @@ class Job:
     def checkpoint(self) -> Any:
         """The latest value from `save_checkpoint`, in this run or an earlier one, or `None`.
 
-        It is a copy that has been through JSON, so a `datetime` comes back as a `str`.
+        It has been through JSON, so a `datetime` comes back as a `str`.
         """
-        return copy.deepcopy((self._run.steps or {}).get(CHECKPOINT_STEP))
+        return self._steps.get(CHECKPOINT_STEP)
 
     def save_checkpoint(self, value: object) -> Any:
         """Overwrites the job's checkpoint, so that its next run can continue from there.

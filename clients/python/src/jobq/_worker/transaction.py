@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextlib
+import copy
 import inspect
 import logging
 from collections.abc import Iterator
@@ -16,7 +17,7 @@ from typing import Any
 from .._db import drivers
 from .._db.connection import Rows
 from .._db.drivers import Steps
-from .._producer.actions import Action, statement_of
+from .._producer.actions import CHECKPOINT_STEP, Action, statement_of
 from .._producer.run import Answer, Run
 from ..errors import sqlstate
 
@@ -53,6 +54,8 @@ class Transaction:
         """If a wait ends the handler, the block ends without an error, so that it is committed."""
         run, steps = self._run, self._run.steps
         run.transaction, run.steps = self.call, dict(steps or {})
+        if CHECKPOINT_STEP in run.steps:  # the handler may modify it, and then roll back
+            run.steps[CHECKPOINT_STEP] = copy.deepcopy(run.steps[CHECKPOINT_STEP])
         run.ending = False
         self._db, self._handler_runs = db, True
         try:
