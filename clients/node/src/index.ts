@@ -69,3 +69,10 @@ export { enqueued, runAll } from './testing';
 export type { Interval, Unchecked } from './types';
 export { Worker } from './worker';
 export type { Begin, Pool, WorkerOptions } from './worker-options';
+
+/**
+ * Lets `import jobq from 'jobq'` work in TypeScript and bundlers, as it does in Node.js itself.
+ *
+ * @hidden
+ */
+export * as default from './index';

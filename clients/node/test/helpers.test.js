@@ -193,7 +193,7 @@ test('import reads all names of the module', (t) => {
 	t.after(() => fs.rmSync(dir, { recursive: true }));
 	fs.mkdirSync(path.join(dir, 'node_modules'));
 	fs.symlinkSync(path.join(__dirname, '..'), path.join(dir, 'node_modules', 'jobq'));
-	const names = Object.keys(require('..'));
+	const names = Object.keys(require('..')).filter((name) => name !== 'default');
 	fs.writeFileSync(
 		path.join(dir, 'test.mjs'),
 		`import { ${names.join(', ')} } from 'jobq';\nconsole.log(typeof ${names[0]});\n`,

@@ -133,6 +133,13 @@ test('two copies of the library work together, also if one is minified', async (
 	await assert.rejects(parent.perform(2), jobq.ChildFailed);
 });
 
+test('a default import works after TypeScript has compiled it to CommonJS', async (t) => {
+	const file = path.join(await install(t), 'main.js');
+	const source = "import jobq from 'jobq'; export const { Worker } = jobq;";
+	fs.writeFileSync(file, ts.transpile(source, { module: ts.ModuleKind.CommonJS }));
+	assert.equal(typeof require(file).Worker, 'function');
+});
+
 test('the declarations compile without the types of pg or Node.js', async (t) => {
 	const file = path.join(await install(t), 'main.mts');
 	fs.writeFileSync(file, "export * from 'jobq';");
