@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 )
 
 const (
@@ -101,6 +102,12 @@ func QueryJobs(ctx context.Context, db DB, query JobQuery) (page JobQueryResult,
 }
 
 func (q JobQuery) validate() error {
+	for _, queue := range q.Queues {
+		if strings.HasSuffix(queue, "*") {
+			return fmt.Errorf("jobq: each of Queues must be a full queue name, as from "+
+				"ListQueues, not %q", queue)
+		}
+	}
 	for _, state := range q.States {
 		if !slices.Contains(jobStates, state) {
 			valid := join(jobStates, ", ")

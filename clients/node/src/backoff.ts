@@ -3,7 +3,7 @@
 import { types } from 'util';
 import type { Registration } from './handlers';
 import type { Log } from './log';
-import { Discard, RetryIn } from './outcomes';
+import { Discard, RetryIn, throwIfOutcome } from './outcomes';
 import type { Run } from './run';
 import { interval, refuse } from './values';
 
@@ -35,12 +35,13 @@ export function retryPlan(
 	try {
 		const delay = backoff?.(run.attempt, error);
 		if (delay == null) return QUEUE_BACKOFF;
-		if (delay instanceof Discard) return GIVE_UP;
+		throwIfOutcome(delay);
 		// A promise is refused below, but its unhandled rejection would crash the worker.
 		if (types.isPromise(delay)) delay.catch(() => {});
 		return { retry: true, retryIn: interval(delay, 'the result of backoff') };
 	} catch (err) {
 		if (err instanceof Discard) return GIVE_UP;
+		if (err instanceof RetryIn) return { retry: true, retryIn: err.delay };
 		log.job('error', run, "uses the queue's backoff: its backoff function failed", { err });
 		return QUEUE_BACKOFF;
 	}

@@ -8,7 +8,7 @@ import type {
 	Skipping,
 } from './enqueue-options';
 import type { EnqueueMiddleware, JobMiddleware } from './middleware';
-import type { Discard } from './outcomes';
+import type { Discard, RetryIn } from './outcomes';
 import type { Interval, Unchecked } from './types';
 
 /** The job that `perform()` simulates in a unit test. */
@@ -205,7 +205,7 @@ export interface DefineOptions<Payload> extends Pick<
 	 * With inSubprocess(), the error is a plain Error with the original's string, number and
 	 * boolean properties, so check its name or code instead of using instanceof.
 	 */
-	backoff?: (attempt: number, error: Unchecked) => Interval | Discard | null | void;
+	backoff?: (attempt: number, error: Unchecked) => Interval | RetryIn | Discard | null | void;
 	/**
 	 * Middleware around every enqueue, including batches, schedules and child jobs. The first is
 	 * the outermost.

@@ -246,7 +246,7 @@ export class Worker {
 		const [options = {}] = args as { tx?: TransactionSource }[];
 		checkOptions(options, ['tx']);
 		const { tx } = options;
-		if (tx !== undefined) checkTransactionSource(tx);
+		if (tx != null) checkTransactionSource(tx);
 		return this.#add(definition, { run: run as HandlerFunction, tx });
 	}
 

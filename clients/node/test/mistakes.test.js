@@ -47,6 +47,15 @@ test('backoff must be a synchronous function', () => {
 	}
 });
 
+test('a backoff function can return its delay as a RetryIn', async (t) => {
+	const job = defineJob('job', { queue: await queue(t), backoff: () => new RetryIn('1 h') });
+	new Worker(url, { queues: {} }).handle(job, () => assert.fail());
+	const id = await job.enqueue(db, {});
+	await runAll(url, [job], { ignoreErrors: true });
+	const { state, attempt } = await getJob(db, id);
+	assert.deepEqual([state, attempt], ['delayed', 1]);
+});
+
 test("an invalid backoff result is logged, and the queue's backoff applies", async (t) => {
 	const results = [NaN, -1, 1e30, '30', 'soon', {}, false];
 	const backoffs = [...results.map((one) => () => one), () => Promise.reject(new Error('late'))];

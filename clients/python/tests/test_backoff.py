@@ -33,8 +33,9 @@ def test_an_invalid_delay_is_logged_and_ignored(db, queue, jobs, caplog, delay, 
     assert "uses the queue's backoff" in caplog.text
 
 
-def test_retry_in_without_a_delay_uses_the_backoff_function(db, queue, jobs):
-    @jobq.job(queue=queue, backoff=lambda attempt, error: datetime.timedelta(hours=1))
+@pytest.mark.parametrize("delay", [datetime.timedelta(hours=1), jobq.RetryIn("1 hour")])
+def test_retry_in_without_a_delay_uses_the_backoff_function(db, queue, jobs, delay):
+    @jobq.job(queue=queue, backoff=lambda attempt, error: delay)
     def busy(payload):
         raise jobq.RetryIn(None, "busy")
 

@@ -75,6 +75,12 @@ def query_jobs(
         ValueError: If a state or the order is unknown, or a number is out of range.
         ServerError: If the connection goes to a router (SQLSTATE 42P01).
     """
+    queues = as_list("queues", queues)
+    for queue in queues:
+        if str(queue).endswith("*"):
+            raise ValueError(
+                f"each of queues must be a full queue name, as from list_queues(), not {queue!r}"
+            )
     states = get_args(JobState) if states is None else as_list("states", states)
     for state in states:
         check_choice("state", state, JobState)

@@ -22,7 +22,7 @@ from .._db.connection import Rows
 from .._db.dequeue import RawPayload
 from .._literals import AbortReason
 from .._text import Unreadable
-from ..errors import Discard
+from ..errors import Discard, RetryIn
 from .actions import Action
 from .note_buffer import NoteBuffer
 from .outcome import NOT_RENEWED, Outcome
@@ -30,7 +30,7 @@ from .queues import QueueOptions
 
 P = TypeVar("P")
 Answer = concurrent.futures.Future[Rows] | Awaitable[Rows]  # the latter only for an async def
-Backoff = Callable[[int, BaseException], _text.Interval | Discard | None]
+Backoff = Callable[[int, BaseException], _text.Interval | RetryIn | Discard | None]
 Signals = Mapping[str, Any] | Iterable[tuple[str, Any]]
 
 DEFAULT_PRIORITY = 1000  # a smaller number starts first

@@ -30,6 +30,8 @@ def with_backoff(run: Run, error: BaseException, text: str) -> Fail:
         return Fail(text, None if delay is None else _text.interval(delay))
     except Discard:
         return Fail(text, retry=False)
+    except RetryIn as retry:
+        return Fail(text, retry.delay)
     except BaseException:  # even after SystemExit, the job's failure must be reported
         run.log(
             logging.ERROR, "uses the queue's backoff: its backoff function failed", exc_info=True
