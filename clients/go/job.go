@@ -125,9 +125,9 @@ func (j *Job) Progress(value any) error {
 // jobs must use the context passed to do. Using an outer context is an error, except for a step in
 // another goroutine, which then runs as a sibling.
 //
-// It returns the result, which is stored as JSON, so later runs only get exported fields. It
-// returns an error if the result is too large or cannot be serialized. The job is then marked dead
-// without a retry, even if the handler ignores the error.
+// It returns the result after a round trip through JSON, even on the first run, so only exported
+// fields survive. It returns an error if the result is too large or cannot make that round trip.
+// The job is then marked dead without a retry, even if the handler ignores the error.
 func Step[T any](ctx context.Context, job *Job, name string,
 	do func(context.Context) (T, error)) (T, error) {
 	return onceByName(ctx, job, name,
@@ -151,7 +151,7 @@ func runStep[T any](ctx context.Context, job *Job, name string,
 			return
 		}
 		var value []byte
-		if value, err = encodeStep(result); err != nil {
+		if value, result, err = encodeStep(result); err != nil {
 			err = job.unstorable(name, err)
 			return
 		}
@@ -164,14 +164,18 @@ func runStep[T any](ctx context.Context, job *Job, name string,
 	return result, err
 }
 
-// encodeStep returns a step's result as JSON. A panic in a MarshalJSON method becomes an error.
-func encodeStep[T any](result T) (value []byte, err error) {
+// encodeStep returns a step's result as JSON, and as later runs will decode it. A panic in a JSON
+// method becomes an error.
+func encodeStep[T any](result T) (value []byte, decoded T, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = panicked(p)
 		}
 	}()
-	return json.Marshal(result)
+	if value, err = json.Marshal(result); err == nil {
+		err = json.Unmarshal(value, &decoded)
+	}
+	return value, decoded, err
 }
 
 // isPermanent reports whether the server will always refuse a step: because of invalid data, a

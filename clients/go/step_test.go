@@ -63,3 +63,15 @@ func TestRunAllInReportsAnUnserializableStepResult(t *testing.T) {
 	err = tx.QueryRow(ctx, notRetried, name, unstorable).Scan(&dead)
 	equal(t, "dead jobs", []any{dead, err}, []any{1, nil})
 }
+
+func TestAStepReturnsItsStoredResultOnTheFirstRun(t *testing.T) {
+	count := jobq.Define[int]("count", "unused")
+	w := worker(t, jobq.Queues{"unused": 1})
+	var got any
+	jobq.Handle(w, count, func(ctx context.Context, n int, job *jobq.Job) (_ any, err error) {
+		got, err = jobq.Step(ctx, job, "s", func(context.Context) (any, error) { return n, nil })
+		return nil, err
+	})
+	_, err := jobq.Perform(ctx, w, count, 7)
+	equal(t, "the result's type", []any{fmt.Sprintf("%T", got), err}, []any{"float64", nil})
+}
