@@ -35,6 +35,7 @@ MISTAKES = [
     (lambda db: send.schedule(db, {}, "@daily"), "cron must be a cron expression"),
     (lambda db: jobq.wait_job(db, 1, "5 s"), "timeout must be a number of seconds"),
     (lambda db: jobq.job(queue="q")("send"), "the handler must be a function"),
+    (lambda db: jobq.job(print), "needs options, as in @jobq.job"),
     (lambda db: jobq.job(queue=None)(print), "queue must be a queue name"),
     (lambda db: jobq.job(queue="q", tx=db)(print), "tx must be a function"),
     (lambda db: jobq.Worker(db, jobs=[send]), "url must be a connection URL"),
@@ -55,3 +56,8 @@ def test_a_wrong_argument_is_named(call, message):
         with pytest.raises((TypeError, ValueError), match=message):
             call(db)
         assert db.info.transaction_status == psycopg.pq.TransactionStatus.IDLE
+
+
+def test_celery_methods_point_to_enqueue():
+    with pytest.raises(AttributeError, match="Call enqueue"):
+        send.delay(1)

@@ -65,6 +65,8 @@ def checked_options(options: type | None = None) -> Callable[[Callable[A, T]], C
 
         @functools.wraps(function)
         def checked(*args: A.args, **kwargs: A.kwargs) -> T:
+            if args and not spec.args and callable(args[0]):  # a decorator without parentheses
+                raise TypeError(f'{label} needs options, as in @jobq.{label}(queue="email", ...)')
             check_options(label, kwargs, known)
             return function(*args, **kwargs)
 

@@ -8,7 +8,7 @@ import inspect
 import json
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from typing import Any, Concatenate, Protocol, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Protocol, TypeVar, Unpack, overload
 
 from .._checks import as_list, check_function, check_options, check_type, checked_options
 from .._db import drivers
@@ -75,6 +75,10 @@ def _is_job(parameter: inspect.Parameter) -> bool:
     return annotation is Job or named or parameter.name.strip("_") in ("job", "")
 
 
+def _celery_method(definition: object) -> None:
+    raise AttributeError("jobs have no delay() or apply_async(). Call enqueue(db, payload).")
+
+
 class _NoConnection:
     """What a job with tx gets from `perform` if the test has passed no connection."""
 
@@ -87,6 +91,9 @@ class Definition(BaseDefinition[P]):
 
     Share it between the code that enqueues jobs and the workers that run them.
     """
+
+    if not TYPE_CHECKING:  # so that type checkers still report these names
+        delay = apply_async = property(_celery_method)
 
     def __init__(
         self,
