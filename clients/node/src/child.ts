@@ -70,8 +70,8 @@ function jobOf(fields: JobFields, signal: AbortSignal, call: RemoteCall): Job {
 			checkCost(cost);
 			call('setCost', cost).catch(() => {});
 		},
-		async saveCheckpoint(value) {
-			const text = checkpointText(value);
+		async saveCheckpoint(...values) {
+			const text = checkpointText(...values);
 			await call('saveCheckpoint', text);
 			job.checkpoint = json.parse<unknown>(text);
 		},

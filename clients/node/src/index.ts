@@ -21,7 +21,7 @@ export type {
 export { follow, type LogLine } from './follow';
 export { pauseGroup, resumeGroup, unblockGroup } from './groups';
 export type { Health } from './health';
-export type { AbortReason, Job, JobAbortSignal } from './job';
+export type { AbortReason, Job, JobAbortSignal, StepResult } from './job';
 export type { Failure, JobInfo, JobState } from './job-info';
 export {
 	alterJob,

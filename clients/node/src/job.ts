@@ -24,6 +24,9 @@ export interface JobAbortSignal extends AbortSignal {
 	readonly reason: AbortReason | undefined;
 }
 
+/** What `job.step()` resolves to, for a function that returns a `Result`. */
+export type StepResult<Result> = Jsonified<Exclude<Awaited<Result>, Outcome>>;
+
 /** A running job, as passed to handlers and middleware. */
 export interface Job {
 	/** The job ID. It stays the same across attempts, so you can use it as an idempotency key. */
@@ -89,10 +92,7 @@ export interface Job {
 	 * @throws If the result is too large or cannot be serialized. The job is then marked dead
 	 *   without a retry, even if the handler catches the error.
 	 */
-	step<Result>(
-		name: string,
-		run: () => Result,
-	): Promise<Jsonified<Exclude<Awaited<Result>, Outcome>>>;
+	step<Result>(name: string, run: () => Result): Promise<StepResult<Result>>;
 	/**
 	 * The latest value passed to `saveCheckpoint()`, in this run or an earlier one, or `undefined`
 	 * if there is none. It is stored as JSON, so a `Date` becomes a string.

@@ -28,8 +28,8 @@ type StoredArray<T extends readonly unknown[]> = T[number][] extends T
  * becomes `null`, methods disappear, and a `Map` or `Set` becomes an empty object. A `bigint`
  * becomes a number unless that would lose precision.
  *
- * TypeScript cannot tell a getter from a property, so a class's getters remain in the type although
- * they are not stored.
+ * TypeScript cannot tell a getter from a property, so a class's getters and an `Error`'s message
+ * remain in the type although they are not stored.
  */
 // prettier-ignore
 export type Jsonified<T> =

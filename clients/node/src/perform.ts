@@ -115,8 +115,8 @@ class TestJob implements Job {
 		return this.#steps[name];
 	}
 
-	async saveCheckpoint(value: unknown): Promise<void> {
-		this.checkpoint = json.parse(checkpointText(value));
+	async saveCheckpoint(...values: unknown[]): Promise<void> {
+		this.checkpoint = json.parse(checkpointText(...values));
 		this.#onCheckpoint?.(structuredClone(this.checkpoint));
 	}
 

@@ -5,6 +5,12 @@
 import { inspect, types } from 'util';
 import { arrayText } from './database';
 
+const YEAR = 365 * 24 * 60 * 60 * 1000;
+
+// Detects Date.now() + delay, which BullMQ's moveToDelayed() takes. As a duration, it would be over
+// 50 years. The first condition allows for a test's fake clock.
+const isTimestamp = (ms: number) => ms > 50 * YEAR && Math.abs(ms - Date.now()) < YEAR;
+
 // A test runner can have its own class Error, which the errors of Node.js are no instances of.
 export const isError = (value: unknown): value is Error =>
 	value instanceof Error || types.isNativeError(value);
@@ -51,7 +57,10 @@ export function boolean(value: unknown, option: string): string {
 
 // A number is a number of milliseconds, a string is an interval of PostgreSQL.
 export function interval(value: unknown, option: string): string {
-	if (typeof value === 'number' && Number.isFinite(value)) return `${value} ms`;
+	if (typeof value === 'number' && Number.isFinite(value)) {
+		if (isTimestamp(value)) refuse(value, option, 'a duration (subtract Date.now())');
+		return `${value} ms`;
+	}
 	if (typeof value !== 'string' || value === '') {
 		refuse(value, option, "an interval such as '30 s', or a number of ms");
 	}

@@ -130,8 +130,8 @@ export class WorkerJob implements ParentJob {
 		return Object.hasOwn(this.#run.steps ?? {}, name);
 	}
 
-	async saveCheckpoint(value: unknown): Promise<void> {
-		const text = checkpointText(value);
+	async saveCheckpoint(...values: unknown[]): Promise<void> {
+		const text = checkpointText(...values);
 		await this.#results.call({ action: 'checkpoint', run: this.#run, value: text });
 		this.checkpoint = json.parse(text);
 	}

@@ -39,6 +39,8 @@ for (const [call, message] of [
 	[() => send.enqueue(db, {}, new Date()), /options must be an object/],
 	[() => send.enqueueMany(db, [1], { uniqueKey: 'k' }), /uniqueKeys/],
 	[() => send.schedule(db, { pattern: '@daily' }, {}), /cron must be a string/],
+	[() => new jobq.Snooze(Date.now() + 5000), /must be a duration/],
+	[() => inHandler((job) => job.saveCheckpoint('page', 5)), /takes one value/],
 	[() => inHandler((job) => job.step(handler)), /step name must be a string/],
 	[() => inHandler((job) => job.step('a', Promise.resolve())), /must be a function/],
 	[() => inHandler((job) => job.run('a', 'send', {})), /definition from defineJob/],
