@@ -2,12 +2,19 @@
 
 import { setTimeout as sleep } from 'timers/promises';
 import { checkConnection, rowsOf, valueOf, type Connection } from './database';
-import { jobOf, selectJobs, type JobInfo, type JobRow, type JobState } from './job-info';
+import {
+	JOB_STATES,
+	jobOf,
+	selectJobs,
+	type JobInfo,
+	type JobRow,
+	type JobState,
+} from './job-info';
 import { parse, payloadText, storable } from './json';
 import { checkObject, checkOptions } from './option-names';
 import { optionsOf, callWith, refuseNull, type OptionTable } from './options';
 import { UNLESS_UNUSED } from './queues';
-import { refuse, arrayOf, jobId, text as asText } from './values';
+import { checkChoice, refuse, arrayOf, jobId, text as asText } from './values';
 
 const PAGE_SIZE = 100;
 const MAX_PAGE_SIZE = 1000;
@@ -89,6 +96,7 @@ export async function listJobsPage(
 ): Promise<{ jobs: JobInfo[]; cursor: string | null }> {
 	checkConnection(db);
 	checkObject(options);
+	checkChoice(options.state ?? 'all', 'state', [...JOB_STATES, 'finished', 'all']);
 	const pageSize = options.pageSize ?? PAGE_SIZE;
 	if (!(Number.isInteger(pageSize) && pageSize >= 1 && pageSize <= MAX_PAGE_SIZE)) {
 		refuse(pageSize, 'pageSize', `an integer from 1 to ${MAX_PAGE_SIZE}`);

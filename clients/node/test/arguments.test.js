@@ -30,6 +30,7 @@ for (const [call, message] of [
 	[() => jobq.getJob('1'), /first argument must be a connection/],
 	[() => jobq.getJob(Promise.resolve(db), '1'), /await/],
 	[() => jobq.waitJob(db, '1', 5000), /options must be an object/],
+	[() => jobq.listJobsPage(db, 'q', { state: 'failed' }), /one of ready, .*dead/],
 	[() => jobq.enqueued(db, 'send'), /definition from defineJob/],
 	[() => jobq.runAll(db, send), /array of job definitions/],
 	[() => jobq.inSubprocess(handler), /path or file URL/],
