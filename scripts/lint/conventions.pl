@@ -63,8 +63,8 @@ sub all_files
 {
 	my @files;
 	my @dirs = ('.');
-	my $ignored = qr/^(\.|\.\.|\.git|\.build-type|\.venv|\.\w+_cache|__pycache__|_site|node_modules|dist
-		|vendor|results|tmp_check|output_iso|regression\.\w+|jobq(_router)?--[\d.]+(-rc\d+)?\.sql)$/x;
+	my $ignored = qr/^(\.|\.\.|\.git|\.build-type|\.venv|\.\w+_cache|__pycache__|_site|node_modules
+		|dist|vendor|results|tmp_check|output_iso|regression\.\w+|jobq(_router)?--[\d.]+(-rc\d+)?\.sql)$/x;
 	while (my $dir = shift @dirs)
 	{
 		opendir my $dh, $dir or next;
