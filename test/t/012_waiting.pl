@@ -394,10 +394,11 @@ subtest 'suspects' => sub {
 	};
 	sql(q{SELECT jobq.dequeue('s', 2, worker => 'dies'); SELECT jobq.end_leases('dies')})
 	  for 1 .. 3;
+	# Each call sleeps for 100 ms, unless a wake-up happens to arrive sooner.
 	my $begin = Time::HiRes::time();
-	is(sql(q{CALL jobq.wait('{s}', '1 hour')}), 's', 'CALL wait reports them');
-	cmp_ok(Time::HiRes::time() - $begin,
-		'>=', 0.1, 'but not at once, since its worker may have no room');
+	my @reported = map { $other->query(q{CALL jobq.wait('{s}', '1 hour')}) } 1 .. 10;
+	is_deeply(\@reported, [ ('s') x 10 ], 'CALL wait reports them');
+	cmp_ok(Time::HiRes::time() - $begin, '>=', 0.5, 'but a worker without capacity does not spin');
 
 	# Each of the two has crashed three times, and fills a worker. The first waiter is next for a wake-up.
 	sql("SELECT jobq.dequeue('s', worker => '$_')") for 'full', 'b';
