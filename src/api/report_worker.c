@@ -3,7 +3,7 @@
  * report_worker.c
  *		jobq.report_worker(): a worker says that it is alive, and which queues it serves.
  *
- * The report is only for the view workers. It is kept in shared memory, so the call writes no row,
+ * The report is only for monitoring. It is kept in shared memory, so the call writes no row,
  * and a rollback does not undo it.
  *
  *-------------------------------------------------------------------------
@@ -22,6 +22,7 @@
 #include "base/utf8.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
+#include "shmem/queue_versions.h"
 #include "shmem/worker_reports.h"
 
 PG_FUNCTION_INFO_V1(jobq_report_worker);
@@ -141,5 +142,13 @@ jobq_report_worker(PG_FUNCTION_ARGS)
 		report.nqueues = 0;
 	report.heartbeat = clock_now();
 	report.started = uptime < 0 ? DT_NOBEGIN : GetCurrentTimestamp() - uptime;
+	for (int i = 0; i < report.nqueues && report.version[0] != '\0'; i++)
+	{
+		const QueueInfo *queue = queue_by_id(report.queues[i].id);
+
+		if (queue && queue->slot)
+			queue_versions_record(queue->slot, report.version, report.heartbeat, uptime,
+								  queue->predates_restart);
+	}
 	PG_RETURN_BOOL(worker_report_store(&report));
 }

@@ -353,6 +353,7 @@ cache_queue(Relation rel, Snapshot snapshot, HeapTuple tuple)
 	queue->backoff_base = interval_or(COLUMN(backoff_base), 0);
 	queue->backoff_cap = interval_or(COLUMN(backoff_cap), PG_INT64_MAX);
 	queue->keep_completed = interval_or(COLUMN(keep_completed), 0);
+	queue->predates_restart = DatumGetTimestampTz(VALUE(created)) < jobq_shared->started;
 	queue->keep_payload = DatumGetBool(VALUE(keep_payload));
 	queue->dead_letter_queue =
 		n[Anum_queue_dead_letter_queue - 1] ? 0 : DatumGetInt32(VALUE(dead_letter_queue));

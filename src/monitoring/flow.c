@@ -23,11 +23,21 @@
 #include "cache/privileges.h"
 #include "cache/queue_cache.h"
 #include "shmem/queue_flow.h"
+#include "shmem/queue_versions.h"
 
 PG_FUNCTION_INFO_V1(jobq_queue_flow);
 
-/* queue and since, a column for each value, and two for each kind of time. */
-#define FLOW_COLUMNS (2 + NUM_FLOW_VALUES + 2 * NUM_TIMES)
+/* An array for each value, and two for each kind of time. */
+#define FLOW_ARRAYS (NUM_FLOW_VALUES + 2 * NUM_TIMES)
+
+/* The columns that follow queue, began_at and those arrays. */
+enum
+{
+	COLUMN_COUNTED_SINCE = 2 + FLOW_ARRAYS,
+	COLUMN_VERSIONS,
+	COLUMN_DEPLOYED_AT,
+	FLOW_COLUMNS
+};
 
 /* Returns the columns of a step that follow queue and since. */
 static void
@@ -52,13 +62,13 @@ step_columns(const FlowStep *step, Datum *values, bool *nulls)
 static void
 make_arrays(const FlowStep *steps, int n, int first, Datum *arrays)
 {
-	Datum values[FLOW_MINUTES][FLOW_COLUMNS - 2];
-	bool missing[FLOW_MINUTES][FLOW_COLUMNS - 2];
+	Datum values[FLOW_MINUTES][FLOW_ARRAYS];
+	bool missing[FLOW_MINUTES][FLOW_ARRAYS];
 	int lower = 1;
 
 	for (int i = 0; i < n; i++)
 		step_columns(&steps[i], values[i], missing[i]);
-	for (int column = 0; column < FLOW_COLUMNS - 2; column++)
+	for (int column = 0; column < FLOW_ARRAYS; column++)
 	{
 		Datum elements[FLOW_MINUTES];
 		bool nulls[FLOW_MINUTES];
@@ -75,6 +85,30 @@ make_arrays(const FlowStep *steps, int n, int first, Datum *arrays)
 				: construct_md_array(elements, nulls, 1, &n, &lower, FLOAT4OID, sizeof(float4),
 									 true, TYPALIGN_INT));
 	}
+}
+
+/* Sets the columns for a queue's deploys since a time, if the user may see its workers. */
+static void
+put_deploys(QueueInfo *queue, TimestampTz since, Datum *values)
+{
+	QueueVersions versions = {0};
+	Datum names[QUEUE_VERSIONS];
+	Datum times[QUEUE_VERSIONS];
+	int n = 0;
+
+	if (privileges_has(queue, PRIVILEGES_WATCH))
+		queue_versions_read(queue->slot, &versions);
+	for (const QueueVersion *v = versions.entries; v < versions.entries + versions.n; v++)
+	{
+		if (!v->is_deploy || v->first_seen < since)
+			continue;
+		names[n] = CStringGetTextDatum(v->name);
+		times[n++] = TimestampTzGetDatum(v->first_seen);
+	}
+	values[COLUMN_VERSIONS] =
+		PointerGetDatum(construct_array(names, n, TEXTOID, -1, false, TYPALIGN_INT));
+	values[COLUMN_DEPLOYED_AT] = PointerGetDatum(construct_array(
+		times, n, TIMESTAMPTZOID, sizeof(TimestampTz), FLOAT8PASSBYVAL, TYPALIGN_DOUBLE));
 }
 
 /*
@@ -133,6 +167,8 @@ jobq_queue_flow(PG_FUNCTION_ARGS)
 		values[0] = CStringGetTextDatum(queue->name);
 		values[1] = TimestampTzGetDatum(since);
 		make_arrays(steps, n, first, &values[2]);
+		values[COLUMN_COUNTED_SINCE] = TimestampTzGetDatum(Max(since, db->totals_since));
+		put_deploys(queue, since, values);
 		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	}
 	return (Datum) 0;

@@ -103,6 +103,7 @@ init_shared(Size size)
 	int tranche = GetNamedLWLockTranche("jobq")->lock.tranche;
 
 	memset(jobq_shared, 0, size);
+	jobq_shared->started = GetCurrentTimestamp();
 	LWLockInitialize(&jobq_shared->event_lock, tranche);
 	LWLockInitialize(&jobq_shared->extension_lock, tranche);
 	for (int i = 0; i < JOB_WAIT_SLOTS; i++)
@@ -261,6 +262,9 @@ shmem_cursor_alloc(QueueSlot *slot)
 static void
 queue_slot_reset(QueueSlot *slot, Oid db_oid, Oid ext_oid, int32 queue_id)
 {
+	LWLockAcquire(&jobq_shared->worker_lock, LW_EXCLUSIVE);
+	slot->versions.n = 0;
+	LWLockRelease(&jobq_shared->worker_lock);
 	LWLockAcquire(&slot->cursor_lock, LW_EXCLUSIVE);
 	for (int lane = 0; lane < NUM_LANES; lane++)
 	{

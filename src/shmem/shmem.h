@@ -12,7 +12,7 @@
  *		JobqShared.limit_lock		LWLock: how much of their limits the queues use
  *		JobqShared.executor_lock	LWLock: executor slots
  *		JobqShared.extension_lock	LWLock: leases that were extended while their rows were locked
- *		JobqShared.worker_lock		LWLock: the reports of workers
+ *		JobqShared.worker_lock		LWLock: worker reports, and each queue's versions
  *		DbSlot.count_lock			LWLock: a recount against the commits that change counters
  *		QueueSlot.cursor_lock		LWLock: claim cursors of a queue
  *		JobqShared.event_lock		LWLock: the event buffer
@@ -140,6 +140,24 @@ typedef struct FlowSeries
 	FlowSample samples[FLOW_MINUTES];        /* that of number n is at n % FLOW_MINUTES */
 } FlowSeries;
 
+#define VERSION_SIZE (64 + 1)
+#define QUEUE_VERSIONS 8
+
+/* A period in which a queue's workers reported an application version; see queue_versions.c. */
+typedef struct QueueVersion
+{
+	TimestampTz first_seen;
+	TimestampTz last_seen;
+	bool is_deploy; /* false if the version may have been running before first_seen */
+	char name[VERSION_SIZE];
+} QueueVersion;
+
+typedef struct QueueVersions
+{
+	int n;
+	QueueVersion entries[QUEUE_VERSIONS]; /* ordered by first_seen */
+} QueueVersions;
+
 /* Up to when starts have used a rate. */
 typedef struct RateTime
 {
@@ -247,6 +265,8 @@ typedef struct QueueSlot
 
 	/* Position of the queue's newest event that the buffer has overwritten, under event_lock. */
 	uint64 event_gone;
+
+	QueueVersions versions; /* under JobqShared.worker_lock */
 } QueueSlot;
 
 /* Numbers that this server has reserved in the database and can now assign without a lookup. */
@@ -504,7 +524,7 @@ typedef struct WorkerReport
 	TimestampTz started; /* by the server's clock; DT_NOBEGIN: not known */
 	char name[JOBQ_MAX_NAME + 1];
 	char library[64 + 1]; /* empty: not known */
-	char version[64 + 1]; /* the same */
+	char version[VERSION_SIZE]; /* the same */
 	int32 slots;          /* of all its queues; 0: not known */
 	int nqueues;
 	struct
@@ -576,6 +596,8 @@ typedef struct JobqShared
 
 	LWLock extension_lock;
 	LeaseExtension extensions[LEASE_EXTENSION_SLOTS];
+
+	TimestampTz started; /* when the server last started or restarted after a crash */
 } JobqShared;
 
 /* The commit of a backend, if it ends or has named jobs (hanging_commits.c). */

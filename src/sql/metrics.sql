@@ -21,7 +21,8 @@ permission to call metrics().';
 CREATE FUNCTION jobq._queue_flow(hours boolean DEFAULT false, only_queue text DEFAULT NULL)
 	RETURNS TABLE (queue text, began_at timestamptz, enqueued bigint[], completed bigint[],
 		failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[],
-		wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])
+		wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[],
+		counted_since timestamptz, versions text[], deployed_at timestamptz[])
 	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_queue_flow';
 COMMENT ON FUNCTION jobq._queue_flow IS
 'Internal: returns time series for each queue, covering the last 60 minutes, or 48 hours with hours
@@ -33,6 +34,9 @@ began_at, and the last is still in progress. only_queue filters the result by na
 - wait_p50, wait_p95: Median and 95th percentile wait before a job''s first start, in seconds,
   accurate to 25% or 0.125 ms.
 - run_p50, run_p95: The same percentiles for the run time of completed jobs.
+- counted_since: Start of the data. After a server restart, this is later than began_at.
+- versions, deployed_at: Up to 8 deploys in the period, oldest first. Empty unless you can see the
+  queue''s workers.
 
 Elements are NULL before server startup, and percentiles are NULL for intervals without jobs. All
 data comes from shared memory. Errors: 22004 if hours is NULL.';

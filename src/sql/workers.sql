@@ -15,7 +15,8 @@ Arguments:
 - queues: Up to 10,000 names and patterns, as for dequeue_any(). The view shows up to 128 queues per
   worker, omitting any that do not exist or that you cannot consume from.
 - slots: The worker''s concurrency for each element of `queues`.
-- library, version: Client library and application version, each truncated to 64 bytes.
+- library, version: Client library and application version, each truncated to 64 bytes. The
+  dashboard marks a change of `version` on its charts.
 - uptime: How long the worker has been running.
 - stopped: Pass true at shutdown to remove the worker from the view.
 

@@ -44,7 +44,9 @@ SELECT f.queue, f.began_at, s.step, f.enqueued, f.completed, f.failed, f.ready,
 	CASE WHEN $1::jsonb ? 'queue' THEN f.run_p50 END AS run_p50,
 	CASE WHEN $1::jsonb ? 'queue' THEN f.run_p95 END AS run_p95,
 	least(extract(epoch FROM jobq.clock() - f.began_at) / s.step - cardinality(f.ready) + 1, 1)::real
-		AS elapsed
+		AS elapsed,
+	f.counted_since,
+	ARRAY(SELECT to_json(d) FROM unnest(f.versions, f.deployed_at) d (version, at)) AS deploys
 FROM jobq._queue_flow(($1::jsonb -> 'hours') IS NOT DISTINCT FROM 'true', $1::jsonb ->> 'queue') f,
 	(SELECT CASE $1::jsonb -> 'hours' WHEN 'true' THEN 3600 ELSE 60 END) s (step)
 ORDER BY f.queue

@@ -3,17 +3,26 @@
 
 import uPlot from './uPlot.esm.js';
 import { h, plain } from './dom.js';
-import { minute, timeOfDay, zone } from './format.js';
-import { panel } from './parts.js';
+import { minute, moment, timeOfDay, timeRange, zone } from './format.js';
+import { code, panel } from './parts.js';
 
 const OPACITY = { soft: 0.62, softer: 0.3, softest: 0.13 }; // as in style.css
 const DURATIONS = [0.0001, 0.001, 0.01, 0.1, 1, 10, 60, 600, 3600, 36000, 86400, 864000];
 const STEPS = [60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200, 86400];
+const LISTED_DEPLOYS = 8;
+const LABEL_LENGTH = 14; // characters of a version on the canvas
+const LABEL_HEIGHT = 14; // pixels
 const drawn = new Map(); // for each element, its plot and what it shows
 
 const latest = series => series.values.findLast(value => value !== null) ?? null;
 
-function legend({ series, format }, valueOf) {
+// The period that a step covers. The last step is still in progress.
+const periodOf = ({ times }, step) =>
+	step === times.length - 1
+		? `since ${minute(times[step] * 1000)}`
+		: timeRange(times[step] * 1000, times[step + 1] * 1000);
+
+function legend({ series, format }, valueOf, remark) {
 	return h(
 		'ul',
 		{ class: 'legend' },
@@ -29,6 +38,23 @@ function legend({ series, format }, valueOf) {
 				h('b', { class: 'num' }, format(valueOf(s)) || '–'),
 			),
 		),
+		remark && h('li', { class: 'faint' }, remark),
+	);
+}
+
+// Lists the deploys as text, because the canvas has no room for every label.
+function deployList(deploys = []) {
+	const omitted = deploys.length - LISTED_DEPLOYS;
+	const item = ({ version, at }) => h('li', null, code(version), ' at ', moment(at, minute(at)));
+	return (
+		deploys.length > 0 &&
+		h(
+			'ul',
+			{ class: 'legend deploys', 'aria-label': 'Deploys' },
+			h('li', null, h('i', { class: 'key deploy' }), 'Deployed'),
+			deploys.slice(-LISTED_DEPLOYS).map(item),
+			omitted > 0 && h('li', null, `and ${omitted} earlier`),
+		)
 	);
 }
 
@@ -40,6 +66,7 @@ function legend({ series, format }, valueOf) {
 //	log	whether the values are durations on a logarithmic scale
 //	band	whether the space between the two series is filled
 //	mark	a time that gets a line, and its text
+//	deploys	each with a version and the time "at" which it was first seen, oldest first
 export function chartPanel(heading, about, chart) {
 	const highest = s => Math.max(0, ...s.values);
 	const label = chart.series.map(s =>
@@ -47,9 +74,12 @@ export function chartPanel(heading, about, chart) {
 			? `${s.label}: none`
 			: `${s.label}: last ${chart.format(latest(s))}, highest ${chart.format(highest(s))}`,
 	);
+	if (chart.mark?.time >= chart.times[0])
+		label.push(`${minute(chart.mark.time * 1000)}: ${chart.mark.text}`);
+	const last = chart.times.findLastIndex((_, i) => chart.series.some(s => s.values[i] !== null));
 	return panel(
 		{ heading, about },
-		legend(chart, latest),
+		legend(chart, s => s.values[last], last >= 0 && periodOf(chart, last)),
 		h('div', {
 			class: 'chart',
 			role: 'img',
@@ -57,6 +87,7 @@ export function chartPanel(heading, about, chart) {
 			'data-own': heading,
 			chart,
 		}),
+		deployList(chart.deploys),
 	);
 }
 
@@ -154,24 +185,42 @@ function ticks(values, log) {
 	return Array.from({ length: Math.ceil((highest || 4) / step) + 1 }, (_, i) => i * step);
 }
 
-function drawMark(u, mark, font) {
+// The vertical lines of a chart, in the order in which their labels get space.
+function marksOf({ mark, deploys = [] }) {
+	const marks = deploys.toReversed().map(({ version, at }) => ({
+		time: new Date(at) / 1000,
+		text: version.length > LABEL_LENGTH ? `${version.slice(0, LABEL_LENGTH - 1)}…` : version,
+		tone: 'accent',
+		dash: [],
+	}));
+	return mark ? [...marks, { ...mark, tone: 'quiet', dash: [2, 3], raised: true }] : marks;
+}
+
+// Draws each mark's line, and its label unless that would cover another one.
+function drawMarks(u, marks, font) {
 	const { ctx, bbox } = u;
 	const ratio = uPlot.pxRatio;
-	const x = Math.round(u.valToPos(mark.time, 'x', true)) + 0.5;
-	if (x < bbox.left || x > bbox.left + bbox.width) return;
-	const left = x > bbox.left + bbox.width / 2;
+	let firstLabel = Infinity; // left edge of the deploy labels so far
 	ctx.save();
-	ctx.setLineDash([2 * ratio, 3 * ratio]);
 	Object.assign(ctx, {
-		strokeStyle: colour('field'),
-		fillStyle: colour('quiet'),
 		lineWidth: ratio,
 		font: `500 ${11 * ratio}px ${font}`,
-		textAlign: left ? 'right' : 'left',
+		textAlign: 'left',
 		textBaseline: 'bottom',
 	});
-	ctx.stroke(new Path2D(`M${x} ${bbox.top - 16 * ratio}V${bbox.top + bbox.height}`));
-	ctx.fillText(plain(mark.text), x + (left ? -5 : 5) * ratio, bbox.top - 4 * ratio);
+	for (const { time, text, tone, dash, raised } of marks) {
+		const x = Math.round(u.valToPos(time, 'x', true)) + 0.5;
+		if (x < bbox.left || x > bbox.left + bbox.width + 1) continue;
+		const { width } = ctx.measureText(plain(text));
+		const left = Math.max(0, Math.min(x - width / 2, ctx.canvas.width - width - 4 * ratio));
+		const fits = left + width + 6 * ratio < firstLabel;
+		const y = bbox.top - (4 + (raised && !fits ? LABEL_HEIGHT : 0)) * ratio;
+		Object.assign(ctx, { strokeStyle: colour(tone), fillStyle: colour(tone) });
+		ctx.setLineDash(dash.map(length => length * ratio));
+		ctx.stroke(new Path2D(`M${x} ${bbox.top - 3 * ratio}V${bbox.top + bbox.height}`));
+		if (fits || raised) ctx.fillText(plain(text), left, y);
+		if (fits) firstLabel = left;
+	}
 	ctx.restore();
 }
 
@@ -181,7 +230,7 @@ function showTip(u, tip, chart) {
 	tip.hidden = step === null;
 	if (tip.hidden) return;
 	tip.replaceChildren(
-		h('b', null, minute(chart.times[step] * 1000)),
+		h('b', null, periodOf(chart, step)),
 		legend(chart, s => s.values[step]),
 	);
 	const onLeft = u.cursor.left > u.over.clientWidth / 2;
@@ -190,7 +239,7 @@ function showTip(u, tip, chart) {
 
 function plot(element, chart) {
 	const { data, series, bands } = layers(chart);
-	const { times, log, mark } = chart;
+	const { times, log } = chart;
 	const font = getComputedStyle(element).fontFamily;
 	const splits = ticks(
 		data.flat().filter(value => value !== null),
@@ -203,14 +252,14 @@ function plot(element, chart) {
 		{
 			width: element.clientWidth,
 			height: element.clientHeight,
-			padding: [26, 18, 0, 0],
+			padding: [32, 18, 0, 0],
 			series: [{}, ...series],
 			bands,
 			legend: { show: false },
 			cursor: { y: false, drag: { x: false }, points: { show: false } },
 			tzDate: time => uPlot.tzDate(new Date(time * 1000), zone),
 			scales: {
-				x: { range: [times[0] - half, times.at(-1) + half] },
+				x: { range: [times[0], times.at(-1) + 2 * half] },
 				y: { distr: log ? 3 : 1, range: () => [splits[0], splits.at(-1)] },
 			},
 			axes: [
@@ -234,11 +283,12 @@ function plot(element, chart) {
 				},
 			],
 			hooks: {
-				draw: mark ? [self => drawMark(self, mark, font)] : [],
+				draw: [self => drawMarks(self, marksOf(chart), font)],
 				setCursor: [self => showTip(self, tip, chart)],
 			},
 		},
-		[times, ...data],
+		// Values sit in the middle of their steps, so that a bar spans the time that it covers.
+		[times.map(time => time + half), ...data],
 		element,
 	);
 	u.over.append(tip);

@@ -6,6 +6,7 @@ import { h } from './dom.js';
 import { duration, number, rounded, secondsOf, short, sum } from './format.js';
 
 const FEWEST_STEPS = 10; // that a chart shows, soon after the server has started
+const ROLLOUT = 900; // seconds in which one deploy may reach several queues
 let hours = false; // whether the screens show 48 hours
 
 export const rangeName = () => (hours ? 'the last 48 hours' : 'the last hour');
@@ -108,15 +109,30 @@ export function recent(f, values) {
 const total = (flows, values) =>
 	flows.map(values).reduce((a, b) => a.map((n, i) => (n === null ? null : n + b[i])));
 
-function chart(heading, about, f, options) {
+// The deploys of some flows, oldest first. A version that reaches several queues counts once.
+function deploysOf(flows) {
+	const all = flows.flatMap(f => f.deploys.map(deploy => ({ ...deploy, queue: f.queue })));
+	const merged = [];
+	for (const { version, at, queue } of all.sort((a, b) => secondsOf(a.at) - secondsOf(b.at))) {
+		const same = merged.findLast(deploy => deploy.version === version);
+		if (same && !same.queues.has(queue) && secondsOf(at) - secondsOf(same.at) < ROLLOUT)
+			same.queues.add(queue);
+		else merged.push({ version, at, queues: new Set([queue]) });
+	}
+	return merged;
+}
+
+function chart(heading, about, flows, options) {
+	const [f] = flows;
+	const deploys = deploysOf(flows);
 	const times = f.ready.map((_, i) => secondsOf(f.began_at) + i * f.step);
 	const series = options.series.map(s => ({ ...s, values: recent(f, s.values) }));
-	return chartPanel(heading, about, { ...options, times: recent(f, times), series });
+	return chartPanel(heading, about, { ...options, times: recent(f, times), series, deploys });
 }
 
 export function throughputChart(flows, mark) {
 	const values = name => total(flows, f => rates(f, name));
-	return chart('Throughput', 'jobs per minute, latest is partial', flows[0], {
+	return chart('Throughput', 'jobs per minute, latest is partial', flows, {
 		format: rounded,
 		tick: short,
 		mark,
@@ -142,7 +158,7 @@ export function backlogChart(flows, mark) {
 	const parts = [sorted.slice(0, 1), sorted.slice(1, 2), sorted.slice(2)].filter(
 		part => part.length > 0,
 	);
-	return chart('Backlog', 'ready jobs', flows[0], {
+	return chart('Backlog', 'ready jobs', flows, {
 		format: number,
 		tick: short,
 		mark,
@@ -158,7 +174,7 @@ export function backlogChart(flows, mark) {
 
 // The percentiles of one queue. The time is "wait" or "run".
 export function timeChart(heading, about, f, time) {
-	return chart(heading, about, f, {
+	return chart(heading, about, [f], {
 		format: duration,
 		log: true,
 		band: true,

@@ -90,6 +90,10 @@ export const clock = time =>
 // The same without the seconds.
 export const minute = time => clock(time).slice(0, -3);
 
+// A period such as "03:00–03:40". The end has a date only if it is on another day.
+export const timeRange = (from, to) =>
+	`${minute(from)}–${day(from) === day(to) ? '' : `${day(to)} `}${timeOfDay(to).slice(0, 5)}`;
+
 // A time with its date and time zone. The server can read it, too.
 export const inFull = time => `${day(time)} ${timeOfDay(time)} ${zone}`;
 

@@ -1,0 +1,101 @@
+/*-------------------------------------------------------------------------
+ *
+ * queue_versions.c
+ *		Infers deploys from the application versions that a queue's workers report.
+ *
+ * The dashboard marks deploys on its charts. A false mark would send someone after the wrong cause,
+ * so a doubtful case gets none. In particular, this history is lost when the server stops, so the
+ * first version that a queue sees is never a deploy.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "shmem/queue_versions.h"
+
+/* Every running worker reports at least once in this time, even if it has to reconnect. */
+#define REPORT_WINDOW (2 * USECS_PER_MINUTE)
+
+/* Returns the latest entry for a version, or NULL. */
+static QueueVersion *
+find_version(QueueVersions *versions, const char *name)
+{
+	for (int i = versions->n - 1; i >= 0; i--)
+		if (strcmp(versions->entries[i].name, name) == 0)
+			return &versions->entries[i];
+	return NULL;
+}
+
+/*
+ * Returns true if a newer version had replaced this one by the time a worker started, which makes
+ * that worker part of a rollback. During a rolling deploy, both versions keep reporting.
+ */
+static bool
+was_replaced(const QueueVersions *versions, const QueueVersion *old, TimestampTz started)
+{
+	for (const QueueVersion *newer = old + 1; newer < versions->entries + versions->n; newer++)
+		if (newer->last_seen > old->last_seen + REPORT_WINDOW &&
+			started > Max(old->last_seen, newer->first_seen) + REPORT_WINDOW)
+			return true;
+	return false;
+}
+
+/* Appends an entry for the caller to fill in. If necessary, evicts the least recently seen. */
+static QueueVersion *
+append_version(QueueVersions *versions)
+{
+	QueueVersion *entries = versions->entries;
+
+	if (versions->n == QUEUE_VERSIONS)
+	{
+		int oldest = 0;
+
+		for (int i = 1; i < versions->n; i++)
+			if (entries[i].last_seen < entries[oldest].last_seen)
+				oldest = i;
+		versions->n--;
+		memmove(&entries[oldest], &entries[oldest + 1],
+				(versions->n - oldest) * sizeof(QueueVersion));
+	}
+	return &entries[versions->n++];
+}
+
+/*
+ * Records a worker's version. uptime is in microseconds, or negative if unknown.
+ *
+ * A queue that predates the server's start may already have workers on several versions, so
+ * nothing counts as a deploy until they have all had time to report.
+ */
+void
+queue_versions_record(QueueSlot *slot, const char *version, TimestampTz now, int64 uptime,
+					  bool predates_restart)
+{
+	QueueVersions *versions = &slot->versions;
+	TimestampTz started = now - Max(uptime, 0);
+	int64 grace = predates_restart ? REPORT_WINDOW : 0;
+	QueueVersion *entry;
+
+	LWLockAcquire(&jobq_shared->worker_lock, LW_EXCLUSIVE);
+	entry = find_version(versions, version);
+	if (entry == NULL || was_replaced(versions, entry, started))
+	{
+		bool is_deploy = versions->n > 0 && uptime <= REPORT_WINDOW &&
+						 now >= versions->entries[0].first_seen + grace;
+
+		entry = append_version(versions);
+		entry->first_seen = now;
+		entry->is_deploy = is_deploy;
+		strlcpy(entry->name, version, sizeof(entry->name));
+	}
+	entry->last_seen = now;
+	LWLockRelease(&jobq_shared->worker_lock);
+}
+
+/* Copies a queue's version history. */
+void
+queue_versions_read(QueueSlot *slot, QueueVersions *versions)
+{
+	LWLockAcquire(&jobq_shared->worker_lock, LW_SHARED);
+	*versions = slot->versions;
+	LWLockRelease(&jobq_shared->worker_lock);
+}
