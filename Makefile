@@ -19,7 +19,7 @@ SRCS = $(sort $(wildcard src/*.c src/*/*.c src/*/*/*.c))
 OBJS = $(SRCS:.c=.o)
 # The order matters: a view needs the functions that it calls.
 SQL_PARTS = $(patsubst %,src/sql/%.sql,tables testing privileges queues enqueue dequeue libraries \
-	jobs dependencies steps dead_letters groups lists workers handlers schedules metrics \
+	jobs dependencies steps dead_letters groups lists failures workers handlers schedules metrics \
 	problems outbox shards verify restore end)
 
 # The library also serves the SQL objects of the version from which a script updates to this one.

@@ -52,6 +52,8 @@ CREATE TABLE calls AS SELECT unnest(ARRAY[
 	$$count(*) FROM jobq.jobs WHERE queue = 'quiet' AND state IN ('ready', 'completed')$$,
 	$$count(*) FROM jobq.jobs WHERE queue IN ('quiet', 'unused') AND state = 'completed'$$,
 	$$count(*) FROM jobq.dead_letters WHERE queue = 'quiet'$$,
+	$$count(f) FROM jobq.failures f WHERE queue = 'quiet'$$,
+	$$count(*) FROM jobq._list_failures('quiet', '-infinity', 'infinity')$$,
 	$$count(g) FROM jobq.groups g WHERE queue = 'quiet'$$,
 	$$count(*) FROM jobq.biggest_groups WHERE queue = 'quiet'$$,
 	$$count(*) FROM jobq.steps WHERE queue = 'quiet'$$,

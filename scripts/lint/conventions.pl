@@ -458,7 +458,7 @@ sub events
 # A release freezes the public functions and views, so one more of them must be a decision.
 sub interface
 {
-	my %most = (functions => 88, views => 14);
+	my %most = (functions => 88, views => 15);
 	my $script = join '', map { slurp($_) } glob 'src/sql/*.sql';
 	my $granted = join ' ', $script =~ /^GRANT SELECT ON ([^;]+) TO PUBLIC;/mg;
 	my %count = (

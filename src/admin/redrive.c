@@ -95,13 +95,14 @@ parse_time(const text *time)
  * last one gets 0.
  */
 static void
-restore_failure(const Origin *origin, JsonbValue *failure)
+restore_failure(int32 queue_id, const Origin *origin, JsonbValue *failure)
 {
 	JsonbContainer *object;
 	JsonbValue *attempt;
 	LostLease lease = {0};
 	text *at;
 	text *started;
+	int32 number;
 
 	if (failure->type != jbvBinary || !JsonContainerIsObject(failure->val.binary.data))
 		return;
@@ -113,16 +114,21 @@ restore_failure(const Origin *origin, JsonbValue *failure)
 	started = text_member(object, "started_at");
 	lease.started = started ? parse_time(started) : 0;
 	lease.worker = text_member(object, "worker");
-	store_failure_insert(
-		origin->job_id,
-		DatumGetInt32(DirectFunctionCall1(numeric_int4, NumericGetDatum(attempt->val.numeric))) -
-			origin->attempts,
-		parse_time(at), text_member(object, "error"), started ? &lease : NULL, false);
+	number =
+		DatumGetInt32(DirectFunctionCall1(numeric_int4, NumericGetDatum(attempt->val.numeric)));
+	store_failure_insert(&(FailureRow){
+		.job_id = origin->job_id,
+		.queue_id = queue_id,
+		.attempt = number - origin->attempts,
+		.at = parse_time(at),
+		.error = text_member(object, "error"),
+		.lease = started ? &lease : NULL,
+	});
 }
 
 /* Inserts all failed attempts of a dead letter into jobq_internal.failure. */
 static void
-restore_failures(const Origin *origin, TupleTableSlot *dead)
+restore_failures(int32 queue_id, const Origin *origin, TupleTableSlot *dead)
 {
 	bool isnull;
 	Datum datum = slot_datum(dead, Anum_dead_letter_failures, &isnull);
@@ -134,7 +140,7 @@ restore_failures(const Origin *origin, TupleTableSlot *dead)
 	if (!JB_ROOT_IS_ARRAY(failures))
 		return;
 	for (uint32 i = 0; i < JB_ROOT_COUNT(failures); i++)
-		restore_failure(origin, getIthJsonbValueFromContainer(&failures->root, i));
+		restore_failure(queue_id, origin, getIthJsonbValueFromContainer(&failures->root, i));
 }
 
 /*
@@ -269,7 +275,7 @@ take_dead(Redrive *r, TupleTableSlot *dead)
 		return NULL;
 	xact_count(r->queue, COUNT_DEAD, -1);
 	outcome_revive(r->queue, dead);
-	restore_failures(&origin, dead);
+	restore_failures(r->queue->id, &origin, dead);
 	steps = slot_datum(dead, Anum_dead_letter_steps, &no_steps);
 	if (!no_steps && !r->forget_steps)
 		steps_restore(r->queue, origin.job_id, steps);

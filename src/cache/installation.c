@@ -62,7 +62,7 @@ static const TableName table_names[TABLE_HISTORY] = {
 	[TABLE_READY] = {"ready", {"ready_scan", "ready_job"}},
 	[TABLE_DELAYED] = {"delayed", {"delayed_due", "delayed_job"}},
 	[TABLE_LEASE] = {"lease", {"lease_pkey", "lease_until", "lease_holder"}},
-	[TABLE_FAILURE] = {"failure", {"failure_job"}},
+	[TABLE_FAILURE] = {"failure", {"failure_job", "failure_queue"}},
 	[TABLE_STEP] = {"step", {"step_pkey", "step_queue"}},
 	[TABLE_DEAD_LETTER] = {"dead_letter",
 						   {"dead_letter_pkey", "dead_letter_queue_id", "dead_letter_died",
@@ -293,11 +293,11 @@ table_name(JobqTable table, char *name)
 static char *
 index_name(JobqTable table, int n, char *name)
 {
-	static const char *const suffixes[] = {"_id", "_queue", "_expiry"};
+	static const char *const suffixes[] = {"_id", "_queue", "_failed", "_expiry"};
 
 	if (table < TABLE_HISTORY && table_names[table].indexes[n] != NULL)
 		strlcpy(name, table_names[table].indexes[n], NAMEDATALEN);
-	else if (table >= TABLE_HISTORY && n < (table == TABLE_HISTORY_FAR ? 3 : 2))
+	else if (table >= TABLE_HISTORY && n < (table == TABLE_HISTORY_FAR ? 4 : 3))
 		strlcat(table_name(table, name), suffixes[n], NAMEDATALEN);
 	else
 		return NULL;

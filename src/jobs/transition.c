@@ -339,9 +339,14 @@ transition_leave(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const Atte
 {
 	if (error)
 	{
-		store_failure_insert(DatumGetInt64(slot_value(job, Anum_job_id)), attempt->attempt, r->now,
-							 transition_cut_error(error),
-							 &(LostLease){0, attempt->started, attempt->worker}, false);
+		store_failure_insert(&(FailureRow){
+			.job_id = DatumGetInt64(slot_value(job, Anum_job_id)),
+			.queue_id = queue->id,
+			.attempt = attempt->attempt,
+			.at = r->now,
+			.error = transition_cut_error(error),
+			.lease = &(LostLease){0, attempt->started, attempt->worker},
+		});
 		CommandCounterIncrement();
 	}
 	return transition_finish(r, queue, job, OUTCOME_CANCELLED, attempt);
@@ -693,7 +698,16 @@ transition_fail(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const Attem
 	xact_count(queue, TOTAL_FAILED, 1);
 	if (!failure->is_free && attempts_used(job, attempt->attempt) >= 3)
 		xact_repeated_failure(queue, job_id);
-	store_failure_insert(job_id, attempt->attempt, r->now, error, lease, failure->is_free);
+	store_failure_insert(&(FailureRow){
+		.job_id = job_id,
+		.queue_id = queue->id,
+		.attempt = attempt->attempt,
+		.at = r->now,
+		.error = error,
+		.lease = lease,
+		.is_free = failure->is_free,
+		.retry_at = dies ? 0 : again,
+	});
 	event_job_end(queue, EVENT_FAILED, job, attempt->attempt, run_time(r, attempt), error, NULL);
 	if (!dies)
 	{

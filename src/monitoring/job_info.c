@@ -627,3 +627,24 @@ jobq_long_backlogs(PG_FUNCTION_ARGS)
 	pfree(sample);
 	return (Datum) 0;
 }
+
+/* _is_retryable(job_id): is the job dead and not outdated, or delayed by a retry backoff? */
+PG_FUNCTION_INFO_V1(jobq_is_retryable);
+Datum
+jobq_is_retryable(PG_FUNCTION_ARGS)
+{
+	JobInfo *job;
+	bool retryable;
+
+	(void) call_check("_is_retryable", CALL_READS);
+	job = PG_ARGISNULL(0) ? NULL : job_info_find(PG_GETARG_INT64(0), GetActiveSnapshot());
+	if (job == NULL)
+		PG_RETURN_BOOL(false);
+	if (strcmp(job_info_string(job, JOB_STATE), "delayed") == 0)
+		retryable = store_failure_retries_at(GetActiveSnapshot(), job->id,
+											 DatumGetTimestampTz(job->values[JOB_RUN_AT]));
+	else
+		retryable = job->outcome == OUTCOME_DEAD && !DatumGetBool(job->values[JOB_OUTDATED]);
+	job_info_end(job);
+	PG_RETURN_BOOL(retryable);
+}

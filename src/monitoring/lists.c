@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * lists.c
- *		list_jobs(), _list_groups(), _list_errors(), _search() and _timeline().
+ *		list_jobs(), _list_groups(), _list_errors(), _list_failures(), _search() and _timeline().
  *
- * Their statements are SQL functions, in src/sql/lists.sql and steps.sql. These read tables that
- * the user may not read. So each function here checks its arguments and the privilege, and
- * run_list() runs the statement as the owner of jobq.
+ * Their statements are SQL functions, in src/sql/lists.sql, failures.sql and steps.sql. These read
+ * tables that the user may not read. So each function here checks its arguments and the privilege,
+ * and run_list() runs the statement as the owner of jobq.
  *
  *-------------------------------------------------------------------------
  */
@@ -30,12 +30,14 @@
 
 #define PAGE_DEFAULT 50
 #define PAGE_MAX 1000
+#define FAILURE_PAGE_MAX 20000
 #define HAS_TEXT_MAX 1000 /* bytes */
 
 /* The arguments of list_jobs() that this file reads. _list_groups() has its state there, too. */
 #define ARG_STATE 1
 #define ARG_HAS_TEXT 6
 #define ARG_ERROR_KIND 7
+#define ARG_MAX_JOBS 8
 
 /* The columns of job_page(). */
 enum
@@ -64,7 +66,7 @@ copy_row(ReturnSetInfo *result, uint64 row)
 						toast_flatten_tuple(SPI_tuptable->vals[row], SPI_tuptable->tupdesc));
 }
 
-/* Begins a call whose statement gets the arguments of the function. */
+/* Begins a call whose statement gets the function's arguments. Any further parameters are NULL. */
 static ListCall
 begin_list(FunctionCallInfo fcinfo, const char *function_name, SpiStatement *statement)
 {
@@ -72,6 +74,7 @@ begin_list(FunctionCallInfo fcinfo, const char *function_name, SpiStatement *sta
 
 	(void) call_check(function_name, CALL_READS);
 	result_begin(fcinfo);
+	memset(call.nulls, 'n', sizeof(call.nulls));
 	for (int i = 0; i < PG_NARGS(); i++)
 	{
 		call.values[i] = PG_GETARG_DATUM(i);
@@ -81,21 +84,20 @@ begin_list(FunctionCallInfo fcinfo, const char *function_name, SpiStatement *sta
 }
 
 /*
- * Does the same for a function that has a queue as its first argument, and the size of a page as
- * its last one. Raises an error if the current user may not read the queue. The statement gets the
- * id of the queue.
+ * Like begin_list(), for a function whose first argument is a queue, and whose argument size_arg is
+ * a page size. Raises an error if the current user may not read the queue. The statement gets the
+ * queue's ID.
  */
 static ListCall
 begin_page(FunctionCallInfo fcinfo, const char *function_name, SpiStatement *statement,
-		   const char *size_name)
+		   int size_arg, const char *size_name, int max_size)
 {
 	ListCall call = begin_list(fcinfo, function_name, statement);
-	int last = PG_NARGS() - 1;
 
 	call.values[0] = Int32GetDatum(privileges_queue_arg(fcinfo, 0, PRIVILEGES_READ)->id);
-	call.values[last] =
-		Int32GetDatum(arg_int32_range(fcinfo, last, size_name, PAGE_DEFAULT, 1, PAGE_MAX));
-	call.nulls[last] = ' ';
+	call.values[size_arg] =
+		Int32GetDatum(arg_int32_range(fcinfo, size_arg, size_name, PAGE_DEFAULT, 1, max_size));
+	call.nulls[size_arg] = ' ';
 	return call;
 }
 
@@ -185,17 +187,18 @@ add_job(ReturnSetInfo *result, uint64 row)
 /*
  * list_jobs(queue, state, start_after, name, group_key, has, has_text, error_kind, max_jobs):
  * returns a page of the jobs of a queue. Errors: 42501, 42704 queue; 22004; 22023 bad argument.
+ * This also implements _list_jobs(), which adds the argument has_fields.
  */
 PG_FUNCTION_INFO_V1(jobq_list_jobs);
 Datum
 jobq_list_jobs(PG_FUNCTION_ARGS)
 {
 	static SpiStatement page = {
-		.sql = "SELECT * FROM jobq_internal.job_page($1, $2, $3, $4, $5, $6, $7, $8, $9)",
-		.nargs = 9,
+		.sql = "SELECT * FROM jobq_internal.job_page($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)",
+		.nargs = 10,
 		.argtypes = {INT4OID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, JSONBOID, TEXTOID, TEXTOID,
-					 INT4OID}};
-	ListCall call = begin_page(fcinfo, "list_jobs", &page, "max_jobs");
+					 INT4OID, JSONBOID}};
+	ListCall call = begin_page(fcinfo, "list_jobs", &page, ARG_MAX_JOBS, "max_jobs", PAGE_MAX);
 	const char *state;
 
 	if (call.result->setDesc->natts != NUM_JOB_COLUMNS + 1)
@@ -222,7 +225,7 @@ jobq_list_groups(PG_FUNCTION_ARGS)
 	static SpiStatement page = {.sql = "SELECT * FROM jobq_internal.group_page($1, $2, $3, $4, $5)",
 								.nargs = 5,
 								.argtypes = {INT4OID, TEXTOID, TEXTOID, TEXTOID, INT4OID}};
-	ListCall call = begin_page(fcinfo, "_list_groups", &page, "max_groups");
+	ListCall call = begin_page(fcinfo, "_list_groups", &page, 4, "max_groups", PAGE_MAX);
 
 	if (!PG_ARGISNULL(ARG_STATE))
 		(void) arg_state(fcinfo, "ready, wait, leased, migrating, full, blocked or idle");
@@ -240,8 +243,28 @@ jobq_list_errors(PG_FUNCTION_ARGS)
 	static SpiStatement page = {.sql = "SELECT * FROM jobq_internal.error_page($1, $2, $3)",
 								.nargs = 3,
 								.argtypes = {INT4OID, TEXTOID, INT4OID}};
-	ListCall call = begin_page(fcinfo, "_list_errors", &page, "max_errors");
+	ListCall call = begin_page(fcinfo, "_list_errors", &page, 2, "max_errors", PAGE_MAX);
 
+	return run_list(&call);
+}
+
+/*
+ * _list_failures(queue, start_at, stop_at, start_after, max_failures): returns a page of a queue's
+ * failed attempts. Errors: as for list_jobs().
+ */
+PG_FUNCTION_INFO_V1(jobq_list_failures);
+Datum
+jobq_list_failures(PG_FUNCTION_ARGS)
+{
+	static SpiStatement page = {
+		.sql = "SELECT * FROM jobq_internal.failure_page($1, $2, $3, $4, $5)",
+		.nargs = 5,
+		.argtypes = {INT4OID, TIMESTAMPTZOID, TIMESTAMPTZOID, TEXTOID, INT4OID}};
+	ListCall call =
+		begin_page(fcinfo, "_list_failures", &page, 4, "max_failures", FAILURE_PAGE_MAX);
+
+	arg_not_null(fcinfo, 1, "start_at");
+	arg_not_null(fcinfo, 2, "stop_at");
 	return run_list(&call);
 }
 
@@ -307,6 +330,7 @@ jobq_search(PG_FUNCTION_ARGS)
 	}
 	call.values[1] = queues_with(PRIVILEGES_SEE);
 	call.values[2] = queues_with(PRIVILEGES_READ);
+	call.nulls[1] = call.nulls[2] = ' ';
 	return run_list(&call);
 }
 

@@ -64,13 +64,14 @@ GRANT EXECUTE ON ROUTINE jobq.job, jobq.job_log, jobq.find_job, jobq.wait_job,
 	jobq.list_jobs, jobq.events, jobq.metric_values, jobq.schedule_next, jobq.clock TO PUBLIC;
 -- These read for the dashboard and jobq-top.
 GRANT EXECUTE ON ROUTINE jobq._timeline, jobq._list_groups, jobq._list_errors, jobq._error_kind,
+	jobq._list_jobs, jobq._list_failures, jobq._is_retryable,
 	jobq._search, jobq._job_stats, jobq._queue_flow TO PUBLIC;
 GRANT SELECT ON jobq.status, jobq.queues, jobq.grants, jobq.jobs, jobq.dependencies,
-	jobq.steps, jobq.signals, jobq.dead_letters, jobq.groups, jobq.biggest_groups,
+	jobq.steps, jobq.signals, jobq.dead_letters, jobq.failures, jobq.groups, jobq.biggest_groups,
 	jobq.workers, jobq.handlers, jobq.schedules, jobq.schedule_runs TO PUBLIC;
 -- The views call these with the privileges of the current user.
 GRANT EXECUTE ON ROUTINE jobq_internal.may_read, jobq_internal.may_see,
-	jobq_internal.queue_privileges, jobq_internal.is_ending,
+	jobq_internal.queue_privileges, jobq_internal.is_ending, jobq_internal.unnest_failures,
 	jobq_internal.queue_counts, jobq_internal.oldest_ready_age, jobq_internal.joining,
 		jobq_internal.lease_end,
 	jobq_internal.handler_progress, jobq_internal.long_backlogs, jobq_internal.lease_counts,

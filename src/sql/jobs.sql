@@ -445,6 +445,20 @@ is open, the call has to skip over jobs that have since changed state.
 
 Errors: 42501 if you cannot read the queue; 22023 if an argument is invalid.';
 
+CREATE FUNCTION jobq._list_jobs(queue text, state text, start_after text, name text, group_key text,
+	has jsonb, has_text text, error_kind text, max_jobs int, has_fields jsonb)
+	RETURNS TABLE (job_id bigint, queue text, state text, name text, group_key text, attempt int,
+		max_attempts int, enqueued_at timestamptz, last_error text, payload jsonb, worker text,
+		run_at timestamptz, started_at timestamptz, finished_at timestamptz, result jsonb,
+		progress jsonb, priority int, headers jsonb, lease_expires_at timestamptz,
+		failures jsonb, deadline_at timestamptz, unique_key text, expires_at timestamptz,
+		group_seq bigint, crashes int, cost int, outdated boolean, next text)
+	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_jobs';
+COMMENT ON FUNCTION jobq._list_jobs IS
+'Internal: like list_jobs(), with one more filter. has_fields is a JSON object that maps dotted
+paths to values, such as {"customer.id": "42"}. They are compared as text, so "42" also matches the
+number 42.';
+
 CREATE FUNCTION jobq._search(word text)
 	RETURNS TABLE (kind text, queue text, key text, job_id bigint)
 	LANGUAGE C STABLE ROWS 10 AS 'MODULE_PATHNAME', 'jobq_search';

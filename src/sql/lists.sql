@@ -26,7 +26,8 @@ part containing the cursor, and NULL for the rest. Errors: 22023 if start_after 
 belongs to another list.';
 
 CREATE FUNCTION jobq_internal.job_page(of_queue int, in_state text, start_after text,
-	with_name text, in_group text, has jsonb, has_text text, of_kind text, max_jobs int)
+	with_name text, in_group text, has jsonb, has_text text, of_kind text, max_jobs int,
+	has_fields jsonb)
 	RETURNS TABLE (job_id bigint, token bigint, enqueued_at timestamptz, next text)
 	LANGUAGE sql STABLE
 BEGIN ATOMIC
@@ -36,6 +37,9 @@ WITH walk AS (
 			AND (with_name IS NULL OR w.name = with_name)
 			AND (in_group IS NULL OR w.group_key = in_group)
 			AND (has IS NULL OR w.payload @> has)
+			AND (has_fields IS NULL OR NOT EXISTS (
+				SELECT FROM jsonb_each_text(has_fields) f
+				WHERE w.payload #>> string_to_array(f.key, '.') IS DISTINCT FROM f.value))
 			AND (has_text IS NULL OR EXISTS (
 				SELECT FROM jsonb_path_query(w.payload,
 					'strict $.** ? (@.type() == "string" || @.type() == "number")') v

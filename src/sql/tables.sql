@@ -553,23 +553,28 @@ COMMENT ON TABLE jobq_internal.draining_worker IS
 name. pause becomes NULL once the worker has no groups left to release.';
 
 CREATE TABLE jobq_internal.failure (
-	job_id  bigint NOT NULL,
-	at      timestamptz NOT NULL,
-	attempt int NOT NULL,
-	error   text,
-	token   bigint,
-	started timestamptz,
-	worker  text,
-	is_free boolean NOT NULL DEFAULT false
+	job_id   bigint NOT NULL,
+	at       timestamptz NOT NULL,
+	attempt  int NOT NULL,
+	error    text,
+	token    bigint,
+	started  timestamptz,
+	worker   text,
+	is_free  boolean NOT NULL DEFAULT false,
+	queue_id int, -- job_id's queue, only for listing a queue's failures
+	retry_at timestamptz
 );
 CREATE INDEX failure_job ON jobq_internal.failure (job_id, attempt);
+CREATE INDEX failure_queue ON jobq_internal.failure (queue_id, job_id, at);
 ALTER TABLE jobq_internal.failure REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.failure IS
 'Failed attempts of unfinished jobs. They move to the history or dead_letter row when the job
 finishes.
 - attempt: 0 or negative for attempts before a redrive.
 - token: Set for an expired lease, whose worker can still finish the job until it is dequeued again.
-- is_free: The failure was a crash that did not use an attempt.';
+- is_free: The failure was a crash that did not use an attempt.
+- retry_at: When the backoff after this failure ends. A job that is delayed until any other time was
+  snoozed or rescheduled. NULL for attempts before a redrive.';
 
 -- A row is updated in place, so pages keep some space for new versions of their rows.
 CREATE TABLE jobq_internal.step (
@@ -643,7 +648,7 @@ CREATE TABLE jobq_internal.dead_letter (
 CREATE UNIQUE INDEX dead_letter_pkey ON jobq_internal.dead_letter (id);
 ALTER TABLE jobq_internal.dead_letter ADD PRIMARY KEY USING INDEX dead_letter_pkey;
 CREATE INDEX dead_letter_queue_id ON jobq_internal.dead_letter (queue_id, id);
-CREATE INDEX dead_letter_died ON jobq_internal.dead_letter (queue_id, died, id);
+CREATE INDEX dead_letter_died ON jobq_internal.dead_letter (queue_id, died, id, created);
 CREATE INDEX dead_letter_error ON jobq_internal.dead_letter
 	(queue_id, (jobq._error_kind(coalesce(last_error, reason)) COLLATE "C"), died, id);
 CREATE INDEX dead_letter_key ON jobq_internal.dead_letter (queue_id, unique_key)
@@ -708,6 +713,9 @@ BEGIN
 		EXECUTE pg_catalog.format('CREATE INDEX %I ON jobq_internal.%I (id)', part || '_id', part);
 		EXECUTE pg_catalog.format('CREATE INDEX %I ON jobq_internal.%I (queue_id, id)',
 			part || '_queue', part);
+		EXECUTE pg_catalog.format('CREATE INDEX %I ON jobq_internal.%I '
+			'(queue_id, finished, id, created) WHERE failures IS NOT NULL',
+			part || '_failed', part);
 		-- a publication of all tables needs this to delete rows of a table without a key
 		EXECUTE pg_catalog.format('ALTER TABLE jobq_internal.%I REPLICA IDENTITY FULL', part);
 		EXECUTE pg_catalog.format('COMMENT ON TABLE jobq_internal.%I IS %L', part,
@@ -956,7 +964,7 @@ DECLARE
 BEGIN
 	FOR obj, n_distinct IN SELECT c.oid, s.n_distinct FROM pg_catalog.pg_class c
 		JOIN (VALUES ('history_([0-9]+|far)|ready|delayed', 5000),
-			('dead_letter|blocked_group|group_setting|step|dependency|member', -0.1))
+			('dead_letter|failure|blocked_group|group_setting|step|dependency|member', -0.1))
 			s (pattern, n_distinct) ON c.relname SIMILAR TO s.pattern
 		WHERE c.relnamespace = 'jobq_internal'::regnamespace
 	LOOP

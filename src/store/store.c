@@ -239,6 +239,8 @@ schedule_header(TupleTableSlot *dead)
 static bool
 index_wants(StoreTable *t, int n, TupleTableSlot *slot)
 {
+	if (t->which >= TABLE_HISTORY)
+		return n != INDEX_HISTORY_FAILED || !slot->tts_isnull[Anum_history_failures - 1];
 	if (t->which == TABLE_JOB && (n == INDEX_JOB_UNIQUE_KEY || n == INDEX_JOB_LEAVING))
 		return !slot->tts_isnull[Anum_job_unique_key - 1] &&
 			   slot_flag(slot, Anum_job_outdated) == (n == INDEX_JOB_LEAVING);

@@ -262,7 +262,9 @@ enum
 	Anum_failure_started,
 	Anum_failure_worker,
 	Anum_failure_is_free,
-	Natts_failure = Anum_failure_is_free
+	Anum_failure_queue_id,
+	Anum_failure_retry_at,
+	Natts_failure = Anum_failure_retry_at
 };
 enum
 {
@@ -371,6 +373,7 @@ enum
 	INDEX_LEASE_UNTIL,
 	INDEX_LEASE_HOLDER,
 	INDEX_FAILURE_JOB = 0,
+	INDEX_FAILURE_QUEUE,
 	INDEX_STEP_PKEY = 0,
 	INDEX_STEP_QUEUE,
 	INDEX_DEAD_LETTER_PKEY = 0,
@@ -382,6 +385,7 @@ enum
 	INDEX_DEAD_LETTER_SCHEDULE,
 	INDEX_HISTORY_ID = 0,
 	INDEX_HISTORY_QUEUE,
+	INDEX_HISTORY_FAILED,
 	INDEX_QUEUE_PKEY = 0,
 	INDEX_QUEUE_NAME,
 	INDEX_JOB_GROUP_PKEY = 0,
@@ -960,12 +964,25 @@ typedef struct LastFailure
 	bool is_free;    /* it was a crash that has used no attempt */
 } LastFailure;
 
+/* A failed attempt to insert. */
+typedef struct FailureRow
+{
+	int64 job_id;
+	int32 queue_id;
+	int32 attempt;
+	TimestampTz at;
+	const text *error;      /* validated and truncated, or NULL */
+	const LostLease *lease; /* NULL if the attempt had none */
+	bool is_free;           /* a crash that does not use an attempt */
+	TimestampTz retry_at;   /* end of the backoff, or 0 if no retry follows */
+} FailureRow;
+
 /* store_failure.c */
 extern void store_lost_lease_fill(TupleTableSlot *slot, int token_att, const LostLease *lease);
 extern void store_lost_lease_read(TupleTableSlot *slot, int token_att, LostLease *lease);
 extern void store_push_time(JsonbInState *state, const char *key, TupleTableSlot *slot, int attnum);
-extern void store_failure_insert(int64 job_id, int attempt, TimestampTz at, const text *error,
-								 const LostLease *lease, bool is_free);
+extern void store_failure_insert(const FailureRow *row);
+extern bool store_failure_retries_at(Snapshot snapshot, int64 job_id, TimestampTz time);
 extern bool store_failure_last(Snapshot snapshot, int64 job_id, LastFailure *last);
 extern void store_failure_delete(const LastFailure *failure);
 extern Datum store_failures_take(int64 job_id, bool *isnull);

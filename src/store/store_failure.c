@@ -46,26 +46,49 @@ store_lost_lease_read(TupleTableSlot *slot, int token_att, LostLease *lease)
 }
 
 /*
- * Adds a failed attempt. The error text is already checked and cut, or NULL. lease is NULL if the
- * attempt had none. Its token is 0 unless it has expired, and can still complete the job.
+ * Adds a failed attempt. The lease's token must be 0, unless the lease has expired and its worker
+ * can still complete the job.
  */
 void
-store_failure_insert(int64 job_id, int attempt, TimestampTz at, const text *error,
-					 const LostLease *lease, bool is_free)
+store_failure_insert(const FailureRow *row)
 {
 	StoreTable *failure = store_open(TABLE_FAILURE);
 	TupleTableSlot *slot = store_slot(failure, 0);
 
-	slot_set(slot, Anum_failure_job_id, Int64GetDatum(job_id));
-	slot_set(slot, Anum_failure_at, TimestampTzGetDatum(at));
-	slot_set(slot, Anum_failure_attempt, Int32GetDatum(attempt));
-	if (error)
-		slot_set(slot, Anum_failure_error, PointerGetDatum(error));
-	if (lease)
-		store_lost_lease_fill(slot, Anum_failure_token, lease);
-	slot_set(slot, Anum_failure_is_free, BoolGetDatum(is_free));
+	slot_set(slot, Anum_failure_job_id, Int64GetDatum(row->job_id));
+	slot_set(slot, Anum_failure_queue_id, Int32GetDatum(row->queue_id));
+	slot_set(slot, Anum_failure_at, TimestampTzGetDatum(row->at));
+	slot_set(slot, Anum_failure_attempt, Int32GetDatum(row->attempt));
+	if (row->error)
+		slot_set(slot, Anum_failure_error, PointerGetDatum(row->error));
+	if (row->lease)
+		store_lost_lease_fill(slot, Anum_failure_token, row->lease);
+	slot_set(slot, Anum_failure_is_free, BoolGetDatum(row->is_free));
+	if (row->retry_at != 0)
+		slot_set(slot, Anum_failure_retry_at, TimestampTzGetDatum(row->retry_at));
 	store_insert(failure, &slot, 1);
 	store_close(failure);
+}
+
+/* Returns true if one of a live job's failures scheduled a retry for exactly this time. */
+bool
+store_failure_retries_at(Snapshot snapshot, int64 job_id, TimestampTz time)
+{
+	StoreTable *failure = store_open_read(TABLE_FAILURE);
+	StoreScan scan;
+	bool found = false;
+
+	store_scan_id(&scan, failure, INDEX_FAILURE_JOB, snapshot, job_id);
+	while (!found && store_scan_next(&scan))
+	{
+		bool isnull;
+		Datum retry_at = slot_datum(scan.slot, Anum_failure_retry_at, &isnull);
+
+		found = !isnull && DatumGetTimestampTz(retry_at) == time;
+	}
+	store_scan_end(&scan);
+	store_close(failure);
+	return found;
 }
 
 /* Finds the last failed attempt of a live job. Returns false if the snapshot shows none. */

@@ -61,6 +61,7 @@ SELECT is_empty($$SELECT name FROM routine
 
 SELECT is_empty($$SELECT r.name FROM routine r JOIN pg_proc p USING (oid)
 		WHERE p.probin IS NULL AND p.prosqlbody IS NULL
+			AND p.prolang <> (SELECT oid FROM pg_language WHERE lanname = 'internal')
 			AND 'search_path=pg_catalog, pg_temp' <> ALL (coalesce(p.proconfig, '{}'))$$,
 	'no function finds a name by the search_path of its caller');
 
@@ -153,7 +154,7 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 			'group_rate_limit group_rate_interval group_lease isolate_above created events '
 			'alert_dead alert_dead_interval limit_name aging on_crash keep_payload '
 			'group_concurrency'),
-		('failure', 'job_id at attempt error token started worker is_free'),
+		('failure', 'job_id at attempt error token started worker is_free queue_id retry_at'),
 		('step',
 			'job_id kind name token at until outcome value bytes wait started signal '
 			'unique_key names queue_id attempt'),

@@ -19,7 +19,7 @@ my %is_exception = map { $_ => 1 } (
 		  set_shard start_handlers stop_handlers test_reset undrain_worker verify)),
 	map({ "jobq_internal.$_" }
 		qw(handler_progress is_ending joining lease_counts lease_end long_backlogs may_read
-		  may_see oldest_ready_age queue_counts queue_privileges reported_workers)));
+		  may_see oldest_ready_age queue_counts queue_privileges reported_workers unnest_failures)));
 
 sql(q{CREATE ROLE nobody; CREATE ROLE stranger; CREATE ROLE monitor IN ROLE pg_monitor; CREATE ROLE reader;
 	GRANT USAGE ON SCHEMA jobq TO stranger;
@@ -116,6 +116,8 @@ my %arguments = (
 	end_leases => [ q{'w', 'q'}, q{'w'} ],
 	events => [ '', q{queue => 'q'} ],
 	_job_stats => [ '', q{'q'}, q{per => 'group'} ],
+	_list_failures => [q{'q', '-infinity', 'infinity'}],
+	_list_jobs => [q{'q', 'all', NULL, NULL, NULL, NULL, NULL, NULL, 50, '{}'}],
 	problems => [q{'0'}],
 	schedule_next => [q{'@daily', start_after => '2000-01-01'}],
 	_next_start => [ map { qq{'$_', '-infinity', 'infinity'} } '{q}', '{q*}' ],
@@ -243,7 +245,8 @@ for my $role (sort keys %answers)
 }
 like($answers{reader}{$_}, qr/MARK-/, "a reader gets content from $_")
   for qw(job jobs job_log _timeline explain_job members list_jobs _list_groups _list_errors _search
-  _job_stats events problems wait_job steps signals dependencies dead_letters groups handlers schedules);
+  _job_stats events problems wait_job steps signals dependencies dead_letters groups handlers schedules
+  failures _list_failures _list_jobs);
 like($answers{monitor}{$_}, qr/\bq\b/, "pg_monitor sees the queue in $_")
   for qw(status queues workers metrics metric_values _queue_flow explain_queue);
 like($answers{monitor}{problems}, qr/^\($_,q,/m, "pg_monitor sees the problem $_")
