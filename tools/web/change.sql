@@ -96,14 +96,26 @@ SELECT count(*) AS result FROM jobq.run_now(ARRAY(
 			WHERE j.state = 'suspended' AND s.job_id = i::bigint AND s.status = 'waiting')))
 WHERE status IN ('ok', 'replayed')
 
+--- retry_jobs manage
+-- Retries those of the jobs that are still dead or awaiting a retry, and in one of the given states.
+SELECT count(*) AS result FROM jobq.run_now(ARRAY(
+	SELECT j.job_id FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i, jobq.job(i::bigint) j
+	WHERE $1::jsonb -> 'states' ? j.state AND jobq._is_retryable(j.job_id)))
+WHERE status = 'ok'
+
 --- cancel own
+-- This and delete_jobs take an optional list of states, and skip jobs that have since left them.
 SELECT count(*) AS result
 FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i
-WHERE jobq.cancel(i::bigint) IN ('cancelled', 'active')
+WHERE CASE WHEN NOT $1::jsonb ? 'states'
+		OR $1::jsonb -> 'states' ? (SELECT j.state FROM jobq.job(i::bigint) j)
+	THEN jobq.cancel(i::bigint) IN ('cancelled', 'active') END
 
 --- delete_jobs manage
 SELECT count(*) AS result FROM jobq.delete_jobs(ARRAY(
-	SELECT i::bigint FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i))
+	SELECT i::bigint FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i
+	WHERE NOT $1::jsonb ? 'states'
+		OR $1::jsonb -> 'states' ? (SELECT j.state FROM jobq.job(i::bigint) j)))
 WHERE status = 'ok'
 
 --- alter_job manage

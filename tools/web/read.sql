@@ -80,25 +80,29 @@ FROM jobq.problems() p, (SELECT current_setting('jobq_web.payloads') = 'shown') 
 WHERE $1::jsonb IS NOT NULL
 
 --- list_jobs read
+-- With "bulk", the pages are larger, and say which jobs can be retried. If payloads are hidden, a
+-- payload filter matches nothing. Ignoring it would make a bulk action apply to every job.
 SELECT j.job_id::text AS id, j.queue, j.name, j.group_key, j.attempt, j.max_attempts, j.run_at,
 	j.worker, j.lease_expires_at, j.state, j.enqueued_at, j.started_at, j.finished_at, j.outdated,
 	CASE current_setting('jobq_web.payloads')
 		WHEN 'shown' THEN left(split_part(j.last_error, E'\n', 1), 300) END AS error,
 	CASE current_setting('jobq_web.payloads')
 		WHEN 'shown' THEN left(j.payload::text, 300) END AS payload,
+	CASE WHEN $1::jsonb ? 'bulk' AND j.state IN ('dead', 'delayed')
+		THEN jobq._is_retryable(j.job_id) END AS retryable,
 	j.next
-FROM jobq.list_jobs($1::jsonb ->> 'queue', $1::jsonb ->> 'state', $1::jsonb ->> 'start_after',
-	$1::jsonb ->> 'name', $1::jsonb ->> 'group_key',
-	CASE current_setting('jobq_web.payloads')
-		WHEN 'shown' THEN ($1::jsonb ->> 'has')::jsonb END,
-	CASE current_setting('jobq_web.payloads') WHEN 'shown' THEN $1::jsonb ->> 'has_text' END,
+FROM jobq._list_jobs($1::jsonb ->> 'queue', $1::jsonb ->> 'state', $1::jsonb ->> 'start_after',
+	$1::jsonb ->> 'name', $1::jsonb ->> 'group_key', ($1::jsonb ->> 'has')::jsonb,
+	$1::jsonb ->> 'has_text',
 	CASE WHEN current_setting('jobq_web.payloads') = 'shown'
 			AND $1::jsonb ->> 'error_kind' !~ '^error \d+$' OR $1::jsonb ->> 'error_kind' IS NULL
 		THEN $1::jsonb ->> 'error_kind'
 		ELSE coalesce((SELECT e.error_kind
 			FROM jobq._list_errors($1::jsonb ->> 'queue', NULL, 1000) e
 			WHERE 'error ' || hashtext(e.error_kind)::oid = $1::jsonb ->> 'error_kind'),
-				'0') END) j
+				'0') END,
+	CASE WHEN $1::jsonb ? 'bulk' THEN 500 ELSE 50 END, $1::jsonb -> 'has_fields') j
+WHERE current_setting('jobq_web.payloads') = 'shown' OR NOT $1::jsonb ?| '{has,has_text,has_fields}'
 
 --- waits read
 -- What the jobs of a page wait for. No time is stored with a wait for other jobs, so it counts from
@@ -333,6 +337,66 @@ FROM (
 	CROSS JOIN LATERAL jobq._list_errors(q.queue, max_errors => q.share) e
 ORDER BY e.jobs DESC NULLS LAST, q.queue, e.error_kind
 LIMIT 200
+
+--- failures read
+-- Summarizes one page of failures from each queue in "cursors", as a single row. since, until and
+-- step are in seconds. A null name selects jobs without a name. With "bulk", the row also lists
+-- every job.
+WITH request AS MATERIALIZED (
+	SELECT r.*, $1::jsonb ? 'name' AS has_name,
+		current_setting('jobq_web.payloads') = 'shown' AS shown,
+		(SELECT greatest(20, CASE WHEN r.bulk THEN 5000 ELSE 20000 END / nullif(count(*), 0))::int
+			FROM jsonb_object_keys(r.cursors)) AS share
+	FROM jsonb_to_record($1::jsonb) r (cursors jsonb, since float8, until float8, step int,
+		name text, error_text text, error_hash text, bulk boolean)
+), page AS MATERIALIZED (
+	SELECT c.queue COLLATE "C", f.job_id, f.name COLLATE "C", f.job_state COLLATE "C", f.failed_at,
+		f.next, floor(date_part('epoch', f.failed_at) / r.step) AS bucket,
+		'error ' COLLATE "C" || hashtext(coalesce(jobq._error_kind(f.error), ''))::oid AS error_hash,
+		CASE WHEN r.shown THEN split_part(ltrim(left(f.error, 300), E' \r\n'), E'\n', 1) END AS error
+	FROM request r, jsonb_each_text(r.cursors) c (queue, start_after),
+		jobq._list_failures(c.queue, to_timestamp(r.since), to_timestamp(r.until), c.start_after,
+			r.share) f
+	WHERE f.next IS NOT NULL
+		OR (NOT r.has_name OR f.name IS NOT DISTINCT FROM r.name)
+			AND (r.error_text IS NULL OR r.shown AND strpos(lower(f.error), lower(r.error_text)) > 0)
+), failure AS NOT MATERIALIZED (
+	SELECT * FROM page p
+	WHERE p.next IS NULL AND (p.error_hash = (SELECT r.error_hash FROM request r)) IS NOT FALSE
+), job AS (
+	SELECT f.job_id, f.queue, f.name, f.job_state, count(*) AS attempts,
+		max(f.failed_at) AS failed_at, (array_agg(f.error ORDER BY f.failed_at DESC))[1] AS error,
+		(array_agg(f.error_hash ORDER BY f.failed_at DESC))[1] AS error_hash
+	FROM failure f
+	GROUP BY 1, 2, 3, 4
+), error_group AS (
+	SELECT f.queue, f.name, f.error_hash, count(*) AS attempts, count(DISTINCT f.job_id) AS jobs,
+		count(DISTINCT f.job_id) FILTER (WHERE f.job_state = 'completed') AS completed,
+		count(DISTINCT f.job_id) FILTER (WHERE f.job_state = 'unfinished') AS unfinished,
+		count(DISTINCT f.job_id) FILTER (WHERE f.job_state = 'dead') AS dead,
+		min(f.failed_at) AS first_at, max(f.failed_at) AS last_at,
+		(array_agg(f.error ORDER BY f.failed_at DESC))[1] AS error
+	FROM failure f
+	GROUP BY 1, 2, 3
+)
+SELECT (SELECT json_object_agg(p.queue, p.next) FROM page p WHERE p.next IS NOT NULL) AS cursors,
+	(SELECT count(*) FROM failure) AS attempts,
+	(SELECT count(*) FROM job) AS jobs,
+	ARRAY(SELECT g FROM error_group g ORDER BY g.attempts DESC LIMIT 2000) AS groups,
+	(SELECT count(*) > 2000 FROM error_group) AS truncated,
+	ARRAY(SELECT json_build_object('bucket', f.bucket, 'job_state', f.job_state,
+			'attempts', count(*))
+		FROM failure f GROUP BY f.bucket, f.job_state) AS buckets,
+	ARRAY(SELECT json_build_object('id', j.job_id::text, 'name', j.name, 'state', s.state,
+			'attempts', j.attempts, 'failed_at', j.failed_at, 'error', j.error,
+			'error_hash', j.error_hash)
+		FROM (SELECT * FROM job j ORDER BY j.failed_at DESC, j.job_id LIMIT 20) j,
+			jobq.job(j.job_id) s) AS latest,
+	ARRAY(SELECT json_build_object('id', j.job_id::text, 'queue', j.queue,
+			'state', coalesce(nullif(j.job_state, 'unfinished'),
+				(SELECT s.state FROM jobq.job(j.job_id) s)),
+			'retryable', j.job_state IN ('dead', 'unfinished') AND jobq._is_retryable(j.job_id))
+		FROM job j WHERE (SELECT r.bulk FROM request r)) AS all_jobs
 
 --- groups read
 SELECT q.queue, g.group_key, g.state, g.jobs, g.worker, g.blocked_reason,

@@ -9,6 +9,7 @@ const byId = id => document.getElementById(id);
 const READ = 15000; // milliseconds for which the outcome of a click is shown
 const AT_A_TIME = 1000; // jobs that one call changes
 let hiding = 0;
+let dialogsOpened = 0;
 
 // Why a function has had no effect, if its result is 0, false or not_found.
 const CHANGED = 'The jobs have since changed, or are locked.';
@@ -42,6 +43,8 @@ function allowed({ call, queue }) {
 //			other attributes of each field. The function gets those that the user has changed
 //	also		a second way to say yes: its label and done, and a call with values that follows
 //	total		the highest number of jobs, if the function has an argument max_jobs
+//	perform		an async function that asks and makes the calls itself, instead of the above. It
+//			returns true if the screen needs a refresh
 export function button(label, action) {
 	if (!offers(action.call, action.queue)) return null;
 	// A button that pauses or resumes is the same one, so it keeps the focus. Others are not: what
@@ -131,7 +134,9 @@ function input({ label, hint, value, ...attributes }) {
 	);
 }
 
-function openDialog(action) {
+// Opens the dialog, and returns a function that tells whether it is still open for this action.
+export function openDialog(action) {
+	const opened = ++dialogsOpened;
 	const dialog = byId('question');
 	byId('question-title').textContent = plain(action.ask ?? action.label);
 	byId('question-text').textContent = plain(action.about || '');
@@ -143,16 +148,17 @@ function openDialog(action) {
 	byId('yes').className = `button ${action.style === 'danger' ? 'danger' : 'primary'}`;
 	byId('also').textContent = action.also?.label ?? '';
 	byId('also').hidden = !action.also;
-	byId('yes').hidden = false;
+	byId('yes').hidden = byId('yes').disabled = false;
 	byId('progress').hidden = true;
 	dialog.showModal();
 	(dialog.querySelector('input, textarea') ?? byId('no')).focus();
 	dialog.querySelector('input:focus')?.select();
+	return () => dialog.open && opened === dialogsOpened;
 }
 
 // Waits for an answer in the dialog. Returns the values that were changed and whether the second
 // way was chosen, or null if the answer is no.
-function answered() {
+export function answered() {
 	const dialog = byId('question');
 	return new Promise(resolve => {
 		// The event comes late, so it can be that of an earlier question.
@@ -221,7 +227,7 @@ function report({ label, call, values, done }, result) {
 	);
 }
 
-function explain(error, action) {
+export function explain(error, action) {
 	const grant =
 		error.status === 403 &&
 		needs[action.call] === 'grant' &&
@@ -248,6 +254,10 @@ export async function press(action, refresh) {
 			`You need the ${privilege} privilege on ${action.queue}. Its owner can grant it: ` +
 				`${grantOn(action.queue, privilege)}`,
 		);
+		return;
+	}
+	if (action.perform) {
+		if (await action.perform()) refresh();
 		return;
 	}
 	if (action.ask) openDialog(action);

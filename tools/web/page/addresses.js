@@ -14,6 +14,14 @@ export const queueAddress = (queue, state = '', values = {}) =>
 // The address of a screen that shows only what has these values.
 export const only = (screen, values) => `#${screen}/${encodeURIComponent(queryOf(values))}`;
 
+export const queueSelect = (queues, selected) =>
+	h(
+		'select',
+		{ class: 'field', name: 'queue', 'aria-label': 'Queue' },
+		h('option', { value: '' }, 'All queues'),
+		queues.map(q => h('option', { value: q.queue, selected: q.queue === selected }, q.queue)),
+	);
+
 // The form that chooses a queue, and more if there are other fields, for the address above.
 export function chooseQueue(screen, queues, queue, ...fields) {
 	return h(
@@ -27,14 +35,7 @@ export function chooseQueue(screen, queues, queue, ...fields) {
 					location.hash = only(screen, Object.fromEntries(new FormData(form)));
 				},
 			},
-			h(
-				'select',
-				{ class: 'field', name: 'queue', 'aria-label': 'Queue' },
-				h('option', { value: '' }, 'All queues'),
-				queues.map(q =>
-					h('option', { value: q.queue, selected: q.queue === queue }, q.queue),
-				),
-			),
+			queueSelect(queues, queue),
 			fields,
 			h('button', { class: 'button' }, 'Find'),
 		),

@@ -7,6 +7,7 @@ import { drawCharts } from './charts.js';
 import dead from './dead.js';
 import { h, morph, plain } from './dom.js';
 import events from './events.js';
+import failures from './failures.js';
 import { browserZone, clock, number, setZone, sum } from './format.js';
 import groups from './groups.js';
 import job from './job.js';
@@ -18,9 +19,20 @@ import search from './search.js';
 import workers from './workers.js';
 
 const byId = id => document.getElementById(id);
-const screens = { overview, queue, job, dead, groups, schedules, workers, events, search };
+const screens = {
+	overview,
+	queue,
+	job,
+	failures,
+	dead,
+	groups,
+	schedules,
+	workers,
+	events,
+	search,
+};
 const LINK = '#link/'; // followed by a secret that signs in once
-const inMenu = ['overview', 'dead', 'groups', 'schedules', 'workers', 'events'];
+const inMenu = ['overview', 'failures', 'dead', 'groups', 'schedules', 'workers', 'events'];
 
 let timer = 0;
 let turn = 0;
@@ -169,6 +181,7 @@ async function refresh() {
 		asOf = last.at;
 		draw();
 		showTrouble(null);
+		if (data.once) return;
 	} catch (error) {
 		if (!(error instanceof Refusal)) throw error;
 		if (mine !== turn) return;

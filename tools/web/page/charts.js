@@ -2,8 +2,9 @@
 // and drawCharts() then brings the canvases up to date.
 
 import uPlot from './uPlot.esm.js';
+import { only } from './addresses.js';
 import { h, plain } from './dom.js';
-import { minute, moment, timeOfDay, timeRange, zone } from './format.js';
+import { clock, minute, moment, timeOfDay, timeRange, zone } from './format.js';
 import { code, panel } from './parts.js';
 
 const OPACITY = { soft: 0.62, softer: 0.3, softest: 0.13 }; // as in style.css
@@ -16,11 +17,15 @@ const drawn = new Map(); // for each element, its plot and what it shows
 
 const latest = series => series.values.findLast(value => value !== null) ?? null;
 
-// The period that a step covers. The last step is still in progress.
-const periodOf = ({ times }, step) =>
-	step === times.length - 1
-		? `since ${minute(times[step] * 1000)}`
-		: timeRange(times[step] * 1000, times[step + 1] * 1000);
+// The period that a step covers. Except in a summary, the last step is still in progress.
+function periodOf({ times, summary }, step) {
+	const start = times[step] * 1000;
+	const length = (times[1] - times[0]) * 1000;
+	if (length < 60000) return `${clock(start)}–${timeOfDay(start + length)}`;
+	return step === times.length - 1 && !summary
+		? `since ${minute(start)}`
+		: timeRange(start, start + length);
+}
 
 function legend({ series, format }, valueOf, remark) {
 	return h(
@@ -67,6 +72,8 @@ function deployList(deploys = []) {
 //	band	whether the space between the two series is filled
 //	mark	a time that gets a line, and its text
 //	deploys	each with a version and the time "at" which it was first seen, oldest first
+//	filters	the Failures screen's other filters, for when the user selects a period
+//	summary	whether the legend shows each series' "total", a text, instead of its latest value
 export function chartPanel(heading, about, chart) {
 	const highest = s => Math.max(0, ...s.values);
 	const label = chart.series.map(s =>
@@ -79,7 +86,9 @@ export function chartPanel(heading, about, chart) {
 	const last = chart.times.findLastIndex((_, i) => chart.series.some(s => s.values[i] !== null));
 	return panel(
 		{ heading, about },
-		legend(chart, s => s.values[last], last >= 0 && periodOf(chart, last)),
+		chart.summary
+			? legend({ ...chart, format: String }, s => s.total)
+			: legend(chart, s => s.values[last], last >= 0 && periodOf(chart, last)),
 		h('div', {
 			class: 'chart',
 			role: 'img',
@@ -231,10 +240,18 @@ function showTip(u, tip, chart) {
 	if (tip.hidden) return;
 	tip.replaceChildren(
 		h('b', null, periodOf(chart, step)),
-		legend(chart, s => s.values[step]),
+		legend(chart, s => s.values[step], 'Click or drag for failures'),
 	);
 	const onLeft = u.cursor.left > u.over.clientWidth / 2;
 	tip.style.left = `${u.cursor.left + (onLeft ? -tip.offsetWidth - 10 : 10)}px`;
+}
+
+// Opens the Failures screen for the steps between two positions, which are in pixels.
+function openPeriod(u, { times, filters }, left, right) {
+	const since = times[u.posToIdx(left)];
+	const until = times[u.posToIdx(right)] + times[1] - times[0];
+	const iso = seconds => new Date(seconds * 1000).toJSON();
+	location.hash = only('failures', { ...filters, since: iso(since), until: iso(until) });
 }
 
 function plot(element, chart) {
@@ -256,7 +273,7 @@ function plot(element, chart) {
 			series: [{}, ...series],
 			bands,
 			legend: { show: false },
-			cursor: { y: false, drag: { x: false }, points: { show: false } },
+			cursor: { y: false, drag: { setScale: false }, points: { show: false } },
 			tzDate: time => uPlot.tzDate(new Date(time * 1000), zone),
 			scales: {
 				x: { range: [times[0], times.at(-1) + 2 * half] },
@@ -285,6 +302,9 @@ function plot(element, chart) {
 			hooks: {
 				draw: [self => drawMarks(self, marksOf(chart), font)],
 				setCursor: [self => showTip(self, tip, chart)],
+				setSelect: [
+					({ select: { left, width } }) => openPeriod(u, chart, left, left + width),
+				],
 			},
 		},
 		// Values sit in the middle of their steps, so that a bar spans the time that it covers.
@@ -292,6 +312,8 @@ function plot(element, chart) {
 		element,
 	);
 	u.over.append(tip);
+	// uPlot suppresses the click that ends a drag.
+	u.over.addEventListener('click', event => openPeriod(u, chart, event.offsetX, event.offsetX));
 	return u;
 }
 
@@ -313,7 +335,9 @@ export function drawCharts() {
 	const looks = element =>
 		JSON.stringify([element.chart, element.clientWidth, zone, colour('ink')]);
 	for (const [element, { u, shows }] of drawn) {
-		if (!elements.includes(element) || shows !== looks(element)) {
+		// Redrawing a chart while the mouse button is down would lose the click or drag.
+		const stale = shows !== looks(element) && !element.matches(':active');
+		if (!elements.includes(element) || stale) {
 			u.destroy();
 			drawn.delete(element);
 		}

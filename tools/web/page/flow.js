@@ -110,7 +110,7 @@ const total = (flows, values) =>
 	flows.map(values).reduce((a, b) => a.map((n, i) => (n === null ? null : n + b[i])));
 
 // The deploys of some flows, oldest first. A version that reaches several queues counts once.
-function deploysOf(flows) {
+export function deploysOf(flows) {
 	const all = flows.flatMap(f => f.deploys.map(deploy => ({ ...deploy, queue: f.queue })));
 	const merged = [];
 	for (const { version, at, queue } of all.sort((a, b) => secondsOf(a.at) - secondsOf(b.at))) {
@@ -127,7 +127,13 @@ function chart(heading, about, flows, options) {
 	const deploys = deploysOf(flows);
 	const times = f.ready.map((_, i) => secondsOf(f.began_at) + i * f.step);
 	const series = options.series.map(s => ({ ...s, values: recent(f, s.values) }));
-	return chartPanel(heading, about, { ...options, times: recent(f, times), series, deploys });
+	return chartPanel(heading, about, {
+		...options,
+		times: recent(f, times),
+		series,
+		deploys,
+		filters: flows.length === 1 ? { queue: f.queue } : {},
+	});
 }
 
 export function throughputChart(flows, mark) {

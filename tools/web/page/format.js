@@ -97,6 +97,10 @@ export const timeRange = (from, to) =>
 // A time with its date and time zone. The server can read it, too.
 export const inFull = time => `${day(time)} ${timeOfDay(time)} ${zone}`;
 
+// Converts a time to and from the value of a datetime-local input, in the chosen time zone.
+export const toLocalInput = time => `${day(time)}T${timeOfDay(time)}`;
+export const fromLocalInput = value => new Date(zone === 'UTC' ? `${value}Z` : value).toJSON();
+
 // A time that shows its date and zone under the pointer.
 export const moment = (time, text = time && clock(time)) =>
 	time && h('time', { datetime: time, title: inFull(time) }, text);

@@ -3,6 +3,7 @@
 import { button } from './actions.js';
 import { only, queueAddress } from './addresses.js';
 import { call, offers, who } from './api.js';
+import { bulkButtons, matchingJobs } from './bulk.js';
 import { h } from './dom.js';
 import { ABOUT, retried, runsNow } from './fixes.js';
 import { capital, count, duration, moment, number, secondsOf, when } from './format.js';
@@ -21,6 +22,7 @@ import {
 	table,
 	toned,
 } from './parts.js';
+import { describePayloadFilter, payloadFilter, syntaxHelp } from './query.js';
 
 export const WAITING = ['ready', 'delayed', 'pending', 'suspended'];
 export const FINISHED = ['completed', 'cancelled', 'expired'];
@@ -43,22 +45,20 @@ const TIMES = {
 	dead: ['Died', job => moment(job.finished_at)],
 };
 
-// The argument of list_jobs for what a user looks for in payloads. A JSON object or array must be
-// contained in the payload. Anything else is text, with or without quotes.
-export function payloadFilter(typed) {
-	let value;
-	try {
-		value = JSON.parse(typed);
-	} catch {
-		value = null;
-	}
-	if (value instanceof Object) return { has: typed };
-	return { has_text: (typeof value === 'string' ? value : typed.trim()) || null };
-}
+// Converts the filters in the URL to arguments for the list_jobs statement.
+const filterOf = (queue, state, { name, group_key, error_kind, has }) => ({
+	queue,
+	state,
+	name,
+	group_key,
+	error_kind,
+	...payloadFilter(has),
+});
 
 // Asks for a page of jobs, and for what those wait that are pending or suspended.
-export async function loadJobs(queue, state, { has = '', ...values }) {
-	const { rows } = await call('list_jobs', { queue, state, ...values, ...payloadFilter(has) });
+export async function loadJobs(queue, state, values) {
+	const { start_after } = values;
+	const { rows } = await call('list_jobs', { ...filterOf(queue, state, values), start_after });
 	if (!HELD.includes(state)) return rows;
 	const waits = await call('waits', { job_ids: rows.map(job => job.id).filter(Boolean) });
 	return rows.map(job => ({ ...job, waits: waits.rows.find(w => w.id === job.id) }));
@@ -96,7 +96,7 @@ function selectedButtons(queue, found) {
 			job_ids.length > 0 &&
 			button(label, {
 				call: method,
-				values: { queue, job_ids },
+				values: { queue, job_ids, states },
 				queue,
 				ask: more.about && `${label}?`,
 				...more,
@@ -131,6 +131,27 @@ function selectedButtons(queue, found) {
 	);
 }
 
+// The buttons for all jobs that match the filters, on any page.
+function matchingButtons(queue, state, values) {
+	const conditions = [
+		`${state} jobs in ${queue}`,
+		values.name && `named ${values.name}`,
+		values.group_key && `in group ${values.group_key}`,
+		values.error_kind && `with an error like “${values.error_kind}”`,
+		values.has && `whose ${describePayloadFilter(values.has)}`,
+	];
+	return h(
+		'div',
+		{ class: 'actions push', 'data-key': 'matching' },
+		bulkButtons({
+			queues: [queue],
+			state,
+			description: conditions.filter(Boolean).join(', '),
+			pages: () => matchingJobs([filterOf(queue, state, values)]),
+		}),
+	);
+}
+
 function filters(queue, state, values) {
 	const input = (label, key, more) => field(label, { name: key, value: values[key], ...more });
 	return h(
@@ -143,8 +164,7 @@ function filters(queue, state, values) {
 		},
 		input('Name', 'name'),
 		input('Group', 'group_key'),
-		who.payloads &&
-			input('Payload contains', 'has', { title: 'Text, or JSON such as {"to": "ann"}' }),
+		who.payloads && input('Payload contains', 'has'),
 		values.error_kind && input('Error', 'error_kind'),
 		h('button', { class: 'button' }, 'Find'),
 	);
@@ -249,7 +269,8 @@ function footer(q, state, values, { at, jobs }) {
 				null,
 				q[state] > found && !filtered
 					? `${number(found)} of ${count(q[state], `${state} job`)}`
-					: count(found, state === 'all' ? 'job' : `${state} job`),
+					: count(found, state === 'all' ? 'job' : `${state} job`) +
+							(last?.next || values.start_after ? ' on this page' : ''),
 				kept ? `, newest first. They are kept for ${duration(kept)}. ` : '. ',
 				last?.next &&
 					!last.id &&
@@ -312,7 +333,12 @@ export function jobList(q, state, values, data) {
 			'div',
 			{ class: 'toolbar' },
 			filters(q.queue, state, values),
-			selected.size > 0 && selectedButtons(q.queue, found),
+			selected.size > 0
+				? selectedButtons(q.queue, found)
+				: data.jobs.length > 0 &&
+						(filtered || state !== 'all') &&
+						matchingButtons(q.queue, state, values),
+			who.payloads && syntaxHelp(),
 		),
 		found.length > 0
 			? jobTable(found, state in TIMES ? state : 'completed', data.at, q.queue)

@@ -3,10 +3,12 @@
 import { viewButton, withheld } from './actions.js';
 import { only, queueAddress } from './addresses.js';
 import { call, who } from './api.js';
+import { bulkButtons, matchingJobs } from './bulk.js';
 import { h } from './dom.js';
-import { count, listed } from './format.js';
-import { jobTable, payloadFilter } from './jobs.js';
+import { count, listed, number } from './format.js';
+import { jobTable } from './jobs.js';
 import { empty, name, panel, table, title } from './parts.js';
+import { describePayloadFilter, payloadFilter, syntaxHelp } from './query.js';
 
 const KINDS = {
 	job: 'Job',
@@ -17,6 +19,8 @@ const KINDS = {
 	schedule: 'Schedule',
 	name: 'Job name',
 };
+
+const MAX_PER_KIND = 10; // names or keys that the search statement returns
 
 // One round of the search ends after so many jobs or milliseconds.
 const ROUND_JOBS = 50;
@@ -44,13 +48,15 @@ function link(found) {
 	}
 }
 
-// A search has the arguments of the calls of list_jobs that are left, the jobs that it has found,
-// and the queues for which a call has failed.
+// A search has the list_jobs arguments that it began with, those of the calls that are left, the
+// jobs that it has found, and the queues for which a call has failed.
 async function beginSearch(word) {
 	const queues = (await call('queues')).rows.filter(q => q.reads);
 	const filters = [who.payloads && payloadFilter(word), { name: word }].filter(Boolean);
-	const left = filters.flatMap(filter => queues.map(({ queue }) => ({ queue, ...filter })));
-	return { left, jobs: new Map(), failed: new Map() };
+	const all = filters.flatMap(filter =>
+		queues.map(({ queue }) => ({ queue, state: 'all', ...filter })),
+	);
+	return { all, left: [...all], jobs: new Map(), failed: new Map() };
 }
 
 // The queues take turns, so that a large one does not hide the jobs of the others.
@@ -59,7 +65,7 @@ async function searchRound(search) {
 	while (search.left.length > 0 && search.jobs.size < enough && Date.now() < end) {
 		const values = search.left.shift();
 		try {
-			const { rows } = await call('list_jobs', { ...values, state: 'all' });
+			const { rows } = await call('list_jobs', values);
 			const start_after = rows.at(-1)?.next;
 			for (const job of rows.filter(row => row.id)) search.jobs.set(job.id, job);
 			if (start_after) search.left.push({ ...values, start_after });
@@ -71,8 +77,23 @@ async function searchRound(search) {
 	return { ...search, busy: false };
 }
 
-function jobPanel(search, at) {
-	const { left, jobs, failed } = search;
+// The number of results, which is a lower bound if there is more to search, or if a list of names
+// or keys was cut off.
+function resultCount(rows, { left, jobs, failed }) {
+	const cut = rows.some(({ kind }) => rows.filter(r => r.kind === kind).length >= MAX_PER_KIND);
+	const found = rows.length + jobs.size;
+	const partial = cut || left.length + failed.size > 0;
+	return partial ? `${number(found)}+ results` : count(found, 'result');
+}
+
+function jobPanel(search, at, word) {
+	const { all, left, jobs, failed } = search;
+	const about = `${who.payloads ? `whose ${describePayloadFilter(word)}, or ` : ''}named “${word}”`;
+	const selection = {
+		queues: all.map(values => values.queue),
+		description: `jobs in any queue ${about}`,
+		pages: () => matchingJobs(all),
+	};
 	const queues = listed([...new Set(left.map(values => values.queue))]);
 	const further = refresh => {
 		resumed = search;
@@ -82,7 +103,8 @@ function jobPanel(search, at) {
 	return panel(
 		{
 			heading: 'Jobs',
-			about: `with this name${who.payloads ? ', or with this text in their payload' : ''}`,
+			about,
+			aside: jobs.size > 0 && h('div', { class: 'actions push' }, bulkButtons(selection)),
 		},
 		jobs.size > 0
 			? jobTable([...jobs.values()], 'all', at)
@@ -115,7 +137,8 @@ export default {
 		return { rows, search: await searchRound(search) };
 	},
 	draw: ({ at, rows, search, queues }, word) => [
-		title(null, `Search: ${word}`, count(rows.length + search.jobs.size, 'result')),
+		title(null, `Search: ${word}`, resultCount(rows, search)),
+		who.payloads && syntaxHelp(),
 		withheld(
 			'jobs and groups',
 			queues.filter(q => !q.reads),
@@ -134,6 +157,6 @@ export default {
 					found => JSON.stringify(found),
 				),
 			),
-		jobPanel(search, at),
+		jobPanel(search, at, word),
 	],
 };

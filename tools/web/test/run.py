@@ -6,11 +6,23 @@ import sys
 import time
 import traceback
 
+import bulk_tests
+import failure_tests
 import hostile_tests
 import http_tests
+import night_tests
 import page_tests
 import psycopg
 from web import Web, make_template
+
+MODULES = [
+    http_tests,
+    hostile_tests,
+    page_tests,
+    failure_tests,
+    bulk_tests,
+    night_tests,
+]
 
 # Roles are of the whole server: ops manages, app enqueues, reader reads, watcher sees counts,
 # stranger may do nothing. careless needs no password, and neighbour would have to be a user of the
@@ -34,7 +46,7 @@ def main():
     with psycopg.connect("", autocommit=True) as admin:
         admin.execute(ROLES)
         make_template(admin)
-        for module in (http_tests, hostile_tests, page_tests):
+        for module in MODULES:
             for name, test in list(vars(module).items()):
                 if not name.startswith("test_") or words and not any(w in name for w in words):
                     continue

@@ -1,0 +1,373 @@
+// The Failures screen: a period's failed attempts by error and job name, including those of jobs
+// that have since recovered.
+//
+// The URL holds the filters: queue, name (or unnamed), error_text, error_hash, and either since and
+// until, or the number of hours up to now.
+
+import { viewButton } from './actions.js';
+import { only, queueAddress, queueSelect, valuesOf } from './addresses.js';
+import { call, callSeldom, who } from './api.js';
+import { bulkButton, bulkButtons } from './bulk.js';
+import { chartPanel } from './charts.js';
+import { h } from './dom.js';
+import { failedJobs, groupKey, newScan, scanRound } from './failure-scan.js';
+import { deploysOf } from './flow.js';
+import {
+	clock,
+	duration,
+	fromLocalInput,
+	listed,
+	moment,
+	number,
+	secondsOf,
+	short,
+	sum,
+	toLocalInput,
+	zone,
+} from './format.js';
+import {
+	actionColumn,
+	code,
+	empty,
+	faint,
+	field,
+	jobLink,
+	name,
+	onPhone,
+	orDash,
+	panel,
+	reason,
+	state,
+	table,
+	title,
+	toned,
+} from './parts.js';
+
+const PRESETS = { 1: '1 hour', 24: '24 hours', 168: '7 days' };
+const DEFAULT_HOURS = '24';
+const BUCKET_SECONDS = [1, 5, 15, 60, 300, 900, 3600, 3 * 3600, 6 * 3600, 86400];
+const MAX_BUCKETS = 120;
+const MAX_GROUPS = 100;
+
+// The chart's series: what became of the jobs that failed.
+const OUTCOMES = [
+	{ label: 'Dead', tone: 'dead', states: ['dead'] },
+	{ label: 'Unfinished', tone: 'warning', states: ['unfinished'] },
+	{ label: 'Recovered', tone: 'completed', style: 'soft', states: ['completed'] },
+	{ label: 'Cancelled or expired', tone: 'cancelled', states: ['cancelled', 'expired'] },
+];
+
+let resumed = null; // the scan that the next load() continues
+
+const address = values => only('failures', values);
+
+const presetOf = values => (Object.hasOwn(PRESETS, values.hours) ? values.hours : DEFAULT_HOURS);
+
+// Converts the URL's values to the statement's arguments. Returns null if the period is invalid.
+function filterOf(values, now) {
+	const until = secondsOf(values.until ?? now);
+	const since = values.since ? secondsOf(values.since) : until - 3600 * presetOf(values);
+	if (!(since < until)) return null;
+	const shortest = (until - since) / MAX_BUCKETS;
+	return {
+		since,
+		until,
+		step: BUCKET_SECONDS.find(step => step >= shortest) ?? 86400 * Math.ceil(shortest / 86400),
+		name: values.unnamed ? null : values.name,
+		error_text: values.error_text,
+		error_hash: values.error_hash,
+	};
+}
+
+// Formats a count according to how well it is known. Between two requests, an unfinished job can
+// finish and be missed.
+function figure(scan, n) {
+	if (scan.cursors || (scan.truncated && scan.requests > 1)) return `${number(n)}+`;
+	const moving = scan.requests > 1 && scan.buckets.some(b => b.job_state === 'unfinished');
+	return moving ? `about ${number(n)}` : number(n);
+}
+
+const figureOf = (scan, n, thing) => `${figure(scan, n)} ${thing}${n === 1 ? '' : 's'}`;
+
+const periodText = ({ since, until }) => `from ${clock(since * 1000)} to ${clock(until * 1000)}`;
+
+const errorText = row => (who.payloads ? row.error || '(no error message)' : row.error_hash);
+
+// Builds a selection for bulk.js. "example" is a group that matches the filter.
+function selectionOf(queues, filter, example) {
+	const conditions = [
+		`jobs in ${listed(queues)} that failed ${periodText(filter)}`,
+		filter.name === null ? 'without a name' : filter.name && `named ${filter.name}`,
+		filter.error_hash && `with an error like “${errorText(example)}”`,
+		filter.error_text && `with “${filter.error_text}” in the error`,
+	];
+	return {
+		queues,
+		description: conditions.filter(Boolean).join(', '),
+		pages: () => failedJobs(queues, filter),
+	};
+}
+
+function presetSwitch(values) {
+	const chosen = !values.since && !values.until && presetOf(values);
+	return h(
+		'div',
+		{ class: 'switch', role: 'group', 'aria-label': 'Time range' },
+		Object.entries(PRESETS).map(([hours, label]) =>
+			h(
+				'button',
+				{
+					type: 'button',
+					'aria-pressed': String(hours === chosen),
+					act: () => {
+						location.hash = address({ ...values, hours, since: '', until: '' });
+					},
+				},
+				label,
+			),
+		),
+	);
+}
+
+// A preset keeps following the clock unless the user has edited one of the times.
+function submitFilters(form, values) {
+	const { since, until, ...rest } = Object.fromEntries(new FormData(form));
+	const edited = [form.elements.since, form.elements.until].some(
+		input => fromLocalInput(input.value) !== fromLocalInput(input.defaultValue),
+	);
+	const period = edited && { since: fromLocalInput(since), until: fromLocalInput(until) };
+	location.hash = address({ ...values, unnamed: '', ...rest, ...period });
+}
+
+function filterPanel(values, filter, queues) {
+	const time = (label, key) =>
+		h(
+			'label',
+			{ class: 'field time' },
+			label,
+			h('input', {
+				type: 'datetime-local',
+				name: key,
+				step: 1,
+				value: filter && toLocalInput(filter[key] * 1000),
+			}),
+		);
+	const clear = (label, key) =>
+		values[key] && h('a', { class: 'link', href: address({ ...values, [key]: '' }) }, label);
+	return h(
+		'section',
+		{ class: 'panel toolbar', 'data-key': 'filters' },
+		h(
+			'form',
+			{ 'data-own': `${location.hash} ${zone}`, send: form => submitFilters(form, values) },
+			time('From', 'since'),
+			time('To', 'until'),
+			queueSelect(queues, values.queue),
+			field('Job name', { name: 'name', value: values.name }),
+			who.payloads &&
+				field('Error contains', { name: 'error_text', value: values.error_text }),
+			h('button', { class: 'button' }, 'Find'),
+		),
+		clear('Show all errors', 'error_hash'),
+		clear('Show all job names', 'unnamed'),
+	);
+}
+
+// Warns if the period begins before what a retention setting guarantees.
+function retentionNotice(scan, queues, setting, jobs) {
+	const age = Math.floor(secondsOf(scan.startedAt) - scan.filter.since);
+	const affected = queues.filter(q => scan.queues.includes(q.queue) && age > q[setting]);
+	if (affected.length === 0) return null;
+	const kept = affected.map(q => `${q.queue} (${q[setting] ? duration(q[setting]) : 'none'})`);
+	return reason(
+		'notice',
+		`Failures of ${jobs} may no longer be retained.`,
+		`This period goes back further than the ${setting} setting of ${listed(kept)}.`,
+	);
+}
+
+function partialNotice(scan) {
+	const resume = refresh => {
+		resumed = scan;
+		refresh();
+	};
+	return reason(
+		'warning',
+		'These results are partial.',
+		`There are more failures to examine in ${listed(Object.keys(scan.cursors))}, so the ` +
+			'counts are lower bounds and later failures may be missing. Retry, Cancel and Delete ' +
+			'still find every matching job.',
+		viewButton('Count further', resume),
+	);
+}
+
+function notices({ scan, queues }) {
+	const all = [
+		scan.cursors && partialNotice(scan),
+		retentionNotice(scan, queues, 'keep_completed', 'jobs that recovered'),
+		retentionNotice(scan, queues, 'keep_dead', 'dead jobs'),
+	];
+	return all.some(Boolean) && h('section', { class: 'panel', 'data-key': 'notices' }, all);
+}
+
+function failureChart({ scan, flows }, values) {
+	const { since, until, step } = scan.filter;
+	const first = Math.floor(since / step);
+	const length = Math.max(2, Math.ceil(until / step) - first);
+	const series = OUTCOMES.map(({ states, ...look }) => {
+		const counts = Array(length).fill(0);
+		for (const { bucket, job_state, attempts } of scan.buckets) {
+			if (states.includes(job_state)) counts[bucket - first] += attempts;
+		}
+		const total = figureOf(scan, sum(counts, Number), 'attempt');
+		return { ...look, shape: 'bars', values: counts, total };
+	});
+	return chartPanel(
+		'Failed attempts',
+		`per ${duration(step)}, by what became of the job. Click or drag to zoom in`,
+		{
+			times: Array.from({ length }, (_, i) => (first + i) * step),
+			series: series.filter(s => s.values.some(Boolean)),
+			format: number,
+			tick: n => (Number.isInteger(n) ? short(n) : ''),
+			filters: values,
+			deploys: deploysOf(flows).filter(
+				({ at }) => secondsOf(at) >= since && secondsOf(at) < until,
+			),
+			summary: true,
+		},
+	);
+}
+
+function groupTable(scan, groups, values) {
+	const soFar = scan.cursors ? ' found' : '';
+	const jobs = (tone, n) => orDash((n > 0 || soFar) && toned(tone, figure(scan, n)));
+	const errorLink = g =>
+		h(
+			'a',
+			{ href: address({ ...values, error_hash: g.error_hash }), title: g.error },
+			code(errorText(g)),
+		);
+	const nameLink = g =>
+		name(g.name ?? '(no name)', address({ ...values, name: g.name, unnamed: !g.name }), 'link');
+	const retry = g => {
+		const filter = { ...scan.filter, name: g.name, error_hash: g.error_hash };
+		const offered = g.dead + g.unfinished > 0 || Boolean(scan.cursors);
+		return offered && bulkButton('retry', selectionOf([g.queue], filter, g), 'Retry');
+	};
+	const summary = g => [
+		nameLink(g),
+		` in ${g.queue}: ${figureOf(scan, g.jobs, 'job')}, ${figure(scan, g.dead)} dead, `,
+		`${clock(g.first_at)} to ${clock(g.last_at)}`,
+	];
+	return table(
+		'Failures by error and job name',
+		[
+			{
+				head: 'Error',
+				class: 'error',
+				main: true,
+				cell: g => [errorLink(g), onPhone(summary(g))],
+			},
+			{ head: 'Job name', class: 'wide', cell: nameLink },
+			{
+				head: 'Queue',
+				class: 'wide',
+				cell: g => name(g.queue, queueAddress(g.queue), 'link'),
+			},
+			{ head: 'Attempts', class: 'num wide', cell: g => figure(scan, g.attempts) },
+			{ head: 'Jobs', class: 'num wide', cell: g => figure(scan, g.jobs) },
+			{ head: 'Recovered', class: 'num optional', cell: g => jobs('completed', g.completed) },
+			{ head: 'Unfinished', class: 'num optional', cell: g => jobs('warning', g.unfinished) },
+			{ head: 'Dead', class: 'num wide', cell: g => jobs('dead', g.dead) },
+			{ head: `First${soFar}`, class: 'num wide', cell: g => moment(g.first_at) },
+			{ head: `Last${soFar}`, class: 'num wide', cell: g => moment(g.last_at) },
+			actionColumn(retry),
+		],
+		groups,
+		groupKey,
+	);
+}
+
+function groupPanel(scan, values) {
+	const groups = [...scan.groups.values()].sort(
+		(a, b) => b.attempts - a.attempts || groupKey(a).localeCompare(groupKey(b)),
+	);
+	const buttons = bulkButtons(selectionOf(scan.queues, scan.filter, groups[0]));
+	return panel(
+		{ heading: 'By error and job name', aside: h('div', { class: 'actions push' }, buttons) },
+		groupTable(scan, groups.slice(0, MAX_GROUPS), values),
+		h(
+			'footer',
+			null,
+			'Errors that differ only in numbers and addresses are grouped, and the latest is shown. ',
+			'Click an error to filter by it.',
+			groups.length > MAX_GROUPS && ` Only the ${MAX_GROUPS} largest groups are listed.`,
+		),
+	);
+}
+
+function latestPanel(scan) {
+	return panel(
+		{
+			heading: 'Jobs',
+			about: scan.jobs > scan.latest.length && `the latest ${scan.latest.length} found`,
+		},
+		table(
+			'Jobs that failed',
+			[
+				{ head: 'Job', main: true, cell: job => jobLink(job.id) },
+				{ head: 'Name', cell: job => orDash(name(job.name)) },
+				{ head: 'State now', cell: job => state(job.state) },
+				{ head: 'Failures', class: 'num wide', cell: job => number(job.attempts) },
+				{
+					head: 'Error',
+					class: 'apart clip wide',
+					cell: job => faint(code(errorText(job))),
+				},
+				{ head: 'Failed', class: 'num wide', cell: job => moment(job.failed_at) },
+			],
+			scan.latest,
+			job => job.id,
+		),
+	);
+}
+
+function emptyText(scan) {
+	if (!scan) return 'This period is invalid. Choose a start that is before its end.';
+	return scan.cursors ? 'No failures found so far.' : 'No failures found in this period.';
+}
+
+export default {
+	title: 'Failures',
+	right: 'reads',
+	async load(query) {
+		const earlier = resumed;
+		resumed = null;
+		const values = valuesOf(query);
+		const { rows, at } = await call('queues', { queue: values.queue });
+		const now = rows[0]?.clock ?? at;
+		const queues = values.queue ? [values.queue] : rows.filter(q => q.reads).map(q => q.queue);
+		const filter = filterOf(values, now);
+		const scan = filter && (await scanRound(earlier ?? newScan(queues, filter, now)));
+		const flows = (await callSeldom('flow', { queue: values.queue, hours: true })).rows;
+		// A long scan is too expensive to repeat, and a refresh would discard its progress.
+		return { scan, flows, once: !scan || scan.requests > 1 || Boolean(scan.cursors) };
+	},
+	draw(data, query) {
+		const { at, scan, queues } = data;
+		const values = valuesOf(query);
+		const summary =
+			scan &&
+			`${figureOf(scan, scan.attempts, 'failed attempt')} of ` +
+				`${figureOf(scan, scan.jobs, 'job')}, ${periodText(scan.filter)}`;
+		return [
+			title(at, 'Failures', summary, presetSwitch(values)),
+			filterPanel(values, scan?.filter, queues),
+			scan && notices(data),
+			scan?.attempts > 0
+				? [failureChart(data, values), groupPanel(scan, values), latestPanel(scan)]
+				: h('section', { class: 'panel' }, empty('search', emptyText(scan))),
+		];
+	},
+};

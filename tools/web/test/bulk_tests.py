@@ -1,0 +1,141 @@
+"""Searching by payload field, and acting on every job that matches."""
+
+import json
+from urllib.parse import quote
+
+from browser import until
+from failure_tests import fail
+from page_tests import open_page
+
+
+def states(web):
+    return dict(web.sql("SELECT name, state FROM jobq.jobs"))
+
+
+def add(web, name, then=None, options="", queue="mail", customer=42):
+    """Enqueues a job. With "then", dequeues it and calls that function."""
+    payload = json.dumps({"customerId": customer})
+    [(job,)] = web.sql(f"SELECT jobq.enqueue(%s, %s, %s {options})", queue, payload, name)
+    if then:
+        web.sql(f"SELECT jobq.{then} FROM jobq.dequeue(%s, lease => '1 hour')", queue)
+    return job
+
+
+DIE = "fail(job_id, token, 'no', retry => false)"
+
+
+def test_field_search_syntax(web):
+    web.queue("mail")
+    payloads = {
+        "number": {"customerId": 42, "paid": True},
+        "string": {"customerId": "42"},
+        "similar": {"customerId": 142, "orderId": 42},
+        "nested": {"user": {"customerId": 42, "name": "Ada L"}},
+        "huge": {"customerId": 2**63 + 1},
+        "mail:send": {"url": "https://example.org/a", "key": "user:7", "at": "12:30"},
+    }
+    for name, payload in payloads.items():
+        web.sql("SELECT jobq.enqueue('mail', %s, %s)", json.dumps(payload), name)
+    page = open_page(web)
+    for typed, expected in {
+        "customerId:42": {"number", "string"},
+        "customerId: 42 paid:true": {"number"},
+        'user.name:"Ada L"': {"nested"},
+        f"customerId:{2**63 + 1}": {"huge"},
+        f"customerId:{2**63}": set(),
+        "__proto__:1": set(),
+        '""': set(),
+        '"user:7"': {"mail:send"},
+        "https://example.org": {"mail:send"},
+        "12:30": {"mail:send"},
+        "mail:send": {"mail:send"},
+    }.items():
+        page.show(web.url, "search/" + quote(typed, safe=""))
+        assert {name for name in payloads if page.all("row", name)} == expected, typed
+
+    web.start("--no-payloads")
+    session = web.sign_in("ops")
+    for hidden in {"has_fields": {"paid": "true"}}, {"has_text": "42"}, {"has": "{}"}:
+        values = {"queue": "mail", "state": "all", **hidden}
+        assert web.call("list_jobs", values, session)[1]["rows"] == [], hidden
+
+
+def test_bulk_retry_applies_only_to_jobs_that_need_it(web):
+    web.queue("mail")
+    web.queue("theirs", manage=None)
+    web.sql("SELECT jobq.grant_queue('theirs', 'ops', '{read}')")
+    dead = add(web, "dead", DIE)
+    add(web, "backing off", "fail(job_id, token, 'no', '1 hour')")
+    add(web, "completed", "complete(job_id, token)")
+    add(web, "snoozed", "fail(job_id, token, 'no', '0')")
+    web.sql("SELECT jobq.release(job_id, token, '1 hour') FROM jobq.dequeue('mail')")
+    add(web, "suspended", "suspend(job_id, token, 'paid')")
+    add(web, "scheduled", options=", delay => '1 hour'")
+    add(web, "pending", options=f", after => '{{{dead}}}'")
+    add(web, "unmanaged", DIE, queue="theirs")
+    add(web, "other customer", DIE, customer=142)
+    outdated, recovered = add(web, "outdated meanwhile", DIE), add(web, "recovered meanwhile", DIE)
+
+    page = open_page(web, screen="search/customerId%3A42")
+    page.press("Retry all")
+    page.get("heading", "Retry 4 jobs?")
+    page.sees("1 job will be skipped because you lack the manage privilege.")
+    assert page.complaints() == []
+    web.sql("SELECT jobq.cancel(%s), jobq.redrive('mail', %s::bigint[])", outdated, [recovered])
+    web.sql("SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mail')")
+    add(web, "later arrival", DIE)
+    before = states(web)
+    page.press("Retry 4 jobs")
+    page.sees("Retried 2 jobs. Skipped 8 jobs.")
+    assert states(web) == {**before, "dead": "ready", "backing off": "ready"}
+
+
+def test_bulk_cancel_and_delete_recheck_the_state(web):
+    web.queue("mail")
+    add(web, "dead", DIE)
+    retried = add(web, "retried meanwhile", DIE)
+    add(web, "dies meanwhile")
+    add(web, "waiting")
+    page = open_page(web, screen="search/customerId%3A42")
+    page.press("Cancel all")
+    page.get("heading", "Cancel 2 jobs?")
+    web.sql(f"SELECT jobq.{DIE} FROM jobq.dequeue('mail')")
+    page.press("Cancel 2 jobs")
+    page.sees("Cancelled 1 job. Skipped 3 jobs.")
+    assert web.sql("SELECT name FROM jobq.jobs WHERE outdated") == []
+
+    page.show(web.url, "queue/mail/dead")
+    page.press("Delete all")
+    page.get("heading", "Delete 3 jobs?")
+    web.sql("SELECT jobq.redrive('mail', %s::bigint[])", [retried])
+    page.press("Delete 3 jobs")
+    page.sees("Deleted 2 jobs. Skipped 1 job.")
+    assert states(web) == {"retried meanwhile": "ready", "waiting": "cancelled"}
+
+
+def test_bulk_action_can_be_stopped(web):
+    web.queue("mail")
+    fail(web, 1700, "timeout")
+    page = open_page(web, screen="queue/mail/dead")
+    # Hold each batch until the test releases it.
+    page.driver.execute_script("""
+        const realFetch = fetch;
+        window.held = [];
+        window.fetch = async (url, options) => {
+            if (String(url).endsWith('retry_jobs')) await new Promise(go => held.push(go));
+            return realFetch(url, options);
+        };""")
+
+    def release_batch():
+        until(lambda: page.driver.execute_script("return held.length"), "no batch was sent")
+        page.driver.execute_script("held.pop()()")
+
+    page.press("Retry all")
+    page.press("Retry 1,700 jobs")
+    release_batch()
+    page.sees("500 of 1,700 jobs processed.")
+    page.press("Stop")
+    release_batch()
+    page.sees("Retried 1,000 jobs. Stopped with 700 jobs left.")
+    in_order = [state for (state,) in web.sql("SELECT state FROM jobq.jobs ORDER BY job_id")]
+    assert in_order == ["ready"] * 1000 + ["dead"] * 700

@@ -1,0 +1,88 @@
+"""The Failures screen's filters and limits."""
+
+from page_tests import open_page
+
+EVERYTHING = {"cursors": {"mail": None}, "since": 0, "until": 2**32, "step": 3600}
+
+
+def fail(web, jobs, error, name=None, queue="mail"):
+    """Adds dead jobs with this error."""
+    web.sql("SELECT jobq.enqueue(%s, name => %s) FROM generate_series(1, %s)", queue, name, jobs)
+    dequeued = "FROM jobq.dequeue(%s, 1000, lease => '1 hour')"
+    while web.sql(f"SELECT jobq.fail(job_id, token, %s, retry => false) {dequeued}", error, queue):
+        pass
+
+
+def test_failure_filters_live_in_the_url(web):
+    web.queue("mail")
+    web.queue("private", manage=None)
+    fail(web, 4, "SMTP timeout\n    at deliver (smtp.js)", "send")
+    fail(web, 2, "<img src=x onerror=alert(1)> password=hunter2", "send")
+    fail(web, 1, None)
+    fail(web, 8, "confidential", queue="private")
+    page = open_page(web, screen="failures")
+    page.sees("7 failed attempts of 7 jobs")
+    page.sees("<img src=x onerror=alert(1)> password=•••")
+    assert "hunter2" not in page.driver.page_source and "confidential" not in page.text()
+
+    page.press("(no name)")
+    page.sees("1 failed attempt of 1 job")
+    page.get("row", "(no error message)")
+    page.fill("Error contains", "SMTP.JS")
+    page.press("Find")
+    page.sees("4 failed attempts")
+    page.driver.refresh()
+    page.sees("4 failed attempts")
+    assert "since" not in page.driver.current_url
+
+    page.press("7 days")
+    page.sees("Failures of jobs that recovered may no longer be retained.")
+    assert "Failures of dead jobs" not in page.text()
+    for label, value in ("From", "2020-02-03T03:00"), ("To", "2020-02-03T04:00"):
+        page.driver.execute_script(f"arguments[0].value = '{value}'", page.get("textbox", label))
+    page.press("Find")
+    page.sees("0 failed attempts of 0 jobs, from 2020-02-03 03:00:00 to 2020-02-03 04:00:00")
+    page.sees("Failures of dead jobs may no longer be retained.")
+    page.show(web.url, "failures/since%3Dyesterday")
+    page.sees("This period is invalid.")
+
+
+def test_failures_are_labeled_partial_until_all_are_counted(web):
+    # With 20 queues, each request examines 1,000 failures per queue.
+    for queue in "mail", *(f"q{n}" for n in range(19)):
+        web.queue(queue)
+    fail(web, 1500, "timeout")
+    fail(web, 3, "rare", queue="q18")
+    page = open_page(web)
+    # Make every request seem to take a minute, so that a round ends after the first one.
+    page.driver.execute_script("""
+        const [realFetch, now] = [fetch, Date.now];
+        let ahead = 0;
+        Date.now = () => now() + ahead;
+        window.fetch = (...request) => (ahead += 60000, realFetch(...request));""")
+    page.show(web.url, "failures")
+    page.sees("1,003+ failed attempts")
+    page.sees("These results are partial.")
+    page.get("row", "rare")
+    page.press("Retry all")
+    page.get("button", "Retry 1,503 jobs")
+    page.press("Close")
+    page.press("Count further")
+    page.sees("1,503 failed attempts of 1,503 jobs")
+    assert "1,500" in page.get("row", "timeout").text and "are partial" not in page.text()
+
+
+def test_hidden_failures_cannot_be_read_or_searched(web):
+    web.queue("mail")
+    fail(web, 2, "no mailbox for zelda")
+    web.start("--no-payloads")
+    session = web.sign_in("ops")
+
+    def failures(**filters):
+        return web.call("failures", {**EVERYTHING, **filters}, session)[1]["rows"][0]
+
+    everything = failures(bulk=True)
+    assert everything["attempts"] == 2 and "zelda" not in str(everything)
+    assert failures(error_hash=everything["groups"][0]["error_hash"])["attempts"] == 2
+    assert failures(error_text="zelda") == failures(error_text="link")
+    assert web.call("failures", EVERYTHING, web.sign_in("app"))[0] == 403
