@@ -1,6 +1,6 @@
 #!/bin/bash
-# Measures administration in an aged installation: 5 million finished, 1 million waiting and 100,000
-# dead jobs, 100,000 groups, 100,000 schedules and 500 queues.
+# Measures administration in an aged installation: 5 million finished, 100,000 recovered, 1 million
+# waiting and 100,000 dead jobs, 100,000 groups, 100,000 schedules and 500 queues.
 #
 #	bash bench/aged.sh            takes about ten minutes and 4 GB of disk space
 #	SCALE=10 bash bench/aged.sh   a tenth of that size

@@ -1,5 +1,6 @@
 -- Builds an installation through jobq's public functions. Each unit of :scale adds 50,000 finished,
--- 10,000 waiting and 1,000 dead jobs, 1,000 groups, 1,000 schedules, 100 workflows and 5 queues.
+-- 1,000 recovered, 10,000 waiting and 1,000 dead jobs, 1,000 groups, 1,000 schedules, 100 workflows
+-- and 5 queues. A recovered job fails twice, with a stack trace, before it completes.
 -- The queue "busy" gets 90% of the jobs, and 5% of the schedules are paused.
 --
 -- Two things are the same at every scale: the number of running jobs, and the small queue "email",
@@ -20,10 +21,16 @@ DECLARE
 BEGIN
 	PERFORM jobq.enqueue_many(queue, payloads(jobs), 'charge', priority => -1);
 	COMMIT;
+	FOR i IN 1 .. CASE state WHEN 'recovered' THEN 2 ELSE 0 END LOOP
+		PERFORM jobq.fail(job_id, token, 'HTTP 503 for order ' || job_id
+				|| repeat(E'\n    at charge (/srv/shop/src/billing/charge.js:42:17)', 10), '0')
+			FROM jobq.dequeue(queue, jobs, lease => '1 day');
+		COMMIT;
+	END LOOP;
 	SELECT array_agg(job_id), array_agg(token) INTO ids, tokens
 		FROM jobq.dequeue(queue, jobs, lease => '1 day', worker => queue || '-worker');
 	CASE state
-		WHEN 'completed' THEN
+		WHEN 'completed', 'recovered' THEN
 			PERFORM jobq.complete_many(ids, tokens);
 		WHEN 'dead', 'delayed' THEN
 			PERFORM jobq.fail(id, token, 'no stock for order ' || id, retry => state = 'delayed')
@@ -46,6 +53,7 @@ BEGIN
 	FOR i IN 1 .. 5 LOOP
 		CALL run(queue, 100 * units, 'completed');
 	END LOOP;
+	CALL run(queue, 10 * units, 'recovered');
 	CALL run(queue, 10 * units, 'dead');
 	CALL run(queue, 5 * units, 'delayed');
 	CALL run(queue, units, 'suspended');
@@ -81,7 +89,8 @@ SELECT call FROM (
 	UNION ALL
 	SELECT n / 10.0, format('CALL run(%L, %s, %L)', 'email', jobs, state)
 	FROM generate_series(0, 9) n,
-		(VALUES (5, 'completed'), (1, 'dead'), (1, 'delayed'), (1, 'suspended')) s (jobs, state)
+		(VALUES (5, 'completed'), (1, 'recovered'), (1, 'dead'), (1, 'delayed'), (1, 'suspended'))
+			s (jobs, state)
 ) c (position, call)
 ORDER BY position, call \gexec
 

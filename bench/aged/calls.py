@@ -27,7 +27,7 @@ def query(sql, **values):
     return lambda db: db.execute(sql, values or None).fetchall()
 
 
-def dashboard(jobs):
+def dashboard(jobs, queues):
     """Yields a request for each statement. jobs maps a state to a job in the small queue."""
     statements = {}
     for file, plans in ("read.sql", "force_generic_plan"), ("change.sql", "auto"):
@@ -38,7 +38,16 @@ def dashboard(jobs):
         for name, sql in re.findall(r"^--- (\w+) .*\n((?:(?!---).*\n)*)", text, re.M):
             statements[name] = sql.replace("%", "%%").replace("$1", "%(body)s"), setup
 
+    def failures(queues, **filters):
+        period = {"since": 0, "until": 2**32, "step": 900}
+        return "failures", {**filters, "cursors": dict.fromkeys(queues), **period}
+
     def about(queue):
+        yield failures([queue])
+        yield failures([queue], error_text="nobody")
+        yield failures([queue], bulk=True)
+        yield "list_jobs", {"queue": queue, "state": "all", "has_fields": {"order": "0"}}
+        yield "list_jobs", {"queue": queue, "state": "dead", "bulk": True}
         for state in "all ready delayed suspended pending active dead finished cancelled".split():
             yield "list_jobs", {"queue": queue, "state": state}
         yield "list_jobs", {"queue": queue, "state": "all", "has_text": "nobody"}
@@ -54,6 +63,7 @@ def dashboard(jobs):
         ("job explain_job timeline rerun", {"job_id": jobs["completed"]}),
         ("waits run_now cancel delete_jobs", {"job_ids": [jobs["suspended"], jobs["delayed"]]}),
         ("alter_job signal", {"job_id": jobs["suspended"], "priority": 1, "name": "approval"}),
+        ("retry_jobs", {"job_ids": [jobs["dead"], jobs["delayed"]], "states": ["dead", "delayed"]}),
         ("close_batch", {"batch": jobs["pending"]}),
         ("pause_group resume_group unblock_group", {"queue": SMALL, "group_key": "order-7"}),
         ("alter_group", {"queue": SMALL, "group_key": "order-7", "weight": 2}),
@@ -65,6 +75,7 @@ def dashboard(jobs):
     ]
     large = [
         *about(BUSY),
+        failures(queues),
         ("me queues flow problems schedules workers events errors groups start_handlers", {}),
         ("groups", {"state": "blocked"}),
         ("groups", {"begins": "nobody"}),
@@ -153,7 +164,7 @@ def views(jobs):
     small = [
         f"SELECT * FROM jobq.{view} WHERE queue = '{SMALL}'"
         for view in "jobs dead_letters groups biggest_groups steps signals dependencies queues"
-        " schedules schedule_runs workers handlers grants".split()
+        " schedules schedule_runs workers handlers grants failures".split()
     ]
     small += [f"SELECT * FROM jobq.jobs WHERE queue = '{SMALL}' AND state = '{s}'" for s in jobs]
     small += [
@@ -166,6 +177,7 @@ def views(jobs):
     ]
     large = [
         "SELECT jobq.metrics()",
+        "SELECT error_kind, job_state, count(*) FROM jobq.failures GROUP BY 1, 2",
         "SELECT count(*) FROM jobq.jobs WHERE state = 'active'",
         f"SELECT state, count(*) FROM jobq.jobs WHERE queue = '{BUSY}' GROUP BY 1",
         f"SELECT * FROM jobq.jobs WHERE queue = '{BUSY}' AND state = 'dead' LIMIT 10",
@@ -180,4 +192,5 @@ def all_calls(db):
     """Returns every call, with job IDs from this connection's database."""
     sql = "SELECT state, min(job_id) FROM jobq.jobs WHERE queue = %s GROUP BY 1 ORDER BY 1"
     jobs = dict(db.execute(sql, [SMALL]).fetchall())
-    return [call for source in (dashboard, library, guides, views) for call in source(jobs)]
+    queues = [name for (name,) in db.execute("SELECT queue FROM jobq.queues")]
+    return [*dashboard(jobs, queues), *library(jobs), *guides(jobs), *views(jobs)]

@@ -68,7 +68,7 @@ def main(pattern=""):
 
     print("\nThe ten slowest calls, in seconds:")
     for seconds, label in sorted(timings, reverse=True)[:10]:
-        print(f"{seconds:8.2f}  {label}")
+        print(f"{seconds:8.2f}  {label:.200}")
     print(f"\n{len(timings)} calls, {len(ratios)} of them about the small queue.")
     print(f"The highest buffer ratio is {max(ratios, default=0):.1f}.", *misses, sep="\n")
     return 1 if misses else 0
