@@ -80,9 +80,17 @@ CALL work('old', 2000);
 SELECT at(:'start', '55 min');
 CALL work('new', 100);
 SELECT key, completed, exact FROM jobq._job_stats('big', period => '2 min');
-SELECT key, completed BETWEEN n * 0.8 AND n * 1.2 AS estimated, sampled < n AS sampled, exact
-	FROM jobq._job_stats('big') JOIN (VALUES ('old', 2000), ('new', 100)) v (key, n) USING (key) ORDER BY 1;
+SELECT completed BETWEEN 1800 AND 2200 AS estimated, completed_is, sampled < 2000 AS sampled, exact
+	FROM jobq._job_stats('big') WHERE key = 'old';
+
+-- A name that is rare in the sample gets a lower bound. So does one whose completions it missed.
+SELECT jobq.enqueue('big', name => 'doomed') > 0 AS enqueued;
+SELECT jobq.fail(job_id, token, 'no', retry => false) FROM jobq.dequeue('big');
+SELECT key, completed = sampled - dead AS as_seen, completed_is, failed_is, dead, dead_is
+	FROM jobq._job_stats('big') WHERE key <> 'old' ORDER BY 1;
+SELECT key, completed, completed_is FROM jobq._job_stats('big', max_pages => 1000) ORDER BY 1;
 
 SELECT outcome('SELECT jobq._job_stats(' || arguments || ')') FROM unnest(ARRAY[
-	$$'nowhere'$$, $$per => 'state'$$, $$per => NULL$$, $$period => '0'$$, $$period => NULL$$]) arguments;
+	$$'nowhere'$$, $$per => 'state'$$, $$per => NULL$$, $$period => '0'$$, $$period => NULL$$,
+	$$max_pages => 0$$]) arguments;
 SELECT * FROM jobq.verify();

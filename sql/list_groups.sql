@@ -16,7 +16,7 @@ BEGIN
 			FROM jobq._list_groups($1, $2, place, $4, $3) WITH ORDINALITY l (group_key, state, jobs,
 				worker, token, lease_expires_at, wake_at, blocked_reason, head_job_id,
 				wait_began_at, priority, turn, weight, lease, rate_limit, rate_interval,
-				concurrency, active, next, i);
+				concurrency, active, blocked, paused, next, i);
 		list := list || coalesce(page, '');
 		EXIT WHEN place IS NULL;
 		list := list || ' | ';
@@ -29,7 +29,9 @@ CREATE VIEW different AS
 	SELECT g.group_key, s.state, to_jsonb(l) - 'next' AS list, to_jsonb(g) - 'queue' AS view
 	FROM jobq.groups g CROSS JOIN LATERAL (VALUES (CASE WHEN g.state = 'idle' THEN 'idle' END), (g.state)) s (state)
 		LEFT JOIN LATERAL jobq._list_groups(g.queue, s.state, max_groups => 1000) l ON l.group_key = g.group_key
-	WHERE to_jsonb(l) - 'next' IS DISTINCT FROM to_jsonb(g) - 'queue';
+	WHERE to_jsonb(l) - 'next' IS DISTINCT FROM to_jsonb(g) - 'queue' || jsonb_build_object(
+		'blocked', g.blocked_reason ~ '^dead' IS TRUE,
+		'paused', g.blocked_reason ~ 'paused$' IS TRUE);
 
 SELECT jobq.create_queue('work', max_attempts => 1), jobq.create_queue('other');
 SELECT count(*) FROM jobq.enqueue_many(

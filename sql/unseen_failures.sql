@@ -60,7 +60,7 @@ SELECT jobq.unschedule('nightly');
 SELECT jobq.alter_queue('night', reset => '{keep_dead}');
 SELECT jobq.enqueue('night') AS job \gset
 SELECT jobq.enqueue('night', after => ARRAY[:job]) > 0;
-SELECT jobq.fail(job_id, token, 'first') FROM jobq.dequeue('night');
+SELECT jobq.fail(job_id, token, 'later') FROM jobq.dequeue('night');
 SELECT count(*) FROM jobq.enqueue_many('night', (SELECT jsonb_agg(0) FROM generate_series(1, 100)));
 SELECT count(jobq.fail(job_id, token, 'later')) FROM jobq.dequeue('night', 100);
 TABLE shown;

@@ -99,7 +99,7 @@ typedef struct QueueInfo
 	int64 backoff_base;
 	int64 backoff_cap;       /* PG_INT64_MAX: none */
 	int64 keep_completed;    /* 0: completed jobs are not kept */
-	bool predates_restart; /* shared memory lacks its activity before the server started */
+	bool predates_restart;   /* shared memory lacks its activity before the server started */
 	bool keep_payload;       /* the history has the payloads, too */
 	int32 dead_letter_queue; /* 0: none */
 	int32 max_payload_bytes;

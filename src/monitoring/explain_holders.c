@@ -164,8 +164,9 @@ add_hung(Holders *holders, const QueueInfo *queue, uint64 row, bool stalled)
 			   usual < 0 ? ""
 						 : psprintf(" Most jobs of its name take less than " INT64_FORMAT " s.",
 									usual / USECS_PER_SEC + 1),
-			   stalled ? psprintf(" No job of the queue has ended for %d minutes.", HUNG_MINUTES)
-					   : "",
+			   stalled
+				   ? psprintf(" No job of the queue has ended for about %d minutes.", HUNG_MINUTES)
+				   : "",
 			   by_handler || spi_number(row, COLUMN_HAS_TIMEOUT) != 0 ? "shorter " : "",
 			   by_handler ? " To stop its handler now, cancel the job." : "");
 	/* end_leases() leaves out the leases of executors, and only cancel() interrupts a handler. */

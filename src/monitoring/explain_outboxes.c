@@ -34,6 +34,8 @@ enum
 	COLUMN_REFUSED_SINCE
 };
 
+#define MAX_REFUSED 10000
+
 /* Returns a column of an outbox, or 0 if it is null. */
 static Datum
 column(uint64 row, int number)
@@ -94,12 +96,14 @@ explain_outbox(ReasonList *list, uint64 row, int64 min_wait)
 	if (refused > 0)
 	{
 		reason_add(list, "outbox_refused",
-				   INT64_FORMAT " job%s of outbox \"%s\" could not be enqueued. The table"
-								" jobq.outbox has the errors. Correct the cause, then call"
-								" jobq.retry_outbox().",
-				   refused, refused == 1 ? "" : "s", name);
+				   "%s" INT64_FORMAT " job%s of outbox \"%s\" could not be enqueued. The table"
+				   " jobq.outbox has the errors. Correct the cause, then call"
+				   " jobq.retry_outbox().",
+				   refused >= MAX_REFUSED ? "At least " : "", refused, refused == 1 ? "" : "s",
+				   name);
 		list->reasons[list->n - 1].key = name;
 		list->reasons[list->n - 1].jobs = refused;
+		list->reasons[list->n - 1].more_jobs = refused >= MAX_REFUSED;
 		list->reasons[list->n - 1].since = DatumGetTimestampTz(column(row, COLUMN_REFUSED_SINCE));
 	}
 }
@@ -115,7 +119,7 @@ explain_outboxes(ReasonList *list, const QueueStats *watched, int n, int64 min_w
 		.sql = "SELECT o.*, r.* FROM jobq_internal.outboxes() o,"
 			   " LATERAL (SELECT count(*), min(r.received_at) FROM (SELECT r.received_at"
 			   " FROM jobq.outbox r WHERE r.sender = o.name AND r.error IS NOT NULL"
-			   " ORDER BY r.received_at LIMIT 10000) r) r",
+			   " ORDER BY r.received_at LIMIT " CppAsString2(MAX_REFUSED) ") r) r",
 		.result = SPI_OK_SELECT};
 	static SpiStatement any = {.sql = "SELECT FROM jobq_internal.outbox_sender LIMIT 1",
 							   .result = SPI_OK_SELECT};

@@ -57,17 +57,15 @@ say_who_paused(ReasonList *list, const char *what, uint64 row, int column)
 	Reason *pause = &list->reasons[list->n - 1];
 	bool isnull;
 	Datum since = spi_value(row, column, &isnull);
-	char *role;
-	Datum reason;
 
 	if (isnull)
 		return;
 	pause->since = DatumGetTimestampTz(since);
-	role = TextDatumGetCString(spi_value(row, column + 1, &isnull));
-	reason = spi_value(row, column + 2, &isnull);
+	pause->paused_by = spi_text(row, column + 1);
+	pause->pause_reason = spi_text(row, column + 2);
 	pause->message =
-		psprintf("%s was paused by %s at %s%s%s.", what, role, reason_time(pause->since),
-				 isnull ? "" : ": ", isnull ? "" : TextDatumGetCString(reason));
+		psprintf("%s was paused by %s at %s%s.", what, pause->paused_by, reason_time(pause->since),
+				 pause->pause_reason ? psprintf(": %s", pause->pause_reason) : "");
 }
 
 /* Does the same for the pause of a queue, or of one of its groups if group_key is not empty. */

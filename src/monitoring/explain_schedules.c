@@ -141,10 +141,8 @@ explain_dead_run(ReasonList *list, uint64 row, const char *schedule, const char 
 	bool died = strcmp(spi_text(row, COLUMN_KIND), "dead") == 0;
 	Reason *problem;
 
-	reason_add(list, "dead_schedule", "Job " INT64_FORMAT " of schedule \"%s\" %s at %s.%s%s",
-			   job_id, schedule, died ? "died" : "expired",
-			   reason_time(spi_number(row, COLUMN_SINCE)), error ? " Last error: " : "",
-			   error ? reason_error(error) : "");
+	reason_add(list, "dead_schedule", "Job " INT64_FORMAT " of schedule \"%s\" %s at %s.", job_id,
+			   schedule, died ? "died" : "expired", reason_time(spi_number(row, COLUMN_SINCE)));
 	if (spi_number(row, COLUMN_DEAD_LETTER) != 0)
 		reason_fix(list, "redrive",
 				   reason_arguments("{\"queue\": %s, \"job_ids\": [" INT64_FORMAT "]}",
@@ -162,6 +160,8 @@ explain_dead_run(ReasonList *list, uint64 row, const char *schedule, const char 
 	problem->jobs = 1;
 	problem->job_id = job_id;
 	problem->error = error;
+	if (error)
+		reason_quote_error(problem, error);
 }
 
 /* Adds the sentence for a row of schedule_problems(). */

@@ -33,7 +33,7 @@ PG_FUNCTION_INFO_V1(jobq_queue_flow);
 /* The columns that follow queue, began_at and those arrays. */
 enum
 {
-	COLUMN_COUNTED_SINCE = 2 + FLOW_ARRAYS,
+	COLUMN_FIRST_COUNTED_AT = 2 + FLOW_ARRAYS,
 	COLUMN_VERSIONS,
 	COLUMN_DEPLOYED_AT,
 	FLOW_COLUMNS
@@ -167,7 +167,7 @@ jobq_queue_flow(PG_FUNCTION_ARGS)
 		values[0] = CStringGetTextDatum(queue->name);
 		values[1] = TimestampTzGetDatum(since);
 		make_arrays(steps, n, first, &values[2]);
-		values[COLUMN_COUNTED_SINCE] = TimestampTzGetDatum(Max(since, db->totals_since));
+		values[COLUMN_FIRST_COUNTED_AT] = TimestampTzGetDatum(Max(since, db->totals_since));
 		put_deploys(queue, since, values);
 		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	}

@@ -7,7 +7,7 @@
  * Per-name counters would slow down every completion, and the number of names is unbounded. The
  * statistics are therefore computed on demand from the history, the dead letters and the failures
  * of live jobs. A job's failures move with it between these tables. Each call reads a limited
- * number of rows, and marks its result as an estimate if there are more.
+ * number of rows, and says of each count whether it is exact, an estimate or a lower bound.
  *
  *-------------------------------------------------------------------------
  */
@@ -34,16 +34,23 @@
 #include "base/result.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
+#include "monitoring/slowdown.h"
 #include "store/store_queue.h"
 #include "store/store_recent.h"
 
 PG_FUNCTION_INFO_V1(jobq_job_stats);
 
 #define HISTORY_PAGES 150
+#define MAX_HISTORY_PAGES 2000
 #define DEAD_LETTERS 2500 /* of all queues together */
 #define FAILURES 5000     /* of live jobs */
 #define SHORT_BACKLOG 2000
-#define STEPS 30 /* into which the period is divided */
+
+/*
+ * A count is extrapolated only from jobs on at least this many sampled pages. Otherwise a job that
+ * ran once would be multiplied by the sampling factor. Pages count because jobs come in bursts.
+ */
+#define MIN_SAMPLED_PAGES 30
 
 /* The columns of _job_stats(). */
 enum
@@ -60,6 +67,13 @@ enum
 	STATS_RUN_TREND,
 	STATS_SAMPLED,
 	STATS_EXACT,
+	STATS_COMPLETED_IS,
+	STATS_FAILED_IS,
+	STATS_DEAD_IS,
+	STATS_RUN_BEFORE,
+	STATS_RUN_AFTER,
+	STATS_LAST_FAST_AT,
+	STATS_FIRST_SLOW_AT,
 	NUM_STATS_COLUMNS
 };
 
@@ -85,13 +99,22 @@ typedef struct Ended
 	char *key; /* NULL: it has none */
 	bool completed;
 	bool dead;
-	bool exact; /* no job like it was left out */
 	int32 failures;
 	int32 cost; /* 0 unless it has completed */
 	int step;
 	double run; /* seconds; 0 unless it has completed */
+	TimestampTz started;
 	double weight;
+	int page; /* its number among the sampled pages; 0 if its table was read completely */
 } Ended;
+
+/* A count that may come from a sample. */
+typedef struct Tally
+{
+	int64 seen;
+	double estimate;
+	Bitmapset *pages; /* the sampled pages that have contributed */
+} Tally;
 
 typedef struct Collection
 {
@@ -102,6 +125,12 @@ typedef struct Collection
 	Ended *jobs;
 	int n;
 	int capacity;
+	int max_pages;
+	int page;          /* the number of the current sampled page */
+	BlockNumber block; /* and its block */
+	bool sampled;      /* only part of the history was read */
+	bool live_capped;  /* not all failures of live jobs were read */
+	List *dead_capped; /* the IDs of the queues whose dead letters were not all read */
 } Collection;
 
 static Ended *
@@ -112,8 +141,8 @@ add_job(Collection *c, int32 queue_id, const text *key)
 		c->capacity *= 2;
 		c->jobs = repalloc(c->jobs, c->capacity * sizeof(Ended));
 	}
-	c->jobs[c->n] = (Ended){
-		.queue_id = queue_id, .key = key ? text_to_cstring(key) : NULL, .exact = true, .weight = 1};
+	c->jobs[c->n] =
+		(Ended){.queue_id = queue_id, .key = key ? text_to_cstring(key) : NULL, .weight = 1};
 	return &c->jobs[c->n++];
 }
 
@@ -172,29 +201,35 @@ add_finished(TupleTableSlot *row, double weight, void *arg)
 	job->completed = completed;
 	job->failures = failures;
 	job->weight = weight;
-	job->exact = weight == 1;
+	if (weight > 1)
+	{
+		c->page += ItemPointerGetBlockNumber(&row->tts_tid) != c->block;
+		c->block = ItemPointerGetBlockNumber(&row->tts_tid);
+		job->page = c->page;
+	}
 	if (!completed)
 		return;
 	cost = slot_datum(row, Anum_history_cost, &no_cost);
 	job->cost = no_cost ? 1 : DatumGetInt32(cost);
-	job->step = (int) Min(Max(finished - c->since, 0) * STEPS / c->period, STEPS - 1);
+	job->step = (int) Min(Max(finished - c->since, 0) * TREND_STEPS / c->period, TREND_STEPS - 1);
+	job->started = DatumGetTimestampTz(started);
 	job->run = Max(finished - DatumGetTimestampTz(started), 0) / USECS_PER_SEC;
 }
 
-/* Adds the dead letters of a queue, but looks at no more than the latest `limit`. */
-static void
+/* Adds up to `limit` of a queue's latest dead letters. Returns true if there may be more. */
+static bool
 add_dead(Collection *c, StoreTable *dead, int32 queue_id, int limit)
 {
-	int first = c->n;
 	ScanKeyData keys[2];
 	StoreWalk walk;
 	bool visible;
+	bool more;
 
 	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
 	ScanKeyInit(&keys[1], 2, BTGreaterEqualStrategyNumber, F_TIMESTAMPTZ_GE,
 				TimestampTzGetDatum(c->since));
 	store_walk_begin(&walk, dead, INDEX_DEAD_LETTER_DIED, GetActiveSnapshot(), keys, 2);
-	while (walk.walked < limit && store_walk_back(&walk, &visible))
+	while ((more = store_walk_back(&walk, &visible)) && walk.walked <= limit)
 	{
 		CHECK_FOR_INTERRUPTS();
 		if (visible)
@@ -205,9 +240,8 @@ add_dead(Collection *c, StoreTable *dead, int32 queue_id, int limit)
 			job->failures = count_failures(c, walk.slot, Anum_dead_letter_failures);
 		}
 	}
-	for (int i = first; i < c->n; i++)
-		c->jobs[i].exact = walk.walked < limit;
 	store_walk_end(&walk);
+	return more;
 }
 
 /* Adds a live job's failure, if it lies in the period and belongs to the requested queue. */
@@ -267,7 +301,6 @@ add_live(Collection *c)
 	StoreTable *jobs = store_open_read(TABLE_JOB);
 	StoreTable *failures = store_open_read(TABLE_FAILURE);
 	ArrayBuildState *ids = store_ids_begin();
-	int first = c->n;
 	int left = FAILURES;
 
 	store_make_read_slot(jobs);
@@ -289,8 +322,7 @@ add_live(Collection *c)
 	}
 	else
 		left -= add_failures(c, jobs, failures, NULL, 0, left);
-	for (int i = first; i < c->n; i++)
-		c->jobs[i].exact = left > 0;
+	c->live_capped = left <= 0;
 	store_close(failures);
 	store_close(jobs);
 }
@@ -301,14 +333,19 @@ collect(Collection *c)
 	StoreTable *dead = store_open_read(TABLE_DEAD_LETTER);
 	int32 *ids = &c->queue_id;
 	int n = c->queue_id != 0 ? 1 : queue_ids(CurrentMemoryContext, &ids);
+	int with_dead = 0;
 
 	c->capacity = 1024;
 	c->jobs = palloc(c->capacity * sizeof(Ended));
 	for (int i = 0; i < n; i++)
-		add_dead(c, dead, ids[i], Max(DEAD_LETTERS / n, 20));
+		with_dead += add_dead(c, dead, ids[i], 0);
+	for (int i = 0; i < n && with_dead > 0; i++)
+		if (add_dead(c, dead, ids[i], Max(DEAD_LETTERS / with_dead, 20)))
+			c->dead_capped = lappend_int(c->dead_capped, ids[i]);
 	store_close(dead);
 	add_live(c);
-	store_recent_visit(GetActiveSnapshot(), c->queue_id, c->since, HISTORY_PAGES, add_finished, c);
+	c->sampled = !store_recent_visit(GetActiveSnapshot(), c->queue_id, c->since, c->max_pages,
+									 add_finished, c);
 }
 
 /* Compares the rows of the result to which two jobs belong. */
@@ -337,72 +374,128 @@ compare_jobs(const void *x, const void *y)
 static Datum
 percentile(const Ended *jobs, int n, double part)
 {
-	return Float8GetDatum(n > 0 ? jobs[(int) ceil(n * part) - 1].run : 0);
+	double total = 0;
+	double below = 0;
+
+	for (int i = 0; i < n; i++)
+		total += jobs[i].weight;
+	for (int i = 0; i < n; i++)
+	{
+		below += jobs[i].weight;
+		if (below >= total * part)
+			return Float8GetDatum(jobs[i].run);
+	}
+	return Float8GetDatum(0);
 }
 
-/* Returns the median run time in each step of the period, as an array. The jobs are sorted. */
-static Datum
-trend(const Ended *jobs, int n)
+/* Sets the columns for the trend and the slowdown of n completed jobs, sorted by run time. */
+static void
+put_trend(const Ended *jobs, int n, Datum *values, bool *nulls)
 {
-	Datum medians[STEPS] = {0};
-	bool nulls[STEPS];
-	int total[STEPS] = {0};
-	int seen[STEPS] = {0};
-	int length = STEPS;
+	JobRun *runs = palloc(n * sizeof(JobRun));
+	double medians[TREND_STEPS];
+	Datum elements[TREND_STEPS];
+	bool empty[TREND_STEPS];
+	int total[TREND_STEPS] = {0};
+	int seen[TREND_STEPS] = {0};
+	int length = TREND_STEPS;
 	int lower = 1;
+	Slowdown slowdown = {0};
 
+	for (int i = 0; i < TREND_STEPS; i++)
+		medians[i] = -1;
 	for (int i = 0; i < n; i++)
+	{
 		total[jobs[i].step]++;
+		runs[i] = (JobRun){jobs[i].started, jobs[i].run, jobs[i].step};
+	}
 	for (int i = 0; i < n; i++)
 		if (++seen[jobs[i].step] == (total[jobs[i].step] + 1) / 2)
-			medians[jobs[i].step] = Float8GetDatum(jobs[i].run);
-	for (int i = 0; i < STEPS; i++)
-		nulls[i] = total[i] == 0;
-	return PointerGetDatum(construct_md_array(medians, nulls, 1, &length, &lower, FLOAT8OID,
-											  sizeof(float8), FLOAT8PASSBYVAL, TYPALIGN_DOUBLE));
+			medians[jobs[i].step] = jobs[i].run;
+	for (int i = 0; i < TREND_STEPS; i++)
+	{
+		elements[i] = Float8GetDatum(medians[i]);
+		empty[i] = total[i] == 0;
+	}
+	values[STATS_RUN_TREND] =
+		PointerGetDatum(construct_md_array(elements, empty, 1, &length, &lower, FLOAT8OID,
+										   sizeof(float8), FLOAT8PASSBYVAL, TYPALIGN_DOUBLE));
+	if (!slowdown_find(medians, runs, n, &slowdown))
+		for (int column = STATS_RUN_BEFORE; column <= STATS_FIRST_SLOW_AT; column++)
+			nulls[column] = true;
+	values[STATS_RUN_BEFORE] = Float8GetDatum(slowdown.before);
+	values[STATS_RUN_AFTER] = Float8GetDatum(slowdown.after);
+	values[STATS_LAST_FAST_AT] = TimestampTzGetDatum(slowdown.earliest);
+	values[STATS_FIRST_SLOW_AT] = TimestampTzGetDatum(slowdown.latest);
+	pfree(runs);
+}
+
+static void
+tally_add(Tally *tally, const Ended *job, int n)
+{
+	tally->seen += n;
+	tally->estimate += n * job->weight;
+	if (n > 0 && job->page > 0)
+		tally->pages = bms_add_member(tally->pages, job->page);
+}
+
+/* Sets a count and its accuracy. capped means that rows were left out, rather than sampled. */
+static void
+put_tally(const Tally *tally, bool sampled, bool capped, Datum *count, Datum *accuracy)
+{
+	if (!capped && bms_num_members(tally->pages) >= MIN_SAMPLED_PAGES)
+	{
+		*count = Int64GetDatum((int64) rint(tally->estimate));
+		*accuracy = CStringGetTextDatum("about");
+	}
+	else
+	{
+		*count = Int64GetDatum(tally->seen);
+		*accuracy = CStringGetTextDatum(sampled || capped ? "at_least" : "exact");
+	}
 }
 
 /* Adds the row for n sorted jobs with the same queue and key, if the user may read the queue. */
 static void
-put_row(ReturnSetInfo *rsinfo, const Ended *jobs, int n)
+put_row(ReturnSetInfo *rsinfo, const Collection *c, const Ended *jobs, int n)
 {
 	QueueInfo *queue = queue_by_id(jobs->queue_id);
 	Datum values[NUM_STATS_COLUMNS];
 	bool nulls[NUM_STATS_COLUMNS] = {false};
-	double completed = 0;
-	double failed = 0;
+	Tally completed = {0};
+	Tally failed = {0};
+	Tally dead = {0};
 	double cost = 0;
 	double run = 0;
-	bool exact = true;
-	int dead = 0;
+	bool dead_capped = list_member_int(c->dead_capped, jobs->queue_id);
 	int runs = 0; /* the first jobs, which have completed */
 
 	if (queue == NULL || !privileges_has(queue, PRIVILEGES_READ))
 		return;
 	for (int i = 0; i < n; i++)
 	{
-		dead += jobs[i].dead;
 		runs += jobs[i].completed;
-		completed += jobs[i].completed ? jobs[i].weight : 0;
-		failed += jobs[i].failures * jobs[i].weight;
+		tally_add(&completed, &jobs[i], jobs[i].completed);
+		tally_add(&failed, &jobs[i], jobs[i].failures);
+		tally_add(&dead, &jobs[i], jobs[i].dead);
 		cost += jobs[i].cost * jobs[i].weight;
 		run += jobs[i].run * jobs[i].weight;
-		exact = exact && jobs[i].exact;
 	}
 	values[STATS_QUEUE] = CStringGetTextDatum(queue->name);
 	values[STATS_KEY] = CStringGetTextDatum(jobs->key ? jobs->key : "");
 	nulls[STATS_KEY] = jobs->key == NULL;
-	values[STATS_COMPLETED] = Int64GetDatum((int64) rint(completed));
-	values[STATS_FAILED] = Int64GetDatum((int64) rint(failed));
-	values[STATS_DEAD] = Int64GetDatum(dead);
+	put_tally(&completed, c->sampled, false, &values[STATS_COMPLETED], &values[STATS_COMPLETED_IS]);
+	put_tally(&failed, c->sampled, dead_capped || c->live_capped, &values[STATS_FAILED],
+			  &values[STATS_FAILED_IS]);
+	put_tally(&dead, false, dead_capped, &values[STATS_DEAD], &values[STATS_DEAD_IS]);
 	values[STATS_COST] = Float8GetDatum(rint(cost));
 	values[STATS_RUN_SECONDS] = Float8GetDatum(run);
 	values[STATS_RUN_P50] = percentile(jobs, runs, 0.5);
 	values[STATS_RUN_P95] = percentile(jobs, runs, 0.95);
 	nulls[STATS_RUN_P50] = nulls[STATS_RUN_P95] = runs == 0;
-	values[STATS_RUN_TREND] = trend(jobs, runs);
+	put_trend(jobs, runs, values, nulls);
 	values[STATS_SAMPLED] = Int64GetDatum(n);
-	values[STATS_EXACT] = BoolGetDatum(exact);
+	values[STATS_EXACT] = BoolGetDatum(!c->sampled);
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 }
 
@@ -423,8 +516,8 @@ dimension_arg(FunctionCallInfo fcinfo, int argno)
 }
 
 /*
- * _job_stats(queue, per, period): returns a row for each name, group or worker of the jobs that
- * have completed, died or failed in the last period. queue null: of all that the user may read.
+ * _job_stats(queue, per, period, max_pages): returns a row for each name, group or worker whose
+ * jobs have completed, died or failed in the period. A null queue means all readable queues.
  *
  * Errors: 42501, 42704 queue; 22004, 22023 bad argument.
  */
@@ -432,7 +525,7 @@ Datum
 jobq_job_stats(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	Collection c = {0};
+	Collection c = {.block = InvalidBlockNumber};
 	int first = 0;
 
 	(void) call_check("_job_stats", CALL_READS);
@@ -441,6 +534,7 @@ jobq_job_stats(PG_FUNCTION_ARGS)
 	c.per = dimension_arg(fcinfo, 1);
 	arg_not_null(fcinfo, 2, "period");
 	c.period = arg_interval(fcinfo, 2, "period", 0, USECS_PER_SEC, JOBQ_MAX_DELAY_USECS);
+	c.max_pages = arg_int32_range(fcinfo, 3, "max_pages", HISTORY_PAGES, 1, MAX_HISTORY_PAGES);
 	c.since = clock_now() - c.period;
 	result_begin(fcinfo);
 	if (rsinfo->setDesc->natts != NUM_STATS_COLUMNS)
@@ -452,7 +546,7 @@ jobq_job_stats(PG_FUNCTION_ARGS)
 		CHECK_FOR_INTERRUPTS();
 		if (i < c.n && compare_keys(&c.jobs[first], &c.jobs[i]) == 0)
 			continue;
-		put_row(rsinfo, &c.jobs[first], i - first);
+		put_row(rsinfo, &c, &c.jobs[first], i - first);
 		first = i;
 	}
 	return (Datum) 0;

@@ -50,8 +50,29 @@
 #include "shmem/worker_reports.h"
 
 PG_FUNCTION_INFO_V1(jobq_problems);
+PG_FUNCTION_INFO_V1(jobq_problem_details);
 
 #define PROBLEM_COLUMNS 13
+
+/* The columns that _problems() has in addition. */
+enum
+{
+	DETAIL_DESCRIPTION = PROBLEM_COLUMNS,
+	DETAIL_HARM,
+	DETAIL_MORE_JOBS,
+	DETAIL_MORE_WAITING,
+	DETAIL_BEGAN_EARLIER,
+	DETAIL_LAST_AT,
+	DETAIL_PAUSED_BY,
+	DETAIL_PAUSE_REASON,
+	DETAIL_SUMMARY,
+	DETAIL_COLUMNS
+};
+
+/* The LIMITs of the statements below. A count that reaches one is a lower bound. */
+#define MAX_GROUP_JOBS 1000
+#define MAX_WAITERS 200
+#define MAX_LOST_JOBS 10000
 
 /* How long ago a job has used its third or a later attempt that still is a problem. */
 #define RETRIES_OF (15 * USECS_PER_MINUTE)
@@ -166,7 +187,7 @@ typedef struct Search
 	int n;
 	Datum queue_ids; /* the ids of these queues, as an array */
 	bool cool_downs; /* groups of one of them may be cooling down */
-	bool pending;    /* one of them may have jobs that wait for other jobs */
+	int64 pending;   /* how many of their jobs may be waiting for other jobs */
 	WorkerReport *workers;
 	int nworkers;
 	Holders holders;
@@ -227,6 +248,8 @@ find_problem(Search *search, const QueueStats *stats, const char *kind)
 static void
 say_waiting(Reason *problem, int64 jobs)
 {
+	if (problem->description == NULL)
+		problem->description = problem->message;
 	problem->message = psprintf("%s " INT64_FORMAT " job%s wait%s.", problem->message, jobs,
 								jobs == 1 ? "" : "s", jobs == 1 ? "s" : "");
 }
@@ -304,6 +327,15 @@ add_holders(Search *search)
 	}
 }
 
+/* Names the period that a queue's per-minute counters cover. */
+static const char *
+counted_period(const Search *search, const QueueInfo *queue)
+{
+	if (queue->predates_restart && search->now - search->db->totals_since < USECS_PER_HOUR)
+		return "since the server started";
+	return "in the last hour";
+}
+
 /* Counts the leases of a queue that have expired in the last hour. */
 static void
 search_lost_leases(Search *search, QueueInfo *queue)
@@ -324,10 +356,10 @@ search_lost_leases(Search *search, QueueInfo *queue)
 	if (lost < LOST_LEASES)
 		return;
 	reason_add(&search->list, "lost_leases",
-			   INT64_FORMAT
-			   " leases of queue \"%s\" expired in the last hour. Its workers crash, or"
-			   " they need longer than their leases and do not extend them.",
-			   lost, queue->name);
+			   INT64_FORMAT " leases of queue \"%s\" expired %s. Its workers crash, or"
+							" they need longer than their leases and do not extend them.",
+			   lost, queue->name, counted_period(search, queue));
+	last_problem(search)->began_earlier = true;
 	last_problem(search)->queue = queue->name;
 	last_problem(search)->since =
 		(search->now / USECS_PER_MINUTE - (FLOW_MINUTES - 1 - first)) * USECS_PER_MINUTE;
@@ -435,10 +467,13 @@ search_groups(Search *search)
 					   reason_arguments("{\"queue\": %s, \"group_key\": %s}", reason_quote(queue),
 										reason_quote(key)));
 			note_dead(search, spi_number(i, 6), error);
+			last_problem(search)->description = psprintf(
+				"Group \"%s\" is blocked by dead job " INT64_FORMAT ".", key, spi_number(i, 6));
 		}
 		else
 			explain_group_pause_row(&search->list, queue, key, i, 8);
 		set_details(search, i);
+		last_problem(search)->more_jobs = spi_number(i, 3) >= MAX_GROUP_JOBS;
 	}
 }
 
@@ -498,6 +533,7 @@ search_cool_downs(Search *search)
 	{
 		explain_group_cool_down(&search->list, spi_text(i, 1), spi_text(i, 2), spi_number(i, 5));
 		set_details(search, i);
+		last_problem(search)->more_jobs = spi_number(i, 3) >= MAX_GROUP_JOBS;
 	}
 }
 
@@ -523,8 +559,7 @@ note_failing(Search *search, int64 job_id)
 	if (isnull)
 		return;
 	problem->error = store_error_line(DatumGetTextPP(error));
-	problem->message =
-		psprintf("%s Last error: %s", problem->message, reason_error(problem->error));
+	reason_quote_error(problem, problem->error);
 }
 
 /* Reports that jobs of a queue fail again and again. Their attempts can last for hours. */
@@ -541,10 +576,10 @@ search_retries(Search *search, const QueueStats *stats)
 	for (int i = 0; i < FLOW_MINUTES; i++)
 		failed += steps[i].values[FLOW_FAILED];
 	reason_add(&search->list, "retrying_jobs",
-			   "Jobs of queue \"%s\" fail repeatedly: " INT64_FORMAT
-			   " attempt%s failed in the last hour."
+			   "Jobs of queue \"%s\" fail repeatedly: " INT64_FORMAT " attempt%s failed %s."
 			   " A job last used its third or a later attempt at %s.",
-			   stats->queue->name, failed, failed == 1 ? "" : "s", reason_time(last));
+			   stats->queue->name, failed, failed == 1 ? "" : "s",
+			   counted_period(search, stats->queue), reason_time(last));
 	last_problem(search)->queue = stats->queue->name;
 	if (privileges_has(stats->queue, PRIVILEGES_READ))
 	{
@@ -555,29 +590,29 @@ search_retries(Search *search, const QueueStats *stats)
 }
 
 /*
- * Adds the problem that jobs of a queue have died. more: there may be others than these, so the fix
+ * Adds the problem that jobs of a queue have died. If there are too many to list, the fix
  * names their kind of error instead of their ids. For various errors, it could only name all jobs.
  */
 static void
-explain_deaths(Search *search, const QueueStats *stats, const DeathCause *cause, bool more)
+explain_deaths(Search *search, const QueueStats *stats, const DeathCause *cause)
 {
 	const char *queue = stats->queue->name;
 	StringInfoData ids;
 	Reason *problem;
 
-	reason_add(&search->list, "dead_jobs", "%s%d job%s of queue \"%s\" died%s%s. Last error: %s",
-			   more ? "At least " : "", cause->jobs, cause->jobs == 1 ? "" : "s", queue,
+	reason_add(&search->list, "dead_jobs", "%s%d job%s of queue \"%s\" died%s%s.",
+			   cause->capped ? "At least " : "", cause->jobs, cause->jobs == 1 ? "" : "s", queue,
 			   cause->various ? " of various errors" : "",
 			   cause->nids == 0 ? " and expired. Delete such jobs, or redrive them by their ids"
-								: "",
-			   reason_error(cause->error));
+								: "");
+	reason_quote_error(last_problem(search), cause->error);
 	initStringInfo(&ids);
 	for (int i = 0; i < cause->nids; i++)
 	{
 		note_dead(search, cause->ids[i], cause->various ? NULL : cause->error);
 		appendStringInfo(&ids, "%s" INT64_FORMAT, i > 0 ? "," : "", cause->ids[i]);
 	}
-	if (cause->nids > 0 && more && !cause->various)
+	if (cause->nids > 0 && cause->more_ids && !cause->various)
 		reason_fix(&search->list, "redrive",
 				   reason_arguments(
 					   "{\"queue\": %s, \"error_kind\": %s, \"max_jobs\": %d}", reason_quote(queue),
@@ -595,6 +630,8 @@ explain_deaths(Search *search, const QueueStats *stats, const DeathCause *cause,
 	problem->error = cause->various ? NULL : cause->error;
 	problem->jobs = cause->jobs;
 	problem->since = cause->since;
+	problem->last_at = cause->until;
+	problem->more_jobs = cause->capped;
 }
 
 /*
@@ -624,9 +661,9 @@ search_schedules(Search *search)
 }
 
 /*
- * Finds the dead letters, except for those that block a group or are in the array `named`. Reads
- * the last 100 of each queue, and 10,000 blocked groups at most. If more than 10 queues have dead
- * letters, it reads fewer of each.
+ * Finds the dead letters, except for those that block a group or are in the array `named`. Counts
+ * up to 5,000 per queue and error kind, or fewer if more than four queues have dead letters. Reads
+ * 10,000 blocked groups at most.
  */
 static void
 search_dead(Search *search, Datum named)
@@ -649,15 +686,16 @@ search_dead(Search *search, Datum named)
 		MemoryContextSwitchTo(search->scope.caller);
 		deaths.skipped = ids_column(0, 1, &deaths.nskipped);
 		deaths.max = Max(10, Min(100, 1000 / queues));
+		deaths.max_per_kind = Max(50, Min(5000, 20000 / queues));
 	}
 	for (int i = 0; i < search->n && queues > 0; i++)
 	{
 		const QueueInfo *queue = search->stats[i].queue;
 		DeathCause causes[DEATH_CAUSES];
-		int found = recent_deaths_find(&deaths, queue->id, causes);
 
+		recent_deaths_find(&deaths, queue->id, causes);
 		for (int c = 0; c < DEATH_CAUSES && causes[c].jobs > 0; c++)
-			explain_deaths(search, &search->stats[i], &causes[c], found == deaths.max);
+			explain_deaths(search, &search->stats[i], &causes[c]);
 	}
 	store_snapshot_done(deaths.snapshot);
 	store_close(deaths.dead);
@@ -680,7 +718,9 @@ count_for_cause(Search *search, uint64 row)
 		if (find_involved(search->held, ids[i], cause) >= 0)
 			continue;
 		search->held = involve(search->held, ids[i], cause);
-		search->list.reasons[cause].waiting++;
+		/* Any other pending job could be waiting for this one, directly or not. */
+		search->list.reasons[cause].more_waiting =
+			++search->list.reasons[cause].waiting < search->pending;
 	}
 	return cause >= 0;
 }
@@ -721,6 +761,7 @@ search_stuck(Search *search)
 	{
 		const char *dead = spi_text(i, 5);
 		int64 jobs = spi_number(i, 3);
+		bool capped = search->pending > MAX_WAITERS;
 
 		/* The rows of a queue follow each other, and no other queue has the same pending jobs. */
 		if (i > 0 && strcmp(spi_text(i, 1), spi_text(i - 1, 1)) != 0)
@@ -728,9 +769,9 @@ search_stuck(Search *search)
 		if (count_for_cause(search, i))
 			continue;
 		reason_add(&search->list, "stuck_jobs",
-				   INT64_FORMAT " job%s of queue \"%s\" wait%s for job %s, which %s.", jobs,
-				   jobs == 1 ? "" : "s", spi_text(i, 1), jobs == 1 ? "s" : "", spi_text(i, 2),
-				   dead ? "is dead" : "will not complete");
+				   "%s" INT64_FORMAT " job%s of queue \"%s\" wait%s for job %s, which %s.",
+				   capped ? "At least " : "", jobs, jobs == 1 ? "" : "s", spi_text(i, 1),
+				   jobs == 1 ? "s" : "", spi_text(i, 2), dead ? "is dead" : "will not complete");
 		if (dead)
 			reason_fix(&search->list, "redrive",
 					   reason_arguments("{\"queue\": %s, \"job_ids\": [%s]}", reason_quote(dead),
@@ -739,6 +780,7 @@ search_stuck(Search *search)
 			reason_fix(&search->list, "run_now",
 					   reason_arguments("{\"job_ids\": %s}", spi_text(i, 6)));
 		set_details(search, i);
+		last_problem(search)->more_jobs = jobs < search->pending;
 	}
 }
 
@@ -773,6 +815,7 @@ search_cycles(Search *search)
 		reason_fix(&search->list, "run_now",
 				   reason_arguments("{\"job_ids\": [%s]}", spi_text(i, 2)));
 		set_details(search, i);
+		last_problem(search)->more_jobs = true;
 	}
 }
 
@@ -849,6 +892,8 @@ search_no_handler(Search *search)
 				   " one, or cancel these jobs.",
 				   spi_text(i, 1), name ? psprintf("named \"%s\"", name) : "without a name");
 		set_details(search, i);
+		/* Such jobs also spend time in the ready state, where this search misses them. */
+		last_problem(search)->more_jobs = last_problem(search)->began_earlier = true;
 	}
 }
 
@@ -872,14 +917,17 @@ search_lost(Search *search)
 		int64 jobs = spi_number(i, 3);
 
 		reason_add(&search->list, "lost_jobs",
-				   "Queue \"%s\" has lost " INT64_FORMAT " job%s, because a user or a tool has"
+				   "Queue \"%s\" has lost %s" INT64_FORMAT " job%s, because a user or a tool has"
 				   " deleted rows of jobq_internal.job. The table jobq_internal.lost_job has their"
 				   " ids. Enqueue them again, then purge these records.",
-				   spi_text(i, 1), jobs, jobs == 1 ? "" : "s");
+				   spi_text(i, 1), jobs >= MAX_LOST_JOBS ? "at least " : "", jobs,
+				   jobs == 1 ? "" : "s");
 		reason_fix(&search->list, "purge_queue",
 				   reason_arguments("{\"queue\": %s, \"states\": [\"lost\"]}",
 									reason_quote(spi_text(i, 1))));
 		set_details(search, i);
+		last_problem(search)->more_jobs = jobs >= MAX_LOST_JOBS;
+		last_problem(search)->began_earlier = jobs >= MAX_LOST_JOBS;
 	}
 }
 
@@ -895,8 +943,8 @@ keep_watched(Search *search)
 		if (!privileges_has(search->stats[i].queue, PRIVILEGES_WATCH))
 			continue;
 		search->cool_downs |= search->stats[i].queue->group_cool_downs;
-		search->pending |= search->stats[i].counts[COUNT_PENDING] > 0 ||
-						   search->stats[i].counts[COUNT_SUSPENDED] > 0;
+		search->pending += Max(search->stats[i].counts[COUNT_PENDING], 0) +
+						   Max(search->stats[i].counts[COUNT_SUSPENDED], 0);
 		ids[n] = Int32GetDatum(search->stats[i].queue->id);
 		search->stats[n++] = search->stats[i];
 	}
@@ -931,6 +979,10 @@ hide_content(Reason *problem)
 				 .jobs = problem->jobs,
 				 .waiting = problem->waiting,
 				 .since = problem->since,
+				 .more_jobs = problem->more_jobs,
+				 .more_waiting = problem->more_waiting,
+				 .began_earlier = problem->began_earlier,
+				 .summary = summary,
 				 .message = psprintf("%s The details need the privilege read on queue \"%s\".",
 									 summary, problem->queue)};
 }
@@ -985,21 +1037,27 @@ problems_explain_group(ReasonList *list, QueueStats *stats)
 }
 
 static void
+put_text(Datum *values, bool *nulls, int column, const char *value)
+{
+	nulls[column] = value == NULL;
+	values[column] = value ? CStringGetTextDatum(value) : (Datum) 0;
+}
+
+/* Adds a result row. The tuple descriptor of problems() leaves out the details. */
+static void
 put_problem(ReturnSetInfo *rsinfo, const Reason *problem)
 {
 	static const char *const severities[] = {"critical", "warning", "notice"};
 	const Kind *kind = &kinds[problem->rank];
 	int64 waiting = problem->waiting + (kind->jobs_wait ? problem->jobs : 0);
-	Datum values[PROBLEM_COLUMNS];
-	bool nulls[PROBLEM_COLUMNS] = {false};
+	Datum values[DETAIL_COLUMNS];
+	bool nulls[DETAIL_COLUMNS] = {false};
+	const char *harm = reason_put(problem, PROBLEM_COLUMNS, values, nulls, 3);
 
 	values[0] = CStringGetTextDatum(problem->kind);
-	nulls[1] = problem->queue == NULL;
-	values[1] = nulls[1] ? (Datum) 0 : CStringGetTextDatum(problem->queue);
+	put_text(values, nulls, 1, problem->queue);
 	values[2] = CStringGetTextDatum(severities[kind->severity]);
-	reason_put(problem, PROBLEM_COLUMNS, values, nulls, 3);
-	nulls[5] = problem->key == NULL;
-	values[5] = nulls[5] ? (Datum) 0 : CStringGetTextDatum(problem->key);
+	put_text(values, nulls, 5, problem->key);
 	nulls[6] = problem->jobs == 0;
 	values[6] = Int64GetDatum(problem->jobs);
 	nulls[7] = waiting == 0;
@@ -1008,8 +1066,19 @@ put_problem(ReturnSetInfo *rsinfo, const Reason *problem)
 	values[8] = TimestampTzGetDatum(problem->since);
 	nulls[9] = problem->job_id == 0;
 	values[9] = Int64GetDatum(problem->job_id);
-	nulls[10] = problem->error == NULL;
-	values[10] = nulls[10] ? (Datum) 0 : CStringGetTextDatum(problem->error);
+	put_text(values, nulls, 10, problem->error);
+	put_text(values, nulls, DETAIL_DESCRIPTION,
+			 problem->description ? problem->description : problem->message);
+	put_text(values, nulls, DETAIL_HARM, harm);
+	values[DETAIL_MORE_JOBS] = BoolGetDatum(problem->more_jobs);
+	values[DETAIL_MORE_WAITING] =
+		BoolGetDatum(problem->more_waiting || (kind->jobs_wait && problem->more_jobs));
+	values[DETAIL_BEGAN_EARLIER] = BoolGetDatum(problem->began_earlier);
+	nulls[DETAIL_LAST_AT] = problem->last_at == 0;
+	values[DETAIL_LAST_AT] = TimestampTzGetDatum(problem->last_at);
+	put_text(values, nulls, DETAIL_PAUSED_BY, problem->paused_by);
+	put_text(values, nulls, DETAIL_PAUSE_REASON, problem->pause_reason);
+	put_text(values, nulls, DETAIL_SUMMARY, problem->summary);
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 }
 
@@ -1020,19 +1089,19 @@ put_problem(ReturnSetInfo *rsinfo, const Reason *problem)
  *
  * Errors: 22004; 22023 min_wait is negative or too long; 42501, 42704 queue.
  */
-Datum
-jobq_problems(PG_FUNCTION_ARGS)
+static Datum
+return_problems(FunctionCallInfo fcinfo, const char *function, int columns)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	Search search = {.db = call_check("problems", CALL_READS)};
+	Search search = {.db = call_check(function, CALL_READS)};
 	bool all_queues = PG_ARGISNULL(1);
 
 	arg_not_null(fcinfo, 0, "min_wait");
 	search.min_wait = arg_interval(fcinfo, 0, "min_wait", 0, 0, JOBQ_MAX_DELAY_USECS);
 	search.now = clock_now();
 	result_begin(fcinfo);
-	if (rsinfo->setDesc->natts != PROBLEM_COLUMNS)
-		elog(ERROR, "problems() must return %d columns", PROBLEM_COLUMNS);
+	if (rsinfo->setDesc->natts != columns)
+		elog(ERROR, "%s() must return %d columns", function, columns);
 	if (all_queues)
 		search.stats = queue_stats_collect(search.db, &search.n);
 	else
@@ -1061,7 +1130,7 @@ jobq_problems(PG_FUNCTION_ARGS)
 	if (search.cool_downs)
 		search_cool_downs(&search);
 	search_dead(&search, search_schedules(&search));
-	if (search.pending)
+	if (search.pending > 0)
 	{
 		search_stuck(&search);
 		search_cycles(&search);
@@ -1085,4 +1154,17 @@ jobq_problems(PG_FUNCTION_ARGS)
 	for (int i = 0; i < search.list.n; i++)
 		put_problem(rsinfo, &search.list.reasons[i]);
 	return (Datum) 0;
+}
+
+Datum
+jobq_problems(PG_FUNCTION_ARGS)
+{
+	return return_problems(fcinfo, "problems", PROBLEM_COLUMNS);
+}
+
+/* _problems(min_wait, queue): like problems(), but with more columns, for the dashboard. */
+Datum
+jobq_problem_details(PG_FUNCTION_ARGS)
+{
+	return return_problems(fcinfo, "_problems", DETAIL_COLUMNS);
 }

@@ -184,6 +184,14 @@ reason_error(const char *line)
 	return pnstrdup(line, utf8_clip_chars(line, QUOTED_ERROR));
 }
 
+/* Appends a job's error to a message, and keeps the original message as the description. */
+void
+reason_quote_error(Reason *reason, const char *line)
+{
+	reason->description = reason->message;
+	reason->message = psprintf("%s Last error: %s", reason->message, reason_error(line));
+}
+
 /* Returns a time in whole seconds, as the settings of the session show it. */
 const char *
 reason_time(TimestampTz t)
@@ -379,9 +387,10 @@ call_statement(const char *function, Jsonb *arguments, bool as_comment)
 
 /*
  * Sets four of the natts columns of a row: message and fix from the given position on, and
- * fix_function and fix_arguments, which are the last ones.
+ * fix_function and fix_arguments, which are the last ones. Returns the sentence that it has added
+ * about the harm that the fix can do, or NULL.
  */
-void
+const char *
 reason_put(const Reason *reason, int natts, Datum *values, bool *nulls, int message)
 {
 	const char *fix = reason->command;
@@ -403,6 +412,7 @@ reason_put(const Reason *reason, int natts, Datum *values, bool *nulls, int mess
 		printable_message(harm ? with_sentence(reason->message, harm) : reason->message));
 	nulls[message + 1] = fix == NULL;
 	values[message + 1] = fix ? CStringGetTextDatum(fix) : (Datum) 0;
+	return harm;
 }
 
 /*
@@ -423,7 +433,7 @@ reason_return(FunctionCallInfo fcinfo, const ReasonList *list)
 		bool nulls[REASON_COLUMNS] = {false};
 
 		values[0] = CStringGetTextDatum(list->reasons[i].kind);
-		reason_put(&list->reasons[i], REASON_COLUMNS, values, nulls, 1);
+		(void) reason_put(&list->reasons[i], REASON_COLUMNS, values, nulls, 1);
 		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	}
 }

@@ -33,6 +33,16 @@ typedef struct Reason
 	int64 job_id;      /* the dead job that it is about, or the last one; 0: none */
 	const char *error; /* the first line of its error; NULL: none */
 	int rank;          /* of its kind, among the kinds of problems */
+
+	/* Only _problems() returns these. Its COMMENT describes them. */
+	const char *description; /* NULL: same as message. Must be set if message quotes `error` */
+	bool more_jobs;
+	bool more_waiting;
+	bool began_earlier;
+	TimestampTz last_at;
+	const char *paused_by;
+	const char *pause_reason;
+	const char *summary;
 } Reason;
 
 typedef struct ReasonList
@@ -51,8 +61,10 @@ extern const char *reason_arguments(const char *format, ...) pg_attribute_printf
 extern const char *reason_quote(const char *value);
 extern const char *reason_literal(const char *value);
 extern const char *reason_error(const char *line);
+extern void reason_quote_error(Reason *reason, const char *line);
 extern const char *reason_time(TimestampTz t);
 extern void reason_return(FunctionCallInfo fcinfo, const ReasonList *list);
-extern void reason_put(const Reason *reason, int natts, Datum *values, bool *nulls, int message);
+extern const char *reason_put(const Reason *reason, int natts, Datum *values, bool *nulls,
+							  int message);
 
 #endif

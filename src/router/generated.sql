@@ -21,12 +21,12 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._error_kind($2) x; $$;
 CREATE FUNCTION jobq_router._held_back(at int, queues text[]) RETURNS TABLE(queue text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue FROM jobq._held_back($2) x; $$;
-CREATE FUNCTION jobq_router._job_stats(at int, queue text, per text, period interval) RETURNS TABLE(queue text, key text, completed bigint, failed bigint, dead bigint, cost double precision, run_seconds double precision, run_p50 double precision, run_p95 double precision, run_trend double precision[], sampled bigint, exact boolean)
+CREATE FUNCTION jobq_router._job_stats(at int, queue text, per text, period interval, max_pages integer) RETURNS TABLE(queue text, key text, completed bigint, failed bigint, dead bigint, cost double precision, run_seconds double precision, run_p50 double precision, run_p95 double precision, run_trend double precision[], sampled bigint, exact boolean, completed_is text, failed_is text, dead_is text, run_before double precision, run_after double precision, last_fast_at timestamp with time zone, first_slow_at timestamp with time zone)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.key, x.completed, x.failed, x.dead, x.cost, x.run_seconds, x.run_p50, x.run_p95, x.run_trend, x.sampled, x.exact FROM jobq._job_stats($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_router._queue_flow(at int, hours boolean, only_queue text) RETURNS TABLE(queue text, began_at timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[], counted_since timestamp with time zone, versions text[], deployed_at timestamp with time zone[])
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.key, x.completed, x.failed, x.dead, x.cost, x.run_seconds, x.run_p50, x.run_p95, x.run_trend, x.sampled, x.exact, x.completed_is, x.failed_is, x.dead_is, x.run_before, x.run_after, x.last_fast_at, x.first_slow_at FROM jobq._job_stats($2, $3, $4, $5) x; $$;
+CREATE FUNCTION jobq_router._queue_flow(at int, hours boolean, only_queue text) RETURNS TABLE(queue text, began_at timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[], first_counted_at timestamp with time zone, versions text[], deployed_at timestamp with time zone[])
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.began_at, x.enqueued, x.completed, x.failed, x.dead, x.expired_leases, x.ready, x.wait_p50, x.wait_p95, x.run_p50, x.run_p95, x.counted_since, x.versions, x.deployed_at FROM jobq._queue_flow($2, $3) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.began_at, x.enqueued, x.completed, x.failed, x.dead, x.expired_leases, x.ready, x.wait_p50, x.wait_p95, x.run_p50, x.run_p95, x.first_counted_at, x.versions, x.deployed_at FROM jobq._queue_flow($2, $3) x; $$;
 CREATE FUNCTION jobq_router._result_fits(at int, queue text, result jsonb) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._result_fits($2, $3) x; $$;
@@ -339,8 +339,8 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION @extschema@._job_stats(queue text DEFAULT NULL::text, per text DEFAULT 'name'::text, period interval DEFAULT '01:00:00'::interval)
-	RETURNS TABLE(queue text, key text, completed bigint, failed bigint, dead bigint, cost double precision, run_seconds double precision, run_p50 double precision, run_p95 double precision, run_trend double precision[], sampled bigint, exact boolean)
+CREATE FUNCTION @extschema@._job_stats(queue text DEFAULT NULL::text, per text DEFAULT 'name'::text, period interval DEFAULT '01:00:00'::interval, max_pages integer DEFAULT NULL::integer)
+	RETURNS TABLE(queue text, key text, completed bigint, failed bigint, dead bigint, cost double precision, run_seconds double precision, run_p50 double precision, run_p95 double precision, run_trend double precision[], sampled bigint, exact boolean, completed_is text, failed_is text, dead_is text, run_before double precision, run_after double precision, last_fast_at timestamp with time zone, first_slow_at timestamp with time zone)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(coalesce(queue, '*')); TARGET jobq._job_stats;
@@ -352,13 +352,13 @@ AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq._list_errors;
 $$;
 CREATE FUNCTION @extschema@._list_groups(queue text, state text DEFAULT NULL::text, start_after text DEFAULT NULL::text, begins text DEFAULT NULL::text, max_groups integer DEFAULT 50)
-	RETURNS TABLE(group_key text, state text, jobs bigint, worker text, token bigint, lease_expires_at timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, wait_began_at timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, active integer, next text)
+	RETURNS TABLE(group_key text, state text, jobs bigint, worker text, token bigint, lease_expires_at timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, wait_began_at timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, active integer, blocked boolean, paused boolean, next text)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq._list_groups;
 $$;
 CREATE FUNCTION @extschema@._queue_flow(hours boolean DEFAULT false, only_queue text DEFAULT NULL::text)
-	RETURNS TABLE(queue text, began_at timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[], counted_since timestamp with time zone, versions text[], deployed_at timestamp with time zone[])
+	RETURNS TABLE(queue text, began_at timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[], first_counted_at timestamp with time zone, versions text[], deployed_at timestamp with time zone[])
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column

@@ -523,9 +523,9 @@ typedef struct WorkerReport
 	int64 silent_after;  /* the worker is silent if it has sent no heartbeat for so long */
 	TimestampTz started; /* by the server's clock; DT_NOBEGIN: not known */
 	char name[JOBQ_MAX_NAME + 1];
-	char library[64 + 1]; /* empty: not known */
+	char library[64 + 1];       /* empty: not known */
 	char version[VERSION_SIZE]; /* the same */
-	int32 slots;          /* of all its queues; 0: not known */
+	int32 slots;                /* of all its queues; 0: not known */
 	int nqueues;
 	struct
 	{

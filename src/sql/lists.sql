@@ -170,7 +170,8 @@ CREATE FUNCTION jobq_internal.group_page(of_queue int, in_state text, start_afte
 	RETURNS TABLE (group_key text, state text, jobs bigint, worker text, token bigint,
 		lease_expires_at timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint,
 		wait_began_at timestamptz, priority int, turn bigint, weight int, lease interval,
-		rate_limit int, rate_interval interval, concurrency int, active int, next text)
+		rate_limit int, rate_interval interval, concurrency int, active int, blocked boolean,
+		paused boolean, next text)
 	LANGUAGE sql STABLE
 BEGIN ATOMIC
 WITH q AS (
@@ -272,7 +273,12 @@ FROM page p
 				WHERE n.group_id = g.group_id LIMIT 1000) n),
 			g.worker, g.token, g.lease_expires_at, g.wake_at, g.blocked_reason, g.head_job_id,
 			g.wait_began_at, g.priority, g.turn, g.weight, g.lease, g.rate_limit,
-			CASE WHEN g.rate_limit IS NOT NULL THEN g.rate_interval END, g.concurrency, g.active
+			CASE WHEN g.rate_limit IS NOT NULL THEN g.rate_interval END, g.concurrency, g.active,
+			EXISTS (SELECT FROM jobq_internal.blocked_group h
+				WHERE h.group_id = g.group_id AND h.reason = 'blocked' OFFSET 0) AS blocked,
+			EXISTS (SELECT FROM jobq_internal.group_setting s
+				WHERE s.queue_id = of_queue AND s.group_key = g.group_key AND s.paused
+				OFFSET 0) AS paused
 		FROM jobq_internal.group_full g
 		WHERE g.queue_id = of_queue AND g.group_key = p.group_key
 		OFFSET 0) g ON true;

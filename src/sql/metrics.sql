@@ -22,7 +22,7 @@ CREATE FUNCTION jobq._queue_flow(hours boolean DEFAULT false, only_queue text DE
 	RETURNS TABLE (queue text, began_at timestamptz, enqueued bigint[], completed bigint[],
 		failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[],
 		wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[],
-		counted_since timestamptz, versions text[], deployed_at timestamptz[])
+		first_counted_at timestamptz, versions text[], deployed_at timestamptz[])
 	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_queue_flow';
 COMMENT ON FUNCTION jobq._queue_flow IS
 'Internal: returns time series for each queue, covering the last 60 minutes, or 48 hours with hours
@@ -34,7 +34,7 @@ began_at, and the last is still in progress. only_queue filters the result by na
 - wait_p50, wait_p95: Median and 95th percentile wait before a job''s first start, in seconds,
   accurate to 25% or 0.125 ms.
 - run_p50, run_p95: The same percentiles for the run time of completed jobs.
-- counted_since: Start of the data. After a server restart, this is later than began_at.
+- first_counted_at: Start of the data. After a server restart, this is later than began_at.
 - versions, deployed_at: Up to 8 deploys in the period, oldest first. Empty unless you can see the
   queue''s workers.
 
@@ -42,10 +42,11 @@ Elements are NULL before server startup, and percentiles are NULL for intervals 
 data comes from shared memory. Errors: 22004 if hours is NULL.';
 
 CREATE FUNCTION jobq._job_stats(queue text DEFAULT NULL, per text DEFAULT 'name',
-	period interval DEFAULT '1 hour')
+	period interval DEFAULT '1 hour', max_pages int DEFAULT NULL)
 	RETURNS TABLE (queue text, key text, completed bigint, failed bigint, dead bigint,
 		cost float8, run_seconds float8, run_p50 float8, run_p95 float8, run_trend float8[],
-		sampled bigint, exact boolean)
+		sampled bigint, exact boolean, completed_is text, failed_is text, dead_is text,
+		run_before float8, run_after float8, last_fast_at timestamptz, first_slow_at timestamptz)
 	LANGUAGE C STABLE ROWS 20 AS 'MODULE_PATHNAME', 'jobq_job_stats';
 COMMENT ON FUNCTION jobq._job_stats IS
 'Internal: returns statistics on recently completed, dead and failed jobs, per queue and key.
@@ -53,7 +54,8 @@ COMMENT ON FUNCTION jobq._job_stats IS
 Arguments:
 - queue: Queue name, or NULL for all queues you can read.
 - per: Key to group by: name, group or worker.
-- period: How far back to look, 1 second to 100 years.
+- period: How far back to look, 1 second to 100 years. Only retained jobs count.
+- max_pages: History pages to read, 1 to 2,000. Any more are sampled. Default: 150.
 
 Columns:
 - completed, dead: Job counts.
@@ -62,7 +64,11 @@ Columns:
 - run_seconds, run_p50, run_p95: Their total, median and 95th percentile run time, in seconds.
 - run_trend: Median run time for each of 30 equal intervals, oldest first.
 - sampled: Number of jobs read.
-- exact: False if the figures are estimated from a sample.
+- exact: False if the history was sampled. Costs and run times are then estimates, and rare keys may
+  be missing.
+- completed_is, failed_is, dead_is: The accuracy of each count: `exact`, `about` or `at_least`.
+- run_before, run_after: If the median run time has at least doubled, its old and new values.
+- last_fast_at, first_slow_at: The times between which that happened.
 
 Errors: 42704 if the queue does not exist; 22023 if per or period is invalid; 22004 if either is
 NULL.';

@@ -71,10 +71,12 @@ Columns:
 - fix: SQL that fixes the problem, with all names safely quoted, or NULL. A fix that needs your
   judgment is commented out; remove the two dashes to run it.
 - key: Affected group, worker, schedule, outbox or job.
-- jobs: Number of jobs waiting or dead as a result, capped at 100 dead jobs per queue and 1,000 jobs
-  per group.
-- waiting: Number of jobs held up, including in other queues.
-- began_at: When the problem started, as far as is known.
+- jobs: Number of jobs waiting or dead as a result. Counting stops at 1,000 jobs per group, and at
+  5,000 dead jobs per error (fewer if many queues have some, and `message` then says "At least").
+- waiting: Number of jobs held up, including in other queues. For dependencies and missing
+  handlers, both counts are lower bounds.
+- began_at: When the problem started, or NULL if unknown. For dead jobs, this is when the first one
+  died. For a backlog, a limit or missing workers, it is when the oldest job became ready.
 - job_id, error: The dead, failing, locked or hung job (the latest, if several died) and the first
   line of its error, up to 1,000 bytes. `error` is NULL if the jobs died of different errors.
 - fix_function, fix_arguments: The function that `fix` calls and its named arguments, for use in a
@@ -84,6 +86,23 @@ You see only queues whose jobs you can read. Members of pg_monitor see all queue
 errors or fixes that identify jobs. Query time depends on the number of queues, not jobs.
 
 Errors: 42704 if `queue` does not exist; 42501 if you cannot read it.';
+
+CREATE FUNCTION jobq._problems(min_wait interval DEFAULT '1 min', queue text DEFAULT NULL)
+	RETURNS TABLE (kind text, queue text, severity text, message text, fix text, key text,
+		jobs bigint, waiting bigint, began_at timestamptz, job_id bigint, error text,
+		fix_function text, fix_arguments jsonb, description text, harm text, more_jobs boolean,
+		more_waiting boolean, began_earlier boolean, last_at timestamptz, paused_by text,
+		pause_reason text, summary text)
+	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_problem_details';
+COMMENT ON FUNCTION jobq._problems IS
+'Internal: like problems(), but with more columns for the dashboard. Their text is not escaped.
+- description: The message without the job''s error, the number of waiting jobs, and `harm`.
+- harm: A sentence about what else the fix would affect, or NULL.
+- more_jobs, more_waiting: True if `jobs` or `waiting`, respectively, is only a lower bound.
+- began_earlier: True if the problem may have started before began_at.
+- last_at: When the last of the jobs died.
+- paused_by, pause_reason: Who paused the queue or group, and why.
+- summary: A general sentence if you cannot read the details, and otherwise NULL.';
 
 -- The view reads what problems() has found, so the two cannot disagree. It has few columns, so that
 -- it fits into 120 characters with a name of 40.

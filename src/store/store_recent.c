@@ -129,15 +129,16 @@ has_few_jobs(const Part *part, Snapshot snapshot, int32 queue_id)
 /*
  * Calls visit() for the jobs that have finished at or after since. Reads about max_pages pages. If
  * there are more, visit() gets a sample, and a weight above 1. Unless queue_id is 0, the jobs of
- * other queues may be left out.
+ * other queues may be left out. Returns false if it was a sample.
  */
-void
+bool
 store_recent_visit(Snapshot snapshot, int32 queue_id, TimestampTz since, int max_pages,
 				   RecentVisitor visit, void *arg)
 {
 	Part parts[HISTORY_RING + 1];
 	int64 size = 0;
 	BlockNumber each;
+	bool complete = true;
 
 	for (int i = 0; i <= HISTORY_RING; i++)
 	{
@@ -166,6 +167,7 @@ store_recent_visit(Snapshot snapshot, int32 queue_id, TimestampTz since, int max
 		BlockNumber pages = Min(part->end - part->first, each);
 		double distance = (double) (part->end - part->first) / Max(pages, 1);
 
+		complete &= pages == part->end - part->first;
 		for (BlockNumber i = 0; i < pages; i++)
 		{
 			BlockNumber block = part->first + (BlockNumber) ((i + 0.5) * distance);
@@ -179,4 +181,5 @@ store_recent_visit(Snapshot snapshot, int32 queue_id, TimestampTz since, int max
 		}
 		store_close(part->table);
 	}
+	return complete;
 }

@@ -7,7 +7,7 @@
 /* Gets a row of the history, which stands for weight rows. */
 typedef void (*RecentVisitor)(TupleTableSlot *row, double weight, void *arg);
 
-extern void store_recent_visit(Snapshot snapshot, int32 queue_id, TimestampTz since, int max_pages,
+extern bool store_recent_visit(Snapshot snapshot, int32 queue_id, TimestampTz since, int max_pages,
 							   RecentVisitor visit, void *arg);
 
 #endif

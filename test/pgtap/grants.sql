@@ -201,6 +201,8 @@ INSERT INTO expected
 				FROM unnest(ARRAY[{ready}, {delayed}, {batch}, {active}, {dead}, {done}]) j,
 					jobq.explain_job(j) r$$),
 		('explain_queue', 'cmr', $$SELECT kind FROM jobq.explain_queue('{q}')$$),
+		('_problems', 'cmr',
+			$$SELECT kind, key, jobs, description FROM jobq._problems('0') WHERE queue = '{q}'$$),
 		('problems', 'cmr',
 			$$SELECT kind, key, jobs, message FROM jobq.problems('0') WHERE queue = '{q}'$$),
 		('events', 'cmr', $$SELECT event, job_id, error FROM jobq.events(queue => '{q}')$$),

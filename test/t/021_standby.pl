@@ -80,7 +80,7 @@ for my $view (qw(queues jobs dependencies groups workers dead_letters))
 # Each function that is not volatile only reads, and so do these.
 my %reads =
   map { $_ => 1 }
-  qw(clock events explain_queue metric_values metrics problems queue_counts _queue_flow),
+  qw(clock events explain_queue metric_values metrics problems _problems queue_counts _queue_flow),
   split /\n/, $first->safe_psql(
 	'postgres', q{SELECT proname FROM pg_proc
 		WHERE pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND provolatile <> 'v'});

@@ -119,6 +119,7 @@ my %arguments = (
 	_list_failures => [q{'q', '-infinity', 'infinity'}],
 	_list_jobs => [q{'q', 'all', NULL, NULL, NULL, NULL, NULL, NULL, 50, '{}'}],
 	problems => [q{'0'}],
+	_problems => [q{'0'}],
 	schedule_next => [q{'@daily', start_after => '2000-01-01'}],
 	_next_start => [ map { qq{'$_', '-infinity', 'infinity'} } '{q}', '{q*}' ],
 	once => [ q{'key'}, q{'other'} ],

@@ -30,7 +30,8 @@ SELECT q.queue, q.paused, q.ready, q.delayed, q.suspended, q.pending, q.active, 
 	q.events, q.concurrency, q.group_concurrency, q.rate_limit, q.rate_interval, q.max_attempts,
 	extract(epoch FROM q.rate_interval) AS rate_seconds, extract(epoch FROM q.lease) AS lease,
 	extract(epoch FROM q.keep_completed) AS keep_completed,
-	extract(epoch FROM q.keep_dead) AS keep_dead, q.privileges,
+	extract(epoch FROM q.keep_dead) AS keep_dead, q.privileges, q.created_at,
+	count(*) OVER () > 1000 AS more,
 	r.reads, r.reads OR (SELECT pg_has_role('pg_monitor', 'USAGE')) AS watches,
 	(SELECT jobq.clock()) AS clock
 FROM jobq.queues q, LATERAL (SELECT q.privileges && '{read,consume,manage}') r (reads)
@@ -45,7 +46,7 @@ SELECT f.queue, f.began_at, s.step, f.enqueued, f.completed, f.failed, f.ready,
 	CASE WHEN $1::jsonb ? 'queue' THEN f.run_p95 END AS run_p95,
 	least(extract(epoch FROM jobq.clock() - f.began_at) / s.step - cardinality(f.ready) + 1, 1)::real
 		AS elapsed,
-	f.counted_since,
+	f.first_counted_at,
 	ARRAY(SELECT to_json(d) FROM unnest(f.versions, f.deployed_at) d (version, at)) AS deploys
 FROM jobq._queue_flow(($1::jsonb -> 'hours') IS NOT DISTINCT FROM 'true', $1::jsonb ->> 'queue') f,
 	(SELECT CASE $1::jsonb -> 'hours' WHEN 'true' THEN 3600 ELSE 60 END) s (step)
@@ -55,9 +56,12 @@ LIMIT 1000
 --- job_stats read
 SELECT s.queue, s.key, s.completed, s.failed, s.dead, s.cost, s.run_seconds, s.run_p50, s.run_p95,
 	CASE $1::jsonb ->> 'per' WHEN 'name' THEN s.run_trend END AS run_trend, s.sampled, s.exact,
+	s.completed_is, s.failed_is, s.dead_is, s.run_before, s.run_after,
+	s.last_fast_at, s.first_slow_at,
+	count(*) OVER () > 500 AS more, sum(s.run_seconds) OVER () AS all_seconds,
 	sum(s.cost) OVER () AS all_costs, (SELECT jobq.clock()) AS clock
 FROM jobq._job_stats($1::jsonb ->> 'queue', $1::jsonb ->> 'per',
-	make_interval(secs => ($1::jsonb ->> 'period')::int)) s
+	make_interval(secs => ($1::jsonb ->> 'period')::int), max_pages => 1000) s
 ORDER BY s.run_seconds DESC, s.dead DESC, s.queue, s.key
 LIMIT 500
 
@@ -68,15 +72,14 @@ SELECT p.kind, p.severity, p.queue, p.key, p.jobs, p.waiting, p.began_at, p.job_
 	CASE WHEN s.shown THEN p.fix_arguments ELSE p.fix_arguments || jsonb_strip_nulls(
 		jsonb_build_object('error_kind',
 			'error ' || hashtext(p.fix_arguments ->> 'error_kind')::oid)) END::text AS fix_arguments,
-	CASE WHEN s.shown THEN left(p.error, 200) END AS error,
-	CASE WHEN s.shown THEN p.message
-		ELSE regexp_replace(p.message, '(?:( dead job \d+):|\. Last error:) .*', '\1.')
-			END AS message,
+	CASE WHEN s.shown THEN left(nullif(p.error, 'max_attempts'), 200) END AS error,
+	concat_ws(' ', p.description, p.harm) AS message, p.more_jobs, p.more_waiting, p.began_earlier,
+	p.last_at, p.paused_by, p.pause_reason, p.summary,
 	CASE WHEN p.kind <> 'dead_jobs' THEN NULL
 		WHEN s.shown THEN jobq._error_kind(p.error)
 		ELSE 'error ' || hashtext(jobq._error_kind(p.error))::oid END AS error_kind,
 	'error ' || hashtext(jobq._error_kind(p.error))::oid AS error_hash
-FROM jobq.problems() p, (SELECT current_setting('jobq_web.payloads') = 'shown') s (shown)
+FROM jobq._problems() p, (SELECT current_setting('jobq_web.payloads') = 'shown') s (shown)
 WHERE $1::jsonb IS NOT NULL
 
 --- list_jobs read
@@ -147,7 +150,10 @@ FROM jobq.explain_job(($1::jsonb ->> 'job_id')::bigint) r
 WHERE current_setting('jobq_web.payloads') = 'shown' OR r.kind NOT IN ('last_error', 'returned')
 
 --- explain_queue read
-SELECT r.kind, r.message, r.fix_function, r.fix_arguments::text,
+-- The message about a blocked group quotes its dead job's error.
+SELECT r.kind, r.fix_function, r.fix_arguments::text,
+	CASE WHEN r.kind = 'group_blocked' AND current_setting('jobq_web.payloads') <> 'shown'
+		THEN 'A group is blocked by a dead job.' ELSE r.message END AS message,
 	starts_with(r.fix, '--') AS needs_decision, r.fix_arguments ->> 'group_key' AS key
 FROM jobq.explain_queue($1::jsonb ->> 'queue') r
 WHERE r.kind NOT IN ('counts', 'last_dequeue')
@@ -399,7 +405,7 @@ SELECT (SELECT json_object_agg(p.queue, p.next) FROM page p WHERE p.next IS NOT 
 		FROM job j WHERE (SELECT r.bulk FROM request r)) AS all_jobs
 
 --- groups read
-SELECT q.queue, g.group_key, g.state, g.jobs, g.worker, g.blocked_reason,
+SELECT q.queue, g.group_key, g.state, g.jobs, g.worker, g.blocked, g.paused,
 	g.head_job_id::text AS head_job_id, g.wait_began_at, g.weight, g.rate_limit, g.rate_interval,
 	g.concurrency, g.active, g.next
 FROM (

@@ -60,7 +60,7 @@ export function button(label, action) {
 			'data-key': key,
 			act: { ...action, label },
 			'aria-disabled': allowed(action) ? null : 'true',
-			title: action.bare || label.length > 18 ? plain(label) : null,
+			title: action.bare ? plain(label) : null,
 		},
 		action.icon && icon(action.icon, ''),
 		h('span', { class: action.bare && 'unseen' }, words),

@@ -8,11 +8,12 @@ import dead from './dead.js';
 import { h, morph, plain } from './dom.js';
 import events from './events.js';
 import failures from './failures.js';
-import { browserZone, clock, number, setZone, sum } from './format.js';
+import { atLeast, browserZone, clock, setServerTime, setZone, sum } from './format.js';
 import groups from './groups.js';
 import job from './job.js';
 import overview, { noQueues } from './overview.js';
 import { code, empty, title } from './parts.js';
+import { mayOmit } from './problems.js';
 import queue from './queue.js';
 import schedules from './schedules.js';
 import search from './search.js';
@@ -53,6 +54,7 @@ function where() {
 async function load(screen, words) {
 	const opened = screen === queue ? { queue: words[0] } : {};
 	const queues = await call('queues', opened);
+	setServerTime(queues.rows[0]?.clock);
 	// A screen can need a right on the queues that it shows: on the chosen one, or else on all.
 	const filters = valuesOf(words[0] || words[1]); // the schedule list begins with an empty name
 	const chosen = queues.rows.find(q => q.queue === filters.queue);
@@ -77,6 +79,8 @@ async function load(screen, words) {
 function drawMenu(name) {
 	const { problems = [], queues = [] } = last ?? {};
 	const counts = { overview: problems.length, dead: sum(queues, q => q.dead) };
+	const more = { overview: mayOmit(problems), dead: queues[0]?.more };
+	const total = key => atLeast(counts[key], more[key]);
 	morph(
 		byId('screens'),
 		h(
@@ -87,7 +91,7 @@ function drawMenu(name) {
 					'a',
 					{ href: `#${key}`, 'aria-current': key === name ? 'page' : null },
 					screens[key].title,
-					counts[key] > 0 && [' ', h('span', { class: 'count' }, number(counts[key]))],
+					counts[key] > 0 && [' ', h('span', { class: 'count' }, total(key))],
 				),
 			),
 		),

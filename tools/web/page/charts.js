@@ -23,7 +23,7 @@ function periodOf({ times, summary }, step) {
 	const length = (times[1] - times[0]) * 1000;
 	if (length < 60000) return `${clock(start)}–${timeOfDay(start + length)}`;
 	return step === times.length - 1 && !summary
-		? `since ${minute(start)}`
+		? `${minute(start)}–now`
 		: timeRange(start, start + length);
 }
 
@@ -83,12 +83,14 @@ export function chartPanel(heading, about, chart) {
 	);
 	if (chart.mark?.time >= chart.times[0])
 		label.push(`${minute(chart.mark.time * 1000)}: ${chart.mark.text}`);
+	// The legend has the latest values, and says so if they are not from the current step.
 	const last = chart.times.findLastIndex((_, i) => chart.series.some(s => s.values[i] !== null));
+	const isPast = last >= 0 && last < chart.times.length - 1;
 	return panel(
 		{ heading, about },
 		chart.summary
 			? legend({ ...chart, format: String }, s => s.total)
-			: legend(chart, s => s.values[last], last >= 0 && periodOf(chart, last)),
+			: legend(chart, s => s.values[last], isPast && periodOf(chart, last)),
 		h('div', {
 			class: 'chart',
 			role: 'img',

@@ -6,7 +6,7 @@ import { button } from './actions.js';
 import { queueAddress } from './addresses.js';
 import { h } from './dom.js';
 import { retried } from './fixes.js';
-import { count, listed, number, sum } from './format.js';
+import { atLeast, count, listed, number, sum } from './format.js';
 import { WAITING } from './jobs.js';
 import { actions, name, reason, stateIcon } from './parts.js';
 
@@ -22,6 +22,9 @@ const jobsIn = (children, states) =>
 
 export const liveChildren = children => jobsIn(children, LIVE);
 
+// Returns true if the job may have more children than were read.
+export const moreChildren = children => sum(children, c => c.jobs) >= MOST;
+
 // Says for how many children the job waits, with a button for the dead ones of each queue. Returns
 // null if it waits for none.
 export function childrenReason(job, children) {
@@ -33,12 +36,13 @@ export function childrenReason(job, children) {
 	for (const c of children.filter(one => one.state === 'dead' && one.queue))
 		for (const { id } of c.dead.filter(child => !child.outdated))
 			queues.set(c.queue, [...(queues.get(c.queue) ?? []), id]);
-	const are = dead === 1 ? 'is' : 'are';
+	const more = moreChildren(children);
+	const are = dead === 1 && !more ? 'is' : 'are';
 	const first = held
-		? `This job is waiting for ${count(live + dead, 'child job')}, ` +
-			`and ${number(dead)} of them ${are} dead.`
-		: `This job is waiting for ${count(live, 'child job')}` +
-			`${dead > 0 ? `, and ${number(dead)} more ${are} dead` : ''}.`;
+		? `This job is waiting for ${count(live + dead, 'child job', more)}, ` +
+			`and ${atLeast(dead, more)} of them ${are} dead.`
+		: `This job is waiting for ${count(live, 'child job', more)}` +
+			`${dead > 0 ? `, and ${atLeast(dead, more)} more ${are} dead` : ''}.`;
 	const rest = held
 		? 'It cannot start until they are retried.'
 		: dead > 0 && 'Unless they are retried, it continues without their results.';

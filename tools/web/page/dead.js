@@ -1,4 +1,4 @@
-// The dead letters of all queues, by kind of error, so that the same trouble is one row.
+// The dead jobs of all queues, by kind of error, so that the same trouble is one row.
 
 import { button } from './actions.js';
 import { chooseQueue, queueAddress, valuesOf } from './addresses.js';
@@ -42,7 +42,7 @@ function retryButton(e, queues) {
 function errorTable(errors, { at, queues }) {
 	const queue = e => name(e.queue, queueAddress(e.queue, 'dead'), 'link');
 	return table(
-		'Dead letters',
+		'Dead jobs',
 		[
 			{
 				head: 'Jobs',
@@ -83,30 +83,25 @@ function errorTable(errors, { at, queues }) {
 }
 
 export default {
-	title: 'Dead letters',
+	title: 'Dead jobs',
 	right: 'reads',
 	load: query => call('errors', valuesOf(query)),
 	draw(data, query) {
 		const { at, rows, queues, hidden } = data;
 		const errors = rows.filter(e => e.error_kind);
+		const { queue } = valuesOf(query);
+		const total = sum(queues, q => (!queue || q.queue === queue ? q.dead : 0));
 		return [
-			title(
-				at,
-				'Dead letters',
-				`${count(
-					sum(queues, q => q.dead),
-					'job',
-				)}, by error`,
-			),
+			title(at, 'Dead jobs', `${count(total, 'job', !queue && queues[0]?.more)}, by error`),
 			h(
 				'section',
 				{ class: 'panel', 'data-key': 'errors' },
-				chooseQueue('dead', queues, valuesOf(query).queue),
+				chooseQueue('dead', queues, queue),
 				errors.length > 0
 					? errorTable(errors, data)
 					: empty(
 							'completed',
-							`No dead letters${hidden.length > 0 ? ' in the other queues' : ''}.`,
+							`No dead jobs${hidden.length > 0 ? ' in the other queues' : ''}.`,
 							'Jobs appear here after their last attempt fails.',
 						),
 				errors.length > 0 &&
@@ -115,8 +110,7 @@ export default {
 						null,
 						'Errors that differ only in numbers and addresses count as one, ' +
 							'and the latest is shown. Outdated jobs are not retried.',
-						rows[0].more &&
-							' There are more kinds of errors. These are the most frequent ones.',
+						rows[0].more && ' This list is partial: there may be more kinds of errors.',
 					),
 			),
 		];

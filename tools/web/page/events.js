@@ -11,6 +11,7 @@ import {
 	empty,
 	icon,
 	jobLink,
+	jobName,
 	joined,
 	name,
 	orDash,
@@ -43,7 +44,8 @@ function kind({ event }) {
 }
 
 function detail(e) {
-	if (e.event === 'lost') return `Up to ${e.count ?? 'some'} events are missing here.`;
+	if (e.event === 'lost')
+		return `${e.count ? `Up to ${number(e.count)}` : 'Some'} events may be missing here.`;
 	return [
 		joined(
 			e.attempt > 0 && `attempt ${e.attempt} of ${e.max_attempts}`,
@@ -136,7 +138,7 @@ export default {
 							{ head: 'Time', cell: e => moment(e.at) },
 							{ head: 'Event', cell: kind },
 							{ head: 'Job', cell: e => orDash(e.id && jobLink(e.id)) },
-							{ head: 'Name', class: 'wide', cell: e => orDash(name(e.name)) },
+							{ head: 'Name', class: 'wide', cell: e => orDash(jobName(e.name)) },
 							{
 								head: 'Queue',
 								class: 'wide',

@@ -32,6 +32,7 @@ import {
 	faint,
 	field,
 	jobLink,
+	jobName,
 	name,
 	onPhone,
 	orDash,
@@ -249,7 +250,11 @@ function groupTable(scan, groups, values) {
 			code(errorText(g)),
 		);
 	const nameLink = g =>
-		name(g.name ?? '(no name)', address({ ...values, name: g.name, unnamed: !g.name }), 'link');
+		jobName(
+			g.name ?? '(no name)',
+			address({ ...values, name: g.name, unnamed: !g.name }),
+			'link',
+		);
 	const retry = g => {
 		const filter = { ...scan.filter, name: g.name, error_hash: g.error_hash };
 		const offered = g.dead + g.unfinished > 0 || Boolean(scan.cursors);
@@ -317,7 +322,7 @@ function latestPanel(scan) {
 			'Jobs that failed',
 			[
 				{ head: 'Job', main: true, cell: job => jobLink(job.id) },
-				{ head: 'Name', cell: job => orDash(name(job.name)) },
+				{ head: 'Name', cell: job => orDash(jobName(job.name)) },
 				{ head: 'State now', cell: job => state(job.state) },
 				{ head: 'Failures', class: 'num wide', cell: job => number(job.attempts) },
 				{

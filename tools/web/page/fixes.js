@@ -46,9 +46,9 @@ export function skipButton(queue, group_key, style) {
 		ask: `Skip the dead job in group ${group_key}?`,
 		about:
 			'Later jobs in the group will run without it, and this cannot be undone. The skipped ' +
-			'job remains a dead letter. If you retry it, it will run after those jobs.',
+			'job stays dead. If you retry it, it will run after those jobs.',
 		no: 'Keep the order',
-		done: `Group ${group_key} is no longer blocked. The job remains a dead letter.`,
+		done: `Group ${group_key} is no longer blocked. The job stays dead.`,
 	});
 }
 
@@ -102,7 +102,8 @@ export function fixButton(p, style) {
 				ask: `Retry all dead jobs in ${queue} with this error?`,
 				about: p.needs_decision
 					? sentence(p.message)
-					: 'There can be many more than are counted here.',
+					: 'This includes any that are listed under a group or a schedule, ' +
+						'but not outdated ones.',
 			});
 		}
 		case 'unblock_group':
@@ -111,7 +112,8 @@ export function fixButton(p, style) {
 				`The job can run again, and then the rest of group ${key}.`,
 			);
 		case 'end_leases': {
-			const held = p.jobs ? count(p.jobs, 'job') : 'all jobs';
+			// If the fix needs a decision, it may also take jobs that were not counted.
+			const held = p.jobs && !p.needs_decision ? count(p.jobs, 'job') : 'all jobs';
 			return make(`Requeue ${held}`, retried, {
 				ask: `Requeue ${held} of ${key ?? 'workers without a name'}?`,
 				about:

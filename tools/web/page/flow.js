@@ -3,13 +3,21 @@
 import { callSeldom } from './api.js';
 import { chartPanel } from './charts.js';
 import { h } from './dom.js';
-import { duration, number, rounded, secondsOf, short, sum } from './format.js';
+import { duration, minute, number, rounded, secondsOf, short, sum, timeRange } from './format.js';
 
 const FEWEST_STEPS = 10; // that a chart shows, soon after the server has started
 const ROLLOUT = 900; // seconds in which one deploy may reach several queues
 let hours = false; // whether the screens show 48 hours
 
 export const rangeName = () => (hours ? 'the last 48 hours' : 'the last hour');
+
+export const rangeSeconds = () => (hours ? 48 * 3600 : 3600);
+
+// The period that a flow covers. After a server restart, it is shorter than the chosen range.
+export const coverage = f =>
+	f.first_counted_at === f.began_at
+		? rangeName()
+		: `the time since ${minute(f.first_counted_at)}`;
 
 export function rangeSwitch() {
 	return h(
@@ -43,7 +51,7 @@ export async function loadFlows(queue) {
 
 // Asks for the statistics by job name, in the chosen range.
 export async function loadNames(queue) {
-	const period = hours ? 48 * 3600 : 3600;
+	const period = rangeSeconds();
 	const { rows } = await callSeldom('job_stats', { queue, per: 'name', period });
 	// As in the charts, the trends leave out the time before the first job.
 	const starts = rows.map(row => row.run_trend.findIndex(n => n !== null));
@@ -51,38 +59,36 @@ export async function loadNames(queue) {
 	return rows.map(row => ({
 		...row,
 		run_trend: row.run_trend.slice(Math.min(first, row.run_trend.length - FEWEST_STEPS)),
-		slower: slowdown(row.run_trend, secondsOf(row.clock), period),
+		slower: row.last_fast_at && slowerSince(row),
 	}));
 }
 
-const median = values => values.toSorted((a, b) => a - b)[values.length >> 1];
-
-// If jobs have lately run at least twice as long as before, returns since when, and both times.
-// Differences of less than a tenth of a second are noise.
-function slowdown(trend, end, period) {
-	const known = trend.flatMap((seconds, step) => (seconds === null ? [] : [{ seconds, step }]));
-	const times = known.map(({ seconds }) => seconds);
-	for (let first = 3; first <= known.length - 2; first++) {
-		const before = median(times.slice(0, first));
-		if (times.slice(first).every(seconds => seconds >= Math.max(2 * before, before + 0.1))) {
-			const since = new Date(1000 * (end - period * (1 - known[first].step / trend.length)));
-			return { since: since.toISOString(), before, now: median(times.slice(first)) };
-		}
-	}
-	return null;
+// When a slowdown began, such as "since about 07:10" or "since 06:40–07:15".
+function slowerSince({ last_fast_at, first_slow_at }) {
+	const [from, to] = [secondsOf(last_fast_at), secondsOf(first_slow_at)];
+	return to - from <= 120
+		? `since about ${minute(first_slow_at)}`
+		: `since ${timeRange(last_fast_at, 60000 * Math.ceil(to / 60))}`;
 }
 
-// Jobs per minute in each step. The last step has not ended, and has only what has happened so far.
-export function rates(f, name) {
-	const minutes = i => Math.max(1, (f.step / 60) * (i === f[name].length - 1 ? f.elapsed : 1));
-	return f[name].map((n, i) => (n === null ? null : n / minutes(i)));
+// How many minutes of a step were counted. The server may have started during the step, and the
+// last step is still in progress.
+function minutesIn(f, step) {
+	const start = secondsOf(f.began_at) + step * f.step;
+	const end = start + f.step * (step === f.ready.length - 1 ? f.elapsed : 1);
+	return Math.max(0, end - Math.max(start, secondsOf(f.first_counted_at))) / 60;
 }
+
+// Jobs per minute in each step. Less than a minute is not extrapolated.
+export const rates = (f, name) =>
+	f[name].map((n, i) => (n === null ? null : n / Math.max(1, minutesIn(f, i))));
 
 // The average since the start of the previous minute, from a flow in minutes.
 export function perMinute(f, name) {
 	if (!f) return null;
-	const [before, running] = f[name].slice(-2);
-	return (before + running) / (before === null ? 1 : 1 + f.elapsed);
+	const steps = [f.ready.length - 2, f.ready.length - 1];
+	const minutes = sum(steps, i => minutesIn(f, i));
+	return sum(steps, i => f[name][i]) / Math.max(1, minutes);
 }
 
 // By how many jobs the backlog has lately grown in a minute. Null if this is not known.
@@ -164,7 +170,8 @@ export function backlogChart(flows, mark) {
 	const parts = [sorted.slice(0, 1), sorted.slice(1, 2), sorted.slice(2)].filter(
 		part => part.length > 0,
 	);
-	return chart('Backlog', 'ready jobs', flows, {
+	const unit = flows[0].step > 60 ? 'hour' : 'minute';
+	return chart('Backlog', `ready jobs at the end of each ${unit}`, flows, {
 		format: number,
 		tick: short,
 		mark,
@@ -181,7 +188,9 @@ export function backlogChart(flows, mark) {
 // The percentiles of one queue. The time is "wait" or "run".
 export function timeChart(heading, about, f, time) {
 	return chart(heading, about, [f], {
-		format: duration,
+		// The percentiles come from a histogram.
+		format: seconds => duration(seconds) && `about ${duration(seconds)}`,
+		tick: duration,
 		log: true,
 		band: true,
 		series: [

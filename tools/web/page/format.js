@@ -6,16 +6,30 @@ const known = value => value !== null && value !== undefined;
 
 export const number = n => (known(n) ? Number(n).toLocaleString('en-US') : '');
 
-export const count = (n, thing) => `${number(n)} ${thing}${Number(n) === 1 ? '' : 's'}`;
+// A count, or with "more" a lower bound such as "100+".
+export const atLeast = (n, more) => number(n) + (more ? '+' : '');
+
+export const count = (n, thing, more) =>
+	`${atLeast(n, more)} ${thing}${Number(n) === 1 && !more ? '' : 's'}`;
 
 export const capital = word => word[0].toUpperCase() + word.slice(1);
 
 export const sum = (rows, value) => rows.reduce((total, row) => total + (value(row) ?? 0), 0);
 
-// A number with a decimal place only if it is small.
-export const rounded = n => (known(n) ? number(n < 10 ? n.toFixed(1) : Math.round(n)) : '');
+// A number with a decimal place only if it is small. Only zero becomes "0".
+export function rounded(n) {
+	if (!known(n)) return '';
+	return n > 0 && n < 0.05 ? '<0.1' : number(n < 10 ? n.toFixed(1) : Math.round(n));
+}
 
-export const percent = part => `${rounded(100 * part)} %`;
+export const percent = part => `${part > 0.99 && part < 1 ? '>99' : rounded(100 * part)} %`;
+
+// A number with its accuracy, which is "exact", "about" or "at_least".
+export function figure(n, accuracy) {
+	if (accuracy === 'about') return `about ${rounded(Number(n.toPrecision(2)))}`;
+	if (accuracy === 'exact') return rounded(n);
+	return n > 0 ? atLeast(n < 10 ? Math.floor(10 * n) / 10 : Math.floor(n), true) : 'none seen';
+}
 
 // A number in few characters, such as 400k.
 export const short = n =>
@@ -83,9 +97,16 @@ const day = time => dayFormat.format(new Date(time));
 
 export const timeOfDay = time => timeFormat.format(new Date(time));
 
+let serverTime = null;
+
+// Makes the server's clock, which also gives all ages, decide which day is today.
+export function setServerTime(time) {
+	serverTime = time;
+}
+
 // A time of the day, with the date if it is not today.
 export const clock = time =>
-	(day(time) === day(Date.now()) ? '' : `${day(time)} `) + timeOfDay(time);
+	(day(time) === day(serverTime ?? Date.now()) ? '' : `${day(time)} `) + timeOfDay(time);
 
 // The same without the seconds.
 export const minute = time => clock(time).slice(0, -3);

@@ -5,7 +5,7 @@ import { chooseQueue, only, queueAddress, valuesOf } from './addresses.js';
 import { call, callSeldom } from './api.js';
 import { h } from './dom.js';
 import { fixButton, skipButton } from './fixes.js';
-import { ago, count, number, rounded, secondsOf, span, when } from './format.js';
+import { ago, count, figure, number, secondsOf, span, when } from './format.js';
 import {
 	actionColumn,
 	badge,
@@ -49,6 +49,14 @@ export function heldFor(q, { at, problems }) {
 // Returns true if the history of the queue is long enough to count its completed jobs.
 export const keepsLately = q => q.keep_completed >= LATELY;
 
+// The column for rows with "completed" and its accuracy "completed_is".
+export const completedColumn = style => ({
+	head: h('span', { title: `Average of the last ${span(LATELY)}` }, 'Completed/min'),
+	class: `num ${style}`,
+	cell: row =>
+		orDash(row.completed > 0 && figure((row.completed * 60) / LATELY, row.completed_is)),
+});
+
 // Asks for the groups of a queue that have the longest backlogs, or have lately completed most
 // jobs.
 export async function loadBusiest(queue) {
@@ -58,7 +66,7 @@ export async function loadBusiest(queue) {
 	]);
 	const groups = new Map(biggest.rows.map(g => [g.group_key, g]));
 	const moreGroups = groups.size === MOST_BIGGEST;
-	for (const { key, completed } of lately.filter(g => g.key)) {
+	for (const { key, completed, completed_is } of lately.filter(g => g.key)) {
 		// If the list is not whole, a group that it lacks may still have jobs.
 		if (groups.has(key) || !moreGroups)
 			groups.set(key, {
@@ -67,6 +75,7 @@ export async function loadBusiest(queue) {
 				active: 0,
 				...groups.get(key),
 				completed,
+				completed_is,
 			});
 	}
 	const sorted = [...groups.values()].sort(
@@ -116,17 +125,13 @@ export function busiestGroups(q, { groups, groupsAge }, about) {
 						head: 'Active / limit',
 						cell: g => use(g, g.concurrency ?? q.group_concurrency ?? 1),
 					},
-					{ head: 'Ready', class: 'num', cell: g => tally('ready', g.ready) },
+					{ head: 'Waiting', class: 'num', cell: g => tally('ready', g.ready) },
 					{
 						head: 'Oldest',
 						class: 'num wide',
 						cell: g => orDash(g.ready > 0 && span(g.oldest)),
 					},
-					keepsLately(q) && {
-						head: 'Completed/min',
-						class: 'num wide',
-						cell: g => orDash(g.completed > 0 && rounded((g.completed * 60) / LATELY)),
-					},
+					keepsLately(q) && completedColumn('wide'),
 				],
 				groups.slice(0, MOST_BUSY),
 				g => g.group_key,
@@ -135,12 +140,9 @@ export function busiestGroups(q, { groups, groupsAge }, about) {
 	);
 }
 
-const isBlocked = g => g.blocked_reason?.startsWith('dead job');
-const isPaused = g => g.blocked_reason?.endsWith('paused');
-
 function status(g) {
-	if (isBlocked(g)) return badge('critical', isPaused(g) ? 'Blocked and paused' : 'Blocked');
-	if (isPaused(g)) return badge('notice', 'Paused', 'suspended');
+	if (g.blocked) return badge('critical', g.paused ? 'Blocked and paused' : 'Blocked');
+	if (g.paused) return badge('notice', 'Paused', 'suspended');
 	if (g.state === 'full') return badge('warning', 'At limit', 'active');
 	const [symbol, text] = {
 		leased: ['active'],
@@ -155,7 +157,7 @@ function buttons(g) {
 	const { queue, group_key } = g;
 	const action = { values: { queue, group_key }, queue, style: 'plain' };
 	return [
-		isBlocked(g) && [
+		g.blocked && [
 			fixButton(
 				{
 					fix_function: 'unblock_group',
@@ -167,16 +169,16 @@ function buttons(g) {
 			),
 			skipButton(queue, group_key, 'plain'),
 		],
-		isPaused(g) &&
+		g.paused &&
 			button('Resume', {
 				...action,
 				call: 'resume_group',
-				done: isBlocked(g)
+				done: g.blocked
 					? `Group ${group_key} is no longer paused, but its dead job still blocks it.`
 					: `Jobs in group ${group_key} can start again.`,
 			}),
-		!isPaused(g) &&
-			!isBlocked(g) &&
+		!g.paused &&
+			!g.blocked &&
 			button('Pause', {
 				...action,
 				call: 'pause_group',
@@ -233,7 +235,7 @@ function more(rows, values) {
 		);
 	return (
 		(next || rows.length === MOST_ROWS) &&
-		h('footer', null, 'There are more groups. Choose a queue to see all of them.')
+		h('footer', null, 'There may be more groups. Choose a queue to see all of them.')
 	);
 }
 
@@ -300,7 +302,8 @@ export default {
 	draw(data, query) {
 		const { at, rows, queues, problems, queue } = data;
 		const values = valuesOf(query);
-		const held = stuck(problems).filter(p => p.key && p.queue === (values.queue || p.queue));
+		const all = stuck(problems).filter(p => p.queue === (values.queue || p.queue));
+		const held = all.filter(p => p.key);
 		const groups = rows.filter(g => g.group_key);
 		return [
 			title(at, 'Groups', 'jobs with the same key share an order or a limit'),
@@ -311,7 +314,7 @@ export default {
 						about:
 							held.length > MOST_STUCK
 								? `the ${MOST_STUCK} worst`
-								: count(held.length, 'group'),
+								: count(held.length, 'group', all.length > held.length),
 					},
 					problemList(held.slice(0, MOST_STUCK), data),
 				),

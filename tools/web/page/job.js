@@ -3,7 +3,7 @@
 import { button, copyButton } from './actions.js';
 import { queueAddress } from './addresses.js';
 import { call, callIfAllowed, who } from './api.js';
-import { childPanel, childrenReason, liveChildren } from './children.js';
+import { childPanel, childrenReason, liveChildren, moreChildren } from './children.js';
 import { h } from './dom.js';
 import { ABOUT, enqueued, fixButton, fixCommand, idsOf, skipButton } from './fixes.js';
 import {
@@ -101,7 +101,8 @@ function buttons(job, { at, reasons, children }) {
 			done: 'The job can run again.',
 		};
 	const live = liveChildren(children);
-	const andChildren = live > 0 ? ` and ${number(live)} ${live === 1 ? 'child' : 'children'}` : '';
+	const counted = live > 0 ? ` and ${number(live)} ${live === 1 ? 'child' : 'children'}` : '';
+	const andChildren = moreChildren(children) ? ' and its children' : counted;
 	return actions(
 		retry && button('Retry', { ...retry, style: 'primary', icon: 'retry' }),
 		FINISHED.includes(now) &&

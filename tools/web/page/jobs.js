@@ -14,6 +14,7 @@ import {
 	faint,
 	field,
 	jobLink,
+	jobName,
 	name,
 	onPhone,
 	orDash,
@@ -195,7 +196,7 @@ export function jobTable(jobs, state, at, queue) {
 			},
 			{
 				head: 'Name',
-				cell: job => [orDash(name(job.name)), held && onPhone(waitsFor(job.waits))],
+				cell: job => [orDash(jobName(job.name)), held && onPhone(waitsFor(job.waits))],
 			},
 			!queue && {
 				head: 'Queue',

@@ -3,9 +3,21 @@
 import { viewButton } from './actions.js';
 import { queueAddress } from './addresses.js';
 import { h } from './dom.js';
-import { rangeName } from './flow.js';
-import { count, duration, listed, minute, number, percent, sum } from './format.js';
-import { badge, empty, faint, name, onPhone, orDash, panel, spark, table, tally } from './parts.js';
+import { rangeName, rangeSeconds } from './flow.js';
+import { count, duration, figure, listed, percent, secondsOf, sum, timeOfDay } from './format.js';
+import {
+	badge,
+	empty,
+	faint,
+	jobName,
+	name,
+	onPhone,
+	orDash,
+	panel,
+	spark,
+	table,
+	toned,
+} from './parts.js';
 
 const MOST_NAMES = 12;
 let all = false; // whether all names are shown
@@ -17,7 +29,45 @@ export function noHistory(queues) {
 	return names.length > 0 && `${listed(names)} ${keep} no history: keep_completed is 0.`;
 }
 
-function nameTable(names, seconds, withQueue) {
+// Returns true if a retention setting may have deleted jobs that finished in the chosen range.
+const forgets = (q, setting) =>
+	q[setting] < Math.min(rangeSeconds(), secondsOf(q.clock) - secondsOf(q.created_at));
+
+const RETENTION = {
+	completed: ['keep_completed'],
+	failed: ['keep_completed', 'keep_dead'],
+	dead: ['keep_dead'],
+};
+
+function retentionNote(queues) {
+	const short = queues.filter(
+		q => q.keep_completed > 0 && RETENTION.failed.some(setting => forgets(q, setting)),
+	);
+	return (
+		short.length > 0 &&
+		`Jobs in ${listed(short.map(q => q.queue))} are not retained for the whole period.`
+	);
+}
+
+function nameTable(names, queues) {
+	const withQueue = queues.length > 1;
+	const partial = (n, column) =>
+		queues.some(q => q.queue === n.queue && RETENTION[column].some(key => forgets(q, key)));
+	const isBound = (n, column) => n[`${column}_is`] === 'at_least' || partial(n, column);
+	const counted = (n, column) =>
+		n[`${column}_is`] === 'about'
+			? figure(n[column], 'about') + (partial(n, column) ? '+' : '')
+			: figure(n[column], isBound(n, column) ? 'at_least' : 'exact');
+	const none = (n, column) => faint(isBound(n, column) ? counted(n, column) : '–');
+	// A ratio of lower bounds would mean nothing.
+	const failureRate = n =>
+		!isBound(n, 'failed') &&
+		!isBound(n, 'completed') &&
+		faint(` (${percent(n.failed / (n.failed + n.completed))})`);
+	const share = n =>
+		n.all_seconds > 0 &&
+		n.completed_is !== 'at_least' &&
+		`${n.exact ? '' : 'about '}${percent(n.run_seconds / n.all_seconds)}`;
 	const queue = n => name(n.queue, queueAddress(n.queue), 'link');
 	const tone = n => (n.slower ? 'warning' : 'series');
 	return table(
@@ -28,32 +78,36 @@ function nameTable(names, seconds, withQueue) {
 				main: true,
 				cell: n => [
 					n.key
-						? name(n.key, queueAddress(n.queue, 'all', { name: n.key }))
+						? jobName(n.key, queueAddress(n.queue, 'all', { name: n.key }))
 						: faint('no name'),
 					' ',
-					n.slower && badge('warning', `slower since ${minute(n.slower.since)}`),
+					n.slower && badge('warning', `slower ${n.slower}`),
 					withQueue && onPhone(queue(n)),
 				],
 			},
 			withQueue && { head: 'Queue', class: 'wide', cell: queue },
-			{ head: 'Completed', class: 'num wide', cell: n => number(n.completed) },
+			{ head: 'Completed', class: 'num wide', cell: n => counted(n, 'completed') },
 			{
-				head: 'Failed',
+				head: 'Failed attempts',
 				class: 'num wide',
-				cell: n => orDash(n.failed > 0 && percent(n.failed / (n.failed + n.completed))),
+				cell: n => (n.failed ? [counted(n, 'failed'), failureRate(n)] : none(n, 'failed')),
 			},
-			{ head: 'Dead', class: 'num wide', cell: n => tally('dead', n.dead) },
+			{
+				head: 'Dead',
+				class: 'num wide',
+				cell: n => (n.dead ? toned('dead', counted(n, 'dead')) : none(n, 'dead')),
+			},
 			{ head: 'Run p50', class: 'num wide', cell: n => orDash(duration(n.run_p50)) },
 			{ head: 'Run p95', class: 'num', cell: n => orDash(duration(n.run_p95)) },
 			{
 				head: 'Trend',
-				class: 'apart tight wide',
+				class: 'apart tight optional',
 				cell: n => spark('Median run time', tone(n), n.run_trend, duration),
 			},
 			{
-				head: h('span', { title: 'Share of the run time of all jobs' }, 'Share'),
+				head: h('span', { title: 'Share of the run time of all retained jobs' }, 'Share'),
 				class: 'num wide',
-				cell: n => seconds > 0 && percent(n.run_seconds / seconds),
+				cell: n => orDash(share(n)),
 			},
 		],
 		names,
@@ -66,15 +120,23 @@ function nameTable(names, seconds, withQueue) {
 export function namePanel(names, queues) {
 	const sorted = names.toSorted((a, b) => Boolean(b.slower) - Boolean(a.slower));
 	const shown = all ? sorted : sorted.slice(0, MOST_NAMES);
-	const seconds = sum(names, n => n.run_seconds);
 	const sampled = sum(names, n => n.sampled);
 	const estimated = names.some(n => !n.exact) ? `, estimated from ${count(sampled, 'job')}` : '';
 	const missing = noHistory(queues);
 	const lack = 'Statistics by name and group require history.';
+	const notes = [
+		missing && `${missing} ${lack}`,
+		retentionNote(queues),
+		(estimated || names.some(n => n.failed_is !== 'exact')) &&
+			'Some names may be missing, because not all jobs were read.',
+		names[0]?.more && 'Only the names with the most run time are listed.',
+	].filter(Boolean);
+	// The statistics are refreshed less often than the rest of the screen.
+	const until = names.length > 0 ? ` up to ${timeOfDay(names[0].clock)}` : '';
 	return panel(
 		{
 			heading: 'By job name',
-			about: rangeName() + estimated,
+			about: rangeName() + until + estimated,
 			aside:
 				names.length > MOST_NAMES &&
 				viewButton(
@@ -87,11 +149,11 @@ export function namePanel(names, queues) {
 		},
 		names.length > 0
 			? [
-					nameTable(shown, seconds, queues.length > 1),
-					missing && h('footer', null, `${missing} ${lack}`),
+					nameTable(shown, queues),
+					notes.length > 0 && h('footer', null, notes.join(' ')),
 				]
 			: missing
 				? empty('notice', missing, lack)
-				: empty('ready', 'No jobs finished or failed in this period.'),
+				: empty('ready', 'No completed or failed jobs found in this period.', ...notes),
 	);
 }

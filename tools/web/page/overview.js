@@ -6,6 +6,7 @@ import { callSeldom, internalQueues, showsInternalQueues, toggleInternalQueues }
 import { h } from './dom.js';
 import {
 	backlogChart,
+	coverage,
 	emptyIn,
 	growth,
 	loadFlows,
@@ -39,7 +40,7 @@ import {
 	tally,
 	title,
 } from './parts.js';
-import { causeRow, problemList, statusOf } from './problems.js';
+import { causeRow, mayOmit, problemList, statusOf } from './problems.js';
 import { pauseButton } from './queue.js';
 
 const OF_A_KIND = 3;
@@ -75,7 +76,7 @@ function attention(data) {
 	return panel(
 		{
 			heading: 'Needs attention',
-			about: `${count(problems.length, 'cause')}, worst first`,
+			about: `${count(problems.length, 'cause', mayOmit(problems))}, worst first`,
 			aside:
 				problems.length > few.length &&
 				viewButton(
@@ -91,7 +92,7 @@ function attention(data) {
 }
 
 // The kinds of jobs that have become slower, those that take most time first.
-function slower({ at, names }) {
+function slower({ names }) {
 	const slow = names.filter(n => n.slower).slice(0, OF_A_KIND);
 	return (
 		slow.length > 0 &&
@@ -101,24 +102,21 @@ function slower({ at, names }) {
 				'ol',
 				null,
 				slow.map(n =>
-					causeRow(
-						{
-							key: joined(n.queue, n.key),
-							severity: 'notice',
-							since: n.slower.since,
-							title: `${n.key ?? 'Jobs without a name'} in ${n.queue} became slower`,
-							detail:
-								`A job now runs for ${duration(n.slower.now)}, ` +
-								`instead of ${duration(n.slower.before)}.`,
-							effect: spark('Median run time', 'series', n.run_trend, duration),
-							buttons: h(
-								'a',
-								{ class: 'button', href: queueAddress(n.queue) },
-								h('span', null, `Open ${n.queue}`),
-							),
-						},
-						at,
-					),
+					causeRow({
+						key: joined(n.queue, n.key),
+						severity: 'notice',
+						since: n.slower,
+						title: `${n.key ?? 'Jobs without a name'} in ${n.queue} became slower`,
+						detail:
+							`A job now runs for about ${duration(n.run_after)}, ` +
+							`instead of ${duration(n.run_before)}.`,
+						effect: spark('Median run time', 'series', n.run_trend, duration),
+						buttons: h(
+							'a',
+							{ class: 'button', href: queueAddress(n.queue) },
+							h('span', null, `Open ${n.queue}`),
+						),
+					}),
 				),
 			),
 		)
@@ -240,8 +238,9 @@ function queueTable(data) {
 				class: 'num optional',
 				cell: q => {
 					const f = minutes.get(q.queue);
+					const left = emptyIn(f, q.ready);
 					return orDash(
-						span(emptyIn(f, q.ready)) ||
+						(left && `about ${span(left)}`) ||
 							(q.ready > 0 && growth(f) > 0 && faint('growing')),
 					);
 				},
@@ -289,6 +288,8 @@ export default {
 	},
 	draw(data) {
 		const { at, queues, workers, names } = data;
+		const [flow] = data.flows.values();
+		const more = queues[0]?.more;
 		const unwatched = queues.filter(q => !q.watches);
 		const watches = unwatched.length < queues.length;
 		const readable = queues.filter(q => q.reads);
@@ -298,11 +299,12 @@ export default {
 				at,
 				'Overview',
 				joined(
-					count(queues.length, 'queue'),
-					watches && count(up.size, 'worker'),
+					count(queues.length, 'queue', more),
+					watches && count(up.size, 'worker', workers[0]?.more),
 					count(
 						sum(queues, q => q.active),
 						'active job',
+						more,
 					),
 				),
 				rangeSwitch(),
@@ -314,7 +316,7 @@ export default {
 			panel(
 				{
 					heading: 'Queues',
-					about: queues.length > 0 && `sparklines show ${rangeName()}`,
+					about: flow && `sparklines show ${coverage(flow)}`,
 					aside: internalQueuesButton(),
 				},
 				queues.length > 0 ? queueTable(data) : noQueues(),

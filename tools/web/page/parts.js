@@ -55,6 +55,16 @@ export const name = (text, href, style = '') =>
 		text,
 	);
 
+// A job or schedule name, optionally as a link. Names such as myapp.billing.tasks.send_invoice
+// differ at the end, so a long one loses its start instead, or wraps on a phone.
+export const jobName = (text, href, style = '') =>
+	text &&
+	h(
+		href ? 'a' : 'span',
+		{ class: `job-name ${style}`, href, title: text.length > 16 ? text : null },
+		h('bdi', null, text),
+	);
+
 export const jobLink = id => h('a', { class: 'mono link', href: `#job/${id}` }, id);
 
 // The first line of a screen: its heading, what follows it, and the controls on the right.

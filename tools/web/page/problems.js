@@ -1,19 +1,34 @@
 // How a row of problems() is shown: its cause, its effect, and the button that fixes it.
 
 import { queueAddress } from './addresses.js';
-import { lacks } from './api.js';
 import { h } from './dom.js';
 import { fixButton, fixCommand } from './fixes.js';
 import { growth } from './flow.js';
 import { count, minute, number, secondsOf, sentence, span } from './format.js';
 import { actions, badge, code, joined } from './parts.js';
 
-// The role and the reason in the message about a pause.
-const PAUSED = /" was paused by (.*?) at [-\d]+ [-+:.\d]+?(?:: (.*?))?\.(?: \d+ jobs? waits?\.)?$/s;
+// For these kinds, began_at is when the oldest job became ready, and not when the cause appeared.
+const DATED_BY_OLDEST_JOB = [
+	'backlog',
+	'concurrency',
+	'cool_down',
+	'group_cool_down',
+	'handler_concurrency',
+	'handlers_stopped',
+	'no_executor',
+	'no_worker',
+	'rate_limit',
+	'read_only',
+	'unconfirmed_handler',
+];
 
-// The message for a role that may not read the queue.
-const SUMMARY = /^(?<what>[^."]+)\. (?<why>The details need the privilege read .*)/s;
+// The server lists at least this many schedules, and this many groups, before it omits some.
+const LISTED = 100;
 
+// Returns true if there may be more problems than these.
+export const mayOmit = problems => problems.length >= LISTED;
+
+const jobsOf = p => count(p.jobs, 'job', p.more_jobs);
 const worker = p => (p.key ? `Worker ${p.key}` : 'An unnamed worker');
 const deaths = p =>
 	p.jobs === 1 ? '' : p.error_kind ? ' of the same error' : ' of various errors';
@@ -24,7 +39,7 @@ const groupsAre = p =>
 
 // For each kind: the status of a queue that has such a problem, and the title of the problem.
 const KINDS = {
-	lost_jobs: ['Jobs lost', p => `${p.queue} has lost ${count(p.jobs, 'job')}`],
+	lost_jobs: ['Jobs lost', p => `${p.queue} has lost ${jobsOf(p)}`],
 	damage: ['Damaged', () => 'The jobq tables are damaged'],
 	disabled: ['Disabled', () => 'jobq is disabled'],
 	not_adopted: ['Copy', () => 'This database is a copy'],
@@ -38,7 +53,7 @@ const KINDS = {
 	locked_jobs: ['Jobs locked', p => `An open transaction is blocking jobs in ${p.queue}`],
 	silent_worker: [
 		'Worker silent',
-		p => `${worker(p)} is silent and holds ${count(p.jobs, 'job')} of ${p.queue}`,
+		p => `${worker(p)} is silent and holds ${jobsOf(p)} of ${p.queue}`,
 	],
 	read_only: ['Read-only', p => `${p.queue} is stalled because the database is read-only`],
 	no_worker: ['No worker', p => `No worker is processing ${p.queue}`],
@@ -51,7 +66,7 @@ const KINDS = {
 	retrying_jobs: ['Retrying', p => `Jobs in ${p.queue} fail repeatedly`],
 	dependency_cycle: ['Jobs stuck', p => `Jobs in ${p.queue} are waiting for each other`],
 	open_batch: ['Batch open', p => `Batch ${p.key} in ${p.queue} was left open`],
-	dead_jobs: ['Dead letters', p => `${count(p.jobs, 'job')} in ${p.queue} died${deaths(p)}`],
+	dead_jobs: ['Dead jobs', p => `${jobsOf(p)} in ${p.queue} died${deaths(p)}`],
 	broken_schedule: ['Schedule broken', p => `Schedule ${p.key} is broken`],
 	unusable_schedule: ['Schedule broken', p => `Schedule ${p.key} may not enqueue its jobs`],
 	dead_schedule: ['Run failed', p => `The job of schedule ${p.key} did not complete`],
@@ -76,16 +91,12 @@ const KINDS = {
 	bloated_index: ['Index bloated', p => `Index ${p.key} is bloated`],
 };
 
-// If the server has left out the details of a problem, returns the two sentences of its message.
-const summaryOf = p => lacks(p.queue, 'reads') && p.message.match(SUMMARY)?.groups;
-
-export function titleOf(p) {
-	const summary = summaryOf(p);
-	return summary ? `${p.queue}: ${summary.what}` : (KINDS[p.kind]?.[1](p) ?? p.kind);
-}
+// A problem has a summary if the role may not read its details.
+export const titleOf = p =>
+	p.summary ? `${p.queue}: ${p.summary}` : (KINDS[p.kind]?.[1](p) ?? p.kind);
 
 // Summaries have no key, so only their position tells them apart.
-const keyOf = (p, i) => (summaryOf(p) ? i : p.kind === 'dead_jobs' ? p.error_kind : p.key);
+const keyOf = (p, i) => (p.summary ? i : p.kind === 'dead_jobs' ? p.error_kind : p.key);
 
 // The badge of a queue whose worst problem this is.
 export function statusOf(p) {
@@ -95,7 +106,8 @@ export function statusOf(p) {
 
 // What is known about the cause. "workers" are the rows of that view, if the screen has them.
 export function detailOf(p, workers = []) {
-	if (summaryOf(p)) return summaryOf(p).why;
+	if (p.summary) return `The details need the privilege read on queue "${p.queue}".`;
+	const lastError = p.error && [' Last error: ', code(p.error)];
 	const job = h('a', { href: `#job/${p.job_id}` }, `Job ${p.job_id}`);
 	switch (p.kind) {
 		case 'silent_worker': {
@@ -109,9 +121,11 @@ export function detailOf(p, workers = []) {
 			if (!p.key) return sentence(p.message);
 			return [job, p.error ? [' died of ', code(p.error)] : ' is dead.'];
 		case 'dead_jobs':
-			if (p.jobs === 1) return [job, p.error ? [' died of ', code(p.error)] : ' is dead.'];
+			if (p.jobs === 1 && !p.more_jobs)
+				return [job, p.error ? [' died of ', code(p.error)] : ' is dead.'];
 			return [
 				p.error && [code(p.error), '. '],
+				`The last one died at ${minute(p.last_at)}. `,
 				h(
 					'a',
 					{ href: queueAddress(p.queue, 'dead', { error_kind: p.error_kind }) },
@@ -121,15 +135,15 @@ export function detailOf(p, workers = []) {
 		case 'retrying_jobs':
 			return [
 				sentence(p.message),
+				lastError,
 				' ',
 				p.job_id && [job, ' · '],
 				h('a', { href: queueAddress(p.queue, 'delayed') }, 'Show the jobs'),
 			];
 		case 'queue_paused':
-		case 'group_paused': {
-			const [, role, why] = p.message.match(PAUSED) ?? [];
-			return role ? `Paused by ${role}${why ? `: “${why}”` : '.'}` : sentence(p.message);
-		}
+		case 'group_paused':
+			if (!p.paused_by) return sentence(p.message);
+			return `Paused by ${p.paused_by}${p.pause_reason ? `: “${p.pause_reason}”` : '.'}`;
 		case 'not_adopted':
 			return [
 				'No job runs in it. The owner of jobq can call ',
@@ -137,8 +151,7 @@ export function detailOf(p, workers = []) {
 				' if the jobs should run here.',
 			];
 		default:
-			// The effect has a column of its own.
-			return [sentence(p.message.replace(/ \d+ jobs? waits?\.$/, '')), fixCommand(p)];
+			return [sentence(p.message), lastError, fixCommand(p)];
 	}
 }
 
@@ -147,10 +160,7 @@ function effectOf(p, flow) {
 	const ofQueue = !['dead_jobs', 'stuck_jobs'].includes(p.kind) && !p.kind.startsWith('group');
 	if (!p.waiting && !p.jobs)
 		return p.queue && h('small', null, h('a', { href: queueAddress(p.queue) }, p.queue));
-	const jobs =
-		p.kind.startsWith('group') && p.waiting >= 1000
-			? '1,000+ jobs'
-			: count(p.waiting ?? p.jobs, 'job');
+	const jobs = p.waiting ? count(p.waiting, 'job', p.more_waiting) : jobsOf(p);
 	const how = p.waiting
 		? 'waiting'
 		: ({ dead_jobs: 'dead', silent_worker: 'held' }[p.kind] ?? 'affected');
@@ -163,28 +173,30 @@ function effectOf(p, flow) {
 				? 'held up by the dead ones'
 				: [
 						p.queue && h('a', { href: queueAddress(p.queue) }, p.queue),
-						p.waiting && ofQueue && more > 0 && `, ${number(more)} more per minute`,
+						p.waiting && ofQueue && more > 0 && `, about ${number(more)} more/min`,
 					],
 		),
 	];
 }
 
+function sinceOf(p, at) {
+	if (!p.began_at) return null;
+	const age = span(secondsOf(at) - secondsOf(p.began_at));
+	const since = `since ${minute(p.began_at)}`;
+	if (p.began_earlier) return [`${age} or more`, h('small', null, `${since} or earlier`)];
+	const oldest = p.waiting && DATED_BY_OLDEST_JOB.includes(p.kind);
+	return [oldest ? `oldest job ${age}` : age, h('small', null, oldest && 'waiting ', since)];
+}
+
 // A row of the list. The columns are in the order of their names.
-export function causeRow({ key, severity, title, detail, effect, since, buttons }, at) {
+export function causeRow({ key, severity, title, detail, effect, since, buttons }) {
 	return h(
 		'li',
 		{ class: 'problem', 'data-key': key },
 		badge(severity),
 		h('div', { class: 'cause' }, h('h3', null, title), h('p', null, detail)),
 		h('div', { class: 'effect' }, effect),
-		h(
-			'div',
-			{ class: 'since' },
-			since && [
-				span(secondsOf(at) - secondsOf(since)),
-				h('small', null, `since ${minute(since)}`),
-			],
-		),
+		h('div', { class: 'since' }, since),
 		actions(buttons),
 	);
 }
@@ -195,18 +207,15 @@ export function problemList(problems, { at, workers, minutes }) {
 		'ol',
 		{ class: 'problems' },
 		problems.map((p, i) =>
-			causeRow(
-				{
-					key: joined(p.kind, p.queue, keyOf(p, i)),
-					severity: p.severity,
-					since: p.began_at,
-					title: titleOf(p),
-					detail: detailOf(p, workers),
-					effect: effectOf(p, minutes?.get(p.queue)),
-					buttons: fixButton(p, (i === 0 && 'primary') || ''),
-				},
-				at,
-			),
+			causeRow({
+				key: joined(p.kind, p.queue, keyOf(p, i)),
+				severity: p.severity,
+				since: sinceOf(p, at),
+				title: titleOf(p),
+				detail: detailOf(p, workers),
+				effect: effectOf(p, minutes?.get(p.queue)),
+				buttons: fixButton(p, (i === 0 && 'primary') || ''),
+			}),
 		),
 	);
 }

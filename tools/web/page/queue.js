@@ -24,7 +24,6 @@ import {
 	percent,
 	rounded,
 	sentence,
-	short,
 	span,
 	sum,
 } from './format.js';
@@ -160,7 +159,7 @@ function purgeButton(q, state) {
 
 // Why jobs wait: the problems of the queue, the other reasons of the server, and groups at their
 // limit.
-function whyJobsWait(q, { problems, reasons, groups, groupsAge, workers }) {
+function whyJobsWait(q, { problems, reasons, groups, moreGroups, groupsAge, workers }) {
 	const own = problems.filter(p => p.queue === q.queue && p.waiting).slice(0, 3);
 	const others = reasons.filter(
 		r => !own.some(p => p.kind === r.kind || p.kind === 'silent_worker'),
@@ -170,7 +169,7 @@ function whyJobsWait(q, { problems, reasons, groups, groupsAge, workers }) {
 		...own.map((p, i) =>
 			reason(
 				p.severity,
-				`${titleOf(p)}.`,
+				p.summary ? titleOf(p) : `${titleOf(p)}.`,
 				detailOf(p, workers),
 				fixButton(p, i === 0 ? 'primary' : ''),
 			),
@@ -181,13 +180,12 @@ function whyJobsWait(q, { problems, reasons, groups, groupsAge, workers }) {
 	];
 	if (full.length > 0 && others.length === 0) {
 		const [they, their] = full.length === 1 ? ['is', 'its'] : ['are', 'their'];
-		const held = sum(full, g => g.ready);
+		const held = count(sum(full, g => g.ready), 'job', moreGroups);
 		const keys = listed(full.map(g => g.group_key));
 		rows.unshift(
 			reason(
 				'notice',
-				`${count(held, 'job')} must wait because ${keys} ${they} at ${their} limit ` +
-					'of active jobs.',
+				`${held} must wait because ${keys} ${they} at ${their} limit of active jobs.`,
 				`Other groups are not held up by this. Counted ${ago(groupsAge)}.`,
 			),
 		);
@@ -216,22 +214,21 @@ function concurrencyTile(q, workers) {
 }
 
 // The server does not count what has started, so this shows the cost of the jobs that have
-// completed.
+// completed. A few minutes say nothing about a limit with a longer interval.
 function rateTile(q, lately) {
 	if (!q.rate_limit)
 		return tile('Rate limit', 'None', '', 'Jobs start as fast as workers take them');
-	const [limit, unit] = [short(q.rate_limit), `cost units${per(q.rate_seconds)}`];
-	const costs = 'A job without a cost counts as 1';
+	const [limit, unit] = [number(q.rate_limit), `cost units${per(q.rate_seconds)}`];
 	const part = (lately[0]?.all_costs ?? 0) / LATELY / (q.rate_limit / q.rate_seconds);
-	return q.reads && keepsLately(q)
+	return q.reads && keepsLately(q) && q.rate_seconds <= LATELY
 		? tile(
 				'Rate limit',
-				percent(part),
-				`of ${limit} ${unit}, last ${span(LATELY)}`,
+				`${lately[0]?.exact === false ? 'about ' : ''}${percent(part)}`,
+				`of ${limit} ${unit}`,
 				meter('active', part),
-				costs,
+				`By jobs completed in the last ${span(LATELY)}`,
 			)
-		: tile('Rate limit', limit, unit, costs);
+		: tile('Rate limit', limit, unit, 'A job without a cost counts as 1');
 }
 
 function groupTile({ groups, moreGroups, groupsAge }) {
@@ -259,7 +256,7 @@ function workerTile(q, all, up) {
 
 function backlogTile(q, f, held) {
 	const left = emptyIn(f, q.ready);
-	const more = q.ready > 0 && growth(f) > 0 && `Grows by ${rounded(growth(f))} per minute`;
+	const more = q.ready > 0 && growth(f) > 0 && `Grows by about ${rounded(growth(f))} per minute`;
 	return tile(
 		'Backlog',
 		number(q.ready),
@@ -310,7 +307,7 @@ export default {
 				at,
 				heading,
 				joined(
-					q.watches && count(up.length, 'worker'),
+					q.watches && count(up.length, 'worker', workers[0]?.more),
 					`${count(q.max_attempts, 'attempt')} per job`,
 					`lease ${duration(q.lease)}`,
 				),

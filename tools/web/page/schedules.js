@@ -16,6 +16,7 @@ import {
 	faint,
 	field,
 	jobLink,
+	jobName,
 	joined,
 	name,
 	onPhone,
@@ -97,7 +98,7 @@ function scheduleTable(schedules, at) {
 				head: 'Schedule',
 				main: true,
 				cell: s => [
-					name(s.name, `#schedules/${encodeURIComponent(s.name)}`),
+					jobName(s.name, `#schedules/${encodeURIComponent(s.name)}`),
 					onPhone('next: ', next(s, at)),
 				],
 			},
@@ -130,7 +131,7 @@ function scheduleTable(schedules, at) {
 				class: 'wide',
 				cell: s => name(s.queue, queueAddress(s.queue), 'link'),
 			},
-			actionColumn(buttons),
+			actionColumn(buttons, 'stacked'),
 		],
 		schedules,
 		s => s.name,
@@ -255,7 +256,7 @@ export default {
 			runs &&
 				rows.length > 0 &&
 				panel(
-					{ heading: 'Past runs', about: 'the last 100, newest first' },
+					{ heading: 'Past runs', about: 'up to 100, newest first' },
 					runs.length > 0 ? runTable(runs) : empty('delayed', 'It has not run yet.'),
 				),
 		];

@@ -7,7 +7,7 @@ import { bulkButtons, matchingJobs } from './bulk.js';
 import { h } from './dom.js';
 import { count, listed, number } from './format.js';
 import { jobTable } from './jobs.js';
-import { empty, name, panel, table, title } from './parts.js';
+import { empty, jobName, name, panel, table, title } from './parts.js';
 import { describePayloadFilter, payloadFilter, syntaxHelp } from './query.js';
 
 const KINDS = {
@@ -40,9 +40,13 @@ function link(found) {
 		case 'worker':
 			return name(found.key, '#workers', 'link');
 		case 'schedule':
-			return name(found.key, `#schedules/${encodeURIComponent(found.key)}`, 'link');
+			return jobName(found.key, `#schedules/${encodeURIComponent(found.key)}`, 'link');
 		case 'name':
-			return name(found.key, queueAddress(found.queue, 'all', { name: found.key }), 'link');
+			return jobName(
+				found.key,
+				queueAddress(found.queue, 'all', { name: found.key }),
+				'link',
+			);
 		default:
 			return name(found.key ?? found.id, `#job/${found.id}`, 'link');
 	}

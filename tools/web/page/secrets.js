@@ -97,7 +97,7 @@ function maskedJson(json) {
 
 // The columns of read.sql that have content.
 const JSON_COLUMNS = ['payload', 'headers', 'result', 'progress', 'fields'];
-const TEXT_COLUMNS = ['error', 'message', 'detail', 'unique_key'];
+const TEXT_COLUMNS = ['error', 'message', 'detail', 'unique_key', 'pause_reason'];
 
 // Returns a row of an answer with its secrets hidden. Its member "unmasked" is the row as it came.
 export function masked(row) {

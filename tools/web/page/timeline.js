@@ -1,19 +1,20 @@
 // What a job has done and when: its attempts, steps, waits and children along one axis of time. All
 // times here are seconds.
 
-import { liveChildren } from './children.js';
+import { liveChildren, moreChildren } from './children.js';
 import { h } from './dom.js';
 import {
+	atLeast,
 	clock,
 	count,
+	inFull,
 	length,
 	minute,
-	number,
 	secondsOf,
 	sum,
 	timeOfDay,
 } from './format.js';
-import { empty, faint, icon, jobLink, panel, stateIcon, unseen } from './parts.js';
+import { empty, faint, icon, jobLink, jobName, panel, stateIcon, unseen } from './parts.js';
 
 const STEPS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21600, 43200, 86400];
 const MOST_PARTS = 200; // of the statement timeline
@@ -31,7 +32,7 @@ function makeAxis(start, end, ended) {
 	);
 	const label = time =>
 		step >= 86400
-			? new Date(time * 1000).toISOString().slice(5, 10)
+			? inFull(time * 1000).slice(5, 10)
 			: timeOfDay(time * 1000).slice(0, step < 60 ? 8 : 5);
 	// A phone has room for every other label, and for none beside that of the end.
 	const onPhone = i => i % 2 === 1 && x(ticks[i]) < 82;
@@ -176,7 +177,7 @@ function partRow(axis, { kind, name, state, from, to, finished_at, result }) {
 		axis,
 		{
 			level: 1,
-			label: [stateIcon(wait ? 'suspended' : 'completed'), h('span', { title: name }, name)],
+			label: [stateIcon(wait ? 'suspended' : 'completed'), jobName(name)],
 			state,
 			from,
 			to,
@@ -241,8 +242,8 @@ function familyRows(axis, family) {
 	const state = live ? 'active' : dead.length > 0 ? 'dead' : 'completed';
 	const label = [
 		stateIcon(state),
-		h('span', null, (names.length === 1 && names[0]) || 'Child jobs'),
-		faint(`× ${number(sum(children, c => c.jobs))}`),
+		jobName((names.length === 1 && names[0]) || 'Child jobs'),
+		faint(`× ${atLeast(sum(children, c => c.jobs), moreChildren(children))}`),
 	];
 	return [
 		row(axis, { level: 1, label, state, from, to, tall: true }, columns(axis, family)),

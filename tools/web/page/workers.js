@@ -6,8 +6,8 @@ import { queueAddress } from './addresses.js';
 import { call, callSeldom } from './api.js';
 import { h } from './dom.js';
 import { fixButton } from './fixes.js';
-import { count, duration, listed, number, rounded, secondsOf, span, sum, when } from './format.js';
-import { LATELY } from './groups.js';
+import { atLeast, count, duration, listed, number, secondsOf, span, sum, when } from './format.js';
+import { completedColumn, keepsLately, LATELY } from './groups.js';
 import {
 	actionColumn,
 	badge,
@@ -35,7 +35,8 @@ const MOST_QUEUES = 3;
 
 // Makes one row of all rows of a worker. One that does not report itself is silent if problems()
 // says so.
-function byWorker({ rows, problems, lately }) {
+function byWorker({ rows, problems, lately, queues }) {
+	const counted = new Set(queues.filter(q => q.reads && keepsLately(q)).map(q => q.queue));
 	const silent = new Set(problems.filter(p => p.kind === 'silent_worker').map(p => p.key));
 	const workers = new Map(rows.map(row => [row.worker, { ...row, rows: [], completed: 0 }]));
 	rows.forEach(row => workers.get(row.worker).rows.push(row));
@@ -44,6 +45,12 @@ function byWorker({ rows, problems, lately }) {
 		.forEach(row => {
 			workers.get(row.key).completed += row.completed;
 		});
+	const accuracy = w => {
+		if (lately.some(row => row.key === w.worker && row.completed_is === 'about'))
+			return 'about';
+		const complete = lately[0]?.exact && !lately[0].more;
+		return complete && w.rows.every(row => counted.has(row.queue)) ? 'exact' : 'at_least';
+	};
 	const times = (w, key) =>
 		w.rows
 			.map(row => row[key])
@@ -54,6 +61,7 @@ function byWorker({ rows, problems, lately }) {
 			...(w.rows.find(row => row.library || row.total_slots) ?? w),
 			rows: w.rows,
 			completed: w.completed,
+			completed_is: accuracy(w),
 			jobs: sum(w.rows, row => row.jobs),
 			oldest: times(w, 'oldest_started_at')[0],
 			heartbeat: times(w, 'last_heartbeat_at').at(-1),
@@ -89,7 +97,7 @@ function tiles(workers, queues, version) {
 		tile(
 			'Responding',
 			number(up.length),
-			`of ${count(workers.length, 'worker')}`,
+			`of ${count(workers.length, 'worker', workers[0].more)}`,
 			segments('completed', up.length, workers.length, 'critical'),
 		),
 		all > 0
@@ -210,11 +218,7 @@ function workerTable(workers, version, at) {
 				class: 'wide',
 				cell: w => w.total_slots && slots(tone(w), w.jobs, w.total_slots),
 			},
-			{
-				head: 'Completed/min',
-				class: 'num optional',
-				cell: w => orDash(w.completed > 0 && rounded((w.completed * 60) / LATELY)),
-			},
+			completedColumn('optional'),
 			{
 				head: 'Longest job',
 				class: 'num wide',
@@ -266,8 +270,9 @@ export default {
 			workers.filter(w => w.state === s).length,
 			s,
 		]);
+		const summary = counts.map(([n, s]) => n > 0 && `${atLeast(n, rows[0].more)} ${s}`);
 		return [
-			title(at, 'Workers', joined(...counts.map(([n, s]) => n > 0 && `${number(n)} ${s}`))),
+			title(at, 'Workers', joined(...summary)),
 			own.length > 0 &&
 				h(
 					'section',

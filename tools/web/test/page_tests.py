@@ -143,7 +143,7 @@ def test_long_names_leave_room_for_all_columns(web):
             tables = page.driver.find_elements("css selector", ".scroll")
             assert all(page.in_view(table) for table in tables), (screen, width)
     page.show(web.url, f"queue/{queues[0]}/all")
-    job_name = page.get("row", "no data").find_element("css selector", ".name")
+    job_name = page.get("row", "no data").find_element("css selector", ".job-name")
     assert job_name.size["width"] > 150, "the error and the payload have squeezed the name"
 
 
@@ -174,7 +174,7 @@ def test_what_the_queues_have_done_lately(web):
     page.get("img", "Wait time. p50: none")
     page.press("48 hours")
     assert re.search(
-        r"last (9|10|11)\S* min", page.get("img", "Wait time. p50: last").accessible_name
+        r"last about (9|10|11)\S* min", page.get("img", "Wait time. p50: last").accessible_name
     )
 
 
@@ -593,10 +593,13 @@ def test_a_call_without_effect_is_no_success(web):
 def test_a_bar_has_only_the_jobs_of_its_own_minute(web):
     web.queue("mail")
     script = """return import('./flow.js').then(flow => [60, 3600].map(
-        step => flow.rates({step, elapsed: 0.5, n: [null, 60, arguments[0]]}, 'n')))"""
+        step => flow.rates({step, elapsed: 0.5, ready: [null, 60, arguments[0]],
+            began_at: 0, first_counted_at: 1000 * step * arguments[1]}, 'ready')))"""
     run = open_page(web).driver.execute_script
-    assert run(script, 0) == [[None, 60, 0], [None, 1, 0]]
-    assert run(script, 90) == [[None, 60, 90], [None, 1, 3]]
+    assert run(script, 0, 1) == [[None, 60, 0], [None, 1, 0]]
+    assert run(script, 90, 1) == [[None, 60, 90], [None, 1, 3]]
+    # The server started halfway through the second step.
+    assert run(script, 90, 1.5) == [[None, 60, 90], [None, 2, 3]]
 
 
 HOSTILE = "<img/src=x/onerror=alert(1)></script><svg onload=alert(2)>&lt;'\"\u202e" + "W" * 30
@@ -789,7 +792,7 @@ def test_dead_letters_by_error(web):
     page.get("heading", "Queues / orders")
     page.sees("no address")
     page.gone("row", "no stock")
-    page.press("Dead letters")
+    page.press("Dead jobs")
     page.press("Retry 5 jobs", page.get("row", "no stock"))
     page.sees("5 jobs can run again.")
     page.look_away()
@@ -809,7 +812,7 @@ def test_an_outdated_job_is_retried_only_on_its_own_page(web):
     page = open_page(web, screen=f"job/{batch}")
     page.get("button", "Retry 1 dead job")
     page.show(web.url, "dead")
-    page.get("heading", "Dead letters")
+    page.get("heading", "Dead jobs")
     page.get("button", "Retry 1 job")
     page.press("no address")
     page.get("row", "outdated")
@@ -881,7 +884,7 @@ def test_groups_of_many_queues(web):
     )
     page = open_page(web, screen="groups")
     assert " in f is blocked" in page.get("row", "is blocked").text
-    page.sees("There are more groups.")
+    page.sees("There may be more groups.")
     page.choose("Queue", "e")
     page.get("checkbox", "Only blocked").click()
     page.press("Find")
@@ -998,7 +1001,7 @@ def test_counts_in_the_menu(web):
     shop(web)
     page = open_page(web, screen="events")
     page.get("link", "Overview")
-    assert re.search(r"Overview\s+13\s+Dead letters\s+12", page.text()), page.text()
+    assert re.search(r"Overview\s+13\s+Dead jobs\s+12", page.text()), page.text()
 
 
 def test_the_worst_problems_come_first(web):
@@ -1122,7 +1125,7 @@ def test_the_newest_events(web):
     page.press("Hold")
     web.sql("SELECT jobq.enqueue('orders', name => 'newer')")
     web.sql("SELECT jobq.fail(job_id, token, 'no') FROM jobq.dequeue('orders', 2)")
-    until(lambda: re.search(r"Dead letters\s+2", page.text()), "the menu does not count them")
+    until(lambda: re.search(r"Dead jobs\s+2", page.text()), "the menu does not count them")
     assert not page.all("row", "newer"), page.text()
     page.press("Continue")
     page.get("row", "newer")
@@ -1171,7 +1174,7 @@ def test_a_role_with_other_privileges_on_each_queue(web):
     page.sees("cannot view problems for orders.")
     assert not page.all("button", "Resume mail")
     page.show(web.url, "dead")
-    page.sees("No dead letters in the other queues.")
+    page.sees("No dead jobs in the other queues.")
     page.look(390, "dark")
     assert (page.complaints(), page.too_wide()) == ([], 0)
     page.sees("grant_queue('orders', 'reader', '{read}')")
@@ -1562,6 +1565,7 @@ def each_screen(web, page, minutes):
     page.open(web.url)
     page.get("button", "Sign in")
     yield "sign-in"
+    web.set_for_database("jobq.test", "on")  # so that the session follows the scene's clock
     web.queue("new")
     page.sign_in(web.url, "ops")
     page.show(web.url, "queue/new")

@@ -8,6 +8,7 @@ import traceback
 
 import bulk_tests
 import failure_tests
+import figure_tests
 import hostile_tests
 import http_tests
 import night_tests
@@ -22,6 +23,7 @@ MODULES = [
     failure_tests,
     bulk_tests,
     night_tests,
+    figure_tests,
 ]
 
 # Roles are of the whole server: ops manages, app enqueues, reader reads, watcher sees counts,

@@ -1,0 +1,140 @@
+"""Compares the dashboard's figures with incidents whose true counts and times are known."""
+
+import json
+import os
+import re
+from datetime import datetime, timedelta, timezone
+
+from page_tests import open_page, restart_server
+from pictures import take_pictures
+
+TASK = "myapp.accounting.billing.recurring.tasks.send_invoice"
+
+
+class Night:
+    """Runs jobs at given minutes after the next midnight."""
+
+    def __init__(self, web, settings=""):
+        self.web = web
+        today = datetime.now(timezone.utc).replace(hour=0, minute=0, second=0, microsecond=0)
+        self.midnight = today + timedelta(days=1)
+        web.set_for_database("jobq.test", "on")
+        web.queue("main", ", max_attempts => 1, lease => '1 day'" + settings)
+
+    def at(self, minute):
+        time = self.midnight + timedelta(minutes=minute)
+        self.web.sql("SELECT jobq.test_clock(%s - clock_timestamp())", time)
+
+    def run(self, minute, name, jobs=1, seconds=1, error=None, size=1):
+        sql = self.web.sql
+        self.at(minute)
+        sql("SELECT FROM jobq.enqueue_many('main', %s, %s)", json.dumps(["x" * size] * jobs), name)
+        sql("CREATE TEMP TABLE claimed (job_id bigint, token bigint)")
+        for _ in range(0, jobs, 1000):
+            sql("INSERT INTO claimed SELECT job_id, token FROM jobq.dequeue('main', 1000)")
+        self.at(minute + seconds / 60)
+        if error:
+            sql("SELECT jobq.fail(job_id, token, %s) FROM claimed", error)
+        else:
+            sql("SELECT jobq.complete_many(array_agg(job_id), array_agg(token)) FROM claimed")
+        sql("DROP TABLE claimed")
+
+    def report(self, minute, version):
+        self.at(minute)
+        self.web.sql("SELECT jobq.report_worker('w', '{*}', version => %s)", version)
+
+    def open(self):
+        page = open_page(self.web)
+        page.press("48 hours")
+        page.sees("the last 48 hours up to")
+        return page
+
+
+def cells(page, name):
+    """Returns the completed, failed and dead cells of a job name."""
+    table = page.driver.find_element("css selector", "table[aria-label='Job names']")
+    row = page.get("row", name, table)
+    return [cell.text for cell in row.find_elements("css selector", ".num")[:3]]
+
+
+def test_figures_after_outages_and_a_deploy(web):
+    night = Night(web, ", keep_completed => '7 days'")
+    web.queue("other")
+    for minute in range(0, 600, 10):
+        night.report(minute, "v1.4.0" if minute < 430 else "v1.5.0")
+        night.run(minute, TASK, 20, seconds=1 if minute < 430 else 9)
+        if minute in (180, 220):
+            night.run(minute + 1, "sync", 161, error="HTTP 503")
+        if minute in (300, 320):
+            night.run(minute + 1, "render", 2600, error="out of memory")
+        if minute == 120:
+            night.run(minute + 1, "nightly")
+    page = night.open()
+    row = page.get("row", "322 jobs in main died").text
+    assert re.search(r"HTTP 503.*died at 03:41.*since 03:01", row, re.S), row
+    assert re.search(r"since 05:01", page.get("row", "5,000+ jobs in main died").text)
+    assert re.search(r"since 07:00–07:11", page.get("row", "became slower").text)
+    assert cells(page, "nightly")[0] == "1"
+    assert cells(page, TASK)[0] == "1,200"
+    assert cells(page, "render") == ["0", "2,500+", "2,500+"]
+    page.sees("Some names may be missing")
+    # Each of the three charts has one mark, although two queues saw the version.
+    assert re.findall(r"(v[\d.]+) at (\d\d:\d\d)", page.text()) == [("v1.5.0", "07:10")] * 3
+    for width in 1360, 390:
+        page.look(width, "light")
+        label = page.get("button", "Retry all with this error").find_element("tag name", "span")
+        assert page.in_view(label) and page.too_wide() == 0
+        assert all(map(page.in_view, page.driver.find_elements("css selector", ".scroll")))
+        name = page.get("link", TASK)
+        text = name.find_element("tag name", "bdi")
+        assert text.rect["x"] + text.rect["width"] <= name.rect["x"] + name.rect["width"] + 1
+    assert page.complaints() == []
+    if os.environ["PICTURES"]:
+        take_pictures(page, os.environ["PICTURES"], "incidents")
+    page.show(web.url, "dead/queue%3Dother")
+    page.sees("0 jobs, by error")
+
+
+def test_figures_from_a_sample(web):
+    night = Night(web, ", keep_completed => '7 days'")
+    for i in range(10):
+        night.run(i, "frequent", 803, size=1500)
+        night.run(i + 0.5, f"rare{i}")
+    page = night.open()
+    assert re.fullmatch(r"about (7,9|8,0|8,1)00", cells(page, "frequent")[0])
+    assert {cells(page, name)[0] for name in re.findall(r"rare\d", page.text())} == {"1+"}
+
+
+def test_figures_beyond_retention(web):
+    night = Night(web, ", keep_completed => '1 hour'")
+    night.run(120, "sync", 3)
+    night.run(121, "sync", error="no")
+    page = night.open()
+    assert cells(page, "sync") == ["3+", "1+", "1"]
+    page.sees("Jobs in main are not retained for the whole period.")
+
+
+def test_figures_after_a_server_restart(web):
+    night = Night(web)
+    night.report(0, "v1")
+    restart_server()
+    web.reconnect()
+    for minute, version in (10, "v2"), (10.5, "v1"), (20, "v3"):
+        night.report(minute, version)
+    _, answer = web.call("flow", {}, web.sign_in("ops"))
+    assert [deploy["version"] for deploy in answer["rows"][0]["deploys"]] == ["v3"]
+
+
+def test_figures_do_not_come_from_messages(web):
+    """Names and reasons that look like parts of a message are shown intact, and hide no error."""
+    web.queue("main", ", max_attempts => 1")
+    web.queue("paused")
+    web.sql("SELECT jobq.enqueue('main', group_key => 'a. Last error: b') FROM (VALUES (1), (2)) v")
+    web.sql("SELECT jobq.fail(job_id, token, 'private') FROM jobq.dequeue('main')")
+    web.sql("SELECT jobq.enqueue('paused'), jobq.pause_queue('paused', 'a | b. 5 jobs wait')")
+    web.start("--no-payloads")
+    open_page(web).sees("Paused by postgres: “a | b. 5 jobs wait”")
+    for name in "explain_queue", "problems":
+        answer = str(web.call(name, {"queue": "main"}, web.sign_in("ops")))
+        assert "group_blocked" in answer and "private" not in answer, answer
+    assert 'Group "a. Last error: b" is blocked' in answer
