@@ -95,5 +95,11 @@ RESET ROLE;
 
 SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('other', force => true),
 	jobq.drop_queue('many', force => true);
+-- A long outer message does not push the cause out of the kind, and IDs do not move the cut.
+SELECT right(jobq._error_kind('order ' || id || repeat(' failed', 40) || cause), 40), count(*)
+FROM unnest('{7,123456}'::int[]) id,
+	unnest(ARRAY['; caused by timeout', '; caused by refused', ' [...] no such row']) cause
+GROUP BY 1 ORDER BY min(length(cause)), 1;
+
 SELECT * FROM jobq.verify();
 DROP ROLE regress_jobq_reader;

@@ -68,7 +68,10 @@ func (h *handler) runInMiddleware(job *Job) (result []byte, err error) {
 }
 
 func panicked(p any) error {
-	return errors.New(fit(fmt.Sprint("panic: ", p), string(debug.Stack())))
+	message := fmt.Sprint("panic: ", p)
+	err, _ := p.(error)
+	parts := summarized(summary(message, rootCauses(err)), message)
+	return errors.New(fit(append(parts, string(debug.Stack()))...))
 }
 
 // encodeResult returns a result as JSON, or nil if it cannot be encoded. The job's work is done, so

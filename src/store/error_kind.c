@@ -16,7 +16,8 @@
 #include "store/store.h"
 
 #define KIND_READ 1000  /* bytes of the error that count */
-#define KIND_LENGTH 200 /* longest result in bytes */
+#define KIND_LENGTH 200 /* bytes kept of the line, or of its cause */
+#define KIND_OUTER 160  /* bytes kept of the text before a cause */
 
 /* Returns true if the character ends a word. Bytes of other alphabets belong to words. */
 static bool
@@ -139,6 +140,28 @@ store_dead_error(TupleTableSlot *row)
 	return error ? error : slot_text(row, Anum_dead_letter_reason);
 }
 
+/*
+ * Truncates a masked line. The libraries introduce a root cause, or the last line of a long
+ * message, with one of the markers below. Each part has its own limit, so that a long outer message
+ * cannot push the cause out of the kind.
+ */
+static text *
+truncate_kind(char *kind)
+{
+	static const char *const markers[] = {"; caused by ", " [...] "};
+	char *cause = kind;
+	int outer_length;
+	int cause_length;
+
+	for (int i = 0; i < lengthof(markers); i++)
+		for (char *at = strstr(cause, markers[i]); at; at = strstr(at + 1, markers[i]))
+			cause = at;
+	outer_length = clip(kind, cause - kind, KIND_OUTER);
+	cause_length = clip(cause, strlen(cause), KIND_LENGTH);
+	memmove(kind + outer_length, cause, cause_length);
+	return cstring_to_text_with_len(kind, outer_length + cause_length);
+}
+
 /* Returns the first line of an error, without what differs from job to job. */
 text *
 store_error_kind(const text *error)
@@ -162,5 +185,6 @@ store_error_kind(const text *error)
 	}
 	while (to > kind && (unsigned char) to[-1] <= ' ')
 		to--;
-	return cstring_to_text_with_len(kind, clip(kind, to - kind, KIND_LENGTH));
+	*to = '\0';
+	return truncate_kind(kind);
 }

@@ -20,7 +20,7 @@ export function pack(thrown: unknown, depth = 0): PackedError {
 	const isCopied = (name: string) => ['string', 'number', 'boolean'].includes(typeof error[name]);
 	// A backoff function may need the application's own properties, such as retryAfter.
 	const names = [...MEMBERS, ...Object.keys(error)].filter(isCopied);
-	const inner = depth < MAX_DEPTH ? [error.cause, error.errors].flat().filter(Boolean) : [];
+	const inner = depth < MAX_DEPTH ? [error.errors, error.cause].flat().filter(Boolean) : [];
 	return {
 		kind: CLASSES.findIndex((kind) => error instanceof kind),
 		members: Object.fromEntries(names.map((name) => [name, error[name]])),

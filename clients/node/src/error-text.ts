@@ -1,11 +1,13 @@
 // The text that is stored with a failed attempt: the error, its causes, and their stacks.
 
 import { inspect } from 'util';
+import { summarized } from './error-summary';
 import { Discard, RetryIn } from './outcomes';
 import type { MaybeObject } from './types';
 
 const MAX_BYTES = 8000; // the server cuts an error after 8,192 bytes
 const MAX_ERRORS = 10; // of a chain or an AggregateError
+const MAX_VISITED = 1000; // a getter can make up causes without end
 const GAP = Buffer.from(' [...] ');
 // Other members can have secrets, such as the headers of a request.
 export const DETAILS = ['code', 'status', 'statusCode', 'detail', 'hint'];
@@ -26,15 +28,30 @@ export function fit(parts: string[]): string {
 	return texts.join('\n');
 }
 
+function causesOf(thrown: unknown): unknown[] {
+	const error = thrown as MaybeObject;
+	const members: unknown[] = Array.isArray(error?.errors) ? error.errors : [];
+	return [...members, error?.cause].filter((cause) => cause != null);
+}
+
+// Returns the messages of the error's innermost causes, depth first.
+function rootCauses(error: unknown, seen = new Set([error])): string[] {
+	return causesOf(error).flatMap((cause) => {
+		if (seen.has(cause) || seen.size > MAX_VISITED) return [];
+		const deeper = rootCauses(cause, seen.add(cause));
+		if (deeper.length > 0) return deeper;
+		// A plain object's other properties tend to differ from job to job.
+		const { message, stack } = cause as Partial<Error>;
+		return typeof message === 'string' && !stack ? message : describe(cause)[0];
+	});
+}
+
 // The error, the members of an AggregateError, and the causes. Of a long chain, the root is kept.
 function withCauses(error: unknown): unknown[] {
-	const found = new Set([error as MaybeObject]);
+	const found = new Set([error]);
 	for (const one of found) {
-		if (found.size > 1000) break; // a getter can make up causes without end
-		const members: unknown[] = Array.isArray(one?.errors) ? one.errors : [];
-		for (const cause of [...members, one?.cause]) {
-			if (cause != null) found.add(cause as MaybeObject);
-		}
+		if (found.size > MAX_VISITED) break;
+		for (const cause of causesOf(one)) found.add(cause);
 	}
 	const all = [...found];
 	return all.length <= MAX_ERRORS ? all : [...all.slice(0, MAX_ERRORS - 1), all.at(-1)];
@@ -59,7 +76,8 @@ export function errorText(error: unknown): string {
 	try {
 		const [first, ...causes] = withCauses(error);
 		const deliberate = first instanceof Discard || first instanceof RetryIn;
-		const parts = deliberate ? [first.message] : describe(first);
+		const [message, ...details] = deliberate ? [first.message] : describe(first);
+		const parts = [...summarized(message, rootCauses(error)), ...details];
 		for (const [head, ...rest] of causes.map(describe)) {
 			parts.push(`Caused by: ${head}`, ...rest);
 		}

@@ -559,7 +559,7 @@ test('the text of an error has the whole reason, and the place', () => {
 	assert.match(errorText({ message: 'no stock', code: 42 }), /no stock.*42/);
 	const refused = Object.assign(new Error('refused'), { code: 'ECONNREFUSED' });
 	const failed = new TypeError('fetch failed', { cause: new AggregateError([refused]) });
-	assert.match(errorText(failed), /^TypeError: fetch failed\n.*Caused by.*ECONNREFUSED/s);
+	assert.match(errorText(failed), /^TypeError: fetch failed; .*Caused by.*ECONNREFUSED/s);
 	assert.match(errorText(new Discard(refused)), /^refused\nCaused by.*ECONNREFUSED/s);
 	const long = errorText(new Error('x'.repeat(20000)));
 	assert.ok(long.length <= 8192);

@@ -108,6 +108,8 @@ export function masked(row) {
 		else if (value && TEXT_COLUMNS.includes(column)) shown[column] = maskedText(value);
 	}
 	// A kind of error goes into addresses and back to the server, where a mask would find nothing.
-	if (row.error_kind && shown.error !== row.error) shown.error_kind = row.error_hash;
+	const kind = row.error_kind;
+	if (kind && (shown.error !== row.error || maskedText(kind) !== kind))
+		shown.error_kind = row.error_hash;
 	return shown;
 }

@@ -99,6 +99,19 @@ def fail_unacknowledged():
 
 
 @app.task
+def fail_with_cause(grouped):
+    try:
+        try:
+            raise OSError("disk full")
+        except OSError as error:
+            raise RuntimeError("no report") from error
+    except RuntimeError as error:
+        if grouped:
+            raise ExceptionGroup("reports", [error]) from None
+        raise
+
+
+@app.task
 def fail():
     raise KeyError("no luck")
 

@@ -131,6 +131,16 @@ def test_a_failed_task_is_a_dead_letter_with_its_error():
     assert (attempt, result.state) == (1, "FAILURE")
 
 
+@pytest.mark.parametrize(
+    ("grouped", "outer"), [(False, "RuntimeError: no report"), (True, "ExceptionGroup: reports")]
+)
+def test_an_error_begins_with_its_root_cause(grouped, outer):
+    result = tasks.fail_with_cause.delay(grouped)
+    becomes(result, "dead")
+    [(error,)] = jobs(result, "last_error")
+    assert error.startswith(f"{outer}; caused by OSError: disk full\n")
+
+
 @pytest.mark.versions
 @pytest.mark.parametrize(
     ("task", "options", "state", "error"),

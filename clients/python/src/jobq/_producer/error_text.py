@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import itertools
 import os
+import re
 import traceback
 
 from ..errors import Discard, RetryIn
+from .error_summary import summarized
 
 ROOT = os.path.dirname(os.path.dirname(__file__))
 OWN_DIRECTORIES = {ROOT, *(os.path.join(ROOT, name) for name in ("_db", "_producer", "_worker"))}
@@ -16,14 +19,38 @@ GAP = b" [...] "
 
 def error_text(error: BaseException) -> str:
     """A text that the server accepts and does not cut. Its first line says what has happened."""
-    parts = []
-    for cause in _with_causes(error):
-        if cause is error and isinstance(error, RetryIn | Discard):
-            parts.append(_message(error))
-        else:
-            head = headline(cause)
-            parts += [head if cause is error else f"Caused by: {head}", stack(cause)]
+    if isinstance(error, RetryIn | Discard):
+        parts = summarized(_message(error), root_causes(error))
+    else:
+        parts = summarized(message_with_class(error), root_causes(error))
+        if isinstance(error, SyntaxError):  # its headline also quotes the source
+            parts.append(headline(error))
+        parts.append(stack(error))
+    for cause in _with_causes(error)[1:]:
+        parts += [f"Caused by: {headline(cause)}", stack(cause)]
     return fit(parts)
+
+
+def root_causes(error: BaseException) -> list[str]:
+    """The messages of the error's innermost causes, depth first."""
+    roots: list[str] = []
+    pending = [error]
+    seen = set()
+    while pending and len(roots) < MAX_ERRORS:
+        one = pending.pop()
+        seen.add(id(one))
+        causes = [cause for cause in _causes_of(one) if id(cause) not in seen]
+        pending += reversed(causes)
+        if not causes and one is not error:
+            roots.append(message_with_class(one))
+    return roots
+
+
+def message_with_class(error: BaseException) -> str:
+    """Like `headline`, but without a syntax error's location or a group's size."""
+    lines = traceback.format_exception_only(error)
+    text = "".join(itertools.dropwhile(lambda line: line.startswith(" "), lines)).strip()
+    return re.sub(r" \(\d+ sub-exceptions?\)", "", text)
 
 
 def headline(error: BaseException) -> str:
@@ -58,15 +85,20 @@ def _message(error: BaseException) -> str:
         return type(error).__name__
 
 
+def _causes_of(error: BaseException) -> list[BaseException]:
+    members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
+    context = None if error.__suppress_context__ else error.__context__
+    cause = context if error.__cause__ is None else error.__cause__
+    return [*members] if cause is None else [*members, cause]
+
+
 def _with_causes(error: BaseException) -> list[BaseException]:
     """The error, the members of groups, and the causes. Of a long chain, the root is kept."""
     found = [error]
     seen = {id(error)}
     for one in found:
-        members = one.exceptions if isinstance(one, BaseExceptionGroup) else ()
-        context = None if one.__suppress_context__ else one.__context__
-        for cause in (*members, context if one.__cause__ is None else one.__cause__):
-            if cause is not None and id(cause) not in seen:
+        for cause in _causes_of(one):
+            if id(cause) not in seen:
                 seen.add(id(cause))
                 found.append(cause)
     return found if len(found) <= MAX_ERRORS else found[: MAX_ERRORS - 1] + found[-1:]

@@ -20,7 +20,7 @@ from .. import _text
 from .._db import drivers
 from .._db.connection import Connection, Lost
 from .._db.dequeue import PROBE
-from .._producer.error_text import fit, headline
+from .._producer.error_text import error_text
 from .._producer.handlers import reports_death
 from .._producer.outcome import DONE, WITHOUT_HANDLER, Fail
 from .._producer.producer import enqueue_statement
@@ -70,7 +70,7 @@ def _ignoring(*sqlstates: str) -> Iterator[None]:
 
 
 def _undecodable(error: BaseException) -> Fail:
-    return Fail(fit([headline(error)]), retry=False)
+    return Fail(error_text(error), retry=False)
 
 
 class _Received(virtual.Message):

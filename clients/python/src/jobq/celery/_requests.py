@@ -17,9 +17,10 @@ from celery import signals
 from celery.exceptions import Ignore, Retry, TaskRevokedError, Terminated, TimeLimitExceeded
 from kombu.asynchronous import get_event_loop
 
-from .._producer.error_text import fit, headline
+from .._producer.error_text import headline
 from .._producer.outcome import DONE, Fail, Outcome, Release
 from .._producer.run import Run
+from ._errors import failure_text
 
 REVOKED = Fail("Celery has revoked the task, or the task has expired.", retry=False)
 
@@ -194,7 +195,7 @@ def _on_failure(delivery: Delivery, request: Any, info: Any, *args: Any, **kwarg
     if isinstance(error, Retry | Ignore):
         delivery.task_outcome = DONE
     elif not request.acknowledged and not isinstance(error, Terminated):  # else it was revoked
-        delivery.task_outcome = Fail(fit([headline(error), str(info.traceback)]), retry=False)
+        delivery.task_outcome = Fail(failure_text(error, str(info.traceback)), retry=False)
         request.send_event = functools.partial(_send_event, delivery, request)
     try:
         return type(request).on_failure(request, info, *args, **kwargs)

@@ -5,10 +5,12 @@ from __future__ import annotations
 import re
 import traceback
 
+from .._producer.error_summary import summary
+from .._producer.error_text import message_with_class, root_causes
 from ._interface import TaskError
 
 MAX_ERROR_BYTES = 7900  # with the mark of the gap, the worker does not cut it again
-_HEAD = re.compile(r"(\w+(?:\.[\w<>]+)+): .*\n")
+_HEAD = re.compile(r"(\w+(?:\.[\w<>]+)+):(?:[ ;].*)?\n")
 
 
 class JobError(Exception):
@@ -16,11 +18,11 @@ class JobError(Exception):
 
 
 def error_text(error: BaseException) -> str:
-    """A line with the class and the message, then the traceback. A long one loses its middle."""
+    """A line with the class and the summary, then the traceback. A long one loses its middle."""
     kind = type(error)
-    message = " ".join(traceback.format_exception_only(error)[-1].partition(": ")[2].split())
-    stack = "".join(traceback.format_exception(error))
-    text = f"{kind.__module__}.{kind.__qualname__}: {message[:500]}\n{stack}"
+    message = message_with_class(error).partition(": ")[2]
+    line = summary(f"{kind.__module__}.{kind.__qualname__}: {message}", root_causes(error))
+    text = f"{line[:1000]}\n{''.join(traceback.format_exception(error))}"
     data = text.replace("\0", "\\x00").encode(errors="backslashreplace")
     if len(data) > MAX_ERROR_BYTES:
         data = data[: MAX_ERROR_BYTES // 2] + b"\n[...]\n" + data[-MAX_ERROR_BYTES // 2 :]

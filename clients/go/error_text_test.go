@@ -1,0 +1,40 @@
+package jobq
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+)
+
+type opaqueError struct{ cause error }
+
+func (*opaqueError) Error() string   { return "sync failed" }
+func (e *opaqueError) Unwrap() error { return e.cause }
+
+func TestFirstLineNamesTheRootCause(t *testing.T) {
+	refused := errors.New("refused")
+	sentence := "the invoice could not be sent to the customer"
+	long := strings.Repeat("step: ", 40)
+	cycle := &opaqueError{}
+	cycle.cause = fmt.Errorf("again: %w", cycle)
+	for _, c := range []struct {
+		err  error
+		want string
+	}{
+		{fmt.Errorf("dial: %w", refused), "dial: refused"},
+		{fmt.Errorf("%s%w", long, refused), long + "refused; caused by refused"},
+		{&opaqueError{&opaqueError{refused}}, "sync failed; caused by refused"},
+		{&opaqueError{}, "sync failed"},
+		{errors.Join(errors.New(sentence), refused), sentence + "; caused by refused"},
+		{RetryIn(0, &opaqueError{refused}), "sync failed; caused by refused"},
+		{cycle, "sync failed"},
+		{panicked("boom"), "panic: boom"},
+		{fmt.Errorf("traced: %w", panicked("boom")), "traced: panic: boom"},
+		{panicked(&opaqueError{refused}), "panic: sync failed; caused by refused"},
+	} {
+		if got, _, _ := strings.Cut(errorText(c.err), "\n"); got != c.want {
+			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+}

@@ -1,0 +1,33 @@
+// The first line of a stored error tells causes apart.
+
+'use strict';
+
+const assert = require('node:assert/strict');
+const { once } = require('node:events');
+const { createServer } = require('node:net');
+const { test } = require('node:test');
+const { pack, unpack } = require('../dist/error-copy');
+const { errorText } = require('../dist/error-text');
+
+const firstLine = (error) => errorText(error).split('\n')[0];
+
+test('a failed fetch names its cause, also from a child process', async () => {
+	const server = createServer().listen(0, '127.0.0.1');
+	await once(server, 'listening');
+	const address = `127.0.0.1:${server.address().port}`;
+	await once(server.close(), 'close');
+	const error = await fetch(`http://${address}`).catch((thrown) => thrown);
+	const expected = `TypeError: fetch failed; caused by Error: connect ECONNREFUSED ${address}`;
+	assert.equal(firstLine(error), expected);
+	assert.equal(firstLine(unpack(pack(error))), expected);
+});
+
+test('the root cause is found in aggregates, cycles and plain objects', () => {
+	const all = new AggregateError([new Error('a', { cause: 'no route' }), new Error('b')]);
+	assert.equal(firstLine(all), 'AggregateError; caused by no route');
+	const cycle = new Error('outer');
+	cycle.cause = new Error('inner', { cause: cycle });
+	assert.equal(firstLine(cycle), 'Error: outer; caused by Error: inner');
+	const plain = new Error('invalid', { cause: { message: 'too long', value: 'Ada' } });
+	assert.equal(firstLine(plain), 'Error: invalid; caused by too long');
+});

@@ -1,0 +1,34 @@
+"""The first line of a stored error tells causes apart."""
+
+import pytest
+
+import jobq
+from jobq._producer.error_text import error_text
+
+
+def chained(error, cause=None, context=None, suppress=False):
+    error.__cause__, error.__context__, error.__suppress_context__ = cause, context, suppress
+    return error
+
+
+def cycle():
+    outer = OSError("outer")
+    return chained(outer, chained(OSError("inner"), outer))
+
+
+@pytest.mark.parametrize(
+    ("error", "expected"),
+    [
+        (chained(OSError("x"), KeyError(1), KeyError(2)), "OSError: x; caused by KeyError: 1"),
+        (chained(OSError("x"), context=EOFError()), "OSError: x; caused by EOFError"),
+        (chained(OSError("x"), context=EOFError(), suppress=True), "OSError: x"),
+        (chained(OSError("send: refused"), OSError("refused")), "OSError: send: refused"),
+        (cycle(), "OSError: outer; caused by OSError: inner"),
+        (ExceptionGroup("all", [EOFError()]), "ExceptionGroup: all; caused by EOFError"),
+        (ExceptionGroup("all", [EOFError(), OSError()]), "ExceptionGroup: all; caused by EOFError"),
+        (jobq.RetryIn("1 s", OSError("busy")), "busy"),
+        (SyntaxError("bad", ("a.py", 1, 1, "x y")), "SyntaxError: bad"),
+    ],
+)
+def test_the_first_line_names_the_root_cause(error, expected):
+    assert error_text(error).partition("\n")[0] == expected
