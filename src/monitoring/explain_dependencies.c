@@ -5,7 +5,8 @@
  *
  * A job can have a million dependencies, so there is a limit for how many are counted, how many are
  * looked up and how many are named. Dependencies that will not complete by themselves are named
- * first, because a user has to do something about them.
+ * first, because a user has to do something about them. Failed jobs that the job waits for
+ * indirectly are named too.
  *
  *-------------------------------------------------------------------------
  */
@@ -21,6 +22,7 @@
 #include "cache/privileges.h"
 #include "jobs/leaving.h"
 #include "monitoring/explain_dependencies.h"
+#include "monitoring/related_jobs.h"
 #include "store/store.h"
 
 #define COUNTED 1000 /* how many dependencies are counted */
@@ -37,15 +39,12 @@ typedef struct Dependencies
 	int n;
 	bool more; /* there may be more of them */
 	int nids;
-	int64 ids[CHECKED + NAMED]; /* the jobs to look up */
+	int64 ids[CHECKED]; /* the jobs to look up */
 } Dependencies;
 
 /*
  * Finds the dependencies that keep a job pending. step is store_walk_next() or store_walk_back(),
  * which determines the end of the index from which the search starts.
- *
- * The jobs to look up are the first CHECKED ones, and up to NAMED later ones that have ended
- * without completing.
  */
 static void
 find_dependencies(StoreTable *dependency, Snapshot snapshot, int64 id,
@@ -74,47 +73,39 @@ find_dependencies(StoreTable *dependency, Snapshot snapshot, int64 id,
 		if (!row.keeps_pending || row.on_job == id)
 			continue;
 		found->n++;
-		if (found->nids < CHECKED ||
-			(row.outcome != OUTCOME_NONE && found->nids < lengthof(found->ids)))
+		if (found->nids < CHECKED)
 			found->ids[found->nids++] = row.on_job;
 	}
 	store_walk_end(&walk);
 }
 
-/*
- * Puts the ids of the jobs to name into named, and returns their number. Jobs that have ended come
- * first.
- */
-static int
-choose_named(const Dependencies *found, Snapshot snapshot, int64 *named)
+/* Returns which dependencies to name, as a list of RelatedJob. Finished jobs come first. */
+static List *
+choose_named(RelatedSearch *search, int64 id, const Dependencies *found)
 {
-	StoreTable *job = store_open_read(TABLE_JOB);
-	TupleTableSlot *slot = store_read_slot(job);
-	bool live[lengthof(found->ids)];
-	int n = 0;
+	List *candidates = NIL;
+	List *finished = NIL;
+	ListCell *cell;
 
 	for (int i = 0; i < found->nids; i++)
-		live[i] = store_job_fetch(job, snapshot, found->ids[i], NULL, slot);
-	ExecDropSingleTupleTableSlot(slot);
-	store_close(job);
-	for (int i = 0; i < found->nids && n < NAMED; i++)
-		if (!live[i])
-			named[n++] = found->ids[i];
-	for (int i = 0; i < found->nids && n < NAMED; i++)
-		if (live[i])
-			named[n++] = found->ids[i];
-	return n;
+		candidates = lappend(candidates, related_job(search, found->ids[i]));
+	related_collect(search, related_job(search, id), RELATED_FAILED_BLOCKING, COUNTED, &candidates);
+	foreach (cell, candidates)
+		if (((RelatedJob *) lfirst(cell))->outcome != OUTCOME_NONE)
+			finished = lappend(finished, lfirst(cell));
+	return list_truncate(list_concat_unique_ptr(finished, candidates), NAMED);
 }
 
 /*
  * Returns true if the job waits for target, directly or through other jobs. Reads at most *budget
- * index entries, and subtracts the number of entries read.
+ * index entries, and subtracts the number of entries read. If search is not NULL, follows only jobs
+ * that the current user can read.
  *
  * If target also waits for the job, this is a cycle. enqueue() raises an error for a cycle, but two
  * transactions can create one together at the same time.
  */
 static bool
-is_behind(Snapshot snapshot, int64 id, int64 target, int *budget)
+is_behind(RelatedSearch *search, Snapshot snapshot, int64 id, int64 target, int *budget)
 {
 	StoreTable *dependency = store_open_read(TABLE_DEPENDENCY);
 	int64 seen[CYCLE_JOBS] = {id};
@@ -143,7 +134,8 @@ is_behind(Snapshot snapshot, int64 id, int64 target, int *budget)
 			found = row.on_job == target;
 			while (known < n && seen[known] != row.on_job)
 				known++;
-			if (known == n && n < CYCLE_JOBS)
+			if (known == n && n < CYCLE_JOBS &&
+				(!search || related_job(search, row.on_job)->readable))
 				seen[n++] = row.on_job;
 		}
 		*budget -= walk.walked;
@@ -159,7 +151,7 @@ dependency_is_in_cycle(int64 job_id, int64 on_job)
 {
 	Snapshot snapshot = store_snapshot();
 	int budget = CYCLE_WALKED;
-	bool found = is_behind(snapshot, on_job, job_id, &budget);
+	bool found = is_behind(NULL, snapshot, on_job, job_id, &budget);
 
 	store_snapshot_done(snapshot);
 	return found;
@@ -175,12 +167,11 @@ static const char *const ends[] = {
 
 /* Adds that a dependency is dead, and how to run it again. */
 static void
-say_dead(ReasonList *list, const char *name, const JobInfo *dependency)
+say_dead(ReasonList *list, const char *kind, const char *name, const JobInfo *dependency)
 {
 	bool outdated = DatumGetBool(dependency->values[JOB_OUTDATED]);
 
-	reason_add(list, "dependency", "%s %s", name,
-			   outdated ? "is dead and outdated." : ends[OUTCOME_DEAD]);
+	reason_add(list, kind, "%s %s", name, outdated ? "is dead and outdated." : ends[OUTCOME_DEAD]);
 	if (dependency->queue && !outdated)
 		reason_fix(list, "redrive",
 				   reason_arguments("{\"queue\": %s, \"job_ids\": [" INT64_FORMAT "]}",
@@ -192,9 +183,9 @@ say_dead(ReasonList *list, const char *name, const JobInfo *dependency)
  * that of is_behind().
  */
 static bool
-say_dependency(ReasonList *list, const JobInfo *job, int64 id, Snapshot snapshot, int *budget)
+say_dependency(ReasonList *list, const JobInfo *job, int64 id, RelatedSearch *search, int *budget)
 {
-	JobInfo *dependency = job_info_find_any(id, 0, snapshot);
+	JobInfo *dependency = job_info_find_any(id, 0, search->snapshot);
 	const char *name = psprintf("Job " INT64_FORMAT, id);
 	bool stuck = false;
 
@@ -216,12 +207,12 @@ say_dependency(ReasonList *list, const JobInfo *job, int64 id, Snapshot snapshot
 		case JOB_HAS_ENDED:
 			stuck = dependency->outcome != OUTCOME_COMPLETED;
 			if (dependency->outcome == OUTCOME_DEAD)
-				say_dead(list, name, dependency);
+				say_dead(list, "dependency", name, dependency);
 			else
 				reason_add(list, "dependency", "%s %s", name, ends[dependency->outcome]);
 			break;
 		case JOB_IN_PENDING:
-			stuck = is_behind(snapshot, id, job->id, budget);
+			stuck = is_behind(search, search->snapshot, id, job->id, budget);
 			reason_add(list, "dependency",
 					   stuck ? "%s is %s and itself waits for this job." : "%s is %s.", name,
 					   job_info_string(dependency, JOB_STATE));
@@ -235,6 +226,43 @@ say_dependency(ReasonList *list, const JobInfo *job, int64 id, Snapshot snapshot
 	}
 	job_info_end(dependency);
 	return stuck;
+}
+
+/* Names the failed jobs that a job waits for through other jobs. */
+static void
+say_blockers(ReasonList *list, const JobInfo *job, RelatedSearch *search)
+{
+	const char *kind = "indirect_dependency";
+	bool complete;
+	List *blockers = related_blockers(search, related_job(search, job->id), NAMED, &complete);
+	ListCell *cell;
+
+	foreach (cell, blockers)
+	{
+		RelatedJob *blocker = lfirst(cell);
+		JobInfo *info = job_info_find(blocker->id, search->snapshot);
+		const char *name = psprintf("job " INT64_FORMAT, blocker->id);
+		int levels = 0;
+
+		for (RelatedJob *step = blocker; step->blocks; step = step->blocks)
+			levels++;
+		if (info && info->queue && info->queue != job->queue)
+			name = psprintf("%s of queue \"%s\"", name, info->queue->name);
+		name = psprintf("It is %d levels behind %s, which", levels, name);
+		if (info == NULL)
+		{
+			reason_add(list, kind, "%s no longer exists and will not complete.", name);
+			continue;
+		}
+		if (info->outcome == OUTCOME_DEAD)
+			say_dead(list, kind, name, info);
+		else
+			reason_add(list, kind, "%s %s", name, ends[info->outcome]);
+		job_info_end(info);
+	}
+	if (blockers == NIL && !complete)
+		reason_add(list, "unchecked_dependencies",
+				   "There are too many dependencies to check them all.");
 }
 
 /*
@@ -264,7 +292,8 @@ explain_dependencies(ReasonList *list, const JobInfo *job, Snapshot snapshot)
 	const char *state = job_info_string(job, JOB_STATE);
 	bool stuck = false;
 	int budget = CYCLE_WALKED;
-	int64 named[NAMED];
+	RelatedSearch search;
+	List *named;
 	Dependencies found;
 	int n;
 
@@ -304,9 +333,14 @@ explain_dependencies(ReasonList *list, const JobInfo *job, Snapshot snapshot)
 		reason_fix(list, "close_batch", reason_arguments("{\"batch\": " INT64_FORMAT "}", job->id));
 	}
 
-	n = choose_named(&found, snapshot, named);
+	related_begin(&search, snapshot);
+	named = choose_named(&search, job->id, &found);
+	n = list_length(named);
 	for (int i = 0; i < n; i++)
-		stuck |= say_dependency(list, job, named[i], snapshot, &budget);
+		stuck |=
+			say_dependency(list, job, ((RelatedJob *) list_nth(named, i))->id, &search, &budget);
+	say_blockers(list, job, &search);
+	related_end(&search);
 	if (found.n > n || found.more)
 		reason_add(list, "dependencies", "The view jobq.dependencies lists all of them.");
 	if (stuck)

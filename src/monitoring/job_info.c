@@ -285,6 +285,45 @@ set_delayed(JobInfo *info)
 	}
 }
 
+/* Sets the state of a waiting job. Returns false if the job is not waiting. */
+static bool
+find_waiting(JobInfo *info, Snapshot snapshot)
+{
+	if (find_ticket(info, snapshot, TABLE_READY))
+		set_state(info, JOB_IN_READY, "ready");
+	else if (find_in_backlog(info, snapshot))
+		set_in_backlog(info);
+	else if (find_ticket(info, snapshot, TABLE_DELAYED))
+		set_delayed(info);
+	else if (backlog_joins(info->id))
+		set_state(info, JOB_JOINS, "ready");
+	else
+		return false;
+	return true;
+}
+
+/*
+ * Returns the state, as text, of a job that is unfinished in the snapshot. Checks no privileges.
+ * This is cheap enough to call for many jobs, because it reads neither the payload nor the leases:
+ * a job that is not waiting is assumed to be active.
+ */
+Datum
+job_info_live_state(int64 id, Snapshot snapshot)
+{
+	StoreTable *job = store_open_read(TABLE_JOB);
+	JobInfo info = {.id = id, .slot = store_read_slot(job)};
+
+	if (!store_job_fetch(job, snapshot, id, NULL, info.slot))
+		elog(ERROR, "job " INT64_FORMAT " is not visible", id);
+	slot_getallattrs(info.slot);
+	info.queue_id = DatumGetInt32(slot_value(info.slot, Anum_job_queue_id));
+	if (!find_waiting(&info, snapshot))
+		set_state(&info, JOB_IN_LEASE, "active");
+	ExecDropSingleTupleTableSlot(info.slot);
+	store_close(job);
+	return info.values[JOB_STATE];
+}
+
 /* Reads a job that has not ended. Returns false if there is no such job. */
 static bool
 find_live(JobInfo *info, Snapshot snapshot)
@@ -307,17 +346,11 @@ find_live(JobInfo *info, Snapshot snapshot)
 	info->enqueued_by = slot_text(info->slot, Anum_job_enqueued_by);
 	copy_column(info, JOB_EXPIRES, Anum_job_expires);
 	failed = read_failures(info, snapshot);
-	if (find_ticket(info, snapshot, TABLE_READY))
-		set_state(info, JOB_IN_READY, "ready");
-	else if (find_in_backlog(info, snapshot))
-		set_in_backlog(info);
-	else if (find_ticket(info, snapshot, TABLE_DELAYED))
-		set_delayed(info);
-	else if (backlog_joins(info->id))
+	if (find_waiting(info, snapshot))
 	{
 		/* No ticket has the number of attempts, but each one that counts has left a failure. */
-		set_state(info, JOB_JOINS, "ready");
-		set_value(info, JOB_ATTEMPT, Int32GetDatum(failed));
+		if (info->location == JOB_JOINS)
+			set_value(info, JOB_ATTEMPT, Int32GetDatum(failed));
 	}
 	else if (find_lease(info, snapshot))
 		set_state(info, JOB_IN_LEASE, "active");

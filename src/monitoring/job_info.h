@@ -77,6 +77,7 @@ typedef struct JobInfo
 
 extern JobInfo *job_info_find(int64 id, Snapshot snapshot);
 extern JobInfo *job_info_find_any(int64 id, int64 token, Snapshot snapshot);
+extern Datum job_info_live_state(int64 id, Snapshot snapshot);
 extern bool job_info_may_read(const JobInfo *info);
 extern void job_info_end(JobInfo *info);
 extern const char *job_info_string(const JobInfo *info, int column);

@@ -28,7 +28,7 @@ BEGIN;
 -- absent: it is internal, or only useful on a shard
 CREATE TEMP TABLE route (route text, names text[]);
 INSERT INTO route VALUES
-	('id', '{batch,close_batch,members,_timeline}'),
+	('id', '{batch,close_batch,members,_graph,_timeline}'),
 	('one', '{_error_kind,schedule_next}'),
 	('every', '{verify}'),
 	('reachable', '{_held_back,_queue_flow,_search}'),

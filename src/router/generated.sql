@@ -318,6 +318,12 @@ BEGIN
 	END LOOP;
 END
 $$;
+CREATE FUNCTION @extschema@._graph(job_id bigint)
+	RETURNS TABLE(job_id bigint, queue text, name text, state text, retained boolean, dependencies bigint[], members bigint[], more_dependencies jsonb, more_dependents jsonb, partial boolean)
+	LANGUAGE plproxy
+AS $$
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq._graph;
+$$;
 CREATE FUNCTION @extschema@._held_back(queues text[])
 	RETURNS TABLE(queue text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp

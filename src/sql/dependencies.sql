@@ -119,3 +119,18 @@ the member finished, and `error` is set for dead members. If you cannot read a m
 and `state` are filled in.
 
 Errors: same as batch().';
+
+CREATE FUNCTION jobq._graph(job_id bigint)
+	RETURNS TABLE (job_id bigint, queue text, name text, state text, retained boolean,
+		dependencies bigint[], members bigint[], more_dependencies jsonb, more_dependents jsonb,
+		partial boolean)
+	LANGUAGE C STABLE ROWS 10 AS 'MODULE_PATHNAME', 'jobq_graph';
+COMMENT ON FUNCTION jobq._graph IS
+'Internal: returns a job and the jobs connected to it, up to 200 in total, for the dashboard. Jobs
+that you cannot read are not returned, counted or followed.
+- retained: False if the job was deleted or has left the history.
+- dependencies: The returned jobs that this job was enqueued after, or has awaited.
+- members: The returned jobs that are its children or batch members.
+- more_dependencies, more_dependents: Counts of its direct neighbors that are not returned, such as
+  {"unfinished": 40, "dead": 2, "exact": true}, or NULL. Unless exact, they are lower bounds.
+- partial: True in every row if a limit was reached.';

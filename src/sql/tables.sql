@@ -318,6 +318,8 @@ CREATE UNIQUE INDEX dependency_pkey ON jobq_internal.dependency (job_id, on_job)
 ALTER TABLE jobq_internal.dependency ADD PRIMARY KEY USING INDEX dependency_pkey;
 CREATE INDEX dependency_on ON jobq_internal.dependency (on_job, job_id);
 CREATE INDEX dependency_queue ON jobq_internal.dependency (queue_id);
+-- Lets explain_job() and _graph() find a dead member without reading the rest of its batch.
+CREATE INDEX dependency_failed ON jobq_internal.dependency (job_id, on_job) WHERE ended IS NOT NULL;
 -- After one large batch or fan-out, the planner would expect that each id has that many rows.
 ALTER TABLE jobq_internal.dependency
 	ALTER job_id SET (n_distinct = -0.1), ALTER on_job SET (n_distinct = -0.1);

@@ -268,6 +268,8 @@ index_wants(StoreTable *t, int n, TupleTableSlot *slot)
 		return !slot->tts_isnull[Anum_lease_holder - 1];
 	if (t->which == TABLE_READY && n == INDEX_READY_JOB)
 		return DatumGetInt16(slot->tts_values[Anum_ready_lane - 1]) != LANE_FRESH;
+	if (t->which == TABLE_DEPENDENCY && n == INDEX_DEPENDENCY_FAILED)
+		return !slot->tts_isnull[Anum_dependency_ended - 1];
 	return true;
 }
 

@@ -403,6 +403,8 @@ enum
 	INDEX_ONCE_RECORD_PKEY = 0,
 	INDEX_DEPENDENCY_PKEY = 0,
 	INDEX_DEPENDENCY_ON,
+	INDEX_DEPENDENCY_QUEUE,
+	INDEX_DEPENDENCY_FAILED,
 	INDEX_UNRESOLVED_SEQ = 0,
 	INDEX_MEMBER_PKEY = 0,
 	INDEX_MEMBER_JOB,
@@ -1052,6 +1054,7 @@ extern void store_outcome_insert(StoreTable *outcome, const OutcomeRow *row);
 extern int64 store_outcome_revived(Snapshot snapshot, int64 job_id);
 extern int64 store_outcome_revived_by_others(Snapshot snapshot, int64 job_id);
 extern bool store_awaited_find(Snapshot snapshot, int64 job_id, OutcomeRow *row);
+extern bool store_outcome_find_brief(Snapshot snapshot, int64 job_id, OutcomeRow *row);
 extern bool store_outcome_find(Snapshot snapshot, int64 job_id, OutcomeRow *row);
 
 #endif

@@ -236,8 +236,8 @@ counts_before(const OutcomeRow *a, const OutcomeRow *b)
  * Finds the row of a job that counts, and copies it to the current memory context. Returns false if
  * the job has none. The rows with negative ids are those of the runs of schedules, and of no job.
  */
-bool
-store_outcome_find(Snapshot snapshot, int64 job_id, OutcomeRow *row)
+static bool
+find_outcome(Snapshot snapshot, int64 job_id, bool with_content, OutcomeRow *row)
 {
 	StoreTable *outcome = store_open_read(TABLE_OUTCOME);
 	StoreScan scan;
@@ -261,13 +261,36 @@ store_outcome_find(Snapshot snapshot, int64 job_id, OutcomeRow *row)
 		*row = next;
 		row->enqueued_by = copy_pointer(scan.slot, Anum_outcome_enqueued_by);
 		row->name = copy_pointer(scan.slot, Anum_outcome_name);
-		row->result = copy_pointer(scan.slot, Anum_outcome_result);
-		row->error = copy_pointer(scan.slot, Anum_outcome_error);
+		if (with_content)
+		{
+			row->result = copy_pointer(scan.slot, Anum_outcome_result);
+			row->error = copy_pointer(scan.slot, Anum_outcome_error);
+		}
 		found = true;
+	}
+	/* Until now, counts_before() needed to know whether these are null. */
+	if (!with_content)
+	{
+		row->result = NULL;
+		row->error = NULL;
 	}
 	store_scan_end(&scan);
 	store_close(outcome);
 	return found;
+}
+
+/* Like store_outcome_find(), but leaves out the result and the error, which can be large. */
+bool
+store_outcome_find_brief(Snapshot snapshot, int64 job_id, OutcomeRow *row)
+{
+	return find_outcome(snapshot, job_id, false, row);
+}
+
+/* Copies a job's outcome to the current memory context. Returns false if it has none. */
+bool
+store_outcome_find(Snapshot snapshot, int64 job_id, OutcomeRow *row)
+{
+	return find_outcome(snapshot, job_id, true, row);
 }
 
 /* Does the same, but only if the job has completed, and a job that has waited for it is live. */

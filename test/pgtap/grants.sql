@@ -183,6 +183,8 @@ INSERT INTO expected
 		('_list_errors', 'cmr', $$SELECT e FROM jobq._list_errors('{q}') e$$),
 		('redrive', 'm', $$SELECT jobq.redrive('{q}', error_kind => '{q} error')$$),
 		('_list_groups', 'cmr', $$SELECT g FROM jobq._list_groups('{q}') g$$),
+		('_graph', 'cmr',
+			$$SELECT g FROM unnest(ARRAY[{active}, {dead}, {done}]) j, jobq._graph(j) g$$),
 		('_timeline', 'cmr',
 			$$SELECT t FROM unnest(ARRAY[{active}, {dead}, {done}]) j, jobq._timeline(j) t$$),
 		('_job_stats', 'cmr', $$SELECT key, completed FROM jobq._job_stats('{q}')$$),

@@ -1,0 +1,347 @@
+/*-------------------------------------------------------------------------
+ *
+ * job_graph.c
+ *		jobq._graph(): selects the jobs for the dashboard's dependency graph.
+ *
+ * Jobs are added in order of importance until the graph is full: the paths to failed jobs that
+ * block the given job, then its dependencies and dependents breadth first, and then the rest of its
+ * workflow. A large fan-in or fan-out contributes only a few jobs, and the others are counted.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "catalog/pg_type.h"
+#include "utils/array.h"
+#include "utils/builtins.h"
+#include "utils/snapmgr.h"
+#include "utils/tuplestore.h"
+
+#include "base/result.h"
+#include "cache/installation.h"
+#include "monitoring/job_info.h"
+#include "monitoring/related_jobs.h"
+
+PG_FUNCTION_INFO_V1(jobq_graph);
+
+#define MAX_NODES 200
+#define MAX_EDGES 500 /* limits the browser's layout time */
+#define MAX_FAN 16    /* more neighbors than this on one side are collapsed */
+#define MAX_NOTABLE 5 /* jobs drawn per notable outcome in a collapsed fan */
+#define MIN_SAMPLES 3 /* jobs drawn of any collapsed fan */
+
+/* Scans read up to LONG_SCAN index entries until GRAPH_ENTRIES are used up, and then SHORT_SCAN. */
+#define GRAPH_ENTRIES 5000
+#define LONG_SCAN 1100
+#define SHORT_SCAN 20
+
+enum
+{
+	GRAPH_JOB_ID,
+	GRAPH_QUEUE,
+	GRAPH_NAME,
+	GRAPH_STATE,
+	GRAPH_RETAINED,
+	GRAPH_DEPENDENCIES,
+	GRAPH_MEMBERS,
+	GRAPH_MORE_DEPENDENCIES,
+	GRAPH_MORE_DEPENDENTS,
+	GRAPH_PARTIAL,
+	NUM_GRAPH_COLUMNS
+};
+
+typedef enum Side
+{
+	UPSTREAM,
+	DOWNSTREAM,
+	NUM_SIDES
+} Side;
+
+/* A job's neighbors on one side. */
+typedef struct Fan
+{
+	bool expanded;
+	bool complete;
+	List *jobs;
+} Fan;
+
+typedef struct GraphNode
+{
+	RelatedJob *job;
+	Side side; /* on which side of its neighbor it was found */
+	Fan fans[NUM_SIDES];
+	List *edges; /* its dependencies that are in the graph */
+} GraphNode;
+
+typedef struct Graph
+{
+	RelatedSearch search;
+	bool partial; /* some jobs or edges are neither included nor counted */
+	int nedges;
+	int nnodes;
+	GraphNode nodes[MAX_NODES];
+} Graph;
+
+static GraphNode *
+find_node(Graph *graph, const RelatedJob *job)
+{
+	for (int i = 0; i < graph->nnodes; i++)
+		if (graph->nodes[i].job == job)
+			return &graph->nodes[i];
+	return NULL;
+}
+
+static void
+add_edge(Graph *graph, GraphNode *node, Side side, GraphNode *neighbor)
+{
+	GraphNode *dependent = side == UPSTREAM ? node : neighbor;
+	GraphNode *dependency = side == UPSTREAM ? neighbor : node;
+
+	if (list_member_ptr(dependent->edges, dependency->job))
+		return;
+	if (graph->nedges == MAX_EDGES)
+	{
+		graph->partial = true;
+		return;
+	}
+	dependent->edges = lappend(dependent->edges, dependency->job);
+	graph->nedges++;
+}
+
+/* Returns the job's node, first adding it beside `node` if necessary. NULL: the graph is full. */
+static GraphNode *
+add_neighbor(Graph *graph, GraphNode *node, Side side, RelatedJob *job)
+{
+	GraphNode *neighbor = find_node(graph, job);
+
+	if (neighbor)
+		return neighbor;
+	if (graph->nnodes == MAX_NODES)
+	{
+		graph->partial = true;
+		return NULL;
+	}
+	neighbor = &graph->nodes[graph->nnodes++];
+	*neighbor = (GraphNode){.job = job, .side = side};
+	add_edge(graph, node, side, neighbor);
+	return neighbor;
+}
+
+/* Adds the paths from the first node to the failed jobs that block it, where they fit. */
+static void
+add_blockers(Graph *graph)
+{
+	bool complete;
+	List *blockers = related_blockers(&graph->search, graph->nodes[0].job, MAX_NOTABLE, &complete);
+	ListCell *cell;
+
+	foreach (cell, blockers)
+	{
+		GraphNode *node = &graph->nodes[0];
+		List *path = NIL;
+
+		for (RelatedJob *job = lfirst(cell); job->blocks; job = job->blocks)
+			path = lappend(path, job);
+		if (list_length(path) >= MAX_NODES)
+			continue;
+		for (int i = list_length(path) - 1; i >= 0 && node; i--)
+			node = add_neighbor(graph, node, UPSTREAM, list_nth(path, i));
+	}
+}
+
+static List *
+with_outcome(List *jobs, Outcome outcome)
+{
+	List *matches = NIL;
+	ListCell *cell;
+
+	foreach (cell, jobs)
+		if (((RelatedJob *) lfirst(cell))->outcome == outcome)
+			matches = lappend(matches, lfirst(cell));
+	return matches;
+}
+
+/*
+ * Chooses which jobs of a large fan to draw. Unfinished jobs are preferred only when few remain,
+ * because otherwise the choice would change with every refresh.
+ */
+static List *
+choose_samples(List *jobs)
+{
+	static const Outcome failures[] = {OUTCOME_DEAD, OUTCOME_CANCELLED, OUTCOME_EXPIRED,
+									   OUTCOME_DELETED};
+	List *unfinished = with_outcome(jobs, OUTCOME_NONE);
+	List *chosen = NIL;
+
+	for (int i = 0; i < lengthof(failures); i++)
+		chosen = list_concat(chosen, list_truncate(with_outcome(jobs, failures[i]), MAX_NOTABLE));
+	if (list_length(unfinished) <= MAX_NOTABLE)
+		chosen = list_concat(chosen, unfinished);
+	for (int i = 0; list_length(chosen) < MIN_SAMPLES; i++)
+		chosen = list_append_unique_ptr(chosen, list_nth(jobs, i));
+	return chosen;
+}
+
+/* Reads a node's neighbors on one side, and adds all or some of them to the graph. */
+static void
+expand(Graph *graph, GraphNode *node, Side side)
+{
+	RelatedSearch *search = &graph->search;
+	Fan *fan = &node->fans[side];
+	int limit = search->walked < GRAPH_ENTRIES ? LONG_SCAN : SHORT_SCAN;
+	List *chosen;
+	ListCell *cell;
+
+	if (fan->expanded)
+		return;
+	fan->expanded = true;
+	fan->complete = related_collect(search, node->job,
+									side == UPSTREAM ? RELATED_DEPENDENCIES : RELATED_DEPENDENTS,
+									limit, &fan->jobs);
+	if (!fan->complete && side == UPSTREAM)
+	{
+		related_collect(search, node->job, RELATED_FAILED, limit, &fan->jobs);
+		related_collect(search, node->job, RELATED_NEWEST_BLOCKING, SHORT_SCAN, &fan->jobs);
+	}
+	/* Don't reveal that the job has many dependents if the user can read none of them. */
+	if (side == DOWNSTREAM && fan->jobs == NIL)
+		fan->complete = true;
+	graph->partial |= !fan->complete;
+	chosen = list_length(fan->jobs) > MAX_FAN ? choose_samples(fan->jobs) : fan->jobs;
+	foreach (cell, chosen)
+		add_neighbor(graph, node, side, lfirst(cell));
+}
+
+/*
+ * Adds the edges to a node's neighbors that are in the graph, and leaves only the others in the
+ * fan. This comes last, so that MAX_EDGES cannot disconnect the graph.
+ */
+static void
+connect_fan(Graph *graph, GraphNode *node, Side side)
+{
+	List *omitted = NIL;
+	ListCell *cell;
+
+	foreach (cell, node->fans[side].jobs)
+	{
+		GraphNode *neighbor = find_node(graph, lfirst(cell));
+
+		if (neighbor)
+			add_edge(graph, node, side, neighbor);
+		else
+			omitted = lappend(omitted, lfirst(cell));
+	}
+	node->fans[side].jobs = omitted;
+}
+
+static void
+build_graph(Graph *graph, RelatedJob *job)
+{
+	graph->nodes[graph->nnodes++] = (GraphNode){.job = job};
+	add_blockers(graph);
+	graph->search.walked = 0;
+	expand(graph, &graph->nodes[0], UPSTREAM);
+	expand(graph, &graph->nodes[0], DOWNSTREAM);
+	for (int i = 1; i < graph->nnodes; i++)
+		expand(graph, &graph->nodes[i], graph->nodes[i].side);
+	for (int i = 1; i < graph->nnodes; i++)
+		for (Side side = 0; side < NUM_SIDES; side++)
+			expand(graph, &graph->nodes[i], side);
+	for (int i = 0; i < graph->nnodes; i++)
+		for (Side side = 0; side < NUM_SIDES; side++)
+			connect_fan(graph, &graph->nodes[i], side);
+}
+
+static const char *
+outcome_label(Outcome outcome)
+{
+	if (outcome == OUTCOME_NONE)
+		return "unfinished";
+	return outcome == OUTCOME_DELETED ? "deleted" : store_outcome_name(outcome);
+}
+
+/* Returns the counts of a fan's omitted jobs as jsonb. Sets *isnull if it has none. */
+static Datum
+fan_counts(const Fan *fan, bool *isnull)
+{
+	StringInfoData json;
+
+	*isnull = fan->jobs == NIL;
+	if (*isnull)
+		return (Datum) 0;
+	initStringInfo(&json);
+	appendStringInfo(&json, "{\"exact\": %s", fan->complete ? "true" : "false");
+	for (Outcome outcome = OUTCOME_NONE; outcome <= OUTCOME_DELETED; outcome++)
+	{
+		int n = list_length(with_outcome(fan->jobs, outcome));
+
+		if (n > 0)
+			appendStringInfo(&json, ", \"%s\": %d", outcome_label(outcome), n);
+	}
+	appendStringInfoChar(&json, '}');
+	return DirectFunctionCall1(jsonb_in, CStringGetDatum(json.data));
+}
+
+static Datum
+text_or_null(const char *string, bool *isnull)
+{
+	*isnull = string == NULL;
+	return string ? CStringGetTextDatum(string) : (Datum) 0;
+}
+
+static void
+return_node(ReturnSetInfo *rsinfo, const Graph *graph, const GraphNode *node)
+{
+	const RelatedJob *job = node->job;
+	Snapshot snapshot = graph->search.snapshot;
+	ArrayBuildState *dependencies = initArrayResult(INT8OID, CurrentMemoryContext, false);
+	ArrayBuildState *members = initArrayResult(INT8OID, CurrentMemoryContext, false);
+	QueueInfo *queue = queue_by_id(job->queue_id);
+	Datum values[NUM_GRAPH_COLUMNS];
+	bool nulls[NUM_GRAPH_COLUMNS] = {0};
+	ListCell *cell;
+
+	values[GRAPH_JOB_ID] = Int64GetDatum(job->id);
+	values[GRAPH_QUEUE] = text_or_null(queue ? queue->name : NULL, &nulls[GRAPH_QUEUE]);
+	values[GRAPH_NAME] = text_or_null(job->name, &nulls[GRAPH_NAME]);
+	values[GRAPH_STATE] = job->outcome == OUTCOME_NONE
+							  ? job_info_live_state(job->id, snapshot)
+							  : CStringGetTextDatum(outcome_label(job->outcome));
+	values[GRAPH_RETAINED] = BoolGetDatum(job->retained);
+	foreach (cell, node->edges)
+	{
+		int64 id = ((RelatedJob *) lfirst(cell))->id;
+
+		accumArrayResult(store_is_member(snapshot, job->id, id) ? members : dependencies,
+						 Int64GetDatum(id), false, INT8OID, CurrentMemoryContext);
+	}
+	values[GRAPH_DEPENDENCIES] = makeArrayResult(dependencies, CurrentMemoryContext);
+	values[GRAPH_MEMBERS] = makeArrayResult(members, CurrentMemoryContext);
+	values[GRAPH_MORE_DEPENDENCIES] =
+		fan_counts(&node->fans[UPSTREAM], &nulls[GRAPH_MORE_DEPENDENCIES]);
+	values[GRAPH_MORE_DEPENDENTS] =
+		fan_counts(&node->fans[DOWNSTREAM], &nulls[GRAPH_MORE_DEPENDENTS]);
+	values[GRAPH_PARTIAL] = BoolGetDatum(graph->partial);
+	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
+}
+
+/* _graph(job_id): returns no rows if the job does not exist or the current user cannot read it. */
+Datum
+jobq_graph(PG_FUNCTION_ARGS)
+{
+	Graph *graph = palloc0(sizeof(Graph));
+	RelatedJob *job;
+
+	(void) call_check("_graph", CALL_READS);
+	result_begin(fcinfo);
+	if (PG_ARGISNULL(0))
+		return (Datum) 0;
+	related_begin(&graph->search, GetActiveSnapshot());
+	job = related_job(&graph->search, PG_GETARG_INT64(0));
+	if (job->readable && job->outcome != OUTCOME_DELETED)
+		build_graph(graph, job);
+	for (int i = 0; i < graph->nnodes; i++)
+		return_node((ReturnSetInfo *) fcinfo->resultinfo, graph, &graph->nodes[i]);
+	related_end(&graph->search);
+	return (Datum) 0;
+}

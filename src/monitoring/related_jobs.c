@@ -1,0 +1,217 @@
+/*-------------------------------------------------------------------------
+ *
+ * related_jobs.c
+ *		Bounded searches along the dependencies between jobs, for explain_job() and _graph().
+ *
+ * A search never returns a job that the current user cannot read, so it cannot continue through one
+ * either. Limits count index entries, including dead ones. Each job is looked up once per search,
+ * without its payload or result.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/stratnum.h"
+#include "executor/tuptable.h"
+#include "miscadmin.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+
+#include "cache/privileges.h"
+#include "cache/queue_cache.h"
+#include "monitoring/related_jobs.h"
+
+/* How many index entries related_blockers() reads in total, and in each scan. */
+#define BLOCKER_ENTRIES 5000
+#define BLOCKER_SCAN_ENTRIES 500
+
+/* Starts a search. Its results are in the current memory context, and outlive related_end(). */
+void
+related_begin(RelatedSearch *search, Snapshot snapshot)
+{
+	HASHCTL control = {
+		.keysize = sizeof(int64), .entrysize = sizeof(RelatedJob), .hcxt = CurrentMemoryContext};
+
+	*search = (RelatedSearch){.snapshot = snapshot};
+	search->jobs =
+		hash_create("jobq related jobs", 64, &control, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+	search->job = store_open_read(TABLE_JOB);
+	search->member = store_open_read(TABLE_MEMBER);
+	search->dependency = store_open_read(TABLE_DEPENDENCY);
+	search->slot = store_read_slot(search->job);
+}
+
+void
+related_end(RelatedSearch *search)
+{
+	ExecDropSingleTupleTableSlot(search->slot);
+	store_ended_close(&search->ended);
+	store_close(search->dependency);
+	store_close(search->member);
+	store_close(search->job);
+}
+
+static void
+set_identity(RelatedJob *job, int32 queue_id, const text *enqueued_by, const text *name)
+{
+	job->queue_id = queue_id;
+	job->readable = privileges_has_job(queue_by_id(queue_id), PRIVILEGES_READ, enqueued_by);
+	job->name = name ? text_to_cstring(name) : NULL;
+}
+
+/*
+ * Looks up a job, and returns the same pointer for the same ID. A job that has left no trace counts
+ * as deleted and readable, as in the dependencies view.
+ */
+RelatedJob *
+related_job(RelatedSearch *search, int64 id)
+{
+	bool cached;
+	RelatedJob *job = hash_search(search->jobs, &id, HASH_ENTER, &cached);
+	TupleTableSlot *slot = search->slot;
+	EndedSearch *ended = &search->ended;
+	OutcomeRow row;
+
+	if (cached)
+		return job;
+	*job = (RelatedJob){.id = id, .readable = true, .outcome = OUTCOME_DELETED};
+	if (store_job_fetch(search->job, search->snapshot, id, NULL, slot))
+	{
+		job->retained = true;
+		job->outcome = OUTCOME_NONE;
+		job->may_wait = !slot_attisnull(slot, Anum_job_after_dead);
+		set_identity(job, DatumGetInt32(slot_value(slot, Anum_job_queue_id)),
+					 slot_text(slot, Anum_job_enqueued_by), slot_text(slot, Anum_job_name));
+	}
+	else if (store_ended_find(ended, search->snapshot, id) != OUTCOME_NONE)
+	{
+		int name = ended->outcome == OUTCOME_DEAD ? Anum_dead_letter_name : Anum_history_name;
+
+		job->retained = true;
+		job->outcome = ended->outcome;
+		set_identity(job, ended->queue_id, ended->enqueued_by, slot_text(ended->row, name));
+	}
+	else if (store_outcome_find_brief(search->snapshot, id, &row))
+	{
+		job->outcome = row.outcome;
+		set_identity(job, row.queue_id, row.enqueued_by, row.name);
+	}
+	return job;
+}
+
+/* Returns the job at the other end of a member or dependency row, or NULL to skip the row. */
+static RelatedJob *
+other_job(RelatedSearch *search, Relationship relationship, TupleTableSlot *slot)
+{
+	RelatedJob *other;
+	Dependency row;
+
+	if (relationship != RELATED_DEPENDENCIES && relationship != RELATED_DEPENDENTS)
+	{
+		store_dependency_read(slot, &row);
+		if (!row.keeps_pending && relationship != RELATED_FAILED)
+			return NULL;
+		return related_job(search, row.on_job);
+	}
+	/* Anyone can refer to an unknown ID, so such a row is no evidence of a relationship. */
+	if (slot_flag(slot, Anum_member_unknown))
+		return NULL;
+	if (relationship == RELATED_DEPENDENCIES)
+		return related_job(search, DatumGetInt64(slot_value(slot, Anum_member_job_id)));
+	/* A deleted dependent may have belonged to another tenant. */
+	other = related_job(search, DatumGetInt64(slot_value(slot, Anum_member_batch)));
+	return other->outcome == OUTCOME_DELETED ? NULL : other;
+}
+
+/*
+ * Appends a job's readable relatives to *found, without duplicates. Returns false if it had to stop
+ * after `limit` index entries.
+ */
+bool
+related_collect(RelatedSearch *search, const RelatedJob *job, Relationship relationship, int limit,
+				List **found)
+{
+	static const struct
+	{
+		bool in_member;
+		int index;
+		bool (*step)(StoreWalk *walk, bool *visible);
+	} scans[] = {
+		[RELATED_DEPENDENCIES] = {true, INDEX_MEMBER_PKEY, store_walk_next},
+		[RELATED_DEPENDENTS] = {true, INDEX_MEMBER_JOB, store_walk_next},
+		[RELATED_FAILED] = {false, INDEX_DEPENDENCY_FAILED, store_walk_next},
+		[RELATED_FAILED_BLOCKING] = {false, INDEX_DEPENDENCY_FAILED, store_walk_next},
+		[RELATED_OLDEST_BLOCKING] = {false, INDEX_DEPENDENCY_PKEY, store_walk_next},
+		[RELATED_NEWEST_BLOCKING] = {false, INDEX_DEPENDENCY_PKEY, store_walk_back},
+	};
+	ScanKeyData key;
+	StoreWalk walk;
+	bool visible;
+
+	/* There may be nothing left by which to check the privileges on a deleted job. */
+	if (job->outcome == OUTCOME_DELETED)
+		return true;
+	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(job->id));
+	store_walk_begin(&walk, scans[relationship].in_member ? search->member : search->dependency,
+					 scans[relationship].index, search->snapshot, &key, 1);
+	while (scans[relationship].step(&walk, &visible) && walk.walked <= limit)
+	{
+		RelatedJob *other = visible ? other_job(search, relationship, walk.slot) : NULL;
+
+		CHECK_FOR_INTERRUPTS();
+		if (other && other != job && other->readable)
+			*found = list_append_unique_ptr(*found, other);
+	}
+	search->walked += walk.walked;
+	store_walk_end(&walk);
+	return walk.walked <= limit;
+}
+
+/*
+ * Returns up to `limit` jobs that finished without completing and that `start` waits for through
+ * other jobs, nearest first. Its direct dependencies are not included. Each result's `blocks`
+ * pointers lead back to `start`, so call this only once per search.
+ *
+ * Sets *complete to false if some dependencies were not examined.
+ */
+List *
+related_blockers(RelatedSearch *search, RelatedJob *start, int limit, bool *complete)
+{
+	List *waiting = list_make1(start);
+	List *blockers = NIL;
+	int stop = search->walked + BLOCKER_ENTRIES;
+
+	*complete = true;
+	for (int i = 0; i < list_length(waiting); i++)
+	{
+		RelatedJob *job = list_nth(waiting, i);
+		List *found = NIL;
+		ListCell *cell;
+
+		if (search->walked >= stop || list_length(blockers) == limit)
+		{
+			*complete = false;
+			break;
+		}
+		if (!related_collect(search, job, RELATED_OLDEST_BLOCKING, BLOCKER_SCAN_ENTRIES, &found))
+		{
+			*complete = false;
+			related_collect(search, job, RELATED_FAILED_BLOCKING, BLOCKER_SCAN_ENTRIES, &found);
+			related_collect(search, job, RELATED_NEWEST_BLOCKING, BLOCKER_SCAN_ENTRIES, &found);
+		}
+		foreach (cell, found)
+		{
+			RelatedJob *other = lfirst(cell);
+
+			if (other == start || other->blocks)
+				continue;
+			other->blocks = job;
+			if (other->may_wait)
+				waiting = lappend(waiting, other);
+			else if (other->outcome != OUTCOME_NONE && other->outcome != OUTCOME_COMPLETED &&
+					 job != start && list_length(blockers) < limit)
+				blockers = lappend(blockers, other);
+		}
+	}
+	return blockers;
+}
