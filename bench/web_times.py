@@ -23,7 +23,7 @@ BUSIEST = [
 
 def screens(parent):
     """What each screen asks for at each refresh after the queues and problems, and more seldom."""
-    of_job = "job", "explain_job", "timeline", "children", "job_log", "dependencies"
+    of_job = "job", "explain_job", "timeline", "children", "job_log", "graph"
     return {
         "Overview": (
             [],

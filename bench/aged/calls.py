@@ -59,7 +59,8 @@ def dashboard(jobs, queues):
 
     small = [
         *about(SMALL),
-        ("job explain_job timeline children job_log dependencies", {"job_id": jobs["suspended"]}),
+        ("job explain_job timeline children job_log graph", {"job_id": jobs["suspended"]}),
+        ("explain_job graph", {"job_id": jobs["pending"]}),
         ("job explain_job timeline rerun", {"job_id": jobs["completed"]}),
         ("waits run_now cancel delete_jobs", {"job_ids": [jobs["suspended"], jobs["delayed"]]}),
         ("alter_job signal", {"job_id": jobs["suspended"], "priority": 1, "name": "approval"}),

@@ -27,7 +27,7 @@ jobq-web: $(OBJS)
 files.o: files.inc
 
 # The name of each file, and its bytes as a C string.
-files.inc: read.sql change.sql $(sort $(wildcard page/*)) vendor/uPlot.esm.js vendor/uPlot.min.css
+files.inc: read.sql change.sql $(sort $(wildcard page/*)) $(sort $(wildcard vendor/*.js vendor/*.css))
 	for file in $^; do \
 		echo "{.name = \"$$(basename $$file)\", .text ="; \
 		od -An -v -tx1 $$file | sed 's/[[:space:]]//g; s/../\\x&/g; s/.*/"&"/'; \

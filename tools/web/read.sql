@@ -199,7 +199,7 @@ SELECT p.name, p.state, p.queue, sum(p.jobs) AS jobs, min(p.enqueued_at) AS enqu
 		FILTER (WHERE p.finished_at IS NOT NULL) AS ends,
 	json_agg(json_build_object('id', d.job_id::text, 'started_at', d.failures -> 0 -> 'started_at',
 		'outdated', d.outdated,
-		'failures', jsonb_path_query_array(d.failures, '$[0 to 9, last].finished_at'),
+		'failures', jsonb_path_query_array(d.failures, '$[0 to 29, last].finished_at'),
 		'error', CASE current_setting('jobq_web.payloads')
 			WHEN 'shown' THEN left(split_part(d.last_error, E'\n', 1), 100) END) ORDER BY d.job_id)
 		FILTER (WHERE d.job_id IS NOT NULL) AS dead
@@ -210,34 +210,26 @@ ORDER BY 4 DESC, 1, 2, 3
 
 --- job_log any
 -- A line that is an object can have a level and a message.
-SELECT l.line_no, l.at, left(lower(l.line ->> 'level'), 8) AS level,
+SELECT l.line_no, l.at, l.more, left(lower(l.line ->> 'level'), 8) AS level,
 	left(CASE jsonb_typeof(l.line) WHEN 'string' THEN l.line #>> '{}'
 		ELSE coalesce(l.line ->> 'message', l.line ->> 'msg') END, 2000) AS message,
 	left(CASE jsonb_typeof(l.line) WHEN 'string' THEN NULL
 		WHEN 'object' THEN nullif(l.line - '{level,message,msg}'::text[], '{}')
 		ELSE l.line END::text, 2000) AS fields
 FROM (
-		SELECT * FROM jobq.job_log(($1::jsonb ->> 'job_id')::bigint, 0, 100000)
+		SELECT *, count(*) OVER () = 100000 AS more
+		FROM jobq.job_log(($1::jsonb ->> 'job_id')::bigint, 0, 100000)
 		ORDER BY line_no DESC
 		LIMIT 200
 	) l
 WHERE current_setting('jobq_web.payloads') = 'shown'
 ORDER BY l.line_no
 
---- dependencies read
-SELECT d.direction, d.id::text, j.name, coalesce(j.state, d.state) AS state
-FROM (
-		(SELECT 'on' AS direction, d.on_job AS id, d.state
-			FROM jobq.dependencies d
-			WHERE d.job_id = ($1::jsonb ->> 'job_id')::bigint AND d.on_job <> d.job_id
-			LIMIT 20)
-		UNION ALL
-		(SELECT 'by', d.job_id, 'waiting'
-			FROM jobq.dependencies d
-			WHERE d.on_job = ($1::jsonb ->> 'job_id')::bigint AND d.on_job <> d.job_id
-			LIMIT 20)
-	) d
-	LEFT JOIN LATERAL jobq.job(d.id) j ON true
+--- graph any
+SELECT g.job_id::text AS id, g.queue, g.name, g.state, g.retained, g.dependencies::text[],
+	g.members::text[], g.more_dependencies, g.more_dependents, g.partial
+FROM jobq._graph(($1::jsonb ->> 'job_id')::bigint) g
+ORDER BY g.job_id
 
 --- search any
 -- No index has the names of jobs. A part of a name finds those that have run lately.
@@ -327,7 +319,7 @@ ORDER BY e.position
 SELECT q.queue, e.jobs, e.outdated, e.first_finished_at, e.last_finished_at,
 	e.last_job_id::text AS id,
 	CASE current_setting('jobq_web.payloads')
-		WHEN 'shown' THEN left(split_part(e.last_error, E'\n', 1), 300) END AS error,
+		WHEN 'shown' THEN left(split_part(e.last_error, E'\n', 1), 600) END AS error,
 	CASE current_setting('jobq_web.payloads') WHEN 'shown' THEN e.error_kind
 		ELSE 'error ' || hashtext(e.error_kind)::oid END AS error_kind,
 	'error ' || hashtext(e.error_kind)::oid AS error_hash,

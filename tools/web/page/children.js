@@ -12,7 +12,7 @@ import { actions, name, reason, stateIcon } from './parts.js';
 
 const LIVE = ['active', ...WAITING, 'waiting'];
 const STATES = ['completed', ...LIVE, 'cancelled', 'expired', 'deleted', 'dead'];
-const MOST = 10000; // that the statement reads
+export const MOST = 10000; // that the statement reads
 
 const jobsIn = (children, states) =>
 	sum(
@@ -27,11 +27,12 @@ export const moreChildren = children => sum(children, c => c.jobs) >= MOST;
 
 // Says for how many children the job waits, with a button for the dead ones of each queue. Returns
 // null if it waits for none.
-export function childrenReason(job, children) {
+export function childrenReason(job, children, reasons) {
 	const [live, dead] = [liveChildren(children), jobsIn(children, ['dead'])];
+	const hasReason = kind => reasons.some(r => r.kind === kind);
 	// A job that has started continues when its children have ended in any way.
-	const held = job.state === 'pending' && dead > 0;
-	if (!['pending', 'suspended'].includes(job.state) || (live === 0 && !held)) return null;
+	const held = job.state === 'pending' && dead > 0 && !hasReason('after_dead');
+	if (!hasReason('dependency') || (live === 0 && !held)) return null;
 	const queues = new Map();
 	for (const c of children.filter(one => one.state === 'dead' && one.queue))
 		for (const { id } of c.dead.filter(child => !child.outdated))
@@ -53,7 +54,9 @@ export function childrenReason(job, children) {
 		[...queues].map(([queue, job_ids], i) =>
 			actions(
 				button(
-					`Retry ${count(job_ids.length, 'dead job')}` +
+					(job_ids.length < dead && queues.size === 1
+						? `Retry ${job_ids.length} of ${childCount(children, dead)} dead jobs`
+						: `Retry ${count(job_ids.length, 'dead job')}`) +
 						`${queues.size > 1 ? ` in ${queue}` : ''}`,
 					{
 						call: 'redrive',
@@ -91,8 +94,13 @@ function bar(counts, label) {
 export function childPanel(children) {
 	if (children.length === 0) return null;
 	const all = sum(children, c => c.jobs);
-	const done = `${number(jobsIn(children, ['completed']))} of ${number(all)}`;
-	const counts = STATES.map(state => [state, jobsIn(children, [state])]).filter(([, n]) => n > 0);
+	const total = `${moreChildren(children) ? 'the first ' : ''}${number(all)}`;
+	const done = `${number(jobsIn(children, ['completed']))} of ${total}`;
+	// Unless all unfinished children were looked up, only their total is known.
+	const sampled = jobsIn(children, ['waiting']) > 0;
+	const counts = STATES.filter(state => !sampled || state === 'waiting' || !LIVE.includes(state))
+		.map(state => [state, jobsIn(children, sampled && state === 'waiting' ? LIVE : [state])])
+		.filter(([, n]) => n > 0);
 	const distinct = key => [...new Set(children.map(c => c[key]).filter(Boolean))];
 	const [names, queues] = [distinct('name'), distinct('queue')];
 	const address = state =>
@@ -108,17 +116,17 @@ export function childPanel(children) {
 				'p',
 				null,
 				listed(names),
-				queues.length > 0 && ' in ',
+				queues.length > 0 && (children.every(c => c.queue) ? ' in ' : ' including jobs in '),
 				queues
 					.slice(0, 3)
 					.map((queue, i) => [i > 0 && ', ', name(queue, queueAddress(queue))]),
+				queues.length > 3 && ' and others',
 			),
 			h(
 				'span',
 				{ class: 'push quiet' },
 				h('b', { class: 'num' }, done),
 				' completed',
-				all === MOST && `, of the first ${number(MOST)}`,
 			),
 		),
 		h(
@@ -136,8 +144,8 @@ export function childPanel(children) {
 						h(
 							address(state) ? 'a' : 'span',
 							{ href: address(state) },
-							h('b', { class: 'num' }, number(n)),
-							` ${state}`,
+							h('b', { class: 'num' }, childCount(children, n)),
+							` ${state === 'waiting' ? 'unfinished' : state}`,
 						),
 					),
 				),

@@ -13,7 +13,7 @@ export function plain(text) {
 	);
 }
 
-const SVG = new Set(['svg', 'use', 'rect', 'line', 'path', 'text', 'title']);
+const SVG = new Set(['svg', 'g', 'foreignObject', 'use', 'rect', 'line', 'path', 'text', 'title']);
 
 // These are properties of an element, and not attributes. "act" is what happens when a button is
 // pressed or a box is marked, and "send" when a form is sent (app.js). "chart" is for charts.js.

@@ -17,6 +17,8 @@ import {
 	timeOfDay,
 	when,
 } from './format.js';
+import { loadLayout } from './graph-layout.js';
+import { graphPanel, hasGraph } from './graph.js';
 import { FINISHED, STARTABLE, WAITING } from './jobs.js';
 import {
 	actions,
@@ -25,7 +27,7 @@ import {
 	crumb,
 	empty,
 	faint,
-	jobLink,
+	joined,
 	panel,
 	reason,
 	state,
@@ -33,7 +35,7 @@ import {
 	toned,
 } from './parts.js';
 import { HIDDEN } from './secrets.js';
-import { timelinePanel } from './timeline.js';
+import { MOST_PARTS, timelinePanel } from './timeline.js';
 
 // Other parts of the screen show what these reasons say.
 const SHOWN_ELSEWHERE = [
@@ -50,9 +52,10 @@ const CALLS = {
 	timeline: 'timeline',
 	children: 'children',
 	log: 'job_log',
-	dependencies: 'dependencies',
+	graph: 'graph',
 };
 const MOST_ERRORS = 3;
+const MOST_RESULTS = 20;
 let revealed = null; // the job whose secrets are shown
 
 // A text of a job, with a button in place of each hidden value.
@@ -70,6 +73,9 @@ function unmasked(data) {
 	const rows = key => [key, data[key].map(row => ({ ...row, ...row.unmasked }))];
 	return { ...data, ...Object.fromEntries(Object.keys(CALLS).map(rows)) };
 }
+
+// Marks a text that has reached the length at which its statement truncates it.
+const ellipsis = (row, column, limit) => ([...row.unmasked[column]].length === limit ? '…' : '');
 
 const openNewJob = id => {
 	location.hash = `#job/${id}`;
@@ -196,15 +202,20 @@ function buttons(job, { at, reasons, children }) {
 // The first row has the state and all that no button changes. Each other reason has a row of its
 // own.
 function why(job, { reasons, children }) {
-	const ofChildren = childrenReason(job, children);
+	const ofChildren = childrenReason(job, children, reasons);
 	const isOwn = r =>
 		['redrive', 'run_now'].includes(r.fix_function) && idsOf(r.fix_arguments).join() === job.id;
+	// The children's summary covers neither other dead dependencies nor uncounted children.
+	const deadChildren = children.flatMap(c => c.dead ?? []).map(child => child.id);
+	const isSummarized = r =>
+		['dependency', 'stuck'].includes(r.kind) &&
+		(r.fix_function !== 'redrive' || deadChildren.includes(idsOf(r.fix_arguments)[0]));
 	const [first, ...rest] = reasons.filter(
-		r =>
-			!SHOWN_ELSEWHERE.includes(r.kind) &&
-			!(ofChildren && ['dependency', 'stuck'].includes(r.kind)),
+		r => !SHOWN_ELSEWHERE.includes(r.kind) && !(ofChildren && isSummarized(r)),
 	);
-	const fixes = rest.filter(r => r.command || (r.fix_function && !isOwn(r)));
+	const fixes = rest.filter(
+		r => r.command || r.kind === 'indirect_dependency' || (r.fix_function && !isOwn(r)),
+	);
 	const facts = rest.filter(r => !fixes.includes(r) && !(isOwn(r) && r.kind === 'dead'));
 	return [
 		ofChildren ||
@@ -261,7 +272,8 @@ function details(job, { at, timeline }) {
 		'Lease until': time(job.lease_expires_at),
 		Deadline: time(job.deadline_at),
 		Expires: time(job.expires_at),
-		Progress: job.progress && code(revealable(job.progress, job)),
+		Progress:
+			job.progress && code([revealable(job.progress, job), ellipsis(job, 'progress', 1000)]),
 	};
 	return panel(
 		{ heading: 'Details' },
@@ -295,14 +307,19 @@ function jsonPanel(heading, column, job) {
 }
 
 // The result of spawn() is a long list of ids.
-const brief = text => text.replace(/^\[(\d+, \d+, \d+), [\d, ]{20,}\]?$/, '[$1, …]');
+const brief = text => text.replace(/^\[(\d+, \d+, \d+), [\d, ]{20,}\]?…?$/, '[$1, …]');
 
 function stepResults(job, timeline) {
-	const parts = timeline.filter(part => part.result).slice(-20);
+	const all = timeline.filter(part => part.result);
+	const parts = all.slice(-MOST_RESULTS);
+	const partial = all.length > parts.length || timeline.length === MOST_PARTS;
 	return (
 		parts.length > 0 &&
 		panel(
-			{ heading: 'Results so far', about: 'of steps and signals' },
+			{
+				heading: 'Results so far',
+				about: `of steps and signals${partial ? `, the last ${parts.length}` : ''}`,
+			},
 			h(
 				'ul',
 				{ class: 'results' },
@@ -311,7 +328,7 @@ function stepResults(job, timeline) {
 						'li',
 						null,
 						state(part.kind === 'step' ? 'completed' : 'suspended', part.name),
-						code(revealable(brief(part.result), job)),
+						code(revealable(brief(part.result + ellipsis(part, 'result', 120)), job)),
 					),
 				),
 			),
@@ -335,7 +352,11 @@ function errorPanels(job, timeline) {
 		return panel(
 			{
 				heading: ['Error', 'Earlier error', 'Older error'][i],
-				about: `${which}, at ${clock(attempts.at(-1).finished_at)}`,
+				about: joined(
+					`${which}, at ${clock(attempts.at(-1).finished_at)}`,
+					timeline.length === MOST_PARTS && 'recent attempts only',
+					i === MOST_ERRORS - 1 && errors.size > MOST_ERRORS && 'older errors not shown',
+				),
 				aside: copyButton(error),
 			},
 			h(
@@ -352,32 +373,6 @@ function errorPanels(job, timeline) {
 	});
 }
 
-function dependencyPanel(heading, jobs) {
-	return (
-		jobs.length > 0 &&
-		panel(
-			{ heading, about: jobs.length === 20 && 'the first 20' },
-			h(
-				'ul',
-				{ class: 'results' },
-				jobs.map(other =>
-					h(
-						'li',
-						null,
-						state(other.state, [
-							jobLink(other.id),
-							' ',
-							other.name,
-							' ',
-							faint(other.state),
-						]),
-					),
-				),
-			),
-		)
-	);
-}
-
 const LEVELS = {
 	error: 'dead',
 	fatal: 'dead',
@@ -388,7 +383,10 @@ const LEVELS = {
 
 function logPanel(job, lines) {
 	const text = line =>
-		[line.message, line.fields].filter(Boolean).join(' ');
+		['message', 'fields']
+			.filter(column => line[column])
+			.map(column => line[column] + ellipsis(line, column, 2000))
+			.join(' ');
 	const level = ({ level: word }) =>
 		Object.hasOwn(LEVELS, word) ? toned(LEVELS[word], word) : faint(word);
 	return (
@@ -396,9 +394,10 @@ function logPanel(job, lines) {
 		panel(
 			{
 				heading: 'Log',
-				about:
-					`${lines[0].line_no > 1 ? 'the last ' : ''}` +
-					`${count(lines.length, 'line')}, all attempts`,
+				about: lines[0].more
+					? `up to line ${number(lines.at(-1).line_no)}; later lines are not shown`
+					: `${lines[0].line_no > 1 ? 'the last ' : ''}` +
+						`${count(lines.length, 'line')}, all attempts`,
 				aside: copyButton(
 					lines.map(line => `${line.at} ${line.level ?? ''} ${text(line)}`).join('\n'),
 				),
@@ -432,7 +431,9 @@ export default {
 				(name === 'job' ? call : callIfAllowed)(name, { job_id }),
 			),
 		);
-		return Object.fromEntries(Object.keys(CALLS).map((key, i) => [key, answers[i].rows]));
+		const data = Object.fromEntries(Object.keys(CALLS).map((key, i) => [key, answers[i].rows]));
+		if (hasGraph(data.graph)) await loadLayout();
+		return data;
 	},
 	draw(loaded, id) {
 		const data = revealed === loaded.job[0]?.id ? unmasked(loaded) : loaded;
@@ -441,7 +442,7 @@ export default {
 			job: [job],
 			timeline,
 			children,
-			dependencies,
+			graph,
 			log,
 		} = data;
 		if (!job) {
@@ -480,6 +481,7 @@ export default {
 						why(job, data),
 						childPanel(children),
 					),
+					graphPanel(job, graph),
 					timelinePanel(job, data),
 					errorPanels(job, timeline),
 				),
@@ -487,14 +489,6 @@ export default {
 					'div',
 					{ class: 'stack' },
 					details(job, data),
-					dependencyPanel(
-						'Dependencies',
-						children.length > 0 ? [] : dependencies.filter(d => d.direction === 'on'),
-					),
-					dependencyPanel(
-						'Dependents',
-						dependencies.filter(d => d.direction === 'by'),
-					),
 					who.payloads
 						? jsonPanel('Payload', 'payload', job)
 						: panel({ heading: 'Payload', about: 'This dashboard shows no payloads.' }),

@@ -1,7 +1,7 @@
 // What a job has done and when: its attempts, steps, waits and children along one axis of time. All
 // times here are seconds.
 
-import { liveChildren, moreChildren } from './children.js';
+import { liveChildren, moreChildren, MOST as MOST_CHILDREN } from './children.js';
 import { h } from './dom.js';
 import {
 	atLeast,
@@ -17,7 +17,7 @@ import {
 import { empty, faint, icon, jobLink, jobName, panel, stateIcon, unseen } from './parts.js';
 
 const STEPS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21600, 43200, 86400];
-const MOST_PARTS = 200; // of the statement timeline
+export const MOST_PARTS = 200; // of the statement timeline
 const MOST_DEAD = 5;
 
 // The axis from one time to another. x() returns the place of a time in percent.
@@ -107,6 +107,7 @@ function pausesOf(attempt, parts, job, family) {
 	// A run that began after the children had ended shows that the job has waited for them.
 	const resumed =
 		family &&
+		!moreChildren(family.children) &&
 		family.from >= attempt.from &&
 		runs.find(time => time >= family.to && time <= attempt.to);
 	if (resumed)
@@ -310,6 +311,7 @@ export function timelinePanel(job, { at, timeline, children }) {
 			0,
 			familyRows(axis, family),
 		);
+	const dead = sum(children, c => (c.state === 'dead' ? c.jobs : 0));
 	const extent = job.finished_at
 		? `from enqueue to its end at ${minute(job.finished_at)}`
 		: 'since it was enqueued';
@@ -318,7 +320,9 @@ export function timelinePanel(job, { at, timeline, children }) {
 			heading: 'Timeline',
 			about:
 				(job.enqueued_at ? `${length(end - created)} ${extent}` : '') +
-				(parts.length === MOST_PARTS ? `, the last ${count(MOST_PARTS, 'part')}` : ''),
+				(parts.length === MOST_PARTS ? `, the last ${count(MOST_PARTS, 'part')}` : '') +
+				(moreChildren(children) ? `, the first ${number(MOST_CHILDREN)} child jobs` : '') +
+				(dead > MOST_DEAD ? `, up to ${MOST_DEAD} of the dead child jobs` : ''),
 			aside: h('p', { class: 'push' }, 'Solid: on a worker. Outline: waiting.'),
 		},
 		h(

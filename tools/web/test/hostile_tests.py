@@ -151,7 +151,7 @@ def test_a_user_looks_for_hidden_payloads(web):
     web.sql("SELECT jobq.fail(job_id, token, 'zelda', retry => false) FROM jobq.dequeue('mail')")
     states = "active", "completed", "delayed", "dead"
     asked = [("list_jobs", {"queue": "mail", "state": state}) for state in states]
-    of_a_job = "job", "explain_job", "timeline", "job_log", "children", "dependencies"
+    of_a_job = "job", "explain_job", "timeline", "job_log", "children", "graph"
     asked += [(name, {"job_id": job}) for name in of_a_job for job in jobs]
     names = "problems", "errors", "groups", "explain_queue", "workers"
     asked += [(name, {"queue": "mail"}) for name in names] + [("events", {"start_after": 0})]

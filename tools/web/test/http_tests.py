@@ -198,10 +198,10 @@ def test_a_session_plans_once(web):
     web.set_for_database("log_statement", "'all'")
     session = web.sign_in("ops")
     for _ in range(3):
-        status, _, answer = web.request("/api/dependencies", '{"job_id": 1}', session)
+        status, _, answer = web.request("/api/graph", '{"job_id": 1}', session)
         assert status == 200, answer
     log = Path(os.environ["JOBQ_LOG"]).read_text(errors="replace")
-    assert log.count("execute dependencies: ") == 3
+    assert log.count("execute graph: ") == 3
 
 
 def test_read_only(web):

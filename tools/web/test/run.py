@@ -9,6 +9,7 @@ import traceback
 import bulk_tests
 import failure_tests
 import figure_tests
+import graph_tests
 import hostile_tests
 import http_tests
 import night_tests
@@ -22,6 +23,7 @@ MODULES = [
     page_tests,
     failure_tests,
     bulk_tests,
+    graph_tests,
     night_tests,
     figure_tests,
 ]

@@ -1,0 +1,98 @@
+"""The dependency graph, and the figures on the page of a job with many relatives."""
+
+import os
+
+from page_tests import open_page
+from pictures import take_pictures
+from selenium.webdriver.common.keys import Keys
+
+
+def add(web, name, *after, queue="work", batch=None):
+    call = "SELECT jobq.enqueue(%s, name => %s, after => %s::bigint[], batch => %s::bigint)"
+    return web.sql(call, queue, name, list(after) or None, batch)[0][0]
+
+
+def fail_next(web):
+    web.sql("SELECT jobq.fail(job_id, token, 'no data', retry => false) FROM jobq.dequeue('work')")
+
+
+def check_appearance(page, name):
+    for width, colors in (390, "dark"), (1360, "light"):
+        page.look(width, colors)
+        assert page.complaints() == []
+        assert page.too_wide() == 0
+    if os.environ["PICTURES"]:
+        take_pictures(page, os.environ["PICTURES"], name)
+
+
+def test_graph_of_a_job_behind_a_dead_one(web):
+    web.queue("work")
+    web.queue("secret", manage=None)
+    first = add(web, "download")
+    top = add(web, "<b>extract</b>", first)
+    sides = add(web, "shop.reports.tasks.nightly.resize_images", top), add(web, "index", top)
+    last = add(web, "publish", first, *sides)
+    add(web, "classified", last, queue="secret")
+    web.sql("SELECT jobq.complete(job_id, token) FROM jobq.dequeue('work')")
+    fail_next(web)
+
+    page = open_page(web, screen=f"job/{add(web, 'alone')}")
+    script = page.driver.execute_script
+    loaded = "return performance.getEntriesByType('resource').some(r => r.name.includes('dagre'))"
+    assert not script(loaded) and page.count(".graph") == 0
+    page.show(web.url, f"job/{last}")
+    page.sees(f"2 levels behind job {top}, which is dead")
+    assert script(loaded) and "classified" not in page.text()
+    assert [page.count(f".graph {s}") for s in ("a", "a.completed", ".edge")] == [5, 1, 6]
+    check_appearance(page, "graph-diamond")
+
+    # A refresh that changes states and adds a node keeps the focus and the scroll position.
+    page.look(390, "light")
+    page.tab_to("publish")
+    scroll = "return document.querySelector('.graph').scrollLeft"
+    before = script(scroll)
+    add(web, "notify", last)
+    web.sql("SELECT jobq.redrive('work')")
+    page.get("link", "notify")
+    page.gone("link", "dead")
+    assert page.focused() == "publish" and script(scroll) == before > 0
+    page.keys(Keys.TAB, Keys.ENTER)
+    page.get("heading", "notify")
+    assert page.in_view(page.get("link", "notify"))
+
+
+def test_graph_of_a_large_batch(web):
+    web.queue("work")
+    web.queue("bulk")
+    [(batch,)] = web.sql("SELECT jobq.open_batch('work', name => 'import')")
+    many = "SELECT count(jobq.enqueue('bulk', {})) FROM generate_series(1, {})"
+    web.sql(many.format(f"batch => {batch}", 10050))
+    needle = add(web, "needle", batch=batch)
+    web.sql(many.format(f"batch => {batch}", 50))
+    web.sql(many.format(f"after => '{{{batch}}}'", 40))
+    fail_next(web)
+    page = open_page(web, screen=f"job/{batch}")
+    page.sees(f"Job {needle} is dead")
+    assert "dead" in page.get("link", "needle").text
+    for words in "1,000+ more jobs", "37 more dependents", "partial", "10,000+ children":
+        page.sees(words)
+    assert "150 ready" not in page.text()
+    check_appearance(page, "graph-batch")
+
+
+def test_graph_of_a_long_chain_and_of_a_cycle(web):
+    web.queue("work")
+    # A job that was started early no longer waits for the batch, so a member can depend on it.
+    [(batch,)] = web.sql("SELECT jobq.open_batch('work')")
+    early = add(web, "early", batch)
+    web.sql("SELECT jobq.run_now(ARRAY[%s::bigint])", early)
+    add(web, "member", early, batch=batch)
+    page = open_page(web, screen=f"job/{batch}")
+    assert (page.count(".graph a"), page.count(".graph .edge")) == (3, 3)
+
+    chain = [add(web, "step")]
+    for _ in range(250):
+        chain.append(add(web, "step", *{chain[0], *chain[-3:]}))
+    page.show(web.url, f"job/{chain[120]}")
+    page.sees("200 jobs shown · partial")
+    page.sees("Arrows implied by others are omitted")
