@@ -116,7 +116,8 @@ export function childPanel(children) {
 				'p',
 				null,
 				listed(names),
-				queues.length > 0 && (children.every(c => c.queue) ? ' in ' : ' including jobs in '),
+				queues.length > 0 &&
+					(children.every(c => c.queue) ? ' in ' : ' including jobs in '),
 				queues
 					.slice(0, 3)
 					.map((queue, i) => [i > 0 && ', ', name(queue, queueAddress(queue))]),
