@@ -810,7 +810,7 @@ def test_an_outdated_job_is_retried_only_on_its_own_page(web):
     web.sql("SELECT jobq.fail(job_id, token, 'no address') FROM jobq.dequeue('orders', 2)")
     web.sql("SELECT jobq.cancel(%s)", old)
     page = open_page(web, screen=f"job/{batch}")
-    page.get("button", "Retry 1 dead job")
+    page.get("button", "Retry 1 of 2 dead jobs")
     page.show(web.url, "dead")
     page.get("heading", "Dead jobs")
     page.get("button", "Retry 1 job")

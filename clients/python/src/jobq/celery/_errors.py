@@ -5,10 +5,8 @@ from __future__ import annotations
 import itertools
 import re
 
-from billiard.einfo import RemoteTraceback
-
 from .._producer.error_summary import summary
-from .._producer.error_text import fit, message_with_class, root_causes
+from .._producer.error_text import fit, message_with_class
 
 _CHAINED = re.compile(r"\n\n(?:The above exception was|During handling of the above) .*:\n\n")
 _GROUP_MEMBER = re.compile(r"\+-+ 1 -+\n((?: +\|.*\n)+)(?= +\+--)")
@@ -16,8 +14,7 @@ _GROUP_MEMBER = re.compile(r"\+-+ 1 -+\n((?: +\|.*\n)+)(?= +\+--)")
 
 def failure_text(error: BaseException, traceback: str) -> str:
     """The error's summary, followed by the traceback that Celery has formatted."""
-    pickled = isinstance(error.__cause__, RemoteTraceback)
-    causes = _printed_root_causes(traceback) if pickled else root_causes(error)
+    causes = _printed_root_causes(traceback)
     return fit([summary(message_with_class(error), causes), traceback])
 
 
