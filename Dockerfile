@@ -14,6 +14,7 @@ RUN apt-get update \
 COPY Makefile jobq.control /jobq/
 COPY src /jobq/src
 COPY tools/jobq-top tools/jobq-move /jobq/tools/
+COPY tools/web /jobq/tools/web
 RUN make -C /jobq -j"$(nproc)" all \
 	&& make -C /jobq DESTDIR=/out install \
 	&& mkdir -p /extension/lib /extension/share/extension \

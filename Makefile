@@ -29,7 +29,7 @@ DATA = $(UPDATES) src/router/jobq_router.control
 ROUTER_PARTS = $(patsubst %,src/router/%.sql,owners routing generated dequeue setup)
 DATA_built = $(EXTENSION)--$(EXTVERSION).sql jobq_router--$(EXTVERSION).sql
 SCRIPTS = tools/jobq-top tools/jobq-move
-EXTRA_CLEAN = .build-type src/base/compat.h.gch
+EXTRA_CLEAN = .build-type src/base/compat.h.gch dashboard_files.inc
 
 REGRESS = $(sort $(basename $(notdir $(wildcard sql/*.sql))))
 SPECS = $(wildcard test/isolation/specs/*.spec)
@@ -94,6 +94,13 @@ VERSIONED = src/cache/installation.o src/cache/installation.bc
 $(VERSIONED): jobq.control $(UPDATES)
 $(VERSIONED): override CPPFLAGS += -DJOBQ_VERSION='"$(EXTVERSION)"' \
 	-DJOBQ_OLD_VERSION='"$(OLDVERSION)"'
+
+# The library contains the dashboard, for applications that mount it.
+DASHBOARD = src/monitoring/dashboard.o src/monitoring/dashboard.bc
+$(DASHBOARD): dashboard_files.inc tools/web/protocol.h
+dashboard_files.inc: $(addprefix tools/web/,embed.sh read.sql change.sql page vendor) \
+		$(wildcard tools/web/page/* tools/web/vendor/*)
+	sh $< > $@
 
 $(EXTENSION)--$(EXTVERSION).sql: $(SQL_PARTS)
 	cat $^ > $@

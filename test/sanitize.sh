@@ -19,7 +19,7 @@ analyze()
 {
 	local dir rc
 	dir=$(mktemp -d)
-	cp -a Makefile jobq.control src "$dir"
+	cp -a Makefile jobq.control src tools "$dir"
 	find "$dir" -name '*.o' -delete
 	# shellcheck disable=SC2016
 	env -u MAKEFLAGS PG_CONFIG="$(. scripts/lib/server.sh && jobq_pg_config)" COPT=-DUSE_ASSERT_CHECKING scan-build --status-bugs -o "$dir/reports" \

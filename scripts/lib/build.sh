@@ -30,7 +30,8 @@ jobq_install()
 # Lists the files that the build reads, relative to the checkout.
 jobq_sources()
 {
-	env -C "$JOBQ_SRC" find -L Makefile jobq.control tools/jobq-{top,move} src -type f \
+	env -C "$JOBQ_SRC" find -L Makefile jobq.control tools/jobq-{top,move} src \
+		tools/web/{embed.sh,protocol.h,read.sql,change.sql,page,vendor} -type f \
 		! -name '*.o' ! -name '*.bc' ! -name '*.gch' ! -name '*.md' ! -name '.*' | LC_ALL=C sort
 }
 

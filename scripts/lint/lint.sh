@@ -73,7 +73,7 @@ image_files()
 {
 	local dir file copied rc=0
 	dir=$(mktemp -d)
-	copied=$(sed -nE 's/^COPY ([^-].*) [^ ]+$/\1/p' Dockerfile)
+	copied=$(sed -nE 's/^COPY ([^-].*) [^ ]+$/\1/p' Dockerfile | sort -u)
 	for file in $copied; do
 		grep -qxF "!$file" .dockerignore || { echo ".dockerignore leaves out $file"; rc=1; }
 		mkdir -p "$dir/$(dirname "$file")" && cp -R "$file" "$dir/$file"

@@ -19,11 +19,12 @@ micromamba create --quiet --yes --channel conda-forge --prefix "$work/conda" \
 PATH=$work/conda/bin:$PATH
 
 mkdir -p "$work/build" "$work/$name"/{lib,share/extension}
-tar -c --exclude='*.o' Makefile jobq.control src tools/jobq-{top,move} | tar -x -C "$work/build"
+tar -c --exclude='*.o' Makefile jobq.control src tools/jobq-{top,move} tools/web |
+	tar -x -C "$work/build"
 make -s -C "$work/build" -j"$(nproc)" PG_CONFIG=pg_config DESTDIR="$work/installed" install
 "$arch-conda-linux-gnu-strip" -o "$work/$name/lib/jobq.so" "$work/build/jobq.so"
 # Otherwise the library would search a temporary directory, which any user could create.
 patchelf --remove-rpath "$work/$name/lib/jobq.so"
 cp "$work/installed$(pg_config --sharedir)"/extension/* "$work/$name/share/extension"
-cp LICENSE "$work/$name"
+cp LICENSE tools/web/vendor/*.LICENSE "$work/$name"
 tar -C "$work" --owner=0 --group=0 --mode=a+rX -czf "$out/$name.tar.gz" "$name"

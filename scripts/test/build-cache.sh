@@ -58,6 +58,8 @@ sed -i s/first/second/ src/base/compat.h
 check 'so does an edited header' installs built 'second header'
 echo '-- edited SQL' >>src/sql/end.sql
 check 'so does edited SQL' installs built 'edited SQL'
+echo '// a new screen' >tools/web/page/new.js
+check 'so does a new dashboard file' installs built source
 check 'so does an argument of make' installs built source DEBUG=1
 COPT=-Dwords=renamed_words check 'so does a flag in the environment' installs built renamed_words
 check 'so does an updated server' updated_server

@@ -42,7 +42,7 @@ INSERT INTO route VALUES
 		report_worker,schedule,spawn,wait_job,_complete_many,_dequeue_any,_enqueue,
 		_enqueue_json}'),
 	('refused', '{adopt,assert_lease,fence,once,once_done,test_clock,test_reset,test_settle,wait,
-		wait_idle}'),
+		wait_idle,_dashboard}'),
 	('absent', '{discard_outbox,metric_values,metrics,receive_outbox,retry_outbox,set_shard,
 		stop_handlers}');
 INSERT INTO route

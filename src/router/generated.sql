@@ -202,6 +202,12 @@ BEGIN
 		WHERE c.status <> 'ok';
 END
 $$;
+CREATE FUNCTION @extschema@._dashboard()
+	RETURNS TABLE(path text, route text, content bytea)
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN PERFORM jobq_router.refuse('_dashboard'); END
+$$;
 CREATE FUNCTION @extschema@._dequeue_any(queues text[], max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text, max_each integer[], max_bytes integer, group_batch_each integer[])
 	RETURNS text
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp

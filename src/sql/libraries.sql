@@ -55,3 +55,11 @@ CREATE FUNCTION jobq._result_fits(queue text, result jsonb)
 COMMENT ON FUNCTION jobq._result_fits IS
 'Internal: returns whether complete() would accept this result, which Django needs to know before it
 reports success. NULL if the queue does not exist or the user cannot consume from it.';
+
+CREATE FUNCTION jobq._dashboard()
+	RETURNS TABLE (path text, route text, content bytea)
+	LANGUAGE C STABLE ROWS 100 AS 'MODULE_PATHNAME', 'jobq_dashboard';
+COMMENT ON FUNCTION jobq._dashboard IS
+'Internal: returns the dashboard for the client libraries to serve, with one row per URL path.
+content is a file or a SQL statement, in UTF-8. route is a JSON object that says how to serve it,
+and includes the protocol version. The result is the same for every role and contains no job data.';

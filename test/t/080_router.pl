@@ -75,6 +75,7 @@ is(sql(q{SELECT ready FROM jobq.status WHERE queue = 'big/4'}),
 	'400', 'and so does the view status');
 is(state_of(q{SELECT jobq.create_queue('few/4', concurrency => 3)}),
 	'0A000', 'too small a limit is refused');
+is(state_of('SELECT FROM jobq._dashboard()'), '0A000', 'a router does not serve the dashboard');
 is(state_of(q{SELECT jobq.create_queue('huge/8')}), '22023', 'more shards than there are');
 is(state_of(q{SELECT jobq.create_queue('mail.x', dead_letter_queue => 'other')}),
 	'0A000', 'dead letters elsewhere');

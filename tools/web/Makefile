@@ -20,19 +20,14 @@ jobq-web: $(OBJS)
 	$(CC) $(CFLAGS) $(LINK_HARDENING) $(LDFLAGS) -o $@ $(OBJS) \
 		-L$(shell $(PG_CONFIG) --libdir) -lpq -lmicrohttpd -lpthread
 
-%.o: %.c web.h Makefile
+%.o: %.c web.h protocol.h Makefile
 	$(CC) $(CPPFLAGS) $(CFLAGS) $(WARNINGS) $(HARDENING) \
 		-I$(shell $(PG_CONFIG) --includedir) -c -o $@ $<
 
 files.o: files.inc
 
-# The name of each file, and its bytes as a C string.
-files.inc: read.sql change.sql $(sort $(wildcard page/*)) $(sort $(wildcard vendor/*.js vendor/*.css))
-	for file in $^; do \
-		echo "{.name = \"$$(basename $$file)\", .text ="; \
-		od -An -v -tx1 $$file | sed 's/[[:space:]]//g; s/../\\x&/g; s/.*/"&"/'; \
-		echo '},'; \
-	done >$@
+files.inc: embed.sh read.sql change.sql page vendor $(wildcard page/* vendor/*)
+	sh embed.sh >$@
 
 install: jobq-web
 	install -d $(DESTDIR)$(PREFIX)/bin
@@ -45,4 +40,5 @@ endif
 clean:
 	rm -f jobq-web files.inc $(OBJS)
 
+.DELETE_ON_ERROR:
 .PHONY: install clean

@@ -82,18 +82,10 @@ answer_error(int status, const char *code, const char *message, const char *hint
 static int
 status_of(const char *code)
 {
-	static const struct
+	for (size_t i = 0; i < sizeof(error_statuses) / sizeof(error_statuses[0]); i++)
 	{
-		const char *code;
-		int status;
-	} map[] = {{"22", 400},    {"JQ004", 400}, {"28", 401},    {"42501", 403}, {"25006", 403},
-			   {"42704", 404}, {"55000", 409}, {"42710", 409}, {"08", 503},    {"53", 503},
-			   {"57P0", 503},  {"57014", 504}, {"55P03", 504}, {"40", 504}};
-
-	for (size_t i = 0; i < sizeof(map) / sizeof(map[0]); i++)
-	{
-		if (strncmp(code, map[i].code, strlen(map[i].code)) == 0)
-			return map[i].status;
+		if (strncmp(code, error_statuses[i].prefix, strlen(error_statuses[i].prefix)) == 0)
+			return error_statuses[i].status;
 	}
 	return 500;
 }

@@ -1,5 +1,5 @@
 /*
- * The files of the dashboard and the SQL statements. The Makefile turns them into C strings, so the
+ * The files of the dashboard and the SQL statements. embed.sh turns them into C strings, so the
  * program is one file and reads none.
  */
 #include <inttypes.h>
@@ -16,24 +16,6 @@ static File files[] = {
 
 #define N_FILES (sizeof(files) / sizeof(files[0]))
 
-/* Returns the media type for the name of a file, or NULL if such a file is not for browsers. */
-static const char *
-type_of(const char *name)
-{
-	static const char *const types[][2] = {{".html", "text/html; charset=utf-8"},
-										   {".css", "text/css; charset=utf-8"},
-										   {".js", "text/javascript; charset=utf-8"},
-										   {".svg", "image/svg+xml"}};
-	const char *suffix = strrchr(name, '.');
-
-	for (size_t i = 0; suffix && i < sizeof(types) / sizeof(types[0]); i++)
-	{
-		if (strcmp(suffix, types[i][0]) == 0)
-			return types[i][1];
-	}
-	return NULL;
-}
-
 /* The entity tag is a hash of the content (FNV-1a), so a browser asks for a changed file again. */
 void
 files_init(void)
@@ -45,7 +27,7 @@ files_init(void)
 		for (const char *p = files[i].text; *p; p++)
 			hash = (hash ^ (unsigned char) *p) * UINT64_C(1099511628211);
 		snprintf(files[i].etag, sizeof(files[i].etag), "\"%016" PRIx64 "\"", hash);
-		files[i].type = type_of(files[i].name);
+		files[i].type = media_type(files[i].name);
 	}
 }
 

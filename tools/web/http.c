@@ -27,23 +27,13 @@ typedef struct Request
 	size_t capacity;
 } Request;
 
-static const char *const headers[][2] = {
-	{"Content-Security-Policy",
-	 "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
-	 "form-action 'self'; base-uri 'none'; frame-ancestors 'none'; "
-	 "require-trusted-types-for 'script'; trusted-types 'none'"},
-	{"X-Content-Type-Options", "nosniff"},
-	{"Referrer-Policy", "no-referrer"},
-	{"Cross-Origin-Opener-Policy", "same-origin"},
-	{"Cross-Origin-Resource-Policy", "same-origin"}};
-
 static enum MHD_Result
 send_response(struct MHD_Connection *connection, int status, struct MHD_Response *response)
 {
 	enum MHD_Result sent;
 
-	for (size_t i = 0; i < sizeof(headers) / sizeof(headers[0]); i++)
-		MHD_add_response_header(response, headers[i][0], headers[i][1]);
+	for (size_t i = 0; i < sizeof(security_headers) / sizeof(security_headers[0]); i++)
+		MHD_add_response_header(response, security_headers[i][0], security_headers[i][1]);
 	sent = MHD_queue_response(connection, (unsigned int) status, response);
 	MHD_destroy_response(response);
 	return sent;

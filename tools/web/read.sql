@@ -17,6 +17,8 @@ SELECT current_user AS role,
 	nullif(current_setting('cluster_name'), '') AS cluster,
 	current_setting('jobq_web.payloads') = 'shown' AS payloads,
 	pg_is_in_recovery() AS standby,
+	CASE WHEN $1::jsonb ? 'zone' THEN (SELECT z.name FROM pg_timezone_names z
+		WHERE z.name = $1::jsonb ->> 'zone' LIMIT 1) END AS zone,
 	ARRAY(SELECT p.proname FROM pg_proc p
 		WHERE p.pronamespace = to_regnamespace('jobq')
 			AND has_function_privilege(p.oid, 'EXECUTE')

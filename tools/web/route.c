@@ -13,8 +13,7 @@
 
 typedef struct Statement
 {
-	char name[40];
-	char privilege[40];
+	StatementSource source;
 	bool changes;
 	char *sql;
 } Statement;
@@ -22,36 +21,20 @@ typedef struct Statement
 static Statement statements[MAX_STATEMENTS];
 static int n_statements = 0;
 
-/* What every statement of a file has around it. */
-static const char *const read_frame[] = {
-	"SELECT pg_catalog.json_build_object('at', pg_catalog.statement_timestamp(), 'rows',"
-	" coalesce(pg_catalog.json_agg(r), '[]'))::text FROM (",
-	") r"};
-static const char *const change_frame[] = {
-	"SELECT pg_catalog.json_build_object('result', r.result)::text FROM (", ") r"};
-
-/* A file is a series of "--- NAME PRIVILEGE" and a statement without semicolon. */
 static void
 load(const char *file, bool changes)
 {
-	const char *const *frame = changes ? change_frame : read_frame;
+	StatementSource source;
 
-	for (const char *p = strstr(file, "\n--- "); p;)
+	while (next_statement(&file, &source))
 	{
-		const char *next = strstr(p + 1, "\n--- ");
-		const char *body = strchr(p + 1, '\n');
-		size_t size = next ? (size_t) (next - body) : strlen(body);
-		Statement *s = &statements[n_statements++];
+		const char *frame = changes ? CHANGE_FRAME : READ_FRAME;
+		char *sql = malloc(strlen(frame) + (size_t) source.length);
 
-		if (n_statements > MAX_STATEMENTS ||
-			sscanf(p, "\n--- %39s %39s", s->name, s->privilege) != 2)
-			abort(); /* the file is a part of this program */
-		s->changes = changes;
-		s->sql = malloc(strlen(frame[0]) + size + strlen(frame[1]) + 2);
-		if (!s->sql)
+		if (!sql || n_statements == MAX_STATEMENTS)
 			abort();
-		sprintf(s->sql, "%s%.*s\n%s", frame[0], (int) size, body, frame[1]);
-		p = next;
+		sprintf(sql, frame, source.length, source.sql);
+		statements[n_statements++] = (Statement){source, changes, sql};
 	}
 }
 
@@ -68,7 +51,7 @@ find(const char *name)
 {
 	for (int i = 0; i < n_statements; i++)
 	{
-		if (strcmp(statements[i].name, name) == 0)
+		if (strcmp(statements[i].source.name, name) == 0)
 			return &statements[i];
 	}
 	return NULL;
@@ -128,14 +111,14 @@ look(Session *session, const Statement *s, const char *body)
 
 	if (!*prepared)
 	{
-		PGresult *result = PQprepare(conn, s->name, s->sql, 1, NULL);
+		PGresult *result = PQprepare(conn, s->source.name, s->sql, 1, NULL);
 
 		if (PQresultStatus(result) != PGRES_COMMAND_OK)
 			return answer_database_error(conn, result);
 		PQclear(result);
 		*prepared = true;
 	}
-	return answer_result(conn, PQexecPrepared(conn, s->name, 1, &body, NULL, NULL, 0));
+	return answer_result(conn, PQexecPrepared(conn, s->source.name, 1, &body, NULL, NULL, 0));
 }
 
 /*
@@ -186,7 +169,7 @@ change(Session *session, const Statement *s, const char *body)
 
 	if (!run(conn, "BEGIN READ WRITE; SET LOCAL plan_cache_mode TO DEFAULT"))
 		return not_changed(conn, answer_database_error(conn, NULL));
-	arguments = query(conn, "SELECT ($1::pg_catalog.jsonb - 'payload')::text", body);
+	arguments = query(conn, AUDIT_SQL, body);
 	answer = arguments;
 	if (arguments.status == 200)
 		answer = query(conn, s->sql, body);
@@ -197,7 +180,7 @@ change(Session *session, const Statement *s, const char *body)
 		run(conn, "ROLLBACK");
 		answer = not_changed(conn, answer);
 	}
-	log_request(session_role(session), session_address(session), s->name, answer.status,
+	log_request(session_role(session), session_address(session), s->source.name, answer.status,
 				arguments.status == 200 ? arguments.text : "invalid");
 	if (arguments.status == 200)
 		answer_free(&arguments);
@@ -243,14 +226,14 @@ route_me(Session *session)
 	if (who.status != 200)
 		return finish(session, who, started);
 	for (int i = 0; i < n_statements; i++)
-		size += strlen(statements[i].name) + strlen(statements[i].privilege) + 8;
+		size += strlen(statements[i].source.name) + strlen(statements[i].source.privilege) + 8;
 	text = malloc(size);
 	if (text)
 	{
 		p = text + sprintf(text, "{\"token\":\"%s\",\"needs\":{", session_token(session));
 		for (int i = 0; i < n_statements; i++)
-			p += sprintf(p, "%s\"%s\":\"%s\"", i ? "," : "", statements[i].name,
-						 statements[i].privilege);
+			p += sprintf(p, "%s\"%s\":\"%s\"", i ? "," : "", statements[i].source.name,
+						 statements[i].source.privilege);
 		sprintf(p, "},\"who\":%s}", who.text);
 	}
 	answer_free(&who);

@@ -157,24 +157,19 @@ connect_as(const char *role, const char *password, const char *address)
 static bool
 set_up(PGconn *conn, const char *zone)
 {
-	const char *values[] = {zone, options.no_payloads ? "hidden" : "shown"};
+	const char *values[] = {options.no_payloads ? "hidden" : "shown", zone};
 	PGresult *result;
 	bool ok;
 
-	result = PQexecParams(conn,
-						  "SELECT pg_catalog.set_config('search_path', '', false),"
-						  " pg_catalog.set_config('default_transaction_read_only', 'on', false),"
-						  " pg_catalog.set_config('statement_timeout', '5s', false),"
-						  " pg_catalog.set_config('lock_timeout', '2s', false),"
-						  " pg_catalog.set_config('jobq.commit_timeout', '2s', false),"
-						  " pg_catalog.set_config('datestyle', 'ISO', false),"
-						  " pg_catalog.set_config('jit', 'off', false),"
-						  " pg_catalog.set_config('plan_cache_mode', 'force_generic_plan', false),"
-						  " pg_catalog.set_config('jobq_web.payloads', $2, false),"
-						  " pg_catalog.set_config('TimeZone', coalesce((SELECT z.name"
-						  " FROM pg_catalog.pg_timezone_names z"
-						  " WHERE z.name OPERATOR(pg_catalog.=) $1), 'UTC'), false)",
-						  2, NULL, values, NULL, NULL, 0);
+	result =
+		PQexecParams(conn,
+					 "SELECT pg_catalog.set_config(name, value, false)"
+					 " FROM (VALUES " COMMON_SETTINGS ","
+					 " ('default_transaction_read_only', 'on'),"
+					 " ('plan_cache_mode', 'force_generic_plan'),"
+					 " ('TimeZone', coalesce((SELECT z.name FROM pg_catalog.pg_timezone_names z"
+					 " WHERE z.name OPERATOR(pg_catalog.=) $2), 'UTC'))) s (name, value)",
+					 2, NULL, values, NULL, NULL, 0);
 	ok = PQresultStatus(result) == PGRES_TUPLES_OK;
 	PQclear(result);
 	if (!ok)

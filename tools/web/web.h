@@ -10,14 +10,15 @@
 
 #include <libpq-fe.h>
 
+#include "protocol.h"
+
 #define MAX_SESSIONS 32
 #define MAX_CONNECTIONS 256 /* a browser opens up to six */
 #define MAX_STATEMENTS 100
 #define MAX_BODY (1024 * 1024)
 #define MAX_ANONYMOUS_BODY 4096
 #define MAX_HOSTS 16
-#define NAME_SIZE 64 /* of an address or a role, with the final zero */
-#define MAX_ANSWER (8 * 1024 * 1024)
+#define NAME_SIZE 64  /* of an address or a role, with the final zero */
 #define SECRET_HEX 65 /* 256 random bits in hexadecimal, and the final zero */
 
 /* main.c */

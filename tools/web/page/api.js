@@ -1,8 +1,13 @@
-// The requests to jobq-web. All addresses are relative, so the dashboard works behind any prefix.
+// Requests to jobq-web or a mount. All URLs are relative, so the dashboard works behind any prefix.
 
+import { browserZone } from './format.js';
 import { masked } from './secrets.js';
 
+// True if an application serves the page. It then handles signing in and out.
+export const mounted = 'mounted' in document.documentElement.dataset;
+
 // What the server knows about who has signed in: role, database and so on. Null before that.
+// In a mount, who.user has the name and access of the application's user.
 export let who = null;
 
 // The functions that exist here, and the privilege that each one needs. --read-only leaves out
@@ -26,17 +31,36 @@ export class Refusal extends Error {
 	}
 }
 
+// Returns true if the application no longer accepts the user. Its own middleware can respond before
+// the mount does, with an error or a redirect to its login page.
+async function isSignedOut(response, answer) {
+	if (!response) {
+		// The CSP blocks a redirect to another origin, which looks like a network failure.
+		const probe = await fetch('icon.svg', { redirect: 'manual' }).catch(() => null);
+		return probe?.type === 'opaqueredirect';
+	}
+	if (/^\d[\dA-Z]{4}$/.test(answer?.code)) return answer.code === '28000';
+	return [401, 403].includes(response.status) || (!answer && response.ok && response.redirected);
+}
+
 async function post(name, body, headers = {}) {
-	let response, answer;
-	try {
-		response = await fetch('api/' + name, {
-			method: 'POST',
-			body,
-			headers: { 'Jobq-Token': token, ...headers },
+	const response = await fetch('api/' + name, {
+		method: 'POST',
+		body,
+		headers: { 'Jobq-Token': token, ...(who?.zone && { 'Time-Zone': who.zone }), ...headers },
+		// With the page's no-referrer policy, some browsers would send "Origin: null".
+		referrerPolicy: 'same-origin',
+	}).catch(() => null);
+	const answer = await response?.json().catch(() => null);
+	if (mounted && (await isSignedOut(response, answer))) {
+		throw new Refusal(401, {
+			message: 'Your login has expired, or the application denied access.',
+			hint: 'Sign in to the application, then reload this page.',
 		});
-		answer = await response.json();
-	} catch {
-		throw new Refusal(0, { message: 'jobq-web is not responding.' });
+	}
+	if (!answer || (!response.ok && !answer.message)) {
+		const server = mounted ? 'The application' : 'jobq-web';
+		throw new Refusal(0, { message: `${server} is not responding.` });
 	}
 	const took = Number(/dur=([\d.]+)/.exec(response.headers.get('Server-Timing'))?.[1] ?? 0);
 	spent += took;
@@ -52,12 +76,13 @@ export function takeSpent() {
 }
 
 function enter(answer) {
-	({ token, needs, who } = { ...answer, who: answer.who.rows[0] });
+	({ token = 'none', needs } = answer);
+	who = { ...answer.who.rows[0], user: answer.user };
 	kept.clear();
 	if (who.standby) needs = {};
 }
 
-const zone = () => ({ 'Time-Zone': Intl.DateTimeFormat().resolvedOptions().timeZone });
+const zone = () => ({ 'Time-Zone': browserZone });
 
 // The role and the password are lines of the body.
 export async function signIn(role, password) {
@@ -69,9 +94,10 @@ export async function signInByLink(secret) {
 	enter(await post('sign-in-by-link', secret, zone()));
 }
 
-// Resumes the session of the cookie after a reload.
+// Resumes the session of the cookie after a reload. A mount has no session to keep the time zone,
+// so it reports whether PostgreSQL knows the zone, and later requests repeat it.
 export async function resume() {
-	enter(await post('me', 'null'));
+	enter(await post('me', JSON.stringify({ zone: browserZone })));
 }
 
 export async function signOut() {

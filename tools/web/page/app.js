@@ -1,6 +1,16 @@
 // The frame of the dashboard: signing in, choosing a screen, and asking the server again and again.
 
-import { call, Refusal, resume, signIn, signInByLink, signOut, takeSpent, who } from './api.js';
+import {
+	call,
+	mounted,
+	Refusal,
+	resume,
+	signIn,
+	signInByLink,
+	signOut,
+	takeSpent,
+	who,
+} from './api.js';
 import { grantOn, press, say, withheld } from './actions.js';
 import { valuesOf } from './addresses.js';
 import { drawCharts } from './charts.js';
@@ -190,7 +200,8 @@ async function refresh() {
 		if (!(error instanceof Refusal)) throw error;
 		if (mine !== turn) return;
 		if (error.status === 401) {
-			showSignIn('Your session has ended.');
+			if (mounted) showTrouble(error);
+			else showSignIn('Your session has ended.');
 			return;
 		}
 		const missing = !who.version;
@@ -233,7 +244,8 @@ function enter() {
 	byId('sign-in').hidden = true;
 	byId('top').hidden = byId('main').hidden = false;
 	byId('database').textContent = plain([who.database, who.cluster].filter(Boolean).join(' @ '));
-	byId('who').textContent = plain(who.role);
+	byId('who').textContent = plain(who.user?.name ?? who.role);
+	byId('sign-out').hidden = mounted;
 	byId('main').focus();
 	refresh();
 }
@@ -303,7 +315,7 @@ byId('zone').addEventListener('change', event => {
 addEventListener('hashchange', () => {
 	// A question belongs to the screen that has asked it.
 	byId('question').close();
-	if (location.hash.startsWith(LINK)) start();
+	if (!mounted && location.hash.startsWith(LINK)) start();
 	else refresh();
 });
 document.addEventListener('visibilitychange', refresh);
@@ -325,4 +337,15 @@ async function start() {
 	resume().then(enter, () => showSignIn(why));
 }
 
-start();
+// Keeps trying while the application or its database is unavailable.
+function startMounted() {
+	resume().then(enter, error => {
+		byId('main').replaceChildren(h('h1', null, 'The dashboard is unavailable'));
+		byId('main').hidden = false;
+		showTrouble(error);
+		if (![401, 403].includes(error.status)) setTimeout(startMounted, 5000);
+	});
+}
+
+if (mounted) startMounted();
+else start();

@@ -55,7 +55,7 @@ export function childrenReason(job, children, reasons) {
 			actions(
 				button(
 					(job_ids.length < dead && queues.size === 1
-						? `Retry ${job_ids.length} of ${childCount(children, dead)} dead jobs`
+						? `Retry ${job_ids.length} of ${atLeast(dead, moreChildren(children))} dead jobs`
 						: `Retry ${count(job_ids.length, 'dead job')}`) +
 						`${queues.size > 1 ? ` in ${queue}` : ''}`,
 					{
@@ -145,7 +145,7 @@ export function childPanel(children) {
 						h(
 							address(state) ? 'a' : 'span',
 							{ href: address(state) },
-							h('b', { class: 'num' }, childCount(children, n)),
+							h('b', { class: 'num' }, atLeast(n, moreChildren(children))),
 							` ${state === 'waiting' ? 'unfinished' : state}`,
 						),
 					),

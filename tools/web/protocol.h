@@ -1,0 +1,99 @@
+/*
+ * How the dashboard is served: its headers, settings, statement format and HTTP statuses.
+ *
+ * jobq-web applies these rules itself. The extension passes them to the client libraries through
+ * jobq._dashboard(), so a mounted dashboard behaves the same way.
+ */
+#ifndef JOBQ_WEB_PROTOCOL_H
+#define JOBQ_WEB_PROTOCOL_H
+
+#include <stdbool.h>
+#include <stdio.h>
+#include <string.h>
+
+#define MAX_ANSWER (8 * 1024 * 1024)
+
+static const char *const security_headers[][2] = {
+	{"Content-Security-Policy",
+	 "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
+	 "form-action 'self'; base-uri 'none'; frame-ancestors 'none'; "
+	 "require-trusted-types-for 'script'; trusted-types 'none'"},
+	{"X-Content-Type-Options", "nosniff"},
+	{"Referrer-Policy", "no-referrer"},
+	{"Cross-Origin-Opener-Policy", "same-origin"},
+	{"Cross-Origin-Resource-Policy", "same-origin"}};
+
+/* HTTP statuses by SQLSTATE prefix. No prefix starts with another, and the default is 500. */
+static const struct
+{
+	const char *prefix;
+	int status;
+} error_statuses[] = {{"22", 400},    {"JQ004", 400}, {"28", 401},    {"42501", 403},
+					  {"25006", 403}, {"42704", 404}, {"55000", 409}, {"42710", 409},
+					  {"08", 503},    {"53", 503},    {"57P0", 503},  {"57014", 504},
+					  {"55P03", 504}, {"40", 504}};
+
+/* VALUES rows with the settings that every statement needs. $1 is 'shown' or 'hidden'. */
+#define COMMON_SETTINGS                                                         \
+	"('search_path', ''), ('statement_timeout', '5s'), ('lock_timeout', '2s')," \
+	" ('jobq.commit_timeout', '2s'), ('datestyle', 'ISO'), ('jit', 'off'),"     \
+	" ('client_encoding', 'UTF8'), ('jobq_web.payloads', $1::pg_catalog.text)"
+
+/* Returns a change's arguments for the audit log. $1 is the request body. */
+#define AUDIT_SQL "SELECT pg_catalog.left(($1::pg_catalog.jsonb - 'payload')::text, 2000)"
+
+/* Formats that wrap a statement, so that it returns the whole response as one JSON text. */
+#define READ_FRAME                                                                        \
+	"SELECT pg_catalog.json_build_object('at', pg_catalog.statement_timestamp(), 'rows'," \
+	" coalesce(pg_catalog.json_agg(r), '[]'))::text FROM (%.*s\n) r"
+#define CHANGE_FRAME "SELECT pg_catalog.json_build_object('result', r.result)::text FROM (%.*s\n) r"
+
+/* A statement in read.sql or change.sql. */
+typedef struct StatementSource
+{
+	char name[40];
+	char privilege[40];
+	const char *sql; /* points into the file, and is not null-terminated */
+	int length;
+} StatementSource;
+
+/*
+ * Parses the statement that follows *position, and advances past it. Returns false if there is
+ * none. A statement starts with a "--- NAME PRIVILEGE" line and has no semicolon.
+ */
+static inline bool
+next_statement(const char **position, StatementSource *statement)
+{
+	const char *start = strstr(*position, "\n--- ");
+	const char *end;
+	int header_length;
+
+	if (!start || sscanf(start, "\n--- %39s %39s%n", statement->name, statement->privilege,
+						 &header_length) != 2)
+		return false;
+	statement->sql = start + header_length;
+	end = strstr(statement->sql, "\n--- ");
+	*position = end ? end : start + strlen(start);
+	statement->length = (int) (*position - statement->sql);
+	return true;
+}
+
+/* Returns the media type for a file name, or NULL if browsers must not get the file. */
+static inline const char *
+media_type(const char *name)
+{
+	static const char *const types[][2] = {{".html", "text/html; charset=utf-8"},
+										   {".css", "text/css; charset=utf-8"},
+										   {".js", "text/javascript; charset=utf-8"},
+										   {".svg", "image/svg+xml"}};
+	const char *suffix = strrchr(name, '.');
+
+	for (size_t i = 0; suffix && i < sizeof(types) / sizeof(types[0]); i++)
+	{
+		if (strcmp(suffix, types[i][0]) == 0)
+			return types[i][1];
+	}
+	return NULL;
+}
+
+#endif
