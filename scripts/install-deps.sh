@@ -301,6 +301,11 @@ list_missing()
 				need_web_headers
 				need_module venv ensurepip
 				;;
+			mounts)
+				need_tests
+				need_go
+				need_module venv ensurepip
+				;&
 			dashboard)
 				need_server
 				need_web_headers

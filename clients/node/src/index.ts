@@ -8,6 +8,13 @@ export {
 	type MemberState,
 } from './batches';
 export { serveHandler } from './child';
+export {
+	dashboard,
+	dashboardFetch,
+	type DashboardOptions,
+	type DashboardUser,
+	type FetchType,
+} from './dashboard';
 export type { Connection, Database } from './database';
 export { defineJob, signal, type SignalStatus } from './define';
 export type { DefineOptions, Definition, PerformOptions } from './definition';

@@ -149,6 +149,17 @@ test('the declarations compile without the types of pg or Node.js', async (t) =>
 	assert.equal(ts.formatDiagnostics(errors, ts.createCompilerHost(options)), '');
 });
 
+test('a dashboard rejects invalid arguments when it is mounted', () => {
+	const { Client, Pool } = require('pg');
+	const authorize = () => null;
+	for (const mount of [jobq.dashboard, jobq.dashboardFetch]) {
+		assert.throws(() => mount(new Pool()), /authorize/);
+		assert.throws(() => mount(new Client(), { authorize }), /needs a pg pool/);
+		assert.throws(() => mount(new Pool(), { authorize, hidePayload: true }), /"hidePayloads"/);
+		assert.throws(() => mount(new Pool(), { authorize, hidePayloads: 'no' }), /a boolean/);
+	}
+});
+
 test('public objects and option lists match their declarations', async () => {
 	const file = path.join(root, 'dist', 'index.d.ts');
 	const program = ts.createProgram([file], { types: [], lib: ['lib.es5.d.ts'] });

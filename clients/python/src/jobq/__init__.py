@@ -12,6 +12,8 @@ An `Interval` is a `timedelta` or a PostgreSQL interval such as `"5 minutes"`.
 
 import typing
 
+from ._dashboard.asgi import dashboard
+from ._dashboard.mount import DashboardUser
 from ._literals import (
     AbortReason,
     AfterDead,
@@ -108,6 +110,7 @@ __all__ = [
     "Child",
     "ChildFailed",
     "ChildState",
+    "DashboardUser",
     "Definition",
     "DeleteStatus",
     "Discard",
@@ -156,6 +159,7 @@ __all__ = [
     "close_batch",
     "count_jobs",
     "create_queue",
+    "dashboard",
     "delete_jobs",
     "drop_queue",
     "explain_job",

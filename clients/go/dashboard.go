@@ -1,0 +1,165 @@
+package jobq
+
+import (
+	"database/sql"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"os"
+	"regexp"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// Access is what a [DashboardUser] may do.
+type Access string
+
+const (
+	// AccessRead only shows jobs.
+	AccessRead Access = "read"
+	// AccessWrite also allows changes, such as retrying or deleting jobs.
+	AccessWrite Access = "write"
+)
+
+// DashboardUser is a person who may use the dashboard.
+type DashboardUser struct {
+	// Name is shown on the page and logged with each change. It must not be empty.
+	Name string `json:"name"`
+	// Access is [AccessRead] or [AccessWrite].
+	Access Access `json:"access"`
+}
+
+// DashboardOptions configures [Dashboard].
+type DashboardOptions struct {
+	// Authorize identifies the user. It is required, and is called for every request. Return the
+	// zero DashboardUser to deny the request with status 403. An error, a panic or an invalid user
+	// also denies it, and is logged.
+	Authorize func(*http.Request) (DashboardUser, error)
+	// HidePayloads hides payloads, headers, results, progress, logs and error messages, and
+	// disables searching them.
+	HidePayloads bool
+	// Logger receives errors, and an Info message for each change with the fields user, function,
+	// status and arguments. The default is slog.Default().
+	Logger Logger
+}
+
+const (
+	dashboardMaxBody     = 1 << 20
+	dashboardBodyTimeout = 30 * time.Second
+)
+
+var dashboardPath = regexp.MustCompile(`^(api/)?[\w.-]{0,100}$`)
+
+// Dashboard returns a handler that serves the dashboard. Mount it with [http.StripPrefix]:
+//
+//	mux.Handle("/admin/jobs/", http.StripPrefix("/admin/jobs", jobq.Dashboard(pool, options)))
+//
+// It uses at most two of the pool's connections at once, and none until the first request. The
+// pool's database role limits what any user can see and do. Dashboard panics if pool or
+// options.Authorize is nil.
+func Dashboard[Pool *pgxpool.Pool | *sql.DB](pool Pool, options DashboardOptions) http.Handler {
+	if pool == nil || options.Authorize == nil {
+		panic("jobq: Dashboard needs a pool and an Authorize function")
+	}
+	slots := make(chan struct{}, dashboardConnections)
+	return &mount{options: options, pool: dashboardPool{pool, slots}}
+}
+
+func (m *mount) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	call := &dashboardCall{request: r, path: strings.TrimPrefix(r.URL.Path, "/")}
+	call.user = m.authorize(r)
+	fullPath, _, _ := strings.Cut(r.RequestURI, "?")
+	last := fullPath[strings.LastIndex(fullPath, "/")+1:]
+	var response dashboardResponse
+	if rejected := call.accept(w); rejected != nil {
+		response = rejected.response(r.Method)
+	} else if call.path == "" && last != "" {
+		// The page's relative URLs need the trailing slash.
+		response = ownResponse(http.StatusFound, "Location", "./"+last+"/", nil)
+	} else {
+		response = m.serve(call)
+	}
+	for name, value := range response.headers {
+		w.Header().Set(name, value)
+	}
+	w.WriteHeader(response.status)
+	_, _ = w.Write(response.body)
+}
+
+func (m *mount) log() Logger {
+	if m.options.Logger == nil {
+		return slog.Default()
+	}
+	return m.options.Logger
+}
+
+// authorize returns a valid user, or the zero value to deny the request.
+func (m *mount) authorize(r *http.Request) (user DashboardUser) {
+	var err error
+	defer func() {
+		if value := recover(); value != nil {
+			err = fmt.Errorf("panic: %v", value)
+		}
+		if err != nil {
+			user = DashboardUser{}
+			m.log().Warn("dashboard request denied because authorize failed", "err", err)
+		}
+	}()
+	user, err = m.options.Authorize(r)
+	valid := user.Name != "" && (user.Access == AccessRead || user.Access == AccessWrite)
+	if err == nil && !valid && user != (DashboardUser{}) {
+		err = errors.New("the user needs a Name, and AccessRead or AccessWrite")
+	}
+	return user
+}
+
+// accept validates the request and reads its body.
+func (c *dashboardCall) accept(w http.ResponseWriter) *httpError {
+	r := c.request
+	isAPI := strings.HasPrefix(c.path, "api/")
+	switch {
+	case c.user.Name == "":
+		return errDashboardDenied
+	case isAPI && r.Method != "POST", !isAPI && r.Method != "GET" && r.Method != "HEAD":
+		return rejection(405, "This method is not allowed here.", "")
+	case !dashboardPath.MatchString(c.path):
+		return rejection(404, errDashboardNotFound.Message, "Mount it with http.StripPrefix.")
+	case !isAPI:
+		return nil
+	case !isSameOrigin(r):
+		return rejection(403, "The request comes from another origin.",
+			"Behind a proxy, use HTTPS or forward the Host header.")
+	case r.Header.Get("Jobq-Token") == "":
+		return rejection(403, "The request has no Jobq-Token header.", "")
+	case r.ContentLength > dashboardMaxBody:
+		return errDashboardTooLarge
+	}
+	// If a middleware hides this method, the server's own ReadTimeout still applies.
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(dashboardBodyTimeout))
+	body, err := io.ReadAll(io.LimitReader(r.Body, dashboardMaxBody+1))
+	c.body = string(body)
+	switch {
+	case len(body) > dashboardMaxBody:
+		return errDashboardTooLarge
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return rejection(408, "The request body took too long.", "")
+	case err != nil || !utf8.Valid(body) || strings.Contains(c.body, "\x00"):
+		return rejection(400, "The request body is incomplete or not UTF-8 text.", "")
+	}
+	return nil
+}
+
+// isSameOrigin uses only headers that scripts cannot set. With permissive CORS, another site could
+// send any other header, including X-Forwarded-Host.
+func isSameOrigin(r *http.Request) bool {
+	if site := r.Header.Get("Sec-Fetch-Site"); site != "" {
+		return site == "same-origin"
+	}
+	origin := r.Header.Get("Origin")
+	return origin == "" || origin == "http://"+r.Host || origin == "https://"+r.Host
+}

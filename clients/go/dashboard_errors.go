@@ -1,0 +1,102 @@
+package jobq
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"regexp"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// httpError is an error that the dashboard shows to its user.
+type httpError struct {
+	status  int
+	Code    string `json:"code"`
+	Message string `json:"message"`
+	Hint    string `json:"hint,omitempty"`
+	Detail  string `json:"detail,omitempty"`
+}
+
+var (
+	errDashboardDenied = &httpError{status: 403, Code: "28000", Message: "Access denied.",
+		Hint: "Sign in to the application as a user who may open this dashboard."}
+	errDashboardNotFound = &httpError{status: 404, Code: "42704",
+		Message: "The dashboard has no such page or function."}
+	errDashboardOutcomeUnknown = &httpError{status: 503, Code: "08007",
+		Message: "The connection was lost. The change may or may not have been applied.",
+		Hint:    "Check before you try again."}
+	errDashboardTooLarge = rejection(413, "The request is larger than 1 MB.", "")
+)
+
+// dashboardRemedies has hints for a failed lookup, by SQLSTATE.
+var dashboardRemedies = map[string]string{
+	"0A000": "Connect the dashboard to a shard.",
+	"3F000": "Run CREATE EXTENSION jobq in this database.",
+	"42883": "Install or update the jobq extension in this database.",
+	"42501": "Give the application's role access to a queue with jobq.grant_queue().",
+}
+
+var connectionErrorCode = regexp.MustCompile(`^(08|28|57P)`)
+
+func rejection(status int, message, hint string) *httpError {
+	return &httpError{status: status, Code: "08P01", Message: message, Hint: hint}
+}
+
+func (e *httpError) Error() string { return e.Message }
+
+func (e *httpError) response(method string) dashboardResponse {
+	if method == "POST" {
+		body, _ := json.Marshal(e)
+		return ownResponse(e.status, "Content-Type", "application/json", body)
+	}
+	body := []byte(e.Message + "\n" + e.Hint)
+	return ownResponse(e.status, "Content-Type", "text/plain; charset=utf-8", body)
+}
+
+// ownResponse builds an error or a redirect, whose headers cannot depend on the database.
+func ownResponse(status int, header, value string, body []byte) dashboardResponse {
+	return dashboardResponse{status, map[string]string{
+		"Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'",
+		"X-Content-Type-Options":  "nosniff",
+		"Cache-Control":           "no-store",
+		header:                    value,
+	}, body}
+}
+
+// explain turns a failed transaction's error into one for the user.
+func (m *mount) explain(c *dashboardCall, err error) *httpError {
+	var own *httpError
+	if errors.As(err, &own) {
+		return own
+	}
+	var server interface{ SQLState() string } // pgx and lib/pq
+	if !errors.As(err, &server) || connectionErrorCode.MatchString(server.SQLState()) {
+		// Connection errors can name hosts and roles, so only the log gets them.
+		if c.request.Context().Err() == nil {
+			m.log().Warn("dashboard cannot reach the database", "err", err)
+		}
+		if c.arguments != "" {
+			return errDashboardOutcomeUnknown
+		}
+		return &httpError{status: 503, Code: "08006",
+			Message: "The database is busy or unreachable."}
+	}
+	e := &httpError{status: 500, Code: server.SQLState(), Message: err.Error()}
+	if pg, ok := server.(*pgconn.PgError); ok {
+		e.Message, e.Hint = pg.Message, pg.Hint
+		if !m.options.HidePayloads { // the detail can quote a row
+			e.Detail = pg.Detail
+		}
+	}
+	if c.route.Protocol == 0 {
+		e.status, e.Hint = 503, cmp.Or(dashboardRemedies[e.Code], e.Hint)
+	}
+	for prefix, status := range c.route.Statuses {
+		if strings.HasPrefix(e.Code, prefix) {
+			e.status = status
+		}
+	}
+	return e
+}

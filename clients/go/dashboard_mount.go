@@ -1,0 +1,157 @@
+package jobq
+
+import (
+	"cmp"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	dashboardProtocol = 1
+	dashboardKeptKeys = 1000
+	dashboardLookup   = "SELECT route, content FROM jobq._dashboard() WHERE path = $1"
+)
+
+// mount serves the files and statements that the extension provides. tools/web/README.md describes
+// the protocol.
+type mount struct {
+	options DashboardOptions
+	pool    dashboardPool
+
+	mu   sync.Mutex
+	keys []string // idempotency keys of the latest changes
+}
+
+type dashboardRoute struct {
+	Protocol        int
+	Access          Access
+	Headers         map[string]string
+	Settings, Audit string
+	MaxResponse     int
+	Statuses        map[string]int
+	Needs           map[Access]json.RawMessage
+}
+
+// dashboardCall is a request, and how far it has progressed.
+type dashboardCall struct {
+	request   *http.Request
+	path      string // relative to the mount, without a leading slash
+	user      DashboardUser
+	body      string
+	route     dashboardRoute
+	arguments string // set just before a change runs
+}
+
+type dashboardResponse struct {
+	status  int
+	headers map[string]string
+	body    []byte
+}
+
+func (m *mount) serve(c *dashboardCall) dashboardResponse {
+	var body []byte
+	err := m.pool.transaction(c.request.Context(), func(query dashboardQuery) (err error) {
+		body, err = c.lookUp(query)
+		if err == nil && c.request.Method == "POST" {
+			body, err = m.run(c, query, string(body))
+		}
+		return err
+	})
+	response := dashboardResponse{http.StatusOK, c.route.Headers, body}
+	if etag := c.route.Headers["ETag"]; err != nil {
+		response = m.explain(c, err).response(c.request.Method)
+	} else if etag != "" && strings.Contains(c.request.Header.Get("If-None-Match"), etag) {
+		response.status, response.body = http.StatusNotModified, nil
+	}
+	if c.route.Access == AccessWrite {
+		m.log().Info("dashboard change", "user", c.user.Name,
+			"function", strings.TrimPrefix(c.path, "api/"),
+			"status", response.status, "arguments", c.arguments)
+	}
+	return response
+}
+
+// lookUp sets the call's route, and returns its file or statement.
+func (c *dashboardCall) lookUp(query dashboardQuery) (content []byte, err error) {
+	var route string
+	err = query(dashboardLookup, cmp.Or(c.path, "index.html")).Scan(&route, &content)
+	if errors.Is(err, sql.ErrNoRows) {
+		return nil, errDashboardNotFound
+	} else if err != nil {
+		return nil, err
+	}
+	err = json.Unmarshal([]byte(route), &c.route)
+	if c.route.Protocol != dashboardProtocol {
+		return nil, rejection(503, fmt.Sprintf("The extension uses dashboard protocol %d, not %d.",
+			c.route.Protocol, dashboardProtocol),
+			"Install the jobq library that matches the extension's version.")
+	}
+	return content, err
+}
+
+// run executes the call's statement, and returns the response body.
+func (m *mount) run(c *dashboardCall, query dashboardQuery, statement string) ([]byte, error) {
+	payloads := "shown"
+	if m.options.HidePayloads {
+		payloads = "hidden"
+	}
+	zone := cmp.Or(c.request.Header.Get("Time-Zone"), "UTC")
+	if err := query(c.route.Settings, payloads, zone).Scan(new(string)); err != nil {
+		return nil, err
+	}
+	if c.route.Access != AccessRead {
+		if c.user.Access != AccessWrite {
+			return nil, &httpError{status: 403, Code: "25006",
+				Message: "You have read-only access."}
+		}
+		if m.isRepeat(c) {
+			return nil, errDashboardOutcomeUnknown
+		}
+		if err := query(c.route.Audit, c.body).Scan(&c.arguments); err != nil {
+			return nil, err
+		}
+	}
+	var body []byte
+	started := time.Now()
+	if err := query(statement, c.body).Scan(&body); err != nil {
+		return nil, err
+	}
+	milliseconds := time.Since(started).Seconds() * 1000
+	c.route.Headers["Server-Timing"] = fmt.Sprintf("db;dur=%.1f", milliseconds)
+	if len(body) > c.route.MaxResponse {
+		return nil, &httpError{status: 500, Code: "54000", Message: "The response is too large."}
+	}
+	if c.route.Needs != nil {
+		return json.Marshal(map[string]any{
+			"user": c.user, "needs": c.route.Needs[c.user.Access], "who": json.RawMessage(body),
+		})
+	}
+	return body, nil
+}
+
+// isRepeat records the call's idempotency key, and reports whether it was already known. Browsers
+// resend a request if the connection breaks before the response arrives.
+func (m *mount) isRepeat(c *dashboardCall) bool {
+	header := c.request.Header.Get("Idempotency-Key")
+	if header == "" {
+		return false
+	}
+	key := fmt.Sprintf("%q %.100s", c.user.Name, header)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if slices.Contains(m.keys, key) {
+		return true
+	}
+	if len(m.keys) == dashboardKeptKeys {
+		m.keys = m.keys[1:]
+	}
+	m.keys = append(m.keys, key)
+	return false
+}

@@ -1,0 +1,84 @@
+package jobq
+
+import (
+	"context"
+	"database/sql"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+const (
+	dashboardConnections = 2
+	// dashboardTimeout applies to waiting for a connection, and again to using it.
+	dashboardTimeout = 10 * time.Second
+)
+
+// dashboardPool runs the dashboard's transactions on the application's pool.
+type dashboardPool struct {
+	from  any // a *pgxpool.Pool or a *sql.DB
+	slots chan struct{}
+}
+
+type dashboardQuery func(statement string, args ...any) pgx.Row
+
+// transaction commits unless work returns an error. Cancelling ctx only stops the wait for a
+// connection, because interrupting a statement would cost the application that connection.
+func (p dashboardPool) transaction(ctx context.Context, work func(dashboardQuery) error) error {
+	waiting, cancel := context.WithTimeout(ctx, dashboardTimeout)
+	defer cancel()
+	select {
+	case p.slots <- struct{}{}:
+		defer func() { <-p.slots }()
+	case <-waiting.Done():
+		return waiting.Err()
+	}
+	if pool, ok := p.from.(*pgxpool.Pool); ok {
+		return dashboardPgxTransaction(waiting, pool, work)
+	}
+	return dashboardSQLTransaction(waiting, p.from.(*sql.DB), work)
+}
+
+func dashboardPgxTransaction(
+	waiting context.Context, pool *pgxpool.Pool, work func(dashboardQuery) error,
+) error {
+	conn, err := pool.Acquire(waiting)
+	if err != nil {
+		return err
+	}
+	defer conn.Release()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(waiting), dashboardTimeout)
+	defer cancel()
+	options := pgx.TxOptions{IsoLevel: pgx.ReadCommitted}
+	return pgx.BeginTxFunc(ctx, conn, options, func(tx pgx.Tx) error {
+		return work(func(statement string, args ...any) pgx.Row {
+			// This mode leaves no prepared statements on the connection.
+			return tx.QueryRow(ctx, statement, append([]any{pgx.QueryExecModeExec}, args...)...)
+		})
+	})
+}
+
+func dashboardSQLTransaction(
+	waiting context.Context, pool *sql.DB, work func(dashboardQuery) error,
+) error {
+	conn, err := pool.Conn(waiting)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close() }()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(waiting), dashboardTimeout)
+	defer cancel()
+	tx, err := conn.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = tx.Rollback() }()
+	err = work(func(statement string, args ...any) pgx.Row {
+		return tx.QueryRowContext(ctx, statement, args...)
+	})
+	if err != nil {
+		return err
+	}
+	return tx.Commit()
+}

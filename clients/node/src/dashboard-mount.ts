@@ -1,0 +1,293 @@
+// Handles a dashboard request, independently of the web framework. The files and statements come
+// from the extension, and tools/web/README.md describes the protocol.
+
+import type { DatabaseError } from 'pg';
+import type { DashboardOptions, DashboardUser } from './dashboard';
+import { DashboardPool, withTimeout, type Query } from './dashboard-pool';
+import { errorText } from './error-text';
+import { Log } from './log';
+import { checkOptions } from './option-names';
+import { refuse } from './values';
+
+const PROTOCOL = 1;
+const MAX_BODY = 1024 * 1024;
+const BODY_TIMEOUT_MS = 30_000;
+const KEPT_KEYS = 1000;
+const LOOKUP = `SELECT route, pg_catalog.encode(content, 'base64') FROM jobq._dashboard() WHERE path = $1`;
+
+// For errors and redirects, which cannot depend on the database.
+const OWN_HEADERS = {
+	'Content-Security-Policy': "default-src 'none'; frame-ancestors 'none'",
+	'X-Content-Type-Options': 'nosniff',
+	'Cache-Control': 'no-store',
+};
+
+// Hints for a failed lookup, by SQLSTATE.
+const REMEDIES: Record<string, string> = {
+	'0A000': 'Connect the dashboard to a shard.',
+	'3F000': 'Run CREATE EXTENSION jobq in this database.',
+	'42883': 'Install or update the jobq extension in this database.',
+	'42501': "Give the application's role access to a queue with jobq.grant_queue().",
+};
+
+interface HttpRequest {
+	method: string;
+	path: string; // relative to the mount, without a leading slash
+	redirect?: string; // set if the page's relative URLs would not resolve from this URL
+	header(name: string): string | undefined;
+	body(): AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
+}
+
+interface HttpResponse {
+	status: number;
+	headers: Record<string, string>;
+	body?: string;
+}
+
+interface Route {
+	protocol: number;
+	access: DashboardUser['access'];
+	headers: Record<string, string>;
+	settings: string;
+	audit: string;
+	maxResponse: number;
+	statuses?: Record<string, number>;
+	needs?: Record<string, unknown>;
+}
+
+// An authorized request, and how far it has progressed.
+interface Call {
+	request: HttpRequest;
+	user: DashboardUser;
+	body: string;
+	route?: Route;
+	arguments?: string; // set just before a change runs
+}
+
+export class HttpError extends Error {
+	constructor(
+		readonly status: number,
+		readonly code: string,
+		message: string,
+		readonly hint?: string,
+		readonly detail?: string,
+	) {
+		super(message);
+	}
+}
+
+const oneLine = (text: string) => text.replace(/[\p{C}\p{Zl}\p{Zp}]/gu, ' ');
+
+const rejection = (status: number, message: string, hint?: string) =>
+	new HttpError(status, '08P01', message, hint);
+const notFound = () => new HttpError(404, '42704', 'The dashboard has no such page or function.');
+const outcomeUnknown = () =>
+	new HttpError(
+		503,
+		'08007',
+		'The connection was lost. The change may or may not have been applied.',
+		'Check before you try again.',
+	);
+
+// Uses only headers that scripts cannot set. With permissive CORS, another site could send any
+// other header, including X-Forwarded-Host.
+function checkOrigin({ header }: HttpRequest): void {
+	const [site, origin, host] = ['sec-fetch-site', 'origin', 'host'].map(header);
+	const sameHost =
+		origin === undefined || origin === `http://${host}` || origin === `https://${host}`;
+	if (site ? site !== 'same-origin' : !sameHost) {
+		throw rejection(
+			403,
+			'The request comes from another origin.',
+			'Behind a proxy, use HTTPS or forward the Host header.',
+		);
+	}
+	if (!header('jobq-token')) throw rejection(403, 'The request has no Jobq-Token header.');
+}
+
+async function readBody(request: HttpRequest): Promise<string> {
+	const tooLarge = rejection(413, 'The request is larger than 1 MB.');
+	if (Number(request.header('content-length')) > MAX_BODY) throw tooLarge;
+	const decoder = new TextDecoder('utf-8', { fatal: true });
+	let text = '';
+	let size = 0;
+	for await (const chunk of request.body()) {
+		size += chunk.length;
+		if (size > MAX_BODY) throw tooLarge;
+		text += decoder.decode(chunk, { stream: true });
+	}
+	return text + decoder.decode();
+}
+
+function errorResponse({ method }: HttpRequest, error: HttpError): HttpResponse {
+	const { status, code, message, detail, hint } = error;
+	const [type, body] =
+		method === 'POST'
+			? ['application/json', JSON.stringify({ code, message, detail, hint })]
+			: ['text/plain; charset=utf-8', `${message}\n${hint ?? ''}`];
+	return { status, headers: { ...OWN_HEADERS, 'Content-Type': type }, body };
+}
+
+/** @internal */
+export class Mount<Req> {
+	#pool: DashboardPool;
+	#options: DashboardOptions<Req>;
+	#log: Log;
+	#keys = new Set<string>(); // idempotency keys of the latest changes
+
+	constructor(pool: unknown, options: DashboardOptions<Req>) {
+		this.#pool = new DashboardPool(pool);
+		if (typeof options?.authorize !== 'function')
+			refuse(options?.authorize, 'authorize', 'a function');
+		checkOptions(options, ['authorize', 'hidePayloads', 'logger']);
+		const { hidePayloads = false } = options;
+		if (typeof hidePayloads !== 'boolean') refuse(hidePayloads, 'hidePayloads', 'a boolean');
+		this.#options = options;
+		this.#log = new Log(options.logger);
+	}
+
+	// Never rejects. "original" is the framework's request, for authorize().
+	async serve(original: Req, request: HttpRequest): Promise<HttpResponse> {
+		const { method, path, redirect } = request;
+		let call: Call;
+		try {
+			call = { request, user: await this.#authorize(original), body: '' };
+			if (!(path.startsWith('api/') ? ['POST'] : ['GET', 'HEAD']).includes(method)) {
+				throw rejection(405, 'This method is not allowed here.');
+			}
+			if (redirect) return { status: 302, headers: { ...OWN_HEADERS, Location: redirect } };
+			if (!/^(api\/)?[\w.-]{0,100}$/.test(path)) throw notFound();
+			if (method === 'POST') {
+				checkOrigin(request);
+				call.body = await withTimeout(
+					readBody(request),
+					BODY_TIMEOUT_MS,
+					rejection(408, 'The request body took too long.'),
+				);
+			}
+		} catch (error) {
+			return errorResponse(
+				request,
+				error instanceof HttpError
+					? error
+					: rejection(400, 'The request body is incomplete or not UTF-8 text.'),
+			);
+		}
+		const response = await this.#pool
+			.transaction((query) => this.#run(call, query))
+			.catch((error: DatabaseError) => errorResponse(request, this.#explain(call, error)));
+		if (call.route?.access === 'write') this.#audit(call, response.status);
+		return response;
+	}
+
+	async #authorize(request: Req): Promise<DashboardUser> {
+		try {
+			const user = await this.#options.authorize(request);
+			if (user) {
+				const { name, access } = user;
+				if (typeof name === 'string' && name && ['read', 'write'].includes(access)) {
+					return { name, access };
+				}
+				throw new TypeError("authorize must return { name, access: 'read' | 'write' }");
+			}
+		} catch (err) {
+			// The error can quote the request, which must not be able to forge a log line.
+			const reason = oneLine(errorText(err));
+			this.#log.write('warn', `dashboard request denied because authorize failed: ${reason}`);
+		}
+		throw new HttpError(
+			403,
+			'28000',
+			'Access denied.',
+			'Sign in to the application as a user who may open this dashboard.',
+		);
+	}
+
+	async #run(call: Call, query: Query): Promise<HttpResponse> {
+		const { request, user } = call;
+		const [description, base64] = await query(LOOKUP, request.path || 'index.html');
+		if (!description) throw notFound();
+		const route = JSON.parse(description) as Route;
+		if (route.protocol !== PROTOCOL) {
+			throw rejection(
+				503,
+				`The extension uses dashboard protocol ${route.protocol}, not ${PROTOCOL}.`,
+				"Install the jobq library that matches the extension's version.",
+			);
+		}
+		call.route = route;
+		const { headers } = route;
+		const content = Buffer.from(base64, 'base64').toString();
+		if (request.method !== 'POST') {
+			const cached = request.header('if-none-match')?.includes(headers.ETag);
+			return cached ? { status: 304, headers } : { status: 200, headers, body: content };
+		}
+
+		const payloads = this.#options.hidePayloads ? 'hidden' : 'shown';
+		await query(route.settings, payloads, request.header('time-zone') || 'UTC');
+		if (route.access !== 'read') {
+			if (user.access !== 'write')
+				throw new HttpError(403, '25006', 'You have read-only access.');
+			this.#rejectRepeat(call);
+			[call.arguments] = await query(route.audit, call.body);
+		}
+		const started = performance.now();
+		let [body] = await query(content, call.body);
+		headers['Server-Timing'] = `db;dur=${(performance.now() - started).toFixed(1)}`;
+		if (Buffer.byteLength(body) > route.maxResponse) {
+			throw new HttpError(500, '54000', 'The response is too large.');
+		}
+		if (route.needs) {
+			body = JSON.stringify({
+				user,
+				needs: route.needs[user.access],
+				who: JSON.parse(body) as unknown,
+			});
+		}
+		return { status: 200, headers, body };
+	}
+
+	// Browsers resend a request if the connection breaks before the response arrives.
+	#rejectRepeat({ request, user }: Call): void {
+		const header = request.header('idempotency-key');
+		if (!header) return;
+		const key = JSON.stringify([user.name, header.slice(0, 100)]);
+		if (this.#keys.has(key)) throw outcomeUnknown();
+		const [oldest] = this.#keys.add(key);
+		if (this.#keys.size > KEPT_KEYS) this.#keys.delete(oldest);
+	}
+
+	#explain(call: Call, error: DatabaseError | HttpError): HttpError {
+		if (error instanceof HttpError) return error;
+		const { severity, code = '', message, hint, detail } = error;
+		if (!severity || /^(08|28|57P)/.test(code)) {
+			// Connection errors can name hosts and roles, so only the log gets them.
+			this.#log.write('warn', 'dashboard cannot reach the database', { err: error });
+			if (call.arguments) return outcomeUnknown();
+			return new HttpError(503, '08006', 'The database is busy or unreachable.');
+		}
+		if (!call.route) return new HttpError(503, code, message, REMEDIES[code] ?? hint);
+		const statuses = Object.entries(call.route.statuses ?? {});
+		const status = statuses.find(([prefix]) => code.startsWith(prefix))?.[1] ?? 500;
+		// The detail can quote a row.
+		return new HttpError(
+			status,
+			code,
+			message,
+			hint,
+			this.#options.hidePayloads ? undefined : detail,
+		);
+	}
+
+	#audit(call: Call, status: number): void {
+		const fields = {
+			user: call.user.name,
+			function: call.request.path.slice('api/'.length),
+			status,
+		};
+		const line =
+			`dashboard change: user=${JSON.stringify(fields.user)} function=${fields.function} ` +
+			`status=${status} arguments=${call.arguments ?? ''}`;
+		this.#log.write('info', oneLine(line), fields);
+	}
+}

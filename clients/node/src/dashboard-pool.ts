@@ -1,0 +1,100 @@
+// Runs the dashboard's transactions on the application's pool, at most two at a time.
+
+import type { Pool, PoolClient } from 'pg';
+
+const MAX_CONNECTIONS = 2;
+// Applies to waiting for a connection, and again to using it.
+const TIMEOUT_MS = 10_000;
+
+// Bypasses the application's type parsers.
+const types = { getTypeParser: () => String };
+
+// Runs a statement whose columns are text, and returns its first row, or [] if there is none.
+export type Query = (text: string, ...values: string[]) => Promise<string[]>;
+
+export function withTimeout<T>(work: Promise<T>, ms: number, error: Error): Promise<T> {
+	return new Promise((resolve, reject) => {
+		const timer = setTimeout(reject, ms, error);
+		work.finally(() => clearTimeout(timer)).then(resolve, reject);
+	});
+}
+
+/** @internal */
+export class DashboardPool {
+	#pool: Pool;
+	#used = 0;
+	#waiting = new Set<() => void>();
+
+	constructor(pool: unknown) {
+		this.#pool = pool as Pool;
+		if (typeof this.#pool?.totalCount !== 'number') {
+			throw new TypeError('the dashboard needs a pg pool, such as new pg.Pool({ max: 2 })');
+		}
+	}
+
+	// Commits unless the callback throws.
+	async transaction<T>(work: (query: Query) => Promise<T>): Promise<T> {
+		const client = await this.#connect();
+		const query: Query = async (text, ...values) =>
+			(await client.query({ text, values, types, rowMode: 'array' })).rows[0] ?? [];
+		let reusable = false;
+		const run = async () => {
+			try {
+				await query('BEGIN ISOLATION LEVEL READ COMMITTED');
+				const result = await work(query);
+				await query('COMMIT');
+				reusable = true;
+				return result;
+			} catch (error) {
+				reusable = await query('ROLLBACK').then(
+					() => true,
+					() => false,
+				);
+				throw error;
+			}
+		};
+		// Without a listener, a lost connection would crash the process. The query fails too.
+		const ignore = () => {};
+		client.on('error', ignore);
+		try {
+			return await withTimeout(run(), TIMEOUT_MS, new Error('the database did not respond'));
+		} finally {
+			client.off('error', ignore);
+			client.release(!reusable);
+			this.#freeSlot();
+		}
+	}
+
+	// pg cannot cancel connect(), so after a timeout, the slot stays in use until it settles.
+	async #connect(): Promise<PoolClient> {
+		let start!: () => void;
+		const connecting = new Promise<void>((resolve) => (start = resolve)).then(() =>
+			this.#pool.connect(),
+		);
+		if (this.#used < MAX_CONNECTIONS) {
+			this.#used++;
+			start();
+		} else {
+			this.#waiting.add(start);
+		}
+		try {
+			return await withTimeout(
+				connecting,
+				TIMEOUT_MS,
+				new Error('timed out waiting for a connection'),
+			);
+		} catch (error) {
+			const free = () => this.#freeSlot();
+			if (!this.#waiting.delete(start)) {
+				connecting.then((client) => client.release()).then(free, free);
+			}
+			throw error;
+		}
+	}
+
+	#freeSlot(): void {
+		const [next] = this.#waiting;
+		if (this.#waiting.delete(next)) next();
+		else this.#used--;
+	}
+}

@@ -1,0 +1,124 @@
+// Adapts the dashboard to Node.js and Fetch-style HTTP servers.
+
+import type { IncomingMessage, ServerResponse } from 'http';
+import { HttpError, Mount } from './dashboard-mount';
+import type { Logger } from './log';
+import type { Unchecked } from './types';
+import type { Pool } from './worker-options';
+
+/** A person who may use the dashboard. */
+export interface DashboardUser {
+	/** Shown on the page and logged with each change. Must not be empty. */
+	name: string;
+	/** `'read'` only shows jobs. `'write'` also allows changes, such as retrying or deleting. */
+	access: 'read' | 'write';
+}
+
+/** Options for {@link dashboard} and {@link dashboardFetch}. */
+export interface DashboardOptions<Req> {
+	/**
+	 * Identifies the user, and is called for every request. Returning anything other than a valid
+	 * user, or throwing, denies the request with status 403.
+	 */
+	authorize(
+		request: Req,
+	): DashboardUser | false | null | undefined | Promise<DashboardUser | false | null | undefined>;
+	/**
+	 * Hides payloads, headers, results, progress, logs and error messages, and disables searching
+	 * them. Off by default.
+	 */
+	hidePayloads?: boolean;
+	/**
+	 * Receives errors, and an `info` message for each change with the fields `user`, `function` and
+	 * `status`. By default, they go to stderr.
+	 */
+	logger?: Logger;
+}
+
+/** The global `Request` or `Response` type, if your TypeScript configuration declares it. */
+export type FetchType<Name extends 'Request' | 'Response'> =
+	typeof globalThis extends Record<Name, { prototype: infer Instance }> ? Instance : Unchecked;
+
+type NodeRequest = IncomingMessage & { originalUrl?: string; body?: unknown; rawBody?: unknown };
+
+function rejectRounded(_key: string, value: unknown): unknown {
+	if (typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER) {
+		const hint = 'Mount the dashboard before the body parser.';
+		throw new HttpError(400, '22003', 'A body parser rounded a number in the request.', hint);
+	}
+	return value;
+}
+
+// The page sends text/plain, which JSON parsers normally skip. If a parser did consume the body,
+// this rebuilds it. Payloads are strings within the JSON, so their numbers are never rounded.
+async function* bodyOf(request: NodeRequest): AsyncIterable<Uint8Array> {
+	if (!request.readableEnded) return yield* request.iterator({ destroyOnReturn: false });
+	const body = request.rawBody ?? request.body;
+	if (body instanceof Uint8Array) yield body;
+	else if (typeof body === 'string') yield Buffer.from(body);
+	else if (body !== undefined) yield Buffer.from(JSON.stringify(body, rejectRounded));
+}
+
+/**
+ * Returns a request handler that serves the dashboard in Express, NestJS or `http.createServer`.
+ * Mount it with `app.use('/admin/jobs', dashboard(pool, { authorize }))`.
+ *
+ * @param pool A pg pool. The dashboard uses at most two of its connections at once, and none until
+ * the first request. The pool's database role limits what any user can see and do.
+ * @throws TypeError if the pool or an option is invalid, or `authorize` is missing.
+ */
+export function dashboard<Req = Unchecked>(
+	pool: Pool<unknown>,
+	options: DashboardOptions<Req>,
+): (request: Req, response: object) => Promise<void> {
+	const mount = new Mount(pool, options);
+	return async (original, outgoing) => {
+		const request = original as NodeRequest;
+		const response = outgoing as ServerResponse;
+		const [path] = request.url!.split('?');
+		const last = (request.originalUrl ?? path).split('?')[0].split('/').at(-1);
+		const { status, headers, body } = await mount.serve(original, {
+			method: request.method!,
+			path: path.slice(1),
+			redirect: path === '/' && last ? `./${last}/` : undefined,
+			header: (name) => request.headers[name]?.toString(),
+			body: () => bodyOf(request),
+		});
+		request.resume(); // discards the rest of a rejected body
+		if (response.headersSent) return; // for example, by a timeout middleware
+		response.statusCode = status;
+		for (const [name, value] of Object.entries(headers)) response.setHeader(name, value);
+		if (status === 408) response.setHeader('Connection', 'close');
+		response.end(body);
+	};
+}
+
+/**
+ * Like {@link dashboard}, but the handler takes a Fetch API `Request` and returns a `Response`.
+ * In Next.js, export it as `GET` and `POST` from `app/admin/jobs/[[...path]]/route.js`.
+ */
+export function dashboardFetch<Req = FetchType<'Request'>>(
+	pool: Pool<unknown>,
+	options: DashboardOptions<Req>,
+): (request: Req) => Promise<FetchType<'Response'>> {
+	const mount = new Mount(pool, options);
+	return async (original) => {
+		const request = original as Request;
+		// The URL includes an unknown prefix, so only its end identifies the statement or file.
+		const { pathname } = new URL(request.url);
+		const ending = request.method === 'POST' ? /\/(api\/[^/]+)\/?$/ : /\/([^/]+\.[^/.]+)$/;
+		const path = ending.exec(pathname)?.[1] ?? '';
+		const last = pathname.split('/').at(-1);
+		const { status, headers, body } = await mount.serve(original, {
+			method: request.method,
+			path,
+			// Next.js would redirect a trailing slash away again.
+			redirect: !path && last ? `./${last}/index.html` : undefined,
+			header: (name) =>
+				request.headers.get(name) ??
+				(name === 'host' ? new URL(request.url).host : undefined),
+			body: () => request.body?.values({ preventCancel: true }) ?? [],
+		});
+		return new Response(request.method === 'HEAD' ? null : body, { status, headers });
+	};
+}

@@ -1,0 +1,1 @@
+"""Serves the dashboard from inside an application."""

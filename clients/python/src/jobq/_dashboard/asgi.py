@@ -1,0 +1,132 @@
+"""Adapts the dashboard to ASGI servers."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import inspect
+import logging
+import urllib.parse
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from . import pool
+from .mount import BAD_BODY, MAX_BODY, OWN_HEADERS, Call, HttpError, Mount, Response
+
+_BODY_TIMEOUT = 30  # seconds
+
+
+def dashboard(
+    db: Any,
+    *,
+    authorize: Callable[[Any], Any],
+    hide_payloads: bool = False,
+    logger: logging.Logger | None = None,
+) -> Callable[[Any, Any, Any], Awaitable[None]]:
+    """Returns an ASGI application that serves the dashboard.
+
+    In FastAPI or Starlette, mount it with
+    `app.mount("/admin/jobs", jobq.dashboard(engine, authorize=authorize))`.
+
+    Args:
+        db: A SQLAlchemy engine or a psycopg or asyncpg pool, sync or async, or a function that
+            returns one for each request. A URL also works, but is slower, because each request
+            then connects. The dashboard uses at most two connections at once, and their role
+            limits what any user can see and do.
+        authorize: Called for every request with a Starlette `Request`, or with the ASGI scope if
+            Starlette is not installed. Returns a `DashboardUser`. Any other result, or an
+            exception, denies the request with status 403. It can be async, and otherwise runs in
+            a thread.
+        hide_payloads: Hides payloads, headers, results, progress, logs and error messages, and
+            disables searching them.
+        logger: Receives errors, and a warning for each change with the extra fields `user`,
+            `function` and `status`. Defaults to the logger named "jobq.dashboard".
+
+    Raises:
+        TypeError: An argument has the wrong type.
+    """
+    # A sessionmaker is callable, but returns no engine.
+    if not pool.is_database(db) and (not callable(db) or hasattr(db, "begin")):
+        raise TypeError(f"the dashboard needs a pool, an engine or a URL, not {type(db).__name__}")
+    mount = Mount(authorize, hide_payloads, logger)
+
+    async def serve(scope: Any, receive: Any) -> Response:
+        user = mount.admit(await _call_authorize(authorize, scope))
+        path = _relative_path(scope)
+        headers = {
+            name.decode("latin-1"): value.decode("latin-1") for name, value in scope["headers"]
+        }
+        call = Call(user, scope["method"], path.removeprefix("/"), headers)
+        call.check()
+        if not path:
+            last = urllib.parse.quote(scope.get("root_path", "").rpartition("/")[2])
+            return Response(302, OWN_HEADERS | {"Location": f"./{last}/"})
+        if call.method == "POST":
+            call.set_body(await _read_body(receive))
+        future = mount.submit(call, functools.partial(pool.run, db, asyncio.get_running_loop()))
+        try:
+            return await asyncio.wait_for(asyncio.wrap_future(future), pool.TIMEOUT)
+        except TimeoutError:
+            raise call.abandon() from None
+
+    async def application(scope: Any, receive: Any, send: Any) -> None:
+        if scope["type"] == "websocket":
+            await send({"type": "websocket.close"})
+        if scope["type"] != "http":
+            return
+        try:
+            status, headers, body = await serve(scope, receive)
+        except HttpError as error:
+            status, headers, body = error.response(scope["method"])
+        pairs = [(name.lower().encode(), value.encode()) for name, value in headers.items()]
+        await send({"type": "http.response.start", "status": status, "headers": pairs})
+        await send({"type": "http.response.body", "body": body})
+
+    return application
+
+
+def _relative_path(scope: Any) -> str:
+    """Removes the mount's prefix, unless an older framework has already done so."""
+    path: str = scope["path"]
+    root = scope.get("root_path", "").rstrip("/")
+    # FastAPI(root_path=...) adds a proxy's prefix to root_path, but not to path.
+    for prefix in root, root.removeprefix(scope.get("app_root_path", "")):
+        if f"{path}/".startswith(f"{prefix}/"):
+            return path.removeprefix(prefix)
+    return path
+
+
+async def _call_authorize(authorize: Callable[[Any], Any], scope: Any) -> object:
+    """Returns the function's result, or the exception that it raised."""
+    try:
+        from starlette.requests import Request
+    except ImportError:
+        request = scope
+    else:
+        request = Request(scope)
+
+    def call() -> object:
+        try:
+            return authorize(request)
+        except Exception as error:  # asyncio cannot pass a StopIteration out of a thread
+            return error
+
+    result = call() if inspect.iscoroutinefunction(authorize) else await asyncio.to_thread(call)
+    try:
+        return await result if inspect.isawaitable(result) else result
+    except Exception as error:
+        return error
+
+
+async def _read_body(receive: Any) -> bytes:
+    """Stops reading once the body exceeds the limit."""
+    body = bytearray()
+    try:
+        async with asyncio.timeout(_BODY_TIMEOUT):
+            while (message := await receive())["type"] == "http.request":
+                body += message.get("body", b"")
+                if len(body) > MAX_BODY or not message.get("more_body"):
+                    return bytes(body)
+    except TimeoutError:
+        raise HttpError(408, "08P01", "The request body took too long.") from None
+    raise HttpError(*BAD_BODY)

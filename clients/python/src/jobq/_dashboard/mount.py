@@ -1,0 +1,274 @@
+"""Handles a dashboard request, independently of the web framework.
+
+The files and statements come from the extension, and tools/web/README.md describes the protocol.
+"""
+
+from __future__ import annotations
+
+import base64
+import collections
+import dataclasses
+import json
+import logging
+import re
+import threading
+import time
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import Any, Literal, NamedTuple, TypedDict
+
+from .pool import Steps, diagnostics
+
+PROTOCOL = 1
+MAX_BODY = 1024 * 1024
+_MAX_CONNECTIONS = 2
+_KEPT_KEYS = 1000
+_LOOKUP = (
+    "SELECT route, pg_catalog.encode(content, 'base64') FROM jobq._dashboard() WHERE path = $1"
+)
+
+# For errors and redirects, which cannot depend on the database.
+OWN_HEADERS = {
+    "Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'",
+    "X-Content-Type-Options": "nosniff",
+    "Cache-Control": "no-store",
+}
+
+# Hints for a failed lookup, by SQLSTATE.
+_REMEDIES = {
+    "0A000": "Connect the dashboard to a shard.",
+    "3F000": "Run CREATE EXTENSION jobq in this database.",
+    "42883": "Install or update the jobq extension in this database.",
+    "42501": "Give the application's role access to a queue with jobq.grant_queue().",
+}
+
+_DENIED = (
+    403,
+    "28000",
+    "Access denied.",
+    "Sign in to the application as a user who may open this dashboard.",
+)
+_NOT_FOUND = (404, "42704", "The dashboard has no such page or function.")
+_TOO_LARGE = (413, "08P01", "The request is larger than 1 MB.")
+BAD_BODY = (400, "08P01", "The request body is incomplete or not UTF-8 text.")
+_UNAVAILABLE = (503, "08006", "The database is busy or unreachable.")
+_OUTCOME_UNKNOWN = (
+    503,
+    "08007",
+    "The connection was lost. The change may or may not have been applied.",
+    "Check before you try again.",
+)
+
+
+class DashboardUser(TypedDict):
+    """A person who may use the dashboard."""
+
+    name: str
+    """Shown on the page and logged with each change. Must not be empty."""
+    access: Literal["read", "write"]
+    """`"read"` only shows jobs. `"write"` also allows changes, such as retrying or deleting."""
+
+
+Authorize = Callable[[Any], Any]
+
+
+class Response(NamedTuple):
+    status: int
+    headers: dict[str, str]
+    body: bytes = b""
+
+
+@dataclasses.dataclass(eq=False)
+class HttpError(Exception):
+    status: int
+    code: str
+    message: str
+    hint: str | None = None
+    detail: str | None = None
+
+    def response(self, method: str) -> Response:
+        if method == "POST":
+            fields = {name: getattr(self, name) for name in ("code", "message", "detail", "hint")}
+            kind, body = "application/json", json.dumps(fields)
+        else:
+            kind, body = "text/plain; charset=utf-8", f"{self.message}\n{self.hint or ''}"
+        return Response(self.status, OWN_HEADERS | {"Content-Type": kind}, body.encode())
+
+
+@dataclasses.dataclass
+class Call:
+    """An authorized request, and how far it has progressed."""
+
+    user: DashboardUser
+    method: str
+    path: str  # relative to the mount, without a leading slash
+    headers: Mapping[str, str]  # looked up by lowercase name
+    body: str = ""
+    route: dict[str, Any] = dataclasses.field(default_factory=dict)
+    arguments: str = ""  # set just before a change runs
+    response: Response = dataclasses.field(init=False)
+    abandoned: bool = False
+
+    def check(self) -> None:
+        """Raises HttpError if the request can be rejected without reading its body."""
+        if self.method not in (["POST"] if self.path.startswith("api/") else ["GET", "HEAD"]):
+            raise HttpError(405, "08P01", "This method is not allowed here.")
+        if not re.fullmatch(r"(api/)?[\w.-]{0,100}", self.path, re.ASCII):
+            raise HttpError(*_NOT_FOUND)
+        if self.method != "POST":
+            return
+        # Scripts cannot set these headers. With permissive CORS, another site could send any
+        # other header, including X-Forwarded-Host.
+        site, origin, host = map(self.headers.get, ["sec-fetch-site", "origin", "host"])
+        same_host = origin in (None, f"http://{host}", f"https://{host}")
+        if not (site == "same-origin" if site else same_host):
+            hint = "Behind a proxy, use HTTPS or forward the Host header."
+            raise HttpError(403, "08P01", "The request comes from another origin.", hint)
+        if not self.headers.get("jobq-token"):
+            raise HttpError(403, "08P01", "The request has no Jobq-Token header.")
+        length = self.headers.get("content-length", "")
+        if length.isdecimal() and float(length) > MAX_BODY:
+            raise HttpError(*_TOO_LARGE)
+
+    def set_body(self, body: bytes) -> None:
+        if len(body) > MAX_BODY:
+            raise HttpError(*_TOO_LARGE)
+        if b"\0" in body:
+            raise HttpError(*BAD_BODY)
+        try:
+            self.body = body.decode()
+        except UnicodeDecodeError:
+            raise HttpError(*BAD_BODY) from None
+
+    def abandon(self) -> HttpError:
+        """Keeps the change from starting later, and returns the error to report."""
+        self.abandoned = True
+        return HttpError(*_OUTCOME_UNKNOWN) if self.arguments else HttpError(*_UNAVAILABLE)
+
+
+class Mount:
+    """Runs calls in two threads, which limits its connections.
+
+    A thread also finishes and logs its change if the client disconnects.
+    """
+
+    def __init__(
+        self, authorize: Authorize, hide_payloads: bool, logger: logging.Logger | None
+    ) -> None:
+        if not callable(authorize):
+            raise TypeError(f"authorize must be a function, not {type(authorize).__name__}")
+        if not isinstance(hide_payloads, bool):
+            raise TypeError(f"hide_payloads must be a bool, not {type(hide_payloads).__name__}")
+        if logger is not None and not hasattr(logger, "warning"):
+            raise TypeError(f"logger must be a Logger, not {type(logger).__name__}")
+        self._hide_payloads = hide_payloads
+        self._logger = logger
+        self._threads = ThreadPoolExecutor(_MAX_CONNECTIONS, "jobq-dashboard")
+        self._keys: collections.deque[tuple[str, str]] = collections.deque(maxlen=_KEPT_KEYS)
+        self._keys_lock = threading.Lock()
+
+    @property
+    def _log(self) -> logging.Logger:
+        """Created on first use, because dictConfig disables the loggers that already exist."""
+        return self._logger or logging.getLogger("jobq.dashboard")
+
+    def admit(self, result: object) -> DashboardUser:
+        """Takes what authorize returned or raised, and raises HttpError unless it is a user."""
+        match result:
+            case {"name": str(name), "access": "read" | "write" as access} if name:
+                return {"name": name, "access": "write" if access == "write" else "read"}
+            case None | False:
+                pass
+            case Exception():
+                self._log.warning("dashboard request denied because authorize failed: %r", result)
+            case _:
+                self._log.warning(
+                    'authorize must return {"name": ..., "access": "read" or "write"}, or None'
+                )
+        raise HttpError(*_DENIED)
+
+    def submit(self, call: Call, run: Callable[[Steps], None]) -> Future[Response]:
+        """`run` executes steps in a transaction. After a timeout, use `Call.abandon`."""
+        return self._threads.submit(self._serve, call, run)
+
+    def _serve(self, call: Call, run: Callable[[Steps], None]) -> Response:
+        try:
+            run(self._steps(call))
+        except Exception as error:
+            call.response = self._explain(call, error).response(call.method)
+        if call.route.get("access") == "write":
+            self._audit(call)
+        return call.response
+
+    def _steps(self, call: Call) -> Steps:
+        yield "SET TRANSACTION ISOLATION LEVEL READ COMMITTED", []
+        row = yield _LOOKUP, [call.path or "index.html"]
+        if row is None:
+            raise HttpError(*_NOT_FOUND)
+        route, content = json.loads(row[0]), base64.b64decode(row[1])
+        if route["protocol"] != PROTOCOL:
+            message = f"The extension uses dashboard protocol {route['protocol']}, not {PROTOCOL}."
+            hint = "Install the jobq library that matches the extension's version."
+            raise HttpError(503, "08P01", message, hint)
+        call.route, headers = route, route["headers"]
+        if call.method != "POST":
+            cached = headers["ETag"] in call.headers.get("if-none-match", "")
+            call.response = Response(304, headers) if cached else Response(200, headers, content)
+            return
+
+        payloads = "hidden" if self._hide_payloads else "shown"
+        yield route["settings"], [payloads, call.headers.get("time-zone") or "UTC"]
+        if route["access"] != "read":
+            if call.user["access"] != "write":
+                raise HttpError(403, "25006", "You have read-only access.")
+            self._reject_repeat(call)
+            (call.arguments,) = yield route["audit"], [call.body]
+        if call.abandoned:
+            raise HttpError(*_UNAVAILABLE)
+        started = time.monotonic()
+        (text,) = yield content.decode(), [call.body]
+        headers["Server-Timing"] = f"db;dur={(time.monotonic() - started) * 1000:.1f}"
+        if "needs" in route:
+            needs = route["needs"][call.user["access"]]
+            text = json.dumps({"user": call.user, "needs": needs, "who": json.loads(text)})
+        call.response = Response(200, headers, text.encode())
+        if len(call.response.body) > route["maxResponse"]:
+            raise HttpError(500, "54000", "The response is too large.")
+
+    def _reject_repeat(self, call: Call) -> None:
+        """Browsers resend a request if the connection breaks before the response arrives."""
+        if header := call.headers.get("idempotency-key"):
+            key = call.user["name"], header[:100]
+            with self._keys_lock:
+                if key in self._keys:
+                    raise HttpError(*_OUTCOME_UNKNOWN)
+                self._keys.append(key)
+
+    def _explain(self, call: Call, error: Exception) -> HttpError:
+        if isinstance(error, HttpError):
+            return error
+        code, message, hint, detail = diagnostics(error)
+        if code is None or code.startswith(("08", "28", "57P")):
+            # Connection errors can name hosts and roles, so only the log gets them.
+            self._log.warning("dashboard cannot reach the database: %r", error)
+            return call.abandon()
+        if not call.route:
+            return HttpError(503, code, message, _REMEDIES.get(code, hint))
+        statuses = call.route.get("statuses", {})
+        status = next((statuses[prefix] for prefix in statuses if code.startswith(prefix)), 500)
+        # The detail can quote a row.
+        return HttpError(status, code, message, hint, None if self._hide_payloads else detail)
+
+    def _audit(self, call: Call) -> None:
+        user, function = call.user["name"], call.path.removeprefix("api/")
+        status = call.response.status
+        line = (
+            f"user={json.dumps(user, ensure_ascii=False)} function={function} "
+            f"status={status} arguments={call.arguments}"
+        )
+        # Python drops anything below WARNING unless the application configures logging.
+        self._log.warning(
+            "dashboard change: %s",
+            "".join(c if c.isprintable() else " " for c in line),
+            extra={"user": user, "function": function, "status": status},
+        )

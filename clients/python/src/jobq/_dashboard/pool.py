@@ -1,0 +1,134 @@
+"""Runs a dashboard transaction on the application's pool or engine.
+
+The statements come from the server and use `$1`, so they cannot go through `_db.drivers`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Sequence
+from typing import Any
+
+import psycopg
+from psycopg.rows import tuple_row
+
+from .. import _text
+
+TIMEOUT = 10  # seconds that a request waits for the database
+
+Statement = tuple[str, Sequence[str]]
+# Yields statements, and receives the first row of each, or None.
+Steps = Generator[Statement, Any, None]
+
+
+def is_database(db: object) -> bool:
+    """Whether this is a URL, a psycopg or asyncpg pool, or a SQLAlchemy engine."""
+    return isinstance(db, str) or any(
+        hasattr(db, name) for name in ("getconn", "get_max_size", "raw_connection")
+    )
+
+
+def _for_psycopg(sql: str, values: Sequence[str]) -> tuple[str, dict[str, str]]:
+    named = re.sub(r"\$(\d)", r"%(p\1)s", sql.replace("%", "%%"))
+    return named, {f"p{n}": value for n, value in enumerate(values, 1)}
+
+
+def _for_asyncpg(sql: str, values: Sequence[str]) -> Statement:
+    """A text parameter bypasses the application's JSON codec. The subquery parses it only once."""
+    return re.sub(r"\$1::(pg_catalog\.)?jsonb", "(SELECT $1::text::jsonb)", sql), tuple(values)
+
+
+def _drive(steps: Steps, query: Callable[[Statement], Any]) -> None:
+    row = None
+    with contextlib.suppress(StopIteration):
+        while True:
+            row = query(steps.send(row))
+
+
+def run_on_psycopg(connection: psycopg.Connection[Any], steps: Steps) -> None:
+    """Ignores the connection's cursor and row factories, and prepares nothing."""
+
+    def query(statement: Statement) -> Any:
+        cursor.execute(*_for_psycopg(*statement), prepare=False)
+        return cursor.fetchone() if cursor.description else None
+
+    with connection.transaction(), psycopg.Cursor(connection, row_factory=tuple_row) as cursor:
+        _drive(steps, query)
+
+
+def _run_on_sqlalchemy(connection: Any, steps: Steps) -> None:
+    convert = _for_asyncpg if connection.dialect.driver == "asyncpg" else _for_psycopg
+
+    def query(statement: Statement) -> Any:
+        result = connection.exec_driver_sql(*convert(*statement))
+        return result.first() if result.returns_rows else None
+
+    # On an AUTOCOMMIT engine, begin() would otherwise do nothing.
+    with connection.execution_options(isolation_level="READ COMMITTED").begin():
+        _drive(steps, query)
+
+
+@contextlib.asynccontextmanager
+async def _async_transaction(pool: Any) -> AsyncIterator[Callable[[Statement], Awaitable[Any]]]:
+    async def query_asyncpg(statement: Statement) -> Any:
+        sql, values = _for_asyncpg(*statement)
+        return await connection.fetchrow(sql, *values)
+
+    async def query_psycopg(statement: Statement) -> Any:
+        async with psycopg.AsyncCursor(connection, row_factory=tuple_row) as cursor:
+            await cursor.execute(*_for_psycopg(*statement), prepare=False)
+            return await cursor.fetchone() if cursor.description else None
+
+    is_asyncpg = hasattr(pool, "acquire")
+    connect = pool.acquire if is_asyncpg else pool.connection
+    async with connect(timeout=TIMEOUT) as connection, connection.transaction():
+        yield query_asyncpg if is_asyncpg else query_psycopg
+
+
+async def _run_async(db: Any, steps: Steps) -> None:
+    if hasattr(db, "sync_engine"):
+        async with db.connect() as connection:
+            await connection.run_sync(_run_on_sqlalchemy, steps)
+        return
+    async with _async_transaction(db) as query:
+        row = None
+        with contextlib.suppress(StopIteration):
+            while True:
+                row = await query(steps.send(row))
+
+
+def run(db: Any, loop: asyncio.AbstractEventLoop, steps: Steps) -> None:
+    """Runs the steps in one transaction, and blocks until it has finished.
+
+    An async pool is used on `loop`, which must be running in another thread.
+    """
+    db = db if is_database(db) else db()
+    if isinstance(db, str):
+        with psycopg.connect(_text.libpq_url(db), connect_timeout=TIMEOUT) as connection:
+            run_on_psycopg(connection, steps)
+    elif hasattr(db, "sync_engine") or inspect.iscoroutinefunction(getattr(db, "close", None)):
+        future = asyncio.run_coroutine_threadsafe(_run_async(db, steps), loop)
+        try:
+            future.result(2 * TIMEOUT)
+        finally:
+            future.cancel()
+    elif hasattr(db, "getconn"):
+        with db.connection(timeout=TIMEOUT) as connection:
+            run_on_psycopg(connection, steps)
+    else:
+        with db.connect() as connection:
+            _run_on_sqlalchemy(connection, steps)
+
+
+def diagnostics(error: Any) -> tuple[str | None, str, str | None, str | None]:
+    """Returns a driver error's SQLSTATE, message, hint and detail."""
+    while error.__cause__ is not None:  # SQLAlchemy and Django wrap the driver's error
+        error = error.__cause__
+    if diag := getattr(error, "diag", None):
+        return diag.sqlstate, diag.message_primary, diag.message_hint, diag.message_detail
+    if getattr(error, "severity", None):
+        return error.sqlstate, error.message, error.hint, error.detail
+    return None, str(error), None, None

@@ -1,0 +1,103 @@
+"""Adapts the dashboard to Django."""
+
+from __future__ import annotations
+
+import inspect
+import logging
+from collections.abc import Callable
+from typing import Any
+
+from asgiref.sync import async_to_sync
+from django.db import DEFAULT_DB_ALIAS, connections, transaction
+from django.http import HttpResponse
+from django.urls import include, re_path
+from django.views.decorators.csrf import csrf_exempt
+
+from .._dashboard import pool
+from .._dashboard.mount import BAD_BODY, MAX_BODY, Call, DashboardUser, HttpError, Mount, Response
+
+
+def _superusers(request: Any) -> DashboardUser | None:
+    if request.user.is_active and request.user.is_superuser:
+        return {"name": str(request.user.get_username()), "access": "write"}
+    return None
+
+
+def dashboard(
+    database: str = DEFAULT_DB_ALIAS,
+    *,
+    authorize: Callable[[Any], Any] = _superusers,
+    hide_payloads: bool = False,
+    logger: logging.Logger | None = None,
+) -> Any:
+    """Returns the dashboard's URLs, for `path("admin/jobs/", dashboard())`.
+
+    Put that line before the admin site's URLs. To link to the page, reverse "jobq-dashboard".
+
+    Args:
+        database: The alias of the database that has jobq. The dashboard uses at most two
+            connections at once, outside the request's transaction. It releases the request's own
+            connection after `authorize`, as Django would at the end of the request.
+        authorize: Called for every request with the `HttpRequest`, and can be async. Returns a
+            `jobq.DashboardUser`. Any other result, or an exception, denies the request with status
+            403. By default, active superusers have write access and everyone else is denied.
+        hide_payloads: Hides payloads, headers, results, progress, logs and error messages, and
+            disables searching them.
+        logger: Receives errors, and a warning for each change. Defaults to the logger named
+            "jobq.dashboard".
+
+    Raises:
+        TypeError: An argument has the wrong type.
+        ValueError: `database` is not in the `DATABASES` setting.
+    """
+    if database not in connections:
+        raise ValueError(f"the DATABASES setting has no alias {database!r}")
+    mount = Mount(authorize, hide_payloads, logger)
+
+    def run(steps: pool.Steps) -> None:
+        # This is one of the mount's threads, so Django's request cleanup never sees its connection.
+        connection = connections[database]
+        connection.close_if_unusable_or_obsolete()
+        try:
+            with connection.cursor() as cursor, connection.wrap_database_errors:
+                pool.run_on_psycopg(cursor.connection, steps)
+        finally:
+            connection.close_if_unusable_or_obsolete()
+
+    def serve(request: Any, path: str) -> Response:
+        try:
+            is_async = inspect.iscoroutinefunction(authorize)
+            result = (async_to_sync(authorize) if is_async else authorize)(request)
+        except Exception as error:
+            result = error
+        call = Call(mount.admit(result), request.method, path, request.headers)
+        call.check()
+        # Return the connection that loaded the user. Otherwise, waiting requests could hold the
+        # whole pool, and leave none for the mount's threads.
+        if not connections[database].in_atomic_block:
+            connections[database].close_if_unusable_or_obsolete()
+        if call.method == "POST":
+            try:
+                call.set_body(request.read(MAX_BODY + 1))
+            except OSError:
+                raise HttpError(*BAD_BODY) from None
+        future = mount.submit(call, run)
+        try:
+            return future.result(pool.TIMEOUT)
+        except TimeoutError:
+            future.cancel()
+            raise call.abandon() from None
+
+    @csrf_exempt  # Call.check() prevents CSRF without a token
+    def view(request: Any, jobq_path: str = "", **prefix_arguments: object) -> Any:
+        try:
+            status, headers, body = serve(request, jobq_path)
+        except HttpError as error:
+            status, headers, body = error.response(request.method)
+        return HttpResponse(body, status=status, headers=headers)
+
+    for alias in connections:
+        view = transaction.non_atomic_requests(alias)(view)
+    return include(
+        [re_path("^$", view, name="jobq-dashboard"), re_path("^(?P<jobq_path>.+)$", view)]
+    )

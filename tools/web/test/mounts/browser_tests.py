@@ -1,0 +1,80 @@
+"""Loads each mount in Chromium."""
+
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+from application import READER, WRITER
+from browser import until
+from request_tests import jobs, only
+
+
+class EmptyPage(BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response_only(200)
+        self.end_headers()
+
+
+def open_as(app, page, user):
+    """Opens the URL that people type, which has no trailing slash. Returns the final URL."""
+    page.open("about:blank")
+    page.forget_cookies()
+    page.set_cookie(app.origin, user["Cookie"])
+    page.log()
+    page.open(f"{app.origin}/admin/jobs")
+    page.get("row", "mail")
+    return page.driver.current_url
+
+
+def test_browser(app, page):
+    url = open_as(app, page, WRITER)
+    page.press("Pause")
+    until(lambda: app.sql("SELECT bool_or(paused) FROM jobq.queues"), "the queue is not paused")
+    app.sql("SELECT jobq.resume_queue('mail')")
+    page.show(url, f"job/{app.dead_job}")
+    page.sees("<img src=x onerror=alert(1)>")
+    page.sees("<b>confidential</b>")
+    page.get("button", "Retry")
+    page.press("Ada")
+    page.get("combobox", "Time zone")
+    assert not page.all("button", "Sign out")
+    assert page.log() == []
+
+    page.forget_cookies()
+    page.get("alert", "Your login has expired")
+    assert not page.all("textbox", "Password")
+
+
+@only("express5")
+def test_browser_shows_readers_no_buttons(app, page):
+    url = open_as(app, page, READER)
+    page.get("button", "Grace")
+    assert not page.all("button", "Pause") and not page.all("button", "Retry")
+    page.show(url, f"job/{app.dead_job}")
+    assert not page.all("button", "Delete") and not page.all("button", "Retry")
+
+
+@only("express5")
+def test_browser_recognizes_login_middleware(app, page):
+    for login in "401", "/login", f"http://localhost:{app.port}/login":
+        open_as(app, page, WRITER)
+        page.set_cookie(app.origin, f"login={login}")
+        page.get("alert", "Your login has expired")
+
+
+@only("express5", "asgi-url")
+def test_browser_on_another_origin_cannot_use_cors(app, page):
+    before = jobs(app)
+    open_as(app, page, WRITER)
+    # Another port is another origin, but gets the same cookies.
+    with ThreadingHTTPServer(("127.0.0.1", 0), EmptyPage) as server:
+        threading.Thread(target=server.serve_forever).start()
+        try:
+            page.open(f"http://127.0.0.1:{server.server_port}/")
+        finally:
+            server.shutdown()
+    text = page.driver.execute_script(
+        """return fetch(arguments[0], { method: 'POST', body: '{"queue": "mail"}',
+            credentials: 'include', headers: { 'Jobq-Token': 'none' } }).then(r => r.text())""",
+        f"{app.origin}/admin/jobs/api/enqueue",
+    )
+    assert "another origin" in text and jobs(app) == before

@@ -1,0 +1,311 @@
+"""HTTP requests, ordinary and hostile, that every mount must handle alike."""
+
+import json
+import re
+from urllib.parse import urljoin
+
+from application import HERE, READER, administer, as_user, receive
+from browser import until
+
+MAIL = {"queue": "mail"}
+INSERT = "WITH w AS (INSERT INTO public.written VALUES ($1::jsonb))"
+
+
+def only(*mounts):
+    """Limits a test to the mounts whose names start with one of these."""
+
+    def mark(test):
+        test.mounts = mounts
+        return test
+
+    return mark
+
+
+def jobs(app):
+    return app.sql("SELECT count(*) FROM jobq.jobs")
+
+
+def statements(file):
+    return re.findall(r"^--- (\S+)", (HERE.parents[1] / file).read_text(), re.M)
+
+
+def recovers(app):
+    """Checks that no transaction is left open, and that the mount can use both connections."""
+    until(
+        lambda: all(receive(app.send("api/queues", {})).status == 200 for _ in range(5)),
+        "no recovery",
+    )
+    with app.holding():
+        clients = [app.send("api/hold", {}) for _ in range(2)]
+        app.wait_until_blocked(2)
+    for client in clients:
+        receive(client, 200)
+    until(lambda: app.sessions("state <> 'idle'") == 0, "a transaction is still open")
+
+
+def starts_without_the_extension(app):
+    """Also prepares the database for the other tests."""
+    until(app.is_listening, "the application does not start")
+    assert "CREATE EXTENSION jobq" in app.expect(503, "index.html").text
+    app.sql("CREATE SCHEMA jobq")
+    assert "grant_queue" in app.expect(503, "api/me", {}).json["hint"]
+    # test/t/080_router.pl checks that a router raises this error.
+    app.sql("""GRANT USAGE ON SCHEMA jobq TO app;
+        CREATE FUNCTION jobq._dashboard() RETURNS TABLE (path text, route text, content bytea)
+        LANGUAGE plpgsql AS 'BEGIN RAISE feature_not_supported; END'""")
+    assert "to a shard" in app.expect(503, "index.html").text
+    app.sql("DROP SCHEMA jobq CASCADE")
+    app.sql((HERE / "setup.sql").read_text())
+    app.sql("SELECT jobq.fail(job_id, token, '<b>confidential</b>') FROM jobq.dequeue('mail')")
+    app.dead_job = app.sql("SELECT job_id::text FROM jobq.jobs")
+    app.add_statement("hold", "public.hold()")
+    app.add_statement("held_change", "public.hold()", "enqueue", INSERT)
+    app.settings = app.expect(200, "settings.js").text
+    # The last test reads the response, so that nothing else waits for this timeout.
+    app.stalled = app.send("api/queues", b"{", {"Content-Length": "2"})
+
+
+def test_files_and_headers(app):
+    file = app.expect(200, "app.js?v=1")
+    assert file.text == (HERE.parents[1] / "page/app.js").read_text()
+    assert file.headers["Content-Type"] == "text/javascript; charset=utf-8"
+    assert file.headers["Cache-Control"] == "private, no-cache"
+    app.expect(304, "app.js", None, {"If-None-Match": "W/" + file.headers["ETag"]})
+    app.expect(200, "app.js", None, {}, "HEAD")
+    rows = app.expect(200, "api/queues", {})
+    assert rows.headers["Cache-Control"] == "no-store"
+    assert rows.headers["Server-Timing"].startswith("db;dur=")
+    for response in file, rows, app.expect(200, "index.html"):
+        (policy,) = response.headers.get_all("Content-Security-Policy")
+        assert "trusted-types 'none'" in policy and "frame-ancestors 'none'" in policy
+        assert response.headers["X-Content-Type-Options"] == "nosniff"
+        assert "Set-Cookie" not in response.headers
+
+
+@only("express", "fetch", "go")  # the Python frameworks add the slash themselves
+def test_redirect_keeps_a_proxy_prefix(app):
+    location = app.expect(302, "/admin/jobs?a=/b").headers["Location"]
+    assert urljoin(urljoin("/proxy/admin/jobs", location), "app.js") == "/proxy/admin/jobs/app.js"
+
+
+def test_anything_but_a_valid_user_is_denied(app):
+    before = jobs(app)
+    users = [None, False, True, "write", ["Ada", "write"], {}, {"name": "Ada"}]
+    users += [{"name": name, "access": "write"} for name in ("", 7, None)]
+    users += [
+        {"name": "Ada", "access": access} for access in ("admin", True, ["write"], "__proto__")
+    ]
+    for headers in *map(as_user, users), {"Cookie": None}, {"Cookie": "user=throws"}:
+        assert app.expect(403, "api/enqueue", MAIL, headers).json["code"] == "28000"
+        assert app.expect(403, "app.js", None, headers).text.startswith("Access denied.")
+    assert jobs(app) == before
+    assert "authorize failed" in app.log()
+
+
+def test_read_access(app):
+    me = app.expect(200, "api/me", {}, READER).json
+    assert me["user"] == {"name": "Grace", "access": "read"}
+    assert set(me["needs"]) == set(statements("read.sql"))
+    assert set(app.expect(200, "api/me", {}).json["needs"]) > set(statements("change.sql"))
+    for name in statements("change.sql"):
+        assert "read-only access" in app.expect(403, f"api/{name}", MAIL, READER).text
+
+
+def test_every_statement_survives_the_driver(app):
+    for name in statements("read.sql") + statements("change.sql"):
+        response = receive(app.send(f"api/{name}", {}))
+        code = response.json.get("code", "")
+        assert response.status == 200 or code.startswith(("22", "42501", "42704")), (
+            name,
+            response.text,
+        )
+
+
+def test_reads_are_read_only(app):
+    app.add_statement("write", "1", "queues", INSERT)
+    assert app.expect(403, "api/write", {}).json["code"] == "25006"
+
+
+def test_database_privileges_apply(app):
+    assert [row["queue"] for row in app.expect(200, "api/queues", {}).json["rows"]] == ["mail"]
+    assert receive(app.send("api/pause_queue", {"queue": "private"})).status in (403, 404)
+    assert not app.sql("SELECT bool_or(paused) FROM jobq.queues")
+
+
+def test_other_origins_are_rejected(app):
+    before = jobs(app)
+    for headers in [
+        {"Jobq-Token": None},
+        {"Jobq-Token": None, "Origin": app.origin, "Sec-Fetch-Site": "same-origin"},
+        {"Origin": "http://evil.example"},
+        {"Origin": "http://evil.example", "X-Forwarded-Host": "evil.example"},
+        {"Origin": "http://127.0.0.1:1"},
+        {"Origin": app.origin + ".evil.example"},
+        {"Origin": "null"},
+        {"Origin": app.origin, "Sec-Fetch-Site": "cross-site"},
+        {"Sec-Fetch-Site": "same-site"},
+    ]:
+        for name in "enqueue", "me":
+            app.expect(403, f"api/{name}", MAIL, headers)
+    assert jobs(app) == before
+    for headers in [
+        {"Origin": app.origin},
+        {"Origin": "https://shop.example", "Host": "shop.example"},
+        {"Origin": "https://shop.example", "Sec-Fetch-Site": "same-origin"},
+    ]:
+        app.expect(200, "api/queues", {}, headers)
+
+
+def test_only_named_routes_exist(app):
+    for name in "__proto__", "constructor", "sign-in", "me%27;--", "%00", "%ff", "x" * 2000:
+        app.expect(404, f"api/{name}", {})
+    for name in "read.sql", "change.sql", "..%2fread.sql", "%3Cscript%3E.html":
+        assert "script" not in app.expect(404, name).text
+    assert receive(app.send("api/enqueue")).status in (302, 405)
+    app.expect(405, "api/enqueue", MAIL, {}, "PUT")
+    app.expect(405, "app.js", {})
+
+
+def test_bad_bodies(app):
+    before = jobs(app)
+    for body in b"", b"{", b'"\xff"', b'{"queue": "mail"}\0', b"'); DROP TABLE written; --":
+        app.expect(400, "api/enqueue", body)
+    largest = json.dumps(MAIL).encode().ljust(1024 * 1024)
+    app.expect(200, "api/queues", largest)
+    app.expect(413, "api/enqueue", largest + b" ")
+    if app.name != "django-wsgi":  # which ignores chunked bodies
+        app.expect(200, "api/queues", iter([b'"\xc3', b'\xa4"']))
+        app.expect(413, "api/enqueue", iter([largest, b" "]))
+    assert jobs(app) == before
+
+
+def test_payloads_arrive_unchanged(app):
+    payload = '["ä %s $1 {} :a", 12345678901234567891]'
+    for kind in "text/plain", "application/json":
+        job = app.expect(
+            200, "api/enqueue", MAIL | {"payload": payload}, {"Content-Type": kind}
+        ).json["result"]
+        assert app.sql("SELECT payload::text FROM jobq.job(%s)", job) == payload
+        (row,) = app.expect(200, "api/job", {"job_id": job}).json["rows"]
+        assert json.loads(row["payload"]) == json.loads(payload)
+
+
+@only("express5")
+def test_body_parser_cannot_round_ids_or_lift_the_limit(app):
+    parsed = {"Content-Type": "application/json"}
+    assert "rounded" in app.expect(400, "api/cancel", {"job_ids": [2**53 + 1]}, parsed).text
+    app.expect(413, "api/queues", iter([json.dumps(["x" * 2**20]).encode()]), parsed)
+
+
+def test_hidden_payloads(app):
+    values = MAIL | {"state": "dead", "job_id": app.dead_job}
+    for name in "job", "list_jobs", "timeline", "errors":
+        assert "confidential" in app.expect(200, f"api/{name}", values).text
+    for name in statements("read.sql"):
+        assert "confidential" not in receive(app.send(f"/hidden/api/{name}", values)).text, name
+    right, wrong = (
+        app.expect(200, "/hidden/api/list_jobs", values | {"has_text": guess}).json["rows"]
+        for guess in ("confidential", "wrong")
+    )
+    assert right == wrong
+    assert app.expect(400, "api/queues", b"{").json["detail"]
+    assert not app.expect(400, "/hidden/api/queues", b"{").json.get("detail")
+
+
+def test_changes_are_logged(app):
+    user = as_user({"name": 'Eve"\nforged\u2028forged 李', "access": "write"})
+    values = MAIL | {"payload": '"unlogged"', "note": "\nforged\x85forged"}
+    app.expect(403, "api/enqueue", values, {"Cookie": "user=x%0Aforged"})
+    app.expect(200, "api/enqueue", values, user)
+    line = r'dashboard change:? user="Eve\\".*李" function=enqueue status=200 arguments=.*mail'
+    until(lambda: re.search(line, app.log()), "the change is not logged")
+    assert "unlogged" not in app.log()
+    assert not any(line.startswith("forged") for line in app.log().splitlines())
+
+
+def test_resent_change_runs_once(app):
+    before = jobs(app)
+    clients = [app.send("api/enqueue", MAIL, {"Idempotency-Key": "__proto__"}) for _ in range(3)]
+    assert sorted(receive(client).status for client in clients) == [200, 503, 503]
+    app.expect(200, "api/enqueue", MAIL, {"Idempotency-Key": "another"})
+    assert jobs(app) == before + 2
+
+
+def test_settings_last_for_one_transaction(app):
+    for zone, known in ("Asia/Tokyo", "Asia/Tokyo"), ("Mars/Olympus", None):
+        assert app.expect(200, "api/me", {"zone": zone}).json["who"]["rows"][0]["zone"] == known
+    names = "'{TimeZone,search_path,lock_timeout,transaction_isolation}'::text[]"
+    for like in "queues", "enqueue":
+        app.add_statement("show", f"ARRAY(SELECT current_setting(unnest({names})))", like)
+        shown = app.expect(200, "api/show", {}, {"Time-Zone": "Asia/Tokyo"}).json
+        assert shown == ["Asia/Tokyo", "", "2s", "read committed"], shown
+    app.expect(400, "api/queues", {}, {"Time-Zone": "'; RESET ALL; --"})
+    assert {app.expect(200, "settings.js").text for _ in range(8)} == {app.settings}
+
+
+def test_upgrade_needs_no_restart(app):
+    for version in "old", "new":
+        app.add_route("version.js", "app.js", version)
+        assert app.expect(200, "version.js").text == version
+    app.add_route("version.js", "app.js", "", protocol=2, headers=[])
+    assert "protocol 2" in app.expect(503, "version.js").text
+
+
+def test_large_and_slow_statements(app):
+    app.add_statement("large", "repeat('x', 8 * 1024 * 1024)")
+    assert app.expect(500, "api/large", {}).json["code"] == "54000"
+    with app.holding():
+        assert app.expect(504, "api/hold", {}).json["code"] == "57014"
+
+
+def test_at_most_two_connections(app):
+    app.add_statement("span", "ARRAY[now()::text, pg_sleep(0.1)::text, clock_timestamp()::text]")
+    clients = [app.send("api/span", {}, {"Load-Session": "yes"}) for _ in range(8)]
+    spans = [receive(client, 200).json for client in clients]
+    for moment, _, _ in spans:
+        assert sum(start <= moment < end for start, _, end in spans) <= 2, spans
+
+
+def test_client_disconnects(app):
+    with app.holding():
+        clients = [app.send("api/held_change", {"left": True}) for _ in range(2)]
+        app.wait_until_blocked(2)
+        clients += [app.send("api/queues", b"{}", {"Content-Length": n}) for n in "2299"]
+        for client in clients:
+            client.close()
+    until(lambda: app.log().count("function=held_change status=200") == 2, "changes are not logged")
+    recovers(app)
+
+
+@only("express", "fetch", "asgi-asyncpg", "asgi-psycopg", "asgi-sqlalchemy", "django", "go")
+def test_exhausted_pool(app):
+    before = jobs(app)
+    with app.holding():
+        holders = [app.send("/hold") for _ in range(4)]
+        app.wait_until_blocked(4)
+        for client in [app.send("api/enqueue", MAIL) for _ in range(3)]:
+            assert "busy" in receive(client, 503).text
+    for client in holders:
+        receive(client, 200)
+    recovers(app)
+    assert jobs(app) == before, "a change ran after its request had failed"
+
+
+def test_database_outage(app):
+    with app.holding():
+        client = app.send("api/held_change", {"lost": True})
+        app.wait_until_blocked(1)
+        administer(f'ALTER DATABASE "{app.name}" ALLOW_CONNECTIONS false')
+        try:
+            app.sessions("true", "count(pg_terminate_backend(pid))")
+            assert "may or may not" in receive(client, 503).text
+            app.expect(503, "api/queues", {})
+        finally:
+            administer(f'ALTER DATABASE "{app.name}" ALLOW_CONNECTIONS true')
+    recovers(app)
+    assert app.sql("SELECT count(*) FROM written WHERE value ? 'lost'") == 0
+
+
+@only("express", "fetch", "asgi", "go")  # Django leaves this to its web server
+def test_stalled_body_times_out(app):
+    receive(app.stalled, 408)

@@ -1,0 +1,31 @@
+#!/bin/bash
+# Runs one HTTP and browser suite against every way to mount the dashboard. The last line is
+# "N passed, N failed".
+#
+#	bash tools/web/test/mounts/run.sh                 all tests
+#	bash tools/web/test/mounts/run.sh django origin   those whose mount or name has every word
+set -eu
+cd "$(dirname "${BASH_SOURCE[0]}")/../../../.."
+exec </dev/null
+export LC_ALL=C.UTF-8
+here=tools/web/test/mounts
+
+bash scripts/install-deps.sh mounts
+. scripts/lib/server.sh
+. scripts/lib/packages.sh
+. scripts/lib/go.sh
+jobq_require_go
+jobq_start fsync=off timezone=UTC max_connections=200 jobq.max_databases=20 max_worker_processes=40
+mkdir "$JOBQ_TMP/pooler"
+jobq_start_pooler "$JOBQ_TMP/pooler" "$PGPORT" "host=$PGHOST port=$PGPORT user=app"
+trap 'kill "$(cat "$JOBQ_TMP/pooler/pooler.pid")" || true; jobq_cleanup' EXIT
+
+install_npm "$CLIENTS_DIR/mounts-node" $here
+install_venv "$CLIENTS_DIR/mounts-python" $here/requirements.txt
+bash clients/conformance/install.sh node "$JOBQ_TMP/node/jobq"
+bash clients/conformance/install.sh python "$JOBQ_TMP/python"
+ln -s "$CLIENTS_DIR"/mounts-python/lib/*/site-packages/* "$JOBQ_TMP/python/site/"
+go build -C clients/go/test -o "$JOBQ_TMP/go-app" "$PWD/$here/app.go"
+
+env JOBQ_TMP="$JOBQ_TMP" NODE_PATH="$JOBQ_TMP/node:$CLIENTS_DIR/mounts-node/node_modules" \
+	PYTHONPATH=tools/web/test /usr/bin/python3 -B $here/run.py "$@"
