@@ -25,7 +25,13 @@ chmod +x "$EXAMPLES_DIR/node_modules/jobq/dist/cli.js"
 ln -s ../jobq/dist/cli.js "$EXAMPLES_DIR/node_modules/.bin/jobq"
 
 bash clients/conformance/install.sh python "$EXAMPLES_DIR/bin"
-cp test/docs/prelude/prelude.py "$EXAMPLES_DIR/bin/site/"
+cp test/docs/prelude/*.py "$EXAMPLES_DIR/bin/site/"
+
+# Web servers, for the examples that mount the dashboard.
+install_npm "$CLIENTS_DIR/mounts-node" tools/web/test/mounts
+install_venv "$CLIENTS_DIR/mounts-python" tools/web/test/mounts/requirements.txt
+ln -s "$CLIENTS_DIR/mounts-node/node_modules/express" "$EXAMPLES_DIR/node_modules/"
+ln -s "$CLIENTS_DIR"/mounts-python/lib/*/site-packages/{h11,uvicorn} "$EXAMPLES_DIR/bin/site/"
 
 export GOFLAGS="$GOFLAGS -ldflags=-s"
 go mod edit -replace="jobq=$PWD/clients/go" "$EXAMPLES_DIR/go.mod"

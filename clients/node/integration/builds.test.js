@@ -69,6 +69,20 @@ async function freePort() {
 	return port;
 }
 
+// Checks that the page's relative URLs work after any redirects, and only for an administrator.
+async function checkDashboard(port) {
+	const url = `http://127.0.0.1:${port}/admin/jobs`;
+	const headers = { Cookie: 'role=admin', 'Jobq-Token': 'none', Origin: new URL(url).origin };
+	assert.equal((await fetch(url)).status, 403);
+	for (const start of [url, `${url}/`]) {
+		const page = await fetch(start, { headers });
+		assert.match(await page.text(), /<html data-mounted/);
+		assert.match(await (await fetch(new URL('app.js', page.url), { headers })).text(), /import/);
+		const me = await fetch(new URL('api/me', page.url), { method: 'POST', headers, body: '{}' });
+		assert.deepEqual((await me.json()).user, { name: 'ada@example.org', access: 'write' });
+	}
+}
+
 // These bundles are in a folder that has no packages.
 test('esbuild, as CommonJS', async (t) => {
 	await deploy(t, [await bundle('single.js', '../single.cjs', { minify: true })]);
@@ -88,7 +102,18 @@ test('NestJS', async (t) => {
 	await deploy(t, [await bundle('nest.ts', 'nest.cjs', { packages: 'external', tsconfigRaw })]);
 });
 
-test('Next.js, with the worker in its process', async (t) => {
+test('NestJS, with the dashboard', async (t) => {
+	const tsconfigRaw = { compilerOptions: { experimentalDecorators: true } };
+	const main = await bundle('main.ts', 'main.cjs', { packages: 'external', tsconfigRaw });
+	const PORT = await freePort();
+	const program = spawn(process.execPath, [main], { env: { ...env, PORT, HOST: '127.0.0.1' } });
+	t.after(() => program.kill('SIGKILL'));
+	const responds = () => fetch(`http://127.0.0.1:${PORT}/`).catch(() => false);
+	await until(() => 'NestJS does not start', responds);
+	await checkDashboard(PORT);
+});
+
+test('Next.js, with the dashboard and the worker in its process', async (t) => {
 	const next = require.resolve('next/dist/bin/next');
 	const config = { outputFileTracingRoot: __dirname, experimental: { cpus: 1 } };
 	fs.writeFileSync('package.json', '{}');
@@ -100,6 +125,7 @@ test('Next.js, with the worker in its process', async (t) => {
 
 	const port = await freePort();
 	const post = async (mail) => {
+		await checkDashboard(port);
 		const request = { method: 'POST', body: JSON.stringify(mail) };
 		return (await (await fetch(`http://127.0.0.1:${port}/mail`, request)).json()).id;
 	};

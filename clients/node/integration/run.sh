@@ -28,7 +28,7 @@ jobq_sql 'CREATE EXTENSION jobq' || exit 1
 app=$JOBQ_TMP/app
 bash clients/conformance/install.sh node "$JOBQ_TMP/library" &&
 	mkdir -p "$app/node_modules/jobq" &&
-	cp -a "$cache/node_modules" clients/node/integration/{builds.test.js,mail.js,nest.ts,single.js} "$app/" &&
+	cp -a "$cache/node_modules" clients/node/integration/*.{js,ts} "$app/" &&
 	tar -xf "$app/$(npm pack --silent --pack-destination "$app" "$JOBQ_TMP/library")" \
 		--strip-components=1 -C "$app/node_modules/jobq" &&
 	cat doc/frameworks/{nextjs,nestjs}.md doc/operations/deploying-workers.md >"$app/manual.md" &&

@@ -1,5 +1,6 @@
 """What the manual's Python examples can use without defining it."""
 
+import asyncio
 import os
 import time
 
@@ -17,3 +18,11 @@ def expect(query: str, want: str | int) -> None:
             return
         time.sleep(0.05)
     raise AssertionError(f"{query}: got {got!r}, want {want!r}")
+
+
+def http_status(app, path, **scope):
+    """Sends a GET request to an ASGI application, and returns the response's status."""
+    sent: asyncio.Queue[dict] = asyncio.Queue()
+    scope |= {"type": "http", "method": "GET", "path": path, "query_string": b"", "headers": []}
+    asyncio.run(app(scope, None, sent.put))
+    return sent.get_nowait()["status"]

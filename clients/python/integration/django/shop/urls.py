@@ -1,6 +1,10 @@
-"""The project has only the admin site."""
+"""The project has only the dashboard and the admin site."""
 
 from django.contrib import admin
 from django.urls import path
+from jobq.django import dashboard
 
-urlpatterns = [path("admin/", admin.site.urls)]
+urlpatterns = [
+    path("admin/jobs/", dashboard()),
+    path("admin/", admin.site.urls),
+]

@@ -1,0 +1,7 @@
+// Stands in for the application's login in the manual's dashboard examples.
+'use strict';
+
+exports.currentUser = async ({ headers }) => ({
+	email: 'ada@example.org',
+	isAdmin: new Headers(headers).get('cookie') === 'role=admin',
+});
