@@ -3,5 +3,5 @@
 
 exports.currentUser = async ({ headers }) => ({
 	email: 'ada@example.org',
-	isAdmin: new Headers(headers).get('cookie') === 'role=admin',
+	isAdmin: (headers.get?.('cookie') ?? headers.cookie) === 'role=admin',
 });

@@ -77,8 +77,9 @@ async function checkDashboard(port) {
 	for (const start of [url, `${url}/`]) {
 		const page = await fetch(start, { headers });
 		assert.match(await page.text(), /<html data-mounted/);
-		assert.match(await (await fetch(new URL('app.js', page.url), { headers })).text(), /import/);
-		const me = await fetch(new URL('api/me', page.url), { method: 'POST', headers, body: '{}' });
+		const request = (name, more) => fetch(new URL(name, page.url), { headers, ...more });
+		assert.match(await (await request('app.js')).text(), /import/);
+		const me = await request('api/me', { method: 'POST', body: '{}' });
 		assert.deepEqual((await me.json()).user, { name: 'ada@example.org', access: 'write' });
 	}
 }

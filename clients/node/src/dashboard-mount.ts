@@ -13,7 +13,8 @@ const PROTOCOL = 1;
 const MAX_BODY = 1024 * 1024;
 const BODY_TIMEOUT_MS = 30_000;
 const KEPT_KEYS = 1000;
-const LOOKUP = `SELECT route, pg_catalog.encode(content, 'base64') FROM jobq._dashboard() WHERE path = $1`;
+const LOOKUP =
+	"SELECT route, pg_catalog.encode(content, 'base64') FROM jobq._dashboard() WHERE path = $1";
 
 // For errors and redirects, which cannot depend on the database.
 const OWN_HEADERS = {
@@ -34,7 +35,7 @@ interface HttpRequest {
 	method: string;
 	path: string; // relative to the mount, without a leading slash
 	redirect?: string; // set if the page's relative URLs would not resolve from this URL
-	header(name: string): string | undefined;
+	header: (name: string) => string | undefined;
 	body(): AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
 }
 

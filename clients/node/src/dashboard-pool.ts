@@ -36,7 +36,7 @@ export class DashboardPool {
 	async transaction<T>(work: (query: Query) => Promise<T>): Promise<T> {
 		const client = await this.#connect();
 		const query: Query = async (text, ...values) =>
-			(await client.query({ text, values, types, rowMode: 'array' })).rows[0] ?? [];
+			(await client.query<string[]>({ text, values, types, rowMode: 'array' })).rows[0] ?? [];
 		let reusable = false;
 		const run = async () => {
 			try {
@@ -68,9 +68,10 @@ export class DashboardPool {
 	// pg cannot cancel connect(), so after a timeout, the slot stays in use until it settles.
 	async #connect(): Promise<PoolClient> {
 		let start!: () => void;
-		const connecting = new Promise<void>((resolve) => (start = resolve)).then(() =>
-			this.#pool.connect(),
-		);
+		const slot = new Promise<void>((resolve) => {
+			start = resolve;
+		});
+		const connecting = slot.then(() => this.#pool.connect());
 		if (this.#used < MAX_CONNECTIONS) {
 			this.#used++;
 			start();

@@ -20,9 +20,14 @@ export interface DashboardOptions<Req> {
 	 * Identifies the user, and is called for every request. Returning anything other than a valid
 	 * user, or throwing, denies the request with status 403.
 	 */
-	authorize(
+	authorize: (
 		request: Req,
-	): DashboardUser | false | null | undefined | Promise<DashboardUser | false | null | undefined>;
+	) =>
+		| DashboardUser
+		| false
+		| null
+		| undefined
+		| Promise<DashboardUser | false | null | undefined>;
 	/**
 	 * Hides payloads, headers, results, progress, logs and error messages, and disables searching
 	 * them. Off by default.
@@ -52,7 +57,10 @@ function rejectRounded(_key: string, value: unknown): unknown {
 // The page sends text/plain, which JSON parsers normally skip. If a parser did consume the body,
 // this rebuilds it. Payloads are strings within the JSON, so their numbers are never rounded.
 async function* bodyOf(request: NodeRequest): AsyncIterable<Uint8Array> {
-	if (!request.readableEnded) return yield* request.iterator({ destroyOnReturn: false });
+	if (!request.readableEnded) {
+		yield* request.iterator({ destroyOnReturn: false });
+		return;
+	}
 	const body = request.rawBody ?? request.body;
 	if (body instanceof Uint8Array) yield body;
 	else if (typeof body === 'string') yield Buffer.from(body);
