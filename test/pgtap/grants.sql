@@ -171,7 +171,7 @@ INSERT INTO expected
 		('end_leases', 'm', $$SELECT jobq.end_leases('{q} worker', '{q}')$$),
 		('end_leases', NULL, $$SELECT jobq.end_leases('{q} worker')$$),
 		('schedule_next', 'x', $$SELECT jobq.schedule_next('0 0 1 1 *', n => 1)$$),
-		('_dashboard', 'x', $$SELECT path FROM jobq._dashboard()$$),
+		('_dashboard', 'x', $$SELECT count(*) FROM jobq._dashboard()$$),
 		('job', 'cmr',
 			$$SELECT g FROM unnest(ARRAY[{ready}, {delayed}, {batch}, {active}, {dead}, {done}]) j, jobq.job(j) g$$),
 		('queue_privileges', 'ecmr', $$SELECT nullif(jobq_internal.queue_privileges({id}), '{}')$$),
