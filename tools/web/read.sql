@@ -74,7 +74,7 @@ SELECT p.kind, p.severity, p.queue, p.key, p.jobs, p.waiting, p.began_at, p.job_
 	CASE WHEN s.shown THEN p.fix_arguments ELSE p.fix_arguments || jsonb_strip_nulls(
 		jsonb_build_object('error_kind',
 			'error ' || hashtext(p.fix_arguments ->> 'error_kind')::oid)) END::text AS fix_arguments,
-	CASE WHEN s.shown THEN left(nullif(p.error, 'max_attempts'), 200) END AS error,
+	CASE WHEN s.shown THEN left(nullif(p.error, 'max_attempts'), 600) END AS error,
 	concat_ws(' ', p.description, p.harm) AS message, p.more_jobs, p.more_waiting, p.began_earlier,
 	p.last_at, p.paused_by, p.pause_reason, p.summary,
 	CASE WHEN p.kind <> 'dead_jobs' THEN NULL
@@ -90,7 +90,7 @@ WHERE $1::jsonb IS NOT NULL
 SELECT j.job_id::text AS id, j.queue, j.name, j.group_key, j.attempt, j.max_attempts, j.run_at,
 	j.worker, j.lease_expires_at, j.state, j.enqueued_at, j.started_at, j.finished_at, j.outdated,
 	CASE current_setting('jobq_web.payloads')
-		WHEN 'shown' THEN left(split_part(j.last_error, E'\n', 1), 300) END AS error,
+		WHEN 'shown' THEN left(split_part(j.last_error, E'\n', 1), 600) END AS error,
 	CASE current_setting('jobq_web.payloads')
 		WHEN 'shown' THEN left(j.payload::text, 300) END AS payload,
 	CASE WHEN $1::jsonb ? 'bulk' AND j.state IN ('dead', 'delayed')
@@ -353,7 +353,7 @@ WITH request AS MATERIALIZED (
 	SELECT c.queue COLLATE "C", f.job_id, f.name COLLATE "C", f.job_state COLLATE "C", f.failed_at,
 		f.next, floor(date_part('epoch', f.failed_at) / r.step) AS bucket,
 		'error ' COLLATE "C" || hashtext(coalesce(jobq._error_kind(f.error), ''))::oid AS error_hash,
-		CASE WHEN r.shown THEN split_part(ltrim(left(f.error, 300), E' \r\n'), E'\n', 1) END AS error
+		CASE WHEN r.shown THEN split_part(ltrim(left(f.error, 600), E' \r\n'), E'\n', 1) END AS error
 	FROM request r, jsonb_each_text(r.cursors) c (queue, start_after),
 		jobq._list_failures(c.queue, to_timestamp(r.since), to_timestamp(r.until), c.start_after,
 			r.share) f
@@ -382,8 +382,8 @@ WITH request AS MATERIALIZED (
 SELECT (SELECT json_object_agg(p.queue, p.next) FROM page p WHERE p.next IS NOT NULL) AS cursors,
 	(SELECT count(*) FROM failure) AS attempts,
 	(SELECT count(*) FROM job) AS jobs,
-	ARRAY(SELECT g FROM error_group g ORDER BY g.attempts DESC LIMIT 2000) AS groups,
-	(SELECT count(*) > 2000 FROM error_group) AS truncated,
+	ARRAY(SELECT g FROM error_group g ORDER BY g.attempts DESC LIMIT 1000) AS groups,
+	(SELECT count(*) > 1000 FROM error_group) AS truncated,
 	ARRAY(SELECT json_build_object('bucket', f.bucket, 'job_state', f.job_state,
 			'attempts', count(*))
 		FROM failure f GROUP BY f.bucket, f.job_state) AS buckets,
