@@ -17,6 +17,7 @@
 
 #define STEPS_BEFORE 3 /* steps with jobs that are needed before and after the change */
 #define STEPS_AFTER 2
+#define BUSY_STEP 50 /* with this many runs, the last step is evidence enough by itself */
 #define MIN_FACTOR 2
 #define MIN_SECONDS 0.1 /* smaller differences are noise */
 
@@ -100,6 +101,8 @@ slowdown_find(const double *medians, JobRun *runs, int n, Slowdown *slowdown)
 	double times[TREND_STEPS];
 	int steps[TREND_STEPS];
 	int known = 0;
+	int latest_runs = 0;
+	int needed;
 
 	for (int i = 0; i < TREND_STEPS; i++)
 	{
@@ -108,7 +111,10 @@ slowdown_find(const double *medians, JobRun *runs, int n, Slowdown *slowdown)
 		steps[known] = i;
 		times[known++] = medians[i];
 	}
-	for (int first = STEPS_BEFORE; first <= known - STEPS_AFTER; first++)
+	for (int i = 0; i < n; i++)
+		latest_runs += runs[i].step == TREND_STEPS - 1;
+	needed = latest_runs >= BUSY_STEP ? 1 : STEPS_AFTER;
+	for (int first = STEPS_BEFORE; first <= known - needed; first++)
 	{
 		double before = median(times, first);
 		int end = first;
@@ -121,7 +127,7 @@ slowdown_find(const double *medians, JobRun *runs, int n, Slowdown *slowdown)
 		/* Leave out distant runs, which may belong to another slowdown. */
 		for (int i = 0; i < n; i++)
 			if (runs[i].step >= steps[first - STEPS_BEFORE] &&
-				runs[i].step <= steps[first + STEPS_AFTER - 1])
+				runs[i].step <= steps[Min(first + STEPS_AFTER, known) - 1])
 				runs[kept++] = runs[i];
 		slowdown->before = before;
 		slowdown->after = median(times + first, known - first);
