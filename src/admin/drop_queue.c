@@ -291,7 +291,7 @@ add_job_lockers(List *lockers, int32 id)
 	ArrayBuildState *jobs = store_ids_begin();
 
 	store_make_read_slot(table);
-	store_queue_jobs(snapshot, id, INT_MAX, jobs);
+	store_queue_jobs(snapshot, id, jobs);
 	for (int i = 0; i < jobs->nelems; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
@@ -374,7 +374,7 @@ delete_tickets(int32 id, ArrayBuildState *jobs)
 
 		CommandCounterIncrement();
 		snapshot = store_snapshot();
-		store_queue_jobs(snapshot, id, INT_MAX, jobs);
+		store_queue_jobs(snapshot, id, jobs);
 		n = delete_visible(TABLE_READY, id, snapshot) +
 			delete_visible(TABLE_DELAYED, id, snapshot) +
 			delete_visible(TABLE_LEASE, id, snapshot) +

@@ -19,7 +19,6 @@
 #include "catalog/pg_type.h"
 #include "executor/executor.h"
 #include "funcapi.h"
-#include "lib/qunique.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
@@ -35,7 +34,6 @@
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "monitoring/slowdown.h"
-#include "store/store_queue.h"
 #include "store/store_recent.h"
 
 PG_FUNCTION_INFO_V1(jobq_job_stats);
@@ -44,7 +42,6 @@ PG_FUNCTION_INFO_V1(jobq_job_stats);
 #define MAX_HISTORY_PAGES 2000
 #define DEAD_LETTERS 2500 /* of all queues together */
 #define FAILURES 5000     /* of live jobs */
-#define SHORT_BACKLOG 2000
 
 /*
  * A count is extrapolated only from jobs on at least this many sampled pages. Otherwise a job that
@@ -244,7 +241,7 @@ add_dead(Collection *c, StoreTable *dead, int32 queue_id, int limit)
 	return more;
 }
 
-/* Adds a live job's failure, if it lies in the period and belongs to the requested queue. */
+/* Adds a live job's failure, if it lies in the period. */
 static void
 add_failure(Collection *c, StoreTable *jobs, TupleTableSlot *failure)
 {
@@ -259,70 +256,30 @@ add_failure(Collection *c, StoreTable *jobs, TupleTableSlot *failure)
 		return;
 	queue_id = DatumGetInt32(slot_value(job, Anum_job_queue_id));
 	key = c->per->live ? slot_text(job, c->per->live) : slot_text(failure, Anum_failure_worker);
-	if (c->queue_id == 0 || queue_id == c->queue_id)
-		add_job(c, queue_id, key)->failures = 1;
+	add_job(c, queue_id, key)->failures = 1;
 }
 
-/*
- * Adds the failures that match the scan keys, newest job first, but examines at most limit. Returns
- * the number examined.
- */
-static int
-add_failures(Collection *c, StoreTable *jobs, StoreTable *failures, ScanKey keys, int nkeys,
-			 int limit)
-{
-	StoreWalk walk;
-	bool visible;
-
-	store_walk_begin(&walk, failures, INDEX_FAILURE_JOB, GetActiveSnapshot(), keys, nkeys);
-	while (walk.walked < limit && store_walk_back(&walk, &visible))
-		if (visible)
-			add_failure(c, jobs, walk.slot);
-	store_walk_end(&walk);
-	return walk.walked;
-}
-
-static int
-compare_ids(const void *a, const void *b)
-{
-	int64 x = DatumGetInt64(*(const Datum *) a);
-	int64 y = DatumGetInt64(*(const Datum *) b);
-
-	return (x > y) - (x < y);
-}
-
-/*
- * Adds the failures of live jobs. For one queue with a short backlog, this looks up each job.
- * Otherwise it examines the newest jobs' failures, whatever their queue.
- */
+/* Adds a limited number of failures of live jobs, newest job first. */
 static void
 add_live(Collection *c)
 {
 	StoreTable *jobs = store_open_read(TABLE_JOB);
 	StoreTable *failures = store_open_read(TABLE_FAILURE);
-	ArrayBuildState *ids = store_ids_begin();
-	int left = FAILURES;
+	ScanKeyData key;
+	StoreWalk walk;
+	bool visible;
 
 	store_make_read_slot(jobs);
+	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(c->queue_id));
 	if (c->queue_id != 0)
-		store_queue_jobs(GetActiveSnapshot(), c->queue_id, SHORT_BACKLOG, ids);
-	if (c->queue_id != 0 && ids->nelems < SHORT_BACKLOG)
-	{
-		int n;
-
-		qsort(ids->dvalues, ids->nelems, sizeof(Datum), compare_ids);
-		n = qunique(ids->dvalues, ids->nelems, sizeof(Datum), compare_ids);
-		while (n > 0 && left > 0)
-		{
-			ScanKeyData key;
-
-			ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT8EQ, ids->dvalues[--n]);
-			left -= add_failures(c, jobs, failures, &key, 1, left);
-		}
-	}
+		store_walk_begin(&walk, failures, INDEX_FAILURE_QUEUE, GetActiveSnapshot(), &key, 1);
 	else
-		left -= add_failures(c, jobs, failures, NULL, 0, left);
-	c->live_capped = left <= 0;
+		store_walk_begin(&walk, failures, INDEX_FAILURE_JOB, GetActiveSnapshot(), NULL, 0);
+	while (walk.walked < FAILURES && store_walk_back(&walk, &visible))
+		if (visible)
+			add_failure(c, jobs, walk.slot);
+	c->live_capped = walk.walked >= FAILURES;
+	store_walk_end(&walk);
 	store_close(failures);
 	store_close(jobs);
 }

@@ -110,26 +110,25 @@ add_leased_jobs(TupleTableSlot *lease, ArrayBuildState *ids)
 }
 
 static void
-add_backlog(StoreTable *backlog, Snapshot snapshot, TupleTableSlot *group, int max,
-			ArrayBuildState *ids)
+add_backlog(StoreTable *backlog, Snapshot snapshot, TupleTableSlot *group, ArrayBuildState *ids)
 {
 	StoreScan scan;
 
 	store_backlog_scan(&scan, backlog, snapshot,
 					   DatumGetInt64(slot_value(group, Anum_job_group_id)), PG_INT64_MIN);
-	while (ids->nelems < max && store_scan_next(&scan))
+	while (store_scan_next(&scan))
 		store_ids_add(ids, slot_value(scan.slot, Anum_group_backlog_job_id));
 	store_scan_end(&scan);
 }
 
 /*
- * Appends the IDs of a queue's unfinished jobs to a list, stopping once it has max or more.
+ * Appends the IDs of a queue's unfinished jobs to a list.
  *
  * The list can also get duplicates and finished jobs, because a lease still lists the jobs that
  * have left it. It does not get jobs that will join their group when this transaction commits.
  */
 void
-store_queue_jobs(Snapshot snapshot, int32 queue_id, int max, ArrayBuildState *ids)
+store_queue_jobs(Snapshot snapshot, int32 queue_id, ArrayBuildState *ids)
 {
 	static const JobqTable tables[] = {TABLE_READY, TABLE_DELAYED, TABLE_LEASE, TABLE_JOB_GROUP};
 	StoreTable *backlog = store_open_read(TABLE_GROUP_BACKLOG);
@@ -140,12 +139,12 @@ store_queue_jobs(Snapshot snapshot, int32 queue_id, int max, ArrayBuildState *id
 		QueueScan scan;
 
 		store_queue_scan(&scan, t, snapshot, queue_id);
-		while (ids->nelems < max && store_queue_next(&scan))
+		while (store_queue_next(&scan))
 		{
 			if (t->which == TABLE_LEASE)
 				add_leased_jobs(scan.slot, ids);
 			else if (t->which == TABLE_JOB_GROUP)
-				add_backlog(backlog, snapshot, scan.slot, max, ids);
+				add_backlog(backlog, snapshot, scan.slot, ids);
 			else
 			{
 				Ticket ticket;

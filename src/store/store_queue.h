@@ -21,6 +21,6 @@ extern bool store_queue_next(QueueScan *scan);
 extern void store_queue_end(QueueScan *scan);
 extern ArrayBuildState *store_ids_begin(void);
 extern void store_ids_add(ArrayBuildState *ids, Datum id);
-extern void store_queue_jobs(Snapshot snapshot, int32 queue_id, int max, ArrayBuildState *ids);
+extern void store_queue_jobs(Snapshot snapshot, int32 queue_id, ArrayBuildState *ids);
 
 #endif
