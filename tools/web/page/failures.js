@@ -13,9 +13,9 @@ import { h } from './dom.js';
 import { failedJobs, groupKey, newScan, scanRound } from './failure-scan.js';
 import { deploysOf } from './flow.js';
 import {
-	clock,
 	duration,
 	fromLocalInput,
+	fromTo,
 	listed,
 	moment,
 	number,
@@ -90,7 +90,7 @@ function figure(scan, n) {
 
 const figureOf = (scan, n, thing) => `${figure(scan, n)} ${thing}${n === 1 ? '' : 's'}`;
 
-const periodText = ({ since, until }) => `from ${clock(since * 1000)} to ${clock(until * 1000)}`;
+const periodText = ({ since, until }) => fromTo(since * 1000, until * 1000);
 
 const errorText = row => (who.payloads ? row.error || '(no error message)' : row.error_hash);
 
@@ -263,7 +263,7 @@ function groupTable(scan, groups, values) {
 	const summary = g => [
 		nameLink(g),
 		` in ${g.queue}: ${figureOf(scan, g.jobs, 'job')}, ${figure(scan, g.dead)} dead, `,
-		`${clock(g.first_at)} to ${clock(g.last_at)}`,
+		fromTo(g.first_at, g.last_at),
 	];
 	return table(
 		'Failures by error and job name',

@@ -115,6 +115,10 @@ export const minute = time => clock(time).slice(0, -3);
 export const timeRange = (from, to) =>
 	`${minute(from)}–${day(from) === day(to) ? '' : `${day(to)} `}${timeOfDay(to).slice(0, 5)}`;
 
+// Like timeRange(), but with seconds, and in words.
+export const fromTo = (from, to) =>
+	`from ${clock(from)} to ${day(from) === day(to) ? '' : `${day(to)} `}${timeOfDay(to)}`;
+
 // A time with its date and time zone. The server can read it, too.
 export const inFull = time => `${day(time)} ${timeOfDay(time)} ${zone}`;
 

@@ -254,6 +254,7 @@ function footer(q, state, values, { at, jobs }) {
 	const last = jobs.at(-1);
 	const filtered = Object.keys(values).some(key => key !== 'start_after');
 	const kept = state === 'dead' ? q.keep_dead : FINISHED.includes(state) && q.keep_completed;
+	const order = state === 'dead' ? 'newest first' : 'highest ID first';
 	const link = (label, start_after) =>
 		h(
 			'a',
@@ -272,7 +273,7 @@ function footer(q, state, values, { at, jobs }) {
 					? `${number(found)} of ${count(q[state], `${state} job`)}`
 					: count(found, state === 'all' ? 'job' : `${state} job`) +
 							(last?.next || values.start_after ? ' on this page' : ''),
-				kept ? `, newest first. They are kept for ${duration(kept)}. ` : '. ',
+				kept ? `, ${order}. They are kept for ${duration(kept)}. ` : '. ',
 				last?.next &&
 					!last.id &&
 					last.enqueued_at && [

@@ -41,7 +41,7 @@ def test_failure_filters_live_in_the_url(web):
     for label, value in ("From", "2020-02-03T03:00"), ("To", "2020-02-03T04:00"):
         page.driver.execute_script(f"arguments[0].value = '{value}'", page.get("textbox", label))
     page.press("Find")
-    page.sees("0 failed attempts of 0 jobs, from 2020-02-03 03:00:00 to 2020-02-03 04:00:00")
+    page.sees("0 failed attempts of 0 jobs, from 2020-02-03 03:00:00 to 04:00:00")
     page.sees("Failures of dead jobs may no longer be retained.")
     page.show(web.url, "failures/since%3Dyesterday")
     page.sees("This period is invalid.")

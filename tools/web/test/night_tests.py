@@ -2,14 +2,14 @@
 
 import os
 import re
-from collections import namedtuple
+from collections import Counter, namedtuple
 from datetime import UTC, datetime, timedelta
 
 from page_tests import open_page
 from pictures import take_pictures
 from selenium.webdriver.common.action_chains import ActionChains
 
-REFUSED = "TypeError: fetch failed (caused by Error: connect ECONNREFUSED 10.0.3.7:443)"
+REFUSED = "TypeError: fetch failed; caused by Error: connect ECONNREFUSED 10.0.3.7:443"
 THROTTLED = "Error: HTTP 429 Too Many Requests"
 INVALID = "Error: invoice has no address"
 
@@ -17,7 +17,7 @@ Failure = namedtuple("Failure", "job name error at died")
 
 
 class Night:
-    """Runs a queue from 22:00 to 09:00 on jobq's test clock, and records every failure.
+    """Runs a queue from 22:00 to 09:30 on jobq's test clock, and records every failure.
 
     A service is down from 03:00 to 04:00, and one job dies of the same error at 08:00. Emails are
     throttled at 05:00, but recover. A deploy at 07:10 makes them three times as slow.
@@ -26,12 +26,13 @@ class Night:
     def __init__(self, web):
         self.web = web
         self.failures = []
+        self.completed = Counter()
         today = datetime.now(UTC).replace(hour=0, minute=0, second=0, microsecond=0)
         self.midnight = today + timedelta(days=2)
         web.set_for_database("jobq.test", "on")
         self.set_clock(self.at(-2))
-        web.queue("default", ", max_attempts => 3")
-        for minutes in range(-120, 541, 5):
+        web.queue("default", ", max_attempts => 3, keep_completed => '3 days'")
+        for minutes in range(-120, 571, 5):
             self.step(self.at(0, minutes))
 
     def at(self, hours, minutes=0):
@@ -65,6 +66,7 @@ class Night:
                 [(status,)] = sql("SELECT jobq.fail(%s, %s, %s, '0')", job, token, error)
                 self.failures.append(Failure(job, name, error, now, status == "dead"))
             else:
+                self.completed[name] += 1
                 succeeded.append((job, token, 60 if deployed and name == "send_email" else 20))
         for run_time in 20, 60:
             self.set_clock(now + timedelta(seconds=run_time))
@@ -96,11 +98,32 @@ def table_rows(page, label):
     )
 
 
+def exact(figure):
+    """Parses a count. Raises ValueError if it is marked as inexact."""
+    return 0 if figure == "\N{EN DASH}" else int(figure.split()[0].replace(",", ""))
+
+
+def check_overview(page, night):
+    deaths = [f for f in night.failures if f.died and f.error == REFUSED]
+    problem = page.get("row", REFUSED).text
+    assert f"{len(deaths)} jobs in default died" in problem, problem
+    assert f"since {deaths[0].at:%H:%M}" in problem, problem
+
+    failed = Counter(f.name for f in night.failures)
+    dead = Counter(f.name for f in night.failures if f.died)
+    shown = {row[0].split()[0]: [*map(exact, row[1:4])] for row in table_rows(page, "By job name")}
+    assert shown == {n: [night.completed[n], failed[n], dead[n]] for n in night.completed | failed}
+
+    [slowdown] = page.all("row", "became slower")
+    earliest, latest = re.findall(r"\d\d:\d\d", slowdown.text)
+    assert "send_email" in slowdown.text and "07:00" <= earliest <= "07:10" <= latest <= "07:20"
+
+
 def check_failures_screen(page, night, since, until):
     failures = night.between(since, until)
     page.sees(f"{len(failures):,} failed attempts of {len({f.job for f in failures}):,} jobs")
     shown = {
-        (error, name, *(int(re.sub(r"\D", "", n) or 0) for n in counts), first[-8:-3], last[-8:-3])
+        (error, name, *map(exact, counts), first[-8:-3], last[-8:-3])
         for error, name, _, *counts, first, last, _ in table_rows(
             page, "Failures by error and job name"
         )
@@ -129,7 +152,6 @@ def test_the_morning_after_an_outage(web):
     night = Night(web)
     at = night.at
     outage = {f.job for f in night.between(at(3), at(4)) if f.error == REFUSED}
-    deaths = [f for f in night.failures if f.died and f.error == REFUSED]
 
     page = open_page(web, screen="failures")
     check_failures_screen(page, night, at(-2), at(10))
@@ -148,7 +170,7 @@ def test_the_morning_after_an_outage(web):
     page.show(web.url, "overview")
     page.press("48 hours")
     page.sees("Deployed")
-    check_overview(page, deaths)
+    check_overview(page, night)
     select_on_chart(page, "Throughput", at(3, 30))
     check_failures_screen(page, night, at(3), at(4))
     page.press(REFUSED)
@@ -159,8 +181,3 @@ def test_the_morning_after_an_outage(web):
     page.sees(f"Retried {len(retried)} jobs. Skipped {len(outage - retried)} jobs.")
     unfinished = dict(web.sql("SELECT job_id, state FROM jobq.jobs WHERE state <> 'completed'"))
     assert unfinished == {job: "ready" if job in retried else "dead" for job in night.dead()}
-
-
-def check_overview(page, deaths):
-    if os.environ["PICTURES"]:
-        take_pictures(page, os.environ["PICTURES"], "night-overview")
