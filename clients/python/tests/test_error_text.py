@@ -32,3 +32,34 @@ def cycle():
 )
 def test_the_first_line_names_the_root_cause(error, expected):
     assert error_text(error).partition("\n")[0] == expected
+
+
+def fetch():
+    raise ConnectionError("HTTP 503")
+
+
+def fetch_on_cache_miss():
+    try:
+        {}["alice"]
+    except KeyError:
+        fetch()
+
+
+def wrap_without_from():
+    try:
+        fetch_on_cache_miss()
+    except ConnectionError:
+        raise RuntimeError("sync failed")  # noqa: B904
+
+
+@pytest.mark.parametrize(
+    ("function", "first_line"),
+    [
+        (fetch_on_cache_miss, "ConnectionError: HTTP 503"),
+        (wrap_without_from, "RuntimeError: sync failed; caused by ConnectionError: HTTP 503"),
+    ],
+)
+def test_an_incidental_context_is_not_the_root_cause(function, first_line):
+    with pytest.raises((ConnectionError, RuntimeError)) as caught:
+        function()
+    assert error_text(caught.value).splitlines()[0] == first_line

@@ -98,13 +98,20 @@ def fail_unacknowledged():
     fail()
 
 
+def write_report():
+    raise OSError("disk full")
+
+
 @app.task
 def fail_with_cause(grouped):
     try:
         try:
-            raise OSError("disk full")
-        except OSError as error:
-            raise RuntimeError("no report") from error
+            try:
+                {}["cached report"]
+            except KeyError:  # which is not the cause
+                write_report()
+        except OSError:
+            raise RuntimeError("no report")  # noqa: B904
     except RuntimeError as error:
         if grouped:
             raise ExceptionGroup("reports", [error]) from None

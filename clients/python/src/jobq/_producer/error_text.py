@@ -39,7 +39,7 @@ def root_causes(error: BaseException) -> list[str]:
     while pending and len(roots) < MAX_ERRORS:
         one = pending.pop()
         seen.add(id(one))
-        causes = [cause for cause in _causes_of(one) if id(cause) not in seen]
+        causes = [c for c in _causes_of(one) if id(c) not in seen and not _is_incidental(one, c)]
         pending += reversed(causes)
         if not causes and one is not error:
             roots.append(message_with_class(one))
@@ -90,6 +90,20 @@ def _causes_of(error: BaseException) -> list[BaseException]:
     context = None if error.__suppress_context__ else error.__context__
     cause = context if error.__cause__ is None else error.__cause__
     return [*members] if cause is None else [*members, cause]
+
+
+def _is_incidental(error: BaseException, cause: BaseException) -> bool:
+    """Whether the error merely occurred while the cause was being handled.
+
+    An except block that raises is wrapping what it caught. If a function that it calls raises, as
+    when fetching a value after a cache miss, that is a failure of its own.
+    """
+    if error.__suppress_context__ or cause is not error.__context__:
+        return False
+    if error.__traceback__ is None or cause.__traceback__ is None:
+        return False
+    *_, (raised_in, _line) = traceback.walk_tb(error.__traceback__)
+    return raised_in is not cause.__traceback__.tb_frame
 
 
 def _with_causes(error: BaseException) -> list[BaseException]:

@@ -8,7 +8,8 @@ import re
 from .._producer.error_summary import summary
 from .._producer.error_text import fit, message_with_class
 
-_CHAINED = re.compile(r"\n\n(?:The above exception was|During handling of the above) .*:\n\n")
+_CHAINED = re.compile(r"\n\n(The above exception was|During handling of the above) .*:\n\n")
+_FRAME = re.compile(r'(?m)^  File "(.*)", line \d+, in (.*)$')
 _GROUP_MEMBER = re.compile(r"\+-+ 1 -+\n((?: +\|.*\n)+)(?= +\+--)")
 
 
@@ -23,8 +24,15 @@ def _printed_root_causes(traceback: str) -> list[str]:
     member = _GROUP_MEMBER.search(traceback)
     if member:
         traceback = re.sub(r"(?m)^ +\| ?", "", member[1])
-    root, *wrappers = _CHAINED.split(traceback)
-    if not wrappers and not member:
+    *chain, root = _CHAINED.split(traceback)
+    has_cause = bool(member)
+    while chain:
+        link, cause = chain.pop(), chain.pop()
+        # As in error_text.py, a context counts only if the frame that caught it raised the error.
+        if link.startswith("During") and _FRAME.findall(root)[-1:] != _FRAME.findall(cause)[:1]:
+            break
+        root, has_cause = cause, True
+    if not has_cause:
         return []
     lines = itertools.dropwhile(lambda s: s.startswith(("Traceback (", " ")), root.split("\n"))
     return ["\n".join(lines)]
