@@ -2,6 +2,7 @@
  * The log on stderr, with one line for each change and each attempt to sign in.
  */
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <time.h>
 
@@ -28,15 +29,16 @@ log_request(const char *role, const char *address, const char *function, int sta
 {
 	char now[40];
 	char name[NAME_SIZE];
-	char line[2048];
+	char *copy = arguments ? strdup(arguments) : NULL;
 	time_t seconds = time(NULL);
 	struct tm tm;
 
 	strftime(now, sizeof(now), "%Y-%m-%dT%H:%M:%SZ", gmtime_r(&seconds, &tm));
 	snprintf(name, sizeof(name), "%s", role);
 	disarm(name, " =");
-	snprintf(line, sizeof(line), "%s role=%s address=%s function=%s status=%d%s%s", now, name,
-			 address, function, status, arguments ? " arguments=" : "", arguments ? arguments : "");
-	disarm(line, "");
-	fprintf(stderr, "%s\n", line);
+	if (copy)
+		disarm(copy, "");
+	fprintf(stderr, "%s role=%s address=%s function=%s status=%d%s%s\n", now, name, address,
+			function, status, arguments ? " arguments=" : "", copy ? copy : "");
+	free(copy);
 }

@@ -39,13 +39,27 @@ static const struct
 	" ('jobq.commit_timeout', '2s'), ('datestyle', 'ISO'), ('jit', 'off'),"     \
 	" ('client_encoding', 'UTF8'), ('jobq_web.payloads', $1::pg_catalog.text)"
 
-/* Returns a change's arguments for the audit log. $1 is the request body. */
-#define AUDIT_SQL "SELECT pg_catalog.left(($1::pg_catalog.jsonb - 'payload')::text, 2000)"
+/*
+ * A condition that raises 22P02 if the request body, $1, has a very long number. jsonb expands
+ * 1e100000 when it is converted to text, so a small request could otherwise use gigabytes.
+ */
+#define CHECK_NUMBERS                                                               \
+	"(SELECT (left(n::text, 30) || '...')::numeric"                                 \
+	" FROM jsonb_path_query($1::jsonb, 'strict $.** ? (@.type() == \"number\")') n" \
+	" WHERE length(n::text) > 30 LIMIT 1) IS NULL"
+
+/*
+ * Checks a change's arguments, and returns them for the audit log. OFFSET 0 keeps the planner from
+ * converting them to text before the check.
+ */
+#define AUDIT_SQL                                                               \
+	"SELECT (body - 'payload')::text FROM (SELECT $1::jsonb OFFSET 0) r (body)" \
+	" WHERE " CHECK_NUMBERS
 
 /* Formats that wrap a statement, so that it returns the whole response as one JSON text. */
-#define READ_FRAME                                                                        \
-	"SELECT pg_catalog.json_build_object('at', pg_catalog.statement_timestamp(), 'rows'," \
-	" coalesce(pg_catalog.json_agg(r), '[]'))::text FROM (%.*s\n) r"
+#define READ_FRAME                                                                                \
+	"SELECT (SELECT pg_catalog.json_build_object('at', pg_catalog.statement_timestamp(), 'rows'," \
+	" coalesce(pg_catalog.json_agg(r), '[]'))::text FROM (%.*s\n) r) WHERE " CHECK_NUMBERS
 #define CHANGE_FRAME "SELECT pg_catalog.json_build_object('result', r.result)::text FROM (%.*s\n) r"
 
 /* A statement in read.sql or change.sql. */

@@ -28,7 +28,9 @@ export class DashboardPool {
 	constructor(pool: unknown) {
 		this.#pool = pool as Pool;
 		if (typeof this.#pool?.totalCount !== 'number') {
-			throw new TypeError('the dashboard needs a pg pool, such as new pg.Pool({ max: 2 })');
+			throw new TypeError(
+				"the dashboard needs a pg pool, such as new pg.Pool().on('error', console.error)",
+			);
 		}
 	}
 

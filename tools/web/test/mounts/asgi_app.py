@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import contextvars
 import json
 import sys
 from urllib.parse import unquote
@@ -16,6 +17,7 @@ from psycopg_pool import AsyncConnectionPool, ConnectionPool
 
 kind, port = sys.argv[1].removeprefix("asgi-"), int(sys.argv[2])
 HOLD = "SELECT hold()"
+current_database = contextvars.ContextVar("current_database")
 
 
 async def add_codec(connection):
@@ -58,7 +60,19 @@ async def authorize_async(request):
     return authorize(request)
 
 
+def choose_database(inner):
+    """Middleware that picks the pool for each request, as a multi-tenant application would."""
+
+    async def middleware(scope, receive, send):
+        if scope["type"] == "http":
+            current_database.set(app.state.db)
+        await inner(scope, receive, send)
+
+    return middleware
+
+
 app = FastAPI(lifespan=lifespan)
+app.add_middleware(choose_database)
 app.add_middleware(
     CORSMiddleware,
     allow_origin_regex=".*",
@@ -68,7 +82,7 @@ app.add_middleware(
 )
 for prefix in "/admin/jobs", "/hidden":
     dashboard = jobq.dashboard(
-        lambda: app.state.db,
+        current_database.get,
         authorize=authorize_async if "async" in kind else authorize,
         hide_payloads=prefix == "/hidden",
     )

@@ -179,6 +179,20 @@ def test_bad_bodies(app):
     assert jobs(app) == before
 
 
+def test_numbers_cannot_expand(app):
+    for number in b"1e131071", b"0e-16383":
+        body = b'{"queue": [' + b",".join([number] * 100) + b"]}"
+        for name in "explain_queue", "pause_queue":
+            response = app.expect(400, f"api/{name}", body)
+            assert response.json["code"] == "22P02" and len(response.text) < 200
+
+
+def test_a_whole_batch_is_logged(app):
+    ids = [str(2**62 + n) for n in range(500)]
+    app.expect(200, "api/delete_jobs", {"job_ids": ids})
+    until(lambda: ids[-1] in app.log(), "the last ID is not logged")
+
+
 def test_payloads_arrive_unchanged(app):
     payload = '["ä %s $1 {} :a", 12345678901234567891]'
     for kind in "text/plain", "application/json":

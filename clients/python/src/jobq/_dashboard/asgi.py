@@ -63,7 +63,8 @@ def dashboard(
             return Response(302, OWN_HEADERS | {"Location": f"./{last}/"})
         if call.method == "POST":
             call.set_body(await _read_body(receive))
-        future = mount.submit(call, functools.partial(pool.run, db, asyncio.get_running_loop()))
+        run = functools.partial(pool.run, await _database_of(db), asyncio.get_running_loop())
+        future = mount.submit(call, run)
         try:
             return await asyncio.wait_for(asyncio.wrap_future(future), pool.TIMEOUT)
         except TimeoutError:
@@ -83,6 +84,15 @@ def dashboard(
         await send({"type": "http.response.body", "body": body})
 
     return application
+
+
+async def _database_of(db: Any) -> Any:
+    """Calls a function here, in the request's task, so that it sees the request's context."""
+    if pool.is_database(db):
+        return db
+    result = db()
+    # An asyncpg pool is awaitable too, but must not be awaited again.
+    return await result if inspect.iscoroutine(result) else result
 
 
 def _relative_path(scope: Any) -> str:

@@ -105,7 +105,6 @@ def run(db: Any, loop: asyncio.AbstractEventLoop, steps: Steps) -> None:
 
     An async pool is used on `loop`, which must be running in another thread.
     """
-    db = db if is_database(db) else db()
     if isinstance(db, str):
         with psycopg.connect(_text.libpq_url(db), connect_timeout=TIMEOUT) as connection:
             run_on_psycopg(connection, steps)
