@@ -46,7 +46,7 @@ SELECT queue, versions FROM jobq._queue_flow();
 RESET ROLE;
 SELECT versions FROM jobq._queue_flow(only_queue => 'mail');
 
--- Only the latest versions are kept, and only those in the period are returned.
+-- Only the latest versions are kept, and they are returned for either period.
 DO $$BEGIN FOR i IN 3 .. 12 LOOP CALL report(i * 25, 'v' || i); END LOOP; END$$;
 SELECT hours, versions FROM unnest('{t,f}'::bool[]) hours, jobq._queue_flow(hours, 'mail');
 

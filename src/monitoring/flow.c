@@ -87,9 +87,9 @@ make_arrays(const FlowStep *steps, int n, int first, Datum *arrays)
 	}
 }
 
-/* Sets the columns for a queue's deploys since a time, if the user may see its workers. */
+/* Sets the columns for a queue's deploys, if the user may see its workers. */
 static void
-put_deploys(QueueInfo *queue, TimestampTz since, Datum *values)
+put_deploys(QueueInfo *queue, Datum *values)
 {
 	QueueVersions versions = {0};
 	Datum names[QUEUE_VERSIONS];
@@ -100,7 +100,7 @@ put_deploys(QueueInfo *queue, TimestampTz since, Datum *values)
 		queue_versions_read(queue->slot, &versions);
 	for (const QueueVersion *v = versions.entries; v < versions.entries + versions.n; v++)
 	{
-		if (!v->is_deploy || v->first_seen < since)
+		if (!v->is_deploy)
 			continue;
 		names[n] = CStringGetTextDatum(v->name);
 		times[n++] = TimestampTzGetDatum(v->first_seen);
@@ -168,7 +168,7 @@ jobq_queue_flow(PG_FUNCTION_ARGS)
 		values[1] = TimestampTzGetDatum(since);
 		make_arrays(steps, n, first, &values[2]);
 		values[COLUMN_FIRST_COUNTED_AT] = TimestampTzGetDatum(Max(since, db->totals_since));
-		put_deploys(queue, since, values);
+		put_deploys(queue, values);
 		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	}
 	return (Datum) 0;

@@ -307,6 +307,7 @@ return_node(ReturnSetInfo *rsinfo, const Graph *graph, const GraphNode *node)
 	values[GRAPH_STATE] = job->outcome == OUTCOME_NONE
 							  ? job_info_live_state(job->id, snapshot)
 							  : CStringGetTextDatum(outcome_label(job->outcome));
+	nulls[GRAPH_STATE] = values[GRAPH_STATE] == 0; /* if a privilege was just revoked */
 	values[GRAPH_RETAINED] = BoolGetDatum(job->retained);
 	foreach (cell, node->edges)
 	{

@@ -303,9 +303,9 @@ find_waiting(JobInfo *info, Snapshot snapshot)
 }
 
 /*
- * Returns the state, as text, of a job that is unfinished in the snapshot. Checks no privileges.
- * This is cheap enough to call for many jobs, because it reads neither the payload nor the leases:
- * a job that is not waiting is assumed to be active.
+ * Returns an unfinished job's state as text, or 0 if the snapshot has no such job that the current
+ * user may read. This is cheap enough to call for many jobs, because it does not read the payload,
+ * failures or leases: a job that is not waiting is assumed to be active.
  */
 Datum
 job_info_live_state(int64 id, Snapshot snapshot)
@@ -313,12 +313,15 @@ job_info_live_state(int64 id, Snapshot snapshot)
 	StoreTable *job = store_open_read(TABLE_JOB);
 	JobInfo info = {.id = id, .slot = store_read_slot(job)};
 
-	if (!store_job_fetch(job, snapshot, id, NULL, info.slot))
-		elog(ERROR, "job " INT64_FORMAT " is not visible", id);
-	slot_getallattrs(info.slot);
-	info.queue_id = DatumGetInt32(slot_value(info.slot, Anum_job_queue_id));
-	if (!find_waiting(&info, snapshot))
-		set_state(&info, JOB_IN_LEASE, "active");
+	if (store_job_fetch(job, snapshot, id, NULL, info.slot))
+	{
+		slot_getallattrs(info.slot);
+		info.queue_id = DatumGetInt32(slot_value(info.slot, Anum_job_queue_id));
+		info.queue = queue_by_id(info.queue_id);
+		info.enqueued_by = slot_text(info.slot, Anum_job_enqueued_by);
+		if (job_info_may_read(&info) && !find_waiting(&info, snapshot))
+			set_state(&info, JOB_IN_LEASE, "active");
+	}
 	ExecDropSingleTupleTableSlot(info.slot);
 	store_close(job);
 	return info.values[JOB_STATE];
@@ -659,6 +662,20 @@ jobq_long_backlogs(PG_FUNCTION_ARGS)
 	store_close(job_group);
 	pfree(sample);
 	return (Datum) 0;
+}
+
+/* _live_state(job_id): see job_info_live_state(). */
+PG_FUNCTION_INFO_V1(jobq_live_state);
+Datum
+jobq_live_state(PG_FUNCTION_ARGS)
+{
+	Datum state;
+
+	(void) call_check("_live_state", CALL_READS);
+	state = PG_ARGISNULL(0) ? 0 : job_info_live_state(PG_GETARG_INT64(0), GetActiveSnapshot());
+	if (state == 0)
+		PG_RETURN_NULL();
+	PG_RETURN_DATUM(state);
 }
 
 /* _is_retryable(job_id): is the job dead and not outdated, or delayed by a retry backoff? */

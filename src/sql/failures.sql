@@ -25,13 +25,19 @@ COMMENT ON VIEW jobq_internal.finished_job IS
 indexes on the history. The view omits that condition, which would keep the planner from flattening
 the UNION ALL.';
 
+CREATE FUNCTION jobq._live_state(job_id bigint)
+	RETURNS text LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_live_state';
+COMMENT ON FUNCTION jobq._live_state IS
+'Internal: returns an unfinished job''s state, much more cheaply than job(). Returns NULL if there is
+no such job that you can read.';
+
 -- As in job_full, each branch joins the queue itself, so that a filter on its name uses an index.
 CREATE VIEW jobq.failures WITH (security_barrier) AS
 SELECT u.job_id, u.queue, u.name, u.group_key, u.attempt, u.started_at, u.failed_at, u.worker,
 	CASE WHEN jobq_internal.may_read(u.queue_id, u.enqueued_by) THEN u.error END AS error,
 	CASE WHEN jobq_internal.may_read(u.queue_id, u.enqueued_by) THEN jobq._error_kind(u.error) END
 		COLLATE "C" AS error_kind,
-	coalesce(u.state, (SELECT j.state FROM jobq.job(u.job_id) j)) AS job_state
+	coalesce(u.state, jobq._live_state(u.job_id)) AS job_state
 FROM (
 	SELECT f.job_id, q.name AS queue, j.queue_id, j.enqueued_by, j.name, j.group_key,
 		NULL::text AS state, f.attempt, f.started AS started_at, f.at AS failed_at, f.worker,

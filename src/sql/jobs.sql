@@ -457,7 +457,8 @@ CREATE FUNCTION jobq._list_jobs(queue text, state text, start_after text, name t
 COMMENT ON FUNCTION jobq._list_jobs IS
 'Internal: like list_jobs(), with one more filter. has_fields is a JSON object that maps dotted
 paths to values, such as {"customer.id": "42"}. They are compared as text, so "42" also matches the
-number 42.';
+number 42. A path that is missing at the top level is looked up where Django and Celery tasks keep
+their keyword arguments.';
 
 CREATE FUNCTION jobq._search(word text)
 	RETURNS TABLE (kind text, queue text, key text, job_id bigint)

@@ -39,7 +39,9 @@ WITH walk AS (
 			AND (has IS NULL OR w.payload @> has)
 			AND (has_fields IS NULL OR NOT EXISTS (
 				SELECT FROM jsonb_each_text(has_fields) f
-				WHERE w.payload #>> string_to_array(f.key, '.') IS DISTINCT FROM f.value))
+				WHERE f.value IS DISTINCT FROM coalesce(w.payload #>> string_to_array(f.key, '.'),
+					w.payload -> 'kwargs' #>> string_to_array(f.key, '.'),
+					w.payload -> 'body' -> 1 #>> string_to_array(f.key, '.'))))
 			AND (has_text IS NULL OR EXISTS (
 				SELECT FROM jsonb_path_query(w.payload,
 					'strict $.** ? (@.type() == "string" || @.type() == "number")') v

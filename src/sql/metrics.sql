@@ -35,7 +35,7 @@ began_at, and the last is still in progress. only_queue filters the result by na
   accurate to 25% or 0.125 ms.
 - run_p50, run_p95: The same percentiles for the run time of completed jobs.
 - first_counted_at: Start of the data. After a server restart, this is later than began_at.
-- versions, deployed_at: Up to 8 deploys in the period, oldest first. Empty unless you can see the
+- versions, deployed_at: Up to 8 deploys of any age, oldest first. Empty unless you can see the
   queue''s workers.
 
 Elements are NULL before server startup, and percentiles are NULL for intervals without jobs. All

@@ -179,6 +179,7 @@ INSERT INTO expected
 			$$SELECT f FROM jobq._list_failures('{q}', '-infinity', 'infinity') f$$),
 		('_list_jobs', 'cmr',
 			$$SELECT j FROM jobq._list_jobs('{q}', 'all', NULL, NULL, NULL, NULL, NULL, NULL, 50, '{}') j$$),
+		('_live_state', 'cmr', $$SELECT jobq._live_state({delayed})$$),
 		('_is_retryable', 'cmr', $$SELECT jobq._is_retryable({dead}) OR NULL$$),
 		('unnest_failures', 'x', $$SELECT count(*) FROM jobq_internal.unnest_failures('[{}]')$$),
 		('_list_errors', 'cmr', $$SELECT e FROM jobq._list_errors('{q}') e$$),

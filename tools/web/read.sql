@@ -341,7 +341,7 @@ LIMIT 200
 --- failures read
 -- Summarizes one page of failures from each queue in "cursors", as a single row. since, until and
 -- step are in seconds. A null name selects jobs without a name. With "bulk", the row also lists
--- every job.
+-- every job, and whether a retryable job's last error is of another kind than those that matched.
 WITH request AS MATERIALIZED (
 	SELECT r.*, $1::jsonb ? 'name' AS has_name,
 		current_setting('jobq_web.payloads') = 'shown' AS shown,
@@ -366,7 +366,7 @@ WITH request AS MATERIALIZED (
 ), job AS (
 	SELECT f.job_id, f.queue, f.name, f.job_state, count(*) AS attempts,
 		max(f.failed_at) AS failed_at, (array_agg(f.error ORDER BY f.failed_at DESC))[1] AS error,
-		(array_agg(f.error_hash ORDER BY f.failed_at DESC))[1] AS error_hash
+		array_agg(f.error_hash ORDER BY f.failed_at DESC) AS error_hashes
 	FROM failure f
 	GROUP BY 1, 2, 3, 4
 ), error_group AS (
@@ -389,14 +389,21 @@ SELECT (SELECT json_object_agg(p.queue, p.next) FROM page p WHERE p.next IS NOT 
 		FROM failure f GROUP BY f.bucket, f.job_state) AS buckets,
 	ARRAY(SELECT json_build_object('id', j.job_id::text, 'name', j.name, 'state', s.state,
 			'attempts', j.attempts, 'failed_at', j.failed_at, 'error', j.error,
-			'error_hash', j.error_hash)
+			'error_hash', j.error_hashes[1])
 		FROM (SELECT * FROM job j ORDER BY j.failed_at DESC, j.job_id LIMIT 20) j,
 			jobq.job(j.job_id) s) AS latest,
-	ARRAY(SELECT json_build_object('id', j.job_id::text, 'queue', j.queue,
-			'state', coalesce(nullif(j.job_state, 'unfinished'),
-				(SELECT s.state FROM jobq.job(j.job_id) s)),
-			'retryable', j.job_state IN ('dead', 'unfinished') AND jobq._is_retryable(j.job_id))
-		FROM job j WHERE (SELECT r.bulk FROM request r)) AS all_jobs
+	ARRAY(SELECT json_build_object('id', j.job_id::text, 'queue', j.queue, 'state', s.state,
+			'retryable', r.failed_differently IS NOT NULL,
+			'failed_differently', r.failed_differently)
+		FROM job j
+			CROSS JOIN coalesce(nullif(j.job_state, 'unfinished'), jobq._live_state(j.job_id))
+				s (state)
+			LEFT JOIN LATERAL (
+				SELECT 'error ' || hashtext(coalesce(jobq._error_kind(l.last_error), ''))::oid
+					<> ALL (j.error_hashes)
+				FROM jobq.job(CASE WHEN s.state IN ('dead', 'delayed') THEN j.job_id END) l
+				WHERE jobq._is_retryable(l.job_id)) r (failed_differently) ON true
+		WHERE (SELECT r.bulk FROM request r)) AS all_jobs
 
 --- groups read
 SELECT q.queue, g.group_key, g.state, g.jobs, g.worker, g.blocked, g.paused,

@@ -8,15 +8,22 @@ import { answered, button, explain, openDialog, say } from './actions.js';
 import { call, change, hasPrivilege } from './api.js';
 import { plain } from './dom.js';
 import { ABOUT } from './fixes.js';
-import { count, number } from './format.js';
+import { count, number, sum } from './format.js';
 
 const BATCH_SIZE = 500;
+const LOCK_ERRORS = ['55P03', '40P01']; // lock timeout and deadlock
 const WAITING = ['ready', 'delayed', 'pending', 'suspended'];
 
 const byId = id => document.getElementById(id);
 
-// Retries go oldest first, which preserves FIFO order. The others go newest first, because removing
-// a job can release the jobs behind it, which could then start before their own batch arrives.
+// IDs are decimal strings, and can be too large for a number.
+const oldestFirst = (a, b) => a.id.length - b.id.length || (a.id < b.id ? -1 : 1);
+
+// Removing a job can release the jobs that wait for it, which could then start before their own
+// batch arrives. They are pending or suspended, or later in its FIFO group.
+const isHeld = job => ['pending', 'suspended'].includes(job.state);
+const dependentsFirst = (a, b) => isHeld(b) - isHeld(a) || oldestFirst(b, a);
+
 const OPERATIONS = {
 	retry: {
 		call: 'retry_jobs',
@@ -24,8 +31,8 @@ const OPERATIONS = {
 		past: 'Retried',
 		icon: 'retry',
 		states: ['dead', 'delayed'],
-		accepts: job => job.retryable,
-		rule: 'Only jobs that are dead (and not outdated) or awaiting a retry can be retried.',
+		order: oldestFirst,
+		rule: 'because only jobs that are dead (not outdated) or awaiting a retry are retried',
 		about: 'They will run again as soon as possible.',
 	},
 	cancel: {
@@ -34,9 +41,9 @@ const OPERATIONS = {
 		past: 'Cancelled',
 		icon: 'cancelled',
 		style: 'danger',
-		newestFirst: true,
+		order: dependentsFirst,
 		states: [...WAITING, 'active'],
-		rule: 'Finished and dead jobs cannot be cancelled.',
+		rule: 'because finished and dead jobs cannot be cancelled',
 		about: ABOUT.cancel,
 	},
 	delete: {
@@ -45,9 +52,9 @@ const OPERATIONS = {
 		past: 'Deleted',
 		icon: 'trash',
 		style: 'danger',
-		newestFirst: true,
+		order: dependentsFirst,
 		states: [...WAITING, 'dead', 'completed', 'cancelled', 'expired'],
-		rule: 'Active jobs cannot be deleted.',
+		rule: 'because active jobs cannot be deleted',
 		about: ABOUT.delete,
 	},
 };
@@ -72,8 +79,17 @@ function showText(...sentences) {
 	byId('question-text').textContent = plain(sentences.filter(Boolean).join(' '));
 }
 
-// Returns the IDs to change, in order, and the numbers of jobs that are in the wrong state or in a
-// queue that the role does not manage. Returns null if the user closes the dialog.
+// Returns why an operation skips a job, or null if it applies.
+function skipReason(operation, job) {
+	if (!hasPrivilege(job.queue, 'manage')) return 'because you lack the manage privilege';
+	if (!operation.states.includes(job.state)) return operation.rule;
+	if (operation !== OPERATIONS.retry) return null;
+	if (job.failed_differently) return 'having since failed with a different error';
+	return job.retryable ? null : operation.rule;
+}
+
+// Returns the IDs to change, in order, and the number of skipped jobs for each reason. Returns null
+// if the user closes the dialog.
 async function collect(operation, selection, isOpen) {
 	const jobs = new Map();
 	byId('progress').removeAttribute('value');
@@ -82,21 +98,20 @@ async function collect(operation, selection, isOpen) {
 	showText('Finding the matching jobs…');
 	for await (const page of selection.pages()) {
 		if (!isOpen()) return null;
-		for (const { id, queue, state, retryable } of page)
-			jobs.set(id, { id, queue, state, retryable });
+		for (const job of page)
+			jobs.set(job.id, { id: job.id, state: job.state, reason: skipReason(operation, job) });
 		showText(`Finding the matching jobs… ${number(jobs.size)} so far.`);
 	}
-	const accepts = operation.accepts ?? (job => operation.states.includes(job.state));
-	const managed = [...jobs.values()].filter(job => hasPrivilege(job.queue, 'manage'));
-	const ids = BigInt64Array.from(managed.filter(accepts), job => BigInt(job.id)).sort();
-	return {
-		ids: operation.newestFirst ? ids.reverse() : ids,
-		ineligible: managed.length - ids.length,
-		forbidden: jobs.size - managed.length,
-	};
+	const chosen = [];
+	const skips = new Map();
+	for (const job of jobs.values()) {
+		if (job.reason) skips.set(job.reason, (skips.get(job.reason) ?? 0) + 1);
+		else chosen.push(job);
+	}
+	return { ids: chosen.sort(operation.order).map(job => job.id), skips: [...skips] };
 }
 
-function confirm(operation, selection, { ids, ineligible, forbidden }) {
+function confirm(operation, selection, { ids, skips }) {
 	const none = ids.length === 0;
 	const label = `${operation.verb} ${count(ids.length, 'job')}`;
 	byId('question-title').textContent = none
@@ -105,18 +120,28 @@ function confirm(operation, selection, { ids, ineligible, forbidden }) {
 	showText(
 		`Matching: ${selection.description}.`,
 		!none && operation.about,
-		ineligible > 0 && `${count(ineligible, 'job')} will be skipped. ${operation.rule}`,
-		forbidden > 0 &&
-			`${count(forbidden, 'job')} will be skipped because you lack the manage privilege.`,
+		...skips.map(([reason, n]) => `${count(n, 'job')} will be skipped, ${reason}.`),
 	);
 	byId('progress').hidden = true;
 	Object.assign(byId('yes'), { textContent: label, disabled: none });
 	return answered();
 }
 
-// Sends the batches until the user stops or one fails, and reports the outcome.
-async function apply(operation, selection, { ids, ineligible, forbidden }, isOpen) {
+// Returns how many jobs were changed, or null if a lock conflict rolled the batch back.
+async function sendBatch(operation, values) {
+	try {
+		return await change(operation.call, values);
+	} catch (error) {
+		if (LOCK_ERRORS.includes(error.code)) return null;
+		throw error;
+	}
+}
+
+// Sends the batches until the user stops or one fails, and reports the outcome. After a lock
+// conflict, the batches shrink until the locked job is alone and can be skipped.
+async function apply(operation, selection, { ids, skips }, isOpen) {
 	const states = statesOf(operation, selection);
+	let size = BATCH_SIZE;
 	let sent = 0;
 	let changed = 0;
 	let failure = '';
@@ -126,16 +151,22 @@ async function apply(operation, selection, { ids, ineligible, forbidden }, isOpe
 	byId('yes').disabled = true;
 	try {
 		while (sent < ids.length && isOpen()) {
-			const job_ids = Array.from(ids.subarray(sent, sent + BATCH_SIZE), String);
+			const job_ids = ids.slice(sent, sent + size);
 			byId('progress').value = sent;
 			showText(`${number(sent)} of ${count(ids.length, 'job')} processed.`);
-			changed += await change(operation.call, { job_ids, states });
+			const result = await sendBatch(operation, { job_ids, states });
+			if (result === null && job_ids.length > 1) {
+				size = Math.ceil(job_ids.length / 8);
+				continue;
+			}
+			if (result !== null) size = Math.min(2 * size, BATCH_SIZE);
+			changed += result ?? 0;
 			sent += job_ids.length;
 		}
 	} catch (error) {
 		failure = explain(error, { call: operation.call, label: operation.verb });
 	}
-	const skipped = ineligible + forbidden + sent - changed;
+	const skipped = sum(skips, ([, n]) => n) + sent - changed;
 	const outcome = [
 		`${operation.past} ${count(changed, 'job')}.`,
 		skipped > 0 && `Skipped ${count(skipped, 'job')}.`,
@@ -169,7 +200,7 @@ async function perform(operation, selection) {
 //	state		the state that its jobs must still be in, by default "all"
 //	description	its filters, in words
 //	pages		a function that returns an async iterator over arrays of jobs. Each job has an id,
-//			a queue, a state and a retryable flag
+//			a queue, a state, a retryable flag, and optionally a failed_differently flag
 export function bulkButton(name, selection, label = `${OPERATIONS[name].verb} all`) {
 	const operation = OPERATIONS[name];
 	const queue = selection.queues.find(one => hasPrivilege(one, 'manage'));

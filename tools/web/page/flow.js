@@ -130,7 +130,7 @@ export function deploysOf(flows) {
 
 function chart(heading, about, flows, options) {
 	const [f] = flows;
-	const deploys = deploysOf(flows);
+	const deploys = deploysOf(flows).filter(({ at }) => secondsOf(at) >= secondsOf(f.began_at));
 	const times = f.ready.map((_, i) => secondsOf(f.began_at) + i * f.step);
 	const series = options.series.map(s => ({ ...s, values: recent(f, s.values) }));
 	return chartPanel(heading, about, {

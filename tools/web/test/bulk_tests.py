@@ -3,6 +3,7 @@
 import json
 from urllib.parse import quote
 
+import psycopg
 from browser import until
 from failure_tests import fail
 from page_tests import open_page
@@ -31,6 +32,8 @@ def test_field_search_syntax(web):
         "string": {"customerId": "42"},
         "similar": {"customerId": 142, "orderId": 42},
         "nested": {"user": {"customerId": 42, "name": "Ada L"}},
+        "django": {"args": [], "kwargs": {"customerId": 42}},
+        "celery": {"body": [[], {"customerId": 42}, {}]},
         "huge": {"customerId": 2**63 + 1},
         "mail:send": {"url": "https://example.org/a", "key": "user:7", "at": "12:30"},
     }
@@ -38,7 +41,7 @@ def test_field_search_syntax(web):
         web.sql("SELECT jobq.enqueue('mail', %s, %s)", json.dumps(payload), name)
     page = open_page(web)
     for typed, expected in {
-        "customerId:42": {"number", "string"},
+        "customerId:42": {"number", "string", "django", "celery"},
         "customerId: 42 paid:true": {"number"},
         'user.name:"Ada L"': {"nested"},
         f"customerId:{2**63 + 1}": {"huge"},
@@ -79,7 +82,7 @@ def test_bulk_retry_applies_only_to_jobs_that_need_it(web):
     page = open_page(web, screen="search/customerId%3A42")
     page.press("Retry all")
     page.get("heading", "Retry 4 jobs?")
-    page.sees("1 job will be skipped because you lack the manage privilege.")
+    page.sees("1 job will be skipped, because you lack the manage privilege.")
     assert page.complaints() == []
     web.sql("SELECT jobq.cancel(%s), jobq.redrive('mail', %s::bigint[])", outdated, [recovered])
     web.sql("SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mail')")
@@ -139,3 +142,40 @@ def test_bulk_action_can_be_stopped(web):
     page.sees("Retried 1,000 jobs. Stopped with 700 jobs left.")
     in_order = [state for (state,) in web.sql("SELECT state FROM jobq.jobs ORDER BY job_id")]
     assert in_order == ["ready"] * 1000 + ["dead"] * 700
+
+
+def test_bulk_retry_skips_jobs_that_later_failed_differently(web):
+    web.queue("mail")
+    add(web, "discarded", "fail(job_id, token, 'HTTP 503', '0')")
+    web.sql(f"SELECT jobq.{DIE} FROM jobq.dequeue('mail')")
+    fail(web, 1, "HTTP 503", "outage")
+    page = open_page(web, screen="failures/error_text%3D503")
+    page.press("Retry all")
+    page.sees("1 job will be skipped, having since failed with a different error.")
+    page.press("Retry 1 job")
+    page.sees("Retried 1 job. Skipped 1 job.")
+    assert states(web) == {"discarded": "dead", "outage": "ready"}
+
+
+def test_bulk_cancel_skips_a_locked_job(web):
+    web.queue("mail")
+    add(web, "free")
+    locked = add(web, "locked")
+    page = open_page(web, screen="queue/mail/ready")
+    with psycopg.connect(dbname=web.database) as other:
+        other.execute("SELECT jobq.alter_job(%s, priority => 1)", [locked])
+        page.press("Cancel all")
+        page.press("Cancel 2 jobs")
+        page.sees("Cancelled 1 job. Skipped 1 job.")
+    assert states(web) == {"free": "cancelled", "locked": "ready"}
+
+
+def test_bulk_cancel_starts_with_the_jobs_that_wait_for_others(web):
+    web.queue("mail")
+    [(batch,)] = web.sql("SELECT jobq.open_batch('mail', name => 'a', after_dead => 'run')")
+    member = add(web, "a", options=f", batch => {batch}")
+    page = open_page(web, screen="search/a")
+    page.press("Cancel all")
+    page.press("Cancel 2 jobs")
+    page.sees("Cancelled 2 jobs.")
+    assert f'["{batch}", "{member}"]' in web.log()

@@ -111,7 +111,7 @@ def check_overview(page, night):
 
     failed = Counter(f.name for f in night.failures)
     dead = Counter(f.name for f in night.failures if f.died)
-    shown = {row[0].split()[0]: [*map(exact, row[1:4])] for row in table_rows(page, "By job name")}
+    shown = {row[0].split()[0]: [*map(exact, row[1:4])] for row in table_rows(page, "Job names")}
     assert shown == {n: [night.completed[n], failed[n], dead[n]] for n in night.completed | failed}
 
     [slowdown] = page.all("row", "became slower")
