@@ -31,6 +31,10 @@ RESET ROLE;
 SELECT fail_next('timeout');
 TABLE listed;
 
+-- A service's port is part of the kind, but its address and a client's port are not.
+SELECT jobq._error_kind(error) FROM unnest(ARRAY['connect ECONNREFUSED 10.0.0.7:6379',
+	'dial tcp 10.0.0.8:443: refused', 'reset by 10.0.0.9:51234', 'at 03:15 in app.v1.min.js:42']) error;
+
 -- A producer sees only its own jobs' failures.
 SET ROLE regress_jobq_producer;
 SELECT name, error, job_state FROM jobq.failures;

@@ -75,9 +75,13 @@ func oneLine(message string) string {
 		for _, word := range strings.Fields(next) {
 			if wanted == 0 {
 				for _, last := range slices.Backward(rest[i:]) {
-					if opens && wordPattern.MatchString(last) {
-						return clip(line) + " [...] " + clip(strings.TrimSpace(last))
+					if !wordPattern.MatchString(last) {
+						continue
 					}
+					if !opens {
+						return line + " [...]"
+					}
+					return clip(line) + " [...] " + clip(strings.TrimSpace(last))
 				}
 				return line
 			}

@@ -234,9 +234,11 @@ say_blockers(ReasonList *list, const JobInfo *job, RelatedSearch *search)
 {
 	const char *kind = "indirect_dependency";
 	bool complete;
-	List *blockers = related_blockers(search, related_job(search, job->id), NAMED, &complete);
+	List *blockers = related_blockers(search, related_job(search, job->id), NAMED + 1, &complete);
+	bool more = list_length(blockers) > NAMED;
 	ListCell *cell;
 
+	blockers = list_truncate(blockers, NAMED);
 	foreach (cell, blockers)
 	{
 		RelatedJob *blocker = lfirst(cell);
@@ -260,6 +262,8 @@ say_blockers(ReasonList *list, const JobInfo *job, RelatedSearch *search)
 			reason_add(list, kind, "%s %s", name, ends[info->outcome]);
 		job_info_end(info);
 	}
+	if (more)
+		reason_add(list, kind, "It is also behind other jobs that did not complete.");
 	if (blockers == NIL && !complete)
 		reason_add(list, "unchecked_dependencies",
 				   "There are too many dependencies to check them all.");

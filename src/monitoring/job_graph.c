@@ -260,9 +260,34 @@ outcome_label(Outcome outcome)
 	return outcome == OUTCOME_DELETED ? "deleted" : store_outcome_name(outcome);
 }
 
+/* Returns true if two fans omit the same jobs. Incomplete fans are compared by their first job. */
+static bool
+omit_same_jobs(const Fan *a, const Fan *b)
+{
+	if (a->jobs == NIL || b->jobs == NIL || a->complete != b->complete ||
+		!list_member_ptr(b->jobs, linitial(a->jobs)))
+		return false;
+	return !a->complete || (list_length(a->jobs) == list_length(b->jobs) &&
+							list_difference_ptr(a->jobs, b->jobs) == NIL);
+}
+
+/*
+ * Returns a number for a nonempty fan's omitted jobs. A fan-out and the fan-in that follows it get
+ * the same number, so that the page does not draw those jobs twice.
+ */
+static int
+omitted_set(const Graph *graph, const Fan *fan)
+{
+	int n = 0;
+
+	while (!omit_same_jobs(fan, &graph->nodes[n / NUM_SIDES].fans[n % NUM_SIDES]))
+		n++;
+	return n;
+}
+
 /* Returns the counts of a fan's omitted jobs as jsonb. Sets *isnull if it has none. */
 static Datum
-fan_counts(const Fan *fan, bool *isnull)
+fan_counts(const Graph *graph, const Fan *fan, bool *isnull)
 {
 	StringInfoData json;
 
@@ -270,7 +295,8 @@ fan_counts(const Fan *fan, bool *isnull)
 	if (*isnull)
 		return (Datum) 0;
 	initStringInfo(&json);
-	appendStringInfo(&json, "{\"exact\": %s", fan->complete ? "true" : "false");
+	appendStringInfo(&json, "{\"set\": %d, \"exact\": %s", omitted_set(graph, fan),
+					 fan->complete ? "true" : "false");
 	for (Outcome outcome = OUTCOME_NONE; outcome <= OUTCOME_DELETED; outcome++)
 	{
 		int n = list_length(with_outcome(fan->jobs, outcome));
@@ -319,9 +345,9 @@ return_node(ReturnSetInfo *rsinfo, const Graph *graph, const GraphNode *node)
 	values[GRAPH_DEPENDENCIES] = makeArrayResult(dependencies, CurrentMemoryContext);
 	values[GRAPH_MEMBERS] = makeArrayResult(members, CurrentMemoryContext);
 	values[GRAPH_MORE_DEPENDENCIES] =
-		fan_counts(&node->fans[UPSTREAM], &nulls[GRAPH_MORE_DEPENDENCIES]);
+		fan_counts(graph, &node->fans[UPSTREAM], &nulls[GRAPH_MORE_DEPENDENCIES]);
 	values[GRAPH_MORE_DEPENDENTS] =
-		fan_counts(&node->fans[DOWNSTREAM], &nulls[GRAPH_MORE_DEPENDENTS]);
+		fan_counts(graph, &node->fans[DOWNSTREAM], &nulls[GRAPH_MORE_DEPENDENTS]);
 	values[GRAPH_PARTIAL] = BoolGetDatum(graph->partial);
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 }

@@ -93,7 +93,8 @@ related_job(RelatedSearch *search, int64 id)
 	}
 	else if (store_outcome_find_brief(search->snapshot, id, &row))
 	{
-		job->outcome = row.outcome;
+		/* The outcome still says dead after the dead job has been deleted. */
+		job->outcome = row.outcome == OUTCOME_DEAD ? OUTCOME_DELETED : row.outcome;
 		set_identity(job, row.queue_id, row.enqueued_by, row.name);
 	}
 	return job;

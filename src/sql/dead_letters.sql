@@ -48,7 +48,7 @@ COMMENT ON COLUMN jobq.dead_letters.error_kind IS
 'Normalized form of last_error, for grouping similar failures: the first line, with every word that
 contains a digit or `@` replaced by a question mark. For example, `no stock for order 17` becomes
 `no stock for order ?`. Error codes are preserved, as in `HTTP 503`, `exit status 2` and
-`429 Too Many Requests`.';
+`429 Too Many Requests`, and so is a service''s port after an IPv4 address.';
 COMMENT ON COLUMN jobq.dead_letters.finished_at IS 'When the job was marked dead.';
 
 CREATE FUNCTION jobq._list_errors(queue text, start_after text DEFAULT NULL, max_errors int

@@ -132,5 +132,6 @@ that you cannot read are not returned, counted or followed.
 - dependencies: The returned jobs that this job was enqueued after, or has awaited.
 - members: The returned jobs that are its children or batch members.
 - more_dependencies, more_dependents: Counts of its direct neighbors that are not returned, such as
-  {"unfinished": 40, "dead": 2, "exact": true}, or NULL. Unless exact, they are lower bounds.
+  {"unfinished": 40, "dead": 2, "exact": true, "set": 1}, or NULL. Unless exact, they are lower
+  bounds. Counts with the same `set` describe the same jobs.
 - partial: True in every row if a limit was reached.';

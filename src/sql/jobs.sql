@@ -445,8 +445,10 @@ is open, the call has to skip over jobs that have since changed state.
 
 Errors: 42501 if you cannot read the queue; 22023 if an argument is invalid.';
 
-CREATE FUNCTION jobq._list_jobs(queue text, state text, start_after text, name text, group_key text,
-	has jsonb, has_text text, error_kind text, max_jobs int, has_fields jsonb)
+CREATE FUNCTION jobq._list_jobs(queue text, state text DEFAULT 'all', start_after text DEFAULT NULL,
+	name text DEFAULT NULL, group_key text DEFAULT NULL, has jsonb DEFAULT NULL,
+	has_text text DEFAULT NULL, error_kind text DEFAULT NULL, max_jobs int DEFAULT 50,
+	has_fields jsonb DEFAULT NULL)
 	RETURNS TABLE (job_id bigint, queue text, state text, name text, group_key text, attempt int,
 		max_attempts int, enqueued_at timestamptz, last_error text, payload jsonb, worker text,
 		run_at timestamptz, started_at timestamptz, finished_at timestamptz, result jsonb,

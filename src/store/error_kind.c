@@ -19,6 +19,8 @@
 #define KIND_LENGTH 200 /* bytes kept of the line, or of its cause */
 #define KIND_OUTER 160  /* bytes kept of the text before a cause */
 
+#define FIRST_EPHEMERAL_PORT 32768 /* Linux's default */
+
 /* Returns true if the character ends a word. Bytes of other alphabets belong to words. */
 static bool
 ends_word(char c)
@@ -74,8 +76,33 @@ is_code(const char *line, const char *end, const char *word, int n)
 }
 
 /*
+ * Returns the length of the ":6379" in a word such as "10.0.0.7:6379", or 0 if it is not an IPv4
+ * address with a service's port. Higher ports are ephemeral, and differ for each connection.
+ */
+static int
+port_length(const char *word, int n)
+{
+	int dots = 0;
+	int colon = 0;
+	int port = 0;
+
+	for (int i = 0; i < n; i++)
+	{
+		if (word[i] >= '0' && word[i] <= '9')
+			port = colon ? Min(10 * port + word[i] - '0', FIRST_EPHEMERAL_PORT) : 0;
+		else if (word[i] == '.' && !colon)
+			dots++;
+		else if (word[i] == ':' && !colon && dots == 3)
+			colon = i;
+		else
+			return 0;
+	}
+	return colon && port < FIRST_EPHEMERAL_PORT ? n - colon : 0;
+}
+
+/*
  * Copies a word of n bytes, and returns the end of the copy. Writes a question mark in place of a
- * word with a digit or an @, since it probably differs from job to job. But a code stays.
+ * word with a digit or an @, since it probably differs from job to job. A code or port stays.
  */
 static char *
 copy_word(char *to, const char *line, const char *line_end, const char *word, int n)
@@ -90,6 +117,7 @@ copy_word(char *to, const char *line, const char *line_end, const char *word, in
 			if (is_code(line, line_end, word, end))
 				break;
 			*to++ = '?';
+			end -= port_length(word, end);
 			word += end;
 			n -= end;
 			break;

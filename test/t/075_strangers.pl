@@ -117,7 +117,6 @@ my %arguments = (
 	events => [ '', q{queue => 'q'} ],
 	_job_stats => [ '', q{'q'}, q{per => 'group'} ],
 	_list_failures => [q{'q', '-infinity', 'infinity'}],
-	_list_jobs => [q{'q', 'all', NULL, NULL, NULL, NULL, NULL, NULL, 50, '{}'}],
 	problems => [q{'0'}],
 	_problems => [q{'0'}],
 	schedule_next => [q{'@daily', start_after => '2000-01-01'}],

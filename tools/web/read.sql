@@ -345,10 +345,16 @@ LIMIT 200
 WITH request AS MATERIALIZED (
 	SELECT r.*, $1::jsonb ? 'name' AS has_name,
 		current_setting('jobq_web.payloads') = 'shown' AS shown,
-		(SELECT greatest(20, CASE WHEN r.bulk THEN 5000 ELSE 20000 END / nullif(count(*), 0))::int
-			FROM jsonb_object_keys(r.cursors)) AS share
+		(SELECT count(*)::int FROM jsonb_object_keys(r.cursors)) AS queues,
+		CASE WHEN r.bulk THEN 5000 ELSE 20000 END AS budget
 	FROM jsonb_to_record($1::jsonb) r (cursors jsonb, since float8, until float8, step int,
 		name text, error_text text, error_hash text, bulk boolean)
+), share AS (
+	-- A short probe finds the queues with many failures. They divide the budget among them.
+	SELECT greatest(20, (SELECT r.budget FROM request r) / greatest(count(f.next), 1))::int AS size
+	FROM request r, jsonb_each_text(r.cursors) c (queue, start_after),
+		jobq._list_failures(c.queue, to_timestamp(r.since), to_timestamp(r.until), c.start_after,
+			greatest(20, r.budget / 10 / greatest(r.queues, 1))) f
 ), page AS MATERIALIZED (
 	SELECT c.queue COLLATE "C", f.job_id, f.name COLLATE "C", f.job_state COLLATE "C", f.failed_at,
 		f.next, floor(date_part('epoch', f.failed_at) / r.step) AS bucket,
@@ -356,7 +362,7 @@ WITH request AS MATERIALIZED (
 		CASE WHEN r.shown THEN split_part(ltrim(left(f.error, 600), E' \r\n'), E'\n', 1) END AS error
 	FROM request r, jsonb_each_text(r.cursors) c (queue, start_after),
 		jobq._list_failures(c.queue, to_timestamp(r.since), to_timestamp(r.until), c.start_after,
-			r.share) f
+			(SELECT s.size FROM share s)) f
 	WHERE f.next IS NOT NULL
 		OR (NOT r.has_name OR f.name IS NOT DISTINCT FROM r.name)
 			AND (r.error_text IS NULL OR r.shown AND strpos(lower(f.error), lower(r.error_text)) > 0)

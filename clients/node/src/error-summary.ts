@@ -31,8 +31,9 @@ function oneLine(message: string): string {
 	for (const [i, next] of rest.entries()) {
 		for (const word of next.match(/\S+/g) ?? []) {
 			if (wanted === 0) {
-				const last = opens && rest.slice(i).filter(hasWord).at(-1);
-				return last ? `${clip(line)} [...] ${clip(last)}` : line;
+				const last = rest.slice(i).filter(hasWord).at(-1);
+				if (!last) return line;
+				return opens ? `${clip(line)} [...] ${clip(last)}` : `${line} [...]`;
 			}
 			line += ` ${word}`;
 			if (hasWord(word)) wanted--;

@@ -207,11 +207,32 @@ function marksOf({ mark, deploys = [] }) {
 	return mark ? [...marks, { ...mark, tone: 'quiet', dash: [2, 3], raised: true }] : marks;
 }
 
-// Draws each mark's line, and its label unless that would cover another one.
+// Returns each label's text, left edge, and whether it is raised above the others. Deploys whose
+// labels would overlap share one, so that a rollback does not hide the version that it replaced.
+function placeLabels(ctx, marks) {
+	const gap = 6 * uPlot.pxRatio;
+	const place = (x, texts) => {
+		const text = plain(texts.length > 2 ? `${texts.length} deploys` : texts.join(' → '));
+		const { width } = ctx.measureText(text);
+		const left = Math.max(0, Math.min(x - width / 2, ctx.canvas.width - width - gap));
+		return { texts, text, left, right: left + width + gap };
+	};
+	const labels = [];
+	for (const { x, text, tone, raised } of marks) {
+		let label = place(x, [text]);
+		const overlaps = () => label.right > labels.at(-1)?.left;
+		while (!raised && overlaps()) label = place(x, [...label.texts, ...labels.pop().texts]);
+		labels.push({ ...label, tone, raised: overlaps() });
+	}
+	return labels;
+}
+
 function drawMarks(u, marks, font) {
 	const { ctx, bbox } = u;
 	const ratio = uPlot.pxRatio;
-	let firstLabel = Infinity; // left edge of the deploy labels so far
+	const visible = marks
+		.map(mark => ({ ...mark, x: Math.round(u.valToPos(mark.time, 'x', true)) + 0.5 }))
+		.filter(({ x }) => x >= bbox.left && x <= bbox.left + bbox.width + 1);
 	ctx.save();
 	Object.assign(ctx, {
 		lineWidth: ratio,
@@ -219,18 +240,14 @@ function drawMarks(u, marks, font) {
 		textAlign: 'left',
 		textBaseline: 'bottom',
 	});
-	for (const { time, text, tone, dash, raised } of marks) {
-		const x = Math.round(u.valToPos(time, 'x', true)) + 0.5;
-		if (x < bbox.left || x > bbox.left + bbox.width + 1) continue;
-		const { width } = ctx.measureText(plain(text));
-		const left = Math.max(0, Math.min(x - width / 2, ctx.canvas.width - width - 4 * ratio));
-		const fits = left + width + 6 * ratio < firstLabel;
-		const y = bbox.top - (4 + (raised && !fits ? LABEL_HEIGHT : 0)) * ratio;
-		Object.assign(ctx, { strokeStyle: colour(tone), fillStyle: colour(tone) });
+	for (const { x, tone, dash } of visible) {
+		ctx.strokeStyle = colour(tone);
 		ctx.setLineDash(dash.map(length => length * ratio));
 		ctx.stroke(new Path2D(`M${x} ${bbox.top - 3 * ratio}V${bbox.top + bbox.height}`));
-		if (fits || raised) ctx.fillText(plain(text), left, y);
-		if (fits) firstLabel = left;
+	}
+	for (const { text, left, tone, raised } of placeLabels(ctx, visible)) {
+		ctx.fillStyle = colour(tone);
+		ctx.fillText(text, left, bbox.top - (4 + (raised ? LABEL_HEIGHT : 0)) * ratio);
 	}
 	ctx.restore();
 }

@@ -56,7 +56,7 @@ function errorTable(errors, { at, queues }) {
 				cell: e => meter('dead', e.jobs / errors[0].jobs, 'short'),
 			},
 			{
-				head: 'Error',
+				head: 'Latest error',
 				class: 'clip wraps',
 				main: true,
 				cell: e => [

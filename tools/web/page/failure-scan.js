@@ -25,6 +25,7 @@ export const newScan = (queues, filter, startedAt) => ({
 	jobs: 0,
 	groups: new Map(),
 	truncated: false, // a response left out its rarest groups
+	moving: false, // a page ended among unfinished jobs, so some may have finished unseen
 	buckets: [],
 	latest: [],
 });
@@ -42,6 +43,7 @@ function addPage(scan, page) {
 	scan.attempts += page.attempts;
 	scan.jobs += page.jobs;
 	scan.truncated ||= page.truncated;
+	scan.moving ||= page.groups.some(group => group.unfinished > 0 && page.cursors?.[group.queue]);
 	scan.buckets.push(...page.buckets);
 	scan.latest = [...scan.latest, ...page.latest]
 		.sort((a, b) => secondsOf(b.failed_at) - secondsOf(a.failed_at))

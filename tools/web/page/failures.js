@@ -80,12 +80,10 @@ function filterOf(values, now) {
 	};
 }
 
-// Formats a count according to how well it is known. Between two requests, an unfinished job can
-// finish and be missed.
+// Formats a count according to how well it is known.
 function figure(scan, n) {
 	if (scan.cursors || (scan.truncated && scan.requests > 1)) return `${number(n)}+`;
-	const moving = scan.requests > 1 && scan.buckets.some(b => b.job_state === 'unfinished');
-	return moving ? `about ${number(n)}` : number(n);
+	return scan.moving ? `about ${number(n)}` : number(n);
 }
 
 const figureOf = (scan, n, thing) => `${figure(scan, n)} ${thing}${n === 1 ? '' : 's'}`;
@@ -269,24 +267,26 @@ function groupTable(scan, groups, values) {
 		'Failures by error and job name',
 		[
 			{
-				head: 'Error',
+				head: 'Latest error',
 				class: 'error',
 				main: true,
 				cell: g => [errorLink(g), onPhone(summary(g))],
 			},
-			{ head: 'Job name', class: 'wide', cell: nameLink },
 			{
-				head: 'Queue',
+				head: 'Job name and queue',
 				class: 'wide',
-				cell: g => name(g.queue, queueAddress(g.queue), 'link'),
+				cell: g => [
+					nameLink(g),
+					h('div', null, name(g.queue, queueAddress(g.queue), 'faint')),
+				],
 			},
 			{ head: 'Attempts', class: 'num wide', cell: g => figure(scan, g.attempts) },
 			{ head: 'Jobs', class: 'num wide', cell: g => figure(scan, g.jobs) },
 			{ head: 'Recovered', class: 'num optional', cell: g => jobs('completed', g.completed) },
 			{ head: 'Unfinished', class: 'num optional', cell: g => jobs('warning', g.unfinished) },
 			{ head: 'Dead', class: 'num wide', cell: g => jobs('dead', g.dead) },
-			{ head: `First${soFar}`, class: 'num wide', cell: g => moment(g.first_at) },
-			{ head: `Last${soFar}`, class: 'num wide', cell: g => moment(g.last_at) },
+			{ head: `First${soFar}`, class: 'num wide date', cell: g => moment(g.first_at) },
+			{ head: `Last${soFar}`, class: 'num wide date', cell: g => moment(g.last_at) },
 			actionColumn(retry),
 		],
 		groups,

@@ -20,7 +20,7 @@ export const ABOUT = {
 		'Child jobs are also cancelled.',
 	delete:
 		'Deleting a job is permanent. Any group it blocks will continue without it, and jobs ' +
-		'that depend on it will not receive its result.',
+		'that are waiting for it stay pending, unless they have an after_dead policy.',
 	run_now:
 		'Each job will stop waiting for its start time or other jobs, and its batch will be ' +
 		'closed. This cannot be undone.',

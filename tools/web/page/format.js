@@ -53,7 +53,7 @@ const UNITS = [
 export function span(seconds) {
 	if (!known(seconds)) return '';
 	const [name, size] = UNITS.find(([, s]) => seconds >= 2 * s) ?? UNITS.at(-1);
-	return `${number(Math.max(0, Math.floor(seconds / size)))} ${name}`;
+	return `${number(Math.max(0, Math.round(seconds / size)))} ${name}`;
 }
 
 export const ago = seconds => (seconds < 1 ? 'just now' : `${span(seconds)} ago`);

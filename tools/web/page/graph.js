@@ -59,6 +59,7 @@ function collapsedNode(key, counts, singular, plural) {
 
 function nodesAndEdges(jobs, current) {
 	const [nodes, edges] = [[], []];
+	const collapsed = new Map();
 	for (const job of jobs) {
 		const { id, more_dependencies: before, more_dependents: after } = job;
 		nodes.push(jobNode(job, current));
@@ -66,15 +67,19 @@ function nodesAndEdges(jobs, current) {
 		for (const from of job.members.toSorted()) edges.push({ from, to: id, member: true });
 		if (before) {
 			const member = job.members.length > 0 && job.dependencies.length === 0;
-			nodes.push(collapsedNode(`before ${id}`, before, 'job', 'jobs'));
-			edges.push({ from: `before ${id}`, to: id, member });
+			const key = `set ${before.set}`;
+			collapsed.set(key, collapsedNode(key, before, 'job', 'jobs'));
+			edges.push({ from: key, to: id, member });
 		}
 		if (after) {
-			nodes.push(collapsedNode(`after ${id}`, after, 'dependent', 'dependents'));
-			edges.push({ from: id, to: `after ${id}` });
+			// The counts of a fan-in take precedence, because they include its failed jobs.
+			const key = `set ${after.set}`;
+			if (!collapsed.has(key))
+				collapsed.set(key, collapsedNode(key, after, 'dependent', 'dependents'));
+			edges.push({ from: id, to: key });
 		}
 	}
-	return { nodes, edges };
+	return { nodes: [...nodes, ...collapsed.values()], edges };
 }
 
 // An arrow curves only between columns, so it never crosses a node. In a cycle, it can point left.
@@ -155,6 +160,7 @@ export function graphPanel(job, jobs) {
 			null,
 			'Arrows lead from a job to its dependents, or to its parent or batch if dashed. ',
 			layout.edges.length < edges.length && 'Arrows implied by others are omitted. ',
+			nodes.length > jobs.length + 1 && 'A job can be counted in several dashed boxes. ',
 			'Only jobs that you can read are included.',
 		),
 	);

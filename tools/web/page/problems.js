@@ -31,7 +31,7 @@ export const mayOmit = problems => problems.length >= LISTED;
 const jobsOf = p => count(p.jobs, 'job', p.more_jobs);
 const worker = p => (p.key ? `Worker ${p.key}` : 'An unnamed worker');
 const deaths = p =>
-	p.jobs === 1 ? '' : p.error_kind ? ' of the same error' : ' of various errors';
+	p.jobs === 1 ? '' : p.error_kind ? ' of similar errors' : ' of various errors';
 
 // A problem without a key sums up the groups that have no row of their own.
 const groupsAre = p =>
@@ -124,7 +124,7 @@ export function detailOf(p, workers = []) {
 			if (p.jobs === 1 && !p.more_jobs)
 				return [job, p.error ? [' died of ', code(p.error)] : ' is dead.'];
 			return [
-				p.error && [code(p.error), '. '],
+				p.error && ['For example, ', code(p.error), '. '],
 				`The last one died at ${minute(p.last_at)}. `,
 				h(
 					'a',

@@ -48,11 +48,11 @@ def test_failure_filters_live_in_the_url(web):
 
 
 def test_failures_are_labeled_partial_until_all_are_counted(web):
-    # With 20 queues, each request examines 1,000 failures per queue.
-    for queue in "mail", *(f"q{n}" for n in range(19)):
-        web.queue(queue)
-    fail(web, 1500, "timeout")
-    fail(web, 3, "rare", queue="q18")
+    web.queue("mail")
+    web.queue("quiet")
+    # With errors this long, a request examines 4,000 failures.
+    fail(web, 4100, "timeout\n" + "." * 8000, "myapp.billing.tasks." * 5)
+    fail(web, 3, "rare", queue="quiet")
     page = open_page(web)
     # Make every request seem to take a minute, so that a round ends after the first one.
     page.driver.execute_script("""
@@ -61,15 +61,15 @@ def test_failures_are_labeled_partial_until_all_are_counted(web):
         Date.now = () => now() + ahead;
         window.fetch = (...request) => (ahead += 60000, realFetch(...request));""")
     page.show(web.url, "failures")
-    page.sees("1,003+ failed attempts")
+    page.sees("4,003+ failed attempts")
     page.sees("These results are partial.")
-    page.get("row", "rare")
+    assert page.in_view(page.get("button", "Retry", page.get("row", "rare")))
     page.press("Retry all")
-    page.get("button", "Retry 1,503 jobs")
+    page.get("button", "Retry 4,103 jobs")
     page.press("Close")
     page.press("Count further")
-    page.sees("1,503 failed attempts of 1,503 jobs")
-    assert "1,500" in page.get("row", "timeout").text and "are partial" not in page.text()
+    page.sees("4,103 failed attempts of 4,103 jobs")
+    assert "4,100" in page.get("row", "timeout").text and "are partial" not in page.text()
 
 
 def test_hidden_failures_cannot_be_read_or_searched(web):

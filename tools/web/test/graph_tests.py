@@ -80,6 +80,23 @@ def test_graph_of_a_large_batch(web):
     check_appearance(page, "graph-batch")
 
 
+def test_graph_counts_a_fan_out_and_its_fan_in_once(web):
+    web.queue("work")
+    extract = add(web, "extract")
+    parts = [add(web, "part", extract) for _ in range(30)]
+    load = add(web, "load", add(web, "merge", *parts))
+    web.sql("SELECT jobq.complete(job_id, token) FROM jobq.dequeue('work')")
+    for _ in range(7):
+        fail_next(web)
+    page = open_page(web, screen=f"job/{load}")
+    page.sees("25 more jobs")
+    page.sees("also behind other jobs")
+    assert page.count(".graph .collapsed") == 1
+    web.sql("SELECT jobq.purge_queue('work', '{dead}')")
+    page.sees("2 deleted")
+    assert page.count(".graph .dead") == 0
+
+
 def test_graph_of_a_long_chain_and_of_a_cycle(web):
     web.queue("work")
     # A job that was started early no longer waits for the batch, so a member can depend on it.

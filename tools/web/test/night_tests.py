@@ -123,8 +123,8 @@ def check_failures_screen(page, night, since, until):
     failures = night.between(since, until)
     page.sees(f"{len(failures):,} failed attempts of {len({f.job for f in failures}):,} jobs")
     shown = {
-        (error, name, *map(exact, counts), first[-8:-3], last[-8:-3])
-        for error, name, _, *counts, first, last, _ in table_rows(
+        (error, name.split()[0], *map(exact, counts), first[-8:-3], last[-8:-3])
+        for error, name, *counts, first, last, _ in table_rows(
             page, "Failures by error and job name"
         )
     }

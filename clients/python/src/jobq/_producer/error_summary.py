@@ -55,7 +55,9 @@ def _one_line(message: str) -> str:
         for word in following.split():
             if wanted == 0:
                 last = next(filter(_has_word, reversed(rest[i:])), None)
-                return f"{_clip(line)} [...] {_clip(last)}" if opens and last else line
+                if not last:
+                    return line
+                return f"{_clip(line)} [...] {_clip(last)}" if opens else f"{line} [...]"
             line += f" {word}"
             wanted -= _has_word(word)
     return line
