@@ -14,6 +14,7 @@
 
 #define DEBUG5 10
 #define DEBUG1 14
+#define CppAsString2(x) #x
 #define LOG 15
 #define INFO 17
 #define NOTICE 18

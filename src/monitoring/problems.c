@@ -333,7 +333,7 @@ counted_period(const Search *search, const QueueInfo *queue)
 {
 	if (queue->predates_restart && search->now - search->db->totals_since < USECS_PER_HOUR)
 		return "since the server started";
-	return "in the last hour";
+	return "in about the last hour"; /* 59 whole minutes and the current one */
 }
 
 /* Counts the leases of a queue that have expired in the last hour. */

@@ -28,8 +28,8 @@ the UNION ALL.';
 CREATE FUNCTION jobq._live_state(job_id bigint)
 	RETURNS text LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_live_state';
 COMMENT ON FUNCTION jobq._live_state IS
-'Internal: returns an unfinished job''s state, much more cheaply than job(). Returns NULL if there is
-no such job that you can read.';
+'Internal: returns an unfinished job''s state, much more cheaply than job(). Returns NULL if there
+is no such job that you can read.';
 
 -- As in job_full, each branch joins the queue itself, so that a filter on its name uses an index.
 CREATE VIEW jobq.failures WITH (security_barrier) AS

@@ -19,7 +19,8 @@ my %is_exception = map { $_ => 1 } (
 		  set_shard start_handlers stop_handlers test_reset undrain_worker verify)),
 	map({ "jobq_internal.$_" }
 		qw(handler_progress is_ending joining lease_counts lease_end long_backlogs may_read
-		  may_see oldest_ready_age queue_counts queue_privileges reported_workers unnest_failures)));
+		  may_see oldest_ready_age queue_counts queue_privileges reported_workers unnest_failures))
+);
 
 sql(q{CREATE ROLE nobody; CREATE ROLE stranger; CREATE ROLE monitor IN ROLE pg_monitor; CREATE ROLE reader;
 	GRANT USAGE ON SCHEMA jobq TO stranger;

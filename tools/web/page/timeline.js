@@ -10,6 +10,7 @@ import {
 	inFull,
 	length,
 	minute,
+	number,
 	secondsOf,
 	sum,
 	timeOfDay,

@@ -772,9 +772,9 @@ def test_no_payloads(web):
     for name, values in (("job", {"job_id": job}), ("list_jobs", ready)):
         status, answer = web.call(name, values, session)
         assert status == 200 and len(answer["rows"]) == 1 and "ann" not in str(answer), answer
-    # Nor can one guess them.
-    _, answer = web.call("list_jobs", {**ready, "has": '{"to": "x"}', "has_text": "x"}, session)
-    assert len(answer["rows"]) == 1, answer
+    # A right guess finds no more than a wrong one.
+    for guess in "ann", "x":
+        assert web.call("list_jobs", {**ready, "has_text": guess}, session)[1]["rows"] == []
 
 
 def test_dead_letters_by_error(web):
@@ -1001,7 +1001,7 @@ def test_counts_in_the_menu(web):
     shop(web)
     page = open_page(web, screen="events")
     page.get("link", "Overview")
-    assert re.search(r"Overview\s+13\s+Dead jobs\s+12", page.text()), page.text()
+    assert re.search(r"Overview\s+13\s+Failures\s+Dead jobs\s+12", page.text()), page.text()
 
 
 def test_the_worst_problems_come_first(web):
