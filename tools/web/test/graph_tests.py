@@ -74,7 +74,7 @@ def test_graph_of_a_large_batch(web):
     page = open_page(web, screen=f"job/{batch}")
     page.sees(f"Job {needle} is dead")
     assert "dead" in page.get("link", "needle").text
-    for words in "1,000+ more jobs", "37 more dependents", "partial", "10,000+ children":
+    for words in "1,000+ more jobs", "37 more dependents", "partial", "10,000+ child jobs":
         page.sees(words)
     assert "150 ready" not in page.text()
     check_appearance(page, "graph-batch")
