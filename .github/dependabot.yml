@@ -22,6 +22,7 @@ updates:
       - /test/drivers/node
       - /tools/run/integration
       - /tools/web/test
+      - /tools/web/test/mounts
     versioning-strategy: increase-if-necessary
     schedule:
       interval: monthly
@@ -37,6 +38,7 @@ updates:
       - /clients/python/integration/celery
       - /clients/python/integration/django
       - /test/drivers/python
+      - /tools/web/test/mounts
       - /scripts
       - /tools/run/integration
     schedule:

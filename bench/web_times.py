@@ -39,7 +39,7 @@ def screens(parent):
             ],
         ),
         "a workflow": ([(name, {"job_id": parent}) for name in of_job], []),
-        "Dead letters": ([("errors", {})], []),
+        "Dead jobs": ([("errors", {})], []),
         "Groups": ([("groups", {})], BUSIEST),
         "Schedules": ([("schedules", {})], []),
         "Workers": ([("workers", {})], [("job_stats", {"per": "worker", "period": 300})]),

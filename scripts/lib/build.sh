@@ -31,7 +31,8 @@ jobq_install()
 jobq_sources()
 {
 	env -C "$JOBQ_SRC" find -L Makefile jobq.control tools/jobq-{top,move} src \
-		tools/web/{embed.sh,protocol.h,read.sql,change.sql,page,vendor} -type f \
+		tools/web -type f \( ! -path 'tools/web/*' -o -regextype egrep \
+		-regex 'tools/web/(embed\.sh|protocol\.h|\w+\.sql|(page|vendor)/.*)' \) \
 		! -name '*.o' ! -name '*.bc' ! -name '*.gch' ! -name '*.md' ! -name '.*' | LC_ALL=C sort
 }
 

@@ -88,8 +88,15 @@ function skipReason(operation, job) {
 	return job.retryable ? null : operation.rule;
 }
 
-// Returns the IDs to change, in order, and the number of skipped jobs for each reason. Returns null
-// if the user closes the dialog.
+// Returns a [value, count] pair for each distinct value.
+function tally(values) {
+	const counts = new Map();
+	for (const value of values) counts.set(value, (counts.get(value) ?? 0) + 1);
+	return [...counts];
+}
+
+// Returns the IDs to change, in order, with tallies of their states and of the reasons for skipping
+// the other jobs. Returns null if the user closes the dialog.
 async function collect(operation, selection, isOpen) {
 	const jobs = new Map();
 	byId('progress').removeAttribute('value');
@@ -102,16 +109,15 @@ async function collect(operation, selection, isOpen) {
 			jobs.set(job.id, { id: job.id, state: job.state, reason: skipReason(operation, job) });
 		showText(`Finding the matching jobs… ${number(jobs.size)} so far.`);
 	}
-	const chosen = [];
-	const skips = new Map();
-	for (const job of jobs.values()) {
-		if (job.reason) skips.set(job.reason, (skips.get(job.reason) ?? 0) + 1);
-		else chosen.push(job);
-	}
-	return { ids: chosen.sort(operation.order).map(job => job.id), skips: [...skips] };
+	const chosen = [...jobs.values()].filter(job => !job.reason).sort(operation.order);
+	return {
+		ids: chosen.map(job => job.id),
+		states: tally(chosen.map(job => job.state)),
+		skips: tally([...jobs.values()].map(job => job.reason).filter(Boolean)),
+	};
 }
 
-function confirm(operation, selection, { ids, skips }) {
+function confirm(operation, selection, { ids, states, skips }) {
 	const none = ids.length === 0;
 	const label = `${operation.verb} ${count(ids.length, 'job')}`;
 	byId('question-title').textContent = none
@@ -119,6 +125,7 @@ function confirm(operation, selection, { ids, skips }) {
 		: `${label}?`;
 	showText(
 		`Matching: ${selection.description}.`,
+		!none && `Affected: ${states.map(([state, n]) => `${number(n)} ${state}`).join(', ')}.`,
 		!none && operation.about,
 		...skips.map(([reason, n]) => `${count(n, 'job')} will be skipped, ${reason}.`),
 	);

@@ -82,6 +82,7 @@ def test_bulk_retry_applies_only_to_jobs_that_need_it(web):
     page = open_page(web, screen="search/customerId%3A42")
     page.press("Retry all")
     page.get("heading", "Retry 4 jobs?")
+    page.sees("Affected: 3 dead, 1 delayed.")
     page.sees("1 job will be skipped, because you lack the manage privilege.")
     assert page.complaints() == []
     web.sql("SELECT jobq.cancel(%s), jobq.redrive('mail', %s::bigint[])", outdated, [recovered])
