@@ -90,10 +90,9 @@ SELECT jobq.close_batch(($1::jsonb ->> 'batch')::bigint) AS result
 -- A job can have changed since the page has shown it. This button must not redrive a dead one, and
 -- cannot end the wait for a signal.
 SELECT count(*) AS result FROM jobq.run_now(ARRAY(
-	SELECT i::bigint FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i
-	WHERE NOT EXISTS (SELECT FROM jobq.job(i::bigint) j WHERE j.state = 'dead')
-		AND NOT EXISTS (SELECT FROM jobq.job(i::bigint) j, jobq.signals s
-			WHERE j.state = 'suspended' AND s.job_id = i::bigint AND s.status = 'waiting')))
+	SELECT j.job_id FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i, jobq.job(i::bigint) j
+	WHERE j.state <> 'dead' AND (j.state <> 'suspended' OR 0 = (
+		SELECT count(*) FROM jobq.signals s WHERE s.job_id = j.job_id AND s.status = 'waiting'))))
 WHERE status IN ('ok', 'replayed')
 
 --- retry_jobs manage
