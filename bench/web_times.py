@@ -39,6 +39,10 @@ def screens(parent):
             ],
         ),
         "a workflow": ([(name, {"job_id": parent}) for name in of_job], []),
+        "Failures": (
+            [("failures", {"cursors": {BIG: None}, "since": 0, "until": 2**32, "step": 900})],
+            [("flow", {"queue": BIG, "hours": True})],
+        ),
         "Dead jobs": ([("errors", {})], []),
         "Groups": ([("groups", {})], BUSIEST),
         "Schedules": ([("schedules", {})], []),
