@@ -216,6 +216,8 @@ class Claims(threading.Thread):
                 now = time.monotonic()
                 self._next_heartbeat = now + 1
         self._slots.wants_jobs.clear()
+        if self._ending:  # the line above may have discarded the wake-up from end()
+            return
         self._measure(now)
         if self._results.is_behind():
             time.sleep(0.01)

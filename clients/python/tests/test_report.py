@@ -1,0 +1,32 @@
+"""A worker's row in the jobq.workers view."""
+
+from conftest import until, working
+
+import jobq
+from jobq._worker.report import Report
+
+
+def test_a_worker_that_stops_during_a_report_does_not_wait_for_jobs(db, queue, monkeypatch):
+    """That wait would use up the time allowed for the final report."""
+
+    @jobq.job(queue=queue)
+    def send(payload): ...
+
+    running, waits = [], []
+    send_if_due = Report.send_if_due
+
+    def report_until_stopped(*arguments):
+        send_if_due(*arguments)
+        until(lambda: running and running[0]._claims._ending)
+
+    def is_listed():
+        return db.execute("SELECT 1 FROM jobq.workers WHERE queue = %s", [queue]).fetchone()
+
+    monkeypatch.setattr(Report, "send_if_due", report_until_stopped)
+    jobq.create_queue(db, queue)
+    with working(send) as worker:
+        until(is_listed)
+        monkeypatch.setattr(worker._slots.wants_jobs, "wait", waits.append)
+        running.append(worker)
+    until(lambda: not is_listed())
+    assert waits == []
