@@ -59,7 +59,10 @@ test('a handler in a process has all of its job, and harms no other', async (t) 
 	await untilJobs([crash, discard], 'dead');
 	assert.deepEqual(await column('result', steps), [true, 30]);
 	assert.match(await column('last_error', crash), /has ended by signal SIGKILL/);
-	assert.match(await column('last_error', discard), /^no stock\n.*in-subprocess\.js.*sold out/s);
+	assert.match(
+		await column('last_error', discard),
+		/^no stock; caused by sold out\n.*in-subprocess\.js.*sold out/s,
+	);
 
 	const endless = await job.enqueueMany(db, ['spin', 'polite']);
 	const pids = () => Promise.all(endless.map((id) => column('progress', id)));
