@@ -22,12 +22,18 @@ func TestOutputThatIsNotTheResultIsLogged(t *testing.T) {
 	for name, c := range map[string]struct{ script, outcome, log string }{
 		"result":  {`echo 7; echo note >&2`, "completed 1 7", "note"},
 		"failure": {`echo reason; exit 1`, "delayed 1 exit status 1: reason", "reason"},
-		"discard": {`printf 'a\nb'; exit 65`, "dead 1 exit status 65: a\nb", "a|b"},
 		"signal":  {`echo last; kill -9 $$`, "delayed 1 signal 9 (killed): last", "last"},
 		"large":   {`seq 20000`, "completed 1", numbers(20000)},
+		// A multi-line error begins with a one-line summary.
+		"discard": {
+			`printf 'a\nb'; exit 65`,
+			"dead 1 exit status 65: a b\nexit status 65: a\nb",
+			"a|b",
+		},
 		"both": {
 			`echo reason >&2; printf ` + dots + `; exit 1`,
-			"delayed 1 exit status 1: reason\n" + dots[:2048],
+			"delayed 1 exit status 1: reason " + dots[:2048] +
+				"\nexit status 1: reason\n" + dots[:2048],
 			"reason|" + dots,
 		},
 	} {
