@@ -15,6 +15,7 @@
 #include "catalog/pg_type.h"
 #include "funcapi.h"
 #include "utils/builtins.h"
+#include "utils/jsonb.h"
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 #include "utils/tuplestore.h"
@@ -32,12 +33,15 @@
 #define PAGE_MAX 1000
 #define FAILURE_PAGE_MAX 20000
 #define HAS_TEXT_MAX 1000 /* bytes */
+#define FILTER_MAX 2000   /* bytes of jsonb */
 
 /* The arguments of list_jobs() that this file reads. _list_groups() has its state there, too. */
 #define ARG_STATE 1
+#define ARG_HAS 5
 #define ARG_HAS_TEXT 6
 #define ARG_ERROR_KIND 7
 #define ARG_MAX_JOBS 8
+#define ARG_HAS_FIELDS 9 /* only in _list_jobs() */
 
 /* The columns of job_page(). */
 enum
@@ -154,6 +158,19 @@ arg_state(FunctionCallInfo fcinfo, const char *choices)
 }
 
 /*
+ * Raises 22023 if a JSON filter from the dashboard is too large. Its users may have no SQL access,
+ * and the memory that @> needs grows with the product of its operands' sizes.
+ */
+static void
+check_filter_size(FunctionCallInfo fcinfo, int argno)
+{
+	if (!PG_ARGISNULL(argno) && VARSIZE(PG_GETARG_JSONB_P(argno)) > FILTER_MAX)
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("payload filter is too large"),
+				 errhint("Search for just a few fields.")));
+}
+
+/*
  * Adds the job that a row of job_page() names, if any, with the columns of job(). The statement
  * does not call job() itself, which knows no token and would read all leases for each active job.
  */
@@ -207,6 +224,11 @@ jobq_list_jobs(PG_FUNCTION_ARGS)
 	state = arg_state(fcinfo, "ready, delayed, suspended, pending, active, dead, completed, "
 							  "cancelled, expired, finished or all");
 	(void) arg_text(fcinfo, ARG_HAS_TEXT, "has_text", HAS_TEXT_MAX);
+	if (PG_NARGS() > ARG_HAS_FIELDS)
+	{
+		check_filter_size(fcinfo, ARG_HAS);
+		check_filter_size(fcinfo, ARG_HAS_FIELDS);
+	}
 	if (!PG_ARGISNULL(ARG_ERROR_KIND) && strcmp(state, "dead") != 0)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("error_kind needs the state \"dead\"")));

@@ -56,6 +56,11 @@ def test_field_search_syntax(web):
         page.show(web.url, "search/" + quote(typed, safe=""))
         assert {name for name in payloads if page.all("row", name)} == expected, typed
 
+    for large in {"has": json.dumps([{"id": 1}] * 16000)}, {"has_fields": {"." * 9000: "1"}}:
+        values = {"queue": "mail", "state": "all", **large}
+        status, answer = web.call("list_jobs", values, web.sign_in("ops"))
+        assert (status, answer["message"]) == (400, "payload filter is too large")
+
     web.start("--no-payloads")
     session = web.sign_in("ops")
     for hidden in {"has_fields": {"paid": "true"}}, {"has_text": "42"}, {"has": "{}"}:
