@@ -224,7 +224,9 @@ CREATE TABLE jobq_internal.delayed (
 	group_id       bigint,
 	from_group_seq bigint,
 	suspended      boolean,
-	leases         bigint
+	leases         bigint,
+	recheck_xid    xid,
+	recheck_ms     int
 );
 CREATE INDEX delayed_due ON jobq_internal.delayed (queue_id, visible_at, job_id);
 CREATE INDEX delayed_job ON jobq_internal.delayed (job_id);
@@ -238,10 +240,13 @@ groups.
 - suspended: The job is waiting for a signal until visible_at (the year 9999 if there is no
   timeout), or is in await() if visible_at is infinity. NULL means false.
 - leases: As in jobq_internal.ready.
+- recheck_xid: A queue-wide recheck request is repeated until all transactions older than this have
+  finished. NULL before the first recheck.
+- recheck_ms: The delay between those rechecks in milliseconds, which doubles each time.
 
-A row with a group ID and a different job_id is a receipt instead of a ticket. It records that
-`leases` leases of a parallel group have finished. Without `leases`, it only asks the scheduler to
-check the group. The highest group_id means all groups in the queue.';
+A row with a group ID and a different job_id is a recheck request instead of a ticket. It records
+that `leases` leases of a parallel group have finished. Without `leases`, it only asks the scheduler
+to check the group. The highest group_id means all groups in the queue.';
 
 CREATE TABLE jobq_internal.lease (
 	token         bigint NOT NULL,

@@ -128,7 +128,9 @@ enum
 	Anum_delayed_from_group_seq,
 	Anum_delayed_suspended,
 	Anum_delayed_leases,
-	Natts_delayed = Anum_delayed_leases
+	Anum_delayed_recheck_xid,
+	Anum_delayed_recheck_ms,
+	Natts_delayed = Anum_delayed_recheck_ms
 };
 enum
 {
@@ -575,6 +577,10 @@ typedef struct Ticket
 	TimestampTz since;    /* the job is ready since then; 0: since its creation */
 	int64 leases;         /* of a parallel group: how many it has had, or have ended (receipt) */
 	int32 crashes;        /* set by a claim if the job counts as a suspect of the worker, else 0 */
+
+	/* Set only in a queue-wide recheck request that is being repeated; see group_recheck.c. */
+	TransactionId recheck_xid; /* repeat until all older transactions have finished */
+	int32 recheck_ms;          /* current delay between rechecks */
 
 	int64 group_seq;
 	int64 group_lease_length;      /* microseconds, if the group or the job sets it, else 0 */

@@ -60,6 +60,11 @@ store_delayed_fill(TupleTableSlot *slot, const Ticket *ticket)
 		slot_set(slot, Anum_delayed_from_group_seq, Int64GetDatum(ticket->from_group_seq));
 		if (ticket->leases != 0)
 			slot_set(slot, Anum_delayed_leases, Int64GetDatum(ticket->leases));
+		if (TransactionIdIsValid(ticket->recheck_xid))
+		{
+			slot_set(slot, Anum_delayed_recheck_xid, TransactionIdGetDatum(ticket->recheck_xid));
+			slot_set(slot, Anum_delayed_recheck_ms, Int32GetDatum(ticket->recheck_ms));
+		}
 		return;
 	}
 	/* A group_id of 0 means that the job joins its group when it is due. */
@@ -122,6 +127,12 @@ store_ticket_read(JobqTable which, TupleTableSlot *slot, Ticket *ticket)
 
 		ticket->leases = isnull ? 0 : DatumGetInt64(leases);
 	}
+	ticket->recheck_xid = InvalidTransactionId;
+	ticket->recheck_ms = 0;
+	if (!ready && !slot->tts_isnull[Anum_delayed_recheck_xid - 1])
+		ticket->recheck_xid = DatumGetTransactionId(slot_value(slot, Anum_delayed_recheck_xid));
+	if (!ready && !slot->tts_isnull[Anum_delayed_recheck_ms - 1])
+		ticket->recheck_ms = DatumGetInt32(slot_value(slot, Anum_delayed_recheck_ms));
 	ticket->crashes = 0;
 	ticket->group_seq = ticket->group_lease_length = 0;
 	ticket->group_lease_start = DT_NOBEGIN;

@@ -133,7 +133,8 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 		('unique_window', 'queue_id unique_key job_id until since'),
 		('ready', 'seq job_id queue_id attempt lane priority job_tid group_id from_group_seq since leases bytes'),
 		('delayed',
-			'visible_at job_id queue_id attempt priority job_tid group_id from_group_seq suspended leases'),
+			'visible_at job_id queue_id attempt priority job_tid group_id from_group_seq suspended leases '
+			'recheck_xid recheck_ms'),
 		('lease', 'token started lease_until deadline cancel queue_id job_ids job_tids attempts '
 			'worker group_id group_seqs draining lane session return_seq length drain_told '
 			'extended_late crashes holder'),

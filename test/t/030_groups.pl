@@ -1063,8 +1063,10 @@ subtest 'the search for groups at an old limit ends' => sub {
 	$older->query('BEGIN; SELECT pg_current_xact_id()');
 	sql(q{SELECT jobq.alter_queue('e', group_concurrency => 2)});
 	becomes(
-		"SELECT ($receipts AND d.attempt > 20) = 1",
+		"SELECT ($receipts AND d.recheck_ms > 20) = 1",
 		'it is repeated while an older transaction is open');
+	is(sql("$receipts AND d.recheck_xid IS NOT NULL AND d.leases IS NULL AND d.attempt = 0"),
+		1, 'the recheck request stores its state only in the recheck columns');
 	$older->query('COMMIT');
 	becomes("SELECT ($receipts) = 0", 'and ends after that');
 	$older->close;

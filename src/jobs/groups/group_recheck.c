@@ -8,9 +8,6 @@
  * again. A commit that has read the old limits can end even later. So the scheduler repeats the
  * search, with growing pauses, until all transactions from before its first search are over.
  *
- * The receipt reuses two columns: "leases" holds the next transaction ID as of the first search,
- * and "attempt" holds the pause.
- *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
@@ -73,7 +70,7 @@ group_recheck_all(QueueInfo *queue)
 void
 group_recheck_after_commit(QueueInfo *queue)
 {
-	group_ticket_receipt(queue, ALL_GROUPS, InvalidTransactionId, clock_now());
+	group_ticket_receipt(queue, ALL_GROUPS, 0, clock_now());
 }
 
 /* Does what backlog_recheck() does, but the commit does not wait for the group. */
@@ -98,11 +95,11 @@ group_recheck_receipt(QueueInfo *queue, const Ticket *receipt)
 	Ticket again = *receipt;
 
 	/* After a restore, the id can be one of another server. */
-	if (!TransactionIdIsValid(again.leases) || TransactionIdFollows(again.leases, next))
-		again.leases = next;
-	again.attempt = Min(Max(2 * (int64) again.attempt, FIRST_PAUSE), LONGEST_PAUSE);
-	if (TransactionIdPrecedes(snapshot->xmin, again.leases))
-		group_ticket_delay(queue, &again, clock_now() + again.attempt * INT64CONST(1000));
+	if (!TransactionIdIsValid(again.recheck_xid) || TransactionIdFollows(again.recheck_xid, next))
+		again.recheck_xid = next;
+	again.recheck_ms = Min(Max(2 * (int64) again.recheck_ms, FIRST_PAUSE), LONGEST_PAUSE);
+	if (TransactionIdPrecedes(snapshot->xmin, again.recheck_xid))
+		group_ticket_delay(queue, &again, clock_now() + again.recheck_ms * INT64CONST(1000));
 	store_snapshot_done(snapshot);
 	for_affected_groups(queue, recheck_without_waiting);
 }
