@@ -41,14 +41,28 @@
 #include "transaction/xact.h"
 
 /*
- * The order of the lanes for tickets of the same priority, in 16 successive claims. S: suspects, T:
- * groups that begin with a suspect, R: returned jobs, F: new jobs, G: groups, B: groups with a long
- * backlog. Of the last four, returned jobs come first in most claims. Groups with a long backlog
- * come first in one of the 16, and last in the others.
+ * The order in which lanes of the same priority are scanned, for 16 consecutive claims. The suspect
+ * lanes always come first. Of the others, requeued jobs lead in most claims, and groups with a long
+ * backlog lead once and otherwise come last.
  */
-static const char lane_turns[16][NUM_LANES + 1] = {
-	"STRFGB", "STRGFB", "STFRGB", "STRGFB", "STRFGB", "STGRFB", "STRFGB", "STRGFB",
-	"STRFGB", "STRGFB", "STFRGB", "STRGFB", "STRFGB", "STGRFB", "STRFGB", "STBRGF"};
+static const JobqLane lane_turns[][NUM_LANES] = {
+	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_RETURNED, LANE_FRESH, LANE_GROUP, LANE_BULK},
+	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_RETURNED, LANE_GROUP, LANE_FRESH, LANE_BULK},
+	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_FRESH, LANE_RETURNED, LANE_GROUP, LANE_BULK},
+	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_RETURNED, LANE_GROUP, LANE_FRESH, LANE_BULK},
+	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_RETURNED, LANE_FRESH, LANE_GROUP, LANE_BULK},
+	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_GROUP, LANE_RETURNED, LANE_FRESH, LANE_BULK},
+	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_RETURNED, LANE_FRESH, LANE_GROUP, LANE_BULK},
+	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_RETURNED, LANE_GROUP, LANE_FRESH, LANE_BULK},
+	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_RETURNED, LANE_FRESH, LANE_GROUP, LANE_BULK},
+	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_RETURNED, LANE_GROUP, LANE_FRESH, LANE_BULK},
+	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_FRESH, LANE_RETURNED, LANE_GROUP, LANE_BULK},
+	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_RETURNED, LANE_GROUP, LANE_FRESH, LANE_BULK},
+	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_RETURNED, LANE_FRESH, LANE_GROUP, LANE_BULK},
+	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_GROUP, LANE_RETURNED, LANE_FRESH, LANE_BULK},
+	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_RETURNED, LANE_FRESH, LANE_GROUP, LANE_BULK},
+	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_BULK, LANE_RETURNED, LANE_GROUP, LANE_FRESH},
+};
 
 /* The first scan of a small claim covers this many more tickets, as some may be taken already. */
 #define FIRST_LOOK_SPARE 16
@@ -491,16 +505,6 @@ probe_due(Claim *claim, TimestampTz from)
 	return found;
 }
 
-static int
-lane_of(char letter)
-{
-	static const int8 lanes['Z' + 1] = {
-		['R'] = LANE_RETURNED, ['F'] = LANE_FRESH,   ['G'] = LANE_GROUP,
-		['B'] = LANE_BULK,     ['S'] = LANE_SUSPECT, ['T'] = LANE_SUSPECT_GROUP};
-
-	return lanes[(int) letter];
-}
-
 /* Returns true if what the claim has met so far keeps it from taking tickets of a lane. */
 static bool
 lane_is_closed(const Claim *claim, int lane)
@@ -539,14 +543,14 @@ scan_and_note(Claim *claim, int lane, CursorScan *scan)
  * cursors show it, and sets its scan to that priority. Returns -1 if there is no ticket.
  */
 static int
-oldest(Claim *claim, const char *order, CursorScan *scans, bool *have)
+oldest(Claim *claim, const JobqLane *order, CursorScan *scans, bool *have)
 {
 	int best = -1;
 	CursorScan found;
 
 	for (int i = 0; i < NUM_LANES; i++)
 	{
-		int lane = lane_of(order[i]);
+		int lane = order[i];
 		CursorScan scan;
 		bool more = have[lane];
 
@@ -581,7 +585,7 @@ take_ready(Claim *claim)
 	CursorScan scans[NUM_LANES];
 	bool have[NUM_LANES];
 	uint32 turn = slot ? pg_atomic_fetch_add_u32(&slot->lane_turn, 1) : 0;
-	const char *order = lane_turns[turn % lengthof(lane_turns)];
+	const JobqLane *order = lane_turns[turn % lengthof(lane_turns)];
 	bool aged =
 		claim->queue->aging && turn % AGED_TURNS == 0 && !claim->probe && claim->below == NULL;
 
@@ -604,7 +608,7 @@ take_ready(Claim *claim)
 
 		for (int i = 0; i < NUM_LANES; i++)
 		{
-			int lane = lane_of(order[i]);
+			int lane = order[i];
 
 			if (have[lane] && !lane_is_closed(claim, lane) &&
 				(best < 0 || scans[lane].priority < scans[best].priority))
