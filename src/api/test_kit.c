@@ -47,7 +47,7 @@ PG_FUNCTION_INFO_V1(jobq_clock_time);
  * The rows of the table delayed that are worth waiting for. The receipt of group_recheck.c repeats
  * as long as an older transaction is open.
  */
-#define IS_WORK "(attempt = 0 OR coalesce(group_id, 0) = 0 OR group_id = job_id)"
+#define IS_WORK "recheck_xid IS NULL"
 
 /* Does the same as call_check() for a call that changes the state of a test. Also raises 42501. */
 static DbSlot *

@@ -44,7 +44,7 @@ COLUMNS = {
 SCHEDULER_IS_IDLE = """
     SELECT NOT EXISTS (SELECT FROM jobq_internal.delayed WHERE visible_at < (SELECT jobq.clock() + '1 min')
             AND (group_id NOT IN (0, job_id)
-                AND (attempt > 0 OR $2 AND coalesce(leases, 0) = 0)) IS NOT TRUE)
+                AND (recheck_xid IS NOT NULL OR $2 AND coalesce(leases, 0) = 0)) IS NOT TRUE)
         AND NOT EXISTS (SELECT FROM jobq_internal.unresolved)
         AND EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE backend_type = 'jobq scheduler'
             AND wait_event_type = 'Extension' AND state_change > $1)"""

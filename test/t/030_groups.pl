@@ -1067,6 +1067,8 @@ subtest 'the search for groups at an old limit ends' => sub {
 		'it is repeated while an older transaction is open');
 	is(sql("$receipts AND d.recheck_xid IS NOT NULL AND d.leases IS NULL AND d.attempt = 0"),
 		1, 'the recheck request stores its state only in the recheck columns');
+	is(sql(q{SELECT jobq._next_start('{e}', '-infinity', 'infinity') IS NULL}),
+		't', 'the test helpers do not wait for a repeating recheck');
 	$older->query('COMMIT');
 	becomes("SELECT ($receipts) = 0", 'and ends after that');
 	$older->close;

@@ -94,7 +94,7 @@ step b_joined
 step expired   { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.lease)$$); }
 step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.delayed)$$); }
 step urgent    { CALL becomes_true($$SELECT priority = 1 FROM jobq.groups$$); }
-step searched  { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq_internal.delayed WHERE attempt > 200)$$); }
+step searched  { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq_internal.delayed WHERE recheck_ms > 200)$$); }
 step parked    { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq_internal.blocked_group)$$); }
 step locks     { SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 19025; }
 step why
