@@ -156,7 +156,7 @@ CALL becomes_true('SELECT completed_total = 1 FROM jobq.queues WHERE queue = ''i
 
 -- schedules
 SELECT jobq.schedule('nightly', '@daily', 'mail') > now() AS later;
-UPDATE jobq_internal.schedule SET next_run = NULL, last_error = 'time zone "Mars" is not known';
+UPDATE jobq_internal.schedule SET next_run = NULL, last_error = 'unrecognized time zone "Mars"';
 SELECT * FROM trouble();
 -- its job can run, but this fixes nothing
 SELECT jobq.run_schedule('nightly') > 0 AS enqueued;

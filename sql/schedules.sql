@@ -92,7 +92,7 @@ SELECT outcome($$SELECT jobq.schedule_next(NULL)$$);
 SELECT outcome($$SELECT jobq.schedule_next('@daily', 'Mars/Base')$$);
 SELECT outcome($$SELECT jobq.schedule_next('@daily', n => 0)$$);
 SELECT outcome($$SELECT jobq.schedule_next('@daily', start_after => 'infinity')$$);
-SELECT left(outcome(format('SELECT jobq.schedule_next(%L)', repeat('1', 2000))), 60);
+SELECT left(outcome(format('SELECT jobq.schedule_next(%L)', repeat('1', 2000))), 90);
 
 -- A schedule enqueues to a queue. It answers when it is due first.
 SELECT jobq.create_queue('reports');

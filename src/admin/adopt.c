@@ -206,7 +206,8 @@ write_identity(Oid db_oid)
 	/* The trigger of the table takes such a session for a worker of logical replication. */
 	if (spi_run_alone(&make, &db, NULL) == 0)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("a session with a replication origin cannot do this for jobq"),
+						errmsg("cannot adopt or initialize jobq in a session that has a "
+							   "replication origin"),
 						errhint("Call pg_replication_origin_session_reset() first.")));
 	installation_settings_changed();
 }
@@ -251,7 +252,8 @@ adopt_note_subscription(void)
 		return;
 	write_identity(InvalidOid);
 	ereport(WARNING,
-			(errmsg("jobq is read-only in this database, because it is a logical subscriber"),
+			(errmsg("jobq is read-only in this database because it is a logical "
+					"replication subscriber"),
 			 errhint("To run the jobs here, drop the subscription and call jobq.adopt().")));
 }
 
@@ -283,9 +285,9 @@ check_queues(void)
 	if (spi_run_alone(&wrong, NULL, NULL) > 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("the queues of this database are not those of the dump"),
-				 errdetail("Some did not arrive, or the database had queues before the restore. "
-						   "Jobs can be missing, or in the wrong queue."),
+				 errmsg("queues in this database do not match the restored dump"),
+				 errdetail("Either some queues were not restored, or the database already had "
+						   "queues. Jobs might be missing or in the wrong queue."),
 				 errhint("Restore the dump into a new database, before migrations or the "
 						 "application create queues there.")));
 }
@@ -301,9 +303,9 @@ report_unconfirmed(void)
 	bool isnull;
 
 	for (uint64 i = 0; i < n; i++)
-		ereport(WARNING,
-				(errmsg("function %s does not run", TextDatumGetCString(spi_value(i, 1, &isnull))),
-				 errhint("%s", TextDatumGetCString(spi_value(i, 2, &isnull)))));
+		ereport(WARNING, (errmsg("handler function %s cannot run",
+								 TextDatumGetCString(spi_value(i, 1, &isnull))),
+						  errhint("%s", TextDatumGetCString(spi_value(i, 2, &isnull)))));
 }
 
 /*
@@ -322,7 +324,7 @@ adopt_note_copy(Oid relid)
 
 	if (extension_has_member(RelationRelationId, relid) && installation_is_complete() &&
 		spi_run_alone(&mark, NULL, NULL) > 0)
-		ereport(WARNING, (errmsg("no job runs in this database, because jobq is being restored"),
+		ereport(WARNING, (errmsg("jobs will not run in this database while jobq is being restored"),
 						  errhint("Call jobq.adopt() when the restore is complete.")));
 }
 
@@ -351,22 +353,23 @@ jobq_adopt(PG_FUNCTION_ARGS)
 
 	(void) call_check("adopt", CALL_ADOPTS);
 	if (!privileges_has_all())
-		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-						errmsg("permission denied to adopt the jobs of this database"),
-						errhint("Only a superuser or the owner of the database can do this.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+				 errmsg("permission denied to adopt this database's jobs"),
+				 errhint("Only a superuser or the database owner can call jobq.test_reset().")));
 
 	LockRelationOid(installation_table_oid(TABLE_ORIGIN), ShareRowExclusiveLock);
 	if (installation_has_subscription())
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("a subscription still writes to the tables of jobq"),
-						errhint("Let it catch up, and drop it.")));
+						errmsg("cannot adopt jobs while a subscription is replicating into jobq's "
+							   "tables"),
+						errhint("Wait for the subscription to catch up, then drop it.")));
 	check_queues();
 	if (!installation_has_row(TABLE_QUEUE, 0))
-		ereport(
-			WARNING,
-			(errmsg("this database has no queues"),
-			 errhint(
-				 "If you have restored a dump that has some, look at the errors of the restore.")));
+		ereport(WARNING,
+				(errmsg("this database has no queues"),
+				 errhint("If you restored a dump that contains queues, check the restore's "
+						 "output for errors.")));
 	/* Replication has changed the tables without shared memory, so that begins as after a start. */
 	if (installation_is_subscriber())
 		shmem_db_free(MyDatabaseId);

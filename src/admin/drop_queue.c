@@ -65,7 +65,8 @@ refuse_if_routed_to(const text *name, int32 id)
 	other = TextDatumGetCString(spi_value(0, 1, &isnull));
 	ereport(ERROR,
 			(errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
-			 errmsg("cannot drop queue \"%s\": it is the dead letter queue of queue \"%s\"",
+			 errmsg("cannot drop queue \"%s\" because it is the dead-letter queue for "
+					"queue \"%s\"",
 					text_to_cstring(name), other),
 			 errhint("Run SELECT jobq.alter_queue(%s, reset => '{dead_letter_queue}') first.",
 					 quote_literal_cstr(other))));
@@ -111,11 +112,12 @@ refuse_if_in_use(const text *name, int32 id)
 		if (DatumGetBool(spi_value(0, i + 1, &isnull)))
 			appendStringInfo(&has, "%s%s", has.len > 0 ? " and " : "", states[i]);
 	if (has.len > 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_IN_USE),
-				 errmsg("cannot drop queue \"%s\": it still has jobs", text_to_cstring(name)),
-				 errdetail("It has %s.", has.data),
-				 errhint("Delete them with jobq.purge_queue(), or use force => true.")));
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
+						errmsg("cannot drop queue \"%s\" because it still has jobs",
+							   text_to_cstring(name)),
+						errdetail("The queue contains %s.", has.data),
+						errhint("To permanently delete the jobs, call jobq.purge_queue() first or "
+								"pass force => true.")));
 }
 
 /* Deletes the rows of a queue from a table. Needs spi_begin(). */
@@ -146,11 +148,12 @@ refuse_if_scheduled(const text *name, int32 id)
 	if (spi_run(&find, &value, NULL) == 0)
 		return;
 	ereport(ERROR, (errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
-					errmsg("cannot drop queue \"%s\": schedule \"%s\" enqueues to it",
+					errmsg("cannot drop queue \"%s\" because schedule \"%s\" depends on it",
 						   text_to_cstring(name), TextDatumGetCString(spi_value(0, 1, &isnull))),
-					errdetail("Schedules that enqueue to it: " INT64_FORMAT ".",
+					errdetail("Number of schedules that use this queue: " INT64_FORMAT ".",
 							  DatumGetInt64(spi_value(0, 2, &isnull))),
-					errhint("Remove them with jobq.unschedule(), or use force => true.")));
+					errhint("Remove the schedules with jobq.unschedule(), or pass force => true to "
+							"delete them along with the queue and all its jobs.")));
 }
 
 /*

@@ -50,7 +50,8 @@ Datum
 jobq_end_leases(PG_FUNCTION_ARGS)
 {
 	DbSlot *db = call_check("end_leases", CALL_WRITES);
-	text *worker = arg_name_or_none(fcinfo, 0, "worker", "Pass '' for the workers without a name.");
+	text *worker =
+		arg_name_or_none(fcinfo, 0, "worker", "Pass an empty string to select unnamed workers.");
 	QueueInfo *queue = NULL;
 	Lease *rows = palloc(MAX_LEASES * sizeof(Lease));
 	StoreTable *lease;
@@ -60,7 +61,7 @@ jobq_end_leases(PG_FUNCTION_ARGS)
 	int64 jobs;
 	int n = 0;
 
-	arg_check_scope(fcinfo, 1, "queue", "Omit it for all queues that you manage.");
+	arg_check_scope(fcinfo, 1, "queue", "Omit the argument to select all queues that you manage.");
 	if (!same_text(PG_GETARG_TEXT_PP(1), cstring_to_text("*")))
 		queue = privileges_queue_arg(fcinfo, 1, PRIVILEGE_MANAGE);
 	else

@@ -74,7 +74,8 @@ read_privileges(ArrayType *array, GrantArgs *args)
 	if (n == 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("privileges must not be empty"),
-				 errhint("Use one or more of enqueue, consume, manage and read.")));
+				 errhint("Specify one or more of \"enqueue\", \"consume\", \"manage\", and "
+						 "\"read\".")));
 	args->privileges = 0;
 	for (int i = 0; i < n; i++)
 	{
@@ -83,13 +84,14 @@ read_privileges(ArrayType *array, GrantArgs *args)
 
 		if (nulls[i])
 			ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-							errmsg("privileges must not contain null")));
+							errmsg("privileges must not contain nulls")));
 		word = TextDatumGetCString(elements[i]);
 		privilege = privileges_named(word);
 		if (privilege == 0)
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-							errmsg("there is no privilege \"%s\"", word),
-							errhint("The privileges are enqueue, consume, manage and read.")));
+							errmsg("unrecognized privilege \"%s\"", word),
+							errhint("Valid privileges are \"enqueue\", \"consume\", \"manage\", "
+									"and \"read\".")));
 		args->privileges |= privilege;
 	}
 	args->names = PointerGetDatum(array);
@@ -99,8 +101,8 @@ static void
 no_such_role(const char *role)
 {
 	ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT), errmsg("role \"%s\" does not exist", role),
-					errhint("Use the name of a role, public, current_user or session_user. "
-							"Names are case-sensitive.")));
+					errhint("Specify a role name, \"public\", current_user, or session_user. Role "
+							"names are case-sensitive.")));
 }
 
 /*
@@ -180,7 +182,8 @@ report_handlers(const GrantArgs *args, Datum *values)
 	(void) spi_run(&look, values, NULL);
 	n = DatumGetInt64(spi_value(0, 1, &isnull));
 	if (n > 0)
-		ereport(NOTICE, (errmsg("handlers of queue \"%s\" still run as role \"%s\": " INT64_FORMAT,
+		ereport(NOTICE, (errmsg("queue \"%s\" still has handlers that run as role \"%s\" "
+								"(" INT64_FORMAT " in total)",
 								args->queue->name, args->role, n),
 						 errhint("Remove them with jobq.drop_handler().")));
 }
@@ -208,13 +211,11 @@ report_schedules(const GrantArgs *args, Datum *values)
 	(void) spi_run(&look, values, NULL);
 	n = DatumGetInt64(spi_value(0, 1, &isnull));
 	if (n > 0)
-		ereport(
-			NOTICE,
-			(errmsg(
-				 "schedules for queue \"%s\" of role \"%s\" can no longer enqueue: " INT64_FORMAT,
-				 args->queue->name, args->role, n),
-			 errhint("Create them again as another role with jobq.schedule(), "
-					 "or remove them with jobq.unschedule().")));
+		ereport(NOTICE, (errmsg("queue \"%s\" has schedules owned by role \"%s\" that can no "
+								"longer enqueue jobs (" INT64_FORMAT " in total)",
+								args->queue->name, args->role, n),
+						 errhint("Recreate the schedules as another role with jobq.schedule(), or "
+								 "remove them with jobq.unschedule().")));
 }
 
 /*
@@ -259,11 +260,11 @@ jobq_revoke_queue(PG_FUNCTION_ARGS)
 	spi_end(&scope);
 	if (OidIsValid(args.oid) && !superuser_arg(args.oid) &&
 		(privileges_of(queue_by_id(args.queue->id), args.oid) & args.privileges) != 0)
-		ereport(WARNING,
-				(errmsg("role \"%s\" still has such a privilege on queue \"%s\"", args.role,
-						args.queue->name),
-				 errhint("It has it as an owner, by a membership or by a grant to public. See the "
-						 "view jobq.grants.")));
+		ereport(WARNING, (errmsg("role \"%s\" still has some of the revoked privileges on queue "
+								 "\"%s\"",
+								 args.role, args.queue->name),
+						  errhint("The privileges come from ownership, membership in another role, "
+								  "or a grant to public. See the jobq.grants view.")));
 	xact_call_end(false);
 	PG_RETURN_VOID();
 }

@@ -96,12 +96,12 @@ read_reset(FunctionCallInfo fcinfo, int argno, const char *nulls, Datum *reset)
 			s++;
 		if (s == NUM_GROUP_SETTINGS)
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-							errmsg("there is no group setting \"%s\"", name),
-							errhint("The settings are weight, lease, rate_limit, rate_interval and "
-									"concurrency.")));
+							errmsg("unrecognized group setting \"%s\"", name),
+							errhint("Valid settings are \"weight\", \"lease\", \"rate_limit\", "
+									"\"rate_interval\", and \"concurrency\".")));
 		if (nulls[s] == ' ')
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-							errmsg("setting \"%s\" is both given and reset", name)));
+							errmsg("cannot both set and reset \"%s\"", name)));
 		reset[s] = BoolGetDatum(true);
 	}
 }
@@ -154,9 +154,11 @@ jobq_alter_group(PG_FUNCTION_ARGS)
 			0 &&
 		!queue_is_parallel(group.queue))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("the groups of queue \"%s\" are ordered, and have no concurrency",
+						errmsg("cannot set a group's concurrency because queue \"%s\" uses "
+							   "ordered groups",
 							   group.queue->name),
-						errhint("Give the queue a group_concurrency first.")));
+						errhint("Set group_concurrency on the queue first. Jobs in a group will "
+								"then no longer run strictly in order.")));
 	values[0] = Int32GetDatum(group.queue->id);
 	values[1] = PointerGetDatum(group.key);
 	for (int s = 0; s < NUM_GROUP_SETTINGS; s++)
@@ -269,21 +271,23 @@ jobq_unblock_group(PG_FUNCTION_ARGS)
 
 	if (!retry && strcmp(head, "skip") != 0)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("invalid head \"%s\"", head), errhint("Use retry or skip.")));
+						errmsg("invalid value for head: \"%s\"", head),
+						errhint("Valid values are \"retry\" and \"skip\".")));
 	/* Take the ticket first. If another transaction is unblocking the group, this waits for it. */
 	if (!group_lease_unblock(group.queue, group.key, 0, &blocked))
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("group \"%s\" of queue \"%s\" is not blocked",
 							   text_to_cstring(group.key), group.queue->name),
-						errhint("The view jobq.groups shows what it waits for.")));
+						errhint("Check the group's state in the jobq.groups view.")));
 	if (retry && !redrive_blocked_group(group.queue, &blocked))
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-			 errmsg("cannot retry job " INT64_FORMAT ", which blocks group \"%s\" of queue \"%s\"",
-					blocked.dead_job, text_to_cstring(group.key), group.queue->name),
-			 errdetail("Another transaction is changing it, or its dead letter is gone."),
-			 errhint("Try again, or use head => 'skip' to continue without it.")));
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("cannot retry job " INT64_FORMAT
+							   ", which blocks group \"%s\" of queue \"%s\"",
+							   blocked.dead_job, text_to_cstring(group.key), group.queue->name),
+						errdetail("The dead job has been deleted, or another transaction is "
+								  "modifying it."),
+						errhint("Try again, or use head => 'skip' to unblock the group without "
+								"retrying the job.")));
 	xact_call_end(false);
 	PG_RETURN_VOID();
 }

@@ -64,7 +64,7 @@ find_named(const char *name)
 		if (OidIsValid(found))
 			ereport(ERROR, (errcode(ERRCODE_AMBIGUOUS_FUNCTION),
 							errmsg("function name \"%s\" is not unique", name),
-							errhint("Write its signature, such as %s or %s.",
+							errhint("Specify the full signature, such as %s or %s.",
 									function_signature(found), function_signature(function))));
 		found = function;
 	}
@@ -80,7 +80,8 @@ find_named(const char *name)
 static text *
 name_arg(FunctionCallInfo fcinfo, int argno)
 {
-	arg_check_scope(fcinfo, argno, "name", "Omit it for all jobs without a handler of their own.");
+	arg_check_scope(fcinfo, argno, "name",
+					"Omit the argument to select the queue's default handler.");
 	return arg_text(fcinfo, argno, "name", JOBQ_MAX_NAME);
 }
 
@@ -135,12 +136,12 @@ jobq_set_handler(PG_FUNCTION_ARGS)
 	(void) spi_run_alone(&set, values, PG_ARGISNULL(4) ? "      n" : NULL);
 	xact_call_end(false);
 	if (concurrency > jobq_max_executors)
-		ereport(
-			NOTICE,
-			(errmsg("concurrency is %d, but jobq.max_executors is %d", concurrency,
-					jobq_max_executors),
-			 errdetail("All handlers of the server together run no more jobs at the same time."),
-			 errhint("Raise jobq.max_executors, and restart the server.")));
+		ereport(NOTICE,
+				(errmsg("concurrency (%d) exceeds jobq.max_executors (%d)", concurrency,
+						jobq_max_executors),
+				 errdetail("The jobq.max_executors setting limits how many handlers can run "
+						   "concurrently across the whole server."),
+				 errhint("Increase jobq.max_executors and restart the server.")));
 	PG_RETURN_VOID();
 }
 
@@ -208,8 +209,8 @@ jobq_stop_handlers(PG_FUNCTION_ARGS)
 
 	if (executor_slot_is_mine())
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-						errmsg("a handler cannot stop the handlers"),
-						errhint("Use jobq.pause_queue() to stop the jobs of a queue.")));
+						errmsg("cannot call jobq.stop_handlers() from within a handler"),
+						errhint("Use jobq.pause_queue() to stop a queue from starting new jobs.")));
 	xact_call_begin(db);
 	(void) spi_run_alone(&mark, NULL, NULL);
 	executor_slot_prevent_starts(db);

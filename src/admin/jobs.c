@@ -274,19 +274,22 @@ refuse(Work *w, int64 id, LiveState state)
 	Finished finished;
 
 	if (state == LIVE_ACTIVE)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("job " INT64_FORMAT " of queue \"%s\" is active", id, w->queue->name),
-				 errhint("Cancel it with jobq.cancel(), or wait until it ends.")));
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("cannot modify job " INT64_FORMAT " in queue \"%s\" while it is "
+							   "active",
+							   id, w->queue->name),
+						errhint("Wait for the job to finish, or cancel it with jobq.cancel().")));
 	finished = find_finished(w, id, NULL);
 	if (finished == FINISHED_LIVE)
 		return;
 	if (finished == FINISHED_FOUND)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("job " INT64_FORMAT " is finished", id),
+						errmsg("job " INT64_FORMAT " has already finished", id),
 						errhint("Use jobq.rerun() to enqueue a copy of it.")));
 	ereport(ERROR,
-			(errcode(ERRCODE_UNDEFINED_OBJECT), errmsg("job " INT64_FORMAT " does not exist", id)));
+			(errcode(ERRCODE_UNDEFINED_OBJECT), errmsg("job " INT64_FORMAT " does not exist", id),
+			 errhint("Check the job ID. Finished jobs are deleted after the queue's "
+					 "keep_completed period.")));
 }
 
 /* Returns true if the job that was taken was pending. */
@@ -320,7 +323,7 @@ change_row(Work *w, const Change *change)
 		return w->job;
 	if (!store_delete_newest(table, w->job))
 		store_damaged_job(DatumGetInt64(slot_value(w->job, Anum_job_id)),
-						  "was deleted without its ticket");
+						  "was deleted, but its ticket still exists");
 	slot = store_slot_copy(table, w->job, Natts_job);
 	if (change->priority)
 		slot_set(slot, Anum_job_priority, Int16GetDatum((int16) *change->priority));
@@ -362,7 +365,9 @@ change_dead_letter(Work *w, int64 id, const Change *change)
 
 			if (change->run_at)
 				ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-								errmsg("job " INT64_FORMAT " is dead, and has no start time", id),
+								errmsg("cannot set run_at for job " INT64_FORMAT " because it is "
+									   "dead",
+									   id),
 								errhint("Omit run_at, or first call jobq.redrive() in the same "
 										"transaction.")));
 			/* With its token, a late worker could complete the job as it was. */
@@ -391,9 +396,9 @@ static int64
 job_id_arg(FunctionCallInfo fcinfo)
 {
 	if (PG_ARGISNULL(0))
-		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT), errmsg("the job does not exist"),
-						errdetail("job_id is null."),
-						errhint("jobq.find_job() returns null if no job has the key.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_UNDEFINED_OBJECT), errmsg("job_id must not be null"),
+				 errhint("If the ID came from jobq.find_job(), no job has that unique key.")));
 	return PG_GETARG_INT64(0);
 }
 
@@ -406,7 +411,7 @@ check_not_expired(TupleTableSlot *job, TimestampTz run_at)
 
 	if (!never && run_at >= DatumGetTimestampTz(expires))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("the job would expire before it can start"),
+						errmsg("job would expire before its start time"),
 						errhint("Choose an earlier time, or enqueue a new job.")));
 }
 
@@ -425,9 +430,10 @@ change_waiting(Work *w, const Change *change)
 	if (change->run_at && waited->suspended)
 	{
 		/* A new time wakes the job, also from await(). */
-		ereport(NOTICE, (errmsg("run_at does not end the wait of a suspended job"),
-						 errdetail("The job runs at that time, and repeats its wait."),
-						 errhint("To end a wait for a signal, call jobq.signal().")));
+		ereport(NOTICE,
+				(errmsg("changing run_at does not cancel a suspended job's wait"),
+				 errdetail("The job will run at the new time and then resume waiting."),
+				 errhint("If the job is waiting for a signal, send it with jobq.signal().")));
 		dependency_left(w->job);
 		waited->suspended = false;
 		waited->visible_at = *change->run_at;
@@ -479,8 +485,9 @@ jobq_alter_job(PG_FUNCTION_ARGS)
 
 	if (!change.payload && !change.priority && !change.max_attempts && !change.run_at)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("nothing to change for job " INT64_FORMAT, id),
-						errhint("Give payload, priority, max_attempts or run_at.")));
+						errmsg("no changes specified for job " INT64_FORMAT, id),
+						errhint("Specify at least one of payload, priority, max_attempts, or "
+								"run_at.")));
 	xact_call_begin(db);
 	work_begin(&w, false);
 	while ((state = find_job(&w, id)) != LIVE_WAITING &&

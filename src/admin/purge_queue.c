@@ -68,15 +68,16 @@ read_states(FunctionCallInfo fcinfo, PurgeStates *states)
 		else if (strcmp(state, "lost") == 0)
 			states->lost = true;
 		else if (strcmp(state, "active") == 0)
-			ereport(
-				ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("active jobs cannot be purged"),
-				 errhint("Cancel them with jobq.cancel(), or drop the queue with force => true.")));
+			ereport(ERROR,
+					(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("cannot purge active jobs"),
+					 errhint("Cancel them with jobq.cancel(). To permanently delete the "
+							 "queue and all its jobs, call jobq.drop_queue() with force => "
+							 "true.")));
 		else
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-							errmsg("there is no state \"%s\" to purge", state),
-							errhint("The states are ready, delayed, suspended, pending, dead, "
-									"completed and lost.")));
+							errmsg("cannot purge jobs in state \"%s\"", state),
+							errhint("Valid states are \"ready\", \"delayed\", \"suspended\", "
+									"\"pending\", \"dead\", \"completed\", and \"lost\".")));
 	}
 }
 
@@ -330,7 +331,8 @@ jobq_purge_queue(PG_FUNCTION_ARGS)
 	int64 left = max; /* how many more jobs the call may delete */
 
 	read_states(fcinfo, &states);
-	arg_check_scope(fcinfo, 2, "max_jobs", "Omit it to delete all jobs in these states.");
+	arg_check_scope(fcinfo, 2, "max_jobs",
+					"Omit the argument to delete all jobs in the specified states.");
 	xact_call_begin(db);
 	if (states.ready)
 	{

@@ -74,7 +74,7 @@ queue_settings_check_name(text *name, const char *what)
 		arg_null_error(what);
 	if (VARSIZE_ANY_EXHDR(name) > JOBQ_MAX_QUEUE_NAME)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("%s is too long", what),
-						errdetail("It has %d bytes; the limit is %d.",
+						errdetail("The name is %d bytes long, but the maximum is %d bytes.",
 								  (int) VARSIZE_ANY_EXHDR(name), JOBQ_MAX_QUEUE_NAME)));
 	result = text_to_cstring(check_text(name, what, JOBQ_MAX_QUEUE_NAME));
 	for (const unsigned char *c = (const unsigned char *) result; *c; c++)
@@ -84,7 +84,8 @@ queue_settings_check_name(text *name, const char *what)
 	if (queue_is_pattern(name))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("%s must not end with an asterisk", what),
-						errhint("For dequeue_any(), such a name is a pattern.")));
+						errhint("A trailing asterisk is reserved for queue name patterns in "
+								"jobq.dequeue_any().")));
 	return result;
 }
 
@@ -170,11 +171,12 @@ queue_settings_reset(QueueSettings *settings, const QueueSettings *given, ArrayT
 			;
 		if (s == NUM_SETTINGS)
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-							errmsg("there is no setting \"%s\"", name),
-							errhint("The settings are the arguments of jobq.alter_queue().")));
+							errmsg("unrecognized queue setting \"%s\"", name),
+							errhint("Settings have the same names as the arguments of "
+									"jobq.alter_queue().")));
 		if (!given->isnull[s])
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-							errmsg("setting \"%s\" is both given and reset", name)));
+							errmsg("cannot both set and reset \"%s\"", name)));
 		settings->value[s] = standard_value(s, &settings->isnull[s]);
 		/* A setting that cannot exist without this one goes with it. */
 		if (s == SETTING_RATE_LIMIT && given->isnull[SETTING_RATE_BURST])
@@ -209,8 +211,8 @@ check_choice(const QueueSettings *settings, Setting s, const char *one, const ch
 
 	if (strcmp(value, one) != 0 && strcmp(value, other) != 0)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("invalid %s \"%s\"", setting_info[s].name, value),
-						errhint("Use %s or %s.", one, other)));
+						errmsg("invalid value for %s: \"%s\"", setting_info[s].name, value),
+						errhint("Valid values are \"%s\" and \"%s\".", one, other)));
 }
 
 static void
@@ -219,10 +221,10 @@ check_events(const QueueSettings *settings)
 	if (!settings->isnull[SETTING_EVENTS])
 		(void) event_mask(DatumGetArrayTypeP(settings->value[SETTING_EVENTS]));
 	if (settings->isnull[SETTING_ALERT_DEAD] && !settings->isnull[SETTING_ALERT_DEAD_INTERVAL])
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("alert_dead_interval needs alert_dead"),
-				 errhint("Set alert_dead to the number of dead jobs that raises an alert.")));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("alert_dead_interval requires alert_dead"),
+						errhint("Set alert_dead to the number of dead jobs that should trigger an "
+								"alert.")));
 }
 
 /* Returns true if two lists have the same value for a setting. */
@@ -253,11 +255,11 @@ static void
 check_ordered(const QueueSettings *settings, Setting s)
 {
 	if (!settings->isnull[SETTING_GROUP_CONCURRENCY])
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-			 errmsg("%s does not apply to a queue with group_concurrency", setting_info[s].name),
-			 errhint("Its groups take turns, and their jobs do not wait for each other.")));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("%s does not apply to a queue with group_concurrency",
+							   setting_info[s].name),
+						errhint("This setting only affects ordered groups. Omit either the setting "
+								"or group_concurrency.")));
 }
 
 /*
@@ -275,7 +277,7 @@ queue_settings_check_given(const QueueSettings *given, const QueueSettings *sett
 		if (!given->isnull[rates[i][0]] && !is_default(given, rates[i][0]) &&
 			settings->isnull[rates[i][1]])
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-							errmsg("%s needs %s", setting_info[rates[i][0]].name,
+							errmsg("%s requires %s", setting_info[rates[i][0]].name,
 								   setting_info[rates[i][1]].name)));
 	for (Setting s = SETTING_ON_RETRY; s <= SETTING_ON_DEAD; s++)
 		if (!given->isnull[s] && is_default(given, s))
@@ -286,16 +288,17 @@ static void
 check_limits(const QueueSettings *settings)
 {
 	if (!settings->isnull[SETTING_RATE_BURST] && settings->isnull[SETTING_RATE_LIMIT])
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("rate_burst needs rate_limit")));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("rate_burst requires rate_limit")));
 	if (settings->isnull[SETTING_LIMIT_NAME])
 		return;
 	(void) queue_settings_check_name(DatumGetTextPP(settings->value[SETTING_LIMIT_NAME]),
 									 "limit_name");
 	if (settings->isnull[SETTING_CONCURRENCY] && settings->isnull[SETTING_RATE_LIMIT])
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("limit_name needs concurrency or rate_limit"),
-						errhint("Queues with the same limit_name share these limits.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("limit_name requires concurrency or rate_limit"),
+				 errhint("Specify the limit that queues with this limit_name should share.")));
 }
 
 /*
@@ -319,15 +322,15 @@ queue_settings_check(const QueueSettings *settings)
 
 	on_crash = TextDatumGetCString(settings->value[SETTING_ON_CRASH]);
 	if (queue_on_crash(on_crash) < 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("invalid on_crash \"%s\"", on_crash), errhint("Use auto, retry or fail.")));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("invalid value for on_crash: \"%s\"", on_crash),
+						errhint("Valid values are \"auto\", \"retry\", and \"fail\".")));
 
 	backoff = TextDatumGetCString(settings->value[SETTING_BACKOFF]);
 	if (queue_backoff_kind(backoff) < 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("there is no backoff \"%s\"", backoff),
-				 errhint("Use fixed, linear, exponential or exponential_jitter. For a custom "
-						 "delay, pass retry_in to jobq.fail().")));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("unrecognized backoff strategy \"%s\"", backoff),
+						errhint("Valid strategies are \"fixed\", \"linear\", \"exponential\", and "
+								"\"exponential_jitter\". For a custom delay, pass retry_in to "
+								"jobq.fail().")));
 }

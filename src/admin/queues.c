@@ -163,15 +163,16 @@ set_dead_letter_queue(QueueSettings *settings, const text *target, const text *n
 		queue_not_found(target);
 	if (target_id == id)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("queue \"%s\" cannot be its own dead letter queue",
+						errmsg("queue \"%s\" cannot be its own dead-letter queue",
 							   text_to_cstring(name))));
 	values[0] = Int32GetDatum(target_id);
 	values[1] = Int32GetDatum(id);
 	if (id != 0 && spi_run(&loop, values, NULL) > 0)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("dead letter queue \"%s\" of queue \"%s\" would create a loop",
+						errmsg("using \"%s\" as the dead-letter queue for \"%s\" would create a "
+							   "cycle",
 							   text_to_cstring(target), text_to_cstring(name)),
-						errdetail("Dead letters of \"%s\" already end up in \"%s\".",
+						errdetail("Dead jobs from queue \"%s\" are already routed to queue \"%s\".",
 								  text_to_cstring(target), text_to_cstring(name))));
 	settings->value[SETTING_DEAD_LETTER_QUEUE] = Int32GetDatum(target_id);
 	settings->isnull[SETTING_DEAD_LETTER_QUEUE] = false;
@@ -248,11 +249,10 @@ check_limit(const QueueSettings *given, Oid role)
 		QueueInfo *queue = queue_by_id(DatumGetInt32(spi_value(i, 1, &isnull)));
 
 		if ((privileges_of(queue, role) & (PRIVILEGE_MANAGE | PRIVILEGE_OWN)) == 0)
-			ereport(ERROR,
-					(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-					 errmsg("permission denied for limit \"%s\"", TextDatumGetCString(name)),
-					 errhint("Other queues share this limit, and you do not manage all of them. "
-							 "Choose another limit_name.")));
+			ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+							errmsg("permission denied for limit \"%s\"", TextDatumGetCString(name)),
+							errhint("You need the \"manage\" privilege on every queue that shares "
+									"this limit. Choose a different limit_name.")));
 	}
 }
 
@@ -310,12 +310,13 @@ check_group_kind(const QueueSettings *settings, int32 id)
 	if (!has_groups)
 		(void) group_lock_queue(id, ExclusiveLock, true);
 	if (has_groups || spi_run(&look, &value, NULL) > 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("cannot %s group_concurrency while groups of queue \"%s\" have jobs",
-						queue_is_parallel(queue) ? "remove" : "add", queue->name),
-				 errdetail("Group \"%s\" has jobs.", TextDatumGetCString(spi_value(0, 1, &isnull))),
-				 errhint("Wait until they have ended, or create another queue.")));
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("cannot %s group_concurrency while queue \"%s\" contains grouped "
+							   "jobs",
+							   queue_is_parallel(queue) ? "remove" : "add", queue->name),
+						errdetail("Group \"%s\" still has jobs.",
+								  TextDatumGetCString(spi_value(0, 1, &isnull))),
+						errhint("Wait for the grouped jobs to finish, or create a new queue.")));
 }
 
 /*
@@ -354,8 +355,8 @@ queue_exists(const text *name)
 {
 	ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
 					errmsg("queue \"%s\" already exists", text_to_cstring(name)),
-					errhint("Use on_conflict => 'keep' to leave it as it is, "
-							"or omit on_conflict to give it these settings.")));
+					errhint("Use on_conflict => 'keep' to leave the existing queue unchanged, or "
+							"omit on_conflict to update its settings.")));
 }
 
 /*
@@ -376,7 +377,7 @@ refuse_during_restore(void)
 	if (!installation_has_row(TABLE_QUEUE, 0) && spi_run(&look, NULL, NULL) > 0)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("cannot create a queue while jobq is being restored"),
-						errhint("Complete the restore, and call jobq.adopt().")));
+						errhint("Wait for the restore to finish, then call jobq.adopt().")));
 }
 
 /* Inserts the row of a new queue. Returns false if there is one of this name. Needs spi_begin(). */
@@ -469,7 +470,7 @@ name_is_taken(const text *name, bool any_owner)
 		!has_privs_of_role(owner, ROLE_PG_DATABASE_OWNER))
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("queue \"%s\" belongs to another role", text_to_cstring(name)),
-						errdetail("That role can read and change all jobs of the queue."),
+						errdetail("The owner can read and modify every job in the queue."),
 						errhint("Choose another name. If you trust the owner, use "
 								"on_conflict => 'keep', or jobq.alter_queue().")));
 	return true;
@@ -631,9 +632,9 @@ on_conflict_arg(FunctionCallInfo fcinfo, int argno)
 		return CONFLICT_KEEP;
 	if (strcmp(value, "error") != 0)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("invalid on_conflict \"%s\"", value),
-						errhint("Use keep or error, or omit it to give an existing queue the "
-								"settings of the call.")));
+						errmsg("invalid value for on_conflict: \"%s\"", value),
+						errhint("Valid values are \"keep\" and \"error\". Omit on_conflict to "
+								"update an existing queue's settings.")));
 	return CONFLICT_ERROR;
 }
 
@@ -707,9 +708,9 @@ jobq_alter_queue(PG_FUNCTION_ARGS)
 	(void) privileges_queue(name, PRIVILEGE_MANAGE);
 	if (!has_any(&given) && reset == NULL)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("nothing to change for queue \"%s\"", text_to_cstring(name)),
-						errhint("NULL leaves a setting as it is. To remove a limit, use for "
-								"example reset => '{concurrency}'.")));
+						errmsg("no changes specified for queue \"%s\"", text_to_cstring(name)),
+						errhint("Passing NULL leaves a setting unchanged. To remove a limit, reset "
+								"it, for example with reset => '{concurrency}'.")));
 	check_route(dead_letter_queue);
 	xact_call_begin(db);
 	lock_for_settings(name, &given);
@@ -751,7 +752,8 @@ jobq_rename_queue(PG_FUNCTION_ARGS)
 	if (!privileges_may_create(GetUserId()))
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("permission denied to rename queue \"%s\"", text_to_cstring(name)),
-						errhint("This also needs EXECUTE on jobq.create_queue().")));
+						errhint("Renaming a queue also requires the EXECUTE privilege on "
+								"jobq.create_queue().")));
 	xact_call_begin(db);
 	ascending = name_hash(name) < name_hash(new_name); /* so that two renames cannot deadlock */
 	queue_lock_name(ascending ? name : new_name, ExclusiveLock);

@@ -508,9 +508,11 @@ jobq_redrive(PG_FUNCTION_ARGS)
 	redrive_end(&r);
 	if (r.nkeys_taken > 0)
 		ereport(WARNING,
-				(errmsg("dead letters that stay because another job has their unique key: %d",
+				(errmsg("some dead jobs were not redriven because their unique keys are in "
+						"use (%d skipped)",
 						r.nkeys_taken),
-				 errhint("Redrive them after that job has ended, or delete them.")));
+				 errhint("Call jobq.redrive() again after the jobs holding those keys have "
+						 "finished.")));
 	xact_call_end(false);
 	PG_RETURN_INT64(r.count);
 }

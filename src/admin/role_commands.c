@@ -39,8 +39,9 @@ static List *owner_changes = NIL;
 static void
 report_unconfirmed(void)
 {
-	ereport(NOTICE, (errmsg("some handlers do not run until they are confirmed"),
-					 errhint("jobq.problems() shows them.")));
+	ereport(NOTICE, (errmsg("some handlers will not run until they are confirmed"),
+					 errhint("Use jobq.problems() to list the handlers and jobq.set_handler() to "
+							 "confirm them.")));
 }
 
 static Datum

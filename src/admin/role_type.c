@@ -23,7 +23,7 @@ from_name(const char *name)
 	Oid role;
 
 	if (strlen(name) >= NAMEDATALEN)
-		ereport(ERROR, (errcode(ERRCODE_NAME_TOO_LONG), errmsg("the name of a role is too long")));
+		ereport(ERROR, (errcode(ERRCODE_NAME_TOO_LONG), errmsg("role name is too long")));
 	role = get_role_oid(name, true);
 	return OidIsValid(role) ? role_ref_make(role) : cstring_to_text(name);
 }

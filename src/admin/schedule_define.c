@@ -138,7 +138,7 @@ word_arg(FunctionCallInfo fcinfo, int argno, const char *what, const char *const
 		if (strcmp(given, words[i]) == 0)
 			return words[i];
 	ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-					errmsg("invalid %s \"%s\"", what, given), errhint("%s", hint)));
+					errmsg("invalid value for %s: \"%s\"", what, given), errhint("%s", hint)));
 }
 
 /* Checks the arguments that describe the job. Raises 22004, 22023 or JQ004. */
@@ -178,18 +178,19 @@ read_definition(FunctionCallInfo fcinfo, Definition *d)
 	if (pg_get_timezone_name(d->tz)[0] != '<')
 		set_value(d, ARG_TIMEZONE, CStringGetTextDatum(pg_get_timezone_name(d->tz)));
 	set_value(d, ARG_MISSED,
-			  CStringGetTextDatum(
-				  word_arg(fcinfo, ARG_MISSED, "missed", missed_words, "Use skip, last or all.")));
+			  CStringGetTextDatum(word_arg(fcinfo, ARG_MISSED, "missed", missed_words,
+										   "Valid values are \"skip\", \"last\", and \"all\".")));
 	set_value(d, ARG_OVERLAP,
-			  CStringGetTextDatum(
-				  word_arg(fcinfo, ARG_OVERLAP, "overlap", overlap_words, "Use allow or skip.")));
+			  CStringGetTextDatum(word_arg(fcinfo, ARG_OVERLAP, "overlap", overlap_words,
+										   "Valid values are \"allow\" and \"skip\".")));
 	if (strcmp(TextDatumGetCString(d->values[ARG_OVERLAP]), "skip") == 0 &&
 		strcmp(TextDatumGetCString(d->values[ARG_MISSED]), "all") == 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("overlap 'skip' cannot be combined with missed 'all'"),
-				 errdetail("Each missed run but the first would overlap, and be skipped."),
-				 errhint("Use missed => 'last', or a group_key to run one job after the other.")));
+				 errdetail("Every missed run after the first would be skipped as overlapping."),
+				 errhint("Use missed => 'last', or allow overlap and set a group_key to run "
+						 "the jobs one at a time.")));
 	set_value(d, ARG_ENABLED,
 			  BoolGetDatum(PG_ARGISNULL(ARG_ENABLED) || PG_GETARG_BOOL(ARG_ENABLED)));
 	set_value(d, VALUE_OWNER, CStringGetTextDatum(GetUserNameFromId(GetUserId(), false)));
@@ -230,8 +231,8 @@ find_old(Definition *d, bool lock, OldSchedule *old)
 	if (lock)
 		schedule_lock(name);
 	if ((schedule_privileges(name, scope.userid, PRIVILEGE_MANAGE) & PRIVILEGE_MANAGE) == 0)
-		schedule_denied(name, "Another queue, which you do not manage, has a schedule of this "
-							  "name. Choose another name.");
+		schedule_denied(name, "A schedule with this name already exists on a queue that you do not "
+							  "manage. Choose a different name.");
 	exists = run(d, lock ? &find_locked : &find) > 0;
 	if (exists)
 	{
@@ -246,8 +247,8 @@ find_old(Definition *d, bool lock, OldSchedule *old)
 	if (exists && d->on_conflict == CONFLICT_ERROR)
 		ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
 						errmsg("schedule \"%s\" already exists", TextDatumGetCString(name)),
-						errhint("Use on_conflict => 'keep' to leave it as it is, "
-								"or 'replace' to give it the new settings.")));
+						errhint("Use on_conflict => 'keep' to leave the existing schedule "
+								"unchanged, or 'replace' to update it.")));
 	return exists;
 }
 
@@ -272,10 +273,12 @@ plan(const Definition *d, const OldSchedule *old)
 	if (schedule_plan(&d->expr, d->tz, clock_now(), old->last_run, &next))
 		return old->next_run <= clock_now() ? old->next_run : next;
 	ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-					errmsg("\"%s\" is in the past, or more than 100 years ahead",
+					errmsg("schedule time \"%s\" is in the past or more than 100 years in the "
+						   "future",
 						   TextDatumGetCString(d->values[ARG_CRON])),
-					errdetail("The time zone is %s.", TextDatumGetCString(d->values[ARG_TIMEZONE])),
-					errhint("For a job that runs at once use jobq.enqueue().")));
+					errdetail("The schedule's time zone is \"%s\".",
+							  TextDatumGetCString(d->values[ARG_TIMEZONE])),
+					errhint("To run a job immediately, use jobq.enqueue().")));
 }
 
 /*

@@ -135,8 +135,8 @@ manages(Datum name, Oid role)
 	uint32 privileges = schedule_privileges(name, role, 0);
 
 	if ((privileges & PRIVILEGES_READ) != 0 && (privileges & PRIVILEGE_MANAGE) == 0)
-		schedule_denied(
-			name, "The owner of its queue can grant the privilege manage with jobq.grant_queue().");
+		schedule_denied(name, "Ask the queue's owner to grant you the \"manage\" privilege with "
+							  "jobq.grant_queue().");
 	return (privileges & PRIVILEGE_MANAGE) != 0;
 }
 
@@ -228,7 +228,8 @@ begin_change(FunctionCallInfo fcinfo, DbSlot *db, SpiScope *scope, LockedSchedul
 	spi_begin(scope);
 	if (!lock_if_managed(s->name, scope->userid) || spi_run(&find, &s->name, NULL) == 0)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
-						errmsg("schedule \"%s\" does not exist", TextDatumGetCString(s->name))));
+						errmsg("schedule \"%s\" does not exist", TextDatumGetCString(s->name)),
+						errhint("Check the name in the jobq.schedules view.")));
 	s->enabled = DatumGetBool(spi_value(0, 2, &isnull));
 	s->next_run = DatumGetTimestampTz(spi_value(0, 3, &isnull));
 	s->has_next = !isnull;
@@ -361,7 +362,7 @@ schedule_enqueue(Datum name, int64 version, TimestampTz instant, bool jitter)
 
 	if (spi_run(&enqueue, values, NULL) == 0)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
-						errmsg("the queue of the schedule does not exist")));
+						errmsg("the schedule's queue no longer exists")));
 	return DatumGetInt64(spi_value(0, 1, &isnull));
 }
 
@@ -392,12 +393,15 @@ jobq_run_schedule(PG_FUNCTION_ARGS)
 	begin_change(fcinfo, db, &scope, &s);
 	now = clock_now();
 	if (schedule_overlaps(s.name, s.version, &job_id))
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_IN_USE),
-				 errmsg("a job of schedule \"%s\" has not finished", TextDatumGetCString(s.name)),
-				 job_id != 0 ? errdetail("It is job " INT64_FORMAT ".", job_id) : 0,
-				 errhint("The jobs of this schedule must not overlap. Wait for that job, or "
-						 "cancel it.")));
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
+						errmsg("cannot run schedule \"%s\" because its previous job has not "
+							   "finished",
+							   TextDatumGetCString(s.name)),
+						job_id != 0
+							? errdetail("Job " INT64_FORMAT " is still waiting or running.", job_id)
+							: 0,
+						errhint("This schedule does not allow overlapping runs. Wait for the "
+								"previous job to finish, or cancel it.")));
 	job_id = schedule_enqueue(s.name, s.version, now, false);
 	values[0] = s.name;
 	values[1] = Int64GetDatum(job_id);

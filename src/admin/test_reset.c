@@ -105,9 +105,10 @@ jobq_test_reset(PG_FUNCTION_ARGS)
 	int n;
 
 	if (!privileges_has_all())
-		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-						errmsg("permission denied to delete the jobs of all queues"),
-						errhint("Only a superuser or the owner of the database can do this.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+				 errmsg("permission denied to delete jobs from all queues"),
+				 errhint("Only a superuser or the database owner can call jobq.test_reset().")));
 	xact_call_begin(db);
 	n = queue_ids(CurrentMemoryContext, &ids);
 	spi_begin(&scope);

@@ -64,12 +64,13 @@ check_waiter(int64 job_id, int64 token)
 	if (queue == NULL || !step_lock_job(lease, item.position, LEASE_NO_KEY))
 		lease_lost(job_id);
 	if (lease->group_id > 0 && !queue->pass_on_retry)
-		ereport(ERROR,
-				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("job " INT64_FORMAT " cannot wait for other jobs in its group", job_id),
-				 errdetail("The later jobs of the group would have to wait for it."),
-				 errhint("Enqueue it without group_key, or into a queue with on_retry => 'pass' or "
-						 "group_concurrency.")));
+		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+						errmsg("job " INT64_FORMAT " cannot wait for other jobs because it is in "
+							   "an ordered group",
+							   job_id),
+						errdetail("Waiting would block all later jobs in the group."),
+						errhint("Enqueue the job without a group_key, or use a queue with on_retry "
+								"=> 'pass' or group_concurrency.")));
 	lease_close(&list);
 	return queue;
 }
@@ -134,11 +135,10 @@ return_outcome(ReturnSetInfo *rsinfo, OutcomeSearch *search, Snapshot snapshot, 
 	else
 		state = was_named && !member.unknown ? "deleted" : "unknown";
 	if ((row.result || row.error) && !may_read(&row, search->queue_id, snapshot, waiter, id))
-		ereport(ERROR,
-				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-				 errmsg("permission denied for the result of job " INT64_FORMAT, id),
-				 errhint("A role can read the jobs that it has enqueued, and those of queues "
-						 "on which it has the privilege consume.")));
+		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+						errmsg("permission denied to read the result of job " INT64_FORMAT, id),
+						errhint("You can read a job's result if you enqueued the job or have the "
+								"\"consume\" privilege on its queue.")));
 	values[AWAIT_STATE] = CStringGetTextDatum(state);
 	values[AWAIT_RESULT] = PointerGetDatum(row.result);
 	nulls[AWAIT_RESULT] = row.result == NULL;
@@ -193,8 +193,8 @@ jobq_await(PG_FUNCTION_ARGS)
 
 	arg_not_null(fcinfo, 2, "job_ids");
 	if (array_contains_nulls(PG_GETARG_ARRAYTYPE_P(2)))
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("job_ids must not contain null")));
+		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
+						errmsg("job_ids must not contain nulls")));
 	ids = arg_id_set(fcinfo, 2, "job_ids", &n);
 	result_begin(fcinfo);
 	xact_call_begin(db);

@@ -181,10 +181,10 @@ take_or_wait(Dequeue *d)
 
 	wait_after_drain = worker_is_drained(request->db, request->worker);
 	if (wait_after_drain)
-		ereport(
-			NOTICE,
-			(errmsg("worker \"%s\" is drained and gets no jobs", text_to_cstring(request->worker)),
-			 errhint("Stop the worker. To let it continue, call jobq.undrain_worker().")));
+		ereport(NOTICE, (errmsg("worker \"%s\" has been drained and will not receive jobs",
+								text_to_cstring(request->worker)),
+						 errhint("Stop the worker, or call jobq.undrain_worker() to let it receive "
+								 "jobs again.")));
 }
 
 /*
@@ -278,7 +278,7 @@ read_each(FunctionCallInfo fcinfo, int argno, const char *name, const QueueSet *
 	deconstruct_array(array, INT4OID, sizeof(int32), true, TYPALIGN_INT, &elements, &nulls, &n);
 	if (ARR_NDIM(array) != 1 || n != set->nnames)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("%s must have as many elements as queues", name)));
+						errmsg("%s must have one element per queue", name)));
 	for (int i = 0; i < n; i++)
 	{
 		if (nulls[i])
@@ -287,7 +287,7 @@ read_each(FunctionCallInfo fcinfo, int argno, const char *name, const QueueSet *
 		if (values[i] < min || values[i] > max)
 			ereport(ERROR,
 					(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-					 errmsg("the elements of %s must be between %d and %d", name, min, max)));
+					 errmsg("each element of %s must be between %d and %d", name, min, max)));
 	}
 }
 

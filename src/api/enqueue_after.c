@@ -87,9 +87,9 @@ policy_arg(FunctionCallInfo fcinfo, int argno)
 		return AFTER_DEAD_WAIT;
 	value = text_to_cstring(PG_GETARG_TEXT_PP(argno));
 	if (strcmp(value, "wait") != 0 && strcmp(value, "cancel") != 0 && strcmp(value, "run") != 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("invalid after_dead \"%s\"", value), errhint("Use wait, cancel or run.")));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("invalid value for after_dead: \"%s\"", value),
+						errhint("Valid values are \"wait\", \"cancel\", and \"run\".")));
 	return value[0];
 }
 
@@ -101,11 +101,10 @@ static QueueInfo *
 check_privilege(int64 id, int32 queue_id)
 {
 	if (!privileges_has_id(queue_id, PRIVILEGES_GRANTED))
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-			 errmsg("permission denied for job " INT64_FORMAT, id),
-			 errhint("A job can wait for jobs of queues on which its creator has a privilege.")));
+		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+						errmsg("permission denied for job " INT64_FORMAT, id),
+						errhint("To depend on a job, you need a privilege on its queue. The "
+								"queue's owner can grant one with jobq.grant_queue().")));
 	return queue_by_id(queue_id);
 }
 
@@ -156,23 +155,23 @@ handle_missing(After *a, int64 id, AfterDead policy)
 		return;
 	}
 	if (!allocated)
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-			 errmsg("there was never a job " INT64_FORMAT, id),
-			 errhint("Pass ids that jobq.enqueue() returned, of jobs that were not rolled back.")));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("job " INT64_FORMAT " was never enqueued", id),
+						errhint("Pass an ID returned by jobq.enqueue() in a transaction that was "
+								"not rolled back.")));
 	if (live)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 						errmsg("job " INT64_FORMAT " does not exist yet", id),
-						errdetail("The transaction that enqueues it has not committed."),
-						errhint("Wait for that commit, or enqueue both jobs in one transaction.")));
+						errdetail("The transaction that enqueued the job has not committed yet."),
+						errhint("Wait for that transaction to commit, or enqueue both jobs in the "
+								"same transaction.")));
 	if (policy != AFTER_DEAD_RUN)
-		ereport(ERROR,
-				(errcode(ERRCODE_UNDEFINED_OBJECT),
-				 errmsg("it is not known whether job " INT64_FORMAT " has completed", id),
-				 errdetail("It is no longer kept, it was deleted, or its enqueue was rolled back."),
-				 errhint("Enqueue the dependent earlier, or raise keep_completed. "
-						 "With after_dead => 'run', the outcome does not matter.")));
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
+						errmsg("could not determine whether job " INT64_FORMAT " completed", id),
+						errdetail("The job is past its retention period, was deleted, or was "
+								  "enqueued by a transaction that rolled back."),
+						errhint("Enqueue the dependent job sooner, increase keep_completed, or use "
+								"after_dead => 'run' to run it regardless of the outcome.")));
 }
 
 /*
@@ -313,7 +312,7 @@ batch_queue(Look *look, int64 id)
 	if (queue_id == 0 || !privileges_has_id(queue_id, PRIVILEGE_ENQUEUE))
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 						errmsg("batch " INT64_FORMAT " does not exist", id),
-						errhint("Pass the id that jobq.open_batch() returned.")));
+						errhint("Pass the ID returned by jobq.open_batch().")));
 	return queue_id;
 }
 
@@ -326,11 +325,10 @@ read_batch(FunctionCallInfo fcinfo, int argno, Look *look, After *a)
 	a->batch = PG_GETARG_INT64(argno);
 	a->batch_queue_id = batch_queue(look, a->batch);
 	if (!is_pending(look, a->batch, a->batch_queue_id))
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("batch " INT64_FORMAT " does not wait for members any more", a->batch),
-				 errhint("Add members before jobq.close_batch(), "
-						 "or from a member that has not ended yet.")));
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("batch " INT64_FORMAT " is no longer accepting jobs", a->batch),
+						errhint("Add jobs before calling jobq.close_batch(), or from a job in the "
+								"batch that is still running.")));
 	a->own_batch = slot_is_mine(look->slot);
 }
 
@@ -404,9 +402,9 @@ enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a)
 	if (PG_ARGISNULL(argno) && PG_ARGISNULL(argno + 2))
 		return;
 	if (!PG_ARGISNULL(argno) && array_contains_nulls(PG_GETARG_ARRAYTYPE_P(argno)))
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("after must not contain null"),
-				 errhint("If the job need not wait, use array_remove(ids, NULL).")));
+		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
+						errmsg("argument \"after\" must not contain nulls"),
+						errhint("To ignore null job IDs, use array_remove(ids, NULL).")));
 	ids = arg_id_set(fcinfo, argno, "after", &n);
 	for (;;)
 	{
@@ -490,9 +488,10 @@ enqueue_after_find_live(Snapshot snapshot, int64 waiter, int64 *ids, int n, Afte
 		a->since = id_allocate(installation_db());
 	a->given = true;
 	if (a->n > 0 && leads_to(snapshot, a->on_jobs, a->n, waiter))
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("job " INT64_FORMAT " would wait for itself", waiter),
-						errdetail("One of the jobs is this job, or waits for it.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("job " INT64_FORMAT " cannot wait for itself", waiter),
+				 errdetail("The awaited jobs include this job or a job that depends on it.")));
 }
 
 /* Rows of one table that are inserted together. */
@@ -591,9 +590,11 @@ enqueue_after_attach(const After *a, QueueInfo *queue, const int64 *ids, int n)
 	if (n == 0 || !a->given)
 		return;
 	if ((int64) n * each > JOBQ_MAX_MANY)
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("%d jobs cannot wait for %d others each", n, each),
-						errhint("Let them wait for one job, which waits for the others.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("too many dependencies: %d jobs would each depend on %d jobs", n, each),
+				 errhint("Enqueue one intermediate job with these dependencies, and make "
+						 "the other jobs depend on it.")));
 	if (a->nnamed > 0 || a->batch != 0)
 		write_members(a, queue->id, ids, n);
 	if (a->children)

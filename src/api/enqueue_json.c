@@ -63,7 +63,7 @@ read_signature(void)
 	}
 	ReleaseSysCacheList(list);
 	if (names == NULL)
-		elog(ERROR, "function jobq.enqueue is missing");
+		elog(ERROR, "could not find function jobq.enqueue");
 	for (int i = 0; i < NUM_ENQUEUE_ARGS; i++)
 	{
 		namestrcpy(&arguments[i].name, names[i]);
@@ -81,11 +81,13 @@ argument_of(const JsonbValue *key, const char *what, uint64 refused)
 	while (argno < NUM_ENQUEUE_ARGS && strcmp(NameStr(arguments[argno].name), name) != 0)
 		argno++;
 	if (argno == NUM_ENQUEUE_ARGS || (refused & ARG_BIT(argno)) != 0)
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("%s cannot have \"%s\"", what, name),
-						argno == NUM_ENQUEUE_ARGS
-							? errhint("Use arguments of jobq.enqueue(), such as name and priority.")
-							: errhint("This argument of jobq.enqueue() does not apply here.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("%s must not contain the key \"%s\"", what, name),
+				 argno == NUM_ENQUEUE_ARGS
+					 ? errhint("Keys must be argument names of jobq.enqueue(), such as \"name\" "
+							   "or \"priority\".")
+					 : errhint("This jobq.enqueue() argument is not supported here.")));
 	return argno;
 }
 

@@ -70,7 +70,7 @@ walk_begin(ArrayWalk *walk, Jsonb *array, const char *what)
 	walk->n = JB_ROOT_COUNT(array);
 	if (walk->n > JOBQ_MAX_MANY)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("%s has more than %d elements", what, JOBQ_MAX_MANY)));
+						errmsg("%s must not have more than %d elements", what, JOBQ_MAX_MANY)));
 	walk->it = JsonbIteratorInit(&array->root);
 	(void) JsonbIteratorNext(&walk->it, &v, true);
 }
@@ -82,7 +82,7 @@ walk_next(ArrayWalk *walk, bool null_is_none)
 	JsonbValue v;
 
 	if (JsonbIteratorNext(&walk->it, &v, true) != WJB_ELEM)
-		elog(ERROR, "unexpected end of a JSON array");
+		elog(ERROR, "unexpected end of JSON array");
 	if (null_is_none && v.type == jbvNull)
 		return NULL;
 	return JsonbValueToJsonb(&v);

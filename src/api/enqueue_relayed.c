@@ -52,7 +52,7 @@ jobq_enqueue_relayed(PG_FUNCTION_ARGS)
 	if (!once_begin(db, key, role, KEEP_KEYS, &known))
 	{
 		if (known == NULL)
-			elog(ERROR, "the key of a relayed job has no id");
+			elog(ERROR, "deduplication record for relayed job has no job ID");
 		return DirectFunctionCall1(jsonb_int8, JsonbPGetDatum(known));
 	}
 	enqueue_init_call(call);

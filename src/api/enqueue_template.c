@@ -38,8 +38,9 @@ start_time(FunctionCallInfo fcinfo, TimestampTz now)
 {
 	if (!PG_ARGISNULL(ARG_DELAY) && !PG_ARGISNULL(ARG_RUN_AT))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("delay and run_at cannot both be given"),
-						errhint("Use only one of them.")));
+						errmsg("cannot specify both delay and run_at"),
+						errhint("Use delay for a relative start time, or run_at for an absolute "
+								"one.")));
 	if (!PG_ARGISNULL(ARG_DELAY))
 		return timestamp_add(now,
 							 arg_interval(fcinfo, ARG_DELAY, "delay", 0, 0, JOBQ_MAX_DELAY_USECS));
@@ -60,7 +61,7 @@ read_conflict(FunctionCallInfo fcinfo, bool opens, JobTemplate *t)
 		return;
 	if (t->on_conflict != CONFLICT_REPLACE)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("max_delay needs on_conflict 'replace'")));
+						errmsg("max_delay requires on_conflict => 'replace'")));
 	t->max_delay = arg_interval(fcinfo, ARG_MAX_DELAY, "max_delay", 0, 0, JOBQ_MAX_DELAY_USECS);
 	t->visible_at = Min(t->visible_at, timestamp_add(t->now, t->max_delay));
 }
@@ -72,8 +73,9 @@ check_has_key(FunctionCallInfo fcinfo, const JobTemplate *t)
 	if (PG_ARGISNULL(ARG_UNIQUE_KEY) && (t->on_conflict == CONFLICT_REPLACE ||
 										 t->on_conflict == CONFLICT_SKIP || t->unique_for > 0))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("on_conflict and unique_for need a unique key"),
-						errhint("Jobs are compared by their unique_key, not by their payloads.")));
+						errmsg("on_conflict and unique_for require a unique_key"),
+						errhint("Specify a unique_key. Jobs are deduplicated by key, not by "
+								"payload.")));
 }
 
 /*
@@ -88,7 +90,7 @@ read_after(FunctionCallInfo fcinfo, bool opens, JobTemplate *t)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("on_conflict 'replace' cannot be combined with after, batch or open_batch"),
-				 errhint("Cancel the job that has the key, and enqueue a new one.")));
+				 errhint("Cancel the job that holds the unique key, then enqueue a new job.")));
 	t->run_at = t->visible_at;
 	if (t->after.waits)
 		t->visible_at = DT_NOEND;
@@ -99,10 +101,10 @@ static void
 check_start(const JobTemplate *t)
 {
 	if (t->run_at >= t->expires)
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("the job would expire before it can start"),
-				 errhint("expires_in counts from now, so it must be longer than the delay.")));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("job would expire before its start time"),
+						errhint("Make expires_in longer than the delay. It is measured from when "
+								"the job is enqueued.")));
 }
 
 /*
@@ -337,20 +339,21 @@ enqueue_check_duplicate(const JobTemplate *t, const UniqueWork *u, const text *k
 	if (t->on_conflict != CONFLICT_ERROR && !escapes)
 		return;
 	if (t->after.children)
-		hint = "A child belongs to one parent. For work that several jobs share, call"
-			   " jobq.enqueue(), and pass the id to jobq.await().";
+		hint = "A child job can have only one parent. To share work between jobs, "
+			   "call jobq.enqueue() and pass the ID to jobq.await().";
 	else if (escapes)
 		hint = "Use another key, or on_conflict => 'skip' to leave the job out of the batch.";
 	else
-		hint = "Use on_conflict => 'keep' to get that job's id, 'skip' to get NULL, or 'replace'"
-			   " to give it the new content.";
-	ereport(
-		ERROR,
-		(errcode(ERRCODE_DUPLICATE_OBJECT),
-		 errmsg("unique key \"%s\" of queue \"%s\" is taken by job " INT64_FORMAT,
-				text_to_cstring(key), t->queue->name, holder),
-		 escapes && !t->after.children ? errdetail("The batch would not wait for that job.") : 0,
-		 errhint("%s", hint)));
+		hint = "Use on_conflict => 'keep' to return the existing job's ID, 'skip' to "
+			   "return NULL, or 'replace' to overwrite the job.";
+	ereport(ERROR,
+			(errcode(ERRCODE_DUPLICATE_OBJECT),
+			 errmsg("unique key \"%s\" in queue \"%s\" is already in use by job " INT64_FORMAT,
+					text_to_cstring(key), t->queue->name, holder),
+			 escapes && !t->after.children
+				 ? errdetail("The batch would not wait for the existing job.")
+				 : 0,
+			 errhint("%s", hint)));
 }
 
 /* Writes the ticket and the dependencies of one job, whose row the caller has just inserted. */

@@ -60,8 +60,9 @@ plan_start(const Keyed *k, TimestampTz created, bool pending)
 		pending || unique_must_wait(&k->unique, k->input->group_key) ? DT_NOEND : t.run_at;
 	if (t.run_at >= t.expires)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("the job would expire before it can start"),
-						errdetail("Another job has reserved its unique key for longer."),
+						errmsg("job would expire before its start time"),
+						errdetail("Another job has reserved the unique key until after this job's "
+								  "expiration time."),
 						errhint("Make expires_in longer than unique_for.")));
 	return t;
 }
@@ -128,7 +129,7 @@ replace_content(Keyed *k, Waited *waited)
 
 	k->input->id = DatumGetInt64(slot_value(k->old, Anum_job_id));
 	if (!store_delete_newest(k->tables.job, k->old))
-		store_damaged_job(k->input->id, "was deleted without its ticket");
+		store_damaged_job(k->input->id, "was deleted, but its ticket still exists");
 	unique_expect(&k->unique, 1);
 	(void) unique_find_traces(&k->unique, k->input->unique_key);
 	t = plan_start(k, created, TIMESTAMP_IS_NOEND(waited->visible_at));
@@ -247,9 +248,10 @@ enqueue_unique(const JobTemplate *t, JobInput *input)
 		if (result == ENQUEUED_NOT_YET && !k.unique.wait)
 			ereport(ERROR,
 					(errcode(ERRCODE_LOCK_NOT_AVAILABLE),
-					 errmsg("unique key \"%s\" of queue \"%s\" is locked by another transaction",
+					 errmsg("unique key \"%s\" in queue \"%s\" is locked by another "
+							"transaction",
 							text_to_cstring(input->unique_key), t->queue->name),
-					 errhint("Try again when that transaction has ended.")));
+					 errhint("Try again after the other transaction commits or rolls back.")));
 	}
 	if (t->unique_for > 0 && result != ENQUEUED_DUPLICATE)
 		unique_reserve(&k.unique, input->unique_key, input->id, t->now, t->unique_for);

@@ -205,11 +205,12 @@ extend_locked(StoreTable *leases, const Lease *row, TimestampTz until, bool expi
 	}
 	if (result != LEASE_EXTENSION_FULL || until <= row->lease_until)
 		return result != LEASE_EXTENSION_TOO_LATE;
-	ereport(ERROR,
-			(errcode(ERRCODE_LOCK_NOT_AVAILABLE),
-			 errmsg("cannot extend the lease of job " INT64_FORMAT, row->job_ids[0]),
-			 errdetail("Open transactions have locked too many leases of the queue."),
-			 errhint("End the transactions that complete or lock jobs earlier, and try again.")));
+	ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE),
+					errmsg("could not extend the lease on job " INT64_FORMAT " because too many "
+						   "leases are locked",
+						   row->job_ids[0]),
+					errdetail("Open transactions are holding locks on leases in this queue."),
+					errhint("Try again, and keep transactions that complete or lock jobs short.")));
 }
 
 /*
@@ -571,17 +572,19 @@ extend_check_step(StepWrite result, int64 job_id, const QueueInfo *queue)
 		lease_lost(job_id);
 	if (result == STEP_TOO_MANY)
 		ereport(ERROR, (errcode(ERRCODE_JOBQ_TOO_MANY_STEPS),
-						errmsg("job " INT64_FORMAT " has %d steps already", job_id, JOBQ_MAX_STEPS),
-						errhint("Keep one step as a cursor, with on_conflict => 'replace'.")));
+						errmsg("job " INT64_FORMAT " has reached the limit of %d steps", job_id,
+							   JOBQ_MAX_STEPS),
+						errhint("To track progress through a loop, overwrite a single step using "
+								"on_conflict => 'replace'.")));
 	if (result == STEP_TOO_LARGE)
 		ereport(ERROR,
 				(errcode(ERRCODE_JOBQ_PAYLOAD_TOO_LARGE),
-				 errmsg("the steps of job " INT64_FORMAT " are too large", job_id),
-				 errdetail("All results of a job may have " INT64_FORMAT
-						   " bytes together, %d times the max_payload_bytes of the queue"
-						   " and at most 128 MB.",
+				 errmsg("step results for job " INT64_FORMAT " exceed the size limit", job_id),
+				 errdetail("A job's step results are limited to " INT64_FORMAT " bytes in "
+						   "total (%d times the queue's max_payload_bytes, up to 128 MB).",
 						   steps_max_bytes(queue), STEPS_MAX_PAYLOADS),
-				 errhint("Store large results in a table of your own, and their key here.")));
+				 errhint("Store large results in your own table, and save only a reference "
+						 "in the step.")));
 }
 
 /*
@@ -618,8 +621,10 @@ jobq_step(PG_FUNCTION_ARGS)
 	extend_check_step(written, item.job_id, queue);
 	if (written == STEP_EXISTS && on_conflict == CONFLICT_ERROR)
 		ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
-						errmsg("job " INT64_FORMAT " has a step \"%s\" already", item.job_id,
-							   text_to_cstring(name))));
+						errmsg("job " INT64_FORMAT " already has a step named \"%s\"", item.job_id,
+							   text_to_cstring(name)),
+						errhint("Use a different step name, or pass on_conflict => 'keep' or "
+								"'replace'.")));
 	lease_close(&list);
 	xact_call_end(false);
 	PG_RETURN_BOOL(written != STEP_EXISTS);

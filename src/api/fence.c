@@ -53,12 +53,11 @@ jobq_fence(PG_FUNCTION_ARGS)
 	highest = spi_run(&store, values, NULL) > 0 ? DatumGetInt64(spi_value(0, 1, &isnull)) : token;
 	spi_end(&scope);
 	if (highest > token)
-		ereport(ERROR,
-				(errcode(ERRCODE_JOBQ_LEASE_LOST),
-				 errmsg("token " INT64_FORMAT " for resource \"%s\" is stale: token " INT64_FORMAT
-						" has been there",
-						token, TextDatumGetCString(values[0]), highest),
-				 errhint("The job was taken over by another worker. "
-						 "Stop working on it and write nothing.")));
+		ereport(ERROR, (errcode(ERRCODE_JOBQ_LEASE_LOST),
+						errmsg("token " INT64_FORMAT " for resource \"%s\" is stale: the current "
+							   "token is " INT64_FORMAT,
+							   token, TextDatumGetCString(values[0]), highest),
+						errhint("Another worker has taken over. Stop processing the job and "
+								"discard its changes.")));
 	PG_RETURN_VOID();
 }

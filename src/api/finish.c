@@ -65,12 +65,13 @@ finish_one(const FinishCall *call, LeaseItem *item)
 	if (item->status == ITEM_LOST)
 		lease_lost(item->job_id);
 	if (item->status == ITEM_OUT_OF_ORDER)
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_JOBQ_OUT_OF_ORDER),
-			 errmsg("job " INT64_FORMAT " is not the next one of its group", item->job_id),
-			 errdetail("An earlier job with the same token is not finished."),
-			 errhint("Finish the jobs of a group in the order in which dequeue returned them.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_JOBQ_OUT_OF_ORDER),
+				 errmsg("cannot finish job " INT64_FORMAT " before earlier jobs in its "
+						"group",
+						item->job_id),
+				 errdetail("An earlier job in the same lease has not finished."),
+				 errhint("Finish a group's jobs in the order in which they were dequeued.")));
 	return item->status;
 }
 

@@ -161,9 +161,8 @@ complete_job(const FinishCall *call, JobTables *r, QueueInfo *queue, TupleTableS
 		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED),
 						errmsg("job " INT64_FORMAT " was cancelled", item->job_id)));
 	if (cancelled)
-		ereport(NOTICE,
-				(errmsg("job " INT64_FORMAT " is completed, although cancel() was called for it",
-						item->job_id)));
+		ereport(NOTICE, (errmsg("job " INT64_FORMAT " completed despite a cancellation request",
+								item->job_id)));
 	xact_done(queue, item->job_id, item->token);
 	return ITEM_OK;
 }

@@ -127,11 +127,11 @@ once_store(DbSlot *db, const text *key, const char *role, const Jsonb *result)
 
 	xact_call_begin(db);
 	if (store_once_find(key, role, now, NULL) != ONCE_LIVE)
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_UNDEFINED_OBJECT),
-			 errmsg("there is no once() record \"%s\"", text_to_cstring(key)),
-			 errhint("Call jobq.once() with this key first. Its record expires after the ttl.")));
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
+						errmsg("idempotency key \"%s\" does not exist or has expired",
+							   text_to_cstring(key)),
+						errhint("Call jobq.once() with this key first, and store the result before "
+								"its ttl elapses.")));
 	(void) spi_run_alone(&store, args, result ? NULL : "    n");
 	xact_call_end(false);
 }

@@ -71,14 +71,15 @@ find_finished(EndedSearch *search, int64 job_id)
 	if (live)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("job " INT64_FORMAT " has not finished", job_id),
-						errhint("To start a waiting job at once, call jobq.run_now().")));
+						errhint("To start a waiting job immediately, call jobq.run_now().")));
 	if (queue == NULL || !privileges_has_job(queue, PRIVILEGES_READ, search->enqueued_by))
-		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
-						errmsg("job " INT64_FORMAT " does not exist", job_id),
-						errhint("A finished job is kept as long as keep_completed says.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_UNDEFINED_OBJECT),
+				 errmsg("job " INT64_FORMAT " does not exist", job_id),
+				 errhint("Finished jobs are deleted after the queue's keep_completed period.")));
 	if (outcome == OUTCOME_DEAD)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("job " INT64_FORMAT " is a dead letter", job_id),
+						errmsg("cannot rerun job " INT64_FORMAT " because it is dead", job_id),
 						errhint("Call jobq.redrive() to retry it.")));
 	return queue;
 }
@@ -92,9 +93,13 @@ check_independent(TupleTableSlot *row)
 	if (slot_flag(row, Anum_history_dependent))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("job " INT64_FORMAT " had dependencies or a batch", DatumGetInt64(id)),
-				 errdetail("A copy would neither wait for those jobs nor see their results."),
-				 errhint("Enqueue a new job with after, or open a new batch.")));
+				 errmsg("cannot rerun job " INT64_FORMAT " because it depended on other "
+						"jobs or a batch",
+						DatumGetInt64(id)),
+				 errdetail("The new job would not wait for those jobs or have access to their "
+						   "results."),
+				 errhint("Enqueue a new job using the \"after\" argument, or open a new "
+						 "batch.")));
 }
 
 /* Returns true if the headers say that this job itself has died before. */
@@ -144,11 +149,13 @@ jobq_rerun(PG_FUNCTION_ARGS)
 	if (!PG_ARGISNULL(1))
 		call->args[ARG_PAYLOAD] = fcinfo->args[1];
 	if (call->args[ARG_PAYLOAD].isnull)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("the payload of job " INT64_FORMAT " was not kept", PG_GETARG_INT64(0)),
-				 errdetail("Its queue has keep_payload false."),
-				 errhint("Pass the payload as the second argument.")));
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("cannot rerun job " INT64_FORMAT " because its payload was not "
+							   "retained",
+							   PG_GETARG_INT64(0)),
+						errdetail("Payloads are discarded when the queue's keep_payload setting is "
+								  "false."),
+						errhint("Pass the payload as the second argument.")));
 	new_id = enqueue_one(call, "rerun", false, NULL);
 	store_ended_close(&search);
 	return new_id;

@@ -52,17 +52,18 @@ enqueue_child(const Spawn *s, JsonbValue *element)
 	OnConflict on_conflict;
 
 	if (element->type != jbvBinary || !JsonContainerIsObject(element->val.binary.data))
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("a child must be a JSON object"),
-				 errhint("For example: {\"name\": \"page\", \"payload\": 1}.")));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("each child job must be a JSON object"),
+						errhint("For example: {\"name\": \"page\", \"payload\": 1}.")));
 	enqueue_init_call(call);
-	enqueue_json_read(call, element->val.binary.data, "a child", REFUSED);
+	enqueue_json_read(call, element->val.binary.data, "child job", REFUSED);
 	/* Each element needs an id, and no job may get new content without becoming a child. */
 	on_conflict = arg_on_conflict(call, ARG_ON_CONFLICT, CONFLICT_KEEP, true);
 	if (on_conflict == CONFLICT_SKIP || on_conflict == CONFLICT_REPLACE)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("a child cannot have on_conflict 'skip' or 'replace'"),
-						errhint("Use keep to get the id of the child with that key, or error.")));
+						errmsg("on_conflict cannot be 'skip' or 'replace' for a child job"),
+						errhint("Use 'keep' to return the existing child job's ID, or 'error' to "
+								"reject duplicates.")));
 	if (call->args[ARG_QUEUE].isnull)
 		call->args[ARG_QUEUE] = (NullableDatum){.value = s->queue};
 	if (call->args[ARG_PAYLOAD].isnull)
@@ -74,7 +75,7 @@ enqueue_child(const Spawn *s, JsonbValue *element)
 static void
 name_element(void *arg)
 {
-	errcontext("element %d of jobs", ((Spawn *) arg)->element);
+	errcontext("element %d of the \"jobs\" array", ((Spawn *) arg)->element);
 }
 
 /* Enqueues the children, and returns their ids as a JSON array. */
@@ -127,9 +128,10 @@ ids_of_step(Jsonb *ids, int64 job_id, const text *step)
 	}
 	if (!valid)
 		ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
-						errmsg("job " INT64_FORMAT " has a step \"%s\" that is no spawn", job_id,
-							   text_to_cstring(step)),
-						errhint("Give each step of a job a name of its own.")));
+						errmsg("job " INT64_FORMAT " already has a step \"%s\" that was not "
+							   "created by spawn()",
+							   job_id, text_to_cstring(step)),
+						errhint("Use a different name for each step in a job.")));
 	return construct_array(elements, n, INT8OID, sizeof(int64), FLOAT8PASSBYVAL, TYPALIGN_DOUBLE);
 }
 
@@ -160,7 +162,8 @@ jobq_spawn(PG_FUNCTION_ARGS)
 	if (!is_array(jobs) || JB_ROOT_COUNT(jobs) > JOBQ_MAX_SPAWN)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("jobs must be a JSON array of at most %d objects", JOBQ_MAX_SPAWN),
-						errhint("Spawn more children with further calls, or from the children.")));
+						errhint("To create more child jobs, call jobq.spawn() several times with "
+								"different step names.")));
 	xact_call_begin(db);
 	extend_assert(&list, &item);
 	lease = &item.token_items->lease;

@@ -28,7 +28,8 @@ jobq_cool_down(PG_FUNCTION_ARGS)
 	DbSlot *db = call_check("cool_down", CALL_WRITES);
 	QueueInfo *queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_CONSUME);
 	int64 delay = arg_interval(fcinfo, 1, "delay", 0, 0, COOL_DOWN_MAX_USECS);
-	text *key = arg_name_or_none(fcinfo, 2, "group_key", "Omit it to cool down the whole queue.");
+	text *key = arg_name_or_none(fcinfo, 2, "group_key",
+								 "Omit the argument to apply the cool-down to the whole queue.");
 
 	arg_not_null(fcinfo, 1, "delay");
 	xact_call_begin(db);

@@ -69,7 +69,7 @@ until_arg(FunctionCallInfo fcinfo, int timeout_argno, int run_at_argno)
 	}
 	if (!PG_ARGISNULL(timeout_argno))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("timeout and run_at exclude each other")));
+						errmsg("cannot specify both timeout and run_at")));
 	return arg_run_at(fcinfo, run_at_argno, now);
 }
 
@@ -91,9 +91,11 @@ any_of_arg(FunctionCallInfo fcinfo, int argno, Datum *names)
 	int n = 0;
 
 	if (given < 1 || given > JOBQ_MAX_ANY_OF)
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("any_of must have 1 to %d names", JOBQ_MAX_ANY_OF),
-						errhint("One signal can say in its payload what has happened.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("any_of must contain between 1 and %d signal names", JOBQ_MAX_ANY_OF),
+				 errhint("To distinguish many events, use a single signal name and identify "
+						 "the event in the payload.")));
 	qsort(words, given, sizeof(char *), by_name);
 	for (int i = 0; i < given; i++)
 		if (i == 0 || strcmp(words[i - 1], words[i]) != 0)

@@ -259,12 +259,12 @@ jobq_wait_idle(PG_FUNCTION_ARGS)
 	int n;
 
 	(void) call_check("wait_idle", CALL_WAITS);
-	wait_check_call(fcinfo, "wait_idle", "Call it outside BEGIN.");
+	wait_check_call(fcinfo, "wait_idle", "Call the procedure in autocommit mode.");
 	arg_not_null(fcinfo, 0, "queues");
 	timeout = arg_interval(fcinfo, 1, "timeout", 30 * USECS_PER_SEC, 0, WAIT_MAX_USECS);
 	if (until > timestamp_add(GetCurrentTimestamp(), JOBQ_MAX_DELAY_USECS))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("stop_at must not be more than 100 years ahead")));
+						errmsg("stop_at must not be more than 100 years in the future")));
 	old = MemoryContextSwitchTo(PortalContext);
 	names = array_words(PG_GETARG_ARRAYTYPE_P_COPY(0), "queues", &n);
 	MemoryContextSwitchTo(old);

@@ -404,7 +404,7 @@ wait_begin_call(FunctionCallInfo fcinfo)
 	TupleDesc desc;
 
 	if (get_call_result_type(fcinfo, NULL, &desc) != TYPEFUNC_COMPOSITE)
-		elog(ERROR, "the procedure has no result row");
+		elog(ERROR, "return type must be a row type");
 	old = MemoryContextSwitchTo(PortalContext);
 	desc = BlessTupleDesc(CreateTupleDescCopy(desc));
 	MemoryContextSwitchTo(old);
@@ -511,7 +511,8 @@ jobq_wait(PG_FUNCTION_ARGS)
 
 	(void) call_check("wait", CALL_WAITS);
 	wait_check_call(fcinfo, "wait",
-					"Call it outside BEGIN, or use jobq.dequeue_any(queues, wait => ...).");
+					"Call the procedure in autocommit mode, or use "
+					"jobq.dequeue_any(queues, wait => ...).");
 	old = MemoryContextSwitchTo(PortalContext);
 	timeout = arg_interval(fcinfo, 1, "timeout", 30 * USECS_PER_SEC, 0, WAIT_MAX_USECS);
 	wanted.groups = arg_groups(fcinfo, 2);

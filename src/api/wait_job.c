@@ -179,7 +179,8 @@ jobq_wait_job(PG_FUNCTION_ARGS)
 
 	(void) call_check("wait_job", CALL_WAITS);
 	wait_check_call(fcinfo, "wait_job",
-					"Call it outside BEGIN, or use jobq.job() to get the state without waiting.");
+					"Call the procedure in autocommit mode, or use jobq.job() to check the "
+					"job's state without waiting.");
 	/* No job has the id 0. */
 	job.job_id = PG_ARGISNULL(0) ? 0 : PG_GETARG_INT64(0);
 	timeout = arg_interval(fcinfo, 1, "timeout", 30 * USECS_PER_SEC, 0, WAIT_MAX_USECS);

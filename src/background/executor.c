@@ -400,8 +400,9 @@ end_attempt_safely(Delivery *d, const text *error)
 				{
 					ereport(LOG,
 							(errmsg("jobq executor could not %s job " INT64_FORMAT,
-									error ? "record a failed attempt of" : "release", d->job_id),
-							 errdetail("It exits, and the scheduler ends its leases.")));
+									error ? "record a failed attempt for" : "release", d->job_id),
+							 errdetail("The executor will exit, and the scheduler will "
+									   "reclaim its leases.")));
 					proc_exit(1);
 				}
 			}
@@ -466,16 +467,16 @@ find_handler(const Delivery *d, QueueInfo *queue)
 	const Handler *handler;
 
 	if (queue == NULL)
-		ereport(ERROR, (errcode(ERRCODE_JOBQ_LEASE_LOST), errmsg("the queue was dropped")));
+		ereport(ERROR, (errcode(ERRCODE_JOBQ_LEASE_LOST), errmsg("the job's queue was dropped")));
 	handler = handler_find(queue, d->name);
 	if (handler == NULL)
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_UNDEFINED_OBJECT),
-			 d->name ? errmsg("queue \"%s\" has no handler for jobs of the name \"%s\"",
-							  queue->name, d->name)
-					 : errmsg("queue \"%s\" has no handler for jobs without a name", queue->name),
-			 errhint("Set one with jobq.set_handler(); the name \"*\" stands for all others.")));
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
+						d->name ? errmsg("queue \"%s\" has no handler for jobs named \"%s\"",
+										 queue->name, d->name)
+								: errmsg("queue \"%s\" has no handler for jobs without a name",
+										 queue->name),
+						errhint("Register a handler with jobq.set_handler(). Omit the job name to "
+								"make it the queue's default handler.")));
 	return handler;
 }
 
@@ -490,9 +491,10 @@ pause_if_read_only(void)
 	if (!role_session_database_is_read_only())
 		return false;
 	if (executor_slot_pause(db, READ_ONLY_PAUSE))
-		ereport(LOG, (errmsg("jobq runs no handlers in database \"%s\" while it is read-only",
+		ereport(LOG, (errmsg("jobq handlers are paused because database \"%s\" is read-only",
 							 get_database_name(MyDatabaseId)),
-					  errdetail("The jobs wait until default_transaction_read_only is off.")));
+					  errdetail("Handlers will resume when default_transaction_read_only is turned "
+								"off.")));
 	return true;
 }
 
@@ -563,7 +565,7 @@ run_and_end(Delivery *d, QueueSlot *slot)
 		d->limit = limit;
 	if (role_session_time_limit(d->limit.usecs) < d->limit.usecs)
 		d->limit = (TimeLimit){role_session_time_limit(d->limit.usecs), "statement_timeout"};
-	pgstat_report_activity(STATE_RUNNING, psprintf("job " INT64_FORMAT " of queue \"%s\": %s",
+	pgstat_report_activity(STATE_RUNNING, psprintf("job " INT64_FORMAT " in queue \"%s\": %s",
 												   d->job_id, queue->name, handler->signature));
 	began = clock_now();
 	d->values[DELIVERY_DEADLINE] = TimestampTzGetDatum(timestamp_add(began, d->limit.usecs));
@@ -577,7 +579,8 @@ run_and_end(Delivery *d, QueueSlot *slot)
 		if (refused && !xact_cancelled_here(d->job_id))
 			ereport(ERROR, (errcode(ERRCODE_RAISE_EXCEPTION),
 							errmsg("the handler returned %s", result ? "false" : "null"),
-							errhint("A boolean handler returns true when the job is done.")));
+							errhint("A handler that returns boolean must return true to complete "
+									"the job.")));
 		xact_call_begin(call_check("complete", CALL_WRITES));
 		finish_run(d->job_id, d->token, result, began);
 		xact_call_end(false);

@@ -305,7 +305,7 @@ handler_run(const Handler *handler, Datum payload, HeapTuple delivery, TupleDesc
 	/* the handler has caught the cancel and continued */
 	if (interrupted == HANDLER_TIMED_OUT || interrupted == HANDLER_CANCELLED)
 		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED),
-						errmsg("the handler did not end when it was cancelled")));
+						errmsg("handler ignored a cancellation request")));
 	return result;
 }
 

@@ -218,8 +218,10 @@ probe_failed(Child *child)
 		return;
 	if (++probe->tries >= PROBE_TRIES)
 	{
-		ereport(LOG, (errmsg("jobq could not check whether database %u uses it", probe->db_oid),
-					  errdetail("Its scheduler starts when jobq is next used there.")));
+		ereport(LOG, (errmsg("could not determine whether jobq is installed in database %u",
+							 probe->db_oid),
+					  errdetail("The scheduler will start the next time jobq is used in that "
+								"database.")));
 		drop_probe(probe);
 	}
 	else

@@ -198,7 +198,7 @@ refuse(const char *why)
 		db->refused = true;
 		SpinLockRelease(&db->mutex);
 	}
-	ereport(first ? LOG : DEBUG1, (errmsg("jobq scheduler does not run in database \"%s\": %s",
+	ereport(first ? LOG : DEBUG1, (errmsg("jobq scheduler cannot run in database \"%s\": %s",
 										  get_database_name(MyDatabaseId), why)));
 }
 
@@ -234,7 +234,7 @@ find_installation(Oid *ext_oid)
 		db = installation_db();
 		if (!installation_is_adopted())
 		{
-			refuse("it is a copy that was not adopted");
+			refuse("the database is a copy, and jobq.adopt() has not been called");
 			db = NULL;
 		}
 	}

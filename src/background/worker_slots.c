@@ -53,14 +53,15 @@ static void
 warn(WorkerKind kind)
 {
 	if (kind == WORKER_SCHEDULER)
-		ereport(WARNING,
-				(errmsg("jobq has no free background worker slot to start a scheduler"),
-				 errdetail("Workers can take jobs, but delayed jobs and expired leases wait for "
-						   "the next call of dequeue()."),
-				 errhint("Raise max_worker_processes.")));
+		ereport(WARNING, (errmsg("could not start jobq scheduler: out of background worker slots"),
+						  errdetail("Workers can still dequeue jobs, but delayed jobs and expired "
+									"leases are only processed when dequeue() is called."),
+						  errhint("Increase max_worker_processes and restart the server.")));
 	else
-		ereport(WARNING, (errmsg("jobq has no free background worker slot to run a handler"),
-						  errdetail("The jobs wait."), errhint("Raise max_worker_processes.")));
+		ereport(WARNING, (errmsg("could not start jobq executor: out of background worker slots"),
+						  errdetail("Jobs with in-database handlers will wait until an executor is "
+									"available."),
+						  errhint("Increase max_worker_processes and restart the server.")));
 }
 
 /*
@@ -77,7 +78,7 @@ worker_slots_start(WorkerKind kind, Oid db_oid, int number, BackgroundWorkerHand
 	if (background_worker_start(name, db_oid, number, handle))
 	{
 		if (shortage->warned)
-			ereport(LOG, (errmsg("jobq has background worker slots again")));
+			ereport(LOG, (errmsg("background worker slots are available for jobq again")));
 		shortage->since = 0;
 		shortage->warned = false;
 		return true;

@@ -49,7 +49,8 @@ check_text(text *value, const char *what, int max_bytes)
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("%s must not be empty", what)));
 	if (bytes > max_bytes)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("%s is too long", what),
-						errdetail("It has %d bytes; at most %d are allowed.", bytes, max_bytes)));
+						errdetail("The value is %d bytes long, but the maximum is %d bytes.", bytes,
+								  max_bytes)));
 	if (!utf8_is_certain() && !utf8_can_hold(VARDATA_ANY(value), bytes))
 		utf8_error(what);
 	return value;
@@ -135,9 +136,10 @@ arg_groups(FunctionCallInfo fcinfo, int argno)
 		return GROUPS_ALL;
 	word = text_to_cstring(PG_GETARG_TEXT_PP(argno));
 	if (strcmp(word, "small") != 0 && strcmp(word, "big") != 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("invalid groups \"%s\"", word),
-				 errhint("Use small or big, or NULL for all jobs.")));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("invalid value for groups: \"%s\"", word),
+						errhint("Valid values are \"small\" and \"big\". Pass NULL to dequeue any "
+								"job.")));
 	return word[0] == 's' ? GROUPS_SMALL : GROUPS_BIG;
 }
 
@@ -152,7 +154,7 @@ arg_run_at(FunctionCallInfo fcinfo, int argno, TimestampTz now)
 	if (run_at > timestamp_add(now, JOBQ_MAX_DELAY_USECS))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("run_at is too far in the future"),
-						errdetail("The longest delay allowed is " INT64_FORMAT " days.",
+						errdetail("The maximum delay is " INT64_FORMAT " days.",
 								  JOBQ_MAX_DELAY_USECS / USECS_PER_DAY)));
 	return run_at;
 }
@@ -233,7 +235,7 @@ arg_bigints(FunctionCallInfo fcinfo, int argno, const char *what, int64 null_val
 					  &nulls, n);
 	if (*n > JOBQ_MAX_MANY)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("%s has more than %d elements", what, JOBQ_MAX_MANY)));
+						errmsg("%s must not have more than %d elements", what, JOBQ_MAX_MANY)));
 	result = palloc(Max(*n, 1) * sizeof(int64));
 	for (int i = 0; i < *n; i++)
 		result[i] = nulls[i] ? null_value : DatumGetInt64(elements[i]);
@@ -323,10 +325,12 @@ arg_on_conflict(FunctionCallInfo fcinfo, int argno, OnConflict otherwise, bool m
 	if (may_skip && strcmp(value, "skip") == 0)
 		return CONFLICT_SKIP;
 	if (strcmp(value, "error") != 0)
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("invalid on_conflict \"%s\"", value),
-						errhint(may_skip ? "Use keep, skip, replace or error."
-										 : "Use keep, replace or error.")));
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+			 errmsg("invalid value for on_conflict: \"%s\"", value),
+			 errhint(may_skip ? "Valid values are \"keep\", \"skip\", \"replace\", and \"error\"."
+							  : "Valid values are \"keep\", \"replace\", and \"error\".")));
 	return CONFLICT_ERROR;
 }
 
@@ -414,13 +418,13 @@ function_check_owner(Oid function, Oid role)
 		elog(ERROR, "cache lookup failed for function %u", function);
 	form = (Form_pg_proc) GETSTRUCT(tuple);
 	if (!has_privs_of_role(form->proowner, role))
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-			 errmsg("function %s cannot run as role \"%s\"", format_procedure(function),
-					GetUserNameFromId(role, false)),
-			 errdetail("Its owner \"%s\" does not have the privileges of this role.",
-					   GetUserNameFromId(form->proowner, false)),
-			 errhint("Let the owner of the function choose it, or call it from one of your own.")));
+		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+						errmsg("function %s cannot run as role \"%s\"", format_procedure(function),
+							   GetUserNameFromId(role, false)),
+						errdetail("The function's owner, \"%s\", does not have that role's "
+								  "privileges.",
+								  GetUserNameFromId(form->proowner, false)),
+						errhint("Have the function's owner register it, or wrap it in a function "
+								"that you own.")));
 	ReleaseSysCache(tuple);
 }

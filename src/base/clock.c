@@ -59,8 +59,8 @@ interval_usecs(const Interval *interval, const char *what, int64 min, int64 max)
 						 : errmsg("%s must not be negative", what)));
 	if (result > max)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("%s is too long", what),
-						errdetail_plural("The longest allowed is " INT64_FORMAT " day.",
-										 "The longest allowed is " INT64_FORMAT " days.",
+						errdetail_plural("The maximum is " INT64_FORMAT " day.",
+										 "The maximum is " INT64_FORMAT " days.",
 										 max / USECS_PER_DAY, max / USECS_PER_DAY)));
 	return result;
 }

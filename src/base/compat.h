@@ -52,7 +52,7 @@
 #endif
 
 #if PG_VERSION_NUM < 150000
-#error "jobq needs PostgreSQL 15 or later"
+#error "jobq requires PostgreSQL 15 or later"
 #endif
 
 /* Marks a function that does not return. */

@@ -45,21 +45,23 @@ enum
 };
 
 static const CronField fields[NUM_FIELDS] = {
-	[FIELD_MINUTE] =
-		{"minute", 0, 59, NULL, 0,
-		 "Minutes are 0 to 59: *, 5, 0-30, */15, 10-50/20, or a list of these with commas."},
+	[FIELD_MINUTE] = {"minute", 0, 59, NULL, 0,
+					  "Minutes range from 0 to 59. Use a value such as \"*\", \"5\", "
+					  "\"0-30\", \"*/15\", or \"10-50/20\", or a comma-separated list."},
 	[FIELD_HOUR] = {"hour", 0, 23, NULL, 0,
-					"Hours are 0 to 23: *, 5, 9-17, */6, 8-20/4, or a list of these with commas."},
-	[FIELD_DAY] =
-		{"day of month", 1, 31, NULL, 0,
-		 "Days are 1 to 31, L is the last one: *, 5, 1-7, */2, L, or a list of these with commas."},
-	[FIELD_MONTH] =
-		{"month", 1, 12, month_names, 1,
-		 "Months are 1 to 12 or jan to dec: *, 5, apr-sep, */3, or a list of these with commas."},
-	[FIELD_WEEKDAY] =
-		{"day of week", 0, 7, weekday_names, 0,
-		 "Days are 0 to 7 (0 and 7 are Sunday) or sun to sat, 5L is the last Friday of the month: "
-		 "*, mon-fri, 5L, or a list of these with commas."},
+					"Hours range from 0 to 23. Use a value such as \"*\", \"5\", \"9-17\", "
+					"\"*/6\", or \"8-20/4\", or a comma-separated list."},
+	[FIELD_DAY] = {"day of month", 1, 31, NULL, 0,
+				   "Days range from 1 to 31. Use a value such as \"*\", \"5\", \"1-7\", "
+				   "\"*/2\", or \"L\" (the last day of the month), or a comma-separated "
+				   "list."},
+	[FIELD_MONTH] = {"month", 1, 12, month_names, 1,
+					 "Months range from 1 to 12, or \"jan\" to \"dec\". Use a value such as "
+					 "\"*\", \"5\", \"apr-sep\", or \"*/3\", or a comma-separated list."},
+	[FIELD_WEEKDAY] = {"day of week", 0, 7, weekday_names, 0,
+					   "Days range from 0 to 7 (both mean Sunday), or \"sun\" to \"sat\". Use "
+					   "a value such as \"*\", \"mon-fri\", or \"5L\" (the last Friday of the "
+					   "month), or a comma-separated list."},
 };
 
 /* The values of a field while it is parsed. */
@@ -147,7 +149,7 @@ parse_item(const char *whole, int field, const char *item, FieldSet *result)
 			bad_field(whole, field, item, NULL);
 		if (lo < f->min || lo > f->max)
 			bad_field(whole, field, item,
-					  psprintf("It is out of range: %d to %d.", f->min, f->max));
+					  psprintf("The value must be between %d and %d.", f->min, f->max));
 		if (is_last_mark(f, p))
 		{
 			result->last |= UINT64CONST(1) << (lo % 7);
@@ -160,12 +162,12 @@ parse_item(const char *whole, int field, const char *item, FieldSet *result)
 				bad_field(whole, field, item, NULL);
 			if (hi < f->min || hi > f->max)
 				bad_field(whole, field, item,
-						  psprintf("It is out of range: %d to %d.", f->min, f->max));
+						  psprintf("The value must be between %d and %d.", f->min, f->max));
 			if (field == FIELD_WEEKDAY && hi == 0)
 				hi = 7; /* for sat-sun */
 			if (lo > hi)
 				bad_field(whole, field, item,
-						  "The range ends before it begins; write it as two, with a comma.");
+						  "A range cannot wrap around. Split it into two comma-separated ranges.");
 		}
 		else if (*p != '/')
 			hi = lo; /* 5/15 means from 5 to the end */
@@ -176,9 +178,9 @@ parse_item(const char *whole, int field, const char *item, FieldSet *result)
 	{
 		p++;
 		if (!isdigit((unsigned char) *p) || !read_value(&p, f, &step))
-			bad_field(whole, field, item, "A step is a number.");
+			bad_field(whole, field, item, "The step after \"/\" must be a number.");
 		if (step < 1 || step > all)
-			bad_field(whole, field, item, psprintf("The step must be 1 to %d.", all));
+			bad_field(whole, field, item, psprintf("The step must be between 1 and %d.", all));
 	}
 	if (*p != '\0')
 		bad_field(whole, field, item, NULL);
@@ -200,7 +202,7 @@ parse_field(const char *whole, int field, char *value, FieldSet *result)
 		if (comma)
 			*comma = '\0';
 		if (*value == '\0')
-			bad_field(whole, field, "", "An element of the list is missing.");
+			bad_field(whole, field, "", "The list contains an empty element.");
 		parse_item(whole, field, value, result);
 		value = comma ? comma + 1 : NULL;
 	}
@@ -217,8 +219,9 @@ check_possible(const char *whole, const CronExpr *e)
 		if ((e->months & (1u << month)) &&
 			(e->days & ((UINT64CONST(1) << (day_tab[1][month - 1] + 1)) - 1)))
 			return;
-	bad_expression(whole, "No day matches both its day of month and its month.",
-				   "Choose a day that the month has; L is its last one.");
+	bad_expression(whole, "The specified day never occurs in the specified month.",
+				   "Choose a day that exists in that month, or use \"L\" for the last day "
+				   "of the month.");
 }
 
 static void
@@ -263,7 +266,7 @@ parse_nickname(const char *whole, const char *word, CronExpr *e)
 			parse_fields(whole, words, e);
 			return;
 		}
-	bad_expression(whole, psprintf("There is no \"%s\".", word),
+	bad_expression(whole, psprintf("The shorthand \"%s\" is not recognized.", word),
 				   "Use @hourly, @daily, @midnight, @weekly, @monthly, @yearly or @annually.");
 }
 
@@ -278,19 +281,22 @@ parse_every(const char *whole, char **words, int n, CronExpr *e)
 	} units[] = {{" s sec secs second seconds ", 1},
 				 {" m min mins minute minutes ", 60},
 				 {" h hour hours ", 3600}};
-	const char *const hint = "Write as every 30 seconds, every 5 minutes, every 2 hours. "
-							 "For days use fields, as 0 3 * * *.";
+	const char *const hint = "Use seconds, minutes, or hours, as in \"every 5 minutes\". For a "
+							 "daily schedule, use a cron expression such as \"0 3 * * *\".";
 	const char *unit;
 	int64 count = 1;
 
 	if (n < 2 || n > 3)
-		bad_expression(whole, "After every come a number and a unit.", hint);
+		bad_expression(whole, "The word \"every\" must be followed by a number and a unit.", hint);
 	unit = words[n - 1];
 	if (n == 3)
 	{
 		if (strlen(words[1]) > 9 || strspn(words[1], "0123456789") != strlen(words[1]))
-			bad_expression(whole, psprintf("\"%s\" is not a number of up to 9 digits.", words[1]),
-						   hint);
+			bad_expression(
+				whole,
+				psprintf("The count \"%s\" must be a positive integer with at most 9 digits.",
+						 words[1]),
+				hint);
 		count = atoi(words[1]);
 	}
 	for (int i = 0; i < lengthof(units); i++)
@@ -299,9 +305,9 @@ parse_every(const char *whole, char **words, int n, CronExpr *e)
 			e->every = count * units[i].seconds;
 	}
 	if (e->every == 0 && count > 0)
-		bad_expression(whole, psprintf("There is no unit \"%s\".", unit), hint);
+		bad_expression(whole, psprintf("The unit \"%s\" is not recognized.", unit), hint);
 	if (e->every < 1 || e->every > LONGEST_EVERY)
-		bad_expression(whole, "It must be 1 second to 366 days.", hint);
+		bad_expression(whole, "The interval must be between 1 second and 366 days.", hint);
 	e->kind = CRON_EVERY;
 }
 
@@ -375,9 +381,9 @@ parse_at(const char *whole, char **words, int n, CronExpr *e)
 		 day <= day_tab[isleap(year)][month - 1] && hour >= 0 && hour <= 23 && minute >= 0 &&
 		 minute <= 59 && second >= 0 && second <= 59 && read_offset(p, &e->at_is_utc, &offset);
 	if (!ok)
-		bad_expression(whole, "An \"at\" expression needs a valid date and a valid time of day.",
-					   "Examples: \"at 2027-01-01 10:00\", and with an offset from UTC "
-					   "\"at 2027-01-01 10:00:00+01:00\".");
+		bad_expression(whole, "The word \"at\" must be followed by a valid date and time.",
+					   "Use the format \"at 2027-01-01 10:00\", or \"at 2027-01-01 "
+					   "10:00:00+01:00\" to include a UTC offset.");
 	e->kind = CRON_AT;
 	e->at = (int64) (date2j(year, month, day) - UNIX_EPOCH_JDATE) * SECS_PER_DAY + hour * 3600 +
 			minute * 60 + second - offset;
@@ -414,12 +420,14 @@ cron_parse(const char *text, CronExpr *e)
 	else if (n == NUM_FIELDS)
 		parse_fields(text, words, e);
 	else
-		bad_expression(text, psprintf("It must have 5 fields; it has %d.", n),
+		bad_expression(text, psprintf("Expected 5 fields, but found %d.", n),
 					   n == NUM_FIELDS + 1
-						   ? "The fields are minute, hour, day of month, month, day of week; "
-							 "for seconds write as every 30 seconds."
-						   : "The fields are minute, hour, day of month, month, day of week. "
-							 "Or write @daily, every 5 minutes, at 2027-01-01 10:00.");
+						   ? "The fields are minute, hour, day of month, month, and day of week. "
+							 "There is no seconds field; use an interval such as \"every 30 "
+							 "seconds\" instead."
+						   : "The fields are minute, hour, day of month, month, and day of week. "
+							 "You can also use forms such as \"@daily\", \"every 5 minutes\", or "
+							 "\"at 2027-01-01 10:00\".");
 	pfree(copy);
 }
 
@@ -492,8 +500,8 @@ cron_timezone(const char *name)
 		tz = pg_tzset(name);
 	if (tz == NULL || !pg_tz_acceptable(tz))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("time zone \"%s\" is not known", name),
-						errhint("Use a name of pg_timezone_names, as UTC or Europe/Berlin, or an "
-								"offset, as +03:00.")));
+						errmsg("unrecognized time zone \"%s\"", name),
+						errhint("Use a name from pg_timezone_names, such as \"UTC\" or "
+								"\"Europe/Berlin\", or an offset such as \"+03:00\".")));
 	return tz;
 }

@@ -62,9 +62,9 @@ event_mask(ArrayType *names)
 		initStringInfo(&known);
 		for (kind = 0; kind < NUM_QUEUE_EVENTS; kind++)
 			appendStringInfo(&known, "%s, ", event_names[kind]);
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("there is no event \"%s\"", name),
-				 errhint("The events are %sor all.", known.data)));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("unrecognized event type \"%s\"", name),
+						errhint("Valid event types are %sand all.", known.data)));
 	}
 	return mask;
 }

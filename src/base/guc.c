@@ -39,13 +39,14 @@ int jobq_debug_clock = 0;
 static void
 debug_settings(void)
 {
-	DefineCustomStringVariable("jobq.debug_point",
-							   "Names of debug points, separated by commas, at which this session "
-							   "waits for an advisory lock.",
-							   NULL, &jobq_debug_point, "", PGC_USERSET, 0, NULL, NULL, NULL);
-	DefineCustomIntVariable(
-		"jobq.debug_clock", "How far the clock of jobq is ahead of the server's clock.", NULL,
-		&jobq_debug_clock, 0, INT_MIN, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
+	DefineCustomStringVariable(
+		"jobq.debug_point",
+		"Comma-separated list of debug points at which this session waits for "
+		"an advisory lock.",
+		NULL, &jobq_debug_point, "", PGC_USERSET, 0, NULL, NULL, NULL);
+	DefineCustomIntVariable("jobq.debug_clock", "Offset added to jobq's clock, for testing.", NULL,
+							&jobq_debug_clock, 0, INT_MIN, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL,
+							NULL, NULL);
 }
 #endif
 

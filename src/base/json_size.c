@@ -209,17 +209,19 @@ json_check(const Jsonb *json, int32 max_bytes, const char *what, const char *que
 	if (fit == JSON_NOT_UTF8)
 		utf8_error(what);
 	if (fit == JSON_TOO_DEEP)
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("%s nests deeper than %d levels", what, JOBQ_MAX_JSON_DEPTH)));
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("%s exceeds the maximum nesting depth of %d", what, JOBQ_MAX_JSON_DEPTH)));
 	if (fit == JSON_TOO_LARGE)
 		ereport(ERROR,
 				(errcode(ERRCODE_JOBQ_PAYLOAD_TOO_LARGE),
 				 queue ? errmsg("%s is too large for queue \"%s\"", what, queue)
 					   : errmsg("%s is too large", what),
-				 errdetail("It takes " INT64_FORMAT " bytes%s; at most %d are allowed.",
+				 errdetail("The value is " INT64_FORMAT " bytes%s, but the maximum is %d "
+						   "bytes.",
 						   json_size(json),
 						   json_size(json) > VARSIZE(json) - VARHDRSZ ? " as text" : "", max_bytes),
-				 queue ? errhint("Store the data elsewhere and enqueue a reference to it, "
-								 "or raise the queue's max_payload_bytes.")
-					   : errhint("Store the data elsewhere, and a reference to it here.")));
+				 queue ? errhint("Store the data elsewhere and pass a reference to it, or increase "
+								 "the queue's max_payload_bytes.")
+					   : errhint("Store the data elsewhere and pass a reference to it.")));
 }

@@ -154,9 +154,9 @@ role_session_check_access(Oid role)
 {
 	if (!may_connect_compat(role))
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-						errmsg("role \"%s\" may not connect to this database",
+						errmsg("role \"%s\" does not have permission to connect to this database",
 							   GetUserNameFromId(role, false)),
-						errhint("GRANT CONNECT on the database to the role.")));
+						errhint("Grant the role the CONNECT privilege on the database.")));
 }
 
 /*

@@ -114,8 +114,8 @@ void
 utf8_error(const char *what)
 {
 	ereport(ERROR, (errcode(ERRCODE_CHARACTER_NOT_IN_REPERTOIRE),
-					errmsg("%s has a character that cannot be converted from %s to UTF8", what,
+					errmsg("%s contains a character that cannot be converted from %s to UTF8", what,
 						   GetDatabaseEncodingName()),
-					errdetail("Workers read their jobs in UTF-8."),
-					errhint("Convert the text, or encode binary data, for example with base64.")));
+					errdetail("Jobs are delivered to workers in UTF-8."),
+					errhint("Fix the text's encoding, or use base64 for binary data.")));
 }

@@ -64,7 +64,9 @@ handler_delivery_type(void)
 	if (!OidIsValid(oid))
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("type jobq.delivery does not exist"),
-						errhint("The installation is damaged. Drop and create the extension.")));
+						errhint("The jobq installation is damaged. Restore it from a backup, or "
+								"drop and recreate the extension, which permanently deletes all "
+								"queues and jobs.")));
 	return oid;
 }
 
@@ -211,12 +213,12 @@ TimeLimit
 handler_time_limit(const Handler *handler, const QueueInfo *queue, int64 of_job)
 {
 	if (of_job > 0 && strcmp(handler->signature, RELAY) != 0)
-		return (TimeLimit){of_job, "timeout of the job"};
+		return (TimeLimit){of_job, "job timeout"};
 	if (handler->timeout > 0)
-		return (TimeLimit){handler->timeout, "timeout of set_handler"};
+		return (TimeLimit){handler->timeout, "handler timeout"};
 	if (queue->timeout > 0)
-		return (TimeLimit){queue->timeout, "timeout of the queue"};
-	return (TimeLimit){DEFAULT_TIMEOUT, "the default; set a timeout with alter_queue"};
+		return (TimeLimit){queue->timeout, "queue timeout"};
+	return (TimeLimit){DEFAULT_TIMEOUT, "default timeout; change it with jobq.alter_queue"};
 }
 
 /* Returns the longest time limit for jobs without a timeout, or 0 if the queue has no handler. */
@@ -239,14 +241,15 @@ check_execute(Oid function, Oid role, const char *signature)
 
 	if (function_aclcheck_compat(function, role) != ACLCHECK_OK)
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-						errmsg("role \"%s\" may not execute %s", GetUserNameFromId(role, false),
-							   signature),
-						errhint("GRANT EXECUTE on the function to the role.")));
+						errmsg("role \"%s\" does not have permission to execute function %s",
+							   GetUserNameFromId(role, false), signature),
+						errhint("Grant the role the EXECUTE privilege on the function.")));
 	if (OidIsValid(schema) && schema_aclcheck_compat(schema, role) != ACLCHECK_OK)
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-						errmsg("role \"%s\" may not use the schema of %s",
+						errmsg("role \"%s\" does not have permission to use the schema containing "
+							   "function %s",
 							   GetUserNameFromId(role, false), signature),
-						errhint("GRANT USAGE on the schema to the role.")));
+						errhint("Grant the role the USAGE privilege on the schema.")));
 }
 
 /*
@@ -267,28 +270,30 @@ handler_check(Oid oid, Oid role, const char *signature)
 						errmsg("function %s does not exist", signature)));
 	form = (Form_pg_proc) GETSTRUCT(tuple);
 	if (form->prokind == PROKIND_PROCEDURE)
-		ereport(ERROR, (errcode(ERRCODE_WRONG_OBJECT_TYPE), errmsg("%s is a procedure", signature),
+		ereport(ERROR, (errcode(ERRCODE_WRONG_OBJECT_TYPE),
+						errmsg("cannot use procedure %s as a handler", signature),
 						errhint("A handler must be a function, because it runs in the transaction"
 								" that completes its job.")));
 	if (form->prokind != PROKIND_FUNCTION)
-		ereport(ERROR, (errcode(ERRCODE_WRONG_OBJECT_TYPE),
-						errmsg("%s is an aggregate or window function", signature),
-						errhint("A handler is a plain function.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
+				 errmsg("cannot use aggregate or window function %s as a handler", signature),
+				 errhint("A handler must be an ordinary function.")));
 	function.argument_type = form->pronargs > 0 ? form->proargtypes.values[0] : InvalidOid;
 	if (form->pronargs > 1 || (form->pronargs == 1 && function.argument_type != JSONBOID &&
 							   function.argument_type != delivery))
-		ereport(ERROR,
-				(errcode(ERRCODE_UNDEFINED_FUNCTION), errmsg("%s cannot be a handler", signature),
-				 errhint(HANDLER_ARGUMENTS_HINT)));
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_FUNCTION),
+						errmsg("handler function %s must take no arguments, or one argument of "
+							   "type jsonb or jobq.delivery",
+							   signature),
+						errhint(HANDLER_ARGUMENTS_HINT)));
 	/* The function of a trigger or of a language expects another caller. */
 	if (form->proretset || (get_typtype(form->prorettype) == TYPTYPE_PSEUDO &&
 							form->prorettype != VOIDOID && form->prorettype != RECORDOID))
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_INVALID_FUNCTION_DEFINITION),
-			 errmsg("%s cannot be a handler because of its result type", signature),
-			 errhint(
-				 "A handler returns void, or one value, which becomes the result of the job.")));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_FUNCTION_DEFINITION),
+						errmsg("handler function %s has an unsupported return type", signature),
+						errhint("A handler must return void or a single value, which is stored as "
+								"the job's result.")));
 	function.oid = oid;
 	function.result_type = form->prorettype;
 	ReleaseSysCache(tuple);
@@ -309,8 +314,8 @@ handler_role(const Handler *handler)
 	if (!OidIsValid(role))
 		ereport(ERROR,
 				(errcode(ERRCODE_UNDEFINED_OBJECT),
-				 errmsg("the role of handler %s does not exist any more", handler->signature),
-				 errhint("Have another role call jobq.set_handler().")));
+				 errmsg("the role that registered handler %s no longer exists", handler->signature),
+				 errhint("Register the handler again with jobq.set_handler().")));
 	Assert(handler->confirmed);
 	role_session_check_access(role);
 	return role;
@@ -323,10 +328,10 @@ handler_function(const Handler *handler, Oid role)
 	Oid oid = function_by_signature(handler->signature, true);
 
 	if (!OidIsValid(oid))
-		ereport(ERROR,
-				(errcode(ERRCODE_UNDEFINED_FUNCTION),
-				 errmsg("handler %s does not exist any more", handler->signature),
-				 errhint("Create the function, or choose another one with jobq.set_handler().")));
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_FUNCTION),
+						errmsg("handler function %s no longer exists", handler->signature),
+						errhint("Recreate the function, or register a different one with "
+								"jobq.set_handler().")));
 	return handler_check(oid, role, handler->signature);
 }
 

@@ -4,8 +4,9 @@
 
 #include "cache/queue_cache.h"
 
-#define HANDLER_ARGUMENTS_HINT \
-	"A handler takes no argument, or the payload as jsonb, or the job as jobq.delivery."
+#define HANDLER_ARGUMENTS_HINT                                             \
+	"Declare the handler with a jsonb argument to receive the payload, a " \
+	"jobq.delivery argument to receive the whole job, or no arguments."
 
 /* A cached row of the table handler. It is valid until the settings of the queue are read again. */
 typedef struct Handler

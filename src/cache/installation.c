@@ -216,8 +216,10 @@ find_extension(bool missing_ok)
 		/* While an update script runs, the catalog already has the new version. */
 		if (updating)
 			ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-							errmsg("the server still uses the old library of jobq"),
-							errdetail("The script is for version %s, the library has version %s.",
+							errmsg("cannot update extension \"jobq\" while the old library is "
+								   "still loaded"),
+							errdetail("The update script is for version %s, but the loaded library "
+									  "is version %s.",
 									  version, JOBQ_VERSION),
 							errhint("Restart the server, then update the extension.")));
 		ereport(ERROR,
@@ -266,8 +268,9 @@ find_relation(const char *schema, const char *name)
 	if (!OidIsValid(oid))
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("relation \"%s.%s\" does not exist", schema, name),
-						errhint("The installation is damaged. Restore the relation,"
-								" or drop and create the extension.")));
+						errhint("The jobq installation is damaged. Restore the relation from a "
+								"backup, or drop and recreate the extension, which permanently "
+								"deletes all queues and jobs.")));
 	return oid;
 }
 
@@ -339,7 +342,7 @@ installation_dropped(void)
 {
 	ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 					errmsg("extension \"jobq\" was dropped during this call"),
-					errhint("If it was created again, repeat the transaction.")));
+					errhint("If the extension has been recreated, retry the transaction.")));
 }
 
 /*
@@ -499,9 +502,10 @@ call_check(const char *function_name, CallNeeds needs)
 							errmsg("cannot execute %s() during recovery", function_name),
 							errhint("Connect to the primary server.")));
 		if (IsolationUsesXactSnapshot())
-			ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-							errmsg("%s() needs the isolation level READ COMMITTED", function_name),
-							errhint("Use BEGIN ISOLATION LEVEL READ COMMITTED.")));
+			ereport(ERROR,
+					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+					 errmsg("%s() requires the READ COMMITTED isolation level", function_name),
+					 errhint("Use BEGIN ISOLATION LEVEL READ COMMITTED.")));
 	}
 
 	/* The call must see all changes to queues that were committed before this call. */
@@ -513,24 +517,24 @@ call_check(const char *function_name, CallNeeds needs)
 						errmsg("jobq is disabled on this server"),
 						errhint("Set jobq.enabled to on if this server should run jobs.")));
 	if ((needs & NEEDS_TEST) && !jobq_test)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("this database is not marked as a test"),
-				 errhint("A superuser can run ALTER DATABASE .. SET jobq.test = on. It applies to "
-						 "new connections. If tests create their own databases, set it in "
-						 "postgresql.conf of a server for tests.")));
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("testing functions are disabled because jobq.test is off"),
+						errhint("If this is a test database, run ALTER DATABASE ... SET jobq.test "
+								"= on as a superuser, then reconnect. If your tests create their "
+								"own databases, set it in the test server's postgresql.conf.")));
 	/* In a copy, tokens are invalid: the leases belong to workers of the original database. */
 	if ((needs & NEEDS_ADOPTED) && !installation_is_adopted())
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-			 errmsg("this database is a copy and must not run the jobs of the original database"),
-			 errhint("Run SELECT jobq.adopt() if this database should run them.")));
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("cannot run jobs because this database is a copy that has not been "
+							   "adopted"),
+						errhint("To run jobs here, call jobq.adopt(). If the original database is "
+								"still in use, the copied jobs will run in both.")));
 	if ((needs & CALL_ADOPTS) == NEEDS_WRITES && installation_is_subscriber())
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("cannot execute %s() in a logical subscriber", function_name),
-				 errdetail("The change could conflict with those of the original database."),
+				 errmsg("cannot execute %s() on a logical replication subscriber", function_name),
+				 errdetail("Local changes could conflict with changes replicated from the "
+						   "publisher."),
 				 errhint("To use jobq here, drop the subscription and run SELECT jobq.adopt().")));
 	return installation_db();
 }
@@ -555,7 +559,7 @@ read_identity(JobqTable table, pg_uuid_t *id, Oid *db_oid)
 		Datum value = heap_getattr(tuple, 1, RelationGetDescr(rel), &isnull);
 
 		if (isnull)
-			elog(ERROR, "%s has no id", RelationGetRelationName(rel));
+			elog(ERROR, "null ID in table \"%s\"", RelationGetRelationName(rel));
 		*id = *DatumGetUUIDP(value);
 		if (db_oid)
 			*db_oid = DatumGetObjectId(heap_getattr(tuple, 2, RelationGetDescr(rel), &isnull));

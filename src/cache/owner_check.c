@@ -95,8 +95,9 @@ check_members(Oid extension)
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("%s belongs to role \"%s\", which is not a superuser",
 						getObjectDescription(&member, false), GetUserNameFromId(owner, false)),
-				 errdetail("jobq works only while superusers own all of its objects."),
-				 errhint("Give them to a superuser with ALTER .. OWNER TO or REASSIGN OWNED.")));
+				 errdetail("All jobq objects must be owned by a superuser."),
+				 errhint("Transfer ownership to a superuser with ALTER ... OWNER TO or "
+						 "REASSIGN OWNED.")));
 }
 
 /*

@@ -261,7 +261,7 @@ privileges_may_change_job(QueueInfo *queue, int64 id, const RoleRef *enqueued_by
 	if (privileges_has_job(queue, PRIVILEGES_READ, enqueued_by))
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("permission denied for job " INT64_FORMAT, id),
-						errhint("The owner of its queue can grant the privilege manage with "
+						errhint("Ask the queue's owner to grant you the \"manage\" privilege with "
 								"jobq.grant_queue().")));
 	return false;
 }
@@ -342,9 +342,10 @@ privileges_queue(const text *name, uint32 privileges)
 	ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 					errmsg("permission denied for queue \"%.*s\"", length, VARDATA_ANY(name)),
 					privileges == PRIVILEGE_OWN
-						? errhint("If the queue exists, only its owner can do this.")
-						: errhint("If the queue exists, its owner can grant the privilege %s with "
-								  "jobq.grant_queue().",
+						? errhint("Check the queue name. Only the queue's owner can perform this "
+								  "operation.")
+						: errhint("Check the queue name, or ask the queue's owner to grant you the "
+								  "\"%s\" privilege with jobq.grant_queue().",
 								  privilege_name(privileges))));
 	return NULL; /* keep compiler quiet */
 }
@@ -379,10 +380,9 @@ privileges_check_any_queue(const char *function_name, uint32 privileges)
 			return;
 		}
 	}
-	ereport(ERROR,
-			(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-			 errmsg("permission denied for function %s", function_name),
-			 errhint("It needs the privilege %s on some queue, which the owner of that queue "
-					 "can grant with jobq.grant_queue().",
-					 privilege_name(privileges))));
+	ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+					errmsg("permission denied for function %s", function_name),
+					errhint("You need the \"%s\" privilege on at least one queue. A queue's owner "
+							"can grant it with jobq.grant_queue().",
+							privilege_name(privileges))));
 }

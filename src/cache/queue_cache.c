@@ -490,7 +490,8 @@ queue_not_found(const text *name)
 
 	ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 					errmsg("queue \"%.*s\" does not exist", length, VARDATA_ANY(name)),
-					errhint("Make it with jobq.create_queue(); names are case-sensitive.")));
+					errhint("Create the queue with jobq.create_queue(), or check the name in the "
+							"jobq.queues view. Queue names are case-sensitive.")));
 }
 
 /* Returns the queue with this name. Raises 42704 if there is none. */

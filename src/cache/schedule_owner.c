@@ -21,16 +21,16 @@ schedule_check_owner(const char *owner, int32 queue_id)
 
 	if (!OidIsValid(role))
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
-						errmsg("the role that created the schedule does not exist"),
-						errhint("Have another role call jobq.schedule().")));
+						errmsg("the role that created the schedule no longer exists"),
+						errhint("Recreate the schedule with jobq.schedule().")));
 	if (queue == NULL)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
-						errmsg("the queue of the schedule does not exist")));
+						errmsg("the schedule's queue no longer exists")));
 	if ((privileges_of(queue, role) & PRIVILEGES_FIRE) == 0)
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-						errmsg("role \"%s\", which created the schedule, may not"
-							   " enqueue to queue \"%s\"",
+						errmsg("schedule owner \"%s\" does not have permission to enqueue to "
+							   "queue \"%s\"",
 							   owner, queue->name),
-						errhint("Grant it the privilege enqueue with jobq.grant_queue(), or have"
-								" another role call jobq.schedule().")));
+						errhint("Grant the role the \"enqueue\" privilege with jobq.grant_queue(), "
+								"or recreate the schedule as another role with jobq.schedule().")));
 }

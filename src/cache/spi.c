@@ -113,7 +113,7 @@ run_plan(SPIPlanPtr plan, const char *sql, int result, Datum *values, const char
 	code = SPI_execute_snapshot(plan, values, nulls, snapshot, InvalidSnapshot, false, true, 0);
 	UnregisterSnapshot(snapshot);
 	if (code != result)
-		elog(ERROR, "statement ended with %s instead of %s: %s", SPI_result_code_string(code),
+		elog(ERROR, "SPI returned %s instead of %s for statement: %s", SPI_result_code_string(code),
 			 SPI_result_code_string(result), sql);
 	return SPI_processed;
 }
@@ -129,7 +129,7 @@ kept_plan(SpiStatement *statement)
 											 generic ? CURSOR_OPT_GENERIC_PLAN : 0);
 
 		if (plan == NULL || SPI_keepplan(plan) != 0)
-			elog(ERROR, "could not prepare (%s): %s", SPI_result_code_string(SPI_result),
+			elog(ERROR, "could not prepare statement (%s): %s", SPI_result_code_string(SPI_result),
 				 statement->sql);
 		statement->plan = plan;
 	}
@@ -164,7 +164,7 @@ uint64
 spi_read(SpiStatement *statement, Datum *values, const char *nulls)
 {
 	if (SPI_execute_plan(kept_plan(statement), values, nulls, true, 0) != SPI_OK_SELECT)
-		elog(ERROR, "statement is no SELECT: %s", statement->sql);
+		elog(ERROR, "could not execute read-only query: %s", statement->sql);
 	return SPI_processed;
 }
 
@@ -193,7 +193,8 @@ spi_run_once(const char *sql, int result, int nargs, Oid *argtypes, Datum *value
 	uint64 processed;
 
 	if (plan == NULL)
-		elog(ERROR, "could not prepare (%s): %s", SPI_result_code_string(SPI_result), sql);
+		elog(ERROR, "could not prepare statement (%s): %s", SPI_result_code_string(SPI_result),
+			 sql);
 	processed = run_plan(plan, sql, result, values, nulls);
 	SPI_freeplan(plan);
 	return processed;
@@ -207,7 +208,7 @@ Datum
 spi_value(uint64 row, int column, bool *isnull)
 {
 	if (row >= SPI_processed || SPI_tuptable == NULL)
-		elog(ERROR, "statement returned no row " UINT64_FORMAT, row);
+		elog(ERROR, "row " UINT64_FORMAT " is out of range for SPI result", row);
 	return SPI_getbinval(SPI_tuptable->vals[row], SPI_tuptable->tupdesc, column, isnull);
 }
 

@@ -180,7 +180,7 @@ owner_grants_execute(PlannedStmt *planned)
 		return planned;
 	if (partly)
 		ereport(WARNING, (errcode(ERRCODE_WARNING_PRIVILEGE_NOT_GRANTED),
-						  errmsg("not all privileges were granted for the objects of jobq")));
+						  errmsg("not all privileges were granted on jobq objects")));
 	planned = copyObjectImpl(planned);
 	castNode(GrantStmt, planned->utilityStmt)->objects = others;
 	return others != NIL ? planned : NULL;

@@ -26,14 +26,14 @@
 static void
 refuse(Oid owner)
 {
-	ereport(ERROR,
-			(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-			 errmsg("role \"%s\" cannot own an object of jobq", GetUserNameFromId(owner, false)),
-			 errdetail("The members of the extension and all objects in its schema must belong "
-					   "to a superuser."),
-			 errhint("The owner of the database can administer jobq as it is. For another role, "
-					 "call jobq.grant_queue(), or grant it USAGE on the schema and EXECUTE on "
-					 "jobq.create_queue.")));
+	ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+					errmsg("role \"%s\" cannot own jobq objects because it is not a superuser",
+						   GetUserNameFromId(owner, false)),
+					errdetail("All objects in the extension and its schema must be owned by a "
+							  "superuser."),
+					errhint("The database owner can already administer jobq. To give another role "
+							"access, call jobq.grant_queue(), or grant it USAGE on the schema and "
+							"EXECUTE on jobq.create_queue.")));
 }
 
 /* Called when an object was created or changed. Raises 42501 if it must not have its owner. */
@@ -71,9 +71,10 @@ owner_guard_check_members(const AlterExtensionContentsStmt *statement)
 	if (strcmp(statement->extname, "jobq") != 0 || !OidIsValid(extension_if_complete()))
 		return;
 	if (!superuser())
-		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-						errmsg("permission denied to change the members of extension \"jobq\""),
-						errhint("Only a superuser can do this.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+				 errmsg("permission denied to change the members of extension \"jobq\""),
+				 errhint("Only a superuser can add objects to the extension or remove them.")));
 	owner_check_invalidate(extension_if_complete());
 	CommandCounterIncrement();
 	owner = extension_ordinary_owner(extension_if_complete(), &member, &only_bootstrap);

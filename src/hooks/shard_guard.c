@@ -59,12 +59,14 @@ shard_guard_check(Oid schema)
 	if (!catalog_comes_first())
 		ereport(ERROR,
 				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-				 errmsg("the search_path of a shard must not have a schema before pg_catalog"),
-				 errdetail("Types in that schema could run code as the callers of the router."),
+				 errmsg("pg_catalog must come first in a shard's search_path"),
+				 errdetail("Types in an earlier schema could run code with the privileges of "
+						   "the router's users."),
 				 errhint("Remove pg_catalog from the search_path of the database or role.")));
 	/* The role that has created the extension can drop it, and make a schema with its name. */
 	if (!superuser_arg(object_owner(NamespaceRelationId, schema, &unused)))
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-						errmsg("a router cannot use a schema that does not belong to a superuser"),
-						errhint("Drop the schema jobq of the shard, and create the extension.")));
+						errmsg("router cannot use a schema that is not owned by a superuser"),
+						errhint("On the shard, drop the \"jobq\" schema, which deletes everything "
+								"in it, and then run CREATE EXTENSION jobq.")));
 }

@@ -46,16 +46,19 @@ static void
 check_table(HeapTuple row, Oid table)
 {
 	if (receives_outbox(row) && strcmp(relation_full_name(table), "jobq.outbox") != 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-				 errmsg("publication jobq_outbox has other tables than jobq.outbox"),
-				 errdetail("The other database could write to %s.", relation_full_name(table)),
-				 errhint("Run ALTER PUBLICATION jobq_outbox SET TABLE jobq.outbox there.")));
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+			 errmsg("publication \"jobq_outbox\" contains tables other than jobq.outbox"),
+			 errdetail("The publisher would be able to write to %s.", relation_full_name(table)),
+			 errhint("Run ALTER PUBLICATION jobq_outbox SET TABLE jobq.outbox on the "
+					 "publisher.")));
 	if (!superuser_arg(((Form_pg_subscription) GETSTRUCT(row))->subowner) &&
 		extension_has_member(RelationRelationId, table))
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-						errmsg("permission denied to subscribe to tables of jobq"),
-						errhint("Such a subscription must belong to a superuser.")));
+						errmsg("permission denied to subscribe to jobq tables"),
+						errhint("A subscription that includes jobq tables must be owned by a "
+								"superuser.")));
 }
 
 /*

@@ -55,7 +55,8 @@ refuse(const RangeVar *relation, const char *action)
 			ERROR,
 			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 			 errmsg("cannot %s %s", action, relation_full_name(relid)),
-			 errdetail("jobq reads and writes its tables directly, and relies on their structure."),
+			 errdetail("The jobq extension accesses its tables directly and depends on "
+					   "their structure."),
 			 errhint("You can add ordinary indexes, and change storage parameters and tablespaces."
 					 " Control access to jobs with jobq.grant_queue().")));
 }
@@ -109,7 +110,7 @@ check_alter_table(const AlterTableStmt *statement)
 		if (command->subtype == AT_AddInherit)
 			refuse((RangeVar *) command->def, "inherit from");
 		if (command->subtype == AT_AttachPartition)
-			refuse(castNode(PartitionCmd, command->def)->name, "make a partition of");
+			refuse(castNode(PartitionCmd, command->def)->name, "create a partition from");
 	}
 }
 
@@ -117,14 +118,14 @@ static void
 check_rename(const RenameStmt *statement)
 {
 	if (statement->renameType != OBJECT_SCHEMA)
-		refuse(statement->relation, "rename anything of");
+		refuse(statement->relation, "rename any part of");
 	else if (superuser() &&
 			 extension_has_member(NamespaceRelationId, get_namespace_oid(statement->subname, true)))
-		ereport(ERROR,
-				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("cannot rename schema \"%s\"", statement->subname),
-				 errdetail("jobq finds its objects by their names."),
-				 errhint("To call the functions without the schema, add it to search_path.")));
+		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+						errmsg("cannot rename schema \"%s\"", statement->subname),
+						errdetail("The jobq extension looks up its objects by name."),
+						errhint("To call jobq functions without schema qualification, add the "
+								"schema to search_path.")));
 }
 
 static void
@@ -162,7 +163,7 @@ check_statement(Node *statement)
 		case T_DropStmt:
 			if (((DropStmt *) statement)->removeType == OBJECT_INDEX)
 				foreach (cell, ((DropStmt *) statement)->objects)
-					refuse(makeRangeVarFromNameList(lfirst(cell)), "drop the index");
+					refuse(makeRangeVarFromNameList(lfirst(cell)), "drop index");
 			break;
 		default:
 			break;
@@ -258,16 +259,17 @@ check_trigger(Oid trigger)
 		(row.tgisinternal && (row.tgtype & TRIGGER_TYPE_EVENT_MASK) == TRIGGER_TYPE_TRUNCATE))
 		return;
 	if (OidIsValid(row.tgconstrrelid))
-		ereport(ERROR,
-				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("cannot create a foreign key to %s", relation_full_name(row.tgrelid)),
-				 errdetail("jobq deletes rows without checking foreign keys."),
-				 errhint("Store the id or the name without a foreign key.")));
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+			 errmsg("cannot create a foreign key referencing %s", relation_full_name(row.tgrelid)),
+			 errdetail("The jobq extension deletes rows without checking foreign keys."),
+			 errhint("Store the ID or name in a column without a foreign key constraint.")));
 	ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 					errmsg("cannot create a trigger on %s", relation_full_name(row.tgrelid)),
-					errdetail("jobq writes to its tables without firing triggers."),
-					errhint("To follow changes, use jobq.events() or logical replication."
-							" If this is pg_repack, run it with --exclude-extension=jobq.")));
+					errdetail("The jobq extension writes to its tables without firing triggers."),
+					errhint("To track changes, use jobq.events() or logical replication. If you "
+							"are running pg_repack, pass --exclude-extension=jobq.")));
 }
 
 /*
@@ -280,7 +282,7 @@ check_rewrite(Oid relid)
 	if (utility_depth == 0 && is_guarded(relid))
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("cannot rewrite %s while it is in use", relation_full_name(relid)),
-						errdetail("Calls that are running would not see the copied rows."),
+						errdetail("Concurrent jobq calls would not see the rewritten rows."),
 						errhint("Use VACUUM and REINDEX CONCURRENTLY, or VACUUM FULL.")));
 }
 

@@ -50,7 +50,7 @@ leaving_check(StoreTable *table, const Lease *lease, int position, TupleTableSlo
 	/* The lock on the lease of a group does not exclude all who keep one of its jobs active. */
 	if (lease->group_id > 0 &&
 		store_lease_lock_job(table, lease, position, job, LEASE_EXCLUSIVE, true) != TM_Ok)
-		store_damaged_job(lease->job_ids[position], "was deleted without its lease");
+		store_damaged_job(lease->job_ids[position], "was deleted, but its lease still exists");
 	if (!slot_flag(job, Anum_job_outdated))
 		store_job_leave(table, job, lease->token);
 	return slot_flag(job, Anum_job_outdated) || leaving_is_cancelled(lease, position, job);

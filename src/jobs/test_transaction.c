@@ -102,8 +102,8 @@ test_transaction_check_commit(void)
 	if (xact_is_test)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_TRANSACTION_TERMINATION),
 						errmsg("cannot commit a transaction that has called jobq.test_settle()"),
-						errhint("Call it between BEGIN and ROLLBACK. A transaction that commits "
-								"does not need it.")));
+						errhint("Roll back the transaction, or remove the call. It is only needed "
+								"in tests that never commit.")));
 }
 
 /* Ends a subtransaction. Call this before the lists of notes learn of the end. Cannot fail. */

@@ -524,7 +524,7 @@ transition_write_reason(JobTables *r, TupleTableSlot *job, const Attempt *attemp
 	char *why = text_to_cstring(transition_cut_error(reason));
 	char *returned = attempt->worker
 						 ? psprintf("worker \"%s\": %s", text_to_cstring(attempt->worker), why)
-						 : psprintf("a worker without a name: %s", why);
+						 : psprintf("an unnamed worker: %s", why);
 
 	store_job_set_returned(r->job, job, cstring_to_text(returned), no_handler, since);
 }

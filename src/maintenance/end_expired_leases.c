@@ -201,7 +201,8 @@ sessions_run(TaskRun *task)
 	task->next = more ? DT_NOBEGIN : retry;
 }
 
-const SchedulerTask end_expired_leases = {.name = "end expired leases", .run = expired_run};
+const SchedulerTask end_expired_leases = {.name = "reclaim expired leases", .run = expired_run};
 
-const SchedulerTask end_leases_of_ended_sessions = {.name = "end leases of ended sessions",
+const SchedulerTask end_leases_of_ended_sessions = {.name =
+														"reclaim leases from disconnected sessions",
 													.run = sessions_run};

@@ -44,7 +44,7 @@
 
 /* The statements below and schedule_trim_runs() contain these numbers. */
 StaticAssertDecl(SCHEDULE_RUNS_KEPT == 100 && FIRE_SCHEDULES == 100,
-				 "statements of fire_schedules.c and their limits");
+				 "SQL statements in fire_schedules.c must match these limits");
 
 /* A schedule that the task processes. */
 typedef struct Due
@@ -225,8 +225,9 @@ fire_instant(Due *d, TimestampTz instant)
 	if (d->skip_overlap && schedule_overlaps(values[0], d->version, &live))
 	{
 		note_run(d, instant, "skipped", 0,
-				 live != 0 ? psprintf("job " INT64_FORMAT " is not finished", live)
-						   : "an open transaction is ending or adding a job of the schedule");
+				 live != 0
+					 ? psprintf("job " INT64_FORMAT " has not finished", live)
+					 : "another transaction is enqueuing or finishing a job for this schedule");
 		return;
 	}
 	d->last_job = schedule_enqueue(values[0], d->version, instant, true);
@@ -245,7 +246,7 @@ note_missed(Due *d, TimestampTz latest)
 	note_run(d, latest, "missed", 0,
 			 latest == d->next_run
 				 ? NULL
-				 : psprintf("with all times since %s", timestamptz_to_str(d->next_run)));
+				 : psprintf("includes all runs missed since %s", timestamptz_to_str(d->next_run)));
 }
 
 /*
@@ -326,12 +327,15 @@ note_failure(Due *d, ErrorData *error)
 		d->has_following = false;
 	}
 	if (d->last_error == NULL || strcmp(d->last_error, text) != 0)
-		ereport(WARNING, (errmsg("schedule \"%s\" could not enqueue its job: %s",
-								 text_to_cstring(d->name), text),
-						  d->planned ? errdetail("The schedule runs again at its next time.")
-									 : errdetail("The schedule is broken, and has no next time."),
-						  errhint("The view jobq.schedule_runs shows its latest runs."
-								  " Call jobq.schedule() to change its settings.")));
+		ereport(WARNING,
+				(errmsg("schedule \"%s\" could not enqueue its job: %s", text_to_cstring(d->name),
+						text),
+				 d->planned
+					 ? errdetail("The schedule will try again at its next run time.")
+					 : errdetail("The schedule will not run again because its next run time could "
+								 "not be determined."),
+				 errhint("Check the jobq.schedule_runs view for recent runs. Call "
+						 "jobq.schedule() to update the schedule.")));
 	spi_begin(&scope);
 	note_run(d, d->instant, "failed", 0, text);
 	set_next_run(d, text);

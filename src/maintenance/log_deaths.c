@@ -33,11 +33,13 @@ log_queue(QueueSlot *slot)
 		ereport(
 			LOG,
 			(deaths == 1
-				 ? errmsg("job " INT64_FORMAT " of queue \"%s\" has died", job_id, queue->name)
-				 : errmsg(INT64_FORMAT
-						  " jobs of queue \"%s\" have died, the last one was job " INT64_FORMAT,
-						  deaths, queue->name, job_id),
-			 errhint("jobq.problems() shows the error, and the call that runs the job again.")));
+				 ? errmsg("job " INT64_FORMAT " in queue \"%s\" failed permanently", job_id,
+						  queue->name)
+				 : errmsg(
+					   INT64_FORMAT
+					   " jobs in queue \"%s\" failed permanently, most recently job " INT64_FORMAT,
+					   deaths, queue->name, job_id),
+			 errhint("Call jobq.problems() to see the error and how to retry the job.")));
 }
 
 static void
@@ -55,4 +57,4 @@ run(TaskRun *task)
 	task_end(task);
 }
 
-const SchedulerTask log_deaths = {.name = "log deaths", .run = run};
+const SchedulerTask log_deaths = {.name = "log dead jobs", .run = run};

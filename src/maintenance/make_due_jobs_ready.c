@@ -332,7 +332,7 @@ undo(TaskRun *task)
 	ndue = 0;
 }
 
-const SchedulerTask make_due_jobs_ready = {.name = "make due jobs ready",
+const SchedulerTask make_due_jobs_ready = {.name = "promote due jobs",
 										   .due = due,
 										   .run = run,
 										   .undo = undo};

@@ -26,20 +26,19 @@ raise_alert(DbSlot *db, QueueInfo *queue, int64 count)
 {
 	Interval interval = {.time = queue->alert_dead_interval};
 
-	ereport(
-		WARNING,
-		(queue->alert_dead_interval > 0
-			 ? errmsg_plural(
-				   "queue \"%s\": " INT64_FORMAT " job has died within %s",
-				   "queue \"%s\": " INT64_FORMAT " jobs have died within %s", count, queue->name,
-				   count,
-				   DatumGetCString(DirectFunctionCall1(interval_out, IntervalPGetDatum(&interval))))
-			 : errmsg_plural("queue \"%s\" has " INT64_FORMAT " dead letter",
-							 "queue \"%s\" has " INT64_FORMAT " dead letters", count, queue->name,
-							 count),
-		 errdetail("The setting alert_dead is %d.", queue->alert_dead),
-		 errhint("The view jobq.dead_letters shows why they died. Call jobq.redrive() to enqueue"
-				 " them again.")));
+	ereport(WARNING,
+			(queue->alert_dead_interval > 0
+				 ? errmsg_plural("queue \"%s\": " INT64_FORMAT " job failed permanently within %s",
+								 "queue \"%s\": " INT64_FORMAT " jobs failed permanently within %s",
+								 count, queue->name, count,
+								 DatumGetCString(DirectFunctionCall1(interval_out,
+																	 IntervalPGetDatum(&interval))))
+				 : errmsg_plural("queue \"%s\" has " INT64_FORMAT " dead letter",
+								 "queue \"%s\" has " INT64_FORMAT " dead letters", count,
+								 queue->name, count),
+			 errdetail("The queue's alert_dead threshold is %d.", queue->alert_dead),
+			 errhint("Check the jobq.dead_letters view for the errors. Call jobq.redrive() "
+					 "to retry the jobs.")));
 	event_append(db, queue, EVENT_DEAD_ALERT, count);
 }
 
@@ -60,4 +59,4 @@ run(TaskRun *task)
 	task_end(task);
 }
 
-const SchedulerTask raise_dead_alerts = {.name = "raise dead alerts", .run = run};
+const SchedulerTask raise_dead_alerts = {.name = "raise dead job alerts", .run = run};

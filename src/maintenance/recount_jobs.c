@@ -252,11 +252,12 @@ count_rows(Snapshot snapshot, Count *counts, int n)
 							 g > 0 ? " UNION ALL" : "", g, counted_rows[g]);
 		plan = SPI_prepare(sql.data, 1, types);
 		if (plan == NULL || SPI_keepplan(plan) != 0)
-			elog(ERROR, "could not prepare the count: %s", SPI_result_code_string(SPI_result));
+			elog(ERROR, "could not prepare job count query: %s",
+				 SPI_result_code_string(SPI_result));
 	}
 	if (SPI_execute_snapshot(plan, &value, NULL, snapshot, InvalidSnapshot, true, false, 0) !=
 		SPI_OK_SELECT)
-		elog(ERROR, "could not count: %s", SPI_result_code_string(SPI_result));
+		elog(ERROR, "could not count jobs: %s", SPI_result_code_string(SPI_result));
 	for (uint64 row = 0; row < SPI_processed; row++)
 		store_row(counts, n, row);
 	spi_end(&scope);

@@ -58,8 +58,8 @@ batch_arg(FunctionCallInfo fcinfo, const char *function_name)
 	if (callback == NULL)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 						errmsg("batch " INT64_FORMAT " does not exist", id),
-						errhint("Pass the id that jobq.open_batch() returned. "
-								"A batch is kept as long as its callback.")));
+						errhint("Pass the ID returned by jobq.open_batch(). A batch is deleted "
+								"along with its callback job.")));
 	job_info_end(callback);
 	result_begin(fcinfo);
 	return id;

@@ -154,7 +154,7 @@ jobq_events(PG_FUNCTION_ARGS)
 	if (!PG_ARGISNULL(0) && PG_GETARG_INT64(0) < 0)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("start_after must not be negative"),
-						errhint("It is the position of the last event that was read, or NULL.")));
+						errhint("Pass the position of the last event you read, or NULL.")));
 	/* No event has position 0. It means the same as a position from before the last restart. */
 	if (!PG_ARGISNULL(0))
 		reader.after = Max(PG_GETARG_INT64(0), 1);

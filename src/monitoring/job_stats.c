@@ -467,9 +467,9 @@ dimension_arg(FunctionCallInfo fcinfo, int argno)
 	for (int i = 0; i < lengthof(dimensions); i++)
 		if (strcmp(name, dimensions[i].name) == 0)
 			return &dimensions[i];
-	ereport(ERROR,
-			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-			 errmsg("invalid value for per: \"%s\"", name), errhint("Use name, group or worker.")));
+	ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+					errmsg("invalid value for per: \"%s\"", name),
+					errhint("Valid values are \"name\", \"group\", and \"worker\".")));
 }
 
 /*

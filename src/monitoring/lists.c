@@ -167,7 +167,7 @@ check_filter_size(FunctionCallInfo fcinfo, int argno)
 	if (!PG_ARGISNULL(argno) && VARSIZE(PG_GETARG_JSONB_P(argno)) > FILTER_MAX)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("payload filter is too large"),
-				 errhint("Search for just a few fields.")));
+				 errhint("Filter on fewer fields or shorter values.")));
 }
 
 /*
@@ -231,7 +231,7 @@ jobq_list_jobs(PG_FUNCTION_ARGS)
 	}
 	if (!PG_ARGISNULL(ARG_ERROR_KIND) && strcmp(state, "dead") != 0)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("error_kind needs the state \"dead\"")));
+						errmsg("error_kind can only be used with state \"dead\"")));
 	call.add_row = add_job;
 	return run_list(&call);
 }
@@ -389,7 +389,8 @@ read_place(char *start_after, const char *list, int64 *numbers)
 	if (!valid)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("invalid value for start_after: \"%s\"", start_after),
-						errhint("Use the column next of a call for the same queue and state.")));
+						errhint("Pass the value of the \"next\" column from a previous call with "
+								"the same queue and state.")));
 	return end;
 }
 

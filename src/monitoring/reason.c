@@ -426,7 +426,7 @@ reason_return(FunctionCallInfo fcinfo, const ReasonList *list)
 
 	result_begin(fcinfo);
 	if (rsinfo->setDesc->natts != REASON_COLUMNS)
-		elog(ERROR, "the function must return %d columns", REASON_COLUMNS);
+		elog(ERROR, "function must return %d columns", REASON_COLUMNS);
 	for (int i = 0; i < list->n; i++)
 	{
 		Datum values[REASON_COLUMNS];

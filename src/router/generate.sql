@@ -77,7 +77,7 @@ DO $$
 BEGIN
 	IF EXISTS (SELECT FROM f WHERE route IS NULL) THEN
 		RAISE 'no route for %', (SELECT string_agg(name, ', ') FROM f WHERE route IS NULL)
-			USING HINT = 'Name it in src/router/generate.sql.';
+			USING HINT = 'Assign a route in src/router/generate.sql.';
 	END IF;
 END
 $$;
@@ -248,9 +248,8 @@ SELECT name, 'plpgsql', concat_ws(E'\n',
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a shard does not answer, '
-			'so the call has reached only the jobs of the others'
-			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
+		RAISE EXCEPTION 'a shard is unreachable, so only jobs on the other shards were processed'
+			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Retry the call.';
 	END IF;$$,
 	E'\tRETURN QUERY SELECT * FROM unnest(job_ids, answers);',
 	'END')

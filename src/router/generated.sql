@@ -286,7 +286,8 @@ CREATE FUNCTION @extschema@._enqueue(queue text, payload text, name text, option
 AS $$
 BEGIN
 	IF $3 IS NOT NULL AND $4::jsonb ? 'name' THEN
-		RAISE EXCEPTION 'options cannot have "name"' USING ERRCODE = 'invalid_parameter_value';
+		RAISE EXCEPTION 'options must not contain the key "name"'
+			USING ERRCODE = 'invalid_parameter_value';
 	END IF;
 	RETURN coalesce(@extschema@._enqueue_json($1, $2::jsonb,
 		jsonb_build_object('name', $3) || coalesce($4::jsonb, '{}')), 0);
@@ -571,9 +572,8 @@ BEGIN
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a shard does not answer, '
-			'so the call has reached only the jobs of the others'
-			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
+		RAISE EXCEPTION 'a shard is unreachable, so only jobs on the other shards were processed'
+			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Retry the call.';
 	END IF;
 	RETURN QUERY SELECT * FROM unnest(job_ids, answers);
 END
@@ -635,9 +635,8 @@ BEGIN
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a shard does not answer, '
-			'so the call has reached only the jobs of the others'
-			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
+		RAISE EXCEPTION 'a shard is unreachable, so only jobs on the other shards were processed'
+			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Retry the call.';
 	END IF;
 	RETURN QUERY SELECT * FROM unnest(job_ids, answers);
 END
@@ -863,9 +862,8 @@ BEGIN
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a shard does not answer, '
-			'so the call has reached only the jobs of the others'
-			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
+		RAISE EXCEPTION 'a shard is unreachable, so only jobs on the other shards were processed'
+			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Retry the call.';
 	END IF;
 	RETURN QUERY SELECT * FROM unnest(job_ids, answers);
 END
@@ -904,9 +902,8 @@ BEGIN
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a shard does not answer, '
-			'so the call has reached only the jobs of the others'
-			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
+		RAISE EXCEPTION 'a shard is unreachable, so only jobs on the other shards were processed'
+			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Retry the call.';
 	END IF;
 	RETURN QUERY SELECT * FROM unnest(job_ids, answers);
 END
@@ -1119,9 +1116,8 @@ BEGIN
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a shard does not answer, '
-			'so the call has reached only the jobs of the others'
-			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
+		RAISE EXCEPTION 'a shard is unreachable, so only jobs on the other shards were processed'
+			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Retry the call.';
 	END IF;
 	RETURN QUERY SELECT * FROM unnest(job_ids, answers);
 END
@@ -1233,9 +1229,8 @@ BEGIN
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a shard does not answer, '
-			'so the call has reached only the jobs of the others'
-			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
+		RAISE EXCEPTION 'a shard is unreachable, so only jobs on the other shards were processed'
+			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Retry the call.';
 	END IF;
 	RETURN QUERY SELECT * FROM unnest(job_ids, answers);
 END
@@ -1265,7 +1260,7 @@ BEGIN
 	IF old <> p AND on_conflict = 'keep' AND jobq_router.has_schedule(old, $1) THEN
 		RETURN NULL;
 	ELSIF old <> p AND on_conflict <> 'replace' AND jobq_router.has_schedule(old, $1) THEN
-		RAISE EXCEPTION 'schedule "%" has a queue on another shard', $1
+		RAISE EXCEPTION 'schedule "%" already exists on another shard', $1
 			USING ERRCODE = 'duplicate_object',
 			HINT = 'Pass on_conflict => ''replace'' to move it.';
 	END IF;
@@ -1351,11 +1346,12 @@ BEGIN
 		IF at <> ALL (jobq_router.place(child.queue)) OR child.key IS NOT NULL
 			AND at <> jobq_router.of_key(child.queue, child.key) % jobq_router.shards()
 		THEN
-			RAISE EXCEPTION 'a child in queue "%" would be on another shard than its parent',
+			RAISE EXCEPTION 'cannot spawn a child job in queue "%" on a different shard from its '
+				'parent',
 				child.queue
 				USING ERRCODE = 'feature_not_supported',
-				HINT = 'Use queues whose names are equal up to the first dot. If they are spread, '
-					'give the child the group key of its parent, or no key.';
+				HINT = 'Use queue names with the same prefix before the first dot. If the queues '
+					'span several shards, give the child its parent''s group key or no key.';
 		END IF;
 	END LOOP;
 	RETURN jobq_router.spawn(at, $1, $2, $3, $4);

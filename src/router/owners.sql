@@ -12,9 +12,9 @@ DECLARE
 	writer name;
 BEGIN
 	IF '@extschema@' = 'public' THEN
-		RAISE EXCEPTION 'jobq_router needs a schema of its own'
+		RAISE EXCEPTION 'jobq_router must be installed in a dedicated schema'
 			USING ERRCODE = 'invalid_schema_name',
-			HINT = 'CREATE SCHEMA jobq; CREATE EXTENSION jobq_router SCHEMA jobq;';
+			HINT = 'Run CREATE SCHEMA jobq, then CREATE EXTENSION jobq_router SCHEMA jobq.';
 	END IF;
 
 	-- The guard sees neither what others create before this transaction commits, nor what they have
@@ -26,8 +26,10 @@ BEGIN
 		WHERE e.extname = 'jobq_router' AND a.privilege_type = 'CREATE'
 			AND a.grantee NOT IN (SELECT oid FROM pg_roles WHERE rolsuper))
 	THEN
-		RAISE EXCEPTION 'only superusers may have CREATE on the schema of jobq_router'
-			USING ERRCODE = 'insufficient_privilege', HINT = 'Revoke it, or use a new schema.';
+		RAISE EXCEPTION 'cannot install jobq_router in a schema where non-superusers have the '
+			'CREATE privilege'
+			USING ERRCODE = 'insufficient_privilege', HINT = 'Revoke the privilege, or use a new '
+				'schema.';
 	END IF;
 	LOOP
 		SELECT rolname INTO writer FROM pg_roles WHERE NOT rolsuper AND rolname IN (
@@ -38,8 +40,9 @@ BEGIN
 			SELECT owner FROM pg_prepared_xacts WHERE database = current_database());
 		EXIT WHEN NOT FOUND;
 		IF clock_timestamp() > began + '5 s' THEN
-			RAISE EXCEPTION 'cannot install jobq_router beside an open transaction of role "%"',
-				writer USING ERRCODE = 'object_in_use', HINT = 'Try again when it has ended.';
+			RAISE EXCEPTION 'cannot install jobq_router while role "%" has an open transaction',
+				writer USING ERRCODE = 'object_in_use', HINT = 'Try again after that transaction '
+					'commits or rolls back.';
 		END IF;
 		PERFORM pg_sleep(0.05), pg_stat_clear_snapshot();
 	END LOOP;
@@ -71,8 +74,9 @@ BEGIN
 		INTO schemas
 	FROM pg_extension e WHERE e.oid = router;
 	IF NOT FOUND THEN
-		RAISE EXCEPTION 'extension "jobq_router" is newer than the snapshot of this transaction'
-			USING ERRCODE = 'serialization_failure', HINT = 'Repeat the transaction.';
+		RAISE EXCEPTION 'extension "jobq_router" was created after this transaction''s snapshot '
+			'was taken'
+			USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
 	END IF;
 
 	WITH command AS (
@@ -124,17 +128,17 @@ BEGIN
 			LIMIT 1$query$, owners) INTO wrong USING bootstrap;
 		EXIT WHEN wrong IS NULL;
 		IF wrong.of_superuser IS NOT TRUE THEN
-			RAISE EXCEPTION '% % must belong to a superuser', wrong.type, wrong.identity
+			RAISE EXCEPTION '% % must be owned by a superuser', wrong.type, wrong.identity
 				USING ERRCODE = 'insufficient_privilege',
-				DETAIL = 'Its owner could act as each role that uses the extension jobq_router.',
-				HINT = 'Grant privileges on queues with grant_queue() instead, '
-					'and keep the objects of other roles in other schemas.';
+				DETAIL = 'The object''s owner could impersonate any role that uses jobq_router.',
+				HINT = 'Use grant_queue() to give roles access, and keep their objects in other '
+					'schemas.';
 		END IF;
 		EXECUTE format('ALTER %s %s OWNER TO %s',
 			replace(replace(wrong.type, 'statistics object', 'statistics'), '-', ' '),
 			wrong.identity, bootstrap::regrole);
 		-- The script of an extension shows no notices.
-		RAISE NOTICE '% % belongs to %, as all objects of a router do',
+		RAISE NOTICE 'changed owner of % % to %, which owns all router objects',
 			wrong.type, wrong.identity, bootstrap::regrole;
 	END LOOP;
 END

@@ -64,7 +64,8 @@ BEGIN
 		n := shards; -- a pattern of dequeue_any() can match queues on all of them
 	ELSIF n > shards THEN
 		RAISE EXCEPTION 'queue "%" cannot be spread over % shards', queue, n
-			USING ERRCODE = 'invalid_parameter_value', HINT = format('There are %s.', shards);
+			USING ERRCODE = 'invalid_parameter_value', HINT = format('The number of configured '
+				'shards is %s.', shards);
 	END IF;
 	FOR i IN 1 .. n LOOP
 		places[i] := (first + i - 1) % shards;
@@ -86,7 +87,7 @@ CREATE FUNCTION jobq_router.can_skip(at int, state text, message text) RETURNS b
 AS $$
 BEGIN
 	IF jobq_router.unreachable(state) THEN
-		RAISE WARNING 'shard % does not answer, so the result is without it', at
+		RAISE WARNING 'shard % is unreachable, so the result may be incomplete', at
 			USING DETAIL = message;
 		RETURN true;
 	END IF;
@@ -104,9 +105,10 @@ CREATE FUNCTION jobq_router.of_page(queue text) RETURNS int
 AS $$
 BEGIN
 	IF jobq_router.spread(queue) > 1 THEN
-		RAISE EXCEPTION 'queue "%" is spread over % shards, which have lists of their own', queue,
+		RAISE EXCEPTION 'cannot list the contents of queue "%" through a router because it spans '
+			'% shards', queue,
 			jobq_router.spread(queue)
-			USING ERRCODE = 'feature_not_supported', HINT = 'Connect to each of its shards.';
+			USING ERRCODE = 'feature_not_supported', HINT = 'Query each shard directly.';
 	END IF;
 	RETURN jobq_router.of_queue(queue);
 END
@@ -129,10 +131,11 @@ DECLARE
 BEGIN
 	IF pg_current_xact_id_if_assigned() IS NOT NULL THEN
 		IF EXISTS (SELECT FROM pg_extension e WHERE e.extname = 'jobq') THEN
-			RAISE EXCEPTION 'the job would stay even if this transaction is rolled back'
+			RAISE EXCEPTION 'cannot enqueue through a router in a transaction that has written '
+				'data, because a rollback would not remove the job'
 				USING ERRCODE = 'active_sql_transaction',
-				HINT = 'Call jobq.enqueue() for a queue with a relay (jobq_router.relay()), '
-					'or enqueue in a transaction of its own.';
+				HINT = 'Call jobq.enqueue() on a local queue that is forwarded by '
+					'jobq_router.relay(), or enqueue in a separate transaction.';
 		END IF;
 	END IF;
 	IF after IS NULL AND batch IS NULL THEN
@@ -149,10 +152,10 @@ BEGIN
 	at := CASE WHEN key IS NOT NULL THEN jobq_router.of_key(queue, key) % jobq_router.shards()
 		ELSE coalesce(tied[1], jobq_router.of_queue(queue) % jobq_router.shards()) END;
 	IF cardinality(tied) > 1 OR tied[1] <> at OR at <> ALL (jobq_router.place(queue)) THEN
-		RAISE EXCEPTION 'a job cannot wait for jobs of another shard'
+		RAISE EXCEPTION 'a job cannot depend on jobs on another shard'
 			USING ERRCODE = 'feature_not_supported',
-			HINT = 'Queues are stored on the same shard if their names are equal '
-				'up to the first dot.';
+			HINT = 'To keep queues on the same shard, give their names the same prefix before the '
+				'first dot.';
 	END IF;
 	RETURN at;
 END
@@ -185,7 +188,7 @@ BEGIN
 	IF length IS DISTINCT FROM n THEN
 		RAISE EXCEPTION '% must be an array of % elements', argument, n
 			USING ERRCODE = 'invalid_parameter_value',
-			HINT = 'All arrays of a call have one dimension and the same length.';
+			HINT = 'All array arguments must be one-dimensional and have the same length.';
 	END IF;
 END
 $$;
@@ -226,10 +229,10 @@ CREATE FUNCTION jobq_router.share(value int, setting text, i int, n int) RETURNS
 AS $$
 BEGIN
 	IF n > 1 AND value > 0 AND value < n THEN
-		RAISE EXCEPTION '% is %, but the queue is spread over % shards', setting, value, n
+		RAISE EXCEPTION '% (%) is too low for a queue that spans % shards', setting, value, n
 			USING ERRCODE = 'feature_not_supported',
-			HINT = 'Each of them needs a share of at least 1. '
-				'A queue on one shard can have any limit.';
+			HINT = 'The limit is divided among the shards. Use at least 1 per shard, or keep the '
+				'queue on a single shard.';
 	END IF;
 	RETURN value / n + CASE WHEN i <= value % n THEN 1 ELSE 0 END;
 END
@@ -244,7 +247,8 @@ BEGIN
 		IF names[i] IS NOT NULL AND jobq_router.place(names[i]) <> jobq_router.place(names[1]) THEN
 			RAISE EXCEPTION '"%" and "%" are stored on different shards', names[1], names[i]
 				USING ERRCODE = 'feature_not_supported',
-				HINT = format('Use a name that is equal up to the first dot, for example "%s.%s".',
+				HINT = format('Use a name with the same prefix before the first dot, such as '
+					'"%s.%s".',
 					split_part(names[1], '.', 1), names[i]);
 		END IF;
 	END LOOP;
@@ -257,9 +261,10 @@ CREATE FUNCTION jobq_router.of_events(queue text) RETURNS int
 AS $$
 BEGIN
 	IF queue IS NULL OR jobq_router.spread(queue) > 1 THEN
-		RAISE EXCEPTION 'events have positions only within a shard'
+		RAISE EXCEPTION 'cannot read events from more than one shard at a time'
 			USING ERRCODE = 'feature_not_supported',
-			HINT = 'Name a queue that is stored on one shard, or connect to each shard.';
+			HINT = 'Specify a queue that is stored on a single shard, or query each shard '
+				'directly.';
 	END IF;
 	RETURN jobq_router.of_queue(queue);
 END
@@ -277,9 +282,8 @@ CREATE FUNCTION jobq_router.refuse(name text) RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-	RAISE EXCEPTION 'jobq.% does not work through a router', name
+	RAISE EXCEPTION 'jobq.% is not supported through a router', name
 		USING ERRCODE = 'feature_not_supported',
-		HINT = 'It belongs to the transaction or the database that has the data. '
-			'Connect to that database.';
+		HINT = 'Connect directly to the database that holds the data.';
 END
 $$;

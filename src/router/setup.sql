@@ -18,24 +18,25 @@ DECLARE
 BEGIN
 	IF n NOT IN (1, 2, 4, 8, 16, 32, 64, 128, 256)
 		OR array_position(connections, NULL) IS NOT NULL THEN
-		RAISE EXCEPTION 'there must be 1, 2, 4, 8, .. or 256 shards, each with a connection string'
+		RAISE EXCEPTION 'number of shards must be a power of two up to 256, and each shard must '
+			'have a connection string'
 			USING ERRCODE = 'invalid_parameter_value';
 	END IF;
 	-- PL/Proxy would connect all roles as this user, and each of them can read the strings.
 	IF EXISTS (SELECT FROM unnest(connections) c
 		WHERE c ~ '(user|password|\mapplication_name)\s*=|^\s*postgres(ql)?://')
 	THEN
-		RAISE EXCEPTION 'the connection string of a shard must not be a URI, '
-			'or have a user, a password or an application_name'
+		RAISE EXCEPTION 'shard connection string must not be a URI or contain user, password, or '
+			'application_name'
 			USING ERRCODE = 'invalid_parameter_value',
-			HINT = 'Write host=.. port=.. dbname=.. Each role connects under its own name, '
-				'with the password of its user mapping or of the password file.';
+			HINT = 'Use the format "host=... port=... dbname=...". Each role connects as itself, '
+				'with the password from its user mapping or the password file.';
 	END IF;
 	IF known NOT IN (0, n) THEN
-		RAISE EXCEPTION 'the number of shards cannot change: there are %', known
+		RAISE EXCEPTION 'cannot change the number of shards (currently %)', known
 			USING ERRCODE = 'object_not_in_prerequisite_state',
-			HINT = 'It decides where groups and queues are stored. '
-				'Move shards to other servers instead.';
+			HINT = 'The shard count determines where queues and groups are stored. To add '
+				'capacity, move existing shards to other servers.';
 	END IF;
 	IF known > 0 THEN
 		EXECUTE 'ALTER SERVER jobq OPTIONS (' || options || ')';
@@ -69,10 +70,11 @@ BEGIN
 		WHERE (pg_identify_object_as_address(c.classid, c.objid, 0)).object_args = '{jobq}'
 			AND o.option_name IS DISTINCT FROM 'password')
 	THEN
-		RAISE EXCEPTION 'your user mapping for server jobq must have a password and nothing else'
+		RAISE EXCEPTION 'user mapping for server "jobq" must specify a password and no other '
+			'options'
 			USING ERRCODE = 'insufficient_privilege',
-			HINT = 'Each role connects to the shards under its own name. '
-				'Only a superuser can change that.';
+			HINT = 'Each role connects to the shards as itself. Only a superuser can override '
+				'this.';
 	END IF;
 END
 $$;
@@ -113,8 +115,8 @@ DO $do$
 BEGIN
 	IF EXISTS (SELECT FROM pg_catalog.pg_foreign_server s WHERE s.srvname = 'jobq') THEN
 		RAISE EXCEPTION 'server "jobq" already exists' USING ERRCODE = 'duplicate_object',
-			HINT = 'Run DROP SERVER jobq CASCADE, create the extension, '
-				'and call set_shards() again.';
+			HINT = 'Run DROP SERVER jobq CASCADE, which also deletes its user mappings. Then '
+				'create the extension and call set_shards() again.';
 	END IF;
 END
 $do$;
@@ -153,26 +155,27 @@ BEGIN
 			SELECT * INTO c FROM jobq_router.inspect_catalog(i);
 			-- Without the extension, a schema jobq can belong to any role.
 			IF c.version IS NULL THEN
-				RETURN QUERY SELECT i, 'It does not have the extension jobq.'::text;
+				RETURN QUERY SELECT i, 'The jobq extension is not installed on this shard.'::text;
 				CONTINUE;
 			END IF;
 			SELECT * INTO p FROM jobq_router.inspect(i);
 			IF c.version <> '@version@' THEN
 				RETURN QUERY SELECT i,
-					format('It has version %s of jobq, but the router has @version@.', c.version);
+					format('The shard has jobq version %s, but the router has @version@.',
+						c.version);
 			END IF;
 			IF p.number <> i THEN
 				RETURN QUERY SELECT i,
-					format('Its jobs have ids of shard %s. Call jobq.set_shard(%s) there, '
-						'before its first job.', p.number, i);
+					format('The database is configured as shard %s. Call jobq.set_shard(%s) on it '
+						'before enqueuing any jobs.', p.number, i);
 			END IF;
 			IF c.datestyle NOT LIKE 'ISO%' THEN
 				RETURN QUERY SELECT i,
-					format('Its datestyle is %s. With another one than ISO, '
-						'routers can read times wrong.', c.datestyle);
+					format('The shard''s DateStyle is %s. Set it to ISO, or routers may misread '
+						'timestamps.', c.datestyle);
 			END IF;
 			IF p.system = ANY (seen) THEN
-				RETURN QUERY SELECT i, 'It is the same database as another shard.'::text;
+				RETURN QUERY SELECT i, 'Another shard points to the same database.'::text;
 			END IF;
 			seen := seen || p.system;
 		EXCEPTION WHEN OTHERS THEN
@@ -223,7 +226,8 @@ BEGIN
 		END;
 	END LOOP;
 	IF silent IS NOT NULL THEN
-		RAISE EXCEPTION 'shard % does not answer, and may have schedule "%"', silent, schedule
+		RAISE EXCEPTION 'shard % is unreachable, so schedule "%" could not be looked up',
+			silent, schedule
 			USING ERRCODE = 'connection_exception', DETAIL = why;
 	END IF;
 	RETURN coalesce(other, 0);

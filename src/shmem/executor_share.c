@@ -305,7 +305,9 @@ executor_share_ask(Oid db_oid, ExecutorNeed need)
 	}
 	LWLockRelease(&jobq_shared->executor_lock);
 	if (pid != 0)
-		ereport(LOG, (errmsg("jobq interrupts the handler in process %d for another queue", pid),
-					  errdetail("The job is ready again, and no attempt is counted."),
-					  errhint("Raise jobq.max_executors or jobq.preempt_after.")));
+		ereport(LOG, (errmsg("preempting jobq handler in process %d to free an executor for "
+							 "another queue",
+							 pid),
+					  errdetail("The job will be requeued without using an attempt."),
+					  errhint("Consider increasing jobq.max_executors or jobq.preempt_after.")));
 }

@@ -541,8 +541,8 @@ shmem_db(Oid db_oid, Oid ext_oid)
 		jobq_shared->dbs_overflowed = true;
 		shmem_wake_launcher();
 		ereport(ERROR, (errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
-						errmsg("too many databases use jobq"),
-						errhint("Raise jobq.max_databases and restart the server.")));
+						errmsg("too many databases are using jobq"),
+						errhint("Increase jobq.max_databases and restart the server.")));
 	}
 	return db;
 }

@@ -18,7 +18,7 @@
 #include "base/lanes.h"
 #include "shmem/wait_list.h"
 
-StaticAssertDecl(NUM_WAIT_SETS == 64, "QueueWaits.sets has a bit for each wait set");
+StaticAssertDecl(NUM_WAIT_SETS == 64, "QueueWaits.sets must have a bit for each wait set");
 
 WaitSets *jobq_wait_sets;
 

@@ -72,7 +72,7 @@ DECLARE
 		LIMIT 1);
 BEGIN
 	IF earlier IS NOT NULL THEN
-		RAISE EXCEPTION 'it must not overtake job %, which was refused', earlier
+		RAISE EXCEPTION 'cannot be enqueued ahead of job %, which was rejected', earlier
 			USING ERRCODE = 'integrity_constraint_violation';
 	END IF;
 END
@@ -101,10 +101,12 @@ DECLARE
 	began timestamptz := jobq.clock();
 BEGIN
 	IF sender_role IS NULL THEN
-		RAISE EXCEPTION 'outbox "%" has no role', o.sender USING ERRCODE = 'undefined_object';
+		RAISE EXCEPTION 'no role is configured for outbox "%"',
+			o.sender USING ERRCODE = 'undefined_object';
 	END IF;
 	IF o.options ? 'batch' THEN
-		RAISE EXCEPTION 'an outbox has no batches' USING ERRCODE = 'feature_not_supported';
+		RAISE EXCEPTION 'batches are not supported through an outbox'
+			USING ERRCODE = 'feature_not_supported';
 	END IF;
 	IF o.options ?| '{group_key,unique_key}' THEN
 		PERFORM jobq_internal.check_received_order(o, sender_role);
@@ -160,8 +162,8 @@ EXCEPTION WHEN OTHERS THEN
 	IF left(SQLSTATE, 2) NOT IN ('0A', '22', '23', '42', '54', 'JQ') THEN
 		RAISE;
 	END IF;
-	RAISE WARNING 'job % of database % was refused: %', o.id, o.source, SQLERRM
-		USING HINT = 'Correct the cause, then call jobq.retry_outbox().';
+	RAISE WARNING 'outbox job % from database % was rejected: %', o.id, o.source, SQLERRM
+		USING HINT = 'Fix the problem, then call jobq.retry_outbox().';
 	o.error := SQLERRM;
 	RETURN o;
 END
@@ -186,18 +188,19 @@ BEGIN
 		RETURN CASE TG_OP WHEN 'DELETE' THEN OLD ELSE NEW END;
 	END IF;
 	IF TG_OP <> 'INSERT' THEN
-		RAISE EXCEPTION 'outbox "%" has sent %, but it can only insert jobs', subscription, TG_OP
+		RAISE EXCEPTION 'outbox "%" sent %, but only INSERT is allowed', subscription, TG_OP
 			USING ERRCODE = 'insufficient_privilege',
-			HINT = 'Set publish = ''insert'' for its publication.';
+			HINT = 'Set publish = ''insert'' on the outbox''s publication.';
 	END IF;
 	SELECT s.role INTO sender_role FROM jobq_internal.outbox_sender s WHERE s.name = subscription;
 	IF NOT FOUND THEN
-		RAISE EXCEPTION 'outbox "%" has no role', subscription
-			USING ERRCODE = 'undefined_object', HINT = 'Call jobq.receive_outbox() for it.';
+		RAISE EXCEPTION 'no role is configured for outbox "%"', subscription
+			USING ERRCODE = 'undefined_object', HINT = 'Call jobq.receive_outbox() to assign a '
+				'role.';
 	END IF;
 	-- A copy of this server must not take jobs away from the original.
 	IF NOT current_setting('jobq.enabled')::boolean THEN
-		RAISE EXCEPTION 'jobq.enabled is off, so the jobs of other databases wait there'
+		RAISE EXCEPTION 'cannot receive outbox jobs because jobq.enabled is off'
 			USING ERRCODE = 'object_not_in_prerequisite_state';
 	END IF;
 	IF EXISTS (
@@ -283,16 +286,17 @@ BEGIN
 			USING ERRCODE = 'null_value_not_allowed';
 	END IF;
 	IF name !~ '^jobq_outbox[a-z0-9_]{0,52}$' THEN
-		RAISE EXCEPTION 'invalid name "%"', name
+		RAISE EXCEPTION 'invalid outbox name "%"', name
 			USING ERRCODE = 'invalid_parameter_value',
-			HINT = 'It begins with jobq_outbox, and has at most 63 lower-case letters, digits and '
-				'underscores.';
+			HINT = 'The name must start with "jobq_outbox" and consist of at most 63 lowercase '
+				'letters, digits, and underscores.';
 	END IF;
 	DELETE FROM jobq_internal.outbox_sender s WHERE s.name = receive_outbox.name;
 	IF NOT EXISTS (SELECT FROM pg_roles r WHERE r.rolname::text = role) THEN
 		RAISE EXCEPTION 'role "%" does not exist', role
 			USING ERRCODE = 'undefined_object',
-			HINT = 'Create a role for the application, and call jobq.grant_queue() for it.';
+			HINT = 'Create a role for the application, and grant it access with '
+				'jobq.grant_queue().';
 	END IF;
 	INSERT INTO jobq_internal.outbox_sender VALUES (name, role);
 	IF EXISTS (

@@ -15,17 +15,19 @@ BEGIN
 		WHERE oid = 'jobq_internal.job'::regclass), 'USAGE')
 	THEN
 		RAISE EXCEPTION 'permission denied to make this database a shard'
-			USING ERRCODE = 'insufficient_privilege', HINT = 'Only a superuser can do this.';
+			USING ERRCODE = 'insufficient_privilege', HINT = 'Only a superuser can call '
+				'jobq.set_shard().';
 	END IF;
 	IF number IS NULL OR number NOT BETWEEN 0 AND 255 THEN
-		RAISE EXCEPTION 'a shard has a number from 0 to 255'
+		RAISE EXCEPTION 'shard number must be between 0 and 255'
 			USING ERRCODE = 'invalid_parameter_value';
 	END IF;
 	IF block >> 37 <> number THEN
 		IF block & ((1::bigint << 37) - 1) <> 0 THEN
-			RAISE EXCEPTION 'this database has allocated ids of shard %', block >> 37
+			RAISE EXCEPTION 'cannot change the shard number because this database has already '
+				'allocated IDs as shard %', block >> 37
 				USING ERRCODE = 'object_not_in_prerequisite_state',
-				HINT = 'Call jobq.set_shard() before the first job or group.';
+				HINT = 'Call jobq.set_shard() before creating any jobs or groups.';
 		END IF;
 		PERFORM setval('jobq_internal.job_block_seq', number::bigint << 37);
 		UPDATE jobq_internal.origin

@@ -12,9 +12,10 @@ BEGIN
 		EXECUTE format('DROP SCHEMA IF EXISTS %I', name);
 	END LOOP;
 EXCEPTION WHEN dependent_objects_still_exist THEN
-	RAISE EXCEPTION 'schema "%" already exists, and is not empty', name
+	RAISE EXCEPTION 'schema "%" already exists and is not empty', name
 		USING ERRCODE = 'duplicate_schema',
-			HINT = 'Drop or rename the schema, then create the extension again.';
+			HINT = 'Rename the schema, or drop it if you no longer need its contents. Then create '
+				'the extension again.';
 END
 $do$;
 CREATE SCHEMA jobq;

@@ -202,35 +202,39 @@ BEGIN ATOMIC
 	UNION ALL
 	-- Each ticket belongs to a live job.
 	SELECT 'ticket_without_job',
-		format('A row of %s in queue %s belongs to job %s, which does not exist.',
+		format('A %s row in queue %s references job %s, which does not exist.',
 		s.kind, s.queue_id, coalesce(s.job_id::text, 'NULL'))
 	FROM job_state s
 		LEFT JOIN jobq_internal.job j ON j.id = s.job_id
 	WHERE j.id IS NULL
 	UNION ALL
 	-- It has the same queue and priority as the job.
-	SELECT 'ticket_differs', format('Job %s has queue %s and priority %s, '
-		'but its row in %s has queue %s and priority %s.',
+	SELECT 'ticket_differs',
+		format('Job %s has queue %s and priority %s, but its row in %s has '
+		'queue %s and priority %s.',
 		j.id, j.queue_id, j.priority, s.kind, s.queue_id, coalesce(s.priority::text, 'none'))
 	FROM job_state s
 		JOIN jobq_internal.job j ON j.id = s.job_id
 	WHERE s.queue_id <> j.queue_id OR s.priority <> j.priority
 	UNION ALL
 	-- Jobs have lanes 0, 1 and 4, groups 2, 3 and 5. The seq of a new job is its id.
-	SELECT 'ticket_lane', format('Ready ticket %s has lane %s and job id %s, which do not match.',
+	SELECT 'ticket_lane',
+		format('Ready ticket %s has an invalid combination of lane %s and job ID %s.',
 		r.seq, r.lane, coalesce(r.job_id::text, 'NULL'))
 	FROM jobq_internal.ready r
 	WHERE CASE WHEN r.group_id IS NULL
 		THEN r.lane NOT IN (0, 1, 4) OR r.lane = 1 AND r.job_id <> r.seq
 		ELSE r.lane NOT IN (2, 3, 5) END
 	UNION ALL
-	SELECT 'crashes', format('Job %s has %s crashes in a row, and %s free attempts.',
+	SELECT 'crashes',
+		format('Job %s has a negative counter: crashes is %s and free_attempts is %s.',
 		j.id, coalesce(j.crashes, 0), coalesce(j.free_attempts, 0))
 	FROM jobq_internal.job j
 	WHERE j.crashes < 0 OR j.free_attempts < 0
 	UNION ALL
 	-- Claims recognize a suspect by its lane, or by its row in the backlog.
-	SELECT 'crashes', format('Job %s has %s crashes in a row, which its row in %s does not show.',
+	SELECT 'crashes',
+		format('Job %s has %s consecutive crashes, which is inconsistent with its row in %s.',
 		j.id, coalesce(j.crashes, 0), t.kind)
 	FROM (
 		SELECT 'ready' AS kind, r.job_id, r.lane = 4 AS suspect
@@ -243,7 +247,9 @@ BEGIN ATOMIC
 	UNION ALL
 	-- A suspect has a lease of its own, unless a handler in the database runs it. A step can end
 	-- its crashes while it has this lease.
-	SELECT 'suspect_lease', format('Lease %s on %s jobs has %s crashes, but job %s has %s.',
+	SELECT 'suspect_lease',
+		format('Lease %s (%s jobs, %s crashes) is inconsistent with the '
+		'suspect status of job %s (%s crashes).',
 		h.token, h.jobs, coalesce(h.crashes, 0), j.id, coalesce(j.crashes, 0))
 	FROM (
 		SELECT l.token, l.crashes, l.holder, cardinality(l.job_ids) AS jobs,
@@ -260,8 +266,9 @@ BEGIN ATOMIC
 	HAVING count(*) > 1
 	UNION ALL
 	-- A job is live, finished or dead, and only once.
-	SELECT 'job_twice', format('Job %s is stored %s times: '
-		'as a live job %s, in the history %s, as a dead letter %s.', f.id, count(*),
+	SELECT 'job_twice',
+		format('Job %s is stored %s times (live: %s, history: %s, dead letters: %s).',
+		f.id, count(*),
 		count(*) FILTER (WHERE f.kind = 1), count(*) FILTER (WHERE f.kind = 2),
 		count(*) FILTER (WHERE f.kind = 3))
 	FROM (
@@ -273,30 +280,33 @@ BEGIN ATOMIC
 	GROUP BY f.id
 	HAVING count(*) > 1
 	UNION ALL
-	SELECT 'history', format('Job %s in the history has state %s and attempt %s of %s.',
+	SELECT 'history',
+		format('Finished job %s has an invalid state or attempt number (state '
+		'%s, attempt %s of %s).',
 		h.id, h.state, h.attempt, h.max_attempts)
 	FROM jobq_internal.history h
 	WHERE h.state NOT IN ('c', 'x', 'e') OR h.attempt NOT BETWEEN 0 AND h.max_attempts
 	UNION ALL
 	-- A history table is emptied as a whole, at the latest of its times in history_expiry.
-	SELECT 'history_expiry', format('Job %s is kept until %s, but history_%s expires at %s.',
-		h.id, h.expiry, h.part, coalesce(e.expiry::text, 'no time'))
+	SELECT 'history_expiry',
+		format('Job %s should be retained until %s, but the expiry time of history_%s is %s.',
+		h.id, h.expiry, h.part, coalesce(e.expiry::text, 'NULL'))
 	FROM jobq_internal.history h
 		LEFT JOIN (SELECT e.part, max(e.expiry) AS expiry FROM jobq_internal.history_expiry e
 			GROUP BY e.part) e ON e.part = h.part
 	WHERE h.part < 32 AND coalesce(h.expiry > e.expiry, true)
 	UNION ALL
 	SELECT 'lost_job',
-		format('Job %s of queue %s was found at %s to have no row in jobq_internal.job.',
+		format('Job %s in queue %s is missing from jobq_internal.job (detected at %s).',
 		l.job_id, l.queue_id, l.found)
 	FROM jobq_internal.lost_job l
 	UNION ALL
-	SELECT 'dead_letter', format('Dead job %s has attempt %s.', d.id, d.attempt)
+	SELECT 'dead_letter', format('Dead job %s has a negative attempt number (%s).', d.id, d.attempt)
 	FROM jobq_internal.dead_letter d
 	WHERE d.attempt < 0
 	UNION ALL
 	SELECT 'lease_arrays',
-		format('Lease %s lists %s jobs, %s addresses and %s attempts, with cancel bits %s.',
+		format('Lease %s has malformed arrays (%s jobs, %s TIDs, %s attempts, cancel bits %s).',
 		l.token, cardinality(l.job_ids), cardinality(l.job_tids), cardinality(l.attempts), l.cancel)
 	FROM jobq_internal.lease l
 	WHERE cardinality(l.job_ids) NOT BETWEEN 1 AND 64
@@ -316,7 +326,7 @@ BEGIN ATOMIC
 	UNION ALL
 	-- Without such a row, it has none.
 	SELECT 'group_ticket',
-		format('A ticket in %s of queue %s belongs to group %s, which does not exist.',
+		format('A %s ticket in queue %s references group %s, which does not exist.',
 		t.kind, t.queue_id, t.group_id)
 	FROM group_ticket t
 		LEFT JOIN jobq_internal.job_group g ON g.id = t.group_id AND g.queue_id = t.queue_id
@@ -324,13 +334,14 @@ BEGIN ATOMIC
 	UNION ALL
 	-- The index on job_id finds the ticket of a group, too.
 	SELECT 'group_ticket',
-		format('The ticket in %s of group %s has job id %s instead of that of the group.',
+		format('The %s ticket for group %s has job ID %s instead of the group''s ID.',
 		t.kind, t.group_id, coalesce(t.job_id::text, 'NULL'))
 	FROM group_ticket t
 	WHERE t.job_id IS DISTINCT FROM t.group_id
 	UNION ALL
 	-- Only jobs can be pending.
-	SELECT 'group_ticket', format('The delayed ticket of group %s is never due.', d.group_id)
+	SELECT 'group_ticket', format('The delayed ticket for group %s will never become due.',
+		d.group_id)
 	FROM jobq_internal.delayed d
 	WHERE d.group_id <> 0 AND d.visible_at = 'infinity'
 	UNION ALL
@@ -353,7 +364,8 @@ BEGIN ATOMIC
 		AND h.reason IS DISTINCT FROM 'blocked'
 		AND NOT EXISTS (SELECT FROM jobq_internal.delayed d WHERE d.group_id = t.group_id)
 	UNION ALL
-	SELECT 'group_use', format('Group %s has %s rows in group_use, and is %s.',
+	SELECT 'group_use',
+		format('Group %s has the wrong number of group_use rows (%s) for a group that is %s.',
 		coalesce(p.group_id, u.group_id), coalesce(u.n, 0),
 		CASE WHEN p.group_id IS NULL THEN 'not parallel' ELSE 'parallel' END)
 	FROM parallel p
@@ -362,13 +374,16 @@ BEGIN ATOMIC
 			ON u.group_id = p.group_id
 	WHERE p.group_id IS NULL OR u.n IS DISTINCT FROM 1
 	UNION ALL
-	SELECT 'group_leases', format('Group %s has %s leases and receipts for %s, but counts %s.',
+	SELECT 'group_leases',
+		format('Group %s has %s active leases and %s awaiting recheck, but '
+		'its lease counter is %s.',
 		u.group_id, u.leases, u.receipts, u.counted)
 	FROM parallel_use u
 	WHERE u.counted <> u.leases + u.receipts
 	UNION ALL
 	-- Only the end of a lease would let such a group continue, or a receipt for all groups.
-	SELECT 'group_parked', format('Group %s is parked with %s of %s leases, and has %s.',
+	SELECT 'group_parked',
+		format('Group %s should not be parked: it is using %s of %s leases and has %s.',
 		u.group_id, u.counted, u.concurrency,
 		CASE WHEN b.group_id IS NULL THEN 'no waiting job' ELSE 'a waiting job' END)
 	FROM parallel_use u
@@ -378,8 +393,10 @@ BEGIN ATOMIC
 			WHERE d.queue_id = u.queue_id AND d.group_id = 9223372036854775807)
 	UNION ALL
 	-- A search finds each job of a parallel group, among those of its priority.
-	SELECT 'group_heads', format('Job %s of group %s has priority %s and group_seq %s, '
-		'but the searches begin at %s.', n.job_id, n.group_id, n.priority, n.group_seq, u.heads)
+	SELECT 'group_heads',
+		format('Job %s in group %s (priority %s, group_seq %s) is unreachable '
+		'from the scan start positions %s.',
+		n.job_id, n.group_id, n.priority, n.group_seq, u.heads)
 	FROM jobq_internal.group_backlog n
 		JOIN parallel_use u ON u.group_id = n.group_id
 	WHERE n.group_seq >> 45 <> n.priority + 32769 OR NOT EXISTS (SELECT FROM unnest(u.heads) h
@@ -394,7 +411,7 @@ BEGIN ATOMIC
 	WHERE (g.queue_id, g.group_key) IS DISTINCT FROM (j.queue_id, j.group_key)
 	UNION ALL
 	SELECT 'group_backlog_job',
-		format('Job %s has timeout %s, which its row in group_backlog does not show.',
+		format('Job %s has timeout %s, which is inconsistent with its group_backlog row.',
 		j.id, coalesce(j.timeout::text, 'none'))
 	FROM jobq_internal.group_backlog n
 		JOIN jobq_internal.job j ON j.id = n.job_id
@@ -402,7 +419,7 @@ BEGIN ATOMIC
 	UNION ALL
 	-- The scheduler looks only at the first job, and only when a row of the group is due.
 	SELECT 'group_backlog_wait',
-		format('Job %s of group %s waits until %s, but nothing makes it ready then.',
+		format('Job %s in group %s is delayed until %s, but is not scheduled to become ready.',
 		n.job_id, n.group_id, n.not_before)
 	FROM jobq_internal.group_backlog n
 		JOIN backlog b ON b.group_id = n.group_id
@@ -410,7 +427,7 @@ BEGIN ATOMIC
 	WHERE n.not_before IS NOT NULL AND (n.group_seq > b.first OR d.group_id IS NULL)
 	UNION ALL
 	SELECT 'lease_job',
-		format('The lease of group %s contains job %s, which belongs to queue %s and group %s.',
+		format('The lease on group %s contains job %s, which belongs to queue %s and group %s.',
 		l.group_id, l.job_id, j.queue_id, coalesce(j.group_key, 'none'))
 	FROM leased l
 		JOIN jobq_internal.job j ON j.id = l.job_id
@@ -435,14 +452,14 @@ BEGIN ATOMIC
 	WHERE w.last > b.first AND NOT EXISTS (SELECT FROM parallel p WHERE p.group_id = w.group_id)
 	UNION ALL
 	SELECT 'group_backlog_from',
-		format('The ticket in %s of group %s starts at group_seq %s, but the backlog begins at %s.',
+		format('The %s ticket for group %s starts at group_seq %s, but the backlog begins at %s.',
 		t.kind, t.group_id, t.from_group_seq, b.first)
 	FROM group_ticket t
 		JOIN (SELECT n.group_id, min(n.group_seq) AS first FROM jobq_internal.group_backlog n
 			GROUP BY n.group_id, n.group_seq >> 45) b ON b.group_id = t.group_id
 	WHERE t.from_group_seq > b.first AND t.from_group_seq >> 45 = b.first >> 45
 	UNION ALL
-	SELECT 'lease_group_seqs', format('Lease %s of group %s has group_seqs %s for jobs %s.',
+	SELECT 'lease_group_seqs', format('Lease %s on group %s has invalid group_seqs %s for jobs %s.',
 		l.token, coalesce(l.group_id::text, 'none'), coalesce(l.group_seqs::text, 'none'),
 		l.job_ids)
 	FROM jobq_internal.lease l
@@ -455,7 +472,7 @@ BEGIN ATOMIC
 	UNION ALL
 	-- Only leases on groups are drained. These come from the lanes of groups.
 	SELECT 'lease_lane',
-		format('Lease %s of group %s has lane %s and draining %s, which do not match.',
+		format('Lease %s on group %s has an invalid lane or drain state (lane %s, draining %s).',
 		l.token, coalesce(l.group_id::text, 'none'), l.lane, l.draining)
 	FROM jobq_internal.lease l
 	WHERE CASE WHEN l.group_id IS NULL THEN l.lane NOT IN (0, 1, 4) OR l.draining
@@ -463,7 +480,7 @@ BEGIN ATOMIC
 		OR l.drain_told AND NOT l.draining
 	UNION ALL
 	SELECT 'blocked_group',
-		format('Group %s is blocked with reason %s and dead job %s, which do not match.',
+		format('Blocked group %s has an invalid combination of reason %s and dead job %s.',
 		h.group_id, h.reason, coalesce(h.dead_job::text, 'none'))
 	FROM jobq_internal.blocked_group h
 	WHERE h.reason NOT IN ('paused', 'blocked')
@@ -472,7 +489,7 @@ BEGIN ATOMIC
 	UNION ALL
 	-- Nothing would ever unblock such a group.
 	SELECT 'blocked_group',
-		format('The ticket of group %s is paused, but group "%s" is not, so it never continues.',
+		format('Group %s is stuck: its ticket is marked as paused, but group "%s" is not paused.',
 		h.group_id, g.group_key)
 	FROM jobq_internal.blocked_group h
 		JOIN jobq_internal.job_group g ON g.id = h.group_id
@@ -493,7 +510,9 @@ BEGIN ATOMIC
 		JOIN backlog b ON b.group_id = h.group_id
 	WHERE h.dead_group_seq >= b.first
 	UNION ALL
-	SELECT 'delayed_group', format('Delayed job %s has group %s, but its ticket joins %s.', j.id,
+	SELECT 'delayed_group',
+		format('Delayed job %s has group key %s, but its ticket indicates that it belongs to %s.',
+		j.id,
 		coalesce(j.group_key, 'none'),
 		CASE WHEN d.group_id = 0 THEN 'a group' ELSE 'no group' END)
 	FROM jobq_internal.delayed d
@@ -501,7 +520,7 @@ BEGIN ATOMIC
 	WHERE (d.group_id IS NOT NULL) <> (j.group_key IS NOT NULL)
 	UNION ALL
 	SELECT 'job_outside_group',
-		format('Job %s of group "%s" has a ticket or a lease that ignores the group.',
+		format('Job %s belongs to group "%s", but has an ungrouped ticket or lease.',
 		j.id, j.group_key)
 	FROM jobq_internal.job j
 		JOIN (
@@ -514,31 +533,35 @@ BEGIN ATOMIC
 			ON t.job_id = j.id
 	WHERE j.group_key IS NOT NULL
 	UNION ALL
-	SELECT 'lease_deadline', format('Lease %s ends at %s, after its deadline %s.',
+	SELECT 'lease_deadline', format('Lease %s expires at %s, after its deadline %s.',
 		l.token, l.lease_until, l.deadline)
 	FROM jobq_internal.lease l
 	WHERE l.lease_until > l.deadline
 	UNION ALL
 	-- Only attempts that have ended are free. An active job has the number of the running one.
 	SELECT 'attempt',
-		format('The row in %s of job %s has attempt %s, and the job has %s free attempts.',
+		format('The %s row for job %s has attempt number %s, which is too low for %s free '
+			'attempts.',
 		s.kind, j.id, s.attempt, coalesce(j.free_attempts, 0))
 	FROM job_state s
 		JOIN jobq_internal.job j ON j.id = s.job_id
 	WHERE s.attempt - (s.kind = 'lease')::int < coalesce(j.free_attempts, 0)
 	UNION ALL
 	-- Failures from before a redrive have the numbers 0 and less.
-	SELECT 'failure', format('There is a failure of attempt %s of job %s, which %s.',
+	SELECT 'failure', format('A failure is recorded for attempt %s of job %s, which %s.',
 		f.attempt, f.job_id,
-		CASE WHEN j.id IS NULL THEN 'is not live' ELSE format('is at attempt %s', s.attempt) END)
+		CASE WHEN j.id IS NULL THEN 'is not live' ELSE format('is only on attempt %s',
+			s.attempt) END)
 	FROM jobq_internal.failure f
 		LEFT JOIN jobq_internal.job j ON j.id = f.job_id
 		LEFT JOIN job_state s ON s.job_id = f.job_id
 	WHERE j.id IS NULL OR f.attempt > s.attempt
 	UNION ALL
 	-- What is kept of an expired lease is complete, or there is nothing.
-	SELECT f.kind, format('Attempt %s of job %s has token %s, but was started at %s by worker %s.',
-		f.attempt, f.id, coalesce(f.token::text, 'none'), coalesce(f.started::text, 'no time'),
+	SELECT f.kind,
+		format('Attempt %s of job %s has incomplete lease details (token %s, '
+		'start time %s, worker %s).',
+		f.attempt, f.id, coalesce(f.token::text, 'none'), coalesce(f.started::text, 'NULL'),
 		coalesce(f.worker, 'none'))
 	FROM (
 		SELECT 'failure' AS kind, f.job_id AS id, f.attempt, f.token, f.started, f.worker
@@ -549,14 +572,15 @@ BEGIN ATOMIC
 	WHERE f.started IS NULL AND (f.token IS NOT NULL OR f.worker IS NOT NULL)
 	UNION ALL
 	SELECT 'failure',
-		format('There are %s failures of attempt %s of job %s.', count(*), f.attempt, f.job_id)
+		format('There are %s failure records for attempt %s of job %s.',
+			count(*), f.attempt, f.job_id)
 	FROM jobq_internal.failure f
 	GROUP BY f.job_id, f.attempt
 	HAVING count(*) > 1
 	UNION ALL
-	SELECT 'step', format('There is a row of kind %s with name "%s" in step for job %s, which %s.',
+	SELECT 'step', format('Found an invalid step row (kind %s, name "%s") for job %s, which %s.',
 		p.kind, p.name, p.job_id,
-		CASE WHEN j.id IS NULL THEN 'is not live' ELSE 'has no such rows' END)
+		CASE WHEN j.id IS NULL THEN 'is not live' ELSE 'is live' END)
 	FROM jobq_internal.step p
 		LEFT JOIN jobq_internal.job j ON j.id = p.job_id
 	-- A signal that comes while its job ends leaves a row behind, for some time.
@@ -573,7 +597,7 @@ BEGIN ATOMIC
 		OR (p.kind NOT IN ('i', 'm') AND p.wait IS NOT NULL)
 	UNION ALL
 	-- A wait that a signal has answered has read one signal, and any other wait has read none.
-	SELECT 'step', format('Wait "%s" of job %s has %s answers, but has read %s signals.',
+	SELECT 'step', format('Wait "%s" in job %s was satisfied %s times, but consumed %s signals.',
 		coalesce(p.wait, p.name), p.job_id, count(p.outcome), count(p.wait))
 	FROM jobq_internal.step p
 		JOIN jobq_internal.job j ON j.id = p.job_id
@@ -582,7 +606,7 @@ BEGIN ATOMIC
 	HAVING count(p.outcome) <> count(p.wait)
 	UNION ALL
 	-- A suspended job has a wait for which no signal has come, unless it waits for other jobs.
-	SELECT 'suspended', format('Job %s is suspended, but waits for no signal.', u.job_id)
+	SELECT 'suspended', format('Job %s is suspended, but is not waiting for a signal.', u.job_id)
 	FROM (
 		SELECT d.job_id, d.visible_at AS until FROM jobq_internal.delayed d
 		WHERE d.suspended AND d.visible_at < 'infinity'
@@ -606,15 +630,15 @@ BEGIN ATOMIC
 		UNION ALL
 		SELECT 'group', g.id, g.queue_id FROM jobq_internal.job_group g
 		UNION ALL
-		SELECT DISTINCT 'settings of groups of queue', s.queue_id, s.queue_id
+		SELECT DISTINCT 'group_setting row for queue', s.queue_id, s.queue_id
 		FROM jobq_internal.group_setting s
 		UNION ALL
-		SELECT DISTINCT 'rates of groups of queue', r.queue_id, r.queue_id
+		SELECT DISTINCT 'group_rate row for queue', r.queue_id, r.queue_id
 		FROM jobq_internal.group_rate r
 		UNION ALL
 		SELECT DISTINCT 'cool-down in queue', w.queue_id, w.queue_id FROM jobq_internal.cool_down w
 		UNION ALL
-		SELECT 'window of the unique key of job', w.job_id, w.queue_id
+		SELECT 'unique key reservation for job', w.job_id, w.queue_id
 		FROM jobq_internal.unique_window w
 		UNION ALL
 		SELECT DISTINCT 'row in queue_acl for queue', a.queue_id, a.queue_id
@@ -628,7 +652,8 @@ BEGIN ATOMIC
 	WHERE q.id IS NULL
 	UNION ALL
 	-- Otherwise, the next pause could show the role and the reason of an earlier one.
-	SELECT 'pause', format('Queue %s%s is not paused, but was paused by %s at %s.',
+	SELECT 'pause',
+		format('Queue %s%s is not paused, but has a leftover pause record (by %s at %s).',
 		q.id, ', group "' || nullif(p.group_key, '') || '",', p.paused_by, p.since)
 	FROM jobq_internal.pause p
 		JOIN jobq_internal.queue q ON q.id = p.queue_id
@@ -648,7 +673,7 @@ BEGIN ATOMIC
 		AND NOT EXISTS (SELECT FROM jobq_internal.delayed d WHERE d.job_id = s.job_id
 			AND d.xmax <> '0')
 	UNION ALL
-	SELECT 'dependency_not_pending', format('Job %s waits for job %s, but is not pending.',
+	SELECT 'dependency_not_pending', format('Job %s is waiting for job %s, but is not pending.',
 		a.job_id, a.on_job)
 	FROM awaited a
 		JOIN jobq_internal.job j ON j.id = a.job_id
@@ -657,7 +682,7 @@ BEGIN ATOMIC
 		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = a.job_id AND u.dependent)
 	UNION ALL
 	SELECT 'dependency_without_job',
-		format('Job %s has a dependency on job %s, but does not exist any more.',
+		format('Job %s no longer exists, but its dependency on job %s remains.',
 		d.job_id, d.on_job)
 	FROM jobq_internal.dependency d
 		LEFT JOIN jobq_internal.job j ON j.id = d.job_id
@@ -666,7 +691,7 @@ BEGIN ATOMIC
 	UNION ALL
 	-- ended agrees with the after_dead of the job.
 	SELECT 'dependency_ended',
-		format('Job %s with after_dead %s has a dependency on job %s with ended %s.',
+		format('Job %s (after_dead %s) has a dependency on job %s with invalid outcome code %s.',
 		d.job_id, coalesce(j.after_dead::text, 'none'), d.on_job, d.ended)
 	FROM jobq_internal.dependency d
 		JOIN jobq_internal.job j ON j.id = d.job_id
@@ -677,7 +702,7 @@ BEGIN ATOMIC
 		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = d.job_id AND u.dependent)
 	UNION ALL
 	-- Nothing would ever resolve such a dependency.
-	SELECT 'dependency_unresolved', format('Job %s still waits for job %s, which %s.',
+	SELECT 'dependency_unresolved', format('Job %s is still waiting for job %s, which %s.',
 		a.job_id, a.on_job, coalesce(e.state, 'does not exist'))
 	FROM awaited a
 		LEFT JOIN jobq_internal.job j ON j.id = a.on_job
@@ -690,8 +715,8 @@ BEGIN ATOMIC
 		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = a.job_id AND u.dependent)
 	UNION ALL
 	-- Otherwise the outcome of the dependency would be deleted while the job needs it.
-	SELECT 'member', format('Job %s waits for job %s,
-		but has no row for it in jobq_internal.member.',
+	SELECT 'member',
+		format('Job %s depends on job %s, but the matching jobq_internal.member row is missing.',
 		d.job_id, d.on_job)
 	FROM jobq_internal.dependency d
 		JOIN jobq_internal.job j ON j.id = d.job_id
@@ -699,13 +724,13 @@ BEGIN ATOMIC
 	WHERE m.batch IS NULL AND d.on_job <> d.job_id
 	UNION ALL
 	-- A completion is the last end of a job.
-	SELECT 'outcome', format('Job %s has an outcome with state %s%s.', o.job_id, o.state,
-		CASE WHEN j.id IS NOT NULL THEN ', but is live' END)
+	SELECT 'outcome', format('Job %s has an unexpected outcome with state %s%s.', o.job_id, o.state,
+		CASE WHEN j.id IS NOT NULL THEN ' while it is still live' END)
 	FROM jobq_internal.outcome o
 		LEFT JOIN jobq_internal.job j ON j.id = o.job_id
 	WHERE o.state NOT IN ('c', 'x', 'e', 'd', 'r') OR o.state = 'c' AND j.id IS NOT NULL
 	UNION ALL
-	SELECT 'after_dead', format('Job %s, which is %s, has after_dead %s.', j.id,
+	SELECT 'after_dead', format('Job %s is %s and has an invalid after_dead value (%s).', j.id,
 		CASE WHEN s.job_id IS NULL THEN 'not pending' ELSE 'pending' END,
 		coalesce(j.after_dead::text, 'none'))
 	FROM jobq_internal.job j
@@ -713,7 +738,7 @@ BEGIN ATOMIC
 	WHERE j.after_dead NOT IN ('w', 'c', 'r') OR s.job_id IS NOT NULL AND j.after_dead IS NULL
 		AND (j.unique_key IS NULL OR EXISTS (SELECT FROM awaited a WHERE a.job_id = j.id))
 	UNION ALL
-	SELECT 'unique_key', format('The unique key "%s" of queue %s has %s holders.',
+	SELECT 'unique_key', format('Unique key "%s" in queue %s is held by %s jobs.',
 		h.unique_key, h.queue_id, count(*))
 	FROM (SELECT j.queue_id, j.unique_key FROM jobq_internal.job j WHERE j.outdated IS NOT TRUE
 		UNION ALL
@@ -722,23 +747,28 @@ BEGIN ATOMIC
 	GROUP BY h.queue_id, h.unique_key
 	HAVING count(*) > 1
 	UNION ALL
-	SELECT 'unique_key', format('Job %s is not pending, but job %s with its unique key is leaving.',
+	SELECT 'unique_key',
+		format('Job %s should be pending until job %s, which has the same '
+		'unique key, stops running.',
 		b.job_id, b.leaving)
 	FROM behind_leaving b
 	WHERE NOT EXISTS (SELECT FROM waiter s WHERE s.job_id = b.job_id)
 	UNION ALL
-	SELECT 'outdated', format('Job %s is outdated, but waits or has no unique key.', j.id)
+	SELECT 'outdated',
+		format('Job %s is marked as superseded, but is not active or has no unique key.',
+		j.id)
 	FROM job_state s
 		JOIN jobq_internal.job j ON j.id = s.job_id
 	WHERE j.outdated AND (s.kind <> 'lease' OR j.unique_key IS NULL)
 	UNION ALL
-	SELECT 'outdated', format('Job %s is outdated, but blocks its group.', d.id)
+	SELECT 'outdated', format('Job %s is marked as superseded, but is still blocking its group.',
+		d.id)
 	FROM jobq_internal.blocked_group b
 		JOIN jobq_internal.dead_letter d ON d.id = b.dead_job
 	WHERE d.outdated
 	UNION ALL
 	SELECT 'unique_window',
-		format('The unique key "%s" of queue %s is reserved for both job %s and job %s.',
+		format('Unique key "%s" in queue %s is reserved for both job %s and job %s.',
 		w.unique_key, w.queue_id, w.job_id, v.job_id)
 	FROM jobq_internal.unique_window w
 		JOIN jobq_internal.unique_window v ON v.queue_id = w.queue_id
@@ -746,13 +776,14 @@ BEGIN ATOMIC
 	WHERE w.job_id < v.job_id AND w.since < v.until AND v.since < w.until
 	UNION ALL
 	SELECT 'dead_letter_loop',
-		format('The dead letters of queue %s return to the same queue.', c.start)
+		format('Queue %s is part of a cycle of dead-letter queues.', c.start)
 	FROM dead_letter_chain c
 	WHERE c.id = c.start
 	UNION ALL
 	-- No number is greater than those already allocated, so none is allocated twice.
 	SELECT 'id_sequence',
-		format('The table %s contains number %s, which is after block %s of job_block_seq.',
+		format('Table %s contains ID %s, which is beyond the last allocated block (%s) of '
+			'job_block_seq.',
 		m.kind, m.highest, b.block)
 	FROM (
 		SELECT 'job' AS kind, (SELECT max(j.id) FROM jobq_internal.job j) AS highest
@@ -785,8 +816,8 @@ BEGIN ATOMIC
 	WHERE m.highest >> 8 > b.block
 	UNION ALL
 	SELECT 'token_sequence',
-		format('The table %s has token %s, which is after generation %s and block %s of the '
-			'sequences.', l.kind, l.token, g.last_value, t.last_value)
+		format('Table %s contains token %s, which is beyond the last allocated token (generation '
+			'%s, block %s).', l.kind, l.token, g.last_value, t.last_value)
 	FROM (
 		SELECT 'lease' AS kind, h.token FROM jobq_internal.lease h
 		UNION ALL

@@ -15,7 +15,7 @@
 #include "base/clock.h"
 #include "store/store.h"
 
-#define VERIFY_HINT "Run SELECT * FROM jobq.verify() to find out what else is wrong."
+#define VERIFY_HINT "Run SELECT * FROM jobq.verify() to check for further corruption."
 
 /* Raises XX001. The rollback would undo a row, so only shared memory remembers the time. */
 void

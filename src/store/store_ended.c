@@ -77,7 +77,7 @@ find_in_table(EndedSearch *search, JobqTable which, Snapshot snapshot, int64 job
 		dead ? OUTCOME_DEAD : store_outcome_read(slot_value(search->row, Anum_history_state));
 	/* Callers tell by the outcome which columns the row has. */
 	if (!dead && (search->outcome == OUTCOME_NONE || search->outcome > OUTCOME_EXPIRED))
-		store_damaged_job(job_id, "has an unknown state in the history");
+		store_damaged_job(job_id, "has an unrecognized state in the history table");
 	return true;
 }
 

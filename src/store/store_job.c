@@ -28,12 +28,12 @@ update_columns(StoreTable *t, TupleTableSlot *job, const NewValue *values, int n
 	TupleTableSlot *row;
 
 	if (!store_follow(t, job, LockTupleNoKeyExclusive))
-		store_damaged_job(id, "was deleted without its lease");
+		store_damaged_job(id, "was deleted, but its lease still exists");
 	row = store_slot_copy(t, job, Natts_job);
 	for (int i = 0; i < n; i++)
 		slot_set(row, values[i].column, values[i].value);
 	if (store_update_guarded(t, id, &job->tts_tid, row) != TM_Ok)
-		elog(ERROR, "job " INT64_FORMAT " changed although it is locked", id);
+		elog(ERROR, "job " INT64_FORMAT " was concurrently modified while locked", id);
 	ExecMaterializeSlot(row); /* its values point into the old version */
 	ExecCopySlot(job, row);
 	job->tts_tid = row->tts_tid;

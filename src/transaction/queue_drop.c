@@ -64,19 +64,17 @@ wait_for_commits(pg_atomic_uint32 *commits)
 
 		CHECK_FOR_INTERRUPTS();
 		if (limit > 0 && TimestampDifferenceExceeds(start, now, limit))
-			ereport(ERROR,
-					(errcode(ERRCODE_LOCK_NOT_AVAILABLE),
-					 errmsg("canceling statement due to lock timeout"),
-					 errdetail("Transactions that use the queue are still being committed.")));
+			ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE),
+							errmsg("canceling statement due to lock timeout"),
+							errdetail("Transactions that use the queue are still committing.")));
 		if (TimestampDifferenceExceeds(looked, now, DeadlockTimeout))
 		{
 			if (is_waited_for())
-				ereport(
-					ERROR,
-					(errcode(ERRCODE_T_R_DEADLOCK_DETECTED), errmsg("deadlock detected"),
-					 errdetail("This transaction waits for others to commit, and another session "
-							   "waits for a lock that it has."),
-					 errhint("Repeat the transaction.")));
+				ereport(ERROR,
+						(errcode(ERRCODE_T_R_DEADLOCK_DETECTED), errmsg("deadlock detected"),
+						 errdetail("This transaction is waiting for other transactions to "
+								   "commit while holding a lock that another session needs."),
+						 errhint("Retry the transaction.")));
 			looked = GetCurrentTimestamp();
 		}
 		pg_usleep(1000); /* A commit takes about as long. */
@@ -200,7 +198,8 @@ queue_drop_hold_off(bool prepare)
 		AcceptInvalidationMessages();
 		if (queue_by_id(QUEUE(i)->queue_id) == NULL && !queue_drop_is_here(QUEUE(i)->queue_id))
 			ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
-							errmsg("a queue that this transaction enqueued to was dropped")));
+							errmsg("cannot commit enqueued jobs because their queue was "
+								   "concurrently dropped")));
 	}
 }
 

@@ -168,7 +168,7 @@ xact_check_open(void)
 	if (xact_closed)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("jobs cannot be changed any more: the transaction is being committed"),
+				 errmsg("cannot modify jobs while the transaction is committing"),
 				 errhint("If another library calls jobq during the commit, list it after jobq in "
 						 "shared_preload_libraries.")));
 }
@@ -183,8 +183,9 @@ use_extension(Oid ext_oid)
 {
 	if (OidIsValid(used_ext))
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("this transaction has used jobq, dropped it and created it again"),
-						errhint("Commit first.")));
+						errmsg("cannot use jobq after dropping and recreating it in a transaction "
+							   "that already used it"),
+						errhint("Commit the transaction before using the recreated extension.")));
 	used_ext = ext_oid;
 	used_subid = GetCurrentSubTransactionId();
 }
@@ -731,8 +732,8 @@ xact_check_prepare(void)
 {
 	if (dequeued)
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-						errmsg("cannot PREPARE a transaction that has taken jobs"),
-						errhint("Commit the dequeue in a transaction of its own.")));
+						errmsg("cannot PREPARE a transaction that has dequeued jobs"),
+						errhint("Dequeue jobs in a separate transaction.")));
 	if (queue_drop_is_here(0))
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("cannot PREPARE a transaction that has dropped a queue")));
@@ -745,7 +746,8 @@ xact_check_prepare(void)
 	if (changed_limits)
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("cannot PREPARE a transaction that has changed a queue"),
-						errhint("Commit settings, pauses and cool-downs in one phase.")));
+						errhint("Use a regular COMMIT for changes to queue settings, pauses, and "
+								"cool-downs.")));
 }
 
 /* Notes that the transaction has changed what the claims of an existing queue may take. */

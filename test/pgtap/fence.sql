@@ -15,7 +15,7 @@ SELECT is(xmin::text, :'before'::text, 'the same token writes nothing')
 	FROM jobq_internal.resource_fence WHERE resource = 'disk';
 SELECT lives_ok($$SELECT jobq.fence('disk', 200)$$, 'a higher token');
 SELECT throws_ok($$SELECT jobq.fence('disk', 199)$$, 'JQ001',
-	'token 199 for resource "disk" is stale: token 200 has been there', 'a lower token is refused');
+	'token 199 for resource "disk" is stale: the current token is 200', 'a lower token is refused');
 SELECT is(token, 200::bigint, 'and changes nothing') FROM jobq_internal.resource_fence WHERE resource = 'disk';
 SELECT lives_ok($$SELECT jobq.fence('Disk', 1)$$, 'another resource has its own fence');
 SELECT lives_ok($$SELECT jobq.fence('o''brien; "x"', 1)$$, 'any name will do');

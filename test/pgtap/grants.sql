@@ -535,10 +535,10 @@ SELECT throws_ok($$SELECT jobq.revoke_queue('garden', 'no such role', '{enqueue}
 	'role "no such role" does not exist');
 SELECT throws_ok($$SELECT jobq.grant_queue('no such', 'public', '{enqueue}')$$, '42704',
 	'queue "no such" does not exist');
-SELECT throws_ok($$SELECT jobq.grant_queue('garden', 'public', '{all}')$$, '22023', 'there is no privilege "all"');
+SELECT throws_ok($$SELECT jobq.grant_queue('garden', 'public', '{all}')$$, '22023', 'unrecognized privilege "all"');
 SELECT throws_ok($$SELECT jobq.grant_queue('garden', 'public', '{}')$$, '22023', 'privileges must not be empty');
 SELECT throws_ok($$SELECT jobq.grant_queue('garden', 'public', '{enqueue,NULL}')$$, '22004',
-	'privileges must not contain null');
+	'privileges must not contain nulls');
 SELECT throws_ok($$SELECT jobq.grant_queue('garden', 'public', NULL)$$, '22004', 'privileges must not be null');
 SELECT throws_ok($$SELECT jobq.grant_queue('garden', NULL, '{enqueue}')$$, '22004', 'role must not be null');
 SELECT throws_ok($$SELECT jobq.grant_queue(NULL, 'public', '{enqueue}')$$, '22004', 'queue must not be null');

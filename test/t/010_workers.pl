@@ -112,7 +112,7 @@ subtest 'worker slots' => sub {
 	sql(q{SELECT jobq.create_queue('q', max_attempts => 2, on_crash => 'fail', backoff_base => '0')}
 	);
 	my $id = sql(q{SELECT jobq.enqueue('q', delay => '100 ms')});
-	becomes(sub { scalar log_lines(0, qr/no free background worker slot/) },
+	becomes(sub { scalar log_lines(0, qr/out of background worker slots/) },
 		'out of worker slots: the log says so');
 
 	# without a scheduler a dequeue sees what is due, and what has expired
@@ -142,7 +142,7 @@ subtest 'worker slots' => sub {
 		},
 		'and dies after the last');
 	is(sql('SELECT count(*) FROM jobq_internal.dead_letter'), '1', 'once');
-	is(scalar(log_lines(0, qr/no free background worker slot/)), 1, 'the warning came once');
+	is(scalar(log_lines(0, qr/out of background worker slots/)), 1, 'the warning came once');
 	is(sql(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}),
 		'0', 'there was no scheduler');
 	verify_ok($node);
@@ -258,7 +258,7 @@ subtest 'dropped, recreated, copied' => sub {
 		'the original continues');
 	my $before = sql(q{SELECT count(*) FROM jobq_internal.ready}, 'copy');
 	sql(q{SELECT jobq.enqueue('q', delay => '10 ms')}, 'copy');
-	becomes(sub { scalar log_lines($offset, qr/does not run in database "copy"/) },
+	becomes(sub { scalar log_lines($offset, qr/cannot run in database "copy"/) },
 		'the log says that the copy is not adopted');
 	sql(q{SELECT jobq.enqueue('q', delay => '10 ms')}, 'copy') for 1 .. 3;
 	is(sql(q{SELECT count(*) FROM jobq_internal.ready}, 'copy'), $before, 'the copy does nothing');
@@ -267,7 +267,7 @@ subtest 'dropped, recreated, copied' => sub {
 		q{SELECT count(*) = 0 FROM jobq_internal.delayed},
 		'after adopt() it does',
 		db => 'copy');
-	is(scalar(log_lines($offset, qr/does not run in database "copy"/)), 1, 'it was said once');
+	is(scalar(log_lines($offset, qr/cannot run in database "copy"/)), 1, 'it was said once');
 	verify_ok($node, 'verify of the copy', 'copy');
 	verify_ok($node, 'verify of the original');
 	is(join("\n", log_lines(0, qr/jobq maintenance/)), '', 'no step of maintenance failed');

@@ -185,7 +185,7 @@ sub check_copy
 		"$what: the scheduler does not run",
 		sub {
 			return slurp_file($where->logfile) =~
-			  /jobq scheduler does not run in database "$db": it is a copy that was not adopted/;
+			  /jobq scheduler cannot run in database "$db": the database is a copy, and jobq\.adopt/;
 		});
 	poll_until(
 		"$what: and has left",

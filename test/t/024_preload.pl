@@ -111,13 +111,13 @@ poll_until(
 	'the scheduler says so, once',
 	sub {
 		return slurp_file($node->logfile, $log) =~
-		  /jobq scheduler does not run in database "postgres": extension "jobq" has version 0\.0\.9/;
+		  /jobq scheduler cannot run in database "postgres": extension "jobq" has version 0\.0\.9/;
 	});
 poll_until('and leaves',
 	q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'});
 ($state) = sqlstate_of($node, q{SELECT jobq.dequeue('q')});
 is($state, '55000', 'refused after a restart, too');
-my $told = () = slurp_file($node->logfile, $log) =~ /jobq scheduler does not run in database/g;
+my $told = () = slurp_file($node->logfile, $log) =~ /jobq scheduler cannot run in database/g;
 cmp_ok($told, '<=', 2, 'no loop of starts');
 ($state) = sqlstate_of(
 	$node, q{

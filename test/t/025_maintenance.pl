@@ -303,7 +303,7 @@ is($state, '55000', 'a subscriber runs nothing');
 like($message, qr/HINT:.*adopt/s, 'until adopt()');
 like(
 	(sqlstate_of($other, 'SELECT jobq.adopt()'))[1],
-	qr/a subscription still writes/,
+	qr/while a subscription is replicating/,
 	'which waits for the end of the subscription');
 
 # It receives the deletions of tickets.
@@ -323,7 +323,7 @@ $there->(
 );
 like(
 	(sqlstate_of($other, q{SELECT jobq.enqueue('q')}))[1],
-	qr/enqueue\(\) in a logical subscriber/,
+	qr/enqueue\(\) on a logical replication subscriber/,
 	'it stays read-only without the subscription');
 like(
 	(   sqlstate_of(
@@ -384,17 +384,17 @@ $subscriber->result;
 $_->close for $adopter, $subscriber;
 like(
 	(sqlstate_of($other, q{SELECT jobq.enqueue('q')}))[1],
-	qr/logical subscriber/,
+	qr/logical replication subscriber/,
 	'then the database is a subscriber again');
 $there->('TRUNCATE jobq_internal.identity, jobq_internal.origin');
 like(
 	(sqlstate_of($other, q{SELECT jobq.enqueue('q')}))[1],
-	qr/logical subscriber/,
+	qr/logical replication subscriber/,
 	'also after TRUNCATE');
 $there->('DROP SUBSCRIPTION back');
 like(
 	(sqlstate_of($other, q{SELECT jobq.enqueue('q')}))[1],
-	qr/logical subscriber/,
+	qr/logical replication subscriber/,
 	'and when the subscription is gone, too');
 $there->('SELECT jobq.adopt()');
 verify_ok($other, 'subscriber: verify after the way back');

@@ -311,14 +311,14 @@ subtest 'privileges' => sub {
 	sql('REVOKE EXECUTE ON FUNCTION b.run FROM PUBLIC, bob');
 	like(
 		run_one('bob', $harmless)->{error},
-		qr/^role "bob" may not execute b\.run\(pg_catalog\.jsonb\) \(SQLSTATE 42501\)/,
+		qr/^role "bob" does not have permission to execute function b\.run\(pg_catalog\.jsonb\) \(SQLSTATE 42501\)/,
 		'EXECUTE revoked');
 	sql(    'GRANT EXECUTE ON FUNCTION b.run TO bob; ALTER SCHEMA b OWNER TO '
 		  . $super
 		  . '; REVOKE ALL ON SCHEMA b FROM bob');
 	like(
 		run_one('bob', $harmless)->{error},
-		qr/^role "bob" may not use the schema of b\.run\(pg_catalog\.jsonb\) \(SQLSTATE 42501\)/,
+		qr/^role "bob" does not .* use the schema .* b\.run\(pg_catalog\.jsonb\) \(SQLSTATE 42501\)/,
 		'USAGE revoked');
 	sql('ALTER SCHEMA b OWNER TO bob');
 	is(run_one('bob', $harmless)->{state}, 'completed', 'granted again');
@@ -538,7 +538,7 @@ subtest 'time' => sub {
 			'SELECT 1'));
 	my @late = splice @got, 0, 7;
 	is( join("\n", map { ($_->{error} =~ /^(.*)/)[0] } @late),
-		join("\n", ('the handler ran longer than 300 ms (timeout of set_handler)') x 7),
+		join("\n", ('the handler ran longer than 300 ms (handler timeout)') x 7),
 		'each that ran too long failed, and the message names the limit');
 	like($got[0]{error}, qr/SQLSTATE 55P03/, 'its own lock_timeout is the handler\'s affair');
 	is($got[2]{state}, 'completed', 'the process continues');
@@ -563,13 +563,13 @@ subtest 'time' => sub {
 	@got = outcomes(sql("SELECT jobq.enqueue('job', $sleep, timeout => '200 ms')"));
 	like(
 		$got[0]{error},
-		qr/^the handler ran longer than 200 ms \(timeout of the job\)\n/,
+		qr/^the handler ran longer than 200 ms \(job timeout\)\n/,
 		'the job\'s timeout is less than the handler\'s');
 	sql(q{SELECT jobq.alter_queue('job', timeout => '250 ms'), jobq.set_handler('job', 'run')});
 	@got = outcomes(enqueue('job', 'SELECT pg_sleep(60)'));
 	like(
 		$got[0]{error},
-		qr/^the handler ran longer than 250 ms \(timeout of the queue\)\n/,
+		qr/^the handler ran longer than 250 ms \(queue timeout\)\n/,
 		'the queue\'s timeout');
 	# from outside
 	($id) = enqueue('alice', 'SELECT pg_sleep(60)');
@@ -578,7 +578,7 @@ subtest 'time' => sub {
 			WHERE backend_type = 'jobq executor' AND wait_event = 'PgSleep')},
 		'it runs');
 	is( sql(q{SELECT query FROM pg_stat_activity WHERE backend_type = 'jobq executor'}),
-		"job $id of queue \"alice\": a.run(pg_catalog.jsonb)",
+		"job $id in queue \"alice\": a.run(pg_catalog.jsonb)",
 		'pg_stat_activity shows what');
 	is( sql(q{SELECT bool_and(pg_cancel_backend(pid))
 			FROM pg_stat_activity WHERE backend_type = 'jobq executor'}
@@ -614,7 +614,7 @@ subtest 'roles and functions that go' => sub {
 	is("$got[1]{state} $got[1]{attempt}", 'dead 2', 'a dropped role\'s jobs fail');
 	like(
 		$got[1]{error},
-		qr/^the role of handler public\.run\(pg_catalog\.jsonb\) does not exist any more \(SQLSTATE 42704\)\nHINT: /,
+		qr/^the role .* handler public\.run\(pg_catalog\.jsonb\) no longer exists \(SQLSTATE 42704\)\nHINT: /,
 		'with that reason');
 	isnt($got[0]{state}, 'none', 'the one that ran has ended: ' . $got[0]{state});
 	is(sql(q{SELECT usable FROM jobq.handlers WHERE queue = 'carol'}), 'f', 'the view shows it');
@@ -634,13 +634,14 @@ subtest 'roles and functions that go' => sub {
 	sql(q{CREATE OR REPLACE FUNCTION gone(p jsonb) RETURNS int LANGUAGE sql AS 'SELECT 2'});
 	is(run_one('gone', '')->{result}, '2', 'replaced: the next job runs the new one');
 	sql('DROP FUNCTION gone');
-	like(run_one('gone', '')->{error},
-		qr/^handler public\.gone\(pg_catalog\.jsonb\) does not exist any more \(SQLSTATE 42883\)/,
+	like(
+		run_one('gone', '')->{error},
+		qr/^handler function public\.gone\(pg_catalog\.jsonb\) no longer exists \(SQLSTATE 42883\)/,
 		'dropped');
 	sql(q{CREATE FUNCTION gone(p jsonb) RETURNS SETOF int LANGUAGE sql AS 'SELECT 1'});
 	like(
 		run_one('gone', '')->{error},
-		qr/^public\.gone\(pg_catalog\.jsonb\) cannot be a handler because of its result type \(SQLSTATE 42P13\)/,
+		qr/^handler function public\.gone\(pg_catalog\.jsonb\) has an unsupported return type \(SQLSTATE 42P13\)/,
 		'made anew as something that cannot be a handler');
 	sql(q{DROP FUNCTION gone;
 		CREATE FUNCTION gone(p jsonb) RETURNS text LANGUAGE sql AS 'SELECT current_user::text || 3'}

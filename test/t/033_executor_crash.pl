@@ -205,7 +205,7 @@ subtest 'killed and terminated' => sub {
 	}
 	ends_as($ids[0], 'dead 2', 'the job dies after max_attempts');
 	is( sql("SELECT failures->-1->>'error' FROM jobq.job($ids[0])"),
-		'the process that ran the handler ended; see the server log for the reason',
+		'the process running the handler exited; see the server log for details',
 		'the reason is said');
 	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'the others are done');
 	is( sql("SELECT string_agg(DISTINCT state || ' ' || attempt, ',')
@@ -397,7 +397,7 @@ subtest 'stop and start' => sub {
 	ends_as(enqueue_sql('SELECT 1'), 'completed 1',
 		'stopped and started in one transaction: all runs');
 	$id = enqueue_sql(q{SELECT jobq.stop_handlers('0')});
-	ends_as($id, 'dead 3', 'a handler cannot stop the handlers');
+	ends_as($id, 'dead 3', 'cannot call jobq.stop_handlers() from within a handler');
 
 	# prepared transactions change it too
 	$s->query(q{BEGIN; SELECT jobq.stop_handlers(); PREPARE TRANSACTION 'stop'});
@@ -548,14 +548,12 @@ subtest 'worker slots' => sub {
 	setup();
 	my $id = enqueue_sql('SELECT 1');
 	my $other = enqueue_sql('SELECT 2');
-	becomes(
-		sub { scalar log_lines(0, qr/WARNING: .*no free background worker slot to run a handler/) },
+	becomes(sub { scalar log_lines(0, qr/WARNING: .*executor: out of background worker slots/) },
 		'out of worker slots: the log says so');
 	job_is($id, 'ready 0', 'the jobs wait');
 	is(sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('run')}),
 		't', 'a client may take them');
-	is(scalar(log_lines(0, qr/no free background worker slot to run a handler/)),
-		1, 'it is said once');
+	is(scalar(log_lines(0, qr/executor: out of background worker slots/)), 1, 'it is said once');
 	$node->append_conf('postgresql.conf', "max_worker_processes = 3\n");
 	$node->restart;
 	ends_as($other, 'completed 1', 'with a slot they run');

@@ -180,7 +180,7 @@ subtest 'timeouts' => sub {
 		'completed 1 true',
 		'the timeout of a job comes before that of its handler');
 	is( outcome(enqueue('brief', 'SELECT pg_sleep(60)')),
-		'dead 1 the handler ran longer than 100 ms (timeout of set_handler)',
+		'dead 1 the handler ran longer than 100 ms (handler timeout)',
 		'a job without one has that of its handler');
 };
 

@@ -59,7 +59,7 @@ sub drop_queues
 }
 
 my $preemptions =
-  sub { return scalar(() = slurp_file($node->logfile) =~ /jobq interrupts the handler/g) };
+  sub { return scalar(() = slurp_file($node->logfile) =~ /preempting jobq handler/g) };
 
 subtest 'one queue has all executors' => sub {
 	fill('hog', 1, 3600, 'postgres', 'tenant');

@@ -97,7 +97,7 @@ subtest 'a read-only database' => sub {
 		$node->restart;
 		my $offset = -s $node->logfile;
 		my $id = sql("SELECT jobq.enqueue('plain', to_jsonb('$insert'::text))");
-		$node->wait_for_log(qr/runs no handlers in database "postgres" while it is read-only/,
+		$node->wait_for_log(qr/handlers are paused because database "postgres" is read-only/,
 			$offset);
 		becomes($diagnosis, "$scope: problems() names the cause");
 		is(in_handler('writer', $insert), '1',
@@ -124,13 +124,13 @@ subtest 'CONNECT' => sub {
 	sql('REVOKE CONNECT ON DATABASE postgres FROM PUBLIC');
 	handler_like(
 		'banned', 'SELECT 1',
-		qr/may not connect to this database/,
+		qr/not have permission to connect/,
 		'a role that is locked out');
 	sql('ALTER ROLE banned NOLOGIN');
-	handler_like('banned', 'SELECT 1', qr/may not connect to this database/, 'also without LOGIN');
+	handler_like('banned', 'SELECT 1', qr/not have permission to connect/, 'also without LOGIN');
 	like(
 		(sqlstate_of($node, "SET ROLE banned; SELECT jobq.set_handler('banned', 'run')"))[1],
-		qr/may not connect to this database/,
+		qr/not have permission to connect/,
 		'set_handler is refused');
 	sql('GRANT CONNECT ON DATABASE postgres TO PUBLIC');
 };

@@ -49,11 +49,11 @@ my $fail =
   q{SELECT max(job_id) FROM jobq.dequeue('q', 3) d, jobq.fail(d.job_id, d.token, d.payload::text)};
 sql("BEGIN; $fail; ROLLBACK");
 my $last = sql($fail);
-poll_until('the line', sub { slurp_file($node->logfile, $offset) =~ /have died/ });
-my @lines = slurp_file($node->logfile, $offset) =~ /LOG: +(.* died.*)/g;
+poll_until('the line', sub { slurp_file($node->logfile, $offset) =~ /jobs in queue "q" failed/ });
+my @lines = slurp_file($node->logfile, $offset) =~ /LOG: +(.* failed permanently.*)/g;
 is_deeply(
 	\@lines,
-	[qq{3 jobs of queue "q" have died, the last one was job $last}],
+	[qq{3 jobs in queue "q" failed permanently, most recently job $last}],
 	'one line counts the deaths that have committed');
 $node->stop;
 done_testing();

@@ -268,9 +268,9 @@ is(runs('b-z'), "enqueued $tick", 'the last one fires');
 is( sql(q{SELECT string_agg(name || ': ' || state || ', ' || last_error, '; ' ORDER BY name)
 		FROM jobq.schedules WHERE last_outcome = 'failed'}
 	),
-	'b-queue: active, the queue of the schedule does not exist; '
-	  . 'b-role: active, the role that created the schedule does not exist; '
-	  . 'b-zone: broken, time zone "Gone/Zone" is not known',
+	'b-queue: active, the schedule\'s queue no longer exists; '
+	  . 'b-role: active, the role that created the schedule no longer exists; '
+	  . 'b-zone: broken, unrecognized time zone "Gone/Zone"',
 	'the others say why not');
 is(runs('b-locked'), '', 'one that is locked waits');
 $holder->query('ROLLBACK');
@@ -322,7 +322,7 @@ is($notice->(q{SELECT jobq.revoke_queue('guarded', 'maker', '{manage}')}),
 is(next_minute(), 'maker enqueued, member enqueued, super enqueued', 'and one that may enqueue');
 like(
 	$notice->(q{SELECT jobq.revoke_queue('guarded', 'maker', '{enqueue}')}),
-	qr/^[^\n]*NOTICE:  schedules for queue "guarded" of role "maker" can no longer enqueue: 1\n/,
+	qr/^[^\n]*NOTICE:  queue "guarded" has schedules owned by role "maker" that can no longer enqueue jobs \(1 /,
 	'a revoke says that a schedule enqueues no longer');
 sql(q{REVOKE crew FROM member});
 my $jobs = sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'guarded'});
@@ -332,8 +332,8 @@ is( next_minute(),
 is( sql(q{SELECT string_agg(DISTINCT detail, '; ' ORDER BY detail) FROM jobq.schedule_runs
 		WHERE schedule LIKE 'r-m%' AND outcome = 'failed' AND job_id IS NULL}
 	),
-	'role "maker", which created the schedule, may not enqueue to queue "guarded"; '
-	  . 'role "member", which created the schedule, may not enqueue to queue "guarded"',
+	'schedule owner "maker" does not have permission to enqueue to queue "guarded"; '
+	  . 'schedule owner "member" does not have permission to enqueue to queue "guarded"',
 	'which says why');
 is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'guarded'}), $jobs + 1, 'and has no job');
 sql(q{SELECT jobq.grant_queue('guarded', 'maker', '{enqueue}'); GRANT crew TO member});

@@ -216,7 +216,7 @@ subtest 'alerts' => sub {
 	$settled->('3 5 3 5', 'a threshold that is set below what there is');
 	like(
 		slurp_file($node->logfile, $log),
-		qr/WARNING:  queue "alert" has 3 dead letters.*DETAIL:  The setting alert_dead is 3/s,
+		qr/WARNING:  queue "alert" has 3 dead letters.*DETAIL:  The queue's alert_dead threshold is 3/s,
 		'in the log, too');
 
 	sql(q{SELECT jobq.alter_queue('alert', alert_dead => 2, alert_dead_interval => '1 h')});
@@ -235,7 +235,7 @@ subtest 'alerts' => sub {
 	$settled->('3 5 3 5 2 2', 'those before the interval are forgotten');
 	like(
 		slurp_file($node->logfile, $log),
-		qr/WARNING:  queue "alert": 2 jobs have died within 01:00:00/,
+		qr/WARNING:  queue "alert": 2 jobs failed permanently within 01:00:00/,
 		'in the log, too');
 
 	sql(q{SELECT jobq.create_queue('onward', alert_dead => 1, alert_dead_interval => '1 h',
@@ -248,7 +248,7 @@ subtest 'alerts' => sub {
 	is($o->{events}[0]{event}, 'dead_alert', 'though it chose no events');
 	like(
 		slurp_file($node->logfile, $log),
-		qr/WARNING:  queue "onward": 1 job has died within/,
+		qr/WARNING:  queue "onward": 1 job failed permanently within/,
 		'and a warning');
 };
 

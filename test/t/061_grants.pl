@@ -289,7 +289,7 @@ subtest 'handlers' => sub {
 	  $node->psql('src', q{SELECT jobq.revoke_queue('in', 'boss', '{manage}')});
 	like(
 		$err,
-		qr/NOTICE:  handlers of queue "in" still run as role "boss": 1\n/,
+		qr/NOTICE:  queue "in" still has handlers that run as role "boss" \(1 in total\)\n/,
 		'a revoke warns that handlers continue');
 	my $job = src(q{SELECT jobq.enqueue('in', '"out"')});
 	poll_until('it has ended', "SELECT state = 'completed' FROM jobq.job($job)", db => 'src');

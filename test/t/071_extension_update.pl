@@ -128,7 +128,7 @@ sub update_under_load
 	is($state, '55000', 'an update before the restart fails');
 	like(
 		$message,
-		qr/still uses the old library.*^HINT:  Restart the server/ms,
+		qr/old library is still loaded.*^HINT:  Restart the server/ms,
 		'its message says what to do');
 	is(sql($version), $old, 'it changes nothing');
 

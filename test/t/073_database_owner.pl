@@ -202,7 +202,7 @@ subtest 'restore a handler whose role is missing' => sub {
 		SELECT jobq.set_handler('theirs', 'jsonb_pretty');
 		RESET ROLE; DROP OWNED BY gone; DROP ROLE gone}, 'shop');
 	my $warnings = copy_ok('shop', 'fourth');
-	like($warnings, qr/jsonb_pretty.* does not run/, 'a warning for the handler');
+	like($warnings, qr/jsonb_pretty.* cannot run/, 'a warning for the handler');
 	my $id = as_owner('fourth', q{SELECT jobq.enqueue('theirs')});
 	as_owner('fourth', q{SELECT jobq.enqueue('teams')});
 	becomes(

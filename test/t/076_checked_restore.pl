@@ -42,7 +42,7 @@ sub refused_ok
 {
 	my ($db, $what) = @_;
 	my (undef, undef, $error) = $node->psql($db, 'SELECT jobq.adopt()');
-	like($error, qr/the queues of this database are not those of the dump.*HINT/s, $what);
+	like($error, qr/queues in this database do not match the restored dump.*HINT/s, $what);
 	is((sqlstate_of($node, q{SELECT jobq.dequeue('mail')}, $db))[0], '55000', 'and no job runs');
 	return;
 }

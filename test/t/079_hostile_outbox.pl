@@ -206,7 +206,7 @@ subtest 'to change what the server knows of other applications' => sub {
 		becomes(
 			sub {
 				return slurp_file($node->logfile, $offset) =~
-				  /has sent $command, but it can only insert jobs/;
+				  /sent $command, but only INSERT is allowed/;
 			},
 			"$command is refused");
 		repair();

@@ -348,7 +348,7 @@ my ($code, $seen, $warned) = $router->psql('postgres',
 	q{SELECT count(*) FROM jobq.queues WHERE queue = 'big/4'; SELECT count(*) >= 0 FROM jobq.problems()}
 );
 is("$code $seen", "0 1\nt", 'the views and problems() show the rest');
-like($warned, qr/WARNING:  shard 1 does not answer/, 'and say what is missing');
+like($warned, qr/WARNING:  shard 1 is unreachable/, 'and say what is missing');
 like(sql(q{SELECT count(*) FROM jobq.schedules}), qr/^[01]$/, 'the schedules, too');
 my $finish =
   "SELECT string_agg(DISTINCT status, ' ') FROM jobq.complete_many('{$claimed[0]}', '{$claimed[1]}')";

@@ -244,7 +244,7 @@ subtest 'to set the search_path of a shard' => sub {
 		ALTER DATABASE shard SET search_path = public, pg_catalog}, 'shard');
 	like(
 		sql($check),
-		qr/must not have a schema before pg_catalog/,
+		qr/pg_catalog must come first/,
 		'check() runs no code of the owner, and reports it');
 	is(state_as($superuser, q{SELECT far.enqueue('other')}),
 		'42501', 'a call is refused before its casts');
@@ -265,7 +265,7 @@ subtest 'to set the search_path of a shard' => sub {
 		'a false schema jobq is refused');
 	is( sql("BEGIN; SELECT FROM jobq_router.set_shards(ARRAY['$shard dbname=template1']); $check")
 		  =~ s/^\n//r,
-		'It does not have the extension jobq.',
+		'The jobq extension is not installed on this shard.',
 		'check() reads no schema jobq without the extension');
 };
 

@@ -410,7 +410,7 @@ subtest 'a server that is disabled takes no jobs' => sub {
 	app(q{SELECT jobq.enqueue('orders', '"kept there"')});
 	becomes(
 		sub {
-			return slurp_file($node->logfile, $offset) =~ /the jobs of other databases wait there/;
+			return slurp_file($node->logfile, $offset) =~ /cannot receive outbox jobs/;
 		},
 		'it refuses the job');
 	sql(q{ALTER SYSTEM RESET jobq.enabled});

@@ -45,7 +45,7 @@ def test_a_role_cannot_move_a_schedule_that_it_cannot_see(db, queue, digest):
         db.execute(f'CREATE ROLE "{queue}"')
         db.execute("SELECT jobq.grant_queue(%s, %s, '{manage}')", [f"{queue}-b", queue])
         db.execute(f'SET LOCAL ROLE "{queue}"')
-        with pytest.raises(psycopg.errors.InsufficientPrivilege, match="another name"):
+        with pytest.raises(psycopg.errors.InsufficientPrivilege, match="different name"):
             digest.schedule(db, LEAP_DAY, 2, queue=f"{queue}-b")
 
 

@@ -208,7 +208,7 @@ failure_text(const Lease *row, TupleTableSlot *job)
 {
 	if (row->session < 0)
 		return cstring_to_text(
-			"the process that ran the handler ended; see the server log for the reason");
+			"the process running the handler exited; see the server log for details");
 	if (!reached_deadline(row))
 		return cstring_to_text("lease expired");
 	return cstring_to_text(psprintf("timed out after %s (timeout of the %s)%s",
@@ -356,7 +356,7 @@ end_lease(JobTables *tables, StoreTable *lease, Lease *row, Snapshot snapshot, T
 	}
 	/* Without waiting, this would take our own lock for that of another transaction. */
 	if (store_delete(lease, &row->tid, true) != TM_Ok)
-		elog(ERROR, "lease " INT64_FORMAT " changed although it is locked", row->token);
+		elog(ERROR, "lease " INT64_FORMAT " was concurrently modified while locked", row->token);
 	return unfinished;
 }
 
@@ -464,7 +464,7 @@ expired_lease_end_some(DbSlot *db, QueueInfo *queue, int max, bool groups, int64
 	{
 		if (error->sqlerrcode == ERRCODE_QUERY_CANCELED)
 			ReThrowError(error);
-		ereport(LOG, (errmsg("jobq could not end an expired lease: %s", error->message)));
+		ereport(LOG, (errmsg("jobq could not reclaim an expired lease: %s", error->message)));
 		not_before = now + FAILURE_PAUSE;
 		return 0;
 	}

@@ -87,10 +87,14 @@ item_status_name(ItemStatus status)
 void
 lease_lost(int64 job_id)
 {
-	ereport(ERROR, (errcode(ERRCODE_JOBQ_LEASE_LOST),
-					errmsg("the lease of job " INT64_FORMAT " is lost", job_id),
-					errdetail("The token does not belong to a current lease of this job."),
-					errhint("Stop working on the job. Another worker may already have it.")));
+	ereport(ERROR,
+			(errcode(ERRCODE_JOBQ_LEASE_LOST),
+			 errmsg("lease on job " INT64_FORMAT " was lost, or the token is invalid", job_id),
+			 errdetail("The token does not match an active lease on this job. The lease may "
+					   "have expired, or the job may have already finished."),
+			 errhint("Pass the token that was returned when the job was dequeued. If you "
+					 "did, stop processing the job, because another worker may be running "
+					 "it.")));
 }
 
 /*
@@ -107,7 +111,7 @@ lease_items_args(FunctionCallInfo fcinfo, int *n)
 
 	if (*n > MAX_LEASE_ITEMS)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("job_ids has more than %d elements", MAX_LEASE_ITEMS)));
+						errmsg("job_ids must not have more than %d elements", MAX_LEASE_ITEMS)));
 	if (*n != ntokens)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("job_ids has %d elements but tokens has %d", *n, ntokens)));
@@ -115,7 +119,7 @@ lease_items_args(FunctionCallInfo fcinfo, int *n)
 	{
 		if (job_ids[i] == 0)
 			ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-							errmsg("job_ids must not contain null")));
+							errmsg("job_ids must not contain nulls")));
 		items[i].job_id = job_ids[i];
 		items[i].token = tokens[i];
 	}
@@ -455,7 +459,8 @@ lease_delete_empty(LeaseList *list, StoreTable *job)
 		if (t->lease.group_id > 0)
 		{
 			if (t->ended && store_delete(list->lease, &t->lease.tid, true) != TM_Ok)
-				elog(ERROR, "lease " INT64_FORMAT " changed although it is locked", t->lease.token);
+				elog(ERROR, "lease " INT64_FORMAT " was concurrently modified while locked",
+					 t->lease.token);
 			continue;
 		}
 		for (int j = 0; j < t->n; j++)

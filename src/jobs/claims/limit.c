@@ -233,9 +233,12 @@ limit_reserve(QueueInfo *queue, int wanted)
 	if (unlikely(queue->slot == NULL) &&
 		(queue->rates[RATE_OWN].gap > 0 || queue->rates[RATE_SHARED].gap > 0))
 		ereport(ERROR, (errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
-						errmsg("cannot apply the rate limit of queue \"%s\"", queue->name),
-						errdetail("The server has more queues than jobq.max_queues."),
-						errhint("Raise jobq.max_queues, or drop other queues.")));
+						errmsg("cannot enforce the rate limit for queue \"%s\" because "
+							   "jobq.max_queues is too low",
+							   queue->name),
+						errdetail("No shared memory slot is available for this queue."),
+						errhint("Increase jobq.max_queues and restart the server, or drop unused "
+								"queues.")));
 	if (queue->concurrency > 0)
 		return reserve_within_concurrency(queue, wanted);
 	return reserve(queue, wanted);

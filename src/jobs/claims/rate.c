@@ -502,8 +502,9 @@ rate_check_prepare(void)
 {
 	if (rate_notes.n > 0)
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-						errmsg("cannot PREPARE a transaction that has changed the debt of a rate"),
-						errhint("Call set_cost() or resume_queue() in a transaction of its own.")));
+						errmsg("cannot PREPARE a transaction that has adjusted rate limit usage"),
+						errhint("Call jobq.set_cost() or jobq.resume_queue() in a separate "
+								"transaction.")));
 }
 
 /* Returns true if the queue of a note still has a rate, and the same slot. */

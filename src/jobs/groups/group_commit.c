@@ -375,7 +375,8 @@ write_group(BacklogCommit *c, GroupWork *g)
 		else if (note->kind == NOTE_RETURN_TICKET && current)
 			g->returned = &note->u.how;
 		else if (note->kind == NOTE_RETURN_TICKET && !g->created)
-			store_damaged(psprintf("group " INT64_FORMAT " of queue \"%s\" has no row",
+			store_damaged(psprintf("group " INT64_FORMAT " of queue \"%s\" has no row in "
+								   "jobq_internal.job_group",
 								   note->group_id, g->queue->name));
 		else if (note->kind == NOTE_ENDED && current) /* A receipt can outlive its group. */
 		{
@@ -510,13 +511,9 @@ group_commit(bool prepare, bool is_test)
 		if (needs_work(NOTE(i), forgotten))
 			order[n++] = i;
 	if (n > 0 && prepare)
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-			 errmsg("cannot PREPARE a transaction that has touched a group"),
-			 errhint(
-				 "Jobs join their group at COMMIT. Enqueue them without group_key, or commit in "
-				 "one phase.")));
+		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+						errmsg("cannot PREPARE a transaction that has modified a job group"),
+						errhint("Use a regular COMMIT, or enqueue the jobs without a group_key.")));
 	if (n > 0)
 	{
 		qsort(order, n, sizeof(int), by_group);

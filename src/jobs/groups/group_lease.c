@@ -540,7 +540,7 @@ group_lease_read_key(GroupLeaseEnd *e, TupleTableSlot *job)
 	e->key = isnull ? group_lease_key(e->lease->group_id) : DatumGetTextPCopy(datum);
 	if (e->key == NULL)
 		store_damaged_job(DatumGetInt64(slot_value(job, Anum_job_id)),
-						  "is in the lease of a group, but has no group");
+						  "is part of a group lease but has no group key");
 }
 
 /* Notes that the job at a position of the lease keeps its place, so that the ticket finds it. */

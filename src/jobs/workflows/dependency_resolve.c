@@ -910,12 +910,10 @@ check_dependent(Resolution *res, Dependent *d)
 	if (d->left)
 		return;
 	if (d->joined && !find_pending(res, d->id, &queue, &ticket))
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-			 errmsg("batch " INT64_FORMAT " does not wait for members any more", d->id),
-			 errhint("Add members before jobq.close_batch(), or from a member that has not ended "
-					 "yet.")));
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("batch " INT64_FORMAT " is no longer accepting jobs", d->id),
+						errhint("Add jobs before calling jobq.close_batch(), or from a job in the "
+								"batch that is still running.")));
 	if (!d->exclusive && !store_dependencies_keep_pending(res->dependency, d->id, d->near, 1))
 	{
 		d->exclusive = true;
@@ -1106,11 +1104,11 @@ dependency_resolve(bool prepare, bool unlimited)
 	res.unlimited = unlimited || has_undone_death();
 	/* Dependents can be added until the COMMIT PREPARED, and would not learn of the death. */
 	if (prepare && has_undone_death())
-		ereport(ERROR,
-				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("cannot PREPARE a transaction that has undone the death of a job"),
-				 errdetail("It has written a dead letter, and then redriven or completed its job."),
-				 errhint("Commit in one phase.")));
+		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+						errmsg("cannot PREPARE a transaction that has revived a dead job"),
+						errdetail("The transaction marked a job as dead and then redrove or "
+								  "completed it."),
+						errhint("Use a regular COMMIT instead of two-phase commit.")));
 	if (prepare && dependency_may_prepare())
 	{
 		/* The ends of members would need locks. */
@@ -1123,7 +1121,7 @@ dependency_resolve(bool prepare, bool unlimited)
 	if (prepare)
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("cannot PREPARE a transaction that has changed dependencies"),
-						errhint("Dependent jobs become ready at COMMIT. Commit in one phase.")));
+						errhint("Use a regular COMMIT instead of two-phase commit.")));
 	context =
 		AllocSetContextCreate(CurrentMemoryContext, "jobq pre-commit", ALLOCSET_DEFAULT_SIZES);
 	old = MemoryContextSwitchTo(context);

@@ -561,18 +561,17 @@ outcome_renew_named(bool prepare)
 
 		CHECK_FOR_INTERRUPTS();
 		if ((long_ago || prepare) && !is_still_known(&search, job->id, long_ago))
-			ereport(
-				ERROR,
-				(errcode(ERRCODE_UNDEFINED_OBJECT),
-				 errmsg("it is not known whether job " INT64_FORMAT " has completed", job->id),
-				 errdetail(
-					 "This transaction waits for it, but it is no longer kept, or was deleted."),
-				 errhint("Commit within 30 minutes, or raise keep_completed.")));
+			ereport(ERROR,
+					(errcode(ERRCODE_UNDEFINED_OBJECT),
+					 errmsg("could not determine whether job " INT64_FORMAT " completed", job->id),
+					 errdetail("This transaction added a dependency on the job, which has "
+							   "since been deleted or passed its retention period."),
+					 errhint("Commit within 30 minutes, or increase keep_completed.")));
 		if (prepare && search.outcome == OUTCOME_DEAD)
 			ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 							errmsg("cannot PREPARE a transaction that has awaited a dead job"),
 							errdetail("Job " INT64_FORMAT " can still be redriven.", job->id),
-							errhint("Commit in one phase.")));
+							errhint("Use a regular COMMIT instead of two-phase commit.")));
 	}
 	outcome_close(&search);
 }

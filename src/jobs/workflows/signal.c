@@ -131,10 +131,11 @@ signal_append(int32 queue_id, int64 job_id, text *name, const Jsonb *payload, te
 	store_scan_end(&scan);
 	store_snapshot_done(snapshot);
 	if (is_new && n >= JOBQ_MAX_SIGNALS)
-		ereport(ERROR,
-				(errcode(ERRCODE_JOBQ_TOO_MANY_STEPS),
-				 errmsg("job " INT64_FORMAT " has %d signals already", job_id, JOBQ_MAX_SIGNALS),
-				 errhint("Enqueue a job for each message if there are many.")));
+		ereport(ERROR, (errcode(ERRCODE_JOBQ_TOO_MANY_STEPS),
+						errmsg("job " INT64_FORMAT " has reached the limit of %d signals", job_id,
+							   JOBQ_MAX_SIGNALS),
+						errhint("For a large number of messages, enqueue one job per message "
+								"instead.")));
 	if (is_new)
 	{
 		Datum number = CStringGetTextDatum(psprintf("%012lld", (long long) last + 1));
@@ -318,10 +319,10 @@ signal_wait(int32 queue_id, int64 token, SignalWait *wait, bool has_inbox)
 	ItemPointerData tid = step->read_slot->tts_tid;
 
 	if (!exists && store_waits_count(wait->job_id) >= JOBQ_MAX_WAITS)
-		ereport(ERROR,
-				(errcode(ERRCODE_JOBQ_TOO_MANY_STEPS),
-				 errmsg("job " INT64_FORMAT " has %d waits already", wait->job_id, JOBQ_MAX_WAITS),
-				 errhint("Enqueue a new job that continues the work.")));
+		ereport(ERROR, (errcode(ERRCODE_JOBQ_TOO_MANY_STEPS),
+						errmsg("job " INT64_FORMAT " has reached the limit of %d waits",
+							   wait->job_id, JOBQ_MAX_WAITS),
+						errhint("Enqueue a new job to continue the work.")));
 	if (wait->outcome == SIGNAL_OPEN)
 	{
 		TimestampTz at = try_answer(step, snapshot, wait);
