@@ -33,11 +33,11 @@ COMMENT ON VIEW jobq.dead_letters IS
 and last_error describe the last attempt. Other columns not described here hold the values passed to
 enqueue().';
 COMMENT ON COLUMN jobq.dead_letters.reason IS
-'- max_attempts: The job ran out of attempts.
+'- max_attempts: The last attempt failed or timed out.
 - expired: The job would have expired before its next attempt.
 - rejected: The worker called fail() with `retry => false`.
 - crashed: The job crashed five times in a row.
-- lease_expired: The last attempt timed out, or it crashed and on_crash counts that as a failure.
+- lease_expired: The last attempt crashed, and on_crash counts that as a failure.
 - claim_rolled_back: Like lease_expired, but the crash consisted of three dequeue transactions in a
   row rolling back.';
 COMMENT ON COLUMN jobq.dead_letters.outdated IS

@@ -14,7 +14,7 @@ from collections import defaultdict
 from itertools import pairwise
 
 from journal import INF
-from oracle import ENDS, LOST, TOLERANCE, Oracle, State
+from oracle import ENDS, TOLERANCE, Oracle, State, died_without_call
 
 ENDING = ("fail", "release")
 BOUND = ENDS + ("extend", "progress", "assert_lease")
@@ -689,7 +689,7 @@ class GroupOracle(Oracle):
         # The lease that expired may be one whose answer was lost. So only the server's clock tells which lease is the next one.
         for row in self.state.dead:
             job = self.by_id[row["id"]]
-            if row["reason"] in LOST and (job.queue, job.group) == group:
+            if died_without_call(row) and (job.queue, job.group) == group:
                 after = next((lease for lease in leases if self.started(lease) > row["died"]), None)
                 if after:
                     yield row["died"] - TOLERANCE, job, after

@@ -25,6 +25,13 @@ LOST = ("lease_expired", "crashed")  # the reasons of jobs that die without a ca
 MAX_CRASHES = 5
 
 
+def died_without_call(row):
+    """Whether a dead job's last attempt crashed or timed out, instead of calling fail()."""
+    if row["reason"] == "max_attempts" and isinstance(row["failures"], list):
+        return any((f["error"] or "").startswith("timed out after") for f in row["failures"][-1:])
+    return row["reason"] in LOST
+
+
 class State:
     """What the database holds at the end; filled by stress.py, or by hand in the self-test."""
 
@@ -906,7 +913,7 @@ class Oracle:
                     job,
                 )
             self.check_failures(job, row)
-            if row["reason"] in LOST and deaths:
+            if died_without_call(row) and deaths:
                 self.bad(
                     "wrong_end",
                     "dead by %r, but the reason says %s" % (deaths[0].call, row["reason"]),
@@ -930,8 +937,10 @@ class Oracle:
                         "dead because claims were rolled back, but only %d were" % len(tries),
                         job,
                     )
-            if row["reason"] in ("max_attempts", "rejected") and not any(
-                a.kind == "fail" and a.possible for a in job.acts
+            if (
+                row["reason"] in ("max_attempts", "rejected")
+                and not died_without_call(row)
+                and not any(a.kind == "fail" and a.possible for a in job.acts)
             ):
                 self.bad("wrong_end", "dead by %s, but nobody failed it" % row["reason"], job)
         if deaths and not (job.dead or deleted):

@@ -225,8 +225,10 @@ static Failure
 expired_attempt(JobTables *tables, QueueInfo *queue, const Lease *row, TupleTableSlot *job,
 				const Attempt *attempt, bool crashed)
 {
+	/* A timeout gets the same reason as when the worker reports it first, by calling fail(). */
+	bool timed_out = row->session >= 0 && reached_deadline(row);
 	Failure failure = {.error = failure_text(row, job),
-					   .reason = "lease_expired",
+					   .reason = timed_out ? "max_attempts" : "lease_expired",
 					   .retry_in = RETRY_IN_DEFAULT,
 					   .retry = true};
 
