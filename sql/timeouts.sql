@@ -31,5 +31,11 @@ WHERE e.kind = 'state' ORDER BY 1;
 SELECT DISTINCT queue, error FROM jobq.problems() WHERE kind IN ('dead_jobs', 'group_blocked')
 ORDER BY 1;
 
+-- Timeouts do not raise the alert about crashing workers, unless the heartbeats stopped, too.
+SELECT queue, failed_total, crashes_total, expired_leases_total, m.value AS metric,
+	queue IN (SELECT p.queue FROM jobq.problems() p WHERE kind = 'lost_leases') AS lost_leases
+FROM jobq.queues JOIN jobq.metric_values() m USING (queue)
+WHERE m.name = 'jobq_queue_expired_leases_total' ORDER BY 1;
+
 SELECT * FROM jobq.verify();
 SELECT FROM jobq.test_clock('0');

@@ -220,8 +220,9 @@ static const Metric of_queue[NUM_QUEUE_METRICS] = {
 	[QUEUE_CANCELLED] = {"cancelled_total", METRIC_COUNTER, "Jobs cancelled."},
 	[QUEUE_EXPIRED] = {"expired_total", METRIC_COUNTER,
 					   "Jobs whose TTL expired while they were waiting."},
-	[QUEUE_EXPIRED_LEASES] = {"expired_leases_total", METRIC_COUNTER,
-							  "Leases that expired with unfinished jobs."},
+	[QUEUE_EXPIRED_LEASES] =
+		{"expired_leases_total", METRIC_COUNTER,
+		 "Leases that expired with unfinished jobs. Excludes timeouts if the worker was still responsive."},
 	[QUEUE_CRASHES] = {"crashes_total", METRIC_COUNTER,
 					   "Times a worker lost a job without reporting an outcome."},
 	[QUEUE_CLAIMS] = {"claims_total", METRIC_COUNTER,

@@ -279,7 +279,8 @@ poison job. In a group, only the first job counts.';
 COMMENT ON COLUMN jobq.queues.failed_total IS 'Failed attempts, including expired leases.';
 COMMENT ON COLUMN jobq.queues.retried_total IS 'Failed attempts that led to a retry.';
 COMMENT ON COLUMN jobq.queues.dead_total IS 'Jobs marked dead.';
-COMMENT ON COLUMN jobq.queues.expired_leases_total IS 'Leases that expired with unfinished jobs.';
+COMMENT ON COLUMN jobq.queues.expired_leases_total IS
+'Leases that expired with unfinished jobs. Excludes timeouts if the worker was still responsive.';
 COMMENT ON COLUMN jobq.queues.expired_total IS 'Jobs whose TTL expired while they were waiting.';
 COMMENT ON COLUMN jobq.queues.crashes_total IS
 'Times a worker lost a job without reporting an outcome.';

@@ -350,7 +350,8 @@ end_lease(JobTables *tables, StoreTable *lease, Lease *row, Snapshot snapshot, T
 		xact_count(queue, COUNT_ACTIVE, -unfinished);
 	if (row->stays)
 		return unfinished;
-	if (unfinished > 0)
+	/* Alerts about crashing workers use this counter, so it excludes a live worker's timeouts. */
+	if (unfinished > 0 && (row->session < 0 || is_crash(row, true)))
 	{
 		xact_count(queue, TOTAL_EXPIRED_LEASES, 1);
 		if (row->worker && is_crash(row, true))
