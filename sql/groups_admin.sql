@@ -247,7 +247,7 @@ SELECT jobq.drain_worker('old', 5, '1 h');
 SELECT state, count(*) FROM jobq.groups GROUP BY 1 ORDER BY 1;
 -- the running job is finished, and the rest of the lease is released as it was
 CREATE TABLE leaving AS SELECT group_key, group_key || '.1' AS job FROM jobq.groups WHERE state = 'migrating';
-SELECT explained(job) ~ 'Its lease ends' AS active FROM leaving LIMIT 1;
+SELECT explained(job) ~ 'Its lease expires at' AS active FROM leaving LIMIT 1;
 SELECT count(*), bool_and(done(job)) FROM leaving;
 SELECT state, jobs, count(*) FROM jobq.groups GROUP BY 1, 2 ORDER BY 1;
 SELECT j.state, j.attempt, count(*)

@@ -134,7 +134,7 @@ SELECT * FROM jobq.batch(:batch);
 SELECT take('kept'), finish('m4');
 SELECT j.payload, j.state, d.state, d.waits, d.result
 	FROM jobq.dependencies d JOIN jobq.jobs j USING (job_id) ORDER BY job_id, on_job;
-SELECT queue, state, result, masked(explanation(:d1)) ~ '^The job was completed at' AS explained FROM jobq.job(:d1);
+SELECT queue, state, result, masked(explanation(:d1)) ~ '^The job completed at' AS explained FROM jobq.job(:d1);
 CALL jobq.wait_job(:d3);
 SELECT result FROM jobq.members(:batch, (SELECT job_id FROM jobq.members(:batch, max_jobs => 1)), 2);
 

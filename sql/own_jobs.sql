@@ -24,7 +24,7 @@ SELECT jobq.enqueue('orders', '"manager"', delay => '1 day') AS m \gset
 SET ROLE regress_jobq_shop;
 SELECT state, payload FROM jobq.jobs ORDER BY job_id;
 SELECT payload FROM unnest(ARRAY[:a, :r, :m]) id, jobq.job(id);
-SELECT explanation(:r) LIKE 'Job % is unknown.%' AS of_another, explanation(:b) LIKE 'Job % is unknown.%' AS own;
+SELECT explanation(:r) LIKE 'Job % was not found.%' AS of_another, explanation(:b) LIKE 'Job % was not found.%' AS own;
 CALL jobq.wait_job(:a, '0');
 CALL jobq.wait_job(:r, '0');
 SET ROLE regress_jobq_rival;

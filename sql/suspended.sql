@@ -76,6 +76,6 @@ ROLLBACK;
 -- The end of the timeout makes the job ready.
 SELECT jobq.test_clock('90 min') IS NOT NULL AS ahead;
 CALL becomes_true($$SELECT (ready, suspended) = (2, 0) FROM jobq.queues$$);
-SELECT explained('timed') ~ 'wait for the signal "go" has timed out' AS explained;
+SELECT explained('timed') ~ 'timed out waiting for signal "go"' AS explained;
 
 SELECT * FROM jobq.verify();

@@ -21,55 +21,61 @@ jobq:
   metrics:
     - enabled:
         usage: "GAUGE"
-        description: "1 if jobs can start on this server: jobq.enabled is on and it is not a standby."
+        description: "1 if jobs can start on this server: jobq.enabled is on and it is not a
+          standby."
     - adopted:
         usage: "GAUGE"
-        description: "0 if this database is a copy that was not adopted, so its jobs do not run."
+        description: "0 if this database is a copy that needs adopt() before jobs can run."
     - handlers_stopped:
         usage: "GAUGE"
-        description: "1 if stop_handlers() has stopped the handlers."
+        description: "1 if in-database handlers were stopped with stop_handlers()."
     - scheduler_running:
         usage: "GAUGE"
-        description: "1 if the scheduler of this database runs. It exits when it has nothing to do."
+        description: "1 if this database's scheduler is running. It exits when idle."
     - executors:
         usage: "GAUGE"
-        description: "Processes that run handlers of this database."
+        description: "Processes running in-database handlers in this database."
     - executors_free:
         usage: "GAUGE"
-        description: "Executors that the server can still start."
+        description: "Additional executor processes the server can start."
     - executors_max:
         usage: "GAUGE"
-        description: "The setting jobq.max_executors, which limits the whole server."
+        description: "Server-wide executor limit, jobq.max_executors."
     - queues:
         usage: "GAUGE"
-        description: "Queues of this database."
+        description: "Number of queues in this database."
     - horizon_age_seconds:
         usage: "GAUGE"
-        description: "Age of the oldest transaction that prevents the removal of dead rows."
+        description: "Age of the oldest transaction holding back VACUUM, including prepared
+          transactions."
     - horizon_age_transactions:
         usage: "GAUGE"
-        description: "Transactions since the oldest transaction or slot that keeps dead rows."
+        description: "How far VACUUM is held back, in transactions, including by replication slots
+          and standbys."
     - multixacts_total:
         usage: "COUNTER"
-        description: "MultiXacts used by transactions that locked a row at the same time."
+        description: "MultiXacts used by jobq: one per job or lease lock shared with another open
+          transaction, such as progress() during a transactional handler."
     - multixact_age:
         usage: "GAUGE"
-        description: "MultiXacts of the server since the oldest one that this database keeps."
+        description: "Age of this database's oldest MultiXact. At
+          autovacuum_multixact_freeze_max_age, the server vacuums all tables."
     - totals_start_time_seconds:
         usage: "GAUGE"
-        description: "Unix time at which all totals began at 0."
+        description: "Unix time when the counters were last reset."
     - schedules_behind:
         usage: "GAUGE"
-        description: "Schedules that are broken or overdue, or whose run has failed or not happened."
+        description: "Schedules that are broken or overdue, or have a failed, missed or skipped run.
+          See problems() for details."
     - outboxes:
         usage: "GAUGE"
-        description: "Other databases whose jobs this one receives."
+        description: "Outboxes this database receives jobs from."
     - outboxes_connected:
         usage: "GAUGE"
-        description: "Those of them that are connected now."
+        description: "Outboxes currently connected."
     - outbox_refused:
         usage: "GAUGE"
-        description: "Jobs of other databases that wait for retry_outbox()."
+        description: "Rejected outbox jobs awaiting retry_outbox() or discard_outbox()."
 jobq_queue:
   query: |
     SET LOCAL search_path = pg_catalog, pg_temp;
@@ -104,34 +110,38 @@ jobq_queue:
         description: "1 if the queue is paused."
     - cool_down_seconds:
         usage: "GAUGE"
-        description: "How much longer cool_down() lets no job of the queue start."
+        description: "Time remaining in the queue's cool_down()."
     - exact:
         usage: "GAUGE"
-        description: "1 if the counters are exact; 0 soon after a restart, while queries count the jobs."
+        description: "1 if job counts came from shared memory; 0 if table rows had to be counted, as
+          happens just after a restart."
     - ready:
         usage: "GAUGE"
-        description: "Jobs that are ready, including the backlogs of groups."
+        description: "Ready jobs, including group backlogs. Excludes a group's first job if it is
+          delayed or suspended."
     - delayed:
         usage: "GAUGE"
-        description: "Jobs that wait for their start time or for a retry."
+        description: "Jobs waiting for their start time or a retry."
     - suspended:
         usage: "GAUGE"
-        description: "Jobs that have started and wait for a signal."
+        description: "Started jobs waiting for a signal, a timer or other jobs."
     - pending:
         usage: "GAUGE"
-        description: "Jobs that wait for other jobs, and open batches."
+        description: "Jobs waiting for dependencies, and open batches."
     - active:
         usage: "GAUGE"
-        description: "Jobs that a worker has taken."
+        description: "Jobs leased to a worker."
     - dead:
         usage: "GAUGE"
-        description: "Dead letters."
+        description: "Dead jobs currently retained."
     - suspects:
         usage: "GAUGE"
-        description: "Ready jobs that have crashed repeatedly, and wait for a worker with room for them."
+        description: "Ready jobs that have crashed repeatedly and are waiting for a worker that can
+          accept a suspected poison job."
     - oldest_ready_age_seconds:
         usage: "GAUGE"
-        description: "How long the oldest ready job has waited for a worker; 0 if none is ready."
+        description: "Queue latency: how long the oldest ready job has been waiting; 0 if none is
+          ready."
     - oldest_active_age_seconds:
         usage: "GAUGE"
         description: "How long the oldest active job has been running; 0 if none is active."
@@ -140,31 +150,32 @@ jobq_queue:
         description: "Groups whose next job is ready for a worker."
     - groups_waiting:
         usage: "GAUGE"
-        description: "Groups that wait for a retry, a delay or their rate limit."
+        description: "Groups waiting for a retry, delay or rate limit."
     - groups_leased:
         usage: "GAUGE"
         description: "Groups that are leased to a worker."
     - groups_migrating:
         usage: "GAUGE"
-        description: "Groups that their worker must give up."
+        description: "Leased groups being handed over by drain_worker()."
     - groups_blocked:
         usage: "GAUGE"
         description: "Groups that are paused or blocked by a dead job."
     - waiters:
         usage: "GAUGE"
-        description: "Sessions that wait for a job."
+        description: "Sessions waiting for a job."
     - executors:
         usage: "GAUGE"
-        description: "Executors that run jobs of the queue."
+        description: "Executors running this queue's jobs."
     - dead_alert:
         usage: "GAUGE"
-        description: "1 if the queue has too many dead letters, according to alert_dead."
+        description: "1 if dead jobs have reached the alert_dead threshold."
     - cursor_distance:
         usage: "GAUGE"
-        description: "Sequence numbers between the start of a claim's scan and its first ticket."
+        description: "Gap, in sequence numbers, between where a dequeue starts scanning and the
+          first ready job or group."
     - cursor_intervals:
         usage: "GAUGE"
-        description: "Open intervals that claims scan before that."
+        description: "Earlier index ranges that each dequeue must also scan."
     - enqueued_total:
         usage: "COUNTER"
         description: "Jobs enqueued."
@@ -176,31 +187,32 @@ jobq_queue:
         description: "Failed attempts, including expired leases."
     - retried_total:
         usage: "COUNTER"
-        description: "Failed attempts after which the job runs again."
+        description: "Failed attempts that led to a retry."
     - dead_total:
         usage: "COUNTER"
-        description: "Jobs that became dead letters."
+        description: "Jobs marked dead."
     - cancelled_total:
         usage: "COUNTER"
         description: "Jobs cancelled."
     - expired_total:
         usage: "COUNTER"
-        description: "Jobs that expired because they waited longer than their time to live."
+        description: "Jobs whose TTL expired while they were waiting."
     - expired_leases_total:
         usage: "COUNTER"
-        description: "Leases that expired before their jobs ended."
+        description: "Leases that expired with unfinished jobs. Excludes timeouts if the worker was
+          still responsive."
     - crashes_total:
         usage: "COUNTER"
-        description: "Jobs that a worker has lost without a result."
+        description: "Times a worker lost a job without reporting an outcome."
     - claims_total:
         usage: "COUNTER"
-        description: "Searches for jobs by dequeue, including those that found none."
+        description: "Dequeue scans, including those that found no job."
     - claim_buffers_total:
         usage: "COUNTER"
-        description: "Pages that these searches read, from cache or disk."
+        description: "Pages read by dequeue scans, from cache or disk."
     - wait_seconds:
         usage: "HISTOGRAM"
-        description: "Time from when a job could start to its first start."
+        description: "Time from a job becoming available to its first start."
     - run_seconds:
         usage: "HISTOGRAM"
-        description: "Time from the start of the last attempt to the completion of the job."
+        description: "Duration of each completed job's final attempt."

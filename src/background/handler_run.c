@@ -366,7 +366,7 @@ handler_run_error(const ErrorData *error, HandlerInterrupt why, TimeLimit limit)
 
 	initStringInfo(&buf);
 	if (why == HANDLER_TIMED_OUT)
-		appendStringInfo(&buf, "the handler ran longer than %s (%s)", interval_text(limit.usecs),
+		appendStringInfo(&buf, "handler timed out after %s (%s)", interval_text(limit.usecs),
 						 limit.setting);
 	else if (why == HANDLER_KILLED_US)
 		appendStringInfoString(&buf, "the handler terminated its own process");

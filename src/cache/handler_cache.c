@@ -215,10 +215,10 @@ handler_time_limit(const Handler *handler, const QueueInfo *queue, int64 of_job)
 	if (of_job > 0 && strcmp(handler->signature, RELAY) != 0)
 		return (TimeLimit){of_job, "job timeout"};
 	if (handler->timeout > 0)
-		return (TimeLimit){handler->timeout, "handler timeout"};
+		return (TimeLimit){handler->timeout, "set_handler timeout"};
 	if (queue->timeout > 0)
 		return (TimeLimit){queue->timeout, "queue timeout"};
-	return (TimeLimit){DEFAULT_TIMEOUT, "default timeout; change it with jobq.alter_queue"};
+	return (TimeLimit){DEFAULT_TIMEOUT, "default timeout; change it with alter_queue"};
 }
 
 /* Returns the longest time limit for jobs without a timeout, or 0 if the queue has no handler. */

@@ -225,9 +225,9 @@ fire_instant(Due *d, TimestampTz instant)
 	if (d->skip_overlap && schedule_overlaps(values[0], d->version, &live))
 	{
 		note_run(d, instant, "skipped", 0,
-				 live != 0
-					 ? psprintf("job " INT64_FORMAT " has not finished", live)
-					 : "another transaction is enqueuing or finishing a job for this schedule");
+				 live != 0 ? psprintf("job " INT64_FORMAT " is not finished", live)
+						   : "an open transaction is finishing or enqueuing one of this"
+							 " schedule's jobs");
 		return;
 	}
 	d->last_job = schedule_enqueue(values[0], d->version, instant, true);
@@ -244,9 +244,9 @@ note_missed(Due *d, TimestampTz latest)
 {
 	d->has_missed = true;
 	note_run(d, latest, "missed", 0,
-			 latest == d->next_run
-				 ? NULL
-				 : psprintf("includes all runs missed since %s", timestamptz_to_str(d->next_run)));
+			 latest == d->next_run ? NULL
+								   : psprintf("earlier runs were also missed, starting at %s",
+											  timestamptz_to_str(d->next_run)));
 }
 
 /*

@@ -52,8 +52,9 @@ explain_handler(ReasonList *list, const QueueInfo *queue, const Handler *handler
 	if (error == NULL)
 		return;
 	reason_add(list, "unusable_handler",
-			   "A handler of queue \"%s\" cannot run, so each attempt fails: %s. %s", queue->name,
-			   error->message,
+			   "An in-database handler for queue \"%s\" cannot run, so every attempt will fail:"
+			   " %s. %s",
+			   queue->name, error->message,
 			   error->hint ? error->hint : "Choose another function with jobq.set_handler().");
 	reason = &list->reasons[list->n - 1];
 	reason->queue = queue->name;

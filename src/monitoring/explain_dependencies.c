@@ -196,12 +196,13 @@ say_dependency(ReasonList *list, const JobInfo *job, int64 id, RelatedSearch *se
 	}
 	if (!job_info_may_read(dependency))
 	{
-		reason_add(list, "dependency", "%s is in a queue that you may not read.", name);
+		reason_add(list, "dependency", "%s is in a queue that you do not have permission to read.",
+				   name);
 		job_info_end(dependency);
 		return false;
 	}
 	if (dependency->queue && dependency->queue != job->queue)
-		name = psprintf("%s of queue \"%s\"", name, dependency->queue->name);
+		name = psprintf("%s in queue \"%s\"", name, dependency->queue->name);
 	switch (dependency->location)
 	{
 		case JOB_HAS_ENDED:
@@ -214,11 +215,13 @@ say_dependency(ReasonList *list, const JobInfo *job, int64 id, RelatedSearch *se
 		case JOB_IN_PENDING:
 			stuck = is_behind(search, search->snapshot, id, job->id, budget);
 			reason_add(list, "dependency",
-					   stuck ? "%s is %s and itself waits for this job." : "%s is %s.", name,
-					   job_info_string(dependency, JOB_STATE));
+					   stuck ? "%s is %s and depends on this job, which creates a cycle."
+							 : "%s is %s.",
+					   name, job_info_string(dependency, JOB_STATE));
 			break;
 		case JOB_IS_LOST:
-			reason_add(list, "dependency", "%s cannot run, because its ticket is missing.", name);
+			reason_add(list, "dependency", "%s cannot run because its queue entry is missing.",
+					   name);
 			break;
 		default:
 			reason_add(list, "dependency", "%s is %s.", name,
@@ -249,8 +252,8 @@ say_blockers(ReasonList *list, const JobInfo *job, RelatedSearch *search)
 		for (RelatedJob *step = blocker; step->blocks; step = step->blocks)
 			levels++;
 		if (info && info->queue && info->queue != job->queue)
-			name = psprintf("%s of queue \"%s\"", name, info->queue->name);
-		name = psprintf("It is %d levels behind %s, which", levels, name);
+			name = psprintf("%s in queue \"%s\"", name, info->queue->name);
+		name = psprintf("It depends indirectly (%d levels upstream) on %s, which", levels, name);
 		if (info == NULL)
 		{
 			reason_add(list, kind, "%s no longer exists and will not complete.", name);
@@ -263,7 +266,7 @@ say_blockers(ReasonList *list, const JobInfo *job, RelatedSearch *search)
 		job_info_end(info);
 	}
 	if (more)
-		reason_add(list, kind, "It is also behind other jobs that did not complete.");
+		reason_add(list, kind, "Other upstream jobs also failed to complete.");
 	if (blockers == NIL && !complete)
 		reason_add(list, "unchecked_dependencies",
 				   "There are too many dependencies to check them all.");
@@ -282,7 +285,7 @@ say_policy(ReasonList *list, const JobInfo *job)
 	if (isnull || policy == AFTER_DEAD_WAIT)
 		return;
 	reason_add(list, "after_dead", "If a dependency does not complete, this job %s.",
-			   policy == AFTER_DEAD_CANCEL ? "is cancelled" : "runs anyway");
+			   policy == AFTER_DEAD_CANCEL ? "will be cancelled" : "will run anyway");
 }
 
 /* Adds to the list what a pending job waits for, according to the snapshot. */
@@ -312,28 +315,28 @@ explain_dependencies(ReasonList *list, const JobInfo *job, Snapshot snapshot)
 	store_close(jobs);
 
 	if (found.n > 0)
-		reason_add(list, "state", "The job is %s: it waits for %s%d other job%s.", state,
+		reason_add(list, "state", "The job is %s: it is waiting for %s%d other job%s.", state,
 				   found.n > COUNTED ? "more than "
 				   : found.more      ? "at least "
 									 : "",
 				   Min(found.n, COUNTED), found.n == 1 ? "" : "s");
 	else if (found.more)
-		reason_add(list, "state", "The job is %s: it waits for other jobs.", state);
+		reason_add(list, "state", "The job is %s: it is waiting for other jobs.", state);
 	else if (open || leaving != 0)
 		reason_add(list, "state", "The job is pending.");
 	else
 		reason_add(
 			list, "state",
-			"The job is %s, but its dependencies have ended. The scheduler will make it ready.",
+			"The job is %s, but its dependencies have finished. The scheduler will mark it ready.",
 			state);
 	if (leaving != 0)
 		reason_add(list, "behind_outdated",
-				   "It waits for the end of job " INT64_FORMAT
-				   ", which is active and had its unique key.",
+				   "It is waiting for job " INT64_FORMAT ", which previously held the same unique"
+				   " key and is still running.",
 				   leaving);
 	if (open)
 	{
-		reason_add(list, "open_batch", "Its batch is open.");
+		reason_add(list, "open_batch", "Its batch has not been closed yet.");
 		reason_fix(list, "close_batch", reason_arguments("{\"batch\": " INT64_FORMAT "}", job->id));
 	}
 
@@ -346,11 +349,13 @@ explain_dependencies(ReasonList *list, const JobInfo *job, Snapshot snapshot)
 	say_blockers(list, job, &search);
 	related_end(&search);
 	if (found.n > n || found.more)
-		reason_add(list, "dependencies", "The view jobq.dependencies lists all of them.");
+		reason_add(list, "dependencies",
+				   "See the jobq.dependencies view for the full list of dependencies.");
 	if (stuck)
 	{
 		reason_add(list, "stuck",
-				   "Call run_now() to start this job anyway, or cancel() to end it.");
+				   "Call run_now() to start this job anyway, or cancel() if it is no longer"
+				   " needed.");
 		reason_fix(list, "run_now", reason_arguments("{\"job_ids\": [" INT64_FORMAT "]}", job->id));
 	}
 	if (n > 0 || open)

@@ -74,9 +74,9 @@ find_silent(Holders *holders)
 		Reason *problem;
 
 		reason_add(list, "silent_worker",
-				   "%s has " INT64_FORMAT
-				   " job%s of queue \"%s\" and sent its last heartbeat at %s.",
-				   worker ? psprintf("Worker \"%s\"", worker) : "A worker without a name", jobs,
+				   "%s holds " INT64_FORMAT " job%s in queue \"%s\" but has not sent a heartbeat"
+				   " since %s.",
+				   worker ? psprintf("Worker \"%s\"", worker) : "An unnamed worker", jobs,
 				   jobs == 1 ? "" : "s", queue, reason_time(spi_number(i, 4)));
 		reason_fix(list, "end_leases",
 				   reason_arguments("{\"worker\": %s, \"queue\": %s}",
@@ -156,19 +156,19 @@ add_hung(Holders *holders, const QueueInfo *queue, uint64 row, bool stalled)
 			lfirst_int(list_nth_cell(holders->jobs, known)) += (int) spi_number(row, COLUMN_JOBS);
 		return;
 	}
-	reason_add(list, "hung_job",
-			   "Job " INT64_FORMAT " of queue \"%s\" has been running since %s%s, and may hang.%s%s"
-			   " A %stimeout would end such a job.%s",
-			   job_id, queue->name, reason_time(spi_number(row, COLUMN_STARTED)),
-			   worker ? psprintf(" in worker \"%s\"", worker) : "",
-			   usual < 0 ? ""
-						 : psprintf(" Most jobs of its name take less than " INT64_FORMAT " s.",
-									usual / USECS_PER_SEC + 1),
-			   stalled
-				   ? psprintf(" No job of the queue has ended for about %d minutes.", HUNG_MINUTES)
-				   : "",
-			   by_handler || spi_number(row, COLUMN_HAS_TIMEOUT) != 0 ? "shorter " : "",
-			   by_handler ? " To stop its handler now, cancel the job." : "");
+	reason_add(
+		list, "hung_job",
+		"Job " INT64_FORMAT " in queue \"%s\" has been running since %s%s and may be"
+		" hung.%s%s Set a %stimeout to limit how long jobs can run.%s",
+		job_id, queue->name, reason_time(spi_number(row, COLUMN_STARTED)),
+		worker ? psprintf(" on worker \"%s\"", worker) : "",
+		usual < 0 ? ""
+				  : psprintf(" Most jobs with this name take less than " INT64_FORMAT " s.",
+							 usual / USECS_PER_SEC + 1),
+		stalled ? psprintf(" No job in the queue has finished for about %d minutes.", HUNG_MINUTES)
+				: "",
+		by_handler || spi_number(row, COLUMN_HAS_TIMEOUT) != 0 ? "shorter " : "",
+		by_handler ? " To stop its handler now, cancel the job." : "");
 	/* end_leases() leaves out the leases of executors, and only cancel() interrupts a handler. */
 	if (by_handler)
 		reason_fix(list, "cancel", reason_arguments("{\"job_id\": " INT64_FORMAT "}", job_id));
@@ -182,7 +182,8 @@ add_hung(Holders *holders, const QueueInfo *queue, uint64 row, bool stalled)
 	problem->job_id = job_id;
 	problem->since = spi_number(row, COLUMN_STARTED);
 	if (!by_handler && spi_number(row, COLUMN_JOBS) < spi_number(row, COLUMN_LEASED))
-		problem->harm = "It may have begun later, after other jobs that were claimed with it.";
+		problem->harm =
+			"It was claimed together with other jobs, so it may have started later than that.";
 	holders->jobs = lappend_int(holders->jobs, (int) spi_number(row, COLUMN_JOBS));
 }
 
@@ -283,10 +284,12 @@ note_harm(Holders *holders)
 		if (holder->fix_function == NULL || strcmp(holder->fix_function, "end_leases") != 0)
 			continue;
 		if (holder->key == NULL)
-			holder->harm = "The fix ends the leases of all workers without a name in this queue.";
+			holder->harm =
+				"Calling end_leases() will reclaim jobs from every unnamed worker on this queue.";
 		else if (others > 0)
 			holder->harm =
-				psprintf("The fix also takes " INT64_FORMAT " other job%s from this worker.",
+				psprintf("Calling end_leases() will also reclaim " INT64_FORMAT " other job%s"
+						 " from this worker.",
 						 others, others == 1 ? "" : "s");
 	}
 }
@@ -626,8 +629,9 @@ explain_holder(ReasonList *list, int first, DbSlot *db, QueueInfo *queue, const 
 	cause = *found;
 	if (cause.job_id != 0 &&
 		!privileges_has(queue_find(cstring_to_text(cause.queue)), PRIVILEGES_READ))
-		cause = (Reason){.kind = cause.kind,
-						 .message = psprintf("A job of queue \"%s\" seems to hang.", cause.queue)};
+		cause =
+			(Reason){.kind = cause.kind,
+					 .message = psprintf("A job in queue \"%s\" appears to be hung.", cause.queue)};
 	if (at < list->n)
 		list->reasons[at] =
 			(Reason){.kind = list->reasons[at].kind, .message = list->reasons[at].message};

@@ -95,7 +95,7 @@ column_int(const Explain *e, int column)
 static const char *
 worker_text(const text *worker)
 {
-	return worker ? psprintf("worker \"%s\"", text_to_cstring(worker)) : "a worker without a name";
+	return worker ? psprintf("worker \"%s\"", text_to_cstring(worker)) : "an unnamed worker";
 }
 
 static bool
@@ -122,9 +122,9 @@ say_outcome(Explain *e)
 	{
 		case OUTCOME_COMPLETED:
 			if (job->nulls[JOB_ATTEMPT])
-				say(e, "state", "The job was completed at %s.", column_time(e, JOB_FINISHED));
+				say(e, "state", "The job completed at %s.", column_time(e, JOB_FINISHED));
 			else
-				say(e, "state", "The job was completed at %s in attempt %d of %d.",
+				say(e, "state", "The job completed at %s on attempt %d of %d.",
 					column_time(e, JOB_FINISHED), attempt, max_attempts);
 			break;
 		case OUTCOME_CANCELLED:
@@ -132,11 +132,11 @@ say_outcome(Explain *e)
 			break;
 		case OUTCOME_EXPIRED:
 			say(e, "state",
-				"The job expired at %s, because it waited longer than its time to live.",
+				"The job expired at %s because it was still waiting when its TTL ran out.",
 				column_time(e, JOB_FINISHED));
 			break;
 		case OUTCOME_DEAD:
-			say(e, "state", "The job died at %s in attempt %d of %d (reason: %s).",
+			say(e, "state", "The job failed permanently at %s on attempt %d of %d (reason: %s).",
 				column_time(e, JOB_FINISHED), attempt, max_attempts, job->reason);
 			break;
 		case OUTCOME_DELETED:
@@ -150,7 +150,7 @@ say_delayed(Explain *e, TimestampTz due)
 {
 	say(e, "state",
 		due > e->now ? "The job is delayed until %s."
-					 : "The job is delayed. It has been due since %s.",
+					 : "The job was due at %s but has not been marked ready yet.",
 		reason_time(due));
 }
 
@@ -170,20 +170,20 @@ say_state(Explain *e, const GroupInfo *g)
 	switch (job->location)
 	{
 		case JOB_IN_READY:
-			say(e, "state", "The job is ready and waits for a worker.");
+			say(e, "state", "The job is ready and waiting for a worker.");
 			break;
 		case JOB_IN_BACKLOG:
 			if (!is_ready(e))
 				say_delayed(e, job->row.not_before);
 			else if (g && g->previous == 0 && g->ready)
-				say(e, "state", "The job is ready and waits for a worker.");
+				say(e, "state", "The job is ready and waiting for a worker.");
 			else
-				say(e, "state", "The job is ready and waits for its turn in group \"%s\".",
+				say(e, "state", "The job is ready and waiting for its turn in group \"%s\".",
 					e->group_key);
 			break;
 		case JOB_JOINS:
 			say(e, "state",
-				"The job is ready. It joins group \"%s\" when this transaction commits.",
+				"The job is ready. It will join group \"%s\" when this transaction commits.",
 				e->group_key);
 			break;
 		case JOB_IN_DELAYED:
@@ -193,14 +193,14 @@ say_state(Explain *e, const GroupInfo *g)
 			explain_dependencies(&e->list, job, e->snapshot);
 			break;
 		case JOB_IN_LEASE:
-			say(e, "state", "The job is active: %s took it at %s for attempt %d of %d.",
+			say(e, "state", "The job is active: %s claimed it at %s for attempt %d of %d.",
 				worker_text(job->lease.worker), reason_time(job->lease.started), attempt,
 				max_attempts);
 			break;
 		case JOB_IS_LOST:
 			say(e, "damaged",
-				"The job cannot run, because its ticket is missing."
-				" Run SELECT * FROM jobq.verify() to find damaged data.");
+				"The job cannot run because its queue entry is missing. Run SELECT * FROM"
+				" jobq.verify() to check for corruption.");
 			break;
 		case JOB_HAS_ENDED:
 			say_outcome(e);
@@ -225,7 +225,7 @@ say_returned(Explain *e)
 	if (returned == NULL || DatumGetTimestampTz(slot_value(job->slot, Anum_job_run_at)) != since)
 		return false;
 	why = text_to_cstring(returned);
-	say(e, "returned", "It was returned by %.*s", utf8_clip_chars(why, ERROR_CHARS), why);
+	say(e, "returned", "It was released by %.*s", utf8_clip_chars(why, ERROR_CHARS), why);
 	return true;
 }
 
@@ -240,15 +240,16 @@ say_details(Explain *e)
 	if (job->location == JOB_IN_LEASE)
 		say(e, "lease",
 			job->lease.lease_until >= e->now
-				? "Its lease ends at %s."
-				: "Its lease expired at %s. The attempt ends unless the worker finishes it soon.",
+				? "Its lease expires at %s."
+				: "Its lease expired at %s. The job will be reclaimed unless the worker"
+				  " finishes it first.",
 			reason_time(job->lease.lease_until));
 	else if (job->location == JOB_IN_DELAYED && column_int(e, JOB_ATTEMPT) == 0 && !returned &&
 			 !job->suspended)
 		say(e, "attempts", "It has not started yet.");
 	else if (is_waiting(e) && column_int(e, JOB_ATTEMPT) > 0)
-		say(e, "attempts", "It has used %d of %d attempts.", column_int(e, JOB_ATTEMPT),
-			column_int(e, JOB_MAX_ATTEMPTS));
+		say(e, "attempts", "It has used %d of %d attempt%s.", column_int(e, JOB_ATTEMPT),
+			column_int(e, JOB_MAX_ATTEMPTS), column_int(e, JOB_MAX_ATTEMPTS) == 1 ? "" : "s");
 	if (job->location == JOB_IN_LEASE &&
 		leaving_is_cancelled(&job->lease, job->position, job->slot))
 		say(e, "cancel_requested",
@@ -256,8 +257,8 @@ say_details(Explain *e)
 	else if (DatumGetBool(job->values[JOB_OUTDATED]))
 		say(e, "outdated",
 			job->location == JOB_IN_LEASE
-				? "The job was replaced. This is its last attempt."
-				: "The job is outdated. It runs again only if redrive() is called with its id.");
+				? "The job was replaced by a newer one and will not be retried."
+				: "The job is outdated. To retry it anyway, pass its ID to redrive().");
 	if (error && job->outcome != OUTCOME_COMPLETED)
 		say(e, "last_error", "Last error: %.*s", utf8_clip_chars(error, ERROR_CHARS), error);
 	if (job->outcome == OUTCOME_DEAD && !DatumGetBool(job->values[JOB_OUTDATED]))
@@ -270,9 +271,10 @@ say_details(Explain *e)
 	}
 	if (job->location == JOB_IN_PENDING && !job->nulls[JOB_RUN_AT] &&
 		DatumGetTimestampTz(job->values[JOB_RUN_AT]) > e->now)
-		say(e, "run_at", "This job does not start before %s.", column_time(e, JOB_RUN_AT));
+		say(e, "run_at", "This job will not start before %s.", column_time(e, JOB_RUN_AT));
 	if ((job->location == JOB_IN_DELAYED || job->location == JOB_IN_PENDING) && e->group_key)
-		say(e, "group_joins", "This job joins group \"%s\" when it becomes ready.", e->group_key);
+		say(e, "group_joins", "This job will join group \"%s\" when it becomes ready.",
+			e->group_key);
 }
 
 /* Reports the crashes of a job that has not ended, and which worker can take it because of them. */
@@ -280,24 +282,28 @@ static void
 say_crashes(Explain *e)
 {
 	int crashes = column_int(e, JOB_CRASHES);
-	const char *often = crashes == 1 ? "once" : psprintf("%d times", crashes);
+	const char *count =
+		crashes == 1 ? "a worker crash" : psprintf("%d consecutive worker crashes", crashes);
 
 	if (crashes == 0 || e->job->location == JOB_HAS_ENDED)
 		return;
 	if (e->job->queue && attempts_count_crashes(e->job->queue, e->job->slot))
-		say(e, "crashes", "It has crashed %s in a row.", often);
+		say(e, "crashes", "It has been interrupted by %s.", count);
 	else
 		say(e, "crashes",
-			"It has crashed %s, which uses up no attempt. It dies at %d crashes in a row.", often,
-			JOBQ_MAX_CRASHES);
+			"It has been interrupted by %s. Crashes do not use up attempts, but %d in a row will"
+			" mark the job dead.",
+			count, JOBQ_MAX_CRASHES);
 	if (crashes < JOBQ_SUSPECT_CRASHES || !is_waiting(e))
 		return;
 	if (crashes >= JOBQ_ALONE_CRASHES)
-		say(e, "suspect", "It is a suspect, and needs a worker that holds no other suspect.");
+		say(e, "suspect",
+			"It is a suspected poison job, so it can only run on a worker that has no"
+			" other suspects.");
 	else
 		say(e, "suspect",
-			"It is a suspect, and needs a worker with room for it. A worker holds at most %d"
-			" suspects, or one that has crashed %d times.",
+			"It is a suspected poison job, so it may wait longer for a worker. Each worker runs"
+			" at most %d suspects at once, or a single suspect with %d or more crashes.",
 			JOBQ_MAX_SUSPECTS, JOBQ_ALONE_CRASHES);
 }
 
@@ -316,14 +322,15 @@ say_signals(Explain *e)
 
 		if (until <= e->now)
 		{
-			say(e, "signal", "Its wait for the signal \"%s\" has timed out at %s.", shown,
+			say(e, "signal", "It timed out waiting for signal \"%s\" at %s.", shown,
 				reason_time(until));
 			continue;
 		}
 		if (until == JOBQ_NO_TIMEOUT)
-			say(e, "signal", "It waits for the signal \"%s\".", shown);
+			say(e, "signal", "It is waiting for signal \"%s\".", shown);
 		else
-			say(e, "signal", "It waits for the signal \"%s\" until %s.", shown, reason_time(until));
+			say(e, "signal", "It is waiting for signal \"%s\" until %s.", shown,
+				reason_time(until));
 		reason_fix(&e->list, "signal",
 				   reason_arguments("{\"job_id\": " INT64_FORMAT ", \"name\": %s}", e->job->id,
 									reason_quote(shown)));
@@ -341,11 +348,11 @@ say_expiry_and_key(Explain *e)
 	if (!e->job->nulls[JOB_EXPIRES])
 		say(e, "expires",
 			DatumGetTimestampTz(e->job->values[JOB_EXPIRES]) > e->now
-				? "This job expires at %s if it is still waiting then."
-				: "The time to live of this job ended at %s. The scheduler will end the job.",
+				? "This job will expire at %s if it is still waiting."
+				: "This job's TTL ran out at %s. The scheduler will mark it expired.",
 			column_time(e, JOB_EXPIRES));
 	if (unique_key)
-		say(e, "unique_key", "The unique key of this job is \"%s\".", unique_key);
+		say(e, "unique_key", "Its unique key is \"%s\".", unique_key);
 }
 
 /*
@@ -557,7 +564,7 @@ say_group_ticket(Explain *e, const GroupInfo *g)
 
 	if (g->dead_job != 0)
 	{
-		say(e, "group_blocked", "Group \"%s\" is blocked, because %s is dead.", key,
+		say(e, "group_blocked", "Group \"%s\" is blocked because %s is dead.", key,
 			e->reads_queue ? psprintf("job " INT64_FORMAT, g->dead_job) : "another job");
 		fix_blocked_group(e);
 	}
@@ -574,48 +581,53 @@ say_group_ticket(Explain *e, const GroupInfo *g)
 		if (store_group_rate(rate, e->snapshot, job->queue->id,
 							 DatumGetTextPP(job->values[JOB_GROUP_KEY]), &row) &&
 			g->ticket.visible_at <= row.next_at)
-			say(e, "group_waits", "Group \"%s\" has reached its rate limit and waits until %s.",
-				key, reason_time(row.next_at));
+			say(e, "group_waits",
+				"Group \"%s\" has reached its rate limit and is throttled until %s.", key,
+				reason_time(row.next_at));
 		else if (has_head && head.suspended)
-			say(e, "group_waits", "Group \"%s\" waits while %s is suspended.", key,
+			say(e, "group_waits", "Group \"%s\" is on hold while %s is suspended.", key,
 				head.job_id == job->id ? "this job"
 				: e->reads_queue       ? psprintf("job " INT64_FORMAT, head.job_id)
 									   : "another job");
 		else if (has_head && head.attempt > 0 && !queue_is_parallel(job->queue))
-			say(e, "group_waits", "Group \"%s\" waits until %s for the next attempt of %s.", key,
+			say(e, "group_waits", "Group \"%s\" is waiting until %s to retry %s.", key,
 				reason_time(g->ticket.visible_at),
 				e->reads_queue ? psprintf("job " INT64_FORMAT, head.job_id) : "another job");
 		else if (group_joins_look(job->queue->id, g->id).since != 0)
-			say(e, "group_waits", "Group \"%s\" waits for the end of a commit that adds jobs.",
+			say(e, "group_waits",
+				"Group \"%s\" is waiting for an enqueuing transaction to finish"
+				" committing.",
 				key);
 		else
-			say(e, "group_waits", "Group \"%s\" waits until %s.", key,
+			say(e, "group_waits", "Group \"%s\" is delayed until %s.", key,
 				reason_time(g->ticket.visible_at));
 		store_close(backlog);
 		store_close(rate);
 	}
 	else if (g->running > 0)
 		say(e, "group_full",
-			"Group \"%s\" runs " INT64_FORMAT " job%s, and its concurrency allows no more.", key,
-			g->running, g->running == 1 ? "" : "s");
+			"Group \"%s\" has reached its concurrency limit, with " INT64_FORMAT " job%s running.",
+			key, g->running, g->running == 1 ? "" : "s");
 	else if (g->leased && !e->reads_queue)
 		say(e, "group_leased", "Group \"%s\" is leased to a worker.", key);
 	else if (g->leased)
 		say(e, "group_leased", "Group \"%s\" is leased to %s (token " INT64_FORMAT ")%s.", key,
 			worker_text(g->lease.worker), g->lease.token,
-			g->lease.draining ? ", which must give it up" : "");
+			g->lease.draining ? ", which has been asked to release it" : "");
 	else if (g->ready)
 	{
 		if (g->ticket.lane == LANE_BULK)
 			say(e, "group_order",
-				"Group \"%s\" has more jobs than isolate_above. Others usually come first.", key);
+				"Group \"%s\" has a backlog larger than isolate_above, so other groups are"
+				" usually served first.",
+				key);
 		before = groups_before(e, &g->ticket);
 		if (before > COUNTED_GROUPS)
-			say(e, "group_order", "More than %d groups come before group \"%s\".", COUNTED_GROUPS,
+			say(e, "group_order", "More than %d groups are ahead of group \"%s\".", COUNTED_GROUPS,
 				key);
 		else if (before > 0)
-			say(e, "group_order", "%d group%s before group \"%s\".", before,
-				before == 1 ? " comes" : "s come", key);
+			say(e, "group_order", "%d group%s ahead of group \"%s\".", before,
+				before == 1 ? " is" : "s are", key);
 	}
 }
 
@@ -624,21 +636,22 @@ static void
 say_group(Explain *e, const GroupInfo *g)
 {
 	if (g->previous != 0)
-		say(e, "group_order", "%s comes before this one in group \"%s\".",
+		say(e, "group_order", "%s is ahead of this job in group \"%s\".",
 			e->reads_queue ? psprintf("Job " INT64_FORMAT, g->previous) : "Another job",
 			e->group_key);
 	if (e->job->outcome == OUTCOME_DEAD)
 	{
 		if (g->dead_job == e->job->id)
 		{
-			say(e, "group_blocked", "The job blocks group \"%s\".", e->group_key);
+			say(e, "group_blocked", "The job is blocking group \"%s\".", e->group_key);
 			fix_blocked_group(e);
 		}
 	}
 	else if (e->job->location == JOB_IN_LEASE)
 	{
 		if (g->lease.draining)
-			say(e, "group_leased", "The worker must give up group \"%s\".", e->group_key);
+			say(e, "group_leased", "The worker has been asked to release group \"%s\".",
+				e->group_key);
 	}
 	else
 		say_group_ticket(e, g);
@@ -652,7 +665,7 @@ say_scheduler(Explain *e)
 	if (e->job->location == JOB_IN_DELAYED && e->job->ticket.visible_at < e->now && jobq_enabled &&
 		!RecoveryInProgress() && e->db->scheduler_latch == NULL)
 		say(e, "no_scheduler",
-			"No scheduler runs to make the job ready. The next dequeue() will do it.");
+			"The scheduler is not running, so the next dequeue() call will mark the job ready.");
 }
 
 /* Reports transactions that took the job and were rolled back, or have not ended yet. */
@@ -662,9 +675,9 @@ say_claims(Explain *e)
 	int rollbacks = shmem_rollback_count(MyDatabaseId, e->job->id);
 
 	if (rollbacks == 1)
-		say(e, "rolled_back", "The last transaction that took this job was rolled back.");
+		say(e, "rolled_back", "The last transaction that claimed this job was rolled back.");
 	else if (rollbacks > 1)
-		say(e, "rolled_back", "The last %d transactions that took this job were rolled back.%s",
+		say(e, "rolled_back", "The last %d transactions that claimed this job were rolled back.%s",
 			rollbacks,
 			rollbacks >= ROLLBACK_LIMIT ? " The scheduler will count this as a crash." : "");
 	if (TransactionIdIsValid(e->job->locker))
@@ -746,8 +759,8 @@ explain(int64 job_id, ReasonList *list)
 	if (e.job == NULL)
 	{
 		reason_add(list, "unknown",
-				   "Job " INT64_FORMAT
-				   " is unknown. It never existed, it was deleted, or you may not read it.",
+				   "Job " INT64_FORMAT " was not found. Either it never existed, it was deleted,"
+				   " or you do not have permission to read it.",
 				   job_id);
 		return;
 	}

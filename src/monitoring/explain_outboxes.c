@@ -71,12 +71,16 @@ obstacle(uint64 row, int64 min_wait)
 	if (!DatumGetBool(column(row, COLUMN_ENABLED)))
 		return "its subscription is disabled";
 	if (!DatumGetBool(column(row, COLUMN_CONNECTED)))
-		return "it is not connected, or it fails at a job. The log of the server says why";
+		return "its subscription is disconnected or keeps failing. See the server log for"
+			   " details";
 	if (busy_since == 0 || now - busy_since < USECS_PER_SEC)
 		return NULL;
 	if (restarted)
-		return "it has failed, and is trying a transaction again. The log of the server says why";
-	return now - busy_since >= min_wait ? "it has not finished a transaction for long" : NULL;
+		return "its subscription is retrying a transaction after an error. See the server log"
+			   " for details";
+	return now - busy_since >= min_wait
+			   ? "its subscription is taking a long time to apply a transaction"
+			   : NULL;
 }
 
 static void
@@ -88,17 +92,16 @@ explain_outbox(ReasonList *list, uint64 row, int64 min_wait)
 
 	if (why)
 	{
-		reason_add(list, "outbox_stalled", "No jobs arrive from outbox \"%s\", because %s.", name,
-				   why);
+		reason_add(list, "outbox_stalled", "No jobs are arriving from outbox \"%s\" because %s.",
+				   name, why);
 		list->reasons[list->n - 1].key = name;
 		list->reasons[list->n - 1].since = DatumGetTimestampTz(column(row, COLUMN_BUSY_SINCE));
 	}
 	if (refused > 0)
 	{
 		reason_add(list, "outbox_refused",
-				   "%s" INT64_FORMAT " job%s of outbox \"%s\" could not be enqueued. The table"
-				   " jobq.outbox has the errors. Correct the cause, then call"
-				   " jobq.retry_outbox().",
+				   "%s" INT64_FORMAT " job%s from outbox \"%s\" could not be enqueued. Check the"
+				   " errors in jobq.outbox, fix the cause, and then call jobq.retry_outbox().",
 				   refused >= MAX_REFUSED ? "At least " : "", refused, refused == 1 ? "" : "s",
 				   name);
 		list->reasons[list->n - 1].key = name;

@@ -36,14 +36,16 @@ void
 explain_server(ReasonList *list)
 {
 	if (!jobq_enabled)
-		reason_add(list, "disabled", "No job runs on this server, because jobq.enabled is off.");
+		reason_add(list, "disabled", "Jobs cannot run on this server because jobq.enabled is off.");
 	if (!installation_is_adopted())
 	{
-		reason_add(list, "not_adopted", "No job runs in this database, because it is a copy.");
+		reason_add(list, "not_adopted",
+				   "Jobs cannot run in this database because it is a copy that has not been"
+				   " adopted.");
 		reason_fix(list, "adopt", "{}");
 	}
 	if (RecoveryInProgress())
-		reason_add(list, "standby", "No job runs on this server, because it is a standby.");
+		reason_add(list, "standby", "Jobs cannot run on this server because it is a standby.");
 }
 
 /*
@@ -138,7 +140,7 @@ void
 explain_group_cool_down(ReasonList *list, const char *queue, const char *group_key,
 						TimestampTz until)
 {
-	reason_add(list, "group_cool_down", "Group \"%s\" cools down until %s.", group_key,
+	reason_add(list, "group_cool_down", "Group \"%s\" is cooling down until %s.", group_key,
 			   reason_time(until));
 	reason_fix(list, "resume_group",
 			   reason_arguments("{\"queue\": %s, \"group_key\": %s}", reason_quote(queue),
@@ -158,7 +160,7 @@ explain_limits(ReasonList *list, QueueInfo *queue)
 		return;
 	if (limit_cools_down(queue))
 	{
-		reason_add(list, "cool_down", "Queue \"%s\" cools down until %s.", queue->name,
+		reason_add(list, "cool_down", "Queue \"%s\" is cooling down until %s.", queue->name,
 				   reason_time(queue->cool_down_until));
 		reason_fix(list, "resume_queue",
 				   reason_arguments("{\"queue\": %s}", reason_quote(queue->name)));
@@ -166,8 +168,8 @@ explain_limits(ReasonList *list, QueueInfo *queue)
 	else if (free > now || has_room || queue->concurrency == 0)
 	{
 		reason_add(list, "rate_limit",
-				   "Queue \"%s\" has reached its rate limit and waits until %s.", queue->name,
-				   reason_time(Max(free, now)));
+				   "Queue \"%s\" has reached its rate limit and is throttled until %s.",
+				   queue->name, reason_time(Max(free, now)));
 		if (queue->rate_limit > 0)
 			reason_fix(list, "alter_queue",
 					   reason_arguments("{\"queue\": %s, \"rate_limit\": %d}",
@@ -175,8 +177,7 @@ explain_limits(ReasonList *list, QueueInfo *queue)
 	}
 	else
 	{
-		reason_add(list, "concurrency",
-				   "Queue \"%s\" already runs as many jobs as its concurrency limit allows.",
+		reason_add(list, "concurrency", "Queue \"%s\" has reached its concurrency limit.",
 				   queue->name);
 		reason_fix(list, "alter_queue",
 				   reason_arguments("{\"queue\": %s, \"concurrency\": %d}",
@@ -195,37 +196,40 @@ explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)
 		return;
 	if (handlers_stopped())
 	{
-		reason_add(list, "handlers_stopped", "Handlers are stopped in this database.");
+		reason_add(list, "handlers_stopped",
+				   "In-database handlers were stopped with stop_handlers().");
 		reason_fix(list, "start_handlers", "{}");
 		return;
 	}
 	if (handler_any(queue, handler_is_unconfirmed))
 	{
 		reason_add(list, "unconfirmed_handler",
-				   "Queue \"%s\" has a handler that is not confirmed for its role. Read the "
-				   "function, then call set_handler() as the role that is to run it.",
+				   "Queue \"%s\" has an unconfirmed in-database handler. Review the function,"
+				   " then confirm it by calling set_handler() as the role that should run it.",
 				   queue->name);
 		return;
 	}
 	count = executor_slot_count(MyDatabaseId);
 	allowed = queue->slot ? (int) pg_atomic_read_u32(&queue->slot->handlers) : 0;
 	if (jobq_max_executors == 0)
-		reason_add(list, "no_executor", "No handler can run, because jobq.max_executors is 0.");
+		reason_add(list, "no_executor",
+				   "In-database handlers cannot run because jobq.max_executors is 0.");
 	else if (allowed > 0 && executor_slot_executing(MyDatabaseId, queue->id) >= allowed)
 		reason_add(list, "handler_concurrency",
-				   "Queue \"%s\" already uses as many executors as its handlers allow: %d.",
+				   "Queue \"%s\" has reached its in-database handler concurrency limit of %d.",
 				   queue->name, allowed);
 	else if (jobq_shared->worker_slots_full)
 		reason_add(list, "no_executor",
-				   "No executor can start, because the server has no free background worker slot. "
-				   "Raise max_worker_processes.");
+				   "Cannot start an executor because all background worker slots are in use."
+				   " Raise max_worker_processes.");
 	else if (count.free == 0 && count.without_queue == 0)
 		reason_add(list, "no_executor",
-				   "All executors of the server are busy. The setting jobq.max_executors is %d.",
+				   "All executors are busy. Consider raising jobq.max_executors (currently %d).",
 				   jobq_max_executors);
 	else if (allowed > 0 && executor_share_capacity(queue->slot) == 0)
 		reason_add(list, "no_executor",
-				   "Queue \"%s\" leaves the last free executor to queues that have none.",
+				   "Queue \"%s\" cannot use the last free executor, which is reserved for queues"
+				   " that have none.",
 				   queue->name);
 }
 
@@ -252,11 +256,13 @@ explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 after)
 	if (explain_read_only(list, queue))
 		return;
 	if (last > 0)
-		reason_add(list, "no_worker", "No worker has asked for jobs of queue \"%s\" since %s.",
+		reason_add(list, "no_worker",
+				   "No worker has polled queue \"%s\" since %s. Check that a worker is running.",
 				   queue->name, reason_time(last));
 	else
 		reason_add(list, "no_worker",
-				   "No worker has asked for jobs of queue \"%s\" since the server started.",
+				   "No worker has polled queue \"%s\" since the server started. Check that a"
+				   " worker is running.",
 				   queue->name);
 }
 
@@ -269,14 +275,16 @@ explain_backlog(ReasonList *list, const QueueStats *stats)
 	if (stats->oldest_by_rate)
 		limit = "which has reached its rate limit";
 	else if (queue_is_parallel(stats->queue))
-		limit = "which runs as many jobs as its concurrency allows";
+		limit = "which has reached its concurrency limit";
 	if (stats->oldest_group)
-		reason_add(
-			list, "backlog", "The oldest job of queue \"%s\" waits since %s in group \"%s\", %s.",
-			stats->queue->name, reason_time(stats->oldest_ready), stats->oldest_group, limit);
+		reason_add(list, "backlog",
+				   "The oldest job in queue \"%s\" has been waiting since %s in group \"%s\","
+				   " %s.",
+				   stats->queue->name, reason_time(stats->oldest_ready), stats->oldest_group,
+				   limit);
 	else
 		reason_add(list, "backlog",
-				   "The workers of queue \"%s\" do not keep up. A job waits since %s.",
+				   "Queue \"%s\" is falling behind. Its oldest job has been waiting since %s.",
 				   stats->queue->name, reason_time(stats->oldest_ready));
 	list->reasons[list->n - 1].key = stats->oldest_group;
 }

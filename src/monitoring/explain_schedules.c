@@ -141,8 +141,9 @@ explain_dead_run(ReasonList *list, uint64 row, const char *schedule, const char 
 	bool died = strcmp(spi_text(row, COLUMN_KIND), "dead") == 0;
 	Reason *problem;
 
-	reason_add(list, "dead_schedule", "Job " INT64_FORMAT " of schedule \"%s\" %s at %s.", job_id,
-			   schedule, died ? "died" : "expired", reason_time(spi_number(row, COLUMN_SINCE)));
+	reason_add(list, "dead_schedule", "Job " INT64_FORMAT " from schedule \"%s\" %s at %s.", job_id,
+			   schedule, died ? "failed permanently" : "expired",
+			   reason_time(spi_number(row, COLUMN_SINCE)));
 	if (spi_number(row, COLUMN_DEAD_LETTER) != 0)
 		reason_fix(list, "redrive",
 				   reason_arguments("{\"queue\": %s, \"job_ids\": [" INT64_FORMAT "]}",
@@ -179,15 +180,16 @@ explain_run(ReasonList *list, uint64 row, const char *name)
 		explain_dead_run(list, row, name, line);
 	else if (strcmp(kind, "paused") == 0)
 	{
-		reason_add(list, "paused_schedule", "Schedule \"%s\" is paused, and enqueues no jobs.",
+		reason_add(list, "paused_schedule",
+				   "Schedule \"%s\" is paused and will not enqueue jobs until it is resumed.",
 				   name);
 		fix = "resume_schedule";
 	}
 	else if (strcmp(kind, "broken") == 0)
 	{
 		reason_add(list, "broken_schedule",
-				   "Schedule \"%s\" is broken and has no next time%s. If this stays so, call"
-				   " schedule() with another time zone.",
+				   "Schedule \"%s\" has stopped because its next run time cannot be computed%s."
+				   " If the problem persists, call schedule() with a different time zone.",
 				   name, detail);
 		fix = "resume_schedule";
 	}
@@ -199,17 +201,17 @@ explain_run(ReasonList *list, uint64 row, const char *name)
 	}
 	else if (strcmp(kind, "missed") == 0)
 	{
-		reason_add(list, "missed_schedule", "Schedule \"%s\" has missed its run at %s%s.", name,
-				   since, detail);
+		reason_add(list, "missed_schedule", "Schedule \"%s\" missed its run at %s%s.", name, since,
+				   detail);
 		fix = "run_schedule";
 	}
 	else if (strcmp(kind, "late") == 0)
 		reason_add(list, "late_schedule",
-				   "Schedule \"%s\" is overdue since %s. An open transaction has changed it,"
-				   " or the scheduler is busy or cannot run.",
+				   "Schedule \"%s\" has been overdue since %s. Either an open transaction has"
+				   " locked it, or the scheduler is busy or not running.",
 				   name, since);
 	else
-		reason_add(list, "skipped_schedule", "Schedule \"%s\" has skipped its last run%s.", name,
+		reason_add(list, "skipped_schedule", "Schedule \"%s\" skipped its last run%s.", name,
 				   detail);
 	if (fix)
 		reason_fix(list, fix, reason_arguments("{\"name\": %s}", reason_quote(name)));

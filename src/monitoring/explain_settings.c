@@ -90,8 +90,8 @@ explain_read_only(ReasonList *list, const QueueInfo *queue)
 	if (!is_read_only(list))
 		return false;
 	reason_add(list, "read_only",
-			   "Workers cannot take jobs from queue \"%s\", because the database is read-only."
-			   " Turn " READ_ONLY " off, and then reconnect them.",
+			   "Workers cannot claim jobs from queue \"%s\" because the database is read-only."
+			   " Turn " READ_ONLY " off, and then reconnect the workers.",
 			   queue->name);
 	return true;
 }
@@ -109,9 +109,9 @@ explain_max_queues(ReasonList *list)
 		used += OidIsValid(jobq_queues[i].db_oid);
 	if (used * 4 >= jobq_max_queues * 3)
 		reason_add(list, "max_queues",
-				   "The server uses %d of its %d queue slots, and reserves the last eighth for"
-				   " databases with few queues. Queues without a slot are slower, and cannot use"
-				   " rate limits or in-database handlers. Drop unused queues, or raise"
+				   "The server is using %d of its %d queue slots, and one eighth of the total is"
+				   " reserved for databases with few queues. Queues without a slot are slower and"
+				   " cannot use rate limits or in-database handlers. Drop unused queues, or raise"
 				   " jobq.max_queues and restart the server.",
 				   used, jobq_max_queues);
 }

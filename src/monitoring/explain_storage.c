@@ -44,8 +44,8 @@ explain_damage(ReasonList *list, DbSlot *db)
 	if (at == 0 || clock_now() - at > USECS_PER_DAY)
 		return;
 	reason_add(list, "damage",
-			   "A call failed at %s because rows in the tables of jobq do not fit together."
-			   " SELECT * FROM jobq.verify() shows them.",
+			   "A call failed at %s because jobq's tables contain inconsistent data. Run SELECT *"
+			   " FROM jobq.verify() for details.",
 			   reason_time(at));
 	list->reasons[list->n - 1].since = at;
 }
@@ -64,15 +64,15 @@ explain_history(ReasonList *list)
 		.nargs = 1,
 		.argtypes = {TIMESTAMPTZOID}};
 	static SpiStatement find = {
-		.sql = "SELECT format('The table %s has expired jobs, and takes %s. %s', e.rel,"
-			   " pg_size_pretty(pg_total_relation_size(e.rel)), coalesce((SELECT"
-			   " 'It is emptied when these transactions end: ' || string_agg(DISTINCT"
-			   " coalesce('process ' || l.pid, 'a prepared one'), ', ') || '.'"
+		.sql = "SELECT format('Table %s (%s) contains jobs that are past their retention period."
+			   " %s', e.rel, pg_size_pretty(pg_total_relation_size(e.rel)), coalesce((SELECT"
+			   " 'Cleanup is blocked by locks held by ' || string_agg(DISTINCT"
+			   " coalesce('process ' || l.pid, 'a prepared transaction'), ', ') || '.'"
 			   " FROM pg_locks l JOIN pg_database d ON d.oid = l.database"
 			   " WHERE l.relation = e.rel AND d.datname = current_database()"
 			   " AND l.pid IS DISTINCT FROM pg_backend_pid()),"
-			   " 'The scheduler empties it. If this stays so, the log of the server says why it"
-			   " does not run.')), e.rel::text, e.expiry"
+			   " 'The scheduler should delete them. If it does not, check the server log.')),"
+			   " e.rel::text, e.expiry"
 			   " FROM (SELECT ('jobq_internal.history_' || part)::regclass AS rel,"
 			   " max(expiry) AS expiry FROM jobq_internal.history_expiry GROUP BY part"
 			   " UNION ALL SELECT 'jobq_internal.history_far'::regclass,"
@@ -111,12 +111,12 @@ explain_dead_rows(ReasonList *list, Oid table, int64 min_wait)
 		.sql = "SELECT $1::regclass::text, cause FROM ("
 			   "SELECT 'autovacuum is off. Turn it on in postgresql.conf, or run VACUUM regularly.'"
 			   " WHERE NOT $2"
-			   " UNION ALL SELECT format('autovacuum is off for it. ALTER TABLE %s"
-			   " RESET (autovacuum_enabled) turns it on.', $1::regclass)"
+			   " UNION ALL SELECT format('autovacuum is off for this table. Turn it on with"
+			   " ALTER TABLE %s RESET (autovacuum_enabled).', $1::regclass)"
 			   " FROM pg_class c, pg_options_to_table(c.reloptions) o WHERE c.oid = $1"
 			   " AND CASE o.option_name WHEN 'autovacuum_enabled' THEN NOT o.option_value::bool END"
-			   " UNION ALL (SELECT format('%s keeps vacuum from removing them. %s', holder, remedy)"
-			   " FROM jobq_internal.horizon WHERE holder IS NOT NULL"
+			   " UNION ALL (SELECT format('%s is preventing VACUUM from removing them. %s',"
+			   " holder, remedy) FROM jobq_internal.horizon WHERE holder IS NOT NULL"
 			   " AND coalesce(clock_timestamp() - since > 10 * $3, unused OR age > 1000000)"
 			   " ORDER BY age DESC, since) LIMIT 1) c (cause)",
 		.result = SPI_OK_SELECT,
@@ -136,7 +136,7 @@ explain_dead_rows(ReasonList *list, Oid table, int64 min_wait)
 	if (spi_run(&find, values, NULL) > 0)
 	{
 		MemoryContextSwitchTo(scope.caller);
-		reason_add(list, "dead_rows", "The table %s has " INT64_FORMAT " dead rows, and %s",
+		reason_add(list, "dead_rows", "Table %s has " INT64_FORMAT " dead rows, and %s",
 				   spi_text(0, 1), dead, spi_text(0, 2));
 		list->reasons[list->n - 1].key = spi_text(0, 1);
 	}
@@ -166,9 +166,10 @@ explain_index(ReasonList *list, Oid oid)
 		Datum size = DirectFunctionCall1(pg_size_pretty, Int64GetDatum(bytes));
 
 		reason_add(list, "bloated_index",
-				   "The index %s takes %s for %.0f entries. REINDEX frees the space,"
-				   " and must be run by a superuser.",
-				   name, TextDatumGetCString(size), index->reltuples);
+				   "Index %s is bloated: it uses %s for %.0f %s. Run REINDEX as a superuser to"
+				   " reclaim the space.",
+				   name, TextDatumGetCString(size), index->reltuples,
+				   index->reltuples == 1 ? "entry" : "entries");
 		reason_fix_by_command(list, psprintf("REINDEX INDEX CONCURRENTLY %s;", name));
 		list->reasons[list->n - 1].key = name;
 	}

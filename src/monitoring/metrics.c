@@ -115,8 +115,8 @@ static const Metric of_database[NUM_DB_METRICS] = {
 						 "Unix time when the counters were last reset."},
 	[DB_SCHEDULES_BEHIND] =
 		{"schedules_behind", METRIC_GAUGE,
-		 "Schedules that are broken or overdue, or whose run failed or did not happen. See "
-		 "problems() for details."},
+		 "Schedules that are broken or overdue, or have a failed, missed or skipped run. See"
+		 " problems() for details."},
 	[DB_OUTBOXES] = {"outboxes", METRIC_GAUGE, "Outboxes this database receives jobs from."},
 	[DB_OUTBOXES_CONNECTED] = {"outboxes_connected", METRIC_GAUGE, "Outboxes currently connected."},
 	[DB_OUTBOX_REFUSED] = {"outbox_refused", METRIC_GAUGE,
@@ -222,7 +222,8 @@ static const Metric of_queue[NUM_QUEUE_METRICS] = {
 					   "Jobs whose TTL expired while they were waiting."},
 	[QUEUE_EXPIRED_LEASES] =
 		{"expired_leases_total", METRIC_COUNTER,
-		 "Leases that expired with unfinished jobs. Excludes timeouts if the worker was still responsive."},
+		 "Leases that expired with unfinished jobs. Excludes timeouts if the worker was still "
+		 "responsive."},
 	[QUEUE_CRASHES] = {"crashes_total", METRIC_COUNTER,
 					   "Times a worker lost a job without reporting an outcome."},
 	[QUEUE_CLAIMS] = {"claims_total", METRIC_COUNTER,

@@ -140,19 +140,20 @@ static const Kind kinds[] = {
 	{"no_worker", SEVERITY_CRITICAL, true, NULL},
 	{"no_handler", SEVERITY_CRITICAL, true, "Workers have no handler for some jobs."},
 	{"group_blocked", SEVERITY_CRITICAL, true, "A group is blocked by a dead job."},
-	{"broken_schedule", SEVERITY_CRITICAL, false, "A schedule has no next time."},
+	{"broken_schedule", SEVERITY_CRITICAL, false, "A schedule's next run time cannot be computed."},
 	{"unusable_schedule", SEVERITY_CRITICAL, false, "A schedule cannot enqueue its jobs."},
-	{"hung_job", SEVERITY_WARNING, false, "A job seems to hang."},
-	{"dead_schedule", SEVERITY_WARNING, false, "The job of a schedule has died or expired."},
-	{"dead_jobs", SEVERITY_WARNING, false, "Jobs have died."},
+	{"hung_job", SEVERITY_WARNING, false, "A job appears to be hung."},
+	{"dead_schedule", SEVERITY_WARNING, false, "A scheduled job failed permanently or expired."},
+	{"dead_jobs", SEVERITY_WARNING, false, "Jobs have failed permanently."},
 	{"retrying_jobs", SEVERITY_WARNING, false, NULL},
-	{"failed_schedule", SEVERITY_WARNING, false, "The last run of a schedule failed."},
+	{"failed_schedule", SEVERITY_WARNING, false, "A schedule's last run failed."},
 	{"late_schedule", SEVERITY_WARNING, false, "A schedule is overdue."},
 	{"missed_schedule", SEVERITY_WARNING, false, "A schedule has missed a run."},
-	{"stuck_jobs", SEVERITY_WARNING, true, "Jobs wait for a job that will not complete."},
-	{"dependency_cycle", SEVERITY_WARNING, true, "Jobs wait for each other."},
+	{"stuck_jobs", SEVERITY_WARNING, true,
+	 "Jobs are waiting for a dependency that will not complete."},
+	{"dependency_cycle", SEVERITY_WARNING, true, "Jobs have a circular dependency."},
 	{"open_batch", SEVERITY_WARNING, true, "A batch was left open."},
-	{"backlog", SEVERITY_WARNING, true, "Jobs wait for long."},
+	{"backlog", SEVERITY_WARNING, true, "Jobs have been waiting for a long time."},
 	{"lost_leases", SEVERITY_WARNING, false, NULL},
 	{"dead_rows", SEVERITY_WARNING, false, NULL},
 	{"max_queues", SEVERITY_WARNING, false, NULL},
@@ -161,11 +162,11 @@ static const Kind kinds[] = {
 	{"group_paused", SEVERITY_NOTICE, true, "A group is paused."},
 	{"paused_schedule", SEVERITY_NOTICE, false, "A schedule is paused."},
 	{"cool_down", SEVERITY_NOTICE, true, NULL},
-	{"group_cool_down", SEVERITY_NOTICE, true, "A group cools down."},
+	{"group_cool_down", SEVERITY_NOTICE, true, "A group is cooling down."},
 	{"rate_limit", SEVERITY_NOTICE, true, NULL},
 	{"concurrency", SEVERITY_NOTICE, true, NULL},
 	{"handler_concurrency", SEVERITY_NOTICE, true, NULL},
-	{"skipped_schedule", SEVERITY_NOTICE, false, "A schedule has skipped its last run."},
+	{"skipped_schedule", SEVERITY_NOTICE, false, "A schedule skipped its last run."},
 	{"overdue_history", SEVERITY_NOTICE, false, NULL},
 	{"bloated_index", SEVERITY_NOTICE, false, NULL},
 };
@@ -250,8 +251,8 @@ say_waiting(Reason *problem, int64 jobs)
 {
 	if (problem->description == NULL)
 		problem->description = problem->message;
-	problem->message = psprintf("%s " INT64_FORMAT " job%s wait%s.", problem->message, jobs,
-								jobs == 1 ? "" : "s", jobs == 1 ? "s" : "");
+	problem->message = psprintf("%s " INT64_FORMAT " %s waiting.", problem->message, jobs,
+								jobs == 1 ? "job is" : "jobs are");
 }
 
 /*
@@ -356,8 +357,8 @@ search_lost_leases(Search *search, QueueInfo *queue)
 	if (lost < LOST_LEASES)
 		return;
 	reason_add(&search->list, "lost_leases",
-			   INT64_FORMAT " leases of queue \"%s\" expired %s. Its workers crash, or"
-							" they need longer than their leases and do not extend them.",
+			   INT64_FORMAT " leases in queue \"%s\" expired %s. Workers are crashing or"
+							" failing to renew their leases. Check the worker logs.",
 			   lost, queue->name, counted_period(search, queue));
 	last_problem(search)->began_earlier = true;
 	last_problem(search)->queue = queue->name;
@@ -460,8 +461,8 @@ search_groups(Search *search)
 		if (blocked)
 		{
 			reason_add(&search->list, "group_blocked",
-					   "Group \"%s\" is blocked by dead job " INT64_FORMAT "%s%s."
-					   " The fix retries it, and head => 'skip' would skip it.",
+					   "Group \"%s\" is blocked by dead job " INT64_FORMAT "%s%s. Call"
+					   " unblock_group() to retry the job, or pass head => 'skip' to skip it.",
 					   key, spi_number(i, 6), error ? ": " : "", error ? reason_error(error) : "");
 			reason_fix(&search->list, "unblock_group",
 					   reason_arguments("{\"queue\": %s, \"group_key\": %s}", reason_quote(queue),
@@ -495,10 +496,10 @@ search_more_groups(Search *search)
 		bool blocked = strcmp(spi_text(i, 5), "blocked") == 0;
 
 		reason_add(&search->list, blocked ? "group_blocked" : "group_paused",
-				   "More groups of queue \"%s\" are %s than are listed here: at least " INT64_FORMAT
-				   " more. The view groups shows them.%s",
+				   "Queue \"%s\" has more %s groups than are listed here (at least"
+				   " " INT64_FORMAT " more). See the jobq.groups view for the full list.%s",
 				   spi_text(i, 1), spi_text(i, 5), spi_number(i, 6),
-				   blocked ? " The fix retries their dead jobs." : "");
+				   blocked ? " Retry their dead jobs to unblock them." : "");
 		if (blocked)
 			reason_fix(&search->list, "redrive",
 					   reason_arguments("{\"queue\": %s, \"job_ids\": %s}",
@@ -576,8 +577,8 @@ search_retries(Search *search, const QueueStats *stats)
 	for (int i = 0; i < FLOW_MINUTES; i++)
 		failed += steps[i].values[FLOW_FAILED];
 	reason_add(&search->list, "retrying_jobs",
-			   "Jobs of queue \"%s\" fail repeatedly: " INT64_FORMAT " attempt%s failed %s."
-			   " A job last used its third or a later attempt at %s.",
+			   "Jobs in queue \"%s\" are failing repeatedly: " INT64_FORMAT " attempt%s failed"
+			   " %s. The most recent failure on a third or later attempt was at %s.",
 			   stats->queue->name, failed, failed == 1 ? "" : "s",
 			   counted_period(search, stats->queue), reason_time(last));
 	last_problem(search)->queue = stats->queue->name;
@@ -600,11 +601,13 @@ explain_deaths(Search *search, const QueueStats *stats, const DeathCause *cause)
 	StringInfoData ids;
 	Reason *problem;
 
-	reason_add(&search->list, "dead_jobs", "%s%d job%s of queue \"%s\" died%s%s.",
+	reason_add(&search->list, "dead_jobs", "%s%d job%s in queue \"%s\" failed permanently%s%s.",
 			   cause->capped ? "At least " : "", cause->jobs, cause->jobs == 1 ? "" : "s", queue,
-			   cause->various ? " of various errors" : "",
-			   cause->nids == 0 ? " and expired. Delete such jobs, or redrive them by their ids"
-								: "");
+			   cause->various ? " with various errors" : "",
+			   cause->nids == 0
+				   ? " and expired. Delete expired jobs, or pass their IDs to redrive() to"
+					 " retry them"
+				   : "");
 	reason_quote_error(last_problem(search), cause->error);
 	initStringInfo(&ids);
 	for (int i = 0; i < cause->nids; i++)
@@ -769,9 +772,10 @@ search_stuck(Search *search)
 		if (count_for_cause(search, i))
 			continue;
 		reason_add(&search->list, "stuck_jobs",
-				   "%s" INT64_FORMAT " job%s of queue \"%s\" wait%s for job %s, which %s.",
+				   "%s" INT64_FORMAT " job%s in queue \"%s\" %s waiting for job %s, which %s.",
 				   capped ? "At least " : "", jobs, jobs == 1 ? "" : "s", spi_text(i, 1),
-				   jobs == 1 ? "s" : "", spi_text(i, 2), dead ? "is dead" : "will not complete");
+				   jobs == 1 ? "is" : "are", spi_text(i, 2),
+				   dead ? "is dead" : "will not complete");
 		if (dead)
 			reason_fix(&search->list, "redrive",
 					   reason_arguments("{\"queue\": %s, \"job_ids\": [%s]}", reason_quote(dead),
@@ -810,7 +814,8 @@ search_cycles(Search *search)
 		if (!dependency_is_in_cycle(spi_number(i, 5), spi_number(i, 6)))
 			continue;
 		reason_add(&search->list, "dependency_cycle",
-				   "Job %s of queue \"%s\" waits for a job that itself waits for this one.",
+				   "Job %s in queue \"%s\" has a circular dependency. Start it with run_now(), or"
+				   " cancel it.",
 				   spi_text(i, 2), spi_text(i, 1));
 		reason_fix(&search->list, "run_now",
 				   reason_arguments("{\"job_ids\": [%s]}", spi_text(i, 2)));
@@ -845,8 +850,8 @@ search_open_batches(Search *search)
 	for (uint64 i = 0; i < n; i++)
 	{
 		reason_add(&search->list, "open_batch",
-				   "Batch %s of queue \"%s\" is open, but has got no member since %s. Close it if"
-				   " it has all of them.",
+				   "Batch %s in queue \"%s\" is still open, but no jobs have been added since %s."
+				   " Close the batch if there are no more to add.",
 				   spi_text(i, 2), spi_text(i, 1), reason_time(spi_number(i, 4)));
 		reason_fix(&search->list, "close_batch",
 				   reason_arguments("{\"batch\": %s}", spi_text(i, 2)));
@@ -888,7 +893,7 @@ search_no_handler(Search *search)
 		const char *name = spi_text(i, 2);
 
 		reason_add(&search->list, "no_handler",
-				   "Workers of queue \"%s\" have no handler for jobs %s. Start a worker that has"
+				   "Workers on queue \"%s\" have no handler for jobs %s. Start a worker that has"
 				   " one, or cancel these jobs.",
 				   spi_text(i, 1), name ? psprintf("named \"%s\"", name) : "without a name");
 		set_details(search, i);
@@ -917,9 +922,9 @@ search_lost(Search *search)
 		int64 jobs = spi_number(i, 3);
 
 		reason_add(&search->list, "lost_jobs",
-				   "Queue \"%s\" has lost %s" INT64_FORMAT " job%s, because a user or a tool has"
-				   " deleted rows of jobq_internal.job. The table jobq_internal.lost_job has their"
-				   " ids. Enqueue them again, then purge these records.",
+				   "Queue \"%s\" has lost %s" INT64_FORMAT " job%s because rows were deleted"
+				   " directly from jobq_internal.job. Look up the IDs in jobq_internal.lost_job,"
+				   " enqueue the lost jobs again, and then purge those records.",
 				   spi_text(i, 1), jobs >= MAX_LOST_JOBS ? "at least " : "", jobs,
 				   jobs == 1 ? "" : "s");
 		reason_fix(&search->list, "purge_queue",
@@ -972,19 +977,19 @@ hide_content(Reason *problem)
 	if (summary == NULL ||
 		privileges_has(queue_find(cstring_to_text(problem->queue)), PRIVILEGES_READ))
 		return;
-	*problem =
-		(Reason){.kind = problem->kind,
-				 .rank = problem->rank,
-				 .queue = problem->queue,
-				 .jobs = problem->jobs,
-				 .waiting = problem->waiting,
-				 .since = problem->since,
-				 .more_jobs = problem->more_jobs,
-				 .more_waiting = problem->more_waiting,
-				 .began_earlier = problem->began_earlier,
-				 .summary = summary,
-				 .message = psprintf("%s The details need the privilege read on queue \"%s\".",
-									 summary, problem->queue)};
+	*problem = (Reason){
+		.kind = problem->kind,
+		.rank = problem->rank,
+		.queue = problem->queue,
+		.jobs = problem->jobs,
+		.waiting = problem->waiting,
+		.since = problem->since,
+		.more_jobs = problem->more_jobs,
+		.more_waiting = problem->more_waiting,
+		.began_earlier = problem->began_earlier,
+		.summary = summary,
+		.message = psprintf("%s To see the details, you need the read privilege on queue \"%s\".",
+							summary, problem->queue)};
 }
 
 /* The worst problems come first, then those that last longest. */

@@ -62,7 +62,7 @@ explain_last_dequeue(ReasonList *list, const QueueInfo *queue)
 	}
 	if (last == 0)
 		return;
-	reason_add(list, "last_dequeue", "The last dequeue was at %s.", reason_time(last));
+	reason_add(list, "last_dequeue", "A worker last polled the queue at %s.", reason_time(last));
 }
 
 /*

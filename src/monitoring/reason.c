@@ -329,11 +329,12 @@ harm_of_retry(const char *function, Datum arguments)
 	if (!redrives || queue_is_parallel(queue))
 		return NULL;
 	if (spi_run_alone(&passed, (Datum[]){arguments, Int32GetDatum(queue->id)}, NULL) > 0)
-		return "The fix can run a job after later ones of its ordered group.";
+		return "Retrying may run jobs in a FIFO group out of order.";
 	if (getKeyJsonValueFromContainer(&DatumGetJsonbP(arguments)->root, "max_jobs",
 									 strlen("max_jobs"), &most) &&
 		DatumGetInt32(DirectFunctionCall1(numeric_int4, NumericGetDatum(most.val.numeric))) > 1000)
-		return "There are too many jobs to check that none would break the order of a group.";
+		return "There are too many jobs to check whether retrying would run a FIFO group out"
+			   " of order.";
 	return NULL;
 }
 

@@ -6,7 +6,7 @@
 #include "fmgr.h"
 
 /* The harm of a fix that runs a job again which has gone to a dead letter queue. */
-#define REASON_REPEATS_WORK "The fix can repeat work that the dead letter queue has taken over."
+#define REASON_REPEATS_WORK "Retrying may duplicate work already sent to the dead-letter queue."
 
 /*
  * For a statement that finds problems in the queues of the array $1: an order that begins with the

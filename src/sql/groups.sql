@@ -80,7 +80,7 @@ SELECT q.id AS queue_id,
 	nullif(concat_ws('; ',
 		CASE WHEN h.reason = 'blocked' THEN format('dead job %s: %s', h.dead_job,
 			coalesce((SELECT x.reason FROM jobq_internal.dead_letter x WHERE x.id = h.dead_job),
-				'no dead letter any more')) END,
+				'no longer in dead_letters')) END,
 		CASE WHEN s.paused OR h.reason = 'paused' THEN 'paused' END), '') AS blocked_reason,
 	coalesce(h.dead_job,
 		CASE WHEN l.token IS NOT NULL THEN (SELECT j.id FROM jobq_internal.job j

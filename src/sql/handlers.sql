@@ -95,9 +95,9 @@ COMMENT ON VIEW jobq_internal.used_function IS
 
 CREATE VIEW jobq_internal.unconfirmed_handler AS
 SELECT DISTINCT q.id AS queue_id, q.name AS queue, h.handler AS function,
-	format('The handlers of queue "%s" do not run, because %s is not confirmed for role "%s". '
-		'Read the function, then call set_handler() as the role that is to run it. Repeat the '
-		'name, concurrency, timeout and search_path that the view handlers shows.',
+	format('Handlers for queue "%s" cannot run because %s is not confirmed for role "%s". '
+		'Review the function, then call set_handler() as the role that should run it, with the '
+		'name, concurrency, timeout and search_path shown in jobq.handlers.',
 		q.name, h.handler, h.role) AS message
 FROM jobq_internal.handler h JOIN jobq_internal.queue q ON q.id = h.queue_id
 WHERE NOT h.confirmed;

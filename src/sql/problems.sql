@@ -3,17 +3,17 @@
 CREATE VIEW jobq_internal.horizon (since, age, unused, holder, remedy) AS
 SELECT a.xact_start, greatest(age(a.backend_xmin), age(a.backend_xid)), false,
 	CASE WHEN a.backend_type <> 'autovacuum worker'
-		THEN format('an old snapshot of process %s', a.pid) END,
+		THEN format('an old snapshot held by process %s', a.pid) END,
 	format('End its transaction, or call pg_terminate_backend(%s).', a.pid)
 FROM pg_stat_get_activity(NULL) a LEFT JOIN pg_database d ON d.oid = a.datid
 WHERE a.pid <> pg_backend_pid() AND (d.datname = current_database() OR a.datid IS NULL)
 	AND (a.backend_xmin IS NOT NULL OR a.backend_xid IS NOT NULL)
 UNION ALL
-SELECT p.prepared, age(p.transaction), false, format('the prepared transaction %L', p.gid),
-	'End it with COMMIT PREPARED or ROLLBACK PREPARED.'
+SELECT p.prepared, age(p.transaction), false, format('prepared transaction %L', p.gid),
+	'Resolve it with COMMIT PREPARED or ROLLBACK PREPARED.'
 FROM pg_prepared_xacts p WHERE p.database = current_database()
 UNION ALL
-SELECT NULL, age(s.xmin), NOT s.active, format('the replication slot %L', s.slot_name),
+SELECT NULL, age(s.xmin), NOT s.active, format('replication slot %L', s.slot_name),
 	'Let its standby catch up, or drop the slot.'
 FROM pg_get_replication_slots() s WHERE s.xmin IS NOT NULL;
 COMMENT ON VIEW jobq_internal.horizon IS

@@ -471,8 +471,9 @@ SELECT jobq.enqueue('garden',
 		WHERE queue = 'secret' AND name IN ('active', 'dead'))) AS waits \gset
 SELECT matches(attempt('jobq_grants_c',
 		'SELECT string_agg(message, '' '') FROM jobq.explain_job(' || :waits || ')', 'secret'),
-	'The job is pending: it waits for 2 other jobs.\sJob # is in a queue that you may not read.\s'
-	'Job # is in a queue that you may not read."',
+	'The job is pending: it is waiting for 2 other jobs.\s'
+	'Job # is in a queue that you do not have permission to read.\s'
+	'Job # is in a queue that you do not have permission to read."',
 	'only its number is told');
 ROLLBACK;
 

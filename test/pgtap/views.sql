@@ -50,7 +50,7 @@ SELECT results_eq(format(
 		NULL::jsonb, true)$$,
 	'a ready job');
 SELECT matches(pg_temp.explanation(:ready),
-	'^The job is ready and waits for a worker.\nJobs in queue "v_ready": 1 ready, 0 active.$',
+	'^The job is ready and waiting for a worker.\nJobs in queue "v_ready": 1 ready, 0 active.$',
 	'explained');
 SELECT jobq.pause_queue('v_ready') \g /dev/null
 SELECT matches(pg_temp.explanation(:ready),
@@ -62,7 +62,8 @@ BEGIN;
 UPDATE jobq_internal.identity SET db_oid = 0;
 SELECT pg_temp.explanation(:ready) AS copied \gset
 ROLLBACK;
-SELECT matches(:'copied'::text, '\nNo job runs in this database, because it is a copy. \[adopt\]\n',
+SELECT matches(:'copied'::text,
+	'\nJobs cannot run in this database because it is a copy that has not been adopted. \[adopt\]\n',
 	'explained in a copy');
 BEGIN;
 SELECT jobq.enqueue('v_ready') AS own \gset
@@ -179,7 +180,7 @@ SELECT results_eq(format(
 	$$VALUES ('active', 1, 'w1', '{"percent": 40}'::jsonb, true, true, NULL::timestamptz)$$,
 	'an active job');
 SELECT matches(pg_temp.explanation(:active),
-	'^The job is active: worker "w1" took it at [^\n]+ for attempt 1 of 3.\nIts lease ends at [^\n]+$',
+	'^The job is active: worker "w1" claimed it at [^\n]+ for attempt 1 of 3.\nIts lease expires at [^\n]+$',
 	'explained');
 SELECT ok((SELECT deadline_at = started_at + interval '2 hours' FROM jobq.job(:active)), 'job() tells its deadline_at');
 SELECT jobq.cancel(:active) \g /dev/null
@@ -189,7 +190,7 @@ SELECT matches(pg_temp.explanation(:active),
 SELECT array_agg(job_id ORDER BY job_id) AS batch, array_agg(token ORDER BY job_id) AS tokens
 	FROM jobq.dequeue('v_active', 3) \gset
 SELECT matches(pg_temp.explanation((:'batch'::bigint[])[2]),
-	': a worker without a name took it at [^\n]+\nIts lease ends at [^\n]+$',
+	': an unnamed worker claimed it at [^\n]+\nIts lease expires at [^\n]+$',
 	'explained without a name');
 SELECT results_eq($$SELECT worker, leases, jobs, oldest_started_at < clock_timestamp(),
 			lease_expires_at > now(), expired
@@ -224,7 +225,7 @@ SELECT expired, pg_temp.explanation(:active) AS late FROM jobq.workers WHERE wor
 ROLLBACK;
 SELECT is(:expired, 1, 'workers shows leases past their end');
 SELECT matches(:'late'::text,
-	'\nIts lease expired at [^\n]+. The attempt ends unless the worker finishes it soon.',
+	'\nIts lease expired at [^\n]+. The job will be reclaimed unless the worker finishes it first.',
 	'explained when the lease is over');
 
 -- finished
@@ -239,7 +240,7 @@ SELECT results_eq(format(
 	$$VALUES ('v_done' COLLATE "C", 'completed', 'sum' COLLATE "C", 1, 'w2', '{"sum": 3}'::jsonb,
 		true, NULL::timestamptz)$$,
 	'a completed job');
-SELECT matches(pg_temp.explanation(:done), '^The job was completed at [^\n]+ in attempt 1 of 3.$', 'explained');
+SELECT matches(pg_temp.explanation(:done), '^The job completed at [^\n]+ on attempt 1 of 3.$', 'explained');
 SELECT is((SELECT failures FROM jobq.job(:done)), '[]', 'it has no failures');
 SELECT jobq.enqueue('v_done', delay => '1 day') AS cancelled \gset
 SELECT jobq.cancel(:cancelled) \g /dev/null
@@ -260,7 +261,7 @@ SELECT results_eq(format(
 	$$VALUES ('v_dead' COLLATE "C", 'dead', 2, 2, 'second', true, '{"n": 9}'::jsonb)$$,
 	'a dead job');
 SELECT matches(pg_temp.explanation(:dead),
-	'^The job died at [^\n]+ in attempt 2 of 2 \(reason: max_attempts\).\nLast error: second\n'
+	'^The job failed permanently at [^\n]+ on attempt 2 of 2 \(reason: max_attempts\).\nLast error: second\n'
 	'Call redrive\(\) to run the job again. \[redrive\]$',
 	'explained');
 SELECT results_eq(format(
@@ -295,7 +296,7 @@ SELECT count(*) AS n FROM jobq.job(:b) \gset joining_
 COMMIT;
 SELECT is(:'joining'::text, 'ready a 0', 'a transaction sees its own grouped job');
 SELECT matches(:'joining_reason'::text,
-	'^The job is ready. It joins group "a" when this transaction commits.\nJobs in queue "v_group": 0 ready',
+	'^The job is ready. It will join group "a" when this transaction commits.\nJobs in queue "v_group": 0 ready',
 	'explained');
 SELECT is(:joining_n, 1, 'once');
 SELECT results_eq(format(
@@ -308,20 +309,21 @@ SELECT results_eq(format(
 	'a job in line');
 SELECT is(pg_temp.groups('a'), 'ready 2', 'a ready group');
 SELECT is(pg_temp.explanation(:a),
-	E'The job is ready and waits for a worker.\nJobs in queue "v_group": 2 ready, 0 active.',
+	E'The job is ready and waiting for a worker.\nJobs in queue "v_group": 2 ready, 0 active.',
 	'its first job explained');
 SELECT is(pg_temp.explanation(:b),
-	format(E'The job is ready and waits for its turn in group "a".\n'
-		'Job %s comes before this one in group "a".\n'
+	format(E'The job is ready and waiting for its turn in group "a".\n'
+		'Job %s is ahead of this job in group "a".\n'
 		'Jobs in queue "v_group": 2 ready, 0 active.', :a),
 	'its second job explained');
 SELECT jobq.enqueue('v_group', priority => 7, group_key => 'other') AS other \gset
 SELECT matches(pg_temp.explanation(:other),
-	'^The job is ready and waits for a worker.\n1 group comes before group "other".\nJobs',
+	'^The job is ready and waiting for a worker.\n1 group is ahead of group "other".\nJobs',
 	'another group explained');
 SELECT jobq.enqueue('v_group', priority => 5, group_key => 'other', delay => '2 hours') AS later \gset
 SELECT matches(pg_temp.explanation(:later),
-	'^The job is delayed until [^\n]+\nIt has not started yet.\nThis job joins group "other" when it becomes ready.$',
+	'^The job is delayed until [^\n]+\nIt has not started yet.\n'
+	'This job will join group "other" when it becomes ready.$',
 	'a delayed job of a group explained');
 SELECT is((SELECT state || ' ' || group_key FROM jobq.jobs WHERE job_id = :later), 'delayed other', 'and shown');
 
@@ -335,14 +337,14 @@ SELECT is((SELECT array_agg(state || ' ' || attempt ORDER BY job_id)
 		FROM jobq.jobs WHERE job_id IN (:a, :b, :c)),
 	'{active 1,active 1,ready 0}', 'its jobs');
 SELECT matches(pg_temp.explanation(:a),
-	'^The job is active: worker "w3" took it at [^\n]+ for attempt 1 of 3.\nIts lease ends at [^\n]+$',
+	'^The job is active: worker "w3" claimed it at [^\n]+ for attempt 1 of 3.\nIts lease expires at [^\n]+$',
 	'the first one explained');
 SELECT matches(pg_temp.explanation(:b),
-	format('\nIts lease ends at [^\n]+\nJob %s comes before this one in group "a".$', :a),
+	format('\nIts lease expires at [^\n]+\nJob %s is ahead of this job in group "a".$', :a),
 	'the second of its batch explained');
 SELECT is(pg_temp.explanation(:c),
-	format(E'The job is ready and waits for its turn in group "a".\n'
-		'Job %s comes before this one in group "a".\n'
+	format(E'The job is ready and waiting for its turn in group "a".\n'
+		'Job %s is ahead of this job in group "a".\n'
 		'Group "a" is leased to worker "w3" (token %s).\n'
 		'Jobs in queue "v_group": 2 ready, 2 active.',
 		:b, :token),
@@ -357,9 +359,9 @@ SELECT pg_temp.groups('a') AS migrating, draining, pg_temp.explanation(:a) AS ac
 ROLLBACK;
 SELECT is(:'migrating'::text, 'migrating 3 w3 token leased', 'a group that is handed over');
 SELECT is(:draining, 1, 'counted by worker');
-SELECT matches(:'active_reason'::text, '\nThe worker must give up group "a".$', 'explained');
+SELECT matches(:'active_reason'::text, '\nThe worker has been asked to release group "a".$', 'explained');
 SELECT matches(:'ready_reason'::text,
-	'\nGroup "a" is leased to worker "w3" \(token \d+\), which must give it up.\n',
+	'\nGroup "a" is leased to worker "w3" \(token \d+\), which has been asked to release it.\n',
 	'also to who is in line');
 SELECT jobq.pause_group('v_group', 'a') \g /dev/null
 SELECT is(pg_temp.groups('a'), 'leased 3 w3 token leased paused', 'a leased group that is to stop');
@@ -368,11 +370,11 @@ SELECT matches(pg_temp.explanation(:c),
 	'explained');
 SELECT jobq.complete(:a, :token) \g /dev/null
 SELECT is(pg_temp.groups('a'), 'leased 2 w3 token leased paused', 'one of its jobs is done');
-SELECT matches(pg_temp.explanation(:b), '\nIts lease ends at [^\n]+$', 'the next one is behind nobody');
+SELECT matches(pg_temp.explanation(:b), '\nIts lease expires at [^\n]+$', 'the next one is behind nobody');
 SELECT jobq.release(:b, :token) \g /dev/null
 SELECT is(pg_temp.groups('a'), 'blocked 2 paused', 'a paused group');
 SELECT matches(pg_temp.explanation(:b),
-	'^The job is ready and waits for its turn in group "a".\nGroup "a" was paused by [^\n]+. \[resume_group\]\nJobs',
+	'^The job is ready and waiting for its turn in group "a".\nGroup "a" was paused by [^\n]+. \[resume_group\]\nJobs',
 	'explained');
 SELECT jobq.resume_group('v_group', 'a') \g /dev/null
 SELECT is(pg_temp.groups('a'), 'ready 2', 'a resumed group');
@@ -386,39 +388,39 @@ SELECT is(pg_temp.groups('a'), 'wait 2 later', 'a group that waits for its first
 SELECT is((SELECT state || ' ' || attempt || ' ' || last_error FROM jobq.jobs WHERE job_id = :b),
 	'delayed 1 no route', 'the job waits at its place');
 SELECT matches(pg_temp.explanation(:c),
-	format('\nJob %s comes before this one in group "a".\n'
-		'Group "a" waits until [^\n]+ for the next attempt of job %s.\nJobs',
+	format('\nJob %s is ahead of this job in group "a".\n'
+		'Group "a" is waiting until [^\n]+ to retry job %s.\nJobs',
 		:b, :b),
 	'explained');
 SELECT matches(pg_temp.explanation(:b),
 	format('^The job is delayed until [^\n]+\nIt has used 1 of 3 attempts.\nLast error: no route\n'
-		'Group "a" waits until [^\n]+ for the next attempt of job %s.', :b),
+		'Group "a" is waiting until [^\n]+ to retry job %s.', :b),
 	'also to the first');
 SELECT jobq.run_now(ARRAY[:b]::bigint[]) \g /dev/null
 SELECT token FROM jobq.dequeue('v_group') \gset
 SELECT jobq.release(:b, :token, '1 hour') \g /dev/null
-SELECT matches(pg_temp.explanation(:c), '\nGroup "a" waits until [^\n]+\nJobs', 'released with a delay');
+SELECT matches(pg_temp.explanation(:c), '\nGroup "a" is waiting until [^\n]+\nJobs', 'released with a delay');
 SELECT jobq.run_now(ARRAY[:b]::bigint[]) \g /dev/null
 SELECT token FROM jobq.dequeue('v_group') \gset
 SELECT is(jobq.fail(:b, :token, 'lost', retry => false), 'blocked', 'the first job is dead');
 SELECT is(pg_temp.groups('a'), format('blocked 1 dead job %s: rejected', :b), 'a blocked group');
 SELECT is(pg_temp.explanation(:c),
-	format(E'The job is ready and waits for its turn in group "a".\n'
-		'Group "a" is blocked, because job %s is dead. [unblock_group]\n'
+	format(E'The job is ready and waiting for its turn in group "a".\n'
+		'Group "a" is blocked because job %s is dead. [unblock_group]\n'
 		'Jobs in queue "v_group": 1 ready, 0 active.', :b),
 	'explained');
 SELECT matches(pg_temp.explanation(:b),
-	'^The job died at [^\n]+\nLast error: lost\nCall redrive\(\) to run the job again. '
-	'\[redrive\]\nThe job blocks group "a". \[unblock_group\]$',
+	'^The job failed permanently at [^\n]+\nLast error: lost\nCall redrive\(\) to run the job again. '
+	'\[redrive\]\nThe job is blocking group "a". \[unblock_group\]$',
 	'the dead job explained');
 SELECT jobq.pause_group('v_group', 'a') \g /dev/null
 SELECT is(pg_temp.groups('a'), format('blocked 1 dead job %s: rejected; paused', :b), 'paused too');
-SELECT matches(pg_temp.explanation(:c), '\nGroup "a" is blocked, [^\n]+\nGroup "a" was paused by ', 'explained');
+SELECT matches(pg_temp.explanation(:c), '\nGroup "a" is blocked because [^\n]+\nGroup "a" was paused by ', 'explained');
 SELECT jobq.unblock_group('v_group', 'a', 'skip') \g /dev/null
 SELECT is(pg_temp.groups('a'), 'blocked 1 paused', 'and still when it is unblocked');
 SELECT matches(pg_temp.explanation(:b),
 	'\nCall redrive\(\) to run the job again. '
-	'The fix can run a job after later ones of its ordered group. \[redrive\]$',
+	'Retrying may run jobs in a FIFO group out of order. \[redrive\]$',
 	'the dead job blocks nobody any more');
 SELECT jobq.cancel(:c) \g /dev/null
 SELECT is(pg_temp.groups('a'), 'idle 0 paused', 'an idle group that is paused');
@@ -432,16 +434,16 @@ SELECT token FROM jobq.dequeue('v_group') \gset
 SELECT jobq.complete(:first, :token) \g /dev/null
 SELECT is(pg_temp.groups('slow'), 'wait 1 later', 'a group that waits for its rate');
 SELECT matches(pg_temp.explanation(:second),
-	'^The job is ready and waits for its turn in group "slow".\n'
-	'Group "slow" has reached its rate limit and waits until [^\n]+\nJobs',
+	'^The job is ready and waiting for its turn in group "slow".\n'
+	'Group "slow" has reached its rate limit and is throttled until [^\n]+\nJobs',
 	'explained');
 
 -- a big group
 SELECT jobq.alter_queue('v_bulk', isolate_above => 2) \g /dev/null
 SELECT array_agg(job_id) AS big FROM jobq.enqueue_many('v_bulk', '[1, 2, 3]', group_keys => '{big,big,big}') \gset
 SELECT matches(pg_temp.explanation((:'big'::bigint[])[1]),
-	'^The job is ready and waits for a worker.\n'
-	'Group "big" has more jobs than isolate_above. Others usually come first.\nJobs',
+	'^The job is ready and waiting for a worker.\n'
+	'Group "big" has a backlog larger than isolate_above, so other groups are usually served first.\nJobs',
 	'a big group explained');
 SELECT ok(
 	(SELECT oldest_ready_age BETWEEN '0' AND '10 minutes' FROM jobq.queues WHERE queue = 'v_bulk'),
@@ -451,7 +453,7 @@ SELECT ok(
 SELECT is_empty('SELECT * FROM jobq.job(1)', 'job() of an unknown job');
 SELECT is_empty('SELECT * FROM jobq.job(NULL)', 'job() of NULL');
 SELECT is(pg_temp.explanation(1),
-	'Job 1 is unknown. It never existed, it was deleted, or you may not read it.',
+	'Job 1 was not found. Either it never existed, it was deleted, or you do not have permission to read it.',
 	'explain_job() of an unknown job');
 SELECT is(pg_temp.explanation(NULL), NULL, 'explain_job() of NULL');
 

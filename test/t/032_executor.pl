@@ -538,7 +538,7 @@ subtest 'time' => sub {
 			'SELECT 1'));
 	my @late = splice @got, 0, 7;
 	is( join("\n", map { ($_->{error} =~ /^(.*)/)[0] } @late),
-		join("\n", ('the handler ran longer than 300 ms (handler timeout)') x 7),
+		join("\n", ('handler timed out after 300 ms (set_handler timeout)') x 7),
 		'each that ran too long failed, and the message names the limit');
 	like($got[0]{error}, qr/SQLSTATE 55P03/, 'its own lock_timeout is the handler\'s affair');
 	is($got[2]{state}, 'completed', 'the process continues');
@@ -563,13 +563,13 @@ subtest 'time' => sub {
 	@got = outcomes(sql("SELECT jobq.enqueue('job', $sleep, timeout => '200 ms')"));
 	like(
 		$got[0]{error},
-		qr/^the handler ran longer than 200 ms \(job timeout\)\n/,
+		qr/^handler timed out after 200 ms \(job timeout\)\n/,
 		'the job\'s timeout is less than the handler\'s');
 	sql(q{SELECT jobq.alter_queue('job', timeout => '250 ms'), jobq.set_handler('job', 'run')});
 	@got = outcomes(enqueue('job', 'SELECT pg_sleep(60)'));
 	like(
 		$got[0]{error},
-		qr/^the handler ran longer than 250 ms \(queue timeout\)\n/,
+		qr/^handler timed out after 250 ms \(queue timeout\)\n/,
 		'the queue\'s timeout');
 	# from outside
 	($id) = enqueue('alice', 'SELECT pg_sleep(60)');

@@ -205,7 +205,7 @@ subtest 'killed and terminated' => sub {
 	}
 	ends_as($ids[0], 'dead 2', 'the job dies after max_attempts');
 	is( sql("SELECT failures->-1->>'error' FROM jobq.job($ids[0])"),
-		'the process running the handler exited; see the server log for details',
+		'the process running the handler exited unexpectedly; see the server log for details',
 		'the reason is said');
 	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'the others are done');
 	is( sql("SELECT string_agg(DISTINCT state || ' ' || attempt, ',')

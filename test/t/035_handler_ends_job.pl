@@ -180,7 +180,7 @@ subtest 'timeouts' => sub {
 		'completed 1 true',
 		'the timeout of a job comes before that of its handler');
 	is( outcome(enqueue('brief', 'SELECT pg_sleep(60)')),
-		'dead 1 the handler ran longer than 100 ms (handler timeout)',
+		'dead 1 handler timed out after 100 ms (set_handler timeout)',
 		'a job without one has that of its handler');
 };
 
@@ -206,7 +206,7 @@ subtest 'shares' => sub {
 	  sql(q{SELECT job_id FROM jobq.jobs WHERE queue = 'run' AND state = 'ready' LIMIT 1});
 	like(
 		sql("SELECT message FROM jobq.explain_job($waiting)"),
-		qr/^Queue "run" leaves the last free executor to queues that have none\.$/m,
+		qr/^Queue "run" cannot use the last free executor, which is reserved for queues that have none\.$/m,
 		'explain_job() says so');
 
 	# Another database gets a process, too.
@@ -238,7 +238,7 @@ subtest 'no worker slot' => sub {
 	becomes(
 		"SELECT count(*) = 1 FROM jobq.explain_job($id)
 			WHERE message
-				LIKE '%No executor can start, because the server has no free background worker slot. '
+				LIKE '%Cannot start an executor because all background worker slots are in use. '
 					'Raise max_worker_processes.%'",
 		'explain_job() names the cause');
 	is(sql(q{SELECT value FROM jobq.metric_values() WHERE name = 'jobq_executors_free'}),

@@ -69,7 +69,7 @@ subtest 'settings' => sub {
 	is(in_handler('limited', $look), '7MB 2MB -1', 'the next job has them again');
 
 	role('hasty', q{SET statement_timeout = '200 ms'});
-	handler_like('hasty', 'SELECT pg_sleep(3600)', qr/longer than 200 ms/, 'statement_timeout');
+	handler_like('hasty', 'SELECT pg_sleep(3600)', qr/timed out after 200 ms/, 'statement_timeout');
 	like(
 		in_handler('hasty', 'SELECT pg_sleep(3600)'),
 		qr/200 ms \(statement_timeout\)/,

@@ -31,14 +31,14 @@ sql(q{ALTER TABLE jobq_internal.ready SET (autovacuum_enabled = off)});
 close_sessions();    # which reports its statistics
 cause_is('dead rows, and autovacuum is off\.', 'autovacuum is off for the server');
 configure('autovacuum = on');
-cause_is('autovacuum is off for it', 'or for the table');
+cause_is('autovacuum is off for this table', 'or for the table');
 # It is on, but does not start for this table, so the rows stay.
 sql(q{ALTER TABLE jobq_internal.ready SET (autovacuum_enabled = on,
 	autovacuum_vacuum_threshold = 1000000, autovacuum_vacuum_insert_threshold = -1)}
 );
-cause_is('an old snapshot of process ' . $holder->pid . ' ', 'an old snapshot holds it back');
+cause_is('an old snapshot held by process ' . $holder->pid . ' ', 'an old snapshot holds it back');
 $holder->close;
-cause_is('the prepared transaction ..?forgotten', 'or a prepared transaction');
+cause_is('and prepared transaction ..?forgotten', 'or a prepared transaction');
 sql(q{ROLLBACK PREPARED 'forgotten'});
 becomes(q{SELECT count(*) = 0 FROM jobq.problems('0') WHERE kind = 'dead_rows'},
 	'without a cause, dead rows are no problem');

@@ -263,7 +263,7 @@ subtest 'an outbox that is connected, but does not get on' => sub {
 	);
 	becomes(
 		q{SELECT count(*) = 1 FROM jobq.problems('1 hour')
-			WHERE key = 'jobq_outbox_shop' AND message LIKE '%it has failed%'},
+			WHERE key = 'jobq_outbox_shop' AND message LIKE '%after an error%'},
 		'and before min_wait if it has failed there');
 	$locker->close;
 	applied('shop');

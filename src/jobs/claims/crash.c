@@ -43,9 +43,9 @@ last_error(int64 job_id, const Attempt *attempt, const text *cause)
 
 	store_snapshot_done(snapshot);
 	return cstring_to_text(
-		psprintf("crashed %d times in a row, the last two with no other suspect job on "
-				 "the worker\nThe last two workers were %s and %s. Most recent crash: "
-				 "%s.",
+		psprintf("probable poison job: its worker crashed %d times in a row\n"
+				 "The last two workers, %s and %s, were running no other suspected poison jobs."
+				 " Last crash: %s.",
 				 JOBQ_MAX_CRASHES, worker_name(found ? before.lease.worker : NULL),
 				 worker_name(attempt->worker), text_to_cstring(cause)));
 }

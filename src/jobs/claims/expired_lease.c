@@ -208,13 +208,13 @@ failure_text(const Lease *row, TupleTableSlot *job)
 {
 	if (row->session < 0)
 		return cstring_to_text(
-			"the process running the handler exited; see the server log for details");
+			"the process running the handler exited unexpectedly; see the server log for details");
 	if (!reached_deadline(row))
 		return cstring_to_text("lease expired");
-	return cstring_to_text(psprintf("timed out after %s (timeout of the %s)%s",
-									interval_text(row->deadline - row->started),
-									slot_attisnull(job, Anum_job_timeout) ? "queue" : "job",
-									row->extended_late ? "" : ", without a recent heartbeat"));
+	return cstring_to_text(
+		psprintf("timed out after %s (%s timeout)%s", interval_text(row->deadline - row->started),
+				 slot_attisnull(job, Anum_job_timeout) ? "queue" : "job",
+				 row->extended_late ? "" : ", with no recent heartbeat from the worker"));
 }
 
 /*

@@ -41,7 +41,7 @@ def test_graph_of_a_job_behind_a_dead_one(web):
     loaded = "return performance.getEntriesByType('resource').some(r => r.name.includes('dagre'))"
     assert not script(loaded) and page.count(".graph") == 0
     page.show(web.url, f"job/{last}")
-    page.sees(f"2 levels behind job {top}, which is dead")
+    page.sees(f"(2 levels upstream) on job {top}, which is dead")
     assert script(loaded) and "classified" not in page.text()
     assert [page.count(f".graph {s}") for s in ("a", "a.completed", ".edge")] == [5, 1, 6]
     check_appearance(page, "graph-diamond")
@@ -90,7 +90,7 @@ def test_graph_counts_a_fan_out_and_its_fan_in_once(web):
         fail_next(web)
     page = open_page(web, screen=f"job/{load}")
     page.sees("25 more jobs")
-    page.sees("also behind other jobs")
+    page.sees("Other upstream jobs also failed")
     assert page.count(".graph .collapsed") == 1
     web.sql("SELECT jobq.purge_queue('work', '{dead}')")
     page.sees("2 deleted")
