@@ -39,7 +39,8 @@ func (r *runner) chooseRetry(job *Job, err error) (delay string, giveUp bool) {
 	}
 	defer func() {
 		if p := recover(); p != nil {
-			job.log(r.log.Error, "uses the queue's backoff: its backoff function failed",
+			job.log(r.log.Error,
+				"falls back to the queue's backoff because its backoff function failed",
 				"err", panicked(p))
 		}
 	}()
@@ -48,10 +49,10 @@ func (r *runner) chooseRetry(job *Job, err error) (delay string, giveUp bool) {
 	switch {
 	case choice == nil:
 	case !isOutcome || requested.action != fail:
-		job.log(r.log.Error, "uses the queue's backoff: its backoff function must return "+
-			"RetryIn, Discard or nil", "err", choice)
+		job.log(r.log.Error, "falls back to the queue's backoff because its backoff function did "+
+			"not return RetryIn, Discard or nil", "err", choice)
 	case requested.retryIn < 0 || requested.retryIn > maxRetryDelay:
-		job.log(r.log.Error, "uses the queue's backoff: its retry delay is invalid",
+		job.log(r.log.Error, "falls back to the queue's backoff because its retry delay is invalid",
 			"err", fmt.Errorf("%v is not between 0 and 100 years", requested.retryIn))
 	default:
 		return requested.delay, requested.final

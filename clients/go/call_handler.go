@@ -17,7 +17,7 @@ func (r *runner) callHandler(job *Job, result *[]byte, err *error) {
 		if p := recover(); p != nil {
 			*err = panicked(p)
 		} else if !returned {
-			*err = errors.New(fit("runtime.Goexit or panic(nil) in the handler",
+			*err = errors.New(fit("the handler called runtime.Goexit or panic(nil)",
 				string(debug.Stack())))
 		} else if *err != nil && *err != errCommitted && job.runner != nil {
 			*err = checkedOutcome(job, *err)
@@ -45,7 +45,7 @@ func (r *runner) callHandler(job *Job, result *[]byte, err *error) {
 func unwrappable(err error) (safe error) {
 	defer func() {
 		if p := recover(); p != nil {
-			safe = fmt.Errorf("the handler has returned a %T that cannot be unwrapped (%v): %s",
+			safe = fmt.Errorf("the handler returned a %T that cannot be unwrapped (%v): %s",
 				err, p, errorText(err))
 		}
 	}()
@@ -79,7 +79,7 @@ func panicked(p any) error {
 func (r *runner) encodeResult(job *Job, value any) []byte {
 	text, err := json.Marshal(value)
 	if err != nil {
-		job.log(r.log.Error, "is completed without its result: "+err.Error())
+		job.log(r.log.Error, "completed, but its result could not be stored: "+err.Error())
 		return nil
 	}
 	return text

@@ -80,7 +80,7 @@ func RunMany[R, T any](ctx context.Context, job *Job, step string, child Definit
 			err = &ChildFailed{child.name, children}
 		} else if err := json.Unmarshal(either(one.Result,
 			[]byte("null")), &results[i]); err != nil {
-			return nil, fmt.Errorf("the result of child %d: %w", one.ID, err)
+			return nil, fmt.Errorf("cannot decode the result of child %d: %w", one.ID, err)
 		}
 	}
 	return results, err
@@ -133,7 +133,7 @@ func (d Definition[T]) asChildren(ctx context.Context, payloads []T, options []C
 		}
 		text, err := marshalStorable("children", elements)
 		if err != nil {
-			return fmt.Errorf("jobq: the children cannot be written as JSON: %w", err)
+			return fmt.Errorf("jobq: the child jobs are not JSON-serializable: %w", err)
 		}
 		return send(ctx, text)
 	})

@@ -13,8 +13,9 @@ import (
 )
 
 var (
-	errChunkWaits = errors.New("a job of a chunk cannot wait")
-	errLeftOut    = fmt.Errorf("an earlier job of the group has failed: %w", ErrLost)
+	errChunkWaits = errors.New("a bulk handler cannot wait for signals or child jobs: use a " +
+		"regular handler")
+	errLeftOut = fmt.Errorf("an earlier job in the same group failed: %w", ErrLost)
 )
 
 // HandleMany registers a bulk handler, which processes a chunk of jobs in one call.
@@ -34,7 +35,7 @@ func HandleMany[T any](w *Worker, definition Definition[T], size int, wait time.
 	fn func(ctx context.Context, payloads []T, jobs []*Job) ([]any, error)) {
 	checkArgument(definition.name, "handler", fn)
 	if size < 1 {
-		panic("jobq: the size of a chunk must be 1 or more")
+		panic("jobq: the chunk size must be a positive integer")
 	}
 	m := &bulkHandler{queue: definition.queue, size: size, wait: wait}
 	m.call = func(ctx context.Context, members []*member) {
@@ -44,7 +45,9 @@ func HandleMany[T any](w *Worker, definition Definition[T], size int, wait time.
 		}
 		outcomes, err := fn(ctx, payloads, jobs)
 		if err == nil && outcomes != nil && len(outcomes) != len(members) {
-			err = fmt.Errorf("the handler of a chunk must return nil or %d outcomes", len(members))
+			err = fmt.Errorf(
+				"a bulk handler must return nil or a slice of %d outcomes, one per job",
+				len(members))
 		}
 		for i, one := range members {
 			if err != nil {

@@ -62,7 +62,8 @@ func (c *claims) connect() error {
 		c.router = extension == "jobq_router"
 		switch {
 		case err == nil && extension == "":
-			return errors.New("jobq: this database has no jobq: run CREATE EXTENSION jobq in it")
+			return errors.New("jobq: the jobq extension is not installed in this database: run " +
+				"CREATE EXTENSION jobq, or check the database URL")
 		case err == errSharedSession || c.router && c.liveness:
 			return fmt.Errorf("jobq: %w", errSharedSession)
 		case err == nil || err == errStopped:
@@ -132,7 +133,7 @@ func (c *claims) run() {
 		case r != nil:
 			c.fetch(r, wait, mayExit)
 		case mayExit && c.queueCount == 0 && !c.limits.reached:
-			c.limits.reach("it has no queues")
+			c.limits.reach("no queues are configured")
 		default:
 			c.wakeup.sleep(wait)
 		}
@@ -263,7 +264,7 @@ func (c *claims) exitIfEmpty() {
 	if err != nil || heldBack {
 		c.wakeup.sleep(100 * time.Millisecond)
 	} else {
-		c.limits.reach("its queues are empty")
+		c.limits.reach("all queues are empty")
 	}
 }
 
@@ -324,7 +325,7 @@ func (c *claims) handleRejection(r *request, err error) {
 
 // backOff leaves the queue out of claims for a second, and logs why.
 func (c *claims) backOff(q *queue, err error) {
-	problem := fmt.Sprintf("no jobs from queue %q: %s", q.name, reasonOf(err))
+	problem := fmt.Sprintf("cannot claim jobs from queue %q: %s", q.name, reasonOf(err))
 	c.mu.Lock()
 	logged := q.problem == problem
 	q.problem, q.retryAt = problem, time.Now().Add(time.Second)

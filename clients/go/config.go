@@ -51,11 +51,13 @@ func copyFrom(ctx context.Context, source configFunc) (*pgx.ConnConfig, error) {
 	case err != nil && (strings.Contains(err.Error(), "failed to parse as URL") ||
 		strings.Contains(err.Error(), "invalid port")):
 		// These errors can quote the password, or a part of it.
-		return nil, errors.New("the URL is malformed: check its port, and percent-encode its password")
+		return nil, errors.New("the database URL is malformed: use the form " +
+			"postgresql://user@host:port/dbname, and percent-encode special characters in the " +
+			"password")
 	case err != nil:
 		return nil, err
 	case config == nil || config.BuildFrontend == nil: // pgx would panic
-		return nil, errors.New("the configuration of a worker must come from pgx.ParseConfig")
+		return nil, errors.New("the worker's connection config must be created by pgx.ParseConfig")
 	}
 	return config.Copy(), nil
 }

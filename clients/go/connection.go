@@ -50,8 +50,9 @@ const (
 
 var (
 	errStopped       = errors.New("the worker has stopped")
-	errSharedSession = errors.New("SessionLiveness does not work behind a pooler or a router, " +
-		"whose sessions outlast the worker: connect directly to the server, or leave the option out")
+	errSharedSession = errors.New("session liveness does not work behind a pooler or a router, " +
+		"because the server cannot tell when the worker disconnects: connect directly, or turn " +
+		"off SessionLiveness")
 )
 
 // These errors are about the session or its server, not about the statement: it is read-only, or
@@ -103,7 +104,7 @@ func (c *connection) rows(limit time.Duration, sql string, args []arg, row func(
 		return nil
 	}
 	if errors.Is(err, context.Canceled) {
-		err = errors.New("the server has not answered in time")
+		err = errors.New("the server did not respond in time")
 	}
 	changed := otherSession.MatchString(sqlState(err))
 	c.sessionChanges = c.sessionChanges || changed
@@ -195,7 +196,7 @@ func (c *connection) failed(err error) error {
 	if err != errSharedSession {
 		err = errors.New(reasonOf(err))
 	}
-	problem := fmt.Sprintf("the connection for %s does not work: %v", c.role, err)
+	problem := fmt.Sprintf("database is unavailable (%s connection), retrying: %v", c.role, err)
 	if c.setProblem(problem) {
 		c.log.Warn(problem)
 	}
@@ -205,7 +206,7 @@ func (c *connection) failed(err error) error {
 // succeeded records that the server has responded.
 func (c *connection) succeeded() {
 	if c.backoff > 0 && c.setProblem("") {
-		c.log.Info("the connection for " + c.role + " works again")
+		c.log.Info("database is available again (" + c.role + " connection)")
 	}
 	c.backoff = 0
 }

@@ -113,7 +113,8 @@ func (m *mount) authorize(r *http.Request) (user DashboardUser) {
 	user, err = m.options.Authorize(r)
 	valid := user.Name != "" && (user.Access == AccessRead || user.Access == AccessWrite)
 	if err == nil && !valid && user != (DashboardUser{}) {
-		err = errors.New("the user needs a Name, and AccessRead or AccessWrite")
+		err = errors.New("the user returned by Authorize must have a Name, and an Access of " +
+			"AccessRead or AccessWrite")
 	}
 	return user
 }
@@ -132,7 +133,7 @@ func (c *dashboardCall) accept(w http.ResponseWriter) *httpError {
 	case !isAPI:
 		return nil
 	case !isSameOrigin(r):
-		return rejection(403, "The request comes from another origin.",
+		return rejection(403, "Cross-origin requests are not allowed.",
 			"Behind a proxy, use HTTPS or forward the Host header.")
 	case r.Header.Get("Jobq-Token") == "":
 		return rejection(403, "The request has no Jobq-Token header.", "")
@@ -147,7 +148,7 @@ func (c *dashboardCall) accept(w http.ResponseWriter) *httpError {
 	case len(body) > dashboardMaxBody:
 		return errDashboardTooLarge
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return rejection(408, "The request body took too long.", "")
+		return rejection(408, "Timed out reading the request body.", "")
 	case err != nil || !utf8.Valid(body) || strings.Contains(c.body, "\x00"):
 		return rejection(400, "The request body is incomplete or not UTF-8 text.", "")
 	}

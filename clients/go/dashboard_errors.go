@@ -21,12 +21,12 @@ type httpError struct {
 
 var (
 	errDashboardDenied = &httpError{status: 403, Code: "28000", Message: "Access denied.",
-		Hint: "Sign in to the application as a user who may open this dashboard."}
+		Hint: "Sign in to the application as a user with access to this dashboard."}
 	errDashboardNotFound = &httpError{status: 404, Code: "42704",
 		Message: "The dashboard has no such page or function."}
 	errDashboardOutcomeUnknown = &httpError{status: 503, Code: "08007",
 		Message: "The connection was lost. The change may or may not have been applied.",
-		Hint:    "Check before you try again."}
+		Hint:    "Check whether it took effect before you try again."}
 	errDashboardTooLarge = rejection(413, "The request is larger than 1 MB.", "")
 )
 

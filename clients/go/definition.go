@@ -252,7 +252,7 @@ func (a *arguments) enqueue(ctx context.Context, db DB, queue string, job NewJob
 	if delete(members, "name"); len(members) > 0 {
 		text, err := marshalStorable("", members)
 		if err != nil {
-			return 0, fmt.Errorf("jobq: the headers cannot be written as JSON: %w", err)
+			return 0, fmt.Errorf("jobq: the headers are not JSON-serializable: %w", err)
 		}
 		query, values = "SELECT jobq._enqueue($1, $2, $3, $4)", append(values, string(text))
 	}
@@ -297,7 +297,7 @@ func (a *arguments) send(
 	if hasHeaders {
 		text, err := marshalStorable("headers", allHeaders)
 		if err != nil {
-			return fmt.Errorf("jobq: the headers cannot be written as JSON: %w", err)
+			return fmt.Errorf("jobq: the headers are not JSON-serializable: %w", err)
 		}
 		a.add("headers", "jsonb", string(text))
 	}

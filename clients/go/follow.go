@@ -56,7 +56,7 @@ var followers = struct {
 func Follow(ctx context.Context, db DB, id, startAfter int64, fn func(LogLine) error) error {
 	if startAfter < 0 {
 		// It would fail the query of all followers.
-		return fmt.Errorf("jobq: startAfter is negative: %d", startAfter)
+		return fmt.Errorf("jobq: startAfter must be a non-negative integer, not %d", startAfter)
 	}
 	if !reflect.TypeOf(driverOf(db)).Comparable() {
 		db = &struct{ DB }{db}

@@ -11,13 +11,13 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-var errRouter = errors.New("a handler with a transaction needs a connection to the database that has the job: " +
-	"through a router, the job cannot be completed together with its writes")
+var errRouter = errors.New("transactional handlers do not work through a router, which cannot " +
+	"commit the job together with the handler's writes: connect directly to the job's shard")
 
 var (
 	errCommit = Discard("a handler must not commit its transaction: return nil to commit")
-	errEnded  = Discard("a handler must not commit or roll back: its transaction has ended " +
-		"before the job, and another attempt could repeat its writes")
+	errEnded  = Discard("a transactional handler must not commit or roll back its transaction. " +
+		"The job is not retried, because that could repeat its writes")
 )
 
 // guarded is a transaction that the handler cannot commit.
@@ -55,13 +55,15 @@ func Handle[T any](w *Worker, definition Definition[T],
 	checkArgument(definition.name, "handler", fn)
 	if !w.slots.serves(definition.queue) {
 		w.settings.log.Warn(fmt.Sprintf(
-			"%q has a handler, but its queue %q is not among the queues of this worker",
+			"job %q has a handler, but this worker does not process its queue: add %q to the "+
+				"worker's queues",
 			definition.name, definition.queue))
 	}
 	run := func(ctx context.Context, job *Job) ([]byte, error) {
 		payload, err := readPayload[T](job.payload)
 		if err != nil {
-			return nil, fmt.Errorf("the payload does not fit: %w", err)
+			return nil, fmt.Errorf("cannot decode the payload into the handler's payload type: %w",
+				err)
 		}
 		value, err := liftOutcome(fn(ctx, payload, job))
 		if err != nil || value == nil {

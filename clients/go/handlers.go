@@ -26,7 +26,8 @@ func newHandlers() handlers {
 
 func (h handlers) add(queue, name string, one *handler) {
 	if h.byQueue[queue][name] != nil {
-		panic(fmt.Sprintf("jobq: the worker already has a handler for jobs named %q", name))
+		panic(fmt.Sprintf("jobq: the worker already has a handler for jobs named %q: rename one "+
+			"of the jobs", name))
 	}
 	if h.byQueue[queue] == nil {
 		h.byQueue[queue] = map[string]*handler{}

@@ -150,7 +150,7 @@ func TestAMiddlewareCannotReplaceAJob(t *testing.T) {
 	}
 	_, err := jobq.Define[string]("do", queue(t, "")).WithAroundEnqueue(replace).Enqueue(ctx, pool,
 		"secret")
-	equal(t, "refused", strings.Contains(fmt.Sprint(err), "changed the list of jobs"), true)
+	equal(t, "refused", strings.Contains(fmt.Sprint(err), "remove or replace jobs"), true)
 }
 
 func TestAWorkerTakesAConfiguration(t *testing.T) {
@@ -174,7 +174,7 @@ func TestAWorkerTakesAConfiguration(t *testing.T) {
 
 	for _, bad := range []*pgx.ConnConfig{nil, {}} {
 		equal(t, "Run", jobq.NewWorker(bad, jobq.Queues{name: 1}).Run(ctx),
-			"jobq: the configuration of a worker must come from pgx.ParseConfig")
+			"jobq: the worker's connection config must be created by pgx.ParseConfig")
 	}
 	equal(t, "Run", worker(t, jobq.Queues{name: 1}, jobq.Groups("")).Run(ctx),
 		`jobq: Groups must be "big" or "small", not ""`)
@@ -195,7 +195,7 @@ func TestSlotsOfAllQueuesCountAgainstAPool(t *testing.T) {
 		db.SetMaxOpenConns(limit)
 		equal(t, "Run", w.Run(ctx), nil)
 		equal(t, fmt.Sprint("a warning with ", limit),
-			log.has(fmt.Sprint(limit, " connections have 5 slots")), warns)
+			log.has(fmt.Sprint("5 slots, but the handlers' pool has only ", limit, " conn")), warns)
 	}
 }
 
@@ -219,7 +219,7 @@ func TestAClosedPoolStopsTheWorker(t *testing.T) {
 				func(context.Context, int, *jobq.Job, *sql.Tx) (any, error) { return nil, nil })
 		}
 		ids, _ := kind.EnqueueMany(ctx, pool, make([]int, 2))
-		equal(t, "Run", strings.Contains(fmt.Sprint(w.Run(ctx)), "close it only after Run"), true)
+		equal(t, "Run", strings.Contains(fmt.Sprint(w.Run(ctx)), "close it only after"), true)
 		equal(t, "healthy", w.Health().Healthy, false)
 		for _, id := range ids {
 			job, _ := jobq.GetJob(ctx, pool, id)
@@ -248,8 +248,8 @@ func TestAClosedPoolInAFunctionOfTheProgramOnlyFailsTheJob(t *testing.T) {
 func TestHandlersThatWaitForEachOtherAreReported(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("do", name)
-	for slots, want := range map[int]string{1: "all 1 connections of a pool",
-		3: "2 jobs have waited"} {
+	for slots, want := range map[int]string{1: "all 1 pool connections",
+		3: "2 jobs have been waiting"} {
 		small, err := pgxpool.New(ctx, "pool_max_conns=1")
 		if err != nil {
 			t.Fatal(err)
@@ -265,12 +265,13 @@ func TestHandlersThatWaitForEachOtherAreReported(t *testing.T) {
 		stop := start(t, w)
 		until(t, want, func() bool {
 			return strings.Contains(fmt.Sprint(w.Health().Problems), want) &&
-				log.has("have slots, and let handlers")
+				log.has("its queues, and have handlers")
 		})
-		equal(t, "a warning at the start", log.has("1 connections have 3 slots"), slots == 3)
+		equal(t, "a warning at the start",
+			log.has("3 slots, but the handlers' pool has only 1 connections"), slots == 3)
 		giveUp()
 		until(t, "the end",
-			func() bool { return len(w.Health().Problems) == 0 && log.has("their pool again") })
+			func() bool { return len(w.Health().Problems) == 0 && log.has("are available again") })
 		stop()
 		small.Close()
 	}

@@ -26,7 +26,7 @@ func (w *Worker) RunAllIn(ctx context.Context, tx DB, ahead time.Duration) error
 	names, _ := w.slots.list()
 	queues, _ := json.Marshal(names)
 	if in.query("SAVEPOINT jobq_job"); in.err != nil {
-		return fmt.Errorf("jobq: RunAllIn needs a transaction: %w", in.err)
+		return fmt.Errorf("jobq: RunAllIn requires an open transaction: %w", in.err)
 	}
 	in.query("RELEASE jobq_job")
 	in.query("SELECT jobq.test_settle()::text")
@@ -150,7 +150,7 @@ func (in *inline) run(job *Job) {
 			job.ID, job.Token, requested.delay, errorText(err))
 	default:
 		if !deliberate && in.failed == nil {
-			in.failed = &HandlerError{fmt.Sprintf("%v has failed: %v", job, err), err}
+			in.failed = &HandlerError{fmt.Sprintf("%v failed: %v", job, err), err}
 		}
 		delay := cmp.Or(requested.delay, job.retryIn)
 		retry := !requested.final && !job.giveUp && job.stepError() == nil

@@ -141,7 +141,7 @@ func runStep[T any](ctx context.Context, job *Job, name string,
 	}
 	if stored, ok := job.stored(name); ok {
 		if err = json.Unmarshal(stored, &result); err != nil {
-			err = fmt.Errorf("the stored result of step %q: %w", name, err)
+			err = fmt.Errorf("cannot decode the stored result of step %q: %w", name, err)
 		}
 		return result, err
 	}
@@ -320,8 +320,8 @@ func (j *Job) setEnding(ending bool) {
 	}
 }
 
-var errTwoWaits = errors.New("jobq: a job can wait for one thing at a time: use SuspendAny for the first " +
-	"of several signals, and RunMany for several children")
+var errTwoWaits = errors.New("jobq: a job can only wait for one thing at a time: use SuspendAny " +
+	"to wait for one of several signals, or RunMany to wait for several child jobs")
 
 // execute runs query in the handler's transaction db. If db is nil, it sends request through the
 // results loop instead, and waits for the response.
@@ -342,7 +342,7 @@ func (j *Job) execute(ctx context.Context, db DB, request *operation, query stri
 		}
 		if !j.waits.CompareAndSwap(false, true) {
 			// If the other wait suspends the job, the error of the handler is not stored.
-			j.log(j.runner.log.Error, "has two waits: "+errTwoWaits.Error())
+			j.log(j.runner.log.Error, "tried to wait concurrently: "+errTwoWaits.Error())
 			return resp, errTwoWaits
 		}
 		defer j.waits.Store(false)

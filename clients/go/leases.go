@@ -88,7 +88,8 @@ func (l *leases) recordConnect() {
 // recordLoss counts and logs a lost lease. The caller holds mu.
 func (l *leases) recordLoss(job *Job) {
 	l.lost++
-	job.log(l.log.Warn, "has lost its lease, so its end does not count")
+	job.log(l.log.Warn, "lost its lease, so its result is discarded. Was the process frozen, or "+
+		"the database unreachable?")
 }
 
 // watch schedules the job's next heartbeat, and the alarm for its deadline or lease expiry. The
@@ -120,7 +121,7 @@ func (l *leases) watch(job *Job) {
 // the alarm can fire too late for that. The caller holds mu.
 func (l *leases) abortIfExpired(job *Job, now time.Time) {
 	if job.reason == "" && (!now.Before(job.expiresAt) || job.isOverdue(now)) {
-		job.log(l.log.Warn, "does not start, because its lease has ended")
+		job.log(l.log.Warn, "was not started because its lease expired")
 		job.abort(AbortStop)
 	}
 }
@@ -165,7 +166,7 @@ func (l *leases) holdBack(jobs []*Job, now time.Time) {
 				old.holdsBack = job.ID
 			}
 			if job.ID == old.ID || job.ID == old.holdsBack {
-				job.last.delay, job.last.text = "1 s", "a handler that has timed out still runs"
+				job.last.delay, job.last.text = "1 s", "a timed-out handler is still running"
 				job.abort(AbortStop)
 			}
 		}
@@ -269,7 +270,7 @@ func (l *leases) heartbeat(conn *connection) {
 			if !job.finished {
 				job.lost = true
 				if job.abort(AbortLost); job.reason == AbortTimeout {
-					job.log(l.log.Warn, "has timed out")
+					job.log(l.log.Warn, "timed out")
 				} else {
 					l.recordLoss(job)
 				}
@@ -295,7 +296,8 @@ func (l *leases) abandonRunning() (jobs []*Job) {
 			job.lost = true
 			jobs = append(jobs, job)
 			job.log(l.log.Error,
-				fmt.Sprintf("does not stop; it runs again in %.0f s", job.lease.Seconds()))
+				fmt.Sprintf("did not stop before shutdown and will run again in %.0f s",
+					job.lease.Seconds()))
 		}
 	}
 	return jobs

@@ -42,7 +42,8 @@ func (l *lifecycle) start() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.started {
-		return errors.New("jobq: a worker runs only once: make a new one")
+		return errors.New("jobq: the worker is already running or has stopped: call Run only " +
+			"once, or create a new worker")
 	}
 	l.started = true
 	return nil
@@ -51,7 +52,7 @@ func (l *lifecycle) start() error {
 // pause sets or updates the reason for a pause. The caller holds mu.
 func (l *lifecycle) pause(reason string) {
 	wasPaused := l.paused != ""
-	l.paused = "the worker takes no jobs: " + reason
+	l.paused = "the worker is paused: " + reason
 	if !wasPaused {
 		l.log.Warn(l.paused)
 	}
@@ -63,7 +64,7 @@ func (l *lifecycle) resume() bool {
 		return false
 	}
 	l.paused = ""
-	l.log.Info("the worker takes jobs again")
+	l.log.Info("the worker has resumed")
 	return true
 }
 
@@ -123,6 +124,6 @@ func (l *lifecycle) recordExit(err error) {
 	if err != nil {
 		l.stopReason, log = err.Error(), l.log.Error
 	}
-	l.exited = "the worker has exited: " + l.stopReason
+	l.exited = "the worker has stopped: " + l.stopReason
 	log(l.exited, "worker", l.name)
 }

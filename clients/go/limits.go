@@ -40,17 +40,17 @@ func (l *limits) allowClaim(jobless bool) bool {
 	switch {
 	case l.reached:
 	case l.claimed >= l.maxJobs && jobless: // until then, a job can still cease to count
-		l.reach(fmt.Sprintf("it has taken %d jobs", l.claimed))
+		l.reach(fmt.Sprintf("reached the limit of %d jobs", l.claimed))
 	// A worker that is too large from its start still runs a job, so that the queue moves.
 	case l.maxMemory > 0 && l.claimed > 0 && residentBytes() > l.maxMemory:
-		l.reach(fmt.Sprintf("it uses more than %d bytes of memory", l.maxMemory))
+		l.reach(fmt.Sprintf("memory usage exceeds the limit of %d bytes", l.maxMemory))
 	}
 	return !l.reached
 }
 
 func (l *limits) reach(why string) {
 	l.reached, l.reason = true, why
-	l.log.Info("the worker takes no more jobs: " + why)
+	l.log.Info("the worker is no longer claiming jobs: " + why)
 }
 
 // residentBytes returns the memory of this process. Without /proc it is what Go holds.

@@ -98,7 +98,7 @@ func (f JobFilter) arguments() (*arguments, error) {
 	if f.Has != nil {
 		has, err := marshalStorable("Has", f.Has)
 		if err != nil {
-			return nil, fmt.Errorf("jobq: the filter cannot be written as JSON: %w", err)
+			return nil, fmt.Errorf("jobq: the filter is not JSON-serializable: %w", err)
 		}
 		a.add("has", "jsonb", string(has))
 	}

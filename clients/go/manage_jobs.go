@@ -10,7 +10,7 @@ import (
 )
 
 // ErrNotFound means that the job never existed or has been deleted from the history.
-var ErrNotFound = errors.New("jobq: there is no such job")
+var ErrNotFound = errors.New("jobq: job not found")
 
 // JobInfo is a snapshot of a job, as returned by [GetJob] and [ListJobs]. Unset fields have their
 // zero value.

@@ -148,7 +148,8 @@ func queueRow[T any](ctx context.Context, db DB, queue, expression string) (row 
 }
 
 func invisibleQueue(name string) error {
-	return fmt.Errorf("jobq: queue %q does not exist, or this role has no privilege on it", name)
+	return fmt.Errorf("jobq: queue %q does not exist, or this role has no privileges on it: "+
+		"create it with CreateQueue, or have its owner run jobq.grant_queue()", name)
 }
 
 // ListQueues returns all queues on which your role has a privilege, sorted by name.

@@ -105,7 +105,7 @@ func TestUntilEmptyWithoutQueues(t *testing.T) {
 	limited, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	equal(t, "error", w.Run(limited), nil)
-	equal(t, "problems", w.Health().Problems, "[the worker has exited: it has no queues]")
+	equal(t, "problems", w.Health().Problems, "[the worker has stopped: no queues are configured]")
 }
 
 func TestAWorkerSaysWhyItHasExited(t *testing.T) {
@@ -114,7 +114,7 @@ func TestAWorkerSaysWhyItHasExited(t *testing.T) {
 	limited, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 	defer cancel()
 	equal(t, "error", w.Run(limited), nil)
-	const why = "the worker has exited: context deadline exceeded"
+	const why = "the worker has stopped: context deadline exceeded"
 	equal(t, "logged", log.has(why), true)
 	equal(t, "reported", slices.Contains(w.Health().Problems, why), true)
 }

@@ -59,9 +59,10 @@ func (d Definition[T]) WithAroundEnqueue(middleware ...EnqueueMiddleware) Defini
 }
 
 var (
-	errNoNext    = errors.New("a middleware has returned without calling next")
-	errNextTwice = errors.New("a middleware has called next twice")
-	errOtherJobs = errors.New("a middleware has changed the list of jobs: set job.Payload")
+	errNoNext    = errors.New("middleware returned without calling next")
+	errNextTwice = errors.New("middleware called next twice")
+	errOtherJobs = errors.New("middleware must not add, remove or replace jobs: to change a " +
+		"payload, set job.Payload")
 )
 
 // insideEnqueue runs send inside the middleware. To ignore a job that a middleware has replaced

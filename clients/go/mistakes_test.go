@@ -43,7 +43,7 @@ func TestRunAllInWaitsForARate(t *testing.T) {
 	ids, _ := kind.EnqueueMany(ctx, tx, []int{1, 2, 3, 4})
 	err = w.RunAllIn(ctx, tx, time.Hour)
 	equal(t, "no group",
-		strings.Contains(fmt.Sprint(err), "CoolDownGroup needs a job with a group key"), true)
+		strings.Contains(fmt.Sprint(err), "CoolDownGroup requires a job with a group key"), true)
 	var lines string
 	err = tx.QueryRow(ctx,
 		"SELECT json_agg(line)::text FROM unnest($1::bigint[]) id, jobq.job_log(id)", ids).Scan(&lines)
@@ -86,7 +86,7 @@ func TestAWaitWithoutTheContextOfItsStepIsRefused(t *testing.T) {
 		return jobq.Step(ctx, job, "round", func(context.Context) (bool, error) {
 			end := make(chan error)
 			go func() { _, err := job.Suspend(ctx, "vote", 0, nil); end <- err }()
-			return strings.Contains(fmt.Sprint(<-end), "pass the context"), nil
+			return strings.Contains(fmt.Sprint(<-end), "use the context"), nil
 		})
 	})
 	_, _ = kind.Enqueue(ctx, pool, 1)
@@ -101,7 +101,7 @@ func TestAStepWithAnOuterContextIsRefusedUnlessItRunsInParallel(t *testing.T) {
 		refused := func(ctx context.Context, name string) bool {
 			_, err := jobq.Step(ctx, job, name,
 				func(context.Context) (int, error) { return 0, nil })
-			return strings.Contains(fmt.Sprint(err), "pass the context")
+			return strings.Contains(fmt.Sprint(err), "use the context")
 		}
 		return jobq.Step(outer, job, "round", func(round context.Context) ([]bool, error) {
 			parallel := make(chan bool)
@@ -176,7 +176,7 @@ func TestABackoffFunctionCannotReturnOtherErrors(t *testing.T) {
 		must(kind.Enqueue(ctx, pool, 0))
 		check(w.Run(ctx))
 		equal(t, "job", value(t, state, name), "delayed 1 rollback")
-		equal(t, "logged", log.has("must return RetryIn, Discard or nil"), true)
+		equal(t, "logged", log.has("did not return RetryIn, Discard or nil"), true)
 	}
 }
 

@@ -31,10 +31,11 @@ type place struct {
 }
 
 var (
-	errWaitBesideStep = errors.New("jobq: a job cannot wait beside a step that runs: " +
-		"pass the context that the function of the step gets, or wait after the step")
-	errOuterContext = errors.New("jobq: a call inside of a step has a context from outside of it: " +
-		"pass the context that the function of the step gets")
+	errWaitBesideStep = errors.New("jobq: a job cannot wait while a step is running " +
+		"concurrently: use the context passed to the step function, or wait after the step has " +
+		"finished")
+	errOuterContext = errors.New("jobq: a call inside a step used a context from outside the " +
+		"step: use the context passed to the step function")
 )
 
 func (j *Job) used() *runNames {
@@ -113,7 +114,8 @@ func onceByName[T any](ctx context.Context, job *Job, name string,
 		}
 	}
 	if twice {
-		err = fmt.Errorf("jobq: the step %q is used twice: in a loop, put a number into its name",
+		err = fmt.Errorf("jobq: step name %q is used twice: step names must be unique, so in a "+
+			"loop, include the index",
 			name)
 	}
 	return result, err

@@ -66,7 +66,8 @@ func (j *Job) addLine(text []byte) {
 		if !n.dropped {
 			n.dropped = true
 			j.log(j.runner.log.Warn,
-				"logs faster than the server takes its lines, so the oldest are dropped")
+				"is logging faster than the server can store the lines, so the oldest lines are "+
+					"being dropped")
 		}
 	}
 }
@@ -77,7 +78,7 @@ func (j *Job) addLine(text []byte) {
 // rate limits. It is sent in the background.
 func (j *Job) SetCost(cost int) error {
 	if cost < 0 || cost > math.MaxInt32 {
-		return fmt.Errorf("jobq: the cost %d is out of range", cost)
+		return fmt.Errorf("jobq: cost must be a non-negative 32-bit integer, not %d", cost)
 	}
 	j.note(func() { j.notes.cost = fmt.Sprint(cost) })
 	return nil
@@ -241,7 +242,7 @@ func (r *results) recoverNote(o *operation, err error) {
 		o.lines = o.lines[half:]
 		r.sendBatch([]*operation{o}, noWait)
 	case len(o.lines) > 0:
-		o.job.log(r.log.Error, "could not store a part of its log: "+reasonOf(err))
+		o.job.log(r.log.Error, "could not store some log lines: "+reasonOf(err))
 	default:
 		o.job.log(r.log.Error, "could not store its cost: "+reasonOf(err))
 	}

@@ -44,7 +44,7 @@ func snooze(d time.Duration, cools coolDownScope, reason []string) error {
 	if why == "" && cools == coolsNothing {
 		why = "snoozed for " + d.String()
 	} else if why == "" {
-		why = "the " + string(cools) + " cools down for " + d.String()
+		why = "the " + string(cools) + " is cooling down for " + d.String()
 	}
 	return outcome{error: errors.New(why), action: release, delay: interval(d), cools: cools}
 }
@@ -53,7 +53,7 @@ func snooze(d time.Duration, cools coolDownScope, reason []string) error {
 // impossible.
 func checkedOutcome(job *Job, err error) error {
 	if requested, _ := outcomeOf(err); requested.cools == coolsGroup && job.GroupKey == "" {
-		return errors.New("jobq: CoolDownGroup needs a job with a group key")
+		return errors.New("jobq: CoolDownGroup requires a job with a group key")
 	}
 	return err
 }
@@ -74,7 +74,7 @@ func (o outcome) coolDownOf(job *Job) *operation {
 // d, overriding any backoff. If this was the last attempt, the job is marked dead.
 func RetryIn(d time.Duration, err error) error {
 	if err == nil {
-		err = errors.New("the handler asked for another attempt")
+		err = errors.New("the handler requested a retry")
 	}
 	return outcome{error: err, action: fail, delay: interval(d), retryIn: d}
 }
@@ -87,11 +87,13 @@ func Discard(reason string) error {
 
 // ErrSuspended means that the job must wait for a signal or child jobs. When [Job.Suspend], [Run]
 // or [RunMany] returns it, return it from the handler immediately.
-var ErrSuspended = errors.New("the job is suspended: return this error")
+var ErrSuspended = errors.New("the job is suspended until its signal arrives or its child jobs " +
+	"finish: return this error from the handler")
 
 // ErrLost means that the job's lease was lost, and another worker may be running it. Return it from
 // the handler.
-var ErrLost = errors.New("the lease of the job is lost")
+var ErrLost = errors.New("the job lost its lease, so another worker may be running it: return " +
+	"this error from the handler")
 
 // outcomeOf returns the outcome that the error of a handler asks for, or else a plain failure.
 func outcomeOf(err error) (outcome, bool) {

@@ -15,12 +15,13 @@ func writePayload[T any](payload T) (json.RawMessage, error) {
 	switch {
 	case err != nil:
 	case string(text) == "{}" && hasOnlyUnexported(payload):
-		err = fmt.Errorf("%T has no exported field", payload)
+		err = fmt.Errorf("%T has no exported fields", payload)
 	case hasLongNumber(text):
 		_, err = readPayload[T](text)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("jobq: the payload cannot be written as JSON: %w", err)
+		return nil, fmt.Errorf("jobq: payload is not JSON-serializable: %w. Pass only values "+
+			"that encoding/json can encode and decode", err)
 	}
 	return text, nil
 }
@@ -44,7 +45,8 @@ func readPayload[T any](text []byte) (payload T, err error) {
 		number, _ := strconv.ParseFloat(string(token), 64)
 		rounded, _ := json.Marshal(number)
 		if !bytes.Contains(again, token) && bytes.Contains(again, rounded) {
-			return payload, fmt.Errorf("a float64 cannot hold %s: give the field an integer type", token)
+			return payload, fmt.Errorf("%s would lose precision as a float64: give the field an "+
+				"integer type", token)
 		}
 	}
 	return payload, nil

@@ -9,7 +9,7 @@ import (
 func TestAPayloadThatWouldChangeIsRefused(t *testing.T) {
 	type hidden struct{ to string }
 	for why, payload := range map[string]any{
-		"cannot hold 9007199254740993": map[string]any{"id": int64(9007199254740993)},
+		"9007199254740993 would lose":  map[string]any{"id": int64(9007199254740993)},
 		"not valid UTF-8":              []string{"a\xffb"},
 		"payload.To[1] contains a NUL": struct{ To []string }{[]string{`\u0000`, "\x00"}},
 		"payload[0] has a key that":    []any{map[string]int{"\x00": 1}},

@@ -87,7 +87,7 @@ func Perform[T any](
 }
 
 func errNoHandler(name string) error {
-	return errors.New("jobq: the worker has no handler for " + name)
+	return errors.New("jobq: the worker has no handler for jobs named " + name)
 }
 
 // takeSignal is SuspendAny in Perform. It takes the first unread payload of one of the names. The

@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/puddle/v2"
 )
 
-const poolRemedy = "give the pool more connections than its queues have slots, " +
-	"and let handlers use their transaction instead of a second connection"
+const poolRemedy = "make the pool larger than the total concurrency of its queues, and have " +
+	"handlers use their transaction instead of a second connection"
 
 // pools monitors the application's connection pools that transactional handlers use.
 type pools struct {
@@ -101,12 +101,12 @@ func isClosedPool(err error) bool {
 // handleClosed stops the worker, because a closed pool never reopens and every further job would
 // fail. It returns an outcome that releases the job without using an attempt.
 func (ps *pools) handleClosed(job *Job, err error) error {
-	err = fmt.Errorf("the pool for the jobs of queue %q is closed: "+
-		"close it only after Run has returned (%w)", job.Queue, err)
+	err = fmt.Errorf("the connection pool for queue %q is closed: close it only after the worker "+
+		"has stopped (%w)", job.Queue, err)
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	if !ps.lifecycle.stopping {
-		ps.log.Error("the worker stops: "+err.Error(), "worker", ps.name)
+		ps.log.Error("the worker is shutting down: "+err.Error(), "worker", ps.name)
 		ps.lifecycle.fail(err)
 	}
 	return Snooze(time.Second, err.Error())
@@ -127,8 +127,8 @@ func (ps *pools) checkSizes() {
 			}
 		}
 		if _, limit := p.connections(); limit > 0 && slots > limit {
-			ps.log.Warn(fmt.Sprintf("the handlers of a pool with %d connections have %d slots, "+
-				"so jobs will wait for a connection: %s", limit, slots, poolRemedy))
+			ps.log.Warn(fmt.Sprintf("the worker has %d slots, but the handlers' pool has only %d "+
+				"connections, so jobs may have to wait for one: %s", slots, limit, poolRemedy))
 		}
 	}
 }
@@ -158,11 +158,11 @@ func (p *txPool) examine(threshold time.Duration) (problem string) {
 	}
 	switch {
 	case waiting > 0:
-		problem = fmt.Sprintf("%d jobs have waited for a connection of their pool for %v", waiting,
+		problem = fmt.Sprintf("%d jobs have been waiting for a pool connection for %v", waiting,
 			threshold)
 	case keeping > 0 && now.Sub(p.fullSince) > threshold:
-		problem = fmt.Sprintf("all %d connections of a pool have been in use for %v, %d of them by jobs, "+
-			"which may be waiting for each other", limit, threshold, keeping)
+		problem = fmt.Sprintf("all %d pool connections have been in use for %v, including %d "+
+			"held by jobs that may be deadlocked", limit, threshold, keeping)
 	default:
 		return ""
 	}
@@ -180,7 +180,7 @@ func (ps *pools) checkUsage() {
 		if before == "" && problem != "" {
 			ps.log.Warn(problem)
 		} else if before != "" && problem == "" {
-			ps.log.Info("jobs get connections of their pool again")
+			ps.log.Info("pool connections are available again")
 		}
 	}
 }

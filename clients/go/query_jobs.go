@@ -104,8 +104,8 @@ func QueryJobs(ctx context.Context, db DB, query JobQuery) (page JobQueryResult,
 func (q JobQuery) validate() error {
 	for _, queue := range q.Queues {
 		if strings.HasSuffix(queue, "*") {
-			return fmt.Errorf("jobq: each of Queues must be a full queue name, as from "+
-				"ListQueues, not %q", queue)
+			return fmt.Errorf("jobq: each item in Queues must be an exact queue name, as "+
+				"returned by ListQueues, not %q", queue)
 		}
 	}
 	for _, state := range q.States {
@@ -118,7 +118,7 @@ func (q JobQuery) validate() error {
 	case q.Order != "" && q.Order != NewestFirst && q.Order != OldestFirst:
 		return fmt.Errorf("jobq: unknown order %q. Valid values: newest, oldest", q.Order)
 	case q.Offset < 0:
-		return fmt.Errorf("jobq: Offset must be 0 or more, not %d", q.Offset)
+		return fmt.Errorf("jobq: Offset must be a non-negative integer, not %d", q.Offset)
 	case q.Limit < 0 || q.Limit > maxQueryLimit:
 		return fmt.Errorf("jobq: Limit must be between 1 and %d, not %d", maxQueryLimit, q.Limit)
 	}

@@ -88,7 +88,8 @@ func Reset(settings ...string) QueueOption {
 // Setting("group_rate_limit", 10). The JSON tags in [QueueSettings] list the names.
 func Setting[T string | int | bool | time.Duration | []string](name string, value T) QueueOption {
 	if !settingName.MatchString(name) {
-		err := fmt.Errorf("jobq: %q is not the name of a setting", name)
+		err := fmt.Errorf("jobq: invalid setting name %q: use the SQL name, such as "+
+			"group_rate_limit", name)
 		return option(func(a *arguments) { a.err = err })
 	}
 	kind, text := "text", fmt.Sprint(value)

@@ -141,7 +141,7 @@ func (r *results) releaseRunning(jobs []*Job, lockTimeout string) {
 	}
 	err := r.conn.rows(5*time.Second, `SELECT set_config('lock_timeout', $4, true), (SELECT count(*)
 		FROM unnest($1::bigint[], $2::bigint[], $3::text[]) x(j, t, d), jobq.release_many(ARRAY[j],
-			ARRAY[t], d::interval, 'the worker has stopped, but the handler has not'))`,
+			ARRAY[t], d::interval, 'the worker shut down while the handler was still running'))`,
 		[]arg{
 			ids(len(jobs), func(i int) int64 { return jobs[i].ID }),
 			ids(len(jobs), func(i int) int64 { return jobs[i].Token }),
@@ -153,7 +153,8 @@ func (r *results) releaseRunning(jobs []*Job, lockTimeout string) {
 			r.releaseRunning(jobs[i:i+1], "1ms")
 		}
 	} else if err != nil {
-		r.log.Error(fmt.Sprintf("%d jobs are left to their leases: %s", len(jobs), reasonOf(err)))
+		r.log.Error(fmt.Sprintf("could not release %d jobs, so they stay active until their "+
+			"leases expire: %s", len(jobs), reasonOf(err)))
 	}
 }
 
@@ -205,7 +206,7 @@ func (r *results) recoverBatch(ops []*operation, err error, wait time.Duration) 
 	case o.action == note:
 		r.recoverNote(o, err)
 	case o.action == complete && o.value != nil:
-		o.job.log(r.log.Error, "is completed without its result: "+reasonOf(err))
+		o.job.log(r.log.Error, "completed, but its result could not be stored: "+reasonOf(err))
 		o.value = nil
 		r.sendBatch(ops, wait)
 	case strings.HasPrefix(sqlState(err), "22") && o.repair(err):
@@ -264,7 +265,8 @@ func (r *results) handleResponses(
 		switch resp := responses[i]; {
 		case resp.status == statusResultTooLarge:
 			o.job.log(r.log.Error,
-				"is completed without its result: it is larger than max_payload_bytes")
+				"completed, but its result could not be stored: it is larger than the queue's "+
+					"max_payload_bytes")
 			o.value = nil
 			again = append(again, o)
 		case resp.status == statusOutOfOrder && len(again) > 0:
@@ -289,7 +291,7 @@ func (r *results) handleResponse(o *operation, resp response) {
 		return
 	case o.action == coolDown:
 		if resp.err != nil {
-			o.job.log(r.log.Error, "could not begin its cool-down: "+reasonOf(resp.err))
+			o.job.log(r.log.Error, "could not start its cool-down: "+reasonOf(resp.err))
 		}
 		if o.text == "" {
 			o.job.q.cooling--
@@ -302,9 +304,10 @@ func (r *results) handleResponse(o *operation, resp response) {
 	case resp.status == statusLost || resp.status == statusOutOfOrder:
 		r.leases.recordLoss(o.job)
 	case resp.status == statusDead:
-		o.job.log(r.log.Error, "has become a dead letter")
+		o.job.log(r.log.Error, "failed permanently and is now dead")
 	case resp.status == statusBlocked:
-		o.job.log(r.log.Error, "has become a dead letter, and group "+o.job.GroupKey+" waits")
+		o.job.log(r.log.Error, "failed permanently and is now dead; group "+o.job.GroupKey+
+			" is blocked until you call UnblockGroup")
 	}
 	r.leases.remove(o.job)
 }

@@ -12,8 +12,8 @@ import (
 const maxUnknown = 100 // names of jobs without a handler that are logged
 
 var (
-	errNotStarted = errors.New("no handler has begun the job")
-	errCommitted  = errors.New("the job has ended in the transaction of its handler")
+	errNotStarted = errors.New("the handler was never started")
+	errCommitted  = errors.New("the job finished in the handler's transaction")
 )
 
 // runner runs the handlers of claimed jobs in their queues' slots, and passes the outcomes to
@@ -208,7 +208,7 @@ func (r *runner) finish(job *Job, result []byte, err error) *Job {
 	case job.reason == AbortCancelled:
 		last.text = "cancelled"
 	case job.reason == AbortTimeout:
-		last.text = "timed out (timeout of the job or its queue)"
+		last.text = "timed out (exceeded the timeout set on the job or its queue)"
 		r.logFailure(job, "err", context.DeadlineExceeded)
 	case job.presumedLost:
 		last.action, last.text = release, notRenewed
@@ -219,7 +219,8 @@ func (r *runner) finish(job *Job, result []byte, err error) *Job {
 		if !r.unknown[job.Name] && len(r.unknown) < maxUnknown {
 			r.unknown[job.Name] = true
 			job.log(r.log.Warn,
-				`is left to other workers: no handler for jobs named "`+job.Name+`"`)
+				`was released for other workers: no handler for jobs named "`+job.Name+
+					`". Check the job name, or register a handler with Handle`)
 		}
 	default:
 		last.text, last.delay, last.final = errorText(err), job.retryIn, job.giveUp
@@ -273,7 +274,7 @@ func (r *runner) releaseAllWaiting() {
 // may have ended by SQL, that waits for the response of the server.
 func (r *runner) logFailure(job *Job, fields ...any) {
 	why, _, _ := strings.Cut(job.last.text, "\n")
-	sentence := fmt.Sprintf("has failed in attempt %d of %d: %s", job.Attempt, job.MaxAttempts, why)
+	sentence := fmt.Sprintf("failed on attempt %d of %d: %s", job.Attempt, job.MaxAttempts, why)
 	warn := func() { job.log(r.log.Warn, sentence, fields...) }
 	if r.endsBySQL {
 		job.last.warn = warn

@@ -29,8 +29,8 @@ func (d Definition[T]) Schedule(
 	own, _ := collect("enqueue", 0, d.defaults([]T{payload}))
 	for name := range own.named {
 		if !forSchedules[name] {
-			return fmt.Errorf("jobq: %q has the option %s, which a schedule cannot give to "+
-				"its jobs: schedule another job that enqueues this one", d.name, name)
+			return fmt.Errorf("jobq: cannot schedule job %q because schedules do not support its "+
+				"%s option: schedule a separate job that enqueues it", d.name, name)
 		}
 	}
 	options = append([]ScheduleOption{set("cron", "text", cron)}, options...)

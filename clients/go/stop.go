@@ -45,7 +45,7 @@ func (w *Worker) RunUntilSignal() error {
 // handlers immediately. If you pass grace in several calls, the earliest deadline wins. A repeated
 // call without it has no effect.
 func (w *Worker) Stop(grace ...time.Duration) {
-	w.lifecycle.requestStop("Stop was called", grace...)
+	w.lifecycle.requestStop("a shutdown was requested", grace...)
 }
 
 // shutDown carries out a requested shutdown, and returns the error for Run. The channels are closed
@@ -79,7 +79,7 @@ func (w *Worker) shutDown(claims, results <-chan struct{}) error {
 	for job := range w.leases.all() {
 		if job.started && job.finished {
 			job.log(w.settings.log.Error,
-				"has ended, but the worker stops before the server has stored that")
+				"finished, but the worker shut down before the server confirmed its outcome")
 		}
 	}
 	return w.lifecycle.err

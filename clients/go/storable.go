@@ -30,7 +30,8 @@ func marshalStorable(root string, value any) ([]byte, error) {
 
 // unstorable returns why PostgreSQL cannot store a JSON text, or "".
 func unstorable(text []byte) string {
-	const invalid = "is not valid UTF-8: cut strings between characters, or use []byte"
+	const invalid = "is not valid UTF-8: truncate strings only at character boundaries, or use " +
+		"[]byte"
 	if !utf8.Valid(text) {
 		return invalid
 	}

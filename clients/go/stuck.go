@@ -28,14 +28,16 @@ func (r *runner) checkStuck() {
 		}
 		if !job.stuck {
 			job.stuck = true
-			job.log(r.log.Error, "is stuck: its handler ignores the abort ("+string(job.reason)+")")
+			job.log(r.log.Error,
+				"is stuck: its handler did not stop when aborted ("+string(job.reason)+")")
 		}
 		if !hasSlot {
 			continue
 		}
 		if stuck[job.q]++; stuck[job.q] == job.q.slots && !r.lifecycle.stopping {
-			err := fmt.Errorf("all slots of queue %q are %w", job.Queue, ErrStuck)
-			r.log.Error("the worker stops: "+err.Error(), "worker", r.name)
+			err := fmt.Errorf("all slots for queue %q are %w in handlers that did not stop when "+
+				"aborted: restart the process", job.Queue, ErrStuck)
+			r.log.Error("the worker is shutting down: "+err.Error(), "worker", r.name)
 			r.lifecycle.fail(err)
 		}
 	}

@@ -130,39 +130,40 @@ func Subscribe(
 
 // checkReported returns an error if a subscriber would wait in vain.
 func checkReported(ctx context.Context, db DB, queue string, events []EventName) error {
-	var setting, literal string
+	var setting string
 	var alerts bool
-	err := db.QueryRow(ctx, `SELECT coalesce(array_to_string(events, ' '), ''), alert_dead IS NOT NULL,
-		quote_literal(queue) FROM jobq.queues WHERE queue = $1`, queue).Scan(&setting, &alerts, &literal)
+	err := db.QueryRow(ctx, `SELECT coalesce(array_to_string(events, ' '), ''),
+		alert_dead IS NOT NULL FROM jobq.queues WHERE queue = $1`, queue).Scan(&setting, &alerts)
 	if errors.Is(err, sql.ErrNoRows) {
 		return invisibleQueue(queue)
 	} else if err != nil {
 		return withHint(err)
 	}
 	refuse := func(what, remedy string) error {
-		return fmt.Errorf("jobq: queue %q does not report %s: call jobq.alter_queue(%s, %s)",
-			queue, what, literal, remedy)
+		return fmt.Errorf("jobq: queue %q does not report %s: to enable reporting, call "+
+			"CreateQueue(ctx, db, %q, %s)",
+			queue, what, queue, remedy)
 	}
 	listed := strings.Fields(setting)
 	if len(events)+len(listed) == 0 && !alerts {
-		return refuse("any event", "events => '{all}'")
+		return refuse("any events", "Events(AllEvents)")
 	}
 	var missing []string
 	for _, event := range events {
 		switch {
 		case event == EventLost || event == EventDeadAlert && alerts:
 		case event == EventDeadAlert:
-			return refuse(string(event), "alert_dead => 1")
+			return refuse(string(event), `Setting("alert_dead", 1)`)
 		case !slices.Contains(queueEvents, event):
-			return fmt.Errorf("jobq: there is no event %q: the events are %s dead_alert",
-				event, join(queueEvents, " "))
+			return fmt.Errorf("jobq: unknown event %q. Valid values: %s, dead_alert",
+				event, join(queueEvents, ", "))
 		case !slices.Contains(listed, string(event)) && !slices.Contains(listed, string(AllEvents)):
 			missing = append(missing, string(event))
 		}
 	}
 	if missing != nil {
-		all := strings.Join(append(listed, missing...), ",")
-		return refuse(strings.Join(missing, ", "), "events => '{"+all+"}'")
+		all := strings.Join(append(listed, missing...), `", "`)
+		return refuse(strings.Join(missing, ", "), `Events("`+all+`")`)
 	}
 	return nil
 }

@@ -48,9 +48,9 @@ func TestASlowSubscriberLearnsOfItsLoss(t *testing.T) {
 func TestNoSubscriberWaitsInVain(t *testing.T) {
 	name := queue(t, ", events => '{dead}'")
 	for event, want := range map[jobq.EventName]string{
-		"completed":  "jobq.alter_queue('" + name + "', events => '{dead,completed}')",
-		"dead_alert": "alert_dead => 1",
-		"complete":   `there is no event "complete"`,
+		"completed":  `CreateQueue(ctx, db, "` + name + `", Events("dead", "completed"))`,
+		"dead_alert": `Setting("alert_dead", 1)`,
+		"complete":   `unknown event "complete"`,
 	} {
 		if _, err := jobq.Subscribe(ctx, pool, name, event); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", event, err)

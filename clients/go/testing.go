@@ -103,7 +103,7 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 				strings.Join(health.Unknown, ", "))
 		}
 		if !idle && time.Now().After(limit) {
-			still := "jobq: after 60 s, there are still jobs to run"
+			still := "jobq: timed out after 60 s waiting for the remaining jobs"
 			return errors.New(strings.Join(append([]string{still}, health.Problems...), "; "))
 		}
 	}

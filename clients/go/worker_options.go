@@ -106,13 +106,14 @@ func defaultName() string {
 // validate returns an error if an option is out of range.
 func (s *settings) validate() error {
 	if s.heartbeatInterval < time.Millisecond {
-		return errors.New("jobq: HeartbeatInterval must be at least a millisecond")
+		return errors.New("jobq: HeartbeatInterval must be at least a millisecond: pass a " +
+			"duration such as 10*time.Second")
 	}
 	if s.maxJobs < 1 {
-		return errors.New("jobq: MaxJobs must be 1 or more")
+		return errors.New("jobq: MaxJobs must be at least 1")
 	}
 	if s.prefetch < 0 {
-		return fmt.Errorf("jobq: prefetch must be 0 or more, not %d", s.prefetch)
+		return fmt.Errorf("jobq: prefetch must be a non-negative integer, not %d", s.prefetch)
 	}
 	which := GroupSize(s.groups.value)
 	if s.groups.value != nil && which != GroupsBig && which != GroupsSmall {

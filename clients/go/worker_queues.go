@@ -12,12 +12,13 @@ type Queues map[string]int
 func (queues Queues) check() error {
 	for name, slots := range queues {
 		if slots < 1 {
-			return fmt.Errorf("jobq: queue %q has %d jobs at a time: give it at least 1", name,
-				slots)
+			return fmt.Errorf(
+				"jobq: the concurrency of queue %q must be a positive integer, not %d",
+				name, slots)
 		}
 		for other := range queues {
 			if other != name && matches(name, other) {
-				return fmt.Errorf("jobq: the queues %q and %q overlap", name, other)
+				return fmt.Errorf("jobq: queues %q and %q overlap: remove one of them", name, other)
 			}
 		}
 	}

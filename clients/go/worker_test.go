@@ -67,7 +67,7 @@ func TestOutcomes(t *testing.T) {
 	}
 	equal(t, "the reason of Snooze", value(t, `SELECT bool_or(e::text ~ 'the shop is closed')
 		FROM jobq.jobs, jobq.explain_job(job_id) e WHERE queue = $1 AND state = 'delayed'`, name), true)
-	equal(t, "the log has the failed attempt", log.has("has failed in attempt 1 of 2: no luck"), true)
+	equal(t, "the log has the failed attempt", log.has("failed on attempt 1 of 2: no luck"), true)
 	equal(t, "and its fields", log.has("job_name do queue TestOutcomes attempt 1 err no luck"), true)
 	if _, err := kind.Enqueue(ctx, pool, "panic"); err != nil {
 		t.Fatal(err)
@@ -77,7 +77,8 @@ func TestOutcomes(t *testing.T) {
 		return strings.HasPrefix(s, "dead 2 panic: oh\n") && strings.Contains(s, "worker_test.go")
 	})
 	run(t, "SELECT jobq.enqueue('"+name+"', '[1]', name => 'do')")
-	untilValue(t, "dead 2 the payload does not fit: json: cannot unmarshal array into Go value of type string", state, name)
+	untilValue(t, "dead 2 cannot decode the payload into the handler's payload type: "+
+		"json: cannot unmarshal array into Go value of type string", state, name)
 }
 
 // The worker splits the answer to a claim at its tabs and line feeds.
@@ -217,7 +218,7 @@ func TestReasons(t *testing.T) {
 	if health := w.Health(); !health.Healthy || health.Lost != 1 {
 		t.Errorf("health: %+v", health)
 	}
-	until(t, "the log tells it", func() bool { return log.has(fmt.Sprintf("job %d (sleep) has lost its lease", id)) })
+	until(t, "the log tells it", func() bool { return log.has(fmt.Sprintf("job %d (sleep) lost its lease", id)) })
 
 	// This comes after the count of lost leases, because the server can end the attempt before the worker does.
 	_, _ = kind.Enqueue(ctx, pool, 60000, jobq.Timeout(2*time.Second), jobq.MaxAttempts(1))
@@ -678,7 +679,7 @@ func TestMistakesAreExplained(t *testing.T) {
 		log := logged(t)
 		w := jobq.NewWorker("", jobq.Queues{name: 1}, jobq.Log(log))
 		jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) { return nil, nil })
-		equal(t, "logged", log.has(`its queue "mial" is not among`), name == "mail")
+		equal(t, "logged", log.has(`add "mial" to the worker's queues`), name == "mail")
 	}
 }
 

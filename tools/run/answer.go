@@ -58,12 +58,13 @@ func locationOf(response *http.Response) string {
 func readSuccess(status string, response *http.Response) ([]byte, error) {
 	var body capture
 	if _, err := io.Copy(&body, response.Body); err != nil {
-		return nil, fmt.Errorf("%s, but the body breaks off: %w", status, err)
+		return nil, fmt.Errorf("%s, but the response body is incomplete: %w", status, err)
 	}
 	kind, _, _ := strings.Cut(response.Header.Get("Content-Type"), ";")
 	// PHP answers a fatal error with 200 and a page, and so does a login form.
 	if strings.EqualFold(strings.TrimSpace(kind), "text/html") && (htmlTag.Match(body.head) || htmlTag.Match(body.tail)) {
-		return nil, errors.New(explained(status+", but the answer is an HTML page", first(body.head, maxExcerpt)))
+		return nil, errors.New(explained(status+", but the response is an HTML page",
+			first(body.head, maxExcerpt)))
 	}
 	return body.head, nil
 }

@@ -39,7 +39,7 @@ type program struct {
 }
 
 func (p *program) cannotStart(err error) error {
-	return away{fmt.Errorf("the command %s cannot be started: %w", p.args[0], err)}
+	return away{fmt.Errorf("cannot start command %s: %w", p.args[0], err)}
 }
 
 // find looks for the command as a shell does.
@@ -132,7 +132,7 @@ func (p *program) startFailure(err error, file os.FileInfo) error {
 	case errors.Is(err, syscall.E2BIG) || errors.Is(err, syscall.EINVAL): // the job's variables
 		return errors.New(p.cannotStart(err).Error())
 	case err == syscall.ENOEXEC || err == syscall.ENOENT:
-		const hint = "check its first line, which names the interpreter"
+		const hint = "check the interpreter in its #! line"
 		err = p.cannotStart(fmt.Errorf("%w (%s)", err, hint))
 		p.mu.Lock()
 		defer p.mu.Unlock()

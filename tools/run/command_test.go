@@ -261,7 +261,7 @@ func TestSystemWithLowLimits(t *testing.T) {
 	worker := f.command(f.queue, "--until-empty", "--", "echo", "7")
 	worker.Path, worker.Args = must(exec.LookPath("prlimit")), append([]string{"prlimit", "--fsize=9999"}, worker.Args...)
 	must(worker.CombinedOutput())
-	f.awaitOutcome(large, "delayed 1 the payload does not fit into a pipe")
+	f.awaitOutcome(large, "delayed 1 the payload is too large for a pipe")
 	f.equal("outcome", outcome(id), "completed 1 7")
 }
 
@@ -412,16 +412,16 @@ func TestTimeoutIsNotLoggedAsALostLease(t *testing.T) {
 	f.enqueue("{}", "")
 	f.drain("--", "sleep", "100")
 	f.equal("timeout", strings.Contains(f.read("log"), "timed out"), true)
-	f.equal("lost lease", strings.Contains(f.read("log"), "has lost its lease"), false)
+	f.equal("lost lease", strings.Contains(f.read("log"), "lost its lease"), false)
 }
 
 func TestCommandThatCannotBeStarted(t *testing.T) {
 	f := setUp(t, "")
 	id := f.enqueue("{}", "")
 	worker := f.start("--max-jobs", "1", "--", "./job") // the released job must not count
-	f.awaitFile("log", "takes no jobs: the command ./job cannot be started")
+	f.awaitFile("log", "is paused: cannot start command ./job")
 	f.write("job", "#!/no/such/interpreter\n")
-	f.awaitFile("log", "names the interpreter")
+	f.awaitFile("log", "check the interpreter")
 	f.awaitOutcome(id, "ready 0")
 	f.write("job", "#!/bin/sh\n")
 	f.awaitOutcome(id, "completed 1")
@@ -466,7 +466,7 @@ func TestLostLeaseEndsTheCommand(t *testing.T) {
 	f.start(append([]string{"--max-jobs", "1"}, shell...)...)
 	f.awaitFile("pids", ".")
 	query("SELECT jobq.end_leases(worker) FROM jobq.job(" + id + ")")
-	f.awaitFile("log", "has lost its lease")
+	f.awaitFile("log", "lost its lease")
 	f.await("0", f.survivors)
 }
 

@@ -8,7 +8,8 @@ import (
 )
 
 // errLargePayload is the fault of one job, so the worker goes on with others.
-var errLargePayload = errors.New("the payload does not fit into a pipe, and cannot be written to a file")
+var errLargePayload = errors.New("the payload is too large for a pipe and could not be written " +
+	"to a temporary file")
 
 // largestPipe is the default of max_payload_bytes. Larger pipes would use up the quota of pipe(7).
 const largestPipe = 256 << 10

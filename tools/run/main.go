@@ -64,18 +64,18 @@ func main() {
 func parse(args []string) (s settings, err error) {
 	flags := pflag.NewFlagSet("jobq-run", pflag.ContinueOnError)
 	flags.SortFlags = false
-	address := flags.String("url", "", "send each job to this `URL` as a POST")
-	headers := flags.StringArray("header", nil, "add this `'Name: value'` to each request")
+	address := flags.String("url", "", "POST each job to this `URL`")
+	headers := flags.StringArray("header", nil, "add a `'Name: value'` header to each request")
 	insecure := flags.Bool("insecure", false, "allow signed requests to another host over plain HTTP")
 	copyOutput := flags.Bool("copy-output", false,
-		"copy the command's stdout and stderr to jobq-run's own")
+		"also write the command's output to jobq-run's stdout and stderr")
 	jobs := flags.Int("jobs", 0,
 		"run up to `N` concurrent jobs per queue (default 10 for a URL, 1 for a command)")
 	untilEmpty := flags.Bool("until-empty", false, "exit when no job is ready")
 	maxJobs := flags.Int("max-jobs", 0, "exit after `N` jobs")
 	stopAfter := flags.Float64("stop-after", 25, "shutdown grace period in `SECONDS`")
 	heartbeat := flags.Float64("heartbeat-interval", 10,
-		"extend leases and check for cancellations every `SECONDS`")
+		"renew leases and check for cancellations every `SECONDS`")
 	flags.StringVar(&s.health, "health", "", "serve HTTP health checks on `[HOST:]PORT`")
 	poll := flags.Bool("poll", false, "poll once a second instead of waiting on the server")
 	version := flags.Bool("version", false, "print the version")
@@ -96,22 +96,22 @@ func parse(args []string) (s settings, err error) {
 		fmt.Println(jobq.LibraryVersion())
 		os.Exit(0)
 	case len(names) == 0:
-		err = errors.New("name at least one queue")
+		err = errors.New("specify at least one queue")
 	case flags.Changed("url") == (len(command) > 0):
-		err = errors.New("give either --url, or a command after --")
+		err = errors.New("specify either --url or a command after --, but not both")
 	case flags.Changed("jobs") && *jobs < 1 || flags.Changed("max-jobs") && *maxJobs < 1:
-		err = errors.New("--jobs and --max-jobs must be 1 or more")
+		err = errors.New("--jobs and --max-jobs must be at least 1")
 	case !(*stopAfter >= 0 && *stopAfter <= 1e9):
 		err = errors.New("--stop-after must be between 0 and 1000000000 seconds")
 	case !(*heartbeat >= 0.001 && *heartbeat <= 1e9):
 		err = errors.New("--heartbeat-interval must be at least 0.001 seconds")
 	case len(command) == 0 && *copyOutput:
-		err = errors.New("--copy-output needs a command")
+		err = errors.New("--copy-output requires a command")
 	case len(command) == 0:
 		slots = 10
 		s.target, err = newEndpoint(*address, *headers, *insecure)
 	case len(*headers) > 0 || *insecure:
-		err = errors.New("--header and --insecure need --url")
+		err = errors.New("--header and --insecure require --url")
 	default:
 		s.target = &program{args: command, copyOutput: *copyOutput}
 	}

@@ -59,7 +59,8 @@ func newEndpoint(address string, headers []string, insecure bool) (*endpoint, er
 			return nil, errors.New("--header must have the form 'Name: value', without control characters")
 		}
 		if ownHeader.MatchString(parts[1]) {
-			return nil, fmt.Errorf("--header cannot set %s, because jobq-run does", parts[1])
+			return nil, fmt.Errorf("--header cannot set %s, which is reserved by jobq-run",
+				parts[1])
 		}
 		e.headers.Add(parts[1], parts[2])
 	}
@@ -68,8 +69,9 @@ func newEndpoint(address string, headers []string, insecure bool) (*endpoint, er
 	}
 	local := strings.EqualFold(u.Hostname(), "localhost") || net.ParseIP(u.Hostname()).IsLoopback()
 	if len(e.secrets) > 0 && u.Scheme == "http" && !local && !insecure {
-		return nil, errors.New("the signature does not protect the headers of plain http to another host: " +
-			"use https, or give --insecure")
+		return nil, errors.New("refusing to send signed requests to a remote host over plain " +
+			"HTTP, because the signature does not cover the headers: use HTTPS, or pass " +
+			"--insecure")
 	}
 	dialer := &net.Dialer{Timeout: connectTimeout}
 	e.dial = dialer.DialContext
@@ -111,7 +113,8 @@ func (e *endpoint) connect(ctx context.Context, stayOpen time.Duration) (net.Con
 	_ = conn.SetReadDeadline(time.Now().Add(stayOpen))
 	if _, err := reader.Peek(1); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 		conn.Close()
-		return nil, e.unreachable(fmt.Errorf("it is closed at once: %w", err))
+		return nil, e.unreachable(fmt.Errorf("the server closed the connection immediately: %w",
+			err))
 	}
 	_ = conn.SetReadDeadline(time.Time{})
 	return connection{conn, reader}, nil
@@ -132,7 +135,7 @@ func (c connection) Write(p []byte) (int, error) {
 }
 
 func (e *endpoint) unreachable(err error) error {
-	return away{fmt.Errorf("no connection to %s: %w", e.url.Host, err)}
+	return away{fmt.Errorf("cannot connect to %s: %w", e.url.Host, err)}
 }
 
 func (e *endpoint) probe() error {
@@ -166,7 +169,8 @@ func (e *endpoint) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte
 	case lateRefusal.MatchString(err.Error()):
 		return nil, e.unreachable(err)
 	}
-	return nil, unanswered{errors.New(explained("no answer from "+e.url.Host, first([]byte(err.Error()), maxExcerpt)))}
+	return nil, unanswered{errors.New(explained("no response from "+e.url.Host,
+		first([]byte(err.Error()), maxExcerpt)))}
 }
 
 func (e *endpoint) headersOf(job *jobq.Job, facts []fact) http.Header {

@@ -47,11 +47,11 @@ func TestOutcomesOfRequests(t *testing.T) {
 		`HTTP/1.1 103 Hints||HTTP/1.1 201 A||<b>`: `completed 1 "<b>"`,
 		`HTTP/1.1 200 OK||` + long:                `completed 1`,
 		html + "OK, 1 < 2 > 0":                    `completed 1 "OK, 1 < 2 > 0"`,
-		html + "<br />Fatal error":                `delayed 1 HTTP 200 OK, but the answer is an HTML page: <br />Fatal`,
-		html + long + "<b>Fatal error</b>":        `delayed 1 HTTP 200 OK, but the answer is an HTML page: xxx`,
-		`HTTP/1.1 200 OK|Content-Length: 9||cut`:  `delayed 1 HTTP 200 OK, but the body breaks off`,
-		`HTTP/1.1 200 OK|A: ` + long + `||`:       `delayed 1 no answer from`,
-		``:                                        `delayed 1 no answer from`,
+		html + "<br />Fatal error":                `delayed 1 HTTP 200 OK, but the response is an HTML page: <br />Fatal`,
+		html + long + "<b>Fatal error</b>":        `delayed 1 HTTP 200 OK, but the response is an HTML page: xxx`,
+		`HTTP/1.1 200 OK|Content-Length: 9||cut`:  `delayed 1 HTTP 200 OK, but the response body is incomplete`,
+		`HTTP/1.1 200 OK|A: ` + long + `||`:       `delayed 1 no response from`,
+		``:                                        `delayed 1 no response from`,
 		`HTTP/1.1 307 Go|Location: /other||`:      `delayed 1 HTTP 307`,
 		`HTTP/1.1 302 Go|Location: :%||`:          `delayed 1 `,
 		`HTTP/1.1 410 Gone||why`:                  `dead 1 HTTP 410 Gone: why`,
@@ -159,7 +159,8 @@ func TestPageThatIsCompressed(t *testing.T) {
 	})
 	id := f.enqueue("{}", "")
 	f.drain("--url", server.URL)
-	f.equal("outcome", outcome(id), "delayed 1 HTTP 200 OK, but the answer is an HTML page: <form>")
+	f.equal("outcome", outcome(id),
+		"delayed 1 HTTP 200 OK, but the response is an HTML page: <form>")
 }
 
 func TestEndlessAnswer(t *testing.T) {
@@ -190,7 +191,7 @@ func TestTargetThatIsAway(t *testing.T) {
 		}
 		defer response.Body.Close()
 		body := string(must(io.ReadAll(response.Body)))
-		return fmt.Sprint(response.StatusCode, strings.Contains(body, "no connection to "+address))
+		return fmt.Sprint(response.StatusCode, strings.Contains(body, "cannot connect to "+address))
 	}
 	f.start("--url", "http://"+address, "--health", healthAddress)
 	for round := 1; round <= 2; round++ { // away at the start, and then after it has answered
@@ -209,8 +210,8 @@ func TestTargetThatIsAway(t *testing.T) {
 		// A child that another test has just forked keeps the port open for a moment.
 		f.await("refused", func() string { return fmt.Sprint(net.Dial("tcp", address)) })
 	}
-	f.equal("beginnings", strings.Count(f.read("log"), "takes no jobs"), 2)
-	f.equal("ends", strings.Count(f.read("log"), "takes jobs again"), 2)
+	f.equal("beginnings", strings.Count(f.read("log"), "is paused"), 2)
+	f.equal("ends", strings.Count(f.read("log"), "has resumed"), 2)
 }
 
 func TestForwardedPortWithoutItsTarget(t *testing.T) {
@@ -228,7 +229,7 @@ func TestForwardedPortWithoutItsTarget(t *testing.T) {
 	f.awaitOutcome(f.enqueue("{}", ""), "completed 1")
 	gone.Store(true)
 	last := query("SELECT max(jobq.enqueue($1, group_key => n::text)) FROM generate_series(1, 100) n", f.queue)
-	f.awaitFile("log", "takes no jobs")
+	f.awaitFile("log", "is paused")
 	gone.Store(false)
 	f.awaitOutcome(last, "completed 1")
 }
@@ -241,7 +242,7 @@ func TestAnswerBeforeTheRequestIsRead(t *testing.T) {
 		defer conn.Close()
 		_, _ = io.WriteString(conn, "HTTP/1.1 204 No Content\r\n\r\n")
 	}).URL)
-	f.equal("failures", strings.Count(f.read("log"), "has failed"), 0)
+	f.equal("failures", strings.Count(f.read("log"), "failed on attempt"), 0)
 }
 
 func TestTLS(t *testing.T) {

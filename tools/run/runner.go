@@ -85,7 +85,8 @@ func (r *runner) factsOf(job *jobq.Job) []fact {
 	if len(headers) > maxHeaders || len(percentEncode(headers)) > 8000 {
 		headers = ""
 		r.largeHeaders.Do(func() {
-			logger{}.Warn(fmt.Sprint(job, " runs without its headers, because they are too large.",
+			logger{}.Warn(fmt.Sprint(job, " is running without its headers because they are too "+
+				"large.",
 				" The limit is 4 kB. This is logged only once"))
 		})
 	}

@@ -21,8 +21,8 @@ type secrets [][]byte
 // mistake in a deployment does not turn the signatures off.
 func readSecrets() (keys secrets, err error) {
 	value, set := os.LookupEnv(secretVariable)
-	malformed := errors.New(secretVariable + " must have secrets in base64, with spaces between them. " +
-		"Each can begin with whsec_. To make one: openssl rand -base64 32")
+	malformed := errors.New(secretVariable + " must contain space-separated base64 secrets, each " +
+		"optionally prefixed with whsec_. To generate one, run: openssl rand -base64 32")
 	for _, secret := range strings.Fields(strings.ReplaceAll(value, ",", " ")) {
 		key, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(strings.TrimPrefix(secret, "whsec_"), "="))
 		if err != nil || len(key) == 0 {

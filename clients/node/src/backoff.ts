@@ -19,7 +19,11 @@ const QUEUE_BACKOFF: RetryPlan = { retry: true, retryIn: null };
 export function checkBackoff(backoff: unknown, name: string): void {
 	if (backoff == null) return;
 	if (typeof backoff !== 'function' || types.isAsyncFunction(backoff)) {
-		refuse(backoff, `backoff of "${name}"`, 'a synchronous function (attempt, error) => delay');
+		refuse(
+			backoff,
+			`the backoff option of job "${name}"`,
+			'a synchronous function (attempt, error) => delay',
+		);
 	}
 }
 
@@ -38,16 +42,26 @@ export function retryPlan(
 		throwIfOutcome(delay);
 		// A promise is refused below, but its unhandled rejection would crash the worker.
 		if (types.isPromise(delay)) delay.catch(() => {});
-		return { retry: true, retryIn: interval(delay, 'the result of backoff') };
+		return {
+			retry: true,
+			retryIn: interval(delay, 'the delay returned by the backoff function'),
+		};
 	} catch (err) {
 		if (err instanceof Discard) return GIVE_UP;
 		if (err instanceof RetryIn) return { retry: true, retryIn: err.delay };
-		log.job('error', run, "uses the queue's backoff: its backoff function failed", { err });
+		log.job(
+			'error',
+			run,
+			"falls back to the queue's backoff because its backoff function failed",
+			{ err },
+		);
 		return QUEUE_BACKOFF;
 	}
 }
 
 // Logs that the server refused a retry delay with this error.
 export function logRefusedDelay(run: Run, err: unknown, log: Log): void {
-	log.job('error', run, "uses the queue's backoff: its retry delay is invalid", { err });
+	log.job('error', run, "falls back to the queue's backoff because its retry delay is invalid", {
+		err,
+	});
 }

@@ -53,7 +53,7 @@ const MEMBERS = `SELECT json_build_object('id', m.job_id::text, 'name', m.name, 
 	FROM jobq.job($1::text::bigint) j, jobq.members(j.job_id, $2::text::bigint, ${PAGE_SIZE}) m
 	ORDER BY m.job_id`;
 
-const batchId = (batch: string) => integer(batch, 'the id of a batch');
+const batchId = (batch: string) => integer(batch, 'the batch ID');
 
 /**
  * Closes a batch, so that its callback job starts once all members have completed.

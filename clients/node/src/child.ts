@@ -186,7 +186,8 @@ class Server {
 export function serveHandler<Payload = Unchecked, Result = unknown>(
 	handler: (payload: Payload, job: Job) => Awaitable<Result | Outcome>,
 ): boolean {
-	if (typeof handler !== 'function') throw new TypeError('serveHandler needs a function');
+	if (typeof handler !== 'function')
+		throw new TypeError('serveHandler() requires a handler function');
 	if (!isChild()) return false;
 	// A service manager may send these to all processes. The worker decides when a handler ends.
 	process.on('SIGTERM', () => {}).on('SIGINT', () => {});

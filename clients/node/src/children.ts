@@ -54,7 +54,8 @@ export function checkChildren(
 	text(step, 'the step name');
 	checkDefinition(definition, 'the child job');
 	checkObject(options);
-	if (!Array.isArray(payloads)) throw new TypeError('runMany needs an array: await it');
+	if (!Array.isArray(payloads))
+		throw new TypeError('runMany() requires an array of payloads. Did you forget an await?');
 }
 
 export async function runMany<Result>(

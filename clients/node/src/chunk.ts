@@ -30,7 +30,9 @@ const runsAlone = (run: Run) =>
 function partOf(answer: unknown, position: number, count: number): unknown {
 	if (answer === undefined) return undefined;
 	if (!Array.isArray(answer) || answer.length !== count) {
-		throw new TypeError(`the handler of a chunk must return nothing, or ${count} outcomes`);
+		throw new TypeError(
+			`a bulk handler must return nothing or an array of ${count} outcomes, one per job`,
+		);
 	}
 	const part = answer[position] as MaybeObject;
 	if (isError(part) || typeof part?.stack === 'string') throw part;
@@ -111,7 +113,10 @@ export class Chunk {
 			for (const one of lease.map((member) => this.#joined.get(member))) {
 				inOrder &&= one !== undefined;
 				if (inOrder && one) joined.push(one);
-				else one?.resolve(Promise.reject(new LeaseEnded('an earlier job has failed')));
+				else
+					one?.resolve(
+						Promise.reject(new LeaseEnded('an earlier job in the same group failed')),
+					);
 			}
 		}
 		if (joined.length === 0) return;

@@ -214,7 +214,7 @@ export class Claims {
 		if (refused || open.length < this.#queues.length) return false;
 		const names = arrayText(open.map((slots) => slots.name));
 		if ((await this.#connection.query(HELD_BACK, [names], GRACE)).length > 0) await sleep(100);
-		else if (queues === this.#queues) this.#limits.reach('its queues are empty');
+		else if (queues === this.#queues) this.#limits.reach('all queues are empty');
 		return true;
 	}
 
@@ -295,7 +295,7 @@ export class Claims {
 			return;
 		}
 		const [slots] = some;
-		const problem = `no jobs from queue "${slots.name}": ${reasonOf(error)}`;
+		const problem = `cannot claim jobs from queue "${slots.name}": ${reasonOf(error)}`;
 		if (problem !== slots.problem) this.#log.write('error', problem, { queue: slots.name });
 		slots.problem = problem;
 		slots.retryAt = performance.now() + RETRY_QUEUE;

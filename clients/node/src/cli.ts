@@ -21,7 +21,7 @@ interface HandlerModule {
 	aroundJob?: JobMiddleware[];
 }
 
-const USAGE = `usage: jobq [OPTION ..] MODULE ..
+const USAGE = `usage: jobq [OPTION...] MODULE...
 
 Runs a worker. Each module's default export is a function that receives the worker and registers
 handlers with handle(). A module can also export aroundJob, an array of middleware for all jobs.
@@ -63,7 +63,9 @@ function milliseconds(text: string | undefined): number | undefined {
 }
 
 function bytes(text: string): number {
-	const size = /^([1-9]\d*) ?([kMG]B)?$/.exec(text) ?? refuse(`"${text}" is no size like 500MB`);
+	const size =
+		/^([1-9]\d*) ?([kMG]B)?$/.exec(text) ??
+		refuse(`invalid size "${text}": expected a value such as 500MB`);
 	return Number(size[1]) * 1024 ** [undefined, 'kB', 'MB', 'GB'].indexOf(size[2]);
 }
 
@@ -120,7 +122,10 @@ async function load(
 		aroundJob.push(exported.aroundJob ?? loaded?.aroundJob ?? []);
 		await register(recorder);
 	}
-	if (calls.length === 0) refuse('there is no job to run: no module has called handle()');
+	if (calls.length === 0)
+		refuse(
+			'no handlers are registered: call worker.handle(job, handler) in the exported function',
+		);
 	// Several modules can export the same middleware, which must not decrypt a payload twice.
 	return { aroundJob: [...new Set(aroundJob.flat())], calls };
 }
@@ -157,7 +162,7 @@ function stopWithShell(worker: Worker): void {
 async function main() {
 	const { values, positionals } = readArguments();
 	if (values.help) return console.log(USAGE);
-	if (positionals.length === 0) refuse('name a module with the handlers');
+	if (positionals.length === 0) refuse('specify at least one module that registers handlers');
 	const options = {
 		name: values.name,
 		health: number(values.health),

@@ -144,7 +144,7 @@ export class Connection {
 			if (late || otherSession || brokeConnection(error, text)) {
 				error.disconnected = true;
 				if (client !== this.#cut) {
-					this.failed(late ? `the server has not answered for ${deadline} ms` : error);
+					this.failed(late ? `the server did not respond within ${deadline} ms` : error);
 				}
 				this.#drop(client);
 			} else if (this.setsIsolation) {
@@ -168,14 +168,15 @@ export class Connection {
 
 	#answered() {
 		if (this.problem === null) return;
-		this.#log.write('info', `the connection for ${this.#role} works again`);
+		this.#log.write('info', `database is available again (${this.#role} connection)`);
 		this.problem = null;
 		this.#pause = 0;
 	}
 
 	// Notes why a call has failed, and logs a new reason. Returns the pause before the next call.
 	failed(error: unknown): number {
-		const problem = `the connection for ${this.#role} does not work: ${reasonOf(error)}`;
+		const reason = reasonOf(error);
+		const problem = `database is unavailable (${this.#role} connection), retrying: ${reason}`;
 		if (problem !== this.problem && !this.#closed) this.#log.write('warn', problem);
 		this.problem = problem;
 		this.failedAt = performance.now();
@@ -207,7 +208,8 @@ export class Connection {
 		if (typeof this.#database !== 'function') return this.#database;
 		const pending = (this.#database as () => Promise<string | object>)();
 		const answer = await this.#within(CONNECT_TIMEOUT * 2, pending);
-		if (answer == null) throw new Error('the function for the database has returned no URL');
+		if (answer == null)
+			throw new Error('the database function must return a URL or a pg client configuration');
 		return answer;
 	}
 
@@ -235,7 +237,11 @@ export class Connection {
 			const pooled = this.#sessionChanges || Number(pid) !== client.processID;
 			if (this.sessionLiveness) {
 				// The session of a pooler would keep the setting for its other clients.
-				if (pooled) this.#log.write('warn', 'session liveness is off behind a pooler');
+				if (pooled)
+					this.#log.write(
+						'warn',
+						'session liveness is disabled because the connection goes through a pooler',
+					);
 				else await ask(client, { text: SESSION_LIVENESS }, [], () => {});
 			}
 			return { readOnly: readOnly === 'on' && !mayBeReadOnly, pooled, strict };
@@ -244,7 +250,7 @@ export class Connection {
 			const limit = config.connectionTimeoutMillis || CONNECT_TIMEOUT;
 			const session = await this.#within(limit, begin());
 			if (!session || session.readOnly || this.#closed) {
-				const why = session?.readOnly ? 'is read-only' : 'has not answered in time';
+				const why = session?.readOnly ? 'is read-only' : 'did not respond in time';
 				throw new Error(`the server at ${client.host}, port ${client.port} ${why}`);
 			}
 			this.pooled = session.pooled;

@@ -87,7 +87,7 @@ const outcomeUnknown = () =>
 		503,
 		'08007',
 		'The connection was lost. The change may or may not have been applied.',
-		'Check before you try again.',
+		'Check whether it took effect before you try again.',
 	);
 
 // Uses only headers that scripts cannot set. With permissive CORS, another site could send any
@@ -99,7 +99,7 @@ function checkOrigin({ header }: HttpRequest): void {
 	if (site ? site !== 'same-origin' : !sameHost) {
 		throw rejection(
 			403,
-			'The request comes from another origin.',
+			'Cross-origin requests are not allowed.',
 			'Behind a proxy, use HTTPS or forward the Host header.',
 		);
 	}
@@ -163,7 +163,7 @@ export class Mount<Req> {
 				call.body = await withTimeout(
 					readBody(request),
 					BODY_TIMEOUT_MS,
-					rejection(408, 'The request body took too long.'),
+					rejection(408, 'Timed out reading the request body.'),
 				);
 			}
 		} catch (error) {
@@ -200,7 +200,7 @@ export class Mount<Req> {
 			403,
 			'28000',
 			'Access denied.',
-			'Sign in to the application as a user who may open this dashboard.',
+			'Sign in to the application as a user with access to this dashboard.',
 		);
 	}
 

@@ -80,21 +80,26 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 			if (!DEFAULTS.includes(option)) throw unknownOption(option, OPTIONS);
 			if (value == null) continue;
 			if (OF_PAYLOAD.includes(option) && typeof value !== 'function') {
-				throw new TypeError(`${option} of "${name}" must be a function of the payload`);
+				throw new TypeError(
+					`the ${option} option of job "${name}" must be a function that takes the ` +
+						'payload',
+				);
 			}
 			if (!OF_PAYLOAD.includes(option)) argumentsOf({ [option]: value }, ENQUEUE);
 			this.#defaults[option] = value;
 		}
 		if (typeof name !== 'string' || name === '') {
-			throw new TypeError('a job needs a name: defineJob("send_mail", { queue: "mail" })');
+			throw new TypeError(
+				'a job name is required, as in defineJob("send_mail", { queue: "mail" })',
+			);
 		}
 		if (typeof queue !== 'string' || queue === '') {
 			throw new TypeError(
-				`the job "${name}" needs a queue: defineJob("${name}", { queue: "mail" })`,
+				`job "${name}" requires a queue, as in defineJob("${name}", { queue: "mail" })`,
 			);
 		}
 		checkBackoff(backoff, name);
-		if (parse != null) checkFunction(parse, `parse of "${name}"`);
+		if (parse != null) checkFunction(parse, `the parse option of job "${name}"`);
 		this.name = name;
 		this.queue = queue;
 		this.parse = parse;
@@ -108,7 +113,8 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 		const value = (this.#defaults[option] as (payload: unknown) => unknown)(payload);
 		if (value !== undefined) return value;
 		throw new TypeError(
-			`${option} of "${this.name}" has returned undefined: return null if a job has none`,
+			`the ${option} function of job "${this.name}" returned undefined: return a value, or ` +
+				'null to leave it unset',
 		);
 	}
 
@@ -120,13 +126,19 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 	): CallOptions<Headers> {
 		const all: CallOptions<Headers> = { ...options };
 		if (!many && OF_PAYLOAD.some((option) => all[`${option}s`] != null)) {
-			throw new TypeError('groupKeys, uniqueKeys and costs need enqueueMany');
+			throw new TypeError(
+				'groupKeys, uniqueKeys and costs are only valid with enqueueMany()',
+			);
 		}
 		if (many && (all.uniqueKey ?? all.cost) != null) {
-			throw new TypeError('enqueueMany takes uniqueKeys and costs, with a value per payload');
+			throw new TypeError(
+				'enqueueMany() does not accept uniqueKey or cost: use uniqueKeys and costs, with ' +
+					'one value per payload',
+			);
 		}
 		if (many && all.groupKey != null) {
-			if (all.groupKeys != null) throw new TypeError('give groupKey or groupKeys, not both');
+			if (all.groupKeys != null)
+				throw new TypeError('cannot specify both groupKey and groupKeys');
 			all.groupKeys = payloads.map(() => all.groupKey);
 			delete all.groupKey;
 		}
@@ -164,7 +176,10 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 		return inside(this.#aroundEnqueue, shown, () => {
 			// To ignore a replaced job would store in the clear what was to be encrypted.
 			if (shown.length !== jobs.length || shown.some((job, i) => job !== jobs[i])) {
-				throw new TypeError('a middleware has changed the list of jobs: set job.payload');
+				throw new TypeError(
+					'middleware must not add, remove or replace jobs: to change a payload, set ' +
+						'job.payload',
+				);
 			}
 			return send(
 				storablePayloads(jobs.map((job) => json.payloadText(this, job.payload))),
@@ -207,7 +222,10 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 	): Promise<string[]> {
 		checkConnection(db);
 		checkObject(given);
-		if (!Array.isArray(payloads)) throw new TypeError('enqueueMany needs an array: await it');
+		if (!Array.isArray(payloads))
+			throw new TypeError(
+				'enqueueMany() requires an array of payloads. Did you forget an await?',
+			);
 		if (payloads.length === 0) return [];
 		const each = given.headers ?? payloads;
 		if (!Array.isArray(each) || each.length !== payloads.length) {
@@ -254,8 +272,8 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 		const lost = Object.keys(this.#defaults).find((option) => !FOR_SCHEDULES.includes(option));
 		if (lost !== undefined) {
 			throw new TypeError(
-				`"${this.name}" has the option ${lost}, which a schedule cannot give to its ` +
-					'jobs: schedule another job that enqueues this one',
+				`cannot schedule job "${this.name}" because schedules do not support its ${lost} ` +
+					'option: schedule a separate job that enqueues it',
 			);
 		}
 		const options = {

@@ -83,7 +83,7 @@ export function errorText(error: unknown): string {
 		}
 		return fit(parts);
 	} catch {
-		return 'the handler has thrown a value that has no text';
+		return 'the handler threw a value that cannot be converted to a string';
 	}
 }
 

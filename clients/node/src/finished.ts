@@ -43,7 +43,7 @@ export function finished(value: unknown, refuse = rethrow, depth = DEPTH): unkno
 		return Promise.resolve(value).then((result) => finished(result, refuse, depth));
 	}
 	if (isGeneratorObject(value)) {
-		const message = 'the handler has returned a generator, whose code has not run';
+		const message = 'the handler returned a generator, so its code never ran: remove the yield';
 		return refuse(new TypeError(message));
 	}
 	const members = membersOf(value).map(async (member) => finished(member, refuse, depth - 1));

@@ -45,7 +45,7 @@ const READ = `SELECT j.state,
 
 function checked(name: string, value: string | number): string | number {
 	if (/^\d{1,19}$/.test(String(value)) && BigInt(value) < 2n ** 63n) return value;
-	throw new RangeError(`${name} must be an integer of 0 or more, not ${value}`);
+	throw new RangeError(`${name} must be a non-negative integer, not ${value}`);
 }
 
 /**
@@ -68,7 +68,7 @@ export async function* follow(
 	checkOptions(options, ['startAfter', 'signal']);
 	const { startAfter = 0, signal } = options;
 	checkSignal(signal);
-	checked('the id of a job', id);
+	checked('the job ID', id);
 	let last = checked('startAfter', startAfter);
 	while (!signal?.aborted) {
 		const page = await askShared<{ state: SqlValue; lines: SqlValue }>(db, READ, id, last);

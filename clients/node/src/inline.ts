@@ -146,7 +146,10 @@ export async function runInline(
 ): Promise<unknown[]> {
 	const inline = new Inline(db, definitions);
 	await inline.ask('SAVEPOINT jobq_job').catch((cause) => {
-		throw new TypeError('runAll needs a URL, or a connection in a transaction', { cause });
+		throw new TypeError(
+			'runAll() requires a database URL or a connection with an open transaction',
+			{ cause },
+		);
 	});
 	await inline.ask('RELEASE jobq_job');
 	await inline.ask('SELECT jobq.test_settle()::text');

@@ -233,7 +233,8 @@ export async function waitJob(
 	checkConnection(db);
 	checkOptions(options, ['timeout']);
 	const { timeout = 30000 } = options;
-	if (typeof timeout !== 'number') throw new TypeError('timeout is a number of milliseconds');
+	if (typeof timeout !== 'number')
+		throw new TypeError('timeout must be a number of milliseconds');
 	const end = performance.now() + timeout;
 	// The procedure jobq.wait_job cannot run in a transaction, and would occupy a connection.
 	for (let pause = 10; ; pause = Math.min(pause * 2, 500)) {

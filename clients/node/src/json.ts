@@ -90,7 +90,7 @@ export function findChange(value: unknown, parsed: boolean): Change | null {
 }
 
 function findChangeInside(value: Record<string, unknown>, parsed: boolean): Change | null {
-	if (typeof value.then === 'function') return ['', 'a promise: await it first'];
+	if (typeof value.then === 'function') return ['', 'a promise (await it first)'];
 	const hasForm = typeof value.toJSON === 'function';
 	if (hasForm && parsed) return null;
 	const isArray = Array.isArray(value);
@@ -115,8 +115,8 @@ export function payloadText(definition: { parse?: unknown }, payload: unknown = 
 	const change = findChange(payload, definition.parse !== undefined);
 	if (change === null) return text!;
 	throw new TypeError(
-		`payload${change[0]} would not arrive as it is, because it is ${change[1]}. Pass plain ` +
-			'JSON values, or give the job a function parse that restores the value',
+		`payload${change[0]} is not JSON-serializable: it is ${change[1]}. Pass plain JSON ` +
+			'values, or define the job with a parse function that restores the value',
 	);
 }
 

@@ -19,7 +19,7 @@ export class Limits {
 	constructor(options: Pick<WorkerOptions, 'untilEmpty' | 'maxJobs' | 'maxMemory'>, log: Log) {
 		const { untilEmpty = false, maxJobs = Infinity, maxMemory = Infinity } = options;
 		if (!(maxJobs >= 1 && maxMemory >= 1)) {
-			throw new RangeError('maxJobs and maxMemory must be numbers of 1 or more');
+			throw new RangeError('maxJobs and maxMemory must be at least 1');
 		}
 		this.untilEmpty = untilEmpty;
 		this.#maxJobs = Math.floor(maxJobs);
@@ -34,9 +34,9 @@ export class Limits {
 	allowClaim() {
 		// A worker that is too large from its start still runs a job, so that the queue moves.
 		const checksMemory = this.#maxMemory < Infinity && this.taken > 0;
-		if (this.jobsLeft <= 0) this.reach(`it has taken ${this.taken} jobs`);
+		if (this.jobsLeft <= 0) this.reach(`reached the limit of ${this.taken} jobs`);
 		else if (checksMemory && process.memoryUsage.rss() > this.#maxMemory) {
-			this.reach(`it uses more than ${this.#maxMemory} bytes of memory`);
+			this.reach(`memory usage exceeds the limit of ${this.#maxMemory} bytes`);
 		}
 		return this.reached === null;
 	}
@@ -48,7 +48,7 @@ export class Limits {
 	}
 
 	reach(why: string): void {
-		if (!this.#logged) this.#log.write('info', `the worker takes no more jobs: ${why}`);
+		if (!this.#logged) this.#log.write('info', `the worker is no longer claiming jobs: ${why}`);
 		this.#logged = true;
 		this.reached ??= why;
 	}

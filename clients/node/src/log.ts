@@ -41,14 +41,17 @@ export class Log {
 	// The methods of the logger get the fields first, as those of pino do.
 	constructor(logger: Logger = { info: print, warn: print, error: print }) {
 		if (!LEVELS.every((level) => typeof logger?.[level] === 'function')) {
-			throw new TypeError('a logger needs the methods info, warn and error(fields, message)');
+			throw new TypeError(
+				'logger must have info, warn and error methods that take (fields, message)',
+			);
 		}
 		this.#logger = isWinston(logger) ? adaptWinston(logger) : logger;
 	}
 
 	write(level: LogLevel, message: string, fields: LogFields = {}): void {
 		// No job may depend on the log, and the rejection of an async logger would end the program.
-		const failed = (err: unknown) => print({ err }, `${message}; the logger has failed`);
+		const failed = (err: unknown) =>
+			print({ err }, `${message} (written to stderr because the logger failed)`);
 		try {
 			Promise.resolve(this.#logger[level](fields, message)).catch(failed);
 		} catch (error) {

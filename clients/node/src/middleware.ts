@@ -76,7 +76,7 @@ export async function inside<Argument, Result>(
 		});
 	};
 	function next(depth: number): Promise<void> {
-		if (depth in levels) throw new Error('a middleware has called next() twice');
+		if (depth in levels) throw new Error('middleware called next() twice');
 		// The caller has got an error and may try again, so the work must not happen after all.
 		if (ended) return Promise.resolve();
 		const level = enter(depth);
@@ -92,7 +92,7 @@ export async function inside<Argument, Result>(
 		ended = true;
 	}
 	if (outcome !== undefined) return outcome;
-	throw thrown ?? new Error('a middleware has returned without calling next()');
+	throw thrown ?? new Error('middleware returned without calling next()');
 }
 
 // To snooze, to suspend, to be cancelled and to be stopped are no failures.
@@ -110,7 +110,7 @@ export function insideJobMiddleware(
 		!(run.reason !== null || error instanceof Snooze || error instanceof LeaseEnded);
 	// After a timeout, the attempt has failed however the handler ends.
 	const throwIfTimedOut = (options?: ErrorOptions) => {
-		if (run.reason === 'timeout') throw new Error(`${job.name} has timed out`, options);
+		if (run.reason === 'timeout') throw new Error(`${job.name} timed out`, options);
 	};
 	const limited = async () => {
 		let value;

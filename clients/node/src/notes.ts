@@ -30,14 +30,16 @@ function readable(value: unknown): unknown {
 // Returns the JSON text for the arguments of job.log().
 export function lineText(values: unknown[]): string {
 	if (values.length > 1) {
-		throw new TypeError('job.log takes one value: put several into an array or an object');
+		throw new TypeError(
+			'job.log() takes one value: to log several, wrap them in an array or an object',
+		);
 	}
 	return json.stringifyWith(values[0], readable) ?? 'null';
 }
 
 export function checkCost(cost: number): void {
 	if (!Number.isInteger(cost) || cost < 0 || cost >= 2 ** 31) {
-		throw new RangeError(`a cost must be an integer of 0 or more, not ${cost}`);
+		throw new RangeError(`cost must be a non-negative 32-bit integer, not ${cost}`);
 	}
 }
 

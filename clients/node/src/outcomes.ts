@@ -27,7 +27,7 @@ function errorOfKind(kind: string): new (message?: string, options?: { cause?: u
 // The arguments of Error for a reason, which can be a text or anything that was thrown.
 function because(reason: unknown): [message: string, options?: ErrorOptions] {
 	if (typeof reason !== 'object' || reason === null) return [reason as string];
-	return [(reason as Partial<Error>).message ?? 'the handler has given up', { cause: reason }];
+	return [(reason as Partial<Error>).message ?? 'the handler gave up', { cause: reason }];
 }
 
 interface SnoozeOptions {
@@ -71,13 +71,14 @@ export class Snooze extends errorOfKind('Snooze') {
 	constructor(delay: Interval, options: SnoozeOptions | string = {}, ...more: unknown[]) {
 		const { reason = null, coolDown = null } = snoozeOptions(options);
 		super(reason ?? 'snoozed');
-		if (more.length > 0) throw new TypeError('write new Snooze(delay, { reason, coolDown })');
+		if (more.length > 0)
+			throw new TypeError('too many arguments: use new Snooze(delay, { reason, coolDown })');
 		if (![null, 'queue', 'group'].includes(coolDown)) {
 			refuse(coolDown, 'coolDown', "'queue' or 'group'");
 		}
 		this.reason = reason === null ? null : this.message;
 		this.coolDown = coolDown;
-		this.delay = interval(delay, 'the delay of Snooze');
+		this.delay = interval(delay, 'the Snooze delay');
 	}
 }
 
@@ -86,7 +87,7 @@ export function checkedOutcome(run: { groupKey: string | null }, error: unknown)
 	if (!(error instanceof Snooze && error.coolDown === 'group' && run.groupKey === null)) {
 		return error;
 	}
-	return new TypeError("coolDown: 'group' needs a job with a groupKey", { cause: error });
+	return new TypeError("coolDown: 'group' requires a job with a group key", { cause: error });
 }
 
 /** Throw this from a handler to mark the job dead, skipping any remaining attempts. */
@@ -122,14 +123,14 @@ export class RetryIn extends errorOfKind('RetryIn') {
 	constructor(delay: Interval, error?: unknown);
 	constructor(
 		delay: Interval,
-		error: unknown = 'the handler asked for another attempt',
+		error: unknown = 'the handler requested a retry',
 		...more: unknown[]
 	) {
 		super(...because(error));
 		if (more.length > 0 || ((error as MaybeObject)?.coolDown && !isError(error))) {
-			throw new TypeError('RetryIn has no options: coolDown is an option of Snooze');
+			throw new TypeError('RetryIn does not accept options: for a coolDown, use Snooze');
 		}
-		this.delay = interval(delay, 'the delay of RetryIn');
+		this.delay = interval(delay, 'the RetryIn delay');
 	}
 }
 
@@ -172,11 +173,24 @@ export class ChildFailed extends errorOfKind('ChildFailed') {
 	}
 }
 
+// LeaseEnded's messages for abort reasons and server statuses. Other reasons are shown verbatim.
+const LEASE_ENDED_MESSAGES: Record<string, string> = {
+	suspended: 'the job is suspended until its signal arrives or its child jobs finish',
+	lost: 'the job lost its lease, so another worker may be running it',
+	cancelled: 'the job was cancelled',
+	timeout: 'the job timed out',
+	stop: 'the worker is shutting down',
+};
+
 // Ends the handler of a job whose lease has ended, because the job is suspended or belongs to
 // another worker.
 export class LeaseEnded extends errorOfKind('LeaseEnded') {
 	constructor(reason: string | null) {
-		super(`the lease has ended: ${reason}`);
+		const message =
+			reason === null
+				? 'the job is already suspended or finished'
+				: LEASE_ENDED_MESSAGES[reason];
+		super(message ? `${message}. If you catch this error, rethrow it` : reason!);
 	}
 }
 
@@ -188,6 +202,9 @@ export class LeaseEnded extends errorOfKind('LeaseEnded') {
 export class Stuck extends errorOfKind('Stuck') {
 	/** @internal */
 	constructor(queue: string) {
-		super(`all slots of queue "${queue}" are stuck`);
+		super(
+			`all slots for queue "${queue}" are stuck in handlers that did not stop when ` +
+				'aborted: restart the process',
+		);
 	}
 }

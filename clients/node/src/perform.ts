@@ -74,7 +74,11 @@ class TestJob implements Job {
 		}: PerformOptions<unknown>,
 	) {
 		if (typeof signal?.aborted !== 'boolean') {
-			refuse(signal, 'signal', 'an AbortSignal (payloads for suspend go into signals)');
+			refuse(
+				signal,
+				'signal',
+				'an AbortSignal (to supply payloads for suspend(), use the signals option)',
+			);
 		}
 		this.name = definition.name;
 		this.queue = definition.queue;
@@ -174,8 +178,8 @@ export function handlerOf(definition: Definition): Handler {
 	const { handler } = definition as InternalDefinition;
 	if (handler) return handler;
 	throw new Error(
-		`"${definition.name}" has no handler yet: ` +
-			'call worker.handle() in the test, on a Worker that need not run',
+		`job "${definition.name}" has no handler yet: call worker.handle() first. The worker ` +
+			'does not have to be running',
 	);
 }
 

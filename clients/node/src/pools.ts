@@ -26,9 +26,9 @@ export function warnOfSmallPools(uses: PoolUse<Slots>[], log: Log): void {
 		const names = queues.map(({ name }) => `"${name}"`).join(', ');
 		log.write(
 			'warn',
-			`the jobs of ${names} have ${slots} slots, but the pool of their transactions has ` +
-				`${size} connections, so they can wait for each other: raise max of the pool, or ` +
-				'run fewer jobs at a time',
+			`the worker has ${slots} slots for ${names}, but the handlers' pool has only ${size} ` +
+				'connections, so jobs may have to wait for one: lower the concurrency, or ' +
+				"increase the pool's max",
 		);
 	}
 }

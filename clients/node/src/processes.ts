@@ -120,7 +120,7 @@ class Child {
 		// The pipe must not keep the worker alive. A process that failed to spawn has no pipes.
 		const lifeline = this.#process.stdio?.[LIFELINE] as Socket | undefined;
 		lifeline?.on('error', () => {}).unref?.();
-		const late = () => this.#neverServed(`has run for ${LONGEST_START / 1000} s`);
+		const late = () => this.#neverServed(`ran for ${LONGEST_START / 1000} s`);
 		this.#startTimer = setTimeout(late, LONGEST_START).unref();
 		if (starting.size === 0) process.on('exit', killStarting);
 		starting.add(this);
@@ -156,7 +156,7 @@ class Child {
 	// The caller has waited for started().
 	async run(payload: unknown, job: Job & { [MAX_MEMORY]?: number }): Promise<unknown> {
 		if (!this.alive) throw this.#error;
-		if (job.signal.aborted) throw new Error('the job was aborted before its handler began');
+		if (job.signal.aborted) throw new Error('the job was aborted before its handler started');
 		let timer: NodeJS.Timeout | undefined;
 		const abort = () => {
 			this.#send({ abort: job.signal.reason as AbortReason });
@@ -228,23 +228,23 @@ class Child {
 	}
 
 	#exited(status: number | null, signal: NodeJS.Signals | null): void {
-		const how = signal ? `by signal ${signal}` : `with status ${status}`;
+		const how = signal ? `was killed by signal ${signal}` : `exited with status ${status}`;
 		this.stoppedAtStart = !this.serves && (signal === 'SIGTERM' || signal === 'SIGINT');
 		if (this.serves) {
-			this.#ended(new Error(`the process of the handler has ended ${how}`));
+			this.#ended(new Error(`the handler process ${how}`));
 		} else if (this.stoppedAtStart && !this.#followsStopped) {
 			// A service manager signals all processes, and only serveHandler() makes one ignore
 			// that. The job has not begun, so it loses no attempt. If the next process ends like
 			// that, too, the file does it itself, and its jobs must not snooze for ever.
-			this.#ended(new Snooze('1 s', `the process of the handler got ${signal} at its start`));
-		} else this.#neverServed(`has ended ${how}`);
+			this.#ended(new Snooze('1 s', `the handler process received ${signal} during startup`));
+		} else this.#neverServed(how);
 	}
 
 	#neverServed(what: string): void {
 		this.#ended(
 			new Error(
-				`the process of ${this.#file} ${what} without calling serveHandler(handler). ` +
-					'If it has failed, the standard error of the worker says why',
+				`the handler process for ${this.#file} ${what} without calling ` +
+					"serveHandler(handler). Check the worker's stderr for errors",
 			),
 		);
 	}
@@ -291,8 +291,8 @@ function checkClasses(value: unknown, copy: unknown, seen = new Set()): void {
 	const name = value.constructor?.name;
 	if (name !== undefined && name !== copy?.constructor?.name) {
 		throw new TypeError(
-			`an instance of ${name} cannot go to the process of the handler: make it there, ` +
-				'and not in parse',
+			`cannot send an instance of ${name} to the handler process: create it in the handler ` +
+				'instead of in parse',
 		);
 	}
 	if (ArrayBuffer.isView(value)) return;
@@ -387,7 +387,7 @@ export function inSubprocess(
 	accessSync(resolved);
 	const pool = new Pool(resolved);
 	const handler: ProcessHandler = async (payload, job, tx) => {
-		if (tx !== undefined) throw new TypeError('inSubprocess() does not support the option tx');
+		if (tx !== undefined) throw new TypeError('inSubprocess() does not support the tx option');
 		return pool.run(payload, job);
 	};
 	handler[WITH_PROCESS] = (...args) => pool.withProcess(...args);

@@ -61,14 +61,15 @@ function parametersOf(query: JobQuery): string[] {
 	const offset = query.offset ?? 0;
 	const limit = query.limit ?? 100;
 	if (!Number.isSafeInteger(offset) || offset < 0) {
-		refuse(offset, 'offset', 'an integer of 0 or more');
+		refuse(offset, 'offset', 'a non-negative integer');
 	}
 	if (!Number.isInteger(limit) || limit < 0 || limit > MAX_LIMIT) {
 		refuse(limit, 'limit', `an integer from 0 to ${MAX_LIMIT}`);
 	}
 	const queues = arrayOf(text)(query.queues, 'queues');
 	const pattern = query.queues.find((name) => /\*$/.test(name));
-	if (pattern) refuse(pattern, 'each of queues', 'a full queue name, as from listQueues()');
+	if (pattern)
+		refuse(pattern, 'each item in queues', 'an exact queue name, as returned by listQueues()');
 	const attempted = query.attempted == null ? [true, false] : [query.attempted];
 	return [
 		queues,

@@ -86,7 +86,9 @@ async function readQueue<T>(db: Connection, name: string, expression: string): P
 	const [row] = await rowsOf<{ value: SqlValue }>(db, sql, [text(name, 'queue')]);
 	if (!row) return null;
 	if (row.value !== null) return JSON.parse(row.value) as T;
-	const message = `queue "${name}" does not exist, or this role has no privilege on it`;
+	const message =
+		`queue "${name}" does not exist, or this role has no privileges on it: create it with ` +
+		'createQueue(), or have its owner run jobq.grant_queue()';
 	throw Object.assign(new Error(message), { code: '42704' });
 }
 

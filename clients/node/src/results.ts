@@ -99,7 +99,11 @@ export class Results implements JobWriter {
 			return value === undefined ? null : (json.stringify(value) ?? null);
 		} catch (error) {
 			const { message } = error as Error;
-			this.#log.job('error', run, `is completed without its result: ${message}`);
+			this.#log.job(
+				'error',
+				run,
+				`completed, but its result could not be stored: ${message}`,
+			);
 			return null;
 		}
 	}
@@ -254,7 +258,7 @@ export class Results implements JobWriter {
 		batch.forEach((operation, position) => {
 			const row = rowAt.get(position) ?? NO_ROW;
 			if (row[1] === 'result_too_large' && operation.action === 'complete') {
-				this.#dropResult(operation, 'it is larger than max_payload_bytes of the queue');
+				this.#dropResult(operation, "it is larger than the queue's max_payload_bytes");
 				again.push(operation);
 			} else if (row[1] === 'out_of_order' && again.length > 0) again.push(operation);
 			else this.#succeeded(operation, row[1], row[2]);
@@ -361,7 +365,11 @@ export class Results implements JobWriter {
 	}
 
 	#dropResult(operation: Operation<'complete'>, reason: string): void {
-		this.#log.job('error', operation.run, `is completed without its result: ${reason}`);
+		this.#log.job(
+			'error',
+			operation.run,
+			`completed, but its result could not be stored: ${reason}`,
+		);
 		operation.result = null;
 	}
 
@@ -370,10 +378,18 @@ export class Results implements JobWriter {
 		const { run, reply } = operation;
 		if (reply) reply.resolve({ status, payload });
 		else if (status === 'dead' || status === 'blocked') {
-			const waits = status === 'blocked' ? `, and group ${run.groupKey} waits` : '';
-			this.#log.job('error', run, `has become a dead letter${waits}`);
+			const waits =
+				status === 'blocked'
+					? `; group ${run.groupKey} is blocked until you call unblockGroup()`
+					: '';
+			this.#log.job('error', run, `failed permanently and is now dead${waits}`);
 		} else if ((status === 'lost' || status === 'out_of_order') && !run.over) {
-			this.#log.job('warn', run, 'has lost its lease, so its end does not count');
+			this.#log.job(
+				'warn',
+				run,
+				'lost its lease, so its result is discarded. Was the event loop blocked, or the ' +
+					'database unreachable?',
+			);
 		}
 		this.#finished(operation);
 	}
@@ -385,10 +401,10 @@ export class Results implements JobWriter {
 			this.#log.job(level, run, `${text}: ${reasonOf(error)}`);
 		if (reply) reply.reject(error);
 		else if (OUTCOMES.has(action)) log('error', 'finished, but its outcome was not recorded');
-		else if (action === 'coolDown') log('error', 'could not begin its cool-down');
+		else if (action === 'coolDown') log('error', 'could not start its cool-down');
 		else if (error.code !== 'JQ001' && !this.#closed) {
 			if (action === 'progress') log('info', 'could not store its progress');
-			else if ('lines' in operation) log('error', 'could not store a part of its log');
+			else if ('lines' in operation) log('error', 'could not store some log lines');
 			else log('error', 'could not store its cost');
 		}
 		this.#finished(operation);
@@ -410,14 +426,16 @@ export class Results implements JobWriter {
 			arrayText(runs.map((run) => run.id)),
 			arrayText(runs.map((run) => run.token)),
 			arrayText(runs.map((run) => `${run.lease} ms`)),
-			'the worker has stopped, but the handler has not',
+			'the worker shut down while the handler was still running',
 			lockTimeout,
 		];
 		try {
 			await this.#connection.query(RELEASE_RUNNING, values, DEADLINE);
 		} catch (error) {
 			if ((error as QueryError).disconnected || runs.length === 1) {
-				const left = `${runs.length} jobs are left to their leases`;
+				const left =
+					`could not release ${runs.length} jobs, so they stay active until their ` +
+					'leases expire';
 				this.#log.write('error', `${left}: ${reasonOf(error)}`);
 			} else for (const run of runs) await this.releaseRunning([run], '1ms');
 		}

@@ -21,13 +21,13 @@ import { traced } from './tracing';
 import { ClosedPool, runInTransaction } from './transaction';
 import { WorkerJob } from './worker-job';
 
-const TIMED_OUT = 'timed out (timeout of the job or its queue)';
+const TIMED_OUT = 'timed out (exceeded the timeout set on the job or its queue)';
 const NOT_RENEWED = 'its lease could not be renewed in time';
 const FEW = 16; // so few jobs start before the next claim is sent
 const MAX_WAIT = 200; // claimed jobs are released if no slot has become free within this time
 const MAX_UNKNOWN = 100; // names of jobs without a handler that are logged
 export const LONGEST_TIMER = 2 ** 31 - 1;
-const COMMITTED = Symbol('the transaction of the handler has completed the job');
+const COMMITTED = Symbol("completed in the handler's transaction");
 
 export class Runner {
 	running = new Set<Run>();
@@ -108,7 +108,7 @@ export class Runner {
 				const sameGroup = run.queueName === old.queueName && run.groupKey === old.groupKey;
 				if (sameGroup && old.groupKey !== null) old.holdsBack ??= run.id;
 				if (!run.ended && (run.id === old.id || run.id === old.holdsBack)) {
-					this.#release(run, '1 s', 'a handler that has timed out still runs');
+					this.#release(run, '1 s', 'a timed-out handler is still running');
 				}
 			}
 		}
@@ -216,9 +216,9 @@ export class Runner {
 	// Keeps a handler from beginning after its abort or its lease. If the process has been frozen,
 	// the timers can come too late for that.
 	#checkMayBegin(run: Run): void {
-		if (run.reason !== null) throw new Error('the job was aborted before its handler began');
+		if (run.reason !== null) throw new Error('the job was aborted before its handler started');
 		if (run.timeLeft() > 0) return;
-		this.#log.job('warn', run, 'does not start, because its lease has ended');
+		this.#log.job('warn', run, 'was not started because its lease expired');
 		throw new Snooze('0');
 	}
 
@@ -249,7 +249,7 @@ export class Runner {
 			if (run.over) return;
 			run.abort('timeout');
 			run.over = true;
-			this.#logFailure(run, 'timed out', { err: new Error(`${run} has timed out`) });
+			this.#logFailure(run, 'timed out', { err: new Error(`${run} timed out`) });
 			const fail = () =>
 				run.stepError ? this.#reportStepError(run) : this.results.fail(run, TIMED_OUT);
 			if (run.locked) run.onUnlocked = fail;
@@ -302,7 +302,7 @@ export class Runner {
 		run.payload = null; // the outcome may have to wait for the server
 		if (value === NOT_BEGUN && !run.over) {
 			this.claims.uncount(run);
-			this.results.release(run, '0', 'the process of the handler is still starting');
+			this.results.release(run, '0', 'the handler process is still starting');
 			return false;
 		}
 		run.queue.count(now, now - run.started);
@@ -340,7 +340,7 @@ export class Runner {
 	}
 
 	#logFailure(run: Run, text: string, fields: LogFields): void {
-		const failed = `has failed in attempt ${run.attempt} of ${run.maxAttempts}`;
+		const failed = `failed on attempt ${run.attempt} of ${run.maxAttempts}`;
 		this.#log.job('warn', run, `${failed}: ${text.split('\n', 1)[0]}`, fields);
 	}
 
@@ -387,11 +387,16 @@ export class Runner {
 		this.claims.claimed.delete(run);
 		if (run.over) return;
 		if (performance.now() >= run.deadline) {
-			this.#log.job('warn', run, 'has timed out'); // and the server has noticed it first
+			this.#log.job('warn', run, 'timed out'); // and the server has noticed it first
 			run.abort('timeout');
 		} else {
 			this.lost++;
-			this.#log.job('warn', run, 'has lost its lease, so its end does not count');
+			this.#log.job(
+				'warn',
+				run,
+				'lost its lease, so its result is discarded. Was the event loop blocked, or the ' +
+					'database unreachable?',
+			);
 			run.abort('lost');
 		}
 		run.over = true;
@@ -404,7 +409,12 @@ export class Runner {
 		if (!this.unknown.has(name) && this.unknown.size < MAX_UNKNOWN) {
 			this.unknown.add(name);
 			const reason = `no handler for jobs named "${name}"`;
-			this.#log.job('warn', run, `is left to other workers: ${reason}`);
+			this.#log.job(
+				'warn',
+				run,
+				`was released for other workers: ${reason}. Check the job name, or register a ` +
+					'handler with worker.handle()',
+			);
 		}
 		this.results.releaseUnknown(run);
 	}
@@ -452,7 +462,7 @@ export class Runner {
 			if (run.chunk && hasSlot) chunks.set(run.chunk, run.chunk.runs.every(isStuck));
 			if (chunks.get(run.chunk) === false) continue;
 			if (!this.stuck.has(run)) {
-				const why = `its handler ignores the abort (${run.reason})`;
+				const why = `its handler did not stop when aborted (${run.reason})`;
 				this.#log.job('error', run, `is stuck: ${why}`);
 			}
 			this.stuck.add(run);
@@ -473,7 +483,11 @@ export class Runner {
 		for (const run of runs) {
 			run.over = true;
 			const seconds = Math.round(run.lease / 1000);
-			this.#log.job('error', run, `does not stop; it runs again in ${seconds} s`);
+			this.#log.job(
+				'error',
+				run,
+				`did not stop before shutdown and will run again in ${seconds} s`,
+			);
 		}
 		if (runs.length > 0) await this.results.releaseRunning(runs);
 	}

@@ -16,18 +16,21 @@ export const covers = (name: string, queue: string) =>
 // Validates a worker's queues, and returns a map from each name or pattern to its concurrency.
 export function limitsOf(queues: Record<string, number> | undefined): Map<string, number> {
 	if (typeof queues !== 'object' || queues === null || Symbol.iterator in queues) {
-		throw new TypeError('a worker needs queues with their concurrency, such as { mail: 10 }');
+		throw new TypeError(
+			'queues must map queue names to their concurrency, such as { mail: 10 }',
+		);
 	}
 	const names = Object.keys(queues);
 	for (const [name, limit] of Object.entries(queues)) {
 		if (!Number.isInteger(limit) || limit < 1) {
 			const given = typeof limit === 'string' ? `the string "${String(limit)}"` : limit;
 			throw new RangeError(
-				`queue "${name}": the number of jobs at a time must be 1 or more, not ${given}`,
+				`the concurrency of queue "${name}" must be a positive integer, not ${given}`,
 			);
 		}
 		const other = name.endsWith('*') && names.find((one) => one !== name && covers(name, one));
-		if (other) throw new TypeError(`the queues "${name}" and "${other}" overlap`);
+		if (other)
+			throw new TypeError(`queues "${name}" and "${other}" overlap: remove one of them`);
 	}
 	return new Map(Object.entries(queues));
 }

@@ -50,7 +50,10 @@ export async function onceByName<T>(
 	const name = fullName(job, given);
 	const check = () => {
 		if (!steps.has(name)) return;
-		throw new Error(`the step "${name}" is used twice: in a loop, put a number into its name`);
+		throw new Error(
+			`step name "${name}" is used twice: step names must be unique, so in a loop, include ` +
+				'the index',
+		);
 	};
 	check();
 	const result = await step(name);

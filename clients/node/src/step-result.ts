@@ -10,7 +10,8 @@ const PERMANENT = /^(22|54|JQ003|JQ004)/;
 
 export function stepText(result: unknown): string {
 	const text = json.stringify(result ?? null);
-	if (text === undefined) throw new TypeError(`this ${typeof result} has no JSON form`);
+	if (text === undefined)
+		throw new TypeError(`a value of type ${typeof result} is not JSON-serializable`);
 	return text;
 }
 

@@ -1,6 +1,7 @@
 // Reads the events of a queue. It polls jobq.events(), because LISTEN does not work behind a
 // pooler, and would not tell what a broken connection has missed.
 
+import { inspect } from 'util';
 import { checkConnection, type Connection, type SqlValue } from './database';
 import { parse } from './json';
 import { checkOptions } from './option-names';
@@ -85,7 +86,6 @@ interface StartRow {
 	alert: SqlValue;
 	position: string;
 	count: string;
-	unused: string;
 }
 type ReadRow = [row: EventRow, jobId: SqlValue, delay: number | null, duration: number | null];
 
@@ -114,8 +114,7 @@ const REQUESTS = `unnest($1::text::text[], $2::text::bigint[])
 
 // After position 0 the first row is "lost", so there is a position even if there is no event.
 const START = `SELECT array_to_json(q.events)::text AS events, q.alert_dead::text AS alert,
-	coalesce(e.max, f.start_after)::text AS position, e.count::text AS count,
-	jobq._can_create_queue(f.queue)::text AS unused
+	coalesce(e.max, f.start_after)::text AS position, e.count::text AS count
 	FROM ${REQUESTS} LEFT JOIN jobq.queues q USING (queue), LATERAL (
 		SELECT max(position), count(*) FROM jobq.events(f.start_after, f.queue, ${MAX_EVENTS})
 		WHERE NOT jobq._can_create_queue(f.queue)) e
@@ -128,22 +127,19 @@ const READ = `SELECT (SELECT json_agg(json_build_array(e, e.job_id::text,
 	ORDER BY f.n`;
 
 // Throws unless the queue reports the wanted events, or any event if none is named.
-function checkReported(
-	queue: string,
-	wanted: EventFilter,
-	{ events, alert, unused }: StartRow,
-): void {
+function checkReported(queue: string, wanted: EventFilter, { events, alert }: StartRow): void {
 	const chosen = JSON.parse(events ?? '[]') as string[];
 	const reported = [...(chosen.includes('all') ? ALL : chosen), ...(alert ? ['dead_alert'] : [])];
 	const missing = (wanted ?? []).filter((name) => name !== 'lost' && !reported.includes(name));
 	if (missing.length === 0 && reported.length > 0) return;
 	const added = missing.length === 0 ? ['all'] : missing.filter((name) => ALL.includes(name));
-	const settings = [`'${queue.replaceAll("'", "''")}'`];
-	if (added.length > 0) settings.push(`events => '{${[...chosen, ...added].join()}}'`);
-	if (missing.includes('dead_alert')) settings.push('alert_dead => 1');
+	const settings = [];
+	if (added.length > 0) settings.push(`events: ['${[...chosen, ...added].join("', '")}']`);
+	if (missing.includes('dead_alert')) settings.push('alertDead: 1');
+	const name = inspect(queue);
 	throw new Error(
-		`queue "${queue}" does not report ${missing.join(', ') || 'any event'}: ` +
-			`call jobq.${unused === 'true' ? 'create' : 'alter'}_queue(${settings.join(', ')})`,
+		`queue "${queue}" does not report ${missing.join(', ') || 'any events'}: ` +
+			`to enable reporting, call createQueue(db, ${name}, { ${settings.join(', ')} })`,
 	);
 }
 
@@ -208,7 +204,7 @@ export async function subscribe(
 	checkSignal(signal);
 	const isList: boolean = Array.isArray(events) && events.length > 0;
 	if (events !== undefined && !(isList && events.every((name) => KNOWN.includes(name)))) {
-		refuse(events, 'events', `an array with some of ${KNOWN.join(', ')}`);
+		refuse(events, 'events', `a non-empty array of event names (${KNOWN.join(', ')})`);
 	}
 	const name = text(queue, 'queue');
 	let start: StartRow | undefined;

@@ -86,9 +86,10 @@ export async function runAll(
 ): Promise<void> {
 	checkOptions(options, ['ahead', 'ignoreErrors']);
 	const { ahead, ignoreErrors = false } = options;
-	if (!Array.isArray(jobs)) refuse(jobs, 'the jobs of runAll()', 'an array of job definitions');
+	if (!Array.isArray(jobs))
+		refuse(jobs, 'the second argument of runAll()', 'an array of job definitions');
 	const definitions = jobs.map((job) => {
-		checkDefinition(job, 'each job of runAll()');
+		checkDefinition(job, 'each job passed to runAll()');
 		return job;
 	});
 	for (const definition of definitions) {
@@ -96,7 +97,10 @@ export async function runAll(
 			({ name, queue }) => name === definition.name && queue === definition.queue,
 		);
 		if (first?.handler?.run !== definition.handler?.run) {
-			throw new TypeError(`the jobs named "${definition.name}" have different handlers`);
+			throw new TypeError(
+				`two job definitions named "${definition.name}" have different handlers: rename ` +
+					'one of them',
+			);
 		}
 	}
 	const queues = [...new Set(definitions.map((definition) => definition.queue))];
@@ -146,7 +150,10 @@ async function runInWorker(
 // be set for the session. That is safe only if no other client will get the session.
 async function useReadCommitted(connection: WorkerConnection): Promise<void> {
 	if (connection.pooled) {
-		throw new Error('runAll needs a direct connection unless READ COMMITTED is the default');
+		throw new Error(
+			'runAll() cannot use a connection pooler unless the default isolation level is READ ' +
+				'COMMITTED: connect directly',
+		);
 	}
 	await connection.query("SET default_transaction_isolation = 'read committed'", [], LONGEST);
 	connection.setsIsolation = false;
@@ -171,7 +178,7 @@ async function waitIdle(
 			throw new Error(`no handler for jobs named ${unknown.join()}`);
 		if (idle === 't') return;
 		if (performance.now() > limit) {
-			const still = `after ${LONGEST / 1000} s, there are still jobs to run`;
+			const still = `timed out after ${LONGEST / 1000} s waiting for the remaining jobs`;
 			throw new Error([still, ...problems].join('; '));
 		}
 	}

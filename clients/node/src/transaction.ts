@@ -24,18 +24,18 @@ const GUARD = `WHERE ${MARKED} AND NOT ${IS_ROUTER}`;
 const COMPLETE =
 	'SELECT jobq.complete($1::text::bigint, $2::text::bigint, $3::text::jsonb)::text AS status';
 const ENDED =
-	'a handler with tx must not commit or roll back: its transaction has ended before the job, ' +
-	'and another attempt could repeat its writes';
+	'a transactional handler must not commit or roll back its transaction. The job is not ' +
+	'retried, because that could repeat its writes';
 const AT_ROUTER =
-	'the option tx needs a connection to the database that has the job: through a router, the ' +
-	'job cannot be completed together with its writes';
+	'transactional handlers do not work through a router, which cannot commit the job together ' +
+	"with the handler's writes: connect directly to the job's shard";
 const TRIES = 4;
 const LOOK_AT_POOL = 200; // milliseconds
 const TRANSIENT = ['40001', '40P01', '55P03']; // conflicts with other transactions
 
 // The pool of a handler has been ended before its job got a connection.
 export class ClosedPool extends Error {
-	message = 'the pool of a job is closed: end it only after the worker has ended';
+	message = "the handler's connection pool is closed: close it only after the worker has stopped";
 }
 
 // Takes a connection. Without a listener from the first moment on, its loss would end the program.
@@ -150,7 +150,10 @@ class Transaction implements JobWriter {
 
 	// A step can outlive its handler. The connection then belongs to another transaction.
 	#checkOpen(run: Run): void {
-		if (!this.#open || run.over) throw new LeaseEnded(run.reason ?? 'the handler has ended');
+		if (!this.#open || run.over)
+			throw new LeaseEnded(
+				run.reason ?? 'the handler has already returned. Did you forget to await a step?',
+			);
 	}
 
 	async #ask(run: Run, text: string, values: SqlValue[]): Promise<OperationResponse> {

@@ -48,8 +48,7 @@ export function integer(value: unknown, option: string): string {
 }
 
 // The id of a job. It can be null, which findJob() returns if there is no such job.
-export const jobId = (value: unknown) =>
-	value === null ? null : integer(value, 'the id of a job');
+export const jobId = (value: unknown) => (value === null ? null : integer(value, 'the job ID'));
 
 export function boolean(value: unknown, option: string): string {
 	return typeof value === 'boolean' ? String(value) : refuse(value, option, 'true or false');
@@ -62,11 +61,14 @@ export function interval(value: unknown, option: string): string {
 		return `${value} ms`;
 	}
 	if (typeof value !== 'string' || value === '') {
-		refuse(value, option, "an interval such as '30 s', or a number of ms");
+		refuse(value, option, "an interval such as '30 s', or a number of milliseconds");
 	}
 	// PostgreSQL would take such a string, for example from the environment, as seconds.
 	if (Number(value)) {
-		throw new TypeError(`${option} '${value}' has no unit: add one, or pass a number of ms`);
+		throw new TypeError(
+			`${option} '${value}' has no unit: add one, as in '30 s', or pass a number of ` +
+				'milliseconds',
+		);
 	}
 	return value;
 }
@@ -90,6 +92,6 @@ type Converter = (value: unknown, option: string) => string | null;
 // Returns the function for an array whose elements are null or as element() wants them.
 export const arrayOf = (element: Converter) => (values: unknown, option: string) => {
 	if (!Array.isArray(values)) refuse(values, option, 'an array');
-	const each = `each of ${option}`;
+	const each = `each item in ${option}`;
 	return arrayText(values.map((value) => (value === null ? null : element(value, each))));
 };

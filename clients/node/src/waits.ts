@@ -25,8 +25,9 @@ export interface Signal {
 const waitOf = new WeakMap<Job, { error?: TypeError }>(); // by job, while it has one
 
 export function signalName(name: unknown): string {
-	if (Array.isArray(name)) refuse(name, 'the name', 'a string (several go into anyOf)');
-	return text(name, 'the name of a signal');
+	if (Array.isArray(name))
+		refuse(name, 'the signal name', 'a string (to wait for one of several signals, use anyOf)');
+	return text(name, 'the signal name');
 }
 
 // Returns the columns of a suspend operation.
@@ -50,8 +51,8 @@ export async function onlyWait<T>(job: Job, wait: () => Promise<T>): Promise<T> 
 	const other = waitOf.get(job);
 	if (other) {
 		other.error ??= new TypeError(
-			'a job can wait for one thing at a time: use suspend(name, { anyOf }) for the first ' +
-				'of several signals, and runMany for several children',
+			'a job can only wait for one thing at a time: use suspend(name, { anyOf }) to wait ' +
+				'for one of several signals, or runMany() to wait for several child jobs',
 		);
 		throw other.error;
 	}

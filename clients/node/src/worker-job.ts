@@ -179,7 +179,10 @@ export class WorkerJob implements ParentJob {
 
 	// Sends an operation that can suspend the job. Throws LeaseEnded if it does.
 	async #wait(operation: Operation<'suspend' | 'await'>): Promise<OperationResponse> {
-		if (this.#run.chunk) throw new TypeError('a job of a chunk cannot wait');
+		if (this.#run.chunk)
+			throw new TypeError(
+				'a bulk handler cannot wait for signals or child jobs: use a regular handler',
+			);
 		if (this.#run.stepError) throw this.#run.stepError; // resuming would repeat the step
 		const response = await this.#results.call(operation);
 		if (response.status !== 'suspended' && response.status !== 'cancelled') return response;

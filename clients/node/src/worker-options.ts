@@ -132,8 +132,8 @@ export function checkWorkerArguments(database: Database, options: WorkerOptions)
 	}
 	if (isConnection(database)) {
 		throw new TypeError(
-			'a worker opens its own connections: pass a URL or the configuration of a pg ' +
-				'client, not a pool or a connection',
+			'a worker opens its own connections: pass a URL or a pg client configuration, not a ' +
+				'pool or a connection',
 		);
 	}
 	checkOptions(options, OPTIONS);
@@ -146,14 +146,16 @@ export function checkWorkerArguments(database: Database, options: WorkerOptions)
 		if (options[flag] != null) boolean(options[flag], flag);
 	}
 	if (prefetch !== undefined && !(Number.isInteger(prefetch) && prefetch >= 0)) {
-		throw new RangeError(`prefetch must be 0 or more, not ${prefetch}`);
+		throw new RangeError(`prefetch must be a non-negative integer, not ${prefetch}`);
 	}
 	if (heartbeat !== undefined && !(Number.isFinite(heartbeat) && heartbeat >= 1)) {
-		refuse(heartbeat, 'heartbeatInterval', 'a number of milliseconds, 1 or more');
+		refuse(heartbeat, 'heartbeatInterval', 'a positive number of milliseconds');
 	}
 	for (const ms of [options.stopAfter, options.stuckAfter]) {
 		if (ms !== undefined && !(typeof ms === 'number' && ms >= 0)) {
-			throw new RangeError('stopAfter and stuckAfter are numbers of milliseconds, 0 or more');
+			throw new RangeError(
+				'stopAfter and stuckAfter must each be a non-negative number of milliseconds',
+			);
 		}
 	}
 }

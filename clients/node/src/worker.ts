@@ -242,7 +242,10 @@ export class Worker {
 	handle(definition: Definition, ...args: unknown[]): this {
 		checkDefinition(definition, 'the first argument of handle()');
 		const run = args.pop();
-		checkFunction(run, `the last argument of handle(), the handler of "${definition.name}",`);
+		checkFunction(
+			run,
+			`the handler for job "${definition.name}" (the last argument of handle())`,
+		);
 		const [options = {}] = args as { tx?: TransactionSource }[];
 		checkOptions(options, ['tx']);
 		const { tx } = options;
@@ -282,10 +285,13 @@ export class Worker {
 	): this {
 		checkDefinition(definition, 'the first argument of handleMany()');
 		checkOptions(options, ['size', 'wait']);
-		checkFunction(run, `the handler of "${definition.name}"`);
+		checkFunction(run, `the handler for job "${definition.name}"`);
 		const { size, wait } = options;
 		if (!(Number.isInteger(size) && size > 0 && wait >= 0 && wait <= LONGEST_TIMER)) {
-			throw new RangeError('a chunk needs a size of 1 or more, and a wait in milliseconds');
+			throw new RangeError(
+				'the chunk size must be a positive integer, and wait must be a non-negative ' +
+					'number of milliseconds',
+			);
 		}
 		this.#add(definition, { run: alone(run), many: { run, size, wait } });
 		this.#sizeChunks();
@@ -317,15 +323,15 @@ export class Worker {
 		if (this.#queues.length > 0 && !this.#slotsOf(queue)) {
 			this.#log.write(
 				'warn',
-				`"${definition.name}" has a handler, but its queue "${definition.queue}" is not ` +
-					'among the queues of this worker',
+				`job "${definition.name}" has a handler, but this worker does not process its ` +
+					`queue: add "${definition.queue}" to the worker's queues`,
 			);
 		}
 		const other = this.#definitions.get(name, queue);
 		if (other && other.handler.run !== handler.run) {
 			throw new TypeError(
-				`the jobs named "${name}" would have different handlers in the queue ` +
-					`"${queue}": rename one of them`,
+				`the worker already has a handler for jobs named "${name}" in queue "${queue}": ` +
+					'rename one of the jobs',
 			);
 		}
 		const aroundJob = [...this.#aroundJob, ...definition.aroundJob];
@@ -343,12 +349,15 @@ export class Worker {
 	 * @throws `Stuck` if stuck handlers fill all of a queue's slots.
 	 */
 	async run() {
-		if (this.#ended !== null) throw new Error('this worker runs already');
+		if (this.#ended !== null)
+			throw new Error(
+				'the worker is already running: call run() only once, or create a new worker',
+			);
 		if (isChild()) {
 			// Its jobs would start further processes, without end.
 			throw new Error(
-				'a process of inSubprocess() cannot run a worker: write ' +
-					'if (!serveHandler(handler)) worker.runUntilSignal()',
+				'cannot start a worker inside a handler process: guard the call with if ' +
+					'(!serveHandler(handler)) worker.runUntilSignal()',
 			);
 		}
 		this.#exit = null;
@@ -471,15 +480,18 @@ export class Worker {
 				throw error;
 			}
 			if (rows.length === 0) {
-				throw new Error('this database has no jobq: run CREATE EXTENSION jobq in it');
+				throw new Error(
+					'the jobq extension is not installed in this database: run CREATE EXTENSION ' +
+						'jobq, or check the database URL',
+				);
 			}
 			this.#claims.atRouter = rows[0][0] === 'jobq_router';
 			const { sessionLiveness, pooled } = this.#connections[0];
 			if (sessionLiveness && (pooled || this.#claims.atRouter)) {
 				throw new Error(
 					`session liveness does not work behind a ${pooled ? 'pooler' : 'router'}, ` +
-						'whose sessions do not end with the worker: connect directly, or turn ' +
-						'it off',
+						'because the server cannot tell when the worker disconnects: connect ' +
+						'directly, or turn off sessionLiveness',
 				);
 			}
 			this.#checked = true;
@@ -505,7 +517,11 @@ export class Worker {
 		if (grace === undefined) {
 			if (!this.#stopping) this.#stopWithin(this.#options.stopAfter);
 		} else if (typeof grace !== 'number' || !(grace >= 0)) {
-			refuse(grace, 'the grace time of stop()', 'a number of milliseconds, 0 or more');
+			refuse(
+				grace,
+				'the grace period passed to stop()',
+				'a non-negative number of milliseconds',
+			);
 		} else if (this.#givenEnd === null || performance.now() + grace < this.#givenEnd) {
 			this.#givenEnd = performance.now() + grace;
 			this.#stopWithin(grace);
@@ -544,8 +560,9 @@ export class Worker {
 			const names = [...this.#runner.running].slice(0, 5).map((run) => String(run));
 			this.#log.write(
 				'error',
-				`the event loop stood still for ${Math.round(late)} ms, so no lease could be ` +
-					`renewed; these jobs run: ${names.join(', ')}`,
+				`the event loop was blocked for ${Math.round(late)} ms, so leases could not be ` +
+					'renewed. Move CPU-bound or synchronous handlers to inSubprocess(). Running ' +
+					`jobs: ${names.join(', ')}`,
 			);
 		}
 		// After a pause of the process, the server first gets time to tell which leases are lost.
@@ -564,7 +581,7 @@ export class Worker {
 		if (this.#stopping) return;
 		this.#error = error;
 		const fields = { worker: this.#options.name };
-		this.#log.write('error', `the worker stops: ${error.message}`, fields);
+		this.#log.write('error', `the worker is shutting down: ${error.message}`, fields);
 		void this.stop();
 	}
 

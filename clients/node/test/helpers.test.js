@@ -26,7 +26,7 @@ test('a middleware sees a timeout as such, also if the handler returns', async (
 	});
 	await job.enqueueMany(db, [true, false]);
 	await worker.run();
-	assert.deepEqual(errors, ['hang has timed out', 'hang has timed out']);
+	assert.deepEqual(errors, ['hang timed out', 'hang timed out']);
 	await verify();
 });
 

@@ -114,5 +114,5 @@ test('setQueues interrupts an idle wait, and keeps counting running jobs', async
 test('with untilEmpty, a worker without queues exits', async () => {
 	const worker = new jobq.Worker(url, { queues: {}, untilEmpty: true, logger: quiet });
 	await worker.run();
-	assert.match(worker.health().problems[0], /its queues are empty/);
+	assert.match(worker.health().problems[0], /all queues are empty/);
 });

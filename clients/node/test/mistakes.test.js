@@ -19,12 +19,12 @@ function handled(name, handler) {
 
 test('Snooze and RetryIn refuse what they would misread or ignore', () => {
 	for (const delay of [null, undefined, NaN, '', '30', new Date()]) {
-		assert.throws(() => new Snooze(delay, { coolDown: 'queue' }), /the delay of Snooze/);
-		assert.throws(() => new RetryIn(delay), /the delay of RetryIn/);
+		assert.throws(() => new Snooze(delay, { coolDown: 'queue' }), /the Snooze delay/);
+		assert.throws(() => new RetryIn(delay), /the RetryIn delay/);
 	}
 	assert.throws(() => new Snooze(1, { cooldown: 'queue' }), /unknown option "cooldown"/);
 	assert.throws(() => new Snooze(1, 'why', { coolDown: 'queue' }), /reason, coolDown/);
-	assert.throws(() => new RetryIn(1, 'why', { coolDown: 'queue' }), /option of Snooze/);
+	assert.throws(() => new RetryIn(1, 'why', { coolDown: 'queue' }), /use Snooze/);
 });
 
 test('a wrong value is refused with the name of its option', async () => {
@@ -38,12 +38,12 @@ test('a wrong value is refused with the name of its option', async () => {
 	}
 	await assert.rejects(define().enqueue(db, 1, { cost: 1.5 }), /cost must be an integer/);
 	assert.throws(() => define({ priority: () => 1 }), /priority must be an integer/);
-	await assert.rejects(cancel(db, undefined), /the id of a job must be/);
+	await assert.rejects(cancel(db, undefined), /the job ID must be/);
 });
 
 test('backoff must be a synchronous function', () => {
 	for (const backoff of ['fixed', 0, { type: 'exponential' }, async () => 1000]) {
-		assert.throws(() => defineJob('job', { queue: 'q', backoff }), /backoff of "job" must be/);
+		assert.throws(() => defineJob('job', { queue: 'q', backoff }), /backoff .* "job" must/);
 	}
 });
 
@@ -74,7 +74,7 @@ test("an invalid backoff result is logged, and the queue's backoff applies", asy
 
 test('perform refuses wrong options and wrong waits', async () => {
 	const perform = (work, options) => handled('q', (_, job) => work(job)).perform(1, options);
-	await assert.rejects(perform(String, { signal: { paid: 1 } }), /go into signals/);
+	await assert.rejects(perform(String, { signal: { paid: 1 } }), /use the signals option/);
 	await assert.rejects(perform(String, { step: {} }), /unknown option "step"/);
 	for (const [work, error] of [
 		[(job) => job.suspend('d', { any_of: ['a'] }), /unknown option "any_of"/],
@@ -95,7 +95,7 @@ test('two waits at a time fail the job, as does the cool-down of no group', asyn
 	const [race, cool] = await job.enqueueMany(db, [true, false]);
 	await worker.run();
 	assert.match((await getJob(db, race)).lastError, /anyOf/);
-	assert.match((await getJob(db, cool)).lastError, /needs a job with a groupKey/);
+	assert.match((await getJob(db, cool)).lastError, /requires a job with a group key/);
 	await verify();
 });
 
@@ -108,7 +108,7 @@ test('a log has the texts of errors, and a worker keeps only its newest lines', 
 
 test('enqueue refuses the options of enqueueMany', async () => {
 	const job = defineJob('any', { queue: 'any' });
-	await assert.rejects(job.enqueue(db, {}, { uniqueKeys: ['a'] }), /need enqueueMany/);
+	await assert.rejects(job.enqueue(db, {}, { uniqueKeys: ['a'] }), /valid with enqueueMany/);
 });
 
 test('createQueue has all settings, and changes only those that it names', async (t) => {

@@ -48,7 +48,7 @@ test('a large number arrives beside a string with millions of escapes', () => {
 test('a payload that would change is refused, unless parse can restore it', async (t) => {
 	const job = jobq.defineJob('any', { queue: await queue(t) });
 	const parsed = jobq.defineJob('any', { queue: job.queue, parse: (payload) => payload });
-	const refused = { name: 'TypeError', message: /^payload\.a\[0\] would not arrive as it is/ };
+	const refused = { name: 'TypeError', message: /^payload\.a\[0\] is not JSON-serializable/ };
 	for (const value of [NaN, undefined, new Map([[1, 2]]), new Set(), () => {}, new Error('no')]) {
 		await assert.rejects(job.enqueue(db, { a: [value] }), refused);
 		await assert.rejects(parsed.enqueueMany(db, [{ a: [value] }]), refused);
@@ -77,7 +77,7 @@ test('a middleware that replaces a job, or calls next() too late, adds none', as
 		jobs[0] = { ...jobs[0], payload: 'sealed' };
 		return next();
 	};
-	await assert.rejects(enqueue(replace), /changed the list of jobs/);
+	await assert.rejects(enqueue(replace), /must not add, remove or replace jobs/);
 	let late;
 	const postpone = (jobs, next) => void (late = next);
 	await assert.rejects(enqueue(postpone), /without calling next/);
@@ -114,7 +114,7 @@ test('a job never gets the handler of another worker or of another queue', async
 	new jobq.Worker(url, options).handle(job, () => 'other');
 	const namesake = jobq.defineJob('any', { queue: 'other' });
 	worker.handle(namesake, () => 'namesake');
-	assert.throws(() => worker.handle(job, () => 'second'), /rename one of them/);
+	assert.throws(() => worker.handle(job, () => 'second'), /rename one of the jobs/);
 	await worker.run();
 	assert.equal((await jobq.getJob(db, id)).result, 'own');
 	await verify();

@@ -58,7 +58,7 @@ test('a handler in a process has all of its job, and harms no other', async (t) 
 	await untilJobs([steps, ...others], 'completed');
 	await untilJobs([crash, discard], 'dead');
 	assert.deepEqual(await column('result', steps), [true, 30]);
-	assert.match(await column('last_error', crash), /has ended by signal SIGKILL/);
+	assert.match(await column('last_error', crash), /was killed by signal SIGKILL/);
 	assert.match(
 		await column('last_error', discard),
 		/^no stock; caused by sold out\n.*in-subprocess\.js.*sold out/s,
@@ -293,7 +293,7 @@ test('a job that is aborted during the start of its process never begins', async
 	const [job, abort] = [jobIn(file), new AbortController()];
 	const performed = job.perform(1, { signal: abort.signal });
 	abort.abort('cancelled');
-	await assert.rejects(performed, /aborted before its handler began/);
+	await assert.rejects(performed, /aborted before its handler started/);
 	go();
 	await job.perform(2);
 	assert.equal(read('.ran'), '2');
@@ -310,7 +310,7 @@ const performIn = (file) => jobIn(file).perform({});
 test('a job loses no attempt if SIGTERM ends its process before serveHandler', async (t) => {
 	const file = program(t, "process.kill(process.pid, 'SIGTERM'); setInterval(() => {}, 1000);");
 	const job = jobIn(file);
-	await assert.rejects(job.perform({}), { name: 'Snooze', reason: /got SIGTERM at its start/ });
+	await assert.rejects(job.perform({}), { name: 'Snooze', reason: /SIGTERM during startup/ });
 	// A file that always ends like that fails its jobs.
 	await assert.rejects(job.perform({}), /by signal SIGTERM without calling serveHandler/);
 });
@@ -330,12 +330,12 @@ test('a file has to call serveHandler once, and must not run a worker', async (t
 	await assert.rejects(performIn(together), /more than once/);
 	const worker = 'new jobq.Worker("", { queues: { any: 1 } }).run().catch(({ message }) => {';
 	const told = program(t, `${worker} jobq.serveHandler(() => message); });`);
-	assert.match(await performIn(told), /cannot run a worker/);
+	assert.match(await performIn(told), /cannot start a worker/);
 
 	const timers = t.mock.method(globalThis, 'setTimeout').mock;
 	const endless = performIn(program(t, 'setInterval(() => {}, 1000);'));
 	timers.calls.find((call) => call.arguments[1] === 30000).arguments[0]();
-	await assert.rejects(endless, /has run for 30 s without calling serveHandler/);
+	await assert.rejects(endless, /ran for 30 s without calling serveHandler/);
 });
 
 test('one file can be worker and child, which gets loaders, but no debugger', async (t) => {

@@ -197,7 +197,7 @@ test('results that the server refuses cost no other job its result', async (t) =
 		rows.map((row) => row.result),
 		payloads.map((n) => (n in bad ? null : n)),
 	);
-	assert.equal(log.filter((line) => /without its result/.test(line)).length, 4);
+	assert.equal(log.filter((line) => /result could not be stored/.test(line)).length, 4);
 	await verify();
 });
 
@@ -340,7 +340,7 @@ test('a logger that throws or rejects harms no job, and its error is shown', asy
 		await worker.handle(job, (payload) => assert.ok(payload)).run();
 		await untilJobs([bad], 'dead');
 		await untilJobs([good], 'completed');
-		assert.match(printed.calls[0].arguments[0], /the logger has failed\n.*no log/);
+		assert.match(printed.calls[0].arguments[0], /the logger failed\)\n.*no log/);
 	}
 });
 
@@ -376,9 +376,9 @@ test('the health endpoint', async (t) => {
 });
 
 test('mistakes are explained', async () => {
-	assert.throws(() => new Worker(url, {}), /a worker needs queues/);
-	assert.throws(() => new Worker(url, { queues: { mail: 0 } }), /must be 1 or more/);
-	assert.throws(() => defineJob('mail'), /needs a queue/);
+	assert.throws(() => new Worker(url, {}), /queues must map queue names/);
+	assert.throws(() => new Worker(url, { queues: { mail: 0 } }), /must be a positive integer/);
+	assert.throws(() => defineJob('mail'), /requires a queue/);
 	await assert.rejects(
 		defineJob('mail', { queue: 'q' }).enqueue({ query: sql }, {}, { dealy: '1 hour' }),
 		/unknown option "dealy". Did you mean "delay"/,
@@ -401,7 +401,7 @@ test('a second handler for a name is refused', async () => {
 	const jobs = [1, 2].map(() => defineJob('send', { queue: 'mail' }));
 	const options = { queues: { mail: 1 } };
 	const workers = jobs.map((job) => new Worker(url, options).handle(job, () => {}));
-	assert.throws(() => workers[0].handle(jobs[1], () => {}), /"send" .*different handlers/);
+	assert.throws(() => workers[0].handle(jobs[1], () => {}), /already has a handler .*"send"/);
 	await assert.rejects(runAll({ query: sql }, jobs), /"send" .*different handlers/);
 });
 
@@ -446,13 +446,13 @@ test('stop works at any time, waits for the end, and never rejects', async (t) =
 	const early = new Worker(assert.fail, { queues: { q: 1 } });
 	await early.stop();
 	await early.run();
-	assert.throws(() => early.stop('SIGTERM'), /a number of milliseconds/);
+	assert.throws(() => early.stop('SIGTERM'), /a non-negative number of milliseconds/);
 
 	const job = defineJob('last', { queue: await queue(t) });
 	let stopped;
 	const { worker } = work(t, { [job.queue]: 1 }, []);
 	worker.handle(job, () => void (stopped = worker.stop()));
-	await assert.rejects(worker.run(), /runs already/);
+	await assert.rejects(worker.run(), /is already running/);
 	const id = await job.enqueue({ query: sql });
 	await until('the job runs', () => stopped !== undefined);
 	await stopped;
@@ -484,7 +484,7 @@ test('a worker warns once if its slots exceed the pool of their transactions', a
 	const { worker, log } = work(t, { [a]: 3, [b]: 2, [c]: 2 }, handlers);
 	await until('it works', () => worker.health().healthy);
 	assert.equal(log.filter((line) => line.includes('pool')).length, 1);
-	assert.match(log[0], /have 5 slots, but .* has 4 connections.*raise max/);
+	assert.match(log[0], /has 5 slots .* has only 4 connections.*increase the pool's max/);
 });
 
 test('a closed pool stops the worker, and costs no attempt', async (t) => {
@@ -520,7 +520,7 @@ test('a handler for another queue is logged', () => {
 	const worker = new Worker(url, { queues: { q: 1 }, logger: loggerInto(log) });
 	for (const name of ['q', 'other']) worker.handle(defineJob(name, { queue: name }), () => {});
 	assert.equal(log.length, 1);
-	assert.match(log[0], /its queue "other" is not among/);
+	assert.match(log[0], /add "other" to the worker's queues/);
 });
 
 test('a promise is no payload', async (t) => {

@@ -13,9 +13,9 @@ from jobq.testing import run_all
 
 @pytest.mark.parametrize("backoff", ["fixed", 0, asyncio.sleep])
 def test_backoff_must_be_a_synchronous_function(backoff):
-    with pytest.raises(TypeError, match=r"backoff of .* must be a synchronous function"):
+    with pytest.raises(TypeError, match=r"backoff option of .* must be a synchronous function"):
         jobq.job(queue="q", backoff=backoff)(lambda payload: None)
-    with pytest.raises(TypeError, match=r"backoff of .* must be a synchronous function"):
+    with pytest.raises(TypeError, match=r"backoff option of .* must be a synchronous function"):
         jobq.job_many(queue="q", size=2, wait=0, backoff=backoff)(lambda payloads: None)
 
 
@@ -30,7 +30,7 @@ def test_an_invalid_delay_is_logged_and_ignored(db, queue, jobs, caplog, delay, 
     flaky.enqueue(db, None)
     run_all("" if in_worker else db, [flaky], ignore_errors=True)
     assert jobs.column("state") == ["completed"]
-    assert "uses the queue's backoff" in caplog.text
+    assert "falls back to the queue's backoff" in caplog.text
 
 
 @pytest.mark.parametrize("delay", [datetime.timedelta(hours=1), jobq.RetryIn("1 hour")])

@@ -39,7 +39,7 @@ def test_the_application_provides_logging_and_middleware(db, queue, tmp_path, op
 
 def test_without_a_log_handler_the_command_prints_why_it_exits(queue, tmp_path):
     setup = "import logging.config; logging.config.dictConfig({'version': 1})"
-    assert "has exited: its queues are empty" in run_worker(tmp_path, queue, setup).stderr
+    assert "has stopped: all queues are empty" in run_worker(tmp_path, queue, setup).stderr
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])

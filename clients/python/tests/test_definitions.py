@@ -139,7 +139,7 @@ def test_parameters_as_for_celery_are_refused():
     for function in (typed, untyped, keyword):
         with pytest.raises(TypeError, match="cannot have the parameter reason"):
             jobq.job(queue="q")(function)
-    with pytest.raises(TypeError, match="function of the payload"):
+    with pytest.raises(TypeError, match="function that takes the payload"):
         jobq.job(queue="q", group_key="user")(lambda payload: None)
     with pytest.raises(TypeError, match='unknown option "attempts"'):
         jobq.job(queue="q", attempts=3)(lambda payload: None)
@@ -168,7 +168,7 @@ def test_one_middleware_serves_all_kinds_of_jobs(db, queue, jobs):
     with working(fails, writes, around_job=[note]):
         assert jobs.states() == ["dead", "completed"]
     assert sorted(seen) == [("fails", "no"), ("writes", None)]
-    with pytest.raises(TypeError, match="a def with one yield"):
+    with pytest.raises(TypeError, match="function with one yield"):
         jobq.Worker(jobs=[fails], around_job=[fails.function])
     with pytest.raises(TypeError, match="lists of middleware"):
         jobq.job(queue=queue, around_enqueue=note)(writes.function)
@@ -180,7 +180,7 @@ def test_a_middleware_cannot_replace_a_job(db, queue):
         yield
 
     send = jobq.job(queue=queue, around_enqueue=[replace])(lambda payload: None)
-    with pytest.raises(TypeError, match="changed the list of jobs"):
+    with pytest.raises(TypeError, match="must not add, remove or replace jobs"):
         send.enqueue(db, "secret")
 
 

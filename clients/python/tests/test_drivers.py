@@ -317,7 +317,7 @@ def test_a_wait_in_a_savepoint_fails(db, queue):
 
     with db.transaction(force_rollback=True):
         ids = wait.enqueue_many(db, [False, True], max_attempts=1)
-        with pytest.raises(RuntimeError, match="outside of nested"):
+        with pytest.raises(RuntimeError, match="inside a nested transaction"):
             run_all(db, [wait])
         assert [jobq.get_job(db, one).state for one in ids] == ["suspended", "dead"]
 

@@ -191,14 +191,14 @@ def test_a_worker_warns_of_more_slots_than_connections(db, queue, jobs, caplog):
             with working(job, queues=queues):
                 assert set(jobs.states()) == {"completed"}
             assert caplog.text.count("max_size") == warnings
-    assert f"3 slots for {queue}, but the pool of their handlers has 2 connections" in caplog.text
+    assert f"3 slots for {queue}, but the handlers' pool has only 2 connections" in caplog.text
 
 
 def test_a_closed_pool_stops_the_worker_and_costs_no_attempt(db, queue):
     with psycopg_pool.ConnectionPool(min_size=1) as pool:
         job = jobq.job(queue=queue, tx=pool.connection, max_attempts=1)(lambda payload: None)
     job_id = job.enqueue(db, 1)
-    with pytest.raises(RuntimeError, match="close it only after the worker has ended"):
+    with pytest.raises(RuntimeError, match="close it only after the worker has stopped"):
         jobq.Worker(jobs=[job], until_empty=True).run()
     assert jobq.get_job(db, job_id).state in ("ready", "delayed")
 

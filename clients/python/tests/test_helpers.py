@@ -30,7 +30,7 @@ def test_perform(db, queue):
     result = asyncio.run(order.perform({"n": [1, 2]}, signals={"paid": "yes"}))
     assert result == [{"n": [1, 2]}, 17, "yes", None]
     assert write.perform(1, db) is db
-    with pytest.raises(TypeError, match="needs a connection"):
+    with pytest.raises(TypeError, match="needs a transaction"):
         write.perform(1).execute("SELECT 1")
 
 
@@ -94,7 +94,7 @@ def test_an_async_test_runs_jobs_in_its_own_loop(db, queue):
 def test_a_forgotten_await_names_jobq(db, queue):
     async def test():
         async with await psycopg.AsyncConnection.connect() as connection:
-            with pytest.warns(RuntimeWarning, match="'call of jobq' was never awaited"):
+            with pytest.warns(RuntimeWarning, match="'jobq call' was never awaited"):
                 jobq.job(queue=queue, name="forgotten")(lambda payload: None).enqueue(connection, 1)
 
     asyncio.run(test())
@@ -117,7 +117,7 @@ def test_a_middleware_sees_a_timeout_as_such(db, queue):
     hang.enqueue(db, 1)
     with working(hang, around_job=[note]):
         until(lambda: errors)
-    assert repr(errors) == "[TimeoutError('hang has timed out')]"
+    assert repr(errors) == "[TimeoutError('hang timed out')]"
 
 
 def test_run_all(db, queue):

@@ -50,7 +50,7 @@ def test_wrong_waits_fail_the_job_as_does_the_cool_down_of_no_group(db, queue, j
     wrong.enqueue_many(db, ["two", "list", "cool"])
     with working(wrong):
         assert jobs.states() == ["dead"] * 3
-    words = ["one thing at a time", "go into any_of", "needs a job with a group_key"]
+    words = ["one thing at a time", "use any_of", "requires a job with a group key"]
     for some, error in zip(words, jobs.column("last_error"), strict=True):
         assert some in error.partition("\n")[0]
 

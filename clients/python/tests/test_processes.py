@@ -50,7 +50,7 @@ def test_a_crash_and_the_time_limit_end_only_their_own_job(db, queue, jobs, tmp_
             until(jobs.ended)
         until(lambda: worker.health()["running"] == 0)
         until(lambda: all(map(has_ended, pids.read_text().split())))
-    assert "has ended by signal 9" in jobs.column("last_error")[0]
+    assert "was killed by signal 9" in jobs.column("last_error")[0]
 
 
 @pytest.mark.parametrize("processes", [None, 1])
@@ -73,7 +73,7 @@ def test_all_queues_share_the_processes(db, queue, jobs):
 
 def test_what_a_child_cannot_import_is_refused():
     local = jobq.job(queue="q", name="local")(lambda payload: None)
-    with pytest.raises(ValueError, match="cannot import the job local"):
+    with pytest.raises(ValueError, match='cannot import job "local"'):
         jobq.Worker(jobs=[local], processes=1)
     with pytest.raises(ValueError, match="cannot import the middleware"):
         jobq.Worker(jobs=[work], around_job=[lambda job: outer(job)], processes=1)
@@ -98,7 +98,7 @@ if {guard}:
         return subprocess.run(command, capture_output=True, text=True, timeout=120)
 
     db.execute("SELECT jobq.enqueue(%s, name => 'pid')", (queue,))
-    assert 'below if __name__ == "__main__"' in start("True").stderr.splitlines()[-1]
+    assert 'with if __name__ == "__main__"' in start("True").stderr.splitlines()[-1]
     assert jobs.column("attempt") == [0]
     ended = start("__name__ == '__main__'")
     assert (ended.returncode, ended.stderr) == (0, "")
@@ -120,8 +120,8 @@ if __name__ == "__main__":
 """)
     db.execute("SELECT jobq.enqueue(%s, name => 'late', max_attempts => 1)", (queue,))
     said = subprocess.check_output([sys.executable, tmp_path / "program.py"], timeout=120)
-    assert b"no child process has finished its imports" in said
-    assert "starts another worker" in jobs.column("last_error")[0]
+    assert b"no handler process has finished starting up" in said
+    assert "cannot start a worker" in jobs.column("last_error")[0]
 
 
 def test_the_processes_end_if_their_worker_is_killed(db, queue, jobs, tmp_path):

@@ -22,7 +22,7 @@ def test_an_idle_worker_notices_new_queues(db, queue, jobs, monkeypatch):
         sql = "SELECT queue, slots FROM jobq.workers WHERE worker = %s"
         until(lambda: db.execute(sql, [worker.name]).fetchall() == [(queue, 3)])
         assert list(worker._slots.queues) == [f"{queue}*"]
-    assert worker.health()["problems"] == ["the worker has exited: it was asked to stop"]
+    assert worker.health()["problems"] == ["the worker has stopped: a shutdown was requested"]
 
 
 def test_running_jobs_count_when_their_queue_returns(db, queue, jobs):

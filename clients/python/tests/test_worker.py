@@ -126,7 +126,7 @@ def test_a_payload_that_does_not_fit_fails_only_its_job(db, queue, jobs):
         assert jobs.states() == ["completed", "dead", "completed", "dead", "dead", "dead"]
     errors = jobs.column("last_error", "state = 'dead'")
     assert "to\n  Field required" in errors[0]
-    assert "Python cannot read the JSON" in errors[1]
+    assert "cannot decode the job's JSON" in errors[1]
 
 
 @pytest.mark.parametrize("result", ["\0", float("nan"), object(), "x" * 300_000])
@@ -188,7 +188,7 @@ def test_a_task_group_keeps_the_meaning_of_errors(db, queue, jobs):
 def test_options_that_are_no_numbers_are_refused():
     job = jobq.job(queue="mail", name="send")(lambda payload: None)
     for options in ({"stop_after": "25"}, {"stuck_after": float("nan")}, {"queues": {"mail": 1.5}}):
-        with pytest.raises(ValueError, match="or more"):
+        with pytest.raises(ValueError, match=r"non-negative number|positive integer"):
             jobq.Worker(jobs=[job], **options)
 
 
@@ -201,7 +201,7 @@ def test_a_delay_that_cannot_be_read(db, queue, jobs):
     with working(snooze):
         assert jobs.states() == ["dead"] * 2
     errors = jobs.column("last_error")
-    assert "a time span is a text such as '5 min'" in errors[0]
+    assert "a duration must be an interval such as '5 min'" in errors[0]
     assert errors[1] == 'invalid input syntax for type interval: "soon"'
 
 
@@ -646,7 +646,7 @@ def test_more_queues_than_one_call_takes(db):
 def test_a_malformed_url_shows_no_password(url, caplog):
     job = jobq.job(queue="mail", name="send")(lambda payload: None)
     with working(job, url=url, stop_after=0) as worker:
-        until(lambda: "does not work" in caplog.text)
+        until(lambda: "database is unavailable" in caplog.text)
         assert "secret" not in f"{worker.health()} {caplog.text}"
 
 
@@ -776,7 +776,7 @@ def test_a_lost_lease_is_logged_and_counted(db, queue, jobs, caplog):
         db.execute("SELECT jobq.end_leases(%s)", (worker.name,))
         assert jobs.states() == ["completed"]
         until(lambda: worker.health()["lost"] == 1)
-    assert "(hold) has lost its lease" in caplog.text
+    assert "(hold) lost its lease" in caplog.text
 
 
 def test_a_handler_that_continues_without_its_lease_is_counted_once(db, queue, jobs):

@@ -227,7 +227,7 @@ def test_requeues_end():
 
 def test_a_job_that_is_no_message_dies_alone():
     [(job,)] = sql("SELECT jobq.enqueue('celery', '[1]')")
-    until(lambda: sql("SELECT FROM jobq.job(%s) WHERE last_error ~ 'no message of Celery'", job))
+    until(lambda: sql("SELECT FROM jobq.job(%s) WHERE last_error ~ 'not a valid Celery'", job))
     assert value(tasks.add.delay(1, 1)) == 2
 
 
@@ -787,7 +787,7 @@ def test_roles_with_the_least_privileges(start):
     sql("SELECT jobq.grant_queue('least', 'runner', '{consume}')")
     with app.connection_for_write("jobq://sender@/shop") as connection:
         result = tasks.add.apply_async([1, 2], queue="least", connection=connection)
-        with pytest.raises(ChannelError, match="may not create"):
+        with pytest.raises(ChannelError, match="have an administrator run"):
             tasks.add.apply_async([1, 2], queue="missing", connection=connection)
         with pytest.raises(ChannelError, match="worker_enable_remote_control"):
             app.control.ping(connection=connection)

@@ -23,7 +23,7 @@ from .errors import Stuck
 
 def _positive(text: str) -> int:
     if not text.isdigit() or int(text) < 1:
-        raise argparse.ArgumentTypeError(f"{text!r} is not a number of 1 or more")
+        raise argparse.ArgumentTypeError(f"{text!r} is not a positive integer")
     return int(text)
 
 
@@ -35,13 +35,13 @@ def _queue(text: str) -> tuple[str, int | None]:
 def _bytes(text: str) -> int:
     size = re.fullmatch(r"([1-9]\d*) ?([kMG]B)?", text)
     if size is None:
-        raise argparse.ArgumentTypeError(f"{text!r} is not a size such as 500MB")
+        raise argparse.ArgumentTypeError(f"invalid size {text!r}: expected a value such as 500MB")
     return int(size[1]) << 10 * [None, "kB", "MB", "GB"].index(size[2])
 
 
 def _name(text: str) -> str:
     if not 1 <= len(text.encode()) <= 256:
-        raise argparse.ArgumentTypeError("the name of a worker must have 1 to 256 bytes")
+        raise argparse.ArgumentTypeError("the worker name must be 1 to 256 bytes long")
     return text
 
 
@@ -63,7 +63,7 @@ def add_worker_arguments(parser: argparse.ArgumentParser) -> None:
         "--heartbeat-interval",
         type=float,
         metavar="SECONDS",
-        help="how often to extend leases and check for cancellations (default: 10)",
+        help="how often to renew leases and check for cancellations (default: 10)",
     )
     add("--processes", type=_positive, metavar="N", help="run handlers in N child processes")
     add("--prefetch", type=int, metavar="N", help="maximum jobs to prefetch (default: 1000)")
@@ -121,7 +121,7 @@ def main() -> None:
         action="append",
         default=[],
         metavar="MODULE:FUNCTION",
-        help="run this middleware around every job; repeat it for more, outermost first",
+        help="middleware to run around every job; repeatable, outermost first",
     )
     parsed = parser.parse_args()
     sys.path.insert(0, "")

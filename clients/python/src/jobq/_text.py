@@ -27,7 +27,9 @@ def interval(value: Interval) -> str:
         return f"{value // datetime.timedelta(microseconds=1)} microseconds"
     if isinstance(value, str):
         return value
-    raise TypeError(f"a time span is a text such as '5 min', or a timedelta, and not {value!r}")
+    raise TypeError(
+        f"a duration must be an interval such as '5 min', or a timedelta, not {value!r}"
+    )
 
 
 def timestamp(value: str | datetime.datetime) -> str:
@@ -51,7 +53,10 @@ def _plain(value: object) -> Any:
     import pydantic_core
 
     def refuse(unknown: object) -> None:
-        raise TypeError(f"{type(unknown).__name__} has no JSON form")
+        raise TypeError(
+            f"a value of type {type(unknown).__name__} is not JSON-serializable. Pass plain JSON"
+            " values, a dataclass or a pydantic model"
+        )
 
     if isinstance(value, Iterator):  # to write it would use it up
         refuse(value)

@@ -32,14 +32,16 @@ class Snooze(Exception):
         **parts: float,
     ) -> None:
         if cool_down not in (None, "queue", "group"):
-            raise ValueError(f'cool_down is "queue" or "group", not {cool_down!r}')
+            raise ValueError(f'cool_down must be "queue" or "group", not {cool_down!r}')
         check_options("Snooze", parts, ("delay", "reason", "cool_down", *_UNITS))
         if (delay is None) == (not parts):
-            raise TypeError("Snooze needs one delay, such as '5 min' or minutes=5, and not None")
+            raise TypeError(
+                "Snooze requires exactly one delay that is not None, such as '5 min' or minutes=5"
+            )
         self.reason = None if reason is None else str(reason)
         self.cool_down = cool_down
         self.delay = interval(datetime.timedelta(**parts) if delay is None else delay)
-        super().__init__(f"again in {self.delay}")
+        super().__init__(f"snoozed for {self.delay}")
 
 
 class RetryIn(Exception):
@@ -54,7 +56,7 @@ class RetryIn(Exception):
 
     def __init__(self, delay: Interval | None, error: object = "") -> None:
         self.delay = None if delay is None else interval(delay)
-        super().__init__(str(error) or f"again in {delay}")
+        super().__init__(str(error) or f"the handler requested a retry in {delay}")
         if isinstance(error, BaseException):
             self.__cause__ = error
 

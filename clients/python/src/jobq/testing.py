@@ -190,8 +190,8 @@ def _raising_errors(found: Definitions, ignore_errors: bool) -> Iterator[Definit
 def _run_in_worker(url: Url, found: Definitions, queues: list[str], ahead: Interval | None) -> None:
     if _in_event_loop() and any(one.is_async for one in found.values()):
         raise RuntimeError(
-            "run_all(url) would run async jobs in another event loop than that of this test:"
-            " use await run_all_async(url, jobs)"
+            "run_all(url) would run async jobs outside this test's event loop: use await"
+            " run_all_async(url, jobs)"
         )
     worker = _QuietWorker(url, jobs=found.values())
     thread = threading.Thread(target=worker.run, daemon=True)
@@ -210,7 +210,10 @@ def _use_read_committed(db: psycopg.Connection[Any]) -> None:
     if isolation == "read committed":
         return
     if pid != db.info.backend_pid:  # a pooler would pass the setting on to its other clients
-        raise RuntimeError("run_all needs a direct connection unless READ COMMITTED is the default")
+        raise RuntimeError(
+            "run_all() cannot use a connection pooler unless the default isolation level is READ"
+            " COMMITTED: connect directly"
+        )
     db.execute("SET default_transaction_isolation = 'read committed'")
 
 
@@ -231,4 +234,6 @@ def _wait_idle(
             return
         if time.monotonic() > limit:
             problems = "".join(f"; {problem}" for problem in health["problems"])
-            raise TimeoutError(f"after {LONGEST} s, there are still jobs to run{problems}")
+            raise TimeoutError(
+                f"timed out after {LONGEST} s waiting for the remaining jobs{problems}"
+            )

@@ -77,4 +77,4 @@ def test_browser_on_another_origin_cannot_use_cors(app, page):
             credentials: 'include', headers: { 'Jobq-Token': 'none' } }).then(r => r.text())""",
         f"{app.origin}/admin/jobs/api/enqueue",
     )
-    assert "another origin" in text and jobs(app) == before
+    assert "Cross-origin" in text and jobs(app) == before

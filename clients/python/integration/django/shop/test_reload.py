@@ -80,7 +80,7 @@ class Reload(TransactionTestCase):
         self.go.touch()
         self.code.write_text("def (:")
         self.change_code()
-        self.until(lambda: "keeps its old code" in self.log.read_text())
+        self.until(lambda: "not reloading the worker" in self.log.read_text())
         self.code.write_text(PROGRAM)
         os.utime(self.code, (0, time.time() + 10**6))  # later than the times of change_code
         self.until(lambda: self.log.read_text().count("started on queues") == 2)

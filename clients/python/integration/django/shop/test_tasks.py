@@ -260,7 +260,7 @@ class Worker(TransactionTestCase):
         mail, payment = confirm.enqueue("ada"), charge.enqueue("ada", 1)
         call_command("jobq_worker", "--until-empty", "--exclude=default", verbosity=0)
         self.assertEqual((reloaded(mail).status, reloaded(payment).status), ("READY", "SUCCESSFUL"))
-        with self.assertRaisesMessage(CommandError, "'mial' is not in QUEUES"):
+        with self.assertRaisesMessage(CommandError, "'mial' is not in the QUEUES setting"):
             call_command("jobq_worker", "--queue=mial")
 
     def test_a_new_task_is_left_to_newer_workers(self):
@@ -317,7 +317,7 @@ class Admin(TestCase):
         with connection.cursor() as cursor:
             cursor.execute("GRANT SELECT ON auth_user, django_session TO support")
             cursor.execute(grant % "enqueue" + "SET LOCAL ROLE support")
-            self.assertContains(self.client.get("/admin/jobq/job/"), "the privilege read")
+            self.assertContains(self.client.get("/admin/jobq/job/"), "the read privilege")
             self.assertEqual(self.client.get(job).status_code, 404)
             cursor.execute(grant % "read" + "SET LOCAL ROLE support")
             self.assertContains(self.client.get("/admin/jobq/job/"), job)

@@ -138,5 +138,5 @@ async def _read_body(receive: Any) -> bytes:
                 if len(body) > MAX_BODY or not message.get("more_body"):
                     return bytes(body)
     except TimeoutError:
-        raise HttpError(408, "08P01", "The request body took too long.") from None
+        raise HttpError(408, "08P01", "Timed out reading the request body.") from None
     raise HttpError(*BAD_BODY)

@@ -46,7 +46,7 @@ _DENIED = (
     403,
     "28000",
     "Access denied.",
-    "Sign in to the application as a user who may open this dashboard.",
+    "Sign in to the application as a user with access to this dashboard.",
 )
 _NOT_FOUND = (404, "42704", "The dashboard has no such page or function.")
 _TOO_LARGE = (413, "08P01", "The request is larger than 1 MB.")
@@ -56,7 +56,7 @@ _OUTCOME_UNKNOWN = (
     503,
     "08007",
     "The connection was lost. The change may or may not have been applied.",
-    "Check before you try again.",
+    "Check whether it took effect before you try again.",
 )
 
 
@@ -123,7 +123,7 @@ class Call:
         same_host = origin in (None, f"http://{host}", f"https://{host}")
         if not (site == "same-origin" if site else same_host):
             hint = "Behind a proxy, use HTTPS or forward the Host header."
-            raise HttpError(403, "08P01", "The request comes from another origin.", hint)
+            raise HttpError(403, "08P01", "Cross-origin requests are not allowed.", hint)
         if not self.headers.get("jobq-token"):
             raise HttpError(403, "08P01", "The request has no Jobq-Token header.")
         length = self.headers.get("content-length", "")

@@ -91,7 +91,8 @@ def _parse(text: str) -> dict[str, Any]:
         if "invalid URI query parameter" in str(error):
             raise
         raise ValueError(
-            "the URL is malformed: check its scheme, and percent-encode its password"
+            "the database URL is malformed: use the form postgresql://user@host:port/dbname, and"
+            " percent-encode special characters in the password"
         ) from None
 
 
@@ -156,7 +157,9 @@ class Connection:
             # Most poolers tell their clients a process id of their own making.
             self.pooled = self._session_changes or pid != str(connection.pgconn.backend_pid)
             if self.session_liveness and self.pooled:  # its other clients would get the setting
-                log.warning("session liveness is off behind a pooler")
+                log.warning(
+                    "session liveness is disabled because the connection goes through a pooler"
+                )
             elif self.session_liveness:
                 self._begin(5, connection.pgconn.send_query, b"SET jobq.session_liveness = on")
                 self._await(self._read)
@@ -245,13 +248,13 @@ class Connection:
     def wait(self, or_writable: bool = False) -> None:
         """Waits until the server has sent something. Raises `Lost` if that is overdue."""
         if not self._ready(self._end - time.monotonic(), or_writable):
-            raise self._lost("the server has not answered in time")
+            raise self._lost("the server did not respond in time")
 
     def receive(self) -> Rows | None:
         """Reads what has come, without waiting. Returns None if the answer is not complete."""
         rows = self._read()
         if rows is not None and self.problem is not None:
-            log.info("the connection for %s works again", self._role)
+            log.info("database is available again (%s connection)", self._role)
             self.problem, self._pause = None, 0
         return rows
 
@@ -280,7 +283,7 @@ class Connection:
         except psycopg.Error as error:
             raise self._lost(error) from None
         if pg.status == _BROKEN:
-            raise self._lost(self._refused or "the connection has broken")
+            raise self._lost(self._refused or "the connection was lost")
         if self._refused is not None:
             self._session_changes |= self._refused.sqlstate in _OTHER_SESSION
             if self._is_session_fault(self._refused.sqlstate):
@@ -319,7 +322,7 @@ class Connection:
 
     def failed(self, error: Exception) -> float:
         """Notes why a call has failed, and logs a new reason. Returns the pause in seconds."""
-        problem = f"the connection for {self._role} does not work: {error}"
+        problem = f"database is unavailable ({self._role} connection), retrying: {error}"
         if problem != self.problem:
             log.warning("%s", problem, exc_info=not isinstance(error, Lost | ServerError))
         self.problem, self.failed_at = problem, time.monotonic()

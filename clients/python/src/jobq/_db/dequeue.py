@@ -79,7 +79,7 @@ def _value(text: str) -> Any:
     try:
         return _decode(text)[0]
     except (ValueError, RecursionError) as error:
-        return Unreadable(f"Python cannot read the JSON: {error}")
+        return Unreadable(f"cannot decode the job's JSON: {error}")
 
 
 def wait(

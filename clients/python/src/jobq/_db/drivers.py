@@ -138,7 +138,7 @@ def run(
 
 def _labelled(call: Awaitable[T]) -> Awaitable[T]:
     """Python's warning about a forgotten await shows this name."""
-    call.__qualname__ = "call of jobq"  # type: ignore[attr-defined]
+    call.__qualname__ = "jobq call"  # type: ignore[attr-defined]
     return call
 
 

@@ -47,7 +47,7 @@ class _Readers:
     def _serve(self, url: Url) -> None:
         with self._lock:
             inbox = self._inboxes[url]
-        connection = Connection(url, "logs and events")
+        connection = Connection(url, "log and event")
         while True:
             try:
                 first = inbox.get(timeout=IDLE)

@@ -61,10 +61,11 @@ def _count_places(name: str, function: Function, has_tx: bool) -> int:
     others = [p for p in parameters if p.kind is p.KEYWORD_ONLY and p.default is p.empty]
     others += [p for p in places[1:2] if not _is_job(p)] + places[3 if has_tx else 2 :]
     if others or not count:
-        wrong = f"the parameter {others[0].name}" if others else "no parameters"
+        wrong = f'an unsupported parameter "{others[0].name}"' if others else "no parameters"
         raise TypeError(
-            f"{name}() cannot have {wrong}: it takes one payload, then `job: jobq.Job` if it needs"
-            " it, and with tx the connection. Pass several values as one dataclass or dict"
+            f"handler {name}() has {wrong}: a handler takes one payload, optionally followed by"
+            " `job: jobq.Job` and, if tx is set, the connection. To pass several values, use a"
+            " dataclass or dict"
         )
     return count
 
@@ -83,7 +84,7 @@ class _NoConnection:
     """What a job with tx gets from `perform` if the test has passed no connection."""
 
     def __getattr__(self, name: str) -> Any:
-        raise TypeError("this job needs a connection: call perform(payload, tx=db)")
+        raise TypeError("this handler needs a transaction: call perform(payload, tx=db)")
 
 
 class Definition(BaseDefinition[P]):
@@ -117,15 +118,18 @@ class Definition(BaseDefinition[P]):
         if parse is not None:
             check_function("parse", parse)
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise TypeError("a job must not contain yield: a call of it would not run its code")
+            raise TypeError(
+                "a handler cannot be a generator, because its code would never run: remove the"
+                " yield"
+            )
         self.function = function
         self.queue = queue
         self.name = name or function.__name__
         self.tx = tx
         if backoff is not None and (not callable(backoff) or inspect.iscoroutinefunction(backoff)):
             raise TypeError(
-                f"backoff of {self.name}() must be a synchronous function"
-                f" (attempt, error) -> delay, not {backoff!r}"
+                f'the backoff option of job "{self.name}" must be a synchronous function (attempt,'
+                f" error) -> delay, not {backoff!r}"
             )
         self.backoff = backoff
         self.around_enqueue = middleware.managers(around_enqueue)
@@ -144,7 +148,10 @@ class Definition(BaseDefinition[P]):
         self._keys = {key: self._defaults.pop(key) for key in _OF_PAYLOAD if key in options}
         for key, of_payload in self._keys.items():
             if not callable(of_payload):
-                raise TypeError(f"{key} of {self.name}() must be a function of the payload")
+                raise TypeError(
+                    f'the {key} option of job "{self.name}" must be a function that takes the'
+                    " payload"
+                )
         arguments(self._defaults)  # this checks their types
         self.__doc__ = function.__doc__
         self.__wrapped__ = function
@@ -176,7 +183,7 @@ class Definition(BaseDefinition[P]):
         texts = [self.codec.write(payload, path.format(n)) for n, payload in enumerate(payloads)]
         if function == "enqueue_many" and (key := options.pop("group_key", None)) is not None:
             if options.get("group_keys") is not None:
-                raise TypeError("give group_key or group_keys, not both")
+                raise TypeError("cannot specify both group_key and group_keys")
             options["group_keys"] = [key] * len(texts)
         given = self._with_defaults(function, payloads, {**options, **fixed})
         queue = given.pop("queue", self.queue)
@@ -252,8 +259,8 @@ class Definition(BaseDefinition[P]):
         for option in (*self._defaults, *self._keys):
             if option not in _FOR_SCHEDULES:
                 raise TypeError(
-                    f"{self.name}() has the option {option}, which a schedule cannot give to its"
-                    " jobs: schedule another job that enqueues this one"
+                    f'cannot schedule job "{self.name}" because schedules do not support its'
+                    f" {option} option: schedule a separate job that enqueues it"
                 )
 
     @overload
@@ -631,12 +638,18 @@ def job_many(
         A decorator that returns a `Definition`.
     """
     if not (isinstance(size, int) and size >= 1 and isinstance(wait, int | float) and wait >= 0):
-        raise ValueError("size must be 1 or more, and wait a number of seconds")
+        raise ValueError(
+            "the chunk size must be a positive integer, and wait must be a non-negative number of"
+            " seconds"
+        )
 
     def define(function: Callable[Concatenate[list[P], ...], Any]) -> Definition[P]:
         check_function("the handler", function)
         if len(parameters_of(function)) not in (1, 2):
-            raise TypeError(f"{function.__name__}() must take the payloads, and can take the jobs")
+            raise TypeError(
+                f"bulk handler {function.__name__}() must take a list of payloads, optionally"
+                " followed by a list of jobs"
+            )
         many = Many(function, size, wait)
         one: Definition[P] = Definition(
             _many.handler(many),

@@ -46,7 +46,7 @@ class LogLine:
 
 def _number(name: str, value: int) -> int:
     if not 0 <= operator.index(value) < 2**63:
-        raise ValueError(f"{name} is out of range: {value}")
+        raise ValueError(f"{name} must be a non-negative 64-bit integer, not {value}")
     return int(value)
 
 

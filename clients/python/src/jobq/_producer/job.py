@@ -180,7 +180,7 @@ class Job:
         the rate limits. It is sent in the background.
         """
         if not 0 <= operator.index(cost) < 2**31:
-            raise ValueError(f"a cost must be between 0 and {2**31 - 1}, not {cost}")
+            raise ValueError(f"cost must be a non-negative 32-bit integer, not {cost}")
         self._run.note(cost=int(cost))
 
     @property
@@ -357,9 +357,12 @@ class Job:
                 signal is returned as a dict with `name` and `payload`.
         """
         if not isinstance(name, str):
-            raise TypeError(f"the name must be a str, not {name!r}: several go into any_of")
+            raise TypeError(
+                "the signal name must be a str (to wait for one of several signals, use any_of),"
+                f" not {name!r}"
+            )
         if isinstance(any_of, str):
-            raise TypeError("any_of is a list of names")
+            raise TypeError("any_of must be a list of signal names")
         names = None if any_of is None else list(any_of)
         wait = waits.for_signal(self._run, self._used, name, timeout, run_at, names)
         return self._wait("suspend", wait)
@@ -418,7 +421,10 @@ class Job:
     def _wait(self, what: str, wait: Wait[Any]) -> Any:
         self._run.check_steps()  # resuming would repeat the step
         if self._run.definition.many is not None:
-            raise RuntimeError(f"job.{what}() would end the other jobs of the chunk, too")
+            raise RuntimeError(
+                f"a bulk handler cannot wait for signals or child jobs: call job.{what}() from a"
+                " regular handler"
+            )
         if self._run.definition.is_async or self._run.awaits:
             return self._wait_async(wait)
         self._used.check_thread()
@@ -445,8 +451,8 @@ class Job:
         """The first wait would end the handler, and nothing would wake the job for the second."""
         if self._waits > 1:
             raise RuntimeError(
-                "a job can wait for one thing at a time: use suspend(name, any_of=..) for the first"
-                " of several signals, and run_many for several children"
+                "a job can only wait for one thing at a time: use suspend(name, any_of=...) to"
+                " wait for one of several signals, or run_many() to wait for several child jobs"
             )
 
     async def _wait_async(self, wait: Wait[Any]) -> Any:

@@ -79,7 +79,8 @@ def query_jobs(
     for queue in queues:
         if str(queue).endswith("*"):
             raise ValueError(
-                f"each of queues must be a full queue name, as from list_queues(), not {queue!r}"
+                "each item in queues must be an exact queue name, as returned by list_queues(),"
+                f" not {queue!r}"
             )
     states = get_args(JobState) if states is None else as_list("states", states)
     for state in states:

@@ -323,7 +323,7 @@ class _JobPages:
         self._queue = as_text("queue", queue, "text")
         self._size = int(as_text("page_size", page_size, "int"))
         if self._size < 1:
-            raise ValueError("page_size must be 1 or more")
+            raise ValueError("page_size must be at least 1")
         check_choice("state", filters["state"] or "all", ListState)
         self._filters, self._values = arguments(filters)
 
@@ -391,7 +391,9 @@ def alter_job(
         payload=payload, priority=priority, run_at=run_at, max_attempts=max_attempts
     )
     if not values:
-        raise TypeError("alter_job needs payload, priority, run_at or max_attempts")
+        raise TypeError(
+            "alter_job() requires at least one of payload, priority, run_at or max_attempts"
+        )
     sql = f"SELECT jobq.alter_job({_ID}{named})::text"
     return drivers.run(db, sql, [_id(job_id), *values], lambda rows: None)
 

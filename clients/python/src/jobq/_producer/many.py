@@ -35,7 +35,9 @@ def part(answer: Any, position: int, count: int) -> Any:
         return None
     raise_if_outcome(answer)
     if not isinstance(answer, list | tuple) or len(answer) != count:
-        raise TypeError(f"the handler of a chunk must return None or a list of {count} outcomes")
+        raise TypeError(
+            f"a bulk handler must return None or a list of {count} outcomes, one per job"
+        )
     if isinstance(answer[position], BaseException):
         raise answer[position]
     return answer[position]

@@ -63,13 +63,15 @@ def check(middleware: object) -> None:
     """Raises TypeError if this cannot be a middleware."""
     is_async = inspect.iscoroutinefunction(middleware) or inspect.isasyncgenfunction(middleware)
     if is_async or not callable(middleware):
-        raise TypeError("a middleware is a def with one yield, also for jobs that are async")
+        raise TypeError(
+            "middleware must be a regular (not async) function with one yield, even for async jobs"
+        )
 
 
 def managers(middleware: Sequence[Callable[[Any], Any]]) -> Managers:
     """The value of an option as functions that return context managers."""
     if not isinstance(middleware, Sequence):
-        raise TypeError("around_job and around_enqueue are lists of middleware")
+        raise TypeError("around_job and around_enqueue must be lists of middleware")
     return tuple(map(_manager, middleware))
 
 
@@ -125,7 +127,7 @@ def around_run(run: Run) -> Iterator[None]:
             if run.reason != "timeout":
                 raise
             # The handler's error only tells of the abort, but its stack shows where it was.
-            message = f"{run.name} has timed out"
+            message = f"{run.name} timed out"
             raise TimeoutError(message).with_traceback(error.__traceback__) from None
 
 
@@ -135,5 +137,8 @@ def around_statement(added: Managers, jobs: list[NewJob]) -> Iterator[None]:
     with _inside(added, shown, lambda error: True):
         # To ignore a replaced job would store in the clear what was to be encrypted.
         if list(map(id, shown)) != list(map(id, jobs)):
-            raise TypeError("a middleware has changed the list of jobs: set job.payload")
+            raise TypeError(
+                "middleware must not add, remove or replace jobs: to change a payload, set"
+                " job.payload"
+            )
         yield

@@ -42,7 +42,8 @@ class Names:
         """A second step of this name would get the first one's result, and never do its work."""
         if step in self._finished:
             raise ValueError(
-                f'the step "{step}" is used twice: in a loop, put a number into its name'
+                f'step name "{step}" is used twice: step names must be unique, so in a loop,'
+                " include the index"
             )
 
     def finish(self, step: str) -> None:
@@ -53,8 +54,8 @@ class Names:
         """A new thread has no context, so it is not known whether a step has started it."""
         if self._running and _step.get()[0] is not self:
             raise RuntimeError(
-                "a job cannot wait while another thread runs a step: wait in the thread of that"
-                " step, or after it"
+                "a job cannot wait while a step is running in another thread: wait in that step's"
+                " thread, or after the step has finished"
             )
 
     def next_wait(self, name: str) -> str:

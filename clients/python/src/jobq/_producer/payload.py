@@ -192,8 +192,8 @@ class Codec:
             arrives = self._adapter.validate_json(text)
         if not _same(payload, arrives):
             raise TypeError(
-                f"the payload {reprlib.repr(payload)} would arrive changed, as"
-                f" {reprlib.repr(arrives)}: annotate the first parameter of the function with the"
-                " exact type of the payload, or pass only dicts, lists, strings and numbers"
+                f"payload {reprlib.repr(payload)} is not JSON-serializable without loss: the"
+                f" handler would receive {reprlib.repr(arrives)}. Pass plain JSON values, or"
+                " annotate the handler's first parameter with the payload's exact type"
             )
         return text

@@ -26,12 +26,12 @@ def pool_of(tx: object) -> Pool | None:
         tx = tx.func
     owner: Any = getattr(tx, "__self__", None)
     if size := getattr(owner, "max_size", None):
-        return Pool(owner, size, "max_size of the pool")
+        return Pool(owner, size, "the pool's max_size")
     engine = getattr(owner, "kw", {}).get("bind", owner)  # a sessionmaker has it there
     pool: Any = getattr(engine, "pool", None)
     # SQLAlchemy has no public name for max_overflow, so these connections do not count.
     if callable(getattr(pool, "size", None)) and pool.size():
-        return Pool(pool, pool.size(), "pool_size of the engine (max_overflow does not count)")
+        return Pool(pool, pool.size(), "the engine's pool_size (max_overflow does not count)")
     return None
 
 
@@ -68,9 +68,9 @@ class Pools:
         for pool, names in self._users.items():
             if (total := sum(slots[name] for name in names)) > pool.size:
                 yield (
-                    f"the worker has {total} slots for {', '.join(names)}, but the pool of their"
-                    f" handlers has {pool.size} connections, so jobs can fail while they wait for"
-                    f" one: give these queues fewer slots, or raise {pool.setting}"
+                    f"the worker has {total} slots for {', '.join(names)}, but the handlers' pool"
+                    f" has only {pool.size} connections, so jobs may time out waiting for one:"
+                    f" lower the concurrency, or increase {pool.setting}"
                 )
 
 

@@ -366,7 +366,7 @@ def as_text(name: str, value: Any, kind: str) -> str:
         return to_jsonb(value, name)
     if kind.endswith("[]"):
         if isinstance(value, Iterable) and not isinstance(value, str):
-            each = f"each of {name}"
+            each = f"each item in {name}"
             return _text.array(v if v is None else as_text(each, v, kind[:-2]) for v in value)
     elif kind == "text":
         if isinstance(value, str) and "\0" in value:
@@ -391,7 +391,7 @@ _WANTED = {
     "text": "a str, an int or a UUID",
     "int": "an integer",
     "bigint": "an integer",
-    "interval": "a text such as '5 min', or a timedelta",
+    "interval": "an interval such as '5 min', or a timedelta",
     "timestamptz": "a datetime or a str",
     "boolean": "True or False",
 }

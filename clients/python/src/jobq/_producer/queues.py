@@ -244,7 +244,10 @@ def _read_queue(queue: str, columns: list[str]) -> Steps[dict[str, Any] | None]:
     if not rows:
         return None
     if rows[0][0] is None:
-        message = f'queue "{queue}" does not exist, or this role has no privilege on it'
+        message = (
+            f'queue "{queue}" does not exist, or this role has no privileges on it: create it with'
+            " create_queue(), or have its owner run jobq.grant_queue()"
+        )
         raise ServerError("42704", message)
     return read_row(rows[0][0])
 

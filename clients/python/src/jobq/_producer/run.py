@@ -326,7 +326,7 @@ class Run:
     def may_start(self, now: float) -> bool:
         """Whether the handler may be called now. If it is too late, the job stops."""
         if self.reason is None and now >= self.limit():
-            self.log(logging.WARNING, "does not start, because its lease has ended")
+            self.log(logging.WARNING, "was not started because its lease expired")
             self.reason = "stop"
         return self.reason is None
 

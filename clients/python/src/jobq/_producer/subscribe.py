@@ -116,14 +116,14 @@ def _check_reported(queue: str, wanted: Collection[str], chosen: list[str], aler
     missing = [name for name in wanted if name not in ("lost", *reported)]
     if reported and not missing:
         return
-    settings = ["'" + queue.replace("'", "''") + "'"]
+    settings = [repr(queue)]
     if added := [name for name in missing if name in _ALL] if missing else ["all"]:
-        settings.append("events => '{" + ",".join(chosen + added) + "}'")
+        settings.append(f"events={chosen + added}")
     if "dead_alert" in missing:
-        settings.append("alert_dead => 1")
+        settings.append("alert_dead=1")
     raise ValueError(
-        f'queue "{queue}" does not report {", ".join(missing) or "any event"}:'
-        f" call jobq.alter_queue({', '.join(settings)})"
+        f'queue "{queue}" does not report {", ".join(missing) or "any events"}:'
+        f" to enable reporting, call create_queue(db, {', '.join(settings)})"
     )
 
 
@@ -148,7 +148,9 @@ def subscribe(url: Url, queue: str, *, events: Collection[EventName] | None = No
     check_url(url)
     wanted = None if events is None else tuple(events)
     if wanted is not None and not (wanted and all(name in _KNOWN for name in wanted)):
-        raise ValueError(f"events must be a list with some of {', '.join(_KNOWN)}, not {events!r}")
+        raise ValueError(
+            f"events must be a non-empty list of event names ({', '.join(_KNOWN)}), not {events!r}"
+        )
     if not isinstance(queue, str):
         raise TypeError(f"queue must be a str, not {queue!r}")
     position = 0

@@ -27,6 +27,11 @@ from .run import Answer, BaseDefinition, Run, WithoutServer
 T = TypeVar("T")
 Wait = Generator[Answer, Rows, T]
 
+SUSPENDED_MESSAGE = (
+    "the job is suspended until its signal arrives or its child jobs finish. If you catch this"
+    " error, re-raise it"
+)
+
 
 def _end_if_suspended(run: Run, status: str | None) -> None:
     if status in ("suspended", "cancelled"):
@@ -34,7 +39,7 @@ def _end_if_suspended(run: Run, status: str | None) -> None:
             run.gone = True
         else:
             run.suspended = True
-        raise asyncio.CancelledError(status)
+        raise asyncio.CancelledError(SUSPENDED_MESSAGE if status == "suspended" else status)
 
 
 def for_signal(

@@ -34,11 +34,17 @@ def with_backoff(run: Run, error: BaseException, text: str) -> Fail:
         return Fail(text, retry.delay)
     except BaseException:  # even after SystemExit, the job's failure must be reported
         run.log(
-            logging.ERROR, "uses the queue's backoff: its backoff function failed", exc_info=True
+            logging.ERROR,
+            "falls back to the queue's backoff because its backoff function failed",
+            exc_info=True,
         )
         return Fail(text)
 
 
 def log_refused_delay(run: Run, error: Exception) -> None:
     """Logs that the server refused a retry delay with this error."""
-    run.log(logging.ERROR, "uses the queue's backoff: its retry delay is invalid: %s", error)
+    run.log(
+        logging.ERROR,
+        "falls back to the queue's backoff because its retry delay is invalid: %s",
+        error,
+    )

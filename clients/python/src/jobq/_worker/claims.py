@@ -159,13 +159,16 @@ class Claims(threading.Thread):
     def _check_extension(self) -> None:
         extension = dequeue.extension(self.connection)
         if extension is None:
-            raise Unusable("this database has no jobq: run CREATE EXTENSION jobq in it")
+            raise Unusable(
+                "the jobq extension is not installed in this database: run CREATE EXTENSION jobq,"
+                " or check the database URL"
+            )
         self._at_router = extension == "jobq_router"
         if self.connection.session_liveness and (self.connection.pooled or self._at_router):
             between = "pooler" if self.connection.pooled else "router"
             raise Unusable(
-                f"session liveness does not work behind a {between}, whose sessions do not end with"
-                " the worker: connect directly, or turn it off"
+                f"session liveness does not work behind a {between}, because the server cannot"
+                " tell when the worker disconnects: connect directly, or turn off session_liveness"
             )
 
     def _queues_changed(self) -> bool:
@@ -192,7 +195,12 @@ class Claims(threading.Thread):
             return  # during an outage, handlers may just be waiting for the database
         queue = self._slots.find_stuck(now, self._stuck_after)
         if queue is not None and not self._slots.stopping:
-            self._finish(Stuck(f'all slots of queue "{queue.name}" are stuck'))
+            self._finish(
+                Stuck(
+                    f'all slots for queue "{queue.name}" are stuck in handlers that did not'
+                    " stop when aborted: restart the process"
+                )
+            )
 
     def _rest(self, seconds: float) -> None:
         """Pauses after an error. The leases are extended first afterwards."""
@@ -212,7 +220,7 @@ class Claims(threading.Thread):
                 if not (self._at_router and error.transient):
                     raise
                 # A router says so if one shard does not answer. The others still have jobs.
-                log.warning("claims: %s; the leases are extended again in 1 s", error)
+                log.warning("could not renew leases, retrying in 1 s: %s", error)
                 now = time.monotonic()
                 self._next_heartbeat = now + 1
         self._slots.wants_jobs.clear()
@@ -305,7 +313,7 @@ class Claims(threading.Thread):
         elif self.connection.query(_HELD_BACK, names, timeout=5):
             time.sleep(0.1)
         elif len(queues) == len(self._queues) and not self._queues_changed():
-            self._limits.reach("its queues are empty")
+            self._limits.reach("all queues are empty")
 
     def _claim(self, queues: list[Queue], wait_timeout: float, now: float) -> None:
         window = self._next_window(queues)
@@ -404,7 +412,7 @@ class Claims(threading.Thread):
                     continue
                 except ServerError as own:
                     error = own
-            problem = f'no jobs from queue "{q.name}": {error}'
+            problem = f'cannot claim jobs from queue "{q.name}": {error}'
             if problem != q.problem:
                 log.error("%s", problem, extra={"queue": q.name})
             q.problem, q.retry_at = problem, now + RETRY_QUEUE
@@ -484,7 +492,7 @@ class Claims(threading.Thread):
                 if old.group_key and (run.queue, run.group_key) == (old.queue, old.group_key):
                     old.holds_back = old.holds_back or run.id
                 if run.id in (old.id, old.holds_back):
-                    run.outcome = Release("1 s", "a handler that has timed out still runs")
+                    run.outcome = Release("1 s", "a timed-out handler is still running")
 
     def _release_unknown(self, run: Run) -> Release:
         """Returns the outcome of a job without a handler, and logs each name once."""
@@ -492,7 +500,12 @@ class Claims(threading.Thread):
         if name not in self.unknown and len(self.unknown) < MAX_UNKNOWN:
             self.unknown.add(name)
             reason = f'no handler for jobs named "{name}"'
-            run.log(logging.WARNING, "is left to other workers: %s", reason)
+            run.log(
+                logging.WARNING,
+                "was released for other workers: %s. Check the job name, or add its module to the"
+                " worker's jobs",
+                reason,
+            )
         return WITHOUT_HANDLER
 
     # Leases

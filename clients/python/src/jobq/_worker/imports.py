@@ -78,8 +78,8 @@ def refuse_in_child() -> None:
     """Otherwise each child would start a worker with children of its own."""
     if os.environ.get(NO_WORKER) in ("all", str(os.getpid())):
         raise RuntimeError(
-            "a child process imports the program, which then starts another worker: start the"
-            ' worker below if __name__ == "__main__"'
+            "cannot start a worker inside a handler process: guard the call with if __name__ =="
+            ' "__main__"'
         )
 
 
@@ -90,8 +90,8 @@ def _origin(one: Definition[Any], modules: list[types.ModuleType]) -> Callable[[
             if value is one:
                 return functools.partial(_find, module.__name__, name)
     raise ValueError(
-        f"a child process cannot import the job {one.name}: define it at the top level of a"
-        " module, and pass that module in jobs"
+        f'handler processes cannot import job "{one.name}": define it at the top level of a'
+        " module, and add that module to the worker's jobs"
     )
 
 
@@ -99,8 +99,8 @@ def _find(module: str, name: str) -> Any:
     found = getattr(importlib.import_module(module), name, None)
     if not isinstance(found, Definition):
         raise ImportError(
-            f"an import of {module} does not define the job {name}: define it at the top level of"
-            ' a module, and not below if __name__ == "__main__"'
+            f'importing {module} does not define job "{name}": define it at the top level of the'
+            ' module, outside the if __name__ == "__main__" block'
         )
     return found
 
@@ -110,6 +110,6 @@ def _pickled(middleware: JobMiddleware) -> bytes:
         return pickle.dumps(middleware)
     except (pickle.PicklingError, AttributeError, TypeError) as error:
         raise ValueError(
-            f"a child process cannot import the middleware {middleware!r}: define it at the top"
+            f"handler processes cannot import the middleware {middleware!r}: define it at the top"
             " level of a module"
         ) from error

@@ -25,7 +25,7 @@ class Limits:
 
     def __init__(self, until_empty: bool, max_jobs: int | None, max_memory: int | None) -> None:
         if any(limit is not None and limit < 1 for limit in (max_jobs, max_memory)):
-            raise ValueError("max_jobs and max_memory must be 1 or more")
+            raise ValueError("max_jobs and max_memory must be at least 1")
         self.until_empty = until_empty
         self.max_jobs = max_jobs or sys.maxsize
         self.taken = 0  # jobs that were claimed, and have a handler
@@ -34,13 +34,13 @@ class Limits:
 
     def allow_claim(self) -> bool:
         if self.taken >= self.max_jobs:
-            self.reach(f"it has taken {self.taken} jobs")
+            self.reach(f"reached the limit of {self.taken} jobs")
         # A worker that is too large from its start still runs a job, so that the queue moves.
         elif self._max_memory and self.taken and resident_bytes() > self._max_memory:
-            self.reach(f"it uses more than {self._max_memory} bytes of memory")
+            self.reach(f"memory usage exceeds the limit of {self._max_memory} bytes")
         return self.reached is None
 
     def reach(self, why: str) -> None:
         if self.reached is None:
             self.reached = why
-            log.info("the worker takes no more jobs: %s", why)
+            log.info("the worker is no longer claiming jobs: %s", why)

@@ -84,8 +84,8 @@ class _Process:
             os.killpg(self._process.pid, signal.SIGKILL)
         self._process.kill()  # a handler can have changed its group
         if (status := self._process.wait()) >= 0:
-            return f"with status {status}"
-        return f"by signal {-status} ({signal.strsignal(-status)})"
+            return f"exited with status {status}"
+        return f"was killed by signal {-status} ({signal.strsignal(-status)})"
 
     def end(self) -> None:
         """An idle process ends as a program does. A busy one is killed."""
@@ -115,7 +115,11 @@ class _Process:
                 self.send("abort", run.reason, run.gone)
                 kill_at = time.monotonic() + KILL_AFTER
             if kill_at is not None and time.monotonic() > kill_at:
-                run.log(logging.ERROR, "is killed: its handler ignores the abort (%s)", run.reason)
+                run.log(
+                    logging.ERROR,
+                    "is being killed: its handler did not stop when aborted (%s)",
+                    run.reason,
+                )
                 raise EOFError
             match self.receive():
                 case ("call", number, job, action, values) if job == (run.id, run.token):
@@ -151,7 +155,10 @@ class Processes:
     ) -> None:
         for one in definitions.values():
             if one.many is not None:
-                raise ValueError(f"{one.name}() handles chunks, which cannot run in processes")
+                raise ValueError(
+                    f"{one.name}() is a bulk handler, which cannot be used with the processes"
+                    " option"
+                )
         self.imports = imports
         self._count = count
         self._max_memory = max_memory
@@ -201,7 +208,7 @@ class Processes:
                     process.end()
                     self._all.remove(process)
         except Exception as error:
-            self._fail(ChildProcessError(f"cannot start a process for handlers: {error}"))
+            self._fail(ChildProcessError(f"cannot start a handler process: {error}"))
 
     def _becomes_ready(self, process: _Process) -> bool:
         """Returns False if the worker ends before that."""
@@ -210,7 +217,7 @@ class Processes:
             try:
                 problem = process.receive()
             except (EOFError, OSError):
-                problem = f"it has ended {process.kill()}"
+                problem = f"it {process.kill()}"
             if problem:
                 raise ChildProcessError(problem)
             if problem is None:
@@ -228,9 +235,7 @@ class Processes:
             process.is_idle = True
         except (EOFError, OSError):
             how = process.kill()
-            outcome = of_error(
-                run, ChildProcessError(f"the process of the handler has ended {how}")
-            )
+            outcome = of_error(run, ChildProcessError(f"the handler process {how}"))
         except Exception as error:  # such as a payload that nests too deep for pickle
             outcome = of_error(run, error)
         if process.is_idle and not process.retires:

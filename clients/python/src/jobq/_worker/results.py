@@ -123,7 +123,11 @@ class Results(threading.Thread):
     def lose(self, run: Run) -> None:
         """Notes that another worker has the job, or can have it."""
         self.lost += 1
-        run.log(logging.WARNING, "has lost its lease, so its end does not count")
+        run.log(
+            logging.WARNING,
+            "lost its lease, so its result is discarded. Did a handler hold the GIL, or was the"
+            " database unreachable?",
+        )
 
     def close(self, running: list[Run]) -> None:
         """Ends the thread when all is sent, and these jobs are released although they still run."""
@@ -271,10 +275,13 @@ class Results(threading.Thread):
                 run.outcome_rejected = True
                 self.lose(run)
             elif status == "dead":
-                run.log(logging.ERROR, "has become a dead letter")
+                run.log(logging.ERROR, "failed permanently and is now dead")
             elif status == "blocked":
                 run.log(
-                    logging.ERROR, "has become a dead letter, and group %s waits", run.group_key
+                    logging.ERROR,
+                    "failed permanently and is now dead; group %s is blocked until you call"
+                    " unblock_group()",
+                    run.group_key,
                 )
         return again
 
@@ -338,7 +345,9 @@ class Results(threading.Thread):
         return []
 
     def _drop_result(self, operation: Operation, reason: str) -> None:
-        operation.run.log(logging.ERROR, "is completed without its result: %s", reason)
+        operation.run.log(
+            logging.ERROR, "completed, but its result could not be stored: %s", reason
+        )
         operation.run.outcome_rejected = True
         operation.values = (None,)
 
@@ -351,13 +360,13 @@ class Results(threading.Thread):
             run.outcome_rejected = True
             run.log(logging.ERROR, "finished, but its outcome was not recorded: %s", error)
         elif action is Action.COOL_DOWN:
-            run.log(logging.ERROR, "could not begin its cool-down: %s", error)
+            run.log(logging.ERROR, "could not start its cool-down: %s", error)
         elif sqlstate(error) == "JQ001" or run.gone or self._hurry.is_set():
             pass  # the heartbeat or the outcome reports this
         elif action is Action.PROGRESS:
             run.log(logging.INFO, "could not store its progress: %s", error)
         else:
-            what = "a part of its log" if operation.lines else "its cost"
+            what = "some log lines" if operation.lines else "its cost"
             run.log(logging.ERROR, "could not store %s: %s", what, error)
         self._finished(action, [operation])
 
@@ -375,7 +384,7 @@ class Results(threading.Thread):
         """
         jobs = _text.array(run.id for run in runs), _text.array(run.token for run in runs)
         delays = _text.array(f"{run.lease:.3f} s" for run in runs)
-        reason = "The worker has stopped, but the handler has not."
+        reason = "the worker shut down while the handler was still running"
         try:
             self.connection.query(
                 _RELEASE_RUNNING, *jobs, delays, reason, lock_timeout, timeout=DEADLINE
@@ -385,4 +394,8 @@ class Results(threading.Thread):
                 for run in runs:
                     self._release_running([run], "1ms")
             else:
-                log.error("%d jobs are left to their leases: %s", len(runs), error)
+                log.error(
+                    "could not release %d jobs, so they stay active until their leases expire: %s",
+                    len(runs),
+                    error,
+                )

@@ -137,7 +137,9 @@ async def _finish(value: Any) -> Any:
         elif inspect.isawaitable(value):
             value = await value
         elif isinstance(value, _GENERATORS):
-            raise TypeError("the handler has returned a generator, whose code has not run")
+            raise TypeError(
+                "the handler returned a generator, so its code never ran: remove the yield"
+            )
         elif type(value) is dict:
             value = {key: await _finish(item) for key, item in value.items()}
         else:
@@ -181,8 +183,9 @@ def _result(run: Run, value: object) -> str | None:
         raise asyncio.CancelledError(run.reason)
     if _is_unfinished(value):
         raise TypeError(
-            f"a job with tx has returned a {type(value).__name__} instead of doing its work in the"
-            " transaction. If a decorator wraps an async def, its wrapper must be one, too"
+            f"a transactional handler returned a {type(value).__name__}, so its work would run"
+            " outside the transaction. If a decorator wraps an async def, the wrapper must also be"
+            " async"
         )
     return result_text(run, value)
 
@@ -203,8 +206,9 @@ def _connection(transaction: Any, entered: Any) -> Any:
         db = connections[transaction.using or "default"]
     if not drivers.in_transaction(db):
         raise RuntimeError(
-            f"tx has returned a {type(db).__name__} without a transaction, so the job could not be"
-            " completed together with its writes. Use engine.begin, for example"
+            f"the tx function returned a {type(db).__name__} without a transaction, so the job"
+            " cannot be committed together with the handler's writes. Pass a function that begins"
+            " a transaction, such as engine.begin"
         )
     return db
 
@@ -224,8 +228,8 @@ def _kept_open(db: Any) -> Iterator[None]:
     finally:
         if not drivers.in_transaction(db):
             raise Discard(
-                "a job with tx must not commit or roll back: its transaction has ended before the"
-                " job, and another attempt could repeat its writes"
+                "a transactional handler must not commit or roll back its transaction. The job is"
+                " not retried, because that could repeat its writes"
             )
 
 
@@ -301,7 +305,7 @@ def result_text(run: Run, value: object) -> str | None:
     try:
         return _text.to_json(value)
     except (TypeError, ValueError, RecursionError) as error:
-        run.log(logging.ERROR, "is completed without its result: %s", error)
+        run.log(logging.ERROR, "completed, but its result could not be stored: %s", error)
         return None
 
 
@@ -319,10 +323,10 @@ def of_error(run: Run, error: BaseException) -> Outcome | None:
     if run.presumed_lost and not isinstance(error, Discard | RetryIn | Snooze):
         return NOT_RENEWED
     if isinstance(error, Snooze) and error.cool_down == "group" and run.group_key is None:
-        mistake = ValueError('cool_down="group" needs a job with a group_key')
+        mistake = ValueError('cool_down="group" requires a job with a group key')
         error = mistake.with_traceback(error.__traceback__)
     if run.reason == "timeout":
-        text = "timed out (timeout of the job or its queue)"
+        text = "timed out (exceeded the timeout set on the job or its queue)"
         error = TimeoutError(text).with_traceback(error.__traceback__)
         return _failed(run, error, fit([text, stack(error)]))
     if isinstance(error, Snooze):
@@ -336,7 +340,7 @@ def _failed(run: Run, error: BaseException, text: str | None = None) -> Fail:
     text = text or run.definition.describe(error) or error_text(error)
     run.log(
         logging.WARNING,
-        "has failed in attempt %d of %d: %s",
+        "failed on attempt %d of %d: %s",
         run.attempt,
         run.max_attempts,
         text.partition("\n")[0],

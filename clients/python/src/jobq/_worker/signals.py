@@ -33,7 +33,9 @@ class Interrupts:
 def taken(handler: Callable[[int], None]) -> Iterator[None]:
     """Calls the handler at each of the signals. Afterwards, and in forks, all is as before."""
     if threading.current_thread() is not threading.main_thread():
-        raise RuntimeError("only the main thread can take signals: use run() and stop() here")
+        raise RuntimeError(
+            "only the main thread can handle signals: in other threads, use run() and stop()"
+        )
     owner = os.getpid()
     # None stands for a handler that Python has not installed, and cannot install again.
     before = {number: signal.getsignal(number) or signal.SIG_DFL for number in SIGNALS}

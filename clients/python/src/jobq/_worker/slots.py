@@ -115,7 +115,9 @@ class Slots:
         for pattern in (name for name in limits if name.endswith("*")):
             for other in limits:
                 if other != pattern and other.startswith(pattern[:-1]):
-                    raise ValueError(f"the queues {pattern} and {other} overlap: give only one")
+                    raise ValueError(
+                        f'queues "{pattern}" and "{other}" overlap: remove one of them'
+                    )
         with self._lock:
             active = {}
             for name, limit in limits.items():
@@ -203,7 +205,7 @@ class Slots:
         try:
             self.loop.call_soon_threadsafe(function, argument)  # type: ignore[arg-type]
         except RuntimeError:  # the loop is closed, so the leases will tell
-            log.debug("the event loop has ended")
+            log.debug("the event loop is closed")
 
     # Jobs run
 
@@ -231,7 +233,11 @@ class Slots:
             run.outcome = await runner.in_loop(run)
             may_release = type(run.outcome) is Fail and run.step_error is None
             if may_release and self._is_cancelled_with_worker(run):
-                run.log(logging.WARNING, "keeps its attempt: the program has cancelled all tasks")
+                run.log(
+                    logging.WARNING,
+                    "was released without using an attempt because the application cancelled all"
+                    " asyncio tasks",
+                )
                 run.outcome = Release()
         self._start_from_loop(self._end(run, self._pass_on(run)))
 
@@ -450,7 +456,7 @@ class Slots:
         run.gone = reason == "lost"
         if run.gone and run.deadline is not None and time.monotonic() >= run.deadline:
             reason = "timeout"  # and the server has noticed it first
-            run.log(logging.WARNING, "has timed out")
+            run.log(logging.WARNING, "timed out")
         was_interrupted, run.reason = run.reason is not None, reason
         if reason == "lost":
             self.results.lose(run)
@@ -509,7 +515,9 @@ class Slots:
             run.aborted = run.aborted or now
         stuck = [run for run in aborted if now - run.aborted >= stuck_after]
         for run in set(stuck).difference(self.stuck):
-            run.log(logging.ERROR, "is stuck: its handler ignores the abort (%s)", run.reason)
+            run.log(
+                logging.ERROR, "is stuck: its handler did not stop when aborted (%s)", run.reason
+            )
         self.stuck = stuck
         counts = collections.Counter(self.queues[run.worker_queue] for run in stuck)
         return next((slots for slots, count in counts.items() if count >= slots.limit > 0), None)

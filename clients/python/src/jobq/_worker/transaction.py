@@ -29,8 +29,8 @@ _COMPLETE = (
 )
 _IS_ACTIVE = "SELECT 1 FROM jobq.job(CAST({} AS text)::bigint) WHERE state = 'active'"
 _AT_ROUTER = (
-    "tx needs a connection to the database that has the job: through a router, the job cannot be"
-    " completed together with its writes"
+    "transactional handlers do not work through a router, which cannot commit the job together"
+    " with the handler's writes: connect directly to the job's shard"
 )
 
 
@@ -70,7 +70,10 @@ class Transaction:
     def call(self, action: Action, *values: str | None) -> Answer:
         """Takes the place of the worker's `call`."""
         if not self._handler_runs:  # the connection may belong to another transaction by now
-            raise RuntimeError("a step or a wait has outlived the transaction of its job")
+            raise RuntimeError(
+                "cannot run a step or wait after the job's transaction has finished. Did you"
+                " forget an await?"
+            )
         return self._send(self._call(action, values), hand_over=True)
 
     def end(self, result: str | None) -> Any:
@@ -104,8 +107,8 @@ class Transaction:
                 raise AlreadyDone
         elif (yield _IS_ACTIVE, [str(self._run.id)]):
             raise RuntimeError(
-                "a savepoint has rolled back the wait of the job: wait outside of nested"
-                " transactions"
+                "the job's suspension was undone by a rollback to a savepoint: do not wait for"
+                " signals or child jobs inside a nested transaction"
             )
         return []
 
@@ -120,7 +123,7 @@ class Transaction:
                 if not (sqlstate(error) or "").startswith(("22", "54", "JQ004")):
                     raise
                 yield "ROLLBACK TO jobq_notes", ()
-                self._run.log(logging.ERROR, "could not store a part of its log: %s", error)
+                self._run.log(logging.ERROR, "could not store some log lines: %s", error)
             yield "RELEASE jobq_notes", ()
         return (yield from steps)
 

@@ -55,9 +55,15 @@ def find_jobs(sources: Iterable[types.ModuleType | Definition[Any]]) -> Definiti
             if not isinstance(value, Definition):
                 continue
             if found.setdefault((value.queue, value.name), value) is not value:
-                raise ValueError(f"there are two jobs named {value.name}; rename one of them")
+                raise ValueError(
+                    f'the worker already has a handler for jobs named "{value.name}": rename one'
+                    " of the jobs"
+                )
     if not found:
-        raise ValueError("there is no job to run: pass functions with @jobq.job, or their modules")
+        raise ValueError(
+            "no handlers were found: pass functions decorated with @jobq.job, or the modules that"
+            " define them"
+        )
     return found
 
 
@@ -156,13 +162,15 @@ class Worker:
         found = find_jobs(sources)
         managers(around_job)  # this checks them
         if prefetch < 0 or (processes is not None and processes < 1):
-            raise ValueError("prefetch must be 0 or more, and processes 1 or more")
+            raise ValueError("prefetch must be non-negative, and processes must be at least 1")
         if groups not in (None, "big", "small"):
-            raise ValueError(f'groups is "big" or "small", not {groups!r}')
+            raise ValueError(f'groups must be "big" or "small", not {groups!r}')
         if not (isinstance(heartbeat_interval, int | float) and heartbeat_interval > 0):
-            raise ValueError("heartbeat_interval must be a number of seconds greater than 0")
+            raise ValueError("heartbeat_interval must be a positive number of seconds")
         if not all(isinstance(s, int | float) and s >= 0 for s in (stop_after, stuck_after)):
-            raise ValueError("stop_after and stuck_after are numbers of seconds, 0 or more")
+            raise ValueError(
+                "stop_after and stuck_after must each be a non-negative number of seconds"
+            )
         self.name = name
         self._url = url
         self._version = version
@@ -230,9 +238,11 @@ class Worker:
             TypeError: If `queues` has the wrong type.
         """
         if not isinstance(queues, Mapping) or not all(isinstance(name, str) for name in queues):
-            raise TypeError('queues must map names to their concurrency, such as {"mail": 10}')
+            raise TypeError(
+                'queues must map queue names to their concurrency, such as {"mail": 10}'
+            )
         if not all(n is None or (isinstance(n, int) and n >= 1) for n in queues.values()):
-            raise ValueError("each queue needs a concurrency of 1 or more, as an int")
+            raise ValueError("the concurrency of each queue must be a positive integer")
         pools = Pools(self._handler_pools, dict(queues))
         self._slots.set_queues(pools.slots(self._default_concurrency), self._chunk_sizes)
         self._pools = pools
@@ -317,7 +327,7 @@ class Worker:
         now = time.monotonic()
         if grace is not None:
             if not (isinstance(grace, int | float) and grace >= 0):
-                raise ValueError("grace is a number of seconds, 0 or more")
+                raise ValueError("grace must be a non-negative number of seconds")
             self._given_ends.append(now + grace)
         self._default_end = min(self._default_end, now + self._stop_after)
         self._slots.stopping = True
@@ -342,10 +352,12 @@ class Worker:
         require_real_threads()
         if self._slots.stopping:
             if self._loop is None:
-                self._exit_reason = "it was asked to stop before it started"
+                self._exit_reason = "a shutdown was requested before it started"
             return
         if self._loop is not None:
-            raise RuntimeError("this worker has been started before: make another one")
+            raise RuntimeError(
+                "the worker is already running: call run() only once, or create a new worker"
+            )
         self._loop = asyncio.get_running_loop()
         name = self.name or f"{socket.gethostname()}-{os.getpid()}-{uuid.uuid4().hex[:4]}"
         self.name = name
@@ -354,11 +366,11 @@ class Worker:
         except Exception as failure:
             self._error = failure
         finally:
-            requested = "its task was cancelled" if self._cancelled else "it was asked to stop"
+            requested = "its task was cancelled" if self._cancelled else "a shutdown was requested"
             self._exit_reason = str(self._error or self._limits.reached or requested)
             log.log(
                 self._lifecycle_level,
-                "worker %s has exited: %s",
+                "worker %s has stopped: %s",
                 name,
                 self._exit_reason,
                 extra={"worker": name},
@@ -446,7 +458,11 @@ class Worker:
         await self._until(only_stuck, STOP_GRACE)
         running = [run for run in self._slots.running() if not run.gone]
         for run in running:
-            run.log(logging.ERROR, "does not stop; it runs again in %.0f s", run.lease)
+            run.log(
+                logging.ERROR,
+                "did not stop before shutdown and will run again in %.0f s",
+                run.lease,
+            )
         # Results are worth waiting for: without them, the jobs run again.
         results.close(running)
         if self._processes is not None:
@@ -474,8 +490,8 @@ class Worker:
         def snooze_if_closed() -> None:
             if pool.closed:
                 problem = (
-                    f'the pool for the jobs of queue "{definition.queue}" is closed: open it before'
-                    " the worker starts, and close it only after the worker has ended"
+                    f'the connection pool for queue "{definition.queue}" is closed: open it before'
+                    " the worker starts, and close it only after the worker has stopped"
                 )
                 if not self._slots.stopping:
                     self._finish(RuntimeError(problem))
@@ -485,7 +501,7 @@ class Worker:
 
     def _finish(self, error: Exception | None) -> None:
         if error is not None:
-            log.error("the worker stops: %s", error, extra={"worker": self.name})
+            log.error("the worker is shutting down: %s", error, extra={"worker": self.name})
         self._error = self._error or error
         self.stop()
 
@@ -510,12 +526,12 @@ class Worker:
         causes = [self._error, *(connection.problem for connection in connections)]
         fatal = [str(cause) for cause in causes if cause]
         if self._exit_reason is not None:
-            fatal = [f"the worker has exited: {self._exit_reason}"]
+            fatal = [f"the worker has stopped: {self._exit_reason}"]
         if not fatal and not (claims and claims.checked):
             fatal.append("the worker has not connected yet")
         without_child = time.monotonic() - self._slots.limit_since if self._slots.limit == 0 else 0
         if without_child > self._stuck_after:
-            fatal.append("no child process has finished its imports")
+            fatal.append("no handler process has finished starting up")
         queues = self._slots.active
         refused = [problem for q in queues.values() if (problem := q.problem)]
         return {

@@ -134,8 +134,15 @@ class Channel(virtual.Channel):
             self._create_if_missing(queue, settings)
         ready = self._value("SELECT ready FROM jobq.queues WHERE queue = $1", queue)
         if ready is None:
-            hint = "" if passive else ", and it may not create one: see create_queue, grant_queue"
-            text = f'NOT_FOUND - this role has no queue "{queue}"{hint}'
+            hint = (
+                ""
+                if passive
+                else ": have an administrator run jobq.create_queue() and jobq.grant_queue()"
+            )
+            text = (
+                f'NOT_FOUND - queue "{queue}" does not exist, or this role has no privileges on'
+                f" it{hint}"
+            )
             raise ChannelError(text, (50, 10), "Channel.queue_declare", "404")
         return queue_declare_ok_t(queue, int(ready), 0)
 
@@ -165,9 +172,10 @@ class Channel(virtual.Channel):
             if error.sqlstate != "42501":
                 raise
             raise ChannelError(
-                f'the temporary queue "{binding.queue}" needs a role that may create queues and use'
-                f' "{_bindings.QUEUE}". A worker needs none with worker_enable_remote_control ='
-                f" False. The server said: {error}"
+                f'cannot set up temporary queue "{binding.queue}": the role must be allowed to'
+                f' create queues and to use queue "{_bindings.QUEUE}". To run a worker without'
+                " temporary queues, set worker_enable_remote_control = False. Server error:"
+                f" {error}"
             ) from error
         temporary.bindings.add(binding)
 
@@ -271,9 +279,9 @@ class Channel(virtual.Channel):
         low_first = self.connection.low_priority_first
         if priority and low_first is None:
             self.connection.warn_once(
-                "a task has a priority, and a high number starts first, as with RabbitMQ. In"
-                " broker_transport_options, set low_priority_first to True for the order of Redis,"
-                " or to False to keep this order"
+                "tasks with higher priority numbers run first, as with RabbitMQ. In"
+                " broker_transport_options, set low_priority_first to True for Redis-style"
+                " ordering, or to False to silence this warning"
             )
         return USUAL_PRIORITY + (priority if low_first else -priority)
 
@@ -317,7 +325,9 @@ class Channel(virtual.Channel):
     ) -> None:
         """Raises ServerError if the role may not take jobs of the queue."""
         if queue.endswith("*"):
-            raise ChannelError(f'jobq would take the name of the queue "{queue}" for a pattern')
+            raise ChannelError(
+                f'invalid queue name "{queue}": jobq treats a trailing * as a wildcard'
+            )
         self._value(PROBE, _text.array([queue]))
         self._by_tag[consumer_tag] = _Consumer(queue, no_ack, callback)
         self._consumed.add(queue)
@@ -363,7 +373,7 @@ class Channel(virtual.Channel):
             raw["properties"]["delivery_info"]["redelivered"] = delivery.attempt > 1
             message = _Received(raw, channel=self)
         except Exception as error:
-            failure = Fail(f"The payload is no message of Celery: {error!r}", retry=False)
+            failure = Fail(f"The payload is not a valid Celery message: {error!r}", retry=False)
             self._started_receiver().settle(tag, lambda _: failure)
             return None
         message.delivery = delivery
@@ -378,7 +388,9 @@ class Channel(virtual.Channel):
 
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
         if multiple:
-            raise NotImplementedError("jobq acknowledges one message at a time")
+            raise NotImplementedError(
+                "jobq does not support acknowledging multiple messages at once"
+            )
         if self._receiver is not None:
             self._receiver.settle(delivery_tag, Delivery.acknowledged)
 

@@ -22,7 +22,7 @@ def _exact_float(text: str) -> float:
     """Raises ValueError for NaN, infinity, negative zero, and digits that a float would lose."""
     number = float(text)
     if repr(number) != text or text == "-0.0":
-        raise ValueError(f"{text} would not arrive unchanged")
+        raise ValueError(f"{text} does not survive a JSON round trip")
     return number
 
 

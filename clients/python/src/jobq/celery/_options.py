@@ -25,9 +25,9 @@ _OF_KOMBU = (
     "retry_errors",
 )
 _HINTS = {
-    "priority_steps": "With low_priority_first, priority 0 starts first, as with Redis.",
-    "queue_order_strategy": "No queue goes before another: use priorities, or separate workers.",
-    "visibility_timeout": "A task needs no visibility timeout, because its lease is extended.",
+    "priority_steps": "Set low_priority_first to run priority 0 first, as with Redis.",
+    "queue_order_strategy": "Queues are not ranked: use task priorities or separate workers.",
+    "visibility_timeout": "Remove visibility_timeout: the worker renews leases automatically.",
 }
 
 
@@ -36,15 +36,15 @@ def check(client: Any) -> None:
     options = client.transport_options
     if unknown := [name for name in options if name not in _OWN + _OF_KOMBU]:
         problem = (
-            f"jobq does not know {', '.join(unknown)} in broker_transport_options. Its own options"
-            f" are {' and '.join(_OWN)}, and those of the connection belong in the URL."
+            f"unknown broker_transport_options: {', '.join(unknown)}. The jobq transport accepts"
+            f" {' and '.join(_OWN)}. Put connection options in the broker URL."
         )
         raise TypeError(" ".join([problem, *(_HINTS[name] for name in unknown if name in _HINTS)]))
     check_options("queue_settings", options.get("queue_settings", {}), QueueOptions.__annotations__)
     if client.ssl:
         raise TypeError(
-            "jobq does not use broker_use_ssl. Put sslmode=verify-full and the other options of"
-            " libpq in the URL."
+            "jobq does not support broker_use_ssl. Put sslmode=verify-full and other libpq options"
+            " in the broker URL."
         )
     if not hasattr(select, "poll") and sys.platform != "win32":  # Windows can still send tasks
         raise RuntimeError("jobq needs select.poll, which eventlet removes. Use gevent instead.")

@@ -356,7 +356,7 @@ class Receiver:
             if status == "lost":
                 one.gone = True
                 if one.outcome is None:
-                    one.log(logging.WARNING, "has lost its lease, so it may run twice")
+                    one.log(logging.WARNING, "lost its lease, so it may run twice")
             elif status == "cancel" and one.reason is None:
                 one.reason = "cancelled"
                 one.revoke()

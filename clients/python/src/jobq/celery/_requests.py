@@ -22,7 +22,7 @@ from .._producer.outcome import DONE, Fail, Outcome, Release
 from .._producer.run import Run
 from ._errors import failure_text
 
-REVOKED = Fail("Celery has revoked the task, or the task has expired.", retry=False)
+REVOKED = Fail("The task was revoked or has expired.", retry=False)
 
 _WRAPPED = ("execute_using_pool", "on_accepted", "on_success", "on_failure", "on_timeout")
 _node_names: dict[int, str] = {}  # by process id, so that a pool process does not inherit the name
@@ -51,7 +51,9 @@ class Delivery(Run):
         try:
             state.revoked.add(self.payload["headers"]["id"])
         except (KeyError, TypeError):
-            self.log(logging.INFO, "is cancelled, but it is no task that Celery can revoke")
+            self.log(
+                logging.INFO, "was cancelled, but cannot be revoked because it is not a Celery task"
+            )
 
     def acknowledged(self) -> Outcome:
         """Celery also acknowledges failed and revoked tasks, so this does not imply success."""
@@ -76,13 +78,13 @@ class Delivery(Run):
             return Release()
         if isinstance(self.task_outcome, Fail):
             return Fail(self.task_outcome.error, "0", retry=requeue)
-        return Fail("The consumer has rejected the message.", "0", retry=requeue)
+        return Fail("The consumer rejected the message.", "0", retry=requeue)
 
     def abandoned(self) -> Outcome:
         """The channel is closed. A task that was only prefetched loses no attempt by that."""
         if self.request is not None and not self.request.time_start:
             return Release()
-        return Fail("The consumer has stopped before it acknowledged the message.", "0")
+        return Fail("The consumer stopped before acknowledging the message.", "0")
 
     def forget_request(self) -> None:
         """Ends the cycles of references, which would keep the garbage collector busy."""
@@ -127,8 +129,8 @@ def _follow(request: Any, **details: Any) -> None:
         request.on_timeout = functools.partial(_on_timeout, delivery, request)
     elif delivery.group_key is not None:
         request.message.channel.connection.warn_once(
-            f"task {request.task_name} has a group, but Celery acknowledges it before it runs. So"
-            " the next task of the group does not wait for it: set task_acks_late"
+            f"task {request.task_name} has a group key but is acknowledged before it runs, so the"
+            " next task in the group will not wait for it: set task_acks_late"
         )
 
 
@@ -168,7 +170,7 @@ def _give_back_if_expired(delivery: Delivery, request: Any) -> bool:
     from celery.worker import state
 
     if expired := delivery.has_expired():
-        delivery.log(logging.WARNING, "does not start, because its lease has ended")
+        delivery.log(logging.WARNING, "was not started because its lease expired")
         delivery.reason = "stop"
         state.task_ready(request)
         request.reject(requeue=True)

@@ -40,8 +40,8 @@ def using(db: object) -> Iterator[None]:
     """
     if drivers.is_async(db):
         raise TypeError(
-            "Celery sends tasks without await, so it cannot use an asynchronous connection."
-            " With SQLAlchemy, send them in a function that you pass to run_sync"
+            "cannot use an asynchronous connection, because Celery sends tasks synchronously. With"
+            " SQLAlchemy, send them from a function passed to run_sync()"
         )
     before = _chosen.set(db)
     try:

@@ -138,7 +138,10 @@ class Transport(virtual.Transport):
 
     def establish_connection(self) -> Any:
         if self.session.query(_HAS_JOBQ)[0][0] != "t":
-            raise ChannelError("this database has no jobq: run CREATE EXTENSION jobq in it")
+            raise ChannelError(
+                "the jobq extension is not installed in this database: run CREATE EXTENSION jobq,"
+                " or check the database URL"
+            )
         return super().establish_connection()
 
     def close_connection(self, connection: Any) -> None:

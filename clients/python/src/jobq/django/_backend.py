@@ -113,7 +113,7 @@ class Backend(_interface.BaseTaskBackend):
 
         The import is deferred because those modules may define tasks, which need the backend.
         """
-        name, paths = f"{option} of TASKS[{self.alias!r}]", self._middleware[option]
+        name, paths = f"{option} in TASKS[{self.alias!r}]", self._middleware[option]
         if not isinstance(paths, list | tuple) or not all(isinstance(one, str) for one in paths):
             raise ImproperlyConfigured(f"{name} must be a list of dotted paths.")
         functions = []
@@ -131,7 +131,9 @@ class Backend(_interface.BaseTaskBackend):
         for name in ("group_key", "unique_key"):
             key = getattr(task, name, None)
             if key is not None and not callable(key):
-                raise _interface.InvalidTask(f"{name} must be a function of the task's arguments.")
+                raise _interface.InvalidTask(
+                    f"{name} must be a function that takes the task's arguments."
+                )
 
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
         """Enqueues the task in the current database transaction, and returns its `TaskResult`."""
@@ -189,9 +191,10 @@ class Backend(_interface.BaseTaskBackend):
         other = next((db.alias for db in opened if not db.get_autocommit()), None)
         if other is not None and connections[self.database].get_autocommit():
             warnings.warn(
-                f"{task.module_path} is enqueued at once in the database {self.database!r}, outside"
-                f" of the open transaction of {other!r}. Enqueue it in transaction.on_commit(...,"
-                f" using={other!r}), or use a backend whose option database is {other!r}.",
+                f"{task.module_path} is enqueued immediately in database {self.database!r},"
+                f" outside the open transaction on {other!r}. Enqueue it in"
+                f" transaction.on_commit(..., using={other!r}), or use a backend whose 'database'"
+                f" option is {other!r}.",
                 RuntimeWarning,
                 stacklevel=4,  # the caller of Task.enqueue
             )
@@ -260,14 +263,16 @@ class Backend(_interface.BaseTaskBackend):
         name = f"TASKS[{self.alias!r}]"
         if not apps.is_installed("jobq.django"):
             hint = "Add 'jobq.django' to INSTALLED_APPS."
-            yield checks.Error(f"{name} needs its application.", hint=hint, id="jobq.E001")
+            yield checks.Error(f"{name} requires the jobq.django app.", hint=hint, id="jobq.E001")
         if self.database not in connections or connections[self.database].vendor != "postgresql":
-            message = f"{name} needs PostgreSQL as the database {self.database!r}."
+            message = f"{name} requires DATABASES[{self.database!r}] to be a PostgreSQL database."
             yield checks.Error(message, id="jobq.E002")
         known = QueueOptions.__annotations__.keys() - {"on_conflict"}
         for option in self.queue_options.keys() - known:
             hint = option_hint(option, ["database", *MIDDLEWARE, *sorted(known)])
-            yield checks.Error(f"{name} has no option {option!r}.", hint=hint, id="jobq.E003")
+            yield checks.Error(
+                f"{name} has an unknown option {option!r}.", hint=hint, id="jobq.E003"
+            )
         for option in MIDDLEWARE:
             try:
                 self.middleware(option)

@@ -70,7 +70,11 @@ def handler_of(backend: Backend, release_unknown: bool = False) -> Definition[An
                 raise
             if run.name not in logged and len(logged) < MAX_UNKNOWN:
                 logged.add(run.name)
-                run.log(logging.WARNING, "is left to other workers: %s", discard.__context__)
+                run.log(
+                    logging.WARNING,
+                    "was released for other workers because its task cannot be imported: %s",
+                    discard.__context__,
+                )
             raise NoHandler from None
 
     def after(run: Run) -> None:
@@ -108,7 +112,7 @@ def _closing(task: Any) -> Any:
 def _job_of(read: Read) -> JobInfo:
     job = read_job(read.reply.result())
     if job is None:
-        raise Discard("the job is no longer kept")
+        raise Discard("the job has been deleted from the history")
     return job
 
 
@@ -206,7 +210,7 @@ class _Attempt:
         try:
             result = self._backend.result_of(self._recorded(), run.payload)
         except Exception as error:
-            run.log(logging.WARNING, "gets no signal task_finished: %s", error)
+            run.log(logging.WARNING, "could not send the task_finished signal: %s", error)
             return
         if not result.is_finished:
             return

@@ -31,7 +31,9 @@ def _must_wait(changed: set[Path], file_path: Path, **_: Any) -> bool:
             if path.suffix == ".py" and path.exists():
                 compile(path.read_bytes(), path, "exec", dont_inherit=True)
         except SyntaxError as error:
-            logging.getLogger("jobq").warning("the worker keeps its old code: %s", error)
+            logging.getLogger("jobq").warning(
+                "not reloading the worker because of a syntax error: %s", error
+            )
             return True
     return False
 

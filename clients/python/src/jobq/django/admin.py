@@ -63,7 +63,7 @@ class JobAdmin(admin.ModelAdmin):
         databases = _databases()
         database: str = request.GET.get("database", databases[0] if databases else "")
         if database not in databases:
-            raise Http404("No backend of jobq uses this database.")
+            raise Http404("No jobq backend uses this database.")
         return database
 
     def _page(self, request: Any, template: str, **context: Any) -> TemplateResponse:
@@ -82,7 +82,7 @@ class JobAdmin(admin.ModelAdmin):
         queue = request.GET.get("queue", names[0] if names else None)
         state = request.GET.get("state", "ready")
         if state not in STATES or (names and queue not in names):
-            raise Http404("There is no such queue or state.")
+            raise Http404("Unknown queue or job state.")
         jobs = []
         if names:
             sql = (
@@ -92,11 +92,11 @@ class JobAdmin(admin.ModelAdmin):
             try:
                 jobs = _rows(database, sql, queue, state, request.GET.get("start_after"))
             except DataError:
-                raise BadRequest("The parameter start_after is not valid.") from None
+                raise BadRequest("Invalid start_after parameter.") from None
         return self._page(
             request,
             "jobs",
-            title=f"{state.capitalize()} jobs of the queue {queue}" if names else "Jobs",
+            title=f"{state.capitalize()} jobs in queue {queue}" if names else "Jobs",
             databases=_databases(),
             database=database,
             queues=queues,
@@ -111,14 +111,17 @@ class JobAdmin(admin.ModelAdmin):
         connection = connections[self._database(request)]
         job = get_job(connection, job_id) if job_id < 2**63 else None
         if job is None:
-            raise Http404("The job never existed, is no longer kept, or needs the privilege read.")
+            raise Http404(
+                "The job does not exist, or the database role lacks the read privilege on its"
+                " queue."
+            )
         facts = ["name", "queue", "state", "priority", "attempt", "worker", "group_key"]
         facts += ["unique_key", "enqueued_at", "run_at", "started_at", "finished_at"]
         texts = {"Arguments": _readable(job.payload)}
         if job.state == "completed":
             texts["Return value"] = _readable(job.result)
         for failure in job.failures:
-            texts[f"Error of attempt {failure.attempt}"] = failure.error
+            texts[f"Error on attempt {failure.attempt}"] = failure.error
         return self._page(
             request,
             "job",

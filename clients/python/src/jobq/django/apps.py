@@ -42,9 +42,9 @@ def create_extension(connection: Any) -> None:
             cursor.execute("CREATE EXTENSION jobq")
     except DatabaseError as error:
         raise type(error)(
-            f"{error}\nThe server needs jobq installed and in shared_preload_libraries. If this"
-            " role may not create extensions, let the owner of the database or a superuser run"
-            " CREATE EXTENSION jobq there, and migrate again."
+            f"{error}\nMake sure that jobq is installed on the server and listed in"
+            " shared_preload_libraries. If this role cannot create extensions, ask the database"
+            " owner or a superuser to run CREATE EXTENSION jobq, and then migrate again."
         ) from error
 
 

@@ -52,14 +52,19 @@ def _queues(
             matches = (one for one in sorted(backend.queues) if one.startswith(name[:-1]))
             queues = {**dict.fromkeys(matches, jobs), **queues}
         elif name.endswith("*") and without:
-            raise CommandError("--exclude needs the names of the queues in the setting QUEUES")
+            raise CommandError(
+                "to use --exclude with a wildcard, list the queue names in the backend's QUEUES"
+                " setting"
+            )
         elif backend.queues and name not in backend.queues:
-            raise CommandError(f"the queue {name!r} is not in QUEUES of {backend.alias!r}")
+            raise CommandError(
+                f"queue {name!r} is not in the QUEUES setting of backend {backend.alias!r}"
+            )
         else:
             queues[name] = jobs
     queues = {name: jobs for name, jobs in queues.items() if name not in without}
     if not queues:
-        raise CommandError("no queue is left to work on")
+        raise CommandError("all queues are excluded: check --queue and --exclude")
     return queues
 
 
@@ -94,7 +99,7 @@ def _with_pools() -> list[Any]:
 def _smallest_pool() -> Pool | None:
     """A task can use any database."""
     pools = (
-        Pool(db.alias, db.pool.max_size, f"max_size of the pool in DATABASES[{db.alias!r}]")
+        Pool(db.alias, db.pool.max_size, f"the pool's max_size in DATABASES[{db.alias!r}]")
         for db in _with_pools()
     )
     return min(pools, key=lambda pool: pool.size, default=None)
