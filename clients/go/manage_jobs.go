@@ -160,8 +160,23 @@ func WaitJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 			return job, err
 		}
 		if within(ctx.Done(), pause, nil) {
-			return nil, fmt.Errorf("jobq: job %d is still %s: %w", id, job.State, ctx.Err())
+			return nil, fmt.Errorf("jobq: job %d is still %s: %w. %s",
+				id, job.State, ctx.Err(), timeoutAdvice(job))
 		}
+	}
+}
+
+// timeoutAdvice suggests what to do about a job that did not finish before WaitJob gave up.
+func timeoutAdvice(job *JobInfo) string {
+	switch job.State {
+	case StateActive:
+		return "A worker has claimed it, so try a longer timeout"
+	case StateReady:
+		return fmt.Sprintf("Check that a worker is running for queue %q, or call ExplainJob for "+
+			"other causes. If you are waiting inside the transaction that enqueued the job, "+
+			"commit first", job.Queue)
+	default:
+		return "Call ExplainJob to see what it is waiting for"
 	}
 }
 

@@ -243,13 +243,22 @@ export async function waitJob(
 		const left = end - performance.now();
 		if (left <= 0) {
 			const error = new Error(
-				`job ${id} is still ${job.state} after ${timeout} ms. It cannot start before the ` +
-					'transaction that has enqueued it commits',
+				`job ${id} is still ${job.state} after ${timeout} ms. ${timeoutAdvice(job)}`,
 			);
 			throw Object.assign(error, { name: 'TimeoutError' });
 		}
 		await sleep(Math.min(pause, left));
 	}
+}
+
+// Suggests what to do about a job that did not finish before waitJob() timed out.
+function timeoutAdvice({ state, queue }: JobInfo): string {
+	if (state === 'active') return 'A worker has claimed it, so try a longer timeout';
+	if (state !== 'ready') return 'Call explainJob() to see what it is waiting for';
+	return (
+		`Check that a worker is running for queue "${queue}", or call explainJob() for other ` +
+		'causes. If you are waiting inside the transaction that enqueued the job, commit first'
+	);
 }
 
 /** Selects the jobs that {@link retryDeadJobs} retries. */

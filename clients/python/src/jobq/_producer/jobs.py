@@ -203,13 +203,24 @@ def wait_job(
     return drivers.run_steps(db, _wait(job_id, timeout))
 
 
+def _timeout_advice(job: JobInfo) -> str:
+    """Suggests what to do about a job that did not finish before `wait_job` timed out."""
+    if job.state == "active":
+        return "A worker has claimed it, so try a longer timeout"
+    if job.state != "ready":
+        return "Call explain_job() to see what it is waiting for"
+    return (
+        f'Check that a worker is running for queue "{job.queue}", or call explain_job() for other'
+        " causes. If you are waiting inside the transaction that enqueued the job, commit first"
+    )
+
+
 def _wait(job_id: int, timeout: float) -> Steps[JobInfo | None]:
     end, pause = time.monotonic() + timeout, 0.01
     while (job := read_job((yield _JOB, [_id(job_id)]))) is not None and not job.ended:
         if (left := end - time.monotonic()) <= 0:
             raise TimeoutError(
-                f"job {job_id} is still {job.state} after {timeout} s. It cannot start before the"
-                " transaction that has enqueued it commits"
+                f"job {job_id} is still {job.state} after {timeout} s. {_timeout_advice(job)}"
             )
         yield min(pause, left)
         pause = min(pause * 2, 0.5)
