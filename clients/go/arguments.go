@@ -2,15 +2,12 @@ package jobq
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
-
-	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // arguments collects the arguments of one call. Every value goes to the server as text, so no
@@ -145,12 +142,3 @@ func join[S ~string](list []S, separator string) string {
 }
 
 func interval(d time.Duration) string { return fmt.Sprintf("%d us", d.Microseconds()) }
-
-// withHint adds the hint of the server, which pgx leaves out of the text of an error.
-func withHint(err error) error {
-	var e *pgconn.PgError
-	if errors.As(err, &e) && e.Hint != "" {
-		return fmt.Errorf("%w: %s", err, e.Hint)
-	}
-	return err
-}

@@ -131,7 +131,7 @@ func (d Definition[T]) Enqueued(ctx context.Context, db DB) (payloads []T, err e
 	if err == nil {
 		err = json.Unmarshal([]byte(answer), &payloads)
 	}
-	return payloads, err
+	return payloads, withHint(err)
 }
 
 // Signal sends a signal to a job, which receives it in [Job.Suspend].
@@ -156,7 +156,7 @@ func Signal(ctx context.Context, db DB, job int64, name string, payload any,
 		const query = "SELECT jobq.signal($1, $2, $3::text::jsonb, $4)"
 		err = db.QueryRow(ctx, query, job, name, string(value), key).Scan(&status)
 	}
-	return status, err
+	return status, withHint(err)
 }
 
 // defaults returns the definition's options, including those computed from the payloads.

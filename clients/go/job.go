@@ -380,7 +380,7 @@ func (j *Job) execute(ctx context.Context, db DB, request *operation, query stri
 	if sqlState(err) == "JQ001" {
 		err = ErrLost
 	}
-	return resp, err
+	return resp, withHint(err)
 }
 
 // sqlState returns the SQLSTATE of an error of the server, whatever the driver.

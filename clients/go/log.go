@@ -2,13 +2,10 @@ package jobq
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
-
-	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // Logger receives the worker's log messages. A [*log/slog.Logger] implements it, and args are
@@ -50,19 +47,4 @@ func (j *Job) String() string { return fmt.Sprintf("job %d (%s)", j.ID, j.Name) 
 func (j *Job) log(level func(string, ...any), sentence string, more ...any) {
 	fields := []any{"job_id", j.ID, "job_name", j.Name, "queue", j.Queue, "attempt", j.Attempt}
 	level(j.String()+" "+sentence, append(fields, more...)...)
-}
-
-// reasonOf returns the text of an error with the detail and the hint of the server, which pgx
-// leaves out.
-func reasonOf(err error) string {
-	text := fmt.Sprint(err)
-	var e *pgconn.PgError
-	if errors.As(err, &e) {
-		for _, more := range []string{e.Detail, e.Hint} {
-			if !strings.Contains(text, more) {
-				text += "\n" + more
-			}
-		}
-	}
-	return text
 }

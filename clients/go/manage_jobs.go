@@ -96,7 +96,7 @@ func GetJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 		return nil, ErrNotFound
 	}
 	if err != nil {
-		return nil, err
+		return nil, withHint(err)
 	}
 	return job, nil
 }
@@ -121,7 +121,7 @@ func FindJob(ctx context.Context, db DB, queue, uniqueKey string) (id int64, err
 // The status tells you whether the job was waiting, running or already finished.
 func Cancel(ctx context.Context, db DB, id int64) (status CancelStatus, err error) {
 	err = db.QueryRow(ctx, "SELECT jobq.cancel($1)", id).Scan(&status)
-	return status, err
+	return status, withHint(err)
 }
 
 // Retry makes a dead or delayed job ready to run now. For a completed job, use [Rerun]. It returns
@@ -132,7 +132,7 @@ func Retry(ctx context.Context, db DB, id int64) (retried bool, err error) {
 	if errors.Is(err, sql.ErrNoRows) {
 		err = nil
 	}
-	return retried, err
+	return retried, withHint(err)
 }
 
 // Rerun enqueues a copy of a completed, cancelled or expired job.

@@ -1,5 +1,6 @@
 // Runs a statement with whatever connection, pool or transaction the user has.
 
+import { addHints } from './hints';
 import type { MaybeObject } from './types';
 
 /**
@@ -119,8 +120,13 @@ export async function rowsOf<Row = { value: string }>(
 	text: string,
 	values: SqlValue[],
 ): Promise<Row[]> {
-	const result = (await send(db, text, values)) as Row[] | { rows: Row[] };
-	return Array.isArray(result) ? result : result.rows;
+	try {
+		const result = (await send(db, text, values)) as Row[] | { rows: Row[] };
+		return Array.isArray(result) ? result : result.rows;
+	} catch (error) {
+		addHints(error);
+		throw error;
+	}
 }
 
 // Returns the column "value" of the first row, or null.

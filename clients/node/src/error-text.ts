@@ -2,6 +2,7 @@
 
 import { inspect } from 'util';
 import { summarized } from './error-summary';
+import { withHints } from './hints';
 import { Discard, RetryIn } from './outcomes';
 import type { MaybeObject } from './types';
 
@@ -87,9 +88,12 @@ export function errorText(error: unknown): string {
 	}
 }
 
+function messageOf(thrown: unknown): string {
+	const error = thrown as Partial<AggregateError> | undefined;
+	return error?.message || error?.errors?.map(messageOf).join('; ') || String(thrown);
+}
+
 // For the log: the message of an error of the server or the network, with its detail and hint.
 export function reasonOf(thrown: unknown): string {
-	const error = thrown as Partial<AggregateError & { detail: string; hint: string }> | undefined;
-	const message = error?.message || error?.errors?.map(reasonOf).join('; ') || String(thrown);
-	return [message, error?.detail, error?.hint].filter(Boolean).join('\n');
+	return withHints(messageOf(thrown), thrown);
 }

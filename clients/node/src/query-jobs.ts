@@ -103,7 +103,8 @@ export async function queryJobs(db: Connection, query: JobQuery): Promise<JobQue
 		if (sqlstate(cause) !== '42P01') throw cause;
 		throw new Error(
 			'queryJobs needs the jobq.jobs view, which this database does not have. It does not ' +
-				'work through a router: use listJobs, or connect to a shard.',
+				'work through a router: use listJobs, or connect to a shard. ' +
+				'If jobq is not installed in this database, run CREATE EXTENSION jobq.',
 			{ cause },
 		);
 	}

@@ -50,6 +50,12 @@ for (const [name, connect] of Object.entries(drivers)) {
 			await sql('SELECT jobq.purge_queue($1)', [mail.queue]);
 		});
 
+		await t.test("an error message includes the server's hint", async () => {
+			const large = defineJob('large', { queue: await queue(t, 'max_payload_bytes => 100') });
+			const enqueue = (tx) => large.enqueue(tx, 'x'.repeat(200));
+			await assert.rejects(driver.begin(enqueue), { message: /\nHINT: / });
+		});
+
 		await t.test('many jobs, a batch, a schedule and a signal', async () => {
 			const ids = await driver.begin((tx) =>
 				mail.enqueueMany(tx, [1, 'two', null], {

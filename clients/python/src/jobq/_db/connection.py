@@ -23,6 +23,7 @@ from psycopg.pq.abc import PGconn, PGresult
 
 from .. import _text
 from ..errors import ServerError
+from .hints import CONNECTION_HINT, SETUP_HINTS
 
 T = TypeVar("T")
 log = logging.getLogger("jobq")
@@ -144,6 +145,8 @@ class Connection:
                 options["fallback_application_name"] = f"jobq {self._worker}"
             options |= given | {"client_encoding": "utf8"}
             connection = psycopg.connect(autocommit=True, **options)
+        except psycopg.OperationalError as error:
+            raise Lost(f"{str(error).strip()}\nHINT: {CONNECTION_HINT}") from None
         except Exception as error:  # also of the function that returns the URL
             raise Lost(str(error).strip() or repr(error)) from None
         self.pooled = True  # until the server has answered
@@ -300,7 +303,10 @@ class Connection:
     def _note(self, result: PGresult) -> None:
         if result.status == _REFUSED:
             state = result.error_field(DiagnosticField.SQLSTATE) or b"08006"
-            message, *more = [result.error_field(field) for field in _TEXTS]
+            message, detail, hint = [result.error_field(field) for field in _TEXTS]
+            if not (detail or hint):
+                hint = SETUP_HINTS.get(state.decode(), "").encode()
+            more = [detail and b"DETAIL: " + detail, hint and b"HINT: " + hint]
             text = b"\n".join(filter(None, [message or result.error_message, *more]))
             self._refused = ServerError(state.decode(), text.decode(errors="replace").strip())
         for row in range(result.ntuples):

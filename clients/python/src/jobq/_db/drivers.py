@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Generator, Sequence
 from typing import Any, TypeVar
 
 from .connection import Connection
+from .hints import add_hint
 
 T = TypeVar("T")
 Rows = Sequence[Sequence[Any]]
@@ -98,26 +99,34 @@ def _plain_cursor(db: Any) -> Any:
 
 
 async def _fetch_async(db: Any, sql: str, values: Sequence[str | None]) -> Any:
-    if _is_sqlalchemy(db):
-        result = await _sqlalchemy_execute(db, sql, values)
-        return result.all() if result.returns_rows else []
-    if hasattr(db, "fetchrow"):  # asyncpg
-        return await db.fetch(numbered(sql, "$#"), *values)
-    async with _plain_cursor(db) as cursor:
-        await cursor.execute(numbered(sql, "%s"), values)
-        return await cursor.fetchall() if cursor.description else []
+    try:
+        if _is_sqlalchemy(db):
+            result = await _sqlalchemy_execute(db, sql, values)
+            return result.all() if result.returns_rows else []
+        if hasattr(db, "fetchrow"):  # asyncpg
+            return await db.fetch(numbered(sql, "$#"), *values)
+        async with _plain_cursor(db) as cursor:
+            await cursor.execute(numbered(sql, "%s"), values)
+            return await cursor.fetchall() if cursor.description else []
+    except Exception as error:
+        add_hint(error)
+        raise
 
 
 def _fetch_now(db: Any, sql: str, values: Sequence[str | None]) -> Any:
-    if _is_sqlalchemy(db):
-        result = _sqlalchemy_execute(db, sql, values)
-        return result.all() if result.returns_rows else []
     if isinstance(db, Connection):  # one of the library's own
         return db.query(numbered(sql, "$#"), *values, timeout=30)
-    check(db)
-    with _plain_cursor(db) as cursor:
-        cursor.execute(numbered(sql, "%s"), values)
-        return cursor.fetchall() if cursor.description else []
+    try:
+        if _is_sqlalchemy(db):
+            result = _sqlalchemy_execute(db, sql, values)
+            return result.all() if result.returns_rows else []
+        check(db)
+        with _plain_cursor(db) as cursor:
+            cursor.execute(numbered(sql, "%s"), values)
+            return cursor.fetchall() if cursor.description else []
+    except Exception as error:
+        add_hint(error)
+        raise
 
 
 def run(

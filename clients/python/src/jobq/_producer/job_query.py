@@ -110,6 +110,7 @@ def _fetch(sql: str, values: list[str]) -> Steps[JobQueryResult]:
         raise ServerError(
             "42P01",
             "query_jobs needs the jobq.jobs view, which this database does not have. It does not"
-            " work through a router: use list_jobs, or connect to a shard.",
+            " work through a router: use list_jobs, or connect to a shard."
+            " If jobq is not installed in this database, run CREATE EXTENSION jobq.",
         ) from error
     return JobQueryResult([job_info(json.loads(job)) for _, job in rows if job], int(rows[0][0]))
