@@ -80,7 +80,6 @@ enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens, cons
 		queue_check_json(t.queue, input.headers, "headers");
 	}
 
-	xact_call_begin(t.db);
 	if (input.unique_key == NULL)
 		add_job(&t, &input);
 	else if (enqueue_unique(&t, &input) == ENQUEUED_DUPLICATE)

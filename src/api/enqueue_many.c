@@ -668,7 +668,6 @@ jobq_enqueue_many(PG_FUNCTION_ARGS)
 	read_costs(fcinfo, &m);
 	result_begin(fcinfo);
 
-	xact_call_begin(m.t.db);
 	m.ids = palloc(Max(m.n, 1) * sizeof(int64));
 	m.status = palloc0(Max(m.n, 1) * sizeof(char *));
 	if (m.n > 0)

@@ -109,7 +109,7 @@ check_start(const JobTemplate *t)
 
 /*
  * Checks the arguments that all three functions have, and fills in *t. With opens, each job is the
- * callback of a new batch.
+ * callback of a new batch. Calls xact_call_begin(), so the caller must call xact_call_end().
  *
  * Errors: 42501, 42704 queue; 22004, 22023 bad argument; those of enqueue_after_read().
  */
@@ -141,6 +141,9 @@ enqueue_read(FunctionCallInfo fcinfo, const char *function_name, bool opens, Job
 	t->unique_for =
 		arg_interval(fcinfo, ARG_UNIQUE_FOR, "unique_for", 0, 1000, JOBQ_MAX_DELAY_USECS);
 	check_has_key(fcinfo, t);
+
+	/* Looking up dependencies records state that a rollback must clean up. */
+	xact_call_begin(t->db);
 	read_after(fcinfo, opens, t);
 	check_start(t);
 }
