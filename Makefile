@@ -2,7 +2,7 @@
 #
 #	make, make install   the extension
 #	make installcheck    its tests, on a running server that has jobq in shared_preload_libraries
-#	make DEBUG=1         with the debug points that some tests of races need
+#	make DEBUG=1         enables assertions, and the debug points that some race tests need
 #	make WERROR=1        makes warnings errors
 #	make PRECOMPILE=1    reads the server's headers only once, which makes a full build quicker
 #	make with_llvm=yes   also builds LLVM bitcode; pass it to "make install", too
@@ -55,7 +55,8 @@ ifdef WERROR
 PG_CFLAGS += -Werror
 endif
 ifdef DEBUG
-PG_CPPFLAGS += -DJOBQ_DEBUG
+# Assert() works in an extension even if the server was built without --enable-cassert.
+PG_CPPFLAGS += -DJOBQ_DEBUG -DUSE_ASSERT_CHECKING
 endif
 ifdef PRECOMPILE
 PG_CPPFLAGS += -include src/base/compat.h

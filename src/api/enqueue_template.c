@@ -215,6 +215,8 @@ enqueue_write_tickets(const JobTemplate *t, StoreTable *table, const JobInput *i
 	int64 lo = 0;
 	int64 hi = 0;
 
+	Assert(n <= STORE_BATCH);
+
 	if (event_wanted(t->queue, EVENT_WAITING) && !TIMESTAMP_IS_NOEND(t->visible_at))
 		for (int i = 0; i < n; i++)
 			event_job(t->queue, EVENT_WAITING, jobs[i], 0,

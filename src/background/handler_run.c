@@ -392,6 +392,8 @@ handler_run_reset(void)
 	Oid temp;
 	Oid temp_toast;
 
+	Assert(!IsTransactionState());
+
 	PortalHashTableDeleteAll();
 	DropAllPreparedStatements();
 	LockReleaseAll(USER_LOCKMETHOD, true);

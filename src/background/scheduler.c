@@ -188,6 +188,8 @@ refuse(const char *why)
 	DbSlot *db = find_slot();
 	bool first = true;
 
+	Assert(IsTransactionState());
+
 	DEBUG_POINT("scheduler-refuses");
 	if (db)
 	{
@@ -212,6 +214,8 @@ refuse(const char *why)
 static void
 free_slot(void)
 {
+	Assert(IsTransactionState());
+
 	if (installation_lock_creation(false) && !OidIsValid(get_extension_oid("jobq", true)))
 		shmem_db_free(MyDatabaseId);
 }

@@ -87,6 +87,8 @@ background_worker_connect(const BackgroundWorkerSetting *settings, int n)
 void
 background_worker_reload(void)
 {
+	Assert(!IsTransactionState());
+
 	if (!ConfigReloadPending)
 		return;
 	ConfigReloadPending = false;
@@ -97,6 +99,8 @@ background_worker_reload(void)
 void
 background_worker_begin(void)
 {
+	Assert(!IsTransactionState());
+
 	StartTransactionCommand();
 	XactIsoLevel = XACT_READ_COMMITTED;
 	XactReadOnly = XactDeferrable = false;

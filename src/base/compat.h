@@ -314,6 +314,17 @@ may_create_databases_compat(void)
 #endif
 }
 
+/* Returns true if this backend holds the heavyweight lock in exactly the given mode. */
+static inline bool
+lock_held_by_me_compat(const LOCKTAG *tag, LOCKMODE mode)
+{
+#if PG_VERSION_NUM >= 170000
+	return LockHeldByMe(tag, mode, false);
+#else
+	return LockHeldByMe(tag, mode);
+#endif
+}
+
 /* Returns the process that runs a transaction, or NULL if it has ended or is prepared. */
 static inline PGPROC *
 process_of_compat(VirtualTransactionId transaction)

@@ -12,6 +12,7 @@
  */
 #include "postgres.h"
 
+#include "access/xact.h"
 #include "catalog/namespace.h"
 #include "miscadmin.h"
 
@@ -24,6 +25,8 @@ utf8_can_hold(const char *data, int bytes)
 	int encoding = GetDatabaseEncoding();
 	unsigned char converted[1024];
 	Oid conversion;
+
+	Assert(IsTransactionState());
 
 	if (encoding == PG_SQL_ASCII)
 		return pg_encoding_verifymbstr(PG_UTF8, data, bytes) == bytes;
@@ -55,6 +58,8 @@ utf8_decode(const char *string, int *bytes)
 	int encoding = GetDatabaseEncoding() == PG_SQL_ASCII ? PG_UTF8 : GetDatabaseEncoding();
 	unsigned char converted[MAX_MULTIBYTE_CHAR_LEN * MAX_CONVERSION_GROWTH + 1] = {0};
 	Oid conversion;
+
+	Assert(IsTransactionState());
 
 	*bytes = pg_encoding_verifymbchar(encoding, string, strnlen(string, MAX_MULTIBYTE_CHAR_LEN));
 	if (*bytes <= 0)

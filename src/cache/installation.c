@@ -358,6 +358,8 @@ installation_open(JobqTable table, LOCKMODE lockmode)
 	Oid oid = installation_table_oid(table);
 	Relation rel;
 
+	Assert(IsTransactionState());
+
 	/*
 	 * table_open() would raise XX000 for a table that is gone, and try_table_open() would search
 	 * the catalog each time.
@@ -708,6 +710,8 @@ installation_lock(Oid ext_oid)
 {
 	LOCKTAG tag;
 	bool locked;
+
+	Assert(IsTransactionState());
 
 	SET_LOCKTAG_OBJECT(tag, MyDatabaseId, ExtensionRelationId, ext_oid, 0);
 	locked = LockAcquire(&tag, AccessShareLock, false, true) != LOCKACQUIRE_NOT_AVAIL;

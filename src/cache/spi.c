@@ -77,6 +77,8 @@ spi_use_indexes(void)
 void
 spi_begin(SpiScope *scope)
 {
+	Assert(IsTransactionState());
+
 	LockRelationOid(installation_table_oid(TABLE_QUEUE), AccessShareLock);
 	scope->caller = CurrentMemoryContext;
 	GetUserIdAndSecContext(&scope->userid, &scope->sec_context);
@@ -107,6 +109,8 @@ run_plan(SPIPlanPtr plan, const char *sql, int result, Datum *values, const char
 {
 	Snapshot snapshot;
 	int code;
+
+	Assert(InLocalUserIdChange());
 
 	CommandCounterIncrement();
 	snapshot = RegisterSnapshot(GetLatestSnapshot());
@@ -163,6 +167,8 @@ spi_run(SpiStatement *statement, Datum *values, const char *nulls)
 uint64
 spi_read(SpiStatement *statement, Datum *values, const char *nulls)
 {
+	Assert(ActiveSnapshotSet());
+
 	if (SPI_execute_plan(kept_plan(statement), values, nulls, true, 0) != SPI_OK_SELECT)
 		elog(ERROR, "could not execute read-only query: %s", statement->sql);
 	return SPI_processed;

@@ -184,6 +184,8 @@ put(DbSlot *db, EventRecord *record, EventState state, TimestampTz now)
 {
 	EventRecord *old = RING(jobq_shared->event_next);
 
+	Assert(LWLockHeldByMeInMode(&jobq_shared->event_lock, LW_EXCLUSIVE));
+
 	if (old->db_oid != InvalidOid && old->state == EVENT_PUBLIC && old->slot >= 0 &&
 		jobq_queues[old->slot].queue_id == old->queue_id &&
 		jobq_queues[old->slot].db_oid == old->db_oid)
@@ -291,6 +293,8 @@ find_place(const EventReader *r, uint64 position)
 	/* The distance from the end, if there were no events of other databases between. */
 	uint64 behind = r->db->event_next - position;
 	uint64 place = next - oldest > behind ? next - behind : oldest;
+
+	Assert(LWLockHeldByMe(&jobq_shared->event_lock));
 
 	while (place > oldest &&
 		   !(RING(place)->db_oid == MyDatabaseId && RING(place)->position <= position))

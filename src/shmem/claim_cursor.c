@@ -36,6 +36,8 @@ find_cursor(QueueSlot *slot, int lane, int priority)
 {
 	int32 index = slot->lane_head[lane];
 
+	Assert(LWLockHeldByMe(&slot->cursor_lock));
+
 	while (index >= 0 && jobq_cursors[index].priority < priority)
 		index = jobq_cursors[index].next;
 	return index >= 0 && jobq_cursors[index].priority == priority ? index : -1;
@@ -49,6 +51,8 @@ static ClaimCursor *
 find_copied_cursor(QueueSlot *slot, const CursorScan *scan)
 {
 	int32 index;
+
+	Assert(LWLockHeldByMe(&slot->cursor_lock));
 
 	if (slot->queue_id != scan->queue_id || slot->db_oid != MyDatabaseId)
 		return NULL;
@@ -70,6 +74,9 @@ make_cursor(QueueSlot *slot, int lane, int priority)
 	int32 index = shmem_cursor_alloc(slot);
 	int32 *link = &slot->lane_head[lane];
 
+	Assert(LWLockHeldByMeInMode(&slot->cursor_lock, LW_EXCLUSIVE));
+	Assert(find_cursor(slot, lane, priority) < 0);
+
 	if (index < 0)
 	{
 		slot->lane_known[lane] = false;
@@ -87,6 +94,8 @@ make_cursor(QueueSlot *slot, int lane, int priority)
 static void
 remove_open_interval(ClaimCursor *cursor, CursorInterval *interval)
 {
+	Assert(interval >= cursor->open && interval < cursor->open + cursor->nopen);
+
 	cursor->nopen--;
 	memmove(interval, interval + 1, (cursor->open + cursor->nopen - interval) * sizeof(*interval));
 }
@@ -99,6 +108,8 @@ static void
 merge_open_intervals(ClaimCursor *cursor)
 {
 	CursorInterval *best = cursor->open;
+
+	Assert(cursor->nopen == CURSOR_OPEN_INTERVALS);
 
 	for (CursorInterval *s = cursor->open; s + 1 < cursor->open + cursor->nopen; s++)
 		if (s[1].lo - s[0].hi < best[1].lo - best[0].hi)
@@ -160,6 +171,8 @@ claim_cursor_announce(QueueSlot *slot, int lane, int priority, int64 lo, int64 h
 static void
 copy_cursor(QueueSlot *slot, int lane, ClaimCursor *cursor, CursorScan *scan)
 {
+	Assert(LWLockHeldByMe(&slot->cursor_lock));
+
 	scan->cursor = cursor;
 	scan->queue_id = slot->queue_id;
 	scan->lane = lane;
@@ -190,6 +203,8 @@ bool
 claim_cursor_first(QueueSlot *slot, int32 queue_id, int lane, int above, CursorScan *scan)
 {
 	int32 index;
+
+	Assert(lane >= 0 && lane < NUM_LANES);
 
 	/*
 	 * An unused lane costs no lock. If its first ticket is announced right now, this claim misses
@@ -224,6 +239,8 @@ claim_cursor_open(QueueSlot *slot, int32 queue_id, int lane, int priority, Curso
 {
 	int32 index = -1;
 
+	Assert(lane >= 0 && lane < NUM_LANES);
+
 	LWLockAcquire(&slot->cursor_lock, LW_EXCLUSIVE);
 	if (slot->queue_id == queue_id)
 	{
@@ -251,6 +268,8 @@ static void
 drop_scanned(ClaimCursor *cursor, const CursorScan *scan)
 {
 	int kept = 0;
+
+	Assert(scan->nscanned <= scan->nopen);
 
 	for (int i = 0; i < cursor->nopen; i++)
 	{
@@ -354,6 +373,8 @@ reserve_numbers(ClaimCursor *cursor, int64 width)
 {
 	CursorInterval *first = NULL;
 	int64 lo, hi;
+
+	Assert(width > 0);
 
 	for (CursorInterval *s = cursor->open; s < cursor->open + cursor->nopen; s++)
 		if (!s->reserved && (first == NULL || s->lo < first->lo))

@@ -61,6 +61,8 @@ dead_alert_check(QueueSlot *slot, int threshold, int64 interval, int64 deaths, T
 {
 	int64 count;
 
+	Assert(threshold > 0);
+
 	if (interval == 0)
 	{
 		if (!slot->exact)

@@ -76,6 +76,8 @@ capacity_for(QueueSlot *queue, int slot)
 	int working = 0;
 	int free = 0;
 
+	Assert(LWLockHeldByMe(&jobq_shared->executor_lock));
+
 	for (int i = 0; i < jobq_max_executors; i++)
 	{
 		if (i == slot || jobq_executors[i].queue_id == 0)
@@ -111,6 +113,8 @@ executor_share_take_queue(int slot, QueueSlot *queue)
 	TimestampTz now = GetCurrentTimestamp();
 	bool taken;
 
+	Assert(jobq_executors[slot].pid == MyProcPid);
+
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
 	taken = queue->db_oid == MyDatabaseId && capacity_for(queue, slot) > 0;
 	if (taken)
@@ -135,6 +139,8 @@ static int
 slots_of(Oid db_oid)
 {
 	int n = 0;
+
+	Assert(LWLockHeldByMe(&jobq_shared->executor_lock));
 
 	for (int i = 0; i < jobq_max_executors; i++)
 		n += jobq_executors[i].db_oid == db_oid;
@@ -220,6 +226,8 @@ find_victim(Oid db_oid, TimestampTz now)
 	int64 greatest = 0;
 	int candidates = 0;
 
+	Assert(LWLockHeldByMe(&jobq_shared->executor_lock));
+
 	for (int i = 0; i < jobq_max_executors; i++)
 	{
 		ExecutorSlot *e = &jobq_executors[i];
@@ -248,6 +256,8 @@ find_victim(Oid db_oid, TimestampTz now)
 static void
 preempt(ExecutorSlot *victim, TimestampTz now, TimestampTz until)
 {
+	Assert(victim->queue_id != 0);
+
 	executor_slot_request_exit(victim, until);
 	executor_slot_rouse(victim);
 	for (int q = 0; q < jobq_max_queues; q++)

@@ -34,6 +34,8 @@ static DbSlot *stopping_db = NULL;
 static void
 clear(ExecutorSlot *e)
 {
+	Assert(LWLockHeldByMeInMode(&jobq_shared->executor_lock, LW_EXCLUSIVE));
+
 	e->db_oid = InvalidOid;
 	e->role = InvalidOid;
 	e->pid = 0;
@@ -242,6 +244,8 @@ executor_slot_wake_all(Oid db_oid)
 void
 executor_slot_leave_queue(int slot)
 {
+	Assert(my_slot == &jobq_executors[slot]);
+
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
 	jobq_executors[slot].queue_id = 0;
 	jobq_executors[slot].handler = 0;
@@ -257,6 +261,8 @@ bool
 executor_slot_take_handler(int slot, uint32 handler, int concurrency)
 {
 	int others = 0;
+
+	Assert(my_slot == &jobq_executors[slot]);
 
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
 	for (int i = 0; i < jobq_max_executors; i++)
@@ -275,6 +281,8 @@ executor_slot_take_handler(int slot, uint32 handler, int concurrency)
 void
 executor_slot_leave_handler(int slot)
 {
+	Assert(my_slot == &jobq_executors[slot]);
+
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
 	jobq_executors[slot].handler = 0;
 	LWLockRelease(&jobq_shared->executor_lock);
@@ -290,6 +298,8 @@ void
 executor_slot_begin_job(int slot, int64 job_id)
 {
 	ExecutorSlot *e = &jobq_executors[slot];
+
+	Assert(my_slot == &jobq_executors[slot]);
 
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
 	e->job_id = job_id;
@@ -372,6 +382,8 @@ executor_slot_clear_want(DbSlot *db)
 static int
 wake_idle(Oid db_oid, int n)
 {
+	Assert(LWLockHeldByMe(&jobq_shared->executor_lock));
+
 	for (int i = 0; i < jobq_max_executors && n > 0; i++)
 	{
 		uint32 idle = 1;
@@ -457,6 +469,7 @@ executor_slot_allow_starts(void)
 	if (stopping_db == NULL)
 		return;
 	SpinLockAcquire(&stopping_db->mutex);
+	Assert(stopping_db->stopping > 0);
 	stopping_db->stopping--;
 	SpinLockRelease(&stopping_db->mutex);
 	shmem_tell_scheduler(stopping_db, TASK_READ_HANDLERS, DT_NOBEGIN);

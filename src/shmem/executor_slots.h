@@ -66,6 +66,8 @@ executor_slot_works_for(const ExecutorSlot *e, const QueueSlot *queue)
 static inline void
 executor_slot_request_exit(ExecutorSlot *e, TimestampTz interrupt_at)
 {
+	Assert(LWLockHeldByMeInMode(&jobq_shared->executor_lock, LW_EXCLUSIVE));
+
 	if (!e->leave || interrupt_at < e->interrupt_at)
 		e->interrupt_at = interrupt_at;
 	pg_write_barrier(); /* must_interrupt() reads both fields without the lock */
@@ -76,6 +78,8 @@ executor_slot_request_exit(ExecutorSlot *e, TimestampTz interrupt_at)
 static inline void
 executor_slot_rouse(ExecutorSlot *e)
 {
+	Assert(LWLockHeldByMe(&jobq_shared->executor_lock));
+
 	pg_atomic_write_u32(&e->idle, 0);
 	SetLatch(e->latch);
 }

@@ -68,6 +68,7 @@ group_joins_announce(int32 queue_id, int64 group_id)
 		memset(mine->groups, 0, sizeof(mine->groups));
 		pg_atomic_fetch_or_u64(&jobq_joins_used[me / 64], mask_of(me));
 	}
+	Assert(pg_atomic_read_u64(&mine->first_place) == PG_INT64_MAX);
 	mine->queues[(uint32) queue_id % JOIN_QUEUE_BITS / 64] |= mask_of(queue_id);
 	for (int i = 0; i < BITS_PER_GROUP; i++, hash /= JOIN_GROUP_BITS)
 		mine->groups[hash % JOIN_GROUP_BITS / 64] |= mask_of(hash);

@@ -25,6 +25,8 @@ static bool listed = false;
 void
 settings_commit_begin(TransactionId xid)
 {
+	Assert(!listed);
+
 	pg_atomic_write_u32(&jobq_settings_commits[backend_index_compat()], xid);
 	pg_atomic_fetch_add_u64(&settings_commits_here()->begun, 1);
 	listed = true;

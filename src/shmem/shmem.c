@@ -203,6 +203,8 @@ startup_shmem(void)
 void
 shmem_init(void)
 {
+	Assert(process_shared_preload_libraries_in_progress);
+
 	prev_shmem_request_hook = shmem_request_hook;
 	shmem_request_hook = request_shmem;
 	prev_shmem_startup_hook = shmem_startup_hook;
@@ -214,6 +216,7 @@ static void
 cursor_free(int32 index)
 {
 	SpinLockAcquire(&jobq_shared->cursor_mutex);
+	Assert(jobq_shared->nfree_cursors < jobq_max_cursors);
 	jobq_cursors[index].next = jobq_shared->free_cursor;
 	jobq_shared->free_cursor = index;
 	jobq_shared->nfree_cursors++;
@@ -232,10 +235,13 @@ shmem_cursor_alloc(QueueSlot *slot)
 {
 	int32 index = -1;
 
+	Assert(LWLockHeldByMeInMode(&slot->cursor_lock, LW_EXCLUSIVE));
+
 	SpinLockAcquire(&jobq_shared->cursor_mutex);
 	if (slot->ncursors < jobq_shared->nfree_cursors)
 	{
 		index = jobq_shared->free_cursor;
+		Assert(index >= 0 && index < jobq_max_cursors);
 		jobq_shared->free_cursor = jobq_cursors[index].next;
 		jobq_shared->nfree_cursors--;
 	}
@@ -262,6 +268,8 @@ shmem_cursor_alloc(QueueSlot *slot)
 static void
 queue_slot_reset(QueueSlot *slot, Oid db_oid, Oid ext_oid, int32 queue_id)
 {
+	Assert(LWLockHeldByMeInMode(&jobq_shared->lock, LW_EXCLUSIVE));
+
 	LWLockAcquire(&jobq_shared->worker_lock, LW_EXCLUSIVE);
 	slot->versions.n = 0;
 	LWLockRelease(&jobq_shared->worker_lock);
@@ -331,6 +339,8 @@ free_queue_slot(Oid db_oid)
 	int first = -1;
 	int free = 0;
 	int own = 0;
+
+	Assert(LWLockHeldByMe(&jobq_shared->lock));
 
 	for (int i = jobq_max_queues - 1; i >= 0; i--)
 	{
@@ -452,6 +462,8 @@ static void
 db_slot_reset(DbSlot *db, Oid db_oid, Oid ext_oid)
 {
 	Latch *latch;
+
+	Assert(LWLockHeldByMeInMode(&jobq_shared->lock, LW_EXCLUSIVE));
 
 	SpinLockAcquire(&db->mutex);
 	latch = db->scheduler_latch;
@@ -590,6 +602,8 @@ bool
 shmem_recount_sees(DbSlot *db, FullTransactionId full)
 {
 	TransactionId xid = XidFromFullTransactionId(full);
+
+	Assert(LWLockHeldByMe(&db->count_lock));
 
 	if (db->recount_id == 0 || U64FromFullTransactionId(full) >= db->recount_next_xid)
 		return false;

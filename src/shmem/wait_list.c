@@ -164,6 +164,9 @@ set_queues(WaitSet *set, QueueWaits **queues, int n, GroupChoice choice)
 {
 	uint64 bit = UINT64CONST(1) << (set - jobq_wait_sets->sets);
 
+	Assert(LWLockHeldByMeInMode(&jobq_wait_sets->lock, LW_EXCLUSIVE));
+	Assert(pg_atomic_read_u32(&set->list.waiters) == 0);
+
 	for (int i = 0; i < set->nqueues; i++)
 		pg_atomic_fetch_and_u64(&set->queues[i]->sets, ~bit);
 	set->choice = choice;
@@ -211,6 +214,8 @@ wait_set_join(QueueWaits **queues, int n, GroupChoice choice)
 void
 wait_set_leave(WaitSet *set)
 {
+	Assert(pg_atomic_read_u32(&set->list.waiters) > 0);
+
 	for (int i = 0; i < set->nqueues; i++)
 		pg_atomic_fetch_sub_u32(&set->queues[i]->lists[set->choice].waiters, 1);
 	pg_atomic_fetch_sub_u32(&set->list.waiters, 1); /* last: until then, the set cannot change */

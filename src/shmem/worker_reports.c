@@ -41,6 +41,8 @@ find_slot(const WorkerReport *report, TimestampTz real_now)
 	int nunused = 0;
 	int own = 0;
 
+	Assert(LWLockHeldByMeInMode(&jobq_shared->worker_lock, LW_EXCLUSIVE));
+
 	for (int i = 0; i < jobq_max_workers; i++)
 	{
 		WorkerReport *slot = &jobq_workers[i];
@@ -77,6 +79,8 @@ worker_report_store(const WorkerReport *report)
 {
 	TimestampTz real_now = GetCurrentTimestamp();
 	WorkerReport *slot;
+
+	Assert(report->nqueues <= REPORT_QUEUES_MAX);
 
 	LWLockAcquire(&jobq_shared->worker_lock, LW_EXCLUSIVE);
 	slot = find_slot(report, real_now);

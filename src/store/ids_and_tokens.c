@@ -138,6 +138,7 @@ block_take(DbSlot *db, NumberBlock *block, int n, int64 *first, NewJobs *shown)
 	int got;
 
 	SpinLockAcquire(&db->mutex);
+	Assert(block->next <= block->limit);
 	got = (int) Min((int64) n, block->limit - block->next);
 	*first = block->next;
 	block->next += got;
@@ -192,6 +193,8 @@ current_generation_as_owner(void)
 	int64 timeline = (int64) GetWALInsertionTimeLine();
 	int64 system = (int64) GetSystemIdentifier();
 	int64 known = sequence_value(SEQ_TOKEN_SYSTEM);
+
+	Assert(InLocalUserIdChange());
 
 	if (known != system && last > 0 && base + timeline <= last)
 	{
@@ -491,6 +494,8 @@ token_allocate(DbSlot *db)
 {
 	int64 token;
 
+	Assert(TransactionIdIsValid(GetTopTransactionIdIfAny()));
+
 	while (block_take(db, &db->tokens, 1, &token, NULL) == 0)
 	{
 		int64 start = known_generation(db) << GENERATION_BITS;
@@ -522,6 +527,8 @@ token_raise_generation(int64 seen_id, int64 seen_token, int unseen)
 	DbSlot *db = installation_db();
 	int64 current = current_generation();
 	int64 next = Max(current, seen_token >> GENERATION_BITS) + unseen + 1;
+
+	Assert(InLocalUserIdChange());
 
 	sequence_set(SEQ_TOKEN_BASE, sequence_value(SEQ_TOKEN_BASE) + next - current);
 	sequence_set(SEQ_TOKEN_GENERATION, next);

@@ -85,6 +85,8 @@ slot_is_mine_after(TupleTableSlot *slot, CommandId command)
 static inline void
 slot_set(TupleTableSlot *slot, int attnum, Datum value)
 {
+	Assert(attnum >= 1 && attnum <= slot->tts_tupleDescriptor->natts);
+
 	slot->tts_values[attnum - 1] = value;
 	slot->tts_isnull[attnum - 1] = false;
 }
@@ -93,6 +95,8 @@ slot_set(TupleTableSlot *slot, int attnum, Datum value)
 static inline void
 slot_copy(TupleTableSlot *to, int to_att, TupleTableSlot *from, int from_att)
 {
+	Assert(TTS_EMPTY(from) || from_att <= from->tts_nvalid);
+
 	to->tts_values[to_att - 1] = from->tts_values[from_att - 1];
 	to->tts_isnull[to_att - 1] = from->tts_isnull[from_att - 1];
 }

@@ -143,6 +143,8 @@ store_index(StoreTable *t, int n)
 {
 	LOCKMODE mode = t->release == AccessShareLock ? AccessShareLock : RowExclusiveLock;
 
+	Assert(n >= 0 && n < t->nindexes);
+
 	if (t->indexes[n] == NULL)
 		t->indexes[n] = index_open(installation_index_oid(t->which, n), mode);
 	return t->indexes[n];
@@ -187,6 +189,8 @@ store_slot(StoreTable *t, int n)
 {
 	TupleTableSlot *slot = t->slots[n];
 
+	Assert(n >= 0 && n < STORE_BATCH);
+
 	if (slot == NULL)
 		slot = t->slots[n] = MakeSingleTupleTableSlot(RelationGetDescr(t->rel), &TTSOpsVirtual);
 	else
@@ -203,6 +207,8 @@ store_slot(StoreTable *t, int n)
 void
 store_make_slots(StoreTable *t, int n)
 {
+	Assert(n <= STORE_BATCH);
+
 	for (int i = 0; i < n; i++)
 		if (t->slots[i] == NULL)
 			t->slots[i] = MakeSingleTupleTableSlot(RelationGetDescr(t->rel), &TTSOpsHeapTuple);
@@ -311,6 +317,8 @@ index_enter(StoreTable *t, int n, TupleTableSlot *slot, IndexInfo *info)
 	/* For a key that has not changed, a btree removes old versions before it splits a page. */
 	bool unchanged = index->rd_index->indisunique && !info->ii_Unique;
 
+	Assert(ItemPointerIsValid(&slot->tts_tid));
+
 	index_columns(index, slot, values, isnull);
 	index_insert(index, values, isnull, &slot->tts_tid, t->rel,
 				 info->ii_Unique ? UNIQUE_CHECK_YES : UNIQUE_CHECK_NO, unchanged, info);
@@ -397,6 +405,9 @@ store_insert(StoreTable *t, TupleTableSlot **slots, int n)
 {
 	CommandId cid = GetCurrentCommandId(true);
 
+	Assert(n <= STORE_BATCH);
+	Assert(CheckRelationLockedByMe(t->rel, RowExclusiveLock, true));
+
 	for (int i = 0; i < n; i++)
 		if (TTS_EMPTY(slots[i]))
 			ExecStoreVirtualTuple(slots[i]);
@@ -444,6 +455,9 @@ store_insert_unique(StoreTable *t, int arbiter, TupleTableSlot *slot,
 	uint32 token = SpeculativeInsertionLockAcquire(xid);
 	bool conflict;
 
+	Assert(CheckRelationLockedByMe(t->rel, RowExclusiveLock, true));
+	Assert(t->deferred < 0);
+
 	if (TTS_EMPTY(slot))
 		ExecStoreVirtualTuple(slot);
 	table_tuple_insert_speculative(t->rel, slot, GetCurrentCommandId(true), 0, NULL, token);
@@ -474,6 +488,8 @@ store_enter_deferred(StoreTable *t, TupleTableSlot *slot, ItemPointer tid)
 {
 	IndexInfo *info;
 
+	Assert(t->deferred >= 0);
+
 	if (t->generic)
 		return; /* the executor has written to all indexes */
 	info = index_info(t, t->deferred);
@@ -492,6 +508,8 @@ TM_Result
 store_delete(StoreTable *t, ItemPointer tid, bool wait)
 {
 	TM_FailureData failure;
+
+	Assert(CheckRelationLockedByMe(t->rel, RowExclusiveLock, true));
 
 	return table_tuple_delete_compat(t->rel, tid, GetCurrentCommandId(true), wait, &failure);
 }
@@ -580,6 +598,8 @@ store_update(StoreTable *t, ItemPointer tid, TupleTableSlot *slot)
 {
 	TM_Result result;
 	bool new_entries;
+
+	Assert(CheckRelationLockedByMe(t->rel, RowExclusiveLock, true));
 
 	if (TTS_EMPTY(slot))
 		ExecStoreVirtualTuple(slot);

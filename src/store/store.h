@@ -699,6 +699,8 @@ store_lease_job(StoreTable *job, Snapshot snapshot, const Lease *lease, int posi
 {
 	ItemPointerData hint = lease->job_tids[position];
 
+	Assert(position >= 0 && position < lease->njobs);
+
 	return store_job_fetch(job, snapshot, lease->job_ids[position], &hint, slot) &&
 		   !store_job_has_left(slot, lease->token);
 }

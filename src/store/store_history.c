@@ -16,6 +16,7 @@
 #include "postgres.h"
 
 #include "executor/executor.h"
+#include "storage/lmgr.h"
 #include "utils/rel.h"
 #include "utils/timestamp.h"
 
@@ -62,6 +63,8 @@ note_expiry(StoreTable *history, TimestampTz end, TimestampTz *trim_at)
 	Snapshot snapshot = store_snapshot();
 	StoreFullScan *scan = store_full_scan_begin(table, snapshot);
 	TimestampTz latest = DT_NOBEGIN;
+
+	Assert(CheckRelationLockedByMe(history->rel, RowExclusiveLock, true));
 
 	while (store_full_scan_next(scan, row))
 	{

@@ -38,6 +38,8 @@ flat_elements(Datum datum, void *elements, int size)
 void
 store_lease_fill(TupleTableSlot *slot, const Lease *row)
 {
+	Assert(row->njobs >= 1 && row->njobs <= JOBQ_MAX_LEASE_JOBS);
+
 	slot_set(slot, Anum_lease_token, Int64GetDatum(row->token));
 	slot_set(slot, Anum_lease_started, TimestampTzGetDatum(row->started));
 	slot_set(slot, Anum_lease_lease_until, TimestampTzGetDatum(row->lease_until));

@@ -35,6 +35,7 @@
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
 
+#include "base/compat.h"
 #include "store/store.h"
 
 /* How long to wait for a transaction that is just releasing its locks, in microseconds. */
@@ -54,6 +55,8 @@ static LOCKTAG
 guard_of(const StoreTable *t, int64 id)
 {
 	LOCKTAG tag;
+
+	Assert(t->which == TABLE_LEASE || t->which == TABLE_JOB);
 
 	SET_LOCKTAG_OBJECT(tag, MyDatabaseId, RelationGetRelid(t->rel), (uint32) id, 0);
 	return tag;
@@ -219,6 +222,8 @@ store_is_ours(StoreTable *t, TupleTableSlot *row, LeaseLock lock)
 bool
 store_wait_for(TransactionId xid)
 {
+	Assert(!TransactionIdIsCurrentTransactionId(xid));
+
 	if (!TransactionIdIsValid(xid))
 		return false;
 	XactLockTableWait(xid, NULL, NULL, XLTW_None);
@@ -239,6 +244,8 @@ void
 store_unguard(StoreTable *t, int64 id)
 {
 	LOCKTAG guard = guard_of(t, id);
+
+	Assert(lock_held_by_me_compat(&guard, ExclusiveLock));
 
 	(void) LockRelease(&guard, ExclusiveLock, false);
 }
@@ -261,6 +268,8 @@ store_expiry_try_lock(StoreTable *lease, int64 token, LOCKMODE mode)
 {
 	LOCKTAG tag = expiry_of(lease, token);
 
+	Assert(mode == ShareLock || mode == ExclusiveLock);
+
 	return LockAcquire(&tag, mode, false, true) != LOCKACQUIRE_NOT_AVAIL;
 }
 
@@ -268,6 +277,8 @@ void
 store_expiry_unlock(StoreTable *lease, int64 token, LOCKMODE mode)
 {
 	LOCKTAG tag = expiry_of(lease, token);
+
+	Assert(lock_held_by_me_compat(&tag, mode));
 
 	(void) LockRelease(&tag, mode, false);
 }
@@ -330,6 +341,7 @@ lock_guarded(StoreTable *t, int64 id, ItemPointerData tid, Snapshot snapshot, Tu
 			count_multixact(slot);
 		if (result != TM_WouldBlock || !wait)
 			return result;
+		Assert(!lock_held_by_me_compat(&guard, ExclusiveLock));
 		wait_for_others(t, &tid, lock, &others);
 		CHECK_FOR_INTERRUPTS();
 	}

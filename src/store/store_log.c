@@ -181,6 +181,8 @@ store_log_append(int64 job_id, int64 token, int32 attempt, int64 seq, Jsonb *lin
 	Snapshot snapshot = store_snapshot();
 	LogEntry entry = newest_entry(step, snapshot, job_id, token);
 
+	Assert(JB_ROOT_IS_ARRAY(lines) && JB_ROOT_COUNT(lines) > 0);
+
 	if (seq == LOG_NO_SEQ || seq > entry.seq)
 	{
 		entry.last_line += JB_ROOT_COUNT(lines);

@@ -20,6 +20,7 @@
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
 #include "utils/rel.h"
+#include "utils/snapmgr.h"
 
 #include "store/store_sample.h"
 
@@ -104,6 +105,8 @@ store_backlog_sample(StoreTable *backlog, GroupSample **sample)
 	BlockNumber block = first_page(index, page.data);
 	int capacity = 1024;
 	int n = 0;
+
+	Assert(HaveRegisteredOrActiveSnapshot());
 
 	*sample = palloc(capacity * sizeof(GroupSample));
 	while (block != P_NONE)

@@ -17,6 +17,7 @@
 #include "catalog/pg_collation.h"
 #include "executor/executor.h"
 #include "storage/bufmgr.h"
+#include "storage/lmgr.h"
 #include "utils/fmgroids.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
@@ -102,6 +103,8 @@ void
 store_scan_begin(StoreScan *scan, StoreTable *t, int index, Snapshot snapshot, ScanKey keys,
 				 int nkeys)
 {
+	Assert(CheckRelationLockedByMe(t->rel, AccessShareLock, true));
+
 	scan->table = t;
 	store_make_read_slot(t);
 	scan->slot = t->read_slot;
@@ -218,6 +221,8 @@ bool
 store_job_fetch(StoreTable *job, Snapshot snapshot, int64 id, ItemPointer hint,
 				TupleTableSlot *slot)
 {
+	Assert(job->which == TABLE_JOB);
+
 	if (hint && ItemPointerIsValid(hint))
 	{
 		if (!BlockNumberIsValid(job->nblocks) ||

@@ -83,6 +83,8 @@ store_ticket_read(JobqTable which, TupleTableSlot *slot, Ticket *ticket)
 	bool ready = which == TABLE_READY;
 	ItemPointer job_tid;
 
+	Assert(which == TABLE_READY || which == TABLE_DELAYED);
+
 	slot_getallattrs(slot);
 	ticket->tid = slot->tts_tid;
 	ticket->seq = ready ? DatumGetInt64(slot_value(slot, Anum_ready_seq)) : 0;
@@ -213,6 +215,8 @@ first_ticket(JobqTable which, StoreTable *t, int index, Snapshot snapshot, ScanK
 {
 	StoreScan scan;
 	bool found;
+
+	Assert(t->which == which);
 
 	store_scan_begin(&scan, t, index, snapshot, keys, nkeys);
 	found = store_scan_next(&scan);

@@ -63,6 +63,8 @@ async_commit_would_wait(void)
 void
 async_commit_choose(void)
 {
+	Assert(saved_synchronous_commit < 0);
+
 	if (synchronous_commit > SYNCHRONOUS_COMMIT_OFF && !async_commit_would_wait())
 	{
 		saved_synchronous_commit = synchronous_commit;

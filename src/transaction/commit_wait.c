@@ -15,6 +15,7 @@
 
 #include "base/guc.h"
 #include "transaction/commit_wait.h"
+#include "transaction/xact.h"
 
 static int limit;         /* replaces lock_timeout during this commit, unless it is 0 */
 static int replaced = -1; /* the value that it has replaced, or -1 */
@@ -26,6 +27,8 @@ static int replaced = -1; /* the value that it has replaced, or -1 */
 void
 commit_wait_limit(int timeout)
 {
+	Assert(xact_used);
+
 	limit = timeout;
 }
 
@@ -33,6 +36,8 @@ commit_wait_limit(int timeout)
 void
 commit_wait_begin(void)
 {
+	Assert(replaced < 0);
+
 	if (limit == 0)
 		return;
 	replaced = LockTimeout;

@@ -21,6 +21,7 @@
 #include "miscadmin.h"
 #include "storage/lock.h"
 
+#include "base/compat.h"
 #include "transaction/commit_wait.h"
 #include "transaction/job_lock.h"
 
@@ -57,6 +58,8 @@ void
 job_locks_add(JobLocks *locks, int64 id, JobLockMode mode)
 {
 	int i = 0;
+
+	Assert(!locks->large || locks->n == 0);
 
 	locks->stripes[stripe_of(id)] |= mode;
 	while (i < locks->n && locks->jobs[i].id < id)
@@ -101,6 +104,9 @@ static void
 set_lock(int64 key, int mode, bool acquire)
 {
 	LOCKTAG tag = tag_of(key);
+
+	Assert(mode & JOB_LOCK_CHECK);
+	Assert(acquire || lock_held_by_me_compat(&tag, server_modes[mode]));
 
 	if (acquire)
 		commit_lock(&tag, server_modes[mode]);

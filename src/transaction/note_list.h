@@ -56,6 +56,8 @@ note_list_end_subxact(NoteList *list, SubTransactionId subid, SubTransactionId p
 {
 	int n = list->n;
 
+	Assert(parent < subid);
+
 	while (n > 0 && *(SubTransactionId *) (list->items + (n - 1) * list->item_size) >= subid)
 		*(SubTransactionId *) (list->items + --n * list->item_size) = parent;
 	if (!committed)

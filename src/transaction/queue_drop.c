@@ -99,6 +99,8 @@ hold_off_drop(NotedQueue *p)
 {
 	QueueSlot *slot = p->slot;
 
+	Assert(!p->committing);
+
 	if (slot == NULL)
 		return false;
 	/*

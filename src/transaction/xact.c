@@ -113,6 +113,8 @@ xact_note_queue(QueueInfo *queue)
 	SubTransactionId subid = GetCurrentSubTransactionId();
 	NotedQueue *p;
 
+	Assert(xact_used);
+
 	for (int i = xact_queues.n - 1; i >= 0 && i >= xact_queues.n - SEARCH_BACK; i--)
 	{
 		p = QUEUE(i);
@@ -136,6 +138,9 @@ note_range(QueueInfo *queue, int lane, int priority, bool took, int64 lo, int64 
 {
 	SubTransactionId subid = GetCurrentSubTransactionId();
 	NotedRange *p;
+
+	Assert(xact_used);
+	Assert(lo <= hi);
 
 	for (int i = ranges.n - 1; i >= 0 && i >= ranges.n - SEARCH_BACK; i--)
 	{
@@ -197,6 +202,8 @@ use_extension(Oid ext_oid)
 void
 xact_call_begin(DbSlot *call_db)
 {
+	Assert(IsTransactionState());
+
 	if (used_ext != call_db->ext_oid)
 		use_extension(call_db->ext_oid);
 	async_commit_call_begin(!xact_used);
@@ -229,6 +236,8 @@ xact_dropped_extension(void)
 void
 xact_call_end(bool may_be_lost)
 {
+	Assert(xact_used);
+
 	async_commit_call_end(may_be_lost);
 	CommandCounterIncrement();
 }
@@ -480,6 +489,8 @@ apply_queue(NotedQueue *p, bool seen)
 	bool wake_scheduler = false;
 	bool due_earlier = false;
 
+	Assert(LWLockHeldByMe(&db->count_lock));
+
 	if (slot == NULL)
 	{
 		/* The due time cannot be announced to the scheduler, so it must search the queue for it. */
@@ -659,6 +670,8 @@ apply_all(void)
 static void
 undo_claims(int first_range, int first_job)
 {
+	Assert(ndelivered <= jobs.n);
+
 	for (int i = first_range; i < ranges.n; i++)
 		if (RANGE(i)->took)
 			announce_range(RANGE(i));
@@ -765,6 +778,8 @@ xact_changed_limits(void)
 void
 xact_prepared(void)
 {
+	Assert(!dequeued);
+
 	SpinLockAcquire(&db->mutex);
 	db->activity++;
 	SpinLockRelease(&db->mutex);
@@ -783,6 +798,8 @@ xact_committing(void)
 void
 xact_committed(void)
 {
+	Assert(!IsTransactionState());
+
 	apply_all();
 	forget_all();
 }

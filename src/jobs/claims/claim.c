@@ -144,6 +144,8 @@ has_room(Claim *claim, Snapshot snapshot, Ticket *ticket)
 static bool
 count_group_jobs(Claim *claim, int n)
 {
+	Assert(claim->n + n <= claim->max);
+
 	claim->n += n;
 	if ((claim->one_lease && claim->n > 0) || claim_budget_spent(claim->budget))
 		claim->max = claim->n;
@@ -180,6 +182,8 @@ static bool
 take(Claim *claim, Snapshot snapshot, TupleTableSlot *slot, int64 *passed)
 {
 	Ticket *ticket = &claim->tickets[claim->n];
+
+	Assert(claim->n < claim->max);
 
 	CHECK_FOR_INTERRUPTS();
 	store_ticket_read(TABLE_READY, slot, ticket);
@@ -347,6 +351,8 @@ scan_reserved_ranges(Claim *claim, int lane, CursorScan *scan)
 {
 	CursorRange range = {.slot = claim->queue->slot, .scan = scan};
 	int64 factor = 1;
+
+	Assert(!claim->probe);
 
 	while (claim_cursor_reserve(&range, saturating_mul(claim->max - claim->n, factor)))
 	{

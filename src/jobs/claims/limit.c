@@ -31,6 +31,7 @@
  */
 #include "postgres.h"
 
+#include "access/xact.h"
 #include "catalog/pg_type.h"
 #include "storage/lmgr.h"
 
@@ -59,6 +60,8 @@ read_use(QueueInfo *queue)
 {
 	LimitUse use = {.exact = true};
 	QueueSlot *slot;
+
+	Assert(LWLockHeldByMe(&jobq_shared->limit_lock));
 
 	for (int i = 0; (slot = queue_next_member(queue, &i)) != NULL;)
 	{
@@ -191,6 +194,8 @@ reserve_within_concurrency(QueueInfo *queue, int wanted)
 	Reservation reservation = {0};
 	LimitUse use;
 
+	Assert(queue->concurrency > 0);
+
 	if (queue->slot == NULL)
 		reservation = reserve(queue, wanted);
 	LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
@@ -253,6 +258,8 @@ limit_is_free(QueueInfo *queue)
 {
 	LimitUse use;
 	TimestampTz free;
+
+	Assert(IsTransactionState());
 
 	rate_load(queue);
 	free = limit_free_at(queue);

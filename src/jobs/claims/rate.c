@@ -108,6 +108,8 @@ read_debt(const QueueInfo *queue, RateKind kind, TimestampTz now, bool with_cool
 	double debt = 0;
 	QueueSlot *slot;
 
+	Assert(LWLockHeldByMe(&jobq_shared->limit_lock));
+
 	for (int i = 0; (slot = next_copy(queue, kind, &i)) != NULL;)
 		debt = fmax(debt, debt_of_time(rate, &slot->rates[kind].at, now));
 	if (with_cool_down && rate->gap > 0 && queue->cool_down_until != 0)
@@ -120,6 +122,8 @@ static void
 write_debt(const QueueInfo *queue, RateKind kind, double debt, TimestampTz now)
 {
 	QueueSlot *slot;
+
+	Assert(LWLockHeldByMeInMode(&jobq_shared->limit_lock, LW_EXCLUSIVE));
 
 	for (int i = 0; (slot = next_copy(queue, kind, &i)) != NULL;)
 		slot->rates[kind].at = time_of_debt(&queue->rates[kind], debt, now);
@@ -171,6 +175,8 @@ static bool
 is_loaded(const QueueInfo *queue, RateKind kind)
 {
 	QueueSlot *slot;
+
+	Assert(LWLockHeldByMe(&jobq_shared->limit_lock));
 
 	for (int i = 0; (slot = next_copy(queue, kind, &i)) != NULL;)
 		if (slot->rates_known)
@@ -325,6 +331,8 @@ add_note(QueueInfo *queue)
 	DbSlot *db = installation_db();
 	RateNote *note = note_list_add(&rate_notes);
 
+	Assert(xact_used);
+
 	note->subid = GetCurrentSubTransactionId();
 	note->db = db;
 	note->queue = queue;
@@ -448,6 +456,8 @@ is_overdrawn(const QueueInfo *queue, RateKind kind)
 	/* Until a start is saved, the time is that of the rows. Their margin is no debt. */
 	double margin = rate->gap > 0 ? save_margin(rate) : 0;
 	QueueSlot *slot;
+
+	Assert(LWLockHeldByMe(&jobq_shared->limit_lock));
 
 	for (int i = 0; (slot = next_copy(queue, kind, &i)) != NULL;)
 		if (slot->rates[kind].saved.until != 0)

@@ -206,6 +206,8 @@ join_later(GroupWork *g, const BacklogRow *row)
 static void
 join(BacklogCommit *c, GroupWork *g, BacklogRow row)
 {
+	Assert(g->known || g->created);
+
 	row.group_id = g->id;
 	row.group_seq = c->next_place++;
 	if (queue_is_parallel(g->queue))
@@ -305,6 +307,8 @@ move_ticket(BacklogCommit *c, GroupWork *g)
 static void
 ordered_settle(BacklogCommit *c, GroupWork *g)
 {
+	Assert(g->locked && g->known);
+
 	group_lock_begin_settling(c, g);
 	if (g->returned)
 		return_ticket(c, g);
@@ -336,6 +340,8 @@ defer(BacklogCommit *c, GroupWork *g)
 {
 	TimestampTz due = c->is_scheduler ? group_ticket_retry_at(g->held_up_since) : clock_now();
 	const TicketReturn *how = g->returned;
+
+	Assert(!g->locked);
 
 	g->have_head = false; /* Other jobs may be before those of this commit. */
 	if (how && how->clears_alarm)

@@ -420,6 +420,8 @@ group_lease_return_unused(QueueInfo *queue, const Ticket *last)
 void
 group_lease_end_begin(GroupLeaseEnd *e, JobTables *tables, QueueInfo *queue, const Lease *lease)
 {
+	Assert(lease->group_id != 0);
+
 	memset(e, 0, sizeof(*e));
 	e->tables = tables;
 	e->queue = queue;
@@ -563,6 +565,8 @@ group_lease_put_back(GroupLeaseEnd *e, int position, TupleTableSlot *job, int32 
 					.visible_at = not_before > e->tables->now ? not_before : DT_NOBEGIN,
 					.suspended = suspended,
 					.has_group_seq = !queue_is_parallel(e->queue)};
+
+	Assert(position >= 0 && position < e->lease->njobs);
 
 	if (place.has_group_seq)
 	{

@@ -20,6 +20,7 @@
 #include "miscadmin.h"
 #include "utils/snapmgr.h"
 
+#include "base/compat.h"
 #include "base/counters.h"
 #include "base/debug.h"
 #include "jobs/groups/group_hold.h"
@@ -218,6 +219,8 @@ group_lock_begin_settling(BacklogCommit *c, GroupWork *g)
 {
 	LOCKTAG guard = guard_of(g);
 
+	Assert(g->locked);
+
 	/* The first look keeps the guard free for the producers of a busy group. */
 	g->held_up_since = group_joins_look(g->queue_id, g->id).since;
 	g->may_close = g->held_up_since == 0 &&
@@ -246,6 +249,8 @@ void
 group_lock_end_settling(GroupWork *g)
 {
 	LOCKTAG guard = guard_of(g);
+
+	Assert(g->may_close == lock_held_by_me_compat(&guard, GUARD_CLOSE));
 
 	if (g->may_close)
 		(void) LockRelease(&guard, GUARD_CLOSE, false);

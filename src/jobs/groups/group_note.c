@@ -44,6 +44,8 @@ group_note_add(NoteKind kind, QueueInfo *queue, const text *key)
 	Note *last = group_notes.n > 0 ? NOTE(group_notes.n - 1) : NULL;
 	text *copy = NULL;
 
+	Assert(xact_used);
+
 	xact_check_open();
 	if (notes_context == NULL)
 		notes_context = AllocSetContextCreate(TopMemoryContext, "jobq groups of the transaction",
@@ -183,6 +185,8 @@ group_note_of_job(int64 job_id)
 void
 group_note_retake(int index)
 {
+	Assert(NOTE(index)->kind == NOTE_RETURN_TICKET);
+
 	if (NOTE(index)->subid != GetCurrentSubTransactionId())
 		group_note_add(NOTE_RETAKEN, NULL, NULL)->u.voided = index;
 	NOTE(index)->kind = NOTE_VOID;

@@ -252,6 +252,8 @@ group_ticket_put(BacklogCommit *c, GroupWork *g, const TicketReturn *how)
 	TimestampTz head_due;
 	Ticket *ticket;
 
+	Assert(g->have_head);
+
 	if (group_is_special(g->queue))
 	{
 		GroupSettings settings;
@@ -313,6 +315,8 @@ group_ticket_retry(BacklogCommit *c, GroupWork *g, int64 from_group_seq)
 bool
 group_ticket_idle(BacklogCommit *c, GroupWork *g, int64 from_group_seq)
 {
+	Assert(g->locked);
+
 	if ((g->may_close || g->created) && store_can_lock(c->job_group, &g->tid, LEASE_EXCLUSIVE))
 	{
 		/* Without waiting, this would take our own lock for that of another transaction. */

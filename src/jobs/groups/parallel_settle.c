@@ -172,6 +172,8 @@ parallel_settle(BacklogCommit *c, GroupWork *g)
 	bool has_ticket;
 	bool looks;
 
+	Assert(g->locked);
+
 	(void) store_open_once(&c->use, TABLE_GROUP_USE);
 	if (g->known && !store_group_use_find(c->use, c->snapshot, g->id, &old))
 		store_damaged(psprintf("group " INT64_FORMAT

@@ -60,6 +60,8 @@ new_note(DependencyKind kind, int64 job)
 {
 	DependencyNote *note;
 
+	Assert(xact_used);
+
 	xact_check_open();
 	note = note_list_add(&dependency_notes);
 	note->subid = GetCurrentSubTransactionId();

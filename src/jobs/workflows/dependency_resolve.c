@@ -654,6 +654,8 @@ process_row(Resolution *res, Dependent *d, const Dependency *row, Ended *e)
 	Outcome outcome = e->outcome;
 	AfterDead policy;
 
+	Assert(has_lock(res, d->id, false));
+
 	/* Unless the policy is to wait, the first end counts. */
 	if (has_missed_death(res, e, row) &&
 		(outcome == OUTCOME_NONE || policy_of(res, d) != AFTER_DEAD_WAIT))
@@ -842,6 +844,8 @@ decide(Resolution *res, Dependent *d, Snapshot snapshot, bool closes)
 	StoreScan scan;
 	Dependency row;
 
+	Assert(has_lock(res, d->id, true));
+
 	store_dependencies_of(&scan, res->dependency, snapshot, d->id);
 	while (verdict != VERDICT_WAIT && store_scan_next(&scan))
 	{
@@ -868,6 +872,8 @@ cancel_by_policy(Resolution *res, Dependent *d)
 	Attempt attempt = {0};
 	Snapshot snapshot;
 	Verdict verdict;
+
+	Assert(has_lock(res, d->id, true));
 
 	if (policy_of(res, d) != AFTER_DEAD_CANCEL)
 		return;

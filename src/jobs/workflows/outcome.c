@@ -60,6 +60,8 @@ outcome_check_at(TaskId task)
 {
 	TimestampTz at = clock_now() + OUTCOME_KEPT;
 
+	Assert(xact_used);
+
 	tell_scheduler(task, at);
 	return at;
 }
@@ -517,6 +519,8 @@ outcome_note_named(int64 job_id, int32 queue_id)
 {
 	LOCKTAG tag = naming_tag(queue_id);
 	NamedJob *job = note_list_add(&named_jobs);
+
+	Assert(xact_used);
 
 	*job = (NamedJob){.subid = GetCurrentSubTransactionId(), .id = job_id, .at = clock_now()};
 	(void) LockAcquire(&tag, ShareLock, false, false);
