@@ -322,6 +322,16 @@ list_missing()
 				need flex command -v flex
 				need bzip2 command -v bzip2
 				;;
+			cassert)
+				need_tests
+				need bison command -v bison
+				need flex command -v flex
+				need bzip2 command -v bzip2
+				need pkg-config command -v pkg-config
+				need libicu-dev test -e /usr/include/unicode/ucol.h
+				need liblz4-dev test -e /usr/include/lz4.h
+				need zlib1g-dev test -e /usr/include/zlib.h
+				;;
 			patroni)
 				need patroni command -v patroni
 				need_module etcd

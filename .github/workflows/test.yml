@@ -49,6 +49,21 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - run: bash test/check.sh more spin
 
+  cassert:
+    name: PostgreSQL with --enable-cassert
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    container:
+      image: debian:12
+      options: --init --privileged
+    steps:
+      - run: apt-get update && apt-get install -y git
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the update test starts from the latest tag
+      - run: git config --global --add safe.directory "$PWD"
+      - run: bash test/cassert.sh
+
   macos:
     runs-on: macos-latest
     timeout-minutes: 20

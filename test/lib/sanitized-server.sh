@@ -24,21 +24,8 @@ log=$prefix.log
 exec 3>&1 >"$log" 2>&1
 trap '[ $? = 0 ] || tail -20 "$log" >&3; rm -rf "$work"' EXIT
 
-# The system's own package sources, but for source packages. The latest version may be there only as a binary.
 cd "$work"
-mkdir -p parts lists/partial
-for f in /etc/apt/sources.list /etc/apt/sources.list.d/*.list; do
-	[ ! -e "$f" ] || sed -n 's/^deb /deb-src /p' "$f" >"parts/$(basename "$f" .list).list"
-done
-for f in /etc/apt/sources.list.d/*.sources; do
-	[ ! -e "$f" ] || sed 's/^Types:.*/Types: deb-src/' "$f" >"parts/$(basename "$f")"
-done
-apt=(-q -o "Dir::Etc::SourceList=/dev/null" -o "Dir::Etc::SourceParts=$work/parts" -o "Dir::State::Lists=$work/lists" -o APT::Sandbox::User=root)
-apt-get "${apt[@]}" update
-for version in $(apt-cache "${apt[@]}" showsrc "postgresql-$v" | sed -n 's/^Version: //p' | sort -Vr); do
-	! apt-get "${apt[@]}" source --download-only "postgresql-$v=$version" || break
-done
-tar -xf "postgresql-$v"_*.orig.tar.*
+bash "$(dirname "$script")/server-source.sh" "$v"
 cd postgresql-*/
 
 rm -rf "$prefix"
