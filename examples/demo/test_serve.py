@@ -71,14 +71,14 @@ def check_dashboard(address, secret, password):
 
     shows("a schedule", "schedules", lambda row: row["queue"] == "reports")
     shows("a cool-down", "explain_queue", lambda row: row["kind"] == "cool_down", queue=MODEL)
-    shows("calls of the model", "workers", lambda row: row["queue"] == MODEL and row["jobs"])
+    shows("running model calls", "workers", lambda row: row["queue"] == MODEL and row["jobs"])
     shows("completed jobs", "list_jobs", bool, queue="mail", state="completed")
     shows("dead letters", "problems", lambda row: row["kind"] == "dead_jobs")
     shows("a blocked group", "problems", lambda row: row["kind"] == "group_blocked")
-    shows("the worker that dies", "workers", lambda w: (w["worker"], w["jobs"]) == ("hooks-2", 4))
+    shows("the crashed worker", "workers", lambda w: (w["worker"], w["jobs"]) == ("hooks-2", 4))
     waits = {"queue": "documents", "state": "suspended"}
     job = shows("a workflow", "list_jobs", lambda job: job["group_key"] == "umbrella", **waits)
-    shows("its approval", "explain_job", lambda row: "approved" in row["message"], job_id=job["id"])
+    shows("the approval", "explain_job", lambda row: "approved" in row["message"], job_id=job["id"])
 
 
 def processes_with(text):
@@ -97,14 +97,14 @@ def main(parent):
     os.chmod(parent, 0o755)
     with running_demo(JOBQ_TMP_PARENT=parent, TMPDIR=parent, JOBQ_KEEP="") as demo:
         check_dashboard(*read_access(demo))
-        assert len(processes_with(parent)) >= 4, "this test cannot see the processes of the demo"
+        assert len(processes_with(parent)) >= 4, "could not find the demo's processes"
     assert demo.returncode == 130, demo.returncode
     assert not os.listdir(parent), os.listdir(parent)
     end = time.monotonic() + LIMIT
     while left := processes_with(parent):
-        assert time.monotonic() < end, f"these processes are left: {left}"
+        assert time.monotonic() < end, f"processes still running: {left}"
         time.sleep(0.1)
-    print("ok - Ctrl-C leaves no process and no file")
+    print("ok - Ctrl-C leaves no processes or files behind")
 
 
 if __name__ == "__main__":

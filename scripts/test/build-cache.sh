@@ -49,24 +49,24 @@ updated_server()
 		echo >>"$bin/postgres" && installs built source
 }
 
-check 'the first run builds' installs built 'first header, first source'
+check 'the first run builds jobq' installs built 'first header, first source'
 touch src/jobq.c && echo >>src/base/README.md
-check 'the second run does not, even after an edit of the documentation' installs cached source
+check 'the second run uses the cache, even after a documentation change' installs cached source
 sed -i s/first/second/ src/jobq.c
 check 'an edited C file triggers a build' installs built 'second source'
 sed -i s/first/second/ src/base/compat.h
-check 'so does an edited header' installs built 'second header'
+check 'an edited header triggers a build' installs built 'second header'
 echo '-- edited SQL' >>src/sql/end.sql
-check 'so does edited SQL' installs built 'edited SQL'
+check 'an edited SQL file triggers a build' installs built 'edited SQL'
 echo '// a new screen' >tools/web/page/new.js
-check 'so does a new dashboard file' installs built source
-check 'so does an argument of make' installs built source DEBUG=1
-COPT=-Dwords=renamed_words check 'so does a flag in the environment' installs built renamed_words
-check 'so does an updated server' updated_server
+check 'a new dashboard file triggers a build' installs built source
+check 'a different make argument triggers a build' installs built source DEBUG=1
+COPT=-Dwords=renamed_words check 'changing COPT triggers a build' installs built renamed_words
+check 'a server upgrade triggers a build' updated_server
 check 'earlier builds stay in the cache' installs cached source
 truncate --size=-1 "$JOBQ_CACHE"/builds/*
 check 'an incomplete archive is not used' installs built source
-check 'an edit during a build triggers the next one' edit_during_build
+check 'an edit during a build triggers another build' edit_during_build
 JOBQ_CACHE=/dev/null/cache check 'the build works without a writable cache' installs built source
 echo 'a mistake' >>src/jobq.c
 check 'a failed build shows its error, and is not cached' fails_twice

@@ -29,10 +29,10 @@ shows()
 	[[ $status == 1 && $(tail -n 1 "$OUTPUT") == '7 passed, 1 failed'* ]]
 }
 
-check 'a failure is shown at once, and the exit status is 1' \
+check 'a failure is reported immediately, and the exit status is 1' \
 	shows 'FAIL  bad: not ok - the example' bash test/check.sh
-check 'a log gets progress lines' shows '...   testing, 50%' bash test/check.sh
-check 'a terminal gets a progress bar' \
+check 'progress lines are printed when output is redirected' shows '...   testing, 50%' bash test/check.sh
+check 'a progress bar is shown on a terminal' \
 	shows 'testing [##########          ] 50%' script -qec 'bash test/check.sh' /dev/null
 
 echo "$passed passed, $failed failed"
