@@ -22,7 +22,7 @@ RUN make -C /jobq -j"$(nproc)" all \
 	&& cp /out/usr/share/postgresql/*/extension/* /extension/share/extension
 
 FROM scratch AS extension
-LABEL org.opencontainers.image.title="the files of jobq"
+LABEL org.opencontainers.image.title="jobq extension files"
 COPY --from=build /extension /
 
 FROM ${BASE} AS web
@@ -32,7 +32,7 @@ COPY tools/web /web
 RUN make -C /web -B -j"$(nproc)" jobq-web
 
 FROM ${BASE} AS dashboard
-LABEL org.opencontainers.image.title="the jobq dashboard"
+LABEL org.opencontainers.image.title="jobq dashboard"
 # The package's name differs between Debian releases.
 RUN apt-get update \
 	&& apt-get install -y --no-install-recommends '?name(^libmicrohttpd12)' \

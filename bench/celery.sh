@@ -10,7 +10,7 @@ set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 . scripts/lib/server.sh
 . clients/python/integration/celery/install.sh
-command -v redis-server >/dev/null || jobq_die 'redis-server is missing'
+command -v redis-server >/dev/null || jobq_die 'redis-server is not installed'
 
 jobq_start fsync=on
 jobq_sql 'CREATE EXTENSION jobq' || exit 1

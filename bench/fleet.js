@@ -35,7 +35,7 @@ async function produce(pool, duration) {
 	}
 	await Promise.all(sent);
 	for (let tries = 0; (await pool.query(WAITING)).rows[0].count < workers; tries++) {
-		if (tries === 600) throw new Error('the workers have not become idle within a minute');
+		if (tries === 600) throw new Error('the workers did not become idle within a minute');
 		await sleep(100);
 	}
 	return sent.length;
@@ -49,7 +49,7 @@ async function main() {
 	await produce(pool, WARM_UP);
 	calls.clear();
 	const jobs = await produce(pool, seconds);
-	console.log(`calls for each of ${jobs} jobs|`);
+	console.log(`calls per job (${jobs} jobs)|`);
 	for (const [name, count] of [...calls].sort()) console.log(`${name}|${(count / jobs).toFixed(2)}`);
 	process.exit(0);
 }

@@ -24,7 +24,7 @@ export NODE_PATH=$JOBQ_TMP/modules:$JOBQ_TMP/modules/jobq/node_modules
 if [ "${1:-}" = wakeups ]; then
 	shift
 	[ $# -gt 0 ] || set -- 60 500
-	echo 'jobs|client|workers|wake-ups per start|median delay, ms|longest, ms' >"$JOBQ_TMP/results"
+	echo 'jobs|client|workers|wake-ups per start|median delay (ms)|max delay (ms)' >"$JOBQ_TMP/results"
 	for workers; do
 		for kind in dequeue library; do
 			# Connection checks wake each session once a second, which would only add noise.

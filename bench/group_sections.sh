@@ -7,7 +7,7 @@ ours_group_enqueue() { fresh jobq; ENQUEUE_ONLY=1 measure jobq "$BENCH/sql/enque
 
 section_group_enqueue()
 {
-	pairs 'enqueue to a group / without' '>=0.6' ours_group_enqueue ours_enqueue
+	pairs 'enqueue, grouped / ungrouped' '>=0.6' ours_group_enqueue ours_enqueue
 }
 
 # ---- groups: a backlog in 10,000 groups, one by one and by turns of ten, against the same backlog without groups
@@ -117,7 +117,7 @@ section_group_cycles()
 		session_end snapshot
 		a+=("$first") b+=("$last") r+=("$(divide "$last" "$first")")
 	done
-	result '4,000 claims and releases under a snapshot: buffers of a claim' "$(median "${b[@]}")" "$(median "${a[@]}")" "$(median "${r[@]}")" '<=2'
+	result 'buffers per claim, old snapshot: after / before 4,000 claims' "$(median "${b[@]}")" "$(median "${a[@]}")" "$(median "${r[@]}")" '<=2'
 }
 
 # Buffers of a claim; the job is released.
@@ -143,7 +143,7 @@ small_groups()
 	for ((;;)); do
 		left=$(sql -c "SELECT count(*) FROM jobq_internal.job WHERE group_key <> 'giant'")
 		[ "$left" != 0 ] || break
-		kill -0 "$worker" 2>/dev/null || jobq_die 'the small groups were not done in time'
+		kill -0 "$worker" 2>/dev/null || jobq_die 'timed out waiting for the small groups to drain'
 		sleep 0.02
 	done
 	now=$(date +%s.%N)
@@ -157,7 +157,7 @@ small_alone() { small_groups 0; }
 
 section_group_fair()
 {
-	pairs '1,000 groups of 10 beside one of 100,000 / alone: s' '<=1.2' small_beside_giant small_alone
+	pairs '1,000 groups of 10, with / without a group of 100,000: s' '<=1.2' small_beside_giant small_alone
 }
 
 # ---- parallel: one tenant with 100,000 jobs and a limit of 200, on a disk whose flush takes 4 ms
@@ -200,8 +200,8 @@ section_parallel()
 		pairs 'one tenant, limit 200 / no groups' '>=0.5' one_tenant no_tenant
 
 	tenant_setup "'a'"
-	result 'jobs before that of another tenant' "$(jobs_before "group_key => 'b'")" '' '' '<=1'
-	result 'jobs before an urgent one' "$(jobs_before "group_key => 'a', priority => 1")" '' '' '<=0'
+	result "jobs claimed ahead of another tenant's job" "$(jobs_before "group_key => 'b'")" '' '' '<=1'
+	result 'jobs claimed ahead of an urgent job' "$(jobs_before "group_key => 'a', priority => 1")" '' '' '<=0'
 
 	sql -f "$BENCH/sql/buffers_of.sql"
 	session_begin snapshot 'BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM pg_class;'
@@ -210,5 +210,5 @@ section_parallel()
 	pgb 1 "$BENCH/sql/take_1_or_none_of.sql" -t 10000 -D queue=g
 	last=$(tenant_buffers)
 	session_end snapshot
-	result '10,000 jobs of a tenant under a snapshot: buffers of a job' "$last" "$first" "$(divide "$last" "$first")" '<=2'
+	result 'buffers per job, old snapshot: after / before 10,000 jobs' "$last" "$first" "$(divide "$last" "$first")" '<=2'
 }

@@ -36,7 +36,7 @@ bash scripts/install-deps.sh demo
 [[ $CASES != *libraries* ]] || bash scripts/install-deps.sh libraries
 . scripts/lib/server.sh
 . bench/lib.sh
-command -v valgrind >/dev/null || jobq_die 'valgrind is missing'
+command -v valgrind >/dev/null || jobq_die 'valgrind is not installed'
 
 # NAME|C FUNCTION|JOBS PER CALL|STATEMENT, where <n> is the number of the call. Table "taken" has a hundred leased jobs per row.
 cases=(
@@ -133,7 +133,7 @@ count_functions()
 		--compress-strings=no --dump-before=pg_backend_pid \
 		postgres --single -D "$data" bench <"$JOBQ_TMP/statements" >"$JOBQ_TMP/single.log" 2>&1 ||
 		{ tail -5 "$JOBQ_TMP/single.log" >&2; jobq_die 'the single-user server failed'; }
-	! grep -m5 -E '(ERROR|FATAL|PANIC): |count = "0"' "$JOBQ_TMP/single.log" >&2 || jobq_die 'a statement failed, or found no job'
+	! grep -m5 -E '(ERROR|FATAL|PANIC): |count = "0"' "$JOBQ_TMP/single.log" >&2 || jobq_die 'a statement failed or found no jobs'
 
 	part=0
 	for c in "${cases[@]}"; do
@@ -177,7 +177,7 @@ life()
 				if (!(kinds[i] in alls)) exit 1
 				printf "%s: %s|%.1f|%.1f|%.1f\n", name, kinds[i], owns[kinds[i]] / n, commits[kinds[i]] / n, alls[kinds[i]] / n
 			}
-		}' "$JOBQ_TMP"/life.* || jobq_die "$1 has not sent all statements"
+		}' "$JOBQ_TMP"/life.* || jobq_die "$1 did not send all of the expected statements"
 	rm "$JOBQ_TMP"/life.*
 }
 
@@ -187,7 +187,7 @@ pooled()
 	local dir=$JOBQ_TMP/socket pid
 	jobq_start_pooler "$dir" 6432 "host=$dir port=$PGPORT user=postgres" pool_mode=session
 	timeout 60 sh -c 'until pg_isready -q -p 6432; do sleep 0.1; done' ||
-		jobq_die "PgBouncer has not started: $(tail -n 1 "$dir/pooler.log")"
+		jobq_die "could not start PgBouncer: $(tail -n 1 "$dir/pooler.log")"
 	pid=$(cat "$dir/pooler.pid")
 	PGPORT=6432 "$@" || { kill "$pid"; return 1; }
 	kill "$pid"
@@ -202,7 +202,7 @@ restart_under_valgrind()
 	as_pg valgrind --tool=callgrind --callgrind-out-file="$JOBQ_TMP/life.%p" --compress-strings=no --dump-line=no --combine-dumps=yes \
 		--dump-before=ReadyForQuery "$JOBQ_BIN/postgres" -D "$data" >"$JOBQ_TMP/valgrind.log" 2>&1 &
 	until pg_isready -q; do
-		kill -0 $! 2>/dev/null || { tail -5 "$JOBQ_TMP/valgrind.log" >&2; jobq_die 'the server did not start'; }
+		kill -0 $! 2>/dev/null || { tail -5 "$JOBQ_TMP/valgrind.log" >&2; jobq_die 'could not start the server'; }
 		sleep 1
 	done
 }
@@ -270,7 +270,7 @@ count_libraries()
 	life 'Go, direct' 1 "$JOBQ_TMP/go" "$small" $calls
 	life 'Node.js, direct, 19 kB' 1 "${node[@]}" "$large" $calls 1
 	life 'Node.js, direct, 19 kB of text' 1 "${node[@]}" "$large.text" $calls 1
-	life 'Node.js, direct, 200' 200 "${node[@]}" "$small" $calls 200
+	life 'Node.js, direct, batch of 200' 200 "${node[@]}" "$small" $calls 200
 	jobq_stop
 	wait # valgrind still writes its file
 }
@@ -298,7 +298,7 @@ for dir in "${checkouts[@]}"; do
 done
 if [ $# = 2 ]; then
 	awk -F'|' '
-		NR == 1 { print "difference in per cent|function|commit|statement" }
+		NR == 1 { print "change (%)|function|commit|statement" }
 		/^instructions/ { next }
 		$1 in own { printf "%s|%+.2f|%+.2f|%+.2f\n", $1, own[$1] ? 100 * ($2 / own[$1] - 1) : 0, 100 * ($3 / commit[$1] - 1), 100 * ($4 / all[$1] - 1); next }
 		{ own[$1] = $2; commit[$1] = $3; all[$1] = $4 }' "$JOBQ_TMP/tables" | table

@@ -42,7 +42,7 @@ pgb()
 	local clients=$1 script=$2
 	shift 2
 	pgbench -n -M prepared -c "$clients" -j "$((clients < 2 ? clients : 2))" -f "$script" "$@" >"$WORK/pgbench" 2>"$WORK/pgbench.err" </dev/null ||
-		{ tail -5 "$WORK/pgbench.err" >&2; jobq_die "pgbench failed at $script"; }
+		{ tail -5 "$WORK/pgbench.err" >&2; jobq_die "pgbench failed while running $script"; }
 }
 
 # Fills the backlog of the current database with $2 thousand jobs.
@@ -97,13 +97,13 @@ profile_end()
 		{
 			perf report -i "$WORK/perf.data" --stdio --no-children -g none --percent-limit 0.5 2>/dev/null
 			echo
-			echo '# with what is called'
+			echo '# including callees'
 			perf report -i "$WORK/perf.data" --stdio --children -g none --percent-limit 1 2>/dev/null
 		} >"$PROFILE_DIR/profile-$1.txt"
 		rm -f "$WORK/perf.data"
 		note "profile: $PROFILE_DIR/profile-$1.txt"
 	else
-		note "perf gave nothing for $1"
+		note "perf recorded no samples for $1"
 	fi
 }
 
@@ -128,7 +128,7 @@ measure()
 	else
 		done_jobs=$((tx * per_tx + before - after))
 		# Jobs that ran out would make the run look fast or slow for no reason.
-		[ "$per_tx" != 0 ] || [ "$after" -gt 0 ] || jobq_die "the backlog of $side ran out: more jobs or fewer seconds"
+		[ "$per_tx" != 0 ] || [ "$after" -gt 0 ] || jobq_die "$side ran out of jobs; increase the backlog or reduce SECS"
 	fi
 	read -r RATE WAL BUF <<<"$(awk -v j="$done_jobs" -v tx="$tx" -v tps="$tps" -v l="$((lsn1 - lsn0))" -v b="$((buf1 - buf0))" \
 		'BEGIN { printf "%.1f %.0f %.2f\n", j / (tx / tps), l / j, b / j }')"
@@ -151,11 +151,11 @@ result()
 {
 	local verdict=''
 	if [ "$5" != - ]; then
-		verdict=$(awk -v r="${4:-$2}" -v w="${5#??}" -v op="${5%"${5#??}"}" 'BEGIN { print (op == ">=" ? r >= w : r <= w) ? "ok" : "short" }')
+		verdict=$(awk -v r="${4:-$2}" -v w="${5#??}" -v op="${5%"${5#??}"}" 'BEGIN { print (op == ">=" ? r >= w : r <= w) ? "ok" : "missed" }')
 		[ "$verdict" = ok ] || short=$((short + 1))
 	fi
 	results+=("$1|$2|$3|$4|$5|$verdict")
-	note "$1: $2${3:+ / $3}${4:+ = $4}, wanted $5 $verdict"
+	note "$1: $2${3:+ / $3}${4:+ = $4}, target $5 $verdict"
 }
 
 # A B A B ...: pairs NAME WANTED OURS BASELINE. OURS and BASELINE are functions that set RATE, and WAL and BUF.
@@ -206,7 +206,7 @@ session_say()
 		sleep 0.02
 	done
 	cat "$WORK/session-$1.out" >&2
-	jobq_die "session $1 gave no answer"
+	jobq_die "session $1 did not respond"
 }
 
 session_end()
@@ -222,13 +222,13 @@ session_end()
 print_results()
 {
 	{
-		echo 'section|ours|baseline|ratio|wanted|'
+		echo 'section|jobq|baseline|ratio|target|'
 		printf '%s\n' "${results[@]}"
 	} | table
 	if [ ${#costs[@]} -gt 0 ]; then
 		echo
 		{
-			echo 'per job|buffers, ours|buffers, baseline|WAL bytes, ours|WAL bytes, baseline'
+			echo 'per job|buffers, jobq|buffers, baseline|WAL bytes, jobq|WAL bytes, baseline'
 			printf '%s\n' "${costs[@]}"
 		} | table
 	fi

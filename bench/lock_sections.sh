@@ -13,11 +13,11 @@ after ten shared jobs|>=0.7|put(ids('live', 0, 10))|put(ids('live', :client_id, 
 after ten unrelated jobs|>=0.7|put(ids('live', :client_id, 10))|put(ids('completed', :client_id, 10))
 after 50 shared jobs|-|put(ids('live', 0, 50))|put(ids('completed', 0, 50))
 add to one batch|>=0.7|put(batch => id('batch', 0))|put(batch => id('batch', :client_id))
-end members of one batch|>=0.7|put(batch => id('batch', 0)); finish(1)|put(batch => id('batch', :client_id)); finish(1)
+finish members of one batch|>=0.7|put(batch => id('batch', 0)); finish(1)|put(batch => id('batch', :client_id)); finish(1)
 after a busy batch|>=0.7|put(ids('batch', 0))|put(ids('batch', 1))|put(batch => id('batch', 0)); finish(1)
 resolve ten dependents|-|chains(10); finish(10)|put_many(10); finish(10)
-after one job, beside ends of 10|>=0.7|put(ids('live', 0))|put(ids('completed', 0))|put_many(10); finish(10)
-after one job, beside ends of 100|-|put(ids('live', 0))|put(ids('completed', 0))|put_many(100); finish(100)
+after one job, while others finish 10 jobs per commit|>=0.7|put(ids('live', 0))|put(ids('completed', 0))|put_many(10); finish(10)
+after one job, while others finish 100 jobs per commit|-|put(ids('live', 0))|put(ids('completed', 0))|put_many(100); finish(100)
 spawn and await|-|jobq.enqueue('parents', priority => -1); parent(); finish(1)|put(); put(); finish(1)
 one key, kept|-|keyed(0, 'keep')|keyed(:client_id, 'keep')
 one key, replaced|-|keyed(0, 'replace')|keyed(:client_id, 'replace')
@@ -46,7 +46,7 @@ lock_run()
 	pgb 32 "$WORK/lock.sql" -T "$secs"
 	wait "$sampler" ${other:+"$other"}
 	RATE=$(sed -n 's/^tps = \([0-9]*\).*/\1/p' "$WORK/pgbench")
-	note "  $RATE/s${other:+, the others $(sed -n 's/^tps = \([0-9]*\).*/\1/p' "$WORK/beside")/s}; $(cat "$WORK/waits")"
+	note "  $RATE/s${other:+, background load $(sed -n 's/^tps = \([0-9]*\).*/\1/p' "$WORK/beside")/s}; $(cat "$WORK/waits")"
 }
 
 lock_contended() { lock_run "$contended"; }

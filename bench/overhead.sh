@@ -16,7 +16,7 @@ cd "$(dirname "$0")/.."
 bash scripts/install-deps.sh demo
 . scripts/lib/server.sh
 . bench/lib.sh
-command -v valgrind >/dev/null || jobq_die 'valgrind is missing'
+command -v valgrind >/dev/null || jobq_die 'valgrind is not installed'
 
 # Shows pgbench's output only if it fails.
 run_pgbench()
@@ -36,7 +36,7 @@ restart_under_callgrind()
 		"$JOBQ_BIN/postgres" -D "$data" -c log_disconnections=on -c log_line_prefix='%a %p ' \
 		>"$JOBQ_TMP/valgrind.log" 2>&1 &
 	until sql -c 'SELECT 1' >/dev/null 2>&1; do
-		kill -0 $! 2>/dev/null || jobq_die "the server did not start: $(tail -5 "$JOBQ_TMP/valgrind.log")"
+		kill -0 $! 2>/dev/null || jobq_die "could not start the server: $(tail -5 "$JOBQ_TMP/valgrind.log")"
 		sleep 1
 	done
 }

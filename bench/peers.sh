@@ -46,13 +46,13 @@ bash scripts/install-deps.sh demo
 bash bench/peers/install.sh
 . bench/peers/paths.sh # again, because Redis's library directory exists only after installation
 . scripts/lib/server.sh
-[ -e "$PEERS_DIR/python.done" ] || jobq_die "the measurements need Python's packages; see $PEERS_DIR/python.log"
+[ -e "$PEERS_DIR/python.done" ] || jobq_die "could not install the Python packages; see $PEERS_DIR/python.log"
 
 # One Go program contains both River and this checkout's library.
 if [ -e "$PEERS_DIR/go.done" ]; then
 	cp bench/peers/go/*.go "$PEERS_DIR/go/"
 	(cd "$PEERS_DIR/go" && go mod edit -require=jobq@v0.0.0 -replace=jobq="$JOBQ_SRC/clients/go" && go build -o peers .) ||
-		jobq_die 'the programs in Go do not compile'
+		jobq_die 'could not compile the Go programs'
 fi
 
 leave()

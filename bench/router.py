@@ -237,7 +237,7 @@ def turn(process, shard):
     time.sleep(0.2)
     seconds, jobs, *cpu = (new - old for new, old in zip(counters(), before))
     if process.poll() is not None:
-        sys.exit("pgbench has failed")
+        sys.exit("pgbench exited unexpectedly")
     process.send_signal(signal.SIGSTOP)
     return jobs / seconds, *(1e6 * spent / max(jobs, 1) for spent in cpu)
 
@@ -264,7 +264,7 @@ def clients():
                 os.sched_setaffinity(pid, processors)
     print(
         "\n%-7s%-9s%-10s%9s%8s%19s%15s"
-        % ("batch", "clients", "way", "jobs/s", "ratio", "shard us/job", "router us/job")
+        % ("batch", "clients", "route", "jobs/s", "ratio", "shard us/job", "router us/job")
     )
     for batch, script, count in [(BATCH, MANY_AT_ONCE, n) for n in (1, 8, 16, 32)] + [
         (1, ONE_BY_ONE, n) for n in (1, 8)

@@ -52,7 +52,7 @@ bash scripts/install-deps.sh demo
 . bench/slow_sections.sh
 
 for s in "${chosen[@]}"; do
-	declare -F "section_$s" >/dev/null || jobq_die "no section $s; there are: ${sections[*]}"
+	declare -F "section_$s" >/dev/null || jobq_die "unrecognized section $s; choose from: ${sections[*]}"
 done
 if [ -n "$profile" ] && ! perf record -q -e cpu-clock -o /dev/null -- true >/dev/null 2>&1; then
 	jobq_die 'PROFILE=1 needs a working perf'
@@ -85,7 +85,7 @@ for s in "${chosen[@]}"; do
 done
 
 {
-	echo "$(sql -d postgres -c 'SELECT version()' | cut -d' ' -f1,2), $(nproc) processors, medians of $RUNS, $(date -u +%Y-%m-%d)"
+	echo "$(sql -d postgres -c 'SELECT version()' | cut -d' ' -f1,2), $(nproc) CPUs, median of $RUNS runs, $(date -u +%Y-%m-%d)"
 	echo
 	print_results
 } | tee "$WORK/table"

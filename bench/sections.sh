@@ -38,8 +38,8 @@ textbook_drain() { drain textbook "$BENCH/baselines/textbook_take_100.sql"; }
 
 section_drain()
 {
-	pairs 'drain by 100 / textbook' '>=3.5' ours_drain textbook_drain
-	pairs 'drain by 100, history / textbook' '>=2.2' ours_drain_history textbook_drain
+	pairs 'drain, batches of 100 / textbook' '>=3.5' ours_drain textbook_drain
+	pairs 'drain, batches of 100, history / textbook' '>=2.2' ours_drain_history textbook_drain
 }
 
 # ---- life: enqueue 100, dequeue 100, complete 100
@@ -68,8 +68,8 @@ textbook_life()
 
 section_life()
 {
-	pairs 'whole life by 100 / textbook' '>=3' ours_life textbook_life
-	pairs 'whole life by 100, history / textbook' - ours_life_history textbook_life
+	pairs 'lifecycle, batches of 100 / textbook' '>=3' ours_life textbook_life
+	pairs 'lifecycle, batches of 100, history / textbook' - ours_life_history textbook_life
 }
 
 # ---- one_by_one: a job a transaction, out of a backlog
@@ -113,7 +113,7 @@ section_many_workers()
 			skipped+=("$(sql -c "SELECT round(i.idx_tup_fetch::numeric / t.n_tup_del - 1, 3)
 				FROM pg_stat_all_indexes i JOIN pg_stat_all_tables t USING (relid) WHERE i.indexrelid = 'jobq_internal.ready_scan'::regclass")")
 		done
-		result "128 workers, by $batch: tickets skipped for each one taken" "$(median "${skipped[@]}")" '' '' '<=0.2'
+		result "128 workers, batches of $batch: tickets skipped per job" "$(median "${skipped[@]}")" '' '' '<=0.2'
 	done
 }
 
@@ -140,13 +140,13 @@ under_snapshot()
 	read -r FIRST LAST <<<"$(sed -n 's/^progress: [0-9.]* s, \([0-9.]*\) tps.*/\1/p' "$WORK/pgbench.err" |
 		awk -v edge="$edge" -v per="$kept" '{ v[NR] = $1 }
 			END { for (i = 1; i <= edge; i++) { a += v[i]; b += v[NR + 1 - i] } printf "%.0f %.0f\n", a * per / edge, b * per / edge }')"
-	note "  $side ${variant:-plain}: $FIRST jobs/s at first, $LAST at last; backlog $before, then $after"
+	note "  $side ${variant:-plain}: from $FIRST to $LAST jobs/s; backlog from $before to $after"
 	if [ "$variant" = producer ]; then
 		# The producer's job is the oldest of all; after its commit it is there to be taken, whatever passed it meanwhile.
 		session_say producer 'COMMIT;'
 		session_end producer
 		pgb 2 "$script" -t 400
-		[ "$(sql -c "SELECT count(*) FROM jobq_internal.job WHERE payload = '{\"late\": true}'")" = 0 ] || jobq_die "the late producer's job was forgotten"
+		[ "$(sql -c "SELECT count(*) FROM jobq_internal.job WHERE payload = '{\"late\": true}'")" = 0 ] || jobq_die "the idle producer's job never ran"
 	fi
 	session_end snapshot
 }
@@ -169,7 +169,7 @@ section_snapshot()
 	result 'textbook: last 10 s / first 10 s' "$(median "${baseline[@]}")" "$(median "${baseline_first[@]}")" "$(median "${baseline_keep[@]}")" -
 	for variant in producer failing; do
 		script=$BENCH/sql/life_100.sql name='idle producer'
-		[ "$variant" != failing ] || { script=$BENCH/sql/life_100_failing.sql name='5 % fail once'; }
+		[ "$variant" != failing ] || { script=$BENCH/sql/life_100_failing.sql name='5% fail once'; }
 		keep=() ours=() first=()
 		for ((i = 0; i < RUNS; i++)); do
 			under_snapshot jobq "$script" "$variant"
@@ -200,7 +200,7 @@ claim_setup_full()
 	note "claim: $((MILLION / 10)) active jobs"
 	pgb 1 "$BENCH/sql/enqueue_many_1000.sql" -t $((thousands / 10))
 	pgb 1 "$BENCH/sql/claim_active.sql" -t $((thousands / 10))
-	note "claim: $MILLION delayed jobs of the first priority"
+	note "claim: $MILLION high-priority delayed jobs"
 	pgb 1 "$BENCH/sql/claim_delayed.sql" -t "$thousands"
 	for ((p = 1; p <= 10; p++)); do
 		pgb 1 "$BENCH/sql/claim_ready.sql" -t $((claim_ready / 10000)) -D priority=$((p * 100))
@@ -209,7 +209,7 @@ claim_setup_full()
 	counts=$(sql -c 'SELECT completed_total, active, delayed, ready FROM jobq.queues')
 	export PGDATABASE=bench
 	[ "$counts" = "$MILLION|$((MILLION / 10))|$MILLION|$claim_ready" ] ||
-		jobq_die "the full queue is not as it should be (completed|active|delayed|ready): $counts"
+		jobq_die "unexpected job counts after setup (completed|active|delayed|ready): $counts"
 }
 
 claim_time()
@@ -254,14 +254,14 @@ latency_of()
 	for ((i = 0; i < RUNS; i++)); do
 		fresh jobq
 		read -r a b c d <<<"$("$WORK/waiters" latency "$mode" "$ROUNDS")"
-		[ -n "$d" ] || jobq_die 'no latency was measured'
-		note "  $mode: $a ms (p99 $b) after the commit's answer, $c ms (p99 $d) after its sending"
+		[ -n "$d" ] || jobq_die 'could not measure latency'
+		note "  $mode: $a ms (p99 $b) after COMMIT returned, $c ms (p99 $d) after it was sent"
 		p50+=("$a") p99+=("$b") s50+=("$c") s99+=("$d")
 	done
 	result "$name: p50 ms" "$(median "${p50[@]}")" '' '' "$wanted50"
 	result "$name: p99 ms" "$(median "${p99[@]}")" '' '' "$wanted99"
-	result "$name, with the commit's flush: p50 ms" "$(median "${s50[@]}")" '' '' -
-	result "$name, with the commit's flush: p99 ms" "$(median "${s99[@]}")" '' '' -
+	result "$name, including commit: p50 ms" "$(median "${s50[@]}")" '' '' -
+	result "$name, including commit: p99 ms" "$(median "${s99[@]}")" '' '' -
 }
 
 section_latency()
@@ -278,7 +278,7 @@ section_waiters()
 	for mode in dequeue call; do
 		fresh jobq
 		read -r ms snapshots xids locks <<<"$("$WORK/waiters" idle "$mode" 100 "$IDLE_SECS")"
-		[ -n "$locks" ] || jobq_die 'the waiters were not measured'
+		[ -n "$locks" ] || jobq_die 'could not measure the waiting sessions'
 		# One thousandth of a processor for all of them together.
 		result "100 waiters in $mode: ms of CPU per s" "$ms" '' '' '<=1'
 		[ "$mode" = call ] || continue
@@ -299,7 +299,7 @@ section_one_transaction()
 		read -r first second <<<"$(sql -F ' ' -v n=$((IN_ONE / 2)) -f "$BENCH/sql/one_transaction.sql")"
 		a+=("$first") b+=("$second") r+=("$(divide "$second" "$first")")
 	done
-	result "$IN_ONE dequeues in one: ms, 2nd half / 1st" "$(median "${b[@]}")" "$(median "${a[@]}")" "$(median "${r[@]}")" '<=1.25'
+	result "$IN_ONE dequeues in one transaction, 2nd half / 1st: ms" "$(median "${b[@]}")" "$(median "${a[@]}")" "$(median "${r[@]}")" '<=1.25'
 }
 
 # ---- queues: a job enqueued, dequeued and completed in one of many queues, against one queue
@@ -365,6 +365,6 @@ section_limits()
 {
 	pairs 'enqueue, no limits / all' '<=1.3' without_ones with_ones
 	pairs 'enqueue_many 1,000, no limits / all' '<=1.3' without_many with_many
-	pairs 'dequeue, complete by 100, no limits / all' '<=1.3' without_take_100 with_take_100
+	pairs 'dequeue, complete, batches of 100, no limits / all' '<=1.3' without_take_100 with_take_100
 	pairs 'dequeue, complete, no limits / all' '<=1.3' without_take_1 with_take_1
 }

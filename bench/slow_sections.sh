@@ -71,13 +71,13 @@ slow_beside()
 	PGAPPNAME=load pgbench -n -M prepared -c "$others" -T 3600 -f <(echo "$load") >/dev/null 2>"$WORK/load.err" &
 	pids+=($!)
 	slow_until "SELECT count(*) = $others FROM pg_stat_activity WHERE application_name = 'load' AND query <> ''" ||
-		jobq_die "the load did not start: $(head -3 "$WORK/load.err")"
+		jobq_die "the background load did not start: $(head -3 "$WORK/load.err")"
 	if [ -n "${probe:-}" ]; then
 		psql -XAtq <<<"$probe \\watch 0.02" >>"$WORK/samples" &
 		pids+=($!)
 	fi
 	slow_rate "$script"
-	[ ! -s "$WORK/load.err" ] || jobq_die "the load failed: $(head -3 "$WORK/load.err")"
+	[ ! -s "$WORK/load.err" ] || jobq_die "the background load failed: $(head -3 "$WORK/load.err")"
 	kill "${pids[@]}"
 	wait "${pids[@]}" || true
 }
@@ -95,13 +95,13 @@ sampled()
 ordered_worker()
 {
 	jobs=$((SECS * 1000)) clients=1 script=$(worker_script 1 0) \
-		pairs "worker of an ordered group, $others $1 / alone" "$2" slow_beside slow_alone
+		pairs "ordered group worker, with $others $1 / alone" "$2" slow_beside slow_alone
 }
 
 parallel_workers()
 {
 	limit=100 jobs=$((SECS * 6000)) clients=10 script=$(worker_script 10 20) \
-		pairs "workers of a parallel group, $others $1 / alone" "$2" slow_beside slow_alone
+		pairs "parallel group workers, with $others $1 / alone" "$2" slow_beside slow_alone
 }
 
 section_slow_workers()
@@ -116,9 +116,9 @@ section_slow_workers()
 section_slow_variants()
 {
 	local others=32
-	load=$REPLACE ordered_worker 'producers that replace' '>=0.8'
+	load=$REPLACE ordered_worker 'producers replacing jobs' '>=0.8'
 	load="SELECT jobq.enqueue('g', group_key => '0', priority => 1 + (random() * 9)::int)" \
-		parallel_workers 'producers of 10 priorities' -
+		parallel_workers 'producers using 10 priorities' -
 }
 
 # ---- slow_tenants: the workers of 100 tenants beside the producers of one of them
@@ -130,8 +130,8 @@ section_slow_tenants()
 		WHERE backend_type = 'jobq scheduler' AND datname = 'bench' HAVING count(*) > 0"
 	for limit in 1 2; do
 		clients=$((limit * 9)) script=$(worker_script 10 20) \
-			pairs "workers of 100 tenants, limit $limit, one is busy / none" '>=0.9' slow_beside slow_alone
-		sampled '  the scheduler waits for a lock: % of samples' '<=0'
+			pairs "100 tenants, limit $limit, one flooded / none" '>=0.9' slow_beside slow_alone
+		sampled '  scheduler waiting on a lock: % of samples' '<=0'
 	done
 }
 
@@ -140,10 +140,10 @@ section_slow_tenants()
 section_slow_control()
 {
 	local load="SELECT jobq.enqueue('other', group_key => '0')"
-	others=128 ordered_worker 'producers elsewhere' -
+	others=128 ordered_worker 'producers on another queue' -
 	limit=2 tenants=100 jobs=$((SECS * 10000)) others=32 clients=18 script=$(worker_script 10 20) \
-		pairs 'workers of 100 tenants, limit 2, producers elsewhere / none' - slow_beside slow_alone
-	others=32 load=${REPLACE/\'g\'/\'other\'} ordered_worker 'that replace elsewhere' -
+		pairs '100 tenants, limit 2, another queue flooded / none' - slow_beside slow_alone
+	others=32 load=${REPLACE/\'g\'/\'other\'} ordered_worker 'producers replacing in another queue' -
 }
 
 # ---- slow_enqueue: 32 producers on one group
@@ -155,7 +155,7 @@ section_slow_enqueue()
 	for limit in 1 1000; do
 		pairs "enqueue to one group, limit $limit / INSERT" '>=0.8' slow_alone slow_baseline
 		load=$(worker_script '1000, group_batch => 64' 0) pairs '  while a worker keeps it nearly empty' '>=0.8' slow_beside slow_baseline
-		sampled '  jobs that wait meanwhile' '<=100'
+		sampled '  average backlog' '<=100'
 	done
 }
 
@@ -170,9 +170,9 @@ section_slow_wide()
 	for n in 50 200; do
 		load=$(to_own_groups "$n")
 		script="SELECT jobq.enqueue('g', group_key => pg_backend_pid()::text)" \
-			pairs "producers beside commits of $n other groups / alone" - slow_beside slow_alone
+			pairs "producers, with concurrent $n-group commits / alone" - slow_beside slow_alone
 		load=$(to_own_groups "$n" other) tenants=100 jobs=$((SECS * 6000)) clients=8 script=$(worker_script 1 0) \
-			pairs "workers beside commits of $n other groups / alone" - slow_beside slow_alone
+			pairs "workers, with concurrent $n-group commits / alone" - slow_beside slow_alone
 	done
 }
 
@@ -195,11 +195,11 @@ section_slow_lock_table()
 	pgbench -n -c 100 -t 3 -f <(to_own_groups 200) >/dev/null &
 	committers=$!
 	slow_until "SELECT count(*) = 100 FROM pg_stat_activity WHERE application_name = 'pgbench'
-		AND (wait_event = 'SyncRep' OR wait_event_type = 'Lock')" || note 'not all sessions have reached their commit'
+		AND (wait_event = 'SyncRep' OR wait_event_type = 'Lock')" || note 'some sessions did not reach their commit'
 	result '100 sessions commit 200 groups each: locks' "$(sql -c 'SELECT count(*) FROM pg_locks WHERE NOT fastpath')" '' '' -
 	sql -c 'ALTER SYSTEM RESET synchronous_standby_names' -c 'SELECT pg_reload_conf()' >/dev/null
 	wait "$committers" || true
-	result '  commits that are missing, of 300' "$((300 - $(backlog jobq) / 200))" '' '' '<=0'
+	result '  failed commits, out of 300' "$((300 - $(backlog jobq) / 200))" '' '' '<=0'
 	slow_restart 'RESET max_connections'
 }
 
@@ -207,7 +207,7 @@ section_slow_lock_table()
 
 section_slow_after()
 {
-	plain="SELECT jobq.enqueue('g')" pairs 'enqueue after one job / plain' '>=0.7' after_one_job slow_baseline
+	plain="SELECT jobq.enqueue('g')" pairs 'enqueue with a shared dependency / plain' '>=0.7' after_one_job slow_baseline
 }
 
 after_one_job()
@@ -231,7 +231,7 @@ allowed_starts() { RATE=1000; }
 
 section_slow_burst()
 {
-	pairs 'starts with the default burst / rate_limit' '>=0.9' limited_starts allowed_starts
+	pairs 'job start rate with default burst / rate_limit' '>=0.9' limited_starts allowed_starts
 }
 
 # ---- slow_node: jobs of 1 ms in one ordered group, with a flush of 12 ms
@@ -244,7 +244,7 @@ node_in_one_group()
 
 section_slow_node()
 {
-	command -v node >/dev/null || { note 'slow_node is skipped: it needs Node.js'; return; }
+	command -v node >/dev/null || { note 'skipping slow_node, which requires Node.js'; return; }
 	bash clients/conformance/install.sh node "$WORK/node" >&2
 	flush_us=12000 jobs=$((SECS * 1000 + 2000)) clients=1 plain=$(worker_script '10, group_batch => 10' 10) \
 		pairs 'Node.js in one ordered group / SQL, group_batch 10' '>=0.9' node_in_one_group slow_baseline

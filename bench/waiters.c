@@ -67,7 +67,7 @@ open_connection(void)
 	PGconn *conn = PQconnectdb("");
 
 	if (PQstatus(conn) != CONNECTION_OK)
-		die("cannot connect", conn);
+		die("could not connect", conn);
 	return conn;
 }
 
@@ -78,7 +78,7 @@ checked(PGconn *conn, PGresult *res)
 	ExecStatusType status = PQresultStatus(res);
 
 	if (status != PGRES_COMMAND_OK && status != PGRES_TUPLES_OK)
-		die("a statement failed", conn);
+		die("query failed", conn);
 	return res;
 }
 
@@ -92,7 +92,7 @@ static void
 submit(PGconn *conn, const char *statement)
 {
 	if (!PQsendQuery(conn, statement) || PQflush(conn) != 0)
-		die("cannot send", conn);
+		die("could not send query", conn);
 }
 
 /* The one result of a statement that was sent, when it is there; else NULL. Never waits. */
@@ -146,7 +146,7 @@ one_round(PGconn *producer, PGconn *consumer, int by_call, double *from_answer,
 	while (!answered || !claimed)
 	{
 		if (poll(fds, 2, WAIT_LIMIT_MS) <= 0)
-			die("no answer: was the wake-up lost?", NULL);
+			die("timed out waiting for a response (lost wakeup?)", NULL);
 		if (!claimed && (fds[0].revents & POLLIN) && (res = take_result(consumer)) != NULL)
 		{
 			if (!woken)
@@ -159,7 +159,7 @@ one_round(PGconn *producer, PGconn *consumer, int by_call, double *from_answer,
 			{
 				claimed = now_ms();
 				if (PQntuples(res) != 1)
-					die("the consumer came back without a job", NULL);
+					die("dequeue returned no job", NULL);
 				snprintf(complete, sizeof complete, "SELECT jobq.complete(%s, %s)",
 						 PQgetvalue(res, 0, 0), PQgetvalue(res, 0, 1));
 				PQclear(res);
@@ -252,7 +252,7 @@ idle(int by_call, int n, int seconds)
 			"  WHERE l.pid = a.pid AND l.locktype <> 'virtualxid'))"
 			" FROM pg_stat_activity a WHERE a.application_name = 'waiter'"));
 	if (atoi(PQgetvalue(res, 0, 0)) != n)
-		die("not all of them were waiting", NULL);
+		die("some sessions were not waiting", NULL);
 	printf("%.3f %s %s %s\n", (after - before) / 1e6 / seconds, PQgetvalue(res, 0, 1),
 		   PQgetvalue(res, 0, 2), PQgetvalue(res, 0, 3));
 	PQclear(res);

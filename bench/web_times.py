@@ -197,7 +197,7 @@ try:
     asked = {json.dumps(request): request for request in answers(web, shown)}.values()
     assert {name for name, _ in asked} | {"me"} == set(
         re.findall(r"^--- (\w+)", open("web/read.sql").read(), re.M)
-    ), "other statements than in read.sql"
+    ), "the requests do not match the statements in read.sql"
     for name, values in asked:
         measure(web, name, values)
     turn = threading.Lock()

@@ -76,10 +76,10 @@ else
 	list_files "$JOBQ_TMP/files"
 fi >"$JOBQ_TMP/paths"
 total=$(wc -l <"$JOBQ_TMP/paths")
-((total > 1)) || jobq_die "$folder has fewer than two files that the demo can read"
+((total > 1)) || jobq_die "$folder must contain at least two readable files smaller than 64 MB"
 hash_files >"$JOBQ_TMP/wanted"
 
-say "one job per file: $total jobs for $folder"
+say "enqueueing $total jobs, each to hash one file ($folder)"
 # Every 50th job fails its first attempt, every 500th all of them. So does the one that hangs until
 # its worker is killed: it shows that a crash uses up none of the three attempts.
 hangs=$((total / 5 + 1))
@@ -100,7 +100,7 @@ SQL
 once=$(jobq_sql 'SELECT count(*) FROM demo_jobs WHERE fail_first = 1')
 always=$(jobq_sql 'SELECT count(*) FROM demo_jobs WHERE fail_first > 1')
 
-say "$workers workers; $once jobs will fail once, and $always will fail every attempt"
+say "starting $workers workers; $once jobs are set up to fail once, and $always to fail every time"
 printf '%8s %8s %8s %8s %8s %10s %8s\n' second ready delayed active dead completed retried
 start=$EPOCHREALTIME
 for ((n = 0; n < workers; n++)); do
@@ -122,7 +122,7 @@ while :; do
 		shown=$second
 	fi
 	((open > 0)) || break
-	progresses "$completed jobs are done" || break
+	progresses "$completed jobs completed" || break
 	if [ -z "$victim" ] && [ -s "$JOBQ_TMP/victim" ]; then
 		kill_victim
 	fi
@@ -145,7 +145,7 @@ done
 pids=()
 
 hash_files | cmp -s - "$JOBQ_TMP/wanted" ||
-	jobq_die "files in $folder have changed, so their hashes cannot be compared; try another folder"
+	jobq_die "files in $folder changed while they were being hashed; try another folder"
 jobq_sql "SELECT (result #>> '{}') || '  ' || (payload->>'path') FROM jobq.jobs
 	WHERE queue = 'demo' AND state = 'completed'" | sort >"$JOBQ_TMP/found"
 completed=$(jobq_sql "SELECT count(*) FROM jobq.jobs WHERE queue = 'demo' AND state = 'completed'")
@@ -161,7 +161,7 @@ jobq_sql "CREATE TABLE failures AS SELECT d.job_id, f.* FROM demo_jobs d, jobq.j
 held="SELECT count(*) FROM jobq.jobs WHERE job_id IN (
 	SELECT job_id FROM failures WHERE worker = '$victim' AND error = 'lease expired')"
 
-say 'result'
+say 'results'
 line 'jobs' "$total"
 line 'completed' "$completed" "$((total - always))"
 line '  with the correct hash' "$right" "$((total - always))"

@@ -30,7 +30,7 @@ lacks()
 {
 	command -v apt-get >/dev/null && [ $# -gt 1 ] || die "$1"
 	die "$1
-To install what is missing, run:
+To install the missing packages, run:
 
     sudo apt-get update && sudo apt-get install --no-install-recommends ${*:2}
 "
@@ -71,7 +71,7 @@ require_offered()
 	for package in "${missing[@]}"; do
 		offered "$package" || unknown+=("$package")
 	done
-	[ ${#unknown[@]} = 0 ] || cannot_install "apt does not offer ${unknown[*]}"
+	[ ${#unknown[@]} = 0 ] || cannot_install "apt cannot find ${unknown[*]}"
 }
 
 is_recent_python()
@@ -82,16 +82,16 @@ is_recent_python()
 require_python()
 {
 	is_recent_python python3 ||
-		jobq_unsupported 'this command needs Python 3.11 or later as python3 in PATH.'
+		jobq_unsupported 'this command requires python3 in PATH to be Python 3.11 or later.'
 }
 
 require_pg_config()
 {
 	local version
-	command -v "$PG_CONFIG" >/dev/null || die "PG_CONFIG is $PG_CONFIG, but there is no such program"
+	command -v "$PG_CONFIG" >/dev/null || die "PG_CONFIG is set to $PG_CONFIG, which was not found"
 	version=$("$PG_CONFIG" --version)
 	[[ $version =~ [0-9]+ && ${BASH_REMATCH[0]} -ge 15 ]] ||
-		jobq_unsupported "jobq needs PostgreSQL 15 or later, but PG_CONFIG selects $version."
+		jobq_unsupported "jobq requires PostgreSQL 15 or later, but PG_CONFIG points to $version."
 }
 
 # Prints the major version of Debian's server: that of PG_CONFIG, or the newest one that has its
@@ -346,7 +346,7 @@ list_missing()
 				need qemu-user command -v qemu-aarch64
 				;;
 			chroot) need debootstrap command -v debootstrap ;;
-			*) die "there is no set of packages named $set" ;;
+			*) die "unrecognized dependency set: $set" ;;
 		esac
 	done
 }
@@ -359,30 +359,30 @@ install_in_cache()
 	. "$here/lib/server.sh"
 	v=$(debian_version)
 	[ -e "$("$PG_CONFIG" --includedir-server)/postgres.h" ] ||
-		lacks "the server of $PG_CONFIG has no header files" ${v:+"postgresql-server-dev-$v"}
+		lacks "server headers not found for $PG_CONFIG" ${v:+"postgresql-server-dev-$v"}
 	jobq_has_compiler "$PG_CONFIG" || command -v cc >/dev/null ||
-		lacks 'there is no C compiler' gcc libc6-dev
+		lacks 'no C compiler found' gcc libc6-dev
 	for program in make perl; do
-		command -v "$program" >/dev/null || lacks "$program is missing" "$program"
+		command -v "$program" >/dev/null || lacks "$program is not installed" "$program"
 	done
 	[ "${sets[*]}" != dev ] || return 0
-	command -v "$PYTHON" >/dev/null || lacks "$PYTHON is missing" "${PYTHON##*/}"
+	command -v "$PYTHON" >/dev/null || lacks "$PYTHON is not installed" "${PYTHON##*/}"
 	if [ "${sets[*]}" = quickstart ]; then
 		require_python
-		python3 -c 'import ensurepip' 2>/dev/null || lacks 'Python has no module venv' python3-venv
+		python3 -c 'import ensurepip' 2>/dev/null || lacks "Python's venv module is missing" python3-venv
 		return 0
 	fi
 	if [ "${sets[*]}" = serve ] && [ -n "$v" ]; then
 		missing=()
 		need_web_headers
 		need python3-venv "$PYTHON" -c 'import ensurepip'
-		[ ${#missing[@]} = 0 ] || lacks "the dashboard's demo needs ${missing[*]}" "${missing[@]}"
+		[ ${#missing[@]} = 0 ] || lacks "the dashboard demo requires ${missing[*]}" "${missing[@]}"
 	fi
 	[[ ${sets[*]} == @(demo|serve) ]] || modules=psycopg,psycopg2,croniter,hypothesis
 	is_recent_python "$PYTHON" && "$PYTHON" -c "import $modules" 2>/dev/null && return 0
 	require_python
-	python3 -c 'import ensurepip' 2>/dev/null || lacks 'Python has no module venv' python3-venv
-	echo "installing in $JOBQ_CACHE/python: $modules" >&2
+	python3 -c 'import ensurepip' 2>/dev/null || lacks "Python's venv module is missing" python3-venv
+	echo "installing $modules into $JOBQ_CACHE/python" >&2
 	if ! { python3 -m venv "$JOBQ_CACHE/python" &&
 		with_progress 'pip install' true \
 			"$JOBQ_CACHE/python/bin/pip" install -q -r "$here/requirements.txt"; } >&2 </dev/null; then
@@ -434,7 +434,7 @@ install_packages()
 		die "apt-get could not install: ${missing[*]}"
 	fi
 	list_missing
-	[ ${#missing[@]} = 0 ] || die "still missing after the installation: ${missing[*]}"
+	[ ${#missing[@]} = 0 ] || die "still missing after installation: ${missing[*]}"
 }
 
 [ -z "${PG_CONFIG:-}" ] || require_pg_config
@@ -445,11 +445,11 @@ elif [ -n "${PG_CONFIG:-}" ]; then
 	install_in_cache
 elif ! has_recent_apt; then
 	list_missing
-	[ ${#missing[@]} = 0 ] || cannot_install 'that needs Debian 12, Ubuntu 24.04 or later'
+	[ ${#missing[@]} = 0 ] || cannot_install 'this requires Debian 12+ or Ubuntu 24.04+'
 	[ "${sets[*]}" = dev ] || require_python
 else
 	list_missing
 	require_offered
 	[ ${#missing[@]} = 0 ] || lacks "these Debian packages are missing: ${missing[*]}
-To use a server that you have, set PG_CONFIG to its pg_config." "${missing[@]}"
+To use an existing PostgreSQL installation, set PG_CONFIG to its pg_config." "${missing[@]}"
 fi

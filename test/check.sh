@@ -98,7 +98,7 @@ run()
 	case $status in
 		0) ;;
 		77) echo "skipped: $(tail -n 1 "$log")" >>"$log" ;;
-		124 | 137) echo "not finished after ${limits[$name]} minutes" >>"$log" ;&
+		124 | 137) echo "timed out after ${limits[$name]} minutes" >>"$log" ;&
 		*) failed=$((failed ? failed : 1)) ;;
 	esac
 	((passed)) || verdict=skip
@@ -162,10 +162,10 @@ finish()
 	jobq_cleanup
 	awk -v status=$status -v seconds=$SECONDS -v suites=${#chosen[@]} '
 		NF { ended++; passed += $2; failed += $3 }
-		NF && ($3 || !$2) { notes = notes "; " $1 ($3 ? " has failed" : " was skipped") }
+		NF && ($3 || !$2) { notes = notes "; " $1 ($3 ? " failed" : " was skipped") }
 		END {
 			if (!failed && (status || ended < suites)) failed = 1
-			printf "\n%d s in all, %d of %d suites%s\n", seconds, ended, suites, notes
+			printf "\n%d s total, %d of %d suites finished%s\n", seconds, ended, suites, notes
 			printf "%d passed, %d failed\n", passed, failed
 			exit failed || !passed
 		}' <<<"$counts"

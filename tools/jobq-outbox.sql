@@ -15,7 +15,7 @@ SET LOCAL search_path = pg_catalog, pg_temp;
 SET LOCAL client_min_messages = warning;
 DO $$BEGIN
 	IF EXISTS (SELECT FROM pg_extension WHERE extname = 'jobq') THEN
-		RAISE EXCEPTION 'this database has the extension jobq, and needs no outbox';
+		RAISE EXCEPTION 'this database already has the jobq extension, so it does not need an outbox';
 	END IF;
 END$$;
 
@@ -48,7 +48,7 @@ BEGIN
 		) x (classid, objid, owner) JOIN pg_roles r ON r.oid = x.owner
 	LOOP
 		IF o.rolname <> current_user AND NOT o.rolsuper THEN
-			RAISE EXCEPTION '% belongs to role "%"', pg_describe_object(o.classid, o.objid, 0),
+			RAISE EXCEPTION '% is owned by role "%"', pg_describe_object(o.classid, o.objid, 0),
 				o.rolname USING ERRCODE = 'insufficient_privilege',
 				HINT = 'Connect as that role to run this file, or drop the object.';
 		END IF;
@@ -156,7 +156,7 @@ BEGIN
 		RETURN value;
 	END IF;
 	IF value @? 'strict $.**{1000} ? (@.type() == "array" || @.type() == "object")' THEN
-		RAISE EXCEPTION '% nests deeper than 1000 levels', what USING ERRCODE = 'invalid_parameter_value';
+		RAISE EXCEPTION '% is nested more than 1000 levels deep', what USING ERRCODE = 'invalid_parameter_value';
 	END IF;
 	too_large := EXISTS (
 		SELECT FROM (
@@ -169,7 +169,7 @@ BEGIN
 	END IF;
 	IF too_large THEN
 		RAISE EXCEPTION '% is too large for the outbox', what USING ERRCODE = 'JQ004',
-			DETAIL = format('Its text has more than %s bytes.', max_bytes),
+			DETAIL = format('Its text representation exceeds %s bytes.', max_bytes),
 			HINT = 'Store the data elsewhere and enqueue a reference to it.';
 	END IF;
 	RETURN value;
@@ -200,22 +200,22 @@ DECLARE
 		'after_dead', after_dead, 'group_lease', group_lease, 'max_delay', max_delay));
 BEGIN
 	IF batch IS NOT NULL THEN
-		RAISE EXCEPTION 'an outbox has no batches'
+		RAISE EXCEPTION 'batches are not supported in an outbox'
 			USING ERRCODE = 'feature_not_supported',
-				HINT = 'Use after, or enqueue the jobs on the server that has jobq.';
+				HINT = 'Use the "after" argument, or enqueue the jobs directly on the jobq server.';
 	END IF;
 	IF on_conflict = 'skip' THEN
-		RAISE EXCEPTION 'an outbox cannot tell whether a unique key is taken'
+		RAISE EXCEPTION 'an outbox cannot check whether a unique key is in use'
 			USING ERRCODE = 'feature_not_supported', HINT = 'Use on_conflict => ''keep''.';
 	END IF;
 	IF delay IS NOT NULL AND run_at IS NOT NULL THEN
-		RAISE EXCEPTION 'delay and run_at exclude each other' USING ERRCODE = 'invalid_parameter_value';
+		RAISE EXCEPTION 'cannot specify both delay and run_at' USING ERRCODE = 'invalid_parameter_value';
 	END IF;
 	IF queue IS NULL OR payloads IS NULL THEN
-		RAISE EXCEPTION 'the queue and the payload must not be NULL' USING ERRCODE = 'null_value_not_allowed';
+		RAISE EXCEPTION 'queue and payload must not be null' USING ERRCODE = 'null_value_not_allowed';
 	END IF;
 	IF octet_length(queue) > 128 THEN
-		RAISE EXCEPTION 'the name of a queue has at most 128 bytes' USING ERRCODE = 'invalid_parameter_value';
+		RAISE EXCEPTION 'queue name must not be longer than 128 bytes' USING ERRCODE = 'invalid_parameter_value';
 	END IF;
 	IF jsonb_typeof(payloads) <> 'array' OR jsonb_typeof(headers) <> 'array' THEN
 		RAISE EXCEPTION 'payloads and headers must be JSON arrays' USING ERRCODE = 'invalid_parameter_value';
@@ -223,7 +223,7 @@ BEGIN
 	jobs := jsonb_array_length(payloads);
 	IF jsonb_array_length(headers) <> jobs OR cardinality(group_keys) <> jobs OR cardinality(unique_keys) <> jobs
 		OR cardinality(costs) <> jobs THEN
-		RAISE EXCEPTION 'headers, group_keys, unique_keys and costs need one element for each job'
+		RAISE EXCEPTION 'headers, group_keys, unique_keys and costs must have one element per job'
 			USING ERRCODE = 'invalid_parameter_value';
 	END IF;
 
@@ -289,16 +289,16 @@ DECLARE
 	received int;
 BEGIN
 	IF current_setting('wal_level') <> 'logical' THEN
-		RAISE EXCEPTION 'the outbox needs logical replication' USING ERRCODE = 'object_not_in_prerequisite_state',
-			HINT = 'Set wal_level = logical (on RDS and Cloud SQL, the parameter of the provider), '
+		RAISE EXCEPTION 'the outbox requires logical replication' USING ERRCODE = 'object_not_in_prerequisite_state',
+			HINT = 'Set wal_level = logical (or the equivalent parameter on RDS or Cloud SQL), '
 				'and restart the server.';
 	END IF;
 	IF current_setting('transaction_isolation') <> 'read committed' THEN
-		RAISE EXCEPTION 'publish_outbox() needs the isolation level READ COMMITTED'
+		RAISE EXCEPTION 'publish_outbox() requires the READ COMMITTED isolation level'
 			USING ERRCODE = 'invalid_transaction_state';
 	END IF;
 	IF name NOT LIKE 'jobq\_outbox%' THEN
-		RAISE EXCEPTION 'the name must begin with jobq_outbox' USING ERRCODE = 'invalid_parameter_value';
+		RAISE EXCEPTION 'replication slot name must begin with "jobq_outbox"' USING ERRCODE = 'invalid_parameter_value';
 	END IF;
 	PERFORM pg_advisory_xact_lock(hashtext('jobq'), hashtext('outbox')); -- trim_outbox() has the same lock
 	received := jobq.received_age();

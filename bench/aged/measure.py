@@ -63,13 +63,13 @@ def main(pattern=""):
             ratios.append(buffers / max(baseline, 1))
             comparison = f"{baseline:7}{ratios[-1]:6.1f}"
             if ratios[-1] > MAX_RATIO:
-                misses.append(f"{ratios[-1]:.1f} times the buffers: {label}")
+                misses.append(f"{ratios[-1]:.1f} times as many buffers: {label}")
         print(f"{seconds * 1000:8.0f}{buffers:10}{comparison:13}  {label:.110}", flush=True)
 
     print("\nThe ten slowest calls, in seconds:")
     for seconds, label in sorted(timings, reverse=True)[:10]:
         print(f"{seconds:8.2f}  {label:.200}")
-    print(f"\n{len(timings)} calls, {len(ratios)} of them about the small queue.")
+    print(f"\n{len(timings)} calls, {len(ratios)} of them on the small queue.")
     print(f"The highest buffer ratio is {max(ratios, default=0):.1f}.", *misses, sep="\n")
     return 1 if misses else 0
 

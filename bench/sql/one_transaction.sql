@@ -16,7 +16,7 @@ BEGIN
 	first := round(1000 * extract(epoch FROM middle - began), 1);
 	second := round(1000 * extract(epoch FROM clock_timestamp() - middle), 1);
 	IF taken <> 2 * n THEN
-		RAISE EXCEPTION 'only % of % claims gave a job', taken, 2 * n;
+		RAISE EXCEPTION 'only % of % claims returned a job', taken, 2 * n;
 	END IF;
 END
 $$;

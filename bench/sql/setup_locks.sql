@@ -48,7 +48,7 @@ $$;
 CREATE FUNCTION finish_held(shared boolean) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM jobq.complete(job_id, token) FROM held WHERE n = (SELECT nextval('next_held'));
-	ASSERT FOUND, 'the jobs ran out';
+	ASSERT FOUND, 'ran out of jobs';
 END $$;
 
 CREATE FUNCTION lock_waits(secs int) RETURNS text LANGUAGE plpgsql AS $$
@@ -62,7 +62,7 @@ BEGIN
 				scheduler + count(*) FILTER (WHERE backend_type ~ 'jobq') INTO clients, scheduler
 			FROM pg_stat_activity WHERE wait_event_type = 'Lock';
 	END LOOP;
-	RETURN format('%s sessions and %s schedulers wait for a lock', round(clients / 20, 1), round(scheduler / 20, 2));
+	RETURN format('%s sessions and %s schedulers waiting on locks', round(clients / 20, 1), round(scheduler / 20, 2));
 END $$;
 
 ALTER DATABASE bench SET commit_delay = 4000;

@@ -50,7 +50,7 @@ def send_receipt(mail):
 @jobq.job(queue="billing", max_attempts=1, group_key=lambda invoice: invoice["tenant"])
 def charge_invoice(invoice):
     if outage.is_set() and invoice["tenant"] == "globex":
-        raise TimeoutError("the bank gave no answer")
+        raise TimeoutError("the bank did not respond")
     work(0.4)
 
 
@@ -62,7 +62,7 @@ def deliver(event):
 @jobq.job(queue="reports")
 def usage_report(_, job: jobq.Job):
     for tenant in demo.TENANTS:
-        job.log(f"Adding up the tokens of {tenant}.")
+        job.log(f"Totaling token usage for {tenant}.")
         work(1)
 
 
@@ -131,7 +131,7 @@ def start(db):
     jobq.create_queue(db, "webhooks", concurrency=WEBHOOK_SLOTS, lease="5 min")
     usage_report.schedule(db, "* * * * *", {}, name="usage-report")
     send_receipt.schedule(db, "0 7 * * mon", {"to": "all@acme.example"}, name="weekly-digest")
-    contract = pipeline.Text("umbrella", "contract.txt", "The parties agree on all that follows.")
+    contract = pipeline.Text("umbrella", "contract.txt", "The parties agree as follows.")
     pipeline.process.enqueue(db, contract, unique_key="contract", on_conflict="skip")
 
     service = model.Model(0, pipeline.TOKENS_PER_MINUTE).start()

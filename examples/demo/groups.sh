@@ -140,7 +140,7 @@ done
 enqueue ship
 enqueue close
 
-printf '%8s %8s %8s %10s %8s %8s %8s %8s\n' second ready active completed killed stalled retried refused
+printf '%8s %8s %8s %10s %8s %8s %8s %8s\n' second ready active completed killed stalled retried rejected
 shown=-1 next_event=300000
 while :; do
 	wake_up
@@ -155,7 +155,7 @@ while :; do
 		shown=$second
 	fi
 	((open > 0)) || break
-	progresses "$completed steps are done" || break
+	progresses "$completed steps completed" || break
 	# not the last ones again and again
 	if ((now > next_event && (stalls == 0 || open > workers + orders / 12))); then
 		how=killed
@@ -191,7 +191,7 @@ for pid in "${pids[@]}"; do
 done
 pids=()
 
-say 'result'
+say 'results'
 line 'orders' "$orders"
 line '  with all four steps, exactly once and in order' "$(jobq_sql "SELECT count(*) FROM shop_order
 	WHERE steps = '{create,pay,ship,close}'")" "$orders"
@@ -207,10 +207,10 @@ line '  started more than once (at-least-once delivery)' "$(jobq_sql "SELECT cou
 	SELECT FROM step_begun GROUP BY order_id, step HAVING count(*) > 1) t")"
 line 'orders whose fencing token ever decreased' "$(jobq_sql "SELECT count(DISTINCT id) FROM (
 	SELECT id, t < lag(t) OVER (PARTITION BY id ORDER BY i) AS fell FROM shop_order, unnest(tokens) WITH ORDINALITY u (t, i)) w WHERE fell")" 0
-line 'workers killed (kill -9) with claimed jobs' "$kills"
+line 'workers killed (kill -9) while holding jobs' "$kills"
 line 'workers frozen until their leases expired' "$stalls"
 line '  at least one of each' "$((kills > 0 && stalls > 0))" 1
-line 'jobs that they had claimed' "$(jobq_sql 'SELECT count(*) FROM lost_job')"
+line 'jobs held by those workers' "$(jobq_sql 'SELECT count(*) FROM lost_job')"
 line '  completed with a newer fencing token' "$(jobq_sql 'SELECT count(*) FROM lost_job l JOIN shop_order o ON o.id = l.order_id
 	WHERE o.tokens[array_position(o.steps, l.step)] > l.token')" "$(jobq_sql 'SELECT count(*) FROM lost_job')"
 line 'leases lost by frozen workers' "$(jobq_sql "SELECT count(DISTINCT token) FROM lost_job WHERE how = 'stalled'")"
@@ -222,6 +222,6 @@ line 'dead jobs and blocked groups' "$(jobq_sql "SELECT (SELECT count(*) FROM jo
 line 'leftover group rows' "$(jobq_sql 'SELECT count(*) FROM jobq.groups')" 0
 line 'workers that stopped cleanly' "$stopped_cleanly" "$workers"
 line 'problems found by jobq.verify()' "$(jobq_sql 'SELECT count(*) FROM jobq.verify()')" 0
-line 'seconds' "$(awk -v t="$took" 'BEGIN { printf "%.1f", t / 1e6 }')"
-line 'jobs per second, 10 to 20 ms of work in each' "$((orders * 4 * 1000000 / took))"
+line 'elapsed seconds' "$(awk -v t="$took" 'BEGIN { printf "%.1f", t / 1e6 }')"
+line 'jobs per second (10 to 20 ms of work each)' "$((orders * 4 * 1000000 / took))"
 demo_verdict

@@ -12,7 +12,7 @@ set -euo pipefail
 
 cd "$(dirname "$0")/../.."
 sales=${1:-2000}
-[[ $sales =~ ^[1-9][0-9]{1,5}$ ]] || { echo "usage: handlers.sh [SALES]    10 or more" >&2; exit 2; }
+[[ $sales =~ ^[1-9][0-9]{1,5}$ ]] || { echo "usage: handlers.sh [SALES] (minimum: 10)" >&2; exit 2; }
 
 bash scripts/install-deps.sh demo
 . scripts/lib/server.sh
@@ -48,7 +48,7 @@ jobq_sql "
 			ON CONFLICT (customer) DO UPDATE SET sales = t.sales + 1, amount = t.amount + excluded.amount
 			RETURNING amount INTO result;
 		IF (s->>'amount')::numeric < 0 THEN
-			RAISE EXCEPTION 'sale % has an amount below zero', s->>'id';
+			RAISE EXCEPTION 'sale % has a negative amount', s->>'id';
 		END IF;
 		RETURN result;
 	END
@@ -111,7 +111,7 @@ while :; do
 		[ "$(jobq_sql "SELECT count(*) $unfinished AND queue = 'sales'")" = 0 ] && ((rollups >= 4)); then
 		break
 	fi
-	progresses "$counted sales are counted" || break
+	progresses "$counted sales counted" || break
 	sleep 0.2
 done
 client=0
@@ -124,7 +124,7 @@ jobq_sql "SELECT FROM jobq.unschedule('roll up')"
 # A roll-up that the terminated process has returned can run after a later one.
 wait_until "SELECT count(*) = 0 $unfinished"
 
-say 'result'
+say 'results'
 wrong=$(jobq_sql 'SELECT count(*) FROM sale WHERE amount < 0')
 line 'sales committed' "$(jobq_sql 'SELECT count(*) FROM sale')" "$((sales - sales / 50))"
 line '  counted exactly once' "$(jobq_sql 'SELECT count(*) FROM (SELECT FROM counted GROUP BY sale HAVING count(*) = 1) c')" \

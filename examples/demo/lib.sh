@@ -43,7 +43,7 @@ line()
 		if [ "$2" = "$3" ]; then
 			verdict=ok
 		else
-			verdict="WRONG, wanted $3"
+			verdict="FAILED, expected $3"
 			failed=1
 		fi
 	fi
@@ -73,7 +73,7 @@ leave()
 # A server with jobq in it. Arguments: its settings.
 demo_server()
 {
-	say 'a server of its own, with jobq built and installed in it'
+	say 'starting a temporary PostgreSQL server with jobq'
 	jobq_tmp
 	trap leave EXIT
 	jobq_start jit=off "$@"
@@ -86,6 +86,6 @@ demo_verdict()
 {
 	((failed)) || return 0
 	echo
-	echo 'something is wrong'
+	echo 'The demo failed. See the output above for details.'
 	exit 1
 }

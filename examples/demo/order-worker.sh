@@ -31,7 +31,7 @@ sql()
 		fi
 		rows+=("$row")
 	done
-	echo "$name: the session has ended" >&2
+	echo "$name: lost the database connection" >&2
 	exit 1
 }
 

@@ -45,7 +45,7 @@ def start_dashboard(db, passfile):
     )
     command = ["jobq-web", "--connect", server, "--port", str(free_port()), "--print-link"]
     dashboard = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
-    return dashboard, dashboard.stdout.readline().strip() or sys.exit("jobq-web has not started")
+    return dashboard, dashboard.stdout.readline().strip() or sys.exit("could not start jobq-web")
 
 
 def main():
@@ -59,11 +59,12 @@ def main():
         application.start(db)
         dashboard, link = start_dashboard(db, passfile.name)
         print(
-            f"\nOpen this link to sign in. Ctrl-C ends the demo.\n\n    {link}\n\n"
-            f"It works once, within ten minutes. Later, sign in as demo with the password {password}",
+            f"\nOpen this link to sign in. Press Ctrl-C to stop the demo.\n\n    {link}\n\n"
+            "The link can be used once and expires in ten minutes.\n"
+            f"After that, sign in as demo with the password {password}",
             flush=True,
         )
-        sys.exit(f"jobq-web has ended with status {dashboard.wait()}")
+        sys.exit(f"jobq-web exited with status {dashboard.wait()}")
 
 
 if __name__ == "__main__":

@@ -16,18 +16,18 @@ demo_server max_connections=60
 printf 'local all %s\n' 'postgres trust' 'all scram-sha-256' >"$JOBQ_DATA/pg_hba.conf"
 jobq_sql 'SELECT pg_reload_conf()' >/dev/null
 
-say 'the dashboard, and an application'
+say 'starting the dashboard and a sample application'
 install_venv "$CLIENTS_DIR/demo" examples/demo/requirements.txt
 cp -r tools/web "$JOBQ_TMP/web"
 env -u MAKEFLAGS make -s -C "$JOBQ_TMP/web" -B -j"$(nproc)" PG_CONFIG="$(jobq_pg_config)" \
 	CFLAGS=-O0 LDFLAGS="-Wl,-rpath,$("$(jobq_pg_config)" --libdir)" jobq-web ||
-	jobq_die 'the dashboard was not built; it needs the header files of libpq and libmicrohttpd'
+	jobq_die 'could not build the dashboard; install the libpq and libmicrohttpd header files'
 
-echo "For SQL: $JOBQ_BIN/psql -h $PGHOST -U postgres demo"
+echo "To connect with psql: $JOBQ_BIN/psql -h $PGHOST -U postgres demo"
 PATH=$JOBQ_TMP/web:$PATH TMPDIR=$JOBQ_TMP PYTHONPATH=clients/python/src:examples/pipeline \
 	no_proxy=127.0.0.1 setsid "$CLIENTS_DIR/demo/bin/python" -B examples/demo/serve.py \
 	2>"$JOBQ_TMP/application.log" &
 pids=($!)
 wait $! || true
 tail -n 20 "$JOBQ_TMP/application.log" >&2
-jobq_die 'the application has ended'
+jobq_die 'the sample application exited unexpectedly'

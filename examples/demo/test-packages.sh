@@ -1,7 +1,7 @@
 #!/bin/bash
 # The suite demo-packages: without root, the demo prints the line that installs a missing package.
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
-command -v apt-get >/dev/null || { echo 'this is not Debian'; exit 77; }
+command -v apt-get >/dev/null || { echo 'this suite requires apt-get'; exit 77; }
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
 

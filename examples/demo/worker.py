@@ -20,7 +20,7 @@ def hash_file(payload, job):
         time.sleep(3600)
     # Some jobs are told to fail their first attempts.
     if job.attempt <= payload.get("fail_first", 0):
-        raise RuntimeError(f"attempt {job.attempt} fails on purpose")
+        raise RuntimeError(f"attempt {job.attempt} failed on purpose")
     with open(payload["path"], "rb") as file:
         return subprocess.run(
             ["sha256sum"], stdin=file, capture_output=True, check=True, text=True

@@ -1,7 +1,7 @@
-"""Runs the model and the pipeline in one process, and plays the tenants and their reviewers.
+"""Runs the mock model and the pipeline in one process, with simulated tenants and reviewers.
 
-It runs until it is stopped. With --seconds it ends by itself, and prints how much of the budget of
-tokens the pipeline has used.
+The demo runs until interrupted. With --seconds, it exits after that time and reports how much of
+the token budget the pipeline used.
 """
 
 import argparse
@@ -60,24 +60,28 @@ def measure(service, seconds, worker):
     time.sleep(seconds)
     tokens, budget = service.usage["tokens"] - before, (time.monotonic() - began) * service.rate
     print(f"tokens: {tokens} of {budget:.0f} ({tokens / budget:.1%})")
-    print(f"calls: {service.usage['calls']}, answered with 429: {service.usage['refused']}")
-    print(f"most calls at once: {service.usage['most_at_once']}", flush=True)
+    print(f"calls: {service.usage['calls']}, rejected with 429: {service.usage['refused']}")
+    print(f"peak concurrent calls: {service.usage['most_at_once']}", flush=True)
     worker.stop()
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("files", nargs="*", type=pathlib.Path, help="texts; default: jobq's manual")
-    parser.add_argument("--dsn", default=os.environ.get("DATABASE_URL", ""), help="the database")
-    parser.add_argument("--port", type=int, default=8090, help="of the page; 0: any free one")
-    parser.add_argument("--seconds", type=float, help="measure for so long, and end")
+    parser.add_argument(
+        "files", nargs="*", type=pathlib.Path, help="text files (default: jobq's manual)"
+    )
+    parser.add_argument("--dsn", default=os.environ.get("DATABASE_URL", ""), help="database URL")
+    parser.add_argument(
+        "--port", type=int, default=8090, help="web UI port, or 0 for any free port"
+    )
+    parser.add_argument("--seconds", type=float, help="measure for this many seconds, then exit")
     options = parser.parse_args()
 
     service = model.Model(0, pipeline.TOKENS_PER_MINUTE).start()
     os.environ["MODEL_URL"] = service.url
     worker, web = pipeline.start(options.dsn, options.port)
     print(
-        f"The page is at http://127.0.0.1:{web.server_port}/, the model at {service.url}",
+        f"Open http://127.0.0.1:{web.server_port}/ in a browser. The model is at {service.url}",
         flush=True,
     )
     files = options.files or MANUAL

@@ -175,5 +175,5 @@ def start(url: str, port: int) -> tuple[jobq.Worker, http.server.HTTPServer]:
 
 if __name__ == "__main__":
     worker, web = start(os.environ.get("DATABASE_URL", ""), 8090)
-    print("The page is at http://127.0.0.1:8090/", flush=True)
+    print("Open http://127.0.0.1:8090/ in a browser.", flush=True)
     worker.run_until_signal()

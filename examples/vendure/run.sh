@@ -5,7 +5,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 
 bash scripts/install-deps.sh node || exit 1
 if ! printf '%s\n' v20.19 "$(node --version)" | sort -C -V; then
-	echo "This example needs Node.js 20.19 or later, and this is $(node --version)"
+	echo "This example requires Node.js 20.19 or later, but found $(node --version)"
 	exit 77
 fi
 . scripts/lib/server.sh

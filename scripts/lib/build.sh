@@ -116,5 +116,5 @@ jobq_make_prefix()
 		ROOT=$root PREFIX=${bin%/bin} perl -0777 -pi -e 'my $n = length $ENV{ROOT};
 			s{(?<![\w=,/ -])(\Q$ENV{PREFIX}\E/[\w/]+\0)\0{$n}}{$ENV{ROOT}$1}g' "$root$bin"/*
 	[ "$("$root$bin/pg_config" --pkglibdir)" = "$root$lib" ] ||
-		{ echo "error: the programs in $bin do not find their files relative to their own place" >&2; return 1; }
+		{ echo "error: the PostgreSQL installation in $bin is not relocatable" >&2; return 1; }
 }

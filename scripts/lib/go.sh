@@ -9,8 +9,8 @@ jobq_require_go()
 	found=$(cd / && go env GOVERSION 2>/dev/null) || found=
 	! printf '%s\n' "go$JOBQ_GO" "$found" | sort -C -V || return 0
 	cat >&2 <<-END
-		error: this needs Go $JOBQ_GO or later, but PATH has ${found:-no Go}.
-		The default Go of Debian 12 and 13 is too old. See https://go.dev/doc/install.
+		error: Go $JOBQ_GO or later is required (found in PATH: ${found:-none}).
+		The Go that ships with Debian 12 and 13 is too old. See https://go.dev/doc/install.
 	END
 	exit 1
 }

@@ -25,7 +25,7 @@ install_once()
 	mkdir "$directory"
 	if ! with_progress "installing ${directory##*/}" true quietly "$directory.log" "$@"; then
 		tail -15 "$directory.log" >&2
-		echo "error: could not install the packages of $directory from their registry" >&2
+		echo "error: could not install packages into $directory" >&2
 		exit 1
 	fi
 	echo "$stamp" >"$directory/stamp"

@@ -23,11 +23,11 @@ jobq_require_linux()
 {
 	case $(uname -s) in
 		Linux) ;;
-		Darwin) jobq_unsupported 'this command needs Linux, and does not run on macOS.' ;;
-		*) jobq_unsupported "this command needs Linux, and does not run on $(uname -s)." ;;
+		Darwin) jobq_unsupported 'this command requires Linux and does not run on macOS.' ;;
+		*) jobq_unsupported "this command requires Linux and does not run on $(uname -s)." ;;
 	esac
 	case ${BASH_VERSION:-} in
 		'' | [1-4].*) jobq_unsupported 'this command must be run with Bash 5 or later.' ;;
 	esac
-	env --chdir=/ true 2>/dev/null || jobq_unsupported 'this command needs GNU coreutils.'
+	env --chdir=/ true 2>/dev/null || jobq_unsupported 'this command requires GNU coreutils.'
 }

@@ -19,7 +19,7 @@ log_disconnections = 0
 pool_mode = transaction
 max_client_conn = 1000
 ignore_startup_parameters = extra_float_digits
-; After a restart of the server, PgBouncer by default refuses all clients for 15 seconds.
+; By default, PgBouncer rejects clients for 15 seconds after a server restart.
 server_login_retry = 0.2
 INI
 if [ -e "$directory/users" ]; then

@@ -49,7 +49,7 @@ jobq_pg_config()
 			return
 		fi
 	done
-	jobq_die "no PostgreSQL server headers: run scripts/install-deps.sh first"
+	jobq_die "PostgreSQL server headers not found; run scripts/install-deps.sh first"
 }
 
 # Returns true if the compiler that has built the server of the pg_config $1 is on this machine.

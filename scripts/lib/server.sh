@@ -69,7 +69,7 @@ jobq_start()
 {
 	local data
 	jobq_build || exit 1
-	[ -z "$JOBQ_DATA" ] || jobq_die "a server is running already"
+	[ -z "$JOBQ_DATA" ] || jobq_die "a server is already running"
 	data=${JOBQ_DISK:-$JOBQ_TMP}/data
 	mkdir -p "$JOBQ_TMP/socket"
 	chown "$JOBQ_OS_USER" "$JOBQ_TMP/socket"
@@ -86,7 +86,7 @@ jobq_start()
 jobq_up()
 {
 	jobq_launch "$JOBQ_DATA" "$JOBQ_TMP/server.log" ||
-		{ tail -20 "$JOBQ_TMP/server.log" >&2; jobq_die "the server did not start"; }
+		{ tail -20 "$JOBQ_TMP/server.log" >&2; jobq_die "could not start the server"; }
 }
 
 jobq_stop()
@@ -112,7 +112,7 @@ jobq_start_pooler()
 	bash "$JOBQ_SRC/scripts/lib/pooler-ini.sh" "$@" "pidfile=$1/pooler.pid" >"$1/pooler.ini"
 	chown -R "$JOBQ_OS_USER" "$1"
 	as_pg env PATH="$PATH:/usr/sbin" pgbouncer -q -d "$1/pooler.ini" </dev/null >&2 ||
-		jobq_die 'PgBouncer did not start'
+		jobq_die 'could not start PgBouncer'
 }
 
 jobq_sql()

@@ -11,7 +11,7 @@ die()
 	exit 1
 }
 
-[ $# -gt 0 ] || die "the directory for the files is missing; see the top of $0"
+[ $# -gt 0 ] || die "missing output directory; see the usage comment at the top of $0"
 mkdir -p "$1"
 out=$(cd "$1" && pwd)
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."

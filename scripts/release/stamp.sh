@@ -6,7 +6,7 @@
 set -eu
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 address=$1
-[[ $address =~ ^https://[[:alnum:]._:/-]+$ ]] || { echo "error: \"$address\" is no https URL" >&2; exit 1; }
+[[ $address =~ ^https://[[:alnum:]._:/-]+$ ]] || { echo "error: \"$address\" is not an HTTPS URL" >&2; exit 1; }
 
 # add FILE PATTERN LINES: adds the lines after the line that begins with the pattern.
 add()

@@ -79,12 +79,12 @@ check 'another shell' stops 'Bash 5' \
 
 for uid in 0 1000; do
 	new_linux $uid 'PRETTY_NAME="Ubuntu 22.04"' VERSION_CODENAME=jammy
-	check "Ubuntu 22.04, user $uid" stops '22.04: that needs Debian 12' "${commands[@]}"
+	check "Ubuntu 22.04, user $uid" stops '22.04: this requires Debian 12' "${commands[@]}"
 	new_linux $uid PRETTY_NAME=Fedora
 	rm "$bin"/apt*
 	check "Fedora, user $uid" stops 'on Fedora' "${commands[@]}"
 	new_linux $uid PRETTY_NAME=Other
-	check "apt lacks a package, user $uid" stops 'apt does not offer' "${commands[@]}"
+	check "apt lacks a package, user $uid" stops 'apt cannot find' "${commands[@]}"
 done
 
 new_linux 0 PRETTY_NAME=Mint VERSION_CODENAME=vera UBUNTU_CODENAME=jammy

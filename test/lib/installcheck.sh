@@ -78,7 +78,7 @@ case $suite in
 		;;
 	packager) run=(installcheck PROVE_TESTS=test/t/000_smoke.pl "$@") ;;
 	pgtap)
-		[ -e "$(pg_config --sharedir)/extension/pgtap.control" ] || { echo 'needs pgTAP'; exit 77; }
+		[ -e "$(pg_config --sharedir)/extension/pgtap.control" ] || { echo 'requires pgTAP'; exit 77; }
 		run=(pgtap "${files[@]}")
 		;;
 	tap | tap-long | router)

@@ -14,7 +14,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 bash scripts/install-deps.sh arm64
 host_bin=$("$(jobq_pg_config)" --bindir)
 if [[ $(uname -m) != x86_64 || $host_bin != /usr/lib/postgresql/*/bin ]]; then
-	echo "needs Debian's PostgreSQL on x86-64"
+	echo "requires Debian's PostgreSQL on x86-64"
 	exit 77
 fi
 [ $# -gt 0 ] || set -- sql/*.sql test/isolation/specs/*.spec

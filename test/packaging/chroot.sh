@@ -38,7 +38,7 @@ impossible()
 	exit 77
 }
 
-[ "$(id -u)" = 0 ] || impossible "a chroot needs root"
+[ "$(id -u)" = 0 ] || impossible "must be root to create a chroot"
 if [ "${JOBQ_CHROOT_INSIDE:-}" != 1 ]; then
 	export JOBQ_CHROOT_INSIDE=1
 	exec unshare --mount --pid --fork --kill-child --propagation private bash "${BASH_SOURCE[0]}" "$@"
@@ -93,7 +93,7 @@ apt_sources()
 }
 
 suite=$(. /etc/os-release && echo "${VERSION_CODENAME:-}")
-[ -n "$suite" ] || impossible "/etc/os-release names no suite"
+[ -n "$suite" ] || impossible "/etc/os-release does not set VERSION_CODENAME"
 mirror=$(apt_sources | awk -v s="$suite" '$2 == s && / main( |$)/ { print $1; exit }')
 [ -n "$mirror" ] || impossible "apt has no source with suite $suite and component main"
 case $version in
@@ -224,7 +224,7 @@ contents()
 }
 before=$(contents)
 
-{ mount -t proc proc "$root/proc" && mount -t tmpfs -o mode=755 tmpfs "$root/dev"; } || impossible "nothing can be mounted here"
+{ mount -t proc proc "$root/proc" && mount -t tmpfs -o mode=755 tmpfs "$root/dev"; } || impossible "could not mount /proc and /dev in the chroot"
 for d in null zero full random urandom tty; do
 	touch "$root/dev/$d" && mount --bind "/dev/$d" "$root/dev/$d"
 done
@@ -244,7 +244,7 @@ inside()
 }
 
 if [ -n "$install" ]; then
-	inside 'apt-get -q update >/dev/null; bash scripts/install-deps.sh test && apt-get clean' || die "the packages could not be installed"
+	inside 'apt-get -q update >/dev/null; bash scripts/install-deps.sh test && apt-get clean' || die "could not install the test dependencies"
 	# Some packages make directories for sockets there.
 	find "$root/tmp" -mindepth 1 -delete
 	save_base "$base"
@@ -267,7 +267,7 @@ done
 
 say "== report" "${report[@]}"
 if [ "$before" != "$(contents)" ]; then
-	echo "the commands changed the checkout:"
+	echo "the commands modified the checkout:"
 	diff <(echo "$before") <(contents)
 	failed=1
 fi
@@ -277,5 +277,5 @@ if [ -n "$left" ]; then
 	echo "left behind: ${left//$root/}"
 	failed=1
 fi
-say "whole run $((SECONDS - start_all)) s, chroot $(du -sxm "$root" | cut -f1) MB"
+say "total time $((SECONDS - start_all)) s, chroot size $(du -sxm "$root" | cut -f1) MB"
 exit $failed

@@ -24,7 +24,7 @@ refuses()
 {
 	local said
 	! said=$(bash scripts/release/source.sh "$out" "$2" $ADDRESS 2>&1) && [[ $said == *"$1"* ]] ||
-		jobq_die "instead of \"$1\", source.sh says: $said"
+		jobq_die "expected source.sh to fail with \"$1\", got: $said"
 }
 
 # Commits a heading of the changelog with this date.
@@ -34,7 +34,7 @@ date_changelog()
 	git -c user.name=test -c user.email=test@example.org commit -qam "$1"
 }
 
-echo '== the archive'
+echo '== source archive'
 date_changelog 'no date'
 make -s dist
 unzip -tq "jobq-$version.zip"
@@ -50,7 +50,7 @@ cd "$work/jobq-$version"
 [ "$(perl -MJSON::PP -0777 -ne 'print decode_json($_)->{resources}{homepage}' META.json)" = $ADDRESS ]
 grep -q ' 03 Feb 2001 ' debian/changelog
 env -u JOBQ_BUILT -u JOBQ_SRC bash examples/demo.sh >"$work/demo.log" 2>&1 ||
-	{ cat "$work/demo.log"; jobq_die 'the demo fails in the archive'; }
+	{ cat "$work/demo.log"; jobq_die 'the demo failed when run from the source archive'; }
 
 bash scripts/release/libraries.sh "$out" >"$work/libraries.log" 2>&1 || { cat "$work/libraries.log"; exit 1; }
 
@@ -73,7 +73,7 @@ python -m jobq --help >/dev/null
 unzip -p "$out"/jobq_client-*.whl '*/LICENSE' | cmp - "$work/clone/LICENSE"
 unzip -p "$out"/jobq_client-*.whl '*/METADATA' | grep -F $ADDRESS >/dev/null
 
-echo '== the release'
+echo '== publishing'
 # This gh notes its arguments, and makes the tag that it is asked for in the clone.
 cat >"$work/venv/bin/gh" <<END
 #!/bin/bash
@@ -99,9 +99,9 @@ for image in jobq:pg18{,-extension}; do
 	done
 done
 (cd "$out" && sha256sum --check SHA256SUMS && rm jobq-image-* && sed -i /jobq-image-/d SHA256SUMS)
-grep -q "^release create v$version .* SHA256SUMS" "$work/gh.log" || jobq_die "gh got: $(cat "$work/gh.log")"
+grep -q "^release create v$version .* SHA256SUMS" "$work/gh.log" || jobq_die "unexpected gh calls: $(cat "$work/gh.log")"
 [ "$(grep -c -e --prerelease "$work/gh.log")" = "$(grep -c -e - <<<"$version")" ] ||
-	jobq_die 'a candidate, and nothing else, is a prerelease'
+	jobq_die '--prerelease must be passed for release candidates, and only for those'
 
 echo '== Go'
 # An application fetches the module by that tag. Git reads the clone in place of the address.

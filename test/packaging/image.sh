@@ -31,7 +31,7 @@ die()
 # With Go and certificates, it also stands in for the Go image.
 root=$(bash test/packaging/chroot.sh -w -k -g -p 17 \
 	'apt-get update && apt-get install -y ca-certificates' | sed -n 's/^kept: //p')
-[ -n "$root" ] || die 'there is no base system'
+[ -n "$root" ] || die 'could not create the base system'
 mv "$root/jobq" "$store/jobq"
 mv "$root/usr/share/postgresql/17/postgresql.conf.sample" "$root/usr/share/postgresql/"
 ln -s ../postgresql.conf.sample "$root/usr/share/postgresql/17/"
@@ -46,18 +46,18 @@ buildah rm "$base" >/dev/null
 
 bash "$store/jobq/scripts/release/stamp.sh" https://example.org/jobq "$(date +%F)"
 bash "$store/jobq/scripts/release/images.sh" "$store/out" localhost/jobq-base:17 localhost/Owner/jobq >"$store/log" 2>&1 ||
-	die "the images are not built: $(tail -30 "$store/log")"
+	die "could not build the images: $(tail -30 "$store/log")"
 # What follows tests the files, as a user loads them.
 buildah rmi -a -f >/dev/null
 version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" jobq.control)
 for tag in "$version"-pg17{,-extension}; do
 	buildah pull -q "docker-archive:$store/out/jobq-image-$tag-$(dpkg --print-architecture).tar" >/dev/null
 	address=$(buildah inspect --type image --format '{{index .OCIv1.Config.Labels "org.opencontainers.image.source"}}' "localhost/owner/jobq:$tag")
-	[ "$address" = https://example.org/jobq ] || die "the image $tag has the address $address"
+	[ "$address" = https://example.org/jobq ] || die "image $tag has the wrong source label: $address"
 done
 
 c=$(buildah from "localhost/owner/jobq:$version-pg17")
-[[ $(buildah run "$c" -- jobq-run --version) == *"$version"* ]] || die 'jobq-run does not start'
+[[ $(buildah run "$c" -- jobq-run --version) == *"$version"* ]] || die 'jobq-run --version failed'
 buildah run "$c" -- grep -q '^tcp_keepalives_idle' /usr/share/postgresql/postgresql.conf.sample || die 'TCP keepalives are not configured'
 # shellcheck disable=SC2016 # the variables are those of the inner shell
 state=$(buildah run "$c" -- setpriv --reuid=postgres --regid=postgres --init-groups env HOME=/tmp bash -ec '
@@ -68,13 +68,13 @@ state=$(buildah run "$c" -- setpriv --reuid=postgres --regid=postgres --init-gro
 	psql -qXAt -d postgres -c "SELECT jobq.create_queue(\$\$q\$\$)" -c "SELECT jobq.enqueue(\$\$q\$\$)" -c "SELECT jobq.complete(job_id, token) FROM jobq.dequeue(\$\$q\$\$)" >/dev/null
 	psql -qXAt -d postgres -c "SELECT state FROM jobq.jobs"
 	pg_ctl -D /tmp/data -m fast -w stop >/dev/null')
-[ "$state" = completed ] || die "the job is $state"
+[ "$state" = completed ] || die "expected the job to be completed, got: $state"
 
 e=$(buildah from "localhost/owner/jobq:$version-pg17-extension")
 files=$(cd "$(buildah mount "$e")" && find . -type f | sort)
-[ "$(grep -cxE './(lib/jobq.so|share/extension/jobq.control)' <<<"$files")" = 2 ] || die "the image has: $files"
-[ "$(grep -cvE '^./(lib|share/extension)/jobq' <<<"$files")" = 0 ] || die "the image has more: $files"
-echo 'ok: both images can be built, and a job runs in one of them'
+[ "$(grep -cxE './(lib/jobq.so|share/extension/jobq.control)' <<<"$files")" = 2 ] || die "the extension image is incomplete: $files"
+[ "$(grep -cvE '^./(lib|share/extension)/jobq' <<<"$files")" = 0 ] || die "the extension image has unexpected files: $files"
+echo 'ok: both images build, and a job runs in the server image'
 
 # One image combines the manual's additions, so that they can be tested in a single container.
 buildah tag "localhost/owner/jobq:$version-pg17" postgres-jobq
@@ -83,7 +83,7 @@ blocks doc/operations/docker.md 'Add pgvector or PostGIS' dockerfile >"$store/ex
 {
 	buildah build --tag extended "$store/extended" &&
 		buildah build --tag jobq-web --target dashboard --build-arg BASE=extended "$store/jobq"
-} >"$store/log" 2>&1 || die "the manual's images are not built: $(tail -30 "$store/log")"
+} >"$store/log" 2>&1 || die "could not build the manual's images: $(tail -30 "$store/log")"
 buildah run --user postgres "$(buildah from jobq-web)" -- \
-	bash -c "$(<test/packaging/image-setups.sh)" || die "the manual's setups do not work"
+	bash -c "$(<test/packaging/image-setups.sh)" || die "image-setups.sh failed"
 echo 'ok: an existing cluster works with jobq, pgvector, PostGIS and the dashboard'

@@ -30,7 +30,7 @@ quiet()
 }
 
 # A Debian root shares the ports of its machine, and the manual's commands use the usual one.
-! (: </dev/tcp/127.0.0.1/5432) 2>/dev/null || die 'another server listens on port 5432'
+! (: </dev/tcp/127.0.0.1/5432) 2>/dev/null || die 'port 5432 is already in use'
 
 step 'build'
 quiet apt-get update
@@ -45,9 +45,9 @@ quiet bash jobq/scripts/release/stamp.sh https://example.org/jobq "$(date +%F)"
 # Only the release gets the Go of "chroot.sh -g". The documented installation must work without Go.
 PATH=/opt/go/bin:$PATH quiet bash jobq/scripts/release/debian.sh .
 ls -- *.deb
-[ "$(dpkg-deb --field jobq-tools_*.deb Homepage)" = https://example.org/jobq ] || die 'the packages have no address'
+[ "$(dpkg-deb --field jobq-tools_*.deb Homepage)" = https://example.org/jobq ] || die 'the Homepage field is missing or wrong'
 
-step 'the installation, and a first job'
+step 'install and run a first job'
 package=$(basename "$(ls postgresql-*-jobq_*.deb)")
 version=${package#postgresql-}
 version=${version%%-*}
@@ -75,61 +75,61 @@ completed()
 {
 	[ "$(psql -XAtc "SELECT count(*) FROM jobq.jobs WHERE state = 'completed'")" = "$1" ]
 }
-completed 1 || die 'the job in SQL is not completed'
-echo "from the build to the first completed job: $((SECONDS - start)) s"
+completed 1 || die 'the SQL example job did not complete'
+echo "time from build to first completed job: $((SECONDS - start)) s"
 
 quiet python3 -m venv venv
 (cd jobq && quiet ../venv/bin/pip install --no-cache-dir './clients/python[binary]')
 venv/bin/python first_job.py >first_job.log 2>&1 &
 worker=$!
-becomes completed 2 || die "the job in Python is not completed: $(cat first_job.log)"
+becomes completed 2 || die "the Python example job did not complete: $(cat first_job.log)"
 kill "$worker"
-wait "$worker" || die "the worker ended with $?: $(cat first_job.log)"
+wait "$worker" || die "the worker exited with status $?: $(cat first_job.log)"
 bad=$(as_postgres psql -d root -XAtc 'SELECT * FROM jobq.verify()')
 [ -z "$bad" ] || die "verify: $bad"
 # The other steps use the database postgres.
 as_postgres psql -qc 'DROP DATABASE root WITH (FORCE)' -c 'DROP ROLE root' -c 'CREATE EXTENSION jobq' \
 	-c "SELECT jobq.create_queue('mail')" >/dev/null
 
-step 'other libraries'
+step 'preserve other preloaded libraries'
 as_postgres psql -qc 'ALTER SYSTEM SET shared_preload_libraries = auto_explain, pg_stat_statements'
 quiet pg_ctlcluster "$version" main restart
 quiet bash -e <(sed -n '/ALTER SYSTEM/,/)jobq"$/p' install.sh)
 quiet pg_ctlcluster "$version" main restart
 libraries=$(as_postgres psql -XAtc 'SHOW shared_preload_libraries')
-[ "$libraries" = 'auto_explain, pg_stat_statements, jobq' ] || die "the server loads $libraries"
+[ "$libraries" = 'auto_explain, pg_stat_statements, jobq' ] || die "unexpected shared_preload_libraries: $libraries"
 
-step 'the tools'
+step 'command-line tools'
 quiet apt-get install -y ./jobq-tools_*.deb ./jobq-web_*.deb
-! ldd /usr/bin/jobq-run &>/dev/null || die 'jobq-run is not static'
+! ldd /usr/bin/jobq-run &>/dev/null || die 'jobq-run is not statically linked'
 quiet jobq-run --version
 unit=$(dpkg -L jobq-run | grep '/jobq-run@\.service$') || die 'jobq-run has no systemd unit'
-grep -q '^ExecStart=/usr/bin/jobq-run ' "$unit" || die "the unit has $(grep ExecStart "$unit")"
+grep -q '^ExecStart=/usr/bin/jobq-run ' "$unit" || die "wrong command in the unit file: $(grep ExecStart "$unit")"
 ! command -v systemd-analyze >/dev/null || systemd-analyze verify "$unit"
 # It shows a round, and continues until it is stopped.
 setpriv --reuid=postgres --regid=postgres --init-groups jobq-top -v clear=0 >jobq-top.log 2>&1 &
 top=$!
-becomes grep -q '^mail ' jobq-top.log || die "jobq-top shows: $(cat jobq-top.log)"
+becomes grep -q '^mail ' jobq-top.log || die "unexpected jobq-top output: $(cat jobq-top.log)"
 kill "$top"
 
-step 'the dashboard'
+step 'dashboard'
 # The service as its unit starts it. With IFS empty, CONNECT stays one word, as for systemd.
 as_postgres psql -qc "CREATE ROLE ops LOGIN PASSWORD 'secret'" -c "SELECT jobq.grant_queue('mail', 'ops', '{manage}')" >/dev/null
 unit=$(dpkg -L jobq-web | grep '/jobq-web\.service$')
 ! command -v systemd-analyze >/dev/null || systemd-analyze verify "$unit"
 sed -n 's/^Environment=/export /p; s/^ExecStart=/exec /p' "$unit" >jobq-web.sh
-grep -q '^exec /usr/bin/jobq-web ' jobq-web.sh || die "the unit starts: $(cat jobq-web.sh)"
+grep -q '^exec /usr/bin/jobq-web ' jobq-web.sh || die "wrong command in the unit file: $(cat jobq-web.sh)"
 setpriv --reuid=nobody --regid=nogroup --clear-groups bash -c 'IFS=; . ./jobq-web.sh' 2>jobq-web.log &
 web=$!
 ask()
 {
 	curl -s --retry 20 --retry-connrefused --retry-delay 1 -H 'X-Forwarded-For: 192.0.2.1' "$@" || die "$(cat jobq-web.log)"
 }
-[[ $(ask http://127.0.0.1:8642/) == *'id="sign-in"'* ]] || die 'there is no form to sign in'
+[[ $(ask http://127.0.0.1:8642/) == *'id="sign-in"'* ]] || die 'the sign-in form is missing'
 answer=$(ask -H 'Jobq-Token: none' --data-binary $'ops\nsecret' http://127.0.0.1:8642/api/sign-in)
-[[ $answer == *'"role":"ops"'* ]] || die "signing in: $answer"
+[[ $answer == *'"role":"ops"'* ]] || die "could not sign in: $answer"
 kill "$web"
-wait "$web" || die "jobq-web ended with $?"
+wait "$web" || die "jobq-web exited with status $?"
 
 step 'autopkgtest'
 # The regression tests expect their notices.

@@ -9,19 +9,19 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . scripts/lib/server.sh
 
 if [ $# = 0 ]; then
-	command -v micromamba >/dev/null || { echo 'micromamba is missing'; exit 77; }
+	command -v micromamba >/dev/null || { echo 'requires micromamba'; exit 77; }
 	work=$(mktemp -d /var/tmp/jobq-portable.XXXXXX)
 	trap 'rm -rf "$work"' EXIT
 	chmod 755 "$work"
 	bash scripts/release/portable.sh "$work"
 	archive=$(echo "$work"/*.tar.gz)
-	echo "${archive##*/} has $(($(stat -c %s "$archive") / 1000)) kB"
+	echo "${archive##*/}: $(($(stat -c %s "$archive") / 1000)) kB"
 
 	tar -xOf "$archive" --wildcards '*/lib/jobq.so' >"$work/jobq.so"
 	needs=$(objdump -p "$work/jobq.so" | awk '/NEEDED|RPATH|RUNPATH/ && $2 !~ /^(lib[cm]|ld-linux-.*)\.so\./')
-	[ -z "$needs" ] || jobq_die "the library needs more than glibc: $needs"
+	[ -z "$needs" ] || jobq_die "jobq.so has dependencies other than glibc: $needs"
 	glibc=$(objdump -p "$work/jobq.so" | grep -o 'GLIBC_[0-9.]*' | sort -V | tail -n 1)
-	printf '%s\n' "$glibc" GLIBC_2.17 | sort -VC || jobq_die "the library needs $glibc"
+	printf '%s\n' "$glibc" GLIBC_2.17 | sort -VC || jobq_die "jobq.so requires $glibc (limit: 2.17)"
 
 	micromamba create --quiet --yes --channel conda-forge --prefix "$work/conda" postgresql=18.6
 	bash test/packaging/portable.sh "$archive" "$work/conda/bin"
@@ -37,14 +37,14 @@ tar -xf "$1" -C "$JOBQ_TMP/jobq" --strip-components=1
 mapfile -t settings < <(sed -nE "s|^(\w+_path) = '(.*)/opt/jobq(.*)'$|\1=\2$JOBQ_TMP/jobq\3|p" doc/operations/installation.md)
 jobq_start fsync=off "${settings[@]}"
 [ -z "$(find "$("$2/pg_config" --pkglibdir)" "$("$2/pg_config" --sharedir)" -name 'jobq*')" ] ||
-	jobq_die 'this server has a jobq of its own'
+	jobq_die 'jobq is already installed in this server'
 
 # expect QUERY RESULT: waits until the query has this result.
 expect()
 {
 	local deadline=$((SECONDS + 120 * ${JOBQ_TIMEOUT_SCALE:-1})) result
 	until result=$(jobq_sql "$1") && [ "$result" = "$2" ]; do
-		[ $SECONDS -lt $deadline ] || jobq_die "$1 returns \"$result\": $(tail "$JOBQ_TMP/server.log")"
+		[ $SECONDS -lt $deadline ] || jobq_die "timed out; $1 returned \"$result\": $(tail "$JOBQ_TMP/server.log")"
 		sleep 0.2
 	done
 }

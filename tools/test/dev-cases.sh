@@ -55,7 +55,7 @@ two_starts_at_once()
 	wait
 	cat "$JOBQ_TMP"/{one,two} >"$JOBQ_TMP/url"
 	cat "$JOBQ_TMP"/errors*
-	[ "$(wc -l <"$JOBQ_TMP/url")" = 1 ] && grep -q 'runs already' "$JOBQ_TMP"/errors*
+	[ "$(wc -l <"$JOBQ_TMP/url")" = 1 ] && grep -q 'is already running' "$JOBQ_TMP"/errors*
 }
 
 url_works()
@@ -77,7 +77,7 @@ keeps_others_out()
 taken_port()
 {
 	dev stop &&
-		refuses 'is taken' tools/jobq-dev run sh -c 'tools/jobq-dev start "$@" --port $PGPORT' - "${where[@]}" &&
+		refuses 'port .* is already in use' tools/jobq-dev run sh -c 'tools/jobq-dev start "$@" --port $PGPORT' - "${where[@]}" &&
 		comes_back
 }
 
@@ -134,13 +134,13 @@ other_data()
 other_files()
 {
 	mkdir -p "$JOBQ_TMP/other/data" &&
-		refuses 'has other files' dev start --dir "$JOBQ_TMP/other" && [ "$(ls -A "$JOBQ_TMP/other")" = data ]
+		refuses 'is not empty' dev start --dir "$JOBQ_TMP/other" && [ "$(ls -A "$JOBQ_TMP/other")" = data ]
 }
 
 foreign_link()
 {
 	ln -s "$JOBQ_TMP/chosen" "$JOBQ_TMP/link" && chown -h nobody "$JOBQ_TMP/link" &&
-		refuses 'is a link of nobody' dev start --dir "$JOBQ_TMP/link/server" && [ ! -e "$JOBQ_TMP/chosen" ]
+		refuses 'symlink owned by nobody' dev start --dir "$JOBQ_TMP/link/server" && [ ! -e "$JOBQ_TMP/chosen" ]
 }
 
 missing_package()
@@ -233,9 +233,9 @@ check 'env twice, in sh' env_twice
 check 'the file of the password cannot run a command' password_is_no_command
 check 'a killed server' killed_server
 check 'a stale pid file' stale_pid_file
-check 'data of other SQL' other_data src/sql/tables.sql '1a -- changed' 'another build of jobq'
+check 'data of other SQL' other_data src/sql/tables.sql '1a -- changed' 'different SQL objects'
 check 'data of another jobq' other_data jobq.control "s/^default_version = '/&9/" 'this checkout is 9'
-check 'data of another PostgreSQL' other_data "$dir/data/PG_VERSION" 's/.*/14/' 'of PostgreSQL 14'
+check 'data of another PostgreSQL' other_data "$dir/data/PG_VERSION" 's/.*/14/' 'by PostgreSQL 14'
 check 'a directory with other files' other_files
 check 'run passes input and status' run_passes_input_and_status
 check 'two runs at once' runs_at_once
@@ -243,7 +243,7 @@ check 'run passes SIGTERM' run_with_signal TERM 9
 check 'run passes SIGINT' run_with_signal INT 9
 check 'run leaves nothing after SIGKILL' run_with_signal KILL 137
 if [ "$(id -u)" = 0 ]; then
-	check "a directory that the server cannot reach" refuses 'cannot reach' dev start --dir "$PWD/server"
+	check "a directory that the server cannot reach" refuses 'cannot access' dev start --dir "$PWD/server"
 	check 'a link of another user' foreign_link
 elif [ -z "${PG_CONFIG:-}" ]; then
 	check 'a missing package' missing_package

@@ -83,12 +83,12 @@ sub standbys
 continues_ok($old, "p$_") for 0 .. 3;
 command_fails_like(
 	move($new, 'p2', 'p9'),
-	qr/there is no database p9/,
+	qr/database p9 does not exist/,
 	'an unknown shard is refused');
 standbys($old, 'new', q{SELECT EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync')});
 command_fails_like(
 	move($new, 'p1'),
-	qr/Take new out of synchronous_standby_names/,
+	qr/Remove new from synchronous_standby_names/,
 	'a synchronous standby is refused');
 standbys($old, '',
 	q{SELECT NOT EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync')});
@@ -103,7 +103,7 @@ standbys($new, '', q{SELECT current_setting('synchronous_standby_names') = ''});
 	local $ENV{PGAPPNAME} = 'Patroni heartbeat';
 	command_fails_like(
 		move($new, 'p1'),
-		qr/Let Patroni promote it/,
+		qr/Use -p .* Patroni/,
 		'a server of Patroni is refused');
 }
 command_fails_like(
@@ -113,7 +113,7 @@ command_fails_like(
 $old->safe_psql('postgres', 'DROP EXTENSION jobq');
 command_fails_like(
 	move($new, '-p', 'false', 'p1'),
-	qr/this has failed: false.*stay where they were/s,
+	qr/promotion command failed: false.*remain on the old server/s,
 	'a promotion that fails is undone');
 continues_ok($old, "p$_") for 1, 2;
 
@@ -147,7 +147,7 @@ is($new->safe_psql('postgres', q{SELECT rolsuper FROM pg_roles WHERE rolname = '
 append_to_file("$bin/broken", '');
 command_fails_like(
 	move($third),
-	qr/run the same command with -l instead of -f, and with the names p0 p2/,
+	qr/rerun this command with -l instead of -f, for shards p0 p2/,
 	'all others move, but one PgBouncer cannot be reached');
 unlink "$bin/broken";
 @from = ('-l');

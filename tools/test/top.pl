@@ -99,7 +99,7 @@ like(
 	$top,
 	qr{^oldest running jobs .*\n\d+ orders .*\d(m?s|min) +1/1  w1$}m,
 	'the oldest running jobs');
-like($top, qr/^waiting for signals .*\napproval of flow +\S+ +1$/m, 'what jobs wait for');
+like($top, qr/^waiting for signals .*\napproval in flow +\S+ +1$/m, 'what jobs wait for');
 
 my $counts = screen(user => 'watcher', options => [qw(-v lines=60)]);
 like(

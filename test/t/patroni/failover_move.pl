@@ -53,7 +53,7 @@ my @move =
 
 start_load('move/4', $router);
 continues_ok($a2, "p$_") for 0 .. 3;
-command_fails_like([ @move, 'p1', 'p3' ], qr/Let Patroni promote it/, 'a move needs -p');
+command_fails_like([ @move, 'p1', 'p3' ], qr/Use -p .* Patroni/, 'a move needs -p');
 ok(run_log([ @move, '-p', $promote, 'p1', 'p3' ]), 'every second shard moves')
   or die 'the move has failed';
 ok(wait_for_role($c2, 'synchronous'), 'the new cluster has a synchronous standby');
