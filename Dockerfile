@@ -1,10 +1,11 @@
-# PostgreSQL with jobq preloaded and created, and with the worker jobq-run:
+# PostgreSQL with the jobq extension preloaded and created, plus the jobq-run worker:
 #
 #	docker build -t postgres-jobq .
 #	docker run -e POSTGRES_PASSWORD=secret -p 5432:5432 postgres-jobq
 #
-# Another version: --build-arg BASE=postgres:18. Only the files of the extension, as CloudNativePG mounts them: --target extension
-# The dashboard: --target dashboard. See doc/operations/docker.md.
+# For another PostgreSQL version, pass --build-arg BASE=postgres:18. Use --target extension for an
+# image with only the extension files, which CloudNativePG can mount, or --target dashboard for the
+# dashboard. See doc/operations/docker.md.
 ARG BASE=postgres:17
 ARG GO_IMAGE=golang:1
 
@@ -54,10 +55,11 @@ LABEL org.opencontainers.image.title="PostgreSQL with jobq"
 COPY --from=build /out /
 COPY --from=run /out/jobq-run /usr/local/bin/
 COPY --from=run /out/licenses /usr/local/share/doc/jobq-run/
-# jobq-run needs the certificates for https, and the official image has none.
+# jobq-run needs CA certificates for HTTPS, and the official image doesn't include them.
 COPY --from=run /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
-# The entrypoint of the official image makes the configuration of a new cluster from this file, and runs the script there.
-# The TCP settings close a vanished worker's session within a minute, which unlocks its jobs.
+# When the official image initializes a cluster, it copies postgresql.conf.sample and runs the
+# scripts in /docker-entrypoint-initdb.d. The TCP settings close an unreachable worker's session
+# within a minute, which unlocks its jobs.
 RUN printf '%s\n' "shared_preload_libraries = 'jobq'" \
 		'tcp_keepalives_idle = 30' 'tcp_keepalives_interval = 10' 'tcp_keepalives_count = 3' \
 		'tcp_user_timeout = 60000' >>/usr/share/postgresql/postgresql.conf.sample \

@@ -1,10 +1,11 @@
-# The demo in containers: PostgreSQL with jobq, and the dashboard with an application at work.
+# Runs the demo in containers: PostgreSQL with jobq, the dashboard and a sample application.
 #
-#	docker compose up               prints a link that signs you in; Ctrl-C stops it, and the data stays
+#	docker compose up               prints a sign-in link; Ctrl-C stops the demo but keeps its
+#	data
 #	docker compose exec postgres psql -U postgres demo
-#	docker compose down --volumes   removes it, with its data
+#	docker compose down --volumes   removes the containers and their data
 #
-# Don't use this in production. To run the dashboard there, see doc/operations/monitoring.md.
+# Don't use this in production. To deploy the dashboard, see doc/operations/monitoring.md.
 name: jobq-demo
 
 services:
@@ -15,7 +16,7 @@ services:
     volumes:
       - data:/var/lib/postgresql/data
     healthcheck:
-      # While the image prepares a new cluster, the server listens only on its socket.
+      # Check over TCP, because the Unix socket is up before the cluster is fully initialized.
       test: [CMD, pg_isready, --host, 127.0.0.1]
       interval: 2s
       retries: 60
@@ -30,7 +31,7 @@ services:
       PGUSER: postgres
       PGPASSWORD: *password
     ports:
-      - 127.0.0.1:8642:8643 # the dashboard has no TLS here, so only this computer may reach it
+      - 127.0.0.1:8642:8643 # localhost only, because the dashboard runs without TLS
     depends_on:
       postgres:
         condition: service_healthy

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Compares jobq and Redis as Celery brokers, using no-op tasks. Requires redis-server.
 #
-#	bash bench/celery.sh                5 turns each, of 10,000 tasks
+#	bash bench/celery.sh                5 runs per broker, with 10,000 tasks each
 #	RUNS=3 TASKS=3000 POOLS=solo bash bench/celery.sh
 #
 # PostgreSQL waits for a disk flush on every commit; Redis, with its default settings, does not.

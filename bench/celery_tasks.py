@@ -1,4 +1,4 @@
-"""The application and the measurement of celery.sh.
+"""Celery application and benchmark driver for celery.sh.
 
 Each round fills a queue, starts a worker, and measures from a task near the front of the
 queue to the last task. CPU time covers the worker, its children and the broker.
@@ -34,7 +34,7 @@ def milestone():
 
 
 def processor_time(pid):
-    """The seconds that the process and its children have used, also those that have ended."""
+    """Returns the CPU seconds used by a process and its children, including any that exited."""
     ticks = 0
     for path in pathlib.Path("/proc").glob("[0-9]*/stat"):
         try:
@@ -47,7 +47,7 @@ def processor_time(pid):
 
 
 def fill(url):
-    """Returns the tasks that one producer sends per second."""
+    """Fills the queue from a single producer, and returns its rate in tasks per second."""
     with app.connection_for_write(url) as connection:
         producer = app.amqp.Producer(connection)
         start = time.monotonic()
@@ -59,7 +59,7 @@ def fill(url):
 
 
 def turn(url, broker, pool):
-    """Tasks run per second, microseconds per task in the worker and the broker, tasks sent."""
+    """Runs one round. Returns (tasks run/s, worker us/task, broker us/task, tasks sent/s)."""
     sent = fill(url)
     command = [sys.executable, "-m", "celery", "-q", "-A", "celery_tasks", "-b", url, "worker"]
     options = ["-P", pool, "-c", "2", "--without-mingle", "--without-gossip"]

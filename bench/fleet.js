@@ -1,6 +1,8 @@
-// node fleet.js WORKERS JOBS_PER_SECOND SECONDS: prints the calls that a fleet of workers sends for each job. fleet.sh runs it.
+// Measures how many SQL calls a fleet of workers makes per job. Run by fleet.sh.
 //
-// Each worker has 10 slots. The jobs take 50 ms, and are enqueued one by one at random times.
+// Usage: node fleet.js WORKERS JOBS_PER_SECOND SECONDS
+//
+// Each worker has 10 slots. Jobs take 50 ms, and are enqueued individually at random intervals.
 'use strict';
 
 const { readFileSync } = require('node:fs');
@@ -17,7 +19,7 @@ const payload = JSON.parse(readFileSync(`${__dirname}/baselines/payload.json`));
 const job = defineJob('mail', { queue: 'q' });
 const calls = new Map();
 
-// Counts the statements of the workers. Those of the producer go to its pool.
+// Count the workers' statements. The producer uses a plain pg pool, so it isn't counted.
 const { query } = Connection.prototype;
 Connection.prototype.query = function (text, ...rest) {
 	const name = /jobq\._?(\w+)\(/.exec(text)?.[1];
@@ -25,7 +27,8 @@ Connection.prototype.query = function (text, ...rest) {
 	return query.call(this, text, ...rest);
 };
 
-// Returns the number of jobs that it has enqueued, when the workers are idle again.
+// Enqueues jobs for `duration` seconds, waits for the workers to go idle, and returns the job
+// count.
 async function produce(pool, duration) {
 	const sent = [];
 	const end = performance.now() + duration * 1000;

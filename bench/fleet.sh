@@ -1,8 +1,8 @@
 #!/bin/bash
-# Measures what a job costs when a fleet of workers is mostly idle.
+# Measure the per-job cost of a large, mostly idle fleet of workers.
 #
-#	bash bench/fleet.sh [WORKERS [JOBS_PER_SECOND [SECONDS]]]   calls; by default 200, 20 and 60
-#	bash bench/fleet.sh wakeups [WORKERS...]   wake-ups and start delays; by default 60 and 500
+#	bash bench/fleet.sh [WORKERS [JOBS_PER_SECOND [SECONDS]]]   SQL calls (defaults: 200, 20, 60)
+#	bash bench/fleet.sh wakeups [WORKERS...]   wake-ups and start latency (default: 60 and 500)
 set -euo pipefail
 
 cd "$(dirname "$0")/.."

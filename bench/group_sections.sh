@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2034 # lib.sh reads RATE
-# The sections of the benchmark that are about groups.
+# Benchmark sections for job groups.
 
-# ---- group_enqueue: one job a transaction into one of many groups, against one without a group
+# ---- group_enqueue: single-job enqueues to random groups vs. ungrouped enqueues
 
 ours_group_enqueue() { fresh jobq; ENQUEUE_ONLY=1 measure jobq "$BENCH/sql/enqueue_group_1.sql" 4 1 -T "$SECS"; }
 
@@ -10,9 +10,9 @@ section_group_enqueue()
 	pairs 'enqueue, grouped / ungrouped' '>=0.6' ours_group_enqueue ours_enqueue
 }
 
-# ---- groups: a backlog in 10,000 groups, one by one and by turns of ten, against the same backlog without groups
+# ---- groups: drain 10,000 groups, singly and in batches of ten, vs. an ungrouped backlog
 
-# grouped_take SCRIPT GROUPED
+# grouped_take SCRIPT GROUPED TRANSACTIONS_PER_CLIENT
 grouped_take()
 {
 	fresh jobq
@@ -23,7 +23,7 @@ grouped_take()
 			-c "SELECT count(*) FROM jobq.enqueue_many('g', (SELECT jsonb_agg(list -> 0) FROM payloads, generate_series(1, $GROUP_JOBS) WHERE n = 100))" >/dev/null
 	fi
 	settle
-	# each client takes its share of four fifths
+	# Together, the four clients drain 80% of the backlog.
 	measure jobq "$BENCH/sql/$1.sql" 4 0 -t "$3" -D queue=g
 }
 
@@ -38,7 +38,7 @@ section_groups()
 	pairs 'groups, group_batch 10 / no groups' '>=0.8' grouped_tens plain_tens
 }
 
-# ---- group_claim: a claim beside idle groups, and out of many ready ones
+# ---- group_claim: cost of a claim with many idle groups, and with many ready groups
 
 group_claim_setup()
 {
@@ -48,7 +48,7 @@ group_claim_setup()
 	sql -d "$db" -f "$BENCH/sql/buffers_of.sql"
 }
 
-# A million groups that had a job each, which is done.
+# Create a million idle groups by running one job in each.
 group_claim_idle()
 {
 	local db=$1 n
@@ -82,7 +82,7 @@ many_groups_buffers() { group_claim_buffers claim_many; }
 section_group_claim()
 {
 	local db
-	# every pair takes a few hundred of them
+	# Each pair of runs consumes a few hundred groups.
 	group_claim_setup claim_few $((RUNS * 1000))
 	group_claim_setup claim_idle $((RUNS * 1000))
 	group_claim_idle claim_idle
@@ -99,7 +99,8 @@ section_group_claim()
 	done
 }
 
-# ---- group_cycles: one group is taken and released again and again under an old snapshot: the last claims against the first
+# ---- group_cycles: check that repeatedly claiming and releasing one group doesn't get more
+# expensive while an old snapshot is held
 
 section_group_cycles()
 {
@@ -120,15 +121,15 @@ section_group_cycles()
 	result 'buffers per claim, old snapshot: after / before 4,000 claims' "$(median "${b[@]}")" "$(median "${a[@]}")" "$(median "${r[@]}")" '<=2'
 }
 
-# Buffers of a claim; the job is released.
+# Print the number of buffers used to claim and release a job.
 cycle_buffers()
 {
 	sql -c "SELECT buffers_of(\$\$SELECT jobq.release(job_id, token) FROM jobq.dequeue('q')\$\$)"
 }
 
-# ---- group_fair: many small groups beside a very large one; until the small ones are done
+# ---- group_fair: time to drain many small groups while they compete with one huge group
 
-# Seconds that four workers need until the jobs of the small groups are done; $1 jobs in one more group.
+# Time how long four workers take to drain the small groups, with $1 jobs in a competing group.
 small_groups()
 {
 	local left began now
@@ -160,9 +161,9 @@ section_group_fair()
 	pairs '1,000 groups of 10, with / without a group of 100,000: s' '<=1.2' small_beside_giant small_alone
 }
 
-# ---- parallel: one tenant with 100,000 jobs and a limit of 200, on a disk whose flush takes 4 ms
+# ---- parallel: one tenant with 100,000 jobs and a concurrency limit of 200, with 4 ms flushes
 
-# tenant_setup KEY: the jobs have this group key; NULL: none.
+# tenant_setup KEY: enqueue a backlog with this group key (an SQL literal, or NULL for no group).
 tenant_setup()
 {
 	fresh jobq
@@ -172,12 +173,12 @@ tenant_setup()
 	settle
 }
 
-# 20 workers, each of which runs 10 jobs of 20 ms at a time.
+# Run 20 workers, each processing 10 concurrent jobs that take 20 ms.
 tenant_work() { measure jobq "$BENCH/sql/work_10_for_20ms.sql" 20 0 -T "$SECS"; }
 one_tenant() { tenant_setup "'a'"; tenant_work; }
 no_tenant() { tenant_setup NULL; tenant_work; }
 
-# Prints how many other jobs start before one that is enqueued with these arguments.
+# Enqueue a job with arguments $1, and print how many other jobs are claimed ahead of it.
 jobs_before()
 {
 	local n job

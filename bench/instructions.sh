@@ -1,30 +1,34 @@
 #!/bin/bash
-# Counts the instructions of the hot functions, per job. Unlike times they repeat, so this shows what a change costs on any machine.
+# Count CPU instructions per job on the hot paths. Unlike timings, these counts are repeatable, so
+# they show the cost of a change even on a noisy machine.
 #
 #	bash bench/instructions.sh [CHECKOUT [CHECKOUT]]
 #	CASES=functions bash bench/instructions.sh   only the SQL functions
-#	CASES=libraries bash bench/instructions.sh   only the life of a job in each library
+#	CASES=libraries bash bench/instructions.sh   only a job's full lifecycle in each library
 #	CASES=groups bash bench/instructions.sh      ordered and parallel groups, 10,000 of each
 #	CASES=first bash bench/instructions.sh       only the first statement on a new connection
 #
-# Without an argument it counts this checkout; with two it also prints by how many per cent the second differs from the first.
+# The default is to measure this checkout. Given two checkouts, we also print the percentage change
+# from the first to the second. The columns are:
 #
-#	function   inside the C function, with all that it calls
-#	commit     inside the server's commit, which calls jobq back
-#	statement  all that the server does, from reading the statement to the end of its commit
+#	function   the C function and its callees
+#	commit     the commit, including jobq's transaction callbacks
+#	statement  all server work, from reading the statement through commit
 #
-# For the functions, it runs a single-user server under valgrind, and depends on no name in jobq but those of these C functions. No
-# scheduler runs there, so each dequeue looks for delayed jobs that are due by itself.
+# The SQL functions are measured in a single-user server under Valgrind, and their C entry points
+# are the only jobq symbols we rely on. There is no scheduler in that mode, so every dequeue checks
+# for due delayed jobs itself.
 #
-# For the libraries, a whole server runs under valgrind, and the programs in life/ enqueue jobs one by one and run them. So it counts
-# the statements that the libraries really send: through PgBouncer, where none is prepared, and directly, where the workers prepare
-# theirs. A claim includes its wait for the job. These counts depend a little on timing, and leave out the background processes.
-# shellcheck disable=SC2030,SC2031 # the subshell in count() has a JOBQ_TMP of its own on purpose
+# The libraries are measured against a full server under Valgrind, using the programs in life/ to
+# enqueue and run jobs one at a time. This captures the statements that the libraries actually send,
+# both through PgBouncer (unprepared) and directly (prepared by the workers). A claim includes
+# waiting for the job. These counts vary slightly with timing, and exclude background processes.
+# shellcheck disable=SC2030,SC2031 # the subshell in count() deliberately has its own JOBQ_TMP
 set -euo pipefail
 
-CALLS=50 # counted, of each case
-WARM=10  # calls before them that are not counted
-LIVES=20 # counted calls of a library, which take much longer
+CALLS=50 # measured calls per case
+WARM=10  # warm-up calls, not measured
+LIVES=20 # measured calls per library case; these are much slower
 
 [ $# -gt 0 ] || set -- "$(dirname "$0")/.."
 [ $# -le 2 ] || { echo 'usage: instructions.sh [CHECKOUT [CHECKOUT]]' >&2; exit 2; }
@@ -38,7 +42,8 @@ bash scripts/install-deps.sh demo
 . bench/lib.sh
 command -v valgrind >/dev/null || jobq_die 'valgrind is not installed'
 
-# NAME|C FUNCTION|JOBS PER CALL|STATEMENT, where <n> is the number of the call. Table "taken" has a hundred leased jobs per row.
+# Each case is NAME|C FUNCTION|JOBS PER CALL|STATEMENT, where <n> stands for the iteration number.
+# The "taken" table is preloaded with 100 leased jobs per row.
 cases=(
 	"enqueue|jobq_enqueue|1|SELECT jobq.enqueue('q', '$PAYLOAD')"
 	"enqueue_many, 100|jobq_enqueue_many|100|SELECT count(*) FROM jobq.enqueue_many('q', (SELECT list FROM payloads WHERE n = 100))"
@@ -59,7 +64,7 @@ cases=(
 	"history: complete_many, 100|jobq_complete_many|100|SELECT count(*) FROM taken, jobq.complete_many(ids, tokens) WHERE n = -200 - <n>"
 )
 
-# Unlike q, these two keep a history.
+# Unlike queue q, these two queues retain completed jobs.
 setup=(-c "SELECT jobq.create_queue(q, lease => '1 day') FROM unnest('{kept,large}'::text[]) q")
 setup+=(-c "SELECT jobq.create_queue('keyed', lease => '1 day', keep_completed => '0')")
 if [ "$CASES" = groups ]; then
@@ -80,8 +85,8 @@ if [ "$CASES" = groups ]; then
 	done
 fi
 
-# The input of the single-user server, a statement a line. Each pg_backend_pid() ends a part of the counts: the even parts are
-# the cases.
+# Print the single-user server's input, one statement per line. Callgrind dumps its counters at each
+# pg_backend_pid() call, so the even-numbered dumps contain the measured calls.
 statements()
 {
 	local c i
@@ -113,7 +118,8 @@ count_functions()
 	settle bench
 	jobq_stop
 
-	# A clock that hardly moves: what jobq does from time to time would be counted more often on a slow machine.
+	# Fake a nearly frozen clock. Otherwise, jobq's periodic work would run more often on a slow
+	# machine and inflate the counts.
 	gcc -O2 -shared -fPIC -o "$JOBQ_TMP/clock.so" -x c - <<-'END'
 		#include <sys/time.h>
 		#include <time.h>
@@ -139,7 +145,7 @@ count_functions()
 	for c in "${cases[@]}"; do
 		IFS='|' read -r name symbol jobs _ <<<"$c"
 		part=$((part + 2))
-		# A call has two lines after its callee's name: "calls=..." and one that ends with the instructions inside.
+		# In Callgrind output, the line after "calls=" ends with the callee's inclusive cost.
 		awk -v name="$name" -v symbol="$symbol" -v n=$((CALLS * jobs)) '
 			/^cfn=/ { callee = substr($0, 5) }
 			/^calls=/ { getline; inside[callee] += $NF }
@@ -148,8 +154,9 @@ count_functions()
 	done
 }
 
-# life NAME JOBS_PER_CALL COMMAND...: runs a program of life/, and prints what its sessions have cost. Each has written a file, with
-# a part for each statement. Of each kind, those count that follow the first WARM that have written something.
+# life NAME JOBS_PER_CALL COMMAND...: run a program from life/, and print its server-side cost. Each
+# backend writes a Callgrind file with one dump per statement. For each kind of statement, we start
+# counting after WARM statements of that kind have inserted tuples.
 life()
 {
 	"${@:3}" >&2
@@ -181,7 +188,8 @@ life()
 	rm "$JOBQ_TMP"/life.*
 }
 
-# pooled COMMAND...: runs it with a PgBouncer of its own as the server. Each client keeps its session, so all sessions are warm.
+# pooled COMMAND...: run the command through a temporary PgBouncer. Use session pooling, so that
+# each client stays on the backend it has warmed up.
 pooled()
 {
 	local dir=$JOBQ_TMP/socket pid
@@ -193,7 +201,7 @@ pooled()
 	kill "$pid"
 }
 
-# From now on, each session writes its counts to life.PID, with a part for each statement.
+# Restart the server so that each backend writes its counts to life.PID, one dump per statement.
 restart_under_valgrind()
 {
 	local data=$JOBQ_DATA
@@ -207,8 +215,8 @@ restart_under_valgrind()
 	done
 }
 
-# first NAME DATABASE ROLE STATEMENT: prints what the statement costs as the first one on a connection. Only the second of two
-# connections counts, because the first one fills the shared caches.
+# first NAME DATABASE ROLE STATEMENT: print the cost of running the statement on a new connection.
+# We connect twice and measure the second time, when the shared caches are warm.
 first()
 {
 	local pid
@@ -242,7 +250,7 @@ count_first()
 	first 'SQL enqueue' queues_1 postgres "SELECT jobq.enqueue('q1', '{}')"
 	first 'SQL enqueue, ordinary role' queues_1 app "SELECT jobq.enqueue('q1', '{}')"
 	jobq_stop
-	wait # valgrind still writes its file
+	wait # for Valgrind to finish writing its output
 }
 
 count_libraries()
@@ -272,10 +280,10 @@ count_libraries()
 	life 'Node.js, direct, 19 kB of text' 1 "${node[@]}" "$large.text" $calls 1
 	life 'Node.js, direct, batch of 200' 200 "${node[@]}" "$small" $calls 200
 	jobq_stop
-	wait # valgrind still writes its file
+	wait # for Valgrind to finish writing its output
 }
 
-# The table of one checkout, in a subshell with its own server.
+# Measure checkout $1 and print its table. Runs in a subshell with its own server.
 count()
 (
 	unset JOBQ_BUILT

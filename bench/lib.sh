@@ -1,12 +1,13 @@
 # shellcheck shell=bash
-# Bash functions of the benchmark: databases, one measured run, pairs of runs, the table. Source it after server.sh.
+# Benchmark helpers for setting up databases, measuring runs and printing results. Source this file
+# after server.sh.
 
 BENCH=$JOBQ_SRC/bench
 PAYLOAD=$(cat "$BENCH/baselines/payload.json")
 declare -a results=() costs=()
 short=0
 
-# psql in database "bench" (or $PGDATABASE); arguments as for psql.
+# Run psql with unaligned output against $PGDATABASE, normally "bench".
 sql()
 {
 	psql -X -q -A -t -v ON_ERROR_STOP=1 "$@"
@@ -17,7 +18,8 @@ note()
 	echo "# $*" >&2
 }
 
-# A new database for one run, in place of the old one of that name: $1 textbook | floor | jobq | jobq_history | empty.
+# fresh KIND [DATABASE]: drop and recreate the database for a new run. KIND is textbook, floor,
+# jobq, jobq_history or empty.
 fresh()
 {
 	local side=$1 db=${2:-bench}
@@ -30,13 +32,13 @@ fresh()
 	esac
 }
 
-# Before each run that takes jobs; harmless before the others.
+# Vacuum and checkpoint. Required before runs that dequeue jobs, and harmless before others.
 settle()
 {
 	sql -d "${1:-bench}" -c 'VACUUM ANALYZE' -c 'CHECKPOINT'
 }
 
-# pgbench as every run uses it; its output is in $WORK/pgbench. Stops the benchmark when a client fails.
+# pgb CLIENTS SCRIPT [OPTION...]: run pgbench, saving its output in $WORK/pgbench. Exits on failure.
 pgb()
 {
 	local clients=$1 script=$2
@@ -45,7 +47,7 @@ pgb()
 		{ tail -5 "$WORK/pgbench.err" >&2; jobq_die "pgbench failed while running $script"; }
 }
 
-# Fills the backlog of the current database with $2 thousand jobs.
+# Enqueue $2 thousand jobs in the current database.
 fill()
 {
 	case $1 in
@@ -54,7 +56,7 @@ fill()
 	esac
 }
 
-# Jobs in the current database that are not done.
+# Print the number of unfinished jobs in the current database.
 backlog()
 {
 	case $1 in
@@ -64,7 +66,8 @@ backlog()
 	esac
 }
 
-# WAL position and buffers touched in this database, once no client's session is left to report its own.
+# Print the WAL position and this database's buffer accesses. Wait for other clients to disconnect
+# first, so that their statistics have been flushed.
 usage()
 {
 	local tries
@@ -76,7 +79,7 @@ usage()
 	sql -F ' ' -c "SELECT pg_current_wal_insert_lsn() - '0/0', blks_hit + blks_read FROM pg_stat_database WHERE datname = current_database()"
 }
 
-# With PROFILE=1: samples the backends of the current run, into profile-NAME.txt.
+# If PROFILE=1, start sampling the pgbench backends with perf. profile_end writes the report.
 profile_start()
 {
 	[ -n "$profile" ] || return 0
@@ -85,7 +88,7 @@ profile_start()
 		pids=$(sql -c "SELECT string_agg(pid::text, ',') FROM pg_stat_activity WHERE application_name = 'pgbench'")
 		[ -n "$pids" ] || exit 0
 		perf record -q -e cpu-clock -F 999 -g -o "$WORK/perf.data" -p "$pids" -- sleep "${PROFILE_SECS:-5}" >/dev/null || true
-	) 2>/dev/null & # perf ends by a signal when the run ends first, and the shell would say so
+	) 2>/dev/null & # hide the shell's message if perf is killed when the run finishes
 	profiler=$!
 }
 
@@ -107,9 +110,11 @@ profile_end()
 	fi
 }
 
-# One measured run in the current database: measure SIDE SCRIPT CLIENTS JOBS_ENQUEUED_PER_TRANSACTION pgbench-arguments...
-# Sets RATE (jobs per second), WAL (bytes per job) and BUF (buffers per job). A job counts when it is done; in a run that
-# does nothing but enqueue, when it is in. What counts is the difference of the tables, not what the script meant to do.
+# measure SIDE SCRIPT CLIENTS JOBS_ENQUEUED_PER_TRANSACTION [PGBENCH OPTION...]
+#
+# Measure one run in the current database. Sets RATE (jobs per second), WAL (bytes per job) and BUF
+# (buffers per job). We count completed jobs, or enqueued jobs if ENQUEUE_ONLY is set. Completions
+# are derived from the change in the backlog, since a dequeue may return fewer jobs than requested.
 measure()
 {
 	local side=$1 script=$2 clients=$3 per_tx=$4 before after tx tps lsn0 lsn1 buf0 buf1 done_jobs
@@ -127,7 +132,7 @@ measure()
 		done_jobs=$((tx * per_tx))
 	else
 		done_jobs=$((tx * per_tx + before - after))
-		# Jobs that ran out would make the run look fast or slow for no reason.
+		# The rate is meaningless if the queue ran dry during the run.
 		[ "$per_tx" != 0 ] || [ "$after" -gt 0 ] || jobq_die "$side ran out of jobs; increase the backlog or reduce SECS"
 	fi
 	read -r RATE WAL BUF <<<"$(awk -v j="$done_jobs" -v tx="$tx" -v tps="$tps" -v l="$((lsn1 - lsn0))" -v b="$((buf1 - buf0))" \
@@ -145,8 +150,8 @@ divide()
 	awk -v a="$1" -v b="$2" 'BEGIN { printf "%.3f\n", a / (b == 0 ? 1e-9 : b) }'
 }
 
-# One line of the table: result NAME OURS BASELINE RATIO WANTED, where WANTED is ">=1.5", "<=1.5" or "-" (for information).
-# It is the ratio that counts, or OURS where the ratio is empty.
+# result NAME OURS BASELINE RATIO TARGET: add a row to the results table. TARGET is a bound such as
+# ">=1.5" or "<=1.5", or "-" for none. It applies to RATIO, or to OURS if RATIO is empty.
 result()
 {
 	local verdict=''
@@ -158,8 +163,8 @@ result()
 	note "$1: $2${3:+ / $3}${4:+ = $4}, target $5 $verdict"
 }
 
-# A B A B ...: pairs NAME WANTED OURS BASELINE. OURS and BASELINE are functions that set RATE, and WAL and BUF.
-# The ratio is the median of the pairs' ratios.
+# pairs NAME TARGET OURS BASELINE: run the functions OURS and BASELINE alternately, and report the
+# median of the per-pair ratios. Both must set RATE, and may set WAL and BUF.
 pairs()
 {
 	local name=$1 wanted=$2 ours=$3 baseline=$4 i
@@ -179,7 +184,8 @@ pairs()
 		costs+=("$name|$(median "${ab[@]}")|$(median "${bb[@]}")|$(median "${aw[@]}")|$(median "${bw[@]}")")
 }
 
-# A session that stays open until session_end: session_begin NAME SQL. The array "sessions" maps names to descriptors.
+# session_begin NAME SQL: run SQL in a background psql that stays open until session_end. "sessions"
+# maps each name to the file descriptor for that psql's input.
 declare -A sessions=() session_pids=()
 session_begin()
 {
@@ -194,7 +200,7 @@ session_begin()
 	session_say "$1" "$2"
 }
 
-# Sends SQL to an open session and waits until it is done.
+# Send SQL to an open session and wait for it to finish.
 session_say()
 {
 	local tries
@@ -212,13 +218,13 @@ session_say()
 session_end()
 {
 	local fd=${sessions[$1]}
-	echo '\q' >&"$fd" # a later session's psql has this descriptor too, so its end may not show
+	echo '\q' >&"$fd" # psql may never see EOF, as later sessions inherit this descriptor
 	exec {fd}>&-
 	wait "${session_pids[$1]}" || true
 	unset "sessions[$1]" "session_pids[$1]"
 }
 
-# The table of results and that of costs.
+# Print the results table, followed by the per-job costs.
 print_results()
 {
 	{
@@ -234,7 +240,7 @@ print_results()
 	fi
 }
 
-# Aligns lines of |-separated fields: the first one left, the others right.
+# Format |-separated lines as a table, left-aligning the first column and right-aligning the rest.
 table()
 {
 	awk -F'|' '

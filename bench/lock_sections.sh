@@ -1,10 +1,12 @@
 # shellcheck shell=bash disable=SC2034 # lib.sh reads RATE
-# The section of the benchmark about the locks that are held through a commit. src/transaction/README.md has its results.
+# Benchmark section for locks that are held through commit. See src/transaction/README.md for
+# results.
 
-# ---- commit_locks: 32 sessions that meet at a lock, against 32 that do not, with a flush of 4 ms
+# ---- commit_locks: 32 sessions contending for a lock vs. 32 uncontended, with 4 ms flushes
 
-# name | wanted | what the sessions select | what those of the baseline select | what 32 other sessions select meanwhile, in both runs
-# A semicolon separates transactions. sql/setup_locks.sql has the functions.
+# Each case is: name | target | contended calls | baseline calls | background calls. The optional
+# background calls run in 32 more sessions during both runs. Semicolons separate transactions. The
+# functions are defined in sql/setup_locks.sql.
 lock_cases="\
 after one job|>=0.7|put(ids('live', 0))|put()
 after a completed job|>=0.7|put(ids('completed', 0))|put()
@@ -29,7 +31,8 @@ cool-down of one queue|-|jobq.cool_down('idle', '1 s'), put()|put()
 queue with notify|>=0.7|jobq.enqueue('notifies')|put()
 one shared lease|>=0.7|finish_held(true)|finish_held(false)"
 
-# lock_run CALLS: sets RATE. Also notes how many sessions wait for a lock, which tells a lock from a lack of processors.
+# lock_run CALLS: run one case and set RATE. Also log how many sessions were waiting on locks, to
+# distinguish lock contention from CPU saturation.
 lock_run()
 {
 	local other='' sampler secs=${LOCK_SECS:-2}

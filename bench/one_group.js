@@ -1,5 +1,7 @@
-// node one_group.js LIBRARY SECONDS: prints how many jobs of 1 ms a worker of the queue g runs per
-// second, after two seconds in which it adapts. The server is that of the PG variables.
+// Measures one worker's throughput on 1 ms jobs from queue g, after a two-second warm-up.
+// Connection settings come from the PG* environment variables.
+//
+// Usage: node one_group.js LIBRARY SECONDS
 'use strict';
 
 const { setTimeout: sleep } = require('node:timers/promises');

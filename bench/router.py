@@ -1,4 +1,4 @@
-"""The measurements of router.sh: router.py JOBS FOLDER PORT...; the first port is the router's."""
+"""Benchmark driver for router.sh: router.py JOBS FOLDER ROUTER_PORT SERVER_PORT..."""
 
 import contextlib
 import os
@@ -20,10 +20,10 @@ SETUPS = {
     "one": [1],
     "two": [2, 3],
     "three": [4, 5, 6],
-}  # a database on the router, and the servers behind it
+}  # maps each router database to the servers that host its shards
 TURNS = 30
 QUEUE = "load/%d" % SPREAD
-# The life of jobs, for pgbench. It reads of each job what a worker needs.
+# pgbench scripts for the full job lifecycle. They fetch the columns that a real worker would need.
 MANY_AT_ONCE = (
     r"""
 SELECT * FROM jobq.enqueue_many('near', :payloads);
@@ -61,7 +61,7 @@ def processes(n):
 
 
 def cpu_seconds(n):
-    """The processor time of a server. That of processes which have ended is known only in ticks."""
+    """Returns server n's CPU time. Exited processes are counted only to clock-tick precision."""
     pids = processes(n)
     seconds = sum(
         map(int, open("/proc/%d/stat" % pids[0]).read().rpartition(")")[2].split()[13:15])
@@ -79,7 +79,7 @@ def wal(n):
 
 
 def create_router(router):
-    """Creates a router and its shards. Those of QUEUE are stored on its servers in turn."""
+    """Creates a router and its shards, spreading QUEUE's shards round-robin across the servers."""
     run(PORTS[0], "CREATE DATABASE " + router)
     run(PORTS[0], "CREATE SCHEMA jobq; CREATE EXTENSION jobq_router SCHEMA jobq CASCADE", router)
     first = run(PORTS[0], "SELECT jobq_router.of_queue('%s')" % QUEUE, router)[0][0]
@@ -93,7 +93,7 @@ def create_router(router):
 
 
 def work(cur, jobs):
-    """Enqueues, takes and completes jobs, many in each call."""
+    """Enqueues, claims and completes jobs in batches."""
     for _ in range(jobs // BATCH):
         cur.execute("SELECT count(*) FROM jobq.enqueue_many(%s, %s)", (QUEUE, PAYLOADS))
         left = BATCH
@@ -115,20 +115,20 @@ def medians(rows):
 
 
 def load(cursors, jobs):
-    """Runs so many jobs with each client."""
+    """Runs `jobs` jobs on each cursor, in parallel."""
     with ThreadPoolExecutor(len(cursors)) as pool:
         list(pool.map(lambda cur: work(cur, jobs), cursors))
 
 
 def servers():
-    """The same jobs in turns on one, two and three servers."""
+    """Compares the same workload on one, two and three servers, in alternating runs."""
     each = max(1, JOBS // (TURNS * CLIENTS * BATCH)) * BATCH
     jobs = each * CLIENTS * TURNS
     cursors = {router: [connect(PORTS[0], router) for _ in range(CLIENTS)] for router in SETUPS}
     for router in SETUPS:
         run(PORTS[0], "SELECT jobq.create_queue('%s', keep_completed => '0')" % QUEUE, router)
         load(cursors[router], 5000)
-    time.sleep(11)  # an idle session reports its WAL after ten seconds
+    time.sleep(11)  # idle sessions flush their WAL statistics after ten seconds
     old_wal = [wal(n) for n in range(len(PORTS))]
     cpu = {router: dict.fromkeys([0, *behind], 0) for router, behind in SETUPS.items()}
     for _ in range(TURNS):
@@ -161,7 +161,7 @@ def servers():
 
 
 def create_bare(server, p):
-    """A database on the router whose functions are PL/Proxy and nothing else."""
+    """Creates a baseline database on the router, with plain PL/Proxy forwarding functions."""
     run(PORTS[0], "CREATE DATABASE bare")
     run(PORTS[0], "CREATE EXTENSION plproxy; CREATE SCHEMA jobq", "bare")
     ((columns,),) = run(
@@ -187,7 +187,7 @@ def create_bare(server, p):
 
 @contextlib.contextmanager
 def pgbench(script, clients, port, db):
-    """Starts pgbench, lets its sessions warm up, and stops it until its turn."""
+    """Starts pgbench, lets its sessions warm up, and suspends it until turn() resumes it."""
     with subprocess.Popen(
         [
             "pgbench",
@@ -223,7 +223,7 @@ def pgbench(script, clients, port, db):
 
 
 def turn(process, shard):
-    """Lets a pgbench run for a moment. Returns its jobs per second, and the microseconds per job of the shard and of the router."""
+    """Resumes pgbench briefly. Returns jobs/s, then shard and router CPU microseconds per job."""
 
     def counters():
         shard.execute(
@@ -232,7 +232,7 @@ def turn(process, shard):
         return *shard.fetchone(), cpu_seconds(1), cpu_seconds(0)
 
     process.send_signal(signal.SIGCONT)
-    time.sleep(0.05)  # the calls of the turn before have ended by then
+    time.sleep(0.05)  # let in-flight calls from the previous run finish
     before = counters()
     time.sleep(0.2)
     seconds, jobs, *cpu = (new - old for new, old in zip(counters(), before))
@@ -243,7 +243,7 @@ def turn(process, shard):
 
 
 def clients():
-    """The same jobs in turns directly, through the router, and through PL/Proxy alone."""
+    """Compares direct connections, the router and plain PL/Proxy, in alternating runs."""
     run(PORTS[0], "SELECT jobq.create_queue('near')", "one")
     p = run(PORTS[0], "SELECT (jobq_router.place('near'))[1]", "one")[0][0]
     create_bare(1, p)
@@ -253,9 +253,10 @@ def clients():
         "PL/Proxy": (PORTS[0], "bare"),
     }
     shard = connect(*ways["directly"])
-    # A stock of jobs, so that each dequeue gets as many as it asks for.
+    # Preload a backlog, so that every dequeue returns a full batch.
     shard.execute("SELECT jobq.enqueue('near') FROM generate_series(1, %d)" % (32 * BATCH))
-    # The shard has a processor to itself, as if it had its own machine. The router and the clients share the others.
+    # Pin the shard to its own CPU to simulate a separate machine. The router and clients share the
+    # rest.
     own, *others = sorted(os.sched_getaffinity(0))
     os.sched_setaffinity(0, others)
     for n, processors in ((1, [own]), (0, others)):

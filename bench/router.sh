@@ -17,7 +17,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../scripts/lib/server.sh"
 jobq_build
 ports=()
-# The router, and one, two and three servers behind it.
+# Start the router, plus separate sets of one, two and three shard servers.
 for n in {0..6}; do
 	data=$JOBQ_TMP/server$n
 	port=$((15600 + n))

@@ -1,25 +1,33 @@
 #!/bin/bash
-# The benchmark: a private server, and jobq and its baselines in turns. doc/internals/benchmarks.md says what each section means.
+# Benchmark jobq against its baselines, in alternating runs on a temporary server. The sections are
+# described in doc/internals/benchmarks.md.
 #
 #	bash bench/run.sh [SECTION...]
 #
-# Sections, all of them when none is named:
-#	enqueue enqueue_many drain life one_by_one many_workers snapshot claim latency waiters one_transaction queues limits
+# Sections (default: all):
+#	enqueue enqueue_many drain life one_by_one many_workers snapshot claim latency waiters
+#	one_transaction queues limits
 #	group_enqueue groups group_claim group_cycles group_fair parallel commit_locks
-#	slow_workers slow_variants slow_tenants slow_control slow_enqueue slow_wide slow_lock_table slow_after slow_burst slow_node
+#	slow_workers slow_variants slow_tenants slow_control slow_enqueue slow_wide slow_lock_table
+#	slow_after slow_burst slow_node
 #
 # Environment:
-#	RUNS=5             runs, or pairs of runs; the median counts
-#	SECS=10            length of a timed run
-#	SNAPSHOT_SECS=120  length of a run under an old snapshot
-#	LOCK_SECS=2        length of a run of commit_locks; LOCK_CASES=regex selects its cases
-#	OUT=file           also writes the tables there
-#	PROFILE=1          samples the server with perf in the pgbench runs of jobq and baselines; PROFILE_DIR=. PROFILE_SECS=5
-#	BACKLOG=500000 ONES=200000 MILLION=1000000 ROUNDS=2000 IDLE_SECS=20 IN_ONE=20000
-#	GROUP_JOBS=100000
-#	                   sizes: drain, one_by_one, claim, latency, waiters, one_transaction
+#	RUNS=5             number of runs or pairs of runs; the median is reported
+#	SECS=10            duration of a timed run
+#	SNAPSHOT_SECS=120  duration of a run with an old snapshot
+#	LOCK_SECS=2        duration of a commit_locks run; LOCK_CASES=regex selects the cases
+#	OUT=file           also write the tables to this file
+#	PROFILE=1          profile the server with perf during the pgbench runs; see also
+#	                   PROFILE_DIR=. and PROFILE_SECS=5
+#	BACKLOG=500000     jobs for drain
+#	ONES=200000        jobs for one_by_one
+#	MILLION=1000000    delayed and finished jobs for claim
+#	ROUNDS=2000        samples for latency
+#	IDLE_SECS=20       duration of waiters
+#	IN_ONE=20000       dequeues for one_transaction
+#	GROUP_JOBS=100000  jobs for groups and parallel
 #
-# Ends with status 1 when anything falls short of what is wanted.
+# Exits with status 1 if any result misses its target.
 set -euo pipefail
 
 RUNS=${RUNS:-5}
@@ -33,7 +41,7 @@ IDLE_SECS=${IDLE_SECS:-20}
 IN_ONE=${IN_ONE:-20000}
 GROUP_JOBS=${GROUP_JOBS:-100000}
 profile=${PROFILE:-}
-unset PROFILE # the server's build rules take it for compiler flags
+unset PROFILE # PGXS would treat it as compiler flags
 PROFILE_DIR=$(realpath "${PROFILE_DIR:-.}")
 [ -z "${OUT:-}" ] || OUT=$(realpath "$OUT")
 sections=(enqueue enqueue_many drain life one_by_one many_workers snapshot claim latency waiters one_transaction queues limits
@@ -74,10 +82,10 @@ trap leave EXIT
 WORK=$JOBQ_TMP/bench
 mkdir -p "$WORK"
 
-# The settings of the baselines' README; 128 workers need more connections than the default has.
+# Use the settings in doc/internals/benchmarks.md, with enough connections for 128 workers.
 jobq_start shared_buffers=2GB max_wal_size=8GB synchronous_commit=on max_connections=150
 export PGDATABASE=bench
-system_pg=$(jobq_pg_config) # libpq is not in the private tree
+system_pg=$(jobq_pg_config) # our private installation doesn't include libpq
 gcc -O2 -Wall -I"$("$system_pg" --includedir)" "$BENCH/waiters.c" -o "$WORK/waiters" -L"$("$system_pg" --libdir)" -lpq
 
 for s in "${chosen[@]}"; do

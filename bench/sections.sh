@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2034 # lib.sh reads RATE
-# The sections of the benchmark; each is one function section_NAME. RUNS, SECS and the sizes are set in run.sh.
+# The core benchmark sections, one section_NAME function each. run.sh sets RUNS, SECS and the sizes.
 
-# ---- enqueue: one job a transaction, against a plain INSERT of one row
+# ---- enqueue: one job per transaction vs. a single-row INSERT
 
 ours_enqueue() { fresh jobq; ENQUEUE_ONLY=1 measure jobq "$BENCH/sql/enqueue_1.sql" 4 1 -T "$SECS"; }
 floor_insert() { fresh floor; ENQUEUE_ONLY=1 measure floor "$BENCH/baselines/floor_insert_1.sql" 4 1 -T "$SECS"; }
@@ -11,7 +11,7 @@ section_enqueue()
 	pairs 'enqueue, 4 clients / floor' '>=0.85' ours_enqueue floor_insert
 }
 
-# ---- enqueue_many: 1,000 jobs a transaction, against INSERT .. SELECT
+# ---- enqueue_many: 1,000 jobs per transaction vs. INSERT ... SELECT
 
 ours_enqueue_many() { fresh jobq; ENQUEUE_ONLY=1 measure jobq "$BENCH/sql/enqueue_many_1000.sql" 2 1000 -T "$SECS"; }
 floor_insert_many() { fresh floor; ENQUEUE_ONLY=1 measure floor "$BENCH/baselines/floor_insert_1000.sql" 2 1000 -T "$SECS"; }
@@ -21,7 +21,7 @@ section_enqueue_many()
 	pairs 'enqueue_many 1,000 / floor' '>=0.85' ours_enqueue_many floor_insert_many
 }
 
-# ---- drain: leases of 100 jobs out of a backlog, until a tenth of it is left
+# ---- drain: claim and complete 90% of a backlog, in batches of 100
 
 drain()
 {
@@ -51,7 +51,7 @@ life()
 	measure "$1" "$2" 2 100 -T "$SECS"
 }
 
-# The baselines have no such script; this one is put together from theirs.
+# Build a full-lifecycle script for the textbook queue from its enqueue and dequeue scripts.
 textbook_life_script()
 {
 	sed 's/generate_series(1, 1000)/generate_series(1, 100)/' "$BENCH/baselines/textbook_enqueue_1000.sql"
@@ -72,7 +72,7 @@ section_life()
 	pairs 'lifecycle, batches of 100, history / textbook' - ours_life_history textbook_life
 }
 
-# ---- one_by_one: a job a transaction, out of a backlog
+# ---- one_by_one: drain a backlog, one job per transaction
 
 one_by_one()
 {
@@ -97,7 +97,8 @@ section_one_by_one()
 	pairs 'complete_and_dequeue, history / textbook' - ours_one_history textbook_two
 }
 
-# ---- many_workers: 128 sessions empty one queue. Each ticket that a claim reads and cannot take costs a lock on a busy page.
+# ---- many_workers: 128 sessions drain one queue. We count the tickets that claims read but have to
+# skip, because each costs a buffer lock on a contended page.
 
 section_many_workers()
 {
@@ -117,9 +118,9 @@ section_many_workers()
 	done
 }
 
-# ---- snapshot: whole lives at full speed while a snapshot is held
+# ---- snapshot: full-lifecycle throughput while an old snapshot is held
 
-# Sets FIRST and LAST, jobs per second in the first and the last ten seconds.
+# Set FIRST and LAST to the jobs per second during the first and last ten seconds of a run.
 under_snapshot()
 {
 	local side=$1 script=$2 variant=${3:-} before after tx edge kept
@@ -134,7 +135,7 @@ under_snapshot()
 	[ "$(sql -c "SELECT count(*) FROM pg_stat_activity WHERE state = 'idle in transaction' AND backend_xmin IS NOT NULL")" -ge 1 ] ||
 		jobq_die 'the snapshot was not held'
 	tx=$(sed -n 's/^number of transactions actually processed: \([0-9]*\).*/\1/p' "$WORK/pgbench")
-	# Each transaction brings 100 jobs; when they pile up, fewer than these are done.
+	# Each iteration enqueues 100 jobs. Subtract the backlog's growth to get the number completed.
 	kept=$(awk -v b="$before" -v a="$after" -v tx="$tx" 'BEGIN { print 100 - (a - b) / tx }')
 	edge=$((SNAPSHOT_SECS < 20 ? SNAPSHOT_SECS / 2 : 10))
 	read -r FIRST LAST <<<"$(sed -n 's/^progress: [0-9.]* s, \([0-9.]*\) tps.*/\1/p' "$WORK/pgbench.err" |
@@ -142,7 +143,7 @@ under_snapshot()
 			END { for (i = 1; i <= edge; i++) { a += v[i]; b += v[NR + 1 - i] } printf "%.0f %.0f\n", a * per / edge, b * per / edge }')"
 	note "  $side ${variant:-plain}: from $FIRST to $LAST jobs/s; backlog from $before to $after"
 	if [ "$variant" = producer ]; then
-		# The producer's job is the oldest of all; after its commit it is there to be taken, whatever passed it meanwhile.
+		# The idle producer's job must be claimed once it commits, although newer jobs overtook it.
 		session_say producer 'COMMIT;'
 		session_end producer
 		pgb 2 "$script" -t 400
@@ -179,7 +180,7 @@ section_snapshot()
 	done
 }
 
-# ---- claim: the cost of a dequeue beside a million delayed, active and finished jobs, against an empty queue
+# ---- claim: dequeue cost in a queue with millions of delayed, active and finished jobs vs. none
 
 claim_ready=20000
 
@@ -218,7 +219,7 @@ claim_time()
 	RATE=$(sed -n 's/^latency average = \([0-9.]*\) ms/\1/p' "$WORK/pgbench")
 }
 
-# The median of 99 claims, each in a transaction of its own.
+# Set RATE to the median buffer count of 99 claims, each in its own transaction.
 claim_buffers()
 {
 	RATE=$(for ((i = 0; i < 99; i++)); do echo "SELECT buffers_of(\$\$SELECT * FROM jobq.dequeue('q')\$\$);"; done |
@@ -245,7 +246,7 @@ section_claim()
 	done
 }
 
-# ---- latency: from an enqueue's commit to the row in a waiting consumer's hand
+# ---- latency: time from committing an enqueue until a waiting consumer receives the job
 
 latency_of()
 {
@@ -270,7 +271,7 @@ section_latency()
 	latency_of call 'CALL wait, dequeue' - -
 }
 
-# ---- waiters: a hundred of them on an empty queue
+# ---- waiters: cost of 100 consumers waiting on an empty queue
 
 section_waiters()
 {
@@ -279,14 +280,14 @@ section_waiters()
 		fresh jobq
 		read -r ms snapshots xids locks <<<"$("$WORK/waiters" idle "$mode" 100 "$IDLE_SECS")"
 		[ -n "$locks" ] || jobq_die 'could not measure the waiting sessions'
-		# One thousandth of a processor for all of them together.
+		# The target is 0.1% of one CPU for all waiters combined.
 		result "100 waiters in $mode: ms of CPU per s" "$ms" '' '' '<=1'
 		[ "$mode" = call ] || continue
 		result 'CALL wait: snapshots, xids, locks' "$((snapshots + xids + locks))" '' '' '<=0'
 	done
 }
 
-# ---- one_transaction: many dequeues inside one transaction; the second half against the first
+# ---- one_transaction: check that dequeues don't slow down over the course of a long transaction
 
 section_one_transaction()
 {
@@ -302,7 +303,7 @@ section_one_transaction()
 	result "$IN_ONE dequeues in one transaction, 2nd half / 1st: ms" "$(median "${b[@]}")" "$(median "${a[@]}")" "$(median "${r[@]}")" '<=1.25'
 }
 
-# ---- queues: a job enqueued, dequeued and completed in one of many queues, against one queue
+# ---- queues: full job lifecycle spread over 1,000 queues vs. a single queue
 
 of_queues()
 {
@@ -317,13 +318,13 @@ one_queue() { of_queues 1; }
 
 section_queues()
 {
-	# "No slower": what is left to noise.
+	# We expect no slowdown, but allow 5% for noise.
 	pairs '1,000 queues / 1 queue' '>=0.95' many_queues one_queue
 }
 
-# ---- limits: jobs per second of a queue without any, against one that has all of them, which never hold a job back, and unique keys
+# ---- limits: overhead of unique keys and queue limits, with the limits set too high to throttle
 
-# A new queue; "on": with limits.
+# limited on|off: create a fresh queue, with or without limits and unique keys.
 limited()
 {
 	unique=0

@@ -1,19 +1,19 @@
 # shellcheck shell=bash disable=SC2034 # lib.sh reads RATE
-# The sections of the benchmark in which a flush takes 4 ms, as on a cloud disk. A lock that is
-# held through the commit then allows only 250 commits a second.
+# Benchmark sections that simulate a cloud disk with 4 ms flushes. At that latency, a lock held
+# through commit caps throughput at 250 commits per second.
 #
-# A case is described by variables, because pairs passes no arguments:
-#	limit, tenants, jobs    the queue g has this group_concurrency, and so many jobs in the groups
-#	                        '0', '1' and so on; with a limit of 1, they are ordered
-#	clients, script         what is measured
-#	others, load            what runs beside it
-#	plain                   the script of the baseline, if that is another one
+# pairs() passes no arguments, so each case is configured through variables:
+#	limit              group_concurrency of queue g; 1 means ordered groups
+#	tenants, jobs      number of groups ('0', '1', ...) and total jobs to preload
+#	clients, script    client count and script for the measured workload
+#	others, load       client count and script for the background load
+#	plain              baseline script, if it differs from the measured script
 
 TO_ONE_GROUP="SELECT jobq.enqueue('g', group_key => '0')"
 REPLACE="SELECT jobq.enqueue('g', group_key => '0', on_conflict => 'replace',
 	unique_key => pg_backend_pid() || '-' || (random() * 3)::int)"
 
-# Prints the script of a worker: worker_script ARGUMENTS_OF_DEQUEUE MILLISECONDS_OF_WORK.
+# worker_script DEQUEUE_ARGUMENTS WORK_MS: print a pgbench script that simulates a worker.
 worker_script()
 {
 	echo "SELECT coalesce(array_agg(job_id), '{}') AS ids, coalesce(array_agg(token), '{}') AS tokens
@@ -22,14 +22,14 @@ worker_script()
 		SELECT count(*) FROM jobq.complete_many(:ids, :tokens);"
 }
 
-# Prints a statement that enqueues to groups which no other session uses: to_own_groups COUNT [QUEUE].
+# to_own_groups COUNT [QUEUE]: print a statement that enqueues to groups private to the session.
 to_own_groups()
 {
 	echo "SELECT count(*) FROM jobq.enqueue_many('${2:-g}', to_jsonb(array_fill(0, '{$1}')), group_keys =>
 		ARRAY(SELECT concat_ws('-', pg_backend_pid(), i, (random() * 30)::int) FROM generate_series(1, $1) i))"
 }
 
-# The delay is a setting of the database, so that the scheduler has it too.
+# Set commit_delay on the database, so that it also applies to the scheduler.
 slow_setup()
 {
 	fresh floor
@@ -39,7 +39,7 @@ slow_setup()
 		-c ANALYZE >/dev/null
 }
 
-# Waits until the query $1 returns true, and fails after 20 seconds.
+# Wait until query $1 returns true, failing after 20 seconds.
 slow_until()
 {
 	local end=$((SECONDS + 20))
@@ -49,7 +49,7 @@ slow_until()
 	done
 }
 
-# Sets RATE to the jobs that the script $1 completes per second if it is a worker, or else to its commits.
+# Run script $1. Sets RATE to jobs per second for a worker script, or else to commits per second.
 slow_rate()
 {
 	local seconds
@@ -63,7 +63,8 @@ slow_rate()
 slow_alone() { slow_setup; slow_rate "$script"; }
 slow_baseline() { slow_setup; slow_rate "$plain"; }
 
-# Also appends the result of the query $probe to $WORK/samples, 50 times a second.
+# Measure $script under background load. If $probe is set, also run that query 50 times per second
+# and append the results to $WORK/samples.
 slow_beside()
 {
 	local -a pids=()
@@ -82,7 +83,7 @@ slow_beside()
 	wait "${pids[@]}" || true
 }
 
-# Reports the mean of the samples since the last call: sampled NAME WANTED.
+# sampled NAME TARGET: report the mean of the samples collected since the last call.
 sampled()
 {
 	grep -q . "$WORK/samples" || jobq_die "no samples for: $1"
@@ -90,7 +91,7 @@ sampled()
 	rm "$WORK/samples"
 }
 
-# ---- slow_workers, slow_variants: the workers of a group beside its producers
+# ---- slow_workers, slow_variants: worker throughput while producers enqueue to the same group
 
 ordered_worker()
 {
@@ -121,7 +122,7 @@ section_slow_variants()
 		parallel_workers 'producers using 10 priorities' -
 }
 
-# ---- slow_tenants: the workers of 100 tenants beside the producers of one of them
+# ---- slow_tenants: worker throughput across 100 tenants while producers flood one of them
 
 section_slow_tenants()
 {
@@ -135,7 +136,7 @@ section_slow_tenants()
 	done
 }
 
-# ---- slow_control: the same workers beside producers of another queue, which share only the processors
+# ---- slow_control: control runs, with producers on another queue so they compete only for CPU
 
 section_slow_control()
 {
@@ -159,7 +160,7 @@ section_slow_enqueue()
 	done
 }
 
-# ---- slow_wide: commits with many groups, and other tenants beside them
+# ---- slow_wide: transactions that touch many groups, and their effect on other tenants
 
 section_slow_wide()
 {
@@ -176,7 +177,7 @@ section_slow_wide()
 	done
 }
 
-# ---- slow_lock_table: 100 sessions that each commit 200 groups
+# ---- slow_lock_table: lock table usage when 100 sessions each commit to 200 groups
 
 slow_restart()
 {
@@ -185,13 +186,14 @@ slow_restart()
 	jobq_up
 }
 
-# The first commits wait for a standby that does not exist, so all sessions have their locks at the same time.
+# Block the commits on a nonexistent synchronous standby, so that all sessions hold their locks at
+# once.
 section_slow_lock_table()
 {
 	local committers
 	slow_setup
 	sql -c "ALTER SYSTEM SET synchronous_standby_names = 'absent'"
-	slow_restart 'SET max_connections = 101' # The default, and one to watch them.
+	slow_restart 'SET max_connections = 101' # the default, plus one for monitoring
 	pgbench -n -c 100 -t 3 -f <(to_own_groups 200) >/dev/null &
 	committers=$!
 	slow_until "SELECT count(*) = 100 FROM pg_stat_activity WHERE application_name = 'pgbench'
@@ -203,7 +205,7 @@ section_slow_lock_table()
 	slow_restart 'RESET max_connections'
 }
 
-# ---- slow_after: 32 producers name the same job
+# ---- slow_after: 32 producers enqueue jobs that all depend on the same job
 
 section_slow_after()
 {
@@ -234,7 +236,7 @@ section_slow_burst()
 	pairs 'job start rate with default burst / rate_limit' '>=0.9' limited_starts allowed_starts
 }
 
-# ---- slow_node: jobs of 1 ms in one ordered group, with a flush of 12 ms
+# ---- slow_node: a Node.js worker running 1 ms jobs from one ordered group, with 12 ms flushes
 
 node_in_one_group()
 {

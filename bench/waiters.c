@@ -1,23 +1,20 @@
 /*-------------------------------------------------------------------------
  *
  * waiters.c
- *		What pgbench cannot measure: consumers that wait.
+ *		Benchmarks for blocked consumers, which pgbench cannot measure.
  *
- *	waiters latency dequeue|call ROUNDS
- *		One consumer waits in dequeue(wait => ..), or in CALL wait and then
- *		dequeues; one producer enqueues. Prints, in milliseconds from the
- *		answer to the producer's COMMIT and from the sending of that COMMIT,
- *		the median and the 99th percentile until the row is in the
- *		consumer's hand.
+ * waiters latency dequeue|call ROUNDS
+ *	A producer enqueues a job while a consumer is blocked, either in dequeue(wait => ...) or in
+ *	CALL wait() followed by a dequeue. Prints the p50 and p99 milliseconds until the consumer
+ *	receives the job, measured first from when the producer's COMMIT returned and then from when
+ *	it was sent.
  *
- *	waiters idle dequeue|call NUMBER SECONDS
- *		So many consumers wait on the empty queue. Prints the processor
- *		time that their backends used, and how many of them hold a
- *		snapshot, a transaction id, or locks other than their own virtual
- *		transaction.
+ * waiters idle dequeue|call NUMBER SECONDS
+ *	NUMBER consumers block on an empty queue. Prints their backends' CPU usage, and how many of
+ *	them hold a snapshot, an XID, or any lock other than their virtual XID lock.
  *
- * Connects as libpq's environment variables say; the queue is "q". Both ends
- * are in one thread and on one clock.
+ * Connection settings come from libpq's environment variables, and the queue is "q". The producer
+ * and consumer run in one thread, so they share a clock.
  *
  *-------------------------------------------------------------------------
  */
@@ -71,7 +68,7 @@ open_connection(void)
 	return conn;
 }
 
-/* A result that must be a success; the caller clears it. */
+/* Return res, or exit if it is an error. The caller must PQclear() it. */
 static PGresult *
 checked(PGconn *conn, PGresult *res)
 {
@@ -95,7 +92,7 @@ submit(PGconn *conn, const char *statement)
 		die("could not send query", conn);
 }
 
-/* The one result of a statement that was sent, when it is there; else NULL. Never waits. */
+/* Return the result of the pending query, or NULL if it hasn't arrived. Does not block. */
 static PGresult *
 take_result(PGconn *conn)
 {
@@ -106,7 +103,7 @@ take_result(PGconn *conn)
 	if (PQisBusy(conn))
 		return NULL;
 	res = checked(conn, PQgetResult(conn));
-	PQclear(PQgetResult(conn)); /* the end of the answer is in the same packet */
+	PQclear(PQgetResult(conn)); /* won't block: ReadyForQuery is in the same packet */
 	return res;
 }
 
@@ -126,7 +123,10 @@ percentile(const double *sorted, int n, int percent)
 	return sorted[i < n ? i : n - 1];
 }
 
-/* One round: commit an enqueue while the consumer waits; the two times until it holds the row. */
+/*
+ * Enqueue one job while the consumer is waiting, and measure how long it takes to arrive, both from
+ * COMMIT's response and from sending COMMIT.
+ */
 static void
 one_round(PGconn *producer, PGconn *consumer, int by_call, double *from_answer,
 		  double *from_sending)
@@ -138,7 +138,7 @@ one_round(PGconn *producer, PGconn *consumer, int by_call, double *from_answer,
 	struct pollfd fds[2] = {{PQsocket(consumer), POLLIN, 0}, {PQsocket(producer), POLLIN, 0}};
 
 	submit(consumer, by_call ? call_wait : dequeue_waiting);
-	pause_us(2000 + random() % 8000); /* so that it does wait, and at no fixed interval */
+	pause_us(2000 + random() % 8000); /* give the consumer time to block, with jitter */
 	run(producer, "BEGIN");
 	run(producer, "SELECT jobq.enqueue('q', '{\"n\": 1}')");
 	sent = now_ms();
@@ -182,7 +182,7 @@ latency(int by_call, int rounds)
 	PGconn *producer = open_connection(), *consumer = open_connection();
 	double *a = malloc(rounds * sizeof(double)), *b = malloc(rounds * sizeof(double));
 
-	for (int i = -20; i < rounds; i++) /* the first ones fill caches */
+	for (int i = -20; i < rounds; i++) /* negative rounds warm the caches */
 	{
 		int at = i < 0 ? 0 : i;
 
@@ -198,7 +198,7 @@ latency(int by_call, int rounds)
 	free(b);
 }
 
-/* Nanoseconds on a processor since the process began. */
+/* Return the process's total CPU time in nanoseconds. */
 static double
 cpu_ns(int pid)
 {
@@ -239,7 +239,7 @@ idle(int by_call, int n, int seconds)
 		run(conns[i], "SET application_name = 'waiter'");
 		submit(conns[i], by_call ? call_wait : dequeue_waiting);
 	}
-	pause_us(2000000); /* all of them have settled by then */
+	pause_us(2000000); /* give all sessions time to block */
 	before = cpu_of_all(conns, n);
 	pause_us(seconds * 1000000L);
 	after = cpu_of_all(conns, n);

@@ -71,7 +71,7 @@ async function wakeUps() {
 	return counts;
 }
 
-// Runs a workload, which returns the delay of each start.
+// Runs a workload and counts the wake-ups. The workload returns each job's start delay.
 async function measure(workload) {
 	await allIdle();
 	const began = now();
@@ -154,7 +154,7 @@ async function main() {
 	const setBackoff = "SELECT jobq.alter_queue($1, backoff => 'fixed', backoff_base => $2)";
 	await db.query(setBackoff, [queue, `${DELAY} ms`]);
 	for (let n = 0; n < workers; n++) (kind === 'library' ? runWorker : dequeueLoop)(n);
-	await measure(() => burst(false)); // fills the sessions' caches
+	await measure(() => burst(false)); // warm the sessions' caches
 	await sleep(13000); // outlasts each session's 10-second statistics timer
 	const idle = await measure(() => sleep(2000));
 

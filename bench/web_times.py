@@ -1,4 +1,4 @@
-"""The measurements of web.sh: web_times.py JOBS."""
+"""Benchmark driver for web.sh. Usage: web_times.py JOBS."""
 
 import json
 import re
@@ -13,7 +13,7 @@ import psycopg
 from web import Web, make_template
 
 SESSIONS, LATER = 3, 3
-OPEN_FOR = 30  # seconds for which each screen is at least open
+OPEN_FOR = 30  # minimum seconds to keep each screen open
 BIG = "queue-001"
 BUSIEST = [
     ("biggest_groups", {"queue": BIG}),
@@ -22,7 +22,10 @@ BUSIEST = [
 
 
 def screens(parent):
-    """What each screen asks for at each refresh after the queues and problems, and more seldom."""
+    """Maps each screen to (requests sent on every refresh, requests sent less often).
+
+    The "queues" and "problems" requests are omitted, since every screen sends them.
+    """
     of_job = "job", "explain_job", "timeline", "children", "job_log", "graph"
     return {
         "Overview": (
@@ -62,7 +65,7 @@ def ask(web, session, name, values):
 
 
 def answers(web, screens):
-    """The requests of all screens, and those of their tabs and filters."""
+    """Yields the requests for every screen, including its tabs and filters."""
 
     def jobs(state):
         rows = web.sql("SELECT job_id FROM jobq.list_jobs(%s, %s)", BIG, state)
@@ -90,12 +93,12 @@ def answers(web, screens):
 
 
 def processes(web):
-    """The server processes of jobq-web."""
+    """Returns the PIDs of jobq-web's backends."""
     return {*web.sql("SELECT pid FROM pg_stat_activity WHERE application_name LIKE 'jobq-web%%'")}
 
 
 def sign_in(web):
-    """Returns a new session, and a function for the milliseconds that its process has worked."""
+    """Returns a new session, and a function that reads its backend's CPU time in milliseconds."""
     others = processes(web)
     session = web.sign_in("ops")
     ((pid,),) = processes(web) - others
@@ -103,7 +106,7 @@ def sign_in(web):
 
 
 def measure(web, name, values):
-    """Prints the rows, and for first and later answers the median time, the worst one, and the processor time."""
+    """Prints a request's row count, and its median, worst and CPU times when cold and when warm."""
     times, work = ([], []), ([], [])
     for _ in range(SESSIONS):
         session, worked = sign_in(web)
@@ -132,10 +135,10 @@ def measure(web, name, values):
 
 
 def open_dashboard(web, turn, requests, seldom):
-    """Asks as the dashboard does, and returns the part of a core that this costs the server.
+    """Simulates an open dashboard screen, and returns the server load as a fraction of one core.
 
-    It asks again after 200 times as long as the last answers took, or a second. For statistics, it
-    waits 2,000 times as long. The screens are open together, but take turns to ask.
+    Like the dashboard, we wait 200 times the response time between refreshes (at least a second),
+    and 2,000 times for statistics. All screens are open at once, but their requests are serialized.
     """
     requests = [("queues", {}), ("problems", {}), *requests]
     with turn:
@@ -149,7 +152,7 @@ def open_dashboard(web, turn, requests, seldom):
             for i, (name, values) in enumerate(seldom):
                 if time.monotonic() > due[i]:
                     took = ask(web, session, name, values)[0]
-                    # Until the measurement begins, nothing is kept. So it includes each of these.
+                    # Don't cache during warm-up, so that each request is measured at least once.
                     due[i] = time.monotonic() + min(max(2 * took, 5), 120) if began else 0
         if len(costs) == 4:
             began, before = time.monotonic(), worked()

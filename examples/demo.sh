@@ -1,14 +1,15 @@
 #!/bin/bash
-# The demo: a throw-away server, one job per file, four workers in Python, one of them killed in the middle.
-# At the end every result is compared with what sha256sum says.
+# Demo: start a temporary server, enqueue one hashing job per file, and run four Python workers,
+# killing one of them mid-job. Finally, check every result against sha256sum.
 #
 #	bash examples/demo.sh [FOLDER]
-#	bash examples/demo.sh --serve    the dashboard instead, until Ctrl-C: see demo/serve.sh
+#	bash examples/demo.sh --serve    run the dashboard instead, until Ctrl-C (see demo/serve.sh)
 #
-# The workers are examples/demo/worker.py, with the library of clients/python.
+# The workers run examples/demo/worker.py, using the library in clients/python.
 #
-# Without FOLDER, the demo makes 2,000 files. The files of a FOLDER must not change meanwhile.
-# Nothing stays behind but the packages that were missing. Ends with status 0 when all is right.
+# Without FOLDER, the demo generates 2,000 files. The files in FOLDER must not change during the
+# run. The demo cleans up after itself, except for any packages it had to install, and exits with
+# status 0 if all checks pass.
 
 # shellcheck source=scripts/lib/platform.sh
 . "$(dirname "$0")/../scripts/lib/platform.sh"
@@ -28,8 +29,8 @@ bash scripts/install-deps.sh demo
 . scripts/lib/server.sh
 . examples/demo/lib.sh
 
-# The files to hash, one path a line. Left out: what cannot be read, is larger than the short lease of the demo is good
-# for, or has a name that is no line of UTF-8.
+# List the files to hash, one path per line. Skip files that are unreadable, too large for the
+# demo's short lease, or whose names contain a newline or invalid UTF-8.
 list_files()
 {
 	find "$1" -type f -readable -size -64M ! -path $'*\n*' -print | grep -ax '.*' | sort || true
@@ -44,7 +45,7 @@ make_files()
 	done
 }
 
-# Prints what sha256sum says. With -z, it does not rewrite odd names.
+# Print the expected hashes. -z stops sha256sum from escaping unusual file names.
 hash_files()
 {
 	xargs -d '\n' sha256sum -z -- <"$JOBQ_TMP/paths" | tr '\0' '\n' | sort
@@ -55,7 +56,7 @@ counts()
 	jobq_sql "SELECT ready, delayed, active, dead, completed_total, retried_total FROM jobq.queues WHERE queue = 'demo'"
 }
 
-# Kills the worker whose job hangs, and sets "victim" to its name.
+# Kill the worker that is running the hung job, and set "victim" to its name.
 kill_victim()
 {
 	victim=$(<"$JOBQ_TMP/victim")
@@ -80,8 +81,9 @@ total=$(wc -l <"$JOBQ_TMP/paths")
 hash_files >"$JOBQ_TMP/wanted"
 
 say "enqueueing $total jobs, each to hash one file ($folder)"
-# Every 50th job fails its first attempt, every 500th all of them. So does the one that hangs until
-# its worker is killed: it shows that a crash uses up none of the three attempts.
+# Every 50th job fails its first attempt, and every 500th fails all of its attempts. One more job
+# hangs until its worker is killed and then fails every retry, which shows that the crash does not
+# count against its three attempts.
 hangs=$((total / 5 + 1))
 psql -X -q -A -t -v ON_ERROR_STOP=1 <<SQL
 \set paths \`cat $JOBQ_TMP/paths\`
@@ -104,7 +106,8 @@ say "starting $workers workers; $once jobs are set up to fail once, and $always 
 printf '%8s %8s %8s %8s %8s %10s %8s\n' second ready delayed active dead completed retried
 start=$EPOCHREALTIME
 for ((n = 0; n < workers; n++)); do
-	# A process group each: Ctrl-C reaches this script alone, and one kill reaches what a worker has started as well.
+	# Give each worker its own process group, so that Ctrl-C reaches only this script and we can
+	# kill a worker together with its children.
 	PGAPPNAME="worker-$((n + 1))" PYTHONPATH=clients/python/src PYTHONDONTWRITEBYTECODE=1 \
 		setsid "$PYTHON" examples/demo/worker.py "worker-$((n + 1))" 2>>"$JOBQ_TMP/workers.log" &
 	pids[n]=$!
@@ -129,8 +132,8 @@ while :; do
 	sleep 0.1
 done
 
-# A worker that is told to stop ends well; the killed one is no longer in the list.
-# A worker handles signals once it has connected.
+# Check that the surviving workers shut down cleanly on SIGTERM. Wait for them to connect first,
+# since their signal handlers may not be installed until then.
 wait_until "SELECT count(DISTINCT application_name) >= ${#pids[@]} FROM pg_stat_activity
 	WHERE application_name LIKE 'worker-%'"
 stopped_cleanly=0

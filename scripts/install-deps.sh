@@ -1,12 +1,13 @@
 #!/bin/bash
-# Installs what the demo or the tests need, and does nothing if nothing is missing.
+# Install any missing dependencies of the demo or the tests.
 #
 #	install-deps.sh SET...
 #
-# The sets are the cases in list_missing(). As root on Debian, it installs Debian's packages, and
-# never starts a database server. With PG_CONFIG it needs no root: it checks for a compiler, and
-# installs the Python modules in the user's cache. Tests skip what else is missing then. Systems
-# whose apt cannot provide the packages, such as Ubuntu 22.04, need PG_CONFIG.
+# See list_missing() for the available sets. When run as root on Debian, this installs Debian
+# packages, without starting a database server. If PG_CONFIG is set, root is not required: we check
+# for a compiler and install the Python modules in the user's cache, and tests that need anything
+# else are skipped. PG_CONFIG is required on systems where apt cannot provide the packages, such as
+# Ubuntu 22.04.
 set -u
 here=$(dirname "$0")
 # shellcheck source=scripts/lib/platform.sh
@@ -25,7 +26,8 @@ die()
 	exit 1
 }
 
-# lacks MESSAGE PACKAGE...: ends with the message, and on Debian with the line that installs them.
+# lacks MESSAGE PACKAGE...: exit with an error. If apt is available, show how to install the
+# packages.
 lacks()
 {
 	command -v apt-get >/dev/null && [ $# -gt 1 ] || die "$1"
@@ -36,26 +38,26 @@ To install the missing packages, run:
 "
 }
 
-# Returns true if apt offers the package.
+# Return true if the package is available from apt.
 offered()
 {
 	apt-cache show "$1" >/dev/null 2>&1
 }
 
-# Prints a field of the distribution's description.
+# Print a field from /etc/os-release.
 os_release()
 {
 	sed -n "s/^$1=//p" /etc/os-release 2>/dev/null | tr -d '"'
 }
 
-# Returns true if the system has apt, and is not based on a release that predates PostgreSQL 15.
+# Return true if the system has apt and is not based on a release that predates PostgreSQL 15.
 has_recent_apt()
 {
 	command -v apt-get >/dev/null &&
 		! os_release '[A-Z]*_CODENAME' | grep -qxE 'buster|bullseye|focal|jammy'
 }
 
-# cannot_install REASON: exits, and explains how to do without the distribution's packages.
+# cannot_install REASON: exit with instructions for installing the dependencies manually.
 cannot_install()
 {
 	jobq_unsupported "cannot install the dependencies on $(os_release PRETTY_NAME): $1." \
@@ -63,7 +65,7 @@ cannot_install()
 		"Then set PG_CONFIG to that server's pg_config, and run the command again without root."
 }
 
-# Exits unless apt offers every missing package. Without package lists, it cannot tell.
+# Exit unless apt can provide every missing package. Skip the check if apt has no package lists yet.
 require_offered()
 {
 	local package unknown=()
@@ -94,8 +96,9 @@ require_pg_config()
 		jobq_unsupported "jobq requires PostgreSQL 15 or later, but PG_CONFIG points to $version."
 }
 
-# Prints the major version of Debian's server: that of PG_CONFIG, or the newest one that has its
-# headers here, or the newest one that apt offers. Prints nothing for a server from elsewhere.
+# Print the major version of the Debian PostgreSQL packages to use. Prefer PG_CONFIG's version, then
+# the newest with headers installed, then the newest available from apt. Prints nothing if PG_CONFIG
+# points to a non-Debian installation.
 debian_version()
 {
 	local v
@@ -109,7 +112,7 @@ debian_version()
 	for v in 19 18 17 16 15; do
 		! offered "postgresql-server-dev-$v" || { echo $v; return; }
 	done
-	# apt has no lists of packages yet.
+	# apt has no package lists yet, so infer the version from the OS release.
 	case $(os_release '[A-Z]*_CODENAME') in
 		*bookworm*) echo 15 ;;
 		*noble*) echo 16 ;;
@@ -117,7 +120,7 @@ debian_version()
 	esac
 }
 
-# need PACKAGE COMMAND...: the package is missing if the command fails.
+# need PACKAGE COMMAND...: add the package to "missing" if the command fails.
 need()
 {
 	local package=$1
@@ -130,8 +133,8 @@ need_module()
 	need "python3-$1" /usr/bin/python3 -c "import ${2:-$1}"
 }
 
-# need_extension NAME [PACKAGE]: the package is the end of its name, if that is not NAME.
-# A new version of PostgreSQL may have no package of an extension yet. Its tests are skipped then.
+# need_extension NAME [SUFFIX]: require the package postgresql-VERSION-SUFFIX, where SUFFIX defaults
+# to NAME. If the extension is not yet packaged for this PostgreSQL version, its tests are skipped.
 need_extension()
 {
 	if [ -n "$v" ] && [ ! -e "/usr/share/postgresql/$v/extension/$1.control" ]; then
@@ -139,7 +142,7 @@ need_extension()
 	fi
 }
 
-# Does the same for a library that is no extension.
+# Like need_extension, but for a loadable module that has no control file.
 need_library()
 {
 	if [ -n "$v" ] && [ ! -e "/usr/lib/postgresql/$v/lib/$1.so" ]; then
@@ -199,7 +202,7 @@ need_tests()
 	need prometheus-postgres-exporter test -x /usr/bin/prometheus-postgres-exporter
 }
 
-# Sets "missing" to the packages that the sets need and the machine does not have.
+# Set "missing" to the packages that the requested sets need but that are not installed.
 list_missing()
 {
 	local set gem
@@ -351,7 +354,7 @@ list_missing()
 	done
 }
 
-# Without Debian's packages, the Python modules come from pip.
+# When we cannot use apt, check for the build tools and install the Python modules with pip.
 install_in_cache()
 {
 	local program modules=psycopg
@@ -403,7 +406,7 @@ apt_status()
 	tail -n 1 "$status_log" | sed -nE 's/.*:([0-9]+)\.[0-9]+:/\1 /p'
 }
 
-# Creates a file that exists until this script ends, unless it exists already.
+# Create file $1 with contents $2, and remove it on exit. An existing file is left alone.
 temporary_file()
 {
 	[ ! -e "$1" ] || return 0
@@ -418,12 +421,12 @@ install_packages()
 	log=$(mktemp) status_log=$(mktemp)
 	temporary=("$log" "$status_log")
 	trap 'rm -f "${temporary[@]}"' EXIT
-	# The package lists may be absent or old, and they decide which server is installed.
+	# Refresh the package lists first, since they determine which PostgreSQL version we install.
 	apt_get update
 	list_missing
 	require_offered
 
-	# Without these, the packages would create a cluster and start their services.
+	# Prevent the packages from creating a cluster or starting their services.
 	[ -e /usr/share/postgresql-common/createcluster.conf ] ||
 		temporary_file /etc/postgresql-common/createcluster.d/jobq.conf 'create_main_cluster = false'
 	temporary_file /usr/sbin/policy-rc.d $'#!/bin/sh\nexit 101'

@@ -1,21 +1,21 @@
 #!/bin/bash
-# Runs the tests on private servers in temporary directories. As root on Debian, it first installs
-# the packages that are missing. The last line is "N passed, N failed".
+# Run the tests against temporary servers. When run as root on Debian, this first installs any
+# missing packages. The last line of output is "N passed, N failed".
 #
-#	bash test/check.sh                       the extension: the set "quick" in test/suites.txt
-#	bash test/check.sh more                  the set "more"
-#	bash test/check.sh regress docs          suites by name
-#	bash test/check.sh faults --seconds 60   other words are arguments of the preceding suite
-#	bash test/check.sh stress --soak         the long run of a randomized or model-checking suite
-#	bash test/check.sh sql/signals.sql       one regression, isolation, pgTAP or TAP test
-#	bash test/check.sh pg17 [...]            the same in a chroot with PostgreSQL 15, 17, 18 or 19
+#	bash test/check.sh                       the extension's tests ("quick" in test/suites.txt)
+#	bash test/check.sh more                  the "more" set
+#	bash test/check.sh regress docs          the named suites
+#	bash test/check.sh faults --seconds 60   pass extra arguments to the preceding suite
+#	bash test/check.sh stress --soak         a long run of a randomized or model-checking suite
+#	bash test/check.sh sql/signals.sql       a single regression, isolation, pgTAP or TAP test
+#	bash test/check.sh pg17 [...]            run in a chroot with PostgreSQL 15, 17, 18 or 19
 #
-#	PG_CONFIG=.../pg_config   the server to test; root is not needed then
-#	JOBQ_ACCEPT=1             makes the output of regression and isolation tests the expected one
-#	JOBQ_JOBS=1               the number of suites that run at a time; by default the cores plus one
-#	JOBQ_KEEP=1               keeps the temporary directories
-#	JOBQ_TMP_PARENT=/tmp      where they are; by default in /dev/shm, if it has 8 GB free
-#	JOBQ_TIMEOUT_SCALE=4      multiplies the time limits, for a slow machine
+#	PG_CONFIG=.../pg_config   test against this installation; does not require root
+#	JOBQ_ACCEPT=1             update the expected output of regression and isolation tests
+#	JOBQ_JOBS=1               number of suites to run in parallel (default: CPU cores plus one)
+#	JOBQ_KEEP=1               keep the temporary directories
+#	JOBQ_TMP_PARENT=/tmp      where to create them (default: /dev/shm, if it has 8 GB free)
+#	JOBQ_TIMEOUT_SCALE=4      multiply all timeouts, for slow machines
 set -u
 # shellcheck source=scripts/lib/platform.sh
 . "$(dirname "$0")/../scripts/lib/platform.sh"
@@ -31,7 +31,7 @@ table=$(grep '^[a-z]' test/suites.txt)
 declare -A limits scripts arguments
 chosen=() started=() packages=(test)
 
-# Adds the suites with this name or of this set to the chosen ones. Returns false if there are none.
+# Select the suite or set of suites named $1. Returns false if nothing matches.
 choose()
 {
 	local name set limit needs script found=1
@@ -45,8 +45,8 @@ choose()
 	return $found
 }
 
-# follow SUITE PID: prints the suite's output as it arrives, until the process exits. When several
-# suites run, prints only the first lines that report a failed test.
+# follow SUITE PID: stream the suite's output until the process exits. If several suites were
+# selected, print only the first few failure lines.
 follow()
 {
 	local line prefix='' filter=(cat)
@@ -60,8 +60,8 @@ follow()
 	done
 }
 
-# Prints the percentage done and the running suites, for with_progress. A suite that announces its
-# number of test files counts in part.
+# Status callback for with_progress: print the percentage complete and the running suites. A running
+# suite gets partial credit if it reports how many test files it has.
 progress()
 {
 	local name log total finished sum=0 running=
@@ -79,7 +79,7 @@ progress()
 	echo "$((sum / ${#chosen[@]})) ${running#, }"
 }
 
-# Runs a suite in the copy of the checkout, prints its result, and records its counts.
+# Run a suite in our copy of the checkout, print its result, and record its totals.
 run()
 {
 	local name=$1 log=$JOBQ_TMP/$1.log start=$SECONDS status passed failed verdict=ok
@@ -122,7 +122,7 @@ run_all()
 	local name slots
 	for name in "${chosen[@]}"; do
 		slots=${JOBQ_JOBS:-$(($(nproc) + 1))}
-		# These suites fill the machine by themselves, and their leases expire if they must share it.
+		# Run the library suites alone. They saturate the CPU, and extra load makes leases expire.
 		[[ $name != libraries* ]] || slots=1
 		while [ "$(jobs -rp | wc -l)" -ge "$slots" ]; do
 			wait -n
@@ -134,7 +134,7 @@ run_all()
 	wait "${started[@]}"
 }
 
-# Prints the first failed tests in a log with their diagnostics, or else the end of the log.
+# Print the first failures in a log with their diagnostics, or the log's tail if none are found.
 failures()
 {
 	if grep -qaE "$FAILED_TEST" "$1"; then
@@ -144,7 +144,7 @@ failures()
 	fi
 }
 
-# However this script ends, it stops the suites, and says how many tests have passed.
+# EXIT trap: stop any running suites and print the summary.
 finish()
 {
 	local status=$? counts name
@@ -157,7 +157,7 @@ finish()
 		printf '\nFailures in %s:\n' "$name"
 		failures "$JOBQ_TMP/$name.log" | cut -c 1-200 | sed 's/^/      /'
 	done
-	# A stress test that has failed keeps its journals, which are in this directory.
+	# A failed stress test leaves its journals under JOBQ_TMP, so keep the directory.
 	! grep -qs '^kept: ' "$JOBQ_TMP"/*.log || JOBQ_KEEP=1
 	jobq_cleanup
 	awk -v status=$status -v seconds=$SECONDS -v suites=${#chosen[@]} '
@@ -169,7 +169,7 @@ finish()
 			printf "%d passed, %d failed\n", passed, failed
 			exit failed || !passed
 		}' <<<"$counts"
-	# In a trap, "exit" alone would keep the status from before the trap.
+	# Inside a trap, a bare "exit" would use the status from before the trap.
 	exit $?
 }
 
@@ -210,7 +210,7 @@ trap finish EXIT
 
 unset JOBQ_BUILT
 jobq_copy_checkout "$JOBQ_TMP/tree" || exit 1
-# The suites keep their files in this directory, too, so finish() removes what a killed one has left.
+# Nest the suites' temporary directories in ours, so that finish() cleans up after killed suites.
 export JOBQ_BUILT JOBQ_TMP_PARENT=$JOBQ_TMP
 # The suites share one build with debug points. Only packager needs a different one.
 if [ "${chosen[*]}" != packager ]; then

@@ -1,14 +1,14 @@
--- jobq's enqueue() for a database whose server cannot have the extension. Plain SQL for PostgreSQL 13
--- and later: run this file in the database of your application. Run a newer version of it in the same
--- way: the jobs stay, and the application keeps running.
+-- Provides jobq's enqueue() on servers where the extension cannot be installed. This is plain SQL
+-- for PostgreSQL 13 and later. Run it in your application's database. To upgrade, run the newer
+-- file the same way; jobs are preserved, and the application can keep running.
 --
 --	psql -d app -v ON_ERROR_STOP=1 -f jobq-outbox.sql
 --
--- Then call, on a server that has jobq: SELECT jobq.receive_outbox('host=.. dbname=app user=..', 'ROLE');
--- and after that, here:                 SELECT jobq.publish_outbox();
+-- Then, on the jobq server:  SELECT jobq.receive_outbox('host=.. dbname=app user=..', 'ROLE');
+-- Finally, in this database: SELECT jobq.publish_outbox();
 --
--- enqueue() writes a row in your transaction. If the transaction commits, the row goes to the other
--- server by logical replication, and becomes a job there: once, and in the order of the commits.
+-- enqueue() inserts a row in your transaction. After commit, logical replication delivers the row
+-- to the jobq server, where it becomes a job. Rows become jobs exactly once, in commit order.
 
 BEGIN ISOLATION LEVEL READ COMMITTED;
 SET LOCAL search_path = pg_catalog, pg_temp;
@@ -19,8 +19,8 @@ DO $$BEGIN
 	END IF;
 END$$;
 
--- Refuses what another role has prepared, because enqueue() would run that role's code. Notes the
--- objects that exist already: they keep their privileges.
+-- Reject objects that another role may have planted, because enqueue() would run that role's code.
+-- Also remember which objects already exist, so that we leave their privileges alone.
 DO $$
 DECLARE
 	home oid := to_regnamespace('jobq');
@@ -71,15 +71,15 @@ CREATE TABLE IF NOT EXISTS jobq.outbox (
 	options     jsonb NOT NULL,
 	PRIMARY KEY (source, id)
 );
--- Its value is the time, in seconds, of the last call that has deleted old jobs. A value above 1e18
--- says that publish_outbox() has made a slot, but did not commit.
+-- Holds the time of the last trim_outbox() run, in seconds since the epoch. A value above 1e18
+-- means that publish_outbox() created a slot but did not commit.
 CREATE SEQUENCE IF NOT EXISTS jobq.outbox_trimmed;
 DO $$BEGIN
-	-- With IF NOT EXISTS, it would lock the table, and enqueue() would wait.
+	-- Avoid CREATE INDEX IF NOT EXISTS, which always locks the table and would block enqueue().
 	IF to_regclass('jobq.outbox_enqueued') IS NULL THEN
 		CREATE INDEX outbox_enqueued ON jobq.outbox (enqueued_at);
 	END IF;
-	-- All rows have the same source, which tells this database from others.
+	-- The source column has the same value in every row, and identifies this database.
 	IF NOT EXISTS (SELECT FROM pg_attribute
 		WHERE attrelid = 'jobq.outbox'::regclass AND attname = 'source' AND atthasdef)
 	THEN
@@ -92,18 +92,20 @@ DO $$BEGIN
 	END IF;
 END$$;
 
--- The replication slots by which jobs leave, and how far the other server is behind. Until it has
--- come, the disk keeps the WAL.
+-- Shows the outbox's replication slots and their lag. WAL is retained until the receiver catches
+-- up.
 CREATE OR REPLACE VIEW jobq.outbox_status AS
 SELECT slot_name AS name, active AS connected, wal_status,
 	pg_size_pretty(pg_wal_lsn_diff(pg_current_wal_lsn(), confirmed_flush_lsn)) AS behind
 FROM pg_replication_slots
 WHERE slot_name LIKE 'jobq\_outbox%' AND plugin = 'pgoutput' AND database = current_database();
 
--- The other server has received each row whose age(xmin) is greater than this. A slot keeps the
--- catalog for all transactions that may still have to be sent. NULL if there is no slot, or if one is
--- not usable (see publish_outbox()). This does not read the view above: to replace the view, this file
--- would have to wait for each transaction that has read it.
+-- Return an XID age such that every row with a greater age(xmin) has reached the jobq server. This
+-- works because a slot's catalog_xmin covers all transactions that may still have to be sent.
+-- Returns NULL if there is no slot, or if a slot is unusable (see publish_outbox()).
+--
+-- We don't use outbox_status here, because an upgrade that replaces the view would then have to
+-- wait for every transaction that had called this function.
 CREATE OR REPLACE FUNCTION jobq.received_age() RETURNS int
 	LANGUAGE sql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -113,7 +115,8 @@ WHERE slot_name LIKE 'jobq\_outbox%' AND plugin = 'pgoutput' AND database = curr
 	AND last_value < 1e18
 $$;
 
--- Deletes jobs that are older than three days and were received. Until then they can be sent again.
+-- Delete rows that have been received and are over three days old. Newer rows are kept for
+-- resending.
 CREATE OR REPLACE FUNCTION jobq.trim_outbox() RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -121,7 +124,7 @@ DECLARE
 	received int;
 	deleted int;
 BEGIN
-	-- publish_outbox() has the same lock.
+	-- This lock also excludes publish_outbox().
 	IF pg_try_advisory_xact_lock(hashtext('jobq'), hashtext('outbox')) THEN
 		PERFORM setval('jobq.outbox_trimmed', extract(epoch FROM clock_timestamp())::bigint);
 		received := jobq.received_age();
@@ -131,19 +134,22 @@ BEGIN
 			WHERE enqueued_at < clock_timestamp() - interval '3 days' AND age(xmin) > received));
 		GET DIAGNOSTICS deleted = ROW_COUNT;
 		IF deleted = 10000 THEN
-			-- There may be more, so the next call of enqueue() continues.
+			-- There may be more rows, so backdate the timestamp to make the next enqueue() trim
+			-- again.
 			PERFORM setval('jobq.outbox_trimmed', extract(epoch FROM clock_timestamp())::bigint - 11);
 		END IF;
 	END IF;
 EXCEPTION WHEN serialization_failure THEN
-	-- In REPEATABLE READ, another call may have deleted them already. The application must not fail.
+	-- Under REPEATABLE READ, a concurrent call may already have deleted the rows. That must not
+	-- abort the application's transaction.
 	NULL;
 END
 $$;
 
--- Returns the value if the other server can read it. A row goes there as text, and one that the
--- server cannot read would hold up all later ones. The text can be much longer than the value:
--- 1e131071 has 131,072 digits. So this adds up the numbers before it makes the whole text.
+-- Return the value unchanged, or raise an error if the jobq server would be unable to parse it.
+-- Rows are replicated as text, and one unparsable row would block all later ones. The text can be
+-- far larger than the jsonb value (1e131071 has 131,072 digits), so add up the lengths of the
+-- numbers before converting the whole value.
 CREATE OR REPLACE FUNCTION jobq.sendable(value jsonb, what text) RETURNS jsonb
 	LANGUAGE plpgsql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp
 AS $$
@@ -151,7 +157,8 @@ DECLARE
 	max_bytes CONSTANT int := 16 * 1024 * 1024;
 	too_large boolean;
 BEGIN
-	-- So few bytes cannot reach either limit. The caller passes no compressed value.
+	-- Fast path: a value this small cannot exceed either limit. Callers never pass compressed
+	-- values.
 	IF pg_column_size(value) <= 1024 THEN
 		RETURN value;
 	END IF;
@@ -163,7 +170,7 @@ BEGIN
 			SELECT sum(length(n::text)) OVER (ROWS UNBOUNDED PRECEDING) AS bytes
 			FROM jsonb_path_query(value, 'strict $.** ? (@.type() == "number")') n) numbers
 		WHERE bytes > max_bytes);
-	-- In one statement with the above, the planner would make the text first.
+	-- Keep this in a separate statement, or the planner would evaluate the cast to text first.
 	IF NOT too_large THEN
 		too_large := octet_length(value::text) > max_bytes;
 	END IF;
@@ -176,8 +183,8 @@ BEGIN
 END
 $$;
 
--- The arguments are those of enqueue_many() of the extension. job_id is the number of the job in this
--- outbox. after expects such numbers, too.
+-- Takes the same arguments as the extension's enqueue_many(). The returned job_id is local to this
+-- outbox, and "after" expects such local IDs too.
 CREATE OR REPLACE FUNCTION jobq.enqueue_many(queue text, payloads jsonb, name text DEFAULT NULL,
 	priority int DEFAULT NULL, delay interval DEFAULT NULL, run_at timestamptz DEFAULT NULL,
 	expires_in interval DEFAULT NULL, max_attempts int DEFAULT NULL, timeout interval DEFAULT NULL,
@@ -188,7 +195,7 @@ CREATE OR REPLACE FUNCTION jobq.enqueue_many(queue text, payloads jsonb, name te
 	batch bigint DEFAULT NULL)
 	RETURNS TABLE (ord int, job_id bigint, status text)
 	LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-	SET IntervalStyle = postgres -- the style in which the other server reads the options
+	SET IntervalStyle = postgres -- the receiver parses the options in this style
 AS $$
 #variable_conflict use_variable
 DECLARE
@@ -249,7 +256,7 @@ BEGIN
 END
 $$;
 
--- The arguments are those of enqueue() of the extension.
+-- Takes the same arguments as the extension's enqueue().
 CREATE OR REPLACE FUNCTION jobq.enqueue(queue text, payload jsonb DEFAULT '{}', name text DEFAULT NULL,
 	priority int DEFAULT NULL, delay interval DEFAULT NULL, run_at timestamptz DEFAULT NULL,
 	expires_in interval DEFAULT NULL, max_attempts int DEFAULT NULL, timeout interval DEFAULT NULL,
@@ -266,7 +273,7 @@ SELECT job_id FROM jobq.enqueue_many(queue, CASE WHEN payload IS NOT NULL THEN j
 	ARRAY[group_key], group_lease, ARRAY[unique_key], unique_for, on_conflict, max_delay, after, after_dead, batch)
 $$;
 
--- The libraries call this for one job. It needs the privilege to execute enqueue().
+-- Used by the client libraries to enqueue a single job. The caller needs EXECUTE on enqueue().
 CREATE OR REPLACE FUNCTION jobq._enqueue(queue text, payload text, name text, options text) RETURNS text
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -279,8 +286,8 @@ BEGIN
 END
 $$;
 
--- Begins to send the jobs to the other server, and sends all again that are still here. That server
--- leaves out those that it has. If this fails, call it again.
+-- Start replicating jobs to the jobq server, and resend all rows still in the outbox. The receiver
+-- skips duplicates, so it is safe to retry after a failure.
 CREATE OR REPLACE FUNCTION jobq.publish_outbox(name text DEFAULT 'jobq_outbox') RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -300,14 +307,15 @@ BEGIN
 	IF name NOT LIKE 'jobq\_outbox%' THEN
 		RAISE EXCEPTION 'replication slot name must begin with "jobq_outbox"' USING ERRCODE = 'invalid_parameter_value';
 	END IF;
-	PERFORM pg_advisory_xact_lock(hashtext('jobq'), hashtext('outbox')); -- trim_outbox() has the same lock
+	PERFORM pg_advisory_xact_lock(hashtext('jobq'), hashtext('outbox')); -- excludes trim_outbox()
 	received := jobq.received_age();
-	-- After a restore of this database, a receiver that knows the WAL of before moves the slot to a
-	-- place that this WAL has not reached. The slot would leave out all jobs until then.
+	-- After this database is restored from a backup, a receiver that remembers its old position can
+	-- advance the slot past the end of our WAL. Such a slot is unusable, as it would skip all jobs
+	-- up to that position.
 	SELECT wal_status <> 'lost' AND confirmed_flush_lsn <= pg_current_wal_insert_lsn()
 		AND (SELECT last_value < 1e18 FROM jobq.outbox_trimmed) INTO usable
 	FROM pg_replication_slots WHERE slot_name = name;
-	-- The receiver can connect again at any moment, so each attempt ends its connection.
+	-- The receiver can reconnect at any time, so terminate its connection before every attempt.
 	WHILE NOT usable LOOP
 		PERFORM pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = name;
 		BEGIN
@@ -318,14 +326,14 @@ BEGIN
 		END;
 	END LOOP;
 	IF usable IS NOT TRUE THEN
-		-- A new slot waits for all open transactions. The application keeps running, so its jobs
-		-- could overtake older ones that the slot does not have. So the slot leaves them out, and all
-		-- are sent below, while enqueue() waits.
+		-- Creating a slot waits for all open transactions. Jobs enqueued in the meantime could
+		-- overtake older rows that predate the slot. To preserve the order, block enqueue(),
+		-- advance the slot past those jobs, and resend everything below.
 		PERFORM pg_create_logical_replication_slot('jobq_outbox_new', 'pgoutput', true);
 		LOCK TABLE jobq.outbox IN SHARE ROW EXCLUSIVE MODE;
 		PERFORM pg_replication_slot_advance('jobq_outbox_new', pg_current_wal_lsn());
-		-- The slot stays even if this transaction does not commit, and so does the value of a sequence.
-		-- One statement does both, so that nothing can interrupt it in between.
+		-- The slot survives a rollback, so flag it as incomplete with setval(), which survives too.
+		-- Do both in one statement, so that we cannot be interrupted in between.
 		PERFORM setval('jobq.outbox_trimmed', 2000000000000000000)
 			FROM pg_copy_logical_replication_slot('jobq_outbox_new', name, false);
 		PERFORM pg_drop_replication_slot('jobq_outbox_new');
@@ -335,17 +343,17 @@ BEGIN
 	WITH sent AS (DELETE FROM jobq.outbox RETURNING *)
 	INSERT INTO jobq.outbox OVERRIDING SYSTEM VALUE SELECT * FROM sent ORDER BY id;
 	IF usable IS NOT TRUE THEN
-		ALTER SEQUENCE jobq.outbox_trimmed RESTART; -- unlike setval(), only if the transaction commits
+		ALTER SEQUENCE jobq.outbox_trimmed RESTART; -- transactional, unlike setval()
 	END IF;
 END
 $$;
 
--- The libraries ask this with each enqueue. The queues are on the other server.
+-- The client libraries call this on every enqueue. Queues exist only on the jobq server.
 CREATE OR REPLACE FUNCTION jobq._can_create_queue(queue text) RETURNS boolean
 	LANGUAGE sql IMMUTABLE AS 'SELECT false';
 
--- Takes back what ALTER DEFAULT PRIVILEGES has granted on the new objects. With TRIGGER on the
--- table, for example, a role could run its code as the owner of enqueue().
+-- Revoke anything that ALTER DEFAULT PRIVILEGES granted on the new objects. For example, a role
+-- with TRIGGER privilege on the table could run its own code as the owner of enqueue().
 DO $$
 DECLARE
 	home oid := 'jobq'::regnamespace;

@@ -18,7 +18,7 @@ SMALL, BUSY = "email", "busy"
 class Call:
     source: str
     label: str
-    small: bool  # it concerns only the small queue, or a few jobs
+    small: bool  # whether the call touches only the small queue or a few jobs
     run: Callable  # takes a connection
     setup: str | None = None  # SQL to run first, which is not measured
 

@@ -24,7 +24,7 @@ def connect(database):
 
 
 def buffers_so_far():
-    """Counts planning and execution, but not the background workers, which run as a superuser."""
+    """Returns buffers used for planning and execution by role ops, excluding background workers."""
     sql = """SELECT coalesce(sum(shared_blks_hit + shared_blks_read), 0)::bigint
         FROM pg_stat_statements(false) s JOIN pg_roles r ON r.oid = s.userid
         WHERE r.rolname = 'ops'"""
@@ -32,7 +32,7 @@ def buffers_so_far():
 
 
 def measure(db, call):
-    """Runs a call and rolls it back. Returns its buffers and its duration in seconds."""
+    """Runs a call and rolls it back. Returns the buffers used and the elapsed seconds."""
     with db.transaction(force_rollback=True):
         if call.setup:
             db.execute(call.setup)
@@ -57,7 +57,7 @@ def main(pattern=""):
             misses.append(f"timeout: {label}")
         comparison = ""
         if call.small:
-            # Compare second runs, because the catalog reads of a first run would hide a difference.
+            # Compare warm runs, since a first run's catalog reads would mask any difference.
             measure(young, young_call)
             baseline, buffers = measure(young, young_call)[0], measure(aged, call)[0]
             ratios.append(buffers / max(baseline, 1))

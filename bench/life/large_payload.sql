@@ -1,4 +1,4 @@
--- A payload of 19 kB: an order with its items.
+-- Generate a 19 kB structured payload: an order with 80 line items.
 SELECT jsonb_build_object(
 		'order', 1048576, 'currency', 'EUR', 'created', '2026-03-14T09:26:53Z', 'customer',
 		jsonb_build_object('id', md5('customer')::uuid, 'name', 'Alice Example', 'email',

@@ -1,4 +1,4 @@
-// life PAYLOAD_FILE CALLS: the same as life.js, with one job for each call.
+// Life is the Go version of life.js, with one job per call. Usage: life PAYLOAD_FILE CALLS.
 package main
 
 import (
@@ -32,7 +32,7 @@ func main() {
 	})
 	go func() { log.Fatal(worker.Run(ctx)) }()
 
-	// In this mode, pgx prepares no statements.
+	// This mode disables prepared statements.
 	db := must(pgx.Connect(ctx, "default_query_exec_mode=exec"))
 	for call := 0; call < calls; call++ {
 		must(mail.Enqueue(ctx, db, payload))

@@ -1,5 +1,7 @@
-// node life.js LIBRARY PAYLOAD_FILE CALLS JOBS_PER_CALL [PRIORITY]: enqueues into the queue q, and completes the jobs of each call
-// before the next. The server is that of the PG variables. instructions.sh counts what it does meanwhile.
+// Workload for instructions.sh. Enqueues jobs to queue q, waiting for each call's jobs to complete
+// before making the next call. Connection settings come from the PG* environment variables.
+//
+// Usage: node life.js LIBRARY PAYLOAD_FILE CALLS JOBS_PER_CALL [PRIORITY]
 'use strict';
 
 const { readFileSync } = require('node:fs');

@@ -1,4 +1,4 @@
-"""life.py PAYLOAD_FILE CALLS: the same as life.js, with one job for each call."""
+"""Python version of life.js, with one job per call. Usage: life.py PAYLOAD_FILE CALLS."""
 
 import json
 import os

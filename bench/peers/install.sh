@@ -9,13 +9,14 @@ cd "$(dirname "${BASH_SOURCE[0]}")" || exit 1
 mkdir -p "$PEERS_DIR"
 : >"$PEERS_DIR/missing"
 
-# part NAME PEERS FUNCTION: runs the function once, and notes for each of the peers why it is missing.
+# part NAME PEERS FUNCTION: run an install function unless it has already succeeded. If it fails,
+# record the error for each affected peer.
 part()
 {
 	local name=$1 peers=$2 log=$PEERS_DIR/$1.log peer
 	[ ! -e "$PEERS_DIR/$name.done" ] || return 0
 	echo "# installing: $peers" >&2
-	# As the condition of an if, the function would continue after an error.
+	# Check the status separately, because "set -e" is ignored inside an if condition.
 	(set -e; "$3") >"$log" 2>&1 </dev/null
 	# shellcheck disable=SC2181
 	if [ $? = 0 ]; then
@@ -27,7 +28,7 @@ part()
 	fi
 }
 
-# The newest Node comes first, because npm chooses versions that fit the Node by which it runs.
+# Install the latest Node.js first, because npm picks versions compatible with the running Node.js.
 install_node()
 {
 	mkdir -p "$PEERS_DIR/node" "$PEERS_DIR/new-node"
@@ -47,7 +48,7 @@ install_python()
 		'celery[redis]' 'dramatiq[redis]' hiredis
 }
 
-# River needs a new Go. jobq's own library is taken from the checkout, see go_build.
+# River requires a recent Go. peers.sh adds jobq's own library from the checkout.
 install_go()
 {
 	command -v go
@@ -58,7 +59,7 @@ install_go()
 		github.com/riverqueue/river/rivermigrate@latest github.com/jackc/pgx/v5@latest
 }
 
-# Debian's package is unpacked, not installed: so no service starts, and it takes no root.
+# Unpack Debian's package instead of installing it, which would require root and start a service.
 install_redis()
 {
 	local dir=$PEERS_DIR/redis
@@ -68,7 +69,7 @@ install_redis()
 	apt-get download redis-server redis-tools libjemalloc2 liblzf1
 	for deb in *.deb; do dpkg-deb -x "$deb" .; done
 	rm -f ./*.deb
-	. "$OLDPWD/paths.sh" # now there is a directory of libraries
+	. "$OLDPWD/paths.sh" # reload, now that the library directory exists
 	"${redis_program[@]}" "$REDIS/bin/redis-server" --version
 }
 

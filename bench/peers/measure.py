@@ -1,4 +1,4 @@
-"""Measures jobq and its peers in turns. peers.sh runs it as: measure.py RESULTS.
+"""Measures jobq and its peers in alternating runs. peers.sh runs it as: measure.py RESULTS.
 
 The JSON file RESULTS is updated after every measurement, and holds everything that report.py needs.
 Measurements that are already in the file are skipped.

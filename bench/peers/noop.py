@@ -11,11 +11,11 @@ from process import Failed, Fleet, cpu_seconds
 
 SECONDS = float(os.environ["SECS"])
 GROUPS = 10_000
-WAITING = 20_000  # the producer pauses while so many jobs wait
+WAITING = 20_000  # backlog size at which the bulk producer pauses
 BATCH = 1000
-PRODUCERS = 8  # that enqueue one by one
-IN_A_ROW = 50  # jobs that such a producer enqueues for each command
-FEW_WAITING = 1000  # they pause while so many jobs wait
+PRODUCERS = 8  # number of single-job producers
+IN_A_ROW = 50  # jobs that a single-job producer enqueues per command
+FEW_WAITING = 1000  # backlog size at which single-job producers pause
 STEADY_RATE = 400  # jobs per second
 STEADY_WORKERS = 4
 SLOW_PRODUCERS = 16
@@ -33,7 +33,7 @@ def running(peer, producers=1):
 
 
 def produce_for(fleet, seconds, groups=0, each_second=None):
-    """Keeps jobs waiting for so long, and notes how many were done in each second."""
+    """Keeps the backlog full for `seconds`. Appends per-second rates to each_second, if given."""
     begin = time.monotonic()
     last, done = begin, fleet.done
     while (now := time.monotonic()) < begin + seconds:
@@ -46,7 +46,7 @@ def produce_for(fleet, seconds, groups=0, each_second=None):
 
 
 def warm_up(peer, fleet, groups=0):
-    """Until the queue is full: what a slow worker costs shall not include 20,000 jobs that only the producer has seen."""
+    """Fills the backlog up front, so that doing so doesn't inflate a slow peer's cost per job."""
     end = time.monotonic() + 2 * SECONDS
     produce_for(fleet, SECONDS / 2, groups)
     while fleet.next - fleet.done <= WAITING - 2 * BATCH and time.monotonic() < end:
@@ -55,7 +55,7 @@ def warm_up(peer, fleet, groups=0):
 
 
 def measure(peer, fleet, produce):
-    """The jobs per second while produce() runs, and the processor time per job in microseconds."""
+    """Runs produce(), and returns the jobs per second and the CPU microseconds per job."""
     watched = {
         "worker": lambda: sum(cpu_seconds(one.process.pid) for one in fleet.workers),
         "producer": lambda: sum(cpu_seconds(one.process.pid) for one in fleet.producers),
@@ -72,7 +72,7 @@ def measure(peer, fleet, produce):
 
 
 def produce_one_by_one(fleet, seconds):
-    """Keeps all producers busy for so long, unless the worker is behind."""
+    """Keeps all producers busy for `seconds`, pausing whenever the worker falls behind."""
     end = time.monotonic() + seconds
     while (now := time.monotonic()) < end:
         while fleet.free_producers() and fleet.next - fleet.done < FEW_WAITING:
@@ -81,7 +81,7 @@ def produce_one_by_one(fleet, seconds):
 
 
 def produce_steadily(fleet, seconds):
-    """Enqueues single jobs at random times, as the requests of many users do."""
+    """Enqueues single jobs with Poisson arrivals, to simulate many independent users."""
     due = time.monotonic()
     end = due + seconds
     while (now := time.monotonic()) < end:
@@ -95,7 +95,7 @@ def produce_steadily(fleet, seconds):
 
 
 def drain(fleet, rate):
-    """The jobs that still wait run too: each exactly once. Slow peers are not waited for."""
+    """Drains the backlog and checks that every job ran exactly once. Skipped for slow peers."""
     if rate > WAITING / 5:
         fleet.until(lambda: not fleet.busy and fleet.done >= fleet.added, 30)
         time.sleep(0.1)
@@ -105,26 +105,25 @@ def drain(fleet, rate):
 
 
 def latency(peer, fleet):
-    """One job at a time, while nothing else happens: how long the call takes, and how long after it the handler starts."""
+    """Measures enqueue latency and the delay until the handler starts, on an idle queue."""
     calls, waits = [], []
-    begin = (
-        time.monotonic() + 0.5
-    )  # at first, the worker may still connect or compile, so that does not count
+    # Ignore the first samples, while the worker may still be connecting or JIT-compiling.
+    begin = time.monotonic() + 0.5
     end = begin + SECONDS
     while time.monotonic() < end or len(waits) < 3:
         fleet.next += 1
         n = fleet.next
         counts = time.monotonic() > begin
         fleet.producers[0].say("one", n)
-        time.sleep(0.005)  # what listens here would take a processor from those who are measured
+        # Sleep instead of reading output, to avoid competing with the measured processes for CPU.
+        time.sleep(0.005)
         fleet.until(lambda n=n: n in fleet.sent and n in fleet.started, 40)
         start, returned = fleet.sent[n]
         if counts:
             calls.append((returned - start) / 1e6)
             waits.append(max(0, fleet.started[n] - returned) / 1e6)
-        pause = time.monotonic() + random.uniform(
-            0.005, 0.01
-        )  # the queue is idle again, and no poll is in step
+        # Let the queue go idle, with jitter so that we don't synchronize with a polling worker.
+        pause = time.monotonic() + random.uniform(0.005, 0.01)
         while time.monotonic() < pause:
             fleet.listen(pause - time.monotonic())
     waits.sort()
@@ -139,7 +138,7 @@ def latency(peer, fleet):
 
 
 def part_single(peer):
-    """Jobs that are enqueued one by one: as many as one worker can do, then a steady load."""
+    """Measures single-job enqueues: first at one worker's peak rate, then under a steady load."""
     peer.prepare()
     with running(peer, PRODUCERS) as fleet:
         # Node.js needs a longer warm-up, because each producer runs its own JIT compiler.
@@ -155,7 +154,7 @@ def part_single(peer):
         fleet.until(lambda: not fleet.busy and fleet.done >= fleet.added, 30)
         produce_steadily(fleet, SECONDS / 2)
         result = measure(peer, fleet, lambda: produce_steadily(fleet, 2 * SECONDS))
-        # The time of a queue that falls behind is that of other jobs than those that it has done.
+        # If the queue fell behind, its CPU time includes unfinished jobs, so discard the result.
         if result["rate"] > 0.8 * STEADY_RATE:
             peer.keep("steady", **result)
 
@@ -167,7 +166,7 @@ def part_latency(peer):
 
 
 def part_rate(peer):
-    """Bulk enqueueing, with as many jobs as the worker can run."""
+    """Measures one worker's peak throughput with bulk enqueueing."""
     peer.prepare()
     with running(peer) as fleet:
         warm_up(peer, fleet)
@@ -177,7 +176,7 @@ def part_rate(peer):
 
 
 def part_snapshot(peer):
-    """As many jobs as possible while another session keeps an old snapshot."""
+    """Measures peak throughput while another session holds an old snapshot."""
     peer.prepare()
     with psycopg.connect("dbname=compare") as old, running(peer) as fleet:
         old.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
@@ -195,10 +194,10 @@ def part_snapshot(peer):
 
 
 def part_groups(peer):
-    """Bulk enqueueing with 10,000 groups, each of which runs its jobs in their order.
+    """Measures throughput with bulk enqueueing into 10,000 FIFO groups.
 
-    One claim of some peers takes seconds here. So the measurement begins and ends when jobs have
-    just been done, or else it might count none.
+    For some peers, a single claim takes seconds. We therefore start and stop the clock just after
+    jobs complete, since a fixed window might contain no completions at all.
     """
 
     def produce(seconds):
@@ -216,7 +215,7 @@ def part_groups(peer):
 
 
 def part_slow(peer):
-    """Jobs one by one with a slow flush, from producers that never pause."""
+    """Measures single-job enqueues with slow WAL flushes and unthrottled producers."""
 
     def produce(seconds):
         end = time.monotonic() + seconds

@@ -68,7 +68,7 @@ MODULES = {
 
 
 class Peer:
-    """One queue in one language with one group of settings, and its results."""
+    """A combination of queue, language and settings, together with its results."""
 
     def __init__(self, jobs, language, queue, name, variant, tests):
         self.jobs, self.language, self.queue = jobs, language, queue
@@ -137,7 +137,7 @@ class Peer:
             self.template = template
 
     def analyze(self):
-        """Gives the planner the statistics that it has after a queue has been in use for a while."""
+        """Runs ANALYZE, so that the planner has statistics as it would in production."""
         if not self.redis:
             with psycopg.connect(dbname="compare", autocommit=True) as db:
                 tables = db.execute("SELECT relid::regclass FROM pg_stat_user_tables")

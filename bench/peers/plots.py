@@ -15,8 +15,8 @@ COLORS = {"jobq": "#2f9e6e", "BullMQ on Redis": "#4c8ed9", "DBOS": "#d9822b", BA
 
 mpl.rcParams.update(
     {
-        "svg.fonttype": "none",  # text stays text: small files, and the reader's font
-        "svg.hashsalt": "jobq",  # the same numbers give the same file
+        "svg.fonttype": "none",  # don't convert text to paths: smaller, and uses local fonts
+        "svg.hashsalt": "jobq",  # make the output deterministic
         "font.family": "sans-serif",
         "font.size": 10,
         "text.color": GREY,

@@ -25,11 +25,11 @@ def note(*words):
 
 
 class Failed(Exception):
-    """A program of a peer has ended, or does not answer."""
+    """A measurement failed, for example because a process exited or stopped responding."""
 
 
 def cpu_seconds(pid, children=False):
-    """The processor time that a process has used; with children also that of those that live and those that have ended."""
+    """Returns a process's CPU time, optionally including its running and exited children."""
     fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
     ticks = sum(map(int, fields[11:15] if children else fields[11:13]))
     if children:
@@ -42,7 +42,7 @@ def cpu_seconds(pid, children=False):
 
 
 class Program:
-    """One process. It says a line for each thing that has happened."""
+    """A peer's child process, which reports events on stdout, one per line."""
 
     def __init__(self, peer, role, environment):
         arguments = [peer.module, peer.variant, role]
@@ -58,7 +58,7 @@ class Program:
             process_group=0,
         )
         self.rest = b""
-        self.busy = True  # it is not ready yet, or has not answered its last command
+        self.busy = True  # still starting up, or executing a command
         self.done = self.disorder = 0
 
     def say(self, *words):
@@ -66,7 +66,7 @@ class Program:
         self.process.stdin.flush()
 
     def lines(self):
-        """What has come by now. Call it when there is something to read."""
+        """Returns the newly received lines, split into words. Blocks unless stdout is readable."""
         data = os.read(self.process.stdout.fileno(), 1 << 16)
         if not data:
             raise Failed(f"{self.name} exited unexpectedly")
@@ -88,7 +88,7 @@ class Program:
 
 
 class Fleet:
-    """Workers and producers of one peer. What they have said so far is in the counters."""
+    """A peer's workers and producers, with counters for the events they have reported."""
 
     def __init__(self, peer):
         self.peer = peer
@@ -121,7 +121,7 @@ class Fleet:
         return [producer for producer in self.producers if not producer.busy]
 
     def listen(self, seconds):
-        """Waits for news, at most this long."""
+        """Waits up to `seconds` for output from the processes, and updates the counters."""
         for key, _ in self.selector.select(max(0, seconds)):
             program = key.data
             for word, *numbers in program.lines():
@@ -145,7 +145,7 @@ class Fleet:
             self.listen(end - time.monotonic())
 
     def add(self, count, groups=0, command="add"):
-        """Has a producer enqueue jobs. One of them must be free."""
+        """Tells an idle producer to enqueue jobs. At least one producer must be idle."""
         producer = self.free_producers()[0]
         producer.busy = True
         producer.say(command, self.next + 1, count, groups)

@@ -15,7 +15,7 @@ from titles import BARE, LANGUAGES, SETTINGS, SUMMARY_QUEUES, SUMMARY_ROWS, WORK
 
 HERE = pathlib.Path(__file__).parent
 
-# Each no-op part's table, as column headings and the values that they show.
+# For each no-op benchmark, maps its table's column headings to result keys.
 COSTS = {
     "Jobs/s": "rate",
     "Worker CPU": "worker",
@@ -33,7 +33,7 @@ TABLES = {
 }
 LOWER_IS_BETTER = {"worker", "producer", "server", "call", "p50", "p99", "total"}
 
-# The values that are compared with jobq's, and what the verdicts call them.
+# The metrics on which peers are compared with jobq, and their labels in the verdicts table.
 CPU = {"worker": "worker CPU", "producer": "producer CPU", "server": "server CPU"}
 COMPARED = {
     **{

@@ -1,4 +1,4 @@
-"""The names on the comparison page, and the contents of its summary."""
+"""Display names for the comparison page, and the layout of its summary table."""
 
 LANGUAGES = {"node": "Node.js", "python": "Python", "django": "Django", "go": "Go"}
 SETTINGS = {"local": "Local", "cloud": "Cloud"}

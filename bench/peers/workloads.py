@@ -19,10 +19,10 @@ from servers import REDIS, addresses
 SECONDS = float(os.environ["SECS"])
 SLOTS = {"local": 20, "cloud": 50}
 BATCH = 500
-MAX_GROWTH = 15  # of the backlog, from one round to the next
-LONGER = {"river": 2.5}  # dilutes the wait of up to 250 ms for its last batch of completions
+MAX_GROWTH = 15  # maximum factor by which the backlog grows between rounds
+LONGER = {"river": 2.5}  # amortizes River's delay of up to 250 ms in recording completions
 
-# How each queue's server counts its completed jobs, or its unfinished jobs if it keeps no others.
+# Queries that count each queue's completed jobs, or its unfinished jobs if it keeps no history.
 COMPLETED = {
     "jobq": """SELECT coalesce(sum(value), 0) FROM jobq.metric_values()
         WHERE name = 'jobq_queue_completed_total' AND queue <> 'children'""",
@@ -71,7 +71,7 @@ def time_drain(fleet, db, jobs):
         raise Failed("cannot find the backlog on the server")
     start = time.monotonic()
     worker.signal(signal.SIGCONT)
-    # Polling the server would slow it down, so that only begins when all handlers have run.
+    # Polling would slow the server down, so wait until all handlers have run before we start.
     fleet.until(lambda: fleet.done >= fleet.added, 60)
     while unfinished(fleet, db):
         time.sleep(0.01)

@@ -1,4 +1,4 @@
--- id and token live from one transaction to the next; they begin as 0.
+-- :id and :token start at 0 and carry over between iterations.
 \if :id > 0
 SELECT coalesce(max(job_id), 0) AS id, coalesce(max(token), 0) AS token
 	FROM jobq.complete_and_dequeue(:id, :token, 'q') \gset

@@ -1,4 +1,4 @@
--- One of the queues q1, q2, ...; their number is :queues.
+-- Pick a random queue from q1, q2, ... The number of queues is :queues.
 \set n random(1, :queues)
 SELECT jobq.enqueue('q' || :n::text,
 	'{"to":"alice@example.com","subject":"Welcome to the service","template":"welcome",'

@@ -1,4 +1,4 @@
--- :unique is 1 or 0: with a unique key of its own, or without.
+-- If :unique is 1, each job gets a distinct unique key. If it is 0, jobs have no key.
 \set k random(1, 1000000000000000)
 SELECT jobq.enqueue('q',
 	'{"to":"alice@example.com","subject":"Welcome to the service","template":"welcome",'

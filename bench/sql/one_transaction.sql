@@ -1,4 +1,4 @@
--- Milliseconds for the first and for the second :n dequeues of one transaction.
+-- Run 2 * :n dequeues in one transaction, and return the milliseconds taken by each half.
 CREATE FUNCTION claims(n int, OUT first numeric, OUT second numeric) LANGUAGE plpgsql AS $$
 DECLARE
 	began timestamptz := clock_timestamp();

@@ -1,4 +1,5 @@
--- :payload and :keep are psql variables. The arrays of payloads are made once, so that making them is not measured.
+-- Expects the psql variables :payload and :keep. The payload arrays are built up front, to keep
+-- their cost out of the measurements.
 CREATE EXTENSION jobq;
 SELECT jobq.create_queue('q', keep_completed => :'keep');
 CREATE TABLE payloads (n int, list jsonb);

@@ -1,4 +1,4 @@
--- The jobs and functions of the section commit_locks. It follows setup_jobq.sql.
+-- Jobs and helper functions for the commit_locks section. Run this after setup_jobq.sql.
 SET synchronous_commit = off;
 SELECT jobq.create_queue('idle'), jobq.create_queue('parents'), jobq.create_queue('notifies', notify => true),
 	jobq.create_queue('limited', concurrency => 1000, rate_limit => 100000, rate_burst => 1000);
@@ -9,7 +9,7 @@ CREATE FUNCTION put_many(n int) RETURNS bigint[]
 	RETURN ARRAY(SELECT job_id FROM jobq.enqueue_many('q', to_jsonb(array_fill(0, ARRAY[n]))));
 CREATE FUNCTION chains(n int) RETURNS bigint
 	RETURN (SELECT count(jobq.enqueue('idle', after => ARRAY[id])) FROM unnest(put_many(n)) id);
--- The plain job makes each commit wait for the disk.
+-- Also enqueue a plain job, so that every commit has to wait for a WAL flush.
 CREATE FUNCTION keyed(key int, on_conflict text) RETURNS bigint
 	RETURN jobq.enqueue('q', to_jsonb(put()), unique_key => key::text, on_conflict => on_conflict);
 CREATE FUNCTION finish(n int, queue text = 'q') RETURNS void LANGUAGE plpgsql AS $$
@@ -31,14 +31,15 @@ SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM jobq.dequeue('q',
 INSERT INTO known SELECT 'live', array_agg(jobq.enqueue('q', delay => '1 h')) FROM generate_series(1, 320);
 INSERT INTO known SELECT 'batch', array_agg(jobq.open_batch('idle')) FROM generate_series(1, 32);
 
--- These return the i-th set of n jobs of a kind, and the i-th job. Plans have the list as a constant.
+-- ids() returns the i-th set of n jobs of a kind, and id() returns the i-th job. list() is marked
+-- IMMUTABLE so that the planner folds it to a constant.
 CREATE FUNCTION list(kind text) RETURNS bigint[] IMMUTABLE RETURN (SELECT list FROM known WHERE kind = $1);
 CREATE FUNCTION ids(kind text, i int, n int = 1) RETURNS bigint[] RETURN (list(kind))[i * n + 1:i * n + n];
 CREATE FUNCTION id(kind text, i int) RETURNS bigint RETURN (list(kind))[i + 1];
--- An inbox has a limit, so the job changes each second.
+-- A job can hold only a limited number of signals, so switch to another job every second.
 CREATE FUNCTION fresh_job(i int) RETURNS bigint RETURN id('live', i * 10 + date_part('second', now())::int % 10);
 
--- Jobs that end at the same time have the same lease, or different ones.
+-- Preclaim jobs, ordered so that concurrent completions either share a lease or use different ones.
 CREATE TABLE held (n bigint PRIMARY KEY, job_id bigint, token bigint);
 CREATE SEQUENCE next_held;
 CREATE FUNCTION hold(shared boolean) RETURNS void LANGUAGE sql AS $$

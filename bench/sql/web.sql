@@ -1,6 +1,6 @@
--- A database for web_times.py: :jobs jobs that have not ended and a tenth as many groups, in 100
--- queues. The first queue has half of them. For 1,000 such jobs, there are also 100 finished jobs
--- and 50 dead letters.
+-- Populate the database for web_times.py with :jobs unfinished jobs and a tenth as many groups.
+-- There are 100 queues, and the first holds half of the jobs. For every 1,000 unfinished jobs, we
+-- also add 100 completed and 50 dead jobs.
 CREATE PROCEDURE take(queue text, jobs int, what text) LANGUAGE plpgsql AS $$
 DECLARE
 	taken record;
@@ -56,7 +56,8 @@ SELECT count(jobq.grant_queue(queue, 'ops', '{manage}')) FROM jobq.queues;
 SELECT format('CALL fill(%L, %s)', q.queue,
 		CASE q.queue WHEN 'queue-001' THEN greatest(1, :jobs / 1000 - 99 * s.small) ELSE s.small END)
 	FROM jobq.queues q, greatest(1, :jobs / 200000) s (small) ORDER BY q.queue \gexec
--- A workflow with 1,000 children and 200 lines in its log, 100 schedules with a run, and 300 workers.
+-- Add a workflow with 1,000 children and 200 log lines, 100 schedules with one run each, and 300
+-- workers.
 SELECT jobq.enqueue('queue-100', priority => -1);
 CREATE TABLE parent AS SELECT job_id, token FROM jobq.dequeue('queue-100');
 SELECT jobq.log(job_id, token, (SELECT jsonb_agg('line ' || n) FROM generate_series(1, 200) n)) FROM parent;

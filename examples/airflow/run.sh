@@ -79,7 +79,7 @@ export AIRFLOW__CORE__LOAD_EXAMPLES=False
 export AIRFLOW__DATABASE__SQL_ALCHEMY_CONN=postgresql+psycopg://$PGUSER@/$PGDATABASE
 # Notice the killed worker after one minute instead of five.
 export AIRFLOW__SCHEDULER__TASK_INSTANCE_HEARTBEAT_TIMEOUT=60
-# The defaults of these timeouts are too short for a busy machine.
+# The default timeouts are too short for a busy machine.
 export AIRFLOW__CELERY__OPERATION_TIMEOUT=60
 export AIRFLOW__CORE__DAGBAG_IMPORT_TIMEOUT=300
 export AIRFLOW__WORKERS__EXECUTION_API_TIMEOUT=200

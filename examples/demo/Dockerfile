@@ -1,4 +1,5 @@
-# The dashboard and the application of the demo, for compose.yaml. The context is the checkout.
+# Image with the dashboard and the demo application, used by compose.yaml. Build it from the
+# repository root.
 ARG BASE=debian:13-slim
 
 FROM ${BASE} AS build
@@ -8,7 +9,7 @@ COPY tools/web /web
 RUN make -C /web -B -j"$(nproc)" jobq-web
 
 FROM ${BASE}
-# The pattern matches the name of libmicrohttpd's package in each release.
+# Use a pattern, because the libmicrohttpd package name varies between Debian releases.
 RUN apt-get update \
 	&& apt-get install -y --no-install-recommends libpq5 '?name(^libmicrohttpd12)' python3-venv socat \
 	&& rm -rf /var/lib/apt/lists/*
@@ -21,6 +22,7 @@ COPY examples /jobq/examples
 WORKDIR /jobq
 ENV PYTHONPATH=clients/python/src:examples/pipeline
 USER nobody
-# Without TLS, jobq-web listens only on the loopback address, which a published port does not reach.
+# Without TLS, jobq-web listens only on the loopback interface, which a published port cannot reach,
+# so socat forwards connections to it.
 EXPOSE 8643
 CMD ["sh", "-c", "socat TCP-LISTEN:8643,fork,reuseaddr TCP:127.0.0.1:8642 & exec /venv/bin/python examples/demo/serve.py"]

@@ -1,15 +1,15 @@
-"""What the dashboard of the demo shows: examples/pipeline, four more queues, and their troubles.
+"""Sample workload for the demo dashboard: examples/pipeline plus four more queues.
 
-The troubles begin at the start and come again, and the dashboard's buttons can fix them:
+It simulates recurring incidents, which you can resolve from the dashboard:
 
-- Every ten minutes, the mail server and the bank of one tenant are down for some seconds. Mails
-  become dead letters, and an invoice blocks the later ones of its tenant.
-- Every ten minutes, a worker dies while it has all slots of the queue webhooks.
-- After six minutes, the mail server becomes slow for half an hour.
-- Every two minutes, the model answers 429 for ten seconds, and its queue cools down.
-- The tenant umbrella has no reviewer, so its document waits for the signal "approved".
+- Every ten minutes, the mail server and one tenant's bank go down for a few seconds. Emails become
+  dead jobs, and a failed invoice blocks that tenant's later invoices.
+- Every ten minutes, a worker crashes while holding every slot in the webhooks queue.
+- After six minutes, the mail server slows down for half an hour.
+- Every two minutes, the model returns HTTP 429 for ten seconds, and its queue cools down.
+- The "umbrella" tenant has no reviewer, so its document keeps waiting for the "approved" signal.
 
-Run as a program, this is the worker that dies.
+Running this file as a script starts the worker that crashes.
 """
 
 import itertools
@@ -36,7 +36,7 @@ slow_mail = threading.Event()
 
 
 def work(seconds):
-    """Takes about so long, and now and then much longer."""
+    """Simulates work by sleeping for about `seconds`, and occasionally much longer."""
     time.sleep(seconds * random.lognormvariate(0, 0.5))
 
 
@@ -67,7 +67,7 @@ def usage_report(_, job: jobq.Job):
 
 
 def run_dying_worker():
-    """Takes jobs until it has all slots of their queue, and is then killed."""
+    """Claims jobs until it holds every slot in the webhooks queue, then kills itself."""
     all_slots = threading.Barrier(WEBHOOK_SLOTS, lambda: os.kill(os.getpid(), signal.SIGKILL))
 
     @jobq.job(queue="webhooks", name="deliver")
@@ -83,7 +83,7 @@ def cause_troubles(db, service, second):
         outage.set()
         charge_invoice.enqueue(db, {"tenant": "globex", "euro": 120})
         in_background(subprocess.run, [sys.executable, "-B", __file__])
-    # However slow the workers are, the outage lasts until it has left something to fix.
+    # Keep the outage going until both queues have a dead job, even if the workers are slow.
     if second % TROUBLE_EVERY >= 8 and outage.is_set() and db.execute(HARM_DONE).fetchone()[0]:
         outage.clear()
     if second % 3600 == 6 * 60:
@@ -109,7 +109,7 @@ def play_customers(db, service):
 
 
 def in_background(function, *arguments):
-    """Runs a function in a thread. An error in it ends the program, which would else look idle."""
+    """Runs a function in a thread. If it raises, the process exits instead of appearing idle."""
 
     def run():
         try:
@@ -122,9 +122,9 @@ def in_background(function, *arguments):
 
 
 def start(db):
-    """Creates what is missing, and starts the threads. They go on using the connection."""
+    """Sets up the queues and schedules, and starts the background threads, which keep using db."""
     pipeline.create_queues(db)
-    # The statistics by job name need a history.
+    # Per-name statistics are computed from the job history, so retain completed jobs.
     db.execute("SELECT jobq.alter_queue('documents.model', keep_completed => '1 hour')")
     for queue in "mail", "billing", "reports":
         jobq.create_queue(db, queue, events=["failed", "dead"])

@@ -1,12 +1,13 @@
 #!/bin/bash
-# The demo of ordered groups: a throw-away server, orders of four steps each (create, pay, ship, close), eight workers in plain
-# bash and psql. Again and again one of them is killed, or stopped for longer than its lease and woken again. At the end the
-# order of every order's steps is proved from what the steps have written.
+# Demo of ordered groups. On a temporary server, eight workers written in bash and psql process
+# orders of four steps each (create, pay, ship, close). We repeatedly kill a worker, or freeze it
+# until its lease has expired. Finally, we use the rows that the steps wrote to verify that each
+# order's steps ran in sequence.
 #
 #	bash examples/demo/groups.sh [ORDERS]
 #
-# 1,000 orders when no number is given. Nothing stays behind but the packages that were missing. Ends with status 0 when all
-# is right.
+# ORDERS defaults to 1,000. The demo cleans up after itself, except for any packages it had to
+# install, and exits with status 0 if all checks pass.
 set -euo pipefail
 
 cd "$(dirname "$0")/../.."
@@ -20,14 +21,14 @@ bash scripts/install-deps.sh demo
 . examples/demo/lib.sh
 demo_width=62
 
-# Sets "now" to the microseconds since the start.
+# Set "now" to the elapsed time in microseconds.
 clock()
 {
 	now=$EPOCHREALTIME
 	now=$((${now/[.,]/} - start))
 }
 
-# A step of every order, in one transaction; a few take longer than the lease.
+# Enqueue step $1 for every order, in one transaction. A few of the jobs run longer than the lease.
 enqueue()
 {
 	jobq_sql "SELECT count(*) || ' x $1' FROM jobq.enqueue_many('orders', name => '$1',
@@ -36,8 +37,9 @@ enqueue()
 		group_keys => (SELECT array_agg('order-' || o ORDER BY o) FROM generate_series(1, $orders) o))"
 }
 
-# A worker for place $1, in a process group of its own: Ctrl-C reaches this script alone, and one signal its psql as well. Half of
-# them tie the groups they take to their session, half leave it to the time of the lease.
+# Start a worker in slot $1. It gets its own process group, so that Ctrl-C reaches only this script
+# and we can signal the worker and its psql together. Half of the workers use session liveness; the
+# others rely on lease expiry alone.
 start_worker()
 {
 	local liveness=off
@@ -48,8 +50,8 @@ start_worker()
 	names[$1]=worker-$started
 }
 
-# Stops a worker that has claimed jobs, and then, by $1, kills it or lets it be until it is woken.
-# Returns false if it has found none.
+# Freeze a worker that has claimed jobs. If $1 is "killed", kill and replace it; otherwise, leave it
+# frozen until wake_up() resumes it. Returns false if no such worker was found.
 disturb()
 {
 	local how=$1 place name pid had
@@ -81,21 +83,23 @@ disturb()
 	fi
 }
 
-# A worker has not lost a job whose result it had sent just before its signal. Removes these jobs
-# from the rows of lost_job that meet the condition $1. Their workers must not have run since.
+# A worker may have sent a job's result just before we signaled it, in which case it did not lose
+# the job. Delete such jobs from the lost_job rows that match condition $1. Their workers must not
+# have run since the signal.
 forget_sent()
 {
 	jobq_sql "DELETE FROM lost_job l USING shop_order o
 		WHERE $1 AND o.id = l.order_id AND o.tokens[array_position(o.steps, l.step)] = l.token"
 }
 
-# How many leases of stopped workers were answered so when they came back.
+# Count the leases for which a frozen worker got response $1 after it was resumed.
 told()
 {
 	jobq_sql "SELECT count(DISTINCT token) FROM lost_job JOIN step_refused USING (token) WHERE how = 'stalled' AND said = '$1'"
 }
 
-# Wakes the stopped workers whose jobs are done. An earlier one could still complete its job late.
+# Resume the frozen workers whose jobs have been completed. If we resumed a worker sooner, the
+# server might still accept its late completion.
 wake_up()
 {
 	local place own
@@ -110,17 +114,18 @@ wake_up()
 }
 
 demo_server max_connections=30
-# By default, a job would be dead if chance had five of its workers crash in a row.
+# Use on_crash => 'fail', because by default a job becomes dead if five of its workers happen to
+# crash in a row.
 jobq_sql "SELECT FROM jobq.create_queue('orders', group_lease => '1 s', max_attempts => 100,
 	on_crash => 'fail', backoff_base => '0')"
 jobq_sql "
-	-- what the steps do, in the transaction that completes them
+	-- written by each step, in the transaction that completes its job
 	CREATE TABLE shop_order (id int PRIMARY KEY, steps text[] NOT NULL DEFAULT '{}', tokens bigint[] NOT NULL DEFAULT '{}');
-	-- what they do at their start, in a transaction of its own: at least once
+	-- written when a step starts, in a separate transaction, so duplicates are possible
 	CREATE TABLE step_begun (n bigserial, order_id int, step text, token bigint, worker text);
-	-- what workers did not end, and why
+	-- steps that a worker did not complete, with the reason
 	CREATE TABLE step_refused (order_id int, step text, token bigint, worker text, said text);
-	-- what workers had claimed when they were killed, or stopped past their lease
+	-- jobs that a worker held when it was killed or frozen
 	CREATE TABLE lost_job (how text, worker text, token bigint, order_id int, step text);
 	INSERT INTO shop_order SELECT generate_series(1, $orders)"
 
@@ -129,7 +134,8 @@ enqueue create
 enqueue pay
 
 say "$workers workers, claiming up to 4 jobs per group with a 1 s lease; enqueueing the rest"
-# The slow steps last until one worker was killed and one was stopped, however fast the others are.
+# Slow steps keep running while this file exists. That gives us time to kill one worker and freeze
+# another, even on a fast machine.
 export HOLD=$JOBQ_TMP/hold
 touch "$HOLD"
 started=0 kills=0 stalls=0 now=0
@@ -156,7 +162,7 @@ while :; do
 	fi
 	((open > 0)) || break
 	progresses "$completed steps completed" || break
-	# not the last ones again and again
+	# Stop injecting faults near the end, or we would keep interrupting the last few jobs.
 	if ((now > next_event && (stalls == 0 || open > workers + orders / 12))); then
 		how=killed
 		if ((stalls < kills && ${#stopped[@]} < workers / 2 && (stalls == 0 || RANDOM % 2 == 0))); then
@@ -171,13 +177,14 @@ done
 clock
 took=$now
 
-# Those that still sleep come back too late as well. Then all are told to stop, and finish their jobs.
+# Resume any workers that are still frozen, so that they discover their lost leases. Then shut all
+# workers down gracefully.
 rm -f "$HOLD"
 wake_up
 forget_sent "l.how = 'killed'"
 unanswered="SELECT count(DISTINCT token) FROM lost_job WHERE how = 'stalled' AND token NOT IN (SELECT token FROM step_refused WHERE said IN ('lost', 'JQ001'))"
 wait_until "SELECT ($unanswered) = 0"
-# A worker handles signals once it has sent a request.
+# Wait until each worker has sent a query, which shows that its signal handlers are installed.
 wait_until "SELECT count(*) = $workers FROM pg_stat_activity
 	WHERE application_name = ANY (string_to_array('${names[*]}', ' ')) AND query <> ''"
 stopped_cleanly=0

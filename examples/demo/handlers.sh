@@ -1,13 +1,13 @@
 #!/bin/bash
-# The demo of work inside the database: there is no worker program. A trigger on a table of sales enqueues a job for each sale, in
-# its transaction (an outbox); a handler adds it to a table of totals; a schedule has the totals rolled up every second; what
-# goes wrong is shown live, by psql, as events. One of the processes that run handlers is terminated in the middle. At the end
-# every sale must have been counted exactly once.
+# Demo of in-database handlers, which need no worker program. A trigger enqueues a job for each sale
+# in the same transaction (the outbox pattern), a handler adds the sale to a table of totals, and a
+# schedule rolls up the totals every second. psql prints failure events as they arrive. We terminate
+# one executor partway through, then verify that every sale was counted exactly once.
 #
 #	bash examples/demo/handlers.sh [SALES]
 #
-# 2,000 sales when no number is given. Nothing stays behind but the packages that were missing. Ends with status 0 when all
-# is right.
+# SALES defaults to 2,000. The demo cleans up after itself, except for any packages it had to
+# install, and exits with status 0 if all checks pass.
 set -euo pipefail
 
 cd "$(dirname "$0")/../.."
@@ -26,10 +26,10 @@ jobq_sql "
 	CREATE TABLE sale (id bigserial PRIMARY KEY, customer int NOT NULL, amount numeric NOT NULL);
 	CREATE TABLE total (customer int PRIMARY KEY, sales bigint NOT NULL, amount numeric NOT NULL);
 	CREATE TABLE rollup (scheduled_at timestamptz PRIMARY KEY, customers bigint, sales bigint, amount numeric);
-	-- which sale was counted, by whom
+	-- records which process counted each sale
 	CREATE TABLE counted (sale bigint, pid int);
 
-	-- the outbox: a job for each sale, committed with it or not at all
+	-- Enqueue a job for each sale. The two commit or roll back together.
 	CREATE FUNCTION outbox() RETURNS trigger LANGUAGE plpgsql AS \$\$
 	BEGIN
 		PERFORM jobq.enqueue('sales', to_jsonb(new), name => 'sale');
@@ -62,7 +62,7 @@ jobq_sql "
 
 say "$sales sales enqueued by a trigger; one in 200 is invalid, one in 50 is rolled back"
 echo '   "retrying" and "dead" events, as psql receives them:'
-# A session that listens. psql tells of notifications after each statement.
+# Listen for events. psql prints notifications only after a statement, so keep sending it queries.
 setsid bash -c '{ echo "LISTEN jobqevents_sales;"; while sleep 0.3; do echo "SELECT;"; done; } | psql -X -q -A -t 2>&1 |
 	sed -u -n "s/^Asynchronous notification .\([^ ]*\). with payload .\(.*\). received.*/          \1  \2/; s/^\(.\{150\}\).*/\1 .../; /jobqevents/p"' &
 pids[1]=$!
@@ -116,12 +116,12 @@ while :; do
 done
 client=0
 wait "${pids[0]}" || client=$?
-# the listener's last round
+# Give the listener time to print the last events.
 sleep 0.7
 kill_workers
 pids=()
 jobq_sql "SELECT FROM jobq.unschedule('roll up')"
-# A roll-up that the terminated process has returned can run after a later one.
+# A roll-up released by the terminated executor can run after a later one, so wait for all jobs.
 wait_until "SELECT count(*) = 0 $unfinished"
 
 say 'results'

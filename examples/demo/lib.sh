@@ -1,17 +1,17 @@
 # shellcheck shell=bash
-# What the demos share; source it after server.sh.
+# Helpers shared by the demos. Source this file after server.sh.
 failed=0
-pids=() # of the workers
+pids=() # worker PIDs
 patience=$((120 * ${JOBQ_TIMEOUT_SCALE:-1})) # seconds
 
-# The user's locale and settings for other servers must not reach the programs of a demo.
+# Isolate the demo from the user's locale and PostgreSQL connection settings.
 export LC_ALL=C.UTF-8
 for variable in "${!PG@}"; do
 	[[ $variable == PG_* ]] || unset "$variable"
 done
 
-# Returns false, and lets the demo fail, if $1 has been the same for too long. A limit on the whole
-# time would depend on the machine and on the number of jobs.
+# Detect a stall: if the progress text $1 has not changed for too long, mark the demo as failed and
+# return false. An overall timeout would have to depend on the machine and the number of jobs.
 progresses()
 {
 	[ "$1" = "${last_progress:-}" ] || last_progress=$1 last_progress_at=$SECONDS
@@ -21,7 +21,7 @@ progresses()
 	return 1
 }
 
-# Waits until the query returns true, or else lets the demo fail.
+# Wait until query $1 returns true. On timeout, mark the demo as failed.
 wait_until()
 {
 	while [ "$(jobq_sql "$1")" != t ] && progresses "$1"; do
@@ -29,13 +29,14 @@ wait_until()
 	done
 }
 
-# A heading.
+# Print a heading.
 say()
 {
 	printf '\n== %s\n' "$*"
 }
 
-# One line of the table at the end; with a third argument, what it must be. demo_width: of the first column.
+# line LABEL VALUE [EXPECTED]: print a row of the results table, checking VALUE against EXPECTED if
+# given. demo_width sets the width of the label column.
 line()
 {
 	local verdict=
@@ -50,7 +51,7 @@ line()
 	printf "  %-${demo_width:-46}s %9s  %s\n" "$1" "$2" "$verdict"
 }
 
-# Ends the workers at once; each leads a process group, with its psql in it.
+# Kill each worker's process group, which includes its psql.
 kill_workers()
 {
 	local pid
@@ -59,7 +60,7 @@ kill_workers()
 	done
 }
 
-# For trap leave EXIT.
+# EXIT trap: kill the workers and remove the server, preserving the exit status.
 leave()
 {
 	local rc=$?
@@ -70,7 +71,7 @@ leave()
 	exit "$rc"
 }
 
-# A server with jobq in it. Arguments: its settings.
+# Start a temporary server with jobq installed. The arguments are server settings.
 demo_server()
 {
 	say 'starting a temporary PostgreSQL server with jobq'
@@ -81,7 +82,7 @@ demo_server()
 	jobq_sql "SELECT version()" | cut -d, -f1
 }
 
-# The end of the script.
+# Exit with status 1 if any check failed.
 demo_verdict()
 {
 	((failed)) || return 0

@@ -1,9 +1,11 @@
 #!/bin/bash
-# A jobq worker for ordered groups in plain bash and psql. A job is one step of an order: {"order": 7, "step": "pay"}.
+# A jobq worker for ordered groups, written in bash and psql. Each job is one step of an order, such
+# as {"order": 7, "step": "pay"}.
 #
 #	PGHOST=... PGDATABASE=... bash order-worker.sh NAME [QUEUE [BATCH]]
 #
-# To make it yours, change begin(), work() and effect(). SIGTERM stops it: it ends the current job and releases the rest.
+# To adapt it, change begin(), work() and effect(). On SIGTERM, the worker finishes its current job,
+# releases the rest and exits.
 set -u
 
 name=$1
@@ -11,13 +13,13 @@ queue=${2:-orders}
 batch=${3:-4}
 renew_after=300000 # microseconds; a third of the queue's lease
 
-# One psql for the worker's whole life, its session named after the worker.
+# Keep a single psql session open, with the worker's name as its application_name.
 coproc DB { exec env PGAPPNAME="$name" psql -X -q -A -t -F ' '; }
 exec {to_db}>&"${DB[1]}" {from_db}<&"${DB[0]}"
-exec {never}<> <(:) # nothing ever comes from here: read -t on it is a sleep
+exec {never}<> <(:) # never becomes readable, so "read -t" on it acts as a sleep
 
-# Sends a request: one statement, or several divided by \; which are one transaction. The array "rows" is its answer, "sqlstate"
-# says how it went, 00000 for well.
+# Run one statement, or several separated by \; as a single transaction. Sets the array "rows" to
+# the result and "sqlstate" to the status, which is 00000 on success.
 sql()
 {
 	local row
@@ -35,21 +37,22 @@ sql()
 	exit 1
 }
 
-# Joins the elements with commas: an SQL array's inside.
+# Join the arguments with commas, for use in an SQL array literal.
 commas()
 {
 	local IFS=,
 	echo "$*"
 }
 
-# What a step does first, for all to see: it cannot be taken back. Only the worker with the lease may do it.
+# Record that the step has started. This commits immediately, like any irreversible side effect, so
+# check that we still hold the lease.
 begin()
 {
 	sql "SELECT jobq.assert_lease($id, $token)\\; INSERT INTO step_begun (order_id, step, token, worker) VALUES ($order, '$step', $token, '$name')"
 }
 
-# Takes some time; what takes long renews the lease meanwhile. False: stop at once.
-# A slow step does not end while the file $HOLD exists.
+# Simulate the step's work, renewing the lease during slow steps. Returns false if the job must stop
+# immediately. A slow step keeps running as long as the file $HOLD exists.
 work()
 {
 	local slices=1
@@ -61,14 +64,14 @@ work()
 	done
 }
 
-# Its result, in the transaction that completes the job: both, or neither.
+# Write the step's result and complete the job atomically.
 effect()
 {
 	sql "UPDATE shop_order SET steps = array_append(steps, '$step'), tokens = array_append(tokens, $token) WHERE id = $order\\; SELECT jobq.complete($id, $token)"
 }
 
-# Renews the leases of the current job and of those that come after it, once a third of their time has passed. False: the
-# current one is not ours any more, or is not wanted.
+# Renew the leases on the current job and the rest of the batch, once a third of the lease duration
+# has passed. Returns false if we have lost the current job or it was canceled.
 renew()
 {
 	local i now=${EPOCHREALTIME/[.,]/}
@@ -77,9 +80,9 @@ renew()
 	sql "SELECT status FROM jobq.extend_many('{$(commas "${ids[@]:n}")}', '{$(commas "${tokens[@]:n}")}')" || return 1
 	for i in "${!rows[@]}"; do
 		case ${rows[i]} in
-			lost) gone[${tokens[n + i]}]=lost ;; # another worker has the group
+			lost) gone[${tokens[n + i]}]=lost ;; # another worker now holds the group
 			cancel) [ "$i" != 0 ] || unwanted=1 ;;
-			drain) stop=1 ;; # the current job may end, no other begins
+			drain) stop=1 ;; # finish the current job, but don't start another
 		esac
 	done
 	[ -z "${gone[$token]:-}" ] && [ -z "$unwanted" ]
@@ -87,11 +90,11 @@ renew()
 
 stop=
 trap 'stop=1' TERM INT
-trap '' PIPE # a lost psql shows at the next read
+trap '' PIPE # if psql exits, the next read detects it
 
 while [ -z "$stop" ]; do
-	# Returns at once when there is work, and the moment some comes; so this is no polling. Jobs of one group come in their order,
-	# under one token.
+	# dequeue() blocks and returns as soon as a job is available, so there is no polling delay. Jobs
+	# from the same group arrive in order and share a token.
 	sql "SELECT job_id, token, payload->>'order', payload->>'step', payload->>'slow'
 		FROM jobq.dequeue('$queue', $batch, group_batch => $batch, worker => '$name', wait => '1 s')" || exit 1
 	jobs=("${rows[@]}")
@@ -101,21 +104,23 @@ while [ -z "$stop" ]; do
 		ids+=("$id") tokens+=("$token")
 	done
 	renewed=${EPOCHREALTIME/[.,]/}
-	declare -A gone=() # tokens that are no good any more
+	declare -A gone=() # tokens that are no longer valid, with the reason
 	for n in "${!jobs[@]}"; do
 		read -r id token order step slow <<<"${jobs[n]}"
 		unwanted=
 		if [ -n "${gone[$token]:-}" ]; then
-			: # what comes after a job that did not end is not ours either
+			: # we lost or gave up this group's lease on an earlier job
 		elif [ -n "$stop" ]; then
-			sql "SELECT jobq.release($id, $token)" >/dev/null # those after it go back with it; after a drain the group has gone already
+			# This also releases the group's later jobs. After a drain, the group has already been
+			# released.
+			sql "SELECT jobq.release($id, $token)" >/dev/null
 			gone[$token]=released
 		elif renew && begin && work && effect; then
 			continue
 		elif [ "$sqlstate" = JQ001 ]; then
 			gone[$token]=JQ001
 		elif [ -z "${gone[$token]:-}" ]; then
-			# an error of its own, or the job was cancelled: fail answers to both
+			# The job failed or was canceled. fail() handles both cases.
 			sql "SELECT jobq.fail($id, $token, 'error $sqlstate')"
 			gone[$token]=failed
 		fi

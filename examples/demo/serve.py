@@ -1,8 +1,8 @@
-"""Runs the dashboard and the application of application.py until it is stopped.
+"""Runs the dashboard and the demo application (application.py) until interrupted.
 
-serve.sh and compose.yaml both run this program. The PG variables must name a superuser of a server
-with jobq, and jobq-web must be in the PATH. The program works in the database demo, as the role
-demo, and creates both unless they exist. Its log is on stderr.
+Used by serve.sh and compose.yaml. The PG* environment variables must specify a superuser connection
+to a server with jobq, and jobq-web must be on the PATH. The application uses a database and a role
+named demo, which are created if necessary. Logs go to stderr.
 """
 
 import os
@@ -29,7 +29,7 @@ def create_database(password):
 
 
 def free_port():
-    """Returns the usual port of the dashboard, or another one if that is in use."""
+    """Returns the dashboard's default port, or any free port if the default is in use."""
     try:
         probe = socket.create_server(("127.0.0.1", PORT))
     except OSError:
@@ -39,7 +39,7 @@ def free_port():
 
 
 def start_dashboard(db, passfile):
-    """Returns the process of jobq-web, and the link that it has printed."""
+    """Starts jobq-web, and returns the process and its sign-in link."""
     server = psycopg.conninfo.make_conninfo(
         host=db.info.host, port=db.info.port, dbname="demo", user="demo", passfile=passfile
     )
@@ -52,7 +52,7 @@ def main():
     password = secrets.token_urlsafe(12)
     create_database(password)
     os.environ.update(PGUSER="demo", PGDATABASE="demo", PGPASSWORD=password)
-    # Other users could read a password in the command line of jobq-web.
+    # Use a password file, because other users can read jobq-web's command line.
     with psycopg.connect(autocommit=True) as db, tempfile.NamedTemporaryFile("w") as passfile:
         print(f"*:*:demo:demo:{password}", file=passfile, flush=True)
         db.execute("CREATE EXTENSION IF NOT EXISTS jobq")

@@ -12,7 +12,7 @@ bash scripts/install-deps.sh serve
 . examples/demo/lib.sh
 
 demo_server max_connections=60
-# The dashboard signs in only roles whose password the server checks.
+# The dashboard only accepts roles that authenticate with a password.
 printf 'local all %s\n' 'postgres trust' 'all scram-sha-256' >"$JOBQ_DATA/pg_hba.conf"
 jobq_sql 'SELECT pg_reload_conf()' >/dev/null
 

@@ -1,5 +1,6 @@
 #!/bin/bash
-# The suite demo-packages: without root, the demo prints the line that installs a missing package.
+# The demo-packages suite: check that the demo tells a non-root user how to install missing
+# packages.
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 command -v apt-get >/dev/null || { echo 'this suite requires apt-get'; exit 77; }
 . scripts/lib/server.sh
@@ -10,7 +11,7 @@ mkdir -m 755 "$JOBQ_TMP/bin"
 ln -s /usr/bin/* "$JOBQ_TMP/bin"
 rm -f "$JOBQ_TMP/bin/make"
 
-# Runs the demo without root and without make. $1 is PG_CONFIG.
+# Run the demo as a non-root user, with make missing from the PATH. $1 is PG_CONFIG.
 asks_for_make()
 {
 	local output

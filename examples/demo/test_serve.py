@@ -1,4 +1,4 @@
-"""Tests `examples/demo.sh --serve`: starts it, follows its link, sees its data, and presses Ctrl-C."""
+"""Tests `examples/demo.sh --serve`: signing in, the dashboard's data, and cleanup after Ctrl-C."""
 
 import contextlib
 import http.cookiejar
@@ -16,7 +16,7 @@ MODEL = "documents.model"
 
 
 class Dashboard:
-    """Sends the requests that the page sends."""
+    """A client for the dashboard's HTTP API."""
 
     def __init__(self, address, call, body):
         self.address, self.token = address, "none"
@@ -31,7 +31,7 @@ class Dashboard:
             return json.load(response)
 
     def shows(self, what, call, condition, **arguments):
-        """Waits until a row of the call meets the condition, and returns it."""
+        """Polls an API call until a row satisfies the condition, and returns that row."""
         end = time.monotonic() + LIMIT
         while not any(map(condition, rows := self.post(call, json.dumps(arguments))["rows"])):
             assert time.monotonic() < end, f"the dashboard does not show {what}: {rows}"
@@ -42,7 +42,7 @@ class Dashboard:
 
 @contextlib.contextmanager
 def running_demo(**environment):
-    """Starts the demo, and at the end sends SIGINT to its processes, as a terminal does."""
+    """Runs the demo. On exit, simulates Ctrl-C by sending SIGINT to its process group."""
     demo = subprocess.Popen(
         ["bash", Path(__file__).parent.with_suffix(".sh"), "--serve"],
         env=os.environ | environment,
@@ -59,7 +59,7 @@ def running_demo(**environment):
 
 
 def read_access(demo):
-    """Returns the address, the secret of the link, and the password that the demo prints."""
+    """Parses the dashboard URL, sign-in secret and password from the demo's output."""
     link = next(line.strip() for line in demo.stdout if "#link/" in line)
     password = next(line.split()[-1] for line in demo.stdout if "password" in line)
     return *link.split("#link/"), password
@@ -82,13 +82,13 @@ def check_dashboard(address, secret, password):
 
 
 def processes_with(text):
-    """Returns the processes that have this text in their environment or command line."""
+    """Returns the PIDs of processes whose environment or command line contains the text."""
     found = set()
     for file in [*Path("/proc").glob("[0-9]*/environ"), *Path("/proc").glob("[0-9]*/cmdline")]:
         try:
             if text.encode() in file.read_bytes():
                 found.add(file.parent.name)
-        except OSError:  # it has ended, or it belongs to another user
+        except OSError:  # the process has exited or belongs to another user
             pass
     return found
 

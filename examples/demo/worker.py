@@ -1,7 +1,9 @@
-"""A worker of the demo. It hashes files: the payload of a job is {"path": "/a/file"}, and its result
-is the SHA-256 of the file. The server is the one of PGHOST, PGDATABASE and so on.
+"""Demo worker that hashes files.
 
-        PYTHONPATH=clients/python/src python3 worker.py NAME
+A job's payload is {"path": "/a/file"}, and its result is the file's SHA-256. Connection settings
+come from PGHOST, PGDATABASE and so on.
+
+    PYTHONPATH=clients/python/src python3 worker.py NAME
 """
 
 import subprocess
@@ -14,11 +16,11 @@ import jobq
 
 @jobq.job(queue="demo", name="hash")
 def hash_file(payload, job):
-    # One job hangs, once. It writes the name of its worker to a file, and the demo kills that one.
+    # One job hangs on its first attempt. It records the worker's name so the demo can kill it.
     if "hang" in payload and not Path(payload["hang"]).exists():
         Path(payload["hang"]).write_text(sys.argv[1])
         time.sleep(3600)
-    # Some jobs are told to fail their first attempts.
+    # Simulate failures for the first fail_first attempts.
     if job.attempt <= payload.get("fail_first", 0):
         raise RuntimeError(f"attempt {job.attempt} failed on purpose")
     with open(payload["path"], "rb") as file:

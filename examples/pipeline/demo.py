@@ -16,11 +16,11 @@ import model
 import pipeline
 import psycopg
 
-# How many documents each tenant keeps in the pipeline. The first one would crowd out the others.
+# Documents that each tenant keeps in flight. Without fair scheduling, acme would starve the others.
 TENANTS = {"acme": 8, "globex": 2, "initech": 2}
 MANUAL = sorted(pathlib.Path(__file__).resolve().parents[2].glob("doc/guides/*.md"))
-REVIEW_SECONDS = 15  # a visitor of the page can decide in this time
-WARM_UP = 5  # seconds that are not measured, so that the burst at the start does not count
+REVIEW_SECONDS = 15  # gives a visitor time to review a summary before the demo does
+WARM_UP = 5  # seconds to skip before measuring, to exclude the initial burst
 
 UNREAD = """
 SELECT count(*) FROM jobq.jobs j
@@ -50,7 +50,7 @@ def play_users(url, files):
                 while True:
                     act_once(db, documents)
                     time.sleep(1)
-        except psycopg.OperationalError:  # the server restarts
+        except psycopg.OperationalError:  # the server may be restarting
             time.sleep(1)
 
 

@@ -1,11 +1,11 @@
-"""A small service that stands in for a language model. One word is one token.
+"""A mock language model service, in which each word counts as one token.
 
     POST /summarize   {"user", "prompt", "max_tokens"} -> {"text", "tokens"}, or 429
-    POST /overload    {"seconds"}: answers 429 for so long, whatever the budget says
-    GET  /usage       what it has counted
+    POST /overload    {"seconds"}: return 429 for this long, regardless of the budget
+    GET  /usage       usage statistics
 
-Like the real ones, it has a bucket of tokens that fills at a steady rate. It answers 429 with
-Retry-After if the bucket does not have the tokens of a call.
+Like real services, it enforces a rate limit with a token bucket. Calls that exceed the available
+tokens get a 429 response with a Retry-After header.
 """
 
 import collections
@@ -16,11 +16,11 @@ import re
 import threading
 import time
 
-BUCKET_SECONDS = 5  # the bucket holds the tokens of so many seconds
+BUCKET_SECONDS = 5  # bucket capacity, in seconds' worth of tokens
 
 
 def summary_of(prompt, max_tokens):
-    """The first sentence, and then the most frequent long words."""
+    """Fakes a summary from the first sentence and the most frequent long words."""
     sentence = re.split(r"(?<=[.!?]) ", prompt, maxsplit=1)[0].split()[: max_tokens // 2]
     frequent = collections.Counter(re.findall(r"[a-z]{7,}", prompt)).most_common(max_tokens // 4)
     return " ".join(sentence + [word for word, _ in frequent])
@@ -38,11 +38,11 @@ class Model(http.server.ThreadingHTTPServer):
         self.bucket = self.rate * BUCKET_SECONDS
         self.filled = time.monotonic()
         self.overloaded_until = 0
-        self.running = collections.Counter()  # calls by user
+        self.running = collections.Counter()  # in-flight calls per user
         self.usage = {"calls": 0, "tokens": 0, "refused": 0, "most_at_once": {}}
 
     def admit(self, user, tokens):
-        """Counts a call and returns 0, or returns the seconds after which it may come again."""
+        """Charges for a call and returns 0, or rejects it and returns the seconds to wait."""
         with self.lock:
             now = time.monotonic()
             self.bucket = min(
@@ -62,7 +62,7 @@ class Model(http.server.ThreadingHTTPServer):
             return 0
 
     def summarize(self, user, prompt, max_tokens):
-        """Returns the status, the body and the headers of the answer."""
+        """Returns the response as (status, body, headers)."""
         text = summary_of(prompt, max_tokens)
         tokens = len(prompt.split()) + len(text.split())
         if tokens > self.rate * BUCKET_SECONDS:

@@ -1,4 +1,4 @@
-"""Summarizes documents with a language model, for many tenants. README.md says how to run it."""
+"""A multi-tenant pipeline that summarizes documents with a language model. See README.md."""
 
 import dataclasses
 import email.utils
@@ -14,8 +14,8 @@ import urllib.request
 import jobq
 import psycopg
 
-TOKENS_PER_MINUTE = 120_000  # what the service allows for all tenants together
-CALLS_PER_TENANT = 3  # at the same time
+TOKENS_PER_MINUTE = 120_000  # the model's rate limit, shared by all tenants
+CALLS_PER_TENANT = 3  # maximum concurrent calls
 PAGE_WORDS = 300
 MAX_ANSWER = 40  # tokens
 
@@ -36,7 +36,7 @@ def create_queues(db):
         rate_limit=TOKENS_PER_MINUTE,
         rate_interval="1 min",
         rate_burst=TOKENS_PER_MINUTE // 60,
-        keep_completed="0",  # the results of children stay as long as their parent
+        keep_completed="0",  # child results are still retained for as long as the parent
     )
 
 
@@ -45,7 +45,7 @@ def most_tokens(page: Text) -> int:
 
 
 def retry_after(headers) -> float:
-    """The seconds of the header Retry-After, which has a number or a date, or is missing."""
+    """Parses Retry-After (a number or a date) into seconds, defaulting to 10."""
     text = headers.get("Retry-After", "")
     try:
         if text.isdigit():
@@ -57,7 +57,7 @@ def retry_after(headers) -> float:
 
 @jobq.job(queue="documents.model", group_key=lambda page: page.tenant, cost=most_tokens)
 def summarize(page: Text, job: jobq.Job) -> str:
-    """Makes one call of the model."""
+    """Summarizes a page with one model call."""
     question = {"user": page.tenant, "prompt": page.text, "max_tokens": MAX_ANSWER}
     url = os.environ.get("MODEL_URL", "http://127.0.0.1:8091") + "/summarize"
     try:
@@ -73,7 +73,7 @@ def summarize(page: Text, job: jobq.Job) -> str:
 
 @jobq.job(queue="documents", group_key=lambda document: document.tenant)
 def process(document: Text, job: jobq.Job) -> str | None:
-    """The workflow. It runs again from its start after each wait, so it logs in steps."""
+    """Runs the workflow. It replays after each wait, so steps keep log lines from repeating."""
     words = document.text.split()
     pages = [
         Text(document.tenant, f"page {n + 1}", " ".join(words[start : start + PAGE_WORDS]))
@@ -104,7 +104,7 @@ ORDER BY j.job_id DESC"""
 
 
 class Web(http.server.BaseHTTPRequestHandler):
-    """The page, its two streams of server-sent events, and its buttons. It has no login."""
+    """Serves the web UI, its two event streams and its actions. There is no authentication."""
 
     def do_GET(self):
         match self.path.split("/")[1:]:
@@ -129,7 +129,7 @@ class Web(http.server.BaseHTTPRequestHandler):
                 self.send_error(404)
 
     def do_POST(self):
-        if self.headers["Content-Type"] != "application/json":  # no other site can send this type
+        if self.headers["Content-Type"] != "application/json":  # guards against CSRF
             return self.send_error(415)
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         with psycopg.connect(self.server.url) as db:
@@ -151,7 +151,7 @@ class Web(http.server.BaseHTTPRequestHandler):
         self.end_headers()
 
     def event(self, data, fields=""):
-        """Sends an event. Returns False if the browser has left."""
+        """Sends a server-sent event. Returns False if the browser has disconnected."""
         try:
             self.wfile.write(f"{fields}data: {json.dumps(data)}\n\n".encode())
         except ConnectionError:
@@ -163,7 +163,7 @@ class Web(http.server.BaseHTTPRequestHandler):
 
 
 def start(url: str, port: int) -> tuple[jobq.Worker, http.server.HTTPServer]:
-    """Creates the queues and starts the web server. Returns a worker that is yet to run."""
+    """Creates the queues and starts the web server. The caller must run the returned worker."""
     with psycopg.connect(url) as db:
         create_queues(db)
     web = http.server.ThreadingHTTPServer(("127.0.0.1", port), Web)

@@ -1,8 +1,8 @@
 #!/bin/bash
-# Tests the pipeline on a server of its own. The last line is "N passed, N failed".
+# Test the pipeline against a temporary server. The last line of output is "N passed, N failed".
 #
-#	bash examples/pipeline/test.sh                the tests
-#	bash examples/pipeline/test.sh --seconds 60   demo.py instead, with these arguments
+#	bash examples/pipeline/test.sh                run the tests
+#	bash examples/pipeline/test.sh --seconds 60   run demo.py with these arguments instead
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 . scripts/lib/server.sh
@@ -11,7 +11,7 @@ jobq_start fsync=off jobq.test=on
 jobq_sql 'CREATE EXTENSION IF NOT EXISTS jobq' || exit 1
 bash clients/conformance/install.sh python "$JOBQ_TMP/python" || exit 1
 python=$JOBQ_TMP/python/python
-# The model and the database are on this machine, whatever the user's environment says.
+# The model and the database are local, so ignore the user's proxy and database settings.
 export no_proxy=127.0.0.1
 unset DATABASE_URL
 
@@ -19,7 +19,7 @@ if [ $# -gt 0 ]; then
 	"$python" examples/pipeline/demo.py "$@"
 	exit
 fi
-# At the top of a built tree, Python would take jobq.so for the library.
+# Don't run from the repository root, where "import jobq" could pick up the extension's jobq.so.
 env -C examples/pipeline "$python" -m pytest -p no:cacheprovider -q -rpfE --tb=short |
 	sed -E 's/^PASSED /ok - /; s/^(FAILED|ERROR) /not ok - /' | tee "$JOBQ_TMP/results"
 status=${PIPESTATUS[0]}

@@ -1,4 +1,4 @@
-"""Tests the pipeline. test.sh runs this with a server of its own."""
+"""Tests for the pipeline. Run them with test.sh, which starts a temporary server."""
 
 import json
 import os
@@ -54,7 +54,7 @@ def db():
 
 @pytest.fixture
 def site(db, service):
-    """Runs the worker and the web server, and gives the address of the page."""
+    """Runs the worker and the web server, and yields the base URL."""
     worker, web = pipeline.start("", 0)
     thread = threading.Thread(target=worker.run)
     thread.start()
@@ -119,9 +119,8 @@ def test_a_browser_uploads_follows_and_approves(db, site):
 
 
 def test_a_small_tenant_passes_a_big_one_and_no_limit_is_exceeded(db, site, service):
-    service.seconds_per_call = (
-        0.5  # without its limit, the big tenant would make four calls at once
-    )
+    # At this latency, the big tenant would make four concurrent calls if it weren't limited.
+    service.seconds_per_call = 0.5
     big = process.enqueue(db, document("big", 50))
     until(lambda: service.usage["calls"] >= 3)
     small = process.enqueue(db, document("small", 2))
@@ -129,7 +128,8 @@ def test_a_small_tenant_passes_a_big_one_and_no_limit_is_exceeded(db, site, serv
     assert in_review(db) == [small]
     assert service.usage["most_at_once"]["big"] <= pipeline.CALLS_PER_TENANT
 
-    # Now only the rate holds the big tenant back. The rest is more than the bucket of the model has.
+    # With instant calls, only the rate limit keeps the remaining pages from exhausting the model's
+    # token bucket.
     service.seconds_per_call = 0
     until(lambda: big in in_review(db))
     assert service.usage["refused"] == 0

@@ -72,7 +72,7 @@ class JobqStrategy {
 	}
 
 	async add({ queueName, data, retries }) {
-		// Vendure expects Dates and entities to arrive as plain JSON, and jobq would refuse them.
+		// Convert Dates and entities to plain JSON, as Vendure expects. jobq would reject them.
 		const payload = JSON.parse(JSON.stringify(data ?? null));
 		const options = { maxAttempts: retries + 1 };
 		const id = await definitionOf(queueName).enqueue(this.#pool, payload, options);

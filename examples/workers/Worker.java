@@ -5,13 +5,13 @@ import java.sql.ResultSet;
 import java.sql.SQLException;
 
 /**
- * Works on the jobs of a queue until it gets SIGTERM: java Worker QUEUE. The server is the one of
- * PGHOST, PGPORT, PGDATABASE, PGUSER and PGPASSWORD.
+ * Processes jobs from a queue until SIGTERM. Usage: java Worker QUEUE. Connection settings come
+ * from PGHOST, PGPORT, PGDATABASE, PGUSER and PGPASSWORD.
  */
 public class Worker {
 	private static volatile boolean stopping = false;
 
-	/** The job itself: what it writes to this database is done when the job is, exactly once. */
+	/** The job handler. Its writes commit with the job's completion, so they apply exactly once. */
 	private static void handle(Connection conn, String to) throws SQLException {
 		if (to == null) throw new IllegalArgumentException("no address");
 		try (PreparedStatement insert = conn.prepareStatement(
@@ -75,7 +75,7 @@ public class Worker {
 				main.interrupt();
 			}
 		}));
-		// prepareThreshold=0: no prepared statements, for poolers
+		// Disable prepared statements, for compatibility with connection poolers.
 		String url = "jdbc:postgresql://" + System.getenv("PGHOST") + ":" + System.getenv("PGPORT")
 			+ "/" + System.getenv("PGDATABASE") + "?prepareThreshold=0";
 		try (Connection conn = DriverManager.getConnection(

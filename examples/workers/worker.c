@@ -1,5 +1,5 @@
 /*
- * Works on the jobs of a queue until it gets SIGTERM: worker QUEUE. The server is the one of
+ * Processes jobs from a queue until SIGTERM. Usage: worker QUEUE. Connection settings come from
  * PGHOST, PGDATABASE and so on.
  */
 #include <signal.h>
@@ -18,7 +18,7 @@ stop(int signo)
 	stopping = 1;
 }
 
-/* Runs a statement with up to three parameters as text; the server finds their types. */
+/* Run a statement with up to three text-format parameters. The server infers their types. */
 static PGresult *
 query(PGconn *conn, const char *sql, const char *a, const char *b, const char *c)
 {
@@ -34,7 +34,7 @@ succeeded(PGresult *result)
 	return PQresultStatus(result) == PGRES_TUPLES_OK || PQresultStatus(result) == PGRES_COMMAND_OK;
 }
 
-/* The job itself: what it writes to this database is done when the job is, exactly once. */
+/* The job handler. Its writes commit with the job's completion, so they apply exactly once. */
 static PGresult *
 handle(PGconn *conn, const char *to)
 {

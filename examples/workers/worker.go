@@ -1,5 +1,5 @@
-// Works on the jobs of a queue until it gets SIGTERM: worker QUEUE. The server is the one of
-// PGHOST, PGDATABASE and so on.
+// Worker processes jobs from a queue until SIGTERM. Usage: worker QUEUE. Connection settings come
+// from PGHOST, PGDATABASE and so on.
 package main
 
 import (
@@ -17,7 +17,7 @@ type mail struct {
 	To string `json:"to"`
 }
 
-// The job itself: what it writes to this database is done when the job is, exactly once.
+// handle runs the job. Its writes commit with the job's completion, so they apply exactly once.
 func handle(ctx context.Context, tx pgx.Tx, payload mail) (map[string]string, error) {
 	if payload.To == "" {
 		return nil, errors.New("no address")
@@ -37,7 +37,8 @@ func run(ctx context.Context, conn *pgx.Conn, job, token int64, payload mail) er
 	if done == nil {
 		return nil
 	}
-	// All is rolled back. If the lease was lost (JQ001 in pgconn.PgError), the status is "lost".
+	// The transaction was rolled back, so record the failure. If the lease was lost (JQ001 in
+	// pgconn.PgError), the status is "lost".
 	var status string
 	err := conn.QueryRow(ctx, "SELECT status FROM jobq.fail_many($1, $2, $3)",
 		[]int64{job}, []int64{token}, done.Error()).Scan(&status)
@@ -50,7 +51,7 @@ func work(ctx context.Context, queue string, stopping context.Context) error {
 	if err != nil {
 		return err
 	}
-	// No prepared statements, for poolers.
+	// Disable prepared statements, for compatibility with connection poolers.
 	config.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
 	conn, err := pgx.ConnectConfig(ctx, config)
 	if err != nil {

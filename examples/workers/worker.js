@@ -1,5 +1,5 @@
-// Works on the jobs of a queue until it gets SIGTERM: node worker.js QUEUE. The server is the one
-// of PGHOST, PGDATABASE and so on.
+// Processes jobs from a queue until SIGTERM. Usage: node worker.js QUEUE. Connection settings come
+// from PGHOST, PGDATABASE and so on.
 'use strict';
 
 const { Client } = require('pg');
@@ -7,7 +7,7 @@ const { Client } = require('pg');
 let stopping = false;
 process.on('SIGTERM', () => { stopping = true; });
 
-// The job itself: what it writes to this database is done when the job is, exactly once.
+// The job handler. Its writes commit with the job's completion, so they apply exactly once.
 async function handle(client, payload) {
 	if (!payload.to) throw new Error('no address');
 	await client.query('INSERT INTO mail_sent (address) VALUES ($1)', [payload.to]);

@@ -1,6 +1,6 @@
-"""Works on the jobs of a queue until it gets SIGTERM: worker.py QUEUE.
+"""Processes jobs from a queue until SIGTERM. Usage: worker.py QUEUE.
 
-The server is the one of PGHOST, PGDATABASE and so on.
+Connection settings come from PGHOST, PGDATABASE and so on.
 """
 
 import signal
@@ -18,7 +18,7 @@ def stop(*_):
 
 
 def handle(conn, payload):
-    """The job itself: what it writes to this database is done when the job is, exactly once."""
+    """Runs the job. Its writes commit with the job's completion, so they apply exactly once."""
     conn.execute("INSERT INTO mail_sent (address) VALUES (%s)", (payload["to"],))
     return {"sent": payload["to"]}
 
@@ -31,7 +31,8 @@ def run(conn, job_id, token, payload):
     except Exception as e:
         if conn.broken:
             raise
-        # All is rolled back. If the lease was lost (SQLSTATE JQ001), the status is "lost".
+        # The transaction was rolled back, so record the failure. If the lease was lost (SQLSTATE
+        # JQ001), the status is "lost".
         status = conn.execute(
             "SELECT status FROM jobq.fail_many(%s, %s, %s)", ([job_id], [token], repr(e))
         ).fetchone()[0]
@@ -40,7 +41,7 @@ def run(conn, job_id, token, payload):
 
 def main(queue):
     signal.signal(signal.SIGTERM, stop)
-    # Each call is a transaction of its own; no prepared statements, for poolers.
+    # Commit each call immediately, and disable prepared statements for connection poolers.
     with psycopg.connect(autocommit=True, prepare_threshold=None) as conn:
         while not stopping:
             job = conn.execute(

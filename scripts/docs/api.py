@@ -45,7 +45,7 @@ TERMS = {
     "rate limits": "../../guides/concurrency-and-rate-limits.md",
 }
 
-# Both queries return the objects in the order in which the script creates them.
+# Both queries return objects in creation order.
 ROUTINES = """
     SELECT pronamespace::regnamespace::text, proname::text, 'Function',
         CASE prokind WHEN 'p' THEN 'CALL ' ELSE '' END || proname
@@ -118,7 +118,10 @@ def table(header, rows):
 
 
 def signature_block(signature):
-    """Breaks lines only after commas, and before the result. Its columns begin a line."""
+    """Formats a signature as a code block, wrapping only after commas or before the result type.
+
+    If the signature needs wrapping, a table result always starts on a new line.
+    """
     call, *columns = re.split(r" (?=->\0table)", re.sub(r"(?<!,) (?!->)", "\0", signature))
     lines = [wrap(call, later="  "), *(wrap(part, "  ", "  ") for part in columns)]
     text = signature if len(signature) <= WIDTH else "\n".join(lines).replace("\0", " ")
@@ -126,19 +129,19 @@ def signature_block(signature):
 
 
 def split_list(paragraph):
-    """Returns the text before the list of a paragraph, and the items. Each is one line."""
+    """Splits a paragraph into its lead-in text and list items, each joined into a single line."""
     lead, *items = (" ".join(part.split()) for part in re.split(r"^- ", paragraph, flags=re.M))
     return lead, items
 
 
 def split_item(item):
-    """Returns "a, b" as code and the text of an item "a, b: text", or None for another item."""
+    """Splits "a, b: text" into (names as code spans, text). Returns None if it doesn't match."""
     m = re.fullmatch(r"(\w+(?:, \w+)*): (.*)", item)
     return m and (re.sub(r"\w+", r"`\g<0>`", m[1]), m[2])
 
 
 class Writer:
-    """Turns the comments of one section into Markdown. Only the first use of a name is a link."""
+    """Renders one section's comments as Markdown, linking only the first mention of each name."""
 
     def __init__(self, targets, own=None):
         self.targets, self.own, self.linked = targets, own, set()
@@ -252,7 +255,7 @@ def read_server():
     with psycopg.connect(dbname="api_page", autocommit=True) as connection:
         query = connection.execute
         query("CREATE EXTENSION jobq")
-        query("SELECT jobq.create_queue('q')")  # so that the metrics of queues appear
+        query("SELECT jobq.create_queue('q')")  # needed for per-queue metrics to appear
         objects = [Object(*row) for row in [*query(ROUTINES), *query(RELATIONS)]]
         return objects, query(SETTINGS).fetchall(), query("SELECT jobq.metrics()").fetchone()[0]
 

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Writes doc/reference/sql and test/catalog.txt from the extension in this checkout: see api.py.
+# Regenerate doc/reference/sql and test/catalog.txt from this checkout's extension. See api.py.
 set -eu
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . scripts/lib/server.sh

@@ -5,7 +5,7 @@ site_dir: site
 strict: true
 
 theme:
-  font: false # web fonts would come from another host
+  font: false # avoid loading fonts from a third-party host
   favicon: assets/icon.svg
   logo: assets/icon.svg
   palette:
@@ -21,7 +21,7 @@ extra:
 
 plugins:
   - search:
-      # Unlike the default, this keeps a name such as stuck_after in one piece.
+      # Unlike the default separator, this doesn't split names such as stuck_after.
       separator: '[\s\-,:!=\[\]()\\"`/]+|\.(?!\d)'
   - offline
   - callouts

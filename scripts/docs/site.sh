@@ -24,7 +24,7 @@ cp scripts/docs/site.css tools/web/page/icon.svg "$stage/pages/assets/"
 cp "$modules/@mermaid-js/tiny/dist/mermaid.tiny.js" "$stage/pages/assets/mermaid.js"
 cp "$modules/iframe-worker/shim/index.js" "$stage/pages/assets/iframe-worker.js"
 
-# The three library references.
+# Generate the API references for the three client libraries.
 ln -s "$modules" "$stage/"
 cp -r clients/node/{src,tsconfig.json} scripts/docs/typedoc.json "$stage/"
 env -C "$stage" typedoc

@@ -29,7 +29,7 @@ def resolve(page, link):
 
 
 def staged(path):
-    """Returns where a file or directory of the checkout appears on the site."""
+    """Maps a path in the repository to its path on the site."""
     place = path.relative_to("doc") if path.is_relative_to("doc") else "repository" / path
     place = str(place).replace("/.", "/")  # Zensical skips hidden files
     return Path(place if path.suffix in (".md", *IMAGES) else f"{place}.md")
@@ -61,7 +61,7 @@ def home_page():
 
 
 def read_page(path, linked):
-    """Returns what readers should see of the file, and adds the files it links to to `linked`."""
+    """Returns the file rendered as a Markdown page, and appends its link targets to `linked`."""
     if path.is_dir():
         return f"# {path}\n\n" + "".join(f"- `{p.name}`\n" for p in sorted(path.iterdir()))
     if path.suffix != ".md":
@@ -76,7 +76,7 @@ def read_page(path, linked):
         return os.path.relpath(staged(linked[-1]), staged(path).parent)
 
     text = LINK.sub(relink, home_page() if path == INDEX else path.read_text())
-    # In the library references, the generated text replaces the advice for readers of the source.
+    # In the library references, replace the placeholder text with the generated API docs.
     text, _, rest = text.partition("<!-- generated: ")
     if rest:
         text += (STAGE / rest.split()[0]).read_text()
@@ -86,7 +86,7 @@ def read_page(path, linked):
 
 def for_zensical(place, text):
     text = TAB.sub(lambda tab: f'=== "{tab[1]}"\n' + textwrap.indent(tab[2], "    "), text)
-    if "```mermaid" in text:  # without this script, the theme would load it from another host
+    if "```mermaid" in text:  # bundle Mermaid, or the theme would load it from a CDN
         text += f'\n<script src="{os.path.relpath("assets/mermaid.js", place.parent)}"></script>\n'
     if place.is_relative_to("repository"):
         text = "---\nsearch:\n  exclude: true\n---\n" + text
@@ -94,7 +94,7 @@ def for_zensical(place, text):
 
 
 def navigation(page, text):
-    """Returns the listed pages. A listed README is followed by the pages that it lists."""
+    """Builds navigation entries from a page's link lists, recursing into any linked README."""
     entries = []
     for title, link in LIST_ITEM.findall(text):
         path = resolve(page, link)

@@ -1,8 +1,10 @@
 # shellcheck shell=bash
-# Counts what has passed and failed, for scripts whose last line is "N passed, N failed". Source this file.
+# Test helpers for scripts that finish by printing "N passed, N failed". Source this file.
 #
-#	result STATUS NAME       a check that has run, with its exit status
-#	check NAME COMMAND...    runs a check, and shows what it has printed if it fails; lines that begin with "note: ", always
+#	result STATUS NAME       record the exit status of a check that has already run
+#	check NAME COMMAND...    run a check, and show its output if it fails
+#
+# Output lines that start with "note: " are shown even if the check passes.
 passed=0
 failed=0
 
@@ -32,7 +34,7 @@ check()
 	return 0
 }
 
-# becomes COMMAND...: repeats the command until it succeeds, for up to two minutes.
+# becomes COMMAND...: retry the command until it succeeds, for up to two minutes.
 becomes()
 {
 	local deadline=$((SECONDS + 120 * ${JOBQ_TIMEOUT_SCALE:-1}))
@@ -42,7 +44,7 @@ becomes()
 	done
 }
 
-# run_pytest PYTHON ARGUMENT...: runs pytest, prints its counts, and returns its status.
+# run_pytest PYTHON ARGUMENT...: run pytest, print the totals, and return its exit status.
 run_pytest()
 {
 	local status log=$JOBQ_TMP/pytest.log

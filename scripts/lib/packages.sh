@@ -7,12 +7,12 @@
 
 CLIENTS_DIR=${JOBQ_CLIENTS_DIR:-${XDG_CACHE_HOME:-${HOME:-/var/tmp}/.cache}/jobq-clients}
 
-# Go never fetches another toolchain.
+# Stop Go from downloading a different toolchain.
 export GOTOOLCHAIN=local GOFLAGS=-buildvcs=false
 export GOMODCACHE=$CLIENTS_DIR/go/mod GOCACHE=$CLIENTS_DIR/go/build
 
-# install_once DIRECTORY VERSIONS COMMAND...: lets the command fill an empty directory, unless it
-# has done so for the same text VERSIONS. Quiet unless it fails.
+# install_once DIRECTORY VERSIONS COMMAND...: recreate the directory and run the command to populate
+# it, unless it is up to date. VERSIONS is the cache key. Output is shown only on failure.
 install_once()
 (
 	directory=$1 stamp=$(sha256sum <<<"$2")
@@ -37,8 +37,8 @@ fill_venv()
 		"$1/bin/pip" install --no-input --no-deps --no-compile --only-binary :all: -r "$2"
 }
 
-# install_venv DIRECTORY REQUIREMENTS: the file pins all packages. If it has a hash for one of them,
-# pip requires one for each.
+# install_venv DIRECTORY REQUIREMENTS: create a virtual environment. REQUIREMENTS must pin every
+# package, including transitive dependencies. If any entry has a hash, pip requires hashes for all.
 install_venv()
 {
 	install_once "$1" "$("${PYTHON:-python3}" -VV && cat "$2")" fill_venv "$1" "$2"
@@ -49,7 +49,7 @@ fill_npm()
 	cp "$2"/package*.json "$1/" && npm ci --prefix "$1" --ignore-scripts --no-audit --no-fund
 }
 
-# install_npm DIRECTORY SOURCE: installs the packages of SOURCE/package-lock.json.
+# install_npm DIRECTORY SOURCE: install the packages listed in SOURCE/package-lock.json.
 install_npm()
 {
 	install_once "$1" "$(cat "$2"/package*.json)" fill_npm "$1" "$2"
@@ -66,7 +66,8 @@ fill_jar()
 		sha256sum --check <<<"$sum  $1"
 }
 
-# install_jar DIRECTORY/NAME.jar LOCK: the file LOCK has Maven's name of the jar, and its SHA-256.
+# install_jar DIRECTORY/NAME.jar LOCK: download the jar whose Maven coordinates and SHA-256 are in
+# the file LOCK.
 install_jar()
 {
 	install_once "${1%/*}" "$(cat "$2")" fill_jar "$1" "$2"

@@ -1,8 +1,9 @@
 # shellcheck shell=sh
-# Stops the README's commands with advice on a system where they cannot work. They source this file
-# before anything else, so it must run in any POSIX shell, including the Bash 3.2 of macOS.
+# Platform checks that make the README's commands fail with a helpful message on unsupported
+# systems. This file is sourced first, so it must work in any POSIX shell, including macOS's Bash
+# 3.2.
 
-# jobq_unsupported LINE...: prints the problem and how to use Docker instead, and exits.
+# jobq_unsupported LINE...: print an error, suggest Docker as an alternative, and exit.
 jobq_unsupported()
 {
 	printf 'error: ' >&2

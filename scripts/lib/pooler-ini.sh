@@ -1,7 +1,7 @@
 #!/bin/bash
-# Prints the configuration of a PgBouncer in transaction mode, which leads to all databases of a
-# server. Its log is DIRECTORY/pooler.log, and its socket is there, too. If the file DIRECTORY/users
-# has passwords, it asks for these, and listens on the loopback address instead.
+# Print a PgBouncer configuration that pools all of a server's databases in transaction mode. The
+# log (pooler.log) and the Unix socket go in DIRECTORY. If the password file DIRECTORY/users exists,
+# PgBouncer requires authentication and listens on the loopback interface instead.
 #
 #	pooler-ini.sh DIRECTORY PORT 'host=... port=...' [SETTING=VALUE...]
 set -eu
@@ -28,5 +28,5 @@ if [ -e "$directory/users" ]; then
 else
 	printf '%s\n' "unix_socket_dir=$directory" auth_type=any
 fi
-# A later line replaces an earlier one.
+# The caller's settings come last, so that they override ours.
 printf '%s\n' "$@"

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Finds PostgreSQL, and creates and starts clusters. Source this file. The functions for clusters
-# use the programs in JOBQ_BIN, which jobq_install in build.sh sets.
+# Functions for locating PostgreSQL and for creating and starting clusters. Source this file. The
+# cluster functions run executables from JOBQ_BIN, which is set by jobq_install in build.sh.
 
 # shellcheck disable=SC2034 # for the callers
 JOBQ_SRC=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
@@ -15,18 +15,18 @@ else
 fi
 [[ $JOBQ_CACHE == /* ]] || JOBQ_CACHE=$PWD/$JOBQ_CACHE
 
-# Prints a message to stderr and ends the script.
+# Print an error message and exit.
 jobq_die()
 {
 	echo "error: $*" >&2
 	exit 1
 }
 
-# Runs a command as the server's user, in JOBQ_TMP if that is set.
+# Run a command as the server's OS user, with JOBQ_TMP (if set) as the working directory.
 as_pg()
 {
 	if [ "$(id -u)" = 0 ]; then
-		# setpriv replaces itself, so that a signal to this process reaches the command.
+		# setpriv execs the command rather than forking, so signals reach it directly.
 		(cd "${JOBQ_TMP:-/}" &&
 			exec setpriv --reuid="$JOBQ_OS_USER" --regid="$(id -g "$JOBQ_OS_USER")" --init-groups \
 				env HOME="${JOBQ_TMP:-/}" USER="$JOBQ_OS_USER" LOGNAME="$JOBQ_OS_USER" "$@")
@@ -35,7 +35,7 @@ as_pg()
 	fi
 }
 
-# Prints the path of pg_config: PG_CONFIG, or that of the newest server that has its headers here.
+# Print the path to pg_config: PG_CONFIG if set, else the newest installation with server headers.
 jobq_pg_config()
 {
 	local c
@@ -52,13 +52,13 @@ jobq_pg_config()
 	jobq_die "PostgreSQL server headers not found; run scripts/install-deps.sh first"
 }
 
-# Returns true if the compiler that has built the server of the pg_config $1 is on this machine.
+# jobq_has_compiler PG_CONFIG: return true if the compiler that built this server is installed.
 jobq_has_compiler()
 {
 	command -v "$("$1" --cc | cut -d ' ' -f 1)" >/dev/null
 }
 
-# jobq_initdb DATA [OPTION of initdb...]: makes a cluster whose superuser is postgres.
+# jobq_initdb DATA [INITDB OPTION...]: create a cluster with postgres as its superuser.
 jobq_initdb()
 {
 	local output
@@ -66,7 +66,7 @@ jobq_initdb()
 		{ echo "$output" >&2; jobq_die "initdb failed"; }
 }
 
-# jobq_configure DATA NAME=VALUE...: adds settings to a new cluster.
+# jobq_configure DATA NAME=VALUE...: append settings to a new cluster's postgresql.conf.
 jobq_configure()
 {
 	local setting
@@ -75,7 +75,7 @@ jobq_configure()
 	done >>"$1/postgresql.conf"
 }
 
-# jobq_launch DATA LOG [OPTION of pg_ctl...]: starts the server, and waits until it is ready.
+# jobq_launch DATA LOG [PG_CTL OPTION...]: start the server and wait until it is ready.
 jobq_launch()
 {
 	as_pg "$JOBQ_BIN/pg_ctl" -D "$1" -l "$2" -w -t 60 "${@:3}" start >/dev/null </dev/null

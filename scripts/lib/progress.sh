@@ -1,11 +1,11 @@
 # shellcheck shell=bash
-# Progress reports for long commands, on standard error. Source this file.
+# Progress reporting on stderr for long-running commands. Source this file.
 
 # with_progress LABEL STATUS COMMAND...
 #
-# Runs the command and returns its exit status. Meanwhile, a terminal shows a progress bar, and any
-# other output gets a line every 20 seconds. STATUS names a function that prints the percentage
-# done, optionally followed by details. Pass "true" if the percentage is unknown.
+# Run the command and return its exit status. While it runs, show a progress bar if stderr is a
+# terminal, or print a line every 20 seconds if not. STATUS is a function that prints the percentage
+# complete, optionally followed by details. Pass "true" if the percentage is unknown.
 with_progress()
 {
 	local pipe reporter status=0
@@ -18,7 +18,7 @@ with_progress()
 	return "$status"
 }
 
-# quietly LOG COMMAND...: runs the command without input, and appends its output to the log.
+# quietly LOG COMMAND...: run the command with no stdin, appending its output to the log.
 quietly()
 {
 	"${@:2}" >>"$1" 2>&1 </dev/null
@@ -29,13 +29,13 @@ shows_progress_bar()
 	[[ -t 2 && ${TERM:-dumb} != dumb ]]
 }
 
-# Erases the bar. A command that runs under with_progress calls this before it prints.
+# Erase the progress bar. Commands running under with_progress must call this before printing.
 clear_progress()
 {
 	! shows_progress_bar || printf '\r\e[K' >&2
 }
 
-# Reports until a line arrives on standard input, or until that closes because the caller has exited.
+# Report progress until we read a line from stdin, or get EOF because the caller has exited.
 report_progress()
 {
 	local label=$1 start=$SECONDS interval=20 full='####################' percent details bar
@@ -47,7 +47,7 @@ report_progress()
 		details="${percent:+$percent%, }$((SECONDS - start)) s${details:+: $details}"
 		if shows_progress_bar; then
 			printf -v bar '[%-20s] ' "${full:0:${percent:-0} / 5}"
-			# Line wrapping is off for this line, so that it stays one line in a narrow window.
+			# Disable line wrapping, so that the bar stays on one line in a narrow terminal.
 			printf '\r\e[K\e[?7l%s\e[?7h\r' "$label ${percent:+$bar}$details"
 		else
 			echo "...   $label, $details"

@@ -1,17 +1,19 @@
 # shellcheck shell=bash
-# Bash functions for a private server with jobq in it. Source this file. It needs no installed jobq,
-# and changes nothing outside one temporary directory and the build cache.
+# Functions for running a temporary PostgreSQL server with jobq. Source this file. jobq need not be
+# installed, and nothing is written outside a temporary directory and the build cache.
 #
-#	jobq_build [MAKE ARGUMENT...]   builds this checkout, and installs it in a private installation
-#	jobq_start work_mem=8MB ...     starts a new cluster with jobq preloaded, and sets the PG variables
-#	jobq_sql 'SELECT 1'             runs psql, unaligned, up to the first error
-#	as_pg COMMAND...                runs a command as the server's user
-#	jobq_start_pooler ARGUMENT...   starts a PgBouncer; the arguments are those of pooler-ini.sh
-#	jobq_stop [fast|immediate]      jobq_restart [fast|immediate]
+#	jobq_build [MAKE ARGUMENT...]   build this checkout into a private installation
+#	jobq_start work_mem=8MB ...     start a new cluster with jobq preloaded, and export PGHOST
+#	etc.
+#	jobq_sql 'SELECT 1'             run SQL with unaligned output, stopping at the first error
+#	as_pg COMMAND...                run a command as the server's OS user
+#	jobq_start_pooler ARGUMENT...   start PgBouncer; see pooler-ini.sh for the arguments
+#	jobq_stop [fast|immediate]      stop the server
+#	jobq_restart [fast|immediate]   restart the server
 #
-# PG_CONFIG chooses the server, and PYTHON the interpreter for the tests. When the shell exits, it
-# stops the servers and removes the directory (JOBQ_KEEP=1 keeps it). A script with an EXIT trap of
-# its own calls jobq_cleanup there.
+# PG_CONFIG selects the PostgreSQL installation, and PYTHON selects the interpreter for the tests.
+# On exit, we stop all servers and remove the directory (set JOBQ_KEEP=1 to keep it). A script that
+# sets its own EXIT trap must call jobq_cleanup from it.
 
 # shellcheck source=scripts/lib/build.sh
 . "$(dirname "${BASH_SOURCE[0]}")/build.sh"
@@ -19,7 +21,7 @@ JOBQ_TMP=
 JOBQ_DATA=
 JOBQ_BIN=
 
-# install-deps.sh gives the modules to Debian's Python, or to one in the cache.
+# Find the Python that install-deps.sh set up: either the cached venv or the system interpreter.
 if [ -z "${PYTHON:-}" ]; then
 	for PYTHON in "$JOBQ_CACHE/python/bin/python3" /usr/bin/python3 python3; do
 		! command -v "$PYTHON" >/dev/null || break
@@ -27,11 +29,11 @@ if [ -z "${PYTHON:-}" ]; then
 fi
 export PYTHON
 
-# Makes the temporary directory. The other functions call this one when they need it.
+# Create the temporary directory, if not done already. The other functions call this as needed.
 jobq_tmp()
 {
 	[ -z "$JOBQ_TMP" ] || return 0
-	# The path is short, because the name of a Unix socket has at most 107 bytes.
+	# Keep the path short, because Unix socket paths are limited to 107 bytes.
 	JOBQ_TMP=$(mktemp -d "${JOBQ_TMP_PARENT:-/tmp}/jobq.XXXXXX") || exit 1
 	chmod 755 "$JOBQ_TMP"
 	chown "$JOBQ_OS_USER" "$JOBQ_TMP"
@@ -40,8 +42,8 @@ jobq_tmp()
 	trap 'exit 143' TERM HUP
 }
 
-# Creates a private installation with the jobq of this checkout. Sets JOBQ_BIN and JOBQ_BUILT to its
-# programs, and adds them to PATH. Export JOBQ_BUILT to share the installation with child scripts.
+# Build this checkout into a private installation. Sets JOBQ_BIN and JOBQ_BUILT to its bin
+# directory, and adds that to PATH. Export JOBQ_BUILT to share the installation with child scripts.
 # shellcheck disable=SC2120 # other scripts pass arguments
 jobq_build()
 {
@@ -53,8 +55,8 @@ jobq_build()
 	export PATH=$JOBQ_BIN:$PATH
 }
 
-# Copies the checkout to the new directory $1, where the server's user can read it. Leaves out build
-# results, and the data of any jobq-dev server.
+# Copy the checkout to a new directory $1 that the server's OS user can read, excluding build
+# artifacts and jobq-dev data directories.
 jobq_copy_checkout()
 {
 	mkdir "$1" || return 1
@@ -63,8 +65,9 @@ jobq_copy_checkout()
 		--exclude-tag-all=jobq-dev.tag . | tar -C "$1" -x --no-same-owner && chmod -R a+rX "$1"
 }
 
-# Starts a new cluster; the arguments are settings, name=value. fsync is on unless fsync=off is given.
-# JOBQ_PRELOAD= (empty) starts it without jobq. JOBQ_DISK is the directory for its data, if not the temporary one.
+# Create and start a cluster. The arguments are name=value settings; fsync is on by default. Set
+# JOBQ_PRELOAD to the empty string to start without jobq, or JOBQ_DISK to store the data outside the
+# temporary directory.
 jobq_start()
 {
 	local data
@@ -73,7 +76,7 @@ jobq_start()
 	data=${JOBQ_DISK:-$JOBQ_TMP}/data
 	mkdir -p "$JOBQ_TMP/socket"
 	chown "$JOBQ_OS_USER" "$JOBQ_TMP/socket"
-	chmod 700 "$JOBQ_TMP/socket" # other users cannot connect
+	chmod 700 "$JOBQ_TMP/socket" # keep other users from connecting
 	rm -rf "$data"
 	jobq_initdb "$data" -A trust --no-sync
 	jobq_configure "$data" listen_addresses= unix_socket_directories="$JOBQ_TMP/socket" \
@@ -106,7 +109,7 @@ jobq_restart()
 	jobq_up
 }
 
-# Leaves the process id in DIRECTORY/pooler.pid. The caller ends the process.
+# Start PgBouncer and write its PID to DIRECTORY/pooler.pid. The caller must stop it.
 jobq_start_pooler()
 {
 	bash "$JOBQ_SRC/scripts/lib/pooler-ini.sh" "$@" "pidfile=$1/pooler.pid" >"$1/pooler.ini"
@@ -120,7 +123,7 @@ jobq_sql()
 	"$JOBQ_BIN/psql" -X -q -A -t -v ON_ERROR_STOP=1 -c "$1"
 }
 
-# Stops every server whose data directory is below the temporary directory: also one that a killed test left.
+# Stop every server under the temporary directory, including any left behind by a killed test.
 jobq_stop_all()
 {
 	local pid
@@ -134,7 +137,7 @@ jobq_cleanup()
 	local rc=$?
 	if [ -n "$JOBQ_TMP" ]; then
 		jobq_stop_all
-		# The small disks of a test.
+		# Unmount any file systems that the tests have mounted.
 		awk -v dir="$JOBQ_TMP/" 'index($2, dir) == 1 { print $2 }' /proc/mounts | xargs -r umount -l
 		if [ -n "${JOBQ_KEEP:-}" ]; then
 			echo "kept: $JOBQ_TMP" >&2

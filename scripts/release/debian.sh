@@ -1,7 +1,7 @@
 #!/bin/bash
-# Builds the packages for this release of Debian, and checks them with lintian. It installs what it
-# needs and builds in this tree, so run it as root in a container or a chroot. Only Go, which
-# jobq-run needs, must already be in PATH.
+# Build packages for the running Debian release, and check them with lintian. This installs build
+# dependencies and builds in the source tree, so run it as root in a container or chroot. Go must
+# already be in PATH, for jobq-run.
 #
 #	debian.sh DIRECTORY
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -15,10 +15,11 @@ pg_buildext updatecontrol
 apt-get build-dep -P "$DEB_BUILD_PROFILES" -y --no-install-recommends ./
 dpkg-buildpackage -us -uc
 debian_version=$(dpkg-parsechangelog -S Version)
-# It leaves a directory behind.
+# Set TMPDIR, because lintian leaves a temporary directory behind.
 TMPDIR=$work lintian --fail-on error,warning --tag-display-limit 0 ../jobq_"$debian_version"_*.changes
 
-# The files of several releases of Debian lie side by side, and GitHub allows no tilde in a name.
+# Rename the packages: builds for different Debian releases need distinct names, and GitHub doesn't
+# allow tildes in asset names.
 release=$(. /etc/os-release && echo "$VERSION_CODENAME")
 for package in $(dh_listpackages); do
 	file=$(echo ../"${package}_$debian_version"_*.deb)

@@ -1,14 +1,14 @@
 #!/bin/bash
-# Builds the server and extension images for this machine's architecture with buildah, and saves
-# them as jobq-image-TAG-ARCH.tar for "docker load".
+# Build the server and extension images for this machine's architecture with buildah, and save them
+# as jobq-image-TAG-ARCH.tar for "docker load".
 #
 #	images.sh DIRECTORY BASE NAME
 #
-# The tag of BASE is the version of PostgreSQL. With postgres:18, the images are NAME:VERSION-pg18
-# and NAME:VERSION-pg18-extension. GO_IMAGE can name another image to build jobq-run in.
+# BASE must be tagged with the PostgreSQL version. For postgres:18, the images are NAME:VERSION-pg18
+# and NAME:VERSION-pg18-extension. Set GO_IMAGE to build jobq-run in a different image.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 base=$2
-name=${3,,} # that of a repository can have capital letters, and that of an image cannot
+name=${3,,} # image names must be lowercase, unlike repository names
 arch=$(buildah info --format '{{.host.arch}}')
 
 for target in server extension; do

@@ -14,5 +14,5 @@ go list -buildvcs=false -deps -f '{{with .Module}}{{if not (or .Main .Replace)}}
 	sort -u | while read -r module directory; do
 	printf '== %s\n\n%s\n\n' "$module" "$(cat "$directory"/LICENSE*)"
 done >"$out/licenses"
-# Debian's Go has no file with its license.
+# Debian's Go installation has no LICENSE file to copy.
 printf '== Go\n\nThe runtime and the standard library have the license of golang.org/x/text.\n' >>"$out/licenses"

@@ -2,7 +2,7 @@
 # Shared code for the release scripts. Each script builds from the source tree that contains it and
 # writes to the directory given as its first argument. Source this file to set "out", "version" and
 # "work" (a temporary directory) and change to the root of the tree.
-# shellcheck disable=SC2034 # the variables are for those scripts
+# shellcheck disable=SC2034 # used by the scripts that source this file
 set -eu -o pipefail
 
 die()

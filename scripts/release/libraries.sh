@@ -1,5 +1,5 @@
 #!/bin/bash
-# Makes the packages for npm and PyPI. Go has none: it fetches a module from the repository.
+# Build the npm and PyPI packages. Go needs no package, as it fetches modules from the repository.
 #
 #	libraries.sh DIRECTORY
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"

@@ -1,10 +1,11 @@
 #!/bin/bash
-# Makes the archive that PostgreSQL 18 loads from any directory, for this machine's architecture.
+# Build a binary archive for this machine's architecture that PostgreSQL 18 can load from any
+# directory.
 #
 #	portable.sh DIRECTORY
 #
-# It needs micromamba. conda-forge has a compiler for glibc 2.17 and the headers of the first
-# release of 18, so the library also loads with all later versions of both.
+# Requires micromamba. We build against conda-forge's glibc 2.17 and PostgreSQL 18.0, so that the
+# library also works with any newer glibc and any 18.x server.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 arch=$(uname -m)
 name=jobq-$version-pg18-linux-$arch
@@ -23,7 +24,7 @@ tar -c --exclude='*.o' Makefile jobq.control src tools/jobq-{top,move} tools/web
 	tar -x -C "$work/build"
 make -s -C "$work/build" -j"$(nproc)" PG_CONFIG=pg_config DESTDIR="$work/installed" install
 "$arch-conda-linux-gnu-strip" -o "$work/$name/lib/jobq.so" "$work/build/jobq.so"
-# Otherwise the library would search a temporary directory, which any user could create.
+# The rpath points to a temporary directory that any user could recreate, so remove it.
 patchelf --remove-rpath "$work/$name/lib/jobq.so"
 cp "$work/installed$(pg_config --sharedir)"/extension/* "$work/$name/share/extension"
 cp LICENSE tools/web/vendor/*.LICENSE "$work/$name"

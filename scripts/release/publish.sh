@@ -1,6 +1,6 @@
 #!/bin/bash
-# Attaches the files of a directory and their checksums to a new release on GitHub. It needs gh, with
-# GH_TOKEN and GH_REPO. If IMAGE_REGISTRY is set, it first pushes the images there, as GITHUB_ACTOR.
+# Create a GitHub release, and upload the files in DIRECTORY along with their checksums. Requires
+# gh, GH_TOKEN and GH_REPO. If IMAGE_REGISTRY is set, first push the images there as GITHUB_ACTOR.
 #
 #	publish.sh DIRECTORY
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -38,5 +38,5 @@ done
 sha256sum -- * >"$work/SHA256SUMS"
 mv "$work/SHA256SUMS" .
 gh release create "v$version" "${options[@]}" -- *
-# Go finds the versions of a module in a folder by tags that begin with this folder.
+# A Go module in a subdirectory needs version tags prefixed with that directory.
 gh api "repos/$GH_REPO/git/refs" -f ref="refs/tags/clients/go/v$version" -f sha="$commit"

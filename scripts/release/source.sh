@@ -1,8 +1,8 @@
 #!/bin/bash
-# Makes the source archive from the last commit. The other files of a release are made from it.
+# Build the source archive from HEAD. All other release artifacts are built from this archive.
 #
-#	source.sh DIRECTORY               the commit as it is
-#	source.sh DIRECTORY TAG ADDRESS   a release, with the URL of its repository and its date in it
+#	source.sh DIRECTORY               archive the commit unchanged
+#	source.sh DIRECTORY TAG ADDRESS   archive a release, stamped with its date and repository URL
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 git diff --quiet HEAD || die 'commit your changes first'

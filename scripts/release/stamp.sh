@@ -1,6 +1,6 @@
 #!/bin/bash
-# Writes the URL of the repository and the date of a release into the descriptions of the packages.
-# It changes this tree, so run it in a copy.
+# Write the repository URL and release date into the package metadata. This edits the source tree in
+# place, so run it in a copy.
 #
 #	stamp.sh ADDRESS DATE
 set -eu
@@ -8,7 +8,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 address=$1
 [[ $address =~ ^https://[[:alnum:]._:/-]+$ ]] || { echo "error: \"$address\" is not an HTTPS URL" >&2; exit 1; }
 
-# add FILE PATTERN LINES: adds the lines after the line that begins with the pattern.
+# add FILE PATTERN LINES: insert LINES after the line that starts with PATTERN.
 add()
 {
 	grep -q "^$2" "$1" || { echo "error: $1 has no line that begins with $2" >&2; exit 1; }

@@ -13,8 +13,8 @@ find src -name '*.c' -delete
 echo '#define WORD "first header"' >src/base/compat.h
 echo 'const char *words = WORD ", first source";' >src/jobq.c
 
-# installs built|cached TEXT [MAKE ARGUMENT...]: the installed files come from a new build or from
-# the cache, and contain the text.
+# installs built|cached TEXT [MAKE ARGUMENT...]: install jobq, and check that it was built or taken
+# from the cache as expected, and that the installed files contain TEXT.
 installs()
 {
 	local how=cached
@@ -30,7 +30,7 @@ fails_twice()
 	! installs built '' && ! installs cached '' && grep 'jobq.c.*error' "$JOBQ_TMP/output"
 }
 
-# The compiler changes the checkout, as an editor might during a build.
+# Simulate saving a file during a build, using a compiler wrapper that edits the checkout.
 edit_during_build()
 {
 	printf 'sed -i s/second/third/ %q; exec cc "$@"\n' "$JOBQ_SRC/src/jobq.c" >"$JOBQ_TMP/cc"
@@ -38,7 +38,7 @@ edit_during_build()
 		installs built 'third source' CC="bash $JOBQ_TMP/cc"
 }
 
-# As in a minor update, the server changes while its path stays the same.
+# Simulate a minor version upgrade, which changes the server binary but not its path.
 updated_server()
 {
 	local bin

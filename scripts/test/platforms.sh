@@ -32,7 +32,8 @@ new_system()
 	rm -rf "$bin" && mkdir "$bin" && ln -s "$@" "$bin"
 }
 
-# new_linux UID OS_RELEASE_LINE...: simulates a distribution that lacks make, as does its apt.
+# new_linux UID OS_RELEASE_LINE...: simulates a distribution where make is neither installed nor
+# available from apt.
 new_linux()
 {
 	new_system /usr/bin/*
@@ -43,7 +44,8 @@ new_linux()
 	stub apt-get 'echo "apt-get $*"; exit 100'
 }
 
-# stops PROBLEM COMMAND...: each command fails, starts by reporting the problem, and offers Docker.
+# stops PROBLEM COMMAND...: checks that each command fails, reports PROBLEM first and suggests
+# Docker.
 stops()
 {
 	local command errors
@@ -63,7 +65,8 @@ disconnects()
 	! eval "$(PATH=$bin tools/jobq-dev env)" && [[ $PGHOST == *.invalid ]]
 }
 
-# Any other program, or a builtin that differs in Bash 3.2, prints an error before the advice.
+# Provide a minimal set of programs and builtins. If a script uses anything else before its platform
+# check, the resulting error message fails the test.
 new_system /usr/bin/{bash,cat,dirname}
 echo 'enable -n mapfile readarray declare' >"$JOBQ_TMP/old-bash"
 stub uname 'echo Darwin'

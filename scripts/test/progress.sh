@@ -11,7 +11,7 @@ export OUTPUT=$JOBQ_TMP/output
 
 printf '%s\n' 'good quick 2 test good.sh' 'bad quick 2 test bad.sh' >test/suites.txt
 echo 'echo 3 passed, 0 failed' >good.sh
-# This suite keeps running until check.sh has printed the awaited text.
+# This suite blocks until check.sh has printed $AWAITED.
 cat >bad.sh <<'END'
 echo 'not ok - the example'
 until grep -qF "$AWAITED" "$OUTPUT"; do sleep 0.1; done
@@ -19,7 +19,7 @@ echo '4 passed, 1 failed'
 exit 1
 END
 
-# shows TEXT COMMAND...: the command prints the text while the suite is running, and then fails.
+# shows TEXT COMMAND...: checks that the command prints TEXT while the suite is running, then fails.
 shows()
 {
 	local status

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Lets a test run the examples of a Markdown page. Source this file.
+# Extracts code examples from a Markdown page, so that tests can run them. Source this file.
 
 # blocks PAGE HEADING LANGUAGE: prints the code blocks in this language, from the heading up to the
 # next heading of any level.

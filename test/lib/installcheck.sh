@@ -1,24 +1,24 @@
 #!/bin/bash
-# The suites of test/check.sh that "make installcheck" or prove runs, on a private server. The last
-# line is "N passed, N failed".
+# Run a test/check.sh suite that uses "make installcheck" or prove, against a temporary server. The
+# last line of output is "N passed, N failed".
 #
 #	installcheck.sh regress|isolation|sql-long|pgtap|tap|tap-long|router [FILE...]
-#	installcheck.sh packager [MAKE ARGUMENT...]    a build without debug points, on a server with
-#	                                               default settings
+#	installcheck.sh packager [MAKE ARGUMENT...]    test a build without debug points, on a server
+#	                                               with default settings
 set -u
 cd "$(dirname "$0")/../.." || exit 1
 . scripts/lib/server.sh
 suite=$1
 shift
 
-# A later argument of make replaces an earlier one, so each caller turns on what it wants to run.
+# Run "make installcheck". Callers select the tests by overriding make variables.
 installcheck()
 {
 	as_pg env -u MAKEFLAGS make -s -C "$work" installcheck PG_CONFIG="$JOBQ_BIN/pg_config" \
 		PROVE_FLAGS=--timer "$@"
 }
 
-# Prints those of the given files that belong to the quick set.
+# Filter the given files down to those in the quick set.
 quick()
 {
 	printf '%s\n' "$@" | grep -vxFf test/long.txt
@@ -37,13 +37,13 @@ default_files()
 	esac
 }
 
-# Prints the names of the chosen tests whose files have the extension $1.
+# Print the names of the selected tests with file extension $1.
 names()
 {
 	printf '%s\n' "${files[@]}" | sed -n "s|.*/\(.*\)\.$1$|\1|p" | xargs
 }
 
-# Each file gets a database of its own.
+# Run each pgTAP file in its own database.
 pgtap()
 {
 	local file db result=0
@@ -56,13 +56,13 @@ pgtap()
 }
 
 if [ "$suite" = packager ]; then
-	# Without the precompiled header, which would hide a missing #include.
+	# Build without the precompiled header, which could hide a missing #include.
 	unset JOBQ_BUILT
 	jobq_build WERROR=1 PRECOMPILE= || exit 1
 else
 	jobq_build WERROR=1 DEBUG=1 || exit 1
 fi
-# The tests write beside their files, and other suites run at the same time.
+# Work in a private copy, because the tests write into the source tree and suites run concurrently.
 work=$JOBQ_TMP/work
 jobq_copy_checkout "$work" || exit 1
 chown -R "$JOBQ_OS_USER" "$work"
@@ -70,7 +70,7 @@ export PG_TEST_TIMEOUT_DEFAULT=$((120 * ${JOBQ_TIMEOUT_SCALE:-1})) TMPDIR=$JOBQ_
 
 files=("$@")
 [ $# -gt 0 ] || mapfile -t files < <(default_files)
-[ "$suite" = packager ] || echo "test files: ${#files[@]}" # check.sh computes the progress from this
+[ "$suite" = packager ] || echo "test files: ${#files[@]}" # parsed by check.sh to show progress
 
 case $suite in
 	regress | isolation | sql-long)
@@ -97,14 +97,14 @@ log=$JOBQ_TMP/log
 "${run[@]}" 2>&1 | tee "$log"
 status=${PIPESTATUS[0]}
 
-# PostgreSQL 15 lets a test pass that has died, if that was accepted as its output.
+# PostgreSQL 15's pg_regress passes a test whose process failed, as long as the output matches.
 ! grep -q 'test process exited' "$log" || status=1
 
 if [ "$status" != 0 ]; then
 	for diffs in "$work"/{,output_iso/}regression.diffs; do
 		[ ! -s "$diffs" ] || head -200 "$diffs"
 	done
-	# The logs of a TAP test say why it has died.
+	# Show the logs of failed TAP tests, which explain why they died.
 	sed -nE 's|^\S+/(\w+)\.pl +\(Wstat.*|\1|p' "$log" | while read -r name; do
 		tail -n 15 "$work"/tmp_check/log/*"$name"*
 	done
@@ -119,7 +119,8 @@ if grep -ashE -A25 'was terminated by signal|TRAP:|PANIC:|ERROR: AddressSanitize
 	status=1
 fi
 
-# pg_regress has two formats, one up to PostgreSQL 15 and one since. A permutation counts as a test.
+# pg_regress changed its output format in PostgreSQL 16, so accept both. Each isolation permutation
+# counts as a test.
 permutations=$(cat "$work"/output_iso/results/*.out 2>/dev/null | grep -c '^starting permutation')
 awk -v status="$status" -v passed="$permutations" '
 	/\.\.\. ok|^ok [0-9]+ +- /            { passed++ }

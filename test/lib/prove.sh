@@ -1,7 +1,7 @@
 #!/bin/bash
-# Runs the TAP tests of "make installcheck", or says why it cannot.
+# Run the TAP tests for "make installcheck", or explain why they are being skipped.
 #
-#	prove.sh DIRECTORY_OF_THE_SERVER'S_MODULES PROVE ARGUMENT...
+#	prove.sh POSTGRES_PERL_MODULE_DIR PROVE ARGUMENT...
 set -eu
 modules=$1
 shift
@@ -11,8 +11,8 @@ if ! perl -MIPC::Run -e 1 2>/dev/null || [ ! -e "$modules/PostgreSQL/Test/Cluste
 fi
 [ "$(id -u)" = 0 ] || exec "$@"
 
-# The tests start servers, and PostgreSQL refuses to run as root. So they run as another user, in a
-# copy of this directory, which that user may not be able to read. Their logs are copied back.
+# PostgreSQL refuses to run as root, so run the tests as another user. That user may be unable to
+# read this directory, so work in a copy and bring the logs back afterward.
 # shellcheck source=scripts/lib/server.sh
 . "$(dirname "$0")/../../scripts/lib/server.sh"
 jobq_tmp

@@ -1,19 +1,22 @@
 #!/bin/bash
-# Builds a PostgreSQL server that finds errors of extensions, and prints the path of its pg_config. Run it as root on Debian.
+# Build a PostgreSQL server that detects memory errors in extensions, and print the path to its
+# pg_config. Run as root on Debian.
 #
 #	PG_CONFIG=$(bash test/lib/sanitized-server.sh)
 #
-# The server has assertions, and is linked with the address sanitizer. PostgreSQL's memory contexts take large blocks from malloc(), so the
-# sanitizer alone would see no overflow and no use after pfree(). But the source has marks for valgrind at each of these places, and around
-# pinned pages and locked index pages. A header in place of valgrind's own makes them marks for the sanitizer.
+# The server has assertions enabled and is linked with AddressSanitizer. Memory contexts allocate
+# large blocks from malloc(), so ASan alone would miss chunk overruns and use after pfree().
+# However, PostgreSQL has Valgrind annotations for those cases, and for buffer pins and index page
+# locks. We substitute a header that maps the annotations to ASan calls.
 #
-# The source is Debian's package. The result stays in /var/tmp; the first call takes some 10 minutes of one processor.
+# We build from Debian's source package, and cache the result in /var/tmp. The first run takes about
+# 10 CPU minutes.
 set -eu
 . "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/server.sh"
 v=$("$(jobq_pg_config)" --version | sed -E 's/^PostgreSQL ([0-9]+).*/\1/')
 prefix=/var/tmp/jobq-sanitized-server-$v
 script=$(realpath "${BASH_SOURCE[0]}")
-if cmp -s "$script" "$prefix/built"; then # else another version of this script has built it
+if cmp -s "$script" "$prefix/built"; then # reuse the build unless this script has changed
 	echo "$prefix/bin/pg_config"
 	exit
 fi
@@ -44,7 +47,7 @@ extern void __asan_unpoison_memory_region(void const volatile *start, size_t siz
 #define VALGRIND_MEMPOOL_ALLOC(context, start, size) __asan_unpoison_memory_region(start, size)
 #define VALGRIND_MEMPOOL_CHANGE(context, old, start, size) __asan_unpoison_memory_region(start, size)
 EOF
-# The server's own code is not instrumented: that would take twice as long, and only finds errors of PostgreSQL.
+# Don't instrument the server itself. That would take twice as long and find only PostgreSQL bugs.
 ./configure --prefix="$prefix" --enable-cassert --without-readline --without-zlib --without-icu \
 	CFLAGS='-O1 -w -fno-omit-frame-pointer' CPPFLAGS="-DUSE_VALGRIND -I$prefix/include"
 export ASAN_OPTIONS=detect_leaks=0

@@ -1,28 +1,30 @@
 #!/bin/bash
-# Shows that a minimal Debian needs nothing but the checkout: runs the README's two commands in a
-# new chroot. As root, on Debian. test/check.sh uses it for other versions of PostgreSQL.
+# Run the README's two commands in a fresh chroot, to verify that the checkout works on a minimal
+# Debian system. Run as root on Debian. test/check.sh also uses this to test other PostgreSQL
+# versions.
 #
-#	bash test/packaging/chroot.sh [-w] [-k] [-n] [-g] [-f FILE]... [-d RELEASE | -p VERSION] [COMMAND...]
+#	chroot.sh [-w] [-k] [-n] [-g] [-f FILE]... [-d RELEASE | -p VERSION] [COMMAND...]
 #
-#	-w          the working tree as it stands, not the last commit
-#	-k          keep the chroot and print where it is
-#	-n          a new base system even when one is cached
-#	-g          copy this machine's Go to /opt/go, which is not in PATH
-#	-f FILE     this file, too, at the same place
-#	-d RELEASE  this Debian release: bookworm (12), trixie (13). Without it, that of this machine
-#	-p VERSION  the Debian release with this version of PostgreSQL: 15, 17, 18 or 19. The packages
-#	            that the tests need are cached with the base system, and only the commands print
-#	            something, unless an error occurs
+#	-w          use the working tree instead of HEAD
+#	-k          keep the chroot and print its path
+#	-n          rebuild the base system even if it is cached
+#	-g          copy the host's Go to /opt/go, which is not in PATH
+#	-f FILE     copy this file to the same path in the chroot
+#	-d RELEASE  Debian release: bookworm (12) or trixie (13); defaults to the host's
+#	-p VERSION  use the Debian release that ships PostgreSQL 15, 17, 18 or 19. The test
+#	            dependencies are cached with the base system, and only errors and the
+#	            commands' own output are printed
 #
-# Each command is one argument. The default is 'bash examples/demo.sh' 'bash test/check.sh'.
-# The mirror is that of this machine's apt. The base system is kept in ${XDG_CACHE_HOME:-/var/tmp}.
-# All mounts and processes live in namespaces of their own and end with this script.
-# The exit status is 1 if a command fails, and 77 if no Debian root can be made on this machine.
+# Pass each command as a single argument. The defaults are 'bash examples/demo.sh' and 'bash
+# test/check.sh'. We use the host's apt mirror, and cache the base system in
+# ${XDG_CACHE_HOME:-/var/tmp}. Mounts and processes are confined to private namespaces, so none
+# outlive the script. The exit status is 1 if a command fails, or 77 if this host cannot create a
+# Debian chroot.
 #
-# The chroot downloads packages as this machine does: with its resolver, its proxies, its own
-# certificates (/usr/local/share/ca-certificates), /etc/pip.conf, /etc/npmrc, and the variables that
-# pass() names below. A user's own files may hold passwords, so they are copied only if -f names
-# them: -f ~/.m2/settings.xml
+# To download packages, the chroot inherits the host's resolver, proxies, local certificates
+# (/usr/local/share/ca-certificates), /etc/pip.conf, /etc/npmrc and the variables given to pass()
+# below. Per-user configuration may contain passwords, so it is copied only on request, as in "-f
+# ~/.m2/settings.xml".
 set -u
 
 die()
@@ -31,7 +33,7 @@ die()
 	exit 1
 }
 
-# No Debian root can be made on this machine.
+# Report that this host cannot create a Debian chroot, and exit with the "skipped" status.
 impossible()
 {
 	echo "error: $*" >&2
@@ -71,13 +73,14 @@ done
 shift $((OPTIND - 1))
 [ $# -gt 0 ] || set -- 'bash examples/demo.sh' 'bash test/check.sh'
 
-# apt's sources, both formats, as lines: URI SUITE COMPONENT... (options in brackets dropped, several URIs or suites multiplied out)
+# Print apt's sources, from both file formats, as "URI SUITE COMPONENT..." lines. Bracketed options
+# are dropped, and entries with several URIs or suites are expanded.
 apt_sources()
 {
 	cat /etc/apt/sources.list /etc/apt/sources.list.d/*.list 2>/dev/null |
 		sed -nE 's/^[[:space:]]*deb[[:space:]]+(\[[^]]*\][[:space:]]*)?//p' | sed 's/#.*//'
 	cat /dev/null /etc/apt/sources.list.d/*.sources 2>/dev/null | awk -v RS= '
-		# RS= reads a stanza; comment lines do not belong to it.
+		# With an empty RS, each record is a whole stanza. Skip any comment lines in it.
 		{
 			split("", f); key = ""
 			n = split($0, lines, "\n")
@@ -104,14 +107,14 @@ case $version in
 	*) die "no Debian release is known for PostgreSQL $version" ;;
 esac
 
-# Prints a heading; not with -p.
+# Print a heading, unless -p was given.
 say()
 {
 	[ -n "$version" ] || printf '%s\n' "$@"
 }
 say "== $release from $mirror"
 
-# A file or directory of this machine at the same place in the chroot; what links point to, not the links.
+# Copy a host file or directory to the same path in the chroot, following symlinks.
 copy_in()
 {
 	mkdir -p "$root$(dirname "$1")"
@@ -125,7 +128,7 @@ finish()
 {
 	local rc=$?
 	trap - EXIT
-	# The chroot is removed only once nothing is mounted in it: /dev is the real one.
+	# Unmount everything before removing the chroot, since it has the host's devices bind-mounted.
 	awk -v r="$root/" 'index($2, r) == 1 { print $2 }' /proc/self/mounts | sort -r | while read -r m; do umount -l "$m"; done
 	if [ -n "$keep" ]; then
 		echo "kept: $root"
@@ -138,8 +141,8 @@ trap finish EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM HUP
 
-# Saves the chroot in a file, as the base system of later runs, without what is mounted there. Only
-# root can read the file, because it can contain settings of this machine.
+# Archive the chroot, excluding mounts, as the base system for later runs. The archive may contain
+# host configuration, so make it readable only by root.
 save_base()
 {
 	local base=$1
@@ -147,7 +150,7 @@ save_base()
 	(umask 077 && tar -C "$root" --one-file-system --exclude=./jobq -cf "$base.$$" . && mv "$base.$$" "$base") || die "cannot write $base"
 }
 
-# The base system is cached twice: bare, and for -p with the packages of the tests.
+# We cache two base systems: a bare one, and one with the test dependencies for -p.
 bare=${XDG_CACHE_HOME:-/var/tmp}/jobq-base-$release-$(dpkg --print-architecture).tar
 base=${bare%.tar}${version:+-pg$version}.tar
 [ -z "$new" ] || rm -f "$bare" "$base"
@@ -166,9 +169,9 @@ else
 	chroot "$root" apt-get clean
 	save_base "$bare"
 fi
-chmod 755 "$root" # it is the root directory of the server's user too
+chmod 755 "$root" # the server's OS user must be able to access /
 
-# What this machine needs to reach the mirror, the chroot needs too.
+# Copy the host's network and apt configuration, so that the chroot can reach the mirror.
 cp -L /etc/resolv.conf "$root/etc/resolv.conf" 2>/dev/null
 cp -L /etc/hosts "$root/etc/hosts" 2>/dev/null
 apt_sources | awk -v s="$suite" -v r="$release" '
@@ -180,8 +183,9 @@ if [ "$version" = 19 ]; then
 fi
 apt-config dump | grep -E '^Acquire::(http|https|ForceIPv4|Check-Valid-Until|Check-Date)' >"$root/etc/apt/apt.conf.d/90host"
 
-# And what it needs to reach registries. Its own certificates: whoever installs ca-certificates in there, as the drivers' languages do,
-# gets them with the others, also for Java; until then there is this machine's bundle of all.
+# Copy the host's CA certificates for access to package registries. If ca-certificates is later
+# installed in the chroot, it adds the local certificates to the system and Java trust stores. Until
+# then, the chroot uses a copy of the host's bundle.
 bundle=/etc/ssl/certs/ca-certificates.crt
 local_certs=/usr/local/share/ca-certificates
 [ -z "$(find "$local_certs" -name '*.crt' 2>/dev/null)" ] || copy_in "$local_certs"
@@ -204,14 +208,14 @@ pass()
 pass http_proxy https_proxy no_proxy HTTP_PROXY HTTPS_PROXY NO_PROXY
 pass PIP_INDEX_URL PIP_EXTRA_INDEX_URL PIP_TRUSTED_HOST PIP_DEFAULT_TIMEOUT npm_config_registry NPM_CONFIG_REGISTRY
 pass JOBQ_TIMEOUT_SCALE GOPROXY GONOPROXY GOPRIVATE GOINSECURE GOSUMDB GONOSUMDB MAVEN_OPTS MAVEN_ARGS
-# These name a file.
+# These variables point to files, which must be copied too.
 for v in SSL_CERT_FILE NODE_EXTRA_CA_CERTS PIP_CERT REQUESTS_CA_BUNDLE CURL_CA_BUNDLE; do
 	[ -f "${!v:-}" ] || continue
 	pass "$v"
 	[ -e "$root${!v}" ] || copy_in "${!v}"
 done
 
-# The checkout and nothing else.
+# Copy the source tree, without build artifacts.
 mkdir "$root/jobq"
 if [ -n "$working_tree" ]; then
 	tar -c --exclude=./.git --exclude='*.o' --exclude='*.bc' --exclude='*.so' --exclude='./jobq--*.sql' . | tar -x --no-same-owner -C "$root/jobq"
@@ -236,7 +240,7 @@ mkdir "$root/dev/shm" "$root/dev/pts"
 mount -t tmpfs -o mode=1777 tmpfs "$root/dev/shm"
 mount -t devpts -o newinstance,ptmxmode=666 devpts "$root/dev/pts" && ln -s pts/ptmx "$root/dev/ptmx"
 
-# Runs a command in the copy of the checkout.
+# Run a command inside the chroot, in its copy of the checkout.
 inside()
 {
 	chroot "$root" /usr/bin/env -i PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin HOME=/root CI=true "${settings[@]}" \
@@ -245,7 +249,7 @@ inside()
 
 if [ -n "$install" ]; then
 	inside 'apt-get -q update >/dev/null; bash scripts/install-deps.sh test && apt-get clean' || die "could not install the test dependencies"
-	# Some packages make directories for sockets there.
+	# Some packages create socket directories in /tmp. Keep those out of the cache.
 	find "$root/tmp" -mindepth 1 -delete
 	save_base "$base"
 fi
@@ -271,7 +275,7 @@ if [ "$before" != "$(contents)" ]; then
 	diff <(echo "$before") <(contents)
 	failed=1
 fi
-# Java leaves a directory wherever it has run, be it in the installation of its package.
+# Ignore hsperfdata directories, which the JVM leaves behind even during package installation.
 left=$(find "$root/tmp" "$root/dev/shm" -mindepth 1 -maxdepth 1 ! -name 'hsperfdata_*')
 if [ -n "$left" ]; then
 	echo "left behind: ${left//$root/}"

@@ -1,10 +1,10 @@
 #!/bin/bash
-# Makes the source archive and the packages of the libraries from the last commit, with the scripts
-# of a release, and uses them as a user would. It publishes nothing.
+# Build the source archive and the client library packages from HEAD with the release scripts, then
+# install and use them as a user would. Nothing is published.
 #
 #	bash test/check.sh dist
 #
-# The files stay in the directory that the argument names, if there is one.
+# If a directory is given as an argument, the artifacts are saved there.
 set -eu
 . "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/server.sh"
 ADDRESS=https://example.org/jobq
@@ -19,7 +19,7 @@ cd "$work/clone"
 version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" jobq.control)
 out=$work/out
 
-# refuses MESSAGE TAG: source.sh fails with this message.
+# refuses MESSAGE TAG: check that source.sh fails with this message.
 refuses()
 {
 	local said
@@ -27,7 +27,7 @@ refuses()
 		jobq_die "expected source.sh to fail with \"$1\", got: $said"
 }
 
-# Commits a heading of the changelog with this date.
+# Set the release date in the changelog heading, and commit.
 date_changelog()
 {
 	sed -i "s/^## $version - .*/## $version - $1/" CHANGELOG.md
@@ -74,13 +74,13 @@ unzip -p "$out"/jobq_client-*.whl '*/LICENSE' | cmp - "$work/clone/LICENSE"
 unzip -p "$out"/jobq_client-*.whl '*/METADATA' | grep -F $ADDRESS >/dev/null
 
 echo '== publishing'
-# This gh notes its arguments, and makes the tag that it is asked for in the clone.
+# Stub out gh with a script that logs its arguments and creates the requested tag in our clone.
 cat >"$work/venv/bin/gh" <<END
 #!/bin/bash
 echo "\$*" >>$work/gh.log
 [ "\$1" != api ] || git -C $work/clone update-ref "\${4#ref=}" "\${6#sha=}"
 END
-# This docker logs its arguments too. Each image file contains what loading it would print.
+# Stub out docker too. Each fake image file contains the output that "docker load" should print.
 cat >"$work/venv/bin/docker" <<END
 #!/bin/bash
 echo "\$*" >>$work/docker.log
@@ -104,7 +104,7 @@ grep -q "^release create v$version .* SHA256SUMS" "$work/gh.log" || jobq_die "un
 	jobq_die '--prerelease must be passed for release candidates, and only for those'
 
 echo '== Go'
-# An application fetches the module by that tag. Git reads the clone in place of the address.
+# Fetch the Go module by its tag, as an application would, with Git redirected to our clone.
 mkdir "$work/go"
 cd "$work/go"
 printf 'package main\n\nimport _ "jobq"\n\nfunc main() {}\n' >main.go

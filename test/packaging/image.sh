@@ -27,8 +27,9 @@ die()
 	exit 1
 }
 
-# Debian's PostgreSQL 17, with what the official image has and the Dockerfile relies on: PG_MAJOR, and one sample for all clusters.
-# With Go and certificates, it also stands in for the Go image.
+# Build a stand-in for the official image from Debian's PostgreSQL 17, adding the two things our
+# Dockerfile relies on: PG_MAJOR and a version-independent postgresql.conf.sample. It includes Go
+# and CA certificates, so that it can double as the Go image.
 root=$(bash test/packaging/chroot.sh -w -k -g -p 17 \
 	'apt-get update && apt-get install -y ca-certificates' | sed -n 's/^kept: //p')
 [ -n "$root" ] || die 'could not create the base system'
@@ -47,7 +48,7 @@ buildah rm "$base" >/dev/null
 bash "$store/jobq/scripts/release/stamp.sh" https://example.org/jobq "$(date +%F)"
 bash "$store/jobq/scripts/release/images.sh" "$store/out" localhost/jobq-base:17 localhost/Owner/jobq >"$store/log" 2>&1 ||
 	die "could not build the images: $(tail -30 "$store/log")"
-# What follows tests the files, as a user loads them.
+# Reload the images from the saved archives, so that we test what users will download.
 buildah rmi -a -f >/dev/null
 version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" jobq.control)
 for tag in "$version"-pg17{,-extension}; do
@@ -59,7 +60,7 @@ done
 c=$(buildah from "localhost/owner/jobq:$version-pg17")
 [[ $(buildah run "$c" -- jobq-run --version) == *"$version"* ]] || die 'jobq-run --version failed'
 buildah run "$c" -- grep -q '^tcp_keepalives_idle' /usr/share/postgresql/postgresql.conf.sample || die 'TCP keepalives are not configured'
-# shellcheck disable=SC2016 # the variables are those of the inner shell
+# shellcheck disable=SC2016 # expanded by the inner shell
 state=$(buildah run "$c" -- setpriv --reuid=postgres --regid=postgres --init-groups env HOME=/tmp bash -ec '
 	initdb -D /tmp/data >/dev/null
 	pg_ctl -D /tmp/data -o "-k /tmp -h \"\"" -l /tmp/log -w start >/dev/null

@@ -1,12 +1,12 @@
 #!/bin/bash
-# Builds the Debian packages of this checkout, installs and uses them as the manual says, runs
-# debian/tests, and removes them again. It changes the machine, so run it in a new Debian root:
+# Build the Debian packages, install and use them as the manual describes, run debian/tests, and
+# uninstall them. This modifies the system, so run it in a fresh Debian chroot:
 #
 #	bash test/check.sh package
 #
-# The packages stay in the directory that the argument names, if there is one. INSTALLCHECK can have
-# arguments for "make installcheck", such as 'REGRESS=signals ISOLATION= TAP_TESTS='.
-# shellcheck disable=SC2016 # it writes scripts, whose variables are theirs
+# If a directory is given as an argument, the packages are saved there. Set INSTALLCHECK to pass
+# arguments to "make installcheck", such as 'REGRESS=signals ISOLATION= TAP_TESTS='.
+# shellcheck disable=SC2016 # the generated scripts expand their own variables
 set -eu
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . scripts/lib/checks.sh
@@ -29,7 +29,7 @@ quiet()
 	"$@" >/var/tmp/package.log 2>&1 || { tail -40 /var/tmp/package.log >&2; die "$*"; }
 }
 
-# A Debian root shares the ports of its machine, and the manual's commands use the usual one.
+# The chroot shares the host's network, and the manual's commands use the default port.
 ! (: </dev/tcp/127.0.0.1/5432) 2>/dev/null || die 'port 5432 is already in use'
 
 step 'build'
@@ -42,7 +42,8 @@ mkdir "$work/jobq"
 tar -c --exclude=./.git --exclude='*.o' --exclude='*.so' --exclude='*.bc' . | tar -x --no-same-owner -C "$work/jobq"
 cd "$work"
 quiet bash jobq/scripts/release/stamp.sh https://example.org/jobq "$(date +%F)"
-# Only the release gets the Go of "chroot.sh -g". The documented installation must work without Go.
+# Put Go (from "chroot.sh -g") in PATH only for the release build, since the documented installation
+# must work without it.
 PATH=/opt/go/bin:$PATH quiet bash jobq/scripts/release/debian.sh .
 ls -- *.deb
 [ "$(dpkg-deb --field jobq-tools_*.deb Homepage)" = https://example.org/jobq ] || die 'the Homepage field is missing or wrong'
@@ -55,12 +56,12 @@ as_postgres()
 {
 	setpriv --reuid=postgres --regid=postgres --init-groups env HOME=/var/lib/postgresql "$@"
 }
-# A new user follows the manual, with this Debian release's version of PostgreSQL, and then runs the
-# examples at the top of the README.
+# Act as a new user: follow the installation guide, substituting this Debian release's PostgreSQL
+# version, then run the examples at the top of the README.
 blocks jobq/doc/operations/installation.md 'Debian and Ubuntu' shell | sed "s/\b17\b/$version/g" >install.sh
 blocks jobq/README.md jobq sql >first_job.sql
 blocks jobq/README.md jobq python >first_job.py
-# As on a user's machine, the server starts when it is installed.
+# Let the server start on installation, as it would on a user's machine.
 echo 'APT::Install-Recommends "false";' >/etc/apt/apt.conf.d/90user
 if [ ! -d /run/systemd/system ]; then
 	printf '#!/bin/sh\n[ "$1" = postgresql ] || exit 101\n' >/usr/sbin/policy-rc.d
@@ -87,7 +88,7 @@ kill "$worker"
 wait "$worker" || die "the worker exited with status $?: $(cat first_job.log)"
 bad=$(as_postgres psql -d root -XAtc 'SELECT * FROM jobq.verify()')
 [ -z "$bad" ] || die "verify: $bad"
-# The other steps use the database postgres.
+# The remaining steps use the postgres database.
 as_postgres psql -qc 'DROP DATABASE root WITH (FORCE)' -c 'DROP ROLE root' -c 'CREATE EXTENSION jobq' \
 	-c "SELECT jobq.create_queue('mail')" >/dev/null
 
@@ -106,14 +107,14 @@ quiet jobq-run --version
 unit=$(dpkg -L jobq-run | grep '/jobq-run@\.service$') || die 'jobq-run has no systemd unit'
 grep -q '^ExecStart=/usr/bin/jobq-run ' "$unit" || die "wrong command in the unit file: $(grep ExecStart "$unit")"
 ! command -v systemd-analyze >/dev/null || systemd-analyze verify "$unit"
-# It shows a round, and continues until it is stopped.
+# jobq-top runs until it is killed, so start it in the background and wait for the first screen.
 setpriv --reuid=postgres --regid=postgres --init-groups jobq-top -v clear=0 >jobq-top.log 2>&1 &
 top=$!
 becomes grep -q '^mail ' jobq-top.log || die "unexpected jobq-top output: $(cat jobq-top.log)"
 kill "$top"
 
 step 'dashboard'
-# The service as its unit starts it. With IFS empty, CONNECT stays one word, as for systemd.
+# Run the command from the systemd unit. An empty IFS keeps CONNECT as one word, as systemd does.
 as_postgres psql -qc "CREATE ROLE ops LOGIN PASSWORD 'secret'" -c "SELECT jobq.grant_queue('mail', 'ops', '{manage}')" >/dev/null
 unit=$(dpkg -L jobq-web | grep '/jobq-web\.service$')
 ! command -v systemd-analyze >/dev/null || systemd-analyze verify "$unit"
@@ -132,7 +133,7 @@ kill "$web"
 wait "$web" || die "jobq-web exited with status $?"
 
 step 'autopkgtest'
-# The regression tests expect their notices.
+# Unset PGOPTIONS, because the regression tests' expected output includes notices.
 env -u PGOPTIONS autopkgtest --no-built-binaries --user=postgres --env=INSTALLCHECK="${INSTALLCHECK:-}" ./jobq -- null \
 	>autopkgtest.log 2>&1 || die "debian/tests: $(grep -vE '^[0-9-]{10} |\.\. ok |skipped: ' autopkgtest.log | tail -300)"
 grep -E 'tests passed|^Result: |^installcheck ' autopkgtest.log

@@ -1,6 +1,6 @@
 #!/bin/bash
-# Upgrades a server with live jobs from PostgreSQL 15 to 18 with pg_upgrade: runs test/t/023_pg_upgrade.pl with both versions.
-# As root, on Debian: it installs them in a chroot (test/packaging/chroot.sh).
+# Test pg_upgrade from PostgreSQL 15 to 18 with live jobs, by running test/t/023_pg_upgrade.pl in a
+# chroot that has both versions (see chroot.sh). Run as root on Debian.
 #
 #	bash test/check.sh pg-upgrade
 set -u
@@ -13,7 +13,7 @@ if [ "${1:-}" != --inside ]; then
 	exec bash test/packaging/chroot.sh -w -p $new 'bash test/packaging/pg-upgrade.sh --inside'
 fi
 
-# The Debian release with the new version does not have the old one, but the packages of both can be installed side by side.
+# No Debian release ships both versions, so install the old server from the older release.
 export DEBIAN_FRONTEND=noninteractive
 . scripts/lib/server.sh
 jobq_tmp
@@ -27,7 +27,7 @@ mkdir -p /etc/postgresql-common/createcluster.d
 echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.d/jobq.conf
 get update
 get install --no-install-recommends postgresql-$old
-# Only the files: this package depends on a compiler that the newer release does not have any more.
+# Unpack this package instead of installing it, as it depends on a compiler the newer release lacks.
 cd "$JOBQ_TMP" && get download postgresql-server-dev-$old && dpkg-deb -x postgresql-server-dev-$old*.deb / && cd - >/dev/null || exit 1
 
 PG_CONFIG=/usr/lib/postgresql/$old/bin/pg_config jobq_build || exit 1

@@ -1,9 +1,9 @@
 #!/bin/bash
-# Makes the archive for PostgreSQL 18, and loads it as the manual says, without installing it, into
-# the servers of two makers: conda-forge and Debian. As root, with micromamba.
+# Build the portable archive for PostgreSQL 18, and check that both conda-forge's and Debian's
+# servers can load it without installation, as the manual describes. Requires root and micromamba.
 #
 #	bash test/check.sh portable
-#	bash test/packaging/portable.sh ARCHIVE BINDIR   only tries an archive with one server
+#	bash test/packaging/portable.sh ARCHIVE BINDIR   test an existing archive with one server
 set -eu -o pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . scripts/lib/server.sh
@@ -31,7 +31,7 @@ if [ $# = 0 ]; then
 fi
 
 jobq_tmp
-JOBQ_BIN=$2 # so that jobq_start builds nothing
+JOBQ_BIN=$2 # stops jobq_start from building jobq
 mkdir "$JOBQ_TMP/jobq"
 tar -xf "$1" -C "$JOBQ_TMP/jobq" --strip-components=1
 mapfile -t settings < <(sed -nE "s|^(\w+_path) = '(.*)/opt/jobq(.*)'$|\1=\2$JOBQ_TMP/jobq\3|p" doc/operations/installation.md)
@@ -39,7 +39,7 @@ jobq_start fsync=off "${settings[@]}"
 [ -z "$(find "$("$2/pg_config" --pkglibdir)" "$("$2/pg_config" --sharedir)" -name 'jobq*')" ] ||
 	jobq_die 'jobq is already installed in this server'
 
-# expect QUERY RESULT: waits until the query has this result.
+# expect QUERY RESULT: wait until the query returns RESULT.
 expect()
 {
 	local deadline=$((SECONDS + 120 * ${JOBQ_TIMEOUT_SCALE:-1})) result
@@ -55,7 +55,7 @@ jobq_sql 'CREATE DATABASE app OWNER app'
 	export PGUSER=app PGDATABASE=app
 	jobq_sql 'CREATE EXTENSION jobq'
 	jobq_sql "SELECT jobq.create_queue('mail'), jobq.create_queue('ticks')" >/dev/null
-	# A payload of this size is compressed.
+	# Use a payload large enough to be compressed.
 	jobq_sql "SELECT jobq.enqueue('mail', to_jsonb(repeat('x', 100000)))" >/dev/null
 	jobq_sql "SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mail') WHERE length(payload #>> '{}') = 100000" >/dev/null
 	expect "SELECT state FROM jobq.jobs WHERE queue = 'mail'" completed

@@ -1,5 +1,5 @@
-// One process of the comparison: peers PEER VARIANT setup|produce|work. README.md describes its
-// input and output.
+// Peers runs one Go process for the comparison. Usage: peers PEER VARIANT setup|produce|work. See
+// README.md for the stdin/stdout protocol.
 package main
 
 import (
@@ -20,7 +20,7 @@ import (
 	"unsafe"
 )
 
-// Payload is what all peers send; its other members come from PEERS_PAYLOAD.
+// Payload is the job payload for every peer: PEERS_PAYLOAD plus the benchmark's own fields.
 type Payload map[string]any
 
 type producer interface {
@@ -36,7 +36,8 @@ type peer interface {
 
 var peers = map[string]peer{}
 
-// The clock that the other languages read too; Go's own monotonic time cannot be compared between processes.
+// now reads CLOCK_MONOTONIC directly, because Go's monotonic time isn't comparable across
+// processes.
 func now() int64 {
 	var t syscall.Timespec
 	const monotonic = 1
@@ -93,7 +94,7 @@ func produce(ctx context.Context, p producer) {
 	}
 }
 
-// The handler of all peers: it counts the jobs, and those that came too early in their group.
+// work runs a worker with a handler that counts jobs and ordering violations within groups.
 func work(ctx context.Context, p peer, variant string) {
 	var done, disorder atomic.Int64
 	var lock sync.Mutex

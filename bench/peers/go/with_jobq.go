@@ -9,7 +9,7 @@ import (
 	"jobq"
 )
 
-// jobq by its library clients/go, with default options.
+// withJobq benchmarks jobq's Go library with default options.
 type withJobq struct{}
 
 func init() { peers["jobq"] = withJobq{} }

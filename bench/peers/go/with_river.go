@@ -12,7 +12,8 @@ import (
 	"github.com/riverqueue/river/rivermigrate"
 )
 
-// River. The default has the 100 workers of its README; tuned are the settings of its own benchmark, "river bench".
+// withRiver benchmarks River. The default variant uses 100 workers, as in River's README, and the
+// tuned variant uses the settings from "river bench".
 type withRiver struct{}
 
 func init() { peers["river"] = withRiver{} }

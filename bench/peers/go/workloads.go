@@ -1,6 +1,6 @@
 package main
 
-// The code that both queues share in the realistic workloads.
+// Helpers shared by the realistic workloads for jobq and River.
 
 import (
 	"context"

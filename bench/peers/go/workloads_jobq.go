@@ -11,7 +11,7 @@ import (
 	"jobq"
 )
 
-// The realistic workloads on jobq, with default options.
+// jobqWorkloads runs the realistic workloads on jobq, with default options.
 type jobqWorkloads struct{ withJobq }
 
 func init() { peers["workloads/jobq"] = jobqWorkloads{} }

@@ -8,7 +8,7 @@ import (
 	"github.com/riverqueue/river/riverdriver/riverpgxv5"
 )
 
-// The realistic workloads on River.
+// riverWorkloads runs the realistic workloads on River.
 type riverWorkloads struct{ withRiver }
 
 func init() { peers["workloads/river"] = riverWorkloads{} }

@@ -1,4 +1,4 @@
-// Graphile Worker: the tuned settings are those of its page "Performance".
+// Graphile Worker, tuned as its "Performance" page recommends.
 'use strict';
 
 const { Logger, makeWorkerUtils, run: start, runMigrations } = require('graphile-worker');

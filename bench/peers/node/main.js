@@ -1,5 +1,5 @@
-// One process of the comparison: node main.js PEER VARIANT setup|produce|work. README.md describes
-// its input and output.
+// Runs one Node.js process for the comparison. Usage: node main.js PEER VARIANT setup|produce|work.
+// See README.md for the stdin/stdout protocol.
 'use strict';
 
 const { readFileSync } = require('node:fs');

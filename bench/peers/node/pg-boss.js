@@ -1,5 +1,5 @@
-// pg-boss: the tuned settings are what its page "Workers" offers for latency (LISTEN/NOTIFY) and for a backlog (batches,
-// fetched without a pause while they are full).
+// pg-boss, tuned as its "Workers" page recommends: LISTEN/NOTIFY for latency, and large batches
+// fetched back to back for throughput.
 'use strict';
 
 const { PgBoss } = require('pg-boss');
@@ -8,7 +8,7 @@ const batches = { batchSize: 1000, burstWhenBatchFull: true, pollingIntervalSeco
 const settings = {
 	tuned: { boss: { useListenNotify: true }, queue: { notify: true }, work: batches },
 	groups: { boss: { useListenNotify: true }, queue: { notify: true, policy: 'key_strict_fifo' }, work: batches },
-	// Commits that notify cannot share a flush, so this is for jobs enqueued one by one.
+	// NOTIFY prevents group commit, so use polling when jobs are enqueued individually.
 	polling: { boss: {}, queue: {}, work: batches },
 };
 
@@ -25,7 +25,7 @@ exports.setup = async (variant) => {
 };
 
 exports.producer = async (variant) => {
-	// Only the worker looks after the queues.
+	// Leave queue maintenance to the worker process.
 	const it = await boss(variant, { supervise: false, schedule: false, useListenNotify: false });
 	return {
 		one: ({ data }) => it.send('q', data),

@@ -1,4 +1,7 @@
-"""One process of the comparison: main.py MODULE VARIANT setup|produce|work. README.md describes what it says and hears."""
+"""Runs one Python process for the comparison: main.py MODULE VARIANT setup|produce|work.
+
+See README.md for the stdin/stdout protocol.
+"""
 
 import importlib
 import json
@@ -43,7 +46,7 @@ def produce(peer, variant):
 
 
 class Count:
-    """The handler of all peers: it counts the jobs, and those that came too early in their group."""
+    """Job handler shared by all peers. Counts jobs and ordering violations within groups."""
 
     def __init__(self):
         self.done = self.disorder = 0

@@ -1,7 +1,7 @@
-"""pgmq by its Python client. It has no worker, so the loop here is the one that its documentation shows.
+"""pgmq through its Python client. pgmq has no worker, so we use the loop from its documentation.
 
-It reads and deletes messages in batches, and polls often. Its notifications are not used:
-they make batches of messages slow to send.
+The loop reads and deletes messages in batches, with a short poll interval. We leave notifications
+off, because they slow down batch sends.
 """
 
 import contextlib
@@ -16,7 +16,8 @@ SETTINGS = {
     "tuned": FAST,
     "groups": {**FAST, "function": "read_grouped_head_with_poll"},
 }
-# The client does not have this function yet. With many groups, it is by far the fastest of those that keep order.
+# With many groups, this is by far the fastest ordered read function. The client doesn't wrap it
+# yet.
 READ_GROUPS = (
     "SELECT msg_id, message FROM pgmq.{function}('q', 30, %(qty)s, 5, %(poll_interval_ms)s)"
 )

@@ -38,7 +38,8 @@ class Producer:
         if "group" not in jobs[0]:
             self.app.configure_task("compare").batch_defer(*({"job": job} for job in jobs))
             return
-        # A batch has one lock for all its jobs, so the batch is put together as batch_defer does it, with a lock for each.
+        # batch_defer() gives every job the same lock, so build the batch by hand with per-job
+        # locks.
         self.app.job_manager.batch_defer_jobs(
             [
                 self.app.configure_task("compare", lock=job["group"]).make_new_job(job=job)

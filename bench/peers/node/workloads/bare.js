@@ -1,4 +1,4 @@
-// The limit for a transactional handler: its transaction, without a queue.
+// Upper bound for transactional handlers: runs the handler's transaction without any queue.
 'use strict';
 
 const { insert, pool, withoutQueue } = require('./common');

@@ -1,4 +1,4 @@
-// The code that all queues share in the realistic workloads.
+// Helpers shared by every queue's realistic workloads.
 'use strict';
 
 const { setTimeout: sleep } = require('node:timers/promises');
