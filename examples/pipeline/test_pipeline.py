@@ -93,7 +93,7 @@ def test_the_workflow_without_a_database(service):
     assert service.usage["calls"] == 4
 
 
-def test_a_document_that_gets_no_decision_ends_after_a_week(db, service):
+def test_an_unreviewed_document_times_out_after_a_week(db, service):
     with db.transaction(force_rollback=True):
         job = process.enqueue(db, document("acme", 2))
         run_all(db, [process, summarize], ahead="6 days")
@@ -118,7 +118,7 @@ def test_a_browser_uploads_follows_and_approves(db, site):
     assert question in list(events(f"{site}/documents/{job}/log", **{"Last-Event-ID": "x"}))
 
 
-def test_a_small_tenant_passes_a_big_one_and_no_limit_is_exceeded(db, site, service):
+def test_a_small_tenant_overtakes_a_big_one_and_no_limit_is_exceeded(db, site, service):
     # At this latency, the big tenant would make four concurrent calls if it weren't limited.
     service.seconds_per_call = 0.5
     big = process.enqueue(db, document("big", 50))
@@ -135,7 +135,7 @@ def test_a_small_tenant_passes_a_big_one_and_no_limit_is_exceeded(db, site, serv
     assert service.usage["refused"] == 0
 
 
-def test_a_429_stops_the_queue_and_costs_no_attempt(db, site, service):
+def test_a_429_cools_down_the_queue_without_using_an_attempt(db, site, service):
     post(f"{service.url}/overload", {"seconds": 3600})
     process.enqueue(db, document("acme", 6))
     cooling = "SELECT 1 FROM jobq.explain_queue('documents.model') WHERE kind = 'cool_down'"
@@ -148,7 +148,7 @@ def test_a_429_stops_the_queue_and_costs_no_attempt(db, site, service):
     until(lambda: in_review(db))
 
 
-def test_a_cancelled_document_takes_its_pages_with_it(db, site):
+def test_canceling_a_document_cancels_its_page_jobs(db, site):
     jobq.pause_queue(db, "documents.model")
     job = process.enqueue(db, document("acme", 5))
     until(lambda: jobq.get_job(db, job).state == "suspended")
