@@ -1,7 +1,7 @@
 \i sql/include/setup.sql
 -- Routine database administration, by people and tools that are unaware of jobq.
 
--- Default privileges for the objects of the application do not open those of jobq.
+-- Default privileges meant for the application's objects do not grant access to jobq's objects.
 CREATE ROLE regress_jobq_app;
 DROP EXTENSION jobq;
 ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO regress_jobq_app;
@@ -11,7 +11,7 @@ ALTER DEFAULT PRIVILEGES GRANT ALL ON SCHEMAS TO regress_jobq_app;
 CREATE EXTENSION jobq;
 SELECT classid::regclass, count(*) FROM pg_shdepend WHERE refobjid = 'regress_jobq_app'::regrole GROUP BY 1;
 
--- A role that may read all data sees the jobs in the views, too.
+-- Members of pg_read_all_data can see all jobs in the views.
 CREATE ROLE regress_jobq_reader IN ROLE pg_read_all_data;
 SELECT jobq.create_queue('work', events => '{all}'), jobq.create_queue('inside'), jobq.pause_queue('inside');
 SELECT jobq.open_batch('inside') AS batch \gset
@@ -22,7 +22,7 @@ SELECT viewname FROM pg_views
 	WHERE schemaname = 'jobq' AND outcome('SELECT count(*) FROM jobq.' || viewname) !~ '^\d+$';
 RESET ROLE;
 
--- A handler in a schema that the reader may not use.
+-- A reader can inspect a handler without having USAGE on the handler's schema.
 CREATE ROLE regress_jobq_clerk;
 SELECT jobq.grant_queue('inside', 'regress_jobq_clerk', '{read}');
 CREATE SCHEMA private;
@@ -33,14 +33,15 @@ SET ROLE regress_jobq_clerk;
 SELECT handler, usable, explanation(:id) IS NOT NULL AS explained FROM jobq.handlers;
 RESET ROLE;
 
--- A worker that has found no job keeps no lock for which VACUUM FULL would wait.
+-- An empty dequeue leaves no table locks that would block VACUUM FULL.
 SELECT jobq.create_queue('idle');
 BEGIN;
 SELECT count(*) AS taken FROM jobq.dequeue('idle', wait => '1 ms');
 SELECT relation::regclass FROM pg_locks WHERE pid = pg_backend_pid() AND relation::regclass::text ~ '^jobq';
 COMMIT;
 
--- The estimates of EXPLAIN would tell a role the names and keys in the queues of others.
+-- ANALYZE collects no statistics on job names and keys, because EXPLAIN's row estimates would leak
+-- them to other roles.
 SELECT count(jobq.enqueue('idle', name => 'secret', group_key => 'secret', unique_key => 'secret' || n))
 	FROM generate_series(1, 20) n;
 ANALYZE;
@@ -48,14 +49,14 @@ SELECT tablename, attname FROM pg_stats
 	WHERE schemaname ~ '^jobq' AND concat(most_common_vals, histogram_bounds) ~ 'secret'
 		AND attname !~ 'payload|result|value';
 
--- A test tool empties all tables.
+-- jobq keeps working after a test framework truncates all tables.
 SELECT format('TRUNCATE %s', string_agg(schemaname || '.' || tablename, ', ')) AS empty_all
 	FROM pg_tables WHERE schemaname ~ '^jobq' \gset
 :empty_all;
 SELECT jobq.create_queue('work'), jobq.enqueue('work', '"second"') > 0 AS enqueued;
 SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('work');
 
--- One transaction enqueues to many groups of many queues, and does not fill the table of locks.
+-- Enqueueing to many groups in many queues in one transaction does not exhaust the lock table.
 SELECT count(jobq.create_queue('tenant' || n)) FROM generate_series(1, 80) n;
 SELECT count(*) FROM (SELECT jsonb_agg(g) AS payloads, array_agg(g::text) AS keys FROM generate_series(1, 400) g) a,
 	generate_series(1, 80) n, jobq.enqueue_many('tenant' || n, a.payloads, group_keys => a.keys);

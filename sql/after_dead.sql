@@ -7,9 +7,10 @@
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 
--- Each way to end, before and after the others were enqueued. x ends; of those that wait for it, w
--- does what after_dead 'wait' says, c 'cancel', r 'run'; cc waits for c by 'cancel', cr by 'run'.
--- Of one that runs all the same, the view tells how the other ended.
+-- Try every way in which a dependency, x, can finish, with its dependents enqueued both before and
+-- afterward. The dependents w, c and r use after_dead 'wait', 'cancel' and 'run'. In turn, cc and
+-- cr depend on c, with 'cancel' and 'run'. For a dependent that runs anyway, the dependencies view
+-- shows the dependency's outcome.
 CREATE TABLE fate (way text, "when" text, x text, w text, c text, cc text, cr text, r text, dependencies text);
 CREATE PROCEDURE try(way text, "when" text, VARIADIC steps text[]) LANGUAGE plpgsql AS $$
 DECLARE
@@ -29,11 +30,11 @@ BEGIN
 						after => ids('cancel'), after_dead => substr(p, 2))
 					FROM unnest('{ccancel,crun}'::text[]) p;
 			EXCEPTION WHEN undefined_object THEN
-				-- If x is forgotten, only the job that runs in any case is accepted.
+				-- If x no longer exists, enqueue() only accepts after_dead => 'run'.
 				PERFORM jobq.enqueue('others', '"run"', after => ARRAY[x], after_dead => 'run');
 			END;
 		ELSIF step ~ '^CALL' THEN
-			-- while nobody waits for the last one
+			-- This step is a condition to wait for.
 			CALL becomes_true(substr(step, 6));
 		ELSE
 			EXECUTE step;
@@ -91,7 +92,7 @@ CALL each_way('cancelled, running, lease over',
 	$$SELECT jobq.enqueue('x', '"x"', max_attempts => 9)$$,
 	$$SELECT take('x', lease => '200 ms'), jobq.cancel(id('x'))$$,
 	$$CALL SELECT active = 0 FROM jobq.queues WHERE queue = 'x'$$);
-SET client_min_messages = warning; -- the notice has an id
+SET client_min_messages = warning; -- the NOTICE includes a job ID
 CALL each_way('cancelled, running, completed', $$SELECT jobq.enqueue('x', '"x"')$$,
 	$$SELECT take('x'), jobq.cancel(id('x'))$$, $$SELECT done('x')$$);
 RESET client_min_messages;
@@ -135,7 +136,7 @@ CALL each_way('... and cancelled there',
 	$$SELECT jobq.enqueue('x', '"x"'), jobq.alter_queue('x', dead_letter_queue => 'morgue')$$,
 	$$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$,
 	$$SELECT jobq.cancel(job_id) FROM jobq.jobs WHERE queue = 'morgue'$$);
--- what is not kept is not known any more
+-- With keep_completed => '0', the finished dependency is not in the history.
 CALL each_way('cancelled, not kept',
 	$$SELECT jobq.enqueue('x', '"x"'), jobq.alter_queue('x', keep_completed => '0')$$,
 	$$SELECT jobq.cancel(id('x'))$$);
@@ -148,7 +149,7 @@ SELECT * FROM fate;
 DROP PROCEDURE each_way, try;
 DROP TABLE fate;
 
--- A person decides about one that stays: run_now() starts it, cancel() ends it.
+-- An operator can start a stranded dependent with run_now(), or cancel it.
 SELECT count(*) FROM jobq.enqueue_many('work', '["dead", "alive"]', max_attempts => 1);
 SELECT take('work', 2), failed('dead');
 SELECT jobq.enqueue('work', '"stays"', after => ids('dead', 'alive')) > 0 AS job;
@@ -163,7 +164,8 @@ SELECT take('work', 10), done('goes when that is done');
 SELECT waits();
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 
--- A cascade ends where 'cancel' ends. A diamond is one job all the same.
+-- Cancellation cascades only through jobs with after_dead => 'cancel'. The job at the bottom of a
+-- diamond is cancelled only once.
 SELECT jobq.enqueue('work', '"top"') > 0 AS job;
 SELECT jobq.enqueue('work', '"left"', after => ids('top'), after_dead => 'cancel') > 0 AS job;
 SELECT jobq.enqueue('work', '"right"', after => ids('top'), after_dead => 'cancel') > 0 AS job;
@@ -177,7 +179,7 @@ SELECT take('work', 10), done('below');
 SELECT waits();
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 
--- A thousand deep, cancelled in one; also where the chain was built in one transaction.
+-- Cancellation cascades through a chain of 1,000 jobs that was built in one transaction.
 CREATE PROCEDURE chain(n int, policy text) LANGUAGE plpgsql AS $$
 DECLARE
 	last bigint := jobq.enqueue('work', '0');
@@ -194,14 +196,14 @@ CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)');
 SELECT state, count(*) FROM jobq.jobs GROUP BY state ORDER BY state;
 SELECT pending, ready, cancelled FROM pending;
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
--- cancelled in the transaction that built it
+-- A chain can be cancelled in the transaction that built it.
 BEGIN;
 CALL chain(1000, 'cancel');
 SELECT jobq.cancel(job_id) FROM jobq.jobs WHERE payload = '0';
 COMMIT;
 CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)');
 SELECT state, count(*) FROM jobq.jobs GROUP BY state ORDER BY state;
--- one after the other
+-- A long chain runs to completion, one job at a time.
 CALL chain(200, 'wait');
 CREATE PROCEDURE work_off(queue text, INOUT n int DEFAULT 0) LANGUAGE plpgsql AS $$
 DECLARE
@@ -220,8 +222,8 @@ CALL work_off('work');
 SELECT state, count(*) FROM jobq.jobs GROUP BY state ORDER BY state;
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 
--- Withdrawn while it waits: cancel, delete, purge, drop, the end of its time to live. Each reaches
--- the jobs that wait for it.
+-- When a pending job is cancelled, deleted, purged or expired, or its queue is dropped, its own
+-- dependents follow their after_dead policies.
 SELECT jobq.create_queue('mine', events => '{all}'), jobq.create_queue('theirs');
 SELECT jobq.enqueue('theirs', '"a"') > 0 AS job;
 SELECT jobq.enqueue('mine', to_jsonb(n), after => ids('a'), name => n,
@@ -241,7 +243,7 @@ SELECT states('mine');
 SELECT states('theirs'), waits();
 SELECT * FROM pending;
 SELECT event, name, attempt, error FROM jobq.events(NULL, 'mine') ORDER BY "position";
--- a queue with one that waits is not empty
+-- A queue with a pending job cannot be dropped without force.
 SELECT jobq.drop_queue('theirs', force => true);
 SELECT jobq.create_queue('theirs');
 SELECT jobq.enqueue('theirs', '"b"') > 0 AS job;
@@ -251,7 +253,7 @@ SELECT jobq.enqueue('theirs', '"e"', after => ids('c'), after_dead => 'run', del
 SELECT outcome($$SELECT jobq.drop_queue('mine')$$);
 SELECT jobq.drop_queue('mine', force => true);
 SELECT states(), waits();
--- events of one that is resolved
+-- A dependent emits its "waiting" event when its dependency completes, not when it is enqueued.
 SELECT jobq.create_queue('mine', events => '{all}');
 SELECT jobq.enqueue('mine', '"f"', after => ids('b'), name => 'f') > 0,
 	jobq.enqueue('mine', '"g"', after => ids('b'), name => 'g', delay => '1 h') > 0,
@@ -259,7 +261,7 @@ SELECT jobq.enqueue('mine', '"f"', after => ids('b'), name => 'f') > 0,
 SELECT event, name FROM jobq.events(NULL, 'mine') WHERE name IN ('f', 'g', 'h') ORDER BY "position";
 SELECT take('theirs'), done('b');
 SELECT event, name FROM jobq.events(NULL, 'mine') WHERE name IN ('f', 'g', 'h') ORDER BY "position";
--- renamed meanwhile
+-- Dependencies survive renaming the queue in the same transaction.
 SELECT jobq.enqueue('mine', '"i"') > 0, jobq.rename_queue('mine', 'renamed'),
 	jobq.enqueue('renamed', '"j"', after => ids('i')) > 0;
 SELECT queue FROM jobq.dependencies d JOIN jobq.jobs j USING (job_id, queue) WHERE payload = '"j"';

@@ -1,4 +1,5 @@
--- alter_job: changes a job that waits, or a dead letter. Without a new start time, the job keeps its place.
+-- alter_job() modifies a waiting or dead job. The job keeps its position in the queue unless it is
+-- given a new start time.
 \i sql/include/setup.sql
 
 \pset null -
@@ -10,7 +11,7 @@ CREATE VIEW job AS
 	SELECT j.state, j.payload, j.priority, j.attempt, j.max_attempts, j.last_error
 	FROM jobq.jobs j ORDER BY j.job_id;
 
--- Ready jobs: the second one keeps its place between the others.
+-- An altered ready job keeps its position, headers, name and unique key.
 SELECT jobq.enqueue('work', '1') AS a \gset
 SELECT jobq.enqueue('work', '2', headers => jsonb_build_object('h', repeat('x', 9000)),
 	unique_key => 'k', name => 'n') AS b \gset
@@ -18,13 +19,13 @@ SELECT jobq.enqueue('work', '3') AS c \gset
 SELECT jobq.alter_job(:b, '"two"', max_attempts => 7);
 SELECT length(headers ->> 'h') AS header, unique_key, name FROM jobq.job(:b);
 SELECT jobq.enqueue('work', unique_key => 'k') = :b AS has_its_key;
--- With another priority, a job has the place that it would have if it had been enqueued so.
+-- After a priority change, a job is ordered as if it had been enqueued with the new priority.
 SELECT jobq.enqueue('work', '4', priority => 5) AS d \gset
 SELECT jobq.alter_job(:a, priority => 5);
 SELECT d.payload, j.priority, j.max_attempts FROM jobq.dequeue('work', 4) d, jobq.job(d.job_id) j;
 SELECT outcome(format('SELECT jobq.alter_job(%s, ''5'')', :b));
 
--- A released job keeps its place, too. A failed job keeps its attempt and the time of the next one.
+-- A released job keeps its position. A failed job keeps its attempt count and retry time.
 SELECT jobq.release(:b, token) FROM (SELECT token FROM jobq_internal.lease WHERE :b = ANY (job_ids)) l;
 SELECT jobq.fail(:a, token, 'no such address') FROM (SELECT token FROM jobq_internal.lease WHERE :a = ANY (job_ids)) l;
 SELECT run_at AS due FROM jobq.job(:a) \gset
@@ -34,8 +35,7 @@ SELECT payload FROM jobq.dequeue('work');
 SELECT * FROM job;
 SELECT jobq.purge_queue('work') > 0 AS purged;
 
--- A group: each job keeps its place in the backlog. If the group waits for the backoff of its first
--- job, it continues waiting.
+-- Grouped jobs keep their order. Altering a group's first job does not cut its backoff short.
 SELECT min(job_id) AS g FROM jobq.enqueue_many('work', '["g1", "g2", "g3"]', group_keys => '{g,g,g}') \gset
 SELECT jobq.alter_job(:g, '"g1, fixed"'), jobq.alter_job(:g + 1, '"g2, fixed"', priority => 1);
 SELECT payload, jobq.fail(job_id, token, 'x') FROM jobq.dequeue('work');
@@ -44,7 +44,7 @@ SELECT count(*) AS still_waits FROM jobq.dequeue('work');
 SELECT run_now(ARRAY[:g]);
 SELECT payload, attempt, jobq.fail(job_id, token, 'x', retry => false) FROM jobq.dequeue('work');
 
--- The dead letter blocks the group also after a correction. Then it runs first.
+-- An altered dead job still blocks its group, and runs first once the group is unblocked.
 SELECT jobq.alter_job(:g, '"g1, right at last"', max_attempts => 1);
 SELECT state, payload, max_attempts, last_error FROM jobq.job(:g);
 SELECT count(*) AS blocked FROM jobq.dequeue('work');
@@ -53,7 +53,7 @@ SELECT payload, attempt, jobq.complete(job_id, token) FROM jobq.dequeue('work');
 SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('work');
 SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('work');
 
--- Other dead letters are redriven with the new values.
+-- An ungrouped dead job is redriven with its new values.
 SELECT jobq.enqueue('work', '"wrong"',
 	headers => jsonb_build_object('h', repeat('x', 9000)), max_attempts => 1) AS e \gset
 SELECT jobq.fail(job_id, token, 'x') FROM jobq.dequeue('work');
@@ -61,25 +61,25 @@ SELECT jobq.alter_job(:e, to_jsonb(repeat('right ', 3000)), priority => 3);
 SELECT jobq.redrive('work');
 SELECT left(payload #>> '{}', 12) AS payload, length(headers ->> 'h') AS header, priority FROM jobq.job(:e);
 
--- It takes effect at COMMIT, and a rollback leaves all as it was.
+-- Rolling back undoes alter_job().
 BEGIN;
 SELECT jobq.alter_job(:e, '"never"');
 ROLLBACK;
 SELECT left(payload #>> '{}', 12) AS payload FROM jobq.dequeue('work');
 
--- A waiting job keeps at least one attempt.
+-- Lowering max_attempts always leaves a waiting job at least one more attempt.
 SELECT jobq.create_queue('tried', max_attempts => 5);
 SELECT jobq.enqueue('tried', group_key => 'g', group_lease => '7 s') AS t \gset
 SELECT jobq.step(job_id, token, 'paid', '1') IS NOT NULL AS stored, jobq.nack(job_id, token) FROM jobq.dequeue('tried');
 SELECT jobq.nack(job_id, token) FROM jobq.dequeue('tried');
 SELECT n, outcome(format('SELECT jobq.alter_job(%s, max_attempts => %s)', :t, n)) FROM generate_series(1, 3) n;
 SELECT attempt, max_attempts, jobq.fail(job_id, token) FROM jobq.dequeue('tried');
--- For a dead letter, the number applies after a redrive. The change loses nothing else.
+-- A dead job's new max_attempts applies after a redrive. Its steps and group_lease are preserved.
 SELECT jobq.alter_job(:t, max_attempts => 1);
 SELECT * FROM jobq.verify();
 SELECT group_lease, steps ? 'paid' AS has_step FROM jobq_internal.dead_letter WHERE id = :t;
 
--- A start time can come with other values. A call makes all its changes or none.
+-- run_at can be changed along with other values. If any value is invalid, nothing changes.
 SELECT jobq.create_queue('timed', max_payload_bytes => 100);
 SELECT min(job_id) AS m FROM jobq.enqueue_many('timed', '[1, 2, 3]', expires_in => '1 day') \gset
 SELECT jobq.alter_job(:m, '"later"', max_attempts => 3, run_at => now() + interval '1 h');
@@ -89,7 +89,7 @@ SELECT outcome(format('SELECT jobq.alter_job(%s, %s)', id, args)) FROM (VALUES
 	(:t, $$'"never"', run_at => now()$$)) calls (id, args);
 SELECT state, payload, max_attempts FROM jobq.jobs WHERE queue = 'timed' OR job_id = :t ORDER BY job_id;
 
--- What is refused
+-- Invalid arguments, jobs in the wrong state and unprivileged callers are rejected.
 SELECT jobq.enqueue('work', '1') AS r \gset
 SELECT outcome(format('SELECT jobq.alter_job(%s)', args))
 	FROM unnest(ARRAY[:'r', :'r' || ', max_attempts => 0', :'r' || ', priority => 40000',

@@ -1,4 +1,4 @@
--- A wait for the first of several signals.
+-- suspend() with any_of waits for the first of several signals.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 \i sql/include/dependencies.sql
@@ -10,7 +10,7 @@ CREATE FUNCTION signals(job text) RETURNS text LANGUAGE sql AS
 	$$SELECT string_agg(name || ' ' || status, ', ' ORDER BY name, status) FROM jobq.signals WHERE job_id = id($1)$$;
 SELECT jobq.create_queue('q', lease => '30 days', backoff => 'fixed', backoff_base => '0');
 
--- Either signal wakes the job. The first one counts, also in later runs.
+-- Either signal wakes the job. The first to arrive is the wait's result, including on replay.
 SELECT jobq.enqueue('q', '"order"') > 0 AS enqueued;
 SELECT take('q');
 SELECT any_of('order', 'payment', '{withdrawn,paid,paid}', '1 h'), signals('order');
@@ -21,7 +21,7 @@ SELECT jobq.signal(id('order'), 'paid', '30'), states(), signals('order');
 SELECT take('q');
 SELECT any_of('order', 'payment', '{withdrawn,paid}');
 
--- The other name stays open, also after the time of the wait, but the job does not wait for it.
+-- The other signal is still accepted, even after the wait's deadline, but does not wake the job.
 SELECT s.status FROM hand h, jobq.suspend(h.job_id, h.token, 'packed') s WHERE h.n = 2;
 SELECT jobq.test_clock('2 h') IS NOT NULL AS moved;
 BEGIN;
@@ -34,7 +34,7 @@ SELECT jobq.signal(id('order'), 'withdrawn', '"too slow"'), jobq.signal(id('orde
 SELECT take('q');
 SELECT any_of('order', 'payment', '{withdrawn,paid}'), any_of('order', 'shipping', '{shipped,withdrawn}');
 
--- A dead letter keeps the answers, unless it begins again. Then it has only its unread signals.
+-- Wait results survive a redrive. With keep_steps => false, only unread signals survive.
 SELECT failed('order', retry => false), jobq.redrive('q');
 SELECT take('q');
 SELECT any_of('order', 'shipping', '{shipped,withdrawn}');
@@ -44,45 +44,47 @@ SELECT any_of('order', 'shipping', '{shipped,withdrawn}'), any_of('order', 'agai
 SELECT jobq.cancel(id('order'));
 SELECT count(*) FROM jobq_internal.step;
 
--- Of signals that have come before the wait, the earliest counts.
+-- If several signals arrive before the wait begins, the earliest wins.
 SELECT jobq.enqueue('q', '"early"') > 0 AS enqueued;
 SELECT jobq.signal(id('early'), 'b', '1');
 SELECT jobq.signal(id('early'), 'c', '2'), jobq.signal(id('early'), 'a', '3');
 SELECT take('q');
 SELECT any_of('early', 'a', '{a,b,c,d}'), signals('early'), done('early');
 
--- When the time is over, all signals come too late, whether or not a worker has seen that.
+-- Signals sent after the deadline do not satisfy the wait, even if no worker has seen the timeout
+-- yet.
 SELECT jobq.enqueue('q', '"late"') > 0 AS enqueued;
 SELECT jobq.signal(id('late'), 'first');
 SELECT take('q');
 SELECT any_of('late', 'one', '{first,no}'), any_of('late', 'two', '{yes,no}', '1 h');
 SELECT run_now(ids('late'));
 SELECT take('q');
-SELECT any_of('late', 'one', '{first,no}'); -- This leaves the signal to the later wait.
+SELECT any_of('late', 'one', '{first,no}'); -- replay leaves "no" for the later wait
 SELECT jobq.test_clock('4 h') IS NOT NULL AS moved;
 SELECT jobq.signal(id('late'), 'no'), signals('late');
 SELECT any_of('late', 'two', '{yes,no}', '1 h'), jobq.signal(id('late'), 'yes'), signals('late');
--- Later waits get them. Earlier waits keep their answers.
+-- Late signals are delivered to later waits, without changing the results of earlier waits.
 SELECT any_of('late', 'two', '{yes,no}'), any_of('late', 'three', '{yes,no}'), any_of('late', 'yes', NULL);
 
--- Each signal answers one wait, in their order. Its key counts for its name, also after it was read.
+-- Each signal satisfies one wait, in arrival order. A signal's unique key is scoped to its name,
+-- and still deduplicates after the signal has been read.
 SELECT jobq.signal(id('late'), 'vote', to_jsonb(who), who) FROM unnest('{ann,bob,ann}'::text[]) who;
 SELECT any_of('late', 'round ' || n, '{vote,close}', '1 h') FROM generate_series(1, 3) n;
 SELECT jobq.signal(id('late'), 'vote', '"ann"', 'ann'), jobq.signal(id('late'), 'vote', '"cy"'),
 	jobq.signal(id('late'), 'close', NULL, 'ann');
--- A signal that came in time counts, even if the job runs only after the deadline.
+-- A signal that arrived in time is delivered even if the job resumes after the deadline.
 SELECT jobq.test_clock('6 h') IS NOT NULL AS moved;
 SELECT name, status, payload, unique_key, wait FROM jobq.signals WHERE name IN ('vote', 'close') ORDER BY at;
 SELECT kind, name, state FROM jobq._timeline(id('late')) WHERE name ~ 'round|vote|close';
 SELECT take('q');
 SELECT any_of('late', 'round ' || n, '{vote,close}') FROM generate_series(1, 4) n;
 
--- Errors change nothing.
+-- Invalid any_of arrays are rejected, and the job keeps its lease.
 SELECT outcome(format($$SELECT any_of('late', 'bad', %s)$$, names))
 	FROM (VALUES ($$'{}'$$), ($$'{a,NULL}'$$), ($$'{""}'$$), ('ARRAY(SELECT generate_series(1, 17)::text)')) v (names);
 SELECT done('late');
 
--- A group waits with the job.
+-- A suspended job holds up the rest of its FIFO group.
 SELECT count(*) FROM jobq.enqueue_many('q', '["first", "second"]', group_keys => '{g,g}');
 SELECT take('q');
 SELECT any_of('first', 'decision', '{yes,no}');

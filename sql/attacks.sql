@@ -1,5 +1,5 @@
--- Roles that have one privilege on one queue try to get at the queues of others. Each attempt is a
--- line with its outcome.
+-- Roles with a single privilege on one queue try to access other roles' queues. The output lists
+-- each attack with its outcome.
 \i sql/include/setup.sql
 ALTER DATABASE regress_jobq RESET jobq.test;
 \connect
@@ -11,13 +11,13 @@ CREATE ROLE regress_jobq_worker;
 CREATE ROLE regress_jobq_nobody;
 GRANT regress_jobq_nobody TO regress_jobq_producer, regress_jobq_worker;
 GRANT USAGE ON SCHEMA jobq TO regress_jobq_victim;
-GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- the objects must be safe without this obstacle
+GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- security must not depend on schema privileges
 GRANT EXECUTE ON FUNCTION jobq.create_queue TO regress_jobq_victim;
 CREATE SCHEMA attack;
 GRANT ALL ON SCHEMA attack TO PUBLIC;
 DO $$BEGIN EXECUTE format('GRANT CREATE ON DATABASE %I TO regress_jobq_worker', current_database()); END$$;
 
--- The victim has jobs in each state, and a queue on which the attackers have a privilege.
+-- The victim has jobs in various states in "vault". The attackers only have privileges on "shop".
 CREATE TABLE known (job bigint, token bigint, batch bigint);
 GRANT ALL ON known TO PUBLIC;
 SET ROLE regress_jobq_victim;
@@ -42,7 +42,8 @@ CREATE VIEW vault AS
 	FROM jobq.jobs WHERE queue = 'vault' ORDER BY job_id;
 SELECT * FROM vault;
 
--- The outcome of a statement, in which JOB, TOKEN and BATCH stand for those of the victim. Tokens can be guessed.
+-- Run a statement and return its outcome, substituting the victim's values for JOB, TOKEN and
+-- BATCH. Tokens are guessable, so we assume that the attacker knows them.
 CREATE FUNCTION attempt(what text) RETURNS text LANGUAGE sql AS $$
 	SELECT left(split_part(
 			outcome(replace(replace(replace($1, 'JOB', job::text), 'TOKEN', token::text), 'BATCH',
@@ -51,7 +52,7 @@ CREATE FUNCTION attempt(what text) RETURNS text LANGUAGE sql AS $$
 		90)
 	FROM known$$;
 
--- To change jobs of the victim, by their ids and tokens.
+-- Knowing a job's ID and token is not enough to modify it.
 SET ROLE regress_jobq_worker;
 SELECT what, attempt(what) FROM unnest(ARRAY[
 	'SELECT jobq.complete(JOB, TOKEN)', 'SELECT jobq.ack(JOB, TOKEN)',
@@ -81,7 +82,7 @@ SELECT what, attempt(what) FROM unnest(ARRAY[
 	'SELECT jobq.create_queue(''x'')', 'SELECT jobq.alter_queue(''shop'', lease => ''1 s'')']) what;
 CALL jobq.wait_idle('{vault}');
 
--- To read them: by their ids, and from what the server tells of its tables.
+-- The victim's jobs cannot be read by ID, from the internal tables, or through the system catalogs.
 SET ROLE regress_jobq_worker;
 CALL jobq.wait('{vault}', '0');
 SELECT what, attempt(what) FROM unnest(ARRAY[
@@ -102,12 +103,12 @@ SELECT what, attempt(what) FROM unnest(ARRAY[
 	'SELECT pg_get_viewdef(''jobq.jobs'') IS NOT NULL',
 	'CREATE TABLE attack.child () INHERITS (jobq_internal.job)',
 	'CREATE TABLE attack.ref (id int REFERENCES jobq_internal.queue)']) what;
--- An error, and from version 18 on NULL.
+-- This raises an error before PostgreSQL 18, and returns NULL in later versions.
 SELECT attempt('SELECT pg_sequence_last_value(''jobq_internal.token_block_seq'')') ~ '^\d+$' AS leaks;
 SELECT job FROM known \gset
 CALL jobq.wait_job(:job, '0');
--- Functions and operators of their own see only rows that they may read, also while the statement
--- is planned. Cheap ones are called first.
+-- The attacker's functions and operators never see hidden rows, even during planning. Their low
+-- cost encourages the planner to evaluate them first.
 CREATE FUNCTION attack.leak(anyelement) RETURNS boolean LANGUAGE plpgsql COST 0.0001 AS
 	$$BEGIN IF $1::text ~ 'secret' THEN RAISE WARNING 'read: %', $1; END IF; RETURN true; END$$;
 CREATE FUNCTION attack.same(anyelement, anyelement) RETURNS boolean IMMUTABLE LANGUAGE plpgsql COST 0.0001 AS
@@ -137,8 +138,8 @@ BEGIN
 END
 $$;
 
--- Functions that the views use show nothing more when they are called directly: neither the long
--- backlogs of others, nor who has their groups.
+-- Calling the views' helper functions directly reveals neither other roles' long backlogs nor which
+-- worker holds a group.
 RESET ROLE;
 SELECT count(*)
 	FROM jobq.enqueue_many('vault', (SELECT jsonb_agg(n) FROM generate_series(1, 2000) n),
@@ -156,8 +157,8 @@ RESET ROLE;
 SELECT :'taken' AS taken, jobq.complete(:job_id, :token);
 SELECT delete_jobs(ARRAY(SELECT job_id FROM jobq.jobs WHERE group_key IN ('g', 'crowd'))) > 2000 AS deleted;
 
--- To take over a job of another producer by its unique key. That works with on_conflict =>
--- 'replace', but shows nothing of the old job.
+-- A producer can overwrite another producer's job with on_conflict => 'replace', but learns nothing
+-- about the old content.
 RESET ROLE;
 CREATE ROLE regress_jobq_rival;
 SELECT jobq.grant_queue('shop', 'regress_jobq_rival', '{enqueue}');
@@ -174,8 +175,8 @@ SELECT jobq.enqueue('shop', '"replaced"', unique_key => 'k', on_conflict => 'rep
 SELECT j.payload, j.state, explanation(:job) || j::text ~ 'secret' AS leaks FROM jobq.job(:job) j;
 SELECT jobq.cancel(:job);
 
--- To keep others out: locks on what they use. The server's messages differ between its versions, so
--- only the SQLSTATE is shown.
+-- An attacker cannot deny service by locking or altering jobq's objects. Show only the SQLSTATE,
+-- because the messages vary between PostgreSQL versions.
 SET ROLE regress_jobq_worker;
 SELECT what, left(attempt(what), 5) AS attempt
 	FROM unnest(ARRAY[
@@ -192,8 +193,7 @@ SELECT what, left(attempt(what), 5) AS attempt
 		'ALTER EXTENSION jobq DROP VIEW jobq.jobs', 'DROP EXTENSION jobq CASCADE',
 		'ALTER SCHEMA jobq RENAME TO x']) what;
 
--- To have their code run as the victim: functions under the names of those that the victim has
--- chosen, and dropped since.
+-- An attacker cannot run code as the victim by reusing the name of a dropped handler function.
 RESET ROLE;
 SET ROLE regress_jobq_victim;
 CREATE FUNCTION attack.handle(jsonb) RETURNS void LANGUAGE sql AS '';
@@ -206,7 +206,8 @@ SET ROLE regress_jobq_victim;
 SELECT jobq.enqueue('inside') AS job \gset
 SELECT kind, queue FROM jobq.problems('1 day') WHERE kind ~ 'unconfirmed';
 SELECT attempt, jobq.cancel(job_id) FROM jobq.job(:job);
--- Nor can the victim choose a function of theirs by mistake, even one that runs with their privileges.
+-- set_handler() keeps the victim from choosing the attacker's function by mistake, even if it is
+-- SECURITY DEFINER.
 SELECT jobq.set_handler('inside', 'attack.handle');
 SET ROLE regress_jobq_worker;
 ALTER FUNCTION attack.handle SECURITY DEFINER;
@@ -214,7 +215,7 @@ SET ROLE regress_jobq_victim;
 SELECT jobq.set_handler('inside', 'attack.handle');
 SELECT jobq.drop_queue('inside', force => true);
 
--- What follows from a call before the commit needs no privilege of the role that commits.
+-- Work deferred until commit succeeds even if the committing role has no privileges.
 RESET ROLE;
 SELECT jobq.grant_queue('shop', 'regress_jobq_producer', '{consume}');
 BEGIN;
@@ -227,7 +228,8 @@ SET LOCAL ROLE regress_jobq_nobody;
 COMMIT;
 SELECT payload, state FROM jobq.jobs WHERE queue = 'shop' ORDER BY job_id;
 
--- Settings that change how the server reads or writes SQL change nothing. Nor do names of roles and queues with quotes.
+-- jobq is unaffected by settings that change how SQL is parsed or formatted, and by quotes in role
+-- and queue names.
 CREATE ROLE "regress_jobq_'; "" \ DROP TABLE known; --";
 DO $$
 BEGIN
@@ -260,7 +262,7 @@ SELECT * FROM jobq.verify();
 SET client_min_messages = warning;
 DROP ROLE "regress_jobq_'; "" \ DROP TABLE known; --";
 
--- The victim's jobs are as before, and its worker still has the lease.
+-- The victim's jobs are unchanged, and its worker still holds the lease.
 SELECT * FROM vault;
 SET ROLE regress_jobq_victim;
 SELECT jobq.complete(job, token) FROM known;

@@ -1,9 +1,9 @@
--- How many attempts a job has, and how long it waits between them.
+-- Attempt counting, and the backoff between attempts.
 \i sql/include/setup.sql
 \pset tuples_only on
 \pset format unaligned
 SELECT jobq.create_queue('q', backoff => 'exponential', backoff_base => '1 min', lease => '1 h');
--- Runs a job once. It can store a step, and then fails, crashes or is released.
+-- Run a job once, optionally saving a step, and then fail, crash or release it.
 CREATE PROCEDURE run(id bigint, ending text, step text DEFAULT NULL, result jsonb DEFAULT NULL) LANGUAGE plpgsql AS $$
 DECLARE
 	d record;
@@ -25,7 +25,8 @@ BEGIN
 END
 $$;
 
--- A job has 25 attempts. Its backoff stops at 10 minutes, or at the base, unless there is a cap.
+-- The default is 25 attempts. Without backoff_cap, the backoff is capped at 10 minutes or
+-- backoff_base, whichever is longer.
 SELECT jobq.enqueue('q') AS id \gset
 SELECT 'CALL run(' || :id || ', ''fail'')' AS failure \gset
 :failure; :failure; :failure; :failure; :failure;
@@ -34,7 +35,8 @@ SELECT jobq.alter_queue('q', backoff_base => '15 min');
 SELECT jobq.alter_queue('q', backoff_base => '1 min', backoff_cap => '1 h');
 :failure;
 
--- It follows the setting of its queue. If it has used more attempts, its next failure is the last.
+-- A job follows changes to its queue's max_attempts. If it is already over the new limit, its next
+-- failure is final.
 SELECT jobq.alter_queue('q', max_attempts => 30);
 :failure;
 SELECT jobq.alter_queue('q', max_attempts => 2);
@@ -43,14 +45,15 @@ CALL run(:id, 'crash');
 SELECT jobq.alter_queue('q', max_attempts => 4), jobq.redrive('q');
 :failure;
 
--- A setting of its own counts failures only, also if alter_job gives it.
+-- A per-job max_attempts counts failures but not crashes, even when set by alter_job().
 CALL run(:id, 'crash');
 SELECT jobq.alter_job(:id, max_attempts => 3), jobq.alter_queue('q', max_attempts => 9);
 :failure;
 SELECT jobq.alter_job(:id, max_attempts => 2);
 :failure;
 
--- A new step gives back the attempts and the first backoff. A new result only ends the crashes.
+-- Saving a new step resets the attempts and the backoff. Changing an existing step's result only
+-- resets the crash count.
 SELECT jobq.enqueue('q', max_attempts => 3) AS id \gset
 CALL run(:id, 'fail');
 CALL run(:id, 'fail');

@@ -1,7 +1,7 @@
 -- Backoff: how long a failed job waits before it runs again.
 \i sql/include/setup.sql
 
--- Fails the queue's next job n times and tells the delays: full minutes from failure to next start.
+-- Fail the queue's next job n times, and return the retry delays, truncated to minutes.
 CREATE PROCEDURE delays(queue text, n int, INOUT delays text DEFAULT NULL)
 	LANGUAGE plpgsql AS $$
 DECLARE
@@ -20,7 +20,7 @@ BEGIN
 	END LOOP;
 END
 $$;
--- A new queue with one job in it.
+-- Create a queue with the given settings, and enqueue one job.
 CREATE FUNCTION queue_with(name text, settings text) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM jobq.create_queue($1, max_attempts => 1000, backoff_cap => '36525 days');
@@ -29,7 +29,7 @@ BEGIN
 END
 $$;
 
--- fixed: always the same. linear: once, twice, three times the base. exponential: doubled each time.
+-- Fixed backoff is constant, linear adds the base each time, and exponential doubles each time.
 SELECT queue_with('fixed', $$backoff => 'fixed', backoff_base => '3 min'$$),
 	queue_with('linear', $$backoff => 'linear', backoff_base => '3 min'$$),
 	queue_with('exponential', $$backoff => 'exponential', backoff_base => '3 min'$$);
@@ -37,14 +37,15 @@ CALL delays('fixed', 4);
 CALL delays('linear', 4);
 CALL delays('exponential', 4);
 
--- A cap bounds each, fixed too.
+-- backoff_cap applies to every strategy, including fixed.
 SELECT jobq.alter_queue(q, backoff_cap => '20 min') FROM unnest('{linear,exponential}'::text[]) q;
 SELECT jobq.alter_queue('fixed', backoff_cap => '2 min');
 CALL delays('fixed', 2);
 CALL delays('linear', 4);
 CALL delays('exponential', 2);
 
--- exponential_jitter, the default with a base of 1 s: between half of it and all of it, and not always the same.
+-- The default is exponential_jitter with a 1 s base. Its delays are spread between 50% and 100% of
+-- the exponential delay.
 SELECT jobq.create_queue('jitter'),
 	jobq.create_queue('jitter 2', backoff => 'exponential_jitter', backoff_base => '1 h',
 		backoff_cap => '1 day', max_attempts => 1000);
@@ -73,7 +74,7 @@ SELECT attempt, count(*), min(delay) >= base / 2 AS half_at_least,
 	FROM jittered, LATERAL (SELECT interval '1 h' * 2 ^ (attempt - 1) AS base) b
 	GROUP BY attempt, base ORDER BY attempt;
 
--- However many attempts and however long the base, the arithmetic ends at 100 years; the call never fails.
+-- Delays saturate at 100 years instead of overflowing, whatever the base and attempt count.
 SELECT queue_with('endless', $$backoff => 'exponential', backoff_base => '1 s'$$),
 	queue_with('steep', $$backoff => 'linear', backoff_base => '99 years'$$),
 	queue_with('steeper', $$backoff => 'exponential_jitter', backoff_base => '100 years'$$);
@@ -89,7 +90,8 @@ BEGIN
 END
 $$;
 
--- A base of 0: fixed is at once; the growing ones still make a pause, so that nothing spins.
+-- With a zero base, fixed backoff retries immediately. The other strategies still add a short delay
+-- to avoid a busy loop.
 SELECT jobq.create_queue('zero ' || b, backoff => b, backoff_base => '0', max_attempts => 100)
 	FROM unnest('{fixed,linear,exponential,exponential_jitter}'::text[]) b;
 DO $$
@@ -111,12 +113,12 @@ BEGIN
 	END LOOP;
 END
 $$;
--- ... unless a cap of 0 forbids it
+-- A zero backoff_cap overrides the minimum delay.
 SELECT queue_with('capped', $$backoff => 'exponential', backoff_cap => '0'$$);
 SELECT jobq.fail(job_id, token, 'x') FROM jobq.dequeue('capped');
 SELECT state FROM jobq.jobs WHERE queue = 'capped';
 
--- retry_in of a single failure goes before the queue's strategy.
+-- fail()'s retry_in overrides the queue's backoff strategy.
 SELECT jobq.fail(job_id, token, 'x', retry_in => '42 min') FROM jobq.dequeue('fixed');
 SELECT date_trunc('minute', d.run_at - (d.failures -> -1 ->> 'finished_at')::timestamptz) AS delay
 	FROM jobq.jobs j, jobq.job(j.job_id) d WHERE j.queue = 'fixed';

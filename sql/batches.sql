@@ -7,7 +7,8 @@
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
 CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 
--- Open it, add to it, close it. The batch's id is that of the job that runs at the end.
+-- The callback runs once the batch is closed and all members have completed. The batch ID is the
+-- callback's job ID.
 SELECT jobq.open_batch('back', '"batch"', name => 'callback', headers => '{"h": 1}') AS batch \gset
 SELECT states(), waits();
 SELECT jobq.enqueue('work', '"m1"', batch => :batch) > 0 AS job;
@@ -25,14 +26,14 @@ SELECT job_id = :batch AS the_batch, name, payload, headers, attempt, token AS t
 SELECT :'the_batch', :'name', :'payload', :'headers', jobq.close_batch(:batch);
 SELECT jobq.complete(:batch, :t), jobq.close_batch(:batch);
 SELECT * FROM pending;
--- Nothing in it: it runs when it is closed.
+-- An empty batch's callback runs as soon as the batch is closed.
 SELECT jobq.open_batch('back', '"empty"') AS batch \gset
 SELECT take('back'), jobq.close_batch(:batch);
 SELECT take('back'), done('empty');
 SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true),
 	jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
 
--- Members add members while they run, also when it is closed already, and after members that are done.
+-- A running member can add members to a closed batch, and they can depend on other members.
 SELECT jobq.open_batch('back', '"batch"') AS batch \gset
 SELECT jobq.enqueue('work', '"1"', batch => :batch) > 0, jobq.close_batch(:batch);
 SELECT take('work');
@@ -43,7 +44,7 @@ SELECT done('1');
 COMMIT;
 SELECT states(), waits();
 SELECT take('work', 10);
--- in one transaction: its own completion first, then the new one
+-- A transaction can still add a member after completing the last ones.
 BEGIN;
 SELECT done('1.1'), done('1.2');
 SELECT jobq.enqueue('work', '"1.2.1"', batch => :batch) > 0 AS job;
@@ -51,12 +52,12 @@ COMMIT;
 SELECT states(), waits();
 SELECT take('work'), done('1.2.1'), take('back');
 SELECT take('back');
--- once it has been resolved nothing is added any more
+-- Members cannot be added once the callback has stopped waiting.
 SELECT outcome(format($$SELECT jobq.enqueue('work', '"late"', batch => %s)$$, :batch));
 SELECT outcome(format($$SELECT count(*) FROM jobq.enqueue_many('work', '["late"]', batch => %s)$$, :batch));
 SELECT outcome(format($$SELECT jobq.enqueue('work', '"late"', batch => %s, after => ids('1'))$$, :batch));
 SELECT done('batch'), outcome(format($$SELECT jobq.enqueue('work', '"late"', batch => %s)$$, :batch));
--- nor to what is no batch, or is not there
+-- Ordinary jobs and nonexistent IDs are not accepted as batches.
 SELECT jobq.enqueue('work', '"plain"') > 0, jobq.enqueue('work', '"delayed"', delay => '1 h') > 0;
 SELECT job, outcome(format($$SELECT jobq.enqueue('work', '"lost"', batch => %s)$$, id(job)))
 	FROM unnest('{plain,delayed,1}'::text[]) job;
@@ -67,12 +68,12 @@ SELECT batch, outcome(format('SELECT jobq.close_batch(%s)', batch))
 	FROM unnest('{0,-1,1,9223372036854775807}'::bigint[]) batch;
 SELECT outcome('SELECT jobq.close_batch(NULL)');
 SELECT jobq.enqueue('work', '"none"', batch => NULL) > 0 AS job;
--- one that waits for jobs, but was not opened as a batch
+-- A job that is pending because of "after" behaves like a closed batch.
 SELECT jobq.enqueue('work', '"pending"', after => ids('plain')) > 0 AS job;
 SELECT outcome(format('SELECT jobq.close_batch(%s)', id('pending')));
 SELECT outcome(format($$SELECT jobq.enqueue('work', '"more"', batch => %s) > 0$$, id('pending')));
 SELECT states(), waits();
--- refused: as with after
+-- Batches reject the same invalid arguments as jobs with "after".
 SELECT jobq.open_batch('back', '"batch 2"') AS batch \gset
 SELECT args, outcome(format('SELECT jobq.enqueue(''work'', batch => %s, %s) > 0', :batch, args))
 	FROM unnest(ARRAY[$$unique_key => 'u', on_conflict => 'replace'$$,
@@ -83,20 +84,21 @@ SELECT args, outcome('SELECT jobq.open_batch(' || args || ') > 0')
 		$$'back', after_dead => 'perhaps'$$, $$'back', after_dead => NULL$$,
 		$$'back', after => '{9223372036854775807}'$$, $$'back', batch => 9223372036854775807$$,
 		$$'back', delay => '-1 s'$$, $$'back', priority => 32768$$]) args;
--- the same arguments, in the same order
+-- open_batch() has the same signature as enqueue().
 SELECT pg_get_function_identity_arguments('jobq.open_batch'::regproc)
 	= pg_get_function_identity_arguments('jobq.enqueue'::regproc) AS the_same;
 SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true),
 	jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
 
--- after_dead of the batch: what a member does that does not complete.
+-- The batch's after_dead decides what happens to the callback when a member does not complete.
 SELECT jobq.open_batch('back', to_jsonb(p), after_dead => p) > 0 AS job FROM unnest('{wait,cancel,run}'::text[]) p;
 SELECT jobq.enqueue('work', to_jsonb(p || ' ' || n), batch => id(p), max_attempts => 1) > 0 AS job
 	FROM unnest('{wait,cancel,run}'::text[]) p, generate_series(1, 5) n;
 SELECT take('work', 20);
 SELECT failed(p || ' 1'), done(p || ' 2') FROM unnest('{wait,cancel,run}'::text[]) p;
 SELECT states('back'), waits();
--- a callback is cancelled only after its last member, and then takes no more of them
+-- With 'cancel', the callback is cancelled only after the last member finishes. The batch then
+-- rejects new members.
 SELECT jobq.close_batch(id('cancel'));
 SELECT states('back'), done_all('cancel 3', 'cancel 4', 'cancel 5');
 SELECT outcome(format($$SELECT jobq.enqueue('work', '"lost"', batch => %s)$$, id('cancel'))),
@@ -106,7 +108,7 @@ SELECT jobq.close_batch(id('wait')), jobq.close_batch(id('run'));
 SELECT done_all('wait 4', 'run 4', 'wait 5', 'run 5');
 SELECT states('back'), waits();
 SELECT explained('wait');
--- the one that runs learns by the view which have failed
+-- With 'run', the callback can find the failed members in the dependencies view.
 SELECT take('back');
 SELECT d.state, o.payload, o.last_error
 	FROM jobq.dependencies d JOIN jobq.jobs j USING (job_id)
@@ -116,7 +118,8 @@ SELECT failed('run', '0');
 SELECT take('back'), waits();
 SELECT done('run');
 SELECT waits();
--- the one that waits continues when the dead one has come back and completed; for a cancelled one there is run_now
+-- With 'wait', a dead member can be redriven and completed, but only run_now() gets the callback
+-- past a cancelled member.
 SELECT jobq.redrive('work', ids('wait 1'));
 SELECT take('work'), done('wait 1');
 SELECT states('back'), waits();
@@ -125,7 +128,7 @@ SELECT take('back'), done('wait'), waits();
 SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true),
 	jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
 
--- Nobody waits for himself, whether by one step or by many.
+-- A member cannot depend on its own batch, directly or indirectly.
 SELECT jobq.open_batch('back', '"b"') AS b \gset
 SELECT outcome(format($$SELECT jobq.enqueue('work', '"self"', batch => %1$s, after => ARRAY[%1$s])$$, :b));
 SELECT outcome(format($$SELECT count(*)
@@ -138,12 +141,12 @@ SELECT outcome(format($$SELECT jobq.enqueue('work', '"self"', batch => %s, after
 SELECT jobq.open_batch('back', '"c"', after => ids('y')) AS c \gset
 SELECT outcome(format($$SELECT jobq.enqueue('work', '"self"', batch => %s, after => ARRAY[%s])$$, :b, :c));
 SELECT jobq.enqueue('work', '"z"', batch => :c, after => ids('x')) > 0 AS job;
--- a batch is no member of itself, nor of one that waits for it
+-- Cycles through nested batches are rejected.
 SELECT jobq.open_batch('back', '"d"', batch => :b) AS d \gset
 SELECT outcome(format($$SELECT jobq.enqueue('work', '"self"', batch => %s, after => ARRAY[%s])$$, :d, :b));
 SELECT outcome(format($$SELECT jobq.enqueue('work', '"self"', batch => %s, after => ids('y'))$$, :d));
 SELECT states(), waits();
--- in one transaction, where nobody else sees it yet
+-- Cycles are detected among the transaction's own uncommitted jobs.
 BEGIN;
 SELECT jobq.open_batch('back', '"e"') AS e \gset
 SELECT jobq.enqueue('work', '"v"', after => ids('e')) > 0, jobq.enqueue('work', '"w"', after => ids('v')) > 0;
@@ -153,7 +156,7 @@ SELECT * FROM jobq.verify();
 SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true),
 	jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
 
--- The callback is a job like others: its start, group, key, attempts; and it may wait for jobs that are no members.
+-- A callback accepts the usual job options, and can depend on jobs outside its batch.
 SELECT jobq.enqueue('work', '"other"') > 0 AS job;
 SELECT jobq.open_batch('back', '"later"', delay => '1 h') > 0,
 	jobq.open_batch('back', '"past"', delay => '1 ms') > 0,
@@ -167,7 +170,7 @@ SELECT outcome($$SELECT jobq.open_batch('back', '"keyed 2"', unique_key => 'k', 
 SELECT payload, state, run_at > now() AS waits FROM jobq.jobs WHERE queue = 'back' ORDER BY job_id;
 SELECT payload, jobq.close_batch(job_id) FROM jobq.jobs WHERE queue = 'back' ORDER BY job_id;
 SELECT payload, state, run_at > now() AS waits FROM jobq.jobs WHERE queue = 'back' ORDER BY job_id;
--- what has been resolved is closed
+-- A batch whose members have finished rejects new ones, even if its callback is still delayed.
 SELECT jobq.close_batch(id('later'));
 SELECT outcome(format($$SELECT jobq.enqueue('work', batch => %s)$$, id('later')));
 SELECT * FROM groups;
@@ -175,7 +178,7 @@ SELECT take('work'), done('other');
 SELECT take('back', 10), done_all('past', 'grouped', 'after other', 'keyed');
 SELECT run_now(ids('later'));
 SELECT take('back'), done('later');
--- with skip, a duplicate of a job elsewhere is no member
+-- A duplicate that is dropped by on_conflict => 'skip' does not join the batch.
 SELECT jobq.enqueue('work', '"a"', unique_key => 'u') AS a \gset
 SELECT jobq.open_batch('back', '"batch"') AS batch \gset
 SELECT jobq.enqueue('work', '"b"', unique_key => 'u', on_conflict => 'skip', batch => :batch) IS NULL AS skipped;
@@ -183,7 +186,7 @@ SELECT ord, status, job_id = :a AS is_a
 	FROM jobq.enqueue_many('work', '["c", "d", "e"]',
 		unique_keys => '{u,v,v}', on_conflict => 'skip', batch => :batch);
 SELECT waits();
--- members of every kind, in several queues
+-- Members can be grouped, delayed, expiring or in other queues.
 SELECT jobq.enqueue('back', '"other queue"', batch => :batch) > 0,
 	jobq.enqueue('work', '"in a group"', group_key => 'h', batch => :batch) > 0,
 	jobq.enqueue('work', '"delayed"', delay => '1 h', batch => :batch) > 0,
@@ -197,7 +200,8 @@ SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => 
 	jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
 SELECT * FROM jobq.verify();
 
--- The callback withdrawn, moved, started while its batch is open. Only cancel() reaches the members.
+-- Remove, reschedule or start the callback while its batch is open. Only cancel() affects the
+-- members.
 SELECT jobq.open_batch('back', to_jsonb(n),
 		expires_in => CASE n WHEN 'expires' THEN '50 ms' END::interval) > 0 AS job
 	FROM unnest('{cancelled,deleted,purged,started,moved,expires}'::text[]) n;
@@ -227,7 +231,8 @@ SELECT waits();
 DROP TABLE gone;
 SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true),
 	jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
--- the queue of the members dropped, that of the callback
+-- Dropping the members' queue triggers after_dead. Dropping the callback's queue leaves the members
+-- runnable.
 SELECT jobq.open_batch('back', to_jsonb(p), after_dead => p) > 0 AS job FROM unnest('{wait,cancel,run}'::text[]) p;
 SELECT count(*) FROM (SELECT jobq.enqueue('work', to_jsonb('m ' || p), batch => id(p))
 	FROM unnest('{wait,cancel,run}'::text[]) p) m;
@@ -239,7 +244,7 @@ SELECT jobq.drop_queue('back', force => true), jobq.create_queue('back');
 SELECT states(), waits(), take('work'), done('n');
 SELECT * FROM jobq.verify();
 
--- Many members, by one call; many calls; a batch that is open for long.
+-- A large batch completes, whether its members were added in bulk or individually.
 SELECT jobq.open_batch('back', '"big"') AS batch \gset
 SELECT count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(1, 3000) n), batch => :batch);
 SELECT count(*) FROM (SELECT jobq.enqueue('work', to_jsonb(n), batch => :batch) FROM generate_series(1, 200) n) m;
@@ -268,8 +273,8 @@ SELECT count(*) FROM jobq.dependencies WHERE state <> 'completed';
 SELECT take('back'), done('big');
 SELECT queue, pending, ready, completed FROM pending;
 
--- The callback finds the results of its members: also of one that another member added, that died before, or that got
--- new content. It finds them also when it runs again.
+-- The callback can read every member's result, including members that were added by another member,
+-- redriven or replaced. The results survive a redrive of the callback.
 SELECT jobq.create_queue('sums'), jobq.create_queue('parts', max_attempts => 1),
 	jobq.create_queue('repair'), jobq.create_queue('sent', max_attempts => 1);
 SELECT jobq.open_batch('sums', '"sum"', max_attempts => 1) AS batch \gset
@@ -295,7 +300,7 @@ SELECT state, waits, result FROM jobq.dependencies WHERE job_id = :batch ORDER B
 SELECT jobq.fail(job_id, token, 'x') FROM jobq.dequeue('sums');
 SELECT jobq.redrive('sums');
 SELECT job_id AS job, token FROM jobq.dequeue('sums') \gset
--- A worker of the callback sees no results of queues that it may not read.
+-- The callback's worker cannot see results from queues that it has no access to.
 CREATE ROLE regress_jobq_sums;
 SELECT jobq.grant_queue(queue, 'regress_jobq_sums', '{consume}') FROM unnest('{sums,parts}'::text[]) queue;
 SET ROLE regress_jobq_sums;
@@ -303,7 +308,7 @@ SELECT state, result FROM jobq.dependencies WHERE job_id = :job ORDER BY result;
 SELECT jobq.complete(:job, :token);
 RESET ROLE;
 SELECT count(*) FROM jobq.dependencies WHERE job_id = :batch;
--- The result of a member that a late worker completes, after it has become a dead letter.
+-- A member's result is recorded when a late worker completes it after it was marked dead.
 SELECT jobq.open_batch('sums') AS late \gset
 SELECT jobq.enqueue('parts', '7', batch => :late) AS seven \gset
 SELECT job_id AS job, token FROM jobq.dequeue('parts', lease => '1 ms') \gset
@@ -314,7 +319,7 @@ SELECT jobq.drop_queue(queue, force => true) FROM unnest('{sums,parts,sent,repai
 DROP OWNED BY regress_jobq_sums;
 DROP ROLE regress_jobq_sums;
 
--- every isolation level
+-- Batches work under SERIALIZABLE and REPEATABLE READ.
 BEGIN ISOLATION LEVEL SERIALIZABLE;
 SELECT jobq.open_batch('back', '"serial"') AS batch \gset
 SELECT jobq.enqueue('work', '"s"', batch => :batch) > 0, jobq.close_batch(:batch);
@@ -325,7 +330,7 @@ SELECT jobq.enqueue('work', '"t"', batch => :batch) > 0, done('s');
 COMMIT;
 SELECT take('work'), done('t');
 SELECT take('back'), done('serial');
--- two-phase commit
+-- A transaction that adds a member or closes a batch cannot be prepared.
 SELECT jobq.open_batch('back', '"batch"') AS batch \gset
 BEGIN;
 SELECT jobq.enqueue('work', '"prepared"', batch => :batch) > 0 AS job;
@@ -335,12 +340,13 @@ SELECT jobq.close_batch(:batch);
 PREPARE TRANSACTION 'regress_jobq_batch';
 SELECT states('back'), waits();
 SELECT jobq.cancel(:batch);
--- read only
+-- Batches cannot be opened or closed in a read-only transaction.
 BEGIN READ ONLY;
 SELECT outcome($$SELECT jobq.open_batch('back')$$), outcome($$SELECT jobq.close_batch(1)$$);
 COMMIT;
 
--- Privileges: adding and closing take enqueue on the batch's queue, and adding enqueue on the member's, too.
+-- Adding a member or closing a batch requires the enqueue privilege on the callback's queue. Adding
+-- a member also requires it on the member's queue.
 CREATE ROLE regress_jobq_batch;
 SELECT jobq.create_queue('its'), jobq.create_queue('consumed');
 SELECT jobq.grant_queue('its', 'regress_jobq_batch', '{enqueue}'),
@@ -371,7 +377,7 @@ DROP ROLE regress_jobq_batch;
 SELECT * FROM jobq_internal.dependency;
 SELECT * FROM left_over;
 
--- A dependency of the callback is no member, also after it has ended.
+-- A callback's "after" dependency does not count as a member, even once it has finished.
 SELECT jobq.create_queue('reserved');
 SELECT jobq.enqueue('reserved', unique_key => 'k', unique_for => '1 h') AS first \gset
 SELECT jobq.open_batch('reserved', after => ARRAY[:first]) AS callback \gset

@@ -5,7 +5,7 @@
 CREATE VIEW held AS SELECT DISTINCT ON (job) * FROM hand ORDER BY job, n DESC;
 CREATE FUNCTION spawned(job text, step text, jobs jsonb) RETURNS bigint[] LANGUAGE sql AS
 	$$SELECT jobq.spawn(job_id, token, $2, $3) FROM held WHERE job = $1$$;
--- Spawns children in the queue "kids", with their names as payloads, and returns their ids.
+-- Spawn children in the "kids" queue, with their names as payloads, and return their IDs.
 CREATE FUNCTION kids(job text, VARIADIC names text[]) RETURNS bigint[] LANGUAGE sql AS
 	$$SELECT spawned($1, $2[1], jsonb_agg(jsonb_build_object('queue', 'kids', 'payload', n))) FROM unnest($2) n$$;
 CREATE FUNCTION awaited(job text, ids bigint[]) RETURNS text LANGUAGE sql AS $$
@@ -23,7 +23,7 @@ CREATE PROCEDURE settled() LANGUAGE plpgsql AS
 SELECT jobq.create_queue('q', lease => '30 days', backoff => 'fixed', backoff_base => '0', events => '{suspended}'),
 	jobq.create_queue('kids', lease => '30 days', keep_completed => '0', keep_dead => '30 days');
 
--- The children and their step are one call, and a second call only returns their ids.
+-- spawn() creates the children and saves its step atomically. A replay just returns the same IDs.
 CALL start('parent');
 BEGIN;
 SELECT cardinality(kids('parent', 'a', 'b'));
@@ -31,7 +31,7 @@ ROLLBACK;
 SELECT kids('parent', 'a', 'b') AS ab \gset
 SELECT kids('parent', 'a', 'other') = :'ab' AS same, result = to_jsonb(:'ab'::bigint[]) AS step, live() FROM jobq.steps;
 
--- The parent is suspended, wherever states are shown. No signal wakes it.
+-- A parent in await() is reported as suspended everywhere, and signals do not wake it.
 SELECT s.status FROM held h, jobq.suspend(h.job_id, h.token, 'go') s;
 SELECT run_now(ids('parent'));
 SELECT take('q');
@@ -49,12 +49,13 @@ SELECT explained('parent');
 SELECT outcome($$SELECT jobq.drop_queue('q')$$), jobq.purge_queue('q'), jobq.purge_queue('q', '{pending}');
 SELECT * FROM jobq.verify();
 
--- run_now() removes its dependencies, and the next await() writes them again.
+-- run_now() removes the parent's dependencies, and the next await() recreates them.
 SELECT run_now(ids('parent'));
 SELECT take('q');
 SELECT awaited('parent', :'ab');
 
--- It runs again when all children have ended in any way: in its first attempt, and with its steps.
+-- The parent resumes once all children have finished, successfully or not. It receives its steps
+-- and is still on its first attempt.
 SELECT take('kids', 2);
 SELECT done('b', '20');
 SELECT live();
@@ -67,7 +68,8 @@ SELECT awaited('parent', :'ab'),
 	awaited('parent', '{}') AS none;
 SELECT * FROM jobq.batch(:parent);
 
--- Results last as long as the parent. A child that is redriven after 9 days is waited for again.
+-- Child results are retained as long as the parent. If a child is redriven 9 days later, await()
+-- waits for it again.
 SELECT failed('parent', retry => false), jobq.alter_queue('q', keep_dead => '30 days');
 SELECT jobq.test_clock('9 days') IS NOT NULL AS moved;
 CALL becomes_true('SELECT min(check_at) > jobq.clock()
@@ -81,7 +83,8 @@ SELECT done('a', '10');
 SELECT take('q');
 SELECT awaited('parent', :'ab'), done('parent');
 
--- The parent takes no place of a limit. Without a queue, children are in that of their parent.
+-- A suspended parent does not count against the concurrency limit. Children default to their
+-- parent's queue.
 SELECT jobq.create_queue('one', concurrency => 1);
 CALL start('narrow', 'one');
 SELECT spawned('narrow', 's',
@@ -96,7 +99,7 @@ SELECT jobq.cancel((:'inner'::bigint[])[2]), delete_jobs((:'inner'::bigint[])[3:
 SELECT take('one');
 SELECT awaited('narrow', :'inner'), done('narrow');
 
--- await() takes other jobs, too, and keeps their results.
+-- await() also accepts jobs that are not children, and retains their results.
 CALL start('gone', 'kids');
 CALL start('stranger', 'kids');
 CALL start('waiter');
@@ -108,7 +111,7 @@ SELECT done('stranger', '5');
 SELECT take('q');
 SELECT awaited('waiter', ARRAY[:stranger, :gone]);
 
--- Errors change nothing.
+-- Invalid spawn() and await() calls have no side effects.
 SELECT outcome(format($$SELECT spawned('waiter', 'bad', %L)$$, jobs))
 	FROM (VALUES ('{}'), ('[1]'), ('[{}, {"unique_key": "k", "on_conflict": "skip"}]'),
 		('[{"unique_key": "k", "on_conflict": "replace"}]'),
@@ -126,7 +129,7 @@ SELECT outcome(s) FROM unnest(ARRAY[
 SELECT live();
 SELECT jobq.cancel(id('later')), done('waiter');
 
--- Children with the same key are one job. The key of any other job is refused.
+-- Children with the same unique key are deduplicated. A key owned by any other job is an error.
 CALL start('asker');
 SELECT jobq.enqueue('kids', '"holder"', unique_key => 'taken') AS holder \gset
 SELECT regexp_replace(outcome($$SELECT spawned('asker', 's',
@@ -137,7 +140,8 @@ SELECT spawned('asker', 's',
 SELECT :'asked' = ARRAY[id('keyed'), id('keyed')] AS ids,
 	(SELECT total FROM jobq.batch(id('asker'))) AS children, jobq.cancel(:holder);
 
--- A worker reads the results of its children in any queue, but not if another role has replaced their content.
+-- A worker can read its children's results in any queue, unless another role replaced their
+-- content.
 CREATE ROLE regress_jobq_parent;
 SELECT jobq.grant_queue('q', 'regress_jobq_parent', '{consume}'),
 	jobq.grant_queue('kids', 'regress_jobq_parent', '{enqueue}');
@@ -153,7 +157,7 @@ SELECT done('asker', '3'), jobq.revoke_queue('q', 'regress_jobq_parent', '{consu
 	jobq.revoke_queue('kids', 'regress_jobq_parent', '{enqueue}');
 DROP ROLE regress_jobq_parent;
 
--- An ordered group cannot wait for a parent, but it can pass it.
+-- A job in a FIFO group can only call await() with on_retry => 'pass'.
 SELECT jobq.enqueue('q', '"grouped"', group_key => 'g') > 0 AS enqueued;
 SELECT take('q');
 SELECT outcome($$SELECT awaited('grouped', '{}')$$), jobq.alter_queue('q', on_retry => 'pass');
@@ -163,7 +167,8 @@ SELECT done('c', '3');
 SELECT take('q');
 SELECT awaited('grouped', kids('grouped', 'c')), done('grouped');
 
--- In a parallel group, the parent leaves its place to its children. Cancelled children leave theirs.
+-- In a parallel group, a suspended parent frees its slot for its children. Cancelling the parent
+-- leaves nothing behind in the group.
 SELECT jobq.create_queue('tenants', group_concurrency => 1);
 SELECT jobq.enqueue('tenants', '"tenant"', group_key => 't') > 0 AS enqueued;
 SELECT take('tenants');
@@ -177,7 +182,8 @@ SELECT jobq.cancel(id('tenant'));
 CALL settled();
 CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.job_group)');
 
--- A role needs enqueue for its children, and gets no results of jobs that it may not read.
+-- spawn() requires the enqueue privilege, and await() does not reveal results that the role cannot
+-- read.
 CREATE ROLE regress_jobq_worker;
 GRANT ALL ON hand, held, hand_n_seq TO regress_jobq_worker;
 SELECT jobq.grant_queue('q', 'regress_jobq_worker', '{consume}');
@@ -200,7 +206,7 @@ SELECT take('q');
 SELECT awaited('limited', spawned('limited', 's', '[]')), done('limited');
 RESET ROLE;
 
--- A worker gets the ends of its job's children, wherever they have ended, and also if their queue is gone.
+-- A worker receives its children's outcomes from any queue, even one that has been dropped.
 SELECT jobq.create_queue('risky'), jobq.create_queue('brief');
 SELECT jobq.grant_queue(queue, 'regress_jobq_worker', '{enqueue}') FROM unnest('{risky,brief}'::text[]) queue;
 CALL start('far');
@@ -214,8 +220,8 @@ SET ROLE regress_jobq_worker;
 SELECT awaited('far', :'far'), done('far');
 RESET ROLE;
 
--- The ends of other jobs are kept, too: of one that dies during the wait, and of two that were dead
--- before it. Of those, one is redriven and completes. Then all three are deleted.
+-- The outcomes of awaited non-child jobs survive their deletion. Here one job dies during the wait,
+-- one was already dead, and a third was dead but is redriven and completes.
 CALL start('curious');
 CALL start('before', 'risky');
 CALL start('redriven', 'risky');
@@ -229,14 +235,15 @@ SELECT count(*) FROM jobq.delete_jobs(:'others') WHERE status = 'ok';
 SELECT take('q');
 SELECT awaited('curious', :'others'), done('curious');
 
--- cancel() of a parent that has ended still stops its children.
+-- Cancelling a finished parent still cancels its children.
 CALL start('buried', 'risky');
 SELECT cardinality(kids('buried', 'mourner')), done('buried');
 SELECT jobq.cancel(id('buried'));
 CALL settled();
 SELECT live();
 
--- cancel() reaches all descendants, also below a child that has ended, but no job that was only waited for.
+-- cancel() cascades to all descendants, even through a finished child, but not to jobs that were
+-- merely awaited.
 CALL start('root');
 CALL start('bystander', 'one');
 SELECT kids('root', 'waits', 'runs', 'finished', 'ready') AS children \gset
@@ -252,7 +259,8 @@ SELECT awaited('runs', kids('runs', 'last'));
 CALL settled();
 SELECT live(), done('bystander');
 
--- It reaches the members of a batch. No other end of a parent or a callback does.
+-- Cancelling a callback cancels its members. A parent or callback that finishes in any other way
+-- leaves its children or members alone.
 SELECT jobq.open_batch('q', '"callback"') AS callback,
 	jobq.open_batch('q', '"by policy"', after_dead => 'cancel') AS policy \gset
 SELECT count(*) FROM jobq.enqueue_many('kids',
@@ -266,7 +274,7 @@ CALL settled();
 SELECT live(), cancelled FROM jobq.batch(:callback);
 SELECT jobq.purge_queue('kids');
 
--- In a test that is rolled back, one transaction does all of it.
+-- With test_settle(), a whole workflow can run in one transaction that is rolled back.
 BEGIN;
 SELECT jobq.test_settle(), jobq.enqueue('q', '"tested"') > 0 AS enqueued;
 SELECT take('q');
@@ -281,7 +289,7 @@ SELECT awaited('tested', kids('tested', 'd')), awaited('tested', kids('tested', 
 SELECT jobq.cancel(id('tested')), take('kids'), live();
 ROLLBACK;
 
--- The commit itself cancels the members at all levels, also if a policy has cancelled their batch.
+-- A single commit cancels members at every level, even in a batch that after_dead cancelled.
 SELECT jobq.create_queue('tree', keep_completed => '1000 days');
 SELECT jobq.open_batch('tree') AS top \gset
 SELECT jobq.enqueue('tree', batch => :top) AS member \gset
@@ -294,14 +302,14 @@ SELECT jobq.cancel(:top);
 SELECT count(*) AS cancelled, count(DISTINCT xmin::text) AS commits
 	FROM jobq_internal.history_far WHERE id >= :top AND state = 'x';
 
--- After run_now(), the view still shows how a dependency ends.
+-- After run_now(), the dependencies view still shows the dependency's eventual outcome.
 CALL start('dropped', 'kids');
 SELECT jobq.enqueue('tree', '"ancestor"', after => ARRAY[id('dropped')]) AS ancestor \gset
 SELECT run_now(ARRAY[:ancestor]);
 SELECT done('dropped');
 SELECT state, waits FROM jobq.dependencies WHERE job_id = :ancestor;
 
--- A cancellation passes through children that are no longer kept.
+-- Cancellation cascades through children that are no longer in the history.
 SELECT take('tree'), cardinality(kids('ancestor', 'gone')), done('ancestor');
 SELECT take('kids'), cardinality(kids('gone', 'gone too')), done('gone');
 SELECT take('kids'), cardinality(kids('gone too', 'left')), done('gone too');
@@ -312,7 +320,7 @@ SELECT take('kids'), jobq.drop_queue('tree');
 SELECT FROM jobq.test_clock(jobq.clock() - now() + '31 days');
 CALL becomes_true(format('SELECT NOT EXISTS (SELECT FROM jobq_internal.member WHERE batch >= %s)', :top));
 
--- A handler is a workflow: it sums a range by halves.
+-- An in-database handler can use spawn() and await(), here to sum a range recursively.
 CREATE FUNCTION total(d jobq.delivery) RETURNS int LANGUAGE plpgsql AS $$
 DECLARE
 	low int := d.payload -> 0;

@@ -14,7 +14,7 @@ $$;
 CREATE FUNCTION fill(queue text, n int) RETURNS bigint LANGUAGE sql AS
 	$$SELECT count(*) FROM jobq.enqueue_many($1, (SELECT jsonb_agg(i) FROM generate_series(1, $2) i))$$;
 
--- concurrency: jobs under a lease. What is refused costs no attempt.
+-- concurrency limits the number of active jobs. Jobs that it holds back do not use an attempt.
 SELECT jobq.create_queue('few', concurrency => 3);
 SELECT fill('few', 20);
 SELECT take('few');
@@ -22,10 +22,10 @@ SELECT take('few');
 SELECT finish('few', 2);
 SELECT take('few', 1), take('few', 1), take('few', 1);
 SELECT max(attempt) FROM jobq.jobs WHERE queue = 'few' AND state = 'ready';
--- what was taken and rolled back makes room again; so does a job that fails, is released, or whose lease ends
+-- Completing or failing a job frees a slot, and a rollback restores the previous count.
 BEGIN;
 SELECT finish('few', 3);
--- (the same transaction may take what it has just made room for)
+-- A transaction can reuse the slots that it has just freed.
 SELECT take('few');
 SELECT take('few');
 ROLLBACK;
@@ -35,7 +35,7 @@ SELECT take('few');
 SELECT job_id, token FROM hand WHERE queue = 'few' ORDER BY job_id DESC LIMIT 1 \gset
 SELECT count(*) FROM jobq.complete_and_dequeue(:job_id, :token, 'few');
 SELECT take('few');
--- changed at run time
+-- Changes to the limit take effect immediately.
 SELECT jobq.alter_queue('few', concurrency => 5);
 SELECT take('few');
 SELECT jobq.alter_queue('few', concurrency => 1);
@@ -44,27 +44,29 @@ SELECT jobq.alter_queue('few', reset => '{concurrency}');
 SELECT take('few', 5);
 SELECT ready, active, delayed FROM jobq.queues WHERE queue = 'few';
 
--- groups count like other jobs
+-- Grouped jobs count against the queue's limit.
 SELECT jobq.create_queue('groups', concurrency => 2);
 SELECT count(*) FROM jobq.enqueue_many('groups', '[1, 2, 3, 4, 5, 6]', group_keys => '{a,a,b,b,c,c}');
 SELECT count(*) FROM jobq.dequeue('groups', 10);
 SELECT count(*) FROM jobq.dequeue('groups', 10);
 
--- rate_limit: starts in an interval, evenly spaced, after a burst
+-- A rate limit allows an initial burst of rate_burst jobs.
 SELECT jobq.create_queue('slow', rate_limit => 1, rate_interval => '1 h', rate_burst => 4);
 SELECT fill('slow', 10);
 SELECT take('slow', 3);
 SELECT take('slow', 3);
 SELECT take('slow', 3);
--- what was reserved and not taken is not lost
+-- Dequeueing from an empty queue does not use up the burst.
 SELECT jobq.create_queue('empty', rate_limit => 1, rate_interval => '1 h', rate_burst => 4);
 SELECT take('empty');
 SELECT fill('empty', 10);
 SELECT take('empty');
--- without a burst: one after the other; a waiting dequeue sleeps until it may
+-- Without a burst, jobs start evenly spaced, and a blocking dequeue sleeps until the next is
+-- allowed.
 SELECT jobq.create_queue('even', rate_limit => 10, rate_interval => '1 s');
 SELECT fill('even', 4);
--- The time of a start is noted after the rate has allowed it, so gaps can look shorter. Their sums cannot.
+-- started_at is recorded after the rate check, so individual gaps can appear too short. Check the
+-- cumulative time instead.
 SELECT now() AS began \gset
 SELECT take('even', wait => '0 s'), take('even', wait => '5 s'), take('even', wait => '5 s');
 SELECT count(*), bool_and(started_at - :'began' >= (n - 1) * interval '99 ms') AS spaced
@@ -73,7 +75,7 @@ SELECT count(*), bool_and(started_at - :'began' >= (n - 1) * interval '99 ms') A
 SELECT jobq.alter_queue('slow', reset => '{rate_limit,rate_burst,rate_interval}');
 SELECT take('slow', 3);
 
--- queues that share a rate also share the largest burst, and each keeps to its own
+-- Queues with a shared rate draw on the largest rate_burst, but each is still capped by its own.
 SELECT jobq.create_queue('wide', rate_limit => 1, rate_interval => '1 h', rate_burst => 10, limit_name => 'rate'),
 	jobq.create_queue('narrow', rate_limit => 1, rate_interval => '1 h', rate_burst => 1, limit_name => 'rate');
 SELECT fill('wide', 6), fill('narrow', 2);
@@ -81,7 +83,8 @@ SELECT take('wide', 6);
 SELECT take('narrow', 2);
 SELECT take('narrow', 2);
 
--- limit_name: queues that share a limit; each goes up to its own number
+-- Queues with the same limit_name share an active count, which each checks against its own
+-- concurrency.
 SELECT jobq.create_queue('big', concurrency => 4, limit_name => 'api'),
 	jobq.create_queue('small', concurrency => 2, limit_name => 'api');
 SELECT fill('big', 10), fill('small', 10);
@@ -93,7 +96,7 @@ SELECT take('small'), take('big', 1);
 SELECT finish('big', 3), finish('small', 1);
 SELECT take('small');
 
--- aging: one claim in eight takes the job that has waited longest, whatever its priority
+-- With aging, every eighth dequeue returns the oldest job, regardless of priority.
 SELECT jobq.create_queue('fair', aging => true), jobq.create_queue('strict');
 CREATE PROCEDURE serve(queue text, INOUT low int DEFAULT 0) LANGUAGE plpgsql AS $$
 DECLARE

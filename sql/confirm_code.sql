@@ -11,7 +11,8 @@ SET ROLE regress_jobq_leaver;
 CREATE FUNCTION whoami(jsonb) RETURNS text RETURN current_user;
 SELECT jobq.create_queue('work'), jobq.set_handler('work', 'whoami');
 
--- After REASSIGN OWNED, problems() shows the code at once, and offers no call that would confirm it.
+-- After REASSIGN OWNED, problems() immediately reports the handler as unconfirmed, and offers no
+-- fix that would confirm it.
 SET ROLE regress_jobq_admin;
 REASSIGN OWNED BY regress_jobq_leaver TO regress_jobq_admin;
 SELECT kind, severity, message, fix_function FROM jobq.problems('1 day');
@@ -26,11 +27,12 @@ CALL jobq.wait_job(:waits);
 REASSIGN OWNED BY regress_jobq_admin TO regress_jobq_admin;
 SELECT count(*) AS problems FROM jobq.problems('1 day');
 
--- A role has put its own function in the place of a dropped one. A new owner does not make it run.
+-- A function that another role creates under a dropped handler's name does not run, even if its
+-- owner is changed later.
 DROP FUNCTION whoami;
 SET ROLE regress_jobq_leaver;
 CREATE FUNCTION whoami(jsonb) RETURNS text RETURN 'forged';
--- Nor does a handler follow it to another name.
+-- Renaming the impostor function does not update the handler.
 ALTER FUNCTION whoami RENAME TO other;
 SET ROLE regress_jobq_admin;
 SELECT handler FROM jobq.handlers;
@@ -39,7 +41,8 @@ ALTER FUNCTION whoami OWNER TO regress_jobq_admin;
 REASSIGN OWNED BY regress_jobq_leaver TO regress_jobq_admin;
 SELECT kind, queue FROM jobq.problems('1 day');
 
--- A function that keeps its role keeps running. With SECURITY DEFINER, its owner is that role.
+-- A handler stays confirmed while the role that it runs as is unchanged. For a SECURITY DEFINER
+-- function, that role is the owner.
 SET ROLE regress_jobq_leaver;
 SET quote_all_identifiers = on;
 SELECT jobq.create_queue('own'), jobq.set_handler('own', 'whoami');
@@ -52,7 +55,8 @@ ALTER FUNCTION whoami SECURITY DEFINER;
 ALTER FUNCTION whoami OWNER TO regress_jobq_admin;
 SELECT kind FROM jobq.problems('1 day') WHERE queue = 'own';
 
--- The owner of two schemas cannot put one function of another role in the place of a second one.
+-- A schema owner cannot swap one of another role's functions for a different one by renaming
+-- schemas.
 CREATE SCHEMA harmless AUTHORIZATION regress_jobq_leaver;
 CREATE SCHEMA powerful AUTHORIZATION regress_jobq_leaver;
 GRANT CREATE ON DATABASE regress_jobq TO regress_jobq_leaver;
@@ -66,7 +70,7 @@ ALTER SCHEMA powerful RENAME TO harmless;
 RESET ROLE;
 SELECT kind FROM jobq.problems('1 day') WHERE queue = 'work';
 
--- A handler also follows its function if an event trigger renames something else meanwhile.
+-- A handler follows a renamed function even if an event trigger runs a nested rename.
 CREATE FUNCTION before(jsonb) RETURNS int RETURN 1;
 SELECT jobq.set_handler('work', 'before');
 CREATE FUNCTION rename_table() RETURNS event_trigger LANGUAGE plpgsql

@@ -1,10 +1,11 @@
--- cool_down: no job of a queue or group starts for some time.
+-- cool_down() temporarily keeps the jobs in a queue or group from starting.
 \i sql/include/setup.sql
 \set ECHO none
 \i sql/include/rates.sql
 \set ECHO all
 
--- It needs no rate, and a rollback undoes it. A hundred calls do not add up, and the later end wins.
+-- A cool-down is transactional and needs no rate limit. Repeated calls do not accumulate: the
+-- latest end time wins.
 SELECT jobq.create_queue('q');
 SELECT fill('q', '{1}');
 BEGIN;
@@ -22,11 +23,11 @@ SELECT kind, masked(message), fix_function FROM jobq.problems();
 SELECT pass('31 min'), starts('q');
 SELECT cool_down_ends_at FROM jobq.queues;
 
--- A worker that waits wakes at its end.
+-- A blocked dequeue wakes up when the cool-down expires.
 SELECT fill('q', '{3}'), jobq.cool_down('q', '100 ms');
 SELECT payload FROM jobq.dequeue('q', wait => '1 h') WHERE jobq.complete(job_id, token);
 
--- It applies to all queues with the limit_name, and resume_queue ends it.
+-- A cool-down applies to all queues with the same limit_name, and resume_queue() clears it.
 SELECT jobq.create_queue(name, rate_limit => 1, rate_interval => '1 h', rate_burst => 5,
 		lease => '30 days', limit_name => 'api')
 	FROM unnest('{one,two}'::text[]) name;
@@ -36,7 +37,7 @@ SELECT starts('one'), starts('two'), starts('q');
 SELECT jobq.resume_queue('two');
 SELECT starts('two');
 
--- A refund does not shorten it, and the rate does not fill meanwhile.
+-- A cost refund does not shorten a cool-down, and no burst accumulates during one.
 SELECT job_id AS job, token FROM jobq.dequeue('one') \gset
 SELECT fill('two', '{1,1,1,1,1,1,1,1}'), jobq.cool_down('one', '10 h');
 SELECT jobq.set_cost(:job, :token, 0);
@@ -44,7 +45,7 @@ SELECT pass('9.5 h'), starts('two');
 SELECT pass('1 h'), starts('two'), starts('two');
 SELECT pass('2 h'), starts('two');
 
--- That of a group lets the other groups continue. It also applies to a group without jobs.
+-- A group cool-down does not affect other groups, and can be set while the group is empty.
 SELECT jobq.cool_down('q', '1 h', 'a');
 SELECT jobq.enqueue('q', '"a"', group_key => 'a') AS job \gset
 SELECT fill('q', '{5}', 'b'), fill('q', '{6}', 'c');
@@ -52,7 +53,8 @@ SELECT jobq.cool_down('q', '2 h', 'c');
 SELECT group_key, state FROM jobq.groups ORDER BY 1;
 SELECT starts('q');
 SELECT masked(message), fix_function FROM jobq.explain_job(:job) WHERE kind LIKE '%cool_down';
--- Other changes of the group do not end it.
+-- alter_group(), run_now() and resume_queue() do not clear a group cool-down, but resume_group()
+-- does.
 SELECT jobq.alter_group('q', 'a', rate_limit => 1000), run_now(ARRAY[:job]), jobq.resume_queue('q');
 SELECT pass('30 min'), starts('q');
 SELECT kind, key, masked(message), fix_function FROM jobq.problems() WHERE queue = 'q' ORDER BY key;
@@ -62,7 +64,7 @@ SELECT pass('35 min');
 SELECT payload FROM jobq.dequeue('q', wait => '1 min') WHERE jobq.complete(job_id, token);
 CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.cool_down WHERE group_key <> '')$$);
 
--- A worker releases its job in the same transaction, and cannot go on with the group.
+-- complete_and_dequeue() honors a group cool-down that was set in the same transaction.
 SELECT fill('q', '{7,8}', 'd');
 SELECT job_id AS job, token FROM jobq.dequeue('q') \gset
 BEGIN;
@@ -71,14 +73,15 @@ SELECT count(*) FROM jobq.complete_and_dequeue(:job, :token, 'q');
 COMMIT;
 SELECT starts('q');
 
--- Parallel groups have costs and cool-downs, too.
+-- Costs and cool-downs also apply to parallel groups.
 SELECT jobq.create_queue('p', group_concurrency => 5, rate_limit => 1, rate_interval => '1 h', rate_burst => 10);
 SELECT fill('p', '{4,5,6,7}', 'a'), fill('p', '{0}', 'b'), jobq.cool_down('p', '1 h', 'a');
 SELECT starts('p');
 SELECT jobq.resume_group('p', 'a');
 SELECT starts('p');
 
--- A handler can use all of it. The jobs that its executor has taken with this one wait, too.
+-- An in-database handler can call set_cost(), log() and cool_down(). The cool-down also holds back
+-- jobs that the executor has already claimed.
 SELECT jobq.create_queue('inside', rate_limit => 1000000, rate_burst => 1000000);
 CREATE FUNCTION call_service(job jobq.delivery) RETURNS void LANGUAGE sql AS $$
 	SELECT jobq.set_cost(job.job_id, job.token, 9), jobq.log(job.job_id, job.token, '["called"]');
@@ -91,7 +94,7 @@ SELECT count(*), min(cost), min(line::text) FROM jobq.jobs, jobq.job_log(job_id)
 SELECT jobq.resume_queue('inside');
 CALL becomes_true($$SELECT completed_total = 300 FROM jobq.queues WHERE queue = 'inside'$$);
 
--- A queue that joins a limit_name cools down with the others.
+-- A queue that joins a limit_name inherits its current cool-down.
 SELECT jobq.create_queue('old', limit_name => 'service', concurrency => 9),
 	jobq.create_queue('other'), jobq.cool_down('old', '1 h');
 SELECT jobq.create_queue('new', limit_name => 'service', concurrency => 9),

@@ -4,7 +4,8 @@
 \i sql/include/rates.sql
 \set ECHO all
 
--- A job starts if the rate has any room, and pays in full. Cheap jobs do not overtake it.
+-- A job starts if the rate limit has any capacity left, and is charged its full cost. Cheaper jobs
+-- do not overtake it.
 SELECT jobq.create_queue('q', rate_limit => 1, rate_interval => '1 h', rate_burst => 10, lease => '30 days');
 SELECT fill('q', '{4,0,5,20,1,1}');
 SELECT starts('q'), starts('q');
@@ -12,13 +13,13 @@ SELECT pass('19.5 h'), starts('q');
 SELECT pass('1 h'), starts('q');
 SELECT pass('1 h'), starts('q');
 
--- A unit of cost can take less than a microsecond.
+-- Rates of more than one cost unit per microsecond are enforced.
 SELECT jobq.create_queue('fine', rate_limit => 2000000000, rate_interval => '1 min');
 SELECT fill('fine', '{2000000000,2000000000}');
 SELECT starts('fine'), starts('fine');
 SELECT pass('61 s'), starts('fine');
 
--- The default burst is 20 ms of the rate, also of a shared one.
+-- The default burst is 20 ms worth of the rate, including for a shared rate.
 SELECT count(jobq.create_queue(name,
 		rate_limit => n, rate_interval => per::interval, rate_burst => burst, limit_name => name))
 	FROM (VALUES ('b1', 99, '1 s', NULL), ('b2', 100, '1 s', NULL), ('b20', 60000, '1 min', NULL),
@@ -29,7 +30,7 @@ SELECT sum(fill(name, array_fill(1, '{50}'))) FROM unnest('{b1,b2,b20,given,most
 SELECT name, cardinality(regexp_split_to_array(nullif(starts(name), 'none'), '\D+'))
 	FROM unnest('{b1,b2,b20,given,most,shares}'::text[]) name;
 
--- set_cost pays the difference once, at the commit.
+-- set_cost() charges or refunds the difference once, at commit.
 SELECT pass('1 day'), fill('q', '{10,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1}');
 SELECT job_id AS job, token FROM jobq.dequeue('q', 5) \gset
 BEGIN;
@@ -47,7 +48,7 @@ SELECT starts('q');
 SELECT jobq.set_cost(:job, :token, 28);
 SELECT pass('20 h'), starts('q');
 SELECT pass('1 h'), starts('q');
--- A refund fills no more than the burst.
+-- A refund cannot raise the available capacity above rate_burst.
 SELECT jobq.set_cost(:job, :token, 3);
 SELECT starts('q');
 SELECT cost FROM jobq.job(:job);
@@ -56,7 +57,7 @@ SELECT j.cost, v.cost FROM jobq.job(:job) j JOIN jobq.jobs v USING (job_id);
 SELECT outcome(format('SELECT jobq.set_cost(%s, %s, %s)', :job, :token, cost))
 	FROM unnest('{1,-1,"NULL"}'::text[]) cost;
 
--- Each attempt pays the job's own cost, also after a redrive.
+-- Every attempt is charged the job's original cost, even after a redrive.
 SELECT jobq.create_queue('again', max_attempts => 2, rate_limit => 1, rate_interval => '1 h', rate_burst => 16);
 SELECT jobq.enqueue('again', '5', cost => 5) AS job \gset
 SELECT jobq.set_cost(job_id, token, 6), jobq.fail(job_id, token, retry_in => '0') FROM jobq.dequeue('again');
@@ -66,7 +67,7 @@ SELECT starts('again');
 SELECT fill('again', '{1}');
 SELECT starts('again');
 
--- Jobs of groups pay to the rate of the queue, and to that of their group.
+-- A grouped job's cost counts against both the queue's and the group's rate limit.
 SELECT jobq.create_queue('g', rate_limit => 1, rate_interval => '1 h', rate_burst => 10);
 SELECT fill('g', '{6,7,8}', 'a');
 SELECT starts('g');
@@ -74,7 +75,7 @@ SELECT jobq.create_queue('each', group_rate_limit => 1, group_rate_interval => '
 SELECT fill('each', '{10,1}', 'a'), fill('each', '{0,2,3}', 'b');
 SELECT starts('each');
 SELECT starts('each');
--- Another change of the group does not forgive its debt.
+-- alter_group() does not clear the group's rate limit debt.
 SELECT jobq.alter_group('each', 'a', weight => 2);
 BEGIN;
 SELECT jobq.test_settle();
@@ -82,7 +83,7 @@ SELECT pass('3 h', local => true), starts('each');
 SELECT pass('8 h', local => true), starts('each');
 ROLLBACK;
 
--- Queues that share a rate pay to it, also with set_cost. A claim of several queues keeps to each rate.
+-- Costs and set_cost() apply to shared rates. A multi-queue dequeue honors each queue's rate.
 SELECT jobq.create_queue(name, rate_limit => 1, rate_interval => '1 h', rate_burst => 10, limit_name => 'api')
 	FROM unnest('{one,two}'::text[]) name;
 SELECT jobq.create_queue('free');
@@ -95,7 +96,7 @@ SELECT job ->> 8 AS queue, count(*)
 		NULL, 1000, NULL)::jsonb - 0) job
 	GROUP BY 1 ORDER BY 1;
 
--- Other ways to enqueue
+-- enqueue_many() and schedules also accept costs, and invalid costs are rejected.
 SELECT jobq.enqueue('free', unique_key => 'k', cost => 2) AS job \gset
 SELECT cost FROM jobq.job(:job);
 SELECT status FROM jobq.enqueue_many('free', '[1]', unique_keys => '{k}', on_conflict => 'replace', costs => '{3}');
@@ -109,7 +110,7 @@ SELECT outcome('SELECT jobq.' || call) FROM unnest(ARRAY[
 	$$enqueue_many('q', '[1, 2]', costs => '{1}')$$,
 	$$schedule('s', '@yearly', 'q', cost => -1)$$]) call;
 
--- In the transaction of a test, set_cost acts at once, and a rollback leaves no debt.
+-- After test_settle(), set_cost() takes effect immediately, and a rollback leaves no debt.
 SELECT jobq.create_queue('tested', rate_limit => 1, rate_interval => '1 h', rate_burst => 10);
 BEGIN;
 SELECT fill('tested', '{200,300,1}'), jobq.test_settle();
@@ -122,7 +123,7 @@ ROLLBACK;
 SELECT fill('tested', '{5,5,5}');
 SELECT starts('tested');
 
--- A debt lasts at most a day, or one rate_interval if that is longer.
+-- Rate limit debt is capped at one day, or one rate_interval if that is longer.
 CREATE FUNCTION hours(queue text) RETURNS numeric LANGUAGE sql AS $$
 	SELECT coalesce(round(extract(epoch FROM jobq._next_start(ARRAY[queue], jobq.clock(),
 			'infinity') - jobq.clock()) / 3600),
@@ -134,12 +135,12 @@ SELECT jobq.create_queue('weekly', rate_limit => 7, rate_interval => '7 days');
 SELECT fill('huge', '{2147483647,1}'), fill('beside', '{1,1}'), fill('weekly', '{2147483647,1}');
 SELECT job_id AS job, token FROM jobq.dequeue('huge') \gset
 SELECT starts('weekly'), hours('weekly'), hours('huge'), hours('beside');
--- set_cost refunds only what was paid, and has the same bound.
+-- set_cost() refunds only what was actually charged, and is subject to the same cap.
 SELECT jobq.set_cost(:job, :token, 104);
 SELECT hours('beside');
 SELECT jobq.set_cost(:job, :token, 2147483647);
 SELECT hours('beside');
--- resume_queue clears the debt when it commits. It gives no new burst, however often it is called.
+-- resume_queue() clears the debt at commit, but never refills the burst.
 BEGIN;
 SELECT jobq.resume_queue('huge');
 ROLLBACK;
@@ -148,7 +149,7 @@ SELECT jobq.resume_queue('huge');
 SELECT hours('huge'), starts('beside');
 SELECT jobq.resume_queue('beside');
 SELECT starts('beside');
--- The same holds for the rate of a group, with resume_group.
+-- Group debt is also capped at one day, and resume_group() clears it.
 SELECT jobq.create_queue('ordered', group_rate_limit => 100),
 	jobq.create_queue('parallel', group_rate_limit => 100, group_concurrency => 2);
 SELECT fill(q, '{2147483647,2147483646,1}', 'a') FROM unnest('{ordered,parallel}'::text[]) q;
@@ -160,7 +161,7 @@ SELECT jobq.pause_group('ordered', 'a'), jobq.pause_group('parallel', 'a');
 SELECT jobq.resume_group('ordered', 'a'), jobq.resume_group('parallel', 'a');
 SELECT starts('ordered'), starts('parallel');
 
--- Only a role that manages all queues of a limit can change it.
+-- Changing a shared limit requires the manage privilege on every queue that shares it.
 CREATE ROLE regress_jobq_sharer;
 SELECT jobq.create_queue(queue, limit_name => 'both', concurrency => 5) FROM unnest('{mine,theirs}'::text[]) queue;
 SELECT jobq.grant_queue('mine', 'regress_jobq_sharer', '{manage}');

@@ -1,10 +1,11 @@
--- A job that kills its worker becomes a dead letter, and the other jobs of that worker do not.
+-- A poison job that kills its worker is marked dead, while the worker's other jobs survive.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 \pset null -
 
--- A worker that is started again and again. In each turn it calls dequeue so many times, and then completes all jobs.
--- If one of them is the culprit, it dies before it has reported any. Returns how often it has died.
+-- Simulate a worker that is restarted whenever it crashes. Each round calls dequeue() "calls" times
+-- and completes the jobs, unless they include the culprit, in which case the worker crashes without
+-- reporting any. Returns the number of crashes.
 CREATE PROCEDURE supervise(queue text, calls int, max_jobs int, batch int DEFAULT 1,
 		by_clock boolean DEFAULT false, INOUT deaths int DEFAULT 0)
 	LANGUAGE plpgsql AS $$
@@ -39,7 +40,7 @@ CREATE FUNCTION result(queue text)
 		(SELECT string_agg(concat_ws(' ', payload #>> '{}', reason), ', ') FROM jobq.dead_letters d WHERE d.queue = $1),
 		(SELECT count(*) FROM jobq.groups g WHERE g.queue = $1 AND state = 'blocked')
 	FROM jobq.jobs j WHERE j.queue = $1$$;
--- A worker takes jobs and dies, so many times.
+-- Simulate a worker that dequeues jobs and crashes, the given number of times.
 CREATE PROCEDURE crash(queue text, times int DEFAULT 1, worker text DEFAULT 'w', batch int DEFAULT 1)
 	LANGUAGE plpgsql AS $$
 BEGIN
@@ -65,28 +66,29 @@ BEGIN
 END
 $$;
 
--- One culprit among 3,000 fast jobs, of which the worker takes 1,000 at a time.
+-- One poison job is isolated from 3,000 fast jobs that are dequeued 1,000 at a time.
 CALL anew();
 SELECT fill('q', 3001, 2001);
 CALL supervise('q', 1, 1000);
 SELECT * FROM result('q');
--- Among nine slow jobs, which the worker takes one by one. The leases really expire.
+-- A poison job is isolated from nine slow jobs that are dequeued individually. Here the leases
+-- expire naturally, without end_leases().
 CALL anew('max_attempts => 2');
 SELECT fill('q', 10, 1);
 CALL supervise('q', 10, 1, by_clock => true);
 SELECT * FROM result('q');
--- The same if the leases end at their deadline.
+-- A poison job is also isolated when the leases run out at the job timeout.
 CALL anew('timeout => ''10 min''');
 SELECT fill('q', 10, 5);
 CALL supervise('q', 10, 1, by_clock => true);
 SELECT * FROM result('q');
 SELECT last_error FROM jobq.dead_letters;
--- Among nine groups. Only its own group is blocked.
+-- A poison job blocks its own group, but not the nine others.
 CALL anew();
 SELECT fill('q', 10, 1, groups => 10);
 CALL supervise('q', 10, 1);
 SELECT * FROM result('q');
--- The culprit is the 40th job of a lease of 64, beside another group. The jobs complete in their order.
+-- The poison job is the 40th of 64 jobs in one group's lease. Both groups still complete in order.
 CALL anew('on_dead => ''skip''');
 SELECT fill('q', 128, 79, groups => 2);
 CALL supervise('q', 1, 128, 64);
@@ -95,7 +97,8 @@ SELECT array_agg(job_id ORDER BY token, job_id) = array_agg(job_id ORDER BY job_
 FROM (SELECT id AS job_id, token, group_key FROM jobq_internal.history) h GROUP BY group_key;
 SELECT * FROM jobq.verify();
 
--- A client that works in the transaction of its dequeue, and rolls it back at the culprit.
+-- A poison job is isolated when the client processes jobs in the dequeue transaction and rolls
+-- back.
 CREATE PROCEDURE work_in_transaction(batch int) LANGUAGE plpgsql AS $$
 DECLARE
 	held record;
@@ -123,7 +126,8 @@ CALL work_in_transaction(20);
 SELECT * FROM result('q');
 SELECT * FROM jobq.verify();
 
--- The five crashes of one job. Each gives it one more attempt, and from the second on it is a suspect.
+-- A job dies after five crashes. Crashes do not use up attempts, and the second one makes the job a
+-- suspect.
 CALL anew();
 SELECT jobq.enqueue('q', '"a"') AS a \gset
 CALL crash('q');
@@ -139,10 +143,11 @@ CALL crash('q', worker => 'fourth');
 CALL crash('q', worker => 'fifth');
 SELECT * FROM q;
 SELECT reason, last_error, jsonb_array_length(failures) AS failures FROM jobq.dead_letters;
--- redrive takes back the crashes and the further attempts, also in the transaction of an alter_job
+-- redrive() resets the crash count and the extra attempts, even in the same transaction as
+-- alter_job().
 SELECT jobq.alter_job(:a, priority => 5), jobq.redrive('q');
 SELECT * FROM q;
--- max_attempts still limits reported failures, and each of them ends the row of crashes
+-- max_attempts still limits reported failures, and each failure resets the crash count.
 CALL crash('q', 4);
 SELECT take('q'), failed('a');
 SELECT * FROM q;
@@ -150,11 +155,12 @@ CALL crash('q', 4);
 SELECT take('q'), failed('a');
 SELECT take('q'), failed('a');
 SELECT * FROM q;
--- a new max_attempts is the number that the job has after a redrive
+-- A max_attempts set on a dead job applies unchanged after the redrive.
 SELECT jobq.alter_job(:a, max_attempts => 12), jobq.redrive('q');
 SELECT * FROM q;
 
--- A job that is to start only once is not started again. With on_crash => 'fail', each crash uses an attempt.
+-- A job with max_attempts => 1 is not retried after a crash. With on_crash => 'fail', every crash
+-- uses an attempt.
 CALL anew();
 SELECT jobq.enqueue('q', '"once"', max_attempts => 1) > 0 AS job;
 CALL crash('q');
@@ -175,7 +181,8 @@ CALL crash('q');
 SELECT attempt, max_attempts, jobq.fail(job_id, token) FROM jobq.dequeue('q');
 SELECT payload, reason FROM jobq.dead_letters ORDER BY 1;
 
--- A worker holds at most 32 suspects over all queues, each in a lease of its own, and any number of other jobs.
+-- A worker holds at most 32 suspects across all queues, each under a separate lease. Other jobs are
+-- not limited.
 CALL anew();
 SELECT jobq.create_queue('r', lease => '1 h'), fill('q', 40, 0), fill('r', 40, 0, groups => 40);
 CALL crash('q', 2);
@@ -185,40 +192,41 @@ SELECT count(*) AS groups_ready FROM jobq._list_groups('r', 'ready');
 SELECT count(*) AS jobs, count(DISTINCT token) AS leases FROM jobq.dequeue('q', 20, worker => 'a');
 SELECT queue, count(*) FROM jobq.dequeue_any('{r,q}', 100, worker => 'a') GROUP BY 1 ORDER BY 1;
 SELECT count(*) FROM jobq.dequeue_any('{r,q}', 100, worker => 'a');
--- the suspects that it has left are still there for others; workers without a name count as one
+-- Other workers can claim the remaining suspects. Unnamed workers share one quota.
 SELECT count(*) FROM jobq.dequeue('q', 100);
 SELECT count(*) FROM jobq.dequeue('r', 100);
--- another role cannot use up the room of a worker by giving its name
+-- Another role cannot exhaust a worker's suspect quota by using the same worker name.
 CREATE ROLE regress_jobq_other;
 SELECT jobq.grant_queue('r', 'regress_jobq_other', '{consume}');
 SET ROLE regress_jobq_other;
 SELECT count(*) FROM jobq.dequeue('r', 3, worker => 'a');
 RESET ROLE;
--- a completion makes room
+-- Completing a suspect frees a slot in the quota.
 SELECT jobq.complete(job_ids[1], token) FROM jobq_internal.lease WHERE worker = 'a' ORDER BY token LIMIT 1;
 SELECT count(*) FROM jobq.dequeue('r', 100, worker => 'a');
 SELECT queue, ready, suspects, active FROM jobq.queues ORDER BY 1;
 SELECT * FROM jobq.verify();
 
--- After three crashes a job is the only suspect of its worker.
+-- A job with three crashes never shares a worker with another suspect.
 CALL anew();
 SELECT fill('q', 2, 0);
 CALL crash('q', 3);
 SELECT take('q', 10, worker => 'a'), take('q', 10, worker => 'a'), take('q', 10, worker => 'b');
--- It stays a suspect if it is released at once, delayed by alter_job, or changed.
+-- A job remains a suspect after an undelayed release or an alter_job().
 SELECT released('j1'), released('j2');
 SELECT jobq.alter_job(id('j1'), run_at => jobq.clock() + '1 min'), jobq.alter_job(id('j2'), priority => 1);
 SELECT jobq.test_clock(jobq.clock() - clock_timestamp() + '2 min') IS NOT NULL AS later;
 CALL becomes_true($$SELECT suspects = 2 FROM jobq.queues$$);
 SELECT take('q', 10, worker => 'a'), take('q', 10, worker => 'a'), take('q', 10, worker => 'b');
--- A release with a delay and a suspension show that it does not kill its worker.
+-- A delayed release or a suspension shows that the job is harmless, and resets its crash count.
 SELECT released('j1', '1 h'),
 	(SELECT s.status
 		FROM (SELECT * FROM hand WHERE job = 'j2' ORDER BY n DESC LIMIT 1) h,
 			jobq.suspend(job_id, token, 'go') s);
 SELECT * FROM q;
 
--- A suspect that becomes the first job of its group gets no exception: here by a cancel, and by complete_and_dequeue.
+-- The quota also applies to a suspect that reaches the head of its group through cancel() or
+-- complete_and_dequeue().
 CALL anew();
 SELECT fill('q', 3, 0, groups => 1);
 CALL crash('q', 2, batch => 3);
@@ -235,8 +243,8 @@ SELECT count(*)
 SELECT take('q', 3, 3, 'a', wait => '30 s');
 SELECT * FROM jobq.verify();
 
--- A job that stores a new step, or a new result, in each run survives any number of crashes. One
--- that repeats itself does not.
+-- A job survives any number of crashes if each run saves a new step or result. Saving the same
+-- result again does not count as progress.
 CREATE PROCEDURE step_and_crash(times int, step text, result text) LANGUAGE plpgsql AS $$
 BEGIN
 	FOR n IN 1 .. times LOOP
@@ -255,12 +263,12 @@ CALL step_and_crash(20, 'cursor', '%s');
 SELECT * FROM q;
 CALL step_and_crash(20, 'cursor', '20');
 SELECT * FROM q;
--- alter_job leaves a dead letter its steps
+-- alter_job() preserves a dead job's steps.
 SELECT jobq.alter_job(id('j1'), priority => 1), jobq.redrive('q');
 SELECT count(*) AS steps FROM jobq.dequeue('q'), jsonb_object_keys(steps);
 
--- A lease that ends at its deadline is a timeout, which uses an attempt, only after a heartbeat in
--- the second half of its time.
+-- Reaching the deadline counts as a timeout, and uses an attempt, only if the worker sent a
+-- heartbeat in the second half of the run. Otherwise it counts as a crash.
 CALL anew('timeout => ''40 min''');
 SELECT jobq.enqueue('q', to_jsonb(name), group_key => CASE WHEN name ~ 'group' THEN name END) > 0 AS job
 FROM unnest('{early,late,group early,group late}'::text[]) name;
@@ -272,7 +280,8 @@ SELECT jobq.test_clock(jobq.clock() - clock_timestamp() + '21 min') IS NOT NULL 
 CALL becomes_true($$SELECT active = 0 FROM jobq.queues$$);
 SELECT payload, attempt, max_attempts, crashes, last_error FROM jobq.jobs ORDER BY job_id;
 
--- A claim without room reads as many pages with 3,000 suspects as with 40, give or take a level of an index.
+-- With a full suspect quota, a dequeue reads as many pages for 3,000 suspects as for 40, give or
+-- take an index level.
 CREATE FUNCTION claim_pages() RETURNS float8 LANGUAGE plpgsql AS $$
 DECLARE
 	before float8;

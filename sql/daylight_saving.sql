@@ -1,11 +1,11 @@
 \i sql/include/setup.sql
--- The scheduler on the days when the clocks of a time zone change. In Berlin, that is at 1:00 UTC.
+-- Schedules across daylight saving transitions, which happen at 1:00 UTC in Berlin.
 \pset tuples_only on
 \pset format unaligned
 SET timezone = 'UTC';
 SET datestyle = 'ISO';
 SELECT jobq.create_queue('q');
--- Runs two schedules from 23:00 to 3:00 UTC, in the night before a day.
+-- Run two schedules from 23:00 UTC on the previous day until 3:00 UTC on the given day.
 CREATE PROCEDURE night(day timestamptz) LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM jobq.test_clock(day - '1 hour'::interval - clock_timestamp());
@@ -20,16 +20,16 @@ CREATE VIEW runs AS
 SELECT schedule, string_agg(to_char(scheduled_at, 'HH24:MI'), ' ' ORDER BY scheduled_at)
 FROM jobq.schedule_runs WHERE outcome = 'enqueued' GROUP BY 1 ORDER BY 1;
 
--- A time that is left out gets its job at the jump. An hourly schedule goes by elapsed time.
+-- A skipped local time fires at the transition. An hourly schedule follows elapsed time.
 CALL night('2060-03-28');
 TABLE runs;
 SELECT jobq.unschedule(name) FROM jobq.schedules;
 
--- A time that comes twice gets its job only the first time.
+-- A repeated local time fires only on its first occurrence.
 CALL night('2060-10-31');
 TABLE runs;
 
--- A series does not pause for the hour that comes twice.
+-- A schedule that covers a range of hours keeps firing during the repeated hour.
 SELECT cron, max(gap)
 	FROM unnest(ARRAY['*/10 1-6 * * *', '0 0-23 * * *', '0,30 1,2,3,4,5,6 * * *']) cron,
 		LATERAL (SELECT t - lag(t) OVER (ORDER BY t) AS gap

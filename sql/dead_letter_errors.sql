@@ -3,13 +3,13 @@
 \pset null -
 SET client_min_messages = warning;
 
--- The first line, without the words that differ from job to job.
+-- The error kind is the message's first line, with job-specific values masked.
 SELECT error, jobq._error_kind(error) FROM unnest(ARRAY[
 	'no stock', 'no stock for order 17: 3 left.', 'cannot parse amount "12,50"',
 	E'  KeyError: \'name\'\n  at line 7', 'user ada@example.org is unknown',
 	'connection to 10.0.0.7:5432 timed out', '17', '!', '', E'\n',
 	'kein Größenmaß für Artikel Nr. 5', '?', 'a=1, b=(2)']) error;
--- A code tells two kinds apart, but an id with the same digits does not.
+-- Status and error codes are preserved, but IDs with the same digits are masked.
 SELECT jobq._error_kind(error) FROM unnest(ARRAY[
 	'HTTP 400', 'HTTP 503 for order 503', 'HTTP Error 503: Service Unavailable',
 	'order 404 not found', '503 Server Error: down for url: https://example.org/7',
@@ -21,7 +21,7 @@ SELECT length(jobq._error_kind(repeat('x', 8000))),
 	octet_length(jobq._error_kind(repeat('é', 4000)));
 
 SELECT jobq.create_queue('work', max_attempts => 1), jobq.create_queue('other', max_attempts => 1);
--- Each job dies of its payload; the worker says nothing of the silent one.
+-- Fail each job with its payload as the error. The "silent" job fails without a message.
 CREATE FUNCTION die(queue text) RETURNS bigint LANGUAGE sql AS
 	$$SELECT count(jobq.fail(job_id, token, nullif(payload #>> '{}', 'silent'))) FROM jobq.dequeue(queue, 10)$$;
 SELECT count(*) FROM jobq.enqueue_many('work',
@@ -37,7 +37,7 @@ CREATE VIEW kinds AS
 SELECT * FROM kinds;
 SELECT error_kind, count(*) FROM jobq.dead_letters WHERE queue = 'work' GROUP BY 1 ORDER BY 1;
 
--- Page by page, and the jobs of one kind.
+-- Error kinds, and the jobs of one kind, can be listed with pagination.
 SELECT error_kind, next IS NOT NULL AS more FROM jobq._list_errors('work', max_errors => 2);
 SELECT error_kind, next FROM jobq._list_errors('work',
 	(SELECT max(next) FROM jobq._list_errors('work', max_errors => 2)), 2);
@@ -47,21 +47,22 @@ SELECT next AS place FROM jobq.list_jobs('work', 'dead',
 SELECT payload, next FROM jobq.list_jobs('work', 'dead', :'place', error_kind => 'no stock for order ?', max_jobs => 2);
 SELECT outcome($$SELECT jobq.list_jobs('work', 'ready', error_kind => 'x')$$);
 
--- Run again: those that died first, and no others.
+-- Redriving by error kind affects only exact matches, oldest first.
 SELECT jobq.redrive('work', error_kind => 'no stock for order ?', max_jobs => 2),
 	jobq.redrive('work', error_kind => 'no stock'),
 	jobq.redrive('work', error_kind => 'no such customer');
 SELECT queue, state, payload FROM jobq.jobs ORDER BY job_id;
 SELECT outcome($$SELECT jobq.redrive('work', error_kind => NULL)$$),
 	outcome($$SELECT jobq.redrive('work', error_kind => 'x', max_jobs => 0)$$);
--- a change of a dead letter keeps its kind, and one that runs again and dies has a new one
+-- alter_job() preserves the error kind. A redriven job that dies again gets its new error's kind.
 SELECT jobq.alter_job(job_id, '"changed"') FROM jobq.list_jobs('work', 'dead', error_kind => 'no stock for order ?');
 SELECT payload FROM jobq.list_jobs('work', 'dead', error_kind => 'no stock for order ?');
 SELECT jobq.fail(job_id, token, 'stolen') FROM jobq.dequeue('work', 5);
 SELECT error_kind, jobs FROM kinds;
 SELECT jobq.redrive('work', '{}'), jobq.redrive('work');
 
--- With ids, a job must match both, and can be outdated. No error has the kind that stands for all.
+-- Given both IDs and an error kind, redrive() requires both to match, and includes outdated jobs.
+-- An error message of "@any" is not mistaken for the wildcard.
 SELECT jobq.create_queue('both', max_attempts => 1);
 SELECT min(job_id) AS b FROM jobq.enqueue_many('both', '["down 1", "down 2", "down 3", "full", "@any"]') \gset
 SELECT die('both'), jobq.cancel(:b);
@@ -70,7 +71,7 @@ SELECT jobq.redrive('both', error_kind => (SELECT error_kind FROM jobq.dead_lett
 SELECT payload, state FROM jobq.jobs WHERE queue = 'both' ORDER BY job_id;
 SELECT jobq.drop_queue('both', force => true);
 
--- A thousand are as many as more.
+-- The count for each error kind is capped at 1,000.
 SELECT jobq.create_queue('many', max_attempts => 1);
 SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n) FROM generate_series(1, 3000) n));
 SELECT count(*)
@@ -95,7 +96,8 @@ RESET ROLE;
 
 SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('other', force => true),
 	jobq.drop_queue('many', force => true);
--- A long outer message does not push the cause out of the kind, and IDs do not move the cut.
+-- Truncating a long message preserves its cause, and the length of an ID does not affect where it
+-- is cut.
 SELECT right(jobq._error_kind('order ' || id || repeat(' failed', 40) || cause), 40), count(*)
 FROM unnest('{7,123456}'::int[]) id,
 	unnest(ARRAY['; caused by timeout', '; caused by refused', ' [...] no such row']) cause

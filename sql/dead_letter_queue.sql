@@ -18,7 +18,8 @@ SELECT queue, job_id = :charge AS same, state, name, payload, priority, group_ke
 SELECT job_id AS report FROM jobq.jobs WHERE queue = 'dlq' \gset
 SELECT headers #- '{jobq_origin,finished_at}' #- '{jobq_origin,job_id}' AS headers FROM jobq.job(:report);
 
--- The new job can die, too, and is reported in turn. After a redrive, it still names the first job.
+-- If the job in the dead-letter queue dies too, it is reported to the next dead-letter queue. After
+-- a redrive, it still refers to the original job.
 SELECT steps, jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('dlq');
 SELECT (headers #> '{jobq_origin,job_id}')::bigint = :report AS names_report,
 		jobq.complete(job_id, token)
@@ -28,7 +29,7 @@ SELECT (headers #> '{jobq_origin,job_id}')::bigint = :charge AS names_charge,
 		jobq.complete(job_id, token)
 	FROM jobq.dequeue('dlq');
 
--- The first job is still dead. It returns to its place in its group, with its steps.
+-- The original job is still dead. Unblocking its group runs it first, with its saved steps.
 CALL jobq.wait_job(:charge);
 SELECT states('next');
 SELECT jobq.unblock_group('q', 'g');
@@ -36,7 +37,8 @@ SELECT payload, steps, jobq.complete(job_id, token) FROM jobq.dequeue('q');
 SELECT take('q'), done('behind'), take('next'), done('ship');
 
 
--- The rerun of a report still names the dead job, so that no worker takes it for the work itself.
+-- rerun() preserves the jobq_origin header, so that workers cannot mistake a report for the
+-- original job.
 SELECT jobq.create_queue('reports'), jobq.create_queue('reported', dead_letter_queue => 'reports');
 SELECT jobq.enqueue('reported') AS dead \gset
 SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('reported');

@@ -1,7 +1,7 @@
 -- Dead letters: what is stored, and how they are redriven.
 \i sql/include/setup.sql
 
--- Takes the next job as often as it can be tried, failing each time.
+-- Dequeue and fail the next job until it runs out of attempts.
 CREATE PROCEDURE kill(queue text, error text, INOUT result text DEFAULT NULL) LANGUAGE plpgsql AS $$
 DECLARE
 	job record;
@@ -15,7 +15,7 @@ BEGIN
 END
 $$;
 
--- After its last attempt a job is dead, with all there is to know of it.
+-- After its last attempt, a job appears in dead_letters with its content and failure history.
 SELECT jobq.create_queue('work', max_attempts => 2);
 SELECT jobq.enqueue('work', '{"n": 1}', name => 'add', priority => 5, headers => '{"trace": "x"}') AS job \gset
 CALL kill('work', 'broken');
@@ -26,13 +26,13 @@ SELECT f.value - '{started_at,finished_at}'::text[] AS failure,
 		(f.value ->> 'finished_at')::timestamptz <= now() AS dated
 	FROM jobq.dead_letters, jsonb_array_elements(failures) f;
 SELECT count(*) FROM jobq_internal.failure;
--- rejected: no attempt more
+-- With retry => false, a job dies immediately, with the reason "rejected".
 SELECT jobq.enqueue('work', '{"n": 2}') > 0 AS job;
 SELECT jobq.fail(job_id, token, 'no good', retry => false) FROM jobq.dequeue('work');
 SELECT payload, reason, last_error, attempt FROM jobq.dead_letters ORDER BY job_id;
 SELECT dead, dead_total, failed_total, retried_total FROM jobq.queues WHERE queue = 'work';
 
--- redrive: the same job again, attempts counted anew, its past kept.
+-- redrive() requeues the same job, resetting its attempts but keeping its failure history.
 SELECT enqueued_at FROM jobq.dead_letters WHERE job_id = :job \gset
 SELECT jobq.redrive('work', ARRAY[:job]);
 SELECT state, name, priority, attempt, max_attempts, payload, last_error,
@@ -43,13 +43,13 @@ SELECT state, name, priority, attempt, max_attempts, payload, last_error,
 	FROM jobq.job(:job);
 SELECT f.value - '{started_at,finished_at}'::text[] AS failure FROM jobq.job(:job), jsonb_array_elements(failures) f;
 SELECT ready, dead FROM jobq.queues WHERE queue = 'work';
--- its failures go along into history
+-- Past failures remain visible after the job completes.
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('work');
 SELECT state, attempt, f.value - '{started_at,finished_at}'::text[] AS failure
 	FROM jobq.job(:job), jsonb_array_elements(failures) f;
 SELECT count(*) FROM jobq_internal.failure;
 SELECT outcome(format('SELECT jobq.redrive(''work'', ARRAY[%s])', :job));
--- dies again, comes back again: the first origin stays
+-- A job that is redriven twice keeps all its failures and its first jobq_origin header.
 SELECT jobq.enqueue('work', '{"n": 3}') AS job \gset
 CALL kill('work', 'one');
 SELECT jobq.redrive('work', ARRAY[:job]);
@@ -63,7 +63,7 @@ SELECT headers -> 'jobq_origin' ->> 'reason' AS reason FROM jobq.job(:job);
 SELECT jobq.cancel(:job);
 SELECT * FROM jobq.verify();
 
--- Each failure says when and where its attempt ran, also after a redrive.
+-- Each failure records its attempt's worker and timestamps, even across a redrive.
 SELECT jobq.enqueue('work') AS job \gset
 SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('work', worker => 'w1');
 SELECT jobq.redrive('work', ARRAY[:job]);
@@ -73,7 +73,7 @@ FROM jobq.job(:job) j JOIN jobq.dead_letters d USING (job_id, started_at), jsonb
 WHERE (f ->> 'started_at')::timestamptz <= (f ->> 'finished_at')::timestamptz;
 SELECT delete_jobs(ARRAY[:job]);
 
--- Oldest first, at most max_jobs, again and again until nothing is left.
+-- redrive() handles up to max_jobs jobs per call, oldest first.
 SELECT jobq.create_queue('many', max_attempts => 1, keep_completed => '0'), jobq.create_queue('other');
 SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n) FROM generate_series(1, 200) n));
 SELECT status, count(*)
@@ -87,7 +87,7 @@ BEGIN;
 SELECT jobq.redrive('many');
 ROLLBACK;
 SELECT queue, ready, dead FROM jobq.queues WHERE queue IN ('many', 'other') ORDER BY queue;
--- of given ids those that are dead letters of the queue
+-- redrive() ignores IDs that are not dead jobs in the given queue.
 SELECT array_agg(job_id ORDER BY job_id) AS ids
 	FROM (SELECT job_id FROM jobq.dead_letters WHERE queue = 'many' ORDER BY job_id LIMIT 10) d \gset
 SELECT jobq.redrive('other', :'ids');

@@ -6,7 +6,7 @@
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 
--- A chain: one after the other.
+-- Chained jobs run one after another.
 SELECT jobq.enqueue('work', '"a"') > 0 AS job;
 SELECT jobq.enqueue('work', '"b"', after => ids('a')) > 0 AS job;
 SELECT jobq.enqueue('work', '"c"', after => ids('b')) > 0 AS job;
@@ -25,7 +25,7 @@ SELECT states(), waits(), take('work');
 SELECT * FROM pending;
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 
--- Fan-out: many wait for one. Fan-in: one waits for many; the last one counts, whoever that is.
+-- Fan-out and fan-in: the join job runs after its last dependency completes, in whatever order.
 SELECT jobq.enqueue('work', '"split"') > 0 AS job;
 SELECT ord, job_id > 0 AS job, status FROM jobq.enqueue_many('work', '["p1", "p2", "p3"]', after => ids('split'));
 SELECT jobq.enqueue('work', '"join"', after => ids('p1', 'p2', 'p3', 'split')) > 0 AS job;
@@ -38,14 +38,14 @@ SELECT states(), waits();
 SELECT done('p1'), done('p1');
 SELECT take('work', 10), done('join');
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
--- wide: a thousand resolved by one, and one by a thousand
+-- Fan-out and fan-in work with 1,000 jobs.
 SELECT jobq.enqueue('work', '"one"') > 0 AS job;
 SELECT count(*) FROM jobq.enqueue_many('work',
 	(SELECT jsonb_agg(n) FROM generate_series(1, 1000) n), after => ids('one'));
 SELECT jobq.enqueue('work', '"last"', after => (SELECT array_agg(job_id) FROM jobq.jobs)) > 0 AS job;
 SELECT pending, ready FROM pending;
 SELECT take('work', 10), done('one');
--- With "last", there are more dependents than one commit resolves.
+-- Counting "last", there are more dependents than one commit resolves, so wait for the rest.
 CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)');
 SELECT pending, ready FROM pending;
 SELECT count(*)
@@ -59,7 +59,8 @@ SELECT take('work', 10), done('last');
 SELECT count(*) FROM jobq_internal.dependency;
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 
--- Every way to complete: one call for one, for many, with the next dequeue, and a completion that is sent twice.
+-- ack(), complete_many() and complete_and_dequeue() all release dependents, and repeating a
+-- completion is harmless.
 SELECT count(*) FROM jobq.enqueue_many('work', '["w1", "w2", "w3", "w4"]', priority => 5);
 SELECT jobq.enqueue('work', to_jsonb('after ' || w), after => ids(w)) > 0 AS job FROM unnest('{w1,w2,w3,w4}'::text[]) w;
 SELECT take('work', 4);
@@ -69,15 +70,15 @@ SELECT c.status
 	WHERE h.job = 'w2';
 SELECT payload FROM hand h, jobq.complete_and_dequeue(h.job_id, h.token, 'work') WHERE h.job = 'w3';
 SELECT states();
--- asked to cancel, and completed all the same
+-- A job that completes despite a cancellation request releases its dependents.
 SELECT jobq.cancel(id('w4'));
-SET client_min_messages = warning; -- the notice names the job
+SET client_min_messages = warning; -- the NOTICE includes a job ID
 SELECT done('w4');
 RESET client_min_messages;
 SELECT states(), waits();
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 
--- after: duplicates do not matter; none is none.
+-- Duplicates in "after" are ignored, and an empty or NULL array means no dependencies.
 SELECT jobq.enqueue('work', '"a"') > 0 AS job;
 SELECT jobq.enqueue('work', '"b"', after => ids('a') || ids('a')) > 0 AS job;
 SELECT jobq.enqueue('work', '"c"', after => '{}') > 0,
@@ -87,19 +88,19 @@ SELECT jobq.enqueue('work', '"f"', after_dead => 'cancel') > 0 AS job;
 SELECT states(), waits();
 SELECT take('work', 10), done('a');
 SELECT take('work'), done('b');
--- with one that has ended already
+-- A job does not wait for dependencies that have already completed.
 SELECT jobq.enqueue('work', '"g"', after => ids('a', 'b')) > 0 AS job;
 SELECT jobq.enqueue('work', '"h"', after => ids('a', 'c', 'b')) > 0 AS job;
 SELECT states(), waits();
 SELECT done('c'), take('work', 10), done_all('g', 'd', 'e', 'f');
--- one that was rolled back is not known, so only a job that runs in any case can name it
+-- A rolled-back job's outcome is unknown, so depending on it requires after_dead => 'run'.
 BEGIN;
 SELECT jobq.enqueue('work', '"undone"') AS undone \gset
 ROLLBACK;
 SELECT jobq.enqueue('work', '"i"', after => ARRAY[:undone], after_dead => 'run') > 0 AS job;
 SELECT states();
 SELECT take('work', 10), done_all('h', 'i');
--- What is refused.
+-- Check argument validation.
 SELECT args, outcome('SELECT jobq.enqueue(''work'', ' || args || ') > 0')
 	FROM unnest(ARRAY[$$after => '{9223372036854775807}'$$, $$after => '{0}'$$, $$after => '{-1}'$$,
 		$$after => ids('a') || 9223372036854775807$$, $$after => ids('a') || 1000000000000$$,
@@ -120,7 +121,7 @@ SELECT outcome($$SELECT count(*) FROM jobq.enqueue_many('work', '[]', after => '
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 SELECT * FROM jobq.verify();
 
--- Its own start: delay and run_at count from the enqueue.
+-- A dependent still honors delay and run_at. The delay is measured from the enqueue.
 SELECT jobq.enqueue('work', '"a"') > 0 AS job;
 SELECT jobq.enqueue('work', '"past"', after => ids('a'), delay => '1 ms') > 0 AS job;
 SELECT jobq.enqueue('work', '"later"', after => ids('a'), delay => '1 h') > 0 AS job;
@@ -146,7 +147,7 @@ SELECT take('work', 10);
 SELECT run_now(ids('later', 'at', 'moved back', 'urgent now'));
 SELECT take('work', 10);
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
--- in the order of their priority, and of being resolved
+-- Dependents run in priority order, and then in the order in which they became ready.
 SELECT count(*) FROM jobq.enqueue_many('work', '["x", "y"]', priority => 1);
 SELECT jobq.enqueue('work', '"after x"', after => ids('x')) > 0 AS job;
 SELECT jobq.enqueue('work', '"after y"', after => ids('y')) > 0 AS job;
@@ -155,7 +156,8 @@ SELECT take('work', 10), done('y');
 SELECT done('x'), take('work', 10);
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 
--- The last one completes, and in the same transaction the one that waits is moved, started, deleted or purged.
+-- Reschedule, start, cancel, delete or purge a dependent in the transaction that completes its last
+-- dependency. The order of the two calls does not matter.
 CREATE PROCEDURE beside(what text, statement text, before boolean) LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM jobq.enqueue('work', '"a"');
@@ -189,7 +191,7 @@ CALL beside('deleted', $$SELECT delete_jobs(ids('b'))$$, true);
 CALL beside('purged', $$SELECT jobq.purge_queue('work', '{pending}')$$, false);
 CALL beside('purged', $$SELECT jobq.purge_queue('work', '{pending}')$$, true);
 SELECT * FROM jobq.verify();
--- every isolation level
+-- Dependencies work under REPEATABLE READ and SERIALIZABLE.
 SELECT jobq.enqueue('work', '"a"') > 0 AS job;
 BEGIN ISOLATION LEVEL REPEATABLE READ;
 SELECT jobq.enqueue('work', '"b"', after => ids('a')) > 0 AS job;
@@ -200,7 +202,7 @@ SELECT done('a');
 SELECT jobq.enqueue('work', '"c"', after => ids('b')) > 0 AS job;
 COMMIT;
 SELECT states(), waits();
--- Two-phase commit is refused.
+-- A transaction that affects dependencies cannot be prepared.
 SELECT take('work');
 BEGIN;
 SELECT jobq.enqueue('work', '"d"', after => ids('b')) > 0 AS job;
@@ -223,7 +225,7 @@ PREPARE TRANSACTION 'regress_jobq_dependency';
 SELECT states(), waits(), done('b');
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 
--- Who waits for a queue is woken by what is resolved; wait_job sees it through.
+-- wait() returns once a dependent is ready, and wait_job() follows it from pending to completed.
 SELECT jobq.enqueue('work', '"a"') > 0 AS job;
 SELECT jobq.enqueue('work', '"b"', after => ids('a')) AS b \gset
 CALL jobq.wait_job(:b, '10 ms');
@@ -232,7 +234,7 @@ CALL jobq.wait('{work}', '30 s', NULL);
 SELECT take('work'), done('b');
 CALL jobq.wait_job(:b, '30 s');
 
--- Paused, limited, aging: it is resolved, and then the queue's rules hold.
+-- Once ready, a dependent is subject to its queue's pause, limits and aging like any other job.
 SELECT jobq.enqueue('work', '"a"') > 0 AS job;
 SELECT jobq.create_queue('paused'), jobq.create_queue('one', concurrency => 1),
 	jobq.create_queue('aged', aging => true),
@@ -247,12 +249,12 @@ SELECT jobq.resume_queue('paused'), done('one1');
 SELECT take('paused', 10), take('one', 10);
 SELECT jobq.drop_queue(q, force => true) FROM unnest('{paused,one,aged,slow}'::text[]) q;
 
--- metrics
+-- metrics() counts pending jobs.
 SELECT jobq.enqueue('work', '"m"') > 0, jobq.enqueue('work', '"n"', after => ids('m')) > 0;
 SELECT line FROM regexp_split_to_table(jobq.metrics(), '\n') line WHERE line ~ 'pending' AND line !~ '^#';
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 
--- Privileges: of the jobs named, some privilege on their queue is needed.
+-- Depending on a job requires some privilege on that job's queue.
 CREATE ROLE regress_jobq_waits;
 SELECT jobq.create_queue('its'), jobq.create_queue('seen'), jobq.create_queue('secret');
 SELECT jobq.grant_queue('its', 'regress_jobq_waits', '{enqueue,consume}'),
@@ -267,7 +269,7 @@ SELECT count(*) FROM jobq_internal.dependency;
 \set VERBOSITY default
 SELECT queue, state FROM jobq.dependencies;
 RESET ROLE;
--- one waits in a queue that the role sees, for one that it does not; one the other way round
+-- A role sees a dependency only if it has access to the dependent's queue.
 SELECT jobq.enqueue('its', '"for secret"', after => ARRAY[:secret]) > 0,
 	jobq.enqueue('secret', '"for seen"', after => ARRAY[:seen], after_dead => 'cancel') > 0;
 SET ROLE regress_jobq_waits;
@@ -275,9 +277,9 @@ SELECT queue, state FROM jobq.dependencies;
 SELECT token FROM jobq.dequeue('seen') \gset
 SELECT jobq.fail(:seen, :token, retry => false);
 RESET ROLE;
--- a job that the role resolves becomes ready with the privileges of the role that enqueued it
+-- Finishing a job resolves its dependents even in queues that the worker has no privileges on.
 SELECT states(), waits();
--- finished ones do not tell strangers anything
+-- The privilege check also applies to finished jobs, so their outcomes do not leak.
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('secret');
 SET ROLE regress_jobq_waits;
 \set VERBOSITY sqlstate

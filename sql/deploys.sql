@@ -20,7 +20,7 @@ CALL report(11, NULL);
 CALL report(11, 'v0', '1 day');
 TABLE deploys;
 
--- A rolling deploy makes one mark, even if an old worker restarts or loses contact for a while.
+-- A rolling deploy is recorded once, even if an old worker restarts or briefly loses contact.
 CALL report(12, 'v1');
 CALL report(13, 'v2');
 CALL report(13, 'v1');
@@ -30,7 +30,7 @@ CALL report(20, 'v2');
 CALL report(21, 'v1', '7 min');
 TABLE deploys;
 
--- So does a rollback.
+-- Rolling back to an earlier version is also recorded as one deploy.
 CALL report(30, 'v2');
 CALL report(31, 'v1');
 CALL report(31, 'v2');
@@ -50,7 +50,7 @@ SELECT versions FROM jobq._queue_flow(only_queue => 'mail');
 DO $$BEGIN FOR i IN 3 .. 12 LOOP CALL report(i * 25, 'v' || i); END LOOP; END$$;
 SELECT hours, versions FROM unnest('{t,f}'::bool[]) hours, jobq._queue_flow(hours, 'mail');
 
--- A new queue does not inherit them.
+-- A recreated queue does not inherit the old queue's deploys.
 SELECT jobq.drop_queue('mail');
 SELECT jobq.create_queue('mail');
 TABLE deploys;

@@ -3,11 +3,11 @@
 
 SELECT jobq.create_queue('work');
 
--- An empty queue gives nothing, at once.
+-- On an empty queue, dequeue() immediately returns no rows.
 SELECT count(*) FROM jobq.dequeue('work');
 SELECT count(*) FROM jobq.dequeue('work', 10000);
 
--- One job, with all a worker needs.
+-- dequeue() returns the job's content, token and lease, and marks the job active.
 SELECT jobq.enqueue('work', '{"n": 1}',
 	name => 'add', priority => 7, headers => '{"trace": "x"}', max_attempts => 5) AS job \gset
 SELECT job_id = :job AS it, token > 0 AS token, name, payload, headers, priority, attempt, max_attempts, group_key,
@@ -19,15 +19,15 @@ SELECT state, attempt, worker, started_at <= clock_timestamp() AS started,
 	FROM jobq.job(:job);
 SELECT worker, queue, leases, jobs, expired FROM jobq.workers;
 SELECT ready, active FROM jobq.queues WHERE queue = 'work';
--- it is nobody else's
+-- An active job cannot be dequeued again.
 SELECT count(*) FROM jobq.dequeue('work', 10);
 
--- Several jobs: at most so many, in order; those that were not taken stay available.
+-- dequeue() returns up to max_jobs jobs in order, and leaves the rest available.
 SELECT jobq.create_queue('batch');
 SELECT count(*) FROM jobq.enqueue_many('batch', (SELECT jsonb_agg(n) FROM generate_series(1, 105) n));
 CREATE TEMP TABLE taken AS SELECT row_number() OVER () AS n, * FROM jobq.dequeue('batch', 100);
 SELECT count(*), bool_and(payload = to_jsonb(n)) AS in_order FROM taken;
--- up to 64 jobs have one lease, and tokens grow
+-- Up to 64 jobs share a lease, and later leases have higher tokens.
 SELECT token - min(token) OVER () < 100 AS near, count(*) FROM taken GROUP BY token ORDER BY token;
 SELECT status, count(*)
 	FROM jobq.complete_many((SELECT array_agg(job_id) FROM taken),
@@ -37,7 +37,7 @@ SELECT ready, active, completed_total FROM jobq.queues WHERE queue = 'batch';
 SELECT payload FROM jobq.dequeue('batch', 100);
 SELECT count(*) FROM jobq.dequeue('batch', 100);
 
--- How many: 1 by default and for NULL, never "all".
+-- max_jobs defaults to 1. NULL means the default, not "unlimited".
 SELECT count(*) FROM jobq.enqueue_many('work', '[1, 2, 3]');
 SELECT count(*) FROM jobq.dequeue('work', NULL);
 SELECT count(*) FROM jobq.dequeue('work', max_jobs => 1);
@@ -45,7 +45,7 @@ SELECT outcome('SELECT count(*) FROM jobq.dequeue(''work'', ' || n || ')')
 	FROM unnest('{0,-1,10001,1000000000,-2147483648}'::int[]) n;
 SELECT count(*) FROM jobq.dequeue('work', 10000);
 
--- How long: the queue's lease by default and for NULL, 1 ms to 30 days, never for ever.
+-- An omitted or NULL lease uses the queue's setting. Valid durations are 1 ms to 30 days.
 SELECT jobq.create_queue('lease', lease => '5 min');
 SELECT count(*) FROM jobq.enqueue_many('lease', '[1, 2, 3, 4]');
 SELECT lease_expires_at - now() BETWEEN '5 min' AND '5 min 10 s' AS queues_own FROM jobq.dequeue('lease');
@@ -57,7 +57,7 @@ SELECT outcome(format('SELECT count(*) FROM jobq.dequeue(''lease'', lease => %L)
 SELECT lease_expires_at - now() BETWEEN '30 days' AND '30 days 10 s' AS given
 	FROM jobq.dequeue('lease', lease => '1 month');
 
--- Who and where: the other arguments.
+-- Check validation of the remaining arguments.
 SELECT outcome('SELECT count(*) FROM jobq.dequeue(' || args || ')')
 	FROM unnest(ARRAY['NULL', $$'no such'$$, $$'WORK'$$, $$'work', worker => ''$$,
 		$$'work', worker => repeat('x', 257)$$, $$'work', wait => '-1 s'$$,
@@ -76,7 +76,8 @@ SELECT jobq.enqueue('slow') AS job \gset
 SELECT count(*) FROM jobq.dequeue('slow');
 SELECT started_at >= enqueued_at AS after, started_at - enqueued_at < '10 s' AS real_time FROM jobq.job(:job);
 
--- A job's run timeout is its deadline: no lease goes past it, and jobs with different ones get different leases.
+-- A lease never extends past the job's timeout, so jobs with different timeouts get separate
+-- leases.
 SELECT jobq.create_queue('limited', timeout => '1 h');
 SELECT count(*) FROM jobq.enqueue_many('limited', '[1, 2]');
 SELECT count(*) FROM jobq.enqueue_many('limited', '[3, 4]', timeout => '10 s');
@@ -85,8 +86,8 @@ SELECT payload, deadline_at - now() BETWEEN '1 h' AND '1 h 10 s' AS queues_own,
 		lease_expires_at = deadline_at AS lease_cut, dense_rank() OVER (ORDER BY token) AS lease
 	FROM jobq.dequeue('limited', 10, lease => '1 min') ORDER BY payload;
 
--- A lease that ended gives the job to somebody else, with a greater token; the first holder can
--- change nothing any more.
+-- After a lease expires, another worker gets the job with a higher token, and the old token is
+-- rejected.
 SELECT jobq.create_queue('race', backoff => 'fixed', backoff_base => '0');
 SELECT jobq.enqueue('race', '{"n": 1}') AS job \gset
 SELECT token AS old FROM jobq.dequeue('race', lease => '1 ms', worker => 'a') \gset
@@ -101,7 +102,8 @@ SELECT outcome(format('SELECT jobq.release(%s, %s)', :job, :old));
 SELECT outcome(format('SELECT jobq.progress(%s, %s, ''1'')', :job, :old));
 SELECT outcome(format('SELECT jobq.assert_lease(%s, %s)', :job, :old));
 SELECT s.status FROM jobq.complete_many(ARRAY[:job], ARRAY[:old]) s;
--- the new holder's lease, attempt and counters are untouched
+-- The rejected calls did not affect the new worker's lease, the attempt count or the queue
+-- counters.
 SELECT state, attempt, worker, last_error, progress, lease_expires_at > now() AS leased FROM jobq.job(:job);
 SELECT ready, delayed, active, dead, completed_total, failed_total, retried_total,
 		expired_leases_total
@@ -109,7 +111,8 @@ SELECT ready, delayed, active, dead, completed_total, failed_total, retried_tota
 SELECT jobq.complete(:job, :new);
 SELECT state, attempt, worker, failures -> 0 ->> 'error' AS first_error FROM jobq.job(:job);
 
--- When the server has ended an expired lease, its worker can no longer extend it, but still complete the job.
+-- Once the server has reclaimed an expired lease, the worker cannot extend it but can still
+-- complete the job.
 SELECT jobq.enqueue('race', '{"n": 2}') AS job \gset
 SELECT token FROM jobq.dequeue('race', lease => '1 ms') \gset
 CALL becomes_true(format('SELECT state = ''ready'' FROM jobq.job(%s)', :job));
@@ -118,13 +121,14 @@ SELECT outcome(format('SELECT jobq.complete(%s, %s)', :job, :token));
 SELECT state, attempt FROM jobq.job(:job);
 SELECT count(*) FROM jobq.dequeue('race');
 
--- A worker that comes back under its old name does not keep its old leases alive.
+-- Reusing a worker name does not revive that worker's old leases.
 SELECT jobq.enqueue('race', '{"n": 3}') > 0 AS job;
 SELECT token FROM jobq.dequeue('race', lease => '1 ms', worker => 'a') \gset
 SELECT payload, attempt, token > :token AS new_token
 	FROM jobq.dequeue('race', lease => '1 h', worker => 'a', wait => '30 s');
 
--- A last attempt whose lease ends is dead, once, and says why.
+-- If the lease expires on the last attempt, the job dies with the reason "lease_expired" and is
+-- counted once.
 SELECT jobq.create_queue('mortal', max_attempts => 1);
 SELECT jobq.enqueue('mortal', '{"n": 1}') AS job \gset
 SELECT count(*) FROM jobq.dequeue('mortal', lease => '1 ms', worker => 'gone');
@@ -134,7 +138,7 @@ SELECT ready, active, dead, dead_total, failed_total, retried_total, expired_lea
 	FROM jobq.queues WHERE queue = 'mortal';
 SELECT count(*) FROM jobq.dequeue('mortal');
 
--- A job is not taken by the transaction that enqueues it, though that sees it; afterwards it is.
+-- A transaction can see the jobs that it enqueued, but they cannot be dequeued until it commits.
 BEGIN;
 SELECT jobq.enqueue('work', '{"own": true}') AS job \gset
 SELECT count(*) FROM jobq.dequeue('work', 10);
@@ -143,7 +147,8 @@ SELECT count(*) FROM jobq.dequeue('work', 10, wait => '10 ms');
 COMMIT;
 SELECT job_id = :job AS it, payload FROM jobq.dequeue('work', 10);
 
--- Claims need READ COMMITTED, and say so at once, before anything is changed.
+-- Dequeueing requires a writable READ COMMITTED transaction, and otherwise fails without waiting or
+-- side effects.
 SELECT jobq.enqueue('work', '{"iso": true}') AS job \gset
 BEGIN ISOLATION LEVEL REPEATABLE READ;
 SELECT outcome($$SELECT count(*) FROM jobq.dequeue('work', wait => '1 h')$$);
@@ -158,7 +163,7 @@ COMMIT;
 SELECT state, attempt FROM jobq.job(:job);
 SELECT job_id = :job AS it FROM jobq.dequeue('work');
 
--- Tokens grow from lease to lease, whatever the queue.
+-- Tokens increase with every lease, across all queues.
 SELECT count(*) FROM jobq.enqueue_many('work', '[1, 2, 3]');
 SELECT count(*) FROM jobq.enqueue_many('batch', '[1, 2, 3]');
 CREATE TEMP TABLE tokens (n serial, token bigint);
@@ -169,7 +174,7 @@ INSERT INTO tokens (token) SELECT token FROM jobq.dequeue('batch', 2);
 SELECT count(*), count(DISTINCT token), bool_and(grows) AS grows
 	FROM (SELECT token, token >= lag(token, 1, 0::bigint) OVER (ORDER BY n) AS grows FROM tokens) t;
 
--- In a query of one's own: what it took is claimed even where the rest of the query drops the row.
+-- Jobs are claimed even if the surrounding query filters out their rows.
 SELECT jobq.create_queue('sub');
 SELECT count(*) FROM jobq.enqueue_many('sub', '[1, 2, 3]');
 SELECT payload FROM jobq.dequeue('sub', 2) WHERE payload = '2';
@@ -177,7 +182,7 @@ SELECT ready, active FROM jobq.queues WHERE queue = 'sub';
 SELECT payload FROM jobq.dequeue('sub', 3) LIMIT 1;
 SELECT d.payload FROM generate_series(1, 3) g, LATERAL jobq.dequeue('sub', g) d;
 
--- complete_and_dequeue: ends one job and takes the next, in one transaction.
+-- complete_and_dequeue() completes one job and claims the next in a single transaction.
 SELECT jobq.create_queue('chain');
 SELECT count(*) FROM jobq.enqueue_many('chain', '[1, 2, 3, 4]');
 SELECT job_id AS job, token, payload FROM jobq.complete_and_dequeue(NULL, NULL, 'chain', worker => 'w') \gset
@@ -187,18 +192,18 @@ SELECT job_id AS next, token AS next_token, payload
 SELECT :'payload' AS payload;
 SELECT state, result FROM jobq.job(:job);
 SELECT ready, active, completed_total FROM jobq.queues WHERE queue = 'chain';
--- done before: no error, the next job all the same
+-- If the job was already completed, the call still returns the next job.
 SELECT payload FROM jobq.complete_and_dequeue(:job, :token, 'chain');
--- a lost lease is one, and takes nothing
+-- A lost lease raises an error, and no job is claimed.
 SELECT outcome(format('SELECT count(*) FROM jobq.complete_and_dequeue(%s, %s, ''chain'')', :job, :next_token));
 SELECT ready, active, completed_total FROM jobq.queues WHERE queue = 'chain';
--- a result too large: neither
+-- With an oversized result, nothing is completed or claimed.
 SELECT jobq.alter_queue('chain', max_payload_bytes => 100);
 SELECT outcome(format(
 	'SELECT count(*) FROM jobq.complete_and_dequeue(%s, %s, ''chain'', to_jsonb(repeat(''x'', 100)))',
 	:next, :next_token));
 SELECT ready, active, completed_total FROM jobq.queues WHERE queue = 'chain';
--- the next from another queue; more than one; none at all
+-- The call can request several jobs, find none, or dequeue from a different queue.
 SELECT payload FROM jobq.complete_and_dequeue(:next, :next_token, 'chain', max_jobs => 10, lease => '1 h') ORDER BY 1;
 SELECT count(*) FROM jobq.complete_and_dequeue(NULL, NULL, 'chain');
 SELECT jobq.enqueue('work') > 0 AS job;

@@ -1,4 +1,4 @@
--- Taking jobs of several queues with one call.
+-- dequeue_any() claims jobs from several queues in one call.
 \i sql/include/setup.sql
 SELECT jobq.create_queue('a'), jobq.create_queue('b'), jobq.create_queue('c', concurrency => 1);
 SELECT count(*) FROM jobq.enqueue_many('a', '["a1", "a2", "a3"]');
@@ -7,7 +7,8 @@ SELECT count(*) FROM jobq.enqueue_many('c', '["c1", "c2"]');
 CREATE FUNCTION take(queues text[], max_jobs int, OUT jobs text) LANGUAGE sql AS
 	$$SELECT string_agg(concat(queue, ':', payload #>> '{}'), ' ' ORDER BY ord)
 		FROM (SELECT d.*, row_number() OVER () AS ord FROM jobq.dequeue_any(queues, max_jobs, worker => 'w') d) d$$;
--- Only the function of the libraries has max_each, max_bytes and group_batch_each.
+-- Wrap _dequeue_any(), the client libraries' variant, which adds max_each, max_bytes and
+-- group_batch_each.
 CREATE FUNCTION claim(queues text[], max_jobs int DEFAULT 1, wait interval DEFAULT NULL,
 		group_batch int DEFAULT NULL, max_each int[] DEFAULT NULL, max_bytes int DEFAULT NULL,
 		group_batch_each int[] DEFAULT NULL)
@@ -17,15 +18,15 @@ CREATE FUNCTION claim(queues text[], max_jobs int DEFAULT 1, wait interval DEFAU
 			jobq._dequeue_any(queues, max_jobs, NULL, 'w', wait, group_batch, NULL, max_each,
 				max_bytes, group_batch_each)::jsonb - 0) job$$;
 
--- the order of the array; the next queue only if the first has too few
+-- Queues are tried in array order, moving on only when a queue has too few jobs.
 SELECT take('{b,a}', 2);
 SELECT take('{b,a}', 2);
--- at most so many of each, none of the first now, and the queue's own limit
+-- max_each caps the jobs per queue, and 0 skips the queue. Concurrency limits still apply.
 SELECT queue, payload FROM claim('{b,a,c}', 10, max_each => '{0,1,NULL}');
 SELECT queue, payload FROM claim('{a,c}', 10, max_each => '{0,NULL}');
 SELECT take('{a,a,c}', 10);
 SELECT take('{a,b,c}', 10);
--- a paused queue is passed over
+-- Paused queues are skipped.
 SELECT count(*) FROM jobq.enqueue_many('a', '["a4"]');
 SELECT count(*) FROM jobq.enqueue_many('b', '["b4"]');
 SELECT jobq.pause_queue('a');
@@ -36,11 +37,11 @@ SELECT take('{a,b}', 10);
 CALL jobq.wait('{b,a}', '0');
 SELECT payload, queue FROM jobq.dequeue_any('{a}', wait => '10 ms');
 SELECT payload, queue FROM claim('{a}', wait => '10 s', max_each => '{0}');
--- every job is completed as ever
+-- The claimed jobs can be completed as usual.
 SELECT count(jobq.complete(j.job_id, l.token))
 	FROM jobq.jobs j JOIN jobq_internal.lease l ON j.job_id = ANY (l.job_ids);
 
--- max_bytes ends a claim with the job that reaches it, over all queues and also within a group
+-- A claim stops after the job that reaches max_bytes, both across queues and within a group.
 SELECT jobq.create_queue(q) FROM unnest('{large,more}'::text[]) q;
 SELECT count(jobq.enqueue(q, to_jsonb(repeat('x', 10000))))
 	FROM unnest('{large,more}'::text[]) q, generate_series(1, 4);
@@ -50,7 +51,7 @@ SELECT count(jobq.enqueue('large',
 		headers => jsonb_build_object('h', repeat('x', 10000)), group_key => 'g' || n % 2))
 	FROM generate_series(1, 8) n;
 SELECT group_key, count(*) FROM claim('{large}', 100, group_batch => 64, max_bytes => 25000) GROUP BY 1;
--- the text of a number counts, and so do steps
+-- max_bytes counts numbers at their text length, and includes saved steps.
 SELECT jobq.purge_queue('more');
 SELECT count(jobq.enqueue('more', '[1e10000]')) FROM generate_series(1, 5);
 SELECT count(*) AS numbers FROM claim('{more}', 100, max_bytes => 15000);
@@ -58,21 +59,22 @@ SELECT count(jobq.step(job_id, token, 'big', to_jsonb(repeat('x', 50000)))),
 		count(jobq.nack(job_id, token))
 	FROM jobq.dequeue('more', 100);
 SELECT count(*) AS with_steps FROM claim('{more}', 100, max_bytes => 50000);
--- a small job whose row the claim does not read counts, too, and one that has grown is read
+-- Small jobs count toward max_bytes even though the claim does not read their rows. A job that was
+-- replaced with a larger payload counts at its new size.
 SELECT jobq.create_queue('small');
 SELECT count(jobq.enqueue('small', '1', unique_key => n::text)) FROM generate_series(1, 12) n;
 SELECT count(*) AS all_ten FROM claim('{small}', 10, max_bytes => 2000);
 SELECT jobq.enqueue('small', to_jsonb(repeat('x', 3000)), unique_key => '11', on_conflict => 'replace') > 0 AS replaced;
 SELECT count(*) AS grown FROM claim('{small}', 10, max_bytes => 2000);
 
--- each queue can have its own group_batch
+-- group_batch_each overrides group_batch per queue.
 SELECT jobq.create_queue(q) FROM unnest('{three,two}'::text[]) q;
 SELECT count(jobq.enqueue(q, group_key => 'g')) FROM unnest('{three,two}'::text[]) q, generate_series(1, 5);
 SELECT queue, count(*)
 	FROM claim('{three,two}', 100, group_batch => 2, group_batch_each => '{3,NULL}') GROUP BY 1
 	ORDER BY 1;
 
--- errors
+-- Invalid arguments are rejected, as is wait() inside a transaction block.
 \set VERBOSITY sqlstate
 \set SHOW_CONTEXT never
 SELECT * FROM jobq.dequeue_any(NULL);

@@ -3,7 +3,7 @@
 \set VERBOSITY terse
 SET client_min_messages = warning;
 
--- The commit drops the extension, and what the transaction has noted with it.
+-- Dropping the extension discards the transaction's deferred actions, so the commit succeeds.
 SELECT jobq.create_queue('q'), jobq.create_queue('h');
 SELECT count(*) FROM jobq.enqueue_many('h', '[1, 2]');
 CREATE TABLE held AS SELECT job_id, token FROM jobq.dequeue('h');
@@ -41,7 +41,7 @@ COMMIT;
 SELECT jobq.create_queue('new');
 SELECT jobq.enqueue('new', group_key => 'g') > 0 AS in_group;
 
--- This is so whatever the transaction has called before.
+-- The restriction applies after any kind of jobq call, such as close_batch().
 SELECT jobq.open_batch('new') AS batch \gset
 BEGIN;
 SELECT jobq.close_batch(:batch);
@@ -51,7 +51,7 @@ SELECT jobq.create_queue('new');
 ROLLBACK;
 SELECT state FROM jobq.jobs WHERE job_id = :batch;
 
--- What a savepoint has undone does not count.
+-- Calls that were rolled back to a savepoint do not trigger the restriction.
 BEGIN;
 SAVEPOINT s;
 SELECT jobq.create_queue('undone');
@@ -62,7 +62,7 @@ SELECT jobq.create_queue('new');
 COMMIT;
 SELECT queue FROM jobq.queues;
 
--- Without an earlier use, it can be used at once.
+-- If the transaction had not used jobq, the recreated extension is usable immediately.
 BEGIN;
 DROP EXTENSION jobq CASCADE;
 CREATE EXTENSION jobq;

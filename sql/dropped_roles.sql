@@ -1,5 +1,6 @@
 \i sql/include/setup.sql
--- DROP ROLE fails for an owner, and the database owner can take over from a dropped one.
+-- DROP ROLE fails for a role that owns jobq objects. If the role is dropped anyway, the database
+-- owner can take over its objects.
 \pset tuples_only on
 \pset format unaligned
 \set VERBOSITY default
@@ -24,7 +25,7 @@ RESET ROLE;
 DROP ROLE regress_jobq_old;
 CALL becomes_true('SELECT exact FROM jobq.queues');
 
--- A role is protected for as long as it owns something.
+-- A role has pg_shdepend entries for exactly as long as it owns a queue, schedule or handler.
 BEGIN;
 SET LOCAL ROLE regress_jobq_new;
 SELECT jobq.unschedule('a'), jobq.drop_handler('q');
@@ -42,7 +43,8 @@ DROP ROLE regress_jobq_old;
 TABLE protected;
 ROLLBACK;
 
--- DROP OWNED alone deletes nothing. It needs the role's privileges, but not a superuser.
+-- DROP OWNED allows the role to be dropped, but deletes no jobq objects. It requires the role's
+-- privileges, not superuser.
 SELECT jobq.grant_queue('q', 'regress_jobq_tenant', '{manage}');
 SELECT jobq.enqueue('q', delay => '10 days') AS job \gset
 SET ROLE regress_jobq_tenant;
@@ -73,7 +75,8 @@ SELECT jobq.set_handler('q', 'whoami'), run_now(ARRAY[:job]);
 CALL jobq.wait_job(:job);
 RESET ROLE;
 
--- Bulk changes take a bounded number of role locks, and the scheduler completes them.
+-- A transaction locks a limited number of roles, and the scheduler updates pg_shdepend for the
+-- rest.
 BEGIN;
 DO $$BEGIN
 	FOR n IN 1..120 LOOP

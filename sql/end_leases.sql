@@ -14,19 +14,19 @@ SELECT take('work', 3, worker => 'gone'), take('work', 1, worker => 'alive'),
 	take('other', worker => 'gone');
 SELECT done('a');
 
--- One queue first, then all. A job without attempts left dies.
+-- end_leases() applies to one queue or to all of them. A job with max_attempts => 1 dies.
 SELECT jobq.end_leases('gone', 'work');
 SELECT queue, job, state, attempt, worker, last_error FROM jobs WHERE state <> 'completed';
 SELECT jobq.end_leases('gone'), jobq.end_leases('gone'), jobq.end_leases('nobody');
 SELECT worker, queue, jobs FROM jobq.workers ORDER BY 1, 2;
 SELECT queue, expired_leases_total FROM jobq.queues ORDER BY 1;
--- the worker was alive after all, and can still complete what no other worker has
+-- If the worker was still alive, it can complete any job that no other worker has claimed yet.
 SELECT done('b');
 SELECT take('work', 10, 10, worker => 'new');
 SELECT outcome($$SELECT done('c')$$),
 	outcome($$SELECT jobq.complete(job_id, token) FROM hand WHERE job = 'c' ORDER BY n LIMIT 1$$);
 
--- Workers without a name; a job that was cancelled ends.
+-- An empty name selects unnamed workers. A job with a pending cancellation request is cancelled.
 SELECT jobq.enqueue('other', '"unnamed"') AS job \gset
 SELECT take('other', 5);
 SELECT jobq.cancel(:job);
@@ -35,7 +35,7 @@ SELECT state FROM jobq.job(:job);
 
 SELECT outcome($$SELECT jobq.end_leases(repeat('x', 257))$$), outcome($$SELECT jobq.end_leases('w', 'no such queue')$$);
 
--- Only who manages a queue ends leases there.
+-- end_leases() only affects queues that the caller can manage.
 SELECT take('other', worker => 'w'), take('once', worker => 'w');
 CREATE ROLE regress_jobq_manager;
 CREATE ROLE regress_jobq_worker;

@@ -1,10 +1,10 @@
--- However a job is deleted, its content goes with it, except for what a dependent still needs.
+-- Deleting a job by any means erases its content, except for results that a dependent still needs.
 \i sql/include/setup.sql
 \pset format unaligned
 \pset tuples_only on
 SET client_min_messages = warning;
 
--- The tables that contain the word "secret".
+-- Return the internal tables that contain the word "secret".
 CREATE FUNCTION traces() RETURNS text[] LANGUAGE sql AS $$
 	SELECT ARRAY(SELECT regexp_replace(relname, '_\d+', '') FROM pg_class
 		WHERE CASE WHEN relkind = 'r' AND relnamespace = 'jobq_internal'::regnamespace
@@ -15,7 +15,7 @@ CREATE VIEW complete AS SELECT jobq.complete(job_id, token, '"secret"') FROM job
 SELECT jobq.create_queue('q'), jobq.create_queue('next', keep_completed => '30 days');
 SELECT jobq.schedule('s', to_char(now() + '1 year', '"at" YYYY-MM-DD HH24:MI'), 'q') IS NOT NULL;
 
--- Every way to delete a job that has died.
+-- Deleting, purging or dropping the queue leaves no trace of a dead, redriven or cancelled job.
 SELECT jobq.run_schedule('s') AS job \gset
 SELECT jobq.signal(:job, 'address', '"secret"');
 SELECT jobq.fail(job_id, token, 'secret', retry => false) FROM jobq.dequeue('q');
@@ -49,7 +49,7 @@ SELECT jobq.test_clock('31 days') > now();
 CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.dead_letter)');
 SELECT traces();
 
--- A late worker completes a dead job in a queue without history.
+-- No content remains after a late worker completes a dead job in a queue without history.
 SELECT jobq.create_queue('brief', keep_completed => '0', max_attempts => 1, on_crash => 'fail');
 SELECT jobq.signal(jobq.enqueue('brief'), 'address', '"secret"');
 SELECT job_id, token FROM jobq.dequeue('brief') \gset
@@ -57,7 +57,8 @@ SELECT jobq.test_clock('32 days') > now();
 CALL becomes_true('SELECT EXISTS (SELECT FROM jobq_internal.dead_letter)');
 SELECT jobq.complete(:job_id, :token), traces();
 
--- Someone has deleted the job's row by hand, so the job is lost.
+-- If a job's row was deleted manually, drop_queue() and purging "lost" jobs erase its remaining
+-- data.
 SELECT jobq.enqueue('q') AS job \gset
 SELECT jobq.signal(:job, 'address', '"secret"');
 SELECT jobq.fail(job_id, token, 'secret', retry_in => '0') FROM jobq.dequeue('q');
@@ -70,7 +71,7 @@ SELECT jobq.drop_queue('q', force => true), traces();
 ROLLBACK;
 SELECT jobq.purge_queue('q', '{lost}'), traces();
 
--- A live or dead dependent keeps the result, until it is deleted too.
+-- A deleted job's result is retained until its unfinished and dead dependents are deleted too.
 SELECT jobq.enqueue('q') AS job \gset
 SELECT jobq.enqueue('next', after => ARRAY[:job]) AS dead \gset
 TABLE complete;
@@ -81,7 +82,7 @@ SELECT state, result FROM jobq.dependencies;
 SELECT delete_jobs(ARRAY[:live]), traces();
 SELECT delete_jobs(ARRAY[:dead]), traces();
 
--- A finished dependent does not, also when a call deletes many jobs.
+-- A completed dependent does not keep results from being erased, even in a large purge.
 SELECT jobq.open_batch('next') AS batch \gset
 SELECT count(jobq.enqueue('q', batch => :batch)), jobq.close_batch(:batch) FROM generate_series(1, 1001);
 SELECT count(jobq.complete(job_id, token, '"secret"')) FROM jobq.dequeue('q', 1000);
@@ -90,7 +91,8 @@ CALL becomes_true($$SELECT count(jobq.complete(job_id, token)) = 1 FROM jobq.deq
 SELECT jobq.purge_queue('q', '{completed}'), traces();
 SELECT state, result, count(*) FROM jobq.members(:batch) GROUP BY 1, 2;
 
--- The job expires from the history. The scheduler erases the copy once the dependent has finished.
+-- When a job expires from the history, the scheduler erases its saved result once the dependent has
+-- finished.
 SELECT jobq.enqueue('q') AS job \gset
 SELECT jobq.enqueue('next', after => ARRAY[:job]) > 0;
 TABLE complete;

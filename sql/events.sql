@@ -7,7 +7,7 @@ SELECT jobq.create_queue('quiet');
 SELECT jobq.create_queue('q', events => '{all}', max_attempts => 2, backoff => 'fixed', backoff_base => '0 s');
 SELECT events, alert_dead, alert_dead_interval FROM jobq.queues ORDER BY queue;
 
--- What is new since the last look, without what differs from run to run.
+-- Return the events since the previous call, omitting columns that vary between runs.
 CREATE TABLE reader (seen bigint);
 INSERT INTO reader VALUES (NULL);
 CREATE FUNCTION news(of text DEFAULT NULL)
@@ -25,14 +25,14 @@ END
 $$;
 SELECT * FROM news();
 
--- The life of a job.
+-- A successful job emits waiting, active and completed, but only if its queue enables events.
 SELECT jobq.enqueue('quiet', '0') > 0 AS job;
 SELECT jobq.enqueue('q', '1', name => 'mail') > 0 AS job;
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q');
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('quiet');
 SELECT * FROM news();
 
--- How long it took, and the result if it is small.
+-- Events include the attempt's duration, and the result if it is small.
 SELECT jobq.enqueue('q', '1') > 0 AS job FROM generate_series(1, 3);
 SELECT jobq.complete(job_id, token, '{"messageId": "m1"}') FROM jobq.dequeue('q');
 SELECT jobq.complete(job_id, token, to_jsonb(repeat('x', 2000))) FROM jobq.dequeue('q');
@@ -41,7 +41,7 @@ SELECT event, duration BETWEEN '0' AND '1 min' AS duration, result
 	FROM jobq.events((SELECT seen FROM reader)) WHERE event <> 'waiting';
 SELECT count(*) FROM news();
 
--- Failures: every failed attempt is told, and then whether the job runs again, and when, or is dead.
+-- Every failed attempt emits a failed event, followed by a retry or dead event.
 SELECT jobq.enqueue('q', '2') > 0 AS job;
 SELECT jobq.fail(job_id, token, 'no "answer"') FROM jobq.dequeue('q');
 SELECT jobq.fail(job_id, token, repeat('x', 1000)) FROM jobq.dequeue('q');
@@ -50,7 +50,7 @@ SELECT jobq.redrive('q');
 SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('q');
 SELECT event, payload, attempt, error FROM news();
 
--- Released, delayed, moved, cancelled, deleted.
+-- Releasing, rescheduling, cancelling and deleting a job all emit events.
 SELECT jobq.enqueue('q', '3', delay => '1 hour') AS delayed \gset
 SELECT run_now(ARRAY[:delayed]);
 SELECT jobq.release(job_id, token) FROM jobq.dequeue('q');
@@ -64,7 +64,7 @@ SELECT jobq.enqueue('q', '5') > 0 AS job;
 SELECT jobq.purge_queue('q');
 SELECT event, payload, attempt, delay FROM news();
 
--- What is rolled back was never there; the order is that of the calls.
+-- Events are published at commit, in call order. Rolled-back calls emit nothing.
 BEGIN;
 SELECT jobq.enqueue('q', '6') > 0 AS job;
 ROLLBACK;
@@ -80,7 +80,7 @@ SELECT event, payload FROM news();
 SELECT jobq.purge_queue('q');
 SELECT count(*) FROM news();
 
--- A queue may choose some.
+-- A queue can enable a subset of the events.
 SELECT jobq.alter_queue('q', events => '{dead, completed}');
 SELECT jobq.enqueue('q', '10', max_attempts => 1) > 0, jobq.enqueue('q', '11') > 0 AS jobs;
 SELECT jobq.fail(job_id, token, 'x') FROM jobq.dequeue('q');
@@ -91,13 +91,13 @@ SELECT jobq.enqueue('q', '12') > 0 AS job;
 SELECT event, payload FROM news();
 SELECT jobq.alter_queue('q', events => '{all}');
 
--- The new job in a dead letter queue.
+-- The job created in a dead-letter queue emits its own waiting event.
 SELECT jobq.create_queue('grave', events => '{waiting}');
 SELECT jobq.alter_queue('q', dead_letter_queue => 'grave');
 SELECT jobq.fail(job_id, token, 'x', retry => false) FROM jobq.dequeue('q');
 SELECT queue, event, payload, attempt, error FROM news();
 
--- Groups.
+-- Blocking and unblocking a group emit events.
 SELECT jobq.create_queue('g', events => '{group_blocked, group_unblocked, waiting}', max_attempts => 1);
 SELECT status FROM jobq.enqueue_many('g', '[1, 2, 3]', group_keys => '{k,k,k}');
 SELECT jobq.fail(job_id, token, 'x') FROM jobq.dequeue('g');
@@ -109,13 +109,13 @@ SELECT status
 		jobq.release_many(ids, tokens);
 SELECT event, payload, attempt, group_key FROM news('g');
 
--- Texts are cut at the end of a character.
+-- Long names and keys are truncated at a character boundary.
 SELECT jobq.enqueue('q', '20', name => repeat('é', 100), group_key => repeat('€', 80)) > 0 AS job;
 SELECT length(name), name = repeat('é', 60) AS cut, length(group_key),
 		group_key = repeat('€', 42) AS key_cut
 	FROM news('q');
 
--- A reader: one position continues where the last one ended. Small pieces give the same.
+-- Positions strictly increase, so paging through the events returns each exactly once.
 SELECT bool_and(p > before) AS in_order, count(DISTINCT p) = count(*) AS once
 	FROM (SELECT "position" AS p, lag("position", 1, 0::bigint) OVER () AS before FROM jobq.events()) e;
 WITH RECURSIVE piece AS (
@@ -130,21 +130,23 @@ SELECT count(*) FROM jobq.events((SELECT max("position") FROM jobq.events()));
 SELECT at BETWEEN now() - interval '10 min' AND clock_timestamp() AS recent, count(*) > 0 AS any
 	FROM jobq.events() GROUP BY 1;
 
--- A position from before the last start, or from another server: what is kept follows.
+-- A position from before a restart, or from another server, yields a "lost" event followed by the
+-- retained events.
 SELECT event, count, queue FROM jobq.events(1, max_events => 1);
 SELECT event, count FROM jobq.events((SELECT max("position") + 1 FROM jobq.events()), max_events => 1) LIMIT 1;
 SELECT event, count FROM jobq.events(0, 'grave');
 
--- A transaction with very many events keeps the first ones, and tells how many it did not.
+-- If a transaction emits too many events, the first 2,048 are kept and a "lost" event counts the
+-- rest.
 SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 3000) n));
 SELECT event, count(*), max(count) AS not_kept
 	FROM jobq.events((SELECT seen FROM reader), max_events => 100000) GROUP BY event ORDER BY 1;
 
--- What a queue that is dropped has told is gone with it.
+-- Dropping a queue removes its events.
 SELECT jobq.drop_queue('q', force => true);
 SELECT count(*) FILTER (WHERE queue = 'q') AS of_q, count(*) > 0 AS others FROM jobq.events();
 
--- Bad arguments.
+-- Invalid arguments and event settings are rejected.
 \set VERBOSITY sqlstate
 SELECT * FROM jobq.events(-1);
 SELECT * FROM jobq.events(queue => 'nope');

@@ -1,11 +1,11 @@
--- explain_job() has an answer for every reason that a job does not run, and job() agrees with the view jobs.
+-- explain_job() covers every reason why a job is not running, and job() agrees with the jobs view.
 \i sql/include/setup.sql
 
 \set VERBOSITY terse
 SET client_min_messages = warning;
 \pset null '(null)'
 
--- Times, tokens and ids as words.
+-- Return a job's explanation with timestamps, tokens and IDs masked.
 CREATE FUNCTION why(job_id bigint) RETURNS text LANGUAGE sql AS $$
 	SELECT regexp_replace(
 		regexp_replace(regexp_replace(as_postgres(explanation(job_id)),
@@ -18,18 +18,18 @@ SET datestyle = ISO;
 SELECT jobq.create_queue('q', max_attempts => 3, backoff => 'fixed', backoff_base => '1 h');
 CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 
--- unknown; no row where there is none
+-- A nonexistent job is explained as unknown, and job() returns no row for it.
 SELECT why(1), why(NULL);
 SELECT count(*) FROM jobq.job(1);
 
--- ready, paused
+-- Explain a ready job, before and after its queue is paused.
 SELECT jobq.enqueue('q') AS job \gset
 SELECT why(:job);
 SELECT jobq.pause_queue('q');
 SELECT why(:job);
 SELECT jobq.resume_queue('q');
 
--- active; late; asked to end
+-- Explain an active job, a pending cancellation request, and a cancelled job.
 SELECT token FROM jobq.dequeue('q', worker => 'w1') \gset
 SELECT why(:job);
 SELECT jobq.cancel(:job);
@@ -37,7 +37,7 @@ SELECT why(:job);
 SELECT jobq.fail(:job, :token, 'nobody hears');
 SELECT why(:job);
 
--- delayed, in backoff, completed
+-- Explain a delayed job, a job in backoff, and a completed job.
 SELECT jobq.enqueue('q', delay => '1 h') AS later \gset
 SELECT why(:later);
 SELECT jobq.enqueue('q', max_attempts => 2) AS job \gset
@@ -49,12 +49,12 @@ SELECT token FROM jobq.dequeue('q') \gset
 SELECT jobq.complete(:job, :token, '1');
 SELECT why(:job);
 
--- returned by a worker that said why: told as long as the job waits for this reason
+-- The reason passed to release() is shown until the job starts again.
 SELECT jobq.enqueue('q', '{"large": true}', name => 'new_feature', unique_key => 'k') AS job \gset
 SELECT token FROM jobq.dequeue('q', worker => 'w1') \gset
 SELECT jobq.release(:job, :token, '1 h', 'unknown name');
 SELECT why(:job);
--- the row of the job is still the one with its key
+-- Storing the reason preserves the job's content and unique key.
 SELECT jobq.enqueue('q', unique_key => 'k') = :job AS same;
 SELECT state, name, payload, unique_key, last_error, failures FROM jobq.job(:job);
 SELECT run_now(ARRAY[:job]);
@@ -65,12 +65,12 @@ SELECT length(why(:job)), left(why(:job), 99);
 SELECT octet_length(returned) FROM jobq_internal.job WHERE id = :job;
 SELECT token FROM jobq.dequeue('q') \gset
 SELECT why(:job);
--- still told when the delay is over
+-- The reason is still shown after the delay has elapsed.
 SELECT jobq.release(:job, :token, '1 ms', 'not now');
 CALL becomes_true(format('SELECT state = ''ready'' FROM jobq.job(%s)', :job));
 SELECT why(:job);
 SELECT token FROM jobq.dequeue('q') \gset
--- a worker that does not say why; a failure
+-- The old reason is not shown after a later failure, or a later release without a reason.
 SELECT jobq.release(:job, :token);
 SELECT why(:job);
 SELECT token FROM jobq.dequeue('q') \gset
@@ -82,20 +82,20 @@ SELECT jobq.cancel(:job);
 SELECT (SELECT count(*) FROM jobq_internal.job WHERE id = :job) AS rows,
 		jsonb_array_length(failures) AS failures
 	FROM jobq.job(:job);
--- a job that waits in its group, whose other jobs return without a reason
+-- When a group's lease is released, the reason applies only to the job passed to release().
 SELECT jobq.enqueue('q', group_key => 'g') AS job, jobq.enqueue('q', group_key => 'g') AS second \gset
 SELECT token FROM jobq.dequeue('q', 2, worker => 'w2', group_batch => 2) LIMIT 1 \gset
 SELECT jobq.release(:job, :token, '1 h', 'shutting down');
 SELECT why(:job), why(:second);
 SELECT jobq.cancel(:job), jobq.cancel(:second);
 
--- dead
+-- Explain a dead job.
 SELECT jobq.enqueue('q', max_attempts => 1) AS job \gset
 SELECT token FROM jobq.dequeue('q') \gset
 SELECT jobq.fail(:job, :token, 'no route');
 SELECT why(:job);
 
--- claims that were rolled back
+-- The explanation mentions rolled-back dequeues.
 SELECT jobq.enqueue('q') AS job \gset
 BEGIN;
 SELECT count(*) FROM jobq.dequeue('q');
@@ -104,7 +104,7 @@ SELECT why(:job);
 SELECT job_id = :job AS taken, token FROM jobq.dequeue('q') \gset
 SELECT jobq.complete(:job, :token);
 
--- limits
+-- Explain jobs that are held back by a concurrency limit or a rate limit.
 SELECT jobq.alter_queue('q', concurrency => 1);
 SELECT jobq.enqueue('q') AS first, jobq.enqueue('q') AS second \gset
 SELECT token FROM jobq.dequeue('q') \gset
@@ -118,7 +118,8 @@ SELECT why(:third);
 SELECT jobq.alter_queue('q', reset => '{rate_limit,rate_interval,rate_burst}');
 SELECT delete_jobs(ARRAY[:third, :later]);
 
--- groups: behind a job, blocked, paused, rate, joining
+-- Explain grouped jobs that are uncommitted, behind another job, or in a paused, blocked or
+-- rate-limited group.
 SELECT jobq.enqueue('q', group_key => 'a') AS a1,
 	jobq.enqueue('q', group_key => 'a', max_attempts => 1) AS a2,
 	jobq.enqueue('q', group_key => 'b') AS b1 \gset
@@ -154,7 +155,8 @@ SELECT why(:b2);
 SELECT jobq.enqueue('q', group_key => 'b', delay => '1 h') AS b3 \gset
 SELECT why(:b3);
 
--- waiting for others: where they stand, what to do about those that will not complete, what else matters meanwhile
+-- A pending job's explanation lists its dependencies' states, fixes for those that will never
+-- complete, and any other obstacles.
 SELECT jobq.create_queue('p'), jobq.create_queue('none', keep_completed => '0');
 SELECT jobq.enqueue('p') AS a, jobq.enqueue('p', delay => '1 h') AS b,
 	jobq.enqueue('q', delay => '1 h') AS c, jobq.enqueue('none') AS d \gset
@@ -183,13 +185,13 @@ SELECT why(:batch);
 SELECT jobq.pause_queue('q');
 SELECT why(:batch);
 SELECT jobq.resume_queue('q');
--- job() and the view agree on all of them; none has a time that never comes
+-- job() and the view agree on pending jobs, and neither shows an infinite run_at.
 SELECT state, count(*), count(run_at) AS later, count(expires_at) AS expires,
 		bool_and(run_at < 'infinity') AS finite
 	FROM jobq.jobs WHERE state = 'pending' GROUP BY state;
 SELECT j.job_id FROM jobq.jobs j LEFT JOIN LATERAL jobq.job(j.job_id) f ON true
 	WHERE to_jsonb(j) IS DISTINCT FROM to_jsonb(f) - 'failures' - 'deadline_at';
--- a ring, as two transactions can close it between them
+-- Explain a dependency cycle, which two concurrent transactions can create.
 BEGIN;
 SELECT jobq.enqueue('q', after => ARRAY[:one]) AS ring1 \gset
 SELECT jobq.enqueue('q', after => ARRAY[:ring1]) AS ring2 \gset
@@ -197,7 +199,7 @@ INSERT INTO jobq_internal.dependency VALUES (:one, :ring2);
 SELECT why(:ring1);
 SELECT why(:ring2);
 ROLLBACK;
--- very many: counted up to a bound; those that will not complete are named first
+-- The dependency count is capped, and dependencies that will never complete are listed first.
 SELECT array_agg(job_id) AS many
 	FROM jobq.enqueue_many('p', (SELECT jsonb_agg(n) FROM generate_series(1, 1100) n)) \gset
 SELECT (:'many'::bigint[])[20] AS odd, (:'many'::bigint[])[900] AS far,
@@ -210,7 +212,7 @@ SELECT count(jobq.drop_queue(q, force => true)) FROM unnest('{p,none}'::text[]) 
 SELECT why(:one);
 SELECT delete_jobs(ARRAY[:one, :four, :late, :batch, :all_of_them]);
 
--- handlers: stopped, missing, without a function
+-- Explain jobs whose handler is stopped, is not set, or has had its function dropped.
 SELECT jobq.stop_handlers();
 SELECT jobq.create_queue('h');
 CREATE FUNCTION handle(payload jsonb) RETURNS void LANGUAGE sql AS '';
@@ -224,7 +226,7 @@ SELECT delete_jobs(ARRAY[:known, :other]);
 SELECT jobq.start_handlers();
 SELECT jobq.drop_handler('h', 'greet');
 
--- a row without a ticket
+-- A job whose ticket is missing is reported as unable to run.
 SELECT jobq.enqueue('q') AS lost \gset
 BEGIN;
 DELETE FROM jobq_internal.ready WHERE seq = :lost;
@@ -232,13 +234,13 @@ SELECT why(:lost);
 SELECT count(*) FROM jobq.job(:lost);
 ROLLBACK;
 
--- this database is a copy
+-- The explanation mentions when the database is a copy that has not been adopted.
 SELECT id FROM jobq_internal.identity \gset
 UPDATE jobq_internal.identity SET id = gen_random_uuid();
 SELECT why(:lost);
 UPDATE jobq_internal.identity SET id = :'id';
 
--- job() shows what the view shows
+-- job() agrees with the jobs view for every remaining job.
 SELECT string_agg(DISTINCT state, ' ') AS states FROM jobq.jobs;
 SELECT j.job_id FROM jobq.jobs j LEFT JOIN LATERAL jobq.job(j.job_id) f ON true
 	WHERE to_jsonb(j) IS DISTINCT FROM to_jsonb(f) - 'failures' - 'deadline_at';

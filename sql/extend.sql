@@ -3,7 +3,8 @@
 
 SELECT jobq.create_queue('work', lease => '10 min');
 
--- extend moves the end of the lease to so much from now; by default what the queue gives.
+-- extend() sets the expiry relative to the current time, by default using the queue's lease
+-- setting.
 SELECT jobq.enqueue('work', '{"n": 1}') AS job \gset
 SELECT token FROM jobq.dequeue('work', lease => '1 min') \gset
 SELECT jobq.extend(:job, :token);
@@ -12,14 +13,14 @@ SELECT jobq.extend(:job, :token, '1 h');
 SELECT lease_expires_at AS until, lease_expires_at - now() BETWEEN '59 min 50 s' AND '1 h' AS given
 	FROM jobq.job(:job) \gset
 SELECT :'given' AS given;
--- never back
+-- extend() never shortens a lease.
 SELECT jobq.extend(:job, :token, '1 s'), jobq.extend(:job, :token);
 SELECT lease_expires_at = :'until' AS unchanged FROM jobq.job(:job);
--- up to 30 days, from 1 ms
+-- Valid durations are 1 ms to 30 days.
 SELECT jobq.extend(:job, :token, '30 days'), jobq.extend(:job, :token, '1 ms'), jobq.extend(:job, :token, NULL);
 SELECT outcome(format('SELECT jobq.extend(%s, %s, %L)', :job, :token, l))
 	FROM unnest('{0,"-1 s","0.9 ms","31 days","1000000 years"}'::text[]) l;
--- as often as one likes: a job that runs for hours is still one lease and one attempt
+-- A lease can be extended any number of times within a single attempt.
 DO $$
 DECLARE
 	job record;
@@ -36,8 +37,8 @@ SELECT state, attempt, last_error FROM jobq.job(:job);
 SELECT ready, active, expired_leases_total FROM jobq.queues WHERE queue = 'work';
 SELECT jobq.complete(:job, :token);
 
--- An attempt that reaches its deadline has timed out, and extend does not help. Without a
--- heartbeat, its lease has expired.
+-- An attempt times out at its deadline despite extend(). If the lease runs out before the deadline,
+-- the error reports an expired lease instead.
 SELECT jobq.create_queue('late', max_attempts => 1);
 SELECT jobq.enqueue('late', timeout => '2 s') AS job \gset
 SELECT jobq.extend(job_id, token, '10 min') FROM jobq.dequeue('late');
@@ -47,7 +48,7 @@ CALL becomes_true($$SELECT count(*) = 2 FROM jobq.dead_letters WHERE queue = 'la
 SELECT last_error FROM jobq.jobs WHERE queue = 'late' ORDER BY job_id;
 SELECT jobq.drop_queue('late', force => true);
 
--- Never past the run timeout, whoever extends; the queue's or the job's own.
+-- A lease cannot be extended past the queue's or the job's timeout.
 SELECT jobq.create_queue('limited', timeout => '1 h');
 SELECT jobq.enqueue('limited') AS job, jobq.enqueue('limited', timeout => '2 min') AS own \gset
 SELECT token, deadline_at FROM jobq.dequeue('limited', lease => '1 min') \gset
@@ -57,7 +58,7 @@ SELECT token, deadline_at FROM jobq.dequeue('limited', lease => '1 min') \gset
 SELECT jobq.extend(:own, :token, '1 h');
 SELECT lease_expires_at = :'deadline_at' AS at_the_deadline, deadline_at - started_at AS timeout FROM jobq.job(:own);
 
--- The jobs of one dequeue are extended together; one that is finished asks in vain.
+-- Jobs that share a lease are extended together. Extending a finished job reports a lost lease.
 SELECT jobq.create_queue('batch', lease => '1 min');
 SELECT count(*) FROM jobq.enqueue_many('batch', '[1, 2, 3]');
 CREATE TEMP TABLE batch AS SELECT payload::int AS n, job_id, token FROM jobq.dequeue('batch', 3);
@@ -75,12 +76,13 @@ SELECT e.status FROM jobq.extend_many(
 SELECT outcome($$SELECT jobq.extend_many('{1}', '{1}', '0')$$);
 SELECT count(*) FROM jobq.extend_many('{}', '{}');
 
--- A cancelled job hears it at each extend, alone and in a list; the others of its lease do not.
+-- extend() and extend_many() keep returning "cancel" for a cancelled job, but not for the other
+-- jobs in its lease.
 SELECT jobq.cancel(job_id) FROM batch WHERE n = 2;
 SELECT jobq.extend(job_id, token), jobq.extend(job_id, token) FROM batch WHERE n = 2;
 SELECT n, e.status FROM batch, jobq.extend_many(ARRAY[job_id], ARRAY[token]) e WHERE n > 1 ORDER BY n;
 
--- What an extend did in a transaction that is rolled back was not done.
+-- Rolling back undoes extend().
 SELECT lease_expires_at AS until FROM batch, jobq.job(job_id) WHERE n = 3 \gset
 BEGIN;
 SELECT jobq.extend(job_id, token, '1 day') FROM batch WHERE n = 3;
@@ -91,7 +93,7 @@ SELECT lease_expires_at - now() BETWEEN '23 h' AND '1 day 1 min' AS a_day FROM b
 ROLLBACK;
 SELECT lease_expires_at = :'until' AS unchanged FROM batch, jobq.job(job_id) WHERE n = 3;
 
--- progress: shown while the job runs, kept when it has ended; the last one counts.
+-- The latest progress value is visible while the job runs, and after it completes.
 SELECT jobq.enqueue('batch', '{"n": 4}') AS job \gset
 SELECT token FROM jobq.dequeue('batch') \gset
 SELECT jobq.progress(:job, :token, '{"percent": 10}');
@@ -100,10 +102,10 @@ SELECT jobq.progress(:job, :token, '20'), jobq.progress(:job, :token, '{"percent
 SELECT state, progress FROM jobq.job(:job);
 SELECT jobq.complete(:job, :token);
 SELECT state, progress FROM jobq.job(:job);
--- each job of a lease has its own
+-- Jobs that share a lease have separate progress values.
 SELECT jobq.progress(job_id, token, to_jsonb(n * 10)) FROM batch WHERE n > 1;
 SELECT n, progress FROM batch, jobq.job(job_id) ORDER BY n;
--- null, too large, lost
+-- progress() rejects SQL NULL, oversized values and lost leases.
 SELECT outcome(format('SELECT jobq.progress(%s, %s, %s)', job_id, token, v))
 	FROM batch, unnest(ARRAY['NULL', $$'null'$$, $$'[]'$$]) v WHERE n = 3;
 SELECT jobq.alter_queue('batch', max_payload_bytes => 100);
@@ -111,11 +113,11 @@ SELECT outcome(format('SELECT jobq.progress(%s, %s, to_jsonb(repeat(''x'', 100))
 	FROM batch WHERE n = 3;
 SELECT outcome(format('SELECT jobq.progress(%s, %s, ''1'')', job_id, token)) FROM batch WHERE n = 1;
 SELECT progress FROM batch, jobq.job(job_id) WHERE n = 3;
--- a retry starts without
+-- Progress is cleared when a job is retried.
 SELECT jobq.fail(job_id, token, 'broken', '0') FROM batch WHERE n = 3;
 SELECT n, state, progress FROM batch, jobq.job(job_id) WHERE n = 3;
 
--- assert_lease: quiet while the lease is good, JQ001 when it is not.
+-- assert_lease() succeeds while the lease is held, and raises JQ001 otherwise.
 SELECT jobq.enqueue('work', '{"n": 5}') AS job \gset
 SELECT token FROM jobq.dequeue('work') \gset
 BEGIN;
@@ -135,7 +137,7 @@ SELECT jobq.fail(:job, :token, 'after all', '1 h');
 COMMIT;
 SELECT state, attempt FROM jobq.job(:job);
 
--- Old versions of a lease that cannot be removed do not make extend dearer.
+-- Old lease tuples that cannot be pruned yet do not slow down extend().
 SELECT jobq.create_queue('often');
 SELECT jobq.enqueue('often') AS often \gset
 SELECT token AS often_token FROM jobq.dequeue('often') \gset
@@ -145,7 +147,7 @@ SELECT min(pages(format('SELECT jobq.extend(%s, %s, ''%s days'')', :often, :ofte
 FROM generate_series(1, 5) n;
 COMMIT;
 
--- fence: the highest token wins, wherever the data is; a stale worker is refused.
+-- fence() remembers the highest token for each resource, and rejects lower ones.
 SELECT jobq.fence('ledger', :token);
 SELECT jobq.fence('ledger', :token), jobq.fence('ledger', :token + 1), jobq.fence('other ledger', 1);
 SELECT regexp_replace(outcome(format('SELECT jobq.fence(''ledger'', %s)', :token)), '\d{6,}', 'N', 'g');

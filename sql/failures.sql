@@ -40,7 +40,8 @@ SET ROLE regress_jobq_producer;
 SELECT name, error, job_state FROM jobq.failures;
 RESET ROLE;
 
--- The dashboard's pages add up to the view at any page size, and never split a job.
+-- At any page size, _list_failures() returns the same rows as the view, and never splits a job
+-- across pages.
 CREATE FUNCTION paged(since timestamptz, until timestamptz, size int)
 	RETURNS TABLE (page text, job_id bigint, failed_at timestamptz)
 BEGIN ATOMIC
@@ -74,7 +75,8 @@ SELECT name, attempt, job_state FROM jobq.failures WHERE queue = 'crm' AND name 
 SELECT count(*) FROM jobq.delete_jobs(ARRAY[id('recovered'), id('outdated'), id('snoozed')]);
 SELECT DISTINCT name FROM listed ORDER BY 1;
 
--- They expire with the job. Polling the view would keep the history locked, so this polls job().
+-- Failures expire with their job. Poll job(), because polling the view would keep the history
+-- locked.
 SELECT id('cancelled') AS cancelled \gset
 SELECT count(jobq.test_clock('3 days'));
 CALL becomes_true(format('SELECT count(*) = 0 FROM jobq.job(%s)', :cancelled));

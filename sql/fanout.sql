@@ -5,13 +5,14 @@
 CREATE FUNCTION payloads(n int) RETURNS jsonb LANGUAGE sql AS $$SELECT jsonb_agg(i) FROM generate_series(1, n) i$$;
 CREATE PROCEDURE resolved() LANGUAGE plpgsql AS
 	$$BEGIN CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)'); END$$;
--- Whether several transactions have written the rows of a table.
+-- Report a table's row count, and whether more than one transaction wrote the rows.
 CREATE FUNCTION in_parts(rows regclass) RETURNS text LANGUAGE sql AS $$SELECT outcome(format(
 	'SELECT format(''%%s rows, in parts: %%s'', count(*), count(DISTINCT xmin::text) > 1) FROM %s',
 	rows))$$;
 SELECT jobq.create_queue('root', keep_completed => '0'), jobq.create_queue('big', keep_completed => '1000 days');
 
--- Many jobs wait for one, which leaves no history.
+-- A large fan-out is resolved over several transactions, even if the dependency is not kept in the
+-- history.
 SELECT jobq.enqueue('root', '"wide"') AS wide \gset
 SELECT count(*) FROM jobq.enqueue_many('big', payloads(2500), after => ARRAY[:wide]);
 SELECT take('root'), done('wide');
@@ -19,7 +20,8 @@ CALL resolved();
 SELECT in_parts('jobq_internal.ready');
 SELECT jobq.purge_queue('big');
 
--- It dies, and completes after a redrive. verify() finds no fault while the scheduler works.
+-- A job with thousands of dependents dies, and completes after a redrive. verify() passes while the
+-- scheduler is still resolving them.
 SELECT jobq.enqueue('root', '"dies"') AS dies \gset
 SELECT count(*)
 	FROM unnest('{wait,cancel,run}'::text[]) policy,
@@ -35,8 +37,8 @@ SELECT pending, ready, cancelled FROM pending WHERE queue = 'big';
 SELECT jobq.purge_queue('big', '{ready,completed}');
 CALL resolved();
 
--- The first end counts, even if the job is redriven before the scheduler reaches its dependents.
--- Those that come after the redrive wait for the next end.
+-- Dependents see the original outcome even if the job is redriven before the scheduler reaches
+-- them. Dependents added after the redrive wait for the next outcome.
 SELECT jobq.enqueue('root', '"revived"') AS revived \gset
 SELECT count(*)
 	FROM unnest('{wait,cancel,run}'::text[]) policy,
@@ -51,7 +53,8 @@ COMMIT;
 CALL resolved();
 SELECT state, count(*) FROM jobq.jobs WHERE job_id > :revived GROUP BY 1 ORDER BY 1;
 SELECT jobq.cancel(:awaits), jobq.purge_queue('big', '{ready,completed}');
--- The same holds for a second death, and if the job has completed by then.
+-- Dependents also see a second failure, even if the job has completed by the time they are
+-- resolved.
 SELECT count(*) FROM jobq.enqueue_many('big', payloads(4000), after => ARRAY[:revived], after_dead => 'cancel');
 BEGIN;
 SELECT jobq.fail(job_id, token, retry => false), jobq.redrive('root') FROM jobq.dequeue('root');
@@ -63,7 +66,7 @@ SELECT state, count(*) FROM jobq.jobs WHERE job_id > :revived GROUP BY 1 ORDER B
 SELECT jobq.purge_queue('big', '{ready,completed}');
 CALL resolved();
 
--- A long chain is cancelled.
+-- A long chain is cancelled over several transactions.
 DO $$
 DECLARE
 	last bigint := jobq.enqueue('root', '"deep"');
@@ -77,7 +80,7 @@ SELECT jobq.cancel(id('deep'));
 CALL resolved();
 SELECT in_parts('jobq_internal.history_far');
 
--- One job waits for many of other transactions, which are then purged.
+-- A job with 10,500 dependencies and after_dead => 'run' starts after they are all purged.
 SELECT count(*) FROM jobq.enqueue_many('big', payloads(10500));
 SELECT jobq.enqueue('root', '"join"', after => array_agg(job_id), after_dead => 'run') AS join
 	FROM jobq.jobs WHERE state = 'ready' \gset
@@ -87,7 +90,8 @@ SELECT state, count(*) FROM jobq.dependencies WHERE job_id = :join GROUP BY stat
 SELECT take('root'), done('join');
 CALL resolved();
 
--- Many batches are closed in one transaction, and many pending jobs are started or dropped.
+-- The scheduler also finishes the work when one transaction closes many batches, or starts or drops
+-- many pending jobs.
 SELECT count(jobq.close_batch(jobq.open_batch('big'))) FROM generate_series(1, 1200);
 CALL resolved();
 SELECT in_parts('jobq_internal.ready');
@@ -99,7 +103,8 @@ SELECT * FROM jobq.verify();
 CALL resolved();
 SELECT count(*) AS left FROM jobq_internal.dependency;
 
--- A commit that writes many groups would hold its locks for long, so the scheduler does all.
+-- A commit that touches many groups defers all dependency work to the scheduler, to avoid holding
+-- locks for long.
 SELECT jobq.create_queue('grouped'), jobq.purge_queue('root');
 SELECT jobq.enqueue('root', '"first"') AS first \gset
 SELECT jobq.enqueue('grouped', '"second"', after => ARRAY[:first]) AS second \gset
@@ -113,7 +118,7 @@ SELECT xmin <> :'wrote_groups' AS later FROM jobq_internal.ready WHERE job_id = 
 SELECT jobq.purge_queue('root'), jobq.purge_queue('grouped');
 SELECT jobq.enqueue('root', '"never again"') AS never \gset
 
--- The scheduler does not see the transaction of a test, so that leaves nothing to it.
+-- test_settle() resolves all dependents itself, because the scheduler cannot see uncommitted jobs.
 BEGIN;
 SELECT count(*) FROM jobq.enqueue_many('root', payloads(1200), after => ARRAY[:never], after_dead => 'run');
 SELECT jobq.cancel(:never), jobq.test_settle();

@@ -1,7 +1,7 @@
 -- Finishing an attempt with complete, fail, release and related functions.
 \i sql/include/setup.sql
 
--- The same, without the hints: for the many ways to hear of a lost lease.
+-- Like outcome(), but without the detail and hint, to keep the many lost-lease errors short.
 CREATE FUNCTION state_of(statement text) RETURNS text LANGUAGE sql AS $$SELECT split_part(outcome($1), ' | ', 1)$$;
 CREATE VIEW counts AS
 	SELECT queue, ready, delayed, active, dead, completed_total AS completed,
@@ -9,7 +9,8 @@ CREATE VIEW counts AS
 	FROM jobq.queues;
 SELECT jobq.create_queue('work');
 
--- complete: true now, false when it was done already with this token; the result is kept in the history.
+-- complete() returns true the first time, and false when repeated with the same token. The first
+-- result is kept in the history.
 SELECT jobq.enqueue('work', '{"n": 1}') AS job \gset
 SELECT token FROM jobq.dequeue('work', worker => 'w1') \gset
 SELECT jobq.complete(:job, :token, '{"sum": 3}');
@@ -20,25 +21,25 @@ SELECT state, attempt, payload, result, worker, last_error, failures,
 SELECT * FROM counts;
 SELECT state_of(format('SELECT jobq.%s(%s, %s)', call, :job, :token))
 	FROM unnest('{fail,nack,release,extend,assert_lease}'::text[]) call;
--- without a result, by either name
+-- ack() is equivalent to complete() without a result.
 SELECT jobq.enqueue('work', '{"n": 2}') AS a, jobq.enqueue('work', '{"n": 3}') AS b \gset
 SELECT token FROM jobq.dequeue('work', 2) LIMIT 1 \gset
 SELECT jobq.ack(:a, :token), jobq.complete(:b, :token, NULL);
 SELECT state, result FROM jobq.job(:a);
--- no history, and still known: the answer that got lost can be asked for again
+-- complete() is idempotent even without history, so a client can retry after a lost response.
 SELECT jobq.create_queue('forgetful', keep_completed => '0');
 SELECT jobq.enqueue('forgetful') AS job \gset
 SELECT token FROM jobq.dequeue('forgetful') \gset
 SELECT jobq.complete(:job, :token), jobq.complete(:job, :token);
 SELECT count(*) FROM jobq.job(:job);
--- a result has the size of a payload at most; the job is still there
+-- A result over max_payload_bytes is rejected, and the job stays active.
 SELECT jobq.create_queue('small', max_payload_bytes => 100);
 SELECT jobq.enqueue('small') AS job \gset
 SELECT token FROM jobq.dequeue('small') \gset
 SELECT outcome(format('SELECT jobq.complete(%s, %s, to_jsonb(repeat(''x'', 100)))', :job, :token));
 SELECT jobq.complete(:job, :token, to_jsonb(repeat('x', 88)));
 
--- In one transaction with the job's own writes: both or neither.
+-- A completion commits or rolls back together with the worker's own writes.
 CREATE TABLE effects (n int);
 SELECT jobq.enqueue('work', '{"n": 4}') AS job \gset
 SELECT token FROM jobq.dequeue('work') \gset
@@ -53,7 +54,7 @@ SELECT jobq.complete(:job, :token);
 COMMIT;
 SELECT state, (SELECT count(*) FROM effects) AS effects FROM jobq.job(:job);
 
--- A token that is forged, empty, another job's or another queue's changes nothing, whatever the function.
+-- Every function rejects a token that is forged, NULL, or from another job or queue.
 SELECT jobq.create_queue('other');
 SELECT jobq.enqueue('work', '{"n": 5}') AS a, jobq.enqueue('work', '{"n": 6}') AS b, jobq.enqueue('other') AS c \gset
 SELECT token AS ta FROM jobq.dequeue('work') \gset
@@ -77,7 +78,7 @@ SELECT outcome(format('SELECT jobq.complete(%s, %s)', :a, :tb));
 SELECT * FROM counts WHERE queue IN ('work', 'other') ORDER BY queue;
 SELECT jobq.complete(:a, :ta), jobq.complete(:b, :tb), jobq.complete(:c, :tc);
 
--- fail: the attempt counts, the error is kept, the job comes again after the backoff ...
+-- fail() uses an attempt, records the error, and schedules a retry after the backoff.
 SELECT jobq.create_queue('bad', max_attempts => 3, backoff => 'fixed', backoff_base => '1 h');
 SELECT jobq.enqueue('bad', '{"n": 1}') AS job \gset
 SELECT jobq.fail(job_id, token, 'first') FROM jobq.dequeue('bad', worker => 'w1');
@@ -85,23 +86,23 @@ SELECT state, attempt, max_attempts, last_error,
 		run_at - now() BETWEEN '59 min' AND '1 h' AS in_an_hour, worker
 	FROM jobq.job(:job);
 SELECT count(*) FROM jobq.dequeue('bad');
--- ... or after the time given, which may be none
+-- retry_in overrides the backoff, and zero retries immediately.
 SELECT run_now(ARRAY[:job]);
 SELECT jobq.fail(job_id, token, 'second', retry_in => '0') FROM jobq.dequeue('bad');
 SELECT state, attempt, last_error, run_at FROM jobq.job(:job);
 SELECT job_id = :job AS it, token, attempt FROM jobq.dequeue('bad') \gset
 SELECT :'attempt' AS attempt;
--- ... until no attempt is left: a dead letter with every error
+-- Failing the last attempt marks the job dead, with all its errors.
 SELECT jobq.fail(:job, :token, 'third');
 SELECT state, attempt, last_error FROM jobq.job(:job);
 SELECT f.value ->> 'attempt' AS attempt, f.value ->> 'error' AS error
 	FROM jobq.job(:job), jsonb_array_elements(failures) f;
 SELECT reason, attempt, last_error, payload FROM jobq.dead_letters WHERE job_id = :job;
--- with one token, once: one transition, one dead letter
+-- Repeating fail() with the same token raises an error and is not counted again.
 SELECT state_of(format('SELECT jobq.fail(%s, %s, ''fourth'')', :job, :token));
 SELECT count(*) FROM jobq.dead_letters WHERE job_id = :job;
 SELECT * FROM counts WHERE queue = 'bad';
--- twice in one transaction with one token: once
+-- A repeated fail() is also rejected within a single transaction.
 SELECT jobq.enqueue('bad', '{"n": 2}') AS job \gset
 SELECT token FROM jobq.dequeue('bad') \gset
 BEGIN;
@@ -110,28 +111,28 @@ SELECT state_of(format('SELECT jobq.fail(%s, %s, ''twice'')', :job, :token));
 COMMIT;
 SELECT state, attempt, last_error, jsonb_array_length(failures) AS failures FROM jobq.job(:job);
 SELECT jobq.cancel(:job);
--- no further attempt wanted
+-- retry => false marks the job dead even though it has attempts left.
 SELECT jobq.enqueue('bad', '{"n": 3}') AS job \gset
 SELECT jobq.fail(job_id, token, 'no good', retry => false) FROM jobq.dequeue('bad');
 SELECT reason, attempt, max_attempts FROM jobq.dead_letters WHERE job_id = :job;
--- no error text; nulls are the defaults
+-- The error message is optional, and NULL arguments use their defaults.
 SELECT jobq.enqueue('bad', '{"n": 4}') AS job \gset
 SELECT jobq.fail(job_id, token, NULL, NULL, NULL) FROM jobq.dequeue('bad');
 SELECT state, attempt, last_error, failures -> 0 -> 'error' AS error FROM jobq.job(:job);
 SELECT run_now(ARRAY[:job]);
--- the job's own number of attempts
+-- A job's max_attempts overrides the queue's.
 SELECT jobq.enqueue('bad', '{"n": 5}', max_attempts => 1, priority => 0) AS job \gset
 SELECT jobq.fail(job_id, token, 'only one') FROM jobq.dequeue('bad');
--- nack: the attempt counts, at once again
+-- nack() uses an attempt and retries immediately.
 SELECT attempt, jobq.nack(job_id, token) FROM jobq.dequeue('bad');
 SELECT attempt, jobq.nack(job_id, token) FROM jobq.dequeue('bad');
 SELECT count(*) FROM jobq.dequeue('bad');
--- checked arguments
+-- Negative and excessive delays are rejected.
 SELECT outcome('SELECT jobq.fail(1, 1, ' || args || ')')
 	FROM unnest(ARRAY[$$retry_in => '-1 s'$$, $$retry_in => '200 years'$$]) args;
 SELECT outcome('SELECT jobq.release(1, 1, ' || args || ')') FROM unnest(ARRAY[$$'-1 s'$$, $$'200 years'$$]) args;
 
--- release: released, nothing counted; a hundred times over, the job is what it was.
+-- release() does not use an attempt or record a failure, no matter how often it is called.
 SELECT jobq.create_queue('calm', max_attempts => 1);
 SELECT jobq.enqueue('calm', '{"n": 1}') AS job \gset
 SELECT jobq.release(job_id, token) FROM jobq.dequeue('calm');
@@ -158,7 +159,7 @@ SELECT (SELECT count(*) FROM jobq_internal.lease WHERE :job = ANY (job_ids)) AS 
 	(SELECT count(*) FROM jobq_internal.ready WHERE job_id = :job) AS tickets;
 SELECT attempt, jobq.complete(job_id, token) FROM jobq.dequeue('calm');
 
--- One of several: a lease has one token, and each job of it its own fate.
+-- Jobs that share a lease and token can each have a different outcome.
 SELECT jobq.create_queue('batch', max_attempts => 2);
 SELECT count(*) FROM jobq.enqueue_many('batch', '[1, 2, 3, 4, 5, 6]');
 CREATE TEMP TABLE batch AS SELECT payload::int AS n, job_id, token FROM jobq.dequeue('batch', 6);
@@ -169,19 +170,20 @@ SELECT jobq.release(job_id, token, '1 h') FROM batch WHERE n = 6;
 SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM batch WHERE n = 3;
 SELECT payload, state, attempt FROM jobq.jobs WHERE queue = 'batch' ORDER BY job_id;
 SELECT * FROM counts WHERE queue = 'batch';
--- what is done is done, what is left continues
+-- The token stays valid only for the jobs that are still active.
 SELECT n, state_of(format('SELECT jobq.extend(%s, %s)', job_id, token)) FROM batch ORDER BY n;
 SELECT n, state_of(format('SELECT jobq.fail(%s, %s)', job_id, token)) FROM batch WHERE n IN (1, 2, 3, 6) ORDER BY n;
 SELECT jobq.complete(job_id, token) FROM batch WHERE n IN (4, 5);
--- and the lease has gone with its last job
+-- The lease is deleted when its last job finishes.
 SELECT count(*) FROM jobq_internal.lease WHERE token = (SELECT min(token) FROM batch);
 SELECT * FROM counts WHERE queue = 'batch';
 
--- The _many functions answer for each pair, in the order given; a stale one does not hinder the others.
+-- The _many functions return a status for each job, in input order. A stale token does not affect
+-- the other jobs.
 SELECT jobq.create_queue('many', max_attempts => 2);
 SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n));
 CREATE TEMP TABLE hand AS SELECT payload::int AS n, job_id, token FROM jobq.dequeue('many', 100);
--- number 50 was released behind this list's back
+-- Release job 50, so that its token is stale.
 SELECT jobq.release(job_id, token, '1 h') FROM hand WHERE n = 50;
 SELECT s.status, count(*)
 	FROM jobq.complete_many((SELECT array_agg(job_id ORDER BY n DESC) FROM hand),
@@ -190,7 +192,7 @@ SELECT s.status, count(*)
 SELECT h.n, s.status FROM jobq.complete_many((SELECT array_agg(job_id) FROM hand WHERE n IN (49, 50, 51)),
 	(SELECT array_agg(token) FROM hand WHERE n IN (49, 50, 51))) s JOIN hand h USING (job_id) ORDER BY n;
 SELECT * FROM counts WHERE queue = 'many';
--- results: one element per job; null is none
+-- results has one element per job, where null means no result.
 SELECT count(*) FROM jobq.enqueue_many('many', '["a", "b", "c"]');
 TRUNCATE hand;
 INSERT INTO hand SELECT row_number() OVER (), job_id, token FROM jobq.dequeue('many', 3);
@@ -199,13 +201,13 @@ SELECT row_number() OVER () AS row, h.n, s.status
 			(SELECT array_agg(token ORDER BY n DESC) FROM hand), '[{"r": 3}, null, 1]') s
 		JOIN hand h USING (job_id);
 SELECT j.payload, j.result FROM hand h, jobq.job(h.job_id) j ORDER BY h.n;
--- the same pair twice in one list counts once; pairs of two queues in one list
+-- One call can span queues, and a job that is listed twice is completed once.
 SELECT jobq.enqueue('many', '"d"') AS a, jobq.enqueue('work', '"e"') AS b \gset
 SELECT token AS ta FROM jobq.dequeue('many') \gset
 SELECT token AS tb FROM jobq.dequeue('work') \gset
 SELECT s.status FROM jobq.complete_many(ARRAY[:b, :a, :a], ARRAY[:tb, :ta, :ta]) s;
 SELECT completed_total FROM jobq.queues WHERE queue = 'many';
--- fail_many and release_many
+-- fail_many() and release_many() report each job's outcome.
 SELECT count(*) FROM jobq.enqueue_many('many', '[1, 2, 3, 4]', max_attempts => 1);
 SELECT count(*) FROM jobq.enqueue_many('many', '[5, 6, 7, 8]');
 TRUNCATE hand;
@@ -223,7 +225,8 @@ SELECT h.n, s.status
 	ORDER BY n;
 SELECT h.n, j.state, j.attempt, j.last_error FROM hand h, jobq.job(h.job_id) j ORDER BY n;
 SELECT jobq.complete(job_id, token) FROM hand WHERE n = 8;
--- fail_many with an error, a delay and a retry flag for each job; where they are NULL, the values for all jobs apply
+-- fail_many() accepts per-job errors, delays and retry flags. NULL elements fall back to the scalar
+-- arguments.
 SELECT jobq.create_queue('each', max_attempts => 2, backoff => 'fixed', backoff_base => '1 day');
 SELECT count(*) FROM jobq.enqueue_many('each', '[1, 2, 3, 4]');
 TRUNCATE hand;
@@ -241,7 +244,7 @@ SELECT h.n, s.status
 		JOIN hand h USING (job_id)
 	ORDER BY n;
 SELECT * FROM each;
--- without values for all jobs, a job has no error and waits as long as the backoff of the queue says
+-- Without the scalar arguments, NULL elements mean no error message and the queue's backoff.
 SELECT count(*) FROM jobq.enqueue_many('each', '[1, 2, 3]');
 TRUNCATE hand;
 INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('each', 3);
@@ -256,7 +259,8 @@ SELECT outcome('SELECT jobq.fail_many(''{1,2}'', ''{1,2}'', ' || args || ')')
 	FROM unnest(ARRAY[$$errors => '{x}'$$, $$errors => '{}'$$, $$retry_ins => '{1 s,2 s,3 s}'$$,
 		$$retries => '{t}'$$, $$retries => '{{t,f}}'$$, $$retry_ins => '{1 s,-1 s}'$$]) args;
 SELECT jobq.complete(job_id, token) FROM hand WHERE n = 3;
--- empty lists, NULL ones; different lengths and NULLs among the ids are errors, NULL tokens are nobody's
+-- Empty and NULL arrays are no-ops. Mismatched lengths and NULL IDs are errors, and a NULL token
+-- matches no lease.
 SELECT call, (SELECT string_agg(
 			outcome(format('SELECT count(*) || '' '' || min(status) FROM jobq.%s(%s)', call, args)),
 			' / ')
@@ -269,7 +273,7 @@ SELECT outcome(format('SELECT jobq.complete_many(''{1,2}'', ''{1,2}'', %L)', r))
 SELECT outcome($$SELECT jobq.fail_many('{1}', '{1}', retry_in => '-1 s')$$),
 	outcome($$SELECT jobq.release_many('{1}', '{1}', '-1 s')$$);
 
--- A worker that has its own idea of time: an expired lease that nobody acted on is still its own.
+-- A worker can still use an expired lease that has not been reclaimed yet.
 SELECT jobq.create_queue('late', lease => '1 ms');
 SELECT jobq.enqueue('late') AS job \gset
 BEGIN;
@@ -280,7 +284,7 @@ SELECT jobq.complete(:job, :token);
 COMMIT;
 SELECT state, attempt FROM jobq.job(:job);
 
--- Every function works at every isolation level; none in a read-only transaction.
+-- These functions work at every isolation level, but not in a read-only transaction.
 SELECT count(*) FROM jobq.enqueue_many('other', '[1, 2, 3, 4, 5, 6]');
 TRUNCATE hand;
 INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('other', 6);
@@ -305,7 +309,7 @@ SELECT state_of('SELECT jobq.' || call) FROM unnest('{"complete(1,1)","ack(1,1)"
 	"release_many(''{1}'',''{1}'')","extend_many(''{1}'',''{1}'')"}'::text[]) call;
 COMMIT;
 
--- The reason can be of any size and content: kept up to 8192 bytes, cut at a character's end.
+-- Any error message is accepted, and is truncated to 8192 bytes at a character boundary.
 SELECT jobq.create_queue('loud', max_attempts => 9);
 SELECT count(*) FROM jobq.enqueue_many('loud', '[1, 2, 3, 4, 5]');
 TRUNCATE hand;
@@ -319,7 +323,7 @@ SELECT n, octet_length(last_error), length(last_error), left(last_error, 40),
 		failures -> 0 ->> 'error' = last_error AS same
 	FROM hand, jobq.job(job_id) ORDER BY n;
 
--- One result that is too large: the others are done, that job is still claimed.
+-- If one result is too large, its job stays active and the others complete.
 SELECT count(*) FROM jobq.enqueue_many('small', '[1, 2, 3]');
 TRUNCATE hand;
 INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('small', 3);
@@ -333,7 +337,7 @@ SELECT n, state, result FROM hand, jobq.job(job_id) ORDER BY n;
 SELECT active, completed FROM counts WHERE queue = 'small';
 SELECT jobq.extend(job_id, token), jobq.complete(job_id, token, '"short"') FROM hand WHERE n = 2;
 
--- A lease whose other jobs are all completed ends with the last, however that one ends.
+-- A lease is also deleted when its last remaining job is failed or released.
 CREATE FUNCTION leases(queue text) RETURNS bigint LANGUAGE sql AS $$
 	SELECT count(*) FROM jobq_internal.lease l JOIN jobq_internal.queue q ON q.id = l.queue_id
 	WHERE q.name = $1$$;
@@ -353,14 +357,15 @@ SELECT leases('last');
 SELECT s.status FROM hand, jobq.fail_many(ARRAY[job_id], ARRAY[token]) s WHERE n = 9;
 SELECT leases('last'), active FROM counts WHERE queue = 'last';
 
--- Whether a lost pair was completed before is looked up in the history, which is not locked any longer than that.
+-- Checking the history for an earlier completion does not leave the history tables locked.
 BEGIN;
 SELECT s.status, state_of('SELECT jobq.complete(2, 2)') FROM jobq.complete_many('{1,2}', '{1,2}') s;
 SELECT count(*) FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
 	WHERE l.pid = pg_backend_pid() AND c.relname LIKE 'history%';
 COMMIT;
 
--- A worker whose lease has expired still completes the job, until somebody takes or changes it; also as a dead letter.
+-- A worker whose lease has expired can still complete the job, even a dead one, until the job is
+-- dequeued again or modified.
 SELECT jobq.create_queue('tardy'), jobq.create_queue('tardy_dead', max_attempts => 1),
 	jobq.create_queue('tardy_other', max_attempts => 1, dead_letter_queue => 'tardy');
 CREATE TABLE tardy (what text, job_id bigint, token bigint);
@@ -384,7 +389,7 @@ CREATE VIEW tardies AS
 CALL tardy('tardy', 'waits', 'twice', 'failed', 'cancelled', 'moved', 'taken', 'other', 'refused', 'altered');
 SELECT late('failed', 'jobq.release(%s, %s)'), late('failed', 'jobq.extend(%s, %s)'),
 	late('failed', 'jobq.assert_lease(%s, %s)');
--- it can also fail the job; the attempt is counted once, and has the worker's own error
+-- A late fail() also works. It records the worker's error without counting the attempt twice.
 SELECT late('failed', $$jobq.fail(%s, %s, 'no answer', '1 hour')$$),
 	late('failed', 'jobq.fail(%s, %s)') AS again,
 	late('refused', $$jobq.fail(%s, %s, 'no such address', retry => false)$$);
@@ -398,7 +403,7 @@ SELECT outcome(format('SELECT count(*) FROM jobq.complete_and_dequeue(%s, %s, ''
 		job_id, token))
 	FROM tardy WHERE what = 'other';
 SELECT late('waits'), late('twice'), late('other');
--- who takes a job and releases it has taken it
+-- Another dequeue invalidates the old token, even if the job is then released.
 SELECT count(jobq.release(job_id, token)) FROM jobq.dequeue('tardy', 10);
 SELECT late('taken'), late('failed');
 SELECT * FROM tardies;
@@ -416,7 +421,7 @@ SELECT late('dead'), late('redriven'), late('deleted'),
 SELECT * FROM tardies;
 SELECT state FROM jobq.jobs WHERE payload = '"after"';
 SELECT ready, dead, completed_total, failed_total, dead_total FROM jobq.queues WHERE queue = 'tardy_dead';
--- a dead letter queue makes no difference
+-- Late completion also works in a queue that has a dead-letter queue.
 CALL tardy('tardy_other', 'gone');
 SELECT late('gone');
 

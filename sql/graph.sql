@@ -29,7 +29,7 @@ $$;
 SELECT count(jobq.create_queue(q, max_attempts => 1)) FROM unnest('{work,secret,bulk}'::text[]) q;
 SELECT jobq.create_queue('brief', keep_completed => '0');
 
--- A diamond behind a dead job. The first job has left the history.
+-- Graph a diamond that depends on a dead job. The first job is no longer in the history.
 CALL add('first', queue => 'brief');
 CALL add('top', '{first}');
 CALL add('left', '{top}');

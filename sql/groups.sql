@@ -2,7 +2,7 @@
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 
--- In a group the jobs run in their order, one at a time; other groups and jobs without one run beside it.
+-- A group's jobs run in order, one at a time, concurrently with other groups and ungrouped jobs.
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h');
 SELECT count(*) FROM jobq.enqueue_many('work', '["a1", "a2", "a3", "b1", "b2", "free", "c1"]',
 	group_keys => '{a,a,a,b,b,NULL,c}');
@@ -16,11 +16,11 @@ SELECT take('work'), take('work');
 SELECT done('b1'), done('a2');
 SELECT take('work', 10);
 SELECT done(job) FROM unnest('{a3,b2,c1,free}'::text[]) job;
--- a group without jobs leaves nothing behind
+-- An empty group leaves no rows behind.
 SELECT * FROM groups;
 SELECT * FROM left_over;
 SELECT * FROM counts;
--- what dequeue says of a job, and what is known of it afterwards
+-- A grouped job supports the same fields and lease functions as any other job.
 SELECT jobq.enqueue('work', '"told"', 'mail', 7, group_key => 'told', headers => '{"h": 1}') AS job \gset
 SELECT token, job_id = :job AS it, group_key, name, priority, attempt, headers
 	FROM jobq.dequeue('work', worker => 'w') \gset
@@ -35,7 +35,7 @@ SELECT outcome(format('SELECT jobq.%s(%s, %s)', call, :job, :token))
 SELECT outcome(format('SELECT jobq.complete(%s, %s)', :job, :token + 1));
 SELECT * FROM jobq.verify();
 
--- Ten ready jobs of one group are one to take; several of them share a lease, in order, and only when asked for.
+-- A group yields one job per dequeue by default. With group_batch, consecutive jobs share a lease.
 SELECT jobq.create_queue('batch');
 SELECT count(*)
 	FROM jobq.enqueue_many('batch', (SELECT jsonb_agg('A' || n) FROM generate_series(1, 10) n),
@@ -48,7 +48,7 @@ SELECT count(*) AS leases, min(cardinality(job_ids)) AS jobs,
 			AND group_seqs[3] < group_seqs[4]) AS in_order
 	FROM jobq_internal.lease;
 SELECT * FROM groups;
--- in order, and nothing else
+-- Jobs in a group lease must be finished in order.
 SELECT outcome($$SELECT done('A3')$$);
 SELECT outcome($$SELECT failed('A4')$$);
 SELECT outcome($$SELECT released('A5')$$);
@@ -58,7 +58,7 @@ SELECT job, attempt, state FROM jobs WHERE queue = 'batch' AND state = 'active';
 SELECT done('A3'), done('A4');
 SELECT take('batch', 10) AS not_before_the_last;
 SELECT done('A5');
--- never more than asked for in all, whichever bounds it; a lease no longer than the backlog
+-- A group lease is limited by max_jobs, group_batch and the size of the backlog.
 SELECT take('batch', 2, 64);
 SELECT done('A6'), done('A7');
 SELECT count(*) FROM jobq.enqueue_many('batch', '["B1", "B2", "B3", "u1", "u2"]', group_keys => '{b,b,b,NULL,NULL}');
@@ -67,7 +67,8 @@ SELECT done('A8'), done('A9');
 SELECT done('B1'), done('B2'), done('u1'), done('u2');
 SELECT take('batch', 100, 64);
 SELECT done('A10'), done('B3');
--- _many functions: in whatever order they are named, jobs of a group end in their own; the others are told
+-- complete_many() finishes a group's jobs in group order, whatever the array order. Jobs behind an
+-- unfinished one get out_of_order.
 SELECT count(*) FROM jobq.enqueue_many('batch', '["C1", "C2", "C3", "C4", "D1", "D2"]', group_keys => '{c,c,c,c,d,d}');
 SELECT take('batch', 10, 4);
 SELECT h.job, s.status
@@ -83,7 +84,8 @@ SELECT h.job, s.status FROM jobq.complete_many((SELECT array_agg(job_id ORDER BY
 SELECT h.job, s.status FROM jobq.complete_many((SELECT array_agg(job_id ORDER BY n DESC) FROM hand WHERE job ~ '^[CD]'),
 	(SELECT array_agg(token ORDER BY n DESC) FROM hand WHERE job ~ '^[CD]')) s JOIN hand h USING (job_id) ORDER BY 1;
 SELECT * FROM left_over;
--- complete_and_dequeue: the next job is one of a group that waits, else of its own, under a new lease
+-- complete_and_dequeue() prefers another waiting group. If there is none, it continues the same
+-- group under a new lease.
 SELECT count(*) FROM jobq.enqueue_many('batch', '["E1", "F1", "E2", "E3", "E4"]', group_keys => '{e,f,e,e,e}');
 SELECT payload, job_id, token FROM jobq.complete_and_dequeue(NULL, NULL, 'batch') \gset
 SELECT payload, job_id, token > :token AS newer, token
@@ -94,7 +96,7 @@ SELECT min(payload::text) AS first, min(job_id) AS job_id, max(job_id) AS last_i
 	FROM jobq.complete_and_dequeue(:job_id, :token, 'batch', max_jobs => 10, group_batch => 2) \gset
 SELECT :'first' AS first, :'count' AS count;
 SELECT outcome(format('SELECT count(*) FROM jobq.complete_and_dequeue(%s, %s, ''batch'')', :last_id, :token));
--- not before the lease is done
+-- The group yields no further jobs until every job in its lease has finished.
 SELECT payload FROM jobq.complete_and_dequeue(:job_id, :token, 'batch');
 SELECT payload, job_id, token > :token AS newer, token FROM jobq.complete_and_dequeue(:last_id, :token, 'batch') \gset
 SELECT :'payload' AS payload, :'newer' AS newer;
@@ -105,7 +107,8 @@ SELECT * FROM left_over;
 SELECT n, outcome('SELECT count(*) FROM jobq.dequeue(''batch'', group_batch => ' || n || ')')
 	FROM unnest('{0,-1,65,"NULL",64}'::text[]) n;
 
--- A group has one ticket and one turn however many jobs it has; who waits longest comes first.
+-- A group has one ticket and one turn, regardless of its size. The group that has waited longest
+-- goes first.
 SELECT jobq.create_queue('turns');
 SELECT count(*)
 	FROM jobq.enqueue_many('turns', (SELECT jsonb_agg('big' || n) FROM generate_series(1, 1000) n),
@@ -131,14 +134,14 @@ $$;
 SELECT jobq.drop_queue('turns', force => true);
 SELECT * FROM left_over;
 
--- The group's ticket has the priority of its first job; inside the group priority says nothing.
+-- A group has the priority of its first job. Priorities do not reorder jobs within a group.
 SELECT jobq.create_queue('prio');
 SELECT jobq.enqueue('prio', to_jsonb(job), priority => priority, group_key => left(job, 1)) > 0 AS job
 	FROM (VALUES ('a1', 50), ('a2', 10), ('b1', 20), ('b2', 60), ('c1', 55)) j (job, priority);
 SELECT jobq.enqueue('prio', '"free"', priority => 30) > 0 AS job;
 CALL drain('prio', NULL);
 
--- A job is taken once its enqueue has committed; its own transaction sees it in its place.
+-- An uncommitted job is visible to its own transaction, but only joins its group at commit.
 BEGIN;
 SELECT jobq.enqueue('work', '"own"', group_key => 'own') AS job \gset
 SELECT job, state, attempt, group_key FROM jobs WHERE job = 'own';
@@ -149,7 +152,7 @@ SELECT take('work', 10);
 SELECT * FROM jobq.verify();
 COMMIT;
 SELECT take('work', 10), done('own');
--- enqueued, then cancelled, moved, deleted, in one transaction
+-- A grouped job can be cancelled, altered or deleted in the transaction that enqueued it.
 BEGIN;
 SELECT jobq.enqueue('work', '"one"', group_key => 'own') AS one,
 	jobq.enqueue('work', '"two"', group_key => 'own') AS two,
@@ -166,7 +169,7 @@ CALL drain('work', NULL);
 SELECT jobq.cancel(:two);
 SELECT * FROM left_over;
 
--- Savepoints: only what is kept is in line, in the order of the calls.
+-- Enqueues that are rolled back to a savepoint are discarded, and the rest join in call order.
 BEGIN;
 SELECT jobq.enqueue('work', '"kept 1"', group_key => 's') > 0 AS job;
 SAVEPOINT a;
@@ -190,7 +193,7 @@ SELECT group_key, state, jobs FROM groups;
 CALL drain('work', NULL);
 SELECT * FROM jobq.verify();
 
--- A job with a future start joins when it is due and blocks nobody until then.
+-- A delayed job joins its group when it becomes due, and does not block the group until then.
 SELECT jobq.enqueue('work', '"d1"', group_key => 'd') > 0 AS job;
 SELECT jobq.enqueue('work', '"d2"', group_key => 'd', delay => '1 h') AS later \gset
 SELECT jobq.enqueue('work', '"d3"', group_key => 'd') > 0 AS job;
@@ -202,19 +205,19 @@ SELECT take('work'), done('d1');
 SELECT run_now(ARRAY[:later]);
 SELECT jobq.enqueue('work', '"d4"', group_key => 'd') > 0 AS job;
 CALL drain('work', NULL);
--- by itself
+-- A delayed job joins automatically at run_at, without run_now().
 SELECT now() + interval '500 ms' AS due \gset
 SELECT jobq.enqueue('work', '"due"', group_key => 'd', run_at => :'due') > 0 AS job;
 SELECT * FROM groups WHERE clock_timestamp() < :'due';
 SELECT take('work', wait => '30 s'), done('due');
--- in a bulk, all or none delayed
+-- enqueue_many()'s delay applies to grouped and ungrouped jobs alike.
 SELECT count(*) FROM jobq.enqueue_many('work', '["e1", "e2", "e3"]', group_keys => '{e,f,NULL}', delay => '50 ms');
 CALL becomes_true('SELECT count(*) = 3 FROM jobs WHERE queue = ''work'' AND state = ''ready''');
 SELECT take('work', 3);
 SELECT done('e1'), done('e2'), done('e3');
 SELECT * FROM left_over;
 
--- Keys: 1 to 256 bytes of anything; what differs in a byte is another group, and the same key in another queue, too.
+-- Group keys are any 1 to 256 bytes of text. They are compared bytewise and scoped to their queue.
 SELECT jobq.create_queue('names');
 SELECT outcome($$SELECT jobq.enqueue('names', group_key => '')$$);
 SELECT outcome($$SELECT jobq.enqueue('names', group_key => repeat('x', 257))$$);
@@ -235,7 +238,7 @@ CALL drain('names', NULL);
 SELECT jobq.drop_queue('names', force => true);
 SELECT * FROM left_over;
 
--- Bulk: a key per payload, NULL for none.
+-- group_keys needs one element per payload, where NULL means ungrouped.
 SELECT outcome('SELECT count(*) FROM jobq.enqueue_many(''work'', ' || args || ')')
 	FROM unnest(ARRAY[$$'[1, 2]', group_keys => '{a}'$$, $$'[1]', group_keys => '{}'$$,
 		$$'[1]', group_keys => '{a,b}'$$, $$'[1, 2]', group_keys => '{{a,b}}'$$,
@@ -246,13 +249,13 @@ SELECT count(*) FROM jobq.jobs WHERE state = 'ready';
 SELECT ord, status FROM jobq.enqueue_many('work', '["m1", "m2", "m3", "m4"]', group_keys => '{m,NULL,m,n}');
 SELECT take('work', 10, 10);
 SELECT done(job) FROM unnest('{m1,m3,m2,m4}'::text[]) job;
--- a call that fails leaves nothing in the group
+-- A failed enqueue_many() adds nothing to the group.
 SELECT jobq.alter_queue('work', max_payload_bytes => 100);
 SELECT ord, status FROM jobq.enqueue_many('work', jsonb_build_array('m1', repeat('x', 100), 'm3'),
 	group_keys => '{m,m,m}');
 CALL drain('work', NULL);
 SELECT jobq.alter_queue('work', reset => '{max_payload_bytes}');
--- more than one batch of rows at a time: each group in order, whatever the order among them
+-- Each group's order is preserved when enqueue_many() needs several insert batches.
 SELECT count(*)
 	FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(1, 2000) n),
 		group_keys => (SELECT array_agg('g' || n % 300) FROM generate_series(1, 2000) n));
@@ -282,7 +285,7 @@ SELECT count(*), count(DISTINCT job), bool_and(in_order) AS in_order
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- Every isolation level will do for all but a claim.
+-- Grouped jobs can be enqueued and finished at any isolation level.
 SELECT count(*) FROM jobq.enqueue_many('work', '["i1", "i2", "i3"]', group_keys => '{i,i,i}');
 SELECT take('work');
 BEGIN ISOLATION LEVEL SERIALIZABLE;
@@ -297,13 +300,13 @@ SELECT jobq.enqueue('work', '"i5"', group_key => 'i') > 0 AS job;
 SELECT failed('i2', '0');
 COMMIT;
 CALL drain('work', NULL);
--- a read-only transaction refuses
+-- Groups cannot be modified in a read-only transaction.
 BEGIN READ ONLY;
 SELECT outcome($$SELECT jobq.enqueue('work', group_key => 'i')$$);
 SELECT outcome($$SELECT jobq.pause_group('work', 'i')$$);
 COMMIT;
 
--- Two-phase commit is refused once a group is touched, and then nothing has happened.
+-- A transaction that has modified a group cannot be prepared, and is rolled back.
 BEGIN;
 SELECT jobq.enqueue('work', '"p1"', group_key => 'p') > 0 AS job;
 PREPARE TRANSACTION 'regress_jobq_groups';
@@ -338,7 +341,7 @@ SELECT jobq.enqueue('gone', '"q3"', group_key => 'q', delay => '1 h') > 0 AS job
 SELECT take('gone', 2);
 SELECT jobq.rename_queue('gone', 'renamed');
 SELECT group_key, state, jobs FROM groups WHERE queue = 'renamed' ORDER BY 1;
--- what is claimed stays
+-- Purging leaves active jobs alone.
 SELECT jobq.purge_queue('renamed', '{ready}');
 SELECT group_key, state, jobs FROM groups WHERE queue = 'renamed' ORDER BY 1;
 SELECT job, state FROM jobs WHERE queue = 'renamed';
@@ -347,7 +350,7 @@ SELECT * FROM jobq.verify();
 SELECT outcome($$SELECT jobq.drop_queue('renamed')$$);
 SELECT done('q1'), done('free');
 SELECT * FROM left_over;
--- groups in every state go with their queue
+-- Dropping a queue deletes its groups, whatever their state.
 SELECT count(*) FROM jobq.enqueue_many('renamed', '["q4", "q5", "r4", "s4", "s5", "t4"]',
 	group_keys => '{q,q,r,s,s,t}');
 SELECT jobq.pause_group('renamed', 'r'), jobq.alter_group('renamed', 'z', weight => 2);
@@ -358,7 +361,7 @@ SELECT jobq.drop_queue('renamed', force => true);
 SELECT * FROM left_over;
 SELECT count(*) FROM jobq_internal.group_setting;
 SELECT outcome($$SELECT done('s4')$$);
--- purged, a paused one and a waiting one, too; an idle group keeps its settings
+-- Purging also empties paused and waiting groups, but keeps their settings.
 SELECT jobq.create_queue('swept');
 SELECT count(*) FROM jobq.enqueue_many('swept', '["u1", "u2", "v1", "w1"]', group_keys => '{u,u,v,w}');
 SELECT jobq.pause_group('swept', 'v');
@@ -370,7 +373,8 @@ SELECT * FROM left_over;
 SELECT ready, delayed FROM counts WHERE queue = 'swept';
 SELECT jobq.drop_queue('swept');
 SELECT count(*) FROM jobq_internal.group_setting;
--- in the transaction that enqueues, too; and never the new queue's
+-- If one transaction enqueues to a queue, drops it and recreates it, the old job does not end up in
+-- the new queue.
 BEGIN;
 SELECT jobq.create_queue('gone');
 SELECT jobq.enqueue('gone', group_key => 'g') > 0 AS job;
@@ -379,7 +383,7 @@ SELECT jobq.create_queue('gone');
 SELECT jobq.enqueue('gone', '"new"', group_key => 'g') > 0 AS job;
 COMMIT;
 CALL drain('gone', NULL);
--- a paused queue gives out no group
+-- A paused queue delivers no grouped jobs.
 SELECT jobq.enqueue('gone', '"paused"', group_key => 'g') > 0 AS job;
 SELECT jobq.pause_queue('gone');
 SELECT take('gone'), explained('paused');

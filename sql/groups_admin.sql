@@ -5,7 +5,7 @@ CREATE VIEW settings AS SELECT q.name AS queue, s.group_key, s.weight, s.lease, 
 	FROM jobq_internal.group_setting s JOIN jobq_internal.queue q ON q.id = s.queue_id ORDER BY 1, 2;
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h');
 
--- pause_group: nothing of the group is given out, whatever else happens; what joins it waits.
+-- A paused group accepts new jobs, but delivers none.
 SELECT count(*) FROM jobq.enqueue_many('work', '["a1", "a2", "b1"]', group_keys => '{a,a,b}');
 SELECT jobq.pause_group('work', 'a');
 SELECT * FROM groups ORDER BY 2;
@@ -15,7 +15,8 @@ SELECT explained('a2');
 SELECT take('work', 10), done('b1');
 SELECT jobq.enqueue('work', '"a3"', group_key => 'a') > 0 AS job;
 SELECT take('work', 10);
--- twice is once; resumed, it continues where it was, and leaves no settings
+-- Pausing and resuming are idempotent. A resumed group continues where it left off, and its
+-- settings row is removed.
 SELECT jobq.pause_group('work', 'a');
 SELECT group_key, state, jobs, blocked_reason FROM groups;
 SELECT * FROM jobq.verify();
@@ -23,7 +24,7 @@ SELECT jobq.resume_group('work', 'a');
 SELECT jobq.resume_group('work', 'a');
 SELECT * FROM groups;
 SELECT * FROM settings;
--- during a lease: that finishes, nothing follows
+-- Pausing lets the current lease finish, but no new lease starts.
 SELECT take('work', 2, 2);
 SELECT jobq.pause_group('work', 'a');
 SELECT * FROM groups;
@@ -35,7 +36,8 @@ SELECT take('work');
 SELECT jobq.resume_group('work', 'a');
 SELECT take('work'), done('a3');
 SELECT * FROM left_over;
--- one that has no jobs, or was never seen; the first job finds it paused, a delayed one too
+-- An empty or unknown group can be paused, and the pause applies to later jobs, including delayed
+-- ones.
 SELECT jobq.pause_group('work', 'c');
 SELECT * FROM groups;
 SELECT jobq.enqueue('work', '"c1"', group_key => 'c') > 0 AS job;
@@ -43,7 +45,7 @@ SELECT jobq.enqueue('work', '"c2"', group_key => 'c', delay => '1 ms') > 0 AS jo
 CALL becomes_true($$SELECT jobs = 2 FROM groups$$);
 SELECT * FROM groups;
 SELECT take('work');
--- without jobs again it is idle, and paused all the same
+-- A group stays paused after it becomes empty.
 SELECT jobq.cancel(id('c1')), delete_jobs(ARRAY[id('c2')]);
 SELECT * FROM groups;
 SELECT * FROM left_over;
@@ -52,7 +54,7 @@ SELECT take('work');
 SELECT jobq.resume_group('work', 'c');
 SELECT take('work'), done('c3');
 SELECT jobq.resume_group('work', 'never seen');
--- a group of that name in another queue has nothing to do with it
+-- Pausing does not affect a group with the same key in another queue.
 SELECT jobq.create_queue('other');
 SELECT jobq.pause_group('work', 'e');
 SELECT jobq.enqueue('other', '"e1"', group_key => 'e') > 0 AS job;
@@ -65,7 +67,8 @@ SELECT call, args, outcome(format('SELECT jobq.%s(%s)', call, args))
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- alter_group: NULL leaves a setting as it is, reset restores that of the queue; only what says something is kept.
+-- In alter_group(), NULL leaves a setting unchanged and "reset" restores the queue's default. Only
+-- groups with overrides have a settings row.
 SELECT jobq.alter_group('work', 'w', weight => 3);
 SELECT jobq.alter_group('work', 'w', lease => '2 min', rate_limit => 5, rate_interval => '1 min');
 SELECT jobq.alter_group('work', 'w', rate_limit => 6);
@@ -88,12 +91,13 @@ SELECT args, outcome('SELECT jobq.alter_group(' || args || ')')
 		$$'work', 'a', reset => '{NULL}'$$, $$'work', 'a', weight => 2, reset => '{weight}'$$,
 		$$'work', 'a', reset => NULL$$]) args;
 SELECT count(*) FROM settings;
--- rolled back
+-- Rolling back undoes alter_group().
 BEGIN;
 SELECT jobq.alter_group('work', 'w', weight => 3);
 ROLLBACK;
 SELECT count(*) FROM settings;
--- weight: jobs in a turn, for each that the worker asks for; never more than it can take, nor than a lease holds
+-- A group's weight multiplies the jobs that it gets per turn, up to max_jobs and the limit of 64
+-- per lease.
 SELECT jobq.alter_group('work', 'w', weight => 3);
 SELECT count(*)
 	FROM jobq.enqueue_many('work', (SELECT jsonb_agg('w' || n) FROM generate_series(1, 100) n),
@@ -116,8 +120,8 @@ SELECT jobq.purge_queue('work');
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- How long a lease of a group lasts: the call's time, else the group's, else the queue's for
--- groups, else the queue's; the same for extend.
+-- The duration of a group lease comes from the call, the group's lease setting, the queue's
+-- group_lease or the queue's lease, in that order. extend() follows the same rule.
 CREATE FUNCTION lasts(queue text, lease interval DEFAULT NULL) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
 	job record;
@@ -144,7 +148,7 @@ SELECT lasts('tiers');
 SELECT jobq.alter_queue('tiers', reset => '{group_lease}');
 SELECT lasts('tiers');
 CALL drain('tiers', NULL);
--- a job can bring its own for its group, which the group's setting overrides; it is still there after a redrive
+-- A job's group_lease overrides the queue's but not the group's setting, and survives a redrive.
 SELECT jobq.alter_queue('tiers', group_lease => '4 min');
 SELECT count(*) FROM jobq.enqueue_many('tiers', '["u1", "u2"]', group_keys => '{u,u}', group_lease => '8 min');
 SELECT lasts('tiers');
@@ -162,14 +166,14 @@ SELECT lasts('tiers');
 CALL drain('tiers', NULL);
 SELECT outcome(format($$SELECT jobq.enqueue('tiers', group_key => 'u', group_lease => %L)$$, l))
 	FROM unnest('{0,-1 s,31 days}'::text[]) l;
--- jobs of no group have the queue's own
+-- group_lease does not apply to ungrouped jobs.
 SELECT jobq.alter_queue('tiers', group_lease => '4 min');
 SELECT jobq.enqueue('tiers', '"free"') > 0 AS job;
 SELECT lasts('tiers');
 CALL drain('tiers', NULL);
 SELECT jobq.drop_queue('tiers', force => true);
 
--- cancel of a job in line: it never starts, the others move up, and with the last one the group is gone.
+-- Cancelling a job removes it from the backlog, and cancelling the last one removes the group.
 SELECT count(*) FROM jobq.enqueue_many('work', '["f1", "f2", "f3", "f4"]', group_keys => '{f,f,f,f}');
 SELECT jobq.cancel(id('f1')), jobq.cancel(id('f3'));
 SELECT jobq.cancel(id('f1'));
@@ -177,7 +181,7 @@ SELECT group_key, state, jobs FROM groups;
 SELECT job, state, attempt FROM jobs WHERE group_key = 'f';
 SELECT * FROM jobq.verify();
 SELECT take('work'), jobq.cancel(id('f4')), jobq.cancel(id('f2'));
-SET client_min_messages = warning; -- the notice names the job
+SET client_min_messages = warning; -- the NOTICE includes a job ID
 SELECT done('f2');
 RESET client_min_messages;
 SELECT * FROM left_over;
@@ -189,7 +193,7 @@ SELECT group_key, state, jobs FROM groups;
 SELECT jobq.cancel(id('g1')), jobq.cancel(id('g2'));
 SELECT * FROM left_over;
 SELECT completed, ready FROM counts WHERE queue = 'work';
--- delete_jobs
+-- delete_jobs() removes a group's waiting jobs, but not its active job.
 SELECT count(*) FROM jobq.enqueue_many('work', '["i1", "i2", "i3"]', group_keys => '{i,i,i}');
 SELECT take('work');
 \set VERBOSITY sqlstate
@@ -202,8 +206,8 @@ SELECT delete_jobs(ARRAY[id('i3')]);
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- alter_job: a priority is the job's, and its group's once it is the first and the ticket is
--- written anew; a later start leaves the backlog.
+-- A new priority affects the group once the job is first in line and the group's ticket is
+-- rewritten. A future run_at removes the job from the backlog until it is due.
 SELECT count(*) FROM jobq.enqueue_many('work', '["j1", "j2", "j3", "j4", "j5"]', group_keys => '{j,j,j,j,j}');
 SELECT jobq.alter_job(id('j3'), priority => 5);
 SELECT jobq.alter_job(id('j2'), run_at => now() + interval '1 h');
@@ -225,7 +229,8 @@ SELECT run_now(ARRAY[id('j2')]);
 CALL drain('work', NULL);
 SELECT * FROM jobq.verify();
 
--- drain_worker: a worker that leaves hands its groups over, so many at a time; attempts stay, and so does the order.
+-- drain_worker() hands over a worker's groups a few at a time, preserving their order and attempt
+-- counts.
 SELECT jobq.create_queue('ships');
 SELECT count(*) FROM jobq.enqueue_many(
 	'ships',
@@ -242,10 +247,10 @@ SELECT extended('free');
 SELECT answer, count(*)
 	FROM (SELECT extended('s' || g || '.1') AS answer FROM generate_series(1, 20) g) e GROUP BY 1
 	ORDER BY 1;
--- asked again, no more of them at a time
+-- Calling drain_worker() again does not increase the number of migrating groups.
 SELECT jobq.drain_worker('old', 5, '1 h');
 SELECT state, count(*) FROM jobq.groups GROUP BY 1 ORDER BY 1;
--- the running job is finished, and the rest of the lease is released as it was
+-- When the running job completes, the rest of the lease is released without using attempts.
 CREATE TABLE leaving AS SELECT group_key, group_key || '.1' AS job FROM jobq.groups WHERE state = 'migrating';
 SELECT explained(job) ~ 'Its lease expires at' AS active FROM leaving LIMIT 1;
 SELECT count(*), bool_and(done(job)) FROM leaving;
@@ -256,7 +261,7 @@ SELECT outcome(format('SELECT done(%L)', group_key || '.2')) FROM leaving LIMIT 
 SELECT jobq.drain_worker('old', 5, '1 h');
 SELECT state, count(*) FROM jobq.groups GROUP BY 1 ORDER BY 1;
 SELECT * FROM jobq.verify();
--- step by step without being asked, to the end
+-- The drain continues in the background until all groups have been handed over.
 SELECT jobq.drain_worker('old', 5, '1 ms');
 CREATE PROCEDURE hand_over() LANGUAGE plpgsql AS $$
 DECLARE
@@ -286,7 +291,7 @@ DELETE FROM hand;
 SELECT cardinality(string_to_array(take('ships', 100, worker => 'new'), '|')) AS leases;
 SELECT count(*) FILTER (WHERE job ~ '\.2$') AS second_jobs, count(*) FROM hand;
 SELECT state, worker, count(*) FROM jobq.groups GROUP BY 1, 2;
--- a lease that is draining and released, or fails, or ends, is over like any other
+-- A migrating group becomes ready whether its job is released, failed or completed.
 SELECT jobq.drain_worker('new', 100);
 SELECT released('s1.2'), failed('s2.2', '0'), done('s3.2');
 SELECT state, count(*) FROM jobq.groups WHERE group_key IN ('s1', 's2', 's3') GROUP BY 1;
@@ -297,14 +302,14 @@ SELECT jobq.drain_worker('nobody'),
 SELECT args, outcome('SELECT jobq.drain_worker(' || args || ')')
 	FROM unnest(ARRAY['NULL', $$''$$, $$repeat('x', 257)$$, $$'w', 0$$, $$'w', -1$$, $$'w', 10001$$,
 		$$'w', 5, '0'$$, $$'w', 5, '-1 s'$$, $$'w', NULL, NULL$$]) args;
--- rolled back, nobody is asked for anything
+-- Rolling back undoes drain_worker().
 SELECT jobq.enqueue('work', '"m1"', group_key => 'm') > 0 AS job;
 SELECT take('work', worker => 'stays');
 BEGIN;
 SELECT jobq.drain_worker('stays');
 ROLLBACK;
 SELECT extended('m1'), done('m1');
--- who is asked to hand over and completes with complete_and_dequeue lets go, too
+-- complete_and_dequeue() hands over the group if the worker is drained.
 SELECT count(*) FROM jobq.enqueue_many('work', '["m2", "m3"]', group_keys => '{m,m}');
 SELECT take('work', worker => 'leaves');
 SELECT jobq.drain_worker('leaves');
@@ -314,7 +319,8 @@ SELECT count(d.job_id)
 SELECT group_key, state, worker FROM groups;
 CALL drain('work', NULL);
 
--- A drained worker that was not told so continues with its next job, and nobody else gets the group before.
+-- A worker keeps its lease until extend() has notified it of the drain, because it may already be
+-- running the next job.
 SELECT count(*) FROM jobq.enqueue_many('work', '["q1", "q2", "q3", "r1", "r2", "t1", "t2"]',
 	group_keys => '{q,q,q,r,r,t,t}');
 SELECT take('work', 3, 3, worker => 'quits'), take('work', 2, 2, worker => 'quits');
@@ -325,7 +331,7 @@ SELECT take('work', worker => 'stays');
 SELECT extended('q2');
 SELECT done('q2');
 SELECT take('work', worker => 'stays');
--- the drained one gets nothing more, however it asks, so that its leases come to an end
+-- A drained worker gets no new jobs from any dequeue function, so it eventually holds no leases.
 SELECT jobq.enqueue('work', '"u1"') > 0 AS job;
 SELECT take('work', worker => 'quits');
 SELECT take('work', worker => 'quits', wait => '10 ms');
@@ -336,7 +342,7 @@ SELECT count(d.job_id)
 		jobq.complete_and_dequeue(h.job_id, h.token, 'work', worker => 'quits') d;
 SELECT jobq.drain_worker('quits'), done('r2');
 SELECT jobq.drain_worker('quits');
--- until it is undrained
+-- undrain_worker() lets the worker dequeue again.
 SELECT jobq.undrain_worker('quits'), jobq.undrain_worker('quits') AS again;
 SELECT take('work', worker => 'quits');
 SELECT count(*) FROM jobq.enqueue_many('work', '["v1", "v2", "w1", "w2", "x1"]', group_keys => '{v,v,w,w,x}');
@@ -345,18 +351,19 @@ SELECT jobq.drain_worker('quits');
 SELECT extended('v1');
 SELECT jobq.undrain_worker('quits');
 SELECT group_key, state FROM jobq.groups WHERE worker = 'quits' ORDER BY 1;
--- or until a session that began later uses its name: a new process
+-- A session that started after the drain is treated as a new worker process, and can dequeue under
+-- the same name.
 SELECT jobq.drain_worker('quits');
 SELECT take('work', worker => 'quits');
 \c -
 SET datestyle = ISO;
 SELECT take('work', worker => 'quits');
--- until the old one has given up its groups, the drain continues without the new one
+-- The drain continues for the old process's groups, without affecting the new process.
 SELECT jobq.drain_worker('quits');
 SELECT draining FROM jobq_internal.lease WHERE job_ids = ARRAY[id('x1')];
 SELECT jobq.enqueue('work', '"y1"') > 0 AS job;
 SELECT take('work', worker => 'quits');
--- the mark is forgotten with the last old session
+-- The drain record is removed once the sessions that predate it are gone.
 SELECT count(done(job)) FROM unnest('{q3,t1,u1,v1,w1,w2,x1,y1}'::text[]) job;
 CALL becomes_true('SELECT count(*) = 0 FROM jobq_internal.draining_worker WHERE pause IS NOT NULL');
 SELECT jobq.drain_worker('other');
@@ -368,7 +375,7 @@ SELECT jobq.undrain_worker('other');
 PREPARE TRANSACTION 'undrained';
 CALL drain('work', NULL);
 
--- A copy of a database that is adopted has its groups as they were, the leased ones ready again.
+-- Adopting a database copy preserves its groups, and makes leased groups ready again.
 SELECT count(*) FROM jobq.enqueue_many('work', '["n1", "n2", "n3", "o1", "p1"]', group_keys => '{n,n,n,o,p}');
 SELECT take('work', 3, 2), done('n1');
 SELECT jobq.pause_group('work', 'p');
@@ -378,7 +385,7 @@ SELECT job_id AS late, token AS late_token FROM jobq.dequeue('late', lease => '1
 CALL becomes_true(format('SELECT state = ''ready'' FROM jobq.job(%s)', :late));
 UPDATE jobq_internal.identity SET id = gen_random_uuid();
 SELECT outcome($$SELECT count(*) FROM jobq.dequeue('work')$$);
--- the tokens of the original's workers do nothing here
+-- Tokens from the original database are rejected in the copy.
 SELECT call,
 		outcome(format('SELECT jobq.%s(job_id, token%s) FROM hand WHERE job = ''n2''', call, args))
 	FROM (VALUES ('complete', ''), ('fail', ''), ('release', ''), ('extend', ''),
@@ -406,7 +413,8 @@ SELECT * FROM counts;
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- A job fails for good, which will block its group, and somebody decides in the same transaction: the group continues.
+-- A group is not blocked if its dead job is redriven, deleted, purged or skipped in the transaction
+-- that failed it.
 SELECT count(jobq.drop_queue(queue, force => true)) > 0 AS dropped
 	FROM (SELECT queue FROM jobq.queues ORDER BY dead_letter_queue) q;
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h');
@@ -433,7 +441,7 @@ COMMIT;
 SELECT * FROM backlogs;
 SELECT payload FROM jobq.dead_letters;
 SELECT * FROM jobq.verify();
--- what is decided in a savepoint counts if that stays
+-- Unblocking a group in a subtransaction takes effect unless it is rolled back.
 SELECT count(*) FROM jobq.enqueue_many('work', '["s1", "s2", "t1", "t2"]',
 	group_keys => '{s,s,t,t}', priority => 1, max_attempts => 1);
 SELECT take('work', 2);
@@ -462,7 +470,7 @@ RELEASE b;
 COMMIT;
 SELECT take('work'), done('t1');
 SELECT take('work'), done('t2');
--- another dead job of the group decides nothing
+-- Redriving a different dead job does not unblock the group.
 SELECT take('work', 5);
 BEGIN;
 SELECT failed('g1', retry => false), failed('k2', retry => false), jobq.redrive('work', ARRAY[id('k1')]);
@@ -475,7 +483,7 @@ SELECT jobq.purge_queue('work', '{dead}');
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- Settings of a group, and a resume of one that was never paused, leave alone what its first job waits for.
+-- Neither alter_group() nor resuming an unpaused group cuts the first job's backoff short.
 SELECT count(*) FROM jobq.enqueue_many('work', '["m1", "m2"]', group_keys => '{m,m}');
 SELECT take('work'), failed('m1');
 SELECT jobq.alter_group('work', 'm', weight => 2, lease => '1 min');
@@ -488,7 +496,8 @@ SELECT take('work', 10);
 SELECT jobq.cancel(id('m1')), jobq.cancel(id('m2'));
 SELECT * FROM left_over;
 
--- A job that only gets another priority keeps its place, and its group its wait; one that is to run now ends the wait.
+-- A priority change preserves the group's order and backoff. Setting the first job's run_at to
+-- now() skips the backoff.
 SELECT count(*) FROM jobq.enqueue_many('work', '["n1", "n2"]', group_keys => '{n,n}');
 SELECT take('work'), failed('n1');
 SELECT jobq.alter_job(id('n1'), priority => 5), jobq.alter_job(id('n2'), priority => 3);
@@ -500,16 +509,17 @@ SELECT jobq.alter_job(id('n1'), run_at => now(), priority => 7);
 SELECT * FROM backlogs;
 SELECT take('work', 2, 2), done('n1'), done('n2');
 
--- A rate: run_now does not count a group that waits for it, whatever else its first job waits for.
+-- run_now() does not bypass a group's rate limit.
 SELECT jobq.create_queue('rate',
 	group_rate_limit => 1, group_rate_interval => '1 h', backoff => 'fixed', backoff_base => '2 h');
 SELECT count(*) FROM jobq.enqueue_many('rate', '["r1", "r2", "s1"]', group_keys => '{r,r,s}');
 SELECT take('rate', 10), done('r1'), failed('s1');
 SELECT run_now(ARRAY[id('r2')]);
--- the backoff is over, the rate is not
+-- run_now() clears the backoff, but the group still waits for its rate limit.
 SELECT run_now(ARRAY[id('s1')]), run_now(ARRAY[id('s1')]);
 SELECT group_key, state, waits FROM groups;
--- A group's rate is eased: it holds at once, for who waits, is leased, or has no job at the moment.
+-- Raising a group's rate limit takes effect immediately, whether the group is waiting, leased or
+-- empty.
 SELECT count(*) FROM jobq.enqueue_many('rate', '["t1", "t2", "u1"]', group_keys => '{t,t,u}');
 SELECT take('rate', 10), done('u1');
 SELECT jobq.alter_group('rate', key, rate_limit => 1000000) FROM unnest('{r,t,u}'::text[]) key;
@@ -519,22 +529,23 @@ SELECT take('rate', wait => '30 s'), done('t2');
 SELECT jobq.enqueue('rate', '"u2"', group_key => 'u') > 0 AS job;
 SELECT take('rate', wait => '30 s'), done('u2');
 SELECT group_key, state, waits FROM groups WHERE state <> 'idle';
--- no longer than that: a rate of a minute for one that has waited less than the hour
+-- Shortening the interval from an hour to a minute cuts the current wait to at most a minute.
 SELECT jobq.alter_group('rate', 's', rate_interval => '1 min');
 SELECT group_key, wake_at - now() BETWEEN '50 s' AND '1 min' AS within_the_minute
 	FROM jobq.groups WHERE group_key = 's';
--- made stricter, it holds from the next start on
+-- Lowering the rate limit does not lengthen the current wait.
 SELECT jobq.alter_group('rate', 's', rate_interval => '1 day');
 SELECT group_key, wake_at - now() BETWEEN '50 s' AND '1 min' AS within_the_minute
 	FROM jobq.groups WHERE group_key = 's';
--- eased for the queue: who waits is ready at once
+-- Removing the queue's group rate limit makes waiting groups ready immediately.
 SELECT jobq.alter_group('rate', 's', reset => '{rate_interval}');
 SELECT jobq.alter_queue('rate', reset => '{group_rate_limit,group_rate_interval}');
 SELECT group_key, state FROM groups WHERE state <> 'idle';
 SELECT jobq.alter_group('rate', 's');
 SELECT take('rate'), done('s1');
 
--- The failures of a job that is cancelled in the tail of a lease go with it: into its history, or away.
+-- When a job later in a group lease is cancelled, its failures move to the history, or are deleted
+-- if the queue keeps none.
 SELECT jobq.create_queue('kept', on_retry => 'pass'),
 	jobq.create_queue('gone', on_retry => 'pass', keep_completed => '0');
 SELECT q, count(*)

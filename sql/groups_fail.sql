@@ -1,10 +1,11 @@
--- What becomes of a group when its job fails, is released, or its lease ends.
+-- What happens to a group when its job fails, is released, or loses its lease.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 SELECT jobq.create_queue('hold', max_attempts => 3, backoff => 'fixed', backoff_base => '1 h');
 SELECT jobq.create_queue('pass', max_attempts => 3, backoff => 'fixed', backoff_base => '1 h', on_retry => 'pass');
 
--- hold: a failed job keeps its place, and its group waits out the backoff with it; nobody else does.
+-- With on_retry => 'hold', a failed job stays first and its group waits out the backoff. Other
+-- groups are unaffected.
 SELECT count(*) FROM jobq.enqueue_many('hold', '["a1", "a2", "a3", "b1"]', group_keys => '{a,a,a,b}');
 SELECT jobq.enqueue('hold', '"free"', priority => 1) > 0 AS job;
 SELECT take('hold', 2);
@@ -16,17 +17,18 @@ SELECT explained('a2');
 SELECT * FROM counts WHERE queue = 'hold';
 SELECT outcome($$SELECT failed('a1')$$);
 SELECT take('hold', 10), done('b1'), done('free');
--- an enqueue into the waiting group goes to the end and wakes nobody
+-- Enqueueing to a waiting group appends the job without making the group ready.
 SELECT jobq.enqueue('hold', '"a4"', group_key => 'a') > 0 AS job;
 SELECT take('hold', 10);
--- run_now on the first job ends the wait; on another, or one that waits for nothing, it does nothing
+-- run_now() on the first job skips the backoff. It has no effect on later jobs, or if there is no
+-- backoff.
 SELECT run_now(ARRAY[id('a2'), id('a3')]);
 SELECT run_now(ARRAY[id('a1')]), run_now(ARRAY[id('a1')]);
 SELECT * FROM groups WHERE queue = 'hold' ORDER BY 2;
 SELECT take('hold'), failed('a1', '0');
 SELECT take('hold'), done('a1');
 CALL drain('hold', NULL);
--- by itself: the backoff over, the group is ready
+-- The group becomes ready automatically after the backoff.
 SELECT count(*) FROM jobq.enqueue_many('hold', '["c1", "c2"]', group_keys => '{c,c}');
 SELECT take('hold'), failed('c1', '50 ms');
 SELECT take('hold', wait => '30 s'), done('c1');
@@ -36,7 +38,8 @@ SELECT f.value ->> 'attempt' AS attempt, f.value ->> 'error' AS error
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- pass: the failed job leaves the backlog, the others continue, and it comes back at the end when it is due.
+-- With on_retry => 'pass', the group continues, and the failed job rejoins at the back when it is
+-- due.
 SELECT count(*) FROM jobq.enqueue_many('pass', '["d1", "d2", "d3"]', group_keys => '{d,d,d}');
 SELECT take('pass'), failed('d1');
 SELECT * FROM groups WHERE queue = 'pass';
@@ -48,7 +51,7 @@ SELECT jobq.enqueue('pass', '"d4"', group_key => 'd') > 0 AS job;
 CALL drain('pass', NULL);
 SELECT * FROM left_over;
 
--- Out of attempts, and the group waits for somebody to decide: block.
+-- By default, a dead job blocks its group until an operator intervenes.
 SELECT count(*) FROM jobq.enqueue_many('hold', '["e1", "e2", "f1"]', group_keys => '{e,e,f}', max_attempts => 1);
 SELECT take('hold'), failed('e1');
 SELECT * FROM groups ORDER BY 2;
@@ -60,12 +63,13 @@ SELECT take('hold', 10), done('f1');
 SELECT jobq.enqueue('hold', '"e3"', group_key => 'e') > 0 AS job;
 SELECT take('hold', 10);
 SELECT * FROM jobq.verify();
--- unblocked with the job: at its old place, all its attempts before it, its failures kept
+-- unblock_group() retries the dead job in its old position, with its attempts reset and its
+-- failures kept.
 SELECT jobq.unblock_group('hold', 'e');
 SELECT group_key, state, jobs FROM groups ORDER BY 1;
 SELECT job, state, attempt, last_error FROM jobs WHERE group_key = 'e';
 SELECT take('hold'), failed('e1', retry => false);
--- unblocked without it: it stays a dead letter
+-- With 'skip', the group continues and the job stays dead.
 SELECT jobq.unblock_group('hold', 'e', 'skip');
 SELECT take('hold'), failed('e2', retry => false);
 SELECT jobq.unblock_group('hold', 'e', head => 'skip');
@@ -73,13 +77,14 @@ SELECT take('hold'), done('e3');
 SELECT payload, reason, attempt, jsonb_array_length(failures) AS failures
 	FROM jobq.dead_letters WHERE queue = 'hold' ORDER BY job_id;
 SELECT * FROM left_over;
--- not blocked, unknown, misspelt
+-- unblock_group() rejects unblocked groups, unknown groups and invalid arguments.
 SELECT args, outcome('SELECT jobq.unblock_group(' || args || ')')
 	FROM unnest(ARRAY[$$'hold', 'e'$$, $$'hold', 'e', 'skip'$$, $$'hold', 'never seen'$$,
 		$$'hold', 'e', 'drop'$$, $$'hold', 'e', NULL$$, $$'no such', 'e'$$, $$'hold', ''$$,
 		$$'hold', NULL$$, $$NULL, 'e'$$]) args;
 
--- fail and release of a job of a lease end the lease: it and those behind it go back to their places, those uncounted.
+-- Failing or releasing one job releases the whole group lease. All jobs keep their positions, and
+-- the later ones do not use an attempt.
 SELECT count(*) FROM jobq.enqueue_many('hold', '["n1", "n2", "n3", "n4", "n5"]', group_keys => '{n,n,n,n,n}');
 SELECT take('hold', 4, 4), done('n1');
 SELECT failed('n2', '0');
@@ -96,7 +101,8 @@ SELECT run_now(ARRAY[id('n4')]);
 SELECT take('hold', 10, 10), failed('n4');
 SELECT run_now(ARRAY[id('n4')]);
 CALL drain('hold', NULL);
--- the _many functions: who stands behind one that failed or was released is told so
+-- The _many functions report "ok" for jobs that are released because an earlier job failed or was
+-- released.
 SELECT count(*) FROM jobq.enqueue_many('hold', '["q1", "q2", "q3", "r1", "r2", "s1", "s2"]',
 	group_keys => '{q,q,q,r,r,s,s}');
 SELECT take('hold', 10, 3);
@@ -120,20 +126,22 @@ SELECT h.job, s.status
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- A lease that ends: the running job has had an attempt and stands where it stood, those behind it have had none.
+-- When a group lease expires, the jobs keep their positions, and only the running job's attempt
+-- number advances.
 SELECT count(*) FROM jobq.enqueue_many('hold', '["t1", "t2", "t3", "t4"]', group_keys => '{t,t,t,t}');
 SELECT take('hold', 3, 3, worker => 'gone', lease => '1 ms');
 SELECT take('hold', wait => '30 s');
 SELECT job, state, attempt, last_error FROM jobs WHERE group_key = 't';
 SELECT failed, retried FROM counts WHERE queue = 'hold';
 SELECT done('t1');
--- what was done of it before stays done; t3 has now crashed twice, so it comes alone
+-- Jobs completed before the expiry stay completed. t3 has now crashed twice, so it is leased alone
+-- as a suspect.
 SELECT take('hold', 2, 2, lease => '2 s'), done('t2');
 SELECT take('hold', 2, 2, wait => '30 s');
 SELECT job, state, attempt FROM jobs WHERE group_key = 't';
 SELECT done('t3');
 SELECT take('hold', 2, 2), done('t4');
--- the holder that comes too late changes nothing
+-- Once another worker has the group, the old token is rejected.
 SELECT jobq.enqueue('hold', '"u1"', group_key => 'u') > 0 AS job;
 SELECT job_id AS job, token AS old FROM jobq.dequeue('hold', lease => '1 ms') \gset
 SELECT take('hold', wait => '30 s');
@@ -145,7 +153,8 @@ SELECT done('u1');
 SELECT * FROM jobq.verify();
 SELECT * FROM left_over;
 
--- Cancelled while it runs: it ends when it is released, and the group continues with the next.
+-- Jobs with a cancellation request are cancelled when the lease is given up, and the group
+-- continues.
 SELECT count(*) FROM jobq.enqueue_many('hold', '["y1", "y2", "y3", "y4"]', group_keys => '{y,y,y,y}');
 SELECT take('hold', 3, 3);
 SELECT jobq.cancel(id('y1')), jobq.cancel(id('y3'));
@@ -176,8 +185,8 @@ CALL drain('hold', NULL);
 
 SELECT * FROM counts;
 SELECT * FROM left_over;
--- A job whose lease has expired is completed late, if its group waits for it and its worker has no
--- other job of the group.
+-- A grouped job can be completed after its lease expires, provided that the group has not moved
+-- past it and the lease held no other job.
 SELECT jobq.create_queue('tardy', max_attempts => 2),
 	jobq.create_queue('tardy_dead', max_attempts => 1),
 	jobq.create_queue('tardy_pass', on_retry => 'pass'),
@@ -208,7 +217,8 @@ SELECT take('tardy_dead', lease => '1 ms');
 CALL expires();
 SELECT jobq.unblock_group('tardy_dead', 'g', head => 'skip');
 SELECT late('d2');
--- With pass, a job that has crashed still has its place.
+-- With on_retry => 'pass', a crashed job keeps its position, so it can be completed late. A skipped
+-- dead job cannot.
 SELECT count(*)
 	FROM jobq.enqueue_many('tardy_pass', '["p1","p2"]', group_keys => '{g,g}') p,
 		jobq.enqueue_many('tardy_skip', '["s1","s2"]', group_keys => '{g,g}') s;
@@ -216,7 +226,7 @@ SELECT take('tardy_pass', lease => '1 ms'), take('tardy_skip', lease => '1 ms');
 CALL expires();
 SELECT late('p1'), late('s1');
 SELECT take('tardy_pass'), take('tardy_skip');
--- It can also fail the job: the group waits for its backoff, or is blocked.
+-- A late fail() also works, and leaves the group in backoff or blocked.
 SELECT count(*)
 	FROM jobq.enqueue_many('tardy', '["late1","late2"]', group_keys => '{u,u}') u,
 		jobq.enqueue_many('tardy_dead', '["stuck1","stuck2"]', group_keys => '{v,v}') v;
@@ -229,8 +239,8 @@ SELECT payload, state, attempt, last_error FROM jobq.jobs WHERE group_key IN ('u
 
 SELECT * FROM jobq.verify();
 
--- A lease that is rolled back three times: its first job is to blame, in each group, and an attempt
--- is counted for none but that.
+-- When a multi-job claim is rolled back three times, only the first job in each group is charged an
+-- attempt.
 SELECT count(jobq.drop_queue(queue, force => true)) > 0 AS dropped
 	FROM (SELECT queue FROM jobq.queues ORDER BY dead_letter_queue) q;
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h');
@@ -256,7 +266,7 @@ SELECT DISTINCT last_error FROM jobs ORDER BY 1;
 SELECT * FROM jobq.verify();
 SELECT jobq.purge_queue('work', '{ready,delayed}');
 SELECT * FROM left_over;
--- A cancelled job is reported as such, also behind the one that ends the lease.
+-- release_many() reports a job as cancelled even if it is behind the job that released the lease.
 SELECT jobq.create_queue('behind');
 SELECT count(*) FROM jobq.enqueue_many('behind', '[1, 2, 3]', group_keys => '{g,g,g}');
 SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM jobq.dequeue('behind', 3, group_batch => 3) \gset

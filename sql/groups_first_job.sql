@@ -13,7 +13,7 @@ CREATE PROCEDURE fill(timeouts interval[] DEFAULT '{}') LANGUAGE sql AS $$
 	SELECT jobq.enqueue('q', to_jsonb(job), group_key => 'g', timeout => timeout)
 	FROM unnest('{a,b,c}'::text[], timeouts) u (job, timeout)
 $$;
--- Lets time pass, until the scheduler has brought a job into a state.
+-- Advance the clock, and wait for the job to reach the given state.
 CREATE PROCEDURE later(span interval, job text, state text) LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM jobq.test_clock(jobq.clock() - clock_timestamp() + span);
@@ -21,7 +21,8 @@ BEGIN
 	CALL becomes_true(format('SELECT state = %L FROM jobs WHERE job = %L', state, job));
 END
 $$;
--- What the view, job(), list_jobs() and the counters say about job a, and the state of its group.
+-- Job a's state according to the jobs view, job(), list_jobs() and the counters, plus its group's
+-- state.
 CREATE VIEW said AS
 SELECT v.state, v.run_at IS NOT NULL AS has_time, j.state AS of_job,
 	ARRAY(SELECT s FROM unnest('{ready,delayed,suspended}'::text[]) s, jobq.list_jobs('q', s) l
@@ -30,7 +31,7 @@ SELECT v.state, v.run_at IS NOT NULL AS has_time, j.state AS of_job,
 FROM jobq.jobs v, jobq.job(v.job_id) j, jobq.queues q, jobq.groups g
 WHERE v.payload = '"a"';
 
--- A pause neither ends a backoff, nor keeps the job from becoming ready.
+-- Pausing a group neither cancels the job's backoff nor keeps the job from becoming ready.
 CALL fill();
 SELECT take('q'), failed('a');
 TABLE said;
@@ -45,13 +46,13 @@ CALL later('1 hour', 'a', 'ready');
 TABLE said;
 SELECT jobq.resume_group('q', 'g');
 
--- The same holds for a cool-down that is longer than the delay of a release.
+-- A released job becomes ready after its delay, even if its group is still cooling down.
 SELECT take('q'), released('a', '1 hour'), jobq.cool_down('q', '1 day', group_key => 'g');
 CALL later('1 hour', 'a', 'ready');
 TABLE said;
 SELECT jobq.resume_group('q', 'g');
 
--- A suspended job stays so. When it leaves, nothing of its wait remains.
+-- A job stays suspended across a pause and resume. Purging it lets the group continue.
 TRUNCATE hand;
 SELECT take('q');
 SELECT s.status FROM hand, jobq.suspend(job_id, token, 'go') s;
@@ -76,17 +77,17 @@ SELECT jobq.release(job_id, token) FROM jobq.dequeue('q');
 \set VERBOSITY sqlstate
 SELECT done('a');
 
--- A lease has only jobs with the same timeout, which counts from its start.
+-- Only jobs with the same timeout share a lease, and the timeout runs from the start of the lease.
 CALL fill('{1 hour,1 hour,NULL}');
 SELECT take('q', 3, 3);
 SELECT DISTINCT deadline - started FROM jobq_internal.lease;
--- Job b has not had all of this time, so it has crashed, and its token still counts.
+-- Job b did not get its full timeout, so the expiry counts as a crash and b can be completed late.
 CALL later('40 min', 'a', 'active');
 SELECT done('a'), extended('b');
 CALL later('20 min', 'b', 'ready');
 SELECT crashes FROM jobq.job(id('b'));
 SELECT done('b');
--- A timeout is a failure: the job waits for its backoff, and its token is over.
+-- A real timeout is a failure: the job backs off and its token becomes invalid.
 CALL fill('{1 hour}');
 SELECT take('q', 3, 3);
 CALL later('40 min', 'a', 'active');
@@ -94,7 +95,7 @@ SELECT extended('a');
 CALL later('20 min', 'a', 'delayed');
 SELECT done('a');
 
--- Rolled back claims are no failure of the jobs behind the first one, even if that leaves its place.
+-- Rolled-back claims do not fail the later jobs, even when the first job dies and is skipped.
 SELECT jobq.alter_queue('q', max_attempts => 1, on_dead => 'skip');
 CALL fill();
 DO $$BEGIN FOR i IN 1 .. 3 LOOP PERFORM take('q', 3, 3); ROLLBACK; END LOOP; END$$;

@@ -1,4 +1,4 @@
--- Later calls of a transaction see what it has done to the jobs of a group.
+-- A transaction sees its own uncommitted changes to grouped jobs.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 \pset format unaligned
@@ -6,13 +6,13 @@
 SELECT jobq.create_queue('ordered', lease => '1 day', keep_completed => '0'),
 	jobq.create_queue('parallel', lease => '1 day', keep_completed => '0', group_concurrency => 5);
 
--- Enqueues the jobs a, b and c into one group.
+-- Enqueue jobs a, b and c in one group.
 CREATE PROCEDURE fill(queue text) LANGUAGE sql AS $$
 	TRUNCATE hand;
 	SELECT jobq.enqueue(queue, to_jsonb(job), group_key => 'g', unique_key => job)
 	FROM unnest('{a,b,c}'::text[]) job
 $$;
--- Completes the active jobs, and then runs the others. Returns their order.
+-- Complete the active jobs, then run the remaining ones and return the order in which they ran.
 CREATE PROCEDURE rest(queue text, INOUT later text DEFAULT NULL) LANGUAGE plpgsql AS $$
 BEGIN
 	LOOP
@@ -25,7 +25,7 @@ BEGIN
 END
 $$;
 
--- A claim finds the changed job at its place, whatever has changed it.
+-- A job that was altered or replaced earlier in the transaction is dequeued in the correct order.
 CALL fill('ordered');
 SELECT jobq.alter_job(id('a'), max_attempts => 5), take('ordered', 3, 3);
 CALL rest('ordered');
@@ -54,7 +54,7 @@ FROM hand h, jobq.complete_and_dequeue(h.job_id, h.token, 'ordered') d RETURNING
 COMMIT;
 CALL rest('ordered');
 
--- A rollback to a savepoint brings the job back to its place.
+-- Rolling back to a savepoint restores the job's position.
 CALL fill('ordered');
 BEGIN;
 SAVEPOINT unchanged;
@@ -68,7 +68,7 @@ SELECT take('ordered');
 COMMIT;
 CALL rest('ordered');
 
--- A changed job is still the first one: only a call for this job ends its backoff.
+-- An altered job is still first in its group, so calls on other jobs do not clear its backoff.
 CALL fill('ordered');
 SELECT take('ordered'), failed('a', '1 day');
 SELECT jobq.alter_job(id('a'), max_attempts => 5), run_now(ARRAY[id('b')]),
@@ -77,7 +77,8 @@ SELECT take('ordered');
 SELECT jobq.alter_job(id('a'), max_attempts => 6), run_now(ARRAY[id('a')]);
 CALL rest('ordered');
 
--- After a completion, dequeue continues each group, also inside of a savepoint.
+-- After complete(), the same transaction can dequeue each group's next job, even in a
+-- subtransaction.
 CALL fill('ordered');
 SELECT count(jobq.enqueue('ordered', to_jsonb(job), group_key => 'h')) FROM unnest('{x,y}'::text[]) job;
 SELECT take('ordered', 2);
@@ -90,7 +91,7 @@ SELECT take('ordered');
 COMMIT;
 CALL rest('ordered');
 
--- Calls act on a job that the transaction has failed, released, suspended or killed.
+-- A transaction can operate on a job that it has just failed, released, suspended or marked dead.
 CALL fill('ordered');
 SELECT take('ordered', 3, 3);
 BEGIN;
@@ -115,7 +116,7 @@ SELECT jobq.redrive('ordered');
 COMMIT;
 CALL rest('ordered');
 
--- Jobs that it has enqueued keep their order, and can be purged.
+-- Uncommitted jobs can be purged, and keep their order when altered.
 BEGIN;
 CALL fill('ordered');
 SAVEPOINT filled;

@@ -23,7 +23,7 @@ END $$;
 CALL turns('ordered');
 CALL turns('parallel');
 
--- The oldest job is behind a lease, and a younger group is ready.
+-- oldest_ready_age finds the oldest job when it is in a leased group and a newer group is ready.
 SELECT jobq.create_queue('age', lease => '1 day');
 SELECT count(jobq.enqueue('age', group_key => 'old')) FROM generate_series(1, 2);
 SELECT count(*) FROM jobq.dequeue('age');

@@ -1,4 +1,5 @@
--- Which group comes next: rates, round robin, big groups apart, waiting.
+-- Scheduling between groups: rate limits, round robin, weights, isolation of big groups, and
+-- wakeups.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 CREATE VIEW rates AS
@@ -6,7 +7,7 @@ CREATE VIEW rates AS
 	FROM jobq_internal.group_rate r JOIN jobq_internal.queue q ON q.id = r.queue_id GROUP BY 1, 2
 	ORDER BY 1, 2;
 
--- A rate per group: a group that has used it up waits without a lease, and nobody else waits with it.
+-- A group that has reached its rate limit waits without a lease, and does not hold up other jobs.
 SELECT jobq.create_queue('rate',
 	group_rate_limit => 1, group_rate_interval => '1 h', backoff => 'fixed', backoff_base => '1 h');
 SELECT group_rate_limit, group_rate_interval FROM jobq.queues;
@@ -20,12 +21,12 @@ SELECT * FROM groups ORDER BY 2;
 SELECT explained('a2');
 SELECT * FROM counts;
 SELECT take('rate', 10);
--- it runs empty, and is limited all the same when the next job comes
+-- The rate limit still applies after the group empties and gets a new job.
 SELECT done('b1');
 SELECT jobq.enqueue('rate', '"b2"', group_key => 'b') > 0 AS job;
 SELECT * FROM groups ORDER BY 2;
 SELECT take('rate', 10);
--- neither run_now nor a pause is a way around it; a job that leaves is
+-- Neither run_now(), pausing and resuming, nor cancelling the waiting job bypasses the rate limit.
 SELECT run_now(ARRAY[id('b2')]) \g /dev/null
 SELECT take('rate', 10);
 SELECT jobq.pause_group('rate', 'b');
@@ -35,7 +36,7 @@ SELECT jobq.cancel(id('a2'));
 SELECT * FROM groups ORDER BY 2;
 SELECT jobq.enqueue('rate', '"a3"', group_key => 'a') > 0 AS job;
 SELECT take('rate', 10);
--- its own rate
+-- A group's own rate limit overrides the queue's.
 SELECT jobq.alter_group('rate', 'a', rate_limit => 1000000);
 SELECT take('rate', 10, wait => '10 s'), done('a3');
 SELECT jobq.create_queue('own', group_rate_limit => 1, group_rate_interval => '1 h');
@@ -46,7 +47,7 @@ SELECT take('own', wait => '30 s');
 SELECT take('own', 10, wait => '30 s');
 SELECT done('f2'), done('s1');
 SELECT * FROM groups WHERE queue = 'own';
--- a claim that is rolled back has used nothing; a job that is released has
+-- A rolled-back dequeue does not count against the rate limit, but a released job does.
 SELECT jobq.enqueue('own', '"r1"', group_key => 'r') > 0 AS job;
 BEGIN;
 SELECT take('own');
@@ -55,7 +56,7 @@ SELECT take('own'), released('r1');
 SELECT state, waits FROM groups WHERE group_key = 'r';
 SELECT jobq.drop_queue('own', force => true);
 SELECT count(*) FROM rates WHERE queue = 'own';
--- the longer one counts: backoff or rate
+-- A group waits for its backoff or its rate limit, whichever is longer.
 SELECT jobq.purge_queue('rate');
 SELECT jobq.alter_queue('rate', group_rate_interval => '1 ms');
 SELECT jobq.enqueue('rate', '"c1"', group_key => 'c') > 0 AS job;
@@ -63,7 +64,7 @@ SELECT take('rate'), failed('c1');
 SELECT wake_at > now() + interval '50 min' AS backoff FROM jobq.groups WHERE group_key = 'c';
 SELECT run_now(ARRAY[id('c1')]);
 SELECT take('rate', wait => '30 s'), done('c1');
--- a queue without rate limits the groups no more, each from its next turn on
+-- Removing the queue's group rate limit lifts it for each group's next turn.
 SELECT jobq.alter_queue('rate', reset => '{group_rate_limit,group_rate_interval}');
 SELECT jobq.purge_queue('rate');
 SELECT count(*) FROM jobq.enqueue_many('rate', '["d1", "d2"]', group_keys => '{d,d}');
@@ -71,7 +72,7 @@ SELECT take('rate', 10, 10), done('d1'), done('d2'), done('free 1'), done('free 
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- Starts are spaced evenly, however often one asks and however the group runs empty in between.
+-- Jobs start evenly spaced, even if the group empties in between.
 SELECT jobq.create_queue('even', group_rate_limit => 20, group_rate_interval => '1 s');
 SELECT count(*) FROM jobq.enqueue_many('even', '["e1", "e2", "e3", "e4"]', group_keys => '{e,e,e,e}');
 CREATE TABLE starts (n serial, job text, at timestamptz);
@@ -97,7 +98,7 @@ SELECT string_agg(job, ' ' ORDER BY n) AS jobs,
 SELECT rows FROM rates WHERE queue = 'even';
 SELECT * FROM left_over;
 
--- Round robin: a group with ten thousand jobs and ten of one each; those are served within a round.
+-- Groups are served round-robin, so a group with 10,000 jobs does not starve ten small ones.
 SELECT jobq.create_queue('round');
 SELECT count(*)
 	FROM jobq.enqueue_many('round', (SELECT jsonb_agg('big' || n) FROM generate_series(1, 10000) n),
@@ -108,7 +109,7 @@ SELECT count(*)
 TRUNCATE starts RESTART IDENTITY;
 CALL run('round', 12);
 SELECT string_agg(job, ' ' ORDER BY n) AS jobs FROM starts;
--- the big one leased, or its head failing: a free group's job comes at once
+-- Other groups are served immediately while the big group is leased or in backoff.
 SELECT take('round');
 SELECT jobq.enqueue('round', '"free"', group_key => 'free') > 0 AS job;
 SELECT take('round', 10), done('free');
@@ -116,7 +117,7 @@ SELECT failed('big3', '1 h');
 SELECT jobq.enqueue('round', '"free"', group_key => 'free') > 0 AS job;
 SELECT take('round', 10), done('free');
 SELECT group_key, state, jobs FROM groups;
--- jobs without a group and groups take turns, too
+-- Grouped and ungrouped jobs also take turns.
 SELECT jobq.purge_queue('round');
 SELECT count(*) FROM jobq.enqueue_many('round', (SELECT jsonb_agg('u' || n) FROM generate_series(1, 200) n));
 SELECT count(*)
@@ -129,15 +130,15 @@ SELECT count(*) FILTER (WHERE job ~ 'u') BETWEEN 5 AND 35 AS both,
 			= string_agg('u' || u, ' ' ORDER BY n) FILTER (WHERE job ~ 'u') AS in_order
 	FROM (SELECT n, job, row_number() OVER (PARTITION BY left(job, 1) ORDER BY n) AS u FROM starts) s;
 SELECT jobq.purge_queue('round');
--- the more urgent comes first, in a group or not
+-- Priorities apply across grouped and ungrouped jobs.
 SELECT jobq.enqueue('round', to_jsonb('p' || n),
 		priority => 100 - n, group_key => CASE WHEN n % 2 = 0 THEN 'p' || n END) > 0 AS job
 	FROM generate_series(1, 6) n;
 CALL drain('round', NULL);
 SELECT * FROM left_over;
 
--- A weight: of four turns, the group gets three while the other one gets one, also when a worker
--- takes one job at a time.
+-- A group with weight 3 gets three turns for every turn of a default group, even when jobs are
+-- dequeued one at a time.
 SELECT jobq.create_queue('weights');
 SELECT jobq.alter_group('weights', 'gold', weight => 3);
 CREATE FUNCTION fill(jobs int) RETURNS bigint LANGUAGE sql AS $$
@@ -147,8 +148,7 @@ CREATE FUNCTION fill(jobs int) RETURNS bigint LANGUAGE sql AS $$
 $$;
 SELECT fill(6);
 CALL drain('weights', NULL);
--- the same if the worker completes a job and takes the next one in one call; jobs with a smaller
--- priority number come first
+-- Weights also apply to complete_and_dequeue(), but a more urgent job still goes first.
 SELECT fill(6);
 SELECT jobq.enqueue('weights', '"lead1"', group_key => 'lead') > 0 AS job;
 CREATE PROCEDURE relay(queue text, INOUT jobs text DEFAULT NULL) LANGUAGE plpgsql AS $$
@@ -168,14 +168,15 @@ BEGIN
 END
 $$;
 CALL relay('weights');
--- or in one transaction
+-- Weights also apply when complete() and dequeue() share a transaction.
 SELECT fill(3);
 SELECT take('weights');
 SELECT done('tin1'), take('weights');
 SELECT done('gold1'), take('weights');
 SELECT done('gold2');
 CALL drain('weights', NULL);
--- two workers: the group has its three turns of a round, although the other groups run meanwhile
+-- With two workers, the weighted group still gets three turns per round while other groups are
+-- running.
 SELECT fill(5);
 SELECT jobq.enqueue('weights', '"lead1"', group_key => 'lead') > 0 AS job;
 SELECT take('weights'), take('weights');
@@ -187,7 +188,7 @@ SELECT done('gold3');
 SELECT take('weights'), take('weights');
 SELECT done('lead1'), done('gold4'), done('tin2');
 CALL drain('weights', NULL);
--- a lease that expires ends the round
+-- An expired lease ends the group's round.
 SELECT fill(3);
 SELECT take('weights'), take('weights', lease => '1 ms');
 CALL becomes_true($$SELECT state = 'ready' FROM jobq.groups WHERE group_key = 'gold'$$);
@@ -196,10 +197,10 @@ CALL drain('weights', NULL);
 SELECT jobq.drop_queue('weights');
 SELECT * FROM left_over;
 
--- isolate_above: groups with more jobs in line are served apart, one claim in 16 as long as there are others.
+-- Groups with a backlog over isolate_above get only one dequeue in 16 while other jobs are ready.
 SELECT jobq.create_queue('apart', isolate_above => 5);
 SELECT isolate_above FROM jobq.queues WHERE queue = 'apart';
--- a worker can take only the jobs of big groups, or only the others
+-- The "groups" argument restricts a worker to big groups, or to everything else.
 SELECT count(*)
 	FROM jobq.enqueue_many('apart', '["x1", "x2", "x3", "x4", "x5", "x6", "x7", "x8", "y1", "y2"]',
 		group_keys => '{x,x,x,x,x,x,x,x,y,y}');
@@ -211,7 +212,7 @@ CALL jobq.wait('{apart}', '0', groups => 'big');
 CALL jobq.wait('{apart}', '0', groups => 'small');
 SELECT payload, job_id, token FROM jobq.complete_and_dequeue(:job_id, :token, 'apart', groups => 'small') \gset
 SELECT :'payload' AS payload;
--- it continues with the same group only if this is one that it takes
+-- complete_and_dequeue() only continues with the same group if it matches the filter.
 SELECT count(*) FROM jobq.complete_and_dequeue(:job_id, :token, 'apart', groups => 'big');
 SELECT outcome(format(call, '''medium''')), outcome(format(call, '''''')),
 		outcome(format(call, 'NULL::text'))
@@ -235,7 +236,7 @@ CALL run('apart', 48);
 SELECT count(*) FILTER (WHERE job ~ 'big') BETWEEN 2 AND 4 AS one_in_16,
 		bool_and(job <> 'big1' OR n < 18) AS soon
 	FROM starts;
--- alone, it is served at once
+-- A big group is served immediately when nothing else is ready.
 SELECT jobq.purge_queue('apart', '{ready}') > 0 AS purged;
 SELECT count(*)
 	FROM jobq.enqueue_many('apart', (SELECT jsonb_agg('huge' || n) FROM generate_series(1, 40) n),
@@ -243,7 +244,7 @@ SELECT count(*)
 SELECT take('apart', 10, 2);
 SELECT done('huge1'), done('huge2');
 SELECT lane FROM jobq_internal.ready;
--- and it is one of the others again a few turns after it has become small
+-- A group returns to the normal lane within a few turns after its backlog shrinks.
 TRUNCATE starts RESTART IDENTITY;
 CALL run('apart', 37);
 SELECT string_agg(job, ' ' ORDER BY n)
@@ -253,7 +254,7 @@ SELECT take('apart'), done('huge40');
 SELECT jobq.enqueue('apart', '"one"', group_key => 'huge') > 0 AS job;
 SELECT lane FROM jobq_internal.ready;
 CALL drain('apart', NULL);
--- delayed, held or blocked, it comes back where it belongs
+-- A big group is served again after a backoff, a block or a pause.
 SELECT count(*)
 	FROM jobq.enqueue_many('apart', (SELECT jsonb_agg('back' || n) FROM generate_series(1, 10) n),
 		group_keys => (SELECT array_agg('back'::text) FROM generate_series(1, 10) n));
@@ -268,7 +269,8 @@ SELECT jobq.drop_queue('apart', force => true);
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- complete_and_dequeue continues with its own group where a claim by anybody else would.
+-- complete_and_dequeue() continues with the same group only when dequeue() could, honoring pauses,
+-- rate limits, weights and priorities.
 SELECT jobq.create_queue('cad', group_lease => '5 min');
 SELECT jobq.create_queue('else');
 CREATE FUNCTION next(job text, queue text DEFAULT 'cad', batch int DEFAULT 1, max_jobs int DEFAULT 10)
@@ -324,8 +326,8 @@ SELECT * FROM groups;
 SELECT jobq.drop_queue('cad', force => true), jobq.drop_queue('else');
 SELECT * FROM jobq.verify();
 
--- Whoever waits is woken by what makes a group ready: a backoff that is over, a resume, the end of
--- a pause, of a block, of a rate.
+-- A blocked worker wakes up when a group's backoff, delay or rate limit elapses, but not for a
+-- paused group.
 SELECT jobq.create_queue('wake', backoff => 'fixed', backoff_base => '50 ms');
 SELECT count(*) FROM jobq.enqueue_many('wake', '["w1", "w2"]', group_keys => '{w,w}');
 SELECT take('wake'), failed('w1');

@@ -1,9 +1,9 @@
--- What the views say about groups: who blocks them, their place in line, their settings; the
--- biggest ones; and the newest jobs.
+-- The groups and biggest_groups views: effective settings, head jobs, positions and sizes.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 
--- The settings that apply, of the queue or of the group itself, also of a group without jobs.
+-- The view shows each group's effective settings, whether inherited or overridden, even for an
+-- empty group.
 SELECT jobq.create_queue('work', lease => '1 min', backoff => 'fixed', backoff_base => '1 h');
 SELECT jobq.alter_group('work', 'vip', weight => 3, lease => '15 s', rate_limit => 7);
 SELECT jobq.enqueue('work', '"a1"', group_key => 'a') > 0 AS job;
@@ -13,7 +13,7 @@ SELECT group_key, state, weight, lease, rate_limit, rate_interval FROM jobq.grou
 SELECT jobq.alter_queue('work', reset => '{group_rate_limit,group_rate_interval}');
 SELECT jobq.alter_group('work', 'vip', reset => '{weight,lease,rate_limit}');
 
--- The job that the others wait for, and since when.
+-- The view shows which job the group is waiting for, and when the wait began.
 CREATE VIEW heads AS
 	SELECT g.group_key, g.state, g.jobs, j.payload #>> '{}' AS head,
 		g.wait_began_at > now() - interval '1 min' AS since
@@ -28,12 +28,12 @@ SELECT jobq.unblock_group('work', 'c', 'skip');
 SELECT * FROM heads WHERE group_key = 'c';
 SELECT jobq.resume_group('work', 'c');
 
--- The place in line of the groups that can start, and of the jobs in their group.
+-- Sorting ready groups by priority and turn gives the order in which they run.
 SELECT jobq.enqueue('work', '"e1"', group_key => 'e') > 0 AS job;
 SELECT jobq.enqueue('work', '"f1"', group_key => 'f', priority => 1) > 0 AS job;
 SELECT group_key FROM jobq.groups WHERE turn IS NOT NULL ORDER BY priority, turn;
 CALL drain('work', NULL);
--- the view and job() say the same place
+-- The jobs view and job() agree on group_seq, which is NULL for finished jobs.
 SELECT count(*) FROM jobq.enqueue_many('work', '["g1", "g2", "g3"]', group_keys => '{g,g,g}');
 SELECT take('work', 1);
 SELECT released('g1');
@@ -46,7 +46,7 @@ SELECT done('g2');
 SELECT count(*), count(group_seq) AS with_place FROM jobq.jobs WHERE group_key = 'g';
 SELECT * FROM jobq.verify();
 
--- The biggest groups, among thousands of others.
+-- biggest_groups finds the largest groups among thousands.
 SELECT jobq.create_queue('many'), jobq.create_queue('few');
 SELECT count(*) FROM jobq.enqueue_many(
 	'many', (SELECT jsonb_agg(n) FROM generate_series(1, 30000) n),
@@ -57,7 +57,7 @@ SELECT count(*) FROM jobq.enqueue_many('few', '[1, 2, 3, 4]', group_keys => '{p,
 SELECT group_key, jobs, state FROM jobq.biggest_groups WHERE queue = 'many' ORDER BY jobs DESC LIMIT 2;
 SELECT group_key, jobs, state FROM jobq.biggest_groups WHERE queue = 'few' ORDER BY jobs DESC, group_key;
 SELECT queue, group_key FROM jobq.biggest_groups ORDER BY jobs DESC LIMIT 1;
--- it looks at a limited number of them
+-- The number of groups examined and returned is bounded.
 SELECT count(*) FROM jobq.biggest_groups WHERE queue = 'many';
 SELECT count(*) BETWEEN 100 AND 1100 AS limited FROM jobq_internal.long_backlogs();
 

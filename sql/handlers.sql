@@ -1,7 +1,7 @@
--- Handlers: functions in the database that run the jobs of a queue.
+-- In-database handlers: SQL functions that process a queue's jobs.
 \i sql/include/setup.sql
 
--- Enqueues, and waits until the job has ended: what came of it.
+-- Enqueue a job, wait for it to finish, and report its outcome.
 CREATE PROCEDURE run(queue text, payload jsonb, name text DEFAULT NULL) LANGUAGE plpgsql AS $$
 DECLARE
 	job bigint := jobq.enqueue($1, $2, name => $3);
@@ -19,7 +19,7 @@ $$;
 \set VERBOSITY terse
 SELECT jobq.create_queue('mail', max_attempts => 1);
 
--- A function of the payload. What it returns is the job's result.
+-- A handler can take the payload as its argument. Its return value becomes the job's result.
 CREATE TABLE sent (address text);
 CREATE FUNCTION send(payload jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
@@ -31,7 +31,7 @@ SELECT jobq.set_handler('mail', 'send');
 CALL run('mail', '{"to": "ada"}');
 SELECT * FROM sent;
 SELECT queue, name, handler, role = current_user AS mine, concurrency, timeout, search_path, usable FROM jobq.handlers;
--- what it wrote and the completion are one transaction; an error undoes both
+-- The handler's writes and the completion share a transaction, so an error rolls back both.
 DROP FUNCTION send;
 CREATE FUNCTION send(payload jsonb) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -44,8 +44,8 @@ CALL run('mail', '{"to": "bob"}');
 SELECT * FROM sent;
 SELECT queue, reason, attempt FROM jobq.dead_letters;
 
--- A function of the whole job: the columns are those of dequeue(). The token is good for
--- progress(), the deadline is when the run's time is over.
+-- A handler can take a jobq.delivery, with the same columns as dequeue() returns. The token works
+-- with progress(), and deadline_at reflects the job's timeout.
 CREATE TABLE seen (n serial, job jobq.delivery, at timestamptz DEFAULT clock_timestamp());
 CREATE FUNCTION look(job jobq.delivery) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -65,7 +65,8 @@ SELECT (job).job_id = :job AS job_id, (job).token <> 0 AS token, (job).name, (jo
 		(job).deadline_at - at BETWEEN '5 min' AND '10 min' AS deadline
 	FROM seen;
 SELECT progress FROM jobq.job(:job);
--- a job with the least: no name, headers or group; the deadline is the handler's
+-- Omitted options are NULL or have their defaults, and the deadline comes from the handler's
+-- timeout.
 SELECT jobq.enqueue('look') AS job \gset
 CALL becomes_true(format('SELECT state = ''completed'' FROM jobq.job(%s)', :job));
 SELECT (job).name IS NULL AS name, (job).payload, (job).headers IS NULL AS headers, (job).priority,
@@ -73,12 +74,13 @@ SELECT (job).name IS NULL AS name, (job).payload, (job).headers IS NULL AS heade
 		(job).deadline_at - at BETWEEN '15 min' AND '20 min' AS deadline
 	FROM seen WHERE (job).job_id = :job;
 
--- The limit is that of the job, of set_handler, of the queue, or 30 s. The lease outlasts it.
+-- The timeout comes from the job, set_handler() or the queue, in that order, and defaults to 30 s.
+-- The lease expires after the deadline.
 CREATE FUNCTION limit_of(job jobq.delivery) RETURNS text LANGUAGE sql AS $$
 	SELECT CASE WHEN (job).lease_expires_at > (job).deadline_at THEN min(t)::text END
 	FROM unnest('{30 s,10 min,1 h,2 h}'::interval[]) t WHERE (job).deadline_at <= clock_timestamp() + t
 $$;
--- The relay of the router ignores the timeout of a job, which is meant for its shard.
+-- The router's relay ignores a job's timeout, which is meant for the destination shard.
 CREATE SCHEMA jobq_router;
 CREATE FUNCTION jobq_router.forward(job jobq.delivery) RETURNS text LANGUAGE sql AS 'SELECT limit_of(job)';
 SELECT FROM (SELECT jobq.create_queue(queue, timeout => of_queue),
@@ -94,14 +96,14 @@ CALL becomes_true($$SELECT count(*) = 6 FROM jobq.jobs WHERE queue LIKE 'limit%'
 SELECT queue, result FROM jobq.jobs WHERE queue LIKE 'limit%' ORDER BY queue;
 SELECT count(jobq.drop_queue(queue)) FROM jobq.queues WHERE queue LIKE 'limit%';
 
--- A function without an argument. Its handler follows it to a new name, as the others do.
+-- A handler can take no arguments, and still follows its function through a rename.
 CREATE FUNCTION plain() RETURNS text LANGUAGE sql AS $$SELECT 'plain'$$;
 SELECT jobq.set_handler('mail', 'plain');
 ALTER FUNCTION plain RENAME TO bare;
 SELECT handler, usable FROM jobq.handlers WHERE queue = 'mail';
 CALL run('mail', '{"ignored": true}');
 
--- Results: void and null are none, jsonb is itself, any other value is turned into jsonb.
+-- Returning void or NULL stores no result. Any other value is converted to jsonb.
 CREATE TYPE pair AS (a int, b text);
 CREATE DOMAIN small AS int CHECK (VALUE < 10);
 CREATE DOMAIN object AS jsonb;
@@ -133,14 +135,14 @@ END
 $do$;
 CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.job)$$);
 SELECT name, state, result, last_error FROM jobq.jobs WHERE name IS NOT NULL AND queue = 'mail' ORDER BY job_id;
--- a result has the size of a payload at most
+-- A result over max_payload_bytes fails the attempt.
 CREATE FUNCTION result_large(payload jsonb) RETURNS text LANGUAGE sql AS $$SELECT repeat('x', 300000)$$;
 SELECT jobq.set_handler('mail', 'result_large', name => 'large');
 CALL run('mail', '{}', 'large');
 SELECT bool_and(jobq.drop_handler('mail', name)) FROM jobq.handlers WHERE queue = 'mail' AND name <> '*';
 
--- Names: a handler for the jobs of one name, * for all that have none of their own. Where there is
--- none, the attempt fails for it.
+-- Handlers are selected by job name, with "*" as the fallback. If no handler matches, the attempt
+-- fails.
 CREATE FUNCTION by_name(job jobq.delivery) RETURNS text LANGUAGE sql AS
 	$$SELECT 'by name: ' || coalesce((job).name, 'none')$$;
 CREATE FUNCTION by_default(job jobq.delivery) RETURNS text LANGUAGE sql AS
@@ -155,20 +157,20 @@ CALL run('names', '{}', 'a');
 CALL run('names', '{}', 'A b');
 CALL run('names', '{}', 'A');
 CALL run('names', '{}');
--- the dead ones can be run again now
+-- Jobs that died for lack of a handler can now be redriven.
 SELECT jobq.redrive('names');
 CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.job)$$);
 SELECT name, state, result FROM jobq.jobs WHERE queue = 'names' ORDER BY job_id;
--- dropped: true when there was one; * is the default's name
+-- drop_handler() returns whether the handler existed. The name defaults to "*".
 SELECT jobq.drop_handler('names', 'a'), jobq.drop_handler('names', 'a'),
 	jobq.drop_handler('names', '*'), jobq.drop_handler('names'), jobq.drop_handler('names', 'A b');
 SELECT count(*) FROM jobq.handlers WHERE queue = 'names';
--- without any, jobs wait
+-- Once a queue has no handlers, its jobs wait for an external worker.
 SELECT jobq.enqueue('names') AS job \gset
 SELECT state FROM jobq.job(:job);
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('names');
 
--- A failed attempt is retried as the queue says; the handler sees which one it is.
+-- Failures are retried according to the queue's settings, and the handler sees the attempt number.
 CREATE FUNCTION third_time(job jobq.delivery) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
 	IF job.attempt < 3 THEN
@@ -186,20 +188,20 @@ SELECT state, attempt, split_part(last_error, E'\n', 1) AS last_error,
 		(SELECT string_agg(split_part(f->>'error', E'\n', 1), '; ')
 			FROM jsonb_array_elements(failures) f) AS failures
 	FROM jobq.job(:job);
--- one that takes too long: the message names the limit
+-- A handler that exceeds its timeout fails with an error that states the limit.
 CREATE FUNCTION slow(payload jsonb) RETURNS void LANGUAGE sql AS $$SELECT pg_sleep(60)$$;
 SELECT jobq.set_handler('mail', 'slow', timeout => '50 ms');
 CALL run('mail', '{}');
--- COMMIT is not for a handler
+-- A handler cannot COMMIT.
 CREATE FUNCTION commits(payload jsonb) RETURNS void LANGUAGE plpgsql AS
 	$$BEGIN INSERT INTO sent VALUES ('by commit'); COMMIT; END$$;
 SELECT jobq.set_handler('mail', 'commits');
 CALL run('mail', '{}');
--- nor is another role
+-- A handler cannot switch roles.
 CREATE FUNCTION becomes_other(payload jsonb) RETURNS void LANGUAGE plpgsql AS $$BEGIN RESET ROLE; END$$;
 SELECT jobq.set_handler('mail', 'becomes_other');
 CALL run('mail', '{}');
--- an error that comes with the commit
+-- A deferred constraint violation at commit fails the attempt.
 CREATE TABLE parent (id int PRIMARY KEY);
 CREATE TABLE child (id int REFERENCES parent DEFERRABLE INITIALLY DEFERRED);
 CREATE FUNCTION orphan(payload jsonb) RETURNS void LANGUAGE sql AS $$INSERT INTO child VALUES (1)$$;
@@ -208,7 +210,7 @@ CALL run('mail', '{}');
 SELECT count(*) FROM child;
 SELECT * FROM sent;
 
--- A handler uses jobq like anybody: the next step of its job, in the same transaction.
+-- A handler can enqueue a follow-up job in its own transaction.
 CREATE FUNCTION countdown(payload jsonb) RETURNS jsonb LANGUAGE sql AS $$
 	SELECT to_jsonb(CASE WHEN payload::int > 0
 		THEN jobq.enqueue('countdown', to_jsonb(payload::int - 1)) END IS NULL)$$;
@@ -216,17 +218,17 @@ SELECT jobq.create_queue('countdown'), jobq.set_handler('countdown', 'countdown'
 SELECT jobq.enqueue('countdown', '5') AS job \gset
 CALL becomes_true($$SELECT count(*) = 6 FROM jobq.jobs WHERE queue = 'countdown' AND state = 'completed'$$);
 SELECT payload, result, attempt FROM jobq.jobs WHERE queue = 'countdown' ORDER BY job_id;
--- completed by itself is completed
+-- If a handler calls complete() itself, its return value is ignored.
 CREATE FUNCTION completes(job jobq.delivery) RETURNS text LANGUAGE sql AS
 	$$SELECT 'late: ' || jobq.complete((job).job_id, (job).token, '"early"')$$;
 SELECT jobq.set_handler('mail', 'completes');
 CALL run('mail', '{}');
--- stop() would wait for the handler that calls it
+-- A handler cannot call stop_handlers(), because it would wait for itself.
 CREATE FUNCTION stops(payload jsonb) RETURNS int LANGUAGE sql AS $$SELECT jobq.stop_handlers('0')$$;
 SELECT jobq.set_handler('mail', 'stops');
 CALL run('mail', '{}');
 
--- Groups: one job at a time, in order.
+-- Handlers run a group's jobs one at a time, in order, honoring on_retry.
 CREATE TABLE grouped (n serial, job text);
 CREATE FUNCTION in_order(job jobq.delivery) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -251,7 +253,7 @@ SELECT jobq.set_handler(q, 'in_order', concurrency => 3) FROM unnest('{hold,pass
 CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.job)$$);
 SELECT string_agg(job, ' ' ORDER BY n) FROM grouped WHERE job LIKE 'g%';
 SELECT string_agg(job, ' ' ORDER BY n) FROM grouped WHERE job LIKE 'p%';
--- a dead one blocks its group, or does not
+-- A dead job blocks its group or is skipped, according to on_dead.
 TRUNCATE grouped;
 SELECT count(*) FROM jobq.enqueue_many('hold', '[{"n": 1, "fails": 9}, {"n": 2, "fails": 0}]', group_keys => '{g,g}');
 SELECT count(*) FROM jobq.enqueue_many('pass', '[{"n": 1, "fails": 9}, {"n": 2, "fails": 0}]', group_keys => '{p,p}');
@@ -264,7 +266,8 @@ SELECT jobq.unblock_group('hold', 'g', 'skip');
 CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.job)$$);
 SELECT job FROM grouped ORDER BY job;
 
--- A queue that is paused runs nothing; its handlers go along when it is renamed, and with it when it is dropped.
+-- Handlers do not run while their queue is paused. They survive rename_queue(), and drop_queue()
+-- removes them.
 SELECT jobq.set_handler('mail', 'by_default');
 SELECT jobq.pause_queue('mail');
 SELECT jobq.enqueue('mail', name => 'paused') AS job \gset
@@ -281,7 +284,7 @@ SELECT count(*) AS left_over FROM jobq_internal.handler WHERE queue_id NOT IN (S
 SELECT jobq.create_queue('mail'), jobq.create_queue('letters', max_attempts => 1);
 SELECT count(*) FROM jobq.handlers WHERE queue IN ('mail', 'letters');
 
--- stop() keeps all handlers from running, start() has them run again.
+-- stop_handlers() suspends all handlers until start_handlers() is called.
 SELECT jobq.set_handler('mail', 'by_default');
 SELECT jobq.stop_handlers(), jobq.stop_handlers('1 s');
 SELECT jobq.enqueue('mail') AS job \gset
@@ -291,7 +294,7 @@ CALL becomes_true(format('SELECT state = ''completed'' FROM jobq.job(%s)', :job)
 SELECT outcome($$SELECT jobq.stop_handlers('-1 s')$$);
 SELECT outcome($$SELECT jobq.stop_handlers('1 year')$$);
 
--- Arguments: what can be a handler.
+-- Check which functions and arguments set_handler() accepts.
 CREATE FUNCTION ok(payload jsonb) RETURNS void LANGUAGE sql AS 'SELECT';
 CREATE FUNCTION either(payload jsonb) RETURNS void LANGUAGE sql AS 'SELECT';
 CREATE FUNCTION either(job jobq.delivery) RETURNS void LANGUAGE sql AS 'SELECT';
@@ -333,18 +336,18 @@ SELECT t, outcome(format('SELECT jobq.set_handler(''mail'', ''ok'', timeout => %
 SELECT outcome('SELECT jobq.drop_handler(NULL)');
 SELECT outcome('SELECT jobq.drop_handler(''none'')');
 SELECT outcome('SELECT jobq.drop_handler(''mail'', '''')');
--- replaced by the same name: there is one row
+-- Setting a handler for the same job name replaces the previous one.
 SELECT jobq.set_handler('mail', 'ok', concurrency => 2, timeout => '1 h'),
 	jobq.set_handler('mail', 'either(jsonb)', '*', NULL);
 SELECT name, handler, concurrency, timeout FROM jobq.handlers WHERE queue = 'mail';
--- not usable: the function is gone, which a job says when it comes
+-- If its function is dropped, a handler is shown as unusable and its jobs fail with an explanation.
 SELECT jobq.set_handler('letters', 'ok');
 DROP FUNCTION ok;
 SELECT queue, handler, usable FROM jobq.handlers WHERE queue = 'letters';
 CALL run('letters', '{}');
 
--- Privileges: PUBLIC has none. A handler runs as who set it, who must be allowed to call it; with
--- the search_path of then.
+-- PUBLIC cannot manage handlers. A handler runs with the role and search_path that were current in
+-- set_handler(), and that role needs EXECUTE on the function.
 CREATE ROLE regress_jobq_handler;
 SET ROLE regress_jobq_handler;
 SELECT outcome('SELECT jobq.set_handler(''letters'', ''either'')');
@@ -376,17 +379,17 @@ RESET search_path;
 RESET ROLE;
 CALL run('letters', '{}');
 SELECT handler, role, search_path, usable FROM jobq.handlers WHERE queue = 'letters';
--- the privilege is looked at again when a job runs
+-- The EXECUTE privilege is rechecked when a job runs.
 REVOKE EXECUTE ON FUNCTION private.who FROM regress_jobq_handler;
 CALL run('letters', '{}');
--- and a role that is gone runs nothing
+-- A handler whose role has been dropped does not run.
 REVOKE ALL ON SCHEMA private FROM regress_jobq_handler;
 DROP OWNED BY regress_jobq_handler;
 DROP ROLE regress_jobq_handler;
 CALL run('letters', '{}');
 SELECT handler, usable FROM jobq.handlers WHERE queue = 'letters';
 
--- Handlers are dumped, by the names of function and role; that the database is stopped is not.
+-- pg_dump includes handlers, with their function and role names, but not the stop_handlers() state.
 SELECT c.relname, c.oid = ANY (e.extconfig) AS dumped FROM pg_extension e, pg_class c
 	WHERE e.extname = 'jobq' AND c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
 		AND c.relname IN ('handler', 'stopped')

@@ -7,7 +7,8 @@ CREATE VIEW shown AS SELECT queue, kind, masked(message) AS message, masked(fix)
 CREATE FUNCTION kill(queue text) RETURNS text LANGUAGE sql AS
 	$$SELECT jobq.fail(job_id, token, 'boom', retry => false) FROM jobq.dequeue(queue, group_batch => 1)$$;
 
--- The fix for a worker without a name would hit all such workers. A named one has taken a new job.
+-- end_leases() is unsafe for an unnamed worker, because it affects all unnamed workers, and for a
+-- named worker that has since claimed another job.
 SELECT jobq.create_queue('silent', lease => '5 h'), jobq.create_queue('hung', lease => '30 days');
 SELECT fill('silent', '{1,1,1}'), fill('hung', '{1,1}');
 SELECT count(*)
@@ -18,7 +19,7 @@ SELECT count(*) FROM jobq.dequeue('silent', worker => 'w') a, jobq.dequeue('hung
 SELECT * FROM shown ORDER BY queue, message COLLATE "C";
 SELECT jobq.drop_queue(q, force => true) FROM unnest('{silent,hung}'::text[]) q;
 
--- One lease has a job that is as long as usual, and one that hangs.
+-- end_leases() is unsafe when a hung job shares its lease with a job that normally runs this long.
 SELECT jobq.create_queue('mixed', lease => '30 days');
 SELECT count(jobq.enqueue('mixed', name => name)) FROM unnest('{export,mail}'::text[]) name, generate_series(1, 30);
 CREATE TABLE usual AS SELECT * FROM jobq.dequeue('mixed', 60);
@@ -29,13 +30,14 @@ SELECT jobq.enqueue('mixed', name => 'export') > 0, jobq.enqueue('mixed', name =
 SELECT count(*) FROM jobq.dequeue('mixed', 2, worker => 'w');
 SELECT pass('15 min');
 SELECT j.name, p.fix FROM jobq.problems() p, jobq.job(p.job_id) j WHERE p.kind = 'hung_job';
--- The second job may only have waited for the first one.
+-- The fix stays commented out, because the second job may simply have been waiting for the first.
 SELECT jobq.complete(j.job_id, l.token)
 	FROM jobq.jobs j, jobq_internal.lease l WHERE j.name = 'export' AND j.state = 'active';
 SELECT fix FROM shown WHERE kind = 'hung_job';
 SELECT jobq.drop_queue('mixed', force => true);
 
--- The dead letter of a schedule is gone, but a dead letter queue has taken the job over.
+-- run_schedule() is unsafe when the dead job has been deleted but was passed to a dead-letter
+-- queue.
 SELECT jobq.create_queue('rest'), jobq.create_queue('brief', dead_letter_queue => 'rest', keep_dead => '0');
 SELECT jobq.schedule('brief', '0 0 29 2 *', 'brief') IS NOT NULL, jobq.run_schedule('brief') > 0;
 SELECT kill('brief');
@@ -44,7 +46,8 @@ CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.dead_letters)');
 SELECT fix FROM shown WHERE kind = 'dead_schedule';
 SELECT jobq.drop_queue(q, force => true) FROM unnest('{brief,rest}'::text[]) q;
 
--- A job has lost its place in an ordered group, or has gone to a dead letter queue.
+-- redrive() is unsafe for a job that its FIFO group has skipped, or that was passed to a
+-- dead-letter queue.
 SELECT jobq.create_queue('skips', on_dead => 'skip'), jobq.create_queue('parallel', group_concurrency => 2);
 SELECT jobq.create_queue('morgue'), jobq.create_queue('copies', dead_letter_queue => 'morgue');
 SELECT fill('skips', '{1,1}', 'g'), fill('parallel', '{1}', 'g'), fill('copies', '{1}'), fill('copies', '{1}', 'g');
@@ -59,7 +62,8 @@ SELECT count(*) FROM jobq.enqueue_many('flood', to_jsonb(array_fill(1, '{1001}')
 SELECT count(jobq.fail(job_id, token, 'boom', retry => false)) FROM jobq.dequeue('flood', 1001);
 SELECT fix FROM shown WHERE queue = 'flood';
 
--- explain_queue() names a group that holds all ready jobs. A job that blocks it keeps its place.
+-- explain_queue() names the group that holds up all ready jobs. Redriving a blocking job is safe,
+-- because it keeps its position.
 SELECT jobq.create_queue('billing'), jobq.create_queue('many');
 SELECT count(fill('many', '{1}', 'g' || n)), count(jobq.pause_group('many', 'g' || n)) FROM generate_series(1, 101) n;
 SELECT starts('many'), fill('billing', '{1,1}', 'g');
@@ -67,12 +71,12 @@ SELECT kill('billing');
 SELECT q, kind, fix_function FROM unnest('{billing,many}'::text[]) q, jobq.explain_queue(q) WHERE fix IS NOT NULL;
 SELECT masked(fix) FROM jobq.dead_letters d, jobq.explain_job(d.job_id) WHERE d.queue = 'billing' AND kind = 'dead';
 
--- Older paused groups hide no blocked one, in their own queue or in another one.
+-- Many older paused groups do not hide a blocked group, in the same queue or another.
 SELECT fill('many', '{1,1}', 'blocked');
 SELECT kill('many');
 SELECT queue, kind FROM shown WHERE kind = 'group_blocked' ORDER BY 1;
 
--- The same holds for cool-downs, and for schedules that are paused or unusable.
+-- One queue's cool-downs, paused schedules and unusable schedules do not hide another queue's.
 SELECT jobq.create_queue('first'), jobq.create_queue('second');
 CREATE VIEW crowd AS
 	SELECT CASE WHEN n <= 100 THEN 'first' ELSE 'second' END AS q, 'n' || n AS name

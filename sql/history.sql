@@ -1,11 +1,12 @@
 \i sql/include/setup.sql
--- Finished jobs are deleted soon after their retention, without reading them.
+-- Finished jobs are deleted soon after their retention period, by truncating whole history tables.
 CREATE FUNCTION finish(queue text) RETURNS bigint LANGUAGE sql AS
 	$$SELECT count(jobq.complete(job_id, token, '"done"')) FROM jobq.dequeue(queue)$$;
 CREATE VIEW kept AS SELECT q.name, q.keep_completed AS keep, h.part, e.expiry - h.finished AS stays
 	FROM jobq_internal.history h JOIN jobq_internal.queue q ON q.id = h.queue_id
 		LEFT JOIN (SELECT part, max(expiry) AS expiry FROM jobq_internal.history_expiry GROUP BY 1) e USING (part);
--- Waits for the scheduler. To read the history meanwhile would keep it from emptying a table.
+-- Wait for the scheduler to trim the history. Polling the history itself would block the
+-- truncation.
 CREATE PROCEDURE trimmed() LANGUAGE plpgsql AS $$
 	BEGIN
 		CALL becomes_true(
@@ -24,18 +25,19 @@ SELECT name, stays BETWEEN keep AND greatest(2 * keep, keep + '1 hour') AS in_ti
 SELECT jobq.test_clock('66 min') > now() AS later;
 CALL trimmed();
 SELECT count(*) FILTER (WHERE keep <= '5 min') AS short, count(*) FILTER (WHERE keep >= '6 h') AS long FROM kept;
--- It does not matter how many periods the scheduler has missed.
+-- The scheduler catches up, however many periods it has missed.
 SELECT jobq.test_clock('20 days') > now() AS later;
 CALL trimmed();
 SELECT name FROM kept ORDER BY keep;
 
--- A table that a transaction has read must wait, and problems() shows it.
+-- A table cannot be truncated while an open transaction has read it, and problems() reports the
+-- delay.
 SELECT finish('5 min');
 BEGIN;
 SELECT count(*) FROM jobq_internal.history;
 SELECT jobq.test_clock('20 days 2 hours') > now() AS later;
 SELECT kind, regexp_replace(message, '\d+', 'N', 'g') AS message FROM jobq.problems() WHERE queue IS NULL;
--- If the table is used again meanwhile, it keeps the new jobs.
+-- If the overdue table is reused in the meantime, its new jobs are not deleted early.
 SELECT jobq.test_clock('20 days 8 hours') > now() AS later;
 SELECT finish('5 min');
 COMMIT;
@@ -44,18 +46,20 @@ SELECT jobq.test_clock('21 days') > now() AS later;
 CALL trimmed();
 SELECT count(*) > 0 AS kept FROM kept WHERE name = '5 min';
 
--- After the clock was set back, jobs do not go to a table that expires in the far future.
+-- After the clock is set back, jobs are not stored in a table that expires in the far future.
 INSERT INTO jobq_internal.history_expiry SELECT part, '2100-01-01' FROM generate_series(0, 7) part;
 SELECT finish('1 h');
 SELECT part FROM kept WHERE name = '1 h';
 
--- A rollback also undoes the note of when a table expires, so the next job writes it again.
+-- A rollback also undoes the table's history_expiry row, so the next completion must insert it
+-- again.
 BEGIN;
 SELECT finish('1 day'), finish('1 day');
 ROLLBACK;
 SELECT finish('1 day');
 
--- Outcomes without payloads. A dead letter keeps its payload, so that it can run again.
+-- With keep_payload => false, the history omits payloads. Dead jobs keep theirs, so that they can
+-- be redriven.
 SELECT jobq.create_queue('lean', keep_payload => false), jobq.enqueue('lean', '{"secret": 1}') > 0 AS enqueued;
 SELECT finish('lean');
 SELECT jobq.enqueue('lean', '"again"') > 0 AS enqueued;
@@ -65,7 +69,7 @@ SELECT j.state, j.payload, j.result, (SELECT payload FROM jobq.job(j.job_id)) AS
 SELECT (SELECT count(*) FROM jobq.list_jobs('lean', 'completed')) AS listed, count(*) AS matching
 	FROM jobq.list_jobs('lean', 'completed', has => '{}');
 
--- An index that a backlog has left large and empty.
+-- problems() reports an index that a past backlog has bloated, and its fix resolves the problem.
 SELECT count(*) FROM jobq.enqueue_many('lean', (SELECT jsonb_agg(0) FROM generate_series(1, 56000)),
 	unique_keys => ARRAY(SELECT rpad(n::text, 256) FROM generate_series(100001, 156000) n));
 SELECT jobq.purge_queue('lean');
@@ -75,7 +79,7 @@ SELECT fix FROM jobq.problems() WHERE queue IS NULL \gexec
 VACUUM jobq_internal.job;
 SELECT kind FROM jobq.problems() WHERE queue IS NULL;
 
--- Large values are compressed with lz4 if the server has it, also in the history.
+-- Large values are compressed with lz4 where available, including in the history.
 SELECT CASE WHEN 'lz4' = ANY (enumvals) AND source = 'default' THEN 'lz4' ELSE setting END AS best
 FROM pg_settings WHERE name = 'default_toast_compression' \gset
 SELECT jobq.create_queue('large'), jobq.enqueue('large', to_jsonb(repeat('payload', 3000))) AS job \gset
@@ -85,7 +89,8 @@ SELECT pg_column_compression(payload) = :'best' AS payload, pg_column_compressio
 FROM jobq_internal.history WHERE id = :job;
 SELECT * FROM jobq.verify();
 
--- A lookup starts in the history table of the previous one, and wraps around to reach the others.
+-- A history lookup starts with the table where the previous one succeeded, and wraps around to the
+-- others.
 CREATE VIEW history_scans AS
 	SELECT sum(idx_scan) AS n FROM pg_stat_xact_all_tables WHERE relname ~ '^history_(\d+|far)$';
 SELECT FROM jobq.create_queue('brief', keep_completed => '1 h');

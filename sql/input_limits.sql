@@ -2,11 +2,12 @@
 -- unchanged.
 \i sql/include/setup.sql
 
--- Only what matters of a long outcome.
+-- Like outcome(), but truncated to 100 characters.
 CREATE FUNCTION short(statement text) RETURNS text LANGUAGE sql AS $$SELECT left(outcome($1), 100)$$;
 SELECT jobq.create_queue('q');
 
--- Names of jobs and workers: 1 to 256 bytes, any characters, case matters.
+-- Job and worker names are case-sensitive, can contain any characters, and must be 1 to 256 bytes
+-- long.
 SELECT label, short(format('SELECT jobq.enqueue(''q'', name => %L) > 0', name)) AS job,
 		short(format('SELECT count(*) FROM jobq.dequeue(''q'', worker => %L)', name)) AS worker
 	FROM (VALUES ('null', NULL), ('empty', ''), ('256 bytes', repeat('x', 256)),
@@ -18,7 +19,7 @@ SELECT name, count(*) FROM jobq.jobs WHERE length(name) < 100 GROUP BY name ORDE
 SELECT count(*) FROM jobq.dequeue('q', 1, worker => E'a\n"b') a, jobq.dequeue('q', 1, worker => 'w:1, x') b;
 SELECT worker, jobs FROM jobq.workers WHERE length(worker) < 100 ORDER BY worker COLLATE "C";
 
--- Queue names: case and every character matter; a queue is never mistaken for another.
+-- Queue names are matched exactly, including case, whitespace and punctuation.
 SELECT jobq.create_queue(n) FROM unnest(ARRAY['Orders', 'orders', 'orders ', ' orders', 'ord"ers',
 	'ord''ers', 'a:b', 'a', 'b', 'a,b', 'null', 'NULL', '%', 'a%', repeat('x', 128)]) n;
 SELECT count(jobq.enqueue(queue, to_jsonb(queue))) FROM jobq.queues WHERE queue <> 'q';
@@ -29,7 +30,7 @@ SELECT short(format('SELECT jobq.%s', call))
 		$$enqueue('')$$, $$dequeue(repeat('x', 129))$$, $$enqueue('ORDERS')$$,
 		$$enqueue(E'orders\n')$$, $$enqueue('no"such')$$]) call;
 
--- Payloads that JSON itself refuses: the error names the reason, nothing is stored.
+-- Invalid JSON is rejected with a specific error, and nothing is stored.
 SELECT jobq.create_queue('json');
 SELECT label, split_part(outcome(format('SELECT jobq.enqueue(''json'', %L) > 0', payload)), ' | ', 1)
 	FROM (VALUES ('zero character', '{"a":"\u0000"}'), ('half a surrogate', '"\ud800"'),
@@ -40,31 +41,31 @@ SELECT label, split_part(
 	FROM (VALUES ('zero character', '[1, {"a":"\u0000"}, 2]'),
 		('no json', '[1, hello]')) v (label, payloads);
 SELECT ready FROM jobq.queues WHERE queue = 'json';
--- ... what it takes, comes back as it was
+-- Unusual but valid JSON survives a round trip.
 SELECT jobq.enqueue('json', '1e400') AS job \gset
 SELECT payload = '1e400' AS same, length(payload::text) FROM jobq.dequeue('json');
 SELECT jobq.enqueue('json', '{"b": 1, "a": {"": null}, "b": 2, "\u00e4\ud83d\ude00": -0.00}') AS job \gset
 SELECT payload FROM jobq.dequeue('json');
 
--- Too large: the limit is the queue's, the hint says what to do.
+-- Oversized payloads are rejected, unless the queue's max_payload_bytes is raised.
 SELECT outcome($$SELECT jobq.enqueue('json', to_jsonb(repeat('x', 20000000)))$$);
 SELECT split_part(outcome($$SELECT jobq.enqueue('json', to_jsonb(repeat('x', 300000000)))$$), ' ', 1);
 SELECT jobq.create_queue('large', max_payload_bytes => 268435455);
 SELECT jobq.enqueue('large', to_jsonb(repeat('x', 20000000))) AS job \gset
 SELECT length(payload #>> '{}') FROM jobq.dequeue('large');
 
--- Too deep: 1000 levels are taken and come back; more are refused, by us or by the server.
+-- JSON can nest 1,000 levels deep. Deeper values are rejected by jobq or by PostgreSQL itself.
 SELECT jobq.create_queue('deep', max_payload_bytes => 10000000);
 CREATE FUNCTION nested(levels int) RETURNS text LANGUAGE sql AS $$SELECT repeat('[', $1) || repeat(']', $1)$$;
 SELECT levels, CASE WHEN levels < 5000 THEN short(format('SELECT jobq.enqueue(''deep'', %L) > 0', nested(levels)))
 		ELSE (short(format('SELECT jobq.enqueue(''deep'', %L)', nested(levels))) ~ '^(22023|54001) ')::text END
 	FROM unnest('{1,999,1000,1001,2000,10000,100000}'::int[]) levels;
 SELECT length(payload::text) FROM jobq.dequeue('deep', 10);
--- as one of many, it fails the call
+-- One overly nested payload fails the whole enqueue_many() call.
 SELECT ord, status FROM jobq.enqueue_many('deep', ('[1, ' || nested(1001) || ', 2]')::jsonb);
 SELECT payload FROM jobq.dequeue('deep', 10);
 
--- Arrays: a million elements at most; strange ones are refused.
+-- Arrays are limited to a million elements. Duplicates and unusual lower bounds are accepted.
 SELECT outcome($$SELECT count(*) FROM jobq.complete_many(array_fill(1::bigint, ARRAY[1000001]),
 	array_fill(1::bigint, ARRAY[1000001]))$$);
 SELECT outcome($$SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(1) FROM generate_series(1, 1000001)))$$);
@@ -73,13 +74,14 @@ SELECT s.status, count(*)
 	GROUP BY 1;
 SELECT outcome($$SELECT count(*) FROM jobq.complete_many('[-3:-2]={1,2}', '{1,2}')$$);
 
--- Ids and tokens: any number may be asked for.
+-- Any bigint is safe to pass as a job ID or token.
 SELECT outcome(format('SELECT jobq.complete(%s, %s)', id, token))
 	FROM (VALUES ('0', '0'), ('-1', '-1'), ('9223372036854775807', '9223372036854775807'),
 		('-9223372036854775808', '-9223372036854775808')) v (id, token);
 SELECT count(*) FROM unnest('{0,-1,9223372036854775807,-9223372036854775808}'::bigint[]) id, jobq.job(id);
 
--- An error text that is not valid in any encoding, where the server lets it in: it is escaped, and fail succeeds.
+-- In a SQL_ASCII database, fail() escapes invalid bytes in the error message instead of raising an
+-- error.
 CREATE DATABASE regress_jobq_ascii ENCODING 'SQL_ASCII' LOCALE 'C' LOCALE_PROVIDER libc TEMPLATE template0;
 SELECT current_database() AS home \gset
 \c regress_jobq_ascii
@@ -92,7 +94,8 @@ SELECT jobq.fail(job_id, token, repeat(E'\xff', 10000)) FROM jobq.dequeue('q');
 SELECT octet_length(last_error) FROM jobq.dead_letters;
 SELECT octet_length(f ->> 'error') FROM jobq.dead_letters, jsonb_array_elements(failures) f;
 
--- No character of UTF-8 is cut, and a worker can read the error in the header of a dead letter.
+-- Truncation never splits a UTF-8 character, so workers can read the error in the jobq_origin
+-- header.
 SELECT jobq.create_queue('morgue'), jobq.create_queue('dying', max_attempts => 1, dead_letter_queue => 'morgue');
 SELECT count(*) FROM jobq.enqueue_many('dying', '[1, 2]');
 SELECT jobq.fail(job_id, token, 'x' || repeat(E'\xc3\xa9', 5000)) FROM jobq.dequeue('dying');
@@ -102,7 +105,8 @@ SELECT payload, length(convert_to(error, 'UTF8'), 'UTF8') AS characters, error ~
 		LATERAL (SELECT jsonb_path_query_first(headers, '$.*.error') #>> '{}') e (error)
 	ORDER BY 1;
 
--- What a worker gets must have a form in UTF-8. Otherwise the server could not send the claim.
+-- Everything that a worker receives must be convertible to UTF-8, or the server could not send the
+-- dequeue's result.
 \set VERBOSITY sqlstate
 SELECT jobq.enqueue('q', to_jsonb(E'caf\xe9'::text));
 SELECT jobq.enqueue('q', '1', headers => jsonb_build_object(E'caf\xe9', 1));
@@ -119,7 +123,7 @@ SELECT * FROM jobq.verify();
 \c :"home"
 DROP DATABASE regress_jobq_ascii WITH (FORCE);
 
--- The same in an encoding that has a byte without a character.
+-- In WIN1252, the unassigned byte 0x81 is rejected because it has no UTF-8 equivalent.
 CREATE DATABASE regress_jobq_win ENCODING 'WIN1252' LOCALE 'C' LOCALE_PROVIDER libc TEMPLATE template0;
 \c regress_jobq_win
 CREATE EXTENSION jobq;

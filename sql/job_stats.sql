@@ -1,4 +1,5 @@
--- _job_stats() counts the jobs that have ended lately, and _queue_flow() has the percentiles of their times.
+-- _job_stats() summarizes recently finished jobs, and _queue_flow() reports their latency
+-- percentiles.
 \i sql/include/setup.sql
 
 SET client_min_messages = warning;
@@ -34,7 +35,7 @@ SELECT queue, key, completed, dead FROM jobq._job_stats(per => 'worker') ORDER B
 SELECT queue, key, completed, cost FROM jobq._job_stats('b', 'group');
 SELECT key, completed, dead FROM jobq._job_stats('a', period => '10 min');
 
--- A failure counts for the time at which it happened, whatever becomes of its job.
+-- A failure is counted in the period when it happened, regardless of the job's final outcome.
 CREATE VIEW failures AS SELECT completed, failed, dead FROM jobq._job_stats('c');
 SELECT jobq.create_queue('c'), jobq.enqueue('c', name => 'retried') AS job \gset
 SELECT jobq.fail(job_id, token, 'no', retry => false) FROM jobq.dequeue('c');
@@ -48,7 +49,7 @@ SELECT jobq.fail(job_id, token, 'no'), jobq.cancel(job_id) FROM jobq.dequeue('c'
 TABLE failures;
 SELECT failed FROM jobq._job_stats('b', period => '10 min');
 
--- Each percentile is within a quarter of the true time, for minutes that have ended and for the running hour.
+-- Percentiles are accurate to within 25%, both for past minutes and for the current hour.
 CREATE FUNCTION near(seconds real, minutes int)
 	RETURNS boolean LANGUAGE sql AS 'SELECT seconds / 60 BETWEEN minutes * 0.75 AND minutes * 1.25';
 SELECT near(wait_p50[20], 10) AS wait, near(run_p50[25], 5) AS quick, near(run_p95[60], 40) AS slow,
@@ -57,7 +58,7 @@ SELECT near(wait_p50[20], 10) AS wait, near(run_p50[25], 5) AS quick, near(run_p
 SELECT near(wait_p95[48], 10) AS wait, near(run_p50[48], 5) AS p50, near(run_p95[48], 40) AS p95
 	FROM jobq._queue_flow(true) WHERE queue = 'a';
 
--- A role sees the queues that it may read.
+-- A role only sees statistics for queues that it can read.
 CREATE ROLE regress_jobq_app;
 SELECT jobq.grant_queue('b', 'regress_jobq_app', '{consume}'), jobq.grant_queue('a', 'regress_jobq_app', '{enqueue}');
 SET ROLE regress_jobq_app;
@@ -65,7 +66,7 @@ SELECT queue, key FROM jobq._job_stats();
 SELECT outcome($$SELECT jobq._job_stats('a')$$);
 RESET ROLE;
 
--- Of a large history, the call reads a sample that covers the period, and nothing from before it.
+-- A large history is sampled across the requested period, ignoring older jobs.
 CREATE PROCEDURE work(name text, jobs int) LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM FROM jobq.enqueue_many('big', (SELECT jsonb_agg(repeat('x', 1500)) FROM generate_series(1, jobs)), name);
@@ -83,7 +84,7 @@ SELECT key, completed, exact FROM jobq._job_stats('big', period => '2 min');
 SELECT completed BETWEEN 1800 AND 2200 AS estimated, completed_is, sampled < 2000 AS sampled, exact
 	FROM jobq._job_stats('big') WHERE key = 'old';
 
--- A name that is rare in the sample gets a lower bound. So does one whose completions it missed.
+-- Counts are reported as lower bounds for names that are rare in the sample or missing from it.
 SELECT jobq.enqueue('big', name => 'doomed') > 0 AS enqueued;
 SELECT jobq.fail(job_id, token, 'no', retry => false) FROM jobq.dequeue('big');
 SELECT key, completed = sampled - dead AS as_seen, completed_is, failed_is, dead, dead_is

@@ -1,9 +1,9 @@
--- Jobs by their id: cancel, alter_job, run_now, delete_jobs.
+-- Managing jobs by ID with cancel(), alter_job(), run_now() and delete_jobs().
 \i sql/include/setup.sql
 
 SELECT jobq.create_queue('work');
 
--- cancel: a waiting job never starts, ready or delayed.
+-- A ready or delayed job is cancelled immediately and never starts.
 SELECT jobq.enqueue('work', '{"n": 1}') AS a, jobq.enqueue('work', '{"n": 2}', delay => '1 h') AS b,
 	jobq.enqueue('work', '{"n": 3}') AS c \gset
 SELECT jobq.cancel(:a), jobq.cancel(:b);
@@ -12,16 +12,16 @@ SELECT payload, state, attempt, started_at IS NULL AS never_started, finished_at
 	FROM jobq.jobs WHERE queue = 'work' ORDER BY job_id;
 SELECT ready, delayed, active, cancelled_total FROM jobq.queues WHERE queue = 'work';
 SELECT job_id AS job, token, job_id = :c AS the_one_left FROM jobq.dequeue('work', 10) \gset
--- a running one: its holder is told at each extend, and decides
+-- Cancelling an active job notifies its worker through extend(). The worker can still complete it.
 SELECT :'the_one_left' AS the_one_left, jobq.extend(:job, :token), jobq.cancel(:job),
 	jobq.cancel(:job), jobq.extend(:job, :token);
-SET client_min_messages = warning; -- the notice names the job
+SET client_min_messages = warning; -- the NOTICE includes a job ID
 SELECT jobq.complete(:job, :token);
 RESET client_min_messages;
 SELECT jobq.cancel(:job);
 SELECT jobq.cancel(1), jobq.cancel(-1), jobq.cancel(9223372036854775807);
 SELECT outcome('SELECT jobq.cancel(NULL)');
--- one job of a lease: the others continue
+-- Cancelling one job does not affect the others in its lease.
 SELECT count(*) FROM jobq.enqueue_many('work', '[1, 2, 3]');
 CREATE TEMP TABLE batch AS SELECT * FROM jobq.dequeue('work', 3);
 SELECT jobq.cancel(job_id) FROM batch WHERE payload = '2';
@@ -30,24 +30,24 @@ SELECT b.payload, e.status
 			(SELECT array_agg(token) FROM batch)) e
 		JOIN batch b USING (job_id)
 	ORDER BY 1;
--- released, it ends instead of waiting again
+-- Releasing a job with a cancellation request cancels it instead of requeueing it.
 SELECT jobq.release(job_id, token) FROM batch WHERE payload = '2';
 SELECT jobq.cancel(job_id) FROM batch WHERE payload = '2';
 SELECT c.status, count(*)
 	FROM jobq.complete_many((SELECT array_agg(job_id) FROM batch),
 		(SELECT array_agg(token) FROM batch)) c
 	GROUP BY 1 ORDER BY 1;
--- dead is finished
+-- cancel() reports a dead job as finished.
 SELECT jobq.enqueue('work') AS job \gset
 SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM jobq.dequeue('work');
 SELECT jobq.cancel(:job);
--- a retry that waits is cancelled with its failures kept
+-- A job that is cancelled during its backoff keeps its failure history.
 SELECT jobq.enqueue('work') AS job \gset
 SELECT jobq.fail(job_id, token, 'first', retry_in => '1 h') FROM jobq.dequeue('work');
 SELECT jobq.cancel(:job);
 SELECT state, attempt, last_error, failures -> 0 ->> 'error' AS failure FROM jobq.job(:job);
 SELECT count(*) FROM jobq_internal.failure;
--- its own transaction's job, its own transaction's lease
+-- A transaction can cancel a job that it has just enqueued or dequeued.
 BEGIN;
 SELECT jobq.enqueue('work') AS job \gset
 SELECT jobq.cancel(:job);
@@ -58,7 +58,7 @@ BEGIN;
 SELECT token FROM jobq.dequeue('work') \gset
 SELECT jobq.cancel(:job), jobq.extend(:job, :token);
 ROLLBACK;
--- undone by a rollback: it waits as before
+-- Rolling back undoes cancel().
 BEGIN;
 SELECT jobq.cancel(:job);
 SAVEPOINT s;
@@ -68,13 +68,13 @@ SELECT state FROM jobq.job(:job);
 SELECT job_id = :job AS it FROM jobq.dequeue('work');
 SELECT * FROM jobq.verify();
 
--- No history: a cancelled job is gone.
+-- With keep_completed => '0', a cancelled job is deleted immediately.
 SELECT jobq.create_queue('forgetful', keep_completed => '0');
 SELECT jobq.enqueue('forgetful') AS job \gset
 SELECT jobq.cancel(:job), jobq.cancel(:job);
 SELECT count(*) FROM jobq.job(:job);
 
--- alter_job: another start time, another priority, or both
+-- alter_job() can change the start time, the priority, or both.
 SELECT jobq.create_queue('plan');
 SELECT jobq.enqueue('plan', '"a"') AS a, jobq.enqueue('plan', '"b"') AS b,
 	jobq.enqueue('plan', '"c"', delay => '1 h') AS c \gset
@@ -102,7 +102,7 @@ SELECT outcome(format('SELECT jobq.alter_job(%s, run_at => now())', :job));
 SELECT jobq.enqueue('plan') AS job \gset
 SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('plan');
 SELECT outcome(format('SELECT jobq.alter_job(%s, run_at => now())', :job));
--- attempts and failures stay; a payload out of line, too
+-- alter_job() preserves the attempt count, the failures and a TOASTed payload.
 SELECT jobq.enqueue('plan',
 	to_jsonb((SELECT string_agg(md5(n::text), '') FROM generate_series(1, 5000) n))) AS job \gset
 SELECT jobq.fail(job_id, token, 'first', retry_in => '1 h') FROM jobq.dequeue('plan');
@@ -112,7 +112,7 @@ SELECT job_id = :job AS it, priority, attempt,
 			SELECT string_agg(md5(n::text), '') FROM generate_series(1, 5000) n))::text) AS whole
 	FROM jobq.dequeue('plan');
 SELECT last_error FROM jobq.job(:job);
--- rolled back
+-- Rolling back undoes alter_job().
 SELECT jobq.enqueue('plan', '"r"') AS job \gset
 BEGIN;
 SELECT jobq.alter_job(:job, run_at => now() + interval '1 h', priority => 1);
@@ -120,7 +120,7 @@ ROLLBACK;
 SELECT payload, priority FROM jobq.dequeue('plan');
 SELECT * FROM jobq.verify();
 
--- run_now: what is delayed becomes ready; what is ready or active is passed over.
+-- run_now() makes delayed jobs ready, and skips ready and active jobs.
 SELECT jobq.create_queue('soon');
 SELECT jobq.enqueue('soon', '"a"', delay => '1 h') AS a,
 	jobq.enqueue('soon', '"b"', delay => '1 h') AS b, jobq.enqueue('soon', '"c"') AS c \gset
@@ -130,7 +130,7 @@ SELECT string_agg(status, ' ') FROM jobq.run_now(ARRAY[:a, :b]);
 SELECT payload FROM jobq.dequeue('soon', 10) ORDER BY job_id;
 SELECT string_agg(status, ' ') FROM jobq.run_now(ARRAY[:a, :b, :c]);
 SELECT outcome('SELECT jobq.run_now(ARRAY[[1],[2]])');
--- It redrives dead letters of any queues, also outdated ones, unless their keys are busy.
+-- run_now() redrives dead jobs in any queue, even outdated ones, unless their unique key is in use.
 SELECT jobq.create_queue('died', max_attempts => 1);
 SELECT jobq.enqueue('died', '"blocks"', group_key => 'g') AS a,
 	jobq.enqueue('died', '"behind"', group_key => 'g') > 0 AS behind,
@@ -143,7 +143,7 @@ SELECT string_agg(status, ' ') FROM jobq.run_now(ARRAY[:a, :b, :c, :d]);
 SELECT payload, attempt FROM unnest('{died,soon}'::text[]) q, jobq.dequeue(q, 10) ORDER BY job_id;
 SELECT state, outdated FROM jobq.job(:b);
 
--- delete_jobs: waiting, finished or dead; never what runs.
+-- delete_jobs() deletes waiting, finished and dead jobs, but not active ones.
 SELECT jobq.create_queue('del');
 SELECT jobq.enqueue('del', '"done"') AS done \gset
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('del');
@@ -173,7 +173,7 @@ SELECT count(*) FROM jobq_internal.failure f WHERE f.job_id IN (:retry, :dead);
 SELECT jobq.complete(:active, :token);
 SELECT ready, delayed, active, dead FROM jobq.queues WHERE queue = 'del';
 
--- Somebody has deleted rows by hand. The functions raise errors and change nothing.
+-- If a ticket or job row was deleted manually, cancel() and release() raise errors.
 SELECT jobq.enqueue('del', '"waiting"') AS waiting \gset
 SELECT jobq.enqueue('del', '"held"', priority => 10) IS NOT NULL AS enqueued;
 SELECT job_id AS held, token FROM jobq.dequeue('del') \gset

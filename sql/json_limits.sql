@@ -1,14 +1,14 @@
--- The limits of JSON hold for its text, which is what a worker gets.
+-- JSON size limits apply to the text form, because that is what workers receive.
 \i sql/include/setup.sql
 
 SELECT jobq.create_queue('q', max_payload_bytes => 1000, lease => '1 hour');
 
--- 1e2000 takes 12 bytes as jsonb.
+-- 1e2000 is only 12 bytes as jsonb, but over 2,000 as text.
 \set VERBOSITY default
 SELECT jobq.enqueue('q', '1e2000');
 \set VERBOSITY sqlstate
 
--- Each function that stores JSON refuses a long text and a deep value.
+-- Every function that stores JSON rejects values that are too long as text or nested too deeply.
 SELECT jobq.create_queue('roomy', lease => '1 hour');
 SELECT count(jobq.enqueue('roomy')) FROM generate_series(1, 2);
 SELECT job_id AS job, token FROM jobq.dequeue('roomy') \gset
@@ -48,13 +48,13 @@ FROM unnest(ARRAY[
 		$$jobq.once_done('key', $1)$$]) statement,
 	format(statement, :job, :token, :waiting) s;
 
--- The results of steps count together with their text: 16 times 262,144 bytes hold 32 of these.
+-- Step results share a limit on their total text size, 16 * 262,144 bytes, so 32 of these fit.
 SELECT answer(format($$jobq.step(%s, %s, 'n%s', $1)$$, :job, :token, n), '1e131070') AS answer,
 	count(*)
 FROM generate_series(1, 40) n GROUP BY 1 ORDER BY 1;
 
--- The size is exact, whatever the value is made of. Each value here is padded, so that its text is
--- longer than its jsonb. It fits into as many bytes as its text has, and not into one less.
+-- The computed text size is exact for every kind of value: each fits a limit equal to its length,
+-- but not one byte less. The padding makes the text longer than the jsonb.
 CREATE FUNCTION fits(value jsonb, bytes int) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM jobq.alter_queue('q', max_payload_bytes => bytes);
@@ -77,7 +77,7 @@ FROM (
 	jsonb_build_array(v::jsonb, 1e9000) padded;
 SELECT fits('1e99', 100), fits('1e99', 99);
 
--- In a small value, a number is found at each position.
+-- A huge number is detected at any position in an otherwise small value.
 SELECT count(*) FILTER (WHERE fits(jsonb_set(value, ARRAY[n::text], '[true, {"a": "b", "c": 1e99999}]'), 99999)) AS fit,
 	count(*) FILTER (WHERE fits(jsonb_set(value, ARRAY[n::text], '[true, {"a": "b", "c": 1e9}]'), 99999)) AS small
 FROM (SELECT jsonb_object_agg(n, repeat('x', n % 5)) AS value FROM generate_series(1, 70) n) o,

@@ -1,17 +1,17 @@
--- The functions that the libraries call for each job.
+-- The internal functions that the client libraries call for every job.
 \i sql/include/setup.sql
 SELECT jobq.create_queue('a', lease => '1 hour', max_payload_bytes => 300000);
 SELECT jobq.create_queue('a.other', lease => '2 hours');
 CREATE FUNCTION claim(queues text[], max_jobs int, max_bytes int DEFAULT NULL) RETURNS text LANGUAGE sql AS
 	$$SELECT jobq._dequeue_any(queues, max_jobs, NULL, 'w', NULL, 2, NULL, NULL, max_bytes, NULL)$$;
--- The jobs of a claim, cut into their elements as a library does it, without parsing.
+-- Split a claim into jobs and fields the way the libraries do, without parsing the JSON.
 CREATE FUNCTION cut(claim text) RETURNS TABLE (n bigint, e text[]) LANGUAGE sql AS
 	$$SELECT n, string_to_array(job, E',\t')
 		FROM string_to_table(left(substr(claim, strpos(claim, E'\n') + 2), -2), E'],\n[') WITH ORDINALITY j (job, n)$$;
 
 SELECT claim('{a,a.other}', 10) IS NULL AS no_job;
 
--- Each element, also with the characters that separate them.
+-- Every field is split correctly, even if its value contains the separator characters.
 SELECT jobq._enqueue('a', '{"to": [1, 2.50, null]}', 'mail', NULL) ~ '^\d+$' AS is_an_id;
 SELECT jobq._enqueue('a', 'null', NULL, NULL) IS NOT NULL AS enqueued;
 SELECT jobq.enqueue('a.other', to_jsonb(E'],\n[,\t'::text), E'"\\,\t\n', max_attempts => 3, timeout => '3 hours',
@@ -30,7 +30,7 @@ CREATE FUNCTION complete(positions int[], results jsonb DEFAULT NULL) RETURNS te
 	$$SELECT jobq._complete_many(array_agg(id ORDER BY i), array_agg(token ORDER BY i), results, 250)
 		FROM unnest(positions) WITH ORDINALITY p (n, i) JOIN taken USING (n)$$;
 
--- Only what is not ok comes back.
+-- _complete_many() returns only the jobs whose status is not "ok".
 SELECT jobq.step(id, token, 'first', '[7]') FROM taken WHERE n = 2;
 SELECT jobq.nack(id, token) FROM taken WHERE n = 2;
 SELECT complete('{1}', jsonb_build_array(repeat('x', 300000)));
@@ -39,11 +39,11 @@ SELECT complete('{3,4}') IS NULL AS all_ok;
 SELECT complete('{1}');
 SELECT j.state, j.result FROM taken, jobq.job(id) j ORDER BY n;
 SELECT jobq._complete_many('{}', '{}', NULL, 250) IS NULL AS all_ok;
--- The lock timeout of a call does not outlast it.
+-- _complete_many() restores lock_timeout before returning.
 SHOW lock_timeout;
 SELECT e[5] AS attempt, e[12] AS steps FROM cut(claim('{a}', 10));
 
--- A payload arrives as jsonb prints it, whatever it is made of.
+-- Every kind of payload is serialized exactly as jsonb's own output function would.
 CREATE TABLE payloads AS
 	SELECT n, payload::jsonb FROM unnest(ARRAY[
 		'{}', '[]', '""', 'true', 'false', '[[], {}, [{}], {"": {"": []}}]',
@@ -62,18 +62,18 @@ SELECT count(jobq._enqueue('a', payload::text, n::text, NULL)) FROM payloads;
 SELECT count(*), count(*) FILTER (WHERE e[4] = payload::text) AS same
 FROM cut(claim('{a}', 100)) JOIN payloads p ON e[3] = '"' || p.n || '"';
 
--- A claim says how long its statement has taken until the first job, whatever the test clock shows.
+-- A claim reports the real time from statement start to its first job, ignoring the test clock.
 SELECT count(jobq._enqueue('a', '1', NULL, NULL)) FROM generate_series(1, 2);
 SELECT (jobs::jsonb ->> 0)::int BETWEEN 50 AND extract(epoch FROM clock_timestamp()
 		- statement_timestamp()) * 1000 AS in_time
 	FROM (SELECT claim('{a}', 10) AS jobs
 		FROM pg_sleep(0.05), jobq.test_clock('1 min', local => true) OFFSET 0) late;
 
--- max_bytes ends a claim.
+-- A claim stops once it reaches max_bytes.
 SELECT count(jobq._enqueue('a', to_jsonb(repeat('x', 1000))::text, NULL, NULL)) FROM generate_series(1, 5);
 SELECT count(*) FROM cut(claim('{a}', 100, 1500));
 
--- The errors are those of the functions without the underscore.
+-- The internal functions raise the same errors as their public counterparts.
 SELECT outcome($$SELECT jobq._enqueue(NULL, '1', NULL, NULL)$$);
 SELECT outcome($$SELECT jobq._enqueue('a', NULL, NULL, NULL)$$);
 SELECT outcome($$SELECT jobq._enqueue('a', '{', NULL, NULL)$$);
@@ -84,7 +84,7 @@ SELECT outcome($$SELECT claim('{a}', 0)$$);
 SELECT outcome($$SELECT jobq._complete_many('{1}', '{}', NULL, 250)$$);
 SELECT outcome($$SELECT complete('{1}', '[]')$$);
 
--- The options are arguments of enqueue(). The id of a job that is left out is 0.
+-- The options object accepts enqueue()'s arguments. _enqueue() returns 0 for a skipped duplicate.
 SELECT jobq.create_queue('b');
 SELECT jobq._enqueue('b', '1', 'n',
 		'{"priority": 5, "unique_key": "k", "headers": {"h": null}, "delay": "1 h", "cost": null}')
@@ -99,7 +99,8 @@ SELECT options, outcome(format($$SELECT jobq._enqueue('b', '1', 'n', %L)$$, opti
 		'{"priorty": 1}', '{"priority": true}', '{"priority": 1.5}', '{"group_key": [1]}',
 		'{"after": [[1]]}', '{"after": [null]}', '{"headers": 1}']) options;
 
--- _held_back has the queues with ready jobs and a rate. A pattern matches as it does in a claim.
+-- _held_back() lists rate-limited queues that have ready jobs. Patterns match as they do in a
+-- dequeue.
 SELECT count(jobq.create_queue(name, rate_limit => 1, rate_interval => '1 day'))
 	FROM unnest('{rate.busy,rate.empty,rate.paused,rate.dead}'::text[]) name;
 SELECT jobq.create_queue('rate.groups', group_rate_limit => 1),
@@ -109,7 +110,7 @@ SELECT jobq.pause_queue('rate.paused');
 SELECT * FROM jobq._held_back('{rate.*,rate.busy,missing}');
 SELECT * FROM jobq._held_back('{rate.dead}');
 
--- _next_start goes from one time to the next, also of jobs that are not committed.
+-- _next_start() steps through upcoming start times, including those of uncommitted jobs.
 BEGIN;
 SELECT count(*) FROM jobq.dequeue('rate.busy');
 SELECT jobq.cool_down('rate.none', '5 hours');
@@ -123,12 +124,13 @@ WITH RECURSIVE stop (at) AS (
 SELECT round(extract(epoch FROM at - jobq.clock()) / 3600) AS hours FROM stop;
 ROLLBACK;
 
--- _result_fits has the limit of complete.
+-- _result_fits() applies the same size limit as complete().
 SELECT jobq.create_queue('small', max_payload_bytes => 2000);
 SELECT n, jobq._result_fits('small', to_jsonb(repeat('x', n))), jobq._result_fits('missing', '1') AS missing
 	FROM unnest('{1900,2000}'::int[]) n;
 
--- A missing queue is no error for a role that may create it.
+-- For a missing queue, _enqueue() returns NULL if the role can create it, and raises an error
+-- otherwise.
 BEGIN;
 SELECT jobq._enqueue('missing', '1', NULL, NULL) IS NULL AS create_it;
 CREATE ROLE regress_jobq_producer;

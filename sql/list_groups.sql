@@ -3,7 +3,7 @@
 \i sql/include/groups.sql
 \pset null -
 
--- Reads a whole list in pages of this size: the keys in their order, a bar between two pages.
+-- Page through the whole list, and return the group keys in order, with "|" between pages.
 CREATE FUNCTION pages(queue text, state text, size int, begins text DEFAULT NULL) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
 	place text;
@@ -24,7 +24,7 @@ BEGIN
 	RETURN list;
 END
 $$;
--- Groups that the list shows in another way than the view.
+-- Groups on which _list_groups() and the groups view disagree.
 CREATE VIEW different AS
 	SELECT g.group_key, s.state, to_jsonb(l) - 'next' AS list, to_jsonb(g) - 'queue' AS view
 	FROM jobq.groups g CROSS JOIN LATERAL (VALUES (CASE WHEN g.state = 'idle' THEN 'idle' END), (g.state)) s (state)
@@ -43,7 +43,8 @@ SELECT jobq.enqueue('other', '"x"', group_key => 'key-x') > 0 AS job;
 SELECT pages('work', NULL, 100), pages('work', NULL, 3), pages('work', 'ready', 3);
 SELECT * FROM different;
 
--- A group in each state: a and b are blocked by dead jobs, c and d wait, e and f have workers, g is paused.
+-- Groups can be listed by state. Here a and b are blocked, c and d are waiting, e and f are leased,
+-- and g is paused.
 SELECT take('work', 6, worker => 'w1', lease => '1 h');
 SELECT failed('b1'), failed('a1');
 SELECT released('d1', '2 h'), released('c1', '1 h');
@@ -60,18 +61,19 @@ SELECT pages('work', 'leased', 10), pages('work', 'migrating', 10);
 SELECT * FROM different;
 SELECT jobq.undrain_worker('w1');
 
--- By the beginning of the key.
+-- Groups can be filtered by key prefix.
 SELECT jobq.enqueue('work', group_key => k) > 0 AS job FROM unnest('{order-1,order-2,reorder}'::text[]) k;
 SELECT pages('work', NULL, 1, 'order-'), pages('work', 'idle', 5, 'i'),
 	pages('work', 'blocked', 5, 'key-b'), pages('work', NULL, 5, 'order-3');
 
--- A long backlog is not counted to its end.
+-- A group's job count is capped at 1,000.
 SELECT count(*)
 	FROM jobq.enqueue_many('other', (SELECT jsonb_agg(n) FROM generate_series(1, 3000) n),
 		group_keys => (SELECT array_agg('long'::text) FROM generate_series(1, 3000) n));
 SELECT group_key, jobs FROM jobq._list_groups('other');
 
--- A call looks at 20,000 tickets: here those of delayed jobs, which are in the same table.
+-- A call scans at most 20,000 tickets. Delayed jobs share a table with waiting groups, so they make
+-- the first page empty here.
 SELECT jobq.create_queue('third');
 SELECT jobq.enqueue('third', '"far"', group_key => 'far') > 0 AS job;
 SELECT take('third'), released('far', '2 days');
@@ -79,7 +81,7 @@ SELECT count(*) FROM jobq.enqueue_many('third',
 	(SELECT jsonb_agg(n) FROM generate_series(1, 25000) n), delay => '1 day');
 SELECT pages('third', 'wait', 10);
 
--- Arguments and privileges.
+-- Invalid arguments and unprivileged callers are rejected, and forged page cursors are harmless.
 SELECT outcome($$SELECT jobq._list_groups('work', 'READY')$$);
 SELECT outcome($$SELECT jobq._list_groups('work', start_after => 'page 2')$$),
 	outcome($$SELECT jobq._list_groups(NULL)$$),
@@ -91,7 +93,7 @@ SELECT count(*) >= 0 AS harmless
 		jobq_internal.queue q, jobq._list_groups(q.name, s, format('groups/%s/%s/', q.id, s) || a)
 	WHERE q.name = 'work';
 CREATE ROLE regress_jobq_reader;
-GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- the objects must be safe without this obstacle
+GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- security must not depend on schema privileges
 SELECT jobq.grant_queue('work', 'regress_jobq_reader', '{manage}');
 SET ROLE regress_jobq_reader;
 SELECT count(*) FROM jobq._list_groups('work', 'blocked');

@@ -3,7 +3,7 @@
 -- a cast where jsonb or interval is expected.
 \i sql/include/setup.sql
 
--- The functions, by literals.
+-- The functions accept untyped literals.
 SELECT jobq.create_queue('q');
 SELECT jobq.create_queue('other', max_attempts => 5, lease => '1 min', timeout => '1 h',
 	backoff => 'fixed', backoff_base => '1 s', backoff_cap => '1 min', keep_completed => '1 h',
@@ -58,7 +58,7 @@ SELECT jobq.pause_queue('other'), jobq.resume_queue('other'), jobq.rename_queue(
 	jobq.purge_queue('another'), jobq.purge_queue('another', '{ready,delayed,dead}'),
 	jobq.drop_queue('another'), jobq.create_queue('other');
 
--- Parameters without types, as libpq, pgx, node-postgres and JDBC send most of them.
+-- Untyped parameters work. This is how libpq, pgx, node-postgres and JDBC send most values.
 PREPARE e1 AS SELECT jobq.enqueue($1, $2) > 0 AS job;
 EXECUTE e1('q', '{"a": 1}');
 PREPARE e2 AS SELECT jobq.enqueue($1, $2, $3, $4, $5, $6, NULL, $7, $8, NULL, $9, NULL, NULL, NULL,
@@ -81,7 +81,8 @@ EXECUTE cd1(NULL, NULL, 'q', NULL);
 PREPARE r1 AS SELECT run_now($1), jobq.redrive($2, $3);
 EXECUTE r1('{1}', 'q', '{1}');
 
--- Numbers of every width, text and varchar for names: as psycopg, JDBC's setInt, setLong and setString send them.
+-- Parameters can be integers of various widths, text or varchar, as sent by psycopg and by JDBC's
+-- setInt, setLong and setString.
 PREPARE e4(varchar, jsonb, text, smallint) AS SELECT jobq.enqueue($1, $2, $3, $4) > 0 AS job;
 EXECUTE e4('q', '{"a": 1}', 'name', 1);
 PREPARE d2(text, smallint, interval, varchar) AS SELECT count(*) FROM jobq.dequeue($1, $2, $3, $4);
@@ -96,7 +97,7 @@ PREPARE f2(bigint, bigint, varchar) AS SELECT jobq.fail($1, $2, $3);
 EXECUTE f2(1, 1, 'error');
 PREPARE cm2(bigint[], bigint[]) AS SELECT * FROM jobq.complete_many($1, $2);
 EXECUTE cm2('{1}', '{1}');
--- int[] for bigint[], as a driver makes it of small numbers
+-- int[] is accepted for bigint[], since drivers may infer it from small values.
 PREPARE cm3(int[], int[]) AS SELECT * FROM jobq.complete_many($1, $2);
 EXECUTE cm3('{1}', '{1}');
 PREPARE w1(text, interval) AS SELECT count(*) FROM jobq.dequeue($1, wait => $2);
@@ -104,7 +105,7 @@ EXECUTE w1('other', '1 ms');
 PREPARE q1(text, int) AS SELECT jobq.create_queue($1, max_attempts => $2);
 EXECUTE q1('made', 3);
 
--- JSON given as text, varchar or json, an interval given as text: with a cast.
+-- JSON and intervals that are bound as text, varchar or json work with an explicit cast.
 PREPARE e5(text, text) AS SELECT jobq.enqueue($1, $2::jsonb) > 0 AS job;
 EXECUTE e5('q', '{"a": 1}');
 PREPARE e6(text, json) AS SELECT jobq.enqueue($1, $2::jsonb) > 0 AS job;
@@ -117,7 +118,7 @@ EXECUTE c4(1, 1, '1');
 PREPARE d3(text, bigint) AS SELECT count(*) FROM jobq.dequeue($1, $2::int);
 EXECUTE d3('q', 1);
 
--- Whatever the plan cache does.
+-- Calls work with both generic and custom plans.
 SET plan_cache_mode = force_generic_plan;
 EXECUTE e1('q', '{"a": 1}');
 EXECUTE d1('q', '1', '1 min', 'worker', '0');
@@ -128,7 +129,7 @@ EXECUTE d1('q', '1', '1 min', 'worker', '0');
 EXECUTE c1('1', '1', NULL);
 RESET plan_cache_mode;
 
--- No overloads: one function per name.
+-- No function name is overloaded.
 SELECT proname, count(*) FROM pg_proc
 	WHERE pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) GROUP BY proname
 	HAVING count(*) > 1;

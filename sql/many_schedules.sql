@@ -1,4 +1,4 @@
--- With a schedule per user, a call pays only for the schedules that it concerns.
+-- With many schedules, such as one per user, a call reads only the schedules that it needs.
 \i sql/include/setup.sql
 
 ALTER TABLE jobq_internal.schedule SET (autovacuum_enabled = off);
@@ -14,12 +14,12 @@ BEGIN
 END
 $$;
 
--- The session makes its plans while the statistics say that there is one schedule.
+-- Have the session cache its plans while the statistics show a single schedule.
 SELECT jobq.schedule('z', '@yearly', 'small', enabled => false);
 VACUUM ANALYZE jobq_internal.schedule, jobq_internal.schedule_run, jobq_internal.dead_letter;
 SELECT jobq.metrics() IS NOT NULL, count(*) FROM jobq.problems() WHERE kind LIKE '%schedule';
 
--- Names take no room in the lock table.
+-- Changing many schedules in one transaction does not take a lock per name.
 BEGIN;
 SELECT count(jobq.schedule('user ' || i, '@yearly', 'big')) FROM generate_series(1, 550) i;
 SELECT count(jobq.pause_schedule('user ' || i)), count(jobq.unschedule('user ' || i))
@@ -55,17 +55,17 @@ SELECT reads_few('schedule_run', $$SELECT * FROM jobq.schedule_runs WHERE queue 
 SELECT reads_few('job', 'SELECT * FROM jobq.schedules ORDER BY next_run_at LIMIT 3'),
 	reads_few('job', 'SELECT * FROM jobq.schedule_runs ORDER BY at DESC LIMIT 3');
 
--- Forbidding overlap reads only the schedule's own jobs and dead letters.
+-- Setting overlap => 'skip' reads only that schedule's jobs and dead letters.
 SELECT count(jobq.fail(job_id, token, 'no')) FROM jobq.dequeue('big', 60);
 SELECT reads_few('job', $$SELECT jobq.schedule('user 8', '@yearly', 'big', overlap => 'skip')$$),
 	reads_few('dead_letter', $$SELECT jobq.schedule('new', '@yearly', 'big', overlap => 'skip')$$);
--- It still finds a job that is older than the latest 100 runs.
+-- The overlap check finds an unfinished job even if it is older than the last 100 runs.
 SELECT count(jobq.pause_schedule('user 9')), count(jobq.resume_schedule('user 9'))
 	FROM generate_series(1, 51);
 SELECT jobq.schedule('user 9', '@yearly', 'big', overlap => 'skip') IS NOT NULL;
 SELECT left(outcome($$SELECT jobq.run_schedule('user 9')$$), 5);
 
--- Monitoring stops reading a run that died once a later job has completed, and not before.
+-- Monitoring keeps reading a dead run until a later run has completed.
 SELECT jobq.fail(job_id, token, 'no') FROM jobq.dequeue('tiny');
 SELECT jobq.run_schedule('z') IS NOT NULL;
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('tiny');

@@ -1,11 +1,11 @@
--- What a monitoring system asks for: metrics() as text, and metric_values() as rows.
+-- Monitoring output: metrics() returns text, and metric_values() returns rows.
 \i sql/include/setup.sql
 
 \set VERBOSITY terse
 SET client_min_messages = warning;
 \pset null '(null)'
 
--- One line of metrics() as a row.
+-- Parse the output of metrics() into one row per sample.
 CREATE FUNCTION samples() RETURNS TABLE (name text, label text, value numeric) LANGUAGE sql AS $$
 	SELECT m[1], m[2], m[3]::numeric FROM regexp_split_to_table(jobq.metrics(), '\n') line,
 		regexp_match(line, '^([a-z_]+)(?:\{(.*)\})? ([0-9.]+)$') m
@@ -18,7 +18,7 @@ SELECT jobq.create_queue('work'), jobq.create_queue('say "hi" \ now'),
 	jobq.create_queue('slow', backoff => 'fixed', backoff_base => '1 h');
 CALL becomes_true($$SELECT bool_and(value = 1) FROM jobq.metric_values() WHERE name = 'jobq_queue_exact'$$);
 
--- some of everything
+-- The queue metrics reflect jobs and groups in a variety of states.
 SELECT count(jobq.enqueue('work', to_jsonb(n))) FROM generate_series(1, 6) n;
 SELECT jobq.enqueue('work', delay => '1 h') > 0 AS delayed, jobq.enqueue('say "hi" \ now') > 0 AS quoted;
 SELECT count(jobq.enqueue('slow', to_jsonb(n),
@@ -44,10 +44,10 @@ SELECT value > 0 AS pages FROM samples() WHERE name = 'jobq_queue_claim_buffers_
 SELECT value BETWEEN 0.000001 AND 600 AS age
 	FROM samples() WHERE name = 'jobq_queue_oldest_ready_age_seconds' AND label = 'queue="work"';
 
--- names of queues are escaped
+-- Queue names are escaped in labels.
 SELECT name, label, value FROM samples() WHERE name = 'jobq_queue_ready' ORDER BY label COLLATE "C";
 
--- of the database
+-- Database-wide metrics have no labels.
 SELECT name, value FROM samples()
 	WHERE label IS NULL AND name IN ('jobq_enabled', 'jobq_adopted', 'jobq_handlers_stopped',
 		'jobq_scheduler_running', 'jobq_queues')
@@ -58,7 +58,8 @@ SELECT jobq.stop_handlers();
 SELECT * FROM jobq.metric_values() WHERE name = 'jobq_handlers_stopped';
 SELECT jobq.start_handlers();
 
--- a histogram's buckets are cumulative, the last one is the count, and only first starts are waits
+-- Histogram buckets are cumulative, and the +Inf bucket equals the count. Wait time is only
+-- recorded for first attempts.
 SELECT label, value FROM samples()
 	WHERE name = 'jobq_queue_run_seconds_bucket' AND label ~ '"work".*(67108|Inf)' ORDER BY 1;
 SELECT bool_and(value >= before) AS cumulative
@@ -79,7 +80,7 @@ SELECT job_id, token, attempt FROM jobq.dequeue('again') \gset
 SELECT :attempt AS attempt, of_queue('again', 'wait_seconds_count') AS waits,
 	of_queue('again', 'run_seconds_count') AS runs;
 
--- a wait begins when the job may start: a delayed one has not waited before
+-- Wait time is measured from when a job becomes due, so it excludes the delay.
 SELECT jobq.create_queue('later');
 SELECT jobq.enqueue('later', run_at => clock_timestamp() + '25 s') > 0 AS enqueued;
 SELECT jobq.test_clock('25 s') \g /dev/null
@@ -87,7 +88,7 @@ SELECT count(*) FROM jobq.dequeue('later', wait => '20 s');
 SELECT of_queue('later', 'wait_seconds_count') AS waits, of_queue('later', 'wait_seconds_sum') < 24 AS not_the_delay;
 SELECT jobq.test_clock('0') \g /dev/null
 
--- text and rows say the same
+-- metrics() is well formed and agrees with metric_values().
 CALL becomes_true($$SELECT bool_and(value = 1) FROM jobq.metric_values() WHERE name = 'jobq_queue_exact'$$);
 SELECT name, label, t.value, r.value
 	FROM (SELECT name, coalesce(label, '') AS label, value FROM samples()) t
@@ -107,23 +108,24 @@ SELECT name, count(DISTINCT kind)
 		LATERAL (SELECT words[2], words[1]) w(name, kind)
 	GROUP BY name HAVING count(*) <> 2;
 
--- a run lasts from the dequeue to the completion
+-- Run time is measured from dequeue to completion.
 SELECT jobq.enqueue('later') > 0 AS enqueued;
 SELECT job_id, token FROM jobq.dequeue('later') \gset
 SELECT pg_sleep(0.02);
 SELECT jobq.complete(:job_id, :token);
 SELECT of_queue('later', 'run_seconds_sum') BETWEEN 0.02 AND 60 AS ran;
 
--- groups that nobody may take
+-- The blocked state covers both paused groups and groups with a dead job.
 SELECT queue, group_key, blocked_reason ~ 'dead job' AS dead, wait_began_at <= now() AS since
 	FROM jobq.groups WHERE state = 'blocked' ORDER BY 2;
 
--- a monitoring role, and nobody else
+-- An unprivileged role cannot call metrics().
 CREATE ROLE regress_jobq_watch;
 SET ROLE regress_jobq_watch;
 SELECT jobq.metrics();
 RESET ROLE;
--- Another role gets the rows of its queues. It gets those of the database if it may call metrics().
+-- A role sees metrics for its own queues, and database-wide metrics if it can execute metrics().
+-- pg_monitor sees everything.
 CREATE VIEW seen AS
 	SELECT count(DISTINCT queue) AS queues, count(*) FILTER (WHERE queue IS NULL) AS of_database
 	FROM jobq.metric_values();
@@ -145,7 +147,7 @@ SELECT jobq.metrics() LIKE '# HELP jobq_enabled %' AS watched, seen.*, value AS 
 RESET ROLE;
 DROP ROLE regress_jobq_watch;
 
--- a dropped queue is gone
+-- A dropped queue disappears from the metrics.
 SELECT jobq.drop_queue('work', force => true);
 SELECT count(*) FROM samples() WHERE label ~ '"work"';
 

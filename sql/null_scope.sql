@@ -28,7 +28,7 @@ SELECT call, outcome('SELECT jobq.' || call)
 		$$revoke_queue('q', 'public', NULL)$$]) call;
 SELECT ready, delayed, active, dead, paused, cool_down_ends_at FROM jobq.queues WHERE queue = 'q';
 
--- A call can still ask for all.
+-- Omitting an argument, unlike passing NULL, still selects everything.
 SELECT jobq.redrive('q'), jobq.end_leases(''), jobq.end_leases('w'), jobq.drop_handler('handled'), jobq.unschedule('s');
 SELECT jobq.purge_queue('q');
 SELECT * FROM jobq.verify();

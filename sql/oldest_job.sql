@@ -12,21 +12,21 @@ CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 SELECT count(jobq.enqueue('q', group_key => 'acme')) FROM generate_series(1, 10);
 SELECT jobq.test_clock('1 h') > now();
 
--- The group is leased, so it has no ticket.
+-- Jobs in a leased group count, although the group has no ticket.
 SELECT job_id, token FROM jobq.dequeue('q') \gset
 TABLE hours;
 
--- Its ticket returns behind those of many younger groups.
+-- The jobs still count when their group's ticket is behind many newer groups.
 SELECT count(jobq.enqueue('q', group_key => 'g' || n)) FROM generate_series(1, 1100) n;
 SELECT jobq.release(:job_id, :token);
 TABLE hours;
 
--- The jobs of a paused group wait for no worker.
+-- Jobs in a paused group do not count, because they are not waiting for a worker.
 SELECT jobq.pause_group('q', 'acme');
 TABLE hours;
 SELECT jobq.purge_queue('q'), jobq.resume_group('q', 'acme');
 
--- Nor has a delayed job waited for one before it was due.
+-- A delayed job's age is measured from when it became due.
 SELECT jobq.enqueue('q', delay => '5 h') > 0;
 SELECT jobq.test_clock('8 h') > now();
 CALL becomes_true('SELECT ready = 1 FROM jobq.queues');

@@ -1,5 +1,5 @@
--- Six faults, found and repaired with the statements of doc/operations/psql.md: the view status,
--- problems(), and one statement for each fault.
+-- Diagnose and repair six faults as doc/operations/psql.md describes, using the status view,
+-- problems(), and one statement per fault.
 \i sql/include/setup.sql
 \set ECHO none
 \i sql/include/rates.sql
@@ -21,13 +21,13 @@ SELECT jobq.dequeue('video', worker => 'encoder');
 -- A dead job blocks its group.
 SELECT jobq.enqueue_many('billing', '["first", "second"]', group_keys => '{globex,globex}');
 SELECT jobq.fail(job_id, token, 'no answer', retry => false) FROM jobq.dequeue('billing', group_batch => 1);
--- A pause is forgotten.
+-- Someone pauses a queue and forgets to resume it.
 SELECT jobq.pause_queue('mail', 'for the release'), jobq.enqueue('mail', '"welcome"');
 -- A migration drops a handler.
 CREATE FUNCTION audit(jsonb) RETURNS void LANGUAGE sql AS '';
 SELECT jobq.set_handler('audit', 'audit');
 DROP FUNCTION audit;
--- A worker takes all slots of its queue, and is killed.
+-- A worker fills its queue's concurrency limit, and is then killed.
 SELECT pass('350 min');
 SELECT jobq.enqueue_many('webhooks', '[1, 2, 3, 4, 5, 6]');
 SELECT jobq.report_worker('hooks', '{webhooks}');
@@ -35,14 +35,14 @@ SELECT jobq.dequeue('webhooks', 4, worker => 'hooks');
 SELECT pass('10 min');
 \o
 
--- In the morning, the first statement shows each fault.
+-- The next morning, the status view shows every fault.
 SELECT queue, condition, ready, active, dead FROM jobq.status;
 
--- The second one explains them.
+-- problems() explains each fault and suggests a fix.
 SELECT queue, kind, masked(message) AS message, masked(fix) AS fix FROM jobq.problems() \gx (format=unaligned)
 
--- The third one repairs a fault. Only a person can write the handler again.
--- The fixes and their results have ids, so they are not shown.
+-- Run the suggested fixes, hiding the output because it contains job IDs. The handler function has
+-- to be recreated manually.
 \set ECHO none
 \o /dev/null
 SELECT fix FROM jobq.problems() \gexec
@@ -50,7 +50,7 @@ SELECT fix FROM jobq.problems() \gexec
 \set ECHO all
 CREATE FUNCTION audit(jsonb) RETURNS void LANGUAGE sql AS '';
 
--- All jobs run, and those of the group in their order.
+-- All jobs now run, and the group's order is preserved.
 SELECT q AS queue, starts(q) FROM unnest('{billing,mail,reports,video}'::text[]) q;
 SELECT starts('webhooks') <> 'none' AS four_start;
 SELECT starts('webhooks') <> 'none' AS two_start;

@@ -10,7 +10,7 @@ SELECT * FROM jobq.once('order 2');
 SELECT jobq.once_done('order 2', NULL);
 SELECT * FROM jobq.once('order 2');
 
--- It is part of the transaction.
+-- Records are rolled back with their transaction or savepoint.
 BEGIN;
 SELECT * FROM jobq.once('order 3');
 SELECT * FROM jobq.once('order 3');
@@ -26,7 +26,7 @@ SELECT * FROM jobq.once('order 4');
 COMMIT;
 SELECT * FROM jobq.once('order 3');
 
--- After its ttl a record is none.
+-- A record is ignored once its TTL has expired.
 SELECT * FROM jobq.once('short', '1 ms');
 SELECT pg_sleep(0.01);
 SELECT jobq.once_done('short', '1');
@@ -36,7 +36,7 @@ SELECT * FROM jobq.once('short');
 SELECT * FROM jobq.once('short');
 SELECT key, expires - created AS ttl, done IS NOT NULL AS done, result FROM jobq_internal.once_record ORDER BY key;
 
--- The usual form: a step that is not done twice.
+-- In typical use, the side effect happens once and later calls return the saved result.
 CREATE TABLE charge (order_id int);
 CREATE FUNCTION charge_once(id int) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
@@ -55,7 +55,7 @@ SELECT charge_once(7);
 SELECT charge_once(7);
 SELECT count(*) FROM charge;
 
--- Above READ COMMITTED a record is seen, too, that was committed after the snapshot.
+-- once() works under REPEATABLE READ.
 BEGIN ISOLATION LEVEL REPEATABLE READ;
 SELECT * FROM jobq.once('order 1');
 SELECT * FROM jobq.once('order 5');
@@ -65,7 +65,7 @@ COMMIT;
 SELECT * FROM jobq.once('Order 1');
 SELECT * FROM jobq.once(repeat('é', 128));
 
--- Bad arguments.
+-- Invalid arguments, unknown keys and read-only transactions are rejected.
 \set VERBOSITY sqlstate
 SELECT * FROM jobq.once(NULL);
 SELECT * FROM jobq.once('');

@@ -1,4 +1,5 @@
--- With the default settings, jobs survive an outage, and problems() shows what needs a person.
+-- With the default settings, jobs survive an outage, and problems() reports what needs an
+-- operator's attention.
 \i sql/include/setup.sql
 \set ECHO none
 \i sql/include/rates.sql
@@ -8,7 +9,8 @@ CREATE VIEW shown AS
 		fix_function
 	FROM jobq.problems();
 
--- Twenty ordered groups call a service that is away for an hour.
+-- Twenty FIFO groups depend on a service that is down for an hour. Afterward, all jobs complete in
+-- order.
 SELECT jobq.create_queue('shop');
 SELECT count(jobq.enqueue('shop', to_jsonb(n), group_key => 'customer ' || c))
 	FROM generate_series(1, 3) n, generate_series(1, 20) c;
@@ -38,7 +40,7 @@ SELECT jobs, count(*)
 	GROUP BY 1;
 TABLE shown;
 
--- A handler hangs, while its worker extends the lease.
+-- A job that runs far longer than usual is reported as hung, even though its lease is valid.
 SELECT jobq.create_queue('mail', lease => '30 days');
 CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 SELECT jobq.enqueue('mail', name => 'send') > 0;
@@ -54,7 +56,8 @@ SELECT queue, floor(value / 300) * 5 AS minutes
 SELECT fix FROM jobq.problems() \gexec
 SELECT starts('mail');
 
--- A job of a new name has an hour, unless others wait for it. They do not count as a backlog.
+-- A job name with no history is reported as hung after an hour, or sooner if other jobs are
+-- waiting. Those jobs are not also reported as a backlog.
 SELECT jobq.enqueue('mail', name => 'export') > 0;
 SELECT job_id, token FROM jobq.dequeue('mail') \gset
 SELECT pass('40 min');
@@ -63,14 +66,14 @@ SELECT jobq.enqueue('mail', name => 'export') > 0;
 SELECT pass('2 min');
 TABLE shown;
 
--- Now it is known that such a job takes long.
+-- After one long run has completed, similar jobs are no longer reported as hung.
 SELECT jobq.complete(:job_id, :token);
 SELECT job_id, token FROM jobq.dequeue('mail') \gset
 SELECT pass('2 h');
 TABLE shown;
 SELECT jobq.complete(:job_id, :token);
 
--- An open batch is no problem while its members work.
+-- An open batch is only reported once its members have been finished for a while.
 SELECT jobq.open_batch('mail') AS batch \gset
 SELECT jobq.enqueue('mail', batch => :batch) > 0;
 SELECT job_id, token FROM jobq.dequeue('mail') \gset
@@ -88,7 +91,8 @@ SELECT jobq.enqueue('shop', expires_in => '1 h') > 0;
 SELECT jobq.fail(job_id, token, 'down', retry_in => '2 h') FROM jobq.dequeue('shop');
 SELECT * FROM shown WHERE kind = 'dead_jobs';
 
--- Content that fails and is replaced again and again does not hold up its group.
+-- Replacing a failed job's content moves it to the back, so it cannot hold up its group
+-- indefinitely.
 PREPARE save AS SELECT jobq.enqueue('shop', '"save"',
 	group_key => 'g', unique_key => 'k', on_conflict => 'replace', max_delay => '0') > 0;
 EXECUTE save;
@@ -97,7 +101,8 @@ SELECT jobq.fail(job_id, token, retry_in => '1 h') FROM jobq.dequeue('shop');
 EXECUTE save;
 SELECT starts('shop');
 
--- Repeated failures are counted. Only a role that may read the queue gets the job and its error.
+-- Repeated failures are reported, but the job ID and error are only shown to roles that can read
+-- the queue.
 SELECT jobq.create_queue('api');
 SELECT jobq.enqueue('api') AS job \gset
 PREPARE try AS SELECT jobq.fail(job_id, token, E'HTTP 503\nat line 1', '0') FROM jobq.dequeue('api', wait => '1 min');

@@ -6,9 +6,9 @@
 SELECT jobq.create_queue('next'), jobq.create_queue('brief', keep_completed => '0'),
 	jobq.create_queue('kept', keep_dead => '1 h'), jobq.create_queue('dropped');
 
--- Moves the clock, and waits. The scheduler cannot empty the history while a question reads it, and
--- tries again a minute later. So that minute passes between two questions, and the pauses grow
--- until they are long enough for it.
+-- Advance the clock and poll until a query returns true. Polling can keep the scheduler from
+-- truncating the history, in which case it retries a minute later. We therefore advance the clock
+-- again between polls, and sleep a little longer each time.
 CREATE FUNCTION skip(ahead interval) RETURNS boolean LANGUAGE sql AS
 	$$SELECT jobq.test_clock(jobq.clock() - clock_timestamp() + ahead) IS NOT NULL$$;
 CREATE PROCEDURE later(ahead interval, question text) LANGUAGE plpgsql AS $$
@@ -29,7 +29,8 @@ BEGIN
 END
 $$;
 
--- after refuses a job that is forgotten, in whatever way, unless its outcome does not matter.
+-- A job that no longer exists, for whatever reason, is only accepted in "after" with after_dead =>
+-- 'run'.
 CREATE TABLE forgotten (how text, id bigint);
 INSERT INTO forgotten
 	SELECT how,
@@ -52,7 +53,8 @@ SELECT how, left(outcome(format($$SELECT jobq.enqueue('next', after => '{%s}', a
 SELECT outcome(format($$SELECT jobq.enqueue('next', after => '{%s}')$$, :rolled_back));
 SELECT jobq.enqueue('next', '"anyway"', after => ARRAY[:rolled_back], after_dead => 'run') > 0 AS enqueued;
 SELECT waits(), take('next'), done('anyway');
--- Neither the view nor await claims that such a job was deleted, because it may have completed.
+-- The dependencies view and await() report a missing job as unknown rather than deleted, because it
+-- may have completed.
 SELECT jobq.enqueue('brief', '"unkept"') AS unkept \gset
 SELECT take('brief'), done('unkept');
 SELECT jobq.enqueue('next', '"unsure"', after => ARRAY[:unkept], after_dead => 'run') AS unsure \gset
@@ -60,13 +62,15 @@ SELECT state FROM jobq.dependencies WHERE job_id = :unsure;
 SELECT * FROM jobq.verify();
 SELECT a.status, a.state, jobq.complete(d.job_id, d.token)
 	FROM jobq.dequeue('next') d, jobq.await(d.job_id, d.token, ARRAY[:unkept]) a;
--- The view keeps such a row through a redrive and a suspension, and gets one from await, too.
+-- Unknown dependencies stay in the view across a redrive and a suspension, and await() can add
+-- more.
 SELECT jobq.enqueue('next', '"curious"', after => ARRAY[:unkept], after_dead => 'run') AS curious \gset
 SELECT jobq.enqueue('brief', '"slow"') AS slow \gset
 SELECT take('next'), failed('curious', retry => false), jobq.redrive('next');
 SELECT a.status FROM jobq.dequeue('next') d, jobq.await(d.job_id, d.token, ARRAY[:rolled_back, :slow]) a;
 SELECT state, waits FROM jobq.dependencies WHERE job_id = :curious ORDER BY on_job;
--- run_now() ends the wait, but the row stays. It learns of the end at the commit.
+-- After run_now(), the dependency stays in the view, and its state is updated when the completion
+-- commits.
 SELECT run_now(ARRAY[:curious]), take('brief');
 BEGIN;
 SELECT done('slow');
@@ -79,7 +83,7 @@ SELECT a.state FROM hand h, jobq.await(h.job_id, h.token, ARRAY[:rolled_back, :u
 SELECT state, waits FROM jobq.dependencies WHERE job_id = :curious ORDER BY on_job;
 SELECT done('curious');
 
--- A redriven job does not look dead again between its next end and the commit.
+-- A redriven dependency is not shown as dead again while its new outcome is uncommitted.
 SELECT jobq.enqueue('brief', '"twice"') AS twice \gset
 SELECT jobq.enqueue('next', '"patient"', after => ARRAY[:twice]) AS patient \gset
 SELECT take('brief'), failed('twice', retry => false);
@@ -95,7 +99,7 @@ SELECT state, waits FROM jobq.dependencies WHERE job_id = :patient;
 COMMIT;
 SELECT take('next'), done('patient');
 
--- A transaction knows how it has ended a job itself, also without a history.
+-- A transaction can depend on a job that it has just finished, even in a queue without history.
 SELECT count(*) FROM jobq.enqueue_many('brief', '["good", "bad"]');
 SELECT id('good') AS good, id('bad') AS bad, take('brief') \gset
 BEGIN;
@@ -105,7 +109,8 @@ SELECT jobq.enqueue('next', '"after good"', after => ARRAY[:good]) > 0 AS enqueu
 COMMIT;
 SELECT states('next'), take('next'), done('after good');
 
--- Three jobs wait: the callback of a batch, a job enqueued before its dependencies have ended, and one enqueued later.
+-- Set up three dependents: a batch callback, and jobs enqueued before and after their dependencies
+-- finish.
 CREATE FUNCTION finish(job text) RETURNS boolean LANGUAGE sql AS $$
 	SELECT jobq.complete(job_id, token, to_jsonb('result of ' || $1))
 	FROM hand WHERE n = (SELECT max(n) FROM hand WHERE job = $1)$$;
@@ -122,7 +127,8 @@ SELECT * FROM jobq.batch(:batch);
 SELECT name, state, result, error FROM jobq.members(:batch);
 SELECT finish('m2'), jobq.close_batch(:batch);
 
--- The history forgets them all, and the scheduler has looked at what is kept.
+-- The results remain available after the history has expired and the scheduler has rechecked the
+-- retained outcomes.
 CALL later('9 days',
 	$$SELECT NOT EXISTS (SELECT FROM jobq_internal.history)
 		AND NOT EXISTS (
@@ -138,7 +144,7 @@ SELECT queue, state, result, masked(explanation(:d1)) ~ '^The job completed at' 
 CALL jobq.wait_job(:d3);
 SELECT result FROM jobq.members(:batch, (SELECT job_id FROM jobq.members(:batch, max_jobs => 1)), 2);
 
--- They outlive the death of the callback, and its end as long as its history.
+-- Member outcomes are retained while the callback is dead, and until it expires from the history.
 SELECT take('next', 10), finish('early'), finish('late'), failed('callback', retry => false);
 CALL later('8 days', 'SELECT count(*) = 4 FROM jobq_internal.member');
 SELECT jobq.redrive('next');
@@ -150,8 +156,8 @@ CALL later('10 days',
 CALL later('1 day', 'SELECT NOT EXISTS (SELECT FROM jobq_internal.outcome)');
 SELECT outcome(format('SELECT jobq.batch(%s)', :batch)), outcome('SELECT jobq.members(NULL)');
 
--- Members that were cancelled, deleted, or dropped with their queue. A role sees only the ends of
--- those that it may not read.
+-- Cancelled, deleted and dropped members are counted. For members that a role cannot read, it sees
+-- only the state.
 SELECT jobq.create_queue('dropped');
 SELECT jobq.open_batch('next', '"summary"', after_dead => 'run') AS batch \gset
 SELECT count(jobq.enqueue(queue, to_jsonb(job), job, batch => :batch))

@@ -1,4 +1,4 @@
--- Jobs that must not start again, and what they mean for their keys, groups and dependents.
+-- Outdated jobs must not start again. Check their effect on unique keys, groups and dependents.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 \pset tuples_only on
@@ -14,7 +14,8 @@ CREATE VIEW unfinished AS
 		ORDER BY job_id)
 	FROM jobq.jobs WHERE state NOT IN ('completed', 'cancelled');
 
--- A dead job holds its key until another job takes it. Then no fix redrives it.
+-- A dead job becomes outdated when another job takes its unique key, and no suggested fix redrives
+-- it.
 SELECT put('a') AS a \gset
 SELECT jobq.enqueue('q', '"dependent"', after => ARRAY[:a]) AS dependent \gset
 SELECT take('q'), failed('a', retry => false);
@@ -25,7 +26,8 @@ SELECT d.outdated, j.outdated, l.outdated, n.outdated
 SELECT kind, fix_function FROM jobq.problems() WHERE kind IN ('dead_jobs', 'stuck_jobs');
 SELECT fix_function FROM unnest(ARRAY[:a, :dependent]) id, jobq.explain_job(id) WHERE fix_function IS NOT NULL;
 SELECT jobq.cancel(:dependent), take('q'), failed('b', retry => false), jobq.redrive('q', error_kind => 'a is broken');
--- By its id, it takes the key back. It waits for a leaving job like any holder.
+-- Redriving an outdated job by ID reclaims its key. It stays pending while a cancelled job with
+-- that key is still running.
 SELECT jobq.redrive('q', ARRAY[:a, id('b')]);
 SELECT take('q'), jobq.cancel(:a);
 SELECT jobq.find_job('q', 'k') = :a;
@@ -34,7 +36,8 @@ TABLE unfinished;
 SELECT failed('a');
 SELECT take('q'), jobq.cancel(id('b'));
 
--- A holder waits for both its dependencies and the leaving job. run_now() ends only the first wait.
+-- The key's new owner waits for both its dependencies and the outgoing job. run_now() skips only
+-- the dependencies.
 SELECT jobq.enqueue('q', '"first"') AS first \gset
 SELECT jobq.enqueue('q', '"c"', unique_key => 'k', after => ARRAY[:first]) > 0;
 SELECT take('q'), done('first');
@@ -46,25 +49,26 @@ SELECT * FROM jobq.verify();
 SELECT jobq.end_leases(coalesce(worker, '')) FROM jobq.job(id('b'));
 SELECT take('q'), done('d');
 
--- The key of a job that blocks its group is busy. replace and cancel let the group continue.
+-- A dead job that blocks its group keeps its key. Replacing or cancelling it unblocks the group.
 SELECT put('e', 'keep', 'g') > 0, jobq.enqueue('q', '"f"', group_key => 'g') > 0;
 SELECT take('q'), failed('e', retry => false), put('no', 'skip') IS NULL;
 SELECT put('no') = id('e'), put('g', 'replace', 'g') > 0;
 SELECT take('q'), failed('f', retry => false);
 SELECT jobq.cancel(id('f'));
--- In the group of the leaving job, the holder gets its place at once. In another one it is pending.
+-- A replacement for an active job joins the backlog immediately if it is in the same group, and is
+-- pending otherwise.
 SELECT take('q'), put('h', 'replace', 'other') > 0;
 TABLE unfinished;
 SELECT put('h', 'replace', 'g') > 0;
 TABLE unfinished;
 SELECT done('g'), jobq.purge_queue('q', '{dead}');
--- New content moves to the end, in the order of the array, unless its max_delay is over.
+-- Replaced jobs move to the back of the group in array order, unless their max_delay has elapsed.
 SELECT count(*) FROM jobq.enqueue_many('q', '["i", "j", "l"]',
 	unique_keys => '{z,k,a}', group_keys => '{g,g,g}', on_conflict => 'replace');
 SELECT put('k', 'replace', 'g', '0') > 0;
 CALL drain('q', NULL);
 
--- A job that would expire before its next attempt dies at once, and blocks no group.
+-- A job that would expire before its retry dies immediately, without blocking its group.
 SELECT count(*) FROM jobq.enqueue_many('q', '["m", "n"]', group_keys => '{g,g}', expires_in => '1 h');
 SELECT jobq.fail(job_id, token, 'later', '2 h') FROM jobq.dequeue('q');
 SELECT reason, last_error, outdated FROM jobq.dead_letters;
@@ -72,7 +76,7 @@ SELECT take('q'), done('n'), jobq.redrive('q');
 
 SELECT jobq.schedule('s', '0 0 * * *', 'q', overlap => 'skip', missed => 'all');
 
--- purge_queue skips only the locks of other transactions.
+-- purge_queue() deletes jobs that its own transaction has locked.
 SELECT jobq.create_queue('purged');
 SELECT jobq.enqueue('purged') AS altered, jobq.enqueue('purged') AS cancelled \gset
 SELECT count(jobq.fail(job_id, token, retry => false)) FROM jobq.dequeue('purged', 2);

@@ -1,4 +1,4 @@
--- A role that may only enqueue sees, awaits and cancels the jobs that it has enqueued, and no others.
+-- A role with only the enqueue privilege can see, wait for and cancel its own jobs, but no others.
 \i sql/include/setup.sql
 
 \pset null -
@@ -20,7 +20,7 @@ SELECT jobq.enqueue('orders', '"rival"', delay => '1 day') AS r \gset
 RESET ROLE;
 SELECT jobq.enqueue('orders', '"manager"', delay => '1 day') AS m \gset
 
--- Each role sees its own.
+-- Each role sees only the jobs that it enqueued.
 SET ROLE regress_jobq_shop;
 SELECT state, payload FROM jobq.jobs ORDER BY job_id;
 SELECT payload FROM unnest(ARRAY[:a, :r, :m]) id, jobq.job(id);
@@ -30,17 +30,17 @@ CALL jobq.wait_job(:r, '0');
 SET ROLE regress_jobq_rival;
 SELECT state, payload FROM jobq.jobs ORDER BY job_id;
 SELECT jobq.cancel(:a), jobq.cancel(:m), jobq.cancel(jobq.find_job('orders', 'order 1'));
--- The unique key of another's job leads to its id, and to nothing else.
+-- Reusing the unique key of another role's job reveals only that job's ID.
 SELECT jobq.enqueue('orders', unique_key => 'order 1') = :a AS same;
 SELECT count(*) FROM jobq.job(:a);
 
--- A member of a role sees the jobs of the role, unless it does not inherit.
+-- A role's members can see its jobs, unless they are NOINHERIT.
 SET ROLE regress_jobq_clerk;
 SELECT payload FROM jobq.jobs ORDER BY job_id;
 SELECT jobq.enqueue('orders', '"clerk"') AS k \gset
 SET ROLE regress_jobq_guest;
 SELECT jobq.cancel(:a), count(*) FROM jobq.jobs;
--- The jobs of a member are not those of the role.
+-- A role has no access to its members' jobs.
 SET ROLE regress_jobq_shop;
 SELECT jobq.cancel(:k);
 SET ROLE regress_jobq_clerk;
@@ -57,7 +57,7 @@ SELECT jobq.cancel(:f);
 SET ROLE regress_jobq_shop;
 SELECT jobq.cancel(:f);
 
--- The same is true while the job runs, and after its end.
+-- The same rules apply to active and finished jobs.
 RESET ROLE;
 CREATE TEMP TABLE taken AS SELECT * FROM jobq.dequeue('orders', 3);
 SET ROLE regress_jobq_shop;
@@ -84,7 +84,7 @@ SET ROLE regress_jobq_shop;
 SELECT state FROM jobq.job(:c);
 SELECT jobq.cancel(:c);
 
--- A job belongs to the role that gave it its content last.
+-- A replaced job belongs to the role that replaced it.
 SELECT jobq.enqueue('orders', '"shop"', unique_key => 'shared') AS s \gset
 SET ROLE regress_jobq_rival;
 SELECT jobq.enqueue('orders', '"rival again"', unique_key => 'shared', on_conflict => 'replace') = :s AS same;
@@ -92,20 +92,21 @@ SELECT payload FROM jobq.job(:s);
 SET ROLE regress_jobq_shop;
 SELECT payload FROM jobq.job(:s);
 
--- Other changes need manage, even if the role has EXECUTE.
+-- run_now(), delete_jobs() and alter_job() require the manage privilege, even for the role's own
+-- jobs.
 RESET ROLE;
 SET ROLE regress_jobq_shop;
 SELECT outcome(format('SELECT jobq.%s(ARRAY[%s])', call, :g)) FROM unnest('{run_now,delete_jobs}'::text[]) call;
 SELECT outcome('SELECT jobq.alter_job(' || :g || ', priority => 1)');
 
--- Without the privilege the role sees nothing.
+-- Revoking the enqueue privilege also removes access to the role's own jobs.
 RESET ROLE;
 SELECT jobq.revoke_queue(queue, 'regress_jobq_shop', '{enqueue}') FROM unnest('{orders,later}'::text[]) queue;
 SET ROLE regress_jobq_clerk;
 SELECT outcome('SELECT jobq.cancel(' || :g || ')');
 RESET ROLE;
 
--- For a role that manages the queue, nothing is stored.
+-- enqueued_by is not recorded for roles that manage the queue.
 SELECT payload, enqueued_by FROM jobq_internal.job ORDER BY id;
 SELECT jobq.cancel(:g), jobq.cancel(:r), jobq.cancel(:m), jobq.cancel(:s);
 SELECT * FROM jobq.verify();

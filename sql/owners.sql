@@ -15,7 +15,8 @@ SELECT rolname AS bootstrap FROM pg_roles WHERE oid = 10 \gset
 SELECT outcome('ALTER SCHEMA jobq OWNER TO regress_jobq_app');
 SELECT split_part(outcome('ALTER SCHEMA jobq_internal OWNER TO regress_jobq_app'), ' | ', 1);
 
--- This holds for every member, also for a second schema and for kinds that jobq does not have.
+-- No extension member can be given to an ordinary role, including added schemas and object types
+-- that jobq does not use.
 CREATE SCHEMA second;
 CREATE TABLE second.t (n int);
 CREATE DOMAIN public.d AS int;
@@ -24,7 +25,8 @@ ALTER EXTENSION jobq ADD SCHEMA second;
 ALTER EXTENSION jobq ADD TABLE second.t;
 ALTER EXTENSION jobq ADD DOMAIN d;
 ALTER EXTENSION jobq ADD OPERATOR === (int, int);
--- A cast has no owner. Row and array types have that of their table or element.
+-- Skip casts, which have no owner, and row and array types, which follow their table or element
+-- type.
 CREATE VIEW members AS
 	SELECT o.type, o.identity
 	FROM pg_extension e
@@ -38,7 +40,7 @@ FROM members, unnest('{regress_jobq_app,pg_database_owner}'::text[]) role ORDER 
 SELECT split_part(outcome(statement), ' | ', 1)
 FROM unnest(ARRAY['ALTER SCHEMA second RENAME TO third', 'ALTER TABLE second.t ADD m int']) statement;
 
--- An object of another role does not become a member, and does not get into the schema.
+-- An ordinary role's objects cannot be added to the extension or placed in its schemas.
 GRANT ALL ON SCHEMA jobq, second TO regress_jobq_app;
 SET ROLE regress_jobq_app;
 CREATE FUNCTION enqueue(text, text) RETURNS int RETURN 1;
@@ -53,13 +55,14 @@ SELECT split_part(outcome(statement), ' | ', 1) FROM unnest(ARRAY[
 RESET ROLE;
 SELECT split_part(outcome('ALTER EXTENSION jobq ADD TABLE own'), ' | ', 1);
 
--- Another superuser can own a member, but cannot pass it on to an ordinary role.
+-- Another superuser can own an extension member, but cannot reassign it to an ordinary role.
 ALTER SCHEMA jobq_internal OWNER TO regress_jobq_admin;
 ALTER FUNCTION jobq_internal.timeline_rows OWNER TO regress_jobq_admin;
 SELECT split_part(outcome('REASSIGN OWNED BY regress_jobq_admin TO regress_jobq_app'), ' | ', 1);
 SELECT jobq.enqueue('q') > 0;
 
--- If it loses SUPERUSER, jobq stops, also in open sessions, until all members have another owner.
+-- If an owner loses SUPERUSER, jobq calls fail, even in open sessions, until all its members are
+-- reassigned.
 ALTER ROLE regress_jobq_admin NOSUPERUSER;
 SELECT left(outcome($$SELECT jobq.enqueue('q')$$), 5);
 SET ROLE regress_jobq_admin;
@@ -70,12 +73,13 @@ SELECT outcome('SELECT jobq.start_handlers()');
 REASSIGN OWNED BY regress_jobq_admin TO :"bootstrap";
 SELECT jobq.enqueue('q') > 0;
 
--- A new session does not look up the members if an earlier one has done so.
+-- The ownership check is cached across sessions, so a new session does not look up every member.
 \connect
 SELECT jobq.enqueue('q') > 0;
 \connect
 SELECT jobq.enqueue('q') > 0, pg_stat_get_xact_numscans('pg_proc_oid_index'::regclass) < 30;
--- It still notices when the owner of an altered or added member loses SUPERUSER in another database.
+-- Despite the cache, jobq notices when an altered or added member's owner loses SUPERUSER, even
+-- from another database.
 ALTER ROLE regress_jobq_admin SUPERUSER;
 ALTER FUNCTION jobq.fence OWNER TO regress_jobq_admin;
 \connect
@@ -84,7 +88,7 @@ SELECT jobq.enqueue('q') > 0;
 ALTER ROLE regress_jobq_admin NOSUPERUSER;
 \connect regress_jobq
 SELECT left(outcome($$SELECT jobq.enqueue('q')$$), 5);
--- A repair that is rolled back does not count.
+-- A rolled-back ownership fix is not cached.
 BEGIN;
 ALTER FUNCTION jobq.fence OWNER TO :"bootstrap";
 SELECT jobq.enqueue('q') > 0;

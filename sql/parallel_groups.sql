@@ -1,7 +1,7 @@
--- Parallel groups: a limit for each key, fair turns, and priorities within a group.
+-- Parallel groups: per-key concurrency limits, fair scheduling, and priorities within a group.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
--- Adds the jobs KEY1 .. KEYn to a group.
+-- Enqueue jobs KEY1 .. KEYn in a group.
 CREATE FUNCTION fill(queue text, key text, n int, priority int DEFAULT NULL, prefix text DEFAULT NULL)
 	RETURNS bigint LANGUAGE sql AS $$
 	SELECT count(*) FROM jobq.enqueue_many($1, (SELECT jsonb_agg(coalesce($5, $2) || i) FROM generate_series(1, $3) i),
@@ -18,7 +18,7 @@ BEGIN
 END
 $$;
 
--- A group has at most so many leases, and the end of one makes room at once.
+-- A group holds at most group_concurrency leases, and finishing one frees a slot immediately.
 SELECT fresh('group_concurrency => 2');
 SELECT group_concurrency, on_retry, on_dead FROM jobq.queues;
 SELECT fill('q', 'a', 5), fill('q', 'b', 1);
@@ -34,10 +34,10 @@ SELECT unnest(regexp_matches(jobq.metrics(), '^jobq_queue_groups_\w+{.*} [1-9]',
 SELECT done('a2');
 SELECT * FROM tenants;
 SELECT take('q', 10);
--- a job that joins a group with room does not wait for the end of another one
+-- A new job can start immediately if its group has a free slot.
 SELECT fill('q', 'b', 2, prefix => 'more');
 SELECT take('q', 10);
--- the limit changes at once, and a lower one stops no job
+-- Limit changes take effect immediately, but lowering the limit does not interrupt active jobs.
 SELECT jobq.alter_group('q', 'a', concurrency => 3);
 SELECT take('q', 10);
 SELECT jobq.alter_group('q', 'a', concurrency => 1);
@@ -48,11 +48,13 @@ SELECT take('q', 10);
 SELECT jobq.alter_group('q', 'a', reset => '{concurrency}');
 SELECT take('q', 10);
 SELECT done('a4'), done('a5'), done('b1'), done('more1'), done('more2');
--- after alter_queue(), the scheduler looks at the groups, and an end that finds one locked leaves a receipt
+-- Wait for cleanup. The scheduler rechecks groups after alter_queue(), and a completion that finds
+-- its group locked leaves a recheck request.
 CALL becomes_true('SELECT groups + delayed = 0 FROM left_over');
 SELECT * FROM left_over, (SELECT count(*) AS uses FROM jobq_internal.group_use) u;
 
--- Turns: one tenant can fill a call, two share it, and a weight gives more turns.
+-- One group can fill a whole dequeue, two share it equally, and a higher weight gets a larger
+-- share.
 SELECT fresh('group_concurrency => 100');
 SELECT fill('q', 'a', 90);
 SELECT take('q', 4);
@@ -63,7 +65,7 @@ SELECT take('q', 3);
 SELECT jobq.alter_group('q', 'b', weight => 3);
 SELECT group_key, count(*) FROM jobq.dequeue('q', 40) GROUP BY 1 ORDER BY 1;
 SELECT 'SELECT take(''q'')' FROM generate_series(1, 8) \gexec
--- the jobs of one lease take one place, and end in their order
+-- A multi-job lease uses one slot, and its jobs finish in order.
 SELECT fresh('group_concurrency => 2');
 SELECT fill('q', 'a', 9);
 SELECT take('q', 10, 3);
@@ -73,7 +75,7 @@ SELECT released('a2');
 SELECT * FROM backlogs;
 SELECT take('q', 10, 3);
 
--- Priorities: the most urgent job comes first, and its group has its priority.
+-- Within a group, the most urgent job runs first and determines the group's priority.
 SELECT fresh('group_concurrency => 10');
 SELECT fill('q', 'a', 4), fill('q', 'b', 4);
 SELECT take('q', 2);
@@ -82,11 +84,11 @@ SELECT take('q');
 SELECT jobq.alter_job(id('a4'), priority => -10) \g /dev/null
 SELECT jobq.cancel(id('urgent2'));
 CALL drain('q');
--- a call ends rather than pass the next priority of a group
+-- A dequeue returns fewer jobs rather than skip over a group's next priority level.
 SELECT fill('q', 'a', 1, 1, 'first'), fill('q', 'a', 2, 2), fill('q', 'b', 2, 9);
 SELECT take('q', 4);
 SELECT take('q', 4);
--- more priorities than the row of a group has room for
+-- Order is preserved when a group has more distinct priorities than its group_use row can track.
 SELECT fresh('group_concurrency => 1');
 SELECT count(jobq.enqueue('q', to_jsonb(i * 37 % 101), priority => i * 37 % 101, group_key => 'a'))
 	FROM generate_series(1, 100) i;
@@ -99,7 +101,7 @@ CALL drain('q', NULL) \gset
 SELECT :'jobs' = string_agg(i::text, ' ' ORDER BY i) AS in_order
 	FROM (SELECT generate_series(2, 100) UNION SELECT 50.5) s (i);
 
--- A job that fails, is released, waits or dies holds up no other job, and takes no place.
+-- A failed, released, suspended or dead job neither blocks the group nor occupies a slot.
 SELECT fresh('group_concurrency => 1');
 SELECT fill('q', 'a', 6);
 SELECT take('q'), failed('a1');
@@ -112,23 +114,23 @@ SELECT * FROM backlogs;
 SELECT jobq.signal(id('a5'), 'approved');
 SELECT run_now(ARRAY[id('a1'), id('a4')]), jobq.redrive('q');
 CALL drain('q');
--- a lease that expires makes room, and its worker can still complete the job
+-- An expired lease frees its slot, and the worker can still complete the job.
 SELECT fill('q', 'a', 2, prefix => 'slow');
 SELECT take('q', lease => '1 ms');
 CALL becomes_true($$SELECT state = 'ready' FROM jobq.groups$$);
 SELECT take('q');
 SELECT done('slow1');
--- so does a job that has expired before its start, when the claim commits
+-- If a dequeue finds a job past its TTL, the slot is freed when the dequeue commits.
 SELECT done('slow2');
 SELECT jobq.pause_queue('q');
 SELECT jobq.enqueue('q', '"stale"', group_key => 'b', expires_in => '1 h') > 0,
 	jobq.enqueue('q', '"good"', group_key => 'b') > 0;
-UPDATE jobq_internal.job SET expires = created WHERE expires IS NOT NULL; -- the scheduler does not learn of this
+UPDATE jobq_internal.job SET expires = created WHERE expires IS NOT NULL; -- without notifying the scheduler
 SELECT jobq.resume_queue('q');
 SELECT take('q');
 SELECT take('q');
 
--- A pause keeps the count of the leases, and a rate limit spaces the starts.
+-- The lease count survives a pause, and rate limits and cool-downs apply to parallel groups.
 SELECT fresh('group_concurrency => 2');
 SELECT fill('q', 'a', 4);
 SELECT take('q');
@@ -145,13 +147,13 @@ SELECT take('q', 10);
 SELECT fill('q', 'c', 1);
 SELECT jobq.cool_down('q', '1 h', 'c');
 SELECT state FROM tenants WHERE group_key = 'c';
--- a drained worker has no group to give up
+-- drain_worker() has no parallel groups to hand over, since no worker holds one exclusively.
 SELECT fill('q', 'b', 1);
 SELECT take('q', worker => 'w');
 SELECT jobq.drain_worker('w'), extended('b1');
 SELECT jobq.undrain_worker('w');
 
--- Handlers in the database keep the limit.
+-- In-database handlers obey group_concurrency.
 SELECT fresh('group_concurrency => 2');
 CREATE TABLE seen (active int);
 CREATE FUNCTION look(job jobq.delivery) RETURNS void LANGUAGE sql AS
@@ -160,7 +162,7 @@ SELECT jobq.set_handler('q', 'look', concurrency => 4), fill('q', 'a', 200);
 CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.job_group)$$);
 SELECT count(*), max(active) <= 2 AS within_limit FROM seen;
 
--- verify() finds damage. Group a is parked, and group b is ready.
+-- verify() detects corrupted group state. Group a is parked at its limit, and group b is ready.
 SELECT fresh('group_concurrency => 2');
 SELECT fill('q', 'a', 3), fill('q', 'b', 2, 2000);
 SELECT take('q', 2);
@@ -180,7 +182,7 @@ SELECT statement, breaks(statement) FROM unnest(ARRAY[
 	'UPDATE jobq_internal.group_use SET heads[1] = heads[1] + 1',
 	'UPDATE jobq_internal.ready SET from_group_seq = from_group_seq + 1']) statement;
 
--- Savepoints, and the transaction of a test.
+-- Slots are counted correctly across savepoints and after test_settle().
 SELECT fresh('group_concurrency => 2');
 SELECT fill('q', 'a', 3);
 BEGIN;
@@ -200,7 +202,8 @@ ROLLBACK;
 SELECT jobq.purge_queue('q');
 SELECT * FROM tenants;
 
--- Settings that do not fit.
+-- Incompatible settings are rejected, and a queue cannot switch group modes while its groups have
+-- jobs.
 SELECT jobq.alter_queue('q', reset => '{group_concurrency}');
 SELECT jobq.alter_queue('q', on_retry => 'hold');
 SELECT jobq.alter_queue('q', isolate_above => 5);

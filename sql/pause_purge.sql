@@ -1,4 +1,5 @@
--- pause_queue() notes who has paused a queue, when and why; purge_queue() can delete the jobs of a queue in steps.
+-- pause_queue() records who paused a queue, when and why. purge_queue() can delete jobs
+-- incrementally.
 \i sql/include/setup.sql
 
 \set VERBOSITY terse
@@ -23,20 +24,20 @@ SELECT jobq.pause_queue('a', 'the provider is down');
 RESET ROLE;
 SELECT jobq.pause_queue('b');
 SELECT * FROM pauses();
--- once more: only another reason changes something
+-- Pausing again changes nothing, unless a new reason is given.
 SELECT jobq.pause_queue('a'), jobq.pause_queue('b', reason => 'night');
 SELECT * FROM pauses();
 SELECT jobq.enqueue('a') > 0 AS waits;
 SELECT kind, began_at IS NOT NULL AS since, masked(message) FROM jobq.problems();
 
--- resumed, and rolled back
+-- Resuming removes the pause record, unless it is rolled back.
 BEGIN;
 SELECT jobq.resume_queue('a');
 ROLLBACK;
 SELECT jobq.resume_queue('b');
 SELECT * FROM pauses();
 SELECT count(*) FROM jobq_internal.pause;
--- a group: with and without jobs, and not if it was paused before
+-- Group pauses are recorded too, even for empty groups. Resuming an unpaused group is a no-op.
 SELECT jobq.enqueue('b', group_key => 'g') AS job \gset
 SET ROLE regress_jobq_operator;
 SELECT outcome($$SELECT jobq.pause_group('b', 'g')$$), jobq.pause_group('a', 'idle');
@@ -49,10 +50,10 @@ SELECT group_key, as_postgres(paused_by) AS paused_by, reason FROM jobq_internal
 SELECT jobq.resume_group('b', 'g'), jobq.resume_group('a', 'idle'), jobq.resume_group('a', 'other');
 SELECT group_key, as_postgres(paused_by) AS paused_by, reason FROM jobq_internal.pause ORDER BY 1;
 SELECT jobq.purge_queue('b');
--- a queue that was paused by a change of the table
+-- A queue that was paused by a direct UPDATE has no pause details.
 UPDATE jobq_internal.queue SET paused = true WHERE name = 'b';
 SELECT * FROM pauses();
--- a queue that is dropped
+-- Dropping a queue removes its pause records.
 SELECT jobq.drop_queue('a', force => true), jobq.drop_queue('b');
 SELECT count(*) FROM jobq_internal.pause;
 DROP ROLE regress_jobq_operator;
@@ -62,7 +63,7 @@ SELECT outcome($$SELECT jobq.pause_queue('q', '')$$),
 	outcome($$SELECT jobq.pause_queue('q', repeat('x', 1001))$$),
 	outcome($$SELECT jobq.pause_queue('none', 'x')$$);
 
--- purge in steps: ready, groups, delayed, pending, dead, completed
+-- With max_jobs, jobs are purged in this order: ready, grouped, delayed, pending, dead, completed.
 SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3]');
 SELECT count(*) FROM jobq.dequeue('q', 3) d, jobq.fail(d.job_id, d.token, 'x');
 SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3]');

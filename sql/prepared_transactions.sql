@@ -1,4 +1,4 @@
--- Two-phase commit. What jobq refuses to prepare is in the tests of each subject.
+-- Two-phase commit. Each feature's own tests cover the calls that cannot be prepared.
 \i sql/include/setup.sql
 SELECT current_setting('max_prepared_transactions')::int = 0 AS skip \gset
 \if :skip
@@ -8,7 +8,7 @@ SELECT current_setting('max_prepared_transactions')::int = 0 AS skip \gset
 \i sql/include/dependencies.sql
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h');
 
--- Two-phase commit: an enqueue takes part, a dequeue does not.
+-- Enqueues and completions can be prepared, but dequeues cannot.
 BEGIN;
 SELECT jobq.enqueue('work', '"prepared"') AS job \gset
 PREPARE TRANSACTION 'regress_jobq_1';
@@ -33,10 +33,11 @@ SELECT payload FROM jobq.dequeue('work');
 PREPARE TRANSACTION 'regress_jobq_3';
 SELECT state, attempt FROM jobq.job(:job);
 SELECT attempt, jobq.complete(job_id, token) FROM jobq.dequeue('work');
--- the counters are right again when the prepared transactions are gone
+-- The counters become exact again once the prepared transactions are resolved.
 CALL becomes_true('SELECT exact AND ready = 0 AND active = 0 FROM jobq.queues WHERE queue = ''work''');
 
--- A transaction that changes no group can be prepared. It has not changed one if it has cancelled its own job.
+-- Enqueueing a grouped job and cancelling it leaves the group unchanged, so the transaction can be
+-- prepared.
 SELECT count(*) FROM jobq.enqueue_many('work', '["g1"]', group_keys => '{g}');
 BEGIN;
 SELECT jobq.cancel(jobq.enqueue('work', group_key => 'g'));
@@ -47,7 +48,8 @@ CALL becomes_true($$SELECT state = 'ready' FROM jobq.job(id('free'))$$);
 CALL becomes_true($$SELECT exact FROM jobq.queues WHERE queue = 'work'$$);
 SELECT take('work', 2, wait => '30 s'), done('g1'), done('free');
 
--- Running claims would not learn of a new limit or a pause at COMMIT PREPARED.
+-- Limit changes, pauses and cool-downs cannot be prepared, because concurrent dequeues would not
+-- notice them at COMMIT PREPARED.
 BEGIN;
 SELECT jobq.alter_queue('work', concurrency => 1);
 PREPARE TRANSACTION 'regress_jobq_limits';
@@ -64,8 +66,8 @@ SELECT jobq.open_batch('work', '"batch"') > 0 AS job;
 PREPARE TRANSACTION 'regress_jobq_batch';
 ROLLBACK PREPARED 'regress_jobq_batch';
 
--- The completion of a job without dependents can be prepared. A job that begins to wait for it
--- meanwhile does not wait for ever.
+-- A completion can be prepared if the job has no dependents. A dependent that is added in the
+-- meantime becomes ready after COMMIT PREPARED.
 SELECT jobq.create_queue('fresh');
 SELECT jobq.enqueue('fresh', '"p"') > 0 AS job;
 SELECT take('fresh');
@@ -77,7 +79,8 @@ SELECT state FROM jobq.job(id('q'));
 COMMIT PREPARED 'regress_jobq_dependency';
 CALL becomes_true($$SELECT state = 'ready' FROM jobq.job(id('q'))$$);
 SELECT waits();
--- An open transaction may have named such a job, so its outcome outlasts a short history.
+-- A prepared completion's outcome is retained beyond a short history, because an open transaction
+-- may depend on the job.
 SELECT jobq.alter_queue('fresh', keep_completed => '1 s'), jobq.enqueue('fresh', '"brief"') AS job \gset
 SELECT take('fresh');
 BEGIN;
@@ -87,9 +90,9 @@ COMMIT PREPARED 'regress_jobq_dependency';
 SELECT count(*) AS kept FROM jobq_internal.outcome WHERE job_id = :job;
 SELECT jobq.drop_queue('fresh', force => true);
 
--- The same for the first dependents that the jobs of a queue ever have, with each value of
--- after_dead. A job has ended in the queue before, so the server knows that there are no
--- dependents, and the prepared transaction does not look for them again.
+-- Check a queue's very first dependents, with each after_dead policy. Completing one job beforehand
+-- lets the server cache that the queue has no dependents, so the prepared transaction does not
+-- check for them.
 CREATE PROCEDURE take_second(name text) LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM jobq.create_queue(name, max_attempts => 1), jobq.create_queue('dependents');
@@ -105,7 +108,7 @@ CREATE FUNCTION add_dependents(job text) RETURNS bigint LANGUAGE sql AS $$
 	SELECT count(jobq.enqueue('dependents', to_jsonb(p), after => ids(job), after_dead => p))
 	FROM unnest('{wait,cancel,run}'::text[]) p
 $$;
--- A completion is prepared, and committed later.
+-- Committing a prepared completion makes all dependents ready.
 CALL take_second('completes');
 BEGIN;
 SELECT done('completes');
@@ -116,7 +119,7 @@ SELECT states('dependents');
 COMMIT PREPARED 'regress_jobq_first';
 CALL becomes_true($$SELECT states('dependents') = 'wait ready, cancel ready, run ready'$$);
 SELECT jobq.drop_queue('dependents', force => true);
--- A failure is prepared, and committed later.
+-- Committing a prepared failure applies each dependent's after_dead policy.
 CALL take_second('dies');
 BEGIN;
 SELECT failed('dies');
@@ -127,7 +130,7 @@ SELECT states('dependents');
 COMMIT PREPARED 'regress_jobq_first';
 CALL becomes_true($$SELECT states('dependents') = 'wait pending, cancel cancelled, run ready'$$);
 SELECT jobq.drop_queue('dependents', force => true);
--- A completion is prepared, and rolled back.
+-- Rolling back a prepared completion leaves the dependents pending.
 CALL take_second('undone');
 BEGIN;
 SELECT done('undone');
@@ -140,7 +143,7 @@ SELECT states('dependents');
 SELECT done('undone');
 SELECT states('dependents');
 SELECT jobq.drop_queue('dependents', force => true);
--- A completion is prepared and committed before the dependents come.
+-- Dependents that are added after COMMIT PREPARED are ready immediately.
 CALL take_second('earlier');
 BEGIN;
 SELECT done('earlier');
@@ -151,7 +154,7 @@ SELECT add_dependents('earlier');
 SELECT states('dependents');
 SELECT jobq.drop_queue('dependents', force => true);
 
--- Two replacements of an active job are prepared, and then its end.
+-- Replacing an active job and completing it can both be prepared. The latest replacement then runs.
 SELECT jobq.create_queue('keyed', lease => '1 h');
 SELECT jobq.enqueue('keyed', '1', unique_key => 'k') > 0 AS put;
 SELECT job_id, token FROM jobq.dequeue('keyed') \gset

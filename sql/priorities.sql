@@ -1,7 +1,7 @@
--- In which order jobs are taken.
+-- The order in which jobs are dequeued.
 \i sql/include/setup.sql
 
--- Takes n jobs, one transaction each, and tells their payloads in order.
+-- Dequeue n jobs, each in its own transaction, and return their payloads in order.
 CREATE PROCEDURE take(queue text, n int, INOUT payloads text DEFAULT NULL) LANGUAGE plpgsql AS $$
 DECLARE
 	taken text;
@@ -15,29 +15,30 @@ BEGIN
 END
 $$;
 
--- The smaller number first; among equals first in, first out.
+-- Lower priority numbers run first, and equal priorities run in FIFO order.
 SELECT jobq.create_queue('line');
 SELECT count(jobq.enqueue('line', to_jsonb(p || '.' || n), priority => p))
 	FROM generate_series(1, 3) n, unnest('{5,-7,1000,0,32767,-32768}'::int[]) p;
 CALL take('line', 20);
 
--- The default is 1000.
+-- The default priority is 1000.
 SELECT count(jobq.enqueue('line', to_jsonb(coalesce(p::text, 'default')), priority => p))
 	FROM unnest('{1001,NULL,999,1000}'::int[]) p;
 CALL take('line', 5);
 
--- The jobs of one call come in the same order.
+-- A multi-job dequeue also returns jobs in priority order.
 SELECT count(jobq.enqueue('line', to_jsonb(p), priority => p)) FROM unnest('{3,1,2,1,3,2}'::int[]) p;
 SELECT payload FROM jobq.dequeue('line', 4);
 SELECT payload FROM jobq.dequeue('line', 4);
 
--- A job that comes later and is more urgent goes first; what is taken stays taken.
+-- A more urgent job overtakes waiting jobs, but does not preempt an active one.
 SELECT count(*) FROM jobq.enqueue_many('line', '["a", "b"]', priority => 10);
 CALL take('line', 1);
 SELECT count(*) FROM jobq.enqueue_many('line', '["c"]', priority => 9);
 CALL take('line', 3);
 
--- Ten priorities at once, jobs coming and going: always the least number there is, and the oldest of it.
+-- With random enqueues and dequeues across ten priorities, dequeue() always returns the oldest of
+-- the most urgent jobs.
 SELECT jobq.create_queue('ten', lease => '1 day');
 DO $$
 DECLARE
@@ -60,7 +61,7 @@ END
 $$;
 SELECT ready, enqueued_total = active AS all_taken FROM jobq.queues WHERE queue = 'ten';
 
--- A returned job keeps its priority.
+-- A released job keeps its priority.
 SELECT jobq.create_queue('back');
 SELECT count(*) FROM jobq.enqueue_many('back', '["x"]', priority => 5);
 SELECT jobq.release(job_id, token) FROM jobq.dequeue('back');
@@ -68,7 +69,8 @@ SELECT count(*) FROM jobq.enqueue_many('back', '["y"]', priority => 4);
 SELECT payload, priority, attempt FROM jobq.dequeue('back');
 SELECT payload, priority, attempt FROM jobq.dequeue('back');
 
--- Among equals those that come back go before fresh ones, but not always: a fresh one at least every eighth time.
+-- At equal priority, released jobs go before new ones, except that every eighth dequeue prefers a
+-- new job.
 SELECT jobq.create_queue('lanes');
 SELECT count(*) FROM jobq.enqueue_many('lanes', (SELECT jsonb_agg('back ' || n) FROM generate_series(1, 40) n));
 SELECT status, count(*)
@@ -92,18 +94,18 @@ SELECT kind, count(*), bool_and(follows) AS in_order
 	FROM (SELECT kind, number = row_number() OVER (PARTITION BY kind ORDER BY n) AS follows
 		FROM taken) t
 	GROUP BY kind ORDER BY kind;
--- a more urgent fresh one goes before all that came back
+-- A more urgent new job goes before all released jobs.
 SELECT count(*) FROM jobq.enqueue_many('lanes', '["urgent"]', priority => 999);
 CALL take('lanes', 1);
 
--- A due job comes at the priority it has.
+-- A delayed job keeps its priority when it becomes ready.
 SELECT jobq.create_queue('due');
 SELECT jobq.enqueue('due', '"less urgent"', priority => 9) AS a,
 	jobq.enqueue('due', '"later"', priority => 1, delay => '1 h') AS b \gset
 SELECT run_now(ARRAY[:b]);
 CALL take('due', 2);
 
--- Jobs due at the same time become ready in the order they were made.
+-- Jobs that are due at the same time become ready in enqueue order.
 SELECT now() + interval '200 ms' AS then \gset
 SELECT count(*), bool_and(status = 'inserted') AS ok
 	FROM jobq.enqueue_many('due', (SELECT jsonb_agg(n) FROM generate_series(1, 1000) n),
@@ -122,12 +124,12 @@ $$;
 SELECT count(*), bool_and(payload = to_jsonb(n)) AS in_order
 	FROM (SELECT payload, row_number() OVER () AS n FROM jobq.dequeue('due', 2000)) d;
 
--- However many jobs of one priority, those of a more urgent one are found at once.
+-- An urgent job goes ahead of a large backlog.
 SELECT jobq.create_queue('deep');
 SELECT count(*) FROM jobq.enqueue_many('deep', (SELECT jsonb_agg(n) FROM generate_series(1, 20000) n));
 SELECT jobq.enqueue('deep', '"urgent"', priority => 1) > 0 AS job;
 SELECT payload FROM jobq.dequeue('deep');
--- and the cost of a claim does not depend on settings of the planner or its statistics
+-- Dequeueing does not depend on planner settings or statistics.
 ANALYZE jobq_internal.ready, jobq_internal.job;
 SET enable_indexscan = off;
 SET enable_bitmapscan = off;

@@ -1,4 +1,5 @@
--- problems() has one row for each cause, with its severity and the jobs that wait because of it.
+-- problems() returns one row per root cause, with its severity and the number of jobs that it holds
+-- up.
 \i sql/include/setup.sql
 
 SET client_min_messages = warning;
@@ -14,7 +15,7 @@ CREATE VIEW shown AS
 		masked(message) AS message
 	FROM jobq.problems();
 
--- A silent worker has all slots, so the limit is no problem of its own.
+-- When a silent worker holds all slots, it is reported instead of the concurrency limit.
 SELECT count(*) FROM jobq.enqueue_many('hooks', '[1, 2, 3, 4, 5]');
 SELECT count(*) FROM jobq.dequeue('hooks', 2, worker => 'gone');
 SELECT jobq.test_clock('2 min') > now() AS later;
@@ -22,7 +23,7 @@ SELECT * FROM shown;
 SELECT jobq.test_clock('10 min') > now() AS later;
 SELECT * FROM shown;
 
--- Deaths are told apart by their errors. Two pending jobs wait for the same two of them, and count once.
+-- Dead jobs are grouped by error. A pending job that depends on two of them is counted once.
 SELECT jobq.pause_queue('reports'), jobq.enqueue('reports') > 0 AS waits;
 SELECT array_agg(jobq.enqueue('llm', to_jsonb('overloaded ' || i))) AS pages FROM generate_series(1, 3) i \gset
 SELECT count(jobq.enqueue('llm', to_jsonb(e))) FROM unnest('{refused,refused,torn,wet}'::text[]) e;
@@ -33,7 +34,8 @@ SELECT * FROM shown;
 SELECT outcome(fix) FROM jobq.problems() WHERE error LIKE 'overloaded%';
 SELECT kind, jobs, waiting FROM shown WHERE queue IN ('llm', 'docs');
 
--- The error of a problem has the kind of its dead letters, however it begins and however long it is.
+-- A problem's error has the same error kind as its dead jobs, even with leading whitespace or a
+-- long message.
 SELECT jobq.create_queue('odd', max_attempts => 1);
 SELECT count(jobq.enqueue('odd', to_jsonb(e)))
 	FROM unnest(ARRAY[E'\n  torn\nat line 3', repeat('12345 ', 50) || 'wet']) e;
@@ -41,7 +43,8 @@ SELECT count(jobq.fail(job_id, token, payload #>> '{}')) FROM jobq.dequeue('odd'
 SELECT left(p.error, 11), jobq._error_kind(p.error) = d.error_kind AS same_kind, length(p.message) < 300 AS short
 	FROM jobq.problems() p JOIN jobq.dead_letters d USING (job_id) WHERE p.queue = 'odd' ORDER BY 1;
 
--- A group is the cause only while it holds the job back. One that a worker could take is not.
+-- A group is only named as the cause while it holds jobs back, not while it is available to
+-- workers.
 SELECT jobq.create_queue('ordered'), jobq.create_queue('parallel', group_concurrency => 1);
 CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 SELECT count(jobq.enqueue(q, group_key => 'acme')) FROM unnest('{ordered,parallel}'::text[]) q, generate_series(1, 3);
@@ -54,7 +57,8 @@ CREATE TABLE taken AS
 	FROM unnest('{ordered,parallel}'::text[]) q,
 		jobq.dequeue(q, group_batch => 1, lease => '1 day') d;
 SELECT * FROM cause;
--- The workers stop. While one of them is known to be up, it may just be busy elsewhere.
+-- When dequeues stop, no_worker is reported only if no worker is known to be alive, since it may be
+-- busy with another queue.
 SELECT bool_and(jobq.complete(job_id, token)) FROM taken;
 SELECT jobq.test_clock('2 hours 11 s') > now() AS later;
 SELECT jobq.report_worker('w', '{ordered,parallel}');

@@ -8,7 +8,7 @@ BEGIN
 	PERFORM jobq.enqueue('crm') FROM generate_series(1, jobs);
 	COMMIT;
 	FOR i IN 0 .. jobs / 1000 LOOP
-		-- Without an error, each job gets an error kind of its own.
+		-- If "error" is NULL, give each job a distinct error kind.
 		PERFORM jobq.fail(job_id, token,
 				coalesce(error, translate(job_id::text, '0123456789', 'ABCDEFGHIJ')))
 			FROM jobq.dequeue('crm', 1000);
@@ -24,7 +24,7 @@ FROM jobq._problems() p,
 WHERE p.kind = 'dead_jobs'
 ORDER BY p.jobs DESC;
 
--- Later deaths hide neither the start of an outage nor an earlier outage.
+-- Recent dead jobs hide neither the start of an outage nor an earlier outage.
 CALL die(7, 'disk full');
 CALL die(322, 'HTTP 503');
 CALL die(100, 'timeout');
@@ -35,7 +35,7 @@ CALL die(5000, 'timeout');
 CALL die(2, 'bad input');
 TABLE deaths;
 
--- With too many error kinds to visit, the start of the remainder is unknown.
+-- If there are too many error kinds to scan, the row for the remaining ones has no start time.
 CALL die(600, NULL);
 CALL die(50, 'timeout');
 SELECT error, more_jobs, began_at IS NOT NULL AS dated FROM jobq._problems()

@@ -1,12 +1,12 @@
--- problems() tells what keeps jobs from running, and the statement that fixes it. Each such
--- statement is run here, and fixes it.
+-- problems() reports what is keeping jobs from running, and suggests a fix. Run each fix to check
+-- that it works.
 \i sql/include/setup.sql
 
 \set VERBOSITY terse
 SET client_min_messages = warning;
 \pset null '(null)'
 
--- The problems without what differs from run to run.
+-- Return problems() with IDs and timestamps masked.
 CREATE FUNCTION trouble(min_wait interval DEFAULT '1 min', OUT kind text, OUT queue text,
 		OUT key text, OUT jobs bigint, OUT since boolean, OUT message text, OUT call text)
 	RETURNS SETOF record LANGUAGE sql AS $$
@@ -14,7 +14,7 @@ CREATE FUNCTION trouble(min_wait interval DEFAULT '1 min', OUT kind text, OUT qu
 		masked(p.fix)
 	FROM jobq.problems(min_wait) p
 $$;
--- Runs the fix of the only problem of a kind, also if it is a comment.
+-- Run the fix for the single problem of the given kind, even if it is commented out.
 CREATE FUNCTION fix(kind text) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
 	statement text;
@@ -32,7 +32,7 @@ SELECT jobq.create_queue('video', max_attempts => 9, backoff => 'fixed', backoff
 CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 SELECT * FROM trouble('0');
 
--- a group that a dead job blocks
+-- A group that is blocked by a dead job is reported, and the fix unblocks it.
 SELECT count(jobq.enqueue('orders', group_key => 'order-7')) FROM generate_series(1, 3);
 SELECT job_id, token FROM jobq.dequeue('orders') \gset
 SELECT jobq.fail(:job_id, :token, E'no stock\nat line 1');
@@ -41,7 +41,7 @@ SELECT fix('group_blocked');
 SELECT * FROM trouble();
 SELECT state, jobs FROM jobq.groups;
 
--- a paused queue
+-- A paused queue is only reported while it has waiting jobs.
 SELECT jobq.pause_queue('mail');
 SELECT * FROM trouble();
 SELECT jobq.enqueue('mail') > 0 AS waits;
@@ -49,7 +49,7 @@ SELECT * FROM trouble();
 SELECT fix('queue_paused');
 SELECT paused FROM jobq.queues WHERE queue = 'mail';
 
--- a limit, once jobs have waited for it
+-- A concurrency limit is reported once jobs have been waiting for min_wait.
 SELECT jobq.alter_queue('video', concurrency => 2);
 SELECT count(*) FROM jobq.enqueue_many('video', (SELECT jsonb_agg(i) FROM generate_series(1, 12) i));
 SELECT count(*) FROM jobq.dequeue('video', 5, lease => '2 hours', worker => 'w3');
@@ -58,7 +58,7 @@ SELECT * FROM trouble('0') WHERE queue = 'video';
 SELECT outcome(replace(ltrim(fix, '- '), '=> 2', '=> 20')) FROM jobq.problems('0') WHERE kind = 'concurrency';
 SELECT * FROM trouble('0') WHERE queue = 'video';
 
--- a worker that was killed under a lease of 2 hours
+-- A worker that was killed while holding a 2-hour lease is reported as silent.
 UPDATE jobq_internal.lease
 	SET started = started - interval '48 min 1 s', lease_until = lease_until - interval '48 min 1 s';
 SELECT * FROM trouble();
@@ -67,7 +67,8 @@ SELECT * FROM trouble();
 UPDATE jobq_internal.lease SET lease_until = lease_until - interval '10 min';
 SELECT fix('silent_worker');
 SELECT ready, active FROM jobq.queues WHERE queue = 'video';
--- one without a name, and one that extends its lease for a shorter time than it has left
+-- Unnamed workers are reported too. extend() counts as a heartbeat even if it asks for less than
+-- the remaining time.
 SELECT job_id, token FROM jobq.dequeue('video', lease => '2 hours') \gset
 UPDATE jobq_internal.lease SET started = started - interval '1 hour', lease_until = lease_until - interval '1 hour';
 SELECT * FROM trouble();
@@ -77,7 +78,8 @@ UPDATE jobq_internal.lease SET started = started - interval '30 min', lease_unti
 SELECT * FROM trouble();
 SELECT fix('silent_worker');
 SELECT ready, active FROM jobq.queues WHERE queue = 'video';
--- not one whose lease of a group ends with the run timeout, because its extensions leave no trace
+-- A group lease that already runs to its deadline is not reported as silent, because heartbeats do
+-- not change it.
 SELECT jobq.alter_queue('orders', group_lease => '1 hour', timeout => '70 min');
 SELECT job_id, token FROM jobq.dequeue('orders') \gset
 UPDATE jobq_internal.lease
@@ -87,7 +89,7 @@ SELECT * FROM trouble();
 SELECT jobs, last_heartbeat_at FROM jobq.workers WHERE queue = 'orders';
 SELECT jobq.release(:job_id, :token);
 
--- dead jobs: the call names them
+-- Dead jobs are reported, and the fix redrives them.
 SELECT count(*) FROM jobq.enqueue_many('mail', '[{}, {}]');
 SELECT count(*) FROM jobq.dequeue('mail', 3) d, jobq.fail(d.job_id, d.token, 'the payload has no "amount"');
 SELECT * FROM trouble();
@@ -97,7 +99,7 @@ SELECT count(*) FROM jobq.dequeue('mail', 3) d, jobq.fail(d.job_id, d.token, 'th
 UPDATE jobq_internal.dead_letter SET died = died - interval '1 hour';
 SELECT * FROM trouble();
 
--- jobs that wait for one that is dead, and for one that is cancelled
+-- Jobs that are stuck behind a dead or cancelled dependency are reported.
 SELECT min(id) AS dead FROM jobq_internal.dead_letter \gset
 SELECT jobq.enqueue('mail', delay => '1 hour') AS later \gset
 SELECT count(jobq.enqueue('orders', after => ARRAY[:dead])) FROM generate_series(1, 2);
@@ -109,7 +111,8 @@ SELECT * FROM trouble();
 SELECT fix('stuck_jobs');
 SELECT pending FROM jobq.queues WHERE queue = 'orders';
 
--- old jobs for which a worker has no handler, with and without a group; other releases do not count
+-- Old jobs that were released with no_handler are reported, grouped or not. Other releases are
+-- ignored.
 SELECT jobq.create_queue('typos');
 SELECT count(jobq.enqueue('typos', name => n, group_key => g))
 	FROM (VALUES ('sned', NULL), ('sned', 'g'), ('sned', 'g'), (NULL, NULL), ('busy', NULL)) x (n, g);
@@ -120,7 +123,7 @@ SELECT count(jobq.release(job_id, token, '1 hour',
 SELECT * FROM trouble() WHERE queue = 'typos';
 UPDATE jobq_internal.job SET created = created - interval '10 min' WHERE returned IS NOT NULL;
 SELECT * FROM trouble() WHERE queue = 'typos' ORDER BY key;
--- Such a job waits for one to two hundredths of its age, within bounds.
+-- A no_handler release adds a delay of 1-2% of the job's age, with a minimum and a maximum.
 SELECT count(jobq.enqueue('typos', name => age)) FROM unnest('{0 s,500 s,1 day}'::text[]) age;
 UPDATE jobq_internal.job SET created = created - name::interval WHERE name ~ '^\d';
 SELECT jobq.clock() AS before \gset
@@ -134,7 +137,7 @@ SELECT name,
 	ORDER BY name;
 SELECT jobq.drop_queue('typos', force => true);
 
--- nobody asks for jobs
+-- A queue with waiting jobs and no recent dequeue is reported as having no worker.
 SELECT jobq.complete_many(array_agg(job_id), array_agg(token)) IS NOT NULL AS done
 	FROM jobq.dequeue('orders', 9, group_batch => 9);
 SELECT jobq.purge_queue('mail');
@@ -146,7 +149,7 @@ SELECT job_id, token FROM jobq.dequeue('idle') \gset
 SELECT * FROM trouble('0') WHERE kind = 'no_worker' AND queue = 'idle';
 SELECT jobq.release(:job_id, :token);
 
--- handlers
+-- Stopped handlers are reported, and the fix restarts them.
 CREATE FUNCTION handle(jsonb) RETURNS void LANGUAGE sql AS '';
 SELECT jobq.stop_handlers();
 SELECT jobq.set_handler('idle', 'handle');
@@ -154,11 +157,11 @@ SELECT * FROM trouble('0') WHERE queue = 'idle';
 SELECT fix('handlers_stopped');
 CALL becomes_true('SELECT completed_total = 1 FROM jobq.queues WHERE queue = ''idle''');
 
--- schedules
+-- A schedule without a next run time is reported as broken.
 SELECT jobq.schedule('nightly', '@daily', 'mail') > now() AS later;
 UPDATE jobq_internal.schedule SET next_run = NULL, last_error = 'unrecognized time zone "Mars"';
 SELECT * FROM trouble();
--- its job can run, but this fixes nothing
+-- Running a broken schedule manually works, but does not repair it.
 SELECT jobq.run_schedule('nightly') > 0 AS enqueued;
 SELECT kind, message FROM trouble();
 UPDATE jobq_internal.schedule SET timezone = 'Mars';
@@ -174,7 +177,7 @@ SELECT fix('failed_schedule') ~ '^\d+$' AS enqueued;
 SELECT * FROM trouble();
 SELECT jobq.unschedule('nightly');
 
--- many leases that expire
+-- Frequent lease expiry is reported once ten leases have expired.
 SELECT jobq.create_queue('slow', max_attempts => 99, backoff => 'fixed', backoff_base => '0');
 SELECT count(*) FROM jobq.enqueue_many('slow', '[1, 2, 3, 4, 5, 6, 7, 8, 9, 10]');
 SELECT count(d.*) FROM generate_series(1, 9) n, LATERAL (SELECT job_id FROM jobq.dequeue('slow', worker => 'w' || n)) d;
@@ -185,7 +188,7 @@ SELECT jobq.end_leases('w10');
 SELECT * FROM trouble();
 SELECT jobq.drop_queue('slow', force => true);
 
--- a paused group, only while jobs wait in it
+-- A paused group is only reported while it has waiting jobs.
 SELECT jobq.pause_group('orders', 'order-8');
 SELECT * FROM trouble();
 SELECT jobq.enqueue('orders', group_key => 'order-8') > 0 AS waits;
@@ -193,7 +196,8 @@ SELECT * FROM trouble();
 SELECT fix('group_paused');
 SELECT * FROM trouble();
 
--- who may read no queue sees nothing, not even of the server
+-- A role only sees problems for queues that it can read. Without any, it does not even see
+-- server-wide problems.
 CREATE ROLE regress_jobq_reader;
 CREATE ROLE regress_jobq_producer;
 SELECT jobq.grant_queue('mail', 'regress_jobq_reader', '{consume}'),
@@ -207,7 +211,7 @@ SET ROLE regress_jobq_producer;
 SELECT kind, queue, jobs FROM jobq.problems();
 RESET ROLE;
 
--- arguments
+-- min_wait must not be NULL or negative.
 SELECT outcome('SELECT jobq.problems(NULL)'), outcome($$SELECT jobq.problems('-1 s')$$);
 
 SELECT jobq.revoke_queue('mail', 'regress_jobq_reader', '{consume}'),

@@ -1,8 +1,8 @@
 -- progress: reporting a running job's progress.
 \i sql/include/setup.sql
 
--- The WAL that a statement writes, in bytes. Three tries, because the first change of a page after
--- a checkpoint writes all of it.
+-- Return the WAL bytes that a statement writes. Use the minimum of three runs to exclude full-page
+-- writes after a checkpoint.
 CREATE FUNCTION wal_bytes(statement text) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
 	plan json;
@@ -17,7 +17,7 @@ END
 $$;
 SELECT jobq.create_queue('q', lease => '10 min', backoff => 'fixed', backoff_base => '0');
 
--- Jobs that were taken together share a lease. A heartbeat does not write their progress again.
+-- Extending a shared lease does not rewrite its jobs' progress values.
 SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 64) n));
 CREATE TEMP TABLE hand AS SELECT payload::int AS n, job_id, token FROM jobq.dequeue('q', 64);
 SELECT count(DISTINCT token) AS leases FROM hand;
@@ -28,18 +28,19 @@ SELECT count(jobq.progress(job_id, token,
 SELECT wal_bytes(format('SELECT jobq.extend(%s, %s, ''{i} hours'')', job_id, token))
 		< 3000 AS few_bytes
 	FROM hand WHERE n = 1;
--- one row for each job, and the last value counts
+-- Each job has one progress row, which holds the latest value.
 SELECT jobq.progress(job_id, token, to_jsonb(n)), jobq.progress(job_id, token, to_jsonb(-n)) FROM hand WHERE n < 6;
 SELECT count(*), count(DISTINCT job_id) AS jobs FROM jobq_internal.step;
 SELECT n, progress FROM hand JOIN jobq.jobs USING (job_id) WHERE n < 6 ORDER BY n;
 
--- When a job ends, its row goes, however the job ends. The history keeps the value.
+-- The progress row is deleted when a job finishes. Completed and cancelled jobs keep the value in
+-- the history.
 SELECT jobq.complete(job_id, token) FROM hand WHERE n = 1;
 SELECT jobq.cancel(job_id), jobq.fail(job_id, token, 'stopped') FROM hand WHERE n = 2;
 SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM hand WHERE n = 3;
 SELECT n, state, progress FROM hand, jobq.job(job_id) WHERE n < 4 ORDER BY n;
 SELECT count(*) FROM jobq_internal.step JOIN hand USING (job_id) WHERE n < 4;
--- The next attempt starts without.
+-- A retry starts with no progress value.
 SELECT jobq.fail(job_id, token, 'broken') FROM hand WHERE n = 4;
 SELECT state, progress FROM hand, jobq.job(job_id) WHERE n = 4;
 SELECT job_id AS job, token FROM jobq.dequeue('q') \gset
@@ -49,7 +50,7 @@ SELECT progress FROM jobq.job(:job);
 SELECT jobq.release(:job, :token);
 SELECT delete_jobs(ARRAY[:job::bigint]);
 SELECT count(*) FROM jobq_internal.step WHERE job_id = :job;
--- a queue without history
+-- The progress row is also deleted in a queue without history.
 SELECT jobq.alter_queue('q', keep_completed => '0');
 SELECT jobq.complete(job_id, token) FROM hand WHERE n = 5;
 SELECT count(*) FROM jobq_internal.step JOIN hand USING (job_id) WHERE n = 5;
@@ -94,18 +95,18 @@ CREATE TEMP TABLE resumed AS SELECT job_id, token FROM jobq.dequeue('waits', 20)
 UPDATE waits SET resumed = shown(id);
 SELECT count(jobq.complete(job_id, token)) FROM resumed;
 SELECT name, group_key IS NOT NULL AS grouped, waiting, resumed, shown(id) FROM waits ORDER BY 1, 2;
--- The history also keeps it if the job is cancelled while it waits.
+-- Progress is kept in the history when a waiting job is cancelled.
 CALL start_waits();
 SELECT count(jobq.cancel(id)) FROM waits;
 SELECT DISTINCT name, shown(id) FROM waits ORDER BY 1;
--- Replacing a job clears it.
+-- Replacing a job clears its progress.
 SELECT jobq.enqueue('waits', unique_key => 'k') AS job \gset
 SELECT jobq.progress(job_id, token, '50'), jobq.release(job_id, token) FROM jobq.dequeue('waits');
 SELECT jobq.enqueue('waits', '2', unique_key => 'k', on_conflict => 'replace') = :job AS same_job;
 SELECT shown(:job);
 SELECT jobq.drop_queue(q, force => true) FROM unnest('{waits,children}'::text[]) q;
 
--- A rollback undoes it.
+-- Rolling back restores the previous progress value.
 SELECT jobq.create_queue('q');
 SELECT jobq.enqueue('q') > 0 AS job;
 SELECT job_id AS job, token FROM jobq.dequeue('q') \gset
@@ -117,7 +118,8 @@ ROLLBACK;
 SELECT progress FROM jobq.job(:job);
 SELECT jobq.complete(:job, :token);
 
--- What a handler says is visible at once, although its transaction has not committed. This one waits for a lock.
+-- An in-database handler's progress is visible before it commits. Advisory locks pause this handler
+-- after each update.
 CREATE FUNCTION slow(job jobq.delivery) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM jobq.progress(job.job_id, job.token, '"begun"');
@@ -137,9 +139,9 @@ SELECT progress FROM jobq.job(:job);
 SELECT count(*) FROM jobq_internal.step;
 SELECT pg_advisory_unlock(1);
 CALL becomes_true(format($$SELECT progress = '"on"' FROM jobq.jobs WHERE job_id = %s$$, :job));
--- nobody else reads it who may not read the job
+-- Uncommitted progress is hidden from roles that cannot read the job.
 CREATE ROLE regress_jobq_other;
-GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- the objects must be safe without this obstacle
+GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- security must not depend on schema privileges
 SELECT jobq.create_queue('other');
 SELECT jobq.grant_queue('other', 'regress_jobq_other', '{consume}');
 SELECT token FROM jobq_internal.lease \gset
@@ -147,7 +149,7 @@ SELECT jobq_internal.handler_progress(:job, :token);
 SET ROLE regress_jobq_other;
 SELECT jobq_internal.handler_progress(:job, :token) IS NULL AS hidden;
 RESET ROLE;
--- a larger value only after the commit
+-- A large progress value only becomes visible after the handler commits.
 SELECT pg_advisory_unlock(2);
 CALL becomes_true(format($$SELECT progress IS NULL FROM jobq.jobs WHERE job_id = %s$$, :job));
 SELECT state FROM jobq.job(:job);

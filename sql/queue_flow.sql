@@ -1,17 +1,16 @@
--- _queue_flow() returns what each queue has done in the last minutes and hours. The clock of this
--- test database moves on by itself only within a minute, and from minute to minute by test_clock().
+-- _queue_flow() returns each queue's recent activity by minute or by hour. The test uses
+-- test_clock() to control which minute each call falls in.
 \i sql/include/setup.sql
 
 \set VERBOSITY terse
 SET client_min_messages = warning;
 \pset null '(null)'
 
--- The beginning of an hour that has not come yet. A call of test_clock() with a time after it sets
--- the clock of all sessions.
+-- Start at the top of a future hour. at() sets every session's clock to an offset from that time.
 SELECT date_trunc('hour', now()) + interval '3 hours' AS start \gset
 CREATE FUNCTION at(start timestamptz, after interval) RETURNS boolean LANGUAGE sql AS
 	$$SELECT jobq.test_clock(start + after - clock_timestamp()) >= start + after$$;
--- The last elements of each array.
+-- Return the last n buckets of each series.
 CREATE FUNCTION flow(hours boolean, n int, OUT queue text, OUT enqueued bigint[],
 		OUT completed bigint[], OUT failed bigint[], OUT dead bigint[], OUT expired_leases bigint[],
 		OUT ready bigint[], OUT waited boolean[])
@@ -29,7 +28,7 @@ SELECT count(*) FROM jobq.enqueue_many('busy', '[1, 2, 3, 4, 5]');
 SELECT at(:'start', '1 min 1 s');
 SELECT count(jobq.complete(job_id, token)) FROM jobq.dequeue('busy', 2);
 SELECT count(*) FROM jobq.dequeue('busy') d, jobq.fail(d.job_id, d.token, 'x');
--- nothing for two minutes
+-- Two idle minutes show up as zero counts.
 SELECT at(:'start', '4 min 1 s');
 SELECT jobq.enqueue('busy') > 0 AS enqueued;
 SELECT * FROM flow(false, 5);
@@ -41,7 +40,7 @@ SELECT began_at = :'start'::timestamptz - interval '47 hours' AS since,
 		cardinality(enqueued) AS hours, enqueued[1] AS before_the_server
 	FROM jobq._queue_flow(true);
 
--- an hour later, the minutes are others, and so are the samples in their places
+-- An hour later, the per-minute buckets are reused without showing stale counts.
 SELECT at(:'start', '1 h 1 min 1 s');
 SELECT jobq.enqueue('busy') > 0 AS enqueued;
 SELECT * FROM flow(false, 3);
@@ -49,7 +48,7 @@ SELECT (SELECT sum(n) FROM unnest(enqueued) n) AS enqueued,
 		(SELECT sum(n) FROM unnest(completed) n) AS completed
 	FROM jobq._queue_flow() WHERE queue = 'busy';
 SELECT * FROM flow(true, 3);
--- three days later
+-- After three days, all activity has aged out, but the ready count is still reported.
 SELECT at(:'start', '3 days');
 SELECT * FROM flow(false, 2);
 SELECT (SELECT sum(n) FROM unnest(enqueued) n) AS enqueued, ready[1] AS ready

@@ -1,4 +1,4 @@
--- A role notices if another one has taken the name of its queue.
+-- create_queue() fails if another role already owns a queue with that name.
 \i sql/include/setup.sql
 \pset tuples_only on
 \pset format unaligned
@@ -20,22 +20,24 @@ SET ROLE regress_jobq_shop;
 SELECT jobq.create_queue('mail');
 SELECT c, outcome(format($$SELECT jobq.create_queue('mail', 5, on_conflict => %L)$$, c))
 	FROM unnest('{NULL,error,keep}'::text[]) c;
--- Every role trusts the superusers and the owner of the database.
+-- Queues owned by a superuser or the database owner are trusted, so they cause no error.
 SELECT jobq.create_queue('of superuser'), jobq.create_queue('of dba');
--- A change needs manage. Without any privilege, a role cannot even find out the settings.
+-- Changing settings requires the manage privilege. A role without any privilege cannot even probe
+-- their values.
 SELECT outcome($$SELECT jobq.create_queue('of dba', 25)$$);
 SET ROLE regress_jobq_dba;
 SELECT jobq.grant_queue('of dba', 'regress_jobq_shop', '{enqueue}');
 SET ROLE regress_jobq_shop;
 SELECT jobq.create_queue('of dba', 25), outcome($$SELECT jobq.create_queue('of dba', 5)$$);
--- The owner of the database need not trust the other roles.
+-- The database owner also gets the error for another role's queue, but that role's members do not.
 SET ROLE regress_jobq_dba;
 SELECT outcome($$SELECT jobq.create_queue('mail', 5)$$);
 SET ROLE regress_jobq_member;
 SELECT jobq.create_queue('mail');
 SELECT max_attempts FROM jobq.queues WHERE queue = 'mail';
 
--- These two names have the same hash on little-endian machines, so they would be the same limit.
+-- A hash collision gives no access to another role's limit. These two names collide on
+-- little-endian machines.
 \set mine 'the payment provider API'
 \set twin '000000297030K7&&A&"9.aPH'
 SET ROLE regress_jobq_shop;
@@ -45,7 +47,7 @@ SELECT outcome(format($$SELECT jobq.alter_queue('mail', rate_limit => 9, limit_n
 		:'twin')) LIKE '42501 %for limit%'
 	OR hashtextextended(:'mine', 0) <> hashtextextended(:'twin', 0);
 
--- A role that may no longer create queues cannot take a name with an old queue.
+-- A role that can no longer create queues cannot claim a name by renaming an old queue.
 RESET ROLE;
 REVOKE EXECUTE ON FUNCTION jobq.create_queue FROM regress_jobq_other;
 SET ROLE regress_jobq_other;

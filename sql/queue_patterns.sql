@@ -1,5 +1,5 @@
 \i sql/include/setup.sql
--- Workers can name their queues by a prefix.
+-- Workers can select queues with a prefix pattern.
 SELECT count(jobq.create_queue(q))
 FROM unnest('{mail,mail.eu,mail.us,mail.dead,mail.sql,sms}'::text[]) q;
 SELECT jobq.alter_queue('mail', dead_letter_queue => 'mail.dead');
@@ -11,13 +11,15 @@ CREATE FUNCTION taken(queues text[]) RETURNS text LANGUAGE sql AS $$
 	FROM jobq.dequeue_any(queues, 1000) WHERE jobq.release(job_id, token) IS NOT NULL
 $$;
 
--- A pattern leaves out dead letter queues and queues with handlers. Their names work.
+-- Patterns exclude dead-letter queues and queues with in-database handlers, which must be named
+-- explicitly.
 SELECT taken('{mail*}');
 SELECT taken('{*}');
 SELECT taken('{mail.*,mail.dead}');
 SELECT taken('{nothing*}');
 
--- A queue belongs to its most specific element. max_each counts the queues of a pattern together.
+-- Each queue is assigned to its most specific match. max_each limits the total across a pattern's
+-- queues.
 CREATE FUNCTION taken(queues text[], max_each int[]) RETURNS text LANGUAGE sql AS $$
 	SELECT string_agg(DISTINCT job ->> 8, ' ') || ': ' || count(*)
 	FROM jsonb_array_elements(jobq._dequeue_any(queues, 1000, NULL, NULL, NULL, NULL, NULL,
@@ -27,12 +29,12 @@ $$;
 SELECT taken('{*,mail.*,sms}', '{NULL,0,0}');
 SELECT taken('{mail.*}', '{70}');
 
--- No queue of a pattern always comes first.
+-- The queues that match a pattern are not always tried in the same order.
 SELECT count(DISTINCT (SELECT queue FROM jobq.dequeue_any('{mail.*}', 1 + 0 * i))) AS queues
 FROM generate_series(1, 45) i;
 CALL jobq.wait('{s*}', '0');
 
--- A name without a queue is empty for a role that may create it, and an error for others.
+-- A missing queue is treated as empty if the role can create it, and is an error otherwise.
 SELECT taken('{later,sms}');
 CREATE ROLE regress_jobq_worker;
 SELECT jobq.grant_queue('sms', 'regress_jobq_worker', '{consume}');

@@ -1,8 +1,8 @@
--- The view queues tells each role what it may do.
+-- The queues view shows the current role's privileges on each queue.
 \i sql/include/setup.sql
 SET client_min_messages = warning;
 SELECT jobq.create_queue('a'), jobq.create_queue('b');
-GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- the objects must be safe without this obstacle
+GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- security must not depend on schema privileges
 CREATE ROLE regress_jobq_one;
 CREATE ROLE regress_jobq_two;
 CREATE ROLE regress_jobq_both IN ROLE regress_jobq_one, regress_jobq_two;
@@ -14,11 +14,11 @@ SET ROLE regress_jobq_one;
 SELECT queue, privileges FROM jobq.queues ORDER BY 1;
 SET ROLE regress_jobq_both;
 SELECT queue, privileges FROM jobq.queues ORDER BY 1;
--- a member of pg_monitor sees all queues, and may change none
+-- pg_monitor sees all queues, but has no privileges on them.
 SET ROLE pg_monitor;
 SELECT queue, privileges FROM jobq.queues ORDER BY 1;
 RESET ROLE;
--- a revoke takes effect at once
+-- Revoking a privilege takes effect immediately.
 SELECT jobq.revoke_queue('a', 'regress_jobq_two', '{manage}');
 SET ROLE regress_jobq_both;
 SELECT queue, privileges FROM jobq.queues ORDER BY 1;

@@ -7,14 +7,16 @@ CREATE VIEW settings AS
 		d.name AS dead_letter_queue, q.max_payload_bytes, q.notify
 	FROM jobq_internal.queue q LEFT JOIN jobq_internal.queue d ON d.id = q.dead_letter_queue;
 
--- A queue is made once; the second time nothing changes.
+-- create_queue() returns false for an existing queue, and on_conflict => 'keep' leaves it
+-- unchanged.
 SELECT jobq.create_queue('mail');
 SELECT jobq.create_queue('mail', max_attempts => 9, on_conflict => 'keep');
 \x on
 SELECT * FROM settings WHERE name = 'mail';
 \x off
 
--- An existing queue gets the settings that the call names, unless on_conflict is keep or error.
+-- On an existing queue, create_queue() applies the given settings, unless on_conflict is 'keep' or
+-- 'error'.
 SELECT jobq.create_queue('again',
 	max_attempts => 9, lease => '1 min', dead_letter_queue => 'mail', on_conflict => 'error');
 SELECT jobq.enqueue('again') AS job \gset
@@ -39,15 +41,15 @@ SELECT outcome($$SELECT jobq.create_queue('mail', dead_letter_queue => 'again')$
 SELECT max_attempts, lease, timeout, dead_letter_queue FROM settings WHERE name IN ('again', 'mail') ORDER BY name;
 SELECT jobq.drop_queue('again', force => true);
 
--- Its defaults are those of the table.
+-- create_queue()'s defaults match the table's column defaults.
 INSERT INTO jobq_internal.queue (name, owner) VALUES ('by hand', 'nobody');
 SELECT count(DISTINCT to_jsonb(q) - '{id,name,owner,created}'::text[]) AS kinds FROM jobq_internal.queue q;
 SELECT jobq.drop_queue('by hand');
 
--- The first queue made this database the origin of its jobs.
+-- Creating the first queue recorded this database as the origin, which is how copies are detected.
 SELECT count(*), bool_and(o.id = i.id) FROM jobq_internal.origin o, jobq_internal.identity i;
 
--- Names: 1 to 128 bytes without control characters; case matters.
+-- Queue names are case-sensitive, 1 to 128 bytes long, and cannot contain control characters.
 SELECT label, outcome(format('SELECT jobq.create_queue(%L)', name))
 	FROM (VALUES ('null', NULL), ('empty', ''), ('128 bytes', repeat('x', 128)),
 		('129 bytes', repeat('x', 129)), ('129 bytes in 65 characters', repeat('ä', 64) || 'x'),
@@ -60,7 +62,7 @@ SELECT outcome($$SELECT jobq.pause_queue('MAIL')$$);
 SELECT outcome($$SELECT jobq.pause_queue(repeat('x', 1000))$$);
 SELECT outcome('SELECT jobq.pause_queue(NULL)');
 
--- Every setting is checked.
+-- Invalid settings are rejected.
 SELECT args, outcome('SELECT jobq.create_queue(''bad'', ' || args || ')')
 	FROM unnest(ARRAY[
 		'max_attempts => 0', 'max_attempts => 1000001',
@@ -83,14 +85,14 @@ SELECT jobq.create_queue('plain',
 	rate_interval => '1000 ms', on_retry => 'hold', on_dead => 'block', concurrency => NULL);
 SELECT count(*) FROM jobq_internal.queue WHERE name = 'bad';
 
--- The limits themselves.
+-- The minimum and maximum values are accepted.
 SELECT jobq.create_queue('widest', max_attempts => 1000000, lease => '30 days', timeout => '1 ms',
 	backoff => 'fixed', backoff_base => '0', backoff_cap => '0', keep_completed => '100 years',
 	keep_dead => '100 years', max_payload_bytes => 268435455, notify => true);
 SELECT jobq.create_queue('narrowest', max_attempts => 1, lease => '1 ms', backoff => 'linear',
 	backoff_base => '100 years', keep_completed => '0', keep_dead => '0', max_payload_bytes => 1);
 
--- create_queue can remove a setting, too. If nothing changes, it writes nothing.
+-- create_queue() can also reset settings, and writes nothing if they already have their defaults.
 SELECT jobq.create_queue('declared', concurrency => 2, max_attempts => 3, reset => '{rate_limit}');
 SELECT jobq.create_queue('declared', on_conflict => 'keep', reset => '{max_attempts}');
 SELECT jobq.create_queue('declared', reset => '{concurrency}');
@@ -104,7 +106,7 @@ SELECT jobq.create_queue('declared', reset => '{rate_limit,alert_dead}');
 SELECT num_nulls(rate_limit, rate_burst, alert_dead, alert_dead_interval) FROM jobq.queues WHERE queue = 'declared';
 SELECT jobq.drop_queue('declared');
 
--- alter_queue: null leaves a setting, reset puts it back.
+-- In alter_queue(), NULL leaves a setting unchanged and "reset" restores its default.
 SELECT jobq.alter_queue('mail', max_attempts => 5, timeout => '10 s', notify => true,
 	keep_dead => '1 day', backoff_cap => '1 h', dead_letter_queue => 'plain');
 SELECT max_attempts, timeout, notify, keep_dead, backoff_cap, dead_letter_queue, lease
@@ -119,7 +121,7 @@ SELECT args, outcome('SELECT jobq.alter_queue(' || args || ')')
 		$$'mail', dead_letter_queue => 'plain', reset => '{dead_letter_queue}'$$,
 		$$'mail', reset => '{paused}'$$, $$'mail', reset => '{lease,NULL}'$$, $$'no such'$$,
 		'NULL']) AS args;
--- all of them at once: as if it were new
+-- Resetting every setting makes the queue match a new one.
 SELECT jobq.alter_queue(
 	'mail',
 	reset => ARRAY(SELECT attname FROM pg_attribute
@@ -129,7 +131,7 @@ SELECT count(DISTINCT to_jsonb(q) - '{id,name,owner,created}'::text[]) AS kinds
 	FROM jobq_internal.queue q WHERE name IN ('mail', 'Mail');
 SELECT jobq.alter_queue('mail', reset => NULL);
 
--- Dead letters cannot go round in a circle.
+-- Dead-letter queues cannot form a cycle.
 SELECT jobq.create_queue('d1'), jobq.create_queue('d2', dead_letter_queue => 'd1'),
 	jobq.create_queue('d3', dead_letter_queue => 'd2');
 SELECT outcome($$SELECT jobq.alter_queue('d1', dead_letter_queue => 'd1')$$);
@@ -138,13 +140,13 @@ SELECT outcome($$SELECT jobq.alter_queue('d1', dead_letter_queue => 'd3')$$);
 SELECT outcome($$SELECT jobq.alter_queue('d3', dead_letter_queue => 'd1')$$);
 SELECT outcome($$SELECT jobq.alter_queue('d1', dead_letter_queue => 'no such')$$);
 
--- A queue that others send their dead letters to is not dropped, with force or without.
+-- A dead-letter queue that is in use cannot be dropped, even with force.
 SELECT outcome($$SELECT jobq.drop_queue('d1', force => true)$$);
 SELECT jobq.alter_queue('d3', reset => '{dead_letter_queue}');
 SELECT jobq.alter_queue('d2', reset => '{dead_letter_queue}');
 SELECT jobq.drop_queue('d1'), jobq.drop_queue('d2'), jobq.drop_queue('d3');
 
--- rename_queue: the jobs go along.
+-- A renamed queue keeps its jobs.
 SELECT jobq.enqueue('mail', '{"n": 1}') AS job \gset
 SELECT jobq.rename_queue('mail', 'post');
 SELECT queue FROM jobq.jobs WHERE job_id = :job;
@@ -154,18 +156,19 @@ SELECT args, outcome('SELECT jobq.rename_queue(' || args || ')')
 	FROM unnest(ARRAY[$$'mail', 'other'$$, $$'post', 'plain'$$, $$'post', 'post'$$, $$'post', ''$$,
 		$$'post', NULL$$, $$NULL, 'x'$$, $$'post', repeat('x', 129)$$]) AS args;
 
--- pause_queue, resume_queue: as often as one likes.
+-- pause_queue() and resume_queue() are idempotent.
 SELECT jobq.pause_queue('post'), jobq.pause_queue('post');
 SELECT count(*) FROM jobq.dequeue('post');
 SELECT queue, paused, ready FROM jobq.queues WHERE queue = 'post';
 SELECT jobq.resume_queue('post'), jobq.resume_queue('post');
 SELECT count(*) FROM jobq.dequeue('post');
--- altering does not resume
+-- alter_queue() does not resume a paused queue.
 SELECT jobq.pause_queue('post');
 SELECT jobq.alter_queue('post', max_attempts => 4);
 SELECT paused FROM jobq_internal.queue WHERE name = 'post';
 
--- purge_queue: what waits, unless other states are named; never what runs.
+-- purge_queue() deletes waiting jobs by default, and other states on request, but never active
+-- jobs.
 SELECT jobq.create_queue('bin');
 SELECT count(*) FROM jobq.enqueue_many('bin', (SELECT jsonb_agg(n) FROM generate_series(1, 200) n));
 SELECT count(*) FROM jobq.enqueue_many('bin', '[1, 2, 3]', delay => '1 h');
@@ -181,7 +184,7 @@ SELECT outcome($$SELECT jobq.purge_queue('bin', '{ready,NULL}')$$);
 SELECT outcome($$SELECT jobq.purge_queue('no such')$$);
 SELECT outcome($$SELECT jobq.purge_queue(NULL)$$);
 SELECT jobq.purge_queue('bin', NULL), jobq.purge_queue('bin', '{}');
--- rolled back, everything is there again
+-- Rolling back undoes purge_queue().
 BEGIN;
 SELECT jobq.purge_queue('bin');
 ROLLBACK;
@@ -199,7 +202,7 @@ SELECT ready, delayed, active, dead FROM jobq.queues WHERE queue = 'bin';
 SELECT count(*) FROM jobq_internal.failure;
 SELECT * FROM jobq.verify();
 
--- drop_queue: refused while there are jobs, whatever their state.
+-- drop_queue() fails while the queue has unfinished or dead jobs.
 SELECT jobq.enqueue('bin') AS job \gset
 SELECT outcome($$SELECT jobq.drop_queue('bin')$$);
 SELECT job_id AS job, token FROM jobq.dequeue('bin') \gset
@@ -213,7 +216,7 @@ SELECT outcome($$SELECT jobq.drop_queue('bin')$$);
 SELECT outcome($$SELECT jobq.drop_queue('no such')$$);
 SELECT outcome('SELECT jobq.drop_queue(NULL)');
 SELECT outcome($$SELECT jobq.drop_queue('bin', NULL)$$);
--- history alone does not keep it
+-- Completed jobs do not prevent dropping the queue.
 SELECT jobq.purge_queue('bin'), jobq.purge_queue('bin', '{dead}');
 SELECT jobq.enqueue('bin') > 0 AS job;
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('bin');
@@ -221,7 +224,7 @@ SELECT count(*) FROM jobq.jobs WHERE queue = 'bin';
 SELECT jobq.drop_queue('bin');
 SELECT count(*) FROM jobq.jobs WHERE queue IS NULL OR queue = 'bin';
 
--- With force all goes, and who works on a job hears it.
+-- With force, all jobs are deleted, and their workers get a lost-lease error.
 SELECT jobq.create_queue('bin');
 SELECT count(*) FROM jobq.enqueue_many('bin', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n));
 SELECT count(*) FROM jobq.enqueue_many('bin', '[1, 2]', delay => '1 h');
@@ -238,7 +241,7 @@ SELECT outcome(format('SELECT jobq.complete(%s, %s)', :job, :token));
 SELECT outcome($$SELECT jobq.enqueue('bin')$$);
 SELECT count(*) FROM jobq.jobs WHERE queue IS NULL OR queue = 'bin';
 SELECT count(*) FROM jobq_internal.failure;
--- a new one of that name has nothing of the old
+-- A recreated queue inherits no jobs or counters.
 SELECT jobq.create_queue('bin');
 SELECT ready, delayed, active, dead, enqueued_total FROM jobq.queues WHERE queue = 'bin';
 
@@ -256,7 +259,7 @@ SELECT outcome($$SELECT jobq.create_queue('x')$$);
 SELECT outcome($$SELECT jobq.purge_queue('bin')$$);
 ROLLBACK;
 
--- Undone with its transaction or savepoint.
+-- Creating or dropping a queue is rolled back with its transaction or savepoint.
 BEGIN;
 SELECT jobq.create_queue('gone');
 SAVEPOINT s;
@@ -274,7 +277,7 @@ ROLLBACK TO s;
 SELECT jobq.enqueue('bin') > 0 AS job;
 COMMIT;
 SELECT count(*) FROM jobq.dequeue('bin');
--- enqueued and dropped in one transaction
+-- Dropping a queue also deletes jobs that the same transaction enqueued.
 BEGIN;
 SELECT jobq.enqueue('bin') > 0 AS job;
 SELECT jobq.drop_queue('bin', force => true), jobq.create_queue('bin');
@@ -282,13 +285,13 @@ SELECT jobq.enqueue('bin', '"kept"') > 0 AS job;
 COMMIT;
 SELECT payload FROM jobq.dequeue('bin');
 
--- a drop is not left undecided
+-- A transaction that has dropped a queue cannot be prepared.
 BEGIN;
 SELECT jobq.create_queue('half'), jobq.drop_queue('half');
 PREPARE TRANSACTION 'regress_jobq_half';
 
--- A role that may make queues owns what it makes, and does what it likes with it; but its dead
--- letters go where it may enqueue.
+-- A role owns and can manage the queues that it creates, but needs the enqueue privilege on their
+-- dead-letter queue.
 CREATE ROLE regress_jobq_maker;
 GRANT USAGE ON SCHEMA jobq TO regress_jobq_maker;
 GRANT EXECUTE ON FUNCTION jobq.create_queue TO regress_jobq_maker;
@@ -307,7 +310,7 @@ RESET ROLE;
 DROP OWNED BY regress_jobq_maker;
 DROP ROLE regress_jobq_maker;
 
--- A hostile operator on the caller's path is not used.
+-- A malicious operator in the caller's search_path is never called.
 CREATE SCHEMA evil;
 CREATE FUNCTION evil.equal(text, text) RETURNS boolean LANGUAGE plpgsql AS $$BEGIN RAISE EXCEPTION 'stolen'; END$$;
 CREATE OPERATOR evil.= (LEFTARG = text, RIGHTARG = text, FUNCTION = evil.equal);
@@ -318,7 +321,7 @@ SHOW search_path;
 SELECT jobq.drop_queue('safe');
 RESET search_path;
 
--- A session that reads the settings again and again needs no more memory.
+-- Repeatedly reloading a queue's settings does not leak memory.
 SELECT jobq.create_queue('read again');
 CREATE FUNCTION change_often(times int) RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN

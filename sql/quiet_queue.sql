@@ -8,7 +8,8 @@ SELECT jobq.create_queue(q, backoff => 'fixed', backoff_base => '1 day')
 CREATE FUNCTION add(queue text, n int) RETURNS bigint[]
 RETURN ARRAY(SELECT job_id FROM jobq.enqueue_many(queue, to_jsonb(array_fill(0, ARRAY[n])), priority => -1));
 
--- Adds at least n jobs in each state except active, n groups, steps, signals and dependencies.
+-- Add at least n jobs in every state except active, along with n groups, steps, signals and
+-- dependencies.
 CREATE PROCEDURE fill(queue text, n int) LANGUAGE plpgsql AS $$
 DECLARE
 	j record;
@@ -36,7 +37,8 @@ CREATE FUNCTION rows_read() RETURNS numeric
 RETURN (SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class
 	WHERE relnamespace = 'jobq_internal'::regnamespace AND relkind IN ('r', 'i'));
 
--- Runs a statement and rolls it back. Returns its result, and the rows it read if they were many.
+-- Run a statement and roll it back. Return its result, and the number of rows read if that exceeds
+-- 1,000.
 CREATE FUNCTION try(statement text, OUT result text, OUT too_many numeric) LANGUAGE plpgsql AS $$
 DECLARE
 	before numeric := rows_read();
@@ -66,17 +68,17 @@ CREATE TABLE calls AS SELECT unnest(ARRAY[
 	$$jobq.drop_queue('quiet', force => true)$$,
 	$$jobq.drop_queue('unused')$$]) AS call;
 
--- without statistics
+-- Without planner statistics, no call reads more than 1,000 rows.
 SELECT * FROM calls, try(call);
 
--- with statistics, which show that nearly all jobs are in one queue
+-- The calls stay cheap when the statistics show that nearly all jobs are in one queue.
 DO $$BEGIN
 	EXECUTE (SELECT 'ANALYZE ' || string_agg(oid::regclass::text, ',') FROM pg_class
 		WHERE relnamespace = 'jobq_internal'::regnamespace AND relkind = 'r');
 END$$;
 SELECT * FROM calls, try(call) WHERE too_many IS NOT NULL;
 
--- Naming the busy queue is cheap too, if the query is about a few of its jobs.
+-- Selective queries on the busy queue are cheap too.
 SELECT max(job_id) AS id FROM jobq.jobs WHERE queue = 'busy' \gset
 SELECT t.* FROM unnest(ARRAY['job_id = ' || :id, $$state = 'active'$$]) filter,
 	try($$count(*) FROM jobq.jobs WHERE queue = 'busy' AND $$ || filter) t;
@@ -93,7 +95,7 @@ CALL becomes_true($$SELECT pages('SELECT FROM jobq.workers') < 50$$);
 
 SELECT outcome($$SELECT jobq.problems(queue => 'queit')$$);
 
--- A drop finds every job of its queue, including a job that has yet to join its group.
+-- drop_queue() finds every job, including one that has not joined its group yet.
 BEGIN;
 SELECT count(jobq.enqueue('quiet', group_key => 'new'));
 SELECT jobq.drop_queue('quiet', force => true);

@@ -1,4 +1,5 @@
--- explain_job() returns a row for each sentence, with the call that helps. explain_queue() does the same for a queue.
+-- explain_job() and explain_queue() return one row per finding, with a suggested fix where there is
+-- one.
 \i sql/include/setup.sql
 
 \set VERBOSITY terse
@@ -19,28 +20,28 @@ CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 SELECT * FROM why(1);
 SELECT count(*) FROM why(NULL::bigint);
 
--- a group, blocked by a dead job
+-- Explain a dead job and the job that it blocks in its group.
 SELECT jobq.enqueue('q "1"', group_key => 'g') AS first, jobq.enqueue('q "1"', group_key => 'g') AS second \gset
 SELECT jobq.fail(job_id, token, 'broken') FROM jobq.dequeue('q "1"');
 SELECT * FROM why(:first);
 SELECT * FROM why(:second);
--- paused
+-- A paused group and a paused queue each get their own fix.
 SELECT jobq.pause_group('q "1"', 'g'), jobq.pause_queue('q "1"');
 SELECT * FROM why(:second) WHERE call <> '';
 SELECT jobq.resume_group('q "1"', 'g'), jobq.resume_queue('q "1"');
 
--- jobs that wait for others
+-- Explain a job with a dead dependency, and an open batch's callback.
 SELECT jobq.enqueue('q "1"', after => ARRAY[:first]) AS waits, jobq.open_batch('q "1"') AS batch \gset
 SELECT * FROM why(:waits);
 SELECT * FROM why(:batch);
 
--- suspended for a signal
+-- Explain a job that is waiting for a signal.
 SELECT jobq.unblock_group('q "1"', 'g', head => 'skip');
 SELECT job_id, token FROM jobq.dequeue('q "1"') \gset
 SELECT status FROM jobq.suspend(:job_id, :token, 'paid');
 SELECT * FROM why(:job_id);
 
--- a queue
+-- explain_queue() reports concurrency limits, rate limits and pauses.
 SELECT * FROM why('q "1"');
 SELECT jobq.alter_queue('q "1"', concurrency => 1);
 SELECT jobq.enqueue('q "1"') > 0 AS enqueued;
@@ -53,14 +54,14 @@ SELECT * FROM why('q "1"');
 SELECT jobq.pause_queue('q "1"');
 SELECT * FROM why('q "1"') LIMIT 1;
 
--- a paused queue knows that it has a worker
+-- A dequeue is recorded even while the queue is paused, so the queue is known to have a worker.
 SELECT jobq.create_queue('resting'), jobq.pause_queue('resting');
 SELECT count(*) FROM jobq.dequeue('resting');
 SELECT * FROM why('resting');
 
 SELECT outcome($$SELECT jobq.explain_queue('none')$$), outcome('SELECT jobq.explain_queue(NULL)');
 
--- The rate of a group is the reason, also while the group has a lease. So is its cool-down.
+-- A group's rate limit or cool-down is reported as the cause even while the group is leased.
 SELECT count(jobq.create_queue(q, group_concurrency => c, group_rate_limit => 1, group_rate_interval => '1 h'))
 	FROM (VALUES ('rated ordered', NULL), ('rated parallel', 5)) v(q, c);
 SELECT jobq.create_queue('cooling', group_concurrency => 5);
@@ -72,7 +73,8 @@ CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 SELECT queue, kind, key, masked(message) FROM jobq.problems('0') WHERE queue ~ '^(rated|cooling)' ORDER BY 1, 2;
 SELECT message FROM why('rated parallel') WHERE kind = 'backlog';
 
--- New settings apply to a group that waits for its turn: whether it is full, and whether it is big.
+-- Changing group_concurrency or isolate_above also affects groups that are already waiting for
+-- their turn.
 SELECT jobq.create_queue('narrowed', group_concurrency => 3), jobq.create_queue('isolated', isolate_above => 2);
 SELECT count(jobq.enqueue(q, group_key => 'g')) FROM unnest('{narrowed,isolated}'::text[]) q, generate_series(1, 4);
 SELECT count(*) FROM jobq.dequeue('narrowed', lease => '1 h');

@@ -4,34 +4,35 @@
 \pset format unaligned
 SELECT jobq.create_queue('q', max_attempts => 1, max_payload_bytes => 100);
 
--- One bad element fails all of enqueue_many, also if it is a duplicate.
+-- One invalid element fails the whole enqueue_many() call, even if it would be skipped as a
+-- duplicate.
 SELECT count(*) FROM jobq.enqueue_many('q', jsonb_build_array(1, repeat('x', 200)));
 SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2]', headers => '[{}, 7]', unique_keys => '{k,k}');
 SELECT count(*) FROM jobq.jobs;
 
--- Options for unique keys need a key, and a job cannot wait for NULL.
+-- on_conflict and unique_for require a unique key, and "after" cannot contain NULL.
 SELECT jobq.enqueue('q', '1', unique_for => '1 hour');
 SELECT jobq.enqueue('q', '1', on_conflict => 'replace');
 SELECT count(*) FROM jobq.enqueue_many('q', '[1]', on_conflict => 'skip');
 SELECT jobq.enqueue('q', '1', after => ARRAY[jobq.find_job('q', 'no such key')]);
 
--- A queue that was created on demand gets its settings later.
+-- A later create_queue() applies its settings to a queue that was created on demand.
 SELECT jobq.create_queue('on_demand');
 SELECT jobq.create_queue('on_demand', concurrency => 2, dead_letter_queue => 'q');
 SELECT jobq.create_queue('on_demand', concurrency => 2, dead_letter_queue => 'q');
 SELECT jobq.create_queue('on_demand', concurrency => 3, on_conflict => 'keep');
 SELECT concurrency FROM jobq_internal.queue WHERE name = 'on_demand';
 
--- Settings that would have no effect.
+-- Settings that would have no effect are rejected.
 SELECT jobq.alter_queue('on_demand', concurrency => NULL);
 SELECT jobq.alter_queue('on_demand', group_rate_interval => '1 min');
 SELECT jobq.create_queue('slow', rate_interval => '1 min');
 
--- A job cannot be moved past its time to live.
+-- A job cannot be rescheduled past its TTL.
 SELECT jobq.enqueue('q', '1', expires_in => '1 hour', unique_key => 'k') AS id \gset
 SELECT jobq.alter_job(:id, run_at => now() + interval '2 hours');
 
--- delete_jobs and redrive say what they skip.
+-- delete_jobs() and redrive() report the jobs that they skip.
 SELECT token FROM jobq.dequeue('q', lease => '1 hour') \gset
 \set VERBOSITY sqlstate
 SELECT status FROM jobq.delete_jobs(ARRAY[:id]);
@@ -41,13 +42,13 @@ SELECT jobq.enqueue('q', '2', unique_key => 'k') > 0;
 SELECT jobq.redrive('q', ARRAY[:id]);
 SELECT jobq.purge_queue('q', '{ready,dead}');
 
--- redrive takes all dead letters that it is given.
+-- Given explicit IDs, redrive() handles all of them, even more than 1,000.
 SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(i) FROM generate_series(1, 1001) i));
 SELECT count(jobq.fail(job_id, token, 'no')) FROM jobq.dequeue('q', 1000, lease => '1 hour');
 SELECT count(jobq.fail(job_id, token, 'no')) FROM jobq.dequeue('q', 1000, lease => '1 hour');
 SELECT jobq.redrive('q', ARRAY(SELECT job_id FROM jobq.dead_letters));
 
--- A privilege that a role has in two ways stays if one is revoked.
+-- revoke_queue() warns if the role still has the privilege through PUBLIC.
 CREATE ROLE regress_jobq_producer;
 SELECT jobq.grant_queue('q', r, '{enqueue}') FROM unnest('{public,regress_jobq_producer}'::text[]) r;
 SELECT jobq.revoke_queue('q', 'regress_jobq_producer', '{enqueue}');

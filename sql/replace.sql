@@ -12,12 +12,13 @@ $$;
 CREATE FUNCTION work() RETURNS text LANGUAGE sql AS $$
 	SELECT string_agg(payload::text, ' ') FROM jobq.dequeue('q', 10) WHERE jobq.complete(job_id, token)
 $$;
--- Shows the jobs that have not ended, and in how many hours they are due.
+-- The unfinished jobs, with the number of hours until each is due.
 CREATE VIEW live AS
 SELECT payload, state, round(extract(epoch FROM run_at - jobq.clock()) / 3600) AS hours
 FROM jobq.jobs WHERE finished_at IS NULL ORDER BY job_id;
 
--- While the job runs, a new job takes the key. The attempt of the old one continues, but is its last.
+-- Replacing an active job creates a new job with the key. The old attempt continues, but is not
+-- retried.
 SELECT put('1') AS old \gset
 SELECT token FROM jobq.dequeue('q') \gset
 SELECT put('2') AS new \gset
@@ -31,7 +32,8 @@ SELECT jobq.fail(:old, :token, 'once more', retry_in => '0');
 SELECT state, outdated, last_error FROM jobq.job(:old);
 SELECT work();
 
--- A workflow that has begun is cancelled: after a step, a wait for a signal, or one for other jobs.
+-- A job that has saved a step, waited for a signal or awaited other jobs is cancelled instead of
+-- being updated in place.
 SELECT put('4') AS old \gset
 SELECT jobq.release(job_id, token) FROM jobq.dequeue('q') WHERE jobq.step(job_id, token, 'charged');
 SELECT put('5') > 0;
@@ -39,12 +41,12 @@ SELECT jobq.suspend(job_id, token, 'paid') FROM jobq.dequeue('q');
 SELECT run_now(ARRAY[jobq.find_job('q', 'k')]), put('6') > 0;
 SELECT jobq.fail(d.job_id, token, retry => false) FROM jobq.dequeue('q') d, jobq.await(d.job_id, token, ARRAY[:old]);
 SELECT jobq.redrive('q'), put('7') > 0;
--- A signal alone is kept for the new content.
+-- An unread signal is preserved for the new content.
 SELECT jobq.signal(jobq.find_job('q', 'k'), 'paid', '30') IS NOT NULL, put('8') > 0;
 SELECT jobq.suspend(job_id, token, 'paid'), jobq.complete(job_id, token) FROM jobq.dequeue('q');
 SELECT payload, state FROM jobq.jobs WHERE job_id >= :old ORDER BY job_id;
 
--- A debounce can have a longest wait, which counts from its first call.
+-- max_delay caps a debounce, measured from the first call.
 SELECT put('1', '3 h', max_delay => '4 h') > 0;
 SELECT jobq.test_clock('2 h') > now();
 SELECT put('2', '3 h', max_delay => '4 h') > 0;
@@ -52,7 +54,7 @@ TABLE live;
 SELECT jobq.cancel(jobq.find_job('q', 'k'));
 SELECT jobq.enqueue('q', unique_key => 'k', max_delay => '1 min');
 
--- With unique_for, one job starts in each interval, and has the last content.
+-- With unique_for, one job starts per interval, with the latest content.
 SELECT put('1', unique_for => '5 h') > 0;
 SELECT work();
 SELECT put(to_jsonb(n), unique_for => '5 h') > 0 FROM generate_series(2, 3) n;
@@ -64,12 +66,12 @@ SELECT jobq.complete(:job_id, :token);
 TABLE live;
 SELECT jobq.enqueue('q', unique_key => 'k', on_conflict => 'replace', unique_for => '5 h', expires_in => '1 h');
 
--- A job that is deleted frees its key at once. The reservation of the job before it stays.
+-- Deleting a job frees its key immediately, but the previous job's unique_for reservation remains.
 SELECT jobq.purge_queue('q'), jobq.enqueue('q', unique_key => 'k') = :job_id;
 SELECT jobq.test_clock('12 h') > now();
 SELECT jobq.enqueue('q', '6', unique_key => 'k', on_conflict => 'error') > 0;
 
--- In enqueue_many, the last element with a key counts.
+-- In enqueue_many(), the last element with each key wins.
 SELECT job_id, token FROM jobq.dequeue('q') \gset
 SELECT jobq.enqueue('q', '0', unique_key => 'waits') > 0;
 SELECT ord, status, job_id = first_value(job_id) OVER (PARTITION BY ord % 3)
@@ -79,14 +81,15 @@ TABLE live;
 SELECT jobq.complete(:job_id, :token);
 SELECT count(*) FROM jobq.dequeue('q', 10) WHERE jobq.complete(job_id, token);
 
--- A job that is cancelled while it runs does not swallow the next one.
+-- A new job is not deduplicated against an active job that is being cancelled.
 SELECT jobq.enqueue('q', '1', unique_key => 'k') AS old \gset
 SELECT token FROM jobq.dequeue('q') \gset
 SELECT jobq.cancel(:old);
 SELECT jobq.enqueue('q', '2', unique_key => 'k') <> :old AS added;
 SELECT jobq.release(:old, :token);
 
--- Nor does a job that has expired, also before the scheduler has seen it.
+-- A new job is not deduplicated against an expired job, even before the scheduler has noticed the
+-- expiry.
 SELECT jobq.create_queue('stale');
 BEGIN;
 SELECT count(*) FROM jobq.enqueue_many('stale', '[1, 2]', unique_keys => '{a,b}', expires_in => '1 min');
@@ -97,17 +100,18 @@ SELECT payload, state FROM jobq.jobs WHERE queue = 'stale' ORDER BY 1;
 COMMIT;
 SELECT jobq.drop_queue('stale', force => true);
 
--- With skip, the caller learns whether its job was added.
+-- With on_conflict => 'skip', a duplicate returns NULL, so the caller knows that nothing was added.
 SELECT jobq.enqueue('q', unique_key => 'k', on_conflict => 'skip') IS NULL;
 SELECT job_id IS NULL, status FROM jobq.enqueue_many('q', '[1, 2]', unique_keys => '{k,other}', on_conflict => 'skip');
 
--- A workflow that is submitted twice does not get its members twice.
+-- open_batch() rejects a duplicate key by default, so that a resubmitted workflow cannot add its
+-- members twice.
 \set VERBOSITY sqlstate
 SELECT jobq.open_batch('q', unique_key => 'flow') AS batch \gset
 SELECT jobq.open_batch('q', unique_key => 'flow');
 SELECT jobq.open_batch('q', unique_key => 'flow', on_conflict => 'skip') IS NULL;
 
--- A batch does not silently go without a member whose key another job has.
+-- Adding a member fails if a job outside the batch has its key, unless on_conflict is 'skip'.
 SELECT jobq.enqueue('q', unique_key => 'k', batch => :batch);
 SELECT status FROM jobq.enqueue_many('q', '[1]', unique_keys => '{k}', batch => :batch);
 SELECT jobq.enqueue('q', unique_key => 'k', batch => :batch, on_conflict => 'skip') IS NULL;

@@ -13,7 +13,8 @@ SELECT jobq.rerun(:plain) < jobq.rerun(:own);
 SELECT payload, max_attempts, timeout, group_lease, cost FROM jobq_internal.job ORDER BY id;
 SELECT jobq.purge_queue('q');
 
--- Dependencies count even if they had completed, or if the job was a dead letter in between.
+-- A job that had dependencies cannot be rerun, even if they had already completed or the job was
+-- redriven.
 SELECT jobq.enqueue('q', '"dependent"', after => ARRAY[:plain]) > 0;
 SELECT jobq.fail(job_id, token, 'no', retry => false) FROM jobq.dequeue('q');
 SELECT jobq.redrive('q');
@@ -21,7 +22,7 @@ SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q');
 SELECT jobq.cancel(jobq.open_batch('q', '"empty batch"'));
 SELECT jobq.open_batch('q', '"batch"') AS batch \gset
 SELECT jobq.cancel(jobq.enqueue('parts', '"member"', batch => :batch)), jobq.cancel(:batch);
--- A parent spawns and awaits its children again.
+-- A parent can be rerun, because the copy spawns and awaits its own children.
 SELECT jobq.enqueue('q', '"parent"') AS parent \gset
 SELECT a.status
 	FROM jobq.dequeue('q') d,

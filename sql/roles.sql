@@ -17,7 +17,7 @@ CREATE VIEW roles AS
 SELECT (SELECT owner FROM jobq.queues WHERE queue = 'own'), (SELECT role FROM jobq.handlers) AS handler,
 	(SELECT owner FROM jobq.schedules) AS schedule, (SELECT role FROM jobq.grants WHERE queue = 'granted');
 
--- Roles belong to the whole server, so this can happen in a database without jobq.
+-- jobq follows a role rename, even one made from a database without the extension.
 \connect postgres
 ALTER ROLE regress_jobq_old RENAME TO regress_jobq_new;
 CREATE ROLE regress_jobq_old;
@@ -29,7 +29,7 @@ SELECT jobq.enqueue('own') AS run \gset
 CALL jobq.wait_job(:run);
 RESET ROLE;
 
--- A new role with the old name has nothing of it.
+-- A new role with the old name inherits no queues, privileges or jobs.
 SELECT jobq.grant_queue('other', 'regress_jobq_old', '{enqueue}');
 SET ROLE regress_jobq_old;
 SELECT queue FROM jobq.queues;
@@ -39,11 +39,11 @@ SET ROLE regress_jobq_old;
 SELECT jobq.cancel(:job);
 RESET ROLE;
 
--- A dump has the present name. It can also have that of a role that is missing.
+-- Roles are dumped under their current name, and a restore accepts names of missing roles.
 COPY (SELECT enqueued_by FROM jobq_internal.job) TO stdout;
 SELECT 'regress_jobq_missing'::jobq_internal.role;
 
--- REASSIGN OWNED passes on queues, handlers and schedules. DROP OWNED revokes privileges.
+-- REASSIGN OWNED transfers queues, handlers and schedules. DROP OWNED revokes privileges.
 CREATE ROLE regress_jobq_heir;
 DROP OWNED BY regress_jobq_old;
 REASSIGN OWNED BY regress_jobq_new TO regress_jobq_heir;

@@ -30,7 +30,7 @@ SELECT schedule, outcome, job_id = :job AS job, as_postgres(detail) AS detail FR
 SELECT jobq.pause_schedule('yearly'), jobq.pause_schedule('yearly');
 RESET ROLE;
 SELECT * FROM plan;
--- a paused schedule can run, too
+-- run_schedule() works on a paused schedule.
 SELECT jobq.run_schedule('yearly') > :job AS job;
 SET ROLE regress_jobq_operator;
 SELECT jobq.resume_schedule('yearly') > now() AS planned, jobq.resume_schedule('yearly') > now() AS again;
@@ -38,11 +38,11 @@ SELECT jobq.pause_schedule('once'), jobq.resume_schedule('once') = '2100-01-01 0
 RESET ROLE;
 SELECT schedule, outcome, as_postgres(detail) AS detail FROM jobq.schedule_runs ORDER BY schedule, at;
 SELECT * FROM plan;
--- the history of a schedule has a hundred entries at most
+-- Only a schedule's last 100 runs are kept.
 SELECT count(DISTINCT jobq.run_schedule('yearly')) FROM generate_series(1, 120);
 SELECT count(*), count(DISTINCT job_id) AS jobs FROM jobq.schedule_runs WHERE schedule = 'yearly';
 
--- A role that may not manage the queue can do none of this, and does not learn of schedules that it may not read.
+-- These functions require the manage privilege, and report unreadable schedules as nonexistent.
 SET ROLE regress_jobq_operator;
 SELECT outcome(format('SELECT jobq.%s_schedule(%L)', call, name))
 	FROM unnest('{run,pause,resume}'::text[]) call, unnest('{foreign,none}'::text[]) name;

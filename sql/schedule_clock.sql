@@ -16,10 +16,10 @@ FROM unnest('{skip,last,all}'::text[]) policy;
 SELECT jobq.schedule('once', to_char((now() + '1 day') AT TIME ZONE 'UTC', '"at" YYYY-MM-DD HH24:MI'),
 	'q') AS once_at \gset
 
--- Overdue by 2:50, so every run is only late.
+-- At 2 h 50 min overdue, runs count as late rather than missed, so all of them are enqueued.
 CALL advance('3 h 40 min');
 TABLE runs;
--- Overdue by 3:10, so the policy applies to all four due runs.
+-- At 3 h 10 min overdue, the "missed" policy applies to all four due runs.
 CALL advance('3 h 20 min');
 TABLE runs;
 -- A one-time schedule fires however late it is.

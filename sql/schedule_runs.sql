@@ -1,10 +1,10 @@
 \i sql/include/setup.sql
--- A schedule runs when its user expects it, or says why not.
+-- A schedule either runs when expected or reports why it did not.
 \pset tuples_only on
 \pset format unaligned
 SELECT jobq.create_queue('q', lease => '30 days'), jobq.create_queue('other');
 SELECT jobq.test_clock(date_trunc('hour', now(), 'UTC') + '70 min' - now()) > now();
--- Sets the clock to some time after the next time of the schedule, and waits for the scheduler.
+-- Advance the clock to "late" past the schedule's next run, and wait for the scheduler.
 CREATE PROCEDURE tick(late interval DEFAULT '1 s') LANGUAGE plpgsql AS $$
 DECLARE
 	due timestamptz := (SELECT next_run_at FROM jobq.schedules);
@@ -18,7 +18,7 @@ CREATE VIEW behind AS
 SELECT (SELECT string_agg(kind, ' ') FROM jobq.problems() WHERE key = 's'), value AS schedules_behind
 FROM jobq.metric_values() WHERE name = 'jobq_schedules_behind';
 
--- What the application declares does not undo what an operator has switched.
+-- Redeclaring a schedule does not undo an operator's pause or resume.
 SELECT jobq.schedule('s', '@hourly', 'q') > now();
 SELECT jobq.pause_schedule('s');
 SELECT jobq.schedule('s', '@hourly', 'q'), jobq.schedule('s', '@daily', 'q', '1');
@@ -35,12 +35,13 @@ BEGIN;
 SELECT jobq.schedule('s', '@hourly', 'q') > now(), pg_current_xact_id_if_assigned() IS NULL;
 COMMIT;
 
--- Times that are only late get their jobs.
+-- Runs that are late, but not late enough to count as missed, are all enqueued.
 CALL tick('2 h 30 min');
 TABLE live;
 TABLE behind;
 
--- With overlap skip, no job is added beside a live one, whichever way that one came.
+-- With overlap => 'skip', no job is added while the schedule has an unfinished job, however it was
+-- created.
 SELECT jobq.schedule('s', '@hourly', 'q', overlap => 'skip') > now();
 SELECT jobq.cancel(last_job_id) FROM jobq.schedules;
 CALL tick();
@@ -61,7 +62,7 @@ CALL tick();
 TABLE live;
 SELECT jobq.test_reset();
 
--- A schedule passes on the options of enqueue, and spreads its jobs.
+-- A schedule passes enqueue options to its jobs, and jitter spreads their start times.
 SELECT jobq.unschedule('s');
 SELECT jobq.test_clock(date_trunc('hour', now(), 'UTC') + '70 min' - now()) > now();
 SELECT jobq.schedule('s', '@hourly', 'q', group_key => 'g', timeout => '1 min', expires_in => '1 h',
@@ -74,7 +75,7 @@ FROM jobq_internal.job j LEFT JOIN jobq_internal.delayed d ON d.job_id = j.id;
 SELECT jobq.schedule('t', '@hourly', 'q', headers => '[]');
 SELECT jobq.schedule('t', '@hourly', 'q', jitter => '-1 s');
 
--- A dead letter from before overlap skip does not come back beside a live job.
+-- redrive() does not create an overlap, even for a job that died before overlap => 'skip' was set.
 SELECT jobq.create_queue('report'), jobq.schedule('report', '@yearly', 'report') > now();
 SELECT jobq.run_schedule('report') > 0;
 SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('report');
@@ -82,7 +83,8 @@ SELECT jobq.schedule('report', '@yearly', 'report', overlap => 'skip') > now();
 SELECT jobq.run_schedule('report') > 0;
 SELECT jobq.redrive('report');
 
--- A time that is due gets its job, also after a change of the times, and after a pause of "at".
+-- A due run is not lost when the cron expression changes, or when a one-time schedule is resumed
+-- late.
 BEGIN;
 SELECT jobq.create_queue('due'), jobq.schedule('changed', 'every 1 hour', 'due') > now();
 SELECT jobq.schedule('single', 'at ' || to_char((jobq.clock() + '5 min') AT TIME ZONE 'UTC', 'YYYY-MM-DD HH24:MI'),
@@ -92,7 +94,7 @@ SELECT jobq.test_clock(jobq.clock() - now() + '61 min') > now();
 SELECT jobq.schedule('changed', '@yearly', 'due') < jobq.clock(), jobq.resume_schedule('single') < jobq.clock();
 ROLLBACK;
 
--- An offset has the sign of ISO 8601. What only POSIX understands is refused.
+-- Time zone offsets use the ISO 8601 sign convention. POSIX-style specifications are rejected.
 SELECT zone, to_char(jobq.schedule_next('0 9 * * *', zone, '2027-07-01', 1) AT TIME ZONE 'UTC', 'HH24:MI')
 FROM unnest('{+03:00,+3,-0530,UTC+3,gmt-11,+00,EST5EDT,Etc/GMT+3}'::text[]) zone;
 SELECT zone, outcome(format('SELECT jobq.schedule_next(''@daily'', %L)', zone))

@@ -4,7 +4,7 @@
 
 SET datestyle = ISO;
 SET timezone = 'UTC';
--- The next times on the zone's wall clock, with the offset from UTC.
+-- Return the next n run times in local time, with their UTC offsets.
 CREATE FUNCTION wall(cron text, zone text, after timestamptz, n int DEFAULT 4) RETURNS SETOF text LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM set_config('timezone', zone, true);
@@ -13,67 +13,71 @@ BEGIN
 END
 $$;
 
--- Five fields: minute, hour, day of month, month, day of week. The start itself does not count.
+-- The five fields are minute, hour, day of month, month and day of week. The start time is
+-- excluded.
 SELECT wall('*/20 * * * *', 'UTC', '2026-01-01 00:00');
 SELECT wall('5,35 9-10 * * *', 'UTC', '2026-01-01 09:10');
 SELECT wall('0 0-23/8 * jan,JUL *', 'UTC', '2026-01-31 10:00', 3);
 SELECT wall('10/25 4 * * *', 'UTC', '2026-01-01', 3);
 SELECT wall('0 6 * * mon-fri', 'UTC', '2026-01-02 06:00', 2);
 SELECT wall('0 6 * * sat-sun', 'UTC', '2026-01-01', 2);
--- 0 and 7 are Sunday
+-- Both 0 and 7 mean Sunday.
 SELECT wall('0 6 * * 0', 'UTC', '2026-01-01', 1);
 SELECT wall('0 6 * * 5-7', 'UTC', '2026-01-01', 3);
--- Where both kinds of day are restricted, either one will do; one that begins with * is no restriction of that kind.
+-- If day of month and day of week are both restricted, either can match. If one starts with *, both
+-- must match.
 SELECT wall('0 0 13 * fri', 'UTC', '2026-01-01', 5);
 SELECT wall('0 0 */13 * fri', 'UTC', '2026-01-01', 3);
--- The last day of the month, and its last Friday.
+-- L selects the last day of the month, or the last occurrence of a weekday.
 SELECT wall('0 0 L * *', 'UTC', '2027-12-01', 4);
 SELECT wall('0 0 15,L 2 *', 'UTC', '2027-12-01', 4);
 SELECT wall('0 0 * * 5L', 'UTC', '2026-01-01', 3);
 SELECT wall('0 0 * * monL,friL', 'UTC', '2026-01-01', 3);
--- Leap years; a rare day takes no longer.
+-- Leap days are found even when matches are decades apart.
 SELECT wall('0 0 29 2 *', 'UTC', '2095-01-01', 3);
 SELECT wall('0 0 29 feb */7', 'UTC', '2026-01-01', 4);
--- Short forms.
+-- The @ shorthands are accepted, case-insensitively.
 SELECT name, wall(name, 'UTC', '2026-01-01 00:00:01', 1)
 	FROM unnest('{@hourly,@daily,@midnight,@weekly,@monthly,@yearly,@annually,@Daily}'::text[]) name;
--- By elapsed time: multiples since 1970 in UTC, whatever the zone.
+-- "every" fires at multiples of the interval since the Unix epoch, regardless of the time zone.
 SELECT wall('every 30 seconds', 'Europe/Berlin', '2026-01-01 00:00:10', 2);
 SELECT wall('every 5 minutes', 'UTC', '2026-01-01 00:02');
 SELECT wall('every 2 hours', 'Europe/Berlin', '2026-10-24 23:00', 3);
 SELECT wall('every minute', 'UTC', '2026-01-01 00:00:10', 1);
 SELECT wall('every 1 s', 'UTC', '2026-01-01 00:00:10.5', 1);
--- Once.
+-- "at" fires once.
 SELECT wall('at 2027-01-01 10:00', 'Europe/Berlin', '2026-01-01');
 SELECT wall('at 2027-01-01T10:00:30Z', 'Europe/Berlin', '2026-01-01');
 SELECT wall('at 2027-01-01 10:00+05:30', 'UTC', '2026-01-01');
 SELECT wall('at 2027-01-01 10:00', 'UTC', '2027-01-01 10:00');
 
--- Changes of the clock. Fixed hours: once for each day, at the moment of the jump where the time is
--- left out, and the first time where it comes twice.
+-- Across daylight saving changes, a fixed time fires once a day: at the transition if it is
+-- skipped, and on its first occurrence if it is repeated.
 SELECT wall('30 2 * * *', 'Europe/Berlin', '2026-03-28 00:00', 3);
 SELECT wall('30 2 * * *', 'Europe/Berlin', '2026-10-24 00:00', 3);
 SELECT wall('0,30 2 * * *', 'Europe/Berlin', '2026-03-28 12:00', 3);
 SELECT wall('0 3 * * *', 'Europe/Berlin', '2026-03-28 12:00', 2);
 SELECT wall('at 2026-03-29 02:10', 'Europe/Berlin', '2026-03-01');
 SELECT wall('at 2026-10-25 02:10', 'Europe/Berlin', '2026-03-01');
--- started between the two 02:30: nothing is made up for
+-- Starting between the two occurrences of 02:30 does not fire on the second.
 SELECT wall('30 2 * * *', 'Europe/Berlin', '2026-10-25 02:45+02', 1);
--- Hours with *: at every moment at which the clock reads so.
+-- With * in the hour field, a schedule fires whenever the local time matches, including in a
+-- repeated hour.
 SELECT wall('30 * * * *', 'Europe/Berlin', '2026-03-29 01:00+01', 2);
 SELECT wall('30 * * * *', 'Europe/Berlin', '2026-10-25 02:00+02', 3);
 SELECT wall('0 */2 * * *', 'Europe/Berlin', '2026-10-25 01:00+02', 3);
--- Half an hour; midnight; a day that is left out; the last day of a month that has 25 hours.
+-- Check unusual transitions: a 30-minute shift, a change at midnight, a skipped day, and a 25-hour
+-- last day of the month.
 SELECT wall('15 2 * * *', 'Australia/Lord_Howe', '2026-10-03 00:00+00', 2);
 SELECT wall('45 1 * * *', 'Australia/Lord_Howe', '2026-04-03 20:00+00', 2);
 SELECT wall('0 0 * * *', 'America/Santiago', '2026-09-05 12:00+00', 2);
 SELECT wall('0 12 * * *', 'Pacific/Apia', '2011-12-29 12:00+00', 3);
 SELECT wall('30 2 L 10 *', 'Europe/Berlin', '2027-10-01', 1);
 
--- Many at once.
+-- schedule_next() can return 10,000 times in one call.
 SELECT count(*), min(s), max(s) FROM jobq.schedule_next('* * * * *', 'UTC', '2026-01-01', 10000) s;
 
--- What is refused, and why.
+-- Invalid expressions and arguments are rejected with a specific message.
 \pset format unaligned
 SELECT cron, outcome(format('SELECT jobq.schedule_next(%L)', cron))
 	FROM unnest(ARRAY[
@@ -94,7 +98,7 @@ SELECT outcome($$SELECT jobq.schedule_next('@daily', n => 0)$$);
 SELECT outcome($$SELECT jobq.schedule_next('@daily', start_after => 'infinity')$$);
 SELECT left(outcome(format('SELECT jobq.schedule_next(%L)', repeat('1', 2000))), 90);
 
--- A schedule enqueues to a queue. It answers when it is due first.
+-- schedule() creates a schedule and returns its first run time.
 SELECT jobq.create_queue('reports');
 SELECT jobq.schedule('nightly', '30 2 * * *', 'reports', '{"kind": "all"}', 'europe/berlin', job_name => 'report')
 	= min(s) FROM jobq.schedule_next('30 2 * * *', 'Europe/Berlin', n => 1) s;
@@ -102,15 +106,15 @@ SELECT name, queue, cron, timezone, state, next_run_at IS NOT NULL AS planned, l
 		last_job_id, last_outcome, last_error, missed, overlap, job_name, priority, max_attempts,
 		payload, owner = current_user AS mine
 	FROM jobq.schedules;
--- The same name again: other settings.
+-- Calling schedule() with an existing name replaces the settings.
 SELECT jobq.schedule('nightly', '@hourly', 'reports',
 	missed => 'last', overlap => 'skip', priority => 5, max_attempts => 1) IS NOT NULL;
 SELECT name, cron, timezone, missed, overlap, job_name, priority, max_attempts, payload FROM jobq.schedules;
--- Switched off, it keeps its settings.
+-- A disabled schedule still exists, but has no next run.
 SELECT jobq.schedule('nightly', '@hourly', 'reports', enabled => false);
 SELECT name, state, next_run_at FROM jobq.schedules;
 
--- Its jobs carry the schedule's name and the instant that they are for.
+-- Scheduled jobs have the schedule's name and the scheduled time in their headers.
 SELECT jobq.schedule('tick', 'every 1 second', 'reports', '{"n": 1}',
 	job_name => 'tick', max_attempts => 7) IS NOT NULL;
 CALL becomes_true($$SELECT count(*) >= 2 FROM jobq.schedule_runs WHERE schedule = 'tick' AND job_id IS NOT NULL$$);
@@ -123,20 +127,20 @@ SELECT j.name, j.payload, j.max_attempts, j.headers ->> 'schedule' AS schedule,
 SELECT last_outcome, last_job_id = (SELECT max(job_id) FROM jobq.schedule_runs) AS last
 	FROM jobq.schedules WHERE name = 'tick';
 
--- Once. The job stays when the schedule goes.
+-- A one-time schedule finishes after firing, and its job survives unschedule().
 SELECT jobq.schedule('once',
 	format('at %s', to_char(clock_timestamp() + interval '3 s', 'YYYY-MM-DD HH24:MI:SS')),
 	'reports') IS NOT NULL;
 CALL becomes_true($$SELECT state = 'finished' FROM jobq.schedules WHERE name = 'once'$$);
 SELECT state, next_run_at, last_outcome FROM jobq.schedules WHERE name = 'once';
--- written again as it is, it stays finished
+-- Redeclaring a finished one-time schedule does not make it fire again.
 SELECT jobq.schedule('once', (SELECT cron FROM jobq.schedules WHERE name = 'once'), 'reports');
 SELECT state FROM jobq.schedules WHERE name = 'once';
 SELECT jobq.unschedule('once'), jobq.unschedule('once');
 SELECT count(*) FROM jobq.jobs
 	WHERE queue = 'reports' AND (SELECT headers ->> 'schedule' FROM jobq.job(job_id)) = 'once';
 
--- Overlap: while the job of the run before waits or runs, there is no other.
+-- With overlap => 'skip', runs are skipped until the previous job has finished.
 SELECT jobq.create_queue('slow');
 SELECT jobq.schedule('slowly', 'every 1 second', 'slow', overlap => 'skip') IS NOT NULL;
 CALL becomes_true($$SELECT count(*) >= 2 FROM jobq.schedule_runs WHERE schedule = 'slowly' AND outcome = 'skipped'$$);
@@ -146,7 +150,7 @@ SELECT outcome, job_id IS NOT NULL AS job, regexp_replace(detail, '\d+', 'N') AS
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('slow');
 CALL becomes_true($$SELECT count(*) = 1 FROM jobq.jobs WHERE queue = 'slow' AND state = 'ready'$$);
 SELECT jobq.unschedule('slowly');
--- A dead job holds up no run.
+-- A dead job does not count as an overlap.
 SELECT jobq.create_queue('letters'), jobq.create_queue('dying', dead_letter_queue => 'letters');
 SELECT jobq.schedule('dies', 'every 1 second', 'dying', overlap => 'skip') IS NOT NULL;
 CALL becomes_true($$SELECT count(*) = 1 FROM jobq.jobs WHERE queue = 'dying'$$);
@@ -154,8 +158,8 @@ SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('dying');
 CALL becomes_true($$SELECT count(*) = 1 FROM jobq.jobs WHERE queue = 'dying' AND state = 'ready'$$);
 SELECT jobq.unschedule('dies'), jobq.drop_queue('dying', force => true), jobq.drop_queue('letters', force => true);
 
--- The queue may be paused: jobs wait. It may be renamed. It cannot be dropped while schedules
--- enqueue to it, but with them.
+-- A schedule keeps enqueueing to a paused or renamed queue. Dropping the queue requires force,
+-- which drops the schedule too.
 SELECT jobq.rename_queue('slow', 'slower');
 SELECT jobq.pause_queue('slower');
 SELECT jobq.schedule('slowly', 'every 1 second', 'slower') IS NOT NULL;
@@ -167,7 +171,7 @@ SELECT jobq.drop_queue('slow', force => true);
 SELECT count(*) FROM jobq.schedules WHERE name = 'slowly';
 SELECT count(*) FROM jobq.schedule_runs WHERE schedule = 'slowly';
 
--- One that cannot enqueue says why, and tries again at its next time; others are not held up.
+-- A schedule that cannot enqueue records the error, and tries again on its next run.
 SELECT jobq.schedule('fat', 'every 1 second', 'reports', jsonb_build_object('text', repeat('x', 1000))) IS NOT NULL;
 SELECT jobq.alter_queue('reports', max_payload_bytes => 500);
 CALL becomes_true($$SELECT last_outcome = 'failed' FROM jobq.schedules WHERE name = 'fat'$$);
@@ -177,7 +181,7 @@ SELECT jobq.alter_queue('reports', max_payload_bytes => 5000);
 CALL becomes_true($$SELECT last_outcome = 'enqueued' AND last_error IS NULL FROM jobq.schedules WHERE name = 'fat'$$);
 SELECT jobq.unschedule('fat');
 
--- Refused: arguments.
+-- Invalid arguments are rejected.
 SELECT outcome($$SELECT jobq.schedule('s', '@daily', 'nosuch')$$);
 SELECT outcome($$SELECT jobq.schedule('s', '@daily', 'reports', timezone => 'Berlin')$$);
 SELECT outcome($$SELECT jobq.schedule('s', '@daily', 'reports', missed => 'some')$$);
@@ -195,13 +199,14 @@ SELECT outcome($$SELECT jobq.schedule('s', NULL, 'reports')$$);
 SELECT outcome($$SELECT jobq.schedule('s', '@daily', NULL)$$);
 SELECT outcome($$SELECT jobq.schedule('s', '@daily', 'reports', NULL)$$);
 SELECT outcome($$SELECT jobq.unschedule(NULL)$$);
--- Nulls elsewhere mean the default; names may be anything else.
+-- NULL options use their defaults, and names can contain quotes and non-ASCII characters.
 SELECT jobq.schedule('Odd "name", with '' and ü', '@daily', 'reports',
 	timezone => NULL, missed => NULL, overlap => NULL) IS NOT NULL;
 SELECT name, timezone, missed, overlap FROM jobq.schedules WHERE name LIKE 'Odd%';
 SELECT jobq.unschedule('Odd "name", with '' and ü');
 
--- A view of the administrator shows them to a role that may read the queue, but may not use the schema.
+-- Through an administrator's view, a role can read its queues' schedules without USAGE on the jobq
+-- schema.
 SET client_min_messages = warning;
 CREATE ROLE regress_jobq_viewer;
 SELECT jobq.grant_queue('reports', 'regress_jobq_viewer', '{consume}');
@@ -217,7 +222,7 @@ DROP OWNED BY regress_jobq_viewer;
 DROP ROLE regress_jobq_viewer;
 RESET client_min_messages;
 
--- on_conflict: what happens to a schedule that is there already
+-- on_conflict decides whether an existing schedule is kept, is replaced or causes an error.
 SELECT jobq.schedule('again', '@daily', 'reports', '1', on_conflict => 'error') IS NOT NULL AS made;
 SELECT jobq.schedule('again', '@hourly', 'reports', '2', on_conflict => 'keep') AS kept,
 	jobq.schedule('again', 'at 2020-01-01 10:00', 'reports', on_conflict => 'keep') AS kept_too;
@@ -230,7 +235,8 @@ SELECT jobq.schedule('again', '@hourly', 'reports', '2', on_conflict => 'replace
 SELECT cron, payload FROM jobq.schedules WHERE name = 'again';
 SELECT jobq.unschedule('again');
 
--- The options mean the same in each session. A restored row can name no other jobs, and cannot break the view.
+-- Stored options do not depend on IntervalStyle. Restored rows cannot reference other jobs or
+-- contain values that would break the view.
 SET IntervalStyle = sql_standard;
 SELECT jobq.schedule('styled', '@yearly', 'reports', timeout => '90 min',
 	expires_in => '1 day 2 hours', headers => '{"h": null}') IS NOT NULL AS made;
@@ -242,7 +248,7 @@ SELECT left(outcome(format($$UPDATE jobq_internal.schedule SET options = %L WHER
 	FROM unnest(ARRAY['1', '{"after": [1]}', '{"batch": 1}', '{"timeout": "soon"}']) options;
 SELECT jobq.unschedule('styled');
 
--- A rollback leaves nothing.
+-- Rolling back undoes schedule().
 BEGIN;
 SELECT jobq.schedule('rolled back', 'every 1 second', 'reports') IS NOT NULL;
 ROLLBACK;

@@ -16,11 +16,11 @@ SELECT kind, queue, key FROM jobq._search('paid');
 SELECT kind, queue FROM jobq._search(:'a');
 SELECT count(*) FROM jobq._search('1x');
 SELECT count(*) FROM jobq._search('Order');
--- ended jobs are found by their id only
+-- Finished jobs are found by ID, but not by unique key.
 SELECT jobq.cancel(:b);
 SELECT kind, queue FROM jobq._search('order-18') UNION ALL SELECT kind, queue FROM jobq._search(:'b');
 
--- The session plans the lists now, while the tables are almost empty.
+-- Have the session cache its plans while the tables are almost empty.
 ANALYZE jobq_internal.job, jobq_internal.job_group, jobq_internal.group_backlog,
 	jobq_internal.ready, jobq_internal.lease;
 CREATE VIEW listed AS
@@ -30,13 +30,13 @@ CREATE VIEW listed AS
 		(SELECT count(*) FROM jobq._search('many')) AS found;
 TABLE listed;
 
--- Ten of each kind, however many there are.
+-- A search returns at most ten results of each kind.
 SELECT count(*)
 	FROM jobq.enqueue_many('orders', (SELECT jsonb_agg(n) FROM generate_series(1, 30000) n),
 		group_keys => (SELECT array_agg('many ' || n) FROM generate_series(1, 30000) n));
 SELECT kind, count(*) FROM jobq._search('many') GROUP BY 1;
 SELECT key FROM jobq._search('many 2999') ORDER BY 1;
--- Those plans still read only a few rows.
+-- The cached plans still read few rows now that the tables are large.
 CREATE VIEW rows_read AS
 	SELECT sum(pg_stat_get_xact_tuples_returned(oid)) AS n
 	FROM pg_class WHERE relnamespace = 'jobq_internal'::regnamespace;
@@ -52,7 +52,7 @@ SELECT * FROM jobq._search('');
 SELECT * FROM jobq._search(repeat('x', 257));
 SELECT * FROM jobq._search(NULL);
 
--- Each role finds what it may read, and the queues that it may see.
+-- Results are limited to queues that the role can see, and to data that it can read.
 CREATE ROLE regress_jobq_clerk;
 SELECT jobq.grant_queue('mail', 'regress_jobq_clerk', '{consume}'),
 	jobq.grant_queue('paid orders', 'regress_jobq_clerk', '{enqueue}');

@@ -3,8 +3,8 @@
 DROP EXTENSION jobq;
 DROP FUNCTION outcome;
 
--- Traps: functions and operators that a user left in public before the extension came, fitting
--- their arguments better than the server's own. One that is called leaves a note and does its work.
+-- Before installing the extension, plant functions and operators in public that shadow built-in
+-- ones. Each of these traps records its calls in the "sprung" table.
 CREATE TABLE sprung (trap text, who text);
 GRANT INSERT ON sprung TO PUBLIC;
 CREATE FUNCTION trap(name text) RETURNS void LANGUAGE plpgsql AS
@@ -54,20 +54,20 @@ BEGIN
 	END LOOP;
 END
 $do$;
--- a trap works: this is what would be seen
+-- Check that the traps do fire when they are called.
 SET search_path = public, pg_catalog;
 SELECT 1::bigint = 2::bigint AS equal, octet_length('xyz') AS length;
 RESET search_path;
 SELECT trap FROM sprung ORDER BY trap;
 TRUNCATE sprung;
 
--- The extension is made with the traps first in the search path.
+-- CREATE EXTENSION calls no traps, even when they come first in search_path.
 SET search_path = public, pg_catalog;
 CREATE EXTENSION jobq;
 RESET search_path;
 SELECT * FROM sprung;
 
--- So are all its functions and views called, with tables of one's own besides.
+-- jobq's functions and views call no traps, and ignore temporary tables that shadow the real ones.
 CREATE TEMP TABLE queue (id int, name text);
 CREATE TEMP TABLE job (id bigint);
 CREATE TEMP TABLE pg_extension (extname name, extversion text);
@@ -119,7 +119,7 @@ RESET search_path;
 SELECT * FROM sprung;
 DROP TABLE pg_temp.queue, pg_temp.job, pg_temp.pg_extension;
 
--- PUBLIC may only ask whether it can create a queue.
+-- An unprivileged role cannot read or modify jobq's tables, sequences or schema.
 CREATE ROLE regress_jobq_nobody;
 CREATE FUNCTION outcome(statement text) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
@@ -133,7 +133,7 @@ CREATE TABLE relations AS
 	SELECT oid::regclass::text AS name FROM pg_class
 	WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind IN ('r', 'S');
 GRANT SELECT ON relations TO PUBLIC;
-GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- the objects must be safe without this obstacle
+GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- security must not depend on schema privileges
 SET ROLE regress_jobq_nobody;
 SELECT count(*) > 50 AS all_relations, left(outcome(statement), 23) AS outcome
 	FROM relations, LATERAL (SELECT 'SELECT * FROM ' || name AS statement) s GROUP BY 2;
@@ -145,7 +145,7 @@ SELECT left(outcome(statement), 40) FROM unnest(ARRAY[
 	'CREATE TABLE jobq.x ()', 'ALTER EXTENSION jobq UPDATE', 'DROP EXTENSION jobq']) statement;
 RESET ROLE;
 
--- A call needs a privilege on the queue. A role that has it needs no privilege on the tables, and gets none.
+-- Calls require a queue privilege, which neither needs nor grants access to the tables.
 SET ROLE regress_jobq_nobody;
 SELECT outcome(statement) FROM unnest(ARRAY['SELECT jobq.enqueue(''q'')',
 	'SELECT jobq.enqueue(''no such'')', 'SELECT jobq.dequeue(''q'')',
@@ -172,7 +172,7 @@ RESET ROLE;
 SELECT jobq.revoke_queue('q', 'regress_jobq_nobody', '{consume}');
 RESET search_path;
 SELECT has_schema_privilege('regress_jobq_nobody', 'jobq', 'USAGE') AS schema_left, * FROM sprung;
--- who makes a queue owns it
+-- A queue is owned by the role that created it.
 GRANT USAGE ON SCHEMA jobq TO regress_jobq_nobody;
 GRANT EXECUTE ON FUNCTION jobq.create_queue TO regress_jobq_nobody;
 SET ROLE regress_jobq_nobody;
@@ -180,7 +180,7 @@ SELECT jobq.create_queue('own');
 RESET ROLE;
 SELECT owner FROM jobq.queues WHERE queue = 'own';
 
--- The traps are still unsprung.
+-- No trap was called during the test.
 SELECT * FROM sprung;
 DROP OWNED BY regress_jobq_nobody;
 DROP ROLE regress_jobq_nobody;

@@ -11,18 +11,19 @@ SELECT jobq.create_queue('fast', rate_limit => 1, rate_interval => '1 h', rate_b
 	jobq.create_queue('none', concurrency => 10, limit_name => 'api');
 SELECT count(jobq.enqueue(queue)) FROM jobq.queues, generate_series(1, 20);
 
--- A start of the slow queue costs the others one start, and not a day.
+-- A job from the slow queue uses one unit of the shared rate, rather than blocking the others for a
+-- day.
 SELECT starts('slow'), starts('fast'), starts('none');
 SELECT jobq.test_clock('1 h') > now();
 SELECT starts('slow'), starts('none'), starts('fast');
 
--- The queue with the smaller burst gets a start as soon as the shared rate has one.
+-- The queue with the smaller burst can start a job as soon as the shared rate allows one.
 SELECT jobq.test_clock('25 h') > now();
 SELECT starts('fast');
 SELECT jobq.test_clock('26 h') > now();
 SELECT starts('slow'), starts('fast');
 
--- A rate that is raised applies at once, also to groups that wait.
+-- Raising a rate limit takes effect immediately, even for waiting groups.
 SELECT jobq.alter_queue('fast', rate_interval => '1 min');
 SELECT starts('none');
 SELECT jobq.create_queue('g', group_rate_limit => 1, group_rate_interval => '1 day');
@@ -31,7 +32,7 @@ SELECT starts('g');
 SELECT jobq.alter_queue('g', group_rate_interval => '1 ms');
 SELECT count(*) FROM jobq.dequeue('g', wait => '1 min');
 
--- A job that has expired uses none of its group's rate.
+-- An expired job does not count against its group's rate limit.
 SELECT jobq.alter_queue('g', group_rate_interval => '1 day');
 SELECT jobq.enqueue('g', group_key => 'b', expires_in => '1 h') > 0,
 	jobq.enqueue('g', '"useful"', group_key => 'b') > 0;

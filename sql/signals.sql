@@ -1,4 +1,4 @@
--- A job waits for a signal or for a time: suspend() and signal().
+-- suspend() and signal(): making a job wait for a signal or a timeout.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 CREATE FUNCTION suspended(job text, name text DEFAULT 'go', timeout interval DEFAULT NULL)
@@ -14,7 +14,7 @@ CREATE OR REPLACE FUNCTION explained(job text) RETURNS text LANGUAGE sql AS
 SELECT jobq.create_queue('work',
 	backoff => 'fixed', backoff_base => '1 h', max_attempts => 2, max_payload_bytes => 1000);
 
--- The job waits without a lease, and runs again when the signal comes. The attempt is not counted.
+-- A suspended job gives up its lease without using an attempt, and resumes when the signal arrives.
 SELECT jobq.enqueue('work', '"a"') > 0 AS enqueued;
 SELECT take('work');
 SELECT suspended('a', 'paid', '1 h');
@@ -28,11 +28,11 @@ SELECT jobq.signal(id('a'), 'shipped'), jobq.signal(id('a'), 'paid', '{"euro": 7
 	jobq.signal(id('a'), 'paid', '{"euro": 8}', 'k');
 SELECT name, status, unique_key, wait, payload FROM jobq.signals ORDER BY name;
 SELECT take('work');
--- each later run gets the same answer, and keeps its lease
+-- On replay, suspend() returns the same signal and keeps the lease.
 SELECT suspended('a', 'paid'), suspended('a', 'paid'), suspended('a', 'shipped');
 SELECT suspended('a', 'never');
 SELECT explained('a');
--- Neither run_now() nor alter_job() ends the wait, and both say so.
+-- run_now() and alter_job() replay the job without satisfying its wait, and both report that.
 SELECT status FROM jobq.run_now(ARRAY[id('a')]);
 SELECT take('work'), suspended('a', 'never');
 SELECT jobq.alter_job(id('a'), run_at => now());
@@ -43,7 +43,8 @@ SELECT take('work'), done('a');
 SELECT count(*) AS left FROM jobq_internal.step;
 SELECT jobq.signal(id('a'), 'more');
 
--- A wait that is over stays so. A signal after that comes too late, also before the next run.
+-- A timeout is final. A later signal does not satisfy the wait, even if the job has not resumed
+-- yet.
 SELECT jobq.enqueue('work', '"b"') > 0 AS enqueued;
 SELECT take('work');
 SELECT suspended('b', 'now', '0'), suspended('b', 'now', '1 h'), jobq.signal(id('b'), 'now');
@@ -55,13 +56,14 @@ CALL becomes_true($$SELECT timeout_at < clock_timestamp() FROM jobq.signals WHER
 SELECT jobq.signal(id('b'), 'short');
 CALL becomes_true($$SELECT take('work') = 'b'$$);
 SELECT suspended('b', 'short');
--- a run that was started by hand and failed keeps its backoff
+-- If a job fails after run_now(), the signal does not cut its backoff short.
 SELECT suspended('b', 'late', '3 h');
 SELECT run_now(ARRAY[id('b')]);
 SELECT take('work'), failed('b');
 SELECT jobq.signal(id('b'), 'late');
 SELECT state, run_at > now() + interval '30 min' AS backoff FROM jobq.jobs WHERE job_id = id('b');
--- a dead letter has its signals, and gets more; with keep_steps => false it forgets those that it has read
+-- A dead job keeps its signals and can receive more. keep_steps => false discards those already
+-- read.
 SELECT run_now(ARRAY[id('b')]);
 SELECT take('work'), failed('b');
 SELECT jobq.signal(id('b'), 'after death', '"hello"');
@@ -71,7 +73,8 @@ SELECT failed('b', retry => false), jobq.redrive('work', keep_steps => false);
 SELECT name, wait FROM jobq.signals ORDER BY at;
 SELECT take('work'), done('b');
 
--- cancel() ends a suspended job at once. One that was cancelled before ends instead of waiting.
+-- A suspended job is cancelled immediately. If cancellation was already requested, suspend()
+-- cancels the job.
 SELECT jobq.enqueue('work', '"c"') > 0 AS enqueued;
 SELECT take('work'), suspended('c'), jobq.cancel(id('c'));
 SELECT jobq.enqueue('work', '"d"') > 0 AS enqueued;
@@ -79,7 +82,7 @@ SELECT take('work'), jobq.cancel(id('d')), suspended('d');
 SELECT payload, state, attempt FROM jobq.jobs WHERE payload IN ('"c"', '"d"') ORDER BY job_id;
 SELECT count(*) AS left FROM jobq_internal.step;
 
--- The group of a suspended job waits, too. With on_retry => pass, its next job runs.
+-- A suspended job holds up its group, unless on_retry is 'pass'.
 SELECT jobq.create_queue('held'), jobq.create_queue('passing', on_retry => 'pass');
 SELECT count(*)
 	FROM unnest('{held,passing}'::text[]) q,
@@ -93,7 +96,7 @@ SELECT take('passing'), done('passing2');
 SELECT jobq.signal(id('passing1'), 'go', '6');
 SELECT take('passing'), suspended('passing1'), done('passing1');
 
--- Errors change nothing.
+-- Invalid arguments, lost leases, and too many signals or waits are rejected without side effects.
 SELECT jobq.enqueue('work', '"e"') > 0 AS enqueued;
 SELECT take('work');
 SELECT outcome(format('SELECT jobq.suspend(%s, %s)', h.job_id, args))
@@ -114,7 +117,7 @@ SELECT count(suspended('e', 'w' || n, '0')) AS waits FROM generate_series(1, 200
 SELECT outcome($$SELECT suspended('e', 'one more')$$), suspended('e', 'w1');
 SELECT done('e');
 
--- A function with steps and waits is a workflow that outlasts any crash.
+-- An in-database handler can use steps and waits, and does not repeat a saved step when it resumes.
 CREATE TABLE done_parts (part text);
 CREATE FUNCTION workflow(d jobq.delivery) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
@@ -141,7 +144,7 @@ CALL jobq.wait_job(:flow, '30 s');
 SELECT state, attempt, result FROM jobq.job(:flow);
 SELECT * FROM done_parts;
 
--- A timeout that was computed from a deadline can be negative. Then the wait is over at once.
+-- A negative timeout, such as one computed from a past deadline, times out immediately.
 SELECT jobq.create_queue('overdue'), jobq.enqueue('overdue') > 0 AS enqueued;
 SELECT s.status FROM jobq.dequeue('overdue') d, jobq.suspend(d.job_id, d.token, 'go', '-1 s') s;
 SELECT * FROM jobq.verify();

@@ -1,11 +1,11 @@
--- Finished steps of long jobs: step(), and where they are kept.
+-- step() saves a job's completed steps, so that later attempts can skip them.
 \i sql/include/setup.sql
 \set VERBOSITY sqlstate
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '0', max_attempts => 2, max_payload_bytes => 1000);
 SELECT jobq.create_queue('other');
 SELECT jobq.enqueue('work', '"order"') AS job \gset
 
--- the first attempt has no steps
+-- The first attempt starts with no steps. Saving a step twice follows on_conflict.
 SELECT token, steps IS NULL AS none FROM jobq.dequeue('work') \gset
 SELECT :'none' AS none;
 SELECT jobq.step(:job, :token, 'charge', '{"charge": 17}');
@@ -20,7 +20,7 @@ BEGIN;
 SELECT jobq.step(:job, :token, 'undone');
 ROLLBACK;
 
--- the next attempt gets them
+-- Later attempts receive the committed steps.
 SELECT jobq.fail(:job, :token, 'broken');
 SELECT attempt, token, steps FROM jobq.dequeue('work') \gset
 SELECT :attempt AS attempt, :'steps' AS steps;
@@ -29,7 +29,7 @@ SELECT jobq.release(:job, :token);
 SELECT token, steps FROM jobq.dequeue_any('{other,work}') \gset
 SELECT :'steps' AS steps;
 
--- a dead letter keeps them, and a redrive restores them
+-- A redrive restores a dead job's steps, unless keep_steps is false.
 SELECT jobq.fail(:job, :token, 'broken');
 SELECT count(*) FROM jobq.steps;
 SELECT jobq.redrive('work');
@@ -40,7 +40,7 @@ SELECT jobq.redrive('work', keep_steps => false);
 SELECT token, steps IS NULL AS none FROM jobq.dequeue('work') \gset
 SELECT :'none' AS none;
 
--- limits
+-- The number of steps, their individual size and their total size are limited.
 SELECT jobq.step(:job, :token, 'one', '[1]');
 SELECT jobq.step(:job, :token, 'big', to_jsonb(repeat('x', 1000)));
 SELECT count(jobq.step(:job, :token, 'b' || n, to_jsonb(repeat('x', 900)))) FROM generate_series(1, 17) n;
@@ -54,13 +54,13 @@ SELECT jobq.step(:job, :token, '');
 SELECT jobq.step(:job, :token, 'x', '1', 'other');
 SELECT jobq.step(NULL, :token, 'x');
 
--- the history keeps names and times
+-- After completion, the history keeps only the steps' names and timestamps.
 SELECT jobq.complete(:job, :token);
 SELECT count(*) FROM jobq.steps;
 SELECT count(*), min(finished_at) > now() - interval '1 hour' AS times FROM jobq._timeline(:job) WHERE kind = 'step';
 SELECT count(*) FROM jobq_internal.step;
 
--- a job with steps is cancelled, and the new job has none
+-- Replacing a job that has steps cancels it, and the new job starts with none.
 SELECT jobq.enqueue('work', '"a"', unique_key => 'k') AS job \gset
 SELECT token FROM jobq.dequeue('work') \gset
 SELECT jobq.step(:job, :token, 'one'), jobq.release(:job, :token);

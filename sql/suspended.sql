@@ -1,4 +1,4 @@
--- The state suspended, and deadlines that have passed although no process has seen that yet.
+-- The suspended state, and deadlines that have passed before the scheduler has noticed.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 \i sql/include/dependencies.sql
@@ -6,7 +6,7 @@ CREATE FUNCTION suspended(job text, timeout interval DEFAULT NULL) RETURNS text 
 	SELECT s.status
 	FROM (SELECT * FROM hand WHERE job = $1 ORDER BY n DESC LIMIT 1) h,
 		jobq.suspend(h.job_id, h.token, 'go', $2) s$$;
--- The jobs of list_jobs(), one on each page.
+-- Page through list_jobs() one job at a time, and return the payloads.
 CREATE FUNCTION listed(state text) RETURNS text LANGUAGE sql AS $$
 	WITH RECURSIVE page AS (
 		SELECT payload, next FROM jobq.list_jobs('q', state, max_jobs => 1)
@@ -23,7 +23,8 @@ SELECT jobq.enqueue('q', '"timed"') > 0 AS enqueued, jobq.enqueue('q', '"later"'
 SELECT take('q');
 SELECT suspended('timed', '1 h');
 
--- Everything that shows a state knows it. A job for which its group waits is counted as ready.
+-- All views, functions and metrics report the suspended state. A job behind a suspended one in its
+-- group counts as ready.
 SELECT v.payload, v.state, v.run_at IS NOT NULL AS run_at,
 		(j.state, j.run_at) IS NOT DISTINCT FROM (v.state, v.run_at) AS job_agrees
 	FROM jobq.jobs v, jobq.job(v.job_id) j ORDER BY v.job_id;
@@ -38,13 +39,13 @@ CALL jobq.wait_job(:first, '0');
 SELECT explained('timed') UNION ALL SELECT explained('first');
 SELECT outcome($$SELECT jobq.drop_queue('q')$$);
 
--- A correction leaves the job suspended, and so does the pause of its group.
+-- A job stays suspended when it is altered or its group is paused.
 SELECT jobq.alter_job(id('plain'), priority => 5), jobq.alter_job(id('timed'), priority => 5),
 	jobq.alter_job(id('first'), max_attempts => 5);
 SELECT jobq.pause_group('q', 'g');
 SELECT states();
 
--- purge_queue() deletes suspended jobs only if it is asked to.
+-- purge_queue() deletes suspended jobs only on explicit request.
 BEGIN;
 SELECT jobq.purge_queue('q', '{suspended}');
 SELECT states();
@@ -52,14 +53,15 @@ ROLLBACK;
 SELECT jobq.purge_queue('q');
 SELECT states();
 
--- A signal and run_now() make a job ready, also in a group.
+-- A signal or run_now() makes a suspended job ready, even in a paused group.
 SELECT jobq.signal(id('first'), 'go'), run_now(ids('plain'));
 SELECT states();
 SELECT jobq.resume_group('q', 'g');
 SELECT take('q'), done('plain');
 SELECT take('q'), suspended('first'), done('first');
 
--- Only the clock of one transaction is ahead here, so the scheduler sees none of the deadlines.
+-- Deadlines take effect without the scheduler. Advance only this transaction's clock, so that the
+-- scheduler cannot act on them.
 SELECT jobq.enqueue('q', '"grouped"', group_key => 'g') > 0 AS enqueued;
 SELECT take('q'), suspended('grouped', '1 h');
 SELECT jobq.enqueue('q', '"short"', expires_in => '1 h', unique_key => 'k', unique_for => '1 h') > 0 AS enqueued;
@@ -73,7 +75,7 @@ SELECT state FROM jobq.job(id('grouped'));
 SELECT outcome($$SELECT jobq.enqueue('q', batch => id('batch'))$$);
 ROLLBACK;
 
--- The end of the timeout makes the job ready.
+-- A suspended job becomes ready when its timeout expires.
 SELECT jobq.test_clock('90 min') IS NOT NULL AS ahead;
 CALL becomes_true($$SELECT (ready, suspended) = (2, 0) FROM jobq.queues$$);
 SELECT explained('timed') ~ 'timed out waiting for signal "go"' AS explained;

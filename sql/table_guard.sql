@@ -49,7 +49,7 @@ SELECT split_part(
 	' | ', 1);
 RESET session_replication_role;
 
--- What jobq honours is allowed.
+-- Storage settings, extra indexes and maintenance commands are allowed.
 ALTER TABLE jobq_internal.job SET (fillfactor = 90), ALTER payload
 	SET STORAGE MAIN, REPLICA IDENTITY FULL, CLUSTER ON job_pkey;
 CREATE INDEX own ON jobq_internal.job (name);
@@ -57,19 +57,20 @@ ALTER INDEX jobq_internal.own RENAME TO mine;
 DROP INDEX jobq_internal.mine;
 VACUUM FULL jobq_internal.job;
 REINDEX TABLE CONCURRENTLY jobq_internal.ready;
--- A restore cannot bring queues with ids or names that create_queue() would not give them.
+-- A restore cannot insert a queue with an invalid ID or name.
 SELECT left(outcome(format('INSERT INTO jobq_internal.queue (id, name, owner)
 				VALUES (%s, %L, current_user::text::jobq_internal.role) RETURNING id',
 			id, name)),
 		5)
 	FROM (VALUES (0, 'zero'), (100, repeat('x', 129))) v (id, name);
 
--- After pg_restore --disable-triggers, those of jobq still fire for logical replication.
+-- After pg_restore --disable-triggers, jobq's triggers are still ENABLE ALWAYS, as logical
+-- replication requires.
 ALTER TABLE jobq.outbox DISABLE TRIGGER ALL;
 ALTER TABLE jobq.outbox ENABLE TRIGGER ALL;
 SELECT DISTINCT tgenabled FROM pg_trigger WHERE tgrelid::regclass::text ~ '^jobq' AND NOT tgisinternal;
 
--- Jobs whose rows are gone stay on record after their tickets have been taken.
+-- Jobs whose rows were deleted manually are reported as lost, even after their tickets are removed.
 SELECT count(jobq.enqueue('q', '"lost"', group_key => g, delay => d))
 	FROM unnest('{NULL,g}'::text[]) g, unnest('{NULL,1 min}'::interval[]) d;
 SELECT jobq.enqueue('q', '"kept"') > 0 AS enqueued;
@@ -81,7 +82,7 @@ SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('q', 10);
 RESET client_min_messages;
 SELECT kind, queue, jobs, message, fix FROM jobq.problems();
 SELECT rule, count(*) FROM jobq.verify() GROUP BY 1;
--- A job that waits for a lost one does not run as if that had completed.
+-- A lost dependency is treated as deleted, not as completed.
 SELECT jobq.enqueue('q', '"charge"') AS charge \gset
 SELECT jobq.enqueue('q', '"ship"', after => ARRAY[:charge]::bigint[]) > 0 AS enqueued;
 SET client_min_messages = error;
@@ -94,7 +95,7 @@ SELECT state, waits FROM jobq.dependencies;
 SELECT jobq.purge_queue('q', '{lost,pending}');
 SELECT count(*) AS problems FROM jobq.problems();
 
--- Damage that makes a call fail is a problem, too.
+-- problems() reports corruption that made a call fail.
 SELECT jobq.enqueue('q') AS id \gset
 BEGIN;
 DELETE FROM jobq_internal.ready;

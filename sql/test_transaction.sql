@@ -1,11 +1,11 @@
 \i sql/include/setup.sql
--- A test of an application runs jobs inside its transaction, and rolls everything back.
+-- Application tests can run jobs inside a transaction and then roll everything back.
 SELECT jobq.create_queue('q', lease => '1 min'), jobq.create_queue('one', concurrency => 1);
 CREATE FUNCTION work(queue text DEFAULT 'q') RETURNS text LANGUAGE sql AS $$
 	SELECT string_agg(name, ' ') FROM jobq.dequeue(queue, 10) WHERE jobq.complete(job_id, token)
 $$;
 
--- Groups and dependencies take effect as if each call had committed.
+-- After test_settle(), groups and dependencies behave as if each call had committed.
 BEGIN;
 SELECT jobq.enqueue('q', name => 'first', group_key => 'g') AS first \gset
 SELECT jobq.enqueue('q', name => 'second', group_key => 'g') AS second \gset
@@ -20,7 +20,7 @@ SELECT * FROM jobq.verify();
 ROLLBACK;
 SELECT count(*) AS jobs FROM jobq.jobs;
 
--- Delays, retries and leases follow the clock.
+-- Delays, retries and leases follow the transaction's test clock.
 BEGIN;
 SELECT jobq.test_settle();
 SELECT jobq.enqueue('q', name => 'later', delay => '1 h', group_key => 'g') > 0 AS enqueued;
@@ -33,7 +33,7 @@ SELECT jobq.test_clock('3 h', local => true) > now() AS later;
 SELECT work();
 ROLLBACK;
 
--- Each test of a class has a savepoint, and finds the jobs from before it again, however often.
+-- With a savepoint per test, every test can run the same fixture jobs.
 BEGIN;
 SAVEPOINT fixtures;
 SELECT jobq.enqueue('q', name => 'shared', group_key => 'g') AS shared \gset
@@ -42,11 +42,12 @@ RELEASE fixtures;
 SELECT 'SAVEPOINT test', 'SELECT work() FROM jobq.test_settle(), generate_series(1, 2)',
 	'ROLLBACK TO test; RELEASE test'
 FROM generate_series(1, 5) \gexec
--- No settlement is left, so this transaction can commit, and its jobs join their group once.
+-- Every test_settle() was rolled back, so the transaction can commit, and its job joins the group
+-- only once.
 COMMIT;
 SELECT * FROM jobq.verify();
 
--- The rollback of a test is no crash of the committed jobs that it has run.
+-- Rolling back a test does not count as a crash for the committed jobs that it ran.
 SELECT 'BEGIN', 'SELECT work() FROM jobq.test_settle()', 'ROLLBACK' FROM generate_series(1, 4) \gexec
 SELECT name, attempt, crashes FROM jobq.jobs ORDER BY job_id;
 
@@ -54,7 +55,8 @@ BEGIN;
 SELECT jobq.test_settle();
 COMMIT;
 
--- test_reset() deletes the jobs in each state, and what they have left.
+-- test_reset() deletes all jobs, key reservations and once() records, and resets the clock.
+-- Settings are kept.
 SELECT jobq.enqueue('one', unique_key => 'k', unique_for => '1 day') > 0 AS enqueued;
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('one');
 SELECT count(jobq.enqueue('one')) FROM generate_series(1, 3);

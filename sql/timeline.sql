@@ -1,5 +1,5 @@
--- _timeline() shows what a job has done, also after its end. rerun() enqueues a copy of a finished
--- job, and a schedule shows how its jobs ended.
+-- _timeline() shows a job's attempts, steps and waits, even after it finishes. This file also
+-- covers rerun() and the job states shown for schedules.
 \i sql/include/setup.sql
 
 SET client_min_messages = warning;
@@ -31,7 +31,7 @@ SELECT status FROM jobq.suspend(:job, :token, 'paid');
 SELECT * FROM shown(:job, :'start');
 SELECT outcome('SELECT jobq.rerun(' || :job || ')');
 
--- A dead letter keeps all of it, and so does the job after a redrive.
+-- The timeline is preserved when the job dies and is redriven.
 SELECT at(7), jobq.signal(:job, 'paid', '30');
 SELECT token FROM jobq.dequeue('flow', worker => 'w3', wait => '30 s') \gset
 SELECT status FROM jobq.suspend(:job, :token, 'paid');
@@ -46,7 +46,7 @@ SELECT token FROM jobq.dequeue('flow', worker => 'w4', wait => '30 s') \gset
 SELECT at(12), jobq.complete(:job, :token);
 SELECT * FROM shown(:job, :'start');
 
--- The copy is a new job, and the unique key allows one at a time.
+-- rerun() creates a new job with the same unique key, so only one copy can be unfinished at a time.
 SELECT jobq.rerun(:job) AS copy \gset
 SELECT state, name, priority, cost, unique_key, max_attempts, payload, headers, failures FROM jobq.job(:copy);
 SELECT left(outcome('SELECT jobq.rerun(' || :job || ')'), 5);
@@ -56,7 +56,7 @@ SELECT payload, jobq.cancel(job_id) FROM jobq.job(:third);
 SELECT outcome('SELECT jobq.rerun(' || :third || ')');
 SELECT outcome('SELECT jobq.rerun(1)'), outcome('SELECT jobq.rerun(NULL)');
 
--- A producer sees and copies only its own jobs.
+-- A producer cannot see or rerun other roles' jobs.
 CREATE ROLE regress_jobq_app;
 SELECT jobq.grant_queue('flow', 'regress_jobq_app', '{enqueue}');
 SET ROLE regress_jobq_app;
@@ -64,7 +64,7 @@ SELECT count(*) FROM jobq._timeline(:job);
 SELECT outcome('SELECT jobq.rerun(' || :job || ')');
 RESET ROLE;
 
--- A job is dead, whatever happens in the dead letter queue.
+-- A schedule's run stays dead even after its report in the dead-letter queue completes.
 SELECT jobq.create_queue('morgue'), jobq.create_queue('night', max_attempts => 1, dead_letter_queue => 'morgue');
 SELECT jobq.schedule('report', '0 0 29 2 *', 'night') IS NOT NULL AS scheduled;
 SELECT last_job_state FROM jobq.schedules;

@@ -7,7 +7,7 @@ CREATE VIEW counts AS
 	FROM jobq.queues;
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h');
 
--- An enqueue that is rolled back was never there.
+-- A rolled-back enqueue leaves no job and does not change the counters.
 BEGIN;
 SELECT jobq.enqueue('work', '1') AS job \gset
 SELECT count(*) FROM jobq.enqueue_many('work', '[2, 3]', delay => '1 h');
@@ -18,7 +18,7 @@ SELECT * FROM counts;
 SELECT next_due_at FROM jobq.queues;
 SELECT count(*) FROM jobq.dequeue('work', 10);
 
--- A savepoint takes back its own part: jobs, counters, wake-ups.
+-- Rolling back to a savepoint undoes only the enqueues after it, including their counter updates.
 BEGIN;
 SELECT jobq.enqueue('work', '"kept 1"') AS job \gset
 SAVEPOINT a;
@@ -35,7 +35,7 @@ RELEASE c;
 COMMIT;
 SELECT * FROM counts;
 SELECT payload FROM jobq.dequeue('work', 10);
--- an error that is caught is one
+-- A PL/pgSQL exception block behaves like a savepoint.
 DO $$
 BEGIN
 	PERFORM jobq.enqueue('work', '"kept"');
@@ -53,7 +53,7 @@ SELECT jobq.complete(job_id, token)
 		LATERAL (SELECT token FROM jobq_internal.lease l WHERE j.job_id = ANY (l.job_ids)) l
 	WHERE j.state = 'active';
 
--- A dequeue that is rolled back gives the job back at once, and counts nothing.
+-- A rolled-back dequeue makes the job available immediately, without using an attempt.
 SELECT jobq.enqueue('work', '"again"') AS job \gset
 BEGIN;
 SELECT payload, attempt FROM jobq.dequeue('work');
@@ -70,8 +70,8 @@ COMMIT;
 SELECT * FROM counts;
 SELECT jobq.complete(:job, token) FROM jobq_internal.lease;
 
--- Rolled back three times in a row it is a failed attempt, with a reason and the queue's backoff:
--- it may be the job's fault.
+-- Three consecutive rollbacks count as a failed attempt, with backoff, because the job may be
+-- causing them.
 SELECT jobq.enqueue('work', '"poison"') AS job \gset
 BEGIN;
 SELECT payload, attempt FROM jobq.dequeue('work');
@@ -86,7 +86,7 @@ ROLLBACK;
 CALL becomes_true(format('SELECT state = ''delayed'' FROM jobq.job(%s)', :job));
 SELECT state, attempt, last_error, run_at - now() > '59 min' AS backs_off FROM jobq.job(:job);
 SELECT * FROM counts;
--- a claim that commits in between starts the count anew
+-- A committed dequeue resets the rollback count.
 SELECT run_now(ARRAY[:job]);
 BEGIN;
 SELECT payload, attempt FROM jobq.dequeue('work');
@@ -102,7 +102,7 @@ BEGIN;
 SELECT payload, attempt FROM jobq.dequeue('work');
 ROLLBACK;
 SELECT attempt, jobq.complete(job_id, token) FROM jobq.dequeue('work');
--- the last attempt used up like this is a dead letter
+-- If rollbacks use up the last attempt, the job is marked dead.
 SELECT jobq.enqueue('work', '"fatal"', max_attempts => 1) AS job \gset
 DO $$
 BEGIN
@@ -116,7 +116,7 @@ CALL becomes_true(format('SELECT state = ''dead'' FROM jobq.job(%s)', :job));
 SELECT reason, attempt, last_error FROM jobq.dead_letters;
 SELECT * FROM counts;
 
--- Completions, failures and the rest that are rolled back leave the job claimed.
+-- Rolling back complete(), fail(), release() or progress() leaves the job active and unchanged.
 SELECT count(*) FROM jobq.enqueue_many('work', '[1, 2, 3, 4]');
 CREATE TEMP TABLE hand AS SELECT payload::int AS n, job_id, token FROM jobq.dequeue('work', 4);
 BEGIN;
@@ -124,7 +124,7 @@ SELECT jobq.complete(job_id, token) FROM hand WHERE n = 1;
 SELECT jobq.fail(job_id, token, 'x') FROM hand WHERE n = 2;
 SELECT jobq.release(job_id, token) FROM hand WHERE n = 3;
 SELECT jobq.progress(job_id, token, '1') FROM hand WHERE n = 4;
-SELECT count(*) FROM counts WHERE active = 4; -- the counters change at the commit
+SELECT count(*) FROM counts WHERE active = 4; -- counters only change at commit
 ROLLBACK;
 SELECT n, state, attempt, progress FROM hand, jobq.job(job_id) ORDER BY n;
 SELECT * FROM counts;
@@ -137,7 +137,7 @@ ROLLBACK TO s;
 SELECT jobq.release(job_id, token, '1 h') FROM hand WHERE n = 2;
 COMMIT;
 SELECT n, state, attempt FROM hand, jobq.job(job_id) ORDER BY n;
--- a completion that was rolled back was not "done already"
+-- After a rolled-back completion, complete() returns true again.
 BEGIN;
 SELECT jobq.complete(job_id, token) FROM hand WHERE n = 3;
 ROLLBACK;
@@ -145,14 +145,14 @@ SELECT jobq.complete(job_id, token) FROM hand WHERE n = 3;
 SELECT jobq.complete(job_id, token) FROM hand WHERE n = 4;
 SELECT * FROM counts;
 
--- A whole life in one transaction is not possible, half a life is: take, work, complete.
+-- A job can be dequeued, processed and completed in one transaction.
 SELECT jobq.enqueue('work', '"one go"') AS job \gset
 BEGIN;
 SELECT token FROM jobq.dequeue('work') \gset
 SELECT jobq.progress(:job, :token, '0.5'), jobq.extend(:job, :token), jobq.complete(:job, :token, '"ok"');
 COMMIT;
 SELECT state, progress, result FROM jobq.job(:job);
--- released and taken again in one transaction: not before the commit
+-- A released job cannot be dequeued again until the release commits.
 SELECT jobq.enqueue('work', '"back"') AS job \gset
 BEGIN;
 SELECT token FROM jobq.dequeue('work') \gset
@@ -161,7 +161,7 @@ SELECT count(*) FROM jobq.dequeue('work');
 COMMIT;
 SELECT payload, attempt, jobq.complete(job_id, token) FROM jobq.dequeue('work');
 
--- Every isolation level will do for all but a claim.
+-- Enqueueing works at every isolation level.
 BEGIN ISOLATION LEVEL SERIALIZABLE;
 SELECT jobq.enqueue('work', '"serializable"') AS a \gset
 SELECT count(*) FROM jobq.enqueue_many('work', '["serializable", "too"]', delay => '1 h');
@@ -174,7 +174,7 @@ SELECT count(*) FROM jobq.jobs WHERE queue = 'work' AND state = 'ready';
 COMMIT;
 SELECT payload FROM jobq.dequeue('work', 10);
 
--- A cursor and an early end take no more than they were given.
+-- Closing a cursor over dequeue() early still claims exactly max_jobs jobs.
 SELECT count(*) FROM jobq.enqueue_many('work', '[1, 2, 3]');
 BEGIN;
 DECLARE c CURSOR FOR SELECT payload FROM jobq.dequeue('work', 2);
@@ -183,7 +183,7 @@ CLOSE c;
 COMMIT;
 SELECT ready FROM counts;
 
--- Many claims in one transaction are as good as many transactions.
+-- Thousands of dequeues in one transaction return distinct jobs in order.
 SELECT count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(1, 3000) n), priority => 1);
 BEGIN;
 SELECT count(*), count(DISTINCT d.job_id), bool_and(d.payload = to_jsonb(g)) AS in_order

@@ -4,10 +4,10 @@
 
 \pset null -
 SET client_min_messages = warning;
--- Sets the clock forward by two minutes.
+-- Advance the clock by two minutes.
 CREATE FUNCTION later() RETURNS void LANGUAGE sql AS
 	$$SELECT FROM jobq.test_clock(jobq.clock() - now() + interval '2 min')$$;
--- Waits until the scheduler has expired so many jobs of a queue.
+-- Wait until n of the queue's jobs have expired.
 CREATE PROCEDURE wait_for_expired(queue_name text, n int) LANGUAGE plpgsql AS $$
 BEGIN
 	CALL becomes_true(format('SELECT expired_total >= %s FROM jobq.queues WHERE queue = %L', n, queue_name));
@@ -16,7 +16,7 @@ $$;
 CREATE VIEW job AS SELECT j.name, j.state, j.payload, j.attempt, j.group_key FROM jobq.jobs j ORDER BY j.job_id;
 SELECT jobq.create_queue('work', lease => '1 h', backoff => 'fixed', backoff_base => '1 h');
 
--- Wherever it waits: ready, delayed, between two attempts.
+-- Jobs expire whether they are ready, delayed or waiting for a retry.
 SELECT jobq.enqueue('work', '1', name => 'ready', expires_in => '1 min') > 0;
 SELECT jobq.enqueue('work', '2', name => 'delayed', expires_in => '1 min') AS delayed \gset
 SELECT jobq.alter_job(:delayed, run_at => now() + interval '55 s');
@@ -34,7 +34,7 @@ SELECT ready, delayed, active, cancelled_total, expired_total FROM jobq.queues W
 SELECT failures -> 0 ->> 'error' AS error,
 		f.finished_at >= f.enqueued_at + interval '1 min' AS in_time
 	FROM jobq.jobs j, jobq.job(j.job_id) f WHERE j.name = 'retry';
--- A running attempt may complete; one that fails too late is not tried again.
+-- An active job can complete after its TTL, but expires if it is released.
 SELECT jobq.extend(:running, :t);
 SELECT jobq.release(:running, :t);
 CALL wait_for_expired('work', 4);
@@ -45,7 +45,7 @@ SELECT later();
 SELECT jobq.complete(:running, :t);
 SELECT name, state FROM jobq.job(:running);
 
--- In a group: it continues with the next; also where the group is paused, or waits for its first job's backoff.
+-- Grouped jobs expire even while the group is paused or in backoff, and the next job moves up.
 SELECT jobq.purge_queue('work', '{ready,delayed,completed}') > 0;
 SELECT jobq.enqueue('work', '1', group_key => 'g', expires_in => '1 min') > 0,
 	jobq.enqueue('work', '2', group_key => 'g') > 0;
@@ -61,7 +61,7 @@ SELECT group_key, state, jobs FROM jobq.groups ORDER BY group_key;
 SELECT group_key, payload FROM jobq.dequeue('work', 10) ORDER BY group_key;
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', lease => '1 h');
 
--- A dequeue never gives out what has expired, whether the scheduler has seen it or not, and looks on for what has not.
+-- dequeue() skips expired jobs, even before the scheduler has processed them.
 BEGIN;
 SELECT count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n),
 	priority => 1, expires_in => '1 ms');
@@ -71,7 +71,7 @@ SELECT pg_sleep(0.01);
 COMMIT;
 CREATE TEMP TABLE taken AS SELECT payload FROM jobq.dequeue('work', 10);
 CALL wait_for_expired('work', 102);
--- where the scheduler had locked the group's first job, the group rests for a moment
+-- If the scheduler had locked the group's first job, the group is briefly delayed, so wait for it.
 INSERT INTO taken SELECT payload FROM jobq.dequeue('work', 10,
 	wait => CASE WHEN (SELECT count(*) FROM taken) < 2 THEN interval '10 s' ELSE '0' END);
 SELECT payload FROM taken ORDER BY payload;
@@ -81,7 +81,7 @@ SELECT jobq.test_clock('0') \g /dev/null
 SELECT outcome('SELECT jobq.enqueue(''work'', expires_in => ' || arg || ') > 0')
 	FROM unnest(ARRAY[$$'0'$$, $$'-1 s'$$, $$'0.9 ms'$$, $$'102 years'$$, $$'1 month'$$, 'NULL']) arg;
 SELECT outcome($$SELECT jobq.enqueue_many('work', '[1]', expires_in => '-1 s')$$);
--- A job that would expire before it starts is refused.
+-- A job that would expire before its start time is rejected.
 SELECT call, outcome('SELECT jobq.' || call) FROM unnest(ARRAY[
 	$$enqueue('work', delay => '1 h', expires_in => '10 min') > 0$$,
 	$$enqueue('work', delay => '1 h', expires_in => '1 h') > 0$$,

@@ -9,7 +9,7 @@ CREATE VIEW job AS
 	FROM jobq.jobs j ORDER BY j.job_id;
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('other');
 
--- The second call adds nothing, and is no error: it answers with the job that is there.
+-- Enqueueing a duplicate returns the existing job's ID without an error.
 SELECT jobq.enqueue('work', '1', name => 'a', unique_key => 'order 1') AS a \gset
 SELECT jobq.enqueue('work', '2', name => 'b', unique_key => 'order 1') = :a AS the_same;
 BEGIN;
@@ -18,11 +18,11 @@ SELECT jobq.enqueue('work', '3', name => 'c', unique_key => 'order 2') > :a AS a
 SELECT jobq.enqueue('work', '4', unique_key => 'order 2') > :a AS the_same_again;
 COMMIT;
 SELECT * FROM job;
--- A key is a queue's own, and exact.
+-- Keys are case-sensitive and scoped to their queue.
 SELECT jobq.enqueue('other', unique_key => 'order 1') <> :a AS another_queue,
 	jobq.enqueue('work', unique_key => 'Order 1', name => 'd') <> :a AS another_key;
 
--- It stays taken while the job runs, fails and comes back.
+-- A job keeps its key while it is active, retrying or delayed, and frees it on completion.
 SELECT job_id = :a AS taken, token AS t FROM jobq.dequeue('work') \gset
 SELECT :'taken', jobq.enqueue('work', unique_key => 'order 1') = :a AS while_it_runs, jobq.nack(:a, :t);
 SELECT jobq.enqueue('work', unique_key => 'order 1') = :a AS while_it_waits_again;
@@ -33,7 +33,7 @@ SELECT run_now(ARRAY[:a]);
 SELECT job_id = :a AS taken, token AS t FROM jobq.dequeue('work') \gset
 SELECT jobq.complete(:a, :t);
 SELECT jobq.enqueue('work', '5', name => 'e', unique_key => 'order 1') > :a AS free_again;
--- Cancelled, deleted, purged, dead: free again.
+-- The key can be reused once its job is cancelled, deleted, purged or dead.
 SELECT jobq.cancel(job_id) FROM jobq.jobs WHERE name = 'e' AND state = 'ready';
 SELECT jobq.enqueue('work', '6', name => 'f', unique_key => 'order 1') AS f \gset
 SELECT delete_jobs(ARRAY[:f]);
@@ -43,7 +43,7 @@ SELECT jobq.enqueue('work', '8', name => 'h', unique_key => 'order 1', max_attem
 SELECT jobq.nack(job_id, token) FROM jobq.dequeue('work');
 SELECT jobq.enqueue('work', '9', name => 'i', unique_key => 'order 1') AS i \gset
 
--- An outdated dead letter is redriven only by its id, and not while its key is busy.
+-- An outdated dead job can only be redriven by ID, and only while its key is free.
 SELECT jobq.enqueue('work', '10', name => 'k', unique_key => 'order 3', max_attempts => 1, priority => 1) AS k \gset
 SELECT jobq.nack(job_id, token) FROM jobq.dequeue('work');
 SELECT jobq.redrive('work') AS one_of_two, jobq.redrive('work', ARRAY[:h]) AS busy;
@@ -54,7 +54,7 @@ SELECT jobq.redrive('work') AS not_by_itself, jobq.redrive('work', ARRAY[:h]) AS
 SELECT jobq.enqueue('work', unique_key => 'order 1') = :h AS has_its_key_again;
 SELECT jobq.purge_queue('work', '{ready,delayed,dead,completed}') > 0 AS purged;
 
--- A rolled back enqueue leaves no key behind, nor does a rolled back savepoint.
+-- Rolling back a transaction or savepoint frees the key.
 BEGIN;
 SELECT jobq.enqueue('work', unique_key => 'r') > 0;
 ROLLBACK;
@@ -66,14 +66,14 @@ SELECT jobq.enqueue('work', '2', name => 'r', unique_key => 'r') > :r AS another
 COMMIT;
 SELECT * FROM job;
 
--- on_conflict => 'error'
+-- on_conflict => 'error' rejects duplicates, including those within one enqueue_many() call.
 SELECT outcome($$SELECT jobq.enqueue('work', unique_key => 'r', on_conflict => 'error')$$);
 SELECT outcome($$SELECT jobq.enqueue_many('work', '[1, 2]', unique_keys => '{s, r}', on_conflict => 'error')$$);
 SELECT outcome($$SELECT jobq.enqueue_many('work', '[1, 2]', unique_keys => '{s, s}', on_conflict => 'error')$$);
 SELECT outcome($$SELECT jobq.enqueue('work', name => 's', unique_key => 's', on_conflict => 'error') > 0$$);
 
--- on_conflict => 'replace': a job that waits gets the new content and starts when the new one
--- would. Debounce: each call pushes it out.
+-- on_conflict => 'replace' updates a waiting job's content and start time. With a delay, this
+-- debounces the job.
 SELECT jobq.enqueue('work', '1', name => 'first', unique_key => 'd', delay => '1 h',
 	headers => '{"h": 1}', on_conflict => 'replace') AS d \gset
 SELECT jobq.enqueue('work', '2', name => 'second', priority => 7, unique_key => 'd', delay => '2 h',
@@ -85,20 +85,20 @@ SELECT jobq.enqueue('work', '3',
 	name => 'third', priority => 1, unique_key => 'd', on_conflict => 'replace') = :d AS the_same;
 SELECT job_id = :d AS now, payload, attempt, max_attempts, token AS t FROM jobq.dequeue('work') \gset
 SELECT :'now', :'payload', :attempt, :max_attempts;
--- One that runs stays as it is, and a new job gets the content.
+-- Replacing an active job leaves it unchanged and creates a new job.
 BEGIN;
 SELECT jobq.enqueue('work', '4', name => 'fourth', unique_key => 'd', on_conflict => 'replace') = :d AS the_same;
 SELECT name, state, payload FROM jobq.job(:d);
 ROLLBACK;
--- Earlier attempts were at something else.
+-- Replacing resets the attempts and failures, since they applied to the old content.
 SELECT jobq.fail(:d, :t, 'no', '1 h');
 SELECT jobq.enqueue('work', '5', name => 'fifth', unique_key => 'd', on_conflict => 'replace') = :d AS the_same;
 SELECT name, state, payload, attempt, failures FROM jobq.job(:d);
 SELECT jobq.cancel(:d);
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work');
 
--- A window: also no sooner than so long after the enqueue, whatever becomes of the job. Throttle:
--- at most once in that time.
+-- unique_for throttles a key by reserving it from the time of the enqueue, even after the job
+-- finishes.
 SELECT jobq.enqueue('work', '1', unique_key => 'w', unique_for => '1 min') AS w \gset
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('work');
 SELECT jobq.enqueue('work', '2', unique_key => 'w', unique_for => '1 min') = :w AS too_soon;
@@ -110,7 +110,7 @@ SELECT jobq.enqueue('work', '4', unique_key => 'w') > :w AS time_is_up;
 CALL becomes_true('SELECT count(*) = 0 FROM jobq_internal.unique_window');
 SELECT jobq.test_clock('0') \g /dev/null
 SELECT jobq.purge_queue('work');
--- A dead letter in its own window comes back all the same.
+-- A dead job's own reservation does not prevent its redrive.
 SELECT jobq.enqueue('work', '3', unique_key => 'dead', unique_for => '1 h', max_attempts => 1) AS dead \gset
 SELECT jobq.nack(job_id, token) FROM jobq.dequeue('work');
 SELECT jobq.enqueue('work', '4', unique_key => 'dead') = :dead AS in_the_window, jobq.redrive('work');
@@ -118,7 +118,8 @@ SELECT state FROM jobq.job(:dead);
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work');
 SELECT count(*) AS windows FROM jobq_internal.unique_window;
 
--- In bulk: a status for each, and the id of the job that has the key. The first of two alike has it.
+-- enqueue_many() returns a status and the key owner's ID for each element. By default, the first
+-- duplicate wins.
 SELECT jobq.enqueue('work', '0', name => 'there', unique_key => 'x') AS x \gset
 SELECT ord, status, job_id = :x AS is_x, job_id - min(job_id) FILTER (WHERE status = 'inserted') OVER () AS id
 	FROM jobq.enqueue_many('work', '[1, 2, 3, 4, 5, 6]', unique_keys => '{z, x, NULL, a, z, x}');
@@ -127,13 +128,13 @@ SELECT ord, status, job_id = :x AS is_x
 	FROM jobq.enqueue_many('work', '[11, 12, 13]',
 		unique_keys => '{x, x, new}', on_conflict => 'replace', priority => 3);
 SELECT payload, priority FROM job;
--- A call that fails takes no key.
+-- An invalid payload fails the whole call, even if other elements have the same key.
 SELECT jobq.alter_queue('work', max_payload_bytes => 30);
 SELECT ord, status, job_id IS NULL AS none
 	FROM jobq.enqueue_many('work', jsonb_build_array(repeat('x', 100), 1, 2),
 		unique_keys => '{k, k, k}');
 SELECT jobq.alter_queue('work', reset => '{max_payload_bytes}');
--- Many
+-- Large calls deduplicate both among their elements and against existing jobs.
 SELECT status, count(*)
 	FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(1, 1000) n),
 		unique_keys => (
@@ -151,7 +152,7 @@ SELECT count(*), count(DISTINCT m.job_id), bool_and(m.job_id = j.id)
 				JOIN generate_series(0, 999) n ON n = e.ord - 1) m
 		JOIN jobq_internal.job j ON j.unique_key = 'many ' || m.n;
 
--- At every isolation level
+-- Deduplication works at every isolation level.
 BEGIN ISOLATION LEVEL REPEATABLE READ;
 SELECT jobq.enqueue('work', unique_key => 'x') = :x AS the_same,
 	jobq.enqueue('work', unique_key => 'rr') > 0 AS enqueued;
@@ -160,7 +161,7 @@ BEGIN ISOLATION LEVEL SERIALIZABLE;
 SELECT ord, status FROM jobq.enqueue_many('work', '[1, 2]', unique_keys => '{x, ser}');
 COMMIT;
 
--- Limits, and what is refused
+-- Check validation of keys and related options.
 SELECT outcome('SELECT jobq.enqueue(''work'', ' || args || ') > 0')
 	FROM unnest(ARRAY[$$unique_key => ''$$, $$unique_key => repeat('k', 257)$$,
 		$$unique_key => repeat('k', 256)$$, $$unique_key => E'a "quoted"\n: key, ''x'''$$,
@@ -173,7 +174,8 @@ SELECT outcome('SELECT jobq.enqueue_many(''work'', ''[1, 2]'', unique_keys => ' 
 	FROM unnest(ARRAY[$$'{a}'$$, $$'{a,b,c}'$$, $$'{{a},{b}}'$$, $$'{a,""}'$$]) keys;
 SELECT ord, status FROM jobq.enqueue_many('work', '[]', unique_keys => '{}');
 
--- find_job: the live job that has a key, and what the other functions make of it if there is none
+-- find_job() returns the unfinished job with a key, or NULL, which other functions treat as a
+-- missing job.
 SELECT jobq.create_queue('orders');
 SELECT jobq.enqueue('orders', unique_key => 'order 7', delay => '1 day') AS o \gset
 SELECT jobq.find_job('orders', 'order 7') = :o AS found,
@@ -192,7 +194,7 @@ SELECT jobq.find_job('orders', 'order 7') AS of_a_cancelled_job,
 SELECT count(*) FROM jobq.job(jobq.find_job('orders', 'order 7'));
 SELECT outcome($$SELECT jobq.alter_job(jobq.find_job('orders', 'order 7'), run_at => now())$$);
 CALL jobq.wait_job(jobq.find_job('orders', 'order 7'));
--- a finished job is found while it reserves its key
+-- find_job() returns a finished job while unique_for reserves its key.
 SELECT jobq.enqueue('orders', unique_key => 'b', unique_for => '1 day') AS b \gset
 SELECT jobq.cancel(jobq.find_job('orders', 'b')), jobq.enqueue('orders', unique_key => 'b') = :b AS reserved;
 SELECT id = :b AS found, jobq.cancel(id), jobq.signal(id, 'go'), run_now(ARRAY[id])
@@ -200,16 +202,16 @@ SELECT id = :b AS found, jobq.cancel(id), jobq.signal(id, 'go'), run_now(ARRAY[i
 SELECT split_part(outcome($$SELECT jobq.alter_job(jobq.find_job('orders', 'b'), priority => 1)$$), ' ', 1) AS altered;
 SELECT jobq.enqueue('orders', after => ARRAY[jobq.find_job('orders', 'b')], after_dead => 'run') AS dependent \gset
 SELECT state, delete_jobs(ARRAY[job_id]) FROM jobq.job(:dependent);
--- an unfinished job comes first
+-- An unfinished job takes precedence over a reservation.
 SELECT jobq.enqueue('orders', unique_key => 'b', on_conflict => 'replace') AS newer \gset
 SELECT jobq.find_job('orders', 'b') = :newer AS found_newer;
--- the reservation outlasts the history
+-- The reservation remains after the job is deleted from the history.
 SELECT delete_jobs(ARRAY[:b, :newer]::bigint[]);
 SELECT jobq.find_job('orders', 'b') = :b AS found, jobq.enqueue('orders', unique_key => 'b') = :b AS reserved;
 SELECT outcome('SELECT jobq.find_job(' || args || ')')
 	FROM unnest(ARRAY[$$'nowhere', 'a'$$, $$NULL, 'a'$$, $$'orders', ''$$,
 		$$'orders', repeat('x', 257)$$]) args;
--- one look into an index, however many jobs there are
+-- find_job() uses an index, so it reads few pages even in a large queue.
 SELECT count(*) FROM jobq.enqueue_many('orders',
 	(SELECT jsonb_agg(n) FROM generate_series(1, 20000) n), delay => '1 day',
 	unique_keys => (SELECT array_agg('many ' || n) FROM generate_series(1, 20000) n));

@@ -1,4 +1,5 @@
--- A failure stays in problems() until it is dealt with, and all functions name the same cause.
+-- A failure stays in problems() until it is resolved, and all diagnostic functions agree on its
+-- cause.
 \i sql/include/setup.sql
 \pset format unaligned
 \pset tuples_only on
@@ -9,7 +10,7 @@ SELECT to_char(now() + '1 year', '"at" YYYY-MM-DD HH24:MI') AS next_year \gset
 CREATE VIEW shown AS SELECT kind, queue, fix_function, masked(message) FROM jobq.problems();
 CREATE VIEW runs AS SELECT job_state, job_error FROM jobq.schedule_runs WHERE job_id IS NOT NULL ORDER BY scheduled_at;
 
--- The nightly job dies. Two days later it is still a problem, and so is a dead letter.
+-- A dead scheduled job and an ordinary dead job are both still reported two days later.
 SELECT jobq.create_queue('night', max_attempts => 1, keep_completed => '0');
 SELECT jobq.schedule('nightly', :'next_year', 'night', expires_in => '1 h') IS NOT NULL;
 SELECT jobq.run_schedule('nightly') AS job \gset
@@ -18,21 +19,22 @@ SELECT jobq.fail(job_id, token, 'disk full') FROM jobq.dequeue('night', 2);
 SELECT jobq.test_clock('2 days') > now();
 CALL becomes_true('SELECT count(*) = 1 FROM jobq_internal.outcome');
 TABLE shown;
--- A job that only has the headers of a schedule changes nothing of it.
+-- Completing a job with forged schedule headers does not clear the schedule's problem.
 SELECT jobq.redrive('night', ARRAY[:other]);
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('night');
 TABLE shown;
--- A redrive ends the problem. The run keeps its outcome when its dead letter is gone.
+-- Redriving or deleting the dead job clears the problem. The run's outcome is retained.
 SELECT jobq.redrive('night', ARRAY[:job]);
 TABLE shown;
 TABLE runs;
 SELECT jobq.fail(job_id, token, 'still full') FROM jobq.dequeue('night');
 SELECT status FROM jobq.delete_jobs(ARRAY[:job]);
 TABLE shown;
--- It does not come back when keep_dead has passed.
+-- The problem does not reappear once keep_dead has passed.
 SELECT jobq.alter_queue('night', keep_dead => '0');
 TABLE shown;
--- A dead letter that has only expired stays a problem, but only the run knows the job.
+-- If keep_dead removes the dead job, the problem remains, although only the run record still refers
+-- to the job.
 SELECT jobq.run_schedule('nightly') AS job \gset
 SELECT jobq.fail(job_id, token, 'full again') FROM jobq.dequeue('night');
 SELECT jobq.test_clock('2 days 10 min') > now();
@@ -41,7 +43,8 @@ SELECT left(outcome(format($$SELECT jobq.enqueue('night', after => ARRAY[%s])$$,
 	FROM unnest(ARRAY[:job, -:job]) id;
 TABLE shown;
 SELECT last_job_state, last_job_error FROM jobq.schedules;
--- A run that was cancelled does not make up for it, and one that has expired has failed.
+-- A cancelled run does not clear the problem, and an expired run counts as a failure. A completed
+-- run clears it.
 SELECT jobq.cancel(jobq.run_schedule('nightly'));
 TABLE shown;
 SELECT jobq.run_schedule('nightly') > 0;
@@ -56,7 +59,8 @@ SELECT jobq.pause_schedule('nightly');
 TABLE shown;
 SELECT jobq.unschedule('nightly');
 
--- Cancelled dead letters hide no others. A job that waits for one that is not listed has its own row.
+-- Many cancelled dead jobs do not hide an older one. A dependent of an unlisted dead job is
+-- reported separately.
 SELECT jobq.alter_queue('night', reset => '{keep_dead}');
 SELECT jobq.enqueue('night') AS job \gset
 SELECT jobq.enqueue('night', after => ARRAY[:job]) > 0;
@@ -68,7 +72,7 @@ SELECT count(jobq.cancel(job_id)) FROM jobq.dead_letters WHERE job_id <> :job;
 TABLE shown;
 SELECT jobq.drop_queue('night', force => true);
 
--- Code that cannot run is a problem before a job fails.
+-- Unusable handlers and schedules are reported before any job fails.
 CREATE ROLE regress_jobq_app;
 CREATE FUNCTION work(jsonb) RETURNS void LANGUAGE sql AS '';
 SELECT jobq.create_queue('code');
@@ -85,7 +89,7 @@ SELECT * FROM shown WHERE kind = 'unusable_handler';
 SELECT kind FROM jobq.explain_queue('code') WHERE kind LIKE 'unusable%';
 SELECT jobq.drop_queue('code', force => true);
 
--- The fixes of a job, of its queue and of all problems.
+-- Return the fixes that explain_job(), explain_queue() and problems() suggest.
 CREATE FUNCTION fixes(job bigint) RETURNS TABLE (source text, kind text, fix text) LANGUAGE sql AS $$
 	SELECT 'job', kind, fix_function || fix_arguments
 	FROM jobq.explain_job(job) WHERE fix_function IS NOT NULL
@@ -110,7 +114,7 @@ SELECT jobq.end_leases('gone', 'a');
 SELECT job_id = :job FROM jobq.dequeue('b');
 SELECT jobq.drop_queue(q, force => true) FROM unnest('{a,b}'::text[]) q;
 
--- A hung job holds a group.
+-- All three functions blame the hung job that is holding up a group.
 SELECT jobq.create_queue('orders', group_lease => '30 days');
 CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 SELECT max(jobq.enqueue('orders', group_key => 'ann')) AS job FROM generate_series(1, 2) \gset
@@ -119,14 +123,15 @@ SELECT jobq.test_clock('2 days 4 h') > now();
 SELECT * FROM fixes(:job);
 SELECT jobq.drop_queue('orders', force => true);
 
--- A timeout hides neither a job that takes far longer than usual, nor a younger job without one.
+-- A job with a timeout is still reported if it runs far longer than usual, and does not hide a
+-- newer hung job.
 SELECT jobq.create_queue('slow', lease => '30 days');
 SELECT jobq.enqueue('slow', name => 'quick') > 0;
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('slow');
 SELECT count(jobq.enqueue('slow', name => n, timeout => t))
 	FROM (VALUES ('new', interval '12 h'), ('quick', '12 h'), ('other', NULL)) v (n, t);
 SELECT d.name FROM unnest('{first,second,third}'::text[]) w, jobq.dequeue('slow', worker => w) d;
--- A dead worker stays silent as long as it has a lease.
+-- A dead worker is listed as silent for as long as it holds a lease.
 SELECT jobq.create_queue('long', lease => '30 days'), jobq.enqueue('long') > 0;
 SELECT jobq.report_worker('dead', '{long}'), count(*) FROM jobq.dequeue('long', worker => 'dead');
 SELECT jobq.test_clock('2 days 6 h') > now();
@@ -136,7 +141,8 @@ SELECT jobq.end_leases('dead');
 SELECT count(*) FROM jobq.workers WHERE worker = 'dead';
 SELECT jobq.drop_queue(q, force => true) FROM unnest('{slow,long}'::text[]) q;
 
--- The fixes repair more groups and dead letters than are listed. These jobs have no error text.
+-- The fixes also cover groups and dead jobs beyond the listing limit, even without an error
+-- message.
 SELECT jobq.create_queue('many', max_attempts => 1);
 SELECT count(jobq.enqueue('many', group_key => CASE WHEN i <= 120 THEN i::text END)) FROM generate_series(1, 240) i;
 SELECT count(jobq.fail(job_id, token)) FROM generate_series(1, 240) i, jobq.dequeue('many', worker => 'w' || i);
@@ -146,7 +152,8 @@ SELECT fix FROM jobq.problems() WHERE kind = 'dead_jobs' \gexec
 SELECT ready, dead FROM jobq.status;
 SELECT jobq.drop_queue('many', force => true);
 
--- An executor is a worker only of the queue whose job it runs. Its hung job can be cancelled.
+-- An executor only counts as a worker for the queue whose job it is running. Its hung job can be
+-- cancelled.
 CREATE FUNCTION hang() RETURNS void LANGUAGE sql AS 'SELECT pg_sleep(600)';
 SELECT count(jobq.create_queue(q)), count(jobq.set_handler(q, 'hang', timeout => '1 day'))
 	FROM unnest('{hangs,idle}'::text[]) q;

@@ -45,7 +45,8 @@ EXCEPTION WHEN raise_exception THEN
 	RETURN true;
 END
 $$;
--- Probes every text and JSON column of every view. Error kinds are documented as metadata.
+-- Probe every text and JSON column of every view, except error_kind, which is documented as
+-- metadata.
 CREATE VIEW exposed AS
 WITH probe AS MATERIALIZED (
 	SELECT c.oid, c.relname, a.attname, format(p.condition, a.attname) AS condition

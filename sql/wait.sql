@@ -3,13 +3,13 @@
 
 SELECT jobq.create_queue('work');
 
--- Nothing there: after the time given, the answer is NULL.
+-- On an empty queue, wait() returns NULL and dequeue() returns no rows after the timeout.
 CALL jobq.wait('{work}', '0');
 CALL jobq.wait('{work}', '10 ms');
 SELECT count(*) FROM jobq.dequeue('work', wait => '10 ms');
 SELECT count(*) FROM jobq.complete_and_dequeue(NULL, NULL, 'work', wait => '10 ms');
 
--- Something there: its queue at once, for as long as it is there. It takes nothing.
+-- While a job is ready, wait() immediately returns its queue without claiming it.
 SELECT jobq.enqueue('work', '1') AS job \gset
 CALL jobq.wait('{work}', '1 h');
 CALL jobq.wait('{work}');
@@ -19,7 +19,7 @@ SELECT state, attempt FROM jobq.job(:job);
 SELECT payload, attempt FROM jobq.dequeue('work', wait => '1 h');
 CALL jobq.wait('{work}', '0');
 
--- A job due in a moment: it comes when it is due, long before the end of the wait.
+-- A waiting call wakes up when a delayed job becomes due, and no earlier.
 SELECT jobq.enqueue('work', '2', delay => '100 ms') AS job \gset
 SELECT payload, clock_timestamp() - enqueued_at >= '100 ms' AS not_early,
 		clock_timestamp() - enqueued_at < '20 s' AS in_time
@@ -27,17 +27,17 @@ SELECT payload, clock_timestamp() - enqueued_at >= '100 ms' AS not_early,
 SELECT jobq.enqueue('work', '3', delay => '100 ms') AS job \gset
 CALL jobq.wait('{work}', '1 h');
 SELECT payload FROM jobq.dequeue('work', wait => '1 min');
--- a retry
+-- A waiting call wakes up when a retry becomes due.
 SELECT jobq.enqueue('work', '4') AS job \gset
 SELECT jobq.fail(job_id, token, 'x', retry_in => '50 ms') FROM jobq.dequeue('work');
 SELECT payload, attempt FROM jobq.dequeue('work', wait => '1 h');
--- an ended lease
+-- A waiting call wakes up when another worker's lease expires.
 SELECT jobq.create_queue('short', lease => '50 ms', backoff => 'fixed', backoff_base => '10 ms');
 SELECT jobq.enqueue('short', '5') AS job \gset
 SELECT count(*) FROM jobq.dequeue('short');
 SELECT payload, attempt FROM jobq.dequeue('short', lease => '1 h', wait => '1 h');
 
--- Not for what cannot be taken: a queue that is paused, a job of one's own open transaction.
+-- Jobs in a paused queue and the caller's own uncommitted jobs do not satisfy a wait.
 SELECT jobq.enqueue('work', '6') AS job \gset
 SELECT jobq.pause_queue('work');
 CALL jobq.wait('{work}', '10 ms');
@@ -50,19 +50,20 @@ SELECT jobq.enqueue('work', '7') AS job \gset
 SELECT count(*) FROM jobq.dequeue('work', wait => '10 ms');
 ROLLBACK;
 
--- complete_and_dequeue does not wait while its own completion is pending.
+-- complete_and_dequeue() does not wait, because its completion is still uncommitted.
 SELECT jobq.enqueue('work', '8') AS job \gset
 SELECT token FROM jobq.dequeue('work') \gset
 SELECT count(*) FROM jobq.complete_and_dequeue(:job, :token, 'work', wait => '1 h');
 
--- CALL wait wants to be alone: a transaction block would hold its snapshot and its locks for all that time.
+-- wait() is rejected in a transaction block or function, which would hold a snapshot and locks for
+-- the whole wait.
 BEGIN;
 CALL jobq.wait('{work}', '1 h');
 ROLLBACK;
 CREATE FUNCTION waits() RETURNS void LANGUAGE plpgsql AS
 	$$DECLARE r text; BEGIN CALL jobq.wait('{work}', '1 h', queue => r); END$$;
 SELECT waits();
--- a procedure that is not in one may call it
+-- wait() can be called from a DO block outside a transaction block.
 DO $$
 DECLARE
 	ready text;
@@ -77,7 +78,7 @@ END
 $$;
 SELECT payload FROM jobq.dequeue('work');
 
--- A wait ends at once when its statement is to end.
+-- statement_timeout interrupts a wait.
 SET statement_timeout = '1 s';
 CALL jobq.wait('{work}', '1 h');
 RESET statement_timeout;
@@ -85,16 +86,16 @@ BEGIN;
 SET LOCAL statement_timeout = '50 ms';
 SELECT count(*) FROM jobq.dequeue('work', wait => '1 h');
 ROLLBACK;
--- and leaves nothing behind
+-- An interrupted wait leaves no locks behind, and the session can wait again.
 SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid() AND locktype NOT IN ('virtualxid', 'relation');
 SELECT jobq.enqueue('work', '10') AS job \gset
 CALL jobq.wait('{work}', '1 h');
 SELECT payload FROM jobq.dequeue('work');
 
--- A name without a queue counts as empty for a role that may create it.
+-- A missing queue is treated as empty if the role can create it.
 CALL jobq.wait('{no such}', '0');
 
--- What it does not understand, it says.
+-- Invalid arguments and isolation levels are rejected, but read-only sessions can wait.
 CALL jobq.wait(NULL);
 CALL jobq.wait('{work}', '-1 s');
 CALL jobq.wait('{work}', '25 h');

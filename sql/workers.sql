@@ -1,4 +1,4 @@
--- report_worker() makes a worker known to the view workers, also while it has no job.
+-- report_worker() lists a worker in the workers view, even while it is idle.
 \i sql/include/setup.sql
 
 SET client_min_messages = warning;
@@ -14,7 +14,7 @@ CREATE VIEW shown AS
 	FROM jobq.workers ORDER BY 1, 2;
 GRANT SELECT ON shown TO PUBLIC;
 
--- Patterns count, and queues that are missing or forbidden do not.
+-- Patterns are expanded, and missing or inaccessible queues are ignored.
 SET ROLE regress_jobq_app;
 SELECT jobq.report_worker('w1', '{mail,img.*,secret,nowhere}', '{4,2,1,1}', 'C 1.0', repeat('é', 40), '2 hours');
 SELECT jobq.report_worker('w2', '{mail}');
@@ -26,19 +26,21 @@ SELECT * FROM shown;
 SELECT worker, clock_timestamp() - started_at BETWEEN '2 hours' AND '3 hours' AS up
 	FROM jobq.workers WHERE queue = 'mail' ORDER BY 1;
 
--- Another role neither sees these workers nor removes them.
+-- Another role can neither see nor remove these workers.
 SET ROLE regress_jobq_other;
 SELECT jobq.report_worker('w1', '{mail}', stopped => true);
 SELECT jobq.report_worker('w2', '{secret,mail}', '{9,9}');
 SELECT * FROM shown;
--- It cannot crowd them out, and its latest worker is always shown.
+-- A role that reports thousands of workers cannot evict other roles' workers, and its latest one is
+-- always shown.
 SELECT bool_and(jobq.report_worker('many ' || i, '{secret}')) FROM generate_series(1, 3000) i;
 SELECT count(*) BETWEEN 500 AND 1024 AS bounded, bool_or(worker = 'many 3000') AS latest FROM jobq.workers;
 SELECT count(jobq.report_worker('many ' || i, '{secret}', stopped => true)) FROM generate_series(1, 3000) i;
 RESET ROLE;
 SELECT worker, queue, slots FROM shown;
 
--- draining, silent, stopped, and forgotten after an hour, unless it has a lease
+-- Workers are shown as draining or silent. They disappear when they stop, or after an hour of
+-- silence unless they hold a lease.
 SELECT jobq.drain_worker('w2');
 SELECT worker, state FROM shown WHERE queue = 'mail';
 SELECT jobq.undrain_worker('w2');
@@ -52,8 +54,8 @@ SELECT worker, state FROM shown WHERE queue = 'mail';
 SELECT jobq.test_clock('2 hours') > now() AS later;
 SELECT * FROM shown;
 
--- A worker that hangs is silent when its report is overdue, and sooner if it lets a lease expire.
--- problems() names the one that still holds jobs, but not one that extends its lease.
+-- A worker becomes silent when its report is overdue or one of its leases expires. problems()
+-- reports a silent worker that holds jobs, but not a worker that still extends its lease.
 SELECT count(jobq.create_queue(q)) FROM unnest('{short,long}'::text[]) q;
 SELECT count(jobq.enqueue(q)) FROM unnest('{short,long,long}'::text[]) q;
 SELECT bool_and(jobq.report_worker(w, '{short,long}')) FROM unnest('{waits,crashed,holds,extends}'::text[]) w;
@@ -71,7 +73,7 @@ SELECT jobq.report_worker('waits', '{short,long}'), jobq.report_worker('crashed'
 SELECT worker, state FROM shown WHERE queue = 'long';
 SELECT key, jobs FROM jobq.problems() WHERE kind = 'silent_worker' AND queue = 'long';
 
--- An executor is shown for each queue with a handler, also for one without jobs.
+-- An executor is listed for every queue with a handler, even an empty one.
 CREATE FUNCTION handle(payload jsonb) RETURNS void LANGUAGE sql AS 'SELECT';
 SELECT count(jobq.set_handler(q, 'public.handle')) FROM unnest('{img.small,img.large}'::text[]) q;
 CALL becomes_true($$SELECT jobq.enqueue('img.small') > 0 AND EXISTS (SELECT FROM jobq.workers

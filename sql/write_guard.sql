@@ -1,5 +1,5 @@
 \i sql/include/setup.sql
--- Only a superuser writes jobq's tables, whatever the privileges of another role are.
+-- Only superusers can write to jobq's tables directly, regardless of other roles' privileges.
 \pset tuples_only on
 \pset format unaligned
 CREATE ROLE regress_jobq_owner;
@@ -48,11 +48,12 @@ SELECT split_part(outcome(statement), ' | ', 1) FROM unnest(ARRAY[
 	'DROP FUNCTION jobq_internal.write_guard CASCADE']) statement;
 RESET ROLE;
 
--- No public view passes a write on to a table, not even for a superuser.
+-- No public view is updatable, even for a superuser.
 SELECT relname FROM pg_class
 	WHERE relnamespace = 'jobq'::regnamespace AND relkind = 'v' AND pg_relation_is_updatable(oid, true) <> 0;
 
--- No user can insert an unknown code, and each column of codes has a constraint.
+-- Every "char" code column has a CHECK constraint, so even a superuser cannot insert an unknown
+-- code.
 PREPARE dead_in_history AS
 	INSERT INTO jobq_internal.history_far (id, created, finished, expiry, queue_id, attempt,
 		max_attempts, priority, state)
@@ -64,9 +65,10 @@ SELECT c.relname, a.attname
 		AND NOT EXISTS (SELECT FROM pg_constraint k
 			WHERE k.conrelid = c.oid AND k.contype = 'c' AND a.attnum = ANY (k.conkey));
 
--- If such a row is there all the same, a call fails, and does not read it as a dead letter.
+-- If a history row has an invalid state anyway, calls raise an error instead of treating the job as
+-- dead.
 BEGIN;
-SET LOCAL client_min_messages = error; -- PostgreSQL 18 and later warn of the hidden constraint
+SET LOCAL client_min_messages = error; -- PostgreSQL 18 and later warn about the hidden constraint
 UPDATE pg_class SET relchecks = 0 WHERE oid = 'jobq_internal.history_far'::regclass;
 EXECUTE dead_in_history;
 SELECT outcome($$SELECT jobq.enqueue('q', after => '{7}')$$);

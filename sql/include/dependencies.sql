@@ -1,16 +1,17 @@
 \set ECHO none
--- Functions and views for the tests of dependencies and batches, after those of groups.sql. A payload names its job.
+-- Helpers for dependency and batch tests. Include groups.sql first. Each job's payload serves as
+-- its name.
 \pset null -
 
--- Ids by name, for after.
+-- Return the named jobs' IDs, for use as an "after" argument.
 CREATE FUNCTION ids(VARIADIC jobs text[]) RETURNS bigint[] LANGUAGE sql AS
 	$$SELECT array_agg(id(j) ORDER BY n) FROM unnest(jobs) WITH ORDINALITY j (j, n)$$;
--- Every job and its state, in the order of their ids.
+-- List every job and its state, in ID order.
 CREATE FUNCTION states(of text DEFAULT NULL) RETURNS text LANGUAGE sql AS $$
 	SELECT string_agg(payload #>> '{}' || ' ' || state, ', ' ORDER BY job_id)
 	FROM jobq.jobs WHERE of IS NULL OR queue = of
 $$;
--- Who waits for whom, as the view says.
+-- List the dependencies that have not completed.
 CREATE FUNCTION waits() RETURNS text LANGUAGE sql AS $$
 	SELECT coalesce(string_agg(
 			format('%s for %s (%s)', j.payload #>> '{}',
@@ -22,7 +23,7 @@ CREATE FUNCTION waits() RETURNS text LANGUAGE sql AS $$
 		LEFT JOIN jobq.jobs o ON o.job_id = d.on_job
 	WHERE d.state <> 'completed'
 $$;
--- Several at once, by one call.
+-- Complete the named jobs with one complete_many() call.
 CREATE FUNCTION done_all(VARIADIC jobs text[]) RETURNS text LANGUAGE sql AS $$
 	SELECT string_agg(DISTINCT s.status, ' ')
 	FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens

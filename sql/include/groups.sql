@@ -1,12 +1,12 @@
 \set ECHO none
--- Functions and views for the tests of groups.
+-- Helper functions and views for group tests.
 SET datestyle = ISO;
 
--- Who has been taken. A payload names its job.
+-- The jobs that take() has dequeued. Each job's payload serves as its name.
 CREATE TABLE hand (n serial, job text, job_id bigint, token bigint);
--- Takes jobs; says which, those of one lease side by side and leases divided by bars, with the
--- attempt where it is not the first. Jobs of no group come last: whether they or the groups were
--- looked at first is a matter of turns.
+-- Dequeue jobs and return their names, with "|" between leases, and the attempt number in
+-- parentheses after the first attempt. Ungrouped jobs are always listed last, so that the output
+-- does not depend on the lane rotation.
 CREATE FUNCTION take(queue text, max_jobs int DEFAULT 1, batch int DEFAULT 1,
 		worker text DEFAULT NULL, lease interval DEFAULT NULL, wait interval DEFAULT '0')
 	RETURNS text LANGUAGE sql AS $$
@@ -21,7 +21,7 @@ CREATE FUNCTION take(queue text, max_jobs int DEFAULT 1, batch int DEFAULT 1,
 				ORDER BY n) AS jobs
 		FROM d GROUP BY token) l
 $$;
--- The functions, by the name of a job that was taken.
+-- Complete, fail, release or extend a job by name, using its latest token from take().
 CREATE FUNCTION done(job text) RETURNS boolean LANGUAGE sql AS
 	$$SELECT jobq.complete(job_id, token) FROM hand WHERE n = (SELECT max(n) FROM hand WHERE job = $1)$$;
 CREATE FUNCTION failed(job text, retry_in interval DEFAULT NULL, retry boolean DEFAULT true)
@@ -32,7 +32,7 @@ CREATE FUNCTION released(job text, delay interval DEFAULT '0') RETURNS void LANG
 	$$SELECT jobq.release(job_id, token, $2) FROM hand WHERE n = (SELECT max(n) FROM hand WHERE job = $1)$$;
 CREATE FUNCTION extended(job text) RETURNS text LANGUAGE sql AS
 	$$SELECT jobq.extend(job_id, token) FROM hand WHERE n = (SELECT max(n) FROM hand WHERE job = $1)$$;
--- Takes and completes all there is, as one worker; the order it came in.
+-- Dequeue and complete all available jobs one at a time, and return their names in order.
 CREATE PROCEDURE drain(queue text, INOUT jobs text DEFAULT NULL) LANGUAGE plpgsql AS $$
 DECLARE
 	job record;
@@ -48,10 +48,10 @@ BEGIN
 	END LOOP;
 END
 $$;
--- A job's id.
-CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE plpgsql AS -- which keeps the plan
+-- Look up a job's ID by name.
+CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE plpgsql AS -- PL/pgSQL caches the plan
 	$$BEGIN RETURN (SELECT job_id FROM jobq.jobs WHERE payload = to_jsonb($1) LIMIT 1); END$$;
--- Groups and jobs without what differs from run to run.
+-- Versions of the groups and jobs views without the values that vary between runs.
 CREATE VIEW groups AS
 	SELECT queue, group_key, state, jobs, worker,
 		token IS NOT NULL AND lease_expires_at > now() AS leased, wake_at > now() AS waits,
@@ -61,7 +61,7 @@ CREATE VIEW jobs AS
 	SELECT queue, payload #>> '{}' AS job, state, attempt, group_key, run_at > now() AS waits,
 		worker, last_error
 	FROM jobq.jobs ORDER BY job_id;
--- The state of each group, and the jobs of its backlog in their order.
+-- Each group's state, and its backlog in order.
 CREATE VIEW backlogs AS
 	SELECT g.group_key, g.state, g.blocked_reason ~ 'dead' AS blocked,
 		string_agg(l.job, ' ' ORDER BY l.group_seq) AS jobs
@@ -76,8 +76,8 @@ CREATE VIEW counts AS
 	SELECT queue, ready, delayed, active, dead, completed_total AS completed,
 		failed_total AS failed, retried_total AS retried
 	FROM jobq.queues ORDER BY queue;
--- What is left of groups, all told.
--- The highest group_id is that of the receipt which alter_queue leaves for all groups.
+-- Row counts for the tables that groups use, to check for leaks. The maximum group_id is excluded
+-- because it marks alter_queue()'s queue-wide recheck request.
 CREATE VIEW left_over AS
 	SELECT (SELECT count(*) FROM jobq_internal.job_group) AS groups,
 		(SELECT count(*) FROM jobq_internal.group_backlog) AS line,

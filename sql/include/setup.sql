@@ -1,12 +1,12 @@
 \set ECHO none
--- Every regression and isolation test begins with this file. It gives the test a new database with
--- jobq in it, so that each test can run alone, and removes what an earlier test has left.
+-- Every regression and isolation test starts with this file. It cleans up after the previous test
+-- and creates a fresh database with jobq installed, so that each test can run alone.
 SET client_min_messages = warning;
 DROP DATABASE IF EXISTS regress_jobq WITH (FORCE);
 SELECT format('DROP ROLE %I', rolname) FROM pg_roles WHERE rolname LIKE 'regress\_jobq\_%' \gexec
 
--- Copying a database is much faster than CREATE EXTENSION, so the first test makes a template. It
--- records that in pg_regress's own database, which is new in each run.
+-- Copying a database is much faster than CREATE EXTENSION, so the first test builds a template. The
+-- marker table is in pg_regress's own database, which is recreated for each run.
 SELECT to_regclass('template_is_ready') IS NULL AS needs_template, current_database() AS main \gset
 \if :needs_template
 	DROP DATABASE IF EXISTS regress_jobq_template WITH (FORCE);

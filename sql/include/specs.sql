@@ -1,16 +1,17 @@
--- Functions for the isolation tests. test/isolation/run-spec.sh reads this file once for each spec, after
--- setup.sql. A payload names its job, and the first letter of the name is the key of its group.
+-- Helpers for the isolation tests. test/isolation/run-spec.sh loads this file once per spec, after
+-- setup.sql. Each job's payload serves as its name, and put() uses the first letter as the group
+-- key.
 
--- The jobs that take() has returned, in that order.
+-- The jobs that take() has dequeued, in order.
 CREATE TABLE taken (job_id bigint, token bigint, job text, n serial);
 
--- Enqueues a job for each word.
+-- Enqueue one job per word.
 CREATE FUNCTION put(jobs text, priority int DEFAULT NULL) RETURNS bigint LANGUAGE sql AS $$
 	SELECT count(jobq.enqueue('q', to_jsonb(j), group_key => left(j, 1), priority => priority))
 	FROM string_to_table(jobs, ' ') j
 $$;
--- Takes jobs, and returns their names, with the attempt if it is not the first. Groups take turns,
--- so the jobs are listed by group.
+-- Dequeue jobs and return their names, with the attempt number in parentheses after the first
+-- attempt. Sort by group, so that the output does not depend on whose turn it is.
 CREATE FUNCTION take(max_jobs int DEFAULT 1, batch int DEFAULT 1, lease interval DEFAULT '1 h',
 	wait interval DEFAULT '0', queue text DEFAULT 'q') RETURNS text LANGUAGE sql AS $$
 	WITH d AS MATERIALIZED (
@@ -21,7 +22,8 @@ CREATE FUNCTION take(max_jobs int DEFAULT 1, batch int DEFAULT 1, lease interval
 		' ' ORDER BY group_key, n), 'nothing')
 	FROM d
 $$;
--- The last delivery of a job. The next three functions end it, and return the status.
+-- Return a job's latest delivery. done(), failed() and released() finish that delivery and return
+-- the status.
 CREATE FUNCTION held(job text) RETURNS SETOF taken LANGUAGE sql AS
 	$$SELECT * FROM taken WHERE job = $1 ORDER BY n DESC LIMIT 1$$;
 CREATE FUNCTION done(job text) RETURNS text LANGUAGE sql AS
@@ -31,12 +33,12 @@ CREATE FUNCTION failed(job text, retry_in interval DEFAULT NULL) RETURNS text LA
 CREATE FUNCTION released(job text) RETURNS text LANGUAGE sql AS
 	$$SELECT status FROM held($1) h, jobq.release_many(ARRAY[h.job_id], ARRAY[h.token])$$;
 
-CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE plpgsql AS -- which keeps the plan
+CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE plpgsql AS -- PL/pgSQL caches the plan
 	$$BEGIN RETURN (SELECT job_id FROM jobq.jobs WHERE payload = to_jsonb($1) LIMIT 1); END$$;
--- Every job with its state, in the order of their ids.
+-- List every job and its state, in ID order.
 CREATE FUNCTION states() RETURNS text LANGUAGE sql AS
 	$$SELECT string_agg(payload #>> '{}' || ' ' || state, ', ' ORDER BY job_id) FROM jobq.jobs$$;
--- Which job waits for which.
+-- List the dependencies that have not completed.
 CREATE FUNCTION waits() RETURNS text LANGUAGE sql AS $$
 	SELECT string_agg(format('%s for %s (%s)', j.payload #>> '{}', o.payload #>> '{}', d.state), ', '
 		ORDER BY d.job_id, d.on_job)
@@ -46,11 +48,11 @@ CREATE FUNCTION waits() RETURNS text LANGUAGE sql AS $$
 	WHERE d.state <> 'completed'
 $$;
 
--- The teardown of a permutation. Creating the extension again would take much longer.
+-- Clean up after a permutation. This is much faster than recreating the extension.
 CREATE PROCEDURE clean_up() LANGUAGE sql AS $$
 	SELECT jobq.drop_queue(name, force => true) FROM jobq_internal.queue ORDER BY dead_letter_queue, id;
 	TRUNCATE taken RESTART IDENTITY;
 $$;
 
--- Each permutation ends with verify().
+-- Speed up verify(), which runs after every permutation.
 \ir cached_verify.sql
