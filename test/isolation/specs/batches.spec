@@ -1,6 +1,7 @@
-# Batches that are added to, closed and withdrawn while their last members end.
+# Adding to, closing and cancelling a batch while its last member is finishing.
 
-# m is the only member of batch, which is open, and of closed, which is not; both of two queues.
+# Job m is the only member of the open batch "batch", and n is the only member of the closed batch
+# "closed".
 setup { SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('back'); }
 setup { SELECT jobq.open_batch('back', '"batch"') > 0, jobq.open_batch('back', '"closed"') > 0; }
 setup
@@ -14,7 +15,7 @@ teardown { CALL clean_up(); }
 session s1
 step looked1   { SET jobq.debug_point = 'depend-looked'; }
 step locked1   { SET jobq.debug_point = 'depend-locked'; }
-# a commit that then locks a group after resolving dependents
+# Enqueueing to a group lets us pause the commit after it has resolved its dependents.
 step stop1     { SET jobq.debug_point = 'backlog-precommit'; }
 step group1    { BEGIN; SELECT jobq.enqueue('q', '"grouped"', group_key => 'g') > 0 AS job; }
 step addn1     { SELECT jobq.enqueue('q', '"added"', batch => id('closed')) > 0 AS job; }
@@ -77,19 +78,20 @@ step hold
 }
 step go        { SELECT pg_advisory_unlock_all(); }
 
-# Closed while the last member completes: the last one to commit lets go.
+# When close_batch() races with the last completion, whichever commits last makes the callback
+# ready.
 permutation begin1 done1 begin2 close2 commit1 states commit2 states take verify
 permutation begin1 done1 begin2 close2 commit2 states commit1 states take verify
 permutation begin1 done1 begin2 close2 commit1 rollback2 states close2 states verify
 permutation begin1 done1 begin2 close2 rollback1 commit2 states done1 states verify
 permutation repeat1 close2 done1 commit1 states verify
 permutation repeat2 done1 close2 commit2 states verify
-# Closed twice at a time: one of them has closed it.
+# Of two concurrent close_batch() calls, only one closes the batch.
 permutation begin2 close2 close3 commit2 states verify
 permutation begin2 close2 close3 rollback2 states verify
 
-# Added to while the last member completes. A batch that has been resolved takes no more members: a
-# transaction that adds one fails, at its commit at the latest.
+# Adding a member races with the last completion. If the completion commits first, the adding
+# transaction fails, at the latest when it commits.
 permutation begin2 addn2 begin1 donen1 commit2 states commit1 states all states verify
 permutation begin2 addn2 begin1 donen1 commit1 states commit2 states verify
 permutation begin2 many2 donen1 commit2 states verify
@@ -97,17 +99,19 @@ permutation begin2 save2 addn2 back2 donen1 commit2 states verify
 permutation begin1 donen1 begin2 addn2 commit2 commit1 states all states verify
 permutation begin1 donen1 begin2 addn2 commit1 commit2 states verify
 permutation repeat2 donen1 addn2 commit2 states verify
-# ... by members themselves, whose own place in it lasts until they commit
+# A member can always add another member, because it holds the callback back until its own commit.
 permutation begin1 more1 donen1 commit1 states all states verify
 permutation begin1 donen1 more1 commit1 states all states verify
 permutation begin1 more1 donen1 addn2 commit1 states all states verify
-# Added to while it is closed: the new member counts.
+# A member that is added during close_batch() is waited for, unless the callback becomes ready first
+# and the enqueue fails.
 permutation begin2 add2 done1 close3 states commit2 states verify
 permutation begin2 add2 close3 commit2 states done1 all states verify
 permutation begin3 close3 add2 commit3 done1 states all states verify
 permutation begin3 close3 begin1 done1 add2 commit3 commit1 states all states verify
 
-# Withdrawn or started beside the last member, beside a new one, beside the closing
+# cancel() and run_now() on the callback race with the last completion, a new member, and
+# close_batch().
 permutation begin3 cancelc3 donen1 commit3 states verify
 permutation begin3 nowc3 begin1 donen1 commit1 commit3 states verify
 permutation begin3 nowc3 begin1 donen1 commit3 commit1 states verify
@@ -121,10 +125,11 @@ permutation begin3 now3 begin2 close2 commit3 commit2 states verify
 permutation begin2 close2 now3 commit2 states verify
 permutation begin1 failn1 begin2 addn2 commit1 commit2 states verify
 
-# Two who close a circle from both sides
+# Two transactions that each create half of a dependency cycle can both commit.
 permutation begin3 circle3 begin4 circle4 commit3 commit4 states verify
 
-# Commits stopped between their first look and their locks, with their locks, and when all is done but not visible yet
+# Repeat the races with one commit paused before locking, while holding its locks, and just before
+# it becomes visible.
 permutation hold looked1 donen1 addn2 go states verify
 permutation hold locked1 donen1 addn2(donen1) go states verify
 permutation hold stop1 group1 donen1 commit1 addn2(commit1) go states verify

@@ -1,6 +1,6 @@
 # A cancellation deferred to the scheduler spares jobs that were redriven in the meantime.
 
-# The batch outer has the member inner. This has the dead member job, which has the child old.
+# Batch "outer" contains batch "inner", whose dead member "job" has the child "old".
 setup
 {
 	SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other');
@@ -29,8 +29,8 @@ step settled { CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.u
 step states  { SELECT payload, state, outdated FROM jobq.jobs ORDER BY job_id; }
 step verify  { SELECT * FROM jobq.verify(); }
 
-# The commit and the scheduler come to the same result.
+# The result is the same whether the commit or the scheduler performs the cancellation.
 permutation cancel redrive spawn states verify
 permutation lock cancel redrive spawn unlock settled states verify
-# A cancel after the redrive reaches the job.
+# A second cancel() after the redrive does cancel the job.
 permutation lock cancel redrive cancel unlock settled states verify

@@ -80,24 +80,24 @@ step cancel   { SELECT jobq.cancel(job_id) FROM taken WHERE job = 'parent'; }
 step release  { SELECT jobq.release(job_id, token) FROM taken WHERE job = 'parent'; }
 step settled  { CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)'); }
 
-# The child ends beside await(). Whichever commits last makes the parent ready.
+# When a child completes concurrently with await(), whichever commits last makes the parent ready.
 permutation take begin await complete commit state verify
 permutation take cbegin complete await ccommit state verify
 permutation take begin await cbegin complete commit ccommit state verify
 
-# Of two calls with one step, one enqueues the child.
+# Concurrent spawn() calls for the same step create only one child.
 permutation begin spawn again commit state verify
 permutation begin spawn again rollback state verify
 
-# The end of a cancelled parent waits for children that are being spawned.
+# Releasing a cancelled parent waits for an uncommitted spawn(), so the new child is cancelled too.
 permutation cancel settled begin spawn release commit settled state verify
 
-# A child that is locked does not hold up the others, and is cancelled later.
+# A locked child is cancelled later, and does not delay cancelling the others.
 permutation spawn await cbegin lock cancel state ccommit settled state verify
 permutation spawn await cbegin lock_row cancel state ccommit settled state verify
 
-# The jobs of one dequeue share a lease. They spawn and wait at the same time without a deadlock.
+# Jobs that share a lease can spawn and await concurrently without deadlocking.
 permutation twins take2 begin spawn1 await2 await1 commit state verify
 
-# Two jobs await each other, and neither call sees the other. problems() names the cycle.
+# Concurrent await() calls can create a cycle, which problems() then reports.
 permutation take begin await ring2 commit state fix state verify

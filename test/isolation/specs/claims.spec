@@ -1,4 +1,4 @@
-# Several sessions take jobs of one queue at the same moment.
+# Concurrent dequeues from one queue.
 
 setup
 {
@@ -45,25 +45,26 @@ step jobs
 step leases    { SELECT count(*), count(DISTINCT job) FROM taken; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# Two who take at the same time get different jobs, and wait for nobody.
+# Concurrent dequeues return different jobs without blocking.
 permutation begin1 take1 begin2 take2 commit2 commit1 jobs verify
 permutation begin1 two1 begin2 all2 commit1 commit2 leases verify
-# One who has taken a ticket and stops there holds up none of the others, and a job goes to one of them only.
+# A dequeue that stalls after claiming a ticket blocks no other session, and no job is delivered
+# twice.
 permutation hold3 all4 take2 two1 go3 leases jobs verify
 
-# A job whose enqueue is still open is passed over; after the commit it is there at once, though
-# later ones were taken before.
+# An uncommitted job is skipped. It is available as soon as it commits, even if newer jobs were
+# dequeued in the meantime.
 permutation begin1 enqueue1 enqueue2 all2 commit1 all3 leases verify
 permutation begin1 urgent1 all2 enqueue2 all2 commit1 all3 leases verify
 permutation begin1 enqueue1 all2 rollback1 all3 leases verify
 
-# An enqueue waits for nobody's open enqueue.
+# An enqueue does not wait for another uncommitted enqueue.
 permutation begin1 enqueue1 begin2 enqueue2 commit2 all3 commit1 all3 verify
 
-# A claim that is rolled back gives its jobs to the next one at once, with the attempts they had.
+# Rolling back a dequeue makes its jobs available immediately, without using an attempt.
 permutation begin1 two1 take2 rollback1 all3 leases jobs verify
 permutation begin1 two1 all2 rollback1 all3 leases jobs verify
 permutation begin1 save1 two1 take2 undo1 all3 commit1 leases jobs verify
-# ... in order, also when others were rolled back after them
+# Jobs keep their order when several dequeues are rolled back.
 permutation begin1 take1 begin2 take2 rollback2 rollback1 all3 verify
 permutation begin1 take1 begin2 take2 rollback1 all3 rollback2 take2 verify

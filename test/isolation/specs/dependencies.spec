@@ -2,8 +2,8 @@
 # dependent. No session waits for another's open transaction, and the last to commit releases the
 # job.
 
-# a and b are taken, each for itself; wait, cancel and run wait for both, each by the policy of its
-# name, and below waits for cancel.
+# Jobs a and b are active under separate leases. Jobs "wait", "cancel" and "run" depend on both, and
+# are named after their after_dead policies. Job "below" depends on "cancel".
 setup { SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other'); }
 setup { SELECT count(*) FROM jobq.enqueue_many('q', '["a", "b"]'); }
 setup
@@ -39,7 +39,7 @@ step fail2     { SELECT failed('b'); }
 step commit2   { COMMIT; }
 step rollback2 { ROLLBACK; }
 
-# another producer
+# A producer that adds more dependents.
 session s3
 step begin3    { BEGIN; }
 step repeat3   { BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT states(); }
@@ -61,7 +61,7 @@ step redrive3  { SELECT jobq.redrive('q'); }
 step commit3   { COMMIT; }
 step rollback3 { ROLLBACK; }
 
-# an administrator
+# An administrator.
 session s4
 step begin4    { BEGIN; }
 step move4     { SELECT jobq.alter_job(id('wait'), priority => 5); }
@@ -89,7 +89,7 @@ step resolved
 	CALL becomes_true(
 		$$SELECT count(*) = 1100 FROM jobq.jobs WHERE queue = 'other' AND state = 'ready'$$);
 }
-# whoever has nothing left to wait for has been resolved, or ended
+# Wait until no job is still pending that should have been made ready or cancelled.
 step settled
 {
 	CALL becomes_true($$SELECT NOT EXISTS (
@@ -105,20 +105,21 @@ step settled
 }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# The last two complete at the same time: whoever commits last lets go.
+# When the last two dependencies complete concurrently, whichever commits last makes the dependents
+# ready.
 permutation begin1 done1 begin2 done2 commit1 states commit2 states take verify
 permutation begin1 done1 begin2 done2 commit2 states commit1 states take verify
 permutation begin1 done1 begin2 done2 commit1 rollback2 states done2 states verify
 permutation begin1 done1 begin2 done2 rollback1 commit2 states done1 states verify
 permutation begin1 save1 done1 back1 begin2 done2 commit1 commit2 states done1 states verify
 permutation begin1 save1 done1 begin2 done2 commit2 back1 commit1 states done1 states verify
-# ... with a snapshot from before
+# The dependents also become ready if the last transaction's snapshot predates the other completion.
 permutation repeat1 begin2 done2 commit2 done1 commit1 states take verify
 permutation serial1 done2 done1 commit1 states take verify
 permutation repeat1 repeat2 done1 done2 commit1 commit2 states take verify
 permutation repeat1 repeat2 done1 done2 commit2 commit1 states take verify
 
-# One dies, or both do.
+# after_dead is applied correctly when one or both of the concurrent dependencies die.
 permutation begin1 fail1 begin2 fail2 commit1 states commit2 states verify
 permutation begin1 fail1 begin2 fail2 commit2 commit1 states take verify
 permutation begin1 fail1 begin2 done2 commit1 commit2 states take verify
@@ -127,7 +128,8 @@ permutation begin1 fail1 begin2 done2 rollback1 commit2 states done1 states veri
 permutation begin1 fail1 save1 begin2 fail2 rollback2 back1 commit1 states done2 states verify
 permutation repeat1 fail2 fail1 commit1 states verify
 
-# An enqueue names a job that ends while it is open, in every order.
+# A dependent that is enqueued while its dependency is completing becomes ready, in any commit
+# order.
 permutation begin3 put3 done1 commit3 states verify
 permutation begin3 put3 begin1 done1 commit3 states commit1 states verify
 permutation begin3 put3 begin1 done1 commit1 states commit3 states verify
@@ -140,36 +142,39 @@ permutation begin3 grouped3 begin1 done1 commit1 commit3 states take verify
 permutation begin3 grouped3 begin1 done1 commit3 commit1 states take verify
 permutation begin3 both3 done1 begin2 done2 commit2 commit3 states verify
 permutation begin3 both3 done1 begin2 done2 commit3 commit2 states verify
-# ... that has no other dependent, and is deleted from the history
+# An uncommitted dependent sees the completion even if the dependency is then deleted from the
+# history.
 permutation purge4 begin3 put3 done1 forget4 commit3 states verify
 permutation purge4 begin3 put3 done1 remake4 commit3 states verify
 permutation purge4 begin3 put3 done1 erase4 commit3 states verify
-# ... that dies
+# A dependent that is enqueued while its dependency is dying follows its after_dead policy.
 permutation begin3 put3 fail1 commit3 states verify
 permutation begin3 put3 begin1 fail1 commit3 states commit1 states verify
 permutation begin3 put3 begin1 fail1 commit1 commit3 states verify
 permutation begin1 fail1 begin3 put3 commit1 commit3 states verify
 permutation repeat3 fail1 put3 commit3 states verify
-# ... comes back
+# A dependent is enqueued while its dead dependency is being redriven.
 permutation fail1 begin4 redrive4 put3 commit4 states verify
 permutation fail1 begin3 put3 redrive4 commit3 states verify
 permutation fail1 begin4 redrive4 begin3 put3 commit3 rollback4 states verify
-# ... dies and comes back before the commit: only the older dependents count that death
+# If the dependency dies and is redriven before the enqueue commits, only the older dependents see
+# the failure.
 permutation begin3 put3 begin1 fail1 redrive1 commit1 commit3 states again1 states verify
 permutation begin3 put3 fail1 redrive3 commit3 states verify
 permutation purge4 forgetful1 begin3 put3 fail1 redrive4 delete1 commit3 states verify
-# ... and the redrive commits last: all count the death, also those that are too many for one commit
+# If the redrive commits last, all dependents see the failure, including those deferred to the
+# scheduler.
 permutation purge4 begin3 many3 fail1 begin4 redrive4 commit3 commit4 resolved verify
 permutation purge4 begin1 fail1 redrive1 many3 commit1 resolved verify
-# ... is resolved itself, is cancelled, deleted or dropped
+# A dependent is enqueued while its pending dependency is made ready, cancelled or deleted.
 permutation done1 begin3 below3 done2 commit3 states verify
 permutation begin3 below3 begin4 cancel4 commit4 commit3 states verify
 permutation begin3 below3 begin4 cancel4 commit3 commit4 states verify
 permutation begin3 below3 delete4 commit3 states verify
 permutation begin3 below3 begin4 delete4 commit3 rollback4 states verify
 
-# A transaction has locked the waiting job when the last one completes: it finishes what was begun,
-# or the scheduler does.
+# If a dependent is locked when its last dependency completes, the lock holder or the scheduler
+# resolves it later.
 permutation done1 begin4 move4 done2 states commit4 states take verify
 permutation done1 begin4 move4 done2 rollback4 settled states take verify
 permutation done1 begin4 later4 done2 commit4 settled states verify
@@ -184,17 +189,17 @@ permutation done1 begin4 purge4 done2 commit4 states verify
 permutation done1 begin4 purge4 done2 rollback4 settled states take verify
 permutation done1 begin4 drop4 done2 commit4 create4 states verify
 permutation done1 begin4 drop4 done2 rollback4 settled states take verify
-# ... while its end is open, too
+# The dependent is modified while its last dependency's completion is still uncommitted.
 permutation done1 begin2 done2 begin4 move4 commit2 commit4 states verify
 permutation done1 begin2 done2 begin4 move4 commit4 commit2 states take verify
 permutation done1 begin2 done2 begin4 cancel4 commit2 commit4 states verify
 permutation done1 begin2 done2 begin4 cancel4 commit4 commit2 states verify
 permutation done1 begin2 done2 now4 commit2 states verify
 permutation done1 begin2 done2 now4 rollback2 states verify
-# ... and one that is not the last one
+# A dependent that is locked during an earlier completion still becomes ready after the last one.
 permutation begin4 move4 done1 commit4 done2 states verify
 permutation begin4 move4 done1 rollback4 done2 states verify
-# ... when the last one dies
+# A dependent that is locked when its dependency dies still follows its after_dead policy.
 permutation done1 begin4 movec4 fail2 commit4 settled states verify
 permutation done1 begin4 movec4 fail2 rollback4 settled states verify
 permutation begin4 moveb4 fail1 commit4 settled states verify

@@ -1,10 +1,11 @@
-# A queue gets its first dependent just as the dependency finishes. Until then, finishing a job does
-# not look for dependents. (t/064 stops a commit at a point where its wait is not visible.)
+# A queue gets its first dependent just as the dependency finishes. Until then, finishing a job
+# skips the check for dependents. test/t/064_dependencies.pl covers a wait that the isolation tester
+# cannot detect.
 
 setup { CREATE EXTENSION IF NOT EXISTS jobq; }
 setup { SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other'); }
 setup { SELECT count(*) FROM jobq.enqueue_many('q', '["first", "x"]'); }
-# with an end before it, so that it is known that nobody waits
+# Complete one job first, so that the server caches that the queue has no dependents.
 setup { SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q'); }
 setup { CREATE TABLE hand AS SELECT job_id, token FROM jobq.dequeue('q', 1, '1 h'); }
 teardown
@@ -32,7 +33,7 @@ step commit2   { COMMIT; }
 
 session s3
 step states    { SELECT states(); }
-# whoever can continue has been resolved, or ended
+# Wait until no job is still pending that should have been made ready or cancelled.
 step settled
 {
 	CALL becomes_true($$SELECT NOT EXISTS (
@@ -53,5 +54,5 @@ permutation begin1 fail1 begin2 put2 commit1 commit2 settled states verify
 permutation begin1 done1 put2 rollback1 states done1 states verify
 permutation repeat2 done1 put2 commit2 settled states verify
 permutation repeat2 begin1 done1 put2 commit2 commit1 settled states verify
-# A short history can lose the job before the dependents are committed.
+# The dependents become ready even if the job leaves a short history before they commit.
 permutation brief begin2 put2 done1 forget commit2 states verify

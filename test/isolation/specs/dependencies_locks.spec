@@ -1,7 +1,7 @@
-# Which commits wait for each other because of dependencies. The commit of s1 stops when it has all
-# its locks, as in a slow flush.
+# Check which commits block each other on dependency locks. s1's commit pauses while holding all its
+# locks, simulating a slow WAL flush.
 
-# The jobs a, b and member are active, and so are 600 others. The job member belongs to the open batch.
+# Jobs a, b, "member" and 600 others are active. "member" belongs to the open batch.
 setup
 {
 	SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other');
@@ -21,7 +21,8 @@ setup
 	SELECT jobq.enqueue('q', name => 'member', batch => (ids('batch'))[1]) > 0 AS member;
 }
 setup { INSERT INTO held SELECT name, job_id, token FROM jobq.dequeue('q', 1000, '1 h'); }
-# The first dependent of a queue waits for all commits that end its jobs.
+# Get the queue's first dependent out of the way, because it waits for every commit that finishes a
+# job there.
 setup { BEGIN; CALL put_after('a'); ROLLBACK; }
 teardown
 {
@@ -61,16 +62,18 @@ step bounded
 step go        { DO $$ BEGIN PERFORM pg_advisory_unlock_all(); END $$; }
 step states    { SELECT name, state FROM jobq.jobs WHERE name ~ '^after' ORDER BY job_id; SELECT * FROM jobq.verify(); }
 
-# Commits that name the same job do not wait for each other, even if it is dead. Its end waits for them.
+# Commits that depend on the same job, even a dead one, do not block each other. Completing the job
+# waits for them.
 permutation put1 commit1 put2 done2(commit1) go(commit1, done2) states
 permutation fail2 put1 commit1 put2 redrive2 again2(commit1) go(commit1, again2) states
-# A commit that both names and ends a job excludes those that name it.
+# A commit that both depends on a job and completes it blocks other commits that depend on it.
 permutation put1 done1 commit1 put2(commit1) go(commit1, put2) states
-# The end of a member does not delay a commit that names the batch.
+# Completing a member does not block a commit that depends on its batch.
 permutation member1 commit1 batch2 go(commit1) states
-# Unrelated jobs do not wait, although some of them have the same stripe.
+# Unrelated jobs do not block each other, even if they share a lock stripe.
 permutation put30 commit1 others2 go(commit1) states
-# Large commits lock only stripes. They exclude small ones, but ends do not wait for ends.
+# Large commits lock whole stripes. They conflict with small commits, but completions never block
+# other completions.
 permutation put1 commit1 done_all2(commit1) go(commit1, done_all2) states
 permutation put_all1 commit1 bounded done2(commit1) go(commit1, done2) done_all2 states
 permutation done_all1 commit1 bounded doneb2 put2(commit1) go(commit1, put2) states

@@ -1,7 +1,8 @@
 # Commits that resolve dependents, paused after their first read but before locking ("looked"), or
 # while holding the locks ("locked").
 
-# a and b are taken, each for itself; wait, cancel and run wait for both, below for cancel.
+# Jobs a and b are active under separate leases. Jobs "wait", "cancel" and "run" depend on both, and
+# "below" depends on "cancel".
 setup { SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other'); }
 setup { SELECT count(*) FROM jobq.enqueue_many('q', '["a", "b"]'); }
 setup
@@ -17,7 +18,7 @@ teardown { CALL clean_up(); }
 session s1
 step looked1   { SET jobq.debug_point = 'depend-looked'; }
 step locked1   { SET jobq.debug_point = 'depend-locked'; }
-# commits that then lock a group after resolving dependents; done1 and the like are theirs
+# Enqueueing to a group lets us pause the commit after it has resolved its dependents.
 step stop1     { SET jobq.debug_point = 'backlog-precommit'; }
 step group1    { BEGIN; SELECT jobq.enqueue('q', '"grouped"', group_key => 'g') > 0 AS job; }
 step done1     { SELECT done('a'); }
@@ -70,8 +71,7 @@ step hold
 step go        { SELECT pg_advisory_unlock_all(); }
 step states    { SELECT states(), waits(); }
 step verify    { SELECT * FROM jobq.verify(); }
-# who waits for a lock has given up
-# cancels the commit of s1, and waits until s2 has continued
+# Cancel s1's blocked commit, and wait for s2's statement to finish.
 step given_up
 {
 	DO $$
@@ -90,7 +90,7 @@ step given_up
 	$$;
 }
 
-# who is creating the group
+# This session pauses while creating the group, which blocks s1's commit.
 session s4
 step group4
 {
@@ -105,16 +105,16 @@ step hold4     { SELECT pg_advisory_lock(hashtext('backlog-locked')); }
 step first4    { SELECT pg_advisory_lock(hashtext('depend-looked')); }
 step go4       { SELECT pg_advisory_unlock_all(); }
 
-# A commit can unlock its stripes, lock them again, and then wait for the other session. So each
-# go() names the steps that have to end before the next step begins.
+# A commit can release and reacquire its lock stripes, and so block a second time. To keep the
+# output stable, each go() lists the steps that must finish first.
 
-# The last two, both between the look and the locks: one of them lets go.
+# When the last two completions race inside their commits, one of them makes the dependents ready.
 permutation hold looked1 looked2 done1 done2(done1) go(done1, done2) states verify
 permutation hold looked1 done1 done2 go(done1) states verify
 permutation hold locked1 done1 done2 go(done1) states verify
 permutation hold locked1 locked2 done1 done2(done1) go(done1, done2) states verify
 permutation hold locked1 done1 begin2 done2 rollback2 go(done1) states verify
-# ... and one dies
+# Repeat the race with one or both dependencies dying.
 permutation hold looked1 looked2 fail1 done2(fail1) go(fail1, done2) states verify
 permutation hold looked1 fail1 done2 go(fail1) states verify
 permutation hold locked1 fail1 done2 go(fail1) states verify
@@ -123,13 +123,13 @@ permutation hold locked1 done1 fail2(done1) go(done1, fail2) states verify
 permutation hold looked1 fail1 fail2 go(fail1) states verify
 permutation hold locked1 fail1 fail2(fail1) go(fail1, fail2) states verify
 permutation hold locked1 locked2 fail1 fail2(fail1) go(fail1, fail2) states verify
-# A commit has noted in the rows of the dependents that b is dead, and has unlocked their stripes to
-# lock more. Meanwhile a dependent stops waiting. The other commit cannot delete that row, so the
-# first one has to.
+# A commit marks b as dead in the dependency rows, and releases its stripes in order to lock more.
+# Meanwhile another commit resolves a dependent, but cannot delete the updated row, so the first
+# commit must delete it.
 permutation only_b1 first4 looked2 fail2 hold go4 fail1 go(fail2) states verify
 permutation only_b1 first4 looked2 fail2 hold go4 now1 go(fail2) states verify
 
-# An enqueue between its look and its locks, or with them, and the job that it names ends.
+# Adding a dependent races with its dependency completing or dying, with either commit paused.
 permutation hold looked1 put1 donea2 go states verify
 permutation hold locked1 put1 donea2(put1) go(put1, donea2) states verify
 permutation hold looked1 put1 faila2 go states verify
@@ -138,13 +138,13 @@ permutation hold looked1 done1 put2 go(done1) states verify
 permutation hold locked1 done1 put2(done1) go(done1, put2) states verify
 permutation hold looked1 fail1 put2 go(fail1) states verify
 permutation hold locked1 fail1 put2(fail1) go(fail1, put2) states verify
-# ... or is resolved, or cancelled with those it waits for
+# Adding a dependent races with a commit that resolves its pending dependencies.
 permutation hold looked1 both1 putw2 go(both1) states verify
 permutation hold locked1 both1 putw2(both1) go(both1, putw2) states verify
 permutation hold looked1 fail1 putw2 go(fail1) states verify
 permutation hold locked1 fail1 putw2(fail1) go(fail1, putw2) states verify
 
-# Somebody takes the waiting job's ticket in between.
+# Another call removes the dependent's ticket while a commit is paused.
 permutation hold done2 looked1 done1 move2 go(done1) states verify
 permutation hold donea2 looked1 now1 done2 go states verify
 permutation hold looked1 both1 begin2 move2 go(both1) commit2 states verify
@@ -152,7 +152,8 @@ permutation hold looked1 both1 begin2 cancel2 go(both1) commit2 states verify
 permutation hold looked1 both1 cancel2 go(both1) states verify
 permutation hold locked1 cancel1 faila2(cancel1) go(cancel1, faila2) states verify
 
-# All is done, and not visible yet.
+# Repeat the races with the commit paused after resolving its dependents, but before it becomes
+# visible.
 permutation hold stop1 group1 done1 commit1 done2(commit1) go(commit1, done2) states verify
 permutation hold stop1 group1 done1 commit1 fail2(commit1) go(commit1, fail2) states verify
 permutation hold stop1 group1 fail1 commit1 done2(commit1) go(commit1, done2) states verify
@@ -165,6 +166,6 @@ permutation hold stop1 group1 both1 commit1 cancel2(commit1) go(commit1, cancel2
 permutation hold stop1 group1 fail1 commit1 putw2(commit1) go(commit1, putw2) states verify
 permutation hold stop1 group1 put1 commit1 donea2(commit1) go(commit1, donea2) states verify
 permutation hold stop1 group1 put1 commit1 faila2(commit1) go(commit1, faila2) states verify
-# ... and fails after all: the other one, who waited for it, finds the job held back as before.
+# If that commit then fails, the session that waited for it leaves the dependents pending.
 permutation hold4 group4 commit4 group1 done1 commit1 done2(commit1) given_up go4 states again1 states verify
 permutation hold4 group4 commit4 group1 fail1 commit1 done2(commit1) given_up go4 states again1 states verify

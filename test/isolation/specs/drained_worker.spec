@@ -1,4 +1,4 @@
-# A worker asks for a job while it is drained or undrained.
+# dequeue() racing with drain_worker() and undrain_worker().
 
 setup { SELECT jobq.create_queue('q'); }
 teardown { SELECT jobq.drop_queue('q', force => true); SELECT jobq.undrain_worker('leaves') IS NOT NULL AS done; }
@@ -14,7 +14,7 @@ step undrain   { SELECT jobq.undrain_worker('leaves'); }
 step commit    { COMMIT; }
 step rollback  { ROLLBACK; }
 step put       { SELECT jobq.enqueue('q', '"job"') > 0 AS job; }
-# returns as soon as the worker waits
+# Wait for the worker to block in dequeue(), and then drain it.
 step waiting
 {
 	DO $$
@@ -32,11 +32,11 @@ step waiting
 }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# The wait ends at the commit of the drain.
+# A blocked dequeue returns when the drain commits.
 permutation waits(*) waiting put takes verify
-# Before the commit, and after a rollback, the worker gets jobs.
+# Draining and undraining take effect at commit, and not at all on rollback.
 permutation begin drain put commit takes verify
 permutation begin drain takes rollback put takes verify
 permutation drain put begin undrain takes rollback takes undrain takes verify
-# A drained worker waits, too, and continues after the undrain.
+# A drained worker can block in dequeue(), and gets a job once it is undrained.
 permutation drain put waits(*) undrain takes verify

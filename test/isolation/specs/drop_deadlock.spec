@@ -1,5 +1,5 @@
-# A migration locks one of jobq's tables and then drops a queue, while a commit into this queue
-# waits for the table. The drop finds out that it would wait for ever.
+# A migration locks one of jobq's tables and then drops a queue, while a commit that enqueued to the
+# queue is waiting for that table. The drop reports a deadlock instead of hanging.
 
 setup { SELECT jobq.create_queue('q'); }
 teardown { SELECT jobq.drop_queue('q', force => true); }

@@ -1,4 +1,4 @@
-# Another session drops the extension while a session calls its functions.
+# DROP EXTENSION racing with jobq calls in another session.
 
 setup
 {
@@ -24,11 +24,11 @@ step many { SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FRO
 step read { SELECT state FROM jobq.job(256); }
 step verify { SELECT * FROM jobq.verify(); }
 
-# The call waits for the drop, and then fails with an error that says why.
+# A call waits for the drop, and fails with a clear error if the drop commits.
 permutation known drop enqueue commit
 permutation known drop read commit
 permutation known drop enqueue rollback verify
-# This call needs a sequence before any table.
+# This call blocks on a sequence before it accesses any table.
 permutation many drop many commit
-# The same in a session that has not used jobq before.
+# A session's first use of a newly created extension also waits and then fails.
 permutation drop enqueue commit

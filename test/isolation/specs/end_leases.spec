@@ -1,4 +1,4 @@
-# end_leases() while the worker, which is not dead after all, completes a job.
+# end_leases() racing with a completion by a worker that is actually still alive.
 
 setup { SELECT jobq.create_queue('q', lease => '2 h'); CREATE TABLE hand (job int, job_id bigint, token bigint); }
 setup { SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2]'); }
@@ -24,9 +24,9 @@ step rollback2 { ROLLBACK; }
 step result    { SELECT payload, state, attempt, last_error FROM jobq.jobs ORDER BY job_id; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# the lease keeps only the job about which the worker's transaction decides
+# end_leases() skips the job that the worker is completing, and reclaims the other one.
 permutation take1 begin1 done1 end2 commit1 end2 result verify
 permutation take1 begin1 done1 end2 rollback1 end2 result verify
-# the worker waits for the call, and completes a job that waits again
+# The completion waits for end_leases(), and succeeds even if the job was requeued.
 permutation take1 begin2 end2 done1 commit2 result verify
 permutation take1 begin2 end2 done1 rollback2 result verify

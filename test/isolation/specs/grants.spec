@@ -1,4 +1,4 @@
-# Grants and drops of queues at the same time.
+# grant_queue() racing with drop_queue().
 
 setup
 {
@@ -28,7 +28,8 @@ step dropb2  { SELECT jobq.drop_queue('b'); }
 step usage   { SELECT has_schema_privilege('regress_jobq_worker', 'jobq', 'USAGE'); }
 step verify  { SELECT * FROM jobq.verify(); }
 
-# The drop waits for the transaction that later grants privileges on the queue, and does not deadlock with it.
+# A drop does not deadlock with a transaction that goes on to grant privileges on the same queue.
 permutation begin1 granta1 dropb2 grantb1 commit1 verify
-# The queue whose grant is dropped was the only one of the role. The new grant on another queue keeps USAGE.
+# Dropping a role's only queue does not revoke its schema USAGE if it is concurrently granted
+# another queue.
 permutation begin1 grantb1 dropa2 commit1 usage verify

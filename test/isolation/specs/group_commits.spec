@@ -1,4 +1,5 @@
-# Commits that share a group at the same moment: see src/jobs/groups/group_commits.md. The letter of a job is its group.
+# Concurrent commits on the same group. See src/jobs/groups/group_commits.md. A job's letter is its
+# group key.
 
 setup
 {
@@ -8,7 +9,7 @@ setup
 }
 teardown { CALL clean_up(); SELECT FROM jobq.test_clock('0'); DROP FUNCTION done(); }
 
-# This session stops where a commit waits for the disk, unless a step chooses another point.
+# By default, this session pauses just before its commit would flush WAL.
 session slow
 setup          { SET application_name = slow; SET jobq.debug_point = 'backlog-written'; }
 step entering  { SET jobq.debug_point = 'group-entering'; }
@@ -110,7 +111,8 @@ step line
 }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# Neither producers nor workers wait for a commit that adds jobs. No job behind it starts until it is over.
+# A commit that is adding jobs blocks neither producers nor workers, but later jobs cannot start
+# until it finishes.
 permutation a1 hold slow_put a4 take done take why verify go rested wait verify
 permutation a1 hold slow_put a4 take next go rested wait verify
 permutation a1 hold slow_put(abort) a4 take done abort aborted rested wait go verify
@@ -119,23 +121,24 @@ permutation a1 hold slow_put a4 cancel take go rested wait verify
 permutation a1 pause hold slow_put a4 cancel go rested groups resume take verify
 permutation fragile a1 take hold slow_put a4 fail go verify unblock take verify
 
-# Nor for one that replaces a ready job. If that job was delayed, the group continues.
+# A commit that cancels one job and adds another does not block workers. If the cancelled job was in
+# backoff, the group continues.
 permutation a1 take a4 hold slow_swap done go wait verify
 permutation a1 take fail slow_swap take verify
 
-# Two commits have the same order in all groups.
+# Two commits are ordered the same way in every group that they share.
 permutation a1 b1 hold slow_two two go line verify
 
-# A claim does not pass a commit that has begun since it has read the bound.
+# A claim does not overtake a commit that began after the claim read the group's bound.
 permutation a1 hold slow_take slow_put a4 go_reader done go rested wait verify
 
-# A group does not become idle beside a commit that adds jobs, but when that fails.
+# A group does not become idle while a commit is adding jobs to it, but does if that commit fails.
 permutation a1 take hold slow_put done go rested wait verify
 permutation a1 take hold slow_put(abort) done abort aborted rested groups go verify
 permutation a1 take entering hold slow_put done go rested wait verify
 permutation parallel a1 hold slow_put take go rested wait verify
 
-# A commit adds no job to a group that is being closed or created.
+# A commit never adds a job to a group that is in the middle of being removed or created.
 permutation a1 take hold slow_done a4 go take verify
 permutation a1 take settling hold slow_done a4 go take verify
 permutation a1 take hold slow_done(abort) a4(slow_done) abort aborted done take go verify
@@ -145,43 +148,44 @@ permutation hold slow_put(abort) a4(slow_put) abort aborted take go verify
 permutation pause hold slow_open a4 go take verify
 permutation parallel a1 hold slow_all a4 go take verify
 
-# A new priority of a parallel group needs the lock.
+# Adding a new priority to a parallel group waits for the group lock.
 permutation parallel a1 take rush hold slow_lock a4 go take wait verify
 
-# A commit does not wait for the end of a lease that leaves jobs.
+# An enqueue does not wait for a completion that leaves the group nonempty.
 permutation a1 take rush hold slow_done a4 go take verify
 
-# An urgent job that is being committed does not hold up the others. Then the ticket gets its priority.
+# An urgent job that is still committing does not hold up other jobs. Afterward, the group's ticket
+# gets its priority.
 permutation parallel a1 rush hold slow_rush take groups go rested groups wait take verify
 permutation parallel a1 rush hold slow_rush take take go rested wait verify
 
-# Changes of jobs and the scheduler leave a locked group for later.
+# Job changes and the scheduler defer their work on a locked group instead of waiting.
 permutation a1 take fail hold slow_lock wake go rested wait verify
 permutation a1 pause hold slow_lock cancel verify go rested groups verify
 permutation a1 take hold slow_lock expire expired verify go rested wait verify
 permutation fragile a1 take hold slow_lock expire expired go groups unblock take verify
 
-# Nor does it wait to add due jobs. They join in their order afterwards.
+# The scheduler does not wait for a locked group to promote due jobs. They join later, in order.
 permutation delayed hold slow_put expire wait done later wait verify go rested wait verify
 permutation delayed hold slow_put(abort) expire wait done later wait abort aborted rested wait go verify
 permutation parallel rush delayed hold slow_lock later b_joined line go rested line verify
 permutation delayed plain reshape later one_ready undo rested line verify
 
-# With very many priorities, too, an urgent job behind the bound hides no other job.
+# Even with many distinct priorities, an urgent job beyond the bound does not hide other jobs.
 permutation parallel spread hold slow_last rush single verify go rested single verify
 
-# A commit keeps one entry in the table of locks, however many groups it has.
+# A commit holds a single lock table entry, regardless of how many groups it touches.
 permutation hold slow_many locks a1 take done go verify
 
-# The ticket of a paused group follows a change, although a transaction that is rolled back had it.
+# A change to a paused group is not lost when a transaction that had locked its ticket rolls back.
 permutation a1 take pause unpause expire parked late keep late_undo wait verify
 permutation a1 pause unpause cancel undo rested groups verify
 
-# alter_queue also reaches a group that has met its old limit between the call and the commit.
+# alter_queue() also wakes a group that reached the old limit between the call and its commit.
 permutation narrow a1 a4 widen single keep single verify
 permutation throttle a1 a4 hurry take done keep wait verify
 permutation narrow a1 a4 hold slow_one parallel searched go single verify
 
-# A group gets the priority of its new first job.
+# Cancelling a group's first job gives the group the next job's priority.
 permutation lazy rush cancel groups verify
 permutation lazy rush swap urgent verify

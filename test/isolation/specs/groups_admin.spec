@@ -1,6 +1,6 @@
 # Manually locked group rows, and administrative calls racing with each other and with workers.
 
-# The letter of a job is its group: a2 comes after a1 in group a. Groups of one claim are told by their letters.
+# A job's letter is its group key, so a2 follows a1 in group a.
 setup
 {
 	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h');
@@ -98,7 +98,7 @@ session s4
 step hold      { SELECT pg_advisory_lock(hashtext('backlog-locked')) IS NOT NULL AS held; }
 step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 step wait      { SELECT take(wait => '30 s'); }
-# a ticket that rests for a moment is back, or gone
+# Wait until no group's ticket is on a short retry delay.
 step rested
 {
 	CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.groups
@@ -111,29 +111,31 @@ step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q
 step line      { SELECT * FROM in_line; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# The group's ticket locked: it is passed over, who enqueues does not notice, others are served.
-# (When it comes back is a matter of the rescan.)
+# A group whose ready ticket is locked is skipped, without blocking enqueues or other groups. A
+# later rescan finds the ticket again.
 permutation begin1 ticket1 ten2 a3 rollback1 line verify
 permutation begin1 ticket1 pause2 rollback1 ten2 rested groups verify
 permutation begin1 ticket1 pause2 resume2 rollback1 wait groups verify
 permutation begin1 ticket1 cancel2 rollback1 ten2 rested groups line verify
-# ... while it waits, is held, or is leased
+# Locking a group's delayed ticket or lease does not affect other groups. Finishing the leased job
+# waits for the lock.
 permutation take2 fail2 begin1 wait1 a3 ten2 rollback1 now2 ten2 line verify
 permutation take2 fail2 begin1 wait1 pause2 ten2 rollback1 resume2 groups verify
 permutation ten2 doneb2 begin1 lease1 b2 extend2 take2 done2 commit1 line verify
 permutation ten2 begin1 lease1 doneb2 fail2 rollback1 groups line verify
-# The group's row: its jobs come and go, the last one too; the row goes when it can.
+# Jobs still run while the job_group row is locked. An empty group is removed once the lock is
+# released.
 permutation begin1 group1 ten2 done2 take2 donea2 doneb2 groups rollback1 rested groups verify
 permutation begin1 group1 a3 ten2 done2 commit1 take2 line verify
-# The first job's row in line, or the job's own: that group alone waits, and so does who wants that very job.
+# Locking the first job's backlog row or job row affects only its group and calls on that job.
 permutation begin1 first1 ten2 doneb2 b2 take2 rollback1 wait line verify
 permutation begin1 first1 cancel2 rollback1 groups line verify
 permutation begin1 job1 ten2 doneb2 done2 rollback1 take2 line verify
 permutation begin1 job1 ten2 fail2 rollback1 groups line verify
-# Settings locked by hand hold up who changes them, and nobody else.
+# Locking a group's settings blocks only calls that change them.
 permutation pause2 resume2 pause2 begin1 settings1 ten2 a3 resume2 rollback1 take2 verify
 
-# Blocked by a dead job, and somebody unblocks it beside a join, a pause, another one who unblocks it.
+# Unblocking a group races with an enqueue, a pause, and another unblock.
 permutation take2 kill2 begin1 skip1 a3 commit1 groups take2 line verify
 permutation take2 kill2 begin1 retry1 a3 commit1 take2 line verify
 permutation take2 kill2 begin1 retry1 skip2 commit1 line dead verify
@@ -149,17 +151,17 @@ permutation take2 hold kill3 skip2 go groups line dead verify
 permutation take2 hold kill3 a3 go groups line dead verify
 permutation take2 begin2 kill2 retry1 commit2 groups dead verify
 
-# A queue dropped beside grouped work: who enqueues hears of it at the commit; a new queue of that
-# name has nothing of it.
+# If the queue is dropped, an uncommitted grouped enqueue fails at commit. A recreated queue
+# inherits no groups.
 permutation begin2 a3 drop1 commit2 again1 groups verify
 permutation begin2 a3 begin1 drop1 commit2 rollback1 line verify
 permutation hold a4 drop1(*) go again1 groups verify
 permutation begin2 take2 done2 drop1 commit2 again1 groups verify
 
-# Asked to hand over, while it acts.
+# drain_worker() races with the worker's heartbeat and completion.
 permutation batch2 begin1 drain1 extend2 commit1 extend2 done2 groups line verify
 permutation batch2 begin2 done2 drain1 commit2 groups line verify
 permutation batch2 begin1 drain1 done2 commit1 groups line verify
 permutation batch2 begin1 drain1 done2 rollback1 groups line verify
-# A job gets a new row in its backlog while the drop waits for the old one.
+# A drop leaves nothing behind when a job's backlog row is replaced while the drop is waiting.
 permutation lockb4 patient1 drop1(commit2) begin2 urgent2 commit4 commit2 again1 verify

@@ -1,4 +1,5 @@
-# The last job leaves a group while a worker has the group's ticket. Then the worker rolls back.
+# A group's last job is cancelled while a dequeue holds the group's ticket, and the dequeue then
+# rolls back.
 
 setup { SELECT jobq.create_queue('q'); CREATE TABLE sent AS SELECT jobq.enqueue('q', '1', group_key => 'g') AS job_id; }
 teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE sent; }
@@ -19,6 +20,7 @@ step begin    { BEGIN; }
 step dequeue  { SELECT payload FROM jobq.dequeue('q'); }
 step rollback { ROLLBACK; }
 
-# The ticket is back, without a job. That is no damage: the next worker removes it, or gets the next job by it.
+# The restored ticket has no job, which is not corruption. The next dequeue removes it, or uses it
+# for a new job.
 permutation cancel begin dequeue commit rollback tickets verify dequeue tickets verify
 permutation cancel begin dequeue commit rollback enqueue tickets dequeue verify

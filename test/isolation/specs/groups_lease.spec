@@ -1,7 +1,7 @@
 # A group's lease expires while its worker is acting, blocked or late, and other workers want the
 # group.
 
-# The letter of a job is its group: a2 comes after a1 in group a. Groups of one claim are told by their letters.
+# A job's letter is its group key, so a2 follows a1 in group a.
 setup
 {
 	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h');
@@ -59,9 +59,9 @@ session s4
 step hold      { SELECT pg_advisory_lock(hashtext('lease-found')) IS NOT NULL AS held; }
 step holdline  { SELECT pg_advisory_lock(hashtext('backlog-locked')) IS NOT NULL AS held; }
 step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
-# the time of the lease passes
+# Advance the clock past the lease's expiry.
 step ended     { SELECT jobq.test_clock('2 min') > now() AS later; }
-# ... and somebody acts on it
+# Wait for the expired lease to be reclaimed.
 step back      { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND state = 'ready')$$); }
 
 session s5
@@ -97,37 +97,39 @@ step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q
 step line      { SELECT * FROM in_line; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# Nobody acts: the first job of the lease counts an attempt, the second does not, both stand where they stood.
+# On expiry, only the first unfinished job's attempt number advances, and all jobs keep their
+# positions.
 permutation take1 ended back line wait5 late1 counts tokens verify
 permutation take1 done1 ended back line counts verify
 
-# The holder looked at its lease in time and is too late when it acts: the new one's is not touched.
+# If the lease is reclaimed between a call's lookup and its lock, the call reports it as lost and
+# leaves the new lease alone.
 permutation take1 hold done2 ended back go line counts verify
 permutation take1 hold done2 ended wait5 go line done5 done25 counts tokens verify
 permutation take1 hold fail2 ended wait5 go line done5 verify
 permutation take1 hold release2 ended wait5 go line done5 verify
 
-# A lease that is held on to is not taken over, however long that takes; when the lock is gone, it is.
+# After assert_lease(), an expired lease is not reclaimed until the transaction ends.
 permutation take1 begin1 assert1 ended take5 late1 commit1 back line verify
 permutation take1 begin1 assert1 ended take5 rollback1 wait5 line verify
-# Completed in time or not: it stays completed, unless it is undone.
+# An outcome that is uncommitted when the lease expires still counts, unless it is rolled back.
 permutation take1 begin1 late1 ended take5 commit1 back line counts verify
 permutation take1 begin1 late1 ended take5 rollback1 wait5 line counts verify
 permutation take1 begin1 many1 ended take5 commit1 wait5 line counts verify
 permutation take1 begin1 many1 ended take5 rollback1 wait5 line counts verify
 permutation take1 begin1 fail1 ended take5 commit1 wait5 line counts verify
-# a heartbeat that comes too late for the time, but before anybody acted, or not
+# A late heartbeat succeeds only if the lease has not been reclaimed yet.
 permutation take1 begin1 assert1 ended extend1 commit1 take5 line verify
 permutation take1 ended back extend1 line verify
 
-# Somebody joins, while the lease ends: both count.
+# An enqueue races with the lease expiring or being released, and neither change is lost.
 permutation take1 holdline a4 ended wait5 go line verify
 permutation take1 done1 holdline a4 ended go back line wait5 verify
 permutation take1 holdline all3 ended take5 a5 go wait5 line counts verify
 permutation take1 holdline release3 ended take5 go wait5 line counts verify
 permutation take1 holdline fail3 ended a5 go wait5 line counts verify
 
-# One token, two sessions: the job ends once, and the second hears of it.
+# When two sessions use the same token, the job finishes once and the second call reports that.
 permutation long1 begin1 done1 done5 commit1 line counts verify
 permutation long1 begin1 done1 done5 rollback1 line counts verify
 permutation long1 begin1 done1 fail5 commit1 line counts verify
@@ -140,15 +142,16 @@ permutation long1 holdline fail3 done5 go line counts verify
 permutation long1 hold done2 fail5 go line counts verify
 permutation long1 hold fail2 done5 go line counts verify
 permutation long1 hold done2 all5 go line counts verify
-# Siblings of a lease end in their order, one waiting for the other.
+# Jobs in a group lease finish in order, so completing the second waits for the first one's
+# transaction.
 permutation long1 begin1 done1 done25 commit1 line verify
 permutation long1 begin1 done1 done25 rollback1 line verify
 permutation long1 done1 begin1 late1 done25 commit1 line verify
 permutation long1 begin1 fail1 done25 commit1 line verify
-# Held on to by two at once
+# A completion waits for another transaction that has called assert_lease().
 permutation long1 begin1 assert1 begin5 done5 commit1 commit5 line verify
 permutation long1 begin1 assert1 done5 commit1 line verify
-# asked to stop beside the end
+# cancel() races with the job completing or failing.
 permutation long1 begin1 fail1 cancel5 commit1 line verify
 permutation long1 begin1 done1 cancel5 commit1 line verify
 permutation long1 begin1 fail1 cancel5 rollback1 line verify

@@ -1,6 +1,6 @@
 # A group's jobs are ordered by commit. Producers neither wait for open transactions nor deadlock.
 
-# The letter of a job is its group: a2 comes after a1 in group a. Groups of one claim are told by their letters.
+# A job's letter is its group key, so a2 follows a1 in group a.
 setup
 {
 	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h'), jobq.create_queue('other');
@@ -88,7 +88,8 @@ step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q
 step line      { SELECT * FROM in_line; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# Commit order is the order, whoever called first; an open transaction holds up nobody and leaves no gap.
+# Jobs are ordered by commit, not by call. An open transaction neither blocks others nor reserves a
+# position.
 permutation begin1 a1 a2 take groups commit1 line take donea2 take verify
 permutation begin1 begin2 a1 a2 commit2 commit1 line verify
 permutation begin1 begin2 a2 a1 commit1 commit2 line verify
@@ -96,7 +97,8 @@ permutation begin1 a1 a2 rollback1 line verify
 permutation begin1 a1 begin2 a2 commit1 rollback2 line verify
 permutation begin1 a1 begin2 a2 a3 a4 commit2 commit1 line verify
 
-# Two that name the same groups in opposite order do not wait for each other before the commit, nor deadlock in it.
+# Enqueueing to the same groups in opposite orders neither blocks before the commit nor deadlocks
+# during it.
 permutation begin1 ab1 begin2 ba2 commit1 commit2 line verify
 permutation begin1 ab1 begin2 ba2 commit2 commit1 line verify
 permutation hold begin1 ab1 begin3 ab3 commit3 commit1 go line all verify
@@ -105,31 +107,32 @@ permutation holdpre ab4 ab1 ba2 go line all verify
 permutation begin1 many1 begin2 many2 commit1 commit2 count orders verify
 permutation begin1 many1 begin2 many2 commit2 commit1 count orders verify
 
-# A wait for a new group in COMMIT has its limit, and then nothing of the transaction has happened.
+# A commit that is waiting for a new group rolls back after jobq.commit_timeout.
 permutation hold ab3 impatient1 ab1(*) patient1 go line verify
 
-# A commit with thousands of groups holds up no other group.
+# A commit that touches thousands of groups does not block unrelated groups.
 permutation hold many3 other2 a2 take donea2 go verify
 
-# With a snapshot from before: what the group has become meanwhile counts. It was idle, and is not any more ...
+# A commit uses the group's current state, not its snapshot. Here an idle group has since received a
+# job.
 permutation repeat1 a2 a1 commit1 line verify
 permutation serial1 a2 a1 commit1 line verify
 permutation repeat1 a1 a2 commit1 line verify
 permutation repeat1 repeat2 a1 a2 commit2 commit1 line verify
 permutation serial1 a2 take a1 commit1 line groups donea2 take verify
-# ... it was busy, and is idle
+# The group had a job at snapshot time, but has since become idle.
 permutation a2 take repeat1 donea2 a1 commit1 line take verify
 permutation a2 take serial1 donea2 a1 commit1 line take verify
 permutation a2 take begin1 a1 donea2 groups commit1 line take verify
-# ... it was idle, was busy, and is a new group now
+# The group was created, removed and recreated after the snapshot.
 permutation repeat1 a2 take donea2 a4 a1 commit1 line take verify
 permutation hold repeat3 a2 ab3 commit3 a1 go line verify
 
-# Savepoints: only what is kept, in the order of the calls.
+# Enqueues that are rolled back to a savepoint are discarded, and the rest join in call order.
 permutation begin1 a1 save1 a3 undo1 a3 a2 commit1 line verify
 permutation begin1 save1 a1 undo1 a2 commit1 line groups verify
 permutation begin1 save1 a1 keep1 a2 save1 a3 undo1 commit1 line verify
 permutation begin1 save1 a1 undo1 a2 take commit1 donea2 groups take verify
 
-# Refused in two phases; the others do not notice.
+# A rejected PREPARE TRANSACTION does not affect other producers.
 permutation begin1 a1 prepare1 a2 line verify

@@ -5,7 +5,7 @@ setup
 	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h');
 	SELECT jobq.enqueue('q', '1', group_key => 'g') > 0 AND jobq.enqueue('q', '2', group_key => 'g') > 0 AS jobs;
 	CREATE FUNCTION settled() RETURNS text LANGUAGE plpgsql AS
-	$$ -- what is parked is dealt with by the scheduler
+	$$ -- Wait for the scheduler to process any delayed group ticket.
 	BEGIN
 		FOR i IN 1 .. 500 LOOP
 			EXIT WHEN NOT EXISTS (SELECT FROM jobq.groups WHERE state = 'wait');
@@ -33,13 +33,13 @@ step take3     { SELECT take(); }
 step group3    { SELECT settled(); }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# One who took the ticket before the pause keeps it; the group stops after that.
+# A job that was claimed before the pause keeps running, and the group stops afterward.
 permutation begin1 take1 pause2 commit1 take3 done1 group3 take3 resume2 take3 verify
 permutation take1 pause2 begin1 release1 take3 commit1 group3 take3 resume2 take3 verify
-# One who releases it by rolling back leaves it ready: whoever takes it next sees the pause.
+# If the claim rolls back, the ticket is ready again, but the next dequeue sees the pause.
 permutation begin1 take1 pause2 rollback1 take3 group3 resume2 take3 verify
-# And a resume that commits while that one still has locked it is not lost.
+# A resume is not lost if it commits while that next dequeue still has the ticket locked.
 permutation begin1 take1 pause2 rollback1 begin1 take1 resume2 commit1 group3 take3 verify
-# A pause and a resume beside a completion in progress.
+# Pausing and resuming take effect despite an uncommitted completion.
 permutation take1 begin1 done1 pause2 resume2 commit1 group3 take3 verify
 permutation take1 begin1 done1 pause2 commit1 group3 resume2 group3 take3 verify

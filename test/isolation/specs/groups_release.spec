@@ -1,7 +1,7 @@
 # One job joins a group just as another leaves. Whichever commits last, the group keeps running in
 # order.
 
-# The letter of a job is its group: a2 comes after a1 in group a. Groups of one claim are told by their letters.
+# A job's letter is its group key, so a2 follows a1 in group a.
 setup
 {
 	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h');
@@ -60,7 +60,7 @@ step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 
 session s6
 step soon      { SELECT jobq.enqueue('q', '"a6"', group_key => 'a', delay => '1 ms') > 0 AS job; }
-# the delayed job is in line
+# Wait for the delayed job to join the backlog.
 step joined
 {
 	CALL becomes_true(
@@ -73,7 +73,8 @@ step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q
 step line      { SELECT * FROM in_line; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# The last job ends beside a new one: every order of the calls and the commits.
+# A job that is enqueued while the group's last job is completing is not stranded, in any order of
+# calls and commits.
 permutation begin1 begin2 done2 a2 commit2 groups commit1 groups take verify
 permutation begin1 begin2 done2 a2 commit1 groups commit2 groups take verify
 permutation begin1 begin2 a2 done2 commit2 groups commit1 groups take verify
@@ -82,23 +83,24 @@ permutation begin1 a2 done2 groups commit1 take verify
 permutation begin2 done2 a2 groups take commit2 take verify
 permutation begin1 begin2 done2 a2 commit1 rollback2 groups take verify
 permutation begin1 begin2 done2 a2 rollback1 commit2 groups take verify
-# with snapshots from before
+# Repeat the race under REPEATABLE READ, with snapshots that predate the other commit.
 permutation repeat1 repeat2 done2 a2 commit2 commit1 groups take verify
 permutation repeat1 repeat2 a2 done2 commit1 commit2 groups take verify
 permutation repeat1 done2 a2 commit1 groups take verify
 permutation repeat2 a2 done2 commit2 groups take verify
-# one of them in the middle of its commit, before its locks and with them
+# Repeat the race with a commit paused before or after it locks the group.
 permutation hold done3 a2 go groups take verify
 permutation hold a4 done2 go rested groups wait verify
 permutation holdpre done4 a2 go groups take verify
 permutation holdpre a5 done2 go groups take verify
 permutation hold holdpre done3 a5 go rested groups wait verify
 permutation hold holdpre a4 done4 go rested groups wait verify
-# a third one
+# Repeat the race with a second concurrent enqueue.
 permutation hold done3 a2 put2 go line take verify
 permutation hold a4 done2 a2 go rested line wait verify
 
-# The first job goes back to its place, before the one that joins; a group that waits is not woken by who joins it.
+# A released or failed job stays ahead of a concurrently enqueued one, and the enqueue does not cut
+# a backoff short.
 permutation begin1 begin2 release2 a2 commit2 commit1 line take verify
 permutation begin1 begin2 release2 a2 commit1 commit2 line take verify
 permutation hold release3 a2 go line take verify
@@ -111,27 +113,27 @@ permutation hold fail3 a2 go groups line take verify
 permutation hold a4 fail2 go groups line take verify
 permutation begin2 retry2 a2 commit2 line take verify
 
-# Released, completed or failed and something new for the same group, in one transaction.
+# One transaction completes or releases a job and also enqueues to the same group.
 permutation begin2 done2 put2 a2 commit2 line take verify
 permutation begin2 put2 done2 a2 commit2 line take verify
 permutation begin2 release2 put2 a2 commit2 line take verify
 permutation begin2 put2 release2 rollback2 groups take verify
 
-# The last one in line is cancelled beside a new one.
+# Cancelling the group's last job races with an enqueue.
 permutation release2 begin2 cancel2 a2 groups commit2 groups take verify
 permutation release2 begin1 a2 cancel2 groups commit1 groups take verify
 permutation release2 hold cancel3 a2 go groups take verify
 permutation release2 hold a4 cancel2 go rested groups wait verify
 permutation release2 begin2 cancel2 take commit2 groups verify
 
-# A delayed job that joins when it is due, beside the end of the last one.
+# A delayed job becomes due while the group's last job is finishing.
 permutation begin2 done2 soon joined groups commit2 groups take verify
 permutation begin2 soon done2 commit2 joined groups take verify
 permutation hold done3 soon joined go groups take verify
 permutation hold a4 soon joined done2 go line wait verify
 permutation begin2 release2 soon joined commit2 line take verify
 
-# complete_and_dequeue beside a new one.
+# complete_and_dequeue() races with an enqueue to the same group.
 permutation begin1 a2 next2 commit1 groups take verify
 permutation begin2 next2 a2 take commit2 groups take verify
 permutation a2 begin2 next2 groups commit2 groups take verify

@@ -1,6 +1,6 @@
 # A claim racing with a session that has locked the same group, its first job or its settings.
 
-# The letter of a job is its group: a2 comes after a1 in group a. Groups of one claim are told by their letters.
+# A job's letter is its group key, so a2 follows a1 in group a.
 setup
 {
 	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h');
@@ -87,7 +87,7 @@ step tokens
 			token >= lag(token, 1, 0::bigint) OVER (PARTITION BY left(job, 1) ORDER BY n) AS grows
 		FROM taken) t;
 }
-# a ticket that rests for a moment is back
+# Wait until no group's ticket is on a short retry delay.
 step rested
 {
 	CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.groups
@@ -97,20 +97,20 @@ step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q
 step line      { SELECT * FROM in_line; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# A claim under way: its group is passed over, the others are not; undone, it was never there.
+# Other dequeues skip only the group that is being claimed, and a rollback makes it available again.
 permutation begin1 take1 ten2 commit1 groups verify
 permutation begin1 take1 ten2 rollback1 ten2 groups verify
 permutation begin1 take1 begin2 both2 rollback1 take1 rollback2 ten2 verify
 permutation hold take3 ten2 go groups verify
 permutation twenty begin1 take1 every commit1 verify
 permutation twenty begin1 take1 every rollback1 every verify
-# nor has the group of that name in another queue anything to do with it
+# A group with the same key in another queue is unaffected.
 permutation elsewhere begin1 take1 there commit1 groups verify
 permutation elsewhere hold take3 there go groups verify
 permutation elsewhere begin1 take1 pause2 there rollback1 groups verify
 
-# The group moved on between the claim's look and its grasp: it gets the job that is the first now,
-# or none, with a newer token.
+# If a group advances while a dequeue is in progress, the dequeue gets either its current first job,
+# with a newer token, or nothing from it.
 permutation b2 holdclaim both4 take2 doneb2 go groups tokens line take2 verify
 permutation b2 holdclaim both4 take2 giveb2 go groups tokens line take2 verify
 permutation b2 holdclaim both4 take2 failb2 go groups tokens line take2 verify
@@ -122,7 +122,8 @@ permutation free holdclaim free4 cancel2 go groups line verify
 permutation free holdclaim free4 begin1 cancel1 go commit1 rested groups take2 line verify
 permutation take2 release2 holdclaim both4 a3 go groups tokens line verify
 
-# The first job is cancelled, deleted, moved while its group is being taken: the row in line decides.
+# A claim races with cancelling, deleting or altering the group's first job. Whichever locks the
+# backlog row first wins.
 permutation hold take3 cancel2 go groups line verify
 permutation hold take3 begin1 cancel1 go commit1 rested groups take2 line verify
 permutation hold take3 begin1 cancel1 go rollback1 rested groups take2 line verify
@@ -144,7 +145,7 @@ permutation holdline cancel5 ten2 go rested groups line verify
 permutation begin1 purge1 ten2 commit1 rested groups verify
 permutation begin1 purge1 ten2 rollback1 rested groups verify
 
-# A pause: after its commit, no claim reads the backlog of the group. A job that is active continues.
+# Once a pause commits, no claim reads the group's backlog. Active jobs keep running.
 permutation begin1 take1 pause2 commit1 groups done1 groups line verify
 permutation begin1 take1 pause2 rollback1 take2 take2 rested groups line verify
 permutation begin1 pause1 take2 commit1 groups done2 groups take2 line verify
@@ -157,7 +158,7 @@ permutation take2 begin1 pause1 done2 commit1 groups take2 take2 verify
 permutation take2 holdline done5 pause1 go groups take2 take2 verify
 permutation take2 holdline pause5 done2 go groups take2 take2 verify
 permutation take2 begin1 pause1 release2 groups commit1 groups take2 take2 verify
-# ... and a resume beside them
+# resume_group() races with claims, completions and pauses.
 permutation pause1 begin1 resume1 ten2 commit1 ten2 groups verify
 permutation pause1 begin1 resume1 ten2 rollback1 ten2 groups verify
 permutation pause1 hold take3 resume2 go rested groups take2 verify

@@ -1,7 +1,7 @@
 # The row that a group is waiting on is locked, manually or by another administrator. A call that
 # would unblock the group either waits, or takes effect once the lock is released.
 
-# The letter of a job is its group: a2 comes after a1 in group a. Groups of one claim are told by their letters.
+# A job's letter is its group key, so a2 follows a1 in group a.
 setup
 {
 	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h');
@@ -45,7 +45,7 @@ step cancel2   { SELECT jobq.cancel(id('a1')); }
 
 
 session s4
-# the group does not wait any more, nor is it held
+# Wait until the group is neither waiting nor blocked.
 step moved
 {
 	CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.groups
@@ -56,12 +56,12 @@ step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q
 step line      { SELECT * FROM in_line; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# The first job is cancelled, or the pause ended, while the group's resting ticket is locked: it
-# continues when the lock is gone.
+# If the first job is cancelled or the group is resumed while its ticket is locked, the group
+# continues once the lock is released.
 permutation take2 fail2 begin1 wait1 cancel2 rollback1 moved groups line verify
 permutation pause2 begin1 held1 a3 ten2 resume2 rollback1 moved groups verify
 
-# Two that end a block: the second waits for the first and hears what has become of it.
+# Of two calls that unblock a group, the second waits for the first and then sees its effect.
 permutation take2 kill2 begin1 retry1 retry2 commit1 line verify
 permutation take2 kill2 begin1 skip1 retry2 commit1 line dead verify
 permutation take2 kill2 begin1 redrive1 retry2 commit1 line dead verify

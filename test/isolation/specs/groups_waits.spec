@@ -1,4 +1,5 @@
-# A group continues when its wait ends, also if another transaction has locked its ticket or its first job.
+# A waiting group resumes correctly even if another transaction has locked its ticket or its first
+# job.
 
 setup
 {
@@ -33,22 +34,23 @@ step moved     { CALL becomes_true($$SELECT state = 'ready' FROM jobq.groups$$);
 step take3     { SELECT take(); }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# The first job leaves a group that waits for it, while another session ends the wait, or does not after all.
+# Removing a first job that is in backoff lets the group continue, whether a concurrent run_now()
+# commits or rolls back.
 permutation fail2 begin1 now1 cancel2 commit1 group take3 verify
 permutation fail2 begin1 now1 cancel2 rollback1 group take3 verify
 permutation fail2 begin1 now1 delete2 rollback1 group take3 verify
 permutation fail2 begin1 now1 later2 rollback1 group take3 verify
-# ... while the ticket is locked by hand: the scheduler looks again.
+# If the ticket is locked manually, the scheduler rechecks the group later.
 permutation fail2 begin1 wait1 cancel2 commit1 moved group take3 verify
 permutation fail2 begin1 wait1 delete2 rollback1 moved group take3 verify
-# Another job than the first waits for nobody, and the group continues waiting.
+# Cancelling a later job neither blocks nor cuts the group's backoff short.
 permutation fail2 begin1 now1 tail2 rollback1 group take3 verify
 
-# A pause is ended while another session ends it, or does not after all.
+# resume_group() takes effect whether a concurrent resume commits or rolls back.
 permutation pause1 begin1 resume1 resume2 commit1 group take3 verify
 permutation pause1 begin1 resume1 resume2 rollback1 group take3 verify
 permutation pause1 begin1 held1 resume2 commit1 group take3 verify
 
-# A call that reaches its lock_timeout has changed nothing. long2 starts only after it has failed.
+# A call that hits lock_timeout changes nothing. long2 makes the test wait for that failure.
 permutation fail2 short2 begin1 now1 cancel2(*) long2 rollback1 group verify cancel2 group take3 verify
 permutation pause1 short2 begin1 held1 resume2(*) long2 rollback1 group take3 verify resume2 group take3 verify

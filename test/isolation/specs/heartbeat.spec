@@ -75,7 +75,7 @@ step jobs
 step leases    { SELECT count(*) FROM jobq_internal.lease; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# extend waits for nobody: while another transaction has locked the lease, it answers ok, and the lease is longer.
+# extend() never blocks. It extends the lease even while another transaction has it locked.
 permutation begin1 one1 extend2 commit1 jobs verify
 permutation begin1 all1 extend2 commit1 extend2 jobs verify
 permutation begin1 fail1 extend2 commit1 extend2 jobs verify
@@ -86,20 +86,21 @@ permutation begin1 progress1 extend2 commit1 jobs verify
 permutation begin1 lock1 extend2 jobs commit1 jobs verify
 permutation begin1 all1 extend2 jobs rollback1 jobs verify
 
-# Whoever completes beside a heartbeat that is not committed yet holds its new row, too: nobody else
-# ends the job meanwhile.
+# A completion that overlaps an uncommitted heartbeat also locks the new tuple, so no other session
+# can finish the job.
 permutation begin2 extend2 begin1 one1 commit2 fail5 commit1 jobs5 verify
 permutation begin2 extend2 begin1 one1 commit2 fail5 rollback1 jobs5 verify
 
-# One transaction extends the lease and then fails a job. The older versions of the row still list
-# the job, but nobody completes it.
+# One transaction extends the lease and then fails a job. Older lease tuples still list the job, but
+# do not let another session complete it.
 permutation begin2 extend2 save2 fail2 one1 commit2 jobs5 verify
 permutation begin2 extend2 save2 fail2 one1 extend2 rollback2 jobs5 verify
 
-# A lock was rolled back, and another session is in line for the row. The server sees that the third session waits.
+# After a lock is rolled back to a savepoint, a third session queues behind the second, and its wait
+# is visible to the lock manager.
 permutation begin2 progress2 save2 lock2 undo2 all1 one3(all1) commit2 jobs5 verify
 
-# Who waits for a heartbeat to commit continues with the lease where it is now.
+# A call that waited for a heartbeat to commit continues with the updated lease tuple.
 permutation begin2 extend2 all1 commit2 jobs leases verify
 permutation begin2 extend2 one1 commit2 jobs verify
 permutation begin2 extend2 fail1 commit2 jobs verify
@@ -109,13 +110,13 @@ permutation begin2 progress2 progress1 commit2 jobs verify
 permutation begin2 progress2 progress1 rollback2 jobs verify
 permutation begin2 progress2 all1 commit2 jobs leases verify
 permutation begin2 extend2 progress1 commit2 jobs verify
-# ... also when it moved between the look and the lock
+# A call also follows a lease that was updated between its lookup and its lock.
 permutation hold all3 extend2 go jobs leases verify
 permutation hold one3 extend2 go jobs verify
 permutation hold fail3 extend2 progress2 go jobs verify
 permutation hold fail3 all1 go jobs verify
 
-# A fence is held until the transaction ends.
+# fence() locks the resource until the end of the transaction.
 permutation begin1 fence1 fence4 commit1 verify
 permutation begin1 fence1 fence4 rollback1 verify
 permutation begin1 fence1 stale4 rollback1 verify

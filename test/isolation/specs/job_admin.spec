@@ -1,4 +1,4 @@
-# Single jobs cancelled, moved, deleted and redriven by one session while another has locked them.
+# Cancelling, altering, deleting and redriving jobs that another session has locked.
 
 setup { SELECT jobq.create_queue('q', max_attempts => 1); }
 setup { CREATE TABLE ids AS SELECT ord AS n, job_id AS id FROM jobq.enqueue_many('q', '[1, 2, 3]'); }
@@ -43,48 +43,49 @@ session s3
 step jobs        { SELECT payload, state, priority FROM jobq.jobs ORDER BY job_id; }
 step verify      { SELECT * FROM jobq.verify(); }
 
-# cancel waits for who is taking the job, and its answer holds.
+# cancel() waits for a concurrent dequeue, so its result is accurate.
 permutation begin1 take1 cancel2 commit1 jobs verify
 permutation begin1 take1 cancel2 rollback1 jobs take2 verify
-# ... for who is finishing it
+# cancel() waits for a concurrent completion.
 permutation take1 begin1 done1 cancel2 commit1 jobs verify
 permutation take1 begin1 done1 cancel2 rollback1 extend1 verify
-# ... for who is releasing it
+# cancel() waits for a concurrent release.
 permutation take1 begin1 release1 cancel2 commit1 jobs verify
-# ... and for another cancel
+# cancel() waits for a concurrent cancel().
 permutation begin1 cancel1 cancel2 commit1 jobs verify
 permutation begin1 cancel1 cancel2 rollback1 jobs verify
-# It holds up no heartbeat.
+# An uncommitted cancel() does not block heartbeats.
 permutation take1 begin2 cancel2 extend1 commit2 extend1 verify
-# A job that another cancel took is passed over by a taker.
+# dequeue() skips a job that is being cancelled.
 permutation begin1 cancel1 take2 commit1 jobs verify
 
-# alter_job waits, too.
+# alter_job() waits for a concurrent dequeue or alter_job().
 permutation begin1 take1 move2 rollback1 jobs verify
 permutation begin1 move1 move2 commit1 jobs verify
 permutation begin1 move1 cancel2 commit1 jobs verify
-# A waiting job that was moved is found where it is now.
+# run_now() finds a job whose ticket alter_job() has replaced.
 permutation move2 begin1 move1 take2 commit1 now2 take2 verify
 
-# It refuses a job that was taken.
+# alter_job() rejects a job that was dequeued while it waited.
 permutation begin1 take1 alter2 commit1 jobs verify
 permutation begin1 take1 alter2 rollback1 take2 verify
 permutation begin1 alter1 alter2 commit1 jobs verify
-# A taker passes over the job until the commit. Then the job has its old place again.
+# dequeue() skips a job that is being altered. Afterward, the job is back in its old position.
 permutation begin1 alter1 take2 commit1 take2 verify
 permutation begin1 alter1 rollback1 take2 verify
-# A dead letter that is redriven meanwhile is corrected as a job. One that is corrected is not redriven.
+# alter_job() follows a job that is being redriven, whereas redrive() skips a job that is being
+# altered.
 permutation takeall1 fail1 begin1 redrive1 alter2 commit1 jobs verify
 permutation takeall1 fail1 begin1 alter1 redrive2 commit1 jobs verify
 
-# delete_jobs waits and leaves what was taken.
+# delete_jobs() waits for a concurrent dequeue, and skips the job if it has become active.
 permutation begin1 take1 delete2 commit1 jobs verify
 permutation begin1 take1 delete2 rollback1 jobs verify
 
-# Two that redrive the same dead letters share them.
+# Concurrent redrive() calls split the dead jobs between them.
 permutation takeall1 fail1 begin1 redrive1 redrive2 commit1 jobs verify
 permutation takeall1 fail1 begin1 redrive1 redrive2 rollback1 jobs redrive2 verify
-# A dead letter deleted while it is redriven: whichever it is then, it goes.
+# A job is deleted or cancelled regardless of a concurrent redrive.
 permutation takeall1 fail1 begin1 redrive1 delete2 commit1 jobs verify
 permutation takeall1 fail1 begin1 redrive1 delete2 rollback1 jobs verify
 permutation takeall1 fail1 begin1 redrive1 cancel2 commit1 jobs verify

@@ -1,5 +1,5 @@
-# Calls for several jobs lock them in the order of their keys, which here is not that of their ids.
-# The session "gate" stops the producer between the keys k and m.
+# To avoid deadlocks, multi-job calls lock jobs in unique key order, which differs from ID order
+# here. The "gate" session pauses the producer between keys k and m.
 
 setup { SELECT jobq.create_queue('q', lease => '1 h'); CREATE TABLE hand (ids bigint[], tokens bigint[]); }
 teardown
@@ -29,7 +29,7 @@ step spawn
 }
 step commit   { COMMIT; }
 
-# Its notices have ids of jobs. These vary, because the scheduler takes numbers from the same source.
+# Suppress NOTICEs. Their job IDs vary, because the scheduler allocates IDs from the same sequence.
 session worker
 setup         { SET client_min_messages = warning; }
 step plain
@@ -71,9 +71,9 @@ permutation grouped take close replace fail(replace) open verify
 permutation plain take cancel close keep complete(keep) open verify
 permutation plain close replace delete(replace) open verify
 permutation plain take die close keep delete(keep) open verify
-# The producer has taken a free key before it locks a later one.
+# The producer acquires an unused key before it locks any later key.
 permutation plain close with_a put_a(with_a) open verify
-# spawn() has another order, so it waits for no key.
+# spawn() does not lock in key order, so it fails instead of waiting for a key.
 permutation parent close spawn undo spawn verify
 # A drop waits for a producer that has locked jobs.
 permutation plain take begin replace drop commit verify

@@ -1,4 +1,5 @@
-# A worker completes its job after the lease has expired, while others take it, change it or redrive it.
+# A worker finishes a job after its lease has expired, racing with dequeues, cancellations and
+# redrives.
 
 setup
 {
@@ -6,7 +7,7 @@ setup
 	CREATE TABLE hand (queue text, job_id bigint, token bigint);
 }
 setup { SELECT count(jobq.enqueue(q)) FROM unnest(ARRAY['q', 'd']) q; }
-# grouped jobs: the first one blocks its group when it dies
+# The first of these jobs blocks its group when it dies.
 setup
 {
 	SELECT count(*) FROM jobq.enqueue_many('d', '["first", "second"]',
@@ -22,7 +23,7 @@ teardown
 	DROP TABLE hand;
 }
 
-# the late worker
+# The late worker.
 session s1
 step begin1    { BEGIN; }
 step late1     { SELECT s.status FROM hand, jobq.complete_many(ARRAY[job_id], ARRAY[token]) s WHERE queue = 'q'; }
@@ -47,7 +48,7 @@ step skip2     { SELECT jobq.unblock_group('d', 'g', head => 'skip'); }
 step commit2   { COMMIT; }
 step rollback2 { ROLLBACK; }
 
-# the scheduler ends a lease, while another session has locked a table that it needs for its commit
+# This session locks a table to pause the scheduler's commit while it is reclaiming a lease.
 session s4
 step put4      { SELECT jobq.enqueue('d', '"slow"', group_key => 'h') > 0 AS job; }
 step take4     { INSERT INTO hand SELECT group_key, job_id, token FROM jobq.dequeue('d', lease => '1 min'); }
@@ -65,33 +66,33 @@ step ending
 step jobs      { SELECT queue, payload, state, attempt FROM jobq.jobs ORDER BY job_id; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# Beside a worker that takes the job: whoever comes first has it, and the other does not wait.
+# When a late completion races with a dequeue, the first wins and the other does not block.
 permutation begin2 take2 late1 commit2 late1 jobs verify
 permutation begin2 take2 late1 rollback2 late1 jobs verify
 permutation begin1 late1 take2 commit1 take2 jobs verify
 permutation begin1 late1 take2 rollback1 wait2 jobs verify
 
-# The same for a worker that fails the job.
+# A late fail() races with a dequeue or a redrive, and again the first wins.
 permutation begin2 take2 fail1 commit2 fail1 jobs verify
 permutation begin1 fail1 take2 commit1 take2 jobs verify
 permutation begin2 redrive2 refuse1 commit2 refuse1 jobs verify
 
-# Beside the scheduler, which is just ending the lease: the late worker waits for its commit, and is the first after it.
+# A late completion waits for the scheduler to finish reclaiming the lease, and then succeeds.
 permutation put4 take4 join4 hold ended ending slow1(*) go next2(slow1) jobs verify
 
-# Beside a cancel.
+# A late completion races with cancel().
 permutation begin2 cancel2 late1 commit2 late1 jobs verify
 permutation begin1 late1 cancel2 commit1 jobs verify
 permutation begin1 late1 cancel2 rollback1 jobs verify
 
-# A dead letter, beside its redrive and its end.
+# A late completion of a dead job races with redrive() and delete_jobs().
 permutation begin2 redrive2 dead1 commit2 dead1 jobs verify
 permutation begin1 dead1 redrive2 commit1 redrive2 jobs verify
 permutation begin2 delete2 dead1 commit2 jobs verify
 permutation begin1 dead1 delete2 commit1 jobs verify
 permutation begin1 dead1 delete2 rollback1 jobs verify
 
-# A dead job that blocks its group: the group continues once, with or without it.
+# When a late completion races with unblock_group(), the group is unblocked exactly once.
 permutation group1 next2 jobs verify
 permutation begin1 group1 unblock2 commit1 next2 jobs verify
 permutation begin1 group1 unblock2 rollback1 next2 jobs verify

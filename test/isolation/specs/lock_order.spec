@@ -105,79 +105,87 @@ step result
 	SELECT * FROM jobq.verify();
 }
 
-# A wait that has timed out keeps no sender waiting, but it waits for one that came in time.
+# A suspend() that has timed out does not block signal(), but it first waits for an uncommitted
+# signal that was sent in time.
 permutation plain take begin1 timeout1 begin2 cancel2 signal2 fail1 commit2 commit1 result
 permutation plain take begin2 signal2 timeout1 commit2 result
 
-# A second session with the same token waits for the job, and has nothing that the first one needs.
+# A second session with the same token waits for the job without holding locks that the first needs.
 permutation plain take begin1 step1 step2 fail1 commit1 result
 permutation grouped take begin1 step1 step2 fail1 commit1 result
 permutation grouped take begin1 step1 release2 fail1 commit1 result
 permutation keyed take begin1 replace1 release2 complete1 commit1 result
 
-# Progress does not wait for the transaction of the handler, unless that has stored progress itself.
+# progress() does not wait for the handler's transaction, unless the handler has also set the
+# progress.
 permutation keyed take begin1 replace1 progress2 result progress2 complete1 commit1 shared result
 permutation plain take begin1 progress1 progress2 commit1 result
 
-# The leaving job of a key is locked before its holder.
+# A unique key's outgoing job is locked before its new owner.
 permutation keyed take cancel2 begin1 step1 begin2 put2 fail1 commit1 cancel2 commit2 result
 permutation keyed take replace1 begin1 complete1 begin2 withdraw2 replace1 commit1 put2 commit2 result
 
-# A drop holds up no commit while it waits for a job, and no job starts meanwhile.
+# While drop_queue() waits for a job lock, it blocks no commits, but keeps new jobs from starting.
 permutation plain take begin2 cancel2 enqueue2 drop commit2 result
 permutation keyed begin2 withdraw2 enqueue2 drop commit2 result
 permutation plain take begin1 step1 drop enqueue2 take2 plain complete1 commit1 result
 
-# It gives way to a commit whose lock it has not seen before.
+# If drop_queue() hits a lock that its initial wait missed, it backs off to let that transaction
+# commit.
 permutation plain take signal2 begin2 signal2 enqueue2 drop(commit2) commit2(*) result
 
-# The transaction of a worker keeps only its own job in a shared lease.
+# A worker's open transaction protects only its own job, so the rest of a shared lease can be
+# reclaimed.
 permutation plain plain take begin1 assert1 expire2 result complete1 commit1 result
 permutation plain plain take begin1 step1 extend1 later2 wait2 complete1 commit1 back2 result
 permutation plain plain take begin1 complete1 cancel2 expire3 commit1 result
 permutation plain plain take begin1 complete1 lost1 expire3 commit1 result
 
-# Jobs that are leaving a lease without a lock on its row cannot be extended.
+# Jobs that are being reclaimed cannot be extended, even if the reclaim could not lock the lease
+# row.
 permutation plain plain take begin1 extend1 begin2 expire2 commit1 later2 extend3 commit2 back2 result
 
-# An open extension keeps the lease for a heartbeat, and that makes its end a timeout.
+# An uncommitted extend() keeps the lease alive for a later heartbeat, so reaching the deadline
+# counts as a timeout.
 permutation timed take begin1 long1 later2 extend2 commit1 deadline ended back2 result
 
-# A second connection keeps nothing that the handler needs while it waits for the job.
+# A worker's second connection holds no locks that the handler needs while it waits for the job.
 permutation plain take begin1 step1 report2 complete1 commit1 result
 permutation plain take begin1 step1 begin2 assert2 complete1 commit1 log2 commit2 result
 permutation grouped take begin1 step1 beat2 complete1 commit1 result
 permutation grouped take begin2 extend2 begin1 step1 log2 commit2 complete1 commit1 result
 
-# A producer cancels the jobs of a group one after the other.
+# Cancelling a group's leased jobs one by one does not deadlock with the worker.
 permutation both grouped batch begin2 cancel2 complete1 next2 commit2 result
 permutation both grouped batch begin2 cancel2 fail1 next2 commit2 result
 permutation both grouped batch begin1 step1 begin2 next2 cancel2 complete1 commit1 commit2 result
 permutation both grouped batch begin1 extend1 begin2 cancel2 next2 complete1 commit2 commit1 result
 
-# A handler does not take a job from under a session that has the lease of its group.
+# A handler does not lock the job ahead of a session that holds its group's lease.
 permutation both take begin2 cancel2 release3 begin1 try1(release3) commit2 commit1 result
 
-# Progress that has passed a lock is stored before its statement ends the job.
+# Progress that bypassed another session's lock is still saved when the same statement completes the
+# job.
 permutation keyed take begin2 cancel2 finish1 commit2 result
 
-# A handler that has asserted its lease does not wait for its second connection.
+# An open assert_lease() on one connection does not block step() on another.
 permutation plain take begin2 assert2 begin1 step1 commit1 log2 commit2 result
 permutation grouped take begin2 assert2 begin1 step1 commit1 log2 commit2 result
 
-# A heartbeat leaves the lease of a group to a handler that has only enqueued its own key, also when
-# the lease has expired.
+# A heartbeat does not lock the group lease while the handler has the job locked, even just by
+# enqueueing its own key, or after the lease has expired.
 permutation both take begin1 replace1 beat2 complete1 commit1 result
 permutation grouped take begin1 step1 later2 beat2 complete1 commit1 back2 result
 
-# A heartbeat that has got the lease first does not wait for such a handler.
+# A heartbeat that locked the group lease first can write log lines without waiting for the handler.
 permutation both take begin2 extend2 begin1 replace1 complete1 log2 commit2 commit1 lines result
 permutation both take begin2 extend2 begin1 replace1 log1 log2 commit2 complete1 commit1 lines result
 permutation grouped take begin2 extend2 block1 log2 commit2 lines result
 permutation grouped take begin2 extend2 finish1 log2 progress2 commit2 lines result
 
-# A producer cancels two jobs beside a heartbeat that has both leases, and waits for the first job.
+# A producer that cancels two jobs does not deadlock with a heartbeat that holds both leases and is
+# waiting for the first job.
 permutation keyed timed take begin2 cancel2 begin1 beat1 log1 next2 commit2 commit1 result
 
-# A cancel that meets a heartbeat waits for that, and not for the handler.
+# cancel() waits for a concurrent heartbeat, but not for the handler's transaction.
 permutation plain take begin1 step1 begin2 extend2 patient3 cancel3(*) commit2 extend3 commit1 result

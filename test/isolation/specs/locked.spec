@@ -55,26 +55,28 @@ session s3
 step purge3    { SELECT jobq.purge_queue('q'); }
 step jobs      { SELECT payload, state FROM jobq.jobs WHERE queue = 'q' ORDER BY job_id; }
 step verify    { SELECT * FROM jobq.verify(); }
-# the counters learn of a deletion by hand when they are counted anew
+# Skip the counter check, because counters only reflect a manual DELETE after a recount.
 step tables    { SELECT * FROM jobq.verify() WHERE rule <> 'counters'; }
 
-# Tickets locked: nobody waits, the others are taken and purged. (When they come back is a matter of the rescan.)
+# dequeue() and purge_queue() skip locked tickets without blocking. A later rescan finds those
+# tickets again.
 permutation begin1 ticket1 take2 enqueue2 take2 rollback1 jobs verify
 permutation begin1 share1 take2 enqueue2 rollback1 jobs verify
 permutation begin1 ticket1 purge3 commit1 take2 verify
 
-# A lease locked: heartbeats do not wait; what ends the job waits for that lock alone.
+# A locked lease blocks completions, but not heartbeats or dequeues.
 permutation take2 begin1 lease1 extend2 take1 commit1 done2 verify
 permutation take2 begin1 lease1 done2 commit1 jobs verify
 
-# A job's row locked: it can be taken; its end waits for that lock alone.
+# A job whose row is locked can be dequeued and extended, but completing it waits for the lock.
 permutation begin1 job1 take2 rollback1 done2 verify
 permutation take2 begin1 job1 done2 rollback1 jobs verify
 permutation take2 begin1 job1 extend2 commit1 fail2 jobs verify
 
-# A running job's row deleted by hand: its worker is told, its siblings are not touched, nothing hangs.
+# If an active job's row is deleted, its worker gets "lost", and the other jobs in the lease are
+# unaffected.
 permutation take2 delete1 extend2 done2 jobs tables
 permutation take2 begin1 delete1 extend2 done2 commit1 jobs tables
 permutation take2 begin1 delete1 fail2 rollback1 jobs tables
-# A waiting one deleted with its ticket is gone.
+# Deleting a waiting job together with its ticket removes it cleanly.
 permutation begin1 erase1 take1 commit1 take2 tables

@@ -1,5 +1,5 @@
-# An administrator updates a job's row by hand, and commits while a call waits for the row. The call
-# continues with the new version: the job ends, moves or dies as the call says, and nothing is left.
+# An administrator manually updates a job's row, and commits while a call is waiting for it. The
+# call must act on the updated row and leave no stray rows behind.
 
 setup { SELECT jobq.create_queue('q', max_attempts => 1); CREATE TABLE hand (job_id bigint, token bigint); }
 setup { SELECT jobq.enqueue('q', '"old"', unique_key => 'k') > 0 AS job; }

@@ -1,4 +1,5 @@
-# Two migrations grant privileges and set dead letter queues, in opposite orders. They take turns.
+# Two migrations grant privileges and set dead-letter queues in opposite orders. They run one after
+# the other instead of deadlocking.
 
 setup { SELECT count(jobq.create_queue(name)) FROM unnest(ARRAY['b', 'dead']) name; }
 teardown { SELECT count(jobq.drop_queue(name)) FROM unnest(ARRAY['a', 'b', 'dead']) name; }
@@ -19,5 +20,5 @@ step verify  { SELECT * FROM jobq.verify(); }
 
 permutation route1 grant2 grant1 commit1 route2 commit2 verify
 permutation grant2 route1 route2 commit2 grant1 commit1 verify
-# The second one waits for a queue, and does not keep the first one from its grants meanwhile.
+# While the second migration is waiting for a queue, it holds no lock that the first one needs.
 permutation alter1 grant2 route1 commit1 commit2 verify

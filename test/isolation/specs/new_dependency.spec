@@ -1,4 +1,4 @@
-# A job is enqueued, and perhaps completed, while a call that names it is under way.
+# A job commits, and possibly completes, during an enqueue() that depends on it.
 
 setup { SELECT jobq.create_queue('first'), jobq.create_queue('q'); CREATE SEQUENCE named; }
 teardown { SELECT jobq.drop_queue('first', force => true), jobq.drop_queue('q', force => true); DROP SEQUENCE named; }
@@ -13,7 +13,7 @@ session s2
 step enqueue   { BEGIN; SELECT setval('named', jobq.enqueue('first')) > 0 AS put; }
 step commit    { COMMIT; }
 step start     { SELECT setval('named', jobq.enqueue('q')) > 0 AS put; }
-# This tries the next 1000 numbers. Some of them belong to no job, and those are accepted.
+# Try to depend on each of the next 1,000 IDs, and count the rejections. Unused IDs are accepted.
 step guess
 {
 	DO $$
@@ -55,10 +55,11 @@ permutation hold enqueue wait commit complete go result verify
 permutation hold enqueue run commit complete go result verify
 permutation hold enqueue wait commit go complete result verify
 
-# A job has its id, but no row yet. It must not pass for one that is no longer kept.
+# A job whose ID is allocated but not yet inserted must not be mistaken for one that has left the
+# history.
 permutation hold_ids start one guess go verify
 permutation hold_ids start keyed guess go verify
 permutation hold_ids start many guess go verify
-# After an error, the id belongs to no job.
+# If the enqueue fails, its ID is treated as unused.
 permutation hold_ids start one(cancel) cancel ended guess go verify
 permutation hold_ids start in_block(cancel) cancel ended guess go verify

@@ -37,17 +37,17 @@ step hold       { SELECT pg_advisory_lock(hashtext('claim-took')); }
 step go         { SELECT pg_advisory_unlock_all(); }
 step verify     { SELECT * FROM jobq.verify(); }
 
-# The queue gets its first limit while a claim is open, or still running.
+# A newly added limit counts a dequeue that is uncommitted or still executing.
 permutation begin take limit take_a commit take_a verify
 permutation begin take limit take_a rollback take_a verify
 permutation hold take limit take_a go take_a verify
 
-# The same for a queue that has only a rate, whose jobs count for another queue.
+# Jobs count against a shared concurrency limit even if their own queue only has a rate limit.
 permutation join begin take take_b commit take_b verify
 permutation begin take join take_b commit take_b verify
 permutation join take wait_b(*) complete verify(wait_b)
 permutation join take wait_b(*) drop verify(wait_b)
 
-# A change that is not committed neither lifts the limit nor loses a wake-up.
+# An uncommitted settings change neither lifts the limit nor causes a missed wakeup.
 permutation join take leave take_b stay take_b verify
 permutation join take take_b leave stay wait_b(*) complete verify(wait_b)

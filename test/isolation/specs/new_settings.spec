@@ -35,5 +35,5 @@ permutation parallel hold take one_a_time go take verify
 permutation hold take limit go take verify
 permutation hold take pause go take verify
 
-# The claim has taken the ticket of the group before the change.
+# The new settings apply even if the dequeue claimed the group's ticket before the change.
 permutation parallel old in_group hold take one_a_time go wait verify

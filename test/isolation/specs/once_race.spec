@@ -1,4 +1,5 @@
-# Two callers of once() with one key: the second waits for the end of the first one's transaction.
+# Concurrent once() calls with the same key. The second caller waits for the first one's
+# transaction.
 
 setup { CREATE TABLE tries (first boolean); }
 setup { SELECT 1 FROM jobq.once('old', '1 ms'), pg_sleep(0.01); }
@@ -27,20 +28,21 @@ step try3      { INSERT INTO tries SELECT first FROM jobq.once('k'); }
 step tries     { SELECT count(*) FILTER (WHERE first) AS first, count(*) FILTER (WHERE NOT first) AS later FROM tries; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# the first commits: the second gets its result, or nothing yet
+# If the first caller commits, the second gets its result, or NULL if none has been stored yet.
 permutation begin1 once1 done1 once2 commit1 verify
 permutation begin1 once1 once2 commit1 done1 once2
-# the first is rolled back: the second is first
+# If the first caller rolls back, the second becomes the first.
 permutation begin1 once1 done1 begin2 once2 rollback1 done2 commit2 once1
-# three: one of the waiters, not both
+# With two waiters, only one becomes the first after a rollback.
 permutation begin1 once1 try2 try3(try2) rollback1 tries
-# a record that is over is taken over by one
+# Only one caller takes over an expired record.
 permutation begin1 old1 old2 commit1
 permutation begin1 old1 old2 rollback1
-# above READ COMMITTED: who has waited for a commit is told to try again, who has not sees the record
+# Under REPEATABLE READ, waiting for a commit causes a serialization failure, but an already
+# committed record is returned.
 permutation begin1 once1 begin2r once2 commit1 commit2
 permutation begin1 once1 begin2r once2 rollback1 commit2
 permutation begin1 begin2r once1 done1 commit1 once2 commit2
 permutation begin1 old1 begin2r old2 commit1 commit2
-# and stores nothing over what another has stored meanwhile
+# Under REPEATABLE READ, once_done() does not overwrite a concurrently stored result.
 permutation begin1r once1 done1 commit1 begin1 begin2r done1 done2 commit1 commit2

@@ -1,5 +1,5 @@
-# A session that checks the owners while another one is changing an owner must not record its
-# finding for new sessions. Each of s2 and s3 makes its first jobq call here.
+# An ownership check that overlaps an ALTER ... OWNER must not be cached for new sessions. Both s2
+# and s3 make their first jobq call here.
 
 setup { CREATE ROLE regress_jobq_admin SUPERUSER; }
 setup { SELECT jobq.create_queue('q'); }

@@ -1,4 +1,4 @@
-# Claiming jobs and ending leases never wait for a parallel group's lock, yet nothing is lost.
+# Claiming and finishing jobs never waits for a parallel group's lock, and no job or slot is lost.
 
 setup
 {
@@ -27,7 +27,7 @@ step lower2    { SELECT jobq.alter_group('q', 'a', concurrency => 1); }
 step pause2    { SELECT jobq.pause_group('q', 'a'); }
 step resume2   { SELECT jobq.resume_group('q', 'a'); }
 
-# This session stops before its commit, with the lock and before its snapshot.
+# This session pauses during pre-commit, after locking the group but before taking its snapshot.
 session s3
 setup          { SET jobq.debug_point = 'backlog-locked'; }
 step join3     { SELECT put('a6', 2000); }
@@ -42,23 +42,24 @@ step deferred  { SELECT job_id <> group_id AS receipt, leases FROM jobq_internal
 step groups    { SELECT group_key, state, jobs, active FROM jobq.groups ORDER BY 1; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# Until a claim commits, its group starts nothing else. Other groups do. A rollback gives all places back.
+# An uncommitted claim holds up only its own group. A rollback frees all its slots.
 permutation begin1 one1 all2 other2 all2 commit1 all2 groups verify
 permutation begin1 all1 all2 rollback1 all2 groups verify
-# A lease that ends beside a claim: the claim's commit finds the places that the claim did not see.
+# Slots that are freed during an uncommitted claim are available once the claim commits.
 permutation all2 begin1 one1 done2 commit1 all2 groups verify
 permutation one1 one1 begin1 all1 done2 commit1 all2 groups verify
-# A producer has the lock, because it adds a priority. The ticket and the receipts go to the
-# scheduler, which wakes a worker.
+# While a producer holds the group lock to add a priority, workers defer the ticket and recheck
+# requests to the scheduler, which later wakes a worker.
 permutation hold join3 all1 done2 deferred verify go settled wait2 groups verify
-# A more urgent job joins while a claim has the ticket. Its group gets its priority all the same.
+# A group gets an urgent job's priority even if a claim holds its ticket during the enqueue.
 permutation begin1 one1 urgent2 commit1 urgent all2 verify
 permutation begin1 one1 urgent2 rollback1 urgent all2 verify
-# A claim does not pass a job that a cancel has locked, because the cancel can be rolled back.
+# A claim does not overtake a job that is being cancelled, because the cancellation could roll back.
 permutation begin1 cancel1 all2 rollback1 wait2 groups verify
 permutation begin1 cancel1 all2 commit1 wait2 groups verify
-# Settings change while a claim has the ticket. A claim that gets nothing does not keep it and wait.
+# Settings changes apply even while a claim holds the ticket. A dequeue that gets no job does not
+# sleep while holding it.
 permutation begin1 one1 lower2 commit1 wait2 groups verify
 permutation begin1 one1 pause2 commit1 wait2 groups resume2 all2 groups verify
-# The groups become ordered while the first job of a group joins.
+# A group's first job is enqueued while the queue is being switched to FIFO groups.
 permutation purge1 begin1 ordered1 other2 commit1 all2 groups verify

@@ -59,31 +59,31 @@ session s3
 step jobs      { SELECT queue, payload, state, max_attempts FROM jobq.jobs ORDER BY job_id; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# REPEATABLE READ and SERIALIZABLE producers and finishers: no serialization failure among them.
+# Enqueues and completions cause no serialization failures under REPEATABLE READ or SERIALIZABLE.
 permutation repeat1 enqueue2 enqueue1 many1 taker2 commit1 taker2 verify
 permutation serial1 enqueue2 enqueue1 taker2 commit1 taker2 verify
 permutation take1 repeat1 enqueue2 done1 commit1 jobs verify
 permutation take1 serial1 enqueue2 taker2 done1 commit1 jobs verify
-# a job that was taken after the snapshot was made is completed all the same (the token reaches the
-# session by a sequence)
+# A job that was dequeued after the snapshot can still be completed. The token is passed in a
+# sequence, which ignores snapshots.
 permutation repeat1 take2 tell2 told1 commit1 jobs verify
 permutation repeat1 take2 tell2 done2 told1 commit1 jobs verify
 
-# A pause, once committed, holds for the next dequeue in any session; before that it does not.
+# A pause applies to all sessions as soon as it commits, and not before.
 permutation begin2 pause2 take1 commit2 jobs verify
 permutation pause2 take1 resume2 take1 verify
 permutation begin2 pause2 rollback2 take1 verify
-# A job that is out continues and is completed.
+# An active job can be completed while its queue is paused.
 permutation take1 pause2 done1 jobs verify
 permutation begin1 take1 pause2 commit1 done1 jobs verify
 
-# Settings are everybody's at the commit; a name, too.
+# New settings and queue names apply to all sessions as soon as they commit.
 permutation enqueue1 alter2 enqueue1 many1 jobs verify
 permutation begin2 alter2 enqueue1 commit2 many1 jobs verify
 permutation begin1 enqueue1 alter2 enqueue1 commit1 jobs verify
 permutation enqueue1 rename2 enqueue1 jobs verify
 
-# A queue dropped beside an open enqueue: the enqueue hears of it at its commit, also when a new queue has the name.
+# If its queue is dropped, an enqueue fails at commit, even if the name has been reused.
 permutation begin1 enqueue1 drop2 commit1 jobs verify
 permutation begin1 enqueue1 force2 again2 commit1 taker2 verify
 permutation begin1 enqueue1 begin2 force2 commit1 commit2 jobs verify

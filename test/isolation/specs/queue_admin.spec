@@ -1,4 +1,4 @@
-# Queues made, changed, emptied and dropped by one session while another works.
+# Creating, altering, purging and dropping queues while other sessions are using them.
 
 setup { SELECT count(*) FROM (SELECT jobq.create_queue(n) FROM unnest(ARRAY['a', 'b', 'c']) n) s; }
 setup { CREATE TABLE ids AS SELECT ord AS n, job_id AS id FROM jobq.enqueue_many('a', '[1, 2, 3]'); }
@@ -44,28 +44,28 @@ step queues
 step jobs      { SELECT queue, state, payload FROM jobq.jobs ORDER BY 1, 2, 3; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# Two make the same queue: one makes it, the other hears that it was there and gives it its setting;
-# also with an old snapshot.
+# Of two concurrent create_queue() calls, one creates the queue and the other updates it, even with
+# an old snapshot.
 permutation begin1 repeat2 create1 create2 commit1 commit2 queues
 permutation begin1 repeat2 create1 create2 rollback1 commit2 queues
-# A queue that changed since the snapshot was taken is changed further, not overwritten.
+# alter_queue() preserves changes that were committed after its snapshot.
 permutation repeat2 route1 alter2 commit2 queues
-# A loop closed from both sides.
+# Concurrent calls cannot create a cycle of dead-letter queues.
 permutation begin1 route1 route2 commit1 queues
 permutation begin1 route1 route2 rollback1 queues
-# A queue dropped that is just becoming another's dead letter queue.
+# A queue cannot be dropped while it is being made another queue's dead-letter queue.
 permutation begin1 route1 dropc2 commit1 queues
-# An enqueue under way does not hold up a drop; it hears of it at its commit.
+# An uncommitted enqueue does not block a drop, and then fails at commit.
 permutation begin1 enqueue1 drop2 commit1 jobs verify
-# A drop under way holds up the commit of an enqueue, which stands when the drop is undone.
+# An uncommitted drop blocks an enqueue's commit, which succeeds if the drop rolls back.
 permutation begin1 enqueue1 begin2 drop2 commit1 commit2 jobs verify
 permutation begin1 enqueue1 begin2 drop2 commit1 rollback2 jobs verify
 permutation begin2 drop2 enqueue1 commit2 jobs verify
-# A drop by force waits for who has locked a job, and takes it away.
+# A forced drop waits for locked jobs, and then deletes them.
 permutation begin1 take1 force2 commit1 done1 jobs verify
 permutation begin1 take1 force2 rollback1 jobs verify
 permutation take1 begin1 done1 force2 commit1 jobs verify
 permutation take1 begin1 done1 force2 rollback1 jobs verify
-# A purge does not wait: what is being taken stays.
+# purge_queue() skips jobs that are being dequeued instead of waiting.
 permutation begin1 take1 purge2 commit1 jobs verify
 permutation begin1 take1 purge2 rollback1 jobs purge2 verify

@@ -1,4 +1,4 @@
-# Applications create a queue in the transaction that first uses it. They do not wait for each other.
+# Transactions that create queues on first use do not block each other.
 
 setup {
 	CREATE ROLE regress_jobq_app;
@@ -29,5 +29,5 @@ step verify  { SELECT * FROM jobq.verify(); }
 
 permutation old1 old2 commit1 commit2 verify
 permutation new1 new2 commit1 commit2 verify
-# Only the creation of the same queue has to wait.
+# A transaction only waits if another is creating the same queue.
 permutation new1 same2 commit1 commit2 verify

@@ -32,11 +32,11 @@ step lock    { SELECT pg_advisory_lock(hashtext('rate-looked-at')); }
 step unlock  { SELECT pg_advisory_unlock_all(); }
 step verify  { SELECT * FROM jobq.verify(); }
 
-# Both claims see room, but only one may overdraw.
+# Of two concurrent claims, only one can overdraw the rate limit.
 permutation lock stop1 take1 take2(take1) unlock verify
-# A claim does not wait for the commit of another one.
+# A claim does not wait for another claim to commit.
 permutation begin1 take1 take2 commit1 verify
-# Two workers do not wait for each other's cool-downs.
+# Concurrent cool_down() calls do not block each other.
 permutation begin1 cool1 cool2 commit1 group2 resume2 group2 verify
-# A claim has the ticket while the cool-down begins. The next claim finds the ticket ready.
+# A cool-down applies even if a claim held the group's ticket at the time and then rolled back.
 permutation begin1 group1 cool2 undo1 group2 resume2 wait2 verify

@@ -1,4 +1,4 @@
-# A rename that waits for a lock does not touch the handlers that change meanwhile.
+# A function rename that waits for a lock does not affect handlers that are set in the meantime.
 
 setup
 {

@@ -61,14 +61,14 @@ step result
 	SELECT * FROM jobq.verify();
 }
 
-# The producer comes first.
+# The producer locks the job before the worker finishes it.
 permutation begin2 replace complete commit2 result
 permutation begin2 replace fail commit2 result
 permutation begin2 replace fail rollback2 result
 permutation begin2 replace die commit2 result
 permutation begin2 cancel fail commit2 result
 permutation begin2 replace replace3 commit2 result
-# The worker comes first.
+# The worker finishes the job first, but has not committed.
 permutation begin1 complete replace commit1 result
 permutation begin1 fail replace commit1 result
 permutation begin1 fail replace rollback1 result
@@ -76,36 +76,37 @@ permutation begin1 die replace commit1 result
 permutation begin1 die put commit1 result
 permutation begin1 die put rollback1 result
 permutation begin1 die cancel commit1 result
-# The attempt ends after the producer has seen that the job is active.
+# The worker fails the job just after the producer has seen it as active.
 permutation hold replace fail go result
 permutation hold replace die go result
-# A worker that has locked its job ends it while the producer waits.
+# A worker that has locked its job can finish it while the producer is waiting.
 permutation begin1 log replace fail commit1 result
 permutation begin1 log cancel fail commit1 result
-# Neither the other job of the lease nor the heartbeat waits for the producer, or the reverse.
+# The producer neither blocks nor is blocked by heartbeats or the other job in the lease.
 permutation begin2 replace other extend commit2 extend result
 permutation begin2 cancel other commit2 extend result
 permutation begin1 other replace cancel commit1 result
-# A leaving job ends while the key gets a holder, or while the holder gets new content.
+# The outgoing job finishes while the key's new owner is being enqueued or replaced.
 permutation cancel begin2 put fail commit2 result
 permutation cancel begin1 fail put commit1 result
 permutation replace3 begin2 replace complete commit2 result
 permutation replace3 begin1 complete replace commit1 result
-# A dead holder is redriven.
+# Redriving the key's dead job races with replacing or cancelling it.
 permutation die begin1 redrive replace commit1 result
 permutation die begin1 redrive cancel commit1 result
 permutation die begin2 replace redrive commit2 redrive result
-# It becomes outdated between the check of a statement and its redrive.
+# redrive() skips a job that became outdated after the calling statement checked it.
 permutation die hold checked cancel go result
 permutation die hold checked go result
-# find_job sees the calls of its own statement, and commits after the snapshot.
+# find_job() sees changes made by its own statement, and commits made after its snapshot.
 permutation withdraw result
 permutation begin2 find replace3 find commit2 result
-# The lease ends for the job that the producer has not locked, and later for the other one.
+# end_leases() skips the job that the producer has locked, and a later call reclaims it.
 permutation begin2 replace expire expire result commit2 expire result
 permutation begin2 replace expire other rollback2 complete result
 permutation begin2 cancel_other expire result complete commit2 expire result
-# The producer also sends a signal. A worker that has stored a step does not wait, but asks again.
+# The producer also sends a signal. To avoid a deadlock, a worker that has saved a step does not
+# wait for it, and gets the signal on replay.
 permutation begin2 replace suspend signal commit2 result
 permutation begin2 signal begin1 store replace suspend commit1 commit2 result
 permutation begin2 signal begin1 store suspend commit1 commit2 again result

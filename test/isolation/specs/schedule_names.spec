@@ -1,4 +1,5 @@
-# Changes to one schedule name wait for each other, and leave one schedule. Other names do not wait.
+# Concurrent changes to the same schedule name are serialized and result in one schedule. Other
+# names are not blocked.
 
 setup    { SELECT jobq.create_queue('q'); }
 teardown { SELECT jobq.drop_queue('q', force => true); }

@@ -1,5 +1,5 @@
-# Two SERIALIZABLE transactions that work on different jobs of one lease both commit. What jobq reads
-# for them leaves no predicate lock on the tables of jobs.
+# Two SERIALIZABLE transactions that work on different jobs in one lease both commit, because jobq's
+# reads take no predicate locks on the job tables.
 
 setup
 {

@@ -1,5 +1,5 @@
-# Settings change while a session looks up the tables of the extension. The session uses the new
-# settings from the next statement on. A lock on pg_extension makes the lookup last.
+# If settings change while a session is looking up the extension's tables, its next statement must
+# see them. Locking pg_extension pauses the lookup.
 
 setup
 {

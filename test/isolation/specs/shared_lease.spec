@@ -90,16 +90,17 @@ step counts
 }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# Siblings complete side by side: neither waits, and what the other does stays.
+# Different jobs in a lease can be completed concurrently, without blocking or lost updates.
 permutation begin1 two1 begin2 last2 commit2 commit1 jobs counts verify
 permutation begin1 two1 begin2 last2 rollback2 commit1 last2 jobs leases counts verify
 permutation begin1 one1 begin2 two2 commit1 commit2 jobs leases verify
-# The last to go takes the lease along, when nobody else is at it.
+# Finishing the last job deletes the lease, unless another transaction is using it.
 permutation two1 last2 jobs leases verify
 permutation begin1 two1 last2 commit1 jobs counts verify
 permutation begin1 three1 begin2 faillast2 commit1 commit2 jobs leases counts verify
 
-# One completes while a sibling is failed or released: only a call that names the same job waits.
+# Completing one job while another is failed or released only blocks if both calls include the same
+# job.
 permutation begin1 two1 faillast2 commit1 jobs counts verify
 permutation begin1 two1 faillast2 rollback1 all1 jobs counts verify
 permutation begin1 two1 release2 commit1 jobs counts verify
@@ -107,7 +108,7 @@ permutation begin2 faillast2 two1 commit2 jobs counts verify
 permutation begin2 release2 all1 commit2 jobs counts verify
 permutation begin1 release1 all2 commit1 jobs counts verify
 permutation begin2 faillast2 all1 rollback2 jobs leases counts verify
-# ... at any moment of it
+# Repeat the race with one call paused partway through.
 permutation hold faillast4 two1 go jobs counts verify
 permutation hold last4 fail1 go jobs counts verify
 permutation hold faillast3 two1 go jobs counts verify
@@ -115,7 +116,7 @@ permutation hold last3 fail1 go jobs counts verify
 permutation hold all3 fail1 go jobs counts verify
 permutation hold all3 two1 go jobs leases counts verify
 
-# One token, two sessions: the job ends once.
+# When two sessions use the same token, each job finishes only once.
 permutation begin1 all1 all2 commit1 jobs counts verify
 permutation begin1 all1 all2 rollback1 jobs counts verify
 permutation begin1 one1 one2 commit1 jobs counts verify
@@ -126,7 +127,7 @@ permutation begin1 one1 fail2 commit1 jobs counts verify
 permutation begin1 failall1 all2 commit1 jobs leases counts verify
 permutation hold all3 all1 go jobs counts verify
 
-# With a snapshot from before: what has ended meanwhile is not ended again.
+# A job that finished after a REPEATABLE READ snapshot is not finished again.
 permutation repeat1 last2 all1 commit1 jobs leases counts verify
 permutation repeat1 faillast2 all1 commit1 jobs counts verify
 permutation repeat1 all2 fail1 commit1 jobs counts verify

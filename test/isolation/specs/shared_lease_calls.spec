@@ -1,4 +1,4 @@
-# Jobs of one lease do not wait for each other's transactions, whatever these call.
+# Transactions on different jobs in one lease never block each other, whichever functions they call.
 
 setup
 {
@@ -91,16 +91,17 @@ step jobs
 }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# No step waits, not even the heartbeat, the cancel or the replace of a further job.
+# No call blocks, including extending, cancelling or replacing a third job in the lease.
 permutation begin1 begin2 write1 write2 finish1 finish2 others stop commit1 commit2 jobs verify
 permutation begin1 begin2 write1 finish1 write2 others finish2 rollback1 commit2 expire jobs verify
 
-# Calls for the same job do wait, and see what the other one has done.
+# Calls on the same job do block, and then see each other's effects.
 permutation begin1 assert1 release2 commit1 jobs verify
 permutation begin1 fail1 assert2 commit1 verify
 permutation begin1 fail1 cancel2 commit1 jobs verify
 permutation begin1 fail1 cancel2 rollback1 fail1 verify
 permutation begin1 step1 begin2 cancel2 fail1 commit2 commit1 verify
 
-# The lease still lists a job that has left it, but has no power over it, also after a redrive or with new content.
+# A lease still lists a job that has left it, but its token no longer works for that job, even after
+# a redrive or replacement.
 permutation renew old take old expire jobs verify

@@ -1,4 +1,4 @@
-# Two roles want the same name for a queue or for a limit. Only the first one gets it.
+# When two roles race for the same queue name or limit_name, only the first gets it.
 
 setup {
 	CREATE ROLE regress_jobq_one;
@@ -39,5 +39,5 @@ permutation create1 keep2 commit1 commit2 verify
 permutation x1 x2 commit1 commit2 verify
 permutation y1 y2 commit1 commit2 verify
 permutation x1 x2 rollback1 commit2 verify
-# Limits in opposite orders, and grants among them, do not deadlock.
+# Claiming limit names in opposite orders does not deadlock, even when mixed with grants.
 permutation x1 y2 y1 grant1 commit1 x2 commit2 verify

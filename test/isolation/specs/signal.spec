@@ -46,47 +46,47 @@ step cancel    { SELECT jobq.cancel(id()); }
 step ocommit   { COMMIT; }
 step orollback { ROLLBACK; }
 
-# The signal comes while the job is being suspended: it waits, and then wakes the job. Or the worker
-# never suspended it, and asks again.
+# signal() waits for an uncommitted suspend(), and then wakes the job. After a rollback, the next
+# suspend() receives the signal.
 permutation begin suspend signal commit take suspend state verify
 permutation begin suspend signal rollback suspend state verify
 
-# The job is suspended while the signal is being sent: the worker waits, and gets it. Or it never came.
+# suspend() waits for an uncommitted signal, and receives it unless the sender rolls back.
 permutation sbegin signal suspend scommit state verify
 permutation sbegin signal suspend srollback state verify
 
-# Two signals are read in the order of their commits. With the same key, the second one counts only
-# if the first one is undone.
+# Signals are received in commit order. A second signal with the same key is kept only if the first
+# rolls back.
 permutation sbegin signal second scommit suspend next_wait verify
 permutation sbegin signal repeat scommit suspend next_wait verify
 permutation sbegin signal repeat srollback suspend next_wait verify
 
-# Of two waits at the same time, only one gets the signal.
+# Only one of two concurrent waits receives the signal.
 permutation signal begin suspend next_wait commit verify
 permutation signal begin suspend next_wait rollback verify
 
-# A run that repeats an answered wait does not keep signals waiting.
+# Replaying a satisfied wait does not block new signals.
 permutation signal suspend begin suspend second commit verify
 
-# A completion does not wait for a signal, and no completed job gets one.
+# A completion does not wait for an uncommitted signal, and a completed job accepts no signals.
 permutation sbegin signal complete scommit second verify
 permutation begin complete signal commit second verify
 
-# A dead letter keeps a signal that was on its way.
+# A signal that is uncommitted when the job dies is retained.
 permutation sbegin signal fail scommit second verify
 
-# Somebody else has the ticket of the suspended job: the signal waits, and looks again.
+# If the suspended job's ticket is locked, signal() waits and then rechecks the job.
 permutation suspend obegin run_now signal ocommit take suspend verify
 permutation suspend obegin run_now signal orollback take suspend verify
 permutation suspend obegin demote signal ocommit take suspend verify
 permutation suspend obegin demote signal orollback take suspend verify
 permutation suspend obegin cancel signal ocommit state verify
 permutation suspend obegin cancel signal orollback take suspend verify
-# Or the signal has it.
+# run_now() and cancel() race with a signal() that has locked the ticket.
 permutation suspend sbegin signal run_now scommit take suspend verify
 permutation suspend sbegin signal cancel scommit state verify
 permutation suspend sbegin signal cancel srollback state verify
 
-# One transaction signals and cancels, in either order.
+# A transaction can signal and cancel a job in either order without deadlocking with suspend().
 permutation sbegin scancel suspend signal scommit verify
 permutation sbegin signal suspend scancel scommit verify

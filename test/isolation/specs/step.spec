@@ -39,15 +39,17 @@ step wait3     { SELECT payload, attempt, steps FROM jobq.dequeue('q', lease => 
 step steps     { SELECT name, result FROM jobq.steps; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# Nobody takes the job over before the step is committed, and the next attempt has it.
+# An expired lease is not reclaimed while a step is uncommitted, so the next attempt receives every
+# committed step.
 permutation take1 begin1 step1 ended take3 commit1 wait3 verify
 permutation take1 begin1 step1 ended take3 rollback1 wait3 verify
 
-# Two calls for the same step: the second one waits, and sees what the first one has done.
+# Of two concurrent calls for the same step, the second waits and then sees the first one's result.
 permutation long1 begin1 step1 step2 commit1 steps verify
 permutation long1 begin1 step1 step2 rollback1 steps verify
 permutation long1 begin1 step1 replace2 commit1 steps verify
 
-# Another session completes the job beside a step: nothing is left. A heartbeat does not wait.
+# An uncommitted step does not block heartbeats, and a concurrent completion leaves no step rows
+# behind.
 permutation long1 begin1 step1 extend2 done2 commit1 steps verify
 permutation long1 begin1 step1 extend2 done2 rollback1 steps verify

@@ -1,6 +1,6 @@
-# Two connections of one worker ask for suspects at the same time.
+# The suspect quota holds when one worker dequeues on two connections concurrently.
 
-# Two jobs that have crashed three times. So a worker has room for one of them.
+# Both jobs crash three times, so a worker can only hold one of them at a time.
 setup { SELECT jobq.create_queue('q', lease => '1 h'); SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2]'); }
 setup
 {
@@ -35,10 +35,11 @@ step done_a    { SELECT jobq.complete(job_ids[1], token) FROM jobq_internal.leas
 step put       { SELECT jobq.enqueue('q', '3') > 0 AS job; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# The first connection has counted the leases, and has not taken its suspect yet. The second one gets other jobs.
+# While the first connection is between checking the quota and claiming a suspect, the second gets
+# only ordinary jobs.
 permutation put hold take1 take2 go take2 other2 verify
-# The room is used until the first transaction has ended, although no other one sees its lease.
+# An uncommitted claim counts against the quota, although its lease is not visible yet.
 permutation begin1 take1 take2 commit1 take2 other2 verify
 permutation begin1 take1 take2 rollback1 take2 verify
-# A transaction that has taken no suspect does not keep the worker from taking one.
+# An open transaction that claimed no suspect does not use the quota.
 permutation take2 begin1 take1 done_a take2 commit1 verify

@@ -1,4 +1,4 @@
-# A lease ends while its holder is about to do something.
+# A lease expires while its worker is in the middle of a call or transaction.
 
 setup
 {
@@ -31,9 +31,9 @@ step release2  { SELECT s.status FROM hand, jobq.release_many(ARRAY[job_id], ARR
 session s3
 step hold      { SELECT pg_advisory_lock(hashtext('lease-found')) IS NOT NULL AS held; }
 step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
-# the time of the lease passes
+# Advance the clock past the lease's expiry.
 step ended     { SELECT jobq.test_clock('2 min') > now() AS later; }
-# ... and somebody acts on it
+# Wait for the expired lease to be reclaimed.
 step put_back  { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq.jobs WHERE queue = 'q' AND state = 'ready')$$); }
 step take3
 {
@@ -48,7 +48,8 @@ step wait3
 	SELECT payload, attempt FROM d;
 }
 step extend3   { SELECT jobq.extend(job_id, token, '1 h') FROM hand WHERE n = 1; }
-# the lease of another job ends after that of the first
+# Let a second job's lease expire later, to show that reclaiming has passed the first job's old
+# expiry time.
 step enqueue3  { SELECT jobq.enqueue('q', '2') > 0 AS job; }
 step short3    { SELECT payload FROM jobq.dequeue('q', lease => '1 ms'); }
 step done3     { SELECT jobq.complete(job_id, token) FROM hand WHERE n = 2; }
@@ -64,21 +65,22 @@ step counts
 }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# The first holder looked at its lease in time and is too late when it acts: the new one's is not touched.
+# If the lease is reclaimed between a call's lookup and its lock, the call does not affect the new
+# worker's lease.
 permutation take1 hold done2 ended put_back go jobs counts verify
 permutation take1 hold done2 ended wait3 go jobs counts done3 verify
 permutation take1 hold fail2 ended wait3 go jobs counts done3 verify
 permutation take1 hold release2 ended wait3 go jobs counts done3 verify
 
-# A lease that is being held on to is not taken over, however long that takes; when the lock is gone, it is.
+# After assert_lease(), an expired lease is not reclaimed until the transaction ends.
 permutation take1 begin1 assert1 ended take3 late1 commit1 jobs counts verify
 permutation take1 begin1 assert1 ended take3 rollback1 wait3 jobs counts verify
-# A completion under way when the lease ends stays a completion ...
+# A completion that is uncommitted when the lease expires still counts.
 permutation take1 begin1 late1 ended take3 commit1 jobs counts verify
-# ... unless it is rolled back
+# If the completion rolls back, the expired lease is reclaimed.
 permutation take1 begin1 late1 ended take3 rollback1 wait3 jobs counts verify
 
-# A worker extends its lease while another transaction has locked it: the lease does not end at its
-# old time, neither then nor after that.
+# A lease that is extended while locked does not expire at its old time, even after the lock is
+# released.
 permutation take1 begin1 late1 extend3 ended rollback1 enqueue3 short3 put_back jobs counts verify
 permutation take1 begin1 lock1 extend3 ended commit1 enqueue3 short3 put_back late1 jobs counts verify

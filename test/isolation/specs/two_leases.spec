@@ -58,7 +58,7 @@ step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 step jobs      { SELECT payload, state FROM jobq.jobs WHERE queue = 'q' ORDER BY job_id; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# No deadlock: the second waits, and hears what the first has done.
+# There is no deadlock. The second call waits, and then sees the first one's outcome.
 permutation begin1 all1 all2 commit1 jobs verify
 permutation begin1 all1 all2 rollback1 jobs verify
 permutation begin1 all1 one2 commit1 jobs verify

@@ -1,4 +1,4 @@
-# Two transactions that want the same unique key.
+# Concurrent transactions that use the same unique key.
 
 setup { SELECT jobq.create_queue('q'); CREATE TABLE answers (who text, job_id bigint); }
 teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE answers; }
@@ -55,41 +55,42 @@ step result
 }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# the second waits, and answers with the first one's job, or has one of its own
+# The second enqueue waits. It returns the first job's ID on commit, or inserts its own job on
+# rollback.
 permutation begin1 put1 put2 commit1 result verify
 permutation begin1 put1 put2 rollback1 result verify
 permutation begin1 put1 error2 rollback1 result
 permutation begin1 put1 manyk2 commit1 result verify
 permutation begin1 put1 manyk2 rollback1 result verify
-# a duplicate is in nobody's way
+# An uncommitted duplicate enqueue does not block the existing job.
 permutation put1 begin2 put2 done1 commit2 result verify
-# whoever ends a job is waited for, too
+# An enqueue waits for a transaction that is completing the key's job.
 permutation put1 begin1 done1 put2 commit1 result verify
 permutation put1 begin1 done1 put2 rollback1 result verify
-# so is whoever returns it and says why, because this changes the row of the job
+# An enqueue also waits for a release with a reason, because that updates the job's row.
 permutation put1 begin1 release1 put2 commit1 result verify
 permutation put1 begin1 release1 put2 rollback1 result verify
-# above READ COMMITTED too, without an error
+# Deduplication causes no serialization failures under REPEATABLE READ or SERIALIZABLE.
 permutation begin1 put1 begin2r put2 commit1 commit2 result verify
 permutation begin1 put1 begin2s put2 rollback1 commit2 result verify
 permutation begin2r put1 put2 commit2 result verify
 permutation begin2r put1 done1 put2 commit2 result verify
 permutation begin1 window1 begin2r manyk2 commit1 commit2 result verify
-# two bulks in opposite order
+# enqueue_many() calls with the keys in opposite orders do not deadlock.
 permutation begin1 many1 many2 commit1 result verify
 permutation begin1 many1 many2 rollback1 result verify
-# replace against dequeue: whoever has the ticket
+# When a replacement races with a dequeue, whichever locks the ticket first wins.
 permutation put1 begin1 replace1 take3 commit1 take3 result verify
 permutation put1 begin1 take1 replace2 commit1 result verify
 permutation put1 begin1 take1 replace2 rollback1 result verify
-# replace against replace
+# Concurrent replacements are applied one after the other.
 permutation put1 begin1 replace1 replace2 commit1 result verify
 permutation put1 begin1 replace1 replace2 rollback1 result verify
-# redrive against enqueue: waits for nobody, the letter stays
+# redrive() skips a dead job whose key is being enqueued, whereas an enqueue waits for a redrive.
 permutation put1 die1 begin2 put2 redrive3 commit2 redrive3 result verify
 permutation put1 die1 begin2 put2 redrive3 rollback2 redrive3 result verify
 permutation put1 die1 begin1 redrive1 put2 commit1 result verify
 permutation put1 die1 begin1 redrive1 put2 rollback1 result verify
-# the window of a job that ends meanwhile
+# A unique_for reservation holds while its job is being completed.
 permutation window1 begin1 done1 put2 commit1 result verify
 permutation window1 begin1 done1 put2 rollback1 result verify

@@ -48,24 +48,25 @@ step result    { SELECT payload, unique_key IS NOT NULL AS has_key FROM jobq_int
 step states    { SELECT payload, state, outdated FROM jobq.jobs WHERE queue = 'q' AND unique_key = 'b' ORDER BY 1; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# committed meanwhile: all is done anew
+# If the other enqueue has committed, the call retries and finds the duplicate.
 permutation hold put1 put2 go result verify
 permutation hold many1 put2 go result verify
 permutation hold many1 many2 go result verify
 permutation hold error1 put2 go result verify
 permutation hold begin1r many1 put2 go commit1 result verify
-# The jobs that were inserted before the second try do not overtake the others.
+# Jobs that were inserted before the retry do not overtake the call's other jobs.
 permutation put2 hold replace1 last2 go result verify
-# not decided yet
+# If the other enqueue is uncommitted, the call waits for its outcome.
 permutation hold put1 begin2 put2 go commit2 result verify
 permutation hold put1 begin2 put2 go rollback2 result verify
 permutation hold many1 begin2 many2 go commit2 result verify
 permutation hold many1 begin2 many2 go rollback2 result verify
-# came and went, and left a window
+# If the other job has already completed, the key is free unless unique_for reserves it.
 permutation hold put1 window2 done2 go result verify
 permutation hold many1 window2 done2 go result verify
 permutation hold many1 put2 done2 go result verify
-# came and died, or came and was cancelled while it ran
+# If the other job has died, or was cancelled while active, the new job takes the key and the other
+# is outdated.
 permutation hold put1 put2 die2 go states verify
 permutation hold many1 put2 die2 go states verify
 permutation hold put1 put2 leave2 go states verify
